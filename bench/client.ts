@@ -12,7 +12,7 @@ const PREPARE_TIMEOUT_MS = 120_000;
 const RUN_GRACE_MS = 120_000;
 
 /** The results of one run, as printed by the client. */
-export interface Figures {
+export interface RunResult {
 	readonly operations: number;
 	/** Summed over all clients. */
 	readonly perSecond: number;
@@ -23,7 +23,7 @@ export interface Figures {
 }
 
 /** The size of one run. */
-export interface Amount {
+export interface RunSize {
 	readonly milliseconds: number;
 	/** For sequential operations: MiB summed over all clients. */
 	readonly mib: number;
@@ -60,12 +60,17 @@ export class Client {
 	 * Measures one operation on one row.
 	 * @throws Error if an operation fails or returns a wrong result.
 	 */
-	async measure(row: Row, {name, does = name}: Operation, clients: number, amount: Amount): Promise<Figures> {
-		const {milliseconds, mib} = amount;
+	async measure(
+		row: Row,
+		{name, clientOperation = name}: Operation,
+		clients: number,
+		size: RunSize,
+	): Promise<RunResult> {
+		const {milliseconds, mib} = size;
 		const numbers = [clients, milliseconds, mib, ...row.pids].map(String);
 		return JSON.parse(
-			await this.#run([row.directory, does, ...numbers], milliseconds + RUN_GRACE_MS),
-		) as Figures;
+			await this.#run([row.directory, clientOperation, ...numbers], milliseconds + RUN_GRACE_MS),
+		) as RunResult;
 	}
 
 	async #run(args: readonly string[], timeoutMs: number): Promise<string> {

@@ -8,13 +8,13 @@ import {
 	ROOT,
 	SENTINELS,
 	type Status,
-	statusOf,
-	untilSentinel,
+	fetchStatus,
+	waitForSentinel,
 } from '../native-tests/support/cluster.ts';
-import {withGenerated} from '../native-tests/support/generated-part.ts';
+import {replaceGeneratedSection} from '../native-tests/support/generated-part.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
 import {waitFor} from '../native-tests/support/wait-for.ts';
-import {ofProgram, processesOf, processorMs, rssMib} from './process-figures.ts';
+import {sumForProgram, listHostProcesses, readCpuMs, readRssMib} from './process-stats.ts';
 import {line, median, table} from './summary.ts';
 
 const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [--memory] [--backups] [--write]
@@ -52,8 +52,8 @@ const timed = async (action: () => Promise<unknown>): Promise<string> => {
 	return `${((performance.now() - startMs) / 1000).toFixed(1)} s`;
 };
 
-const ofDaemon = (host: Host, figure: (pid: number) => number): number =>
-	ofProgram(processesOf(host), 'hekafsd', figure);
+const sumForDaemon = (host: Host, metric: (pid: number) => number): number =>
+	sumForProgram(listHostProcesses(host), 'hekafsd', metric);
 
 const hfs = async (host: Host, ...args: readonly string[]): Promise<void> => {
 	const {exitCode, stderr} = await host.hfs(args, LIMIT);
@@ -66,16 +66,16 @@ const stop = async (cluster: Cluster, host: Host): Promise<void> => {
 };
 
 /** Changes one file per second and returns hekafsd's CPU time in milliseconds per second. */
-const whileChanging = async (host: Host): Promise<string> => {
-	const [before, startMs] = [ofDaemon(host, processorMs), performance.now()];
+const measureCpuDuringChanges = async (host: Host): Promise<string> => {
+	const [before, startMs] = [sumForDaemon(host, readCpuMs), performance.now()];
 	await host.run(['sh', '-c', CHANGE], LIMIT);
-	return (((ofDaemon(host, processorMs) - before) * 1000) / (performance.now() - startMs)).toFixed(0);
+	return (((sumForDaemon(host, readCpuMs) - before) * 1000) / (performance.now() - startMs)).toFixed(0);
 };
 
-const untilCopied = async (node: Host, files: number): Promise<void> => {
-	const has = async (): Promise<boolean> =>
-		(JSON.parse(await node.readFile(`${SENTINELS}/status`)) as Status).copy!.files > files;
-	await waitFor(has, {
+const waitUntilMirrored = async (node: Host, files: number): Promise<void> => {
+	const isMirrored = async (): Promise<boolean> =>
+		(JSON.parse(await node.readFile(`${SENTINELS}/status`)) as Status).mirror!.files > files;
+	await waitFor(isMirrored, {
 		deadlineMs: LIMIT.timeoutMs,
 		intervalMs: POLL_MS,
 		what: 'the initial mirror is complete',
@@ -100,34 +100,36 @@ const HEADER = [
 ];
 
 /** Creates the files on one config server and takes all other measurements on a second node. */
-const measure = async (files: number, isToJoin: boolean): Promise<readonly string[]> => {
+const measure = async (files: number, shouldJoin: boolean): Promise<readonly string[]> => {
 	// Disables the debug logging that tests use.
-	await using cluster = await Cluster.serving(2, 1, {env: {DEBUG: ''}});
+	await using cluster = await Cluster.startServing(2, 1, {env: {DEBUG: ''}});
 	const [server, node] = [cluster.host(1), cluster.host(2)];
 	const cells: string[] = [];
-	const note = (cell: string): void => {
+	const addCell = (cell: string): void => {
 		process.stderr.write(`${files} files, ${HEADER[cells.length + 1]}: ${cell}\n`);
 		cells.push(cell);
 	};
 	await stop(cluster, node);
-	note(await timed(async () => server.run(['python3', '-c', FILL, ROOT, String(files)], LIMIT)));
+	addCell(await timed(async () => server.run(['python3', '-c', FILL, ROOT, String(files)], LIMIT)));
 	await cluster.start(node);
-	note(await timed(async () => untilCopied(node, files)));
+	addCell(await timed(async () => waitUntilMirrored(node, files)));
 	await stop(cluster, node);
-	note(await timed(async () => cluster.start(node).then(async () => untilSentinel(node, 'healthy', true))));
+	addCell(
+		await timed(async () => cluster.start(node).then(async () => waitForSentinel(node, 'healthy', true))),
+	);
 	await delay(SETTLE_MS);
-	note(ofDaemon(node, rssMib).toFixed(0));
-	note(await whileChanging(node));
-	note(ofDaemon(node, rssMib).toFixed(0));
-	note(await timed(async () => listAll(node)));
+	addCell(sumForDaemon(node, readRssMib).toFixed(0));
+	addCell(await measureCpuDuringChanges(node));
+	addCell(sumForDaemon(node, readRssMib).toFixed(0));
+	addCell(await timed(async () => listAll(node)));
 	await delay(SETTLE_MS);
-	note(ofDaemon(node, rssMib).toFixed(0));
-	note(await timed(async () => hfs(node, 'backup', ARCHIVE)));
+	addCell(sumForDaemon(node, readRssMib).toFixed(0));
+	addCell(await timed(async () => hfs(node, 'backup', ARCHIVE)));
 	const join = async (): Promise<void> => {
 		await hfs(node, 'serve');
-		await untilSentinel(node, 'healthy', true, LIMIT.timeoutMs);
+		await waitForSentinel(node, 'healthy', true, LIMIT.timeoutMs);
 	};
-	note(isToJoin ? await timed(join) : '–');
+	addCell(shouldJoin ? await timed(join) : '–');
 	return [files.toLocaleString('en'), ...cells];
 };
 
@@ -147,7 +149,7 @@ const BACKUPS_HEADER = [
 	'brick',
 ];
 
-interface Filled {
+interface PopulatedCluster {
 	readonly cluster: Cluster;
 	readonly files: number;
 	/** Environment of each hekafsd that is started later. */
@@ -155,12 +157,12 @@ interface Filled {
 }
 
 /** The smallest limit disables the mirror, which would also read the files. */
-const NO_COPY = {HEKAFS_MIRROR_LIMIT: '1'};
+const NO_MIRROR = {HEKAFS_MIRROR_LIMIT: '1'};
 
 /** Creates the files directly in the private mount, which is faster than through the overlay. */
-const fillPrivately = async ({cluster, files}: Filled): Promise<void> => {
+const populatePrivateMount = async ({cluster, files}: PopulatedCluster): Promise<void> => {
 	const server = cluster.host(1);
-	const mount = `/run/hekafs/gen/${(await statusOf(server)).gate.generation}`;
+	const mount = `/run/hekafs/gen/${(await fetchStatus(server)).gate.generation}`;
 	await server.run(['python3', '-c', FILL, mount, String(files)], LIMIT);
 	process.stderr.write(`created ${files} files\n`);
 };
@@ -181,12 +183,12 @@ const coldBackup = async (cluster: Cluster): Promise<readonly number[]> => {
 	await stop(cluster, node);
 	await cluster.host(1).run(['python3', '-c', EVICT], LIMIT);
 	await cluster.start(node);
-	await untilSentinel(node, 'writable', true);
+	await waitForSentinel(node, 'writable', true);
 	const clocks = (): readonly number[] => [
 		performance.now(),
-		ofDaemon(node, processorMs),
-		ofProgram(processesOf(node), 'private mount', processorMs),
-		ofProgram(processesOf(cluster.host(1)), 'brick', processorMs),
+		sumForDaemon(node, readCpuMs),
+		sumForProgram(listHostProcesses(node), 'private mount', readCpuMs),
+		sumForProgram(listHostProcesses(cluster.host(1)), 'brick', readCpuMs),
 	];
 	const before = clocks();
 	await hfs(node, 'backup', ARCHIVE);
@@ -207,16 +209,16 @@ const backupsRow = (files: number, backups: ReadonlyArray<readonly number[]>): r
 };
 
 /** Repeats backups in each cluster until all have finished one. A backup still running at that point is discarded. */
-const backupsTable = async (all: readonly Filled[]): Promise<string> => {
+const backupsTable = async (all: readonly PopulatedCluster[]): Promise<string> => {
 	const compared = all.slice(-2);
 	const backups = compared.map((): Array<readonly number[]> => []);
-	const goesOn = (): boolean => backups.some(each => each.length === 0);
-	const repeat = async ({cluster, files, env}: Filled, i: number): Promise<void> => {
-		Object.assign(env, NO_COPY);
-		while (goesOn()) {
+	const shouldContinue = (): boolean => backups.some(each => each.length === 0);
+	const repeat = async ({cluster, files, env}: PopulatedCluster, i: number): Promise<void> => {
+		Object.assign(env, NO_MIRROR);
+		while (shouldContinue()) {
 			const spent = await coldBackup(cluster);
 			process.stderr.write(`${line(backupsRow(files, [spent]))}\n`);
-			if (goesOn()) backups[i]!.push(spent);
+			if (shouldContinue()) backups[i]!.push(spent);
 		}
 	};
 	await Promise.all(compared.map(repeat));
@@ -227,7 +229,7 @@ const backupsTable = async (all: readonly Filled[]): Promise<string> => {
 };
 
 /** hekafsd releases memory every two minutes (src/daemon/daemon.ts), so the idle phase lasts that long. */
-const REST_MS = 120_000;
+const IDLE_PHASE_MS = 120_000;
 
 const backUp = async (node: Host): Promise<void> => {
 	await hfs(node, 'backup', ARCHIVE);
@@ -237,11 +239,11 @@ const backUp = async (node: Host): Promise<void> => {
 type Phase = (node: Host, files: number) => Promise<unknown>;
 
 const PHASES: Readonly<Record<string, Phase>> = {
-	'initial mirror': untilCopied,
-	idle: async () => delay(REST_MS),
-	'one change a second': whileChanging,
+	'initial mirror': waitUntilMirrored,
+	idle: async () => delay(IDLE_PHASE_MS),
+	'one change a second': measureCpuDuringChanges,
 	'`ls -lR`': listAll,
-	'changes after that': whileChanging,
+	'changes after that': measureCpuDuringChanges,
 	'`hfs_config backup`': backUp,
 };
 
@@ -253,15 +255,15 @@ const REPEATED = new Set<Phase>([listAll, backUp]);
 const REPEAT_PAUSE_MS = 2000;
 
 /** Resolves when each cluster has completed the phase at least once. */
-const together = async (all: readonly Filled[], phase: Phase): Promise<void> => {
-	const done = new Set<Filled>();
-	const goesOn = (): boolean => REPEATED.has(phase) && done.size < all.length;
-	const run = async (each: Filled): Promise<void> => {
+const runPhaseInLockstep = async (all: readonly PopulatedCluster[], phase: Phase): Promise<void> => {
+	const done = new Set<PopulatedCluster>();
+	const shouldContinue = (): boolean => REPEATED.has(phase) && done.size < all.length;
+	const run = async (each: PopulatedCluster): Promise<void> => {
 		do {
 			await phase(each.cluster.host(2), each.files);
 			done.add(each);
-			if (goesOn()) await delay(REPEAT_PAUSE_MS);
-		} while (goesOn());
+			if (shouldContinue()) await delay(REPEAT_PAUSE_MS);
+		} while (shouldContinue());
 	};
 	await Promise.all(all.map(run));
 };
@@ -270,19 +272,19 @@ const together = async (all: readonly Filled[], phase: Phase): Promise<void> => 
  * Starts all second nodes at once and runs each phase in lockstep, because hekafsd releases memory every two minutes
  * and only processes of the same age are comparable. Each cell has the median and maximum ratio to the first cluster.
  */
-const memoryTable = async (all: readonly Filled[]): Promise<string> => {
+const memoryTable = async (all: readonly PopulatedCluster[]): Promise<string> => {
 	for (const {cluster, env} of all) {
 		await stop(cluster, cluster.host(2));
 		// Only the second node restarts, so only it builds a mirror.
 		delete env['HEKAFS_MIRROR_LIMIT'];
 	}
 	await Promise.all(all.map(async ({cluster}) => cluster.start(cluster.host(2))));
-	const processes = all.map(({cluster}) => processesOf(cluster.host(2)));
+	const processes = all.map(({cluster}) => listHostProcesses(cluster.host(2)));
 	const rows: string[][] = [];
 	for (const [name, phase] of Object.entries(PHASES)) {
 		const samples: number[][] = [];
-		const ended = together(all, phase).then(() => true);
-		do samples.push(processes.map(each => ofProgram(each, 'hekafsd', rssMib)));
+		const ended = runPhaseInLockstep(all, phase).then(() => true);
+		do samples.push(processes.map(each => sumForProgram(each, 'hekafsd', readRssMib)));
 		while (!(await Promise.race([ended, delay(POLL_MS, false)])));
 		const cells = all.slice(1).map((_, i) => {
 			const ratios = samples.map(mib => mib[i + 1]! / mib[0]!);
@@ -306,28 +308,29 @@ const {values} = parseArgs({
 });
 
 /** Prints a table and, with --write, stores it in docs/BENCHMARKS.md under the marker for `flags`. */
-const show = (flags: string, text: string): void => {
+const printTable = (flags: string, text: string): void => {
 	process.stdout.write(`\n${text}\n`);
 	const begin = `<!-- npm run bench:files${flags} writes from here -->`;
-	if (values.write) writeFileSync(DOCUMENT, withGenerated(readFileSync(DOCUMENT, 'utf8'), begin, END, text));
+	if (values.write)
+		writeFileSync(DOCUMENT, replaceGeneratedSection(readFileSync(DOCUMENT, 'utf8'), begin, END, text));
 };
 
-const sideBySide = async (counts: readonly number[]): Promise<void> => {
-	const all: Filled[] = [];
+const compareClusters = async (counts: readonly number[]): Promise<void> => {
+	const all: PopulatedCluster[] = [];
 	try {
 		for (const files of counts) {
-			const env = {DEBUG: '', ...NO_COPY};
-			all.push({cluster: await Cluster.serving(2, 1, {env}), files, env});
+			const env = {DEBUG: '', ...NO_MIRROR};
+			all.push({cluster: await Cluster.startServing(2, 1, {env}), files, env});
 		}
-		await Promise.all(all.map(fillPrivately));
-		if (values.memory) show(' -- --memory', await memoryTable(all));
-		if (values.backups) show(' -- --backups', await backupsTable(all));
+		await Promise.all(all.map(populatePrivateMount));
+		if (values.memory) printTable(' -- --memory', await memoryTable(all));
+		if (values.backups) printTable(' -- --backups', await backupsTable(all));
 	} finally {
 		for (const {cluster} of all) await cluster[Symbol.asyncDispose]();
 	}
 };
 
-const wanted = values.files.split(',').map(Number);
+const fileCounts = values.files.split(',').map(Number);
 if (values.help) process.stdout.write(USAGE);
-else if (values.memory || values.backups) await sideBySide(wanted);
-else show('', await filesTable(wanted, Number(values['join-up-to'])));
+else if (values.memory || values.backups) await compareClusters(fileCounts);
+else printTable('', await filesTable(fileCounts, Number(values['join-up-to'])));

@@ -10,10 +10,10 @@ import {type Epoch, type FilesystemId, type NodeUuid} from '../src/membership/id
 import {makeServerSet, type Server, type ServerSet} from '../src/membership/server-set.ts';
 import {brickVolfile, clientVolfile} from '../src/gluster/volfile.ts';
 import {type TlsFiles} from '../src/keys/key-store.ts';
-import {sharedKeyIn} from '../test/support/keys.ts';
+import {writeSharedKey} from '../test/support/keys.ts';
 import {run} from '../native-tests/support/child.ts';
 import {hasProgram} from '../native-tests/support/installed.ts';
-import {bindfs, hekafsd, plainDirectory, programOf} from './local-rows.ts';
+import {startBindfsRow, startHekafsdRow, createDirectoryRow, resolveDaemonPath} from './local-rows.ts';
 import {Rows} from './row.ts';
 import {addTranslators, GLUSTER_CACHES} from './volfile-variants.ts';
 
@@ -25,7 +25,7 @@ const FILESYSTEM_ID = 'f0000000-0000-4000-8000-00000000be4c' as FilesystemId;
 /** The cache timeouts of `mount -t glusterfs`. */
 export const BARE = {attributeTimeoutS: 1, entryTimeoutS: 1};
 
-const serverOf = (n: number, port: number): Server => ({
+const makeServer = (n: number, port: number): Server => ({
 	uuid: `${n.toString(16).padStart(8, '0')}-0000-4000-8000-000000000000` as NodeUuid,
 	address: '127.0.0.1',
 	port,
@@ -50,7 +50,7 @@ export class BenchServers implements AsyncDisposable {
 	private constructor(directory: string, firstPort: number, tls: TlsFiles) {
 		this.#tls = tls;
 		this.directory = directory;
-		const servers = Array.from({length: SERVERS}, (_, i) => serverOf(i + 1, firstPort + i + 1));
+		const servers = Array.from({length: SERVERS}, (_, i) => makeServer(i + 1, firstPort + i + 1));
 		this.set = makeServerSet(FILESYSTEM_ID, 1 as Epoch, servers);
 	}
 
@@ -61,26 +61,26 @@ export class BenchServers implements AsyncDisposable {
 	}: BenchServersOptions = {}): Promise<BenchServers> {
 		if (!hasProgram('glusterfsd')) throw new Error('GlusterFS is missing: apt-get install glusterfs-server');
 		const directory = await realpath(await mkdtemp(join(tmpdir(), 'hekafs-bench-bricks-')));
-		const made = new BenchServers(directory, firstPort, await sharedKeyIn(directory));
+		const instance = new BenchServers(directory, firstPort, await writeSharedKey(directory));
 		try {
-			const {set} = made;
+			const {set} = instance;
 			for (const server of set.servers) {
-				const brickDirectory = join(made.directory, `brick-${server.port}`);
+				const brickDirectory = join(instance.directory, `brick-${server.port}`);
 				await prepareBrick(brickDirectory, FILESYSTEM_ID);
 				if (!synchronous) await run('chattr', ['-S', brickDirectory]);
 				const {port} = server;
-				const options = {set, self: server.uuid, brickDirectory, port, tls: made.#tls};
+				const options = {set, self: server.uuid, brickDirectory, port, tls: instance.#tls};
 				await startBrick({
 					volfile: change(brickVolfile({...options, bindAddress: '127.0.0.1'})),
 					directory: brickDirectory,
 					port,
-					runDirectory: join(made.directory, `run-${port}`),
-					logFile: join(made.directory, `brick-${port}.log`),
+					runDirectory: join(instance.directory, `run-${port}`),
+					logFile: join(instance.directory, `brick-${port}.log`),
 				});
 			}
-			return made;
+			return instance;
 		} catch (error) {
-			await made[Symbol.asyncDispose]();
+			await instance[Symbol.asyncDispose]();
 			throw error;
 		}
 	}
@@ -93,7 +93,7 @@ export class BenchServers implements AsyncDisposable {
 	async mount(
 		name: string,
 		change = (text: string): string => text,
-		times: Pick<ClientMountOptions, 'attributeTimeoutS' | 'entryTimeoutS'> = {},
+		timeouts: Pick<ClientMountOptions, 'attributeTimeoutS' | 'entryTimeoutS'> = {},
 	): Promise<ClientMount> {
 		const mount = await mountGeneration({
 			volfile: change(clientVolfile({set: this.set, tls: this.#tls})),
@@ -101,7 +101,7 @@ export class BenchServers implements AsyncDisposable {
 			runDirectory: join(this.directory, 'run'),
 			name,
 			logFile: join(this.directory, `${name}.log`),
-			...times,
+			...timeouts,
 		});
 		this.#mounts.push(mount);
 		return mount;
@@ -124,25 +124,33 @@ export const startGlusterRows = async (before?: string, change?: (text: string) 
 	const rows = new Rows();
 	try {
 		const servers = await BenchServers.start({change});
-		rows.standOn(servers);
-		const own = async (mount: ClientMount, name: string): Promise<string> => {
+		rows.addDependency(servers);
+		const createSubdirectory = async (mount: ClientMount, name: string): Promise<string> => {
 			const directory = join(mount.directory, name);
 			await mkdir(directory);
 			return directory;
 		};
 		const a = await servers.mount('a', undefined, BARE);
-		rows.add(plainDirectory('GlusterFS A', await own(a, 'a'), [a.pid]));
+		rows.add(createDirectoryRow('GlusterFS A', await createSubdirectory(a, 'a'), [a.pid]));
 		const b = await servers.mount('b', text => addTranslators(text, GLUSTER_CACHES), BARE);
-		rows.add(plainDirectory('GlusterFS B', await own(b, 'b'), [b.pid]));
+		rows.add(createDirectoryRow('GlusterFS B', await createSubdirectory(b, 'b'), [b.pid]));
 		const mountpoint = join(servers.directory, 'bindfs');
 		await mkdir(mountpoint);
-		rows.add(await bindfs('bindfs over A', await own(a, 'bindfs'), mountpoint, 1, [a.pid]));
-		const below = await servers.mount('overlay');
-		rows.add(await hekafsd('overlay', await own(below, 'overlay'), 1, {alsoServing: [below.pid]}));
+		rows.add(
+			await startBindfsRow('bindfs over A', await createSubdirectory(a, 'bindfs'), mountpoint, 1, [a.pid]),
+		);
+		const privateMount = await servers.mount('overlay');
+		rows.add(
+			await startHekafsdRow('overlay', await createSubdirectory(privateMount, 'overlay'), 1, {
+				alsoServing: [privateMount.pid],
+			}),
+		);
 		if (before !== undefined) {
 			const other = await servers.mount('before');
-			const how = {alsoServing: [other.pid], program: programOf(before)};
-			rows.add(await hekafsd('overlay before', await own(other, 'before'), 1, how));
+			const options = {alsoServing: [other.pid], program: resolveDaemonPath(before)};
+			rows.add(
+				await startHekafsdRow('overlay before', await createSubdirectory(other, 'before'), 1, options),
+			);
 		}
 		return rows;
 	} catch (error) {

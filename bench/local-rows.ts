@@ -22,7 +22,7 @@ const isMounted = (mountpoint: string): boolean =>
  * Starts a program that serves a mount in the foreground until SIGTERM.
  * @param alsoServing PIDs of further processes whose CPU time counts.
  */
-const served = async (
+const startMountRow = async (
 	name: string,
 	mountpoint: string,
 	argv: readonly string[],
@@ -42,9 +42,9 @@ const served = async (
 		async [Symbol.asyncDispose]() {
 			await run('umount', ['-l', mountpoint]);
 			child.kill('SIGTERM');
-			const late = setTimeout(() => child.kill('SIGKILL'), 5000);
+			const killTimer = setTimeout(() => child.kill('SIGKILL'), 5000);
 			await ended;
-			clearTimeout(late);
+			clearTimeout(killTimer);
 		},
 	};
 };
@@ -53,7 +53,7 @@ const served = async (
  * Starts bindfs, the baseline for the cost of a plain FUSE passthrough written in C.
  * @throws Error if bindfs is not installed.
  */
-export const bindfs = (
+export const startBindfsRow = (
 	name: string,
 	backing: string,
 	mountpoint: string,
@@ -62,17 +62,22 @@ export const bindfs = (
 ): Promise<Row> => {
 	if (!hasProgram('bindfs')) throw new Error('bindfs is missing: apt-get install bindfs');
 	const options = `attr_timeout=${seconds},entry_timeout=${seconds}`;
-	return served(name, mountpoint, ['bindfs', '-f', '-o', options, backing, mountpoint], alsoServing);
+	return startMountRow(name, mountpoint, ['bindfs', '-f', '-o', options, backing, mountpoint], alsoServing);
 };
 
-const fuseNative = (name: string, backing: string, mountpoint: string, seconds: CacheSeconds): Promise<Row> =>
-	served(name, mountpoint, [process.execPath, FUSE_NATIVE, backing, mountpoint, String(seconds)]);
+const startFuseNativeRow = (
+	name: string,
+	backing: string,
+	mountpoint: string,
+	seconds: CacheSeconds,
+): Promise<Row> =>
+	startMountRow(name, mountpoint, [process.execPath, FUSE_NATIVE, backing, mountpoint, String(seconds)]);
 
 /** Returns the path of hekafsd.js in a built clone. */
-export const programOf = (clone: string): string => join(resolve(clone), 'dist/bin/hekafsd.js');
+export const resolveDaemonPath = (clone: string): string => join(resolve(clone), 'dist/bin/hekafsd.js');
 
 /** Starts a complete hekafsd over an existing directory. `program` selects the hekafsd.js of another build. */
-export const hekafsd = async (
+export const startHekafsdRow = async (
 	name: string,
 	backing: string,
 	seconds: CacheSeconds,
@@ -99,7 +104,7 @@ export const hekafsd = async (
 };
 
 /** Returns a row for a directory that needs no setup or cleanup. */
-export const plainDirectory = (name: string, directory: string, pids: readonly number[] = []): Row => ({
+export const createDirectoryRow = (name: string, directory: string, pids: readonly number[] = []): Row => ({
 	name,
 	directory,
 	pids,
@@ -122,27 +127,33 @@ export const startLocalRows = async (directory: string, before?: string): Promis
 	if (!hasProgram('bindfs')) throw new Error('bindfs is missing: apt-get install bindfs');
 	await assertFuseNative();
 	const rows = new Rows();
-	const place = (name: string): {readonly backing: string; readonly mountpoint: string} => {
+	const createDirectories = (name: string): {readonly backing: string; readonly mountpoint: string} => {
 		const [backing, mountpoint] = [join(directory, `${name}-back`), join(directory, `${name}-mnt`)];
-		for (const made of [backing, mountpoint]) mkdirSync(made);
+		for (const created of [backing, mountpoint]) mkdirSync(created);
 		return {backing, mountpoint};
 	};
 	try {
-		rows.add(plainDirectory('backing', place('backing').backing));
+		rows.add(createDirectoryRow('backing', createDirectories('backing').backing));
 		for (const seconds of [1, 0] as const) {
 			for (const [kind, start] of [
-				['bindfs', bindfs],
-				['fuse-native', fuseNative],
+				['bindfs', startBindfsRow],
+				['fuse-native', startFuseNativeRow],
 			] as const) {
 				const name = `${kind}, ${seconds} s`;
-				const {backing, mountpoint} = place(`${kind}-${seconds}`);
+				const {backing, mountpoint} = createDirectories(`${kind}-${seconds}`);
 				rows.add(await start(name, backing, mountpoint, seconds));
 			}
-			rows.add(await hekafsd(`overlay, ${seconds} s`, place(`overlay-${seconds}`).backing, seconds));
+			rows.add(
+				await startHekafsdRow(
+					`overlay, ${seconds} s`,
+					createDirectories(`overlay-${seconds}`).backing,
+					seconds,
+				),
+			);
 			if (before !== undefined) {
-				const {backing} = place(`before-${seconds}`);
-				const program = programOf(before);
-				rows.add(await hekafsd(`overlay before, ${seconds} s`, backing, seconds, {program}));
+				const {backing} = createDirectories(`before-${seconds}`);
+				const program = resolveDaemonPath(before);
+				rows.add(await startHekafsdRow(`overlay before, ${seconds} s`, backing, seconds, {program}));
 			}
 		}
 		return rows;

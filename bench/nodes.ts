@@ -7,10 +7,17 @@ import {availableParallelism} from 'node:os';
 import {setTimeout as delay} from 'node:timers/promises';
 import {fileURLToPath} from 'node:url';
 import {parseArgs} from 'node:util';
-import {Cluster, config, joinAll, ROOT, statusOf, untilSentinel} from '../native-tests/support/cluster.ts';
-import {withGenerated} from '../native-tests/support/generated-part.ts';
+import {
+	Cluster,
+	runHfsConfig,
+	joinAll,
+	ROOT,
+	fetchStatus,
+	waitForSentinel,
+} from '../native-tests/support/cluster.ts';
+import {replaceGeneratedSection} from '../native-tests/support/generated-part.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
-import {ofProgram, processesOf, processorMs, rssMib, withHelper} from './process-figures.ts';
+import {sumForProgram, listHostProcesses, readCpuMs, readRssMib, sumWithLauncher} from './process-stats.ts';
 import {line, median, table} from './summary.ts';
 
 const USAGE = `Usage: npm run bench:nodes -- [--nodes N,N…] [--seconds N] [--rounds N] [--write]
@@ -27,21 +34,21 @@ const SERVERS = 3;
 /** Time for the work after a change to finish: updating the mirror and counting heals. */
 const SETTLE_MS = 45_000;
 /** Time per node for the startup load to subside. */
-const CALM_MS = 500;
+const STARTUP_MS_PER_NODE = 500;
 /** Time per node for mirroring the initial files, which all nodes do at once. */
-const COPY_MS = 1000;
+const MIRROR_MS_PER_NODE = 1000;
 const CHANGE_LIMIT_MS = 300_000;
 const COMMANDS = ['retire', 'serve'] as const;
 type Command = (typeof COMMANDS)[number];
 /** After this time without a request a node counts as idle (src/heal/controller-state.ts). */
 const IDLE_MS = 15_000;
 /** From this size on glusterd is faked, because it would cost more than everything that is measured. */
-const MANY = 16;
+const LARGE_CLUSTER = 16;
 /**
  * Size of a control cluster that runs next to a large one; the two change their sets alternately. Many idle nodes use
  * a third of the machine and slow down any change on it, so only the comparison shows the effect of cluster size.
  */
-const BESIDE = 4;
+const CONTROL_CLUSTER_SIZE = 4;
 
 /** One host's CPU time in milliseconds per second, and its memory in MiB. */
 interface Cost {
@@ -52,7 +59,7 @@ interface Cost {
 }
 
 /** Returns the machine's total and idle CPU time since boot, in ticks. */
-const machineTimes = (): {readonly all: number; readonly idle: number} => {
+const readMachineTimes = (): {readonly all: number; readonly idle: number} => {
 	const ticks = /^cpu +(.*)$/m
 		.exec(readFileSync('/proc/stat', 'latin1'))![1]!
 		.split(' ')
@@ -66,25 +73,25 @@ const measure = async (
 	hosts: readonly Host[],
 	seconds: number,
 ): Promise<{readonly costs: readonly Cost[]; readonly busy: number}> => {
-	const processes = hosts.map(processesOf);
-	const timesOf = (): ReadonlyArray<readonly number[]> =>
+	const processes = hosts.map(listHostProcesses);
+	const readCpuTimes = (): ReadonlyArray<readonly number[]> =>
 		processes.map(each => [
-			withHelper(each, processorMs),
-			...['private mount', 'brick'].map(program => ofProgram(each, program, processorMs)),
+			sumWithLauncher(each, readCpuMs),
+			...['private mount', 'brick'].map(program => sumForProgram(each, program, readCpuMs)),
 		]);
-	const before = timesOf();
-	const machine = machineTimes();
+	const before = readCpuTimes();
+	const machine = readMachineTimes();
 	const startMs = performance.now();
 	await delay(seconds * 1000);
 	const elapsedS = (performance.now() - startMs) / 1000;
-	const {all, idle} = machineTimes();
-	const costs = timesOf().map((times, host) => {
+	const {all, idle} = readMachineTimes();
+	const costs = readCpuTimes().map((times, host) => {
 		const [daemon, mount, brick] = times.map((ms, i) => (ms - before[host]![i]!) / elapsedS);
 		return {
 			daemon: daemon!,
 			mount: mount!,
 			brick: brick!,
-			mib: withHelper(processes[host]!, rssMib),
+			mib: sumWithLauncher(processes[host]!, readRssMib),
 		};
 	});
 	return {costs, busy: 1 - (idle - machine.idle) / (all - machine.all)};
@@ -104,16 +111,16 @@ print('seen', time.time(), flush=True)
 signal.sigwait([signal.SIGUSR1])`;
 
 /** Returns the milliseconds from creating a file until all nodes have seen it. */
-const untilSeen = async (hosts: readonly Host[]): Promise<number> => {
+const measureVisibility = async (hosts: readonly Host[]): Promise<number> => {
 	const readers = await Promise.all(hosts.map(async host => host.spawn(['python3', '-c', READER])));
 	for (const reader of readers) await reader.waitForOutput(/ready/);
-	const madeMs = Date.now();
+	const createdMs = Date.now();
 	await hosts[0]!.shell(`echo >${ROOT}/new-file`);
 	for (const reader of readers) reader.signal('SIGUSR1');
 	const times: number[] = [];
 	for (const reader of readers) times.push(Number((await reader.waitForOutput(/seen (\S+)/))[1]) * 1000);
 	for (const reader of readers) await reader[Symbol.asyncDispose]();
-	return Math.max(...times) - madeMs;
+	return Math.max(...times) - createdMs;
 };
 
 /**
@@ -136,7 +143,7 @@ while not ended:
     time.sleep(0.02)
 print('longest', *longest, flush=True)`;
 
-interface Followed {
+interface ChangeResult {
 	readonly command: Command;
 	/** From the command until all nodes use the new server set. */
 	readonly followedMs: number;
@@ -149,19 +156,20 @@ interface Followed {
 }
 
 /** Changes the set by a command on the last config server, while the last node writes. */
-const follow = async (cluster: Cluster, command: Command): Promise<Followed> => {
+const measureChange = async (cluster: Cluster, command: Command): Promise<ChangeResult> => {
 	const {hosts} = cluster.lab;
 	const acting = hosts[SERVERS - 1]!;
-	const epoch = (await statusOf(acting)).set!.epoch + 1;
+	const epoch = (await fetchStatus(acting)).set!.epoch + 1;
 	await using writer = await hosts.at(-1)!.spawn(['python3', '-c', WRITER]);
 	await writer.waitForOutput(/ready/);
 	await delay(IDLE_MS);
-	const workOf = (): readonly number[] =>
-		hosts.slice(SERVERS).map(host => withHelper(processesOf(host), processorMs));
-	const before = workOf();
-	const beganMs = Date.now();
+	const readClientCpuTimes = (): readonly number[] =>
+		hosts.slice(SERVERS).map(host => sumWithLauncher(listHostProcesses(host), readCpuMs));
+	const before = readClientCpuTimes();
+	const commandStartMs = Date.now();
 	const {exitCode, stderr} = await acting.hfs([command], {timeoutMs: CHANGE_LIMIT_MS});
-	if (exitCode !== 0) throw new Error(`hfs_config ${command}: ${stderr}\n${cluster.outputOf(acting)}`);
+	if (exitCode !== 0)
+		throw new Error(`hfs_config ${command}: ${stderr}\n${cluster.readDaemonOutput(acting)}`);
 	// Reads the logs, because accessing a node's filesystem would make it follow sooner.
 	const inUse = new RegExp(`^(\\S+) hekafsd: generation \\d+ in use, epoch ${epoch}$`, 'm');
 	const times: number[] = [];
@@ -169,13 +177,13 @@ const follow = async (cluster: Cluster, command: Command): Promise<Followed> => 
 	writer.signal('SIGTERM');
 	const [, longest, since] = await writer.waitForOutput(/longest (\S+) (\S+)\n/);
 	if (writer.output().includes('Errno')) throw new Error(`a write failed: ${writer.output()}`);
-	for (const host of hosts) await untilSentinel(host, 'healthy', true);
-	const workMs = median(workOf().map((ms, i) => ms - before[i]!));
-	const [pauseMs, pausedAfterMs] = [Number(longest) * 1000, Number(since) * 1000 - beganMs];
-	return {command, followedMs: Math.max(...times) - beganMs, pauseMs, pausedAfterMs, workMs};
+	for (const host of hosts) await waitForSentinel(host, 'healthy', true);
+	const workMs = median(readClientCpuTimes().map((ms, i) => ms - before[i]!));
+	const [pauseMs, pausedAfterMs] = [Number(longest) * 1000, Number(since) * 1000 - commandStartMs];
+	return {command, followedMs: Math.max(...times) - commandStartMs, pauseMs, pausedAfterMs, workMs};
 };
 
-const REST_HEADER = [
+const IDLE_HEADER = [
 	'nodes',
 	'server: `hekafsd`',
 	'server: brick',
@@ -199,7 +207,7 @@ const CHANGE_HEADER = [
 const percent = (share: number): string => `${(share * 100).toFixed(0)} %`;
 const inSeconds = (ms: number): string => (ms / 1000).toFixed(ms < 2000 ? 2 : 1);
 
-const restRow = (
+const formatIdleRow = (
 	count: number,
 	{costs, busy}: Awaited<ReturnType<typeof measure>>,
 	seenMs: number,
@@ -222,49 +230,52 @@ const restRow = (
 };
 
 /** The measured changes of a cluster and of its control cluster. */
-type InTurn = readonly [Followed[], Followed[]];
+type PairedChanges = readonly [ChangeResult[], ChangeResult[]];
 
-const changeRow = (count: number, command: Command, both: InTurn): string[] => {
-	const of = (changes: readonly Followed[], key: Exclude<keyof Followed, 'command'>): readonly number[] =>
-		changes.filter(change => change.command === command).map(change => change[key]);
+const formatChangeRow = (count: number, command: Command, both: PairedChanges): string[] => {
+	const of = (
+		changes: readonly ChangeResult[],
+		key: Exclude<keyof ChangeResult, 'command'>,
+	): readonly number[] => changes.filter(change => change.command === command).map(change => change[key]);
 	const spread = (ms: readonly number[]): string =>
 		`${inSeconds(median(ms))} s [${inSeconds(Math.min(...ms))}–${inSeconds(Math.max(...ms))}]`;
-	const [pauses, beside] = [of(both[0], 'pauseMs'), of(both[1], 'pauseMs')];
+	const [pauses, control] = [of(both[0], 'pauseMs'), of(both[1], 'pauseMs')];
 	return [
 		String(count),
 		`\`${command}\``,
 		`${inSeconds(median(of(both[0], 'followedMs')))} s`,
 		`${inSeconds(median(of(both[0], 'workMs')))} s`,
 		spread(pauses),
-		...(beside.length === 0 ? ['–', '–'] : [spread(beside), (median(pauses) / median(beside)).toFixed(2)]),
+		...(control.length === 0 ? ['–', '–'] : [spread(control), (median(pauses) / median(control)).toFixed(2)]),
 	];
 };
 
 /** Starts a cluster without the debug logging that tests use. */
-const up = async (count: number): Promise<Cluster> =>
-	Cluster.up(count, {env: {DEBUG: ''}, glusterd: count < MANY || 'stand-in'});
+const startCluster = async (count: number): Promise<Cluster> =>
+	Cluster.up(count, {env: {DEBUG: ''}, glusterd: count < LARGE_CLUSTER || 'stand-in'});
 
 /** Makes the first nodes config servers and runs `init`. */
-const found = async ({lab: {hosts}}: Cluster): Promise<void> => {
+const bootstrapCluster = async ({lab: {hosts}}: Cluster): Promise<void> => {
 	// While all nodes are still starting on one machine, some respond too late for a bootstrap.
-	await delay(hosts.length * CALM_MS);
+	await delay(hosts.length * STARTUP_MS_PER_NODE);
 	for (const server of hosts.slice(0, SERVERS)) {
-		await config(server, 'serve');
+		await runHfsConfig(server, 'serve');
 		if (server === hosts[0]) await joinAll(server, hosts.slice(1));
-		for (const host of hosts) await untilSentinel(host, 'healthy', true);
+		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
 		await delay(IDLE_MS);
 	}
-	await config(hosts[0]!, 'init');
+	await runHfsConfig(hosts[0]!, 'init');
 };
 
-const followInTurn = async (cluster: Cluster, rounds: number): Promise<InTurn> => {
-	await using beside = cluster.lab.hosts.length < MANY ? undefined : await up(BESIDE);
-	if (beside !== undefined) await found(beside);
-	const changes: InTurn = [[], []];
+const measureChanges = async (cluster: Cluster, rounds: number): Promise<PairedChanges> => {
+	await using control =
+		cluster.lab.hosts.length < LARGE_CLUSTER ? undefined : await startCluster(CONTROL_CLUSTER_SIZE);
+	if (control !== undefined) await bootstrapCluster(control);
+	const changes: PairedChanges = [[], []];
 	for (const command of Array.from({length: rounds}, () => COMMANDS).flat())
-		for (const [i, each] of [cluster, beside].entries()) {
+		for (const [i, each] of [cluster, control].entries()) {
 			if (each === undefined) continue;
-			const change = await follow(each, command);
+			const change = await measureChange(each, command);
 			changes[i]!.push(change);
 			process.stderr.write(`${each.lab.hosts.length} nodes, ${command}: ${JSON.stringify(change)}\n`);
 		}
@@ -282,20 +293,21 @@ const {values} = parseArgs({
 });
 if (values.help) process.stdout.write(USAGE);
 else {
-	const restRows: string[][] = [];
+	const idleRows: string[][] = [];
 	const changeRows: string[][] = [];
 	for (const count of values.nodes.split(',').map(Number)) {
-		await using cluster = await up(count);
+		await using cluster = await startCluster(count);
 		const {hosts} = cluster.lab;
-		await found(cluster);
-		await delay(SETTLE_MS + count * COPY_MS);
-		const rest = await measure(hosts, Number(values.seconds));
-		restRows.push(restRow(count, rest, await untilSeen(hosts)));
-		process.stderr.write(`${line(restRows.at(-1)!)}\n`);
-		const changes = await followInTurn(cluster, Number(values.rounds));
-		changeRows.push(...COMMANDS.map(command => changeRow(count, command, changes)));
+		await bootstrapCluster(cluster);
+		await delay(SETTLE_MS + count * MIRROR_MS_PER_NODE);
+		const idleCosts = await measure(hosts, Number(values.seconds));
+		idleRows.push(formatIdleRow(count, idleCosts, await measureVisibility(hosts)));
+		process.stderr.write(`${line(idleRows.at(-1)!)}\n`);
+		const changes = await measureChanges(cluster, Number(values.rounds));
+		changeRows.push(...COMMANDS.map(command => formatChangeRow(count, command, changes)));
 	}
-	const text = `${table(REST_HEADER, restRows)}\n\n${table(CHANGE_HEADER, changeRows)}`;
+	const text = `${table(IDLE_HEADER, idleRows)}\n\n${table(CHANGE_HEADER, changeRows)}`;
 	process.stdout.write(`\n${text}\n`);
-	if (values.write) writeFileSync(DOCUMENT, withGenerated(readFileSync(DOCUMENT, 'utf8'), BEGIN, END, text));
+	if (values.write)
+		writeFileSync(DOCUMENT, replaceGeneratedSection(readFileSync(DOCUMENT, 'utf8'), BEGIN, END, text));
 }

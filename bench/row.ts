@@ -11,18 +11,18 @@ export interface Row extends AsyncDisposable {
 /** Rows that are compared with each other. They are disposed of in reverse order. */
 export class Rows implements AsyncDisposable {
 	readonly rows: Row[] = [];
-	readonly #below: AsyncDisposable[] = [];
+	readonly #dependencies: AsyncDisposable[] = [];
 
 	add(row: Row): void {
 		this.rows.push(row);
 	}
 
 	/** Adds a resource that must outlive the rows, such as bricks. */
-	standOn(below: AsyncDisposable): void {
-		this.#below.push(below);
+	addDependency(dependency: AsyncDisposable): void {
+		this.#dependencies.push(dependency);
 	}
 
 	async [Symbol.asyncDispose](): Promise<void> {
-		for (const part of [...this.#below, ...this.rows].reverse()) await part[Symbol.asyncDispose]();
+		for (const part of [...this.#dependencies, ...this.rows].reverse()) await part[Symbol.asyncDispose]();
 	}
 }

@@ -9,18 +9,25 @@ import {setTimeout as delay} from 'node:timers/promises';
 import {fileURLToPath} from 'node:url';
 import {parseArgs} from 'node:util';
 import {run} from '../native-tests/support/child.ts';
-import {withGenerated} from '../native-tests/support/generated-part.ts';
+import {replaceGeneratedSection} from '../native-tests/support/generated-part.ts';
 import {hasProgram} from '../native-tests/support/installed.ts';
-import {glusterBars, localBars, memoryBar} from './bars.ts';
+import {evaluateGlusterTargets, evaluateLocalTargets, evaluateMemoryTarget} from './targets.ts';
 import {Client} from './client.ts';
 import {startGlusterRows} from './gluster-rows.ts';
 import {startLocalRows} from './local-rows.ts';
-import {CLIENTS, OPERATIONS, REST_MS} from './operations.ts';
-import {rssMib} from './process-figures.ts';
+import {CLIENTS, OPERATIONS, QUIESCE_MS} from './operations.ts';
+import {readRssMib} from './process-stats.ts';
 import {type Rows} from './row.ts';
 import {startVolfileRows} from './volfile-rows.ts';
-import {answerLater} from './volfile-variants.ts';
-import {type Bar, barsTable, figuresTable, latencyTable, ratiosTable, type Sample} from './summary.ts';
+import {addLatency} from './volfile-variants.ts';
+import {
+	type Target,
+	formatTargetsTable,
+	formatValuesTable,
+	latencyTable,
+	ratiosTable,
+	type Sample,
+} from './summary.ts';
 
 const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.url));
 
@@ -31,7 +38,7 @@ interface Group {
 	readonly pairs: ReadonlyArray<readonly [string, string]>;
 	/** The pairs that compare the current build with the earlier one. */
 	readonly beforePairs: ReadonlyArray<readonly [string, string]>;
-	readonly bars: (samples: readonly Sample[]) => Bar[];
+	readonly targets: (samples: readonly Sample[]) => Target[];
 	/** Multiplies the run time, because GlusterFS needs longer for the same number of operations. */
 	readonly timeFactor: number;
 	readonly mib: number;
@@ -48,7 +55,7 @@ const GLUSTER_BEFORE_PAIRS = [
 	['overlay before', 'GlusterFS A'],
 ] as const;
 /** Simulated network latency, large enough to outweigh the CPU time on this machine, which all servers share. */
-const DISTANCE_MS = 3;
+const ADDED_LATENCY_MS = 3;
 
 const GROUPS: Readonly<Record<string, Group>> = {
 	local: {
@@ -63,7 +70,7 @@ const GROUPS: Readonly<Record<string, Group>> = {
 			['overlay, 1 s', 'overlay before, 1 s'],
 			['overlay, 0 s', 'overlay before, 0 s'],
 		],
-		bars: localBars,
+		targets: evaluateLocalTargets,
 		timeFactor: 1,
 		mib: 256,
 	},
@@ -72,16 +79,16 @@ const GROUPS: Readonly<Record<string, Group>> = {
 		start: (_directory, before) => startGlusterRows(before),
 		pairs: GLUSTER_PAIRS,
 		beforePairs: GLUSTER_BEFORE_PAIRS,
-		bars: glusterBars,
+		targets: evaluateGlusterTargets,
 		timeFactor: 2,
 		mib: 32,
 	},
 	distant: {
-		title: `Over GlusterFS, three servers with ${DISTANCE_MS} ms of added latency`,
-		start: (_directory, before) => startGlusterRows(before, volfile => answerLater(volfile, DISTANCE_MS)),
+		title: `Over GlusterFS, three servers with ${ADDED_LATENCY_MS} ms of added latency`,
+		start: (_directory, before) => startGlusterRows(before, volfile => addLatency(volfile, ADDED_LATENCY_MS)),
 		pairs: GLUSTER_PAIRS,
 		beforePairs: GLUSTER_BEFORE_PAIRS,
-		bars: glusterBars,
+		targets: evaluateGlusterTargets,
 		timeFactor: 4,
 		mib: 8,
 	},
@@ -90,7 +97,7 @@ const GROUPS: Readonly<Record<string, Group>> = {
 		start: async () => startVolfileRows(),
 		pairs: [],
 		beforePairs: [],
-		bars: () => [],
+		targets: () => [],
 		timeFactor: 2,
 		mib: 32,
 	},
@@ -99,13 +106,13 @@ const GROUPS: Readonly<Record<string, Group>> = {
 		start: async () => startVolfileRows(['baseline', 'without TLS']),
 		pairs: [],
 		beforePairs: [],
-		bars: () => [],
+		targets: () => [],
 		timeFactor: 2,
 		mib: 32,
 	},
 };
 /** The other groups run only when selected with --group. */
-const BY_DEFAULT = ['local', 'gluster'];
+const DEFAULT_GROUPS = ['local', 'gluster'];
 
 const {values: options} = parseArgs({
 	options: {
@@ -114,7 +121,7 @@ const {values: options} = parseArgs({
 		rounds: {type: 'string'},
 		milliseconds: {type: 'string'},
 		mib: {type: 'string'},
-		group: {type: 'string', multiple: true, default: BY_DEFAULT},
+		group: {type: 'string', multiple: true, default: DEFAULT_GROUPS},
 		only: {type: 'string', multiple: true},
 		rest: {type: 'string'},
 		before: {type: 'string'},
@@ -125,7 +132,7 @@ const milliseconds = Number(options.milliseconds ?? (options.quick ? 100 : 300))
 
 if (options.rest !== undefined) process.env['BENCH_REST_US'] = String(Number(options.rest) * 1000);
 
-const note = (text: string): void => {
+const log = (text: string): void => {
 	process.stderr.write(`${text}\n`);
 };
 
@@ -135,37 +142,37 @@ const note = (text: string): void => {
 const measure = async (client: Client, {rows}: Rows, group: Group): Promise<Sample[]> => {
 	const samples: Sample[] = [];
 	const mib = Number(options.mib ?? (options.quick ? group.mib / 8 : group.mib));
-	const amount = {milliseconds: milliseconds * group.timeFactor, mib};
+	const size = {milliseconds: milliseconds * group.timeFactor, mib};
 	for (const row of rows) await client.prepare(row.directory);
-	const wanted = OPERATIONS.filter(o => options.only?.includes(o.name) ?? true);
-	for (const atRest of [true, false]) {
-		const operations = wanted.filter(o => (o.atRest === true) === atRest);
-		if (atRest && operations.length > 0) await delay(REST_MS);
+	const selected = OPERATIONS.filter(o => options.only?.includes(o.name) ?? true);
+	for (const quiescent of [true, false]) {
+		const operations = selected.filter(o => (o.quiescent === true) === quiescent);
+		if (quiescent && operations.length > 0) await delay(QUIESCE_MS);
 		// Round 0 is a warm-up, because real daemons are long-running.
 		for (let round = 0; round <= rounds && operations.length > 0; round++) {
-			const turn = [...rows.slice(round % rows.length), ...rows.slice(0, round % rows.length)];
+			const rotated = [...rows.slice(round % rows.length), ...rows.slice(0, round % rows.length)];
 			for (const clients of CLIENTS)
 				for (const o of operations) {
-					for (const row of turn) {
+					for (const row of rotated) {
 						if (o.warmUpMs !== undefined && row.name.startsWith('overlay'))
-							await client.measure(row, o, 1, {...amount, milliseconds: o.warmUpMs});
-						const {perSecond, p50Us, cpuUs} = await client.measure(row, o, clients, amount);
+							await client.measure(row, o, 1, {...size, milliseconds: o.warmUpMs});
+						const {perSecond, p50Us, cpuUs} = await client.measure(row, o, clients, size);
 						const [{name: operation}, {name}] = [o, row];
 						if (round > 0) samples.push({round, row: name, operation, clients, perSecond, p50Us, cpuUs});
 					}
 				}
-			note(`${group.title}, ${atRest ? 'unchanged tree' : 'changing tree'}: round ${round} of ${rounds}`);
+			log(`${group.title}, ${quiescent ? 'unchanged tree' : 'changing tree'}: round ${round} of ${rounds}`);
 		}
 	}
 	return samples;
 };
 
-const versionOf = async (program: string, args: readonly string[]): Promise<string> =>
+const readVersion = async (program: string, args: readonly string[]): Promise<string> =>
 	hasProgram(program) ? (await run(program, args)).stdout.split('\n')[0]!.trim() : `no ${program}`;
 
-const machine = async (): Promise<string> => {
+const describeMachine = async (): Promise<string> => {
 	const [cpu] = cpus();
-	const commit = await versionOf('git', [
+	const commit = await readVersion('git', [
 		'-C',
 		fileURLToPath(new URL('.', import.meta.url)),
 		'describe',
@@ -174,15 +181,15 @@ const machine = async (): Promise<string> => {
 	]);
 	return [
 		`${new Date().toISOString().slice(0, 10)}, commit ${commit}; ${cpus().length} × ${cpu?.model ?? 'CPU'}, Linux ${release()},`,
-		`Node ${process.version}, ${await versionOf('bindfs', ['--version'])}, ${await versionOf('glusterfs', ['--version'])}.`,
+		`Node ${process.version}, ${await readVersion('bindfs', ['--version'])}, ${await readVersion('glusterfs', ['--version'])}.`,
 		`Command: \`npm run bench -- ${process.argv.slice(2).join(' ')}\`; ${rounds} rounds of ${milliseconds} ms.`,
 	].join('\n');
 };
 
 /** Formats the tables for the document. */
-const report = (group: Group, samples: readonly Sample[], memoryBars: readonly Bar[]): string =>
+const formatReport = (group: Group, samples: readonly Sample[], memoryTargets: readonly Target[]): string =>
 	[
-		barsTable([...group.bars(samples), ...memoryBars]),
+		formatTargetsTable([...group.targets(samples), ...memoryTargets]),
 		ratiosTable(samples, group.pairs),
 		latencyTable(samples),
 	]
@@ -190,16 +197,18 @@ const report = (group: Group, samples: readonly Sample[], memoryBars: readonly B
 		.join('\n\n');
 
 /** Formats the absolute values. They depend on the machine, so they are printed for diagnosis but not stored. */
-const details = (samples: readonly Sample[]): string =>
+const formatDetails = (samples: readonly Sample[]): string =>
 	[
 		'Operations per second: median [min\u2013max]; median latency in µs; CPU time of the serving processes per operation in µs.',
-		...CLIENTS.map(clients => figuresTable(samples, clients)),
+		...CLIENTS.map(clients => formatValuesTable(samples, clients)),
 	].join('\n\n');
 
-const memory = ({rows}: Rows): Bar[] =>
-	rows.filter(row => row.name.startsWith('overlay')).map(row => memoryBar(row.name, rssMib(row.pids[0]!)));
+const evaluateMemoryTargets = ({rows}: Rows): Target[] =>
+	rows
+		.filter(row => row.name.startsWith('overlay'))
+		.map(row => evaluateMemoryTarget(row.name, readRssMib(row.pids[0]!)));
 
-const quickReport = (samples: readonly Sample[]): string =>
+const formatQuickReport = (samples: readonly Sample[]): string =>
 	samples
 		.map(
 			s =>
@@ -212,7 +221,7 @@ const END = '<!-- to here -->';
 
 /** Replaces the group's tables in the document. */
 const writeDocument = (group: string, text: string): void =>
-	writeFileSync(DOCUMENT, withGenerated(readFileSync(DOCUMENT, 'utf8'), begin(group), END, text));
+	writeFileSync(DOCUMENT, replaceGeneratedSection(readFileSync(DOCUMENT, 'utf8'), begin(group), END, text));
 
 const directory = mkdtempSync(join(tmpdir(), 'hekafs-bench-'));
 const files = join(directory, 'files');
@@ -232,12 +241,15 @@ try {
 			throw new Error(`unknown group ${name}; choose from ${Object.keys(GROUPS).join(', ')}`);
 		await using rows = await group.start(files, options.before);
 		const samples = await measure(client, rows, group);
-		const tables = options.only === undefined ? report(group, samples, memory(rows)) : quickReport(samples);
-		const since = options.before === undefined ? '' : ratiosTable(samples, group.beforePairs);
-		const text = [`### ${group.title}`, await machine(), since, tables]
+		const tables =
+			options.only === undefined
+				? formatReport(group, samples, evaluateMemoryTargets(rows))
+				: formatQuickReport(samples);
+		const comparison = options.before === undefined ? '' : ratiosTable(samples, group.beforePairs);
+		const text = [`### ${group.title}`, await describeMachine(), comparison, tables]
 			.filter(part => part !== '')
 			.join('\n\n');
-		process.stdout.write(`${text}\n\n${options.only === undefined ? `${details(samples)}\n\n` : ''}`);
+		process.stdout.write(`${text}\n\n${options.only === undefined ? `${formatDetails(samples)}\n\n` : ''}`);
 		if (options.write) writeDocument(name, text);
 	}
 } finally {

@@ -34,13 +34,13 @@ export interface Spread {
 	readonly max: number;
 }
 
-const spreadOf = (values: readonly number[]): Spread => ({
+const computeSpread = (values: readonly number[]): Spread => ({
 	median: median(values),
 	min: Math.min(...values),
 	max: Math.max(...values),
 });
 
-type Figure = 'perSecond' | 'p50Us' | 'cpuUs';
+type Metric = 'perSecond' | 'p50Us' | 'cpuUs';
 
 const pick = (
 	samples: readonly Sample[],
@@ -59,34 +59,34 @@ export const ratio = (
 	[row, other]: readonly [string, string],
 	operation: string,
 	clients: number,
-	figure: Figure = 'perSecond',
+	metric: Metric = 'perSecond',
 ): Spread =>
-	spreadOf(
+	computeSpread(
 		pick(samples, row, operation, clients).map(sample => {
 			const [same] = pick(samples, other, operation, clients).filter(s => s.round === sample.round);
-			return sample[figure] / same![figure];
+			return sample[metric] / same![metric];
 		}),
 	);
 
 /** The operations without their variants, so that each counts once in a mean. */
-const ONCE = OPERATIONS.filter(o => o.does === undefined);
+const DISTINCT_OPERATIONS = OPERATIONS.filter(o => o.clientOperation === undefined);
 
 /** Filters out the operations that `--only` has excluded. */
-const measuredOf = (samples: readonly Sample[], operations: readonly Operation[]): readonly Operation[] =>
+const filterMeasured = (samples: readonly Sample[], operations: readonly Operation[]): readonly Operation[] =>
 	operations.filter(o => samples.some(s => s.operation === o.name));
 
 /** Returns the geometric mean of the throughput ratios over all operations and client counts. */
 export const overallRatio = (samples: readonly Sample[], rows: readonly [string, string]): number =>
 	geometricMean(
 		CLIENTS.flatMap(clients =>
-			measuredOf(samples, ONCE).map(o => ratio(samples, rows, o.name, clients).median),
+			filterMeasured(samples, DISTINCT_OPERATIONS).map(o => ratio(samples, rows, o.name, clients).median),
 		),
 	);
 
-const digits = (value: number): string =>
+const formatNumber = (value: number): string =>
 	value >= 100 ? Math.round(value).toLocaleString('en-US') : value.toPrecision(value < 1 ? 2 : 3);
-const spreadText = ({median: middle, min, max}: Spread): string =>
-	`${digits(middle)} [${digits(min)}–${digits(max)}]`;
+const formatSpread = ({median: middle, min, max}: Spread): string =>
+	`${formatNumber(middle)} [${formatNumber(min)}–${formatNumber(max)}]`;
 
 /** Formats one line of a Markdown table. */
 export const line = (cells: readonly string[]): string => `| ${cells.join(' | ')} |`;
@@ -96,15 +96,15 @@ export const table = (head: readonly string[], body: ReadonlyArray<readonly stri
 
 const MIB_PER_BLOCK = 1 / 8;
 
-const cell = (found: readonly Sample[], {sequential}: Operation): string => {
-	const rate = spreadOf(found.map(s => s.perSecond * (sequential === true ? MIB_PER_BLOCK : 1)));
+const cell = (matching: readonly Sample[], {sequential}: Operation): string => {
+	const rate = computeSpread(matching.map(s => s.perSecond * (sequential === true ? MIB_PER_BLOCK : 1)));
 	const unit = sequential === true ? ' MiB/s' : '';
-	const cpu = median(found.map(s => s.cpuUs));
-	return `${spreadText(rate)}${unit}; ${digits(median(found.map(s => s.p50Us)))}; ${digits(cpu)}`;
+	const cpu = median(matching.map(s => s.cpuUs));
+	return `${formatSpread(rate)}${unit}; ${formatNumber(median(matching.map(s => s.p50Us)))}; ${formatNumber(cpu)}`;
 };
 
 /** Formats the absolute values, with a line per operation and a column per row. */
-export const figuresTable = (samples: readonly Sample[], clients: number): string => {
+export const formatValuesTable = (samples: readonly Sample[], clients: number): string => {
 	const rows = [...new Set(samples.map(s => s.row))];
 	return table(
 		[`${clients} ${clients === 1 ? 'client' : 'clients'}`, ...rows],
@@ -116,7 +116,7 @@ export const figuresTable = (samples: readonly Sample[], clients: number): strin
 export const latencyTable = (samples: readonly Sample[]): string => {
 	const rows = [...new Set(samples.map(s => s.row))];
 	const latency = (row: string, operation: string): string =>
-		digits(median(pick(samples, row, operation, 1).map(s => s.p50Us)));
+		formatNumber(median(pick(samples, row, operation, 1).map(s => s.p50Us)));
 	return table(
 		['median latency in µs, one client', ...rows],
 		OPERATIONS.map(o => [o.title, ...rows.map(row => latency(row, o.name))]),
@@ -128,14 +128,14 @@ export const ratiosTable = (
 	samples: readonly Sample[],
 	pairs: ReadonlyArray<readonly [string, string]>,
 ): string => {
-	const body = measuredOf(samples, OPERATIONS).flatMap(o =>
+	const body = filterMeasured(samples, OPERATIONS).flatMap(o =>
 		CLIENTS.map(clients => [
 			o.title,
 			String(clients),
-			...pairs.map(pair => spreadText(ratio(samples, pair, o.name, clients))),
+			...pairs.map(pair => formatSpread(ratio(samples, pair, o.name, clients))),
 		]),
 	);
-	const means = pairs.map(pair => digits(overallRatio(samples, pair)));
+	const means = pairs.map(pair => formatNumber(overallRatio(samples, pair)));
 	return table(
 		['throughput', 'clients', ...pairs.map(([row, other]) => `${row} / ${other}`)],
 		[...body, ['**geometric mean**', '', ...means.map(mean => `**${mean}**`)]],
@@ -143,24 +143,24 @@ export const ratiosTable = (
 };
 
 /** A performance target and the measured value. */
-export interface Bar {
-	readonly what: string;
-	readonly wanted: number;
-	readonly reached: number;
+export interface Target {
+	readonly description: string;
+	readonly goal: number;
+	readonly measured: number;
 	/** Whether lower is better. */
 	readonly atMost?: true;
 }
 
-export const isMet = ({wanted, reached, atMost}: Bar): boolean =>
-	atMost === true ? reached <= wanted : reached >= wanted;
+export const isMet = ({goal, measured, atMost}: Target): boolean =>
+	atMost === true ? measured <= goal : measured >= goal;
 
-export const barsTable = (bars: readonly Bar[]): string =>
+export const formatTargetsTable = (targets: readonly Target[]): string =>
 	table(
 		['target', 'goal', 'measured', ''],
-		bars.map(bar => [
-			bar.what,
-			`${bar.atMost === true ? '≤' : '≥'} ${bar.wanted}`,
-			digits(bar.reached),
-			isMet(bar) ? 'met' : '**not met**',
+		targets.map(target => [
+			target.description,
+			`${target.atMost === true ? '≤' : '≥'} ${target.goal}`,
+			formatNumber(target.measured),
+			isMet(target) ? 'met' : '**not met**',
 		]),
 	);

@@ -2,13 +2,13 @@
 import {mkdir} from 'node:fs/promises';
 import {join} from 'node:path';
 import {BARE, BenchServers, FIRST_PORT} from './gluster-rows.ts';
-import {plainDirectory} from './local-rows.ts';
+import {createDirectoryRow} from './local-rows.ts';
 import {Rows} from './row.ts';
 import {addOptions, addTranslators, stackTranslators} from './volfile-variants.ts';
 
 type Change = (volfile: string) => string;
 
-const asItIs: Change = text => text;
+const unchanged: Change = text => text;
 const afr =
 	(options: Readonly<Record<string, string>>): Change =>
 	text =>
@@ -16,7 +16,7 @@ const afr =
 
 /** Variants of the client volfile, all over the same bricks. */
 const CLIENTS: Readonly<Record<string, Change>> = {
-	baseline: asItIs,
+	baseline: unchanged,
 	'post-op-delay-secs 0': afr({'post-op-delay-secs': '0'}),
 	'eager-lock on': text => text.replace('eager-lock off', 'eager-lock on'),
 	'ensure-durability off': afr({'ensure-durability': 'off'}),
@@ -26,15 +26,15 @@ const CLIENTS: Readonly<Record<string, Change>> = {
 };
 
 /** Removes a translator and connects its parent to its subvolume. */
-const without = (volfile: string, name: string): string => {
-	const [whole, below] =
+const removeTranslator = (volfile: string, name: string): string => {
+	const [block, subvolume] =
 		new RegExp(`volume ${name}\\n[^]*?subvolumes (\\S+)\\nend-volume\\n\\n?`).exec(volfile) ?? [];
-	if (whole === undefined) throw new Error(`no volume ${name} in the volfile`);
-	return volfile.replace(whole, '').replace(`subvolumes ${name}\n`, `subvolumes ${below!}\n`);
+	if (block === undefined) throw new Error(`no volume ${name} in the volfile`);
+	return volfile.replace(block, '').replace(`subvolumes ${name}\n`, `subvolumes ${subvolume!}\n`);
 };
 
 /** Bricks that can lose acknowledged writes in a power cut, as with the GlusterFS defaults (ADR-0069). */
-const FORGETFUL = 'bricks: not durable';
+const NOT_DURABLE = 'bricks: not durable';
 
 /** HekaFS cannot run like this; the row shows what TLS costs. */
 const CLEAR_TEXT = 'without TLS';
@@ -42,9 +42,9 @@ const withoutTls: Change = text => text.replaceAll(/^.*transport\.socket\.ssl-.*
 
 /** Variants of the brick volfile. Each gets its own bricks. */
 const BRICKS: Readonly<Record<string, Change>> = {
-	[FORGETFUL]: text => without(text, 'durable'),
+	[NOT_DURABLE]: text => removeTranslator(text, 'durable'),
 	[CLEAR_TEXT]: withoutTls,
-	'bricks: no io-threads': text => without(text, 'iot'),
+	'bricks: no io-threads': text => removeTranslator(text, 'iot'),
 	"bricks: GlusterFS' own order": text =>
 		stackTranslators(text, ['posix', 'durable', 'acl', 'locks', 'iot', 'index', 'sdfs']),
 	'bricks: event-threads 2': text => addOptions(text, 'protocol/server', {'event-threads': '2'}),
@@ -56,7 +56,7 @@ const BRICKS: Readonly<Record<string, Change>> = {
  * @throws Error if a prerequisite is missing.
  */
 export const startVolfileRows = async (only?: readonly string[]): Promise<Rows> => {
-	const wanted = (changes: typeof CLIENTS) =>
+	const select = (changes: typeof CLIENTS) =>
 		Object.entries(changes).filter(([name]) => only?.includes(name) ?? true);
 	const rows = new Rows();
 	let mounts = 0;
@@ -64,18 +64,18 @@ export const startVolfileRows = async (only?: readonly string[]): Promise<Rows> 
 		const mount = await servers.mount(`m${++mounts}`, change, BARE);
 		const directory = join(mount.directory, `d${mounts}`);
 		await mkdir(directory);
-		rows.add(plainDirectory(name, directory, [mount.pid]));
+		rows.add(createDirectoryRow(name, directory, [mount.pid]));
 	};
 	try {
 		const servers = await BenchServers.start();
-		rows.standOn(servers);
-		for (const [name, change] of wanted(CLIENTS)) await add(servers, name, change);
+		rows.addDependency(servers);
+		for (const [name, change] of select(CLIENTS)) await add(servers, name, change);
 		let firstPort = FIRST_PORT;
-		for (const [name, change] of wanted(BRICKS)) {
+		for (const [name, change] of select(BRICKS)) {
 			firstPort += 10;
-			const own = await BenchServers.start({change, firstPort, synchronous: name !== FORGETFUL});
-			rows.standOn(own);
-			await add(own, name, name === CLEAR_TEXT ? withoutTls : asItIs);
+			const variantServers = await BenchServers.start({change, firstPort, synchronous: name !== NOT_DURABLE});
+			rows.addDependency(variantServers);
+			await add(variantServers, name, name === CLEAR_TEXT ? withoutTls : unchanged);
 		}
 		return rows;
 	} catch (error) {

@@ -1,30 +1,34 @@
 /** Edits volfile text, to measure the effect of a translator or an option. */
 
 /** A translator to insert directly below the topmost one (`debug/io-stats`). */
-export type Added = readonly [name: string, type: string, options?: Readonly<Record<string, string>>];
+export type TranslatorSpec = readonly [
+	name: string,
+	type: string,
+	options?: Readonly<Record<string, string>>,
+];
 
 /**
  * Inserts translators directly below a volfile's `debug/io-stats`, where requests enter.
  * @param added Ordered from the bottom up.
  */
-export const addTranslators = (volfile: string, added: readonly Added[]): string => {
+export const addTranslators = (volfile: string, added: readonly TranslatorSpec[]): string => {
 	const stats = /volume \S+\n {4}type debug\/io-stats\n {4}subvolumes (\S+)\nend-volume/.exec(volfile);
 	if (stats === null) throw new Error('no debug/io-stats in the volfile');
-	let under = stats[1]!;
+	let subvolume = stats[1]!;
 	const texts = added.map(([name, type, options = {}]) => {
 		const lines = Object.entries(options).map(([key, value]) => `    option ${key} ${value}\n`);
-		const text = `volume ${name}\n    type ${type}\n${lines.join('')}    subvolumes ${under}\nend-volume\n\n`;
-		under = name;
+		const text = `volume ${name}\n    type ${type}\n${lines.join('')}    subvolumes ${subvolume}\nend-volume\n\n`;
+		subvolume = name;
 		return text;
 	});
-	const moved = stats[0].replace(`subvolumes ${stats[1]!}`, `subvolumes ${under}`);
+	const moved = stats[0].replace(`subvolumes ${stats[1]!}`, `subvolumes ${subvolume}`);
 	return (
 		volfile.slice(0, stats.index) + texts.join('') + moved + volfile.slice(stats.index + stats[0].length)
 	);
 };
 
 /** Makes a brick delay each request, to simulate network latency. The delays run in separate threads. */
-export const answerLater = (brickVolfile: string, milliseconds: number): string =>
+export const addLatency = (brickVolfile: string, milliseconds: number): string =>
 	addTranslators(brickVolfile, [
 		['later', 'debug/delay-gen', {'delay-percentage': '100', 'delay-duration': String(milliseconds * 1000)}],
 		['waiting', 'performance/io-threads', {'thread-count': '64'}],
@@ -60,7 +64,7 @@ export const stackTranslators = (volfile: string, names: readonly string[]): str
 };
 
 /** GlusterFS' client-side caches, stacked as glusterd would stack them. */
-export const GLUSTER_CACHES: readonly Added[] = [
+export const GLUSTER_CACHES: readonly TranslatorSpec[] = [
 	['write-behind', 'performance/write-behind'],
 	['open-behind', 'performance/open-behind'],
 	['quick-read', 'performance/quick-read'],

@@ -15,7 +15,7 @@ shell "glusterd runs" 'glusterd -p /run/glusterd.pid'
 eventually "glusterd responds" 'gluster --mode=script pool list'
 step "mount -t hekafs" mount -t hekafs hekafs /etc/hekafs
 shell "it is mounted, and says what to do" 'grep -q " /etc/hekafs fuse.hekafs " /proc/mounts && grep hfs_config /etc/hekafs/.hekafs/reason'
-eventually "hfs_config serve bootstraps a filesystem" 'hfs_config serve --found'
+eventually "hfs_config serve bootstraps a filesystem" 'hfs_config serve --bootstrap'
 step "hfs_config init" hfs_config init
 eventually "the filesystem is healthy" 'test -e /etc/hekafs/.hekafs/healthy'
 shell "hfs_config token creates the keyring" 'hfs_config token | grep -q "^hekafs1[.]" && test -e /var/lib/hekafs/keyring.json'

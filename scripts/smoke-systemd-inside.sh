@@ -11,7 +11,7 @@ boot
 eventually "systemd has booted the machine" 'systemctl is-active basic.target'
 shell "dpkg installs the package" 'dpkg --force-unsafe-io -i /mnt/first.deb'
 shell "the service runs and has mounted" 'systemctl is-active hekafsd && grep -q " /etc/hekafs fuse.hekafs " /proc/mounts'
-shell "hfs_config serve bootstraps a filesystem" 'hfs_config serve --found && hfs_config init'
+shell "hfs_config serve bootstraps a filesystem" 'hfs_config serve --bootstrap && hfs_config init'
 eventually "the filesystem is healthy" 'test -e /etc/hekafs/.hekafs/healthy'
 shell "the filesystem is writable" 'echo kept >/etc/hekafs/file'
 shell "no unit failed" 'systemctl --failed --no-legend; [ -z "$(systemctl --failed --no-legend | grep hekafs)" ]'

@@ -89,7 +89,7 @@ export class HekafsError extends Error {
 }
 
 /** Returns an error's HekaFS code, if it has one. Also works on objects that crossed a thread or HTTP boundary. */
-export const errorCodeOf = (error: unknown): HekafsErrorCode | undefined => {
+export const getErrorCode = (error: unknown): HekafsErrorCode | undefined => {
 	if (typeof error !== 'object' || error === null || !('code' in error)) return undefined;
 	const {code} = error;
 	return typeof code === 'string' && code in ERROR_CODES ? (code as HekafsErrorCode) : undefined;
@@ -108,4 +108,5 @@ export const describeError = (error: unknown): string => {
 };
 
 /** Like `describeError`, but on a single line. */
-export const inOneLine = (error: unknown): string => describeError(error).replaceAll(/\n\s*/g, '; ');
+export const describeErrorInline = (error: unknown): string =>
+	describeError(error).replaceAll(/\n\s*/g, '; ');

@@ -6,8 +6,7 @@ const INI_LINE = /^\s*(?:[#;].*|\[[^\]\r\n]+\]\s*(?:[#;].*)?|[^\s=:#;[][^=:]*[=:
 
 const checkIni = text => {
 	for (const [index, line] of text.split(/\r?\n/).entries())
-		if (!INI_LINE.test(line))
-			throw new Error(`line ${index + 1} is not a section, KEY = VALUE or a comment`);
+		if (!INI_LINE.test(line)) throw new Error(`line ${index + 1} is not a section, KEY = VALUE or a comment`);
 };
 
 export default ({path, text}) => {

@@ -1,7 +1,7 @@
 /** Unit tests of the history checker (`npm run test:history`): it must reject histories with planted violations. */
 import test from 'ava';
 import {type Operation, readHistory, type Tree} from './history.ts';
-import {violations} from './violations.ts';
+import {findViolations} from './violations.ts';
 
 const LEDGERS: Readonly<Record<string, string>> = {
 	h1: `? set h1 1
@@ -40,13 +40,13 @@ const TREE: Tree = {
 	files: {'h1-2': '2'},
 };
 
-const judge = (ledgers: Readonly<Record<string, string>>, tree: Tree): readonly string[] =>
-	violations(new Map(Object.entries(ledgers).map(([node, text]) => [node, readHistory(text)])), tree);
+const checkLedgers = (ledgers: Readonly<Record<string, string>>, tree: Tree): readonly string[] =>
+	findViolations(new Map(Object.entries(ledgers).map(([node, text]) => [node, readHistory(text)])), tree);
 
 test('accepts a valid history, whether or not unacknowledged operations took effect', t => {
-	t.deepEqual(judge(LEDGERS, TREE), []);
-	t.deepEqual(judge(LEDGERS, {...TREE, registers: {h1: '4'}, logs: {h1: '1\n', h2: ''}}), []);
-	t.deepEqual(judge({...LEDGERS, h3: '= read h1 3\n= copy h1 1\n= read h1 3\n'}, TREE), []);
+	t.deepEqual(checkLedgers(LEDGERS, TREE), []);
+	t.deepEqual(checkLedgers(LEDGERS, {...TREE, registers: {h1: '4'}, logs: {h1: '1\n', h2: ''}}), []);
+	t.deepEqual(checkLedgers({...LEDGERS, h3: '= read h1 3\n= copy h1 1\n= read h1 3\n'}, TREE), []);
 });
 
 test('ignores the truncated last line of a ledger', t => {
@@ -121,12 +121,12 @@ const PLANTED: ReadonlyArray<readonly [string, Partial<Tree>, Readonly<Record<st
 		/h3 found no register of h1/,
 	],
 ];
-for (const [title, tree, ledgers, found] of PLANTED) {
+for (const [title, tree, ledgers, expected] of PLANTED) {
 	test(`detects a violation: ${title}`, t => {
-		const wrong = judge({...LEDGERS, ...ledgers}, {...TREE, ...tree});
+		const messages = checkLedgers({...LEDGERS, ...ledgers}, {...TREE, ...tree});
 		t.true(
-			wrong.some(sentence => found.test(sentence)),
-			wrong.join('\n'),
+			messages.some(message => expected.test(message)),
+			messages.join('\n'),
 		);
 	});
 }

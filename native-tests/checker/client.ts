@@ -6,7 +6,7 @@
  */
 import fs from 'node:fs';
 import path from 'node:path';
-import {type Action, DIRECTORIES, nameOfNew, readHistory, type Tree} from './history.ts';
+import {type Action, DIRECTORIES, buildTempName, readHistory, type Tree} from './history.ts';
 
 /**
  * Four nodes share one machine, and each change costs 70 ms of CPU time. Without the pause, starting a daemon takes
@@ -17,7 +17,7 @@ const LIMIT_MS = 3_600_000;
 /** Interval at which all nodes compete for a new exclusive name. */
 const CLAIM_MS = 500;
 /** Every second file is removed after this many rounds. */
-const KEPT = 5;
+const REMOVE_AFTER_ROUNDS = 5;
 
 interface Client {
 	readonly root: string;
@@ -27,7 +27,7 @@ interface Client {
 }
 
 /** Returns an error's code as one word. Node reports some errnos without a name, as `Unknown system error -116`. */
-const codeOf = (error: unknown): string =>
+const formatErrorCode = (error: unknown): string =>
 	((error as NodeJS.ErrnoException).code ?? 'EUNKNOWN').replace('Unknown system error -', 'errno-');
 
 const attempt = ({ledger}: Client, action: Action, key: string, number: number, run: () => void): void => {
@@ -37,39 +37,41 @@ const attempt = ({ledger}: Client, action: Action, key: string, number: number, 
 		run();
 		fs.writeSync(ledger, `= ${name}\n`);
 	} catch (error) {
-		fs.writeSync(ledger, `! ${name} ${codeOf(error)}\n`);
+		fs.writeSync(ledger, `! ${name} ${formatErrorCode(error)}\n`);
 	}
 };
 
 /** Reads a register. Only a read during which the gate stays open is known to come from the servers. */
-const readRegister = ({root, ledger}: Client, of: string): void => {
+const readRegister = ({root, ledger}: Client, owner: string): void => {
 	const isOpen = (): boolean => fs.existsSync(path.join(root, '.hekafs', 'writable'));
 	const before = isOpen();
 	try {
-		const number = Number(fs.readFileSync(path.join(root, 'registers', of), 'utf8'));
-		fs.writeSync(ledger, `= ${before && isOpen() ? 'read' : 'copy'} ${of} ${number}\n`);
+		const number = Number(fs.readFileSync(path.join(root, 'registers', owner), 'utf8'));
+		fs.writeSync(ledger, `= ${before && isOpen() ? 'read' : 'copy'} ${owner} ${number}\n`);
 	} catch (error) {
-		fs.writeSync(ledger, `! read ${of} 0 ${codeOf(error)}\n`);
+		fs.writeSync(ledger, `! read ${owner} 0 ${formatErrorCode(error)}\n`);
 	}
 };
 
 /** Runs one round of operations. `n` continues from the last round of the previous client. */
-const round = (client: Client, n: number): void => {
+const runRound = (client: Client, n: number): void => {
 	const {root, node, nodes} = client;
 	const at = (directory: (typeof DIRECTORIES)[number], name: string): string =>
 		path.join(root, directory, name);
 	attempt(client, 'set', node, n, () => {
-		const fresh = at('registers', nameOfNew(node));
-		fs.writeFileSync(fresh, String(n));
-		fs.renameSync(fresh, at('registers', node));
+		const tempPath = at('registers', buildTempName(node));
+		fs.writeFileSync(tempPath, String(n));
+		fs.renameSync(tempPath, at('registers', node));
 	});
 	for (const other of nodes) readRegister(client, other);
 	attempt(client, 'append', node, n, () => fs.appendFileSync(at('logs', node), `${n}\n`));
 	attempt(client, 'make', node, n, () =>
 		fs.writeFileSync(at('files', `${node}-${n}`), String(n), {flag: 'wx'}),
 	);
-	if (n > KEPT && n % 2 === 0)
-		attempt(client, 'remove', node, n - KEPT, () => fs.unlinkSync(at('files', `${node}-${n - KEPT}`)));
+	if (n > REMOVE_AFTER_ROUNDS && n % 2 === 0)
+		attempt(client, 'remove', node, n - REMOVE_AFTER_ROUNDS, () =>
+			fs.unlinkSync(at('files', `${node}-${n - REMOVE_AFTER_ROUNDS}`)),
+		);
 };
 
 const claim = (client: Client, number: number): void => {
@@ -81,19 +83,19 @@ const claim = (client: Client, number: number): void => {
 };
 
 const run = (client: Client, first: number, stopFile: string): void => {
-	const sleeping = new Int32Array(new SharedArrayBuffer(4));
+	const sleepSlot = new Int32Array(new SharedArrayBuffer(4));
 	const end = performance.now() + LIMIT_MS;
 	let claimed = 0;
 	for (let n = first; !fs.existsSync(stopFile) && performance.now() < end; n++) {
-		round(client, n);
+		runRound(client, n);
 		const now = Math.floor(Date.now() / CLAIM_MS);
 		if (now !== claimed) claim(client, now);
 		claimed = now;
-		Atomics.wait(sleeping, 0, 0, PAUSE_MS);
+		Atomics.wait(sleepSlot, 0, 0, PAUSE_MS);
 	}
 };
 
-const look = (root: string): Tree => {
+const readTree = (root: string): Tree => {
 	const contents = (directory: string): Record<string, string> =>
 		Object.fromEntries(
 			fs
@@ -108,12 +110,12 @@ const look = (root: string): Tree => {
 };
 
 const [mode, root = '', node = '', nodes = '', ledger = '', stopFile = ''] = process.argv.slice(2);
-if (mode === 'look') process.stdout.write(JSON.stringify(look(root)));
+if (mode === 'look') process.stdout.write(JSON.stringify(readTree(root)));
 if (mode === 'run') {
 	const text = fs.existsSync(ledger) ? fs.readFileSync(ledger, 'utf8') : '';
 	const before = readHistory(text);
 	const last = before.reduce(
-		(most, {action, number}) => (action === 'set' ? Math.max(most, number) : most),
+		(highest, {action, number}) => (action === 'set' ? Math.max(highest, number) : highest),
 		0,
 	);
 	const file = fs.openSync(ledger, 'a');

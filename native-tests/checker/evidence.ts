@@ -5,23 +5,23 @@ import {type Cluster} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 
 const OPTIONS = {timeoutMs: 60_000} as const;
-const BRICKS =
+const DUMP_BRICKS_SCRIPT =
 	'cd /var/lib/hekafs/bricks && getfattr -Rhd -m . -e hex . ; find . -printf "%T+ %y %s %i %p\\n"';
 
-const keepOf = async (cluster: Cluster, host: Host, directory: string): Promise<void> => {
+const saveHostEvidence = async (cluster: Cluster, host: Host, directory: string): Promise<void> => {
 	await mkdir(directory, {recursive: true});
-	for (const kept of ['var/log/hekafs', 'srv/ledger'])
-		await cp(join(host.directory, kept), join(directory, kept), {recursive: true});
+	for (const source of ['var/log/hekafs', 'srv/ledger'])
+		await cp(join(host.directory, source), join(directory, source), {recursive: true});
 	const texts = {
-		'hekafsd.log': cluster.outputOf(host),
+		'hekafsd.log': cluster.readDaemonOutput(host),
 		'status.json': (await host.hfs(['status', '--json'], OPTIONS)).stdout,
 		'log.json': (await host.hfs(['log', '--json', '-n', '1000000'], OPTIONS)).stdout,
-		'bricks.txt': (await host.exec(['sh', '-c', BRICKS], OPTIONS)).stdout,
+		'bricks.txt': (await host.exec(['sh', '-c', DUMP_BRICKS_SCRIPT], OPTIONS)).stdout,
 	};
 	for (const [name, text] of Object.entries(texts)) await writeFile(join(directory, name), text);
 };
 
 /** Writes logs, journals, ledgers and brick xattrs to one subdirectory per host. */
-export const keepEvidence = async (cluster: Cluster, directory: string): Promise<void> => {
-	for (const host of cluster.lab.hosts) await keepOf(cluster, host, join(directory, host.name));
+export const saveEvidence = async (cluster: Cluster, directory: string): Promise<void> => {
+	for (const host of cluster.lab.hosts) await saveHostEvidence(cluster, host, join(directory, host.name));
 };

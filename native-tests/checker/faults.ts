@@ -1,9 +1,9 @@
 /** The faults that the history checker injects. */
 import {setTimeout as delay} from 'node:timers/promises';
-import {SETTLED_AFTER_MS} from '../../src/daemon/crash-recovery.ts';
+import {STABLE_AFTER_MS} from '../../src/daemon/crash-recovery.ts';
 import {type Cluster} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
-import {cutPower, fillDisk, makeRoom} from '../support/own-disk.ts';
+import {cutPower, fillDisk, freeDiskSpace} from '../support/loop-disk.ts';
 
 /** A substring of each process's command line. */
 const PROCESSES = {
@@ -12,13 +12,13 @@ const PROCESSES = {
 	'self-heal daemon': '--process-name glustershd',
 } as const;
 
-export interface Faulty {
+export interface FaultContext {
 	readonly cluster: Cluster;
 	readonly host: Host;
 	/** Duration of the fault. */
 	readonly holdMs: number;
 	/** Restarts the host's client after a power cut. */
-	readonly onReturn: () => Promise<void>;
+	readonly onPowerRestored: () => Promise<void>;
 }
 
 /** Sends a signal, tolerating that hekafsd may already have stopped the process. */
@@ -32,14 +32,14 @@ const signal = (host: Host, pid: number, name: NodeJS.Signals): void => {
 
 const kill =
 	(name: keyof typeof PROCESSES) =>
-	async ({host}: Faulty): Promise<void> => {
+	async ({host}: FaultContext): Promise<void> => {
 		for (const {pid} of host.processes(PROCESSES[name])) signal(host, pid, 'SIGKILL');
 		return Promise.resolve();
 	};
 
 const stop =
 	(name: keyof typeof PROCESSES) =>
-	async ({host, holdMs}: Faulty): Promise<void> => {
+	async ({host, holdMs}: FaultContext): Promise<void> => {
 		const pids = host.processes(PROCESSES[name]).map(({pid}) => pid);
 		for (const pid of pids) signal(host, pid, 'SIGSTOP');
 		await delay(holdMs);
@@ -50,7 +50,7 @@ const stop =
  * Faults by their name in the report. Each function returns once the cause is removed and the cluster can recover by
  * itself.
  */
-export const FAULTS: Readonly<Record<string, (faulty: Faulty) => Promise<void>>> = {
+export const FAULTS: Readonly<Record<string, (context: FaultContext) => Promise<void>>> = {
 	'kill -9 of the brick': kill('brick'),
 	'kill -9 of the mount': kill('mount'),
 	'kill -9 of the self-heal daemon': kill('self-heal daemon'),
@@ -63,24 +63,24 @@ export const FAULTS: Readonly<Record<string, (faulty: Faulty) => Promise<void>>>
 		await delay(holdMs);
 		await cluster.start(host);
 		// After three crashes in quicker succession, the mount is deliberately abandoned (docs/adr/0081).
-		await delay(SETTLED_AFTER_MS);
+		await delay(STABLE_AFTER_MS);
 	},
 	'full disk': async ({host, holdMs}) => {
 		await fillDisk(host);
 		await delay(holdMs);
-		await makeRoom(host);
+		await freeDiskSpace(host);
 	},
 	'network partition': async ({host, holdMs}) => {
 		await host.partition();
 		await delay(holdMs);
 		await host.healNet();
 	},
-	'power cut': async ({cluster, host, holdMs, onReturn}) => {
+	'power cut': async ({cluster, host, holdMs, onPowerRestored}) => {
 		await cutPower([host]);
 		await delay(holdMs);
 		await host.powerOn();
 		await host.startGlusterd();
 		await cluster.start(host);
-		await onReturn();
+		await onPowerRestored();
 	},
 };

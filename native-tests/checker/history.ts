@@ -13,7 +13,7 @@ export const DIRECTORIES = ['registers', 'claims', 'logs', 'files'] as const;
 export type Action = 'set' | 'read' | 'copy' | 'claim' | 'append' | 'make' | 'remove';
 
 /** Returns the temporary name under which a node's register is written before the rename. */
-export const nameOfNew = (node: string): string => `${node}.new`;
+export const buildTempName = (node: string): string => `${node}.new`;
 
 export interface Operation {
 	readonly action: Action;
@@ -28,7 +28,7 @@ export interface Operation {
 }
 
 /** Errnos that guarantee that the operation had no effect. */
-const DEFINITE = new Set(['EROFS', 'EEXIST']);
+const DEFINITE_ERRNOS = new Set(['EROFS', 'EEXIST']);
 
 /**
  * Parses a ledger into its operations, in order.
@@ -37,7 +37,7 @@ const DEFINITE = new Set(['EROFS', 'EEXIST']);
  */
 export const readHistory = (ledger: string): readonly Operation[] => {
 	const operations: Operation[] = [];
-	let open: Operation | undefined;
+	let pending: Operation | undefined;
 	for (const line of ledger.split('\n').slice(0, -1)) {
 		const [mark, action, key, number, errno = 'none'] = line.split(' ') as [
 			string,
@@ -48,15 +48,15 @@ export const readHistory = (ledger: string): readonly Operation[] => {
 		];
 		const operation = {action, key, number: Number(number), errno};
 		if (mark === '?') {
-			if (open !== undefined) operations.push(open);
-			open = {...operation, result: 'unknown'};
+			if (pending !== undefined) operations.push(pending);
+			pending = {...operation, result: 'unknown'};
 			continue;
 		}
-		const result = mark === '=' ? 'done' : DEFINITE.has(errno) ? 'refused' : 'unknown';
+		const result = mark === '=' ? 'done' : DEFINITE_ERRNOS.has(errno) ? 'refused' : 'unknown';
 		operations.push({...operation, result});
-		open = undefined;
+		pending = undefined;
 	}
-	return open === undefined ? operations : [...operations, open];
+	return pending === undefined ? operations : [...operations, pending];
 };
 
 /** The content of every file, or the target of a symbolic link, by directory and name. */

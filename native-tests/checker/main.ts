@@ -4,11 +4,11 @@ import {readFileSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {parseArgs} from 'node:util';
-import {withGenerated} from '../support/generated-part.ts';
+import {replaceGeneratedSection} from '../support/generated-part.ts';
 import {repositoryPath} from '../support/programs.ts';
 import {FAULTS} from './faults.ts';
-import {check} from './run.ts';
-import {summaryOf} from './summary.ts';
+import {runHistoryChecker} from './run.ts';
+import {formatSummary} from './summary.ts';
 
 const NAMES = Object.keys(FAULTS)
 	.map(name => `\n                  ${name}`)
@@ -37,11 +37,11 @@ const {values} = parseArgs({
 	},
 });
 
-const say = (text: string): void =>
+const log = (text: string): void =>
 	void process.stdout.write(`${new Date().toISOString().slice(11, 19)} ${text}\n`);
 
-const report = (text: string): void =>
-	writeFileSync(DOCUMENT, withGenerated(readFileSync(DOCUMENT, 'utf8'), BEGIN, END, text));
+const writeReport = (text: string): void =>
+	writeFileSync(DOCUMENT, replaceGeneratedSection(readFileSync(DOCUMENT, 'utf8'), BEGIN, END, text));
 
 const main = async (): Promise<number> => {
 	if (values.help === true) {
@@ -58,35 +58,35 @@ const main = async (): Promise<number> => {
 	}
 	const seed = Number(values.seed ?? randomInt(1, 1_000_000));
 	const minutes = Number(values.minutes);
-	say(`seed ${seed}, ${minutes} minutes`);
+	log(`seed ${seed}, ${minutes} minutes`);
 	// A failure may not be reproducible, even with the same seed.
 	const evidence = values.evidence ?? join(tmpdir(), `hekafs-history-${seed}`);
-	const checked = await check({
+	const result = await runHistoryChecker({
 		seed,
 		durationMs: minutes * 60_000,
 		faults: values.fault,
-		onEvent: say,
+		onEvent: log,
 		evidence,
 	});
-	for (const sentence of checked.wrong) say(sentence);
-	if (checked.wrong.length > 0) say(`logs, ledgers and brick xattrs are in ${evidence}`);
-	const summary = summaryOf(checked);
-	say(summary);
+	for (const violation of result.violations) log(violation);
+	if (result.violations.length > 0) log(`logs, ledgers and brick xattrs are in ${evidence}`);
+	const summary = formatSummary(result);
+	log(summary);
 	if (values['no-report'] !== true) {
 		const lines = [
 			`${new Date().toISOString().slice(0, 10)}, ${minutes} minutes, seed ${seed}:`,
 			...summary.split('\n'),
 		];
-		report(
+		writeReport(
 			[
 				lines[0],
 				'',
 				...lines.slice(1).map(line => `- ${line}`),
-				...checked.wrong.map(line => `- ${line}`),
+				...result.violations.map(line => `- ${line}`),
 			].join('\n'),
 		);
 	}
-	return checked.wrong.length === 0 ? 0 : 1;
+	return result.violations.length === 0 ? 0 : 1;
 };
 
 process.exitCode = await main();

@@ -4,36 +4,36 @@
  */
 import {setTimeout as delay} from 'node:timers/promises';
 import {isDeepStrictEqual} from 'node:util';
-import {randomFrom} from '../crash/cases.ts';
-import {Cluster, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
+import {createRandom} from '../crash/cases.ts';
+import {Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {type HostProcess} from '../support/host-process.ts';
 import {type Host} from '../support/lab-host.ts';
-import {mountOwnDisk} from '../support/own-disk.ts';
+import {mountExt4Disk} from '../support/loop-disk.ts';
 import {checkerClientPath} from '../support/programs.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {keepEvidence} from './evidence.ts';
+import {saveEvidence} from './evidence.ts';
 import {FAULTS} from './faults.ts';
 import {DIRECTORIES, type Operation, readHistory, type Tree} from './history.ts';
-import {violations} from './violations.ts';
+import {findViolations} from './violations.ts';
 
 const NODES = 4;
 const SERVERS = 3;
 const HOLD_MS = [1000, 7000] as const;
-const REST_MS = [500, 6000] as const;
+const FAULT_INTERVAL_MS = [500, 6000] as const;
 /** Range of the interval between two changes of the server set. */
 const CHANGE_MS = [10_000, 30_000] as const;
 /** How long a change of the server set waits for a healthy cluster before it starts anyway. */
-const CALM_LIMIT_MS = 40_000;
+const HEALTHY_WAIT_MS = 40_000;
 /** Half of the changes run without faults. In the others, faults resume at most this long after the start. */
 const HEAD_START_MS = 15_000;
 /**
  * Time allowed for healing after the last fault. It takes seconds on an idle machine, but an overloaded one must not
  * fail the run.
  */
-const SETTLE_LIMIT_MS = 300_000;
+const RECOVERY_LIMIT_MS = 300_000;
 /** Number of lines shown from each log if the cluster does not become healthy. */
 const LINES_SHOWN = 25;
-const SELF_HEAL_COMPLAINTS = `grep -E '] [WE] ' /var/log/hekafs/self-heal.log | tail -n ${LINES_SHOWN / 5}`;
+const SELF_HEAL_WARNINGS_SCRIPT = `grep -E '] [WE] ' /var/log/hekafs/self-heal.log | tail -n ${LINES_SHOWN / 5}`;
 /** Matches the hekafsd log lines that explain why clients got ENOTCONN. */
 const MOUNT_LOST = /^.*(?:cannot take over|aborting the mount|cannot reuse the private mount).*$/gm;
 const COMMAND_LIMIT_MS = 120_000;
@@ -51,35 +51,35 @@ export interface CheckOptions {
 	readonly evidence?: string;
 }
 
-export interface Checked {
+export interface CheckResult {
 	/** By node name. */
 	readonly histories: ReadonlyMap<string, readonly Operation[]>;
 	/** How often each fault was injected. */
 	readonly faults: ReadonlyMap<string, number>;
 	readonly changes: number;
 	/** Time from the end of the last fault until all nodes were healthy. */
-	readonly settledMs: number;
-	readonly wrong: readonly string[];
+	readonly recoveryMs: number;
+	readonly violations: readonly string[];
 }
 
 /** Returns the names of the config servers according to a node. */
-const serversOf = async (host: Host): Promise<readonly string[]> =>
-	((await statusOf(host)).set?.servers ?? []).map(({address}) => address);
+const fetchServerNames = async (host: Host): Promise<readonly string[]> =>
+	((await fetchStatus(host)).set?.servers ?? []).map(({address}) => address);
 
-const epochOf = async (host: Host): Promise<number> => (await statusOf(host)).set?.epoch ?? 0;
+const fetchEpoch = async (host: Host): Promise<number> => (await fetchStatus(host)).set?.epoch ?? 0;
 
-class Run {
+class CheckerRun {
 	readonly #cluster: Cluster;
-	readonly #o: CheckOptions;
+	readonly #options: CheckOptions;
 	readonly #endMs: number;
 	readonly #clients = new Map<string, HostProcess>();
 	readonly faults = new Map<string, number>();
 	/** No new fault is injected until this resolves. */
-	#calm: Promise<unknown> = Promise.resolve();
+	#faultPause: Promise<unknown> = Promise.resolve();
 
 	constructor(cluster: Cluster, options: CheckOptions) {
 		this.#cluster = cluster;
-		this.#o = options;
+		this.#options = options;
 		this.#endMs = performance.now() + options.durationMs;
 	}
 
@@ -94,44 +94,46 @@ class Run {
 	}
 
 	/** Injects faults into these hosts, one at a time. Two concurrent calls occasionally cause a loss of quorum. */
-	async breakHosts(hosts: readonly Host[], seed: number): Promise<void> {
-		const random = randomFrom(seed);
+	async injectFaults(hosts: readonly Host[], seed: number): Promise<void> {
+		const random = createRandom(seed);
 		const between = ([from, to]: readonly [number, number]): number => from + random() * (to - from);
-		const names = this.#o.faults ?? Object.keys(FAULTS);
+		const names = this.#options.faults ?? Object.keys(FAULTS);
 		for (;;) {
-			await this.#calm;
+			await this.#faultPause;
 			if (performance.now() >= this.#endMs) return;
 			const [name, host] = [
 				names[Math.floor(random() * names.length)]!,
 				hosts[Math.floor(random() * hosts.length)]!,
 			];
 			const holdMs = between(HOLD_MS);
-			this.#o.onEvent(`${host.name}: ${name}, ${(holdMs / 1000).toFixed(1)} s`);
+			this.#options.onEvent(`${host.name}: ${name}, ${(holdMs / 1000).toFixed(1)} s`);
 			this.faults.set(name, (this.faults.get(name) ?? 0) + 1);
 			await FAULTS[name]!({
 				cluster: this.#cluster,
 				host,
 				holdMs,
-				onReturn: async () => this.startClient(host),
+				onPowerRestored: async () => this.startClient(host),
 			});
-			await delay(between(REST_MS));
+			await delay(between(FAULT_INTERVAL_MS));
 		}
 	}
 
 	/** Makes a host alternately serve and retire while faults are injected. */
 	async changeSet(host: Host, seed: number): Promise<void> {
-		const random = randomFrom(seed);
+		const random = createRandom(seed);
 		for (;;) {
 			await delay(CHANGE_MS[0] + random() * (CHANGE_MS[1] - CHANGE_MS[0]));
 			if (performance.now() >= this.#endMs) return;
 			// A change that has started may complete after the command has failed, so the current role is queried each time.
-			const serves = (await serversOf(host)).includes(host.name);
+			const serves = (await fetchServerNames(host)).includes(host.name);
 			const headStartMs = random() < 0.5 ? COMMAND_LIMIT_MS : random() * HEAD_START_MS;
-			const {exitCode, stderr} = await this.#afterCalm(host, headStartMs, async () =>
+			const {exitCode, stderr} = await this.#runWhenHealthy(host, headStartMs, async () =>
 				host.hfs(serves ? ['retire'] : ['serve', '--no-wait'], {timeoutMs: COMMAND_LIMIT_MS}),
 			);
-			const why = /^hfs_config: .*/m.exec(stderr)?.[0] ?? '';
-			this.#o.onEvent(`${host.name}: ${serves ? 'retire' : 'serve'} exited with ${String(exitCode)} ${why}`);
+			const errorLine = /^hfs_config: .*/m.exec(stderr)?.[0] ?? '';
+			this.#options.onEvent(
+				`${host.name}: ${serves ? 'retire' : 'serve'} exited with ${String(exitCode)} ${errorLine}`,
+			);
 		}
 	}
 
@@ -139,15 +141,15 @@ class Run {
 	 * Pauses the faults and starts an action once the host is healthy. Faults resume after `headStartMs`, or when the
 	 * action ends.
 	 */
-	async #afterCalm<T>(host: Host, headStartMs: number, begin: () => Promise<T>): Promise<T> {
-		let begun: Promise<T> | undefined;
-		this.#calm = (async () => {
-			await untilSentinel(host, 'healthy', true, CALM_LIMIT_MS).catch(() => undefined);
-			begun = begin();
-			await Promise.race([begun, delay(headStartMs, undefined, {ref: false})]);
+	async #runWhenHealthy<T>(host: Host, headStartMs: number, action: () => Promise<T>): Promise<T> {
+		let started: Promise<T> | undefined;
+		this.#faultPause = (async () => {
+			await waitForSentinel(host, 'healthy', true, HEALTHY_WAIT_MS).catch(() => undefined);
+			started = action();
+			await Promise.race([started, delay(headStartMs, undefined, {ref: false})]);
 		})();
-		await this.#calm;
-		return begun!;
+		await this.#faultPause;
+		return started!;
 	}
 
 	/** Stops the clients and returns their histories. */
@@ -164,75 +166,76 @@ class Run {
 	}
 }
 
-const lookFrom = async (host: Host): Promise<Tree> =>
+const readTreeFrom = async (host: Host): Promise<Tree> =>
 	JSON.parse(
 		await host.run(['node', checkerClientPath, 'look', ROOT], {timeoutMs: COMMAND_LIMIT_MS}),
 	) as Tree;
 
 /** Returns the last hekafsd log lines, without debug output, and the last warnings of the self-heal daemon. */
-const lastWordsOf = async (cluster: Cluster, host: Host): Promise<string> => {
-	const logged = cluster.outputOf(host).match(/^\S+ hekafsd: .*/gm) ?? [];
-	const {stdout} = await host.exec(['sh', '-c', SELF_HEAL_COMPLAINTS]);
+const readLogTail = async (cluster: Cluster, host: Host): Promise<string> => {
+	const logged = cluster.readDaemonOutput(host).match(/^\S+ hekafsd: .*/gm) ?? [];
+	const {stdout} = await host.exec(['sh', '-c', SELF_HEAL_WARNINGS_SCRIPT]);
 	return [`${host.name}:`, ...logged.slice(-LINES_SHOWN), stdout].join('\n');
 };
 
 /** Waits until a host is healthy. The error includes status and logs, because the hosts are destroyed afterwards. */
-const untilHealthy = async (cluster: Cluster, host: Host): Promise<void> => {
-	await untilSentinel(host, 'healthy', true, SETTLE_LIMIT_MS).catch(async (cause: unknown) => {
-		const said = await Promise.all(cluster.lab.hosts.map(async each => lastWordsOf(cluster, each)));
+const waitUntilHealthy = async (cluster: Cluster, host: Host): Promise<void> => {
+	await waitForSentinel(host, 'healthy', true, RECOVERY_LIMIT_MS).catch(async (cause: unknown) => {
+		const logs = await Promise.all(cluster.lab.hosts.map(async each => readLogTail(cluster, each)));
 		const status = (await host.hfs(['status'])).stdout;
-		throw new Error([`${host.name} did not become healthy:`, status, ...said].join('\n'), {cause});
+		throw new Error([`${host.name} did not become healthy:`, status, ...logs].join('\n'), {cause});
 	});
 };
 
-const checkOn = async (cluster: Cluster, options: CheckOptions): Promise<Checked> => {
+const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<CheckResult> => {
 	const {hosts} = cluster.lab;
 	await hosts[0]!.run(['mkdir', ...DIRECTORIES.map(name => `${ROOT}/${name}`)]);
 	// A node that lost quorum before mirroring the directories would legitimately return ENOENT for them.
-	const copied = DIRECTORIES.map(name => `/var/lib/hekafs/copy/tree/${name}`);
+	const mirrorPaths = DIRECTORIES.map(name => `/var/lib/hekafs/copy/tree/${name}`);
 	for (const host of hosts)
-		await waitFor(async () => (await host.exec(['stat', ...copied])).exitCode === 0, {
+		await waitFor(async () => (await host.exec(['stat', ...mirrorPaths])).exitCode === 0, {
 			what: `the mirror of ${host.name} has the directories`,
 		});
-	const firstEpoch = await epochOf(hosts[0]!);
-	const run = new Run(cluster, options);
+	const firstEpoch = await fetchEpoch(hosts[0]!);
+	const run = new CheckerRun(cluster, options);
 	for (const host of hosts) await run.startClient(host);
 	const {seed} = options;
 	await Promise.all([
-		run.breakHosts(hosts.slice(0, 2), seed),
-		run.breakHosts(hosts.slice(2, 3), seed + 1),
+		run.injectFaults(hosts.slice(0, 2), seed),
+		run.injectFaults(hosts.slice(2, 3), seed + 1),
 		run.changeSet(hosts[3]!, seed + 2),
 	]);
 	options.onEvent('fault injection has ended');
 	for (const host of hosts)
-		for (const line of cluster.outputOf(host).match(MOUNT_LOST) ?? [])
+		for (const line of cluster.readDaemonOutput(host).match(MOUNT_LOST) ?? [])
 			options.onEvent(`${host.name}: ${line}`);
-	const mendedMs = performance.now();
-	for (const host of hosts) await untilHealthy(cluster, host);
-	const settledMs = Math.round(performance.now() - mendedMs);
+	const faultsEndedMs = performance.now();
+	for (const host of hosts) await waitUntilHealthy(cluster, host);
+	const recoveryMs = Math.round(performance.now() - faultsEndedMs);
 	const histories = await run.histories();
-	const trees = await Promise.all(hosts.map(lookFrom));
-	const wrong = [...violations(histories, trees[0]!)];
+	const trees = await Promise.all(hosts.map(readTreeFrom));
+	const violations = [...findViolations(histories, trees[0]!)];
 	for (const [i, tree] of trees.entries())
-		if (!isDeepStrictEqual(tree, trees[0])) wrong.push(`${hosts[i]!.name} sees a different tree than h1`);
-	const changes = (await epochOf(hosts[0]!)) - firstEpoch;
-	const servers = await serversOf(hosts[0]!);
-	await cluster.untilIdentical(hosts.filter(({name}) => servers.includes(name)));
-	return {histories, faults: run.faults, changes, settledMs, wrong};
+		if (!isDeepStrictEqual(tree, trees[0]))
+			violations.push(`${hosts[i]!.name} sees a different tree than h1`);
+	const changes = (await fetchEpoch(hosts[0]!)) - firstEpoch;
+	const servers = await fetchServerNames(hosts[0]!);
+	await cluster.waitForIdenticalBricks(hosts.filter(({name}) => servers.includes(name)));
+	return {histories, faults: run.faults, changes, recoveryMs, violations};
 };
 
 /**
  * Starts a cluster and runs the history checker on it.
  * @throws Error if the cluster does not become healthy again after the faults.
  */
-export const check = async (options: CheckOptions): Promise<Checked> => {
-	await using cluster = await Cluster.serving(NODES, SERVERS, {beforeStart: mountOwnDisk});
-	let isRight = false;
+export const runHistoryChecker = async (options: CheckOptions): Promise<CheckResult> => {
+	await using cluster = await Cluster.startServing(NODES, SERVERS, {beforeStart: mountExt4Disk});
+	let passed = false;
 	try {
-		const checked = await checkOn(cluster, options);
-		isRight = checked.wrong.length === 0;
-		return checked;
+		const result = await checkCluster(cluster, options);
+		passed = result.violations.length === 0;
+		return result;
 	} finally {
-		if (!isRight && options.evidence !== undefined) await keepEvidence(cluster, options.evidence);
+		if (!passed && options.evidence !== undefined) await saveEvidence(cluster, options.evidence);
 	}
 };

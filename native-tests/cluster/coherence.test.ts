@@ -1,7 +1,7 @@
 /** Cache coherence: a node sees another node's writes within the one second that a bare GlusterFS mount guarantees. */
 import {setTimeout as delay} from 'node:timers/promises';
 import {type ExecutionContext} from 'ava';
-import {config, ROOT, SENTINELS, untilSentinel} from '../support/cluster.ts';
+import {runHfsConfig, ROOT, SENTINELS, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {type CommandResult} from '../support/run-command.ts';
@@ -12,22 +12,22 @@ const NEEDS = [...LAB, 'gluster'] as const;
 const twoNodes = sharedCluster(2, 1);
 
 /** Polls a command until its result matches, and asserts a time limit that allows for slow polls on a busy machine. */
-const untilSeen = async (
+const waitUntilVisible = async (
 	t: ExecutionContext,
 	host: Host,
-	look: readonly string[],
-	isRight: (result: CommandResult) => boolean,
+	command: readonly string[],
+	matches: (result: CommandResult) => boolean,
 	what: string,
 ): Promise<void> => {
-	const lookMs = (await host.exec(look)).elapsedMs;
+	const pollMs = (await host.exec(command)).elapsedMs;
 	const startMs = performance.now();
-	await waitFor(async () => isRight(await host.exec(look)), {
+	await waitFor(async () => matches(await host.exec(command)), {
 		intervalMs: 20,
 		what: `${host.name} sees ${what}`,
 	});
-	const took = `${what}: ${Math.round(performance.now() - startMs)} ms; one poll takes ${Math.round(lookMs)} ms`;
-	t.log(took);
-	t.true(performance.now() - startMs < 5000 + 10 * lookMs, took);
+	const timing = `${what}: ${Math.round(performance.now() - startMs)} ms; one poll takes ${Math.round(pollMs)} ms`;
+	t.log(timing);
+	t.true(performance.now() - startMs < 5000 + 10 * pollMs, timing);
 };
 
 nativeTest(
@@ -36,8 +36,8 @@ nativeTest(
 	async t => {
 		const cluster = await twoNodes(t);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
-		const sees = async (path: string, text: string | undefined, what: string): Promise<void> =>
-			untilSeen(
+		const waitForContent = async (path: string, text: string | undefined, what: string): Promise<void> =>
+			waitUntilVisible(
 				t,
 				h1,
 				['cat', path],
@@ -61,28 +61,28 @@ nativeTest(
 		// Same size and same inode, so only the timestamp reveals the change.
 		for (const text of ['two\n', 'six\n']) {
 			await h2.writeFile(file, text);
-			await sees(file, text, `${text.trim()} written in place`);
+			await waitForContent(file, text, `${text.trim()} written in place`);
 		}
 		await h2.shell(`echo ten > ${file}.new && mv ${file}.new ${file}`);
-		await sees(file, 'ten\n', 'a replacement');
+		await waitForContent(file, 'ten\n', 'a replacement');
 		await h2.shell(`echo more >> ${file}`);
-		await sees(file, 'ten\nmore\n', 'an append');
+		await waitForContent(file, 'ten\nmore\n', 'an append');
 		t.not((await h1.exec(['cat', `${ROOT}/new-name`])).exitCode, 0);
 		await h2.shell(`echo here > ${ROOT}/new-name`);
-		await sees(`${ROOT}/new-name`, 'here\n', 'a new name');
+		await waitForContent(`${ROOT}/new-name`, 'here\n', 'a new name');
 		await h2.run(['rm', file]);
-		await sees(file, undefined, 'a removed name');
+		await waitForContent(file, undefined, 'a removed name');
 	},
 );
 
 /** The kernel caches pages and listings across opens only for files that have been unchanged for this long. */
-const UNTIL_KEPT_MS = 11_000;
+const CACHEABLE_AFTER_MS = 11_000;
 
 /**
  * A file opened from memory (ADR-0045) stays readable after another node removes it, even if the kernel has dropped
  * its pages.
  */
-const holdsWhatIsRemoved = async (t: ExecutionContext, h1: Host, h2: Host): Promise<void> => {
+const checkReadAfterRemoteUnlink = async (t: ExecutionContext, h1: Host, h2: Host): Promise<void> => {
 	const file = `${ROOT}/e/held`;
 	for (let i = 0; i < 3; i++) t.is(await h1.readFile(file), 'held\n');
 	const reading = h1.exec([
@@ -95,7 +95,13 @@ const holdsWhatIsRemoved = async (t: ExecutionContext, h1: Host, h2: Host): Prom
 		what: 'hekafsd of h1 has the file open on its private mount',
 	});
 	await h2.run(['rm', file]);
-	await untilSeen(t, h1, ['test', '-e', file], ({exitCode}) => exitCode !== 0, 'that the name is gone');
+	await waitUntilVisible(
+		t,
+		h1,
+		['test', '-e', file],
+		({exitCode}) => exitCode !== 0,
+		'that the name is gone',
+	);
 	await h1.writeFile('/run/removed', '');
 	t.regex((await reading).stdout, /held\n$/);
 };
@@ -106,8 +112,8 @@ nativeTest(NEEDS, 'a remote change invalidates long-cached content, attributes a
 	await h2.shell(
 		`mkdir ${ROOT}/d ${ROOT}/e && echo one > ${ROOT}/d/f && touch ${ROOT}/d/gone && echo held > ${ROOT}/e/held`,
 	);
-	await delay(UNTIL_KEPT_MS);
-	const looks: readonly [string, string, RegExp, RegExp][] = [
+	await delay(CACHEABLE_AFTER_MS);
+	const checks: readonly [string, string, RegExp, RegExp][] = [
 		['read', `cat ${ROOT}/d/f`, /one/, /two/],
 		['listing', `ls ${ROOT}/d`, /gone/, /^f\nnew\n$/],
 		['stat', `stat -c %a ${ROOT}/d/f`, /644/, /600/],
@@ -116,35 +122,35 @@ nativeTest(NEEDS, 'a remote change invalidates long-cached content, attributes a
 	];
 	// The second pass is served from the cache.
 	for (let i = 0; i < 2; i++)
-		for (const [what, command, before] of looks)
+		for (const [what, command, before] of checks)
 			t.regex((await h1.exec(['sh', '-c', command])).stdout, before, what);
-	await holdsWhatIsRemoved(t, h1, h2);
+	await checkReadAfterRemoteUnlink(t, h1, h2);
 	await h2.shell(`cd ${ROOT}/d && printf 'two\\n' 1<> f && chmod 600 f && rm gone && touch new`);
-	for (const [what, command, , after] of looks)
-		await untilSeen(t, h1, ['sh', '-c', command], ({stdout}) => after.test(stdout), `the ${what}`);
+	for (const [what, command, , after] of checks)
+		await waitUntilVisible(t, h1, ['sh', '-c', command], ({stdout}) => after.test(stdout), `the ${what}`);
 	// Once the change is visible, the old state must not reappear.
 	for (const end = performance.now() + 2000; performance.now() < end;)
-		for (const [what, command, , after] of looks)
+		for (const [what, command, , after] of checks)
 			t.regex((await h1.exec(['sh', '-c', command])).stdout, after, what);
 });
 
 nativeTest(NEEDS, 'the control plane of every node notices an in-place change of the set record', async t => {
 	const cluster = await twoNodes(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	await h2.writeFile('/run/by-hand.vol', await config(h2, 'volfile'));
+	await h2.writeFile('/run/by-hand.vol', await runHfsConfig(h2, 'volfile'));
 	await h2.shell('mkdir -p /mnt/m && glusterfs -f /run/by-hand.vol -l /run/by-hand.log /mnt/m');
 	const record = '/mnt/m/.hekafs/set';
 	await waitFor(async () => (await h2.exec(['cat', record])).exitCode === 0, {
 		what: 'the manual mount works',
 	});
-	const right = await h2.readFile(record);
+	const original = await h2.readFile(record);
 	// Same size, so only the timestamp reveals the change.
-	const wrong = right.replace('1', '9');
-	t.not(wrong, right);
-	await h2.writeFile(record, wrong);
-	for (const host of [h1, h2]) await untilSentinel(host, 'writable', false);
+	const corrupted = original.replace('1', '9');
+	t.not(corrupted, original);
+	await h2.writeFile(record, corrupted);
+	for (const host of [h1, h2]) await waitForSentinel(host, 'writable', false);
 	t.regex(await h1.readFile(`${SENTINELS}/reason`), /markers-unreadable/);
-	await h2.writeFile(record, right);
-	for (const host of [h1, h2]) await untilSentinel(host, 'writable', true);
+	await h2.writeFile(record, original);
+	for (const host of [h1, h2]) await waitForSentinel(host, 'writable', true);
 	await h2.run(['umount', '-l', '/mnt/m']);
 });

@@ -1,5 +1,5 @@
 /** Changes the server set under write load and checks that no operation fails and no write is lost. */
-import {Cluster, config, hurrying, ROOT, untilSentinel} from '../support/cluster.ts';
+import {Cluster, runHfsConfig, withWritersUnthrottled, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {WRITER_LIMIT_MS, writerPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -9,11 +9,11 @@ import {type WriterReport} from '../support/writer.ts';
 const NEEDS = [...LAB, 'gluster'] as const;
 const STOP_FILE = '/run/stop-writing';
 /** On a busy machine a change may take longer than the default `--write-wait`. */
-const PATIENT = {HEKAFS_WRITE_WAIT: '60', HEKAFS_WRITE_DEADLINE: '90'};
+const LONG_WAIT_ENV = {HEKAFS_WRITE_WAIT: '60', HEKAFS_WRITE_DEADLINE: '90'};
 /** The default `--write-wait`. */
 const WRITE_WAIT_MS = 8000;
 
-const write = async (host: Host): Promise<WriterReport> => {
+const runWriter = async (host: Host): Promise<WriterReport> => {
 	const result = await host.exec(['node', writerPath, ROOT, host.name, STOP_FILE], {
 		timeoutMs: WRITER_LIMIT_MS,
 	});
@@ -22,7 +22,7 @@ const write = async (host: Host): Promise<WriterReport> => {
 };
 
 /** Returns the log lines that explain why an operation was refused. */
-const decisionsOf = (cluster: Cluster, host: Host): string =>
+const readDecisionLog = (cluster: Cluster, host: Host): string =>
 	cluster
 		.daemon(host)
 		.output()
@@ -34,12 +34,12 @@ nativeTest(
 	NEEDS,
 	'growing from 1 to 4 servers and back to 3 under load fails no write, loses none and leaves identical bricks',
 	async t => {
-		await using cluster = await Cluster.up(4, {env: PATIENT});
+		await using cluster = await Cluster.up(4, {env: LONG_WAIT_ENV});
 		const [h1, h2, h3, h4] = [1, 2, 3, 4].map(n => cluster.host(n)) as [Host, Host, Host, Host];
 		await cluster.bootstrap();
-		await config(h1, 'init');
-		for (const host of [h1, h2, h3, h4]) await untilSentinel(host, 'writable', true);
-		const writers = Promise.all([h1, h2, h3].map(write));
+		await runHfsConfig(h1, 'init');
+		for (const host of [h1, h2, h3, h4]) await waitForSentinel(host, 'writable', true);
+		const writers = Promise.all([h1, h2, h3].map(runWriter));
 		let longestChangeMs = WRITE_WAIT_MS;
 		const timed = async (what: string, action: () => Promise<unknown>): Promise<void> => {
 			const startMs = performance.now();
@@ -49,12 +49,12 @@ nativeTest(
 			t.log(`${what}: ${tookMs} ms`);
 		};
 		let epoch = 1;
-		const change = async (host: Host, word: string): Promise<void> => {
+		const change = async (host: Host, command: string): Promise<void> => {
 			const line = `in use, epoch ${++epoch}`;
-			const follows = (each: Host): boolean => cluster.outputOf(each).includes(line);
-			const done = config(host, word);
-			await hurrying([h1, h2, h3], async () =>
-				Promise.race([done, waitFor(() => [h1, h2, h3].every(follows), {what: line})]),
+			const hasSwitched = (each: Host): boolean => cluster.readDaemonOutput(each).includes(line);
+			const done = runHfsConfig(host, command);
+			await withWritersUnthrottled([h1, h2, h3], async () =>
+				Promise.race([done, waitFor(() => [h1, h2, h3].every(hasSwitched), {what: line})]),
 			);
 			await done;
 		};
@@ -66,7 +66,7 @@ nativeTest(
 			t.log(
 				`h${i + 1}: longest operation ${longestOperationMs} ms; ${rounds} rounds, longest ${longestMs} ms, until ${longestAt}`,
 			);
-			if (report.failures.length > 0) t.log(decisionsOf(cluster, cluster.host(i + 1)));
+			if (report.failures.length > 0) t.log(readDecisionLog(cluster, cluster.host(i + 1)));
 			t.deepEqual(report.failures, [], `h${i + 1}`);
 			t.deepEqual(report.lost, [], `h${i + 1}`);
 			t.is(report.duplicates, 0, `h${i + 1}`);
@@ -76,8 +76,8 @@ nativeTest(
 			);
 		}
 		await timed('healthy', async () => {
-			for (const host of [h1, h2, h3, h4]) await untilSentinel(host, 'healthy', true);
+			for (const host of [h1, h2, h3, h4]) await waitForSentinel(host, 'healthy', true);
 		});
-		await timed('bricks identical', async () => cluster.untilIdentical([h1, h2, h3]));
+		await timed('bricks identical', async () => cluster.waitForIdenticalBricks([h1, h2, h3]));
 	},
 );

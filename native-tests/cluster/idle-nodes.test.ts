@@ -3,7 +3,7 @@
  * (docs/adr/0082).
  */
 import {setTimeout as delay} from 'node:timers/promises';
-import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
+import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -20,7 +20,7 @@ nativeTest(
 	[...LAB, 'gluster', 'inotify'],
 	'idle nodes defer a server set change, invisibly to their next client',
 	async t => {
-		await using cluster = await Cluster.serving(NODES, 1, {glusterd: 'stand-in', env: {DEBUG: ''}});
+		await using cluster = await Cluster.startServing(NODES, 1, {glusterd: 'stand-in', env: {DEBUG: ''}});
 		const {hosts} = cluster.lab;
 		const [server, joining, locking, waiting, watching, hooked, logging, reading, writing] = hosts;
 		await server!.shell(`echo old >${ROOT}/file`);
@@ -43,19 +43,19 @@ nativeTest(
 		};
 		await waitFor(areListening, {intervalMs: 500, what: 'the watcher and the hook receive a change'});
 		await delay(IDLE_MS);
-		const joined = config(joining!, 'serve');
+		const joined = runHfsConfig(joining!, 'serve');
 		await cluster.daemon(server!).waitForOutput(FOLLOWED);
 		await server!.shell(`echo new >${ROOT}/file`);
 		t.is((await reading!.shell(`cat ${ROOT}/file`)).trim(), 'new');
 		await writing!.shell(`echo late >${ROOT}/written`);
 		t.is((await server!.shell(`cat ${ROOT}/written`)).trim(), 'late');
-		t.regex(await config(logging!, 'log'), /\bfile\b/);
+		t.regex(await runHfsConfig(logging!, 'log'), /\bfile\b/);
 		await joined;
 		for (const host of hosts) await cluster.daemon(host).waitForOutput(FOLLOWED);
-		const hasDeferred = (host: Host): boolean => cluster.outputOf(host).includes('this node is idle');
+		const hasDeferred = (host: Host): boolean => cluster.readDaemonOutput(host).includes('this node is idle');
 		t.false(hosts.slice(0, 6).some(hasDeferred));
 		t.true(hosts.slice(6).some(hasDeferred));
-		for (const host of hosts) await untilSentinel(host, 'healthy', true);
+		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
 		t.is(waiter.output(), '', 'the lock is still held');
 		holder.signal('SIGKILL');
 		await waiter.waitForOutput(/got it/);

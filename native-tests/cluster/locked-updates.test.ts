@@ -2,7 +2,7 @@
 import {type ExecutionContext} from 'ava';
 import {LOCKED_UPDATE} from '../../src/cli/manual/pages.ts';
 import {Cluster, ROOT} from '../support/cluster.ts';
-import {commandsOf} from '../support/documented.ts';
+import {readDocumentedCommands} from '../support/documented.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -10,7 +10,7 @@ import {waitFor} from '../support/wait-for.ts';
 const IN_PLACE = 'n=$(cat counter); echo $((n + 1)) >counter';
 const REPLACED = 'n=$(cat counter); echo $((n + 1)) >.counter.$$ && mv .counter.$$ counter';
 /** Locking methods with their update command and number of rounds. Polling for a lock slows down its holder. */
-const WAYS = {
+const METHODS = {
 	'flock, in place': {rounds: 8, change: `flock lock sh -c '${IN_PLACE}'`},
 	'flock, replaced': {rounds: 8, change: `flock lock sh -c '${REPLACED}'`},
 	'mkdir, in place': {
@@ -21,17 +21,17 @@ const WAYS = {
 } as const;
 
 /** The locked update exactly as the documents show it. It increments the tenant's `uid`. */
-const SHOWN = {
+const DOCUMENTED = {
 	'docs/TOUR.md': () =>
-		commandsOf('docs/TOUR.md')
+		readDocumentedCommands('docs/TOUR.md')
 			.map(({command}) => command)
 			.filter(command => /^flock .* \+ 1 >/.test(command)),
 	'hekafs(7)': () => [`sh -c '${LOCKED_UPDATE.join('\n')}'`],
 };
-const SHOWN_ROUNDS = 5;
+const DOCUMENTED_ROUNDS = 5;
 
 /** Reads a file, waits for /run/go, then reads it again under a lock through the same descriptor. */
-const READING = `
+const READER_SCRIPT = `
 use Fcntl ':flock';
 open(my $file, '<', $ARGV[0]) or die $!;
 sysread($file, my $first, 99);
@@ -47,10 +47,10 @@ print $first, $second;
  * The reader's clock is ahead of the writer's. GlusterFS keeps the later mtime, so the mtime does not reveal the
  * change to the reader.
  */
-const readsThroughOpenFile = async (t: ExecutionContext, h1: Host, h2: Host): Promise<void> => {
+const checkReadThroughOpenFile = async (t: ExecutionContext, h1: Host, h2: Host): Promise<void> => {
 	const file = `${ROOT}/locked/open`;
 	await h1.shell(`echo one >${file} && touch -d '+30 seconds' ${file}`);
-	const reading = h1.exec(['perl', '-e', READING, file]);
+	const reading = h1.exec(['perl', '-e', READER_SCRIPT, file]);
 	await waitFor(async () => h1.exists('/run/begun'), {what: 'the reader has read the file'});
 	await h2.shell(`flock ${file} sh -c 'printf "two\\n" 1<>${file}'`);
 	await h1.writeFile('/run/go', '');
@@ -58,30 +58,30 @@ const readsThroughOpenFile = async (t: ExecutionContext, h1: Host, h2: Host): Pr
 };
 
 nativeTest([...LAB, 'gluster'], 'a lock holder reads what the previous holder wrote', async t => {
-	await using cluster = await Cluster.serving(3, 2);
+	await using cluster = await Cluster.startServing(3, 2);
 	const hosts = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	const shell = async (line: string): Promise<string[]> =>
 		Promise.all(hosts.map(async host => host.shell(`cd ${ROOT}/locked && ${line}`)));
 	await hosts[0]!.run(['mkdir', `${ROOT}/locked`, `${ROOT}/tenants/acme`]);
-	for (const [way, {rounds, change}] of Object.entries(WAYS)) {
+	for (const [method, {rounds, change}] of Object.entries(METHODS)) {
 		await hosts[0]!.shell(`cd ${ROOT}/locked && echo 0 >counter && touch lock`);
 		await shell(`for i in $(seq ${rounds}); do ${change} || exit 1; done`);
 		t.deepEqual(
 			await shell('flock lock cat counter'),
 			hosts.map(() => `${rounds * hosts.length}\n`),
-			way,
+			method,
 		);
 	}
-	await readsThroughOpenFile(t, hosts[0]!, hosts[1]!);
-	for (const [where, commands] of Object.entries(SHOWN)) {
+	await checkReadThroughOpenFile(t, hosts[0]!, hosts[1]!);
+	for (const [document, commands] of Object.entries(DOCUMENTED)) {
 		const [command, ...others] = commands();
-		t.deepEqual(others, [], `${where} has exactly one locked increment`);
+		t.deepEqual(others, [], `${document} has exactly one locked increment`);
 		await hosts[0]!.shell(`echo 0 >${ROOT}/tenants/acme/uid`);
-		await shell(`for i in $(seq ${SHOWN_ROUNDS}); do ${command!} || exit 1; done`);
+		await shell(`for i in $(seq ${DOCUMENTED_ROUNDS}); do ${command!} || exit 1; done`);
 		t.deepEqual(
 			await shell(`flock ${ROOT}/tenants/.lock cat ${ROOT}/tenants/acme/uid`),
-			hosts.map(() => `${SHOWN_ROUNDS * hosts.length}\n`),
-			where,
+			hosts.map(() => `${DOCUMENTED_ROUNDS * hosts.length}\n`),
+			document,
 		);
 	}
 });

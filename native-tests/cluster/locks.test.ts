@@ -3,7 +3,7 @@
  */
 import {type ExecutionContext} from 'ava';
 import {type ClusterLocks} from '../../src/http/lock-holders.ts';
-import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
+import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {type HostProcess} from '../support/host-process.ts';
 import {type Host} from '../support/lab-host.ts';
 import {locksPath} from '../support/programs.ts';
@@ -19,37 +19,37 @@ const threeServers = sharedCluster(3);
 let directories = 0;
 
 /** Returns the lock kinds for which a locks.py process has printed a line. */
-const saidBy = (program: HostProcess): readonly string[] =>
+const listReportedKinds = (locker: HostProcess): readonly string[] =>
 	[
 		...new Set(
-			program
+			locker
 				.output()
 				.split('\n')
 				.flatMap(line => KINDS.filter(kind => line.startsWith(`${kind} `))),
 		),
 	].sort();
 
-const untilAll = async (program: HostProcess, what: string): Promise<void> => {
-	await waitFor(() => saidBy(program).length === KINDS.length, {what}).catch((error: unknown) => {
-		throw new Error(`${String(error)}: ${program.output()}`, {cause: error});
+const waitForAllKinds = async (locker: HostProcess, what: string): Promise<void> => {
+	await waitFor(() => listReportedKinds(locker).length === KINDS.length, {what}).catch((error: unknown) => {
+		throw new Error(`${String(error)}: ${locker.output()}`, {cause: error});
 	});
 };
 
 /** Waits for the log line about the lost lock. The holder may get its error slightly earlier. */
-const untilLogged = async (cluster: Cluster, host: Host): Promise<void> => {
+const waitForLostLockLog = async (cluster: Cluster, host: Host): Promise<void> => {
 	const isLogged = (): boolean =>
-		cluster.outputOf(host).includes(`lost a lock on locks-${directories}/flock:`);
+		cluster.readDaemonOutput(host).includes(`lost a lock on locks-${directories}/flock:`);
 	await waitFor(isLogged, {what: 'the log says that the lock is lost'});
 };
 
 /** Asserts that the holder made no successful write after the contender got the lock. */
-const checkNotBoth = (t: ExecutionContext, holder: HostProcess, rival: HostProcess): void => {
-	const firstTime = (program: HostProcess, kind: string): number =>
-		Number(new RegExp(`^${kind} \\w+ (\\S+)$`, 'm').exec(program.output())?.[1] ?? Infinity);
+const checkNoOverlap = (t: ExecutionContext, holder: HostProcess, contender: HostProcess): void => {
+	const firstTime = (locker: HostProcess, kind: string): number =>
+		Number(new RegExp(`^${kind} \\w+ (\\S+)$`, 'm').exec(locker.output())?.[1] ?? Infinity);
 	for (const kind of KINDS)
 		t.true(
-			firstTime(holder, kind) < firstTime(rival, kind),
-			`${kind}: ${holder.output()}${rival.output().slice(0, 2000)}`,
+			firstTime(holder, kind) < firstTime(contender, kind),
+			`${kind}: ${holder.output()}${contender.output().slice(0, 2000)}`,
 		);
 };
 
@@ -57,14 +57,14 @@ const checkNotBoth = (t: ExecutionContext, holder: HostProcess, rival: HostProce
  * Creates a directory for one test. Returns a function that starts locks.py in it; the process is killed when the test
  * ends.
  */
-const starterFor = async (t: ExecutionContext, maker: Host) => {
+const createLockerFactory = async (t: ExecutionContext, creator: Host) => {
 	const directory = `${ROOT}/locks-${++directories}`;
-	await maker.run(['mkdir', directory]);
-	return async (host: Host, what: string, ...more: readonly string[]): Promise<HostProcess> => {
-		const program = await host.spawn(['python3', locksPath, what, directory, ...more]);
-		t.teardown(async () => program[Symbol.asyncDispose]());
-		await program.waitForOutput(/^(held|tries|waiting)$/m);
-		return program;
+	await creator.run(['mkdir', directory]);
+	return async (host: Host, mode: string, ...more: readonly string[]): Promise<HostProcess> => {
+		const locker = await host.spawn(['python3', locksPath, mode, directory, ...more]);
+		t.teardown(async () => locker[Symbol.asyncDispose]());
+		await locker.waitForOutput(/^(held|tries|waiting)$/m);
+		return locker;
 	};
 };
 
@@ -73,10 +73,10 @@ const starterFor = async (t: ExecutionContext, maker: Host) => {
  */
 const restartBrick = async (host: Host): Promise<void> => {
 	// If the node were still degraded by the previous restart, that could be mistaken for this one.
-	await untilSentinel(host, 'healthy', true);
+	await waitForSentinel(host, 'healthy', true);
 	host.kill(host.processes('--process-name brick')[0]!.pid);
-	await untilSentinel(host, 'healthy', false);
-	await untilSentinel(host, 'healthy', true);
+	await waitForSentinel(host, 'healthy', false);
+	await waitForSentinel(host, 'healthy', true);
 };
 
 /**
@@ -84,83 +84,93 @@ const restartBrick = async (host: Host): Promise<void> => {
  * @param when Describes the preceding event, for the assertion message.
  * @param log Output of the holder's hekafsd, which may explain a lost lock.
  */
-const checkSilent = (
+const checkLocksUnchanged = (
 	t: ExecutionContext,
 	when: string,
 	{holder, others, log}: {holder: HostProcess; others: readonly HostProcess[]; log: string},
 ): void => {
-	t.deepEqual(saidBy(holder), [], `the holder was told nothing ${when}: ${log.slice(-4000)}`);
-	for (const other of others) t.deepEqual(saidBy(other), [], `nobody had a lock ${when}`);
+	t.deepEqual(listReportedKinds(holder), [], `the holder was told nothing ${when}: ${log.slice(-4000)}`);
+	for (const other of others) t.deepEqual(listReportedKinds(other), [], `nobody had a lock ${when}`);
 };
 
-const keepsLocks = async (
+const checkRollingRestart = async (
 	t: ExecutionContext,
 	cluster: Cluster,
 	restarted: readonly Host[],
 ): Promise<void> => {
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-	const start = await starterFor(t, h1);
+	const start = await createLockerFactory(t, h1);
 	const holder = await start(h1, 'hold');
-	const rivals = [await start(h2, 'rival'), await start(h3, 'rival')];
+	const contenders = [await start(h2, 'rival'), await start(h3, 'rival')];
 	const waiting = [await start(h2, 'wait', 'flock'), await start(h3, 'wait', 'fcntl')];
 	for (const host of restarted) {
 		await restartBrick(host);
-		const others = [...rivals, ...waiting];
-		checkSilent(t, `when ${host.name} was restarted`, {holder, others, log: cluster.outputOf(h1)});
+		const others = [...contenders, ...waiting];
+		checkLocksUnchanged(t, `when ${host.name} was restarted`, {
+			holder,
+			others,
+			log: cluster.readDaemonOutput(h1),
+		});
 	}
 	holder.signal('SIGKILL');
-	for (const rival of rivals) await untilAll(rival, 'a rival gets the locks of a dead holder');
+	for (const contender of contenders)
+		await waitForAllKinds(contender, 'a rival gets the locks of a dead holder');
 	for (const other of waiting) t.is(await other.exited, 0, other.output());
 };
 
 nativeTest(NEEDS, 'restarting the only server reports lost locks to the holder', async t => {
-	await using cluster = await Cluster.serving(2, 1);
+	await using cluster = await Cluster.startServing(2, 1);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	const start = await starterFor(t, h1);
+	const start = await createLockerFactory(t, h1);
 	const holder = await start(h2, 'hold');
-	const rival = await start(h1, 'rival');
-	t.deepEqual(saidBy(rival), []);
+	const contender = await start(h1, 'rival');
+	t.deepEqual(listReportedKinds(contender), []);
 	await restartBrick(h1);
-	await untilAll(holder, 'the holder is told');
-	checkNotBoth(t, holder, rival);
+	await waitForAllKinds(holder, 'the holder is told');
+	checkNoOverlap(t, holder, contender);
 });
 
 nativeTest(NEEDS, 'locks survive changes of the server set', async t => {
-	await using cluster = await Cluster.serving(4, 1);
+	await using cluster = await Cluster.startServing(4, 1);
 	const [h1, h2, h3, h4] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)];
-	const start = await starterFor(t, h1);
+	const start = await createLockerFactory(t, h1);
 	const holder = await start(h4, 'hold');
-	const rivals = [await start(h1, 'rival'), await start(h3, 'rival')];
-	for (const [host, word] of [
+	const contenders = [await start(h1, 'rival'), await start(h3, 'rival')];
+	for (const [host, command] of [
 		[h2, 'serve'],
 		[h3, 'serve'],
 		[h2, 'retire'],
 	] as const) {
-		await config(host, word);
-		checkSilent(t, `after ${word} on ${host.name}`, {holder, others: rivals, log: cluster.outputOf(h4)});
+		await runHfsConfig(host, command);
+		checkLocksUnchanged(t, `after ${command} on ${host.name}`, {
+			holder,
+			others: contenders,
+			log: cluster.readDaemonOutput(h4),
+		});
 	}
 	holder.signal('SIGKILL');
-	for (const rival of rivals) await untilAll(rival, 'a rival gets the locks of a dead holder');
+	for (const contender of contenders)
+		await waitForAllKinds(contender, 'a rival gets the locks of a dead holder');
 });
 
 nativeTest(
 	NEEDS,
 	'a node that follows a server set change too late reports lost locks to the holder',
 	async t => {
-		await using cluster = await Cluster.serving(3, 1);
+		await using cluster = await Cluster.startServing(3, 1);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		const start = await starterFor(t, h1);
+		const start = await createLockerFactory(t, h1);
 		const holder = await start(h3, 'hold');
-		const rival = await start(h1, 'rival');
+		const contender = await start(h1, 'rival');
 		cluster.daemon(h3).signal('SIGSTOP');
-		await config(h2, 'serve');
-		await untilAll(rival, 'others get the locks');
-		rival.signal('SIGKILL');
-		t.is(await rival.exited, null);
+		await runHfsConfig(h2, 'serve');
+		await waitForAllKinds(contender, 'others get the locks');
+		contender.signal('SIGKILL');
+		t.is(await contender.exited, null);
 		cluster.daemon(h3).signal('SIGCONT');
-		await untilAll(holder, 'the holder is told');
-		checkNotBoth(t, holder, rival);
-		await untilLogged(cluster, h3);
+		await waitForAllKinds(holder, 'the holder is told');
+		checkNoOverlap(t, holder, contender);
+		await waitForLostLockLog(cluster, h3);
 	},
 );
 
@@ -168,22 +178,22 @@ nativeTest(
 	NEEDS,
 	'a node that was partitioned before a server set change reports lost locks, even if it follows in time',
 	async t => {
-		await using cluster = await Cluster.serving(3, 1);
+		await using cluster = await Cluster.startServing(3, 1);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		const start = await starterFor(t, h1);
+		const start = await createLockerFactory(t, h1);
 		const holder = await start(h3, 'hold');
-		const rival = await start(h1, 'rival');
+		const contender = await start(h1, 'rival');
 		await h3.partition();
-		await untilAll(rival, 'others get the locks');
-		rival.signal('SIGKILL');
-		t.is(await rival.exited, null);
-		const serving = config(h2, 'serve');
+		await waitForAllKinds(contender, 'others get the locks');
+		contender.signal('SIGKILL');
+		t.is(await contender.exited, null);
+		const serving = runHfsConfig(h2, 'serve');
 		// Any later, and the file that marks the lock grace period would be gone.
-		const follows = (): boolean => cluster.outputOf(h1).includes('in use, epoch 2');
-		await Promise.race([serving, waitFor(follows, {what: 'the first node follows'})]);
+		const hasSwitched = (): boolean => cluster.readDaemonOutput(h1).includes('in use, epoch 2');
+		await Promise.race([serving, waitFor(hasSwitched, {what: 'the first node follows'})]);
 		await h3.healNet();
-		await Promise.all([serving, untilAll(holder, 'the holder is told')]);
-		checkNotBoth(t, holder, rival);
+		await Promise.all([serving, waitForAllKinds(holder, 'the holder is told')]);
+		checkNoOverlap(t, holder, contender);
 	},
 );
 
@@ -193,10 +203,10 @@ nativeTest(
 	async t => {
 		const cluster = await twoServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		const start = await starterFor(t, h1);
+		const start = await createLockerFactory(t, h1);
 		const directory = `locks-${directories}`;
 		const list = async (path: string): Promise<string[]> =>
-			(JSON.parse(await config(h1, 'locks', '--json', path)) as ClusterLocks).locks.map(
+			(JSON.parse(await runHfsConfig(h1, 'locks', '--json', path)) as ClusterLocks).locks.map(
 				lock =>
 					`${lock.path} ${lock.node} ${lock.kind} ${lock.mode} ${lock.state} ${lock.command} ${lock.user}`,
 			);
@@ -250,7 +260,7 @@ nativeTest(NEEDS, 'locks survive a rolling restart of two servers', async t => {
 	// The third node had not joined yet when the second began to serve.
 	const held = await cluster.host(1).shell('cd /var/lib/hekafs/bricks/*/.hekafs && ls -d keep-loc* || true');
 	t.is(held, '', 'new locks are granted at once');
-	await keepsLocks(
+	await checkRollingRestart(
 		t,
 		cluster,
 		[1, 2, 1].map(number => cluster.host(number)),
@@ -263,36 +273,40 @@ nativeTest(
 	async t => {
 		const cluster = await twoServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		const start = await starterFor(t, h1);
+		const start = await createLockerFactory(t, h1);
 		const holder = await start(h3, 'hold');
-		const rival = await start(h1, 'rival');
+		const contender = await start(h1, 'rival');
 		await h2.powerOff();
-		await untilSentinel(h3, 'degraded', true);
-		t.deepEqual([...saidBy(holder), ...saidBy(rival)], [], 'the first server knows the locks');
+		await waitForSentinel(h3, 'degraded', true);
+		t.deepEqual(
+			[...listReportedKinds(holder), ...listReportedKinds(contender)],
+			[],
+			'the first server knows the locks',
+		);
 		h1.kill(h1.processes('--process-name brick')[0]!.pid);
-		await untilAll(holder, 'the holder is told');
-		checkNotBoth(t, holder, rival);
+		await waitForAllKinds(holder, 'the holder is told');
+		checkNoOverlap(t, holder, contender);
 	},
 );
 
 nativeTest(NEEDS, 'a partitioned node reports lost locks to the holder', async t => {
 	const cluster = await threeServers(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	const start = await starterFor(t, h1);
+	const start = await createLockerFactory(t, h1);
 	const holder = await start(h1, 'hold');
-	const rival = await start(h2, 'rival');
+	const contender = await start(h2, 'rival');
 	await h1.partition();
-	await untilAll(rival, 'others get the locks');
+	await waitForAllKinds(contender, 'others get the locks');
 	await h1.healNet();
-	await untilAll(holder, 'the holder is told');
-	checkNotBoth(t, holder, rival);
+	await waitForAllKinds(holder, 'the holder is told');
+	checkNoOverlap(t, holder, contender);
 	t.regex(holder.output(), /^flock EBADFD /m);
-	await untilLogged(cluster, h1);
+	await waitForLostLockLog(cluster, h1);
 });
 
 nativeTest(NEEDS, 'locks survive a rolling restart of three servers', async t => {
 	const cluster = await threeServers(t);
-	await keepsLocks(
+	await checkRollingRestart(
 		t,
 		cluster,
 		[1, 2, 3, 1].map(number => cluster.host(number)),
@@ -302,14 +316,14 @@ nativeTest(NEEDS, 'locks survive a rolling restart of three servers', async t =>
 nativeTest(NEEDS, 'a remount keeps the locks of the node', async t => {
 	const cluster = await threeServers(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	const start = await starterFor(t, h1);
+	const start = await createLockerFactory(t, h1);
 	const holder = await start(h1, 'hold');
 	for (const when of ['after the first remount', 'after the second remount']) {
-		await config(h1, 'remount');
-		await untilSentinel(h1, 'healthy', true);
+		await runHfsConfig(h1, 'remount');
+		await waitForSentinel(h1, 'healthy', true);
 		const contender = await h2.exec(['flock', '-ns', `${ROOT}/locks-${directories}/flock`, 'true']);
 		t.is(contender.exitCode, 1, when);
-		checkSilent(t, when, {holder, others: [], log: cluster.outputOf(h1)});
-		t.false(cluster.outputOf(h1).includes(`locks-${directories}/flock`), `no loss is logged ${when}`);
+		checkLocksUnchanged(t, when, {holder, others: [], log: cluster.readDaemonOutput(h1)});
+		t.false(cluster.readDaemonOutput(h1).includes(`locks-${directories}/flock`), `no loss is logged ${when}`);
 	}
 });

@@ -1,6 +1,6 @@
 /** When a server dies or is partitioned, writers on the other nodes at most pause, and no write is lost. */
 import {type ExecutionContext} from 'ava';
-import {type Cluster, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
+import {type Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {WRITER_LIMIT_MS, writerPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -15,21 +15,21 @@ const threeServers = sharedCluster(3);
  * if it had no effect, but cannot tell which client created an existing exclusive name, and returns EIO. All later
  * operations must succeed.
  */
-const inFlight = /^(append|mkdir) EIO /;
+const IN_FLIGHT_FAILURE = /^(append|mkdir) EIO /;
 const IN_FLIGHT_MAX = 1;
 /** The kernel drops the connection after three seconds (ADR-0015). GlusterFS alone needs four to eight, or more. */
-const CUT_PAUSE_MAX_MS = 6000;
+const PARTITION_PAUSE_MAX_MS = 6000;
 const MOUNT_KILLS = 3;
 const STOP_FILE = '/run/stop-writing';
 
-const untilWriting = async (host: Host): Promise<void> => {
+const waitForWriter = async (host: Host): Promise<void> => {
 	await waitFor(async () => (await host.exec(['test', '-s', `${ROOT}/now-${host.name}`])).exitCode === 0, {
 		what: `${host.name} writes`,
 	});
 };
 
 /** Runs writers on `hosts` while `fault` is injected and undone, then waits for healthy nodes and identical bricks. */
-const underFault = async (
+const runWritersDuring = async (
 	t: ExecutionContext,
 	cluster: Cluster,
 	hosts: readonly Host[],
@@ -40,7 +40,7 @@ const underFault = async (
 	const writers = hosts.map(async host =>
 		host.exec(['node', writerPath, ROOT, host.name, STOP_FILE], {timeoutMs: WRITER_LIMIT_MS}),
 	);
-	for (const host of hosts) await untilWriting(host);
+	for (const host of hosts) await waitForWriter(host);
 	await fault();
 	for (const host of hosts) await host.writeFile(STOP_FILE, '');
 	for (const [i, result] of (await Promise.all(writers)).entries()) {
@@ -48,7 +48,7 @@ const underFault = async (
 		const report = JSON.parse(result.stdout) as WriterReport;
 		t.log(`${hosts[i]!.name}: ${report.rounds} rounds, longest ${report.longestMs} ms`);
 		t.log(report.failures.join(', '));
-		const others = report.failures.filter(failure => !inFlight.test(failure));
+		const others = report.failures.filter(failure => !IN_FLIGHT_FAILURE.test(failure));
 		t.deepEqual(others, [], hosts[i]!.name);
 		t.true(report.failures.length <= IN_FLIGHT_MAX, `${hosts[i]!.name}: ${report.failures.join(', ')}`);
 		const {longestMs, medianMs} = report;
@@ -59,8 +59,8 @@ const underFault = async (
 		t.deepEqual(report.lost, []);
 		t.is(report.duplicates, 0);
 	}
-	for (const host of cluster.lab.hosts) await untilSentinel(host, 'healthy', true);
-	await cluster.untilIdentical(cluster.lab.hosts);
+	for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
+	await cluster.waitForIdenticalBricks(cluster.lab.hosts);
 };
 
 nativeTest(
@@ -70,10 +70,10 @@ nativeTest(
 		const cluster = await threeServers(t);
 		const {hosts} = cluster.lab;
 		const victim = cluster.host(2);
-		await underFault(t, cluster, hosts, async () => {
+		await runWritersDuring(t, cluster, hosts, async () => {
 			victim.kill(victim.processes('--process-name brick')[0]!.pid);
-			await untilSentinel(cluster.host(1), 'degraded', true);
-			await untilSentinel(cluster.host(1), 'healthy', true);
+			await waitForSentinel(cluster.host(1), 'degraded', true);
+			await waitForSentinel(cluster.host(1), 'healthy', true);
 		});
 		const selfHeal = (): number | undefined => victim.processes('--process-name glustershd')[0]?.pid;
 		const killed = selfHeal()!;
@@ -82,11 +82,11 @@ nativeTest(
 			what: 'a new self-heal daemon runs',
 		});
 		// Kills the private mount that a writer uses, so the kernel aborts its requests in flight.
-		await underFault(t, cluster, hosts, async () => {
+		await runWritersDuring(t, cluster, hosts, async () => {
 			for (let i = 0; i < MOUNT_KILLS; i++) {
-				const {generation} = (await statusOf(victim)).gate;
+				const {generation} = (await fetchStatus(victim)).gate;
 				victim.kill(victim.processes('--process-name fuse')[0]!.pid);
-				await waitFor(async () => (await statusOf(victim)).gate.generation > generation, {
+				await waitFor(async () => (await fetchStatus(victim)).gate.generation > generation, {
 					what: 'a new private mount is in use',
 				});
 			}
@@ -100,16 +100,16 @@ nativeTest(
 	async t => {
 		const cluster = await threeServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		const cut = async (): Promise<void> => {
+		const partition = async (): Promise<void> => {
 			await h3.partition();
-			await untilSentinel(h1, 'degraded', true);
-			await untilSentinel(h2, 'degraded', true);
+			await waitForSentinel(h1, 'degraded', true);
+			await waitForSentinel(h2, 'degraded', true);
 			// The isolated node has no quorum and refuses writes.
-			await untilSentinel(h3, 'writable', false);
+			await waitForSentinel(h3, 'writable', false);
 			t.not((await h3.exec(['touch', `${ROOT}/alone`])).exitCode, 0);
 			await h3.healNet();
 		};
-		await underFault(t, cluster, [h1, h2], cut, CUT_PAUSE_MAX_MS);
+		await runWritersDuring(t, cluster, [h1, h2], partition, PARTITION_PAUSE_MAX_MS);
 		t.false(await h1.exists(`${ROOT}/alone`));
 	},
 );

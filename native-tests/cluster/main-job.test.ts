@@ -4,7 +4,7 @@
  */
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {Cluster, config, ROOT, SENTINELS, statusOf, untilSentinel} from '../support/cluster.ts';
+import {Cluster, runHfsConfig, ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {hfsConfigPath} from '../support/programs.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -26,12 +26,12 @@ nativeTest(
 		t.is((await h1.hfs(['status'])).exitCode, 4);
 
 		await cluster.bootstrap();
-		await untilSentinel(h1, 'healthy', true);
-		await config(h2, 'serve');
-		await config(h3, 'serve');
-		await config(h1, 'init');
-		for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
-		t.is((await statusOf(h2)).set?.epoch, 3);
+		await waitForSentinel(h1, 'healthy', true);
+		await runHfsConfig(h2, 'serve');
+		await runHfsConfig(h3, 'serve');
+		await runHfsConfig(h1, 'init');
+		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
+		t.is((await fetchStatus(h2)).set?.epoch, 3);
 
 		// A second init is refused with an explanation.
 		const again = await h2.hfs(['init']);
@@ -46,11 +46,11 @@ nativeTest(
 		// With one brick killed, writes continue and the cluster is degraded until hekafsd has restarted the brick and it is
 		// healed.
 		h3.kill(h3.processes('--process-name brick')[0]!.pid);
-		await untilSentinel(h1, 'degraded', true);
+		await waitForSentinel(h1, 'degraded', true);
 		t.true(await h1.exists(`${SENTINELS}/writable`));
 		for (let i = 0; i < 20; i++) await h1.writeFile(`${ROOT}/tenants/while-down-${i}`, `written ${i}\n`);
-		for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
-		await cluster.untilIdentical([h1, h2, h3]);
+		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
+		await cluster.waitForIdenticalBricks([h1, h2, h3]);
 		t.is(await h3.readFile(`${ROOT}/tenants/while-down-7`), 'written 7\n');
 
 		// Internal metadata is not reachable through the overlay.
@@ -64,20 +64,25 @@ nativeTest(
 		await waitFor(async () => (await h2.exec(['stat', '/mnt/m/.hekafs/set'])).exitCode === 0, {
 			what: 'the printed volfile mounts the filesystem',
 		});
-		const victim = (await statusOf(h3)).node.uuid;
+		const victim = (await fetchStatus(h3)).node.uuid;
 		/** Runs a script on h2 and returns the milliseconds until `writable` has the expected state on all nodes. */
-		const everywhere = async (line: string, writable: boolean): Promise<number> => {
+		const measurePropagation = async (line: string, writable: boolean): Promise<number> => {
 			const startMs = performance.now();
 			await h2.shell(line);
-			for (const host of [h1, h2, h3]) await untilSentinel(host, 'writable', writable);
+			for (const host of [h1, h2, h3]) await waitForSentinel(host, 'writable', writable);
 			return performance.now() - startMs;
 		};
-		const calmMs = await everywhere('true', true);
-		const tamper = async (change: string, restore: string, code: string, named: string): Promise<void> => {
-			const elapsedMs = await everywhere(change, false);
-			const took = `${elapsedMs.toFixed(0)} ms; polling alone takes ${calmMs.toFixed(0)} ms`;
-			t.log(`${code}: the gate is closed on all nodes after ${took}`);
-			t.true(elapsedMs < 4000 + 3 * calmMs, took);
+		const baselineMs = await measurePropagation('true', true);
+		const tamper = async (
+			change: string,
+			restore: string,
+			code: string,
+			expectedUuid: string,
+		): Promise<void> => {
+			const elapsedMs = await measurePropagation(change, false);
+			const timing = `${elapsedMs.toFixed(0)} ms; polling alone takes ${baselineMs.toFixed(0)} ms`;
+			t.log(`${code}: the gate is closed on all nodes after ${timing}`);
+			t.true(elapsedMs < 4000 + 3 * baselineMs, timing);
 			for (const host of [h1, h2, h3]) {
 				t.regex(
 					(await host.exec(['sh', '-c', `echo x >> ${ROOT}/tenants/greeting`])).stderr,
@@ -87,12 +92,12 @@ nativeTest(
 				await waitFor(
 					async () => {
 						const reason = await host.readFile(`${SENTINELS}/reason`);
-						return reason.includes(code) && reason.includes(named);
+						return reason.includes(code) && reason.includes(expectedUuid);
 					},
 					{what: `the reason on ${host.name} names ${code}`},
 				);
 			}
-			await everywhere(restore, true);
+			await measurePropagation(restore, true);
 		};
 		const markers = '/mnt/m/.hekafs/markers';
 		await tamper(
@@ -123,26 +128,29 @@ nativeTest(
 		t.regex(alive.stderr, /is alive/);
 		t.is((await h1.hfs(['retire', 'nobody-of-that-name'])).exitCode, 2);
 		await h3.powerOff();
-		await untilSentinel(h1, 'degraded', true);
+		await waitForSentinel(h1, 'degraded', true);
 		await waitFor(async () => (await h1.hfs(['retire', victim])).exitCode === 0, {
 			what: 'the dead server is retired',
 		});
-		for (const host of [h1, h2]) await untilSentinel(host, 'healthy', true);
-		t.is((await statusOf(h1)).set?.servers.length, 2);
+		for (const host of [h1, h2]) await waitForSentinel(host, 'healthy', true);
+		t.is((await fetchStatus(h1)).set?.servers.length, 2);
 		await h1.writeFile(`${ROOT}/tenants/after-retire`, 'two servers\n');
 		await h3.powerOn();
 		await h3.startGlusterd();
 		await cluster.start(h3);
-		await waitFor(async () => !(await statusOf(h3)).serving && (await h3.exists(`${SENTINELS}/writable`)), {
-			what: 'the returned node knows that it is retired and follows',
-		});
+		await waitFor(
+			async () => !(await fetchStatus(h3)).serving && (await h3.exists(`${SENTINELS}/writable`)),
+			{
+				what: 'the returned node knows that it is retired and follows',
+			},
+		);
 		t.is(await h3.readFile(`${ROOT}/tenants/after-retire`), 'two servers\n');
 		t.deepEqual(h3.processes('--process-name brick'), []);
 		t.regex(await h3.run(['ls', '/var/lib/hekafs/retired']), /\S/);
 
 		// The last server can't be retired.
-		await config(h2, 'retire');
-		await untilSentinel(h1, 'healthy', true);
+		await runHfsConfig(h2, 'retire');
+		await waitForSentinel(h1, 'healthy', true);
 		const last = await h1.hfs(['retire']);
 		t.is(last.exitCode, 6);
 		t.regex(last.stderr, /last config server/);
@@ -157,8 +165,8 @@ nativeTest(
 		await using cluster = await Cluster.up(2);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		await cluster.bootstrap();
-		await untilSentinel(h1, 'writable', true);
-		await untilSentinel(h2, 'writable', true);
+		await waitForSentinel(h1, 'writable', true);
+		await waitForSentinel(h2, 'writable', true);
 		const results = await Promise.all([h1.hfs(['init']), h2.hfs(['init'])]);
 		t.deepEqual(results.map(r => r.exitCode).toSorted(), [0, 6], results.map(r => r.stderr).join());
 		for (const name of ['nodes', 'tenants', 'volumes', 'bricks', 'format'])

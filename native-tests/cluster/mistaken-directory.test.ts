@@ -28,26 +28,25 @@ rm .glusterfs/link $handle
 attach $all; until test "$(grep -c 'child_up.* = 1' /run/by-gfid/${REPLICATE_META})" = 2; do sleep 0.05; done
 python3 -c "$3" $1 $2; umount /run/by-gfid`;
 
-nativeTest(
-	[...LAB, 'gluster'], 'restarts a brick that mistakes a directory for a symbolic link',
-	async t => {
-		await using cluster = await Cluster.serving(2);
+nativeTest([...LAB, 'gluster'], 'restarts a brick that mistakes a directory for a symbolic link', async t => {
+	await using cluster = await Cluster.startServing(2);
 	// With two servers, quorum needs the first one. Nothing is written without it, so no heal is pending.
-		for (const mistaken of [cluster.host(2), cluster.host(1)]) {
-			const [gfid, name] = [randomUUID(), `on-${mistaken.name}`];
-			await mistaken.shell(MAKE_MISTAKEN, [gfid, name, MKDIR]);
-			const write = async () => cluster.host(1).exec(['sh', '-c', `echo 1 >${ROOT}/${name}/file`]);
-			t.log(`${name}, the first write: ${(await write()).stderr || 'done'}`);
-			await waitFor(
-				() => cluster.outputOf(mistaken).includes(`mistakes directory ${gfid} for a symbolic link`),
-				{
-					what: `${mistaken.name} restarts its brick`,
-				}
-			);
-			await waitFor(async () => (await write()).exitCode === 0, {what: 'a file can be created in the directory',});
-			await cluster.untilWhole();
-			t.is(await mistaken.shell(`cat /var/lib/hekafs/bricks/*/${name}/file`), '1\n');
-			t.is(cluster.outputOf(mistaken).split("restarting this node's brick").length, 2, 'once');
-		}
+	for (const mistaken of [cluster.host(2), cluster.host(1)]) {
+		const [gfid, name] = [randomUUID(), `on-${mistaken.name}`];
+		await mistaken.shell(MAKE_MISTAKEN, [gfid, name, MKDIR]);
+		const write = async () => cluster.host(1).exec(['sh', '-c', `echo 1 >${ROOT}/${name}/file`]);
+		t.log(`${name}, the first write: ${(await write()).stderr || 'done'}`);
+		await waitFor(
+			() => cluster.readDaemonOutput(mistaken).includes(`mistakes directory ${gfid} for a symbolic link`),
+			{
+				what: `${mistaken.name} restarts its brick`,
+			},
+		);
+		await waitFor(async () => (await write()).exitCode === 0, {
+			what: 'a file can be created in the directory',
+		});
+		await cluster.waitUntilHealed();
+		t.is(await mistaken.shell(`cat /var/lib/hekafs/bricks/*/${name}/file`), '1\n');
+		t.is(cluster.readDaemonOutput(mistaken).split("restarting this node's brick").length, 2, 'once');
 	}
-);
+});

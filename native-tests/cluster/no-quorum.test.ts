@@ -1,6 +1,6 @@
 /** Without quorum, a node serves reads from its verified mirror, reports that, and switches back automatically. */
 import {setTimeout as delay} from 'node:timers/promises';
-import {ROOT, Cluster, SENTINELS, type Status, statusOf, untilSentinel} from '../support/cluster.ts';
+import {ROOT, Cluster, SENTINELS, type Status, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {type ExecutionContext} from 'ava';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -10,7 +10,7 @@ const NEEDS = [...LAB, 'gluster'] as const;
 /** Time for a local write to reach the mirror on a busy machine. */
 const LAG_MS = 10_000;
 /** Every file is scanned at least once within this time. */
-const LOOKS_MS = 11_000;
+const SCAN_INTERVAL_MS = 11_000;
 
 const PROBE = `import os,sys,time
 root=sys.argv[1]
@@ -47,18 +47,18 @@ open('/run/reader-said','w').write(' '.join(str(e) for e in sorted(set(e for _,e
 const restartAlone = async (
 	t: ExecutionContext,
 	cluster: Cluster,
-	copyOf: () => Promise<Status['copy']>,
+	fetchMirrorStatus: () => Promise<Status['mirror']>,
 ): Promise<void> => {
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	// The first mirror update may have started before the last write. The second certainly started after it.
 	for (const update of [1, 2]) {
-		const toldAt = Date.now();
+		const changedAt = Date.now();
 		await h1.shell(`chmod 600 ${ROOT}/secret`);
-		await waitFor(async () => Date.parse((await copyOf())?.updatedAt ?? '') > toldAt, {
+		await waitFor(async () => Date.parse((await fetchMirrorStatus())?.updatedAt ?? '') > changedAt, {
 			deadlineMs: LAG_MS,
 			what: `the mirror was updated (${update})`,
 		});
-		t.log(`a local change reached the mirror within ${Date.now() - toldAt} ms, including polling`);
+		t.log(`a local change reached the mirror within ${Date.now() - changedAt} ms, including polling`);
 	}
 	for (const host of [h2, h1]) {
 		cluster.daemon(host).signal('SIGKILL');
@@ -66,7 +66,7 @@ const restartAlone = async (
 	}
 	const before = performance.now();
 	await cluster.start(h1);
-	await waitFor(async () => (await copyOf())?.serving === true, {
+	await waitFor(async () => (await fetchMirrorStatus())?.serving === true, {
 		what: 'the mirror serves reads after a restart',
 	});
 	t.log(`reads work ${Math.round(performance.now() - before)} ms after hekafsd was started on the only node`);
@@ -84,16 +84,16 @@ const stopWhileMounting = async (t: ExecutionContext, cluster: Cluster, host: Ho
 };
 
 /** glusterfs unmounts on SIGTERM. The empty mount point underneath must not be mirrored as an empty configuration. */
-const endMount = async (
+const terminatePrivateMount = async (
 	t: ExecutionContext,
 	host: Host,
-	copyOf: () => Promise<Status['copy']>,
+	fetchMirrorStatus: () => Promise<Status['mirror']>,
 ): Promise<void> => {
-	const {files} = (await copyOf())!;
+	const {files} = (await fetchMirrorStatus())!;
 	for (const {pid} of host.processes('--process-name fuse')) host.signal(pid, 'SIGTERM');
-	const looksEndAt = performance.now() + LOOKS_MS;
-	while (performance.now() < looksEndAt) {
-		t.is((await copyOf())!.files, files);
+	const scanDeadlineMs = performance.now() + SCAN_INTERVAL_MS;
+	while (performance.now() < scanDeadlineMs) {
+		t.is((await fetchMirrorStatus())!.files, files);
 		await delay(200);
 	}
 };
@@ -102,7 +102,7 @@ nativeTest(
 	NEEDS,
 	'without quorum, reads come from the mirror and writes fail with EROFS until a second server returns',
 	async t => {
-		await using cluster = await Cluster.serving(3);
+		await using cluster = await Cluster.startServing(3);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h1.shell(`cd ${ROOT}; mkdir d; echo x >d/f; ln -s d/f link; ln d/f hard; echo one >secret; chmod 600 secret; echo line >log
 		setfattr -n user.k -v v d/f; chown 5:6 d/f; chmod 640 d/f; python3 -c "import os; os.utime('d/f',ns=(1234567890123456789,)*2)"
@@ -111,17 +111,17 @@ nativeTest(
 		until test -e /run/holding; do sleep 0.1; done; echo two >secret`);
 		await h2.shell(`cd ${ROOT}; mv log log.1`);
 		const ino = (await h1.shell(`stat -c %i ${ROOT}/secret`)).trim();
-		const copyOf = async () => (await statusOf(h1)).copy;
+		const fetchMirrorStatus = async () => (await fetchStatus(h1)).mirror;
 		const wroteAt = Date.now();
 		const isChecked = async (): Promise<boolean> => {
 			// An idle node would scan less often than SCAN_INTERVAL_MS.
 			await h1.shell(`cat ${ROOT}/secret`);
-			return Date.parse((await copyOf())?.checkedAt ?? '') > wroteAt;
+			return Date.parse((await fetchMirrorStatus())?.checkedAt ?? '') > wroteAt;
 		};
 		await waitFor(isChecked, {
-			what: `the mirror is up to date: ${JSON.stringify(await copyOf())} ${cluster.daemon(h1).output().slice(-1500)}`,
+			what: `the mirror is up to date: ${JSON.stringify(await fetchMirrorStatus())} ${cluster.daemon(h1).output().slice(-1500)}`,
 		});
-		t.log('mirror', JSON.stringify(await copyOf()));
+		t.log('mirror', JSON.stringify(await fetchMirrorStatus()));
 		t.is(
 			(await h1.shell(`find /var/lib/hekafs/copy -printf '%y %m %u\\n' | sort -u`)).trim(),
 			'd 700 root\nf 600 root',
@@ -132,16 +132,16 @@ nativeTest(
 			cluster.daemon(host).signal('SIGKILL');
 			host.kill(host.processes('--process-name brick')[0]!.pid);
 		}
-		await untilSentinel(h1, 'writable', false);
-		await waitFor(async () => (await copyOf())?.serving === true, {
+		await waitForSentinel(h1, 'writable', false);
+		await waitFor(async () => (await fetchMirrorStatus())?.serving === true, {
 			what: 'the mirror serves reads',
 		});
 		await h1.shell('touch /run/reader-end; until test -e /run/reader-said; do sleep 0.05; done');
 		t.log(`during the switch to the mirror: ${reader.output().trim()}`);
 		// Never ENOENT, which a script would take for an empty configuration.
 		t.regex(await h1.shell('cat /run/reader-said'), /^(107)?$/);
-		const [errno, figures] = (await h1.shell('python3 - "$1"', [ROOT], {input: PROBE})).trim().split('\n');
-		t.log(`write refused after, reads p99 in ms: ${figures}`);
+		const [errno, latencies] = (await h1.shell('python3 - "$1"', [ROOT], {input: PROBE})).trim().split('\n');
+		t.log(`write refused after, reads p99 in ms: ${latencies}`);
 		t.is(errno, '30');
 		t.is(
 			(
@@ -152,12 +152,12 @@ nativeTest(
 			`x\nx\nv2\n${ino}`,
 		);
 		t.regex((await h1.exec(['cat', `${SENTINELS}/reason`])).stdout, /^reading-mirror\t/m);
-		await endMount(t, h1, copyOf);
+		await terminatePrivateMount(t, h1, fetchMirrorStatus);
 		await h1.shell('touch /run/lost; until test -s /run/held; do sleep 0.1; done');
 		t.is(await h1.readFile('/run/rotated'), 'line\n', 'an open file that another node has renamed');
 		const before = performance.now();
 		await cluster.start(h2);
-		await untilSentinel(h1, 'writable', true);
+		await waitForSentinel(h1, 'writable', true);
 		t.log(
 			`writes work again ${Math.round(performance.now() - before)} ms after hekafsd of the second server was started`,
 		);
@@ -166,8 +166,8 @@ nativeTest(
 		await waitFor(async () => (await h1.shell('cat /run/held')).trim() === `two\n${ino}`, {
 			what: 'the open file is the same file again',
 		});
-		t.false((await copyOf())!.serving);
-		await restartAlone(t, cluster, copyOf);
+		t.false((await fetchMirrorStatus())!.serving);
+		await restartAlone(t, cluster, fetchMirrorStatus);
 		await stopWhileMounting(t, cluster, h1);
 	},
 );

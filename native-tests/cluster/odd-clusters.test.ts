@@ -1,7 +1,15 @@
 /** Misconfigured clusters: two filesystems, missing programs, unreachable members. */
-import {adminOf} from '../support/admin.ts';
-import {Cluster, config, joinAll, ROOT, SENTINELS, statusOf, untilSentinel} from '../support/cluster.ts';
-import {follow} from '../support/follow.ts';
+import {createAdmin} from '../support/admin.ts';
+import {
+	Cluster,
+	runHfsConfig,
+	joinAll,
+	ROOT,
+	SENTINELS,
+	fetchStatus,
+	waitForSentinel,
+} from '../support/cluster.ts';
+import {runDocumentSection} from '../support/run-documented.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {probePeers} from '../support/lab.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -20,8 +28,8 @@ nativeTest(
 			what: 'bootstrap is refused while h2 is unreachable',
 		});
 		t.is((await h1.hfs(['serve'])).exitCode, 6);
-		await config(h1, 'serve', '--found');
-		await untilSentinel(h1, 'writable', true);
+		await runHfsConfig(h1, 'serve', '--bootstrap');
+		await waitForSentinel(h1, 'writable', true);
 		await h1.writeFile(`${ROOT}/one`, 'of h1\n');
 		await cluster.start(h2);
 		await joinAll(h1, [h2]);
@@ -30,12 +38,12 @@ nativeTest(
 		for (const host of [h2, h1]) await stopHekafsd(cluster.daemon(host));
 		await h2.run(['rm', '/var/lib/hekafs/state.json']);
 		await cluster.start(h2);
-		await config(h2, 'serve', '--found');
-		await untilSentinel(h2, 'writable', true);
+		await runHfsConfig(h2, 'serve', '--bootstrap');
+		await waitForSentinel(h2, 'writable', true);
 		await h2.writeFile(`${ROOT}/one`, 'of h2\n');
 		await cluster.start(h1);
 		for (const host of [h1, h2]) {
-			await untilSentinel(host, 'writable', false);
+			await waitForSentinel(host, 'writable', false);
 			await waitFor(async () => (await host.readFile(`${SENTINELS}/reason`)).includes('two-filesystems'), {
 				what: `${host.name} names the two filesystems`,
 			});
@@ -47,9 +55,9 @@ nativeTest(
 		// The remedy from the operating guide retains h1's filesystem.
 		cluster.daemon(h2).signal('SIGTERM');
 		await cluster.daemon(h2).exited;
-		await follow(t, await adminOf(h2), 'docs/OPERATING.md', 'Two filesystems');
+		await runDocumentSection(t, await createAdmin(h2), 'docs/OPERATING.md', 'Two filesystems');
 		await cluster.start(h2);
-		for (const host of [h1, h2]) await untilSentinel(host, 'writable', true);
+		for (const host of [h1, h2]) await waitForSentinel(host, 'writable', true);
 		await h1.writeFile(`${ROOT}/one`, 'again\n');
 		t.is(await h2.readFile(`${ROOT}/one`), 'again\n');
 	},
@@ -68,34 +76,34 @@ nativeTest(NEEDS, 'join discards an unused filesystem, but refuses to discard a 
 		await waitFor(async () => (await host.hfs(['serve'])).exitCode === 0, {
 			what: `${host.name} bootstraps a filesystem`,
 		});
-		await config(host, 'init');
+		await runHfsConfig(host, 'init');
 	}
 	for (const host of [h1, used]) await host.writeFile(`${ROOT}/one`, `of ${host.name}\n`);
 	await probePeers(hosts);
 	// `members` makes a node request the status of all its peers.
-	for (const host of hosts) await config(host, 'members');
+	for (const host of hosts) await runHfsConfig(host, 'members');
 	t.false(await unused.exists(`${ROOT}/one`), 'a probe alone changes nothing');
 
-	const token = (await config(h1, 'token')).trim();
-	await config(unused, 'join', token);
+	const token = (await runHfsConfig(h1, 'token')).trim();
+	await runHfsConfig(unused, 'join', token);
 	t.is(await unused.readFile(`${ROOT}/one`), 'of h1\n');
-	t.is((await statusOf(unused)).set?.servers.length, 1);
+	t.is((await fetchStatus(unused)).set?.servers.length, 1);
 
 	const refused = await used.hfs(['join', token]);
 	t.is(refused.exitCode, 6, refused.stderr);
 	t.regex(refused.stderr, /another cluster[^]*hfs_config backup/);
 	t.is(await used.readFile(`${ROOT}/one`), 'of h3\n');
 	for (const host of hosts) {
-		await untilSentinel(host, 'healthy', true);
+		await waitForSentinel(host, 'healthy', true);
 		await host.writeFile(`${ROOT}/by-${host.name}`, '');
 	}
-	await config(unused, 'serve');
+	await runHfsConfig(unused, 'serve');
 
 	// The procedure from the operating guide moves the node to the other cluster and retains its brick.
 	await stopHekafsd(cluster.daemon(used));
-	await follow(t, await adminOf(used), 'docs/OPERATING.md', 'Two filesystems');
+	await runDocumentSection(t, await createAdmin(used), 'docs/OPERATING.md', 'Two filesystems');
 	await cluster.start(used);
-	await config(used, 'join', token);
+	await runHfsConfig(used, 'join', token);
 	t.is(await used.readFile(`${ROOT}/one`), 'of h1\n');
 	t.is(await used.shell('cat /var/lib/hekafs/bricks/*/one'), 'of h3\n');
 });
@@ -117,6 +125,6 @@ nativeTest(NEEDS, 'reports a missing program together with its package', async t
 	t.false(await h1.exists(`${SENTINELS}/writable`));
 	// The failed attempt left no state behind, so a retry succeeds.
 	await h1.run(['umount', '-l', '/usr/sbin']);
-	await config(h1, 'serve');
-	await untilSentinel(h1, 'healthy', true);
+	await runHfsConfig(h1, 'serve');
+	await waitForSentinel(h1, 'healthy', true);
 });

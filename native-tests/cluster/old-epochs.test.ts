@@ -1,5 +1,5 @@
 /** Clients of an older epoch are fenced, so two nodes never write through different server sets. */
-import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
+import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -16,18 +16,18 @@ nativeTest(
 	NEEDS,
 	'mounts of overlapping server sets from older epochs can neither read nor write',
 	async t => {
-		await using cluster = await Cluster.serving(3, 2);
+		await using cluster = await Cluster.startServing(3, 2);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		const firstAndSecond = await config(h1, 'volfile');
+		const firstAndSecond = await runHfsConfig(h1, 'volfile');
 		await mountByHand(h1, firstAndSecond);
 		await waitFor(async () => (await h1.exec(['touch', '/mnt/old/while-it-was-right'])).exitCode === 0, {
 			what: 'the old volfile works during its epoch',
 		});
-		await config(h3, 'serve');
-		await config(h1, 'retire');
-		const secondAndThird = await config(h3, 'volfile');
-		await untilSentinel(h1, 'healthy', true);
-		await config(h1, 'serve');
+		await runHfsConfig(h3, 'serve');
+		await runHfsConfig(h1, 'retire');
+		const secondAndThird = await runHfsConfig(h3, 'volfile');
+		await waitForSentinel(h1, 'healthy', true);
+		await runHfsConfig(h1, 'serve');
 		// The case that the fence prevents: h1 and h2 mount {h1, h2}, h3 mounts {h2, h3}, and all three bricks run.
 		await mountByHand(h2, firstAndSecond);
 		await mountByHand(h3, secondAndThird);
@@ -41,8 +41,8 @@ nativeTest(
 		t.true(await h3.exists(`${ROOT}/while-it-was-right`));
 		t.notRegex(await h3.shell(`ls ${ROOT}`), /split/);
 		// Control: the export name alone is the fence. With the current name, the same two servers accept the write.
-		const [today] = /conf-\w+/.exec(await config(h1, 'volfile'))!;
-		await mountByHand(h1, firstAndSecond.replaceAll(/conf-\w+/g, today));
+		const [currentExport] = /conf-\w+/.exec(await runHfsConfig(h1, 'volfile'))!;
+		await mountByHand(h1, firstAndSecond.replaceAll(/conf-\w+/g, currentExport));
 		await waitFor(async () => (await h1.exec(['touch', '/mnt/old/split'])).exitCode === 0, {
 			what: 'without the fence a subset of the servers can be written to',
 		});

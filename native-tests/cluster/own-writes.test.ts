@@ -2,7 +2,7 @@
  * Without quorum, a node still reads what it wrote or read before, even files that the mirror's follower had not
  * scanned yet.
  */
-import {ROOT, Cluster, statusOf, untilSentinel} from '../support/cluster.ts';
+import {ROOT, Cluster, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -12,7 +12,7 @@ import {waitFor} from '../support/wait-for.ts';
  * slow machines.
  */
 const LAG_MAX_MS = 2000;
-const COPIED = '/var/lib/hekafs/copy/tree';
+const MIRROR_TREE = '/var/lib/hekafs/copy/tree';
 const FILES = ['a', 'b', 'c', 'd', 'e'];
 
 /**
@@ -28,15 +28,15 @@ try:
 except OSError as e: acks.write(f'errno {e.errno}\\n'); acks.flush()
 `;
 
-const untilCopyServes = async (host: Host): Promise<void> => {
-	await untilSentinel(host, 'writable', false);
-	await waitFor(async () => (await statusOf(host)).copy?.serving === true, {
+const waitForMirrorReads = async (host: Host): Promise<void> => {
+	await waitForSentinel(host, 'writable', false);
+	await waitFor(async () => (await fetchStatus(host)).mirror?.serving === true, {
 		what: 'the mirror serves reads',
 	});
 };
 
 nativeTest([...LAB, 'gluster'], 'a node reads its own earlier writes and reads without quorum', async t => {
-	await using cluster = await Cluster.serving(3);
+	await using cluster = await Cluster.startServing(3);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	const crash = (host: Host): void => {
 		cluster.daemon(host).signal('SIGKILL');
@@ -46,7 +46,7 @@ nativeTest([...LAB, 'gluster'], 'a node reads its own earlier writes and reads w
 		`cd ${ROOT}; chmod 751 .; mkdir d; for f in ${FILES.join(' ')}; do echo first >d/$f; done; echo 0 >n; echo live >d/left`,
 	);
 	cluster.daemon(h3).signal('SIGTERM');
-	await untilSentinel(h1, 'degraded', true);
+	await waitForSentinel(h1, 'degraded', true);
 	// h2 replaces each file just before h1 writes to it, so the follower has no chance to scan the new inode.
 	for (const file of FILES) {
 		await h2.shell(`cd ${ROOT}/d; echo other >.new; mv .new ${file}`);
@@ -59,21 +59,21 @@ nativeTest([...LAB, 'gluster'], 'a node reads its own earlier writes and reads w
 	await h2.shell(`echo read >${ROOT}/n`);
 	await h1.shell(`cd ${ROOT}; until grep -q read n; do sleep 0.05; done; sleep 0.5`);
 	// Keeps the follower from mirroring these files, as if quorum were lost right after their creation.
-	await h1.run(['chattr', '+i', `${COPIED}/d`]);
+	await h1.run(['chattr', '+i', `${MIRROR_TREE}/d`]);
 	try {
 		// The mirror has this file under both names.
-		await h1.shell(`mv ${ROOT}/d/left ${ROOT}/live; until [ -e ${COPIED}/live ]; do sleep 0.05; done`);
+		await h1.shell(`mv ${ROOT}/d/left ${ROOT}/live; until [ -e ${MIRROR_TREE}/live ]; do sleep 0.05; done`);
 		await h1.shell(`cd ${ROOT}/d; echo >made; echo >new; mv new renamed; ln made linked`);
 		crash(h2);
-		await untilCopyServes(h1);
+		await waitForMirrorReads(h1);
 	} finally {
-		await h1.run(['chattr', '-i', `${COPIED}/d`]);
+		await h1.run(['chattr', '-i', `${MIRROR_TREE}/d`]);
 	}
-	const complaint = async (name: string): Promise<string> =>
+	const readRenameError = async (name: string): Promise<string> =>
 		h1.shell(`cd ${ROOT}/d; mv -T ${name} a 2>&1 | sed 's/.*: //'`);
 	for (const name of ['made', 'renamed', 'linked'])
-		t.is(await complaint(name), 'Read-only file system\n', name);
-	for (const name of ['new', 'never']) t.is(await complaint(name), 'No such file or directory\n', name);
+		t.is(await readRenameError(name), 'Read-only file system\n', name);
+	for (const name of ['new', 'never']) t.is(await readRenameError(name), 'No such file or directory\n', name);
 	t.is(await h1.shell(`cd ${ROOT}/d; cat ${FILES.join(' ')}`), FILES.map(file => `own-${file}\n`).join(''));
 	t.is(await h1.readFile(`${ROOT}/n`), 'read\n');
 
@@ -86,7 +86,7 @@ nativeTest([...LAB, 'gluster'], 'a node reads its own earlier writes and reads w
 		'live\nnext\n',
 		'the former name must not resolve to the renamed file',
 	);
-	await untilSentinel(h1, 'writable', true);
+	await waitForSentinel(h1, 'writable', true);
 	t.is(
 		await h1.shell(`stat -c %a ${ROOT}`),
 		'751\n',
@@ -97,7 +97,7 @@ nativeTest([...LAB, 'gluster'], 'a node reads its own earlier writes and reads w
 	await h1.shell('sleep 3');
 	const lostAt = Date.now();
 	crash(h2);
-	await untilCopyServes(h1);
+	await waitForMirrorReads(h1);
 	await h1.shell('until grep -q errno /run/acks; do sleep 0.05; done');
 	const read = Number(await h1.shell(`cat ${ROOT}/n`));
 	const acks = (await h1.shell('grep -v errno /run/acks')).trim().split('\n');

@@ -2,7 +2,7 @@
 import {type ExecutionContext} from 'ava';
 import {Cluster, ROOT} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
-import {cutPower, ifCutNow, mountDisk, switchOn} from '../support/own-disk.ts';
+import {cutPower, runOnDiskSnapshot, mountDisk, restorePower} from '../support/loop-disk.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -36,32 +36,32 @@ for i in $(seq 10); do echo $i >number-$i; done
 rm number-3`;
 
 /** Lists everything that a user can see of the tree, as text. */
-const seenFrom = async (host: Host): Promise<string> =>
+const listTree = async (host: Host): Promise<string> =>
 	host.shell(
 		`cd ${ROOT}/d && find . -printf '%p %y %m %U:%G %n %l ' -type f -printf '%TY-%Tm-%Td ' -exec md5sum {} \\; -o -printf '\\n' | sort && getfattr -d extended`,
 	);
 
-const changeThenCut = async (
+const checkChangesSurviveCut = async (
 	t: ExecutionContext,
 	cluster: Cluster,
-	lost: readonly Host[],
+	victims: readonly Host[],
 	more = 'true',
 ): Promise<void> => {
 	const [h1] = cluster.lab.hosts as [Host];
 	await h1.shell(BEFORE);
-	await cluster.untilWhole();
+	await cluster.waitUntilHealed();
 	for (const host of cluster.lab.hosts) await host.shell('sync -f /var/lib/hekafs');
 	await h1.shell(`${CHANGES}\n${more}`);
-	const wanted = await seenFrom(h1);
-	await cutPower(lost);
-	await switchOn(cluster, lost);
-	for (const host of cluster.lab.hosts) t.is(await seenFrom(host), wanted, `${host.name} at once`);
-	await cluster.untilWhole();
-	for (const host of cluster.lab.hosts) t.is(await seenFrom(host), wanted, host.name);
+	const expected = await listTree(h1);
+	await cutPower(victims);
+	await restorePower(cluster, victims);
+	for (const host of cluster.lab.hosts) t.is(await listTree(host), expected, `${host.name} at once`);
+	await cluster.waitUntilHealed();
+	for (const host of cluster.lab.hosts) t.is(await listTree(host), expected, host.name);
 };
 
 /** Each of these is tested as the last operation before a power cut. */
-const LAST = [
+const LAST_OPERATIONS = [
 	...CHANGES.split('\n').slice(1),
 	'chmod 640 mode',
 	'chmod 604 mode',
@@ -85,21 +85,21 @@ const LAST = [
 	'printf x | dd of=saved conv=notrunc status=none',
 	'printf y | dd of=saved conv=notrunc status=none',
 ] as const;
-const BRICK_LOOK = String.raw`find . -printf '%p %y %m %U:%G %n %l %T@\n' -type f -exec md5sum {} + | sort; getfattr -dm user extended 2>&1; ls -i | wc -l`;
+const LIST_BRICK_SCRIPT = String.raw`find . -printf '%p %y %m %U:%G %n %l %T@\n' -type f -exec md5sum {} + | sort; getfattr -dm user extended 2>&1; ls -i | wc -l`;
 
 for (const filesystem of ['ext4', 'xfs'] as const) {
 	nativeTest(NEEDS, `acknowledged changes are on disk: ${filesystem}`, async t => {
-		await using cluster = await Cluster.serving(1, 1, {
+		await using cluster = await Cluster.startServing(1, 1, {
 			beforeStart: async host => mountDisk(host, filesystem),
 		});
 		const host = cluster.host(1);
 		await host.shell(BEFORE);
 		await host.shell('sync -f /var/lib/hekafs');
 		const brick = (await host.shell('cd /var/lib/hekafs && ls -d bricks/*')).trim();
-		for (const change of LAST) {
+		for (const change of LAST_OPERATIONS) {
 			await host.shell(`cd ${ROOT}/d; ${change}`);
-			const cut = await ifCutNow(host, `${brick}/d`, BRICK_LOOK);
-			const live = await host.shell(`cd /var/lib/hekafs/${brick}/d; ${BRICK_LOOK}`);
+			const cut = await runOnDiskSnapshot(host, `${brick}/d`, LIST_BRICK_SCRIPT);
+			const live = await host.shell(`cd /var/lib/hekafs/${brick}/d; ${LIST_BRICK_SCRIPT}`);
 			t.is(cut, live, change);
 		}
 	});
@@ -110,18 +110,18 @@ for (const filesystem of ['ext4', 'xfs'] as const) {
 		NEEDS,
 		`no change is lost when one of three servers loses power, or all three: ${filesystem}`,
 		async t => {
-			await using cluster = await Cluster.serving(3, 3, {
+			await using cluster = await Cluster.startServing(3, 3, {
 				beforeStart: async host => mountDisk(host, filesystem),
 			});
-			await changeThenCut(t, cluster, [cluster.host(3)]);
+			await checkChangesSurviveCut(t, cluster, [cluster.host(3)]);
 			await cluster.host(1).run(['rm', '-r', `${ROOT}/d`]);
-			await changeThenCut(t, cluster, cluster.lab.hosts, `sync -f ${ROOT}`);
+			await checkChangesSurviveCut(t, cluster, cluster.lab.hosts, `sync -f ${ROOT}`);
 		},
 	);
 }
 
 /** Renames that reached only one server's disk. GlusterFS records no blame for them while all servers are up. */
-const HALF_MADE = `cd /var/lib/hekafs/bricks/*/d
+const PARTIAL_RENAMES = `cd /var/lib/hekafs/bricks/*/d
 mv .saved saved && mv tree/.file tree/file`;
 
 nativeTest(
@@ -129,10 +129,10 @@ nativeTest(
 	'no node is healthy until renames interrupted by a cluster-wide power cut are repaired',
 	async t => {
 		let isCut = false;
-		await using cluster = await Cluster.serving(4, 3, {
+		await using cluster = await Cluster.startServing(4, 3, {
 			async beforeStart(host) {
 				await mountDisk(host, 'ext4');
-				if (isCut && host.name === 'h2') await host.shell(HALF_MADE);
+				if (isCut && host.name === 'h2') await host.shell(PARTIAL_RENAMES);
 				isCut &&= host.name !== 'h2';
 			},
 		});
@@ -150,7 +150,7 @@ nativeTest(
 		});
 		await h2.shell('sync -f /var/lib/hekafs');
 		await cutPower([h2]);
-		await switchOn(cluster, servers, async host => {
+		await restorePower(cluster, servers, async host => {
 			const read = await host.exec(['sh', '-c', `cd ${ROOT}/d && find . -type f -exec cat {} +`]);
 			t.is(read.stderr, '', `every name can be read on ${host.name}`);
 		});

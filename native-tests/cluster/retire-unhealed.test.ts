@@ -2,7 +2,7 @@
  * A server dies before another one is healed. GlusterFS heals only when all bricks are up, so waiting does not help
  * (ADR-0085).
  */
-import {Cluster, config, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
+import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -12,49 +12,49 @@ const PAUSE = '/srv';
 const AFTER_HEAL = 'before:10';
 const IN_BRICK = 'cd /var/lib/hekafs/bricks/*/d';
 
-const changes = (name: string): string =>
+const buildChangeScript = (name: string): string =>
 	`cd ${ROOT}/d; echo new >changed-${name}; rm removed-${name}; mkdir made-${name}; echo made >made-${name}/file`;
-const looks = (name: string): string =>
+const buildCheckScript = (name: string): string =>
 	`${IN_BRICK}; test ! -e removed-${name} && cat changed-${name} made-${name}/file`;
 
 /** h1 misses changes and returns only after h3 has gone down. */
 const leaveUnhealed = async (cluster: Cluster, name: string): Promise<void> => {
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	await stopHekafsd(cluster.daemon(h1));
-	await h2.shell(changes(name));
+	await h2.shell(buildChangeScript(name));
 	await stopHekafsd(cluster.daemon(h3));
-	await untilSentinel(h2, 'writable', false);
+	await waitForSentinel(h2, 'writable', false);
 	await cluster.start(h1);
-	for (const host of [h1, h2]) await untilSentinel(host, 'writable', true);
+	for (const host of [h1, h2]) await waitForSentinel(host, 'writable', true);
 };
 
 nativeTest(
 	[...LAB, 'gluster'],
 	'retiring a dead server heals the others; after a rollback, that server is healed when it returns',
 	async t => {
-		await using cluster = await Cluster.serving(3, 3, {env: {HEKAFS_PAUSE_DIR: PAUSE}});
+		await using cluster = await Cluster.startServing(3, 3, {env: {HEKAFS_PAUSE_DIR: PAUSE}});
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h2.shell(
 			`mkdir ${ROOT}/d; cd ${ROOT}/d; for n in a b c; do echo old | tee changed-$n >removed-$n; done`,
 		);
 
 		await leaveUnhealed(cluster, 'a');
-		await h2.shell(changes('b'));
+		await h2.shell(buildChangeScript('b'));
 		await h2.writeFile(`${PAUSE}/at`, AFTER_HEAL);
-		const cutOff = h2.hfs(['retire', 'h3']);
+		const interrupted = h2.hfs(['retire', 'h3']);
 		await waitFor(async () => h2.exists(`${PAUSE}/paused`), {what: 'h1 is healed'});
-		t.is(await h1.shell(looks('a')), 'new\nmade\n');
+		t.is(await h1.shell(buildCheckScript('a')), 'new\nmade\n');
 		cluster.daemon(h2).signal('SIGKILL');
 		await cluster.daemon(h2).exited;
-		t.not((await cutOff).exitCode, 0);
+		t.not((await interrupted).exitCode, 0);
 		for (const host of [h2, h3]) await cluster.start(host);
-		await cluster.untilWhole();
-		t.is(await h3.shell(looks('b')), 'new\nmade\n');
+		await cluster.waitUntilHealed();
+		t.is(await h3.shell(buildCheckScript('b')), 'new\nmade\n');
 
 		await leaveUnhealed(cluster, 'c');
-		await config(h2, 'retire', 'h3');
-		t.is((await statusOf(h2)).health, 'healthy');
-		await cluster.untilIdentical([h1, h2]);
-		t.is(await h1.shell(looks('c')), 'new\nmade\n');
+		await runHfsConfig(h2, 'retire', 'h3');
+		t.is((await fetchStatus(h2)).health, 'healthy');
+		await cluster.waitForIdenticalBricks([h1, h2]);
+		t.is(await h1.shell(buildCheckScript('c')), 'new\nmade\n');
 	},
 );

@@ -1,15 +1,15 @@
 /** A single config server, as set up by hekafs-up: no other brick can serve clients when its brick dies. */
-import {Cluster, ROOT, untilSentinel} from '../support/cluster.ts';
+import {Cluster, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const ROUNDS = 3;
 
 nativeTest(NEEDS, 'writers wait for the only brick to restart after it is killed', async t => {
-	await using cluster = await Cluster.serving(1);
+	await using cluster = await Cluster.startServing(1);
 	const host = cluster.host(1);
 	for (let round = 1; round <= ROUNDS; round++) {
-		await untilSentinel(host, 'healthy', true);
+		await waitForSentinel(host, 'healthy', true);
 		const [brick] = host.processes('--process-name brick');
 		host.kill(brick!.pid);
 		// The first write starts before the failure is detected, the second after.
@@ -19,16 +19,16 @@ nativeTest(NEEDS, 'writers wait for the only brick to restart after it is killed
 		t.is(await host.shell(`cat ${ROOT}/at-once ${ROOT}/later`), `${round}\n${round}\n`);
 	}
 	// The GlusterFS client would also reconnect by itself, but only after 3 s.
-	t.regex(cluster.outputOf(host), /reconnect to the servers of epoch 1: a quorum is reachable again/);
+	t.regex(cluster.readDaemonOutput(host), /reconnect to the servers of epoch 1: a quorum is reachable again/);
 
-	const sockets = async (): Promise<string> => host.shell('ls /run/gluster | grep changelog || true');
-	t.regex(await sockets(), /^changelog-\w+\.sock\n$/);
+	const listSockets = async (): Promise<string> => host.shell('ls /run/gluster | grep changelog || true');
+	t.regex(await listSockets(), /^changelog-\w+\.sock\n$/);
 	cluster.daemon(host).signal('SIGTERM');
 	await cluster.daemon(host).exited;
-	t.is(await sockets(), '', 'the brick leaves nothing behind');
+	t.is(await listSockets(), '', 'the brick leaves nothing behind');
 
 	// Other nodes know the brick by the port with which it joined.
 	await host.startHekafsd({flags: ['--brick-port', '24200']});
-	await untilSentinel(host, 'healthy', true);
+	await waitForSentinel(host, 'healthy', true);
 	t.is(await host.shell(`cat ${ROOT}/later`), `${ROUNDS}\n`);
 });

@@ -1,5 +1,5 @@
 /** The life of a cluster on three real nodes. This is the native test of the default tier of `run-tests`. */
-import {Cluster, config, ROOT, SENTINELS, untilSentinel} from '../support/cluster.ts';
+import {Cluster, runHfsConfig, ROOT, SENTINELS, waitForSentinel} from '../support/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -12,9 +12,9 @@ nativeTest(
 		const file = `${ROOT}/greeting`;
 
 		await cluster.bootstrap();
-		await config(h2, 'serve');
-		await config(h3, 'serve');
-		for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
+		await runHfsConfig(h2, 'serve');
+		await runHfsConfig(h3, 'serve');
+		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
 		await h1.writeFile(file, 'three servers\n');
 		for (const host of [h2, h3]) t.is(await host.readFile(file), 'three servers\n');
 
@@ -25,7 +25,7 @@ nativeTest(
 		await h1.run(['flock', file, 'true']);
 
 		await h3.powerOff();
-		await untilSentinel(h1, 'degraded', true);
+		await waitForSentinel(h1, 'degraded', true);
 		await h1.writeFile(file, 'two servers\n');
 		await waitFor(async () => (await h1.readFile('/var/lib/hekafs/copy/tree/greeting')) === 'two servers\n', {
 			what: 'the mirror has the latest write',
@@ -45,7 +45,7 @@ nativeTest(
 				await cluster.start(host);
 			}),
 		);
-		await cluster.untilWhole();
+		await cluster.waitUntilHealed();
 		t.is(await h3.readFile(file), 'two servers\n');
 		await h3.run(['touch', `${ROOT}/recovered`]);
 	},

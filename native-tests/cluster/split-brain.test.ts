@@ -4,9 +4,9 @@
  */
 import {type QuarantineItem} from '../../src/repair/quarantine-item.ts';
 import {type ExecutionContext} from 'ava';
-import {adminOf} from '../support/admin.ts';
-import {Cluster, config, ROOT, SENTINELS, statusOf, untilSentinel} from '../support/cluster.ts';
-import {follow} from '../support/follow.ts';
+import {createAdmin} from '../support/admin.ts';
+import {Cluster, runHfsConfig, ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster.ts';
+import {runDocumentSection} from '../support/run-documented.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -36,7 +36,7 @@ const BLAME = blame(
  * Flushes a node's journal by reading it. A state that is not in the journal before the next change has no known
  * version.
  */
-const journalled = async (host: Host): Promise<unknown> => config(host, 'log', '-n', '1');
+const flushJournal = async (host: Host): Promise<unknown> => runHfsConfig(host, 'log', '-n', '1');
 
 /**
  * Creates a split brain as a partitioned client would: the other servers make changes while `host`'s brick is down,
@@ -44,21 +44,26 @@ const journalled = async (host: Host): Promise<unknown> => config(host, 'log', '
  * @param remoteScript Runs on another node while the brick is down.
  * @param brickScript Runs on `host`, with the other servers' UUIDs as arguments.
  */
-const split = async (cluster: Cluster, host: Host, others: string, here: string): Promise<void> => {
+const createSplitBrain = async (
+	cluster: Cluster,
+	host: Host,
+	remoteScript: string,
+	brickScript: string,
+): Promise<void> => {
 	const [other] = cluster.lab.hosts.filter(each => each !== host);
-	const {set, node} = await statusOf(host);
+	const {set, node} = await fetchStatus(host);
 	const daemon = host.processes('hekafsd.js')[0]!.pid;
 	host.stop(daemon);
 	for (const name of ['--process-name brick', 'glustershd'])
 		for (const {pid} of host.processes(name)) host.kill(pid);
-	await other!.shell(others);
-	await journalled(other!);
+	await other!.shell(remoteScript);
+	await flushJournal(other!);
 	const uuids = set!.servers.map(({uuid}) => uuid).filter(uuid => uuid !== node.uuid);
-	await host.shell(here, uuids);
+	await host.shell(brickScript, uuids);
 	host.cont(daemon);
 };
 
-const toldBy = (cluster: Cluster, host: Host): string =>
+const readSplitBrainLog = (cluster: Cluster, host: Host): string =>
 	[
 		host.name,
 		...cluster
@@ -68,8 +73,8 @@ const toldBy = (cluster: Cluster, host: Host): string =>
 			.filter(line => /split brain|gate/.test(line)),
 	].join('\n');
 
-const quarantined = async (host: Host): Promise<readonly QuarantineItem[]> =>
-	JSON.parse(await config(host, 'quarantine', 'list', '--json')) as QuarantineItem[];
+const listQuarantine = async (host: Host): Promise<readonly QuarantineItem[]> =>
+	JSON.parse(await runHfsConfig(host, 'quarantine', 'list', '--json')) as QuarantineItem[];
 
 const STOP_FILE = '/run/stop-reading';
 /** Reads a file in a loop and prints each error. */
@@ -79,16 +84,16 @@ const REPLACE = `cd ${ROOT} && echo newer >d/new && mv d/new d/gfid`;
 /** While one directory is in split brain the mount keeps working, so reads do not fall back to the mirror. */
 const readDuringRepair = async (t: ExecutionContext, cluster: Cluster, lost: Host): Promise<void> => {
 	const [host] = cluster.lab.hosts.filter(each => each !== lost);
-	await split(cluster, lost, REPLACE, blame(`blame ${ENTRIES} d`));
+	await createSplitBrain(cluster, lost, REPLACE, blame(`blame ${ENTRIES} d`));
 	await using reader = await host!.spawn(['bash', '-c', READER]);
-	const found = (): number =>
+	const countDetections = (): number =>
 		cluster.lab.hosts.flatMap(each =>
-			cluster.outputOf(each).split('d/gfid was created independently on several servers'),
+			cluster.readDaemonOutput(each).split('d/gfid was created independently on several servers'),
 		).length - cluster.lab.hosts.length;
-	await waitFor(() => found() > 1, {
+	await waitFor(() => countDetections() > 1, {
 		what: 'the second split brain is found',
 	});
-	for (const each of cluster.lab.hosts) await untilSentinel(each, 'healthy', true);
+	for (const each of cluster.lab.hosts) await waitForSentinel(each, 'healthy', true);
 	await host!.writeFile(STOP_FILE, '');
 	t.is(await reader.exited, 0);
 	t.is(reader.output(), '', 'readers wait for the repair');
@@ -96,14 +101,14 @@ const readDuringRepair = async (t: ExecutionContext, cluster: Cluster, lost: Hos
 };
 
 /** Waits until a host shows the winning versions. The root's attributes stay cached for a while (P5). */
-const untilRight = async (host: Host): Promise<void> => {
+const waitForWinners = async (host: Host): Promise<void> => {
 	const tree = `cd ${ROOT} && cat d/data d/gfid d/type/inner d/unknown && stat -c %a . d/meta && ls d`;
-	const wanted = 'new\nnew\nnew\nbase\nmore\n751\n640\ndata\ngfid\nmeta\ntype\nunknown\n';
-	let shown = '';
-	await waitFor(async () => (shown = await host.shell(tree)) === wanted, {
+	const expected = 'new\nnew\nnew\nbase\nmore\n751\n640\ndata\ngfid\nmeta\ntype\nunknown\n';
+	let actual = '';
+	await waitFor(async () => (actual = await host.shell(tree)) === expected, {
 		what: `${host.name} shows the newer versions`,
 	}).catch((error: unknown) => {
-		throw new Error(`actual content: ${JSON.stringify(shown)}`, {cause: error});
+		throw new Error(`actual content: ${JSON.stringify(actual)}`, {cause: error});
 	});
 };
 
@@ -111,26 +116,26 @@ nativeTest(
 	NEEDS,
 	'versions resolve split brain of data, metadata, gfid, type and the root, and the loser can be restored',
 	async t => {
-		await using cluster = await Cluster.serving(3, 3, {env: ENVIRONMENT});
+		await using cluster = await Cluster.startServing(3, 3, {env: ENVIRONMENT});
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		await h1.shell(BEFORE);
-		await journalled(h1);
-		await untilSentinel(h1, 'healthy', true);
+		await flushJournal(h1);
+		await waitForSentinel(h1, 'healthy', true);
 		// The line that only this server has is in no journal.
-		await split(cluster, h2, AFTER, `${BLAME}; echo only here >>d/unknown`);
+		await createSplitBrain(cluster, h2, AFTER, `${BLAME}; echo only here >>d/unknown`);
 		await waitFor(async () => (await h1.readFile(`${SENTINELS}/reason`)).includes('split-brain'), {
 			intervalMs: 100,
 			what: 'the reason reports the split brain',
 		});
 		try {
-			for (const host of cluster.lab.hosts) await untilSentinel(host, 'healthy', true);
+			for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
 		} finally {
-			for (const host of cluster.lab.hosts) t.log(toldBy(cluster, host));
+			for (const host of cluster.lab.hosts) t.log(readSplitBrainLog(cluster, host));
 		}
-		for (const host of cluster.lab.hosts) await untilRight(host);
-		await cluster.untilIdentical(cluster.lab.hosts);
+		for (const host of cluster.lab.hosts) await waitForWinners(host);
+		await cluster.waitForIdenticalBricks(cluster.lab.hosts);
 
-		const items = await quarantined(h2);
+		const items = await listQuarantine(h2);
 		const found = items.map(({path, kind, lost}) => `${kind} /${path} of ${lost.address}`).sort();
 		t.deepEqual(found, [
 			'data /d/data of h2',
@@ -148,20 +153,23 @@ nativeTest(
 				path === 'd/unknown' ? /the versions cannot be ordered/ : /it includes all changes of the others/,
 				path,
 			);
-		const idOf = (path: string): string => items.find(item => item.path === path)!.id;
-		await follow(t, await adminOf(h1), 'docs/OPERATING.md', 'Split brain', {
-			' ID ': ` ${idOf('d/unknown')} `,
+		const findId = (path: string): string => items.find(item => item.path === path)!.id;
+		await runDocumentSection(t, await createAdmin(h1), 'docs/OPERATING.md', 'Split brain', {
+			' ID ': ` ${findId('d/unknown')} `,
 			'tenants/XYZZY/uid_range.lost': 'd/restored',
 			NODE: 'h1',
 		});
 		for (const path of ['d/restored', 'd/unknown'])
 			t.is(await h2.readFile(`${ROOT}/${path}`), 'base\nonly here\n');
-		t.is((await h1.hfs(['quarantine', 'restore', idOf('d/data')])).exitCode, 6, 'the path exists');
-		await config(h1, 'quarantine', 'restore', idOf('d/data'), '--replace');
+		t.is((await h1.hfs(['quarantine', 'restore', findId('d/data')])).exitCode, 6, 'the path exists');
+		await runHfsConfig(h1, 'quarantine', 'restore', findId('d/data'), '--replace');
 		t.is(await h2.readFile(`${ROOT}/d/data`), 'old and longer\n');
-		t.regex(await config(h1, 'quarantine', 'show', idOf('d/meta')), /lost on +h2[^]*-rw------- 0\/0 +5 /);
-		await config(h1, 'quarantine', 'purge', '--all');
-		t.deepEqual(await quarantined(h2), []);
+		t.regex(
+			await runHfsConfig(h1, 'quarantine', 'show', findId('d/meta')),
+			/lost on +h2[^]*-rw------- 0\/0 +5 /,
+		);
+		await runHfsConfig(h1, 'quarantine', 'purge', '--all');
+		t.deepEqual(await listQuarantine(h2), []);
 		await readDuringRepair(t, cluster, h2);
 	},
 );

@@ -3,16 +3,16 @@
  */
 import type {Page} from 'playwright-core';
 import {Chromium} from '../support/chromium.ts';
-import {Cluster, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
+import {Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {hfsConfigPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {PATIENCE_MS, waitFor} from '../support/wait-for.ts';
+import {DEFAULT_TIMEOUT_MS, waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster', 'chromium'] as const;
 
 /** Waits until a part of the page has this text. */
-const until = async (page: Page, selector: string, text: string | RegExp): Promise<void> => {
-	await page.locator(selector, {hasText: text}).first().waitFor({timeout: PATIENCE_MS});
+const waitForText = async (page: Page, selector: string, text: string | RegExp): Promise<void> => {
+	await page.locator(selector, {hasText: text}).first().waitFor({timeout: DEFAULT_TIMEOUT_MS});
 };
 
 /** Evaluates to the focused element's text, flagged if it has no outline, or to null if the body has the focus. */
@@ -23,32 +23,35 @@ const FOCUS = `(() => {
 })()`;
 
 /** Presses Tab until the focus leaves the page, and returns the elements visited. */
-const tabStops = async (page: Page): Promise<string[]> => {
+const listTabStops = async (page: Page): Promise<string[]> => {
 	const stops: string[] = [];
 	while (stops.length < 20) {
 		await page.keyboard.press('Tab');
-		const at = await page.evaluate<string | null>(FOCUS);
-		if (at === null) break;
-		stops.push(at);
+		const focused = await page.evaluate<string | null>(FOCUS);
+		if (focused === null) break;
+		stops.push(focused);
 	}
 	return stops;
 };
 
-nativeTest(NEEDS,
-	'the status page shows live state, fits 400 px, works by keyboard and loads nothing external', async t => {
-	await using cluster = await Cluster.serving(1);
-	const h1 = cluster.host(1);
-	await using browser = await Chromium.start(h1.namespaces.enterNetwork);
-	const url = `http://${h1.address}:8080/`;
-	const {page, problems, requests} = await browser.open(url, 1280);
-	t.is(await page.title(), 'h1: healthy · HekaFS');
-	await until(page, '#live', /^Live$/);
-	t.deepEqual(await page.locator('#status dt').allInnerTexts(), ['Health', 'Quorum', 'Mount', 'Heals']);
-	t.regex(await page.locator('#summary').innerText(),
-		/1 of 1 server up, 1 needed.*\/etc\/hekafs, epoch 1.*none pending/s,
-	);
-	t.regex(await page.locator('#nodes tbody').innerText(), /^h1 \(local\).*server\s+up\s+\d+\.\d+/s);
-	t.deepEqual(await tabStops(page), ['Status as JSON', 'Prometheus metrics']);
+nativeTest(
+	NEEDS,
+	'the status page shows live state, fits 400 px, works by keyboard and loads nothing external',
+	async t => {
+		await using cluster = await Cluster.startServing(1);
+		const h1 = cluster.host(1);
+		await using browser = await Chromium.start(h1.namespaces.enterNetwork);
+		const url = `http://${h1.address}:8080/`;
+		const {page, problems, requests} = await browser.open(url, 1280);
+		t.is(await page.title(), 'h1: healthy · HekaFS');
+		await waitForText(page, '#live', /^Live$/);
+		t.deepEqual(await page.locator('#status dt').allInnerTexts(), ['Health', 'Quorum', 'Mount', 'Heals']);
+		t.regex(
+			await page.locator('#summary').innerText(),
+			/1 of 1 server up, 1 needed.*\/etc\/hekafs, epoch 1.*none pending/s,
+		);
+		t.regex(await page.locator('#nodes tbody').innerText(), /^h1 \(local\).*server\s+up\s+\d+\.\d+/s);
+		t.deepEqual(await listTabStops(page), ['Status as JSON', 'Prometheus metrics']);
 
 		const narrow = await browser.open(url, 400);
 		const width = await narrow.page.evaluate<number>('document.documentElement.scrollWidth');
@@ -57,42 +60,43 @@ nativeTest(NEEDS,
 
 		// Changes appear without a reload, but only root sees their paths.
 		await h1.shell(`echo x > ${ROOT}/secret-name`);
-		await until(page, '#changes', 'create');
+		await waitForText(page, '#changes', 'create');
 		t.false((await page.content()).includes('secret-name'));
-		const ask = `require('http').get({socketPath: '/run/hekafs/control.sock', path: '/', headers: {accept: 'text/html'}}, answer => answer.pipe(process.stdout))`;
-		t.regex(await h1.run(['node', '-e', ask]), /secret-name/);
+		const requestScript = `require('http').get({socketPath: '/run/hekafs/control.sock', path: '/', headers: {accept: 'text/html'}}, answer => answer.pipe(process.stdout))`;
+		t.regex(await h1.run(['node', '-e', requestScript]), /secret-name/);
 
 		// Removes a marker through a manual mount, then restores it.
-	await h1.shell(
-		'node "$1" volfile > /run/by-hand.vol && mkdir -p /mnt/m && glusterfs -f /run/by-hand.vol -l /run/by-hand.log /mnt/m',
-		[hfsConfigPath],
-	);
-	await waitFor(async () => (await h1.exec(['stat', '/mnt/m/.hekafs/set'])).exitCode === 0, {
-		what: 'the printed volfile mounts the filesystem',
-	});
-	const {uuid} = (await statusOf(h1)).node;
-	await h1.shell(`mv /mnt/m/.hekafs/markers/${uuid} /run/marker`);
-	await untilSentinel(h1, 'writable', false);
-	let before = performance.now();
-	await until(page, '#health', 'refusing writes');
-	t.log(`the verdict changes on the page ${(performance.now() - before).toFixed(0)} ms after the sentinel`);
-	await until(page, '#reasons', /marker-missing/);
-	t.regex(await page.locator('#nodes tbody').innerText(), /marker missing/);
-	t.is(await page.title(), 'h1: refusing writes · HekaFS');
-	await h1.shell(`cat /run/marker > /mnt/m/.hekafs/markers/${uuid}; umount -l /mnt/m`);
-	await untilSentinel(h1, 'healthy', true);
-	before = performance.now();
-	await until(page, '#health', 'healthy');
-	t.log(`and back ${(performance.now() - before).toFixed(0)} ms after the sentinel`);
+		await h1.shell(
+			'node "$1" volfile > /run/by-hand.vol && mkdir -p /mnt/m && glusterfs -f /run/by-hand.vol -l /run/by-hand.log /mnt/m',
+			[hfsConfigPath],
+		);
+		await waitFor(async () => (await h1.exec(['stat', '/mnt/m/.hekafs/set'])).exitCode === 0, {
+			what: 'the printed volfile mounts the filesystem',
+		});
+		const {uuid} = (await fetchStatus(h1)).node;
+		await h1.shell(`mv /mnt/m/.hekafs/markers/${uuid} /run/marker`);
+		await waitForSentinel(h1, 'writable', false);
+		let before = performance.now();
+		await waitForText(page, '#health', 'refusing writes');
+		t.log(`the verdict changes on the page ${(performance.now() - before).toFixed(0)} ms after the sentinel`);
+		await waitForText(page, '#reasons', /marker-missing/);
+		t.regex(await page.locator('#nodes tbody').innerText(), /marker missing/);
+		t.is(await page.title(), 'h1: refusing writes · HekaFS');
+		await h1.shell(`cat /run/marker > /mnt/m/.hekafs/markers/${uuid}; umount -l /mnt/m`);
+		await waitForSentinel(h1, 'healthy', true);
+		before = performance.now();
+		await waitForText(page, '#health', 'healthy');
+		t.log(`and back ${(performance.now() - before).toFixed(0)} ms after the sentinel`);
 
 		t.deepEqual(problems, []);
 		t.deepEqual(new Set(requests), new Set([url, `${url}v1/events`]));
 
 		// The page reports that hekafsd has stopped, and reconnects when it is back.
-	const daemon = cluster.daemon(h1);
-	daemon.signal('SIGTERM');
-	await until(page, '#live', /^Connection to hekafsd lost/);
-	await waitFor(() => !daemon.running(), {what: 'hekafsd has exited'});
-	await cluster.start(h1);
-	await until(page, '#live', /^Live$/);
-},);
+		const daemon = cluster.daemon(h1);
+		daemon.signal('SIGTERM');
+		await waitForText(page, '#live', /^Connection to hekafsd lost/);
+		await waitFor(() => !daemon.running(), {what: 'hekafsd has exited'});
+		await cluster.start(h1);
+		await waitForText(page, '#live', /^Live$/);
+	},
+);

@@ -1,5 +1,5 @@
 /** The self-heal daemon never completes heals of files whose parent directory blames no brick (docs/adr/0056). */
-import {Cluster, statusOf, untilSentinel} from '../support/cluster.ts';
+import {Cluster, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 
 /**
@@ -13,20 +13,20 @@ nativeTest(
 	[...LAB, 'gluster'],
 	'heals missing files on a server that is not blamed for their directory',
 	async t => {
-		await using cluster = await Cluster.serving(3);
+		await using cluster = await Cluster.startServing(3);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		const {uuid} = (await statusOf(h3)).node;
+		const {uuid} = (await fetchStatus(h3)).node;
 		await h1.shell(`cd ${IN_MOUNT} && mkdir d && echo old >d/replaced`);
 		await h3.partition();
-		await untilSentinel(h1, 'degraded', true);
+		await waitForSentinel(h1, 'degraded', true);
 		await h1.shell(`cd ${IN_MOUNT}/d && echo 1 >missing && rm replaced && echo new >replaced`);
 		// Simulates a directory heal that skipped these names.
 		for (const host of [h1, h2]) await host.shell(`setfattr -x trusted.afr.cfs-${uuid} ${IN_BRICK}/d`);
 		await h3.healNet();
-		await cluster.untilWhole();
+		await cluster.waitUntilHealed();
 		t.is(await h3.shell(`cd ${IN_BRICK}/d && cat missing replaced`), '1\nnew\n');
 		t.regex(
-			[h1, h2, h3].map(host => cluster.outputOf(host)).join(''),
+			[h1, h2, h3].map(host => cluster.readDaemonOutput(host)).join(''),
 			/still pending: \S+\/d\/missing: h1 has inode \w+, blames h3 for data.*; h3 lacks it\n/,
 		);
 	},

@@ -4,31 +4,31 @@ import {Cluster, ROOT} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {EVENT_FORMAT, Watching} from '../support/watching.ts';
+import {EVENT_FORMAT, InotifyEvents} from '../support/inotify-events.ts';
 
 const FANOTIFY = fileURLToPath(new URL('../../../native-tests/support/fanotify.py', import.meta.url));
 const D = `${ROOT}/d`;
 const CHANGES = 12;
 /** Prints a file's content on each write event. */
-const READING = `inotifywait -m -q -e close_write,moved_to --format %f ${D} | while read f; do cat ${D}/$f; done`;
+const READER_SCRIPT = `inotifywait -m -q -e close_write,moved_to --format %f ${D} | while read f; do cat ${D}/$f; done`;
 
-const isTelling = async (host: Host): Promise<boolean> =>
+const isReplayRunning = async (host: Host): Promise<boolean> =>
 	(await host.exec(['pgrep', '-x', 'hekafsd-echo'])).exitCode === 0;
 
 nativeTest(
 	[...LAB, 'gluster', 'inotify'],
 	'watchers get events for remote changes once the content is readable',
 	async t => {
-		await using cluster = await Cluster.serving(3, 2);
+		await using cluster = await Cluster.startServing(3, 2);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h1.shell(`mkdir ${D}; echo 0 >${D}/a; echo old >${D}/b`);
 		await waitFor(async () => h2.exists(`${D}/b`), {what: 'the files are seen'});
-		t.false(await isTelling(h2), 'no replay process runs without watchers');
+		t.false(await isReplayRunning(h2), 'no replay process runs without watchers');
 
-		const reader = await h2.spawn(['sh', '-c', READING]);
+		const reader = await h2.spawn(['sh', '-c', READER_SCRIPT]);
 		const watcher = await h2.spawn(['inotifywait', '-m', '-q', '-r', '--format', EVENT_FORMAT, D]);
-		const watching = new Watching(() => watcher.output(), ROOT);
-		await waitFor(async () => isTelling(h2), {what: 'the inotify replay process runs'});
+		const inotify = new InotifyEvents(() => watcher.output(), ROOT);
+		await waitFor(async () => isReplayRunning(h2), {what: 'the inotify replay process runs'});
 
 		const tookMs: number[] = [];
 		for (let i = 1; i <= CHANGES; i++) {
@@ -39,20 +39,20 @@ nativeTest(
 			tookMs.push(Date.now() - endMs);
 		}
 		t.log(`read on another node after ${tookMs.toSorted((a, b) => a - b).join(' ')} ms`);
-		watching.take();
+		inotify.take();
 
 		await h3.shell(`cd ${D}; mkdir new; sed -i s/old/newer/ b; chmod 600 a; mv a new/a; rm b`);
 		const events = ['CREATE,ISDIR d/new', 'MOVED_TO d/b', 'ATTRIB d/a', 'MOVED_FROM d/a', 'DELETE d/b'];
-		const come = await watching.until(events);
+		const received = await inotify.waitForEvents(events);
 		t.deepEqual(
-			come.filter(event => events.includes(event)),
+			received.filter(event => events.includes(event)),
 			events,
 			'in this order',
 		);
 		await waitFor(
 			async () =>
 				(await h3.shell(`echo again >>${D}/new/a`)) === '' &&
-				watching.take().join().includes('MODIFY d/new/a'),
+				inotify.take().join().includes('MODIFY d/new/a'),
 			{
 				intervalMs: 1000,
 				what: 'the new directory is watched, too',
@@ -61,13 +61,13 @@ nativeTest(
 
 		await h2.exec(['pkill', '-KILL', '-x', 'hekafsd-echo']);
 		await h1.shell(`echo x >${D}/after`);
-		await watching.until(['CREATE d/after', 'CLOSE_WRITE d/after']);
+		await inotify.waitForEvents(['CREATE d/after', 'CLOSE_WRITE d/after']);
 
 		// Local changes are reported only by the kernel, not replayed.
 		await h2.shell(`echo mine >${D}/mine`);
 		await h1.shell(`echo theirs >${D}/theirs`);
-		const own = [...(await watching.until(['CLOSE_WRITE d/theirs'])), ...watching.take()];
-		t.is(own.filter(event => event === 'CLOSE_WRITE d/mine').length, 1);
+		const localEvents = [...(await inotify.waitForEvents(['CLOSE_WRITE d/theirs'])), ...inotify.take()];
+		t.is(localEvents.filter(event => event === 'CLOSE_WRITE d/mine').length, 1);
 		const log = (await h1.hfs(['log', '--json', '--path', 'd'])).stdout;
 		t.is(
 			log.split('\n').filter(line => line.includes('hekafsd')).length,
@@ -77,14 +77,14 @@ nativeTest(
 		t.notRegex((await h2.exec(['sh', '-c', 'ls -l /proc/$(pgrep -x hekafsd-echo)/fd'])).stdout, /etc.hekafs/);
 
 		await h2.exec(['pkill', '-x', 'inotifywait']);
-		await waitFor(async () => !(await isTelling(h2)), {what: 'the inotify replay process has exited'});
+		await waitFor(async () => !(await isReplayRunning(h2)), {what: 'the inotify replay process has exited'});
 		// A bind mount of the same files must not interfere.
 		await h2.shell(`mkdir /run/second; mount --bind ${D} /run/second`);
-		await using marked = await h2.spawn(['python3', FANOTIFY, ROOT]);
-		await marked.waitForOutput(/watching/);
+		await using fanotify = await h2.spawn(['python3', FANOTIFY, ROOT]);
+		await fanotify.waitForOutput(/watching/);
 		// fanotify opens the file of each event, even one that has been removed.
 		await h1.shell(`echo t >${D}/gone; rm ${D}/gone; echo f >${D}/fan`);
-		await marked.waitForOutput(/CLOSE_WRITE .*\/d\/fan/);
+		await fanotify.waitForOutput(/CLOSE_WRITE .*\/d\/fan/);
 		await h2.shell('umount /run/second');
 
 		const daemon = cluster.daemon(h2);

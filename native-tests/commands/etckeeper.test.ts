@@ -24,8 +24,8 @@ test('the hook untracks and ignores everything under the mount point, and --remo
 		t.is(exitCode, 0, `${command.join(' ')}: ${stderr}`);
 		return stdout;
 	};
-	const git = async (...words: readonly string[]): Promise<string> =>
-		run(['git', '-C', etc, '-c', 'user.name=root', '-c', 'user.email=root@localhost', ...words]);
+	const git = async (...args: readonly string[]): Promise<string> =>
+		run(['git', '-C', etc, '-c', 'user.name=root', '-c', 'user.email=root@localhost', ...args]);
 	await run([HOOK]);
 	for (const directory of ['hekafs/keys', 'default']) mkdirSync(join(etc, directory), {recursive: true});
 	for (const name of ['hekafs/keys/one', 'default/hekafs', 'other']) writeFileSync(join(etc, name), 'text\n');

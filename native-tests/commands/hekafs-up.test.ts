@@ -1,6 +1,6 @@
 /** Tests `./hekafs-up` on lab hosts: start, rerun, --down, restart with existing data, --purge, and refusals. */
 import {join} from 'node:path';
-import {filesystemAt} from '../support/host-daemons.ts';
+import {readFilesystemType} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
 import {Lab} from '../support/lab.ts';
 import {asNobody, repositoryPath} from '../support/programs.ts';
@@ -19,95 +19,98 @@ const hekafsUp = (host: Host, ...args: readonly string[]): Promise<CommandResult
 	host.exec([command, '--bin-dir', BIN, ...args]);
 
 /** Runs a command line in the clone, with the commands linked by hekafs-up in PATH. */
-const inClone = (host: Host, line: string): Promise<CommandResult> =>
+const runInClone = (host: Host, line: string): Promise<CommandResult> =>
 	host.exec(['bash', '-c', `cd "$0"; ${line}`, repositoryPath], {
 		env: {PATH: `${BIN}:${process.env['PATH'] ?? ''}`},
 	});
 
 /** An unrelated process that looks like a HekaFS GlusterFS process. Its chroot shares the host's PIDs and /run. */
-const STRANGER = `mkdir /mnt/root && cd /mnt/root && mkdir usr run && mount --bind /usr usr && mount --bind /run run &&
+const FOREIGN_PROCESS_SCRIPT = `mkdir /mnt/root && cd /mnt/root && mkdir usr run && mount --bind /usr usr && mount --bind /run run &&
 cp -a /bin /lib /lib64 . && cp /usr/bin/dash glusterfs &&
 exec chroot . /glusterfs -c 'echo ready; while :; do sleep 1; done' -p /run/hekafs/stranger.pid`;
 
 /** Lists the host's processes except init. */
-const daemons = (host: Host): string[] =>
+const listDaemons = (host: Host): string[] =>
 	host
 		.processes()
 		.filter(({pid, argv}) => pid !== 1 && argv[0] !== 'sleep' && argv[0] !== '')
 		.map(({argv}) => argv.join(' '));
 
-nativeTest([...LAB, 'fuse', 'gluster', 'attr'],
-	'hekafs-up is idempotent, --down retains the data and --purge deletes it', async t => {
-	await using lab = await Lab.up(1);
-	const h1 = lab.host(1);
-	await h1.run(['rmdir', '/etc/hekafs']);
-	await h1.run(['git', 'init', '-q', '/etc']);
-	const first = await hekafsUp(h1);
-	t.is(first.exitCode, 0, first.stdout + first.stderr);
-	t.is(filesystemAt(h1, '/etc/hekafs'), 'fuse.hekafs');
-	t.true(await h1.exists('/etc/hekafs/.hekafs/healthy'));
-	const tenants =
-		'examples/hfs_add_tenant XYZZY xyzzypass 10000 10499 10500 10999; examples/hfs_list_tenants';
-	t.is((await inClone(h1, tenants)).stdout, 'XYZZY\t10000\t10499\t10500\t10999\n');
-	t.regex((await inClone(h1, 'hfs_config heal')).stdout, /^healthy/);
-	await h1.writeFile('/etc/hekafs/greeting', 'hello\n');
+nativeTest(
+	[...LAB, 'fuse', 'gluster', 'attr'],
+	'hekafs-up is idempotent, --down retains the data and --purge deletes it',
+	async t => {
+		await using lab = await Lab.up(1);
+		const h1 = lab.host(1);
+		await h1.run(['rmdir', '/etc/hekafs']);
+		await h1.run(['git', 'init', '-q', '/etc']);
+		const first = await hekafsUp(h1);
+		t.is(first.exitCode, 0, first.stdout + first.stderr);
+		t.is(readFilesystemType(h1, '/etc/hekafs'), 'fuse.hekafs');
+		t.true(await h1.exists('/etc/hekafs/.hekafs/healthy'));
+		const tenants =
+			'examples/hfs_add_tenant XYZZY xyzzypass 10000 10499 10500 10999; examples/hfs_list_tenants';
+		t.is((await runInClone(h1, tenants)).stdout, 'XYZZY\t10000\t10499\t10500\t10999\n');
+		t.regex((await runInClone(h1, 'hfs_config heal')).stdout, /^healthy/);
+		await h1.writeFile('/etc/hekafs/greeting', 'hello\n');
 
-	t.is(await h1.run(['git', '-C', '/etc', 'status', '--porcelain', '--', 'hekafs']), '');
-	t.true((await h1.exists(HOOKS)) && (await h1.exists(UPDATEDB)));
+		t.is(await h1.run(['git', '-C', '/etc', 'status', '--porcelain', '--', 'hekafs']), '');
+		t.true((await h1.exists(HOOKS)) && (await h1.exists(UPDATEDB)));
 
-	const second = await hekafsUp(h1);
-	t.is(second.exitCode, 0, second.stdout + second.stderr);
-	for (const done of [
-		/glusterd: already running/,
-		/hekafsd: already running/,
-		/this node is already serving/,
-		/initial values: already present/,
-	])
-		t.regex(second.stdout, done);
+		const second = await hekafsUp(h1);
+		t.is(second.exitCode, 0, second.stdout + second.stderr);
+		for (const done of [
+			/glusterd: already running/,
+			/hekafsd: already running/,
+			/this node is already serving/,
+			/initial values: already present/,
+		])
+			t.regex(second.stdout, done);
 
 		// hekafsd runs from a copy, so that a rebuild cannot remove files that it loads later. Editing the copy simulates an
 		// older build.
-	const pid = await h1.readFile('/run/hekafs/hekafsd.pid');
-	await h1.shell(`tr '\\0' '\\n' </proc/${pid.trim()}/cmdline | grep -x ${PROGRAM}/hekafsd.js`);
-	await h1.shell(`echo '// older' >>${PROGRAM}/hekafsd.js`);
-	const newer = await hekafsUp(h1);
-	t.is(newer.exitCode, 0, newer.stdout + newer.stderr);
-	t.regex(newer.stdout, /hekafsd: reloaded/);
-	t.is(await h1.readFile('/run/hekafs/hekafsd.pid'), pid);
-	t.is(await h1.readFile('/etc/hekafs/greeting'), 'hello\n');
+		const pid = await h1.readFile('/run/hekafs/hekafsd.pid');
+		await h1.shell(`tr '\\0' '\\n' </proc/${pid.trim()}/cmdline | grep -x ${PROGRAM}/hekafsd.js`);
+		await h1.shell(`echo '// older' >>${PROGRAM}/hekafsd.js`);
+		const newer = await hekafsUp(h1);
+		t.is(newer.exitCode, 0, newer.stdout + newer.stderr);
+		t.regex(newer.stdout, /hekafsd: reloaded/);
+		t.is(await h1.readFile('/run/hekafs/hekafsd.pid'), pid);
+		t.is(await h1.readFile('/etc/hekafs/greeting'), 'hello\n');
 
-	await h1.run([join(repositoryPath, 'packaging/etckeeper-ignore'), '--remove']);
-	t.regex(await h1.readFile('/etc/.gitignore'), /hekafs/, 'it is still mounted');
+		await h1.run([join(repositoryPath, 'packaging/etckeeper-ignore'), '--remove']);
+		t.regex(await h1.readFile('/etc/.gitignore'), /hekafs/, 'it is still mounted');
 
-	const down = await hekafsUp(h1, '--down');
-	t.is(down.exitCode, 0, down.stdout + down.stderr);
-	t.regex(down.stdout, /kept \/var\/lib\/hekafs/);
-	t.deepEqual(daemons(h1), []);
-	t.is(filesystemAt(h1, '/etc/hekafs'), null);
-	for (const gone of ['/etc/hekafs', '/run/hekafs', `${BIN}/hfs_config`, `${BIN}/hekafsd`, HOOKS, UPDATEDB])
-		t.false(await h1.exists(gone), gone);
+		const down = await hekafsUp(h1, '--down');
+		t.is(down.exitCode, 0, down.stdout + down.stderr);
+		t.regex(down.stdout, /kept \/var\/lib\/hekafs/);
+		t.deepEqual(listDaemons(h1), []);
+		t.is(readFilesystemType(h1, '/etc/hekafs'), null);
+		for (const gone of ['/etc/hekafs', '/run/hekafs', `${BIN}/hfs_config`, `${BIN}/hekafsd`, HOOKS, UPDATEDB])
+			t.false(await h1.exists(gone), gone);
 
-	t.notRegex(await h1.shell('cat /etc/.gitignore || true'), /hekafs/);
+		t.notRegex(await h1.shell('cat /etc/.gitignore || true'), /hekafs/);
 
-	await using stranger = await h1.spawn(['sh', '-c', STRANGER]);
-	await stranger.waitForOutput(/ready/);
-	const again = await hekafsUp(h1);
-	t.is(again.exitCode, 0, again.stdout + again.stderr);
-	t.is(await h1.readFile('/etc/hekafs/greeting'), 'hello\n');
-	t.true(stranger.running(), 'hekafsd must not kill a process in a chroot');
+		await using foreignProcess = await h1.spawn(['sh', '-c', FOREIGN_PROCESS_SCRIPT]);
+		await foreignProcess.waitForOutput(/ready/);
+		const again = await hekafsUp(h1);
+		t.is(again.exitCode, 0, again.stdout + again.stderr);
+		t.is(await h1.readFile('/etc/hekafs/greeting'), 'hello\n');
+		t.true(foreignProcess.running(), 'hekafsd must not kill a process in a chroot');
 
-	const purge = await hekafsUp(h1, '--down', '--purge');
-	t.is(purge.exitCode, 0, purge.stdout + purge.stderr);
-	t.notRegex(purge.stdout, /hfs_config remove/, 'there is no other member');
-	t.true(stranger.running(), '--down must not kill a process in a chroot');
-	stranger.signal('SIGKILL');
-	await stranger.exited;
-	t.deepEqual(daemons(h1), []);
-	t.deepEqual(
-		(await h1.shell('ls -A /var/lib/hekafs /var/log/hekafs 2>/dev/null || true')).match(/^[^/\n].*/m),
-		null,
-	);
-},);
+		const purge = await hekafsUp(h1, '--down', '--purge');
+		t.is(purge.exitCode, 0, purge.stdout + purge.stderr);
+		t.notRegex(purge.stdout, /hfs_config remove/, 'there is no other member');
+		t.true(foreignProcess.running(), '--down must not kill a process in a chroot');
+		foreignProcess.signal('SIGKILL');
+		await foreignProcess.exited;
+		t.deepEqual(listDaemons(h1), []);
+		t.deepEqual(
+			(await h1.shell('ls -A /var/lib/hekafs /var/log/hekafs 2>/dev/null || true')).match(/^[^/\n].*/m),
+			null,
+		);
+	},
+);
 
 nativeTest(
 	[...LAB, 'fuse', 'gluster', 'attr'],
@@ -138,7 +141,7 @@ nativeTest(
 		t.false(await h1.exists('/etc/hekafs/of'));
 		const down = await hekafsUp(h1, '--down', ...other);
 		t.is(down.exitCode, 0);
-		t.is(filesystemAt(h1, '/mnt/etc'), null);
+		t.is(readFilesystemType(h1, '/mnt/etc'), null);
 		t.is((await h1.exec(['sh', '-c', /delete them with: (.*)/.exec(down.stdout)![1]!])).exitCode, 0);
 		t.false(await h1.exists('/srv/state/state.json'));
 		t.true(await h1.exists('/etc/hekafs/.hekafs/healthy'));
@@ -164,9 +167,9 @@ nativeTest(
 		t.is(unjoined.exitCode, 4, unjoined.stdout + unjoined.stderr);
 		t.regex(unjoined.stderr, /has not joined the cluster of .*\n.*hfs_config token.*hfs_config join TOKEN/);
 
-		const token = (await inClone(h1, 'hfs_config token')).stdout.trim();
+		const token = (await runInClone(h1, 'hfs_config token')).stdout.trim();
 		for (const host of [h2, h3]) {
-			const joined = await inClone(host, `hfs_config join ${token}`);
+			const joined = await runInClone(host, `hfs_config join ${token}`);
 			t.is(joined.exitCode, 0, joined.stderr);
 			t.is(await host.readFile('/etc/hekafs/greeting'), 'hello\n');
 		}
@@ -182,21 +185,21 @@ nativeTest(
 nativeTest(LAB, 'missing prerequisites and invalid arguments are refused with a remedy', async t => {
 	await using lab = await Lab.up(1);
 	const h1 = lab.host(1);
-	const refused = async (argv: readonly string[], exitCode: number, text: RegExp): Promise<void> => {
+	const checkRefusal = async (argv: readonly string[], exitCode: number, text: RegExp): Promise<void> => {
 		const result = await h1.exec(argv);
 		t.is(result.exitCode, exitCode, result.stderr);
 		t.regex(result.stderr, text);
 		t.regex(result.stderr, /\n {2}\S/, 'the second line is a remedy');
 	};
-	await refused([command, '--wrong'], 2, /unknown option '--wrong'/);
-	await refused([command, '--state'], 2, /--state needs a value/);
-	await refused([command, '--state', 'relative'], 2, /not an absolute path/);
-	await refused([command, '--purge'], 2, /--purge requires --down/);
+	await checkRefusal([command, '--wrong'], 2, /unknown option '--wrong'/);
+	await checkRefusal([command, '--state'], 2, /--state needs a value/);
+	await checkRefusal([command, '--state', 'relative'], 2, /not an absolute path/);
+	await checkRefusal([command, '--purge'], 2, /--purge requires --down/);
 	await h1.writeFile('/srv/file', 'of somebody else');
-	await refused([command, '--state', '/srv'], 6, /\/srv contains files that do not belong/);
-	await refused([...asNobody, command], 7, /not root/);
+	await checkRefusal([command, '--state', '/srv'], 6, /\/srv contains files that do not belong/);
+	await checkRefusal([...asNobody, command], 7, /not root/);
 	const withoutFuse = 'mount -t tmpfs tmpfs /dev && exec "$1"';
-	await refused(
+	await checkRefusal(
 		['unshare', '-m', 'bash', '-c', `${withoutFuse} 2>&2`, 'bash', command],
 		7,
 		/\/dev\/fuse is missing/,
@@ -207,6 +210,6 @@ nativeTest(LAB, 'missing prerequisites and invalid arguments are refused with a 
 		printf '#!/bin/sh\\n[ $1 = -m ] && echo aarch64 || echo Linux\\n' >uname && chmod +x node uname`,
 	);
 	const oldNode = `PATH=/run/old:${process.env['PATH'] ?? ''}`;
-	await refused(['env', oldNode, command], 7, /Node\.js 20\.19 or newer, with npm, is missing/);
-	t.deepEqual(daemons(h1), []);
+	await checkRefusal(['env', oldNode, command], 7, /Node\.js 20\.19 or newer, with npm, is missing/);
+	t.deepEqual(listDaemons(h1), []);
 });

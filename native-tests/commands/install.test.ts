@@ -15,12 +15,12 @@ interface Sandbox extends AsyncDisposable {
 }
 
 /** Creates a sandbox. `stubs` maps a program name to a shell script, in which `$log` is the call log. */
-const sandbox = async (standIns: Readonly<Record<string, string>>): Promise<Sandbox> => {
+const createSandbox = async (stubs: Readonly<Record<string, string>>): Promise<Sandbox> => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-install-'));
 	await mkdir(join(directory, 'bin'));
 	const log = join(directory, 'calls');
 	await writeFile(log, '');
-	for (const [name, text] of Object.entries(standIns)) {
+	for (const [name, text] of Object.entries(stubs)) {
 		const path = join(directory, 'bin', name);
 		await writeFile(path, `#!/bin/sh\nlog=${log}\necho "${name} $*" >>"$log"\n${text}\n`);
 		await chmod(path, 0o755);
@@ -41,14 +41,14 @@ const ATTR_MISSING = 'case "$*" in *" attr") echo not-installed; exit 1 ;; *) pr
 const KNOWN = 'echo "  Candidate: 1.2"';
 
 nativeTest([], 'versions are compared as numbers', async t => {
-	await using box = await sandbox({});
-	const answers =
+	await using box = await createSandbox({});
+	const comparisons =
 		'at_least v20.19.0 20.19 && at_least v22.1.0 20.19 && ! at_least v20.9.0 20.19 && ! at_least v18.20.1 20.19';
-	t.is((await box.bash(answers)).exitCode, 0);
+	t.is((await box.bash(comparisons)).exitCode, 0);
 });
 
 nativeTest([], 'downloads and uses the pinned Node.js if the installed one is too old', async t => {
-	await using box = await sandbox({
+	await using box = await createSandbox({
 		node: 'echo v18.20.4',
 		'dpkg-query': 'printf installed',
 		npm: String.raw`printf '#!/bin/sh\necho v24.1.0\n' >bin/node && chmod 755 bin/node`,
@@ -60,7 +60,7 @@ nativeTest([], 'downloads and uses the pinned Node.js if the installed one is to
 });
 
 nativeTest([], "shows npm's error if the pinned Node.js cannot be downloaded", async t => {
-	await using box = await sandbox({
+	await using box = await createSandbox({
 		npm: 'case "$*" in *--silent*) ;; *) echo "no way to the registry" >&2 ;; esac; exit 1',
 	});
 	await mkdir(join(box.directory, 'packaging/node-24'), {recursive: true});
@@ -70,7 +70,7 @@ nativeTest([], "shows npm's error if the pinned Node.js cannot be downloaded", a
 });
 
 nativeTest(['root'], 'installs only the missing package, without apt-get update if apt knows it', async t => {
-	await using box = await sandbox({'dpkg-query': ATTR_MISSING, 'apt-cache': KNOWN, 'apt-get': ''});
+	await using box = await createSandbox({'dpkg-query': ATTR_MISSING, 'apt-cache': KNOWN, 'apt-get': ''});
 	const result = await box.bash('install_packages; echo "installed: $installed_packages"');
 	t.is(result.stdout, 'installing attr\ninstalled: attr\n');
 	const calls = (await box.calls()).split('\n').filter(line => line.startsWith('apt-get'));
@@ -78,7 +78,11 @@ nativeTest(['root'], 'installs only the missing package, without apt-get update 
 });
 
 nativeTest(['root'], 'does not call apt when no package is missing', async t => {
-	await using box = await sandbox({'dpkg-query': 'printf installed', 'apt-cache': KNOWN, 'apt-get': ''});
+	await using box = await createSandbox({
+		'dpkg-query': 'printf installed',
+		'apt-cache': KNOWN,
+		'apt-get': '',
+	});
 	t.is((await box.bash('install_packages')).stdout, '');
 	t.notRegex(await box.calls(), /apt-/);
 });
@@ -87,14 +91,14 @@ nativeTest(
 	['root'],
 	'runs apt-get update when apt does not know a package or its lists are stale',
 	async t => {
-		await using unknown = await sandbox({
+		await using unknown = await createSandbox({
 			'dpkg-query': ATTR_MISSING,
 			'apt-cache': 'echo "  Candidate: (none)"',
 			'apt-get': '',
 		});
 		t.is((await unknown.bash('install_packages')).exitCode, 0);
 		t.regex(await unknown.calls(), /apt-get update -q\napt-get install/);
-		await using stale = await sandbox({
+		await using stale = await createSandbox({
 			'dpkg-query': ATTR_MISSING,
 			'apt-cache': KNOWN,
 			'apt-get': '[ "$1" = update ] || [ "$(grep -c "apt-get install" "$log")" = 2 ]',
@@ -105,7 +109,11 @@ nativeTest(
 );
 
 nativeTest(['root'], 'a failed installation names the package and a remedy', async t => {
-	await using box = await sandbox({'dpkg-query': ATTR_MISSING, 'apt-cache': KNOWN, 'apt-get': 'exit 100'});
+	await using box = await createSandbox({
+		'dpkg-query': ATTR_MISSING,
+		'apt-cache': KNOWN,
+		'apt-get': 'exit 100',
+	});
 	const result = await box.bash('install_packages');
 	t.is(result.exitCode, 7);
 	t.regex(result.stderr, /could not install attr\n {2}\S.*apt-get install attr/);
@@ -116,10 +124,10 @@ nativeTest(
 	'runs npm ci only when a module of package-lock.json is missing or has another version',
 	async t => {
 		// npm records what it installed in its own lock file, omitting packages for other platforms.
-		await using box = await sandbox({
+		await using box = await createSandbox({
 			npm: `mkdir -p node_modules && sed 's/"other-system"/"nowhere"/' package-lock.json >node_modules/.package-lock.json`,
 		});
-		const lock = (version: string): Promise<void> =>
+		const writeLockFile = (version: string): Promise<void> =>
 			writeFile(
 				join(box.directory, 'package-lock.json'),
 				JSON.stringify({
@@ -130,21 +138,21 @@ nativeTest(
 					},
 				}),
 			);
-		const runs = async (): Promise<number> => {
+		const countNpmRuns = async (): Promise<number> => {
 			t.is((await box.bash('install_modules')).exitCode, 0);
 			return (await box.calls()).split('npm ci').length - 1;
 		};
-		await lock('1.0.0');
-		t.is(await runs(), 1);
-		t.is(await runs(), 1);
-		await lock('1.0.1');
-		t.is(await runs(), 2);
-		t.is(await runs(), 2);
+		await writeLockFile('1.0.0');
+		t.is(await countNpmRuns(), 1);
+		t.is(await countNpmRuns(), 1);
+		await writeLockFile('1.0.1');
+		t.is(await countNpmRuns(), 2);
+		t.is(await countNpmRuns(), 2);
 	},
 );
 
 nativeTest([], 'compiled files without a source are removed before a build', async t => {
-	await using box = await sandbox({npm: 'mkdir -p dist'});
+	await using box = await createSandbox({npm: 'mkdir -p dist'});
 	await mkdir(join(box.directory, 'src'));
 	await mkdir(join(box.directory, 'dist/src'), {recursive: true});
 	await writeFile(join(box.directory, 'src/kept.ts'), '');

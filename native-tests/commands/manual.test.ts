@@ -3,10 +3,10 @@ import {mkdtemp, rm, writeFile} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
-import {manualPages} from '../../src/cli/manual/pages.ts';
+import {renderManualPages} from '../../src/cli/manual/pages.ts';
 import {runCommand} from '../support/run-command.ts';
 
-const pages = manualPages();
+const pages = renderManualPages();
 
 test('both programs and the filesystem have a manual page', t => {
 	for (const name of ['hekafsd.8', 'hfs_config.8', 'hekafs.7']) t.true(pages.has(name), name);

@@ -31,7 +31,7 @@ const umount = async (daemon: LocalDaemon): Promise<CommandResult> => {
 };
 
 /** Converts the test daemon's flags to mount options. */
-const options = (daemon: LocalDaemon): string => {
+const formatMountOptions = (daemon: LocalDaemon): string => {
 	const flags = daemon.flags();
 	return flags
 		.flatMap((flag, index) =>
@@ -40,37 +40,42 @@ const options = (daemon: LocalDaemon): string => {
 		.join(',');
 };
 
-nativeTest(
-	['root', 'fuse'], 'mounts with fstab options, unmounts, and mounts again',
-	async t => {
-		await using daemon = new LocalDaemon();
-		for (let round = 0; round < 2; round++) {
-			const mounted = await mount(daemon, '-n', '-o', `rw,_netdev,x-systemd.automount,${options(daemon)}`);
-			t.is(mounted.exitCode, 0, mounted.stderr);
-			t.is(daemon.mountedType(), 'fuse.hekafs');
-			t.is((await daemon.shell('echo x >>"$1"/f && wc -l <"$1"/f')).stdout, `${round + 1}\n`);
-			const again = await mount(daemon, '-o', options(daemon));
-			t.is(again.exitCode, 32);
-			t.regex(again.stderr, /is already running/);
-			const unmounted = await umount(daemon);
-			t.is(unmounted.exitCode, 0, unmounted.stderr);
-			t.is(daemon.mountedType(), undefined);
-			t.is((await daemon.hfs('status')).exitCode, 5, 'hekafsd has exited');
-		}
+nativeTest(['root', 'fuse'], 'mounts with fstab options, unmounts, and mounts again', async t => {
+	await using daemon = new LocalDaemon();
+	for (let round = 0; round < 2; round++) {
+		const mounted = await mount(
+			daemon,
+			'-n',
+			'-o',
+			`rw,_netdev,x-systemd.automount,${formatMountOptions(daemon)}`,
+		);
+		t.is(mounted.exitCode, 0, mounted.stderr);
+		t.is(daemon.mountedType(), 'fuse.hekafs');
+		t.is((await daemon.shell('echo x >>"$1"/f && wc -l <"$1"/f')).stdout, `${round + 1}\n`);
+		const again = await mount(daemon, '-o', formatMountOptions(daemon));
+		t.is(again.exitCode, 32);
+		t.regex(again.stderr, /is already running/);
+		const unmounted = await umount(daemon);
+		t.is(unmounted.exitCode, 0, unmounted.stderr);
+		t.is(daemon.mountedType(), undefined);
+		t.is((await daemon.hfs('status')).exitCode, 5, 'hekafsd has exited');
 	}
-);
+});
 
 nativeTest(['root', 'fuse'], 'rejects unsupported options with the exit codes of mount(8)', async t => {
 	await using daemon = new LocalDaemon();
-	const refused = async (list: string, message: RegExp): Promise<void> => {
+	const checkRefusal = async (list: string, message: RegExp): Promise<void> => {
 		const result = await mount(daemon, '-o', list);
 		t.is(result.exitCode, 1, result.stderr);
 		t.regex(result.stderr, message);
 	};
-	await refused('ro', /cannot be mounted read-only/);
-	await refused('noise', /unknown option 'noise'/);
-	await refused(`${options(daemon)},write-wiat=3`, /--write-wiat(.|\n)*Did you mean --write-wait\?/);
-	t.is((await mount(daemon, '-f', '-o', options(daemon))).exitCode, 0);
+	await checkRefusal('ro', /cannot be mounted read-only/);
+	await checkRefusal('noise', /unknown option 'noise'/);
+	await checkRefusal(
+		`${formatMountOptions(daemon)},write-wiat=3`,
+		/--write-wiat(.|\n)*Did you mean --write-wait\?/,
+	);
+	t.is((await mount(daemon, '-f', '-o', formatMountOptions(daemon))).exitCode, 0);
 	t.is(daemon.mountedType(), undefined, '-f mounts nothing');
 });
 
@@ -101,7 +106,7 @@ nativeTest(
 		const program = path.join(daemon.directory, 'hekafsd');
 		const automount = spawn(
 			'python3',
-			[script, daemon.mountpoint, helper, 'hekafs', daemon.mountpoint, '-o', options(daemon)],
+			[script, daemon.mountpoint, helper, 'hekafs', daemon.mountpoint, '-o', formatMountOptions(daemon)],
 			{
 				stdio: ['ignore', 'pipe', 'inherit'],
 				env: {...process.env, HEKAFSD: program},

@@ -61,11 +61,11 @@ nativeTest(
 		const options = flags.flatMap((flag, i) =>
 			flag.startsWith('--') && flag !== '--mountpoint' ? [`${flag.slice(2)}=${flags[i + 1]!}`] : [],
 		);
-		const helpers = (name: string, ...args: readonly string[]): Promise<string> =>
+		const runHelper = (name: string, ...args: readonly string[]): Promise<string> =>
 			runOrThrow([], [at('root/sbin', name), ...args], {env});
-		await helpers('mount.hekafs', 'hekafs', daemon.mountpoint, '-o', options.join());
+		await runHelper('mount.hekafs', 'hekafs', daemon.mountpoint, '-o', options.join());
 		t.is(daemon.mountedType(), 'fuse.hekafs');
-		await helpers('umount.fuse.hekafs', daemon.mountpoint);
+		await runHelper('umount.fuse.hekafs', daemon.mountpoint);
 		t.is(daemon.mountedType(), undefined);
 
 		await runOrThrow([], [script, '--remove'], {env: {...env, DESTDIR: at('root')}});
@@ -75,7 +75,7 @@ nativeTest(
 );
 
 /** A lab host runs no systemd and shares /usr with the machine. The stubs in /run/bin only log their calls. */
-const STAND_INS = `mkdir -p /run/systemd/system /run/bin /run/upper /run/work &&
+const INSTALL_STUBS_SCRIPT = `mkdir -p /run/systemd/system /run/bin /run/upper /run/work &&
 mount -t overlay -o lowerdir=/usr,upperdir=/run/upper,workdir=/run/work overlay /usr && cd /run/bin &&
 printf '#!/bin/sh\\necho "\${0##*/} $*" >>/run/calls\\n' >systemctl && chmod 755 systemctl &&
 cp systemctl hekafsd && cp systemctl hfs_config`;
@@ -83,7 +83,7 @@ cp systemctl hekafsd && cp systemctl hfs_config`;
 nativeTest(LAB, 'install-units reloads a service that still runs the previous version', async t => {
 	await using lab = await Lab.up(1);
 	const h1 = lab.host(1);
-	await h1.shell(STAND_INS);
+	await h1.shell(INSTALL_STUBS_SCRIPT);
 	const env = {PATH: `/run/bin:${process.env['PATH'] ?? ''}`};
 	await h1.run([path.join(repositoryPath, 'packaging/install-units')], {env});
 	t.is(

@@ -2,7 +2,7 @@
  * `hfs_config support-bundle` collects diagnostics and omits secrets, which this test plants in and near every source
  * it reads.
  */
-import {Cluster, config, ROOT} from '../support/cluster.ts';
+import {Cluster, runHfsConfig, ROOT} from '../support/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -46,7 +46,7 @@ nativeTest(
 	NEEDS,
 	'a support bundle has diagnostics and no secrets, with or without a running hekafsd',
 	async t => {
-		await using cluster = await Cluster.serving(1, 1, {env: {DB_PASSWORD: PLANTED.environment}});
+		await using cluster = await Cluster.startServing(1, 1, {env: {DB_PASSWORD: PLANTED.environment}});
 		const h1 = cluster.host(1);
 		await h1.shell(
 			`mkdir ${ROOT}/${PLANTED.name} && echo ${PLANTED.content} > "${ROOT}/${PLANTED.name}/a ${PLANTED.blank}.conf"`,
@@ -62,7 +62,7 @@ nativeTest(
 		await said(`refused ${PLANTED.name}/x.json`);
 		await said(`hook reload output: ${PLANTED.said}`);
 		await h1.shell('cat >> /var/log/hekafs/hekafsd.log', [], {input: cluster.daemon(h1).output()});
-		await config(h1, 'history', `${PLANTED.name}/a ${PLANTED.blank}.conf`).catch(() => '');
+		await runHfsConfig(h1, 'history', `${PLANTED.name}/a ${PLANTED.blank}.conf`).catch(() => '');
 		await h1.shell(
 			`mkdir -p /var/lib/hekafs/retired/old && echo ${PLANTED.retired} > /var/lib/hekafs/retired/old/${PLANTED.name}; brick=$(echo /var/lib/hekafs/bricks/*); sed "s!BRICK!$brick!" >> /var/log/hekafs/client.log`,
 			[],
@@ -72,7 +72,7 @@ nativeTest(
 			`printf '# the password is ${PLANTED.comment}\\npasswort = ${PLANTED.key}\\nwrite-wait = ${PLANTED.key}\\n' > /etc/hekafs.conf`,
 		);
 		await using argument = await h1.spawn(['sh', '-c', 'sleep 1000', PLANTED.argument]);
-		const token = (await config(h1, 'token')).trim();
+		const token = (await runHfsConfig(h1, 'token')).trim();
 		const pem = await h1.readFile('/var/lib/hekafs/node.pem');
 		const keyLines = /PRIVATE KEY-----\n([^]+?)\n-----END/.exec(pem)![1]!.split('\n');
 		// Simulates the token and the key leaking into a log.

@@ -50,13 +50,13 @@ export interface Case {
 	readonly fault: Fault;
 }
 
-export const caseName = ({change, point, step, fault}: Case): string =>
+export const formatCaseName = ({change, point, step, fault}: Case): string =>
 	`${change}, ${isKeyChange(change) ? `at ${step}` : `before step ${point} (${step})`}: ${FAULTS[fault]}`;
 
 /**
  * Returns the crash points of a plan: before each step, and after the last. "After step N" equals "before step N+1".
  */
-const pointsOf = (steps: readonly string[]): ReadonlyArray<readonly [number, string]> => [
+const listCrashPoints = (steps: readonly string[]): ReadonlyArray<readonly [number, string]> => [
 	...steps.map((step, i) => [i + 1, step] as const),
 	[steps.length + 1, 'end'],
 ];
@@ -69,15 +69,15 @@ export const KEY_CASES: readonly Case[] = KEY_CHANGES.flatMap(change => {
 });
 
 /** Returns all crash cases for server set changes. */
-export const enumerate = (plans: Plans): readonly Case[] =>
+export const enumerateSetCases = (plans: Plans): readonly Case[] =>
 	SET_CHANGES.flatMap(change =>
-		pointsOf(plans[change]).flatMap(([point, step]) =>
+		listCrashPoints(plans[change]).flatMap(([point, step]) =>
 			(Object.keys(SET_FAULTS) as Fault[]).map(fault => ({change, point, step, fault})),
 		),
 	);
 
 /** Returns a seeded generator of uniform numbers in [0, 1) (mulberry32). */
-export const randomFrom = (seed: number): (() => number) => {
+export const createRandom = (seed: number): (() => number) => {
 	let state = seed >>> 0;
 	return () => {
 		state = (state + 0x6d2b79f5) >>> 0;
@@ -89,20 +89,20 @@ export const randomFrom = (seed: number): (() => number) => {
 };
 
 /** Returns the cases in a pseudo-random order determined by the seed. */
-export const shuffled = (cases: readonly Case[], seed: number): Case[] => {
-	const random = randomFrom(seed);
+export const shuffleCases = (cases: readonly Case[], seed: number): Case[] => {
+	const random = createRandom(seed);
 	return cases
-		.map(one => ({one, key: random()}))
+		.map(crashCase => ({one: crashCase, key: random()}))
 		.sort((a, b) => a.key - b.key)
-		.map(({one}) => one);
+		.map(({one: crashCase}) => crashCase);
 };
 
 /** Extracts the step kinds of the last executed plan from the acting hekafsd's log. */
-export const stepsInLog = (log: string): readonly string[] => {
-	const found = [...log.matchAll(/step (\d+) of (\d+), (\w+):/g)];
-	const last = found.at(-1);
+export const parseLoggedSteps = (log: string): readonly string[] => {
+	const matches = [...log.matchAll(/step (\d+) of (\d+), (\w+):/g)];
+	const last = matches.at(-1);
 	if (last === undefined) throw new Error('no step was logged');
-	const steps = found.slice(-Number(last[2]));
+	const steps = matches.slice(-Number(last[2]));
 	if (Number(steps[0]?.[1]) !== 1 || steps.length !== Number(last[2]))
 		throw new Error('not all steps were logged');
 	return steps.map(step => step[3]!);

@@ -1,35 +1,43 @@
 /** Three hosts on which crash cases run in sequence. The server set is restored between cases. */
 import {join as joinPath} from 'node:path';
 import {type Credentials, readCredentials} from '../../src/keys/key-store.ts';
-import {Cluster, config, joinAll, ROOT, SENTINELS, untilSentinel, type Status} from '../support/cluster.ts';
+import {
+	Cluster,
+	runHfsConfig,
+	joinAll,
+	ROOT,
+	SENTINELS,
+	waitForSentinel,
+	type Status,
+} from '../support/cluster.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {type Case, type ChangeName, type Plans, stepsInLog} from './cases.ts';
+import {type Case, type ChangeName, type Plans, parseLoggedSteps} from './cases.ts';
 
 /** The pause point directory (HEKAFS_PAUSE_DIR) on each host. */
 export const PAUSE_DIRECTORY = '/run/pause';
 /** Number of log lines shown per host when a case fails. */
 const LOGGED_LINES = 80;
 
-const sameUuids = (a: Status, b: Status): boolean =>
+const hasSameSet = (a: Status, b: Status): boolean =>
 	a.set?.epoch === b.set?.epoch &&
 	JSON.stringify(a.set?.servers.map(s => s.uuid)) === JSON.stringify(b.set?.servers.map(s => s.uuid));
 
 /** Returns the server set that all nodes report: null if none has a set, undefined if they disagree. */
-export const commonSet = (statuses: readonly Status[]): Status['set'] | undefined =>
-	statuses.every(status => sameUuids(status, statuses[0]!)) ? statuses[0]!.set : undefined;
+export const findCommonSet = (statuses: readonly Status[]): Status['set'] | undefined =>
+	statuses.every(status => hasSameSet(status, statuses[0]!)) ? statuses[0]!.set : undefined;
 
 /** Reads the status sentinel. Running `hfs_config` for each poll would load the machine. */
-const lookAt = async (host: Host): Promise<Status> =>
+const readStatusSentinel = async (host: Host): Promise<Status> =>
 	JSON.parse(await host.readFile(`${SENTINELS}/status`)) as Status;
 
 /** The key and the keyring on a host's disk. Its hekafsd must have started once. */
-export const credentialsOf = (host: Host): Credentials =>
+export const readHostCredentials = (host: Host): Credentials =>
 	readCredentials(joinPath(host.directory, 'var/lib/hekafs'))!;
 
 /** Prints the AFR xattrs of every file with a pending heal on the host's brick. */
-const BLAMES = `cd /var/lib/hekafs/bricks || exit 0
+const DUMP_BLAME_SCRIPT = `cd /var/lib/hekafs/bricks || exit 0
 for gfid in */.glusterfs/indices/xattrop/*; do
 	brick=\${gfid%%/*} gfid=\${gfid##*/}
 	rest=\${gfid#??}
@@ -63,68 +71,68 @@ export class CrashLab implements AsyncDisposable {
 	/** Runs each change once without faults and returns the steps that hekafsd logged. */
 	async learnPlans(): Promise<Plans> {
 		const [h1, h2, h3] = [this.host(1), this.host(2), this.host(3)];
-		const logOf = (host: Host): string => this.cluster.daemon(host).output();
+		const readLog = (host: Host): string => this.cluster.daemon(host).output();
 		await this.cluster.bootstrap();
-		const found = stepsInLog(logOf(h1));
-		await config(h1, 'init');
-		await untilSentinel(h2, 'healthy', true);
-		await config(h2, 'serve');
-		await untilSentinel(h3, 'healthy', true);
-		await config(h3, 'serve');
-		const join = stepsInLog(logOf(h3));
-		await config(h3, 'retire');
-		return {found, join, retire: stepsInLog(logOf(h3))};
+		const found = parseLoggedSteps(readLog(h1));
+		await runHfsConfig(h1, 'init');
+		await waitForSentinel(h2, 'healthy', true);
+		await runHfsConfig(h2, 'serve');
+		await waitForSentinel(h3, 'healthy', true);
+		await runHfsConfig(h3, 'serve');
+		const join = parseLoggedSteps(readLog(h3));
+		await runHfsConfig(h3, 'retire');
+		return {found, join, retire: parseLoggedSteps(readLog(h3))};
 	}
 
 	/** Brings the cluster into the initial state of a case, without injecting faults. */
 	async prepareFor({change, step}: Case): Promise<void> {
 		if (change === 'found') {
-			await this.#forgetEverything();
+			await this.#wipeAllHosts();
 			return;
 		}
 		const [h1, h2, h3] = [this.host(1), this.host(2), this.host(3)];
-		if ((await lookAt(h1)).set === null) {
+		if ((await readStatusSentinel(h1)).set === null) {
 			await this.cluster.bootstrap();
-			await config(h1, 'init');
-			await untilSentinel(h2, 'healthy', true);
+			await runHfsConfig(h1, 'init');
+			await waitForSentinel(h2, 'healthy', true);
 		}
-		if (!(await lookAt(h2)).serving) await config(h2, 'serve');
+		if (!(await readStatusSentinel(h2)).serving) await runHfsConfig(h2, 'serve');
 		if (change === 'join-cluster') {
 			await this.#resetThirdHost();
 			// Only a node that has bootstrapped its own filesystem does anything before this point: it archives its brick.
-			if (step === 'join:prepared') await config(h3, 'serve', '--found');
-			for (const host of [h1, h2]) await untilSentinel(host, 'healthy', true);
+			if (step === 'join:prepared') await runHfsConfig(h3, 'serve', '--bootstrap');
+			for (const host of [h1, h2]) await waitForSentinel(host, 'healthy', true);
 			return;
 		}
 		if (!this.#hasJoined(h3)) await joinAll(h1, [h3]);
-		await untilSentinel(h3, 'healthy', true);
-		const isServing = (await lookAt(h3)).serving;
-		if (change === 'join' && isServing) await config(h3, 'retire');
-		if (change !== 'join' && !isServing) await config(h3, 'serve');
-		for (const host of this.hosts) await untilSentinel(host, 'healthy', true);
+		await waitForSentinel(h3, 'healthy', true);
+		const isServing = (await readStatusSentinel(h3)).serving;
+		if (change === 'join' && isServing) await runHfsConfig(h3, 'retire');
+		if (change !== 'join' && !isServing) await runHfsConfig(h3, 'serve');
+		for (const host of this.hosts) await waitForSentinel(host, 'healthy', true);
 	}
 
 	/** Returns the changes that need the least preparation in the current state. */
-	async readyFor(): Promise<readonly ChangeName[]> {
-		const {set} = await lookAt(this.host(1));
+	async listReadyChanges(): Promise<readonly ChangeName[]> {
+		const {set} = await readStatusSentinel(this.host(1));
 		if (set === null) return ['found'];
 		if (!this.#hasJoined(this.host(3))) return ['join-cluster'];
 		return set.servers.length === 2 ? ['join', 'join-cluster'] : ['retire', 'remove', 'rotate-key'];
 	}
 
 	/** Returns diagnostics for a failed case: each hekafsd's recent log lines and its brick's blame xattrs. */
-	async evidence(): Promise<string> {
+	async collectEvidence(): Promise<string> {
 		const texts = this.hosts.map(async host => {
 			const lines = this.cluster.daemon(host).output().split('\n');
 			const decisions = lines.filter(line => line.includes(' hekafsd: ')).slice(-LOGGED_LINES);
-			const blames = host.isOn() ? (await host.exec(['sh', '-c', BLAMES])).stdout : 'off';
+			const blames = host.isOn() ? (await host.exec(['sh', '-c', DUMP_BLAME_SCRIPT])).stdout : 'off';
 			return [`--- ${host.name}`, ...decisions, `--- ${host.name} blames`, blames].join('\n');
 		});
 		return (await Promise.all(texts)).join('\n');
 	}
 
 	async statuses(hosts = this.hosts): Promise<Status[]> {
-		return Promise.all(hosts.map(lookAt));
+		return Promise.all(hosts.map(readStatusSentinel));
 	}
 
 	async killDaemon(host: Host): Promise<void> {
@@ -153,21 +161,21 @@ export class CrashLab implements AsyncDisposable {
 	}
 
 	#hasJoined(host: Host): boolean {
-		const {keyring} = credentialsOf(this.host(1));
-		return keyring.ownerOf(credentialsOf(host).key.fingerprint) !== undefined;
+		const {keyring} = readHostCredentials(this.host(1));
+		return keyring.findOwner(readHostCredentials(host).key.fingerprint) !== undefined;
 	}
 
 	/** Makes h3 a freshly installed peer. */
 	async #resetThirdHost(): Promise<void> {
 		const h3 = this.host(3);
-		if (this.#hasJoined(h3)) await config(this.host(1), 'remove', h3.name);
+		if (this.#hasJoined(h3)) await runHfsConfig(this.host(1), 'remove', h3.name);
 		await stopHekafsd(this.cluster.daemon(h3));
 		await h3.shell('rm -rf /var/lib/hekafs/*');
 		await this.startDaemon(h3);
 	}
 
 	/** Wipes the HekaFS state on all hosts. */
-	async #forgetEverything(): Promise<void> {
+	async #wipeAllHosts(): Promise<void> {
 		for (const host of this.hosts) {
 			await this.killDaemon(host);
 			for (const text of ['--process-name brick', '--process-name glustershd', '--process-name fuse'])
@@ -182,7 +190,7 @@ export class CrashLab implements AsyncDisposable {
 }
 
 /** Maps the name of each file in an overlay directory to its single line of content. */
-export const linesOf = async (host: Host, directory: string): Promise<ReadonlyMap<string, string>> => {
+export const readFileLines = async (host: Host, directory: string): Promise<ReadonlyMap<string, string>> => {
 	const {stdout} = await host.exec(['sh', '-c', 'cd "$1" && grep -H "" *', 'sh', `${ROOT}/${directory}`]);
 	return new Map(
 		stdout

@@ -7,11 +7,19 @@ import {readFileSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {parseArgs} from 'node:util';
 import {repositoryPath} from '../support/programs.ts';
-import {type Case, caseName, CHANGES, enumerate, KEY_CASES, SET_CHANGES, shuffled} from './cases.ts';
+import {
+	type Case,
+	formatCaseName,
+	CHANGES,
+	enumerateSetCases,
+	KEY_CASES,
+	SET_CHANGES,
+	shuffleCases,
+} from './cases.ts';
 import {CrashLab} from './crash-lab.ts';
-import {reliabilityText} from './reliability.ts';
+import {updateReliabilityTables} from './reliability.ts';
 import {ResultFile, summarise} from './results.ts';
-import {resultLine, runSeries} from './series.ts';
+import {formatResult, runSeries} from './series.ts';
 
 const USAGE = `Usage: npm run test:crash -- [--continue] [--labs N] [--seed N] [--minutes N] [--only CHANGE,...] [--step KIND] [--fault NAME] [--no-report]
 
@@ -42,69 +50,71 @@ const wantedChanges: readonly string[] = values.only?.split(',') ?? CHANGES;
 const isWanted = ({change, step, fault}: Case): boolean =>
 	wantedChanges.includes(change) && (values.step ?? step) === step && (values.fault ?? fault) === fault;
 
-const say = (text: string): void => void process.stdout.write(`${text}\n`);
+const log = (text: string): void => void process.stdout.write(`${text}\n`);
 
 const writeReport = (all: readonly Case[], file: ResultFile): void => {
 	const document = join(repositoryPath, 'docs', 'RELIABILITY.md');
 	const {last, passedOnRerun} = summarise(all, file.read());
 	writeFileSync(
 		document,
-		reliabilityText(readFileSync(document, 'utf8'), {all, results: last, passedOnRerun}),
+		updateReliabilityTables(readFileSync(document, 'utf8'), {all, results: last, passedOnRerun}),
 	);
-	say('written: docs/RELIABILITY.md');
+	log('written: docs/RELIABILITY.md');
 };
 
 /** On an overloaded machine a lab may not start in time, which does not count as a failed case. */
-const failedToStart = (error: unknown): undefined => {
-	say(`cannot start a lab: ${String(error).split('\n', 1)[0]}`);
+const logStartFailure = (error: unknown): undefined => {
+	log(`cannot start a lab: ${String(error).split('\n', 1)[0]}`);
 };
 
 /** Runs the selected cases and returns the number of failures. */
-const tryAll = async (seed: number, untilMs: number): Promise<number> => {
+const runAllCases = async (seed: number, untilMs: number): Promise<number> => {
 	const file = new ResultFile(RESULTS, values.continue === true);
 	const done = new Set(
 		file
 			.read()
 			.filter(result => result.ok)
-			.map(result => caseName(result.tried)),
+			.map(result => formatCaseName(result.tried)),
 	);
 	let first: CrashLab | undefined = await CrashLab.up();
 	let all: readonly Case[];
 	try {
 		const needsPlans = SET_CHANGES.some(change => wantedChanges.includes(change));
-		all = [...(needsPlans ? enumerate(await first.learnPlans()) : []), ...KEY_CASES];
+		all = [...(needsPlans ? enumerateSetCases(await first.learnPlans()) : []), ...KEY_CASES];
 	} catch (error) {
 		await first[Symbol.asyncDispose]();
 		throw error;
 	}
-	const left = shuffled(all, seed).filter(one => isWanted(one) && !done.has(caseName(one)));
-	const count = left.length;
-	say(`${count} of ${all.length} cases`);
+	const remaining = shuffleCases(all, seed).filter(
+		crashCase => isWanted(crashCase) && !done.has(formatCaseName(crashCase)),
+	);
+	const count = remaining.length;
+	log(`${count} of ${all.length} cases`);
 	let tried = 0;
 	let failed = 0;
 	const work = async (): Promise<void> => {
 		// A failed case ends its lab. The remaining cases run in a new one.
-		while (left.length > 0 && performance.now() < untilMs) {
+		while (remaining.length > 0 && performance.now() < untilMs) {
 			const ready = first;
 			first = undefined;
-			await using lab = ready ?? (await CrashLab.up().catch(failedToStart));
+			await using lab = ready ?? (await CrashLab.up().catch(logStartFailure));
 			if (lab === undefined) continue;
 			await runSeries(lab, {
-				left,
+				remaining,
 				untilMs,
 				seed,
 				onResult: (result, evidence) => {
 					file.add(result);
 					if (!result.ok) failed++;
-					if (evidence !== '') say(evidence);
-					say(`${new Date().toISOString().slice(11, 19)} ${++tried}/${count} ${resultLine(result)}`);
+					if (evidence !== '') log(evidence);
+					log(`${new Date().toISOString().slice(11, 19)} ${++tried}/${count} ${formatResult(result)}`);
 				},
 			});
 		}
 	};
 	await Promise.all(Array.from({length: Number(values.labs ?? 2)}, work));
 	if (count === 0) await first[Symbol.asyncDispose]();
-	say(`seed ${seed}: ${tried - failed} passed, ${failed} failed, of ${all.length} cases`);
+	log(`seed ${seed}: ${tried - failed} passed, ${failed} failed, of ${all.length} cases`);
 	if (values['no-report'] !== true) writeReport(all, file);
 	return failed;
 };
@@ -123,10 +133,10 @@ const main = async (): Promise<number> => {
 		return 2;
 	}
 	const seed = Number(values.seed ?? randomInt(1, 1_000_000));
-	say(`seed ${seed}`);
+	log(`seed ${seed}`);
 	const untilMs =
 		values.minutes === undefined ? Infinity : performance.now() + Number(values.minutes) * 60_000;
-	return (await tryAll(seed, untilMs)) === 0 ? 0 : 1;
+	return (await runAllCases(seed, untilMs)) === 0 ? 0 : 1;
 };
 
 process.exitCode = await main();

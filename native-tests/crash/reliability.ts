@@ -1,16 +1,16 @@
 /** Generates the crash test tables of docs/RELIABILITY.md. Pure. */
-import {withGenerated} from '../support/generated-part.ts';
-import {type Case, caseName, CHANGES, FAULTS, isKeyChange} from './cases.ts';
-import {type Dated} from './results.ts';
+import {replaceGeneratedSection} from '../support/generated-part.ts';
+import {type Case, formatCaseName, CHANGES, FAULTS, isKeyChange} from './cases.ts';
+import {type DatedResult} from './results.ts';
 import {type Result} from './run-case.ts';
 
-export interface Run {
+export interface CrashRun {
 	/** All cases, whether or not they were run. */
 	readonly all: readonly Case[];
 	/** The latest result of each case that was run. */
-	readonly results: readonly Dated[];
+	readonly results: readonly DatedResult[];
 	/** Earlier failures of cases that have since passed. */
-	readonly passedOnRerun: readonly Dated[];
+	readonly passedOnRerun: readonly DatedResult[];
 }
 
 const TABLES = [
@@ -19,15 +19,15 @@ const TABLES = [
 ] as const;
 const END = '<!-- end -->';
 
-const seconds = (ms: number): string => (ms / 1000).toFixed(1);
+const formatSeconds = (ms: number): string => (ms / 1000).toFixed(1);
 
 /** Nearest-rank quantile; 0 for an empty list. */
 const quantile = (sorted: readonly number[], q: number): number =>
 	sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * q))] ?? 0;
 
-const row = (title: string, all: readonly Case[], results: readonly Result[]): string => {
-	const struck = results.filter(result => result.became !== 'nothing');
-	const times = struck
+const formatRow = (title: string, all: readonly Case[], results: readonly Result[]): string => {
+	const injected = results.filter(result => result.became !== 'nothing');
+	const times = injected
 		.filter(result => result.ok)
 		.map(result => result.settledMs)
 		.toSorted((a, b) => a - b);
@@ -36,26 +36,28 @@ const row = (title: string, all: readonly Case[], results: readonly Result[]): s
 		all.length,
 		results.length,
 		results.filter(result => result.ok).length,
-		struck.filter(result => result.became.startsWith('the new')).length,
-		struck.filter(result => result.became.startsWith('the old')).length,
-		`${seconds(quantile(times, 0.5))} s`,
-		`${seconds(times.at(-1) ?? 0)} s`,
+		injected.filter(result => result.became.startsWith('the new')).length,
+		injected.filter(result => result.became.startsWith('the old')).length,
+		`${formatSeconds(quantile(times, 0.5))} s`,
+		`${formatSeconds(times.at(-1) ?? 0)} s`,
 	];
 	return `| ${cells.join(' | ')} |`;
 };
 
 /** Formats a title and one line per result, or nothing if there are no results. */
-const listed = (title: string, results: readonly Dated[]): readonly string[] =>
+const formatFailureList = (title: string, results: readonly DatedResult[]): readonly string[] =>
 	results.length === 0
 		? []
 		: [
 				'',
 				title,
 				'',
-				...results.map(({tried, problem}) => `- ${caseName(tried)}: ${problem.replaceAll(/\s+/g, ' ')}`),
+				...results.map(
+					({tried, problem}) => `- ${formatCaseName(tried)}: ${problem.replaceAll(/\s+/g, ' ')}`,
+				),
 			];
 
-const section = ({all, results, passedOnRerun}: Run, subject: string): string => {
+const formatSection = ({all, results, passedOnRerun}: CrashRun, subject: string): string => {
 	const failed = results.filter(result => !result.ok);
 	const acknowledged = results.reduce((sum, result) => sum + result.acknowledged, 0);
 	const times = results.map(({at}) => at.slice(0, 16).replace('T', ' ')).toSorted();
@@ -64,38 +66,38 @@ const section = ({all, results, passedOnRerun}: Run, subject: string): string =>
 		'',
 		`| | cases | tried | passed | new ${subject} | old ${subject} | recovery, median | longest |`,
 		'|---|---|---|---|---|---|---|---|',
-		...CHANGES.filter(change => all.some(one => one.change === change)).map(change =>
-			row(
+		...CHANGES.filter(change => all.some(crashCase => crashCase.change === change)).map(change =>
+			formatRow(
 				change,
-				all.filter(one => one.change === change),
+				all.filter(crashCase => crashCase.change === change),
 				results.filter(result => result.tried.change === change),
 			),
 		),
 		...Object.entries(FAULTS)
-			.filter(([fault]) => all.some(one => one.fault === fault))
+			.filter(([fault]) => all.some(crashCase => crashCase.fault === fault))
 			.map(([fault, title]) =>
-				row(
+				formatRow(
 					title,
-					all.filter(one => one.fault === fault),
+					all.filter(crashCase => crashCase.fault === fault),
 					results.filter(result => result.tried.fault === fault),
 				),
 			),
-		...listed('Failed:', failed),
-		...listed('Failed at first, but passed on a rerun:', passedOnRerun),
+		...formatFailureList('Failed:', failed),
+		...formatFailureList('Failed at first, but passed on a rerun:', passedOnRerun),
 	].join('\n');
 };
 
 /** Returns the document with its generated tables replaced. A table is unchanged if none of its cases was run. */
-export const reliabilityText = (document: string, run: Run): string =>
+export const updateReliabilityTables = (document: string, run: CrashRun): string =>
 	TABLES.reduce((text, {subject, begin}) => {
 		const belongs = ({change}: Case): boolean => isKeyChange(change) === (subject === 'keyring');
 		const results = run.results.filter(({tried}) => belongs(tried));
 		if (results.length === 0) return text;
 		const passedOnRerun = run.passedOnRerun.filter(({tried}) => belongs(tried));
-		return withGenerated(
+		return replaceGeneratedSection(
 			text,
 			begin,
 			END,
-			section({all: run.all.filter(belongs), results, passedOnRerun}, subject),
+			formatSection({all: run.all.filter(belongs), results, passedOnRerun}, subject),
 		);
 	}, document);

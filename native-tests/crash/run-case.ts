@@ -3,15 +3,15 @@
  * outcome.
  */
 import {existsSync} from 'node:fs';
-import {brickContent, config, joinAll, ROOT, type Status} from '../support/cluster.ts';
+import {listBrickContent, runHfsConfig, joinAll, ROOT, type Status} from '../support/cluster.ts';
 import {type HostProcess} from '../support/host-process.ts';
 import {type Host} from '../support/lab-host.ts';
 import {crashWriterPath} from '../support/programs.ts';
 import {type CommandResult} from '../support/run-command.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {type Case, type Fault} from './cases.ts';
-import {commonSet, type CrashLab, linesOf, PAUSE_DIRECTORY} from './crash-lab.ts';
-import {brokenPromises, readLedger} from './ledger.ts';
+import {findCommonSet, type CrashLab, readFileLines, PAUSE_DIRECTORY} from './crash-lab.ts';
+import {findLedgerViolations, readLedger} from './ledger.ts';
 
 export interface Result {
 	readonly tried: Case;
@@ -71,95 +71,104 @@ export const stopWriters = async (writers: readonly Writer[]): Promise<void> => 
 export const checkWriters = async (
 	readers: readonly Host[],
 	writers: readonly Writer[],
-): Promise<{acknowledged: number; broken: readonly string[]}> => {
+): Promise<{acknowledged: number; violations: readonly string[]}> => {
 	let acknowledged = 0;
-	const broken: string[] = [];
+	const violations: string[] = [];
 	for (const {host, directory, ledger} of writers) {
-		const promised = readLedger(await host.readFile(ledger));
-		acknowledged += promised.acknowledged;
+		const expected = readLedger(await host.readFile(ledger));
+		acknowledged += expected.acknowledged;
 		await Promise.all(
 			readers.map(async reader => {
-				for (const sentence of brokenPromises(promised, await linesOf(reader, directory)))
-					broken.push(`${sentence} (of ${host.name}, seen on ${reader.name})`);
+				for (const violation of findLedgerViolations(expected, await readFileLines(reader, directory)))
+					violations.push(`${violation} (of ${host.name}, seen on ${reader.name})`);
 			}),
 		);
 	}
-	return {acknowledged, broken};
+	return {acknowledged, violations};
 };
 
-const brickOf = (host: Host): number | undefined => host.processes('--process-name brick')[0]?.pid;
+const findBrickPid = (host: Host): number | undefined => host.processes('--process-name brick')[0]?.pid;
 
 /**
  * Injects the fault while the change is paused, lets the change continue, and restarts the victim.
  * @param other The victim of the faults that spare the acting node: another server, or the token's issuer.
  * @returns False if the fault had no target.
  */
-export const strike = async (lab: CrashLab, fault: Fault, acting: Host, other: Host): Promise<boolean> => {
+export const injectFault = async (
+	lab: CrashLab,
+	fault: Fault,
+	acting: Host,
+	other: Host,
+): Promise<boolean> => {
 	const others = lab.hosts.filter(host => host !== acting);
-	const goOn = async (): Promise<void> => {
+	const resume = async (): Promise<void> => {
 		for (const host of [acting, other])
 			if (host.isOn()) await host.run(['rm', '-f', `${PAUSE_DIRECTORY}/paused`]);
 	};
 	switch (fault) {
 		case 'kill-acting':
 			await lab.killDaemon(acting);
-			await goOn();
+			await resume();
 			await lab.startDaemon(acting);
 			return true;
 		case 'kill-other':
 		case 'kill-issuer':
 			await lab.killDaemon(other);
-			await goOn();
+			await resume();
 			await lab.startDaemon(other);
 			return true;
 		case 'kill-brick': {
-			const running = [other, ...others, acting].find(host => brickOf(host) !== undefined);
+			const running = [other, ...others, acting].find(host => findBrickPid(host) !== undefined);
 			if (running === undefined) return false;
-			running.kill(brickOf(running)!);
-			await goOn();
+			running.kill(findBrickPid(running)!);
+			await resume();
 			return true;
 		}
 		case 'power-off-acting':
-			await lab.powerCycle(acting, goOn);
+			await lab.powerCycle(acting, resume);
 			return true;
 		case 'power-off-other':
 		case 'power-off-issuer':
-			await lab.powerCycle(other, goOn);
+			await lab.powerCycle(other, resume);
 			return true;
 	}
 };
 
-type Wanted = 'writable' | 'healthy';
+type RequiredHealth = 'writable' | 'healthy';
 
 /**
  * Whether all nodes agree on one set and have the required health. After a bootstrap they may agree on no set, unless
  * one is starting.
  */
-const isSettled = (statuses: readonly Status[], founding: boolean, wanted: Wanted): boolean => {
-	const set = commonSet(statuses);
+const isConverged = (
+	statuses: readonly Status[],
+	isBootstrap: boolean,
+	required: RequiredHealth,
+): boolean => {
+	const set = findCommonSet(statuses);
 	if (set === null)
-		return founding && !statuses.some(({reasons}) => reasons.some(({code}) => code === 'starting'));
-	const isWell = ({health}: Status): boolean =>
-		health === 'healthy' || (wanted === 'writable' && health === 'degraded');
-	return set !== undefined && statuses.every(isWell);
+		return isBootstrap && !statuses.some(({reasons}) => reasons.some(({code}) => code === 'starting'));
+	const meetsHealth = ({health}: Status): boolean =>
+		health === 'healthy' || (required === 'writable' && health === 'degraded');
+	return set !== undefined && statuses.every(meetsHealth);
 };
 
 /**
  * Waits until the hosts agree on one server set and have the required health.
  * @param hosts The members. Nodes that have not joined know no server set.
  */
-export const settle = async (
+export const waitForConvergence = async (
 	lab: CrashLab,
 	hosts: readonly Host[],
-	founding: boolean,
-	wanted: Wanted,
+	isBootstrap: boolean,
+	required: RequiredHealth,
 	untilMs: number,
 ): Promise<void> => {
 	let last: readonly Status[] = [];
 	await waitFor(
 		async () => {
 			last = await lab.statuses(hosts);
-			return isSettled(last, founding, wanted);
+			return isConverged(last, isBootstrap, required);
 		},
 		{
 			deadlineMs: Math.max(0, untilMs - performance.now()),
@@ -167,11 +176,11 @@ export const settle = async (
 			what: 'all nodes agree on one set',
 		},
 	).catch((error: unknown) => {
-		const seen = last.map(
+		const states = last.map(
 			status =>
 				`${status.set?.epoch ?? '-'}/${status.set?.servers.length ?? 0} ${status.health} ${status.reasons.map(r => r.code).join(',')}`,
 		);
-		throw new Error(`not ${wanted} in time: ${seen.join(' | ')}`, {cause: error});
+		throw new Error(`not ${required} in time: ${states.join(' | ')}`, {cause: error});
 	});
 };
 
@@ -181,40 +190,40 @@ export const checkBricks = async (
 	members: readonly Host[],
 	limitMs: number,
 ): Promise<readonly string[]> => {
-	const set = commonSet(await lab.statuses(members));
+	const set = findCommonSet(await lab.statuses(members));
 	if (set == null) return [];
 	const servers = lab.hosts.filter(host => set.servers.some(server => server.address === host.name));
 	const expected = set.servers.map(server => server.uuid).toSorted();
-	const broken: string[] = [];
+	const violations: string[] = [];
 	await Promise.all(
 		members.map(async host => {
 			// A rolled-back join may leave an empty brick directory that was never started. It does not count.
-			const found = await host.shell('ls -d /var/lib/hekafs/bricks/*/.hekafs 2>/dev/null || true');
-			const bricks = found.split('\n').filter(Boolean);
+			const listing = await host.shell('ls -d /var/lib/hekafs/bricks/*/.hekafs 2>/dev/null || true');
+			const bricks = listing.split('\n').filter(Boolean);
 			if (bricks.length !== (servers.includes(host) ? 1 : 0))
-				broken.push(`${host.name} has ${bricks.length} bricks in use: ${bricks.join(', ')}`);
+				violations.push(`${host.name} has ${bricks.length} bricks in use: ${bricks.join(', ')}`);
 		}),
 	);
-	if (broken.length > 0) return broken;
+	if (violations.length > 0) return violations;
 	await Promise.all(
 		servers.map(async host => {
 			const names = await host.shell('ls /var/lib/hekafs/bricks/*/.hekafs/markers');
 			if (names.trim().split('\n').toSorted().join() !== expected.join())
-				broken.push(`the markers on ${host.name} are ${names.trim().replaceAll('\n', ', ')}`);
+				violations.push(`the markers on ${host.name} are ${names.trim().replaceAll('\n', ', ')}`);
 		}),
 	);
 	await waitFor(
 		async () => {
-			const contents = await Promise.all(servers.map(brickContent));
+			const contents = await Promise.all(servers.map(listBrickContent));
 			return contents.every(content => content === contents[0]);
 		},
 		{deadlineMs: limitMs, intervalMs: 500, what: 'identical bricks'},
-	).catch(() => broken.push('the bricks differ'));
-	return broken;
+	).catch(() => violations.push('the bricks differ'));
+	return violations;
 };
 
 /** Waits until the change reaches its pause point. Throws with the command's output if it exits first. */
-export const untilPaused = async (
+export const waitForPause = async (
 	acting: Host,
 	at: string,
 	command: Promise<CommandResult>,
@@ -242,46 +251,54 @@ export const runCase = async (
 	pick: number,
 	settleLimitMs: number,
 ): Promise<Result> => {
-	const founding = tried.change === 'found';
-	const acting = founding ? lab.host(1) : lab.host(3);
-	const before = founding ? 0 : commonSet(await lab.statuses())!.servers.length;
-	const writers = founding ? [] : await startWriters(lab, `crash-${number}`);
+	const isBootstrap = tried.change === 'found';
+	const acting = isBootstrap ? lab.host(1) : lab.host(3);
+	const before = isBootstrap ? 0 : findCommonSet(await lab.statuses())!.servers.length;
+	const writers = isBootstrap ? [] : await startWriters(lab, `crash-${number}`);
 	const at = tried.step === 'end' ? `after:${tried.point - 1}` : `before:${tried.point}`;
 	await acting.writeFile(`${PAUSE_DIRECTORY}/at`, `${at}\n`);
 	const command = acting.hfs([tried.change === 'retire' ? 'retire' : 'serve'], {timeoutMs: COMMAND_LIMIT_MS});
-	await untilPaused(acting, at, command);
+	await waitForPause(acting, at, command);
 	const others = lab.hosts.filter(host => host !== acting);
-	const struck = await strike(lab, tried.fault, acting, others[founding ? 0 : pick % others.length]!);
-	if (!struck) await acting.run(['rm', '-f', `${PAUSE_DIRECTORY}/paused`]);
-	const upAgainMs = performance.now();
+	const wasInjected = await injectFault(
+		lab,
+		tried.fault,
+		acting,
+		others[isBootstrap ? 0 : pick % others.length]!,
+	);
+	if (!wasInjected) await acting.run(['rm', '-f', `${PAUSE_DIRECTORY}/paused`]);
+	const restartedAtMs = performance.now();
 	const problems: string[] = [];
-	const note = (error: unknown): void => void problems.push((error as Error).message);
-	const untilMs = upAgainMs + settleLimitMs;
-	const members = founding ? [acting] : lab.hosts;
-	await settle(lab, members, founding, 'writable', untilMs).catch(note);
+	const recordProblem = (error: unknown): void => void problems.push((error as Error).message);
+	const untilMs = restartedAtMs + settleLimitMs;
+	const members = isBootstrap ? [acting] : lab.hosts;
+	await waitForConvergence(lab, members, isBootstrap, 'writable', untilMs).catch(recordProblem);
 	// While the writers run, a heal may be pending at any moment.
 	await stopWriters(writers);
-	if (problems.length === 0) await settle(lab, members, founding, 'healthy', untilMs).catch(note);
-	const settledMs = Math.round(performance.now() - upAgainMs);
+	if (problems.length === 0)
+		await waitForConvergence(lab, members, isBootstrap, 'healthy', untilMs).catch(recordProblem);
+	const settledMs = Math.round(performance.now() - restartedAtMs);
 	await command;
-	const set = commonSet(await lab.statuses(members));
-	if (founding && set === null) await config(acting, 'serve');
-	if (founding) {
+	const set = findCommonSet(await lab.statuses(members));
+	if (isBootstrap && set === null) await runHfsConfig(acting, 'serve');
+	if (isBootstrap) {
 		await joinAll(acting, lab.hosts.slice(1));
-		await settle(lab, lab.hosts, false, 'healthy', performance.now() + settleLimitMs).catch(note);
+		await waitForConvergence(lab, lab.hosts, false, 'healthy', performance.now() + settleLimitMs).catch(
+			recordProblem,
+		);
 	}
 	if (problems.length === 0) problems.push(...(await checkBricks(lab, lab.hosts, settleLimitMs / 4)));
-	const {acknowledged, broken} = await checkWriters(lab.hosts, writers);
-	problems.push(...broken.slice(0, 5));
+	const {acknowledged, violations} = await checkWriters(lab.hosts, writers);
+	problems.push(...violations.slice(0, 5));
 	if (writers.length > 0 && problems.length === 0)
 		await lab.host(1).run(['rm', '-rf', `${ROOT}/crash-${number}`]);
-	const isOld = founding ? set === null : set?.servers.length === before;
+	const isOld = isBootstrap ? set === null : set?.servers.length === before;
 	return {
 		tried,
 		ok: problems.length === 0,
 		problem: problems.join('; '),
 		settledMs,
-		became: !struck ? 'nothing' : isOld ? 'the old set' : 'the new set',
+		became: !wasInjected ? 'nothing' : isOld ? 'the old set' : 'the new set',
 		acknowledged,
 	};
 };

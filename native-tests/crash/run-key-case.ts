@@ -1,20 +1,20 @@
 /** One crash during a join, a removal or a key rotation: pauses the command, injects the fault, runs the command again, and checks the result. */
 import {type NodeUuid} from '../../src/membership/ids.ts';
-import {config, ROOT, statusOf} from '../support/cluster.ts';
+import {runHfsConfig, ROOT, fetchStatus} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {type Case, type KeyChange} from './cases.ts';
-import {type CrashLab, credentialsOf, PAUSE_DIRECTORY} from './crash-lab.ts';
+import {type CrashLab, readHostCredentials, PAUSE_DIRECTORY} from './crash-lab.ts';
 import {
 	checkBricks,
 	checkWriters,
 	COMMAND_LIMIT_MS,
 	type Result,
-	settle,
+	waitForConvergence,
 	startWriters,
 	stopWriters,
-	strike,
-	untilPaused,
+	injectFault,
+	waitForPause,
 } from './run-case.ts';
 
 interface Scenario {
@@ -28,11 +28,11 @@ interface Scenario {
 	readonly members: readonly Host[];
 }
 
-const scenarioOf = async (lab: CrashLab, change: KeyChange): Promise<Scenario> => {
+const prepareScenario = async (lab: CrashLab, change: KeyChange): Promise<Scenario> => {
 	const [h1, h2, h3] = [lab.host(1), lab.host(2), lab.host(3)];
 	switch (change) {
 		case 'join-cluster': {
-			const token = (await config(h1, 'token')).trim();
+			const token = (await runHfsConfig(h1, 'token')).trim();
 			return {acting: h3, subject: h3, args: ['join', token], members: lab.hosts};
 		}
 		case 'remove':
@@ -46,10 +46,10 @@ const scenarioOf = async (lab: CrashLab, change: KeyChange): Promise<Scenario> =
  * Waits until all members have persisted the same keyring, and its valid keys are exactly the keys that the members
  * use.
  */
-const untilConverged = async (members: readonly Host[], untilMs: number): Promise<void> => {
+const waitForKeyringConvergence = async (members: readonly Host[], untilMs: number): Promise<void> => {
 	await waitFor(
 		() => {
-			const all = members.map(credentialsOf);
+			const all = members.map(readHostCredentials);
 			if (new Set(all.map(({keyring}) => keyring.digest)).size > 1) throw new Error('the keyrings differ');
 			const valid = all[0]!.keyring.validKeys.map(key => `${key.name} ${key.fingerprint}`).toSorted();
 			const used = members.map(({name}, i) => `${name} ${all[i]!.key.fingerprint}`);
@@ -72,11 +72,11 @@ export const runKeyCase = async (
 ): Promise<Result> => {
 	const {change, point, step, fault} = tried;
 	const issuer = lab.host(1);
-	const {acting, subject, args, members} = await scenarioOf(lab, change);
-	const uuid = (await statusOf(subject)).node.uuid as NodeUuid;
+	const {acting, subject, args, members} = await prepareScenario(lab, change);
+	const uuid = (await fetchStatus(subject)).node.uuid as NodeUuid;
 	const validKeys = (): string =>
-		credentialsOf(acting)
-			.keyring.keysOf(uuid)
+		readHostCredentials(acting)
+			.keyring.findValidKeys(uuid)
 			.map(key => key.fingerprint)
 			.join();
 	const before = validKeys();
@@ -86,24 +86,24 @@ export const runKeyCase = async (
 	const pausing = step.startsWith('admit:') ? issuer : acting;
 	await pausing.writeFile(`${PAUSE_DIRECTORY}/at`, `${step}\n`);
 	const command = acting.hfs(args, {timeoutMs: COMMAND_LIMIT_MS});
-	await untilPaused(pausing, step, command);
-	await strike(lab, fault, acting, issuer);
-	const upAgainMs = performance.now();
-	const untilMs = upAgainMs + settleLimitMs;
+	await waitForPause(pausing, step, command);
+	await injectFault(lab, fault, acting, issuer);
+	const restartedAtMs = performance.now();
+	const untilMs = restartedAtMs + settleLimitMs;
 	await command;
 
-	await settle(lab, lab.hosts.slice(0, 2), false, 'writable', untilMs);
+	await waitForConvergence(lab, lab.hosts.slice(0, 2), false, 'writable', untilMs);
 	// A restarted hekafsd completes or rolls back a rotation without the admin.
-	if (change === 'rotate-key') await untilConverged(members, untilMs);
+	if (change === 'rotate-key') await waitForKeyringConvergence(members, untilMs);
 	const became = validKeys() === before ? 'the old keyring' : 'the new keyring';
-	await config(acting, ...args);
-	await untilConverged(members, untilMs);
+	await runHfsConfig(acting, ...args);
+	await waitForKeyringConvergence(members, untilMs);
 	await stopWriters(writers);
-	await settle(lab, members, false, 'healthy', untilMs);
-	const settledMs = Math.round(performance.now() - upAgainMs);
+	await waitForConvergence(lab, members, false, 'healthy', untilMs);
+	const settledMs = Math.round(performance.now() - restartedAtMs);
 
-	const {acknowledged, broken} = await checkWriters(members, writers);
-	const problems = [...(await checkBricks(lab, members, settleLimitMs / 4)), ...broken.slice(0, 5)];
+	const {acknowledged, violations} = await checkWriters(members, writers);
+	const problems = [...(await checkBricks(lab, members, settleLimitMs / 4)), ...violations.slice(0, 5)];
 	if (problems.length === 0) await issuer.run(['rm', '-rf', `${ROOT}/${directory}`]);
 	return {tried, ok: problems.length === 0, problem: problems.join('; '), settledMs, became, acknowledged};
 };

@@ -2,14 +2,14 @@
  * Runs crash cases in sequence on one lab until none is left or time is up, in an order that needs little preparation
  * between cases.
  */
-import {type Case, caseName, isKeyChange, randomFrom} from './cases.ts';
+import {type Case, formatCaseName, isKeyChange, createRandom} from './cases.ts';
 import {type CrashLab} from './crash-lab.ts';
 import {type Result, runCase} from './run-case.ts';
 import {runKeyCase} from './run-key-case.ts';
 
 export interface SeriesOptions {
 	/** The queue of cases, shared by all labs. A lab removes each case that it runs. */
-	readonly left: Case[];
+	readonly remaining: Case[];
 	/** The `performance.now()` value after which no case starts, except to reach `atLeast`. */
 	readonly untilMs: number;
 	/** Minimum number of cases to run, however long they take. Default: 0. */
@@ -23,44 +23,44 @@ export interface SeriesOptions {
 }
 
 /** Dequeues the next case. Bootstrap cases come last, because they wipe the cluster. */
-const takeNext = async (lab: CrashLab, left: Case[]): Promise<Case | undefined> => {
-	const ready = await lab.readyFor();
-	const waiting = left.filter(one => one.change !== 'found');
-	const among = waiting.length > 0 ? waiting : left;
-	const next = among.find(one => ready.includes(one.change)) ?? among[0];
-	if (next !== undefined) left.splice(left.indexOf(next), 1);
+const takeNext = async (lab: CrashLab, remaining: Case[]): Promise<Case | undefined> => {
+	const ready = await lab.listReadyChanges();
+	const nonBootstrap = remaining.filter(crashCase => crashCase.change !== 'found');
+	const candidates = nonBootstrap.length > 0 ? nonBootstrap : remaining;
+	const next = candidates.find(crashCase => ready.includes(crashCase.change)) ?? candidates[0];
+	if (next !== undefined) remaining.splice(remaining.indexOf(next), 1);
 	return next;
 };
 
 /** Derives the victim from the case and the seed alone, so that it does not depend on the order or the lab. */
-const victimOf = (tried: Case, seed: number): number => {
-	const text = caseName(tried);
+const pickVictim = (tried: Case, seed: number): number => {
+	const text = formatCaseName(tried);
 	const number = Buffer.from(text).reduce((sum, byte) => (Math.imul(sum, 31) + byte) | 0, seed);
-	return Math.floor(randomFrom(number)() * 1000);
+	return Math.floor(createRandom(number)() * 1000);
 };
 
 /** Runs cases and returns their results. It stops at the first failure, after which the lab is unusable. */
 export const runSeries = async (
 	lab: CrashLab,
-	{left, untilMs, atLeast = 0, settleLimitMs = 60_000, seed, onResult}: SeriesOptions,
+	{remaining, untilMs, atLeast = 0, settleLimitMs = 60_000, seed, onResult}: SeriesOptions,
 ): Promise<readonly Result[]> => {
 	const results: Result[] = [];
 	while (performance.now() < untilMs || results.length < atLeast) {
-		const one = await takeNext(lab, left);
-		if (one === undefined) return results;
+		const crashCase = await takeNext(lab, remaining);
+		if (crashCase === undefined) return results;
 		let result: Result;
 		try {
-			await lab.prepareFor(one);
-			const {change} = one;
+			await lab.prepareFor(crashCase);
+			const {change} = crashCase;
 			result = isKeyChange(change)
-				? await runKeyCase(lab, {...one, change}, settleLimitMs)
-				: await runCase(lab, one, results.length + 1, victimOf(one, seed), settleLimitMs);
+				? await runKeyCase(lab, {...crashCase, change}, settleLimitMs)
+				: await runCase(lab, crashCase, results.length + 1, pickVictim(crashCase, seed), settleLimitMs);
 		} catch (error) {
 			const problem = error instanceof Error ? error.message : String(error);
-			result = {tried: one, ok: false, problem, settledMs: 0, became: 'nothing', acknowledged: 0};
+			result = {tried: crashCase, ok: false, problem, settledMs: 0, became: 'nothing', acknowledged: 0};
 		}
 		results.push(result);
-		onResult(result, result.ok ? '' : await lab.evidence().catch(String));
+		onResult(result, result.ok ? '' : await lab.collectEvidence().catch(String));
 		// The state left by a failed case would make later cases fail too.
 		if (!result.ok) return results;
 	}
@@ -68,5 +68,5 @@ export const runSeries = async (
 };
 
 /** Formats a result as one line. */
-export const resultLine = ({tried, ok, problem, settledMs, became, acknowledged}: Result): string =>
-	`${ok ? 'ok' : 'FAILED'}: ${caseName(tried)}: ${became}, ${(settledMs / 1000).toFixed(1)} s, ${acknowledged} acknowledged${problem === '' ? '' : `: ${problem}`}`;
+export const formatResult = ({tried, ok, problem, settledMs, became, acknowledged}: Result): string =>
+	`${ok ? 'ok' : 'FAILED'}: ${formatCaseName(tried)}: ${became}, ${(settledMs / 1000).toFixed(1)} s, ${acknowledged} acknowledged${problem === '' ? '' : `: ${problem}`}`;

@@ -22,7 +22,7 @@ touch -d '2001-02-03 04:05:06.123456789' tenants/key && touch -h -d '1999-09-09 
 printf x > "$(printf 'line\\nbreak \\377')" && printf run > tenants/tool && chmod 4755 tenants/tool
 head -c 3000000 /dev/urandom > large && touch -d '2002-02-02 02:02:02.222222222' tenants links`;
 
-const filled = async (t: ExecutionContext): Promise<LocalDaemon> => {
+const startPopulatedDaemon = async (t: ExecutionContext): Promise<LocalDaemon> => {
 	const daemon = new LocalDaemon();
 	await daemon.start();
 	const {exitCode, stderr} = await daemon.shell(FILL);
@@ -30,15 +30,15 @@ const filled = async (t: ExecutionContext): Promise<LocalDaemon> => {
 	return daemon;
 };
 
-const describe = async (daemon: LocalDaemon): Promise<string> => (await daemon.shell(DESCRIBE)).stdout;
+const describeTree = async (daemon: LocalDaemon): Promise<string> => (await daemon.shell(DESCRIBE)).stdout;
 
 nativeTest(NEEDS, 'restore undoes every kind of change', async t => {
-	await using daemon = await filled(t);
-	const before = await describe(daemon);
+	await using daemon = await startPopulatedDaemon(t);
+	const before = await describeTree(daemon);
 	const file = path.join(daemon.directory, 'all.tar.zst');
-	const taken = await daemon.hfs('backup', file);
-	t.is(taken.exitCode, 0, taken.stderr);
-	t.regex(taken.stderr, /secrets/);
+	const backup = await daemon.hfs('backup', file);
+	t.is(backup.exitCode, 0, backup.stderr);
+	t.regex(backup.stderr, /secrets/);
 	t.is(statSync(file).mode & 0o777, 0o600);
 	t.like(JSON.parse((await daemon.hfs('backup', `${file}.tar`, '--json')).stdout), {consistent: true});
 	t.is((await daemon.hfs('backup', file)).exitCode, 6, 'an existing archive is not replaced');
@@ -48,18 +48,18 @@ nativeTest(NEEDS, 'restore undoes every kind of change', async t => {
 		setfattr -x user.dir tenants && setfattr -n user.new -v y tenants/tool && chmod 755 tenants/tool && ln -sfn elsewhere links/away && rm large
 		rm -f line*; mkdir -p more/below && echo new > more/below/f`);
 	t.is(changed.exitCode, 0, changed.stderr);
-	const wrong = await describe(daemon);
+	const modified = await describeTree(daemon);
 	const dry = await daemon.hfs('restore', file, '--dry-run', '--delete');
 	t.is(dry.exitCode, 0, dry.stderr);
 	t.regex(dry.stdout, /^replace tenants\/key$/m);
 	t.regex(dry.stdout, /^create {2}large$/m);
 	t.regex(dry.stdout, /^remove {2}more\/$/m);
 	t.is((await daemon.hfs('restore', file)).exitCode, 2, 'no confirmation is possible');
-	t.is(await describe(daemon), wrong, 'neither command changed anything');
+	t.is(await describeTree(daemon), modified, 'neither command changed anything');
 
 	const restored = await daemon.hfs('restore', file, '--delete', '--yes', '--json');
 	t.is(restored.exitCode, 0, restored.stderr);
-	t.is(await describe(daemon), before);
+	t.is(await describeTree(daemon), before);
 	const {kept} = JSON.parse(restored.stdout) as {kept: string};
 	t.is(statSync(kept).mode & 0o777, 0o600);
 	t.regex(
@@ -67,21 +67,21 @@ nativeTest(NEEDS, 'restore undoes every kind of change', async t => {
 		/^0 to create, 0 to replace, 0 .* 0 to remove/,
 	);
 	t.is((await daemon.hfs('restore', kept, '--delete', '--yes')).exitCode, 0);
-	t.is(await describe(daemon), wrong, 'the safety backup undoes the restore');
-	const left = await daemon.shell('find "$1" -name ".hekafs-restore*"');
-	t.is(left.stdout, '');
+	t.is(await describeTree(daemon), modified, 'the safety backup undoes the restore');
+	const leftovers = await daemon.shell('find "$1" -name ".hekafs-restore*"');
+	t.is(leftovers.stdout, '');
 });
 
 nativeTest(NEEDS, 'tar.gz and tar archives restore completely', async t => {
-	await using daemon = await filled(t);
-	const before = await describe(daemon);
-	for (const ending of ['tar.gz', 'tar']) {
-		const file = path.join(daemon.directory, `all.${ending}`);
+	await using daemon = await startPopulatedDaemon(t);
+	const before = await describeTree(daemon);
+	for (const extension of ['tar.gz', 'tar']) {
+		const file = path.join(daemon.directory, `all.${extension}`);
 		t.is((await daemon.hfs('backup', file)).exitCode, 0);
 		await daemon.shell('rm -r "$1"/*');
-		t.not(await describe(daemon), before);
+		t.not(await describeTree(daemon), before);
 		t.is((await daemon.hfs('restore', file, '--yes')).exitCode, 0);
-		t.is(await describe(daemon), before, ending);
+		t.is(await describeTree(daemon), before, extension);
 	}
 });
 
@@ -89,14 +89,14 @@ nativeTest(
 	NEEDS,
 	'restore without --delete retains extra files, and an interrupted restore can be rerun',
 	async t => {
-		await using daemon = await filled(t);
+		await using daemon = await startPopulatedDaemon(t);
 		const file = path.join(daemon.directory, 'all.tar.zst');
 		t.is((await daemon.hfs('backup', file)).exitCode, 0);
-		const before = await describe(daemon);
+		const before = await describeTree(daemon);
 		await daemon.shell('cd "$1" && for i in $(seq 300); do echo $i > many$i; done');
 		const many = path.join(daemon.directory, 'many.tar.zst');
 		t.is((await daemon.hfs('backup', many)).exitCode, 0);
-		const whole = await describe(daemon);
+		const fullArchive = await describeTree(daemon);
 		await daemon.shell('cd "$1" && rm -f many* && touch extra');
 		const [program, ...args] = daemon.hfsCommand('restore', many, '--yes');
 		const child = spawn(program!, args, {stdio: 'ignore'});
@@ -117,17 +117,17 @@ nativeTest(
 		t.is(again.exitCode, 0, again.stderr);
 		t.deepEqual(unpacked(), [], 'the next restore removes them');
 		t.is((await daemon.shell('cat "$1"/extra && rm "$1"/extra')).exitCode, 0);
-		t.is(await describe(daemon), whole);
+		t.is(await describeTree(daemon), fullArchive);
 		t.is((await daemon.hfs('restore', file, '--delete', '--yes')).exitCode, 0);
-		t.is(await describe(daemon), before);
+		t.is(await describeTree(daemon), before);
 	},
 );
 
 nativeTest(NEEDS, 'damaged and hostile archives are refused before anything is changed', async t => {
-	await using daemon = await filled(t);
+	await using daemon = await startPopulatedDaemon(t);
 	const at = (name: string): string => path.join(daemon.directory, name);
 	t.is((await daemon.hfs('backup', at('all.tar.zst'))).exitCode, 0);
-	const whole = readFileSync(at('all.tar.zst'));
+	const fullArchive = readFileSync(at('all.tar.zst'));
 	const made = await daemon.exec([
 		'sh',
 		'-c',
@@ -138,14 +138,14 @@ nativeTest(NEEDS, 'damaged and hostile archives are refused before anything is c
 		head -c 3000 all.tar > short.tar; echo nonsense > nonsense.tar.zst; : > empty.tar.gz`,
 	]);
 	t.is(made.exitCode, 0, made.stderr);
-	writeFileSync(at('cut.tar.zst'), whole.subarray(0, whole.length - 100));
+	writeFileSync(at('cut.tar.zst'), fullArchive.subarray(0, fullArchive.length - 100));
 	writeFileSync(
 		at('flipped.tar.zst'),
-		whole.map((byte, i) => (i === whole.length >> 1 ? byte ^ 1 : byte)),
+		fullArchive.map((byte, i) => (i === fullArchive.length >> 1 ? byte ^ 1 : byte)),
 	);
 	await daemon.shell('echo changed > "$1"/tenants/key');
-	const before = await describe(daemon);
-	for (const [file, exitCode, says] of [
+	const before = await describeTree(daemon);
+	for (const [file, exitCode, pattern] of [
 		['device.tar', 6, /a character device/],
 		['fifo.tar', 6, /a FIFO/],
 		['hidden.tar', 6, /\.hekafs/],
@@ -161,9 +161,9 @@ nativeTest(NEEDS, 'damaged and hostile archives are refused before anything is c
 	] as const) {
 		const refused = await daemon.hfs('restore', at(file), '--delete', '--yes');
 		t.is(refused.exitCode, exitCode, `${file}: ${refused.stdout}${refused.stderr}`);
-		t.regex(refused.stderr, says, file);
+		t.regex(refused.stderr, pattern, file);
 	}
-	t.is(await describe(daemon), before);
+	t.is(await describeTree(daemon), before);
 	t.false(existsSync('/etc/f'));
 	t.deepEqual(
 		readdirSync(daemon.directory).filter(name => name.startsWith('before-restore')),
@@ -172,7 +172,7 @@ nativeTest(NEEDS, 'damaged and hostile archives are refused before anything is c
 });
 
 nativeTest(NEEDS, 'a backup during writes is refused, or reports the changed files', async t => {
-	await using daemon = await filled(t);
+	await using daemon = await startPopulatedDaemon(t);
 	const writer = spawn('sh', [
 		'-c',
 		'while :; do echo x >> "$1"/busy; sleep 0.05; done',
@@ -184,66 +184,69 @@ nativeTest(NEEDS, 'a backup during writes is refused, or reports the changed fil
 		const refused = await daemon.hfs('backup', file, '--wait', '1');
 		t.is(refused.exitCode, 6, refused.stdout);
 		t.regex(refused.stderr, /files kept changing.*"busy"/);
-		const taken = await daemon.hfs('backup', file, '--wait', '0', '--any-moment', '--json');
-		t.is(taken.exitCode, 0, taken.stderr);
-		t.like(JSON.parse(taken.stdout), {consistent: false, changed: ['busy']});
-		t.regex(taken.stderr, /not a consistent snapshot/);
+		const backup = await daemon.hfs('backup', file, '--wait', '0', '--any-moment', '--json');
+		t.is(backup.exitCode, 0, backup.stderr);
+		t.like(JSON.parse(backup.stdout), {consistent: false, changed: ['busy']});
+		t.regex(backup.stderr, /not a consistent snapshot/);
 	} finally {
 		writer.kill('SIGKILL');
 	}
 });
 
-nativeTest(NEEDS,
-	'backup and restore report a full disk, missing permission, a missing program or a bad path, and clean up', async t => {
-	await using daemon = await filled(t);
-	const full = path.join(daemon.directory, 'full');
-	mkdirSync(full);
-	await daemon.exec(['mount', '-t', 'tmpfs', '-o', 'size=1m', 'none', full]);
-	try {
-		const refused = await daemon.hfs('backup', path.join(full, 'a.tar.zst'));
-		t.is(refused.exitCode, 7, refused.stderr);
-		t.regex(refused.stderr, /no space/);
-		t.deepEqual(readdirSync(full), []);
-		const file = path.join(daemon.directory, 'a.tar.gz');
-		t.is((await daemon.hfs('backup', file)).exitCode, 0);
-		await daemon.shell('echo changed > "$1"/tenants/key');
-		const before = await describe(daemon);
-		const kept = await daemon.hfs('restore', file, '--yes', '--keep', full);
-		t.is(kept.exitCode, 7, kept.stderr);
-		const unpacking = await daemon.exec([
-			'env',
-			`TMPDIR=${full}`,
-			...daemon.hfsCommand('restore', file, '--yes'),
-		]);
-		t.is(unpacking.exitCode, 7, unpacking.stderr);
-		t.regex(unpacking.stderr, /not enough space to extract/);
-		t.deepEqual(readdirSync(full), []);
-		t.is(await describe(daemon), before);
-	} finally {
-		await daemon.exec(['umount', full]);
-	}
-	const cases: ReadonlyArray<
-		readonly [prefix: readonly string[], file: string, exitCode: number, says: RegExp]
-	> = [
-		[asNobody, path.join(daemon.directory, 'b.tar.gz'), 7, /no permission/],
-		[
-			['env', 'PATH=/nonexistent'],
-			path.join(daemon.directory, 'b.tar.gz'),
-			7,
-			/the program tar is not installed\n.*apt-get install tar/,
-		],
-		[[], path.join(daemon.directory, 'nowhere', 'b.tar.gz'), 6, /cannot write/],
-		[[], path.join(daemon.mountpoint, 'b.tar.gz'), 6, /is inside the filesystem/],
-		[[], path.join(daemon.directory, 'b.zip'), 2, /does not have an archive extension/],
-	];
-	for (const [prefix, file, exitCode, says] of cases) {
-		const refused = await daemon.exec([...prefix, ...daemon.hfsCommand('backup', file)]);
-		t.is(refused.exitCode, exitCode, refused.stderr);
-		t.regex(refused.stderr, says);
-	}
-	t.is((await daemon.hfs('restore', 'a@1234', '--delete')).exitCode, 2);
-	t.deepEqual(
-		readdirSync(daemon.directory).filter(name => /\.part$|^b\./.test(name)),
-		[],
-	);
-},);
+nativeTest(
+	NEEDS,
+	'backup and restore report a full disk, missing permission, a missing program or a bad path, and clean up',
+	async t => {
+		await using daemon = await startPopulatedDaemon(t);
+		const full = path.join(daemon.directory, 'full');
+		mkdirSync(full);
+		await daemon.exec(['mount', '-t', 'tmpfs', '-o', 'size=1m', 'none', full]);
+		try {
+			const refused = await daemon.hfs('backup', path.join(full, 'a.tar.zst'));
+			t.is(refused.exitCode, 7, refused.stderr);
+			t.regex(refused.stderr, /no space/);
+			t.deepEqual(readdirSync(full), []);
+			const file = path.join(daemon.directory, 'a.tar.gz');
+			t.is((await daemon.hfs('backup', file)).exitCode, 0);
+			await daemon.shell('echo changed > "$1"/tenants/key');
+			const before = await describeTree(daemon);
+			const kept = await daemon.hfs('restore', file, '--yes', '--keep', full);
+			t.is(kept.exitCode, 7, kept.stderr);
+			const unpacking = await daemon.exec([
+				'env',
+				`TMPDIR=${full}`,
+				...daemon.hfsCommand('restore', file, '--yes'),
+			]);
+			t.is(unpacking.exitCode, 7, unpacking.stderr);
+			t.regex(unpacking.stderr, /not enough space to extract/);
+			t.deepEqual(readdirSync(full), []);
+			t.is(await describeTree(daemon), before);
+		} finally {
+			await daemon.exec(['umount', full]);
+		}
+		const cases: ReadonlyArray<
+			readonly [prefix: readonly string[], file: string, exitCode: number, says: RegExp]
+		> = [
+			[asNobody, path.join(daemon.directory, 'b.tar.gz'), 7, /no permission/],
+			[
+				['env', 'PATH=/nonexistent'],
+				path.join(daemon.directory, 'b.tar.gz'),
+				7,
+				/the program tar is not installed\n.*apt-get install tar/,
+			],
+			[[], path.join(daemon.directory, 'nowhere', 'b.tar.gz'), 6, /cannot write/],
+			[[], path.join(daemon.mountpoint, 'b.tar.gz'), 6, /is inside the filesystem/],
+			[[], path.join(daemon.directory, 'b.zip'), 2, /does not have an archive extension/],
+		];
+		for (const [prefix, file, exitCode, pattern] of cases) {
+			const refused = await daemon.exec([...prefix, ...daemon.hfsCommand('backup', file)]);
+			t.is(refused.exitCode, exitCode, refused.stderr);
+			t.regex(refused.stderr, pattern);
+		}
+		t.is((await daemon.hfs('restore', 'a@1234', '--delete')).exitCode, 2);
+		t.deepEqual(
+			readdirSync(daemon.directory).filter(name => /\.part$|^b\./.test(name)),
+			[],
+		);
+	},
+);

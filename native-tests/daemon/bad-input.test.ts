@@ -67,9 +67,9 @@ nativeTest(
 			await daemon.exec(['sh', '-c', damage], {cwd: daemon.state});
 			t.is((await daemon.spawn().ended).exitCode, 10, code);
 			const {stdout} = await daemon.exec(daemon.hfsCommand('doctor', '--json'), {env});
-			const found = (JSON.parse(stdout) as Diagnosis).findings.find(({check}) => check === 'keys');
-			t.is(found?.code, code, stdout);
-			await daemon.exec(['sh', '-c', found!.remedy.command!]);
+			const finding = (JSON.parse(stdout) as Diagnosis).findings.find(({check}) => check === 'keys');
+			t.is(finding?.code, code, stdout);
+			await daemon.exec(['sh', '-c', finding!.remedy.command!]);
 			await daemon.start();
 		}
 	},
@@ -157,7 +157,7 @@ nativeTest(NEEDS, 'a full backing returns ENOSPC to the writer and stays usable'
 
 nativeTest(NEEDS, 'refuses unknown flags and invalid values, naming the correct flag', async t => {
 	await using daemon = new LocalDaemon();
-	for (const [flag, value, says] of [
+	for (const [flag, value, pattern] of [
 		['--listen', 'nowhere', /--listen/],
 		['--brick-port', '99999', /--brick-port/],
 		['--write-wait', 'soon', /--write-wait/],
@@ -165,7 +165,7 @@ nativeTest(NEEDS, 'refuses unknown flags and invalid values, naming the correct 
 	] as const) {
 		const running = daemon.spawn({[flag]: value});
 		t.is((await running.ended).exitCode, 2, running.output());
-		t.regex(running.output(), says);
+		t.regex(running.output(), pattern);
 	}
 });
 

@@ -13,7 +13,7 @@ interface Version {
 	readonly size: number;
 }
 
-const versionsOf = async (daemon: LocalDaemon, name: string): Promise<Version[]> =>
+const listVersions = async (daemon: LocalDaemon, name: string): Promise<Version[]> =>
 	(await daemon.hfs('history', '--json', name)).stdout
 		.split('\n')
 		.filter(Boolean)
@@ -22,7 +22,7 @@ const versionsOf = async (daemon: LocalDaemon, name: string): Promise<Version[]>
 /** Writes the file and waits until the history has `count` versions, so that consecutive writes are not merged. */
 const write = async (daemon: LocalDaemon, content: string, count: number): Promise<void> => {
 	await daemon.shell(`printf '${content}\\n' > "$1"/a`);
-	await waitFor(async () => (await versionsOf(daemon, 'a')).length === count, {
+	await waitFor(async () => (await listVersions(daemon, 'a')).length === count, {
 		what: `${count} versions`,
 	});
 };
@@ -31,19 +31,19 @@ nativeTest(NEEDS, 'restores an overwritten and removed file with its owner, mode
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	await daemon.shell('touch "$1"/a; chown 1234:5 "$1"/a; chmod 640 "$1"/a');
-	await waitFor(async () => (await versionsOf(daemon, 'a')).length > 0, {
+	await waitFor(async () => (await listVersions(daemon, 'a')).length > 0, {
 		what: 'a version',
 	});
-	const begin = (await versionsOf(daemon, 'a')).length;
-	await write(daemon, 'one', begin + 1);
-	await write(daemon, 'two', begin + 2);
-	const versions = await versionsOf(daemon, 'a');
+	const initialCount = (await listVersions(daemon, 'a')).length;
+	await write(daemon, 'one', initialCount + 1);
+	await write(daemon, 'two', initialCount + 2);
+	const versions = await listVersions(daemon, 'a');
 	const first = versions.at(-2)!.version.slice(0, 8);
 	t.is((await daemon.hfs('show', `a@${first}`)).stdout, 'one\n');
 	const diff = await daemon.hfs('diff', `${daemon.mountpoint}/a@${first}`);
 	t.true(diff.stdout.endsWith('-one\n+two\n'), diff.stdout + diff.stderr);
-	const wouldDo = await daemon.hfs('restore', `a@${first}`, '--dry-run');
-	t.regex(wouldDo.stdout, /^replace .*\/a, as of /);
+	const dryRun = await daemon.hfs('restore', `a@${first}`, '--dry-run');
+	t.regex(dryRun.stdout, /^replace .*\/a, as of /);
 	t.is((await daemon.shell('cat "$1"/a')).stdout, 'two\n');
 	// Too large for the history.
 	await daemon.shell('seq 200000 >"$1"/a');
@@ -59,8 +59,8 @@ nativeTest(NEEDS, 'restores an overwritten and removed file with its owner, mode
 	);
 	t.is((await daemon.hfs('restore', 'a@0000')).exitCode, 6);
 	t.is((await daemon.hfs('history', 'never')).exitCode, 6);
-	const open = await daemon.exec(['find', `${daemon.backing}/.hekafs`, '-perm', '/077']);
-	t.is(open.stdout, '');
+	const exposed = await daemon.exec(['find', `${daemon.backing}/.hekafs`, '-perm', '/077']);
+	t.is(exposed.stdout, '');
 });
 
 nativeTest(NEEDS, 'does not follow a symbolic link when it archives content', async t => {
@@ -70,7 +70,7 @@ nativeTest(NEEDS, 'does not follow a symbolic link when it archives content', as
 	await daemon.shell(
 		`mkdir "$1"/d && echo mine > "$1"/d/f && mv "$1"/d "$1"/e && ln -s ${daemon.directory}/out "$1"/d && echo last > "$1"/g`,
 	);
-	await waitFor(async () => (await versionsOf(daemon, 'g')).length === 1, {
+	await waitFor(async () => (await listVersions(daemon, 'g')).length === 1, {
 		what: 'g is in the history',
 	});
 	const found = await daemon.exec(['grep', '-rl', 'secret', `${daemon.backing}/.hekafs`]);
@@ -84,13 +84,13 @@ nativeTest(NEEDS, 'restores a directory that was renamed into place and later re
 		`mkdir "$1"/tenants "$1"/.new "$1"/.new/acme && echo secret > "$1"/.new/acme/credential && chmod 600 "$1"/.new/acme/credential && mv "$1"/.new/acme "$1"/tenants/acme`,
 	);
 	t.is(made.exitCode, 0, made.stderr);
-	await waitFor(async () => (await versionsOf(daemon, 'tenants/acme/credential')).length === 1, {
+	await waitFor(async () => (await listVersions(daemon, 'tenants/acme/credential')).length === 1, {
 		what: 'the credential is in the history',
 	});
 	await daemon.shell('rm -r "$1"/tenants/acme');
 	const listed = await daemon.hfs('history', 'tenants/acme');
 	t.regex(listed.stdout, /0600 .* tenants\/acme\/credential \(removed\)\n$/, listed.stderr);
-	const [version] = await versionsOf(daemon, 'tenants/acme/credential');
+	const [version] = await listVersions(daemon, 'tenants/acme/credential');
 	const restored = await daemon.hfs('restore', `tenants/acme/credential@${version!.version}`);
 	t.is(restored.exitCode, 0, restored.stderr);
 	t.regex(restored.stdout, /Created directory \S*tenants\/acme /);
@@ -112,15 +112,15 @@ nativeTest(NEEDS, 'restores a removed directory with its permissions, omitting r
 		echo 2 > 'd/mnt-my\\x2ddata.mount'`,
 	);
 	t.is(made.exitCode, 0, made.stderr);
-	await waitFor(async () => (await versionsOf(daemon, 'd/counter.new')).length === 1, {
+	await waitFor(async () => (await listVersions(daemon, 'd/counter.new')).length === 1, {
 		what: 'all files are in the history',
 	});
 	await daemon.shell('mv "$1"/d/counter.new "$1"/d/counter');
-	await waitFor(async () => (await versionsOf(daemon, 'd/counter')).length === 1, {
+	await waitFor(async () => (await listVersions(daemon, 'd/counter')).length === 1, {
 		what: 'the counter is in the history',
 	});
-	const look = `cd "$1" && find d -printf '%p %m %U:%G\\n' | sort`;
-	const before = (await daemon.shell(look)).stdout;
+	const listTree = `cd "$1" && find d -printf '%p %m %U:%G\\n' | sort`;
+	const before = (await daemon.shell(listTree)).stdout;
 	t.regex(before, /^d\/private 700 1000:1001$/m);
 	// The second variant removes it atomically, as the hfs_* scripts do.
 	for (const remove of ['rm -r "$1"/d', 'mkdir -p "$1"/.old && mv "$1"/d "$1"/.old/d && rm -r "$1"/.old']) {
@@ -128,7 +128,7 @@ nativeTest(NEEDS, 'restores a removed directory with its permissions, omitting r
 		const back = await daemon.hfs('restore', 'd', '--yes');
 		t.is(back.exitCode, 0, back.stdout + back.stderr);
 		t.regex(back.stdout, /^Skipped 1 renamed file\.$/m);
-		t.is((await daemon.shell(look)).stdout, before, remove);
+		t.is((await daemon.shell(listTree)).stdout, before, remove);
 	}
 	await daemon.shell('rm -r "$1"/d');
 	// Reading the log flushes pending journal records.
@@ -137,5 +137,5 @@ nativeTest(NEEDS, 'restores a removed directory with its permissions, omitting r
 	const unknown = await daemon.hfs('restore', 'd', '--yes');
 	t.is(unknown.exitCode, 3, unknown.stderr);
 	t.regex(unknown.stdout, /d\/private for root only: its former owner and mode are unknown/);
-	t.regex((await daemon.shell(look)).stdout, /^d 700 0:0\n.*^d\/private 700 0:0$/ms);
+	t.regex((await daemon.shell(listTree)).stdout, /^d 700 0:0\n.*^d\/private 700 0:0$/ms);
 });

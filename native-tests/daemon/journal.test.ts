@@ -8,7 +8,7 @@ import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
 
-interface Line {
+interface LogLine {
 	readonly kind: string;
 	readonly operation?: string;
 	readonly path?: string;
@@ -20,14 +20,14 @@ interface Line {
 	readonly result?: string;
 }
 
-const linesOf = (stdout: string): Line[] =>
+const parseLogLines = (stdout: string): LogLine[] =>
 	stdout
 		.split('\n')
 		.filter(Boolean)
-		.map(line => JSON.parse(line) as Line);
+		.map(line => JSON.parse(line) as LogLine);
 
-const log = async (daemon: LocalDaemon, ...args: string[]): Promise<Line[]> =>
-	linesOf((await daemon.hfs('log', '--json', ...args)).stdout);
+const readLog = async (daemon: LocalDaemon, ...args: string[]): Promise<LogLine[]> =>
+	parseLogLines((await daemon.hfs('log', '--json', ...args)).stdout);
 
 nativeTest(
 	NEEDS,
@@ -41,7 +41,7 @@ nativeTest(
 				'setfattr -n user.x -v 1 l && truncate -s 1 l && rm d/s && cat l && ls -lR . && mkdir d/full && rmdir d 2>/dev/null; true',
 		);
 		t.is(made.exitCode, 0, made.stderr);
-		const lines = await log(daemon);
+		const lines = await readLog(daemon);
 		t.deepEqual(
 			lines.map(({operation, path, to, uid}) => [operation, path, to ?? '', uid]),
 			[
@@ -64,9 +64,9 @@ nativeTest(
 		);
 		t.like(lines[1], {bytes: 6, command: 'sh'});
 		t.like(lines.at(-1), {result: 'ENOTEMPTY', command: 'rmdir'});
-		t.is((await log(daemon, '--user', '1234')).length, 2);
+		t.is((await readLog(daemon, '--user', '1234')).length, 2);
 		t.deepEqual(
-			(await log(daemon, '--path', `${daemon.mountpoint}/d`, '-n', '2')).map(line => line.operation),
+			(await readLog(daemon, '--path', `${daemon.mountpoint}/d`, '-n', '2')).map(line => line.operation),
 			['mkdir', 'rmdir'],
 		);
 	},
@@ -79,8 +79,8 @@ nativeTest(NEEDS, 'counters keep growing after a restart, and a gap after kill -
 	await daemon.stop();
 	const killed = await daemon.start();
 	await daemon.shell('echo 2 > "$1"/a');
-	await waitFor(async () => (await log(daemon)).length === 4, {what: '4 records'});
-	const before = await log(daemon);
+	await waitFor(async () => (await readLog(daemon)).length === 4, {what: '4 records'});
+	const before = await readLog(daemon);
 	const counters = before.map(line => line.counter!);
 	t.deepEqual(
 		counters,
@@ -91,7 +91,7 @@ nativeTest(NEEDS, 'counters keep growing after a restart, and a gap after kill -
 	await killed.ended;
 	await daemon.start();
 	await daemon.shell('echo 3 > "$1"/a');
-	const after = await log(daemon);
+	const after = await readLog(daemon);
 	t.deepEqual(
 		after.slice(4).map(line => line.kind),
 		['cut-off', 'record', 'record'],
@@ -113,7 +113,7 @@ nativeTest(NEEDS, 'the next hekafsd writes the records that a killed one had not
 	await daemon.start();
 	await daemon.shell('mkdir "$1"/e');
 	t.deepEqual(
-		(await log(daemon)).map(({kind, operation, path}) =>
+		(await readLog(daemon)).map(({kind, operation, path}) =>
 			path === undefined ? kind : `${operation!} ${path}`,
 		),
 		['mkdir d', 'rmdir d', 'cut-off', 'mkdir e'],
@@ -126,17 +126,17 @@ nativeTest(NEEDS, 'log --follow streams new records', async t => {
 	await daemon.shell('echo 1 > "$1"/a');
 	const [program, ...args] = daemon.hfsCommand('log', '--json', '--follow');
 	const follower = start(program!, args);
-	let told = '';
-	follower.child.stdout!.on('data', (chunk: Buffer) => (told += chunk.toString()));
-	const untilTold = async (count: number): Promise<void> =>
-		eventually(`${count} lines`, () => told.split('\n').length > count);
-	await untilTold(2);
+	let output = '';
+	follower.child.stdout!.on('data', (chunk: Buffer) => (output += chunk.toString()));
+	const waitForLines = async (count: number): Promise<void> =>
+		eventually(`${count} lines`, () => output.split('\n').length > count);
+	await waitForLines(2);
 	t.is((await daemon.shell('echo 2 > "$1"/b')).exitCode, 0);
-	await untilTold(4);
+	await waitForLines(4);
 	await daemon.stop();
 	const {code, stdout} = await follower.result;
 	t.is(code, 5, 'a nonzero exit code lets a service manager restart it');
-	const lines = linesOf(stdout);
+	const lines = parseLogLines(stdout);
 	t.regex(JSON.stringify(lines.pop()), /^{"error":/);
 	t.deepEqual(
 		lines.map(line => line.path),

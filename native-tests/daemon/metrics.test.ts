@@ -6,7 +6,7 @@ import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 /** Returns the value of a sample, or NaN if it is missing. */
-const valueIn = (text: string, sample: string): number =>
+const readSample = (text: string, sample: string): number =>
 	Number(
 		text
 			.split('\n')
@@ -15,7 +15,7 @@ const valueIn = (text: string, sample: string): number =>
 	);
 
 /** Fetches `GET /metrics` after its one-second cache has expired. */
-const served = async (daemon: LocalDaemon): Promise<string> => {
+const fetchMetrics = async (daemon: LocalDaemon): Promise<string> => {
 	await setTimeout(1100);
 	return queryControl('/metrics', {socketPath: `${daemon.run}/control.sock`});
 };
@@ -23,24 +23,24 @@ const served = async (daemon: LocalDaemon): Promise<string> => {
 nativeTest(['root', 'fuse'], 'operations are counted by kind and result, and timed', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
-	const before = await served(daemon);
-	t.is(valueIn(before, 'hekafs_gate_open'), 1);
-	t.is(valueIn(before, 'hekafs_generation_switches_total'), 1);
+	const before = await fetchMetrics(daemon);
+	t.is(readSample(before, 'hekafs_gate_open'), 1);
+	t.is(readSample(before, 'hekafs_generation_switches_total'), 1);
 	const work = 'cd "$1" && for i in 1 2 3 4 5; do mkdir d$i && echo x >d$i/f || exit 1; done; cat d1/absent';
 	t.regex((await daemon.shell(work)).stderr, /No such file/);
-	const after = await served(daemon);
-	const more = (sample: string): number => valueIn(after, sample) - valueIn(before, sample);
-	t.is(more('hekafs_operations_total{kind="create",result="ok"}'), 10);
-	t.is(more('hekafs_operations_total{kind="write",result="ok"}'), 5);
-	t.true(more('hekafs_operations_total{kind="lookup",result="absent"}') >= 6);
-	t.is(more('hekafs_operation_duration_seconds_count{kind="write"}'), 5);
-	const spent = more('hekafs_operation_duration_seconds_sum{kind="write"}');
+	const after = await fetchMetrics(daemon);
+	const delta = (sample: string): number => readSample(after, sample) - readSample(before, sample);
+	t.is(delta('hekafs_operations_total{kind="create",result="ok"}'), 10);
+	t.is(delta('hekafs_operations_total{kind="write",result="ok"}'), 5);
+	t.true(delta('hekafs_operations_total{kind="lookup",result="absent"}') >= 6);
+	t.is(delta('hekafs_operation_duration_seconds_count{kind="write"}'), 5);
+	const spent = delta('hekafs_operation_duration_seconds_sum{kind="write"}');
 	t.true(spent > 0 && spent < 5, String(spent));
 
 	// The sentinel file has the same values at most 10 s later.
 	const sentinel = async (): Promise<string> => (await daemon.shell('cat "$1/.hekafs/metrics"')).stdout;
 	const counted = 'hekafs_operations_total{kind="write",result="ok"}';
-	await waitFor(async () => valueIn(await sentinel(), counted) === valueIn(after, counted), {
+	await waitFor(async () => readSample(await sentinel(), counted) === readSample(after, counted), {
 		what: 'the sentinel file has the new values',
 	});
 });
@@ -54,9 +54,9 @@ nativeTest(['root', 'fuse'], 'refusals are counted under the first reason in the
 	});
 	const code = (await daemon.shell('cat "$1/.hekafs/reason"')).stdout.split('\t')[0]!;
 	for (let i = 0; i < 3; i++) t.regex((await daemon.shell('chmod 755 "$1"')).stderr, /Read-only file system/);
-	const refusing = await served(daemon);
-	t.is(valueIn(refusing, `hekafs_refusals_total{reason="${code}"}`), 3);
-	t.is(valueIn(refusing, 'hekafs_operations_total{kind="change",result="refused"}'), 3);
-	t.is(valueIn(refusing, `hekafs_reason{code="${code}"}`), 1);
-	t.is(valueIn(refusing, 'hekafs_gate_open'), 0);
+	const refusing = await fetchMetrics(daemon);
+	t.is(readSample(refusing, `hekafs_refusals_total{reason="${code}"}`), 3);
+	t.is(readSample(refusing, 'hekafs_operations_total{kind="change",result="refused"}'), 3);
+	t.is(readSample(refusing, `hekafs_reason{code="${code}"}`), 1);
+	t.is(readSample(refusing, 'hekafs_gate_open'), 0);
 });

@@ -2,13 +2,13 @@
  * GlusterFS rejects the rename flag that mv(1) tries first. The retry must not duplicate the journal record or the
  * validation.
  */
-import {endBackings, overGluster} from '../support/backings.ts';
+import {registerBackingTeardown, testOverGluster} from '../support/backings.ts';
 import {LocalDaemon} from '../support/local-daemon.ts';
 import {PluginFolder} from '../support/plugin-folder.ts';
 
-endBackings();
+registerBackingTeardown();
 
-overGluster('mv produces one journal record and one rejection', async (t, {one}) => {
+testOverGluster('mv produces one journal record and one rejection', async (t, {one}) => {
 	await using daemon = new LocalDaemon();
 	const plugins = new PluginFolder(daemon);
 	plugins.validator('json.mjs', ['*.json'], 'JSON.parse(file.text)');

@@ -31,8 +31,8 @@ class NotifySocket implements AsyncDisposable {
 		this.#child.stdout.setEncoding('utf8').on('data', (text: string) => (this.#text += text));
 	}
 
-	async bound(): Promise<void> {
-		await this.until('the socket is bound', () => this.#text.startsWith('bound\n'));
+	async waitUntilBound(): Promise<void> {
+		await this.waitUntil('the socket is bound', () => this.#text.startsWith('bound\n'));
 	}
 
 	get datagrams(): readonly Datagram[] {
@@ -46,7 +46,7 @@ class NotifySocket implements AsyncDisposable {
 		return this.datagrams.filter(({lines}) => lines.includes(line)).length;
 	}
 
-	async until(what: string, check: () => boolean): Promise<void> {
+	async waitUntil(what: string, check: () => boolean): Promise<void> {
 		await waitFor(() => Promise.resolve(check()), {what});
 	}
 
@@ -61,9 +61,9 @@ const NEEDS = ['root', 'fuse'] as const;
 nativeTest(NEEDS, 'sends READY once mounted, then watchdog pings, then STOPPING', async t => {
 	await using daemon = new LocalDaemon();
 	await using manager = new NotifySocket(path.join(daemon.directory, 'notify'), daemon.mountpoint);
-	await manager.bound();
+	await manager.waitUntilBound();
 	const {child, ended} = daemon.spawn({}, {env: {NOTIFY_SOCKET: manager.name, WATCHDOG_USEC: '400000'}});
-	await manager.until('three watchdog pings', () => manager.count('WATCHDOG=1') >= 3);
+	await manager.waitUntil('three watchdog pings', () => manager.count('WATCHDOG=1') >= 3);
 	const [first] = manager.datagrams;
 	t.true(first?.lines.includes('READY=1'));
 	t.is(first?.mounted, true);
@@ -91,25 +91,25 @@ nativeTest(
 		await using daemon = new LocalDaemon();
 		{
 			await using manager = new NotifySocket(`@hekafs-test-${process.pid}`, daemon.mountpoint);
-			await manager.bound();
+			await manager.waitUntilBound();
 			const env = {NOTIFY_SOCKET: manager.name, WATCHDOG_USEC: '100000', WATCHDOG_PID: String(process.pid)};
 			const {child, ended} = daemon.spawn({}, {env});
-			await manager.until('hekafsd is ready', () => manager.count('READY=1') === 1);
+			await manager.waitUntil('hekafsd is ready', () => manager.count('READY=1') === 1);
 			child.kill('SIGTERM');
 			await ended;
 			t.is(manager.count('WATCHDOG=1'), 0);
 		}
 		const alone = daemon.spawn({}, {env: {NOTIFY_SOCKET: path.join(daemon.directory, 'nobody')}});
 		// The two lines go to different streams, so their order is undefined.
-		const said = [/hekafsd: mounted/, /cannot notify the service manager at .*nobody: errno 2/];
-		await waitFor(async () => Promise.resolve(said.every(each => each.test(alone.output()))), {
+		const expectedLines = [/hekafsd: mounted/, /cannot notify the service manager at .*nobody: errno 2/];
+		await waitFor(async () => Promise.resolve(expectedLines.every(each => each.test(alone.output()))), {
 			what: 'hekafsd mounts and logs the notify failure',
 		});
 	},
 );
 
 const UNITS = ['hekafsd.service', 'etc-hekafs.mount', 'etc-hekafs.automount'] as const;
-const unit = (name: (typeof UNITS)[number]): string =>
+const readUnit = (name: (typeof UNITS)[number]): string =>
 	readFileSync(path.join(repositoryPath, 'packaging/systemd', name), 'utf8');
 
 nativeTest(['systemd-analyze'], 'the units pass systemd-analyze verify', async t => {
@@ -119,7 +119,7 @@ nativeTest(['systemd-analyze'], 'the units pass systemd-analyze verify', async t
 	for (const name of UNITS)
 		writeFileSync(
 			path.join(directory, name),
-			unit(name).replaceAll(/=\/usr\/(sbin\/hekafsd|bin\/hfs_config)/g, '=/bin/true'),
+			readUnit(name).replaceAll(/=\/usr\/(sbin\/hekafsd|bin\/hfs_config)/g, '=/bin/true'),
 		);
 	const verified = await runCommand(
 		[],
@@ -130,7 +130,7 @@ nativeTest(['systemd-analyze'], 'the units pass systemd-analyze verify', async t
 });
 
 nativeTest(NEEDS, "works with the unit's capability bounding set and no_new_privs", async t => {
-	const capabilities = [...unit('hekafsd.service').matchAll(/^CapabilityBoundingSet=(.*)$/gm)]
+	const capabilities = [...readUnit('hekafsd.service').matchAll(/^CapabilityBoundingSet=(.*)$/gm)]
 		.flatMap(([, list]) => list!.split(' '))
 		.map(name => `+${name.slice('CAP_'.length).toLowerCase()}`);
 	t.true(capabilities.includes('+sys_admin'));

@@ -5,8 +5,8 @@
 import {readFileSync} from 'node:fs';
 import path from 'node:path';
 import {type ExecutionContext} from 'ava';
-import {LocalDaemon, type Running} from '../support/local-daemon.ts';
-import {PluginFolder, untilSaid} from '../support/plugin-folder.ts';
+import {LocalDaemon, type DaemonProcess} from '../support/local-daemon.ts';
+import {PluginFolder, waitForLog} from '../support/plugin-folder.ts';
 import {hekafsdPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -14,7 +14,8 @@ import {waitFor} from '../support/wait-for.ts';
 const NEEDS = ['root', 'fuse'] as const;
 
 /** Returns a validator body that runs `code` for files that contain `trigger` and accepts all others. */
-const when = (word: string, does: string): string => `if (file.text.includes('${word}')) { ${does} }`;
+const buildTriggeredBody = (trigger: string, code: string): string =>
+	`if (file.text.includes('${trigger}')) { ${code} }`;
 
 const FAULTS: readonly (readonly [string, string, RegExp])[] = [
 	['an endless loop', 'for (;;);', /timed out after 5 s/],
@@ -41,27 +42,23 @@ const FAULTS: readonly (readonly [string, string, RegExp])[] = [
 		/exited with code 1.*late/,
 	],
 	['something of its own', 'process.send("hello")', /sent an unexpected IPC message/],
-	[
-		'unbounded output',
-		'for (;;) process.stdout.write("x".repeat(65536))',
-		/timed out|exited with|killed by/,
-	],
+	['unbounded output', 'for (;;) process.stdout.write("x".repeat(65536))', /timed out|exited with|killed by/],
 ];
 
 /** Writes a file in a child. */
 const write = async (daemon: LocalDaemon, name: string, text: string) =>
 	daemon.shell(`/bin/echo ${text} > "$1"/${name}`);
 
-const children = (pid: number): number[] =>
+const listChildren = (pid: number): number[] =>
 	readFileSync(`/proc/${pid}/task/${pid}/children`, 'latin1').trim().split(' ').filter(Boolean).map(Number);
 
 /** Lists the plugin processes: the children of hekafsd's launcher. */
-const started = (hekafsd: number): number[] => children(hekafsd).flatMap(children);
+const listPluginPids = (hekafsd: number): number[] => listChildren(hekafsd).flatMap(listChildren);
 
-const goesOn = async (
+const checkDaemonWorks = async (
 	t: ExecutionContext,
 	daemon: LocalDaemon,
-	running: Running,
+	running: DaemonProcess,
 	what: string,
 ): Promise<void> => {
 	t.is(running.child.exitCode, null, what);
@@ -75,10 +72,12 @@ nativeTest(
 	async t => {
 		await using daemon = new LocalDaemon();
 		const folder = new PluginFolder(daemon);
-		FAULTS.forEach(([, does], i) => folder.validator(`v${i}.mjs`, ['*.txt'], when(`fault${i}.`, does)));
+		FAULTS.forEach(([, code], i) =>
+			folder.validator(`v${i}.mjs`, ['*.txt'], buildTriggeredBody(`fault${i}.`, code)),
+		);
 		const running = await daemon.start({...folder.flags, '--validator-timeout': '5'});
 		await write(daemon, 'x.txt', 'good');
-		for (const [i, [what, , says]] of FAULTS.entries()) {
+		for (const [i, [what, , pattern]] of FAULTS.entries()) {
 			const result = await write(daemon, 'x.txt', `fault${i}.`);
 			t.is(result.exitCode, 1, what);
 			t.regex(result.stderr, /Invalid argument/, what);
@@ -89,8 +88,8 @@ nativeTest(
 				new RegExp(`\\tv${i}\\.mjs\\t(the validator failed: |Array buffer|Failed to allocate)`),
 				what,
 			);
-			t.regex(last, says, what);
-			await goesOn(t, daemon, running, what);
+			t.regex(last, pattern, what);
+			await checkDaemonWorks(t, daemon, running, what);
 		}
 		const counted = /hekafs_validations_total\{validator="v0\.mjs",result="failed"\} \d+\n/;
 		await waitFor(async () => counted.test((await daemon.shell('cat "$1"/.hekafs/metrics')).stdout), {
@@ -123,10 +122,10 @@ nativeTest(
 			(await daemon.shell('cat "$1"/.hekafs/rejected')).stdout,
 			/words\tthe validator failed: timed out after 5 s\n$/,
 		);
-		await waitFor(() => started(running.child.pid!).length === 0, {
+		await waitFor(() => listPluginPids(running.child.pid!).length === 0, {
 			what: 'no validator process remains',
 		});
-		await goesOn(t, daemon, running, 'after the loop');
+		await checkDaemonWorks(t, daemon, running, 'after the loop');
 	},
 );
 
@@ -139,36 +138,36 @@ nativeTest(
 		folder.validator('loop.mjs', ['loop/*'], 'for (;;);');
 		await daemon.start({...folder.flags, '--validator-timeout': '1', '--deadline': '60'});
 		await daemon.shell('mkdir "$1"/loop; echo other > "$1"/other');
-		const LOOKS = {
+		const CHECKS = {
 			sentinel: 'stat "$1"/.hekafs/writable',
 			other: 'cat "$1"/other && echo other > "$1"/other',
 		} as const;
 		/** Returns the latency of a check in milliseconds, including the shell's startup. */
-		const look = async (what: keyof typeof LOOKS): Promise<number> => {
-			const {exitCode, stderr, elapsedMs} = await daemon.shell(LOOKS[what]);
+		const measure = async (what: keyof typeof CHECKS): Promise<number> => {
+			const {exitCode, stderr, elapsedMs} = await daemon.shell(CHECKS[what]);
 			t.is(exitCode, 0, stderr);
 			return elapsedMs;
 		};
-		const calm = {sentinel: await look('sentinel'), other: await look('other')};
-		const began = performance.now();
+		const baseline = {sentinel: await measure('sentinel'), other: await measure('other')};
+		const startMs = performance.now();
 		const writers = Array.from({length: 12}, async (_, i) => write(daemon, `loop/${i}`, 'x'));
 		const slowest = {sentinel: 0, other: 0};
 		const state = {done: false};
 		const all = Promise.all(writers).finally(() => (state.done = true));
 		while (!state.done)
 			for (const what of ['sentinel', 'other'] as const)
-				slowest[what] = Math.max(slowest[what], await look(what));
+				slowest[what] = Math.max(slowest[what], await measure(what));
 		// Without the validator timeout, the request deadline would have produced a different error.
 		for (const {stderr} of await all) t.regex(stderr, /Invalid argument/);
-		const took = performance.now() - began;
+		const took = performance.now() - startMs;
 		t.log(
 			`12 writers finished in ${Math.round(took)} ms; slowest sentinel check ${Math.round(slowest.sentinel)} ms, slowest other file ${Math.round(slowest.other)} ms, including shell startup`,
 		);
 		t.true(
-			slowest.sentinel < 3000 + 10 * calm.sentinel,
-			`${slowest.sentinel} ms, baseline ${calm.sentinel} ms`,
+			slowest.sentinel < 3000 + 10 * baseline.sentinel,
+			`${slowest.sentinel} ms, baseline ${baseline.sentinel} ms`,
 		);
-		t.true(slowest.other < 5000 + 10 * calm.other, `${slowest.other} ms, baseline ${calm.other} ms`);
+		t.true(slowest.other < 5000 + 10 * baseline.other, `${slowest.other} ms, baseline ${baseline.other} ms`);
 	},
 );
 
@@ -180,7 +179,7 @@ nativeTest(NEEDS, '--validator-failure accept commits content when the validator
 	const running = await daemon.start({...folder.flags, '--validator-failure': 'accept'});
 	t.is((await write(daemon, 'x.txt', 'good')).exitCode, 0);
 	t.is((await write(daemon, 'x.txt', 'bad')).exitCode, 1);
-	await untilSaid(running, 'validator exits.mjs failed: exited with code 3');
+	await waitForLog(running, 'validator exits.mjs failed: exited with code 3');
 	t.is((await daemon.shell('cat "$1"/x.txt')).stdout, 'good\n');
 });
 
@@ -190,14 +189,14 @@ nativeTest(NEEDS, 'kill -9 of hekafsd leaves no validator process', async t => {
 	folder.validator('idle.mjs', ['*.txt'], 'return');
 	const running = await daemon.start(folder.flags);
 	t.is((await write(daemon, 'x.txt', 'good')).exitCode, 0);
-	const before = started(running.child.pid!);
+	const before = listPluginPids(running.child.pid!);
 	t.is(before.length, 1);
 	running.child.kill('SIGKILL');
 	await running.ended;
-	await waitFor(() => !before.some(pid => readable(pid)), {what: 'no validator process remains'});
+	await waitFor(() => !before.some(pid => isAlive(pid)), {what: 'no validator process remains'});
 });
 
-const readable = (pid: number): boolean => {
+const isAlive = (pid: number): boolean => {
 	try {
 		return readFileSync(path.join('/proc', String(pid), 'cmdline')).length > 0;
 	} catch {
@@ -222,17 +221,17 @@ nativeTest(
 			daemon.exec([process.execPath, ...hekafsd(daemon), '--plugins', folder.directory, '--check-config']);
 		const checked = await check();
 		t.is(checked.exitCode, 2);
-		for (const said of [
+		for (const pattern of [
 			/syntax\.mjs: .*Unexpected/,
 			/nothing\.mjs: the default export is not a function/,
 			/pathless\.js: names no paths/,
 			/open\.mjs: .* is writable by its group or by all users.*chmod go-w/,
 			/headless: names no paths.*hekafs-paths/,
 		])
-			t.regex(checked.stderr, said);
+			t.regex(checked.stderr, pattern);
 		t.notRegex(checked.stderr, /README|common/);
 		const running = await daemon.start(folder.flags);
-		await untilSaid(running, /validator syntax\.mjs failed to load/);
+		await waitForLog(running, /validator syntax\.mjs failed to load/);
 		t.is((await write(daemon, 'a', 'x')).exitCode, 0);
 		for (const name of ['syntax.mjs', 'nothing.mjs', 'pathless.js', 'open.mjs', 'headless'])
 			folder.remove(name);

@@ -1,8 +1,8 @@
 /** Validators run without privileges by default, and can still be loaded and read the tree. */
 import {chmodSync, copyFileSync, mkdirSync, readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
-import {hasEnded, identityOf} from '../../src/posix/process-status.ts';
-import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
+import {hasExited, identifyProcess} from '../../src/posix/process-status.ts';
+import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {LocalDaemon} from '../support/local-daemon.ts';
 import {copyBuild} from '../support/other-build.ts';
 import {PluginFolder} from '../support/plugin-folder.ts';
@@ -30,7 +30,7 @@ const credentials = readFileSync('/proc/self/status', 'utf8').split('\\n').filte
 };
 
 /** Writes a file that a validator rejects and returns the validator's message, with whitespace collapsed. */
-const refusalOf = async (daemon: LocalDaemon, name: string): Promise<string> => {
+const readRejection = async (daemon: LocalDaemon, name: string): Promise<string> => {
 	await daemon.shell(`/bin/echo x >"$1"/${name}`);
 	const line = await waitFor(
 		async () =>
@@ -62,7 +62,7 @@ for (const mode of [0o755, 0o700]) {
 			installReporters(folder);
 			await daemon.start({...folder.flags, '--validator-timeout': '5'}, {prefix: asService()});
 			for (const name of ['module', 'command'])
-				t.is(await refusalOf(daemon, name), unprivileged(65_529, 65_529), name);
+				t.is(await readRejection(daemon, name), unprivileged(65_529, 65_529), name);
 		},
 	);
 }
@@ -76,7 +76,7 @@ nativeTest(NEEDS, '--validator-user selects an account, or root', async t => {
 		const folder = new PluginFolder(daemon);
 		installReporters(folder);
 		await daemon.start({...folder.flags, '--validator-timeout': '5', '--validator-user': user});
-		for (const name of ['module', 'command']) t.regex(await refusalOf(daemon, name), expected, name);
+		for (const name of ['module', 'command']) t.regex(await readRejection(daemon, name), expected, name);
 	}
 });
 
@@ -97,7 +97,7 @@ nativeTest(NEEDS, "validators and their children read the tree with the validato
 	folder.file('command', `#!/bin/sh\n# hekafs-paths: command\n${script}\n`, 0o755);
 	await daemon.start({...folder.flags, '--validator-timeout': '5'});
 	for (const name of ['module', 'command'])
-		t.regex(await refusalOf(daemon, name), /^readable cat: .*private: Permission denied$/, name);
+		t.regex(await readRejection(daemon, name), /^readable cat: .*private: Permission denied$/, name);
 });
 
 nativeTest(NEEDS, '--check-config works if only root can reach Node, HekaFS and the validators', async t => {
@@ -137,7 +137,7 @@ nativeTest(
 	},
 );
 
-const childrenOf = (pid: number): number[] =>
+const listChildren = (pid: number): number[] =>
 	readFileSync(`/proc/${pid}/task/${pid}/children`, 'latin1').split(' ').filter(Boolean).map(Number);
 
 nativeTest(NEEDS, 'an unresponsive validator dies with the process that started it', async t => {
@@ -147,11 +147,11 @@ nativeTest(NEEDS, 'an unresponsive validator dies with the process that started 
 	const head = "process.removeAllListeners('disconnect'); setTimeout(() => process.exit(), 600_000);";
 	folder.validator('module.mjs', ['module'], 'return', head);
 	const running = await daemon.start(folder.flags);
-	const launcher = childrenOf(running.child.pid!).find(pid => childrenOf(pid).length > 0)!;
-	const validator = identityOf(childrenOf(launcher)[0]!);
-	t.teardown(() => hasEnded(validator) || process.kill(validator.pid, 'SIGKILL'));
+	const launcher = listChildren(running.child.pid!).find(pid => listChildren(pid).length > 0)!;
+	const validator = identifyProcess(listChildren(launcher)[0]!);
+	t.teardown(() => hasExited(validator) || process.kill(validator.pid, 'SIGKILL'));
 	process.kill(launcher, 'SIGKILL');
-	await waitFor(() => hasEnded(validator), {what: 'the validator has exited'});
+	await waitFor(() => hasExited(validator), {what: 'the validator has exited'});
 	t.pass();
 });
 
@@ -159,7 +159,7 @@ nativeTest(
 	[...LAB, 'gluster'],
 	'the example validator reads GlusterFS before and after a remount',
 	async t => {
-		await using cluster = await Cluster.serving(1);
+		await using cluster = await Cluster.startServing(1);
 		const h1 = cluster.host(1);
 		const example = readFileSync(path.join(repositoryPath, 'examples/hekafs.d/tenant-ranges.mjs'), 'utf8');
 		const command = '#!/bin/sh\n# hekafs-paths: peek\ncd "$HEKAFS_ROOT" && cat tenants/a/uid_range private\n';
@@ -169,13 +169,13 @@ nativeTest(
 		printf %s "$1" >.a && mv .a ranges.mjs && printf %s "$2" >.b && chmod 755 .b && mv .b peek`,
 			[example, command],
 		);
-		await waitFor(async () => /^(?=.*ranges\.mjs)(?=.*peek)/s.test(await config(h1, 'plugins')), {
+		await waitFor(async () => /^(?=.*ranges\.mjs)(?=.*peek)/s.test(await runHfsConfig(h1, 'plugins')), {
 			what: 'both validators are loaded',
 		});
 		const write = async (text: string, file: string) =>
 			h1.exec(['sh', '-c', `/bin/echo ${text} >${ROOT}/${file}`]);
 		// The writes are repeated because a validator can exceed its time limit on a busy machine.
-		const untilRefused = async (text: string, file: string, message: RegExp) =>
+		const waitForRejection = async (text: string, file: string, message: RegExp) =>
 			waitFor(
 				async () =>
 					(await write(text, file)).exitCode === 1 &&
@@ -183,18 +183,18 @@ nativeTest(
 				{what: `${file} is refused with ${String(message)}`},
 			);
 		for (const isRemounted of [false, true]) {
-			if (isRemounted) await config(h1, 'remount');
-			await untilSentinel(h1, 'writable', true);
+			if (isRemounted) await runHfsConfig(h1, 'remount');
+			await waitForSentinel(h1, 'writable', true);
 			await waitFor(async () => (await write('200 299', 'tenants/b/uid_range')).exitCode === 0, {
 				what: 'a free range is accepted',
 			});
 			const low = isRemounted ? 160 : 150;
-			await untilRefused(
+			await waitForRejection(
 				`${low} 299`,
 				'tenants/b/uid_range',
 				new RegExp(`${low} to 299 overlaps with 100 to 199`),
 			);
-			await untilRefused('x', 'peek', /100 199 .*private: Permission denied\n$/);
+			await waitForRejection('x', 'peek', /100 199 .*private: Permission denied\n$/);
 		}
 		t.is(await h1.shell(`cat ${ROOT}/tenants/b/uid_range`), '200 299\n');
 	},

@@ -7,7 +7,7 @@ import {readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {type ExecutionContext} from 'ava';
 import {LocalDaemon} from '../support/local-daemon.ts';
-import {PluginFolder, untilSaid} from '../support/plugin-folder.ts';
+import {PluginFolder, waitForLog} from '../support/plugin-folder.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -18,7 +18,7 @@ const OLD = '{"old":1}\n';
 /**
  * Runs Python code on the mount point. Returns its output, followed by `ok` or the name of the errno that it raised.
  */
-const python = async (daemon: LocalDaemon, code: string): Promise<string> => {
+const runPython = async (daemon: LocalDaemon, code: string): Promise<string> => {
 	const lines = code.split('\n').map(line => `  ${line}`);
 	const program = [
 		'import os, sys, errno, mmap, fcntl, ctypes, time',
@@ -35,7 +35,7 @@ const python = async (daemon: LocalDaemon, code: string): Promise<string> => {
 };
 
 /** Starts the daemon with a JSON validator for `*.json` and a file `a.json`. */
-const validating = async (daemon: LocalDaemon): Promise<void> => {
+const startWithValidator = async (daemon: LocalDaemon): Promise<void> => {
 	const folder = new PluginFolder(daemon);
 	folder.validator('json.mjs', ['**/*.json'], JSON_CHECK);
 	writeFileSync(path.join(daemon.backing, 'a.json'), OLD);
@@ -46,16 +46,16 @@ const read = async (daemon: LocalDaemon, name: string): Promise<string> =>
 	(await daemon.exec(['cat', path.join(daemon.mountpoint, name)])).stdout;
 
 /** Reads a file directly from the backing, as another node would see it. */
-const below = (daemon: LocalDaemon, name: string): string =>
+const readBacking = (daemon: LocalDaemon, name: string): string =>
 	readFileSync(path.join(daemon.backing, name), 'utf8');
 
-const staysOld = async (t: ExecutionContext, daemon: LocalDaemon, what: string): Promise<void> => {
-	t.is(below(daemon, 'a.json'), OLD, what);
+const checkUnchanged = async (t: ExecutionContext, daemon: LocalDaemon, what: string): Promise<void> => {
+	t.is(readBacking(daemon, 'a.json'), OLD, what);
 	t.is(await read(daemon, 'a.json'), OLD, what);
 };
 
 /** The ways to change a file's content. Each script ends with the call that must fail. */
-const IN_PLACE: readonly (readonly [string, string])[] = [
+const WRITE_METHODS: readonly (readonly [string, string])[] = [
 	[
 		'truncate and write',
 		'fd = os.open(M + "/a.json", os.O_WRONLY | os.O_TRUNC); put(fd, TEXT); os.close(fd)',
@@ -98,10 +98,10 @@ nativeTest(
 	'rejected content fails with EINVAL and leaves the old content, whichever system call writes it',
 	async t => {
 		await using daemon = new LocalDaemon();
-		await validating(daemon);
-		for (const [what, code] of IN_PLACE) {
-			t.is(await python(daemon, `TEXT = '{"new":'\n${code}`), 'EINVAL', what);
-			await staysOld(t, daemon, what);
+		await startWithValidator(daemon);
+		for (const [what, code] of WRITE_METHODS) {
+			t.is(await runPython(daemon, `TEXT = '{"new":'\n${code}`), 'EINVAL', what);
+			await checkUnchanged(t, daemon, what);
 		}
 		for (const name of ['new.json', 'tmp.json', 'linked.json', 'node.json'])
 			await waitFor(
@@ -116,7 +116,7 @@ nativeTest(
 			(await daemon.exec(['stat', '-c', '%a %u', path.join(daemon.mountpoint, '.hekafs/rejected')])).stdout,
 			'400 0\n',
 		);
-		const nobody = [
+		const readAsUser = [
 			'setpriv',
 			'--reuid',
 			'1234',
@@ -124,7 +124,7 @@ nativeTest(
 			'cat',
 			path.join(daemon.mountpoint, '.hekafs/rejected'),
 		];
-		t.not((await daemon.exec(nobody)).exitCode, 0);
+		t.not((await daemon.exec(readAsUser)).exitCode, 0);
 	},
 );
 
@@ -173,10 +173,10 @@ const ACCEPTED: readonly (readonly [string, string, string, string])[] = [
 
 nativeTest(NEEDS, 'accepted content is in the backing when close returns', async t => {
 	await using daemon = new LocalDaemon();
-	await validating(daemon);
+	await startWithValidator(daemon);
 	for (const [what, code, name, text] of ACCEPTED) {
-		t.regex(await python(daemon, code), /ok$/, what);
-		t.is(below(daemon, name), text, what);
+		t.regex(await runPython(daemon, code), /ok$/, what);
+		t.is(readBacking(daemon, name), text, what);
 		t.is(await read(daemon, name), text, what);
 	}
 	t.is(await read(daemon, '.hekafs/rejected'), '');
@@ -184,8 +184,8 @@ nativeTest(NEEDS, 'accepted content is in the backing when close returns', async
 
 nativeTest(NEEDS, 'staged content is visible only to its writer until it is accepted', async t => {
 	await using daemon = new LocalDaemon();
-	await validating(daemon);
-	const seen = await python(
+	await startWithValidator(daemon);
+	const output = await runPython(
 		daemon,
 		'r = os.open(M + "/a.json", os.O_RDONLY)\n' +
 			'w = os.open(M + "/a.json", os.O_WRONLY | os.O_TRUNC)\n' +
@@ -195,7 +195,7 @@ nativeTest(NEEDS, 'staged content is visible only to its writer until it is acce
 			'print(open(M + "/a.json").read(), os.stat(M + "/a.json").st_size, os.pread(r, 99, 0).decode())',
 	);
 	const after = '[1, 2, 3, 4, 5, 6]';
-	t.is(seen, `${OLD} 10 ${OLD}\n${after} ${after.length} ${after}\nok`);
+	t.is(output, `${OLD} 10 ${OLD}\n${after} ${after.length} ${after}\nok`);
 });
 
 nativeTest(
@@ -207,7 +207,7 @@ nativeTest(
 		folder.validator('lines.mjs', ['list'], 'if (!/^([a-z]+\\n)*$/.test(file.text)) return "not a list"');
 		await daemon.start(folder.flags);
 		t.is(
-			await python(
+			await runPython(
 				daemon,
 				'open(M + "/list", "x").write("a\\n")\n' +
 					'x = os.open(M + "/list", os.O_WRONLY | os.O_APPEND)\ny = os.open(M + "/list", os.O_WRONLY | os.O_APPEND)\n' +
@@ -230,7 +230,7 @@ nativeTest(
 	'when several commands write one file, each close validates the content so far and the final content counts',
 	async t => {
 		await using daemon = new LocalDaemon();
-		await validating(daemon);
+		await startWithValidator(daemon);
 		const script =
 			'{ echo "["; echo 1; echo "]"; } > "$1"/a.json; exec 3> "$1"/b.json; echo "[" >&3; echo "]" >&3; exec 3>&-; ' +
 			'{ /bin/echo "["; echo "]"; } > "$1"/c.json 2>"$2"';
@@ -265,12 +265,12 @@ nativeTest(
 
 nativeTest(NEEDS, 'invalid content in a shared mapping fails msync, or is discarded on unmap', async t => {
 	await using daemon = new LocalDaemon();
-	await validating(daemon);
+	await startWithValidator(daemon);
 	const map = 'fd = os.open(M + "/a.json", os.O_RDWR); m = mmap.mmap(fd, 10); m[0:1] = b"!"\n';
-	t.is(await python(daemon, `${map}m.flush()`), 'EINVAL');
-	t.is(await python(daemon, `${map}os.close(fd)`), 'EINVAL');
+	t.is(await runPython(daemon, `${map}m.flush()`), 'EINVAL');
+	t.is(await runPython(daemon, `${map}os.close(fd)`), 'EINVAL');
 	t.is(
-		await python(
+		await runPython(
 			daemon,
 			'fd = os.open(M + "/a.json", os.O_RDWR); m = mmap.mmap(fd, 10); os.close(fd); m[0:1] = b"!"; m.close()',
 		),
@@ -279,31 +279,31 @@ nativeTest(NEEDS, 'invalid content in a shared mapping fails msync, or is discar
 	await waitFor(async () => (await read(daemon, 'a.json')) === OLD, {
 		what: 'the old content',
 	});
-	await staysOld(t, daemon, 'maps');
+	await checkUnchanged(t, daemon, 'maps');
 	const good =
 		'fd = os.open(M + "/a.json", os.O_RDWR); m = mmap.mmap(fd, 10); m[2:5] = b"NEW"; m.flush(); os.close(fd)';
-	t.is(await python(daemon, good), 'ok');
-	t.is(below(daemon, 'a.json'), '{"NEW":1}\n');
+	t.is(await runPython(daemon, good), 'ok');
+	t.is(readBacking(daemon, 'a.json'), '{"NEW":1}\n');
 });
 
 nativeTest(NEEDS, 'an open file is validated once it is renamed to a matching name', async t => {
 	await using daemon = new LocalDaemon();
-	await validating(daemon);
+	await startWithValidator(daemon);
 	t.is(
-		await python(
+		await runPython(
 			daemon,
 			'fd = os.open(M + "/plain", os.O_WRONLY | os.O_CREAT); put(fd, "[1]"); os.rename(M + "/plain", M + "/a.json"); put(fd, "broken"); os.close(fd)',
 		),
 		'EINVAL',
 	);
-	t.is(below(daemon, 'a.json'), '[1]');
+	t.is(readBacking(daemon, 'a.json'), '[1]');
 });
 
 nativeTest(NEEDS, 'unlocking commits the content written under the lock', async t => {
 	await using daemon = new LocalDaemon();
-	await validating(daemon);
+	await startWithValidator(daemon);
 	t.is(
-		await python(
+		await runPython(
 			daemon,
 			'fd = os.open(M + "/a.json", os.O_RDWR | os.O_TRUNC); fcntl.lockf(fd, fcntl.LOCK_EX); put(fd, "[8]"); fcntl.lockf(fd, fcntl.LOCK_UN)\n' +
 				'assert open(M + "/a.json").read() == "[8]"',
@@ -312,21 +312,18 @@ nativeTest(NEEDS, 'unlocking commits the content written under the lock', async 
 	);
 });
 
-nativeTest(
-	NEEDS, 'adding or removing a validator takes effect without a restart',
-	async t => {
-		await using daemon = new LocalDaemon();
-		const folder = new PluginFolder(daemon);
-		const running = await daemon.start(folder.flags);
-		t.is((await daemon.shell('/bin/echo broken > "$1"/a.json')).exitCode, 0);
-		folder.validator('json.mjs', ['**/*.json'], JSON_CHECK);
-		await untilSaid(running, 'json.mjs loaded for **/*.json');
-		t.is((await daemon.shell('/bin/echo broken > "$1"/a.json')).exitCode, 1);
-		folder.remove('json.mjs');
-		await untilSaid(running, 'json.mjs unloaded');
-		t.is((await daemon.shell('/bin/echo broken > "$1"/a.json')).exitCode, 0);
-	}
-);
+nativeTest(NEEDS, 'adding or removing a validator takes effect without a restart', async t => {
+	await using daemon = new LocalDaemon();
+	const folder = new PluginFolder(daemon);
+	const running = await daemon.start(folder.flags);
+	t.is((await daemon.shell('/bin/echo broken > "$1"/a.json')).exitCode, 0);
+	folder.validator('json.mjs', ['**/*.json'], JSON_CHECK);
+	await waitForLog(running, 'json.mjs loaded for **/*.json');
+	t.is((await daemon.shell('/bin/echo broken > "$1"/a.json')).exitCode, 1);
+	folder.remove('json.mjs');
+	await waitForLog(running, 'json.mjs unloaded');
+	t.is((await daemon.shell('/bin/echo broken > "$1"/a.json')).exitCode, 0);
+});
 
 nativeTest(
 	NEEDS,
@@ -372,7 +369,7 @@ nativeTest(
 
 nativeTest(NEEDS, 'hfs_config validate runs the matching validators and saves nothing', async t => {
 	await using daemon = new LocalDaemon();
-	await validating(daemon);
+	await startWithValidator(daemon);
 	const draft = path.join(daemon.directory, 'draft');
 	writeFileSync(draft, '{"new":1}');
 	t.like(await daemon.hfs('validate', draft, '--as', 'a.json'), {
@@ -392,7 +389,7 @@ nativeTest(NEEDS, 'hfs_config validate runs the matching validators and saves no
 		(await daemon.hfs('validate', path.join(daemon.mountpoint, 'd/b.json'))).stdout,
 		'd/b.json: accepted by json.mjs\n',
 	);
-	await staysOld(t, daemon, 'after validate');
+	await checkUnchanged(t, daemon, 'after validate');
 	t.is(await read(daemon, '.hekafs/rejected'), '');
 	t.notRegex((await daemon.hfs('log')).stdout, /a\.json/);
 });
@@ -406,14 +403,14 @@ nativeTest(NEEDS, 'hfs_config plugins reports non-executable plugins until their
 	};
 	install(0o644);
 	const running = await daemon.start(folder.flags);
-	await untilSaid(running, 'hook reload skipped: not executable');
+	await waitForLog(running, 'hook reload skipped: not executable');
 	const {exitCode, stdout} = await daemon.hfs('plugins');
 	t.is(exitCode, 3);
 	t.regex(stdout, /check: not executable.*chmod \+x \S+\/check$/m);
 	t.regex(stdout, /reload: not executable.*chmod \+x \S+\/hooks\.d\/reload$/m);
 	install(0o755);
 	await waitFor(async () => (await daemon.hfs('plugins')).exitCode === 0, {what: 'no problems are reported'});
-	await untilSaid(running, 'validator check loaded');
+	await waitForLog(running, 'validator check loaded');
 	const digest = createHash('sha256')
 		.update(readFileSync(path.join(folder.directory, 'check')))
 		.digest('hex')

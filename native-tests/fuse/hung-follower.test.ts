@@ -3,34 +3,37 @@ import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import test from 'ava';
-import {createChangedRing} from '../../src/mirror/dirty-queue.ts';
-import {CopyFollower} from '../../src/mirror/follower.ts';
+import {createDirtyQueueBuffer} from '../../src/mirror/dirty-queue.ts';
+import {MirrorFollower} from '../../src/mirror/follower.ts';
 import {eventually} from '../support/child.ts';
 import {withMount} from '../support/memory-mount.ts';
-import {CELL} from '../support/memory-state.ts';
+import {SLOT} from '../support/memory-state.ts';
 
 const FILESYSTEM = '0f9d2a4c-0000-4000-8000-000000000001';
 
 test.serial('a call that hangs in one mount does not keep the follower from the next', async t => {
-	await withMount(t, {deadlineMs: 60_000}, async ({mountpoint, cells}) => {
+	await withMount(t, {deadlineMs: 60_000}, async ({mountpoint, slots}) => {
 		const scratch = fs.mkdtempSync(path.join(os.tmpdir(), 'hekafs-follower-'));
 		const next = path.join(scratch, 'next');
 		fs.mkdirSync(next);
 		fs.writeFileSync(path.join(next, 'f'), 'x');
-		const follower = new CopyFollower({
+		const follower = new MirrorFollower({
 			directory: path.join(scratch, 'copy'),
 			limitBytes: 1 << 20,
-			lookEveryMs: 1000,
-			ring: createChangedRing(),
+			scanEveryMs: 1000,
+			ring: createDirtyQueueBuffer(),
 			isHealed: () => true,
 			onProblem: problem => t.fail(problem),
 		});
 		try {
 			follower.follow({path: mountpoint}, FILESYSTEM);
-			await eventually('a call hangs', () => cells[CELL.hung] === 1);
+			await eventually('a call hangs', () => slots[SLOT.hung] === 1);
 			follower.follow({path: next}, FILESYSTEM);
-			await eventually('the next generation is mirrored', () => follower.copyOf(FILESYSTEM)?.bytes === 1);
-			t.is(cells[CELL.hung], 1, 'the call still hangs');
+			await eventually(
+				'the next generation is mirrored',
+				() => follower.getMetadata(FILESYSTEM)?.bytes === 1,
+			);
+			t.is(slots[SLOT.hung], 1, 'the call still hangs');
 		} finally {
 			await follower.stop();
 		}

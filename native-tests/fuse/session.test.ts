@@ -4,8 +4,8 @@ import os from 'node:os';
 import path from 'node:path';
 import test from 'ava';
 import {eventually, run, start, type RunningChild} from '../support/child.ts';
-import {exitCodes, isMounted, withMount} from '../support/memory-mount.ts';
-import {CELL} from '../support/memory-state.ts';
+import {waitForExitCodes, isMounted, withMount} from '../support/memory-mount.ts';
+import {SLOT} from '../support/memory-state.ts';
 
 test.serial('serves files, and shows its name in the mount table', async t => {
 	await withMount(t, {}, async ({mountpoint, session, problems}) => {
@@ -32,12 +32,12 @@ test.serial('serves files, and shows its name in the mount table', async t => {
 });
 
 test.serial('large writes and reads come through unchanged', async t => {
-	await withMount(t, {}, async ({mountpoint, session, cells}) => {
+	await withMount(t, {}, async ({mountpoint, session, slots}) => {
 		const file = path.join(os.tmpdir(), `hekafs-fuse-data-${process.pid}`);
 		fs.writeFileSync(file, Buffer.alloc((3 << 20) + 12345, 'abcdefghijklmnopqrstuvwxyz.'));
 		const copy = await run('cp', [file, `${mountpoint}/data`]);
 		t.is(copy.code, 0, copy.stderr);
-		t.is(cells[CELL.dataSize], (3 << 20) + 12345);
+		t.is(slots[SLOT.dataSize], (3 << 20) + 12345);
 		const before = session.stats().requests;
 		t.is((await run('cmp', [file, `${mountpoint}/data`])).code, 0);
 		t.true(session.stats().requests - before < 60, 'reads are large');
@@ -57,9 +57,9 @@ test.serial('an operation that throws returns EIO and is reported, and the worke
 });
 
 test.serial('a hung operation does not block others, and its late result is undone', async t => {
-	await withMount(t, {workers: 2, deadlineMs: 5000}, async ({mountpoint, session, cells, release}) => {
+	await withMount(t, {workers: 2, deadlineMs: 5000}, async ({mountpoint, session, slots, release}) => {
 		const hung = start('stat', [`${mountpoint}/hang1`]);
-		await eventually('the operation hangs', () => cells[CELL.hung] === 1);
+		await eventually('the operation hangs', () => slots[SLOT.hung] === 1);
 		t.is((await run('cat', [`${mountpoint}/local`])).stdout, 'local\n');
 		// The second worker is the last free one: this request waits until the pool has grown.
 		t.is((await run('cat', [`${mountpoint}/plain`])).stdout, 'plain\n');
@@ -69,9 +69,9 @@ test.serial('a hung operation does not block others, and its late result is undo
 		t.regex(result.stderr, /timed out/);
 		t.true(result.ms > 4900 && result.ms < 15_000, `${result.ms} ms`);
 		t.is(session.stats().overdueAnswered, 1);
-		t.is(cells[CELL.undone], 0);
+		t.is(slots[SLOT.undone], 0);
 		release();
-		await eventually('the late result is undone', () => cells[CELL.undone] === 1);
+		await eventually('the late result is undone', () => slots[SLOT.undone] === 1);
 	});
 });
 
@@ -89,13 +89,13 @@ test.serial("replies before the kernel's request timeout would abort the mount",
 test.serial('removes a mount that the kernel aborted while the main thread was blocked', async t => {
 	const requestLimits = {defaultS: 15, maxS: 15};
 	await withMount(t, {deadlineMs: 600_000, requestLimits}, async ({mountpoint, session}) => {
-		const told = `${mountpoint}.told`;
-		const client = start('sh', ['-c', 'stat "$0/hang1" 2>"$1.new"; mv "$1.new" "$1"', mountpoint, told]);
+		const errorFile = `${mountpoint}.told`;
+		const client = start('sh', ['-c', 'stat "$0/hang1" 2>"$1.new"; mv "$1.new" "$1"', mountpoint, errorFile]);
 		// Blocks the main thread, which would otherwise reply to overdue requests.
-		const never = new Int32Array(new SharedArrayBuffer(4));
-		for (let i = 0; i < 600 && !fs.existsSync(told); i++) Atomics.wait(never, 0, 0, 100);
-		t.regex(fs.readFileSync(told, 'utf8'), /connection abort/);
-		fs.unlinkSync(told);
+		const sleepSlot = new Int32Array(new SharedArrayBuffer(4));
+		for (let i = 0; i < 600 && !fs.existsSync(errorFile); i++) Atomics.wait(sleepSlot, 0, 0, 100);
+		t.regex(fs.readFileSync(errorFile, 'utf8'), /connection abort/);
+		fs.unlinkSync(errorFile);
 		t.is(await session.closed, 'aborted');
 		await eventually('the mount is gone', () => !isMounted(mountpoint));
 		await client.result;
@@ -105,18 +105,18 @@ test.serial('removes a mount that the kernel aborted while the main thread was b
 test.serial(
 	'with 64 hung operations, local requests still work and the pool grows, then shrinks',
 	async t => {
-		await withMount(t, {workers: 4, deadlineMs: 60_000}, async ({mountpoint, session, cells, release}) => {
+		await withMount(t, {workers: 4, deadlineMs: 60_000}, async ({mountpoint, session, slots, release}) => {
 			const hung: RunningChild[] = [];
 			for (let i = 0; i < 64; i++) hung.push(start('stat', [`${mountpoint}/hang${i}`]));
 			for (let i = 0; i < 5; i++) {
 				const local = await run('cat', [`${mountpoint}/local`], 30_000);
 				t.is(local.stdout, 'local\n');
 			}
-			await eventually('all hang', () => cells[CELL.hung] === 64);
+			await eventually('all hang', () => slots[SLOT.hung] === 64);
 			t.true(session.stats().workers > 64);
 			t.is((await run('cat', [`${mountpoint}/plain`])).stdout, 'plain\n');
 			release();
-			t.deepEqual(new Set(await exitCodes(hung)), new Set([0]));
+			t.deepEqual(new Set(await waitForExitCodes(hung)), new Set([0]));
 			await eventually('surplus workers retire', async () => {
 				await run('cat', [`${mountpoint}/plain`]);
 				return session.stats().workers <= 8;
@@ -129,7 +129,7 @@ test.serial('a pool at its size limit still replies to every request', async t =
 	await withMount(t, {workers: 2, maxWorkers: 3, deadlineMs: 5000}, async ({mountpoint, session}) => {
 		const hung = Array.from({length: 12}, (_, i) => start('stat', [`${mountpoint}/hang${i}`]));
 		t.is((await run('cat', [`${mountpoint}/local`], 4000)).stdout, 'local\n');
-		t.deepEqual(new Set(await exitCodes(hung)), new Set([1]));
+		t.deepEqual(new Set(await waitForExitCodes(hung)), new Set([1]));
 		t.is((await run('cat', [`${mountpoint}/local`])).stdout, 'local\n');
 		t.is(session.stats().overdueAnswered, 12);
 		// Whether a third worker starts depends on the clients' timing.
@@ -138,48 +138,48 @@ test.serial('a pool at its size limit still replies to every request', async t =
 });
 
 test.serial('a killed client exits although its operation hangs', async t => {
-	await withMount(t, {workers: 2, maxWorkers: 2, deadlineMs: 30_000}, async ({mountpoint, cells}) => {
+	await withMount(t, {workers: 2, maxWorkers: 2, deadlineMs: 30_000}, async ({mountpoint, slots}) => {
 		const running = start('stat', [`${mountpoint}/hang1`]);
-		await eventually('the operation hangs', () => cells[CELL.hung] === 1);
+		await eventually('the operation hangs', () => slots[SLOT.hung] === 1);
 		const queued = start('stat', [`${mountpoint}/hang2`]);
 		await new Promise(resolve => setTimeout(resolve, 200));
-		const began = performance.now();
+		const startMs = performance.now();
 		running.child.kill('SIGKILL');
 		queued.child.kill('SIGKILL');
 		await Promise.all([running.result, queued.result]);
-		const ms = performance.now() - began;
+		const ms = performance.now() - startMs;
 		t.true(ms < 15_000, `${ms} ms`);
 	});
 });
 
 test.serial('a client that handles a signal still gets its reply', async t => {
-	await withMount(t, {workers: 2, maxWorkers: 2, deadlineMs: 2500}, async ({mountpoint, cells}) => {
+	await withMount(t, {workers: 2, maxWorkers: 2, deadlineMs: 2500}, async ({mountpoint, slots}) => {
 		const script = `import os, signal, sys
 signal.signal(signal.SIGUSR1, lambda *_: None)
 try: os.stat(sys.argv[1])
 except OSError as error: print(os.strerror(error.errno))`;
 		const client = start('python3', ['-c', script, `${mountpoint}/hang`], 20_000);
-		await eventually('the operation hangs', () => cells[CELL.hung] === 1);
+		await eventually('the operation hangs', () => slots[SLOT.hung] === 1);
 		client.child.kill('SIGUSR1');
 		t.is((await client.result).stdout, 'Connection timed out\n');
 	});
 });
 
 test.serial('invalidation reaches the kernel', async t => {
-	await withMount(t, {}, async ({mountpoint, session, cells}) => {
+	await withMount(t, {}, async ({mountpoint, session, slots}) => {
 		const size = async (name: string): Promise<string> =>
 			(await run('stat', ['-c', '%s', `${mountpoint}/${name}`])).stdout;
-		cells[CELL.counter] = 1;
+		slots[SLOT.counter] = 1;
 		t.is(await size('counter'), '1\n');
-		cells[CELL.counter] = 2;
+		slots[SLOT.counter] = 2;
 		t.is(await size('counter'), '1\n', 'cached');
 		t.true(session.notifier.invalAttributes(4));
 		t.is(await size('counter'), '2\n');
-		cells[CELL.counter] = 3;
+		slots[SLOT.counter] = 3;
 		t.true(await session.notifier.invalInode(4, 0n, 0n));
 		t.is((await run('cat', [`${mountpoint}/counter`])).stdout, 'xxx');
 		t.is(await size('appearing'), '');
-		cells[CELL.appearing] = 1;
+		slots[SLOT.appearing] = 1;
 		t.is(await size('appearing'), '', 'a negative dentry is cached');
 		t.true(await session.notifier.invalEntry(1, Buffer.from('appearing')));
 		t.is(await size('appearing'), '10\n');
@@ -189,13 +189,13 @@ test.serial('invalidation reaches the kernel', async t => {
 });
 
 test.serial('lookups and forgets, opens and releases balance', async t => {
-	await withMount(t, {}, async ({mountpoint, session, cells}) => {
+	await withMount(t, {}, async ({mountpoint, session, slots}) => {
 		for (let i = 0; i < 20; i++) await run('cat', [`${mountpoint}/plain`, `${mountpoint}/local`]);
-		await eventually('releases arrive', () => cells[CELL.releases] === cells[CELL.opens]);
-		t.is(cells[CELL.opens], 40);
+		await eventually('releases arrive', () => slots[SLOT.releases] === slots[SLOT.opens]);
+		t.is(slots[SLOT.opens], 40);
 		fs.writeFileSync('/proc/sys/vm/drop_caches', '2');
-		await eventually('forgets arrive', () => cells[CELL.forgets] === cells[CELL.lookups]);
-		t.true(cells[CELL.lookups]! >= 2);
+		await eventually('forgets arrive', () => slots[SLOT.forgets] === slots[SLOT.lookups]);
+		t.true(slots[SLOT.lookups]! >= 2);
 		t.is(session.stats().inFlight, 0);
 	});
 });

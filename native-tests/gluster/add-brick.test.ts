@@ -11,11 +11,11 @@ import {nativeTest} from '../support/requirements.ts';
 import {clientVolfile, shdVolfile} from '../support/volfiles.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-const CALL = {timeoutMs: 15_000};
+const CALL_OPTIONS = {timeoutMs: 15_000};
 const FILES = 40;
 
 /** Lists the type, mode, owner and checksum of every file on a brick, except for `.glusterfs`. */
-const contentOf = (directory: string): string =>
+const listBrickContent = (directory: string): string =>
 	execFileSync(
 		'sh',
 		[
@@ -37,11 +37,11 @@ const fill = async (lab: GlusterLab): Promise<void> => {
 	const mount = await lab.mount(2);
 	{
 		await using backing = openBacking({root: mount.directory, connection: mount.connection});
-		await waitFor(async () => backing.call('mkdir', ['d', 0o755], CALL).then(() => true), {
+		await waitFor(async () => backing.call('mkdir', ['d', 0o755], CALL_OPTIONS).then(() => true), {
 			what: 'the first write',
 		});
 		for (let n = 0; n < FILES; n++)
-			await backing.call('writeAtomic', [`d/f${n}`, Buffer.from(`content ${n}\n`), 0o600], CALL);
+			await backing.call('writeAtomic', [`d/f${n}`, Buffer.from(`content ${n}\n`), 0o600], CALL_OPTIONS);
 	}
 	await mount.unmount();
 };
@@ -50,7 +50,7 @@ nativeTest(
 	['root', 'fuse', 'gluster'],
 	'a new brick is marked, listed at once and healed until identical',
 	async t => {
-		await using lab = await GlusterLab.make();
+		await using lab = await GlusterLab.create();
 		for (const n of [1, 2, 3]) {
 			await lab.prepare(n);
 			if (n < 3) await lab.start(n);
@@ -72,7 +72,7 @@ nativeTest(
 		const counts = async () => countHeals({volfile, tmpDirectory: lab.runDirectory(1)});
 		{
 			await using backing = openBacking({root: mount.directory, connection: mount.connection});
-			t.is((await waitFor(() => backing.call('list', ['d'], CALL), {what: 'd'})).length, FILES);
+			t.is((await waitFor(() => backing.call('list', ['d'], CALL_OPTIONS), {what: 'd'})).length, FILES);
 			const before = await counts();
 			t.is(before.bricks.length, 3);
 			t.true(before.bricks.every(brick => brick.connected));
@@ -87,13 +87,16 @@ nativeTest(
 				async () => {
 					const {pending, splitBrain} = await counts();
 					t.is(splitBrain, 0);
-					return pending === 0 && contentOf(lab.brick(3).directory) === contentOf(lab.brick(1).directory);
+					return (
+						pending === 0 &&
+						listBrickContent(lab.brick(3).directory) === listBrickContent(lab.brick(1).directory)
+					);
 				},
 				{deadlineMs: 120_000, intervalMs: 1000, what: 'all healed'},
 			);
 		}
-		t.is(contentOf(lab.brick(2).directory), contentOf(lab.brick(1).directory));
-		t.true(contentOf(lab.brick(3).directory).includes(`d/f${FILES - 1} f 600 0:0`));
+		t.is(listBrickContent(lab.brick(2).directory), listBrickContent(lab.brick(1).directory));
+		t.true(listBrickContent(lab.brick(3).directory).includes(`d/f${FILES - 1} f 600 0:0`));
 		await mount.unmount();
 		for (const n of [1, 2, 3]) {
 			t.true(await stopShd(lab.runDirectory(n)));

@@ -14,13 +14,13 @@ import {
 import {join} from 'node:path';
 import {countBlame} from '../../src/gluster/blame.ts';
 import {isIndexEmpty} from '../../src/gluster/brick-tree.ts';
-import {DIRTY, dirtyOf} from '../../src/gluster/dirty-flags.ts';
+import {DIRTY_XATTR, readDirtyXattr} from '../../src/gluster/dirty-flags.ts';
 import {restoreIndex, saveIndex} from '../../src/gluster/saved-index.ts';
 import {cstring} from '../../src/posix/libc.ts';
 import {lsetxattr} from '../../src/posix/xattr.ts';
 import {nativeTest} from '../support/requirements.ts';
 
-const gfidOf = (n: number): string => `0000000${n}-0000-4000-8000-000000000000`;
+const makeGfid = (n: number): string => `0000000${n}-0000-4000-8000-000000000000`;
 const BLAME = Buffer.from('000000010000000000000000', 'hex');
 
 class BrickFiles {
@@ -33,14 +33,14 @@ class BrickFiles {
 	}
 
 	handle(n: number): string {
-		const gfid = gfidOf(n);
+		const gfid = makeGfid(n);
 		const folder = join(this.root, '.glusterfs', gfid.slice(0, 2), gfid.slice(2, 4));
 		mkdirSync(folder, {recursive: true});
 		return join(folder, gfid);
 	}
 
 	listInIndex(n: number): void {
-		linkSync(join(this.#index, 'xattrop-base'), join(this.#index, gfidOf(n)));
+		linkSync(join(this.#index, 'xattrop-base'), join(this.#index, makeGfid(n)));
 	}
 
 	blame(path: string, value = BLAME): void {
@@ -93,33 +93,33 @@ nativeTest(
 nativeTest(['root'], 'restores a saved index once, including entry changes and dirty flags', async t => {
 	using brick = new BrickFiles();
 	const indices = join(brick.root, '.glusterfs/indices');
-	const [file, names] = [brick.handle(1), join(indices, 'entry-changes', gfidOf(2))];
+	const [file, names] = [brick.handle(1), join(indices, 'entry-changes', makeGfid(2))];
 	for (const directory of [names, join(indices, 'dirty'), join(brick.root, 'directory')])
 		mkdirSync(directory, {recursive: true});
 	t.true(await isIndexEmpty(brick.root));
-	for (const empty of [file, join(indices, 'dirty', gfidOf(1)), Buffer.from(`${names}/\xff\n`, 'latin1')])
+	for (const empty of [file, join(indices, 'dirty', makeGfid(1)), Buffer.from(`${names}/\xff\n`, 'latin1')])
 		writeFileSync(empty, '');
 	t.false(await isIndexEmpty(brick.root));
-	lsetxattr(cstring(file), DIRTY, BLAME);
+	lsetxattr(cstring(file), DIRTY_XATTR, BLAME);
 	symlinkSync('../../../directory', brick.handle(2));
 	brick.listInIndex(2);
 	await saveIndex(brick.root, 'cfs-b');
 
 	const heal = (): void => {
-		lsetxattr(cstring(file), DIRTY, Buffer.alloc(BLAME.length));
-		for (const entry of [names, join(indices, 'xattrop', gfidOf(2))]) rmSync(entry, {recursive: true});
+		lsetxattr(cstring(file), DIRTY_XATTR, Buffer.alloc(BLAME.length));
+		for (const entry of [names, join(indices, 'xattrop', makeGfid(2))]) rmSync(entry, {recursive: true});
 	};
 	heal();
 	// The request may be repeated.
 	await saveIndex(brick.root, 'cfs-b');
 	await restoreIndex(brick.root, 'cfs-a');
-	t.notDeepEqual(dirtyOf(file), BLAME, 'not restored for a set without that server');
+	t.notDeepEqual(readDirtyXattr(file), BLAME, 'not restored for a set without that server');
 	await restoreIndex(brick.root, 'cfs-b');
-	t.deepEqual(dirtyOf(file), BLAME);
+	t.deepEqual(readDirtyXattr(file), BLAME);
 	t.deepEqual(readdirSync(names, 'latin1'), ['\xff\n']);
-	for (const n of [1, 2]) t.true(statSync(join(indices, 'xattrop', gfidOf(n))).nlink > 1);
+	for (const n of [1, 2]) t.true(statSync(join(indices, 'xattrop', makeGfid(n))).nlink > 1);
 
 	heal();
 	await restoreIndex(brick.root, 'cfs-b');
-	t.notDeepEqual(dirtyOf(file), BLAME);
+	t.notDeepEqual(readDirtyXattr(file), BLAME);
 });

@@ -20,10 +20,10 @@ import {serverVolfile} from '../support/volfiles.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse', 'gluster'] as const;
-const CALL = {timeoutMs: 15_000};
+const CALL_OPTIONS = {timeoutMs: 15_000};
 
 nativeTest(NEEDS, 'writes and reads through a private mount of one brick, and cleans up', async t => {
-	await using lab = await GlusterLab.make();
+	await using lab = await GlusterLab.create();
 	await lab.prepare(1);
 	const brick = await lab.start(1);
 	t.deepEqual(await lab.start(1), brick, 'a second start with the same volfile changes nothing');
@@ -32,20 +32,23 @@ nativeTest(NEEDS, 'writes and reads through a private mount of one brick, and cl
 	{
 		await using backing = openBacking({root: mount.directory, connection: mount.connection});
 		await waitFor(
-			() => backing.call('writeAtomic', ['a.conf', Buffer.from('x=1\n'), 0o640], CALL).then(() => true),
+			() =>
+				backing.call('writeAtomic', ['a.conf', Buffer.from('x=1\n'), 0o640], CALL_OPTIONS).then(() => true),
 			{
 				what: 'the first write',
 			},
 		);
-		t.is((await backing.call('read', ['a.conf', 100], CALL))?.toString(), 'x=1\n');
-		const state = parseReplicateState(String(await backing.call('read', [REPLICATE_META, 65_536], CALL)));
+		t.is((await backing.call('read', ['a.conf', 100], CALL_OPTIONS))?.toString(), 'x=1\n');
+		const state = parseReplicateState(
+			String(await backing.call('read', [REPLICATE_META, 65_536], CALL_OPTIONS)),
+		);
 		t.deepEqual(state?.up, [true]);
 		t.deepEqual(state?.pendingKeys, ['trusted.afr.cfs-1']);
 		t.true(state?.hasQuorum);
-		t.is(parsePendingCount((await backing.call('getxattr', ['', PENDING_XATTR], CALL))!), 0);
-		const space = await backing.call('statfs', [], CALL);
+		t.is(parsePendingCount((await backing.call('getxattr', ['', PENDING_XATTR], CALL_OPTIONS))!), 0);
+		const space = await backing.call('statfs', [], CALL_OPTIONS);
 		t.true(space.availableBytes > 0 && space.availableBytes <= space.totalBytes);
-		t.true((await backing.call('stat', ['a.conf'], CALL))!.ino > 0n);
+		t.true((await backing.call('stat', ['a.conf'], CALL_OPTIONS))!.ino > 0n);
 	}
 	t.is((await stat(join(lab.directory, 'run', 'gen-1.vol'))).mode & 0o777, 0o600);
 	await mount.unmount();
@@ -59,7 +62,7 @@ nativeTest(NEEDS, 'writes and reads through a private mount of one brick, and cl
 });
 
 nativeTest(NEEDS, 'refuses a brick of another filesystem and a directory that is not a brick', async t => {
-	await using lab = await GlusterLab.make();
+	await using lab = await GlusterLab.create();
 	await prepareBrick(lab.brick(1).directory, 'aaaaaaaa-2222-4333-8444-555555555555');
 	t.deepEqual(checkBrick(lab.brick(1).directory, FILESYSTEM_ID), {
 		kind: 'foreign',
@@ -79,7 +82,7 @@ nativeTest(NEEDS, 'refuses a brick of another filesystem and a directory that is
 });
 
 nativeTest(NEEDS, 'prepares a complete brick and never reuses a non-empty directory', async t => {
-	await using lab = await GlusterLab.make();
+	await using lab = await GlusterLab.create();
 	await lab.prepare(1);
 	const {directory} = lab.brick(1);
 	t.deepEqual(checkBrick(directory, FILESYSTEM_ID), {kind: 'ok'});
@@ -97,7 +100,7 @@ nativeTest(NEEDS, 'prepares a complete brick and never reuses a non-empty direct
 });
 
 nativeTest(NEEDS, 'archives a brick on another disk on that same disk', async t => {
-	await using lab = await GlusterLab.make();
+	await using lab = await GlusterLab.create();
 	const disk = join(lab.directory, 'disk');
 	await mkdir(disk);
 	t.is(mount('tmpfs', disk, 'tmpfs', 0, ''), 0);
@@ -114,7 +117,7 @@ nativeTest(NEEDS, 'archives a brick on another disk on that same disk', async t 
 });
 
 nativeTest(NEEDS, 'reports a port that is in use', async t => {
-	await using lab = await GlusterLab.make();
+	await using lab = await GlusterLab.create();
 	await lab.prepare(1);
 	const {port} = lab.brick(1);
 	const server = createServer();
@@ -130,13 +133,13 @@ nativeTest(NEEDS, 'reports a port that is in use', async t => {
 });
 
 nativeTest(NEEDS, 'restarting a brick under another export name fences the old client', async t => {
-	await using lab = await GlusterLab.make();
+	await using lab = await GlusterLab.create();
 	await lab.prepare(1);
 	await lab.start(1);
 	await using mount = await lab.mount(1);
 	await using backing = openBacking({root: mount.directory, connection: mount.connection});
 	const write = async (text: string): Promise<boolean> =>
-		backing.call('writeAtomic', ['f', Buffer.from(text), 0o600], CALL).then(() => true);
+		backing.call('writeAtomic', ['f', Buffer.from(text), 0o600], CALL_OPTIONS).then(() => true);
 	await waitFor(async () => write('old'), {what: 'a write by the old client'});
 	const before = await findBrick(lab.runDirectory(1));
 	const after = await lab.start(1, 'conf-b');
@@ -146,7 +149,7 @@ nativeTest(NEEDS, 'restarting a brick under another export name fences the old c
 	t.true(mount.alive(), 'the old client stays mounted');
 	await using next = await lab.mount(1, 'conf-b');
 	await using nextBacking = openBacking({root: next.directory, connection: next.connection});
-	const text = await waitFor(() => nextBacking.call('read', ['f', 10], CALL), {
+	const text = await waitFor(() => nextBacking.call('read', ['f', 10], CALL_OPTIONS), {
 		what: 'a read by the new client',
 	});
 	t.is(text.toString(), 'old');
@@ -154,7 +157,7 @@ nativeTest(NEEDS, 'restarting a brick under another export name fences the old c
 });
 
 nativeTest(NEEDS, 'reports a full disk under the brick and under the run directory', async t => {
-	await using lab = await GlusterLab.make();
+	await using lab = await GlusterLab.create();
 	const small = join(lab.directory, 'small');
 	await mkdir(small);
 	// Room for the root and one directory.
@@ -181,7 +184,7 @@ nativeTest(NEEDS, 'reports a full disk under the brick and under the run directo
 });
 
 nativeTest(NEEDS, 'a mount fails cleanly on an invalid volfile or a non-empty directory', async t => {
-	await using lab = await GlusterLab.make();
+	await using lab = await GlusterLab.create();
 	const bad = await t.throwsAsync(mountGeneration({...lab.mountOptions(1), volfile: 'volume x\n'}), {
 		instanceOf: HekafsError,
 	});

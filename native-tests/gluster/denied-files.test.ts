@@ -11,43 +11,43 @@ import {HekafsError} from '../../src/errors.ts';
 import {type ClientMount, mountGeneration} from '../../src/gluster/client-mount.ts';
 import {startShd} from '../../src/gluster/self-heal.ts';
 import {close} from '../../src/posix/files.ts';
-import {ScratchCopy} from '../../test/support/scratch-copy.ts';
+import {ScratchMirror} from '../../test/support/scratch-mirror.ts';
 import {run, start} from '../support/child.ts';
 import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster-lab.ts';
 import {type OverlayUnderTest, withOverlay} from '../support/overlay-under-test.ts';
 import {repositoryPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
-import {lockKeeperVolfile, shdVolfile} from '../support/volfiles.ts';
+import {lockHolderVolfile, shdVolfile} from '../support/volfiles.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-const CALL = {timeoutMs: 15_000};
+const CALL_OPTIONS = {timeoutMs: 15_000};
 const FILE = 'journal';
 
 const append = async (backing: Backing, line: string): Promise<number> =>
-	backing.call('append', [FILE, Buffer.from(line), 0o600], CALL);
+	backing.call('append', [FILE, Buffer.from(line), 0o600], CALL_OPTIONS);
 
 /**
  * Makes `mount` return spurious ENOENT for these paths until disposal, by having another client hang while it holds
  * their entry locks.
  */
-const deny = async (
+const provokeSpuriousEnoent = async (
 	lab: GlusterLab,
 	mount: ClientMount,
 	paths: readonly string[],
 ): Promise<AsyncDisposable> => {
-	const keeper = await mountGeneration({
+	const lockHolder = await mountGeneration({
 		...lab.mountOptions(3),
-		volfile: lockKeeperVolfile(lab.bricks(3), EXPORTED, FILESYSTEM_ID),
+		volfile: lockHolderVolfile(lab.bricks(3), EXPORTED, FILESYSTEM_ID),
 	});
 	// Retries until the lookup hangs with the lock. It fails until the mount is connected.
-	const looks = paths.map(path =>
-		start('sh', ['-c', `until stat ${keeper.directory}/${path}; do sleep 0.05; done`], 200_000),
+	const lookups = paths.map(path =>
+		start('sh', ['-c', `until stat ${lockHolder.directory}/${path}; do sleep 0.05; done`], 200_000),
 	);
 	const end = async (): Promise<void> => {
-		for (const {child} of looks) child.kill('SIGKILL');
-		keeper.abort();
-		await keeper.unmount({endMs: 0});
-		for (const {result} of looks) await result;
+		for (const {child} of lookups) child.kill('SIGKILL');
+		lockHolder.abort();
+		await lockHolder.unmount({exitTimeoutMs: 0});
+		for (const {result} of lookups) await result;
 	};
 	try {
 		for (const path of paths)
@@ -68,7 +68,7 @@ nativeTest(
 	['root', 'fuse', 'gluster'],
 	'a spurious ENOENT does not lead to creating the file a second time',
 	async t => {
-		await using lab = await GlusterLab.make();
+		await using lab = await GlusterLab.create();
 		for (const n of [1, 2, 3]) await lab.prepare(n);
 		const contents = (): string[] =>
 			[1, 2, 3].map(n => readFileSync(join(lab.brick(n).directory, FILE), 'utf8'));
@@ -87,13 +87,13 @@ nativeTest(
 
 		await using backing = openBacking(access);
 		{
-			await using _denial = await deny(lab, mount, [FILE]);
+			await using _fault = await provokeSpuriousEnoent(lab, mount, [FILE]);
 			const attempts = {
 				append: async () => append(backing, 'refused\n'),
 				writeExclusive: async () =>
-					backing.call('writeExclusive', [FILE, Buffer.from('refused'), 0o600], CALL),
-				mkdir: async () => backing.call('mkdir', [FILE, 0o700], CALL),
-				symlink: async () => backing.call('symlink', ['refused', FILE], CALL),
+					backing.call('writeExclusive', [FILE, Buffer.from('refused'), 0o600], CALL_OPTIONS),
+				mkdir: async () => backing.call('mkdir', [FILE, 0o700], CALL_OPTIONS),
+				symlink: async () => backing.call('symlink', ['refused', FILE], CALL_OPTIONS),
 			};
 			for (const [name, attempt] of Object.entries(attempts)) {
 				const refused = await t.throwsAsync(attempt(), {instanceOf: HekafsError}, name);
@@ -121,21 +121,21 @@ nativeTest(
 );
 
 /** As in support/denied.py. */
-const MAKERS = ['create', 'mkdir', 'symlink', 'mkfifo', 'link'];
+const CREATING_CALLS = ['create', 'mkdir', 'symlink', 'mkfifo', 'link'];
 const BY_NAME = ['stat', 'open', 'rename', 'unlink'];
 const BY_DESCRIPTOR = ['write', 'ftruncate', 'fsync', 'fallocate'];
-const CALLS = [...MAKERS, ...BY_NAME, ...BY_DESCRIPTOR];
-const USER = join(repositoryPath, 'native-tests', 'support', 'denied.py');
+const CALLS = [...CREATING_CALLS, ...BY_NAME, ...BY_DESCRIPTOR];
+const CLIENT_PROGRAM = join(repositoryPath, 'native-tests', 'support', 'denied.py');
 const LONG_MS = 600_000;
 
-const makeFiles = async (overlay: OverlayUnderTest, calls: readonly string[]): Promise<string> =>
+const createFiles = async (overlay: OverlayUnderTest, calls: readonly string[]): Promise<string> =>
 	overlay.ok(`for call in ${calls.join(' ')}; do echo kept >$B/$call/f; done`);
 
 nativeTest(
 	['root', 'fuse', 'gluster'],
 	'a spurious ENOENT becomes ENOTCONN for clients, and the file is neither duplicated nor dropped from the mirror',
 	async t => {
-		await using lab = await GlusterLab.make();
+		await using lab = await GlusterLab.create();
 		for (const n of [1, 2, 3]) {
 			await lab.prepare(n);
 			await lab.start(n);
@@ -144,7 +144,7 @@ nativeTest(
 		const onThird = (path: string): string => join(lab.brick(3).directory, path);
 		const root = await openRoot({path: mount.directory, connection: mount.connection});
 		using _root = {[Symbol.dispose]: () => void close(root)};
-		const copy = new ScratchCopy(t);
+		const copy = new ScratchMirror(t);
 
 		const use = async (overlay: OverlayUnderTest): Promise<void> => {
 			await waitFor(
@@ -155,38 +155,38 @@ nativeTest(
 				{what: 'the third server has the directories'},
 			);
 			await lab.stop(3);
-			await makeFiles(overlay, [...BY_NAME, ...BY_DESCRIPTOR]);
+			await createFiles(overlay, [...BY_NAME, ...BY_DESCRIPTOR]);
 			await copy.scan({root});
-			const user = start('python3', [USER, overlay.mnt]);
-			using _user = {[Symbol.dispose]: () => void user.child.kill('SIGKILL')};
-			await Promise.race([once(user.child.stdout!, 'data'), user.result]);
+			const client = start('python3', [CLIENT_PROGRAM, overlay.mnt]);
+			using _client = {[Symbol.dispose]: () => void client.child.kill('SIGKILL')};
+			await Promise.race([once(client.child.stdout!, 'data'), client.result]);
 
 			// The creating calls find their names free and wait at the gate. Meanwhile another node creates the files.
-			await overlay.tell({do: 'switch'});
+			await overlay.send({do: 'switch'});
 			const {requests} = await overlay.stats();
-			user.child.kill('SIGUSR1');
-			await waitFor(async () => (await overlay.stats()).requests >= requests + 2 * MAKERS.length, {
+			client.child.kill('SIGUSR1');
+			await waitFor(async () => (await overlay.stats()).requests >= requests + 2 * CREATING_CALLS.length, {
 				what: 'the names are looked up',
 			});
-			await makeFiles(overlay, MAKERS);
+			await createFiles(overlay, CREATING_CALLS);
 
 			// From here on two servers are up, and only one of them has the files.
 			await lab.stop(1);
 			await lab.start(3);
-			await using _denial = await deny(
+			await using _fault = await provokeSpuriousEnoent(
 				lab,
 				mount,
-				[...MAKERS, ...BY_NAME].map(call => `${call}/f`),
+				[...CREATING_CALLS, ...BY_NAME].map(call => `${call}/f`),
 			);
-			await overlay.tell({do: 'degrade'});
-			user.child.kill('SIGUSR2');
-			const {stdout, stderr} = await user.result;
+			await overlay.send({do: 'degrade'});
+			client.child.kill('SIGUSR2');
+			const {stdout, stderr} = await client.result;
 			t.is(stderr, '');
 			const outcomes: unknown = JSON.parse(stdout.split('\n')[1]!);
 			t.deepEqual(outcomes, Object.fromEntries(CALLS.map(call => [call, 'ENOTCONN'])));
-			for (const call of MAKERS) t.deepEqual(readdirSync(onThird(call)), [], call);
+			for (const call of CREATING_CALLS) t.deepEqual(readdirSync(onThird(call)), [], call);
 
-			const scan = await copy.scan({root, isHealed: () => false}, async each => each.some(['stat/f']));
+			const scan = await copy.scan({root, isHealed: () => false}, async each => each.scanPaths(['stat/f']));
 			t.is(copy.read('stat/f'), 'kept\n');
 			t.is(scan.unreadable, 1);
 		};

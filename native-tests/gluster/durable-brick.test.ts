@@ -2,14 +2,18 @@
 import {execFileSync} from 'node:child_process';
 import {existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
-import {makeSynchronous, RECORDS, removeOldRecords} from '../../src/gluster/brick-directory.ts';
+import {
+	makeSynchronous,
+	CHANGELOG_DIRECTORY,
+	removeOldChangelogs,
+} from '../../src/gluster/brick-directory.ts';
 import {nativeTest} from '../support/requirements.ts';
 
 // Not under TMPDIR, which may be a filesystem without inode flags.
 const makeDirectory = (): string => mkdtempSync('/var/tmp/hekafs-durable-');
 
 /** The flags that lsattr(1) shows. */
-const flagsOf = (path: string): string =>
+const readInodeFlags = (path: string): string =>
 	execFileSync('lsattr', ['-d', path], {encoding: 'utf8', timeout: 5000}).split(' ')[0]!;
 
 nativeTest(['root'], 'makes existing and future files in a brick synchronous', async t => {
@@ -22,9 +26,9 @@ nativeTest(['root'], 'makes existing and future files in a brick synchronous', a
 	await makeSynchronous(brick);
 	writeFileSync(join(brick, 'directory/later'), '');
 	for (const path of ['', 'directory', 'directory/file', 'directory/later'])
-		t.regex(flagsOf(join(brick, path)), /S/, path);
+		t.regex(readInodeFlags(join(brick, path)), /S/, path);
 	t.notRegex(
-		flagsOf(join(brick, '.glusterfs')),
+		readInodeFlags(join(brick, '.glusterfs')),
 		/S/,
 		"GlusterFS' own files are synced with each changelog record instead",
 	);
@@ -33,15 +37,15 @@ nativeTest(['root'], 'makes existing and future files in a brick synchronous', a
 nativeTest(['root'], 'removes rotated changelog files but not the current one', async t => {
 	const brick = makeDirectory();
 	t.teardown(() => rmSync(brick, {recursive: true}));
-	await removeOldRecords(brick);
-	mkdirSync(join(brick, RECORDS, '2026/12/21'), {recursive: true});
-	mkdirSync(join(brick, RECORDS, 'htime'));
+	await removeOldChangelogs(brick);
+	mkdirSync(join(brick, CHANGELOG_DIRECTORY, '2026/12/21'), {recursive: true});
+	mkdirSync(join(brick, CHANGELOG_DIRECTORY, 'htime'));
 	const old = '2026/12/21/CHANGELOG.1797889470';
-	writeFileSync(join(brick, RECORDS, old), '');
-	writeFileSync(join(brick, RECORDS, 'CHANGELOG'), '');
-	await removeOldRecords(brick);
+	writeFileSync(join(brick, CHANGELOG_DIRECTORY, old), '');
+	writeFileSync(join(brick, CHANGELOG_DIRECTORY, 'CHANGELOG'), '');
+	await removeOldChangelogs(brick);
 	t.deepEqual(
-		[old, '2026/12/21', 'htime', 'CHANGELOG'].map(name => existsSync(join(brick, RECORDS, name))),
+		[old, '2026/12/21', 'htime', 'CHANGELOG'].map(name => existsSync(join(brick, CHANGELOG_DIRECTORY, name))),
 		[false, true, true, true],
 		'the directories stay',
 	);

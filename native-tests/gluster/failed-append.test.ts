@@ -25,7 +25,7 @@ nativeTest(
 	['root', 'fuse', 'gluster'],
 	'a failed append does not truncate lines from other nodes',
 	async t => {
-		await using lab = await GlusterLab.make();
+		await using lab = await GlusterLab.create();
 		await lab.prepare(1);
 		await lab.start(1);
 		const other = await lab.mount(1);
@@ -44,6 +44,6 @@ nativeTest(
 		];
 		// GlusterFS' error-gen occasionally performs a short write, regardless of error-no, and fails the rest.
 		t.regex(await runOrThrow([], script), /^first\nsecond\nf?a?i?l?e?d?$/);
-		for (const mount of [other, failing]) await mount.unmount({endMs: 200});
+		for (const mount of [other, failing]) await mount.unmount({exitTimeoutMs: 200});
 	},
 );

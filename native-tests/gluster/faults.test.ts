@@ -14,53 +14,53 @@ import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse', 'gluster'] as const;
-const CALL = {timeoutMs: 15_000};
+const CALL_OPTIONS = {timeoutMs: 15_000};
 
 const write = async (backing: Backing, path: string): Promise<boolean> =>
-	backing.call('writeAtomic', [path, Buffer.from('x'), 0o600], CALL).then(() => true);
+	backing.call('writeAtomic', [path, Buffer.from('x'), 0o600], CALL_OPTIONS).then(() => true);
 
-const firstWrite = async (backing: Backing): Promise<void> => {
+const waitForFirstWrite = async (backing: Backing): Promise<void> => {
 	await waitFor(async () => write(backing, 'f'), {what: 'the first write'});
 };
 
-const stateOf = (pid: number): string =>
+const readProcessState = (pid: number): string =>
 	/\) (\S)/.exec(readFileSync(`/proc/${pid}/stat`, 'latin1'))?.[1] ?? '';
 
 /** Stops a process and waits until all of its threads have stopped. */
 const freeze = async (pid: number): Promise<void> => {
 	process.kill(pid, 'SIGSTOP');
 	const threads = readdirSync(`/proc/${pid}/task`);
-	await waitFor(() => threads.every(thread => stateOf(Number(thread)) === 'T'), {
+	await waitFor(() => threads.every(thread => readProcessState(Number(thread)) === 'T'), {
 		intervalMs: 5,
 		what: 'all threads have stopped',
 	});
 };
 
-const codeOf = async (t: ExecutionContext, promise: Promise<unknown>): Promise<string | undefined> =>
+const expectErrorCode = async (t: ExecutionContext, promise: Promise<unknown>): Promise<string | undefined> =>
 	(await t.throwsAsync(promise, {instanceOf: HekafsError})).code;
 
 nativeTest(
 	NEEDS,
 	'calls to a stopped client time out, work again after SIGCONT, and fail on abort',
 	async t => {
-		await using lab = await GlusterLab.make();
+		await using lab = await GlusterLab.create();
 		await lab.prepare(1);
 		await lab.start(1);
 		const mount = await lab.mount(1);
 		await using backing = openBacking({root: mount.directory, connection: mount.connection});
-		await firstWrite(backing);
+		await waitForFirstWrite(backing);
 		await freeze(mount.pid);
 		const start = performance.now();
-		t.is(await codeOf(t, backing.call('list', [''], {timeoutMs: 300})), 'HEKAFS_TIMEOUT');
-		t.true(backing.silent);
+		t.is(await expectErrorCode(t, backing.call('list', [''], {timeoutMs: 300})), 'HEKAFS_TIMEOUT');
+		t.true(backing.unresponsive);
 		t.is(
-			await codeOf(t, backing.call('statfs', [], CALL)),
+			await expectErrorCode(t, backing.call('statfs', [], CALL_OPTIONS)),
 			'HEKAFS_TIMEOUT',
 			'fails at once instead of piling up',
 		);
-		t.true(performance.now() - start < CALL.timeoutMs);
+		t.true(performance.now() - start < CALL_OPTIONS.timeoutMs);
 		process.kill(mount.pid, 'SIGCONT');
-		await waitFor(() => !backing.silent, {what: 'the late reply arrives'});
+		await waitFor(() => !backing.unresponsive, {what: 'the late reply arrives'});
 		t.true(await write(backing, 'g'));
 
 		await freeze(mount.pid);
@@ -70,7 +70,7 @@ nativeTest(
 		t.is((await outcome).code, 'HEKAFS_MOUNT_LOST');
 		await backing[Symbol.asyncDispose]();
 		const unmountStart = performance.now();
-		await mount.unmount({endMs: 200});
+		await mount.unmount({exitTimeoutMs: 200});
 		t.true(performance.now() - unmountStart < 5000);
 		t.true(await lab.stop(1));
 		t.deepEqual(await lab.leftovers(), []);
@@ -78,19 +78,19 @@ nativeTest(
 );
 
 nativeTest(NEEDS, 'a client stopped during a call can be unmounted without a prior abort', async t => {
-	await using lab = await GlusterLab.make();
+	await using lab = await GlusterLab.create();
 	await lab.prepare(1);
 	await lab.start(1);
 	const mount = await lab.mount(1);
 	await using backing = openBacking({root: mount.directory, connection: mount.connection});
-	await firstWrite(backing);
+	await waitForFirstWrite(backing);
 	await freeze(mount.pid);
-	t.is(await codeOf(t, backing.call('list', [''], {timeoutMs: 200})), 'HEKAFS_TIMEOUT');
+	t.is(await expectErrorCode(t, backing.call('list', [''], {timeoutMs: 200})), 'HEKAFS_TIMEOUT');
 	const disposeStart = performance.now();
 	await backing[Symbol.asyncDispose]();
 	t.true(performance.now() - disposeStart < 950, 'a hung thread is abandoned');
-	t.is(await codeOf(t, backing.call('list', [''], CALL)), 'HEKAFS_NOT_RUNNING');
-	await mount.unmount({endMs: 200});
+	t.is(await expectErrorCode(t, backing.call('list', [''], CALL_OPTIONS)), 'HEKAFS_NOT_RUNNING');
+	await mount.unmount({exitTimeoutMs: 200});
 	t.false(mount.alive());
 	t.true(await lab.stop(1));
 	t.deepEqual(await lab.leftovers(), []);
@@ -100,21 +100,21 @@ nativeTest(
 	NEEDS,
 	'after its client is killed, the backing fails instead of reading the bare mount point',
 	async t => {
-		await using lab = await GlusterLab.make();
+		await using lab = await GlusterLab.create();
 		await lab.prepare(1);
 		await lab.start(1);
 		const mount = await lab.mount(1);
 		await using backing = openBacking({root: mount.directory, connection: mount.connection});
 		await using late = openBacking({root: mount.directory, connection: mount.connection});
-		await firstWrite(backing);
+		await waitForFirstWrite(backing);
 		process.kill(mount.pid, 'SIGKILL');
 		await waitFor(async () => Promise.resolve(!mount.alive()), {
 			what: 'the client has exited',
 		});
-		t.is(await codeOf(t, backing.call('list', [''], CALL)), 'HEKAFS_MOUNT_LOST');
+		t.is(await expectErrorCode(t, backing.call('list', [''], CALL_OPTIONS)), 'HEKAFS_MOUNT_LOST');
 		await mount.unmount();
-		t.is(await codeOf(t, backing.call('list', [''], CALL)), 'HEKAFS_MOUNT_LOST');
-		t.is(await codeOf(t, late.call('read', ['f', 10], CALL)), 'HEKAFS_MOUNT_LOST');
+		t.is(await expectErrorCode(t, backing.call('list', [''], CALL_OPTIONS)), 'HEKAFS_MOUNT_LOST');
+		t.is(await expectErrorCode(t, late.call('read', ['f', 10], CALL_OPTIONS)), 'HEKAFS_MOUNT_LOST');
 		await backing[Symbol.asyncDispose]();
 		await late[Symbol.asyncDispose]();
 		t.true(await lab.stop(1));
@@ -126,7 +126,7 @@ nativeTest(
 	NEEDS,
 	'the bare mount point is not writable, and a different mount there is not mistaken for the private mount',
 	async t => {
-		await using lab = await GlusterLab.make();
+		await using lab = await GlusterLab.create();
 		await lab.prepare(1);
 		await lab.start(1);
 		const mount = await lab.mount(1);
@@ -134,7 +134,7 @@ nativeTest(
 			code: 'HEKAFS_BUSY',
 		});
 		await using wrong = openBacking({root: mount.directory, connection: mount.connection + 1});
-		t.is(await codeOf(t, wrong.call('list', [''], CALL)), 'HEKAFS_MOUNT_LOST');
+		t.is(await expectErrorCode(t, wrong.call('list', [''], CALL_OPTIONS)), 'HEKAFS_MOUNT_LOST');
 		t.is(umount2(mount.directory, MNT.DETACH), 0);
 		t.false(mount.alive());
 		await t.throwsAsync(writeFile(join(mount.directory, 'stray'), 'x'), {code: 'EPERM'});
@@ -149,20 +149,20 @@ nativeTest(
 	NEEDS,
 	'a lazily unmounted mount serves its open files and exits when they are closed',
 	async t => {
-		await using lab = await GlusterLab.make();
+		await using lab = await GlusterLab.create();
 		await lab.prepare(1);
 		await lab.start(1);
 		const mount = await lab.mount(1);
 		{
 			await using backing = openBacking({root: mount.directory, connection: mount.connection});
-			await firstWrite(backing);
+			await waitForFirstWrite(backing);
 		}
 		// A child holds the file, because this process must not hang on the mount.
 		const child = spawn('tail', ['-f', 'f'], {cwd: mount.directory, stdio: ['ignore', 'pipe', 'ignore']});
 		await new Promise(resolve => child.stdout.once('data', resolve));
 		await mount.unmount({lazy: true});
 		t.false(mount.alive());
-		t.regex(stateOf(mount.pid), /[SR]/);
+		t.regex(readProcessState(mount.pid), /[SR]/);
 		child.kill('SIGKILL');
 		await waitFor(async () => (await lab.leftovers()).length === 1, {what: 'the client has exited'});
 		await mount.unmount();
@@ -175,7 +175,7 @@ nativeTest(
 	NEEDS,
 	'cleaning up a stopped client spares a newer mount with the same connection number',
 	async t => {
-		await using lab = await GlusterLab.make();
+		await using lab = await GlusterLab.create();
 		await lab.prepare(1);
 		await lab.start(1);
 		const hung = await lab.mount(1);
@@ -187,9 +187,9 @@ nativeTest(
 		while (later.at(-1)!.connection !== hung.connection && later.length < 5);
 		const next = later.at(-1)!;
 		t.is(next.connection, hung.connection);
-		await hung.unmount({endMs: 200});
+		await hung.unmount({exitTimeoutMs: 200});
 		await using backing = openBacking({root: next.directory, connection: next.connection});
-		await firstWrite(backing);
+		await waitForFirstWrite(backing);
 		await backing[Symbol.asyncDispose]();
 		for (const mount of later) await mount.unmount();
 		t.true(await lab.stop(1));
@@ -198,7 +198,7 @@ nativeTest(
 );
 
 nativeTest(NEEDS, 'cleans up the processes and mounts of a killed daemon, except those to keep', async t => {
-	await using lab = await GlusterLab.make();
+	await using lab = await GlusterLab.create();
 	await lab.prepare(1);
 	const brick = await lab.start(1);
 	const hung = await lab.mount(1);
@@ -220,13 +220,13 @@ nativeTest(NEEDS, 'cleans up the processes and mounts of a killed daemon, except
 });
 
 nativeTest(NEEDS, 'a mount with all servers down fails calls at once and recovers automatically', async t => {
-	await using lab = await GlusterLab.make();
+	await using lab = await GlusterLab.create();
 	await lab.prepare(1);
 	const mount = await lab.mount(1);
 	await using backing = openBacking({root: mount.directory, connection: mount.connection});
-	t.is(await codeOf(t, backing.call('list', [''], CALL)), 'HEKAFS_MOUNT_LOST');
+	t.is(await expectErrorCode(t, backing.call('list', [''], CALL_OPTIONS)), 'HEKAFS_MOUNT_LOST');
 	await lab.start(1);
-	await firstWrite(backing);
+	await waitForFirstWrite(backing);
 	await backing[Symbol.asyncDispose]();
 	await mount.unmount();
 	t.true(await lab.stop(1));
@@ -234,22 +234,22 @@ nativeTest(NEEDS, 'a mount with all servers down fails calls at once and recover
 });
 
 nativeTest(NEEDS, 'a lock is exclusive across mounts and is released with its backing', async t => {
-	await using lab = await GlusterLab.make();
+	await using lab = await GlusterLab.create();
 	await lab.prepare(1);
 	await lab.start(1);
 	const [one, two] = [await lab.mount(1), await lab.mount(1)];
 	await using first = openBacking({root: one.directory, connection: one.connection});
 	await using second = openBacking({root: two.directory, connection: two.connection});
-	await firstWrite(first);
-	t.true(await first.call('tryLock', ['lock'], CALL));
-	t.true(await first.call('tryLock', ['lock'], CALL));
-	t.false(await second.call('tryLock', ['lock'], CALL));
-	t.true(await first.call('unlock', ['lock'], CALL));
-	t.false(await first.call('unlock', ['lock'], CALL));
-	t.true(await second.call('tryLock', ['lock'], CALL));
-	t.false(await first.call('tryLock', ['lock'], CALL));
+	await waitForFirstWrite(first);
+	t.true(await first.call('tryLock', ['lock'], CALL_OPTIONS));
+	t.true(await first.call('tryLock', ['lock'], CALL_OPTIONS));
+	t.false(await second.call('tryLock', ['lock'], CALL_OPTIONS));
+	t.true(await first.call('unlock', ['lock'], CALL_OPTIONS));
+	t.false(await first.call('unlock', ['lock'], CALL_OPTIONS));
+	t.true(await second.call('tryLock', ['lock'], CALL_OPTIONS));
+	t.false(await first.call('tryLock', ['lock'], CALL_OPTIONS));
 	await second[Symbol.asyncDispose]();
-	await waitFor(async () => first.call('tryLock', ['lock'], CALL), {what: 'the lock'});
+	await waitFor(async () => first.call('tryLock', ['lock'], CALL_OPTIONS), {what: 'the lock'});
 	await first[Symbol.asyncDispose]();
 	await one.unmount();
 	await two.unmount();

@@ -15,7 +15,7 @@ import {nativeTest} from '../support/requirements.ts';
 const NEEDS = ['root', 'fuse', 'gluster'] as const;
 
 nativeTest(NEEDS, 'SIGHUP during startup does not terminate a brick or a mount', async t => {
-	await using lab = await GlusterLab.make();
+	await using lab = await GlusterLab.create();
 	const programs = join(lab.directory, 'programs');
 	await mkdir(programs);
 	for (const name of ['glusterfs', 'glusterfsd']) {
@@ -40,42 +40,42 @@ nativeTest(
 	NEEDS,
 	'SIGHUP at each step of a server set change neither unfences old clients nor disturbs new ones',
 	async t => {
-		await using lab = await GlusterLab.make();
+		await using lab = await GlusterLab.create();
 		/** Sends SIGHUP to all processes and waits until the brick has reopened its log. */
-		const hangUp = async (): Promise<void> => {
+		const sendSighup = async (): Promise<void> => {
 			await rename(lab.log('brick1'), `${lab.log('brick1')}.old`);
 			for (const {pid} of await findProcessesBelow(lab.directory)) process.kill(pid, 'SIGHUP');
-			await using visitor = await lab.mount(1, 'conf-none');
-			t.true(visitor.alive());
+			await using throwawayMount = await lab.mount(1, 'conf-none');
+			t.true(throwawayMount.alive());
 			await eventually('the brick has a new log', () => existsSync(lab.log('brick1')));
 		};
 		const write = async ({directory}: ClientMount): Promise<boolean> =>
 			(await run('sh', ['-c', 'echo x >"$1/f"', 'sh', directory], 10_000)).code === 0;
-		const untilWritten = async (mount: ClientMount): Promise<void> =>
+		const waitForWrite = async (mount: ClientMount): Promise<void> =>
 			eventually('a write succeeds', async () => write(mount));
 		await lab.prepare(1);
 		const first = await lab.start(1);
 		await using old = await lab.mount(1);
-		await untilWritten(old);
-		await hangUp();
-		await untilWritten(old);
+		await waitForWrite(old);
+		await sendSighup();
+		await waitForWrite(old);
 		t.is((await lab.start(1)).pid, first.pid, 'the brick still runs with the same volfile');
 
 		const second = await lab.start(1, 'conf-b');
 		t.not(second.pid, first.pid);
-		await hangUp();
+		await sendSighup();
 		t.false(await write(old));
 		await using next = await lab.mount(1, 'conf-b');
-		await untilWritten(next);
-		await hangUp();
-		await untilWritten(next);
+		await waitForWrite(next);
+		await sendSighup();
+		await waitForWrite(next);
 		t.false(await write(old));
 		t.is((await lab.start(1, 'conf-b')).pid, second.pid);
 	},
 );
 
 nativeTest(NEEDS, 'a log continues at offset 0 after copytruncate', async t => {
-	await using lab = await GlusterLab.make();
+	await using lab = await GlusterLab.create();
 	await lab.prepare(1);
 	await lab.start(1);
 	await truncate(lab.log('brick1'));

@@ -2,29 +2,29 @@
 import {existsSync, readdirSync, readFileSync, readlinkSync} from 'node:fs';
 import test from 'ava';
 import {type Host} from '../support/lab-host.ts';
-import {connectedPeers, Lab} from '../support/lab.ts';
+import {countConnectedPeers, Lab} from '../support/lab.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-const pings = async (from: Host, to: Host): Promise<boolean> =>
+const canReach = async (from: Host, to: Host): Promise<boolean> =>
 	// Connects to a closed port. "refused" proves that the other host was reached; a timeout means it was not.
 	(
 		await from.exec(['bash', '-c', 'exec 2>&1; (: </dev/tcp/$0/9) || true', to.address], {timeoutMs: 500})
 	).stdout.includes('refused');
 
 /** Returns every namespace of these kinds that a process on the machine is in. */
-const namespacesInUse = (): Set<string> => {
-	const found = new Set<string>();
+const listNamespaces = (): Set<string> => {
+	const namespaces = new Set<string>();
 	for (const pid of readdirSync('/proc').filter(name => /^\d+$/.test(name))) {
 		for (const kind of ['net', 'mnt', 'pid', 'uts', 'ipc']) {
 			try {
-				found.add(readlinkSync(`/proc/${pid}/ns/${kind}`));
+				namespaces.add(readlinkSync(`/proc/${pid}/ns/${kind}`));
 			} catch {
 				// The process has exited.
 			}
 		}
 	}
-	return found;
+	return namespaces;
 };
 
 nativeTest(
@@ -67,18 +67,18 @@ nativeTest(
 		const h1 = lab.host(1);
 		await using ticker = await h1.spawn(['sh', '-c', 'echo started; exec sleep 4321']);
 		await ticker.waitForOutput(/started/);
-		const seen = await waitFor(() => h1.processes('sleep 4321')[0], {what: 'sleep runs'});
-		t.is(seen.pid, ticker.pid);
-		t.is(seen.outsidePid, ticker.outsidePid);
+		const listed = await waitFor(() => h1.processes('sleep 4321')[0], {what: 'sleep runs'});
+		t.is(listed.pid, ticker.pid);
+		t.is(listed.outsidePid, ticker.outsidePid);
 		t.not(ticker.pid, ticker.outsidePid);
-		const inState = (state: string): Promise<unknown> =>
+		const waitForState = (state: string): Promise<unknown> =>
 			waitFor(() => h1.processes('sleep 4321')[0]?.state === state, {
 				what: `state ${state}`,
 			});
 		h1.stop(ticker.pid);
-		await inState('T');
+		await waitForState('T');
 		h1.cont(ticker.pid);
-		await inState('S');
+		await waitForState('S');
 		t.true(ticker.running());
 		h1.kill(ticker.pid);
 		await ticker.exited;
@@ -103,20 +103,20 @@ nativeTest(LAB, 'init reaps the orphans of daemons', async t => {
 nativeTest(LAB, 'cut isolates a pair, partition isolates a host, and healNet undoes both', async t => {
 	await using lab = await Lab.up(3);
 	const [h1, h2, h3] = [lab.host(1), lab.host(2), lab.host(3)];
-	const reach = async (): Promise<boolean[]> => [
-		await pings(h1, h2),
-		await pings(h2, h3),
-		await pings(h3, h1),
+	const probeReachability = async (): Promise<boolean[]> => [
+		await canReach(h1, h2),
+		await canReach(h2, h3),
+		await canReach(h3, h1),
 	];
-	t.deepEqual(await reach(), [true, true, true]);
+	t.deepEqual(await probeReachability(), [true, true, true]);
 	await h1.cut(h2);
-	t.deepEqual(await reach(), [false, true, true]);
+	t.deepEqual(await probeReachability(), [false, true, true]);
 	await lab.healNet();
-	t.deepEqual(await reach(), [true, true, true]);
+	t.deepEqual(await probeReachability(), [true, true, true]);
 	await h3.partition();
-	t.deepEqual(await reach(), [true, false, false]);
+	t.deepEqual(await probeReachability(), [true, false, false]);
 	await lab.healNet();
-	t.deepEqual(await reach(), [true, true, true]);
+	t.deepEqual(await probeReachability(), [true, true, true]);
 });
 
 nativeTest(
@@ -129,12 +129,12 @@ nativeTest(
 		await h2.writeFile('/run/lost', 'in memory');
 		await using sleeper = await h2.spawn(['sleep', '4321']);
 		await h2.powerOff();
-		t.false(sleeper.running() && (await pings(h1, h2)));
+		t.false(sleeper.running() && (await canReach(h1, h2)));
 		t.throws(() => h2.namespaces, {message: /h2 is off/});
 		await h2.powerOn();
 		t.is(await h2.readFile('/srv/kept'), 'on disk');
 		t.false(await h2.exists('/run/lost'));
-		t.true(await pings(h1, h2));
+		t.true(await canReach(h1, h2));
 	},
 );
 
@@ -143,8 +143,8 @@ nativeTest(LAB, 'two labs run side by side', async t => {
 	await using one = labs[0];
 	await using two = labs[1];
 	t.not(one.directory, two.directory);
-	t.true(await pings(one.host(1), one.host(2)));
-	t.true(await pings(two.host(1), two.host(2)));
+	t.true(await canReach(one.host(1), one.host(2)));
+	t.true(await canReach(two.host(1), two.host(2)));
 });
 
 nativeTest(
@@ -154,7 +154,7 @@ nativeTest(
 		await using lab = await Lab.up(3, {glusterd: true});
 		const [h1, , h3] = [lab.host(1), lab.host(2), lab.host(3)];
 		for (const host of lab.hosts) {
-			t.is(await connectedPeers(host), 2);
+			t.is(await countConnectedPeers(host), 2);
 			const pool = await host.run(['gluster', '--mode=script', 'pool', 'list']);
 			for (const other of lab.hosts) if (other !== host) t.regex(pool, new RegExp(`\\t${other.name}\\s`));
 		}
@@ -162,7 +162,7 @@ nativeTest(
 		await h3.powerOn();
 		await h3.startGlusterd();
 		const connected = async (): Promise<boolean> =>
-			(await connectedPeers(h1)) + (await connectedPeers(h3)) === 4;
+			(await countConnectedPeers(h1)) + (await countConnectedPeers(h3)) === 4;
 		await waitFor(connected, {what: 'h3 is back in the pool', intervalMs: 200});
 		t.pass();
 	},
@@ -174,21 +174,21 @@ test.serial('disposal leaves no process, namespace, mount or file', async t => {
 		t.pass();
 		return;
 	}
-	const before = namespacesInUse();
+	const before = listNamespaces();
 	let directory: string;
-	let made: Set<string>;
+	let created: Set<string>;
 	{
 		await using lab = await Lab.up(2);
 		({directory} = lab);
 		await using daemon = await lab.host(1).spawn(['setsid', 'sleep', '4321']);
 		t.true(daemon.running());
 		await lab.host(1).run(['mount', '-t', 'tmpfs', 'tmpfs', '/mnt']);
-		made = new Set([...namespacesInUse()].filter(name => !before.has(name)));
-		t.true(made.size >= 15);
+		created = new Set([...listNamespaces()].filter(name => !before.has(name)));
+		t.true(created.size >= 15);
 	}
-	const after = namespacesInUse();
-	const ours = [...made].filter(name => after.has(name));
-	t.deepEqual(ours, []);
+	const after = listNamespaces();
+	const leaked = [...created].filter(name => after.has(name));
+	t.deepEqual(leaked, []);
 	t.false(existsSync(directory));
 	// Checks only this lab's mounts, since other tests may be running. run-tests checks the whole machine.
 	t.false(readFileSync('/proc/self/mounts', 'utf8').includes(directory));

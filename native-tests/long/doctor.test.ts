@@ -1,6 +1,6 @@
 /** Plants faults and checks that `hfs_config doctor` reports exactly those, and that its remedy commands fix them. */
 import {type ExecutionContext} from 'ava';
-import {Cluster, statusOf, untilSentinel} from '../support/cluster.ts';
+import {Cluster, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {hekafsdPath, hfsConfigPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -32,7 +32,7 @@ interface Diagnosis {
 	readonly unchecked: ReadonlyArray<{readonly check: string; readonly text: string}>;
 }
 
-const examine = async (host: Host): Promise<Diagnosis & {readonly exitCode: number | null}> => {
+const diagnose = async (host: Host): Promise<Diagnosis & {readonly exitCode: number | null}> => {
 	const {exitCode, stdout, stderr} = await host.exec(['hfs_config', 'doctor', '--json'], {
 		timeoutMs: 150_000,
 		env: {PATH},
@@ -42,14 +42,14 @@ const examine = async (host: Host): Promise<Diagnosis & {readonly exitCode: numb
 };
 
 /** Waits until the previous faults have no effects left and the doctor has no findings on any node. */
-const untilNothingIsFound = async (cluster: Cluster): Promise<void> => {
-	for (const host of cluster.lab.hosts) await untilSentinel(host, 'healthy', true);
+const waitForNoFindings = async (cluster: Cluster): Promise<void> => {
+	for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
 	let last: unknown;
 	await waitFor(
 		async () => {
-			const found = await Promise.all(cluster.lab.hosts.map(examine));
-			last = found.flatMap(({findings, unchecked}) => [...findings, ...unchecked]);
-			return found.every(({exitCode}) => exitCode === 0);
+			const diagnoses = await Promise.all(cluster.lab.hosts.map(diagnose));
+			last = diagnoses.flatMap(({findings, unchecked}) => [...findings, ...unchecked]);
+			return diagnoses.every(({exitCode}) => exitCode === 0);
 		},
 		{deadlineMs: 120_000, intervalMs: 500, what: 'the doctor has no findings'},
 	).catch((error: unknown) => {
@@ -57,8 +57,8 @@ const untilNothingIsFound = async (cluster: Cluster): Promise<void> => {
 	});
 };
 
-const installed = async (): Promise<Cluster> => {
-	const cluster = await Cluster.serving(3, 2, {env: {PATH}});
+const startClusterWithCommands = async (): Promise<Cluster> => {
+	const cluster = await Cluster.startServing(3, 2, {env: {PATH}});
 	for (const host of cluster.lab.hosts) {
 		// Hosts inherit the machine's mounts, which may include dead overlays of other tests.
 		await host.shell(
@@ -73,7 +73,7 @@ const installed = async (): Promise<Cluster> => {
 };
 
 /** Runs a finding's remedy command in a shell on the node that it names. */
-const paste = async (cluster: Cluster, host: Host, {remedy}: Finding): Promise<void> => {
+const runRemedy = async (cluster: Cluster, host: Host, {remedy}: Finding): Promise<void> => {
 	if (remedy.command === null) throw new Error(`no command: ${remedy.text}`);
 	const target = remedy.on === null ? host : cluster.lab.hosts.find(({name}) => name === remedy.on);
 	if (target === undefined) throw new Error(`no node ${remedy.on ?? ''}`);
@@ -92,15 +92,15 @@ type Expected = readonly [code: string, subject: RegExp, on: string | null];
  * Asserts that each host reports exactly the expected findings, in order, and that its local remedies resolve all of
  * them.
  */
-const findAndMend = async (
+const checkFindingsAndFix = async (
 	t: ExecutionContext,
 	cluster: Cluster,
 	planted: Readonly<Record<string, readonly Expected[]>>,
 ): Promise<void> => {
-	const found = await Promise.all(
+	const diagnoses = await Promise.all(
 		Object.entries(planted).map(async ([name, expected]) => {
 			const host = cluster.lab.hosts.find(one => one.name === name)!;
-			const {findings, exitCode, result} = await examine(host);
+			const {findings, exitCode, result} = await diagnose(host);
 			t.deepEqual(
 				findings.map(({code, remedy}) => [code, remedy.on]),
 				expected.map(([code, , on]) => [code, on]),
@@ -115,15 +115,15 @@ const findAndMend = async (
 		}),
 	);
 	await Promise.all(
-		found.map(async ({host, own}) => {
-			for (const one of own) await paste(cluster, host, one);
+		diagnoses.map(async ({host, own: localFindings}) => {
+			for (const one of localFindings) await runRemedy(cluster, host, one);
 		}),
 	);
-	await untilNothingIsFound(cluster);
+	await waitForNoFindings(cluster);
 };
 
 /** Independent faults on h1. */
-const SPOIL_H1 = `
+const H1_FAULTS_SCRIPT = `
 hfs_config volfile > /srv/vol && mkdir /run/hekafs/gen/99 && glusterfs -p /run/left.pid -f /srv/vol /run/hekafs/gen/99
 until mountpoint -q /run/hekafs/gen/99; do sleep 0.1; done; kill -9 $(cat /run/left.pid)
 kill -9 $(cat /run/glusterd.pid)
@@ -133,29 +133,29 @@ printf '#!/bin/sh\n[ "$1" = --version ] && echo glusterfs 9.2 || exec /usr/sbin/
 mkdir /run/dev && mount -t tmpfs -o mode=755 none /run/dev && cp -a /dev/null /dev/zero /dev/random /dev/urandom /run/dev && mount --move /run/dev /dev`;
 
 /** Blocks incoming connections to h2's brick. Outgoing connections still work. */
-const DEAF_BRICK = `nft add table inet filter && nft add chain inet filter input '{ type filter hook input priority 0; policy accept; }' &&
+const BLOCK_BRICK_SCRIPT = `nft add table inet filter && nft add chain inet filter input '{ type filter hook input priority 0; policy accept; }' &&
 nft add rule inet filter input iifname eth0 tcp dport 24100 drop`;
 
 /** Rejects connections to a running hekafsd with a TCP reset. */
-const REJECTED = `nft add table inet filter && nft add chain inet filter input '{ type filter hook input priority 0; policy accept; }' &&
+const REJECT_HTTP_SCRIPT = `nft add table inet filter && nft add chain inet filter input '{ type filter hook input priority 0; policy accept; }' &&
 nft add rule inet filter input iifname eth0 tcp dport 8080 reject with tcp reset`;
 
 nativeTest(NEEDS, 'finds and fixes fourteen faults, planted in four waves', async t => {
-	await using cluster = await installed();
+	await using cluster = await startClusterWithCommands();
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-	const uuid2 = (await statusOf(h2)).node.uuid;
-	await untilNothingIsFound(cluster);
-	const healthy = await examine(h1);
+	const uuid2 = (await fetchStatus(h2)).node.uuid;
+	await waitForNoFindings(cluster);
+	const healthy = await diagnose(h1);
 	t.true(healthy.checks.every(({result}) => result === 'passed') && healthy.checks.length >= 14);
 
-	await h1.shell(SPOIL_H1, [], {env: {PATH}});
+	await h1.shell(H1_FAULTS_SCRIPT, [], {env: {PATH}});
 	await h3.shell('mkdir -p /var/lib/hekafs/bricks && mount -t ramfs none /var/lib/hekafs/bricks');
 	h3.stop(h3.processes('glusterd').find(({argv}) => argv[0]!.endsWith('glusterd'))!.pid);
 	cluster.daemon(h3).signal('SIGKILL');
 	await cluster.daemon(h3).exited;
 	// Its state holder would keep the port open for half a minute.
 	for (const {pid} of h3.processes('hekafsd.js')) h3.signal(pid, 'SIGKILL');
-	await findAndMend(t, cluster, {
+	await checkFindingsAndFix(t, cluster, {
 		h1: [
 			['config-invalid', /^\/etc\/hekafs\.conf:1$/, null],
 			['fuse-missing', /^\/dev\/fuse$/, null],
@@ -175,13 +175,13 @@ nativeTest(NEEDS, 'finds and fixes fourteen faults, planted in four waves', asyn
 	});
 	await h1.shell('umount -l /dev; umount -l /var/log/hekafs');
 
-	await h2.shell(DEAF_BRICK, [], {env: {PATH}});
+	await h2.shell(BLOCK_BRICK_SCRIPT, [], {env: {PATH}});
 	// sed -i would replace the file, which is bind-mounted into the host's /etc.
 	await h1.shell('grep -v " h3$" /etc/hosts > /srv/hosts; cat /srv/hosts > /etc/hosts');
 	await h3.run(['ip', 'route', 'add', 'blackhole', `${h1.address}/32`]);
-	await Promise.all([h1, h3].map(async host => untilSentinel(host, 'healthy', false)));
+	await Promise.all([h1, h3].map(async host => waitForSentinel(host, 'healthy', false)));
 	const blocked = ['port-blocked', new RegExp(`^${uuid2}:24100$`)] as const;
-	await findAndMend(t, cluster, {
+	await checkFindingsAndFix(t, cluster, {
 		h1: [
 			['name-unresolved', /^h3$/, null],
 			[...blocked, 'h2'],
@@ -200,15 +200,15 @@ nativeTest(NEEDS, 'finds and fixes fourteen faults, planted in four waves', asyn
 		[uuid2, foreign],
 		{env: {PATH}},
 	);
-	await untilSentinel(h1, 'writable', false);
-	await findAndMend(t, cluster, {
+	await waitForSentinel(h1, 'writable', false);
+	await checkFindingsAndFix(t, cluster, {
 		h3: [
 			['marker-missing', new RegExp(`^${uuid2}$`), null],
 			['marker-foreign', new RegExp(`^${foreign}$`), null],
 		],
 	});
 
-	const rejected = ['port-blocked', new RegExp(`^${(await statusOf(h1)).node.uuid}:8080$`)] as const;
-	await h1.shell(REJECTED, [], {env: {PATH}});
-	await findAndMend(t, cluster, {h1: [[...rejected, null]], h2: [[...rejected, 'h1']]});
+	const rejected = ['port-blocked', new RegExp(`^${(await fetchStatus(h1)).node.uuid}:8080$`)] as const;
+	await h1.shell(REJECT_HTTP_SCRIPT, [], {env: {PATH}});
+	await checkFindingsAndFix(t, cluster, {h1: [[...rejected, null]], h2: [[...rejected, 'h1']]});
 });

@@ -3,9 +3,9 @@
  * (docs/adr/0056, 0057).
  */
 import {setTimeout as delay} from 'node:timers/promises';
-import {Cluster, ROOT, SENTINELS, statusOf, untilSentinel} from '../support/cluster.ts';
+import {Cluster, ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
-import {fillDisk, makeRoom, mountOwnDisk} from '../support/own-disk.ts';
+import {fillDisk, freeDiskSpace, mountExt4Disk} from '../support/loop-disk.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -17,7 +17,7 @@ nativeTest(
 	NEEDS,
 	"writes continue while one server's disk is full, and it heals once there is space",
 	async t => {
-		await using cluster = await Cluster.serving(3, 3, {beforeStart: mountOwnDisk});
+		await using cluster = await Cluster.startServing(3, 3, {beforeStart: mountExt4Disk});
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && echo old > replaced && echo old > removed`);
 		await fillDisk(h3);
@@ -30,49 +30,49 @@ nativeTest(
 		daemon.signal('SIGKILL');
 		await daemon.exited;
 		await cluster.start(h3);
-		await untilSentinel(h3, 'writable', true);
+		await waitForSentinel(h3, 'writable', true);
 		await h3.shell(`echo new >${ROOT}/d/made/file`);
-		await makeRoom(h3);
-		await cluster.untilWhole();
-		await waitFor(async () => (await statusOf(h3)).reasons.length === 0, {
+		await freeDiskSpace(h3);
+		await cluster.waitUntilHealed();
+		await waitFor(async () => (await fetchStatus(h3)).reasons.length === 0, {
 			what: 'h3 reports no problem',
 		});
 		// A full disk can leave a file without its gfid handle.
 		await h3.shell('cd /var/lib/hekafs/bricks/*/ && find .glusterfs -samefile d/made/file -delete');
 		await h1.shell(`echo newer > ${ROOT}/d/made/file`);
-		await untilSentinel(h1, 'healthy', false);
-		await cluster.untilWhole();
+		await waitForSentinel(h1, 'healthy', false);
+		await cluster.waitUntilHealed();
 		t.is(await h3.shell('cat /var/lib/hekafs/bricks/*/d/made/file'), 'newer\n');
 	},
 );
 
-const countOf = async (host: Host): Promise<string> => (await host.shell(`ls ${ROOT}/d | wc -l`)).trim();
+const countFiles = async (host: Host): Promise<string> => (await host.shell(`ls ${ROOT}/d | wc -l`)).trim();
 
 nativeTest(NEEDS, 'removed files stay removed after a full disk while another server is down', async t => {
-	await using cluster = await Cluster.serving(3, 3, {beforeStart: mountOwnDisk});
+	await using cluster = await Cluster.startServing(3, 3, {beforeStart: mountExt4Disk});
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && touch $(seq 40)`);
-	await cluster.untilWhole();
+	await cluster.waitUntilHealed();
 	await h3.partition();
-	await untilSentinel(h1, 'degraded', true);
+	await waitForSentinel(h1, 'degraded', true);
 	await fillDisk(h2);
 	// No quorum of bricks has space, so these fail, some on a brick that cannot record the failure.
 	await h1.exec(['sh', '-c', `cd ${ROOT}/d; for i in $(seq 10); do rm $i; done`]);
-	const left = Number(await countOf(h1));
+	const remaining = Number(await countFiles(h1));
 	await waitFor(async () => (await h2.readFile(`${SENTINELS}/reason`)).includes('is full'), {
 		what: 'h2 reports that its disk is full',
 	});
-	await makeRoom(h2);
-	await untilSentinel(h1, 'writable', true);
+	await freeDiskSpace(h2);
+	await waitForSentinel(h1, 'writable', true);
 	await h1.shell(`cd ${ROOT}/d && rm $(seq 21 40)`);
 	await h3.healNet();
-	await cluster.untilWhole();
-	for (const host of [h1, h2, h3]) t.is(await countOf(host), String(left - 20), host.name);
+	await cluster.waitUntilHealed();
+	for (const host of [h1, h2, h3]) t.is(await countFiles(host), String(remaining - 20), host.name);
 	// A full disk can also leave a name without a gfid, which the other bricks have since removed.
 	await fillDisk(h3);
-	await untilSentinel(h1, 'degraded', true);
+	await waitForSentinel(h1, 'degraded', true);
 	await h1.shell(`cd ${ROOT}/d && touch half && rm half`);
 	await h3.shell('cd /var/lib/hekafs/bricks/*/d && touch half');
-	await makeRoom(h3);
-	await cluster.untilWhole();
+	await freeDiskSpace(h3);
+	await cluster.waitUntilHealed();
 });

@@ -1,6 +1,6 @@
 /** Hooks on two GlusterFS nodes: each change runs them on both, and a node that missed changes runs them once. */
 import {setTimeout as delay} from 'node:timers/promises';
-import {Cluster, ROOT, untilSentinel} from '../support/cluster.ts';
+import {Cluster, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -19,22 +19,22 @@ const install = async (host: Host): Promise<void> => {
 	await host.shell('chmod 755 /etc/hekafs.d /etc/hekafs.d/hooks.d /etc/hekafs.d/hooks.d/haproxy');
 };
 
-const runsOf = async (host: Host): Promise<string[]> =>
+const readRuns = async (host: Host): Promise<string[]> =>
 	(await host.exec(['cat', '/run/hook-runs'])).stdout.split('\n').slice(0, -1);
 
-const untilRuns = async (host: Host, count: number): Promise<string[]> => {
-	await waitFor(async () => (await runsOf(host)).length >= count, {
+const waitForRuns = async (host: Host, count: number): Promise<string[]> => {
+	await waitFor(async () => (await readRuns(host)).length >= count, {
 		intervalMs: 50,
-		what: `${count} runs on ${host.name}: ${JSON.stringify(await runsOf(host))}`,
+		what: `${count} runs on ${host.name}: ${JSON.stringify(await readRuns(host))}`,
 	});
-	return runsOf(host);
+	return readRuns(host);
 };
 
 /** Longer than any delay after which a hook could run again. */
-const UNTIL_QUIET_MS = 6000;
+const QUIET_PERIOD_MS = 6000;
 
 nativeTest(NEEDS, 'a change runs the hook on both nodes, and once on a node that was down', async t => {
-	await using cluster = await Cluster.serving(2);
+	await using cluster = await Cluster.startServing(2);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	const both = [h1, h2];
 	await Promise.all(both.map(install));
@@ -44,41 +44,41 @@ nativeTest(NEEDS, 'a change runs the hook on both nodes, and once on a node that
 		await writer.shell(`echo ${writer.name} > ${ROOT}/haproxy/a.cfg`);
 		await Promise.all(
 			both.map(async host => {
-				const runs = await untilRuns(host, i + 1);
+				const runs = await waitForRuns(host, i + 1);
 				t.log(
 					`changed on ${writer.name}, ran on ${host.name} after ${Math.round(performance.now() - startMs)} ms`,
 				);
 				t.is(runs.at(-1), `haproxy/a.cfg ${writer.name}+`);
 			}),
 		);
-		await delay(UNTIL_QUIET_MS);
-		for (const host of both) t.is((await runsOf(host)).length, i + 1, `${host.name}, once for one change`);
+		await delay(QUIET_PERIOD_MS);
+		for (const host of both) t.is((await readRuns(host)).length, i + 1, `${host.name}, once for one change`);
 	}
 
 	const daemon = cluster.daemon(h2);
 	daemon.signal('SIGKILL');
 	await daemon.exited;
 	await h1.shell(`echo killed > ${ROOT}/haproxy/a.cfg; echo b > ${ROOT}/haproxy/b.cfg`);
-	await untilRuns(h1, 3);
+	await waitForRuns(h1, 3);
 	await cluster.start(h2);
-	t.is((await untilRuns(h2, 3)).at(-1), 'haproxy/a.cfg haproxy/b.cfg killed+b+');
-	await untilSentinel(h1, 'healthy', true);
-	await delay(UNTIL_QUIET_MS);
-	t.is((await runsOf(h2)).length, 3);
+	t.is((await waitForRuns(h2, 3)).at(-1), 'haproxy/a.cfg haproxy/b.cfg killed+b+');
+	await waitForSentinel(h1, 'healthy', true);
+	await delay(QUIET_PERIOD_MS);
+	t.is((await readRuns(h2)).length, 3);
 
-	const before = (await runsOf(h1)).length;
+	const before = (await readRuns(h1)).length;
 	await h2.partition();
-	await untilSentinel(h2, 'writable', false);
-	await untilSentinel(h1, 'degraded', true);
+	await waitForSentinel(h2, 'writable', false);
+	await waitForSentinel(h1, 'degraded', true);
 	await h1.shell(`echo cut > ${ROOT}/haproxy/a.cfg; rm ${ROOT}/haproxy/b.cfg`);
-	await untilRuns(h1, before + 1);
-	await delay(UNTIL_QUIET_MS);
-	t.is((await runsOf(h2)).length, 3, 'a partitioned node does not run the hook');
+	await waitForRuns(h1, before + 1);
+	await delay(QUIET_PERIOD_MS);
+	t.is((await readRuns(h2)).length, 3, 'a partitioned node does not run the hook');
 	await h2.healNet();
-	const runs = await untilRuns(h2, 4);
+	const runs = await waitForRuns(h2, 4);
 	t.is(runs.at(-1), 'haproxy/a.cfg haproxy/b.cfg cut+');
-	await untilSentinel(h2, 'healthy', true);
-	await delay(UNTIL_QUIET_MS);
-	t.log('runs on h1', JSON.stringify(await runsOf(h1)), 'on h2', JSON.stringify(await runsOf(h2)));
-	t.is((await runsOf(h2)).length, 4, 'the hook runs once, even after the replicas are healed');
+	await waitForSentinel(h2, 'healthy', true);
+	await delay(QUIET_PERIOD_MS);
+	t.log('runs on h1', JSON.stringify(await readRuns(h1)), 'on h2', JSON.stringify(await readRuns(h2)));
+	t.is((await readRuns(h2)).length, 4, 'the hook runs once, even after the replicas are healed');
 });

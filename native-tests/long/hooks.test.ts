@@ -3,14 +3,14 @@ import {existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync}
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {LocalDaemon} from '../support/local-daemon.ts';
-import {PluginFolder, untilSaid} from '../support/plugin-folder.ts';
+import {PluginFolder, waitForLog} from '../support/plugin-folder.ts';
 import {hekafsdPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
 
-interface HookFacts {
+interface HookStatus {
 	readonly name: string;
 	readonly state: string;
 	readonly succeeded: number;
@@ -20,7 +20,7 @@ interface HookFacts {
 }
 
 /** A daemon with one hook, which logs one line per run with the paths that it received. */
-class Hooked {
+class HookFixture {
 	readonly daemon: LocalDaemon;
 	readonly folder: PluginFolder;
 
@@ -40,8 +40,8 @@ class Hooked {
 	 * @param head Extra header lines with settings.
 	 */
 	hook(rest = '', head = ''): void {
-		const note = `{ tr '\\0' ' '; echo; } >> ${this.file('runs')}`;
-		const text = `#!/bin/sh\n# hekafs-paths: haproxy/*.cfg haproxy/*.d/*\n${head}\n${note}\n${rest}\n`;
+		const logRun = `{ tr '\\0' ' '; echo; } >> ${this.file('runs')}`;
+		const text = `#!/bin/sh\n# hekafs-paths: haproxy/*.cfg haproxy/*.d/*\n${head}\n${logRun}\n${rest}\n`;
 		this.folder.file('hooks.d/haproxy', text, 0o755);
 	}
 
@@ -53,7 +53,7 @@ class Hooked {
 	}
 
 	/** Waits for `count` runs and returns the elapsed milliseconds. */
-	async untilRuns(count: number): Promise<number> {
+	async waitForRuns(count: number): Promise<number> {
 		const startMs = performance.now();
 		await waitFor(() => this.runs().length >= count, {
 			intervalMs: 10,
@@ -62,16 +62,16 @@ class Hooked {
 		return Math.round(performance.now() - startMs);
 	}
 
-	async facts(): Promise<HookFacts> {
+	async status(): Promise<HookStatus> {
 		const {stdout} = await this.daemon.hfs('plugins', '--json');
-		return (JSON.parse(stdout) as {hooks: HookFacts[]}).hooks[0]!;
+		return (JSON.parse(stdout) as {hooks: HookStatus[]}).hooks[0]!;
 	}
 
-	async untilFacts(what: string, are: (facts: HookFacts) => boolean): Promise<HookFacts> {
+	async waitForStatus(what: string, predicate: (status: HookStatus) => boolean): Promise<HookStatus> {
 		return waitFor(
 			async () => {
-				const facts = await this.facts();
-				return are(facts) && facts;
+				const status = await this.status();
+				return predicate(status) && status;
 			},
 			{what},
 		);
@@ -84,7 +84,7 @@ class Hooked {
 }
 
 /** Returns the PIDs of the processes whose command line contains the text. */
-const processesWith = (text: string): string[] =>
+const findProcesses = (text: string): string[] =>
 	readdirSync('/proc').filter(pid => {
 		try {
 			return /^\d+$/.test(pid) && readFileSync(`/proc/${pid}/cmdline`, 'latin1').includes(text);
@@ -94,20 +94,20 @@ const processesWith = (text: string): string[] =>
 	});
 
 /** Longer than all delays after which the hook could still run: its own delay, scans and the journal. */
-const UNTIL_QUIET_MS = 4000;
+const QUIET_PERIOD_MS = 4000;
 
 nativeTest(
 	NEEDS,
 	'every kind of change to a matching file runs the hook, with the paths and a clean environment',
 	async t => {
 		await using daemon = new LocalDaemon();
-		const hooked = new Hooked(daemon);
-		hooked.hook(
-			`{ id -u; pwd; env; cat "$HEKAFS_ROOT"/haproxy/a.cfg; } > ${hooked.file('saw')} 2>&1\necho well; exit 0`,
+		const fixture = new HookFixture(daemon);
+		fixture.hook(
+			`{ id -u; pwd; env; cat "$HEKAFS_ROOT"/haproxy/a.cfg; } > ${fixture.file('saw')} 2>&1\necho well; exit 0`,
 		);
-		const running = await daemon.start(hooked.folder.flags);
-		await delay(UNTIL_QUIET_MS);
-		t.deepEqual(hooked.runs(), [], 'no run without a matching file');
+		const running = await daemon.start(fixture.folder.flags);
+		await delay(QUIET_PERIOD_MS);
+		t.deepEqual(fixture.runs(), [], 'no run without a matching file');
 		const changes: readonly (readonly [string, string])[] = [
 			['echo one > haproxy/a.cfg', 'haproxy/a.cfg'],
 			['echo two > other && mv other haproxy/a.cfg', 'haproxy/a.cfg'],
@@ -117,28 +117,33 @@ nativeTest(
 			['rm haproxy/l.cfg', 'haproxy/l.cfg'],
 		];
 		for (const [i, [line, paths]] of changes.entries()) {
-			await hooked.shell(line);
-			const tookMs = await hooked.untilRuns(i + 1);
+			await fixture.shell(line);
+			const tookMs = await fixture.waitForRuns(i + 1);
 			t.log(`${line}: after ${tookMs} ms`);
-			t.is(hooked.runs().at(-1), paths, line);
-			await hooked.untilFacts('the run has ended', ({succeeded}) => succeeded === i + 1);
+			t.is(fixture.runs().at(-1), paths, line);
+			await fixture.waitForStatus('the run has ended', ({succeeded}) => succeeded === i + 1);
 		}
-		const saw = readFileSync(hooked.file('saw'), 'utf8').trim().split('\n');
-		t.deepEqual(saw.slice(0, 2), ['0', '/']);
+		const observed = readFileSync(fixture.file('saw'), 'utf8').trim().split('\n');
+		t.deepEqual(observed.slice(0, 2), ['0', '/']);
 		t.deepEqual(
-			saw
+			observed
 				.slice(2, -1)
 				.map(line => line.split('=')[0])
 				.toSorted(),
 			['HEKAFS_ROOT', 'LC_ALL', 'PATH', 'PWD'],
 		);
-		t.is(saw.at(-1), 'two');
-		await hooked.shell(
+		t.is(observed.at(-1), 'two');
+		await fixture.shell(
 			'echo > haproxy/a.txt; echo > a.cfg; mkdir -p x/haproxy; echo > x/haproxy/a.cfg; cat haproxy/a.cfg',
 		);
-		await delay(UNTIL_QUIET_MS);
-		t.is(hooked.runs().length, changes.length);
-		t.like(await hooked.facts(), {state: 'ready', succeeded: changes.length, failed: 0, last: {exitCode: 0}});
+		await delay(QUIET_PERIOD_MS);
+		t.is(fixture.runs().length, changes.length);
+		t.like(await fixture.status(), {
+			state: 'ready',
+			succeeded: changes.length,
+			failed: 0,
+			last: {exitCode: 0},
+		});
 		t.regex(
 			running.output(),
 			/hook haproxy output: well\n.*hook haproxy ran for [\d.]+ s on 1 changed path: exit code 0\n/,
@@ -154,50 +159,50 @@ nativeTest(
 	'batches a hundred changes into one run per second, and the last run sees the final state',
 	async t => {
 		await using daemon = new LocalDaemon();
-		const hooked = new Hooked(daemon);
-		const busy = hooked.file('busy');
-		hooked.hook(
-			`mkdir ${busy} || echo twice >> ${hooked.file('twice')}\ncat "$HEKAFS_ROOT"/haproxy/a.cfg > ${hooked.file('saw')}\nsleep 0.3\nrmdir ${busy}`,
+		const fixture = new HookFixture(daemon);
+		const busy = fixture.file('busy');
+		fixture.hook(
+			`mkdir ${busy} || echo twice >> ${fixture.file('twice')}\ncat "$HEKAFS_ROOT"/haproxy/a.cfg > ${fixture.file('saw')}\nsleep 0.3\nrmdir ${busy}`,
 		);
-		await daemon.start(hooked.folder.flags);
+		await daemon.start(fixture.folder.flags);
 		const before = performance.now();
-		await hooked.shell(
+		await fixture.shell(
 			'for i in $(seq 1 100); do echo $i > haproxy/a.cfg; echo $i > haproxy/$i.cfg; sleep 0.005; done',
 		);
 		const changedMs = performance.now() - before;
 		t.log(`changed within ${Math.round(changedMs)} ms`);
-		await hooked.untilRuns(1);
-		await delay(UNTIL_QUIET_MS);
-		t.log(`runs: ${hooked.runs().length}`);
+		await fixture.waitForRuns(1);
+		await delay(QUIET_PERIOD_MS);
+		t.log(`runs: ${fixture.runs().length}`);
 		// At most one run per second while the changes last, plus a final one, on a machine of any speed.
-		t.true(hooked.runs().length <= 2 + Math.ceil(changedMs / 1000));
-		t.is(readFileSync(hooked.file('saw'), 'utf8'), '100\n');
-		const paths = new Set(hooked.runs().flatMap(line => line.split(' ')));
+		t.true(fixture.runs().length <= 2 + Math.ceil(changedMs / 1000));
+		t.is(readFileSync(fixture.file('saw'), 'utf8'), '100\n');
+		const paths = new Set(fixture.runs().flatMap(line => line.split(' ')));
 		t.is(paths.size, 101);
-		t.false(existsSync(hooked.file('twice')));
+		t.false(existsSync(fixture.file('twice')));
 	},
 );
 
 nativeTest(NEEDS, 'changes during a run cause exactly one further run, after it ends', async t => {
 	await using daemon = new LocalDaemon();
-	const hooked = new Hooked(daemon);
-	const [busy, go] = [hooked.file('busy'), hooked.file('go')];
-	hooked.hook(
-		`mkdir ${busy} || echo twice >> ${hooked.file('twice')}\nuntil test -e ${go}; do sleep 0.05; done\nrmdir ${busy}`,
+	const fixture = new HookFixture(daemon);
+	const [busy, go] = [fixture.file('busy'), fixture.file('go')];
+	fixture.hook(
+		`mkdir ${busy} || echo twice >> ${fixture.file('twice')}\nuntil test -e ${go}; do sleep 0.05; done\nrmdir ${busy}`,
 		'# hekafs-delay: 0.2',
 	);
-	await daemon.start(hooked.folder.flags);
-	await hooked.shell('echo 1 > haproxy/a.cfg');
-	await hooked.untilRuns(1);
-	await hooked.shell('for i in 1 2 3 4 5; do echo $i > haproxy/b.cfg; sleep 0.3; done');
-	await delay(UNTIL_QUIET_MS);
-	t.is((await hooked.facts()).state, 'running');
-	t.is(hooked.runs().length, 1);
+	await daemon.start(fixture.folder.flags);
+	await fixture.shell('echo 1 > haproxy/a.cfg');
+	await fixture.waitForRuns(1);
+	await fixture.shell('for i in 1 2 3 4 5; do echo $i > haproxy/b.cfg; sleep 0.3; done');
+	await delay(QUIET_PERIOD_MS);
+	t.is((await fixture.status()).state, 'running');
+	t.is(fixture.runs().length, 1);
 	writeFileSync(go, '');
-	await hooked.untilRuns(2);
-	await delay(UNTIL_QUIET_MS);
-	t.deepEqual(hooked.runs(), ['haproxy/a.cfg', 'haproxy/b.cfg']);
-	t.false(existsSync(hooked.file('twice')));
+	await fixture.waitForRuns(2);
+	await delay(QUIET_PERIOD_MS);
+	t.deepEqual(fixture.runs(), ['haproxy/a.cfg', 'haproxy/b.cfg']);
+	t.false(existsSync(fixture.file('twice')));
 });
 
 nativeTest(
@@ -205,13 +210,13 @@ nativeTest(
 	'a looping hook is killed with its children at its time limit, and delays no file operation',
 	async t => {
 		await using daemon = new LocalDaemon();
-		const hooked = new Hooked(daemon);
+		const fixture = new HookFixture(daemon);
 		const mark = `31536000.${process.pid}`;
-		hooked.hook(`sleep ${mark} &\nwhile :; do :; done`, '# hekafs-limit: 5\n# hekafs-delay: 0');
-		const running = await daemon.start(hooked.folder.flags);
-		await hooked.shell('echo 1 > haproxy/a.cfg');
-		await hooked.untilRuns(1);
-		await waitFor(() => processesWith(mark).length > 0, {what: 'the hook has started a child'});
+		fixture.hook(`sleep ${mark} &\nwhile :; do :; done`, '# hekafs-limit: 5\n# hekafs-delay: 0');
+		const running = await daemon.start(fixture.folder.flags);
+		await fixture.shell('echo 1 > haproxy/a.cfg');
+		await fixture.waitForRuns(1);
+		await waitFor(() => findProcesses(mark).length > 0, {what: 'the hook has started a child'});
 		const timed = await daemon.shell(
 			'cd "$1"; for i in 1 2 3 4 5 6 7 8 9 10; do a=$(date +%s%N); stat .hekafs/writable > /dev/null && echo $i > other && b=$(date +%s%N) && echo $(((b - a) / 1000000)); done',
 		);
@@ -219,16 +224,16 @@ nativeTest(
 		const times = timed.stdout.trim().split('\n').map(Number);
 		t.is(times.length, 10);
 		t.true(Math.max(...times) < 2000);
-		t.true(processesWith(mark).length > 0, 'the hook was still running');
-		const facts = await hooked.untilFacts('the hook was killed', ({failed}) => failed === 1);
-		t.like(facts, {state: 'retrying', last: {exitCode: null}});
-		t.regex(facts.lastError!.message, /^timed out after 5 s/);
+		t.true(findProcesses(mark).length > 0, 'the hook was still running');
+		const status = await fixture.waitForStatus('the hook was killed', ({failed}) => failed === 1);
+		t.like(status, {state: 'retrying', last: {exitCode: null}});
+		t.regex(status.lastError!.message, /^timed out after 5 s/);
 		t.regex(running.output(), /hook haproxy ran for 5\.\d+ s on 1 changed path: failed: timed out after 5 s/);
 		// Stops the daemon during the retry.
-		await hooked.untilRuns(2);
+		await fixture.waitForRuns(2);
 		await daemon.stop();
-		await waitFor(() => processesWith(mark).length === 0, {what: 'no hook process remains'});
-		t.deepEqual(processesWith(hooked.folder.directory), []);
+		await waitFor(() => findProcesses(mark).length === 0, {what: 'no hook process remains'});
+		t.deepEqual(findProcesses(fixture.folder.directory), []);
 	},
 );
 
@@ -237,17 +242,17 @@ nativeTest(
 	'a failing hook is retried, then reported and suspended until the next change or its repair',
 	async t => {
 		await using daemon = new LocalDaemon();
-		const hooked = new Hooked(daemon);
-		hooked.hook('echo the port is taken >&2; exit 3', '# hekafs-delay: 0');
-		const running = await daemon.start(hooked.folder.flags);
-		await hooked.shell('echo 1 > haproxy/a.cfg');
-		await hooked.untilFacts('the hook is being retried', ({state}) => state === 'retrying');
+		const fixture = new HookFixture(daemon);
+		fixture.hook('echo the port is taken >&2; exit 3', '# hekafs-delay: 0');
+		const running = await daemon.start(fixture.folder.flags);
+		await fixture.shell('echo 1 > haproxy/a.cfg');
+		await fixture.waitForStatus('the hook is being retried', ({state}) => state === 'retrying');
 		t.is((await daemon.hfs('plugins')).exitCode, 0);
-		const facts = await hooked.untilFacts('the retries are exhausted', ({state}) => state === 'failing');
-		t.like(facts, {succeeded: 0, failed: 4, last: {exitCode: 3}});
-		t.is(facts.lastError!.message, 'exited with code 3 the port is taken');
+		const status = await fixture.waitForStatus('the retries are exhausted', ({state}) => state === 'failing');
+		t.like(status, {succeeded: 0, failed: 4, last: {exitCode: 3}});
+		t.is(status.lastError!.message, 'exited with code 3 the port is taken');
 		t.deepEqual(
-			hooked.runs(),
+			fixture.runs(),
 			Array.from({length: 4}, () => 'haproxy/a.cfg'),
 		);
 		const shown = await daemon.hfs('plugins');
@@ -257,19 +262,19 @@ nativeTest(
 			/haproxy +failing +0 +4 .*\nhaproxy failed at \S+: exited with code 3 the port is taken\n/,
 		);
 		t.regex(running.output(), /hook haproxy will not be retried/);
-		await delay(UNTIL_QUIET_MS);
-		t.is(hooked.runs().length, 4);
+		await delay(QUIET_PERIOD_MS);
+		t.is(fixture.runs().length, 4);
 		const metrics = await daemon.shell('cat "$1"/.hekafs/metrics');
 		t.regex(metrics.stdout, /hekafs_hook_failing\{hook="haproxy"\} 1\n/);
-		await hooked.shell('echo 2 > haproxy/b.cfg');
-		await hooked.untilRuns(5);
-		t.is(hooked.runs().at(-1), 'haproxy/a.cfg haproxy/b.cfg');
-		hooked.hook('exit 0');
-		await hooked.untilFacts(
+		await fixture.shell('echo 2 > haproxy/b.cfg');
+		await fixture.waitForRuns(5);
+		t.is(fixture.runs().at(-1), 'haproxy/a.cfg haproxy/b.cfg');
+		fixture.hook('exit 0');
+		await fixture.waitForStatus(
 			'the repaired hook has run',
 			({state, succeeded}) => state === 'ready' && succeeded === 1,
 		);
-		t.is(hooked.runs().at(-1), 'haproxy/a.cfg haproxy/b.cfg');
+		t.is(fixture.runs().at(-1), 'haproxy/a.cfg haproxy/b.cfg');
 		t.is((await daemon.hfs('plugins')).exitCode, 0);
 	},
 );
@@ -279,46 +284,46 @@ nativeTest(
 	'changes missed during downtime, or a run interrupted by kill -9, cause one run after the restart',
 	async t => {
 		await using daemon = new LocalDaemon();
-		const hooked = new Hooked(daemon);
-		hooked.hook(`until test ! -e ${hooked.file('wait')}; do sleep 0.05; done`);
+		const fixture = new HookFixture(daemon);
+		fixture.hook(`until test ! -e ${fixture.file('wait')}; do sleep 0.05; done`);
 		writeFileSync(path.join(daemon.backing, 'haproxy/old.cfg'), '1\n');
-		let running = await daemon.start(hooked.folder.flags);
-		await hooked.untilFacts('a new hook runs for existing files', ({succeeded}) => succeeded === 1);
-		t.deepEqual(hooked.runs(), ['haproxy/old.cfg']);
+		let running = await daemon.start(fixture.folder.flags);
+		await fixture.waitForStatus('a new hook runs for existing files', ({succeeded}) => succeeded === 1);
+		t.deepEqual(fixture.runs(), ['haproxy/old.cfg']);
 		await daemon.stop();
-		running = await daemon.start(hooked.folder.flags);
-		await delay(UNTIL_QUIET_MS);
-		t.is(hooked.runs().length, 1, 'nothing was missed');
+		running = await daemon.start(fixture.folder.flags);
+		await delay(QUIET_PERIOD_MS);
+		t.is(fixture.runs().length, 1, 'nothing was missed');
 		await daemon.stop();
 		writeFileSync(path.join(daemon.backing, 'haproxy/below.cfg'), '1\n');
 		rmSync(path.join(daemon.backing, 'haproxy/old.cfg'));
-		running = await daemon.start(hooked.folder.flags);
-		await hooked.untilFacts(
+		running = await daemon.start(fixture.folder.flags);
+		await fixture.waitForStatus(
 			'the hook runs for changes made during the downtime',
 			({succeeded}) => succeeded === 1,
 		);
-		t.deepEqual(hooked.runs().slice(1), ['haproxy/below.cfg haproxy/old.cfg']);
+		t.deepEqual(fixture.runs().slice(1), ['haproxy/below.cfg haproxy/old.cfg']);
 		// A direct change to the backing while hekafsd runs is in no journal.
 		writeFileSync(path.join(daemon.backing, 'haproxy/behind.cfg'), '1\n');
-		await hooked.untilFacts('the hook runs for an unjournaled change', ({succeeded}) => succeeded === 2);
-		t.is(hooked.runs().at(-1), 'haproxy/behind.cfg');
-		await hooked.shell('echo killed > haproxy/killed.cfg');
+		await fixture.waitForStatus('the hook runs for an unjournaled change', ({succeeded}) => succeeded === 2);
+		t.is(fixture.runs().at(-1), 'haproxy/behind.cfg');
+		await fixture.shell('echo killed > haproxy/killed.cfg');
 		running.child.kill('SIGKILL');
 		await running.ended;
-		t.is(hooked.runs().length, 3, 'killed before the run');
-		writeFileSync(hooked.file('wait'), '');
-		running = await daemon.start(hooked.folder.flags);
-		await hooked.untilRuns(4);
+		t.is(fixture.runs().length, 3, 'killed before the run');
+		writeFileSync(fixture.file('wait'), '');
+		running = await daemon.start(fixture.folder.flags);
+		await fixture.waitForRuns(4);
 		running.child.kill('SIGKILL');
 		await running.ended;
-		await waitFor(() => processesWith('hooks.d/haproxy').length === 0, {
+		await waitFor(() => findProcesses('hooks.d/haproxy').length === 0, {
 			what: 'the hook exits with hekafsd',
 		});
-		rmSync(hooked.file('wait'));
-		await daemon.start(hooked.folder.flags);
-		await hooked.untilFacts('the interrupted run is repeated', ({succeeded}) => succeeded === 1);
-		await delay(UNTIL_QUIET_MS);
-		t.deepEqual(hooked.runs().slice(3), ['haproxy/killed.cfg', 'haproxy/killed.cfg']);
+		rmSync(fixture.file('wait'));
+		await daemon.start(fixture.folder.flags);
+		await fixture.waitForStatus('the interrupted run is repeated', ({succeeded}) => succeeded === 1);
+		await delay(QUIET_PERIOD_MS);
+		t.deepEqual(fixture.runs().slice(3), ['haproxy/killed.cfg', 'haproxy/killed.cfg']);
 	},
 );
 
@@ -327,27 +332,27 @@ nativeTest(
 	'--check-config and plugins report a broken hook, and a removed hook no longer runs',
 	async t => {
 		await using daemon = new LocalDaemon();
-		const hooked = new Hooked(daemon);
-		hooked.hook('', '# hekafs-limit: forever');
+		const fixture = new HookFixture(daemon);
+		fixture.hook('', '# hekafs-limit: forever');
 		const check = async () =>
-			daemon.exec([process.execPath, hekafsdPath, '--check-config', ...daemon.flags(hooked.folder.flags)]);
+			daemon.exec([process.execPath, hekafsdPath, '--check-config', ...daemon.flags(fixture.folder.flags)]);
 		const broken = await check();
 		t.is(broken.exitCode, 2);
 		t.regex(
 			broken.stderr,
 			/\n {2}haproxy: hekafs-limit: 'forever' is not a number of seconds from 0\.1 to 3600/,
 		);
-		const running = await daemon.start(hooked.folder.flags);
+		const running = await daemon.start(fixture.folder.flags);
 		t.is((await daemon.hfs('plugins')).exitCode, 3);
-		hooked.hook();
-		await untilSaid(running, 'hook haproxy loaded for haproxy/*.cfg haproxy/*.d/*');
+		fixture.hook();
+		await waitForLog(running, 'hook haproxy loaded for haproxy/*.cfg haproxy/*.d/*');
 		t.regex((await check()).stdout, /^hook {12}haproxy {18}haproxy\/\*\.cfg haproxy\/\*\.d\/\*$/m);
 		t.is((await daemon.hfs('plugins')).exitCode, 0);
-		hooked.folder.remove('hooks.d/haproxy');
-		await untilSaid(running, 'hook haproxy unloaded');
-		await hooked.shell('echo 1 > haproxy/a.cfg');
-		await delay(UNTIL_QUIET_MS);
-		t.deepEqual(hooked.runs(), []);
+		fixture.folder.remove('hooks.d/haproxy');
+		await waitForLog(running, 'hook haproxy unloaded');
+		await fixture.shell('echo 1 > haproxy/a.cfg');
+		await delay(QUIET_PERIOD_MS);
+		t.deepEqual(fixture.runs(), []);
 		t.is((await daemon.hfs('plugins')).stdout, 'This node has no plugins.\n');
 	},
 );

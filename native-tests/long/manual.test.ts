@@ -1,9 +1,14 @@
 /** Runs the guides verbatim on the tour's three nodes: operation, loss of servers, rescue and migration. */
 import {type ExecutionContext} from 'ava';
-import {newAdmins, type Admin} from '../support/admin.ts';
+import {startAdminLab, type Admin} from '../support/admin.ts';
 import {SENTINELS} from '../support/cluster.ts';
-import {commandsOf} from '../support/documented.ts';
-import {compare, compareAll, compareBelow, follow} from '../support/follow.ts';
+import {readDocumentedCommands} from '../support/documented.ts';
+import {
+	checkCommands,
+	compareAll,
+	checkDocumentSection,
+	runDocumentSection,
+} from '../support/run-documented.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 
 const OPERATING = 'docs/OPERATING.md';
@@ -25,107 +30,110 @@ const bash = async (t: ExecutionContext, admin: Admin, line: string): Promise<st
 	return stdout;
 };
 
-const until = (t: ExecutionContext, admin: Admin, condition: string): Promise<string> =>
+const waitInShell = (t: ExecutionContext, admin: Admin, condition: string): Promise<string> =>
 	bash(t, admin, `timeout 60 sh -c 'until ${condition}; do sleep 0.2; done'`);
 
 /** Runs the sections of OPERATING.md that leave a healthy cluster unchanged. */
-const look = async (t: ExecutionContext, h1: Admin): Promise<void> => {
-	t.regex(await follow(t, h1, OPERATING, 'Operating'), /All \d+ checks passed/);
+const runReadOnlySections = async (t: ExecutionContext, h1: Admin): Promise<void> => {
+	t.regex(await runDocumentSection(t, h1, OPERATING, 'Operating'), /All \d+ checks passed/);
 	await bash(t, h1, 'mkdir /srv/backup');
-	await follow(t, h1, OPERATING, 'Backups', {
+	await runDocumentSection(t, h1, OPERATING, 'Backups', {
 		'2026-11-27': '$(date +%F)',
 		'--delete              #': '--delete --yes #',
 	});
-	t.regex(await follow(t, h1, OPERATING, 'Repair by hand'), /markers/);
+	t.regex(await runDocumentSection(t, h1, OPERATING, 'Repair by hand'), /markers/);
 	const history = await bash(t, h1, 'hfs_config history tenants/acme/uid --json | head -n 1');
 	const {version} = JSON.parse(history) as {version: string};
 	// diff exits with 1 if there is a difference, like diff(1).
-	await follow(t, h1, OPERATING, 'A file as it was', {
+	await runDocumentSection(t, h1, OPERATING, 'A file as it was', {
 		'hfs_config restore tenants/XYZZY  ':
 			'rm /etc/hekafs/tenants/XYZZY/uid && hfs_config restore tenants/XYZZY --yes  ',
 		'tenants/XYZZY/uid_range': 'tenants/acme/uid',
 		'tenants/XYZZY': 'tenants/acme',
 		'3f2a ': `${version.slice(0, 8)} || true `,
 	});
-	t.regex(await follow(t, h1, OPERATING, 'Who changed what', {' -f ': ' '}), /tenants\/acme\/uid/);
-	t.regex(await follow(t, h1, OPERATING, 'Asking for help'), /Excluded:/);
-	t.regex(await follow(t, h1, OPERATING, 'Health checks'), /hekafs_gate_open 1/);
+	t.regex(
+		await runDocumentSection(t, h1, OPERATING, 'Who changed what', {' -f ': ' '}),
+		/tenants\/acme\/uid/,
+	);
+	t.regex(await runDocumentSection(t, h1, OPERATING, 'Asking for help'), /Excluded:/);
+	t.regex(await runDocumentSection(t, h1, OPERATING, 'Health checks'), /hekafs_gate_open 1/);
 	await bash(t, h1, 'mkdir -p /etc/hekafs.d');
-	await compareBelow(t, h1, 'docs/PLUGINS.md', 'Two validators', {
+	await checkDocumentSection(t, h1, 'docs/PLUGINS.md', 'Two validators', {
 		'/usr/share/doc/hekafs/examples': '$EXAMPLES',
 		// The plugin directory is polled every second.
 		'hfs_config plugins': `timeout 60 sh -c 'until hfs_config plugins | grep syntax; do sleep 0.2; done'`,
 	});
 	await bash(t, h1, FAKE_SERVICE);
-	await compareBelow(t, h1, 'docs/PLUGINS.md', 'Hooks', {
+	await checkDocumentSection(t, h1, 'docs/PLUGINS.md', 'Hooks', {
 		'/usr/share/doc/hekafs/examples': '$EXAMPLES',
 		'sleep 3': `timeout 60 sh -c 'until hfs_config plugins | grep -q "ready *1"; do sleep 0.2; done'`,
 	});
 	await bash(t, h1, 'rm -r /etc/hekafs.d/* /tmp/x');
-	await follow(t, h1, OPERATING, 'Local backend');
+	await runDocumentSection(t, h1, OPERATING, 'Local backend');
 	await bash(t, h1, 'test -e /mnt/config/.hekafs/writable && kill $(cat /run/local/hekafsd.pid)');
 	// As described in OPERATING.md under "By symptom".
-	await until(t, h1, 'chattr -i /mnt/config && rmdir /mnt/config');
+	await waitInShell(t, h1, 'chattr -i /mnt/config && rmdir /mnt/config');
 };
 
 /** Joins h3 through h1. */
 const joinH3 = async (t: ExecutionContext, h1: Admin, h3: Admin): Promise<void> => {
-	const commands = commandsOf(OPERATING).filter(({heading}) => heading === 'Adding a node');
+	const commands = readDocumentedCommands(OPERATING).filter(({heading}) => heading === 'Adding a node');
 	t.true(commands.length > 0);
-	await compare(t, commands, name => (name === 'h3' ? h3 : h1));
+	await checkCommands(t, commands, name => (name === 'h3' ? h3 : h1));
 };
 
 /** The config server h3 loses its key, then its keyring, then returns to a revoked key; each time it joins again. */
 const loseKeys = async (t: ExecutionContext, h1: Admin, h3: Admin): Promise<void> => {
 	const recoverFrom = async (damage: string): Promise<void> => {
 		await bash(t, h3, `${STOP}; cd /var/lib/hekafs && ${damage} && cd / && hekafsd --daemonize`);
-		await until(t, h3, `grep -q not-joined ${SENTINELS}/reason`);
+		await waitInShell(t, h3, `grep -q not-joined ${SENTINELS}/reason`);
 		await joinH3(t, h1, h3);
-		for (const admin of [h3, h1]) await until(t, admin, `test -e ${SENTINELS}/healthy`);
+		for (const admin of [h3, h1]) await waitInShell(t, admin, `test -e ${SENTINELS}/healthy`);
 	};
 	await recoverFrom('rm node.pem');
 	await recoverFrom('rm keyring.json');
 	await bash(t, h3, 'cp -p /var/lib/hekafs/{node.pem,keyring.json} ~');
-	await follow(t, h3, OPERATING, 'Rotating a key');
+	await runDocumentSection(t, h3, OPERATING, 'Rotating a key');
 	await recoverFrom('mv ~/node.pem ~/keyring.json .');
 };
 
 /** Servers retire, die and return, until h2 is the only one. */
 const changeServers = async (t: ExecutionContext, h1: Admin, h2: Admin, h3: Admin): Promise<void> => {
-	await follow(t, h3, OPERATING, 'Removing a server');
-	t.regex(await follow(t, h1, OPERATING, 'Removing a node', {NODE: 'h3'}), /^h3 +- +removed/m);
-	await until(t, h3, `grep -q not-joined ${SENTINELS}/reason`);
+	await runDocumentSection(t, h3, OPERATING, 'Removing a server');
+	t.regex(await runDocumentSection(t, h1, OPERATING, 'Removing a node', {NODE: 'h3'}), /^h3 +- +removed/m);
+	await waitInShell(t, h3, `grep -q not-joined ${SENTINELS}/reason`);
 	await joinH3(t, h1, h3);
-	await follow(t, h3, OPERATING, 'Adding a server');
-	await until(t, h1, `test -e ${SENTINELS}/healthy`);
+	await runDocumentSection(t, h3, OPERATING, 'Adding a server');
+	await waitInShell(t, h1, `test -e ${SENTINELS}/healthy`);
 	await bash(t, h3, STOP);
-	await until(t, h1, `grep -q server-down ${SENTINELS}/reason`);
-	await follow(t, h1, OPERATING, 'A dead server', {NODE: 'h3'});
+	await waitInShell(t, h1, `grep -q server-down ${SENTINELS}/reason`);
+	await runDocumentSection(t, h1, OPERATING, 'A dead server', {NODE: 'h3'});
 	// Starts hekafsd with the documented command for verbose logging.
-	t.regex(await follow(t, h3, OPERATING, 'Logs'), /gate/);
-	await until(t, h3, `test -e ${SENTINELS}/healthy`);
+	t.regex(await runDocumentSection(t, h3, OPERATING, 'Logs'), /gate/);
+	await waitInShell(t, h3, `test -e ${SENTINELS}/healthy`);
 	await bash(t, h1, STOP);
-	await follow(t, h2, OPERATING, 'Two servers', {'NODE --force': 'h1 --force --yes'});
-	await until(t, h2, `test -e ${SENTINELS}/writable`);
+	await runDocumentSection(t, h2, OPERATING, 'Two servers', {'NODE --force': 'h1 --force --yes'});
+	await waitInShell(t, h2, `test -e ${SENTINELS}/writable`);
 };
 
 /** Rescues the files from the only surviving brick into a new filesystem, then migrates an old directory into it. */
 const rescue = async (t: ExecutionContext, h2: Admin, h3: Admin): Promise<void> => {
 	const before = await bash(t, h2, 'cat /etc/hekafs/tenants/acme/uid');
 	for (const admin of [h2, h3]) await bash(t, admin, STOP);
-	await follow(t, h2, OPERATING, 'Rescuing files from a brick', {
-		'hfs_config serve --found': 'hekafsd --daemonize; hfs_config serve --found',
+	await runDocumentSection(t, h2, OPERATING, 'Rescuing files from a brick', {
+		'hfs_config serve --bootstrap': 'hekafsd --daemonize; hfs_config serve --bootstrap',
 	});
 	t.is(await bash(t, h2, 'cat /etc/hekafs/tenants/acme/uid'), before);
 	// The other nodes stay members, and need no token.
 	await bash(t, h3, 'mv /var/lib/hekafs/state.json{,.old} && hekafsd --daemonize');
-	await until(t, h3, `test -e ${SENTINELS}/writable`);
+	await waitInShell(t, h3, `test -e ${SENTINELS}/writable`);
 	t.is(await bash(t, h3, 'cat /etc/hekafs/tenants/acme/uid'), before);
 	await bash(t, h2, 'hfs_config remove h1');
 	await bash(t, h2, 'rm -r /etc/hekafs/*; mkdir /srv/old-config; echo kept > /srv/old-config/a.conf');
-	await follow(t, h2, MIGRATING, '1. Gather one good copy');
-	await follow(t, h2, MIGRATING, '2. Fill the empty filesystem with it');
-	await follow(t, h2, MIGRATING, '3. Let programs find it');
+	await runDocumentSection(t, h2, MIGRATING, '1. Gather one good copy');
+	await runDocumentSection(t, h2, MIGRATING, '2. Fill the empty filesystem with it');
+	await runDocumentSection(t, h2, MIGRATING, '3. Let programs find it');
 	t.is(await bash(t, h2, 'cat /srv/old-config/a.conf'), 'kept\n');
 };
 
@@ -133,11 +141,11 @@ nativeTest(
 	[...LAB, 'gluster', 'zstd'],
 	'the commands for operation, plugins, rescue and migration work as documented',
 	async t => {
-		await using admins = await newAdmins(3);
+		await using admins = await startAdminLab(3);
 		const [h1, h2, h3] = [admins.on('h1'), admins.on('h2'), admins.on('h3')];
 		try {
 			await compareAll(t, admins, 'docs/TOUR.md');
-			await look(t, h1);
+			await runReadOnlySections(t, h1);
 			await loseKeys(t, h1, h3);
 			await changeServers(t, h1, h2, h3);
 			await rescue(t, h2, h3);

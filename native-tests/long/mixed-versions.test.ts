@@ -1,8 +1,8 @@
 /** Rolling change of the GlusterFS version as described in docs/INSTALL.md, with server set changes in between. */
-import {Cluster, config, joinAll, ROOT, untilSentinel} from '../support/cluster.ts';
+import {Cluster, runHfsConfig, joinAll, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
-import {exchangeGluster, glusterVersionOf} from '../support/other-gluster.ts';
+import {switchGlusterVersion, readGlusterVersion} from '../support/other-gluster.ts';
 import {WRITER_LIMIT_MS, writerPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {type WriterReport} from '../support/writer.ts';
@@ -13,36 +13,36 @@ const BRICK_PORT = 24_100;
 
 /** Restarts a host's hekafsd with the other version of GlusterFS, and waits until all nodes are healthy. */
 const restartWithOtherGluster = async (cluster: Cluster, host: Host): Promise<void> => {
-	await exchangeGluster(host);
+	await switchGlusterVersion(host);
 	await stopHekafsd(cluster.daemon(host));
 	await cluster.start(host);
-	for (const each of cluster.lab.hosts) await untilSentinel(each, 'healthy', true);
+	for (const each of cluster.lab.hosts) await waitForSentinel(each, 'healthy', true);
 };
 
 nativeTest(
 	[...LAB, 'gluster', 'other-gluster'],
 	'writers see no errors during a rolling GlusterFS version change with joins and retirements',
 	async t => {
-		await using cluster = await Cluster.serving(4, 3);
+		await using cluster = await Cluster.startServing(4, 3);
 		const [h1, h2, h3, h4] = [1, 2, 3, 4].map(n => cluster.host(n)) as [Host, Host, Host, Host];
-		const before = await glusterVersionOf(h1);
-		const exchange = async (host: Host): Promise<void> => {
+		const before = await readGlusterVersion(h1);
+		const switchVersion = async (host: Host): Promise<void> => {
 			await restartWithOtherGluster(cluster, host);
-			t.not(await glusterVersionOf(host), before);
+			t.not(await readGlusterVersion(host), before);
 		};
 		const writer = h4.run(['node', writerPath, ROOT, h4.name, STOP_FILE], {timeoutMs: WRITER_LIMIT_MS});
-		await exchange(h1);
-		await config(h4, 'serve');
-		await exchange(h2);
-		await config(h3, 'retire');
-		await exchange(h3);
-		await config(h3, 'serve');
+		await switchVersion(h1);
+		await runHfsConfig(h4, 'serve');
+		await switchVersion(h2);
+		await runHfsConfig(h3, 'retire');
+		await switchVersion(h3);
+		await runHfsConfig(h3, 'serve');
 		await h4.writeFile(STOP_FILE, '');
 		const {failures, lost, duplicates, rounds} = JSON.parse(await writer) as WriterReport;
 		t.deepEqual({failures, lost, duplicates}, {failures: [], lost: [], duplicates: 0});
 		t.true(rounds > 0);
-		await exchange(h4);
-		await cluster.untilWhole();
+		await switchVersion(h4);
+		await cluster.waitUntilHealed();
 	},
 );
 
@@ -69,10 +69,10 @@ nativeTest(
 	'bricks of both GlusterFS versions follow key rotations and removals without a restart, and without errors for writers',
 	async t => {
 		const [identity, oldIdentity] = ['/var/lib/hekafs/node.pem', '/srv/old.pem'];
-		await using cluster = await Cluster.serving(4, 3);
+		await using cluster = await Cluster.startServing(4, 3);
 		const [h1, h2, h3, h4] = [1, 2, 3, 4].map(n => cluster.host(n)) as [Host, Host, Host, Host];
 		for (const host of [h2, h4]) await restartWithOtherGluster(cluster, host);
-		t.not(await glusterVersionOf(h1), await glusterVersionOf(h2));
+		t.not(await readGlusterVersion(h1), await readGlusterVersion(h2));
 		const mixed = [h1, h2];
 		const bricks = (): number[] => mixed.map(host => host.processes('--process-name brick')[0]!.pid);
 		const bricksBefore = bricks();
@@ -83,7 +83,7 @@ nativeTest(
 
 		for (const host of mixed) {
 			await host.run(['cp', identity, oldIdentity]);
-			await config(host, 'rotate-key');
+			await runHfsConfig(host, 'rotate-key');
 			for (const server of mixed) {
 				t.true(await accepts(server, host, identity), `${server.name} accepts the new key of ${host.name}`);
 				t.false(
@@ -94,15 +94,15 @@ nativeTest(
 		}
 		// New connections: each version's client must accept the new certificate of each version's brick.
 		for (const host of [h3, h4]) {
-			await config(host, 'remount');
-			await untilSentinel(host, 'healthy', true);
+			await runHfsConfig(host, 'remount');
+			await waitForSentinel(host, 'healthy', true);
 		}
 
 		// One node of each version: a client, then a server.
 		for (const removed of [h4, h3]) {
 			for (const server of mixed) t.true(await isConnected(server, removed));
-			await config(h1, 'remove', removed.name);
-			await untilSentinel(removed, 'healthy', false);
+			await runHfsConfig(h1, 'remove', removed.name);
+			await waitForSentinel(removed, 'healthy', false);
 			for (const server of mixed) {
 				t.false(await accepts(server, removed, identity), `${server.name} refuses ${removed.name}`);
 				await waitFor(async () => !(await isConnected(server, removed)), {
@@ -120,7 +120,7 @@ nativeTest(
 			t.true(rounds > 0);
 		}
 		await joinAll(h2, [h3, h4]);
-		for (const host of cluster.lab.hosts) await untilSentinel(host, 'healthy', true);
-		await cluster.untilIdentical(mixed);
+		for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
+		await cluster.waitForIdenticalBricks(mixed);
 	},
 );

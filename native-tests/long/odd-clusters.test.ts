@@ -1,6 +1,14 @@
 /** Slower tests of unusual clusters: no glusterd, fresh machines, and contention from all nodes. */
-import {Cluster, config, joinAll, ROOT, SENTINELS, statusOf, untilSentinel} from '../support/cluster.ts';
-import {connectedPeers, Lab, probePeers} from '../support/lab.ts';
+import {
+	Cluster,
+	runHfsConfig,
+	joinAll,
+	ROOT,
+	SENTINELS,
+	fetchStatus,
+	waitForSentinel,
+} from '../support/cluster.ts';
+import {countConnectedPeers, Lab, probePeers} from '../support/lab.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -10,7 +18,7 @@ nativeTest(
 	NEEDS,
 	'the filesystem works without glusterd, and a restarted hekafsd still finds its servers',
 	async t => {
-		await using cluster = await Cluster.serving(2);
+		await using cluster = await Cluster.startServing(2);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		for (const host of [h1, h2]) host.kill(host.processes('glusterd -p')[0]!.pid);
 		t.not((await h1.exec(['gluster', 'peer', 'status'])).exitCode, 0, 'glusterd is down');
@@ -18,18 +26,18 @@ nativeTest(
 		cluster.daemon(h2).signal('SIGTERM');
 		t.is(await cluster.daemon(h2).exited, 0);
 		await cluster.start(h2);
-		await untilSentinel(h2, 'healthy', true);
+		await waitForSentinel(h2, 'healthy', true);
 		await h2.writeFile(`${ROOT}/without-glusterd`, 'fine\n');
 		// If h2 is the tie-breaker, h1 had no quorum in the meantime.
-		await untilSentinel(h1, 'writable', true);
+		await waitForSentinel(h1, 'writable', true);
 		t.is(await h1.readFile(`${ROOT}/without-glusterd`), 'fine\n');
 		const refused = await h2.hfs(['init']);
 		t.is(refused.exitCode, 6);
 		for (const host of [h1, h2]) await host.startGlusterd();
-		await waitFor(async () => (await connectedPeers(h1)) === 1, {
+		await waitFor(async () => (await countConnectedPeers(h1)) === 1, {
 			what: 'the pool is connected again',
 		});
-		await untilSentinel(h1, 'healthy', true);
+		await waitForSentinel(h1, 'healthy', true);
 	},
 );
 
@@ -37,7 +45,7 @@ nativeTest(
 	NEEDS,
 	'the example scripts never assign overlapping ranges when run on three nodes at once',
 	async t => {
-		await using cluster = await Cluster.serving(3);
+		await using cluster = await Cluster.startServing(3);
 		const hosts = cluster.lab.hosts;
 		const examples = new URL('../../../examples/', import.meta.url).pathname;
 		// All three nodes compete for the same five ranges.
@@ -62,7 +70,7 @@ nativeTest(
 		const lists = await Promise.all(hosts.map(async host => host.run([`${examples}hfs_list_tenants`])));
 		t.is(lists[0]!.trim().split('\n').length, 5);
 		for (const list of lists) t.is(list, lists[0]!);
-		t.is((await statusOf(hosts[0]!)).health, 'healthy');
+		t.is((await fetchStatus(hosts[0]!)).health, 'healthy');
 	},
 );
 
@@ -72,23 +80,23 @@ nativeTest(NEEDS, "a hekafsd started before glusterd's first run switches to glu
 	// On h1, glusterd runs but has no UUID yet. On h2, it does not run.
 	await h1.startGlusterd();
 	const daemons = await Promise.all([h1, h2].map(async host => host.startHekafsd()));
-	const ownUuid = (await statusOf(h2)).node.uuid;
+	const ownUuid = (await fetchStatus(h2)).node.uuid;
 	await h2.startGlusterd();
 	await probePeers([h1, h2]);
-	await waitFor(async () => (await statusOf(h2).catch(() => undefined))?.node.uuid !== ownUuid, {
+	await waitFor(async () => (await fetchStatus(h2).catch(() => undefined))?.node.uuid !== ownUuid, {
 		what: 'h2 uses the UUID of its glusterd',
 	});
 	for (const host of [h1, h2])
 		t.regex(
 			await host.readFile('/var/lib/glusterd/glusterd.info'),
-			new RegExp((await statusOf(host)).node.uuid),
+			new RegExp((await fetchStatus(host)).node.uuid),
 		);
 	await waitFor(async () => (await h1.hfs(['serve'])).exitCode === 0, {
-		what: 'h1 bootstraps a filesystem without --found',
+		what: 'h1 bootstraps a filesystem without --bootstrap',
 	});
-	await config(h1, 'init');
+	await runHfsConfig(h1, 'init');
 	await joinAll(h1, [h2]);
-	await config(h2, 'serve');
-	await untilSentinel(h2, 'healthy', true);
+	await runHfsConfig(h2, 'serve');
+	await waitForSentinel(h2, 'healthy', true);
 	for (const daemon of daemons) t.true(daemon.running(), 'no daemon was restarted');
 });

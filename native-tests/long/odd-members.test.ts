@@ -4,9 +4,9 @@
  */
 import {type ExecutionContext} from 'ava';
 import {type Finding} from '../../src/doctor/finding.ts';
-import {type Admin, adminOf} from '../support/admin.ts';
-import {Cluster, config, ROOT, SENTINELS, statusOf, untilSentinel} from '../support/cluster.ts';
-import {diagnoseOn} from '../support/doctor.ts';
+import {type Admin, createAdmin} from '../support/admin.ts';
+import {Cluster, runHfsConfig, ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster.ts';
+import {runDoctor} from '../support/doctor.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -14,31 +14,31 @@ import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
-const untilReason = async (host: Host, pattern: RegExp): Promise<void> => {
+const waitForReason = async (host: Host, pattern: RegExp): Promise<void> => {
 	await waitFor(async () => pattern.test(await host.readFile(`${SENTINELS}/reason`)), {
 		what: `the reason of ${host.name} matches ${pattern.source}`,
 	});
 };
 
 /** Asserts that the doctor has exactly one finding, with its remedy on the node `on`, and returns it. */
-const onlyFinding = async (
+const expectSingleFinding = async (
 	t: ExecutionContext,
 	host: Host,
 	code: string,
 	on: string | null,
 ): Promise<Finding> => {
-	const {findings, unchecked} = await diagnoseOn(host);
-	const shown = JSON.stringify({findings, unchecked}, null, 1);
+	const {findings, unchecked} = await runDoctor(host);
+	const details = JSON.stringify({findings, unchecked}, null, 1);
 	t.deepEqual(
 		findings.map(one => [one.code, one.remedy.on]),
 		[[code, on]],
-		shown,
+		details,
 	);
-	t.true(unchecked.length <= 2, shown);
+	t.true(unchecked.length <= 2, details);
 	return findings[0]!;
 };
 
-const paste = async (t: ExecutionContext, admin: Admin, command: string): Promise<string> => {
+const runPasted = async (t: ExecutionContext, admin: Admin, command: string): Promise<string> => {
 	const {exitCode, stdout, stderr} = await admin.bash(command);
 	t.is(exitCode, 0, `${command}\n${stdout}${stderr}`);
 	return stdout;
@@ -51,9 +51,9 @@ const joinByRemedy = async (
 	member: Admin,
 	joining: Admin,
 ): Promise<void> => {
-	const printed = await paste(t, member, remedy.command!);
-	await paste(t, joining, printed.trim().split('\n').at(-1)!);
-	await untilSentinel(joining.host, 'healthy', true);
+	const printed = await runPasted(t, member, remedy.command!);
+	await runPasted(t, joining, printed.trim().split('\n').at(-1)!);
+	await waitForSentinel(joining.host, 'healthy', true);
 };
 
 nativeTest(
@@ -62,20 +62,20 @@ nativeTest(
 	async t => {
 		await using cluster = await Cluster.up(2);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
-		const [admin1, admin2] = [await adminOf(h1), await adminOf(h2)];
-		await config(h1, 'serve');
+		const [admin1, admin2] = [await createAdmin(h1), await createAdmin(h2)];
+		await runHfsConfig(h1, 'serve');
 		const diagnoseAndJoin = async (text: RegExp): Promise<void> => {
-			await untilReason(h2, /^not-joined\t/);
-			await untilSentinel(h1, 'healthy', true);
-			const peer = await onlyFinding(t, h1, 'peer-untrusted', null);
+			await waitForReason(h2, /^not-joined\t/);
+			await waitForSentinel(h1, 'healthy', true);
+			const peer = await expectSingleFinding(t, h1, 'peer-untrusted', null);
 			t.is(peer.severity, 'warning');
 			t.regex(peer.text, text);
-			const own = await onlyFinding(t, h2, 'not-joined', 'h1');
+			const own = await expectSingleFinding(t, h2, 'not-joined', 'h1');
 			t.is(own.remedy.command, peer.remedy.command);
 			await joinByRemedy(t, own, admin1, admin2);
 		};
 		await diagnoseAndJoin(/has not joined/);
-		await config(h1, 'remove', 'h2');
+		await runHfsConfig(h1, 'remove', 'h2');
 		await diagnoseAndJoin(/was removed/);
 		for (const file of ['keyring.json', 'node.pem']) {
 			await stopHekafsd(cluster.daemon(h2));
@@ -87,38 +87,48 @@ nativeTest(
 );
 
 nativeTest(NEEDS, 'a detached node gets no data until it is probed and joins again', async t => {
-	await using cluster = await Cluster.serving(2, 1);
+	await using cluster = await Cluster.startServing(2, 1);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	await h1.run(['gluster', '--mode=script', 'peer', 'detach', 'h2', 'force']);
-	await untilReason(h2, /^not-joined\t.*detached/);
+	await waitForReason(h2, /^not-joined\t.*detached/);
 	await h1.writeFile(`${ROOT}/secret`, 'not for h2\n');
 	t.false(await h2.exists(`${ROOT}/secret`));
 	t.not((await h2.exec(['touch', `${ROOT}/by-h2`])).exitCode, 0);
-	await joinByRemedy(t, await onlyFinding(t, h2, 'not-a-member', 'h1'), await adminOf(h1), await adminOf(h2));
+	await joinByRemedy(
+		t,
+		await expectSingleFinding(t, h2, 'not-a-member', 'h1'),
+		await createAdmin(h1),
+		await createAdmin(h2),
+	);
 	t.is(await h2.readFile(`${ROOT}/secret`), 'not for h2\n');
 });
 
 nativeTest(NEEDS, 'a node detached while it was off reports that, with a working remedy', async t => {
-	await using cluster = await Cluster.serving(2, 1);
+	await using cluster = await Cluster.startServing(2, 1);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	await stopHekafsd(cluster.daemon(h2));
 	h2.kill(h2.processes('glusterd -p')[0]!.pid);
 	await h1.run(['gluster', '--mode=script', 'peer', 'detach', 'h2', 'force']);
 	// hekafsd polls glusterd every ten seconds and treats h2 as a member until then.
-	await waitFor(async () => (await statusOf(h1)).members.length === 0, {
+	await waitFor(async () => (await fetchStatus(h1)).members.length === 0, {
 		what: 'h1 knows that h2 is detached',
 	});
 	await h2.startGlusterd();
 	await cluster.start(h2);
-	await untilReason(h2, /^not-joined\t.*detached/);
-	await joinByRemedy(t, await onlyFinding(t, h2, 'not-a-member', 'h1'), await adminOf(h1), await adminOf(h2));
+	await waitForReason(h2, /^not-joined\t.*detached/);
+	await joinByRemedy(
+		t,
+		await expectSingleFinding(t, h2, 'not-a-member', 'h1'),
+		await createAdmin(h1),
+		await createAdmin(h2),
+	);
 });
 
 nativeTest(
 	NEEDS,
 	'the remedy for a reinstalled machine removes the old node and joins the new one',
 	async t => {
-		await using cluster = await Cluster.serving(2, 1);
+		await using cluster = await Cluster.startServing(2, 1);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		await stopHekafsd(cluster.daemon(h2));
 		await h2.shell(
@@ -128,9 +138,9 @@ nativeTest(
 		await cluster.start(h2);
 		await joinByRemedy(
 			t,
-			await onlyFinding(t, h1, 'node-replaced', null),
-			await adminOf(h1),
-			await adminOf(h2),
+			await expectSingleFinding(t, h1, 'node-replaced', null),
+			await createAdmin(h1),
+			await createAdmin(h2),
 		);
 	},
 );
@@ -139,24 +149,24 @@ nativeTest(
 	NEEDS,
 	'a wrong address is identified by certificate, also by that of the brick alone',
 	async t => {
-		await using cluster = await Cluster.serving(3, 2);
+		await using cluster = await Cluster.startServing(3, 2);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		const hosts = await h3.readFile('/etc/hosts');
 		const resolveH2To = async ({address}: Host): Promise<void> =>
 			h3.writeFile('/etc/hosts', hosts.replace(`${h2.address} `, `${address} `));
 		await resolveH2To(h3);
 		t.regex(
-			(await onlyFinding(t, h3, 'address-wrong', null)).text,
+			(await expectSingleFinding(t, h3, 'address-wrong', null)).text,
 			/^h2 resolves to .*, but this node \(h3\) answers/,
 		);
 		await resolveH2To(h1);
 		t.regex(
-			(await onlyFinding(t, h1, 'address-wrong', 'h3')).text,
+			(await expectSingleFinding(t, h1, 'address-wrong', 'h3')).text,
 			/^h2 resolves to \S+ on h3, but this node/,
 		);
 		// The brick keeps running.
 		cluster.daemon(h1).signal('SIGSTOP');
-		const {findings} = await diagnoseOn(h3);
+		const {findings} = await runDoctor(h3);
 		cluster.daemon(h1).signal('SIGCONT');
 		const text = findings.find(({code}) => code === 'address-wrong')?.text ?? '';
 		t.true(text.startsWith(`h2 resolves to ${h1.address} on this node, but h1 (`), JSON.stringify(findings));
@@ -168,26 +178,26 @@ nativeTest(
 	NEEDS,
 	'the majority keeps writing beside a member with another filesystem; the remedy moves that member over',
 	async t => {
-		await using cluster = await Cluster.serving(3, 1);
+		await using cluster = await Cluster.startServing(3, 1);
 		const {hosts} = cluster.lab;
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		// As in a rescue on h3, while the other two are believed lost.
 		for (const host of hosts.toReversed()) await stopHekafsd(cluster.daemon(host));
 		await h3.run(['rm', '/var/lib/hekafs/state.json']);
 		await cluster.start(h3);
-		await config(h3, 'serve', '--found');
+		await runHfsConfig(h3, 'serve', '--bootstrap');
 		for (const host of [h1, h2]) await cluster.start(host);
-		for (const host of hosts) await untilReason(host, /two-filesystems/);
+		for (const host of hosts) await waitForReason(host, /two-filesystems/);
 		for (const host of [h1, h2]) {
-			await untilSentinel(host, 'writable', true);
+			await waitForSentinel(host, 'writable', true);
 			await host.writeFile(`${ROOT}/by-${host.name}`, 'fine\n');
 		}
 		t.not((await h3.exec(['touch', `${ROOT}/by-h3`])).exitCode, 0);
 
-		const found = (await diagnoseOn(h1)).findings.find(({code}) => code === 'two-filesystems');
+		const found = (await runDoctor(h1)).findings.find(({code}) => code === 'two-filesystems');
 		t.is(found?.remedy.on, 'h3');
-		await paste(t, await adminOf(h3), found!.remedy.command!);
-		for (const host of hosts) await untilSentinel(host, 'healthy', true);
+		await runPasted(t, await createAdmin(h3), found!.remedy.command!);
+		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
 		t.is(await h3.readFile(`${ROOT}/by-h1`), 'fine\n');
 	},
 );

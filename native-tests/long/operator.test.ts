@@ -2,7 +2,7 @@
  * The operator's view: the progress bar of a join, the server that quorum depends on, and the confirmation of a forced
  * retirement.
  */
-import {Cluster, config, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
+import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {hfsConfigPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -13,7 +13,7 @@ nativeTest(
 	NEEDS,
 	'serve shows progress, status names the tie-breaker, and retiring it needs a typed confirmation',
 	async t => {
-		await using cluster = await Cluster.serving(3, 1);
+		await using cluster = await Cluster.startServing(3, 1);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h1.shell(`mkdir ${ROOT}/many && cd ${ROOT}/many && for i in $(seq 100); do echo $i > $i; done`, []);
 		const terminal = `script -qec 'node ${hfsConfigPath} serve' /dev/null`;
@@ -23,24 +23,24 @@ nativeTest(
 		// On a busy machine, the brick may be full before the first count, and then no bar is drawn.
 		t.regex(shown.stdout, /(\[[#-]+\] \d+ done, \d+ pending, \d+\/s |\n)filling the new/);
 		// serve returns only after the new brick has been filled.
-		await cluster.untilIdentical([h1, h2], 5000);
+		await cluster.waitForIdenticalBricks([h1, h2], 5000);
 
 		// The private key is readable by root only, and appears in no public response.
 		const keyLine = (await h2.readFile('/var/lib/hekafs/node.pem')).split('\n')[1]!;
 		t.regex(keyLine, /^[\w+/]{64}$/);
 		t.is(await h2.shell("stat -c '%a %u' /var/lib/hekafs/node.pem"), '600 0\n');
-		const ask = `Promise.all(['/', '/v1/status', '/metrics'].map(p => fetch('http://h2:8080' + p).then(r => r.text()))).then(a => console.log(a.join('')))`;
-		const shownToAll = await h1.run(['node', '-e', ask]);
-		t.true(shownToAll.includes('"health"') && shownToAll.includes('hekafs_'));
-		t.false(shownToAll.includes(keyLine));
+		const fetchScript = `Promise.all(['/', '/v1/status', '/metrics'].map(p => fetch('http://h2:8080' + p).then(r => r.text()))).then(a => console.log(a.join('')))`;
+		const publicResponses = await h1.run(['node', '-e', fetchScript]);
+		t.true(publicResponses.includes('"health"') && publicResponses.includes('hekafs_'));
+		t.false(publicResponses.includes(keyLine));
 
-		const first = (await statusOf(h2)).set!.servers[0]!;
+		const first = (await fetchStatus(h2)).set!.servers[0]!;
 		const [firstHost, otherHost] = first.address === 'h1' ? [h1, h2] : [h2, h1];
 		const text = (await otherHost.hfs(['status'])).stdout;
 		t.regex(text, new RegExp(`^Quorum: +2 of 2 servers up, ${first.address} needed$`, 'm'));
 
 		await firstHost.powerOff();
-		await untilSentinel(otherHost, 'writable', false);
+		await waitForSentinel(otherHost, 'writable', false);
 		const unforced = await waitFor(
 			async () => {
 				const result = await otherHost.hfs(['retire', first.uuid]);
@@ -49,9 +49,9 @@ nativeTest(
 			{intervalMs: 500, what: 'retire without --force is refused'},
 		);
 		t.is(unforced.exitCode, 6);
-		const unasked = await otherHost.hfs(['retire', first.address, '--force']);
-		t.is(unasked.exitCode, 2);
-		t.regex(unasked.stderr, /--force --yes/);
+		const unconfirmed = await otherHost.hfs(['retire', first.address, '--force']);
+		t.is(unconfirmed.exitCode, 2);
+		t.regex(unconfirmed.stderr, /--force --yes/);
 		const force = `script -qec 'node ${hfsConfigPath} retire ${first.address} --force' /dev/null`;
 		const wrong = await otherHost.exec(['sh', '-c', force], {input: 'yes\n'});
 		t.is(wrong.exitCode, 6, wrong.stdout);
@@ -59,24 +59,24 @@ nativeTest(
 		const done = await otherHost.exec(['sh', '-c', force], {input: `${first.address}\n`});
 		t.is(done.exitCode, 0, done.stdout);
 		t.regex(cluster.daemon(otherHost).output(), new RegExp(`forced by the operator, .*${first.uuid}`));
-		await untilSentinel(otherHost, 'healthy', true);
-		await untilSentinel(h3, 'writable', true);
+		await waitForSentinel(otherHost, 'healthy', true);
+		await waitForSentinel(h3, 'writable', true);
 		await otherHost.writeFile(`${ROOT}/many/101`, 'after\n');
 
 		// The server returns and learns that it was retired.
 		await firstHost.powerOn();
 		await firstHost.startGlusterd();
 		await cluster.start(firstHost);
-		await waitFor(async () => !(await statusOf(firstHost)).serving, {
+		await waitFor(async () => !(await fetchStatus(firstHost)).serving, {
 			what: 'the returned node knows that it is retired',
 		});
-		await untilSentinel(firstHost, 'writable', true);
+		await waitForSentinel(firstHost, 'writable', true);
 		t.is(await firstHost.readFile(`${ROOT}/many/101`), 'after\n');
 		t.deepEqual(firstHost.processes('--process-name brick'), []);
 		t.regex(await firstHost.run(['ls', '/var/lib/hekafs/retired']), /\S/);
 		// With `--no-wait`, serve prints how to watch the progress.
 		await waitFor(
-			async () => /Run hfs_config status until/.test(await config(firstHost, 'serve', '--no-wait')),
+			async () => /Run hfs_config status until/.test(await runHfsConfig(firstHost, 'serve', '--no-wait')),
 			{
 				intervalMs: 1000,
 				what: 'the retired node serves again',

@@ -1,6 +1,6 @@
 /** All config servers lose power at once while files are being saved (docs/adr/0069). */
 import {Cluster, ROOT} from '../support/cluster.ts';
-import {cutPower, mountDisk, switchOn} from '../support/own-disk.ts';
+import {cutPower, mountDisk, restorePower} from '../support/loop-disk.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -13,7 +13,7 @@ done`;
 const ROUNDS = 3;
 
 nativeTest(NEEDS, 'acknowledged saves survive a power cut of all three servers', async t => {
-	await using cluster = await Cluster.serving(3, 3, {beforeStart: async host => mountDisk(host, 'xfs')});
+	await using cluster = await Cluster.startServing(3, 3, {beforeStart: async host => mountDisk(host, 'xfs')});
 	const {hosts} = cluster.lab;
 	for (let round = 1; round <= ROUNDS; round++) {
 		for (const host of hosts) await host.spawn(['sh', '-c', SAVE, 'sh', host.name]);
@@ -22,18 +22,18 @@ nativeTest(NEEDS, 'acknowledged saves survive a power cut of all three servers',
 				what: `${host.name} saves its file`,
 			});
 		await cutPower(hosts);
-		await switchOn(cluster, hosts);
+		await restorePower(cluster, hosts);
 		for (const {name} of hosts) {
 			const acknowledged = Number(await cluster.host(Number(name.slice(1))).readFile('/mnt/acknowledged'));
 			for (const host of hosts) {
-				const found = (await host.shell(`cd ${ROOT}; cat ${name}; stat -c %h ${name}`)).trim();
+				const actual = (await host.shell(`cd ${ROOT}; cat ${name}; stat -c %h ${name}`)).trim();
 				t.true(
-					[`${acknowledged}\n1`, `${acknowledged + 1}\n1`].includes(found),
-					`round ${round}, the file of ${name} on ${host.name}: ${found}; acknowledged: ${acknowledged}`,
+					[`${acknowledged}\n1`, `${acknowledged + 1}\n1`].includes(actual),
+					`round ${round}, the file of ${name} on ${host.name}: ${actual}; acknowledged: ${acknowledged}`,
 				);
 			}
 		}
-		await cluster.untilWhole();
+		await cluster.waitUntilHealed();
 		for (const host of hosts) await host.shell('rm /mnt/acknowledged');
 	}
 });

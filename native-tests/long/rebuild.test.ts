@@ -1,7 +1,7 @@
 /** A config server whose brick was lost or damaged gets a new one, which is healed from the others. */
-import {adminOf} from '../support/admin.ts';
-import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
-import {follow} from '../support/follow.ts';
+import {createAdmin} from '../support/admin.ts';
+import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';
+import {runDocumentSection} from '../support/run-documented.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -13,7 +13,7 @@ nativeTest(
 	NEEDS,
 	'a node with a lost or damaged brick stays usable, and serve --rebuild replaces the brick',
 	async t => {
-		await using cluster = await Cluster.serving(3);
+		await using cluster = await Cluster.startServing(3);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h1.shell(`mkdir ${ROOT}/d && for i in $(seq 50); do echo $i > ${ROOT}/d/$i; done`);
 
@@ -21,15 +21,15 @@ nativeTest(
 		await cluster.daemon(h3).exited;
 		await h3.shell(`rm -rf ${BRICKS}/*`);
 		await cluster.start(h3);
-		await untilSentinel(h3, 'writable', true);
+		await waitForSentinel(h3, 'writable', true);
 		t.is(await h3.readFile(`${ROOT}/d/7`), '7\n');
 		await h3.writeFile(`${ROOT}/d/7`, 'seven\n');
 		await waitFor(async () => (await h3.readFile(`${ROOT}/.hekafs/reason`)).includes('its brick is lost'), {
 			what: 'h3 reports the lost brick',
 		});
-		await follow(t, await adminOf(h3), 'docs/OPERATING.md', 'A lost or damaged brick');
-		for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
-		await cluster.untilIdentical([h1, h2, h3]);
+		await runDocumentSection(t, await createAdmin(h3), 'docs/OPERATING.md', 'A lost or damaged brick');
+		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
+		await cluster.waitForIdenticalBricks([h1, h2, h3]);
 
 		// Reinstalled with the lost machine's UUID, as the GlusterFS documentation advises.
 		await stopHekafsd(cluster.daemon(h3));
@@ -38,15 +38,15 @@ nativeTest(
 		await waitFor(async () => (await h3.readFile(`${ROOT}/.hekafs/reason`)).includes('serve --rebuild'), {
 			what: 'h3 suggests serve --rebuild',
 		});
-		await config(h3, 'serve', '--rebuild');
-		for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
-		await cluster.untilIdentical([h1, h2, h3]);
+		await runHfsConfig(h3, 'serve', '--rebuild');
+		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
+		await cluster.waitForIdenticalBricks([h1, h2, h3]);
 
 		// GlusterFS does not detect direct changes to a brick that preserve the file's length.
 		await h2.shell(`cd ${BRICKS}/*/d && rm 1 2 3 && printf 'XX\\n' > 44`);
-		await config(h2, 'serve', '--rebuild');
-		for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
-		await cluster.untilIdentical([h1, h2, h3]);
+		await runHfsConfig(h2, 'serve', '--rebuild');
+		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
+		await cluster.waitForIdenticalBricks([h1, h2, h3]);
 		t.is(await h2.shell(`cat ${ROOT}/d/1 ${ROOT}/d/44 ${ROOT}/d/7`), '1\n44\nseven\n');
 		t.is(
 			(await h2.shell('ls /var/lib/hekafs/retired')).trim().split('\n').length,
@@ -57,8 +57,8 @@ nativeTest(
 		// A frozen brick still has a process, so it must be detected as unresponsive.
 		const [frozen] = h3.processes('glusterfsd');
 		h3.stop(frozen!.pid);
-		await untilSentinel(h3, 'healthy', false);
-		await untilSentinel(h3, 'healthy', true);
+		await waitForSentinel(h3, 'healthy', false);
+		await waitForSentinel(h3, 'healthy', true);
 		t.false(
 			h3.processes('glusterfsd').some(({pid}) => pid === frozen!.pid),
 			'the frozen brick was replaced',
@@ -66,9 +66,9 @@ nativeTest(
 
 		// Deletes the whole directory of a running brick.
 		await h1.shell(`rm -rf ${BRICKS}/*`);
-		await config(h1, 'serve', '--rebuild');
-		for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
-		await cluster.untilIdentical([h1, h2, h3]);
+		await runHfsConfig(h1, 'serve', '--rebuild');
+		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
+		await cluster.waitForIdenticalBricks([h1, h2, h3]);
 		t.is(await h1.readFile(`${ROOT}/d/7`), 'seven\n');
 	},
 );

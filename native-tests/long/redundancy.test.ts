@@ -2,7 +2,7 @@
  * A server joins a filesystem with 1,000 small files. Measures the heal time and checks the node's reads and writes
  * meanwhile.
  */
-import {brickContent, Cluster, config, ROOT} from '../support/cluster.ts';
+import {listBrickContent, Cluster, runHfsConfig, ROOT} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -13,10 +13,10 @@ const PER_DIRECTORY = 100;
 const LIMIT_MS = 60_000;
 const STOP_FILE = '/run/stop';
 
-const MAKE = `cd "$1" && for d in $(seq ${FILES / PER_DIRECTORY}); do mkdir "$d"; for f in $(seq ${PER_DIRECTORY}); do echo "content $d $f" >"$d/$f"; done; done`;
+const CREATE_FILES_SCRIPT = `cd "$1" && for d in $(seq ${FILES / PER_DIRECTORY}); do mkdir "$d"; for f in $(seq ${PER_DIRECTORY}); do echo "content $d $f" >"$d/$f"; done; done`;
 
 /** Reads all files and writes one in a loop. Prints a line for each round with a wrong result. */
-const USE = `cd "$1" || exit 1
+const CLIENT_SCRIPT = `cd "$1" || exit 1
 round=0
 while [ ! -e ${STOP_FILE} ]; do
 	round=$((round + 1))
@@ -27,25 +27,25 @@ while [ ! -e ${STOP_FILE} ]; do
 done
 echo "rounds: $round"`;
 
-const use = async (host: Host, directory: string, sum: string): Promise<string> =>
-	host.shell(USE, [directory, sum], {timeoutMs: 300_000});
+const runClient = async (host: Host, directory: string, sum: string): Promise<string> =>
+	host.shell(CLIENT_SCRIPT, [directory, sum], {timeoutMs: 300_000});
 
 nativeTest(
 	[...LAB, 'gluster'],
 	'a joining server has 1,000 small files within a minute, and its node reads and writes correctly throughout',
 	async t => {
-		await using cluster = await Cluster.serving(3, 2);
+		await using cluster = await Cluster.startServing(3, 2);
 		const [h1, h2, h3] = [1, 2, 3].map(n => cluster.host(n)) as [Host, Host, Host];
 		const directory = `${ROOT}/many`;
 		await h1.run(['mkdir', directory]);
-		await h1.shell(MAKE, [directory], {timeoutMs: 300_000});
+		await h1.shell(CREATE_FILES_SCRIPT, [directory], {timeoutMs: 300_000});
 		const sum = await h1.shell('cd "$1" && cat [0-9]*/* | sort | md5sum', [directory]);
 		const startMs = performance.now();
-		const joins = config(h3, 'serve');
-		const told = use(h3, directory, sum.trim());
-		await joins;
+		const joining = runHfsConfig(h3, 'serve');
+		const clientOutput = runClient(h3, directory, sum.trim());
+		await joining;
 		t.log(`hfs_config serve returned after ${Math.round(performance.now() - startMs)} ms`);
-		const held = async (): Promise<boolean> => {
+		const isFilled = async (): Promise<boolean> => {
 			const {stdout} = await h3.exec([
 				'sh',
 				'-c',
@@ -53,14 +53,14 @@ nativeTest(
 			]);
 			return stdout === sum;
 		};
-		await waitFor(held, {deadlineMs: 300_000, intervalMs: 500, what: 'the new brick has all files'});
+		await waitFor(isFilled, {deadlineMs: 300_000, intervalMs: 500, what: 'the new brick has all files'});
 		const elapsedMs = Math.round(performance.now() - startMs);
 		await h3.writeFile(STOP_FILE, '');
-		const said = (await told).trim();
-		t.log(`${FILES} files are on the new brick after ${elapsedMs} ms; ${said}`);
-		t.regex(said, /^rounds: [1-9]\d*$/);
+		const summary = (await clientOutput).trim();
+		t.log(`${FILES} files are on the new brick after ${elapsedMs} ms; ${summary}`);
+		t.regex(summary, /^rounds: [1-9]\d*$/);
 		t.true(elapsedMs < LIMIT_MS, `${elapsedMs} ms`);
-		await cluster.untilIdentical([h1, h2, h3]);
-		t.regex(await brickContent(h3), /many/);
+		await cluster.waitForIdenticalBricks([h1, h2, h3]);
+		t.regex(await listBrickContent(h3), /many/);
 	},
 );

@@ -1,9 +1,9 @@
 /** Follows docs/OPERATING.md to replace a permanently lost config server with a new machine of the same name. */
-import {type Admin, adminOf} from '../support/admin.ts';
-import {Cluster, ROOT, untilSentinel} from '../support/cluster.ts';
-import {commandsOf} from '../support/documented.ts';
-import {diagnoseOn} from '../support/doctor.ts';
-import {compare} from '../support/follow.ts';
+import {type Admin, createAdmin} from '../support/admin.ts';
+import {Cluster, ROOT, waitForSentinel} from '../support/cluster.ts';
+import {readDocumentedCommands} from '../support/documented.ts';
+import {runDoctor} from '../support/doctor.ts';
+import {checkCommands} from '../support/run-documented.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 
@@ -14,7 +14,7 @@ nativeTest(
 	[...LAB, 'gluster'],
 	"the doctor detects a new machine with a lost server's name, and the documented steps make it a server",
 	async t => {
-		await using cluster = await Cluster.serving(3);
+		await using cluster = await Cluster.startServing(3);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h1.writeFile(`${ROOT}/kept`, 'kept\n');
 
@@ -24,17 +24,17 @@ nativeTest(
 		);
 		await h3.startGlusterd();
 		await cluster.start(h3);
-		const admins = {h1: await adminOf(h1), h3: await adminOf(h3)};
-		const {findings} = await diagnoseOn(h1);
+		const admins = {h1: await createAdmin(h1), h3: await createAdmin(h3)};
+		const {findings} = await runDoctor(h1);
 		t.deepEqual(
 			findings.map(({code}) => code),
 			['node-replaced'],
 		);
 
-		const commands = commandsOf(OPERATING).filter(({heading}) => heading === SECTION);
+		const commands = readDocumentedCommands(OPERATING).filter(({heading}) => heading === SECTION);
 		t.is(commands.length, 6);
 		let token = '';
-		await compare(t, commands, host => {
+		await checkCommands(t, commands, host => {
 			const admin = admins[host as keyof typeof admins];
 			const bash: Admin['bash'] = async line => {
 				const result = await admin.bash(line.replace('TOKEN', token));
@@ -43,8 +43,8 @@ nativeTest(
 			};
 			return {...admin, bash};
 		});
-		for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
-		await cluster.untilIdentical([h1, h2, h3]);
+		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
+		await cluster.waitForIdenticalBricks([h1, h2, h3]);
 		t.is(await h3.readFile(`${ROOT}/kept`), 'kept\n');
 	},
 );

@@ -5,25 +5,25 @@
 import {execFileSync} from 'node:child_process';
 import {existsSync} from 'node:fs';
 import {join} from 'node:path';
-import {Cluster, ROOT, untilSentinel} from '../support/cluster.ts';
+import {Cluster, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {EVENT_FORMAT, Watching} from '../support/watching.ts';
+import {EVENT_FORMAT, InotifyEvents} from '../support/inotify-events.ts';
 
 const D = `${ROOT}/d`;
 const SLOW = {timeoutMs: 60_000};
 
-const watch = async (host: Host, directory: string): Promise<Watching> => {
+const watch = async (host: Host, directory: string): Promise<InotifyEvents> => {
 	const watcher = await host.spawn(['inotifywait', '-m', '-q', '-r', '--format', EVENT_FORMAT, directory]);
-	const watching = new Watching(() => watcher.output(), directory);
+	const inotify = new InotifyEvents(() => watcher.output(), directory);
 	await waitFor(
-		async () => (await host.shell(`touch ${directory}/seen`)) === '' && watching.take().length > 0,
+		async () => (await host.shell(`touch ${directory}/seen`)) === '' && inotify.take().length > 0,
 		{
 			what: `${host.name} watches`,
 		},
 	);
-	return watching;
+	return inotify;
 };
 
 /** Each command runs in its own directory, which has the files `a` and `b`. */
@@ -40,7 +40,7 @@ const COMMANDS: Readonly<Record<string, string>> = {
 };
 
 /** Normalizes events: masks temporary names and drops duplicates. */
-const formOf = (events: readonly string[], directory: string): readonly string[] => [
+const normalizeEvents = (events: readonly string[], directory: string): readonly string[] => [
 	...new Set(
 		events
 			.filter(event => event.includes(` ${directory}/`) && !event.includes('.git'))
@@ -55,28 +55,31 @@ nativeTest(
 	[...LAB, 'gluster', 'inotify', 'rsync'],
 	'common commands raise the same events on other nodes as on a local filesystem',
 	async t => {
-		await using cluster = await Cluster.serving(3, 2);
+		await using cluster = await Cluster.startServing(3, 2);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		const prepare = 'for c in "$@"; do mkdir -p $c/e; echo a >$c/a; echo b >$c/b; done';
 		const names = Object.keys(COMMANDS);
 		await h1.shell(`mkdir ${D} /srv/d; for r in ${D} /srv/d; do cd $r; ${prepare}; done`, names, SLOW);
 		await waitFor(async () => h2.exists(`${D}/remove/b`), {what: 'the files are seen'});
-		const here = await watch(h2, D);
-		const home = await watch(h1, '/srv/d');
+		const remote = await watch(h2, D);
+		const local = await watch(h1, '/srv/d');
 		// Changes made just before the watch was added are replayed too.
 		await h1.shell(`echo >${D}/ready`);
-		await here.until(['CLOSE_WRITE ready']);
+		await remote.waitForEvents(['CLOSE_WRITE ready']);
 		for (const [i, [name, command]] of Object.entries(COMMANDS).entries()) {
 			const writer = i % 2 === 0 ? h1 : h3;
 			await h1.shell(`cd /srv/d/${name}; ${command}; echo >end`, [], SLOW);
 			await writer.shell(`cd ${D}/${name}; ${command}; echo >end`, [], SLOW);
-			const wanted = formOf(await home.until([`CLOSE_WRITE ${name}/end`]), name);
+			const expected = normalizeEvents(await local.waitForEvents([`CLOSE_WRITE ${name}/end`]), name);
 			// Events inside a new directory may arrive after later events elsewhere.
-			const sure = wanted.filter(event => !MAY_DIFFER.test(event));
-			const come = formOf(await here.until([...sure, `CLOSE_WRITE ${name}/end`]), name);
+			const required = expected.filter(event => !MAY_DIFFER.test(event));
+			const received = normalizeEvents(
+				await remote.waitForEvents([...required, `CLOSE_WRITE ${name}/end`]),
+				name,
+			);
 			const differing = [
-				...wanted.filter(event => !come.includes(event)).map(event => `- ${event}`),
-				...come.filter(event => !wanted.includes(event)).map(event => `+ ${event}`),
+				...expected.filter(event => !received.includes(event)).map(event => `- ${event}`),
+				...received.filter(event => !expected.includes(event)).map(event => `+ ${event}`),
 			];
 			t.log(`${name}: ${differing.join(', ') || 'the same'}`);
 			t.deepEqual(
@@ -116,7 +119,7 @@ nativeTest(
 	'incron, lsyncd, fs.watch and path units react to remote changes',
 	async t => {
 		t.teardown(removeGroups);
-		await using cluster = await Cluster.serving(2);
+		await using cluster = await Cluster.startServing(2);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		await h1.shell(`mkdir ${D}; echo 1 >${D}/conf`);
 		await waitFor(async () => h2.exists(`${D}/conf`), {what: 'the file is seen'});
@@ -143,7 +146,7 @@ nativeTest(
 );
 
 /** Reactions of a watcher: rewrite the file in upper case, in place or by replacing it. */
-const ANSWERS = {
+const REACTIONS = {
 	written: `tr a-z A-Z <${D}/a >/run/a; cat /run/a >${D}/a`,
 	replaced: `sed -i 's/.*/\\U&/' ${D}/a`,
 };
@@ -152,7 +155,7 @@ nativeTest(
 	[...LAB, 'gluster', 'inotify'],
 	'watchers get events for the final state after storms, write-back loops, a crash and a partition',
 	async t => {
-		await using cluster = await Cluster.serving(3, 2);
+		await using cluster = await Cluster.startServing(3, 2);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h1.shell(`mkdir ${D}; echo a >${D}/a; echo b >${D}/b`);
 		await waitFor(async () => (await h2.exists(`${D}/b`)) && h3.exists(`${D}/b`), {
@@ -161,25 +164,25 @@ nativeTest(
 
 		// The same watcher runs on two nodes and watches only the file.
 		const twins = [h2, h3];
-		for (const [how, answer] of Object.entries(ANSWERS)) {
-			const answering = `while inotifywait -q -e close_write,delete_self ${D}/a; do ${answer}; echo >>/run/${how}; done`;
-			for (const twin of twins) await twin.spawn(['sh', '-c', answering]);
-			const answers = async (): Promise<readonly number[]> =>
+		for (const [how, reaction] of Object.entries(REACTIONS)) {
+			const watcherScript = `while inotifywait -q -e close_write,delete_self ${D}/a; do ${reaction}; echo >>/run/${how}; done`;
+			for (const twin of twins) await twin.spawn(['sh', '-c', watcherScript]);
+			const countReactions = async (): Promise<readonly number[]> =>
 				Promise.all(twins.map(async twin => (await twin.exec(['cat', `/run/${how}`])).stdout.length));
 			let before: readonly number[] = [0, 0];
-			const untilAllAnswer = async (text: string): Promise<void> => {
-				const isAnswered = async (): Promise<boolean> =>
-					(await answers()).every((count, i) => count > before[i]!);
-				await waitFor(async () => (await h1.shell(`echo ${text} >${D}/a`)) === '' && isAnswered(), {
+			const waitForReactions = async (text: string): Promise<void> => {
+				const haveReacted = async (): Promise<boolean> =>
+					(await countReactions()).every((count, i) => count > before[i]!);
+				await waitFor(async () => (await h1.shell(`echo ${text} >${D}/a`)) === '' && haveReacted(), {
 					intervalMs: 2000,
 					what: `both watchers react (${how})`,
 				});
 			};
-			await untilAllAnswer('hello');
+			await waitForReactions('hello');
 			// Waits for a quiet period longer than one reaction.
 			await waitFor(
 				async () => {
-					const now = await answers();
+					const now = await countReactions();
 					const isQuiet = now.join() === before.join();
 					before = now;
 					return isQuiet;
@@ -188,14 +191,14 @@ nativeTest(
 			);
 			t.log(`reactions of both watchers (${how}): ${before.join(', ')}`);
 			// Suppressing the loop must not have suppressed later events.
-			await untilAllAnswer('again');
+			await waitForReactions('again');
 			for (const twin of twins) await twin.exec(['pkill', '-x', 'inotifywait']);
 		}
 
-		const watching = await watch(h2, D);
+		const inotify = await watch(h2, D);
 		const storm = `i=0; e=$(($(date +%s)+8)); while [ $(date +%s) -lt $e ]; do i=$((i+1)); echo $i >t$i; mv t$i b; done; echo last >end`;
 		await h1.shell(`cd ${D}; ${storm}`, [], SLOW);
-		const events = await watching.until(['MOVED_TO b', 'CLOSE_WRITE end']);
+		const events = await inotify.waitForEvents(['MOVED_TO b', 'CLOSE_WRITE end']);
 		t.log(`a storm of renames: ${events.length} events`);
 
 		const daemon = cluster.daemon(h1);
@@ -203,19 +206,19 @@ nativeTest(
 		daemon.signal('SIGKILL');
 		await daemon.exited;
 		await cluster.start(h1);
-		await untilSentinel(h1, 'healthy', true);
+		await waitForSentinel(h1, 'healthy', true);
 		await h1.shell(`echo >${ROOT}/other`);
-		await watching.until(['CLOSE_WRITE b']);
+		await inotify.waitForEvents(['CLOSE_WRITE b']);
 		// Any other pending events arrive before this one.
 		await h1.shell(`echo >${D}/found`);
-		await watching.until(['CLOSE_WRITE found']);
+		await inotify.waitForEvents(['CLOSE_WRITE found']);
 
 		await h2.partition();
-		await untilSentinel(h2, 'writable', false);
+		await waitForSentinel(h2, 'writable', false);
 		await h1.shell(`cd ${D}; for i in 1 2 3 4 5; do echo $i >b; done; mkdir new; rm end`, [], SLOW);
-		t.deepEqual(watching.take(), [], 'no events while partitioned');
+		t.deepEqual(inotify.take(), [], 'no events while partitioned');
 		await h2.healNet();
-		const after = await watching.until(['CLOSE_WRITE b', 'CREATE,ISDIR new', 'DELETE end']);
+		const after = await inotify.waitForEvents(['CLOSE_WRITE b', 'CREATE,ISDIR new', 'DELETE end']);
 		t.is(after.filter(event => event === 'CLOSE_WRITE b').length, 1, 'once');
 	},
 );

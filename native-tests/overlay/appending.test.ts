@@ -6,25 +6,25 @@ import {withOverlay} from '../support/overlay-under-test.ts';
 
 const SWITCHES = 20;
 /** Seconds between two switches, so that some lines are written undisturbed. */
-const REST = '0.1';
+const PAUSE_S = '0.1';
 
 test.serial('each acknowledged append is in the file exactly once after 20 generation switches', async t => {
 	await withOverlay(
 		t,
-		async ({ok, tell, back}) => {
+		async ({ok, send, back}) => {
 			const numbers = Array.from({length: SWITCHES + 1}, (_, i) => i + 1);
 			await ok(`for g in ${numbers.join(' ')}; do mkdir $B/../g$g; mount --bind $B $B/../g$g; done`);
 			try {
-				await tell({do: 'refuse'});
-				await tell({do: 'switchTo', generation: 1, path: `${back}/../g1`});
-				await tell({do: 'open'});
+				await send({do: 'refuse'});
+				await send({do: 'switchTo', generation: 1, path: `${back}/../g1`});
+				await send({do: 'open'});
 				const appending = ok(`node ${probePath} append $M/lines $B/../stop 10`);
 				await ok('until test -s $B/lines; do sleep 0.05; done');
 				for (const generation of numbers.slice(1)) {
-					await tell({do: 'switch'});
-					await tell({do: 'switchTo', generation, path: `${back}/../g${generation}`});
-					await tell({do: 'open'});
-					await ok(`sleep ${REST}`);
+					await send({do: 'switch'});
+					await send({do: 'switchTo', generation, path: `${back}/../g${generation}`});
+					await send({do: 'open'});
+					await ok(`sleep ${PAUSE_S}`);
 				}
 				await ok('touch $B/../stop');
 				const report = JSON.parse(await appending) as ProbeReport;

@@ -5,7 +5,7 @@ import {start} from '../support/child.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
 
 /** Opens the file, waits for `go`, then prints the result and duration of one write. */
-const WRITE_WHEN_TOLD = `import errno, os, sys, time
+const DELAYED_WRITER = `import errno, os, sys, time
 fd = os.open(sys.argv[1], os.O_WRONLY)
 open(sys.argv[2] + '/ready', 'w').close()
 while not os.path.exists(sys.argv[2] + '/go'): time.sleep(0.05)
@@ -19,35 +19,35 @@ test.serial('reads, writes and lock waits each time out after their own deadline
 	await withOverlay(t, async inner => {
 		await withOverlay(
 			t,
-			async ({mnt, tell, ok}) => {
-				await tell({do: 'switchTo', generation: 1, path: inner.mnt});
-				await tell({do: 'open'});
+			async ({mnt, send, ok}) => {
+				await send({do: 'switchTo', generation: 1, path: inner.mnt});
+				await send({do: 'open'});
 				await ok(': >$M/f; mkdir $M/d; cat $M/f');
-				const calm = await start('stat', [`${mnt}/d`]).result;
+				const baseline = await start('stat', [`${mnt}/d`]).result;
 				const holder = start('flock', [`${mnt}/f`, 'sleep', '30']);
 				await ok('until ! flock -n $M/f true; do sleep 0.05; done');
 				const waiter = await start('flock', [`${mnt}/f`, 'true']).result;
 				t.regex(waiter.stderr, /timed out/);
-				t.true(waiter.ms > 1400 && waiter.ms < 6000 + 10 * calm.ms, `a lock: ${waiter.ms} ms`);
+				t.true(waiter.ms > 1400 && waiter.ms < 6000 + 10 * baseline.ms, `a lock: ${waiter.ms} ms`);
 				holder.child.kill('SIGKILL');
 				await holder.result;
-				const writer = start('python3', ['-c', WRITE_WHEN_TOLD, `${mnt}/f`, inner.back]);
+				const writer = start('python3', ['-c', DELAYED_WRITER, `${mnt}/f`, inner.back]);
 				await ok(`until test -e ${inner.back}/ready; do sleep 0.05; done`);
 				process.kill(inner.pid, 'SIGSTOP');
 				try {
 					// Sequential, because in the kernel a lookup waits for a mutation in the same directory.
 					const read = await start('stat', [`${mnt}/d/missing`]).result;
 					t.regex(read.stderr, /timed out/);
-					t.true(read.ms > 700 && read.ms < 3500 + 10 * calm.ms, `a read: ${read.ms} ms`);
+					t.true(read.ms > 700 && read.ms < 3500 + 10 * baseline.ms, `a read: ${read.ms} ms`);
 					writeFileSync(`${inner.back}/go`, '');
 					const [error, seconds] = (await writer.result).stdout.trim().split(' ');
 					t.is(error, 'ETIMEDOUT');
-					t.true(Number(seconds) > 3.5 && Number(seconds) < 15 + calm.ms / 100, `a write: ${seconds} s`);
+					t.true(Number(seconds) > 3.5 && Number(seconds) < 15 + baseline.ms / 100, `a write: ${seconds} s`);
 				} finally {
 					process.kill(inner.pid, 'SIGCONT');
 				}
 				await ok('until cat $M/f; do sleep 0.1; done');
-				await tell({do: 'detach'});
+				await send({do: 'detach'});
 			},
 			{detached: true, deadlines: {readsMs: 1000, writesMs: 4000, lockWaitsMs: 1500}},
 		);

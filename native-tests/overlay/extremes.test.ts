@@ -1,7 +1,7 @@
 /**
  * Edge cases: huge directories that change, nested mounts, deliberately unsupported features, and the cost of a write.
  */
-import {endBackings, overEach} from '../support/backings.ts';
+import {registerBackingTeardown, testOverEachBacking} from '../support/backings.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
 
 /** HEKAFS_ENTRIES overrides this. GlusterFS takes several minutes to create 100,000 files. */
@@ -34,9 +34,9 @@ os.unlink(back + '/go')
 print(int(changer.communicate()[0]) > 20)
 `;
 
-endBackings();
+registerBackingTeardown();
 
-overEach('a large directory is listed while it changes', async (t, {kind, one}) => {
+testOverEachBacking('a large directory is listed while it changes', async (t, {kind, one}) => {
 	const entries = Number(process.env['HEKAFS_ENTRIES'] ?? ENTRIES[kind]);
 	await withOverlay(
 		t,
@@ -56,7 +56,7 @@ ${LIST_WHILE_CHANGING}PY`,
 	);
 });
 
-overEach(
+testOverEachBacking(
 	'refuses a filesystem mounted inside the backing, whose inode numbers could collide',
 	async (t, {one}) => {
 		await withOverlay(
@@ -81,11 +81,13 @@ overEach(
 	},
 );
 
-overEach('refuses ACLs and file capabilities instead of silently dropping them', async (t, {one}) => {
-	await withOverlay(
-		t,
-		async ({ok}) => {
-			const answers = await ok(`: >$M/f; mkdir $M/d; python3 - $M <<'PY'
+testOverEachBacking(
+	'refuses ACLs and file capabilities instead of silently dropping them',
+	async (t, {one}) => {
+		await withOverlay(
+			t,
+			async ({ok}) => {
+				const results = await ok(`: >$M/f; mkdir $M/d; python3 - $M <<'PY'
 import errno, os, struct, sys
 def attempt(call, *args):
     try: return call(*args)
@@ -97,13 +99,14 @@ print(attempt(os.getxattr, path, 'system.posix_acl_access'), os.listxattr(path))
 print(attempt(os.setxattr, path, 'security.capability', struct.pack('<5I', 0x2000001, 1 << 10, 0, 0, 0)), attempt(os.getxattr, path, 'security.capability'))
 print(attempt(os.setxattr, path, 'trusted.a', b'1'))
 PY`);
-			t.is(answers, ['ENOTSUP ENOTSUP', 'ENOTSUP []', 'ENOTSUP ENODATA', 'ENOTSUP'].join('\n'));
-		},
-		{backing: one},
-	);
-});
+				t.is(results, ['ENOTSUP ENOTSUP', 'ENOTSUP []', 'ENOTSUP ENODATA', 'ENOTSUP'].join('\n'));
+			},
+			{backing: one},
+		);
+	},
+);
 
-overEach(
+testOverEachBacking(
 	'a write is one request, without a prior check for set-ID bits or capabilities',
 	async (t, {one}) => {
 		await withOverlay(

@@ -50,7 +50,7 @@ ms.sort(); print("done",round(ms[len(ms)//2]),round(ms[-1]))
 test.serial(
 	'a closed gate refuses every mutation with EROFS at once, also on handles opened before',
 	async t => {
-		await withOverlay(t, async ({mnt, tell, ok}) => {
+		await withOverlay(t, async ({mnt, send, ok}) => {
 			await ok('echo x >$M/f; setfattr -n user.a -v 1 $M/f; mkdir $M/d; mkfifo $B/go');
 			const tried = ok(
 				`python3 -c '${TRY_ALL.replaceAll("'", `'"'"'`)}' '${mnt}' <$B/go >$B/log; cat $B/log`,
@@ -58,7 +58,7 @@ test.serial(
 			await ok(
 				'exec 5>$B/go; until grep -q ready $B/log; do sleep 0.05; done; sleep 1000 <&- >&- 2>&- & echo $! >$B/pid',
 			);
-			await tell({do: 'refuse'});
+			await send({do: 'refuse'});
 			await ok('echo >$B/go; kill $(cat $B/pid)');
 			const [, median, longest] = /^ready\ndone (\d+) (\d+)$/.exec(await tried) ?? [];
 			t.true(Number(median) <= 50, await tried);
@@ -72,12 +72,12 @@ nativeTest(
 	['root', 'fuse', 'rsync'],
 	'a closed gate does not change modes, so tar and rsync copy the real ones',
 	async t => {
-		await withOverlay(t, async ({tell, ok}) => {
+		await withOverlay(t, async ({send, ok}) => {
 			await ok(`mkdir $M/tree; cd $M/tree; mkdir -m 2775 group; mkdir -m 700 private; for mode in 400 600 644 755 4711; do
 				echo $mode >private/$mode; chmod $mode private/$mode; done`);
 			const modes = `find . -printf '%m %p\n' | sort`;
 			const before = await ok(`cd $B/tree; ${modes}`);
-			await tell({do: 'refuse'});
+			await send({do: 'refuse'});
 			await ok('tar -C $M/tree -cf $B/tree.tar .; mkdir $B/untarred; tar -C $B/untarred -xpf $B/tree.tar');
 			await ok('rsync -a $M/tree/ $B/synced/');
 			for (const copy of ['$M/tree', '$B/untarred', '$B/synced'])
@@ -89,12 +89,12 @@ nativeTest(
 test.serial('mutations wait while the gate is switching, and reads do not', async t => {
 	await withOverlay(
 		t,
-		async ({tell, ok, sh}) => {
+		async ({send, ok, sh}) => {
 			await ok('echo x >$M/f');
-			await tell({do: 'switch'});
+			await send({do: 'switch'});
 			const waiting = Array.from({length: 8}, (_, i) => sh(`echo ${i} >$M/new${i}`));
 			t.is(await ok('cat $M/f'), 'x');
-			await tell({do: 'open'});
+			await send({do: 'open'});
 			for (const {code} of await Promise.all(waiting)) t.is(code, 0);
 			t.is(await ok('ls $M | wc -l'), '9');
 		},
@@ -105,20 +105,20 @@ test.serial('mutations wait while the gate is switching, and reads do not', asyn
 test.serial('during a heal, a resurrected former name never resolves to the renamed file', async t => {
 	await withOverlay(
 		t,
-		async ({tell, ok, sh, stats}) => {
+		async ({send, ok, sh, stats}) => {
 			/** Writes to a name at a switching gate. Runs `meanwhile` after the writer has sent `count` requests. */
 			const writeAtClosedGate = async (name: string, count: number, meanwhile = 'true'): Promise<void> => {
-				await tell({do: 'switch'});
+				await send({do: 'switch'});
 				await ok('stat $M/d');
 				const {requests} = await stats();
 				const written = ok(`echo next >$M/d/${name}`);
 				await waitFor(async () => (await stats()).requests >= requests + count, {what: 'the writer waits'});
 				await ok(meanwhile);
-				await tell({do: 'degrade'});
+				await send({do: 'degrade'});
 				await written;
 			};
 			await ok('mkdir $M/d; cd $M/d; for f in kept early late; do echo live >$f.new; mv $f.new $f; done');
-			await tell({do: 'degrade'});
+			await send({do: 'degrade'});
 			// The stale name cannot be removed.
 			await ok('ln $B/d/kept $B/d/kept.new; chattr +i $B/d');
 			const refused = await sh('echo next >$M/d/kept.new; chattr -i $B/d');
@@ -138,8 +138,8 @@ test.serial('during a heal, a resurrected former name never resolves to the rena
 test.serial('a mutation waits for a switching gate no longer than the write wait', async t => {
 	await withOverlay(
 		t,
-		async ({tell, sh}) => {
-			await tell({do: 'switch'});
+		async ({send, sh}) => {
+			await send({do: 'switch'});
 			const late = await sh('echo x >$M/late');
 			t.regex(late.stderr, /Read-only file system/);
 			// Well before the request deadline of 10 s.
@@ -152,23 +152,23 @@ test.serial('a mutation waits for a switching gate no longer than the write wait
 test.serial("sentinels follow the gate's state, even for root and before a backing is attached", async t => {
 	await withOverlay(
 		t,
-		async ({tell, ok}) => {
-			const existing = (): Promise<string> =>
+		async ({send, ok}) => {
+			const listSentinels = (): Promise<string> =>
 				ok('for s in healthy writable degraded; do if test -e $M/.hekafs/$s; then echo $s; fi; done');
-			t.is(await existing(), '');
+			t.is(await listSentinels(), '');
 			t.is(await ok('stat -c %a $M'), '555');
-			await tell({do: 'switchTo', generation: 1});
-			await tell({do: 'open'});
-			t.is(await existing(), 'healthy\nwritable');
-			await tell({do: 'degrade'});
-			t.is(await existing(), 'writable\ndegraded');
-			await tell({do: 'switch'});
-			t.is(await existing(), '');
-			await tell({do: 'open'});
-			t.is(await existing(), 'healthy\nwritable');
-			await tell({do: 'detach'});
-			await tell({do: 'refuse'});
-			t.is(await existing(), '');
+			await send({do: 'switchTo', generation: 1});
+			await send({do: 'open'});
+			t.is(await listSentinels(), 'healthy\nwritable');
+			await send({do: 'degrade'});
+			t.is(await listSentinels(), 'writable\ndegraded');
+			await send({do: 'switch'});
+			t.is(await listSentinels(), '');
+			await send({do: 'open'});
+			t.is(await listSentinels(), 'healthy\nwritable');
+			await send({do: 'detach'});
+			await send({do: 'refuse'});
+			t.is(await listSentinels(), '');
 			await ok('fails ls $M/; fails cat $M/f');
 			t.regex(await ok('touch $M/f 2>&1 || true; stat $M/f 2>&1 || true'), /not connected/);
 			t.regex(await ok('mkdir $M/.hekafs/x 2>&1 || true'), /not permitted/);
@@ -180,8 +180,8 @@ test.serial("sentinels follow the gate's state, even for root and before a backi
 test.serial(
 	'the virtual directory has the expected files, modes and sizes, with content fixed at open',
 	async t => {
-		await withOverlay(t, async ({tell, ok}) => {
-			await tell({do: 'publish', texts: {reason: 'no-quorum\ttoo few\n', status: 'x'.repeat(50_000)}});
+		await withOverlay(t, async ({send, ok}) => {
+			await send({do: 'publish', texts: {reason: 'no-quorum\ttoo few\n', status: 'x'.repeat(50_000)}});
 			t.is(
 				await ok('ls $M/.hekafs | tr "\\n" " "'),
 				'control epoch heals healthy members metrics reason rejected servers status version writable',
@@ -194,7 +194,7 @@ test.serial(
 				'exec 5<$M/.hekafs/reason; touch $B/opened; until test -e $B/go; do sleep 0.05; done; cat <&5',
 			);
 			await ok('until test -e $B/opened; do sleep 0.05; done');
-			await tell({do: 'publish', texts: {reason: 'other\n'}});
+			await send({do: 'publish', texts: {reason: 'other\n'}});
 			t.is(await ok('cat $M/.hekafs/reason; touch $B/go'), 'other');
 			t.is(await slow, 'no-quorum\ttoo few');
 			t.is(await ok('ls -A $M | grep -c hekafs || true'), '0');

@@ -1,20 +1,20 @@
 /** Tests switching to a new generation of the backing mount, and the overlay's resource use at scale. */
 import test from 'ava';
 import {type OverlayUnderTest, withOverlay} from '../support/overlay-under-test.ts';
-import {PATIENCE_MS, waitFor} from '../support/wait-for.ts';
+import {DEFAULT_TIMEOUT_MS, waitFor} from '../support/wait-for.ts';
 
 /**
  * Provides two mounts of one directory. Like two generations of a GlusterFS mount, they have the same inode numbers.
  */
 const withTwoMounts = async (
-	{ok, tell, back}: OverlayUnderTest,
+	{ok, send, back}: OverlayUnderTest,
 	body: () => Promise<void>,
 ): Promise<void> => {
 	await ok('mkdir $B/../g1 $B/../g2; mount --bind $B $B/../g1; mount --bind $B $B/../g2');
 	try {
-		await tell({do: 'refuse'});
-		await tell({do: 'switchTo', generation: 1, path: `${back}/../g1`});
-		await tell({do: 'open'});
+		await send({do: 'refuse'});
+		await send({do: 'switchTo', generation: 1, path: `${back}/../g1`});
+		await send({do: 'open'});
 		await body();
 	} finally {
 		await ok('umount -l $B/../g1; umount -l $B/../g2');
@@ -25,7 +25,7 @@ test.serial('open handles, locks and working directories carry over to a new gen
 	await withOverlay(
 		t,
 		async overlay => {
-			const {ok, tell, back} = overlay;
+			const {ok, send, back} = overlay;
 			await withTwoMounts(overlay, async () => {
 				await ok(
 					'mkdir $M/d; for i in $(seq 300); do : >$M/d/f$i; done; echo old >$M/f; echo doomed >$M/gone; : >$M/l',
@@ -38,10 +38,10 @@ test.serial('open handles, locks and working directories carry over to a new gen
 				fails flock -n $B/l true; flock -u 7; flock -n $B/l true
 				cat <&6 2>&1 || true`);
 				await ok('until test -e $B/../ready; do sleep 0.05; done');
-				await tell({do: 'switch'});
-				await tell({do: 'switchTo', generation: 2, path: `${back}/../g2`});
+				await send({do: 'switch'});
+				await send({do: 'switchTo', generation: 2, path: `${back}/../g2`});
 				await ok('rm $B/gone; mv $B/log $B/log.1');
-				await tell({do: 'open'});
+				await send({do: 'open'});
 				await ok('touch $B/../go');
 				t.regex(await running, /Stale file handle/);
 				t.is(await ok('cat $B/d/new'), 'x');
@@ -54,14 +54,14 @@ test.serial('open handles, locks and working directories carry over to a new gen
 test.serial('locks of idle handles carry over immediately', async t => {
 	await withOverlay(
 		t,
-		async ({ok, tell, back}) => {
+		async ({ok, send, back}) => {
 			// Two copies of one filesystem have the same inode numbers but separate locks.
 			await ok(`cd $B/..; truncate -s 8M a.img; mkfs.ext4 -q a.img; mkdir g1 g2; mount -o loop a.img g1
 			: >g1/l; umount g1; cp a.img b.img; mount -o loop a.img g1; mount -o loop b.img g2`);
 			try {
-				await tell({do: 'refuse'});
-				await tell({do: 'switchTo', generation: 1, path: `${back}/../g1`});
-				await tell({do: 'open'});
+				await send({do: 'refuse'});
+				await send({do: 'switchTo', generation: 1, path: `${back}/../g1`});
+				await send({do: 'open'});
 				const holder = ok(`exec 5>$M/l; flock 5; python3 - $M $B <<'PY'
 import fcntl,os,sys,time
 m,b=sys.argv[1:]
@@ -84,7 +84,7 @@ print([i for i in range(12) if free(i)])
 PY`);
 				t.is(await probe('g1'), '[4, 5, 10, 11]');
 				t.is(await probe('g2'), `flock free\n[${Array.from({length: 12}, (_, i) => i).join(', ')}]`);
-				await tell({do: 'switchTo', generation: 2, path: `${back}/../g2`});
+				await send({do: 'switchTo', generation: 2, path: `${back}/../g2`});
 				t.is(await probe('g2'), '[4, 5, 10, 11]');
 				await ok('touch $B/go');
 				await holder;
@@ -101,12 +101,12 @@ test.serial('a write that waits during the switch lands in the new generation', 
 	await withOverlay(
 		t,
 		async overlay => {
-			const {ok, sh, tell, back} = overlay;
+			const {ok, sh, send, back} = overlay;
 			await withTwoMounts(overlay, async () => {
-				await tell({do: 'switch'});
+				await send({do: 'switch'});
 				const writing = sh('echo x >$M/f');
-				await tell({do: 'switchTo', generation: 2, path: `${back}/../g2`});
-				await tell({do: 'open'});
+				await send({do: 'switchTo', generation: 2, path: `${back}/../g2`});
+				await send({do: 'open'});
 				t.is((await writing).code, 0);
 				t.is(await ok('cat $B/f'), 'x');
 			});
@@ -116,13 +116,13 @@ test.serial('a write that waits during the switch lands in the new generation', 
 });
 
 test.serial('a missing root is refused and the previous generation stays in use', async t => {
-	await withOverlay(t, async ({tell, ok}) => {
+	await withOverlay(t, async ({send, ok}) => {
 		await ok('echo x >$M/f');
-		await t.throwsAsync(tell({do: 'switchTo', generation: 7, path: '/nonexistent/root'}), {
+		await t.throwsAsync(send({do: 'switchTo', generation: 7, path: '/nonexistent/root'}), {
 			message: /ENOENT/,
 		});
 		t.is(await ok('cat $M/f; echo y >>$M/f'), 'x');
-		await t.throwsAsync(tell({do: 'switchTo', generation: 1}), {message: /used before/});
+		await t.throwsAsync(send({do: 'switchTo', generation: 1}), {message: /used before/});
 	});
 });
 
@@ -138,13 +138,13 @@ test.serial('descriptors are bounded however many directories there are', async 
 test.serial('20,000 entries are listed completely and quickly', async t => {
 	await withOverlay(t, async ({sh, ok}) => {
 		await ok('cd $B; seq -f file-with-an-ordinary-name-%06g 20000 | xargs touch');
-		const below = {plain: (await sh('ls -f $B | wc -l')).ms, long: (await sh('ls -l $B | wc -l')).ms};
+		const baseline = {plain: (await sh('ls -f $B | wc -l')).ms, long: (await sh('ls -l $B | wc -l')).ms};
 		const plain = await sh('ls -f $M | wc -l');
 		t.is(plain.stdout.trim(), '20002');
-		t.true(plain.ms < 3000 + 10 * below.plain, `ls -f: ${plain.ms} ms`);
+		t.true(plain.ms < 3000 + 10 * baseline.plain, `ls -f: ${plain.ms} ms`);
 		const long = await sh('ls -l $M | wc -l');
 		t.is(long.stdout.trim(), '20001');
-		t.true(long.ms < 15_000 + 10 * below.long, `ls -l: ${long.ms} ms`);
+		t.true(long.ms < 15_000 + 10 * baseline.long, `ls -l: ${long.ms} ms`);
 		t.log(`ls -f ${Math.round(plain.ms)} ms, ls -l ${Math.round(long.ms)} ms`);
 	});
 });
@@ -161,24 +161,25 @@ test.serial('eight processes work concurrently in one directory', async t => {
 });
 
 test.serial('a create that completes on a slow mount after a generation switch succeeds', async t => {
-	const patient = {writeWaitMs: PATIENCE_MS, deadlines: {writesMs: PATIENCE_MS}};
-	const createLate = async (slow: OverlayUnderTest, {tell, sh, stats}: OverlayUnderTest): Promise<void> => {
-		await tell({do: 'switchTo', generation: 1, path: slow.mnt});
-		await tell({do: 'open'});
+	const longTimeouts = {writeWaitMs: DEFAULT_TIMEOUT_MS, deadlines: {writesMs: DEFAULT_TIMEOUT_MS}};
+	const createLate = async (slow: OverlayUnderTest, {send, sh, stats}: OverlayUnderTest): Promise<void> => {
+		await send({do: 'switchTo', generation: 1, path: slow.mnt});
+		await send({do: 'open'});
 		// On the slow mount, lookups pass and CREATE waits.
-		await slow.tell({do: 'switch'});
+		await slow.send({do: 'switch'});
 		const writing = sh('echo x >$M/f');
 		await waitFor(async () => (await stats()).inFlightMutations === 1, {what: 'CREATE waits'});
 		// The same files on another device, as with every new private mount.
-		await tell({do: 'switchTo', generation: 2, path: slow.back});
-		await tell({do: 'open'});
-		await slow.tell({do: 'open'});
+		await send({do: 'switchTo', generation: 2, path: slow.back});
+		await send({do: 'open'});
+		await slow.send({do: 'open'});
 		t.like(await writing, {code: 0, stderr: ''});
 		t.is(await slow.ok('cat $B/f'), 'x');
 	};
 	await withOverlay(
 		t,
-		async slow => withOverlay(t, async overlay => createLate(slow, overlay), {...patient, detached: true}),
-		patient,
+		async slow =>
+			withOverlay(t, async overlay => createLate(slow, overlay), {...longTimeouts, detached: true}),
+		longTimeouts,
 	);
 });

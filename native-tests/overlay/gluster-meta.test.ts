@@ -16,7 +16,7 @@ const assertHidden = async (t: ExecutionContext, {ok}: OverlayUnderTest): Promis
 };
 
 nativeTest(['root', 'fuse', 'gluster'], 'hides .meta in the root of GlusterFS', async t => {
-	await using lab = await GlusterLab.make();
+	await using lab = await GlusterLab.create();
 	await lab.prepare(1);
 	await lab.start(1);
 	await using mount = await mountGeneration(lab.mountOptions(1));

@@ -26,9 +26,9 @@ test.serial(
 		await withOverlay(t, async inner => {
 			await withOverlay(
 				t,
-				async ({mnt, tell, ok, sh, stats}) => {
-					await tell({do: 'switchTo', generation: 1, path: inner.mnt});
-					await tell({do: 'open'});
+				async ({mnt, send, ok, sh, stats}) => {
+					await send({do: 'switchTo', generation: 1, path: inner.mnt});
+					await send({do: 'open'});
 					await ok('echo x >$M/f; mkdir $M/d; cat $M/f');
 					/** The 99th percentile in ms. */
 					const p99 = async (sentinel: string): Promise<number> => {
@@ -36,7 +36,7 @@ test.serial(
 						t.log(`${sentinel}: p99 and maximum ${line} ms`);
 						return Number(line.split(' ')[0]);
 					};
-					const calm = await p99('writable');
+					const baseline = await p99('writable');
 					process.kill(inner.pid, 'SIGSTOP');
 					let hung;
 					try {
@@ -54,15 +54,15 @@ test.serial(
 						await killed.result;
 						t.true(performance.now() - killedAtMs < 5000);
 						for (const sentinel of ['writable', 'degraded', 'reason'])
-							t.true((await p99(sentinel)) < 20 + 10 * calm, `${sentinel}; baseline: ${calm} ms`);
+							t.true((await p99(sentinel)) < 20 + 10 * baseline, `${sentinel}; baseline: ${baseline} ms`);
 						t.regex(await ok('cat $M/.hekafs/reason; ls $M/.hekafs; stat -c %F $M'), /directory/);
-						await tell({do: 'refuse'});
+						await send({do: 'refuse'});
 						const refused = await sh('echo x >>$M/.hekafs/reason; ! test -e $M/.hekafs/writable');
 						t.is(refused.code, 0, refused.stderr);
 						t.true(refused.ms < 2000, `${refused.ms} ms; waiting for the gate would take 2 s`);
 						// The kernel serializes MKDIRs in a directory, and each would wait for its own deadline. After the detach,
 						// the remaining ones are answered from memory.
-						await tell({do: 'detach'});
+						await send({do: 'detach'});
 						for (const {result} of hung.slice(1)) {
 							const {timedOut, code} = await result;
 							t.false(timedOut);
@@ -71,12 +71,12 @@ test.serial(
 					} finally {
 						process.kill(inner.pid, 'SIGCONT');
 					}
-					await tell({do: 'switchTo', generation: 2, path: inner.mnt});
-					await tell({do: 'open'});
+					await send({do: 'switchTo', generation: 2, path: inner.mnt});
+					await send({do: 'open'});
 					t.is(await ok('cat $M/f'), 'x');
 					await ok('echo y >>$M/f; rm -rf $M/new* $M/created');
 					t.is((await stats()).inFlightMutations, 0);
-					await tell({do: 'detach'});
+					await send({do: 'detach'});
 				},
 				{detached: true},
 			);

@@ -1,6 +1,6 @@
 /** Runs each ordinary file operation through the overlay and checks its effect on the backing directory. */
 import test from 'ava';
-import {endBackings, overGluster} from '../support/backings.ts';
+import {registerBackingTeardown, testOverGluster} from '../support/backings.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
 
 /** Title and script of each case. The script's exit status is the result. `$M` is the mount, `$B` the backing. */
@@ -254,7 +254,7 @@ PY`,
 	],
 ];
 
-/** Operations that GlusterFS does not support. There the overlay behaves like the bare mount (answers.test.ts). */
+/** Operations that GlusterFS does not support. There the overlay behaves like the bare mount (posix.test.ts). */
 const LOCAL_ONLY: typeof CASES = [
 	[
 		'rename flags',
@@ -302,7 +302,7 @@ PY`,
 	],
 ];
 
-endBackings();
+registerBackingTeardown();
 
 for (const [operation, script] of [...CASES, ...LOCAL_ONLY])
 	test.serial(`local: ${operation}`, async t => {
@@ -312,7 +312,7 @@ for (const [operation, script] of [...CASES, ...LOCAL_ONLY])
 		});
 	});
 
-overGluster('all operations', async (t, {one}) => {
+testOverGluster('all operations', async (t, {one}) => {
 	await withOverlay(
 		t,
 		async ({ok}) => {

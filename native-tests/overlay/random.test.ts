@@ -1,6 +1,6 @@
 /** Several clients change files at random and check each result against an in-memory model. The seed is logged. */
 import {randomInt} from 'node:crypto';
-import {endBackings, overEach} from '../support/backings.ts';
+import {registerBackingTeardown, testOverEachBacking} from '../support/backings.ts';
 import {RANDOM_FILES_PROGRAM} from '../support/posix-answers.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
 
@@ -8,9 +8,9 @@ const CLIENTS = 4;
 /** Operations per client. HEKAFS_RANDOM_OPERATIONS overrides it. */
 const OPERATIONS = {local: 2500, GlusterFS: 600};
 
-endBackings();
+registerBackingTeardown();
 
-overEach(
+testOverEachBacking(
 	'random reads, writes, mappings, holes, truncations and renames match the model',
 	async (t, {kind, one}) => {
 		// HEKAFS_SEED repeats a run.
@@ -26,8 +26,8 @@ overEach(
 					),
 				);
 				for (const {code, stdout, stderr} of runs) t.is(code, 0, stdout + stderr);
-				const left = await sh('ls $B | wc -l; cd $B; for f in *; do cmp $f $M/$f || exit 1; done');
-				t.deepEqual([left.code, left.stdout.trim()], [0, String(CLIENTS)]);
+				const listing = await sh('ls $B | wc -l; cd $B; for f in *; do cmp $f $M/$f || exit 1; done');
+				t.deepEqual([listing.code, listing.stdout.trim()], [0, String(CLIENTS)]);
 			},
 			{backing: one},
 		);

@@ -1,26 +1,31 @@
 /** Two overlays over one filesystem, as on two nodes: races, locks and concurrent appends. */
 import {type ExecutionContext} from 'ava';
-import {endBackings, overEach, overGluster, type TwoSides} from '../support/backings.ts';
+import {
+	registerBackingTeardown,
+	testOverEachBacking,
+	testOverGluster,
+	type BackingPaths,
+} from '../support/backings.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
 import {
 	checkAppends,
-	checkAwaited,
-	checkBackups,
+	checkMkdirDuringLookups,
+	checkRenamedFileSurvives,
 	checkExclusion,
-	checkHolders,
-	checkMisled,
-	checkNewest,
+	checkLockHolders,
+	checkStaleNames,
+	checkFreshReadsAfterLock,
 	checkOneWinner,
-	checkReplaced,
-	checkTrees,
-	checkUpgrades,
-	type Node,
+	checkRenameLock,
+	checkConcurrentRemoval,
+	checkLockUpgrades,
+	type RaceNode,
 } from '../support/races.ts';
 
 const withTwoNodes = async (
 	t: ExecutionContext,
-	{one, two}: TwoSides,
-	body: (one: Node, two: Node) => Promise<void>,
+	{one, two}: BackingPaths,
+	body: (one: RaceNode, two: RaceNode) => Promise<void>,
 ): Promise<void> => {
 	await withOverlay(
 		t,
@@ -37,69 +42,73 @@ const withTwoNodes = async (
 	);
 };
 
-endBackings();
+registerBackingTeardown();
 
-overEach('O_EXCL, mkdir, symlink, link, rename and unlink have exactly one winner', async (t, sides) => {
-	await withTwoNodes(t, sides, async (one, two) => checkOneWinner(t, [one, two], 12));
-});
+testOverEachBacking(
+	'O_EXCL, mkdir, symlink, link, rename and unlink have exactly one winner',
+	async (t, paths) => {
+		await withTwoNodes(t, paths, async (one, two) => checkOneWinner(t, [one, two], 12));
+	},
+);
 
-overEach('appended lines are neither lost nor torn', async (t, sides) => {
-	await withTwoNodes(t, sides, async (one, two) =>
-		checkAppends(t, [one, two], sides.kind === 'local' ? 300 : 100),
+testOverEachBacking('appended lines are neither lost nor torn', async (t, paths) => {
+	await withTwoNodes(t, paths, async (one, two) =>
+		checkAppends(t, [one, two], paths.kind === 'local' ? 300 : 100),
 	);
 });
 
-overEach('flock and fcntl locks are mutually exclusive', async (t, sides) => {
-	await withTwoNodes(t, sides, async (one, two) =>
-		checkExclusion(t, [one, two], sides.kind === 'local' ? 60 : 20),
+testOverEachBacking('flock and fcntl locks are mutually exclusive', async (t, paths) => {
+	await withTwoNodes(t, paths, async (one, two) =>
+		checkExclusion(t, [one, two], paths.kind === 'local' ? 60 : 20),
 	);
 });
 
-overEach('renaming a directory over an empty one works as a lock', async (t, sides) => {
-	await withTwoNodes(t, sides, async (one, two) =>
-		checkReplaced(t, [one, two], sides.kind === 'local' ? 60 : 25),
+testOverEachBacking('renaming a directory over an empty one works as a lock', async (t, paths) => {
+	await withTwoNodes(t, paths, async (one, two) =>
+		checkRenameLock(t, [one, two], paths.kind === 'local' ? 60 : 25),
 	);
 });
 
-overEach('concurrent rm -rf of one tree reports no error', async (t, sides) => {
-	await withTwoNodes(t, sides, async (one, two) => checkTrees(t, [one, two], 10));
+testOverEachBacking('concurrent rm -rf of one tree reports no error', async (t, paths) => {
+	await withTwoNodes(t, paths, async (one, two) => checkConcurrentRemoval(t, [one, two], 10));
 });
 
 // The other node is a bare mount, because an overlay would serve most of its lookups from memory.
-overGluster('mkdir succeeds while the other node polls for the directory', async (t, {one, two}) => {
+testOverGluster('mkdir succeeds while the other node polls for the directory', async (t, {one, two}) => {
 	await withOverlay(
 		t,
-		async ({mnt}) => checkAwaited(t, {prefix: [], directory: mnt}, {prefix: [], directory: two}, 400),
+		async ({mnt}) =>
+			checkMkdirDuringLookups(t, {prefix: [], directory: mnt}, {prefix: [], directory: two}, 400),
 		{backing: one},
 	);
 });
 
 // GlusterFS only: a local backing has a single node, so there are no remote changes.
-overGluster('reads after taking a lock see the latest remote changes', async (t, sides) => {
-	await withTwoNodes(t, sides, async (one, two) => checkNewest(t, one, two, 15));
+testOverGluster('reads after taking a lock see the latest remote changes', async (t, paths) => {
+	await withTwoNodes(t, paths, async (one, two) => checkFreshReadsAfterLock(t, one, two, 15));
 });
 
-overGluster(
+testOverGluster(
 	'a name does not resolve to its former file, even if that is open or cached under another name',
-	async (t, sides) => {
-		await withTwoNodes(t, sides, async (one, two) => checkMisled(t, one, two, 1));
+	async (t, paths) => {
+		await withTwoNodes(t, paths, async (one, two) => checkStaleNames(t, one, two, 1));
 	},
 );
 
-overGluster(
+testOverGluster(
 	'a file that the other node has just renamed is not truncated through its former name',
-	async (t, sides) => {
-		await withTwoNodes(t, sides, async (one, two) => checkBackups(t, one, two, 40));
+	async (t, paths) => {
+		await withTwoNodes(t, paths, async (one, two) => checkRenamedFileSurvives(t, one, two, 40));
 	},
 );
 
-overEach('two concurrent upgrades of a shared flock do not deadlock', async (t, sides) => {
-	await withTwoNodes(t, sides, async (one, two) => checkUpgrades(t, one, two));
+testOverEachBacking('two concurrent upgrades of a shared flock do not deadlock', async (t, paths) => {
+	await withTwoNodes(t, paths, async (one, two) => checkLockUpgrades(t, one, two));
 });
 
-overEach(
+testOverEachBacking(
 	'locks are released when their holder dies, and a signal interrupts a lock wait',
-	async (t, sides) => {
-		await withTwoNodes(t, sides, async (one, two) => checkHolders(t, one, two));
+	async (t, paths) => {
+		await withTwoNodes(t, paths, async (one, two) => checkLockHolders(t, one, two));
 	},
 );

@@ -1,10 +1,10 @@
 /** Replaying remote changes on the mount raises inotify events and changes nothing. */
 import {spawn} from 'node:child_process';
-import {type Act} from '../../src/inotify/events.ts';
+import {type ReplayEvent} from '../../src/inotify/events.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {EVENT_FORMAT, Watching} from '../support/watching.ts';
+import {EVENT_FORMAT, InotifyEvents} from '../support/inotify-events.ts';
 
 /** Lists everything in the backing that a real change would alter. */
 const STATE = 'cd $B; find . -printf "%p %y %m %i %s %T@ %C@\\n" | sort; find . -type f -exec md5sum {} +';
@@ -13,7 +13,7 @@ nativeTest(
 	['root', 'fuse', 'inotify'],
 	'replayed changes raise inotify events and leave the backing unchanged',
 	async t => {
-		await withOverlay(t, async ({mnt, ok, tell}) => {
+		await withOverlay(t, async ({mnt, ok, send}) => {
 			await ok(
 				'cd $B; mkdir d d/sub; echo a >d/a; echo b >d/b; echo old >d/old; cat $M/d/[abo]*; ls -R $M >/dev/null',
 			);
@@ -28,19 +28,19 @@ nativeTest(
 			]);
 			let output = '';
 			watcher.stdout.on('data', (chunk: Buffer) => (output += chunk.toString()));
-			const watching = new Watching(() => output, mnt);
+			const inotify = new InotifyEvents(() => output, mnt);
 			try {
-				await waitFor(async () => (await ok('touch $M/d/a')) === '' && watching.take().length > 0, {
+				await waitFor(async () => (await ok('touch $M/d/a')) === '' && inotify.take().length > 0, {
 					what: 'the watcher receives events',
 				});
 				// Remaining events from the loop above arrive before this one.
 				await ok('touch $M/d/old');
-				await watching.until(['CLOSE_WRITE d/old']);
+				await inotify.waitForEvents(['CLOSE_WRITE d/old']);
 
 				/** Runs `script` in the backing as another node would, replays it, and asserts the resulting events. */
-				const expects = async (
+				const checkReplay = async (
 					script: string,
-					acts: readonly Act[],
+					acts: readonly ReplayEvent[],
 					events: readonly string[],
 				): Promise<void> => {
 					const inos = await ok(`cd $B/d; stat -c '%n %i' old || true; ${script}`);
@@ -48,19 +48,19 @@ nativeTest(
 						.toString(16)
 						.padStart(16, '0');
 					const before = await ok(STATE);
-					const known = acts.map(act => (act.kind === 'vanish' ? {...act, ino} : act));
-					t.is(await tell({do: 'repeat', acts: known}), null, script);
-					t.deepEqual(await watching.until(events), events, script);
+					const withInodes = acts.map(act => (act.kind === 'vanish' ? {...act, ino} : act));
+					t.is(await send({do: 'repeat', acts: withInodes}), null, script);
+					t.deepEqual(await inotify.waitForEvents(events), events, script);
 					t.is(await ok(STATE), before, script);
 					t.is(
 						await ok('cd $M/d; find . -type f -exec md5sum {} + | sort'),
 						await ok('cd $B/d; find . -type f -exec md5sum {} + | sort'),
 					);
-					watching.take();
+					inotify.take();
 				};
 				const path = 'd/a';
-				await expects('echo more >>a', [{kind: 'written', path}], ['MODIFY d/a', 'CLOSE_WRITE d/a']);
-				await expects(
+				await checkReplay('echo more >>a', [{kind: 'written', path}], ['MODIFY d/a', 'CLOSE_WRITE d/a']);
+				await checkReplay(
 					': >a',
 					[
 						{kind: 'modified', path},
@@ -68,26 +68,30 @@ nativeTest(
 					],
 					['MODIFY d/a', 'CLOSE_WRITE d/a'],
 				);
-				await expects('chmod 600 a', [{kind: 'attributes', path}], ['ATTRIB d/a']);
-				await expects('echo n >new', [{kind: 'appear', path: 'd/new', isDirectory: false}], ['CREATE d/new']);
-				await expects(
+				await checkReplay('chmod 600 a', [{kind: 'attributes', path}], ['ATTRIB d/a']);
+				await checkReplay(
+					'echo n >new',
+					[{kind: 'appear', path: 'd/new', isDirectory: false}],
+					['CREATE d/new'],
+				);
+				await checkReplay(
 					'mkdir dir',
 					[{kind: 'appear', path: 'd/dir', isDirectory: true}],
 					['CREATE,ISDIR d/dir'],
 				);
-				await tell({do: 'refuse'});
-				await expects(
+				await send({do: 'refuse'});
+				await checkReplay(
 					'rm old',
 					[{kind: 'vanish', path: 'd/old', isDirectory: false, ino: null}],
 					['DELETE d/old'],
 				);
-				await tell({do: 'open'});
-				const replace: readonly Act[] = [
+				await send({do: 'open'});
+				const replace: readonly ReplayEvent[] = [
 					{kind: 'appear', path: 'd/tmp', isDirectory: false},
 					{kind: 'written', path: 'd/tmp'},
 					{kind: 'move', path: 'd/tmp', to: 'd/b', isDirectory: false},
 				];
-				await expects('echo newer >tmp; mv tmp b', replace, [
+				await checkReplay('echo newer >tmp; mv tmp b', replace, [
 					'CREATE d/tmp',
 					'MODIFY d/tmp',
 					'CLOSE_WRITE d/tmp',
@@ -97,7 +101,7 @@ nativeTest(
 					'ATTRIB d/b',
 					'DELETE_SELF d/b',
 				]);
-				await expects(
+				await checkReplay(
 					'mv sub moved; rmdir moved',
 					[
 						{kind: 'move', path: 'd/sub', to: 'd/moved', isDirectory: true},
@@ -105,12 +109,12 @@ nativeTest(
 					],
 					['MOVED_FROM,ISDIR d/sub', 'MOVED_TO,ISDIR d/moved', 'DELETE,ISDIR d/moved'],
 				);
-				await expects(
+				await checkReplay(
 					'mkdir e; mv new e; rm -r e',
 					[{kind: 'move', path: 'd/new', to: 'd/e/new', isDirectory: false}],
 					['DELETE d/new'],
 				);
-				t.is(await tell({do: 'repeat', acts: [{kind: 'written', path: 'nowhere/at/all'}]}), null);
+				t.is(await send({do: 'repeat', acts: [{kind: 'written', path: 'nowhere/at/all'}]}), null);
 				t.regex(await ok('ls /proc/$(pgrep -n hekafsd-echo)/fd -l'), /socket/);
 				t.notRegex(await ok('ls /proc/$(pgrep -n hekafsd-echo)/fd -l'), new RegExp(mnt));
 			} finally {
@@ -121,9 +125,9 @@ nativeTest(
 );
 
 /** Returns one replay event of each kind for a path. */
-const actsOn = (path: string): readonly Act[] => [
+const buildReplayEvents = (path: string): readonly ReplayEvent[] => [
 	...(['written', 'modified', 'attributes'] as const).map(kind => ({kind, path})),
-	...[true, false].flatMap((isDirectory): readonly Act[] => [
+	...[true, false].flatMap((isDirectory): readonly ReplayEvent[] => [
 		{kind: 'move', path, to: `${path}.2`, isDirectory},
 		{kind: 'vanish', path, isDirectory, ino: null},
 		{kind: 'appear', path, isDirectory},
@@ -134,7 +138,7 @@ nativeTest(
 	['root', 'fuse'],
 	'replay does not follow mounts or symbolic links into other filesystems',
 	async t => {
-		await withOverlay(t, async ({ok, tell}) => {
+		await withOverlay(t, async ({ok, send}) => {
 			const state = async (): Promise<string> =>
 				ok(
 					`cd $B/../other; find . -printf '%p %y %T@ %C@\\n' | sort; grep -o " $M/.* - " /proc/self/mountinfo`,
@@ -149,7 +153,7 @@ nativeTest(
 					...['sub', 'link'].flatMap(on => ['a', 'x', 'dir', 'new'].map(name => `d/${on}/${name}`)),
 				];
 				for (const path of paths) {
-					t.is(await tell({do: 'repeat', acts: actsOn(path)}), null);
+					t.is(await send({do: 'repeat', acts: buildReplayEvents(path)}), null);
 					t.is(await state(), before, path);
 				}
 			} finally {
@@ -163,11 +167,11 @@ nativeTest(
 	['root', 'fuse'],
 	'replaying a mkdir does not disturb a process whose working directory it is',
 	async t => {
-		await withOverlay(t, async ({ok, tell}) => {
+		await withOverlay(t, async ({ok, send}) => {
 			const pid = await ok('mkdir $B/new; cd $M/new; sleep 60 >/dev/null 2>&1 & echo $!');
 			try {
 				await ok(`until [ "$(readlink /proc/${pid}/cwd)" = $M/new ]; do sleep 0.1; done`);
-				t.is(await tell({do: 'repeat', acts: [{kind: 'appear', path: 'new', isDirectory: true}]}), null);
+				t.is(await send({do: 'repeat', acts: [{kind: 'appear', path: 'new', isDirectory: true}]}), null);
 				t.regex(await ok(`readlink /proc/${pid}/cwd`), /\/new$/);
 			} finally {
 				await ok(`kill ${pid}`);

@@ -1,5 +1,5 @@
 /** A client whose host names resolve to the wrong servers must not mistake one brick for another. */
-import {Cluster, config, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
+import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -8,7 +8,7 @@ nativeTest(
 	[...LAB, 'gluster'],
 	'swapped or duplicate addresses count as servers that are down, and lose nothing',
 	async t => {
-		await using cluster = await Cluster.serving(3);
+		await using cluster = await Cluster.startServing(3);
 		const [h1, h2, h3] = cluster.lab.hosts as [Host, Host, Host];
 		const hosts = await h1.readFile('/etc/hosts');
 		const resolveAs = async (h2Address: string, h3Address: string): Promise<void> => {
@@ -21,23 +21,23 @@ nativeTest(
 			await cluster.daemon(h1).exited;
 			await cluster.start(h1);
 		};
-		const untilReason = async (code: string, text: RegExp): Promise<unknown> =>
+		const waitForReason = async (code: string, text: RegExp): Promise<unknown> =>
 			waitFor(
-				async () => (await statusOf(h1)).reasons.some(each => each.code === code && text.test(each.text)),
+				async () => (await fetchStatus(h1)).reasons.some(each => each.code === code && text.test(each.text)),
 				{what: `h1 reports ${code}`},
 			);
 		await h1.writeFile(`${ROOT}/file`, 'one\n');
 
 		await resolveAs(h3.address, h3.address);
-		await untilReason('server-down', /h2/);
-		await untilSentinel(h1, 'writable', true);
+		await waitForReason('server-down', /h2/);
+		await waitForSentinel(h1, 'writable', true);
 		await h1.writeFile(`${ROOT}/file`, 'two\n');
 		const {stdout} = await h1.hfs(['doctor']);
 		t.regex(stdout, /address-wrong/);
 		t.true(stdout.includes(h3.address), stdout);
 
 		await resolveAs(h3.address, h2.address);
-		await untilReason('no-quorum', /1 of 3/);
+		await waitForReason('no-quorum', /1 of 3/);
 		await h3.powerOff();
 		t.not((await h1.exec(['sh', '-c', `echo three >${ROOT}/file`])).exitCode, 0);
 		await h3.powerOn();
@@ -45,8 +45,8 @@ nativeTest(
 		await cluster.start(h3);
 
 		await h1.writeFile('/etc/hosts', hosts);
-		await cluster.untilWhole();
+		await cluster.waitUntilHealed();
 		for (const host of [h1, h2, h3]) t.is(await host.readFile(`${ROOT}/file`), 'two\n');
-		await config(h1, 'verify');
+		await runHfsConfig(h1, 'verify');
 	},
 );

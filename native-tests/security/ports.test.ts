@@ -1,7 +1,7 @@
 /** An unprivileged user listens on a port of a config server before hekafsd starts. */
 import {type Finding} from '../../src/doctor/finding.ts';
-import {Cluster, ROOT, SENTINELS, untilSentinel} from '../support/cluster.ts';
-import {diagnoseOn} from '../support/doctor.ts';
+import {Cluster, ROOT, SENTINELS, waitForSentinel} from '../support/cluster.ts';
+import {runDoctor} from '../support/doctor.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
 import {asNobody} from '../support/programs.ts';
@@ -12,8 +12,8 @@ import {waitFor} from '../support/wait-for.ts';
 const OCCUPY = `process.title = process.argv[2];
 require('node:http').createServer((_, response) => response.end()).listen(Number(process.argv[1]), () => console.log('listening'));`;
 
-const portFindingOn = async (host: Host): Promise<Finding | undefined> =>
-	(await diagnoseOn(host)).findings.find(({code}) => code === 'port-in-use');
+const findPortFinding = async (host: Host): Promise<Finding | undefined> =>
+	(await runDoctor(host)).findings.find(({code}) => code === 'port-in-use');
 
 for (const [port, name, reason] of [
 	[8080, 'hekafsd', 'port-in-use'],
@@ -23,16 +23,16 @@ for (const [port, name, reason] of [
 		[...LAB, 'gluster'],
 		`mounts while a user holds port ${port}, names the process, and recovers`,
 		async t => {
-			await using cluster = await Cluster.serving(3);
+			await using cluster = await Cluster.startServing(3);
 			const [h1, h3] = [cluster.host(1), cluster.host(3)];
 			await stopHekafsd(cluster.daemon(h3));
 			await using occupant = await h3.spawn([...asNobody, 'node', '-e', OCCUPY, String(port), name]);
 			await occupant.waitForOutput(/listening/);
 			const named = `${port} is in use by ${name} (process ${occupant.pid}, uid 65534)`;
-			t.true((await portFindingOn(h3))?.text.includes(named), 'doctor names it while hekafsd is down');
+			t.true((await findPortFinding(h3))?.text.includes(named), 'doctor names it while hekafsd is down');
 
 			await cluster.start(h3);
-			await untilSentinel(h3, 'writable', true);
+			await waitForSentinel(h3, 'writable', true);
 			await h3.writeFile(`${ROOT}/file`, 'by h3\n');
 			t.is(await h1.readFile(`${ROOT}/file`), 'by h3\n');
 			await waitFor(
@@ -43,7 +43,7 @@ for (const [port, name, reason] of [
 				{what: `the reason ${reason} names the process`},
 			);
 
-			const [local, remote] = await Promise.all([diagnoseOn(h3), diagnoseOn(h1)]);
+			const [local, remote] = await Promise.all([runDoctor(h3), runDoctor(h1)]);
 			for (const [{findings}, on] of [
 				[local, null],
 				[remote, 'h3'],
@@ -56,7 +56,7 @@ for (const [port, name, reason] of [
 			t.true(local.findings[0]!.text.includes(named));
 
 			await h3.shell(local.findings[0]!.remedy.command!);
-			await cluster.untilWhole();
-			t.is(await portFindingOn(h3), undefined);
+			await cluster.waitUntilHealed();
+			t.is(await findPortFinding(h3), undefined);
 		},
 	);

@@ -1,7 +1,15 @@
 /** Removal, detach and key rotation on real nodes: a revoked key loses its connections, and no other node notices. */
 import {type ExecutionContext} from 'ava';
-import {Cluster, config, joinAll, ROOT, SENTINELS, statusOf, untilSentinel} from '../support/cluster.ts';
-import {keyOf, mountDirectly, peerStatusCode} from '../support/direct-mount.ts';
+import {
+	Cluster,
+	runHfsConfig,
+	joinAll,
+	ROOT,
+	SENTINELS,
+	fetchStatus,
+	waitForSentinel,
+} from '../support/cluster.ts';
+import {readNodeKey, mountDirectly, fetchPeerStatusCode} from '../support/direct-mount.ts';
 import {type Host} from '../support/lab-host.ts';
 import {WRITER_LIMIT_MS, writerPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -11,16 +19,20 @@ import {type WriterReport} from '../support/writer.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const threeServersAndOneClient = sharedCluster(4, 3);
-const hostsOf = (cluster: Cluster) => cluster.lab.hosts as [Host, Host, Host, Host];
+const getHosts = (cluster: Cluster) => cluster.lab.hosts as [Host, Host, Host, Host];
 
 /** The client ports of a host's connections to the bricks. They change if a connection is ended, which would also drop its locks. */
-const brickConnections = async (host: Host): Promise<string> =>
+const listBrickConnections = async (host: Host): Promise<string> =>
 	host.shell(`ss -Htnp state established 'dport = :24100' | awk '/glusterfs/ {print $3, $4}' | sort`);
 
 /** Runs the action while a writer works on the host, and asserts that neither the writer nor the host's connections were disturbed. */
-const undisturbed = async (t: ExecutionContext, host: Host, action: () => Promise<void>): Promise<void> => {
+const checkUndisturbed = async (
+	t: ExecutionContext,
+	host: Host,
+	action: () => Promise<void>,
+): Promise<void> => {
 	const name = `w${t.title.length}`;
-	const before = (await brickConnections(host)).split('\n');
+	const before = (await listBrickConnections(host)).split('\n');
 	await host.writeFile('/run/rest-writing', '');
 	const writer = host.exec(['node', writerPath, ROOT, name, `/run/stop-${name}`], {
 		timeoutMs: WRITER_LIMIT_MS,
@@ -32,7 +44,7 @@ const undisturbed = async (t: ExecutionContext, host: Host, action: () => Promis
 		await host.writeFile(`/run/stop-${name}`, '');
 	}
 	t.like(JSON.parse((await writer).stdout) as WriterReport, {failures: [], lost: [], duplicates: 0});
-	const after = (await brickConnections(host)).split('\n');
+	const after = (await listBrickConnections(host)).split('\n');
 	// The mount and the self-heal daemon have three connections each.
 	t.true(before.length > 6);
 	t.deepEqual(
@@ -41,7 +53,7 @@ const undisturbed = async (t: ExecutionContext, host: Host, action: () => Promis
 	);
 };
 
-const untilRevoked = async (host: Host, cause: string): Promise<void> => {
+const waitForRevocation = async (host: Host, cause: string): Promise<void> => {
 	const pattern = new RegExp(`^not-joined\\t.*revoked at .*\\(${cause}\\).*hfs_config join TOKEN`, 'm');
 	await waitFor(async () => pattern.test(await host.readFile(`${SENTINELS}/reason`)), {
 		what: `${host.name} reports that it was ${cause}`,
@@ -53,32 +65,32 @@ nativeTest(
 	'a removed node loses its connections and can do nothing, even without its cooperation',
 	async t => {
 		const cluster = await threeServersAndOneClient(t);
-		const [h1, h2, h3, h4] = hostsOf(cluster);
-		const [key, token] = [await keyOf(h4), (await config(h1, 'token')).trim()];
+		const [h1, h2, h3, h4] = getHosts(cluster);
+		const [key, token] = [await readNodeKey(h4), (await runHfsConfig(h1, 'token')).trim()];
 		const mount = await mountDirectly(h4, h1, 'kept', key);
 		await waitFor(async () => mount.canWrite(), {what: 'h4 writes through a mount of its own'});
 		cluster.daemon(h4).signal('SIGSTOP');
-		await undisturbed(t, h2, async () => {
-			t.regex(await config(h3, 'remove', 'h4'), /^Removed h4/);
-			await waitFor(async () => (await brickConnections(h4)) === '', {
+		await checkUndisturbed(t, h2, async () => {
+			t.regex(await runHfsConfig(h3, 'remove', 'h4'), /^Removed h4/);
+			await waitFor(async () => (await listBrickConnections(h4)) === '', {
 				what: 'h4 has no connection to any brick',
 			});
 		});
 		t.false(await mount.canWrite());
-		for (const server of [h1, h2, h3]) t.is(await peerStatusCode(h4, server, key), '401');
+		for (const server of [h1, h2, h3]) t.is(await fetchPeerStatusCode(h4, server, key), '401');
 		await h1.writeFile(`${ROOT}/after-removal`, 'new credentials\n');
 		cluster.daemon(h4).signal('SIGCONT');
-		await untilRevoked(h4, 'removed');
+		await waitForRevocation(h4, 'removed');
 		t.not((await h4.exec(['cat', `${ROOT}/after-removal`])).exitCode, 0);
 		for (const command of [['token'], ['serve'], ['remove', 'h1'], ['rotate-key']])
 			t.is((await h4.hfs(command)).exitCode, 6, command[0]);
 		t.regex((await h4.hfs(['join', token])).stderr, /a node was removed after it was issued/);
-		t.regex(await config(h1, 'log', '--lines', '100000'), / h3 -- remove h4, /);
-		t.regex(await config(h1, 'members'), /^h4 +- +removed /m);
+		t.regex(await runHfsConfig(h1, 'log', '--lines', '100000'), / h3 -- remove h4, /);
+		t.regex(await runHfsConfig(h1, 'members'), /^h4 +- +removed /m);
 
 		await joinAll(h2, [h4]);
 		t.is(await h4.readFile(`${ROOT}/after-removal`), 'new credentials\n');
-		t.is(await peerStatusCode(h4, h1, key), '401', 'it has joined with a new key');
+		t.is(await fetchPeerStatusCode(h4, h1, key), '401', 'it has joined with a new key');
 		await h4.run(['umount', '-l', mount.directory]);
 	},
 );
@@ -87,17 +99,17 @@ nativeTest(
 	NEEDS,
 	'gluster peer detach revokes the key, and probing the node again does not restore it',
 	async t => {
-		const [h1, h2, , h4] = hostsOf(await threeServersAndOneClient(t));
-		const key = await keyOf(h4);
+		const [h1, h2, , h4] = getHosts(await threeServersAndOneClient(t));
+		const key = await readNodeKey(h4);
 		await h1.run(['gluster', '--mode=script', 'peer', 'detach', 'h4']);
-		await untilRevoked(h4, 'detached');
-		await waitFor(async () => (await brickConnections(h4)) === '', {
+		await waitForRevocation(h4, 'detached');
+		await waitFor(async () => (await listBrickConnections(h4)) === '', {
 			what: 'h4 has no connection to any brick',
 		});
-		t.regex(await config(h2, 'log'), / -- detach h4, /);
+		t.regex(await runHfsConfig(h2, 'log'), / -- detach h4, /);
 		await h1.run(['gluster', '--mode=script', 'peer', 'probe', 'h4']);
-		t.is(await peerStatusCode(h4, h1, key), '401');
-		await waitFor(async () => (await statusOf(h4)).members.length === 3, {
+		t.is(await fetchPeerStatusCode(h4, h1, key), '401');
+		await waitFor(async () => (await fetchStatus(h4)).members.length === 3, {
 			what: 'the glusterd of h4 has its peers again',
 		});
 		await joinAll(h1, [h4]);
@@ -110,32 +122,32 @@ nativeTest(
 	'rotation disturbs no writer and cuts off a stolen key; a node that was off for all of it catches up',
 	async t => {
 		const cluster = await threeServersAndOneClient(t);
-		const [h1, h2, h3, h4] = hostsOf(cluster);
+		const [h1, h2, h3, h4] = getHosts(cluster);
 		await h4.powerOff();
 		const thief = await cluster.lab.addHost();
-		const stolen = await mountDirectly(thief, h1, 'stolen', await keyOf(h2));
+		const stolen = await mountDirectly(thief, h1, 'stolen', await readNodeKey(h2));
 		await waitFor(async () => stolen.canWrite(), {what: 'the copied key works'});
-		await undisturbed(t, h2, async () => {
-			await Promise.all([h1, h2, h3].map(async host => config(host, 'rotate-key')));
-			await waitFor(async () => (await brickConnections(thief)) === '', {
+		await checkUndisturbed(t, h2, async () => {
+			await Promise.all([h1, h2, h3].map(async host => runHfsConfig(host, 'rotate-key')));
+			await waitFor(async () => (await listBrickConnections(thief)) === '', {
 				what: 'the copied key has no connection',
 			});
 		});
 		t.false(await stolen.canWrite());
-		await config(h2, 'remount');
+		await runHfsConfig(h2, 'remount');
 		await thief.powerOff();
 
-		t.regex(await config(h1, 'remove', 'h3'), /Removed h3[^]*Not reached: h4/);
-		t.is((await statusOf(h1)).set?.servers.length, 2);
-		await untilRevoked(h3, 'removed');
+		t.regex(await runHfsConfig(h1, 'remove', 'h3'), /Removed h3[^]*Not reached: h4/);
+		t.is((await fetchStatus(h1)).set?.servers.length, 2);
+		await waitForRevocation(h3, 'removed');
 		await h4.powerOn();
 		await h4.startGlusterd();
 		await cluster.start(h4);
-		await untilSentinel(h4, 'healthy', true);
+		await waitForSentinel(h4, 'healthy', true);
 		await h4.writeFile(`${ROOT}/caught-up`, '');
-		t.is(await peerStatusCode(h3, h4, await keyOf(h3)), '401');
+		t.is(await fetchPeerStatusCode(h3, h4, await readNodeKey(h3)), '401');
 		t.regex(
-			await config(h4, 'members'),
+			await runHfsConfig(h4, 'members'),
 			/^h1 +server +up +[0-9a-f]{16} .*\nh2 +server +up +[0-9a-f]{16} .*\nh3 +- +removed /m,
 		);
 	},

@@ -4,8 +4,8 @@ import {mkdtemp, rm} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
-import {brickContent, ROOT, SENTINELS, type Status, untilSentinel} from '../support/cluster.ts';
-import {commandsOf, missingLine} from '../support/documented.ts';
+import {listBrickContent, ROOT, SENTINELS, type Status, waitForSentinel} from '../support/cluster.ts';
+import {readDocumentedCommands, findMissingLine} from '../support/documented.ts';
 import {type Host} from '../support/lab-host.ts';
 import {Lab} from '../support/lab.ts';
 import {buildOldCommit} from '../support/old-build.ts';
@@ -17,7 +17,8 @@ const REQUIREMENTS = [...LAB, 'gluster', 'version-0.2'] as const;
 const JOIN_COMMANDS = /hfs_config token.*hfs_config join TOKEN/s;
 // Only the JSON output is stable across versions.
 const HISTORY = 'hfs_config history app/app.conf --json';
-const LOG = 'hfs_config log --path app/app.conf --json';
+const LOG_TEXT = 'hfs_config log --path app/app.conf';
+const LOG = `${LOG_TEXT} --json`;
 
 let building: Promise<string> | undefined;
 const oldBuild = async (): Promise<string> =>
@@ -60,14 +61,17 @@ const startOldVersion = async (host: Host): Promise<void> => {
 const postinst = async (host: Host): Promise<string> =>
 	sh(host, `sh '${repositoryPath}/packaging/debian/hekafs.postinst' configure 0.2.0`);
 
-/** The status file has the same fields in both versions, whose parsers reject each other's reports. */
-const statusOf = async (host: Host): Promise<Status & {version: string; copy: {complete: boolean} | null}> =>
-	JSON.parse(await host.readFile(`${SENTINELS}/status`)) as Awaited<ReturnType<typeof statusOf>>;
+/** Reads the status file of either version, whose parsers reject each other's reports. 0.2 calls the mirror `copy`. */
+const readStatusFile = async (
+	host: Host,
+): Promise<
+	Omit<Status, 'mirror'> & {version: string} & Partial<Record<'copy' | 'mirror', {complete: boolean} | null>>
+> => JSON.parse(await host.readFile(`${SENTINELS}/status`)) as Awaited<ReturnType<typeof readStatusFile>>;
 
-const untilReason = async (host: Host, code: string, text: RegExp): Promise<void> => {
+const waitForReason = async (host: Host, code: string, text: RegExp): Promise<void> => {
 	await waitFor(
 		async () => {
-			const {reasons} = await statusOf(host);
+			const {reasons} = await readStatusFile(host);
 			if (reasons.some(reason => reason.code === code && text.test(`${reason.text} ${reason.remedy}`)))
 				return true;
 			throw new Error(JSON.stringify(reasons));
@@ -77,27 +81,29 @@ const untilReason = async (host: Host, code: string, text: RegExp): Promise<void
 };
 
 /** Waits until the mirror on disk holds a file with this text. */
-const untilMirrored = async (host: Host, text: string): Promise<void> => {
+const waitUntilMirrored = async (host: Host, text: string): Promise<void> => {
 	await waitFor(
-		async () =>
-			(await host.exec(['grep', '-rqF', text, '/var/lib/hekafs/copy'])).exitCode === 0 &&
-			(await statusOf(host)).copy?.complete === true,
+		async () => {
+			if ((await host.exec(['grep', '-rqF', text, '/var/lib/hekafs/copy'])).exitCode !== 0) return false;
+			const {mirror, copy} = await readStatusFile(host);
+			return (mirror ?? copy)?.complete === true;
+		},
 		{what: `the mirror of ${host.name} has '${text}'`, intervalMs: 200},
 	);
 };
 
 /** Returns the history's ID for a content: the first digits of its SHA-256. */
-const versionOf = (content: string): string =>
+const computeVersionId = (content: string): string =>
 	createHash('sha256').update(content).digest('hex').slice(0, 12);
 
 /** Writes the file, and waits until history and log have recorded that. */
 const writeVersion = async (host: Host, content: string): Promise<void> => {
-	await untilSentinel(host, 'healthy', true);
+	await waitForSentinel(host, 'healthy', true);
 	await host.writeFile(`${ROOT}/app/app.conf`, content);
 	await waitFor(
 		async () =>
-			(await sh(host, HISTORY)).includes(versionOf(content)) &&
-			new RegExp(` ${host.name} .* write `).test(await sh(host, LOG)),
+			(await sh(host, HISTORY)).includes(computeVersionId(content)) &&
+			new RegExp(` ${host.name} .* write `).test(await sh(host, LOG_TEXT)),
 		{what: `${host.name} records its write`},
 	);
 };
@@ -127,7 +133,7 @@ const assertReadOnly = async (t: ExecutionContext, host: Host): Promise<void> =>
 };
 
 /** Names, types, modes, owners, link targets and contents of the test's files. */
-const treeOf = async (host: Host): Promise<string> =>
+const listTree = async (host: Host): Promise<string> =>
 	sh(
 		host,
 		`cd ${ROOT}/app; find . -printf '%y %m %U %G %p %l\\n' | sort; find . -type f -exec md5sum {} + | sort`,
@@ -140,7 +146,7 @@ nativeTest(REQUIREMENTS, 'three servers upgrade from 0.2 without losing files, h
 	await Promise.all(hosts.map(startOldVersion));
 	await sh(h1, 'hfs_config serve; hfs_config init');
 	for (const host of [h2, h3]) {
-		await untilSentinel(host, 'healthy', true);
+		await waitForSentinel(host, 'healthy', true);
 		await sh(host, 'hfs_config serve');
 	}
 	await sh(
@@ -149,28 +155,28 @@ nativeTest(REQUIREMENTS, 'three servers upgrade from 0.2 without losing files, h
 	);
 	for (const [i, version] of ['first', 'second', 'third'].entries())
 		await writeVersion(hosts[i]!, `${version} version\n`);
-	for (const host of hosts) await untilMirrored(host, 'third version');
+	for (const host of hosts) await waitUntilMirrored(host, 'third version');
 	const [history, log] = [await sh(h3, HISTORY), await sh(h3, LOG)];
-	const logText = await sh(h3, 'hfs_config log --path app/app.conf');
+	const logText = await sh(h3, LOG_TEXT);
 	for (const {name} of hosts) t.regex(logText, new RegExp(` ${name} .* write `));
 
 	// One node first: it is fenced off, and the majority of version 0.2 continues without it.
 	const first = await upgrade(h1);
 	t.true(first.reloaded);
 	t.regex(first.printed, JOIN_COMMANDS);
-	await untilReason(h1, 'not-joined', JOIN_COMMANDS);
+	await waitForReason(h1, 'not-joined', JOIN_COMMANDS);
 	await assertReadOnly(t, h1);
-	await untilReason(h2, 'server-down', /h1/);
+	await waitForReason(h2, 'server-down', /h1/);
 	await h2.writeFile(`${ROOT}/app/late.conf`, 'written without h1\n');
-	const tree = await treeOf(h2);
+	const tree = await listTree(h2);
 
 	// A node with a keyring still does not talk to version 0.2.
 	await sh(h1, 'hfs_config token');
-	await untilReason(h1, 'peer-untrusted', /h2.* runs HekaFS 0\.2/);
+	await waitForReason(h1, 'peer-untrusted', /h2.* runs HekaFS 0\.2/);
 	await assertReadOnly(t, h1);
 
 	t.regex((await upgrade(h2)).printed, JOIN_COMMANDS);
-	await untilReason(h3, 'peer-unreachable', /format/);
+	await waitForReason(h3, 'peer-unreachable', /format/);
 	await assertReadOnly(t, h3);
 	// Version 0.2 refuses a reload without a quorum. postinst would retry for a minute, and then restart it like this.
 	h3.signal(Number(await daemonPid(h3)), 'SIGTERM');
@@ -178,29 +184,34 @@ nativeTest(REQUIREMENTS, 'three servers upgrade from 0.2 without losing files, h
 	t.deepEqual(glusterPids(h3), []);
 	await unpack(h3, repositoryPath);
 	await sh(h3, 'hekafsd --daemonize');
-	await untilReason(h3, 'not-joined', JOIN_COMMANDS);
+	await waitForReason(h3, 'not-joined', JOIN_COMMANDS);
 	for (const host of [h2, h3]) await assertReadOnly(t, host);
 
-	const commands = commandsOf('docs/INSTALL.md').filter(({heading}) => heading === 'Upgrade from 0.2');
+	const commands = readDocumentedCommands('docs/INSTALL.md').filter(
+		({heading}) => heading === 'Upgrade from 0.2',
+	);
 	let token = '';
 	for (const {host, command, shown} of commands) {
 		const output = await sh(
 			hosts.find(({name}) => name === host)!,
 			command.replace('TOKEN', token),
 		);
-		t.is(missingLine(shown, output), null, `${command}\n${output}`);
+		t.is(findMissingLine(shown, output), null, `${command}\n${output}`);
 		if (command === 'hfs_config token') token = output.trim();
 	}
 
 	for (const host of hosts) {
-		await untilSentinel(host, 'healthy', true);
-		t.is(await treeOf(host), tree);
+		await waitForSentinel(host, 'healthy', true);
+		t.is(await listTree(host), tree);
 		t.is(await sh(host, HISTORY), history);
 		t.is(await sh(host, LOG), log);
 		await host.writeFile(`${ROOT}/from-${host.name}`, 'written after the upgrade\n');
 	}
-	t.is(await sh(h2, `hfs_config show app/app.conf@${versionOf('first version\n')}`), 'first version\n');
-	await waitFor(async () => new Set(await Promise.all(hosts.map(brickContent))).size === 1, {
+	t.is(
+		await sh(h2, `hfs_config show app/app.conf@${computeVersionId('first version\n')}`),
+		'first version\n',
+	);
+	await waitFor(async () => new Set(await Promise.all(hosts.map(listBrickContent))).size === 1, {
 		what: 'the bricks are identical',
 		intervalMs: 500,
 	});
@@ -219,11 +230,11 @@ nativeTest(
 		await host.writeFile('/etc/hekafs.conf', 'tls = /etc/hekafs.tls\n');
 		await unpack(host, repositoryPath);
 		t.regex(await postinst(host), /hekafs\.conf:1: the setting 'tls' was removed .* Delete this line/);
-		t.is((await statusOf(host)).version, '0.2.0');
+		t.is((await readStatusFile(host)).version, '0.2.0');
 
 		await host.writeFile('/etc/hekafs.conf', '');
 		t.deepEqual(await upgrade(host), {printed: '', reloaded: true});
-		await untilSentinel(host, 'healthy', true);
+		await waitForSentinel(host, 'healthy', true);
 		t.is(await sh(host, `echo after >>${ROOT}/app.conf; cat ${ROOT}/app.conf`), 'before\nafter\n');
 	},
 );

@@ -22,7 +22,7 @@ export interface Admin {
 }
 
 /** A lab with a root shell on each host. Disposal destroys the lab. */
-export interface Admins extends AsyncDisposable {
+export interface AdminLab extends AsyncDisposable {
 	readonly lab: Lab;
 	on(name: string): Admin;
 }
@@ -31,13 +31,13 @@ export interface Admins extends AsyncDisposable {
  * Installs wrappers for `hekafsd` and `hfs_config` on a host and returns a root shell that finds them. Call once per
  * host.
  */
-export const adminOf = async (host: Host): Promise<Admin> => {
-	const own = (path: string): string => join(host.directory, path);
-	await mkdir(own(BIN));
-	await mkdir(own(HOME));
+export const createAdmin = async (host: Host): Promise<Admin> => {
+	const machinePath = (path: string): string => join(host.directory, path);
+	await mkdir(machinePath(BIN));
+	await mkdir(machinePath(HOME));
 	for (const [name, program] of Object.entries({hekafsd: hekafsdPath, hfs_config: hfsConfigPath})) {
 		const text = `#!/bin/sh\nexec ${process.execPath} ${program} "$@"\n`;
-		await writeFile(own(join(BIN, name)), text, {mode: 0o755});
+		await writeFile(machinePath(join(BIN, name)), text, {mode: 0o755});
 	}
 	const env = {PATH: `${BIN}:${process.env['PATH'] ?? ''}`, HOME, EXAMPLES: join(repositoryPath, 'examples')};
 	return {
@@ -47,13 +47,13 @@ export const adminOf = async (host: Host): Promise<Admin> => {
 };
 
 /** Starts hosts h1 to hN, each with a glusterd that has no peers. */
-export const newAdmins = async (count: number): Promise<Admins> => {
+export const startAdminLab = async (count: number): Promise<AdminLab> => {
 	const lab = await Lab.up(count);
 	const [...hosts] = lab.hosts;
 	try {
 		await Promise.all(hosts.map(host => host.startGlusterd()));
 		const admins = new Map<string, Admin>();
-		for (const host of hosts) admins.set(host.name, await adminOf(host));
+		for (const host of hosts) admins.set(host.name, await createAdmin(host));
 		return {
 			lab,
 			on: name => admins.get(name)!,

@@ -10,7 +10,7 @@ import {type ClientMount, mountGeneration} from '../../src/gluster/client-mount.
 import {brickVolfile, clientVolfile} from '../../src/gluster/volfile.ts';
 import {type Epoch, type FilesystemId, type NodeUuid} from '../../src/membership/ids.ts';
 import {makeServerSet} from '../../src/membership/server-set.ts';
-import {sharedKeyIn} from '../../test/support/keys.ts';
+import {writeSharedKey} from '../../test/support/keys.ts';
 import {runOrThrow} from './run-command.ts';
 import {FILESYSTEM_ID, GlusterLab} from './gluster-lab.ts';
 import {nativeTest} from './requirements.ts';
@@ -19,14 +19,14 @@ const BRICKS = 3;
 const LOOPBACK = '127.0.0.1';
 
 /** The paths of one empty directory on two nodes. With a local backing they are equal. */
-export interface TwoSides {
+export interface BackingPaths {
 	readonly kind: 'local' | 'GlusterFS';
 	readonly one: string;
 	readonly two: string;
 }
 
 /** Three bricks and two mounts on this machine, started by the first test that needs them. */
-let running:
+let sharedGluster:
 	Promise<{readonly lab: GlusterLab; readonly mounts: readonly [ClientMount, ClientMount]}> | undefined;
 let directories = 0;
 
@@ -34,18 +34,18 @@ let directories = 0;
  * Uses hekafsd's own volfiles, because the overlay relies on their non-default translators such as features/sdfs
  * (ADR-0051).
  */
-const startGluster = async (): NonNullable<typeof running> => {
-	const lab = await GlusterLab.make();
+const startGluster = async (): NonNullable<typeof sharedGluster> => {
+	const lab = await GlusterLab.create();
 	try {
-		const tls = await sharedKeyIn(lab.directory);
+		const tls = await writeSharedKey(lab.directory);
 		const bricks = lab.bricks(BRICKS);
 		const servers = bricks.map(({port}) => ({uuid: randomUUID() as NodeUuid, address: LOOPBACK, port}));
 		const set = makeServerSet(FILESYSTEM_ID as FilesystemId, 1 as Epoch, servers);
 		for (const [i, {directory, port}] of bricks.entries()) {
-			const own = {set, self: servers[i]!.uuid, brickDirectory: directory, port};
+			const brickOptions = {set, self: servers[i]!.uuid, brickDirectory: directory, port};
 			await lab.prepare(i + 1);
 			await startBrick({
-				volfile: brickVolfile({...own, tls, bindAddress: LOOPBACK}),
+				volfile: brickVolfile({...brickOptions, tls, bindAddress: LOOPBACK}),
 				directory,
 				port,
 				runDirectory: lab.runDirectory(i + 1),
@@ -56,7 +56,7 @@ const startGluster = async (): NonNullable<typeof running> => {
 			mountGeneration({...lab.mountOptions(BRICKS), volfile: clientVolfile({set, tls})});
 		const mounts = [await mount(), await mount()] as const;
 		// Tests also run as unprivileged users.
-		for (const below of ['', 'run', 'run/gen']) chmodSync(join(lab.directory, below), 0o755);
+		for (const subdirectory of ['', 'run', 'run/gen']) chmodSync(join(lab.directory, subdirectory), 0o755);
 		return {lab, mounts};
 	} catch (error) {
 		await lab[Symbol.asyncDispose]();
@@ -68,17 +68,17 @@ const startGluster = async (): NonNullable<typeof running> => {
  * Registers the hook that stops GlusterFS. Call once in each test file that uses `testOverEachBacking` or
  * `testOverGluster`.
  */
-export const endBackings = (): void => {
+export const registerBackingTeardown = (): void => {
 	test.after.always('stop GlusterFS', async () => {
-		if (running === undefined) return;
-		const {lab, mounts} = await running;
+		if (sharedGluster === undefined) return;
+		const {lab, mounts} = await sharedGluster;
 		for (const mount of mounts) await mount.unmount();
 		await lab[Symbol.asyncDispose]();
 	});
 };
 
-const onGluster = async (body: (sides: TwoSides) => Promise<void>): Promise<void> => {
-	const {mounts} = await (running ??= startGluster());
+const withGlusterBacking = async (body: (paths: BackingPaths) => Promise<void>): Promise<void> => {
+	const {mounts} = await (sharedGluster ??= startGluster());
 	const name = `t${++directories}`;
 	const [one, two] = mounts.map(mount => join(mount.directory, name)) as [string, string];
 	// Every HekaFS volume has a .hekafs directory. A child process creates it, so that this process cannot hang on a
@@ -88,7 +88,7 @@ const onGluster = async (body: (sides: TwoSides) => Promise<void>): Promise<void
 	await runOrThrow([], ['rm', '-rf', one]);
 };
 
-const onLocal = async (body: (sides: TwoSides) => Promise<void>): Promise<void> => {
+const withLocalBacking = async (body: (paths: BackingPaths) => Promise<void>): Promise<void> => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-local-'));
 	chmodSync(directory, 0o755);
 	try {
@@ -98,17 +98,17 @@ const onLocal = async (body: (sides: TwoSides) => Promise<void>): Promise<void> 
 	}
 };
 
-type Body = (t: ExecutionContext, sides: TwoSides) => Promise<void>;
+type Body = (t: ExecutionContext, paths: BackingPaths) => Promise<void>;
 
 /** Registers the test over a fresh directory of a replicated GlusterFS. */
-export const overGluster = (title: string, body: Body): void => {
+export const testOverGluster = (title: string, body: Body): void => {
 	nativeTest(['root', 'fuse', 'gluster'], `GlusterFS: ${title}`, async t =>
-		onGluster(async sides => body(t, sides)),
+		withGlusterBacking(async paths => body(t, paths)),
 	);
 };
 
 /** Registers the test twice: over a fresh local directory and over GlusterFS. */
-export const overEach = (title: string, body: Body): void => {
-	test.serial(`local: ${title}`, async t => onLocal(async sides => body(t, sides)));
-	overGluster(title, body);
+export const testOverEachBacking = (title: string, body: Body): void => {
+	test.serial(`local: ${title}`, async t => withLocalBacking(async paths => body(t, paths)));
+	testOverGluster(title, body);
 };

@@ -3,7 +3,7 @@
  * that it serves.
  */
 import {spawn, type ChildProcess} from 'node:child_process';
-import {PATIENCE_MS} from './wait-for.ts';
+import {DEFAULT_TIMEOUT_MS} from './wait-for.ts';
 
 /** Outcome of a child process. Its output is decoded as Latin-1; `code` is null if a signal ended it. */
 export interface ChildResult {
@@ -20,8 +20,12 @@ export interface RunningChild {
 }
 
 /** Starts a child process, which is killed with SIGKILL after `timeoutMs`. */
-export const start = (program: string, args: readonly string[], timeoutMs = PATIENCE_MS): RunningChild => {
-	const began = performance.now();
+export const start = (
+	program: string,
+	args: readonly string[],
+	timeoutMs = DEFAULT_TIMEOUT_MS,
+): RunningChild => {
+	const startMs = performance.now();
 	const child = spawn(program, args, {stdio: ['ignore', 'pipe', 'pipe']});
 	let stdout = '';
 	let stderr = '';
@@ -36,7 +40,7 @@ export const start = (program: string, args: readonly string[], timeoutMs = PATI
 		child.on('error', reject);
 		child.on('exit', code => {
 			clearTimeout(timer);
-			const ms = performance.now() - began;
+			const ms = performance.now() - startMs;
 			// Waits for `exit` because a grandchild could delay `close`. The output is already in the pipes, but may only be
 			// read in the next event loop iteration: this exit may have been reaped together with another child's, after the
 			// pipes were polled.
@@ -59,9 +63,9 @@ export const eventually = async (
 	what: string,
 	condition: () => boolean | Promise<boolean>,
 ): Promise<void> => {
-	for (const end = performance.now() + PATIENCE_MS; performance.now() < end;) {
+	for (const end = performance.now() + DEFAULT_TIMEOUT_MS; performance.now() < end;) {
 		if (await condition()) return;
 		await new Promise(resolve => setTimeout(resolve, 10));
 	}
-	throw new Error(`timed out after ${PATIENCE_MS} ms waiting until: ${what}`);
+	throw new Error(`timed out after ${DEFAULT_TIMEOUT_MS} ms waiting until: ${what}`);
 };

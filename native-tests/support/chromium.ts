@@ -3,7 +3,7 @@ import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
 import {chromium, type BrowserContext, type Page} from 'playwright-core';
-import {PATIENCE_MS} from './wait-for.ts';
+import {DEFAULT_TIMEOUT_MS} from './wait-for.ts';
 
 const CHROMIUM = '/usr/bin/chromium';
 
@@ -20,7 +20,7 @@ const FLAGS = [
 ];
 
 /** An open page, with the errors and request URLs recorded since it was opened. */
-export interface Watched {
+export interface MonitoredPage {
 	readonly page: Page;
 	/** Console errors and warnings, and uncaught exceptions. */
 	readonly problems: readonly string[];
@@ -44,14 +44,14 @@ export class Chromium implements AsyncDisposable {
 	 */
 	static async start(enter: readonly string[] = []): Promise<Chromium> {
 		const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-chromium-'));
-		const program = path.join(directory, 'start');
-		writeFileSync(program, `#!/bin/sh\nexec ${[...enter, CHROMIUM].join(' ')} "$@"\n`, {mode: 0o700});
+		const launcher = path.join(directory, 'start');
+		writeFileSync(launcher, `#!/bin/sh\nexec ${[...enter, CHROMIUM].join(' ')} "$@"\n`, {mode: 0o700});
 		try {
 			const context = await chromium.launchPersistentContext(path.join(directory, 'profile'), {
-				executablePath: program,
+				executablePath: launcher,
 				args: FLAGS,
 				env: {...process.env, HOME: directory, XDG_CONFIG_HOME: directory, XDG_CACHE_HOME: directory},
-				timeout: PATIENCE_MS,
+				timeout: DEFAULT_TIMEOUT_MS,
 			});
 			return new Chromium(directory, context);
 		} catch (error) {
@@ -61,7 +61,7 @@ export class Chromium implements AsyncDisposable {
 	}
 
 	/** Loads a URL in a new page. The viewport size is in CSS pixels. */
-	async open(url: string, width: number, height = 800): Promise<Watched> {
+	async open(url: string, width: number, height = 800): Promise<MonitoredPage> {
 		const page = await this.#context.newPage();
 		const problems: string[] = [];
 		const requests: string[] = [];
@@ -71,7 +71,7 @@ export class Chromium implements AsyncDisposable {
 		page.on('pageerror', error => problems.push(String(error)));
 		page.on('request', request => requests.push(request.url()));
 		await page.setViewportSize({width, height});
-		await page.goto(url, {waitUntil: 'load', timeout: PATIENCE_MS});
+		await page.goto(url, {waitUntil: 'load', timeout: DEFAULT_TIMEOUT_MS});
 		return {page, problems, requests};
 	}
 

@@ -9,7 +9,7 @@ import {type HostProcess} from './host-process.ts';
 import {type Host} from './lab-host.ts';
 import {Lab, type LabOptions} from './lab.ts';
 import {runOrThrow} from './run-command.ts';
-import {PATIENCE_MS, waitFor} from './wait-for.ts';
+import {DEFAULT_TIMEOUT_MS, waitFor} from './wait-for.ts';
 
 export const ROOT = '/etc/hekafs';
 export const SENTINELS = `${ROOT}/.hekafs`;
@@ -25,7 +25,7 @@ export interface Status {
 		readonly epoch: number;
 		readonly servers: ReadonlyArray<{readonly uuid: string; readonly address: string}>;
 	} | null;
-	readonly copy: {
+	readonly mirror: {
 		readonly serving: boolean;
 		readonly checkedAt: string | null;
 		readonly updatedAt: string | null;
@@ -41,26 +41,26 @@ export interface Status {
  * CPU time.
  * @throws Error if hekafsd does not respond or the report is invalid.
  */
-export const statusOf = async ({namespaces}: Host): Promise<Status> => {
+export const fetchStatus = async ({namespaces}: Host): Promise<Status> => {
 	const socketPath = `/proc/${namespaces.initPid}/root/run/hekafs/control.sock`;
-	const read = parseReport(Buffer.from(await queryControl('/v1/status', {socketPath})));
-	if (read.kind !== 'report') throw new Error(`the status report is not valid: ${read.problem}`);
-	return read.report;
+	const parsed = parseReport(Buffer.from(await queryControl('/v1/status', {socketPath})));
+	if (parsed.kind !== 'report') throw new Error(`the status report is not valid: ${parsed.problem}`);
+	return parsed.report;
 };
 
 /**
  * Waits until a sentinel file exists, or no longer exists, as seen by a health check.
  * @throws Error with the content of `.hekafs/reason` on timeout.
  */
-export const untilSentinel = async (
+export const waitForSentinel = async (
 	host: Host,
 	name: string,
 	exists: boolean,
-	deadlineMs = PATIENCE_MS,
+	deadlineMs = DEFAULT_TIMEOUT_MS,
 ): Promise<void> => {
 	// Polls inside one shell. A new process for each poll would add load to a busy machine.
-	const look = `${exists ? 'until' : 'while'} [ -e "$1" ]; do sleep 0.1; done`;
-	const {exitCode} = await host.exec(['sh', '-c', look, 'sh', `${SENTINELS}/${name}`], {
+	const pollScript = `${exists ? 'until' : 'while'} [ -e "$1" ]; do sleep 0.1; done`;
+	const {exitCode} = await host.exec(['sh', '-c', pollScript, 'sh', `${SENTINELS}/${name}`], {
 		timeoutMs: deadlineMs,
 	});
 	if (exitCode === 0) return;
@@ -74,7 +74,7 @@ export const untilSentinel = async (
  * Runs `hfs_config` on a host and returns its standard output.
  * @throws Error with the output if the exit code is not 0.
  */
-export const config = async (host: Host, ...args: readonly string[]): Promise<string> => {
+export const runHfsConfig = async (host: Host, ...args: readonly string[]): Promise<string> => {
 	const result = await host.hfs(args);
 	if (result.exitCode !== 0)
 		throw new Error(
@@ -86,15 +86,18 @@ export const config = async (host: Host, ...args: readonly string[]): Promise<st
 /** Joins hosts to the cluster of `member` with one token. Each host must be a glusterd peer of `member`. */
 export const joinAll = async (member: Host, hosts: readonly Host[]): Promise<void> => {
 	if (hosts.length === 0) return;
-	const token = (await config(member, 'token')).trim();
-	for (const host of hosts) await config(host, 'join', token);
+	const token = (await runHfsConfig(member, 'token')).trim();
+	for (const host of hosts) await runHfsConfig(host, 'join', token);
 };
 
 /**
  * Runs the writers (writer.ts) on these hosts at full speed during the action, so that it overlaps with operations in
  * flight. Afterwards they are throttled: at full speed they saturate two CPUs, which doubles every wait in the test.
  */
-export const hurrying = async (hosts: readonly Host[], action: () => Promise<unknown>): Promise<void> => {
+export const withWritersUnthrottled = async (
+	hosts: readonly Host[],
+	action: () => Promise<unknown>,
+): Promise<void> => {
 	await Promise.all(hosts.map(async host => host.run(['rm', '-f', '/run/rest-writing'])));
 	await action();
 	await Promise.all(hosts.map(async host => host.writeFile('/run/rest-writing', '')));
@@ -104,20 +107,20 @@ export const hurrying = async (hosts: readonly Host[], action: () => Promise<unk
  * Lists the name, type, mode, owner, link target and checksum of every file on a host's brick, for comparison with
  * other bricks.
  */
-export const brickContent = async (host: Host): Promise<string> =>
+export const listBrickContent = async (host: Host): Promise<string> =>
 	host.shell(
 		`cd /var/lib/hekafs/bricks/*/.hekafs/.. && find . \\( -name .glusterfs -o -name '.glusterfs-anonymous-inode-*' \\) -prune -o ` +
 			`\\( -printf '%y %m %U %G %p %l\\n' \\) | sort && find . \\( -name .glusterfs -o -name '.glusterfs-anonymous-inode-*' \\) -prune -o -type f -exec md5sum {} + | sort -k2`,
 	);
 
-const LINES_SHOWN = 20;
+const MAX_DIFF_LINES = 20;
 /** Returns the first lines that occur in only one of two texts. */
-const difference = (one: string, other: string): string => {
+const diffLines = (one: string, other: string): string => {
 	const without = (lines: string, others: string, mark: string): string[] => {
 		const known = new Set(others.split('\n'));
 		return lines.split('\n').flatMap(line => (known.has(line) ? [] : `${mark} ${line}`));
 	};
-	return [...without(one, other, '-'), ...without(other, one, '+')].slice(0, LINES_SHOWN).join('\n');
+	return [...without(one, other, '-'), ...without(other, one, '+')].slice(0, MAX_DIFF_LINES).join('\n');
 };
 
 export interface ClusterOptions {
@@ -130,13 +133,13 @@ export interface ClusterOptions {
 }
 
 /** Starting a hundred daemons at once on two CPUs would exceed the startup timeout. */
-const STARTS_AT_ONCE = 10;
+const START_BATCH_SIZE = 10;
 
 /**
  * Directory in which run-tests caches the state of three bootstrapped servers. Restoring it takes half as long as a
  * bootstrap.
  */
-const FOUNDED = process.env['HEKAFS_TEST_FOUNDED'];
+const BOOTSTRAP_CACHE = process.env['HEKAFS_TEST_FOUNDED'];
 
 /** Copies the persistent state of glusterd and hekafsd, preserving xattrs and hard links. */
 const copyState = async (from: string, to: string): Promise<void> => {
@@ -146,27 +149,29 @@ const copyState = async (from: string, to: string): Promise<void> => {
 /** A lab with one hekafsd per host. Disposal destroys the lab. */
 export class Cluster implements AsyncDisposable {
 	readonly lab: Lab;
-	readonly #o: ClusterOptions;
+	readonly #options: ClusterOptions;
 	/** Every daemon started so far, by host name. The last one is the current one. */
 	readonly #daemons = new Map<string, HostProcess[]>();
 
 	private constructor(lab: Lab, options: ClusterOptions) {
 		this.lab = lab;
-		this.#o = options;
+		this.#options = options;
 	}
 
 	/** Starts hosts h1 to hN in one glusterd pool, each with a hekafsd. No filesystem exists yet. */
 	static async up(count: number, options: ClusterOptions = {}): Promise<Cluster> {
-		return Cluster.#on(await Lab.up(count, {glusterd: options.glusterd ?? true}), options);
+		return Cluster.#startDaemons(await Lab.up(count, {glusterd: options.glusterd ?? true}), options);
 	}
 
 	/** Starts a hekafsd on each host. */
-	static async #on(lab: Lab, options: ClusterOptions): Promise<Cluster> {
+	static async #startDaemons(lab: Lab, options: ClusterOptions): Promise<Cluster> {
 		const cluster = new Cluster(lab, options);
 		try {
 			const {hosts} = lab;
-			for (let first = 0; first < hosts.length; first += STARTS_AT_ONCE)
-				await Promise.all(hosts.slice(first, first + STARTS_AT_ONCE).map(async host => cluster.start(host)));
+			for (let first = 0; first < hosts.length; first += START_BATCH_SIZE)
+				await Promise.all(
+					hosts.slice(first, first + START_BATCH_SIZE).map(async host => cluster.start(host)),
+				);
 		} catch (error) {
 			await cluster[Symbol.asyncDispose]();
 			throw error;
@@ -179,48 +184,49 @@ export class Cluster implements AsyncDisposable {
 	 * @param count Number of hosts.
 	 * @param servers How many of them, counting from h1, are config servers.
 	 */
-	static async serving(count: number, servers = count, options: ClusterOptions = {}): Promise<Cluster> {
+	static async startServing(count: number, servers = count, options: ClusterOptions = {}): Promise<Cluster> {
 		// `beforeStart` may mount other disks, which would hide the restored state.
 		if (
-			FOUNDED === undefined ||
+			BOOTSTRAP_CACHE === undefined ||
 			count !== 3 ||
 			servers !== 3 ||
 			(options.beforeStart ?? options.glusterd) !== undefined
 		)
-			return Cluster.#found(count, servers, options);
-		if (!existsSync(FOUNDED)) await Cluster.#keepFounded(FOUNDED);
-		const prepare = async (host: Host): Promise<void> => copyState(join(FOUNDED, host.name), host.directory);
-		const cluster = await Cluster.#on(await Lab.up(count, {glusterd: true, prepare}), options);
-		return cluster.#whenHealthy();
+			return Cluster.#bootstrapCluster(count, servers, options);
+		if (!existsSync(BOOTSTRAP_CACHE)) await Cluster.#saveBootstrapCache(BOOTSTRAP_CACHE);
+		const prepare = async (host: Host): Promise<void> =>
+			copyState(join(BOOTSTRAP_CACHE, host.name), host.directory);
+		const cluster = await Cluster.#startDaemons(await Lab.up(count, {glusterd: true, prepare}), options);
+		return cluster.#waitUntilHealthy();
 	}
 
-	static async #found(count: number, servers: number, options: ClusterOptions): Promise<Cluster> {
+	static async #bootstrapCluster(count: number, servers: number, options: ClusterOptions): Promise<Cluster> {
 		const cluster = await Cluster.up(count, options);
-		return cluster.#whenHealthy(async () => {
+		return cluster.#waitUntilHealthy(async () => {
 			await cluster.bootstrap();
-			for (const host of cluster.lab.hosts.slice(1, servers)) await config(host, 'serve');
-			await config(cluster.host(1), 'init');
+			for (const host of cluster.lab.hosts.slice(1, servers)) await runHfsConfig(host, 'serve');
+			await runHfsConfig(cluster.host(1), 'init');
 		});
 	}
 
 	/** Bootstraps three servers, stops them and saves their state in the directory. */
-	static async #keepFounded(directory: string): Promise<void> {
-		await using cluster = await Cluster.#found(3, 3, {});
+	static async #saveBootstrapCache(directory: string): Promise<void> {
+		await using cluster = await Cluster.#bootstrapCluster(3, 3, {});
 		const {hosts} = cluster.lab;
 		await Promise.all(hosts.map(async host => stopHekafsd(cluster.daemon(host))));
-		const fresh = await mkdtemp(`${directory}-`);
-		for (const host of hosts) await copyState(host.directory, join(fresh, host.name));
-		await rename(fresh, directory).catch((error: unknown) => {
+		const staging = await mkdtemp(`${directory}-`);
+		for (const host of hosts) await copyState(host.directory, join(staging, host.name));
+		await rename(staging, directory).catch((error: unknown) => {
 			// Another test file may have saved the state first.
 			if (!existsSync(directory)) throw error;
 		});
 	}
 
 	/** Runs `setUp`, then waits until every node is healthy. Destroys the cluster on failure. */
-	async #whenHealthy(setUp?: () => Promise<void>): Promise<this> {
+	async #waitUntilHealthy(setUp?: () => Promise<void>): Promise<this> {
 		try {
 			await setUp?.();
-			for (const host of this.lab.hosts) await untilSentinel(host, 'healthy', true);
+			for (const host of this.lab.hosts) await waitForSentinel(host, 'healthy', true);
 		} catch (error) {
 			await this[Symbol.asyncDispose]();
 			throw error;
@@ -231,7 +237,7 @@ export class Cluster implements AsyncDisposable {
 	/** Makes h1 the first config server, and joins all other hosts as clients. */
 	async bootstrap(): Promise<void> {
 		// On a busy machine a peer that has just started may not respond in time, and plain `serve` would then refuse.
-		await config(this.host(1), 'serve', '--found');
+		await runHfsConfig(this.host(1), 'serve', '--bootstrap');
 		await joinAll(this.host(1), this.lab.hosts.slice(1));
 	}
 
@@ -242,8 +248,8 @@ export class Cluster implements AsyncDisposable {
 
 	/** Starts hekafsd on a host with debug logging and waits until it has mounted. */
 	async start(host: Host): Promise<void> {
-		await this.#o.beforeStart?.(host);
-		const daemon = await host.startHekafsd({env: {DEBUG: 'hekafs:*', ...this.#o.env}});
+		await this.#options.beforeStart?.(host);
+		const daemon = await host.startHekafsd({env: {DEBUG: 'hekafs:*', ...this.#options.env}});
 		this.#daemons.set(host.name, [...(this.#daemons.get(host.name) ?? []), daemon]);
 	}
 
@@ -258,18 +264,18 @@ export class Cluster implements AsyncDisposable {
 	}
 
 	/** Returns the combined output of every hekafsd that was started on a host. */
-	outputOf(host: Host): string {
+	readDaemonOutput(host: Host): string {
 		return (this.#daemons.get(host.name) ?? []).map(daemon => daemon.output()).join('');
 	}
 
 	/** Waits until the bricks of these hosts have identical content. */
-	async untilIdentical(hosts: readonly Host[], deadlineMs = PATIENCE_MS): Promise<void> {
+	async waitForIdenticalBricks(hosts: readonly Host[], deadlineMs = DEFAULT_TIMEOUT_MS): Promise<void> {
 		await waitFor(
 			async () => {
-				const contents = await Promise.all(hosts.map(brickContent));
+				const contents = await Promise.all(hosts.map(listBrickContent));
 				for (const [i, content] of contents.entries())
 					if (content !== contents[0])
-						throw new Error(`${hosts[0]!.name} and ${hosts[i]!.name}:\n${difference(contents[0]!, content)}`);
+						throw new Error(`${hosts[0]!.name} and ${hosts[i]!.name}:\n${diffLines(contents[0]!, content)}`);
 				return true;
 			},
 			{deadlineMs, intervalMs: 500, what: 'the bricks are identical'},
@@ -277,9 +283,9 @@ export class Cluster implements AsyncDisposable {
 	}
 
 	/** Waits until all nodes are healthy and their bricks are identical. Every node must be a config server. */
-	async untilWhole(): Promise<void> {
-		for (const host of this.lab.hosts) await untilSentinel(host, 'healthy', true);
-		await this.untilIdentical(this.lab.hosts);
+	async waitUntilHealed(): Promise<void> {
+		for (const host of this.lab.hosts) await waitForSentinel(host, 'healthy', true);
+		await this.waitForIdenticalBricks(this.lab.hosts);
 	}
 
 	async [Symbol.asyncDispose](): Promise<void> {

@@ -8,21 +8,21 @@ import fs from 'node:fs';
 import path from 'node:path';
 
 /** A file is removed after this many newer files have been created. */
-const KEPT = 5;
+const REMOVE_AFTER_FILES = 5;
 /** Three nodes share the machine's CPUs, and unthrottled writers would slow down the reconfiguration. */
 const PAUSE_MS = 300;
 const LIMIT_MS = 300_000;
 
 const run = (directory: string, ledger: string, stopFile: string): void => {
 	const fd = fs.openSync(ledger, 'a');
-	const sleeping = new Int32Array(new SharedArrayBuffer(4));
-	const attempt = (what: string, action: () => void): void => {
-		fs.writeSync(fd, `try ${what}\n`);
+	const sleepSlot = new Int32Array(new SharedArrayBuffer(4));
+	const attempt = (operation: string, action: () => void): void => {
+		fs.writeSync(fd, `try ${operation}\n`);
 		try {
 			action();
-			fs.writeSync(fd, `did ${what}\n`);
+			fs.writeSync(fd, `did ${operation}\n`);
 		} catch (error) {
-			fs.writeSync(fd, `# ${what}: ${(error as NodeJS.ErrnoException).code ?? String(error)}\n`);
+			fs.writeSync(fd, `# ${operation}: ${(error as NodeJS.ErrnoException).code ?? String(error)}\n`);
 		}
 	};
 	const start = performance.now();
@@ -30,8 +30,9 @@ const run = (directory: string, ledger: string, stopFile: string): void => {
 		const file = (number: number): string => path.join(directory, String(number));
 		attempt(`make ${n}`, () => fs.writeFileSync(file(n), `content ${n}\n`, {flag: 'wx'}));
 		// Every second file is never removed.
-		if (n > KEPT && n % 2 === 0) attempt(`remove ${n - KEPT}`, () => fs.unlinkSync(file(n - KEPT)));
-		Atomics.wait(sleeping, 0, 0, PAUSE_MS);
+		if (n > REMOVE_AFTER_FILES && n % 2 === 0)
+			attempt(`remove ${n - REMOVE_AFTER_FILES}`, () => fs.unlinkSync(file(n - REMOVE_AFTER_FILES)));
+		Atomics.wait(sleepSlot, 0, 0, PAUSE_MS);
 	}
 };
 

@@ -1,5 +1,5 @@
 /** Mounts GlusterFS by hand, which reaches the bricks while bypassing every check in the host's hekafsd. */
-import {config} from './cluster.ts';
+import {runHfsConfig} from './cluster.ts';
 import {type Host} from './lab-host.ts';
 import {waitFor} from './wait-for.ts';
 
@@ -23,7 +23,7 @@ export const mountDirectly = async (
 	const [directory, files] = [`/mnt/${name}`, `/run/${name}`];
 	await host.writeFile(`${files}.key`, key ?? '');
 	await host.writeFile(`${files}.ca`, await server.readFile('/run/hekafs/certificates/members.pem'));
-	const volfile = (await config(server, 'volfile'))
+	const volfile = (await runHfsConfig(server, 'volfile'))
 		.replace('remote-host 127.0.0.1', `remote-host ${server.name}`)
 		.replaceAll(/(ssl-own-cert|ssl-private-key) .*/g, `$1 ${files}.key`)
 		.replaceAll(/ssl-ca-list .*/g, `ssl-ca-list ${files}.ca`);
@@ -43,13 +43,13 @@ export const mountDirectly = async (
 };
 
 /** Reads a host's key file, in PEM format. */
-export const keyOf = async (host: Host): Promise<string> => host.readFile('/var/lib/hekafs/node.pem');
+export const readNodeKey = async (host: Host): Promise<string> => host.readFile('/var/lib/hekafs/node.pem');
 
 /**
  * Sends a peer status request from `host` to the hekafsd of `server`, authenticated with the PEM text `key`. Returns
  * the HTTP status code.
  */
-export const peerStatusCode = async (host: Host, server: Host, key: string): Promise<string> => {
+export const fetchPeerStatusCode = async (host: Host, server: Host, key: string): Promise<string> => {
 	await host.writeFile('/run/client.pem', key);
 	const url = `https://${server.name}:8080/v1/peer/status`;
 	return host.run([

@@ -9,7 +9,7 @@ const TIMEOUT_MS = 150_000;
  * Runs `hfs_config doctor --json` on a host and returns the parsed diagnosis.
  * @throws Error if the command prints nothing.
  */
-export const diagnoseOn = async (host: Host): Promise<Omit<Diagnosis, 'applicable' | 'passed'>> => {
+export const runDoctor = async (host: Host): Promise<Omit<Diagnosis, 'applicable' | 'passed'>> => {
 	const {stdout, stderr} = await host.hfs(['doctor', '--json'], {timeoutMs: TIMEOUT_MS});
 	if (stdout === '') throw new Error(`no diagnosis on ${host.name}: ${stderr}`);
 	return JSON.parse(stdout) as Diagnosis;

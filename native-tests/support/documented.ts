@@ -22,7 +22,7 @@ const PROMPT = /^(h\d+)?# (.*)$/;
  * Parses one `console` block. A command follows a prompt, `> ` marks a continuation line, and the other lines are
  * output.
  */
-const consoleCommands = (heading: string, lines: readonly string[]): DocumentedCommand[] => {
+const parseConsoleBlock = (heading: string, lines: readonly string[]): DocumentedCommand[] => {
 	const commands: Array<{heading: string; host: string | null; command: string; shown: string[]}> = [];
 	for (const line of lines) {
 		const [, host, command] = PROMPT.exec(line) ?? [];
@@ -40,7 +40,7 @@ const consoleCommands = (heading: string, lines: readonly string[]): DocumentedC
  * Returns the commands in a document's fenced `console` and `sh` blocks, in order. A `sh` block counts as one command.
  * @throws Error if a block is not terminated, or a console block does not start with a prompt.
  */
-export const documentedCommands = (markdown: string): DocumentedCommand[] => {
+export const parseDocumentedCommands = (markdown: string): DocumentedCommand[] => {
 	const commands: DocumentedCommand[] = [];
 	let heading = '';
 	let fence: {language: string; lines: string[]} | null = null;
@@ -56,7 +56,7 @@ export const documentedCommands = (markdown: string): DocumentedCommand[] => {
 			fence.lines.push(line);
 			continue;
 		}
-		if (fence.language === 'console') commands.push(...consoleCommands(heading, fence.lines));
+		if (fence.language === 'console') commands.push(...parseConsoleBlock(heading, fence.lines));
 		if (fence.language === 'sh')
 			commands.push({heading, host: null, command: fence.lines.join('\n'), shown: []});
 		fence = null;
@@ -69,14 +69,14 @@ export const documentedCommands = (markdown: string): DocumentedCommand[] => {
  * Reads a document and returns its commands.
  * @param path Relative to the repository root.
  */
-export const commandsOf = (path: string): DocumentedCommand[] =>
-	documentedCommands(readFileSync(join(repositoryPath, path), 'utf8'));
+export const readDocumentedCommands = (path: string): DocumentedCommand[] =>
+	parseDocumentedCommands(readFileSync(join(repositoryPath, path), 'utf8'));
 
 /** Output that differs between runs: timestamps, UUIDs, PIDs and durations. */
 const VOLATILE =
 	/\d{4}-\d\d-\d\d[T ][\d:.]+(?:Z| UTC)|\b[\da-f]{8}-[\da-f]{4}-[\da-f]{4}-[\da-f]{4}-[\da-f]{12}\b|\[\d+\]|\b\d+\.\d+ s\b/g;
 
-const escaped = (text: string): string => text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&');
+const escapeRegExp = (text: string): string => text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&');
 
 /**
  * Checks that the output contains the documented lines in order. `…`, timestamps, UUIDs, PIDs and durations in a
@@ -84,13 +84,13 @@ const escaped = (text: string): string => text.replace(/[\\^$.*+?()[\]{}|]/g, '\
  * collapsed, because column widths depend on the content.
  * @returns The first documented line that is missing, or null.
  */
-export const missingLine = (shown: readonly string[], output: string): string | null => {
-	const squeezed = (line: string): string => line.trim().replace(/\s+/g, ' ');
-	const lines = output.split('\n').map(squeezed);
+export const findMissingLine = (shown: readonly string[], output: string): string | null => {
+	const collapseWhitespace = (line: string): string => line.trim().replace(/\s+/g, ' ');
+	const lines = output.split('\n').map(collapseWhitespace);
 	let from = 0;
-	for (const line of shown.map(each => squeezed(each).replaceAll(VOLATILE, '…'))) {
+	for (const line of shown.map(each => collapseWhitespace(each).replaceAll(VOLATILE, '…'))) {
 		if (line === '…' || line === '') continue;
-		const pattern = new RegExp(`^${line.split('…').map(escaped).join('.*')}$`);
+		const pattern = new RegExp(`^${line.split('…').map(escapeRegExp).join('.*')}$`);
 		const found = lines.findIndex((candidate, index) => index >= from && pattern.test(candidate));
 		if (found === -1) return line;
 		from = found + 1;

@@ -17,7 +17,7 @@ export const EXPORTED = 'conf-a';
 const PORTS = {first: 25_000, perProcess: 8, processes: 970};
 
 /** Binds a port for the lifetime of this process. Returns false if the port is in use. */
-const takePort = async (port: number): Promise<boolean> =>
+const reservePort = async (port: number): Promise<boolean> =>
 	new Promise(resolve => {
 		const server = createServer().unref();
 		server.once('error', () => resolve(false));
@@ -25,10 +25,10 @@ const takePort = async (port: number): Promise<boolean> =>
 	});
 
 /** Reserves a block of ports by binding its first one, since two PIDs can map to the same block. Returns that port. */
-const takePorts = async (): Promise<number> => {
+const reservePortBlock = async (): Promise<number> => {
 	for (let i = 0; i < PORTS.processes; i++) {
 		const first = PORTS.first + ((process.pid + i) % PORTS.processes) * PORTS.perProcess;
-		if (await takePort(first)) return first;
+		if (await reservePort(first)) return first;
 	}
 	throw new Error('no free port block for bricks');
 };
@@ -41,8 +41,8 @@ export class GlusterLab implements AsyncDisposable {
 	#mounts = 0;
 
 	/** Creates an empty lab; no brick runs yet. */
-	static async make(): Promise<GlusterLab> {
-		const firstPort = await (ports ??= takePorts());
+	static async create(): Promise<GlusterLab> {
+		const firstPort = await (ports ??= reservePortBlock());
 		return new GlusterLab(await realpath(await mkdtemp(join(tmpdir(), 'hekafs-gluster-'))), firstPort);
 	}
 

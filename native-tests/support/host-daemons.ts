@@ -28,7 +28,7 @@ export interface HekafsdOptions {
  * Returns the type of the topmost filesystem mounted at `path` on the host, or null. Reads only the mount table, so it
  * cannot hang.
  */
-export const filesystemAt = (host: DaemonHost, path: string): string | null => {
+export const readFilesystemType = (host: DaemonHost, path: string): string | null => {
 	const table = readFileSync(`/proc/${host.namespaces.initPid}/mountinfo`, 'utf8');
 	// Fields of proc_pid_mountinfo(5): the fifth is the mount point; the type is the first one after the lone hyphen.
 	const types = table.split('\n').flatMap(line => {
@@ -61,7 +61,7 @@ export const startHekafsd = async (
 		await waitFor(() => daemon.output().includes('hekafsd: mounted') || !daemon.running(), {
 			what: `hekafsd of ${host.name} mounts ${mountpoint}`,
 		});
-		if (!daemon.running() || filesystemAt(host, mountpoint) !== 'fuse.hekafs')
+		if (!daemon.running() || readFilesystemType(host, mountpoint) !== 'fuse.hekafs')
 			throw new Error(`hekafsd of ${host.name} exited`);
 	} catch (error) {
 		await daemon[Symbol.asyncDispose]();

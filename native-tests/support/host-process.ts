@@ -1,6 +1,6 @@
 /** A background process on a lab host that a test can signal, monitor and wait for. */
 import {execa} from 'execa';
-import {childrenOf, processOf} from './machine-processes.ts';
+import {listChildPids, readProcess} from './machine-processes.ts';
 import {waitFor} from './wait-for.ts';
 
 export interface HostProcess extends AsyncDisposable {
@@ -32,7 +32,7 @@ export const startHostProcess = async (
 	const nsenter = execa(program!, args, {stdin: 'ignore', all: true, buffer: false, reject: false, env});
 	let text = '';
 	nsenter.all.setEncoding('utf8').on('data', (part: string) => (text += part));
-	let ended = false;
+	let hasExited = false;
 	// Waits for 'exit' instead of EOF, because a daemon started by the process may keep the pipe open indefinitely.
 	const exited = new Promise<number | null>(resolve => {
 		nsenter.once('error', () => {
@@ -41,30 +41,30 @@ export const startHostProcess = async (
 		nsenter.once('exit', code => {
 			resolve(code);
 		});
-	}).finally(() => (ended = true));
+	}).finally(() => (hasExited = true));
 	// nsenter and timeout each fork once, so the process is nsenter's only grandchild.
-	const outsidePid = await waitFor(() => ended || childrenOf(nsenter.pid!).flatMap(childrenOf)[0], {
+	const outsidePid = await waitFor(() => hasExited || listChildPids(nsenter.pid!).flatMap(listChildPids)[0], {
 		what: `${argv.join(' ')} runs`,
 		intervalMs: 2,
 	});
-	const found = outsidePid === true ? null : processOf(outsidePid);
+	const target = outsidePid === true ? null : readProcess(outsidePid);
 	const signal = (name: NodeJS.Signals): void => {
 		try {
-			if (!ended && found !== null) process.kill(found.outsidePid, name);
+			if (!hasExited && target !== null) process.kill(target.outsidePid, name);
 		} catch (error) {
 			// ESRCH: the process has exited, but nsenter has not yet.
 			if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error;
 		}
 	};
 	return {
-		pid: found?.pid ?? 0,
-		outsidePid: found?.outsidePid ?? 0,
+		pid: target?.pid ?? 0,
+		outsidePid: target?.outsidePid ?? 0,
 		output: () => text,
-		running: () => !ended,
+		running: () => !hasExited,
 		exited,
 		signal,
 		waitForOutput: async pattern => {
-			await waitFor(() => pattern.test(text) || ended, {
+			await waitFor(() => pattern.test(text) || hasExited, {
 				what: `${String(pattern)} in the output`,
 			});
 			const match = pattern.exec(text);

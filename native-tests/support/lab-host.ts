@@ -3,20 +3,27 @@ import {mkdir, rm, writeFile} from 'node:fs/promises';
 import {join} from 'node:path';
 import {startGlusterd, startHekafsd, type HekafsdOptions} from './host-daemons.ts';
 import {startHostProcess, type HostProcess} from './host-process.ts';
-import {type LabNetwork, type Plug} from './lab-network.ts';
+import {type LabNetwork, type NetworkEndpoint} from './lab-network.ts';
 import {type MachineProcess} from './machine-processes.ts';
 import {startNamespaces, type Namespaces} from './namespaces.ts';
 import {runCommand, runOrThrow, type CommandOptions, type CommandResult} from './run-command.ts';
 import {hfsConfigPath, repositoryPath} from './programs.ts';
 
 /** Private directories of a host that survive a power-off. */
-const KEPT = ['var/lib/glusterd', 'var/lib/hekafs', 'var/log/glusterfs', 'var/log/hekafs', 'srv', 'mnt'];
+const PERSISTENT_DIRECTORIES = [
+	'var/lib/glusterd',
+	'var/lib/hekafs',
+	'var/log/glusterfs',
+	'var/log/hekafs',
+	'srv',
+	'mnt',
+];
 
 /**
  * Paths that `hekafs-up` or the package may have created or changed in the machine's `/etc`. They are hidden from a
  * host.
  */
-const HIDDEN = [
+const HIDDEN_ETC_PATHS = [
 	'hekafs',
 	'hekafs.conf',
 	'.git',
@@ -38,7 +45,7 @@ mount -t tmpfs -o mode=755 tmpfs /run
 mkdir -p /run/lock /run/gluster
 mount -t tmpfs -o mode=755 tmpfs "$directory/layers"
 # A character device 0:0 is overlayfs' whiteout. Removing would not do: the machine's /etc/hekafs is immutable.
-for name_in_etc in ${HIDDEN.join(' ')}; do
+for name_in_etc in ${HIDDEN_ETC_PATHS.join(' ')}; do
 	whiteout=$directory/layers/etc/upper/$name_in_etc
 	[ ! -e "/etc/$name_in_etc" ] || { mkdir -p "$(dirname "$whiteout")"; mknod "$whiteout" c 0 0; }
 done
@@ -59,7 +66,7 @@ cat "$directory/hosts" >/etc/hosts
 hostname "$name"
 ip link set lo up`;
 
-export interface HostPlan {
+export interface HostSpec {
 	readonly name: string;
 	readonly index: number;
 	readonly address: string;
@@ -70,7 +77,7 @@ export interface HostPlan {
 }
 
 /** A simulated machine. Methods that run commands throw while it is powered off. */
-export class Host implements Plug {
+export class Host implements NetworkEndpoint {
 	readonly name: string;
 	readonly index: number;
 	readonly address: string;
@@ -78,16 +85,17 @@ export class Host implements Plug {
 	readonly #network: LabNetwork;
 	#namespaces: Namespaces | null = null;
 
-	constructor(plan: HostPlan, network: LabNetwork) {
-		({name: this.name, index: this.index, address: this.address, directory: this.directory} = plan);
+	constructor(spec: HostSpec, network: LabNetwork) {
+		({name: this.name, index: this.index, address: this.address, directory: this.directory} = spec);
 		this.#network = network;
 	}
 
 	/** Creates the host's directories and powers it on. */
-	static async create(plan: HostPlan, network: LabNetwork): Promise<Host> {
-		for (const kept of [...KEPT, 'layers']) await mkdir(join(plan.directory, kept), {recursive: true});
-		await writeFile(join(plan.directory, 'hosts'), plan.hosts);
-		const host = new Host(plan, network);
+	static async create(spec: HostSpec, network: LabNetwork): Promise<Host> {
+		for (const subdirectory of [...PERSISTENT_DIRECTORIES, 'layers'])
+			await mkdir(join(spec.directory, subdirectory), {recursive: true});
+		await writeFile(join(spec.directory, 'hosts'), spec.hosts);
+		const host = new Host(spec, network);
 		await host.powerOn();
 		return host;
 	}
@@ -134,9 +142,9 @@ export class Host implements Plug {
 
 	/** Sends a signal to a process by its PID inside the host. Throws if there is no such process. */
 	signal(pid: number, name: NodeJS.Signals): void {
-		const found = this.namespaces.processes().find(candidate => candidate.pid === pid);
-		if (found === undefined) throw new Error(`host ${this.name} has no process ${pid}`);
-		process.kill(found.outsidePid, name);
+		const target = this.namespaces.processes().find(candidate => candidate.pid === pid);
+		if (target === undefined) throw new Error(`host ${this.name} has no process ${pid}`);
+		process.kill(target.outsidePid, name);
 	}
 
 	kill(pid: number): void {
@@ -197,7 +205,7 @@ export class Host implements Plug {
 		const log = join(this.directory, 'init.log');
 		this.#namespaces = await startNamespaces(
 			SETUP,
-			[this.directory, this.name, repositoryPath, ...KEPT],
+			[this.directory, this.name, repositoryPath, ...PERSISTENT_DIRECTORIES],
 			log,
 		);
 		await this.#network.plugIn(this);

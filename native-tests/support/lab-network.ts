@@ -3,9 +3,9 @@ import {startNamespaces, type Namespaces} from './namespaces.ts';
 import {runOrThrow} from './run-command.ts';
 
 /** A MAC address that no interface has. The bridge floods frames for it, and every host drops them silently. */
-const NOBODY = '02:de:ad:00:00:01';
+const BLACKHOLE_MAC = '02:de:ad:00:00:01';
 
-export interface Plug {
+export interface NetworkEndpoint {
 	/** Starts at 1. Used as the last byte of the IP address and as the number of the bridge port. */
 	readonly index: number;
 	readonly address: string;
@@ -15,15 +15,15 @@ export interface Plug {
 export interface LabNetwork {
 	readonly namespaces: Namespaces;
 	/** Creates a host's `eth0` and assigns its address. */
-	plugIn(plug: Plug): Promise<void>;
+	plugIn(endpoint: NetworkEndpoint): Promise<void>;
 	/** Removes the host's veth pair, so that no further packet leaves it. */
 	unplug(index: number): Promise<void>;
 	/** Drops all packets of a host silently: the link stays up and no sender gets an error. */
 	partition(index: number): Promise<void>;
 	/** Drops the packets between two hosts, in both directions, silently. */
-	cut(a: Plug, b: Plug): Promise<void>;
+	cut(a: NetworkEndpoint, b: NetworkEndpoint): Promise<void>;
 	/** Undoes `partition` and `cut` for one host. A cut must be undone on both hosts. */
-	heal(plug: Plug): Promise<void>;
+	heal(endpoint: NetworkEndpoint): Promise<void>;
 }
 
 /** Runs a batch of `ip` commands in a network namespace. */
@@ -53,9 +53,9 @@ export const startNetwork = async (logFile: string): Promise<LabNetwork> => {
 			await ip(bridge, [`link set p${index} nomaster`]);
 		},
 		cut: async (a, b) => {
-			const wrongWay = (from: Plug, to: Plug): Promise<string> =>
-				ip(from.namespaces, [`neigh replace ${to.address} lladdr ${NOBODY} nud permanent dev eth0`]);
-			await Promise.all([wrongWay(a, b), wrongWay(b, a)]);
+			const blackhole = (from: NetworkEndpoint, to: NetworkEndpoint): Promise<string> =>
+				ip(from.namespaces, [`neigh replace ${to.address} lladdr ${BLACKHOLE_MAC} nud permanent dev eth0`]);
+			await Promise.all([blackhole(a, b), blackhole(b, a)]);
 		},
 		heal: async ({index, namespaces}) => {
 			await ip(bridge, [`link set p${index} master br0 up`]);

@@ -4,7 +4,7 @@ import {existsSync, readFileSync} from 'node:fs';
 import {mkdtemp, rm} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
-import {standInForGlusterd} from './glusterd-stand-in.ts';
+import {installFakeGlusterd} from './fake-glusterd.ts';
 import {Host} from './lab-host.ts';
 import {startNetwork, type LabNetwork} from './lab-network.ts';
 import {waitFor} from './wait-for.ts';
@@ -20,14 +20,14 @@ export interface LabOptions {
 }
 
 /** Returns the number of peers that the host's glusterd is connected to. */
-export const connectedPeers = async (host: Host): Promise<number> => {
+export const countConnectedPeers = async (host: Host): Promise<number> => {
 	const {stdout} = await host.exec(['gluster', '--mode=script', 'peer', 'status']);
 	return stdout.split('Peer in Cluster (Connected)').length - 1;
 };
 
 const waitForPeers = async (hosts: readonly Host[]): Promise<void> => {
 	for (const host of hosts) {
-		await waitFor(async () => (await connectedPeers(host)) === hosts.length - 1, {
+		await waitFor(async () => (await countConnectedPeers(host)) === hosts.length - 1, {
 			what: `${host.name} sees ${hosts.length - 1} connected peers`,
 			intervalMs: 100,
 		});
@@ -68,7 +68,7 @@ export class Lab implements AsyncDisposable {
 		try {
 			for (let index = 1; index <= count; index += 1) await lab.addHost();
 			for (const host of lab.hosts) await prepare?.(host);
-			if (glusterd === 'stand-in') await standInForGlusterd(lab.hosts);
+			if (glusterd === 'stand-in') await installFakeGlusterd(lab.hosts);
 			else if (glusterd) {
 				await Promise.all(lab.hosts.map(host => host.startGlusterd()));
 				await probePeers(lab.hosts);
@@ -82,23 +82,23 @@ export class Lab implements AsyncDisposable {
 
 	/** Returns a host by the number in its name, starting at 1. */
 	host(index: number): Host {
-		const found = this.hosts[index - 1];
-		if (found === undefined) throw new Error(`the lab has ${this.hosts.length} hosts, no h${index}`);
-		return found;
+		const match = this.hosts[index - 1];
+		if (match === undefined) throw new Error(`the lab has ${this.hosts.length} hosts, no h${index}`);
+		return match;
 	}
 
 	/** Adds a host without starting glusterd on it. */
 	async addHost(): Promise<Host> {
 		const index = this.hosts.length + 1;
 		const names = Array.from({length: KNOWN_HOSTS}, (_, i) => `${this.#subnet}.${i + 1} h${i + 1}\n`);
-		const plan = {
+		const spec = {
 			name: `h${index}`,
 			index,
 			address: `${this.#subnet}.${index}`,
 			directory: join(this.directory, `h${index}`),
 			hosts: `127.0.0.1 localhost\n${names.join('')}`,
 		};
-		const host = await Host.create(plan, this.#network);
+		const host = await Host.create(spec, this.#network);
 		this.hosts.push(host);
 		return host;
 	}

@@ -6,22 +6,22 @@ import path from 'node:path';
 import {isRunning, type ProcessIdentity} from '../../src/posix/process-status.ts';
 import {type CommandOptions, type CommandResult, runCommand} from './run-command.ts';
 import {hekafsdPath, hfsConfigPath} from './programs.ts';
-import {PATIENCE_MS, waitFor} from './wait-for.ts';
+import {DEFAULT_TIMEOUT_MS, waitFor} from './wait-for.ts';
 
-interface Ended {
+interface ExitStatus {
 	readonly exitCode: number | null;
 	readonly signal: NodeJS.Signals | null;
 }
 
 /** A hekafsd process started by a test. It may have exited. */
-export interface Running {
+export interface DaemonProcess {
 	readonly child: ChildProcess;
 	/** Standard output and standard error so far, interleaved. */
 	readonly output: () => string;
-	readonly ended: Promise<Ended>;
+	readonly ended: Promise<ExitStatus>;
 }
 
-interface HowToStart {
+interface DaemonStartOptions {
 	/** Command prefix that precedes `node`, such as `setpriv`. */
 	readonly prefix?: readonly string[];
 	readonly env?: Readonly<Record<string, string>>;
@@ -36,14 +36,14 @@ export class LocalDaemon implements AsyncDisposable {
 	readonly mountpoint = path.join(this.directory, 'mnt');
 	readonly run = path.join(this.directory, 'run');
 	readonly state = path.join(this.directory, 'state');
-	readonly #running: Running[] = [];
+	readonly #processes: DaemonProcess[] = [];
 
 	constructor() {
 		mkdirSync(this.backing);
 	}
 
 	/** Returns the daemon's command-line flags. `overrides` maps a flag to its value. */
-	flags(over: Readonly<Record<string, string>> = {}): readonly string[] {
+	flags(overrides: Readonly<Record<string, string>> = {}): readonly string[] {
 		const flags = {
 			'--backend': `local:${this.backing}`,
 			'--mountpoint': this.mountpoint,
@@ -52,22 +52,22 @@ export class LocalDaemon implements AsyncDisposable {
 			'--log': path.join(this.directory, 'log'),
 			'--listen': '127.0.0.1:0',
 			'--glusterd-dir': path.join(this.directory, 'glusterd'),
-			...over,
+			...overrides,
 		};
 		return Object.entries(flags).flat();
 	}
 
 	/** Starts hekafsd without waiting for it to mount. */
 	spawn(
-		over: Readonly<Record<string, string>> = {},
-		{prefix = [], env = {}, program = hekafsdPath}: HowToStart = {},
-	): Running {
-		const [first, ...args] = [...prefix, process.execPath, program, ...this.flags(over)];
+		overrides: Readonly<Record<string, string>> = {},
+		{prefix = [], env = {}, program = hekafsdPath}: DaemonStartOptions = {},
+	): DaemonProcess {
+		const [first, ...args] = [...prefix, process.execPath, program, ...this.flags(overrides)];
 		const child = spawn(first!, args, {stdio: ['ignore', 'pipe', 'pipe'], env: {...process.env, ...env}});
 		const parts: string[] = [];
 		for (const stream of [child.stdout, child.stderr])
 			stream.setEncoding('utf8').on('data', (text: string) => parts.push(text));
-		const ended = new Promise<Ended>(resolve => {
+		const ended = new Promise<ExitStatus>(resolve => {
 			child.once('close', (exitCode, signal) => resolve({exitCode, signal}));
 			// After SIGKILL the state holder keeps the output pipes open, so `close` does not fire.
 			child.once('exit', (exitCode, signal) => {
@@ -75,7 +75,7 @@ export class LocalDaemon implements AsyncDisposable {
 			});
 		});
 		const running = {child, output: () => parts.join(''), ended};
-		this.#running.push(running);
+		this.#processes.push(running);
 		return running;
 	}
 
@@ -83,8 +83,11 @@ export class LocalDaemon implements AsyncDisposable {
 	 * Starts hekafsd and waits until it logs that the overlay is mounted.
 	 * @throws Error with the daemon's output if it exits instead.
 	 */
-	async start(over: Readonly<Record<string, string>> = {}, how?: HowToStart): Promise<Running> {
-		const running = this.spawn(over, how);
+	async start(
+		overrides: Readonly<Record<string, string>> = {},
+		options?: DaemonStartOptions,
+	): Promise<DaemonProcess> {
+		const running = this.spawn(overrides, options);
 		let hasEnded = false;
 		void running.ended.then(() => (hasEnded = true));
 		await waitFor(() => Promise.resolve(running.output().includes('hekafsd: mounted') || hasEnded), {
@@ -125,18 +128,18 @@ export class LocalDaemon implements AsyncDisposable {
 
 	/** Stops every daemon started here, with SIGKILL if SIGTERM times out. */
 	async stop(): Promise<void> {
-		for (const {child, ended} of this.#running) {
+		for (const {child, ended} of this.#processes) {
 			if (child.exitCode === null && child.signalCode === null) {
 				child.kill('SIGTERM');
-				const late = setTimeout(() => child.kill('SIGKILL'), PATIENCE_MS);
+				const killTimer = setTimeout(() => child.kill('SIGKILL'), DEFAULT_TIMEOUT_MS);
 				await ended;
-				clearTimeout(late);
+				clearTimeout(killTimer);
 			}
 		}
 	}
 
 	/** Kills the state holder that a killed hekafsd left behind, which disconnects its mount. */
-	#endAnchor(): void {
+	#killStateHolder(): void {
 		const file = path.join(this.run, 'anchor.json');
 		if (!existsSync(file)) return;
 		const {anchor} = JSON.parse(readFileSync(file, 'utf8')) as {anchor: ProcessIdentity};
@@ -145,7 +148,7 @@ export class LocalDaemon implements AsyncDisposable {
 
 	async [Symbol.asyncDispose](): Promise<void> {
 		await this.stop();
-		this.#endAnchor();
+		this.#killStateHolder();
 		await this.exec(['umount', '-l', this.mountpoint]);
 		await this.exec(['chattr', '-i', this.mountpoint]);
 		rmSync(this.directory, {recursive: true, force: true});

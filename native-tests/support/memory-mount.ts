@@ -5,13 +5,13 @@ import path from 'node:path';
 import type {ExecutionContext} from 'ava';
 import {mountSession, type Session, type SessionOptions} from '../../src/fuse/session.ts';
 import type {RunningChild} from './child.ts';
-import {CELL, createMemoryState} from './memory-state.ts';
+import {SLOT, createMemoryState} from './memory-state.ts';
 
 export const isMounted = (mountpoint: string): boolean =>
 	fs.readFileSync('/proc/self/mountinfo', 'utf8').includes(` ${mountpoint} `);
 
 /** Waits for the children and returns their exit codes. */
-export const exitCodes = (children: readonly RunningChild[]): Promise<readonly (number | null)[]> =>
+export const waitForExitCodes = (children: readonly RunningChild[]): Promise<readonly (number | null)[]> =>
 	Promise.all(children.map(async c => (await c.result).code));
 
 const MEMORY_FILESYSTEM = new URL('./memory-filesystem.js', import.meta.url);
@@ -19,7 +19,7 @@ const MEMORY_FILESYSTEM = new URL('./memory-filesystem.js', import.meta.url);
 export interface Fixture {
 	readonly mountpoint: string;
 	readonly session: Session;
-	readonly cells: Int32Array;
+	readonly slots: Int32Array;
 	readonly problems: string[];
 	/** Unblocks all hung operations and lets later ones pass. */
 	readonly release: () => void;
@@ -33,11 +33,11 @@ export const withMount = async (
 ): Promise<void> => {
 	const mountpoint = fs.mkdtempSync(path.join(os.tmpdir(), 'hekafs-fuse-'));
 	const state = createMemoryState();
-	const cells = new Int32Array(state.cells);
+	const slots = new Int32Array(state.slots);
 	const problems: string[] = [];
 	const release = (): void => {
-		Atomics.store(cells, CELL.hanging, 0);
-		Atomics.notify(cells, CELL.hanging);
+		Atomics.store(slots, SLOT.hanging, 0);
+		Atomics.notify(slots, SLOT.hanging);
 	};
 	const session = await mountSession({
 		mountpoint,
@@ -49,7 +49,7 @@ export const withMount = async (
 		...options,
 	});
 	try {
-		await body({mountpoint, session, cells, problems, release});
+		await body({mountpoint, session, slots, problems, release});
 	} finally {
 		release();
 		await session.unmount();

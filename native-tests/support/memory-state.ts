@@ -1,7 +1,7 @@
 /** State that the in-memory filesystem's threads share with the test. */
 
 /** Indexes into the shared Int32Array. */
-export const CELL = {
+export const SLOT = {
 	/** While 1, operations on names that start with `hang` block. */
 	hanging: 0,
 	/** Number of operations that are blocked. */
@@ -18,11 +18,11 @@ export const CELL = {
 	/** Whether `appearing` exists. */
 	appearing: 9,
 } as const;
-const CELLS = 16;
+const SLOT_COUNT = 16;
 export const DATA_CAPACITY = 4 << 20;
 
 export interface MemoryState {
-	readonly cells: SharedArrayBuffer;
+	readonly slots: SharedArrayBuffer;
 	readonly data: SharedArrayBuffer;
 	/** A lookup of `stuck` opens this FIFO, which blocks the thread inside the kernel. */
 	readonly fifo: string;
@@ -30,7 +30,11 @@ export interface MemoryState {
 
 /** Allocates the shared state, with hanging enabled. */
 export const createMemoryState = (fifo = '/dev/null'): MemoryState => {
-	const state = {cells: new SharedArrayBuffer(4 * CELLS), data: new SharedArrayBuffer(DATA_CAPACITY), fifo};
-	new Int32Array(state.cells)[CELL.hanging] = 1;
+	const state = {
+		slots: new SharedArrayBuffer(4 * SLOT_COUNT),
+		data: new SharedArrayBuffer(DATA_CAPACITY),
+		fifo,
+	};
+	new Int32Array(state.slots)[SLOT.hanging] = 1;
 	return state;
 };

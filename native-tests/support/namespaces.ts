@@ -1,11 +1,11 @@
 /** A set of Linux namespaces (net, mount, pid, uts, ipc) that lives exactly as long as its init process. */
 import {execa} from 'execa';
 import {
-	childrenOf,
+	listChildPids,
 	type MachineProcess,
-	pidNamespaceOf,
-	processesIn,
-	whatItWaitsFor,
+	readPidNamespace,
+	listNamespaceProcesses,
+	describeThreads,
 } from './machine-processes.ts';
 import {waitFor} from './wait-for.ts';
 
@@ -62,8 +62,8 @@ export const startNamespaces = async (
 		what: `init is ready (see ${logFile})`,
 		intervalMs: 5,
 	});
-	const initPid = hasExited() ? undefined : childrenOf(unshare.pid!)[0];
-	const pidNamespace = initPid === undefined ? null : pidNamespaceOf(initPid);
+	const initPid = hasExited() ? undefined : listChildPids(unshare.pid!)[0];
+	const pidNamespace = initPid === undefined ? null : readPidNamespace(initPid);
 	if (initPid === undefined || pidNamespace === null) {
 		throw new Error(`cannot set up the namespaces; see ${logFile}`);
 	}
@@ -71,18 +71,21 @@ export const startNamespaces = async (
 		initPid,
 		enter: ['nsenter', '-t', String(initPid), '-m', '-n', '-u', '-i', '-p', '--wd=/', '--'],
 		enterNetwork: ['nsenter', '-t', String(initPid), '-n', '--'],
-		alive: () => !hasExited() && pidNamespaceOf(initPid) === pidNamespace,
-		processes: () => processesIn(pidNamespace),
+		alive: () => !hasExited() && readPidNamespace(initPid) === pidNamespace,
+		processes: () => listNamespaceProcesses(pidNamespace),
 		end: async () => {
 			// The kernel kills every process in a PID namespace before its init is reaped (pid_namespaces(7)).
-			if (!hasExited() && pidNamespaceOf(initPid) === pidNamespace) process.kill(initPid, 'SIGKILL');
-			await waitFor(() => hasExited() && processesIn(pidNamespace).length === 0, {
+			if (!hasExited() && readPidNamespace(initPid) === pidNamespace) process.kill(initPid, 'SIGKILL');
+			await waitFor(() => hasExited() && listNamespaceProcesses(pidNamespace).length === 0, {
 				what: `no process is left in ${pidNamespace}`,
 				intervalMs: 10,
 			}).catch((error: unknown) => {
-				throw new Error(`remaining processes:\n${processesIn(pidNamespace).map(whatItWaitsFor).join('\n')}`, {
-					cause: error,
-				});
+				throw new Error(
+					`remaining processes:\n${listNamespaceProcesses(pidNamespace).map(describeThreads).join('\n')}`,
+					{
+						cause: error,
+					},
+				);
 			});
 			await ended;
 		},

@@ -23,7 +23,7 @@ export const makeIncompatible = (program: string): void => {
 };
 
 /** Inserts JavaScript at the start of a copied program, after the shebang line. */
-export const prepend = (program: string, code: string): void =>
+export const prependCode = (program: string, code: string): void =>
 	writeFileSync(
 		program,
 		readFileSync(program, 'utf8').replace('\n', () => `\n${code}\n`),

@@ -6,8 +6,8 @@
  */
 import {readdirSync} from 'node:fs';
 import {createInterface} from 'node:readline';
-import {type Act} from '../../src/inotify/events.ts';
-import {Repeater} from '../../src/inotify/child.ts';
+import {type ReplayEvent} from '../../src/inotify/events.ts';
+import {ReplayProcess} from '../../src/inotify/child.ts';
 import {Gate, type GateState} from '../../src/membership/gate.ts';
 import {type Generation} from '../../src/membership/ids.ts';
 import {type Deadlines} from '../../src/overlay/deadlines.ts';
@@ -17,7 +17,7 @@ interface Command {
 	readonly do: string;
 	readonly generation?: number;
 	readonly path?: string;
-	readonly acts?: readonly Act[];
+	readonly acts?: readonly ReplayEvent[];
 	readonly texts?: Readonly<Record<string, string>>;
 }
 
@@ -26,11 +26,11 @@ const [mountpoint, backing, attrTimeoutMs = '1000', writeWaitMs = '2000', deadli
 if (mountpoint === undefined || backing === undefined) throw new Error('usage: MOUNTPOINT BACKING [ATTR-MS]');
 
 const gate = new Gate();
-const lease = setInterval(() => gate.renew(), 500);
+const leaseTimer = setInterval(() => gate.renew(), 500);
 const words: string[] = [];
 const problems: string[] = [];
 let generation = 1;
-let repeater: Repeater | undefined;
+let repeater: ReplayProcess | undefined;
 
 const overlay = await mountOverlay({
 	mountpoint,
@@ -40,16 +40,16 @@ const overlay = await mountOverlay({
 	deadlines: JSON.parse(deadlines) as Deadlines,
 	attrTimeoutMs: Number(attrTimeoutMs),
 	entryTimeoutMs: Number(attrTimeoutMs),
-	onControl: word => words.push(word),
+	onControl: controlCommand => words.push(controlCommand),
 	onProblem: problem => problems.push(problem),
 });
 
 const setGate = (state: GateState, degraded = false): void => {
 	gate.set({state, generation: generation as Generation, epoch: 1, degraded, unhealed: degraded});
-	overlay.expect(state === 'switching');
+	overlay.expectSwitch(state === 'switching');
 };
 
-const obey = async (command: Command): Promise<unknown> => {
+const execute = async (command: Command): Promise<unknown> => {
 	switch (command.do) {
 		case 'open': {
 			setGate('open');
@@ -80,8 +80,8 @@ const obey = async (command: Command): Promise<unknown> => {
 			return;
 		}
 		case 'repeat':
-			repeater ??= new Repeater(mountpoint, pid => overlay.admitEcho(pid));
-			return repeater.tell(command.acts ?? []);
+			repeater ??= new ReplayProcess(mountpoint, pid => overlay.registerReplayProcess(pid));
+			return repeater.replay(command.acts ?? []);
 		case 'stats':
 			return {
 				...overlay.stats(),
@@ -91,9 +91,9 @@ const obey = async (command: Command): Promise<unknown> => {
 				inFlightMutations: gate.inFlight,
 			};
 		case 'unmount':
-			await repeater?.end();
+			await repeater?.stop();
 			await overlay.unmount();
-			clearInterval(lease);
+			clearInterval(leaseTimer);
 			lines.close();
 			return undefined;
 		default:
@@ -101,18 +101,18 @@ const obey = async (command: Command): Promise<unknown> => {
 	}
 };
 
-const answer = (value: unknown): void => {
+const reply = (value: unknown): void => {
 	process.stdout.write(`${JSON.stringify({value: value ?? null})}\n`);
 };
 
 const lines = createInterface({input: process.stdin});
-answer('mounted');
+reply('mounted');
 for await (const line of lines) {
 	try {
-		answer(await obey(JSON.parse(line) as Command));
+		reply(await execute(JSON.parse(line) as Command));
 	} catch (error) {
 		process.stdout.write(`${JSON.stringify({error: String(error)})}\n`);
 	}
 }
 await overlay.unmount();
-clearInterval(lease);
+clearInterval(leaseTimer);

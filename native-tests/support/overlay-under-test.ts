@@ -8,12 +8,12 @@ import {fileURLToPath} from 'node:url';
 import {type ExecutionContext} from 'ava';
 import {type Deadlines} from '../../src/overlay/deadlines.ts';
 import {type ChildResult, run} from './child.ts';
-import {PATIENCE_MS, waitFor} from './wait-for.ts';
+import {DEFAULT_TIMEOUT_MS, waitFor} from './wait-for.ts';
 
 /** The bundle that scripts/bundle.sh builds from overlay-process.ts. */
 const PROGRAM = fileURLToPath(new URL('../bin/overlay-process.mjs', import.meta.url));
 
-export interface OverlayStatsAnswer {
+export interface OverlayStatsReply {
 	readonly nodes: number;
 	readonly names: number;
 	readonly handles: number;
@@ -35,8 +35,8 @@ export interface OverlayUnderTest {
 	/** The backing directory; the test may use it directly. */
 	readonly back: string;
 	/** Sends a command to the process that serves the mount and returns its reply. */
-	readonly tell: (command: Readonly<Record<string, unknown>> & {readonly do: string}) => Promise<unknown>;
-	readonly stats: () => Promise<OverlayStatsAnswer>;
+	readonly send: (command: Readonly<Record<string, unknown>> & {readonly do: string}) => Promise<unknown>;
+	readonly stats: () => Promise<OverlayStatsReply>;
 	/** Runs a shell script with `$M` (mount point) and `$B` (backing) set. Failure is reported in the result. */
 	readonly sh: (script: string, timeoutMs?: number) => Promise<ChildResult>;
 	/**
@@ -70,13 +70,13 @@ const isMounted = (mountpoint: string): boolean =>
 	readFileSync('/proc/self/mountinfo', 'utf8').includes(` ${mountpoint} `);
 
 /** Returns a function that reads the overlay process's next reply. */
-const commander = (child: ChildProcessWithoutNullStreams): (() => Promise<unknown>) => {
+const createReplyReader = (child: ChildProcessWithoutNullStreams): (() => Promise<unknown>) => {
 	const waiting: ((line: string | undefined) => void)[] = [];
-	const early: string[] = [];
+	const buffered: string[] = [];
 	const lines = createInterface({input: child.stdout});
 	lines.on('line', line => {
 		const next = waiting.shift();
-		if (next === undefined) early.push(line);
+		if (next === undefined) buffered.push(line);
 		else next(line);
 	});
 	lines.on('close', () => {
@@ -84,15 +84,15 @@ const commander = (child: ChildProcessWithoutNullStreams): (() => Promise<unknow
 	});
 	return async () => {
 		const line =
-			early.shift() ??
+			buffered.shift() ??
 			(await new Promise<string | undefined>(resolve => {
 				waiting.push(resolve);
-				setTimeout(() => resolve(undefined), PATIENCE_MS).unref();
+				setTimeout(() => resolve(undefined), DEFAULT_TIMEOUT_MS).unref();
 			}));
 		if (line === undefined) throw new Error('the overlay process does not respond');
-		const answer = JSON.parse(line) as {readonly value?: unknown; readonly error?: string};
-		if (answer.error !== undefined) throw new Error(answer.error);
-		return answer.value;
+		const reply = JSON.parse(line) as {readonly value?: unknown; readonly error?: string};
+		if (reply.error !== undefined) throw new Error(reply.error);
+		return reply.value;
 	};
 };
 
@@ -123,33 +123,33 @@ export const withOverlay = async (
 	let errors = '';
 	child.stderr.on('data', (chunk: Buffer) => (errors += chunk.toString()));
 	const exited = new Promise<void>(resolve => child.once('exit', () => resolve()));
-	const nextAnswer = commander(child);
-	const tell = async (command: object): Promise<unknown> => {
+	const readReply = createReplyReader(child);
+	const send = async (command: object): Promise<unknown> => {
 		child.stdin.write(`${JSON.stringify(command)}\n`);
-		return nextAnswer();
+		return readReply();
 	};
-	const stats = async (): Promise<OverlayStatsAnswer> => (await tell({do: 'stats'})) as OverlayStatsAnswer;
-	const sh = (script: string, timeoutMs = PATIENCE_MS): Promise<ChildResult> =>
+	const stats = async (): Promise<OverlayStatsReply> => (await send({do: 'stats'})) as OverlayStatsReply;
+	const sh = (script: string, timeoutMs = DEFAULT_TIMEOUT_MS): Promise<ChildResult> =>
 		run('/bin/bash', ['-c', `M='${mnt}' B='${back}'; cd /; ${script}`], timeoutMs);
 	const ok = async (script: string, timeoutMs?: number): Promise<string> => {
 		if (NEGATED.test(script)) throw new Error(`write "fails COMMAND" for "! COMMAND": ${script}`);
 		const result = await sh(`set -eu; ${FAILS}; ${script}`, timeoutMs);
 		if (result.code !== 0 || result.timedOut) {
-			const how = result.timedOut ? 'timed out' : `exited with ${String(result.code)}`;
-			t.fail(`${script}\n${how}: ${result.stdout}\n${result.stderr}\n${errors}`);
+			const outcome = result.timedOut ? 'timed out' : `exited with ${String(result.code)}`;
+			t.fail(`${script}\n${outcome}: ${result.stdout}\n${result.stderr}\n${errors}`);
 		}
 		return result.stdout.trim();
 	};
 	try {
-		await nextAnswer();
+		await readReply();
 		if (!detached) {
-			await tell({do: 'switchTo', generation: 1});
-			await tell({do: 'open'});
+			await send({do: 'switchTo', generation: 1});
+			await send({do: 'open'});
 		}
-		await body({mnt, back, pid: child.pid!, tell, stats, sh, ok});
+		await body({mnt, back, pid: child.pid!, send, stats, sh, ok});
 		t.deepEqual((await stats()).problems, []);
 	} finally {
-		await tell({do: 'unmount'}).catch(() => child.kill('SIGKILL'));
+		await send({do: 'unmount'}).catch(() => child.kill('SIGKILL'));
 		await exited;
 		await waitFor(() => !isMounted(mnt), {what: 'unmounted'});
 		rmSync(base, {recursive: true, force: true});

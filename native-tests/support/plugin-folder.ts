@@ -1,7 +1,7 @@
 /** A directory of validators and hooks for a test's daemon. */
 import {chmodSync, mkdirSync, rmSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
-import {type LocalDaemon, type Running} from './local-daemon.ts';
+import {type LocalDaemon, type DaemonProcess} from './local-daemon.ts';
 import {waitFor} from './wait-for.ts';
 
 export class PluginFolder {
@@ -41,9 +41,10 @@ export class PluginFolder {
 }
 
 /** Waits until the daemon's output contains the text or matches the pattern. */
-export const untilSaid = async (running: Running, text: string | RegExp): Promise<void> => {
+export const waitForLog = async (daemonProcess: DaemonProcess, text: string | RegExp): Promise<void> => {
 	await waitFor(
-		() => (typeof text === 'string' ? running.output().includes(text) : text.test(running.output())),
-		{what: `hekafsd logs ${String(text)}; output: ${running.output()}`},
+		() =>
+			typeof text === 'string' ? daemonProcess.output().includes(text) : text.test(daemonProcess.output()),
+		{what: `hekafsd logs ${String(text)}; output: ${daemonProcess.output()}`},
 	);
 };

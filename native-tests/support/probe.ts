@@ -21,17 +21,17 @@ export interface ProbeReport {
 
 const LIMIT_MS = 120_000;
 
-const probe = (what: string, path: string, stopFile: string, pauseMs: number): ProbeReport => {
+const probe = (operation: string, path: string, stopFile: string, pauseMs: number): ProbeReport => {
 	const answers: Record<string, number> = {};
 	const acknowledged: number[] = [];
 	const failed: number[] = [];
 	const seen = new Set<string>();
-	const took: number[] = [];
-	const fd = what === 'append' ? fs.openSync(path, 'a') : -1;
-	const sleeping = new Int32Array(new SharedArrayBuffer(4));
-	const once = (round: number): void => {
-		if (what === 'stat') fs.statSync(path);
-		else if (what === 'read') seen.add(fs.readFileSync(path, 'utf8'));
+	const latenciesMs: number[] = [];
+	const fd = operation === 'append' ? fs.openSync(path, 'a') : -1;
+	const sleepSlot = new Int32Array(new SharedArrayBuffer(4));
+	const runOnce = (round: number): void => {
+		if (operation === 'stat') fs.statSync(path);
+		else if (operation === 'read') seen.add(fs.readFileSync(path, 'utf8'));
 		else {
 			fs.writeSync(fd, `${round}\n`);
 			fs.fsyncSync(fd);
@@ -40,32 +40,32 @@ const probe = (what: string, path: string, stopFile: string, pauseMs: number): P
 	const start = performance.now();
 	for (let round = 1; !fs.existsSync(stopFile) && performance.now() - start < LIMIT_MS; round++) {
 		const before = performance.now();
-		let answer = 'ok';
+		let result = 'ok';
 		try {
-			once(round);
+			runOnce(round);
 			if (fd >= 0) acknowledged.push(round);
 		} catch (error) {
-			answer = (error as NodeJS.ErrnoException).code ?? String(error);
+			result = (error as NodeJS.ErrnoException).code ?? String(error);
 			if (fd >= 0) failed.push(round);
 		}
-		took.push(performance.now() - before);
-		answers[answer] = (answers[answer] ?? 0) + 1;
-		Atomics.wait(sleeping, 0, 0, pauseMs);
+		latenciesMs.push(performance.now() - before);
+		answers[result] = (answers[result] ?? 0) + 1;
+		Atomics.wait(sleepSlot, 0, 0, pauseMs);
 	}
-	const sorted = took.toSorted((a, b) => a - b);
-	const at = (share: number): number =>
-		Number((sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? 0).toFixed(3));
+	const sorted = latenciesMs.toSorted((a, b) => a - b);
+	const percentile = (fraction: number): number =>
+		Number((sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * fraction))] ?? 0).toFixed(3));
 	return {
 		answers,
 		acknowledged,
 		failed,
 		seen: [...seen],
-		p50Ms: at(0.5),
-		p99Ms: at(0.99),
-		maxMs: at(1),
+		p50Ms: percentile(0.5),
+		p99Ms: percentile(0.99),
+		maxMs: percentile(1),
 	};
 };
 
-const [what, path, stopFile, pauseMs] = process.argv.slice(2);
-if (what !== undefined && path !== undefined && stopFile !== undefined)
-	process.stdout.write(`${JSON.stringify(probe(what, path, stopFile, Number(pauseMs ?? 10)))}\n`);
+const [operation, path, stopFile, pauseMs] = process.argv.slice(2);
+if (operation !== undefined && path !== undefined && stopFile !== undefined)
+	process.stdout.write(`${JSON.stringify(probe(operation, path, stopFile, Number(pauseMs ?? 10)))}\n`);

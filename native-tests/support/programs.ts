@@ -2,10 +2,10 @@
 import {fileURLToPath} from 'node:url';
 
 // This file runs as dist/native-tests/support/programs.js.
-const built = (name: string): string => fileURLToPath(new URL(`../../bin/${name}`, import.meta.url));
+const resolveBinPath = (name: string): string => fileURLToPath(new URL(`../../bin/${name}`, import.meta.url));
 
-export const hekafsdPath = built('hekafsd.js');
-export const hfsConfigPath = built('hfs-config.js');
+export const hekafsdPath = resolveBinPath('hekafsd.js');
+export const hfsConfigPath = resolveBinPath('hfs-config.js');
 /** Root of the clone. */
 export const repositoryPath = fileURLToPath(new URL('../../../', import.meta.url));
 /** The files that `scripts/other-gluster.sh` downloaded, to be overlaid on /usr. */

@@ -12,10 +12,10 @@ const [major = 0, minor = 0] = release()
  * Environment for user.py and locks.py when hekafsd gets killed. Before Linux 6.9, requests in flight fail with EIO
  * (docs/LIMITS.md).
  */
-export const WHILE_KILLED: Readonly<Record<string, string>> =
+export const KILL_TOLERANT_ENV: Readonly<Record<string, string>> =
 	major > 6 || (major === 6 && minor >= 9) ? {} : {EIO_IS_ALLOWED: '1'};
 
-export interface Program {
+export interface PythonClient {
 	readonly child: ChildProcess;
 	readonly output: () => string;
 	readonly ended: Promise<unknown>;
@@ -32,7 +32,7 @@ export const startPython = async (
 	t: ExecutionContext,
 	argv: readonly string[],
 	{env = {}, prefix = []}: PythonOptions = {},
-): Promise<Program> => {
+): Promise<PythonClient> => {
 	const [program, ...args] = [...prefix, 'python3', ...argv];
 	const child = spawn(program!, args, {stdio: ['ignore', 'pipe', 'pipe'], env: {...process.env, ...env}});
 	let text = '';

@@ -13,7 +13,7 @@ const PROGRAM = program('races.py');
 const CONTRADICTIONS = program('contradictions.py');
 
 /** A node on which clients run, and the path of the shared directory there. */
-export interface Node {
+export interface RaceNode {
 	/** The `nsenter` prefix of the host. Empty for this machine. */
 	readonly prefix: readonly string[];
 	readonly directory: string;
@@ -21,10 +21,10 @@ export interface Node {
 
 const CLIENTS_PER_NODE = 2;
 /** Time for all clients to start before the race begins. */
-const RUN_UP_MS = 1500;
+const START_DELAY_MS = 1500;
 const TIMEOUT_MS = 100_000;
 
-const client = (node: Node, kind: string, ...rest: readonly string[]): string[] => [
+const buildClientCommand = (node: RaceNode, kind: string, ...rest: readonly string[]): string[] => [
 	'python3',
 	PROGRAM,
 	kind,
@@ -33,12 +33,12 @@ const client = (node: Node, kind: string, ...rest: readonly string[]): string[] 
 ];
 
 /** Runs one subcommand of races.py on all nodes concurrently and returns each client's output. */
-const together = async (nodes: readonly Node[], kind: string, count: number): Promise<string[]> => {
-	const begin = String((Date.now() + RUN_UP_MS) / 1000);
+const runOnAllNodes = async (nodes: readonly RaceNode[], kind: string, count: number): Promise<string[]> => {
+	const begin = String((Date.now() + START_DELAY_MS) / 1000);
 	return Promise.all(
 		nodes.flatMap((node, n) =>
 			Array.from({length: CLIENTS_PER_NODE}, async (_, i) =>
-				runOrThrow(node.prefix, client(node, kind, `client${n}-${i}`, begin, String(count)), {
+				runOrThrow(node.prefix, buildClientCommand(node, kind, `client${n}-${i}`, begin, String(count)), {
 					timeoutMs: TIMEOUT_MS,
 				}),
 			),
@@ -47,23 +47,30 @@ const together = async (nodes: readonly Node[], kind: string, count: number): Pr
 };
 
 /** Runs a subcommand of races.py that uses the directory through both nodes, and returns its parsed output. */
-const throughBoth = async (kind: string, one: Node, two: Node, rounds: number): Promise<unknown> =>
+const runThroughBothNodes = async (
+	kind: string,
+	one: RaceNode,
+	two: RaceNode,
+	rounds: number,
+): Promise<unknown> =>
 	JSON.parse(
-		await runOrThrow(one.prefix, client(one, kind, two.directory, String(rounds)), {timeoutMs: TIMEOUT_MS}),
+		await runOrThrow(one.prefix, buildClientCommand(one, kind, two.directory, String(rounds)), {
+			timeoutMs: TIMEOUT_MS,
+		}),
 	);
 
-const shell = async (node: Node, script: string): Promise<string> =>
+const shell = async (node: RaceNode, script: string): Promise<string> =>
 	runOrThrow(node.prefix, ['sh', '-c', script, 'sh', node.directory], {timeoutMs: TIMEOUT_MS});
 
 /** O_EXCL, mkdir, symlink, link, rename, unlink: exactly one client wins each round. */
 export const checkOneWinner = async (
 	t: ExecutionContext,
-	nodes: readonly Node[],
+	nodes: readonly RaceNode[],
 	rounds: number,
 ): Promise<void> => {
 	await shell(nodes[0]!, `cd "$1"; for n in $(seq 0 ${rounds - 1}); do : >source$n; : >victim$n; done`);
 	// A node caches a failed lookup for a second.
-	const outputs = await together(nodes, 'race', rounds);
+	const outputs = await runOnAllNodes(nodes, 'race', rounds);
 	const wins = outputs.map(text => JSON.parse(text) as Readonly<Record<string, readonly number[]>>);
 	const all = Array.from({length: rounds}, (_, n) => n);
 	for (const kind of Object.keys(wins[0]!))
@@ -75,13 +82,13 @@ export const checkOneWinner = async (
 };
 
 /** Returns the padding length of line `n`, as written by `races.py append`. */
-const fillOf = (n: number): number => (n * 97) % 6000;
-const nameOfLine = (line: string): string => {
+const computePadding = (n: number): number => (n * 97) % 6000;
+const identifyLine = (line: string): string => {
 	const match = /^(client\d-\d) (\d+) (x*) end$/.exec(line);
-	return match?.[3]!.length === fillOf(Number(match?.[2])) ? `${match[1]} ${match[2]}` : 'torn';
+	return match?.[3]!.length === computePadding(Number(match?.[2])) ? `${match[1]} ${match[2]}` : 'torn';
 };
-const bytesOfLines = (lines: number): number =>
-	Array.from({length: lines}, (_, n) => `client0-0 ${n}  end\n`.length + fillOf(n)).reduce(
+const countLineBytes = (lines: number): number =>
+	Array.from({length: lines}, (_, n) => `client0-0 ${n}  end\n`.length + computePadding(n)).reduce(
 		(a, b) => a + b,
 		0,
 	);
@@ -89,17 +96,17 @@ const bytesOfLines = (lines: number): number =>
 /** No appended line is lost, duplicated or torn, whatever its length. */
 export const checkAppends = async (
 	t: ExecutionContext,
-	nodes: readonly Node[],
+	nodes: readonly RaceNode[],
 	lines: number,
 ): Promise<void> => {
-	await together(nodes, 'append', lines);
+	await runOnAllNodes(nodes, 'append', lines);
 	for (const node of nodes) {
 		// A node may take a second or two to see that the file has grown elsewhere.
 		let found: readonly string[] = [];
 		await eventually('the file has its full size', async () => {
 			const text = await shell(node, 'cat "$1"/log');
-			found = text.split('\n').slice(0, -1).map(nameOfLine);
-			return text.length === nodes.length * CLIENTS_PER_NODE * bytesOfLines(lines);
+			found = text.split('\n').slice(0, -1).map(identifyLine);
+			return text.length === nodes.length * CLIENTS_PER_NODE * countLineBytes(lines);
 		});
 		t.is(found.filter(name => name === 'torn').length, 0, 'torn lines');
 		t.is(new Set(found).size, nodes.length * CLIENTS_PER_NODE * lines);
@@ -107,12 +114,12 @@ export const checkAppends = async (
 };
 
 /** Renaming a directory over an empty one works as a lock, and the name stays usable. */
-export const checkReplaced = async (
+export const checkRenameLock = async (
 	t: ExecutionContext,
-	nodes: readonly Node[],
+	nodes: readonly RaceNode[],
 	rounds: number,
 ): Promise<void> => {
-	for (const output of await together(nodes, 'replace', rounds))
+	for (const output of await runOnAllNodes(nodes, 'replace', rounds))
 		t.deepEqual(JSON.parse(output), {had: rounds, errors: {}});
 	t.is(
 		await shell(nodes[0]!, 'ls -A "$1"/held'),
@@ -122,77 +129,81 @@ export const checkReplaced = async (
 };
 
 /** Concurrent `mkdir -p` and its equivalents all succeed on the same path. */
-export const checkDirectories = async (
+export const checkConcurrentMkdir = async (
 	t: ExecutionContext,
-	nodes: readonly Node[],
+	nodes: readonly RaceNode[],
 	rounds: number,
 ): Promise<void> => {
-	for (const output of await together(nodes, 'directories', rounds))
+	for (const output of await runOnAllNodes(nodes, 'directories', rounds))
 		t.deepEqual(JSON.parse(output), {'mkdir -p': [], 'install -d': [], 'os.makedirs': []});
 };
 
 /** Concurrent `rm -rf` of the same tree succeeds for every client. */
-export const checkTrees = async (
+export const checkConcurrentRemoval = async (
 	t: ExecutionContext,
-	nodes: readonly Node[],
+	nodes: readonly RaceNode[],
 	rounds: number,
 ): Promise<void> => {
-	for (const output of await together(nodes, 'trees', rounds)) t.deepEqual(JSON.parse(output), []);
+	for (const output of await runOnAllNodes(nodes, 'trees', rounds)) t.deepEqual(JSON.parse(output), []);
 	t.is(await shell(nodes[0]!, 'ls "$1" | grep tree || true'), '', 'all trees are removed');
 };
 
 /** Blocking flock and fcntl locks provide mutual exclusion. */
 export const checkExclusion = async (
 	t: ExecutionContext,
-	nodes: readonly Node[],
+	nodes: readonly RaceNode[],
 	rounds: number,
 ): Promise<void> => {
-	for (const output of await together(nodes, 'exclude', rounds))
+	for (const output of await runOnAllNodes(nodes, 'exclude', rounds))
 		t.deepEqual(JSON.parse(output), {flock: 0, fcntl: 0});
 };
 
 /** mkdir succeeds while the other node continuously looks up the new name. */
-export const checkAwaited = async (
+export const checkMkdirDuringLookups = async (
 	t: ExecutionContext,
-	one: Node,
-	two: Node,
+	one: RaceNode,
+	two: RaceNode,
 	rounds: number,
 ): Promise<void> => {
-	t.deepEqual(await throughBoth('awaited', one, two, rounds), []);
+	t.deepEqual(await runThroughBothNodes('awaited', one, two, rounds), []);
 };
 
 /** After taking a lock, a client sees the other node's latest changes, even to names that it has just cached. */
-export const checkNewest = async (
+export const checkFreshReadsAfterLock = async (
 	t: ExecutionContext,
-	one: Node,
-	two: Node,
+	one: RaceNode,
+	two: RaceNode,
 	rounds: number,
 ): Promise<void> => {
-	t.deepEqual(await throughBoth('newest', one, two, rounds), {flock: 0, mkdir: 0, 'made here': 0});
+	t.deepEqual(await runThroughBothNodes('newest', one, two, rounds), {flock: 0, mkdir: 0, 'made here': 0});
 };
 
 /** A name does not resolve to its former file, even if this node has that file open or cached under another name. */
-export const checkMisled = async (
+export const checkStaleNames = async (
 	t: ExecutionContext,
-	one: Node,
-	two: Node,
+	one: RaceNode,
+	two: RaceNode,
 	rounds: number,
 ): Promise<void> => {
-	t.deepEqual(await throughBoth('misled', one, two, rounds), []);
+	t.deepEqual(await runThroughBothNodes('misled', one, two, rounds), []);
 };
 
 /** Writing to a name does not truncate its former file, which the other node has just renamed to a backup. */
-export const checkBackups = async (
+export const checkRenamedFileSurvives = async (
 	t: ExecutionContext,
-	one: Node,
-	two: Node,
+	one: RaceNode,
+	two: RaceNode,
 	rounds: number,
 ): Promise<void> => {
-	t.deepEqual(await throughBoth('backup', one, two, rounds), {emptied: 0});
+	t.deepEqual(await runThroughBothNodes('backup', one, two, rounds), {emptied: 0});
 };
 
 /** Operations on a cached name that the other node has changed return the same results as on a local filesystem. */
-export const checkContradictions = async (t: ExecutionContext, one: Node, two: Node): Promise<void> => {
+export const checkRemoteNameChanges = async (
+	t: ExecutionContext,
+	one: RaceNode,
+	two: RaceNode,
+): Promise<void> => {
 	const plain = await mkdtemp(join(tmpdir(), 'hekafs-plain-'));
 	try {
 		const command = ['python3', CONTRADICTIONS, one.directory, two.directory, plain];
@@ -206,11 +217,11 @@ export const checkContradictions = async (t: ExecutionContext, one: Node, two: N
 };
 
 /** Starts a long-running lock client and returns its PID once it has printed it. */
-const staying = async (
-	node: Node,
+const startLockClient = async (
+	node: RaceNode,
 	kind: 'hold' | 'wait',
 ): Promise<{readonly pid: string; readonly running: RunningChild}> => {
-	const [program, ...args] = [...node.prefix, ...client(node, kind)];
+	const [program, ...args] = [...node.prefix, ...buildClientCommand(node, kind)];
 	const running = start(program!, args, TIMEOUT_MS);
 	let text = '';
 	running.child.stdout!.on('data', (chunk: Buffer) => (text += chunk.toString()));
@@ -226,27 +237,27 @@ const staying = async (
 };
 
 /** Upgrading a shared flock releases it first, so two concurrent upgrades do not deadlock. */
-export const checkUpgrades = async (t: ExecutionContext, one: Node, two: Node): Promise<void> => {
-	t.deepEqual(await throughBoth('upgrade', one, two, 3), {stuck: 0});
+export const checkLockUpgrades = async (t: ExecutionContext, one: RaceNode, two: RaceNode): Promise<void> => {
+	t.deepEqual(await runThroughBothNodes('upgrade', one, two, 3), {stuck: 0});
 };
 
 /** Locks apply across nodes and are released when their holder dies. A signal interrupts a blocked lock call. */
-export const checkHolders = async (t: ExecutionContext, one: Node, two: Node): Promise<void> => {
-	const tries = async (node: Node): Promise<string> =>
-		(await runOrThrow(node.prefix, client(node, 'try'), {timeoutMs: TIMEOUT_MS})).trim();
-	t.is(await tries(two), 'flock fcntl');
-	const holder = await staying(one, 'hold');
-	t.is(await tries(two), '', 'held on the other node');
-	t.is(await tries(one), '', 'held on the same node');
-	const given = await staying(two, 'wait');
-	await shell(two, `kill -USR1 ${given.pid}`);
-	const interrupted = await given.running.result;
+export const checkLockHolders = async (t: ExecutionContext, one: RaceNode, two: RaceNode): Promise<void> => {
+	const tryLocks = async (node: RaceNode): Promise<string> =>
+		(await runOrThrow(node.prefix, buildClientCommand(node, 'try'), {timeoutMs: TIMEOUT_MS})).trim();
+	t.is(await tryLocks(two), 'flock fcntl');
+	const holder = await startLockClient(one, 'hold');
+	t.is(await tryLocks(two), '', 'held on the other node');
+	t.is(await tryLocks(one), '', 'held on the same node');
+	const signaled = await startLockClient(two, 'wait');
+	await shell(two, `kill -USR1 ${signaled.pid}`);
+	const interrupted = await signaled.running.result;
 	t.regex(interrupted.stdout, /\ninterrupted/);
 	t.true(interrupted.ms < 20_000, 'a signal interrupts the wait');
-	const killed = await staying(two, 'wait');
+	const killed = await startLockClient(two, 'wait');
 	await shell(two, `kill -KILL ${killed.pid}`);
 	await killed.running.result;
-	const waiter = await staying(two, 'wait');
+	const waiter = await startLockClient(two, 'wait');
 	await shell(one, `kill -KILL ${holder.pid}`);
 	t.regex(
 		(await waiter.running.result).stdout,
@@ -254,5 +265,5 @@ export const checkHolders = async (t: ExecutionContext, one: Node, two: Node): P
 		'the waiter gets the locks of the killed holder',
 	);
 	await holder.running.result;
-	await eventually('all locks are free', async () => (await tries(one)) === 'flock fcntl');
+	await eventually('all locks are free', async () => (await tryLocks(one)) === 'flock fcntl');
 };

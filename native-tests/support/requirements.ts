@@ -8,7 +8,7 @@ import test, {type ImplementationFn} from 'ava';
 import {hasProgram} from './installed.ts';
 import {hasOldCommit, OLD_COMMIT} from './old-build.ts';
 import {otherGlusterPath} from './programs.ts';
-import {PATIENCE_MS} from './wait-for.ts';
+import {DEFAULT_TIMEOUT_MS} from './wait-for.ts';
 
 const canOpenFuse = (): boolean => {
 	try {
@@ -20,21 +20,21 @@ const canOpenFuse = (): boolean => {
 };
 
 const hasFilesystem = (name: string): boolean => {
-	const listed = (): boolean => readFileSync('/proc/filesystems', 'utf8').split(/\s+/).includes(name);
-	if (listed()) return true;
+	const isListed = (): boolean => readFileSync('/proc/filesystems', 'utf8').split(/\s+/).includes(name);
+	if (isListed()) return true;
 	try {
-		execFileSync('modprobe', [name], {stdio: 'ignore', timeout: PATIENCE_MS});
+		execFileSync('modprobe', [name], {stdio: 'ignore', timeout: DEFAULT_TIMEOUT_MS});
 	} catch {
 		return false;
 	}
-	return listed();
+	return isListed();
 };
 
 const canUnshare = (): boolean => {
 	try {
 		execFileSync('unshare', ['--net', '--mount', '--pid', '--uts', '--ipc', '--fork', 'true'], {
 			stdio: 'ignore',
-			timeout: PATIENCE_MS,
+			timeout: DEFAULT_TIMEOUT_MS,
 		});
 		return true;
 	} catch {
@@ -42,7 +42,7 @@ const canUnshare = (): boolean => {
 	}
 };
 
-const canMakeControlGroups = (): boolean => {
+const canCreateCgroups = (): boolean => {
 	try {
 		accessSync('/sys/fs/cgroup/cgroup.procs', constants.W_OK);
 		return true;
@@ -77,7 +77,7 @@ const CHECKS = {
 	},
 	systemd: {
 		missing: 'systemd, and permission to create cgroups',
-		check: () => existsSync('/lib/systemd/systemd') && canMakeControlGroups(),
+		check: () => existsSync('/lib/systemd/systemd') && canCreateCgroups(),
 	},
 	xfs: {
 		missing: 'mkfs.xfs (package xfsprogs), XFS in the kernel',
@@ -107,16 +107,16 @@ export type Requirement = keyof typeof CHECKS;
 /** What `Lab.up` needs; add `gluster` for a lab with glusterds. */
 export const LAB: readonly Requirement[] = ['root', 'namespaces', 'overlayfs', 'network'];
 
-const known = new Map<Requirement, boolean>();
-const holds = (requirement: Requirement): boolean => {
-	const value = known.get(requirement) ?? CHECKS[requirement].check();
-	known.set(requirement, value);
+const checkCache = new Map<Requirement, boolean>();
+const isMet = (requirement: Requirement): boolean => {
+	const value = checkCache.get(requirement) ?? CHECKS[requirement].check();
+	checkCache.set(requirement, value);
 	return value;
 };
 
 /** Describes the requirements that this machine does not meet. */
-const missingPieces = (requirements: readonly Requirement[]): string[] =>
-	requirements.filter(requirement => !holds(requirement)).map(requirement => CHECKS[requirement].missing);
+const listMissing = (requirements: readonly Requirement[]): string[] =>
+	requirements.filter(requirement => !isMet(requirement)).map(requirement => CHECKS[requirement].missing);
 
 /**
  * Registers a serial ava test. If a requirement is not met, the test is skipped and its title names what is missing.
@@ -126,7 +126,7 @@ export const nativeTest = (
 	title: string,
 	implementation: ImplementationFn<[]>,
 ): void => {
-	const missing = missingPieces(requirements);
+	const missing = listMissing(requirements);
 	if (missing.length === 0) test.serial(title, implementation);
 	else test.serial.skip(`${title} [missing: ${missing.join('; ')}]`, implementation);
 };

@@ -1,6 +1,6 @@
 /** Runs a command to completion, with a timeout that kills its whole process group. */
 import {execa} from 'execa';
-import {PATIENCE_MS} from './wait-for.ts';
+import {DEFAULT_TIMEOUT_MS} from './wait-for.ts';
 
 export interface CommandOptions {
 	/** Time until the command is killed. Default: `DEFAULT_TIMEOUT_MS`. */
@@ -31,7 +31,7 @@ const PIPE_GRACE_MS = 10_000;
 export const runCommand = async (
 	prefix: readonly string[],
 	argv: readonly string[],
-	{timeoutMs = PATIENCE_MS, input, env, cwd}: CommandOptions = {},
+	{timeoutMs = DEFAULT_TIMEOUT_MS, input, env, cwd}: CommandOptions = {},
 ): Promise<CommandResult> => {
 	const startMs = performance.now();
 	const [program, ...args] = [...prefix, 'timeout', '-s', 'KILL', String(timeoutMs / 1000), ...argv];
@@ -42,7 +42,7 @@ export const runCommand = async (
 		...(env === undefined ? {} : {env}),
 		...(cwd === undefined ? {} : {cwd}),
 	});
-	const takePipesAway = setTimeout(() => {
+	const pipeTimer = setTimeout(() => {
 		child.kill('SIGKILL');
 		child.stdout.destroy();
 		child.stderr.destroy();
@@ -53,7 +53,7 @@ export const runCommand = async (
 		const timedOut = elapsedMs >= timeoutMs && exitCode !== 0;
 		return {exitCode: timedOut ? null : (exitCode ?? null), stdout, stderr, timedOut, elapsedMs};
 	} finally {
-		clearTimeout(takePipesAway);
+		clearTimeout(pipeTimer);
 	}
 };
 
@@ -68,6 +68,6 @@ export const runOrThrow = async (
 ): Promise<string> => {
 	const {exitCode, stdout, stderr, timedOut, elapsedMs} = await runCommand(prefix, argv, options);
 	if (exitCode === 0) return stdout;
-	const how = timedOut ? `timed out after ${Math.round(elapsedMs)} ms` : `exit code ${String(exitCode)}`;
-	throw new Error(`${argv.join(' ')}: ${how}\n${stdout}${stderr}`.trimEnd());
+	const outcome = timedOut ? `timed out after ${Math.round(elapsedMs)} ms` : `exit code ${String(exitCode)}`;
+	throw new Error(`${argv.join(' ')}: ${outcome}\n${stdout}${stderr}`.trimEnd());
 };

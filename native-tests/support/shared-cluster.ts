@@ -1,14 +1,14 @@
 /** Shares one cluster among the tests of a file, because a bootstrap takes as long as most tests. */
 import test, {type ExecutionContext} from 'ava';
-import {Cluster, untilSentinel} from './cluster.ts';
+import {Cluster, waitForSentinel} from './cluster.ts';
 
 /** At most one cluster runs per test file, because an idle cluster also uses CPU time. */
-let running: {readonly shape: unknown; readonly cluster: Cluster} | undefined;
+let current: {readonly shape: unknown; readonly cluster: Cluster} | undefined;
 
-const end = async (): Promise<void> => {
-	const ending = running;
-	running = undefined;
-	await ending?.cluster[Symbol.asyncDispose]();
+const destroyCurrent = async (): Promise<void> => {
+	const previous = current;
+	current = undefined;
+	await previous?.cluster[Symbol.asyncDispose]();
 };
 
 /**
@@ -19,15 +19,15 @@ const end = async (): Promise<void> => {
  * @returns A function that returns the cluster once all its nodes are healthy.
  */
 export const sharedCluster = (
-	...shape: Parameters<typeof Cluster.serving>
+	...shape: Parameters<typeof Cluster.startServing>
 ): ((t: ExecutionContext) => Promise<Cluster>) => {
-	test.after.always(end);
+	test.after.always(destroyCurrent);
 	return async t => {
-		if (running?.shape !== shape) await end();
-		const {cluster} = (running ??= {shape, cluster: await Cluster.serving(...shape)});
+		if (current?.shape !== shape) await destroyCurrent();
+		const {cluster} = (current ??= {shape, cluster: await Cluster.startServing(...shape)});
 		const {hosts} = cluster.lab;
-		t.teardown(async () => (t.passed && hosts.every(host => host.isOn()) ? undefined : end()));
-		for (const host of hosts) await untilSentinel(host, 'healthy', true);
+		t.teardown(async () => (t.passed && hosts.every(host => host.isOn()) ? undefined : destroyCurrent()));
+		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
 		return cluster;
 	};
 };

@@ -7,12 +7,17 @@ export interface TestBrick {
 	readonly port: number;
 }
 
-const volume = (name: string, type: string, options: readonly string[], below: readonly string[]): string =>
+const volume = (
+	name: string,
+	type: string,
+	options: readonly string[],
+	subvolumes: readonly string[],
+): string =>
 	[
 		`volume ${name}`,
 		`    type ${type}`,
 		...options.map(option => `    option ${option}`),
-		...(below.length === 0 ? [] : [`    subvolumes ${below.join(' ')}`]),
+		...(subvolumes.length === 0 ? [] : [`    subvolumes ${subvolumes.join(' ')}`]),
 		'end-volume',
 		'',
 	].join('\n');
@@ -118,7 +123,7 @@ export const failingVolfile = (bricks: readonly TestBrick[], exported: string, v
  * The name of the cluster/replicate translator is the lock domain. A lock in another domain blocks no other client,
  * but features/locks still reports it to them.
  */
-export const lockKeeperVolfile = (
+export const lockHolderVolfile = (
 	bricks: readonly TestBrick[],
 	exported: string,
 	volumeId: string,

@@ -2,7 +2,7 @@
 import {setTimeout as delay} from 'node:timers/promises';
 
 /** Only guards against hangs. With 50 runnable processes, a one-second operation has taken more than 30 s. */
-export const PATIENCE_MS = 120_000;
+export const DEFAULT_TIMEOUT_MS = 120_000;
 
 export interface WaitOptions {
 	/** Description of the condition, for the error message. */
@@ -14,7 +14,7 @@ export interface WaitOptions {
 }
 
 /** The pause after a poll is this many times the poll's duration, to leave CPU time for the system under test. */
-const LOOKING_SHARE = 3;
+const PAUSE_FACTOR = 3;
 /** Caps the pause, so that a poll that timed out is not followed by an even longer pause. */
 const PAUSE_MAX_MS = 1000;
 
@@ -25,28 +25,28 @@ const PAUSE_MAX_MS = 1000;
  */
 export const waitFor = async <T>(
 	condition: () => T | Promise<T>,
-	{what, deadlineMs = PATIENCE_MS, intervalMs = 50}: WaitOptions,
+	{what, deadlineMs = DEFAULT_TIMEOUT_MS, intervalMs = 50}: WaitOptions,
 ): Promise<Exclude<T, false | null | undefined>> => {
 	const end = performance.now() + deadlineMs;
-	let last: unknown;
+	let lastError: unknown;
 	for (;;) {
-		const lookedAtMs = performance.now();
+		const pollStartMs = performance.now();
 		try {
 			const value = await condition();
 			if (value !== false && value !== null && value !== undefined) {
 				return value as Exclude<T, false | null | undefined>;
 			}
-			last = undefined;
+			lastError = undefined;
 		} catch (error) {
-			last = error;
+			lastError = error;
 		}
 		if (performance.now() >= end) {
 			throw new Error(
 				`timed out after ${deadlineMs} ms waiting until: ${what}`,
-				last === undefined ? {} : {cause: last},
+				lastError === undefined ? {} : {cause: lastError},
 			);
 		}
-		const lookingMs = performance.now() - lookedAtMs;
-		await delay(Math.max(intervalMs, Math.min(PAUSE_MAX_MS, LOOKING_SHARE * lookingMs)));
+		const pollMs = performance.now() - pollStartMs;
+		await delay(Math.max(intervalMs, Math.min(PAUSE_MAX_MS, PAUSE_FACTOR * pollMs)));
 	}
 };

@@ -24,10 +24,10 @@ export interface WriterReport {
 }
 
 const PAUSE_MS = 10;
-const REST_FILE = '/run/rest-writing';
+const THROTTLE_FILE = '/run/rest-writing';
 /** A throttled writer pauses for this many times the duration of a round. */
-const REST_SHARE = 3;
-const REST_MAX_MS = 1000;
+const THROTTLE_FACTOR = 3;
+const THROTTLE_MAX_MS = 1000;
 const LIMIT_MS = 300_000;
 
 const append = (file: string, line: string): void => fs.appendFileSync(file, `${line}\n`);
@@ -43,7 +43,7 @@ const overwrite = (file: string, text: string): void => {
 		fs.closeSync(fd);
 	}
 };
-const comeAndGo = (directory: string): void => {
+const createAndRemove = (directory: string): void => {
 	// A directory left by an earlier failed attempt must not fail this one.
 	if (fs.existsSync(directory)) fs.rmdirSync(directory);
 	fs.mkdirSync(directory);
@@ -51,19 +51,19 @@ const comeAndGo = (directory: string): void => {
 };
 
 const run = (root: string, name: string, stopFile: string): WriterReport => {
-	const at = (file: string): string => path.join(root, `${file}-${name}`);
+	const buildPath = (file: string): string => path.join(root, `${file}-${name}`);
 	const start = performance.now();
 	const failures: string[] = [];
 	const acknowledged: number[] = [];
 	let longestOperationMs = 0;
-	const attempt = (what: string, action: () => void): boolean => {
+	const attempt = (operation: string, action: () => void): boolean => {
 		const before = performance.now();
 		try {
 			action();
 			return true;
 		} catch (error) {
 			const {code = 'failed', syscall = ''} = error as NodeJS.ErrnoException;
-			failures.push(`${what} ${code} ${syscall} at ${new Date().toISOString()}`);
+			failures.push(`${operation} ${code} ${syscall} at ${new Date().toISOString()}`);
 			return false;
 		} finally {
 			longestOperationMs = Math.max(longestOperationMs, performance.now() - before);
@@ -73,26 +73,26 @@ const run = (root: string, name: string, stopFile: string): WriterReport => {
 	const roundsMs: number[] = [];
 	let longestMs = 0;
 	let longestAt = '';
-	const sleeping = new Int32Array(new SharedArrayBuffer(4));
+	const sleepSlot = new Int32Array(new SharedArrayBuffer(4));
 	while (!fs.existsSync(stopFile) && performance.now() - start < LIMIT_MS) {
 		const before = performance.now();
 		const round = ++rounds;
-		if (attempt('append', () => append(at('log'), String(round)))) acknowledged.push(round);
-		attempt('replace', () => replace(at('now'), String(round)));
-		attempt('overwrite', () => overwrite(at('in-place'), String(round)));
-		attempt('mkdir', () => comeAndGo(at('directory')));
+		if (attempt('append', () => append(buildPath('log'), String(round)))) acknowledged.push(round);
+		attempt('replace', () => replace(buildPath('now'), String(round)));
+		attempt('overwrite', () => overwrite(buildPath('in-place'), String(round)));
+		attempt('mkdir', () => createAndRemove(buildPath('directory')));
 		const tookMs = performance.now() - before;
 		roundsMs.push(tookMs);
 		if (tookMs > longestMs) {
 			longestMs = tookMs;
 			longestAt = new Date().toISOString();
 		}
-		const restsUntilMs = performance.now() + Math.min(REST_MAX_MS, REST_SHARE * tookMs);
-		do Atomics.wait(sleeping, 0, 0, PAUSE_MS);
-		while (fs.existsSync(REST_FILE) && performance.now() < restsUntilMs);
+		const pauseEndMs = performance.now() + Math.min(THROTTLE_MAX_MS, THROTTLE_FACTOR * tookMs);
+		do Atomics.wait(sleepSlot, 0, 0, PAUSE_MS);
+		while (fs.existsSync(THROTTLE_FILE) && performance.now() < pauseEndMs);
 	}
-	const lines = fs.readFileSync(at('log'), 'utf8').trim().split('\n').map(Number);
-	const found = new Set(lines);
+	const lines = fs.readFileSync(buildPath('log'), 'utf8').trim().split('\n').map(Number);
+	const uniqueLines = new Set(lines);
 	return {
 		rounds,
 		failures,
@@ -100,8 +100,8 @@ const run = (root: string, name: string, stopFile: string): WriterReport => {
 		medianMs: Math.round(roundsMs.toSorted((a, b) => a - b)[rounds >> 1] ?? 0),
 		longestMs: Math.round(longestMs),
 		longestAt,
-		lost: acknowledged.filter(round => !found.has(round)),
-		duplicates: lines.length - found.size,
+		lost: acknowledged.filter(round => !uniqueLines.has(round)),
+		duplicates: lines.length - uniqueLines.size,
 	};
 };
 

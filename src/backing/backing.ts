@@ -6,7 +6,7 @@ import path from 'node:path';
 import {type EventLoopUtilization} from 'node:perf_hooks';
 import createDebug from 'debug';
 import {HekafsError, type HekafsErrorCode} from '../errors.ts';
-import {BackingDirectory, type Dirent} from './directory.ts';
+import {BackingDirectory, type BackingDirent} from './directory.ts';
 
 /** The calls that a `Backing` takes. */
 type CallName = Exclude<keyof BackingDirectory, 'close'>;
@@ -23,7 +23,7 @@ interface CallOptions {
 export interface Backing extends AsyncDisposable {
 	readonly root: string;
 	/** Whether a call is past its deadline and still running. Meanwhile, new calls fail at once with HEKAFS_TIMEOUT. */
-	readonly silent: boolean;
+	readonly unresponsive: boolean;
 	/**
 	 * Calls one method of `BackingDirectory`. Calls run one at a time, so a backing occupies at most one thread of
 	 * libuv's pool.
@@ -61,12 +61,12 @@ export interface BackingOptions {
  * @returns null if the directory does not exist.
  * @throws As `Backing.call`.
  */
-export const entriesOf = async (
+export const listEntries = async (
 	backing: Pick<Backing, 'call'>,
 	path: Uint8Array,
 	{timeoutMs}: CallOptions,
-): Promise<readonly Dirent[] | null> => {
-	const entries: Dirent[] = [];
+): Promise<readonly BackingDirent[] | null> => {
+	const entries: BackingDirent[] = [];
 	for (let next: Uint8Array | undefined = Buffer.alloc(0); next !== undefined;) {
 		const args: Parameters<BackingDirectory['entriesFrom']> = [path, next, timeoutMs * 0.8];
 		const part = await backing.call('entriesFrom', args, {timeoutMs});
@@ -90,22 +90,23 @@ export const runInBacking = async <T>(
 	(await backing.call('withRoot', [operation], options)) as T;
 
 /** The calls of a `Backing` as methods, plus `entries`, which lists a whole directory. */
-export type Directory = Pick<BackingDirectory, CallName> & {
-	readonly entries: (path: Uint8Array) => ReturnType<typeof entriesOf>;
+export type BackingCalls = Pick<BackingDirectory, CallName> & {
+	readonly entries: (path: Uint8Array) => ReturnType<typeof listEntries>;
 };
 
 /**
  * Wraps a backing in an object that has one method per call.
  * @param getTimeoutMs Returns the deadline for a call.
  */
-export const directoryOf = (backing: Backing, limitMs: (name: CallName) => number): Directory =>
-	new Proxy({} as Directory, {
-		get(_target, name: keyof Directory | 'then') {
+export const bindBackingCalls = (backing: Backing, getTimeoutMs: (name: CallName) => number): BackingCalls =>
+	new Proxy({} as BackingCalls, {
+		get(_target, name: keyof BackingCalls | 'then') {
 			// `await` probes for `then`; the proxy must not pass for a promise.
 			if (name === 'then') return undefined;
 			if (name === 'entries')
-				return async (path: Uint8Array) => entriesOf(backing, path, {timeoutMs: limitMs('entriesFrom')});
-			return async (...args: never) => backing.call(name, args, {timeoutMs: limitMs(name)});
+				return async (path: Uint8Array) =>
+					listEntries(backing, path, {timeoutMs: getTimeoutMs('entriesFrom')});
+			return async (...args: never) => backing.call(name, args, {timeoutMs: getTimeoutMs(name)});
 		},
 	});
 
@@ -114,10 +115,10 @@ export const directoryOf = (backing: Backing, limitMs: (name: CallName) => numbe
  * for one of its parent directories (ADR-0076).
  * @throws HekafsError HEKAFS_MOUNT_LOST if the parent directory still lists the name.
  */
-export const requireMissing = async (files: Pick<Directory, 'listAgain'>, file: string): Promise<void> => {
+export const confirmMissing = async (files: Pick<BackingCalls, 'listAgain'>, file: string): Promise<void> => {
 	const {dir, base} = path.parse(file);
 	const names = await files.listAgain(dir);
-	if (names === null && dir !== '') return requireMissing(files, dir);
+	if (names === null && dir !== '') return confirmMissing(files, dir);
 	if (names?.includes(base) === false) return;
 	throw new HekafsError('HEKAFS_MOUNT_LOST', `too few servers have ${file}`);
 };
@@ -138,7 +139,7 @@ const debug = createDebug('hekafs:backing');
 /** How long `asyncDispose` waits for a call that is not known to hang. */
 const CLOSE_TIMEOUT_MS = 1000;
 /** Deadline for releasing a lock that was granted too late. */
-const GIVE_BACK_TIMEOUT_MS = 10_000;
+const RELEASE_TIMEOUT_MS = 10_000;
 /** A longer queue indicates a bug in the caller. */
 const MAX_QUEUED = 256;
 
@@ -152,12 +153,12 @@ const CODES: Readonly<Partial<Record<string, HekafsErrorCode>>> = {
 	EINVAL: 'HEKAFS_STATE_INVALID',
 };
 
-const codeOf = (error: unknown): string | undefined =>
+const getErrnoCode = (error: unknown): string | undefined =>
 	error instanceof Error && 'code' in error && typeof error.code === 'string' ? error.code : undefined;
 
 /** Returns the errno name (such as `ENOTEMPTY`) that caused an error from `Backing.call`, if any. */
-export const errnoOf = (error: unknown): string | undefined =>
-	error instanceof HekafsError ? codeOf(error.cause) : undefined;
+export const getCauseErrno = (error: unknown): string | undefined =>
+	error instanceof HekafsError ? getErrnoCode(error.cause) : undefined;
 
 /** The verb that describes a call in error messages; "access" for calls not listed. */
 const VERBS: Readonly<Partial<Record<CallName, string>>> = {
@@ -188,7 +189,7 @@ const describeFailure = (root: string, {name, args: [file]}: Pick<Call, 'name' |
 };
 
 const callError = (root: string, call: Call, cause: unknown): HekafsError => {
-	const errno = codeOf(cause);
+	const errno = getErrnoCode(cause);
 	const code = errno === undefined ? 'HEKAFS_INTERNAL' : (CODES[errno] ?? 'HEKAFS_STATE_UNREADABLE');
 	return new HekafsError(code, describeFailure(root, call), {cause});
 };
@@ -200,7 +201,7 @@ const timeoutError = (root: string, call: Pick<Call, 'name' | 'args'>, reason: s
 	});
 
 /** FUSE mounts have major device number 0; st_dev packs the minor as glibc's makedev does. */
-const deviceOf = (connection: number): bigint =>
+const toDeviceNumber = (connection: number): bigint =>
 	(BigInt(connection) & 0xffn) | ((BigInt(connection) & ~0xffn) << 12n);
 
 class QueuedBacking implements Backing {
@@ -210,17 +211,20 @@ class QueuedBacking implements Backing {
 	readonly #locked = new Set<unknown>();
 	/** The running call. `#inFlight` resolves when it has finished. */
 	#current: Call | undefined;
-	#made: Promise<void> = Promise.resolve();
-	#silent = false;
+	#inFlight: Promise<void> = Promise.resolve();
+	#unresponsive = false;
 	#closed: Promise<void> | undefined;
 
 	constructor({root, connection}: BackingOptions) {
 		this.root = root;
-		this.#directory = new BackingDirectory(root, connection === undefined ? undefined : deviceOf(connection));
+		this.#directory = new BackingDirectory(
+			root,
+			connection === undefined ? undefined : toDeviceNumber(connection),
+		);
 	}
 
-	get silent(): boolean {
-		return this.#silent;
+	get unresponsive(): boolean {
+		return this.#unresponsive;
 	}
 
 	async call<K extends CallName>(
@@ -232,7 +236,7 @@ class QueuedBacking implements Backing {
 		if (this.#queue.length >= MAX_QUEUED)
 			throw timeoutError(this.root, {name, args}, 'too many operations are queued');
 		const value = await new Promise<unknown>((resolve, reject) => {
-			const timer = setTimeout(() => this.#due(call), timeoutMs);
+			const timer = setTimeout(() => this.#extendDeadline(call), timeoutMs);
 			const call: Call = {
 				name,
 				args,
@@ -243,62 +247,65 @@ class QueuedBacking implements Backing {
 				reject,
 			};
 			this.#queue.push(call);
-			if (this.#silent) this.#failWaiting();
-			else this.#next();
+			if (this.#unresponsive) this.#failWaiting();
+			else this.#startNext();
 		});
 		// The queue erases the result type; `#execute` has called the method `name`.
 		return value as CallResults[K];
 	}
 
-	#next(): void {
+	#startNext(): void {
 		if (this.#current !== undefined) return;
 		this.#current = this.#queue.shift();
-		if (this.#current !== undefined) this.#made = this.#make(this.#current);
+		if (this.#current !== undefined) this.#inFlight = this.#execute(this.#current);
 	}
 
-	async #make(call: Call): Promise<void> {
+	async #execute(call: Call): Promise<void> {
 		const {name, args} = call;
 		// An `unlock` may have stayed in the queue past its deadline, so restart its timer.
-		if (name === 'unlock') this.#allow(call, call.timeoutMs);
+		if (name === 'unlock') this.#setDeadline(call, call.timeoutMs);
 		const [outcome] = await Promise.allSettled([Reflect.apply(this.#directory[name], this.#directory, args)]);
-		const wasLate = this.#silent;
+		const timedOut = this.#unresponsive;
 		this.#current = undefined;
-		this.#silent = false;
+		this.#unresponsive = false;
 		clearTimeout(call.timer);
 		if (name === 'unlock') this.#locked.delete(args[0]);
 		else if (name === 'tryLock' && outcome.status === 'fulfilled' && outcome.value === true) {
 			const file = String(args[0]);
-			if (wasLate && !this.#locked.has(file))
-				void this.call('unlock', [file], {timeoutMs: GIVE_BACK_TIMEOUT_MS}).catch(() => undefined);
+			if (timedOut && !this.#locked.has(file))
+				void this.call('unlock', [file], {timeoutMs: RELEASE_TIMEOUT_MS}).catch(() => undefined);
 			this.#locked.add(file);
 		}
 		if (outcome.status === 'fulfilled') call.resolve(outcome.value);
 		else call.reject(callError(this.root, call, outcome.reason));
-		this.#next();
+		this.#startNext();
 	}
 
 	/**
 	 * Extends the deadline by the time for which the event loop was blocked, for example by fsync(2). A call cannot
 	 * progress then, which is not the mount's fault.
 	 */
-	#due(call: Call): void {
-		this.#allow(call, Math.min(call.timeoutMs, performance.eventLoopUtilization(call.busySince).active));
+	#extendDeadline(call: Call): void {
+		this.#setDeadline(
+			call,
+			Math.min(call.timeoutMs, performance.eventLoopUtilization(call.busySince).active),
+		);
 	}
 
 	/** Times the call out after `ms`, but only after completions that are already queued have been processed. */
-	#allow(call: Call, ms: number): void {
+	#setDeadline(call: Call, ms: number): void {
 		clearTimeout(call.timer);
-		call.timer = setTimeout(() => setImmediate(() => this.#late(call)), ms);
+		call.timer = setTimeout(() => setImmediate(() => this.#timeOut(call)), ms);
 	}
 
-	#late(call: Call): void {
+	#timeOut(call: Call): void {
 		const {timeoutMs} = call;
 		const queued = this.#queue.indexOf(call);
 		if (queued === -1 && call !== this.#current) return;
 		debug('%s: %s timed out after %d ms', this.root, call.name, timeoutMs);
 		call.reject(timeoutError(this.root, call, `no response within ${timeoutMs} ms`));
 		if (queued === -1) {
-			this.#silent = true;
+			this.#unresponsive = true;
 			this.#failWaiting();
 		} else if (call.name !== 'unlock') this.#queue.splice(queued, 1);
 	}
@@ -321,8 +328,8 @@ class QueuedBacking implements Backing {
 			clearTimeout(call.timer);
 			call.reject(this.#closedError());
 		}
-		this.#closed ??= this.#made.then(async () => this.#directory.close());
-		if (this.#silent) return;
+		this.#closed ??= this.#inFlight.then(async () => this.#directory.close());
+		if (this.#unresponsive) return;
 		let timer: NodeJS.Timeout | undefined;
 		const late = new Promise<void>(resolve => {
 			timer = setTimeout(resolve, CLOSE_TIMEOUT_MS);
@@ -336,7 +343,7 @@ class QueuedBacking implements Backing {
  * Holds one backing per user of a mount, so that a user whose call hangs cannot occupy a second thread of libuv's
  * pool.
  */
-export class Backings implements AsyncDisposable {
+export class BackingPool implements AsyncDisposable {
 	readonly #options: BackingOptions;
 	readonly #byUser = new Map<string, Backing>();
 
@@ -345,7 +352,7 @@ export class Backings implements AsyncDisposable {
 	}
 
 	/** Returns the backing for a subsystem, such as `journal`, and creates it on first use. */
-	of(user: string): Backing {
+	forUser(user: string): Backing {
 		const backing = this.#byUser.get(user) ?? new QueuedBacking(this.#options);
 		this.#byUser.set(user, backing);
 		return backing;

@@ -15,13 +15,13 @@ const DEPTH_MAX = 2048;
  * Splits a path into its components; the root has none.
  * @throws EINVAL if the path could escape from the root.
  */
-export const componentsOf = (path: Uint8Array): Uint8Array[] => {
+export const splitPath = (path: Uint8Array): Uint8Array[] => {
 	const parts: Uint8Array[] = [];
 	let start = 0;
-	for (let at = 0; at <= path.length; at++) {
-		if (at < path.length && path[at] !== SLASH) continue;
-		if (at > start) parts.push(path.subarray(start, at));
-		start = at + 1;
+	for (let i = 0; i <= path.length; i++) {
+		if (i < path.length && path[i] !== SLASH) continue;
+		if (i > start) parts.push(path.subarray(start, i));
+		start = i + 1;
 	}
 	const text = parts.map(part => Buffer.from(part).toString('latin1'));
 	if (text.includes('..') || text.includes('.') || parts.length > DEPTH_MAX || path.includes(0))
@@ -30,7 +30,7 @@ export const componentsOf = (path: Uint8Array): Uint8Array[] => {
 };
 
 /** Returns the path without its last component. */
-export const parentOf = (path: Uint8Array): Uint8Array =>
+export const getParentPath = (path: Uint8Array): Uint8Array =>
 	path.subarray(0, Math.max(0, path.lastIndexOf(SLASH)));
 
 const DIRECTORY = O.PATH | O.DIRECTORY | O.CLOEXEC;
@@ -41,7 +41,7 @@ const DIRECTORY = O.PATH | O.DIRECTORY | O.CLOEXEC;
  * @returns A descriptor, or a negative errno.
  */
 const openDirectory = (root: string, path: Uint8Array): number => {
-	const parts = componentsOf(path);
+	const parts = splitPath(path);
 	let fd = openat(AT_FDCWD, cstring(root), DIRECTORY);
 	for (const part of parts) {
 		if (fd < 0) break;
@@ -67,14 +67,14 @@ export class ResolvedPath implements Disposable {
 	 * @throws The system error; ENOTDIR if a parent is a symbolic link or a file.
 	 */
 	constructor(root: string, path: Uint8Array) {
-		this.#directory = openDirectory(root, parentOf(path));
+		this.#directory = openDirectory(root, getParentPath(path));
 		if (this.#directory < 0)
 			throw systemError(errnoName(this.#directory), `${root}/${Buffer.from(path).toString()}`);
-		this.full = this.beside(path.length === 0 ? '.' : path.subarray(path.lastIndexOf(SLASH) + 1));
+		this.full = this.siblingPath(path.length === 0 ? '.' : path.subarray(path.lastIndexOf(SLASH) + 1));
 	}
 
 	/** Returns the full path of another name in the same directory. */
-	beside(name: Uint8Array | string): Buffer {
+	siblingPath(name: Uint8Array | string): Buffer {
 		return Buffer.concat([Buffer.from(`/proc/self/fd/${this.#directory}/`), Buffer.from(name)]);
 	}
 

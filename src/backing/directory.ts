@@ -8,42 +8,42 @@ import {type BigIntStats} from 'node:fs';
 import * as fs from 'node:fs/promises';
 import {posix as paths} from 'node:path';
 import {LRUCache} from 'lru-cache';
-import {ERRNO, isCode, systemError} from '../posix/errno.ts';
+import {ERRNO, hasErrorCode, systemError} from '../posix/errno.ts';
 import {close as closeAtOnce, O} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
 import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
-import {stateFrom, type StateOfFile, STATX_SIZE} from '../posix/statx.ts';
-import {componentsOf, parentOf} from './beneath.ts';
+import {decodeStatx, type StatxSummary, STATX_SIZE} from '../posix/statx.ts';
+import {splitPath, getParentPath} from './beneath.ts';
 import {
-	byDirectory,
+	groupByDirectory,
 	close,
 	fstat,
 	fsync,
-	GrowingFiles,
+	AppendFileCache,
 	isMissing,
 	lstatOrNull,
-	makeUnlessDenied,
-	makeUnlessTaken,
+	createGuarded,
+	createIfAbsent,
 	moveDirectory,
 	moveLink,
 	open,
 	openExistingOrNew,
 	orNull,
 	orThrow,
-	pathIn,
+	entryPathAt,
 	readInto,
-	readWhole,
+	readToEnd,
 	removeTree,
 	succeeds,
-	unless,
-	unlessBroken,
+	succeedsUnless,
+	ignoreFileError,
 	withBeneath,
 	withDescriptor,
 	writeNew,
-	writeOver,
+	overwriteFile,
 } from './files.ts';
-import {changedMsFrom, Remembered, stampFrom} from './read-cache.ts';
+import {readCtimeMs, ReadCache, makeChangeStamp} from './read-cache.ts';
 
 interface FileStat {
 	readonly kind: 'file' | 'directory' | 'symlink' | 'other';
@@ -66,7 +66,7 @@ interface Space {
 }
 
 /** A file whose content was archived by `keep`. */
-export interface KeptFile extends StateOfFile {
+export interface ArchivedFile extends StatxSummary {
 	/** SHA-256 of the content, 64 hexadecimal digits. */
 	readonly hash: string;
 	/** The ctime, which users cannot set, in ms since the epoch. */
@@ -74,7 +74,7 @@ export interface KeptFile extends StateOfFile {
 }
 
 /** A directory entry. */
-export interface Dirent {
+export interface BackingDirent {
 	readonly name: Uint8Array;
 	/** 16 hexadecimal digits. */
 	readonly ino: string;
@@ -86,8 +86,8 @@ export interface Dirent {
 }
 
 /** One page of a directory listing. */
-interface DirectoryPart {
-	readonly entries: readonly Dirent[];
+interface DirectoryPage {
+	readonly entries: readonly BackingDirent[];
 	/** The first name of the next page; undefined on the last page. */
 	readonly next: Uint8Array | undefined;
 }
@@ -106,15 +106,15 @@ const S_IFDIR = 0o040000;
 const S_IFREG = 0o100000;
 const DOT = Buffer.from('.');
 /** Cached directory descriptors expire, because the name may have come to refer to another directory. */
-const KEPT_MS = 30_000;
+const DIRECTORY_CACHE_TTL_MS = 30_000;
 /** Bounds the cached descriptors; one per followed journal would be too many. */
-const ASKED_MAX = 16;
+const DIRECTORY_CACHE_MAX = 16;
 /** Beyond this many cached names the object directory is listed again, since most have been pruned by then. */
 const CONTENTS_MAX = 32_768;
 /** AFR's errors for a name that refers to different files on different bricks. */
 const UNREADABLE = new Set([-ERRNO.EIO, -ERRNO.ENOTCONN]);
 
-const kindOf = (stat: BigIntStats): FileStat['kind'] =>
+const getFileKind = (stat: BigIntStats): FileStat['kind'] =>
 	stat.isFile() ? 'file' : stat.isDirectory() ? 'directory' : stat.isSymbolicLink() ? 'symlink' : 'other';
 
 /** The operations on one backing directory. Calls must not overlap, because they share buffers and descriptors. */
@@ -125,13 +125,13 @@ export class BackingDirectory {
 	readonly #locks = new Map<string, number>();
 	/** The names in the object directory of `keep`, including those created since it was listed. */
 	#contents: {readonly directory: string; readonly names: Set<string>} | undefined;
-	readonly #growing = new GrowingFiles();
-	readonly #remembered = new Remembered();
+	readonly #appendFiles = new AppendFileCache();
+	readonly #readCache = new ReadCache();
 	readonly #attributes = Buffer.alloc(STATX_SIZE);
 	/** Descriptors of directories that are polled every second, by path. They save the lookups of parent directories. */
-	readonly #asked = new LRUCache<string, number>({
-		max: ASKED_MAX,
-		ttl: KEPT_MS,
+	readonly #directoryCache = new LRUCache<string, number>({
+		max: DIRECTORY_CACHE_MAX,
+		ttl: DIRECTORY_CACHE_TTL_MS,
 		// Avoids a timer per lookup.
 		ttlResolution: 0,
 		// Closing an O_PATH descriptor does not call into the filesystem.
@@ -161,7 +161,7 @@ export class BackingDirectory {
 		return fd;
 	}
 
-	async #path(path: string): Promise<string> {
+	async #resolve(path: string): Promise<string> {
 		const clean = paths.normalize(path === '' ? '.' : path);
 		if (paths.isAbsolute(clean) || clean === '..' || clean.startsWith('../') || clean.includes('\0'))
 			throw systemError('EINVAL', `not a path below the root: ${path}`);
@@ -169,10 +169,10 @@ export class BackingDirectory {
 	}
 
 	/** Like `#resolve`, but revalidates the name first: a dentry of a private mount can be 0.1 s stale. */
-	async #newest(path: string): Promise<string> {
-		const full = await this.#path(path);
+	async #resolveFresh(path: string): Promise<string> {
+		const full = await this.#resolve(path);
 		// An error is ignored here: the caller's next system call on this path reports it.
-		await pooled.lookAgain(AT_FDCWD, full);
+		await pooled.revalidateDentry(AT_FDCWD, full);
 		return full;
 	}
 
@@ -187,20 +187,20 @@ export class BackingDirectory {
 	}
 
 	async #syncParent(path: string): Promise<void> {
-		await withDescriptor(open(paths.dirname(await this.#path(path)), O.RDONLY | O.DIRECTORY), fsync);
+		await withDescriptor(open(paths.dirname(await this.#resolve(path)), O.RDONLY | O.DIRECTORY), fsync);
 	}
 
 	/**
 	 * Returns a unique name in the directory of `path`. It omits the file's name, which may already be NAME_MAX long.
 	 */
-	async #temporary(path: string): Promise<string> {
+	async #temporaryPath(path: string): Promise<string> {
 		const name = `.${process.pid}-${randomBytes(6).toString('hex')}.tmp`;
-		return this.#path(paths.join(paths.dirname(path), name));
+		return this.#resolve(paths.join(paths.dirname(path), name));
 	}
 
 	/** Returns the sorted names in a directory, or null if it does not exist. */
 	async list(path: string): Promise<readonly string[] | null> {
-		return (await orNull(fs.readdir(await this.#path(path))))?.sort() ?? null;
+		return (await orNull(fs.readdir(await this.#resolve(path))))?.sort() ?? null;
 	}
 
 	/**
@@ -209,18 +209,18 @@ export class BackingDirectory {
 	 * @throws EFBIG if it is longer than `maxBytes`; EINVAL if it is not a regular file.
 	 */
 	async read(path: string, maxBytes: number): Promise<Buffer | null> {
-		const full = await this.#newest(path);
-		return orNull(withDescriptor(open(full, READING), async fd => readWhole(fd, maxBytes, path)));
+		const full = await this.#resolveFresh(path);
+		return orNull(withDescriptor(open(full, READING), async fd => readToEnd(fd, maxBytes, path)));
 	}
 
 	/**
 	 * Reads up to `maxBytes` at `offset`. Returns an empty buffer at the end of the file, and null if it does not exist.
 	 */
 	async readAt(path: string, offset: number, maxBytes: number): Promise<Buffer | null> {
-		const full = await this.#path(path);
+		const full = await this.#resolve(path);
 		// A reader that follows a growing file is usually at its end, and then the open can be skipped.
-		const attributes = await this.#nowAt(path);
-		const end = attributes === undefined ? Infinity : stateFrom(attributes).size;
+		const attributes = await this.#statFresh(path);
+		const end = attributes === undefined ? Infinity : decodeStatx(attributes).size;
 		if (end <= offset) return Buffer.alloc(0);
 		return orNull(
 			withDescriptor(open(full, READING), async fd => {
@@ -235,10 +235,10 @@ export class BackingDirectory {
 
 	/** Runs lstat(2). Returns null if the name does not exist. */
 	async stat(path: string): Promise<FileStat | null> {
-		const stat = await lstatOrNull(await this.#newest(path));
+		const stat = await lstatOrNull(await this.#resolveFresh(path));
 		if (stat === null) return null;
 		return {
-			kind: kindOf(stat),
+			kind: getFileKind(stat),
 			mode: Number(stat.mode & 0o7777n),
 			uid: Number(stat.uid),
 			gid: Number(stat.gid),
@@ -251,7 +251,7 @@ export class BackingDirectory {
 
 	/** Returns the capacity and free space of the filesystem, from statfs(2). */
 	async statfs(): Promise<Space> {
-		const s = await fs.statfs(await this.#path(''));
+		const s = await fs.statfs(await this.#resolve(''));
 		return {
 			totalBytes: s.blocks * s.bsize,
 			availableBytes: s.bavail * s.bsize,
@@ -262,12 +262,12 @@ export class BackingDirectory {
 
 	/** Cached `read`, for files that are polled. An unchanged file costs one request to the servers instead of five. */
 	async readAgain(path: string, maxBytes: number): Promise<Buffer | null> {
-		return this.#remembered.get(path, await this.#nowAt(path), async () => this.read(path, maxBytes));
+		return this.#readCache.get(path, await this.#statFresh(path), async () => this.read(path, maxBytes));
 	}
 
 	/** Cached `list`; see `readAgain`. */
 	async listAgain(path: string): Promise<readonly string[] | null> {
-		return this.#remembered.get(path, await this.#nowAt(path), async () => this.list(path));
+		return this.#readCache.get(path, await this.#statFresh(path), async () => this.list(path));
 	}
 
 	/**
@@ -280,14 +280,14 @@ export class BackingDirectory {
 		path: string,
 		maxBytes: number,
 		maxFiles: number,
-		keptMs: number,
+		maxAgeMs: number,
 	): Promise<readonly FileContent[] | null> {
-		const denied: string[] = [];
-		const attributes = await this.#nowAt(path);
+		const vanished: string[] = [];
+		const attributes = await this.#statFresh(path);
 		const readAll = async (): Promise<FileContent[] | null> => {
-			const names = await this.#remembered.get(path, attributes, async () => {
+			const names = await this.#readCache.get(path, attributes, async () => {
 				// The name may refer to another directory now.
-				this.#asked.delete(path);
+				this.#directoryCache.delete(path);
 				return this.list(path);
 			});
 			if (names === null) return null;
@@ -295,33 +295,33 @@ export class BackingDirectory {
 			for (const name of names.filter(each => !each.startsWith('.')).slice(0, maxFiles)) {
 				const content = await this.readAgain(`${path}/${name}`, maxBytes);
 				// Removed since the listing, or a spurious ENOENT while a server connects or disconnects. Do not cache this.
-				if (content === null) denied.push(name);
+				if (content === null) vanished.push(name);
 				else files.push({name, content});
 			}
 			return files;
 		};
-		const found = await this.#remembered.get(`${path}/`, attributes, readAll, keptMs);
-		if (denied.length > 0) this.#remembered.forget(`${path}/`);
+		const found = await this.#readCache.get(`${path}/`, attributes, readAll, maxAgeMs);
+		if (vanished.length > 0) this.#readCache.invalidate(`${path}/`);
 		return found;
 	}
 
 	/** Returns the revalidated `struct statx` of a name; undefined if it is missing or the lookup fails. */
-	async #nowAt(path: string): Promise<Buffer | undefined> {
+	async #statFresh(path: string): Promise<Buffer | undefined> {
 		const {dir, base} = paths.parse(path);
-		const directory = await this.#askedIn(dir);
-		const isThere = directory !== undefined && (await this.#lookAnew(directory, base === '' ? '.' : base));
-		if (isThere) return this.#attributes;
-		this.#asked.delete(dir);
+		const directory = await this.#openCachedDirectory(dir);
+		const exists = directory !== undefined && (await this.#revalidate(directory, base === '' ? '.' : base));
+		if (exists) return this.#attributes;
+		this.#directoryCache.delete(dir);
 		return undefined;
 	}
 
 	/** Like `states` for one internal metadata file that is polled. Does not look up the parent directories again. */
-	async stateAgain(path: string): Promise<StateOfFile | null> {
+	async stateAgain(path: string): Promise<StatxSummary | null> {
 		const {dir, base} = paths.parse(path);
-		const directory = await this.#askedIn(dir);
+		const directory = await this.#openCachedDirectory(dir);
 		const state =
-			directory === undefined ? null : await unlessBroken(this.#stateIn(directory, Buffer.from(base)));
-		if (state === null) this.#asked.delete(dir);
+			directory === undefined ? null : await ignoreFileError(this.#statEntry(directory, Buffer.from(base)));
+		if (state === null) this.#directoryCache.delete(dir);
 		return state;
 	}
 
@@ -329,8 +329,8 @@ export class BackingDirectory {
 	 * Revalidates a name with the servers, bypassing the kernel's dentry cache.
 	 * @returns Whether `#attributes` now holds its attributes.
 	 */
-	async #lookAnew(directory: number, name: Uint8Array | string): Promise<boolean> {
-		if ((await pooled.lookAgain(directory, name)) < 0) return false;
+	async #revalidate(directory: number, name: Uint8Array | string): Promise<boolean> {
+		if ((await pooled.revalidateDentry(directory, name)) < 0) return false;
 		return (await pooled.statx(directory, cstring(name), AT.SYMLINK_NOFOLLOW, this.#attributes)) === 0;
 	}
 
@@ -338,12 +338,12 @@ export class BackingDirectory {
 	 * Returns a cached descriptor of a directory, or undefined on error. The caller's next access by path reports the
 	 * error.
 	 */
-	async #askedIn(directory: string): Promise<number | undefined> {
-		const known = this.#asked.get(directory);
-		if (known !== undefined) return known;
+	async #openCachedDirectory(directory: string): Promise<number | undefined> {
+		const cached = this.#directoryCache.get(directory);
+		if (cached !== undefined) return cached;
 		try {
-			const fd = await open(await this.#path(directory), DIRECTORY);
-			this.#asked.set(directory, fd);
+			const fd = await open(await this.#resolve(directory), DIRECTORY);
+			this.#directoryCache.set(directory, fd);
 			return fd;
 		} catch {
 			return undefined;
@@ -354,15 +354,15 @@ export class BackingDirectory {
 	 * Returns the state of each file, or null where it is missing or unreadable. Follows no symbolic links.
 	 * @param paths Latin-1 strings with one character per byte.
 	 */
-	async states(paths: readonly string[]): Promise<ReadonlyArray<StateOfFile | null>> {
-		const found: Array<StateOfFile | null> = paths.map(() => null);
+	async states(paths: readonly string[]): Promise<ReadonlyArray<StatxSummary | null>> {
+		const found: Array<StatxSummary | null> = paths.map(() => null);
 		// Files that change together tend to share directories, so open each directory only once.
-		for (const [directory, indexes] of byDirectory(paths))
-			await unlessBroken(
+		for (const [directory, indexes] of groupByDirectory(paths))
+			await ignoreFileError(
 				this.#beneath(Buffer.from(directory, 'latin1'), DIRECTORY, async fd => {
 					for (const i of indexes) {
-						const name = componentsOf(Buffer.from(paths[i]!, 'latin1')).at(-1);
-						found[i] = await unlessBroken(this.#stateIn(fd, name ?? DOT));
+						const name = splitPath(Buffer.from(paths[i]!, 'latin1')).at(-1);
+						found[i] = await ignoreFileError(this.#statEntry(fd, name ?? DOT));
 					}
 				}),
 			);
@@ -376,42 +376,44 @@ export class BackingDirectory {
 	 * @param limitMs Time budget. At least one name is always processed.
 	 * @returns null if the directory does not exist.
 	 */
-	async entriesFrom(path: Uint8Array, from: Uint8Array, limitMs: number): Promise<DirectoryPart | null> {
-		const beganMs = performance.now();
+	async entriesFrom(path: Uint8Array, from: Uint8Array, limitMs: number): Promise<DirectoryPage | null> {
+		const startMs = performance.now();
 		return this.#beneath(path, DIRECTORY, async fd => {
 			const names = (await orNull(fs.readdir(`/proc/self/fd/${fd}`, {encoding: 'buffer'}))) ?? [];
 			// Every page rereads the names, and must make progress however long that took.
-			const endMs = Math.max(beganMs + limitMs, performance.now() + limitMs / 10);
+			const endMs = Math.max(startMs + limitMs, performance.now() + limitMs / 10);
 			// Names can be added and removed between pages, so resume by sort order.
-			const left = names.filter(name => Buffer.compare(name, from) >= 0).sort((a, b) => Buffer.compare(a, b));
-			const entries: Dirent[] = [];
-			for (const [i, name] of left.entries()) {
+			const remaining = names
+				.filter(name => Buffer.compare(name, from) >= 0)
+				.sort((a, b) => Buffer.compare(a, b));
+			const entries: BackingDirent[] = [];
+			for (const [i, name] of remaining.entries()) {
 				if (i > 0 && performance.now() >= endMs) return {entries, next: name};
-				const state = await this.#stateIn(fd, name);
+				const state = await this.#statEntry(fd, name);
 				if (state === null) continue;
 				const isDirectory = (state.mode & S_IFMT) === S_IFDIR;
-				const stamp = stampFrom(this.#attributes, state);
-				entries.push({name, ino: state.ino, isDirectory, stamp, changedMs: changedMsFrom(this.#attributes)});
+				const stamp = makeChangeStamp(this.#attributes, state);
+				entries.push({name, ino: state.ino, isDirectory, stamp, changedMs: readCtimeMs(this.#attributes)});
 			}
 			return {entries, next: undefined};
 		});
 	}
 
 	/** Stats a name in an open directory. Leaves the raw `struct statx` in `#attributes`. */
-	async #stateIn(directory: number, name: Uint8Array): Promise<StateOfFile | null> {
+	async #statEntry(directory: number, name: Uint8Array): Promise<StatxSummary | null> {
 		const flags = AT.SYMLINK_NOFOLLOW | AT.NO_AUTOMOUNT;
 		const result = await pooled.statx(directory, cstring(name), flags, this.#attributes);
 		if (isMissing(result)) return null;
 		orThrow(result, 'statx');
-		return stateFrom(this.#attributes);
+		return decodeStatx(this.#attributes);
 	}
 
 	/** Replaces a file atomically and durably. */
 	async writeAtomic(path: string, data: string | Uint8Array, mode: number): Promise<void> {
-		const temporary = await this.#temporary(path);
+		const temporary = await this.#temporaryPath(path);
 		try {
 			await writeNew(temporary, data, mode);
-			await fs.rename(temporary, await this.#path(path));
+			await fs.rename(temporary, await this.#resolve(path));
 		} catch (error) {
 			await orNull(fs.unlink(temporary));
 			throw error;
@@ -424,11 +426,11 @@ export class BackingDirectory {
 	 * @returns false if the name already exists.
 	 */
 	async writeExclusive(path: string, data: string | Uint8Array, mode: number): Promise<boolean> {
-		const temporary = await this.#temporary(path);
+		const temporary = await this.#temporaryPath(path);
 		try {
 			await writeNew(temporary, data, mode);
-			const full = await this.#path(path);
-			if (!(await makeUnlessTaken(full, async () => fs.link(temporary, full)))) return false;
+			const full = await this.#resolve(path);
+			if (!(await createIfAbsent(full, async () => fs.link(temporary, full)))) return false;
 		} finally {
 			await orNull(fs.unlink(temporary));
 		}
@@ -438,18 +440,18 @@ export class BackingDirectory {
 
 	/** Appends to a file and returns its new size; see `AppendFileCache.append`. */
 	async append(path: string, data: Uint8Array, mode: number): Promise<number> {
-		return this.#growing.append(await this.#path(path), data, mode);
+		return this.#appendFiles.append(await this.#resolve(path), data, mode);
 	}
 
 	/** Sets the access and modification times to now. */
 	async touch(path: string): Promise<void> {
 		const nowS = Date.now() / 1000;
-		await fs.utimes(await this.#path(path), nowS, nowS);
+		await fs.utimes(await this.#resolve(path), nowS, nowS);
 	}
 
 	/** Flushes a file to disk with fsync(2). */
 	async sync(path: string): Promise<void> {
-		await withDescriptor(open(await this.#path(path), O.RDONLY), fsync);
+		await withDescriptor(open(await this.#resolve(path), O.RDONLY), fsync);
 	}
 
 	/**
@@ -457,8 +459,8 @@ export class BackingDirectory {
 	 * @returns false if the name already exists.
 	 */
 	async mkdir(path: string, mode: number): Promise<boolean> {
-		const full = await this.#path(path);
-		if (!(await makeUnlessTaken(full, async () => fs.mkdir(full, {mode})))) return false;
+		const full = await this.#resolve(path);
+		if (!(await createIfAbsent(full, async () => fs.mkdir(full, {mode})))) return false;
 		await fs.chmod(full, mode);
 		await this.#syncParent(path);
 		return true;
@@ -469,14 +471,14 @@ export class BackingDirectory {
 	 * @throws EEXIST if the name already exists.
 	 */
 	async symlink(target: string, path: string): Promise<void> {
-		const full = await this.#path(path);
-		await makeUnlessDenied(full, async () => fs.symlink(target, full));
+		const full = await this.#resolve(path);
+		await createGuarded(full, async () => fs.symlink(target, full));
 		await this.#syncParent(path);
 	}
 
 	/** Changes the owner with lchown(2). */
 	async chown(path: string, uid: number, gid: number): Promise<void> {
-		await fs.lchown(await this.#path(path), uid, gid);
+		await fs.lchown(await this.#resolve(path), uid, gid);
 	}
 
 	/**
@@ -484,7 +486,7 @@ export class BackingDirectory {
 	 * @returns false if the name does not exist.
 	 */
 	async remove(path: string, options: {readonly recursive?: boolean} = {}): Promise<boolean> {
-		const full = await this.#path(path);
+		const full = await this.#resolve(path);
 		const stat = await lstatOrNull(full);
 		if (stat === null) return false;
 		if (options.recursive === true) await removeTree(Buffer.from(full));
@@ -500,24 +502,24 @@ export class BackingDirectory {
 	 * @returns Whether the file was removed.
 	 */
 	async removeIfSame(path: Uint8Array, ino: string): Promise<boolean> {
-		const name = componentsOf(path).at(-1) ?? DOT;
-		const isIt = async (directory: number, what: Uint8Array): Promise<boolean> =>
-			(await this.#lookAnew(directory, what)) && stateFrom(this.#attributes).ino === ino;
-		const removed = await this.#beneath(parentOf(path), DIRECTORY, async directory => {
-			if (!(await isIt(directory, name))) return false;
-			const place = pathIn(directory, name);
-			if ((stateFrom(this.#attributes).mode & S_IFMT) === S_IFDIR) return succeeds(fs.rmdir(place));
+		const name = splitPath(path).at(-1) ?? DOT;
+		const hasExpectedIno = async (directory: number, entryName: Uint8Array): Promise<boolean> =>
+			(await this.#revalidate(directory, entryName)) && decodeStatx(this.#attributes).ino === ino;
+		const removed = await this.#beneath(getParentPath(path), DIRECTORY, async directory => {
+			if (!(await hasExpectedIno(directory, name))) return false;
+			const original = entryPathAt(directory, name);
+			if ((decodeStatx(this.#attributes).mode & S_IFMT) === S_IFDIR) return succeeds(fs.rmdir(original));
 			const root = await this.#openRoot();
 			const asideName = Buffer.from(`.hekafs/returned-${ino}`);
-			const aside = pathIn(root, asideName);
-			await fs.rename(place, aside);
-			const same = await isIt(root, asideName);
+			const aside = entryPathAt(root, asideName);
+			await fs.rename(original, aside);
+			const same = await hasExpectedIno(root, asideName);
 			try {
 				// EEXIST: a third file has the name by now, so the file moved aside counts as replaced and is removed.
-				if (!same) await unless(['EEXIST'], fs.link(aside, place));
+				if (!same) await succeedsUnless(['EEXIST'], fs.link(aside, original));
 			} catch (error) {
 				// link(2) fails if a directory has just taken the name.
-				if (isCode(error, 'EPERM') && (await succeeds(fs.rename(aside, place)))) return false;
+				if (hasErrorCode(error, 'EPERM') && (await succeeds(fs.rename(aside, original)))) return false;
 				throw error;
 			}
 			await succeeds(fs.unlink(aside));
@@ -532,7 +534,7 @@ export class BackingDirectory {
 	 * @returns false if the target exists; nothing is changed in that case.
 	 */
 	async moveNew(from: string, to: string): Promise<boolean> {
-		const [source, target] = [await this.#path(from), await this.#path(to)];
+		const [source, target] = [await this.#resolve(from), await this.#resolve(to)];
 		const move = (await fs.lstat(source)).isDirectory() ? moveDirectory : moveLink;
 		if (!(await move(source, target))) return false;
 		await this.#syncParent(to);
@@ -543,14 +545,19 @@ export class BackingDirectory {
 	/** Reads an extended attribute with lgetxattr(2). Returns null if it is not set. */
 	async getxattr(path: string, name: string): Promise<Buffer | null> {
 		const value = Buffer.alloc(XATTR_SIZE_MAX);
-		const size = await pooled.lgetxattr(cstring(await this.#path(path)), cstring(name), value, value.length);
+		const size = await pooled.lgetxattr(
+			cstring(await this.#resolve(path)),
+			cstring(name),
+			value,
+			value.length,
+		);
 		return size === -ERRNO.ENODATA ? null : value.subarray(0, orThrow(size, `getxattr ${name} of ${path}`));
 	}
 
 	/** Sets an extended attribute with lsetxattr(2). */
 	async setxattr(path: string, name: string, value: Uint8Array): Promise<void> {
 		const result = await pooled.lsetxattr(
-			cstring(await this.#path(path)),
+			cstring(await this.#resolve(path)),
 			cstring(name),
 			value,
 			value.length,
@@ -571,39 +578,39 @@ export class BackingDirectory {
 		directory: string,
 		maxBytes: number,
 		limitMs: number,
-	): Promise<ReadonlyArray<KeptFile | null>> {
+	): Promise<ReadonlyArray<ArchivedFile | null>> {
 		const endMs = performance.now() + limitMs;
-		const kept: Array<KeptFile | null> = [];
+		const results: Array<ArchivedFile | null> = [];
 		for (const path of paths) {
-			if (kept.length > 0 && performance.now() >= endMs) break;
+			if (results.length > 0 && performance.now() >= endMs) break;
 			try {
-				kept.push(await this.#keepOne(path, directory, maxBytes));
+				results.push(await this.#archiveFile(path, directory, maxBytes));
 			} catch (error) {
 				// Return the results so far. The caller gets this error when it requests the remaining paths.
-				if (kept.length > 0) break;
+				if (results.length > 0) break;
 				throw error;
 			}
 		}
-		return kept;
+		return results;
 	}
 
-	async #keepOne(path: Uint8Array, directory: string, maxBytes: number): Promise<KeptFile | null> {
-		const found = await unlessBroken(this.#readAtRest(path, maxBytes));
+	async #archiveFile(path: Uint8Array, directory: string, maxBytes: number): Promise<ArchivedFile | null> {
+		const found = await ignoreFileError(this.#readIfStable(path, maxBytes));
 		if (found === null) return null;
 		const {content, ...state} = found;
 		const hash = createHash('sha256').update(content).digest('hex');
-		const full = await this.#path(`${directory}/${hash}`);
+		const full = await this.#resolve(`${directory}/${hash}`);
 		// Write in place, since a temporary name would double the changes on all servers. An interrupted write leaves a
 		// shorter file, which is rewritten here, and readers verify the content against the hash.
 		if ((await orNull(fs.stat(full)))?.size !== content.length)
-			await writeOver(full, content, 0o600, await this.#isNewContent(directory, hash));
+			await overwriteFile(full, content, 0o600, await this.#isNewContent(directory, hash));
 		return {...state, hash};
 	}
 
 	/** Lists the object directory only once: it may hold 15,000 names, and only this node creates files in it. */
 	async #isNewContent(directory: string, name: string): Promise<boolean> {
 		if (this.#contents?.directory !== directory || this.#contents.names.size > CONTENTS_MAX)
-			this.#contents = {directory, names: new Set(await fs.readdir(await this.#path(directory)))};
+			this.#contents = {directory, names: new Set(await fs.readdir(await this.#resolve(directory)))};
 		const {names} = this.#contents;
 		const isNew = !names.has(name);
 		// Add the name before creating the file, so that a retry after a partial failure checks whether it exists.
@@ -611,21 +618,25 @@ export class BackingDirectory {
 		return isNew;
 	}
 
-	async #readAtRest(
+	async #readIfStable(
 		path: Uint8Array,
 		maxBytes: number,
-	): Promise<(Omit<KeptFile, 'hash'> & {content: Buffer}) | null> {
+	): Promise<(Omit<ArchivedFile, 'hash'> & {content: Buffer}) | null> {
 		return this.#beneath(path, READING, async fd => {
-			const look = async (): Promise<boolean> =>
+			const refreshAttributes = async (): Promise<boolean> =>
 				(await pooled.statx(fd, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_FORCE_SYNC, this.#attributes)) === 0;
-			if (!(await look())) return null;
-			const state = stateFrom(this.#attributes);
-			const stamp = stampFrom(this.#attributes, state);
+			if (!(await refreshAttributes())) return null;
+			const state = decodeStatx(this.#attributes);
+			const stamp = makeChangeStamp(this.#attributes, state);
 			if ((state.mode & S_IFMT) !== S_IFREG || state.size > maxBytes) return null;
-			const content = await readWhole(fd, maxBytes, 'the file');
+			const content = await readToEnd(fd, maxBytes, 'the file');
 			// A version with the wrong timestamp is worse than none. The concurrent change triggers its own archiving.
-			if (!(await look()) || stampFrom(this.#attributes, stateFrom(this.#attributes)) !== stamp) return null;
-			return {...state, size: content.length, changedMs: changedMsFrom(this.#attributes), content};
+			if (
+				!(await refreshAttributes()) ||
+				makeChangeStamp(this.#attributes, decodeStatx(this.#attributes)) !== stamp
+			)
+				return null;
+			return {...state, size: content.length, changedMs: readCtimeMs(this.#attributes), content};
 		});
 	}
 
@@ -636,12 +647,12 @@ export class BackingDirectory {
 	 */
 	async tryLock(path: string): Promise<boolean> {
 		if (this.#locks.has(path)) return true;
-		const fd = await openExistingOrNew(await this.#path(path), O.RDWR | O.NOFOLLOW, 0o600);
+		const fd = await openExistingOrNew(await this.#resolve(path), O.RDWR | O.NOFOLLOW, 0o600);
 		const result = await pooled.lockWholeFile(fd);
 		if (result >= 0) this.#locks.set(path, fd);
 		else await close(fd);
-		const isTaken = result === -ERRNO.EAGAIN || result === -ERRNO.EACCES;
-		return !isTaken && orThrow(result, `lock ${path}`) >= 0;
+		const isHeldElsewhere = result === -ERRNO.EAGAIN || result === -ERRNO.EACCES;
+		return !isHeldElsewhere && orThrow(result, `lock ${path}`) >= 0;
 	}
 
 	/** Releases a lock taken by `tryLock`. Returns false if this backing does not hold it. */
@@ -661,17 +672,18 @@ export class BackingDirectory {
 	async lookUp(directory: Uint8Array, names: readonly Uint8Array[]): Promise<Uint8Array[] | null> {
 		return this.#beneath(directory, DIRECTORY, async fd => {
 			const unreadable: Uint8Array[] = [];
-			for (const name of names) if (UNREADABLE.has(await pooled.lookAgain(fd, name))) unreadable.push(name);
+			for (const name of names)
+				if (UNREADABLE.has(await pooled.revalidateDentry(fd, name))) unreadable.push(name);
 			return unreadable;
 		});
 	}
 
 	/** Releases the locks and closes all descriptors. Never rejects. */
 	async close(): Promise<void> {
-		await this.#growing.close();
+		await this.#appendFiles.close();
 		for (const fd of this.#locks.values()) await pooled.close(fd);
 		this.#locks.clear();
-		this.#asked.clear();
+		this.#directoryCache.clear();
 		if (this.#rootFd !== undefined) await pooled.close(this.#rootFd);
 		this.#rootFd = undefined;
 	}

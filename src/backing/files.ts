@@ -3,12 +3,12 @@ import * as fs from 'node:fs';
 import {link, lstat, mkdir, readdir, rename, rmdir, unlink} from 'node:fs/promises';
 import {basename, dirname} from 'node:path';
 import {promisify} from 'node:util';
-import {ERRNO, errnoName, isCode, systemError} from '../posix/errno.ts';
+import {ERRNO, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
 import {close as closeAtOnce, dup, O} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
-import {ATTEMPTS} from './open-or-create.ts';
+import {CREATE_ATTEMPTS} from './open-or-create.ts';
 import * as pooled from '../posix/pooled.ts';
-import {componentsOf, SLASH} from './beneath.ts';
+import {splitPath, SLASH} from './beneath.ts';
 
 const CHUNK_BYTES = 65_536;
 /** Less than half of `Buffer.poolSize`, so that the buffer is allocated from Node's pool. */
@@ -25,11 +25,11 @@ const write = promisify(fs.write);
  * @param offset null reads at the file position.
  * @returns The number of bytes read; 0 at the end of the file.
  */
-export const readInto = async (fd: number, into: Buffer, at: number | null): Promise<number> =>
-	(await read(fd, into, 0, into.length, at)).bytesRead;
+export const readInto = async (fd: number, into: Buffer, offset: number | null): Promise<number> =>
+	(await read(fd, into, 0, into.length, offset)).bytesRead;
 
 const writeAll = async (fd: number, data: Uint8Array): Promise<void> => {
-	for (let at = 0; at < data.length;) at += (await write(fd, data, at)).bytesWritten;
+	for (let offset = 0; offset < data.length;) offset += (await write(fd, data, offset)).bytesWritten;
 };
 
 /**
@@ -37,8 +37,8 @@ const writeAll = async (fd: number, data: Uint8Array): Promise<void> => {
  * @param operation Describes the call in the error message.
  * @throws The system error if `result` is a negative errno.
  */
-export const orThrow = (result: number, what: string): number => {
-	if (result < 0) throw systemError(errnoName(result), what);
+export const orThrow = (result: number, operation: string): number => {
+	if (result < 0) throw systemError(errnoName(result), operation);
 	return result;
 };
 
@@ -53,15 +53,15 @@ export const open = async (path: string | Buffer, flags: number, mode = 0): Prom
 export const close = async (fd: number): Promise<void> => void orThrow(await pooled.close(fd), 'close');
 
 /** Resolves to the result of `call`, or to null if it fails with one of `codes`. */
-const nullAfter = async <T>(codes: readonly string[], call: Promise<T>): Promise<T | null> =>
+const nullOnError = async <T>(codes: readonly string[], call: Promise<T>): Promise<T | null> =>
 	call.catch((error: unknown) => {
-		if (isCode(error, ...codes)) return null;
+		if (hasErrorCode(error, ...codes)) return null;
 		throw error;
 	});
 
 /** Resolves to the result of `call`, or to null if it fails with ENOENT or ENOTDIR. */
 export const orNull = async <T>(call: Promise<T>): Promise<T | null> =>
-	nullAfter(['ENOENT', 'ENOTDIR'], call);
+	nullOnError(['ENOENT', 'ENOTDIR'], call);
 
 /** Runs lstat(2) with bigint fields. Returns null if the name does not exist. */
 export const lstatOrNull = async (path: string | Buffer): Promise<fs.BigIntStats | null> =>
@@ -71,11 +71,11 @@ export const lstatOrNull = async (path: string | Buffer): Promise<fs.BigIntStats
 export const formatIno = (ino: bigint): string => BigInt.asUintN(64, ino).toString(16).padStart(16, '0');
 
 /** Returns a path to a name in an open directory. */
-export const pathIn = (directory: number, name: Uint8Array): Buffer =>
+export const entryPathAt = (directory: number, name: Uint8Array): Buffer =>
 	Buffer.concat([Buffer.from(`/proc/self/fd/${directory}/`), name]);
 /** Resolves to true if `call` succeeds, and to false if it fails with one of `codes`. Rethrows other errors. */
-export const unless = async (codes: readonly string[], call: Promise<unknown>): Promise<boolean> =>
-	(await nullAfter(codes, call)) !== null;
+export const succeedsUnless = async (codes: readonly string[], call: Promise<unknown>): Promise<boolean> =>
+	(await nullOnError(codes, call)) !== null;
 
 /** Resolves to whether `call` succeeds. Never rejects. */
 export const succeeds = async (call: Promise<unknown>): Promise<boolean> =>
@@ -87,11 +87,11 @@ export const succeeds = async (call: Promise<unknown>): Promise<boolean> =>
 /**
  * Errors that concern one file, not the mount: split brain (EIO), a socket (ENXIO), a device (EACCES, due to `nodev`).
  */
-const OF_ONE_FILE = ['EIO', 'ENXIO', 'EACCES'];
+const PER_FILE_ERRORS = ['EIO', 'ENXIO', 'EACCES'];
 
 /** Resolves to null if `call` fails for reasons specific to one file, so that this file does not abort a batch. */
-export const unlessBroken = async <T>(look: Promise<T | null>): Promise<T | null> =>
-	nullAfter(OF_ONE_FILE, look);
+export const ignoreFileError = async <T>(call: Promise<T | null>): Promise<T | null> =>
+	nullOnError(PER_FILE_ERRORS, call);
 
 /**
  * Opens a path without following symbolic links in its parent components, like `ResolvedPath`.
@@ -99,11 +99,11 @@ export const unlessBroken = async <T>(look: Promise<T | null>): Promise<T | null
  * @returns A descriptor, or a negative errno.
  */
 export const openBeneath = async (root: number, path: Uint8Array, flags: number): Promise<number> => {
-	const parts = componentsOf(path);
+	const parts = splitPath(path);
 	let directory = root;
 	for (const [i, part] of (parts.length === 0 ? ['.'] : parts).entries()) {
-		const how = i >= parts.length - 1 ? flags : O.PATH | O.DIRECTORY | O.NOFOLLOW;
-		const next = await pooled.openat(directory, cstring(part), how | O.CLOEXEC, 0);
+		const openFlags = i >= parts.length - 1 ? flags : O.PATH | O.DIRECTORY | O.NOFOLLOW;
+		const next = await pooled.openat(directory, cstring(part), openFlags | O.CLOEXEC, 0);
 		// Closing an O_PATH descriptor does not call into the filesystem.
 		if (directory !== root) closeAtOnce(directory);
 		if (next < 0) return next;
@@ -138,12 +138,12 @@ export const withBeneath = async <T>(
  * the file then would put a second file on some servers (ADR-0076).
  * @throws ENOTCONN in that case, like any other access while too few servers have the file.
  */
-export const makeUnlessDenied = async <T>(path: string, make: () => Promise<T>): Promise<T> => {
-	for (let attempt = 1; attempt <= ATTEMPTS; attempt++) {
-		const isDenied =
+export const createGuarded = async <T>(path: string, create: () => Promise<T>): Promise<T> => {
+	for (let attempt = 1; attempt <= CREATE_ATTEMPTS; attempt++) {
+		const isSpuriousEnoent =
 			(await orNull(lstat(path))) === null &&
 			(await orNull(readdir(dirname(path))))?.includes(basename(path)) === true;
-		if (!isDenied) return make();
+		if (!isSpuriousEnoent) return create();
 	}
 	throw systemError('ENOTCONN', `too few servers have '${path}'`);
 };
@@ -154,11 +154,11 @@ export const makeUnlessDenied = async <T>(path: string, make: () => Promise<T>):
  * @throws The system error; ENOTCONN as `createGuarded`; EEXIST if the file keeps being created and removed.
  */
 export const openExistingOrNew = async (path: string, flags: number, mode: number): Promise<number> => {
-	const make = async (): Promise<number> => open(path, flags | O.CREAT | O.EXCL, mode);
-	for (let attempt = 1; attempt <= ATTEMPTS; attempt++) {
+	const create = async (): Promise<number> => open(path, flags | O.CREAT | O.EXCL, mode);
+	for (let attempt = 1; attempt <= CREATE_ATTEMPTS; attempt++) {
 		const fd =
-			(await nullAfter(['ENOENT'], open(path, flags))) ??
-			(await nullAfter(['EEXIST'], makeUnlessDenied(path, make)));
+			(await nullOnError(['ENOENT'], open(path, flags))) ??
+			(await nullOnError(['EEXIST'], createGuarded(path, create)));
 		if (fd !== null) return fd;
 	}
 	throw systemError('EEXIST', `open '${path}': the file keeps being created and removed`);
@@ -182,7 +182,7 @@ export const withDescriptor = async <T>(
  * @param path Used in error messages only.
  * @throws EFBIG if the file is longer than `maxBytes`; EINVAL if it is not a regular file.
  */
-export const readWhole = async (fd: number, maxBytes: number, path: string): Promise<Buffer> => {
+export const readToEnd = async (fd: number, maxBytes: number, path: string): Promise<Buffer> => {
 	const stat = await fstat(fd);
 	if (!stat.isFile()) throw systemError('EINVAL', `not a regular file: ${path}`);
 	const chunks: Buffer[] = [];
@@ -204,7 +204,7 @@ export const readWhole = async (fd: number, maxBytes: number, path: string): Pro
  * Creates or overwrites a file. Neither atomic nor synced.
  * @param isNew Set if the file is known not to exist, which saves listing the directory.
  */
-export const writeOver = async (
+export const overwriteFile = async (
 	path: string,
 	data: Uint8Array,
 	mode: number,
@@ -226,34 +226,34 @@ export const writeNew = async (path: string, data: string | Uint8Array, mode: nu
 	});
 
 /** Like `createGuarded`, but returns false on EEXIST. */
-export const makeUnlessTaken = async (path: string, make: () => Promise<unknown>): Promise<boolean> =>
-	unless(['EEXIST'], makeUnlessDenied(path, make));
+export const createIfAbsent = async (path: string, create: () => Promise<unknown>): Promise<boolean> =>
+	succeedsUnless(['EEXIST'], createGuarded(path, create));
 
 /** Renames a file or symbolic link with link(2) and unlink(2). Returns false if another file has the target name. */
 export const moveLink = async (source: string, target: string): Promise<boolean> => {
-	if (!(await makeUnlessTaken(target, async () => link(source, target)))) {
-		const [ours, found] = [await lstat(source, {bigint: true}), await lstat(target, {bigint: true})];
+	if (!(await createIfAbsent(target, async () => link(source, target)))) {
+		const [sourceStat, found] = [await lstat(source, {bigint: true}), await lstat(target, {bigint: true})];
 		// If both are the same file, an earlier attempt was interrupted before the unlink.
-		if (ours.ino !== found.ino) return false;
+		if (sourceStat.ino !== found.ino) return false;
 	}
 	await unlink(source);
 	return true;
 };
 
 /** The mode of a directory that only reserves a name. */
-const CLAIMED = 0o000;
+const RESERVATION_MODE = 0o000;
 
 /**
  * Renames a directory without replacing the target: an empty directory reserves the name, and rename(2) replaces it.
  * @returns false if the target exists.
  */
 export const moveDirectory = async (source: string, target: string): Promise<boolean> => {
-	if (!(await makeUnlessTaken(target, async () => mkdir(target, {mode: CLAIMED})))) {
+	if (!(await createIfAbsent(target, async () => mkdir(target, {mode: RESERVATION_MODE})))) {
 		const found = await lstat(target);
 		// An interrupted attempt may have reserved the name. rename(2) verifies that the directory is empty.
-		if (!found.isDirectory() || (found.mode & 0o7777) !== CLAIMED) return false;
+		if (!found.isDirectory() || (found.mode & 0o7777) !== RESERVATION_MODE) return false;
 	}
-	return unless(['ENOTEMPTY', 'EEXIST'], rename(source, target));
+	return succeedsUnless(['ENOTEMPTY', 'EEXIST'], rename(source, target));
 };
 
 /** Removes a tree, one name at a time: `rm` from node:fs would fill libuv's pool with calls that may hang. */
@@ -270,7 +270,7 @@ export const isMissing = (errno: number): boolean =>
 	errno === -ERRNO.ENOENT || errno === -ERRNO.ENOTDIR || errno === -ERRNO.ELOOP || errno === -ERRNO.ESTALE;
 
 /** Groups Latin-1 paths by directory. Returns the indexes into `paths` for each directory. */
-export const byDirectory = (paths: readonly string[]): ReadonlyMap<string, readonly number[]> => {
+export const groupByDirectory = (paths: readonly string[]): ReadonlyMap<string, readonly number[]> => {
 	const found = new Map<string, number[]>();
 	for (const [i, path] of paths.entries()) {
 		const directory = path.slice(0, Math.max(0, path.lastIndexOf('/')));
@@ -285,7 +285,7 @@ export const byDirectory = (paths: readonly string[]): ReadonlyMap<string, reado
 const OPEN_MAX = 2;
 
 /** Appends to files and keeps them open, because opening a file over GlusterFS costs as much as writing to it. */
-export class GrowingFiles {
+export class AppendFileCache {
 	/** Descriptors by path, least recently used first. */
 	readonly #open = new Map<string, number>();
 
@@ -296,8 +296,8 @@ export class GrowingFiles {
 	 * @throws The system error; ESTALE if the file is removed during the write.
 	 */
 	async append(path: string, data: Uint8Array, mode: number): Promise<number> {
-		const kept = this.#open.get(path);
-		const fd = kept ?? (await openExistingOrNew(path, O.WRONLY | O.APPEND | O.NOFOLLOW, mode));
+		const cached = this.#open.get(path);
+		const fd = cached ?? (await openExistingOrNew(path, O.WRONLY | O.APPEND | O.NOFOLLOW, mode));
 		this.#open.delete(path);
 		this.#open.set(path, fd);
 		if (this.#open.size > OPEN_MAX) await this.#close(this.#open.keys().next().value!);
@@ -313,7 +313,7 @@ export class GrowingFiles {
 		}
 		// The file was removed or replaced, so the data went with it.
 		await this.#close(path);
-		if (kept === undefined) throw systemError('ESTALE', `removed during a write: ${path}`);
+		if (cached === undefined) throw systemError('ESTALE', `removed during a write: ${path}`);
 		return this.append(path, data, mode);
 	}
 

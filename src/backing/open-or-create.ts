@@ -10,7 +10,7 @@ import {ERRNO} from '../posix/errno.ts';
 import {O} from '../posix/files.ts';
 
 /** Number of tries for a name that is created or removed between lookup and listing. */
-export const ATTEMPTS = 8;
+export const CREATE_ATTEMPTS = 8;
 
 /** Returns whether a directory lists a name, or a negative errno. A missing directory lists nothing. */
 export const isListed = (directory: string, name: Buffer): boolean | number => {
@@ -30,7 +30,7 @@ export const isListed = (directory: string, name: Buffer): boolean | number => {
  */
 export const openOrCreate = (path: string, open: (flags: number) => number): number => {
 	let result = -ERRNO.ENOENT;
-	for (let attempt = 1; attempt <= ATTEMPTS; attempt++) {
+	for (let attempt = 1; attempt <= CREATE_ATTEMPTS; attempt++) {
 		const found = open(0);
 		if (found !== -ERRNO.ENOENT) return found;
 		const listed = isListed(dirname(path), Buffer.from(basename(path)));

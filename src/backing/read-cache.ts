@@ -1,5 +1,5 @@
 /** Detects file changes from attributes, and caches read results for unchanged files. */
-import {type StateOfFile, STATX} from '../posix/statx.ts';
+import {type StatxSummary, STATX} from '../posix/statx.ts';
 
 const S_IFMT = 0o170000;
 const S_IFDIR = 0o040000;
@@ -9,9 +9,9 @@ const S_IFDIR = 0o040000;
  * directory's stamp omits the ctime, which changes with every entry.
  * @param attributes A `struct statx`.
  */
-export const stampFrom = (
+export const makeChangeStamp = (
 	attributes: Buffer,
-	{ino, size, mtimeSec, mtimeNsec, mode, uid, gid}: StateOfFile,
+	{ino, size, mtimeSec, mtimeNsec, mode, uid, gid}: StatxSummary,
 ): string =>
 	((mode & S_IFMT) === S_IFDIR
 		? [ino, mode, uid, gid]
@@ -26,17 +26,17 @@ export const stampFrom = (
 	).join(' ');
 
 /** Returns the ctime of a `struct statx`, in ms since the epoch. */
-export const changedMsFrom = (attributes: Buffer): number =>
+export const readCtimeMs = (attributes: Buffer): number =>
 	Number(attributes.readBigInt64LE(STATX.ctimeSec)) * 1000 +
 	Math.floor(attributes.readUInt32LE(STATX.ctimeNsec) / 1_000_000);
 
 /** A file changed more recently than this could change again within the same timestamp, so it is not cached. */
-const SETTLED_AFTER_MS = 2000;
+const STABLE_AFTER_MS = 2000;
 /** Only a few small files use this cache. */
 const ENTRIES_MAX = 1024;
 
 /** Returns a string that changes with every change to a file, or to the entries of a directory. */
-const contentStamp = (attributes: Buffer): string =>
+const makeContentStamp = (attributes: Buffer): string =>
 	[
 		attributes.readBigUInt64LE(STATX.ino),
 		attributes.readBigInt64LE(STATX.ctimeSec),
@@ -47,14 +47,14 @@ const contentStamp = (attributes: Buffer): string =>
 	].join(' ');
 
 /** Caches the contents of files and directories that are polled but rarely change. */
-export class Remembered {
+export class ReadCache {
 	readonly #entries = new Map<
 		string,
 		{readonly stamp: string; readonly value: unknown; readonly atMs: number}
 	>();
 
 	/** Drops the cached result for a path. */
-	forget(path: string): void {
+	invalidate(path: string): void {
 		this.#entries.delete(path);
 	}
 
@@ -67,19 +67,20 @@ export class Remembered {
 		path: string,
 		attributes: Buffer | undefined,
 		read: () => Promise<T>,
-		keepMs = Infinity,
+		maxAgeMs = Infinity,
 	): Promise<T> {
-		const stamp = attributes && contentStamp(attributes);
-		const known = this.#entries.get(path);
+		const stamp = attributes && makeContentStamp(attributes);
+		const cached = this.#entries.get(path);
 		// The cast is safe: `read` produced the cached value for this path.
 		const atMs = performance.now();
-		if (known !== undefined && known.stamp === stamp && atMs - known.atMs < keepMs) return known.value as T;
+		if (cached !== undefined && cached.stamp === stamp && atMs - cached.atMs < maxAgeMs)
+			return cached.value as T;
 		this.#entries.delete(path);
 		const changedMs = Number(attributes?.readBigInt64LE(STATX.ctimeSec) ?? 0n) * 1000;
 		const value = await read();
 		// Attributes without content indicate a spurious ENOENT while a server connects or disconnects (ADR-0076).
-		const isTrue = stamp !== undefined && value !== null;
-		if (isTrue && this.#entries.size < ENTRIES_MAX && Date.now() - changedMs > SETTLED_AFTER_MS)
+		const isCacheable = stamp !== undefined && value !== null;
+		if (isCacheable && this.#entries.size < ENTRIES_MAX && Date.now() - changedMs > STABLE_AFTER_MS)
 			this.#entries.set(path, {stamp, value, atMs});
 		return value;
 	}

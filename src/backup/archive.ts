@@ -8,11 +8,11 @@ import {Readable, Transform, Writable} from 'node:stream';
 import {pipeline} from 'node:stream/promises';
 import {createGunzip, createGzip} from 'node:zlib';
 import {HekafsError} from '../errors.ts';
-import {HIDDEN} from './scan.ts';
+import {METADATA_DIRECTORY} from './scan.ts';
 
 export type Compression = 'zstd' | 'gzip' | 'none';
 
-const ENDINGS: ReadonlyArray<readonly [ending: string, compression: Compression]> = [
+const EXTENSIONS: ReadonlyArray<readonly [ending: string, compression: Compression]> = [
 	['.tar.zst', 'zstd'],
 	['.tar.gz', 'gzip'],
 	['.tgz', 'gzip'],
@@ -20,27 +20,27 @@ const ENDINGS: ReadonlyArray<readonly [ending: string, compression: Compression]
 ];
 
 /** Derives the compression from a file name; undefined if it has no archive extension. Pure. */
-export const compressionOf = (file: string): Compression | undefined =>
-	ENDINGS.find(([ending]) => file.endsWith(ending))?.[1];
+export const detectCompression = (file: string): Compression | undefined =>
+	EXTENSIONS.find(([extension]) => file.endsWith(extension))?.[1];
 
-interface Ended {
+interface ArchiverExit {
 	readonly code: number | null;
 	readonly stderr: string;
 }
 
 /** How much of a subprocess's stderr is retained, in characters. */
-const MESSAGES_MAX = 4000;
+const MAX_STDERR_LENGTH = 4000;
 
 /** Matches tar's warnings about files that change or vanish while it reads them, and about sockets, which it skips. */
-const OF_CHANGE =
+const CHANGE_WARNING =
 	/No such file or directory$|Not a directory$|Too many levels of symbolic links$|Stale file handle$|removed before we read it$|changed as we read it$|padding with zeros$|socket ignored$|Exiting with failure status/;
 
 const firstLines = (stderr: string): string => stderr.trim().split('\n').slice(0, 3).join('; ');
 
-interface Program {
+interface ArchiverProcess {
 	/** Has `stdin` and `stdout` streams only if pipes were requested. */
 	readonly child: ChildProcess;
-	readonly ended: Promise<Ended>;
+	readonly ended: Promise<ArchiverExit>;
 }
 
 const HOW_TO_INSTALL = {
@@ -49,20 +49,20 @@ const HOW_TO_INSTALL = {
 };
 
 /** Spawns tar or zstd. Each of stdin and stdout is a pipe or an open descriptor. */
-const startProgram = (
+const startSubprocess = (
 	name: 'tar' | 'zstd',
 	args: readonly string[],
 	[stdin, stdout]: readonly ['pipe' | number, 'pipe' | number],
-): Program => {
+): ArchiverProcess => {
 	const child = spawn(name, args, {
 		stdio: [stdin, stdout, 'pipe'],
 		env: {PATH: process.env['PATH'], LC_ALL: 'C', TZ: 'UTC'},
 	});
 	let stderr = '';
 	child.stderr?.on('data', (chunk: Buffer) => {
-		if (stderr.length < MESSAGES_MAX) stderr += chunk.toString('latin1');
+		if (stderr.length < MAX_STDERR_LENGTH) stderr += chunk.toString('latin1');
 	});
-	const ended = new Promise<Ended>((resolve, reject) => {
+	const ended = new Promise<ArchiverExit>((resolve, reject) => {
 		child.once('error', (error: NodeJS.ErrnoException) => {
 			const missing = error.code === 'ENOENT';
 			reject(
@@ -80,16 +80,16 @@ const startProgram = (
 	return {child, ended};
 };
 
-const stdinOf = (stream: Writable | null): Writable => {
+const requireStdin = (stream: Writable | null): Writable => {
 	if (stream === null) throw new Error('BUG: the subprocess has no stdin pipe');
 	return stream;
 };
-const stdoutOf = (stream: Readable | null): Readable => {
+const requireStdout = (stream: Readable | null): Readable => {
 	if (stream === null) throw new Error('BUG: the subprocess has no stdout pipe');
 	return stream;
 };
 
-const endPrograms = async (programs: readonly Program[]): Promise<void> => {
+const killSubprocesses = async (programs: readonly ArchiverProcess[]): Promise<void> => {
 	for (const {child, ended} of programs) {
 		if (child.exitCode === null && child.signalCode === null) child.kill('SIGKILL');
 		await ended.catch(() => undefined);
@@ -137,7 +137,7 @@ const EXTRACT = [
  * Waits for a pipeline to finish.
  * @returns Its error, if any. The error may be just a consequence of a subprocess exiting.
  */
-const flowed = async (flow: Promise<void>): Promise<unknown> =>
+const awaitPipeline = async (flow: Promise<void>): Promise<unknown> =>
 	flow.then(
 		() => undefined,
 		(error: unknown) => error,
@@ -154,7 +154,7 @@ interface WriteOptions {
 	readonly onBytes: (bytes: number) => void;
 }
 
-const meter = (onBytes: (bytes: number) => void): Transform => {
+const createByteCounter = (onBytes: (bytes: number) => void): Transform => {
 	let bytes = 0;
 	return new Transform({
 		transform(chunk: Buffer, _encoding, done) {
@@ -169,7 +169,7 @@ const meter = (onBytes: (bytes: number) => void): Transform => {
  * Stream options that leave the descriptor open. `autoClose` is not enough, because `pipeline` destroys its streams on
  * failure.
  */
-const stayingOpen = (fd: number) =>
+const keepOpenOptions = (fd: number) =>
 	({
 		fd,
 		autoClose: false,
@@ -185,61 +185,63 @@ const isNoSpace = (text: string): boolean => /No space left on device|Disk quota
  */
 export const writeArchive = async (options: WriteOptions): Promise<string> => {
 	const {root, paths, compression, fd, signal, onBytes} = options;
-	const programs: Program[] = [];
+	const programs: ArchiverProcess[] = [];
 	try {
-		const tar = startProgram('tar', ['-C', root, ...CREATE], ['pipe', 'pipe']);
+		const tar = startSubprocess('tar', ['-C', root, ...CREATE], ['pipe', 'pipe']);
 		programs.push(tar);
 		const list = paths.map(path => `./${path}\0`).join('');
 		// If tar exits early, its stderr explains why.
-		void flowed(pipeline(Readable.from([Buffer.from(list, 'latin1')]), stdinOf(tar.child.stdin), {signal}));
-		const read = [stdoutOf(tar.child.stdout), meter(onBytes)] as const;
-		const file = (): Writable => createWriteStream('', stayingOpen(fd));
+		void awaitPipeline(
+			pipeline(Readable.from([Buffer.from(list, 'latin1')]), requireStdin(tar.child.stdin), {signal}),
+		);
+		const read = [requireStdout(tar.child.stdout), createByteCounter(onBytes)] as const;
+		const file = (): Writable => createWriteStream('', keepOpenOptions(fd));
 		let error: unknown;
 		if (compression === 'zstd') {
-			const zstd = startProgram('zstd', ['-q', '-c'], ['pipe', fd]);
+			const zstd = startSubprocess('zstd', ['-q', '-c'], ['pipe', fd]);
 			programs.push(zstd);
-			error = await flowed(pipeline(...read, stdinOf(zstd.child.stdin), {signal}));
+			error = await awaitPipeline(pipeline(...read, requireStdin(zstd.child.stdin), {signal}));
 		} else if (compression === 'gzip')
-			error = await flowed(pipeline(...read, createGzip(), file(), {signal}));
-		else error = await flowed(pipeline(...read, file(), {signal}));
+			error = await awaitPipeline(pipeline(...read, createGzip(), file(), {signal}));
+		else error = await awaitPipeline(pipeline(...read, file(), {signal}));
 		signal.throwIfAborted();
 		const [{code, stderr}, packed] = (await Promise.all(programs.map(async ({ended}) => ended))) as [
-			Ended,
-			Ended?,
+			ArchiverExit,
+			ArchiverExit?,
 		];
-		const said = packed === undefined || packed.code === 0 ? undefined : packed.stderr;
-		if (isNoSpace(said ?? '') || (error instanceof Error && 'code' in error && error.code === 'ENOSPC'))
+		const zstdError = packed === undefined || packed.code === 0 ? undefined : packed.stderr;
+		if (isNoSpace(zstdError ?? '') || (error instanceof Error && 'code' in error && error.code === 'ENOSPC'))
 			throw new HekafsError('HEKAFS_NO_SPACE', 'no space for the archive', {
 				remedy: 'Free some space or choose another location. The partial archive was removed.',
 			});
-		if (said !== undefined)
-			throw new HekafsError('HEKAFS_PROGRAM_FAILED', `zstd failed: ${firstLines(said)}`);
+		if (zstdError !== undefined)
+			throw new HekafsError('HEKAFS_PROGRAM_FAILED', `zstd failed: ${firstLines(zstdError)}`);
 		if (error instanceof Error) throw error;
 		// Exit code 1: files changed. Exit code 2: files vanished or are unreadable. The last line of stderr may be
 		// truncated.
 		const lines = stderr.split('\n').slice(0, -1);
-		const fault = lines.find(line => !OF_CHANGE.test(line));
+		const fault = lines.find(line => !CHANGE_WARNING.test(line));
 		if (code !== null && code <= 2 && fault === undefined) return firstLines(stderr);
 		throw new HekafsError('HEKAFS_PROGRAM_FAILED', `tar failed: ${fault ?? firstLines(stderr)}`);
 	} finally {
-		await endPrograms(programs);
+		await killSubprocesses(programs);
 	}
 };
 
-const damaged = (file: string, detail: string): HekafsError =>
+const damagedArchiveError = (file: string, detail: string): HekafsError =>
 	new HekafsError('HEKAFS_STATE_INVALID', `${file} is damaged or not an archive: ${detail}`, {
 		remedy: 'Nothing was changed. Use another archive.',
 	});
 
 /** The end-of-archive marker. tar itself accepts an archive that is truncated between two members. */
-const END_MARK = Buffer.alloc(1024);
+const END_OF_ARCHIVE = Buffer.alloc(1024);
 
 /**
  * Wraps the stdin of a subprocess that may exit early, as tar does at the end-of-archive marker. The remaining input
  * is still consumed, so that the decompressor verifies its checksum. Write errors are ignored; the subprocess reports
  * its own failure.
  */
-const feeding = (stdin: Writable, onBytes: (bytes: Buffer) => void): Writable => {
+const createStdinSink = (stdin: Writable, onBytes: (bytes: Buffer) => void): Writable => {
 	stdin.on('error', () => undefined);
 	return new Writable({
 		write(chunk: Buffer, _encoding, done) {
@@ -263,7 +265,7 @@ const feeding = (stdin: Writable, onBytes: (bytes: Buffer) => void): Writable =>
  * Decompresses an archive and pipes it through tar.
  * @returns The stdout of tar, as latin1.
  */
-const readThrough = async (
+const pipeThroughTar = async (
 	file: string,
 	compression: Compression,
 	args: readonly string[],
@@ -275,43 +277,44 @@ const readThrough = async (
 	} catch (error) {
 		throw new HekafsError('HEKAFS_USAGE', `cannot read ${file}`, {cause: error});
 	}
-	const programs: Program[] = [];
+	const programs: ArchiverProcess[] = [];
 	const parts: Buffer[] = [];
 	try {
-		const tar = startProgram('tar', args, ['pipe', 'pipe']);
+		const tar = startSubprocess('tar', args, ['pipe', 'pipe']);
 		programs.push(tar);
 		tar.child.stdout?.on('data', (chunk: Buffer) => parts.push(chunk));
 		let tail: Buffer = Buffer.alloc(0);
-		const into = feeding(stdinOf(tar.child.stdin), chunk => {
-			tail = Buffer.concat([tail, chunk]).subarray(-END_MARK.length);
+		const sink = createStdinSink(requireStdin(tar.child.stdin), chunk => {
+			tail = Buffer.concat([tail, chunk]).subarray(-END_OF_ARCHIVE.length);
 		});
-		const bytes = (): Readable => createReadStream('', stayingOpen(fd));
+		const bytes = (): Readable => createReadStream('', keepOpenOptions(fd));
 		let error: unknown;
 		if (compression === 'zstd') {
-			const zstd = startProgram('zstd', ['-q', '-d', '-c'], [fd, 'pipe']);
+			const zstd = startSubprocess('zstd', ['-q', '-d', '-c'], [fd, 'pipe']);
 			programs.push(zstd);
-			error = await flowed(pipeline(stdoutOf(zstd.child.stdout), into, {signal}));
+			error = await awaitPipeline(pipeline(requireStdout(zstd.child.stdout), sink, {signal}));
 		} else if (compression === 'gzip')
-			error = await flowed(pipeline(bytes(), createGunzip(), into, {signal}));
-		else error = await flowed(pipeline(bytes(), into, {signal}));
+			error = await awaitPipeline(pipeline(bytes(), createGunzip(), sink, {signal}));
+		else error = await awaitPipeline(pipeline(bytes(), sink, {signal}));
 		signal.throwIfAborted();
 		const [ended, unpacked] = (await Promise.all(programs.map(async program => program.ended))) as [
-			Ended,
-			Ended?,
+			ArchiverExit,
+			ArchiverExit?,
 		];
 		if (isNoSpace(ended.stderr))
 			throw new HekafsError('HEKAFS_NO_SPACE', `not enough space to extract ${file}`, {
 				remedy:
 					'Nothing was changed. Free some space in TMPDIR (default /var/tmp), or set TMPDIR to another directory.',
 			});
-		if (unpacked !== undefined && unpacked.stderr !== '') throw damaged(file, firstLines(unpacked.stderr));
-		if (error instanceof Error) throw damaged(file, error.message);
+		if (unpacked !== undefined && unpacked.stderr !== '')
+			throw damagedArchiveError(file, firstLines(unpacked.stderr));
+		if (error instanceof Error) throw damagedArchiveError(file, error.message);
 		// tar prints no warnings for an intact HekaFS backup.
-		if (ended.code !== 0 || ended.stderr !== '') throw damaged(file, firstLines(ended.stderr));
-		if (!tail.equals(END_MARK)) throw damaged(file, 'it is truncated');
+		if (ended.code !== 0 || ended.stderr !== '') throw damagedArchiveError(file, firstLines(ended.stderr));
+		if (!tail.equals(END_OF_ARCHIVE)) throw damagedArchiveError(file, 'it is truncated');
 		return Buffer.concat(parts).toString('latin1');
 	} finally {
-		await endPrograms(programs);
+		await killSubprocesses(programs);
 		closeSync(fd);
 	}
 };
@@ -325,7 +328,7 @@ export const listArchive = async (
 	compression: Compression,
 	signal: AbortSignal,
 ): Promise<readonly string[]> =>
-	(await readThrough(file, compression, LIST, signal)).split('\n').filter(line => line !== '');
+	(await pipeThroughTar(file, compression, LIST, signal)).split('\n').filter(line => line !== '');
 
 /**
  * Extracts an archive into an empty directory.
@@ -337,13 +340,13 @@ export const unpackArchive = async (
 	directory: string,
 	signal: AbortSignal,
 ): Promise<void> => {
-	await readThrough(file, compression, [...EXTRACT, '-C', directory], signal);
+	await pipeThroughTar(file, compression, [...EXTRACT, '-C', directory], signal);
 };
 
 /** Matches `-rw-r--r-- 0/0 12 2026-01-02 03:04:05.678 ./name`. A device has `1,3` in place of the size. */
 const MEMBER_LINE = /^(.)\S* +\d+\/\d+ +[\d,]+ \d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)? (.*)$/s;
 
-const KINDS_REFUSED: Readonly<Record<string, string>> = {
+const FORBIDDEN_TYPES: Readonly<Record<string, string>> = {
 	b: 'a block device',
 	c: 'a character device',
 	p: 'a FIFO',
@@ -355,35 +358,36 @@ const GLUSTER_META_MEMBER = /^(?:\.\/)?\.meta(?:$|\/| -> | link to )/;
 
 const isSafeName = (name: string): boolean => {
 	const parts = name.replace(/^\.\//, '').split('/');
-	return name !== '' && !name.startsWith('/') && !parts.includes('..') && parts[0] !== HIDDEN;
+	return name !== '' && !name.startsWith('/') && !parts.includes('..') && parts[0] !== METADATA_DIRECTORY;
 };
 
 /** Describes why a member must not be restored; undefined if it is safe. */
-const problemOf = (line: string): string | undefined => {
+const checkMember = (line: string): string | undefined => {
 	const [, type = '', rest = ''] = MEMBER_LINE.exec(line) ?? [];
-	const named = rest.slice(0, 200);
-	if (GLUSTER_META_MEMBER.test(rest)) return `a path in .meta, which is reserved by GlusterFS: ${named}`;
+	const displayName = rest.slice(0, 200);
+	if (GLUSTER_META_MEMBER.test(rest))
+		return `a path in .meta, which is reserved by GlusterFS: ${displayName}`;
 	switch (type) {
 		case '-':
 		case 'd':
-			return isSafeName(rest) ? undefined : `a path outside the filesystem or inside .hekafs: ${named}`;
+			return isSafeName(rest) ? undefined : `a path outside the filesystem or inside .hekafs: ${displayName}`;
 		case 'h':
 			// The target of a hard link is also a member, so the same rules apply.
 			return rest.split(' link to ').every(isSafeName)
 				? undefined
-				: `a hard link outside the filesystem: ${named}`;
+				: `a hard link outside the filesystem: ${displayName}`;
 		case 'l':
 			// A symlink may have any target, because it is never followed.
 			return isSafeName(rest.split(' -> ')[0]!)
 				? undefined
-				: `a symbolic link outside the filesystem: ${named}`;
+				: `a symbolic link outside the filesystem: ${displayName}`;
 		default:
-			return `${KINDS_REFUSED[type] ?? 'an entry of unknown type'}: ${named}`;
+			return `${FORBIDDEN_TYPES[type] ?? 'an entry of unknown type'}: ${displayName}`;
 	}
 };
 
 /** Returns the name of a symlink member; undefined for other members. */
-const linkOf = (line: string): string | undefined => {
+const parseSymlinkName = (line: string): string | undefined => {
 	const [, type, rest = ''] = MEMBER_LINE.exec(line) ?? [];
 	return type === 'l' ? rest.split(' -> ')[0] : undefined;
 };
@@ -392,14 +396,14 @@ const linkOf = (line: string): string | undefined => {
  * Describes each member that must not be restored: special files, reserved names, and paths that escape the root.
  * @param lines The result of `listArchive`.
  */
-export const membersProblems = (lines: readonly string[]): readonly string[] => {
-	const links = lines.flatMap(line => linkOf(line) ?? []);
+export const findUnsafeMembers = (lines: readonly string[]): readonly string[] => {
+	const links = lines.flatMap(line => parseSymlinkName(line) ?? []);
 	const behind = (line: string): boolean => {
 		const name = MEMBER_LINE.exec(line)?.[2] ?? '';
 		return links.some(link => name.startsWith(`${link}/`));
 	};
 	const isBehindLink = links.length === 0 ? (): boolean => false : behind;
 	return lines.flatMap(
-		line => problemOf(line) ?? (isBehindLink(line) ? [`a path through a symbolic link: ${line}`] : []),
+		line => checkMember(line) ?? (isBehindLink(line) ? [`a path through a symbolic link: ${line}`] : []),
 	);
 };

@@ -3,8 +3,8 @@ import {closeSync, fsyncSync, linkSync, lstatSync, openSync, renameSync, rmSync,
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
-import {type Compression, compressionOf, writeArchive} from './archive.ts';
-import {differing, type ScannedFile, innermost, type TreeScan, lookAt} from './scan.ts';
+import {type Compression, detectCompression, writeArchive} from './archive.ts';
+import {diffScans, type ScannedFile, dropAncestors, type TreeScan, scanTree} from './scan.ts';
 
 /**
  * Delay between each scan and the archiving. It exceeds both the private mount's attribute timeout (0.2 s, ADR-0017)
@@ -30,7 +30,7 @@ export interface BackupResult {
 	readonly leftOut: readonly string[];
 }
 
-export interface TakeOptions {
+export interface CreateBackupOptions {
 	readonly root: string;
 	/** Must not exist. Its extension selects the compression. */
 	readonly file: string;
@@ -42,23 +42,26 @@ export interface TakeOptions {
 	readonly progress: (text: string, done?: number, total?: number) => void;
 }
 
-const TELL_EVERY_MS = 500;
+const PROGRESS_INTERVAL_MS = 500;
 
 /** Creates a rate-limited callback that reports the number of bytes archived. */
-const telling = (progress: TakeOptions['progress'], total: number): ((bytes: number) => void) => {
+const createProgressReporter = (
+	progress: CreateBackupOptions['progress'],
+	total: number,
+): ((bytes: number) => void) => {
 	let nextMs = 0;
 	const mebibytes = (bytes: number): number => Math.round(bytes / (1 << 20));
 	return bytes => {
 		if (performance.now() < nextMs) return;
-		nextMs = performance.now() + TELL_EVERY_MS;
+		nextMs = performance.now() + PROGRESS_INTERVAL_MS;
 		progress('archiving files (MiB)', mebibytes(Math.min(bytes, total)), mebibytes(total));
 	};
 };
 
-const ADVICE = 'Use a name that ends in .tar.zst, .tar.gz or .tar.';
+const EXTENSION_REMEDY = 'Use a name that ends in .tar.zst, .tar.gz or .tar.';
 
 /** @throws HekafsError HEKAFS_REFUSED if the path exists. */
-const requireFree = (file: string): void => {
+const requireAbsent = (file: string): void => {
 	if (lstatSync(file, {throwIfNoEntry: false}) === undefined) return;
 	throw new HekafsError('HEKAFS_REFUSED', `${file} already exists`, {
 		remedy: 'Choose another name, for example with the date: /root/hekafs-$(date +%F).tar.zst',
@@ -69,32 +72,34 @@ const requireFree = (file: string): void => {
  * Moves the finished archive to its final name, without overwriting a file that was created meanwhile.
  * @throws HekafsError HEKAFS_REFUSED if the name is taken.
  */
-const publish = (part: string, file: string): void => {
+const publish = (partialFile: string, file: string): void => {
 	try {
-		linkSync(part, file);
+		linkSync(partialFile, file);
 	} catch {
 		// Either the name is taken, or the filesystem (FAT, for example) has no hard links.
-		requireFree(file);
-		renameSync(part, file);
+		requireAbsent(file);
+		renameSync(partialFile, file);
 	}
 };
 
 /** @throws HekafsError HEKAFS_USAGE, HEKAFS_REFUSED */
 const checkTarget = (root: string, file: string): Compression => {
-	const compression = compressionOf(file);
+	const compression = detectCompression(file);
 	if (compression === undefined)
-		throw new HekafsError('HEKAFS_USAGE', `'${file}' does not have an archive extension`, {remedy: ADVICE});
+		throw new HekafsError('HEKAFS_USAGE', `'${file}' does not have an archive extension`, {
+			remedy: EXTENSION_REMEDY,
+		});
 	if (path.resolve(file).startsWith(`${root}/`))
 		throw new HekafsError('HEKAFS_REFUSED', `${file} is inside the filesystem that is being backed up`, {
 			remedy: 'Choose a location outside it, preferably on another machine.',
 		});
-	requireFree(file);
+	requireAbsent(file);
 	return compression;
 };
 
-const openPart = (part: string, file: string): number => {
+const openPartialFile = (partialFile: string, file: string): number => {
 	try {
-		return openSync(part, 'wx', 0o600);
+		return openSync(partialFile, 'wx', 0o600);
 	} catch (error) {
 		throw new HekafsError('HEKAFS_REFUSED', `cannot write ${file}`, {
 			cause: error,
@@ -103,42 +108,49 @@ const openPart = (part: string, file: string): number => {
 	}
 };
 
-const isKept = ({kind}: ScannedFile): boolean => kind !== 'other';
+const isArchivable = ({kind}: ScannedFile): boolean => kind !== 'other';
 
-const bytesOf = (look: TreeScan): number =>
-	[...look.values()].reduce((sum, {kind, size}) => sum + (kind === 'file' ? size : 0), 0);
+const sumFileSizes = (scan: TreeScan): number =>
+	[...scan.values()].reduce((sum, {kind, size}) => sum + (kind === 'file' ? size : 0), 0);
 
 /**
  * Makes one attempt: scans the tree, archives it, and scans it again.
  * @returns The first scan, and the paths that differ in the second.
  */
-const attempt = async (
-	{root, signal, progress}: TakeOptions,
+const attemptBackup = async (
+	{root, signal, progress}: CreateBackupOptions,
 	compression: Compression,
-	part: string,
+	partialFile: string,
 	file: string,
-): Promise<{readonly look: TreeScan; readonly changed: readonly string[]; readonly asOfMs: number}> => {
+): Promise<{readonly scan: TreeScan; readonly changed: readonly string[]; readonly asOfMs: number}> => {
 	progress('scanning files');
-	const look = await lookAt(root, {signal});
+	const scan = await scanTree(root, {signal});
 	await delay(SETTLE_MS, undefined, {signal});
 	const asOfMs = Date.now();
-	const paths = [...look].filter(([, entry]) => isKept(entry)).map(([name]) => name);
-	const total = bytesOf(look) + paths.length * MEMBER_BYTES;
-	const fd = openPart(part, file);
-	let complaint: string;
+	const paths = [...scan].filter(([, entry]) => isArchivable(entry)).map(([name]) => name);
+	const total = sumFileSizes(scan) + paths.length * MEMBER_BYTES;
+	const fd = openPartialFile(partialFile, file);
+	let warnings: string;
 	try {
-		complaint = await writeArchive({root, paths, compression, fd, signal, onBytes: telling(progress, total)});
+		warnings = await writeArchive({
+			root,
+			paths,
+			compression,
+			fd,
+			signal,
+			onBytes: createProgressReporter(progress, total),
+		});
 	} finally {
 		closeSync(fd);
 	}
 	await delay(SETTLE_MS, undefined, {signal});
 	progress('checking for concurrent changes');
-	const changed = innermost(differing(look, await lookAt(root, {signal}))).map(name => name || '/');
-	if (complaint !== '' && changed.length === 0)
-		throw new HekafsError('HEKAFS_PROGRAM_FAILED', `tar failed: ${complaint}`, {
+	const changed = dropAncestors(diffScans(scan, await scanTree(root, {signal}))).map(name => name || '/');
+	if (warnings !== '' && changed.length === 0)
+		throw new HekafsError('HEKAFS_PROGRAM_FAILED', `tar failed: ${warnings}`, {
 			remedy: 'Check with `hfs_config status` that the filesystem is readable.',
 		});
-	return {look, changed, asOfMs};
+	return {scan, changed, asOfMs};
 };
 
 const syncFile = (file: string): void => {
@@ -156,16 +168,16 @@ const syncFile = (file: string): void => {
  * @throws HekafsError HEKAFS_BUSY if files keep changing for `waitMs`; HEKAFS_USAGE or HEKAFS_REFUSED for a bad
  *   target; the errors of `writeArchive`.
  */
-export const takeBackup = async (options: TakeOptions): Promise<BackupResult> => {
+export const createBackup = async (options: CreateBackupOptions): Promise<BackupResult> => {
 	const {file, root, waitMs, anyMoment, signal} = options;
 	const compression = checkTarget(root, file);
-	const part = `${file}.${process.pid}.part`;
+	const partialFile = `${file}.${process.pid}.part`;
 	const untilMs = performance.now() + waitMs;
 	try {
 		for (let attempts = 1; ; attempts++) {
-			const {look, changed, asOfMs} = await attempt(options, compression, part, file);
+			const {scan, changed, asOfMs} = await attemptBackup(options, compression, partialFile, file);
 			if (changed.length > 0 && performance.now() < untilMs) {
-				rmSync(part);
+				rmSync(partialFile);
 				continue;
 			}
 			if (changed.length > 0 && !anyMoment)
@@ -178,21 +190,21 @@ export const takeBackup = async (options: TakeOptions): Promise<BackupResult> =>
 					},
 				);
 			signal.throwIfAborted();
-			syncFile(part);
-			const archiveBytes = statSync(part).size;
-			publish(part, file);
+			syncFile(partialFile);
+			const archiveBytes = statSync(partialFile).size;
+			publish(partialFile, file);
 			return {
 				file,
-				entries: [...look.values()].filter(isKept).length,
-				bytes: bytesOf(look),
+				entries: [...scan.values()].filter(isArchivable).length,
+				bytes: sumFileSizes(scan),
 				archiveBytes,
 				asOf: new Date(asOfMs).toISOString(),
 				consistent: changed.length === 0,
 				changed,
-				leftOut: [...look].filter(([, entry]) => !isKept(entry)).map(([name]) => name),
+				leftOut: [...scan].filter(([, entry]) => !isArchivable(entry)).map(([name]) => name),
 			};
 		}
 	} finally {
-		rmSync(part, {force: true});
+		rmSync(partialFile, {force: true});
 	}
 };

@@ -5,16 +5,16 @@ export interface DigestedFile extends ScannedFile {
 	/** Covers the extended attributes and the content or symlink target. */
 	readonly digest: string;
 }
-export type Tree = ReadonlyMap<string, DigestedFile>;
+export type DigestedTree = ReadonlyMap<string, DigestedFile>;
 
 /**
  * `make`: create a missing entry. `replace`: overwrite a different one. `adjust`: set a directory's attributes.
  * `remove`: delete an entry that is not in the archive.
  */
-type What = 'make' | 'replace' | 'adjust' | 'remove';
+type RestoreActionKind = 'make' | 'replace' | 'adjust' | 'remove';
 
 export interface RestoreAction {
-	readonly what: What;
+	readonly what: RestoreActionKind;
 	readonly path: string;
 	readonly kind: FileKind;
 	/** The path to which this entry is hard-linked in the archive, if any. */
@@ -41,36 +41,38 @@ const sameAttributes = (a: DigestedFile, b: DigestedFile, isRoot = false): boole
 	(isRoot || (a.mtime.sec === b.mtime.sec && a.mtime.nsec === b.mtime.nsec)) &&
 	a.digest === b.digest;
 
-const parentsOf = (path: string): string[] => {
+const listAncestors = (path: string): string[] => {
 	const parts = path.split('/');
 	return parts.slice(1).map((_, i) => parts.slice(0, i + 1).join('/'));
 };
 
 /** Plans the actions for all non-directories, preserving hard links, and counts the unchanged ones. */
-const placeFiles = (
-	archive: Tree,
-	tree: Tree,
+const planFiles = (
+	archive: DigestedTree,
+	tree: DigestedTree,
 ): {readonly changes: readonly RestoreAction[]; readonly same: number} => {
 	/** By inode number in the archive: the first path of that inode, and whether it is rewritten. */
-	const first = new Map<bigint, {readonly path: string; readonly anew: boolean}>();
+	const first = new Map<bigint, {readonly path: string; readonly isRewritten: boolean}>();
 	/** Maps an inode of the current tree to the inode of the archive that it matches. */
 	const claimed = new Map<bigint, bigint>();
 	const changes: RestoreAction[] = [];
 	let same = 0;
 	for (const [path, entry] of archive) {
 		if (entry.kind === 'directory') continue;
-		const now = tree.get(path);
+		const current = tree.get(path);
 		const leader = first.get(entry.ino);
 		const isSame =
-			now !== undefined &&
-			sameAttributes(now, entry) &&
-			(leader === undefined ? !claimed.has(now.ino) : !leader.anew && tree.get(leader.path)?.ino === now.ino);
-		if (leader === undefined) first.set(entry.ino, {path, anew: !isSame});
+			current !== undefined &&
+			sameAttributes(current, entry) &&
+			(leader === undefined
+				? !claimed.has(current.ino)
+				: !leader.isRewritten && tree.get(leader.path)?.ino === current.ino);
+		if (leader === undefined) first.set(entry.ino, {path, isRewritten: !isSame});
 		if (isSame) {
-			claimed.set(now.ino, entry.ino);
+			claimed.set(current.ino, entry.ino);
 			same++;
 		} else {
-			const what = now === undefined ? 'make' : 'replace';
+			const what = current === undefined ? 'make' : 'replace';
 			changes.push({what, path, kind: entry.kind, linkOf: leader?.path});
 		}
 	}
@@ -83,12 +85,12 @@ const placeFiles = (
  * @param tree The current entries.
  * @param remove Whether to delete entries that are not in the archive.
  */
-export const planRestore = (archive: Tree, tree: Tree, remove: boolean): RestorePlan => {
+export const planRestore = (archive: DigestedTree, tree: DigestedTree, remove: boolean): RestorePlan => {
 	const missing = [...tree.keys()].filter(path => !archive.has(path));
 	const inTheWay = [...archive].flatMap(([path, {kind}]) =>
 		kind !== 'directory' && tree.get(path)?.kind === 'directory' ? [path] : [],
 	);
-	const change = (what: What, path: string, kind: FileKind): RestoreAction => ({
+	const change = (what: RestoreActionKind, path: string, kind: FileKind): RestoreAction => ({
 		what,
 		path,
 		kind,
@@ -97,29 +99,29 @@ export const planRestore = (archive: Tree, tree: Tree, remove: boolean): Restore
 	// Deepest first.
 	const removals = (paths: readonly string[]): RestoreAction[] =>
 		[...paths].reverse().map(path => change('remove', path, tree.get(path)!.kind));
-	const blocked = missing.filter(path => parentsOf(path).some(parent => inTheWay.includes(parent)));
+	const blocked = missing.filter(path => listAncestors(path).some(parent => inTheWay.includes(parent)));
 	const directories = [...archive].filter(([, entry]) => entry.kind === 'directory');
-	const made = directories.flatMap(([path]) => {
-		const now = tree.get(path);
-		if (now?.kind === 'directory') return [];
-		return [change(now === undefined ? 'make' : 'replace', path, 'directory')];
+	const created = directories.flatMap(([path]) => {
+		const current = tree.get(path);
+		if (current?.kind === 'directory') return [];
+		return [change(current === undefined ? 'make' : 'replace', path, 'directory')];
 	});
-	const files = placeFiles(archive, tree);
+	const files = planFiles(archive, tree);
 	const adjusted = directories.flatMap(([path, entry]) => {
-		const now = tree.get(path);
-		return now?.kind === 'directory' && !sameAttributes(now, entry, path === '')
+		const current = tree.get(path);
+		return current?.kind === 'directory' && !sameAttributes(current, entry, path === '')
 			? [change('adjust', path, 'directory')]
 			: [];
 	});
 	return {
 		changes: [
 			...(remove ? removals([...inTheWay, ...blocked].sort()) : []),
-			...made,
+			...created,
 			...files.changes,
 			...(remove ? removals(missing.filter(path => !blocked.includes(path))) : []),
 			...adjusted,
 		],
-		same: files.same + directories.length - made.length - adjusted.length,
+		same: files.same + directories.length - created.length - adjusted.length,
 		extra: remove ? [] : missing,
 		inTheWay: remove ? [] : inTheWay,
 	};

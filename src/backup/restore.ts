@@ -10,20 +10,20 @@ import {setImmediate as turn} from 'node:timers/promises';
 import {ResolvedPath} from '../backing/beneath.ts';
 import {HekafsError} from '../errors.ts';
 import {futimens, utimensat} from '../posix/attributes.ts';
-import {errnoName, ERRNO, isCode, systemError} from '../posix/errno.ts';
+import {errnoName, ERRNO, hasErrorCode, systemError} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import {statx, STATX_SIZE} from '../posix/statx.ts';
 import {fremovexattr, fsetxattr, readUserXattrs} from '../posix/xattr.ts';
-import {type Compression, listArchive, membersProblems, unpackArchive} from './archive.ts';
+import {type Compression, listArchive, findUnsafeMembers, unpackArchive} from './archive.ts';
 import {
 	type RestoreAction,
 	type DigestedFile,
 	planRestore,
 	type RestorePlan,
-	type Tree,
+	type DigestedTree,
 } from './restore-plan.ts';
-import {type ScannedFile, entryOf, fullPath, type TreeScan, lookAt} from './scan.ts';
+import {type ScannedFile, toScannedFile, fullPath, type TreeScan, scanTree} from './scan.ts';
 
 /** `hekafs-restore-<process>-<random>` */
 const UNPACK_PREFIX = 'hekafs-restore-';
@@ -33,11 +33,11 @@ const UNPACK_NAME = /^hekafs-restore-(\d+)-[^/]{6}$/;
  * Whether a directory was left by a restore whose process has exited. If the PID was reused, a later restore removes
  * it.
  */
-const isLeftDirectory = (parent: string, name: string): boolean => {
+const isStaleUnpackDirectory = (parent: string, name: string): boolean => {
 	const pid = UNPACK_NAME.exec(name)?.[1];
 	if (pid === undefined || existsSync(`/proc/${pid}`)) return false;
-	const found = lstatSync(path.join(parent, name), {throwIfNoEntry: false});
-	return found?.isDirectory() === true && found.uid === process.geteuid?.();
+	const stats = lstatSync(path.join(parent, name), {throwIfNoEntry: false});
+	return stats?.isDirectory() === true && stats.uid === process.geteuid?.();
 };
 
 /**
@@ -53,28 +53,28 @@ const TREE = 'tree';
  */
 const makeUnpackDirectory = (parent: string): string => {
 	for (const name of readdirSync(parent))
-		if (isLeftDirectory(parent, name)) rmSync(path.join(parent, name), {recursive: true, force: true});
-	const made = mkdtempSync(path.join(parent, `${UNPACK_PREFIX}${process.pid}-`));
-	fs.mkdirSync(path.join(made, TREE));
-	return made;
+		if (isStaleUnpackDirectory(parent, name)) rmSync(path.join(parent, name), {recursive: true, force: true});
+	const directory = mkdtempSync(path.join(parent, `${UNPACK_PREFIX}${process.pid}-`));
+	fs.mkdirSync(path.join(directory, TREE));
+	return directory;
 };
 
 const CHUNK = 1 << 20;
 
-const addContent = (hash: ReturnType<typeof createHash>, full: Buffer): void => {
+const hashContent = (hash: ReturnType<typeof createHash>, full: Buffer): void => {
 	const fd = fs.openSync(full, fs.constants.O_RDONLY | fs.constants.O_NOFOLLOW);
 	try {
 		const chunk = Buffer.alloc(CHUNK);
-		for (let got = 1; got > 0;) {
-			got = fs.readSync(fd, chunk, 0, chunk.length, null);
-			hash.update(chunk.subarray(0, got));
+		for (let bytesRead = 1; bytesRead > 0;) {
+			bytesRead = fs.readSync(fd, chunk, 0, chunk.length, null);
+			hash.update(chunk.subarray(0, bytesRead));
 		}
 	} finally {
 		fs.closeSync(fd);
 	}
 };
 
-const xattrsText = (full: Buffer): string => {
+const serializeXattrs = (full: Buffer): string => {
 	const fd = openat(AT_FDCWD, cstring(full), O.RDONLY | O.NOFOLLOW | O.NONBLOCK | O.CLOEXEC);
 	if (fd < 0) return '';
 	try {
@@ -87,11 +87,11 @@ const xattrsText = (full: Buffer): string => {
 	}
 };
 
-const digestOf = (full: Buffer, {kind}: ScannedFile): string => {
+const computeDigest = (full: Buffer, {kind}: ScannedFile): string => {
 	const hash = createHash('sha256');
 	if (kind === 'symlink') return hash.update(fs.readlinkSync(full, {encoding: 'buffer'})).digest('hex');
-	if (kind === 'file') addContent(hash, full);
-	return kind === 'other' ? '' : `${hash.digest('hex')} ${xattrsText(full)}`;
+	if (kind === 'file') hashContent(hash, full);
+	return kind === 'other' ? '' : `${hash.digest('hex')} ${serializeXattrs(full)}`;
 };
 
 /**
@@ -99,18 +99,18 @@ const digestOf = (full: Buffer, {kind}: ScannedFile): string => {
  * @param needsDigest Selects the paths to read. The others get an empty digest.
  * @throws HekafsError HEKAFS_REFUSED if a file cannot be read.
  */
-const digested = (
+const addDigests = (
 	root: string,
-	look: TreeScan,
-	only: (path: string) => boolean,
+	scan: TreeScan,
+	needsDigest: (path: string) => boolean,
 	signal: AbortSignal,
-): Tree => {
+): DigestedTree => {
 	const tree = new Map<string, DigestedFile>();
-	for (const [path, entry] of look) {
+	for (const [path, entry] of scan) {
 		signal.throwIfAborted();
 		const full = fullPath(root, path);
 		try {
-			tree.set(path, {...entry, digest: only(path) ? digestOf(full, entry) : ''});
+			tree.set(path, {...entry, digest: needsDigest(path) ? computeDigest(full, entry) : ''});
 		} catch (error) {
 			throw new HekafsError('HEKAFS_REFUSED', `cannot read ${full.toString()}`, {
 				cause: error,
@@ -121,25 +121,26 @@ const digested = (
 	return tree;
 };
 
-const TEMPORARY = '.hekafs-restore.';
+const TEMPORARY_PREFIX = '.hekafs-restore.';
 
 /** Derives a temporary name from the path, so that a rerun reuses the file that an interrupted restore left behind. */
-const temporaryFor = (path: string): string =>
-	`${TEMPORARY}${createHash('sha256').update(path, 'latin1').digest('hex').slice(0, 16)}`;
+const temporaryName = (path: string): string =>
+	`${TEMPORARY_PREFIX}${createHash('sha256').update(path, 'latin1').digest('hex').slice(0, 16)}`;
 
-const parentOf = (path: string): string => path.slice(0, Math.max(0, path.lastIndexOf('/')));
+const parentPath = (path: string): string => path.slice(0, Math.max(0, path.lastIndexOf('/')));
 
 /** Extends a plan to remove the temporary files of interrupted restores, even if other extra files are preserved. */
-const withoutLeftOvers = ({changes, extra, ...plan}: RestorePlan): RestorePlan => {
-	const isLeftOver = (path: string): boolean => path.slice(path.lastIndexOf('/') + 1).startsWith(TEMPORARY);
+const planTemporaryCleanup = ({changes, extra, ...plan}: RestorePlan): RestorePlan => {
+	const isTemporary = (path: string): boolean =>
+		path.slice(path.lastIndexOf('/') + 1).startsWith(TEMPORARY_PREFIX);
 	const removals = extra
-		.filter(isLeftOver)
+		.filter(isTemporary)
 		.map(path => ({what: 'remove', path, kind: 'file', linkOf: undefined}) as const);
-	return {...plan, changes: [...removals, ...changes], extra: extra.filter(path => !isLeftOver(path))};
+	return {...plan, changes: [...removals, ...changes], extra: extra.filter(path => !isTemporary(path))};
 };
 
-const checkResult = (what: string, result: number): void => {
-	if (result < 0) throw new Error(`${what}: ${errnoName(result)}`);
+const checkResult = (syscall: string, result: number): void => {
+	if (result < 0) throw new Error(`${syscall}: ${errnoName(result)}`);
 };
 
 const copyContent = (from: Buffer, to: number): void => {
@@ -147,9 +148,9 @@ const copyContent = (from: Buffer, to: number): void => {
 	try {
 		const chunk = Buffer.alloc(CHUNK);
 		for (;;) {
-			const got = fs.readSync(source, chunk, 0, chunk.length, null);
-			if (got === 0) return;
-			for (let done = 0; done < got;) done += fs.writeSync(to, chunk, done, got - done);
+			const bytesRead = fs.readSync(source, chunk, 0, chunk.length, null);
+			if (bytesRead === 0) return;
+			for (let done = 0; done < bytesRead;) done += fs.writeSync(to, chunk, done, bytesRead - done);
 		}
 	} finally {
 		fs.closeSync(source);
@@ -160,16 +161,17 @@ const copyContent = (from: Buffer, to: number): void => {
  * Checks that a descriptor refers to the expected inode.
  * @throws Error ESTALE if it does not.
  */
-export const requireSame = (fd: number, ino: bigint): void => {
+export const requireSameInode = (fd: number, ino: bigint): void => {
 	if (BigInt.asUintN(64, fs.fstatSync(fd, {bigint: true}).ino) !== ino)
 		throw systemError('ESTALE', 'the directory was replaced concurrently');
 };
 
 /** Returns the inode number of a path, without following a final symlink. */
-export const inoAt = (full: Buffer): bigint => BigInt.asUintN(64, lstatSync(full, {bigint: true}).ino);
+export const readInodeNumber = (full: Buffer): bigint =>
+	BigInt.asUintN(64, lstatSync(full, {bigint: true}).ino);
 
 /** Sets the extended attributes, owner, mode and mtime of an open file or directory to exactly those of `from`. */
-const giveAttributes = (fd: number, from: Buffer, {uid, gid, mode, mtime}: ScannedFile): void => {
+const copyAttributes = (fd: number, from: Buffer, {uid, gid, mode, mtime}: ScannedFile): void => {
 	fs.fchownSync(fd, uid, gid);
 	const source = fs.openSync(from, fs.constants.O_RDONLY | fs.constants.O_NOFOLLOW);
 	try {
@@ -194,8 +196,8 @@ const giveAttributes = (fd: number, from: Buffer, {uid, gid, mode, mtime}: Scann
 export const adjustDirectory = (full: Buffer, ino: bigint, from: Buffer, entry: ScannedFile): void => {
 	const fd = fs.openSync(full, fs.constants.O_RDONLY | fs.constants.O_DIRECTORY | fs.constants.O_NOFOLLOW);
 	try {
-		requireSame(fd, ino);
-		giveAttributes(fd, from, entry);
+		requireSameInode(fd, ino);
+		copyAttributes(fd, from, entry);
 	} finally {
 		fs.closeSync(fd);
 	}
@@ -205,7 +207,7 @@ interface ApplyOptions {
 	/** The directory that contains the extracted archive. */
 	readonly from: string;
 	readonly root: string;
-	readonly archive: Tree;
+	readonly archive: DigestedTree;
 	/** The tree at the time of planning. */
 	readonly tree: TreeScan;
 	readonly signal: AbortSignal;
@@ -216,39 +218,39 @@ interface ApplyOptions {
  * Errors that skip one file instead of aborting the restore. EEXIST and ENOTEMPTY mean a change after planning, which
  * no backup contains. EINVAL and EFBIG mean a rejection by a validator.
  */
-const STAYS = ['EEXIST', 'ENOTEMPTY', 'EINVAL', 'EFBIG'];
+const SKIPPABLE_ERRORS = ['EEXIST', 'ENOTEMPTY', 'EINVAL', 'EFBIG'];
 
 /** Executes restore actions, skipping entries that were changed after planning. */
-class Apply {
-	readonly #o: ApplyOptions;
-	readonly #now = Buffer.alloc(STATX_SIZE);
-	readonly #left = new Set<string>();
+class RestoreExecutor {
+	readonly #options: ApplyOptions;
+	readonly #statxBuffer = Buffer.alloc(STATX_SIZE);
+	readonly #skipped = new Set<string>();
 	/** Inode numbers of the created directories, by path. */
-	readonly #made = new Map<string, bigint>();
+	readonly #created = new Map<string, bigint>();
 
 	constructor(options: ApplyOptions) {
-		this.#o = options;
+		this.#options = options;
 	}
 
 	/** The paths that were not restored. */
-	get left(): readonly string[] {
-		return [...this.#left];
+	get skipped(): readonly string[] {
+		return [...this.#skipped];
 	}
 
 	/** Executes one action, or records its path as skipped. */
 	change(change: RestoreAction): void {
 		const {path, kind, what, linkOf} = change;
-		const isKept = linkOf === undefined || !this.#left.has(linkOf);
+		const hasLinkTarget = linkOf === undefined || !this.#skipped.has(linkOf);
 		const isAdded = what === 'make' || what === 'adjust' || (what === 'remove' && kind === 'directory');
 		try {
-			if (isKept && (isAdded || this.#isUnchanged(path))) this.#change(change);
-			else this.#left.add(path);
+			if (hasLinkTarget && (isAdded || this.#isUnchanged(path))) this.#change(change);
+			else this.#skipped.add(path);
 		} catch (error) {
 			// The parent directory was removed too.
-			if (what === 'remove' && isCode(error, 'ENOENT')) return;
-			const isBelowLeft = isCode(error, 'ENOTDIR') && this.#left.has(parentOf(path));
-			if (!isBelowLeft && !isCode(error, ...STAYS)) throw error;
-			this.#left.add(path);
+			if (what === 'remove' && hasErrorCode(error, 'ENOENT')) return;
+			const isParentSkipped = hasErrorCode(error, 'ENOTDIR') && this.#skipped.has(parentPath(path));
+			if (!isParentSkipped && !hasErrorCode(error, ...SKIPPABLE_ERRORS)) throw error;
+			this.#skipped.add(path);
 		}
 	}
 
@@ -257,26 +259,26 @@ class Apply {
 			this.#remove(path, kind);
 			return;
 		}
-		using place = this.#placeOf(path);
-		const {full} = place;
+		using target = this.#resolve(path);
+		const {full} = target;
 		if (kind === 'directory') {
 			if (what === 'replace') fs.unlinkSync(full);
 			// A new directory is accessible only to root until its attributes are set at the end.
 			if (what === 'adjust') return;
 			fs.mkdirSync(full, {mode: 0o700});
-			this.#made.set(path, inoAt(full));
-		} else this.#put(place, path, {linkOf, isNew: what === 'make'});
+			this.#created.set(path, readInodeNumber(full));
+		} else this.#installFile(target, path, {linkOf, isNew: what === 'make'});
 	}
 
 	/** Whether the path is absent, or has the same inode, size and mtime as at the time of planning. */
 	#isUnchanged(path: string): boolean {
-		const before = this.#o.tree.get(path);
-		using place = this.#placeOf(path);
+		const before = this.#options.tree.get(path);
+		using target = this.#resolve(path);
 		const flags = AT.SYMLINK_NOFOLLOW | AT.STATX_FORCE_SYNC;
-		const result = statx(AT_FDCWD, cstring(place.full), flags, this.#now);
+		const result = statx(AT_FDCWD, cstring(target.full), flags, this.#statxBuffer);
 		if (result === -ERRNO.ENOENT) return true;
 		checkResult('statx', result);
-		const {ino, size, mtime} = entryOf(this.#now);
+		const {ino, size, mtime} = toScannedFile(this.#statxBuffer);
 		return (
 			ino === before?.ino &&
 			size === before.size &&
@@ -288,11 +290,11 @@ class Apply {
 	/** Ignores ENOENT: a user or an interrupted restore may have removed the entry since the scan. */
 	#remove(path: string, kind: RestoreAction['kind']): void {
 		try {
-			using place = this.#placeOf(path);
-			if (kind === 'directory') fs.rmdirSync(place.full);
-			else fs.unlinkSync(place.full);
+			using target = this.#resolve(path);
+			if (kind === 'directory') fs.rmdirSync(target.full);
+			else fs.unlinkSync(target.full);
 		} catch (error) {
-			if (!isCode(error, 'ENOENT')) throw error;
+			if (!hasErrorCode(error, 'ENOENT')) throw error;
 		}
 	}
 
@@ -300,37 +302,37 @@ class Apply {
 	 * Restores a directory's attributes. Call it last and deepest first, since changing a directory's entries updates
 	 * its mtime.
 	 */
-	directory(path: string): void {
-		const ino = this.#made.get(path) ?? this.#o.tree.get(path)?.ino;
-		if (ino === undefined || this.#left.has(path)) return;
-		using place = this.#placeOf(path);
+	finishDirectory(path: string): void {
+		const ino = this.#created.get(path) ?? this.#options.tree.get(path)?.ino;
+		if (ino === undefined || this.#skipped.has(path)) return;
+		using target = this.#resolve(path);
 		try {
-			adjustDirectory(place.full, ino, fullPath(this.#o.from, path), this.#o.archive.get(path)!);
+			adjustDirectory(target.full, ino, fullPath(this.#options.from, path), this.#options.archive.get(path)!);
 		} catch (error) {
 			// ESTALE means that the directory was replaced.
-			if (!isCode(error, 'ESTALE')) throw error;
-			this.#left.add(path);
+			if (!hasErrorCode(error, 'ESTALE')) throw error;
+			this.#skipped.add(path);
 		}
 	}
 
-	#placeOf(path: string): ResolvedPath {
-		return new ResolvedPath(this.#o.root, Buffer.from(path, 'latin1'));
+	#resolve(path: string): ResolvedPath {
+		return new ResolvedPath(this.#options.root, Buffer.from(path, 'latin1'));
 	}
 
 	/** @param isNew Fail if the name exists: a file that was created after the scan is in no backup. */
-	#put(
-		place: ResolvedPath,
+	#installFile(
+		target: ResolvedPath,
 		path: string,
 		{linkOf, isNew}: {readonly linkOf: string | undefined; readonly isNew: boolean},
 	): void {
-		const {from, archive} = this.#o;
+		const {from, archive} = this.#options;
 		const entry = archive.get(path)!;
 		const source = fullPath(from, path);
-		const temporary = place.beside(temporaryFor(path));
+		const temporary = target.siblingPath(temporaryName(path));
 		fs.rmSync(temporary, {force: true});
 		try {
 			if (linkOf !== undefined) {
-				using other = this.#placeOf(linkOf);
+				using other = this.#resolve(linkOf);
 				fs.linkSync(other.full, temporary);
 			} else if (entry.kind === 'symlink') {
 				fs.symlinkSync(fs.readlinkSync(source, {encoding: 'buffer'}), temporary);
@@ -339,8 +341,8 @@ class Apply {
 				checkResult('utimensat', utimensat(AT_FDCWD, cstring(temporary), mtime, mtime, AT.SYMLINK_NOFOLLOW));
 			} else this.#writeFile(temporary, source, entry);
 			// GlusterFS has no RENAME_NOREPLACE.
-			if (isNew) fs.linkSync(temporary, place.full);
-			else fs.renameSync(temporary, place.full);
+			if (isNew) fs.linkSync(temporary, target.full);
+			else fs.renameSync(temporary, target.full);
 		} finally {
 			// rename(2) does nothing if both names are links to the same inode, which leaves the temporary name.
 			fs.rmSync(temporary, {force: true});
@@ -351,7 +353,7 @@ class Apply {
 		const fd = fs.openSync(temporary, 'wx', 0o600);
 		try {
 			copyContent(source, fd);
-			giveAttributes(fd, source, entry);
+			copyAttributes(fd, source, entry);
 			fs.fsyncSync(fd);
 		} finally {
 			fs.closeSync(fd);
@@ -359,7 +361,7 @@ class Apply {
 	}
 }
 
-const failed = (path: string, done: number, error: unknown): HekafsError => {
+const restoreError = (path: string, done: number, error: unknown): HekafsError => {
 	const code = error instanceof Error && 'code' in error ? error.code : undefined;
 	const remedy =
 		'Then run the restore again to finish it. The previous contents are in the backup that was taken before the restore.';
@@ -387,9 +389,9 @@ const applyRestore = async (
 	options: ApplyOptions,
 ): Promise<readonly string[]> => {
 	const {archive, signal, progress} = options;
-	const apply = new Apply(options);
+	const apply = new RestoreExecutor(options);
 	const touched = new Set(
-		changes.flatMap(({path, kind}) => (kind === 'directory' ? [path, parentOf(path)] : [parentOf(path)])),
+		changes.flatMap(({path, kind}) => (kind === 'directory' ? [path, parentPath(path)] : [parentPath(path)])),
 	);
 	const directories = [...archive.keys()].filter(path => touched.has(path));
 	const steps: ReadonlyArray<readonly [path: string, step: () => void]> = [
@@ -397,7 +399,7 @@ const applyRestore = async (
 		...directories
 			.filter(path => archive.get(path)!.kind === 'directory')
 			.reverse()
-			.map(path => [path, () => apply.directory(path)] as const),
+			.map(path => [path, () => apply.finishDirectory(path)] as const),
 	];
 	for (const [done, [path, step]] of steps.entries()) {
 		if (done % 20 === 0) {
@@ -408,10 +410,10 @@ const applyRestore = async (
 		try {
 			step();
 		} catch (error) {
-			throw failed(path, done, error);
+			throw restoreError(path, done, error);
 		}
 	}
-	return apply.left;
+	return apply.skipped;
 };
 
 interface RestoreOptions {
@@ -428,20 +430,20 @@ const mayBeSame = (a: ScannedFile | undefined, b: ScannedFile | undefined): bool
 	a !== undefined && a.kind === b?.kind && (a.kind === 'directory' || a.size === b.size);
 
 /** An archive extracted into a temporary directory, with its restore plan. Disposal deletes the directory. */
-export class Unpacked implements Disposable {
+export class ExtractedArchive implements Disposable {
 	readonly plan: RestorePlan;
 	readonly #directory: string;
-	readonly #archive: Tree;
+	readonly #archive: DigestedTree;
 	readonly #tree: TreeScan;
-	readonly #o: RestoreOptions;
+	readonly #options: RestoreOptions;
 
 	private constructor(
 		options: RestoreOptions,
 		directory: string,
-		{archive, tree}: {readonly archive: Tree; readonly tree: TreeScan},
+		{archive, tree}: {readonly archive: DigestedTree; readonly tree: TreeScan},
 		plan: RestorePlan,
 	) {
-		this.#o = options;
+		this.#options = options;
 		this.#tree = tree;
 		this.#directory = directory;
 		this.#archive = archive;
@@ -453,10 +455,10 @@ export class Unpacked implements Disposable {
 	 * @throws HekafsError HEKAFS_STATE_INVALID if the archive is damaged; HEKAFS_REFUSED if it contains unsafe members;
 	 *   HEKAFS_NO_SPACE.
 	 */
-	static async read(options: RestoreOptions): Promise<Unpacked> {
+	static async read(options: RestoreOptions): Promise<ExtractedArchive> {
 		const {file, compression, root, remove, signal, progress} = options;
 		progress('checking the archive');
-		const problems = membersProblems(await listArchive(file, compression, signal));
+		const problems = findUnsafeMembers(await listArchive(file, compression, signal));
 		if (problems.length > 0)
 			throw new HekafsError(
 				'HEKAFS_REFUSED',
@@ -471,16 +473,16 @@ export class Unpacked implements Disposable {
 			const from = path.join(directory, TREE);
 			await unpackArchive(file, compression, from, signal);
 			progress('comparing with the current files');
-			const archived = await lookAt(from, {signal});
-			const tree = await lookAt(root, {signal});
-			const archive = digested(from, archived, () => true, signal);
+			const archived = await scanTree(from, {signal});
+			const tree = await scanTree(root, {signal});
+			const archive = addDigests(from, archived, () => true, signal);
 			// Only files that may be equal have to be read through the mount.
-			const now = digested(root, tree, each => mayBeSame(archived.get(each), tree.get(each)), signal);
-			return new Unpacked(
+			const current = addDigests(root, tree, each => mayBeSame(archived.get(each), tree.get(each)), signal);
+			return new ExtractedArchive(
 				options,
 				directory,
 				{archive, tree},
-				withoutLeftOvers(planRestore(archive, now, remove)),
+				planTemporaryCleanup(planRestore(archive, current, remove)),
 			);
 		} catch (error) {
 			rmSync(directory, {recursive: true, force: true});
@@ -495,7 +497,7 @@ export class Unpacked implements Disposable {
 	 *   run again.
 	 */
 	async apply(): Promise<readonly string[]> {
-		const {root, signal, progress} = this.#o;
+		const {root, signal, progress} = this.#options;
 		return applyRestore(this.plan.changes, {
 			from: path.join(this.#directory, TREE),
 			root,

@@ -8,12 +8,12 @@ import {HekafsError} from '../errors.ts';
 import {errnoName, ERRNO} from '../posix/errno.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
-import {inoOf, keepAttributes, sameStamp, sizeOf, TYPE, typeOf} from '../mirror/record.ts';
+import {getIno, normalizeStatx, isSameVersion, getSize, TYPE, getFileType} from '../mirror/record.ts';
 
 /** The top-level directory of internal metadata, which is never backed up or restored. */
-export const HIDDEN = '.hekafs';
+export const METADATA_DIRECTORY = '.hekafs';
 /** The scan yields to the event loop after this many entries, so that signals are handled. */
-const AT_A_TIME = 100;
+const YIELD_EVERY = 100;
 
 export type FileKind = 'directory' | 'file' | 'symlink' | 'other';
 
@@ -43,21 +43,21 @@ const KINDS = new Map<number, FileKind>([
 ]);
 
 /** Decodes a `struct statx`. The result does not refer to the buffer, which can be reused. */
-export const entryOf = (statxNow: Buffer): ScannedFile => {
-	const stamp = keepAttributes(statxNow);
+export const toScannedFile = (statxBuffer: Buffer): ScannedFile => {
+	const stamp = normalizeStatx(statxBuffer);
 	return {
-		kind: KINDS.get(typeOf(stamp)) ?? 'other',
+		kind: KINDS.get(getFileType(stamp)) ?? 'other',
 		mode: stamp.readUInt16LE(STATX.mode) & 0o7777,
 		uid: stamp.readUInt32LE(STATX.uid),
 		gid: stamp.readUInt32LE(STATX.gid),
-		size: sizeOf(stamp),
-		ino: inoOf(stamp),
+		size: getSize(stamp),
+		ino: getIno(stamp),
 		mtime: {sec: stamp.readBigInt64LE(STATX.mtimeSec), nsec: stamp.readUInt32LE(STATX.mtimeNsec)},
 		stamp,
 	};
 };
 
-const unreadable = (path: Buffer, detail: string): HekafsError =>
+const unreadableError = (path: Buffer, detail: string): HekafsError =>
 	new HekafsError('HEKAFS_REFUSED', `cannot read ${path.toString()}: ${detail}`, {
 		remedy: 'Check with `hfs_config status` that the filesystem is readable.',
 	});
@@ -70,47 +70,47 @@ const isGone = (error: unknown): boolean =>
  * the scan are omitted.
  * @throws HekafsError HEKAFS_REFUSED if an entry cannot be read; the signal's reason.
  */
-export const lookAt = async (root: string, {signal}: {readonly signal: AbortSignal}): Promise<TreeScan> => {
-	const found = new Map<string, ScannedFile>();
-	const now = Buffer.alloc(STATX_SIZE);
+export const scanTree = async (root: string, {signal}: {readonly signal: AbortSignal}): Promise<TreeScan> => {
+	const entries = new Map<string, ScannedFile>();
+	const statxBuffer = Buffer.alloc(STATX_SIZE);
 	const visit = async (path: string): Promise<void> => {
-		if (found.size % AT_A_TIME === 0) await turn();
+		if (entries.size % YIELD_EVERY === 0) await turn();
 		signal.throwIfAborted();
 		const full = fullPath(root, path);
-		const result = statx(AT_FDCWD, cstring(full), AT.SYMLINK_NOFOLLOW | AT.STATX_FORCE_SYNC, now);
+		const result = statx(AT_FDCWD, cstring(full), AT.SYMLINK_NOFOLLOW | AT.STATX_FORCE_SYNC, statxBuffer);
 		if (result === -ERRNO.ENOENT && path !== '') return;
-		if (result < 0) throw unreadable(full, errnoName(result));
-		const entry = entryOf(now);
-		found.set(path, entry);
+		if (result < 0) throw unreadableError(full, errnoName(result));
+		const entry = toScannedFile(statxBuffer);
+		entries.set(path, entry);
 		if (entry.kind !== 'directory') return;
 		let names: string[];
 		try {
 			names = (await readdir(full, {encoding: 'buffer'})).map(name => name.toString('latin1')).sort();
 		} catch (error) {
 			if (isGone(error)) return;
-			throw unreadable(full, (error as Error).message);
+			throw unreadableError(full, (error as Error).message);
 		}
 		for (const name of names)
-			if (path !== '' || name !== HIDDEN) await visit(path === '' ? name : `${path}/${name}`);
+			if (path !== '' || name !== METADATA_DIRECTORY) await visit(path === '' ? name : `${path}/${name}`);
 	};
 	await visit('');
-	return found;
+	return entries;
 };
 
 /** Lists the paths that were added, removed or changed between two scans. Pure. */
-export const differing = (a: TreeScan, b: TreeScan): readonly string[] =>
+export const diffScans = (a: TreeScan, b: TreeScan): readonly string[] =>
 	[...new Set([...a.keys(), ...b.keys()])].filter(path => {
 		const [one, other] = [a.get(path), b.get(path)];
-		return one === undefined || other === undefined || !sameStamp(one.stamp, other.stamp);
+		return one === undefined || other === undefined || !isSameVersion(one.stamp, other.stamp);
 	});
 
 /** Drops each path that has a descendant in the list, since a directory changes whenever its entries do. Pure. */
-export const innermost = (paths: readonly string[]): readonly string[] => {
-	const above = new Set(
+export const dropAncestors = (paths: readonly string[]): readonly string[] => {
+	const ancestors = new Set(
 		paths.flatMap(path => {
 			const parts = path.split('/');
 			return path === '' ? [] : parts.map((_, depth) => parts.slice(0, depth).join('/'));
 		}),
 	);
-	return paths.filter(path => !above.has(path));
+	return paths.filter(path => !ancestors.has(path));
 };

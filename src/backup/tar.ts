@@ -16,20 +16,20 @@ const PREFIX_BYTES = 155;
 const octal = (value: number, length: number): string => `${value.toString(8).padStart(length - 1, '0')}\0`;
 
 /** Splits a long name into ustar's `prefix` and `name` fields, which readers join with a slash. */
-const fieldsOf = (name: string): {readonly prefix: string; readonly rest: string} => {
+const splitName = (name: string): {readonly prefix: string; readonly rest: string} => {
 	const slashes = [...name.matchAll(/\//g)].map(({index}) => index);
-	const found = [
+	const fields = [
 		{prefix: '', rest: name},
 		...slashes.map(at => ({prefix: name.slice(0, at), rest: name.slice(at + 1)})),
 	].find(
 		({prefix, rest}) => Buffer.byteLength(rest) <= NAME_BYTES && Buffer.byteLength(prefix) <= PREFIX_BYTES,
 	);
-	if (found === undefined) throw new RangeError(`name too long for a ustar header: ${name}`);
-	return found;
+	if (fields === undefined) throw new RangeError(`name too long for a ustar header: ${name}`);
+	return fields;
 };
 
-const header = ({name, data}: TarEntry, seconds: number): Buffer => {
-	const {prefix, rest} = fieldsOf(name);
+const buildHeader = ({name, data}: TarEntry, mtimeSeconds: number): Buffer => {
+	const {prefix, rest} = splitName(name);
 	const block = Buffer.alloc(BLOCK);
 	block.write(rest, 0);
 	block.write(prefix, 345);
@@ -37,7 +37,7 @@ const header = ({name, data}: TarEntry, seconds: number): Buffer => {
 	block.write(octal(0, 8), 108);
 	block.write(octal(0, 8), 116);
 	block.write(octal(data.length, 12), 124);
-	block.write(octal(seconds, 12), 136);
+	block.write(octal(mtimeSeconds, 12), 136);
 	// The checksum is computed with its own field filled with spaces.
 	block.write(' '.repeat(8), 148);
 	block.write('0', 156);
@@ -59,10 +59,10 @@ const header = ({name, data}: TarEntry, seconds: number): Buffer => {
  * @param mtimeSeconds The modification time of all files, in Unix time.
  * @throws RangeError if a name is too long.
  */
-export const tar = (entries: readonly TarEntry[], seconds: number): Buffer =>
+export const buildTar = (entries: readonly TarEntry[], mtimeSeconds: number): Buffer =>
 	Buffer.concat([
 		...entries.flatMap(entry => [
-			header(entry, seconds),
+			buildHeader(entry, mtimeSeconds),
 			entry.data,
 			Buffer.alloc((BLOCK - (entry.data.length % BLOCK)) % BLOCK),
 		]),

@@ -1,45 +1,45 @@
 /** `hfs_config backup`: writes a consistent snapshot of the whole tree to an archive. */
 import {rmSync} from 'node:fs';
 import {EXIT, HekafsError} from '../errors.ts';
-import {toJsonText} from '../http/answers.ts';
-import {pathText} from '../journal/log.ts';
+import {toJsonText} from '../http/responses.ts';
+import {escapePath} from '../journal/log.ts';
 import {type StatusReport} from '../membership/report.ts';
-import {takeBackup, type BackupResult} from '../backup/create.ts';
+import {createBackup, type BackupResult} from '../backup/create.ts';
 import {parsePath, parseSeconds} from '../settings/config-values.ts';
-import {type AddCommand, type CommandContext} from './context.ts';
+import {type RegisterCommand, type CommandContext} from './context.ts';
 import {formatCount, formatSize} from './format.ts';
-import {progressOn} from './terminal.ts';
-import {fetchStatus, fetchStatusAtRest} from './status.ts';
+import {createProgressDisplay} from './terminal.ts';
+import {fetchStatus, fetchStableStatus} from './status.ts';
 
-const WAIT_S = 30;
+const DEFAULT_WAIT_S = 30;
 
 /** Formats a path for display, given as a latin1 string with one character per byte. */
-export const latin1Text = (path: string): string => pathText(Buffer.from(path, 'latin1'));
+export const formatLatin1Path = (path: string): string => escapePath(Buffer.from(path, 'latin1'));
 
 /** Whether reads came from the filesystem or from the local mirror. */
-interface Source {
+interface BackupSource {
 	readonly source: 'filesystem' | 'copy';
 	/** When the mirror was last compared with the filesystem, ISO 8601; null if the filesystem was read. */
-	readonly copyOf: string | null;
+	readonly mirrorTime: string | null;
 	/** False if the mirror is not a consistent snapshot. */
-	readonly quiet: boolean;
+	readonly consistent: boolean;
 }
 
-const sourceOf = ({copy, mountpoint: root}: StatusReport): Source & {readonly root: string} => {
-	if (copy?.serving !== true) return {source: 'filesystem', copyOf: null, quiet: true, root};
-	return {source: 'copy', copyOf: copy.checkedAt, quiet: copy.quiet, root};
+const detectSource = ({mirror, mountpoint: root}: StatusReport): BackupSource & {readonly root: string} => {
+	if (mirror?.serving !== true) return {source: 'filesystem', mirrorTime: null, consistent: true, root};
+	return {source: 'copy', mirrorTime: mirror.checkedAt, consistent: mirror.quiet, root};
 };
 
-const list = (paths: readonly string[]): string =>
-	`${paths.slice(0, 5).map(latin1Text).join(', ')}${paths.length > 5 ? ` and ${paths.length - 5} more` : ''}`;
+const formatPathList = (paths: readonly string[]): string =>
+	`${paths.slice(0, 5).map(formatLatin1Path).join(', ')}${paths.length > 5 ? ` and ${paths.length - 5} more` : ''}`;
 
-const warnings = (taken: BackupResult, {copyOf}: Source): readonly string[] => [
-	...(copyOf === null
+const warnings = (taken: BackupResult, {mirrorTime}: BackupSource): readonly string[] => [
+	...(mirrorTime === null
 		? []
-		: [`the filesystem is unavailable, so the backup was taken from this node's mirror of ${copyOf}`]),
+		: [`the filesystem is unavailable, so the backup was taken from this node's mirror of ${mirrorTime}`]),
 	...(taken.consistent ? [] : ['the backup is not a consistent snapshot']),
-	...(taken.changed.length === 0 ? [] : [`changed during the backup: ${list(taken.changed)}`]),
-	...(taken.leftOut.length === 0 ? [] : [`skipped special files: ${list(taken.leftOut)}`]),
+	...(taken.changed.length === 0 ? [] : [`changed during the backup: ${formatPathList(taken.changed)}`]),
+	...(taken.leftOut.length === 0 ? [] : [`skipped special files: ${formatPathList(taken.leftOut)}`]),
 ];
 
 /**
@@ -48,26 +48,26 @@ const warnings = (taken: BackupResult, {copyOf}: Source): readonly string[] => [
  * @throws HekafsError HEKAFS_BUSY if no consistent snapshot is available and `anyMoment` is false; any error of
  *   writing the archive.
  */
-export const backUp = async (
+export const runBackup = async (
 	context: CommandContext,
 	options: {readonly file: string; readonly waitMs: number; readonly anyMoment: boolean},
 ): Promise<{
 	readonly taken: BackupResult;
 	readonly warnings: readonly string[];
-	readonly source: Source['source'];
+	readonly source: BackupSource['source'];
 }> => {
-	const progress = progressOn(context.terminal);
+	const progress = createProgressDisplay(context.terminal);
 	try {
-		const before = sourceOf((await fetchStatusAtRest(context)).report);
-		const taken = await takeBackup({
+		const before = detectSource((await fetchStableStatus(context)).report);
+		const taken = await createBackup({
 			...options,
 			root: before.root,
 			signal: context.signal,
 			progress: (text, done, total) => progress.step(text, done, total),
 		});
-		const after = sourceOf((await fetchStatus(context)).report);
+		const after = detectSource((await fetchStatus(context)).report);
 		// A backup of the mirror is only as consistent as the mirror.
-		const consistent = taken.consistent && before.quiet && after.quiet;
+		const consistent = taken.consistent && before.consistent && after.consistent;
 		if (!consistent && !options.anyMoment) {
 			rmSync(taken.file, {force: true});
 			throw new HekafsError(
@@ -77,7 +77,7 @@ export const backUp = async (
 			);
 		}
 		const source = before.source === 'copy' ? before : after;
-		const result = {...taken, consistent, asOf: source.copyOf ?? taken.asOf};
+		const result = {...taken, consistent, asOf: source.mirrorTime ?? taken.asOf};
 		return {taken: result, warnings: warnings(result, source), source: source.source};
 	} finally {
 		progress.clear();
@@ -85,14 +85,14 @@ export const backUp = async (
 };
 
 /** Registers `hfs_config backup`. */
-export const addBackup: AddCommand = (program, context) => {
+export const registerBackup: RegisterCommand = (program, context) => {
 	program
 		.command('backup')
 		.description('Write a consistent snapshot of the whole tree to an archive for `hfs_config restore`')
 		.argument('<file>', 'a new .tar.zst, .tar.gz or .tar file outside the mount point')
 		.option(
 			'--wait <s>',
-			`seconds to retry while files keep changing (default: ${WAIT_S})`,
+			`seconds to retry while files keep changing (default: ${DEFAULT_WAIT_S})`,
 			parseSeconds(0, 3600),
 		)
 		.option('--any-moment', 'accept an inconsistent backup, with a warning')
@@ -108,19 +108,19 @@ Examples: back up before a change; back up every night
   hfs_config backup /srv/backup/hekafs-$(date +%F).tar.zst --wait 600`,
 		)
 		.action(
-			context.ends(async (file: string, options: {wait?: number; anyMoment?: boolean}) => {
+			context.wrapAction(async (file: string, options: {wait?: number; anyMoment?: boolean}) => {
 				const {
 					taken,
-					warnings: told,
+					warnings: warningLines,
 					source,
-				} = await backUp(context, {
+				} = await runBackup(context, {
 					file: parsePath(file),
-					waitMs: (options.wait ?? WAIT_S) * 1000,
+					waitMs: (options.wait ?? DEFAULT_WAIT_S) * 1000,
 					anyMoment: options.anyMoment ?? false,
 				});
 				const {changed, leftOut} = taken;
-				const names = {changed: changed.map(latin1Text), leftOut: leftOut.map(latin1Text)};
-				for (const line of told) context.terminal.err(`hfs_config: ${line}\n`);
+				const names = {changed: changed.map(formatLatin1Path), leftOut: leftOut.map(formatLatin1Path)};
+				for (const line of warningLines) context.terminal.err(`hfs_config: ${line}\n`);
 				if (context.json()) context.terminal.out(toJsonText({...taken, ...names, source}));
 				else {
 					context.terminal.out(

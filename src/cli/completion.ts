@@ -4,10 +4,10 @@
  */
 import {Argument} from 'commander';
 import {EXIT} from '../errors.ts';
-import {toJsonText} from '../http/answers.ts';
-import {type AddCommand} from './context.ts';
-import {type CommandModel, commandModel, type OptionModel} from './manual/model.ts';
-import {nodeNames} from './find-node.ts';
+import {toJsonText} from '../http/responses.ts';
+import {type RegisterCommand} from './context.ts';
+import {type CommandModel, buildCommandModel, type OptionModel} from './manual/model.ts';
+import {listNodeNames} from './find-node.ts';
 import {fetchStatus} from './status.ts';
 
 type Shell = 'bash' | 'zsh';
@@ -18,19 +18,19 @@ const FILE_VALUES = new Set(['dir', 'path', 'file']);
 interface CompletionPoint {
 	/** The command path, such as `retire` or `quarantine show`; empty before the first command. */
 	readonly words: string;
-	readonly offers: readonly string[];
+	readonly candidates: readonly string[];
 	readonly nodes: boolean;
 	readonly files: boolean;
 }
 
 const optionNames = (options: readonly OptionModel[]): string[] => options.map(({long}) => long);
 
-const placesBelow = (model: CommandModel, words: string): CompletionPoint[] => {
+const listCompletionPoints = (model: CommandModel, words: string): CompletionPoint[] => {
 	const names = model.arguments.flatMap(argument => argument.name.split('|'));
 	return [
 		{
 			words,
-			offers: [
+			candidates: [
 				...model.commands.map(command => command.name),
 				...model.arguments.flatMap(argument => argument.choices),
 				...optionNames(model.options),
@@ -38,72 +38,74 @@ const placesBelow = (model: CommandModel, words: string): CompletionPoint[] => {
 			nodes: names.includes('node'),
 			files: names.some(name => FILE_VALUES.has(name)),
 		},
-		...model.commands.flatMap(command => placesBelow(command, `${words} ${command.name}`.trim())),
+		...model.commands.flatMap(command => listCompletionPoints(command, `${words} ${command.name}`.trim())),
 	];
 };
 
-const optionsOf = (model: CommandModel): OptionModel[] => [
+const collectOptions = (model: CommandModel): OptionModel[] => [
 	...model.options,
-	...model.commands.flatMap(optionsOf),
+	...model.commands.flatMap(collectOptions),
 ];
 
 /** Returns the options that take a value, split into file options and others. */
-const valueOptions = (model: CommandModel): readonly [files: string[], others: string[]] => {
-	const withValue = optionsOf(model).filter(option => option.value !== undefined);
+const splitValueOptions = (model: CommandModel): readonly [files: string[], others: string[]] => {
+	const withValue = collectOptions(model).filter(option => option.value !== undefined);
 	const isFile = ({value}: OptionModel): boolean => FILE_VALUES.has(value ?? '');
 	const longs = (options: readonly OptionModel[]): string[] => [...new Set(optionNames(options))].sort();
 	return [longs(withValue.filter(isFile)), longs(withValue.filter(option => !isFile(option)))];
 };
 
 /** Builds a shell `case` pattern for the words. For an empty list, the pattern matches only the empty string. */
-const either = (words: readonly string[]): string =>
+const casePattern = (words: readonly string[]): string =>
 	words.length === 0 ? "''" : words.map(word => `'${word}'`).join(' | ');
 
-const placeCases = (places: readonly CompletionPoint[], fits: (place: CompletionPoint) => string): string =>
-	places.map(place => `\t'${place.words}') ${fits(place)} ;;`).join('\n');
+const generateCases = (
+	points: readonly CompletionPoint[],
+	generateBody: (point: CompletionPoint) => string,
+): string => points.map(point => `\t'${point.words}') ${generateBody(point)} ;;`).join('\n');
 
 /** Generates the loop over the words before the cursor. The two shells differ only in the index of the first word. */
-const walk = (
+const generateWordLoop = (
 	model: CommandModel,
-	places: readonly CompletionPoint[],
+	points: readonly CompletionPoint[],
 	words: string,
 	last: string,
 ): string => {
-	const [files, others] = valueOptions(model);
-	const known = places.map(place => place.words).filter(text => text !== '');
+	const [files, others] = splitValueOptions(model);
+	const known = points.map(point => point.words).filter(text => text !== '');
 	return `	for ((i = first; i < ${last}; i++)); do
 		case "\${${words}[i]}" in
 		'--run' | '--socket')
 			global+=("\${${words}[i]}" "\${${words}[i + 1]}")
 			((i += 1)) ;;
-		${either([...files, ...others].filter(name => name !== '--run' && name !== '--socket'))}) ((i += 1)) ;;
+		${casePattern([...files, ...others].filter(name => name !== '--run' && name !== '--socket'))}) ((i += 1)) ;;
 		-*) ;;
 		*)
 			case "\${place:+$place }\${${words}[i]}" in
-			${either(known)}) place="\${place:+$place }\${${words}[i]}" ;;
+			${casePattern(known)}) place="\${place:+$place }\${${words}[i]}" ;;
 			esac ;;
 		esac
 	done`;
 };
 
-const bash = (model: CommandModel): string => {
-	const places = placesBelow(model, '');
-	const [files, others] = valueOptions(model);
+const generateBash = (model: CommandModel): string => {
+	const points = listCompletionPoints(model, '');
+	const [files, others] = splitValueOptions(model);
 	return `# bash completion for hfs_config; generated by: hfs_config completion bash
 _hfs_config() {
 	local current=\${COMP_WORDS[COMP_CWORD]} previous=\${COMP_WORDS[COMP_CWORD - 1]} place= offers= nodes= files= i first=1
 	local -a global=()
 	COMPREPLY=()
-${walk(model, places, 'COMP_WORDS', 'COMP_CWORD')}
+${generateWordLoop(model, points, 'COMP_WORDS', 'COMP_CWORD')}
 	case $previous in
-	${either(files)})
+	${casePattern(files)})
 		compopt -o filenames 2>/dev/null
 		mapfile -t COMPREPLY < <(compgen -f -- "$current")
 		return ;;
-	${either(others)}) return ;;
+	${casePattern(others)}) return ;;
 	esac
 	case $place in
-${placeCases(places, ({offers, nodes, files: takes}) => `offers='${offers.join(' ')}'${nodes ? ' nodes=yes' : ''}${takes ? ' files=yes' : ''}`)}
+${generateCases(points, ({candidates, nodes, files: takesFiles}) => `offers='${candidates.join(' ')}'${nodes ? ' nodes=yes' : ''}${takesFiles ? ' files=yes' : ''}`)}
 	esac
 	case $current in
 	-*) ;;
@@ -122,23 +124,23 @@ complete -F _hfs_config hfs_config
 `;
 };
 
-const zsh = (model: CommandModel): string => {
-	const places = placesBelow(model, '');
-	const [files, others] = valueOptions(model);
+const generateZsh = (model: CommandModel): string => {
+	const points = listCompletionPoints(model, '');
+	const [files, others] = splitValueOptions(model);
 	return `#compdef hfs_config
 # zsh completion for hfs_config; generated by: hfs_config completion zsh
 _hfs_config() {
 	local place= nodes= files= previous=\${words[CURRENT - 1]} i first=2
 	local -a global offers
-${walk(model, places, 'words', 'CURRENT')}
+${generateWordLoop(model, points, 'words', 'CURRENT')}
 	case $previous in
-	${either(files)})
+	${casePattern(files)})
 		_files
 		return ;;
-	${either(others)}) return ;;
+	${casePattern(others)}) return ;;
 	esac
 	case $place in
-${placeCases(places, ({offers, nodes, files: takes}) => `offers=(${offers.join(' ')})${nodes ? ' nodes=yes' : ''}${takes ? ' files=yes' : ''}`)}
+${generateCases(points, ({candidates, nodes, files: takesFiles}) => `offers=(${candidates.join(' ')})${nodes ? ' nodes=yes' : ''}${takesFiles ? ' files=yes' : ''}`)}
 	esac
 	if [[ $PREFIX != -* && -n $nodes ]]; then offers+=(\${(f)"$(\${words[1]} "\${global[@]}" node-names 2>/dev/null)"}); fi
 	if [[ $PREFIX != -* && -n $files ]]; then _files; fi
@@ -150,12 +152,12 @@ if [[ \${funcstack[1]} == _hfs_config ]]; then _hfs_config "$@"; else compdef _h
 };
 
 /** Generates the completion script for a shell to source. */
-export const completionScript = (shell: Shell, model: CommandModel): string => {
+export const generateCompletion = (shell: Shell, model: CommandModel): string => {
 	switch (shell) {
 		case 'bash':
-			return bash(model);
+			return generateBash(model);
 		case 'zsh':
-			return zsh(model);
+			return generateZsh(model);
 		default:
 			return shell satisfies never;
 	}
@@ -167,7 +169,7 @@ Examples: enable it in this shell; enable it for all users
   hfs_config completion bash > /etc/bash_completion.d/hfs_config`;
 
 /** Registers `hfs_config completion`. */
-export const addCompletion: AddCommand = (program, context) => {
+export const registerCompletion: RegisterCommand = (program, context) => {
 	program
 		.command('completion')
 		.summary('Print a shell completion script')
@@ -176,8 +178,8 @@ export const addCompletion: AddCommand = (program, context) => {
 		.addHelpText('after', EXAMPLE)
 		.action(
 			// oxlint-disable-next-line typescript/require-await -- commands are asynchronous
-			context.ends(async (shell: Shell) => {
-				const script = completionScript(shell, commandModel(program));
+			context.wrapAction(async (shell: Shell) => {
+				const script = generateCompletion(shell, buildCommandModel(program));
 				context.terminal.out(context.json() ? toJsonText({shell, script}) : script);
 				return EXIT.ok;
 			}),
@@ -185,13 +187,13 @@ export const addCompletion: AddCommand = (program, context) => {
 };
 
 /** Registers the hidden command `node-names`, which the completion scripts call. */
-export const addNodeNames: AddCommand = (program, context) => {
+export const registerNodeNames: RegisterCommand = (program, context) => {
 	program
 		.command('node-names', {hidden: true})
 		.description('Print the names and UUIDs of all nodes, one per line')
 		.action(
-			context.ends(async () => {
-				const names = nodeNames((await fetchStatus(context)).report);
+			context.wrapAction(async () => {
+				const names = listNodeNames((await fetchStatus(context)).report);
 				context.terminal.out(context.json() ? toJsonText({names}) : names.map(name => `${name}\n`).join(''));
 				return EXIT.ok;
 			}),

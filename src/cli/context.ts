@@ -1,12 +1,12 @@
 /** The context shared by all hfs_config commands, and the helper that runs a daemon operation. */
 import {type Command} from 'commander';
 import {EXIT, type ExitCode} from '../errors.ts';
-import {toJsonText} from '../http/answers.ts';
+import {toJsonText} from '../http/responses.ts';
 import {runControl} from '../http/control-client.ts';
 import {type ControlResult} from '../http/control.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {summarizeSteps} from './phases.ts';
-import {progressOn, type Terminal} from './terminal.ts';
+import {createProgressDisplay, type Terminal} from './terminal.ts';
 
 export interface CommandContext {
 	readonly terminal: Terminal;
@@ -20,16 +20,16 @@ export interface CommandContext {
 	/** Whether the command was given `--verbose`. */
 	readonly verbose: () => boolean;
 	/** Wraps a command's action, so that its exit code becomes the program's. */
-	readonly ends: <A extends unknown[]>(
+	readonly wrapAction: <A extends unknown[]>(
 		action: (...args: A) => Promise<ExitCode>,
 	) => (...args: A) => Promise<void>;
 }
 
 /** Registers one command with the program. */
-export type AddCommand = (program: Command, context: CommandContext) => void;
+export type RegisterCommand = (program: Command, context: CommandContext) => void;
 
 /** Maps the health to the exit code of `hfs_config status`. */
-export const exitOfHealth = (health: StatusReport['health']): ExitCode => {
+export const healthExitCode = (health: StatusReport['health']): ExitCode => {
 	switch (health) {
 		case 'healthy':
 			return EXIT.ok;
@@ -48,13 +48,13 @@ export const exitOfHealth = (health: StatusReport['health']): ExitCode => {
  * @param onLine Receives each line of a streamed response.
  * @throws HekafsError from the daemon, or HEKAFS_NOT_RUNNING, HEKAFS_NOT_ROOT or HEKAFS_TIMEOUT if it cannot be reached.
  */
-export const operate = async (
+export const runOperation = async (
 	context: CommandContext,
 	path: string,
 	body: unknown,
 	onLine?: (text: string) => void,
 ): Promise<ControlResult> => {
-	const progress = progressOn(context.terminal);
+	const progress = createProgressDisplay(context.terminal);
 	try {
 		const result = await runControl(path, body, summarizeSteps(progress, context.verbose()), {
 			socketPath: context.socketPath(),

@@ -4,12 +4,12 @@ import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
 import {EXIT, HekafsError} from '../errors.ts';
-import {toJsonText} from '../http/answers.ts';
-import {pathFromRoot} from '../util/paths.ts';
-import {type AddCommand, type CommandContext} from './context.ts';
-import {fetchVersion, fromHere, lstatOrNull, shortenHash} from './history.ts';
+import {toJsonText} from '../http/responses.ts';
+import {toRootRelativePath} from '../util/paths.ts';
+import {type RegisterCommand, type CommandContext} from './context.ts';
+import {fetchVersion, resolvePathArgument, lstatOrNull, shortenHash} from './history.ts';
 import {fetchStatus} from './status.ts';
-import {type Colour, type Paint, painter} from './terminal.ts';
+import {type Colour, type Paint, createPainter} from './terminal.ts';
 
 const VERSION_SUFFIX = /@([0-9a-f]+|-\d+)$/i;
 
@@ -26,7 +26,7 @@ const loadVersion = async (context: CommandContext, spec: string): Promise<DiffS
 
 const locateCurrent = async (context: CommandContext, given: string): Promise<DiffSide> => {
 	const {mountpoint} = (await fetchStatus(context)).report;
-	const label = pathFromRoot(given, mountpoint);
+	const label = toRootRelativePath(given, mountpoint);
 	const file = path.join(mountpoint, label);
 	const stats = lstatOrNull(file);
 	// diff(1) would block on a FIFO.
@@ -76,7 +76,7 @@ const colourDiff = (diff: Buffer, paint: Paint): Buffer => {
 };
 
 /** Registers `hfs_config diff`. */
-export const registerDiff: AddCommand = (program, context) => {
+export const registerDiff: RegisterCommand = (program, context) => {
 	program
 		.command('diff')
 		.description('Compare a version of a file with the current content or with another version')
@@ -91,14 +91,14 @@ Examples: show the last change; all changes since a version; two versions
   hfs_config diff tenants/XYZZY/uid_range@-2 tenants/XYZZY/uid_range@-1`,
 		)
 		.action(
-			context.ends(async (first: string, second: string | undefined) => {
-				const oldSpec = await fromHere(context, first);
+			context.wrapAction(async (first: string, second: string | undefined) => {
+				const oldSpec = await resolvePathArgument(context, first);
 				const from = await loadVersion(context, VERSION_SUFFIX.test(oldSpec) ? oldSpec : `${oldSpec}@-1`);
-				const newSpec = second === undefined ? from.file : await fromHere(context, second);
+				const newSpec = second === undefined ? from.file : await resolvePathArgument(context, second);
 				const isVersion = second !== undefined && VERSION_SUFFIX.test(newSpec);
 				const diff = runDiff(from, await (isVersion ? loadVersion : locateCurrent)(context, newSpec));
 				const {out, outColours} = context.terminal;
-				out(context.json() ? toJsonText({text: String(diff)}) : colourDiff(diff, painter(outColours)));
+				out(context.json() ? toJsonText({text: String(diff)}) : colourDiff(diff, createPainter(outColours)));
 				return EXIT.ok;
 			}),
 		);

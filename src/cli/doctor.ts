@@ -1,12 +1,12 @@
 /** `hfs_config doctor`: runs all checks and prints one line per check, with a remedy below each finding. */
 import {diagnose, type Diagnosis} from '../doctor/diagnose.ts';
 import {type CheckName, CHECKS, type Finding} from '../doctor/finding.ts';
-import {type Observations, type SelfSeen} from '../doctor/observations.ts';
+import {type Observations, type LocalNodeObservation} from '../doctor/observations.ts';
 import {EXIT, type ExitCode, HekafsError} from '../errors.ts';
-import {toJsonText} from '../http/answers.ts';
+import {toJsonText} from '../http/responses.ts';
 import {wrap} from '../util/text-table.ts';
-import {type AddCommand, type CommandContext} from './context.ts';
-import {type Paint, painter} from './terminal.ts';
+import {type RegisterCommand, type CommandContext} from './context.ts';
+import {type Paint, createPainter} from './terminal.ts';
 
 const CHECK_MARKS = {
 	passed: {mark: '\u2713', colour: 'green'},
@@ -83,7 +83,7 @@ const formatSummary = (diagnosis: Diagnosis): string => {
  * Formats a diagnosis as one line per check, followed by a summary.
  * @param width Column at which prose is wrapped. Commands are never wrapped.
  */
-export const diagnosisText = (diagnosis: Diagnosis, paint: Paint, width: number): string =>
+export const formatDiagnosis = (diagnosis: Diagnosis, paint: Paint, width: number): string =>
 	[
 		...diagnosis.applicable.flatMap(check => formatCheck(check, diagnosis, paint, width)),
 		'',
@@ -108,9 +108,13 @@ interface DiagnosisJson {
  * Builds the stable `--json` output (docs/INTERFACE.md).
  * @param time When the checks finished.
  */
-const diagnosisJson = (diagnosis: Diagnosis, {uuid, hostname}: SelfSeen, time: Date): DiagnosisJson => {
+const toDiagnosisJson = (
+	diagnosis: Diagnosis,
+	{uuid, hostname}: LocalNodeObservation,
+	time: Date,
+): DiagnosisJson => {
 	const {result, findings, unchecked, passed} = diagnosis;
-	const made = (Object.keys(CHECKS) as CheckName[]).filter(
+	const reported = (Object.keys(CHECKS) as CheckName[]).filter(
 		name => passed.includes(name) || [...findings, ...unchecked].some(({check}) => check === name),
 	);
 	return {
@@ -118,7 +122,7 @@ const diagnosisJson = (diagnosis: Diagnosis, {uuid, hostname}: SelfSeen, time: D
 		time: time.toISOString(),
 		node: {uuid, hostname},
 		result,
-		checks: made.map(name => ({
+		checks: reported.map(name => ({
 			name,
 			result: findings.some(({check}) => check === name)
 				? 'findings'
@@ -132,7 +136,7 @@ const diagnosisJson = (diagnosis: Diagnosis, {uuid, hostname}: SelfSeen, time: D
 };
 
 /** A check that could not run does not count as healthy. */
-const exitOf = (result: Diagnosis['result']): ExitCode => {
+const toExitCode = (result: Diagnosis['result']): ExitCode => {
 	switch (result) {
 		case 'healthy':
 			return EXIT.ok;
@@ -150,28 +154,32 @@ const exitOf = (result: Diagnosis['result']): ExitCode => {
  * Collects observations and diagnoses them. Takes up to 90 s if many probes hang.
  * @throws HekafsError HEKAFS_NOT_ROOT
  */
-export const examine = async (
+export const runChecks = async (
 	context: CommandContext,
-): Promise<{readonly seen: Observations; readonly diagnosis: Diagnosis; readonly json: DiagnosisJson}> => {
+): Promise<{
+	readonly observed: Observations;
+	readonly diagnosis: Diagnosis;
+	readonly json: DiagnosisJson;
+}> => {
 	if (process.getuid?.() !== 0)
 		throw new HekafsError('HEKAFS_NOT_ROOT', 'the diagnostic checks require root', {
 			remedy: 'Run the command as root.',
 		});
 	// Imported lazily: the probes need many modules, and other commands must start quickly.
-	const {collect} = await import('../doctor/observe.ts');
+	const {collectObservations: collect} = await import('../doctor/observe.ts');
 	const {directory, isDefault} = context.run();
-	const seen = await collect({
+	const observed = await collect({
 		run: directory,
 		runIsDefault: isDefault,
 		socketPath: context.socketPath(),
 		signal: context.signal,
 	});
-	const diagnosis = diagnose(seen);
-	return {seen, diagnosis, json: diagnosisJson(diagnosis, seen.self, new Date())};
+	const diagnosis = diagnose(observed);
+	return {observed, diagnosis, json: toDiagnosisJson(diagnosis, observed.self, new Date())};
 };
 
 /** Registers the `doctor` command. */
-export const addDoctor: AddCommand = (program, context) => {
+export const addDoctor: RegisterCommand = (program, context) => {
 	program
 		.command('doctor')
 		.description('diagnose this node and the cluster, and suggest fixes')
@@ -180,15 +188,15 @@ export const addDoctor: AddCommand = (program, context) => {
 			'\nChanges nothing, and works even if hekafsd or glusterd is not running.\nExit code: 0 all checks passed, 3 warnings or incomplete checks, 4 problems.\n\nExamples: run all checks; list only the suggested commands\n  hfs_config doctor\n  hfs_config doctor --json | jq -r ".findings[] | .code, .remedy.on, .remedy.command"',
 		)
 		.action(
-			context.ends(async () => {
+			context.wrapAction(async () => {
 				const {terminal} = context;
-				const {diagnosis, json} = await examine(context);
+				const {diagnosis, json} = await runChecks(context);
 				terminal.out(
 					context.json()
 						? toJsonText(json)
-						: diagnosisText(diagnosis, painter(terminal.outColours), terminal.width),
+						: formatDiagnosis(diagnosis, createPainter(terminal.outColours), terminal.width),
 				);
-				return exitOf(diagnosis.result);
+				return toExitCode(diagnosis.result);
 			}),
 		);
 };

@@ -11,7 +11,7 @@ const MIN_PREFIX = 4;
 type KnownNodes = Pick<StatusReport, 'node' | 'servers' | 'set' | 'members'>;
 
 /** Maps each node in the report to its lower-case names and addresses. */
-const nodesOf = (report: KnownNodes): ReadonlyMap<NodeUuid, ReadonlySet<string>> => {
+const collectNodes = (report: KnownNodes): ReadonlyMap<NodeUuid, ReadonlySet<string>> => {
 	const nodes = new Map<NodeUuid, Set<string>>();
 	const add = (uuid: NodeUuid, ...names: readonly string[]): void => {
 		const known = nodes.get(uuid) ?? new Set();
@@ -25,8 +25,8 @@ const nodesOf = (report: KnownNodes): ReadonlyMap<NodeUuid, ReadonlySet<string>>
 };
 
 /** Lists the identifiers that `resolveNode` accepts, without duplicates: UUIDs first, then names and addresses. */
-export const nodeNames = (report: KnownNodes): readonly string[] => {
-	const nodes = nodesOf(report);
+export const listNodeNames = (report: KnownNodes): readonly string[] => {
+	const nodes = collectNodes(report);
 	return [...new Set([...nodes.keys(), ...[...nodes.values()].flatMap(names => [...names].sort())])];
 };
 
@@ -39,7 +39,7 @@ export const createNodeNamer = ({node, members}: KnownNodes): ((uuid: string) =>
 	return uuid => names.get(uuid) ?? uuid;
 };
 
-const listed = (nodes: ReadonlyMap<NodeUuid, ReadonlySet<string>>, uuids: Iterable<NodeUuid>): string =>
+const formatNodes = (nodes: ReadonlyMap<NodeUuid, ReadonlySet<string>>, uuids: Iterable<NodeUuid>): string =>
 	[...uuids]
 		.sort()
 		.map(uuid => `${[...nodes.get(uuid)!].join(', ')} (${uuid})`)
@@ -50,25 +50,25 @@ const listed = (nodes: ReadonlyMap<NodeUuid, ReadonlySet<string>>, uuids: Iterab
  * @throws HekafsError HEKAFS_USAGE if no node or several nodes match; the remedy lists the candidates.
  */
 export const resolveNode = (text: string, report: KnownNodes): NodeUuid => {
-	const nodes = nodesOf(report);
+	const nodes = collectNodes(report);
 	const wanted = text.toLowerCase();
 	const matching = (test: (uuid: NodeUuid, names: ReadonlySet<string>) => boolean): NodeUuid[] =>
 		[...nodes].filter(([uuid, names]) => test(uuid, names)).map(([uuid]) => uuid);
 	// Precedence: full UUID, then name, then UUID prefix.
-	const found = [
+	const matches = [
 		matching(uuid => uuid === wanted),
 		matching((_uuid, names) => names.has(wanted)),
 		matching(uuid => wanted.length >= MIN_PREFIX && uuid.startsWith(wanted)),
 	].find(list => list.length > 0);
-	if (found === undefined)
+	if (matches === undefined)
 		throw new HekafsError('HEKAFS_USAGE', `unknown node '${text}'`, {
-			remedy: `Known nodes: ${listed(nodes, nodes.keys())}`,
+			remedy: `Known nodes: ${formatNodes(nodes, nodes.keys())}`,
 		});
-	if (found.length > 1)
-		throw new HekafsError('HEKAFS_USAGE', `'${text}' is ambiguous: it matches ${found.length} nodes`, {
-			remedy: `Use the full UUID of one of: ${listed(nodes, found)}`,
+	if (matches.length > 1)
+		throw new HekafsError('HEKAFS_USAGE', `'${text}' is ambiguous: it matches ${matches.length} nodes`, {
+			remedy: `Use the full UUID of one of: ${formatNodes(nodes, matches)}`,
 		});
-	return found[0]!;
+	return matches[0]!;
 };
 
 /**
@@ -76,14 +76,14 @@ export const resolveNode = (text: string, report: KnownNodes): NodeUuid => {
  * @throws HekafsError HEKAFS_USAGE if no node or several nodes match.
  */
 export const findNode = async (text: string, report: KnownNodes): Promise<NodeUuid> => {
-	if (isIP(text) === 0 || nodeNames(report).includes(text)) return resolveNode(text, report);
+	if (isIP(text) === 0 || listNodeNames(report).includes(text)) return resolveNode(text, report);
 	const names = [
 		...report.members.flatMap(({addresses}) => addresses),
 		...report.servers.map(s => s.address),
 	];
 	for (const name of new Set(names)) {
-		const found = await lookup(name, {all: true}).catch(() => []);
-		if (found.some(({address}) => address === text)) return resolveNode(name, report);
+		const resolved = await lookup(name, {all: true}).catch(() => []);
+		if (resolved.some(({address}) => address === text)) return resolveNode(name, report);
 	}
 	return resolveNode(text, report);
 };

@@ -6,23 +6,22 @@ import {wrap} from '../util/text-table.ts';
 const HELP_WIDTH = 80;
 
 /** The exit codes of `hekafsd` and `hfs_config` with their meanings, in ascending order. */
-export const EXIT_TEXTS: ReadonlyArray<readonly [code: number, meaning: string]> = Object.entries({
-	ok: 'Success, or healthy',
-	failure: 'Unspecified failure',
-	usage: 'Invalid arguments',
-	degraded:
-		'Degraded: writes are allowed, but redundancy is reduced. Also: doctor has warnings, or restore or locks is incomplete',
-	refusing: 'Writes are refused, or doctor found problems',
-	down: 'hekafsd is not running on this node',
-	refused: 'The request was refused to protect data',
-	environment: 'A requirement is missing: root, a program, /dev/fuse, a port or space',
-	alreadyRunning: 'Another hekafsd is using this --run directory',
-	timeout: 'The operation timed out',
-	badState: 'A state file is unreadable or corrupt',
-} satisfies Record<keyof typeof EXIT, string>).map(([name, meaning]) => [
-	EXIT[name as keyof typeof EXIT],
-	meaning,
-]);
+export const EXIT_CODE_DESCRIPTIONS: ReadonlyArray<readonly [code: number, meaning: string]> = Object.entries(
+	{
+		ok: 'Success, or healthy',
+		failure: 'Unspecified failure',
+		usage: 'Invalid arguments',
+		degraded:
+			'Degraded: writes are allowed, but redundancy is reduced. Also: doctor has warnings, or restore or locks is incomplete',
+		refusing: 'Writes are refused, or doctor found problems',
+		down: 'hekafsd is not running on this node',
+		refused: 'The request was refused to protect data',
+		environment: 'A requirement is missing: root, a program, /dev/fuse, a port or space',
+		alreadyRunning: 'Another hekafsd is using this --run directory',
+		timeout: 'The operation timed out',
+		badState: 'A state file is unreadable or corrupt',
+	} satisfies Record<keyof typeof EXIT, string>,
+).map(([name, meaning]) => [EXIT[name as keyof typeof EXIT], meaning]);
 
 /** Each group's commands with their summaries, in the order of the help. */
 const GROUPS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
@@ -73,7 +72,7 @@ const AFTER_HELP = `
 Run 'hfs_config help COMMAND' for the options and examples of a command.
 
 Exit codes:
-${EXIT_TEXTS.flatMap(([code, meaning]) => wrap(meaning, HELP_WIDTH, '      ', `  ${code}`.padEnd(6))).join('\n')}
+${EXIT_CODE_DESCRIPTIONS.flatMap(([code, meaning]) => wrap(meaning, HELP_WIDTH, '      ', `  ${code}`.padEnd(6))).join('\n')}
 
 Examples: set up the first server; check the cluster; see a file's last change
   hfs_config serve && hfs_config init

@@ -2,18 +2,18 @@
 /** Entry point of hfs_config, the admin's client for the local hekafsd. */
 import {CommanderError} from 'commander';
 import {describeError, EXIT, HekafsError, type ExitCode} from '../errors.ts';
-import {errorBody} from '../http/answers.ts';
-import {nameProcess} from '../daemon/process-name.ts';
-import {limitExit} from '../posix/exit.ts';
-import {usageErrorOf} from '../settings/config-values.ts';
+import {toErrorBody} from '../http/responses.ts';
+import {setProcessName} from '../daemon/process-name.ts';
+import {installExitTimeout} from '../posix/exit.ts';
+import {toUsageError} from '../settings/config-values.ts';
 import {buildProgram} from './program.ts';
 import {processTerminal, type Terminal} from './terminal.ts';
 
 /** Prints the error and its remedy, and returns its exit code. */
-const report = (terminal: Terminal, error: unknown, json: boolean): ExitCode => {
+const reportError = (terminal: Terminal, error: unknown, json: boolean): ExitCode => {
 	terminal.err(`hfs_config: ${describeError(error)}\n`);
 	// A single line, because some commands print one JSON object per line.
-	if (json) terminal.out(`${JSON.stringify({error: errorBody(error)})}\n`);
+	if (json) terminal.out(`${JSON.stringify({error: toErrorBody(error)})}\n`);
 	return error instanceof HekafsError ? error.exitCode : EXIT.failure;
 };
 
@@ -22,22 +22,24 @@ const run = async (args: readonly string[], terminal: Terminal, signal: AbortSig
 	const json = args.includes('--json');
 	const program = buildProgram(terminal, signal, result => (code = result));
 	try {
-		const asked = args[0] === 'help' ? [...args.slice(1), '--help'] : args;
-		await program.parseAsync(asked, {from: 'user'});
+		const commandLine = args[0] === 'help' ? [...args.slice(1), '--help'] : args;
+		await program.parseAsync(commandLine, {from: 'user'});
 		return code;
 	} catch (error) {
-		if (!(error instanceof CommanderError)) return report(terminal, error, json);
+		if (!(error instanceof CommanderError)) return reportError(terminal, error, json);
 		// Commander has already printed the help of the program or command group that lacks a command.
 		if (error.code === 'commander.help' && error.exitCode !== 0) {
 			if (!json) return EXIT.usage;
-			return report(terminal, new HekafsError('HEKAFS_USAGE', 'missing command'), json);
+			return reportError(terminal, new HekafsError('HEKAFS_USAGE', 'missing command'), json);
 		}
-		return error.exitCode === 0 ? EXIT.ok : report(terminal, usageErrorOf(error, 'hfs_config --help'), json);
+		return error.exitCode === 0
+			? EXIT.ok
+			: reportError(terminal, toUsageError(error, 'hfs_config --help'), json);
 	}
 };
 
-nameProcess('hfs_config');
-limitExit();
+setProcessName('hfs_config');
+installExitTimeout();
 const interrupted = new AbortController();
 // Not `once`: see until-signal.ts. A second signal ends the program at once.
 for (const signal of ['SIGINT', 'SIGTERM'] as const)

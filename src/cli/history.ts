@@ -5,16 +5,16 @@ import {lstatSync, readFileSync, type Stats} from 'node:fs';
 import path from 'node:path';
 import * as z from 'zod';
 import {EXIT, HekafsError} from '../errors.ts';
-import {toJsonText} from '../http/answers.ts';
-import {pathText} from '../journal/log.ts';
-import {isCode} from '../posix/errno.ts';
+import {toJsonText} from '../http/responses.ts';
+import {escapePath} from '../journal/log.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 import {decodeJson} from '../membership/decode.ts';
 import {type StatusReport} from '../membership/report.ts';
-import {pathFromRoot} from '../util/paths.ts';
+import {toRootRelativePath} from '../util/paths.ts';
 import {renderRows} from '../util/text-table.ts';
 import {formatUser, lookUpAccountName} from './accounts.ts';
 import {indexChanges, type LoggedChange, MAX_RECORD_LAG_MS, parseChange} from './authors.ts';
-import {operate, type AddCommand, type CommandContext} from './context.ts';
+import {runOperation, type RegisterCommand, type CommandContext} from './context.ts';
 import {createNodeNamer} from './find-node.ts';
 import {formatCount, formatSize} from './format.ts';
 import {fetchStatus} from './status.ts';
@@ -37,9 +37,9 @@ const versionSchema = z.object({
 	removed: z.boolean().default(false),
 	content: z.base64().default(''),
 });
-export type Version = z.infer<typeof versionSchema>;
+export type FileVersion = z.infer<typeof versionSchema>;
 
-const parseVersion = (json: string): Version => {
+const parseVersion = (json: string): FileVersion => {
 	const decoded = decodeJson(Buffer.from(json), versionSchema, MAX_LINE_BYTES);
 	if (decoded.ok) return decoded.value;
 	throw new HekafsError('HEKAFS_PEER_INVALID', `invalid response from hekafsd: ${decoded.problem}`, {
@@ -62,22 +62,22 @@ const currentDirectory = (): string | undefined => {
  * @returns An absolute path, or one relative to the root of the filesystem.
  * @throws HekafsError HEKAFS_USAGE for an empty path.
  */
-export const fromHere = async (context: CommandContext, given: string): Promise<string> => {
+export const resolvePathArgument = async (context: CommandContext, given: string): Promise<string> => {
 	if (given === '')
 		throw new HekafsError('HEKAFS_USAGE', 'the path is empty', {
 			remedy: 'Use . for the current directory.',
 		});
-	const here = currentDirectory();
-	if (here === undefined || path.isAbsolute(given)) return given;
+	const cwd = currentDirectory();
+	if (cwd === undefined || path.isAbsolute(given)) return given;
 	const {mountpoint} = (await fetchStatus(context)).report;
-	return here === mountpoint || here.startsWith(`${mountpoint}/`) ? path.join(here, given) : given;
+	return cwd === mountpoint || cwd.startsWith(`${mountpoint}/`) ? path.join(cwd, given) : given;
 };
 
 /**
  * Splits `PATH@VERSION` at the last @, since a path may contain one too.
  * @throws HekafsError HEKAFS_USAGE if the path or the version is missing.
  */
-export const parseAt = (text: string): {readonly path: string; readonly version: string} => {
+export const parseVersionSpec = (text: string): {readonly path: string; readonly version: string} => {
 	const at = text.lastIndexOf('@');
 	if (at > 0 && at < text.length - 1) return {path: text.slice(0, at), version: text.slice(at + 1)};
 	throw new HekafsError('HEKAFS_USAGE', `'${text}' has no version`, {
@@ -94,8 +94,8 @@ interface HistoryAnnotations {
 }
 
 /** Formats one row per version. The last column is the path in a directory's history, and `current`, `@-1` and so on in a file's. */
-export const historyText = (
-	versions: readonly Version[],
+export const formatHistory = (
+	versions: readonly FileVersion[],
 	{authors = [], isNewestCurrent = false}: HistoryAnnotations = {},
 ): string => {
 	const isDirectory = versions.some(version => version.path !== '');
@@ -122,9 +122,12 @@ export const historyText = (
  * Fetches all versions of a file, oldest first, or the newest version of each file below a directory.
  * @throws HekafsError HEKAFS_REFUSED if the path has no history.
  */
-export const fetchVersions = async (context: CommandContext, file: string): Promise<readonly Version[]> => {
-	const versions: Version[] = [];
-	await operate(context, '/v1/history', {path: file}, line => versions.push(parseVersion(line)));
+export const fetchVersions = async (
+	context: CommandContext,
+	file: string,
+): Promise<readonly FileVersion[]> => {
+	const versions: FileVersion[] = [];
+	await runOperation(context, '/v1/history', {path: file}, line => versions.push(parseVersion(line)));
 	return versions;
 };
 
@@ -133,13 +136,13 @@ export const lstatOrNull = (file: Buffer | string): Stats | null => {
 	try {
 		return lstatSync(file);
 	} catch (error) {
-		if (isCode(error, 'ENOENT', 'ENOTDIR')) return null;
+		if (hasErrorCode(error, 'ENOENT', 'ENOTDIR')) return null;
 		throw error;
 	}
 };
 
 /** Returns whether the path is a regular file with the content of one of the versions. */
-const hasContentOf = (file: Buffer | string, versions: readonly Version[]): boolean => {
+const matchesAnyVersion = (file: Buffer | string, versions: readonly FileVersion[]): boolean => {
 	const stats = lstatOrNull(file);
 	if (stats?.isFile() !== true || !versions.some(({size}) => size === stats.size)) return false;
 	const hash = createHash('sha256').update(readFileSync(file)).digest('hex');
@@ -152,16 +155,16 @@ const hasContentOf = (file: Buffer | string, versions: readonly Version[]): bool
  * @returns Whether the path exists.
  * @throws HekafsError HEKAFS_REFUSED if its content would be lost.
  */
-export const requireKept = async (context: CommandContext, file: Buffer): Promise<boolean> => {
+export const requireInHistory = async (context: CommandContext, file: Buffer): Promise<boolean> => {
 	const stats = lstatOrNull(file);
 	if (stats === null) return false;
 	// The request is JSON, so it cannot carry a name that is not UTF-8.
 	const canQuery = stats.isFile() && isUtf8(file);
 	const versions = canQuery ? await fetchVersions(context, file.toString()).catch(() => []) : [];
-	if (hasContentOf(file, versions)) return true;
+	if (matchesAnyVersion(file, versions)) return true;
 	throw new HekafsError(
 		'HEKAFS_REFUSED',
-		`the current content of ${pathText(file)} is not in the history and would be lost`,
+		`the current content of ${escapePath(file)} is not in the history and would be lost`,
 		{
 			remedy:
 				'Move it away, then run the command again. The history records files of up to 512 KiB, 2 seconds after a change.',
@@ -181,8 +184,8 @@ const resolveRelativeVersion = async (
 		throw new HekafsError('HEKAFS_REFUSED', `${given} is a directory`, {
 			remedy: `List its files with: hfs_config history ${given}`,
 		});
-	const file = path.join(mountpoint, pathFromRoot(given, mountpoint));
-	const earlier = versions.length - (hasContentOf(file, versions.slice(-1)) ? 1 : 0);
+	const file = path.join(mountpoint, toRootRelativePath(given, mountpoint));
+	const earlier = versions.length - (matchesAnyVersion(file, versions.slice(-1)) ? 1 : 0);
 	const version = versions[earlier - stepsBack];
 	if (version !== undefined) return version.version;
 	throw new HekafsError(
@@ -201,14 +204,19 @@ const resolveRelativeVersion = async (
 export const fetchVersion = async (
 	context: CommandContext,
 	spec: string,
-): Promise<{readonly version: Version; readonly content: Buffer; readonly file: string}> => {
+): Promise<{readonly version: FileVersion; readonly content: Buffer; readonly file: string}> => {
 	const {mountpoint} = (await fetchStatus(context)).report;
-	const {path: given, version: wanted} = parseAt(spec);
+	const {path: given, version: wanted} = parseVersionSpec(spec);
 	const hash = /^-[1-9]\d*$/.test(wanted)
 		? await resolveRelativeVersion(context, mountpoint, given, -Number(wanted))
 		: wanted;
-	let version: Version | undefined;
-	await operate(context, '/v1/version', {path: given, version: hash}, line => (version = parseVersion(line)));
+	let version: FileVersion | undefined;
+	await runOperation(
+		context,
+		'/v1/version',
+		{path: given, version: hash},
+		line => (version = parseVersion(line)),
+	);
 	if (version === undefined) throw new HekafsError('HEKAFS_PEER_INVALID', 'hekafsd returned no version');
 	const file = path.join(mountpoint, version.path);
 	return {version, content: Buffer.from(version.content, 'base64'), file};
@@ -219,7 +227,7 @@ const fetchAuthors = async (
 	context: CommandContext,
 	report: StatusReport,
 	target: string,
-	versions: readonly Version[],
+	versions: readonly FileVersion[],
 ): Promise<ReadonlyArray<string | undefined>> => {
 	const oldestMs = versions.reduce((oldest, {time}) => Math.min(oldest, Date.parse(time)), Date.now());
 	const request = {
@@ -230,7 +238,7 @@ const fetchAuthors = async (
 		sinceMs: Math.max(0, oldestMs - MAX_RECORD_LAG_MS),
 	};
 	const changes: LoggedChange[] = [];
-	await operate(context, '/v1/log', request, line => {
+	await runOperation(context, '/v1/log', request, line => {
 		const change = parseChange(line);
 		if (change !== undefined) changes.push(change);
 	}).catch(() => {
@@ -240,7 +248,7 @@ const fetchAuthors = async (
 	const findChange = indexChanges(changes);
 	const nodeName = createNodeNamer(report);
 	return versions.map(({path: file, time}) => {
-		const change = findChange(file === '' ? pathText(Buffer.from(target)) : file, time);
+		const change = findChange(file === '' ? escapePath(Buffer.from(target)) : file, time);
 		return change && `${formatUser(change.uid)}@${nodeName(change.node)}`;
 	});
 };
@@ -248,19 +256,19 @@ const fetchAuthors = async (
 const annotateVersions = async (
 	context: CommandContext,
 	given: string,
-	versions: readonly Version[],
+	versions: readonly FileVersion[],
 ): Promise<HistoryAnnotations> => {
 	if (versions.length === 0) return {};
 	const {report} = await fetchStatus(context);
-	const target = pathFromRoot(given, report.mountpoint);
+	const target = toRootRelativePath(given, report.mountpoint);
 	return {
 		authors: await fetchAuthors(context, report, target, versions),
-		isNewestCurrent: hasContentOf(path.join(report.mountpoint, target), versions.slice(-1)),
+		isNewestCurrent: matchesAnyVersion(path.join(report.mountpoint, target), versions.slice(-1)),
 	};
 };
 
 /** Registers `hfs_config history`. */
-export const addHistory: AddCommand = (program, context) => {
+export const registerHistory: RegisterCommand = (program, context) => {
 	program
 		.command('history')
 		.description('List the versions of a file, or the newest version of each file in a directory')
@@ -271,13 +279,14 @@ export const addHistory: AddCommand = (program, context) => {
 		.option('--json', 'print each version as a JSON object')
 		.addHelpText('after', '\nExample: see who changed a file\n  hfs_config history tenants/XYZZY/uid_range')
 		.action(
-			context.ends(async (given: string) => {
+			context.wrapAction(async (given: string) => {
 				const {out} = context.terminal;
-				const file = await fromHere(context, given);
-				if (context.json()) await operate(context, '/v1/history', {path: file}, line => out(`${line}\n`));
+				const file = await resolvePathArgument(context, given);
+				if (context.json())
+					await runOperation(context, '/v1/history', {path: file}, line => out(`${line}\n`));
 				else {
 					const versions = await fetchVersions(context, file);
-					out(historyText(versions, await annotateVersions(context, file, versions)));
+					out(formatHistory(versions, await annotateVersions(context, file, versions)));
 				}
 				return EXIT.ok;
 			}),
@@ -285,7 +294,7 @@ export const addHistory: AddCommand = (program, context) => {
 };
 
 /** Registers `hfs_config show`. */
-export const addShow: AddCommand = (program, context) => {
+export const registerShow: RegisterCommand = (program, context) => {
 	program
 		.command('show')
 		.description('Print a version of a file')
@@ -298,8 +307,8 @@ export const addShow: AddCommand = (program, context) => {
 			'\nExamples: print a given version; print the previous one\n  hfs_config show tenants/XYZZY/uid_range@3f2a91c0\n  hfs_config show tenants/XYZZY/uid_range@-1',
 		)
 		.action(
-			context.ends(async (spec: string) => {
-				const {content, version} = await fetchVersion(context, await fromHere(context, spec));
+			context.wrapAction(async (spec: string) => {
+				const {content, version} = await fetchVersion(context, await resolvePathArgument(context, spec));
 				context.terminal.out(context.json() ? toJsonText(version) : content);
 				return EXIT.ok;
 			}),

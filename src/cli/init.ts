@@ -5,18 +5,18 @@ import {join} from 'node:path';
 import {EXIT, HekafsError} from '../errors.ts';
 import {encodeInitEntry, INIT_LIMITS, type InitEntry, isInitPath} from '../http/control.ts';
 import {parsePath} from '../settings/config-values.ts';
-import {type AddCommand, operate} from './context.ts';
+import {type RegisterCommand, runOperation} from './context.ts';
 
-const refused = (message: string, remedy: string): HekafsError =>
+const refusalError = (message: string, remedy: string): HekafsError =>
 	new HekafsError('HEKAFS_REFUSED', message, {remedy});
 
 const utf8 = new TextDecoder('utf-8', {fatal: true});
 /** Decodes a name or link target. The request is JSON, which cannot carry bytes that are not UTF-8. */
-const decode = (bytes: Buffer, where: string): string => {
+const decodeUtf8 = (bytes: Buffer, where: string): string => {
 	try {
 		return utf8.decode(bytes);
 	} catch {
-		throw refused(
+		throw refusalError(
 			`a name or link target in ${where} is not UTF-8: ${bytes.toString('latin1').replaceAll(/[^ -~]/g, '?')}`,
 			'Rename it, or copy it with cp after init.',
 		);
@@ -28,11 +28,11 @@ interface Budget {
 	bytes: number;
 }
 
-const spend = (budget: Budget, what: keyof Budget, amount: number): void => {
-	budget[what] -= amount;
-	if (budget[what] < 0)
-		throw refused(
-			`the tree has more than ${INIT_LIMITS[what]} ${what}`,
+const consumeBudget = (budget: Budget, resource: keyof Budget, amount: number): void => {
+	budget[resource] -= amount;
+	if (budget[resource] < 0)
+		throw refusalError(
+			`the tree has more than ${INIT_LIMITS[resource]} ${resource}`,
 			'Check that this is the right directory. Initialize with a smaller tree, then copy the rest with cp.',
 		);
 };
@@ -44,32 +44,32 @@ const readFileBounded = async (path: string, budget: Budget): Promise<Buffer> =>
 	for (;;) {
 		const {bytesRead, buffer} = await file.read(Buffer.alloc(65_536), 0, 65_536, null);
 		if (bytesRead === 0) return Buffer.concat(chunks);
-		spend(budget, 'bytes', bytesRead);
+		consumeBudget(budget, 'bytes', bytesRead);
 		chunks.push(buffer.subarray(0, bytesRead));
 	}
 };
 
-const readEntry = async (full: string, path: string, budget: Budget): Promise<InitEntry> => {
-	const found = await lstat(full);
-	const {uid, gid} = found;
-	const mode = found.mode & 0o7777;
-	switch (found.mode & constants.S_IFMT) {
+const readEntry = async (fullPath: string, path: string, budget: Budget): Promise<InitEntry> => {
+	const stats = await lstat(fullPath);
+	const {uid, gid} = stats;
+	const mode = stats.mode & 0o7777;
+	switch (stats.mode & constants.S_IFMT) {
 		case constants.S_IFDIR:
 			return {kind: 'dir', path, mode, uid, gid};
 		case constants.S_IFREG:
-			if (found.size > budget.bytes) spend(budget, 'bytes', found.size);
-			return {kind: 'file', path, mode, uid, gid, content: await readFileBounded(full, budget)};
+			if (stats.size > budget.bytes) consumeBudget(budget, 'bytes', stats.size);
+			return {kind: 'file', path, mode, uid, gid, content: await readFileBounded(fullPath, budget)};
 		case constants.S_IFLNK:
 			return {
 				kind: 'symlink',
 				path,
 				uid,
 				gid,
-				target: decode(await readlink(full, {encoding: 'buffer'}), full),
+				target: decodeUtf8(await readlink(fullPath, {encoding: 'buffer'}), fullPath),
 			};
 		default:
-			throw refused(
-				`${full} is not a regular file, directory or symbolic link`,
+			throw refusalError(
+				`${fullPath} is not a regular file, directory or symbolic link`,
 				'Move it out of the tree. Devices, FIFOs and sockets are not supported.',
 			);
 	}
@@ -78,14 +78,14 @@ const readEntry = async (full: string, path: string, budget: Budget): Promise<In
 const walk = async (base: string, path: string, budget: Budget, tree: InitEntry[]): Promise<void> => {
 	const directory = path === '' ? base : join(base, path);
 	const names = await readdir(directory, {encoding: 'buffer'});
-	for (const name of names.map(bytes => decode(bytes, directory)).sort()) {
+	for (const name of names.map(bytes => decodeUtf8(bytes, directory)).sort()) {
 		const child = path === '' ? name : `${path}/${name}`;
 		if (!isInitPath(child))
-			throw refused(
+			throw refusalError(
 				`${join(base, child)} has a reserved name or is nested too deeply`,
 				`The top-level names .hekafs, .meta and .glusterfs* are reserved, and the maximum depth is ${INIT_LIMITS.depth}. Move it out of the tree.`,
 			);
-		spend(budget, 'entries', 1);
+		consumeBudget(budget, 'entries', 1);
 		const entry = await readEntry(join(base, child), child, budget);
 		tree.push(entry);
 		if (entry.kind === 'dir') await walk(base, child, budget, tree);
@@ -109,12 +109,12 @@ export const readTree = async (directory: string): Promise<InitEntry[]> => {
 		});
 	}
 	if (tree.length === 0)
-		throw refused(`${directory} is empty`, 'Omit --from to use the built-in initial tree.');
+		throw refusalError(`${directory} is empty`, 'Omit --from to use the built-in initial tree.');
 	return tree;
 };
 
 /** Registers `hfs_config init`. */
-export const addInit: AddCommand = (program, context) => {
+export const registerInit: RegisterCommand = (program, context) => {
 	program
 		.command('init')
 		.description('Populate an empty filesystem with the initial files; refused if it is already populated')
@@ -124,10 +124,10 @@ export const addInit: AddCommand = (program, context) => {
 			'\nExample: import an existing configuration\n  hfs_config init --from /root/config',
 		)
 		.action(
-			context.ends(async (options: {from?: string}) => {
+			context.wrapAction(async (options: {from?: string}) => {
 				const tree =
 					options.from === undefined ? undefined : (await readTree(options.from)).map(encodeInitEntry);
-				await operate(context, '/v1/init', tree === undefined ? {} : {tree});
+				await runOperation(context, '/v1/init', tree === undefined ? {} : {tree});
 				return EXIT.ok;
 			}),
 		);

@@ -1,10 +1,10 @@
 /** `hfs_config locks`: the file locks that are held or waited for on all nodes. */
 import {EXIT} from '../errors.ts';
-import {toJsonText} from '../http/answers.ts';
+import {toJsonText} from '../http/responses.ts';
 import {type ClusterLocks, mergeNodeLocks} from '../http/lock-holders.ts';
 import {renderRows} from '../util/text-table.ts';
-import {type AddCommand, operate} from './context.ts';
-import {fromHere} from './history.ts';
+import {type RegisterCommand, runOperation} from './context.ts';
+import {resolvePathArgument} from './history.ts';
 
 const HEADER = ['PATH', 'NODE', 'TYPE', 'MODE', 'STATE', 'PID', 'COMMAND', 'USER'];
 
@@ -18,7 +18,7 @@ const renderLocks = (locks: ClusterLocks['locks']): string[] => {
 };
 
 /** Returns one line for each reason why the list is incomplete. */
-const warningsOf = ({truncated, unreachable, membersKnown}: ClusterLocks): string[] => [
+const listWarnings = ({truncated, unreachable, membersKnown}: ClusterLocks): string[] => [
 	...truncated.map(
 		({node, omitted}) =>
 			`${omitted} more ${omitted === 1 ? 'lock' : 'locks'} on ${node} not shown. Narrow the list with: hfs_config locks PATH`,
@@ -30,7 +30,7 @@ const warningsOf = ({truncated, unreachable, membersKnown}: ClusterLocks): strin
 ];
 
 /** Registers `hfs_config locks`, which exits with EXIT.degraded if the list is incomplete. */
-export const addLocks: AddCommand = (program, context) => {
+export const registerLocks: RegisterCommand = (program, context) => {
 	program
 		.command('locks')
 		.description('List the file locks held or waited for on all nodes')
@@ -40,13 +40,13 @@ export const addLocks: AddCommand = (program, context) => {
 			'\nExample: find the process that blocks a script\n  hfs_config locks tenants/.lock',
 		)
 		.action(
-			context.ends(async (path: string | undefined) => {
+			context.wrapAction(async (path: string | undefined) => {
 				const {out, err} = context.terminal;
 				const lines: string[] = [];
-				const request = path === undefined ? {} : {path: await fromHere(context, path)};
-				await operate(context, '/v1/locks', request, line => lines.push(line));
+				const request = path === undefined ? {} : {path: await resolvePathArgument(context, path)};
+				await runOperation(context, '/v1/locks', request, line => lines.push(line));
 				const result = mergeNodeLocks(lines);
-				const warnings = warningsOf(result);
+				const warnings = listWarnings(result);
 				if (context.json()) out(toJsonText(result));
 				else if (result.locks.length > 0) out(`${renderLocks(result.locks).join('\n')}\n`);
 				else out(warnings.length === 0 ? 'No locks.\n' : 'No locks on the nodes that replied.\n');

@@ -3,15 +3,15 @@ import * as z from 'zod';
 import {EXIT, HekafsError} from '../errors.ts';
 import {decodeJson} from '../membership/decode.ts';
 import {formatUser, lookUpAccount} from './accounts.ts';
-import {operate, type AddCommand} from './context.ts';
-import {fromHere} from './history.ts';
+import {runOperation, type RegisterCommand} from './context.ts';
+import {resolvePathArgument} from './history.ts';
 import {parseNodeUuid} from '../membership/ids.ts';
 import {createNodeNamer, findNode} from './find-node.ts';
 import {formatSize} from './format.ts';
 import {fetchStatus} from './status.ts';
 
 const MAX_LINE_BYTES = 1024 * 1024;
-const AGES = {s: 1, m: 60, h: 3600, d: 86_400} as const;
+const SECONDS_PER_UNIT = {s: 1, m: 60, h: 3600, d: 86_400} as const;
 
 const lineSchema = z.object({
 	kind: z.string(),
@@ -38,7 +38,9 @@ const lineSchema = z.object({
  */
 export const parseDuration = (text: string): number | undefined => {
 	const [, count, unit] = /^(\d{1,9})([smhd])$/.exec(text) ?? [];
-	return count === undefined ? undefined : Number(count) * AGES[unit as keyof typeof AGES] * 1000;
+	return count === undefined
+		? undefined
+		: Number(count) * SECONDS_PER_UNIT[unit as keyof typeof SECONDS_PER_UNIT] * 1000;
 };
 
 /**
@@ -76,25 +78,26 @@ export const parseUser = (text: string, passwd: string): number => {
  * Formats one line of `/v1/log` as time, node, user, process, operation, path and result.
  * @throws HekafsError HEKAFS_PEER_INVALID for a malformed line.
  */
-export const logText = (json: string, nodeName: (uuid: string) => string): string => {
+export const formatLogLine = (json: string, nodeName: (uuid: string) => string): string => {
 	const decoded = decodeJson(Buffer.from(json), lineSchema, MAX_LINE_BYTES);
 	if (!decoded.ok)
 		throw new HekafsError('HEKAFS_PEER_INVALID', `invalid response from hekafsd: ${decoded.problem}`, {
 			remedy: 'Use the hfs_config of the same version as hekafsd.',
 		});
-	const {kind, node, time, from, to, path, result, ...l} = decoded.value;
-	const begin = `${time} ${nodeName(node)}`;
-	if (kind === 'missing') return `${begin} -- records ${from ?? '?'} to ${to ?? '?'} are missing`;
+	const {kind, node, time, from, to, path, result, ...entry} = decoded.value;
+	const prefix = `${time} ${nodeName(node)}`;
+	if (kind === 'missing') return `${prefix} -- records ${from ?? '?'} to ${to ?? '?'} are missing`;
 	if (kind === 'cut-off')
-		return `${begin} -- hekafsd restarted after an unclean shutdown; its last records may be missing`;
+		return `${prefix} -- hekafsd restarted after an unclean shutdown; its last records may be missing`;
 	if (kind === 'member')
-		return `${begin} -- ${l.operation ?? '?'} ${l.name ?? '?'}, key ${l.fingerprint?.slice(0, 16) ?? '?'}`;
-	const who = `${l.uid === undefined ? '?' : formatUser(l.uid)} ${l.command === '' ? '?' : (l.command ?? '?')}[${l.pid ?? 0}]`;
-	const where = `${path ?? '(no name)'}${to === undefined ? '' : ` -> ${to}`}`;
-	if (l.validator !== undefined) return `${begin} ${who} write ${where} rejected by ${l.validator}`;
-	const writes = l.writes !== undefined && l.writes > 1 ? ` in ${l.writes} writes` : '';
-	const size = l.bytes === undefined ? '' : ` (${formatSize(l.bytes)}${writes})`;
-	return `${begin} ${who} ${l.operation ?? kind} ${where}${size}${result === 'ok' ? '' : ` ${result ?? ''}`}`;
+		return `${prefix} -- ${entry.operation ?? '?'} ${entry.name ?? '?'}, key ${entry.fingerprint?.slice(0, 16) ?? '?'}`;
+	const actor = `${entry.uid === undefined ? '?' : formatUser(entry.uid)} ${entry.command === '' ? '?' : (entry.command ?? '?')}[${entry.pid ?? 0}]`;
+	const target = `${path ?? '(no name)'}${to === undefined ? '' : ` -> ${to}`}`;
+	if (entry.validator !== undefined)
+		return `${prefix} ${actor} write ${target} rejected by ${entry.validator}`;
+	const writes = entry.writes !== undefined && entry.writes > 1 ? ` in ${entry.writes} writes` : '';
+	const size = entry.bytes === undefined ? '' : ` (${formatSize(entry.bytes)}${writes})`;
+	return `${prefix} ${actor} ${entry.operation ?? kind} ${target}${size}${result === 'ok' ? '' : ` ${result ?? ''}`}`;
 };
 
 interface LogOptions {
@@ -107,13 +110,13 @@ interface LogOptions {
 	readonly all?: boolean;
 }
 
-const countOf = (text: string): number => {
+const parseLineCount = (text: string): number => {
 	if (/^\d{1,9}$/.test(text)) return Number(text);
 	throw new HekafsError('HEKAFS_USAGE', `invalid --lines '${text}': expected a number`);
 };
 
 /** Registers `hfs_config log`. */
-export const addLog: AddCommand = (program, context) => {
+export const registerLog: RegisterCommand = (program, context) => {
 	program
 		.command('log')
 		.description('Show who changed what, on all nodes')
@@ -131,25 +134,27 @@ export const addLog: AddCommand = (program, context) => {
 			'\nExample: show the last day of changes to a file\n  hfs_config log --since 1d tenants/XYZZY/uid_range',
 		)
 		.action(
-			context.ends(async (argument: string | undefined, options: LogOptions) => {
+			context.wrapAction(async (argument: string | undefined, options: LogOptions) => {
 				if (argument !== undefined && options.path !== undefined)
 					throw new HekafsError('HEKAFS_USAGE', 'specify either PATH or --path, not both');
 				const {out} = context.terminal;
 				const {report} = await fetchStatus(context);
-				const nameOf = createNodeNamer(report);
+				const nodeName = createNodeNamer(report);
 				const {follow, path = argument, node, user, since, lines, all} = options;
 				const json = context.json();
 				const request = {
 					follow: follow ?? false,
 					locks: all === true || json,
-					...(path !== undefined && {path: await fromHere(context, path)}),
+					...(path !== undefined && {path: await resolvePathArgument(context, path)}),
 					// The journals also cover nodes that have left the cluster.
 					...(node !== undefined && {node: parseNodeUuid(node) ?? (await findNode(node, report))}),
 					...(user !== undefined && {uid: parseUser(user, lookUpAccount('passwd', user))}),
 					...(since !== undefined && {sinceMs: parseSince(since, Date.now())}),
-					...(lines !== undefined && {lines: countOf(lines)}),
+					...(lines !== undefined && {lines: parseLineCount(lines)}),
 				};
-				await operate(context, '/v1/log', request, line => out(`${json ? line : logText(line, nameOf)}\n`));
+				await runOperation(context, '/v1/log', request, line =>
+					out(`${json ? line : formatLogLine(line, nodeName)}\n`),
+				);
 				return EXIT.ok;
 			}),
 		);

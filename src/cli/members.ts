@@ -1,16 +1,16 @@
 /** `hfs_config token`, `join`, `members`, `remove` and `rotate-key`: the commands that manage which nodes are trusted. */
 import {text as readText} from 'node:stream/consumers';
 import {EXIT, HekafsError} from '../errors.ts';
-import {toJsonText} from '../http/answers.ts';
+import {toJsonText} from '../http/responses.ts';
 import {queryControl} from '../http/control-client.ts';
 import {MAX_TOKEN_TTL_MS, type MemberRow} from '../http/control.ts';
 import {parseToken} from '../membership/join-token.ts';
 import {renderRows} from '../util/text-table.ts';
-import {type AddCommand, type CommandContext, exitOfHealth, operate} from './context.ts';
+import {type RegisterCommand, type CommandContext, healthExitCode, runOperation} from './context.ts';
 import {findNode} from './find-node.ts';
 import {parseDuration} from './log.ts';
 import {fetchStatus} from './status.ts';
-import {type Paint, painter} from './terminal.ts';
+import {type Paint, createPainter} from './terminal.ts';
 
 /** Enough to compare by eye; `--json` has all 64 digits. */
 const SHOWN_DIGITS = 16;
@@ -24,7 +24,7 @@ const parseTtl = (text: string): number => {
 };
 
 /** Registers `hfs_config token`. */
-export const addToken: AddCommand = (program, context) => {
+export const registerToken: RegisterCommand = (program, context) => {
 	program
 		.command('token')
 		.description('Print a token that lets other nodes join this cluster')
@@ -34,9 +34,9 @@ export const addToken: AddCommand = (program, context) => {
 			'\nExample: let h2 join, without showing the token\n  hfs_config token | ssh h2 hfs_config join -',
 		)
 		.action(
-			context.ends(async ({ttl}: {ttl: string}) => {
+			context.wrapAction(async ({ttl}: {ttl: string}) => {
 				const {out, err, errIsTerminal} = context.terminal;
-				await operate(context, '/v1/token', {ttlMs: parseTtl(ttl)}, line => {
+				await runOperation(context, '/v1/token', {ttlMs: parseTtl(ttl)}, line => {
 					const issued = JSON.parse(line) as {token: string; expiresAt: string};
 					out(context.json() ? toJsonText(issued) : `${issued.token}\n`);
 					if (errIsTerminal && !context.json())
@@ -48,7 +48,7 @@ export const addToken: AddCommand = (program, context) => {
 };
 
 /** Registers `hfs_config join`. */
-export const addJoin: AddCommand = (program, context) => {
+export const registerJoin: RegisterCommand = (program, context) => {
 	program
 		.command('join')
 		.description('Join the cluster that issued a token, and mount its filesystem')
@@ -58,12 +58,12 @@ export const addJoin: AddCommand = (program, context) => {
 			'\nExample: on h2, after `gluster peer probe h2` on h1\n  ssh h1 hfs_config token | hfs_config join -',
 		)
 		.action(
-			context.ends(async (argument: string) => {
+			context.wrapAction(async (argument: string) => {
 				// Every user can read the command line of a running process.
 				process.title = 'hfs_config join';
 				const token = (argument === '-' ? await readText(process.stdin) : argument).trim();
 				parseToken(token);
-				await operate(context, '/v1/join', {token});
+				await runOperation(context, '/v1/join', {token});
 				return EXIT.ok;
 			}),
 		);
@@ -73,7 +73,7 @@ const fetchMembers = async ({socketPath, signal}: CommandContext): Promise<reado
 	JSON.parse(await queryControl('/v1/members', {socketPath: socketPath(), signal})) as readonly MemberRow[];
 
 /** Formats the table of `hfs_config members`. */
-const membersText = (members: readonly MemberRow[], paint: Paint): string =>
+const formatMembers = (members: readonly MemberRow[], paint: Paint): string =>
 	renderRows([
 		['NODE', 'ROLE', 'STATE', 'FINGERPRINT', 'UUID'].map(text => ({text, paint: t => paint('bold', t)})),
 		...members.map(({name, local, role, state, fingerprints, uuid}) => [
@@ -91,23 +91,23 @@ const membersText = (members: readonly MemberRow[], paint: Paint): string =>
 		.join('');
 
 /** Registers `hfs_config members`. */
-export const addMembers: AddCommand = (program, context) => {
+export const registerMembers: RegisterCommand = (program, context) => {
 	program
 		.command('members')
 		.description('List the nodes with their role, state and key fingerprint')
 		.addHelpText('after', '\nExample: see which peers have not joined yet\n  hfs_config members')
 		.action(
-			context.ends(async () => {
+			context.wrapAction(async () => {
 				const {out, outColours} = context.terminal;
 				const members = await fetchMembers(context);
-				out(context.json() ? toJsonText({members}) : membersText(members, painter(outColours)));
+				out(context.json() ? toJsonText({members}) : formatMembers(members, createPainter(outColours)));
 				return EXIT.ok;
 			}),
 		);
 };
 
 /** Registers `hfs_config remove`. */
-export const addRemove: AddCommand = (program, context) => {
+export const registerRemove: RegisterCommand = (program, context) => {
 	program
 		.command('remove')
 		.description("Revoke a node's key and close its connections; a config server is retired first")
@@ -118,30 +118,30 @@ export const addRemove: AddCommand = (program, context) => {
 			'\nExample: remove a decommissioned or compromised node\n  hfs_config remove node3.example.com',
 		)
 		.action(
-			context.ends(async (name: string) => {
+			context.wrapAction(async (name: string) => {
 				const [{report}, rows] = await Promise.all([fetchStatus(context), fetchMembers(context)]);
 				// The keyring may list members that glusterd no longer knows.
 				const members = [
 					...report.members,
 					...rows.map(row => ({uuid: row.uuid, addresses: [row.name], connected: false})),
 				];
-				const {health} = await operate(context, '/v1/remove', {
+				const {health} = await runOperation(context, '/v1/remove', {
 					node: await findNode(name, {...report, members}),
 				});
-				return exitOfHealth(health ?? 'healthy');
+				return healthExitCode(health ?? 'healthy');
 			}),
 		);
 };
 
 /** Registers `hfs_config rotate-key`. */
-export const addRotateKey: AddCommand = (program, context) => {
+export const registerRotateKey: RegisterCommand = (program, context) => {
 	program
 		.command('rotate-key')
 		.description("Replace this node's key and revoke the old one, without interrupting clients")
 		.addHelpText('after', '\nExample: after a backup of /var/lib/hekafs was exposed\n  hfs_config rotate-key')
 		.action(
-			context.ends(async () => {
-				await operate(context, '/v1/rotate-key', {});
+			context.wrapAction(async () => {
+				await runOperation(context, '/v1/rotate-key', {});
 				return EXIT.ok;
 			}),
 		);

@@ -2,19 +2,19 @@
 import {setTimeout as sleep} from 'node:timers/promises';
 import {type Command} from 'commander';
 import {EXIT, type ExitCode, HekafsError} from '../errors.ts';
-import {toJsonText} from '../http/answers.ts';
+import {toJsonText} from '../http/responses.ts';
 import {type StatusReport} from '../membership/report.ts';
-import {type AddCommand, type CommandContext, exitOfHealth, operate} from './context.ts';
+import {type RegisterCommand, type CommandContext, healthExitCode, runOperation} from './context.ts';
 import {findNode} from './find-node.ts';
-import {progressOn} from './terminal.ts';
-import {fetchStatus, fetchStatusAtRest} from './status.ts';
+import {createProgressDisplay} from './terminal.ts';
+import {fetchStatus, fetchStableStatus} from './status.ts';
 
 /** Registers `hfs_config serve`. */
-export const addServe: AddCommand = (program, context) => {
+export const registerServe: RegisterCommand = (program, context) => {
 	program
 		.command('serve')
 		.description('Make this node a config server; the first one creates the filesystem')
-		.option('--found', 'create a new filesystem even if a peer has one or is unreachable')
+		.option('--bootstrap', 'create a new filesystem even if a peer has one or is unreachable')
 		.option(
 			'--rebuild',
 			"replace this server's brick with a new one, filled from the other servers; the old brick is retained",
@@ -26,15 +26,15 @@ export const addServe: AddCommand = (program, context) => {
 			'\nExample: set up the first server, then run `hfs_config init`\n  hfs_config serve',
 		)
 		.action(
-			context.ends(async (options: {found?: boolean; rebuild?: boolean; wait: boolean}) => {
-				const {found = false, rebuild = false, wait} = options;
-				await operate(context, '/v1/serve', {found, rebuild, wait});
+			context.wrapAction(async (options: {bootstrap?: boolean; rebuild?: boolean; wait: boolean}) => {
+				const {bootstrap = false, rebuild = false, wait} = options;
+				await runOperation(context, '/v1/serve', {bootstrap, rebuild, wait});
 				return EXIT.ok;
 			}),
 		);
 };
 
-const addSimple = (
+const registerHealthCommand = (
 	program: Command,
 	context: CommandContext,
 	name: 'verify' | 'remount',
@@ -46,16 +46,16 @@ const addSimple = (
 		.description(description)
 		.addHelpText('after', `\nExample: ${example}\n  hfs_config ${name}`)
 		.action(
-			context.ends(async () => {
-				const {health} = await operate(context, `/v1/${name}`, {});
-				return health === undefined ? EXIT.ok : exitOfHealth(health);
+			context.wrapAction(async () => {
+				const {health} = await runOperation(context, `/v1/${name}`, {});
+				return health === undefined ? EXIT.ok : healthExitCode(health);
 			}),
 		);
 };
 
 /** Registers `hfs_config verify`. */
-export const addVerify: AddCommand = (program, context) => {
-	addSimple(
+export const registerVerify: RegisterCommand = (program, context) => {
+	registerHealthCommand(
 		program,
 		context,
 		'verify',
@@ -65,8 +65,8 @@ export const addVerify: AddCommand = (program, context) => {
 };
 
 /** Registers `hfs_config remount`. */
-export const addRemount: AddCommand = (program, context) => {
-	addSimple(
+export const registerRemount: RegisterCommand = (program, context) => {
+	registerHealthCommand(
 		program,
 		context,
 		'remount',
@@ -76,15 +76,15 @@ export const addRemount: AddCommand = (program, context) => {
 };
 
 /** Registers `hfs_config reload`. */
-export const addReload: AddCommand = (program, context) => {
+export const registerReload: RegisterCommand = (program, context) => {
 	program
 		.command('reload')
 		.description('Reload the hekafsd binary and settings without unmounting; open files stay open')
 		.addHelpText('after', '\nExample: apply a change to /etc/hekafs.conf\n  hfs_config reload')
 		.action(
-			context.ends(async () => {
-				await operate(context, '/v1/reload', {});
-				const {version} = (await fetchStatusAtRest(context)).report;
+			context.wrapAction(async () => {
+				await runOperation(context, '/v1/reload', {});
+				const {version} = (await fetchStableStatus(context)).report;
 				const text = `Reloaded hekafsd ${version}.`;
 				context.terminal.out(context.json() ? toJsonText({text}) : `${text}\n`);
 				return EXIT.ok;
@@ -92,14 +92,14 @@ export const addReload: AddCommand = (program, context) => {
 		);
 };
 
-const LOOK_MS = 1000;
+const HEAL_POLL_MS = 1000;
 
 /**
  * Returns whether waiting can reduce the pending heals. Heals for a server that is down and files in split brain never
  * finish by themselves. An unknown count is worth waiting for only if the server set is verified, since heals are not
  * counted otherwise.
  */
-const goesOn = ({
+const canHealsProgress = ({
 	heals,
 	servers,
 	set,
@@ -116,31 +116,31 @@ const goesOn = ({
 };
 
 /** Shows a progress bar until no more heals can finish by themselves, or until interrupted. */
-const untilHealed = async (context: CommandContext): Promise<ExitCode> => {
+const waitUntilHealed = async (context: CommandContext): Promise<ExitCode> => {
 	const {signal, terminal} = context;
-	const progress = progressOn(terminal);
-	let most = 0;
+	const progress = createProgressDisplay(terminal);
+	let peakPending = 0;
 	let waited = false;
 	try {
 		for (;;) {
 			const {report} = await fetchStatus(context);
-			if (signal.aborted || !goesOn(report)) {
+			if (signal.aborted || !canHealsProgress(report)) {
 				progress.clear();
 				// The health may have changed since the operation reported it.
 				const {health, reasons} = report;
 				const text = [health, ...reasons.map(reason => `${reason.code}: ${reason.text}`)].join('\n');
 				if (context.json()) terminal.out(toJsonText({text, health}));
 				else if (waited) terminal.out(`${health}\n`);
-				return exitOfHealth(report.health);
+				return healthExitCode(report.health);
 			}
 			waited = true;
 			const pending = report.heals?.pending;
 			if (pending === undefined) progress.step('counting pending heals', undefined, undefined);
 			else {
-				most = Math.max(most, pending);
-				progress.step('healing replicas', most - pending, most);
+				peakPending = Math.max(peakPending, pending);
+				progress.step('healing replicas', peakPending - pending, peakPending);
 			}
-			await sleep(LOOK_MS, undefined, {signal}).catch(() => undefined);
+			await sleep(HEAL_POLL_MS, undefined, {signal}).catch(() => undefined);
 		}
 	} finally {
 		progress.clear();
@@ -148,7 +148,7 @@ const untilHealed = async (context: CommandContext): Promise<ExitCode> => {
 };
 
 /** Registers `hfs_config heal`. */
-export const addHeal: AddCommand = (program, context) => {
+export const registerHeal: RegisterCommand = (program, context) => {
 	program
 		.command('heal')
 		.description('Heal all replicas now and resolve split brain; exit codes as for `status`')
@@ -156,15 +156,19 @@ export const addHeal: AddCommand = (program, context) => {
 		.option('--wait', 'wait until all heals finish, or the rest need a server that is down')
 		.addHelpText('after', '\nExample: heal after a server outage\n  hfs_config heal --wait')
 		.action(
-			context.ends(async ({keep, wait}: {keep?: string; wait?: true}) => {
+			context.wrapAction(async ({keep, wait}: {keep?: string; wait?: true}) => {
 				const request =
 					keep === undefined ? {} : {keep: await findNode(keep, (await fetchStatus(context)).report)};
 				// With --json, only the final state is printed.
-				const silent = {...context, terminal: {...context.terminal, out: () => undefined}};
-				const isToWait = wait === true;
-				const {health} = await operate(isToWait && context.json() ? silent : context, '/v1/heal', request);
-				if (isToWait) return untilHealed(context);
-				return health === undefined ? EXIT.ok : exitOfHealth(health);
+				const quietContext = {...context, terminal: {...context.terminal, out: () => undefined}};
+				const shouldWait = wait === true;
+				const {health} = await runOperation(
+					shouldWait && context.json() ? quietContext : context,
+					'/v1/heal',
+					request,
+				);
+				if (shouldWait) return waitUntilHealed(context);
+				return health === undefined ? EXIT.ok : healthExitCode(health);
 			}),
 		);
 };
@@ -175,7 +179,7 @@ interface RetireOptions {
 }
 
 /** Describes the data that a forced retirement can lose. */
-const givenUp = (node: string): string =>
+const formatDataLossWarning = (node: string): string =>
 	[
 		`Force-retire ${node} only if it is powered off permanently. You will lose:`,
 		`- writes on ${node} that have not reached the remaining servers;`,
@@ -189,7 +193,7 @@ const givenUp = (node: string): string =>
  */
 const confirmForce = async (context: CommandContext, node: string): Promise<void> => {
 	const {terminal, signal} = context;
-	terminal.err(givenUp(node));
+	terminal.err(formatDataLossWarning(node));
 	const typed = await terminal.ask(`Type ${node} to continue: `, signal);
 	if (typed === undefined)
 		throw new HekafsError('HEKAFS_USAGE', '--force requires confirmation, but stdin is not a terminal', {
@@ -202,7 +206,7 @@ const confirmForce = async (context: CommandContext, node: string): Promise<void
 };
 
 /** Registers `hfs_config retire`. */
-export const addRetire: AddCommand = (program, context) => {
+export const registerRetire: RegisterCommand = (program, context) => {
 	program
 		.command('retire')
 		.description('Remove this node, or a permanently lost one, from the config servers')
@@ -218,7 +222,7 @@ export const addRetire: AddCommand = (program, context) => {
 			'\nExample: retire a server whose disk has failed\n  hfs_config retire node3.example.com',
 		)
 		.action(
-			context.ends(async (node: string | undefined, {force = false, yes = false}: RetireOptions) => {
+			context.wrapAction(async (node: string | undefined, {force = false, yes = false}: RetireOptions) => {
 				if (yes && !force)
 					throw new HekafsError('HEKAFS_USAGE', '--yes requires --force', {
 						remedy: 'See: hfs_config retire --help',
@@ -226,7 +230,7 @@ export const addRetire: AddCommand = (program, context) => {
 				const request =
 					node === undefined ? {} : {node: await findNode(node, (await fetchStatus(context)).report)};
 				if (force && !yes && node !== undefined) await confirmForce(context, node);
-				await operate(context, '/v1/retire', {...request, force});
+				await runOperation(context, '/v1/retire', {...request, force});
 				return EXIT.ok;
 			}),
 		);

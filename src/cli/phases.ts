@@ -1,9 +1,9 @@
 /** Condenses the steps of a server set change into a few phases and a progress bar. */
-import {type Step} from '../heal/reconfigure/plan.ts';
+import {type ChangeStep} from '../heal/reconfigure/plan.ts';
 import {type ProgressDisplay} from './terminal.ts';
 
 /** The steps that start a phase. Every other step continues the current one. */
-const PHASES: ReadonlyMap<string, string> = new Map<Step['kind'], string>([
+const PHASES: ReadonlyMap<string, string> = new Map<ChangeStep['kind'], string>([
 	['lock', 'Checking the cluster'],
 	['prepareBrick', 'Creating a brick'],
 	['closeGate', 'Pausing writes and restarting the bricks'],

@@ -1,10 +1,10 @@
 /** `hfs_config plugins`: shows the validators and hooks of this node, and their results. */
 import {EXIT} from '../errors.ts';
-import {toJsonText} from '../http/answers.ts';
+import {toJsonText} from '../http/responses.ts';
 import {type PluginsReport} from '../membership/report.ts';
-import {type AddCommand} from './context.ts';
+import {type RegisterCommand} from './context.ts';
 import {fetchStatus} from './status.ts';
-import {painter, type Paint} from './terminal.ts';
+import {createPainter, type Paint} from './terminal.ts';
 import {renderRows, type Cell} from '../util/text-table.ts';
 
 const heading = (paint: Paint, titles: readonly string[]): Cell[] =>
@@ -12,7 +12,7 @@ const heading = (paint: Paint, titles: readonly string[]): Cell[] =>
 
 type ReportedHook = PluginsReport['hooks'][number];
 
-const stateOf = ({state}: ReportedHook, paint: Paint): Cell =>
+const hookStateCell = ({state}: ReportedHook, paint: Paint): Cell =>
 	state === 'failing' || state === 'retrying'
 		? {text: state, paint: t => paint('red', t)}
 		: {text: state, paint: t => paint('green', t)};
@@ -21,14 +21,14 @@ const hookRows = (hooks: readonly ReportedHook[], paint: Paint): readonly string
 	if (hooks.length === 0) return [];
 	const rows = hooks.map((hook): Cell[] => {
 		const {name, patterns, succeeded, failed, last} = hook;
-		const [at, code, took] =
+		const [at, code, duration] =
 			last === null
 				? ['never', '', '']
 				: [last.at.slice(0, 19) + 'Z', String(last.exitCode ?? 'killed'), `${last.tookMs / 1000} s`];
 		return [
 			{text: name},
-			stateOf(hook, paint),
-			...[String(succeeded), String(failed), at, code, took].map(each => ({text: each})),
+			hookStateCell(hook, paint),
+			...[String(succeeded), String(failed), at, code, duration].map(each => ({text: each})),
 			{text: patterns.join(' ')},
 		];
 	});
@@ -42,7 +42,7 @@ const hookRows = (hooks: readonly ReportedHook[], paint: Paint): readonly string
 };
 
 /** Formats the tables of `hfs_config plugins`. */
-const pluginsText = (plugins: PluginsReport | null, paint: Paint): string => {
+const formatPlugins = (plugins: PluginsReport | null, paint: Paint): string => {
 	if (plugins === null) return 'This node has no plugins.\n';
 	const {validators, hooks, problems} = plugins;
 	const blocks = [
@@ -66,7 +66,7 @@ const pluginsText = (plugins: PluginsReport | null, paint: Paint): string => {
 };
 
 /** Registers `hfs_config plugins`. */
-export const addPlugins: AddCommand = (program, context) => {
+export const registerPlugins: RegisterCommand = (program, context) => {
 	program
 		.command('plugins')
 		.description(
@@ -74,14 +74,14 @@ export const addPlugins: AddCommand = (program, context) => {
 		)
 		.addHelpText('after', '\nExample: check a newly installed validator\n  hfs_config plugins')
 		.action(
-			context.ends(async () => {
+			context.wrapAction(async () => {
 				const {plugins} = (await fetchStatus(context)).report;
 				const {out, outColours} = context.terminal;
-				out(context.json() ? toJsonText(plugins) : pluginsText(plugins, painter(outColours)));
-				const isWell =
+				out(context.json() ? toJsonText(plugins) : formatPlugins(plugins, createPainter(outColours)));
+				const isHealthy =
 					plugins === null ||
 					(plugins.problems.length === 0 && plugins.hooks.every(({state}) => state !== 'failing'));
-				return isWell ? EXIT.ok : EXIT.degraded;
+				return isHealthy ? EXIT.ok : EXIT.degraded;
 			}),
 		);
 };

@@ -2,39 +2,46 @@
 import {dirname} from 'node:path';
 import {Command} from 'commander';
 import {EXIT, type ExitCode} from '../errors.ts';
-import {toJsonText} from '../http/answers.ts';
-import {configuredRun} from '../settings/config-sources.ts';
+import {toJsonText} from '../http/responses.ts';
+import {resolveRunDirectory} from '../settings/config-sources.ts';
 import {parsePath} from '../settings/config-values.ts';
-import {controlSocketIn} from '../settings/config.ts';
+import {controlSocketPath} from '../settings/config.ts';
 import {VERSION} from '../version.ts';
-import {addBackup} from './backup.ts';
-import {addCompletion, addNodeNames} from './completion.ts';
-import {type AddCommand, type CommandContext} from './context.ts';
+import {registerBackup} from './backup.ts';
+import {registerCompletion, registerNodeNames} from './completion.ts';
+import {type RegisterCommand, type CommandContext} from './context.ts';
 import {registerDiff} from './diff.ts';
 import {addDoctor} from './doctor.ts';
-import {addHeal, addReload, addRemount, addRetire, addServe, addVerify} from './operations.ts';
+import {
+	registerHeal,
+	registerReload,
+	registerRemount,
+	registerRetire,
+	registerServe,
+	registerVerify,
+} from './operations.ts';
 import {configureHelp, groupCommands} from './help.ts';
-import {addHistory, addShow} from './history.ts';
-import {addInit} from './init.ts';
-import {addLocks} from './locks.ts';
-import {addLog} from './log.ts';
-import {addJoin, addMembers, addRemove, addRotateKey, addToken} from './members.ts';
-import {addPlugins} from './plugins.ts';
-import {addQuarantine} from './quarantine.ts';
-import {addRestore} from './restore.ts';
-import {addPlan, addVolfile} from './show.ts';
-import {addStatus} from './status.ts';
+import {registerHistory, registerShow} from './history.ts';
+import {registerInit} from './init.ts';
+import {registerLocks} from './locks.ts';
+import {registerLog} from './log.ts';
+import {registerJoin, registerMembers, registerRemove, registerRotateKey, registerToken} from './members.ts';
+import {registerPlugins} from './plugins.ts';
+import {registerQuarantine} from './quarantine.ts';
+import {registerRestore} from './restore.ts';
+import {registerPlan, registerVolfile} from './show.ts';
+import {registerStatus} from './status.ts';
 import {addSupportBundle} from './support-bundle.ts';
 import {type Terminal} from './terminal.ts';
 import {addValidate} from './validate.ts';
 
-const registerVersion: AddCommand = (program, context) => {
+const registerVersion: RegisterCommand = (program, context) => {
 	program
 		.command('version')
 		.description('Print the version of hfs_config')
 		.addHelpText('after', '\nExample: show the installed version\n  hfs_config version')
 		.action(
-			context.ends(async () => {
+			context.wrapAction(async () => {
 				context.terminal.out(context.json() ? toJsonText({version: VERSION}) : `${VERSION}\n`);
 				return Promise.resolve(EXIT.ok);
 			}),
@@ -42,46 +49,46 @@ const registerVersion: AddCommand = (program, context) => {
 };
 
 /** All commands. `help.ts` sets their order and groups in the help. */
-const COMMANDS: readonly AddCommand[] = [
-	addStatus,
+const COMMANDS: readonly RegisterCommand[] = [
+	registerStatus,
 	addDoctor,
-	addServe,
-	addRetire,
-	addToken,
-	addJoin,
-	addMembers,
-	addRemove,
-	addRotateKey,
-	addInit,
-	addPlan,
-	addHeal,
-	addVerify,
-	addRemount,
-	addReload,
-	addVolfile,
-	addPlugins,
+	registerServe,
+	registerRetire,
+	registerToken,
+	registerJoin,
+	registerMembers,
+	registerRemove,
+	registerRotateKey,
+	registerInit,
+	registerPlan,
+	registerHeal,
+	registerVerify,
+	registerRemount,
+	registerReload,
+	registerVolfile,
+	registerPlugins,
 	addValidate,
-	addLocks,
-	addLog,
-	addHistory,
-	addShow,
+	registerLocks,
+	registerLog,
+	registerHistory,
+	registerShow,
 	registerDiff,
-	addBackup,
-	addRestore,
-	addQuarantine,
+	registerBackup,
+	registerRestore,
+	registerQuarantine,
 	addSupportBundle,
-	addCompletion,
+	registerCompletion,
 	registerVersion,
-	addNodeNames,
+	registerNodeNames,
 ];
 
 /** Lists the runnable commands, without command groups. */
-const leaves = (command: Command): Command[] =>
-	command.commands.length === 0 ? [command] : command.commands.flatMap(leaves);
+const listLeaves = (command: Command): Command[] =>
+	command.commands.length === 0 ? [command] : command.commands.flatMap(listLeaves);
 
 /** Lists `--json` in the help of every command. The program's global option does the parsing. */
-const addJson = (program: Command): void => {
-	for (const command of leaves(program))
+const addJsonOptions = (program: Command): void => {
+	for (const command of listLeaves(program))
 		if (!command.options.some(option => option.long === '--json'))
 			command.option('--json', 'print the result as JSON');
 };
@@ -93,7 +100,7 @@ const addJson = (program: Command): void => {
 export const buildProgram = (
 	terminal: Terminal,
 	signal: AbortSignal,
-	end: (code: ExitCode) => void,
+	setExitCode: (code: ExitCode) => void,
 ): Command => {
 	const program = new Command('hfs_config')
 		.description("Manage the cluster's replicated configuration filesystem.")
@@ -113,25 +120,25 @@ export const buildProgram = (
 		verbose: () => verbose,
 		run() {
 			const {run, socket} = program.opts<{run?: string; socket?: string}>();
-			const configured = configuredRun(process.env);
+			const configured = resolveRunDirectory(process.env);
 			const directory = run ?? (socket === undefined ? configured : dirname(socket));
 			return {directory, isDefault: directory === configured};
 		},
 		socketPath() {
 			const {run, socket} = program.opts<{run?: string; socket?: string}>();
-			return socket ?? controlSocketIn(run ?? configuredRun(process.env));
+			return socket ?? controlSocketPath(run ?? resolveRunDirectory(process.env));
 		},
-		ends:
+		wrapAction:
 			action =>
 			async (...args) => {
 				// Commander passes the command as the last argument.
 				const command = args.at(-1);
 				verbose = command instanceof Command && command.opts<{verbose?: boolean}>().verbose === true;
-				end(await action(...args));
+				setExitCode(await action(...args));
 			},
 	};
-	for (const add of COMMANDS) add(program, context);
-	addJson(program);
+	for (const register of COMMANDS) register(program, context);
+	addJsonOptions(program);
 	groupCommands(program);
 	return program;
 };

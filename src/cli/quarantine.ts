@@ -5,25 +5,25 @@ import path from 'node:path';
 import {type Command} from 'commander';
 import * as z from 'zod';
 import {EXIT, HekafsError} from '../errors.ts';
-import {toJsonText} from '../http/answers.ts';
+import {toJsonText} from '../http/responses.ts';
 import {decodeJson} from '../membership/decode.ts';
 import {ResolvedPath} from '../backing/beneath.ts';
-import {isCode} from '../posix/errno.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 import {listArchive, unpackArchive} from '../backup/archive.ts';
-import {adjustDirectory, inoAt} from '../backup/restore.ts';
-import {fullPath, lookAt} from '../backup/scan.ts';
-import {pathText} from '../journal/log.ts';
+import {adjustDirectory, readInodeNumber} from '../backup/restore.ts';
+import {fullPath, scanTree} from '../backup/scan.ts';
+import {escapePath} from '../journal/log.ts';
 import {parseItem, type QuarantineItem} from '../repair/quarantine-item.ts';
-import {pathFromRoot} from '../util/paths.ts';
-import {operate, type AddCommand, type CommandContext} from './context.ts';
-import {requireKept as requireKeptIn} from './history.ts';
+import {toRootRelativePath} from '../util/paths.ts';
+import {runOperation, type RegisterCommand, type CommandContext} from './context.ts';
+import {requireInHistory as requireKeptIn} from './history.ts';
 import {fetchStatus} from './status.ts';
 import {renderRows} from '../util/text-table.ts';
 
 const MAX_LINE_BYTES = 1024 * 1024;
 const pieceSchema = z.object({piece: z.base64()});
 
-const itemOf = (line: string): QuarantineItem => {
+const decodeItem = (line: string): QuarantineItem => {
 	const item = parseItem(Buffer.from(line));
 	if (item !== undefined) return item;
 	throw new HekafsError('HEKAFS_PEER_INVALID', 'invalid response from hekafsd', {
@@ -32,7 +32,7 @@ const itemOf = (line: string): QuarantineItem => {
 };
 
 /** Formats the table of quarantined versions, one row each. */
-export const quarantineText = (items: readonly QuarantineItem[]): string =>
+export const formatQuarantine = (items: readonly QuarantineItem[]): string =>
 	items.length === 0
 		? 'The quarantine is empty.\n'
 		: renderRows([
@@ -50,7 +50,7 @@ export const quarantineText = (items: readonly QuarantineItem[]): string =>
  * Formats the details of one quarantined version.
  * @param members The listing of its archive, one line per entry.
  */
-export const itemText = (item: QuarantineItem, members: readonly string[]): string => {
+export const formatQuarantineItem = (item: QuarantineItem, members: readonly string[]): string => {
 	const {lost, kept, versions} = item;
 	const rows: ReadonlyArray<readonly [string, string]> = [
 		['path', item.path === '' ? '/' : item.path],
@@ -69,12 +69,12 @@ export const itemText = (item: QuarantineItem, members: readonly string[]): stri
  * Appends a chunk to the local archive.
  * @throws HekafsError HEKAFS_NO_SPACE or HEKAFS_REFUSED if the write fails.
  */
-const addTo = (archive: string, piece: Buffer): void => {
+const appendChunk = (archive: string, chunk: Buffer): void => {
 	try {
-		writeFileSync(archive, piece, {flag: 'a', mode: 0o600});
+		writeFileSync(archive, chunk, {flag: 'a', mode: 0o600});
 	} catch (cause) {
 		throw new HekafsError(
-			isCode(cause, 'ENOSPC') ? 'HEKAFS_NO_SPACE' : 'HEKAFS_REFUSED',
+			hasErrorCode(cause, 'ENOSPC') ? 'HEKAFS_NO_SPACE' : 'HEKAFS_REFUSED',
 			`cannot write ${archive}`,
 			{
 				cause,
@@ -94,10 +94,10 @@ const withArchive = async <T>(
 	const archive = path.join(directory, 'version.tar.gz');
 	let item: QuarantineItem | undefined;
 	try {
-		await operate(context, '/v1/quarantine', {action: 'read', id}, line => {
+		await runOperation(context, '/v1/quarantine', {action: 'read', id}, line => {
 			const decoded = decodeJson(Buffer.from(line), pieceSchema, MAX_LINE_BYTES);
-			if (decoded.ok) addTo(archive, Buffer.from(decoded.value.piece, 'base64'));
-			else item = itemOf(line);
+			if (decoded.ok) appendChunk(archive, Buffer.from(decoded.value.piece, 'base64'));
+			else item = decodeItem(line);
 		});
 		if (item === undefined) throw new HekafsError('HEKAFS_PEER_INVALID', 'hekafsd returned no version');
 		return await use(item, archive);
@@ -106,11 +106,11 @@ const withArchive = async <T>(
 	}
 };
 
-const refuse = (message: string, remedy: string): HekafsError =>
+const refusalError = (message: string, remedy: string): HekafsError =>
 	new HekafsError('HEKAFS_REFUSED', message, {remedy});
 
 /** Rejects if replacing the file (an absolute path) would lose content that is not in the history. */
-type RequireKept = (file: Buffer) => Promise<unknown>;
+type HistoryCheck = (file: Buffer) => Promise<unknown>;
 
 /**
  * Checks that the target is absent or may be replaced.
@@ -120,17 +120,20 @@ type RequireKept = (file: Buffer) => Promise<unknown>;
  */
 const checkTarget = async (
 	target: ResolvedPath,
-	shown: string,
+	displayPath: string,
 	item: QuarantineItem,
 	replace: (() => Promise<unknown>) | undefined,
 ): Promise<void> => {
-	const there: Stats | undefined = lstatSync(target.full, {throwIfNoEntry: false});
-	if (there === undefined) return;
-	if (there.isDirectory() || item.type === 'directory')
-		throw refuse(`${shown} already exists`, 'Move it away first, or choose another path with --to PATH.');
+	const existing: Stats | undefined = lstatSync(target.full, {throwIfNoEntry: false});
+	if (existing === undefined) return;
+	if (existing.isDirectory() || item.type === 'directory')
+		throw refusalError(
+			`${displayPath} already exists`,
+			'Move it away first, or choose another path with --to PATH.',
+		);
 	if (replace === undefined)
-		throw refuse(
-			`${shown} already exists`,
+		throw refusalError(
+			`${displayPath} already exists`,
 			'Choose another path with --to PATH, or use --replace. The replaced file stays in the history.',
 		);
 	await replace();
@@ -140,11 +143,11 @@ const checkTarget = async (
  * Resolves the target without following symbolic links.
  * @throws HekafsError HEKAFS_REFUSED if its parent directory is missing.
  */
-const openTarget = (root: string, target: Buffer, shown: string): ResolvedPath => {
+const openTarget = (root: string, target: Buffer, displayPath: string): ResolvedPath => {
 	try {
 		return new ResolvedPath(root, target);
 	} catch (error) {
-		throw new HekafsError('HEKAFS_REFUSED', `the parent directory of ${shown} does not exist`, {
+		throw new HekafsError('HEKAFS_REFUSED', `the parent directory of ${displayPath} does not exist`, {
 			cause: error,
 			remedy: 'Create it, or choose another path with --to PATH. Symbolic links are not followed.',
 		});
@@ -158,47 +161,48 @@ const openTarget = (root: string, target: Buffer, shown: string): ResolvedPath =
  * @returns The restored path, escaped for display.
  * @throws HekafsError HEKAFS_REFUSED if the target exists and may not be replaced, or its parent is missing.
  */
-export const putBack = async (
+export const restoreQuarantined = async (
 	item: QuarantineItem,
 	archive: string,
 	root: string,
-	{to, replace}: {readonly to?: string | undefined; readonly replace?: RequireKept | undefined},
+	{to, replace}: {readonly to?: string | undefined; readonly replace?: HistoryCheck | undefined},
 	signal: AbortSignal,
 ): Promise<string> => {
-	const own = Buffer.from(item.pathBytes, 'base64');
-	const wanted = to === undefined ? own : Buffer.from(pathFromRoot(to, root));
-	const shown = path.join(root, pathText(wanted));
-	using target = openTarget(root, wanted, shown);
+	const originalPath = Buffer.from(item.pathBytes, 'base64');
+	const targetPath = to === undefined ? originalPath : Buffer.from(toRootRelativePath(to, root));
+	const displayPath = path.join(root, escapePath(targetPath));
+	using target = openTarget(root, targetPath, displayPath);
 	// A directory that still exists lost only its owner, mode or attributes.
-	const isAdjusted =
+	const isMetadataOnly =
 		item.kind === 'metadata' &&
 		item.type === 'directory' &&
 		to === undefined &&
 		lstatSync(target.full, {throwIfNoEntry: false})?.isDirectory() === true;
-	const ino = isAdjusted ? inoAt(target.full) : 0n;
-	const requireKept = replace && (async () => replace(fullPath(root, wanted.toString('latin1'))));
-	if (!isAdjusted) await checkTarget(target, shown, item, requireKept);
+	const ino = isMetadataOnly ? readInodeNumber(target.full) : 0n;
+	const checkHistory = replace && (async () => replace(fullPath(root, targetPath.toString('latin1'))));
+	if (!isMetadataOnly) await checkTarget(target, displayPath, item, checkHistory);
 	// Stage in the root directory, where other users cannot swap the staging directory.
-	const aside = mkdtempSync(path.join(root, '.quarantine-'));
+	const stagingDirectory = mkdtempSync(path.join(root, '.quarantine-'));
 	try {
-		await unpackArchive(archive, 'gzip', aside, signal);
-		const name = own.toString('latin1');
-		const version = fullPath(aside, name);
-		if (isAdjusted) adjustDirectory(target.full, ino, version, (await lookAt(aside, {signal})).get(name)!);
+		await unpackArchive(archive, 'gzip', stagingDirectory, signal);
+		const name = originalPath.toString('latin1');
+		const version = fullPath(stagingDirectory, name);
+		if (isMetadataOnly)
+			adjustDirectory(target.full, ino, version, (await scanTree(stagingDirectory, {signal})).get(name)!);
 		else renameSync(version, target.full);
 	} finally {
-		rmSync(aside, {recursive: true, force: true});
+		rmSync(stagingDirectory, {recursive: true, force: true});
 	}
-	return shown;
+	return displayPath;
 };
 
 const fetchItems = async (context: CommandContext): Promise<readonly QuarantineItem[]> => {
 	const items: QuarantineItem[] = [];
-	await operate(context, '/v1/quarantine', {action: 'list'}, line => items.push(itemOf(line)));
+	await runOperation(context, '/v1/quarantine', {action: 'list'}, line => items.push(decodeItem(line)));
 	return items;
 };
 
-const addList = (group: Command, context: CommandContext): void => {
+const registerList = (group: Command, context: CommandContext): void => {
 	group
 		.command('list')
 		.description('List the quarantined versions')
@@ -207,32 +211,34 @@ const addList = (group: Command, context: CommandContext): void => {
 			'\nExample: check whether a split brain discarded anything\n  hfs_config quarantine list',
 		)
 		.action(
-			context.ends(async () => {
+			context.wrapAction(async () => {
 				const items = await fetchItems(context);
-				context.terminal.out(context.json() ? toJsonText(items) : quarantineText(items));
+				context.terminal.out(context.json() ? toJsonText(items) : formatQuarantine(items));
 				return EXIT.ok;
 			}),
 		);
 };
 
-const addShow = (group: Command, context: CommandContext): void => {
+const registerShow = (group: Command, context: CommandContext): void => {
 	group
 		.command('show')
 		.description('Show why a version was quarantined and what it contains')
 		.argument('<id>', 'an ID from `quarantine list`')
 		.addHelpText('after', '\nExample: inspect a version\n  hfs_config quarantine show 20261127T120000Z-3f2a')
 		.action(
-			context.ends(async (id: string) => {
+			context.wrapAction(async (id: string) => {
 				await withArchive(context, id, async (item, archive) => {
 					const members = await listArchive(archive, 'gzip', context.signal);
-					context.terminal.out(context.json() ? toJsonText({...item, members}) : itemText(item, members));
+					context.terminal.out(
+						context.json() ? toJsonText({...item, members}) : formatQuarantineItem(item, members),
+					);
 				});
 				return EXIT.ok;
 			}),
 		);
 };
 
-const addRestore = (group: Command, context: CommandContext): void => {
+const registerRestore = (group: Command, context: CommandContext): void => {
 	group
 		.command('restore')
 		.description('Restore a version with its metadata; it also stays in the quarantine')
@@ -244,10 +250,10 @@ const addRestore = (group: Command, context: CommandContext): void => {
 			'\nExample: restore under another name, to compare both versions\n  hfs_config quarantine restore 20261127T120000Z-3f2a --to tenants/XYZZY/lost',
 		)
 		.action(
-			context.ends(async (id: string, options: {to?: string; replace?: boolean}) => {
+			context.wrapAction(async (id: string, options: {to?: string; replace?: boolean}) => {
 				const {report} = await fetchStatus(context);
 				const target = await withArchive(context, id, async (item, archive) =>
-					putBack(
+					restoreQuarantined(
 						item,
 						archive,
 						report.mountpoint,
@@ -265,7 +271,7 @@ const addRestore = (group: Command, context: CommandContext): void => {
 		);
 };
 
-const addPurge = (group: Command, context: CommandContext): void => {
+const registerPurge = (group: Command, context: CommandContext): void => {
 	group
 		.command('purge')
 		.description('Delete versions permanently')
@@ -273,7 +279,7 @@ const addPurge = (group: Command, context: CommandContext): void => {
 		.option('--all', 'delete all versions')
 		.addHelpText('after', '\nExample: empty the quarantine\n  hfs_config quarantine purge --all')
 		.action(
-			context.ends(async (ids: readonly string[], {all = false}: {all?: boolean}) => {
+			context.wrapAction(async (ids: readonly string[], {all = false}: {all?: boolean}) => {
 				if (all === ids.length > 0)
 					throw new HekafsError('HEKAFS_USAGE', 'specify either version IDs or --all', {
 						remedy: 'List them with: hfs_config quarantine list',
@@ -281,21 +287,21 @@ const addPurge = (group: Command, context: CommandContext): void => {
 				const known = (await fetchItems(context)).map(({id}) => id);
 				const unknown = ids.find(id => !known.includes(id));
 				if (unknown !== undefined)
-					throw refuse(
+					throw refusalError(
 						`'${unknown}' is not in the quarantine`,
 						'List the versions with: hfs_config quarantine list',
 					);
-				await operate(context, '/v1/quarantine', {action: 'purge', ids: all ? known : ids});
+				await runOperation(context, '/v1/quarantine', {action: 'purge', ids: all ? known : ids});
 				return EXIT.ok;
 			}),
 		);
 };
 
 /** Registers `hfs_config quarantine` and its subcommands. */
-export const addQuarantine: AddCommand = (program, context) => {
+export const registerQuarantine: RegisterCommand = (program, context) => {
 	const group = program
 		.command('quarantine')
 		.description('Manage the file versions that lost in a split brain')
 		.helpCommand(false);
-	for (const add of [addList, addShow, addRestore, addPurge]) add(group, context);
+	for (const add of [registerList, registerShow, registerRestore, registerPurge]) add(group, context);
 };

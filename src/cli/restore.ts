@@ -18,26 +18,32 @@ import {
 import path from 'node:path';
 import * as z from 'zod';
 import {ResolvedPath} from '../backing/beneath.ts';
-import {isCode} from '../posix/errno.ts';
-import {compressionOf} from '../backup/archive.ts';
+import {hasErrorCode} from '../posix/errno.ts';
+import {detectCompression} from '../backup/archive.ts';
 import {type RestoreAction} from '../backup/restore-plan.ts';
-import {inoAt, requireSame, Unpacked} from '../backup/restore.ts';
+import {readInodeNumber, requireSameInode, ExtractedArchive} from '../backup/restore.ts';
 import {EXIT, type ExitCode, HekafsError, type HekafsErrorCode} from '../errors.ts';
-import {toJsonText} from '../http/answers.ts';
-import {pathText} from '../journal/log.ts';
+import {toJsonText} from '../http/responses.ts';
+import {escapePath} from '../journal/log.ts';
 import {decodeJson} from '../membership/decode.ts';
 import {parsePath} from '../settings/config-values.ts';
-import {backUp, latin1Text} from './backup.ts';
-import {type AddCommand, type CommandContext, operate} from './context.ts';
-import {fetchVersion, fetchVersions, fromHere, requireKept, type Version} from './history.ts';
-import {fetchStatusAtRest} from './status.ts';
+import {runBackup, formatLatin1Path} from './backup.ts';
+import {type RegisterCommand, type CommandContext, runOperation} from './context.ts';
+import {
+	fetchVersion,
+	fetchVersions,
+	resolvePathArgument,
+	requireInHistory,
+	type FileVersion,
+} from './history.ts';
+import {fetchStableStatus} from './status.ts';
 import {formatCount} from './format.ts';
-import {progressOn} from './terminal.ts';
+import {createProgressDisplay} from './terminal.ts';
 
 const MAX_LINE_BYTES = 64 * 1024;
-const CLOSED = 0o700;
+const ROOT_ONLY_MODE = 0o700;
 
-const goneSchema = z.object({
+const missingPathSchema = z.object({
 	path: z.string(),
 	renamed: z.boolean(),
 	directory: z
@@ -47,49 +53,52 @@ const goneSchema = z.object({
 /**
  * What the journals record about a missing path: whether it was renamed and, for a directory, its last owner and mode.
  */
-type Gone = Omit<z.infer<typeof goneSchema>, 'path'>;
-type GoneNames = ReadonlyMap<string, Gone>;
+type MissingPathInfo = Omit<z.infer<typeof missingPathSchema>, 'path'>;
+type MissingPaths = ReadonlyMap<string, MissingPathInfo>;
 
 /** Looks up missing paths in the journals. */
-const fetchGone = async (context: CommandContext, paths: readonly string[]): Promise<GoneNames> => {
-	const gone = new Map<string, Gone>();
-	if (paths.length === 0) return gone;
-	await operate(context, '/v1/gone', {paths}, line => {
-		const decoded = decodeJson(Buffer.from(line), goneSchema, MAX_LINE_BYTES);
+const fetchMissingPaths = async (
+	context: CommandContext,
+	paths: readonly string[],
+): Promise<MissingPaths> => {
+	const missingPaths = new Map<string, MissingPathInfo>();
+	if (paths.length === 0) return missingPaths;
+	await runOperation(context, '/v1/gone', {paths}, line => {
+		const decoded = decodeJson(Buffer.from(line), missingPathSchema, MAX_LINE_BYTES);
 		if (!decoded.ok)
 			throw new HekafsError('HEKAFS_PEER_INVALID', `invalid response from hekafsd: ${decoded.problem}`);
-		gone.set(decoded.value.path, decoded.value);
+		missingPaths.set(decoded.value.path, decoded.value);
 	});
-	return gone;
+	return missingPaths;
 };
 
 /** Lists the missing ancestor directories of the files (absolute paths), outermost first. */
-export const missingAbove = (files: readonly string[]): readonly string[] => {
+export const findMissingAncestors = (files: readonly string[]): readonly string[] => {
 	const missing = new Set<string>();
 	for (const file of files)
 		for (
-			let above = path.dirname(file);
-			!missing.has(above) && lstatSync(above, {throwIfNoEntry: false}) === undefined;
-			above = path.dirname(above)
+			let ancestor = path.dirname(file);
+			!missing.has(ancestor) && lstatSync(ancestor, {throwIfNoEntry: false}) === undefined;
+			ancestor = path.dirname(ancestor)
 		)
-			missing.add(above);
+			missing.add(ancestor);
 	return [...missing].toSorted();
 };
 
 /** Escapes a path for display. */
-const shownOf = (file: string): string => pathText(Buffer.from(file));
+const displayPath = (file: string): string => escapePath(Buffer.from(file));
 
-const notWritten = (file: string, cause: unknown): HekafsError =>
-	new HekafsError('HEKAFS_REFUSED', `cannot write ${shownOf(file)}`, {
+const writeError = (file: string, cause: unknown): HekafsError =>
+	new HekafsError('HEKAFS_REFUSED', `cannot write ${displayPath(file)}`, {
 		cause,
-		remedy: isCode(cause, 'ENOTDIR', 'ELOOP')
+		remedy: hasErrorCode(cause, 'ENOTDIR', 'ELOOP')
 			? 'One of its parent directories is now a file or a symbolic link. Move that away first.'
-			: isCode(cause, 'EINVAL', 'EFBIG')
+			: hasErrorCode(cause, 'EINVAL', 'EFBIG')
 				? 'A validator rejected it. See .hekafs/rejected for the reason.'
 				: 'Check that writes are allowed: hfs_config status',
 	});
 
-const placeOf = (root: string, file: string): ResolvedPath =>
+const resolveInTree = (root: string, file: string): ResolvedPath =>
 	new ResolvedPath(root, Buffer.from(path.relative(root, file)));
 
 interface Permissions {
@@ -102,7 +111,7 @@ interface Permissions {
  * Opens a file or directory, calls `use`, then sets owner and mode through the descriptor, so that a concurrent rename
  * cannot redirect them.
  */
-const openAndGive = (
+const openAndSetOwner = (
 	full: Buffer,
 	flags: number,
 	{mode, uid, gid}: Permissions,
@@ -123,12 +132,12 @@ const openAndGive = (
  * directory could use one to redirect root's write.
  * @throws HekafsError HEKAFS_REFUSED if resolving or writing fails.
  */
-const writeAt = <T>(root: string, file: string, use: (place: ResolvedPath) => T): T => {
+const writeAt = <T>(root: string, file: string, use: (resolved: ResolvedPath) => T): T => {
 	try {
-		using place = placeOf(root, file);
-		return use(place);
+		using resolved = resolveInTree(root, file);
+		return use(resolved);
 	} catch (error) {
-		throw notWritten(file, error);
+		throw writeError(file, error);
 	}
 };
 
@@ -144,44 +153,46 @@ const writeAt = <T>(root: string, file: string, use: (place: ResolvedPath) => T)
 export const withDirectories = async (
 	root: string,
 	directories: readonly string[],
-	gone: GoneNames,
-	{fill, say}: {readonly fill: () => void | Promise<void>; readonly say: (line: string) => void},
+	missingPaths: MissingPaths,
+	{fill, log}: {readonly fill: () => void | Promise<void>; readonly log: (line: string) => void},
 ): Promise<readonly string[]> => {
 	/** Inode numbers by path, to detect a directory that a user has swapped in by renaming. */
-	const made = new Map<string, bigint>();
+	const created = new Map<string, bigint>();
 	const closed: string[] = [];
 	const problems: unknown[] = [];
 	try {
 		for (const directory of directories) {
 			writeAt(root, directory, ({full}) => {
-				mkdirSync(full, {mode: CLOSED});
-				made.set(directory, inoAt(full));
+				mkdirSync(full, {mode: ROOT_ONLY_MODE});
+				created.set(directory, readInodeNumber(full));
 			});
 		}
 		await fill();
 	} finally {
-		for (const [directory, ino] of [...made].toReversed()) {
-			const was = gone.get(directory)?.directory;
-			const begin = `Created directory ${shownOf(directory)}`;
+		for (const [directory, ino] of [...created].toReversed()) {
+			const former = missingPaths.get(directory)?.directory;
+			const prefix = `Created directory ${displayPath(directory)}`;
 			try {
-				if (was !== undefined)
+				if (former !== undefined)
 					writeAt(root, directory, ({full}) =>
-						openAndGive(full, constants.O_RDONLY | constants.O_DIRECTORY, was, fd => requireSame(fd, ino)),
+						openAndSetOwner(full, constants.O_RDONLY | constants.O_DIRECTORY, former, fd =>
+							requireSameInode(fd, ino),
+						),
 					);
 			} catch (error) {
 				problems.push(error);
 				// A second run would find the directory and skip it, so print the manual fix.
-				const {uid, gid, mode} = was!;
-				say(
-					`${begin}, still for root only. Once writes are allowed, run: chown ${uid}:${gid}, chmod ${mode.toString(8)}`,
+				const {uid, gid, mode} = former!;
+				log(
+					`${prefix}, still for root only. Once writes are allowed, run: chown ${uid}:${gid}, chmod ${mode.toString(8)}`,
 				);
 				continue;
 			}
-			if (was === undefined) closed.push(directory);
-			say(
-				was === undefined
-					? `${begin} for root only: its former owner and mode are unknown. Set them manually.`
-					: `${begin} with its former owner and mode.`,
+			if (former === undefined) closed.push(directory);
+			log(
+				former === undefined
+					? `${prefix} for root only: its former owner and mode are unknown. Set them manually.`
+					: `${prefix} with its former owner and mode.`,
 			);
 		}
 	}
@@ -193,7 +204,7 @@ export const withDirectories = async (
  * Returns EXIT.degraded if the restore left anything to fix, so that scripts notice.
  * @param left Lists of leftovers, such as root-only directories and skipped files.
  */
-export const exitOfRestore = (...left: ReadonlyArray<readonly unknown[]>): ExitCode =>
+export const restoreExitCode = (...left: ReadonlyArray<readonly unknown[]>): ExitCode =>
 	left.every(({length}) => length === 0) ? EXIT.ok : EXIT.degraded;
 
 /**
@@ -203,23 +214,23 @@ export const exitOfRestore = (...left: ReadonlyArray<readonly unknown[]>): ExitC
  * @returns False if `isNew` is set and the file exists.
  * @throws HekafsError HEKAFS_REFUSED if the write fails.
  */
-export const putVersion = (
+export const writeVersion = (
 	root: string,
 	file: string,
 	version: Permissions,
 	{content, isNew}: {readonly content: Buffer; readonly isNew: boolean},
 ): boolean =>
-	writeAt(root, file, place => {
-		const temporary = place.beside(`.${randomUUID()}.restore`);
+	writeAt(root, file, resolved => {
+		const temporary = resolved.siblingPath(`.${randomUUID()}.restore`);
 		try {
 			const {O_WRONLY, O_CREAT, O_EXCL} = constants;
-			openAndGive(temporary, O_WRONLY | O_CREAT | O_EXCL, version, fd => writeFileSync(fd, content));
+			openAndSetOwner(temporary, O_WRONLY | O_CREAT | O_EXCL, version, fd => writeFileSync(fd, content));
 			// GlusterFS has no RENAME_NOREPLACE.
-			if (isNew) linkSync(temporary, place.full);
-			else renameSync(temporary, place.full);
+			if (isNew) linkSync(temporary, resolved.full);
+			else renameSync(temporary, resolved.full);
 			return true;
 		} catch (error) {
-			if (isNew && isCode(error, 'EEXIST')) return false;
+			if (isNew && hasErrorCode(error, 'EEXIST')) return false;
 			throw error;
 		} finally {
 			rmSync(temporary, {force: true});
@@ -233,13 +244,13 @@ interface RestoreRemovedOptions {
 }
 
 /** A missing file and its newest version. */
-interface Absent {
+interface MissingFile {
 	readonly file: string;
-	readonly version: Version;
+	readonly version: FileVersion;
 }
 
 /** The errors of `fetchVersion` for a version that has been pruned. */
-const NOT_KEPT = new Set<HekafsErrorCode>(['HEKAFS_REFUSED', 'HEKAFS_STATE_INVALID']);
+const PRUNED_CODES = new Set<HekafsErrorCode>(['HEKAFS_REFUSED', 'HEKAFS_STATE_INVALID']);
 
 /** A file that cannot be restored. */
 interface SkippedFile {
@@ -253,29 +264,29 @@ interface SkippedFile {
  * @param top Absolute path that the versions were requested for.
  * @returns The files to restore, and those to skip with the reason.
  */
-export const absentAmong = (
-	versions: readonly Version[],
+export const findMissingFiles = (
+	versions: readonly FileVersion[],
 	{root, top}: {readonly root: string; readonly top: string},
-): {readonly absent: readonly Absent[]; readonly left: readonly SkippedFile[]} => {
-	const absent: Absent[] = [];
+): {readonly absent: readonly MissingFile[]; readonly left: readonly SkippedFile[]} => {
+	const absent: MissingFile[] = [];
 	const left: SkippedFile[] = [];
 	for (const version of versions) {
 		// hekafsd 0.2.0, which may still be running, sends no `pathBytes`.
-		const own =
+		const relativePath =
 			version.pathBytes === '' ? Buffer.from(version.path) : Buffer.from(version.pathBytes, 'base64');
-		if (!isUtf8(own)) {
+		if (!isUtf8(relativePath)) {
 			if (version.removed) left.push({path: version.path, why: 'its name is not UTF-8'});
 			continue;
 		}
-		const file = version.path === '' ? top : path.join(root, own.toString());
+		const file = version.path === '' ? top : path.join(root, relativePath.toString());
 		try {
-			using place = placeOf(root, file);
-			if (lstatSync(place.full, {throwIfNoEntry: false}) === undefined) absent.push({file, version});
+			using resolved = resolveInTree(root, file);
+			if (lstatSync(resolved.full, {throwIfNoEntry: false}) === undefined) absent.push({file, version});
 		} catch (error) {
-			if (isCode(error, 'ENOENT')) absent.push({file, version});
-			else if (!isCode(error, 'ENOTDIR')) throw error;
+			if (hasErrorCode(error, 'ENOENT')) absent.push({file, version});
+			else if (!hasErrorCode(error, 'ENOTDIR')) throw error;
 			else if (!existsSync(file))
-				left.push({path: shownOf(path.relative(root, file)), why: 'a parent is no longer a directory'});
+				left.push({path: displayPath(path.relative(root, file)), why: 'a parent is no longer a directory'});
 		}
 	}
 	return {absent, left};
@@ -287,74 +298,81 @@ export const absentAmong = (
  */
 const restoreRemoved = async (
 	context: CommandContext,
-	what: string,
+	target: string,
 	{dryRun, confirm}: RestoreRemovedOptions,
 ): Promise<ExitCode> => {
-	const {mountpoint: root} = (await fetchStatusAtRest(context)).report;
-	const versions = await fetchVersions(context, what);
+	const {mountpoint: root} = (await fetchStableStatus(context)).report;
+	const versions = await fetchVersions(context, target);
 	// A directory yields the newest version of each file, with its path. A file yields all its versions, oldest first.
-	const ofFile = versions.filter(version => version.path === '').slice(-1);
-	const top = path.resolve(root, what);
-	const {absent, left: unmakeable} = absentAmong(ofFile.length > 0 ? ofFile : versions, {root, top});
-	const left = [...unmakeable];
+	const fileVersions = versions.filter(version => version.path === '').slice(-1);
+	const top = path.resolve(root, target);
+	const {absent, left: unrestorable} = findMissingFiles(fileVersions.length > 0 ? fileVersions : versions, {
+		root,
+		top,
+	});
+	const left = [...unrestorable];
 	const files = absent.map(({file}) => file);
-	const gone = await fetchGone(context, [...files, ...missingAbove(files)]);
+	const missingPaths = await fetchMissingPaths(context, [...files, ...findMissingAncestors(files)]);
 	/** Whether the file, or a directory above it, was renamed. */
 	const wasRenamed = (file: string): boolean =>
-		file !== top && (gone.get(file)?.renamed === true || wasRenamed(path.dirname(file)));
+		file !== top && (missingPaths.get(file)?.renamed === true || wasRenamed(path.dirname(file)));
 	const missing = absent.filter(({file}) => !wasRenamed(file));
-	const nameOf = (file: string): string => shownOf(path.relative(root, file));
+	const displayName = (file: string): string => displayPath(path.relative(root, file));
 	const out = (text: string): void => (context.json() ? undefined : context.terminal.out(text));
 	if (missing.length === 0 && left.length === 0)
-		throw new HekafsError('HEKAFS_REFUSED', `no deleted files at ${what}`, {
+		throw new HekafsError('HEKAFS_REFUSED', `no deleted files at ${target}`, {
 			remedy:
 				'To revert a change or restore a renamed file, use PATH@VERSION. List the versions with: hfs_config history PATH',
 		});
-	for (const {file, version} of missing) out(`create  ${nameOf(file)}, as of ${version.time}\n`);
-	for (const {path: of, why} of left) out(`Cannot restore ${of}: ${why}\n`);
+	for (const {file, version} of missing) out(`create  ${displayName(file)}, as of ${version.time}\n`);
+	for (const {path: skippedPath, why} of left) out(`Cannot restore ${skippedPath}: ${why}\n`);
 	if (missing.length < absent.length)
 		out(`Skipped ${formatCount(absent.length - missing.length, 'renamed file')}.\n`);
-	const tell = (restored: readonly Absent[], closed: readonly string[]): void => {
-		const told = restored.map(({file, version: {time, version}}) => ({path: nameOf(file), time, version}));
-		if (context.json()) context.terminal.out(toJsonText({files: told, closed, left}));
+	const printResult = (restored: readonly MissingFile[], closed: readonly string[]): void => {
+		const restoredFiles = restored.map(({file, version: {time, version}}) => ({
+			path: displayName(file),
+			time,
+			version,
+		}));
+		if (context.json()) context.terminal.out(toJsonText({files: restoredFiles, closed, left}));
 	};
 	if (dryRun) {
-		tell(missing, []);
+		printResult(missing, []);
 		return EXIT.ok;
 	}
 	if (missing.length > 0) await confirm();
 	// Fetch all contents first: each restored file adds a version, which may prune others from the history.
-	const contents = new Map<Version, Buffer>();
+	const contents = new Map<FileVersion, Buffer>();
 	for (const {file, version} of missing)
 		try {
 			contents.set(version, (await fetchVersion(context, `${file}@${version.version}`)).content);
 		} catch (error) {
-			if (!(error instanceof HekafsError) || !NOT_KEPT.has(error.code)) throw error;
+			if (!(error instanceof HekafsError) || !PRUNED_CODES.has(error.code)) throw error;
 			const why = 'its content is no longer in the history';
-			left.push({path: nameOf(file), why});
-			out(`Cannot restore ${nameOf(file)}: ${why}\n`);
+			left.push({path: displayName(file), why});
+			out(`Cannot restore ${displayName(file)}: ${why}\n`);
 		}
-	const restored: Absent[] = [];
-	const directories = missingAbove(
+	const restored: MissingFile[] = [];
+	const directories = findMissingAncestors(
 		missing.flatMap(({file, version}) => (contents.has(version) ? [file] : [])),
 	);
-	const closed = await withDirectories(root, directories, gone, {
-		say: line => out(`${line}\n`),
+	const closed = await withDirectories(root, directories, missingPaths, {
+		log: line => out(`${line}\n`),
 		fill() {
 			for (const each of missing) {
 				const {file, version} = each;
 				const content = contents.get(version);
 				if (content === undefined) continue;
-				if (putVersion(root, file, version, {content, isNew: true})) restored.push(each);
-				else out(`Skipped ${nameOf(file)}: it exists again.\n`);
+				if (writeVersion(root, file, version, {content, isNew: true})) restored.push(each);
+				else out(`Skipped ${displayName(file)}: it exists again.\n`);
 			}
 		},
 	});
-	tell(restored, closed);
+	printResult(restored, closed);
 	out(
 		`Restored ${formatCount(restored.length, 'file')}. The history does not cover empty directories, links, or files above 512 KiB.\n`,
 	);
-	return exitOfRestore(closed, left);
+	return restoreExitCode(closed, left);
 };
 
 interface RestoreFlags {
@@ -366,29 +384,29 @@ interface RestoreFlags {
 
 const restoreVersion = async (
 	context: CommandContext,
-	what: string,
+	spec: string,
 	{dryRun = false}: RestoreFlags,
 ): Promise<ExitCode> => {
-	const {mountpoint: root} = (await fetchStatusAtRest(context)).report;
-	const {content, file, version} = await fetchVersion(context, what);
-	const isThere = await requireKept(context, Buffer.from(file));
+	const {mountpoint: root} = (await fetchStableStatus(context)).report;
+	const {content, file, version} = await fetchVersion(context, spec);
+	const exists = await requireInHistory(context, Buffer.from(file));
 	const lines: string[] = [];
-	const say = (line: string): void => {
+	const log = (line: string): void => {
 		lines.push(line);
 		if (!context.json()) context.terminal.out(`${line}\n`);
 	};
-	const tell = (closed: readonly string[]): ExitCode => {
+	const printResult = (closed: readonly string[]): ExitCode => {
 		if (context.json()) context.terminal.out(toJsonText({text: lines.join('\n'), closed}));
-		return exitOfRestore(closed);
+		return restoreExitCode(closed);
 	};
 	if (dryRun) {
-		say(`${isThere ? 'replace' : 'create '} ${file}, as of ${version.time}`);
-		return tell([]);
+		log(`${exists ? 'replace' : 'create '} ${file}, as of ${version.time}`);
+		return printResult([]);
 	}
-	const directories = missingAbove([file]);
-	const closed = await withDirectories(root, directories, await fetchGone(context, directories), {
+	const directories = findMissingAncestors([file]);
+	const closed = await withDirectories(root, directories, await fetchMissingPaths(context, directories), {
 		fill() {
-			if (!putVersion(root, file, version, {content, isNew: !isThere}))
+			if (!writeVersion(root, file, version, {content, isNew: !exists}))
 				throw new HekafsError(
 					'HEKAFS_REFUSED',
 					`${file} was created during the restore and was not replaced`,
@@ -396,28 +414,28 @@ const restoreVersion = async (
 						remedy: 'Check the file, then run the command again.',
 					},
 				);
-			say(`Restored ${file} to its version of ${version.time}`);
+			log(`Restored ${file} to its version of ${version.time}`);
 		},
-		say,
+		log,
 	});
-	return tell(closed);
+	return printResult(closed);
 };
 
-const changeText = ({what, path: name, kind, linkOf}: RestoreAction): string => {
-	const shown = name === '' ? '.' : latin1Text(name);
+const formatChange = ({what, path: name, kind, linkOf}: RestoreAction): string => {
+	const shown = name === '' ? '.' : formatLatin1Path(name);
 	const action = (what === 'make' ? 'create' : what).padEnd(7);
-	if (linkOf !== undefined) return `${action} ${shown}, as a hard link to ${latin1Text(linkOf)}\n`;
+	if (linkOf !== undefined) return `${action} ${shown}, as a hard link to ${formatLatin1Path(linkOf)}\n`;
 	return `${action} ${shown}${kind === 'directory' ? '/' : ''}\n`;
 };
 
-const countsOf = (changes: readonly RestoreAction[]): Readonly<Record<RestoreAction['what'], number>> => {
+const countChanges = (changes: readonly RestoreAction[]): Readonly<Record<RestoreAction['what'], number>> => {
 	const count = (what: RestoreAction['what']): number =>
 		changes.filter(change => change.what === what).length;
 	return {make: count('make'), replace: count('replace'), adjust: count('adjust'), remove: count('remove')};
 };
 
-const countsText = (unpacked: Unpacked): string => {
-	const {make, replace: replaced, adjust, remove} = countsOf(unpacked.plan.changes);
+const formatCounts = (unpacked: ExtractedArchive): string => {
+	const {make, replace: replaced, adjust, remove} = countChanges(unpacked.plan.changes);
 	const extra = unpacked.plan.extra.length;
 	return [
 		`${make} to create, ${replaced} to replace, ${formatCount(adjust, 'directory', 'directories')} to adjust, ${remove} to remove, ${unpacked.plan.same} unchanged`,
@@ -430,11 +448,11 @@ const countsText = (unpacked: Unpacked): string => {
  * @param command The command line to suggest if there is no terminal.
  * @throws HekafsError HEKAFS_USAGE without a terminal; HEKAFS_REFUSED if the user declines.
  */
-const confirm = async ({terminal, signal}: CommandContext, again: string): Promise<void> => {
+const confirm = async ({terminal, signal}: CommandContext, command: string): Promise<void> => {
 	const typed = await terminal.ask('Type restore to continue: ', signal);
 	if (typed === undefined)
 		throw new HekafsError('HEKAFS_USAGE', 'confirmation required, but stdin is not a terminal', {
-			remedy: `Preview the changes with --dry-run, then run: ${again} --yes`,
+			remedy: `Preview the changes with --dry-run, then run: ${command} --yes`,
 		});
 	if (typed.trim() !== 'restore')
 		throw new HekafsError('HEKAFS_REFUSED', `not confirmed: expected 'restore', got '${typed.trim()}'`, {
@@ -443,40 +461,44 @@ const confirm = async ({terminal, signal}: CommandContext, again: string): Promi
 };
 
 /** Returns the path for the safety backup of the current tree. */
-const keptFile = (file: string, directory: string): string => {
+const safetyBackupPath = (file: string, directory: string): string => {
 	const time = new Date().toISOString().replaceAll(/[:.]/g, '-');
-	const ending = /(\.tar(\.zst|\.gz)?|\.tgz)$/.exec(file)![0];
-	return path.join(directory, `before-restore-${time}${ending}`);
+	const extension = /(\.tar(\.zst|\.gz)?|\.tgz)$/.exec(file)![0];
+	return path.join(directory, `before-restore-${time}${extension}`);
 };
 
-const writableRoot = async (context: CommandContext, dryRun: boolean): Promise<string> => {
-	const {report} = await fetchStatusAtRest(context);
+const requireWritableRoot = async (context: CommandContext, dryRun: boolean): Promise<string> => {
+	const {report} = await fetchStableStatus(context);
 	if (report.gate.state === 'open' || dryRun) return report.mountpoint;
 	throw new HekafsError('HEKAFS_REFUSED', 'cannot restore while writes are refused', {
 		remedy: 'Nothing was changed. For the cause, run: hfs_config status',
 	});
 };
 
-const tellChanges = (context: CommandContext, unpacked: Unpacked, {kept, left}: CarriedOut): void => {
+const printChangesJson = (
+	context: CommandContext,
+	unpacked: ExtractedArchive,
+	{kept, left}: ArchiveRestoreResult,
+): void => {
 	const {plan} = unpacked;
 	if (!context.json()) return;
 	context.terminal.out(
 		toJsonText({
 			changes: plan.changes.map(change => ({
 				what: change.what,
-				path: latin1Text(change.path),
+				path: formatLatin1Path(change.path),
 				kind: change.kind,
-				linkOf: change.linkOf === undefined ? null : latin1Text(change.linkOf),
+				linkOf: change.linkOf === undefined ? null : formatLatin1Path(change.linkOf),
 			})),
 			same: plan.same,
-			extra: plan.extra.map(latin1Text),
+			extra: plan.extra.map(formatLatin1Path),
 			kept,
-			left: left.map(latin1Text),
+			left: left.map(formatLatin1Path),
 		}),
 	);
 };
 
-interface CarriedOut {
+interface ArchiveRestoreResult {
 	/** Path of the safety backup; null if none was needed. */
 	readonly kept: string | null;
 	/**
@@ -486,36 +508,36 @@ interface CarriedOut {
 }
 
 /** Prints the changes, asks for confirmation, backs up the current tree, and applies the changes. */
-const carryOut = async (
+const applyArchive = async (
 	context: CommandContext,
-	unpacked: Unpacked,
+	unpacked: ExtractedArchive,
 	file: string,
 	options: RestoreFlags,
-): Promise<CarriedOut> => {
+): Promise<ArchiveRestoreResult> => {
 	const {changes} = unpacked.plan;
 	const out = (text: string): void => (context.json() ? undefined : context.terminal.out(text));
-	out(changes.map(changeText).join(''));
-	out(`${countsText(unpacked)}\n`);
+	out(changes.map(formatChange).join(''));
+	out(`${formatCounts(unpacked)}\n`);
 	if (options.dryRun === true || changes.length === 0) return {kept: null, left: []};
 	if (options.yes !== true) {
-		const more = [
+		const extraFlags = [
 			options.delete === true ? ' --delete' : '',
 			options.keep === undefined ? '' : ` --keep ${options.keep}`,
 		];
-		await confirm(context, `hfs_config restore ${file}${more.join('')}`);
+		await confirm(context, `hfs_config restore ${file}${extraFlags.join('')}`);
 	}
 	let kept: string | null = null;
 	if (changes.some(({what}) => what !== 'make')) {
-		kept = keptFile(file, options.keep ?? path.dirname(file));
+		kept = safetyBackupPath(file, options.keep ?? path.dirname(file));
 		// The safety backup need not be consistent, because the restore skips files that change concurrently.
-		const {warnings} = await backUp(context, {file: kept, waitMs: 0, anyMoment: true});
+		const {warnings} = await runBackup(context, {file: kept, waitMs: 0, anyMoment: true});
 		for (const line of warnings) context.terminal.err(`hfs_config: ${kept}: ${line}\n`);
 		out(`Saved the current tree to ${kept}\n`);
 	}
 	const left = await unpacked.apply();
 	for (const each of left)
 		out(
-			`Skipped ${latin1Text(each)}: it changed during the restore, or a validator rejected it (see .hekafs/rejected).\n`,
+			`Skipped ${formatLatin1Path(each)}: it changed during the restore, or a validator rejected it (see .hekafs/rejected).\n`,
 		);
 	out(`Restored from ${file}\n`);
 	return {kept, left};
@@ -527,12 +549,12 @@ const restoreArchive = async (
 	options: RestoreFlags,
 ): Promise<ExitCode> => {
 	const file = parsePath(given);
-	const progress = progressOn(context.terminal);
+	const progress = createProgressDisplay(context.terminal);
 	try {
-		const root = await writableRoot(context, options.dryRun ?? false);
-		using unpacked = await Unpacked.read({
+		const root = await requireWritableRoot(context, options.dryRun ?? false);
+		using unpacked = await ExtractedArchive.read({
 			file,
-			compression: compressionOf(file)!,
+			compression: detectCompression(file)!,
 			root,
 			remove: options.delete ?? false,
 			signal: context.signal,
@@ -543,19 +565,19 @@ const restoreArchive = async (
 		if (blocked !== undefined)
 			throw new HekafsError(
 				'HEKAFS_REFUSED',
-				`${latin1Text(blocked)} is a directory, but has another type in the archive`,
+				`${formatLatin1Path(blocked)} is a directory, but has another type in the archive`,
 				{remedy: 'Move it away, or use --delete to remove it. Nothing was changed.'},
 			);
-		const done = await carryOut(context, unpacked, file, options);
-		tellChanges(context, unpacked, done);
-		return exitOfRestore(done.left);
+		const done = await applyArchive(context, unpacked, file, options);
+		printChangesJson(context, unpacked, done);
+		return restoreExitCode(done.left);
 	} finally {
 		progress.clear();
 	}
 };
 
 /** Registers `hfs_config restore`. */
-export const addRestore: AddCommand = (program, context) => {
+export const registerRestore: RegisterCommand = (program, context) => {
 	program
 		.command('restore')
 		.description('Restore a version of a file, deleted files, or the whole tree from a backup')
@@ -594,14 +616,14 @@ Examples: revert a file; undelete a directory; preview and restore a backup
   hfs_config restore /root/before.tar.zst --delete`,
 		)
 		.action(
-			context.ends(async (given: string, options: RestoreFlags) => {
-				if (compressionOf(given) !== undefined) return restoreArchive(context, given, options);
+			context.wrapAction(async (given: string, options: RestoreFlags) => {
+				if (detectCompression(given) !== undefined) return restoreArchive(context, given, options);
 				const flag = (['delete', 'keep'] as const).find(name => options[name] !== undefined);
 				if (flag !== undefined)
 					throw new HekafsError('HEKAFS_USAGE', `--${flag} applies only to archives`, {
 						remedy: 'Archives are FILE.tar.zst, FILE.tar.gz or FILE.tar. See: hfs_config restore --help',
 					});
-				const what = await fromHere(context, given);
+				const what = await resolvePathArgument(context, given);
 				if (/@([0-9a-f]+|-\d+)$/.test(what)) return restoreVersion(context, what, options);
 				return restoreRemoved(context, what, {
 					dryRun: options.dryRun ?? false,

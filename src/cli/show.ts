@@ -1,27 +1,27 @@
 /** `hfs_config plan` and `volfile`: read-only views of the daemon's pending repairs and its client volfile. */
 import * as z from 'zod';
 import {EXIT, HekafsError} from '../errors.ts';
-import {toJsonText} from '../http/answers.ts';
+import {toJsonText} from '../http/responses.ts';
 import {queryControl} from '../http/control-client.ts';
 import {type PlanView} from '../http/control.ts';
-import {cleanText, decodeJson} from '../membership/decode.ts';
+import {sanitizeText, decodeJson} from '../membership/decode.ts';
 import {type StatusReport} from '../membership/report.ts';
-import {type AddCommand} from './context.ts';
+import {type RegisterCommand} from './context.ts';
 import {formatReasons} from './status-text.ts';
 import {fetchStatus} from './status.ts';
-import {painter, type Paint} from './terminal.ts';
+import {createPainter, type Paint} from './terminal.ts';
 import {wrap} from '../util/text-table.ts';
 
 const MAX_TEXT = 2000;
 const MAX_PLAN_BYTES = 1024 * 1024;
-const text = z.string().transform(value => cleanText(value, MAX_TEXT));
+const text = z.string().transform(value => sanitizeText(value, MAX_TEXT));
 const planSchema: z.ZodType<PlanView> = z.object({
 	summary: text,
 	steps: z.array(z.object({name: text, text, why: text})),
 });
 
 /** Formats the planned steps, then the open problems, which may need the admin even if no step is planned. */
-const planText = (plan: PlanView, report: StatusReport, paint: Paint, width: number): string => {
+const formatPlan = (plan: PlanView, report: StatusReport, paint: Paint, width: number): string => {
 	const hasProblems = report.reasons.length > 0;
 	const summary =
 		hasProblems && plan.steps.length === 0
@@ -41,25 +41,25 @@ const planText = (plan: PlanView, report: StatusReport, paint: Paint, width: num
 };
 
 /** Registers `hfs_config plan`. */
-export const addPlan: AddCommand = (program, context) => {
+export const registerPlan: RegisterCommand = (program, context) => {
 	program
 		.command('plan')
 		.description('Show the repairs that hekafsd would run now, and the open problems; changes nothing')
 		.addHelpText('after', '\nExample: see what hekafsd will do about a problem\n  hfs_config plan')
 		.action(
-			context.ends(async () => {
+			context.wrapAction(async () => {
 				const socketPath = context.socketPath();
-				const answer = await queryControl('/v1/plan', {socketPath, signal: context.signal});
-				const decoded = decodeJson(Buffer.from(answer), planSchema, MAX_PLAN_BYTES);
+				const response = await queryControl('/v1/plan', {socketPath, signal: context.signal});
+				const decoded = decodeJson(Buffer.from(response), planSchema, MAX_PLAN_BYTES);
 				if (!decoded.ok)
 					throw new HekafsError('HEKAFS_PEER_INVALID', `invalid plan from hekafsd: ${decoded.problem}`, {
 						remedy: 'Use the hfs_config of the same version as hekafsd.',
 					});
 				const {out, outColours, width} = context.terminal;
-				if (context.json()) out(answer);
+				if (context.json()) out(response);
 				else {
 					const {report} = await fetchStatus(context);
-					out(planText(decoded.value, report, painter(outColours), width));
+					out(formatPlan(decoded.value, report, createPainter(outColours), width));
 				}
 				return EXIT.ok;
 			}),
@@ -67,7 +67,7 @@ export const addPlan: AddCommand = (program, context) => {
 };
 
 /** Registers `hfs_config volfile`. */
-export const addVolfile: AddCommand = (program, context) => {
+export const registerVolfile: RegisterCommand = (program, context) => {
 	program
 		.command('volfile')
 		.description('Print the GlusterFS client volfile in use, for manual repairs')
@@ -76,7 +76,7 @@ export const addVolfile: AddCommand = (program, context) => {
 			'\nExample: mount the filesystem without hekafsd (bash)\n  glusterfs -f <(hfs_config volfile) /mnt',
 		)
 		.action(
-			context.ends(async () => {
+			context.wrapAction(async () => {
 				const socketPath = context.socketPath();
 				const volfile = await queryControl('/v1/volfile', {socketPath, signal: context.signal});
 				context.terminal.out(context.json() ? toJsonText({volfile}) : volfile);

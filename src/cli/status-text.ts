@@ -24,7 +24,11 @@ const healthLine = ({health, gate}: StatusReport): SummaryLine => {
 const formatSummary = (report: StatusReport, paint: Paint): string[] => {
 	const lines = [
 		healthLine(report),
-		...summarizeStatus(report).map(({label, text, isCritical}): SummaryLine => [label, text, isCritical === true ? 'red' : undefined]),
+		...summarizeStatus(report).map(({label, text, isCritical}): SummaryLine => [
+			label,
+			text,
+			isCritical === true ? 'red' : undefined,
+		]),
 	];
 	return renderRows(
 		lines.map(([label, text, colour]) => [

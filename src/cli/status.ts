@@ -3,17 +3,17 @@ import {readFile} from 'node:fs/promises';
 import path from 'node:path';
 import {setTimeout as sleep} from 'node:timers/promises';
 import * as z from 'zod';
-import {describeError, errorCodeOf, EXIT, HekafsError} from '../errors.ts';
+import {describeError, getErrorCode, EXIT, HekafsError} from '../errors.ts';
 import {queryControl, runControl} from '../http/control-client.ts';
-import {cleanText, decodeJson} from '../membership/decode.ts';
+import {sanitizeText, decodeJson} from '../membership/decode.ts';
 import {type PeerContact} from '../membership/peer-answer.ts';
 import {MAX_REPORT_BYTES, parseReport, type StatusReport} from '../membership/report.ts';
 import {nodeUuidSchema} from '../membership/schema.ts';
 import {parseSeconds} from '../settings/config-values.ts';
 import {readSettings} from '../settings/config.ts';
-import {type AddCommand, type CommandContext, exitOfHealth} from './context.ts';
+import {type RegisterCommand, type CommandContext, healthExitCode} from './context.ts';
 import {formatStatus} from './status-text.ts';
-import {painter} from './terminal.ts';
+import {createPainter} from './terminal.ts';
 
 interface FetchedStatus {
 	readonly report: StatusReport;
@@ -38,7 +38,7 @@ export const fetchStatus = async ({socketPath, signal}: CommandContext): Promise
 	parseStatus(await queryControl('/v1/status', {socketPath: socketPath(), signal}));
 
 /** Like `fetchStatus`, but first lets a closed gate stabilize, because a script may have just started hekafsd. */
-export const fetchStatusAtRest: typeof fetchStatus = async context => {
+export const fetchStableStatus: typeof fetchStatus = async context => {
 	const status = await fetchStatus(context);
 	if (status.report.gate.state === 'open') return status;
 	const {signal} = context;
@@ -65,7 +65,7 @@ const readPublicStatus = async (signal: AbortSignal): Promise<string | undefined
 const contactsSchema = z.array(
 	z.object({
 		uuid: nodeUuidSchema,
-		version: z.string().transform(value => cleanText(value, 64)),
+		version: z.string().transform(value => sanitizeText(value, 64)),
 		ageMs: z.number(),
 	}),
 );
@@ -83,7 +83,7 @@ const fetchStatusAsAnyUser = async (context: CommandContext): Promise<FetchedSta
 		return await fetchStatus(context);
 	} catch (error) {
 		// With another --run directory, the configured mount point belongs to a different hekafsd.
-		if (errorCodeOf(error) !== 'HEKAFS_NOT_ROOT' || !context.run().isDefault) throw error;
+		if (getErrorCode(error) !== 'HEKAFS_NOT_ROOT' || !context.run().isDefault) throw error;
 		const text = await readPublicStatus(context.signal);
 		if (text !== undefined) return parseStatus(text);
 		throw new HekafsError('HEKAFS_NOT_ROOT', 'cannot read .hekafs/status at the mount point', {
@@ -103,17 +103,20 @@ const renderStatus = async (context: CommandContext, isWatching: boolean): Promi
 	// With --watch, each state is one line, for scripts.
 	if (context.json()) return {report, output: isWatching ? `${JSON.stringify(report)}\n` : text};
 	const {outColours, width} = context.terminal;
-	return {report, output: formatStatus(report, await fetchContacts(context), painter(outColours), width)};
+	return {
+		report,
+		output: formatStatus(report, await fetchContacts(context), createPainter(outColours), width),
+	};
 };
 
 const CLEAR_SCREEN = '\u001B[H\u001B[2J\u001B[3J';
 
 /** Serializes the report without the timestamps that change on every poll. */
-const changeKey = ({copy, ...report}: StatusReport): string =>
+const changeKey = ({mirror, ...report}: StatusReport): string =>
 	JSON.stringify({
 		...report,
 		time: '',
-		copy: copy && {...copy, checkedAt: null, ageSeconds: null, lookMs: null},
+		mirror: mirror && {...mirror, checkedAt: null, ageSeconds: null, lookMs: null},
 	});
 
 /**
@@ -158,7 +161,7 @@ const watchStatus = async (
 const DEFAULT_WATCH_INTERVAL_S = 1;
 
 /** Registers `hfs_config status`. */
-export const addStatus: AddCommand = (program, context) => {
+export const registerStatus: RegisterCommand = (program, context) => {
 	program
 		.command('status')
 		.description(
@@ -175,15 +178,15 @@ export const addStatus: AddCommand = (program, context) => {
 			'\nExamples: use it in a health check; follow a repair\n  hfs_config status --json | jq -r .health\n  hfs_config status --watch',
 		)
 		.action(
-			context.ends(async (options: {watch?: number | true}) => {
+			context.wrapAction(async (options: {watch?: number | true}) => {
 				if (options.watch === undefined) {
 					const {report, output} = await renderStatus(context, false);
 					context.terminal.out(output);
-					return exitOfHealth(report.health);
+					return healthExitCode(report.health);
 				}
 				const seconds = options.watch === true ? DEFAULT_WATCH_INTERVAL_S : options.watch;
 				const last = await watchStatus(context, seconds * 1000);
-				return last === undefined ? EXIT.down : exitOfHealth(last.health);
+				return last === undefined ? EXIT.down : healthExitCode(last.health);
 			}),
 		);
 };

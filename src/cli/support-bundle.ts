@@ -5,17 +5,17 @@ import {hostname} from 'node:os';
 import {resolve} from 'node:path';
 import {gzipSync} from 'node:zlib';
 import {EXIT, HekafsError} from '../errors.ts';
-import {toJsonText} from '../http/answers.ts';
+import {toJsonText} from '../http/responses.ts';
 import {parsePath} from '../settings/config-values.ts';
-import {type Bundle} from '../doctor/support-bundle.ts';
-import {tar} from '../backup/tar.ts';
-import {type AddCommand} from './context.ts';
-import {examine} from './doctor.ts';
+import {type SupportBundle} from '../doctor/support-bundle.ts';
+import {buildTar} from '../backup/tar.ts';
+import {type RegisterCommand} from './context.ts';
+import {runChecks} from './doctor.ts';
 
 /** Formats a time as `20260102T030405Z`. */
-const stamp = (time: Date): string => time.toISOString().replaceAll(/[-:]|\.\d+/g, '');
+const formatTimestamp = (time: Date): string => time.toISOString().replaceAll(/[-:]|\.\d+/g, '');
 
-const contents = ({entries, leftOut}: Bundle): string =>
+const formatContents = ({entries, leftOut}: SupportBundle): string =>
 	[
 		'Included:',
 		...entries.map(({name, text}) => `  ${name} (${Buffer.byteLength(text)} bytes)`),
@@ -24,15 +24,15 @@ const contents = ({entries, leftOut}: Bundle): string =>
 		'',
 	].join('\n');
 
-const refuse = (file: string): HekafsError =>
+const fileExistsError = (file: string): HekafsError =>
 	new HekafsError('HEKAFS_REFUSED', `${file} already exists`, {remedy: 'Choose another file name.'});
 
-const write = async (file: string, bytes: Buffer): Promise<void> => {
+const writeBundle = async (file: string, bytes: Buffer): Promise<void> => {
 	try {
 		await writeFile(file, bytes, {flag: 'wx', mode: 0o600, flush: true});
 	} catch (error) {
 		const code = (error as NodeJS.ErrnoException).code;
-		if (code === 'EEXIST') throw refuse(file);
+		if (code === 'EEXIST') throw fileExistsError(file);
 		throw new HekafsError(code === 'ENOSPC' ? 'HEKAFS_NO_SPACE' : 'HEKAFS_USAGE', `cannot write ${file}`, {
 			cause: error,
 			remedy: 'Choose a file in an existing directory with enough free space.',
@@ -41,7 +41,7 @@ const write = async (file: string, bytes: Buffer): Promise<void> => {
 };
 
 /** Registers the `support-bundle` command. */
-export const addSupportBundle: AddCommand = (program, context) => {
+export const addSupportBundle: RegisterCommand = (program, context) => {
 	program
 		.command('support-bundle')
 		.description('collect diagnostic data for a bug report')
@@ -55,17 +55,17 @@ export const addSupportBundle: AddCommand = (program, context) => {
 			'\nThe bundle (mode 0600) contains status, findings, settings, logs and versions.\nSecrets and the names and contents of stored files are excluded.\nReview it before you send it.\n\nExample: create a bundle and list its contents\n  hfs_config support-bundle /root/hekafs-support.tar.gz\n  tar -tzf /root/hekafs-support.tar.gz',
 		)
 		.action(
-			context.ends(async (given: string | undefined) => {
+			context.wrapAction(async (fileArgument: string | undefined) => {
 				const time = new Date();
-				const directory = `hekafs-support-${hostname()}-${stamp(time)}`;
-				const file = given ?? resolve(`${directory}.tar.gz`);
+				const directory = `hekafs-support-${hostname()}-${formatTimestamp(time)}`;
+				const file = fileArgument ?? resolve(`${directory}.tar.gz`);
 				// Fail before the slow checks. The exclusive create below closes the race.
-				if (existsSync(file)) throw refuse(file);
-				const {json, seen} = await examine(context);
+				if (existsSync(file)) throw fileExistsError(file);
+				const {json, observed: seen} = await runChecks(context);
 				const report = seen.report.kind === 'seen' ? seen.report.value : null;
 				// Imported lazily, because other commands must start quickly.
-				const {gather} = await import('../doctor/support-bundle.ts');
-				const {seeSettings} = await import('../doctor/observe-daemon.ts');
+				const {collectBundle: gather} = await import('../doctor/support-bundle.ts');
+				const {observeSettings: seeSettings} = await import('../doctor/observe-daemon.ts');
 				const {config} = await seeSettings(context.run().directory);
 				const bundle = await gather(
 					{
@@ -76,13 +76,13 @@ export const addSupportBundle: AddCommand = (program, context) => {
 					json,
 					report,
 				);
-				const listed = contents(bundle);
-				const entries = [...bundle.entries, {name: 'CONTENTS.txt', text: listed}].map(({name, text}) => ({
+				const listing = formatContents(bundle);
+				const entries = [...bundle.entries, {name: 'CONTENTS.txt', text: listing}].map(({name, text}) => ({
 					name: `${directory}/${name}`,
 					data: Buffer.from(text),
 				}));
-				const bytes = gzipSync(tar(entries, Math.floor(time.getTime() / 1000)));
-				await write(file, bytes);
+				const bytes = gzipSync(buildTar(entries, Math.floor(time.getTime() / 1000)));
+				await writeBundle(file, bytes);
 				const {entries: inside, leftOut} = bundle;
 				context.terminal.out(
 					context.json()
@@ -93,7 +93,7 @@ export const addSupportBundle: AddCommand = (program, context) => {
 								inside: inside.map(({name, text}) => ({name, bytes: Buffer.byteLength(text)})),
 								leftOut,
 							})
-						: `${listed}Wrote ${file} (${bytes.length} bytes). Review it before you send it.\n`,
+						: `${listing}Wrote ${file} (${bytes.length} bytes). Review it before you send it.\n`,
 				);
 				return EXIT.ok;
 			}),

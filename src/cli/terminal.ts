@@ -52,15 +52,15 @@ export const processTerminal = (): Terminal => ({
 	width: Math.max(60, process.stdout.isTTY ? process.stdout.columns : 100),
 });
 
-const CODES = {bold: 1, dim: 2, red: 31, green: 32, yellow: 33, cyan: 36} as const;
-export type Colour = keyof typeof CODES;
+const ANSI_CODES = {bold: 1, dim: 2, red: 31, green: 32, yellow: 33, cyan: 36} as const;
+export type Colour = keyof typeof ANSI_CODES;
 export type Paint = (colour: Colour, text: string) => string;
 
 /** Returns a function that wraps text in ANSI colour codes, or leaves it unchanged if `colours` is false. */
-export const painter =
+export const createPainter =
 	(colours: boolean): Paint =>
 	(colour, text) =>
-		colours ? `\u001B[${CODES[colour]}m${text}\u001B[0m` : text;
+		colours ? `\u001B[${ANSI_CODES[colour]}m${text}\u001B[0m` : text;
 
 /** Shows the progress of an operation on standard error. */
 export interface ProgressDisplay {
@@ -88,7 +88,7 @@ export class RateMeter {
 	 * Records a sample.
 	 * @returns Entries per second since the text was first reported; undefined for the first sample.
 	 */
-	take(text: string, done: number): number | undefined {
+	sample(text: string, done: number): number | undefined {
 		if (text !== this.#text) {
 			this.#text = text;
 			this.#startMs = this.#now();
@@ -104,7 +104,7 @@ export class RateMeter {
  * Formats progress counts: `120 done, 340 pending, 45/s` with a rate, `3 of 18` without, and nothing if there is no
  * work to count.
  */
-export const countText = (
+export const formatProgressCount = (
 	done: number | undefined,
 	total: number | undefined,
 	rate: number | undefined,
@@ -127,7 +127,7 @@ const createBarDisplay = (terminal: Terminal): ProgressDisplay => {
 		bar = undefined;
 	};
 	const draw = (line: string, done: number, total: number, rate?: number): void => {
-		const count = countText(done, total, rate);
+		const count = formatProgressCount(done, total, rate);
 		const room = Math.max(20, terminal.width - BAR_WIDTH - count.length - 6);
 		const payload = {line: line.slice(0, room), count};
 		lastMessage = undefined;
@@ -153,7 +153,7 @@ const createBarDisplay = (terminal: Terminal): ProgressDisplay => {
 		advance: draw,
 		step(text, done, total) {
 			const line = text.replaceAll('\n', ' ');
-			const rate = done === undefined ? undefined : meter.take(text, done);
+			const rate = done === undefined ? undefined : meter.sample(text, done);
 			if (done !== undefined && total !== undefined && total > 0) draw(line, done, total, rate);
 			else if (line !== lastMessage) {
 				clear();
@@ -172,16 +172,16 @@ const createLineDisplay = (terminal: Terminal): ProgressDisplay => {
 		clear: () => undefined,
 		advance: () => undefined,
 		step(text, done, total) {
-			const rate = done === undefined ? undefined : meter.take(text, done);
+			const rate = done === undefined ? undefined : meter.sample(text, done);
 			const key = `${text}/${done}/${total}`;
 			if (key === lastKey) return;
 			lastKey = key;
-			const count = countText(done, total, rate);
+			const count = formatProgressCount(done, total, rate);
 			terminal.err(`${text.replaceAll('\n', ' ')}${count === '' ? '' : ` (${count})`}\n`);
 		},
 	};
 };
 
 /** Creates a progress display on standard error: a bar on a terminal, plain lines otherwise. */
-export const progressOn = (terminal: Terminal): ProgressDisplay =>
+export const createProgressDisplay = (terminal: Terminal): ProgressDisplay =>
 	terminal.errIsTerminal ? createBarDisplay(terminal) : createLineDisplay(terminal);

@@ -3,18 +3,18 @@ import {createReadStream} from 'node:fs';
 import {basename, resolve} from 'node:path';
 import * as z from 'zod';
 import {EXIT, type ExitCode, HekafsError} from '../errors.ts';
-import {toJsonText} from '../http/answers.ts';
+import {toJsonText} from '../http/responses.ts';
 import {VALIDATE_MAX_BYTES} from '../http/control.ts';
-import {cleanText, decodeJson} from '../membership/decode.ts';
-import {type AddCommand, operate} from './context.ts';
-import {fromHere} from './history.ts';
+import {sanitizeText, decodeJson} from '../membership/decode.ts';
+import {type RegisterCommand, runOperation} from './context.ts';
+import {resolvePathArgument} from './history.ts';
 import {fetchStatus} from './status.ts';
-import {type Paint, painter} from './terminal.ts';
+import {type Paint, createPainter} from './terminal.ts';
 
 const MAX_REPLY_BYTES = 1024 * 1024;
 const MAX_TEXT_CHARS = 4096;
 
-const printable = z.string().transform(text => cleanText(text, MAX_TEXT_CHARS));
+const printable = z.string().transform(text => sanitizeText(text, MAX_TEXT_CHARS));
 const replySchema = z.object({
 	path: printable,
 	validators: z.array(
@@ -45,7 +45,9 @@ const readContent = async (file: string): Promise<Buffer> => {
 	const chunks: Buffer[] = [];
 	let bytes = 0;
 	try {
-		for await (const chunk of (file === '-' ? process.stdin : createReadStream(file)) as AsyncIterable<Buffer>) {
+		for await (const chunk of (file === '-'
+			? process.stdin
+			: createReadStream(file)) as AsyncIterable<Buffer>) {
 			chunks.push(chunk);
 			bytes += chunk.length;
 			if (bytes > VALIDATE_MAX_BYTES) break;
@@ -73,9 +75,13 @@ const defaultTarget = (file: string, mountpoint: string): string => {
 const parseReply = (line: string): ValidateReply => {
 	const decoded = decodeJson(Buffer.from(line), replySchema, MAX_REPLY_BYTES);
 	if (decoded.ok) return decoded.value;
-	throw new HekafsError('HEKAFS_PEER_INVALID', `hekafsd sent an invalid validation result: ${decoded.problem}`, {
-		remedy: 'Use the hfs_config of the same version as hekafsd.',
-	});
+	throw new HekafsError(
+		'HEKAFS_PEER_INVALID',
+		`hekafsd sent an invalid validation result: ${decoded.problem}`,
+		{
+			remedy: 'Use the hfs_config of the same version as hekafsd.',
+		},
+	);
 };
 
 const formatReply = ({path, validators}: ValidateReply, paint: Paint): string => {
@@ -100,7 +106,7 @@ Examples: check a draft; check generated content
   make-config | hfs_config validate - --as services/web.json`;
 
 /** Adds the command. Its exit code reflects the result; see EXIT_BY_RESULT. */
-export const addValidate: AddCommand = (program, context) => {
+export const addValidate: RegisterCommand = (program, context) => {
 	program
 		.command('validate')
 		.description('run the validators on a file without saving it')
@@ -108,17 +114,19 @@ export const addValidate: AddCommand = (program, context) => {
 		.option('--as <path>', 'the path that the file would have in the config filesystem')
 		.addHelpText('after', AFTER_HELP)
 		.action(
-			context.ends(async (file: string, options: {as?: string}) => {
+			context.wrapAction(async (file: string, options: {as?: string}) => {
 				const {out, err, outColours} = context.terminal;
 				const {mountpoint, plugins} = (await fetchStatus(context)).report;
 				const path =
-					options.as === undefined ? defaultTarget(file, mountpoint) : await fromHere(context, options.as);
+					options.as === undefined
+						? defaultTarget(file, mountpoint)
+						: await resolvePathArgument(context, options.as);
 				const content = (await readContent(file)).toString('base64');
 				let line = '';
-				await operate(context, '/v1/validate', {path, content}, text => (line = text));
+				await runOperation(context, '/v1/validate', {path, content}, text => (line = text));
 				const reply = parseReply(line);
 				const result = overallResult(reply);
-				out(context.json() ? toJsonText({result, ...reply}) : formatReply(reply, painter(outColours)));
+				out(context.json() ? toJsonText({result, ...reply}) : formatReply(reply, createPainter(outColours)));
 				if ((plugins?.problems.length ?? 0) > 0)
 					err('Warning: some plugins failed to load and were not run. See: hfs_config plugins\n');
 				return EXIT_BY_RESULT[result];

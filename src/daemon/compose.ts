@@ -3,26 +3,26 @@ import path from 'node:path';
 import {setTimeout as sleep} from 'node:timers/promises';
 import createDebug from 'debug';
 import {DiscoveryLoop} from '../discovery/discovery-loop.ts';
-import {withReach} from '../doctor/observe-network.ts';
-import {Echo} from '../inotify/replay.ts';
+import {withReachHandler} from '../doctor/observe-network.ts';
+import {InotifyReplay} from '../inotify/replay.ts';
 import {describeError, HekafsError} from '../errors.ts';
 import {cleanStale} from '../gluster/daemon.ts';
-import {AllReady} from '../heal/readiness.ts';
-import {Changes} from '../heal/reconfigure/coordinator.ts';
-import {KeptCopies} from '../mirror/mirror.ts';
+import {ClusterReadiness} from '../heal/readiness.ts';
+import {ChangeCoordinator} from '../heal/reconfigure/coordinator.ts';
+import {Mirror} from '../mirror/mirror.ts';
 import {generationDirectory, generationName, GlusterPorts} from '../heal/gluster-ports.ts';
 import {isClean} from '../heal/heal-counter.ts';
 import {Journal} from '../journal/journal.ts';
-import {keptLockCheck, type KeptLockCheck} from '../heal/reconfigure/lock-check.ts';
-import {Loop} from '../heal/controller.ts';
+import {openLockCheckStore, type LockCheckStore} from '../heal/reconfigure/lock-check.ts';
+import {Controller} from '../heal/controller.ts';
 import {LocalMount} from '../heal/local-mount.ts';
 import {NodeStateStore} from '../heal/node-state-store.ts';
-import {Node} from '../heal/controller-state.ts';
+import {ControllerState} from '../heal/controller-state.ts';
 import {PeerHandler} from '../heal/reconfigure/peer-handler.ts';
-import {type Heals, type OverlayControl, systemClock} from '../heal/ports.ts';
-import {DaemonControl, type Renewing} from '../http/control-handlers.ts';
+import {type HealSummary, type OverlayControl, systemClock} from '../heal/ports.ts';
+import {DaemonControl, type Reloader} from '../http/control-handlers.ts';
 import {PageSource} from '../http/page/source.ts';
-import {PeerClient, peerPort as peerPortOf} from '../http/peer-client.ts';
+import {PeerClient, createPeerPort as peerPortOf} from '../http/peer-client.ts';
 import {Reporter} from '../http/reporter.ts';
 import {type HttpServer, startHttpServer} from '../http/server.ts';
 import {JournalCounter} from '../journal/journal-counter.ts';
@@ -31,42 +31,42 @@ import {Gate} from '../membership/gate.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
-import {type OverlayPlaces} from '../overlay/handover/recovered-state.ts';
-import {type LeftOverlay} from '../overlay/handover/saved-state.ts';
+import {type OverlayLayout} from '../overlay/handover/recovered-state.ts';
+import {type OverlayHandover} from '../overlay/handover/saved-state.ts';
 import {prepareOverlayMountpoint} from '../overlay/mountpoint.ts';
 import {mountOverlay, type Overlay} from '../overlay/overlay.ts';
-import {identityOf, isRunning} from '../posix/process-status.ts';
-import {pausePoint} from '../util/pause-point.ts';
+import {identifyProcess, isRunning} from '../posix/process-status.ts';
+import {createPauseHook} from '../util/pause-point.ts';
 import {Plugins} from '../plugins/daemon-plugins.ts';
-import {BrickAges} from '../repair/rollback-detector.ts';
-import {DeadChanges} from '../repair/stale-dirty-flags.ts';
-import {FullDisk} from '../repair/full-disk.ts';
+import {RollbackDetector} from '../repair/rollback-detector.ts';
+import {DirtyFlagCleaner} from '../repair/stale-dirty-flags.ts';
+import {FullDiskGuard} from '../repair/full-disk.ts';
 import {makeRepairSchedule, type RepairSchedule} from '../repair/repair-schedule.ts';
-import {ReturnedFiles} from '../repair/resurrected-files.ts';
+import {ResurrectedFileCleaner} from '../repair/resurrected-files.ts';
 import {type DaemonConfig} from '../settings/config.ts';
-import {memberLogOf} from '../trust/audit.ts';
+import {createMemberLog} from '../trust/audit.ts';
 import {notJoinedReason} from '../trust/context.ts';
-import {Trust} from '../trust/trust.ts';
-import {addressOfSelf, identify, IdentityWatch} from './identity.ts';
+import {TrustService} from '../trust/trust.ts';
+import {chooseOwnAddress, determineNodeUuid, UuidWatcher} from './identity.ts';
 import {takeInstanceLock} from './instance-lock.ts';
-import {lockListingOf} from './lock-listing.ts';
-import {logToStderr} from './log-line.ts';
-import {Cleanup, stopParts} from './shutdown.ts';
+import {createLockListing} from './lock-listing.ts';
+import {createStderrLogger} from './log-line.ts';
+import {Cleanup, stopComponents} from './shutdown.ts';
 
 /**
  * The state that one hekafsd hands over to the next. It is serialized, so its fields are covered by FORMAT in
  * reexec.ts.
  */
-export interface Left {
+export interface DaemonHandover {
 	/** The generation of the private mount, which stays mounted. */
 	readonly generation: Generation;
 	/** Whether the previous hekafsd was killed, possibly during a change of the server set. */
 	readonly wasKilled: boolean;
-	readonly overlay: LeftOverlay;
+	readonly overlay: OverlayHandover;
 	/** The time of the handover, in ms since the Unix epoch. */
 	readonly atMs: number;
 	/** The last heal count, if there was one. */
-	readonly heals: Heals | undefined;
+	readonly heals: HealSummary | undefined;
 	/** The path patterns of the loaded validators. */
 	readonly patterns: readonly string[];
 }
@@ -79,7 +79,7 @@ export interface Daemon {
 	 * @returns A function that stops the remaining components; the next hekafsd may start once it resolves.
 	 * @throws HekafsError HEKAFS_BUSY if a handover is not possible now; nothing has changed then.
 	 */
-	leave(note: (left: Left) => void): Promise<() => Promise<void>>;
+	suspend(save: (handover: DaemonHandover) => void): Promise<() => Promise<void>>;
 	/**
 	 * Resolves when the overlay ends by itself, or with 'renamed' when the node's UUID changed and the daemon must
 	 * restart.
@@ -91,56 +91,60 @@ export interface Daemon {
 
 const debug = createDebug('hekafs:main');
 
-const LISTEN_AGAIN_MS = 1000;
+const LISTEN_RETRY_MS = 1000;
 /** How long a handover waits for operations in progress. New operations queue in the kernel meanwhile. */
-const LEAVE_LIMIT_MS = 3000;
+const SUSPEND_TIMEOUT_MS = 3000;
 
-const log = logToStderr(process.env);
+const log = createStderrLogger(process.env);
 
 /** Filled in late, because the overlay is mounted after every step that can fail. */
 interface OverlaySlot {
 	mounted: Overlay | undefined;
 	/** Only with the GlusterFS backend. */
-	copies: KeptCopies | undefined;
+	mirror: Mirror | undefined;
 }
 
 /** Adapts the overlay for the control loop, which exists before the overlay is mounted. */
-const overlayControl = (slot: OverlaySlot): OverlayControl => ({
+const createOverlayControl = (slot: OverlaySlot): OverlayControl => ({
 	switchTo: async (generation, {path, connection, clientPid}, heldFrom) => {
 		if (slot.mounted === undefined) throw new Error('BUG: generation switch before the overlay is mounted');
 		await slot.mounted.switchTo(generation, {path, connection, clientPid}, heldFrom);
 	},
 	hasLocks: () => slot.mounted?.stats().locked ?? false,
 	idleForMs: () => slot.mounted?.idleForMs ?? 0,
-	checkLocks: async () => (await slot.mounted?.haveLocks('checked')) ?? true,
-	keepLocks: async () => (await slot.mounted?.haveLocks('known')) ?? true,
+	checkLocks: async () => (await slot.mounted?.ensureLocks('checked')) ?? true,
+	reclaimLocks: async () => (await slot.mounted?.ensureLocks('known')) ?? true,
 	detach: () => slot.mounted?.detach(),
-	makeReady: async () => slot.mounted?.makeReady(),
-	expect: wanted => slot.mounted?.expect(wanted),
-	serveCopy: () => slot.copies?.serve(),
-	serveMount: () => slot.copies?.serveMount(),
-	mountAnsweredMsAgo: () => slot.mounted?.mountAnsweredMsAgo,
-	copies: () => slot.copies?.seen() ?? {copy: undefined, problem: undefined, complete: false},
+	prepareGeneration: async () => slot.mounted?.prepareGeneration(),
+	expect: wanted => slot.mounted?.expectSwitch(wanted),
+	serveMirror: () => slot.mirror?.serve(),
+	serveMount: () => slot.mirror?.serveMount(),
+	mountRespondedMsAgo: () => slot.mounted?.mountRespondedMsAgo,
+	mirrorState: () => slot.mirror?.getState() ?? {mirror: undefined, problem: undefined, complete: false},
 });
 
 /** Runs a command written to `.hekafs/control`. The writer does not wait, so errors go to the log. */
-const obey = async (word: string, control: DaemonControl, log: (text: string) => void): Promise<void> => {
+const runControlCommand = async (
+	command: string,
+	control: DaemonControl,
+	log: (text: string) => void,
+): Promise<void> => {
 	const context = {signal: new AbortController().signal, progress: () => undefined, line: () => undefined};
 	try {
-		if (word === 'verify') await control.verify(context);
-		else if (word === 'heal') await control.heal({keep: undefined}, context);
-		else if (word === 'remount') await control.remount(context);
-		else log(`unknown command in .hekafs/control: ${JSON.stringify(word)}`);
+		if (command === 'verify') await control.verify(context);
+		else if (command === 'heal') await control.heal({keep: undefined}, context);
+		else if (command === 'remount') await control.remount(context);
+		else log(`unknown command in .hekafs/control: ${JSON.stringify(command)}`);
 	} catch (error) {
-		log(`${word}: ${describeError(error)}`);
+		log(`${command}: ${describeError(error)}`);
 	}
 };
 
-interface Parts {
+interface Components {
 	readonly discovery: DiscoveryLoop;
 	readonly gluster: GlusterPorts;
-	readonly node: Node;
-	readonly loop: Loop;
+	readonly node: ControllerState;
+	readonly loop: Controller;
 	readonly peers: PeerHandler;
 	readonly reporter: Reporter;
 	readonly control: DaemonControl;
@@ -148,37 +152,46 @@ interface Parts {
 	readonly journal: Journal;
 	readonly page: PageSource;
 	readonly plugins: Plugins;
-	readonly echo: Echo;
+	readonly inotifyReplay: InotifyReplay;
 	readonly repairs: RepairSchedule;
-	readonly deadChanges: DeadChanges;
-	readonly fullDisk: FullDisk;
-	readonly brickAges: BrickAges;
-	readonly trust: Trust;
+	readonly dirtyFlagCleaner: DirtyFlagCleaner;
+	readonly fullDisk: FullDiskGuard;
+	readonly rollbackDetector: RollbackDetector;
+	readonly trust: TrustService;
 	readonly client: PeerClient;
 }
 
-const pageSource = (
+const createPageSource = (
 	{pageChanges: changes, peerPort}: DaemonConfig,
-	{node, reporter, journal}: Pick<Parts, 'node' | 'reporter' | 'journal'>,
+	{node, reporter, journal}: Pick<Components, 'node' | 'reporter' | 'journal'>,
 ): PageSource => {
-	const page = new PageSource({report: () => reporter.report(), look: () => node.look, changes, peerPort});
-	journal.follow({}, line => page.learn(line));
+	const page = new PageSource({report: () => reporter.report(), probe: () => node.probe, changes, peerPort});
+	journal.follow({}, line => page.addLogLine(line));
 	return page;
 };
 
-const pluginsOf = (config: DaemonConfig, node: Node, slot: OverlaySlot, changed: () => void): Plugins =>
+const createPlugins = (
+	config: DaemonConfig,
+	node: ControllerState,
+	slot: OverlaySlot,
+	changed: () => void,
+): Plugins =>
 	new Plugins({...config, node, root: () => node.current?.path, overlay: () => slot.mounted, changed, log});
 
-const echoOf = (config: DaemonConfig, journal: () => Journal, slot: OverlaySlot): Echo =>
-	new Echo({
+const createInotifyReplay = (
+	config: DaemonConfig,
+	journal: () => Journal,
+	slot: OverlaySlot,
+): InotifyReplay =>
+	new InotifyReplay({
 		overlay: () => slot.mounted,
-		listen: async () => journal().listen(),
+		pollJournals: async () => journal().pollFast(),
 		files: () => journal().files,
-		keptMs: Math.max(config.attrTimeoutMs, config.entryTimeoutMs),
+		cacheTimeoutMs: Math.max(config.attrTimeoutMs, config.entryTimeoutMs),
 		log,
 	});
 
-const glusterOf = (
+const createGlusterPorts = (
 	config: DaemonConfig,
 	self: NodeUuid,
 	keys: KeyStore,
@@ -193,7 +206,7 @@ const glusterOf = (
 		brickDirectory: config.brickDir,
 		retiredDirectory: path.join(config.state, 'retired'),
 		brickPort: config.brickPort,
-		addressOf: peer => discovery.addressesOf(peer)[0],
+		addressOf: peer => discovery.listAddresses(peer)[0],
 		keys,
 	});
 
@@ -202,16 +215,16 @@ interface Prerequisites {
 	readonly stateStore: NodeStateStore;
 	readonly keys: KeyStore;
 	readonly slot: OverlaySlot;
-	readonly renewal: Renewing;
-	readonly lockCheck: KeptLockCheck;
+	readonly reloader: Reloader;
+	readonly lockCheck: LockCheckStore;
 }
 
 /** Only creates objects: nothing is started, mounted or listened on. */
-const build = (
+const buildComponents = (
 	config: DaemonConfig,
 	self: NodeUuid,
-	{stateStore, keys, slot, renewal, lockCheck}: Prerequisites,
-): Parts => {
+	{stateStore, keys, slot, reloader: renewal, lockCheck}: Prerequisites,
+): Components => {
 	const backend = config.backend.kind;
 	const discovery: DiscoveryLoop = new DiscoveryLoop({
 		self,
@@ -222,44 +235,45 @@ const build = (
 		glusterdDirectory: config.glusterdDir,
 		filesystemId: () => node.state?.filesystemId,
 		servers: (): readonly Server[] => node.state?.set.servers ?? [],
-		quiet: () => loop.isCalm,
-		paceOf: everyMs => node.paceOf(everyMs, 'the cluster'),
-		changing: () => (node.changing && node.acting === undefined ? (node.heardFrom ?? 'unknown') : undefined),
+		steady: () => loop.isSteady,
+		scaleInterval: everyMs => node.scaleInterval(everyMs, 'the cluster'),
+		changing: () =>
+			node.changing && node.acting === undefined ? (node.lastCoordinator ?? 'unknown') : undefined,
 	});
-	const gluster = glusterOf(config, self, keys, discovery, () => node.state?.brick?.port);
+	const gluster = createGlusterPorts(config, self, keys, discovery, () => node.state?.brick?.port);
 	const client = new PeerClient({
 		credentials: keys,
-		addressesOf: peer => discovery.addressesOf(peer),
+		listAddresses: peer => discovery.listAddresses(peer),
 		port: config.peerPort,
 	});
-	const node: Node = new Node(self, {
+	const node: ControllerState = new ControllerState(self, {
 		gate: new Gate(),
 		stateStore,
 		mounts: gluster,
 		bricks: gluster,
-		overlay: overlayControl(slot),
+		overlay: createOverlayControl(slot),
 		peers: peerPortOf(client, self),
 		log,
 		lockCheck,
-		isListening: () => echo.isWatched || plugins.hasHooks,
-		atStep: pausePoint(process.env['HEKAFS_PAUSE_DIR'], log),
+		isListening: () => inotifyReplay.isWatched || plugins.hasHooks,
+		atStep: createPauseHook(process.env['HEKAFS_PAUSE_DIR'], log),
 		...systemClock,
 	});
 	const members = () => discovery.members();
-	const allReady = new AllReady(node, members);
-	const peers = new PeerHandler(node, () => loop.nudge(), allReady);
-	const loop: Loop = new Loop({
+	const allReady = new ClusterReadiness(node, members);
+	const peers = new PeerHandler(node, () => loop.requestTick(), allReady);
+	const loop: Controller = new Controller({
 		node,
-		knowledge: () => discovery.knowledge(),
-		afterTurn: decision => {
-			discovery.hasten();
-			slot.copies?.turn(decision.verdict === 'agreed', members().length + 1);
-			reporter.decided(decision);
-			page.counted(loop.heals?.pending ?? 0);
+		clusterView: () => discovery.clusterView(),
+		onDecision: decision => {
+			discovery.pollIfNeeded();
+			slot.mirror?.tick(decision.verdict === 'agreed', members().length + 1);
+			reporter.onDecision(decision);
+			page.recordHealCount(loop.heals?.pending ?? 0);
 		},
-		mend: async set => {
+		repair: async set => {
 			if (loop.heals === undefined || !isClean(loop.heals)) await allReady.require(set);
-			return returned.remove(set);
+			return resurrectedFiles.remove(set);
 		},
 	});
 	const counter = new JournalCounter(config.state);
@@ -268,27 +282,27 @@ const build = (
 		counter,
 		overlay: () => slot.mounted,
 		onRecords: (from, records, areNew) => {
-			if (from !== self) slot.copies?.learn(records, areNew);
-			if (from === self) echo.learnOwn(records);
+			if (from !== self) slot.mirror?.applyRemoteRecords(records, areNew);
+			if (from === self) inotifyReplay.addLocalRecords(records);
 			else if (areNew) {
-				echo.learn(records);
-				slot.mounted?.learn(records);
+				inotifyReplay.addRemoteRecords(records);
+				slot.mounted?.recordRemoteChanges(records);
 			}
-			plugins.learn(records);
-			returned.learn(records);
+			plugins.onRecords(records);
+			resurrectedFiles.trackRecords(records);
 			reporter.publish();
 		},
 		onMissing: sinceMs => {
-			slot.copies?.missed();
-			echo.missed(sinceMs);
+			slot.mirror?.requestFullScan();
+			inotifyReplay.reportGap(sinceMs);
 		},
 	});
-	const echo: Echo = echoOf(config, () => journal, slot);
-	const returned = new ReturnedFiles({node, journal});
-	const plugins: Plugins = pluginsOf(config, node, slot, () => reporter.publish());
+	const inotifyReplay: InotifyReplay = createInotifyReplay(config, () => journal, slot);
+	const resurrectedFiles = new ResurrectedFileCleaner({node, journal});
+	const plugins: Plugins = createPlugins(config, node, slot, () => reporter.publish());
 	const {mountpoint} = config;
-	const copy = () => slot.copies?.report() ?? null;
-	const clocks = () => brickAges.told();
+	const mirror = () => slot.mirror?.report() ?? null;
+	const clocks = () => rollbackDetector.getStamps();
 	const reporter: Reporter = new Reporter(
 		{
 			node,
@@ -297,7 +311,7 @@ const build = (
 			mountpoint,
 			keyring: () => keys.keyring.digest,
 			members,
-			copy,
+			mirror,
 			clocks,
 			plugins: () => plugins.report(),
 		},
@@ -305,14 +319,14 @@ const build = (
 		journal,
 		() => plugins.rejected,
 	);
-	const page: PageSource = pageSource(config, {node, reporter, journal});
-	const changes = new Changes({
+	const page: PageSource = createPageSource(config, {node, reporter, journal});
+	const changes = new ChangeCoordinator({
 		node,
-		loop,
-		discover: async () => discovery.askNow(),
-		addressOfSelf: async findings => config.address ?? addressOfSelf(self, findings),
+		controller: loop,
+		discover: async () => discovery.pollAll(),
+		resolveOwnAddress: async findings => config.address ?? chooseOwnAddress(self, findings),
 	});
-	const brickAges: BrickAges = new BrickAges({node, loop, changes, store: stateStore});
+	const rollbackDetector: RollbackDetector = new RollbackDetector({node, loop, changes, store: stateStore});
 	const volfile = (set: ServerSet) => gluster.volfile(set);
 	const all = {node, loop, journal, repairs: makeRepairSchedule(config, node, loop, gluster)};
 	const control = new DaemonControl({
@@ -322,15 +336,24 @@ const build = (
 		backend,
 		volfile,
 		mountpoint,
-		renewal,
-		memberLog: memberLogOf(keys),
+		reloader: renewal,
+		memberLog: createMemberLog(keys),
 		plugins,
 	});
-	const trust = new Trust({node, keys, discovery, peers: client, loop, changes, backend, run: config.run});
-	const guards: Pick<Parts, 'brickAges' | 'deadChanges' | 'fullDisk'> = {
-		brickAges,
-		deadChanges: new DeadChanges(node, gluster.marks),
-		fullDisk: new FullDisk(node),
+	const trust = new TrustService({
+		node,
+		keys,
+		discovery,
+		peers: client,
+		loop,
+		changes,
+		backend,
+		run: config.run,
+	});
+	const guards: Pick<Components, 'rollbackDetector' | 'dirtyFlagCleaner' | 'fullDisk'> = {
+		rollbackDetector,
+		dirtyFlagCleaner: new DirtyFlagCleaner(node, gluster.dirtyFlags),
+		fullDisk: new FullDiskGuard(node),
 	};
 	return {
 		...all,
@@ -343,7 +366,7 @@ const build = (
 		counter,
 		page,
 		plugins,
-		echo,
+		inotifyReplay,
 		trust,
 		client,
 	};
@@ -354,11 +377,11 @@ const getMirrorDirectory = (config: DaemonConfig): string => path.join(config.st
 
 const mount = async (
 	config: DaemonConfig,
-	{node, loop, control, counter, plugins}: Parts,
-	left: LeftOverlay | undefined,
+	{node, loop, control, counter, plugins}: Components,
+	handover: OverlayHandover | undefined,
 ): Promise<Overlay> =>
 	mountOverlay({
-		left,
+		handover,
 		mountpoint: config.mountpoint,
 		gateBuffer: node.ports.gate.buffer,
 		writeWaitMs: config.writeWaitMs,
@@ -368,75 +391,88 @@ const mount = async (
 		workers: config.workers,
 		attrTimeoutMs: config.attrTimeoutMs,
 		entryTimeoutMs: config.entryTimeoutMs,
-		copyDirectory: getMirrorDirectory(config),
+		mirrorDirectory: getMirrorDirectory(config),
 		validation: plugins,
-		onControl: word => void obey(word, control, log),
+		onControl: command => void runControlCommand(command, control, log),
 		// Only while the loop is steady: once it knows of the partition, it probes frequently by itself.
-		onCutOff: () => {
-			if (loop.isCalm) loop.nudge();
+		onDisconnect: () => {
+			if (loop.isSteady) loop.requestTick();
 		},
 		onProblem: log,
 	});
 
 /** The PID files of the GlusterFS processes that serve other nodes. */
-const filesOfServers = ({run}: DaemonConfig): readonly string[] =>
+const serverPidFiles = ({run}: DaemonConfig): readonly string[] =>
 	['brick', 'shd'].map(name => path.join(run, `${name}.pid`));
 
 /**
  * Locks the run and state directories, and cleans up after a killed daemon. Its brick keeps running, since other nodes
  * use it.
  */
-const takePlaces = async (config: DaemonConfig, left: Left | undefined): Promise<NodeStateStore> => {
+const claimDirectories = async (
+	config: DaemonConfig,
+	handover: DaemonHandover | undefined,
+): Promise<NodeStateStore> => {
 	takeInstanceLock('--run', config.run);
 	const stateStore = new NodeStateStore(config.state);
 	takeInstanceLock('--state', config.state);
-	const ofMount = left && path.join(config.run, `${generationName(left.generation)}.pid`);
-	const keep = [...filesOfServers(config), ...(ofMount === undefined ? [] : [ofMount])];
-	const keepMount = left && generationDirectory(config.run, left.generation);
+	const mountPidFile = handover && path.join(config.run, `${generationName(handover.generation)}.pid`);
+	const keep = [...serverPidFiles(config), ...(mountPidFile === undefined ? [] : [mountPidFile])];
+	const keepMount = handover && generationDirectory(config.run, handover.generation);
 	debug('process %d, up for %d ms', process.pid, Math.round(performance.now()));
 	debug('cleaned up after a killed daemon: %o', await cleanStale(config.run, {keep, keepMount}));
 	return stateStore;
 };
 
 /** Bounds how long health checks wait at startup if the private mount hangs. */
-const DECIDED_LIMIT_MS = 5000;
+const FIRST_DECISION_TIMEOUT_MS = 5000;
 
 /**
  * Waits for the first gate decision before requests are served. Requests can wait in the kernel indefinitely, but once
  * read, a write waits only a limited time for the gate, which may be too short on a busy machine.
  */
-const untilDecided = async ({ports}: Node): Promise<void> => {
-	const untilMs = performance.now() + DECIDED_LIMIT_MS;
+const waitForFirstDecision = async ({ports}: ControllerState): Promise<void> => {
+	const untilMs = performance.now() + FIRST_DECISION_TIMEOUT_MS;
 	while (ports.gate.state === 'switching' && performance.now() < untilMs) await sleep(5);
 };
 
-const FORMER_ECHO_POLL_MS = 50;
+const PREVIOUS_REPLAY_POLL_MS = 50;
 
 /**
  * Keeps the previous daemon's inotify replay process registered until it exits, so that its operations still change
  * nothing.
  */
-const endOfFormerEcho = async (overlay: Overlay, pid: number | undefined): Promise<void> => {
-	const former = pid === undefined ? undefined : identityOf(pid);
-	if (former === undefined || !isRunning(former)) return;
-	const dismiss = overlay.admitEcho(former.pid);
-	while (isRunning(former)) await sleep(FORMER_ECHO_POLL_MS);
-	dismiss();
+const waitForPreviousReplay = async (overlay: Overlay, pid: number | undefined): Promise<void> => {
+	const previous = pid === undefined ? undefined : identifyProcess(pid);
+	if (previous === undefined || !isRunning(previous)) return;
+	const unregister = overlay.registerReplayProcess(previous.pid);
+	while (isRunning(previous)) await sleep(PREVIOUS_REPLAY_POLL_MS);
+	unregister();
 };
 
 /** Starts the components. A local backend is ready on return; a cluster is discovered in the background. */
-const begin = async (
+const startComponents = async (
 	config: DaemonConfig,
-	{node, loop, discovery, repairs, deadChanges, fullDisk, brickAges, echo, trust}: Parts,
+	{
+		node,
+		loop,
+		discovery,
+		repairs,
+		dirtyFlagCleaner: deadChanges,
+		fullDisk,
+		rollbackDetector: brickAges,
+		inotifyReplay: echo,
+		trust,
+	}: Components,
 	overlay: Overlay,
-	left: Left | undefined,
+	handover: DaemonHandover | undefined,
 ): Promise<void> => {
 	const {current} = node;
 	if (config.backend.kind === 'gluster') {
-		const formerEcho = endOfFormerEcho(overlay, left?.overlay.echo);
+		const previousReplay = waitForPreviousReplay(overlay, handover?.overlay.echo);
 		try {
 			if (current !== undefined) await node.ports.overlay.switchTo(current.generation, current, undefined);
-			loop.goOn(left?.heals);
+			loop.takeOver(handover?.heals);
 		} catch (error) {
 			log(`cannot reuse the private mount of the previous hekafsd: ${describeError(error)}`);
 			node.current = undefined;
@@ -446,29 +482,29 @@ const begin = async (
 		trust.start();
 		loop.start();
 		// Without a mount, the first decision has to wait for discovery.
-		if (node.current !== undefined) await untilDecided(node);
-		overlay.goOn();
+		if (node.current !== undefined) await waitForFirstDecision(node);
+		overlay.resume();
 		discovery.start(peers => {
-			brickAges.learn(discovery.reports());
-			loop.learnt();
-			trust.discovered(peers);
+			brickAges.applyReports(discovery.reports());
+			loop.onDiscovery();
+			trust.handleDiscovery(peers);
 		});
 		repairs.start();
 		deadChanges.start();
 		fullDisk.start();
 		brickAges.start();
-		if (config.watchers) echo.start(left?.atMs, formerEcho);
+		if (config.watchers) echo.start(handover?.atMs, previousReplay);
 		return;
 	}
 	node.current = new LocalMount(config.backend.directory);
 	await overlay.switchTo(node.current.generation, {path: node.current.path});
-	loop.goOn(undefined);
-	await loop.turnNow();
-	await untilDecided(node);
-	overlay.goOn();
+	loop.takeOver(undefined);
+	await loop.tickNow();
+	await waitForFirstDecision(node);
+	overlay.resume();
 };
 
-const underWay = (): HekafsError =>
+const busyError = (): HekafsError =>
 	new HekafsError(
 		'HEKAFS_BUSY',
 		'hekafsd is busy: the server set or the mount is changing, writes are refused, or an operation is slow',
@@ -481,23 +517,23 @@ const underWay = (): HekafsError =>
  * @param handover The previous daemon's state, after a reload, restart or crash.
  * @throws HekafsError if the daemon cannot start; nothing is left mounted or running then.
  */
-export const compose = async (
+export const startDaemon = async (
 	config: DaemonConfig,
-	renewal: Renewing,
-	onMounted: (places: OverlayPlaces, generation: number) => Promise<void>,
-	left?: Left,
+	reloader: Reloader,
+	onMounted: (layout: OverlayLayout, generation: number) => Promise<void>,
+	handover?: DaemonHandover,
 ): Promise<Daemon> => {
 	await using stack = new Cleanup();
-	const stateStore = await takePlaces(config, left);
-	const self = await identify(config, stateStore);
+	const stateStore = await claimDirectories(config, handover);
+	const self = await determineNodeUuid(config, stateStore);
 	const keys = await KeyStore.open(self, config, log);
-	if (left === undefined) await prepareOverlayMountpoint(config.mountpoint);
-	const slot: OverlaySlot = {mounted: undefined, copies: undefined};
+	if (handover === undefined) await prepareOverlayMountpoint(config.mountpoint);
+	const slot: OverlaySlot = {mounted: undefined, mirror: undefined};
 	debug('node %s, %o', self, config);
-	const lockCheck = keptLockCheck(config.run, left !== undefined);
-	const parts = build(config, self, {stateStore, keys, slot, renewal, lockCheck});
-	const {discovery, gluster, node, loop, reporter} = parts;
-	stack.add(() => parts.counter.undo());
+	const lockCheck = openLockCheckStore(config.run, handover !== undefined);
+	const components = buildComponents(config, self, {stateStore, keys, slot, reloader, lockCheck});
+	const {discovery, gluster, node, loop, reporter} = components;
+	stack.add(() => components.counter.undo());
 	const listen = async (): Promise<HttpServer> => {
 		const started = await startHttpServer({
 			tcp: config.listen,
@@ -511,44 +547,46 @@ export const compose = async (
 			contacts: () => discovery.listContacts(),
 			metrics: async () => reporter.metrics(),
 			// Otherwise monitoring could see a closed gate for a minute.
-			onWatched: () => loop.resume(),
-			page: names => parts.page.state(names),
-			peers: withReach(parts.peers, discovery),
-			control: parts.control,
-			trust: parts.trust,
-			locks: lockListingOf(config, parts, slot, async (...request) => parts.client.send(...request)),
+			onStatusRequest: () => loop.resume(),
+			page: names => components.page.state(names),
+			peers: withReachHandler(components.peers, discovery),
+			control: components.control,
+			trust: components.trust,
+			locks: createLockListing(config, components, slot, async (...request) =>
+				components.client.send(...request),
+			),
 		});
 		stack.add(async () => started[Symbol.asyncDispose]());
 		return started;
 	};
 	// Listen before mounting, since the address may be invalid. After a handover, listen later: a request could trigger
 	// a probe before the inherited mount is in use, and writes would be refused.
-	let server = left === undefined ? await listen() : undefined;
+	let server = handover === undefined ? await listen() : undefined;
 	let isStopping = false;
-	const listenAgain = async (): Promise<void> => {
-		for (let said = false; server === undefined && !isStopping;) {
+	const listenWithRetry = async (): Promise<void> => {
+		for (let isLogged = false; server === undefined && !isStopping;) {
 			try {
 				server = await listen();
 			} catch (error) {
 				// The mount keeps working meanwhile.
-				if (!said) log(`cannot listen, retrying: ${describeError(error)}`);
-				said = true;
-				await sleep(LISTEN_AGAIN_MS);
+				if (!isLogged) log(`cannot listen, retrying: ${describeError(error)}`);
+				isLogged = true;
+				await sleep(LISTEN_RETRY_MS);
 			}
 		}
 	};
-	if (left === undefined) await parts.plugins.load();
-	else parts.plugins.expect(left.patterns);
-	stack.add(() => parts.plugins.stop());
-	if (left !== undefined) {
+	if (handover === undefined) await components.plugins.load();
+	else components.plugins.deferLoad(handover.patterns);
+	stack.add(() => components.plugins.stop());
+	if (handover !== undefined) {
 		const set = node.state?.set;
-		node.current = set && (await gluster.find(set, left.generation, left.wasKilled));
+		node.current = set && (await gluster.find(set, handover.generation, handover.wasKilled));
 		// A leftover mount may belong to a different server set.
-		if (node.current === undefined) await cleanStale(config.run, {keep: filesOfServers(config)});
+		if (node.current === undefined) await cleanStale(config.run, {keep: serverPidFiles(config)});
 		// Writers wait for the first probe.
 		node.ports.gate.set({...node.ports.gate.view(), state: 'switching'});
 	}
-	const overlay = await mount(config, parts, left?.overlay);
+	const overlay = await mount(config, components, handover?.overlay);
 	slot.mounted = overlay;
 	if (config.backend.kind === 'gluster') {
 		const options = {
@@ -557,71 +595,71 @@ export const compose = async (
 			isHealed: () => node.ports.gate.isHealed,
 			onProblem: log,
 		};
-		slot.copies = new KeptCopies(options, overlay, () => node);
+		slot.mirror = new Mirror(options, overlay, () => node);
 	}
 	stack.add(async () => overlay.unmount());
-	stack.add(async () => parts.echo.stop());
-	const free = onMounted(overlay.places, left?.generation ?? 0);
-	await begin(config, parts, overlay, left);
-	const listening = free.then(listenAgain);
-	if (left !== undefined) await parts.plugins.load();
-	parts.plugins.start();
-	parts.journal.start();
+	stack.add(async () => components.inotifyReplay.stop());
+	const socketsFree = onMounted(overlay.layout, handover?.generation ?? 0);
+	await startComponents(config, components, overlay, handover);
+	const listening = socketsFree.then(listenWithRetry);
+	if (handover !== undefined) await components.plugins.load();
+	components.plugins.start();
+	components.journal.start();
 	reporter.start();
 	stack.release();
-	const identity = new IdentityWatch(config, self, () => node.state);
+	const identity = new UuidWatcher(config, self, () => node.state);
 	return {
 		closed: Promise.race([overlay.closed, identity.changed]),
-		leave: async note => {
+		suspend: async save => {
 			const {current} = node;
-			const mayLeave = (): boolean =>
+			const canSuspend = (): boolean =>
 				node.current === current && node.ports.gate.state === 'open' && !node.busy && !node.changing;
-			if (current === undefined || !mayLeave()) throw underWay();
-			await parts.journal.settle();
-			const taken = await overlay.leave(LEAVE_LIMIT_MS);
-			if (taken === undefined) throw underWay();
+			if (current === undefined || !canSuspend()) throw busyError();
+			await components.journal.flush();
+			const overlayHandover = await overlay.suspend(SUSPEND_TIMEOUT_MS);
+			if (overlayHandover === undefined) throw busyError();
 			try {
-				if (!mayLeave()) throw underWay();
-				const {patterns} = parts.plugins;
-				note({
+				if (!canSuspend()) throw busyError();
+				const {patterns} = components.plugins;
+				save({
 					generation: current.generation,
 					wasKilled: false,
-					overlay: taken,
+					overlay: overlayHandover,
 					atMs: Date.now(),
 					heals: loop.heals,
 					patterns,
 				});
 			} catch (error) {
-				overlay.goOn(taken);
+				overlay.resume(overlayHandover);
 				throw error;
 			}
 			return async () => {
-				await Promise.all([parts.journal.stop(), server?.[Symbol.asyncDispose]()]);
+				await Promise.all([components.journal.stop(), server?.[Symbol.asyncDispose]()]);
 			};
 		},
 		stop: async () => {
 			isStopping = true;
-			await stopParts(log, {
+			await stopComponents(log, {
 				'the UUID watcher': () => identity.stop(),
-				'the hooks': () => parts.plugins.stopHooks(),
-				'inotify replay': () => parts.echo.stop(),
+				'the hooks': () => components.plugins.stopHooks(),
+				'inotify replay': () => components.inotifyReplay.stop(),
 				'status reporting': () => reporter.stop(),
 				discovery: () => discovery.stop(),
-				'the keyring': () => parts.trust.stop(),
-				repairs: () => parts.repairs.stop(),
-				'the dirty flag cleaner': () => parts.deadChanges.stop(),
-				'the disk space monitor': () => parts.fullDisk.stop(),
-				'rollback detection': () => parts.brickAges.stop(),
+				'the keyring': () => components.trust.stop(),
+				repairs: () => components.repairs.stop(),
+				'the dirty flag cleaner': () => components.dirtyFlagCleaner.stop(),
+				'the disk space monitor': () => components.fullDisk.stop(),
+				'rollback detection': () => components.rollbackDetector.stop(),
 				'the control loop': () => loop.stop(),
-				'the mirror': () => slot.copies?.stop(),
+				'the mirror': () => slot.mirror?.stop(),
 				'the status': () => reporter.publish(),
 				HTTP: async () => {
 					await listening;
 					await server?.[Symbol.asyncDispose]();
 				},
 				'the overlay': () => overlay.unmount(),
-				'the validators': () => parts.plugins.stop(),
-				'the journal': () => parts.journal.stop(),
+				'the validators': () => components.plugins.stop(),
+				'the journal': () => components.journal.stop(),
 				'the private mount': () => node.current?.end(),
 				'the self-heal daemon': () => gluster.stopSelfHeal(),
 				'the brick': () => gluster.stop(),

@@ -6,28 +6,28 @@ import {spawn} from 'node:child_process';
 import {accessSync, constants, mkdirSync, openSync} from 'node:fs';
 import path from 'node:path';
 import {CommanderError} from 'commander';
-import {LIFT_TIME_LIMITS, timeLimitTexts} from '../doctor/examine-machine.ts';
+import {DISABLE_FUSE_TIMEOUTS, describeFuseTimeouts} from '../doctor/examine-machine.ts';
 import {describeError, EXIT, HekafsError} from '../errors.ts';
 import {readRequestLimits} from '../fuse/request-limits.ts';
 import {findMount} from '../gluster/mount-point.ts';
-import {HookMemory, Hooks, HOOKS_FOLDER} from '../plugins/hooks.ts';
+import {HookStateStore, Hooks, HOOKS_FOLDER} from '../plugins/hooks.ts';
 import {Validators} from '../plugins/validators.ts';
-import {exitAtOnce, limitExit} from '../posix/exit.ts';
-import {leaveProgramPages, trimMalloc} from '../posix/process-memory.ts';
+import {exitImmediately, installExitTimeout} from '../posix/exit.ts';
+import {dropCodePages, trimMalloc} from '../posix/process-memory.ts';
 import {sendDatagram} from '../posix/sockets.ts';
-import {runThrough} from '../subprocess/command.ts';
-import {confineThrough} from '../subprocess/sandbox.ts';
+import {setCommandExecutor} from '../subprocess/command.ts';
+import {setSandboxSpawner} from '../subprocess/sandbox.ts';
 import {Launcher} from '../subprocess/launcher.ts';
 import {type Setting} from '../settings/config-sources.ts';
-import {type DaemonConfig, readSettings, settingsText} from '../settings/config.ts';
-import {untilSignal} from '../util/until-signal.ts';
-import {Anchorage} from './crash-recovery.ts';
-import {compose} from './compose.ts';
-import {logToStderr} from './log-line.ts';
-import {nameProcess} from './process-name.ts';
-import {mayHandOver, Renewal} from './reload.ts';
+import {type DaemonConfig, readSettings, formatSettings} from '../settings/config.ts';
+import {waitForStopSignal} from '../util/until-signal.ts';
+import {CrashRecovery} from './crash-recovery.ts';
+import {startDaemon} from './compose.ts';
+import {createStderrLogger} from './log-line.ts';
+import {setProcessName} from './process-name.ts';
+import {mayHandOver, DaemonReloader} from './reload.ts';
 import {STOP_DEADLINE_MS} from './shutdown.ts';
-import {ownCommand, takeLeft} from './reexec.ts';
+import {getCommandLine, loadHandover} from './reexec.ts';
 
 /**
  * Checks for root and /dev/fuse before anything is changed.
@@ -60,39 +60,42 @@ const checkEnvironment = (fuseDevice = '/dev/fuse'): void => {
  */
 interface ServiceManager {
 	/** Starts sending keep-alives. */
-	alive(): void;
+	startKeepAlive(): void;
 	/** Reports that the overlay is mounted. */
 	ready(status: string): void;
 	/** Reports that hekafsd is stopping. */
 	stopping(): void;
 }
 
-const silent = (): void => undefined;
+const noop = (): void => undefined;
 
 /** A send failure is logged once per outage, to explain a harmful restart that lost keep-alives may cause. */
-const serviceManager = (environment: NodeJS.ProcessEnv, log: (text: string) => void): ServiceManager => {
+const connectServiceManager = (
+	environment: NodeJS.ProcessEnv,
+	log: (text: string) => void,
+): ServiceManager => {
 	const socket = environment['NOTIFY_SOCKET'] ?? '';
-	if (socket === '') return {alive: silent, ready: silent, stopping: silent};
+	if (socket === '') return {startKeepAlive: noop, ready: noop, stopping: noop};
 	let failed = false;
-	const tell = (...lines: readonly string[]): void => {
+	const notify = (...lines: readonly string[]): void => {
 		const sent = sendDatagram(socket, lines.join('\n'));
 		if (sent < 0 && !failed) log(`cannot notify the service manager at ${socket}: errno ${-sent}`);
 		failed = sent < 0;
 	};
-	const alive = (): void => {
+	const startKeepAlive = (): void => {
 		const limitUs = Number(environment['WATCHDOG_USEC']);
 		// The variable may have been inherited from a supervised parent.
-		const ours = [undefined, '', String(process.pid)].includes(environment['WATCHDOG_PID']);
-		if (!ours || !Number.isFinite(limitUs) || limitUs <= 0) return;
-		const keepAlive = (): void => tell('WATCHDOG=1');
+		const isForThisProcess = [undefined, '', String(process.pid)].includes(environment['WATCHDOG_PID']);
+		if (!isForThisProcess || !Number.isFinite(limitUs) || limitUs <= 0) return;
+		const keepAlive = (): void => notify('WATCHDOG=1');
 		keepAlive();
 		setInterval(keepAlive, limitUs / 1000 / 2).unref();
 	};
 	return {
-		alive,
-		ready: status => tell('READY=1', `STATUS=${status}`, `MAINPID=${process.pid}`),
+		startKeepAlive,
+		ready: status => notify('READY=1', `STATUS=${status}`, `MAINPID=${process.pid}`),
 		// Keep-alives continue: a hung shutdown is ended by hekafsd's own deadline, or by TimeoutStopSec.
-		stopping: () => tell('STOPPING=1'),
+		stopping: () => notify('STOPPING=1'),
 	};
 };
 
@@ -147,23 +150,23 @@ const daemonize = async (
 };
 
 /** Sends a message to the `--daemonize` parent, if it is still connected. */
-const tellParent = (message: ChildMessage): void => {
+const notifyParent = (message: ChildMessage): void => {
 	if (process.send !== undefined && process.connected) process.send(message, () => undefined);
 };
 
 const WIDTH = {kind: 15, name: 24};
 
-const hooksIn = async ({plugins, state, mountpoint}: DaemonConfig): Promise<Hooks> => {
-	const memory = new HookMemory(path.join(state, 'hooks'));
+const loadHooks = async ({plugins, state, mountpoint}: DaemonConfig): Promise<Hooks> => {
+	const memory = new HookStateStore(path.join(state, 'hooks'));
 	const hooks = new Hooks({
 		directory: path.join(plugins, HOOKS_FOLDER),
-		memory,
+		stateStore: memory,
 		root: mountpoint,
 		settleMs: 0,
-		changed: silent,
-		log: silent,
+		changed: noop,
+		log: noop,
 	});
-	await hooks.renew(0);
+	await hooks.reload(0);
 	return hooks;
 };
 
@@ -174,100 +177,102 @@ const hooksIn = async ({plugins, state, mountpoint}: DaemonConfig): Promise<Hook
  */
 const checkPlugins = async (config: DaemonConfig): Promise<string> => {
 	const {plugins: directory, validatorTimeoutMs: limitMs, validatorUser: user} = config;
-	const validators = new Validators({directory, limitMs, onFailure: 'refuse', user, log: silent});
-	await validators.renew();
+	const validators = new Validators({directory, limitMs, onFailure: 'refuse', user, log: noop});
+	await validators.reload();
 	const {all} = validators;
-	const hooks = await hooksIn(config);
+	const hooks = await loadHooks(config);
 	const problems = [...validators.problems, ...hooks.problems];
-	validators.end();
+	validators.stop();
 	if (problems.length > 0)
 		throw new HekafsError(
 			'HEKAFS_USAGE',
 			`invalid plugins in ${directory}:\n${problems.map(({name, problem}) => `  ${name}: ${problem}`).join('\n')}`,
 			{remedy: 'Fix them, or move them out of the directory. See docs/PLUGINS.md.'},
 		);
-	const lineOf =
+	const formatLine =
 		(kind: string) =>
 		({name, patterns}: {name: string; patterns: readonly string[]}): string =>
 			`${kind.padEnd(WIDTH.kind)} ${name.padEnd(WIDTH.name)} ${patterns.join(' ')}\n`;
-	return [...all.map(lineOf('validator')), ...hooks.all.map(lineOf('hook'))].join('');
+	return [...all.map(formatLine('validator')), ...hooks.all.map(formatLine('hook'))].join('');
 };
 
-const log = logToStderr(process.env);
+const log = createStderrLogger(process.env);
 
 /** How often unused memory is returned to the kernel (ADR-0046). */
-const TRIM_EVERY_MS = 120_000;
+const TRIM_INTERVAL_MS = 120_000;
 
 const trimMemory = (): void => {
 	trimMalloc();
-	leaveProgramPages();
+	dropCodePages();
 };
 
 /**
  * Logs the kernel's FUSE request timeouts at startup, since an admin would not suspect them when a mount is aborted.
  */
-const tellTimeLimits = ({backend}: DaemonConfig): void => {
-	for (const text of timeLimitTexts(readRequestLimits(), backend.kind))
-		log(`${text}; to lift it: ${LIFT_TIME_LIMITS}, then stop hekafsd and start it`);
+const logRequestTimeouts = ({backend}: DaemonConfig): void => {
+	for (const text of describeFuseTimeouts(readRequestLimits(), backend.kind))
+		log(`${text}; to lift it: ${DISABLE_FUSE_TIMEOUTS}, then stop hekafsd and start it`);
 };
 
 const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<number> => {
 	checkEnvironment();
-	nameProcess('hekafsd');
+	setProcessName('hekafsd');
 	// Drop lines that cannot be logged, as on a full disk. By default Node.js would exit.
 	for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
 	// Handle signals before mounting: being killed during startup would leave a dead mount.
-	const signalled = untilSignal();
+	const signalled = waitForStopSignal();
 	// Load the handover before starting any subprocess, which would inherit its descriptors.
-	const renewed = takeLeft(log);
+	const reloadHandover = loadHandover(log);
 	using launcher = new Launcher();
 	// Recover after starting the launcher, because that fork would briefly hold the recovered descriptors.
-	const next = process.env[DAEMONIZED] === undefined ? undefined : ownCommand();
-	const anchorage = new Anchorage({run: config.run, settings, launcher, next, log});
-	if (renewed !== undefined) anchorage.inherit();
-	const left = renewed ?? (await anchorage.take(config.mountpoint));
-	const renewal = new Renewal({run: config.run, settings, launcher, anchorage});
-	void signalled.then(() => renewal.stop());
-	runThrough(launcher.run);
-	confineThrough(launcher.confine);
-	const manager = serviceManager(process.env, problem => process.stderr.write(`hekafsd: ${problem}\n`));
+	const next = process.env[DAEMONIZED] === undefined ? undefined : getCommandLine();
+	const crashRecovery = new CrashRecovery({run: config.run, settings, launcher, next, log});
+	if (reloadHandover !== undefined) crashRecovery.inheritHolder();
+	const handover = reloadHandover ?? (await crashRecovery.takeOver(config.mountpoint));
+	const reloader = new DaemonReloader({run: config.run, settings, launcher, crashRecovery});
+	void signalled.then(() => reloader.stop());
+	setCommandExecutor(launcher.run);
+	setSandboxSpawner(launcher.spawnSandboxed);
+	const manager = connectServiceManager(process.env, problem =>
+		process.stderr.write(`hekafsd: ${problem}\n`),
+	);
 	// After a reload, keep-alives must resume at once: the watchdog has been running since the previous daemon's last
 	// one.
-	if (renewed !== undefined) manager.alive();
-	const onMounted = anchorage.begin.bind(anchorage);
-	let daemon = await compose(config, renewal, onMounted, left);
-	anchorage.settle();
+	if (reloadHandover !== undefined) manager.startKeepAlive();
+	const onMounted = crashRecovery.startHolder.bind(crashRecovery);
+	let daemon = await startDaemon(config, reloader, onMounted, handover);
+	crashRecovery.startStableTimer();
 	const text = `hekafsd: mounted ${config.mountpoint} (process ${process.pid}, status: hfs_config --run ${config.run} status)\n`;
 	process.stdout.write(text);
-	tellParent({kind: 'mounted', text});
-	tellTimeLimits(config);
+	notifyParent({kind: 'mounted', text});
+	logRequestTimeouts(config);
 	manager.ready(`mounted at ${config.mountpoint}`);
-	if (renewed === undefined) manager.alive();
-	const trimming = setInterval(() => {
+	if (reloadHandover === undefined) manager.startKeepAlive();
+	const trimTimer = setInterval(() => {
 		trimMemory();
-		anchorage.renew();
-	}, TRIM_EVERY_MS);
-	renewal.started(daemon);
-	let why = await Promise.race([signalled, daemon.closed]);
-	while (why === 'renamed') {
+		crashRecovery.ensureHolder();
+	}, TRIM_INTERVAL_MS);
+	reloader.setDaemon(daemon);
+	let reason = await Promise.race([signalled, daemon.closed]);
+	while (reason === 'renamed') {
 		process.stderr.write('hekafsd: glusterd has assigned this node a UUID; restarting to use it\n');
-		anchorage.end();
+		crashRecovery.stop();
 		await daemon.stop();
-		daemon = await compose(config, renewal, onMounted);
-		renewal.started(daemon);
-		why = await Promise.race([signalled, daemon.closed]);
+		daemon = await startDaemon(config, reloader, onMounted);
+		reloader.setDaemon(daemon);
+		reason = await Promise.race([signalled, daemon.closed]);
 	}
-	clearInterval(trimming);
-	const killer = setTimeout(() => process.kill(process.pid, 'SIGKILL'), STOP_DEADLINE_MS);
-	if (why === 'SIGTERM' && (await mayHandOver(config.run, launcher.run)) && (await renewal.handOver()))
-		exitAtOnce(EXIT.ok);
-	anchorage.end();
+	clearInterval(trimTimer);
+	const killTimer = setTimeout(() => process.kill(process.pid, 'SIGKILL'), STOP_DEADLINE_MS);
+	if (reason === 'SIGTERM' && (await mayHandOver(config.run, launcher.run)) && (await reloader.handOver()))
+		exitImmediately(EXIT.ok);
+	crashRecovery.stop();
 	manager.stopping();
 	await daemon.stop();
-	clearTimeout(killer);
-	if (why === 'SIGTERM' || why === 'SIGINT') return EXIT.ok;
+	clearTimeout(killTimer);
+	if (reason === 'SIGTERM' || reason === 'SIGINT') return EXIT.ok;
 	process.stderr.write(
-		`hekafsd: stopped because the mount on ${config.mountpoint} ${why === 'failed' ? 'failed' : `was ${why} externally`}\n`,
+		`hekafsd: stopped because the mount on ${config.mountpoint} ${reason === 'failed' ? 'failed' : `was ${reason} externally`}\n`,
 	);
 	return EXIT.failure;
 };
@@ -275,7 +280,7 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 const main = async (): Promise<number> => {
 	const {config, settings, checkOnly, json} = readSettings(process.argv.slice(2), process.env);
 	if (checkOnly) {
-		process.stdout.write(json ? `${JSON.stringify({settings})}\n` : settingsText(settings));
+		process.stdout.write(json ? `${JSON.stringify({settings})}\n` : formatSettings(settings));
 		const plugins = await checkPlugins(config);
 		if (!json) process.stdout.write(plugins);
 		return EXIT.ok;
@@ -291,7 +296,7 @@ const main = async (): Promise<number> => {
 	return run(config, settings);
 };
 
-limitExit();
+installExitTimeout();
 main().then(
 	code => {
 		// Avoid process.exit: it joins all threads, and one may hang in a dead mount.
@@ -303,7 +308,7 @@ main().then(
 		if (error instanceof CommanderError && error.exitCode === 0) return;
 		const text = `hekafsd: ${describeError(error)}\n`;
 		process.stderr.write(text);
-		tellParent({kind: 'failed', text});
+		notifyParent({kind: 'failed', text});
 		process.exitCode = error instanceof HekafsError ? error.exitCode : EXIT.failure;
 		setTimeout(() => process.exit(), 200).unref();
 	},

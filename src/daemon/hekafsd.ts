@@ -1,10 +1,10 @@
 #!/usr/bin/env node
 /** The entry point of hekafsd. Tunes V8 and malloc for low memory use, and only then imports the daemon. */
 import {setFlagsFromString} from 'node:v8';
-import {untilSignal} from '../util/until-signal.ts';
+import {waitForStopSignal} from '../util/until-signal.ts';
 
 // After a reload, handle signals at once: being killed while loading would leave a dead mount (ADR-0080).
-if (process.env['HEKAFS_LEFT'] !== undefined) void untilSignal();
+if (process.env['HEKAFS_LEFT'] !== undefined) void waitForStopSignal();
 
 /**
  * Each thread has its own heap, and V8 favours speed over memory. With eight threads the daemon used 330 MiB after a

@@ -6,7 +6,7 @@ import {ERRNO} from '../posix/errno.ts';
 import {flock, LOCK} from '../posix/locks.ts';
 import {isNoSpace, noSpaceError} from '../util/replace-file.ts';
 
-const unusable = (file: string, error: unknown): HekafsError =>
+const toWriteError = (file: string, error: unknown): HekafsError =>
 	isNoSpace(error)
 		? noSpaceError(file, error)
 		: new HekafsError('HEKAFS_STATE_UNREADABLE', `cannot write ${file}`, {
@@ -18,7 +18,7 @@ const unusable = (file: string, error: unknown): HekafsError =>
  * The PID is only informational, so a full disk is ignored: hekafsd must still start, since the other servers may have
  * space.
  */
-const writeNumber = (fd: number): void => {
+const writePid = (fd: number): void => {
 	try {
 		// Overwrite before truncating: on a full disk, a freed block might not be available again.
 		ftruncateSync(fd, writeSync(fd, `${process.pid}\n`, 0));
@@ -34,7 +34,7 @@ const held = new Map<string, number>();
 export type InstanceLocks = ReadonlyArray<readonly [file: string, fd: number]>;
 
 /** Lists the locks that this process holds, for a handover. */
-export const instanceLocks = (): InstanceLocks => [...held];
+export const listInstanceLocks = (): InstanceLocks => [...held];
 
 /**
  * Takes over a lock from the previous hekafsd.
@@ -42,7 +42,7 @@ export const instanceLocks = (): InstanceLocks => [...held];
  */
 export const inheritInstanceLock = (file: string, fd: number): void => {
 	held.set(file, fd);
-	writeNumber(fd);
+	writePid(fd);
 };
 
 /**
@@ -53,8 +53,8 @@ export const inheritInstanceLock = (file: string, fd: number): void => {
  */
 export const takeInstanceLock = (flag: '--run' | '--state', directory: string): number => {
 	const file = path.join(directory, 'hekafsd.pid');
-	const ours = held.get(file);
-	if (ours !== undefined) return ours;
+	const existing = held.get(file);
+	if (existing !== undefined) return existing;
 	try {
 		mkdirSync(directory, {recursive: true, mode: 0o700});
 		const fd = openSync(file, constants.O_RDWR | constants.O_CREAT, 0o644);
@@ -69,10 +69,10 @@ export const takeInstanceLock = (flag: '--run' | '--state', directory: string): 
 				},
 			);
 		}
-		writeNumber(fd);
+		writePid(fd);
 		held.set(file, fd);
 		return fd;
 	} catch (error) {
-		throw error instanceof HekafsError ? error : unusable(file, error);
+		throw error instanceof HekafsError ? error : toWriteError(file, error);
 	}
 };

@@ -1,7 +1,7 @@
 /** Connects `hfs_config locks` to the overlay, the member list, /proc and the user database. */
 import os from 'node:os';
 import {type DiscoveryLoop} from '../discovery/discovery-loop.ts';
-import {type Node} from '../heal/controller-state.ts';
+import {type ControllerState} from '../heal/controller-state.ts';
 import {
 	collectLocks,
 	describeLocks,
@@ -13,8 +13,8 @@ import {
 } from '../http/lock-holders.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Overlay} from '../overlay/overlay.ts';
-import {pathFromRoot} from '../util/paths.ts';
-import {readOrNothing} from '../posix/process-status.ts';
+import {toRootRelativePath} from '../util/paths.ts';
+import {readFileOrEmpty} from '../posix/process-status.ts';
 import {run} from '../subprocess/command.ts';
 import {type DaemonConfig} from '../settings/config.ts';
 
@@ -23,11 +23,11 @@ const PEER_TIMEOUT_MS = 5000;
 const GETENT_TIMEOUT_MS = 2000;
 
 /** @see proc_pid_status(5) */
-const processOf: LockOwnerLookup['processOf'] = threadId => {
-	const status = readOrNothing(`/proc/${threadId}/status`);
+const processOf: LockOwnerLookup['findProcess'] = threadId => {
+	const status = readFileOrEmpty(`/proc/${threadId}/status`);
 	const pid = /\nTgid:\t(\d+)\n/.exec(status)?.[1];
 	if (pid === undefined || status.includes('\nState:\tZ')) return undefined;
-	return {pid: Number(pid), command: readOrNothing(`/proc/${pid}/comm`).trimEnd()};
+	return {pid: Number(pid), command: readFileOrEmpty(`/proc/${pid}/comm`).trimEnd()};
 };
 
 /** Uses getent(1) so that users from LDAP and other NSS sources have names. If it fails, users are shown by number. */
@@ -45,19 +45,26 @@ const userNames: LockOwnerLookup['userNames'] = async uids => {
  * @param slot Holds the overlay once it is mounted.
  * @param post Sends a JSON body to a path on another node, and resolves with the parsed reply.
  */
-export const lockListingOf = (
+export const createLockListing = (
 	config: DaemonConfig,
-	{node, discovery}: {readonly node: Node; readonly discovery: DiscoveryLoop},
+	{node, discovery}: {readonly node: ControllerState; readonly discovery: DiscoveryLoop},
 	slot: {readonly mounted: Overlay | undefined},
 	post: (peer: NodeUuid, path: string, body: object, timeoutMs: number) => Promise<unknown>,
 ): LockListing => {
 	const localLocks = async (path: string): Promise<NodeLocks> =>
-		describeLocks(slot.mounted?.listLocks() ?? [], path, {hostname: os.hostname(), processOf, userNames});
+		describeLocks(slot.mounted?.listLocks() ?? [], path, {
+			hostname: os.hostname(),
+			findProcess: processOf,
+			userNames,
+		});
 	return {
-		answerPeer: async body => localLocks(parseLocksRequest(body)),
-		async answerControl(body, {line}) {
-			const path = pathFromRoot(parseLocksRequest(Buffer.from(JSON.stringify(body))), config.mountpoint);
-			const membersKnown = config.backend.kind !== 'gluster' || discovery.knowledge().members !== undefined;
+		handlePeerRequest: async body => localLocks(parseLocksRequest(body)),
+		async handleControlRequest(body, {line}) {
+			const path = toRootRelativePath(
+				parseLocksRequest(Buffer.from(JSON.stringify(body))),
+				config.mountpoint,
+			);
+			const membersKnown = config.backend.kind !== 'gluster' || discovery.clusterView().members !== undefined;
 			const nodes = new Map<NodeUuid, string>([
 				// The servers are known even while glusterd is down.
 				...(node.state?.set.servers ?? []).map(({uuid, address}) => [uuid, address] as const),

@@ -19,7 +19,7 @@ export const isJournal = (stream: string | undefined, {dev, ino}: StreamIdentity
 	stream === `${dev}:${ino}`;
 
 /** Creates the logger for messages to admins. It writes to standard error regardless of DEBUG. */
-export const logToStderr = (environment: NodeJS.ProcessEnv): ((text: string) => void) => {
+export const createStderrLogger = (environment: NodeJS.ProcessEnv): ((text: string) => void) => {
 	const bare = isJournal(environment['JOURNAL_STREAM'], fstatSync(STDERR));
 	return text => {
 		process.stderr.write(bare ? `${text}\n` : `${new Date().toISOString()} hekafsd: ${text}\n`);

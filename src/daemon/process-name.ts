@@ -6,4 +6,4 @@ import {writeFileSync} from 'node:fs';
  * proc_pid_comm(5).
  * @param name At most 15 bytes.
  */
-export const nameProcess = (name: string): void => writeFileSync('/proc/self/comm', name);
+export const setProcessName = (name: string): void => writeFileSync('/proc/self/comm', name);

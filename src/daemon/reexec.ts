@@ -3,14 +3,14 @@
  * clients notice nothing. The remaining state is handed over in a file (ADR-0080).
  */
 import {readFileSync, rmSync, truncateSync, writeFileSync} from 'node:fs';
-import {leftIn} from '../http/control.ts';
+import {handoverPath} from '../http/control.ts';
 import {errnoName} from '../posix/errno.ts';
-import {execve, keepInExec} from '../posix/exec.ts';
+import {execve, setInheritable} from '../posix/exec.ts';
 import {close} from '../posix/files.ts';
-import {descriptorsOf} from '../overlay/handover/saved-state.ts';
+import {listHandoverDescriptors} from '../overlay/handover/saved-state.ts';
 import {type Setting} from '../settings/config-sources.ts';
-import {type Left} from './compose.ts';
-import {inheritInstanceLock, type InstanceLocks, instanceLocks} from './instance-lock.ts';
+import {type DaemonHandover} from './compose.ts';
+import {inheritInstanceLock, type InstanceLocks, listInstanceLocks} from './instance-lock.ts';
 
 /**
  * The version of the handover format. Increment it when `DaemonHandover` changes: hekafsd takes over only a format it
@@ -21,32 +21,35 @@ const STANDARD_STREAMS = [0, 1, 2];
 
 export const OTHER_VERSION = 'it was another version';
 /** Formats the log line for a failed takeover. */
-export const notTakenOver = (why: string): string =>
-	`cannot take over from the previous hekafsd: ${why}; remounting, so open files and locks are lost`;
+export const formatTakeoverFailure = (reason: string): string =>
+	`cannot take over from the previous hekafsd: ${reason}; remounting, so open files and locks are lost`;
 
 /**
  * Settings that a reload cannot change. The handover state lives at these paths, and a new listen address could fail
  * when it is too late to go back.
  */
-const PLACES = ['mountpoint', 'backend', 'state', 'run', 'listen'];
+const IMMUTABLE_SETTINGS = ['mountpoint', 'backend', 'state', 'run', 'listen'];
 
-const valueOf = (settings: readonly Setting[], key: string): string | undefined =>
+const findValue = (settings: readonly Setting[], key: string): string | undefined =>
 	settings.find(setting => setting.key === key)?.text;
 
 /**
  * Checks whether a hekafsd with the settings `after` can take over from one with the settings `before`.
  * @returns A description of the first incompatible change; undefined if there is none.
  */
-export const differenceOf = (before: readonly Setting[], after: readonly Setting[]): string | undefined => {
-	const key = PLACES.find(each => valueOf(before, each) !== valueOf(after, each));
-	return key && `${key} changed from ${valueOf(before, key)} to ${valueOf(after, key)}`;
+export const findIncompatibleChange = (
+	before: readonly Setting[],
+	after: readonly Setting[],
+): string | undefined => {
+	const key = IMMUTABLE_SETTINGS.find(each => findValue(before, each) !== findValue(after, each));
+	return key && `${key} changed from ${findValue(before, key)} to ${findValue(after, key)}`;
 };
 
 /** The content of the handover file. `format` and `descriptors` must stay the same in all versions. */
-interface HandoverNote {
+interface HandoverFile {
 	readonly format: number;
 	readonly descriptors: readonly number[];
-	readonly left: Left;
+	readonly left: DaemonHandover;
 	/** The state holder shares these locks, so they must be inherited rather than acquired again. */
 	readonly locks: InstanceLocks;
 }
@@ -56,40 +59,40 @@ interface HandoverNote {
  * @param run The directory of `--run`.
  * @throws The system error if the file cannot be written.
  */
-export const noteLeft = (run: string, left: Left): void => {
-	const locks = instanceLocks();
-	const descriptors = [...descriptorsOf(left.overlay), ...locks.map(([, fd]) => fd)];
-	const note: HandoverNote = {format: FORMAT, descriptors, left, locks};
-	const file = leftIn(run);
+export const saveHandover = (run: string, handover: DaemonHandover): void => {
+	const locks = listInstanceLocks();
+	const descriptors = [...listHandoverDescriptors(handover.overlay), ...locks.map(([, fd]) => fd)];
+	const content: HandoverFile = {format: FORMAT, descriptors, left: handover, locks};
+	const file = handoverPath(run);
 	rmSync(file, {force: true});
-	writeFileSync(file, JSON.stringify(note), {mode: 0o600, flag: 'wx'});
-	for (const fd of [...STANDARD_STREAMS, ...descriptors]) keepInExec(fd, true);
+	writeFileSync(file, JSON.stringify(content), {mode: 0o600, flag: 'wx'});
+	for (const fd of [...STANDARD_STREAMS, ...descriptors]) setInheritable(fd, true);
 	process.env['HEKAFS_LEFT'] = file;
 };
 
 /** Returns the command line of this process. */
-export const ownCommand = (): readonly string[] => [
+export const getCommandLine = (): readonly string[] => [
 	process.execPath,
 	...process.execArgv,
 	...process.argv.slice(1),
 ];
 
 /** Executes the hekafsd that is now on disk. Returns only on failure, with the name of the errno. */
-export const beginAnew = (): string => errnoName(execve(process.execPath, ownCommand(), process.env));
+export const reexec = (): string => errnoName(execve(process.execPath, getCommandLine(), process.env));
 
 /** Loads the previous daemon's handover state, once. Returns undefined if there is none, or its format is unknown. */
-export const takeLeft = (log: (text: string) => void): Left | undefined => {
+export const loadHandover = (log: (text: string) => void): DaemonHandover | undefined => {
 	const file = process.env['HEKAFS_LEFT'];
 	delete process.env['HEKAFS_LEFT'];
 	if (file === undefined) return undefined;
-	const {format, descriptors, left, locks} = JSON.parse(readFileSync(file, 'utf8')) as HandoverNote;
+	const {format, descriptors, left, locks} = JSON.parse(readFileSync(file, 'utf8')) as HandoverFile;
 	truncateSync(file);
-	for (const fd of descriptors) keepInExec(fd, false);
+	for (const fd of descriptors) setInheritable(fd, false);
 	if (format === FORMAT) {
 		for (const [lock, fd] of locks) inheritInstanceLock(lock, fd);
 		return left;
 	}
-	log(notTakenOver(OTHER_VERSION));
+	log(formatTakeoverFailure(OTHER_VERSION));
 	// Closing the last descriptor of the device aborts the mount, which is then recreated.
 	for (const fd of descriptors) close(fd);
 	return undefined;

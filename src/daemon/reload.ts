@@ -6,60 +6,60 @@ import {readlinkSync} from 'node:fs';
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {isDeepStrictEqual} from 'node:util';
-import {describeError, errorCodeOf, HekafsError} from '../errors.ts';
+import {describeError, getErrorCode, HekafsError} from '../errors.ts';
 import {findProcessesBelow} from '../gluster/process.ts';
-import {type Renewing} from '../http/control-handlers.ts';
-import {readOrNothing} from '../posix/process-status.ts';
+import {type Reloader} from '../http/control-handlers.ts';
+import {readFileOrEmpty} from '../posix/process-status.ts';
 import {type Setting} from '../settings/config-sources.ts';
-import {type Run} from '../subprocess/command.ts';
+import {type CommandExecutor} from '../subprocess/command.ts';
 import {type Launcher} from '../subprocess/launcher.ts';
-import {type Anchorage} from './crash-recovery.ts';
-import {type Daemon, type Left} from './compose.ts';
-import {logToStderr} from './log-line.ts';
-import {beginAnew, differenceOf, noteLeft, ownCommand} from './reexec.ts';
+import {type CrashRecovery} from './crash-recovery.ts';
+import {type Daemon, type DaemonHandover} from './compose.ts';
+import {createStderrLogger} from './log-line.ts';
+import {reexec, findIncompatibleChange, saveHandover, getCommandLine} from './reexec.ts';
 
 /** Longer than a start takes on a busy machine. */
-const CHECK_LIMIT_MS = 30_000;
+const CHECK_TIMEOUT_MS = 30_000;
 /** How long a restart waits for a busy daemon. */
-const HAND_OVER_LIMIT_MS = 5000;
+const HANDOVER_TIMEOUT_MS = 5000;
 const BUSY_POLL_MS = 100;
 
 /** Ignores `plugins`, which is reread continually and which `#readNewSettings` overrides. */
 const withoutPlugins = (settings: readonly Setting[]): readonly Setting[] =>
 	settings.filter(({key}) => key !== 'plugins');
 
-const refused = (why: string, remedy?: string): HekafsError =>
+const refusedError = (reason: string, remedy?: string): HekafsError =>
 	new HekafsError(
 		'HEKAFS_REFUSED',
-		`hekafsd keeps running unchanged: ${why}`,
+		`hekafsd keeps running unchanged: ${reason}`,
 		remedy === undefined ? {} : {remedy},
 	);
-const busy = (what: string): HekafsError =>
-	new HekafsError('HEKAFS_BUSY', what, {remedy: 'Try again in a few seconds.'});
+const busyError = (message: string): HekafsError =>
+	new HekafsError('HEKAFS_BUSY', message, {remedy: 'Try again in a few seconds.'});
 
-export interface RenewalOptions {
+export interface DaemonReloaderOptions {
 	/** The directory of `--run`. */
 	readonly run: string;
 	/** The settings with which this hekafsd started. */
 	readonly settings: readonly Setting[];
 	readonly launcher: Launcher;
-	readonly anchorage: Pick<Anchorage, 'leave'>;
+	readonly crashRecovery: Pick<CrashRecovery, 'saveHandover'>;
 }
 
 /** Carries out `hfs_config reload`, and the handover during `systemctl restart`. */
-export class Renewal implements Renewing {
-	readonly #o: RenewalOptions;
+export class DaemonReloader implements Reloader {
+	readonly #options: DaemonReloaderOptions;
 	#daemon: Daemon | undefined;
-	#hasBegun = false;
+	#isReloading = false;
 	#isStopping = false;
-	#isAnchored = false;
+	#hasStateHolder = false;
 
-	constructor(options: RenewalOptions) {
-		this.#o = options;
+	constructor(options: DaemonReloaderOptions) {
+		this.#options = options;
 	}
 
 	/** Registers the running daemon. Reloads are refused until then. */
-	started(daemon: Daemon): void {
+	setDaemon(daemon: Daemon): void {
 		this.#daemon = daemon;
 	}
 
@@ -73,22 +73,26 @@ export class Renewal implements Renewing {
 	 * @throws HekafsError HEKAFS_REFUSED otherwise.
 	 */
 	async check(): Promise<void> {
-		const difference = differenceOf(this.#o.settings, await this.#settingsNow(CHECK_LIMIT_MS));
+		const difference = findIncompatibleChange(
+			this.#options.settings,
+			await this.#readNewSettings(CHECK_TIMEOUT_MS),
+		);
 		if (difference !== undefined)
-			throw refused(difference, 'This change requires a restart: `systemctl restart hekafsd`.');
+			throw refusedError(difference, 'This change requires a restart: `systemctl restart hekafsd`.');
 	}
 
 	/**
 	 * Runs the binary on disk with `--check-config --json`, and returns its settings.
 	 * @throws HekafsError HEKAFS_REFUSED if it would not start.
 	 */
-	async #settingsNow(timeoutMs: number): Promise<readonly Setting[]> {
+	async #readNewSettings(timeoutMs: number): Promise<readonly Setting[]> {
 		// Skip the plugins: invalid ones do not prevent a start, so they must not prevent a reload.
-		const settingsOnly = ['--check-config', '--json', '--plugins', path.join(this.#o.run, 'none')];
-		const args = [...ownCommand().slice(1), ...settingsOnly];
-		const {exitCode, stdout, stderr} = await this.#o.launcher.run(process.execPath, args, {timeoutMs});
+		const settingsOnly = ['--check-config', '--json', '--plugins', path.join(this.#options.run, 'none')];
+		const args = [...getCommandLine().slice(1), ...settingsOnly];
+		const {exitCode, stdout, stderr} = await this.#options.launcher.run(process.execPath, args, {timeoutMs});
 		// The error output already includes a remedy.
-		if (exitCode !== 0) throw refused(stderr.trim().replace(/^hekafsd: /, '') || `exit code ${exitCode}`);
+		if (exitCode !== 0)
+			throw refusedError(stderr.trim().replace(/^hekafsd: /, '') || `exit code ${exitCode}`);
 		return (JSON.parse(stdout) as {settings: readonly Setting[]}).settings;
 	}
 
@@ -98,13 +102,13 @@ export class Renewal implements Renewing {
 	 */
 	async begin(): Promise<void> {
 		const daemon = this.#daemon;
-		if (daemon === undefined) throw busy('hekafsd has not started yet');
-		if (this.#hasBegun) throw busy('a reload is already in progress');
-		this.#hasBegun = true;
+		if (daemon === undefined) throw busyError('hekafsd has not started yet');
+		if (this.#isReloading) throw busyError('a reload is already in progress');
+		this.#isReloading = true;
 		try {
-			void this.#replace(await daemon.leave(left => this.#note(left)));
+			void this.#replace(await daemon.suspend(handover => this.#saveForReload(handover)));
 		} catch (error) {
-			this.#hasBegun = false;
+			this.#isReloading = false;
 			throw error;
 		}
 	}
@@ -115,64 +119,67 @@ export class Renewal implements Renewing {
 	 */
 	async handOver(): Promise<boolean> {
 		const daemon = this.#daemon;
-		if (daemon === undefined || this.#hasBegun) return false;
+		if (daemon === undefined || this.#isReloading) return false;
 		try {
 			// Any changed setting needs a full restart, because the running GlusterFS processes use some of them.
-			const now = await this.#settingsNow(HAND_OVER_LIMIT_MS);
-			if (!isDeepStrictEqual(withoutPlugins(now), withoutPlugins(this.#o.settings))) return false;
-			for (const endMs = performance.now() + HAND_OVER_LIMIT_MS; ;)
+			const newSettings = await this.#readNewSettings(HANDOVER_TIMEOUT_MS);
+			if (!isDeepStrictEqual(withoutPlugins(newSettings), withoutPlugins(this.#options.settings)))
+				return false;
+			for (const deadlineMs = performance.now() + HANDOVER_TIMEOUT_MS; ;)
 				try {
-					const endRest = await daemon.leave(left => this.#leaveByAnchor(left));
-					await endRest();
+					const stopRemaining = await daemon.suspend(handover => this.#saveForRestart(handover));
+					await stopRemaining();
 					return true;
 				} catch (error) {
-					if (errorCodeOf(error) !== 'HEKAFS_BUSY' || performance.now() > endMs) throw error;
+					if (getErrorCode(error) !== 'HEKAFS_BUSY' || performance.now() > deadlineMs) throw error;
 					await delay(BUSY_POLL_MS);
 				}
 		} catch (error) {
-			logToStderr(process.env)(`cannot hand open files over to the next hekafsd: ${describeError(error)}`);
+			createStderrLogger(process.env)(
+				`cannot hand open files over to the next hekafsd: ${describeError(error)}`,
+			);
 			return false;
 		}
 	}
 
-	async #replace(endRest: () => Promise<void>): Promise<void> {
-		await endRest();
-		await this.#o.launcher.end(this.#isAnchored);
+	async #replace(stopRemaining: () => Promise<void>): Promise<void> {
+		await stopRemaining();
+		await this.#options.launcher.prepareForExec(this.#hasStateHolder);
 		// A signal arrived meanwhile. The mount is no longer served, and the shutdown unmounts it.
 		if (this.#isStopping) return;
-		process.umask(this.#o.launcher.umask);
-		logToStderr(process.env)(`cannot re-execute hekafsd: ${beginAnew()}`);
+		process.umask(this.#options.launcher.umask);
+		createStderrLogger(process.env)(`cannot re-execute hekafsd: ${reexec()}`);
 		process.kill(process.pid, 'SIGKILL');
 	}
 
-	#note(left: Left): void {
-		if (this.#isStopping) throw busy('hekafsd is stopping');
-		noteLeft(this.#o.run, left);
+	#saveForReload(handover: DaemonHandover): void {
+		if (this.#isStopping) throw busyError('hekafsd is stopping');
+		saveHandover(this.#options.run, handover);
 		// Also save it for crash recovery, in case the new binary is killed before it serves.
-		this.#isAnchored = this.#o.anchorage.leave(left);
+		this.#hasStateHolder = this.#options.crashRecovery.saveHandover(handover);
 	}
 
-	#leaveByAnchor(left: Left): void {
-		if (!this.#o.anchorage.leave(left)) throw new Error('no state holder is running');
+	#saveForRestart(handover: DaemonHandover): void {
+		if (!this.#options.crashRecovery.saveHandover(handover)) throw new Error('no state holder is running');
 	}
 }
 
 // Detects whether the service manager is restarting hekafsd rather than stopping it. Only then is a handover useful
 // (ADR-0081).
 
-const LOOK_LIMIT_MS = 3000;
+const SYSTEMCTL_TIMEOUT_MS = 3000;
 
 /**
  * Whether a restart job is queued.
  * @param jobs The output of `systemctl list-jobs --no-legend --plain UNIT`: number, unit, type and state.
  */
-export const isRestartAmong = (jobs: string): boolean => /^\s*\d+\s+\S+\s+restart\s/m.test(jobs);
+export const hasRestartJob = (jobs: string): boolean => /^\s*\d+\s+\S+\s+restart\s/m.test(jobs);
 
 /**
  * Finds the systemd service that a process belongs to.
  * @param cgroups The content of /proc/PID/cgroup.
  */
-export const unitIn = (cgroups: string): string | undefined =>
+export const findServiceUnit = (cgroups: string): string | undefined =>
 	cgroups
 		.trim()
 		.split('\n')
@@ -184,18 +191,18 @@ export const unitIn = (cgroups: string): string | undefined =>
  * process too.
  */
 const isGlusterOutdated = async (runDirectory: string): Promise<boolean> => {
-	const programs = (await findProcessesBelow(runDirectory)).map(({pid}) => readlinkSync(`/proc/${pid}/exe`));
-	return programs.some(program => program.endsWith(' (deleted)'));
+	const binaries = (await findProcessesBelow(runDirectory)).map(({pid}) => readlinkSync(`/proc/${pid}/exe`));
+	return binaries.some(binary => binary.endsWith(' (deleted)'));
 };
 
 /** Whether systemd is restarting hekafsd, and its GlusterFS processes may keep running. Returns false on any error. */
-export const mayHandOver = async (runDirectory: string, run: Run): Promise<boolean> => {
-	const unit = unitIn(readOrNothing('/proc/self/cgroup'));
+export const mayHandOver = async (runDirectory: string, run: CommandExecutor): Promise<boolean> => {
+	const unit = findServiceUnit(readFileOrEmpty('/proc/self/cgroup'));
 	if (process.env['NOTIFY_SOCKET'] === undefined || unit === undefined) return false;
 	try {
-		const options = {timeoutMs: LOOK_LIMIT_MS};
+		const options = {timeoutMs: SYSTEMCTL_TIMEOUT_MS};
 		const {stdout} = await run('systemctl', ['list-jobs', '--no-legend', '--plain', unit], options);
-		return isRestartAmong(stdout) && !(await isGlusterOutdated(runDirectory));
+		return hasRestartJob(stdout) && !(await isGlusterOutdated(runDirectory));
 	} catch {
 		return false;
 	}

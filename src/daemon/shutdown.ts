@@ -28,7 +28,7 @@ export class Cleanup implements AsyncDisposable {
 export const STOP_DEADLINE_MS = 35_000;
 
 /** More than any component needs: glusterfs gets 5 s to exit, and then the kernel gets 3 s to release it. */
-const PART_LIMIT_MS = 9000;
+const COMPONENT_TIMEOUT_MS = 9000;
 
 /**
  * Stops components one at a time. One that fails or hangs does not block the others. Never rejects.
@@ -36,18 +36,18 @@ const PART_LIMIT_MS = 9000;
  * @param components The stop functions by name, in order.
  * @param timeoutMs How long to wait for each component before abandoning it.
  */
-export const stopParts = async (
+export const stopComponents = async (
 	log: (text: string) => void,
-	parts: Readonly<Record<string, () => PromiseLike<void> | void>>,
-	limitMs = PART_LIMIT_MS,
+	components: Readonly<Record<string, () => PromiseLike<void> | void>>,
+	timeoutMs = COMPONENT_TIMEOUT_MS,
 ): Promise<void> => {
-	for (const [name, stop] of Object.entries(parts)) {
+	for (const [name, stop] of Object.entries(components)) {
 		let timer: NodeJS.Timeout | undefined;
-		const late = new Promise<string>(resolve => {
-			timer = setTimeout(resolve, limitMs, `timed out after ${limitMs} ms`);
+		const timeout = new Promise<string>(resolve => {
+			timer = setTimeout(resolve, timeoutMs, `timed out after ${timeoutMs} ms`);
 		});
-		const ended = (async () => stop())().then(() => undefined, describeError);
-		const problem = await Promise.race([ended, late]);
+		const stopped = (async () => stop())().then(() => undefined, describeError);
+		const problem = await Promise.race([stopped, timeout]);
 		clearTimeout(timer);
 		if (problem !== undefined) log(`stopping ${name}: ${problem}`);
 	}

@@ -4,7 +4,13 @@ import {type Credentials} from '../keys/key-store.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {type Member} from '../membership/report.ts';
-import {ASK_TIMEOUT_MS, type AskOptions, askPeer, errorMessage, type PeerToAsk} from './peer-http.ts';
+import {
+	POLL_TIMEOUT_MS,
+	type PeerPollOptions,
+	pollPeer,
+	innermostMessage,
+	type PollTarget,
+} from './peer-http.ts';
 import {parsePeerStatus, PEER_STATUS_ARGUMENTS, type ProgramOutput} from './peer-status.ts';
 
 const debug = createDebug('hekafs:discovery');
@@ -15,7 +21,7 @@ const PEER_STATUS_TIMEOUT_MS = 5000;
 /**
  * Timeout per polled node. One thread reads all responses, and on a busy node a false timeout would block a change.
  */
-const ASK_EACH_MS = 200;
+const TIMEOUT_PER_NODE_MS = 200;
 
 export interface DiscoverOptions {
 	readonly self: NodeUuid;
@@ -29,14 +35,14 @@ export interface DiscoverOptions {
 	/** Port of the other nodes' hekafsd. */
 	readonly port: number;
 	/** Nodes to poll even if glusterd does not list them: the known config servers. */
-	readonly alsoAsk?: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>> | undefined;
+	readonly extraTargets?: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>> | undefined;
 	/** Selects the nodes to poll. Default: all. */
-	readonly whom?: ((others: readonly NodeUuid[]) => ReadonlySet<NodeUuid>) | undefined;
+	readonly selectTargets?: ((others: readonly NodeUuid[]) => ReadonlySet<NodeUuid>) | undefined;
 	/** Replaces `pollPeer` in tests. */
-	readonly ask?: ((peer: PeerToAsk, options: AskOptions) => Promise<PeerAnswer>) | undefined;
+	readonly poll?: ((peer: PollTarget, options: PeerPollOptions) => Promise<PeerAnswer>) | undefined;
 }
 
-export interface Discovery {
+export interface DiscoveryResult {
 	/** The other nodes; null if they are unknown, in which case `problem` says why. */
 	readonly members: readonly Member[] | null;
 	readonly problem: string | undefined;
@@ -49,33 +55,33 @@ export interface Discovery {
 }
 
 /** Cache of parse results, because the discovery loop reuses one output for many rounds. */
-const parsed = new WeakMap<ProgramOutput, ReturnType<typeof parsePeerStatus>>();
+const parseCache = new WeakMap<ProgramOutput, ReturnType<typeof parsePeerStatus>>();
 
 /** Lists the other nodes with `gluster peer status`. Never rejects; a failure is returned in `problem`. */
 export const findMembers = async (
 	{run, self}: Pick<DiscoverOptions, 'run' | 'self'>,
 	signal: AbortSignal,
-): Promise<Omit<Discovery, 'answers' | 'others'>> => {
+): Promise<Omit<DiscoveryResult, 'answers' | 'others'>> => {
 	const unknown = (problem: string) => ({members: null, problem, unidentified: []});
 	try {
 		const output = await run('gluster', PEER_STATUS_ARGUMENTS, {timeoutMs: PEER_STATUS_TIMEOUT_MS, signal});
-		const status = parsed.get(output) ?? parsePeerStatus(output);
-		parsed.set(output, status);
+		const status = parseCache.get(output) ?? parsePeerStatus(output);
+		parseCache.set(output, status);
 		if (status.kind === 'problem') return unknown(status.problem);
 		const members = status.members.filter(m => m.uuid !== self);
 		return {members, problem: undefined, unidentified: status.unidentified};
 	} catch (error) {
-		return unknown(errorMessage(error));
+		return unknown(innermostMessage(error));
 	}
 };
 
 /** Merges the addresses of each node, with glusterd's names first. */
-const targets = (
+const collectTargets = (
 	members: readonly Member[],
-	{alsoAsk = [], self, port}: DiscoverOptions,
-): readonly PeerToAsk[] => {
+	{extraTargets = [], self, port}: DiscoverOptions,
+): readonly PollTarget[] => {
 	const addresses = new Map<NodeUuid, readonly string[]>();
-	for (const node of [...members, ...alsoAsk])
+	for (const node of [...members, ...extraTargets])
 		if (node.uuid !== self)
 			addresses.set(node.uuid, [...new Set([...(addresses.get(node.uuid) ?? []), ...node.addresses])]);
 	return [...addresses].map(([uuid, list]) => ({uuid, addresses: list, port}));
@@ -85,21 +91,24 @@ const targets = (
 export const discover = async (
 	options: DiscoverOptions,
 	{signal}: {readonly signal: AbortSignal},
-): Promise<Discovery> => {
-	const {ask = askPeer, whom, credentials} = options;
-	const found = await findMembers(options, signal);
-	const known = targets(found.members ?? [], options);
+): Promise<DiscoveryResult> => {
+	const {poll = pollPeer, selectTargets, credentials} = options;
+	const membership = await findMembers(options, signal);
+	const known = collectTargets(membership.members ?? [], options);
 	const others = known.map(({uuid}) => uuid);
-	const chosen = whom?.(others);
-	const asked = known.filter(({uuid}) => chosen?.has(uuid) !== false);
+	const chosen = selectTargets?.(others);
+	const polled = known.filter(({uuid}) => chosen?.has(uuid) !== false);
 	// Periodic rounds use the short timeout: otherwise a node that is off would delay every start and every change.
-	const timeoutMs = Math.max(ASK_TIMEOUT_MS, whom === undefined ? asked.length * ASK_EACH_MS : 0);
+	const timeoutMs = Math.max(
+		POLL_TIMEOUT_MS,
+		selectTargets === undefined ? polled.length * TIMEOUT_PER_NODE_MS : 0,
+	);
 	const answers = await Promise.all(
-		asked.map(async peer => {
-			const answer = await ask(peer, {timeoutMs, credentials, signal});
+		polled.map(async peer => {
+			const answer = await poll(peer, {timeoutMs, credentials, signal});
 			debug('%s: %s', peer.uuid, answer.kind === 'report' ? answer.report.health : answer.problem);
 			return [peer.uuid, answer] as const;
 		}),
 	);
-	return {...found, others, answers: new Map(answers)};
+	return {...membership, others, answers: new Map(answers)};
 };

@@ -3,7 +3,7 @@ import {abortWith} from '../util/abort-with.ts';
 import {type Credentials} from '../keys/key-store.ts';
 import {syncKeyring} from '../keys/keyring-sync.ts';
 import {connectTls, isNotTls, type TlsConnection} from '../keys/tls-client.ts';
-import {hostPort} from '../membership/address.ts';
+import {formatHostPort} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {MAX_REPORT_BYTES, parseReport, type StatusReport} from '../membership/report.ts';
@@ -11,7 +11,7 @@ import {MAX_REPORT_BYTES, parseReport, type StatusReport} from '../membership/re
 export const PEER_STATUS_PATH = '/v1/peer/status';
 
 /** Returns the most specific message of an error. `fetch failed` says nothing, but its cause does. */
-export const errorMessage = (error: unknown): string => {
+export const innermostMessage = (error: unknown): string => {
 	if (!(error instanceof Error)) return String(error);
 	const {cause} = error;
 	// A name with several addresses yields one error per address; report the last.
@@ -20,16 +20,16 @@ export const errorMessage = (error: unknown): string => {
 };
 
 /** Default timeout for one member, shared by all of its addresses. */
-export const ASK_TIMEOUT_MS = 2000;
+export const POLL_TIMEOUT_MS = 2000;
 
-export interface AskOptions {
+export interface PeerPollOptions {
 	readonly credentials: Credentials;
 	readonly timeoutMs?: number | undefined;
 	readonly maxBytes?: number | undefined;
 	readonly signal: AbortSignal;
 }
 
-export interface PeerToAsk {
+export interface PollTarget {
 	readonly uuid: NodeUuid;
 	/** Tried in order, each with an equal share of the remaining time. */
 	readonly addresses: readonly string[];
@@ -54,28 +54,29 @@ const requestReport = async (
 };
 
 /** Requests a report at one address. A report is returned only if it came from a valid key of that node. Never rejects. */
-export const askAddress = async (
+export const pollAddress = async (
 	peer: {readonly uuid: NodeUuid; readonly address: string; readonly port: number},
-	{credentials, timeoutMs = ASK_TIMEOUT_MS, maxBytes = MAX_REPORT_BYTES, signal}: AskOptions,
+	{credentials, timeoutMs = POLL_TIMEOUT_MS, maxBytes = MAX_REPORT_BYTES, signal}: PeerPollOptions,
 ): Promise<PeerAnswer> => {
 	const {uuid, address, port} = peer;
-	const where = hostPort(address, port);
+	const endpoint = formatHostPort(address, port);
 	const invalid = (problem: string, other?: NodeUuid): PeerAnswer => ({
 		kind: 'invalid',
-		problem: `${where}: ${problem}`,
+		problem: `${endpoint}: ${problem}`,
 		address,
 		...(other && {other}),
 	});
 	const started = performance.now();
-	const asking = new AbortController();
-	const unlink = abortWith(signal, asking);
-	let isLate = false as boolean;
+	const abortController = new AbortController();
+	const unlink = abortWith(signal, abortController);
+	let timedOut = false as boolean;
 	const timer = setTimeout(() => {
-		isLate = true;
-		asking.abort();
+		timedOut = true;
+		abortController.abort();
 	}, timeoutMs);
-	let answered = false as boolean;
-	const connect = async (): Promise<TlsConnection> => connectTls(peer, credentials.key, asking.signal);
+	let responded = false as boolean;
+	const connect = async (): Promise<TlsConnection> =>
+		connectTls(peer, credentials.key, abortController.signal);
 	const sync = async (send: 'all' | 'chain'): ReturnType<typeof syncKeyring> => {
 		using connection = await connect();
 		return await syncKeyring(connection, credentials, send);
@@ -83,11 +84,11 @@ export const askAddress = async (
 	/** @returns Undefined if either side does not accept the other's key. */
 	const attempt = async (): Promise<PeerAnswer | undefined> => {
 		using connection = await connect();
-		const owner = credentials.keyring.ownerOf(connection.fingerprint);
+		const owner = credentials.keyring.findOwner(connection.fingerprint);
 		if (owner === undefined) return undefined;
 		if (owner !== uuid) return invalid(`expected node ${uuid}, but the key belongs to node ${owner}`, owner);
 		const report = await requestReport(connection, maxBytes).catch((error: unknown) => {
-			answered = !isLate;
+			responded = !timedOut;
 			throw error;
 		});
 		if (report === undefined) return undefined;
@@ -104,7 +105,7 @@ export const askAddress = async (
 			if (answer === undefined)
 				return {
 					kind: 'untrusted',
-					problem: `${where}: the node is not in the same cluster as this node`,
+					problem: `${endpoint}: the node is not in the same cluster as this node`,
 					has,
 				};
 		}
@@ -115,10 +116,10 @@ export const askAddress = async (
 		if (isNotTls(error))
 			return {
 				kind: 'untrusted',
-				problem: `${where}: the peer does not use TLS, so it runs HekaFS 0.2 or another program`,
+				problem: `${endpoint}: the peer does not use TLS, so it runs HekaFS 0.2 or another program`,
 			};
-		const problem = isLate ? `no complete response within ${timeoutMs} ms` : errorMessage(error);
-		return answered ? invalid(problem) : {kind: 'silent', problem: `${where}: ${problem}`};
+		const problem = timedOut ? `no complete response within ${timeoutMs} ms` : innermostMessage(error);
+		return responded ? invalid(problem) : {kind: 'silent', problem: `${endpoint}: ${problem}`};
 	} finally {
 		clearTimeout(timer);
 		unlink();
@@ -129,15 +130,15 @@ export const askAddress = async (
  * Polls a member at each of its addresses until one returns a report. Never rejects.
  * @returns The report; otherwise the first other response; otherwise `silent`.
  */
-export const askPeer = async (peer: PeerToAsk, options: AskOptions): Promise<PeerAnswer> => {
+export const pollPeer = async (peer: PollTarget, options: PeerPollOptions): Promise<PeerAnswer> => {
 	const {uuid, addresses, port} = peer;
-	const deadline = performance.now() + (options.timeoutMs ?? ASK_TIMEOUT_MS);
+	const deadline = performance.now() + (options.timeoutMs ?? POLL_TIMEOUT_MS);
 	let best: PeerAnswer = {kind: 'silent', problem: 'no address is known'};
 	for (const [i, address] of addresses.entries()) {
-		const leftMs = deadline - performance.now();
-		if (leftMs < 1 || options.signal.aborted) break;
-		const timeoutMs = Math.ceil(leftMs / (addresses.length - i));
-		const answer = await askAddress({uuid, address, port}, {...options, timeoutMs});
+		const remainingMs = deadline - performance.now();
+		if (remainingMs < 1 || options.signal.aborted) break;
+		const timeoutMs = Math.ceil(remainingMs / (addresses.length - i));
+		const answer = await pollAddress({uuid, address, port}, {...options, timeoutMs});
 		if (answer.kind === 'report') return answer;
 		if (best.kind === 'silent') best = answer;
 	}

@@ -1,7 +1,7 @@
 /** Parses the output of `gluster --xml peer status`. Pure: it returns members or a problem, and never throws. */
 import {XMLParser} from 'fast-xml-parser';
 import {isAddress} from '../membership/address.ts';
-import {cleanText} from '../membership/decode.ts';
+import {sanitizeText} from '../membership/decode.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {type Member} from '../membership/report.ts';
 
@@ -45,7 +45,7 @@ const parser = new XMLParser({
 
 const problem = (text: string): PeerStatus => ({
 	kind: 'problem',
-	problem: `gluster peer status: ${cleanText(text.trim(), MAX_QUOTED)}`,
+	problem: `gluster peer status: ${sanitizeText(text.trim(), MAX_QUOTED)}`,
 });
 
 const asObject = (value: unknown): Xml | undefined =>
@@ -54,13 +54,13 @@ const asText = (value: unknown): string => (typeof value === 'string' ? value : 
 const asList = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : []);
 
 /** `hostname` is the name that glusterd uses, `hostnames` all of them. */
-const addressesOf = (peer: Xml): readonly string[] => {
+const readAddresses = (peer: Xml): readonly string[] => {
 	const all = [peer['hostname'], ...asList(asObject(peer['hostnames'])?.['hostname'])].map(asText);
 	return [...new Set(all.filter(isAddress))].slice(0, MAX_ADDRESSES);
 };
 
 /** Whether the output is complete: the parser accepts truncated text, and members would be missing. */
-const isWhole = (text: string, peers: number): boolean =>
+const isComplete = (text: string, peers: number): boolean =>
 	text.trimEnd().endsWith('</cliOutput>') && text.split('<peer>').length - 1 === peers;
 
 const parseXml = (text: string): Xml | undefined => {
@@ -77,7 +77,7 @@ const readPeers = (peers: readonly unknown[]): PeerStatus => {
 	for (const entry of peers) {
 		const peer = asObject(entry) ?? {};
 		const uuid = parseNodeUuid(asText(peer['uuid']));
-		const addresses = addressesOf(peer);
+		const addresses = readAddresses(peer);
 		if (uuid === undefined) return problem('a peer has no valid UUID');
 		// A peer with an invalid name cannot be polled, but still counts as a member: it may belong to a filesystem.
 		if (uuid === NO_UUID) unidentified.push(addresses[0] ?? 'a peer without a valid name');
@@ -101,7 +101,7 @@ export const parsePeerStatus = ({exitCode, stdout, stderr}: ProgramOutput): Peer
 		return problem(asText(output['opErrstr']) || `failed with opRet "${asText(output['opRet'])}"`);
 	if (!('peerStatus' in output)) return problem('output has no peerStatus element');
 	const peers = asList(asObject(output['peerStatus'])?.['peer']);
-	if (!isWhole(stdout, peers.length)) return problem('XML output is truncated');
+	if (!isComplete(stdout, peers.length)) return problem('XML output is truncated');
 	if (peers.length > MAX_PEERS) return problem(`output lists more than ${MAX_PEERS} peers`);
 	return readPeers(peers);
 };

@@ -13,11 +13,11 @@ const OTHERS_PER_ROUND = 4;
  */
 const ROUNDS_BETWEEN = 3;
 
-export interface Round {
+export interface PollRound {
 	/** Incremented each round. Nodes start at different numbers, so that they do not all poll the same node. */
 	readonly number: number;
 	/** Rounds since all other nodes were last polled. */
-	readonly sinceAll: number;
+	readonly roundsSinceFullPoll: number;
 	/** All other known nodes, including config servers. */
 	readonly others: readonly NodeUuid[];
 	/** The other config servers. */
@@ -27,9 +27,9 @@ export interface Round {
 	/** The latest poll result for each node. */
 	readonly answers: ReadonlyMap<NodeUuid, PeerAnswer>;
 	/** Whether there is no known problem and no change of the server set. */
-	readonly quiet: boolean;
+	readonly steady: boolean;
 	/** Whether a report contradicts this node's state, which only a poll of all nodes can resolve. */
-	readonly doubt: boolean;
+	readonly hasConflict: boolean;
 	/**
 	 * The coordinator of the current change of the server set; `unknown` if not identified; undefined without a change.
 	 */
@@ -37,29 +37,30 @@ export interface Round {
 }
 
 /** Returns the subset of `others` to poll in this round. */
-export const whomToAsk = (round: Round): ReadonlySet<NodeUuid> => {
-	const {number, sinceAll, others, servers, serving, answers, quiet, doubt, changing} = round;
+export const selectPollTargets = (round: PollRound): ReadonlySet<NodeUuid> => {
+	const {number, roundsSinceFullPoll, others, servers, serving, answers, steady, hasConflict, changing} =
+		round;
 	// A config server must know which nodes are up, to check that they have reclaimed their locks
 	// (src/heal/readiness.ts).
-	const wantsAll = doubt || (serving && !quiet);
-	const isDue = wantsAll && changing === undefined && sinceAll * OTHERS_PER_ROUND >= others.length;
+	const wantsAll = hasConflict || (serving && !steady);
+	const isDue = wantsAll && changing === undefined && roundsSinceFullPoll * OTHERS_PER_ROUND >= others.length;
 	// The coordinator must be found: after a few rounds without its report, the change counts as interrupted.
 	if (isDue || changing === 'unknown') return new Set(others);
 	const chosen = new Set(
-		quiet && !serving && servers.length > 0 ? [servers[number % servers.length]!] : servers,
+		steady && !serving && servers.length > 0 ? [servers[number % servers.length]!] : servers,
 	);
 	// Poll non-servers round robin, to find what no server reports, such as a second filesystem or the first one.
-	const further = others.filter(node => !servers.includes(node));
-	const count = servers.length > 0 && (quiet || changing !== undefined) ? 1 : OTHERS_PER_ROUND;
-	const turns = quiet && serving ? Math.max(further.length, ROUNDS_BETWEEN) : further.length;
-	for (let i = 0; i < Math.min(count, further.length); i++) {
-		const node = further[(number * count + i) % turns];
+	const nonServers = others.filter(node => !servers.includes(node));
+	const count = servers.length > 0 && (steady || changing !== undefined) ? 1 : OTHERS_PER_ROUND;
+	const cycleLength = steady && serving ? Math.max(nonServers.length, ROUNDS_BETWEEN) : nonServers.length;
+	for (let i = 0; i < Math.min(count, nonServers.length); i++) {
+		const node = nonServers[(number * count + i) % cycleLength];
 		if (node !== undefined) chosen.add(node);
 	}
 	for (const node of others) {
 		const answer = answers.get(node);
-		const acts = answer?.kind === 'report' && answer.report.acting !== undefined;
-		if (answer === undefined || acts || node === changing) chosen.add(node);
+		const isCoordinator = answer?.kind === 'report' && answer.report.acting !== undefined;
+		if (answer === undefined || isCoordinator || node === changing) chosen.add(node);
 	}
 	return chosen;
 };

@@ -1,57 +1,57 @@
 /** Helpers that run the doctor's probes with a timeout and turn failures into values. */
-import {type Seen} from './observations.ts';
+import {type Observed} from './observations.ts';
 import {describeError} from '../errors.ts';
 import {run, type CommandResult} from '../subprocess/command.ts';
 
 /** Maximum length of an error summary, in characters. */
-const MAX_PROBLEM = 300;
+const MAX_SUMMARY_LENGTH = 300;
 
 /** Returns the first line of an error's message, truncated. */
-export const problemOf = (error: unknown): string =>
-	describeError(error).split('\n', 1)[0]!.slice(0, MAX_PROBLEM);
+export const summarizeError = (error: unknown): string =>
+	describeError(error).split('\n', 1)[0]!.slice(0, MAX_SUMMARY_LENGTH);
 
 /**
  * Runs a probe with a timeout. Never rejects: a failure or timeout becomes an `unseen` result. The probe is not
  * cancelled.
  * @param label Prefix of the failure text, such as `disks`.
  */
-export const attempt = async <T>(
-	what: string,
+export const runProbe = async <T>(
+	label: string,
 	timeoutMs: number,
-	look: () => Promise<T>,
-): Promise<Seen<T>> => {
+	probe: () => Promise<T>,
+): Promise<Observed<T>> => {
 	let timer: NodeJS.Timeout | undefined;
-	const late = new Promise<Seen<T>>(resolve => {
+	const timeout = new Promise<Observed<T>>(resolve => {
 		timer = setTimeout(
-			() => resolve({kind: 'unseen', problem: `${what}: timed out after ${timeoutMs / 1000} s`}),
+			() => resolve({kind: 'unseen', problem: `${label}: timed out after ${timeoutMs / 1000} s`}),
 			timeoutMs,
 		);
 	});
-	const seen = async (): Promise<Seen<T>> => {
+	const capture = async (): Promise<Observed<T>> => {
 		try {
-			return {kind: 'seen', value: await look()};
+			return {kind: 'seen', value: await probe()};
 		} catch (error) {
-			return {kind: 'unseen', problem: `${what}: ${problemOf(error)}`};
+			return {kind: 'unseen', problem: `${label}: ${summarizeError(error)}`};
 		}
 	};
 	try {
-		return await Promise.race([seen(), late]);
+		return await Promise.race([capture(), timeout]);
 	} finally {
 		clearTimeout(timer);
 	}
 };
 
 /** Local commands normally take milliseconds; the margin is for heavily loaded machines. */
-const QUICK_MS = 8000;
+const COMMAND_TIMEOUT_MS = 8000;
 
 /**
  * Runs a command and captures its output.
  * @throws HekafsError HEKAFS_PROGRAM_MISSING or HEKAFS_TIMEOUT. A non-zero exit code is not an error.
  */
-export const ask = async (
+export const runDiagnosticCommand = async (
 	program: string,
 	args: readonly string[],
-	timeoutMs = QUICK_MS,
+	timeoutMs = COMMAND_TIMEOUT_MS,
 ): Promise<CommandResult> => run(program, args, {timeoutMs});
 
 /**
@@ -59,8 +59,8 @@ export const ask = async (
  * @returns Undefined if the file does not exist.
  * @throws Error if the read fails or times out.
  */
-export const readSmall = async (file: string, maxBytes: number): Promise<Buffer | undefined> => {
-	const {exitCode, stdout, stderr} = await ask('head', ['-c', String(maxBytes), '--', file]);
+export const readFileHead = async (file: string, maxBytes: number): Promise<Buffer | undefined> => {
+	const {exitCode, stdout, stderr} = await runDiagnosticCommand('head', ['-c', String(maxBytes), '--', file]);
 	if (exitCode === 0) return Buffer.from(stdout);
 	if (/No such file or directory/.test(stderr)) return undefined;
 	throw new Error(stderr.trim() || `cannot read ${file}`);

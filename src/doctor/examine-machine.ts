@@ -1,30 +1,40 @@
 /** Checks the local machine: settings, programs, disks, mounts, name resolution and FUSE timeouts. Pure. */
-import {hfs, installGlusterfs, showSpace, startGlusterd, startHere, wholeDisk} from './commands.ts';
+import {
+	hfsConfigCommand,
+	installGlusterfsCommand,
+	diskUsageCommand,
+	startGlusterdCommand,
+	startHekafsdCommand,
+	mountPointExpression,
+} from './commands.ts';
 import {
 	type CheckName,
-	type Examined,
-	finding,
+	type DoctorCheckResult,
+	createFinding,
 	type Finding,
-	here,
-	quote,
+	localRemedy,
+	shellQuote,
 	type Remedy,
-	type Unchecked,
+	type UncheckedItem,
 } from './finding.ts';
 import {
-	type DiskSeen,
+	type DiskObservation,
 	type Observations,
-	type ProgramSeen,
-	type Seen,
-	type SelfSeen,
+	type ProgramObservation,
+	type Observed,
+	type LocalNodeObservation,
 } from './observations.ts';
 
-type Limits = Extract<Observations['requestLimits'], {kind: 'seen'}>['value'];
+type FuseTimeouts = Extract<Observations['requestLimits'], {kind: 'seen'}>['value'];
 
 /**
  * Explains the effect of the kernel's FUSE request timeouts, which abort a connection whose request takes too long.
  * @returns One message per effect; empty if the timeouts do not affect this node.
  */
-export const timeLimitTexts = ({defaultS, maxS}: Limits, backend: SelfSeen['backend']): readonly string[] => {
+export const describeFuseTimeouts = (
+	{defaultS, maxS}: FuseTimeouts,
+	backend: LocalNodeObservation['backend'],
+): readonly string[] => {
 	const settings = [
 		...(defaultS > 0 ? [`fs.fuse.default_request_timeout = ${defaultS}`] : []),
 		...(maxS > 0 ? [`fs.fuse.max_request_timeout = ${maxS}`] : []),
@@ -42,18 +52,21 @@ export const timeLimitTexts = ({defaultS, maxS}: Limits, backend: SelfSeen['back
 };
 
 /** Affects only mounts that are created afterwards. */
-export const LIFT_TIME_LIMITS = 'sysctl -w fs.fuse.default_request_timeout=0 fs.fuse.max_request_timeout=0';
+export const DISABLE_FUSE_TIMEOUTS =
+	'sysctl -w fs.fuse.default_request_timeout=0 fs.fuse.max_request_timeout=0';
 
-const timeLimitFindings = (limits: Limits, self: SelfSeen): readonly Finding[] => {
-	const texts = timeLimitTexts(limits, self.backend);
+const checkFuseTimeouts = (limits: FuseTimeouts, self: LocalNodeObservation): readonly Finding[] => {
+	const texts = describeFuseTimeouts(limits, self.backend);
 	if (texts.length === 0) return [];
 	return [
-		finding(
+		createFinding(
 			'fuse-time-limit',
 			'fs.fuse',
 			texts.join('; '),
-			here(
-				self.backend === 'gluster' ? `${LIFT_TIME_LIMITS} && ${hfs(self, 'remount')}` : LIFT_TIME_LIMITS,
+			localRemedy(
+				self.backend === 'gluster'
+					? `${DISABLE_FUSE_TIMEOUTS} && ${hfsConfigCommand(self, 'remount')}`
+					: DISABLE_FUSE_TIMEOUTS,
 				'Disable the timeouts, and remove them from /etc/sysctl.d as well. Lock waits stay limited until hekafsd is stopped and started again.',
 			),
 		),
@@ -72,52 +85,59 @@ export const isTestedGlusterfs = (version: string | null): boolean =>
  * A disk with less free space than this fraction counts as full. The absolute bounds below apply to very small and
  * very large disks; a brick's log alone may take 16 MiB.
  */
-const LEAST_FREE_SHARE = 0.02;
-const LEAST_FREE_BYTES = {least: 32 * 1024 * 1024, most: 1024 * 1024 * 1024};
-const LEAST_FREE_INODES = {least: 1000, most: 100_000};
+const MIN_FREE_FRACTION = 0.02;
+const MIN_FREE_BYTES = {least: 32 * 1024 * 1024, most: 1024 * 1024 * 1024};
+const MIN_FREE_INODES = {least: 1000, most: 100_000};
 
-const NOTHING: Examined = {findings: [], unchecked: []};
+const PASSED: DoctorCheckResult = {findings: [], unchecked: []};
 /** Wraps findings in a check result. */
-export const found = (...findings: readonly Finding[]): Examined => ({findings, unchecked: []});
+export const withFindings = (...findings: readonly Finding[]): DoctorCheckResult => ({
+	findings,
+	unchecked: [],
+});
 /** Builds the result of a check that could not run. */
-export const unseen = (check: CheckName, text: string): Examined => ({
+export const notChecked = (check: CheckName, text: string): DoctorCheckResult => ({
 	findings: [],
 	unchecked: [{check, text}],
 });
 /** Concatenates check results. */
-export const joined = (parts: readonly Examined[]): Examined => ({
+export const combineResults = (parts: readonly DoctorCheckResult[]): DoctorCheckResult => ({
 	findings: parts.flatMap(part => part.findings),
-	unchecked: parts.flatMap((part): readonly Unchecked[] => part.unchecked),
+	unchecked: parts.flatMap((part): readonly UncheckedItem[] => part.unchecked),
 	skipped: parts.flatMap(part => part.skipped ?? []),
 });
 /** Evaluates an observation, or marks the check as incomplete if the observation failed. */
-export const judged = <T>(check: CheckName, fact: Seen<T>, judge: (value: T) => Examined): Examined =>
-	fact.kind === 'seen' ? judge(fact.value) : unseen(check, fact.problem);
+export const checkObserved = <T>(
+	check: CheckName,
+	observation: Observed<T>,
+	evaluate: (value: T) => DoctorCheckResult,
+): DoctorCheckResult =>
+	observation.kind === 'seen' ? evaluate(observation.value) : notChecked(check, observation.problem);
 
 /** For an error of the form `FILE:LINE: message`, the remedy comments out that line. */
 const settingFinding = (text: string): Finding => {
 	const [, file, line] = /^(\/[^:]+):(\d+): /.exec(text) ?? [];
 	const remedy =
 		file === undefined || line === undefined
-			? here('hekafsd --check-config', 'Correct the setting that this command reports.')
-			: here(
-					`sed -i '${line}s/^/# /' ${quote(file)} && hekafsd --check-config`,
+			? localRemedy('hekafsd --check-config', 'Correct the setting that this command reports.')
+			: localRemedy(
+					`sed -i '${line}s/^/# /' ${shellQuote(file)} && hekafsd --check-config`,
 					'Comment out the line, so that the default applies.',
 				);
-	return finding('config-invalid', text.split(': ', 1)[0]!, text, remedy);
+	return createFinding('config-invalid', text.split(': ', 1)[0]!, text, remedy);
 };
 
-const settings = ({settings: problems, state}: Observations): Examined =>
-	joined([
-		found(...problems.map(settingFinding)),
+const settings = ({settings: problems, state}: Observations): DoctorCheckResult =>
+	combineResults([
+		withFindings(...problems.map(settingFinding)),
 		state.kind === 'seen'
-			? NOTHING
-			: found(
-					finding(
+			? PASSED
+			: withFindings(
+					createFinding(
 						'state-invalid',
 						'state.json',
 						state.problem,
-						here(
+						localRemedy(
 							null,
 							'Restore the file from a backup. If this node is not a config server, you can instead move the file away and start hekafsd.',
 						),
@@ -125,16 +145,16 @@ const settings = ({settings: problems, state}: Observations): Examined =>
 				),
 	]);
 
-const fuse = ({fuse: seen}: Observations): Examined =>
-	judged('fuse', seen, value =>
+const checkFuse = ({fuse: observed}: Observations): DoctorCheckResult =>
+	checkObserved('fuse', observed, value =>
 		value === 'usable'
-			? NOTHING
-			: found(
-					finding(
+			? PASSED
+			: withFindings(
+					createFinding(
 						'fuse-missing',
 						'/dev/fuse',
 						value === 'missing' ? '/dev/fuse does not exist' : '/dev/fuse cannot be opened',
-						here(
+						localRemedy(
 							`modprobe -q fuse; ${value === 'missing' ? '' : 'rm -f /dev/fuse; '}[ -c /dev/fuse ] || mknod -m 666 /dev/fuse c 10 229`,
 							'Load the kernel module and create the device node.',
 						),
@@ -142,42 +162,50 @@ const fuse = ({fuse: seen}: Observations): Examined =>
 				),
 	);
 
-const mib = (bytes: number): string => `${Math.floor(bytes / 1024 / 1024)} MiB`;
-const isShort = (free: number, total: number, {least, most}: typeof LEAST_FREE_BYTES): boolean =>
-	free < Math.min(Math.max(total * LEAST_FREE_SHARE, least), most, total / 2);
+const formatMib = (bytes: number): string => `${Math.floor(bytes / 1024 / 1024)} MiB`;
+const isLow = (free: number, total: number, {least, most}: typeof MIN_FREE_BYTES): boolean =>
+	free < Math.min(Math.max(total * MIN_FREE_FRACTION, least), most, total / 2);
 
-const disk = ({what, path, freeBytes, totalBytes, freeInodes, totalInodes, spare}: DiskSeen): Examined => {
-	const show = here(
-		showSpace(path),
+const checkDisk = ({
+	purpose: what,
+	path,
+	freeBytes,
+	totalBytes,
+	freeInodes,
+	totalInodes,
+	rotatedLogs: spare,
+}: DiskObservation): DoctorCheckResult => {
+	const show = localRemedy(
+		diskUsageCommand(path),
 		'Free some space or enlarge the filesystem. The command shows what uses the most.',
 	);
 	const remedy =
 		spare.length === 0
 			? show
-			: here(
-					`rm -f -- ${spare.map(quote).join(' ')}`,
+			: localRemedy(
+					`rm -f -- ${spare.map(shellQuote).join(' ')}`,
 					'Delete the rotated logs, which are no longer needed.',
 				);
-	return found(
-		...(isShort(freeBytes, totalBytes, LEAST_FREE_BYTES)
+	return withFindings(
+		...(isLow(freeBytes, totalBytes, MIN_FREE_BYTES)
 			? [
-					finding(
+					createFinding(
 						'disk-full',
 						path,
-						`${what}: only ${mib(freeBytes)} of ${mib(totalBytes)} free at ${path}`,
+						`${what}: only ${formatMib(freeBytes)} of ${formatMib(totalBytes)} free at ${path}`,
 						remedy,
 					),
 				]
 			: []),
-		...(totalInodes > 0 && isShort(freeInodes, totalInodes, LEAST_FREE_INODES)
+		...(totalInodes > 0 && isLow(freeInodes, totalInodes, MIN_FREE_INODES)
 			? [
-					finding(
+					createFinding(
 						'inodes-full',
 						path,
 						`${what}: only ${freeInodes} of ${totalInodes} inodes free at ${path}`,
 						{
 							...show,
-							command: `du -x --inodes ${wholeDisk(path)} | sort -rn | head -n 20`,
+							command: `du -x --inodes ${mountPointExpression(path)} | sort -rn | head -n 20`,
 						},
 					),
 				]
@@ -186,100 +214,108 @@ const disk = ({what, path, freeBytes, totalBytes, freeInodes, totalInodes, spare
 };
 
 const PACKAGE: Readonly<Record<string, string>> = {glusterfs: 'glusterfs-client'};
-const INSTALL = 'Install the package that provides it.';
+const INSTALL_REMEDY = 'Install the package that provides it.';
 
-const program = ({name, files}: ProgramSeen): Examined => {
+const checkProgram = ({name, files}: ProgramObservation): DoctorCheckResult => {
 	const [first, ...others] = files;
 	if (first === undefined) {
 		const command = `apt-get install -y ${PACKAGE[name] ?? 'glusterfs-server'}`;
-		return found(
-			finding('program-missing', name, `the program ${name} is not installed`, here(command, INSTALL)),
+		return withFindings(
+			createFinding(
+				'program-missing',
+				name,
+				`the program ${name} is not installed`,
+				localRemedy(command, INSTALL_REMEDY),
+			),
 		);
 	}
-	if (isTestedGlusterfs(first.version)) return NOTHING;
+	if (isTestedGlusterfs(first.version)) return PASSED;
 	const version = first.version === null ? 'reports no version' : `is version ${first.version}`;
 	const tested = others.find(file => isTestedGlusterfs(file.version));
 	if (tested !== undefined) {
 		const text = `${first.path} ${version} and shadows ${tested.path} (${tested.version})`;
-		const command = `mv ${quote(first.path)} ${quote(`${first.path}.aside`)}; hash -r`;
-		return found(
-			finding(
+		const command = `mv ${shellQuote(first.path)} ${shellQuote(`${first.path}.aside`)}; hash -r`;
+		return withFindings(
+			createFinding(
 				'glusterfs-shadowed',
 				first.path,
 				text,
-				here(command, 'Rename the binary that comes first in PATH.'),
+				localRemedy(command, 'Rename the binary that comes first in PATH.'),
 			),
 		);
 	}
-	return found(
-		finding(
+	return withFindings(
+		createFinding(
 			'glusterfs-untested',
 			first.path,
 			`${first.path} ${version}; the tested versions are ${TESTED_GLUSTERFS.join(' and ')}`,
-			here(
-				`for v in ${[...TESTED_GLUSTERFS].reverse().join(' ')}; do ${installGlusterfs('$v')} && break; done`,
+			localRemedy(
+				`for v in ${[...TESTED_GLUSTERFS].reverse().join(' ')}; do ${installGlusterfsCommand('$v')} && break; done`,
 				'Install the newest tested version that is available. If your version is newer, do not downgrade.',
 			),
 		),
 	);
 };
 
-const glusterd = ({glusterd: seen, self}: Observations): Examined =>
-	judged('glusterd', seen, service => {
-		if (service.kind === 'running') return NOTHING;
+const checkGlusterd = ({glusterd: observed, self}: Observations): DoctorCheckResult =>
+	checkObserved('glusterd', observed, service => {
+		if (service.kind === 'running') return PASSED;
 		const kill = service.kind === 'unresponsive' && service.pid !== null ? `kill -KILL ${service.pid}; ` : '';
-		const remedy = here(kill + startGlusterd(self), 'Start glusterd.');
-		return found(finding('glusterd-down', self.hostname, service.problem, remedy));
+		const remedy = localRemedy(kill + startGlusterdCommand(self), 'Start glusterd.');
+		return withFindings(createFinding('glusterd-down', self.hostname, service.problem, remedy));
 	});
 
 /** @param kill Shell prefix that kills the running hekafsd; empty if none is running. */
-const restart = (self: SelfSeen, kill: string, text: string): Remedy => {
-	const start = startHere(self);
+const restartRemedy = (self: LocalNodeObservation, kill: string, text: string): Remedy => {
+	const start = startHekafsdCommand(self);
 	return start === null
-		? here(null, 'Start hekafsd with its original flags; this instance does not use the default directories.')
-		: here(kill + start, text);
+		? localRemedy(
+				null,
+				'Start hekafsd with its original flags; this instance does not use the default directories.',
+			)
+		: localRemedy(kill + start, text);
 };
 
-const hekafsd = ({hekafsd: seen, self}: Observations): Examined =>
-	judged('hekafsd', seen, service => {
+const checkHekafsd = ({hekafsd: observed, self}: Observations): DoctorCheckResult =>
+	checkObserved('hekafsd', observed, service => {
 		switch (service.kind) {
 			case 'running':
-				return NOTHING;
+				return PASSED;
 			case 'down': {
-				const remedy = restart(
+				const remedy = restartRemedy(
 					self,
 					'',
 					'Start hekafsd. It takes over any mounts that a killed hekafsd left behind.',
 				);
-				return found(finding('hekafsd-down', self.hostname, service.problem, remedy));
+				return withFindings(createFinding('hekafsd-down', self.hostname, service.problem, remedy));
 			}
 			case 'unresponsive': {
 				const kill = service.pid === null ? '' : `kill -KILL ${service.pid}; `;
-				const remedy = restart(
+				const remedy = restartRemedy(
 					self,
 					kill,
 					'Kill and restart hekafsd, unless it has already restarted automatically.',
 				);
-				return found(finding('hekafsd-unresponsive', self.hostname, service.problem, remedy));
+				return withFindings(createFinding('hekafsd-unresponsive', self.hostname, service.problem, remedy));
 			}
 		}
 	});
 
-const xattr = ({xattr: seen}: Observations): Examined =>
-	judged('xattr', seen, ({path, trusted, type, emptyMount}) =>
+const checkXattrSupport = ({xattr: observed}: Observations): DoctorCheckResult =>
+	checkObserved('xattr', observed, ({path, trusted, type, emptyMount}) =>
 		trusted
-			? NOTHING
-			: found(
-					finding(
+			? PASSED
+			: withFindings(
+					createFinding(
 						'no-trusted-xattrs',
 						path,
 						`${path} is on ${type}, which does not support trusted.* extended attributes`,
 						emptyMount
-							? here(
-									`umount ${quote(path)}`,
+							? localRemedy(
+									`umount ${shellQuote(path)}`,
 									'Unmount the empty filesystem, so that bricks are created on the underlying one.',
 								)
-							: here(
+							: localRemedy(
 									null,
 									'Move the state and brick directories (--state, --brick-dir) to ext4 or XFS, then start hekafsd.',
 								),
@@ -287,19 +323,19 @@ const xattr = ({xattr: seen}: Observations): Examined =>
 				),
 	);
 
-const leftovers = ({leftovers: seen, hekafsd: daemon}: Observations): Examined => {
+const checkStaleMounts = ({staleMounts: observed, hekafsd: daemon}: Observations): DoctorCheckResult => {
 	// The next hekafsd takes these mounts over, so the stopped daemon is the only finding.
 	if (daemon.kind === 'seen' && daemon.value.kind !== 'running')
-		return unseen('mounts', 'hekafsd is not running; it cleans up stale mounts when it starts');
-	return judged('mounts', seen, list =>
-		found(
+		return notChecked('mounts', 'hekafsd is not running; it cleans up stale mounts when it starts');
+	return checkObserved('mounts', observed, list =>
+		withFindings(
 			...list.map(({path, pid}) =>
-				finding(
+				createFinding(
 					'mount-leftover',
 					path,
 					`${path} is mounted, but hekafsd does not use it${pid === null ? ', and no process serves it' : ` (process ${pid})`}`,
-					here(
-						`umount -l ${quote(path)}${pid === null ? '' : `; kill ${pid}`}`,
+					localRemedy(
+						`umount -l ${shellQuote(path)}${pid === null ? '' : `; kill ${pid}`}`,
 						'Unmount it. Files that are open on it will return errors.',
 					),
 				),
@@ -309,39 +345,44 @@ const leftovers = ({leftovers: seen, hekafsd: daemon}: Observations): Examined =
 };
 
 /** Returns this machine's source address on the route to the members, or any of its addresses if that is unknown. */
-export const ownAddress = ({self, wayOut}: Observations): string =>
+export const getLocalAddress = ({self, outboundRoute: wayOut}: Observations): string =>
 	(wayOut.kind === 'seen' ? wayOut.value?.address : undefined) ?? self.address;
 
 /** Whether another node may use this name to reach this node. An unused host name does not have to resolve. */
-const isUsed = (name: string, {members, report}: Observations): boolean =>
+const isNameInUse = (name: string, {members, report}: Observations): boolean =>
 	members.kind === 'unseen' ||
 	members.value.some(({reach}) => reach.kind === 'seen' && reach.value.called === name) ||
 	(report.kind === 'seen' && report.value.set?.servers.some(({address}) => address === name) === true);
 
-const names = (all: Observations): Examined => {
-	const {names: seen, members} = all;
+const checkNames = (all: Observations): DoctorCheckResult => {
+	const {names: observed, members} = all;
 	/** Looks up a node's address as other members resolve it; null means this node. */
-	const addressOf = (node: string | null): string | undefined =>
+	const findAddress = (node: string | null): string | undefined =>
 		node === null
-			? ownAddress(all)
+			? getLocalAddress(all)
 			: members.kind === 'unseen'
 				? undefined
 				: members.value
 						.flatMap(({reach}) => (reach.kind === 'seen' ? reach.value.addresses : []))
 						.find(({uuid}) => uuid === node)?.address;
-	return found(
-		...seen
-			.filter(({name, node, addresses}) => addresses.length === 0 && (node !== null || isUsed(name, all)))
+	return withFindings(
+		...observed
+			.filter(
+				({name, node, addresses}) => addresses.length === 0 && (node !== null || isNameInUse(name, all)),
+			)
 			.map(({name, node, problem}) => {
-				const address = addressOf(node);
-				return finding(
+				const address = findAddress(node);
+				return createFinding(
 					'name-unresolved',
 					name,
 					`cannot resolve ${name} (${node === null ? 'this node' : `node ${node}`}): ${problem}`,
 					address === undefined
-						? here(null, `Add the name to /etc/hosts or fix DNS, then test with \`getent hosts ${name}\`.`)
-						: here(
-								`echo ${quote(`${address} ${name}`)} >> /etc/hosts`,
+						? localRemedy(
+								null,
+								`Add the name to /etc/hosts or fix DNS, then test with \`getent hosts ${name}\`.`,
+							)
+						: localRemedy(
+								`echo ${shellQuote(`${address} ${name}`)} >> /etc/hosts`,
 								'Add the address that other nodes use to /etc/hosts.',
 							),
 				);
@@ -349,32 +390,39 @@ const names = (all: Observations): Examined => {
 	);
 };
 
-const routes = ({routes: seen}: Observations): Examined =>
-	judged('routes', seen, list =>
-		found(
+const checkRoutes = ({routes: observed}: Observations): DoctorCheckResult =>
+	checkObserved('routes', observed, list =>
+		withFindings(
 			...list.map(({node, route}) =>
-				finding(
+				createFinding(
 					'route-blocked',
 					node,
 					`a local route discards packets to node ${node}: ${route}`,
-					here(`ip route del ${route}`, 'Delete the route.'),
+					localRemedy(`ip route del ${route}`, 'Delete the route.'),
 				),
 			),
 		),
 	);
 
 /** Runs all local checks. The GlusterFS checks are skipped with `--backend local`. */
-export const examineMachine = (seen: Observations): Examined => {
-	const gluster = seen.self.backend === 'gluster';
-	return joined([
-		settings(seen),
-		fuse(seen),
-		judged('fuse', seen.requestLimits, limits => found(...timeLimitFindings(limits, seen.self))),
-		...seen.disks.map(one => judged('disk', one, disk)),
+export const checkMachine = (observed: Observations): DoctorCheckResult => {
+	const gluster = observed.self.backend === 'gluster';
+	return combineResults([
+		settings(observed),
+		checkFuse(observed),
+		checkObserved('fuse', observed.requestLimits, limits =>
+			withFindings(...checkFuseTimeouts(limits, observed.self)),
+		),
+		...observed.disks.map(item => checkObserved('disk', item, checkDisk)),
 		...(gluster
-			? [judged('programs', seen.programs, list => joined(list.map(program))), glusterd(seen)]
+			? [
+					checkObserved('programs', observed.programs, list => combineResults(list.map(checkProgram))),
+					checkGlusterd(observed),
+				]
 			: []),
-		hekafsd(seen),
-		...(gluster ? [names(seen), routes(seen), xattr(seen), leftovers(seen)] : []),
+		checkHekafsd(observed),
+		...(gluster
+			? [checkNames(observed), checkRoutes(observed), checkXattrSupport(observed), checkStaleMounts(observed)]
+			: []),
 	]);
 };

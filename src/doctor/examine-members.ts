@@ -2,54 +2,69 @@
  * Checks the other members: reachability in both directions, clocks, versions, and whether they accept this node as a
  * member. Pure.
  */
-import {hostPort} from '../membership/address.ts';
+import {formatHostPort} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {type PortSeen, type ReachAnswer} from '../membership/reach.ts';
+import {type PortCheck, type ReachResponse} from '../membership/reach.ts';
 import {hasQuorum} from '../membership/server-set.ts';
 import {
-	hfs,
-	installGlusterfs,
-	openPort,
-	printJoin,
-	START_GLUSTERD_THERE,
-	START_HEKAFSD_THERE,
+	hfsConfigCommand,
+	installGlusterfsCommand,
+	openPortCommand,
+	printJoinCommand,
+	REMOTE_START_GLUSTERD,
+	REMOTE_START_HEKAFSD,
 } from './commands.ts';
 import {findWrongAddresses, wrongAddressFinding} from './examine-addresses.ts';
-import {found, isTestedGlusterfs, joined, judged, ownAddress, unseen} from './examine-machine.ts';
+import {
+	withFindings,
+	isTestedGlusterfs,
+	combineResults,
+	checkObserved,
+	getLocalAddress,
+	notChecked,
+} from './examine-machine.ts';
 import {
 	chooseIssuer,
-	nodeName,
-	ownJoinFinding,
-	ownSet,
+	formatMemberName,
+	notJoinedFinding,
+	getLocalServerSet,
 	runsOldVersion,
 	untrustedPeerFinding,
 } from './examine-trust.ts';
-import {type Examined, finding, type Finding, here, quote, type Remedy, there} from './finding.ts';
-import {type MemberSeen, type Observations} from './observations.ts';
+import {
+	type DoctorCheckResult,
+	createFinding,
+	type Finding,
+	localRemedy,
+	shellQuote,
+	type Remedy,
+	remoteRemedy,
+} from './finding.ts';
+import {type MemberObservation, type Observations} from './observations.ts';
 
 const NO_FIREWALL = 'No known firewall has any rules, so check for packet filters between the nodes';
 /** Builds the subject of a port finding from the listening node and the port. */
 const portSubject = (node: NodeUuid | string, port: number): string => `${node}:${port}`;
 
-const opening = (on: string | null, command: string | undefined, port: number): Remedy => ({
+const openPortRemedy = (on: string | null, command: string | undefined, port: number): Remedy => ({
 	on,
 	command: command ?? null,
 	text: command === undefined ? `Allow ${port}/tcp. ${NO_FIREWALL}.` : `Allow ${port}/tcp in the firewall.`,
 });
 
 /** Builds the finding for a port that drops packets although other ports of the member respond. */
-const blockedThere = (member: MemberSeen, seen: PortSeen): Finding => {
+const remotePortBlockedFinding = (member: MemberObservation, probe: PortCheck): Finding => {
 	const firewall = member.reach.kind === 'seen' ? member.reach.value.firewall : undefined;
-	return finding(
+	return createFinding(
 		'port-blocked',
-		portSubject(member.uuid, seen.port),
-		`port ${seen.port}/tcp of ${nodeName(member)} does not respond, although the machine is up`,
-		opening(member.name, firewall && openPort(firewall, seen.port), seen.port),
+		portSubject(member.uuid, probe.port),
+		`port ${probe.port}/tcp of ${formatMemberName(member)} does not respond, although the machine is up`,
+		openPortRemedy(member.name, firewall && openPortCommand(firewall, probe.port), probe.port),
 	);
 };
 
 /** Whether a member's brick is running, in which case its hekafsd usually is too. */
-const isBrickUp = ({uuid, brick}: MemberSeen, {report}: Observations): boolean =>
+const isBrickUp = ({uuid, brick}: MemberObservation, {report}: Observations): boolean =>
 	brick?.result === 'open' ||
 	(report.kind === 'seen' && report.value.servers.some(server => server.uuid === uuid && server.up));
 
@@ -57,49 +72,53 @@ const isBrickUp = ({uuid, brick}: MemberSeen, {report}: Observations): boolean =
  * A refused connection means either that nothing is listening, or that a firewall rejects packets instead of dropping
  * them.
  */
-const refusingHttp = (member: MemberSeen, seen: Observations): Finding => {
+const httpRefusedFinding = (member: MemberObservation, observed: Observations): Finding => {
 	const {http, name, uuid} = member;
-	if (isBrickUp(member, seen))
-		return finding(
+	if (isBrickUp(member, observed))
+		return createFinding(
 			'port-blocked',
 			portSubject(uuid, http.port),
-			`port ${http.port}/tcp of ${nodeName(member)} refuses connections, but its brick is up: a firewall probably rejects them`,
-			there(
+			`port ${http.port}/tcp of ${formatMemberName(member)} refuses connections, but its brick is up: a firewall probably rejects them`,
+			remoteRemedy(
 				name,
 				'hfs_config doctor',
 				`Run doctor there. It prints the command that starts hekafsd or opens ${http.port}/tcp.`,
 			),
 		);
-	return finding(
+	return createFinding(
 		'peer-down',
 		uuid,
-		`port ${http.port}/tcp of ${nodeName(member)} refuses connections: hekafsd is not running, or a firewall rejects them`,
-		there(
+		`port ${http.port}/tcp of ${formatMemberName(member)} refuses connections: hekafsd is not running, or a firewall rejects them`,
+		remoteRemedy(
 			name,
-			START_HEKAFSD_THERE,
+			REMOTE_START_HEKAFSD,
 			'Start hekafsd. If it is already running, run `hfs_config doctor` there to check the firewall.',
 		),
 	);
 };
 
-const refusingBrick = (member: MemberSeen, {port}: PortSeen): Finding => {
+const brickRefusedFinding = (member: MemberObservation, {port}: PortCheck): Finding => {
 	const {name, uuid, report, reach} = member;
 	if (report.kind === 'seen' && report.value.brick?.running === true)
-		return finding(
+		return createFinding(
 			'port-blocked',
 			portSubject(uuid, port),
-			`port ${port}/tcp of ${nodeName(member)} refuses connections, but its brick is running: a firewall rejects them`,
-			opening(name, reach.kind === 'seen' ? openPort(reach.value.firewall, port) : undefined, port),
+			`port ${port}/tcp of ${formatMemberName(member)} refuses connections, but its brick is running: a firewall rejects them`,
+			openPortRemedy(
+				name,
+				reach.kind === 'seen' ? openPortCommand(reach.value.firewall, port) : undefined,
+				port,
+			),
 		);
-	return finding(
+	return createFinding(
 		'brick-unreachable',
 		uuid,
-		`the brick of ${nodeName(member)} is not listening on port ${port}/tcp`,
-		there(name, 'hfs_config heal', 'Try to start the brick; the command reports any error.'),
+		`the brick of ${formatMemberName(member)} is not listening on port ${port}/tcp`,
+		remoteRemedy(name, 'hfs_config heal', 'Try to start the brick; the command reports any error.'),
 	);
 };
 
-const isSilent = ({http, brick, glusterd}: MemberSeen): boolean =>
+const isUnresponsive = ({http, brick, glusterd}: MemberObservation): boolean =>
 	[http, brick, glusterd].every(
 		port => port === null || port.result === 'silent' || port.result === 'failed',
 	);
@@ -108,36 +127,45 @@ const isSilent = ({http, brick, glusterd}: MemberSeen): boolean =>
  * Builds the finding for a new machine that has a member's name or address. Probing it is not enough: glusterd replies
  * "already in peer list" and still expects the old machine.
  */
-const replaced = (member: MemberSeen, {self}: Observations, mayRetire: boolean): Finding => {
+const nodeReplacedFinding = (
+	member: MemberObservation,
+	{self}: Observations,
+	mayRetire: boolean,
+): Finding => {
 	const {uuid, name, brick, claim, listed} = member;
 	// Remove first: a revocation after the detach would invalidate the token.
 	const steps = [
-		...(brick === null && listed === 'never' ? [] : [hfs(self, `remove ${uuid}`)]),
-		`gluster --mode=script peer detach ${quote(name)} force`,
-		`gluster peer probe ${quote(name)}`,
-		printJoin(self),
+		...(brick === null && listed === 'never' ? [] : [hfsConfigCommand(self, `remove ${uuid}`)]),
+		`gluster --mode=script peer detach ${shellQuote(name)} force`,
+		`gluster peer probe ${shellQuote(name)}`,
+		printJoinCommand(self),
 	];
-	return finding(
+	return createFinding(
 		'node-replaced',
 		uuid,
 		`${name} is now a different machine (node ${claim?.uuid}), but the cluster still expects node ${uuid} at that address`,
 		mayRetire
-			? here(
+			? localRemedy(
 					steps.join(' && '),
 					`Make sure that ${name} resolves to the right address and that the old machine is permanently lost. Then remove the old node, and run the printed join command on ${name}.${brick === null ? '' : ' Finally run `hfs_config serve` there to make it a config server.'}`,
 				)
-			: here(null, 'Make the other config servers reachable first: removing a node requires quorum.'),
+			: localRemedy(null, 'Make the other config servers reachable first: removing a node requires quorum.'),
 	);
 };
 
 /** Builds the finding for a hekafsd port that accepts connections but does not answer requests. */
-const notHekafsd = (member: MemberSeen): Finding => {
+const foreignListenerFinding = (member: MemberObservation): Finding => {
 	const {name, uuid, http, has} = member;
-	const where = `port ${http.port}/tcp of ${nodeName(member)}`;
-	const remedy = there(name, 'hfs_config doctor', 'Run doctor there to identify the process.');
+	const where = `port ${http.port}/tcp of ${formatMemberName(member)}`;
+	const remedy = remoteRemedy(name, 'hfs_config doctor', 'Run doctor there to identify the process.');
 	return has === 'no-tls'
-		? finding('port-in-use', portSubject(uuid, http.port), `${where} is in use by another program`, remedy)
-		: finding(
+		? createFinding(
+				'port-in-use',
+				portSubject(uuid, http.port),
+				`${where} is in use by another program`,
+				remedy,
+			)
+		: createFinding(
 				'hekafsd-unresponsive',
 				uuid,
 				`${where} accepts connections but does not answer: hekafsd hangs, or another process holds the port`,
@@ -145,76 +173,83 @@ const notHekafsd = (member: MemberSeen): Finding => {
 			);
 };
 
-const isNotHekafsd = (member: MemberSeen): boolean =>
+const isNotHekafsd = (member: MemberObservation): boolean =>
 	member.has === 'no-answer' || (member.has === 'no-tls' && !runsOldVersion(member));
 
 /**
  * Checks connections from this node to a member. Unresolvable names and blocking routes are reported by other checks.
  */
-const outward = (member: MemberSeen, seen: Observations, mayRetire: boolean): Examined => {
+const checkOutbound = (
+	member: MemberObservation,
+	observed: Observations,
+	mayRetire: boolean,
+): DoctorCheckResult => {
 	const {http, brick, glusterd, name, uuid} = member;
 	const all = [http, brick, glusterd].filter(port => port !== null);
 	if (all.every(({result}) => result === 'unresolved' || result === 'failed'))
-		return unseen('ports', `${nodeName(member)}: ${http.problem}`);
+		return notChecked('ports', `${formatMemberName(member)}: ${http.problem}`);
 	// A node that is not a config server does not need to be retired, only detached.
-	const leaving =
+	const removalAdvice =
 		brick === null
 			? `\`gluster --mode=script peer detach ${name} force\`. This revokes its key; to return, it needs \`gluster peer probe ${name}\` here and a new \`hfs_config join\``
 			: `\`hfs_config retire ${uuid}\``;
-	if (isSilent(member))
-		return found(
-			finding(
+	if (isUnresponsive(member))
+		return withFindings(
+			createFinding(
 				'node-unresponsive',
 				uuid,
-				`${nodeName(member)} does not respond on any port`,
-				here(
+				`${formatMemberName(member)} does not respond on any port`,
+				localRemedy(
 					null,
-					`Check its power and network, for example with \`ping ${name}\`.${mayRetire ? ` Only if it is permanently lost, run ${leaving}.` : ''}`,
+					`Check its power and network, for example with \`ping ${name}\`.${mayRetire ? ` Only if it is permanently lost, run ${removalAdvice}.` : ''}`,
 				),
 			),
 		);
-	const findings = all.filter(({result}) => result === 'silent').map(port => blockedThere(member, port));
-	if (http.result === 'refused') findings.push(refusingHttp(member, seen));
-	else if (isNotHekafsd(member)) findings.push(notHekafsd(member));
-	else if (brick?.result === 'refused' && member.has === null) findings.push(refusingBrick(member, brick));
+	const findings = all
+		.filter(({result}) => result === 'silent')
+		.map(port => remotePortBlockedFinding(member, port));
+	if (http.result === 'refused') findings.push(httpRefusedFinding(member, observed));
+	else if (isNotHekafsd(member)) findings.push(foreignListenerFinding(member));
+	else if (brick?.result === 'refused' && member.has === null)
+		findings.push(brickRefusedFinding(member, brick));
 	if (glusterd.result === 'refused')
 		findings.push(
-			finding(
+			createFinding(
 				'glusterd-down',
 				uuid,
-				`glusterd is not running on ${nodeName(member)}`,
-				there(name, START_GLUSTERD_THERE, 'Start glusterd.'),
+				`glusterd is not running on ${formatMemberName(member)}`,
+				remoteRemedy(name, REMOTE_START_GLUSTERD, 'Start glusterd.'),
 			),
 		);
-	return found(...findings);
+	return withFindings(...findings);
 };
 
-const missingReport = ({http, report, ...member}: MemberSeen): Examined =>
+const checkReportReceived = ({http, report, ...member}: MemberObservation): DoctorCheckResult =>
 	http.result === 'open' && report.kind === 'unseen'
-		? unseen('agreement', `${nodeName(member)}: ${report.problem}`)
-		: found();
+		? notChecked('agreement', `${formatMemberName(member)}: ${report.problem}`)
+		: withFindings();
 
 /**
  * Reports local ports that refuse the member although a process listens on them. A missing listener is another
  * finding.
  */
-const rejected = (
-	member: MemberSeen,
-	{called, ports}: ReachAnswer,
+const checkRefusedPorts = (
+	member: MemberObservation,
+	{called, ports}: ReachResponse,
 	{self, listening}: Observations,
-): Examined => {
+): DoctorCheckResult => {
 	const refused = ports.filter(({result}) => result === 'refused');
-	if (refused.length === 0) return found();
-	return judged('ports', listening, own =>
-		found(
+	if (refused.length === 0) return withFindings();
+	return checkObserved('ports', listening, own =>
+		withFindings(
 			...refused
 				.filter(({port}) => own.includes(port))
 				.map(({port}) =>
-					finding(
+					createFinding(
 						'port-blocked',
 						portSubject(self.uuid ?? self.hostname, port),
-						`a firewall rejects connections from ${nodeName(member)} to port ${port}/tcp of this node (${called ?? 'address unknown'}), on which ${port === self.httpPort ? 'hekafsd' : 'the brick'} is listening`,
-						opening(null, openPort(self.firewall, port), port),
+						`a firewall rejects connections from ${formatMemberName(member)} to port ${port}/tcp of this node (${called ?? 'address unknown'}), on which ${port === self.httpPort ? 'hekafsd' : 'the brick'} is listening`,
+						openPortRemedy(null, openPortCommand(self.firewall, port), port),
 					),
 				),
 		),
@@ -222,41 +257,44 @@ const rejected = (
 };
 
 /** Checks connections from a member to this node, as reported by the member. */
-const inward = (member: MemberSeen, seen: Observations): Examined => {
-	const {self} = seen;
+const checkInbound = (member: MemberObservation, observed: Observations): DoctorCheckResult => {
+	const {self} = observed;
 	if (member.http.result !== 'open')
-		return unseen('ports', `connections from ${nodeName(member)} to this node: its hekafsd is unreachable`);
-	return judged('ports', member.reach, answer => {
+		return notChecked(
+			'ports',
+			`connections from ${formatMemberName(member)} to this node: its hekafsd is unreachable`,
+		);
+	return checkObserved('ports', member.reach, answer => {
 		const {called, ports} = answer;
-		return joined([
-			rejected(member, answer, seen),
+		return combineResults([
+			checkRefusedPorts(member, answer, observed),
 			called === null
-				? unseen(
+				? notChecked(
 						'ports',
-						`connections from ${nodeName(member)} to this node: it has no address for this node`,
+						`connections from ${formatMemberName(member)} to this node: it has no address for this node`,
 					)
-				: found(),
-			found(
+				: withFindings(),
+			withFindings(
 				...ports
 					.filter(({result}) => result === 'silent' || result === 'failed')
 					.map(({port, problem}) =>
-						finding(
+						createFinding(
 							'port-blocked',
 							portSubject(self.uuid ?? self.hostname, port),
-							`${nodeName(member)} cannot reach port ${port}/tcp of this node (${called ?? 'address unknown'}): ${problem}`,
-							opening(null, openPort(self.firewall, port), port),
+							`${formatMemberName(member)} cannot reach port ${port}/tcp of this node (${called ?? 'address unknown'}): ${problem}`,
+							openPortRemedy(null, openPortCommand(self.firewall, port), port),
 						),
 					),
 				...ports
 					.filter(({result}) => result === 'unresolved')
 					.map(({problem}) =>
-						finding(
+						createFinding(
 							'name-unresolved',
 							`${called ?? ''} on ${member.name}`,
-							`${nodeName(member)} cannot resolve this node's name, ${called ?? ''}: ${problem}`,
-							there(
+							`${formatMemberName(member)} cannot resolve this node's name, ${called ?? ''}: ${problem}`,
+							remoteRemedy(
 								member.name,
-								`echo '${ownAddress(seen)} ${called ?? ''}' >> /etc/hosts`,
+								`echo '${getLocalAddress(observed)} ${called ?? ''}' >> /etc/hosts`,
 								"Add this node's address to /etc/hosts.",
 							),
 						),
@@ -271,7 +309,7 @@ const inward = (member: MemberSeen, seen: Observations): Examined => {
  * Whether a member's peer list lacks this node. The list may be empty, and is ignored, while the member's glusterd is
  * down.
  */
-const isStranger = ({report, claim, glusterd}: MemberSeen, self: NodeUuid): boolean => {
+const lacksPeer = ({report, claim, glusterd}: MemberObservation, self: NodeUuid): boolean => {
 	const peers = report.kind === 'seen' ? report.value.members.map(({uuid}) => uuid) : claim?.peers;
 	return glusterd.result === 'open' && peers?.includes(self) === false;
 };
@@ -280,21 +318,21 @@ const isStranger = ({report, claim, glusterd}: MemberSeen, self: NodeUuid): bool
  * Checks that the other nodes list this node as a peer. If a node is detached while it is down, its own glusterd does
  * not notice.
  */
-const examineAdmission = (
-	members: readonly MemberSeen[],
+const checkPeerStatus = (
+	members: readonly MemberObservation[],
 	{self: {uuid, hostname}}: Observations,
-): Examined => {
-	const strangers = uuid === null ? [] : members.filter(member => isStranger(member, uuid));
-	const issuer = chooseIssuer(strangers);
-	if (issuer === undefined) return found();
-	return found(
-		finding(
+): DoctorCheckResult => {
+	const unaware = uuid === null ? [] : members.filter(member => lacksPeer(member, uuid));
+	const issuer = chooseIssuer(unaware);
+	if (issuer === undefined) return withFindings();
+	return withFindings(
+		createFinding(
 			'not-a-member',
 			uuid ?? hostname,
-			`this node is not a peer of glusterd on ${strangers.map(nodeName).join(', ')}: it was detached (\`gluster peer detach\`), possibly while it was down`,
-			there(
+			`this node is not a peer of glusterd on ${unaware.map(formatMemberName).join(', ')}: it was detached (\`gluster peer detach\`), possibly while it was down`,
+			remoteRemedy(
 				issuer.name,
-				`gluster peer probe ${quote(hostname)} && ${printJoin()}`,
+				`gluster peer probe ${shellQuote(hostname)} && ${printJoinCommand()}`,
 				'Probe this node again, then run the printed join command on this node.',
 			),
 		),
@@ -302,37 +340,40 @@ const examineAdmission = (
 };
 
 /** Maximum clock skew that the kernel cache logic tolerates (ADR-0017). */
-const CLOCK_LIMIT_MS = 10_000;
+const MAX_CLOCK_SKEW_MS = 10_000;
 
 /** Whether this node is in the partition that has quorum. Only there is it safe to advise retiring a server. */
-const isWithQuorum = (members: readonly MemberSeen[], seen: Observations): boolean => {
-	const {self} = seen;
-	const set = ownSet(seen);
-	const gives = ({http, brick, glusterd}: MemberSeen): boolean =>
+const hasReachableQuorum = (members: readonly MemberObservation[], observed: Observations): boolean => {
+	const {self} = observed;
+	const set = getLocalServerSet(observed);
+	const responds = ({http, brick, glusterd}: MemberObservation): boolean =>
 		[http, brick, glusterd].some(port => port?.result === 'open' || port?.result === 'refused');
-	const up = new Set(members.filter(gives).map(({uuid}) => uuid));
+	const up = new Set(members.filter(responds).map(({uuid}) => uuid));
 	if (self.uuid !== null) up.add(self.uuid);
 	return set != null && hasQuorum(set, up);
 };
 
 /** If at least half of all nodes are unresponsive, the likely cause is this node's own network. */
-const isolation = (members: readonly MemberSeen[], {wayOut}: Observations): Examined => {
-	const silent = members.filter(isSilent);
-	if (silent.length < 2 || silent.length * 2 < members.length + 1) return found();
-	const count = silent.length === members.length ? 'none' : members.length - silent.length;
-	const way =
+const checkIsolation = (
+	members: readonly MemberObservation[],
+	{outboundRoute: wayOut}: Observations,
+): DoctorCheckResult => {
+	const unresponsive = members.filter(isUnresponsive);
+	if (unresponsive.length < 2 || unresponsive.length * 2 < members.length + 1) return withFindings();
+	const count = unresponsive.length === members.length ? 'none' : members.length - unresponsive.length;
+	const route =
 		wayOut.kind === 'unseen'
 			? ''
 			: wayOut.value === null
 				? '; there is no route to them, so an interface is down or has lost its address'
 				: `; the route to them uses ${wayOut.value.device} with address ${wayOut.value.address}`;
-	return found(
-		finding(
+	return withFindings(
+		createFinding(
 			'node-isolated',
 			'network',
-			`this node reaches ${count} of the ${members.length} other nodes (no response from ${silent.map(({name}) => name).join(', ')})${way}`,
-			here(
-				`ip -br address; ping -c 3 -W 2 ${quote(silent[0]!.name)}`,
+			`this node reaches ${count} of the ${members.length} other nodes (no response from ${unresponsive.map(({name}) => name).join(', ')})${route}`,
+			localRemedy(
+				`ip -br address; ping -c 3 -W 2 ${shellQuote(unresponsive[0]!.name)}`,
 				"Check this node's network first: cable, interface state, address and switch. Then check the other nodes. Do not change the server set from this node.",
 			),
 		),
@@ -345,26 +386,26 @@ const median = (sorted: readonly number[]): number => sorted[Math.floor((sorted.
  * Reports clocks that deviate from the median. With two nodes, or two equally large groups, the wrong clock cannot be
  * identified.
  */
-const clocks = (members: readonly MemberSeen[], {self}: Observations): Examined => {
-	const read = members.flatMap(member =>
+const checkClocks = (members: readonly MemberObservation[], {self}: Observations): DoctorCheckResult => {
+	const readings = members.flatMap(member =>
 		member.clock.kind === 'seen' ? [{member, ...member.clock.value}] : [],
 	);
-	const silent = members.flatMap(({clock, ...member}) =>
-		clock.kind === 'seen' ? [] : [unseen('clocks', `${nodeName(member)}: ${clock.problem}`)],
+	const unreadable = members.flatMap(({clock, ...member}) =>
+		clock.kind === 'seen' ? [] : [notChecked('clocks', `${formatMemberName(member)}: ${clock.problem}`)],
 	);
-	const sorted = [0, ...read.map(({aheadMs}) => aheadMs)].toSorted((a, b) => a - b);
+	const sorted = [0, ...readings.map(({aheadMs}) => aheadMs)].toSorted((a, b) => a - b);
 	const apartMs = sorted[Math.floor(sorted.length / 2)]! - median(sorted);
-	const errorMs = Math.max(0, ...read.map(({uncertaintyMs}) => uncertaintyMs));
+	const errorMs = Math.max(0, ...readings.map(({uncertaintyMs}) => uncertaintyMs));
 	// The clocks form two groups of equal size.
-	if (apartMs - errorMs > CLOCK_LIMIT_MS)
-		return joined([
-			...silent,
-			found(
-				finding(
+	if (apartMs - errorMs > MAX_CLOCK_SKEW_MS)
+		return combineResults([
+			...unreadable,
+			withFindings(
+				createFinding(
 					'clock-differs',
 					'clocks',
-					`the clocks of this node and of ${read.map(({member}) => nodeName(member)).join(', ')} are up to ${Math.round(apartMs / 1000)} s apart`,
-					here(
+					`the clocks of this node and of ${readings.map(({member}) => formatMemberName(member)).join(', ')} are up to ${Math.round(apartMs / 1000)} s apart`,
+					localRemedy(
 						null,
 						'Compare \`date -u\` on each node with a reliable clock and correct the wrong one. Then enable chrony or systemd-timesyncd.',
 					),
@@ -372,40 +413,44 @@ const clocks = (members: readonly MemberSeen[], {self}: Observations): Examined 
 			),
 		]);
 	const middle = median(sorted);
-	const right = read.find(({aheadMs}) => Math.abs(aheadMs - middle) <= CLOCK_LIMIT_MS / 2)?.member;
-	const seconds = (ms: number): string =>
+	const reference = readings.find(({aheadMs}) => Math.abs(aheadMs - middle) <= MAX_CLOCK_SKEW_MS / 2)?.member;
+	const formatSkew = (ms: number): string =>
 		`${Math.round(Math.abs(ms) / 1000)} s ${ms < 0 ? 'behind' : 'ahead of'}`;
-	const setFrom = (source: string): string =>
+	const setClockCommand = (source: string): string =>
 		// With an empty argument, date(1) would set the clock to midnight.
 		`t=$(curl -sI http://${source}/v1/status | sed -n 's/^[Dd]ate: //p'); [ -n "$t" ] && date -s "$t"`;
-	const words = 'Set the time from a node whose clock is correct, then enable chrony or systemd-timesyncd.';
-	const selfIsWrong = Math.abs(middle) > CLOCK_LIMIT_MS;
-	const wrong = read.filter(
-		({aheadMs, uncertaintyMs}) => Math.abs(aheadMs - middle) - uncertaintyMs > CLOCK_LIMIT_MS,
+	const advice = 'Set the time from a node whose clock is correct, then enable chrony or systemd-timesyncd.';
+	const selfIsWrong = Math.abs(middle) > MAX_CLOCK_SKEW_MS;
+	const wrong = readings.filter(
+		({aheadMs, uncertaintyMs}) => Math.abs(aheadMs - middle) - uncertaintyMs > MAX_CLOCK_SKEW_MS,
 	);
 	const own = `${self.hostname}:${self.httpPort}`;
-	return joined([
-		...silent,
-		found(
-			...(selfIsWrong && right !== undefined
+	return combineResults([
+		...unreadable,
+		withFindings(
+			...(selfIsWrong && reference !== undefined
 				? [
-						finding(
+						createFinding(
 							'clock-differs',
 							self.uuid ?? self.hostname,
-							`the clock of this node is ${seconds(-middle)} most others`,
-							here(setFrom(hostPort(right.name, right.http.port)), words),
+							`the clock of this node is ${formatSkew(-middle)} most others`,
+							localRemedy(setClockCommand(formatHostPort(reference.name, reference.http.port)), advice),
 						),
 					]
 				: []),
 			...wrong.map(({member, aheadMs}) =>
-				finding(
+				createFinding(
 					'clock-differs',
 					member.uuid,
-					`the clock of ${nodeName(member)} is ${seconds(aheadMs - middle)} ${read.length > 1 ? 'most others' : "this node's"}`,
-					there(
+					`the clock of ${formatMemberName(member)} is ${formatSkew(aheadMs - middle)} ${readings.length > 1 ? 'most others' : "this node's"}`,
+					remoteRemedy(
 						member.name,
-						setFrom(right === undefined || selfIsWrong ? own : hostPort(right.name, right.http.port)),
-						words,
+						setClockCommand(
+							reference === undefined || selfIsWrong
+								? own
+								: formatHostPort(reference.name, reference.http.port),
+						),
+						advice,
 					),
 				),
 			),
@@ -413,25 +458,30 @@ const clocks = (members: readonly MemberSeen[], {self}: Observations): Examined 
 	]);
 };
 
-const versions = (members: readonly MemberSeen[], seen: Observations): Examined => {
+const checkVersions = (members: readonly MemberObservation[], observed: Observations): DoctorCheckResult => {
 	const own =
-		seen.programs.kind === 'seen'
-			? seen.programs.value.find(({name}) => name === 'glusterfs')?.files[0]?.version
+		observed.programs.kind === 'seen'
+			? observed.programs.value.find(({name}) => name === 'glusterfs')?.files[0]?.version
 			: undefined;
-	const ours = seen.report.kind === 'seen' ? seen.report.value.version : undefined;
+	const ours = observed.report.kind === 'seen' ? observed.report.value.version : undefined;
 	const findings = members.flatMap((member): readonly Finding[] => {
 		const list: Finding[] = [];
-		const its = member.reach.kind === 'seen' ? member.reach.value.glusterfs : undefined;
-		if (own != null && its != null && own !== its && !(isTestedGlusterfs(own) && isTestedGlusterfs(its))) {
-			const [on, version] = isTestedGlusterfs(own) ? [member.name, own] : [null, its];
+		const theirs = member.reach.kind === 'seen' ? member.reach.value.glusterfs : undefined;
+		if (
+			own != null &&
+			theirs != null &&
+			own !== theirs &&
+			!(isTestedGlusterfs(own) && isTestedGlusterfs(theirs))
+		) {
+			const [on, version] = isTestedGlusterfs(own) ? [member.name, own] : [null, theirs];
 			list.push(
-				finding(
+				createFinding(
 					'glusterfs-differs',
 					member.uuid,
-					`${nodeName(member)} has GlusterFS ${its}, but this node has ${own}`,
+					`${formatMemberName(member)} has GlusterFS ${theirs}, but this node has ${own}`,
 					{
 						on,
-						command: installGlusterfs(version),
+						command: installGlusterfsCommand(version),
 						text: 'Install the same version on both nodes. The command works only as an upgrade, and only if the version is available.',
 					},
 				),
@@ -439,28 +489,31 @@ const versions = (members: readonly MemberSeen[], seen: Observations): Examined 
 		}
 		if (ours !== undefined && member.report.kind === 'seen' && member.report.value.version !== ours)
 			list.push(
-				finding(
+				createFinding(
 					'hekafs-differs',
 					member.uuid,
-					`${nodeName(member)} runs hekafsd ${member.report.value.version}, but this node runs ${ours}`,
-					here(null, 'Install the newer version on all nodes, one at a time.'),
+					`${formatMemberName(member)} runs hekafsd ${member.report.value.version}, but this node runs ${ours}`,
+					localRemedy(null, 'Install the newer version on all nodes, one at a time.'),
 				),
 			);
 		return list;
 	});
-	return found(...findings);
+	return withFindings(...findings);
 };
 
 /** The checks that need an authenticated answer from a member. */
-const compareWith = (members: readonly MemberSeen[], seen: Observations): Examined =>
-	joined([
-		...members.flatMap(member => [missingReport(member), inward(member, seen)]),
-		clocks(members, seen),
-		versions(members, seen),
+const compareWithMembers = (
+	members: readonly MemberObservation[],
+	observed: Observations,
+): DoctorCheckResult =>
+	combineResults([
+		...members.flatMap(member => [checkReportReceived(member), checkInbound(member, observed)]),
+		checkClocks(members, observed),
+		checkVersions(members, observed),
 	]);
 
-const NEEDS_MEMBERSHIP: Examined = {
-	...unseen(
+const NEEDS_MEMBERSHIP: DoctorCheckResult = {
+	...notChecked(
 		'ports',
 		'other nodes answer only members, so their clocks, versions and status reports were skipped too',
 	),
@@ -468,50 +521,50 @@ const NEEDS_MEMBERSHIP: Examined = {
 };
 
 /** Each peer gets the first diagnosis that applies: wrong address, replaced machine, untrusted key, then the checks of its ports. */
-const examinePeers = (members: readonly MemberSeen[], seen: Observations): Examined => {
-	const wrong = findWrongAddresses(seen, members);
+const checkPeers = (members: readonly MemberObservation[], observed: Observations): DoctorCheckResult => {
+	const wrong = findWrongAddresses(observed, members);
 	const addressed = members.filter(({uuid}) => !wrong.some(({on, node}) => on === null && node === uuid));
 	// Any local user can listen on a free port, so the certificate of the member's brick outweighs an unauthenticated
 	// claim.
-	const isReplaced = ({uuid, claim}: MemberSeen): boolean =>
-		claim !== null && claim.uuid !== uuid && !seen.addresses.some(({holders}) => holders.includes(uuid));
+	const isReplaced = ({uuid, claim}: MemberObservation): boolean =>
+		claim !== null && claim.uuid !== uuid && !observed.addresses.some(({holders}) => holders.includes(uuid));
 	const present = addressed.filter(member => !isReplaced(member));
-	const notJoined = ownJoinFinding(seen, present);
-	const hasKey = seen.keys.kind === 'seen' && ['member', 'no-keyring'].includes(seen.keys.value.kind);
+	const notJoined = notJoinedFinding(observed, present);
+	const hasKey = observed.keys.kind === 'seen' && ['member', 'no-keyring'].includes(observed.keys.value.kind);
 	const isTrusted = hasKey && notJoined === undefined;
-	const isInCluster = isTrusted && ownSet(seen) !== null;
-	const rejectsKeys = (member: MemberSeen): boolean => member.has !== null && !isNotHekafsd(member);
+	const isInCluster = isTrusted && getLocalServerSet(observed) !== null;
+	const rejectsKeys = (member: MemberObservation): boolean => member.has !== null && !isNotHekafsd(member);
 	// The state of a peer that is neither a member nor a server does not matter to the cluster.
-	const isOutsider = ({listed, brick}: MemberSeen): boolean => listed !== 'valid' && brick === null;
+	const isOutsider = ({listed, brick}: MemberObservation): boolean => listed !== 'valid' && brick === null;
 	const untrusted = present.filter(
 		member => runsOldVersion(member) || (isInCluster && (rejectsKeys(member) || isOutsider(member))),
 	);
 	const others = present.filter(member => !untrusted.includes(member));
 	const comparable = others.filter(({has}) => has === null);
 	// While a name resolves incorrectly, a node that seems lost may still be running.
-	const mayRetire = isTrusted && wrong.length === 0 && isWithQuorum(others, seen);
-	return joined([
-		found(
-			...wrong.map(address => wrongAddressFinding(address, seen, members)),
-			...addressed.filter(isReplaced).map(member => replaced(member, seen, mayRetire)),
+	const mayRetire = isTrusted && wrong.length === 0 && hasReachableQuorum(others, observed);
+	return combineResults([
+		withFindings(
+			...wrong.map(address => wrongAddressFinding(address, observed, members)),
+			...addressed.filter(isReplaced).map(member => nodeReplacedFinding(member, observed, mayRetire)),
 			...(notJoined === undefined ? [] : [notJoined]),
-			...untrusted.map(member => untrustedPeerFinding(member, seen)),
+			...untrusted.map(member => untrustedPeerFinding(member, observed)),
 		),
-		isolation(others, seen),
-		...others.map(member => outward(member, seen, mayRetire)),
-		examineAdmission(isInCluster ? others : present, seen),
-		isTrusted || members.length === 0 ? compareWith(comparable, seen) : NEEDS_MEMBERSHIP,
-		{...found(), skipped: comparable.length === 0 && members.length > 0 ? ['clocks', 'versions'] : []},
+		checkIsolation(others, observed),
+		...others.map(member => checkOutbound(member, observed, mayRetire)),
+		checkPeerStatus(isInCluster ? others : present, observed),
+		isTrusted || members.length === 0 ? compareWithMembers(comparable, observed) : NEEDS_MEMBERSHIP,
+		{...withFindings(), skipped: comparable.length === 0 && members.length > 0 ? ['clocks', 'versions'] : []},
 	]);
 };
 
 /** Runs all checks that involve other nodes. */
-export const examineMembers = (seen: Observations): Examined => {
-	if (seen.self.backend === 'local') return found();
-	if (seen.members.kind === 'seen') return examinePeers(seen.members.value, seen);
-	const notJoined = ownJoinFinding(seen, []);
-	return joined([
-		{...unseen('ports', seen.members.problem), skipped: ['clocks', 'versions']},
-		notJoined === undefined ? found() : found(notJoined),
+export const checkMembers = (observed: Observations): DoctorCheckResult => {
+	if (observed.self.backend === 'local') return withFindings();
+	if (observed.members.kind === 'seen') return checkPeers(observed.members.value, observed);
+	const notJoined = notJoinedFinding(observed, []);
+	return combineResults([
+		{...notChecked('ports', observed.members.problem), skipped: ['clocks', 'versions']},
+		notJoined === undefined ? withFindings() : withFindings(notJoined),
 	]);
 };

@@ -1,6 +1,6 @@
 /** Compares the validators of this node with those of the other nodes. */
 import {type StatusReport} from '../membership/report.ts';
-import {finding, type Finding} from './finding.ts';
+import {createFinding, type Finding} from './finding.ts';
 
 /** Maps the name of each loaded validator to its digest, if the node reports one. */
 const digestsByName = ({plugins}: StatusReport): ReadonlyMap<string, string | undefined> =>
@@ -33,7 +33,7 @@ export const compareValidators = (
 		const differences = [local, remote].some(isStarting) ? [] : describeDifferences(local, remote, name);
 		if (differences.length === 0) return [];
 		const text = `${name} and this node have different validators: ${differences.join(', ')}`;
-		return finding('validators-differ', remote.node.uuid, text, {
+		return createFinding('validators-differ', remote.node.uuid, text, {
 			on: name,
 			command: 'hfs_config plugins',
 			text: 'Lists the validators there, and any that failed to load. Install the same validators on all nodes.',

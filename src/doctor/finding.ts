@@ -32,13 +32,13 @@ interface FindingType {
 
 const entry = (check: CheckName, severity: Severity, why: string): FindingType => ({check, severity, why});
 
-const WRITES_STOP = 'every affected node refuses writes';
+const WRITES_REFUSED = 'every affected node refuses writes';
 
 /**
  * All findings, by code. A code that is also a status reason has the same meaning here. Codes are stable, and
  * docs/OPERATING.md has an entry for each.
  */
-export const CATALOGUE = {
+export const FINDING_CATALOGUE = {
 	'config-invalid': entry('settings', 'problem', 'hekafsd cannot start with invalid settings'),
 	'state-invalid': entry('settings', 'problem', 'hekafsd cannot start without a valid state file'),
 	'key-exposed': entry(
@@ -153,12 +153,12 @@ export const CATALOGUE = {
 		'warning',
 		'that peer gets no data; if it is a config server, its brick counts as down',
 	),
-	'two-filesystems': entry('agreement', 'problem', WRITES_STOP),
-	'filesystem-differs': entry('agreement', 'problem', WRITES_STOP),
-	'marker-missing': entry('agreement', 'problem', WRITES_STOP),
-	'marker-foreign': entry('agreement', 'problem', WRITES_STOP),
-	'marker-invalid': entry('agreement', 'problem', WRITES_STOP),
-	'markers-unreadable': entry('agreement', 'problem', WRITES_STOP),
+	'two-filesystems': entry('agreement', 'problem', WRITES_REFUSED),
+	'filesystem-differs': entry('agreement', 'problem', WRITES_REFUSED),
+	'marker-missing': entry('agreement', 'problem', WRITES_REFUSED),
+	'marker-foreign': entry('agreement', 'problem', WRITES_REFUSED),
+	'marker-invalid': entry('agreement', 'problem', WRITES_REFUSED),
+	'markers-unreadable': entry('agreement', 'problem', WRITES_REFUSED),
 	'epoch-differs': entry('agreement', 'problem', 'a node that has mounted an older set refuses writes'),
 	'no-quorum': entry(
 		'agreement',
@@ -180,16 +180,16 @@ export const CATALOGUE = {
 		'some files have fewer up-to-date replicas until the heals finish',
 	),
 	'mirror-incomplete': entry('agreement', 'warning', 'without quorum, this node would serve outdated files'),
-} as const satisfies Readonly<Record<string, FindingType> & Record<ListedReason, FindingType>>;
+} as const satisfies Readonly<Record<string, FindingType> & Record<FindingReasonCode, FindingType>>;
 
-export type FindingCode = keyof typeof CATALOGUE;
-export const FINDING_CODES = Object.keys(CATALOGUE) as readonly FindingCode[];
+export type FindingCode = keyof typeof FINDING_CATALOGUE;
+export const FINDING_CODES = Object.keys(FINDING_CATALOGUE) as readonly FindingCode[];
 
 /**
  * Status reasons that are not findings: they are transient, only add detail to another reason, or have a dedicated
  * check.
  */
-type Unlisted =
+type NonFindingReason =
 	| 'starting'
 	| 'changing'
 	| 'stopping'
@@ -197,14 +197,14 @@ type Unlisted =
 	| 'reading-mirror'
 	| 'peer-unreachable'
 	| 'members-unknown';
-export type ListedReason = Exclude<ReasonCode, Unlisted>;
+export type FindingReasonCode = Exclude<ReasonCode, NonFindingReason>;
 
 /** Whether a status reason is also a finding. */
-export const isListed = (code: ReasonCode): code is ListedReason => code in CATALOGUE;
+export const isFindingCode = (code: ReasonCode): code is FindingReasonCode => code in FINDING_CATALOGUE;
 /** States that usually end within seconds. Observations made during them are unreliable. */
-const PASSING: ReadonlySet<ReasonCode> = new Set(['starting', 'changing', 'stopping']);
+const TRANSIENT_REASONS: ReadonlySet<ReasonCode> = new Set(['starting', 'changing', 'stopping']);
 /** Whether a status reason describes a transient state. */
-export const passes = (code: ReasonCode): boolean => PASSING.has(code);
+export const isTransientReason = (code: ReasonCode): boolean => TRANSIENT_REASONS.has(code);
 
 export interface Remedy {
 	/** The node on which to run the command; null for this node. */
@@ -228,30 +228,34 @@ export interface Finding {
 }
 
 /** A check, or a part of one, that could not run. */
-export interface Unchecked {
+export interface UncheckedItem {
 	readonly check: CheckName;
 	readonly text: string;
 }
 
 /** The result of one check. */
-export interface Examined {
+export interface DoctorCheckResult {
 	readonly findings: readonly Finding[];
-	readonly unchecked: readonly Unchecked[];
+	readonly unchecked: readonly UncheckedItem[];
 	/** Checks that must not count as passed. A finding or an `unchecked` entry already gives the reason. */
 	readonly skipped?: readonly CheckName[];
 }
 
 /** Builds a finding, taking its check, severity and impact from the catalogue. */
-export const finding = (code: FindingCode, subject: string, text: string, remedy: Remedy): Finding => {
-	const {check, severity, why} = CATALOGUE[code];
+export const createFinding = (code: FindingCode, subject: string, text: string, remedy: Remedy): Finding => {
+	const {check, severity, why} = FINDING_CATALOGUE[code];
 	return {code, check, severity, subject, text, why, remedy};
 };
 
 /** Builds a remedy to apply on this node. */
-export const here = (command: string | null, text: string): Remedy => ({on: null, command, text});
+export const localRemedy = (command: string | null, text: string): Remedy => ({on: null, command, text});
 /** Builds a remedy to apply on another node. */
-export const there = (on: string, command: string | null, text: string): Remedy => ({on, command, text});
+export const remoteRemedy = (on: string, command: string | null, text: string): Remedy => ({
+	on,
+	command,
+	text,
+});
 
 /** Quotes an argument for a POSIX shell, if necessary. */
-export const quote = (word: string): string =>
-	/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+export const shellQuote = (argument: string): string =>
+	/^[\w@%+=:,./-]+$/.test(argument) ? argument : `'${argument.replaceAll("'", "'\\''")}'`;

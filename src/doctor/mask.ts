@@ -4,16 +4,16 @@ import {type PluginsReport} from '../membership/report.ts';
 
 export interface MaskOptions {
 	/** HekaFS directories whose paths may be shown. `trees` takes precedence. */
-	readonly shown: readonly string[];
+	readonly safeDirectories: readonly string[];
 	/** Directories that contain, or contained, users' files. Paths below them are redacted. */
-	readonly trees: readonly string[];
+	readonly dataDirectories: readonly string[];
 }
 
 const SECRET = '\u2039secret\u203A';
 const PATH = '\u2039path\u203A';
 
 /** Patterns of secrets in logs and settings. The first capture group, if any, is preserved. */
-const TOKENS: readonly RegExp[] = [
+const SECRET_PATTERNS: readonly RegExp[] = [
 	TOKEN_PATTERN,
 	/-----BEGIN [^-]+-----[^]*?(?:-----END [^-]+-----|$)/g,
 	/((?:pass(?:word|wd|phrase)?|secret|token|credentials?|api[-_]?key|private[-_]?key|cookie|signature)["']?\s*[=:]\s*["']?)[^\s"',;&]+/gi,
@@ -29,10 +29,10 @@ const TOKENS: readonly RegExp[] = [
 /** Redacts tokens, passwords and keys, but not paths. */
 export const maskSecrets = (text: string): string => {
 	let masked = text;
-	for (const form of TOKENS)
+	for (const pattern of SECRET_PATTERNS)
 		masked = masked.replaceAll(
-			form,
-			(_all: string, kept: unknown) => (typeof kept === 'string' ? kept : '') + SECRET,
+			pattern,
+			(_all: string, prefix: unknown) => (typeof prefix === 'string' ? prefix : '') + SECRET,
 		);
 	return masked;
 };
@@ -41,24 +41,28 @@ const isBelow = (path: string, directory: string): boolean =>
 	path === directory || path.startsWith(`${directory}/`);
 const LIBRARY = /^\/(?:usr\/)?lib\/[a-z0-9_]+-linux-gnu\//;
 /** Paths of internal metadata and sentinels, relative to a mount point. */
-const MACHINERY =
+const INTERNAL_PATH =
 	/^\/\.hekafs(?:\/(?:healthy|writable|degraded|reason|status|members|servers|epoch|version|heals|metrics|control|set|change|lock|markers(?:\/[0-9a-f-]{36})?))?$/;
 
 /** Whether a path reveals no name of a user's file. */
-const mayBeShown = (path: string, {shown, trees}: MaskOptions): boolean => {
-	const tree = trees.find(directory => isBelow(path, directory));
-	if (tree !== undefined) return path === tree || MACHINERY.test(path.slice(tree.length));
-	return shown.some(directory => isBelow(path, directory)) || LIBRARY.test(path) || MACHINERY.test(path);
+const isSafePath = (path: string, {safeDirectories, dataDirectories}: MaskOptions): boolean => {
+	const tree = dataDirectories.find(directory => isBelow(path, directory));
+	if (tree !== undefined) return path === tree || INTERNAL_PATH.test(path.slice(tree.length));
+	return (
+		safeDirectories.some(directory => isBelow(path, directory)) ||
+		LIBRARY.test(path) ||
+		INTERNAL_PATH.test(path)
+	);
 };
 
 /**
  * Matches where a file name may begin: an absolute path (not within a URL or word), `gfid:…>/name`, or a field that
  * holds a name.
  */
-const SUSPECT =
+const NAME_START =
 	/(?<![\w./:-])\/[^\s"'`,;()[\]{}<>]*|(?<=>)\/|\b(?:basename|bname|entry|name|file|loc|path)\s*[=:]\s*(?=[^\s{[])/gi;
 /** A name may contain spaces, so the rest of its line is dropped except for these fields. */
-const KEPT = /\{(?:errno|error|gfid|client|subvol|op_errno|ret)=[\w :<>-]{0,80}\}/g;
+const SAFE_FIELDS = /\{(?:errno|error|gfid|client|subvol|op_errno|ret)=[\w :<>-]{0,80}\}/g;
 
 /**
  * Redacts secrets from a log line, and everything from the first file name on, except fields that cannot contain a
@@ -66,19 +70,19 @@ const KEPT = /\{(?:errno|error|gfid|client|subvol|op_errno|ret)=[\w :<>-]{0,80}\
  */
 export const maskLine = (line: string, options: MaskOptions): string => {
 	const text = maskSecrets(line);
-	for (const match of text.matchAll(SUSPECT)) {
-		const [found] = match;
-		const path = found.replace(/[.:]+$/, '');
-		if (path.startsWith('/') && path.length > 1 && mayBeShown(path, options)) continue;
+	for (const match of text.matchAll(NAME_START)) {
+		const [matched] = match;
+		const path = matched.replace(/[.:]+$/, '');
+		if (path.startsWith('/') && path.length > 1 && isSafePath(path, options)) continue;
 		if (!path.startsWith('/')) {
 			// A label such as `path:` is harmless if a safe path follows it.
-			const rest = text.slice(match.index + found.length);
+			const rest = text.slice(match.index + matched.length);
 			const next = /^\/[^\s"'`,;()[\]{}<>]*/.exec(rest)?.[0].replace(/[.:]+$/, '');
-			if (next !== undefined && mayBeShown(next, options)) continue;
+			if (next !== undefined && isSafePath(next, options)) continue;
 		}
 		const rest = text.slice(match.index);
-		const label = path.startsWith('/') ? '' : found;
-		return [`${text.slice(0, match.index)}${label}${PATH}`, ...(rest.match(KEPT) ?? [])].join(' ');
+		const label = path.startsWith('/') ? '' : matched;
+		return [`${text.slice(0, match.index)}${label}${PATH}`, ...(rest.match(SAFE_FIELDS) ?? [])].join(' ');
 	}
 	return text;
 };
@@ -87,17 +91,17 @@ export const maskLine = (line: string, options: MaskOptions): string => {
  * Matches hekafsd log lines about files and plugins, which may contain arbitrary names. The first group (time, host,
  * program and topic) is preserved. A unit test checks the pattern against the log calls in the sources.
  */
-const OF_THE_TREE =
+const FILE_TOPIC_LINE =
 	/^(\S+ (?:\S+ )?[\w.-]+(?:\[\d+\])?: (?:refused|hooks?|validators?|plugins?|heal|split brain|unknown word)\b).*$/;
 /** Matches a relative path, as found in error messages, but not a fraction such as `3/4`. */
-const RELATIVE = /(?<![\w./:$~-])(?!\d+\/\d)[\w.@+-]+\/[\w.@+/-]*/g;
+const RELATIVE_PATH = /(?<![\w./:$~-])(?!\d+\/\d)[\w.@+-]+\/[\w.@+/-]*/g;
 
 /** Redacts a line of hekafsd's log, which may contain paths relative to the mount point. */
-const maskOwnLine = (line: string, options: MaskOptions): string => {
-	const [, about] = OF_THE_TREE.exec(line) ?? [];
-	if (about !== undefined) return `${about} ${PATH}`;
-	const relative = [...line.matchAll(RELATIVE)].find(
-		([path]) => !MACHINERY.test(`/${path.replace(/\.$/, '')}`),
+const maskDaemonLine = (line: string, options: MaskOptions): string => {
+	const [, prefix] = FILE_TOPIC_LINE.exec(line) ?? [];
+	if (prefix !== undefined) return `${prefix} ${PATH}`;
+	const relative = [...line.matchAll(RELATIVE_PATH)].find(
+		([path]) => !INTERNAL_PATH.test(`/${path.replace(/\.$/, '')}`),
 	);
 	return relative === undefined
 		? maskLine(line, options)
@@ -108,7 +112,7 @@ const maskOwnLine = (line: string, options: MaskOptions): string => {
  * Matches the timestamp of GlusterFS (`[2026-01-02 03:04:05.678 +0000]`), hekafsd or journald
  * (`2026-01-02T03:04:05.678Z`).
  */
-const DATED = /^\[?\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d/;
+const TIMESTAMP = /^\[?\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d/;
 
 /**
  * Redacts a log. Lines without a timestamp are dropped, because they may continue a file name that contains a newline.
@@ -117,15 +121,17 @@ const DATED = /^\[?\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d/;
 export const maskLog = (
 	text: string,
 	options: MaskOptions,
-	of: 'hekafsd' | 'glusterfs' | 'kernel',
+	source: 'hekafsd' | 'glusterfs' | 'kernel',
 ): string => {
 	const lines = text.split('\n').filter(line => line !== '');
-	const kept = of === 'kernel' ? lines : lines.filter(line => DATED.test(line));
-	const mask = of === 'hekafsd' ? maskOwnLine : maskLine;
-	const left = lines.length - kept.length;
+	const retained = source === 'kernel' ? lines : lines.filter(line => TIMESTAMP.test(line));
+	const mask = source === 'hekafsd' ? maskDaemonLine : maskLine;
+	const omitted = lines.length - retained.length;
 	return [
-		...kept.map(line => mask(line, options)),
-		...(left === 0 ? [] : [`(omitted ${left} ${left === 1 ? 'line' : 'lines'} without a timestamp)`]),
+		...retained.map(line => mask(line, options)),
+		...(omitted === 0
+			? []
+			: [`(omitted ${omitted} ${omitted === 1 ? 'line' : 'lines'} without a timestamp)`]),
 		'',
 	].join('\n');
 };
@@ -133,18 +139,18 @@ export const maskLog = (
 /** Applies `mask` to every string in a JSON value. Object keys are not changed. */
 export const maskJson = (value: unknown, mask: (text: string) => string): unknown => {
 	if (typeof value === 'string') return mask(value);
-	if (Array.isArray(value)) return value.map(one => maskJson(one, mask));
+	if (Array.isArray(value)) return value.map(item => maskJson(item, mask));
 	if (typeof value !== 'object' || value === null) return value;
-	return Object.fromEntries(Object.entries(value).map(([key, one]) => [key, maskJson(one, mask)]));
+	return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, maskJson(item, mask)]));
 };
 
 /** Strips the patterns and messages, which may contain file names, from a plugin report. */
 export const maskPlugins = ({validators, hooks, problems}: PluginsReport): unknown => ({
-	validators: validators.map(one => ({...one, patterns: one.patterns.length})),
-	hooks: hooks.map(one => ({
-		...one,
-		patterns: one.patterns.length,
-		lastError: one.lastError && {at: one.lastError.at},
+	validators: validators.map(item => ({...item, patterns: item.patterns.length})),
+	hooks: hooks.map(item => ({
+		...item,
+		patterns: item.patterns.length,
+		lastError: item.lastError && {at: item.lastError.at},
 	})),
 	problems: problems.map(({name}) => ({name})),
 });

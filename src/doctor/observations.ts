@@ -4,28 +4,28 @@ import {type MemberKey} from '../membership/keyring.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {type ClusterClaim} from '../membership/peer-answer.ts';
 import {type PeerClaim} from '../membership/peer-claim.ts';
-import {type Firewall, type PortSeen, type ReachAnswer} from '../membership/reach.ts';
+import {type Firewall, type PortCheck, type ReachResponse} from '../membership/reach.ts';
 import {type StatusReport} from '../membership/report.ts';
 
 /** An observed value, or the reason why it is unknown. An unknown value never counts as healthy. */
-export type Seen<T> =
+export type Observed<T> =
 	{readonly kind: 'seen'; readonly value: T} | {readonly kind: 'unseen'; readonly problem: string};
 
 /** The state of a daemon. `unresponsive`: its process exists but does not answer. */
-export type ServiceSeen =
+export type ServiceObservation =
 	| {readonly kind: 'running'}
 	| {readonly kind: 'down'; readonly problem: string}
 	| {readonly kind: 'unresponsive'; readonly pid: number | null; readonly problem: string};
 
-export interface ProgramSeen {
+export interface ProgramObservation {
 	readonly name: string;
 	/** All executables of this name, in PATH order. */
 	readonly files: ReadonlyArray<{readonly path: string; readonly version: string | null}>;
 }
 
-export interface DiskSeen {
+export interface DiskObservation {
 	/** What the directory is used for, as shown in messages. */
-	readonly what: string;
+	readonly purpose: string;
 	readonly path: string;
 	/** Identifies the filesystem. */
 	readonly device: string;
@@ -35,10 +35,10 @@ export interface DiskSeen {
 	/** 0 when the filesystem does not count inodes. */
 	readonly totalInodes: number;
 	/** Rotated HekaFS logs on the same filesystem, which can be deleted. */
-	readonly spare: readonly string[];
+	readonly rotatedLogs: readonly string[];
 }
 
-export interface XattrSeen {
+export interface XattrObservation {
 	/** The directory that was tested. */
 	readonly path: string;
 	readonly trusted: boolean;
@@ -49,13 +49,13 @@ export interface XattrSeen {
 }
 
 /** A HekaFS mount that is no longer in use, or whose server process has exited. */
-export interface LeftoverSeen {
+export interface StaleMount {
 	readonly path: string;
 	/** The process that serves it; null when there is none. */
 	readonly pid: number | null;
 }
 
-export interface NameSeen {
+export interface NameObservation {
 	readonly name: string;
 	/** Null for this node's own name. */
 	readonly node: NodeUuid | null;
@@ -64,20 +64,20 @@ export interface NameSeen {
 }
 
 /** A route of this machine that discards packets for a member. */
-export interface RouteSeen {
+export interface BlockingRoute {
 	readonly node: NodeUuid;
 	/** The argument for `ip route del`, such as `blackhole 10.0.0.2`. */
 	readonly route: string;
 }
 
 /** The route from this machine to the members, according to `ip route get`. */
-export interface WayOut {
+export interface OutboundRoute {
 	readonly device: string;
 	/** The source address on this route. */
 	readonly address: string;
 }
 
-interface ClockSeen {
+interface ClockObservation {
 	/** The member's clock minus the local clock. */
 	readonly aheadMs: number;
 	/** Upper bound of the measurement error. */
@@ -92,13 +92,13 @@ export interface KeyFault {
 }
 
 /** This node's key and keyring. `none`: hekafsd has not generated a key yet. */
-export type KeysSeen =
+export type KeysObservation =
 	| {readonly kind: 'none' | 'no-keyring' | 'member'}
 	| {readonly kind: 'not-listed'; readonly revocation: MemberKey['revocation']}
 	| KeyFault;
 
 /** One IP address to which a node's name resolves here. */
-export interface AddressSeen {
+export interface AddressObservation {
 	readonly node: NodeUuid;
 	readonly name: string;
 	readonly ip: string;
@@ -113,7 +113,7 @@ export interface OccupiedPort {
 	readonly description: string;
 }
 
-export interface MemberSeen {
+export interface MemberObservation {
 	readonly uuid: NodeUuid;
 	/** Its first address. */
 	readonly name: string;
@@ -126,17 +126,17 @@ export interface MemberSeen {
 	readonly has: ClusterClaim | 'no-tls' | 'no-answer' | null;
 	/** The member's unauthenticated public report; null if it sent an authenticated report, or none. */
 	readonly claim: PeerClaim | null;
-	readonly http: PortSeen;
+	readonly http: PortCheck;
 	/** Null if the member is not a config server. */
-	readonly brick: PortSeen | null;
-	readonly glusterd: PortSeen;
-	readonly report: Seen<StatusReport>;
-	readonly clock: Seen<ClockSeen>;
+	readonly brick: PortCheck | null;
+	readonly glusterd: PortCheck;
+	readonly report: Observed<StatusReport>;
+	readonly clock: Observed<ClockObservation>;
 	/** The results of the member's connection attempts to this node. */
-	readonly reach: Seen<ReachAnswer>;
+	readonly reach: Observed<ReachResponse>;
 }
 
-export interface SelfSeen {
+export interface LocalNodeObservation {
 	readonly uuid: NodeUuid | null;
 	readonly hostname: string;
 	/** hekafsd's `--run` directory, and whether `hfs_config` finds it without a flag. */
@@ -155,30 +155,30 @@ export interface SelfSeen {
 }
 
 export interface Observations {
-	readonly self: SelfSeen;
+	readonly self: LocalNodeObservation;
 	/** Errors in the settings, a line each, as hekafsd would report them. */
 	readonly settings: readonly string[];
-	readonly fuse: Seen<'usable' | 'missing' | 'unusable'>;
+	readonly fuse: Observed<'usable' | 'missing' | 'unusable'>;
 	/** The kernel's FUSE request timeouts in seconds; 0 means none. */
-	readonly requestLimits: Seen<{readonly defaultS: number; readonly maxS: number}>;
-	readonly hekafsd: Seen<ServiceSeen>;
+	readonly requestLimits: Observed<{readonly defaultS: number; readonly maxS: number}>;
+	readonly hekafsd: Observed<ServiceObservation>;
 	/** The status report of the local hekafsd, after it has stabilized. */
-	readonly report: Seen<StatusReport>;
-	readonly state: Seen<NodeState | null>;
-	readonly keys: Seen<KeysSeen>;
-	readonly hasOpenssl: Seen<boolean>;
-	readonly glusterd: Seen<ServiceSeen>;
-	readonly programs: Seen<readonly ProgramSeen[]>;
-	readonly disks: readonly Seen<DiskSeen>[];
-	readonly xattr: Seen<XattrSeen>;
-	readonly leftovers: Seen<readonly LeftoverSeen[]>;
-	readonly names: readonly NameSeen[];
-	readonly addresses: readonly AddressSeen[];
-	readonly routes: Seen<readonly RouteSeen[]>;
+	readonly report: Observed<StatusReport>;
+	readonly state: Observed<NodeState | null>;
+	readonly keys: Observed<KeysObservation>;
+	readonly hasOpenssl: Observed<boolean>;
+	readonly glusterd: Observed<ServiceObservation>;
+	readonly programs: Observed<readonly ProgramObservation[]>;
+	readonly disks: readonly Observed<DiskObservation>[];
+	readonly xattr: Observed<XattrObservation>;
+	readonly staleMounts: Observed<readonly StaleMount[]>;
+	readonly names: readonly NameObservation[];
+	readonly addresses: readonly AddressObservation[];
+	readonly routes: Observed<readonly BlockingRoute[]>;
 	/** Local TCP ports that are listening on a non-loopback address. */
-	readonly listening: Seen<readonly number[]>;
-	readonly occupiedPorts: Seen<readonly OccupiedPort[]>;
+	readonly listening: Observed<readonly number[]>;
+	readonly occupiedPorts: Observed<readonly OccupiedPort[]>;
 	/** Null if there is no route to any member. */
-	readonly wayOut: Seen<WayOut | null>;
-	readonly members: Seen<readonly MemberSeen[]>;
+	readonly outboundRoute: Observed<OutboundRoute | null>;
+	readonly members: Observed<readonly MemberObservation[]>;
 }

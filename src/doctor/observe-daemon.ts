@@ -1,16 +1,16 @@
 /** Observes the local hekafsd: its effective settings, whether it responds, and its status report. */
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
-import {errorCodeOf, HekafsError} from '../errors.ts';
+import {getErrorCode, HekafsError} from '../errors.ts';
 import {findByName} from '../gluster/process.ts';
 import {queryControl} from '../http/control-client.ts';
 import {parseReport, type StatusReport} from '../membership/report.ts';
 import {type DaemonConfig, parseDaemonConfig} from '../settings/config.ts';
-import {problemOf, readSmall} from './attempt.ts';
-import {passes} from './finding.ts';
-import {type Seen, type ServiceSeen} from './observations.ts';
+import {summarizeError, readFileHead} from './attempt.ts';
+import {isTransientReason} from './finding.ts';
+import {type Observed, type ServiceObservation} from './observations.ts';
 
-export interface SettingsSeen {
+export interface SettingsObservation {
 	readonly config: DaemonConfig;
 	/** Errors in the settings that the next start would use. */
 	readonly problems: readonly string[];
@@ -20,7 +20,7 @@ export interface SettingsSeen {
 	readonly path: string;
 }
 
-interface Process {
+interface DaemonInvocation {
 	readonly pid: number;
 	readonly args: readonly string[];
 	readonly environment: NodeJS.ProcessEnv;
@@ -29,27 +29,27 @@ interface Process {
 /** Far above the size of any realistic command line or environment. */
 const MAX_BYTES = 256 * 1024;
 
-const fieldsOf = (bytes: Buffer | undefined): readonly string[] =>
+const splitAtNul = (bytes: Buffer | undefined): readonly string[] =>
 	(bytes?.toString() ?? '').split('\0').filter(field => field !== '');
 
 /** Finds the hekafsd of a run directory by its pid file. Returns null if the PID belongs to another program. */
-const runningIn = async (run: string): Promise<Process | null> => {
-	const pid = Number((await readSmall(join(run, 'hekafsd.pid'), 32))?.toString().trim() ?? '');
+const findDaemon = async (run: string): Promise<DaemonInvocation | null> => {
+	const pid = Number((await readFileHead(join(run, 'hekafsd.pid'), 32))?.toString().trim() ?? '');
 	if (!Number.isInteger(pid) || pid <= 1) return null;
-	const words = fieldsOf(await readSmall(`/proc/${pid}/cmdline`, MAX_BYTES));
-	const at = words.findIndex(word => /(^|\/)hekafsd(\.js)?$/.test(word));
-	if (at === -1) return null;
+	const argv = splitAtNul(await readFileHead(`/proc/${pid}/cmdline`, MAX_BYTES));
+	const index = argv.findIndex(argument => /(^|\/)hekafsd(\.js)?$/.test(argument));
+	if (index === -1) return null;
 	// A zombie has an empty command line, so it does not get this far.
 	const environment = Object.fromEntries(
-		fieldsOf(await readSmall(`/proc/${pid}/environ`, MAX_BYTES)).map(entry => {
+		splitAtNul(await readFileHead(`/proc/${pid}/environ`, MAX_BYTES)).map(entry => {
 			const [name = '', ...value] = entry.split('=');
 			return [name, value.join('=')];
 		}),
 	);
-	return {pid, args: words.slice(at + 1), environment};
+	return {pid, args: argv.slice(index + 1), environment};
 };
 
-const problemsOf = (): readonly string[] => {
+const validateSettings = (): readonly string[] => {
 	try {
 		parseDaemonConfig([]);
 		return [];
@@ -60,7 +60,7 @@ const problemsOf = (): readonly string[] => {
 };
 
 /** Returns the first valid configuration among the running process's, the configuration file's and the defaults. */
-const firstOf = (run: string, running: Process | null): DaemonConfig => {
+const loadBestConfig = (run: string, running: DaemonInvocation | null): DaemonConfig => {
 	const attempts: ReadonlyArray<() => DaemonConfig> = [
 		...(running === null ? [] : [() => parseDaemonConfig(running.args, running.environment)]),
 		() => parseDaemonConfig(['--run', run]),
@@ -79,45 +79,45 @@ const firstOf = (run: string, running: Process | null): DaemonConfig => {
  * Reads the settings of the running hekafsd or, if none is running, those that the next start would use.
  * @param run The run directory that selects the instance.
  */
-export const seeSettings = async (run: string): Promise<SettingsSeen> => {
-	const running = await runningIn(run).catch(() => null);
+export const observeSettings = async (run: string): Promise<SettingsObservation> => {
+	const running = await findDaemon(run).catch(() => null);
 	return {
-		config: firstOf(run, running),
-		problems: problemsOf(),
+		config: loadBestConfig(run, running),
+		problems: validateSettings(),
 		pid: running?.pid ?? null,
 		path: running?.environment['PATH'] ?? process.env['PATH'] ?? '',
 	};
 };
 
 /** Returns the PID of the process with this name; null unless there is exactly one. */
-export const pidOf = async (name: string): Promise<number | null> => {
+export const findUniquePid = async (name: string): Promise<number | null> => {
 	const [first = null, ...more] = await findByName(name);
 	return more.length === 0 ? first : null;
 };
 
 /** Longer than one tick of the control loop, including a failed probe. */
-const REST_MS = 2500;
+const POLL_INTERVAL_MS = 2500;
 /** After this time the last report is used as it is. */
-const SETTLE_LIMIT_MS = 12_000;
-const ANSWER_MS = 8000;
+const STABILIZE_TIMEOUT_MS = 12_000;
+const REQUEST_TIMEOUT_MS = 8000;
 const START_POLL_MS = 500;
 
-export interface DaemonSeen {
-	readonly hekafsd: Seen<ServiceSeen>;
-	readonly report: Seen<StatusReport>;
+export interface DaemonObservation {
+	readonly hekafsd: Observed<ServiceObservation>;
+	readonly report: Observed<StatusReport>;
 }
 
-const ask = async (socketPath: string, signal: AbortSignal): Promise<StatusReport> => {
-	const read = parseReport(
-		Buffer.from(await queryControl('/v1/status', {socketPath, signal, silenceMs: ANSWER_MS})),
+const fetchReport = async (socketPath: string, signal: AbortSignal): Promise<StatusReport> => {
+	const parsed = parseReport(
+		Buffer.from(await queryControl('/v1/status', {socketPath, signal, idleTimeoutMs: REQUEST_TIMEOUT_MS})),
 	);
-	if (read.kind === 'report') return read.report;
-	throw new Error(`invalid status report from hekafsd: ${read.problem}`);
+	if (parsed.kind === 'report') return parsed.report;
+	throw new Error(`invalid status report from hekafsd: ${parsed.problem}`);
 };
 
-const isPassing = ({gate, reasons}: StatusReport): boolean =>
-	gate.state === 'switching' || reasons.some(({code}) => passes(code));
-const stateOf = ({gate, reasons}: StatusReport): string =>
+const isTransient = ({gate, reasons}: StatusReport): boolean =>
+	gate.state === 'switching' || reasons.some(({code}) => isTransientReason(code));
+const toStateKey = ({gate, reasons}: StatusReport): string =>
 	JSON.stringify([gate.state, gate.generation, ...reasons.map(({code}) => code)]);
 
 /**
@@ -128,13 +128,13 @@ const first = async (
 	socketPath: string,
 	signal: AbortSignal,
 	deadline: number,
-	isThere: boolean,
+	isRunning: boolean,
 ): Promise<StatusReport> => {
 	for (;;) {
 		try {
-			return await ask(socketPath, signal);
+			return await fetchReport(socketPath, signal);
 		} catch (error) {
-			if (!isThere || errorCodeOf(error) !== 'HEKAFS_NOT_RUNNING' || performance.now() > deadline)
+			if (!isRunning || getErrorCode(error) !== 'HEKAFS_NOT_RUNNING' || performance.now() > deadline)
 				throw error;
 			await delay(START_POLL_MS, undefined, {signal});
 		}
@@ -145,13 +145,17 @@ const first = async (
  * Polls until two consecutive reports are equal. While hekafsd reacts to a fault its reasons change within seconds (a
  * probe fails, the mount is replaced, reads move to the mirror), so a single report may miss the cause.
  */
-const settled = async (socketPath: string, signal: AbortSignal, isThere: boolean): Promise<StatusReport> => {
-	const deadline = performance.now() + SETTLE_LIMIT_MS;
-	let report = await first(socketPath, signal, deadline, isThere);
+const waitForStableReport = async (
+	socketPath: string,
+	signal: AbortSignal,
+	isRunning: boolean,
+): Promise<StatusReport> => {
+	const deadline = performance.now() + STABILIZE_TIMEOUT_MS;
+	let report = await first(socketPath, signal, deadline, isRunning);
 	while (report.health !== 'healthy' && performance.now() < deadline) {
-		await delay(REST_MS, undefined, {signal});
-		const next = await ask(socketPath, signal);
-		if (!isPassing(next) && stateOf(next) === stateOf(report)) return next;
+		await delay(POLL_INTERVAL_MS, undefined, {signal});
+		const next = await fetchReport(socketPath, signal);
+		if (!isTransient(next) && toStateKey(next) === toStateKey(report)) return next;
 		report = next;
 	}
 	return report;
@@ -161,18 +165,18 @@ const settled = async (socketPath: string, signal: AbortSignal, isThere: boolean
  * Determines whether hekafsd responds, and fetches its report. Never rejects.
  * @param pid The process that holds the run directory; null if there is none.
  */
-export const seeDaemon = async (
+export const observeDaemon = async (
 	socketPath: string,
 	pid: number | null,
 	signal: AbortSignal,
-): Promise<DaemonSeen> => {
+): Promise<DaemonObservation> => {
 	try {
-		const report = await settled(socketPath, signal, pid !== null);
+		const report = await waitForStableReport(socketPath, signal, pid !== null);
 		return {hekafsd: {kind: 'seen', value: {kind: 'running'}}, report: {kind: 'seen', value: report}};
 	} catch (error) {
-		const problem = problemOf(error);
-		const code = errorCodeOf(error);
-		const report: Seen<StatusReport> = {kind: 'unseen', problem: `status report of hekafsd: ${problem}`};
+		const problem = summarizeError(error);
+		const code = getErrorCode(error);
+		const report: Observed<StatusReport> = {kind: 'unseen', problem: `status report of hekafsd: ${problem}`};
 		if (code === 'HEKAFS_TIMEOUT' || (code === 'HEKAFS_NOT_RUNNING' && pid !== null))
 			return {
 				hekafsd: {

@@ -1,12 +1,12 @@
 /** Observes keys: this node's own files, and the certificates that are presented at the addresses of the nodes. */
 import {stat} from 'node:fs/promises';
-import {type Credentials, keyFileIn, keyringFileIn, readCredentials} from '../keys/key-store.ts';
+import {type Credentials, keyFilePath, keyringFilePath, readCredentials} from '../keys/key-store.ts';
 import {isExposed, readNodeKey} from '../keys/node-key.ts';
 import {connectTls} from '../keys/tls-client.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Fingerprint, type Keyring} from '../membership/keyring.ts';
-import {problemOf} from './attempt.ts';
-import {type AddressSeen, type KeyFault, type KeysSeen} from './observations.ts';
+import {summarizeError} from './attempt.ts';
+import {type AddressObservation, type KeyFault, type KeysObservation} from './observations.ts';
 import {resolveName} from './observe-network.ts';
 
 const HANDSHAKE_TIMEOUT_MS = 8000;
@@ -14,7 +14,7 @@ const HANDSHAKE_TIMEOUT_MS = 8000;
 const MAX_ADDRESSES = 4;
 
 /** The doctor writes no files, but must accept the joins and rotations that a stopped hekafsd has missed. */
-const mergingInMemory = ({key, keyring}: Credentials): Credentials & {keyring: Keyring} => ({
+const withInMemoryMerge = ({key, keyring}: Credentials): Credentials & {keyring: Keyring} => ({
 	key,
 	keyring,
 	merge(records) {
@@ -30,33 +30,33 @@ export type LoadedKeys =
  * @param state hekafsd's `--state`.
  */
 export const loadKeys = async (state: string): Promise<LoadedKeys> => {
-	const file = keyFileIn(state);
+	const file = keyFilePath(state);
 	const stats = await stat(file).catch(() => undefined);
 	try {
 		readNodeKey(file);
 	} catch (error) {
 		const kind = stats !== undefined && isExposed(stats) ? 'key-exposed' : 'key-invalid';
-		return {kind, file, problem: problemOf(error)};
+		return {kind, file, problem: summarizeError(error)};
 	}
 	try {
 		const credentials = readCredentials(state);
-		return credentials ? {kind: 'loaded', credentials: mergingInMemory(credentials)} : {kind: 'none'};
+		return credentials ? {kind: 'loaded', credentials: withInMemoryMerge(credentials)} : {kind: 'none'};
 	} catch (error) {
-		return {kind: 'keyring-invalid', file: keyringFileIn(state), problem: problemOf(error)};
+		return {kind: 'keyring-invalid', file: keyringFilePath(state), problem: summarizeError(error)};
 	}
 };
 
 /** Summarizes loaded keys without any key material. Pure. */
-export const summarizeKeys = (keys: LoadedKeys, self: NodeUuid | null): KeysSeen => {
+export const summarizeKeys = (keys: LoadedKeys, self: NodeUuid | null): KeysObservation => {
 	if (keys.kind !== 'loaded') return keys;
 	const {key, keyring} = keys.credentials;
 	if (keyring.isEmpty) return {kind: 'no-keyring'};
-	return keyring.ownerOf(key.fingerprint) === self
+	return keyring.findOwner(key.fingerprint) === self
 		? {kind: 'member'}
 		: {kind: 'not-listed', revocation: keyring.find(key.fingerprint)?.revocation};
 };
 
-export interface Handshakes extends Omit<AddressSeen, 'holders'> {
+export interface HandshakeResults extends Omit<AddressObservation, 'holders'> {
 	readonly fingerprints: readonly Fingerprint[];
 }
 
@@ -68,7 +68,7 @@ export const probeAddresses = async (
 	nodes: ReadonlyArray<{readonly uuid: NodeUuid; readonly addresses: readonly string[]}>,
 	ports: readonly number[],
 	{key}: Pick<Credentials, 'key'>,
-): Promise<readonly Handshakes[]> => {
+): Promise<readonly HandshakeResults[]> => {
 	const handshake = async (address: string, port: number): Promise<readonly Fingerprint[]> => {
 		try {
 			using connection = await connectTls({address, port}, key, AbortSignal.timeout(HANDSHAKE_TIMEOUT_MS));
@@ -77,7 +77,7 @@ export const probeAddresses = async (
 			return [];
 		}
 	};
-	const probeName = async (node: NodeUuid, name: string): Promise<readonly Handshakes[]> =>
+	const probeName = async (node: NodeUuid, name: string): Promise<readonly HandshakeResults[]> =>
 		Promise.all(
 			(await resolveName(name)).addresses.slice(0, MAX_ADDRESSES).map(async ip => {
 				const presented = await Promise.all([...new Set(ports)].map(async port => handshake(ip, port)));
@@ -92,13 +92,13 @@ export const probeAddresses = async (
 
 /** Looks up the owners of the presented keys. Pure. */
 export const identifyHolders = (
-	probes: readonly Handshakes[],
+	probes: readonly HandshakeResults[],
 	{key, keyring}: Credentials,
 	self: NodeUuid | null,
-): readonly AddressSeen[] =>
+): readonly AddressObservation[] =>
 	probes.map(({fingerprints, ...address}) => ({
 		...address,
 		holders: [...new Set(fingerprints)].flatMap(
-			fingerprint => (fingerprint === key.fingerprint ? self : keyring.ownerOf(fingerprint)) ?? [],
+			fingerprint => (fingerprint === key.fingerprint ? self : keyring.findOwner(fingerprint)) ?? [],
 		),
 	}));

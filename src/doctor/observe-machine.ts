@@ -8,13 +8,13 @@ import {findByName} from '../gluster/process.ts';
 import {OVERLAY_TYPE} from '../overlay/mountpoint.ts';
 import {DEFAULT_PATH, SBIN} from '../subprocess/command.ts';
 import {type DaemonConfig} from '../settings/config.ts';
-import {ask} from './attempt.ts';
+import {runDiagnosticCommand} from './attempt.ts';
 import {
-	type DiskSeen,
-	type LeftoverSeen,
+	type DiskObservation,
+	type StaleMount,
 	type Observations,
-	type ProgramSeen,
-	type XattrSeen,
+	type ProgramObservation,
+	type XattrObservation,
 } from './observations.ts';
 
 const PROGRAMS = ['glusterd', 'glusterfsd', 'glusterfs', 'gluster'] as const;
@@ -23,16 +23,16 @@ const PROGRAMS = ['glusterd', 'glusterfsd', 'glusterfs', 'gluster'] as const;
 export const parseVersion = (text: string): string | null =>
 	/^glusterfs (\d+(?:\.\d+)+)/m.exec(text)?.[1] ?? null;
 
-const versionOf = async (path: string): Promise<string | null> => {
+const readVersion = async (path: string): Promise<string | null> => {
 	try {
-		return parseVersion((await ask(path, ['--version'])).stdout);
+		return parseVersion((await runDiagnosticCommand(path, ['--version'])).stdout);
 	} catch {
 		return null;
 	}
 };
 
 /** Returns the version of the `glusterfs` in PATH; null if it cannot be determined. */
-export const glusterfsVersion = async (): Promise<string | null> => versionOf('glusterfs');
+export const readGlusterfsVersion = async (): Promise<string | null> => readVersion('glusterfs');
 
 const isExecutable = async (path: string): Promise<boolean> =>
 	access(path, constants.X_OK).then(
@@ -41,7 +41,7 @@ const isExecutable = async (path: string): Promise<boolean> =>
 	);
 
 /** @param path The PATH of hekafsd, which also searches the sbin directories. */
-const programDirectories = async (path: string): Promise<readonly string[]> => {
+const listSearchDirectories = async (path: string): Promise<readonly string[]> => {
 	const named = [...path.split(':'), ...SBIN].filter(directory => directory.startsWith('/'));
 	// On most machines /sbin is a symlink to /usr/sbin.
 	return [...new Set(await Promise.all(named.map(async name => realpath(name).catch(() => name))))];
@@ -52,22 +52,24 @@ const programDirectories = async (path: string): Promise<readonly string[]> => {
  * @param path The PATH of hekafsd; empty if it has none, as when mount(8) starts it.
  */
 export const hasOpenssl = async (path: string): Promise<boolean> => {
-	const directories = await programDirectories(path || DEFAULT_PATH);
-	return (await Promise.all(directories.map(async one => isExecutable(join(one, 'openssl'))))).includes(true);
+	const directories = await listSearchDirectories(path || DEFAULT_PATH);
+	return (
+		await Promise.all(directories.map(async directory => isExecutable(join(directory, 'openssl'))))
+	).includes(true);
 };
 
 /**
  * Finds all installed GlusterFS programs and their versions.
  * @param path The PATH of hekafsd.
  */
-export const seePrograms = async (path: string): Promise<readonly ProgramSeen[]> => {
-	const directories = await programDirectories(path);
+export const observePrograms = async (path: string): Promise<readonly ProgramObservation[]> => {
+	const directories = await listSearchDirectories(path);
 	return Promise.all(
 		PROGRAMS.map(async name => {
 			const files = await Promise.all(
 				directories.map(async directory => {
 					const file = join(directory, name);
-					return (await isExecutable(file)) ? [{path: file, version: await versionOf(file)}] : [];
+					return (await isExecutable(file)) ? [{path: file, version: await readVersion(file)}] : [];
 				}),
 			);
 			return {name, files: files.flat()};
@@ -76,7 +78,7 @@ export const seePrograms = async (path: string): Promise<readonly ProgramSeen[]>
 };
 
 /** Tests whether /dev/fuse can be opened for reading and writing. */
-export const seeFuse = async (): Promise<Extract<Observations['fuse'], {kind: 'seen'}>['value']> => {
+export const observeFuse = async (): Promise<Extract<Observations['fuse'], {kind: 'seen'}>['value']> => {
 	try {
 		if (!(await stat('/dev/fuse')).isCharacterDevice()) return 'unusable';
 		await (await open('/dev/fuse', 'r+')).close();
@@ -91,12 +93,18 @@ interface Filesystem {
 	readonly path: string;
 	readonly device: string;
 	readonly type: string;
-	readonly disk: Pick<DiskSeen, 'freeBytes' | 'totalBytes' | 'freeInodes' | 'totalInodes'>;
+	readonly disk: Pick<DiskObservation, 'freeBytes' | 'totalBytes' | 'freeInodes' | 'totalInodes'>;
 }
 
-const filesystemOf = async (directory: string): Promise<Filesystem> => {
+const statFilesystem = async (directory: string): Promise<Filesystem> => {
 	for (let path = directory; ; path = dirname(path)) {
-		const {exitCode, stdout, stderr} = await ask('stat', ['-f', '-c', '%S %b %a %c %d %T', '--', path]);
+		const {exitCode, stdout, stderr} = await runDiagnosticCommand('stat', [
+			'-f',
+			'-c',
+			'%S %b %a %c %d %T',
+			'--',
+			path,
+		]);
 		if (exitCode !== 0 && /No such file/.test(stderr) && path !== '/') continue;
 		if (exitCode !== 0) throw new Error(stderr.trim());
 		const fields = stdout.trim().split(' ');
@@ -109,7 +117,7 @@ const filesystemOf = async (directory: string): Promise<Filesystem> => {
 		];
 		return {
 			path,
-			device: (await ask('stat', ['-c', '%d', '--', path])).stdout.trim(),
+			device: (await runDiagnosticCommand('stat', ['-c', '%d', '--', path])).stdout.trim(),
 			type: fields[5] ?? '',
 			disk: {freeBytes: free * block, totalBytes: total * block, freeInodes, totalInodes: inodes},
 		};
@@ -117,8 +125,8 @@ const filesystemOf = async (directory: string): Promise<Filesystem> => {
 };
 
 /** Lists the rotated logs that are on the given device. */
-const spareLogs = async (directory: string, device: string): Promise<readonly string[]> => {
-	const {stdout} = await ask('find', [
+const findRotatedLogs = async (directory: string, device: string): Promise<readonly string[]> => {
+	const {stdout} = await runDiagnosticCommand('find', [
 		directory,
 		'-maxdepth',
 		'1',
@@ -141,9 +149,9 @@ const spareLogs = async (directory: string, device: string): Promise<readonly st
  * @param log The log directory, which is searched for rotated logs.
  * @throws Error if stat(1) fails or times out.
  */
-export const seeDisk = async (what: string, directory: string, log: string): Promise<DiskSeen> => {
-	const {path, device, disk} = await filesystemOf(directory);
-	return {what, path, device, ...disk, spare: await spareLogs(log, device)};
+export const observeDisk = async (what: string, directory: string, log: string): Promise<DiskObservation> => {
+	const {path, device, disk} = await statFilesystem(directory);
+	return {purpose: what, path, device, ...disk, rotatedLogs: await findRotatedLogs(log, device)};
 };
 
 const TRY_XATTR = fileURLToPath(new URL(`try-xattr${extname(import.meta.url)}`, import.meta.url));
@@ -152,55 +160,63 @@ const TRY_XATTR = fileURLToPath(new URL(`try-xattr${extname(import.meta.url)}`, 
  * Tests whether the brick directory supports the `trusted.*` attributes that GlusterFS needs.
  * @throws Error if the test is inconclusive.
  */
-export const seeXattr = async ({brickDir}: DaemonConfig): Promise<XattrSeen> => {
-	const {path, type} = await filesystemOf(brickDir);
-	const {exitCode, stderr} = await ask(process.execPath, [TRY_XATTR, path]);
+export const observeXattr = async ({brickDir}: DaemonConfig): Promise<XattrObservation> => {
+	const {path, type} = await statFilesystem(brickDir);
+	const {exitCode, stderr} = await runDiagnosticCommand(process.execPath, [TRY_XATTR, path]);
 	if (exitCode !== 0 && exitCode !== 1) throw new Error(stderr.trim() || `cannot test ${path}`);
 	const isMount = readMountTable().some(mount => mount.mountPoint.toString() === path);
-	const {stdout} = await ask('find', [path, '-mindepth', '1', '-maxdepth', '1', '-print', '-quit']);
+	const {stdout} = await runDiagnosticCommand('find', [
+		path,
+		'-mindepth',
+		'1',
+		'-maxdepth',
+		'1',
+		'-print',
+		'-quit',
+	]);
 	return {path, trusted: exitCode === 0, type, emptyMount: isMount && path === brickDir && stdout === ''};
 };
 
 /** Finds the glusterfs client of a mount, whose last argument is the mount point. */
-const servingProcess = async (mountPoint: string): Promise<number | null> => {
+const findServingProcess = async (mountPoint: string): Promise<number | null> => {
 	for (const pid of await findByName('glusterfs')) {
-		const words = (await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')).split('\0');
-		if (words.filter(word => word !== '').at(-1) === mountPoint) return pid;
+		const argv = (await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')).split('\0');
+		if (argv.filter(argument => argument !== '').at(-1) === mountPoint) return pid;
 	}
 	return null;
 };
 
 /** Whether no process serves a mount. Runs stat(1) in a subprocess, because the mount may hang. */
 const isDead = async (mountPoint: string): Promise<boolean> => {
-	const look = await ask('stat', ['-f', '--', mountPoint]).catch(() => undefined);
-	return look !== undefined && look.exitCode !== 0;
+	const result = await runDiagnosticCommand('stat', ['-f', '--', mountPoint]).catch(() => undefined);
+	return result !== undefined && result.exitCode !== 0;
 };
 
 /**
  * Finds private mounts that are not in use, and overlays whose hekafsd has exited.
  * @param generation The number of the private mount in use; 0 for none.
  */
-export const seeLeftovers = async (
+export const findStaleMounts = async (
 	{run, mountpoint}: DaemonConfig,
 	generation: number,
-): Promise<readonly LeftoverSeen[]> => {
+): Promise<readonly StaleMount[]> => {
 	const table = readMountTable();
 	const inUse = join(run, 'gen', String(generation));
-	const pathOf = ({mountPoint}: Mount): string => mountPoint.toString();
+	const getPath = ({mountPoint}: Mount): string => mountPoint.toString();
 	const ours = mountsBelow(table, run)
-		.filter(mount => mount.type === GLUSTER_MOUNT_TYPE && pathOf(mount) !== inUse)
-		.map(pathOf);
+		.filter(mount => mount.type === GLUSTER_MOUNT_TYPE && getPath(mount) !== inUse)
+		.map(getPath);
 	const overlays = table
-		.filter(mount => mount.type === OVERLAY_TYPE && pathOf(mount) !== mountpoint)
-		.map(pathOf);
+		.filter(mount => mount.type === OVERLAY_TYPE && getPath(mount) !== mountpoint)
+		.map(getPath);
 	const dead = await Promise.all(overlays.map(async path => ((await isDead(path)) ? [path] : [])));
 	const all = await Promise.all(
-		[...new Set([...ours, ...dead.flat()])].map(async path => ({path, pid: await servingProcess(path)})),
+		[...new Set([...ours, ...dead.flat()])].map(async path => ({path, pid: await findServingProcess(path)})),
 	);
 	// hekafsd may have mounted a newer generation since it sent its report, and repairs use mounts of their own.
 	const [generations, repairs] = [join(run, 'gen/'), join(run, 'single/')];
-	const isAtWork = (path: string): boolean =>
+	const isActive = (path: string): boolean =>
 		path.startsWith(repairs) ||
 		(path.startsWith(generations) && Number(path.slice(generations.length)) > generation);
-	return all.filter(({path, pid}) => pid === null || !isAtWork(path));
+	return all.filter(({path, pid}) => pid === null || !isActive(path));
 };

@@ -1,9 +1,9 @@
 /** Observes the other members: their ports, status reports and clocks, and whether they can reach this node. */
 import {join} from 'node:path';
-import {askPeer} from '../discovery/peer-http.ts';
+import {pollPeer} from '../discovery/peer-http.ts';
 import {parsePeerStatus, PEER_STATUS_ARGUMENTS} from '../discovery/peer-status.ts';
-import {errorCodeOf, HekafsError} from '../errors.ts';
-import {exchange} from '../util/http-exchange.ts';
+import {getErrorCode, HekafsError} from '../errors.ts';
+import {sendHttpRequest} from '../util/http-exchange.ts';
 import {PeerClient} from '../http/peer-client.ts';
 import {PEER_PATHS} from '../http/peer-requests.ts';
 import {type Credentials} from '../keys/key-store.ts';
@@ -11,46 +11,48 @@ import {isAddress} from '../membership/address.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {parsePeerClaim, type PeerClaim} from '../membership/peer-claim.ts';
-import {parseReachAnswer, type PortSeen, type ReachAnswer} from '../membership/reach.ts';
+import {parseReachResponse, type PortCheck, type ReachResponse} from '../membership/reach.ts';
 import {MAX_REPORT_BYTES, type Member, type StatusReport} from '../membership/report.ts';
 import {type ServerSet} from '../membership/server-set.ts';
-import {type MemberSeen, type Seen, type ServiceSeen} from './observations.ts';
-import {ask, problemOf} from './attempt.ts';
-import {tryPorts} from './observe-network.ts';
-import {pidOf} from './observe-daemon.ts';
+import {type MemberObservation, type Observed, type ServiceObservation} from './observations.ts';
+import {runDiagnosticCommand, summarizeError} from './attempt.ts';
+import {probePorts} from './observe-network.ts';
+import {findUniquePid} from './observe-daemon.ts';
 
 /** glusterd's fixed port. */
 const GLUSTERD_PORT = 24_007;
 /** glusterd normally answers in 0.1 s, but can take several seconds under load. */
 const GLUSTERD_TIMEOUT_MS = 10_000;
-const ASK_TIMEOUT_MS = 8000;
+const REQUEST_TIMEOUT_MS = 8000;
 /** The other node resolves names and tries ports before it answers. */
 const REACH_TIMEOUT_MS = 20_000;
 
-export interface Membership {
-	readonly glusterd: Seen<ServiceSeen>;
+export interface GlusterdObservation {
+	readonly glusterd: Observed<ServiceObservation>;
 	/** Undefined if glusterd did not answer. */
 	readonly members: readonly Member[] | undefined;
 }
 
 /** Runs `gluster peer status` to get glusterd's state and peers. Never rejects. */
-export const seeGlusterd = async (): Promise<Membership> => {
+export const observeGlusterd = async (): Promise<GlusterdObservation> => {
 	try {
-		const status = parsePeerStatus(await ask('gluster', PEER_STATUS_ARGUMENTS, GLUSTERD_TIMEOUT_MS));
+		const status = parsePeerStatus(
+			await runDiagnosticCommand('gluster', PEER_STATUS_ARGUMENTS, GLUSTERD_TIMEOUT_MS),
+		);
 		if (status.kind === 'members')
 			return {glusterd: {kind: 'seen', value: {kind: 'running'}}, members: status.members};
 		return {glusterd: {kind: 'seen', value: {kind: 'down', problem: status.problem}}, members: undefined};
 	} catch (error) {
-		const problem = problemOf(error);
+		const problem = summarizeError(error);
 		return {
 			members: undefined,
 			glusterd:
-				errorCodeOf(error) === 'HEKAFS_TIMEOUT'
+				getErrorCode(error) === 'HEKAFS_TIMEOUT'
 					? {
 							kind: 'seen',
 							value: {
 								kind: 'unresponsive',
-								pid: await pidOf('glusterd'),
+								pid: await findUniquePid('glusterd'),
 								problem: 'glusterd does not respond',
 							},
 						}
@@ -60,8 +62,8 @@ export const seeGlusterd = async (): Promise<Membership> => {
 };
 
 /** Reads the peers from glusterd's working directory, which also works while glusterd is down. */
-export const membersOnDisk = async (glusterdDirectory: string): Promise<readonly Member[]> => {
-	const {stdout} = await ask('grep', [
+export const readPeerFiles = async (glusterdDirectory: string): Promise<readonly Member[]> => {
+	const {stdout} = await runDiagnosticCommand('grep', [
 		'-hE',
 		'^(uuid|hostname[0-9]+)=',
 		'-r',
@@ -80,7 +82,7 @@ export const membersOnDisk = async (glusterdDirectory: string): Promise<readonly
 };
 
 /** Lists all members and config servers except this node. */
-export const everybody = (
+export const listOtherNodes = (
 	members: readonly Member[],
 	set: ServerSet | null,
 	self: NodeUuid | null,
@@ -102,31 +104,31 @@ export interface MemberQuery {
 	readonly signal: AbortSignal;
 }
 
-const askReach = async (
+const requestReachability = async (
 	uuid: NodeUuid,
 	address: string,
 	credentials: Credentials,
 	{ownPorts, peerPort}: MemberQuery,
-): Promise<Seen<ReachAnswer>> => {
-	const unseen = (problem: string): Seen<ReachAnswer> => ({kind: 'unseen', problem});
+): Promise<Observed<ReachResponse>> => {
+	const unseen = (problem: string): Observed<ReachResponse> => ({kind: 'unseen', problem});
 	try {
-		const client = new PeerClient({credentials, addressesOf: () => [address], port: peerPort});
+		const client = new PeerClient({credentials, listAddresses: () => [address], port: peerPort});
 		const reply = await client.send(uuid, PEER_PATHS.reach, {ports: ownPorts}, REACH_TIMEOUT_MS);
-		const answer = parseReachAnswer(reply);
+		const answer = parseReachResponse(reply);
 		if (answer !== undefined) return {kind: 'seen', value: answer};
 		return unseen(`unexpected reply from node ${uuid}: run the same version of HekaFS on all nodes`);
 	} catch (error) {
-		return unseen(problemOf(error));
+		return unseen(summarizeError(error));
 	}
 };
 
 /** Requests a peer's public status report. @returns Null if the listener is not a hekafsd. Never rejects. */
 const fetchClaim = async (host: string, port: number): Promise<PeerClaim | null> => {
 	try {
-		const {body} = await exchange({
+		const {body} = await sendHttpRequest({
 			target: {host, port, path: '/v1/status'},
 			maxBytes: MAX_REPORT_BYTES,
-			signal: AbortSignal.timeout(ASK_TIMEOUT_MS),
+			signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
 		});
 		return parsePeerClaim(body);
 	} catch {
@@ -134,12 +136,12 @@ const fetchClaim = async (host: string, port: number): Promise<PeerClaim | null>
 	}
 };
 
-const hasOf = (answer: PeerAnswer | undefined): MemberSeen['has'] => {
+const classifyAnswer = (answer: PeerAnswer | undefined): MemberObservation['has'] => {
 	if (answer?.kind === 'untrusted') return answer.has ?? 'no-tls';
 	return answer?.kind === 'silent' ? 'no-answer' : null;
 };
 
-const listingOf = (uuid: NodeUuid, credentials: Credentials | undefined): MemberSeen['listed'] => {
+const getKeyStatus = (uuid: NodeUuid, credentials: Credentials | undefined): MemberObservation['listed'] => {
 	const keys = credentials?.keyring.keys.filter(({node}) => node === uuid) ?? [];
 	if (keys.length === 0) return 'never';
 	return keys.some(({revocation}) => revocation === undefined) ? 'valid' : 'revoked';
@@ -148,34 +150,34 @@ const listingOf = (uuid: NodeUuid, credentials: Credentials | undefined): Member
 const fetchFirstClaim = async (addresses: readonly string[], port: number): Promise<PeerClaim | null> =>
 	(await Promise.all(addresses.map(async host => fetchClaim(host, port)))).find(Boolean) ?? null;
 
-const seeMember = async (
+const observeMember = async (
 	{uuid, addresses}: Pick<Member, 'uuid' | 'addresses'>,
-	asking: MemberQuery,
-): Promise<MemberSeen> => {
-	const {set, peerPort: port, credentials, signal} = asking;
+	query: MemberQuery,
+): Promise<MemberObservation> => {
+	const {set, peerPort: port, credentials, signal} = query;
 	const brickPort = set?.servers.find(server => server.uuid === uuid)?.port;
 	const first = addresses[0] ?? uuid;
 	const ports = [port, GLUSTERD_PORT, ...(brickPort === undefined ? [] : [brickPort])];
-	const [http, glusterd, brick = null] = (await tryPorts(addresses, ports)) as [
-		PortSeen,
-		PortSeen,
-		PortSeen?,
+	const [http, glusterd, brick = null] = (await probePorts(addresses, ports)) as [
+		PortCheck,
+		PortCheck,
+		PortCheck?,
 	];
-	const askedAtMs = Date.now();
+	const sentAtMs = Date.now();
 	const answer =
 		http.result === 'open' && credentials !== undefined
-			? await askPeer({uuid, addresses, port}, {credentials, timeoutMs: ASK_TIMEOUT_MS, signal})
+			? await pollPeer({uuid, addresses, port}, {credentials, timeoutMs: REQUEST_TIMEOUT_MS, signal})
 			: undefined;
-	const answeredAtMs = Date.now();
+	const receivedAtMs = Date.now();
 	const problem =
 		answer === undefined ? http.problem || 'no response' : answer.kind === 'report' ? '' : answer.problem;
-	const report: Seen<StatusReport> =
+	const report: Observed<StatusReport> =
 		answer?.kind === 'report' ? {kind: 'seen', value: answer.report} : {kind: 'unseen', problem};
 	return {
 		uuid,
 		name: first,
-		listed: listingOf(uuid, credentials),
-		has: hasOf(answer),
+		listed: getKeyStatus(uuid, credentials),
+		has: classifyAnswer(answer),
 		claim: answer?.kind === 'untrusted' ? await fetchFirstClaim(addresses, port) : null,
 		http,
 		brick,
@@ -186,24 +188,25 @@ const seeMember = async (
 				? {
 						kind: 'seen',
 						value: {
-							aheadMs: Date.parse(report.value.time) - (askedAtMs + answeredAtMs) / 2,
-							uncertaintyMs: (answeredAtMs - askedAtMs) / 2,
+							aheadMs: Date.parse(report.value.time) - (sentAtMs + receivedAtMs) / 2,
+							uncertaintyMs: (receivedAtMs - sentAtMs) / 2,
 						},
 					}
 				: report,
 		reach:
 			answer?.kind === 'report' && credentials !== undefined
-				? await askReach(uuid, answer.address, credentials, asking)
+				? await requestReachability(uuid, answer.address, credentials, query)
 				: {kind: 'unseen', problem},
 	};
 };
 
 /** Probes all members in parallel, each with its own timeouts. */
-export const seeMembers = async (
+export const observeMembers = async (
 	members: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>>,
-	asking: MemberQuery,
-): Promise<readonly MemberSeen[]> => Promise.all(members.map(async member => seeMember(member, asking)));
+	query: MemberQuery,
+): Promise<readonly MemberObservation[]> =>
+	Promise.all(members.map(async member => observeMember(member, query)));
 
 /** Builds the error for checks that cannot run without the list of members. */
-export const membersUnknown = (): HekafsError =>
+export const membersUnknownError = (): HekafsError =>
 	new HekafsError('HEKAFS_PROGRAM_FAILED', 'neither glusterd nor hekafsd can list them');

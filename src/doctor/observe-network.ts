@@ -6,15 +6,15 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {
 	type Firewall,
 	type PortResult,
-	type PortSeen,
-	type ReachAnswer,
+	type PortCheck,
+	type ReachResponse,
 	type ReachRequest,
 } from '../membership/reach.ts';
 import {type Member} from '../membership/report.ts';
 import {findListeners} from '../posix/tcp-sockets.ts';
-import {ask, problemOf} from './attempt.ts';
-import {type OccupiedPort, type RouteSeen, type WayOut} from './observations.ts';
-import {glusterfsVersion} from './observe-machine.ts';
+import {runDiagnosticCommand, summarizeError} from './attempt.ts';
+import {type OccupiedPort, type BlockingRoute, type OutboundRoute} from './observations.ts';
+import {readGlusterfsVersion} from './observe-machine.ts';
 
 /** Long enough for two retransmissions of a lost SYN. */
 const CONNECT_TIMEOUT_MS = 4000;
@@ -29,17 +29,17 @@ export const resolveName = async (
 ): Promise<{readonly addresses: readonly string[]; readonly problem: string}> => {
 	if (isIP(name) !== 0) return {addresses: [name], problem: ''};
 	try {
-		const {stdout} = await ask('getent', ['ahosts', name], NAME_TIMEOUT_MS);
+		const {stdout} = await runDiagnosticCommand('getent', ['ahosts', name], NAME_TIMEOUT_MS);
 		const addresses = [...new Set(stdout.split('\n').map(line => line.split(/\s/, 1)[0]!))].filter(
 			address => isIP(address) !== 0,
 		);
 		return {addresses, problem: addresses.length === 0 ? 'name not found' : ''};
 	} catch (error) {
-		return {addresses: [], problem: problemOf(error)};
+		return {addresses: [], problem: summarizeError(error)};
 	}
 };
 
-const RESULT_OF: Readonly<Partial<Record<string, PortResult>>> = {
+const PORT_RESULT_BY_ERRNO: Readonly<Partial<Record<string, PortResult>>> = {
 	ECONNREFUSED: 'refused',
 	ECONNRESET: 'refused',
 	ETIMEDOUT: 'silent',
@@ -47,7 +47,7 @@ const RESULT_OF: Readonly<Partial<Record<string, PortResult>>> = {
 };
 
 /** Connects to an IP address and closes the connection. Never rejects. */
-const tryPort = async (name: string, ip: string, port: number): Promise<PortSeen> =>
+const probePort = async (name: string, ip: string, port: number): Promise<PortCheck> =>
 	await new Promise(resolve => {
 		const socket = connect({host: ip, port});
 		const done = (result: PortResult, problem: string): void => {
@@ -55,14 +55,14 @@ const tryPort = async (name: string, ip: string, port: number): Promise<PortSeen
 			socket.destroy();
 			resolve({port, result, problem});
 		};
-		const late = (): void =>
+		const onTimeout = (): void =>
 			done('silent', `no response from ${name}:${port} within ${CONNECT_TIMEOUT_MS / 1000} s`);
 		// The event loop may have stalled, so pending socket events are handled before the timeout.
-		const timer = setTimeout(() => setImmediate(late), CONNECT_TIMEOUT_MS);
+		const timer = setTimeout(() => setImmediate(onTimeout), CONNECT_TIMEOUT_MS);
 		socket.once('connect', () => done('open', ''));
 		socket.once('error', error => {
 			const code = 'code' in error ? String(error.code) : '';
-			done(RESULT_OF[code] ?? 'failed', error.message || code);
+			done(PORT_RESULT_BY_ERRNO[code] ?? 'failed', error.message || code);
 		});
 	});
 
@@ -73,28 +73,28 @@ const tryPort = async (name: string, ip: string, port: number): Promise<PortSeen
  * @returns One result per port: `open` if any address accepts the connection, otherwise the result for the first
  *   address.
  */
-export const tryPorts = async (
+export const probePorts = async (
 	names: readonly string[],
 	ports: readonly number[],
-): Promise<readonly PortSeen[]> => {
+): Promise<readonly PortCheck[]> => {
 	const hosts = await Promise.all(names.map(async name => ({name, ...(await resolveName(name))})));
 	return Promise.all(
-		ports.map(async (port): Promise<PortSeen> => {
+		ports.map(async (port): Promise<PortCheck> => {
 			const all = await Promise.all(
-				hosts.map(async ({name, addresses: [ip], problem}): Promise<PortSeen> =>
+				hosts.map(async ({name, addresses: [ip], problem}): Promise<PortCheck> =>
 					ip === undefined
 						? {port, result: 'unresolved', problem: `${name}: ${problem}`}
-						: tryPort(name, ip, port),
+						: probePort(name, ip, port),
 				),
 			);
-			const none: PortSeen = {port, result: 'unresolved', problem: 'the node has no address'};
+			const none: PortCheck = {port, result: 'unresolved', problem: 'the node has no address'};
 			return all.find(({result}) => result === 'open') ?? all[0] ?? none;
 		}),
 	);
 };
 
 /** Extracts the ports that listen on a non-loopback address from the output of `ss -Hltn`. Pure. */
-export const listeningPorts = (text: string): readonly number[] =>
+export const parseListeningPorts = (text: string): readonly number[] =>
 	text.split('\n').flatMap(line => {
 		const [, address, port] = /^LISTEN\s+\d+\s+\d+\s+(\S+):(\d+)\s/.exec(line) ?? [];
 		return address === undefined || /^(127\.|\[::1\]|\[::ffff:127\.)/.test(address) ? [] : [Number(port)];
@@ -104,10 +104,10 @@ export const listeningPorts = (text: string): readonly number[] =>
  * Lists the TCP ports that listen on a non-loopback address, regardless of any firewall.
  * @throws Error if ss(8) fails.
  */
-export const seeListening = async (): Promise<readonly number[]> => {
-	const {exitCode, stdout, stderr} = await ask('ss', ['-Hltn']);
+export const observeListeningPorts = async (): Promise<readonly number[]> => {
+	const {exitCode, stdout, stderr} = await runDiagnosticCommand('ss', ['-Hltn']);
 	if (exitCode !== 0) throw new Error(stderr.trim());
-	return listeningPorts(stdout);
+	return parseListeningPorts(stdout);
 };
 
 /**
@@ -116,10 +116,10 @@ export const seeListening = async (): Promise<readonly number[]> => {
  *   for root.
  * @returns One entry, or none if the port is free or the expected process listens.
  */
-export const findOccupant = (port: number, own: RegExp): readonly OccupiedPort[] => {
+export const findOccupant = (port: number, expected: RegExp): readonly OccupiedPort[] => {
 	const listeners = findListeners(port);
 	// A socket that root owns but no process holds was probably closed during the search.
-	if (listeners.some(({uid, pid, command}) => uid === 0 && (pid === undefined || own.test(command))))
+	if (listeners.some(({uid, pid, command}) => uid === 0 && (pid === undefined || expected.test(command))))
 		return [];
 	return listeners.slice(0, 1).map(({pid, description}) => ({port, pid, description}));
 };
@@ -127,41 +127,41 @@ export const findOccupant = (port: number, own: RegExp): readonly OccupiedPort[]
 const BLOCKING = /^(blackhole|prohibit|unreachable) \S+/;
 
 /** Finds blackhole, prohibit and unreachable routes that match the nodes' IP addresses. */
-export const blockingRoutes = async (
+export const findBlockingRoutes = async (
 	targets: ReadonlyArray<readonly [NodeUuid, string]>,
-): Promise<readonly RouteSeen[]> => {
-	const found = await Promise.all(
-		targets.map(async ([node, address]): Promise<readonly RouteSeen[]> => {
-			const used = await ask('ip', ['route', 'get', address]);
-			if (used.exitCode === 0) return [];
-			const {stdout} = await ask('ip', ['-o', 'route', 'show', 'match', address]);
+): Promise<readonly BlockingRoute[]> => {
+	const routes = await Promise.all(
+		targets.map(async ([node, address]): Promise<readonly BlockingRoute[]> => {
+			const lookup = await runDiagnosticCommand('ip', ['route', 'get', address]);
+			if (lookup.exitCode === 0) return [];
+			const {stdout} = await runDiagnosticCommand('ip', ['-o', 'route', 'show', 'match', address]);
 			const lines = stdout.split('\n').map(line => BLOCKING.exec(line)?.[0]);
 			return lines.filter(route => route !== undefined).map(route => ({node, route}));
 		}),
 	);
-	return found.flat();
+	return routes.flat();
 };
 
 /** Parses the output of `ip -o route get ADDRESS`; undefined if it has no device or source address. */
-const parseWay = (text: string): WayOut | undefined => {
+const parseRoute = (text: string): OutboundRoute | undefined => {
 	const [, device, address] = /\bdev (\S+)(?: .*)? src (\S+)/.exec(text) ?? [];
 	return device === undefined || address === undefined ? undefined : {device, address};
 };
 
 /** Returns the route to the first routable address; null if there is none. */
-export const wayTo = async (addresses: readonly string[]): Promise<WayOut | null> => {
+export const findOutboundRoute = async (addresses: readonly string[]): Promise<OutboundRoute | null> => {
 	for (const address of addresses) {
-		const {exitCode, stdout} = await ask('ip', ['-o', 'route', 'get', address]);
-		const way = exitCode === 0 ? parseWay(stdout) : undefined;
-		if (way !== undefined) return way;
+		const {exitCode, stdout} = await runDiagnosticCommand('ip', ['-o', 'route', 'get', address]);
+		const route = exitCode === 0 ? parseRoute(stdout) : undefined;
+		if (route !== undefined) return route;
 	}
 	return null;
 };
 
 /** Returns a command's output; undefined if the command is missing, fails or times out. */
-const outputOf = async (program: string, args: readonly string[]): Promise<string | undefined> => {
+const tryCommand = async (program: string, args: readonly string[]): Promise<string | undefined> => {
 	try {
-		const {exitCode, stdout} = await ask(program, args);
+		const {exitCode, stdout} = await runDiagnosticCommand(program, args);
 		return exitCode === 0 ? stdout : undefined;
 	} catch {
 		return undefined;
@@ -169,29 +169,29 @@ const outputOf = async (program: string, args: readonly string[]): Promise<strin
 };
 
 /** Extracts the input chains, such as `inet filter input`, from the output of `nft list chains`. Pure. */
-export const inputChains = (text: string): readonly string[] => {
-	const found: string[] = [];
+export const parseInputChains = (text: string): readonly string[] => {
+	const chains: string[] = [];
 	let table = '';
 	let chain = '';
 	for (const line of text.split('\n')) {
 		table = /^table ((?:ip|ip6|inet) [\w-]+) \{/.exec(line)?.[1] ?? (line.startsWith('table ') ? '' : table);
 		chain = /^\s+chain ([\w-]+) \{/.exec(line)?.[1] ?? chain;
-		if (table !== '' && /\bhook input\b/.test(line)) found.push(`${table} ${chain}`);
+		if (table !== '' && /\bhook input\b/.test(line)) chains.push(`${table} ${chain}`);
 	}
-	return found;
+	return chains;
 };
 
 /** Detects the active firewall. Never rejects. */
-export const seeFirewall = async (): Promise<Firewall> => {
+export const detectFirewall = async (): Promise<Firewall> => {
 	const [firewalld, ufw, nft, iptables] = await Promise.all([
-		outputOf('firewall-cmd', ['--state']),
-		outputOf('ufw', ['status']),
-		outputOf('nft', ['list', 'chains']),
-		outputOf('iptables', ['-S', 'INPUT']),
+		tryCommand('firewall-cmd', ['--state']),
+		tryCommand('ufw', ['status']),
+		tryCommand('nft', ['list', 'chains']),
+		tryCommand('iptables', ['-S', 'INPUT']),
 	]);
 	if (firewalld !== undefined) return {kind: 'firewalld', chains: []};
 	if (ufw?.includes('Status: active') === true) return {kind: 'ufw', chains: []};
-	const chains = inputChains(nft ?? '');
+	const chains = parseInputChains(nft ?? '');
 	if (chains.length > 0) return {kind: 'nftables', chains};
 	if (iptables !== undefined && iptables.trim() !== '-P INPUT ACCEPT') return {kind: 'iptables', chains: []};
 	return {kind: 'none', chains: []};
@@ -205,23 +205,26 @@ const MAX_NAMES = 32;
 interface KnownMembers {
 	members(): readonly Member[];
 	/** Returns a node's addresses in order of preference. */
-	addressesOf(node: NodeUuid): readonly string[];
+	listAddresses(node: NodeUuid): readonly string[];
 }
 
 /**
  * Serves a reachability request. Connects only to known addresses of the requesting node, so it cannot be used to scan
  * other hosts.
  */
-const answerReach = async ({from, ports}: ReachRequest, known: KnownMembers): Promise<ReachAnswer> => {
-	const addresses = known.addressesOf(from);
+const handleReachRequest = async (
+	{from, ports}: ReachRequest,
+	known: KnownMembers,
+): Promise<ReachResponse> => {
+	const addresses = known.listAddresses(from);
 	if (addresses.length === 0)
 		throw new HekafsError('HEKAFS_REFUSED', `${from} is not a known member on this node`, {
 			remedy: 'List the peers with `gluster pool list`.',
 		});
-	const [seen, glusterfs, firewall, resolved] = await Promise.all([
-		tryPorts(addresses.slice(0, MAX_ADDRESSES), ports),
-		glusterfsVersion(),
-		seeFirewall(),
+	const [results, glusterfs, firewall, resolved] = await Promise.all([
+		probePorts(addresses.slice(0, MAX_ADDRESSES), ports),
+		readGlusterfsVersion(),
+		detectFirewall(),
 		Promise.all(
 			known
 				.members()
@@ -234,7 +237,7 @@ const answerReach = async ({from, ports}: ReachRequest, known: KnownMembers): Pr
 	]);
 	return {
 		called: addresses[0]!,
-		ports: seen,
+		ports: results,
 		glusterfs,
 		firewall,
 		addresses: resolved.flatMap(({uuid, address}) => (address === undefined ? [] : [{uuid, address}])),
@@ -242,11 +245,11 @@ const answerReach = async ({from, ports}: ReachRequest, known: KnownMembers): Pr
 };
 
 /** Adds the `reach` handler to the peer request handlers. */
-export const withReach = (peers: Omit<PeerRequests, 'reach'>, known: KnownMembers): PeerRequests => ({
+export const withReachHandler = (peers: Omit<PeerRequests, 'reach'>, known: KnownMembers): PeerRequests => ({
 	locks: async (request, context) => peers.locks(request, context),
 	announce: async (request, context) => peers.announce(request, context),
 	switching: async (request, context) => peers.switching(request, context),
 	change: async (request, context) => peers.change(request, context),
 	adopt: async (request, context) => peers.adopt(request, context),
-	reach: async request => answerReach(request, known),
+	reach: async request => handleReachRequest(request, known),
 });

@@ -8,51 +8,58 @@ import {MAX_STATE_BYTES, type NodeState, parseNodeState} from '../membership/nod
 import {type Member} from '../membership/report.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 import {type DaemonConfig} from '../settings/config.ts';
-import {type NameSeen, type Observations} from './observations.ts';
-import {ask, attempt, readSmall} from './attempt.ts';
-import {ownSet} from './examine-trust.ts';
-import {type DaemonSeen, seeDaemon, seeSettings} from './observe-daemon.ts';
+import {type NameObservation, type Observations} from './observations.ts';
+import {runDiagnosticCommand, runProbe, readFileHead} from './attempt.ts';
+import {getLocalServerSet} from './examine-trust.ts';
+import {type DaemonObservation, observeDaemon, observeSettings} from './observe-daemon.ts';
 import {identifyHolders, loadKeys, probeAddresses, summarizeKeys} from './observe-keys.ts';
-import {hasOpenssl, seeDisk, seeFuse, seeLeftovers, seePrograms, seeXattr} from './observe-machine.ts';
 import {
-	everybody,
-	membersOnDisk,
-	membersUnknown,
-	seeGlusterd,
-	seeMembers,
-	type Membership,
+	hasOpenssl,
+	observeDisk,
+	observeFuse,
+	findStaleMounts,
+	observePrograms,
+	observeXattr,
+} from './observe-machine.ts';
+import {
+	listOtherNodes,
+	readPeerFiles,
+	membersUnknownError,
+	observeGlusterd,
+	observeMembers,
+	type GlusterdObservation,
 } from './observe-members.ts';
 import {
-	blockingRoutes,
+	findBlockingRoutes,
 	findOccupant,
 	resolveName,
-	seeFirewall,
-	seeListening,
-	wayTo,
+	detectFirewall,
+	observeListeningPorts,
+	findOutboundRoute,
 } from './observe-network.ts';
 
 /** Timeout of one probe, which may run several commands. */
-const LOOK_MS = 20_000;
+const PROBE_TIMEOUT_MS = 20_000;
 /** Timeout for probing all members. */
-const MEMBERS_MS = 40_000;
+const MEMBERS_TIMEOUT_MS = 40_000;
 
-const ownInterfaces = () =>
+const listExternalInterfaces = () =>
 	Object.values(networkInterfaces())
 		.flatMap(list => list ?? [])
 		.filter(({internal}) => !internal);
 
 /** An address by which others may reach this machine. */
-const ownAddress = (): string =>
-	ownInterfaces().find(({family}) => family === 'IPv4')?.address ?? '127.0.1.1';
+const guessLocalAddress = (): string =>
+	listExternalInterfaces().find(({family}) => family === 'IPv4')?.address ?? '127.0.1.1';
 
-const seeState = async (directory: string): Promise<NodeState | null> => {
+const readState = async (directory: string): Promise<NodeState | null> => {
 	const file = join(directory, 'state.json');
-	const read = parseNodeState((await readSmall(file, MAX_STATE_BYTES + 1)) ?? null);
+	const read = parseNodeState((await readFileHead(file, MAX_STATE_BYTES + 1)) ?? null);
 	if (read.kind === 'invalid') throw new Error(`${file}: ${read.problem}`);
 	return read.kind === 'state' ? read.state : null;
 };
 
-const ownUuid = async ({glusterdDir, state}: DaemonConfig): Promise<NodeUuid | null> => {
+const readLocalUuid = async ({glusterdDir, state}: DaemonConfig): Promise<NodeUuid | null> => {
 	let known;
 	try {
 		known = readNodeUuid(glusterdDir);
@@ -60,14 +67,14 @@ const ownUuid = async ({glusterdDir, state}: DaemonConfig): Promise<NodeUuid | n
 		// A damaged file must not abort the diagnosis.
 	}
 	const stored =
-		known ?? (await readSmall(join(state, 'node-uuid'), 64).catch(() => undefined))?.toString().trim();
+		known ?? (await readFileHead(join(state, 'node-uuid'), 64).catch(() => undefined))?.toString().trim();
 	return parseNodeUuid(stored ?? '') ?? null;
 };
 
-const seeNames = async (
+const resolveNames = async (
 	members: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>>,
 	own: string,
-): Promise<readonly NameSeen[]> =>
+): Promise<readonly NameObservation[]> =>
 	Promise.all(
 		[{node: null, name: own}, ...members.map(({uuid, addresses}) => ({node: uuid, name: addresses[0]}))].map(
 			async ({node, name}) => ({name: name ?? '', node, ...(await resolveName(name ?? ''))}),
@@ -75,57 +82,57 @@ const seeNames = async (
 	);
 
 /** Measures the filesystems of hekafsd's directories, once per device. */
-const seeDisks = async ({state, brickDir, log, run}: DaemonConfig): Promise<Observations['disks']> => {
-	const places: ReadonlyArray<readonly [what: string, directory: string]> = [
+const observeDisks = async ({state, brickDir, log, run}: DaemonConfig): Promise<Observations['disks']> => {
+	const directories: ReadonlyArray<readonly [what: string, directory: string]> = [
 		['state and mirror', state],
 		['bricks', brickDir],
 		['logs', log],
 		['run directory', run],
 	];
-	const seen = await Promise.all(
-		places.map(async ([what, directory]) =>
-			attempt(what, LOOK_MS, async () => seeDisk(what, directory, log)),
+	const disks = await Promise.all(
+		directories.map(async ([purpose, directory]) =>
+			runProbe(purpose, PROBE_TIMEOUT_MS, async () => observeDisk(purpose, directory, log)),
 		),
 	);
-	return seen.filter(
-		(one, i) =>
-			one.kind === 'unseen' ||
-			seen.findIndex(other => other.kind === 'seen' && other.value.device === one.value.device) === i,
+	return disks.filter(
+		(item, i) =>
+			item.kind === 'unseen' ||
+			disks.findIndex(other => other.kind === 'seen' && other.value.device === item.value.device) === i,
 	);
 };
 
 /** Lists which of hekafsd and glusterd have a systemd unit. */
-const seeUnits = async (): Promise<readonly string[]> => {
+const listUnits = async (): Promise<readonly string[]> => {
 	const known = await Promise.all(
 		['hekafsd', 'glusterd'].map(async unit => {
-			const shown = await ask('systemctl', ['cat', unit]).catch(() => undefined);
-			return shown?.exitCode === 0 ? [unit] : [];
+			const result = await runDiagnosticCommand('systemctl', ['cat', unit]).catch(() => undefined);
+			return result?.exitCode === 0 ? [unit] : [];
 		}),
 	);
 	return known.flat();
 };
 
 /** Lists every name in use for each node. Mounts use the names in the server set, even for this node's own brick. */
-const namesInUse = (
+const listNamesInUse = (
 	members: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>>,
 	set: ServerSet | null,
 ): ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>> => {
 	const all = [...(set?.servers ?? []).map(({uuid, address}) => ({uuid, addresses: [address]})), ...members];
 	return [...new Set(all.map(({uuid}) => uuid))].map(uuid => ({
 		uuid,
-		addresses: all.flatMap(one => (one.uuid === uuid ? one.addresses : [])),
+		addresses: all.flatMap(item => (item.uuid === uuid ? item.addresses : [])),
 	}));
 };
 
 /** Lists the members from the first available source: glusterd, hekafsd, or glusterd's files. */
-const knownMembers = async (
-	{members}: Membership,
-	{report}: DaemonSeen,
+const listKnownMembers = async (
+	{members}: GlusterdObservation,
+	{report}: DaemonObservation,
 	{glusterdDir}: DaemonConfig,
 ): Promise<readonly Member[]> => {
 	if (members !== undefined) return members;
 	if (report.kind === 'seen' && report.value.members.length > 0) return report.value.members;
-	return membersOnDisk(glusterdDir);
+	return readPeerFiles(glusterdDir);
 };
 
 export interface CollectOptions {
@@ -136,47 +143,47 @@ export interface CollectOptions {
 }
 
 /** Collects all observations. Failed probes become part of the result. Finishes within 90 s even if probes hang. */
-export const collect = async ({
+export const collectObservations = async ({
 	run,
 	runIsDefault,
 	socketPath,
 	signal,
 }: CollectOptions): Promise<Observations> => {
-	const {config, problems, pid, path} = await seeSettings(run);
+	const {config, problems, pid, path} = await observeSettings(run);
 	const isGluster = config.backend.kind === 'gluster';
-	const state = await attempt('state file', LOOK_MS, async () => seeState(config.state));
+	const state = await runProbe('state file', PROBE_TIMEOUT_MS, async () => readState(config.state));
 	const [uuid, fuse, daemon, membership, disks, programs, xattr, firewall, units, listening] =
 		await Promise.all([
-			ownUuid(config),
-			attempt('/dev/fuse', LOOK_MS, seeFuse),
-			seeDaemon(socketPath, pid, signal),
-			seeGlusterd(),
-			seeDisks(config),
-			attempt('GlusterFS programs', LOOK_MS, async () => seePrograms(path)),
-			attempt('extended attributes', LOOK_MS, async () => seeXattr(config)),
-			seeFirewall(),
-			seeUnits(),
-			attempt('listening ports', LOOK_MS, seeListening),
+			readLocalUuid(config),
+			runProbe('/dev/fuse', PROBE_TIMEOUT_MS, observeFuse),
+			observeDaemon(socketPath, pid, signal),
+			observeGlusterd(),
+			observeDisks(config),
+			runProbe('GlusterFS programs', PROBE_TIMEOUT_MS, async () => observePrograms(path)),
+			runProbe('extended attributes', PROBE_TIMEOUT_MS, async () => observeXattr(config)),
+			detectFirewall(),
+			listUnits(),
+			runProbe('listening ports', PROBE_TIMEOUT_MS, observeListeningPorts),
 		]);
-	const keys = await attempt('key and keyring', LOOK_MS, async () => loadKeys(config.state));
+	const keys = await runProbe('key and keyring', PROBE_TIMEOUT_MS, async () => loadKeys(config.state));
 	const credentials =
 		keys.kind === 'seen' && keys.value.kind === 'loaded' ? keys.value.credentials : undefined;
-	const set = ownSet({report: daemon.report, state});
-	const others = await attempt('members', LOOK_MS, async () => {
-		const all = everybody(await knownMembers(membership, daemon, config), set, uuid);
-		if (all.length === 0 && membership.members === undefined) throw membersUnknown();
+	const set = getLocalServerSet({report: daemon.report, state});
+	const others = await runProbe('members', PROBE_TIMEOUT_MS, async () => {
+		const all = listOtherNodes(await listKnownMembers(membership, daemon, config), set, uuid);
+		if (all.length === 0 && membership.members === undefined) throw membersUnknownError();
 		return all;
 	});
 	const list = others.kind === 'seen' ? others.value : [];
 	const ownBrick = state.kind === 'seen' ? state.value?.brick : undefined;
 	const ports = [config.peerPort, config.brickPort, ...(set?.servers ?? []).map(({port}) => port)];
 	const [probes, names, members, leftovers] = await Promise.all([
-		isGluster && credentials ? probeAddresses(namesInUse(list, set), ports, credentials) : [],
-		seeNames(list, config.address ?? hostname()),
+		isGluster && credentials ? probeAddresses(listNamesInUse(list, set), ports, credentials) : [],
+		resolveNames(list, config.address ?? hostname()),
 		others.kind === 'unseen'
 			? others
-			: attempt('members', MEMBERS_MS, async () =>
-					seeMembers(list, {
+			: runProbe('members', MEMBERS_TIMEOUT_MS, async () =>
+					observeMembers(list, {
 						self: uuid,
 						set,
 						peerPort: config.peerPort,
@@ -187,13 +194,13 @@ export const collect = async ({
 						signal,
 					}),
 				),
-		attempt('mounts', LOOK_MS, async () => {
+		runProbe('mounts', PROBE_TIMEOUT_MS, async () => {
 			if (daemon.report.kind === 'unseen') throw new Error(daemon.report.problem);
 			const {state: gate, generation} = daemon.report.value.gate;
 			if (gate === 'switching') throw new Error('hekafsd is switching to a new mount');
 			// Until a mount succeeds, hekafsd retries with a new generation each time.
 			if (generation === 0) throw new Error('hekafsd has not mounted the volume yet');
-			return seeLeftovers(config, generation);
+			return findStaleMounts(config, generation);
 		}),
 	]);
 	const targets = names.flatMap(({node, addresses}) =>
@@ -209,13 +216,13 @@ export const collect = async ({
 			httpPort: config.listen.port,
 			brickPort: ownBrick?.port ?? config.brickPort,
 			units,
-			address: ownAddress(),
-			addresses: ownInterfaces().map(({address}) => address),
+			address: guessLocalAddress(),
+			addresses: listExternalInterfaces().map(({address}) => address),
 			firewall,
 		},
 		settings: problems,
 		fuse,
-		requestLimits: await attempt('FUSE request timeouts', LOOK_MS, async () =>
+		requestLimits: await runProbe('FUSE request timeouts', PROBE_TIMEOUT_MS, async () =>
 			Promise.resolve(readRequestLimits()),
 		),
 		hekafsd: daemon.hekafsd,
@@ -224,24 +231,24 @@ export const collect = async ({
 		// After the requests to the members, which may have supplied newer keyring records.
 		keys: keys.kind === 'seen' ? {kind: 'seen', value: summarizeKeys(keys.value, uuid)} : keys,
 		addresses: credentials ? identifyHolders(probes, credentials, uuid) : [],
-		hasOpenssl: await attempt('openssl', LOOK_MS, async () => hasOpenssl(path)),
+		hasOpenssl: await runProbe('openssl', PROBE_TIMEOUT_MS, async () => hasOpenssl(path)),
 		glusterd: membership.glusterd,
 		programs,
 		disks,
 		xattr,
-		leftovers,
+		staleMounts: leftovers,
 		names,
-		routes: await attempt('routes', LOOK_MS, async () => blockingRoutes(targets)),
+		routes: await runProbe('routes', PROBE_TIMEOUT_MS, async () => findBlockingRoutes(targets)),
 		listening,
-		occupiedPorts: await attempt('port owners', LOOK_MS, async () =>
+		occupiedPorts: await runProbe('port owners', PROBE_TIMEOUT_MS, async () =>
 			Promise.resolve([
 				...findOccupant(config.listen.port, /^hekafsd/),
 				...(ownBrick == null ? [] : findOccupant(ownBrick.port, /^glusterfsd$/)),
 			]),
 		),
-		wayOut: await attempt('outbound route', LOOK_MS, async () => {
+		outboundRoute: await runProbe('outbound route', PROBE_TIMEOUT_MS, async () => {
 			if (targets.length === 0) throw new Error('no member name resolves on this node');
-			return wayTo(targets.map(([, address]) => address));
+			return findOutboundRoute(targets.map(([, address]) => address));
 		}),
 		members,
 	};

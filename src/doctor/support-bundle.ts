@@ -4,12 +4,12 @@
  */
 import {join} from 'node:path';
 import {maskJson, maskLine, maskLog, maskPlugins, maskSecrets, type MaskOptions} from './mask.ts';
-import {toJsonText} from '../http/answers.ts';
+import {toJsonText} from '../http/responses.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {type StatusReport} from '../membership/report.ts';
-import {type DaemonConfig, readSettings, settingsText} from '../settings/config.ts';
+import {type DaemonConfig, readSettings, formatSettings} from '../settings/config.ts';
 import {VERSION} from '../version.ts';
-import {ask, problemOf, readSmall} from './attempt.ts';
+import {runDiagnosticCommand, summarizeError, readFileHead} from './attempt.ts';
 
 /** Only this much of the end of each log is included. */
 const LOG_BYTES = 256 * 1024;
@@ -24,18 +24,18 @@ export interface BundleEntry {
 }
 
 /** An item that is not in the bundle, and the reason. */
-export interface LeftOut {
+export interface ExcludedItem {
 	readonly what: string;
 	readonly why: string;
 }
 
-export interface Bundle {
+export interface SupportBundle {
 	readonly entries: readonly BundleEntry[];
-	readonly leftOut: readonly LeftOut[];
+	readonly leftOut: readonly ExcludedItem[];
 }
 
 /** Data that is never included. */
-export const NEVER: readonly LeftOut[] = [
+export const ALWAYS_EXCLUDED: readonly ExcludedItem[] = [
 	{
 		what: 'stored files, including the mirror, history and retired bricks',
 		why: 'they contain the configuration data',
@@ -60,17 +60,17 @@ export interface BundleSource {
 }
 
 /** Produces one bundle entry. `text` may reject, or resolve to undefined if there is no data. */
-interface Piece {
+interface BundleCollector {
 	readonly name: string;
 	readonly text: () => Promise<string | undefined>;
 }
 
 /** Determines which paths are safe to show for this node's directories. */
-export const maskOptions = ({config, state}: BundleSource): MaskOptions => {
+export const buildMaskOptions = ({config, state}: BundleSource): MaskOptions => {
 	const {mountpoint, run, log, brickDir, glusterdDir, state: stateDir} = config;
 	const {backend} = config;
 	return {
-		shown: [
+		safeDirectories: [
 			run,
 			log,
 			stateDir,
@@ -80,7 +80,7 @@ export const maskOptions = ({config, state}: BundleSource): MaskOptions => {
 			'/run/gluster',
 			'/var/run/gluster',
 		],
-		trees: [
+		dataDirectories: [
 			mountpoint,
 			...(state?.brick == null ? [] : [state.brick.directory]),
 			...(backend.kind === 'local' ? [backend.directory] : []),
@@ -92,28 +92,32 @@ export const maskOptions = ({config, state}: BundleSource): MaskOptions => {
 	};
 };
 
-const output = async (program: string, args: readonly string[], timeoutMs?: number): Promise<string> => {
-	const {stdout, stderr} = await ask(program, args, timeoutMs);
+const captureOutput = async (
+	program: string,
+	args: readonly string[],
+	timeoutMs?: number,
+): Promise<string> => {
+	const {stdout, stderr} = await runDiagnosticCommand(program, args, timeoutMs);
 	return stdout === '' ? stderr : stdout;
 };
 
-const settings = async (): Promise<string> => {
+const describeSettings = async (): Promise<string> => {
 	try {
-		return await Promise.resolve(settingsText(readSettings([], process.env).settings));
+		return await Promise.resolve(formatSettings(readSettings([], process.env).settings));
 	} catch (error) {
 		// The error may quote a misplaced password.
-		return problemOf(error).replaceAll(/'[^']*'/g, '\u2039value\u203A');
+		return summarizeError(error).replaceAll(/'[^']*'/g, '\u2039value\u203A');
 	}
 };
 
-const versions = async (path: string): Promise<string> => {
+const describeVersions = async (path: string): Promise<string> => {
 	const programs = await Promise.all(
 		[
-			output('uname', ['-srvm']),
-			output('glusterfs', ['--version']).then(text => text.split('\n', 1)[0]!),
-			output('grep', ['-E', '^(PRETTY_NAME|VERSION_ID)=', '/etc/os-release']),
-			output('dpkg-query', ['-W', 'glusterfs-*', 'hekafs', 'fuse3', 'libfuse*']).catch(() => ''),
-		].map(async text => text.catch((error: unknown) => problemOf(error))),
+			captureOutput('uname', ['-srvm']),
+			captureOutput('glusterfs', ['--version']).then(text => text.split('\n', 1)[0]!),
+			captureOutput('grep', ['-E', '^(PRETTY_NAME|VERSION_ID)=', '/etc/os-release']),
+			captureOutput('dpkg-query', ['-W', 'glusterfs-*', 'hekafs', 'fuse3', 'libfuse*']).catch(() => ''),
+		].map(async text => text.catch((error: unknown) => summarizeError(error))),
 	);
 	return [`hekafs ${VERSION}`, `node ${process.version}`, ...programs, `state directory ${path}`, ''].join(
 		'\n',
@@ -124,21 +128,21 @@ const versions = async (path: string): Promise<string> => {
  * Lists mount points and types. Options and sources of foreign filesystems are omitted, because they may contain user
  * names.
  */
-const mounts = async (): Promise<string> => {
-	const table = (await readSmall('/proc/self/mountinfo', 4 * LOG_BYTES))?.toString() ?? '';
+const describeMounts = async (): Promise<string> => {
+	const table = (await readFileHead('/proc/self/mountinfo', 4 * LOG_BYTES))?.toString() ?? '';
 	return table
 		.split('\n')
 		.map(line => {
 			const [before = '', after = ''] = line.split(' - ');
 			const type = after.split(' ')[0] ?? '';
-			const isOurs = /^(fuse(\..*)?|ext4|xfs|btrfs|tmpfs|overlay)$/.test(type);
-			return `${before.split(' ').slice(2, 6).join(' ')} ${type} ${isOurs ? (after.split(' ')[1] ?? '') : ''}`.trim();
+			const isKnownType = /^(fuse(\..*)?|ext4|xfs|btrfs|tmpfs|overlay)$/.test(type);
+			return `${before.split(' ').slice(2, 6).join(' ')} ${type} ${isKnownType ? (after.split(' ')[1] ?? '') : ''}`.trim();
 		})
 		.join('\n');
 };
 
 /** Reads the set record and the markers from the local brick or, without one, through the private mount. */
-const machinery = ({config, state, generation}: BundleSource): readonly Piece[] => {
+const metadataCollectors = ({config, state, generation}: BundleSource): readonly BundleCollector[] => {
 	const root =
 		state?.brick?.directory ?? (generation === 0 ? undefined : join(config.run, 'gen', String(generation)));
 	if (root === undefined) return [];
@@ -147,38 +151,42 @@ const machinery = ({config, state, generation}: BundleSource): readonly Piece[] 
 	return [
 		...names.map(name => ({
 			name: `filesystem/${name}`,
-			text: async () => (await readSmall(join(root, '.hekafs', name), FILE_BYTES))?.toString(),
+			text: async () => (await readFileHead(join(root, '.hekafs', name), FILE_BYTES))?.toString(),
 		})),
 		{
 			name: 'filesystem/markers.txt',
-			text: async () => output('ls', ['-la', '--', join(root, '.hekafs/markers')]),
+			text: async () => captureOutput('ls', ['-la', '--', join(root, '.hekafs/markers')]),
 		},
 	];
 };
 
-const tail = async (file: string): Promise<string | undefined> => {
-	const {exitCode, stdout, stderr} = await ask('tail', ['-c', String(LOG_BYTES), '--', file], LOG_TIMEOUT_MS);
+const readTail = async (file: string): Promise<string | undefined> => {
+	const {exitCode, stdout, stderr} = await runDiagnosticCommand(
+		'tail',
+		['-c', String(LOG_BYTES), '--', file],
+		LOG_TIMEOUT_MS,
+	);
 	if (exitCode === 0) return stdout.length < LOG_BYTES ? stdout : stdout.slice(stdout.indexOf('\n') + 1);
 	if (/No such file/.test(stderr)) return undefined;
 	throw new Error(stderr.trim());
 };
 
 /** Logs that hekafsd itself writes. */
-const OWN_LOGS: readonly string[] = ['logs/hekafsd.log', 'logs/journal.log'];
+const DAEMON_LOGS: readonly string[] = ['logs/hekafsd.log', 'logs/journal.log'];
 
-const logs = ({
+const listLogReaders = ({
 	config,
 }: BundleSource): readonly (readonly [name: string, read: () => Promise<string | undefined>])[] => [
 	...['hekafsd', 'client', 'brick', 'self-heal', 'mark', 'repair'].map(
-		name => [`logs/${name}.log`, async () => tail(join(config.log, `${name}.log`))] as const,
+		name => [`logs/${name}.log`, async () => readTail(join(config.log, `${name}.log`))] as const,
 	),
 	...['glusterd', 'glfsheal-hekafs'].map(
-		name => [`logs/${name}.log`, async () => tail(`/var/log/glusterfs/${name}.log`)] as const,
+		name => [`logs/${name}.log`, async () => readTail(`/var/log/glusterfs/${name}.log`)] as const,
 	),
 	[
 		'logs/journal.log',
 		async () =>
-			output(
+			captureOutput(
 				'journalctl',
 				['-u', 'hekafsd', '-n', '2000', '-o', 'short-iso', '--no-pager', '-q'],
 				LOG_TIMEOUT_MS,
@@ -186,11 +194,11 @@ const logs = ({
 	],
 ];
 
-const volfiles = ({config}: BundleSource): readonly Piece[] => [
+const volfileCollectors = ({config}: BundleSource): readonly BundleCollector[] => [
 	{
 		name: 'volfiles.txt',
 		text: async () => {
-			const {stdout} = await ask('find', [
+			const {stdout} = await runDiagnosticCommand('find', [
 				config.run,
 				'-xdev',
 				'-maxdepth',
@@ -207,7 +215,7 @@ const volfiles = ({config}: BundleSource): readonly Piece[] => [
 			const texts = await Promise.all(
 				files.map(
 					async name =>
-						`# ${name}\n${(await readSmall(join(config.run, name), FILE_BYTES))?.toString() ?? ''}`,
+						`# ${name}\n${(await readFileHead(join(config.run, name), FILE_BYTES))?.toString() ?? ''}`,
 				),
 			);
 			return texts.join('\n');
@@ -220,68 +228,70 @@ const volfiles = ({config}: BundleSource): readonly Piece[] => [
  * @param diagnosis The output of `doctor --json`, as an object.
  * @param status The status report of hekafsd; null if there is none.
  */
-export const gather = async (
+export const collectBundle = async (
 	source: BundleSource,
 	diagnosis: unknown,
 	status: StatusReport | null,
-): Promise<Bundle> => {
-	const options = maskOptions(source);
+): Promise<SupportBundle> => {
+	const options = buildMaskOptions(source);
 	const {config} = source;
-	const plain = (text: string): string => maskSecrets(text);
-	const json = (value: unknown): string => toJsonText(maskJson(value, text => maskLine(text, options)));
-	const pieces: readonly Piece[] = [
-		{name: 'doctor.json', text: async () => Promise.resolve(json(diagnosis))},
+	const redact = (text: string): string => maskSecrets(text);
+	const toMaskedJson = (value: unknown): string =>
+		toJsonText(maskJson(value, text => maskLine(text, options)));
+	const collectors: readonly BundleCollector[] = [
+		{name: 'doctor.json', text: async () => Promise.resolve(toMaskedJson(diagnosis))},
 		{
 			name: 'status.json',
 			text: async () =>
 				Promise.resolve(
 					status === null
 						? undefined
-						: json({...status, plugins: status.plugins && maskPlugins(status.plugins)}),
+						: toMaskedJson({...status, plugins: status.plugins && maskPlugins(status.plugins)}),
 				),
 		},
-		{name: 'settings.txt', text: async () => plain(await settings())},
-		{name: 'versions.txt', text: async () => versions(config.state)},
-		{name: 'mounts.txt', text: async () => plain(await mounts())},
-		{name: 'ports.txt', text: async () => output('ss', ['-Hltnp'])},
+		{name: 'settings.txt', text: async () => redact(await describeSettings())},
+		{name: 'versions.txt', text: async () => describeVersions(config.state)},
+		{name: 'mounts.txt', text: async () => redact(await describeMounts())},
+		{name: 'ports.txt', text: async () => captureOutput('ss', ['-Hltnp'])},
 		{
 			name: 'network.txt',
-			text: async () => `${await output('ip', ['-br', 'address'])}\n${await output('ip', ['route'])}`,
+			text: async () =>
+				`${await captureOutput('ip', ['-br', 'address'])}\n${await captureOutput('ip', ['route'])}`,
 		},
-		{name: 'disks.txt', text: async () => output('df', ['-PT', '-l'])},
+		{name: 'disks.txt', text: async () => captureOutput('df', ['-PT', '-l'])},
 		{
 			name: 'dmesg.txt',
 			text: async () => {
-				const {exitCode, stdout, stderr} = await ask('dmesg', [], LOG_TIMEOUT_MS);
+				const {exitCode, stdout, stderr} = await runDiagnosticCommand('dmesg', [], LOG_TIMEOUT_MS);
 				if (exitCode !== 0) throw new Error(stderr.trim());
 				return maskLog(stdout.split('\n').slice(-DMESG_LINES).join('\n'), options, 'kernel');
 			},
 		},
 		...['state.json', 'journal.json'].map(name => ({
 			name: `state/${name}`,
-			text: async () => (await readSmall(join(config.state, name), FILE_BYTES))?.toString(),
+			text: async () => (await readFileHead(join(config.state, name), FILE_BYTES))?.toString(),
 		})),
-		...machinery(source),
-		...volfiles(source),
-		...logs(source).map(([name, read]) => ({
+		...metadataCollectors(source),
+		...volfileCollectors(source),
+		...listLogReaders(source).map(([name, read]) => ({
 			name,
 			text: async () => {
 				const text = await read();
 				if (text === undefined) return undefined;
-				return maskLog(text, options, OWN_LOGS.includes(name) ? 'hekafsd' : 'glusterfs');
+				return maskLog(text, options, DAEMON_LOGS.includes(name) ? 'hekafsd' : 'glusterfs');
 			},
 		})),
 	];
-	const leftOut: LeftOut[] = [...NEVER];
+	const leftOut: ExcludedItem[] = [...ALWAYS_EXCLUDED];
 	const entries = await Promise.all(
-		pieces.map(async ({name, text}): Promise<readonly BundleEntry[]> => {
+		collectors.map(async ({name, text}): Promise<readonly BundleEntry[]> => {
 			try {
 				const read = await text();
 				// Redact again, in case a collector did not.
-				if (read !== undefined) return [{name, text: plain(read)}];
+				if (read !== undefined) return [{name, text: redact(read)}];
 				leftOut.push({what: name, why: 'not present'});
 			} catch (error) {
-				leftOut.push({what: name, why: plain(problemOf(error))});
+				leftOut.push({what: name, why: redact(summarizeError(error))});
 			}
 			return [];
 		}),

@@ -6,7 +6,7 @@ import {OPCODE, OPCODE_LIMIT} from './wire/abi.ts';
 
 /** Why a session ended. The header stores the index, which is 0 while the session runs. */
 const END_REASONS = ['running', 'unmounted', 'aborted', 'failed'] as const;
-export type EndReason = Exclude<(typeof END_REASONS)[number], 'running'>;
+export type SessionEndReason = Exclude<(typeof END_REASONS)[number], 'running'>;
 
 /** Indexes of the header fields. */
 const END = 0;
@@ -23,7 +23,7 @@ const PAUSED = 5;
 /** Number of workers that are reading from the device or handling a request. */
 const BUSY = 6;
 const USED_SLOTS = 7;
-const HEADER_CELLS = 16;
+const HEADER_FIELDS = 16;
 
 /** Indexes of the fields in a worker's slot. STATE is a sequence number times 4, plus IDLE, RUNNING or ANSWERED. */
 const STATE = 0;
@@ -34,31 +34,31 @@ const STARTED = 4;
 /** 1 while this worker is counted in FREE. */
 const COUNTED = 5;
 const REQUESTS = 6;
-const LIFE = 7;
+const PHASE = 7;
 const CLIENT = 8;
 const HANDLE = 9;
-const NODE = 10;
+const NODEID = 10;
 /** The unique ID of the last request that this worker read, even if another worker runs it. */
 const READ_LOW = 11;
 const READ_HIGH = 12;
-const SLOT_CELLS = 16;
+const SLOT_FIELDS = 16;
 
 /** Phases of a worker's life cycle. */
 const STARTING = 0;
 const SERVING = 1;
 const RETIRED = 2;
-const LEFT = 3;
-const LIVES = ['starting', 'serving', 'retired', 'left'] as const;
-export type WorkerLife = (typeof LIVES)[number];
+const EXITED = 3;
+const PHASES = ['starting', 'serving', 'retired', 'left'] as const;
+export type WorkerPhase = (typeof PHASES)[number];
 
 /** The file handle in a RELEASE request. */
-export interface Released {
+export interface ReleasedHandle {
 	readonly nodeid: number;
 	readonly fh: number;
 }
 /** The unique ID of requests that hekafsd synthesizes. The kernel never gets that high, and ignores the reply. */
-export const OWN_REQUEST = 1n << 62n;
-const NO_FILE: Released = {nodeid: 0, fh: -1};
+export const SYNTHETIC_UNIQUE = 1n << 62n;
+const NO_FILE: ReleasedHandle = {nodeid: 0, fh: -1};
 
 const CODE_MASK = 3;
 const IDLE = 0;
@@ -69,11 +69,11 @@ const ANSWERED = 2;
 const PENDING_FREE = 0;
 const PENDING_CLAIMED = 1;
 const PENDING_SET = 2;
-const PENDING_CELLS = 4;
+const PENDING_FIELDS = 4;
 const PENDING_SLOTS = 256;
 
 /** A snapshot of a running request that has no reply yet. */
-export interface InFlight {
+export interface InFlightRequest {
 	readonly slot: number;
 	/** The slot's STATE at the time of the snapshot. `claimReply` succeeds only while it is unchanged. */
 	readonly state: number;
@@ -88,59 +88,59 @@ export interface InFlight {
 /** Allocates the shared memory for a `ControlBlock`. */
 export const createControlBuffer = (maxWorkers: number): SharedArrayBuffer =>
 	new SharedArrayBuffer(
-		4 * (HEADER_CELLS + OPCODE_LIMIT + PENDING_SLOTS * PENDING_CELLS + maxWorkers * SLOT_CELLS),
+		4 * (HEADER_FIELDS + OPCODE_LIMIT + PENDING_SLOTS * PENDING_FIELDS + maxWorkers * SLOT_FIELDS),
 	);
 
 /**
  * A thread's view of the shared session state. Unless stated otherwise, only the worker that owns a slot may call the
  * methods that take one.
  */
-export class Control {
-	readonly #cells: Int32Array;
+export class ControlBlock {
+	readonly #shared: Int32Array;
 	readonly maxWorkers: number;
 	/** The clock, in milliseconds that wrap at 32 bits like `steadyMs`. */
 	readonly now: () => number;
-	static readonly #deadlines = HEADER_CELLS;
-	static readonly #pending = HEADER_CELLS + OPCODE_LIMIT;
-	static readonly #slots = HEADER_CELLS + OPCODE_LIMIT + PENDING_SLOTS * PENDING_CELLS;
+	static readonly #deadlines = HEADER_FIELDS;
+	static readonly #pending = HEADER_FIELDS + OPCODE_LIMIT;
+	static readonly #slots = HEADER_FIELDS + OPCODE_LIMIT + PENDING_SLOTS * PENDING_FIELDS;
 
 	constructor(buffer: SharedArrayBuffer, now: () => number = steadyMs) {
 		this.now = now;
-		this.#cells = new Int32Array(buffer);
-		this.maxWorkers = (this.#cells.length - Control.#slots) / SLOT_CELLS;
+		this.#shared = new Int32Array(buffer);
+		this.maxWorkers = (this.#shared.length - ControlBlock.#slots) / SLOT_FIELDS;
 	}
 
 	/** Ends the session. Only the first reason is recorded. */
-	end(reason: EndReason): void {
-		Atomics.compareExchange(this.#cells, END, 0, END_REASONS.indexOf(reason));
+	end(reason: SessionEndReason): void {
+		Atomics.compareExchange(this.#shared, END, 0, END_REASONS.indexOf(reason));
 	}
 	/** Why the session ended; undefined while it runs. */
-	get ended(): EndReason | undefined {
-		const reason = END_REASONS[Atomics.load(this.#cells, END)];
+	get ended(): SessionEndReason | undefined {
+		const reason = END_REASONS[Atomics.load(this.#shared, END)];
 		return reason === 'running' ? undefined : reason;
 	}
 
 	/** Whether reading from the device is suspended for a handover to another process. */
 	get isPaused(): boolean {
-		return Atomics.load(this.#cells, PAUSED) === 1;
+		return Atomics.load(this.#shared, PAUSED) === 1;
 	}
-	set isPaused(yes: boolean) {
-		Atomics.store(this.#cells, PAUSED, yes ? 1 : 0);
+	set isPaused(value: boolean) {
+		Atomics.store(this.#shared, PAUSED, value ? 1 : 0);
 	}
 
 	/** The number of workers that are reading from the device or handling a request. */
 	get busy(): number {
-		return Atomics.load(this.#cells, BUSY);
+		return Atomics.load(this.#shared, BUSY);
 	}
 
 	/** Counts this worker as busy. Call it before taking a request from the device or a queue. */
 	beginWork(): void {
-		Atomics.add(this.#cells, BUSY, 1);
+		Atomics.add(this.#shared, BUSY, 1);
 	}
 
 	/** Undoes `beginWork` once the request is handled. */
 	endWork(): void {
-		Atomics.sub(this.#cells, BUSY, 1);
+		Atomics.sub(this.#shared, BUSY, 1);
 	}
 
 	/**
@@ -157,32 +157,32 @@ export class Control {
 
 	/** Returns the deadline for an opcode; 0 if it has none. */
 	deadlineMs(opcode: number): number {
-		return this.#cells[Control.#deadlines + (opcode & (OPCODE_LIMIT - 1))]!;
+		return this.#shared[ControlBlock.#deadlines + (opcode & (OPCODE_LIMIT - 1))]!;
 	}
 	/** Main thread: sets the deadline for an opcode; 0 disables it. */
 	setDeadlineMs(opcode: number, deadlineMs: number): void {
-		this.#cells[Control.#deadlines + opcode] = deadlineMs;
+		this.#shared[ControlBlock.#deadlines + opcode] = deadlineMs;
 	}
 
 	/** The number of free workers. */
 	get free(): number {
-		return Atomics.load(this.#cells, FREE);
+		return Atomics.load(this.#shared, FREE);
 	}
 	/** The number of workers that were started and have neither retired nor died. */
 	get live(): number {
-		return Atomics.load(this.#cells, LIVE);
+		return Atomics.load(this.#shared, LIVE);
 	}
 	/** Allows surplus workers to exit. Set by the watchdog. */
-	set mayRetire(yes: boolean) {
-		Atomics.store(this.#cells, MAY_RETIRE, yes ? 1 : 0);
+	set mayRetire(value: boolean) {
+		Atomics.store(this.#shared, MAY_RETIRE, value ? 1 : 0);
 	}
 	/** The number of requests that were rejected because the queue was full. */
 	get refused(): number {
-		return Atomics.load(this.#cells, REFUSED);
+		return Atomics.load(this.#shared, REFUSED);
 	}
 	/** Increments `refused`. */
 	countRefused(): void {
-		Atomics.add(this.#cells, REFUSED, 1);
+		Atomics.add(this.#shared, REFUSED, 1);
 	}
 
 	/**
@@ -190,17 +190,17 @@ export class Control {
 	 * 128.
 	 */
 	get usedSlots(): number {
-		return Atomics.load(this.#cells, USED_SLOTS);
+		return Atomics.load(this.#shared, USED_SLOTS);
 	}
 
-	#slot(slot: number): number {
-		return Control.#slots + slot * SLOT_CELLS;
+	#slotOffset(slot: number): number {
+		return ControlBlock.#slots + slot * SLOT_FIELDS;
 	}
 
 	/** Counts this worker as free. */
 	enterFree(slot: number): void {
-		this.#cells[this.#slot(slot) + COUNTED] = 1;
-		Atomics.add(this.#cells, FREE, 1);
+		this.#shared[this.#slotOffset(slot) + COUNTED] = 1;
+		Atomics.add(this.#shared, FREE, 1);
 	}
 
 	/**
@@ -208,11 +208,11 @@ export class Control {
 	 * @returns Whether the worker may now run a request that can hang.
 	 */
 	leaveFree(slot: number): boolean {
-		if (Atomics.sub(this.#cells, FREE, 1) <= 1) {
-			Atomics.add(this.#cells, FREE, 1);
+		if (Atomics.sub(this.#shared, FREE, 1) <= 1) {
+			Atomics.add(this.#shared, FREE, 1);
 			return false;
 		}
-		this.#cells[this.#slot(slot) + COUNTED] = 0;
+		this.#shared[this.#slotOffset(slot) + COUNTED] = 0;
 		return true;
 	}
 
@@ -220,60 +220,60 @@ export class Control {
 	 * Retires this free worker if at least `minWorkers` free ones remain.
 	 * @returns Whether the worker must exit.
 	 */
-	retire(slot: number, steady: number): boolean {
-		const cells = this.#cells;
-		if (Atomics.load(cells, MAY_RETIRE) === 0) return false;
+	retire(slot: number, minWorkers: number): boolean {
+		const shared = this.#shared;
+		if (Atomics.load(shared, MAY_RETIRE) === 0) return false;
 		// Use compare-exchange: if FREE were briefly too low, another worker could conclude that it is the last free one.
-		if (!this.#decrementAbove(LIVE, steady)) return false;
-		if (!this.#decrementAbove(FREE, steady)) {
-			Atomics.add(cells, LIVE, 1);
+		if (!this.#decrementAbove(LIVE, minWorkers)) return false;
+		if (!this.#decrementAbove(FREE, minWorkers)) {
+			Atomics.add(shared, LIVE, 1);
 			return false;
 		}
-		cells[this.#slot(slot) + COUNTED] = 0;
-		Atomics.store(cells, this.#slot(slot) + LIFE, RETIRED);
+		shared[this.#slotOffset(slot) + COUNTED] = 0;
+		Atomics.store(shared, this.#slotOffset(slot) + PHASE, RETIRED);
 		return true;
 	}
 
-	#decrementAbove(cell: number, minimum: number): boolean {
+	#decrementAbove(index: number, minimum: number): boolean {
 		for (;;) {
-			const value = Atomics.load(this.#cells, cell);
+			const value = Atomics.load(this.#shared, index);
 			if (value <= minimum) return false;
-			if (Atomics.compareExchange(this.#cells, cell, value, value - 1) === value) return true;
+			if (Atomics.compareExchange(this.#shared, index, value, value - 1) === value) return true;
 		}
 	}
 
 	/** Marks a worker as serving and free. `prepareSlot` has already counted it in LIVE. */
 	startServing(slot: number): void {
-		Atomics.store(this.#cells, this.#slot(slot) + LIFE, SERVING);
+		Atomics.store(this.#shared, this.#slotOffset(slot) + PHASE, SERVING);
 		this.enterFree(slot);
 	}
 
 	/** Records that a worker's loop ended with the session. */
 	stopServing(slot: number): void {
-		Atomics.compareExchange(this.#cells, this.#slot(slot) + LIFE, SERVING, LEFT);
+		Atomics.compareExchange(this.#shared, this.#slotOffset(slot) + PHASE, SERVING, EXITED);
 	}
 
 	/** Main thread: assigns a slot to a worker that is about to start. */
-	prepare(slot: number): void {
-		if (slot >= this.usedSlots) Atomics.store(this.#cells, USED_SLOTS, slot + 1);
-		Atomics.store(this.#cells, this.#slot(slot) + LIFE, STARTING);
-		Atomics.add(this.#cells, LIVE, 1);
+	prepareSlot(slot: number): void {
+		if (slot >= this.usedSlots) Atomics.store(this.#shared, USED_SLOTS, slot + 1);
+		Atomics.store(this.#shared, this.#slotOffset(slot) + PHASE, STARTING);
+		Atomics.add(this.#shared, LIVE, 1);
 	}
 
 	/** Any thread: returns the life-cycle phase of the worker in a slot. */
-	life(slot: number): WorkerLife {
-		return LIVES[Atomics.load(this.#cells, this.#slot(slot) + LIFE)] ?? 'left';
+	phase(slot: number): WorkerPhase {
+		return PHASES[Atomics.load(this.#shared, this.#slotOffset(slot) + PHASE)] ?? 'left';
 	}
 
 	/**
 	 * Main thread: removes a worker that exited without retiring from the counts.
 	 * @returns The request that the worker was running, if any.
 	 */
-	cleanUp(slot: number): InFlight | undefined {
-		const at = this.#slot(slot);
-		if (this.#cells[at + COUNTED] === 1) Atomics.sub(this.#cells, FREE, 1);
-		this.#cells[at + COUNTED] = 0;
-		Atomics.sub(this.#cells, LIVE, 1);
+	releaseSlot(slot: number): InFlightRequest | undefined {
+		const at = this.#slotOffset(slot);
+		if (this.#shared[at + COUNTED] === 1) Atomics.sub(this.#shared, FREE, 1);
+		this.#shared[at + COUNTED] = 0;
+		Atomics.sub(this.#shared, LIVE, 1);
 		return this.inFlight(slot);
 	}
 
@@ -283,102 +283,105 @@ export class Control {
 	 * @param client The client's thread ID; 0 if unknown.
 	 * @param file The request's node ID and file handle, which crash recovery needs for RELEASE.
 	 */
-	begin(
+	beginRequest(
 		slot: number,
 		uniqueLow: number,
 		uniqueHigh: number,
 		opcode: number,
 		sinceMs: number,
 		client = 0,
-		{nodeid, fh}: Released = NO_FILE,
+		{nodeid, fh}: ReleasedHandle = NO_FILE,
 	): void {
-		const cells = this.#cells;
-		const at = this.#slot(slot);
-		cells[at + UNIQUE_LOW] = uniqueLow;
-		cells[at + UNIQUE_HIGH] = uniqueHigh;
-		cells[at + REQUEST_OPCODE] = opcode;
-		cells[at + STARTED] = sinceMs;
-		cells[at + CLIENT] = client;
-		cells[at + HANDLE] = fh;
-		cells[at + NODE] = nodeid;
-		Atomics.store(cells, at + STATE, ((cells[at + STATE]! & ~CODE_MASK) + 4) | RUNNING);
+		const shared = this.#shared;
+		const at = this.#slotOffset(slot);
+		shared[at + UNIQUE_LOW] = uniqueLow;
+		shared[at + UNIQUE_HIGH] = uniqueHigh;
+		shared[at + REQUEST_OPCODE] = opcode;
+		shared[at + STARTED] = sinceMs;
+		shared[at + CLIENT] = client;
+		shared[at + HANDLE] = fh;
+		shared[at + NODEID] = nodeid;
+		Atomics.store(shared, at + STATE, ((shared[at + STATE]! & ~CODE_MASK) + 4) | RUNNING);
 	}
 
 	/**
 	 * Marks this worker's request as finished.
 	 * @returns false if another thread has already replied to it.
 	 */
-	finish(slot: number): boolean {
-		const at = this.#slot(slot) + STATE;
-		const state = Atomics.load(this.#cells, at);
+	finishRequest(slot: number): boolean {
+		const at = this.#slotOffset(slot) + STATE;
+		const state = Atomics.load(this.#shared, at);
 		const running = (state & ~CODE_MASK) | RUNNING;
-		if (Atomics.compareExchange(this.#cells, at, running, (state & ~CODE_MASK) | IDLE) === running)
+		if (Atomics.compareExchange(this.#shared, at, running, (state & ~CODE_MASK) | IDLE) === running)
 			return true;
-		Atomics.store(this.#cells, at, (state & ~CODE_MASK) | IDLE);
+		Atomics.store(this.#shared, at, (state & ~CODE_MASK) | IDLE);
 		return false;
 	}
 
 	/** Whether another thread has replied to the request that runs in this slot. */
-	isAnswered(slot: number): boolean {
-		return (Atomics.load(this.#cells, this.#slot(slot) + STATE) & CODE_MASK) === ANSWERED;
+	hasReply(slot: number): boolean {
+		return (Atomics.load(this.#shared, this.#slotOffset(slot) + STATE) & CODE_MASK) === ANSWERED;
 	}
 
 	/** Any thread: returns a value that differs for each request run in a slot; 0 while the slot is idle. */
-	runningMark(slot: number): number {
-		const state = Atomics.load(this.#cells, this.#slot(slot) + STATE);
+	runningToken(slot: number): number {
+		const state = Atomics.load(this.#shared, this.#slotOffset(slot) + STATE);
 		return (state & CODE_MASK) === IDLE ? 0 : state;
 	}
 
 	/** Whether the kernel resent the request in this slot (FUSE_NOTIFY_RESEND) after the previous process was killed. */
-	isRepeated(slot: number): boolean {
-		return this.#cells[this.#slot(slot) + UNIQUE_HIGH]! < 0;
+	isResent(slot: number): boolean {
+		return this.#shared[this.#slotOffset(slot) + UNIQUE_HIGH]! < 0;
 	}
 
 	/** The handles of all RELEASE requests in progress. */
-	get released(): readonly Released[] {
-		const cells = this.#cells;
-		return this.#everySlot()
+	get releasesInProgress(): readonly ReleasedHandle[] {
+		const shared = this.#shared;
+		return this.#slotOffsets()
 			.filter(
-				at => (cells[at + STATE]! & CODE_MASK) !== IDLE && cells[at + REQUEST_OPCODE] === OPCODE.RELEASE,
+				at => (shared[at + STATE]! & CODE_MASK) !== IDLE && shared[at + REQUEST_OPCODE] === OPCODE.RELEASE,
 			)
-			.map(at => ({nodeid: cells[at + NODE]!, fh: cells[at + HANDLE]!}));
+			.map(at => ({nodeid: shared[at + NODEID]!, fh: shared[at + HANDLE]!}));
 	}
 
 	/** The unique IDs of the requests that each worker last read and last ran. */
 	get lastRequests(): readonly bigint[] {
-		const numberAt = (low: number, high: number): bigint =>
-			(BigInt(this.#cells[high]! >>> 0) << 32n) | BigInt(this.#cells[low]! >>> 0);
-		return this.#everySlot()
-			.flatMap(at => [numberAt(at + READ_LOW, at + READ_HIGH), numberAt(at + UNIQUE_LOW, at + UNIQUE_HIGH)])
-			.filter(number => number !== 0n && number < OWN_REQUEST);
+		const readUnique = (low: number, high: number): bigint =>
+			(BigInt(this.#shared[high]! >>> 0) << 32n) | BigInt(this.#shared[low]! >>> 0);
+		return this.#slotOffsets()
+			.flatMap(at => [
+				readUnique(at + READ_LOW, at + READ_HIGH),
+				readUnique(at + UNIQUE_LOW, at + UNIQUE_HIGH),
+			])
+			.filter(unique => unique !== 0n && unique < SYNTHETIC_UNIQUE);
 	}
 
-	#everySlot(): readonly number[] {
-		return Array.from({length: this.maxWorkers}, (_, slot) => this.#slot(slot));
+	#slotOffsets(): readonly number[] {
+		return Array.from({length: this.maxWorkers}, (_, slot) => this.#slotOffset(slot));
 	}
 
 	/** Counts a request that this worker has read, and records its unique ID. */
 	countRequest(slot: number, uniqueLow: number, uniqueHigh: number): void {
-		const at = this.#slot(slot);
-		this.#cells[at + REQUESTS]!++;
-		this.#cells[at + READ_LOW] = uniqueLow;
-		this.#cells[at + READ_HIGH] = uniqueHigh;
+		const at = this.#slotOffset(slot);
+		this.#shared[at + REQUESTS]!++;
+		this.#shared[at + READ_LOW] = uniqueLow;
+		this.#shared[at + READ_HIGH] = uniqueHigh;
 	}
 
 	/** Any thread: returns the request that runs in a slot, unless it already has a reply. */
-	inFlight(slot: number): InFlight | undefined {
-		const cells = this.#cells;
-		const at = this.#slot(slot);
-		const state = Atomics.load(cells, at + STATE);
+	inFlight(slot: number): InFlightRequest | undefined {
+		const shared = this.#shared;
+		const at = this.#slotOffset(slot);
+		const state = Atomics.load(shared, at + STATE);
 		if ((state & CODE_MASK) !== RUNNING) return undefined;
 		return {
 			slot,
 			state,
-			opcode: cells[at + REQUEST_OPCODE]!,
-			uniqueLow: cells[at + UNIQUE_LOW]!,
-			uniqueHigh: cells[at + UNIQUE_HIGH]!,
-			runningMs: (this.now() - cells[at + STARTED]!) | 0,
-			client: cells[at + CLIENT]!,
+			opcode: shared[at + REQUEST_OPCODE]!,
+			uniqueLow: shared[at + UNIQUE_LOW]!,
+			uniqueHigh: shared[at + UNIQUE_HIGH]!,
+			runningMs: (this.now() - shared[at + STARTED]!) | 0,
+			client: shared[at + CLIENT]!,
 		};
 	}
 
@@ -386,10 +389,10 @@ export class Control {
 	 * Any thread: claims the exclusive right to reply to a request.
 	 * @returns false if the request has finished or been claimed since the snapshot.
 	 */
-	claimAnswer(request: InFlight): boolean {
-		const at = this.#slot(request.slot) + STATE;
+	claimReply(request: InFlightRequest): boolean {
+		const at = this.#slotOffset(request.slot) + STATE;
 		const answered = (request.state & ~CODE_MASK) | ANSWERED;
-		return Atomics.compareExchange(this.#cells, at, request.state, answered) === request.state;
+		return Atomics.compareExchange(this.#shared, at, request.state, answered) === request.state;
 	}
 
 	/**
@@ -397,26 +400,26 @@ export class Control {
 	 * deadline.
 	 */
 	addInterrupt(uniqueLow: number, uniqueHigh: number): void {
-		const cells = this.#cells;
+		const shared = this.#shared;
 		for (let i = 0; i < PENDING_SLOTS; i++) {
-			const at = Control.#pending + i * PENDING_CELLS;
-			if (Atomics.compareExchange(cells, at, PENDING_FREE, PENDING_CLAIMED) !== PENDING_FREE) continue;
-			cells[at + 1] = uniqueLow;
-			cells[at + 2] = uniqueHigh;
-			cells[at + 3] = this.now();
-			Atomics.store(cells, at, PENDING_SET);
+			const at = ControlBlock.#pending + i * PENDING_FIELDS;
+			if (Atomics.compareExchange(shared, at, PENDING_FREE, PENDING_CLAIMED) !== PENDING_FREE) continue;
+			shared[at + 1] = uniqueLow;
+			shared[at + 2] = uniqueHigh;
+			shared[at + 3] = this.now();
+			Atomics.store(shared, at, PENDING_SET);
 			return;
 		}
 	}
 
 	/** Watchdog: calls `handle` for each deferred interrupt, and removes those for which it returns true. */
-	forEachInterrupt(settled: (uniqueLow: number, uniqueHigh: number, ageMs: number) => boolean): void {
-		const cells = this.#cells;
+	forEachInterrupt(handle: (uniqueLow: number, uniqueHigh: number, ageMs: number) => boolean): void {
+		const shared = this.#shared;
 		for (let i = 0; i < PENDING_SLOTS; i++) {
-			const at = Control.#pending + i * PENDING_CELLS;
-			if (Atomics.load(cells, at) !== PENDING_SET) continue;
-			const ageMs = (this.now() - cells[at + 3]!) | 0;
-			if (settled(cells[at + 1]!, cells[at + 2]!, ageMs)) Atomics.store(cells, at, PENDING_FREE);
+			const at = ControlBlock.#pending + i * PENDING_FIELDS;
+			if (Atomics.load(shared, at) !== PENDING_SET) continue;
+			const ageMs = (this.now() - shared[at + 3]!) | 0;
+			if (handle(shared[at + 1]!, shared[at + 2]!, ageMs)) Atomics.store(shared, at, PENDING_FREE);
 		}
 	}
 
@@ -425,8 +428,8 @@ export class Control {
 		let requests = 0;
 		let inFlight = 0;
 		for (let slot = this.usedSlots - 1; slot >= 0; slot--) {
-			requests += this.#cells[this.#slot(slot) + REQUESTS]!;
-			if ((Atomics.load(this.#cells, this.#slot(slot) + STATE) & CODE_MASK) !== IDLE) inFlight++;
+			requests += this.#shared[this.#slotOffset(slot) + REQUESTS]!;
+			if ((Atomics.load(this.#shared, this.#slotOffset(slot) + STATE) & CODE_MASK) !== IDLE) inFlight++;
 		}
 		return {requests, inFlight};
 	}

@@ -6,7 +6,7 @@ import {ERRNO, errnoName} from '../posix/errno.ts';
 import {close, O, openat, read, write} from '../posix/files.ts';
 import {FuseConnection, MNT, mount, MS, umount2, UMOUNT_NOFOLLOW} from '../posix/mount.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
-import {answerInit, type InitOptions, type Negotiated} from './wire/init.ts';
+import {negotiateInit, type InitOptions, type NegotiatedProtocol} from './wire/init.ts';
 import {OPCODE} from './wire/abi.ts';
 import {ReplyBuffer} from './wire/reply.ts';
 import {RequestBuffer} from './wire/request.ts';
@@ -74,7 +74,7 @@ export const mountDevice = (fd: number, options: FuseMountOptions): FuseConnecti
 			remedy === undefined ? {} : {remedy},
 		);
 	}
-	const connection = connectionAt(mountpoint);
+	const connection = findConnectionNumber(mountpoint);
 	if (connection !== undefined) return new FuseConnection(connection);
 	umount2(mountpoint, MNT.DETACH);
 	throw new HekafsError(
@@ -91,7 +91,7 @@ export const mountDevice = (fd: number, options: FuseMountOptions): FuseConnecti
  * @returns The minor device number, which names the mount in /sys/fs/fuse/connections; undefined if nothing is
  *   mounted.
  */
-export const connectionAt = (mountpoint: string): number | undefined => {
+export const findConnectionNumber = (mountpoint: string): number | undefined => {
 	let found: number | undefined;
 	for (const line of fs.readFileSync('/proc/self/mountinfo', 'utf8').split('\n')) {
 		const fields = line.split(' ');
@@ -109,11 +109,11 @@ const unescapeMountinfo = (field: string): string =>
  * Reads INIT and replies to it on the calling thread. Does not block, since mount(2) has queued the request.
  * @throws HekafsError HEKAFS_MOUNT_FAILED on an I/O error or an unsupported protocol version.
  */
-export const handshake = (fd: number, options: InitOptions): Negotiated => {
+export const handshake = (fd: number, options: InitOptions): NegotiatedProtocol => {
 	const request = new RequestBuffer(options.maxWrite);
 	const reply = new ReplyBuffer(4096);
-	const fail = (what: string): never => {
-		throw new HekafsError('HEKAFS_MOUNT_FAILED', `the FUSE handshake failed: ${what}`);
+	const fail = (reason: string): never => {
+		throw new HekafsError('HEKAFS_MOUNT_FAILED', `the FUSE handshake failed: ${reason}`);
 	};
 	// A kernel with a newer major version sends INIT a second time.
 	for (let tries = 0; tries < 3; tries++) {
@@ -121,9 +121,9 @@ export const handshake = (fd: number, options: InitOptions): Negotiated => {
 		if (length < 0) return fail(`read: ${errnoName(length)}`);
 		if (request.parse(length) !== undefined || request.opcode !== OPCODE.INIT)
 			return fail('the first request was not INIT');
-		const {outcome, size} = answerInit(request, reply, options);
-		const length2 = reply.finish(request.uniqueLow, request.uniqueHigh, size);
-		const written = write(fd, reply.memory, length2);
+		const {outcome, size} = negotiateInit(request, reply, options);
+		const replyLength = reply.finish(request.uniqueLow, request.uniqueHigh, size);
+		const written = write(fd, reply.memory, replyLength);
 		if (written < 0) return fail(`write: ${errnoName(written)}`);
 		if (outcome === 'too-old') return fail("the kernel's protocol version is older than 7.23");
 		if (outcome !== 'retry') return outcome;
@@ -132,9 +132,9 @@ export const handshake = (fd: number, options: InitOptions): Negotiated => {
 };
 
 /** Aborts the connection and detaches the mount without waiting for requests. Safe to call while the process exits. */
-export const tearDown = (mountpoint: string, connection: FuseConnection): void => {
+export const abortAndUnmount = (mountpoint: string, connection: FuseConnection): void => {
 	connection.abort();
-	if (connectionAt(mountpoint) === connection.number)
+	if (findConnectionNumber(mountpoint) === connection.number)
 		umount2(mountpoint, MNT.FORCE | MNT.DETACH | UMOUNT_NOFOLLOW);
 };
 

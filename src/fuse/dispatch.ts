@@ -1,5 +1,5 @@
 /** Decodes a parsed request, calls the filesystem operation for its opcode, and encodes the reply. */
-import {nameLengthOf} from '../posix/names.ts';
+import {readNameLength} from '../posix/names.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {F} from '../posix/locks.ts';
 import {STATX} from '../posix/statx.ts';
@@ -34,7 +34,7 @@ import {direntSize, type ReplyBuffer} from './wire/reply.ts';
 import {type RequestBuffer} from './wire/request.ts';
 
 /** Decodes the struct fuse_lk_in of a GETLK, SETLK or SETLKW request. */
-export const lockOf = (r: RequestBuffer): LockRequest => ({
+export const decodeLockRequest = (r: RequestBuffer): LockRequest => ({
 	fh: r.fh,
 	owner: r.uint64(48),
 	start: r.uint64(56),
@@ -45,7 +45,7 @@ export const lockOf = (r: RequestBuffer): LockRequest => ({
 	request: r.uniqueLow | 0,
 });
 
-const timeOf = (
+const decodeTime = (
 	r: RequestBuffer,
 	bit: number,
 	nowBit: number,
@@ -58,7 +58,7 @@ const timeOf = (
 };
 
 /** Decodes struct fuse_setattr_in. */
-const setAttrOf = (r: RequestBuffer): SetAttr => {
+const decodeSetAttr = (r: RequestBuffer): SetAttr => {
 	const valid = r.uint32(40);
 	return {
 		fh: (valid & FATTR.FH) !== 0 ? r.uint32(48) & 0x7fff_ffff : undefined,
@@ -66,8 +66,8 @@ const setAttrOf = (r: RequestBuffer): SetAttr => {
 		uid: (valid & FATTR.UID) !== 0 ? r.uint32(116) : undefined,
 		gid: (valid & FATTR.GID) !== 0 ? r.uint32(120) : undefined,
 		size: (valid & FATTR.SIZE) !== 0 ? r.uint64(56) : undefined,
-		atime: timeOf(r, FATTR.ATIME, FATTR.ATIME_NOW, 72, 96),
-		mtime: timeOf(r, FATTR.MTIME, FATTR.MTIME_NOW, 80, 100),
+		atime: decodeTime(r, FATTR.ATIME, FATTR.ATIME_NOW, 72, 96),
+		mtime: decodeTime(r, FATTR.MTIME, FATTR.MTIME_NOW, 80, 100),
 		killSuidgid: (valid & FATTR.KILL_SUIDGID) !== 0,
 	};
 };
@@ -88,12 +88,12 @@ class AttributeEncoder {
 	}
 
 	/** Writes fuse_attr_out as the whole payload, and returns its size. */
-	attrOut(answer: AttrReply): number {
+	attrOut(value: AttrReply): number {
 		const {u32} = this.#reply;
-		this.#reply.putNumber(16, Math.trunc(answer.attrTimeoutMs / 1000));
-		u32[6] = (answer.attrTimeoutMs % 1000) * 1_000_000;
+		this.#reply.putNumber(16, Math.trunc(value.attrTimeoutMs / 1000));
+		u32[6] = (value.attrTimeoutMs % 1000) * 1_000_000;
 		u32[7] = 0;
-		this.#attr(32, answer);
+		this.#attr(32, value);
 		return 104;
 	}
 
@@ -156,7 +156,7 @@ class DirBuffer implements DirSink {
 	#end = OUT_HEADER_SIZE;
 	#plus = false;
 	/** Node IDs that gained a lookup reference. The kernel takes none for `.` and `..`. */
-	readonly given: number[] = [];
+	readonly referencedNodeids: number[] = [];
 
 	constructor(reply: ReplyBuffer, encoder: AttributeEncoder) {
 		this.#reply = reply;
@@ -171,7 +171,7 @@ class DirBuffer implements DirSink {
 		this.#at = OUT_HEADER_SIZE;
 		this.#end = OUT_HEADER_SIZE + Math.min(size, this.#reply.capacity);
 		this.#plus = plus;
-		this.given.length = 0;
+		this.referencedNodeids.length = 0;
 	}
 
 	/** Bytes of payload so far. */
@@ -185,7 +185,8 @@ class DirBuffer implements DirSink {
 		if (this.#plus) {
 			if (entry === undefined) this.#reply.putNoEntry(this.#at);
 			else this.#encoder.entryOut(this.#at, entry);
-			if (entry !== undefined && entry.nodeid !== 0 && !isDotOrDotDot(name)) this.given.push(entry.nodeid);
+			if (entry !== undefined && entry.nodeid !== 0 && !isDotOrDotDot(name))
+				this.referencedNodeids.push(entry.nodeid);
 			this.#at += ENTRY_OUT_SIZE;
 		}
 		this.#at = this.#reply.putDirent(this.#at, name, ino, dtype, nextOffset);
@@ -193,7 +194,7 @@ class DirBuffer implements DirSink {
 	}
 
 	addRecord(records: Buffer, words: Uint32Array, at: number): boolean {
-		const nameLength = nameLengthOf(records, at);
+		const nameLength = readNameLength(records, at);
 		const size = direntSize(nameLength) + (this.#plus ? ENTRY_OUT_SIZE : 0);
 		if (this.#at + size > this.#end) return false;
 		if (this.#plus) {
@@ -208,7 +209,7 @@ class DirBuffer implements DirSink {
 /** A handler result: the request gets no reply. */
 export const NO_REPLY = 0x7fff_ffff;
 /** A handler result: the lock is held by another owner, so the request is parked and retried (lock-waits.ts). */
-export const WAITS = 0x7fff_fffe;
+export const WOULD_BLOCK = 0x7fff_fffe;
 
 /** The kernel rejects a reply with a larger errno. The client then keeps waiting and cannot even be killed. */
 const ERRNO_MAX = 511;
@@ -248,10 +249,10 @@ export class Dispatcher {
 	readonly directory: DirBuffer;
 	readonly caller: Caller;
 	/** The node ID and handle that the last reply granted, for `undo`; 0 and -1 if none. */
-	givenNode = 0;
-	givenHandle = -1;
+	grantedNodeid = 0;
+	grantedHandle = -1;
 	/** Whether the last `run` took a lock where the owner had none. */
-	givenLock = false;
+	grantedLock = false;
 
 	constructor(ops: FilesystemOps, request: RequestBuffer, reply: ReplyBuffer) {
 		this.ops = ops;
@@ -268,17 +269,17 @@ export class Dispatcher {
 	 * @throws Any exception of the operation; Error if its result is not a valid errno.
 	 */
 	run(): number {
-		this.givenNode = 0;
-		this.givenHandle = -1;
-		this.givenLock = false;
-		this.directory.given.length = 0;
+		this.grantedNodeid = 0;
+		this.grantedHandle = -1;
+		this.grantedLock = false;
+		this.directory.referencedNodeids.length = 0;
 		// HANDLERS is `BY_NAME`, indexed by opcode.
 		const handler = HANDLERS[this.request.opcode];
 		if (handler === undefined) return -ERRNO.ENOSYS;
 		const result = handler(this, this.request);
 		if (result < -ERRNO_MAX) throw new Error(`${result} is not a valid errno`);
 		// The kernel caches ENOSYS for the life of the mount, so only NOT_IMPLEMENTED may return it.
-		return result === -ERRNO.ENOSYS && handler !== NOT_OFFERED ? -ERRNO.EOPNOTSUPP : result;
+		return result === -ERRNO.ENOSYS && handler !== NOT_IMPLEMENTED ? -ERRNO.EOPNOTSUPP : result;
 	}
 
 	/**
@@ -287,23 +288,23 @@ export class Dispatcher {
 	undo(result: number): void {
 		if (result < 0) return;
 		const {opcode} = this.request;
-		if (this.givenNode !== 0 || this.givenHandle >= 0)
+		if (this.grantedNodeid !== 0 || this.grantedHandle >= 0)
 			this.ops.undo({
-				...(this.givenNode !== 0 && {nodeid: this.givenNode}),
-				...(this.givenHandle >= 0 && {fh: this.givenHandle}),
+				...(this.grantedNodeid !== 0 && {nodeid: this.grantedNodeid}),
+				...(this.grantedHandle >= 0 && {fh: this.grantedHandle}),
 				...(opcode === OPCODE.OPENDIR && {directory: true}),
 			});
-		for (const nodeid of this.directory.given) this.ops.undo({nodeid});
-		if (this.givenLock)
+		for (const nodeid of this.directory.referencedNodeids) this.ops.undo({nodeid});
+		if (this.grantedLock)
 			this.ops.setlk(this.caller, this.request.nodeid, {
-				...lockOf(this.request),
+				...decodeLockRequest(this.request),
 				type: F.UNLCK,
 				undoes: true,
 			});
 	}
 
 	/** Returns the request's file handle, including the optional one of GETATTR and SETATTR; -1 if there is none. */
-	handleOf(request: RequestBuffer): number {
+	decodeHandle(request: RequestBuffer): number {
 		if (request.opcode === OPCODE.GETATTR && (request.uint32(40) & FUSE_GETATTR_FH) !== 0)
 			return request.uint32(48) & 0x7fff_ffff;
 		if (request.opcode === OPCODE.SETATTR && (request.uint32(40) & FATTR.FH) !== 0)
@@ -312,36 +313,36 @@ export class Dispatcher {
 	}
 
 	/** Encodes fuse_entry_out. Returns the payload size, or passes a negative errno through. */
-	entry(answer: Entry | NegativeErrno): number {
-		if (typeof answer === 'number') return answer;
-		this.givenNode = answer.nodeid;
-		return this.encoder.entryOut(OUT_HEADER_SIZE, answer);
+	encodeEntry(value: Entry | NegativeErrno): number {
+		if (typeof value === 'number') return value;
+		this.grantedNodeid = value.nodeid;
+		return this.encoder.entryOut(OUT_HEADER_SIZE, value);
 	}
 
 	/** Encodes fuse_attr_out. Returns the payload size, or passes a negative errno through. */
-	attr(answer: AttrReply | NegativeErrno): number {
-		return typeof answer === 'number' ? answer : this.encoder.attrOut(answer);
+	encodeAttr(value: AttrReply | NegativeErrno): number {
+		return typeof value === 'number' ? value : this.encoder.attrOut(value);
 	}
 
 	/** Encodes fuse_open_out. Returns the payload size, or passes a negative errno through. */
-	open(answer: OpenReply | NegativeErrno): number {
-		if (typeof answer === 'number') return answer;
-		this.givenHandle = answer.fh;
-		this.reply.putOpen(OUT_HEADER_SIZE, answer.fh, answer.openFlags);
+	encodeOpen(value: OpenReply | NegativeErrno): number {
+		if (typeof value === 'number') return value;
+		this.grantedHandle = value.fh;
+		this.reply.putOpen(OUT_HEADER_SIZE, value.fh, value.openFlags);
 		return OPEN_OUT_SIZE;
 	}
 
 	/** Encodes the reply to CREATE or TMPFILE. Returns the payload size, or passes a negative errno through. */
-	created(answer: ReturnType<FilesystemOps['create']>): number {
-		if (typeof answer === 'number') return answer;
-		this.entry(answer.entry);
-		this.givenHandle = answer.open.fh;
-		this.reply.putOpen(OUT_HEADER_SIZE + ENTRY_OUT_SIZE, answer.open.fh, answer.open.openFlags);
+	encodeCreate(value: ReturnType<FilesystemOps['create']>): number {
+		if (typeof value === 'number') return value;
+		this.encodeEntry(value.entry);
+		this.grantedHandle = value.open.fh;
+		this.reply.putOpen(OUT_HEADER_SIZE + ENTRY_OUT_SIZE, value.open.fh, value.open.openFlags);
 		return ENTRY_OUT_SIZE + OPEN_OUT_SIZE;
 	}
 
 	/** Runs READDIR, or READDIRPLUS if `plus` is set. Returns the payload size or a negative errno. */
-	list(plus: boolean): number {
+	runReaddir(plus: boolean): number {
 		const r = this.request;
 		this.directory.reset(r.uint32(56), plus);
 		const result = this.ops.readdir(this.caller, r.nodeid, r.fh, r.int64(48), this.directory, plus);
@@ -350,17 +351,15 @@ export class Dispatcher {
 	}
 
 	/** Runs GETXATTR or LISTXATTR. A `size` of 0 requests only the size of the value. */
-	xattr(size: number, read: (into: Buffer) => number): number {
+	runXattr(size: number, read: (into: Buffer) => number): number {
 		const result = read(this.reply.payload(size));
 		return result >= 0 && size === 0 ? this.reply.putSize(result) : result;
 	}
 }
 
 const getlk: Handler = (d, r) => {
-	const answer = d.ops.getlk(d.caller, r.nodeid, lockOf(r));
-	return typeof answer === 'number'
-		? answer
-		: d.reply.putLock(answer.start, answer.end, answer.type, answer.pid);
+	const value = d.ops.getlk(d.caller, r.nodeid, decodeLockRequest(r));
+	return typeof value === 'number' ? value : d.reply.putLock(value.start, value.end, value.type, value.pid);
 };
 
 const batchForget: Handler = (d, r) => {
@@ -379,9 +378,9 @@ const copyFileRange: Handler = (d, r) => {
 };
 
 const setlk: Handler = (d, r) => {
-	const lock = lockOf(r);
+	const lock = decodeLockRequest(r);
 	const result = d.ops.setlk(d.caller, r.nodeid, lock);
-	d.givenLock = result === 0 && lock.type !== F.UNLCK;
+	d.grantedLock = result === 0 && lock.type !== F.UNLCK;
 	return Math.min(result, 0);
 };
 
@@ -389,32 +388,32 @@ const setlk: Handler = (d, r) => {
  * Replies ENOSYS, which the kernel caches for the life of the mount. Use it only for operations that the kernel can
  * skip or emulate.
  */
-const NOT_OFFERED: Handler = () => -ERRNO.ENOSYS;
+const NOT_IMPLEMENTED: Handler = () => -ERRNO.ENOSYS;
 /** Filesystems without ioctls return ENOTTY, not ENOSYS. */
-const notIoctl: Handler = () => -ERRNO.ENOTTY;
-const nothing: Handler = () => 0;
+const rejectIoctl: Handler = () => -ERRNO.ENOTTY;
+const emptyReply: Handler = () => 0;
 const noReply: Handler = () => NO_REPLY;
 
 const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
-	LOOKUP: (d, r) => d.entry(d.ops.lookup(d.caller, r.nodeid, r.name!)),
+	LOOKUP: (d, r) => d.encodeEntry(d.ops.lookup(d.caller, r.nodeid, r.name!)),
 	FORGET: (d, r) => (d.ops.forget(r.nodeid, r.number(40)), NO_REPLY),
 	GETATTR: (d, r) => {
-		const fh = d.handleOf(r);
-		return d.attr(d.ops.getattr(d.caller, r.nodeid, fh < 0 ? undefined : fh));
+		const fh = d.decodeHandle(r);
+		return d.encodeAttr(d.ops.getattr(d.caller, r.nodeid, fh < 0 ? undefined : fh));
 	},
-	SETATTR: (d, r) => d.attr(d.ops.setattr(d.caller, r.nodeid, setAttrOf(r))),
+	SETATTR: (d, r) => d.encodeAttr(d.ops.setattr(d.caller, r.nodeid, decodeSetAttr(r))),
 	READLINK: (d, r) => d.ops.readlink(d.caller, r.nodeid, d.reply.payload(4096)),
-	SYMLINK: (d, r) => d.entry(d.ops.symlink(d.caller, r.nodeid, r.name!, r.secondName!)),
+	SYMLINK: (d, r) => d.encodeEntry(d.ops.symlink(d.caller, r.nodeid, r.name!, r.secondName!)),
 	MKNOD: (d, r) =>
-		d.entry(d.ops.mknod(d.caller, r.nodeid, r.name!, r.uint32(40), r.uint32(44), r.uint32(48))),
-	MKDIR: (d, r) => d.entry(d.ops.mkdir(d.caller, r.nodeid, r.name!, r.uint32(40), r.uint32(44))),
+		d.encodeEntry(d.ops.mknod(d.caller, r.nodeid, r.name!, r.uint32(40), r.uint32(44), r.uint32(48))),
+	MKDIR: (d, r) => d.encodeEntry(d.ops.mkdir(d.caller, r.nodeid, r.name!, r.uint32(40), r.uint32(44))),
 	UNLINK: (d, r) => d.ops.unlink(d.caller, r.nodeid, r.name!),
 	RMDIR: (d, r) => d.ops.rmdir(d.caller, r.nodeid, r.name!),
 	RENAME: (d, r) => d.ops.rename(d.caller, r.nodeid, r.name!, r.number(40), r.secondName!, 0),
 	RENAME2: (d, r) => d.ops.rename(d.caller, r.nodeid, r.name!, r.number(40), r.secondName!, r.uint32(48)),
-	LINK: (d, r) => d.entry(d.ops.link(d.caller, r.number(40), r.nodeid, r.name!)),
+	LINK: (d, r) => d.encodeEntry(d.ops.link(d.caller, r.number(40), r.nodeid, r.name!)),
 	OPEN: (d, r) =>
-		d.open(d.ops.open(d.caller, r.nodeid, r.uint32(40), (r.uint32(44) & FUSE_OPEN_KILL_SUIDGID) !== 0)),
+		d.encodeOpen(d.ops.open(d.caller, r.nodeid, r.uint32(40), (r.uint32(44) & FUSE_OPEN_KILL_SUIDGID) !== 0)),
 	READ: (d, r) =>
 		d.ops.read(d.caller, r.nodeid, r.fh, r.int64(48), r.uint32(72), d.reply.payload(r.uint32(56))),
 	WRITE: (d, r) => {
@@ -423,8 +422,8 @@ const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
 		return written < 0 ? written : d.reply.putSize(written);
 	},
 	STATFS: (d, r) => {
-		const answer = d.ops.statfs(d.caller, r.nodeid);
-		return typeof answer === 'number' ? answer : d.reply.putStatfs(answer);
+		const value = d.ops.statfs(d.caller, r.nodeid);
+		return typeof value === 'number' ? value : d.reply.putStatfs(value);
 	},
 	RELEASE: (d, r) => {
 		const unlock = (r.uint32(52) & FUSE_RELEASE_FLOCK_UNLOCK) !== 0;
@@ -434,34 +433,35 @@ const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
 	FSYNC: (d, r) => d.ops.fsync(d.caller, r.nodeid, r.fh, (r.uint32(48) & FUSE_FSYNC_FDATASYNC) !== 0),
 	SETXATTR: (d, r) =>
 		d.ops.setxattr(d.caller, r.nodeid, r.name!, r.memory.subarray(r.tail, r.end), r.uint32(44)),
-	GETXATTR: (d, r) => d.xattr(r.uint32(40), into => d.ops.getxattr(d.caller, r.nodeid, r.name!, into)),
-	LISTXATTR: (d, r) => d.xattr(r.uint32(40), into => d.ops.listxattr(d.caller, r.nodeid, into)),
+	GETXATTR: (d, r) => d.runXattr(r.uint32(40), into => d.ops.getxattr(d.caller, r.nodeid, r.name!, into)),
+	LISTXATTR: (d, r) => d.runXattr(r.uint32(40), into => d.ops.listxattr(d.caller, r.nodeid, into)),
 	REMOVEXATTR: (d, r) => d.ops.removexattr(d.caller, r.nodeid, r.name!),
 	FLUSH: (d, r) => d.ops.flush(d.caller, r.nodeid, r.fh, r.uint64(56)),
 	// Handled once, before any worker starts (`handshake` in device.ts).
 	INIT: () => -ERRNO.EIO,
-	OPENDIR: (d, r) => d.open(d.ops.opendir(d.caller, r.nodeid, r.uint32(40))),
-	READDIR: d => d.list(false),
-	READDIRPLUS: d => d.list(true),
+	OPENDIR: (d, r) => d.encodeOpen(d.ops.opendir(d.caller, r.nodeid, r.uint32(40))),
+	READDIR: d => d.runReaddir(false),
+	READDIRPLUS: d => d.runReaddir(true),
 	RELEASEDIR: (d, r) => (d.ops.releasedir(d.caller, r.nodeid, r.fh), 0),
 	FSYNCDIR: (d, r) => d.ops.fsyncdir(d.caller, r.nodeid, r.fh, (r.uint32(48) & FUSE_FSYNC_FDATASYNC) !== 0),
 	GETLK: getlk,
 	SETLK: setlk,
 	SETLKW: (d, r) => {
 		const result = setlk(d, r);
-		return result === -ERRNO.EAGAIN || result === -ERRNO.EACCES ? WAITS : result;
+		return result === -ERRNO.EAGAIN || result === -ERRNO.EACCES ? WOULD_BLOCK : result;
 	},
 	// With default_permissions the kernel checks permissions itself and never sends this.
-	ACCESS: nothing,
+	ACCESS: emptyReply,
 	CREATE: (d, r) =>
-		d.created(d.ops.create(d.caller, r.nodeid, r.name!, r.uint32(40), r.uint32(44), r.uint32(48))),
-	TMPFILE: (d, r) => d.created(d.ops.tmpfile(d.caller, r.nodeid, r.uint32(40), r.uint32(44), r.uint32(48))),
+		d.encodeCreate(d.ops.create(d.caller, r.nodeid, r.name!, r.uint32(40), r.uint32(44), r.uint32(48))),
+	TMPFILE: (d, r) =>
+		d.encodeCreate(d.ops.tmpfile(d.caller, r.nodeid, r.uint32(40), r.uint32(44), r.uint32(48))),
 	// Handled by serve.ts before dispatch.
 	INTERRUPT: noReply,
-	BMAP: NOT_OFFERED,
-	DESTROY: nothing,
-	IOCTL: notIoctl,
-	POLL: NOT_OFFERED,
+	BMAP: NOT_IMPLEMENTED,
+	DESTROY: emptyReply,
+	IOCTL: rejectIoctl,
+	POLL: NOT_IMPLEMENTED,
 	NOTIFY_REPLY: noReply,
 	BATCH_FORGET: batchForget,
 	FALLOCATE: (d, r) => d.ops.fallocate(d.caller, r.nodeid, r.fh, r.uint32(64), r.uint64(48), r.uint64(56)),
@@ -473,19 +473,21 @@ const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
 		return 8;
 	},
 	COPY_FILE_RANGE: copyFileRange,
-	SETUPMAPPING: NOT_OFFERED,
-	REMOVEMAPPING: NOT_OFFERED,
+	SETUPMAPPING: NOT_IMPLEMENTED,
+	REMOVEMAPPING: NOT_IMPLEMENTED,
 	// syncfs(2) then flushes only the kernel's own dirty data, and without a write-back cache there is none.
-	SYNCFS: NOT_OFFERED,
+	SYNCFS: NOT_IMPLEMENTED,
 	// The kernel falls back to GETATTR and COPY_FILE_RANGE.
-	STATX: NOT_OFFERED,
-	COPY_FILE_RANGE_64: NOT_OFFERED,
+	STATX: NOT_IMPLEMENTED,
+	COPY_FILE_RANGE_64: NOT_IMPLEMENTED,
 };
 
 /** Whether the reply to an opcode is independent of the filesystem. Such a request never blocks. */
-export const answersByItself = (opcode: number): boolean => {
+export const hasFixedReply = (opcode: number): boolean => {
 	const handler = HANDLERS[opcode];
-	return handler === NOT_OFFERED || handler === nothing || handler === noReply || handler === notIoctl;
+	return (
+		handler === NOT_IMPLEMENTED || handler === emptyReply || handler === noReply || handler === rejectIoctl
+	);
 };
 
 const HANDLERS: (Handler | undefined)[] = new Array<Handler | undefined>(OPCODE_LIMIT).fill(undefined);

@@ -242,5 +242,5 @@ export interface FilesystemOps {
 	 * Releases the lookup reference (`nodeid`) and the open handle (`fh`) of a reply that was not delivered, because the
 	 * request was interrupted or timed out.
 	 */
-	undo(given: {readonly nodeid?: number; readonly fh?: number; readonly directory?: boolean}): void;
+	undo(granted: {readonly nodeid?: number; readonly fh?: number; readonly directory?: boolean}): void;
 }

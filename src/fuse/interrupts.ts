@@ -3,7 +3,7 @@
  * interrupt handles it, regardless of which thread runs the request.
  */
 import {readFileSync} from 'node:fs';
-import type {Control} from './control.ts';
+import type {ControlBlock} from './control.ts';
 import type {RequestQueue} from './queue.ts';
 import {OPCODE} from './wire/abi.ts';
 import {ERRNO} from '../posix/errno.ts';
@@ -20,17 +20,17 @@ const FORGET_AFTER_MS = 1000;
  * Mask of the signals that do not terminate by default: SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG,
  * SIGWINCH.
  */
-const HARMLESS = 0x87f0000n;
+const NONFATAL_SIGNALS = 0x87f0000n;
 
 /**
  * Whether a pending signal will terminate the process.
  * @param status The content of one thread's /proc/PID/status.
  */
-export const isKilled = (status: string): boolean => {
-	const signals = (row: string): bigint =>
+export const hasFatalSignal = (status: string): boolean => {
+	const readMask = (row: string): bigint =>
 		BigInt(`0x${new RegExp(`^${row}:\\s*([0-9a-f]+)$`, 'm').exec(status)?.[1] ?? '0'}`);
-	const survived = signals('SigBlk') | signals('SigIgn') | signals('SigCgt') | HARMLESS;
-	return ((signals('SigPnd') | signals('ShdPnd')) & ~survived) !== 0n;
+	const nonfatal = readMask('SigBlk') | readMask('SigIgn') | readMask('SigCgt') | NONFATAL_SIGNALS;
+	return ((readMask('SigPnd') | readMask('ShdPnd')) & ~nonfatal) !== 0n;
 };
 
 /**
@@ -38,25 +38,25 @@ export const isKilled = (status: string): boolean => {
  * not get EINTR, because its request still takes effect.
  * @param threadId The client's thread ID. 0 means unknown, and counts as terminating.
  */
-const mayBeEnding = (thread: number): boolean => {
-	if (thread === 0) return true;
+const mayBeTerminating = (threadId: number): boolean => {
+	if (threadId === 0) return true;
 	try {
-		return isKilled(readFileSync(`/proc/${thread}/status`, 'latin1'));
+		return hasFatalSignal(readFileSync(`/proc/${threadId}/status`, 'latin1'));
 	} catch {
 		return true;
 	}
 };
 
 /** Sends an error reply (a negative errno) for a request that another thread may be running. */
-export type AnswerError = (uniqueLow: number, uniqueHigh: number, error: number) => void;
+export type ErrorReplySender = (uniqueLow: number, uniqueHigh: number, error: number) => void;
 
 /** The tables in which an interrupted request can be found. */
-export interface Interruptible {
-	readonly control: Control;
+export interface InterruptContext {
+	readonly control: ControlBlock;
 	readonly queue: RequestQueue;
 	/** Requests that wait for a lock. */
 	readonly parked: RequestQueue;
-	readonly answer: AnswerError;
+	readonly sendError: ErrorReplySender;
 }
 
 /**
@@ -64,27 +64,28 @@ export interface Interruptible {
  * @param ageMs Time since the interrupt arrived.
  * @returns true if the interrupt is handled or obsolete; false if the caller must try again later.
  */
-export const interrupt = (
-	{control, queue, parked, answer}: Interruptible,
+export const handleInterrupt = (
+	{control, queue, parked, sendError: answer}: InterruptContext,
 	uniqueLow: number,
 	uniqueHigh: number,
 	ageMs: number,
 ): boolean => {
-	const end = (): true => {
+	const sendEintr = (): true => {
 		answer(uniqueLow, uniqueHigh, -ERRNO.EINTR);
 		return true;
 	};
-	if (parked.count > 0 && parked.remove(uniqueLow, uniqueHigh)) return end();
+	if (parked.count > 0 && parked.remove(uniqueLow, uniqueHigh)) return sendEintr();
 	// The kernel reports only the first signal, so the interrupt stays pending for later signals until the request ends.
-	const isTime = (waitedMs: number, {opcode, client}: {opcode: number; client: number}): boolean =>
-		opcode === OPCODE.SETLKW || (waitedMs >= INTERRUPT_AFTER_MS && mayBeEnding(client));
+	const shouldInterrupt = (waitedMs: number, {opcode, client}: {opcode: number; client: number}): boolean =>
+		opcode === OPCODE.SETLKW || (waitedMs >= INTERRUPT_AFTER_MS && mayBeTerminating(client));
 	const queued = queue.find(uniqueLow, uniqueHigh);
-	if (queued !== undefined) return isTime(ageMs, queued) && queue.remove(uniqueLow, uniqueHigh) && end();
+	if (queued !== undefined)
+		return shouldInterrupt(ageMs, queued) && queue.remove(uniqueLow, uniqueHigh) && sendEintr();
 	for (let slot = 0; slot < control.maxWorkers; slot++) {
 		const request = control.inFlight(slot);
 		if (request?.uniqueLow !== uniqueLow || request.uniqueHigh !== uniqueHigh) continue;
-		if (!isTime(request.runningMs, request)) return false;
-		if (control.claimAnswer(request)) return end();
+		if (!shouldInterrupt(request.runningMs, request)) return false;
+		if (control.claimReply(request)) return sendEintr();
 		// The attempt has just finished: the request got its reply, or was parked again.
 	}
 	return ageMs > FORGET_AFTER_MS;

@@ -5,10 +5,10 @@
  * The retries and the table's slots are both shared fairly by uid, so that one user's many waits neither delay nor
  * displace those of other users.
  */
-import type {Control} from './control.ts';
-import {lockOf} from './dispatch.ts';
+import type {ControlBlock} from './control.ts';
+import {decodeLockRequest} from './dispatch.ts';
 import {type LockRequest} from './filesystem.ts';
-import {type AnswerError} from './interrupts.ts';
+import {type ErrorReplySender} from './interrupts.ts';
 import {
 	createQueueBuffers,
 	type QueueBuffers,
@@ -30,29 +30,29 @@ const FIRST_PAUSE_MS = 1;
 const LONGEST_PAUSE_MS = 50;
 
 /** How long a conflicting SETLK waits for in-flight RELEASE requests, which may free the lock. */
-export const SETTLE_MS = 100;
+export const RELEASE_WAIT_MS = 100;
 
 /** Shared fields: the poller's slot plus one (0 if there is no poller), and a counter of wake-ups. */
-const WAITER = 0;
-const EVENTS = 1;
+const POLLER = 0;
+const WAKEUPS = 1;
 /** Never changes, so Atomics.wait on it is a plain sleep. */
-const NEVER = 2;
-const CELLS = 4;
+const SLEEP_FIELD = 2;
+const FIELD_COUNT = 4;
 
 export interface LockWaitBuffers {
 	readonly parked: QueueBuffers;
-	readonly waiter: SharedArrayBuffer;
+	readonly poller: SharedArrayBuffer;
 }
 
 /** Allocates the shared memory for `LockWaits`. */
 export const createLockWaitBuffers = (): LockWaitBuffers => ({
 	parked: createQueueBuffers(PARKED_MAX, 0, SLOT_BYTES),
-	waiter: new SharedArrayBuffer(CELLS * Int32Array.BYTES_PER_ELEMENT),
+	poller: new SharedArrayBuffer(FIELD_COUNT * Int32Array.BYTES_PER_ELEMENT),
 });
 
 /** Main thread: frees the poller role if the worker in `slot`, which has exited, held it. */
-export const leaveWaiter = (buffers: LockWaitBuffers, slot: number): void => {
-	Atomics.compareExchange(new Int32Array(buffers.waiter), WAITER, slot + 1, 0);
+export const releasePollerRole = (buffers: LockWaitBuffers, slot: number): void => {
+	Atomics.compareExchange(new Int32Array(buffers.poller), POLLER, slot + 1, 0);
 };
 
 /** A client that waits for a lock on the inode `nodeid`. */
@@ -70,13 +70,13 @@ export const listLockWaiters = (parked: RequestQueue): LockWaiter[] => {
 	return parked.snapshot().flatMap(message => {
 		request.memory.set(message);
 		if (request.parse(message.length) !== undefined || request.opcode !== OPCODE.SETLKW) return [];
-		const {flock, type, pid} = lockOf(request);
+		const {flock, type, pid} = decodeLockRequest(request);
 		return [{nodeid: request.nodeid, uid: request.uint32(UID_OFFSET), flock, type, pid}];
 	});
 };
 
 /** Requests that may release a lock. */
-const GIVES_BACK = new Set<number>([
+const RELEASING_OPCODES = new Set<number>([
 	OPCODE.SETLK,
 	OPCODE.SETLKW,
 	OPCODE.FLUSH,
@@ -87,24 +87,24 @@ const GIVES_BACK = new Set<number>([
 /** One worker's access to the parked requests. */
 export class LockWaits {
 	readonly parked: RequestQueue;
-	readonly #control: Control;
+	readonly #control: ControlBlock;
 	readonly #slot: number;
-	readonly #cells: Int32Array;
+	readonly #shared: Int32Array;
 	/** The user whose request was tried last; -1 makes the first round start at uid 0. */
 	#lastUid = -1;
 
-	constructor(control: Control, buffers: LockWaitBuffers, slot: number) {
+	constructor(control: ControlBlock, buffers: LockWaitBuffers, slot: number) {
 		this.#control = control;
 		this.parked = new RequestQueue(buffers.parked);
-		this.#cells = new Int32Array(buffers.waiter);
+		this.#shared = new Int32Array(buffers.poller);
 		this.#slot = slot;
 	}
 
 	/** Wakes the poller if the request that just finished may have released a lock. */
-	ended(opcode: number): void {
-		if (this.parked.count === 0 || !GIVES_BACK.has(opcode)) return;
-		Atomics.add(this.#cells, EVENTS, 1);
-		Atomics.notify(this.#cells, EVENTS);
+	notifyFinished(opcode: number): void {
+		if (this.parked.count === 0 || !RELEASING_OPCODES.has(opcode)) return;
+		Atomics.add(this.#shared, WAKEUPS, 1);
+		Atomics.notify(this.#shared, WAKEUPS);
 	}
 
 	/**
@@ -119,7 +119,7 @@ export class LockWaits {
 		request: Pick<RequestBuffer, 'memory' | 'length' | 'opcode' | 'uniqueLow' | 'uniqueHigh'>,
 		uid: number,
 		sinceMs: number,
-		answer: AnswerError,
+		sendError: ErrorReplySender,
 	): boolean {
 		const {memory, length, opcode, uniqueLow, uniqueHigh} = request;
 		if (length > SLOT_BYTES) return false;
@@ -127,7 +127,7 @@ export class LockWaits {
 		while (!this.parked.push(memory, length, opcode, uniqueLow, uniqueHigh, sinceMs)) {
 			const evicted = this.parked.evictFor(uid);
 			if (evicted === undefined) return false;
-			answer(evicted.uniqueLow, evicted.uniqueHigh, -ERRNO.ENOLCK);
+			sendError(evicted.uniqueLow, evicted.uniqueHigh, -ERRNO.ENOLCK);
 		}
 		return true;
 	}
@@ -138,29 +138,29 @@ export class LockWaits {
 	 * @param into The worker's request buffer, to which each request is copied before its attempt.
 	 * @param attempt Retries a request. Either parks it again, or replies and returns true.
 	 */
-	serve(into: Buffer, attempt: (taken: DequeuedRequest) => boolean): void {
-		const cells = this.#cells;
-		const goOn = (): boolean =>
+	poll(into: Buffer, attempt: (dequeued: DequeuedRequest) => boolean): void {
+		const shared = this.#shared;
+		const shouldPoll = (): boolean =>
 			this.parked.count > 0 && this.#control.ended === undefined && !this.#control.isPaused;
-		while (goOn() && Atomics.compareExchange(cells, WAITER, 0, this.#slot + 1) === 0) {
-			for (let pauseMs = FIRST_PAUSE_MS; goOn();) {
-				const before = Atomics.load(cells, EVENTS);
-				const progress = this.#round(into, attempt);
-				const woken = Atomics.wait(cells, EVENTS, before, pauseMs) !== 'timed-out';
+		while (shouldPoll() && Atomics.compareExchange(shared, POLLER, 0, this.#slot + 1) === 0) {
+			for (let pauseMs = FIRST_PAUSE_MS; shouldPoll();) {
+				const before = Atomics.load(shared, WAKEUPS);
+				const progress = this.#retryAll(into, attempt);
+				const woken = Atomics.wait(shared, WAKEUPS, before, pauseMs) !== 'timed-out';
 				pauseMs = progress || woken ? FIRST_PAUSE_MS : Math.min(pauseMs * 2, LONGEST_PAUSE_MS);
 			}
-			Atomics.store(cells, WAITER, 0);
+			Atomics.store(shared, POLLER, 0);
 		}
 	}
 
 	/** Makes as many attempts as there are parked requests, round-robin by user. Returns whether any got a reply. */
-	#round(into: Buffer, attempt: (taken: DequeuedRequest) => boolean): boolean {
+	#retryAll(into: Buffer, attempt: (dequeued: DequeuedRequest) => boolean): boolean {
 		let progress = false;
-		for (let left = this.parked.count; left > 0; left--) {
-			const taken = this.parked.pop(into, this.#lastUid);
-			if (taken === undefined) break;
-			this.#lastUid = taken.uid;
-			if (attempt(taken)) progress = true;
+		for (let remaining = this.parked.count; remaining > 0; remaining--) {
+			const dequeued = this.parked.pop(into, this.#lastUid);
+			if (dequeued === undefined) break;
+			this.#lastUid = dequeued.uid;
+			if (attempt(dequeued)) progress = true;
 		}
 		return progress;
 	}
@@ -171,20 +171,20 @@ export class LockWaits {
 	 * @param first The result of the failed attempt.
 	 * @returns The result of the last attempt.
 	 */
-	settle(first: number, attempt: () => number): number {
+	retryAfterRelease(first: number, attempt: () => number): number {
 		let result = first;
-		for (let waitedMs = 0; waitedMs < SETTLE_MS; waitedMs++) {
+		for (let waitedMs = 0; waitedMs < RELEASE_WAIT_MS; waitedMs++) {
 			// Retry at least once: a RELEASE may have been read but not yet recorded.
-			if (waitedMs > 0 && !this.#runs(OPCODE.RELEASE)) break;
-			Atomics.wait(this.#cells, NEVER, 0, 1);
-			const again = attempt();
-			if (again !== first) return again;
-			result = again;
+			if (waitedMs > 0 && !this.#isInFlight(OPCODE.RELEASE)) break;
+			Atomics.wait(this.#shared, SLEEP_FIELD, 0, 1);
+			const retried = attempt();
+			if (retried !== first) return retried;
+			result = retried;
 		}
 		return result;
 	}
 
-	#runs(opcode: number): boolean {
+	#isInFlight(opcode: number): boolean {
 		for (let slot = 0; slot < this.#control.maxWorkers; slot++)
 			if (this.#control.inFlight(slot)?.opcode === opcode) return true;
 		return false;

@@ -16,7 +16,7 @@ const MAX_PENDING = 4096;
 export class Notifier {
 	readonly #fd: number;
 	/** The first entry is being sent. Sending one at a time limits hung notifications to one pool thread. */
-	readonly #waiting: Array<{readonly data: Uint8Array; readonly done: (isKnown: boolean) => void}> = [];
+	readonly #queue: Array<{readonly data: Uint8Array; readonly done: (isKnown: boolean) => void}> = [];
 	#closed = false;
 
 	constructor(fd: number) {
@@ -52,26 +52,26 @@ export class Notifier {
 
 	/** The number of notifications that are queued or being sent. */
 	get pending(): number {
-		return this.#waiting.length;
+		return this.#queue.length;
 	}
 
 	/** Stops sending. Pending notifications resolve with false. */
 	close(): void {
 		this.#closed = true;
-		for (const {done} of this.#waiting.splice(0)) done(false);
+		for (const {done} of this.#queue.splice(0)) done(false);
 	}
 
 	async #send(data: Uint8Array): Promise<boolean> {
 		if (this.#closed || this.pending >= MAX_PENDING) return false;
 		return new Promise(done => {
-			if (this.#waiting.push({data, done}) === 1) void this.#sendAll();
+			if (this.#queue.push({data, done}) === 1) void this.#sendAll();
 		});
 	}
 
 	async #sendAll(): Promise<void> {
-		for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
+		for (let next = this.#queue[0]; next !== undefined; next = this.#queue[0]) {
 			next.done((await pooled.write(this.#fd, next.data, next.data.length)) > 0);
-			this.#waiting.shift();
+			this.#queue.shift();
 		}
 	}
 }

@@ -1,33 +1,33 @@
 /** Starts, replaces and stops the worker threads of a session. Runs on the main thread. */
 import {Worker} from 'node:worker_threads';
 import {describeError} from '../errors.ts';
-import type {Control} from './control.ts';
-import type {AnswerError} from './interrupts.ts';
-import {leaveWaiter, type LockWaitBuffers} from './lock-waits.ts';
+import type {ControlBlock} from './control.ts';
+import type {ErrorReplySender} from './interrupts.ts';
+import {releasePollerRole, type LockWaitBuffers} from './lock-waits.ts';
 import type {QueueBuffers} from './queue.ts';
-import {leaveTurn} from './reader-election.ts';
+import {releaseElectionRoles} from './reader-election.ts';
 import type {WorkerContext, WorkerProblem} from './serve.ts';
 import {ERRNO} from '../posix/errno.ts';
 
 /** The session fails after this many worker crashes, unless CRASH_RESET_MS without a crash resets the count. */
 const MAX_CRASHES = 16;
-const CALM_MS = 60_000;
+const CRASH_RESET_MS = 60_000;
 /** Backoff after a thread could not be created for lack of resources. */
-const FULL_MS = 1000;
+const START_BACKOFF_MS = 1000;
 
-export interface PoolOptions {
+export interface WorkerPoolOptions {
 	readonly fd: number;
 	readonly workerModule: URL;
 	readonly workerData: unknown;
-	readonly steady: number;
+	readonly minWorkers: number;
 	readonly maxWrite: number;
-	readonly control: Control;
+	readonly control: ControlBlock;
 	readonly controlBuffer: SharedArrayBuffer;
 	readonly queue: QueueBuffers;
 	readonly lockWaits: LockWaitBuffers;
-	readonly turn: SharedArrayBuffer;
-	readonly tally: SharedArrayBuffer;
-	readonly answer: AnswerError;
+	readonly election: SharedArrayBuffer;
+	readonly stats: SharedArrayBuffer;
+	readonly sendError: ErrorReplySender;
 	readonly onMessage: (message: unknown) => void;
 	readonly onProblem: (problem: string) => void;
 	/** Called if the pool cannot keep any workers running. */
@@ -36,15 +36,15 @@ export interface PoolOptions {
 
 /** The worker threads of one session. Replaces workers that crash. */
 export class WorkerPool {
-	readonly #o: PoolOptions;
+	readonly #options: WorkerPoolOptions;
 	readonly #workers = new Map<number, Worker>();
 	readonly #onEmpty: (() => void)[] = [];
 	#crashes = 0;
 	#lastCrashMs = 0;
-	#fullUntilMs = 0;
+	#backoffUntilMs = 0;
 
-	constructor(options: PoolOptions) {
-		this.#o = options;
+	constructor(options: WorkerPoolOptions) {
+		this.#options = options;
 	}
 
 	/** The number of threads, including hung ones. */
@@ -61,89 +61,90 @@ export class WorkerPool {
 		return this.#count('serving');
 	}
 
-	#count(life: ReturnType<Control['life']>): number {
+	#count(phase: ReturnType<ControlBlock['phase']>): number {
 		let count = 0;
-		for (const slot of this.#workers.keys()) if (this.#o.control.life(slot) === life) count++;
+		for (const slot of this.#workers.keys()) if (this.#options.control.phase(slot) === phase) count++;
 		return count;
 	}
 
 	/** Starts up to `count` workers. Starts fewer if slots or resources run out. */
 	start(count: number): void {
-		if (performance.now() < this.#fullUntilMs) return;
-		for (let slot = 0, left = count; left > 0 && slot < this.#o.control.maxWorkers; slot++) {
+		if (performance.now() < this.#backoffUntilMs) return;
+		for (let slot = 0, remaining = count; remaining > 0 && slot < this.#options.control.maxWorkers; slot++) {
 			if (this.#workers.has(slot)) continue;
 			if (!this.#startOne(slot)) {
-				this.#fullUntilMs = performance.now() + FULL_MS;
+				this.#backoffUntilMs = performance.now() + START_BACKOFF_MS;
 				return;
 			}
-			left--;
+			remaining--;
 		}
 	}
 
 	/** Returns false if the thread could not be created. */
 	#startOne(slot: number): boolean {
-		const {fd, steady, maxWrite, controlBuffer, queue, lockWaits, turn, tally, control} = this.#o;
+		const {fd, minWorkers, maxWrite, controlBuffer, queue, lockWaits, election, stats, control} =
+			this.#options;
 		const fuse: WorkerContext = {
 			fd,
 			slot,
-			steady,
+			minWorkers,
 			maxWrite,
 			control: controlBuffer,
 			queue,
 			lockWaits,
-			turn,
-			tally,
+			election,
+			stats,
 		};
-		control.prepare(slot);
+		control.prepareSlot(slot);
 		let worker: Worker;
 		try {
-			worker = new Worker(this.#o.workerModule, {
-				workerData: {fuse, user: this.#o.workerData},
+			worker = new Worker(this.#options.workerModule, {
+				workerData: {fuse, user: this.#options.workerData},
 				// Operations allocate little, and a small young generation keeps a hundred threads affordable.
 				resourceLimits: {maxYoungGenerationSizeMb: 8},
 			});
 		} catch (error) {
 			// Out of memory or threads. The other workers continue, and the watchdog retries while requests are queued.
-			control.cleanUp(slot);
-			this.#o.onProblem(`cannot start a thread for worker ${slot}: ${describeError(error)}`);
+			control.releaseSlot(slot);
+			this.#options.onProblem(`cannot start a thread for worker ${slot}: ${describeError(error)}`);
 			return false;
 		}
 		this.#workers.set(slot, worker);
 		let cause: unknown = new Error('the worker module exited unexpectedly');
 		worker.on('message', (message: unknown) => {
-			if (isProblem(message)) this.#o.onProblem(message.hekafsFuseProblem);
-			else this.#o.onMessage(message);
+			if (isProblem(message)) this.#options.onProblem(message.hekafsFuseProblem);
+			else this.#options.onMessage(message);
 		});
 		worker.on('error', error => {
 			cause = error;
-			this.#o.onProblem(`worker ${slot} died: ${error.stack ?? error.message}`);
+			this.#options.onProblem(`worker ${slot} died: ${error.stack ?? error.message}`);
 		});
-		worker.on('exit', () => this.#exited(slot, cause));
+		worker.on('exit', () => this.#handleExit(slot, cause));
 		return true;
 	}
 
-	#exited(slot: number, cause: unknown): void {
-		const {control, steady, answer} = this.#o;
+	#handleExit(slot: number, cause: unknown): void {
+		const {control, minWorkers, sendError} = this.#options;
 		this.#workers.delete(slot);
 		if (this.#workers.size === 0) for (const resolve of this.#onEmpty.splice(0)) resolve();
-		leaveTurn(this.#o.turn, slot);
-		if (control.life(slot) === 'retired') return;
-		const orphan = control.cleanUp(slot);
-		leaveWaiter(this.#o.lockWaits, slot);
+		releaseElectionRoles(this.#options.election, slot);
+		if (control.phase(slot) === 'retired') return;
+		const orphan = control.releaseSlot(slot);
+		releasePollerRole(this.#options.lockWaits, slot);
 		if (control.ended !== undefined) return;
-		if (orphan !== undefined && control.claimAnswer(orphan))
-			answer(orphan.uniqueLow, orphan.uniqueHigh, -ERRNO.EIO);
-		if (orphan !== undefined) control.finish(slot);
+		if (orphan !== undefined && control.claimReply(orphan))
+			sendError(orphan.uniqueLow, orphan.uniqueHigh, -ERRNO.EIO);
+		if (orphan !== undefined) control.finishRequest(slot);
 		const nowMs = performance.now();
-		if (nowMs - this.#lastCrashMs > CALM_MS) this.#crashes = 0;
+		if (nowMs - this.#lastCrashMs > CRASH_RESET_MS) this.#crashes = 0;
 		this.#lastCrashMs = nowMs;
 		this.#crashes++;
-		if (this.#crashes > MAX_CRASHES) this.#o.onFailure(cause);
-		else if (control.live < steady) {
-			this.#fullUntilMs = 0;
-			this.start(steady - control.live);
+		if (this.#crashes > MAX_CRASHES) this.#options.onFailure(cause);
+		else if (control.live < minWorkers) {
+			this.#backoffUntilMs = 0;
+			this.start(minWorkers - control.live);
 			// Without a worker, every client would hang.
-			if (control.live === 0) this.#o.onFailure(cause);
+			if (control.live === 0) this.#options.onFailure(cause);
 		}
 	}
 
@@ -153,7 +154,7 @@ export class WorkerPool {
 	}
 
 	/** Resolves with true when all threads have exited, or with false after `timeoutMs`. */
-	async empty(timeoutMs: number): Promise<boolean> {
+	async waitUntilEmpty(timeoutMs: number): Promise<boolean> {
 		let timer: NodeJS.Timeout | undefined;
 		const timeout = new Promise<boolean>(resolve => (timer = setTimeout(resolve, timeoutMs, false)));
 		const result = await Promise.race([this.whenEmpty().then(() => true), timeout]);
@@ -168,7 +169,7 @@ export class WorkerPool {
 	terminate(): void {
 		for (const [slot, worker] of this.#workers) {
 			worker.unref();
-			if (this.#o.control.life(slot) !== 'starting') void worker.terminate();
+			if (this.#options.control.phase(slot) !== 'starting') void worker.terminate();
 		}
 	}
 }

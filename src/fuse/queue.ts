@@ -11,8 +11,8 @@ const COUNT = 1;
 /** The number of unused slots. They are reused in LIFO order, so most are never paged in. */
 const UNUSED = 2;
 /** Counts dequeued requests, so that the watchdog can detect a stalled queue. */
-const TAKEN = 3;
-const HEADER_CELLS = 4;
+const DEQUEUED = 3;
+const HEADER_FIELDS = 4;
 
 /** Indexes of the metadata fields of a slot. */
 const LENGTH = 0;
@@ -22,13 +22,13 @@ const UNIQUE_HIGH = 3;
 const REQUEST_OPCODE = 4;
 const CLIENT = 5;
 const UID = 6;
-const META_CELLS = 7;
+const META_FIELDS = 7;
 
 /** Offset of `uid` in struct fuse_in_header. */
 export const UID_OFFSET = 24;
 
 /** A queue without progress for this long is stalled behind a hung mount. */
-const MOVES_WITHIN_MS = 250;
+const STALL_TIMEOUT_MS = 250;
 
 export interface QueueBuffers {
 	/** The header, the FIFO order, the stack of unused slots, and each slot's metadata, as 32-bit integers. */
@@ -46,10 +46,10 @@ export interface QueueBuffers {
  * @param slotSize The size of the largest request, in bytes.
  */
 export const createQueueBuffers = (slots: number, reserved: number, slotSize: number): QueueBuffers => {
-	const cells = new SharedArrayBuffer(4 * (HEADER_CELLS + slots * (2 + META_CELLS)));
+	const cells = new SharedArrayBuffer(4 * (HEADER_FIELDS + slots * (2 + META_FIELDS)));
 	const view = new Int32Array(cells);
 	view[UNUSED] = slots;
-	for (let i = 0; i < slots; i++) view[HEADER_CELLS + slots + i] = slots - 1 - i;
+	for (let i = 0; i < slots; i++) view[HEADER_FIELDS + slots + i] = slots - 1 - i;
 	return {cells, bytes: new SharedArrayBuffer(slots * slotSize), slots, reserved, slotSize};
 };
 
@@ -65,15 +65,15 @@ export const mustNotBeRefused = (opcode: number): boolean =>
  * @param cells `QueueBuffers.cells`.
  * @returns Their offsets in `QueueBuffers.bytes`.
  */
-export const placesIn = (
+export const findRequestOffsets = (
 	cells: SharedArrayBuffer,
 	{slots, slotSize}: Pick<QueueBuffers, 'slots' | 'slotSize'>,
 	opcode: number,
 ): readonly number[] => {
-	const words = new Int32Array(cells);
-	const order = words.subarray(HEADER_CELLS, HEADER_CELLS + words[COUNT]!);
+	const fields = new Int32Array(cells);
+	const order = fields.subarray(HEADER_FIELDS, HEADER_FIELDS + fields[COUNT]!);
 	return [...order]
-		.filter(slot => words[HEADER_CELLS + 2 * slots + slot * META_CELLS + REQUEST_OPCODE] === opcode)
+		.filter(slot => fields[HEADER_FIELDS + 2 * slots + slot * META_FIELDS + REQUEST_OPCODE] === opcode)
 		.map(slot => slot * slotSize);
 };
 
@@ -88,14 +88,14 @@ export interface DequeuedRequest {
 
 /** A thread's view of the shared queue. */
 export class RequestQueue {
-	readonly #cells: Int32Array;
+	readonly #shared: Int32Array;
 	readonly #bytes: Uint8Array;
 	readonly #slots: number;
 	readonly #reserved: number;
 	readonly #slotSize: number;
 
 	constructor(buffers: QueueBuffers) {
-		this.#cells = new Int32Array(buffers.cells);
+		this.#shared = new Int32Array(buffers.cells);
 		this.#bytes = new Uint8Array(buffers.bytes);
 		this.#slots = buffers.slots;
 		this.#reserved = buffers.reserved;
@@ -104,11 +104,11 @@ export class RequestQueue {
 
 	/** The number of queued requests. */
 	get count(): number {
-		return Atomics.load(this.#cells, COUNT);
+		return Atomics.load(this.#shared, COUNT);
 	}
 	/** The total number of requests dequeued so far. */
-	get taken(): number {
-		return Atomics.load(this.#cells, TAKEN);
+	get dequeueCount(): number {
+		return Atomics.load(this.#shared, DEQUEUED);
 	}
 
 	/**
@@ -116,49 +116,49 @@ export class RequestQueue {
 	 * @param dequeueCount An earlier value of the property of that name.
 	 * @returns Whether any request has been dequeued since then.
 	 */
-	moves(taken: number): boolean {
-		Atomics.wait(this.#cells, TAKEN, taken, MOVES_WITHIN_MS);
-		return this.taken !== taken;
+	waitForProgress(dequeueCount: number): boolean {
+		Atomics.wait(this.#shared, DEQUEUED, dequeueCount, STALL_TIMEOUT_MS);
+		return this.dequeueCount !== dequeueCount;
 	}
 
 	/** When the oldest queued request was read; undefined if the queue is empty. */
 	get oldestReadAtMs(): number | undefined {
-		const cells = this.#cells;
+		const shared = this.#shared;
 		if (this.count === 0) return undefined;
 		this.#lock();
-		const readAtMs = cells[COUNT] === 0 ? undefined : cells[this.#meta(cells[this.#order(0)]!) + READ_AT];
+		const readAtMs = shared[COUNT] === 0 ? undefined : shared[this.#meta(shared[this.#order(0)]!) + READ_AT];
 		this.#unlock();
 		return readAtMs;
 	}
 
 	/** A futex: 0 unlocked, 1 locked, 2 locked and contended. */
 	#lock(): void {
-		if (Atomics.compareExchange(this.#cells, LOCK, 0, 1) === 0) return;
-		while (Atomics.exchange(this.#cells, LOCK, 2) !== 0) Atomics.wait(this.#cells, LOCK, 2);
+		if (Atomics.compareExchange(this.#shared, LOCK, 0, 1) === 0) return;
+		while (Atomics.exchange(this.#shared, LOCK, 2) !== 0) Atomics.wait(this.#shared, LOCK, 2);
 	}
 	#unlock(): void {
-		if (Atomics.exchange(this.#cells, LOCK, 0) === 2) Atomics.notify(this.#cells, LOCK, 1);
+		if (Atomics.exchange(this.#shared, LOCK, 0) === 2) Atomics.notify(this.#shared, LOCK, 1);
 	}
 
 	#order(position: number): number {
-		return HEADER_CELLS + position;
+		return HEADER_FIELDS + position;
 	}
 	#meta(slot: number): number {
-		return HEADER_CELLS + 2 * this.#slots + slot * META_CELLS;
+		return HEADER_FIELDS + 2 * this.#slots + slot * META_FIELDS;
 	}
 
 	#releaseSlot(slot: number): void {
-		const unused = this.#cells[UNUSED]!;
-		this.#cells[HEADER_CELLS + this.#slots + unused] = slot;
-		this.#cells[UNUSED] = unused + 1;
+		const unused = this.#shared[UNUSED]!;
+		this.#shared[HEADER_FIELDS + this.#slots + unused] = slot;
+		this.#shared[UNUSED] = unused + 1;
 	}
 
 	/** With the lock held: removes the entry at a position from the FIFO order, and returns its slot. */
-	#pull(position: number): number {
-		const count = this.#cells[COUNT]!;
-		const slot = this.#cells[this.#order(position)]!;
-		this.#cells.copyWithin(this.#order(position), this.#order(position + 1), this.#order(count));
-		Atomics.store(this.#cells, COUNT, count - 1);
+	#unlink(position: number): number {
+		const count = this.#shared[COUNT]!;
+		const slot = this.#shared[this.#order(position)]!;
+		this.#shared.copyWithin(this.#order(position), this.#order(position + 1), this.#order(count));
+		Atomics.store(this.#shared, COUNT, count - 1);
 		return slot;
 	}
 
@@ -177,54 +177,54 @@ export class RequestQueue {
 		readAtMs: number,
 		client = 0,
 	): boolean {
-		const cells = this.#cells;
+		const shared = this.#shared;
 		this.#lock();
-		const unused = cells[UNUSED]!;
+		const unused = shared[UNUSED]!;
 		if (length > this.#slotSize || unused <= (mustNotBeRefused(opcode) ? 0 : this.#reserved)) {
 			this.#unlock();
 			return false;
 		}
-		cells[UNUSED] = unused - 1;
-		const slot = cells[HEADER_CELLS + this.#slots + unused - 1]!;
+		shared[UNUSED] = unused - 1;
+		const slot = shared[HEADER_FIELDS + this.#slots + unused - 1]!;
 		this.#unlock();
 		const meta = this.#meta(slot);
-		cells[meta + LENGTH] = length;
-		cells[meta + READ_AT] = readAtMs;
-		cells[meta + UNIQUE_LOW] = uniqueLow;
-		cells[meta + UNIQUE_HIGH] = uniqueHigh;
-		cells[meta + REQUEST_OPCODE] = opcode;
-		cells[meta + CLIENT] = client;
-		cells[meta + UID] = length < IN_HEADER_SIZE ? 0 : message.readInt32LE(UID_OFFSET);
+		shared[meta + LENGTH] = length;
+		shared[meta + READ_AT] = readAtMs;
+		shared[meta + UNIQUE_LOW] = uniqueLow;
+		shared[meta + UNIQUE_HIGH] = uniqueHigh;
+		shared[meta + REQUEST_OPCODE] = opcode;
+		shared[meta + CLIENT] = client;
+		shared[meta + UID] = length < IN_HEADER_SIZE ? 0 : message.readInt32LE(UID_OFFSET);
 		this.#bytes.set(message.subarray(0, length), slot * this.#slotSize);
 		this.#lock();
-		const count = cells[COUNT]!;
-		cells[this.#order(count)] = slot;
-		Atomics.store(cells, COUNT, count + 1);
+		const count = shared[COUNT]!;
+		shared[this.#order(count)] = slot;
+		Atomics.store(shared, COUNT, count + 1);
 		this.#unlock();
-		if (count === 0) Atomics.notify(cells, COUNT);
+		if (count === 0) Atomics.notify(shared, COUNT);
 		return true;
 	}
 
 	/** Resolves when the queue is not empty. */
-	async untilPushed(): Promise<void> {
-		await Atomics.waitAsync(this.#cells, COUNT, 0).value;
+	async waitUntilNonEmpty(): Promise<void> {
+		await Atomics.waitAsync(this.#shared, COUNT, 0).value;
 	}
 
 	/** Resolves a pending `waitUntilNonEmpty` when the session ends. */
-	endWait(): void {
-		Atomics.notify(this.#cells, COUNT);
+	cancelWait(): void {
+		Atomics.notify(this.#shared, COUNT);
 	}
 
 	/** With the lock held: the uid of the entry at a position. */
 	#uidAt(position: number): number {
-		return this.#cells[this.#meta(this.#cells[this.#order(position)]!) + UID]! >>> 0;
+		return this.#shared[this.#meta(this.#shared[this.#order(position)]!) + UID]! >>> 0;
 	}
 
 	/** With the lock held: the position of the oldest entry of the next higher uid, wrapping around to the lowest. */
 	#positionAfter(uid: number): number {
 		let best = 0;
 		let bestDistance = Infinity;
-		for (let position = 0, count = this.#cells[COUNT]!; position < count; position++) {
+		for (let position = 0, count = this.#shared[COUNT]!; position < count; position++) {
 			const distance = (this.#uidAt(position) - uid - 1) >>> 0;
 			if (distance >= bestDistance) continue;
 			best = position;
@@ -239,25 +239,25 @@ export class RequestQueue {
 	 * @returns undefined if the queue is empty.
 	 */
 	pop(into: Buffer, afterUid?: number): DequeuedRequest | undefined {
-		const cells = this.#cells;
+		const shared = this.#shared;
 		if (this.count === 0) return undefined;
 		this.#lock();
-		if (cells[COUNT] === 0) {
+		if (shared[COUNT] === 0) {
 			this.#unlock();
 			return undefined;
 		}
 		const position = afterUid === undefined ? 0 : this.#positionAfter(afterUid);
 		const uid = this.#uidAt(position);
-		const slot = this.#pull(position);
+		const slot = this.#unlink(position);
 		this.#unlock();
-		const length = cells[this.#meta(slot) + LENGTH]!;
-		const readAtMs = cells[this.#meta(slot) + READ_AT]!;
+		const length = shared[this.#meta(slot) + LENGTH]!;
+		const readAtMs = shared[this.#meta(slot) + READ_AT]!;
 		into.set(this.#bytes.subarray(slot * this.#slotSize, slot * this.#slotSize + length));
 		this.#lock();
 		this.#releaseSlot(slot);
-		Atomics.add(cells, TAKEN, 1);
+		Atomics.add(shared, DEQUEUED, 1);
 		this.#unlock();
-		Atomics.notify(cells, TAKEN);
+		Atomics.notify(shared, DEQUEUED);
 		return {length, readAtMs, uid};
 	}
 
@@ -267,24 +267,24 @@ export class RequestQueue {
 	 * @returns The ID of the removed request, to which the caller must reply; undefined if none was removed.
 	 */
 	evictFor(uid: number): {readonly uniqueLow: number; readonly uniqueHigh: number} | undefined {
-		const cells = this.#cells;
+		const shared = this.#shared;
 		const counts = new Map<number, number>();
-		let most = 0;
+		let maxCount = 0;
 		let victim = 0;
 		let evicted: ReturnType<RequestQueue['evictFor']>;
 		this.#lock();
-		for (let position = 0; position < cells[COUNT]!; position++) {
+		for (let position = 0; position < shared[COUNT]!; position++) {
 			const owner = this.#uidAt(position);
 			const count = (counts.get(owner) ?? 0) + 1;
 			counts.set(owner, count);
-			if (count < most) continue;
-			most = count;
+			if (count < maxCount) continue;
+			maxCount = count;
 			victim = position;
 		}
-		if (most >= (counts.get(uid) ?? 0) + 2) {
-			const slot = this.#pull(victim);
+		if (maxCount >= (counts.get(uid) ?? 0) + 2) {
+			const slot = this.#unlink(victim);
 			const meta = this.#meta(slot);
-			evicted = {uniqueLow: cells[meta + UNIQUE_LOW]!, uniqueHigh: cells[meta + UNIQUE_HIGH]!};
+			evicted = {uniqueLow: shared[meta + UNIQUE_LOW]!, uniqueHigh: shared[meta + UNIQUE_HIGH]!};
 			this.#releaseSlot(slot);
 		}
 		this.#unlock();
@@ -293,12 +293,12 @@ export class RequestQueue {
 
 	/** Copies all requests without removing them. Holds the lock while copying, so use it only on a queue of small requests. */
 	snapshot(): Buffer[] {
-		const cells = this.#cells;
+		const shared = this.#shared;
 		this.#lock();
-		const requests = Array.from({length: cells[COUNT]!}, (_, position) => {
-			const slot = cells[this.#order(position)]!;
+		const requests = Array.from({length: shared[COUNT]!}, (_, position) => {
+			const slot = shared[this.#order(position)]!;
 			const start = slot * this.#slotSize;
-			return Buffer.from(this.#bytes.subarray(start, start + cells[this.#meta(slot) + LENGTH]!));
+			return Buffer.from(this.#bytes.subarray(start, start + shared[this.#meta(slot) + LENGTH]!));
 		});
 		this.#unlock();
 		return requests;
@@ -309,14 +309,14 @@ export class RequestQueue {
 		uniqueLow: number,
 		uniqueHigh: number,
 	): {readonly opcode: number; readonly client: number} | undefined {
-		const cells = this.#cells;
+		const shared = this.#shared;
 		if (this.count === 0) return undefined;
 		let found: ReturnType<RequestQueue['find']>;
 		this.#lock();
-		for (let position = 0; position < cells[COUNT]!; position++) {
-			const meta = this.#meta(cells[this.#order(position)]!);
-			if (cells[meta + UNIQUE_LOW] === uniqueLow && cells[meta + UNIQUE_HIGH] === uniqueHigh)
-				found = {opcode: cells[meta + REQUEST_OPCODE]!, client: cells[meta + CLIENT]!};
+		for (let position = 0; position < shared[COUNT]!; position++) {
+			const meta = this.#meta(shared[this.#order(position)]!);
+			if (shared[meta + UNIQUE_LOW] === uniqueLow && shared[meta + UNIQUE_HIGH] === uniqueHigh)
+				found = {opcode: shared[meta + REQUEST_OPCODE]!, client: shared[meta + CLIENT]!};
 		}
 		this.#unlock();
 		return found;
@@ -326,9 +326,9 @@ export class RequestQueue {
 	remove(uniqueLow: number, uniqueHigh: number): boolean {
 		return this.#removeIf(
 			meta =>
-				this.#cells[meta + UNIQUE_LOW] === uniqueLow &&
-				this.#cells[meta + UNIQUE_HIGH] === uniqueHigh &&
-				!mustNotBeRefused(this.#cells[meta + REQUEST_OPCODE]!),
+				this.#shared[meta + UNIQUE_LOW] === uniqueLow &&
+				this.#shared[meta + UNIQUE_HIGH] === uniqueHigh &&
+				!mustNotBeRefused(this.#shared[meta + REQUEST_OPCODE]!),
 			() => undefined,
 		);
 	}
@@ -343,8 +343,8 @@ export class RequestQueue {
 	): void {
 		if (this.count === 0) return;
 		this.#removeIf(meta => {
-			const opcode = this.#cells[meta + REQUEST_OPCODE]!;
-			return !mustNotBeRefused(opcode) && isOverdue(opcode, this.#cells[meta + READ_AT]!);
+			const opcode = this.#shared[meta + REQUEST_OPCODE]!;
+			return !mustNotBeRefused(opcode) && isOverdue(opcode, this.#shared[meta + READ_AT]!);
 		}, expired);
 	}
 
@@ -354,18 +354,18 @@ export class RequestQueue {
 	): boolean {
 		const found: number[] = [];
 		this.#lock();
-		for (let position = 0; position < this.#cells[COUNT]!;) {
-			const meta = this.#meta(this.#cells[this.#order(position)]!);
+		for (let position = 0; position < this.#shared[COUNT]!;) {
+			const meta = this.#meta(this.#shared[this.#order(position)]!);
 			if (!test(meta)) {
 				position++;
 				continue;
 			}
 			found.push(
-				this.#cells[meta + UNIQUE_LOW]!,
-				this.#cells[meta + UNIQUE_HIGH]!,
-				this.#cells[meta + REQUEST_OPCODE]!,
+				this.#shared[meta + UNIQUE_LOW]!,
+				this.#shared[meta + UNIQUE_HIGH]!,
+				this.#shared[meta + REQUEST_OPCODE]!,
 			);
-			this.#releaseSlot(this.#pull(position));
+			this.#releaseSlot(this.#unlink(position));
 		}
 		this.#unlock();
 		for (let i = 0; i < found.length; i += 3) removed(found[i]!, found[i + 1]!, found[i + 2]!);

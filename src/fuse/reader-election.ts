@@ -6,87 +6,87 @@
  * One sleeping worker, the standby, monitors the reader. It takes over when a request runs long, so that no request
  * waits behind a hung one.
  */
-import type {Control} from './control.ts';
+import type {ControlBlock} from './control.ts';
 import {OPCODE} from './wire/abi.ts';
 
 /** The reader's slot plus one; 0 if the role is vacant. */
 const READER = 0;
 /** The standby's slot plus one; 0 if the role is vacant. */
-const DEPUTY = 1;
+const STANDBY = 1;
 /**
  * Counts wake-ups for the standby: the reader resigned, or began a request while the standby was in its long sleep.
  */
-const CALLS = 2;
+const WAKEUPS = 2;
 /** 1 while the standby is in its long sleep. */
 const ASLEEP = 3;
 /** Incremented when the standby role becomes vacant. The remaining workers wait on it. */
-const CHANGES = 4;
-const CELLS = 5;
+const VACANCIES = 4;
+const FIELD_COUNT = 5;
 
 /** The standby's poll interval. It takes over once a request has run for one to two intervals. */
-const PATIENCE_MS = 1;
+const FAST_POLL_MS = 1;
 /**
  * The poll interval after SLOW_POLL_AFTER polls without a takeover. Each poll is a wake-up, and at the fast rate they
  * cost a tenth of a CPU.
  */
-const CONFIDENT_MS = 4;
-const CONFIDENT_LOOKS = 20;
+const SLOW_POLL_MS = 4;
+const SLOW_POLL_AFTER = 20;
 /** After this many polls without a request, the standby sleeps until it is woken. */
-const CALM_LOOKS = 20;
+const IDLE_POLLS = 20;
 /** The standby's longest sleep, which bounds the time until it notices the end of the session. */
-const DEPUTY_SLEEP_MS = 2000;
+const STANDBY_SLEEP_MS = 2000;
 /**
  * The longest sleep of the remaining workers; an idle session has none. It bounds the time until one of them fills a
  * vacant standby role after a missed wake-up, or notices that the pool should shrink.
  */
 const SLEEP_MS = 250;
 /** The reader resigns before it runs an opcode whose average duration exceeds this. GlusterFS takes 0.3 to 20 ms. */
-const QUICK_MS = 0.15;
+const SLOW_REQUEST_MS = 0.15;
 /** The weight of the newest sample in the moving average of an opcode's duration. */
-const NEWEST = 0.25;
+const EWMA_WEIGHT = 0.25;
 const OPCODES = 64;
 /** Listings stay on the thread that read the directory. If one runs long, the standby still takes over. */
-const STAYING: ReadonlySet<number> = new Set([OPCODE.READDIR, OPCODE.READDIRPLUS]);
+const STICKY_OPCODES: ReadonlySet<number> = new Set([OPCODE.READDIR, OPCODE.READDIRPLUS]);
 
 /** Allocates the shared memory for `ReaderElection`. */
-export const createTurnBuffer = (): SharedArrayBuffer =>
-	new SharedArrayBuffer(CELLS * Int32Array.BYTES_PER_ELEMENT);
+export const createElectionBuffer = (): SharedArrayBuffer =>
+	new SharedArrayBuffer(FIELD_COUNT * Int32Array.BYTES_PER_ELEMENT);
 
 /** Any thread: wakes all sleeping workers. */
-export const callEverybody = (buffer: SharedArrayBuffer): void => {
-	const cells = new Int32Array(buffer);
-	for (const cell of [CALLS, CHANGES]) {
-		Atomics.add(cells, cell, 1);
-		Atomics.notify(cells, cell);
+export const wakeAllWorkers = (buffer: SharedArrayBuffer): void => {
+	const shared = new Int32Array(buffer);
+	for (const index of [WAKEUPS, VACANCIES]) {
+		Atomics.add(shared, index, 1);
+		Atomics.notify(shared, index);
 	}
 };
 
 /** Main thread: frees any role that the worker in `slot`, which has exited, held. */
-export const leaveTurn = (buffer: SharedArrayBuffer, slot: number): void => {
-	const cells = new Int32Array(buffer);
-	for (const cell of [READER, DEPUTY]) Atomics.compareExchange(cells, cell, slot + 1, 0);
-	callEverybody(buffer);
+export const releaseElectionRoles = (buffer: SharedArrayBuffer, slot: number): void => {
+	const shared = new Int32Array(buffer);
+	for (const index of [READER, STANDBY]) Atomics.compareExchange(shared, index, slot + 1, 0);
+	wakeAllWorkers(buffer);
 };
 
 /** One worker's participation in the election. */
-export class ReadingTurn {
+export class ReaderElection {
 	readonly #buffer: SharedArrayBuffer;
-	readonly #cells: Int32Array;
-	readonly #control: Control;
-	readonly #me: number;
+	readonly #shared: Int32Array;
+	readonly #control: ControlBlock;
+	readonly #id: number;
 	/** The moving average of request durations, by opcode. */
-	readonly #usualMs = new Float64Array(OPCODES);
+	readonly #averageMs = new Float64Array(OPCODES);
 
-	constructor(control: Control, buffer: SharedArrayBuffer, slot: number) {
+	constructor(control: ControlBlock, buffer: SharedArrayBuffer, slot: number) {
 		this.#control = control;
 		this.#buffer = buffer;
-		this.#cells = new Int32Array(buffer);
-		this.#me = slot + 1;
+		this.#shared = new Int32Array(buffer);
+		this.#id = slot + 1;
 	}
 
 	/** Whether this worker is the reader. */
-	get mine(): boolean {
-		return Atomics.load(this.#cells, READER) === this.#me;
+	get isReader(): boolean {
+		return Atomics.load(this.#shared, READER) === this.#id;
 	}
 
 	/**
@@ -94,83 +94,84 @@ export class ReadingTurn {
 	 * @param shouldExit Polled periodically; returns true if this worker must exit.
 	 * @returns false if the session has ended or the worker must exit.
 	 */
-	take(leaves: () => boolean): boolean {
-		const cells = this.#cells;
-		while (!leaves() && this.#control.ended === undefined) {
+	becomeReader(shouldExit: () => boolean): boolean {
+		const shared = this.#shared;
+		while (!shouldExit() && this.#control.ended === undefined) {
 			if (this.#control.isPaused) {
-				this.letGo();
-				Atomics.wait(cells, CHANGES, Atomics.load(cells, CHANGES), SLEEP_MS);
+				this.resign();
+				Atomics.wait(shared, VACANCIES, Atomics.load(shared, VACANCIES), SLEEP_MS);
 				continue;
 			}
-			if (this.mine || Atomics.compareExchange(cells, READER, 0, this.#me) === 0) return true;
-			const changes = Atomics.load(cells, CHANGES);
-			if (Atomics.compareExchange(cells, DEPUTY, 0, this.#me) !== 0) {
-				Atomics.wait(cells, CHANGES, changes, SLEEP_MS);
+			if (this.isReader || Atomics.compareExchange(shared, READER, 0, this.#id) === 0) return true;
+			const vacancies = Atomics.load(shared, VACANCIES);
+			if (Atomics.compareExchange(shared, STANDBY, 0, this.#id) !== 0) {
+				Atomics.wait(shared, VACANCIES, vacancies, SLEEP_MS);
 				continue;
 			}
-			const taken = this.#watchReader();
-			Atomics.store(cells, DEPUTY, 0);
-			Atomics.add(cells, CHANGES, 1);
-			Atomics.notify(cells, CHANGES, 1);
-			if (taken) return true;
+			const isElected = this.#monitorReader();
+			Atomics.store(shared, STANDBY, 0);
+			Atomics.add(shared, VACANCIES, 1);
+			Atomics.notify(shared, VACANCIES, 1);
+			if (isElected) return true;
 		}
-		this.letGo();
+		this.resign();
 		return false;
 	}
 
 	/** Monitors the reader as the standby. Returns whether this worker has become the reader. */
-	#watchReader(): boolean {
-		const cells = this.#cells;
-		let before = 0;
-		let calm = 0;
-		let looks = 0;
+	#monitorReader(): boolean {
+		const shared = this.#shared;
+		let previous = 0;
+		let idlePolls = 0;
+		let polls = 0;
 		while (this.#control.ended === undefined) {
-			const calls = Atomics.load(cells, CALLS);
-			const reader = Atomics.load(cells, READER);
-			const running = reader === 0 ? 0 : this.#control.runningMark(reader - 1);
-			const overlong = running !== 0 && running === before;
+			const wakeups = Atomics.load(shared, WAKEUPS);
+			const reader = Atomics.load(shared, READER);
+			const running = reader === 0 ? 0 : this.#control.runningToken(reader - 1);
+			const overlong = running !== 0 && running === previous;
 			// The old reader may have finished meanwhile. Two workers then read once, which is harmless.
-			if ((reader === 0 || overlong) && Atomics.compareExchange(cells, READER, reader, this.#me) === reader)
+			if ((reader === 0 || overlong) && Atomics.compareExchange(shared, READER, reader, this.#id) === reader)
 				return true;
-			calm = running === before && running === 0 ? calm + 1 : 0;
-			before = running;
-			if (calm < CALM_LOOKS) {
-				Atomics.wait(cells, CALLS, calls, ++looks > CONFIDENT_LOOKS ? CONFIDENT_MS : PATIENCE_MS);
+			idlePolls = running === previous && running === 0 ? idlePolls + 1 : 0;
+			previous = running;
+			if (idlePolls < IDLE_POLLS) {
+				Atomics.wait(shared, WAKEUPS, wakeups, ++polls > SLOW_POLL_AFTER ? SLOW_POLL_MS : FAST_POLL_MS);
 				continue;
 			}
-			Atomics.store(cells, ASLEEP, 1);
+			Atomics.store(shared, ASLEEP, 1);
 			// Check again after the store: a request that began before it did not wake the standby.
-			if (this.#control.runningMark(reader - 1) === 0) Atomics.wait(cells, CALLS, calls, DEPUTY_SLEEP_MS);
-			Atomics.store(cells, ASLEEP, 0);
+			if (this.#control.runningToken(reader - 1) === 0)
+				Atomics.wait(shared, WAKEUPS, wakeups, STANDBY_SLEEP_MS);
+			Atomics.store(shared, ASLEEP, 0);
 		}
 		return false;
 	}
 
 	/** Gives up the reader role, if this worker has it, and wakes the standby to take over. */
-	letGo(): void {
-		const cells = this.#cells;
-		if (Atomics.compareExchange(cells, READER, this.#me, 0) !== this.#me) return;
-		this.#call();
-		if (this.#control.ended !== undefined) callEverybody(this.#buffer);
+	resign(): void {
+		const shared = this.#shared;
+		if (Atomics.compareExchange(shared, READER, this.#id, 0) !== this.#id) return;
+		this.#wakeStandby();
+		if (this.#control.ended !== undefined) wakeAllWorkers(this.#buffer);
 	}
 
-	#call(): void {
-		Atomics.add(this.#cells, CALLS, 1);
-		Atomics.notify(this.#cells, CALLS);
+	#wakeStandby(): void {
+		Atomics.add(this.#shared, WAKEUPS, 1);
+		Atomics.notify(this.#shared, WAKEUPS);
 	}
 
 	/**
 	 * Hands over or alerts the standby before a request that may hang. Call it after the request is recorded as running.
 	 */
-	begin(opcode: number): void {
-		if (this.#usualMs[opcode & (OPCODES - 1)]! > QUICK_MS) this.letGo();
-		else if (Atomics.load(this.#cells, ASLEEP) === 1) this.#call();
+	beforeRequest(opcode: number): void {
+		if (this.#averageMs[opcode & (OPCODES - 1)]! > SLOW_REQUEST_MS) this.resign();
+		else if (Atomics.load(this.#shared, ASLEEP) === 1) this.#wakeStandby();
 	}
 
 	/** Adds a sample to the opcode's average duration. */
-	note(opcode: number, tookMs: number): void {
-		if (STAYING.has(opcode)) return;
+	recordDuration(opcode: number, durationMs: number): void {
+		if (STICKY_OPCODES.has(opcode)) return;
 		const at = opcode & (OPCODES - 1);
-		this.#usualMs[at] = this.#usualMs[at]! * (1 - NEWEST) + tookMs * NEWEST;
+		this.#averageMs[at] = this.#averageMs[at]! * (1 - EWMA_WEIGHT) + durationMs * EWMA_WEIGHT;
 	}
 }

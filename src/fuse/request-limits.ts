@@ -15,13 +15,13 @@ export interface RequestLimits {
 }
 
 /** The longest timeout that fits in the 16-bit field of INIT. */
-const LONGEST_S = 0xffff;
+const MAX_TIMEOUT_S = 0xffff;
 /** The kernel checks at this interval, and rounds shorter timeouts up to it. */
-const KERNEL_LOOKS_S = 15;
+const KERNEL_CHECK_INTERVAL_S = 15;
 /**
  * Deadlines are capped at this fraction of the kernel's timeout, so that the reply arrives before the kernel aborts.
  */
-const OURS = 2 / 3;
+const DEADLINE_FRACTION = 2 / 3;
 
 const DIRECTORY = '/proc/sys/fs/fuse';
 
@@ -44,21 +44,21 @@ export const readRequestLimits = (): RequestLimits => ({
 /**
  * Returns the timeout, in seconds, of a filesystem that requests none, such as the GlusterFS client; 0 if unlimited.
  */
-export const limitOfOthers = ({defaultS, maxS}: RequestLimits): number => {
+export const getDefaultTimeoutS = ({defaultS, maxS}: RequestLimits): number => {
 	const limits = [defaultS, maxS].filter(seconds => seconds > 0);
-	return limits.length === 0 ? 0 : Math.max(KERNEL_LOOKS_S, Math.min(...limits));
+	return limits.length === 0 ? 0 : Math.max(KERNEL_CHECK_INTERVAL_S, Math.min(...limits));
 };
 
 /** Returns the timeout to request in INIT, in seconds: the longest allowed, or 0 if the machine sets no limit. */
-export const limitToAskFor = ({defaultS, maxS}: RequestLimits): number => {
+export const chooseRequestTimeoutS = ({defaultS, maxS}: RequestLimits): number => {
 	if (defaultS === 0 && maxS === 0) return 0;
-	return maxS === 0 ? LONGEST_S : Math.min(maxS, LONGEST_S);
+	return maxS === 0 ? MAX_TIMEOUT_S : Math.min(maxS, MAX_TIMEOUT_S);
 };
 
 /** Returns the time within which every request needs a reply, whatever its deadline; Infinity if unlimited. */
-export const answerWithinMs = (limits: RequestLimits): number => {
-	const seconds = limitToAskFor(limits);
-	return seconds === 0 ? Infinity : Math.max(KERNEL_LOOKS_S, seconds) * 1000 * OURS;
+export const getReplyLimitMs = (limits: RequestLimits): number => {
+	const seconds = chooseRequestTimeoutS(limits);
+	return seconds === 0 ? Infinity : Math.max(KERNEL_CHECK_INTERVAL_S, seconds) * 1000 * DEADLINE_FRACTION;
 };
 
 interface DeadlineOptions {
@@ -70,16 +70,21 @@ interface DeadlineOptions {
 }
 
 /** Opcodes that get no reply. */
-const NO_ANSWER: readonly number[] = [OPCODE.FORGET, OPCODE.BATCH_FORGET];
+const NO_REPLY_OPCODES: readonly number[] = [OPCODE.FORGET, OPCODE.BATCH_FORGET];
 /** Opcodes without a default deadline: lock waits, and requests for which no client waits. */
-const NO_DEADLINE: readonly number[] = [OPCODE.SETLKW, OPCODE.RELEASE, OPCODE.RELEASEDIR, ...NO_ANSWER];
+const NO_DEADLINE: readonly number[] = [
+	OPCODE.SETLKW,
+	OPCODE.RELEASE,
+	OPCODE.RELEASEDIR,
+	...NO_REPLY_OPCODES,
+];
 
 /**
  * Computes the deadline of each opcode. If the kernel has a timeout, all deadlines are shorter, so a client that waits
  * for a lock gets ETIMEDOUT and the mount survives.
  * @returns Milliseconds, indexed by opcode; 0 means no deadline.
  */
-export const deadlines = ({
+export const computeDeadlines = ({
 	deadlineMs,
 	deadlinesMs = {},
 	requestLimits,
@@ -88,9 +93,9 @@ export const deadlines = ({
 		NO_DEADLINE.includes(opcode) ? 0 : deadlineMs,
 	);
 	for (const [name, ms] of Object.entries(deadlinesMs)) result[OPCODE[name as OpcodeName]] = ms;
-	const longestMs = answerWithinMs(requestLimits);
+	const longestMs = getReplyLimitMs(requestLimits);
 	if (longestMs === Infinity) return result;
 	return result.map((ms, opcode) =>
-		NO_ANSWER.includes(opcode) ? 0 : ms === 0 ? longestMs : Math.min(ms, longestMs),
+		NO_REPLY_OPCODES.includes(opcode) ? 0 : ms === 0 ? longestMs : Math.min(ms, longestMs),
 	);
 };

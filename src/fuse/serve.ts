@@ -1,13 +1,13 @@
 /** The request loop of a worker thread: reads a request, runs or queues it, and replies. */
 import {parentPort, workerData} from 'node:worker_threads';
-import {Control} from './control.ts';
-import {answersByItself, Dispatcher, NO_REPLY, WAITS} from './dispatch.ts';
+import {ControlBlock} from './control.ts';
+import {hasFixedReply, Dispatcher, NO_REPLY, WOULD_BLOCK} from './dispatch.ts';
 import type {FilesystemOps} from './filesystem.ts';
-import {interrupt, type Interruptible} from './interrupts.ts';
-import {type LockWaitBuffers, LockWaits, SETTLE_MS} from './lock-waits.ts';
-import {callEverybody, ReadingTurn} from './reader-election.ts';
+import {handleInterrupt, type InterruptContext} from './interrupts.ts';
+import {type LockWaitBuffers, LockWaits, RELEASE_WAIT_MS} from './lock-waits.ts';
+import {wakeAllWorkers, ReaderElection} from './reader-election.ts';
 import {mustNotBeRefused, RequestQueue, type QueueBuffers, type DequeuedRequest} from './queue.ts';
-import {Tally} from './stats.ts';
+import {RequestStatsWriter} from './stats.ts';
 import {IN_HEADER_SIZE, OPCODE, opcodeName, OUT_HEADER_SIZE} from './wire/abi.ts';
 import {encodeErrorReply, ReplyBuffer} from './wire/reply.ts';
 import {RequestBuffer, type ParseFailure} from './wire/request.ts';
@@ -21,14 +21,14 @@ export interface WorkerContext {
 	/** This worker's index in the shared tables. */
 	readonly slot: number;
 	/** The number of workers that remain when the session is idle. */
-	readonly steady: number;
+	readonly minWorkers: number;
 	/** The largest READ and WRITE, in bytes. */
 	readonly maxWrite: number;
 	readonly control: SharedArrayBuffer;
 	readonly queue: QueueBuffers;
 	readonly lockWaits: LockWaitBuffers;
-	readonly turn: SharedArrayBuffer;
-	readonly tally: SharedArrayBuffer;
+	readonly election: SharedArrayBuffer;
+	readonly stats: SharedArrayBuffer;
 }
 
 /** An error report from the loop to the session. The key distinguishes it from the worker module's own messages. */
@@ -54,60 +54,60 @@ const MIN_REPLY_CAPACITY = 65536;
 class ServingThread {
 	readonly #context: WorkerContext;
 	readonly #ops: FilesystemOps;
-	readonly #control: Control;
+	readonly #control: ControlBlock;
 	readonly #queue: RequestQueue;
-	readonly #waits: LockWaits;
-	readonly #turn: ReadingTurn;
-	readonly #tally: Tally;
+	readonly #lockWaits: LockWaits;
+	readonly #election: ReaderElection;
+	readonly #stats: RequestStatsWriter;
 	readonly #request: RequestBuffer;
 	readonly #reply: ReplyBuffer;
 	readonly #dispatcher: Dispatcher;
-	readonly #interruptible: Interruptible;
+	readonly #interruptContext: InterruptContext;
 	readonly #report: (problem: string) => void;
 	/** The queue's `dequeueCount` when it was last found full and stalled. */
-	#stuckAt = -1;
+	#stalledAt = -1;
 
 	constructor(context: WorkerContext, ops: FilesystemOps, report: (problem: string) => void) {
 		this.#context = context;
 		this.#ops = ops;
 		this.#report = report;
-		this.#control = new Control(context.control);
+		this.#control = new ControlBlock(context.control);
 		this.#queue = new RequestQueue(context.queue);
-		this.#waits = new LockWaits(this.#control, context.lockWaits, context.slot);
-		this.#turn = new ReadingTurn(this.#control, context.turn, context.slot);
-		this.#tally = new Tally(context.tally, context.slot);
+		this.#lockWaits = new LockWaits(this.#control, context.lockWaits, context.slot);
+		this.#election = new ReaderElection(this.#control, context.election, context.slot);
+		this.#stats = new RequestStatsWriter(context.stats, context.slot);
 		this.#request = new RequestBuffer(context.maxWrite);
 		this.#reply = new ReplyBuffer(Math.max(context.maxWrite, MIN_REPLY_CAPACITY));
 		this.#dispatcher = new Dispatcher(ops, this.#request, this.#reply);
-		const small = Buffer.alloc(OUT_HEADER_SIZE);
-		this.#interruptible = {
+		const errorReply = Buffer.alloc(OUT_HEADER_SIZE);
+		this.#interruptContext = {
 			control: this.#control,
 			queue: this.#queue,
-			parked: this.#waits.parked,
-			answer: (low, high, error) => {
-				encodeErrorReply(small, low, high, error);
-				write(context.fd, small);
+			parked: this.#lockWaits.parked,
+			sendError: (low, high, error) => {
+				encodeErrorReply(errorReply, low, high, error);
+				write(context.fd, errorReply);
 			},
 		};
 	}
 
 	/** Serves until the session ends or this worker is surplus. */
 	run(): void {
-		const {fd, slot, steady} = this.#context;
+		const {fd, slot, minWorkers} = this.#context;
 		const control = this.#control;
 		control.startServing(slot);
 		control.beginWork();
 		this.#serveQueue();
 		control.endWork();
-		while (this.#turn.take(() => control.retire(slot, steady))) {
+		while (this.#election.becomeReader(() => control.retire(slot, minWorkers))) {
 			if (!control.beginReading()) continue;
 			const length = read(fd, this.#request.memory);
 			if (length >= 0) this.handle(length);
-			const goesOn = length >= 0 || this.#mayReadOn(length);
+			const canContinue = length >= 0 || this.#handleReadError(length);
 			control.endWork();
-			if (!goesOn) break;
+			if (!canContinue) break;
 		}
-		if (control.ended !== undefined) callEverybody(this.#context.turn);
+		if (control.ended !== undefined) wakeAllWorkers(this.#context.election);
 		control.stopServing(slot);
 	}
 
@@ -119,7 +119,7 @@ class ServingThread {
 		const failure = request.parse(length);
 		control.countRequest(slot, request.uniqueLow, request.uniqueHigh);
 		if (failure !== undefined) {
-			this.#refuseMessage(failure, length);
+			this.#rejectMalformed(failure, length);
 			return;
 		}
 		if (request.opcode === OPCODE.INTERRUPT) {
@@ -137,12 +137,12 @@ class ServingThread {
 		}
 		this.#executeRecorded(control.now());
 		this.#drain();
-		this.#waitForLocks();
+		this.#pollLocks();
 		control.enterFree(slot);
 		this.#serveQueue();
 	}
 
-	#refuseMessage(failure: ParseFailure, length: number): void {
+	#rejectMalformed(failure: ParseFailure, length: number): void {
 		if (length < IN_HEADER_SIZE) {
 			this.#report(`truncated request from the kernel: ${length} bytes`);
 			return;
@@ -150,20 +150,20 @@ class ServingThread {
 		const opcode = this.#request.uint32(4);
 		if (failure !== 'opcode') this.#report(`malformed ${opcodeName(opcode)} from the kernel: ${failure}`);
 		if (opcode === OPCODE.FORGET || opcode === OPCODE.BATCH_FORGET || opcode === OPCODE.INTERRUPT) return;
-		this.#answer(errnoOf(failure));
+		this.#sendReply(parseFailureToErrno(failure));
 	}
 
 	#interrupt(): void {
 		const low = this.#request.uint32(40) | 0;
 		const high = this.#request.uint32(44) | 0;
-		if (!interrupt(this.#interruptible, low, high, 0)) this.#control.addInterrupt(low, high);
+		if (!handleInterrupt(this.#interruptContext, low, high, 0)) this.#control.addInterrupt(low, high);
 	}
 
 	#isLocal(): boolean {
 		const {opcode, nodeid, name} = this.#request;
-		if (answersByItself(opcode)) return true;
+		if (hasFixedReply(opcode)) return true;
 		try {
-			return this.#ops.isLocal(opcode, nodeid, this.#dispatcher.handleOf(this.#request), name);
+			return this.#ops.isLocal(opcode, nodeid, this.#dispatcher.decodeHandle(this.#request), name);
 		} catch (error) {
 			this.#reportThrown(error);
 			return false;
@@ -185,10 +185,10 @@ class ServingThread {
 		const readAtMs = this.#control.now();
 		for (;;) {
 			// Read the counter first: a slot may become free right after the push fails.
-			const {taken} = this.#queue;
+			const {dequeueCount: taken} = this.#queue;
 			if (this.#queue.push(memory, length, opcode, uniqueLow, uniqueHigh, readAtMs, pid)) return;
-			if (taken !== this.#stuckAt && this.#queue.moves(taken)) continue;
-			this.#stuckAt = taken;
+			if (taken !== this.#stalledAt && this.#queue.waitForProgress(taken)) continue;
+			this.#stalledAt = taken;
 			this.#refuse();
 			return;
 		}
@@ -201,7 +201,7 @@ class ServingThread {
 			this.#report(
 				`the request queue is full: dropped a ${opcodeName(opcode)} request, which leaks its reference`,
 			);
-		if (opcode !== OPCODE.FORGET && opcode !== OPCODE.BATCH_FORGET) this.#answer(-ERRNO.ETIMEDOUT);
+		if (opcode !== OPCODE.FORGET && opcode !== OPCODE.BATCH_FORGET) this.#sendReply(-ERRNO.ETIMEDOUT);
 	}
 
 	/**
@@ -212,7 +212,7 @@ class ServingThread {
 		const {slot} = this.#context;
 		while (this.#queue.count > 0 && this.#control.leaveFree(slot)) {
 			this.#drain();
-			this.#waitForLocks();
+			this.#pollLocks();
 			this.#control.enterFree(slot);
 		}
 	}
@@ -222,18 +222,18 @@ class ServingThread {
 		for (;;) {
 			if (this.#queue.count === 0) return;
 			// A series of queued requests may take long, so let another worker read.
-			this.#turn.letGo();
-			const taken = this.#queue.pop(this.#request.memory);
-			if (taken === undefined) return;
-			if (this.#request.parse(taken.length) === undefined) this.#executeRecorded(taken.readAtMs);
+			this.#election.resign();
+			const dequeued = this.#queue.pop(this.#request.memory);
+			if (dequeued === undefined) return;
+			if (this.#request.parse(dequeued.length) === undefined) this.#executeRecorded(dequeued.readAtMs);
 		}
 	}
 
 	/** Retries parked lock requests, unless another worker already does. The worker must not be counted as free. */
-	#waitForLocks(): void {
-		if (this.#waits.parked.count === 0) return;
-		this.#turn.letGo();
-		this.#waits.serve(
+	#pollLocks(): void {
+		if (this.#lockWaits.parked.count === 0) return;
+		this.#election.resign();
+		this.#lockWaits.poll(
 			this.#request.memory,
 			({length, readAtMs}: DequeuedRequest) =>
 				this.#request.parse(length) !== undefined || this.#executeRecorded(readAtMs),
@@ -248,24 +248,32 @@ class ServingThread {
 	#executeRecorded(sinceMs: number): boolean {
 		const {uniqueLow, uniqueHigh, opcode} = this.#request;
 		const {pid} = this.#dispatcher.caller;
-		this.#control.begin(this.#context.slot, uniqueLow, uniqueHigh, opcode, sinceMs, pid, this.#request);
-		this.#turn.begin(opcode);
-		const began = performance.now();
+		this.#control.beginRequest(
+			this.#context.slot,
+			uniqueLow,
+			uniqueHigh,
+			opcode,
+			sinceMs,
+			pid,
+			this.#request,
+		);
+		this.#election.beforeRequest(opcode);
+		const startMs = performance.now();
 		let result = this.#runOperation();
-		const tookMs = performance.now() - began;
-		this.#turn.note(opcode, tookMs);
-		this.#tally.took(opcode, tookMs);
+		const durationMs = performance.now() - startMs;
+		this.#election.recordDuration(opcode, durationMs);
+		this.#stats.recordDuration(opcode, durationMs);
 		// A slow attempt has already waited, as it does during the lock grace period.
-		if (opcode === OPCODE.SETLK && result === -ERRNO.EAGAIN && tookMs < SETTLE_MS)
-			result = this.#waits.settle(result, () => this.#runOperation());
-		const mayAnswer = this.#control.finish(this.#context.slot);
-		if (result === WAITS) {
-			if (mayAnswer) this.#park(sinceMs);
+		if (opcode === OPCODE.SETLK && result === -ERRNO.EAGAIN && durationMs < RELEASE_WAIT_MS)
+			result = this.#lockWaits.retryAfterRelease(result, () => this.#runOperation());
+		const mayReply = this.#control.finishRequest(this.#context.slot);
+		if (result === WOULD_BLOCK) {
+			if (mayReply) this.#park(sinceMs);
 			return false;
 		}
-		if (mayAnswer) this.#deliver(result);
+		if (mayReply) this.#deliver(result);
 		else this.#undo(result);
-		this.#waits.ended(opcode);
+		this.#lockWaits.notifyFinished(opcode);
 		return true;
 	}
 
@@ -281,23 +289,23 @@ class ServingThread {
 	/** Parks the current request, which waits for a lock. */
 	#park(sinceMs: number): void {
 		const {uid} = this.#dispatcher.caller;
-		if (!this.#waits.park(this.#request, uid, sinceMs, this.#interruptible.answer))
-			this.#answer(-ERRNO.ENOLCK);
+		if (!this.#lockWaits.park(this.#request, uid, sinceMs, this.#interruptContext.sendError))
+			this.#sendReply(-ERRNO.ENOLCK);
 	}
 
 	#deliver(result: number): void {
 		if (result === NO_REPLY) return;
 		// The kernel rejected the reply: it no longer waits for it (ENOENT), or has failed the request with EIO (EINVAL).
-		if (this.#answer(result) < 0) this.#undo(result);
+		if (this.#sendReply(result) < 0) this.#undo(result);
 	}
 
 	/** Sends the reply to the current request, and returns the result of write(2). */
-	#answer(result: number): number {
+	#sendReply(result: number): number {
 		const {uniqueLow, uniqueHigh, opcode} = this.#request;
 		const length = this.#reply.finish(uniqueLow, uniqueHigh, result);
 		// Node ID 0 is a negative dentry: like ENOENT, it means that the name does not exist.
-		const absent = opcode === OPCODE.LOOKUP && result > 0 && this.#dispatcher.givenNode === 0;
-		this.#tally.count(opcode, absent ? -ERRNO.ENOENT : result);
+		const absent = opcode === OPCODE.LOOKUP && result > 0 && this.#dispatcher.grantedNodeid === 0;
+		this.#stats.count(opcode, absent ? -ERRNO.ENOENT : result);
 		const written = write(this.#context.fd, this.#reply.memory, length);
 		if (written === -ERRNO.EINVAL)
 			this.#report(`the kernel rejected the reply to ${opcodeName(opcode)} (${length} bytes)`);
@@ -323,7 +331,7 @@ class ServingThread {
 	 * @param error The negative errno of read(2) on the device.
 	 * @returns Whether to continue reading.
 	 */
-	#mayReadOn(error: number): boolean {
+	#handleReadError(error: number): boolean {
 		// ENOENT: the request was interrupted before it was read.
 		if (error === -ERRNO.EINTR || error === -ERRNO.EAGAIN || error === -ERRNO.ENOENT) return true;
 		if (error === -ERRNO.ENODEV) this.#control.end('unmounted');
@@ -336,4 +344,5 @@ class ServingThread {
 	}
 }
 
-const errnoOf = (failure: ParseFailure): number => (failure === 'opcode' ? -ERRNO.ENOSYS : -ERRNO.EINVAL);
+const parseFailureToErrno = (failure: ParseFailure): number =>
+	failure === 'opcode' ? -ERRNO.ENOSYS : -ERRNO.EINVAL;

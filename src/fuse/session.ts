@@ -7,32 +7,37 @@ import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
 import {STATX_SIZE} from '../posix/statx.ts';
 import {FuseConnection, MNT, UMOUNT_NOFOLLOW} from '../posix/mount.ts';
-import {afterAbout} from '../util/repeat.ts';
-import {Control, createControlBuffer, type EndReason} from './control.ts';
+import {setCoalescedTimeout} from '../util/repeat.ts';
+import {ControlBlock, createControlBuffer, type SessionEndReason} from './control.ts';
 import {
 	closeDevice,
-	connectionAt,
+	findConnectionNumber,
 	handshake,
 	mountDevice,
 	openDevice,
 	resolveMountpoint,
-	tearDown,
+	abortAndUnmount,
 } from './device.ts';
-import {type AnswerError} from './interrupts.ts';
+import {type ErrorReplySender} from './interrupts.ts';
 import {
-	type LeftSession,
-	placesOfSession,
-	recallRequests,
-	type SessionPlaces,
-	takeAll,
+	type SessionHandover,
+	describeSessionLayout,
+	recoverRequests,
+	type SessionLayout,
+	drainQueue,
 } from './recovered-session.ts';
 import {createLockWaitBuffers, listLockWaiters, type LockWaiter} from './lock-waits.ts';
 import {Notifier} from './notifier.ts';
 import {WorkerPool} from './pool.ts';
 import {createQueueBuffers, RequestQueue} from './queue.ts';
-import {callEverybody, createTurnBuffer} from './reader-election.ts';
-import {deadlines, limitToAskFor, readRequestLimits, type RequestLimits} from './request-limits.ts';
-import {addUp, createTallyBuffer, type Tallied, Tally} from './stats.ts';
+import {wakeAllWorkers, createElectionBuffer} from './reader-election.ts';
+import {
+	computeDeadlines,
+	chooseRequestTimeoutS,
+	readRequestLimits,
+	type RequestLimits,
+} from './request-limits.ts';
+import {sumStats, createStatsBuffer, type OpcodeStats, RequestStatsWriter} from './stats.ts';
 import {TICK_MS, Watchdog} from './watchdog.ts';
 import {type OpcodeName, OUT_HEADER_SIZE, READ_BUFFER_SLACK} from './wire/abi.ts';
 import {encodeErrorReply} from './wire/reply.ts';
@@ -42,7 +47,7 @@ export interface SessionOptions {
 	 * An existing mount handed over by the previous process; it is served after `resume`. If undefined, a new mount is
 	 * created.
 	 */
-	readonly left?: LeftSession | undefined;
+	readonly left?: SessionHandover | undefined;
 	/** A directory. Its last component must not be a symbolic link. */
 	readonly mountpoint: string;
 	/** Shown in /proc/mounts as `<fsname> <mountpoint> fuse.<subtype>`. */
@@ -84,7 +89,7 @@ export interface SessionOptions {
 }
 
 /** The reader, and the last free worker, which never runs a request that may hang. Each costs a V8 heap (ADR-0046). */
-const STEADY_WORKERS = 2;
+const MIN_WORKERS = 2;
 
 /** Options with every default filled in. */
 type SessionSettings = Required<Omit<SessionOptions, 'deadlinesMs' | 'left'>> &
@@ -114,10 +119,10 @@ const withDefaults = (options: SessionOptions): SessionSettings => {
 	if (maxWrite % 4096 !== 0 || maxWrite < 4096 || maxWrite > 1 << 20)
 		throw new HekafsError('HEKAFS_USAGE', `maxWrite must be a multiple of 4096 up to 1 MiB, got ${maxWrite}`);
 	// A single worker would always be the last free one, and never run anything.
-	if (workers < STEADY_WORKERS || maxWorkers < workers)
+	if (workers < MIN_WORKERS || maxWorkers < workers)
 		throw new HekafsError(
 			'HEKAFS_USAGE',
-			`workers must be between ${STEADY_WORKERS} and ${maxWorkers}, got ${workers}`,
+			`workers must be between ${MIN_WORKERS} and ${maxWorkers}, got ${workers}`,
 		);
 	return settings;
 };
@@ -144,9 +149,9 @@ export interface Session extends AsyncDisposable {
 	/** N of /sys/fs/fuse/connections/N. */
 	readonly connection: number;
 	/** Where the next process finds the session's state if this one is killed. */
-	readonly places: SessionPlaces;
+	readonly layout: SessionLayout;
 	/** Resolves with the reason when the kernel sends no more requests. */
-	readonly closed: Promise<EndReason>;
+	readonly closed: Promise<SessionEndReason>;
 	/** Invalidates the kernel's caches for this mount. */
 	readonly notifier: Notifier;
 	/** Returns the current load of the workers and queues. */
@@ -154,18 +159,18 @@ export interface Session extends AsyncDisposable {
 	/** Lists the clients that wait for a lock. See `listLockWaiters`. */
 	lockWaiters(): readonly LockWaiter[];
 	/** Returns the reply counts and durations since the start, by opcode. */
-	tallied(): readonly Tallied[];
+	opcodeStats(): readonly OpcodeStats[];
 	/**
 	 * Stops reading, and finishes the requests already read. The kernel queues further requests until `resume`, or for
 	 * the next process.
 	 * @returns undefined if requests are still running after `timeoutMs`; the session has then resumed.
 	 */
-	leave(limitMs: number): Promise<LeftSession | undefined>;
+	suspend(timeoutMs: number): Promise<SessionHandover | undefined>;
 	/**
 	 * Resumes serving, or starts serving a mount that was handed over.
 	 * @param handover The result of this session's own `suspend`, if the handover was cancelled.
 	 */
-	goOn(left?: LeftSession): void;
+	resume(handover?: SessionHandover): void;
 	/**
 	 * Unmounts. If files are open, unmounts lazily and invalidates their handles. Resolves within a few seconds even if
 	 * requests hang.
@@ -189,30 +194,30 @@ const sleep = (ms: number): Promise<void> => new Promise(resolve => setTimeout(r
 const timeout = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms).unref());
 
 class FuseSession implements Session {
-	readonly closed: Promise<EndReason>;
+	readonly closed: Promise<SessionEndReason>;
 	readonly notifier: Notifier;
-	readonly places: SessionPlaces;
+	readonly layout: SessionLayout;
 	readonly #fd: number;
 	readonly #connection: FuseConnection;
 	readonly #settings: SessionSettings;
-	readonly #control: Control;
+	readonly #control: ControlBlock;
 	readonly #queue: RequestQueue;
 	/** Requests that wait for a lock. */
 	readonly #parked: RequestQueue;
 	readonly #pool: WorkerPool;
 	readonly #watchdog: Watchdog;
-	readonly #turn: SharedArrayBuffer;
-	readonly #tally: SharedArrayBuffer;
+	readonly #election: SharedArrayBuffer;
+	readonly #stats: SharedArrayBuffer;
 	/** Cancels the next tick. */
-	#callOff: () => void = () => undefined;
-	#isCalm = false;
-	#waitsForRequest = false;
+	#cancelTick: () => void = () => undefined;
+	#isWatchdogIdle = false;
+	#isWaitingForRequest = false;
 	readonly #onExit: () => void;
-	#resolveClosed!: (reason: EndReason) => void;
+	#resolveClosed!: (reason: SessionEndReason) => void;
 	#failure: unknown;
 	#unmounting: Promise<void> | undefined;
 	/** The cleanup after the session has ended, once it has begun. */
-	#ending: Promise<void> | undefined;
+	#cleanup: Promise<void> | undefined;
 	#stuckWorkers = 0;
 
 	constructor(fd: number, connection: FuseConnection, settings: SessionSettings) {
@@ -227,20 +232,20 @@ class FuseSession implements Session {
 			settings.maxWrite + READ_BUFFER_SLACK,
 		);
 		const lockWaits = createLockWaitBuffers();
-		this.places = placesOfSession(
+		this.layout = describeSessionLayout(
 			{fd, connection: connection.number, requestLimits: settings.requestLimits},
 			controlBuffer,
 			queueBuffers,
 			lockWaits.parked,
 		);
-		const turn = (this.#turn = createTurnBuffer());
-		const tally = (this.#tally = createTallyBuffer(settings.maxWorkers));
-		const control = (this.#control = new Control(controlBuffer));
+		const election = (this.#election = createElectionBuffer());
+		const stats = (this.#stats = createStatsBuffer(settings.maxWorkers));
+		const control = (this.#control = new ControlBlock(controlBuffer));
 		control.isPaused = settings.left !== undefined;
-		deadlines(settings).forEach((ms, opcode) => control.setDeadlineMs(opcode, ms));
+		computeDeadlines(settings).forEach((ms, opcode) => control.setDeadlineMs(opcode, ms));
 		const queue = (this.#queue = new RequestQueue(queueBuffers));
 		const message = Buffer.alloc(OUT_HEADER_SIZE);
-		const answer: AnswerError = (low, high, error) => {
+		const sendError: ErrorReplySender = (low, high, error) => {
 			encodeErrorReply(message, low, high, error);
 			write(fd, message);
 		};
@@ -249,15 +254,15 @@ class FuseSession implements Session {
 			fd,
 			workerModule,
 			workerData,
-			steady: STEADY_WORKERS,
+			minWorkers: MIN_WORKERS,
 			maxWrite,
 			control,
 			controlBuffer,
 			queue: queueBuffers,
 			lockWaits,
-			turn,
-			tally,
-			answer,
+			election,
+			stats,
+			sendError,
 			onMessage,
 			onProblem,
 			onFailure: cause => this.#fail(cause),
@@ -268,22 +273,22 @@ class FuseSession implements Session {
 		};
 		const parked = (this.#parked = new RequestQueue(lockWaits.parked));
 		const starting = (): number => pool.starting;
-		const late = new Tally(tally, maxWorkers);
-		const onOverdue = (opcode: number): void => late.count(opcode, -ERRNO.ETIMEDOUT);
+		const timeoutStats = new RequestStatsWriter(stats, maxWorkers);
+		const onOverdue = (opcode: number): void => timeoutStats.count(opcode, -ERRNO.ETIMEDOUT);
 		this.#watchdog = new Watchdog({
 			control,
 			queue,
 			parked,
 			workers,
 			maxWorkers,
-			answer,
+			sendError,
 			onOverdue,
 			grow,
 			starting,
 		});
 		this.notifier = new Notifier(fd);
 		this.#tick();
-		this.#onExit = (): void => tearDown(settings.mountpoint, connection);
+		this.#onExit = (): void => abortAndUnmount(settings.mountpoint, connection);
 		// Without this, process.exit() would wait for threads that read from the device.
 		process.on('exit', this.#onExit);
 	}
@@ -295,18 +300,18 @@ class FuseSession implements Session {
 	/** Starts the minimum number of workers, and waits until they serve. */
 	async start(): Promise<void> {
 		const {left} = this.#settings;
-		if (left !== undefined) this.#take(recallRequests(left, message => write(this.#fd, message)));
-		this.#pool.start(STEADY_WORKERS);
-		if (this.#pool.size < STEADY_WORKERS) {
-			const why = 'cannot start the FUSE workers: out of memory or threads';
-			const error = new HekafsError('HEKAFS_MOUNT_FAILED', why, {
+		if (left !== undefined) this.#requeue(recoverRequests(left, message => write(this.#fd, message)));
+		this.#pool.start(MIN_WORKERS);
+		if (this.#pool.size < MIN_WORKERS) {
+			const message = 'cannot start the FUSE workers: out of memory or threads';
+			const error = new HekafsError('HEKAFS_MOUNT_FAILED', message, {
 				remedy: 'Check the free memory (free) and the process limit (ulimit -u).',
 			});
 			// A regular unmount would need a thread too.
 			this.#fail(error);
 			throw error;
 		}
-		while (this.#pool.serving < STEADY_WORKERS) {
+		while (this.#pool.serving < MIN_WORKERS) {
 			if (this.#control.ended !== undefined)
 				throw new HekafsError(
 					'HEKAFS_MOUNT_FAILED',
@@ -335,41 +340,41 @@ class FuseSession implements Session {
 		return listLockWaiters(this.#parked);
 	}
 
-	tallied(): readonly Tallied[] {
-		return addUp(this.#tally, this.#control.usedSlots);
+	opcodeStats(): readonly OpcodeStats[] {
+		return sumStats(this.#stats, this.#control.usedSlots);
 	}
 
-	async leave(limitMs: number): Promise<LeftSession | undefined> {
+	async suspend(timeoutMs: number): Promise<SessionHandover | undefined> {
 		const mountpoint = cstring(this.#settings.mountpoint);
-		let asking: Promise<unknown> | undefined;
+		let wakeupCall: Promise<unknown> | undefined;
 		this.#control.isPaused = true;
-		callEverybody(this.#turn);
+		wakeAllWorkers(this.#election);
 		const isBusy = (): boolean => this.#control.busy > 0;
 		// Check twice: a worker may have dequeued the last request in between.
 		const isDone = (): boolean => !isBusy() && this.#queue.count === 0 && !isBusy();
-		for (const end = performance.now() + limitMs; !isDone() && performance.now() < end;) {
+		for (const end = performance.now() + timeoutMs; !isDone() && performance.now() < end;) {
 			// Generate a request to wake a worker that is blocked in read(2).
-			asking ??= pooled
+			wakeupCall ??= pooled
 				.statx(AT_FDCWD, mountpoint, AT.STATX_FORCE_SYNC, Buffer.alloc(STATX_SIZE))
-				.then(() => (asking = undefined));
+				.then(() => (wakeupCall = undefined));
 			await sleep(1);
 		}
 		if (!isDone()) {
-			this.goOn();
+			this.resume();
 			return undefined;
 		}
-		const {fd, connection, requestLimits} = this.places;
-		return {fd, connection, requestLimits, waiting: takeAll(this.#parked)};
+		const {fd, connection, requestLimits} = this.layout;
+		return {fd, connection, requestLimits, waiting: drainQueue(this.#parked)};
 	}
 
-	goOn(left?: LeftSession): void {
-		this.#take(left?.waiting ?? []);
+	resume(handover?: SessionHandover): void {
+		this.#requeue(handover?.waiting ?? []);
 		this.#control.isPaused = false;
-		callEverybody(this.#turn);
+		wakeAllWorkers(this.#election);
 	}
 
 	/** Queues requests that were read before a handover and still need a reply. */
-	#take(waiting: readonly string[]): void {
+	#requeue(waiting: readonly string[]): void {
 		for (const text of waiting) {
 			const request = Buffer.from(text, 'base64');
 			const [opcode, low, high] = [request.readUInt32LE(4), request.readInt32LE(8), request.readInt32LE(12)];
@@ -390,50 +395,50 @@ class FuseSession implements Session {
 	#tick(): void {
 		const reason = this.#control.ended;
 		if (reason !== undefined) {
-			this.#ending ??= this.#cleanUp(reason);
+			this.#cleanup ??= this.#cleanUp(reason);
 			return;
 		}
-		const restMs = this.#watchdog.tick();
-		this.#callOff = afterAbout(restMs, () => this.#tick());
-		this.#isCalm = restMs > TICK_MS;
-		if (!this.#isCalm || this.#waitsForRequest) return;
-		this.#waitsForRequest = true;
-		void this.#queue.untilPushed().then(() => this.#wake());
+		const delayMs = this.#watchdog.tick();
+		this.#cancelTick = setCoalescedTimeout(delayMs, () => this.#tick());
+		this.#isWatchdogIdle = delayMs > TICK_MS;
+		if (!this.#isWatchdogIdle || this.#isWaitingForRequest) return;
+		this.#isWaitingForRequest = true;
+		void this.#queue.waitUntilNonEmpty().then(() => this.#wake());
 	}
 
 	/** Ticks immediately, because a request was queued while the watchdog was idle. */
 	#wake(): void {
-		this.#waitsForRequest = false;
-		if (!this.#isCalm || this.#control.ended !== undefined) return;
-		this.#callOff();
+		this.#isWaitingForRequest = false;
+		if (!this.#isWatchdogIdle || this.#control.ended !== undefined) return;
+		this.#cancelTick();
 		this.#tick();
 	}
 
 	#fail(cause: unknown): void {
 		this.#failure = cause;
 		this.#control.end('failed');
-		tearDown(this.#settings.mountpoint, this.#connection);
+		abortAndUnmount(this.#settings.mountpoint, this.#connection);
 	}
 
 	async #unmount(lazy: boolean): Promise<void> {
 		if (this.#control.ended === undefined) await this.#detach(lazy);
-		this.#ending ??= this.#cleanUp(this.#control.ended ?? 'unmounted');
-		await this.#ending;
+		this.#cleanup ??= this.#cleanUp(this.#control.ended ?? 'unmounted');
+		await this.#cleanup;
 	}
 
 	/** Detaches the mount, and ends the connection. */
 	async #detach(lazy: boolean): Promise<void> {
 		const {mountpoint} = this.#settings;
 		const umount = async (flags: number): Promise<number> => {
-			if (connectionAt(mountpoint) !== this.connection) return -ERRNO.EINVAL;
+			if (findConnectionNumber(mountpoint) !== this.connection) return -ERRNO.EINVAL;
 			const done = pooled.umount2(cstring(mountpoint), flags | UMOUNT_NOFOLLOW);
 			return Promise.race([done, timeout(STEP_MS).then(() => -ERRNO.ETIMEDOUT)]);
 		};
 		let result = lazy ? -ERRNO.EBUSY : await umount(0);
 		if (result === -ERRNO.EBUSY) {
 			result = await umount(MNT.DETACH);
-			await this.#until(() => this.#isIdle(), DRAIN_MS);
-		} else await this.#until(() => this.#control.ended !== undefined, DRAIN_MS);
+			await this.#waitUntil(() => this.#isIdle(), DRAIN_MS);
+		} else await this.#waitUntil(() => this.#control.ended !== undefined, DRAIN_MS);
 		// Open files, other mount namespaces or hung requests can keep the connection alive, so abort it.
 		if (this.#control.ended === undefined) {
 			this.#control.end('unmounted');
@@ -441,14 +446,14 @@ class FuseSession implements Session {
 		}
 		if (result === -ERRNO.ETIMEDOUT) await umount(MNT.DETACH);
 		// Never leave a dead mount, even after a failure above. The connection is aborted, so this cannot block.
-		if (connectionAt(mountpoint) === this.connection) tearDown(mountpoint, this.#connection);
+		if (findConnectionNumber(mountpoint) === this.connection) abortAndUnmount(mountpoint, this.#connection);
 	}
 
 	#isIdle(): boolean {
 		return this.#control.ended !== undefined || (this.stats().inFlight === 0 && this.#queue.count === 0);
 	}
 
-	async #until(condition: () => boolean, timeoutMs: number): Promise<void> {
+	async #waitUntil(condition: () => boolean, timeoutMs: number): Promise<void> {
 		for (const end = performance.now() + timeoutMs; !condition() && performance.now() < end;) await sleep(5);
 	}
 
@@ -458,25 +463,27 @@ class FuseSession implements Session {
 	 * a later mount that reuses the number, this connection was already gone by then.
 	 */
 	#isDeadMount(): boolean {
-		return connectionAt(this.#settings.mountpoint) === this.connection && this.#connection.exists();
+		return findConnectionNumber(this.#settings.mountpoint) === this.connection && this.#connection.exists();
 	}
 
 	/** Stops all threads and closes all descriptors, except the device while a hung thread may still use it. */
-	async #cleanUp(ended: EndReason): Promise<void> {
+	async #cleanUp(ended: SessionEndReason): Promise<void> {
 		const reason = ended === 'unmounted' && this.#isDeadMount() ? 'aborted' : ended;
 		debug('%s: %s', this.#settings.mountpoint, reason);
 		this.#resolveClosed(reason);
-		this.#callOff();
+		this.#cancelTick();
 		this.notifier.close();
-		callEverybody(this.#turn);
-		this.#queue.endWait();
+		wakeAllWorkers(this.#election);
+		this.#queue.cancelWait();
 		// Workers normally exit by themselves. Terminate those that their module keeps alive, or that hang in JavaScript.
-		const gone =
-			(await this.#pool.empty(DRAIN_MS)) || (this.#pool.terminate(), await this.#pool.empty(DRAIN_MS));
+		const allExited =
+			(await this.#pool.waitUntilEmpty(DRAIN_MS)) ||
+			(this.#pool.terminate(), await this.#pool.waitUntilEmpty(DRAIN_MS));
 		process.off('exit', this.#onExit);
-		if (reason === 'aborted' || reason === 'failed') tearDown(this.#settings.mountpoint, this.#connection);
+		if (reason === 'aborted' || reason === 'failed')
+			abortAndUnmount(this.#settings.mountpoint, this.#connection);
 		this.#connection.close();
-		if (gone) {
+		if (allExited) {
 			closeDevice(this.#fd);
 			return;
 		}
@@ -490,15 +497,17 @@ class FuseSession implements Session {
 	}
 }
 
-const mountAnew = (settings: SessionSettings): {readonly fd: number; readonly connection: FuseConnection} => {
+const createMount = (
+	settings: SessionSettings,
+): {readonly fd: number; readonly connection: FuseConnection} => {
 	const fd = openDevice();
 	let connection: FuseConnection | undefined;
 	try {
 		connection = mountDevice(fd, settings);
-		handshake(fd, {...settings, requestTimeoutS: limitToAskFor(settings.requestLimits)});
+		handshake(fd, {...settings, requestTimeoutS: chooseRequestTimeoutS(settings.requestLimits)});
 		return {fd, connection};
 	} catch (error) {
-		if (connection !== undefined) tearDown(settings.mountpoint, connection);
+		if (connection !== undefined) abortAndUnmount(settings.mountpoint, connection);
 		closeDevice(fd);
 		throw error;
 	}
@@ -513,7 +522,9 @@ export const mountSession = async (options: SessionOptions): Promise<Session> =>
 	const settings = withDefaults(options);
 	const {left} = settings;
 	const {fd, connection} =
-		left === undefined ? mountAnew(settings) : {fd: left.fd, connection: new FuseConnection(left.connection)};
+		left === undefined
+			? createMount(settings)
+			: {fd: left.fd, connection: new FuseConnection(left.connection)};
 	debug('%s is connection %d', settings.mountpoint, connection.number);
 	const session = new FuseSession(fd, connection, settings);
 	try {

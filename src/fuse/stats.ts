@@ -22,8 +22,8 @@ type Result = (typeof RESULTS)[number];
 export const BOUNDS_MS = [0.1, 0.5, 2, 10, 50, 250, 1000, 10_000] as const;
 
 const OTHER_ERROR = 1;
-const RESULT_OF = new Uint8Array(4096).fill(OTHER_ERROR);
-const WORDS: readonly (readonly [number, Result])[] = [
+const RESULT_BY_ERRNO = new Uint8Array(4096).fill(OTHER_ERROR);
+const RESULT_CLASSES: readonly (readonly [number, Result])[] = [
 	[ERRNO.ENOENT, 'absent'],
 	[ERRNO.EROFS, 'refused'],
 	[ERRNO.ENOTCONN, 'disconnected'],
@@ -31,28 +31,28 @@ const WORDS: readonly (readonly [number, Result])[] = [
 	[ERRNO.ETIMEDOUT, 'timeout'],
 	[ERRNO.EIO, 'io'],
 ];
-for (const [errno, result] of WORDS) RESULT_OF[errno] = RESULTS.indexOf(result);
+for (const [errno, result] of RESULT_CLASSES) RESULT_BY_ERRNO[errno] = RESULTS.indexOf(result);
 
 const BUCKETS = BOUNDS_MS.length + 1;
 const DURATIONS = RESULTS.length;
 const SUM = DURATIONS + BUCKETS;
-const ROW = SUM + 1;
-const PART = OPCODE_LIMIT * ROW;
+const ROW_SIZE = SUM + 1;
+const SHARD_SIZE = OPCODE_LIMIT * ROW_SIZE;
 
 /**
  * Allocates one shard per worker and one for the main thread. Unused shards take no memory.
  * @param threads The number of worker slots.
  */
-export const createTallyBuffer = (threads: number): SharedArrayBuffer =>
-	new SharedArrayBuffer((threads + 1) * PART * Float64Array.BYTES_PER_ELEMENT);
+export const createStatsBuffer = (threads: number): SharedArrayBuffer =>
+	new SharedArrayBuffer((threads + 1) * SHARD_SIZE * Float64Array.BYTES_PER_ELEMENT);
 
 /** Writes one thread's shard. 64-bit machines store a double atomically, so readers never see a torn value. */
-export class Tally {
-	readonly #cells: Float64Array;
+export class RequestStatsWriter {
+	readonly #counters: Float64Array;
 
 	/** @param slot The worker's slot. The last shard belongs to the main thread. */
 	constructor(buffer: SharedArrayBuffer, slot: number) {
-		this.#cells = new Float64Array(buffer, slot * PART * Float64Array.BYTES_PER_ELEMENT, PART);
+		this.#counters = new Float64Array(buffer, slot * SHARD_SIZE * Float64Array.BYTES_PER_ELEMENT, SHARD_SIZE);
 	}
 
 	/**
@@ -60,22 +60,22 @@ export class Tally {
 	 * @param result A negative errno, or any other value for success.
 	 */
 	count(opcode: number, result: number): void {
-		const word = result < 0 ? RESULT_OF[-result & 4095]! : 0;
-		this.#cells[(opcode & (OPCODE_LIMIT - 1)) * ROW + word]!++;
+		const resultIndex = result < 0 ? RESULT_BY_ERRNO[-result & 4095]! : 0;
+		this.#counters[(opcode & (OPCODE_LIMIT - 1)) * ROW_SIZE + resultIndex]!++;
 	}
 
 	/** Adds a request's duration to the opcode's histogram. */
-	took(opcode: number, ms: number): void {
-		const row = (opcode & (OPCODE_LIMIT - 1)) * ROW;
+	recordDuration(opcode: number, ms: number): void {
+		const row = (opcode & (OPCODE_LIMIT - 1)) * ROW_SIZE;
 		let bucket = 0;
 		while (bucket < BOUNDS_MS.length && ms > BOUNDS_MS[bucket]!) bucket++;
-		this.#cells[row + DURATIONS + bucket]!++;
-		this.#cells[row + SUM]! += ms;
+		this.#counters[row + DURATIONS + bucket]!++;
+		this.#counters[row + SUM]! += ms;
 	}
 }
 
 /** The statistics of one opcode, summed over all threads. */
-export interface Tallied {
+export interface OpcodeStats {
 	readonly opcode: number;
 	/** In the order of RESULTS. */
 	readonly results: readonly number[];
@@ -90,13 +90,13 @@ export interface Tallied {
  * @param slots The number of worker shards in use; by default all.
  * @returns Only the opcodes that have occurred.
  */
-export const addUp = (buffer: SharedArrayBuffer, slots = Infinity): readonly Tallied[] => {
-	const cells = new Float64Array(buffer);
-	const sums = cells.slice(-PART);
-	for (let part = 0; part < Math.min(cells.length - PART, slots * PART); part += PART)
-		for (let at = 0; at < PART; at++) sums[at]! += cells[part + at]!;
+export const sumStats = (buffer: SharedArrayBuffer, slots = Infinity): readonly OpcodeStats[] => {
+	const counters = new Float64Array(buffer);
+	const sums = counters.slice(-SHARD_SIZE);
+	for (let shard = 0; shard < Math.min(counters.length - SHARD_SIZE, slots * SHARD_SIZE); shard += SHARD_SIZE)
+		for (let at = 0; at < SHARD_SIZE; at++) sums[at]! += counters[shard + at]!;
 	return Array.from({length: OPCODE_LIMIT}, (_, opcode) => {
-		const row = sums.subarray(opcode * ROW, (opcode + 1) * ROW);
+		const row = sums.subarray(opcode * ROW_SIZE, (opcode + 1) * ROW_SIZE);
 		return {
 			opcode,
 			results: [...row.subarray(0, DURATIONS)],

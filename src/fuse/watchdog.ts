@@ -4,27 +4,27 @@
  */
 import {cpus} from 'node:os';
 import {ERRNO} from '../posix/errno.ts';
-import {type Control} from './control.ts';
-import {type AnswerError, interrupt} from './interrupts.ts';
+import {type ControlBlock} from './control.ts';
+import {type ErrorReplySender, handleInterrupt} from './interrupts.ts';
 import {type RequestQueue} from './queue.ts';
 import {OPCODE_LIMIT} from './wire/abi.ts';
 
 /** The pool may grow once ticks with a queued request outnumber those without by this much. */
-const LOOKS = 10;
+const BACKLOG_TICKS = 10;
 /** The fraction of CPU time that must be idle for the pool to grow. */
 const IDLE_SHARE = 0.4;
 
 /** Creates a function that returns the idle fraction of CPU time since its previous call, from 0 to 1. */
-const idleProcessors = (): (() => number) => {
-	let before = {idle: 0, all: 0};
+const createIdleSampler = (): (() => number) => {
+	let previous = {idle: 0, all: 0};
 	return () => {
 		const now = {idle: 0, all: 0};
 		for (const {times} of cpus()) {
 			now.idle += times.idle;
 			now.all += times.idle + times.user + times.nice + times.sys + times.irq;
 		}
-		const share = (now.idle - before.idle) / (now.all - before.all);
-		before = now;
+		const share = (now.idle - previous.idle) / (now.all - previous.all);
+		previous = now;
 		return Number.isFinite(share) ? share : 0;
 	};
 };
@@ -33,7 +33,7 @@ const idleProcessors = (): (() => number) => {
  * Decides whether more threads would raise throughput. They do if requests wait for remote servers while CPUs are
  * idle. If all CPUs are busy, they only add latency.
  */
-class Crowd {
+class GrowthPolicy {
 	readonly #idleShare: () => number;
 	#score = 0;
 
@@ -47,14 +47,14 @@ class Crowd {
 	 * @param hasBacklog Whether a request is waiting for a thread.
 	 * @returns Whether one more thread would help.
 	 */
-	grows(waits: boolean): boolean {
-		if (!waits) {
+	shouldGrow(hasBacklog: boolean): boolean {
+		if (!hasBacklog) {
 			if (this.#score > 0) this.#score--;
 			return false;
 		}
 		// Start the measurement interval.
 		if (this.#score === 0) this.#idleShare();
-		if (++this.#score < LOOKS) return false;
+		if (++this.#score < BACKLOG_TICKS) return false;
 		this.#score = 0;
 		return this.#idleShare() >= IDLE_SHARE;
 	}
@@ -66,21 +66,21 @@ export const TICK_MS = 25;
  * The tick interval while there are no requests, since each tick wakes the process. Queuing a request triggers a tick
  * immediately (`RequestQueue.waitUntilNonEmpty`).
  */
-const CALM_TICK_MS = 1000;
+const IDLE_TICK_MS = 1000;
 /** Surplus workers stay this long after a request last had to wait. */
-const CALM_MS = 5000;
+const SHRINK_DELAY_MS = 5000;
 /** While the queue makes progress, the pool exceeds this size only if CPUs are idle. */
-const FEW_WORKERS = 4;
+const SOFT_WORKER_LIMIT = 4;
 
 interface WatchdogOptions {
-	readonly control: Control;
+	readonly control: ControlBlock;
 	readonly queue: RequestQueue;
 	/** Requests that wait for a lock. */
 	readonly parked: RequestQueue;
 	/** The most workers while no request hangs. */
 	readonly workers: number;
 	readonly maxWorkers: number;
-	readonly answer: AnswerError;
+	readonly sendError: ErrorReplySender;
 	/** Called for each request that timed out. */
 	readonly onOverdue: (opcode: number) => void;
 	/** Starts additional workers. */
@@ -93,58 +93,59 @@ interface WatchdogOptions {
 
 /** Enforces deadlines and sizes the worker pool. The session calls `tick` periodically. */
 export class Watchdog {
-	readonly #o: WatchdogOptions;
-	readonly #crowd: Crowd;
+	readonly #options: WatchdogOptions;
+	readonly #growthPolicy: GrowthPolicy;
 	/** The queue's `dequeueCount` at the previous tick, and the time of that tick. */
-	#taken = 0;
+	#dequeueCount = 0;
 	#tickedAtMs = 0;
 	/** At most the shortest deadline, which bounds how late a request that begins right after a tick is timed out. */
-	readonly #calmTickMs: number;
-	#waitedAtMs = 0;
+	readonly #idleTickMs: number;
+	#lastBacklogMs = 0;
 	/** The number of requests that were failed with ETIMEDOUT. */
 	overdueAnswered = 0;
 
 	constructor(options: WatchdogOptions) {
-		this.#o = options;
-		this.#crowd = new Crowd(options.idleShare ?? idleProcessors());
+		this.#options = options;
+		this.#growthPolicy = new GrowthPolicy(options.idleShare ?? createIdleSampler());
 		const limits = Array.from({length: OPCODE_LIMIT}, (_, opcode) => options.control.deadlineMs(opcode));
-		this.#calmTickMs = Math.max(TICK_MS + 1, Math.min(CALM_TICK_MS, ...limits.filter(ms => ms > 0)));
+		this.#idleTickMs = Math.max(TICK_MS + 1, Math.min(IDLE_TICK_MS, ...limits.filter(ms => ms > 0)));
 	}
 
 	/** Runs one round of checks, and returns the delay until the next one, in milliseconds. */
 	tick(): number {
-		const {control, queue, parked} = this.#o;
-		const taken = this.#taken;
-		const beforeMs = this.#tickedAtMs;
+		const {control, queue, parked} = this.#options;
+		const previousCount = this.#dequeueCount;
+		const previousTickMs = this.#tickedAtMs;
 		const nowMs = control.now();
 		this.#tickedAtMs = nowMs;
 		for (let slot = 0; slot < control.usedSlots; slot++) {
 			const request = control.inFlight(slot);
 			if (request === undefined || !this.#isOverdue(request.opcode, request.runningMs)) continue;
-			if (!control.claimAnswer(request)) continue;
-			this.#answerOverdue(request.opcode, request.uniqueLow, request.uniqueHigh);
+			if (!control.claimReply(request)) continue;
+			this.#timeOut(request.opcode, request.uniqueLow, request.uniqueHigh);
 		}
 		for (const waiting of [queue, parked])
 			waiting.expire(
 				(opcode, readAtMs) => this.#isOverdue(opcode, (nowMs - readAtMs) | 0),
-				(uniqueLow, uniqueHigh, opcode) => this.#answerOverdue(opcode, uniqueLow, uniqueHigh),
+				(uniqueLow, uniqueHigh, opcode) => this.#timeOut(opcode, uniqueLow, uniqueHigh),
 			);
 		control.forEachInterrupt((uniqueLow, uniqueHigh, ageMs) =>
-			interrupt(this.#o, uniqueLow, uniqueHigh, ageMs),
+			handleInterrupt(this.#options, uniqueLow, uniqueHigh, ageMs),
 		);
-		this.#size(nowMs, beforeMs);
-		const isCalm = this.#taken === taken && queue.count + parked.count + control.totals().inFlight === 0;
-		return isCalm ? this.#calmTickMs : TICK_MS;
+		this.#resizePool(nowMs, previousTickMs);
+		const isIdle =
+			this.#dequeueCount === previousCount && queue.count + parked.count + control.totals().inFlight === 0;
+		return isIdle ? this.#idleTickMs : TICK_MS;
 	}
 
-	#answerOverdue(opcode: number, uniqueLow: number, uniqueHigh: number): void {
+	#timeOut(opcode: number, uniqueLow: number, uniqueHigh: number): void {
 		this.overdueAnswered++;
-		this.#o.onOverdue(opcode);
-		this.#o.answer(uniqueLow, uniqueHigh, -ERRNO.ETIMEDOUT);
+		this.#options.onOverdue(opcode);
+		this.#options.sendError(uniqueLow, uniqueHigh, -ERRNO.ETIMEDOUT);
 	}
 
 	#isOverdue(opcode: number, runningMs: number): boolean {
-		const deadlineMs = this.#o.control.deadlineMs(opcode);
+		const deadlineMs = this.#options.control.deadlineMs(opcode);
 		return deadlineMs > 0 && runningMs > deadlineMs;
 	}
 
@@ -153,21 +154,21 @@ export class Watchdog {
 	 * A stalled queue doubles the pool, so that it outgrows a burst of hung requests in a few ticks.
 	 * @param previousTickMs The time of the previous tick.
 	 */
-	#size(nowMs: number, beforeMs: number): void {
-		const {control, queue, workers, maxWorkers} = this.#o;
-		const {taken, oldestReadAtMs} = queue;
-		const waits = oldestReadAtMs !== undefined && ((oldestReadAtMs - beforeMs) | 0) < 0;
-		const stalled = waits && taken === this.#taken;
-		this.#taken = taken;
-		const crowded = this.#crowd.grows(queue.count > 0);
-		const needed = waits || crowded;
-		if (needed) this.#waitedAtMs = nowMs;
-		if (needed && this.#o.starting() === 0) {
+	#resizePool(nowMs: number, previousTickMs: number): void {
+		const {control, queue, workers, maxWorkers} = this.#options;
+		const {dequeueCount: taken, oldestReadAtMs} = queue;
+		const hasBacklog = oldestReadAtMs !== undefined && ((oldestReadAtMs - previousTickMs) | 0) < 0;
+		const stalled = hasBacklog && taken === this.#dequeueCount;
+		this.#dequeueCount = taken;
+		const isContended = this.#growthPolicy.shouldGrow(queue.count > 0);
+		const needed = hasBacklog || isContended;
+		if (needed) this.#lastBacklogMs = nowMs;
+		if (needed && this.#options.starting() === 0) {
 			const {live} = control;
-			const wanted = crowded ? workers : Math.min(workers, FEW_WORKERS);
+			const wanted = isContended ? workers : Math.min(workers, SOFT_WORKER_LIMIT);
 			const more = stalled ? Math.min(queue.count, live, maxWorkers - live) : Math.min(1, wanted - live);
-			if (more > 0) this.#o.grow(more);
+			if (more > 0) this.#options.grow(more);
 		}
-		control.mayRetire = oldestReadAtMs === undefined && ((nowMs - this.#waitedAtMs) | 0) > CALM_MS;
+		control.mayRetire = oldestReadAtMs === undefined && ((nowMs - this.#lastBacklogMs) | 0) > SHRINK_DELAY_MS;
 	}
 }

@@ -3,11 +3,11 @@ import {readdir} from 'node:fs/promises';
 import {join} from 'node:path';
 import {setImmediate as yieldToEventLoop, setTimeout as delay} from 'node:timers/promises';
 import {type Backing, openBacking} from '../backing/backing.ts';
-import {errorCodeOf, HekafsError} from '../errors.ts';
+import {getErrorCode, HekafsError} from '../errors.ts';
 import {ERRNO, errnoName, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
 import {lgetxattr, lremovexattr} from '../posix/xattr.ts';
-import {indexedFiles} from './brick-tree.ts';
+import {readIndex} from './brick-tree.ts';
 import {type ClientMount, mountGeneration, parseReplicateState, REPLICATE_META} from './client-mount.ts';
 
 const MAX_VALUE_BYTES = 256;
@@ -16,7 +16,7 @@ const MAX_VALUE_BYTES = 256;
  * Whether a file has a non-zero counter in this attribute. False if the attribute or the file does not exist.
  * @throws Any other system error, since ignoring it could hide blame.
  */
-const blames = (path: string, attribute: Buffer): boolean => {
+const hasBlame = (path: string, attribute: Buffer): boolean => {
 	const value = Buffer.alloc(MAX_VALUE_BYTES);
 	const size = lgetxattr(cstring(path), attribute, value);
 	if (size === -ERRNO.ENODATA || size === -ERRNO.ENOENT) return false;
@@ -34,16 +34,16 @@ const blames = (path: string, attribute: Buffer): boolean => {
 export const countBlame = async (directory: string, clientNames: readonly string[]): Promise<number> => {
 	const attributes = clientNames.map(name => cstring(`trusted.afr.${name}`));
 	let count = 0;
-	for await (const {path} of indexedFiles(directory, 'xattrop'))
-		if (attributes.some(name => blames(path, name))) count++;
+	for await (const {path} of readIndex(directory, 'xattrop'))
+		if (attributes.some(name => hasBlame(path, name))) count++;
 	return count;
 };
 
 /** GlusterFS' internal directory at the top of a brick. */
-const MACHINERY_BYTES = Buffer.from('.glusterfs');
+const GLUSTERFS_DIRECTORY_BYTES = Buffer.from('.glusterfs');
 const SLASH = Buffer.from('/');
 /** Yield to the event loop after this many entries. */
-const PER_BREATH = 500;
+const YIELD_EVERY = 500;
 
 /**
  * Clears all blame for a server that rejoins with an empty brick. The brick must be stopped.
@@ -55,30 +55,30 @@ const PER_BREATH = 500;
  * @returns The number of files and directories that had such blame.
  * @throws The system error. Leftover blame would leave files empty on the new brick.
  */
-export const forgetBlame = async (directory: string, clientName: string): Promise<number> => {
+export const clearBlame = async (directory: string, clientName: string): Promise<number> => {
 	const attribute = cstring(`trusted.afr.${clientName}`);
-	let forgotten = 0;
-	let seen = 0;
-	const forget = (path: Buffer): void => {
+	let cleared = 0;
+	let visited = 0;
+	const clear = (path: Buffer): void => {
 		const result = lremovexattr(cstring(path), attribute);
-		if (result >= 0) forgotten++;
+		if (result >= 0) cleared++;
 		else if (result !== -ERRNO.ENODATA)
 			throw systemError(errnoName(result), `removexattr of ${path.toString()}`);
 	};
 	const top = Buffer.from(directory);
-	forget(top);
-	const waiting = [top];
-	for (let parent = waiting.pop(); parent !== undefined; parent = waiting.pop()) {
+	clear(top);
+	const pending = [top];
+	for (let parent = pending.pop(); parent !== undefined; parent = pending.pop()) {
 		// Names need not be UTF-8.
 		for (const entry of await readdir(parent, {withFileTypes: true, encoding: 'buffer'})) {
-			if (parent === top && entry.name.equals(MACHINERY_BYTES)) continue;
+			if (parent === top && entry.name.equals(GLUSTERFS_DIRECTORY_BYTES)) continue;
 			const path = Buffer.concat([parent, SLASH, entry.name]);
-			forget(path);
-			if (entry.isDirectory()) waiting.push(path);
-			if (++seen % PER_BREATH === 0) await yieldToEventLoop();
+			clear(path);
+			if (entry.isDirectory()) pending.push(path);
+			if (++visited % YIELD_EVERY === 0) await yieldToEventLoop();
 		}
 	}
-	return forgotten;
+	return cleared;
 };
 
 export interface MarkOptions {
@@ -106,8 +106,8 @@ const MARK_NAME = 'mark';
 const MAX_XATTR_BYTES = 256;
 const MAX_META_BYTES = 65_536;
 
-const markFailed = (why: string, cause?: unknown): HekafsError =>
-	new HekafsError('HEKAFS_BRICK_FAILED', `cannot mark the new brick for healing: ${why}`, {
+const markFailed = (reason: string, cause?: unknown): HekafsError =>
+	new HekafsError('HEKAFS_BRICK_FAILED', `cannot mark the new brick for healing: ${reason}`, {
 		cause,
 		remedy: 'All servers of the new set must be up and reachable. Nothing was changed; try again.',
 	});
@@ -126,7 +126,7 @@ const withMount = async <T>(o: MarkOptions, work: (backing: Backing) => Promise<
 	try {
 		return await work(backing);
 	} finally {
-		if (backing.silent) mount.abort();
+		if (backing.unresponsive) mount.abort();
 		await backing[Symbol.asyncDispose]();
 		await mount.unmount();
 	}
@@ -136,23 +136,23 @@ const withMount = async <T>(o: MarkOptions, work: (backing: Backing) => Promise<
  * Polls until `check` returns a value. HEKAFS_MOUNT_LOST is retried, since the servers may not be connected yet.
  * @throws HekafsError HEKAFS_BRICK_FAILED with `failure` as its text when the deadline passes.
  */
-const untilGiven = async <T>(
+const pollUntil = async <T>(
 	o: MarkOptions,
-	what: string,
-	look: () => Promise<T | undefined>,
+	failure: string,
+	check: () => Promise<T | undefined>,
 ): Promise<T> => {
 	const deadline = performance.now() + (o.timeoutMs ?? MARK_TIMEOUT_MS);
 	for (;;) {
 		o.signal?.throwIfAborted();
-		let last: unknown;
+		let lastError: unknown;
 		try {
-			const value = await look();
+			const value = await check();
 			if (value !== undefined) return value;
 		} catch (error) {
-			if (errorCodeOf(error) !== 'HEKAFS_MOUNT_LOST') throw error;
-			last = error;
+			if (getErrorCode(error) !== 'HEKAFS_MOUNT_LOST') throw error;
+			lastError = error;
 		}
-		if (performance.now() >= deadline) throw markFailed(what, last);
+		if (performance.now() >= deadline) throw markFailed(failure, lastError);
 		await delay(POLL_MS);
 	}
 };
@@ -181,7 +181,7 @@ export const isMarked = (directory: string, newClientName: string): boolean => {
  */
 export const markNewBrick = async (o: MarkOptions): Promise<void> =>
 	withMount(o, async backing => {
-		await untilGiven(o, 'not all servers of the new set are up', async () => {
+		await pollUntil(o, 'not all servers of the new set are up', async () => {
 			const text = await backing.call('read', [REPLICATE_META, MAX_META_BYTES], {
 				timeoutMs: CALL_TIMEOUT_MS,
 			});

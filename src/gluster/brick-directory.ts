@@ -6,12 +6,12 @@ import {constants} from 'node:fs';
 import {chmod, mkdir, open, readdir, rename, rm, stat} from 'node:fs/promises';
 import {basename, dirname, join} from 'node:path';
 import {HekafsError} from '../errors.ts';
-import {ERRNO, errnoName, isCode, systemError} from '../posix/errno.ts';
+import {ERRNO, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
 import {FS_SYNCHRONOUS, getInodeFlags, setInodeFlags} from '../posix/attributes.ts';
 import {cstring} from '../posix/libc.ts';
 import {lgetxattr, lsetxattr} from '../posix/xattr.ts';
-import {directoriesOf, entryPath, MACHINERY} from './brick-tree.ts';
-import {mapNoSpace, noSpace} from './daemon.ts';
+import {walkDirectories, entryPath, GLUSTERFS_DIRECTORY} from './brick-tree.ts';
+import {mapNoSpace, noSpaceError} from './daemon.ts';
 
 const VOLUME_ID = cstring('trusted.glusterfs.volume-id');
 const VOLUME_ID_BYTES = 16;
@@ -29,18 +29,22 @@ const syncDirectory = async (path: string): Promise<void> => {
 	}
 };
 
-const setVolumeId = (directory: string, filesystemId: string, shown: string): void => {
+const setVolumeId = (directory: string, filesystemId: string, displayPath: string): void => {
 	const result = lsetxattr(cstring(directory), VOLUME_ID, uuidToBytes(filesystemId));
 	if (result >= 0) return;
 	const cause = new Error(`setxattr trusted.glusterfs.volume-id: ${errnoName(result)}`);
-	if (result === -ERRNO.ENOSPC || result === -ERRNO.EDQUOT) throw noSpace(shown, cause);
-	throw new HekafsError('HEKAFS_BRICK_FAILED', `the filesystem of ${shown} does not support trusted xattrs`, {
-		cause,
-		remedy:
-			result === -ERRNO.EPERM
-				? 'Run as real root: the kernel refuses trusted xattrs in a user namespace.'
-				: 'Put the state directory on ext4 or XFS.',
-	});
+	if (result === -ERRNO.ENOSPC || result === -ERRNO.EDQUOT) throw noSpaceError(displayPath, cause);
+	throw new HekafsError(
+		'HEKAFS_BRICK_FAILED',
+		`the filesystem of ${displayPath} does not support trusted xattrs`,
+		{
+			cause,
+			remedy:
+				result === -ERRNO.EPERM
+					? 'Run as real root: the kernel refuses trusted xattrs in a user namespace.'
+					: 'Put the state directory on ext4 or XFS.',
+		},
+	);
 };
 
 /**
@@ -106,19 +110,19 @@ export const checkBrick = (directory: string, filesystemId: string): BrickCheck 
 };
 
 /** `20240501T100000Z`: sorts by time and needs no quoting. */
-const stamp = (now: Date): string => now.toISOString().replaceAll(/[-:]|\.\d+/g, '');
+const formatTimestamp = (now: Date): string => now.toISOString().replaceAll(/[-:]|\.\d+/g, '');
 
 /**
  * Chooses the directory for retired bricks. It must be on the brick's filesystem, because a brick is renamed, never
  * copied.
  * @param getDevice Returns the st_dev of an existing path.
  */
-const asideOf = async (
+const chooseRetiredDirectory = async (
 	bricks: string,
 	retiredDirectory: string,
-	deviceOf: (path: string) => Promise<number>,
+	getDevice: (path: string) => Promise<number>,
 ): Promise<string> =>
-	(await deviceOf(bricks)) === (await deviceOf(retiredDirectory))
+	(await getDevice(bricks)) === (await getDevice(retiredDirectory))
 		? retiredDirectory
 		: join(bricks, 'retired');
 
@@ -130,15 +134,19 @@ const asideOf = async (
  */
 export const setBrickAside = async (
 	directory: string,
-	usually: string,
+	preferredDirectory: string,
 	now: Date = new Date(),
 ): Promise<string | undefined> => {
-	await mkdir(usually, {recursive: true, mode: 0o700});
+	await mkdir(preferredDirectory, {recursive: true, mode: 0o700});
 	await mkdir(dirname(directory), {recursive: true, mode: 0o700});
-	const retiredDirectory = await asideOf(dirname(directory), usually, async path => (await stat(path)).dev);
+	const retiredDirectory = await chooseRetiredDirectory(
+		dirname(directory),
+		preferredDirectory,
+		async path => (await stat(path)).dev,
+	);
 	await mkdir(retiredDirectory, {recursive: true, mode: 0o700});
 	const taken = new Set(await readdir(retiredDirectory));
-	const wanted = `${stamp(now)}-${basename(directory)}`;
+	const wanted = `${formatTimestamp(now)}-${basename(directory)}`;
 	let name = wanted;
 	for (let n = 2; taken.has(name); n++) name = `${wanted}-${n}`;
 	const target = join(retiredDirectory, name);
@@ -161,7 +169,7 @@ export const setBrickAside = async (
 };
 
 /** Errors from filesystems that do not support inode flags. */
-const UNKNOWN = new Set([-ERRNO.ENOTTY, -ERRNO.EOPNOTSUPP, -ERRNO.EINVAL]);
+const UNSUPPORTED = new Set([-ERRNO.ENOTTY, -ERRNO.EOPNOTSUPP, -ERRNO.EINVAL]);
 
 /** Sets FS_SYNC_FL on a file. Returns whether the file now has the flag or cannot have it. */
 const setSynchronous = async (file: string | Buffer, {checkOnly = false} = {}): Promise<boolean> => {
@@ -171,7 +179,8 @@ const setSynchronous = async (file: string | Buffer, {checkOnly = false} = {}): 
 		if (flags < 0 || (flags & FS_SYNCHRONOUS) !== 0) return true;
 		if (checkOnly) return false;
 		const result = setInodeFlags(handle.fd, flags | FS_SYNCHRONOUS);
-		if (result < 0 && !UNKNOWN.has(result)) throw systemError(errnoName(result), `chattr +S ${String(file)}`);
+		if (result < 0 && !UNSUPPORTED.has(result))
+			throw systemError(errnoName(result), `chattr +S ${String(file)}`);
 		return true;
 	} finally {
 		await handle.close();
@@ -187,7 +196,7 @@ const setSynchronous = async (file: string | Buffer, {checkOnly = false} = {}): 
  */
 export const makeSynchronous = async (brick: string): Promise<void> => {
 	if (await setSynchronous(brick, {checkOnly: true})) return;
-	for await (const {path: directory, entries} of directoriesOf(brick))
+	for await (const {path: directory, entries} of walkDirectories(brick))
 		for (const entry of entries)
 			if (entry.isFile() || entry.isDirectory()) await setSynchronous(entryPath(directory, entry.name));
 	// Set the root last, so that its flag implies that all files have it.
@@ -195,7 +204,7 @@ export const makeSynchronous = async (brick: string): Promise<void> => {
 };
 
 /** The output directory of features/changelog, relative to the brick. */
-export const RECORDS = join(MACHINERY, 'changelogs');
+export const CHANGELOG_DIRECTORY = join(GLUSTERFS_DIRECTORY, 'changelogs');
 /** The translator moves old changelogs into one directory per year. */
 const YEAR = /^\d{4}$/;
 
@@ -203,10 +212,10 @@ const YEAR = /^\d{4}$/;
  * Removes old output of features/changelog. It is never read: writing it is what makes changes durable.
  * @param brick The brick directory.
  */
-export const removeOldRecords = async (brick: string): Promise<void> => {
-	const top = join(brick, RECORDS);
+export const removeOldChangelogs = async (brick: string): Promise<void> => {
+	const top = join(brick, CHANGELOG_DIRECTORY);
 	const names = await readdir(top).catch((error: unknown) => {
-		if (isCode(error, 'ENOENT')) return [];
+		if (hasErrorCode(error, 'ENOENT')) return [];
 		throw error;
 	});
 	// Keep the directories: if GlusterFS fails to create them, it records nothing for an hour.
@@ -216,18 +225,18 @@ export const removeOldRecords = async (brick: string): Promise<void> => {
 };
 
 /** Stored on `.glusterfs`, which is invisible to clients and to self-heal. */
-const CLOCK = cstring('trusted.hekafs.clock');
-const CLOCK_MAX_BYTES = 64;
+const STAMP_XATTR = cstring('trusted.hekafs.clock');
+const STAMP_MAX_BYTES = 64;
 
-const clockPlaceOf = (brick: string): string => join(brick, MACHINERY);
+const getStampDirectory = (brick: string): string => join(brick, GLUSTERFS_DIRECTORY);
 
 /**
- * Reads a brick's rollback stamp (src/membership/brick-clock.ts).
+ * Reads a brick's rollback stamp (src/membership/rollback-stamp.ts).
  * @returns The stamp; null if the brick has none; undefined if the brick is missing or unreadable.
  */
-export const readBrickClock = (brick: string): string | null | undefined => {
-	const value = Buffer.alloc(CLOCK_MAX_BYTES);
-	const size = lgetxattr(cstring(clockPlaceOf(brick)), CLOCK, value);
+export const readRollbackStamp = (brick: string): string | null | undefined => {
+	const value = Buffer.alloc(STAMP_MAX_BYTES);
+	const size = lgetxattr(cstring(getStampDirectory(brick)), STAMP_XATTR, value);
 	if (size === -ERRNO.ENODATA) return null;
 	return size < 0 ? undefined : value.toString('latin1', 0, size);
 };
@@ -237,18 +246,18 @@ export const readBrickClock = (brick: string): string | null | undefined => {
  * have recorded.
  * @throws The system error.
  */
-export const writeBrickClock = async (brick: string, text: string): Promise<void> => {
-	const place = clockPlaceOf(brick);
-	const result = lsetxattr(cstring(place), CLOCK, Buffer.from(text));
-	if (result < 0) throw systemError(errnoName(result), `setxattr of ${place}`);
-	await syncDirectory(place);
+export const writeRollbackStamp = async (brick: string, text: string): Promise<void> => {
+	const directory = getStampDirectory(brick);
+	const result = lsetxattr(cstring(directory), STAMP_XATTR, Buffer.from(text));
+	if (result < 0) throw systemError(errnoName(result), `setxattr of ${directory}`);
+	await syncDirectory(directory);
 };
 
 /**
  * Returns a string that changes with every change to the filesystem: the end positions of all journals on the brick.
  * @param journals The journal directory, relative to the root of the filesystem.
  */
-export const changeSeenIn = async (brick: string, journals: string): Promise<string> => {
+export const readJournalPositions = async (brick: string, journals: string): Promise<string> => {
 	const top = join(brick, journals);
 	const ends: string[] = [];
 	for (const node of await readdir(top).catch(() => [])) {

@@ -1,7 +1,7 @@
 /** Watches the local brick's log for a fault that the brick reports nowhere else. */
 import {open, stat} from 'node:fs/promises';
-import {fileOf} from './brick-tree.ts';
-import {errorMessages} from './daemon.ts';
+import {resolveGfid} from './brick-tree.ts';
+import {extractErrorMessages} from './daemon.ts';
 
 /** Logged by `resolve_entry_simple` in GlusterFS 10.3 and 11.1. */
 const NOT_A_DIRECTORY = /^([0-9a-f-]{36}): parent type not directory /;
@@ -24,11 +24,12 @@ export class BrickLog {
 	 * @param brick The brick directory.
 	 * @returns The directory's gfid; undefined if there is none or the log is unreadable.
 	 */
-	async mistakenDirectory(brick: string): Promise<string | undefined> {
-		for (const message of errorMessages(await this.#newText().catch(() => ''))) {
+	async findMistypedDirectory(brick: string): Promise<string | undefined> {
+		for (const message of extractErrorMessages(await this.#readNewText().catch(() => ''))) {
 			const gfid = NOT_A_DIRECTORY.exec(message)?.[1];
 			// Verify on disk: the log quotes user-chosen names, and a restart only helps if the brick is wrong.
-			if (gfid !== undefined && (await fileOf(brick, gfid).catch(() => undefined))?.isDirectory) return gfid;
+			if (gfid !== undefined && (await resolveGfid(brick, gfid).catch(() => undefined))?.isDirectory)
+				return gfid;
 		}
 		return undefined;
 	}
@@ -38,7 +39,7 @@ export class BrickLog {
 		this.#readUpTo = undefined;
 	}
 
-	async #newText(): Promise<string> {
+	async #readNewText(): Promise<string> {
 		const {size} = await stat(this.#file);
 		const before = this.#readUpTo ?? size;
 		this.#readUpTo = size;

@@ -3,10 +3,10 @@ import {type Dirent} from 'node:fs';
 import {lstat, readdir} from 'node:fs/promises';
 import {join} from 'node:path';
 import {setImmediate as yieldToEventLoop} from 'node:timers/promises';
-import {isCode} from '../posix/errno.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 
 /** GlusterFS' internal directory at the top of a brick. */
-export const MACHINERY = '.glusterfs';
+export const GLUSTERFS_DIRECTORY = '.glusterfs';
 
 interface BrickDirectory {
 	readonly path: Buffer;
@@ -22,24 +22,25 @@ export const entryPath = (directory: Buffer, name: Buffer): Buffer =>
  * empty.
  * @param brick The brick directory.
  */
-export const directoriesOf = async function* (brick: string): AsyncGenerator<BrickDirectory> {
+export const walkDirectories = async function* (brick: string): AsyncGenerator<BrickDirectory> {
 	const top = Buffer.from(brick);
-	const open: Buffer[] = [top];
-	for (let path = open.pop(); path !== undefined; path = open.pop()) {
+	const pending: Buffer[] = [top];
+	for (let path = pending.pop(); path !== undefined; path = pending.pop()) {
 		const found = await readdir(path, {encoding: 'buffer', withFileTypes: true}).catch(() => []);
-		const entries = path === top ? found.filter(({name}) => name.toString('latin1') !== MACHINERY) : found;
+		const entries =
+			path === top ? found.filter(({name}) => name.toString('latin1') !== GLUSTERFS_DIRECTORY) : found;
 		yield {path, entries};
-		for (const entry of entries) if (entry.isDirectory()) open.push(entryPath(path, entry.name));
+		for (const entry of entries) if (entry.isDirectory()) pending.push(entryPath(path, entry.name));
 	}
 };
 
 /** The directory of GlusterFS' indices, relative to the brick. */
-export const INDICES = join(MACHINERY, 'indices');
+export const INDICES = join(GLUSTERFS_DIRECTORY, 'indices');
 
 /** Index entries are named by gfid. They are hard links to a base file, `xattrop-<uuid>`, which is not an entry. */
 const GFID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 /** Yield to the event loop after this many entries. */
-const PER_BREATH = 500;
+const YIELD_EVERY = 500;
 
 export interface IndexedFile {
 	readonly gfid: string;
@@ -49,22 +50,22 @@ export interface IndexedFile {
 }
 
 /** Returns the path of a file's gfid handle below `.glusterfs`. */
-export const handleOf = (directory: string, gfid: string): string =>
-	join(directory, MACHINERY, gfid.slice(0, 2), gfid.slice(2, 4), gfid);
+export const getHandlePath = (directory: string, gfid: string): string =>
+	join(directory, GLUSTERFS_DIRECTORY, gfid.slice(0, 2), gfid.slice(2, 4), gfid);
 
 /**
  * Resolves a gfid on a brick. A directory's handle is a symbolic link with a link count of 1. The handle of a user's
  * symbolic link is a hard link to it, and must not be followed.
  * @returns undefined if the file no longer exists.
  */
-export const fileOf = async (directory: string, gfid: string): Promise<IndexedFile | undefined> => {
-	const handle = handleOf(directory, gfid);
+export const resolveGfid = async (directory: string, gfid: string): Promise<IndexedFile | undefined> => {
+	const handle = getHandlePath(directory, gfid);
 	try {
 		const found = await lstat(handle);
 		const isDirectory = found.isSymbolicLink() && found.nlink === 1;
 		return {gfid, path: isDirectory ? `${handle}/.` : handle, isDirectory};
 	} catch (error) {
-		if (isCode(error, 'ENOENT')) return undefined;
+		if (hasErrorCode(error, 'ENOENT')) return undefined;
 		throw error;
 	}
 };
@@ -77,13 +78,10 @@ export type IndexName = 'xattrop' | 'dirty';
  * @param directory The brick directory.
  * @throws The system error if the brick has no index.
  */
-export const indexedFiles = async function* (
-	directory: string,
-	name: IndexName,
-): AsyncGenerator<IndexedFile> {
+export const readIndex = async function* (directory: string, name: IndexName): AsyncGenerator<IndexedFile> {
 	for (const [i, gfid] of (await readdir(join(directory, INDICES, name))).entries()) {
-		if (i % PER_BREATH === PER_BREATH - 1) await yieldToEventLoop();
-		const file = GFID.test(gfid) ? await fileOf(directory, gfid) : undefined;
+		if (i % YIELD_EVERY === YIELD_EVERY - 1) await yieldToEventLoop();
+		const file = GFID.test(gfid) ? await resolveGfid(directory, gfid) : undefined;
 		if (file !== undefined) yield file;
 	}
 };

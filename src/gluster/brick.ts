@@ -5,10 +5,10 @@ import {HekafsError} from '../errors.ts';
 import {describeListener} from '../posix/tcp-sockets.ts';
 import {
 	isFull,
-	noSpace,
+	noSpaceError,
 	logRemedy,
-	pidFileOf,
-	runningWith,
+	getPidFile,
+	findDaemonWithVolfile,
 	startDaemon,
 	stopDaemon,
 	summarizeFailure,
@@ -29,7 +29,7 @@ export interface BrickOptions {
 }
 
 const NAME = 'brick';
-const LOST =
+const LOST_REMEDY =
 	'Check that its disk is mounted. If the brick is lost, `hfs_config serve --rebuild` creates a new one.';
 
 /**
@@ -38,14 +38,14 @@ const LOST =
  * The patterns come from GlusterFS 10.3: posix-common.c, name.c and socket.c.
  * @param messages Error messages from the log, oldest first.
  */
-export const brickFailure = (
+export const explainBrickFailure = (
 	{directory, port, logFile}: Pick<BrickOptions, 'directory' | 'port' | 'logFile'>,
 	exitCode: number,
 	messages: readonly string[],
 ): HekafsError => {
 	const cause = new Error(`details are in ${logFile}`);
-	const says = (pattern: RegExp): boolean => messages.some(message => pattern.test(message));
-	if (says(/Address already in use|Port is already in use/i))
+	const logMatches = (pattern: RegExp): boolean => messages.some(message => pattern.test(message));
+	if (logMatches(/Address already in use|Port is already in use/i))
 		return new HekafsError(
 			'HEKAFS_PORT_IN_USE',
 			`port ${port} is in use by ${describeListener(port)}, so the brick cannot listen`,
@@ -54,23 +54,23 @@ export const brickFailure = (
 				remedy: `Stop that process, or choose another --brick-port, restart hekafsd, and only then run: hfs_config serve --rebuild`,
 			},
 		);
-	if (says(/No space left on device|Disk quota exceeded/i)) return noSpace(directory, cause);
-	if (says(/mismatching volume-id/i))
+	if (logMatches(/No space left on device|Disk quota exceeded/i)) return noSpaceError(directory, cause);
+	if (logMatches(/mismatching volume-id/i))
 		return new HekafsError('HEKAFS_BRICK_FAILED', `${directory} is a brick of another filesystem`, {
 			cause,
 			remedy: 'Move that directory aside if it is not needed; this server then joins with a new one.',
 		});
-	if (says(/volume-id is absent/i))
+	if (logMatches(/volume-id is absent/i))
 		return new HekafsError('HEKAFS_BRICK_LOST', `${directory} is not a brick (it has no volume-id)`, {
 			cause,
-			remedy: LOST,
+			remedy: LOST_REMEDY,
 		});
-	if (says(/Directory '.*' doesn't exist|Failed to find parent dir .*No such file/i))
+	if (logMatches(/Directory '.*' doesn't exist|Failed to find parent dir .*No such file/i))
 		return new HekafsError('HEKAFS_BRICK_LOST', `${directory} does not exist, or is not a brick`, {
 			cause,
-			remedy: LOST,
+			remedy: LOST_REMEDY,
 		});
-	if (says(/Extended attribute not supported|Operation not supported/i))
+	if (logMatches(/Extended attribute not supported|Operation not supported/i))
 		return new HekafsError(
 			'HEKAFS_BRICK_FAILED',
 			`the filesystem of ${directory} does not support trusted xattrs`,
@@ -79,7 +79,7 @@ export const brickFailure = (
 				remedy: 'Put the state directory on ext4 or XFS.',
 			},
 		);
-	if (says(/Cannot assign requested address|Name or service not known|getaddrinfo failed/i))
+	if (logMatches(/Cannot assign requested address|Name or service not known|getaddrinfo failed/i))
 		return new HekafsError(
 			'HEKAFS_BRICK_FAILED',
 			'the brick cannot listen: its address does not belong to this machine',
@@ -112,7 +112,7 @@ const requireWritable = async (directory: string): Promise<void> => {
  */
 export const startBrick = async (o: BrickOptions): Promise<VerifiedProcess> => {
 	const files = {runDirectory: o.runDirectory, name: NAME};
-	const running = await runningWith(files, o.volfile);
+	const running = await findDaemonWithVolfile(files, o.volfile);
 	if (running !== undefined) return running;
 	// Stop the brick before replacing its volfile, so that the file always describes the running brick.
 	await stopDaemon(files);
@@ -133,13 +133,14 @@ export const startBrick = async (o: BrickOptions): Promise<VerifiedProcess> => {
 	});
 	if (start.kind === 'started') return start.process;
 	if (start.messages.length === 0)
-		for (const path of [o.directory, o.logFile, o.runDirectory]) if (await isFull(path)) throw noSpace(path);
-	throw brickFailure(o, start.exitCode, start.messages);
+		for (const path of [o.directory, o.logFile, o.runDirectory])
+			if (await isFull(path)) throw noSpaceError(path);
+	throw explainBrickFailure(o, start.exitCode, start.messages);
 };
 
 /** Returns the running brick process, if any. */
 export const findBrick = async (runDirectory: string): Promise<VerifiedProcess | undefined> =>
-	findProcess(pidFileOf({runDirectory, name: NAME}));
+	findProcess(getPidFile({runDirectory, name: NAME}));
 
 /** Whether the brick process is running. */
 export const isBrickRunning = async (runDirectory: string): Promise<boolean> =>

@@ -8,12 +8,12 @@ import {HekafsError} from '../errors.ts';
 import {FuseConnection} from '../posix/mount.ts';
 import {
 	logRemedy,
-	pidFileOf,
-	runningWith,
+	getPidFile,
+	findDaemonWithVolfile,
 	startDaemon,
 	stopDaemon,
 	summarizeFailure,
-	volfilePathOf,
+	getVolfilePath,
 } from './daemon.ts';
 import {
 	findMount,
@@ -21,9 +21,9 @@ import {
 	type Mount,
 	prepareMountPoint,
 	removeMountPoint,
-	takeAway,
+	forceUnmount,
 } from './mount-point.ts';
-import {findProcess, isAlive, stopProcess, type VerifiedProcess, waitForEnd} from './process.ts';
+import {findProcess, isAlive, stopProcess, type VerifiedProcess, waitForExit} from './process.ts';
 
 /** Relative to the root of the mount; `afr` is the name of the replicate translator in our volfiles. */
 export const REPLICATE_META = '.meta/graphs/active/afr/private';
@@ -100,7 +100,7 @@ interface UnmountOptions {
 	/** Leave the process running while files are open in the mount. It exits when the last one is closed. */
 	readonly lazy?: boolean;
 	/** How long to wait for the process to exit before aborting the connection. */
-	readonly endMs?: number;
+	readonly exitTimeoutMs?: number;
 }
 
 export interface ClientMount extends AsyncDisposable {
@@ -120,7 +120,7 @@ export interface ClientMount extends AsyncDisposable {
 }
 
 const DEFAULT_TIMEOUT_MS = 10_000;
-const DEFAULT_END_MS = 3000;
+const DEFAULT_EXIT_TIMEOUT_MS = 3000;
 /** The overlay's kernel cache adds 0.8 s, so another node's change is visible after at most one second. */
 const DEFAULT_ATTRIBUTE_S = 0.2;
 /** Long enough for the calls of one operation, or for a listing with attributes (ADR-0044). */
@@ -130,7 +130,7 @@ const DEFAULT_ENTRY_S = 0.1;
  * listings three to four times slower per file. The kernel still evicts inodes under memory pressure (observed on
  * 10.3).
  */
-const INODES_KEPT = 1 << 20;
+const INODE_LRU_LIMIT = 1 << 20;
 const POLL_MS = 10;
 
 /** Returns the glusterfs arguments that follow `-f`, `-p` and `-l`. */
@@ -145,18 +145,18 @@ export const clientArguments = (o: ClientMountOptions): string[] => [
 	// Without this, a failed direct write (appends are direct) truncates the file to the size that this kernel has
 	// cached, which loses data appended by other nodes.
 	'--direct-io-mode=on',
-	`--lru-limit=${INODES_KEPT}`,
+	`--lru-limit=${INODE_LRU_LIMIT}`,
 	'--fuse-mountopts=nosuid,nodev',
 	...(o.clientPid === undefined ? [] : [`--client-pid=${o.clientPid}`]),
 	o.directory,
 ];
 
-const isOurs = (mount: Mount | undefined, connection?: number): mount is Mount =>
+const isGlusterMount = (mount: Mount | undefined, connection?: number): mount is Mount =>
 	mount?.type === GLUSTER_MOUNT_TYPE && (connection === undefined || mount.minor === connection);
 
-const mountFailed = (o: ClientMountOptions, why: string): HekafsError =>
+const mountFailed = (o: ClientMountOptions, reason: string): HekafsError =>
 	new HekafsError('HEKAFS_MOUNT_FAILED', `cannot mount the config filesystem on ${o.directory}`, {
-		cause: new Error(why),
+		cause: new Error(reason),
 		remedy: logRemedy(o.logFile),
 	});
 
@@ -167,7 +167,7 @@ const waitForMount = async (o: ClientMountOptions, process: VerifiedProcess): Pr
 	const deadline = performance.now() + (o.timeoutMs ?? DEFAULT_TIMEOUT_MS);
 	for (;;) {
 		const mount = findMount(o.directory);
-		if (isOurs(mount)) return mount;
+		if (isGlusterMount(mount)) return mount;
 		if (!isAlive(process)) throw mountFailed(o, 'glusterfs exited without mounting');
 		if (performance.now() >= deadline) throw mountFailed(o, 'glusterfs is running but did not mount in time');
 		await delay(POLL_MS);
@@ -195,7 +195,7 @@ class GlusterMount implements ClientMount {
 	}
 
 	#isMounted(): boolean {
-		return isOurs(findMount(this.directory), this.connection);
+		return isGlusterMount(findMount(this.directory), this.connection);
 	}
 
 	alive(): boolean {
@@ -206,14 +206,14 @@ class GlusterMount implements ClientMount {
 		return this.#connection.abort();
 	}
 
-	async unmount({lazy = false, endMs = DEFAULT_END_MS}: UnmountOptions = {}): Promise<void> {
-		if (this.#isMounted()) takeAway(this.directory);
-		if (!lazy && !(await waitForEnd(this.#process, endMs))) {
+	async unmount({lazy = false, exitTimeoutMs = DEFAULT_EXIT_TIMEOUT_MS}: UnmountOptions = {}): Promise<void> {
+		if (this.#isMounted()) forceUnmount(this.directory);
+		if (!lazy && !(await waitForExit(this.#process, exitTimeoutMs))) {
 			this.abort();
 			await stopProcess(this.#process, {termMs: 1000});
 		}
-		await rm(volfilePathOf(this.#options), {force: true});
-		if (!isAlive(this.#process)) await rm(pidFileOf(this.#options), {force: true});
+		await rm(getVolfilePath(this.#options), {force: true});
+		if (!isAlive(this.#process)) await rm(getPidFile(this.#options), {force: true});
 		await removeMountPoint(this.directory);
 		if (!lazy) this.#connection.close();
 	}
@@ -244,7 +244,7 @@ export const mountGeneration = async (o: ClientMountOptions): Promise<ClientMoun
 		if (start.kind === 'failed') throw mountFailed(o, summarizeFailure(start.exitCode, start.messages));
 		return new GlusterMount(o, start.process, await waitForMount(o, start.process));
 	} catch (error) {
-		takeAway(o.directory);
+		forceUnmount(o.directory);
 		await stopDaemon(o, {termMs: 1000});
 		await removeMountPoint(o.directory);
 		throw error;
@@ -257,9 +257,11 @@ export const mountGeneration = async (o: ClientMountOptions): Promise<ClientMoun
  */
 export const findGeneration = async (
 	o: ClientMountOptions,
-	isExact: boolean,
+	requireSameVolfile: boolean,
 ): Promise<ClientMount | undefined> => {
-	const process = isExact ? await runningWith(o, o.volfile) : await findProcess(pidFileOf(o));
+	const process = requireSameVolfile
+		? await findDaemonWithVolfile(o, o.volfile)
+		: await findProcess(getPidFile(o));
 	const mount = findMount(o.directory);
-	return process !== undefined && isOurs(mount) ? new GlusterMount(o, process, mount) : undefined;
+	return process !== undefined && isGlusterMount(mount) ? new GlusterMount(o, process, mount) : undefined;
 };

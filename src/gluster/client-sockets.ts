@@ -2,7 +2,7 @@
  * Lists a GlusterFS client's brick connections from the kernel's tables. Querying the client sometimes crashed it
  * (ADR-0070).
  */
-import {listTcpSockets, socketDescriptorsOf} from '../posix/tcp-sockets.ts';
+import {listTcpSockets, listSocketDescriptors} from '../posix/tcp-sockets.ts';
 
 /** Tracks the connected TCP sockets of one client process. */
 export class ClientSockets {
@@ -10,8 +10,8 @@ export class ClientSockets {
 	#connected: ReadonlySet<number> = new Set();
 
 	/** Returns the inode numbers of the connected sockets, unique per connection; undefined if the process is gone. */
-	of(pid: number): readonly number[] | undefined {
-		const descriptors = socketDescriptorsOf(pid);
+	listConnected(pid: number): readonly number[] | undefined {
+		const descriptors = listSocketDescriptors(pid);
 		if (descriptors === undefined) return undefined;
 		const sockets = [...descriptors.keys()];
 		if (sockets.some(inode => !this.#connected.has(inode))) {

@@ -3,8 +3,8 @@ import {mkdir, open, readFile, rename, rm, stat, statfs, writeFile} from 'node:f
 import {dirname, join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
-import {programMissing, run} from '../subprocess/command.ts';
-import {findGlusterMounts, removeMountPoint, takeAway} from './mount-point.ts';
+import {programMissingError, run} from '../subprocess/command.ts';
+import {findGlusterMounts, removeMountPoint, forceUnmount} from './mount-point.ts';
 import {
 	findProcess,
 	findProcessesBelow,
@@ -12,7 +12,7 @@ import {
 	stopProcess,
 	type VerifiedProcess,
 } from './process.ts';
-import {readOrNothing} from '../posix/process-status.ts';
+import {readFileOrEmpty} from '../posix/process-status.ts';
 
 /** A line of a GlusterFS log. Levels: E error, C critical, A alert, M emergency; W, N, I, D and T are less severe. */
 interface GlusterLogLine {
@@ -22,7 +22,7 @@ interface GlusterLogLine {
 	readonly message: string;
 }
 
-const GRAVE_LEVELS = new Set(['E', 'C', 'A', 'M']);
+const ERROR_LEVELS = new Set(['E', 'C', 'A', 'M']);
 
 /** `[2024-05-01 10:00:00.000000 +0000] E [MSGID: 113071] [posix-common.c:706:posix_init] 0-posix: message [{errno=…}]` */
 const LOG_LINE = /^\[\d[^\]]*\] ([A-Z]) (?:\[MSGID: \d+\] )?\[[^\]]*\] ([^\s:]+): (.*)$/;
@@ -34,12 +34,12 @@ export const parseLogLine = (line: string): GlusterLogLine | undefined => {
 };
 
 /** Returns the distinct messages of level E or worse, oldest first. They are for matching, not for display. */
-export const errorMessages = (log: string): string[] => [
+export const extractErrorMessages = (log: string): string[] => [
 	...new Set(
 		log
 			.split('\n')
 			.map(parseLogLine)
-			.filter(line => line !== undefined && GRAVE_LEVELS.has(line.level))
+			.filter(line => line !== undefined && ERROR_LEVELS.has(line.level))
 			.map(line => line!.message),
 	),
 ];
@@ -104,13 +104,14 @@ const NOT_FOUND = 127;
 const MAX_LOG_READ_BYTES = 256 * 1024;
 
 /** Returns the path of a daemon's pid file. */
-export const pidFileOf = ({runDirectory, name}: DaemonFiles): string => join(runDirectory, `${name}.pid`);
+export const getPidFile = ({runDirectory, name}: DaemonFiles): string => join(runDirectory, `${name}.pid`);
 
 /** Returns the path of a daemon's volfile. */
-export const volfilePathOf = ({runDirectory, name}: DaemonFiles): string => join(runDirectory, `${name}.vol`);
+export const getVolfilePath = ({runDirectory, name}: DaemonFiles): string =>
+	join(runDirectory, `${name}.vol`);
 
 /** Creates the HEKAFS_NO_SPACE error for the filesystem that holds `path`. */
-export const noSpace = (path: string, cause?: unknown): HekafsError =>
+export const noSpaceError = (path: string, cause?: unknown): HekafsError =>
 	new HekafsError('HEKAFS_NO_SPACE', `no space left on the filesystem of ${path}`, {
 		cause,
 		remedy: 'Free some space (check with df), then try again.',
@@ -119,7 +120,7 @@ export const noSpace = (path: string, cause?: unknown): HekafsError =>
 /** Converts ENOSPC and EDQUOT to HEKAFS_NO_SPACE, and returns other errors unchanged. */
 export const mapNoSpace = (path: string, error: unknown): unknown => {
 	const code = (error as NodeJS.ErrnoException).code;
-	return code === 'ENOSPC' || code === 'EDQUOT' ? noSpace(path, error) : error;
+	return code === 'ENOSPC' || code === 'EDQUOT' ? noSpaceError(path, error) : error;
 };
 
 /**
@@ -190,8 +191,8 @@ export const isFull = async (path: string): Promise<boolean> => {
  * @throws HekafsError HEKAFS_PROGRAM_MISSING, HEKAFS_NO_SPACE or HEKAFS_TIMEOUT. Nothing is left running.
  */
 export const startDaemon = async (o: DaemonOptions): Promise<DaemonStart> => {
-	const pidFile = pidFileOf(o);
-	const volfilePath = volfilePathOf(o);
+	const pidFile = getPidFile(o);
+	const volfilePath = getVolfilePath(o);
 	const logStart = await prepareFiles(pidFile, o.logFile);
 	await writePrivateFile(volfilePath, o.volfile);
 	let result;
@@ -199,17 +200,17 @@ export const startDaemon = async (o: DaemonOptions): Promise<DaemonStart> => {
 		// Debian's logrotate sends SIGHUP to every process named glusterfs, which kills one that is still starting.
 		const command = [o.program, '-f', volfilePath, '-p', pidFile, '-l', o.logFile, ...o.args];
 		result = await run('nohup', command, {timeoutMs: o.timeoutMs ?? START_TIMEOUT_MS});
-		if (result.exitCode === NOT_FOUND) throw programMissing(o.program);
+		if (result.exitCode === NOT_FOUND) throw programMissingError(o.program);
 	} catch (error) {
 		await stopDaemon(o, {termMs: 0});
 		throw error;
 	}
 	const process = result.exitCode === 0 ? await waitForProcess(pidFile) : undefined;
 	if (process !== undefined) return {kind: 'started', process};
-	const messages = errorMessages(await readFrom(o.logFile, logStart));
-	const said = result.stderr.split('\n').filter(line => line.trim() !== '');
+	const messages = extractErrorMessages(await readFrom(o.logFile, logStart));
+	const stderrLines = result.stderr.split('\n').filter(line => line.trim() !== '');
 	await stopDaemon(o, {termMs: 0});
-	return {kind: 'failed', exitCode: result.exitCode, messages: messages.length > 0 ? messages : said};
+	return {kind: 'failed', exitCode: result.exitCode, messages: messages.length > 0 ? messages : stderrLines};
 };
 
 /**
@@ -218,20 +219,20 @@ export const startDaemon = async (o: DaemonOptions): Promise<DaemonStart> => {
  * @throws HekafsError HEKAFS_TIMEOUT if it does not exit.
  */
 export const stopDaemon = async (files: DaemonFiles, options?: StopOptions): Promise<boolean> => {
-	const process = await findProcess(pidFileOf(files));
+	const process = await findProcess(getPidFile(files));
 	if (process !== undefined) await stopProcess(process, options);
-	await rm(pidFileOf(files), {force: true});
-	await rm(volfilePathOf(files), {force: true});
+	await rm(getPidFile(files), {force: true});
+	await rm(getVolfilePath(files), {force: true});
 	return process !== undefined;
 };
 
 /** Returns the daemon's process if it is running with exactly this volfile. */
-export const runningWith = async (
+export const findDaemonWithVolfile = async (
 	files: DaemonFiles,
 	volfile: string,
 ): Promise<VerifiedProcess | undefined> => {
 	// Called on every tick of the control loop; see process.ts.
-	return readOrNothing(volfilePathOf(files)) === volfile ? findProcess(pidFileOf(files)) : undefined;
+	return readFileOrEmpty(getVolfilePath(files)) === volfile ? findProcess(getPidFile(files)) : undefined;
 };
 
 interface CleanStaleOptions {
@@ -262,7 +263,7 @@ export const cleanStale = async (
 	const mounts = findGlusterMounts(runDirectory)
 		.map(mount => mount.mountPoint.toString())
 		.filter(mountPoint => mountPoint !== keepMount);
-	for (const directory of mounts) takeAway(directory);
+	for (const directory of mounts) forceUnmount(directory);
 	const processes = (await findProcessesBelow(runDirectory)).filter(
 		process => !keep.includes(process.pidFile),
 	);

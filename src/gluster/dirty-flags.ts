@@ -5,24 +5,24 @@
 import {link, lstat, mkdir, readdir, realpath, rm, rmdir, unlink, writeFile} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
-import {ERRNO, errnoName, isCode, systemError} from '../posix/errno.ts';
+import {ERRNO, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
 import {lgetxattr, lsetxattr} from '../posix/xattr.ts';
 import {
-	directoriesOf,
+	walkDirectories,
 	entryPath,
-	handleOf,
+	getHandlePath,
 	type IndexedFile,
-	indexedFiles,
+	readIndex,
 	type IndexName,
 	INDICES,
-	MACHINERY,
+	GLUSTERFS_DIRECTORY,
 } from './brick-tree.ts';
 
-export const DIRTY = cstring('trusted.afr.dirty');
+export const DIRTY_XATTR = cstring('trusted.afr.dirty');
 /** Three 32-bit counters: data, metadata and entries. */
 const DIRTY_BYTES = 12;
-const NAMES_AT = 8;
+const ENTRY_COUNTER_OFFSET = 8;
 /**
  * How often a directory's dirty count is sampled. Live clients raise and lower it; the minimum belongs to dead
  * clients.
@@ -39,9 +39,9 @@ const isGone = (result: number): boolean => result === -ERRNO.ENODATA || result 
  * @returns The 12-byte value; undefined if the attribute or the file does not exist.
  * @throws Any other system error.
  */
-export const dirtyOf = (path: string | Buffer): Buffer | undefined => {
+export const readDirtyXattr = (path: string | Buffer): Buffer | undefined => {
 	const value = Buffer.alloc(DIRTY_BYTES);
-	const size = lgetxattr(cstring(path), DIRTY, value);
+	const size = lgetxattr(cstring(path), DIRTY_XATTR, value);
 	if (size < 0 && !isGone(size)) throw systemError(errnoName(size), `getxattr of ${String(path)}`);
 	return size === DIRTY_BYTES ? value : undefined;
 };
@@ -50,74 +50,78 @@ export const dirtyOf = (path: string | Buffer): Buffer | undefined => {
  * Returns a directory's count of entry transactions in progress. It is negative if a client that was presumed dead
  * finished its transaction after all.
  */
-const marksOn = (path: string | Buffer): number => dirtyOf(path)?.readInt32BE(NAMES_AT) ?? 0;
+const readDirtyCount = (path: string | Buffer): number =>
+	readDirtyXattr(path)?.readInt32BE(ENTRY_COUNTER_OFFSET) ?? 0;
 
 /**
  * Lowers the dirty count. If GlusterFS updates it concurrently, one update is lost; a later check corrects the
  * resulting error of one.
  */
-const takeAway = (path: string | Buffer, marks: number): void => {
-	const value = dirtyOf(path);
+const lowerDirtyCount = (path: string | Buffer, count: number): void => {
+	const value = readDirtyXattr(path);
 	if (value === undefined) return;
-	value.writeInt32BE((value.readInt32BE(NAMES_AT) - marks) | 0, NAMES_AT);
-	const result = lsetxattr(cstring(path), DIRTY, value);
+	value.writeInt32BE((value.readInt32BE(ENTRY_COUNTER_OFFSET) - count) | 0, ENTRY_COUNTER_OFFSET);
+	const result = lsetxattr(cstring(path), DIRTY_XATTR, value);
 	if (result < 0 && !isGone(result)) throw systemError(errnoName(result), `setxattr of ${String(path)}`);
 };
 
 /** Yields directories with a non-zero dirty count. A directory listed in two indices is yielded twice. */
-const markedOn = async function* (brick: string, indices: readonly IndexName[]): AsyncGenerator<IndexedFile> {
+const findDirtyDirectories = async function* (
+	brick: string,
+	indices: readonly IndexName[],
+): AsyncGenerator<IndexedFile> {
 	for (const name of indices)
 		try {
-			for await (const file of indexedFiles(brick, name))
-				if (file.isDirectory && marksOn(file.path) !== 0) yield file;
+			for await (const file of readIndex(brick, name))
+				if (file.isDirectory && readDirtyCount(file.path) !== 0) yield file;
 		} catch (error) {
 			// A new brick has no index yet.
-			if (!isCode(error, 'ENOENT')) throw error;
+			if (!hasErrorCode(error, 'ENOENT')) throw error;
 		}
 };
 
-const leftOn = async (path: string): Promise<number> => {
-	let least = marksOn(path);
-	for (let i = 1; i < SAMPLES && least !== 0; i++) {
+const sampleStaleCount = async (path: string): Promise<number> => {
+	let minimum = readDirtyCount(path);
+	for (let i = 1; i < SAMPLES && minimum !== 0; i++) {
 		await delay(BETWEEN_SAMPLES_MS);
-		least = Math.min(least, marksOn(path));
+		minimum = Math.min(minimum, readDirtyCount(path));
 	}
-	return least;
+	return minimum;
 };
 
 /**
  * HekaFS' own index, next to those of GlusterFS. It lists suspect directories, in which a change may have reached only
  * some servers. An entry is on disk before the dirty flag is cleared, so it survives a crash or power failure.
  */
-const HALF = join(INDICES, 'hekafs-half');
+const SUSPECT_INDEX = join(INDICES, 'hekafs-half');
 const GFID_ATTRIBUTE = cstring('trusted.gfid');
 const GFID_BYTES = 16;
 
 /** Returns a directory's gfid, or undefined if the directory no longer exists. */
-const gfidOf = (directory: string | Buffer): string | undefined => {
+const readDirectoryGfid = (directory: string | Buffer): string | undefined => {
 	const value = Buffer.alloc(GFID_BYTES);
 	if (lgetxattr(cstring(directory), GFID_ATTRIBUTE, value) !== GFID_BYTES) return undefined;
 	return value.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
 };
 
-const halfIn = async (brick: string): Promise<readonly string[]> =>
-	readdir(join(brick, HALF)).catch((error: unknown) => {
-		if (isCode(error, 'ENOENT')) return [];
+const listSuspectGfids = async (brick: string): Promise<readonly string[]> =>
+	readdir(join(brick, SUSPECT_INDEX)).catch((error: unknown) => {
+		if (hasErrorCode(error, 'ENOENT')) return [];
 		throw error;
 	});
 
-const noteHalf = async (brick: string, gfid: string): Promise<void> => {
+const addSuspect = async (brick: string, gfid: string): Promise<void> => {
 	try {
-		await mkdir(join(brick, HALF), {recursive: true});
-		await writeFile(join(brick, HALF, gfid), '');
+		await mkdir(join(brick, SUSPECT_INDEX), {recursive: true});
+		await writeFile(join(brick, SUSPECT_INDEX, gfid), '');
 	} catch (error) {
 		// Clear the flag even on a full disk: while it is set, nothing in the directory is healed.
-		if (!isCode(error, 'ENOSPC') && !isCode(error, 'EDQUOT')) throw error;
+		if (!hasErrorCode(error, 'ENOSPC') && !hasErrorCode(error, 'EDQUOT')) throw error;
 	}
 };
 
 /** The entries of a directory, whose path is relative to the brick. */
-interface NamesOnBrick {
+interface SuspectDirectory {
 	readonly gfid: string;
 	readonly directory: Buffer;
 	readonly names: readonly Buffer[];
@@ -130,7 +134,7 @@ interface NamesOnBrick {
  * instead of healing the one that returns (`afr_does_witness_exist`). This resurrects deleted files, and makes a
  * directory unreadable if a file in it was replaced (observed; ADR-0055).
  */
-export class ChangeMarks {
+export class DirtyFlags {
 	/** When each flag was first seen, by gfid. */
 	#sinceMs = new Map<string, number>();
 
@@ -138,11 +142,11 @@ export class ChangeMarks {
 	 * Clears all dirty flags. The brick must be stopped, so that no transaction is in progress.
 	 * @param brick The brick directory.
 	 */
-	async takeAll(brick: string): Promise<void> {
+	async clearAll(brick: string): Promise<void> {
 		// Walk all directories: on a full disk, GlusterFS can set a flag without indexing the directory.
-		for await (const {path} of directoriesOf(brick)) {
-			const marks = marksOn(path);
-			if (marks !== 0) await this.#takeFrom(brick, path, marks);
+		for await (const {path} of walkDirectories(brick)) {
+			const count = readDirtyCount(path);
+			if (count !== 0) await this.#clear(brick, path, count);
 		}
 	}
 
@@ -150,16 +154,16 @@ export class ChangeMarks {
 	 * Records the most recently changed directories as suspect. AFR sets no dirty flag for entry changes while all
 	 * servers are up, so after a power failure nothing else reveals a partial change. The brick must be stopped.
 	 */
-	async noteRecent(brick: string): Promise<void> {
+	async markRecentAsSuspect(brick: string): Promise<void> {
 		const changes: Array<{readonly path: Buffer; readonly ctimeMs: number}> = [];
-		for await (const {path} of directoriesOf(brick))
+		for await (const {path} of walkDirectories(brick))
 			changes.push({path, ctimeMs: (await lstat(path)).ctimeMs});
 		// A new brick has only its root directory.
 		if (changes.length === 1) return;
 		const lastMs = changes.reduce((last, {ctimeMs}) => Math.max(last, ctimeMs), 0);
 		for (const {path, ctimeMs} of changes) {
-			const gfid = lastMs - ctimeMs <= RECENT_MS ? gfidOf(path) : undefined;
-			if (gfid !== undefined) await noteHalf(brick, gfid);
+			const gfid = lastMs - ctimeMs <= RECENT_MS ? readDirectoryGfid(path) : undefined;
+			if (gfid !== undefined) await addSuspect(brick, gfid);
 		}
 	}
 
@@ -169,56 +173,56 @@ export class ChangeMarks {
 	 *   `dirty`.
 	 * @returns The number of directories cleared.
 	 */
-	async takeOld(brick: string, olderThanMs: number, indices: readonly IndexName[]): Promise<number> {
+	async clearStale(brick: string, olderThanMs: number, indices: readonly IndexName[]): Promise<number> {
 		const nowMs = performance.now();
 		const sinceMs = new Map<string, number>();
-		let taken = 0;
-		for await (const {gfid, path} of markedOn(brick, indices)) {
+		let cleared = 0;
+		for await (const {gfid, path} of findDirtyDirectories(brick, indices)) {
 			const since = this.#sinceMs.get(gfid) ?? nowMs;
 			sinceMs.set(gfid, since);
 			if (nowMs - since < olderThanMs) continue;
 			sinceMs.delete(gfid);
-			const marks = await leftOn(path);
-			if (marks === 0) continue;
-			await this.#takeFrom(brick, path, marks);
-			taken++;
+			const count = await sampleStaleCount(path);
+			if (count === 0) continue;
+			await this.#clear(brick, path, count);
+			cleared++;
 		}
 		this.#sinceMs = sinceMs;
-		return taken;
+		return cleared;
 	}
 
 	/** Whether any suspect directory still awaits `markConsistent`. */
-	async areHalf(brick: string): Promise<boolean> {
-		return (await halfIn(brick)).length > 0;
+	async hasSuspects(brick: string): Promise<boolean> {
+		return (await listSuspectGfids(brick)).length > 0;
 	}
 
 	/** Yields the entries of each suspect directory. With all servers up, a lookup makes AFR reconcile an entry. */
-	async *half(brick: string): AsyncGenerator<NamesOnBrick> {
+	async *listSuspects(brick: string): AsyncGenerator<SuspectDirectory> {
 		const top = await realpath(brick, {encoding: 'buffer'});
-		for (const gfid of await halfIn(brick)) {
-			const real = await realpath(handleOf(brick, gfid), {encoding: 'buffer'}).catch(() => undefined);
+		for (const gfid of await listSuspectGfids(brick)) {
+			const real = await realpath(getHandlePath(brick, gfid), {encoding: 'buffer'}).catch(() => undefined);
 			if (real === undefined) {
-				await this.whole(brick, gfid);
+				await this.markConsistent(brick, gfid);
 				continue;
 			}
 			const names = await readdir(real, {encoding: 'buffer'});
 			yield {
 				gfid,
 				directory: real.subarray(top.length + 1),
-				names: names.filter(name => !name.toString('latin1').startsWith(MACHINERY)),
+				names: names.filter(name => !name.toString('latin1').startsWith(GLUSTERFS_DIRECTORY)),
 			};
 		}
 	}
 
 	/** Removes a directory from the suspect index, once its entries are the same on all servers. */
-	async whole(brick: string, gfid: string): Promise<void> {
-		await rm(join(brick, HALF, gfid), {force: true});
+	async markConsistent(brick: string, gfid: string): Promise<void> {
+		await rm(join(brick, SUSPECT_INDEX, gfid), {force: true});
 	}
 
-	async #takeFrom(brick: string, directory: string | Buffer, marks: number): Promise<void> {
-		const gfid = gfidOf(directory);
-		if (gfid !== undefined) await noteHalf(brick, gfid);
-		takeAway(directory, marks);
+	async #clear(brick: string, directory: string | Buffer, count: number): Promise<void> {
+		const gfid = readDirectoryGfid(directory);
+		if (gfid !== undefined) await addSuspect(brick, gfid);
+		lowerDirtyCount(directory, count);
 	}
 }
 
@@ -226,35 +230,35 @@ export class ChangeMarks {
 export const RUNNING_MIN_AGE_MS = 10_000;
 
 /** Returns a file's gfid; null if it has none; undefined if the file no longer exists. */
-const gfidIfAny = (file: Buffer): Buffer | null | undefined => {
+const readGfid = (file: Buffer): Buffer | null | undefined => {
 	const gfid = Buffer.alloc(GFID_BYTES);
 	const size = lgetxattr(cstring(file), GFID_ATTRIBUTE, gfid);
 	if (size === GFID_BYTES) return gfid;
 	return size === -ERRNO.ENODATA ? null : undefined;
 };
 
-const makeHandle = async (brick: string, file: Buffer, gfid: Buffer): Promise<boolean> => {
+const createHandle = async (brick: string, file: Buffer, gfid: Buffer): Promise<boolean> => {
 	const name = gfid.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
-	const handle = join(brick, MACHINERY, name.slice(0, 2), name.slice(2, 4), name);
+	const handle = join(brick, GLUSTERFS_DIRECTORY, name.slice(0, 2), name.slice(2, 4), name);
 	await mkdir(dirname(handle), {recursive: true, mode: 0o700});
 	return link(file, handle).then(
 		() => true,
 		(error: unknown) => {
-			if (isCode(error, 'EEXIST', 'ENOENT')) return false;
+			if (hasErrorCode(error, 'EEXIST', 'ENOENT')) return false;
 			throw error;
 		},
 	);
 };
 
 /** Repairs one partially created file. Returns whether it needed repair. */
-const mendOne = async (brick: string, file: Buffer, minAgeMs: number): Promise<boolean> => {
+const repairPartialCreate = async (brick: string, file: Buffer, minAgeMs: number): Promise<boolean> => {
 	const found = await lstat(file).catch(() => undefined);
 	if (found === undefined || Date.now() - found.ctimeMs < minAgeMs) return false;
 	// A file with a handle has at least two links. A directory's handle is a symbolic link.
 	if (!found.isDirectory() && found.nlink > 1) return false;
-	const gfid = gfidIfAny(file);
+	const gfid = readGfid(file);
 	if (gfid === undefined) return false;
-	if (gfid !== null) return !found.isDirectory() && makeHandle(brick, file, gfid);
+	if (gfid !== null) return !found.isDirectory() && createHandle(brick, file, gfid);
 	if (found.isFile() && found.size > 0) return false;
 	return (found.isDirectory() ? rmdir(file) : unlink(file)).then(
 		() => true,
@@ -267,10 +271,10 @@ const mendOne = async (brick: string, file: Buffer, minAgeMs: number): Promise<b
  * a handle. No other server has the file, so its heal never completes.
  * @returns The number of handles removed.
  */
-const removeNameless = async (brick: string, minAgeMs: number): Promise<number> => {
+const removeOrphanedHandles = async (brick: string, minAgeMs: number): Promise<number> => {
 	let removed = 0;
 	try {
-		for await (const {path, isDirectory} of indexedFiles(brick, 'xattrop')) {
+		for await (const {path, isDirectory} of readIndex(brick, 'xattrop')) {
 			const found = isDirectory ? undefined : await lstat(path).catch(() => undefined);
 			if (found?.isFile() !== true || found.nlink > 1 || Date.now() - found.ctimeMs < minAgeMs) continue;
 			await rm(path, {force: true});
@@ -278,7 +282,7 @@ const removeNameless = async (brick: string, minAgeMs: number): Promise<number> 
 		}
 	} catch (error) {
 		// A new brick has no index yet.
-		if (!isCode(error, 'ENOENT')) throw error;
+		if (!hasErrorCode(error, 'ENOENT')) throw error;
 	}
 	return removed;
 };
@@ -294,9 +298,10 @@ const removeNameless = async (brick: string, minAgeMs: number): Promise<number> 
  * @returns The number of files and directories completed or removed.
  * @throws The system error if the disk is still full.
  */
-export const mendHalfMade = async (brick: string, minAgeMs: number): Promise<number> => {
-	let mended = await removeNameless(brick, minAgeMs);
-	for await (const {path: directory, entries} of directoriesOf(brick))
-		for (const {name} of entries) if (await mendOne(brick, entryPath(directory, name), minAgeMs)) mended++;
-	return mended;
+export const repairPartialCreates = async (brick: string, minAgeMs: number): Promise<number> => {
+	let repaired = await removeOrphanedHandles(brick, minAgeMs);
+	for await (const {path: directory, entries} of walkDirectories(brick))
+		for (const {name} of entries)
+			if (await repairPartialCreate(brick, entryPath(directory, name), minAgeMs)) repaired++;
+	return repaired;
 };

@@ -82,30 +82,32 @@ const isAtOrBelow = (path: Buffer, directory: Buffer): boolean =>
  * Returns the mounts that a path crosses, outermost first. The table also lists unreachable mounts that are covered by
  * a mount on a parent directory, since a new namespace inherits the mounts of the old one.
  */
-const mountsOnTheWay = (table: readonly Mount[], path: Buffer): readonly Mount[] => {
+const findMountChain = (table: readonly Mount[], path: Buffer): readonly Mount[] => {
 	const ids = new Set(table.map(({id}) => id));
 	const above = table.filter(({mountPoint}) => isAtOrBelow(path, mountPoint));
-	const way: Mount[] = [];
+	const chain: Mount[] = [];
 	for (;;) {
-		const here = way.at(-1);
+		const current = chain.at(-1);
 		const next = above
 			.filter(({id, parentId}) =>
-				here === undefined ? parentId === id || !ids.has(parentId) : parentId === here.id && id !== parentId,
+				current === undefined
+					? parentId === id || !ids.has(parentId)
+					: parentId === current.id && id !== parentId,
 			)
 			.reduce<Mount | undefined>(
 				(first, mount) =>
 					first !== undefined && first.mountPoint.length < mount.mountPoint.length ? first : mount,
 				undefined,
 			);
-		if (next === undefined) return way;
-		way.push(next);
+		if (next === undefined) return chain;
+		chain.push(next);
 	}
 };
 
 /** Returns the mount visible at exactly this path: the topmost, if several are stacked. */
 export const mountAt = (table: readonly Mount[], path: string): Mount | undefined => {
 	const wanted = Buffer.from(path);
-	const mount = mountsOnTheWay(table, wanted).at(-1);
+	const mount = findMountChain(table, wanted).at(-1);
 	return mount?.mountPoint.equals(wanted) === true ? mount : undefined;
 };
 
@@ -115,7 +117,7 @@ export const mountsBelow = (table: readonly Mount[], directory: string): Mount[]
 	return table
 		.filter(
 			mount =>
-				isAtOrBelow(mount.mountPoint, above) && mountsOnTheWay(table, mount.mountPoint).includes(mount),
+				isAtOrBelow(mount.mountPoint, above) && findMountChain(table, mount.mountPoint).includes(mount),
 		)
 		.reverse();
 };
@@ -179,7 +181,7 @@ export const removeMountPoint = async (directory: string): Promise<void> => {
  * @returns 'unmounted', 'detached' (lazily), or 'absent' if nothing was mounted.
  * @throws HekafsError HEKAFS_MOUNT_FAILED if even the lazy unmount fails.
  */
-export const takeAway = (directory: string): 'unmounted' | 'detached' | 'absent' => {
+export const forceUnmount = (directory: string): 'unmounted' | 'detached' | 'absent' => {
 	const result = umount2(directory, UMOUNT_NOFOLLOW);
 	if (result >= 0) return 'unmounted';
 	if (result === -ERRNO.EINVAL || result === -ERRNO.ENOENT) return 'absent';

@@ -3,7 +3,7 @@ import {readdir, readFile, readlink, rm, stat} from 'node:fs/promises';
 import {basename, dirname, normalize} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
-import {readOrNothing, startTicksOf} from '../posix/process-status.ts';
+import {readFileOrEmpty, readStartTicks} from '../posix/process-status.ts';
 
 export interface VerifiedProcess {
 	readonly pid: number;
@@ -32,7 +32,7 @@ export const parsePid = (text: string): number | undefined => {
 };
 
 /** Returns the `-p` argument from the text of /proc/PID/cmdline; undefined if the program is not GlusterFS. */
-export const pidFileOfCommandLine = (text: string): string | undefined => {
+export const parsePidFileArgument = (text: string): string | undefined => {
 	const args = text.split('\0');
 	if (!PROGRAMS.has(basename(args[0] ?? ''))) return undefined;
 	const at = args.indexOf('-p');
@@ -42,11 +42,11 @@ export const pidFileOfCommandLine = (text: string): string | undefined => {
 /** Whether a process sees the same directory at this path as we do. It may be in another mount namespace. */
 const seesSameDirectory = async (pid: number, directory: string): Promise<boolean> => {
 	try {
-		const [ours, its] = await Promise.all([
+		const [ours, theirs] = await Promise.all([
 			stat(directory, {bigint: true}),
 			stat(`/proc/${pid}/root${directory}`, {bigint: true}),
 		]);
-		return ours.dev === its.dev && ours.ino === its.ino;
+		return ours.dev === theirs.dev && ours.ino === theirs.ino;
 	} catch {
 		return false;
 	}
@@ -60,14 +60,14 @@ const hasOurRoot = async (pid: number): Promise<boolean> => seesSameDirectory(pi
 /** Whether a process runs as our user. Other users can give a process any name and arguments. */
 const hasOurUser = (pid: number): boolean => {
 	const [real, effective] =
-		/^Uid:\t(.*)$/m.exec(readOrNothing(`/proc/${pid}/status`))?.[1]?.split('\t') ?? [];
+		/^Uid:\t(.*)$/m.exec(readFileOrEmpty(`/proc/${pid}/status`))?.[1]?.split('\t') ?? [];
 	return [real, effective].every(uid => uid === String(process.geteuid?.()));
 };
 
 /** Returns the pids of the processes with this name that share our root directory. */
 export const findByName = async (name: string): Promise<number[]> => {
 	const pids = (await readdir('/proc')).map(parsePid).filter(pid => pid !== undefined);
-	const named = pids.filter(pid => readOrNothing(`/proc/${pid}/comm`).trimEnd() === name);
+	const named = pids.filter(pid => readFileOrEmpty(`/proc/${pid}/comm`).trimEnd() === name);
 	const ours = await Promise.all(named.map(hasOurRoot));
 	return named.filter((_, i) => ours[i]);
 };
@@ -77,13 +77,13 @@ const verified = new Map<number, VerifiedProcess>();
 const VERIFIED_MAX = 100;
 
 const verify = async (pid: number): Promise<VerifiedProcess | undefined> => {
-	const known = verified.get(pid);
-	if (known !== undefined && isAlive(known)) return known;
+	const cached = verified.get(pid);
+	if (cached !== undefined && isAlive(cached)) return cached;
 	verified.delete(pid);
 	// Check the name first, because reading the command line of an arbitrary process can be slow.
-	if (!PROGRAMS.has(readOrNothing(`/proc/${pid}/comm`).trimEnd())) return undefined;
-	const pidFile = pidFileOfCommandLine(await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => ''));
-	const startTicks = startTicksOf(pid);
+	if (!PROGRAMS.has(readFileOrEmpty(`/proc/${pid}/comm`).trimEnd())) return undefined;
+	const pidFile = parsePidFileArgument(await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => ''));
+	const startTicks = readStartTicks(pid);
 	if (pidFile === undefined || startTicks === undefined || normalize(pidFile) !== pidFile) return undefined;
 	if (!hasOurUser(pid)) return undefined;
 	if (!(await hasOurRoot(pid)) || !(await seesSameDirectory(pid, dirname(pidFile)))) return undefined;
@@ -103,7 +103,7 @@ export const findProcessesBelow = async (directory: string): Promise<VerifiedPro
 
 /** Finds the running process that was started with this pid file, even if the file was lost. */
 export const findProcess = async (pidFile: string): Promise<VerifiedProcess | undefined> => {
-	const pid = parsePid(readOrNothing(pidFile));
+	const pid = parsePid(readFileOrEmpty(pidFile));
 	const named = pid === undefined ? undefined : await verify(pid);
 	if (named?.pidFile === pidFile) return named;
 	const others = await findProcessesBelow(dirname(pidFile));
@@ -111,10 +111,10 @@ export const findProcess = async (pidFile: string): Promise<VerifiedProcess | un
 };
 
 /** Whether this exact process is still running. A zombie is not. */
-export const isAlive = ({pid, startTicks}: VerifiedProcess): boolean => startTicksOf(pid) === startTicks;
+export const isAlive = ({pid, startTicks}: VerifiedProcess): boolean => readStartTicks(pid) === startTicks;
 
 /** Waits for a process to exit. Returns false on timeout. */
-export const waitForEnd = async (process: VerifiedProcess, timeoutMs: number): Promise<boolean> => {
+export const waitForExit = async (process: VerifiedProcess, timeoutMs: number): Promise<boolean> => {
 	const deadline = performance.now() + timeoutMs;
 	while (isAlive(process)) {
 		if (performance.now() >= deadline) return false;
@@ -123,7 +123,7 @@ export const waitForEnd = async (process: VerifiedProcess, timeoutMs: number): P
 	return true;
 };
 
-const signalTo = (target: VerifiedProcess, signal: NodeJS.Signals): void => {
+const sendSignal = (target: VerifiedProcess, signal: NodeJS.Signals): void => {
 	if (!isAlive(target)) return;
 	try {
 		process.kill(target.pid, signal);
@@ -139,13 +139,13 @@ const CHANGELOG_SOCKET = /^(?:\S+ ){6} *(\d+) (\/.*\/changelog-[^/]+\.sock)$/;
  * Finds the unused sockets on which a brick's features/changelog listens. GlusterFS removes them when a brick starts,
  * but not when it exits.
  */
-const changelogSocketsOf = async (pid: number): Promise<string[]> => {
+const findChangelogSockets = async (pid: number): Promise<string[]> => {
 	const directory = `/proc/${pid}/fd`;
 	const descriptors = await readdir(directory).catch(() => []);
 	const links = await Promise.all(
 		descriptors.map(async fd => readlink(`${directory}/${fd}`).catch(() => '')),
 	);
-	return readOrNothing(`/proc/${pid}/net/unix`)
+	return readFileOrEmpty(`/proc/${pid}/net/unix`)
 		.split('\n')
 		.flatMap(line => {
 			const [, inode, path] = CHANGELOG_SOCKET.exec(line) ?? [];
@@ -161,11 +161,11 @@ export const stopProcess = async (
 	process: VerifiedProcess,
 	{termMs = DEFAULT_TERM_MS, killMs = DEFAULT_KILL_MS}: StopOptions = {},
 ): Promise<void> => {
-	const sockets = await changelogSocketsOf(process.pid);
-	if (termMs > 0) signalTo(process, 'SIGTERM');
-	if (termMs === 0 || !(await waitForEnd(process, termMs))) {
-		signalTo(process, 'SIGKILL');
-		if (!(await waitForEnd(process, killMs)))
+	const sockets = await findChangelogSockets(process.pid);
+	if (termMs > 0) sendSignal(process, 'SIGTERM');
+	if (termMs === 0 || !(await waitForExit(process, termMs))) {
+		sendSignal(process, 'SIGKILL');
+		if (!(await waitForExit(process, killMs)))
 			throw new HekafsError('HEKAFS_TIMEOUT', `process ${process.pid} (${process.pidFile}) does not exit`, {
 				remedy: `The process is blocked in the kernel, probably on a disk. See /proc/${process.pid}/wchan and the kernel log.`,
 			});

@@ -6,12 +6,12 @@
 import {randomUUID} from 'node:crypto';
 import {link, mkdir, readdir, readFile, rm, writeFile} from 'node:fs/promises';
 import {join} from 'node:path';
-import {errnoName, isCode, systemError} from '../posix/errno.ts';
+import {errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
 import {lsetxattr} from '../posix/xattr.ts';
 import {replaceFile} from '../util/replace-file.ts';
-import {entryPath, fileOf, indexedFiles, INDICES} from './brick-tree.ts';
-import {DIRTY, dirtyOf} from './dirty-flags.ts';
+import {entryPath, resolveGfid, readIndex, INDICES} from './brick-tree.ts';
+import {DIRTY_XATTR, readDirtyXattr} from './dirty-flags.ts';
 
 interface SavedFile {
 	/** For a directory: the changed names, in Latin-1. AFR heals only these (`granular-entry-heal`). */
@@ -28,14 +28,14 @@ const savedPath = (brick: string, clientName: string): string =>
 const changedNamesPath = (brick: string, gfid: string): string => join(brick, INDICES, 'entry-changes', gfid);
 
 /** Returns a `catch` handler that turns an error with this code into undefined. */
-const allow =
+const ignoreCode =
 	(code: 'ENOENT' | 'EEXIST') =>
 	(error: unknown): undefined => {
-		if (!isCode(error, code)) throw error;
+		if (!hasErrorCode(error, code)) throw error;
 	};
 
 const readSaved = async (path: string): Promise<SavedIndex | undefined> => {
-	const text = await readFile(path, 'utf8').catch(allow('ENOENT'));
+	const text = await readFile(path, 'utf8').catch(ignoreCode('ENOENT'));
 	// Only `saveIndex` writes this file, and it does so atomically.
 	return text === undefined ? undefined : (JSON.parse(text) as SavedIndex);
 };
@@ -52,10 +52,13 @@ export const saveIndex = async (brick: string, clientName: string): Promise<void
 	if ((await readSaved(path)) !== undefined) return;
 	const saved: SavedIndex = {};
 	for (const index of ['xattrop', 'dirty'] as const)
-		for await (const file of indexedFiles(brick, index))
+		for await (const file of readIndex(brick, index))
 			saved[file.gfid] = file.isDirectory
-				? {names: (await readdir(changedNamesPath(brick, file.gfid), 'latin1').catch(allow('ENOENT'))) ?? []}
-				: {dirty: dirtyOf(file.path)?.toString('hex')};
+				? {
+						names:
+							(await readdir(changedNamesPath(brick, file.gfid), 'latin1').catch(ignoreCode('ENOENT'))) ?? [],
+					}
+				: {dirty: readDirtyXattr(file.path)?.toString('hex')};
 	if (Object.keys(saved).length > 0) replaceFile(path, JSON.stringify(saved));
 };
 
@@ -78,18 +81,19 @@ export const restoreIndex = async (brick: string, clientName: string): Promise<v
 	let base = '';
 	let links = 0;
 	// The brick uses the link count of an entry to decide whether anything is pending (`index_fetch_link_count`).
-	const list = async (entry: string | Buffer): Promise<void> => {
+	const addEntry = async (entry: string | Buffer): Promise<void> => {
 		if (links++ % LINKS_MAX === 0) await writeFile((base = join(index, `xattrop-${randomUUID()}`)), '');
-		await link(base, entry).catch(allow('EEXIST'));
+		await link(base, entry).catch(ignoreCode('EEXIST'));
 	};
 	for (const [gfid, {names = [], dirty}] of Object.entries(saved)) {
-		const file = await fileOf(brick, gfid);
+		const file = await resolveGfid(brick, gfid);
 		if (file === undefined) continue;
-		await list(join(index, gfid));
+		await addEntry(join(index, gfid));
 		const changed = Buffer.from(changedNamesPath(brick, gfid));
 		if (names.length > 0) await mkdir(changed, {recursive: true});
-		for (const name of names) await list(entryPath(changed, Buffer.from(name, 'latin1')));
-		const result = dirty === undefined ? 0 : lsetxattr(cstring(file.path), DIRTY, Buffer.from(dirty, 'hex'));
+		for (const name of names) await addEntry(entryPath(changed, Buffer.from(name, 'latin1')));
+		const result =
+			dirty === undefined ? 0 : lsetxattr(cstring(file.path), DIRTY_XATTR, Buffer.from(dirty, 'hex'));
 		if (result < 0) throw systemError(errnoName(result), `setxattr of ${file.path}`);
 	}
 	await dropSavedIndex(brick, clientName);

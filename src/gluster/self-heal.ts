@@ -2,11 +2,11 @@
 import {access, rm} from 'node:fs/promises';
 import {join} from 'node:path';
 import {HekafsError} from '../errors.ts';
-import {programMissing, run} from '../subprocess/command.ts';
+import {programMissingError, run} from '../subprocess/command.ts';
 import {
 	logRemedy,
-	pidFileOf,
-	runningWith,
+	getPidFile,
+	findDaemonWithVolfile,
 	startDaemon,
 	stopDaemon,
 	summarizeFailure,
@@ -32,7 +32,7 @@ const SHD_CLIENT_PID = -6;
  */
 export const startShd = async (o: ShdOptions): Promise<VerifiedProcess> => {
 	const files = {runDirectory: o.runDirectory, name: SHD_NAME};
-	const running = await runningWith(files, o.volfile);
+	const running = await findDaemonWithVolfile(files, o.volfile);
 	if (running !== undefined) return running;
 	await stopDaemon(files);
 	const start = await startDaemon({
@@ -52,7 +52,7 @@ export const startShd = async (o: ShdOptions): Promise<VerifiedProcess> => {
 
 /** Whether the self-heal daemon is running. */
 export const isShdRunning = async (runDirectory: string): Promise<boolean> =>
-	(await findProcess(pidFileOf({runDirectory, name: SHD_NAME}))) !== undefined;
+	(await findProcess(getPidFile({runDirectory, name: SHD_NAME}))) !== undefined;
 
 /**
  * Stops the self-heal daemon.
@@ -94,14 +94,14 @@ const GLFSHEAL_LOG = `/var/log/glusterfs/glfsheal-${LOG_NAME}.log`;
 /** Where distributions install glfsheal, besides the directory from `glusterfs --print-libexecdir`. */
 const DIRECTORIES = ['/usr/libexec/glusterfs', '/usr/lib/glusterfs', '/usr/local/libexec/glusterfs'];
 
-const countIn = (section: string, label: string): number | null => {
+const parseCount = (section: string, label: string): number | null => {
 	const match = new RegExp(`^${label}: (\\d+)$`, 'm').exec(section);
 	return match === null ? null : Number(match[1]);
 };
 
 const parseBrick = (section: string): BrickHeals => {
-	const total = countIn(section, 'Total Number of entries');
-	const splitBrain = countIn(section, 'Number of entries in split-brain');
+	const total = parseCount(section, 'Total Number of entries');
+	const splitBrain = parseCount(section, 'Number of entries in split-brain');
 	return {
 		name: /^Brick (.*)$/m.exec(section)?.[1] ?? '',
 		connected: /^Status: Connected$/m.test(section),
@@ -129,8 +129,8 @@ export const parseHealSummary = (text: string): HealCounts | undefined => {
 
 const findGlfsheal = async (): Promise<string> => {
 	// See daemon.ts for why this uses nohup.
-	const said = await run('nohup', ['glusterfs', '--print-libexecdir'], {timeoutMs: DEFAULT_TIMEOUT_MS});
-	for (const directory of [said.stdout.trim(), ...DIRECTORIES]) {
+	const result = await run('nohup', ['glusterfs', '--print-libexecdir'], {timeoutMs: DEFAULT_TIMEOUT_MS});
+	for (const directory of [result.stdout.trim(), ...DIRECTORIES]) {
 		const path = join(directory, 'glfsheal');
 		if (
 			directory !== '' &&
@@ -141,7 +141,7 @@ const findGlfsheal = async (): Promise<string> => {
 		)
 			return path;
 	}
-	throw programMissing('glfsheal');
+	throw programMissingError('glfsheal');
 };
 
 let glfsheal: string | undefined;
@@ -153,20 +153,20 @@ let runs = 0;
  */
 const runGlfsheal = async (
 	o: HealCountOptions,
-	what: 'info-summary' | undefined,
-	isAnswer: (stdout: string) => boolean,
+	subcommand: 'info-summary' | undefined,
+	isValidOutput: (stdout: string) => boolean,
 ): Promise<string> => {
 	glfsheal ??= await findGlfsheal();
 	const volfilePath = join(o.tmpDirectory, `glfsheal-${process.pid}-${++runs}.vol`);
 	await writePrivateFile(volfilePath, o.volfile);
 	try {
-		const words = what === undefined ? [] : [what];
-		const result = await run(glfsheal, [LOG_NAME, ...words, 'volfile-path', volfilePath], {
+		const subcommandArgs = subcommand === undefined ? [] : [subcommand];
+		const result = await run(glfsheal, [LOG_NAME, ...subcommandArgs, 'volfile-path', volfilePath], {
 			timeoutMs: o.timeoutMs ?? DEFAULT_TIMEOUT_MS,
 			signal: o.signal,
 			encoding: 'latin1',
 		});
-		if (result.exitCode === 0 && isAnswer(result.stdout)) return result.stdout;
+		if (result.exitCode === 0 && isValidOutput(result.stdout)) return result.stdout;
 		const output = `${result.stdout}${result.stderr}`;
 		// Without a quorum of bricks, glfsheal misleadingly complains about the volfile.
 		if (/Not able to fetch volfile|Not able to initialize volume|not connected/i.test(output))

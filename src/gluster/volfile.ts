@@ -4,7 +4,7 @@ import {HekafsError} from '../errors.ts';
 import {type TlsFiles} from '../keys/key-store.ts';
 import {isAddress, isPort} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {type Server, type ServerSet, setIdOf} from '../membership/server-set.ts';
+import {type Server, type ServerSet, computeSetId} from '../membership/server-set.ts';
 
 /**
  * Returns the name of a server's client translator, which also names its changelog xattr, `trusted.afr.cfs-<uuid>`.
@@ -13,7 +13,7 @@ import {type Server, type ServerSet, setIdOf} from '../membership/server-set.ts'
 export const clientName = (uuid: NodeUuid): string => `${CLIENT_PREFIX}${uuid}`;
 const CLIENT_PREFIX = 'cfs-';
 /** Returns the name that a set's bricks export. This is the fence: a client of another set gets ENOTCONN. */
-export const exportName = (set: ServerSet): string => `conf-${setIdOf(set)}`;
+export const exportName = (set: ServerSet): string => `conf-${computeSetId(set)}`;
 /** The replicate translator; its state is in `.meta/graphs/active/afr/private`. */
 const REPLICATE_NAME = 'afr';
 
@@ -28,35 +28,36 @@ interface Translator {
 }
 
 /** A token for GlusterFS' lexer. Excludes quotes, comment signs, backquotes and braces, which are special there. */
-const WORD = /^[A-Za-z0-9_.,:/@%+=*-]+$/;
+const TOKEN = /^[A-Za-z0-9_.,:/@%+=*-]+$/;
 
 /**
  * Returns a value as one volfile token. The grammar cannot escape quotes or newlines, so anything else is rejected.
  * @param label Names the value in the error message.
  * @throws HekafsError HEKAFS_STATE_INVALID.
  */
-export const word = (what: string, value: string | number): string => {
+export const toVolfileToken = (label: string, value: string | number): string => {
 	const text = String(value);
-	if (WORD.test(text)) return text;
+	if (TOKEN.test(text)) return text;
 	throw new HekafsError(
 		'HEKAFS_STATE_INVALID',
-		`${what} is not valid in a volfile: ${JSON.stringify(text)}`,
+		`${label} is not valid in a volfile: ${JSON.stringify(text)}`,
 		{
 			remedy: 'Use only letters, digits and . _ - / : in paths and addresses, and no spaces.',
 		},
 	);
 };
 
-const translatorText = ({name, type, options, subvolumes}: Translator): string => {
+const formatTranslator = ({name, type, options, subvolumes}: Translator): string => {
 	const lines = [
-		`volume ${word('translator name', name)}`,
-		`    type ${word('translator type', type)}`,
+		`volume ${toVolfileToken('translator name', name)}`,
+		`    type ${toVolfileToken('translator type', type)}`,
 		...Object.entries(options).map(
-			([key, value]) => `    option ${word('option name', key)} ${word(`option ${key}`, value)}`,
+			([key, value]) =>
+				`    option ${toVolfileToken('option name', key)} ${toVolfileToken(`option ${key}`, value)}`,
 		),
 	];
 	if (subvolumes.length > 0)
-		lines.push(`    subvolumes ${subvolumes.map(s => word('subvolume', s)).join(' ')}`);
+		lines.push(`    subvolumes ${subvolumes.map(s => toVolfileToken('subvolume', s)).join(' ')}`);
 	lines.push('end-volume');
 	return lines.join('\n');
 };
@@ -66,7 +67,7 @@ const translatorText = ({name, type, options, subvolumes}: Translator): string =
  * @throws HekafsError HEKAFS_STATE_INVALID if a value is not a single token.
  */
 export const formatVolfile = (translators: readonly Translator[]): string =>
-	`${translators.map(translatorText).join('\n\n')}\n`;
+	`${translators.map(formatTranslator).join('\n\n')}\n`;
 
 /** The connection is closed if data or a keepalive probe is not acknowledged for this long. */
 const UNACKNOWLEDGED_S = 3;
@@ -104,7 +105,7 @@ const HEALTH_CHECK_INTERVAL_S = 30;
 const IO_THREADS = {'thread-count': 16, 'least-prio-threads': 16};
 
 /** How often features/changelog starts a new file. hekafsd removes the old ones (src/gluster/brick-directory.ts). */
-const RECORDS_KEPT_S = 3600;
+const CHANGELOG_ROLLOVER_S = 3600;
 
 export interface BrickVolfileOptions {
 	readonly set: ServerSet;
@@ -120,7 +121,7 @@ export interface BrickVolfileOptions {
 	readonly tls: TlsFiles;
 }
 
-const problemOf = (options: BrickVolfileOptions): string | undefined => {
+const validateBrickOptions = (options: BrickVolfileOptions): string | undefined => {
 	const {brickDirectory, port, bindAddress} = options;
 	if (!brickDirectory.startsWith('/')) return `not an absolute path: ${JSON.stringify(brickDirectory)}`;
 	if (!isPort(port)) return `invalid port: ${port}`;
@@ -134,7 +135,7 @@ const problemOf = (options: BrickVolfileOptions): string | undefined => {
  * @throws HekafsError HEKAFS_STATE_INVALID if a value is not valid in a volfile, typically a path with spaces.
  */
 export const brickVolfile = (options: BrickVolfileOptions): string => {
-	const problem = problemOf(options);
+	const problem = validateBrickOptions(options);
 	if (problem !== undefined)
 		throw new HekafsError('HEKAFS_STATE_INVALID', `cannot generate the brick's volfile: ${problem}`);
 	const {set, brickDirectory, port, bindAddress} = options;
@@ -161,7 +162,7 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 				'changelog-brick': brickDirectory,
 				'changelog-dir': `${brickDirectory}/.glusterfs/changelogs`,
 				'fsync-interval': 0,
-				'rollover-time': RECORDS_KEPT_S,
+				'rollover-time': CHANGELOG_ROLLOVER_S,
 			},
 			subvolumes: ['posix'],
 		},
@@ -231,7 +232,7 @@ interface ClientVolfileOptions {
 	readonly tls: TlsFiles;
 }
 
-const client = (
+const buildClientTranslator = (
 	{set, under = set, addressOf = s => s.address, pingTimeoutS = PING_TIMEOUT_S, tls}: ClientVolfileOptions,
 	server: Server,
 ): Translator => {
@@ -264,12 +265,15 @@ const client = (
 };
 
 /** Builds AFR on top of one client translator per server. Changelog names are the same in all client graphs. */
-const replicated = (options: ClientVolfileOptions, more: Translator['options']): readonly Translator[] => {
+const buildReplicaGraph = (
+	options: ClientVolfileOptions,
+	afrOptions: Translator['options'],
+): readonly Translator[] => {
 	const {set, only} = options;
 	const servers = set.servers.filter(server => only?.has(server.uuid) ?? true);
 	const names = servers.map(s => clientName(s.uuid));
 	return [
-		...servers.map(server => client(options, server)),
+		...servers.map(server => buildClientTranslator(options, server)),
 		{
 			name: REPLICATE_NAME,
 			type: 'cluster/replicate',
@@ -280,7 +284,7 @@ const replicated = (options: ClientVolfileOptions, more: Translator['options']):
 				'use-anonymous-inode': 'yes',
 				'entry-self-heal': 'on',
 				'eager-lock': 'off',
-				...more,
+				...afrOptions,
 			},
 			subvolumes: names,
 		},
@@ -293,9 +297,14 @@ const replicated = (options: ClientVolfileOptions, more: Translator['options']):
  * and mounts, which need it, heal only entries. hekafsd repairs the rest, since it knows the versions and quarantines
  * the loser (P7, ADR-0043).
  */
-const WRITING = {'quorum-type': 'auto', 'data-self-heal': 'off', 'metadata-self-heal': 'off'};
-const HEALING = {'quorum-type': 'none', 'data-self-heal': 'on', 'metadata-self-heal': 'on'};
-const COUNTING = {...HEALING, 'data-self-heal': 'off', 'metadata-self-heal': 'off', 'entry-self-heal': 'off'};
+const MOUNT_AFR_OPTIONS = {'quorum-type': 'auto', 'data-self-heal': 'off', 'metadata-self-heal': 'off'};
+const SHD_AFR_OPTIONS = {'quorum-type': 'none', 'data-self-heal': 'on', 'metadata-self-heal': 'on'};
+const GLFSHEAL_AFR_OPTIONS = {
+	...SHD_AFR_OPTIONS,
+	'data-self-heal': 'off',
+	'metadata-self-heal': 'off',
+	'entry-self-heal': 'off',
+};
 
 /**
  * Generates the volfile for mounting the filesystem.
@@ -303,7 +312,7 @@ const COUNTING = {...HEALING, 'data-self-heal': 'off', 'metadata-self-heal': 'of
  */
 export const clientVolfile = (options: ClientVolfileOptions): string =>
 	formatVolfile([
-		...replicated(options, WRITING),
+		...buildReplicaGraph(options, MOUNT_AFR_OPTIONS),
 		// There is nothing to distribute, but only this translator makes the bricks record file renames in their changelog,
 		// and only recorded changes are on disk when they are acknowledged (ADR-0069).
 		{name: 'distribute', type: 'cluster/distribute', options: {}, subvolumes: [REPLICATE_NAME]},
@@ -314,8 +323,8 @@ export const clientVolfile = (options: ClientVolfileOptions): string =>
 /** Generates the volfile for a config server's self-heal daemon. Throws like `clientVolfile`. */
 export const shdVolfile = (options: ClientVolfileOptions): string =>
 	formatVolfile(
-		replicated(options, {
-			...HEALING,
+		buildReplicaGraph(options, {
+			...SHD_AFR_OPTIONS,
 			'iam-self-heal-daemon': 'yes',
 			'self-heal-daemon': 'on',
 			'background-self-heal-count': 0,
@@ -326,11 +335,11 @@ export const shdVolfile = (options: ClientVolfileOptions): string =>
 
 /** Generates the volfile with which glfsheal counts and lists pending heals. Throws like `clientVolfile`. */
 export const countingVolfile = (options: ClientVolfileOptions): string =>
-	formatVolfile(replicated(options, COUNTING));
+	formatVolfile(buildReplicaGraph(options, GLFSHEAL_AFR_OPTIONS));
 
 /**
  * Generates a volfile that exposes one server's brick with its changelogs, to inspect and remove replicas in split
  * brain. Throws like `clientVolfile`.
  */
-export const singleVolfile = (options: ClientVolfileOptions, server: Server): string =>
-	formatVolfile([client(options, server)]);
+export const singleBrickVolfile = (options: ClientVolfileOptions, server: Server): string =>
+	formatVolfile([buildClientTranslator(options, server)]);

@@ -4,7 +4,7 @@ import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {reasonFor} from '../membership/reasons.ts';
-import {hasServer, sameSet, type Server, type ServerSet} from '../membership/server-set.ts';
+import {hasServer, isSameSet, type Server, type ServerSet} from '../membership/server-set.ts';
 
 export interface ReportedSet {
 	readonly node: NodeUuid;
@@ -13,9 +13,9 @@ export interface ReportedSet {
 	readonly healthy: boolean;
 }
 
-export interface Knowledge {
+export interface ClusterView {
 	/** False until the first round of discovery has ended. */
-	readonly asked: boolean;
+	readonly polled: boolean;
 	/** The number of other nodes, including servers; undefined while glusterd does not respond. */
 	readonly members: number | undefined;
 	/** The number of nodes in the keyring, including this one. If absent, all `members` count. */
@@ -23,7 +23,7 @@ export interface Knowledge {
 	/** The sets that peers report. */
 	readonly sets: readonly ReportedSet[];
 	/** The target sets of the changes that peers are coordinating. */
-	readonly acting: readonly SetId[];
+	readonly activeChanges: readonly SetId[];
 	/** Observations that may explain a problem but are not problems themselves, such as unreachable peers. */
 	readonly hints: readonly Reason[];
 	/** Why this node may not use its filesystem: it has no keyring, or its key was revoked. */
@@ -37,14 +37,14 @@ export interface Knowledge {
 }
 
 /** Extracts the server sets from status reports. */
-export const setsIn = (reports: readonly StatusReport[]): readonly ReportedSet[] =>
+export const collectReportedSets = (reports: readonly StatusReport[]): readonly ReportedSet[] =>
 	reports.flatMap(({node, set, health}) =>
 		set === null ? [] : [{node: node.uuid, set, healthy: health === 'healthy'}],
 	);
 
 /** Whether at least one server of `set` reports that set, and all that do are healthy. */
-export const isHealthyBy = (sets: readonly ReportedSet[], set: ServerSet): boolean => {
-	const ofServers = sets.filter(each => hasServer(set, each.node) && sameSet(each.set, set));
+export const isReportedHealthy = (sets: readonly ReportedSet[], set: ServerSet): boolean => {
+	const ofServers = sets.filter(each => hasServer(set, each.node) && isSameSet(each.set, set));
 	return ofServers.length > 0 && ofServers.every(({healthy}) => healthy);
 };
 
@@ -55,25 +55,28 @@ export const areHealthy = (servers: readonly Server[], answers: ReadonlyMap<Node
 		return answer?.kind === 'report' && answer.report.health === 'healthy';
 	});
 
-const countOf = (sets: readonly ReportedSet[], filesystemId: FilesystemId): number =>
+const countReports = (sets: readonly ReportedSet[], filesystemId: FilesystemId): number =>
 	sets.filter(({set}) => set.filesystemId === filesystemId).length;
 
 /** Returns this node's filesystem or, if it has none, the one that most peers report. */
-const followedOf = (sets: readonly ReportedSet[], own: FilesystemId | undefined): FilesystemId | undefined =>
+const chooseFilesystem = (
+	sets: readonly ReportedSet[],
+	own: FilesystemId | undefined,
+): FilesystemId | undefined =>
 	own ??
 	sets
 		.map(({set}) => set.filesystemId)
 		.reduce<FilesystemId | undefined>(
-			(most, id) => (most !== undefined && countOf(sets, most) >= countOf(sets, id) ? most : id),
+			(most, id) => (most !== undefined && countReports(sets, most) >= countReports(sets, id) ? most : id),
 			undefined,
 		);
 
 /** Returns the reported set with the highest epoch, within the filesystem that this node follows. */
-export const newestOf = (
+export const findNewestSet = (
 	sets: readonly ReportedSet[],
 	own: FilesystemId | undefined,
 ): ServerSet | undefined => {
-	const followed = followedOf(sets, own);
+	const followed = chooseFilesystem(sets, own);
 	return sets
 		.map(reported => reported.set)
 		.filter(set => set.filesystemId === followed)
@@ -84,32 +87,32 @@ export const newestOf = (
 };
 
 /** A peer reports a different filesystem. This node may write only if its own filesystem is certain to prevail. */
-export interface TwoFilesystems {
+export interface FilesystemConflict {
 	readonly reason: Reason;
 	/** Whether more than half of all members use this node's filesystem, which no other filesystem can then match. */
-	readonly oursGoesOn: boolean;
+	readonly hasMajority: boolean;
 }
 
 /**
  * Detects a second filesystem in the cluster.
  * @param own Undefined if this node has no filesystem yet.
  */
-export const otherFilesystem = (
-	{sets, members, joined}: Pick<Knowledge, 'sets' | 'members' | 'joined'>,
+export const findFilesystemConflict = (
+	{sets, members, joined}: Pick<ClusterView, 'sets' | 'members' | 'joined'>,
 	own: FilesystemId | undefined,
-): TwoFilesystems | undefined => {
-	const ours = followedOf(sets, own);
+): FilesystemConflict | undefined => {
+	const ours = chooseFilesystem(sets, own);
 	const other = sets.find(({set}) => set.filesystemId !== ours)?.set;
 	if (ours === undefined || other === undefined) return undefined;
-	const having = countOf(sets, ours) + (own === undefined ? 0 : 1);
+	const supporters = countReports(sets, ours) + (own === undefined ? 0 : 1);
 	return {
 		reason: reasonFor.twoFilesystems(ours, other),
-		oursGoesOn: members !== undefined && having * 2 > (joined ?? members + 1),
+		hasMajority: members !== undefined && supporters * 2 > (joined ?? members + 1),
 	};
 };
 
 /**
  * Returns the newest set that this node may follow; undefined while it is unclear which of two filesystems prevails.
  */
-export const setToFollow = (knowledge: Knowledge, own: FilesystemId | undefined): ServerSet | undefined =>
-	otherFilesystem(knowledge, own)?.oursGoesOn === false ? undefined : newestOf(knowledge.sets, own);
+export const chooseSetToFollow = (view: ClusterView, own: FilesystemId | undefined): ServerSet | undefined =>
+	findFilesystemConflict(view, own)?.hasMajority === false ? undefined : findNewestSet(view.sets, own);

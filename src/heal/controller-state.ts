@@ -1,26 +1,26 @@
 /** The state shared by the controller, the coordinator of a change, and the handlers of peer requests. */
-import {type Pace} from '../util/repeat.ts';
+import {type RepeatSchedule} from '../util/repeat.ts';
 import {HekafsError} from '../errors.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type Gate} from '../membership/gate.ts';
 import {type NodeUuid, type SetId} from '../membership/ids.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {type Reason} from '../membership/reason.ts';
-import {type ServerSet, setIdOf} from '../membership/server-set.ts';
-import {type Answer, type Ask, vote} from '../membership/vote.ts';
+import {type ServerSet, computeSetId} from '../membership/server-set.ts';
+import {type VoteResponse, type VoteRequest, vote} from '../membership/vote.ts';
 import {
-	type Bricks,
-	type Clock,
+	type BrickPort,
+	type ControllerClock,
 	type GenerationMount,
-	type Mounts,
+	type MountPort,
 	type OverlayControl,
 	type PeerPort,
 	sleep,
 } from './ports.ts';
-import {type KeptLockCheck, type LockCheck} from './reconfigure/lock-check.ts';
-import {type Look} from './probe.ts';
+import {type LockCheckStore, type LockCheck} from './reconfigure/lock-check.ts';
+import {type ProbeResult} from './probe.ts';
 import {type StateStore} from './node-state-store.ts';
-import {Switching} from './reconfigure/switching.ts';
+import {SwitchoverTracker} from './reconfigure/switching.ts';
 
 /**
  * An idle node probes every 3 s, which costs each brick about 0.1 % of a CPU. Beyond this many nodes, each probes less
@@ -28,17 +28,17 @@ import {Switching} from './reconfigure/switching.ts';
  */
 const IDLE_NODES = 25;
 
-type Needs = 'own users' | 'the cluster';
+type Beneficiary = 'own users' | 'the cluster';
 
-export interface Ports extends Clock {
+export interface ControllerPorts extends ControllerClock {
 	readonly gate: Gate;
 	readonly stateStore: StateStore;
-	readonly mounts: Mounts;
-	readonly bricks: Bricks;
+	readonly mounts: MountPort;
+	readonly bricks: BrickPort;
 	readonly overlay: OverlayControl;
 	readonly peers: PeerPort;
 	/** Undefined if no later hekafsd can take over from this one. */
-	readonly lockCheck?: KeptLockCheck | undefined;
+	readonly lockCheck?: LockCheckStore | undefined;
 	/** Whether inotify watchers or hooks on this node wait for remote changes. Default: false. */
 	readonly isListening?: () => boolean;
 	/** Writes one line to the log. */
@@ -63,73 +63,73 @@ const IDLE_AFTER_MS = 11_000;
 const IDLE_FACTOR = 3;
 
 /** This node's identity, ports and current state, with the mutexes that serialize changes to its mounts and brick. */
-export class Node {
+export class ControllerState {
 	readonly self: NodeUuid;
-	readonly ports: Ports;
+	readonly ports: ControllerPorts;
 	/** Tracks the change of the server set for which writers wait. */
-	readonly switching: Switching;
+	readonly switching: SwitchoverTracker;
 	state: NodeState | undefined;
 	current: GenerationMount | undefined;
-	look: Look | undefined;
+	probe: ProbeResult | undefined;
 	/** When the current mount last responded. */
-	answeredAtMs = 0;
+	respondedAtMs = 0;
 	/** The number of members including this node, as of the last round of discovery. */
 	clusterSize = 1;
 	/** The highest epoch reported by any peer. Waiting for a mount of an older one is pointless. */
-	heardEpoch = 0;
+	highestKnownEpoch = 0;
 	/** Whether this process has polled its peers. Until then it may have missed a newer set. */
-	asked = false;
+	polled = false;
 	/**
 	 * The brick directory that is being archived, or was. It is not started, even if the state file names it, until it
 	 * is recreated.
 	 */
-	dropped: string | undefined;
+	archivedBrick: string | undefined;
 	/** The last reconcile action and its error, if it failed. */
-	failed: string | undefined;
+	lastFailure: string | undefined;
 	/** Whether the brick's disk is full, which keeps the brick stopped. */
 	diskFull = false;
-	/** The brick directory that was rolled back (membership/brick-clock.ts). It is never served again. */
-	outdated: string | undefined;
+	/** The brick directory that was rolled back (membership/rollback-stamp.ts). It is never served again. */
+	rolledBackBrick: string | undefined;
 	/**
 	 * Paths that resolve to different files on different servers although no server is blamed, because all lost power
 	 * during a change. Relative to the root, with bytes as latin1.
 	 */
-	readonly contradictory = new Set<string>();
+	readonly conflictingPaths = new Set<string>();
 	/** Problems that a probe does not show, keyed by source so that each source replaces only its own. */
 	readonly problems = new Map<
-		'brick' | 'copy' | 'discovery' | 'mount' | 'port' | 'self-heal' | 'split-brain',
+		'brick' | 'mirror' | 'discovery' | 'mount' | 'port' | 'self-heal' | 'split-brain',
 		Reason
 	>();
 	/**
 	 * Makes the controller update the gate at once. Called after a switchover, and when it becomes known that no mount
 	 * will be available for a while. Set by the controller.
 	 */
-	switched: () => void = () => undefined;
+	onMountChange: () => void = () => undefined;
 	/** The target set of the change that this node is coordinating. */
 	acting: SetId | undefined;
 	/** The node that last sent a request for a change of the server set. */
-	heardFrom: NodeUuid | undefined;
+	lastCoordinator: NodeUuid | undefined;
 	/** When the coordinator of the locally pending change last showed a sign of life. */
-	pendingHeardAtMs: number;
+	coordinatorSeenAtMs: number;
 	/** The latest change before which this node's locks were checked. */
-	#checked: LockCheck | undefined;
+	#lockCheck: LockCheck | undefined;
 	#queue: Promise<unknown> = Promise.resolve();
-	#bricks: Promise<unknown> = Promise.resolve();
+	#brickQueue: Promise<unknown> = Promise.resolve();
 	#waiting = 0;
 
 	/** @throws HekafsError HEKAFS_STATE_UNREADABLE or HEKAFS_STATE_INVALID if the state file cannot be loaded. */
-	constructor(self: NodeUuid, ports: Ports) {
+	constructor(self: NodeUuid, ports: ControllerPorts) {
 		this.self = self;
 		this.ports = ports;
-		this.switching = new Switching(ports);
+		this.switching = new SwitchoverTracker(ports);
 		this.state = ports.stateStore.read();
-		this.#checked = ports.lockCheck?.before;
-		this.pendingHeardAtMs = ports.now();
+		this.#lockCheck = ports.lockCheck?.previous;
+		this.coordinatorSeenAtMs = ports.now();
 	}
 
 	/** Whether a change of the set is under way, as far as this node knows. */
 	get changing(): boolean {
-		return this.acting !== undefined || this.state?.pending != null || this.switching.underWay;
+		return this.acting !== undefined || this.state?.pending != null || this.switching.inProgress;
 	}
 
 	/**
@@ -155,8 +155,8 @@ export class Node {
 	 * @param everyMs The interval on a node that is in use.
 	 * @param beneficiary A config server never slows work for `the cluster`, and slows nothing while it is unhealthy.
 	 */
-	paceOf(everyMs: number, needs: Needs = 'own users'): number {
-		const maySlow = this.state?.brick == null || (needs === 'own users' && this.#isHealthy);
+	scaleInterval(everyMs: number, beneficiary: Beneficiary = 'own users'): number {
+		const maySlow = this.state?.brick == null || (beneficiary === 'own users' && this.#isHealthy);
 		return maySlow && this.#hasNoUsers ? everyMs * IDLE_FACTOR : everyMs;
 	}
 
@@ -165,25 +165,28 @@ export class Node {
 	 * would. This extra scaling is off while a server is down, because a node must then learn of new names quickly
 	 * (ADR-0062).
 	 */
-	askingPaceOf(everyMs: number): number {
-		const shares = this.isIdle && this.#isHealthy ? Math.ceil(this.clusterSize / IDLE_NODES) : 1;
-		return this.paceOf(everyMs) * shares;
+	scaleProbeInterval(everyMs: number): number {
+		const factor = this.isIdle && this.#isHealthy ? Math.ceil(this.clusterSize / IDLE_NODES) : 1;
+		return this.scaleInterval(everyMs) * factor;
 	}
 
 	/** Applies `scaleInterval` to a schedule for `repeat`. */
-	paced(pace: Pace, needs?: Needs): () => Pace {
-		return () => ({...pace, everyMs: this.paceOf(pace.everyMs, needs)});
+	scaleSchedule(pace: RepeatSchedule, beneficiary?: Beneficiary): () => RepeatSchedule {
+		return () => ({...pace, everyMs: this.scaleInterval(pace.everyMs, beneficiary)});
 	}
 
 	/** Milliseconds for which probes of the current mount have timed out; 0 if the last one did not. */
-	get silentForMs(): number {
-		return this.look?.kind === 'silent' ? this.ports.now() - this.answeredAtMs : 0;
+	get unresponsiveForMs(): number {
+		return this.probe?.kind === 'silent' ? this.ports.now() - this.respondedAtMs : 0;
 	}
 
 	/** Whether the brick must stay stopped: it is archived or rolled back, or its disk is full. */
-	get keepsBrickStopped(): boolean {
+	get mustKeepBrickStopped(): boolean {
 		const directory = this.state?.brick?.directory;
-		return this.diskFull || (directory !== undefined && [this.dropped, this.outdated].includes(directory));
+		return (
+			this.diskFull ||
+			(directory !== undefined && [this.archivedBrick, this.rolledBackBrick].includes(directory))
+		);
 	}
 
 	/**
@@ -203,7 +206,7 @@ export class Node {
 	 * @param limitMs How long the gate stays `switching` if the change never ends.
 	 */
 	async closeForSwitch(to: ServerSet, why: string, limitMs = SWITCHING_LIMIT_MS): Promise<void> {
-		this.switching.begin(why, setIdOf(to), limitMs);
+		this.switching.begin(why, computeSetId(to), limitMs);
 		const {gate} = this.ports;
 		gate.set({...gate.view(), state: 'switching'});
 		this.expectMount(true);
@@ -217,24 +220,24 @@ export class Node {
 	 * Votes as a server of the old set. The vote is persisted before this returns (P1).
 	 * @throws HekafsError as `setState`.
 	 */
-	vote(change: SetChange, ask: Ask): Answer {
+	vote(change: SetChange, request: VoteRequest): VoteResponse {
 		const {state} = this;
 		if (state === undefined) return {kind: 'behind'};
 		const {set, closed, pending} = state;
-		const {voter, answer} = vote({set, closed, pending}, change, ask);
+		const {voter, response} = vote({set, closed, pending}, change, request);
 		if (voter.pending !== pending || voter.closed !== closed || voter.set !== set)
 			this.setState({...state, ...voter});
-		return answer;
+		return response;
 	}
 
 	/**
 	 * Serializes starts and stops of the local brick. This lock is separate from `runExclusive`, which can be held for
 	 * too long while a peer waits for the response.
 	 */
-	async withBrick<T>(action: () => Promise<T>): Promise<T> {
-		const turn = this.#bricks.then(action);
-		this.#bricks = turn.catch(() => undefined);
-		return turn;
+	async withBrickLock<T>(action: () => Promise<T>): Promise<T> {
+		const result = this.#brickQueue.then(action);
+		this.#brickQueue = result.catch(() => undefined);
+		return result;
 	}
 
 	/**
@@ -242,13 +245,13 @@ export class Node {
 	 * (ADR-0082).
 	 * @returns False, without any effect, if this node must switch over at once.
 	 */
-	defer(to: ServerSet, why: string, turnMs: number): boolean {
+	defer(to: ServerSet, why: string, delayMs: number): boolean {
 		const {gate, overlay} = this.ports;
-		const isWell = gate.state === 'open' || this.switching.isDeferred;
-		if (!isWell || this.busy || !this.isIdle || overlay.hasLocks()) return false;
-		const text = `${why}; this node is idle and switches over within ${Math.ceil(turnMs / 1000)} s, or on first use`;
-		this.switching.begin(text, setIdOf(to), SWITCHING_LIMIT_MS, turnMs);
-		this.switched();
+		const canDefer = gate.state === 'open' || this.switching.isDeferred;
+		if (!canDefer || this.busy || !this.isIdle || overlay.hasLocks()) return false;
+		const text = `${why}; this node is idle and switches over within ${Math.ceil(delayMs / 1000)} s, or on first use`;
+		this.switching.begin(text, computeSetId(to), SWITCHING_LIMIT_MS, delayMs);
+		this.onMountChange();
 		return true;
 	}
 
@@ -269,21 +272,21 @@ export class Node {
 	 */
 	async #checkLocks(to: ServerSet): Promise<void> {
 		const {current} = this;
-		if (current === undefined || this.#checked?.to === setIdOf(to)) return;
+		if (current === undefined || this.#lockCheck?.to === computeSetId(to)) return;
 		const {overlay} = this.ports;
-		const late = async (): Promise<boolean> => sleep(this.ports, DRAIN_LIMIT_MS).then(() => false);
+		const timeout = async (): Promise<boolean> => sleep(this.ports, DRAIN_LIMIT_MS).then(() => false);
 		const hasLocks = overlay.hasLocks();
-		if (hasLocks && !(await Promise.race([overlay.checkLocks(), late()]))) return;
-		this.#checked = {to: setIdOf(to), generation: current.generation};
-		if (hasLocks) this.ports.lockCheck?.keep(this.#checked);
+		if (hasLocks && !(await Promise.race([overlay.checkLocks(), timeout()]))) return;
+		this.#lockCheck = {to: computeSetId(to), generation: current.generation};
+		if (hasLocks) this.ports.lockCheck?.save(this.#lockCheck);
 	}
 
 	/**
 	 * Returns the generation whose locks were checked when the change to `set` began; undefined if this node was not
 	 * notified of that change.
 	 */
-	heldFrom(set: ServerSet): number | undefined {
-		return this.#checked?.to === setIdOf(set) ? this.#checked.generation : undefined;
+	findCheckedGeneration(set: ServerSet): number | undefined {
+		return this.#lockCheck?.to === computeSetId(set) ? this.#lockCheck.generation : undefined;
 	}
 
 	/** Whether a change or reconcile action is running or queued. */
@@ -296,22 +299,22 @@ export class Node {
 	 * @param waitMs Timeout for acquiring the lock; `action` itself is not limited.
 	 * @throws HekafsError HEKAFS_BUSY if the lock is not acquired in time, or the error of `action`.
 	 */
-	async exclusive<T>(waitMs: number, action: () => Promise<T>): Promise<T> {
-		let tooLate = false;
+	async runExclusive<T>(waitMs: number, action: () => Promise<T>): Promise<T> {
+		let timedOut = false;
 		let started = false;
 		const before = this.#queue;
 		this.#waiting++;
-		const turn = before.then(async () => {
-			if (tooLate) return undefined;
+		const result = before.then(async () => {
+			if (timedOut) return undefined;
 			started = true;
 			return {value: await action()};
 		});
-		this.#queue = turn.catch(() => undefined);
-		let callOff: () => void = () => undefined;
-		const late = new Promise<never>((_, reject) => {
-			callOff = this.ports.after(waitMs, () => {
+		this.#queue = result.catch(() => undefined);
+		let cancelTimer: () => void = () => undefined;
+		const timeout = new Promise<never>((_, reject) => {
+			cancelTimer = this.ports.after(waitMs, () => {
 				if (started) return;
-				tooLate = true;
+				timedOut = true;
 				reject(
 					new HekafsError('HEKAFS_BUSY', 'this node is busy with another change', {
 						remedy: 'Wait for it to finish, then check `hfs_config status`.',
@@ -320,11 +323,11 @@ export class Node {
 			});
 		});
 		try {
-			const result = await Promise.race([turn, late]);
-			if (result === undefined) throw new Error('BUG: an action ran after its lock timeout');
-			return result.value;
+			const outcome = await Promise.race([result, timeout]);
+			if (outcome === undefined) throw new Error('BUG: an action ran after its lock timeout');
+			return outcome.value;
 		} finally {
-			callOff();
+			cancelTimer();
 			this.#waiting--;
 		}
 	}

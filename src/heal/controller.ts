@@ -7,28 +7,34 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {lacksBrick} from '../membership/node-state.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
-import {type ServerSet, setIdOf} from '../membership/server-set.ts';
-import {BrickWatch, lookThrough, QuorumWatch, seesAll} from './probe.ts';
-import {type Heals, sleep} from './ports.ts';
-import {chooseCorrection, type Correction, correct} from './reconcile.ts';
-import {decide, type Decision, type Facts} from './decide.ts';
-import {HealCounter, type Mend, NO_HEALS} from './heal-counter.ts';
-import {isHealthyBy, type Knowledge, newestOf, otherFilesystem, setToFollow} from './cluster-view.ts';
-import {type Node} from './controller-state.ts';
+import {type ServerSet, computeSetId} from '../membership/server-set.ts';
+import {BrickWatch, probeMount, QuorumWatch, isFullyConnected} from './probe.ts';
+import {type HealSummary, sleep} from './ports.ts';
+import {chooseAction, type ReconcileAction, runAction} from './reconcile.ts';
+import {decideGate, type ControllerDecision, type ObservedState} from './decide.ts';
+import {HealCounter, type UnblamedRepair, NO_HEALS} from './heal-counter.ts';
+import {
+	isReportedHealthy,
+	type ClusterView,
+	findNewestSet,
+	findFilesystemConflict,
+	chooseSetToFollow,
+} from './cluster-view.ts';
+import {type ControllerState} from './controller-state.ts';
 import {isOrphaned} from './reconfigure/recover.ts';
-import {Reads, START_GRACE_MS} from './read-source.ts';
-import {exportedSet, isBrickAsItOught, ownServer, stopServing} from './local-brick.ts';
-import {MARKERS_KEPT_MS} from './metadata.ts';
+import {ReadSourceSelector, START_GRACE_MS} from './read-source.ts';
+import {desiredExport, brickMatchesDesiredState, localServerUuid, stopServing} from './local-brick.ts';
+import {MARKER_CACHE_MS} from './metadata.ts';
 
 const debug = createDebug('hekafs:heal');
 
 /** Interval between ticks. */
-const TURN_MS = 500;
+const TICK_MS = 500;
 /**
  * The interval in the steady state. It can be longer because GlusterFS itself refuses writes without quorum or from an
  * old set.
  */
-const CALM_TURN_MS = 1000;
+const STEADY_TICK_MS = 1000;
 /** Backoff after a failed reconcile action. */
 const RETRY_MS = 2000;
 /** Timeout and polling interval for commands that need a current heal count. */
@@ -37,78 +43,78 @@ const COUNT_POLL_MS = 200;
 /** A timer may fire this much too early by the clock of `Ports.now`. */
 const TIMER_EARLY_MS = 20;
 
-export interface LoopOptions {
-	readonly node: Node;
-	readonly knowledge: () => Knowledge;
+export interface ControllerOptions {
+	readonly node: ControllerState;
+	readonly clusterView: () => ClusterView;
 	/** Called whenever the gate was evaluated, even if nothing changed. */
-	readonly afterTurn: (decision: Decision) => void;
+	readonly onDecision: (decision: ControllerDecision) => void;
 	/** Called when no heals are pending. */
-	readonly mend?: Mend;
+	readonly repair?: UnblamedRepair;
 }
 
 /** Drives the gate, the read source and the local brick towards the state that the cluster requires. */
-export class Loop {
-	readonly #options: LoopOptions;
+export class Controller {
+	readonly #options: ControllerOptions;
 	readonly #heals: HealCounter;
-	readonly #reads: Reads;
+	readonly #readSource: ReadSourceSelector;
 	/** Cancels the next tick. */
-	#callOff: () => void = () => undefined;
+	#cancelTick: () => void = () => undefined;
 	/** Cancels the fallback to the mirror that is due if nothing is mounted soon after the start. */
-	#callOffStart: () => void = () => undefined;
-	#turning: Promise<void> | undefined;
-	#again = false;
+	#cancelMirrorFallback: () => void = () => undefined;
+	#runningTick: Promise<void> | undefined;
+	#tickAgain = false;
 	#stopping = false;
 	#retryAtMs = 0;
 	/** When the last probe began; -Infinity forces a probe in the next tick. */
-	#lookedAtMs = -Infinity;
+	#probedAtMs = -Infinity;
 	#brickMissed = false;
 	/**
 	 * True on a lock-free node that switched over by itself and has not been used since. Its own heal count would only
 	 * repeat that of the servers and slow their healing, so it waits for their reports instead (ADR-0082).
 	 */
-	#isLate = false;
+	#awaitsServerCount = false;
 	/** `ClusterView.areServersHealthy` as of the last round of discovery. */
 	#areServersHealthy = false;
 	readonly #brickWatch = new BrickWatch();
 	readonly #quorumWatch = new QuorumWatch();
-	#upBefore: ReadonlySet<NodeUuid> = new Set();
-	#decision: Decision;
+	#previouslyUp: ReadonlySet<NodeUuid> = new Set();
+	#decision: ControllerDecision;
 
-	constructor(options: LoopOptions) {
+	constructor(options: ControllerOptions) {
 		this.#options = options;
-		this.#reads = new Reads(options.node);
-		this.#heals = new HealCounter(options.mend);
-		options.node.switched = () => {
-			this.#heals.disturb(); // A count from another set means nothing.
-			this.#moveGate();
+		this.#readSource = new ReadSourceSelector(options.node);
+		this.#heals = new HealCounter(options.repair);
+		options.node.onMountChange = () => {
+			this.#heals.invalidate(); // A count from another set means nothing.
+			this.#updateGate();
 		};
-		this.#decision = decide(this.#facts());
+		this.#decision = decideGate(this.#observeState());
 	}
 
 	/** The latest gate decision. */
-	get decision(): Decision {
+	get decision(): ControllerDecision {
 		return this.#decision;
 	}
 
 	/** The latest heal count; undefined while unknown. */
-	get heals(): Heals | undefined {
+	get heals(): HealSummary | undefined {
 		return this.#heals.heals;
 	}
 
 	/** See `ClusterView.notJoined`. */
 	get notJoined(): Reason | undefined {
-		return this.#options.knowledge().notJoined;
+		return this.#options.clusterView().notJoined;
 	}
 
 	/**
 	 * Whether the node is healthy, or is idle and waiting for its deferred switchover or for the servers' heal count.
 	 */
-	get isCalm(): boolean {
+	get isSteady(): boolean {
 		const {node} = this.#options;
 		if (node.switching.isDeferred) return true;
 		return (
 			!node.changing &&
-			(this.#decision.health === 'healthy' || (this.#isLate && this.#decision.gate === 'open'))
+			(this.#decision.health === 'healthy' || (this.#awaitsServerCount && this.#decision.gate === 'open'))
 		);
 	}
 
@@ -116,91 +122,91 @@ export class Loop {
 	 * Continues with an existing mount: a local directory, or the mount of the previous hekafsd. Call before `start`.
 	 * @param heals The previous process's last heal count, if any.
 	 */
-	goOn(heals: Heals | undefined): void {
+	takeOver(heals: HealSummary | undefined): void {
 		const {node} = this.#options;
 		const {current} = node;
 		// Restart the timeout: on a slow machine, startup alone can take longer than a mount may be unresponsive.
-		node.answeredAtMs = node.ports.now();
+		node.respondedAtMs = node.ports.now();
 		if (heals === undefined || current?.set === undefined) return;
-		this.#heals.know(heals);
-		this.#upBefore = new Set(current.set.servers.map(({uuid}) => uuid));
+		this.#heals.restore(heals);
+		this.#previouslyUp = new Set(current.set.servers.map(({uuid}) => uuid));
 	}
 
 	/** Runs the first tick and keeps ticking until `stop`. */
 	start(): void {
 		const {node} = this.#options;
 		// The first tick may wait long for a mount, but reads must not (P4).
-		this.#reads.begin();
-		this.#callOffStart = node.ports.after(START_GRACE_MS + TIMER_EARLY_MS, () => {
-			if (!this.#stopping && node.current === undefined) this.#moveGate();
+		this.#readSource.begin();
+		this.#cancelMirrorFallback = node.ports.after(START_GRACE_MS + TIMER_EARLY_MS, () => {
+			if (!this.#stopping && node.current === undefined) this.#updateGate();
 		});
-		this.nudge();
+		this.requestTick();
 	}
 
 	/** Takes in a new cluster view. Called after each round of discovery. */
-	learnt(): void {
-		const {node, knowledge} = this.#options;
-		const newest = newestOf(knowledge().sets, node.state?.filesystemId);
-		node.asked ||= knowledge().asked;
-		node.heardEpoch = Math.max(node.heardEpoch, newest?.epoch ?? 0);
-		const {areServersHealthy = false, members} = knowledge();
+	onDiscovery(): void {
+		const {node, clusterView} = this.#options;
+		const newest = findNewestSet(clusterView().sets, node.state?.filesystemId);
+		node.polled ||= clusterView().polled;
+		node.highestKnownEpoch = Math.max(node.highestKnownEpoch, newest?.epoch ?? 0);
+		const {areServersHealthy = false, members} = clusterView();
 		if (members !== undefined) node.clusterSize = members + 1;
-		if (this.#areServersHealthy && !areServersHealthy) this.#heals.hasten();
+		if (this.#areServersHealthy && !areServersHealthy) this.#heals.expedite();
 		this.#areServersHealthy = areServersHealthy;
 		const pending = node.state?.pending;
-		if (pending != null && knowledge().acting.includes(setIdOf(pending.change.to)))
-			node.pendingHeardAtMs = node.ports.now();
-		if (node.acting === undefined) node.switching.heard(knowledge().acting);
+		if (pending != null && clusterView().activeChanges.includes(computeSetId(pending.change.to)))
+			node.coordinatorSeenAtMs = node.ports.now();
+		if (node.acting === undefined) node.switching.recordDiscovery(clusterView().activeChanges);
 		// A mount of an older set is fenced, and only a probe closes the gate (I2).
-		if (areServersHealthy && node.heardEpoch <= (node.current?.set?.epoch ?? 0)) this.#takeTurn();
-		else this.nudge();
+		if (areServersHealthy && node.highestKnownEpoch <= (node.current?.set?.epoch ?? 0)) this.#startTick();
+		else this.requestTick();
 	}
 
 	/** Requests a tick with a fresh probe as soon as possible, without waiting for it. */
-	nudge(): void {
-		this.#lookedAtMs = -Infinity;
-		this.#takeTurn();
+	requestTick(): void {
+		this.#probedAtMs = -Infinity;
+		this.#startTick();
 	}
 
 	/** Starts a deferred switchover now. */
 	resume(): void {
 		if (!this.#options.node.switching.isDeferred) return;
 		this.#options.node.resume();
-		this.nudge();
+		this.requestTick();
 	}
 
 	/** Runs a complete tick with a fresh probe and returns its decision. */
-	async turnNow(): Promise<Decision> {
-		await this.#turning;
+	async tickNow(): Promise<ControllerDecision> {
+		await this.#runningTick;
 		this.#options.node.resume();
-		this.#isLate = false;
-		this.nudge();
-		await this.#turning;
+		this.#awaitsServerCount = false;
+		this.requestTick();
+		await this.#runningTick;
 		return this.#decision;
 	}
 
 	/** Discards the heal count and counts again. */
 	recount(): void {
-		this.#heals.disturb();
-		this.nudge();
+		this.#heals.invalidate();
+		this.requestTick();
 	}
 
 	/** Counts heals in the next tick. The last count stays valid until then. */
 	countSoon(): void {
-		this.#heals.hasten();
+		this.#heals.expedite();
 	}
 
 	/**
 	 * Ticks until the heal count is known, cannot be obtained, or `COUNT_LIMIT_MS` has passed.
 	 * @returns The last gate decision.
 	 */
-	async untilCounted(): Promise<Decision> {
+	async waitForHealCount(): Promise<ControllerDecision> {
 		const {node} = this.#options;
 		const sinceMs = node.ports.now();
 		for (;;) {
 			// Checked first, because a count that ends during the tick is not part of that tick's decision.
 			const isKnown = this.#heals.isKnown(sinceMs);
-			const decision = await this.turnNow();
+			const decision = await this.tickNow();
 			const canBeCounted = decision.verdict === 'agreed' && node.current?.set !== undefined;
 			if (isKnown || !canBeCounted || node.ports.now() - sinceMs >= COUNT_LIMIT_MS) return decision;
 			await sleep(node.ports, COUNT_POLL_MS);
@@ -210,75 +216,77 @@ export class Loop {
 	/** Closes the gate permanently and waits for the running tick. */
 	async stop(): Promise<void> {
 		this.#stopping = true;
-		this.#callOff();
-		this.#callOffStart();
-		this.#moveGate();
-		await this.#turning;
+		this.#cancelTick();
+		this.#cancelMirrorFallback();
+		this.#updateGate();
+		await this.#runningTick;
 	}
 
 	/** Returns the reconcile action that this node would run now, without running it. */
-	async plannedCorrection(): Promise<Correction> {
-		const {node, knowledge} = this.#options;
-		if (knowledge().notJoined !== undefined) return {kind: 'none'};
+	async planAction(): Promise<ReconcileAction> {
+		const {node, clusterView} = this.#options;
+		if (clusterView().notJoined !== undefined) return {kind: 'none'};
 		const {state} = node;
-		const exported = exportedSet(state, node.self);
-		return chooseCorrection({
+		const exported = desiredExport(state, node.self);
+		return chooseAction({
 			self: node.self,
 			state,
-			brickRunning: await isBrickAsItOught(node),
+			brickRunning: await brickMatchesDesiredState(node),
 			brickFailed: node.problems.has('brick'),
 			brickStuck: this.#brickWatch.isStuck,
-			brickOutdated: state?.brick != null && state.brick.directory === node.outdated,
-			selfHealRunning: exported === undefined || (await node.ports.bricks.selfHealing()),
+			brickRolledBack: state?.brick != null && state.brick.directory === node.rolledBackBrick,
+			selfHealRunning: exported === undefined || (await node.ports.bricks.isSelfHealRunning()),
 			orphaned: isOrphaned(node),
-			newestKnown: setToFollow(knowledge(), state?.filesystemId),
+			newestKnown: chooseSetToFollow(clusterView(), state?.filesystemId),
 			mounted: node.current?.set,
 			// A mount that has just responded is alive.
-			mountAlive: node.look?.kind === 'seen' || ((await node.current?.alive()) ?? false),
-			silentForMs: node.silentForMs,
+			mountAlive: node.probe?.kind === 'seen' || ((await node.current?.alive()) ?? false),
+			unresponsiveForMs: node.unresponsiveForMs,
 			quorumBack: this.#quorumWatch.isBack,
 			decision: this.#decision,
 		});
 	}
 
-	#takeTurn(): void {
+	#startTick(): void {
 		if (this.#stopping) return;
-		if (this.#turning !== undefined) {
-			this.#again = true;
+		if (this.#runningTick !== undefined) {
+			this.#tickAgain = true;
 			return;
 		}
-		this.#callOff();
-		this.#turning = this.#turn().finally(() => {
-			this.#turning = undefined;
+		this.#cancelTick();
+		this.#runningTick = this.#tick().finally(() => {
+			this.#runningTick = undefined;
 			if (this.#stopping) return;
-			const again = this.#again;
-			this.#again = false;
+			const again = this.#tickAgain;
+			this.#tickAgain = false;
 			const {node} = this.#options;
 			// A deferring node does not probe, and must notice its first user quickly.
-			const restMs =
-				this.isCalm && !node.switching.isDeferred ? node.paceOf(CALM_TURN_MS, 'the cluster') : TURN_MS;
-			this.#callOff = node.ports.afterAbout(again ? 0 : restMs, () =>
-				again ? this.nudge() : this.#takeTurn(),
+			const intervalMs =
+				this.isSteady && !node.switching.isDeferred
+					? node.scaleInterval(STEADY_TICK_MS, 'the cluster')
+					: TICK_MS;
+			this.#cancelTick = node.ports.afterAbout(again ? 0 : intervalMs, () =>
+				again ? this.requestTick() : this.#startTick(),
 			);
 		});
 	}
 
-	async #turn(): Promise<void> {
+	async #tick(): Promise<void> {
 		const {node} = this.#options;
 		if (node.switching.isDeferred) {
 			// No client has waited yet. The timeouts for writes and for the mirror fallback start when the deferral ends.
-			node.ports.gate.waitAnew();
-			node.answeredAtMs = node.ports.now();
+			node.ports.gate.restartWait();
+			node.respondedAtMs = node.ports.now();
 			if (node.isIdle && !node.switching.isDue) return;
 			node.resume();
 		}
 		await this.#probe();
-		this.#brickWatch.turn(node);
-		this.#quorumWatch.looked(node.look);
-		this.#noticeServers();
-		this.#moveGate();
+		this.#brickWatch.update(node);
+		this.#quorumWatch.recordProbe(node.probe);
+		this.#trackServers();
+		this.#updateGate();
 		void this.#countHeals();
-		if (!this.#stopping && node.ports.now() >= this.#retryAtMs) await this.#correct();
+		if (!this.#stopping && node.ports.now() >= this.#retryAtMs) await this.#reconcile();
 	}
 
 	/** Probes the current mount, unless the last result is recent enough. */
@@ -287,18 +295,18 @@ export class Loop {
 		const mount = node.current;
 		if (mount?.set !== undefined && this.notJoined !== undefined)
 			// The bricks refuse this node, and each probe would cost them a TLS handshake.
-			node.look = {kind: 'failed', problem: this.notJoined.text, set: mount.set, reachable: new Set()};
+			node.probe = {kind: 'failed', problem: this.notJoined.text, set: mount.set, reachable: new Set()};
 		// Keeps the writers' timeout from starting more than one tick before a failure is seen.
-		else if (this.#isLookRecent) node.answeredAtMs = node.ports.now();
+		else if (this.#isProbeRecent) node.respondedAtMs = node.ports.now();
 		else if (mount !== undefined) {
-			this.#lookedAtMs = node.ports.now();
-			const look = await lookThrough(mount, node.askingPaceOf(MARKERS_KEPT_MS));
-			debug('generation %d: %s', mount.generation, look.kind);
+			this.#probedAtMs = node.ports.now();
+			const probe = await probeMount(mount, node.scaleProbeInterval(MARKER_CACHE_MS));
+			debug('generation %d: %s', mount.generation, probe.kind);
 			// Discard the result if another generation came into use meanwhile (I6).
 			if (node.current === mount) {
-				node.look = look;
-				if (look.kind === 'seen' || look.kind === 'local') node.answeredAtMs = node.ports.now();
-				node.switching.looked(look);
+				node.probe = probe;
+				if (probe.kind === 'seen' || probe.kind === 'local') node.respondedAtMs = node.ports.now();
+				node.switching.recordProbe(probe);
 			}
 		}
 	}
@@ -307,13 +315,13 @@ export class Loop {
 	 * Waits for a reconcile action and keeps probing the current mount meanwhile. The gate's lease would otherwise
 	 * expire during a slow action, such as the trial mount of a set whose servers do not respond.
 	 */
-	async #whileProbing(correction: Promise<void>): Promise<void> {
+	async #whileProbing(action: Promise<void>): Promise<void> {
 		const {node} = this.#options;
-		const done = correction.then(() => true);
+		const done = action.then(() => true);
 		while (node.current !== undefined) {
-			if (await Promise.race([done, sleep(node.ports, TURN_MS).then(() => false)])) return;
+			if (await Promise.race([done, sleep(node.ports, TICK_MS).then(() => false)])) return;
 			await this.#probe();
-			this.#moveGate();
+			this.#updateGate();
 		}
 		await done;
 	}
@@ -322,28 +330,31 @@ export class Loop {
 	 * A node without users may probe less often than it ticks. Ticks are also needed to watch the brick and to notice a
 	 * user.
 	 */
-	get #isLookRecent(): boolean {
+	get #isProbeRecent(): boolean {
 		const {node} = this.#options;
-		if (node.look?.kind !== 'seen' || !this.isCalm) return false;
-		const [lookMs, turnMs] = [node.askingPaceOf(CALM_TURN_MS), node.paceOf(CALM_TURN_MS, 'the cluster')];
-		return lookMs > turnMs && node.ports.now() - this.#lookedAtMs < lookMs - turnMs / 2;
+		if (node.probe?.kind !== 'seen' || !this.isSteady) return false;
+		const [probeMs, tickMs] = [
+			node.scaleProbeInterval(STEADY_TICK_MS),
+			node.scaleInterval(STEADY_TICK_MS, 'the cluster'),
+		];
+		return probeMs > tickMs && node.ports.now() - this.#probedAtMs < probeMs - tickMs / 2;
 	}
 
 	/** Decides and sets the gate. Runs before any reconcile action, because closing the gate has priority (I2). */
-	#moveGate(): void {
-		const {node, afterTurn, knowledge} = this.#options;
+	#updateGate(): void {
+		const {node, onDecision, clusterView} = this.#options;
 		// Recording it as a mount problem sends reads to the mirror at once.
-		const {notJoined} = knowledge();
+		const {notJoined} = clusterView();
 		if (notJoined !== undefined) node.problems.set('mount', notJoined);
 		else if (node.problems.get('mount')?.code === 'not-joined') node.problems.delete('mount');
-		this.#reads.choose();
-		this.#decision = decide(this.#facts());
+		this.#readSource.choose();
+		this.#decision = decideGate(this.#observeState());
 		const {gate} = node.ports;
 		// The mirror may serve only behind a closed gate, and a read that fails at a refusing gate is not retried. So the
 		// gate passes through `switching` while the read source changes.
 		const isHeld =
-			gate.state === 'open' && !this.#reads.toMount && gate.set({...gate.view(), state: 'switching'});
-		this.#reads.apply();
+			gate.state === 'open' && !this.#readSource.usesMount && gate.set({...gate.view(), state: 'switching'});
+		this.#readSource.apply();
 		const changed = gate.set({
 			state: this.#decision.gate,
 			generation: node.current?.generation ?? gate.view().generation,
@@ -357,41 +368,41 @@ export class Loop {
 				`gate ${this.#decision.gate}${this.#decision.degraded ? ', degraded' : ''}: ${this.#decision.reasons.map(r => r.text).join('; ') || 'healthy'}`,
 			);
 		}
-		afterTurn(this.#decision);
+		onDecision(this.#decision);
 	}
 
-	async #correct(): Promise<void> {
-		const {node, knowledge} = this.#options;
-		if (knowledge().notJoined !== undefined) {
+	async #reconcile(): Promise<void> {
+		const {node, clusterView} = this.#options;
+		if (clusterView().notJoined !== undefined) {
 			// A brick that version 0.2 left running would keep serving without TLS.
 			if (node.state?.brick != null) await stopServing(node).catch(() => undefined);
 			return;
 		}
-		const correction = await this.plannedCorrection();
-		if (correction.kind === 'none' && node.look?.kind === 'seen') node.problems.delete('mount'); // The client reconnected.
+		const action = await this.planAction();
+		if (action.kind === 'none' && node.probe?.kind === 'seen') node.problems.delete('mount'); // The client reconnected.
 		// During a change, a node switches over on request, or once no coordinator reports the change. A deferring node
 		// gets no request, so a node without a brick also switches over when a peer has verified the new set.
 		const isFollowing =
-			correction.kind === 'adopt' &&
+			action.kind === 'adopt' &&
 			node.state?.brick == null &&
-			correction.set.epoch > (node.current?.set?.epoch ?? Infinity);
-		const held = node.busy || (node.switching.underWay && !isOrphaned(node) && !isFollowing);
+			action.set.epoch > (node.current?.set?.epoch ?? Infinity);
+		const isSuspended = node.busy || (node.switching.inProgress && !isOrphaned(node) && !isFollowing);
 		// A dead brick is restarted even during a change. The change itself restarts bricks, so a brick counts as dead
 		// only if it is missing in two consecutive ticks.
 		const missed = this.#brickMissed;
-		this.#brickMissed = held && correction.kind === 'start-brick' && node.state?.pending != null;
+		this.#brickMissed = isSuspended && action.kind === 'start-brick' && node.state?.pending != null;
 		// Do nothing before the first poll: a newer set may have come into use while this node was down.
-		if (correction.kind === 'none' || correction.kind === 'rebuild-brick' || !node.asked) return;
-		if (held && !(missed && this.#brickMissed)) return;
-		const run = async (): Promise<void> => correct(node, correction);
-		await this.#whileProbing(held ? run() : node.exclusive(0, run).catch(() => undefined));
-		this.#noticeServers();
-		this.#isLate = isFollowing && !node.ports.overlay.hasLocks();
+		if (action.kind === 'none' || action.kind === 'rebuild-brick' || !node.polled) return;
+		if (isSuspended && !(missed && this.#brickMissed)) return;
+		const run = async (): Promise<void> => runAction(node, action);
+		await this.#whileProbing(isSuspended ? run() : node.runExclusive(0, run).catch(() => undefined));
+		this.#trackServers();
+		this.#awaitsServerCount = isFollowing && !node.ports.overlay.hasLocks();
 		if (node.problems.has('mount') || node.problems.has('brick'))
 			this.#retryAtMs = node.ports.now() + RETRY_MS;
-		else this.#heals.disturb();
-		this.#moveGate();
-		this.#again = true;
+		else this.#heals.invalidate();
+		this.#updateGate();
+		this.#tickAgain = true;
 	}
 
 	/** Updates the heal count if that is due, relying on the servers' reports where possible. */
@@ -399,76 +410,77 @@ export class Loop {
 		const {current, ports, state} = this.#options.node;
 		const set = current?.set;
 		if (set === undefined || this.#decision.verdict !== 'agreed') return;
-		if (this.#isLate && this.#areServersClean(set)) {
-			this.#isLate = false;
-			this.#heals.believeClean(ports.now());
-			this.nudge();
+		if (this.#awaitsServerCount && this.#areServersClean(set)) {
+			this.#awaitsServerCount = false;
+			this.#heals.assumeClean(ports.now());
+			this.requestTick();
 			return;
 		}
-		this.#isLate &&= this.#options.node.isIdle;
-		if (this.#isLate) return;
+		this.#awaitsServerCount &&= this.#options.node.isIdle;
+		if (this.#awaitsServerCount) return;
 		// A count costs a process and a connection to every brick. So in the steady state each server checks only its own
 		// brick, and all nodes trust the servers' reports.
-		const isVouchedFor = this.#heals.isAtRest && this.#areServersHealthy;
+		const trustsServers = this.#heals.isSteady && this.#areServersHealthy;
 		const brick = state?.brick?.directory;
-		if (isVouchedFor && brick === undefined) return;
-		const count = async (): Promise<Heals> =>
-			isVouchedFor && (await ports.bricks.isIndexEmpty(brick!)) ? NO_HEALS : ports.bricks.countHeals(set);
-		const changed = await this.#heals.turn(() => ports.now(), set, count);
-		if (changed) this.nudge();
+		if (trustsServers && brick === undefined) return;
+		const count = async (): Promise<HealSummary> =>
+			trustsServers && (await ports.bricks.isIndexEmpty(brick!)) ? NO_HEALS : ports.bricks.countHeals(set);
+		const changed = await this.#heals.countIfDue(() => ports.now(), set, count);
+		if (changed) this.requestTick();
 	}
 
 	/** Whether this node is connected to all servers of the set, and they report it as healthy. */
 	#areServersClean(set: ServerSet): boolean {
-		const {node, knowledge} = this.#options;
-		return seesAll(node.look, set) && isHealthyBy(knowledge().sets, set);
+		const {node, clusterView} = this.#options;
+		return isFullyConnected(node.probe, set) && isReportedHealthy(clusterView().sets, set);
 	}
 
-	#noticeServers(): void {
-		const {look} = this.#options.node;
-		const up = look?.kind === 'seen' ? look.view.up : new Set<NodeUuid>();
-		const same = up.size === this.#upBefore.size && [...up].every(uuid => this.#upBefore.has(uuid));
-		this.#upBefore = up;
+	#trackServers(): void {
+		const {probe} = this.#options.node;
+		const up = probe?.kind === 'seen' ? probe.view.up : new Set<NodeUuid>();
+		const same = up.size === this.#previouslyUp.size && [...up].every(uuid => this.#previouslyUp.has(uuid));
+		this.#previouslyUp = up;
 		if (same) return;
-		this.#heals.disturb();
-		this.#isLate = false;
+		this.#heals.invalidate();
+		this.#awaitsServerCount = false;
 	}
 
-	#notMounted(): Reason {
-		const {node, knowledge} = this.#options;
-		const {asked, sets, members, hints, nearbyCluster, joined = 0} = knowledge();
+	#explainNotMounted(): Reason {
+		const {node, clusterView} = this.#options;
+		const {polled, sets, members, hints, nearbyCluster, joined = 0} = clusterView();
 		const failed = node.problems.get('mount');
 		if (failed !== undefined) return failed;
-		if (node.state !== undefined || !asked || sets.length > 0) return reasonFor.starting();
+		if (node.state !== undefined || !polled || sets.length > 0) return reasonFor.starting();
 		if (nearbyCluster !== undefined && joined === 0) return reasonFor.notJoined(nearbyCluster);
 		// An unreachable node may be a config server, so this must not be reported as "no filesystem".
 		return hints[0] ?? (members === 0 ? reasonFor.noMembers() : reasonFor.noFilesystem());
 	}
 
-	#facts(): Facts {
-		const {node, knowledge} = this.#options;
-		const two = otherFilesystem(knowledge(), node.state?.filesystemId);
-		const {notJoined} = knowledge();
-		const notMounted = this.#notMounted();
+	#observeState(): ObservedState {
+		const {node, clusterView} = this.#options;
+		const conflict = findFilesystemConflict(clusterView(), node.state?.filesystemId);
+		const {notJoined} = clusterView();
+		const notMounted = this.#explainNotMounted();
 		return {
-			look: node.current === undefined ? undefined : node.look,
-			silentForMs: node.silentForMs,
-			failedForMs: node.ports.now() - node.answeredAtMs,
-			ownServer: ownServer(node),
+			probe: node.current === undefined ? undefined : node.probe,
+			unresponsiveForMs: node.unresponsiveForMs,
+			failedForMs: node.ports.now() - node.respondedAtMs,
+			ownServer: localServerUuid(node),
 			switching: node.switching.why,
 			stopping: this.#stopping,
-			blocking: notJoined === undefined ? (two?.oursGoesOn === false ? [two.reason] : []) : [notJoined],
+			blocking:
+				notJoined === undefined ? (conflict?.hasMajority === false ? [conflict.reason] : []) : [notJoined],
 			problems: [
-				...(two?.oursGoesOn === true ? [two.reason] : []),
+				...(conflict?.hasMajority === true ? [conflict.reason] : []),
 				...(lacksBrick(node.state, node.self)
 					? [reasonFor.brickLost('this node has no record of the brick directory')]
 					: []),
 				...node.problems.values(),
 			],
-			hints: knowledge().hints,
-			bricksDown: knowledge().bricksDown,
+			hints: clusterView().hints,
+			bricksDown: clusterView().bricksDown,
 			notMounted,
-			mounting: this.#reads.toMount && (node.state !== undefined || notMounted.code === 'starting'),
+			mounting: this.#readSource.usesMount && (node.state !== undefined || notMounted.code === 'starting'),
 			heals: this.#heals.heals,
 		};
 	}

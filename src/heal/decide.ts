@@ -4,15 +4,15 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
 import {hasQuorum, type ServerSet} from '../membership/server-set.ts';
-import {judge, type Verdict} from '../membership/verdict.ts';
-import {type Look, passes} from './probe.ts';
-import {type Heals} from './ports.ts';
+import {verifyMount, type Verdict} from '../membership/verdict.ts';
+import {type ProbeResult, isTransientFailure} from './probe.ts';
+import {type HealSummary} from './ports.ts';
 
-export interface Facts {
+export interface ObservedState {
 	/** Undefined while nothing is mounted. */
-	readonly look: Look | undefined;
+	readonly probe: ProbeResult | undefined;
 	/** How long probes of the current mount have timed out; 0 if the last one did not. */
-	readonly silentForMs: number;
+	readonly unresponsiveForMs: number;
 	/** Time since the current mount last responded. */
 	readonly failedForMs: number;
 	/** This node, if it is a config server whose brick is running or about to be restarted. */
@@ -36,10 +36,10 @@ export interface Facts {
 	/** Whether this node has just started and is still mounting. File operations wait for that. */
 	readonly mounting: boolean;
 	/** Undefined while unknown. */
-	readonly heals: Heals | undefined;
+	readonly heals: HealSummary | undefined;
 }
 
-export interface Decision {
+export interface ControllerDecision {
 	readonly gate: GateState;
 	readonly degraded: boolean;
 	/** See `GateView.unhealed`. */
@@ -49,102 +49,120 @@ export interface Decision {
 	readonly health: 'healthy' | 'degraded' | 'refusing';
 	readonly reasons: readonly Reason[];
 	/** The full verdict on the mounted set, if there is one. */
-	readonly judgement: Verdict | undefined;
+	readonly fullVerdict: Verdict | undefined;
 }
 
 /**
  * Writers wait this long for an unresponsive mount before they are refused. A partitioned server blocks the client for
  * 7 to 10 s, after which writes continue.
  */
-export const SILENCE_TOLERATED_MS = 12_000;
+export const UNRESPONSIVE_GRACE_MS = 12_000;
 
 /** Decides the gate's state. Handles every combination of inputs, and closes the gate when in doubt (P3). */
-export const decide = (facts: Facts): Decision => {
-	if (facts.stopping) return closed('refusing', 'unknown', [reasonFor.stopping()]);
-	if (facts.blocking.length > 0)
-		return closed('refusing', 'disagreed', [...facts.blocking, ...facts.problems]);
-	const {look} = facts;
-	if (look === undefined) {
-		const reasons = [facts.notMounted, ...facts.problems, ...facts.hints];
-		return facts.mounting
-			? closed('switching', 'unknown', reasons)
-			: closedOrSwitching(facts, 'unknown', reasons);
+export const decideGate = (observed: ObservedState): ControllerDecision => {
+	if (observed.stopping) return closeGate('refusing', 'unknown', [reasonFor.stopping()]);
+	if (observed.blocking.length > 0)
+		return closeGate('refusing', 'disagreed', [...observed.blocking, ...observed.problems]);
+	const {probe} = observed;
+	if (probe === undefined) {
+		const reasons = [observed.notMounted, ...observed.problems, ...observed.hints];
+		return observed.mounting
+			? closeGate('switching', 'unknown', reasons)
+			: closeOrHoldGate(observed, 'unknown', reasons);
 	}
-	switch (look.kind) {
+	switch (probe.kind) {
 		case 'local':
-			return open(facts, facts.problems, undefined);
+			return openGate(observed, observed.problems, undefined);
 		case 'seen':
-			return decideSeen(facts, look);
+			return decideFromView(observed, probe);
 		case 'silent': {
-			const patient = facts.switching !== undefined || facts.silentForMs < SILENCE_TOLERATED_MS;
-			const reasons = [reasonFor.mountSilent(Math.round(facts.silentForMs)), ...facts.problems];
-			return closed(patient ? 'switching' : 'refusing', 'unknown', reasons);
+			const shouldWait =
+				observed.switching !== undefined || observed.unresponsiveForMs < UNRESPONSIVE_GRACE_MS;
+			const reasons = [
+				reasonFor.mountUnresponsive(Math.round(observed.unresponsiveForMs)),
+				...observed.problems,
+			];
+			return closeGate(shouldWait ? 'switching' : 'refusing', 'unknown', reasons);
 		}
 		case 'failed': {
-			const {set, reachable, problem} = look;
-			const lost = hasQuorum(set, reachable)
+			const {set, reachable, problem} = probe;
+			const cause = hasQuorum(set, reachable)
 				? reasonFor.markersUnreadable(problem)
-				: reasonFor.tooFewServers(set, reachable);
-			const reasons = [lost, ...explained(facts, set, reachable), ...facts.problems, ...facts.hints];
-			return passes(look, facts.failedForMs, facts.ownServer)
-				? closed('switching', 'unknown', reasons)
-				: closedOrSwitching(facts, 'unknown', reasons);
+				: reasonFor.noQuorum(set, reachable);
+			const reasons = [
+				cause,
+				...explainBricksDown(observed, set, reachable),
+				...observed.problems,
+				...observed.hints,
+			];
+			return isTransientFailure(probe, observed.failedForMs, observed.ownServer)
+				? closeGate('switching', 'unknown', reasons)
+				: closeOrHoldGate(observed, 'unknown', reasons);
 		}
 	}
 };
 
-const decideSeen = (facts: Facts, look: Extract<Look, {kind: 'seen'}>): Decision => {
-	const {mounted, up} = look.view;
-	const judgement = judge(look.view);
-	if (judgement.kind !== 'agreed') {
-		const reasons = [...judgement.reasons, ...explained(facts, mounted, up), ...facts.problems];
-		return closedOrSwitching(facts, judgement.kind, reasons, judgement);
+const decideFromView = (
+	observed: ObservedState,
+	probe: Extract<ProbeResult, {kind: 'seen'}>,
+): ControllerDecision => {
+	const {mounted, up} = probe.view;
+	const fullVerdict = verifyMount(probe.view);
+	if (fullVerdict.kind !== 'agreed') {
+		const reasons = [
+			...fullVerdict.reasons,
+			...explainBricksDown(observed, mounted, up),
+			...observed.problems,
+		];
+		return closeOrHoldGate(observed, fullVerdict.kind, reasons, fullVerdict);
 	}
 	const down = mounted.servers
 		.filter(server => !up.has(server.uuid))
-		.map(server => reasonFor.serverDown(server, facts.bricksDown.get(server.uuid)));
+		.map(server => reasonFor.serverDown(server, observed.bricksDown.get(server.uuid)));
 	// The split-brain resolver reports its own reason, with the number of files.
-	const named = facts.problems.some(({code}) => code === 'split-brain');
-	const heals = healReasons(facts.heals).filter(({code}) => !(named && code === 'split-brain'));
-	const untrusted = facts.hints.filter(({code}) => code === 'peer-untrusted');
-	const reasons = [...down, ...(down.length > 0 ? untrusted : heals), ...facts.problems];
-	return open(facts, reasons, judgement, down.length > 0 || healReasons(facts.heals).length > 0);
+	const hasSplitBrainReason = observed.problems.some(({code}) => code === 'split-brain');
+	const heals = healReasons(observed.heals).filter(
+		({code}) => !(hasSplitBrainReason && code === 'split-brain'),
+	);
+	const untrusted = observed.hints.filter(({code}) => code === 'peer-untrusted');
+	const reasons = [...down, ...(down.length > 0 ? untrusted : heals), ...observed.problems];
+	return openGate(observed, reasons, fullVerdict, down.length > 0 || healReasons(observed.heals).length > 0);
 };
 
 /**
  * Uses `switching` instead of `refusing` if a change of the server set explains the closed gate, so that writers wait.
  */
-const closedOrSwitching = (
-	facts: Facts,
+const closeOrHoldGate = (
+	observed: ObservedState,
 	verdict: Verdict['kind'],
 	reasons: readonly Reason[],
-	judgement?: Verdict,
-): Decision =>
-	facts.switching === undefined
-		? closed('refusing', verdict, reasons, judgement)
-		: closed('switching', verdict, [reasonFor.changing(facts.switching), ...reasons], judgement);
+	fullVerdict?: Verdict,
+): ControllerDecision =>
+	observed.switching === undefined
+		? closeGate('refusing', verdict, reasons, fullVerdict)
+		: closeGate('switching', verdict, [reasonFor.changing(observed.switching), ...reasons], fullVerdict);
 
-const closed = (
+const closeGate = (
 	gate: GateState,
 	verdict: Verdict['kind'],
 	reasons: readonly Reason[],
-	judgement?: Verdict,
-): Decision => ({
+	fullVerdict?: Verdict,
+): ControllerDecision => ({
 	gate,
 	degraded: false,
 	unhealed: false,
 	verdict,
 	health: 'refusing',
-	reasons: distinct(reasons),
-	judgement,
+	reasons: deduplicate(reasons),
+	fullVerdict,
 });
 
 /** Two sources may report the same reason. */
-const distinct = (reasons: readonly Reason[]): readonly Reason[] => [
+const deduplicate = (reasons: readonly Reason[]): readonly Reason[] => [
 	...new Map(reasons.map(reason => [reason.code + reason.text, reason])).values(),
 ];
 
-const healReasons = (heals: Heals | undefined): readonly Reason[] => {
+const healReasons = (heals: HealSummary | undefined): readonly Reason[] => {
 	if (heals === undefined) return [reasonFor.healsUnknown()];
 	const reasons: Reason[] = [];
 	if (heals.splitBrain > 0) reasons.push(reasonFor.splitBrain(heals.splitBrain));
@@ -153,26 +171,31 @@ const healReasons = (heals: Heals | undefined): readonly Reason[] => {
 	return reasons.length === 0 && heals.unreachable > 0 ? [reasonFor.healsUnknown()] : reasons;
 };
 
-const open = (
-	facts: Facts,
+const openGate = (
+	observed: ObservedState,
 	reasons: readonly Reason[],
-	judgement: Verdict | undefined,
+	fullVerdict: Verdict | undefined,
 	unhealed = false,
-): Decision => {
+): ControllerDecision => {
 	const degraded = reasons.length > 0;
 	return {
-		gate: facts.switching === undefined ? 'open' : 'switching',
+		gate: observed.switching === undefined ? 'open' : 'switching',
 		degraded,
 		unhealed,
 		verdict: 'agreed',
-		health: facts.switching !== undefined ? 'refusing' : degraded ? 'degraded' : 'healthy',
-		reasons: facts.switching === undefined ? reasons : [reasonFor.changing(facts.switching), ...reasons],
-		judgement,
+		health: observed.switching !== undefined ? 'refusing' : degraded ? 'degraded' : 'healthy',
+		reasons:
+			observed.switching === undefined ? reasons : [reasonFor.changing(observed.switching), ...reasons],
+		fullVerdict,
 	};
 };
 
 /** Passes on the servers' own reasons for a stopped brick, which are more useful than the generic advice. */
-const explained = ({bricksDown}: Facts, set: ServerSet, up: ReadonlySet<NodeUuid>): readonly Reason[] =>
+const explainBricksDown = (
+	{bricksDown}: ObservedState,
+	set: ServerSet,
+	up: ReadonlySet<NodeUuid>,
+): readonly Reason[] =>
 	set.servers
 		.filter(({uuid}) => !up.has(uuid) && bricksDown.has(uuid))
 		.map(server => reasonFor.serverDown(server, bricksDown.get(server.uuid)));

@@ -5,15 +5,15 @@
 import {readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
-import {Backings} from '../backing/backing.ts';
-import {countBlame, forgetBlame, isMarked, markNewBrick} from '../gluster/blame.ts';
+import {BackingPool} from '../backing/backing.ts';
+import {countBlame, clearBlame, isMarked, markNewBrick} from '../gluster/blame.ts';
 import {type BrickOptions, startBrick, stopBrick} from '../gluster/brick.ts';
 import {
 	checkBrick,
 	makeSynchronous,
 	prepareBrick,
 	setBrickAside,
-	writeBrickClock,
+	writeRollbackStamp,
 } from '../gluster/brick-directory.ts';
 import {
 	type ClientMount,
@@ -24,21 +24,21 @@ import {
 	REPLICATE_META,
 } from '../gluster/client-mount.ts';
 import {isIndexEmpty} from '../gluster/brick-tree.ts';
-import {ChangeMarks, mendHalfMade} from '../gluster/dirty-flags.ts';
+import {DirtyFlags, repairPartialCreates} from '../gluster/dirty-flags.ts';
 import {dropSavedIndex, restoreIndex, saveIndex} from '../gluster/saved-index.ts';
 import {countHeals, isShdRunning, startShd, stopShd} from '../gluster/self-heal.ts';
-import {runningWith} from '../gluster/daemon.ts';
-import {readOrNothing} from '../posix/process-status.ts';
-import {type Bricks, type GenerationMount, type Heals, type Mounts} from './ports.ts';
+import {findDaemonWithVolfile} from '../gluster/daemon.ts';
+import {readFileOrEmpty} from '../posix/process-status.ts';
+import {type BrickPort, type GenerationMount, type HealSummary, type MountPort} from './ports.ts';
 import {HekafsError} from '../errors.ts';
-import {formatBrickClock} from '../membership/brick-clock.ts';
+import {formatRollbackStamp} from '../membership/rollback-stamp.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
-import {type Server, type ServerSet, setIdOf} from '../membership/server-set.ts';
+import {type Server, type ServerSet, computeSetId} from '../membership/server-set.ts';
 import {brickVolfile, clientName, clientVolfile, countingVolfile, shdVolfile} from '../gluster/volfile.ts';
 import {isBrickReachable} from '../keys/brick-probe.ts';
 import {type KeyStore, type TlsFiles} from '../keys/key-store.ts';
-import {rateLimitedProbe} from './probe-rate.ts';
-import {backingStore} from './metadata.ts';
+import {createRateLimitedProbe} from './probe-rate.ts';
+import {createMetadataStore} from './metadata.ts';
 
 export interface GlusterPortsOptions {
 	readonly self: NodeUuid;
@@ -64,16 +64,16 @@ export const generationDirectory = (runDirectory: string, generation: number): s
 export const generationName = (generation: number): string => `gen-${generation}`;
 
 /** The path of the brick's log file. */
-export const brickLogIn = (logDirectory: string): string => path.join(logDirectory, 'brick.log');
+export const brickLogPath = (logDirectory: string): string => path.join(logDirectory, 'brick.log');
 
 /** A probe that takes longer marks the mount as unresponsive. */
-const LOOK_TIMEOUT_MS = 2000;
+const PROBE_TIMEOUT_MS = 2000;
 const CONNECT_TIMEOUT_MS = 500;
 /** Generous, because a failure rolls back a change, which a lost packet or slow DNS must not cause. */
 const CONNECT_LIMIT_MS = 10_000;
 /** A restarting brick refuses connections for about a second. Writers wait meanwhile. */
 const REFUSED_LIMIT_MS = 3000;
-const CONNECT_AGAIN_MS = 200;
+const CONNECT_RETRY_MS = 200;
 const META_MAX_BYTES = 64 * 1024;
 
 /**
@@ -81,9 +81,9 @@ const META_MAX_BYTES = 64 * 1024;
  * @param file Stores the boot ID of the last run. Its mere existence is not enough, since `--run` may be on a disk.
  * @throws The error of `action`, which then runs again on the next call.
  */
-export const oncePerBoot = async (file: string, action: () => Promise<void>): Promise<void> => {
+export const runOncePerBoot = async (file: string, action: () => Promise<void>): Promise<void> => {
 	const boot = readFileSync('/proc/sys/kernel/random/boot_id', 'latin1');
-	if (readOrNothing(file) === boot) return;
+	if (readFileOrEmpty(file) === boot) return;
 	await action();
 	writeFileSync(file, boot);
 };
@@ -92,16 +92,16 @@ export const oncePerBoot = async (file: string, action: () => Promise<void>): Pr
  * Manages the private mounts, the local brick and its self-heal daemon. `MountPort` and `BrickPort` document the
  * methods.
  */
-export class GlusterPorts implements Mounts, Bricks {
+export class GlusterPorts implements MountPort, BrickPort {
 	/** The dirty flags on the local brick. */
-	readonly marks = new ChangeMarks();
-	readonly #o: GlusterPortsOptions;
+	readonly dirtyFlags = new DirtyFlags();
+	readonly #options: GlusterPortsOptions;
 	#generation = 0;
 	/** Caches the brick's volfile, which the controller compares with that of the running brick every second. */
 	#volfile: {readonly key: string; readonly text: string} | undefined;
 
 	constructor(options: GlusterPortsOptions) {
-		this.#o = options;
+		this.#options = options;
 	}
 
 	/**
@@ -110,7 +110,7 @@ export class GlusterPorts implements Mounts, Bricks {
 	 * know them.
 	 */
 	readonly addressOf = ({uuid, address}: Server): string =>
-		uuid === this.#o.self ? '127.0.0.1' : (this.#o.addressOf(uuid) ?? address);
+		uuid === this.#options.self ? '127.0.0.1' : (this.#options.addressOf(uuid) ?? address);
 
 	/**
 	 * Lists the servers whose bricks accept a connection, excluding addresses that lead to the wrong machine. Never
@@ -124,7 +124,7 @@ export class GlusterPorts implements Mounts, Bricks {
 	};
 
 	async #canConnect(server: Server, timeoutMs: number): Promise<boolean> {
-		const {keys: credentials, self} = this.#o;
+		const {keys: credentials, self} = this.#options;
 		const endpoint = {address: this.addressOf(server), port: server.port};
 		return isBrickReachable(endpoint, server.uuid, {credentials, self}, timeoutMs);
 	}
@@ -135,16 +135,16 @@ export class GlusterPorts implements Mounts, Bricks {
 	}
 
 	get tls(): TlsFiles {
-		return this.#o.keys.files;
+		return this.#options.keys.files;
 	}
 
 	get port(): number {
-		return this.#o.brickPort;
+		return this.#options.brickPort;
 	}
 
 	async mount(set: ServerSet): Promise<GenerationMount> {
 		const generation = ++this.#generation as Generation;
-		return this.#use(set, generation, await mountGeneration(this.#mountOptions(set, generation)));
+		return this.#wrapMount(set, generation, await mountGeneration(this.#mountOptions(set, generation)));
 	}
 
 	/**
@@ -153,11 +153,11 @@ export class GlusterPorts implements Mounts, Bricks {
 	async find(set: ServerSet, generation: Generation, isExact: boolean): Promise<GenerationMount | undefined> {
 		this.#generation = Math.max(this.#generation, generation);
 		const mount = await findGeneration(this.#mountOptions(set, generation), isExact);
-		return mount && this.#use(set, generation, mount);
+		return mount && this.#wrapMount(set, generation, mount);
 	}
 
 	#mountOptions(set: ServerSet, generation: Generation): ClientMountOptions {
-		const {runDirectory, logDirectory} = this.#o;
+		const {runDirectory, logDirectory} = this.#options;
 		return {
 			volfile: this.volfile(set),
 			directory: generationDirectory(runDirectory, generation),
@@ -167,13 +167,13 @@ export class GlusterPorts implements Mounts, Bricks {
 		};
 	}
 
-	#use(set: ServerSet, generation: Generation, mount: ClientMount): GenerationMount {
+	#wrapMount(set: ServerSet, generation: Generation, mount: ClientMount): GenerationMount {
 		const {connection} = mount;
-		const backings = new Backings({root: mount.directory, connection});
-		const looking = backings.of('looks');
+		const backings = new BackingPool({root: mount.directory, connection});
+		const probeBacking = backings.forUser('looks');
 		const up = async (): Promise<ReadonlySet<NodeUuid>> => {
 			const text = (
-				await looking.call('read', [REPLICATE_META, META_MAX_BYTES], {timeoutMs: LOOK_TIMEOUT_MS})
+				await probeBacking.call('read', [REPLICATE_META, META_MAX_BYTES], {timeoutMs: PROBE_TIMEOUT_MS})
 			)?.toString('latin1');
 			const state = text === undefined ? undefined : parseReplicateState(text);
 			if (state === undefined)
@@ -195,14 +195,14 @@ export class GlusterPorts implements Mounts, Bricks {
 			path: mount.directory,
 			connection,
 			clientPid: mount.pid,
-			looking: backingStore(looking),
-			store: backingStore(backings.of('changes')),
-			backingOf: user => backings.of(user),
+			probeStore: createMetadataStore(probeBacking),
+			store: createMetadataStore(backings.forUser('changes')),
+			backingFor: user => backings.forUser(user),
 			up,
-			reachable: rateLimitedProbe(
+			reachable: createRateLimitedProbe(
 				set,
 				async server => this.#canConnect(server, CONNECT_TIMEOUT_MS),
-				() => this.#o.keys.keyring.validKeys.length,
+				() => this.#options.keys.keyring.validKeys.length,
 			),
 			alive: async () => Promise.resolve(mount.alive()),
 			end: async () => {
@@ -213,72 +213,75 @@ export class GlusterPorts implements Mounts, Bricks {
 	}
 
 	async prepare(set: ServerSet): Promise<string> {
-		const directory = path.join(this.#o.brickDirectory, setIdOf(set));
-		await this.setAside(directory);
+		const directory = path.join(this.#options.brickDirectory, computeSetId(set));
+		await this.archive(directory);
 		await prepareBrick(directory, set.filesystemId);
-		await writeBrickClock(directory, formatBrickClock({epoch: set.epoch, at: Date.now()}));
+		await writeRollbackStamp(directory, formatRollbackStamp({epoch: set.epoch, at: Date.now()}));
 		return directory;
 	}
 
 	async start(set: ServerSet, directory: string): Promise<void> {
 		await startBrick({
-			...this.#brick(set, directory),
+			...this.#brickOptions(set, directory),
 			whileStopped: async () => {
 				// glusterfsd rejects any other directory with a clear error, and HekaFS must not modify its content.
 				if (checkBrick(directory, set.filesystemId).kind !== 'ok') return;
 				// Must precede clearing the dirty flags, which would make those directories the most recently changed ones.
-				await oncePerBoot(path.join(this.#o.runDirectory, 'looked-through'), async () =>
-					this.marks.noteRecent(directory),
+				await runOncePerBoot(path.join(this.#options.runDirectory, 'looked-through'), async () =>
+					this.dirtyFlags.markRecentAsSuspect(directory),
 				);
 				for (const {uuid} of set.servers) await restoreIndex(directory, clientName(uuid));
-				await this.marks.takeAll(directory);
+				await this.dirtyFlags.clearAll(directory);
 				await makeSynchronous(directory);
 				// The brick may work even if the disk is still full. Heals that do not finish trigger another attempt.
-				await mendHalfMade(directory, 0).catch(() => undefined);
+				await repairPartialCreates(directory, 0).catch(() => undefined);
 			},
 		});
 	}
 
 	async stop(): Promise<void> {
-		await stopBrick(this.#o.runDirectory);
+		await stopBrick(this.#options.runDirectory);
 	}
 
-	async running(set: ServerSet, directory: string): Promise<boolean> {
-		const {volfile} = this.#brick(set, directory);
-		return (await runningWith({runDirectory: this.#o.runDirectory, name: 'brick'}, volfile)) !== undefined;
+	async isRunning(set: ServerSet, directory: string): Promise<boolean> {
+		const {volfile} = this.#brickOptions(set, directory);
+		return (
+			(await findDaemonWithVolfile({runDirectory: this.#options.runDirectory, name: 'brick'}, volfile)) !==
+			undefined
+		);
 	}
 
-	async setAside(directory: string): Promise<string | undefined> {
-		return setBrickAside(directory, this.#o.retiredDirectory);
+	async archive(directory: string): Promise<string | undefined> {
+		return setBrickAside(directory, this.#options.retiredDirectory);
 	}
 
 	async startSelfHeal(set: ServerSet, under: ServerSet = set): Promise<void> {
 		await startShd({
 			volfile: shdVolfile({set, under, addressOf: this.addressOf, tls: this.tls}),
-			runDirectory: this.#o.runDirectory,
-			logFile: path.join(this.#o.logDirectory, 'self-heal.log'),
+			runDirectory: this.#options.runDirectory,
+			logFile: path.join(this.#options.logDirectory, 'self-heal.log'),
 		});
 	}
 
 	async stopSelfHeal(): Promise<void> {
-		await stopShd(this.#o.runDirectory);
+		await stopShd(this.#options.runDirectory);
 	}
 
-	async selfHealing(): Promise<boolean> {
-		return isShdRunning(this.#o.runDirectory);
+	async isSelfHealRunning(): Promise<boolean> {
+		return isShdRunning(this.#options.runDirectory);
 	}
 
-	async forget(directory: string, joining: NodeUuid): Promise<void> {
+	async dropBlame(directory: string, joining: NodeUuid): Promise<void> {
 		await dropSavedIndex(directory, clientName(joining));
-		await forgetBlame(directory, clientName(joining));
+		await clearBlame(directory, clientName(joining));
 	}
 
 	async saveIndex(directory: string, leaving: NodeUuid): Promise<void> {
 		await saveIndex(directory, clientName(leaving));
 	}
 
-	async markNew(set: ServerSet, joining: NodeUuid): Promise<void> {
-		const {runDirectory, logDirectory} = this.#o;
+	async markNewBrick(set: ServerSet, joining: NodeUuid): Promise<void> {
+		const {runDirectory, logDirectory} = this.#options;
 		await markNewBrick({
 			volfile: this.volfile(set),
 			newClientName: clientName(joining),
@@ -288,13 +291,13 @@ export class GlusterPorts implements Mounts, Bricks {
 		});
 	}
 
-	async reaches(server: Server): Promise<boolean> {
+	async canReach(server: Server): Promise<boolean> {
 		const startMs = performance.now();
 		for (;;) {
-			const passedMs = performance.now() - startMs;
-			if (await this.#canConnect(server, CONNECT_LIMIT_MS - passedMs)) return true;
+			const elapsedMs = performance.now() - startMs;
+			if (await this.#canConnect(server, CONNECT_LIMIT_MS - elapsedMs)) return true;
 			if (performance.now() - startMs >= REFUSED_LIMIT_MS) return false;
-			await delay(CONNECT_AGAIN_MS);
+			await delay(CONNECT_RETRY_MS);
 		}
 	}
 
@@ -303,7 +306,7 @@ export class GlusterPorts implements Mounts, Bricks {
 		return isMarked(directory, clientName(joining));
 	}
 
-	async blames(directory: string, among: readonly NodeUuid[]): Promise<number> {
+	async countBlame(directory: string, among: readonly NodeUuid[]): Promise<number> {
 		return countBlame(directory, among.map(clientName));
 	}
 
@@ -311,11 +314,15 @@ export class GlusterPorts implements Mounts, Bricks {
 		return isIndexEmpty(directory).catch(() => false);
 	}
 
-	async hasCutChanges(directory: string): Promise<boolean> {
-		return this.marks.areHalf(directory);
+	async hasDirtyEntries(directory: string): Promise<boolean> {
+		return this.dirtyFlags.hasSuspects(directory);
 	}
 
-	async countHeals(set: ServerSet, wanted?: ReadonlySet<NodeUuid>, under: ServerSet = set): Promise<Heals> {
+	async countHeals(
+		set: ServerSet,
+		wanted?: ReadonlySet<NodeUuid>,
+		under: ServerSet = set,
+	): Promise<HealSummary> {
 		const reachable = await this.reachable(set);
 		// A single replica has nothing to heal. Its index may list writes of clients that died, but a second server can
 		// still be filled from it.
@@ -325,7 +332,7 @@ export class GlusterPorts implements Mounts, Bricks {
 			throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'cannot count pending heals: no brick is reachable');
 		const {pending, splitBrain, bricks} = await countHeals({
 			volfile: countingVolfile({set, under, addressOf: this.addressOf, only, tls: this.tls}),
-			tmpDirectory: this.#o.runDirectory,
+			tmpDirectory: this.#options.runDirectory,
 		});
 		if (pending === null || splitBrain === null)
 			throw new HekafsError('HEKAFS_PROGRAM_FAILED', 'cannot count pending heals: no brick returned a count');
@@ -333,8 +340,8 @@ export class GlusterPorts implements Mounts, Bricks {
 		return {pending, splitBrain, unreachable: (wanted?.size ?? set.servers.length) - connected};
 	}
 
-	#brick(set: ServerSet, directory: string): BrickOptions {
-		const {self, brickPort, joinedPort, runDirectory, logDirectory} = this.#o;
+	#brickOptions(set: ServerSet, directory: string): BrickOptions {
+		const {self, brickPort, joinedPort, runDirectory, logDirectory} = this.#options;
 		const port = joinedPort() ?? brickPort;
 		const options = {set, self, brickDirectory: directory, port, tls: this.tls};
 		const key = JSON.stringify(options);
@@ -344,7 +351,7 @@ export class GlusterPorts implements Mounts, Bricks {
 			directory,
 			port,
 			runDirectory,
-			logFile: brickLogIn(logDirectory),
+			logFile: brickLogPath(logDirectory),
 		};
 	}
 }

@@ -4,20 +4,20 @@
  * consecutive counts are zero, and rarely otherwise.
  */
 import {type ServerSet} from '../membership/server-set.ts';
-import {type Heals} from './ports.ts';
+import {type HealSummary} from './ports.ts';
 
 /** Minimum interval while heals are pending. The self-heal daemon sweeps as often. */
 const BUSY_INTERVAL_MS = 1000;
 /** Interval between two counts of zero, when there is no healing to slow down. */
 const CONFIRMING_MS = 250;
 /** Interval in the steady state. */
-const QUIET_INTERVAL_MS = 30_000;
+const STEADY_INTERVAL_MS = 30_000;
 /** Counting takes at most 1/N of the time. */
 const COUNTING_SHARE = 4;
 /** Maximum interval while heals are pending. */
-const LONGEST_REST_MS = 5000;
+const MAX_BUSY_INTERVAL_MS = 5000;
 /** How long an entry that needs no heal can show as pending: a write in progress, or blame for a retired server. */
-const PASSING_MS = 10_000;
+const TRANSIENT_MS = 10_000;
 /** Consecutive counts that must agree before the result flips between zero and non-zero without an event. */
 const AGREEING_COUNTS = 2;
 
@@ -26,79 +26,79 @@ const AGREEING_COUNTS = 2;
  * @param tookMs Duration of the last count.
  * @param clean Whether the last count found nothing.
  */
-export const restAfterCount = (tookMs: number, clean: boolean): number =>
+export const delayAfterCount = (tookMs: number, clean: boolean): number =>
 	clean
 		? CONFIRMING_MS
-		: Math.max(BUSY_INTERVAL_MS, Math.min(LONGEST_REST_MS, tookMs * (COUNTING_SHARE - 1)));
+		: Math.max(BUSY_INTERVAL_MS, Math.min(MAX_BUSY_INTERVAL_MS, tookMs * (COUNTING_SHARE - 1)));
 
 /**
  * Repairs faults for which no server is blamed.
  * @returns The number of faults, which are reported as pending heals.
  */
-export type Mend = (set: ServerSet) => Promise<number>;
+export type UnblamedRepair = (set: ServerSet) => Promise<number>;
 
-export const NO_HEALS: Heals = {pending: 0, splitBrain: 0, unreachable: 0};
+export const NO_HEALS: HealSummary = {pending: 0, splitBrain: 0, unreachable: 0};
 
 /** Whether nothing is pending or in split brain, and all bricks were reachable. */
-export const isClean = ({pending, splitBrain, unreachable}: Heals): boolean =>
+export const isClean = ({pending, splitBrain, unreachable}: HealSummary): boolean =>
 	pending === 0 && splitBrain === 0 && unreachable === 0;
 
 /** Schedules heal counts and debounces their results. */
 export class HealCounter {
 	/** The last count that began after the last invalidation. */
-	#last: Heals | undefined;
+	#last: HealSummary | undefined;
 	/** When that count began. */
 	#lastBeganAtMs = 0;
 	#nextAtMs = 0;
 	/** The current backoff while a server is unreachable. */
-	#awayRestMs = 0;
+	#backoffMs = 0;
 	#zeros = 0;
 	#nonZeros = 0;
 	#running = false;
-	#disturbances = 0;
+	#invalidations = 0;
 	/** The debounced result; undefined while unknown. */
-	#settled: Heals | undefined;
-	readonly #mend: Mend;
+	#result: HealSummary | undefined;
+	readonly #repair: UnblamedRepair;
 
-	constructor(mend: Mend = async () => Promise.resolve(0)) {
-		this.#mend = mend;
+	constructor(repair: UnblamedRepair = async () => Promise.resolve(0)) {
+		this.#repair = repair;
 	}
 
 	/**
 	 * Discards all counts, including a running one, because a server went down or came up or the set changed. A non-zero
 	 * result stays visible until there is a new one.
 	 */
-	disturb(): void {
-		this.#disturbances++;
+	invalidate(): void {
+		this.#invalidations++;
 		this.#last = undefined;
 		this.#zeros = 0;
 		this.#nonZeros = AGREEING_COUNTS;
 		this.#nextAtMs = 0;
-		this.#awayRestMs = 0;
-		if (this.#settled !== undefined && this.#settled.pending === 0) this.#settled = undefined;
+		this.#backoffMs = 0;
+		if (this.#result !== undefined && this.#result.pending === 0) this.#result = undefined;
 	}
 
 	/** Restores the result that the previous hekafsd obtained just before it exited. */
-	know(heals: Heals): void {
-		this.#settled = heals;
+	restore(heals: HealSummary): void {
+		this.#result = heals;
 	}
 
 	/** Accepts the config servers' reports that nothing is pending, instead of counting twice. */
-	believeClean(nowMs: number): void {
-		this.#settled = NO_HEALS;
+	assumeClean(nowMs: number): void {
+		this.#result = NO_HEALS;
 		this.#zeros = AGREEING_COUNTS;
 		this.#nonZeros = 0;
-		this.#nextAtMs = nowMs + QUIET_INTERVAL_MS;
+		this.#nextAtMs = nowMs + STEADY_INTERVAL_MS;
 	}
 
 	/** Makes the next count due now. The last result stays valid until then. */
-	hasten(): void {
+	expedite(): void {
 		this.#nextAtMs = 0;
 	}
 
 	/** The debounced result; undefined while unknown. */
-	get heals(): Heals | undefined {
-		return this.#settled;
+	get heals(): HealSummary | undefined {
+		return this.#result;
 	}
 
 	/**
@@ -107,36 +107,40 @@ export class HealCounter {
 	 * @param sinceMs When the caller began to wait.
 	 */
 	isKnown(sinceMs: number): boolean {
-		const heals = this.#settled;
+		const heals = this.#result;
 		if (heals === undefined) return false;
 		if (isClean(heals)) return true;
 		if (heals !== this.#last) return false;
-		return heals.splitBrain > 0 || heals.unreachable > 0 || this.#lastBeganAtMs - sinceMs >= PASSING_MS;
+		return heals.splitBrain > 0 || heals.unreachable > 0 || this.#lastBeganAtMs - sinceMs >= TRANSIENT_MS;
 	}
 
 	/** Whether nothing was pending and no event has occurred since, so that the next count is routine. */
-	get isAtRest(): boolean {
-		return this.#nextAtMs > 0 && this.#zeros > 0 && this.#settled !== undefined && isClean(this.#settled);
+	get isSteady(): boolean {
+		return this.#nextAtMs > 0 && this.#zeros > 0 && this.#result !== undefined && isClean(this.#result);
 	}
 
 	/**
 	 * Runs a count if one is due. Never rejects.
 	 * @returns Whether the result changed.
 	 */
-	async turn(now: () => number, set: ServerSet, count: (set: ServerSet) => Promise<Heals>): Promise<boolean> {
+	async countIfDue(
+		now: () => number,
+		set: ServerSet,
+		count: (set: ServerSet) => Promise<HealSummary>,
+	): Promise<boolean> {
 		const startMs = now();
 		if (this.#running || startMs < this.#nextAtMs) return false;
 		this.#running = true;
-		const disturbances = this.#disturbances;
+		const invalidations = this.#invalidations;
 		try {
 			const counted = await count(set);
-			const heals = isClean(counted) ? {...counted, pending: await this.#mend(set)} : counted;
-			return disturbances === this.#disturbances && this.#take(heals, now(), now() - startMs);
+			const heals = isClean(counted) ? {...counted, pending: await this.#repair(set)} : counted;
+			return invalidations === this.#invalidations && this.#record(heals, now(), now() - startMs);
 		} catch {
 			// An unknown count must remove the `healthy` sentinel too.
 			this.#nextAtMs = now() + BUSY_INTERVAL_MS;
-			const known = this.#settled !== undefined;
-			this.#settled = undefined;
+			const known = this.#result !== undefined;
+			this.#result = undefined;
 			return known;
 		} finally {
 			this.#running = false;
@@ -146,30 +150,30 @@ export class HealCounter {
 	/**
 	 * Whether a server merely timed out, as on a busy machine. A server that went down would have caused `invalidate`.
 	 */
-	#isOnlyLate({pending, splitBrain}: Heals): boolean {
-		return pending === 0 && splitBrain === 0 && this.#settled !== undefined && isClean(this.#settled);
+	#isMereTimeout({pending, splitBrain}: HealSummary): boolean {
+		return pending === 0 && splitBrain === 0 && this.#result !== undefined && isClean(this.#result);
 	}
 
-	#take(heals: Heals, nowMs: number, tookMs: number): boolean {
+	#record(heals: HealSummary, nowMs: number, tookMs: number): boolean {
 		const clean = isClean(heals);
 		this.#zeros = clean ? this.#zeros + 1 : 0;
 		this.#nonZeros = clean ? 0 : this.#nonZeros + 1;
 		this.#last = heals;
 		this.#lastBeganAtMs = nowMs - tookMs;
-		const settle = clean
-			? this.#zeros >= AGREEING_COUNTS || this.#settled?.pending === 0
-			: this.#nonZeros >= AGREEING_COUNTS && !this.#isOnlyLate(heals);
+		const isStable = clean
+			? this.#zeros >= AGREEING_COUNTS || this.#result?.pending === 0
+			: this.#nonZeros >= AGREEING_COUNTS && !this.#isMereTimeout(heals);
 		// An unreachable server cannot be healed until it returns, and its return triggers a new count.
-		const restMs = restAfterCount(tookMs, clean);
-		this.#awayRestMs =
-			heals.unreachable > 0 ? Math.min(QUIET_INTERVAL_MS, Math.max(restMs, 2 * this.#awayRestMs)) : 0;
-		this.#nextAtMs = nowMs + (clean && settle ? QUIET_INTERVAL_MS : Math.max(restMs, this.#awayRestMs));
-		if (!settle) return false;
+		const delayMs = delayAfterCount(tookMs, clean);
+		this.#backoffMs =
+			heals.unreachable > 0 ? Math.min(STEADY_INTERVAL_MS, Math.max(delayMs, 2 * this.#backoffMs)) : 0;
+		this.#nextAtMs = nowMs + (clean && isStable ? STEADY_INTERVAL_MS : Math.max(delayMs, this.#backoffMs));
+		if (!isStable) return false;
 		const changed =
-			this.#settled?.pending !== this.#last.pending ||
-			this.#settled.splitBrain !== this.#last.splitBrain ||
-			this.#settled.unreachable !== this.#last.unreachable;
-		this.#settled = this.#last;
+			this.#result?.pending !== this.#last.pending ||
+			this.#result.splitBrain !== this.#last.splitBrain ||
+			this.#result.unreachable !== this.#last.unreachable;
+		this.#result = this.#last;
 		return changed;
 	}
 }

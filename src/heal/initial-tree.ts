@@ -6,7 +6,7 @@ import {type FilesystemId, type NodeUuid} from '../membership/ids.ts';
 import {type Member} from '../membership/report.ts';
 import {type Server} from '../membership/server-set.ts';
 
-interface Placed {
+interface EntryBase {
 	/** Relative to the root, separated by `/`. */
 	readonly path: string;
 	/** Default: 0. */
@@ -15,9 +15,9 @@ interface Placed {
 }
 
 export type InitialFile =
-	| (Placed & {readonly kind: 'dir'; readonly mode: number})
-	| (Placed & {readonly kind: 'file'; readonly mode: number; readonly content: string | Uint8Array})
-	| (Placed & {readonly kind: 'symlink'; readonly target: string});
+	| (EntryBase & {readonly kind: 'dir'; readonly mode: number})
+	| (EntryBase & {readonly kind: 'file'; readonly mode: number; readonly content: string | Uint8Array})
+	| (EntryBase & {readonly kind: 'symlink'; readonly target: string});
 
 export interface InitialTreeOptions {
 	/** Undefined for a local directory. */
@@ -54,7 +54,7 @@ const file = (path: string, content: string, mode = 0o644): InitialFile => ({
 });
 
 /** Collects the addresses of each node, with a server's recorded address first. Sorted by UUID. */
-const nodesOf = ({
+const collectNodes = ({
 	servers,
 	members,
 }: InitialTreeOptions): ReadonlyArray<readonly [NodeUuid, readonly string[]]> => {
@@ -76,12 +76,12 @@ const nodesOf = ({
  * Lists all entries, each directory before its content. Addresses were validated on input, so they are safe as file
  * names.
  */
-export const initialTree = (options: InitialTreeOptions): readonly InitialFile[] => [
+export const buildInitialTree = (options: InitialTreeOptions): readonly InitialFile[] => [
 	file('README', README),
 	file('format', `${TREE_FORMAT}\n`),
 	...(options.filesystemId === undefined ? [] : [file('filesystem', `${options.filesystemId}\n`)]),
 	dir('nodes'),
-	...nodesOf(options).flatMap(([uuid, [address, ...aliases]]) => [
+	...collectNodes(options).flatMap(([uuid, [address, ...aliases]]) => [
 		dir(`nodes/${uuid}`),
 		...(address === undefined ? [] : [file(`nodes/${uuid}/address`, `${address}\n`)]),
 		dir(`nodes/${uuid}/aliases`),

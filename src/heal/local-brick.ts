@@ -1,15 +1,15 @@
 /**
  * Starts and stops this node's brick. The state file is always written first, and the brick is then made to match it.
  */
-import {describeError, errorCodeOf, HekafsError, inOneLine} from '../errors.ts';
+import {describeError, getErrorCode, HekafsError, describeErrorInline} from '../errors.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {type Reason} from '../membership/reason.ts';
 import {reasonFor} from '../membership/reasons.ts';
-import {hasServer, sameSet, type ServerSet} from '../membership/server-set.ts';
-import {type Answer} from '../membership/vote.ts';
-import {type Node} from './controller-state.ts';
+import {hasServer, isSameSet, type ServerSet} from '../membership/server-set.ts';
+import {type VoteResponse} from '../membership/vote.ts';
+import {type ControllerState} from './controller-state.ts';
 
 /**
  * Handles `prepare`: records the change and stops the brick. Before another server is retired, the brick saves its
@@ -18,39 +18,40 @@ import {type Node} from './controller-state.ts';
  * if the new brick was marked in between.
  * @returns This server's vote. Unless it is `yes`, the brick is untouched.
  */
-export const prepare = async (node: Node, change: SetChange): Promise<Answer> => {
+export const prepareForChange = async (node: ControllerState, change: SetChange): Promise<VoteResponse> => {
 	const recorded = node.state?.pending?.change.to;
-	const isRepeated = recorded !== undefined && sameSet(recorded, change.to);
-	const answer = node.vote(change, {kind: 'prepare'});
-	if (answer.kind !== 'yes') return answer;
-	await node.withBrick(async () => {
-		await stopOther(node);
+	const isRepeated = recorded !== undefined && isSameSet(recorded, change.to);
+	const response = node.vote(change, {kind: 'prepare'});
+	if (response.kind !== 'yes') return response;
+	await node.withBrickLock(async () => {
+		await stopIfMismatched(node);
 		const {bricks} = node.ports;
 		const directory = node.state?.brick?.directory;
 		if (directory === undefined || change.subject === node.self) return;
 		// Rolled back while waiting for the lock. The brick still takes writes, so a saved index would be stale.
-		if (!exportsNow(node, change.to)) return;
+		if (!shouldExport(node, change.to)) return;
 		if (change.kind !== 'join') return bricks.saveIndex(directory, change.subject);
-		if (await bricks.running(change.to, directory)) return;
+		if (await bricks.isRunning(change.to, directory)) return;
 		// Old blame is indistinguishable from the mark of a new brick.
 		if (isRepeated && (await bricks.isMarked(directory, change.subject))) return;
-		await bricks.forget(directory, change.subject);
+		await bricks.dropBlame(directory, change.subject);
 	});
-	return answer;
+	return response;
 };
 
 /**
  * Stops the brick if it exports a different set than the state file says, so that it serves no client of that set
  * (P1).
  */
-export const fence = async (node: Node): Promise<void> => node.withBrick(async () => stopOther(node));
+export const fenceBrick = async (node: ControllerState): Promise<void> =>
+	node.withBrickLock(async () => stopIfMismatched(node));
 
 /** Stops the brick and its self-heal daemon, unless the brick matches the state file. Requires the brick lock. */
-const stopOther = async (node: Node): Promise<void> => {
+const stopIfMismatched = async (node: ControllerState): Promise<void> => {
 	const {bricks} = node.ports;
-	const set = exportedSet(node.state, node.self);
+	const set = desiredExport(node.state, node.self);
 	const directory = node.state?.brick?.directory;
-	if (set !== undefined && directory !== undefined && (await bricks.running(set, directory))) return;
+	if (set !== undefined && directory !== undefined && (await bricks.isRunning(set, directory))) return;
 	await bricks.stopSelfHeal();
 	await bricks.stop();
 };
@@ -59,22 +60,24 @@ const stopOther = async (node: Node): Promise<void> => {
  * Starts the brick under the new set's name, for a change that this node has recorded.
  * @throws HekafsError HEKAFS_BUSY if the change was rolled back meanwhile.
  */
-export const startChanged = async (node: Node, to: ServerSet): Promise<void> => {
-	if (!(await startBrick(node, to))) throw noBrick();
+export const startBrickForChange = async (node: ControllerState, to: ServerSet): Promise<void> => {
+	if (!(await startBrick(node, to))) throw rolledBackError();
 };
 
 /** Whether the brick is running as the state file requires. True if no brick should run. */
-export const isBrickAsItOught = async (node: Node): Promise<boolean> => {
+export const brickMatchesDesiredState = async (node: ControllerState): Promise<boolean> => {
 	const directory = node.state?.brick?.directory;
-	const exported = exportedSet(node.state, node.self);
-	if (directory === undefined || exported === undefined || node.keepsBrickStopped) return true;
+	const exported = desiredExport(node.state, node.self);
+	if (directory === undefined || exported === undefined || node.mustKeepBrickStopped) return true;
 	// Repeat a partial start, after which the brick runs but its self-heal daemon does not.
-	return !node.problems.has('brick') && node.ports.bricks.running(exported, directory);
+	return !node.problems.has('brick') && node.ports.bricks.isRunning(exported, directory);
 };
 
 /** Returns this node's UUID if its brick is running or will be started in the next tick, otherwise undefined. */
-export const ownServer = (node: Node): NodeUuid | undefined =>
-	exportedSet(node.state, node.self) === undefined || node.keepsBrickStopped || node.problems.has('brick')
+export const localServerUuid = (node: ControllerState): NodeUuid | undefined =>
+	desiredExport(node.state, node.self) === undefined ||
+	node.mustKeepBrickStopped ||
+	node.problems.has('brick')
 		? undefined
 		: node.self;
 
@@ -86,12 +89,12 @@ export const ownServer = (node: Node): NodeUuid | undefined =>
  *   current set and reach no brick.
  */
 export const startHealingFenced = async (
-	node: Node,
+	node: ControllerState,
 	{from, to}: Pick<SetChange, 'from' | 'to'>,
 	isDead = false,
 ): Promise<void> =>
-	node.withBrick(async () => {
-		if (!exportsNow(node, to)) throw noBrick();
+	node.withBrickLock(async () => {
+		if (!shouldExport(node, to)) throw rolledBackError();
 		await node.ports.bricks.startSelfHeal(isDead ? to : from, to);
 	});
 
@@ -99,7 +102,7 @@ export const startHealingFenced = async (
  * The error for a late request. On a very busy machine, the servers may consider the coordinator dead and roll its
  * change back.
  */
-export const noBrick = (): HekafsError =>
+export const rolledBackError = (): HekafsError =>
 	new HekafsError(
 		'HEKAFS_BUSY',
 		'the change was rolled back meanwhile: this node has no brick for the new set',
@@ -112,8 +115,8 @@ export const noBrick = (): HekafsError =>
  * Stops the brick and the self-heal daemon, if they are running.
  * @throws HekafsError HEKAFS_TIMEOUT if one does not exit.
  */
-export const stopServing = async (node: Node): Promise<void> =>
-	node.withBrick(async () => {
+export const stopServing = async (node: ControllerState): Promise<void> =>
+	node.withBrickLock(async () => {
 		await node.ports.bricks.stopSelfHeal();
 		await node.ports.bricks.stop();
 	});
@@ -122,7 +125,7 @@ export const stopServing = async (node: Node): Promise<void> =>
  * Starts the brick and the self-heal daemon, if this node should export `set`.
  * @throws HekafsError if either fails to start.
  */
-export const startServing = async (node: Node, set: ServerSet): Promise<void> => {
+export const startServing = async (node: ControllerState, set: ServerSet): Promise<void> => {
 	if (await startBrick(node, set)) await startSelfHeal(node, set);
 };
 
@@ -132,11 +135,12 @@ export const startServing = async (node: Node, set: ServerSet): Promise<void> =>
  * @returns False if the brick should not export `set`.
  * @throws HekafsError if the brick fails to start.
  */
-export const startBrick = async (node: Node, set: ServerSet): Promise<boolean> =>
-	node.withBrick(async () => {
+export const startBrick = async (node: ControllerState, set: ServerSet): Promise<boolean> =>
+	node.withBrickLock(async () => {
 		const directory = node.state?.brick?.directory;
-		if (directory === undefined || directory === node.dropped || directory === node.outdated) return false;
-		if (!exportsNow(node, set)) return false;
+		if (directory === undefined || directory === node.archivedBrick || directory === node.rolledBackBrick)
+			return false;
+		if (!shouldExport(node, set)) return false;
 		await node.ports.bricks.start(set, directory);
 		node.problems.delete('brick');
 		return true;
@@ -146,15 +150,15 @@ export const startBrick = async (node: Node, set: ServerSet): Promise<boolean> =
  * Starts the self-heal daemon if the brick exports `set`. Takes the brick lock, since concurrent starts collide on the
  * pid file.
  */
-export const startSelfHeal = async (node: Node, set: ServerSet): Promise<void> =>
-	node.withBrick(async () => {
-		if (exportsNow(node, set)) await node.ports.bricks.startSelfHeal(set);
+export const startSelfHeal = async (node: ControllerState, set: ServerSet): Promise<void> =>
+	node.withBrickLock(async () => {
+		if (shouldExport(node, set)) await node.ports.bricks.startSelfHeal(set);
 	});
 
 /** Whether the state file says that the brick should export `set`. */
-export const exportsNow = (node: Node, set: ServerSet): boolean => {
-	const exported = exportedSet(node.state, node.self);
-	return exported !== undefined && sameSet(exported, set);
+export const shouldExport = (node: ControllerState, set: ServerSet): boolean => {
+	const exported = desiredExport(node.state, node.self);
+	return exported !== undefined && isSameSet(exported, set);
 };
 
 /**
@@ -163,17 +167,20 @@ export const exportsNow = (node: Node, set: ServerSet): boolean => {
  * client of the new set uses it.
  * @returns Undefined if this node has no brick, or is not in the current set.
  */
-export const exportedSet = (state: NodeState | undefined, self: Node['self']): ServerSet | undefined => {
+export const desiredExport = (
+	state: NodeState | undefined,
+	self: ControllerState['self'],
+): ServerSet | undefined => {
 	if (state?.brick == null) return undefined;
 	if (state.pending !== null) return state.pending.change.to;
 	return hasServer(state.set, self) ? state.set : undefined;
 };
 
 /** Converts a failed start of the brick into a `brick-down` reason. */
-export const brickProblem = (error: unknown): Reason =>
-	errorCodeOf(error) === 'HEKAFS_BRICK_LOST' && error instanceof Error
+export const toBrickReason = (error: unknown): Reason =>
+	getErrorCode(error) === 'HEKAFS_BRICK_LOST' && error instanceof Error
 		? reasonFor.brickLost(error.message)
-		: reasonFor.brickDown(inOneLine(error));
+		: reasonFor.brickDown(describeErrorInline(error));
 
 /**
  * Stops the brick and archives its directory (P7). If the move fails, for example on a read-only disk, the directory
@@ -181,14 +188,14 @@ export const brickProblem = (error: unknown): Reason =>
  * removes it from the state file, and each new brick gets a new directory.
  * @returns The directory's location; undefined if it does not exist.
  */
-export const dropBrick = async (node: Node, directory: string): Promise<string | undefined> =>
-	node.withBrick(async () => {
+export const archiveBrick = async (node: ControllerState, directory: string): Promise<string | undefined> =>
+	node.withBrickLock(async () => {
 		const {bricks} = node.ports;
-		node.dropped = directory;
+		node.archivedBrick = directory;
 		await bricks.stopSelfHeal();
 		await bricks.stop();
 		node.problems.delete('brick');
-		return bricks.setAside(directory).catch((error: unknown) => {
+		return bricks.archive(directory).catch((error: unknown) => {
 			node.ports.log(`cannot archive the brick, so it stays in ${directory}: ${describeError(error)}`);
 			return directory;
 		});
@@ -198,5 +205,5 @@ export const dropBrick = async (node: Node, directory: string): Promise<string |
  * Describes for the admin where an archived brick is.
  * @param location The result of `archiveBrick`.
  */
-export const whereKept = (kept: string | undefined): string =>
-	kept === undefined ? 'the brick directory no longer exists' : `the brick is kept in ${kept}`;
+export const describeArchive = (location: string | undefined): string =>
+	location === undefined ? 'the brick directory no longer exists' : `the brick is kept in ${location}`;

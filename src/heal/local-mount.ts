@@ -4,7 +4,7 @@ import {type Backing, openBacking} from '../backing/backing.ts';
 import {HekafsError} from '../errors.ts';
 import {type Generation} from '../membership/ids.ts';
 import {type GenerationMount} from './ports.ts';
-import {backingStore} from './metadata.ts';
+import {createMetadataStore} from './metadata.ts';
 
 /** A mount without servers, and so without a set to verify. Its calls are fast, so all consumers share one backing. */
 export class LocalMount implements GenerationMount {
@@ -12,7 +12,7 @@ export class LocalMount implements GenerationMount {
 	readonly set = undefined;
 	readonly path: string;
 	readonly #backing: Backing;
-	readonly looking: GenerationMount['looking'];
+	readonly probeStore: GenerationMount['probeStore'];
 	readonly store: GenerationMount['store'];
 
 	/** @throws HekafsError HEKAFS_MOUNT_FAILED if the directory does not exist. */
@@ -24,10 +24,10 @@ export class LocalMount implements GenerationMount {
 		}
 		this.path = directory;
 		this.#backing = openBacking({root: directory});
-		this.looking = this.store = backingStore(this.#backing);
+		this.probeStore = this.store = createMetadataStore(this.#backing);
 	}
 
-	backingOf(): Backing {
+	backingFor(): Backing {
 		return this.#backing;
 	}
 

@@ -5,7 +5,11 @@ import {randomUUID} from 'node:crypto';
 import {chmodSync, mkdirSync, readFileSync, rmSync} from 'node:fs';
 import path from 'node:path';
 import {HekafsError} from '../errors.ts';
-import {type BrickClocks, formatBrickClocks, parseBrickClocks} from '../membership/brick-clock.ts';
+import {
+	type RollbackStamps,
+	formatRollbackStamps,
+	parseRollbackStamps,
+} from '../membership/rollback-stamp.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {formatNodeState, type NodeState, parseNodeState} from '../membership/node-state.ts';
 import {UNKNOWN_FORMAT} from '../membership/schema.ts';
@@ -27,7 +31,7 @@ export class NodeStateStore {
 	/** Creates the directory with mode 0700. */
 	constructor(directory: string) {
 		this.#directory = directory;
-		this.#guard(directory, () => {
+		this.#translateErrors(directory, () => {
 			mkdirSync(directory, {recursive: true, mode: 0o700});
 			chmodSync(directory, 0o700);
 		});
@@ -68,23 +72,23 @@ export class NodeStateStore {
 
 	/** Removes `state.json`, after which this node belongs to no config filesystem. */
 	remove(): void {
-		this.#guard(this.#file('state.json'), () => rmSync(this.#file('state.json'), {force: true}));
+		this.#translateErrors(this.#file('state.json'), () => rmSync(this.#file('state.json'), {force: true}));
 	}
 
 	/** Loads the rollback stamps; undefined if the file is missing or invalid. */
-	readBrickClocks(): BrickClocks | undefined {
+	readRollbackStamps(): RollbackStamps | undefined {
 		const bytes = this.#read('brick-clocks.json');
-		return bytes === undefined ? undefined : parseBrickClocks(bytes);
+		return bytes === undefined ? undefined : parseRollbackStamps(bytes);
 	}
 
 	/** Stores the rollback stamps, unless they are unchanged. */
-	writeBrickClocks(clocks: BrickClocks): void {
-		const text = formatBrickClocks(clocks);
+	writeRollbackStamps(stamps: RollbackStamps): void {
+		const text = formatRollbackStamps(stamps);
 		if (this.#read('brick-clocks.json')?.toString('utf8') !== text) this.#write('brick-clocks.json', text);
 	}
 
 	/** Returns this node's fallback UUID, generating it on first use. For a machine on which glusterd has never run. */
-	ownUuid(): NodeUuid {
+	ensureFallbackUuid(): NodeUuid {
 		const stored = parseNodeUuid(this.#read('node-uuid')?.toString('latin1').trim() ?? '');
 		if (stored !== undefined) return stored;
 		const uuid = randomUUID() as string as NodeUuid;
@@ -97,7 +101,7 @@ export class NodeStateStore {
 	}
 
 	#read(name: string): Buffer | undefined {
-		return this.#guard(this.#file(name), () => {
+		return this.#translateErrors(this.#file(name), () => {
 			try {
 				return readFileSync(this.#file(name));
 			} catch (error) {
@@ -108,16 +112,16 @@ export class NodeStateStore {
 	}
 
 	#write(name: string, text: string): void {
-		this.#guard(this.#file(name), () => replaceFile(this.#file(name), text));
+		this.#translateErrors(this.#file(name), () => replaceFile(this.#file(name), text));
 	}
 
-	#guard<T>(what: string, action: () => T): T {
+	#translateErrors<T>(file: string, action: () => T): T {
 		try {
 			return action();
 		} catch (error) {
 			if (error instanceof HekafsError) throw error;
-			if (isNoSpace(error)) throw noSpaceError(what, error);
-			throw new HekafsError('HEKAFS_STATE_UNREADABLE', `cannot read or write ${what}`, {
+			if (isNoSpace(error)) throw noSpaceError(file, error);
+			throw new HekafsError('HEKAFS_STATE_UNREADABLE', `cannot read or write ${file}`, {
 				cause: error,
 				remedy: 'hekafsd must run as root, with a readable and writable state directory (--state).',
 			});

@@ -3,16 +3,16 @@
  * discovery/, http/ and overlay/.
  */
 import {type Backing} from '../backing/backing.ts';
-import {type CopiesSeen} from '../mirror/mirror.ts';
+import {type MirrorState} from '../mirror/mirror.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
-import {type Answer, type Ask} from '../membership/vote.ts';
-import {afterAbout} from '../util/repeat.ts';
-import {type Store} from './metadata.ts';
+import {type VoteResponse, type VoteRequest} from '../membership/vote.ts';
+import {setCoalescedTimeout} from '../util/repeat.ts';
+import {type MetadataStore} from './metadata.ts';
 
 /** Injected so that tests can control time. */
-export interface Clock {
+export interface ControllerClock {
 	/** Milliseconds, monotonic. */
 	readonly now: () => number;
 	/**
@@ -21,20 +21,20 @@ export interface Clock {
 	 */
 	readonly after: (ms: number, action: () => void) => () => void;
 	/** Like `after`, but may fire a little early or late to coalesce with other background timers. */
-	readonly afterAbout: Clock['after'];
+	readonly afterAbout: ControllerClock['after'];
 }
 
-export const systemClock: Clock = {
+export const systemClock: ControllerClock = {
 	now: () => performance.now(),
 	after: (ms, action) => {
 		const timer = setTimeout(action, ms);
 		return () => clearTimeout(timer);
 	},
-	afterAbout,
+	afterAbout: setCoalescedTimeout,
 };
 
 /** Resolves after `ms` milliseconds on the given clock. */
-export const sleep = async (clock: Clock, ms: number): Promise<void> =>
+export const sleep = async (clock: ControllerClock, ms: number): Promise<void> =>
 	new Promise(resolve => {
 		clock.after(ms, resolve);
 	});
@@ -50,10 +50,10 @@ export interface GenerationMount {
 	/** Process ID of the GlusterFS client that serves the mount. */
 	readonly clientPid?: number;
 	/** A separate queue for probes, so that they never wait behind a write. */
-	readonly looking: Store;
-	readonly store: Store;
+	readonly probeStore: MetadataStore;
+	readonly store: MetadataStore;
 	/** Returns a separate backing per consumer, so that none waits behind another. Valid until `end`. */
-	backingOf(user: 'journal' | 'plugins' | 'quarantine' | 'repair'): Backing;
+	backingFor(user: 'journal' | 'plugins' | 'quarantine' | 'repair'): Backing;
 	/** Lists the servers whose bricks the client is connected to. Rejects if the mount does not respond. */
 	up(): Promise<ReadonlySet<NodeUuid>>;
 	/** Lists the servers whose bricks accept a connection. Never rejects. */
@@ -64,7 +64,7 @@ export interface GenerationMount {
 	end(): Promise<void>;
 }
 
-export interface Mounts {
+export interface MountPort {
 	/**
 	 * Mounts a new generation alongside any existing ones.
 	 * @throws HekafsError HEKAFS_MOUNT_FAILED.
@@ -73,7 +73,7 @@ export interface Mounts {
 }
 
 /** This node's brick and its self-heal daemon. */
-export interface Bricks {
+export interface BrickPort {
 	/** Port of this node's brick. */
 	readonly port: number;
 	/** Creates an empty brick directory for joining `set`, archiving any existing one. Returns its path. */
@@ -85,12 +85,12 @@ export interface Bricks {
 	/** Stops glusterfsd, if it is running. */
 	stop(): Promise<void>;
 	/** Whether the brick is already running exactly as `start` would start it. */
-	running(set: ServerSet, directory: string): Promise<boolean>;
+	isRunning(set: ServerSet, directory: string): Promise<boolean>;
 	/**
 	 * Moves a brick directory to the archive of retired bricks.
 	 * @returns The new path; undefined if the directory does not exist.
 	 */
-	setAside(directory: string): Promise<string | undefined>;
+	archive(directory: string): Promise<string | undefined>;
 	/**
 	 * Starts the self-heal daemon for the servers of `set`. It heals only while all of them are up, and drops pending
 	 * heals for any other server.
@@ -99,35 +99,35 @@ export interface Bricks {
 	startSelfHeal(set: ServerSet, under?: ServerSet): Promise<void>;
 	stopSelfHeal(): Promise<void>;
 	/** Whether a self-heal daemon is running on this node. */
-	selfHealing(): Promise<boolean>;
+	isSelfHealRunning(): Promise<boolean>;
 	/** Removes all blame for `joining` from the stopped brick, because that server comes with a new brick. */
-	forget(directory: string, joining: NodeUuid): Promise<void>;
+	dropBlame(directory: string, joining: NodeUuid): Promise<void>;
 	/** Saves the brick's index of pending heals. `start` restores it for a set that includes `leaving`. */
 	saveIndex(directory: string, leaving: NodeUuid): Promise<void>;
 	/** Marks the brick of `joining` as new (`trusted.add-brick`) on the bricks of the set. */
-	markNew(set: ServerSet, joining: NodeUuid): Promise<void>;
+	markNewBrick(set: ServerSet, joining: NodeUuid): Promise<void>;
 	/** Whether this node can connect to the brick of another server. */
-	reaches(server: Server): Promise<boolean>;
+	canReach(server: Server): Promise<boolean>;
 	/** Whether the local brick has the mark that `markNewBrick` sets. */
 	isMarked(directory: string, joining: NodeUuid): Promise<boolean>;
 	/**
 	 * Counts the entries for which the local brick blames one of these servers: acknowledged writes that the server
 	 * lacks.
 	 */
-	blames(directory: string, among: readonly NodeUuid[]): Promise<number>;
+	countBlame(directory: string, among: readonly NodeUuid[]): Promise<number>;
 	/** Whether the brick's heal index is empty, so that it adds nothing to `countHeals`. False if unknown. */
 	isIndexEmpty(directory: string): Promise<boolean>;
 	/** Whether the brick has dirty entries, whose interrupted changes may have reached only some servers. */
-	hasCutChanges(directory: string): Promise<boolean>;
+	hasDirtyEntries(directory: string): Promise<boolean>;
 	/**
 	 * Counts pending heals and entries in split brain.
 	 * @param only Restricts the count to these servers. Default: the whole set.
 	 * @param under See `startSelfHeal`.
 	 */
-	countHeals(set: ServerSet, only?: ReadonlySet<NodeUuid>, under?: ServerSet): Promise<Heals>;
+	countHeals(set: ServerSet, only?: ReadonlySet<NodeUuid>, under?: ServerSet): Promise<HealSummary>;
 }
 
-export interface Heals {
+export interface HealSummary {
 	readonly pending: number;
 	readonly splitBrain: number;
 	/** The number of bricks that could not be queried. */
@@ -158,22 +158,22 @@ export interface OverlayControl {
 	 * Reclaims this node's locks on bricks that have lost them.
 	 * @returns Whether all bricks now hold them.
 	 */
-	keepLocks(): Promise<boolean>;
+	reclaimLocks(): Promise<boolean>;
 	detach(): void;
 	/** Starts the next generation's thread ahead of a change of the server set. Resolves when the thread is ready. */
-	makeReady(): Promise<void>;
+	prepareGeneration(): Promise<void>;
 	/** Starts the next generation's thread while writers wait for it (`wanted`), and stops it otherwise. */
 	expect(wanted: boolean): void;
 	/** Serves reads from the mirror, if there is one for this filesystem. Idempotent. */
-	serveCopy(): void;
+	serveMirror(): void;
 	/** Serves reads from the current generation. Idempotent. */
 	serveMount(): void;
 	/**
 	 * Milliseconds since a write last succeeded through the mount while reads came from the mirror, which switched reads
 	 * back; undefined if never.
 	 */
-	mountAnsweredMsAgo(): number | undefined;
-	copies(): CopiesSeen;
+	mountRespondedMsAgo(): number | undefined;
+	mirrorState(): MirrorState;
 }
 
 /** Requests to other nodes' hekafsd, over mutual TLS. */
@@ -181,9 +181,13 @@ export interface PeerPort {
 	/** Sends a notification. Rejects with HEKAFS_PEER_UNREACHABLE or with the peer's error. */
 	post(peer: NodeUuid, request: PeerRequest): Promise<PeerResult>;
 	/** Sends a request about a change to a server of the old set. Rejects as `post` does. */
-	ask(peer: NodeUuid, change: SetChange, question: Exclude<Question, BlameQuestion>): Promise<Answer>;
+	request(
+		peer: NodeUuid,
+		change: SetChange,
+		command: Exclude<ChangeCommand, BlameCommand>,
+	): Promise<VoteResponse>;
 	/** Requests the number of entries for which a server's brick blames one of `among`. Rejects as `post` does. */
-	blames(peer: NodeUuid, change: SetChange, among: readonly NodeUuid[]): Promise<number>;
+	countBlame(peer: NodeUuid, change: SetChange, among: readonly NodeUuid[]): Promise<number>;
 }
 
 export interface PeerRequest {
@@ -202,29 +206,29 @@ export interface PeerRequest {
 export type PeerResult = Readonly<Partial<Record<'defers', true>>>;
 
 /** What a server can be requested to do for a change: vote, or run a step of a change that it has recorded. */
-export type Question =
-	| Ask
+export type ChangeCommand =
+	| VoteRequest
 	/** Start the brick under the name of the new set, without a self-heal daemon. */
 	| {readonly kind: 'start'}
 	/** Heal the servers of the old set under the new set's name. `isDead` excludes the leaving server. */
 	| {readonly kind: 'heal'; readonly isDead?: boolean | undefined}
 	/** Confirm that the brick has the mark of the joining server, or fail. */
 	| {readonly kind: 'marked'}
-	| BlameQuestion;
+	| BlameCommand;
 
 /** A request about a change, as the server receives it. */
 export interface ChangeRequest {
 	readonly change: SetChange;
-	readonly question: Question;
+	readonly question: ChangeCommand;
 	readonly reason: string;
 	readonly from?: NodeUuid | undefined;
 }
 
 /** Count the entries for which the brick blames one of these servers. */
-export interface BlameQuestion {
+export interface BlameCommand {
 	readonly kind: 'blames';
 	readonly among: readonly NodeUuid[];
 }
 
 /** A server's response to a `ChangeCommand`. */
-export type Reply = Answer | {readonly kind: 'blames'; readonly entries: number};
+export type ChangeResponse = VoteResponse | {readonly kind: 'blames'; readonly entries: number};

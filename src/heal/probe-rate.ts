@@ -17,7 +17,7 @@ const REUSE_PER_MEMBER_MS = 200;
  * @returns A function that lists the reachable servers. It caches only successes, so a returning brick is seen at
  *   once.
  */
-export const rateLimitedProbe = (
+export const createRateLimitedProbe = (
 	{servers}: ServerSet,
 	canConnect: (server: Server) => Promise<boolean>,
 	members: () => number,

@@ -1,18 +1,18 @@
 /**
  * Probes a mount for its connected servers, set record and markers, and detects conditions that span several probes.
  */
-import {describeError, errorCodeOf} from '../errors.ts';
+import {describeError, getErrorCode} from '../errors.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {hasQuorum, hasServer, type ServerSet} from '../membership/server-set.ts';
 import {type MountView} from '../membership/verdict.ts';
-import {type Clock, type GenerationMount} from './ports.ts';
-import {readStoredSet, requireNoneDenied} from './metadata.ts';
+import {type ControllerClock, type GenerationMount} from './ports.ts';
+import {readStoredSet, confirmMissingMetadata} from './metadata.ts';
 
 /**
  * The result of a probe. `seen`: the mount responded. `silent`: it timed out, or a local directory failed. `failed`:
  * it returned an error, such as ENOTCONN. `local`: a local directory, which has no servers, responded.
  */
-export type Look =
+export type ProbeResult =
 	| {readonly kind: 'seen'; readonly view: MountView}
 	| {readonly kind: 'silent'}
 	| {
@@ -28,44 +28,48 @@ export type Look =
 	| {readonly kind: 'local'};
 
 /** Whether the probe succeeded and the mount is connected to every server of the set. */
-export const seesAll = (look: Look | undefined, set: ServerSet): boolean =>
-	look?.kind === 'seen' && set.servers.every(({uuid}) => look.view.up.has(uuid));
+export const isFullyConnected = (probe: ProbeResult | undefined, set: ServerSet): boolean =>
+	probe?.kind === 'seen' && set.servers.every(({uuid}) => probe.view.up.has(uuid));
 
 /**
  * How long writers wait for a mount that fails although a quorum is reachable. When a brick returns during writes,
  * GlusterFS fails the whole mount for up to 1.5 s ("no read subvols for /", observed). A client that lost its only
  * brick reconnects after 3 s.
  */
-export const FAILURE_TOLERATED_MS = 5000;
+export const FAILURE_GRACE_MS = 5000;
 
 /**
  * Whether a probe failed in a way that usually clears by itself.
  * @param failedForMs Time since the mount last responded.
  * @param own This node, if its brick is running or about to be restarted.
  */
-export const passes = (look: Look | undefined, failedForMs: number, own: NodeUuid | undefined): boolean => {
-	if (look?.kind !== 'failed' || failedForMs >= FAILURE_TOLERATED_MS) return false;
-	return hasQuorum(look.set, own === undefined ? look.reachable : new Set([...look.reachable, own]));
+export const isTransientFailure = (
+	probe: ProbeResult | undefined,
+	failedForMs: number,
+	own: NodeUuid | undefined,
+): boolean => {
+	if (probe?.kind !== 'failed' || failedForMs >= FAILURE_GRACE_MS) return false;
+	return hasQuorum(probe.set, own === undefined ? probe.reachable : new Set([...probe.reachable, own]));
 };
 
 /**
  * Reads the connected servers, the set record and the markers through a mount. Never rejects.
  * @param maxAgeMs How long cached markers may be reused. Default: `MARKER_CACHE_MS`.
  */
-export const lookThrough = async (mount: GenerationMount, keptMs?: number): Promise<Look> => {
+export const probeMount = async (mount: GenerationMount, maxAgeMs?: number): Promise<ProbeResult> => {
 	try {
 		if (mount.set === undefined) {
-			await mount.looking.listAgain('');
+			await mount.probeStore.listAgain('');
 			return {kind: 'local'};
 		}
 		const up = await mount.up();
-		const stored = await readStoredSet(mount.looking, keptMs);
+		const stored = await readStoredSet(mount.probeStore, maxAgeMs);
 		// Spurious ENOENT occurs only while a server is down. The remedy for a missing marker would then create a
 		// duplicate file.
-		if (up.size < mount.set.servers.length) await requireNoneDenied(mount.looking, mount.set, stored);
+		if (up.size < mount.set.servers.length) await confirmMissingMetadata(mount.probeStore, mount.set, stored);
 		return {kind: 'seen', view: {generation: mount.generation, mounted: mount.set, up, ...stored}};
 	} catch (error) {
-		if (mount.set === undefined || errorCodeOf(error) === 'HEKAFS_TIMEOUT') return {kind: 'silent'};
+		if (mount.set === undefined || getErrorCode(error) === 'HEKAFS_TIMEOUT') return {kind: 'silent'};
 		return {
 			kind: 'failed',
 			problem: describeError(error).split('\n', 1)[0]!,
@@ -86,10 +90,10 @@ export class QuorumWatch {
 	}
 
 	/** Records a probe. A failure that began while the servers were reachable has another cause, and is ignored. */
-	looked(look: Look | undefined): void {
-		const isReachable = look?.kind === 'failed' && hasQuorum(look.set, look.reachable);
-		if (look?.kind === 'failed' && !isReachable) this.#isLost = true;
-		if (look?.kind === 'seen') this.#isLost = false;
+	recordProbe(probe: ProbeResult | undefined): void {
+		const isReachable = probe?.kind === 'failed' && hasQuorum(probe.set, probe.reachable);
+		if (probe?.kind === 'failed' && !isReachable) this.#isLost = true;
+		if (probe?.kind === 'seen') this.#isLost = false;
 		this.#isBack = this.#isLost && isReachable;
 	}
 }
@@ -102,9 +106,9 @@ export const STUCK_AFTER_MS = 15_000;
 /** The part of `ControllerState` that `BrickWatch` reads. */
 interface BrickWatchInput {
 	readonly self: NodeUuid;
-	readonly look: Look | undefined;
-	readonly keepsBrickStopped: boolean;
-	readonly ports: Pick<Clock, 'now'>;
+	readonly probe: ProbeResult | undefined;
+	readonly mustKeepBrickStopped: boolean;
+	readonly ports: Pick<ControllerClock, 'now'>;
 }
 /** Detects a stuck local brick, whose process runs but does not respond. */
 export class BrickWatch {
@@ -117,13 +121,13 @@ export class BrickWatch {
 	}
 
 	/** Call once per tick. Only a mount that has quorum through the other servers is evidence about the local brick. */
-	turn(node: BrickWatchInput): void {
-		const {self, look, ports, keepsBrickStopped} = node;
+	update(node: BrickWatchInput): void {
+		const {self, probe, ports, mustKeepBrickStopped} = node;
 		const isMissing =
-			!keepsBrickStopped &&
-			look?.kind === 'seen' &&
-			hasServer(look.view.mounted, self) &&
-			!look.view.up.has(self);
+			!mustKeepBrickStopped &&
+			probe?.kind === 'seen' &&
+			hasServer(probe.view.mounted, self) &&
+			!probe.view.up.has(self);
 		const nowMs = ports.now();
 		this.#missingSinceMs = isMissing ? (this.#missingSinceMs ?? nowMs) : undefined;
 		this.#isStuck = this.#missingSinceMs !== undefined && nowMs - this.#missingSinceMs >= STUCK_AFTER_MS;

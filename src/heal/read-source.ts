@@ -2,9 +2,9 @@
 import {type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {hasQuorum} from '../membership/server-set.ts';
-import {type Look, passes} from './probe.ts';
-import {type Node} from './controller-state.ts';
-import {ownServer} from './local-brick.ts';
+import {type ProbeResult, isTransientFailure} from './probe.ts';
+import {type ControllerState} from './controller-state.ts';
+import {localServerUuid} from './local-brick.ts';
 
 /**
  * How long reads wait for the first mount. It usually comes within this time, and the mirror may be stale after a
@@ -16,18 +16,18 @@ export const START_GRACE_MS = 5000;
  * How long a client's successful request outweighs a probe timeout. A probe times out after 2 s and the next starts
  * within 1 s, so a success in this period is newer than the probe.
  */
-export const ANSWER_COUNTS_MS = 3000;
+export const RECENT_SUCCESS_MS = 3000;
 
 /**
  * How long reads wait for an unavailable mount if the mirror lacks local writes or the set is changing, because reads
  * must not go back in time. The client drops a lost server after 3 to 4 s (ADR-0015), and a change takes about as
  * long. The limit is below the read deadline, so that a node partitioned during a change does not wait for its end.
  */
-export const BETTER_WAITS_MS = 6000;
+export const STALE_MIRROR_WAIT_MS = 6000;
 
-export interface ReadFacts {
+export interface ReadSourceInput {
 	/** Undefined while nothing is mounted. */
-	readonly look: Look | undefined;
+	readonly probe: ProbeResult | undefined;
 	/** Whether the server set is being changed, which takes seconds. */
 	readonly switching: boolean;
 	/** Time since this node started. */
@@ -35,9 +35,9 @@ export interface ReadFacts {
 	/** Whether mounting has failed. */
 	readonly mountFailed: boolean;
 	/** Time since a write succeeded through the supposedly unresponsive mount; undefined if never. */
-	readonly answeredMsAgo: number | undefined;
+	readonly respondedMsAgo: number | undefined;
 	/** Time since the last successful probe. */
-	readonly silentForMs: number;
+	readonly unresponsiveForMs: number;
 	/** Whether the mirror has all local writes, and no local client depends on the latest remote ones. */
 	readonly complete: boolean;
 	/** See `ObservedState.ownServer`. */
@@ -45,31 +45,33 @@ export interface ReadFacts {
 }
 
 /** Chooses the source of reads. Pure. */
-export const readsFrom = (facts: ReadFacts): 'mount' | 'copy' => {
-	const {look, switching, runningForMs, mountFailed, answeredMsAgo = Infinity} = facts;
-	if (look === undefined) return mountFailed || runningForMs >= START_GRACE_MS ? 'copy' : 'mount';
-	switch (look.kind) {
+export const chooseReadSource = (input: ReadSourceInput): 'mount' | 'mirror' => {
+	const {probe, switching, runningForMs, mountFailed, respondedMsAgo = Infinity} = input;
+	if (probe === undefined) return mountFailed || runningForMs >= START_GRACE_MS ? 'mirror' : 'mount';
+	switch (probe.kind) {
 		case 'local':
 			return 'mount';
 		case 'silent':
-			if (answeredMsAgo < ANSWER_COUNTS_MS) return 'mount';
-			return facts.complete || facts.silentForMs >= BETTER_WAITS_MS ? 'copy' : 'mount';
+			if (respondedMsAgo < RECENT_SUCCESS_MS) return 'mount';
+			return input.complete || input.unresponsiveForMs >= STALE_MIRROR_WAIT_MS ? 'mirror' : 'mount';
 		case 'failed':
-			if (switching) return facts.silentForMs < BETTER_WAITS_MS ? 'mount' : 'copy';
+			if (switching) return input.unresponsiveForMs < STALE_MIRROR_WAIT_MS ? 'mount' : 'mirror';
 			// Recent local writes must not vanish while the mount recovers.
-			return !facts.complete && passes(look, facts.silentForMs, facts.ownServer) ? 'mount' : 'copy';
+			return !input.complete && isTransientFailure(probe, input.unresponsiveForMs, input.ownServer)
+				? 'mount'
+				: 'mirror';
 		case 'seen':
-			return hasQuorum(look.view.mounted, look.view.up) ? 'mount' : 'copy';
+			return hasQuorum(probe.view.mounted, probe.view.up) ? 'mount' : 'mirror';
 	}
 };
 
 /** Switches the overlay's reads between the mount and the mirror, and reports the mirror's problems. */
-export class Reads {
-	readonly #node: Node;
+export class ReadSourceSelector {
+	readonly #node: ControllerState;
 	#startedAtMs: number;
-	#from: 'mount' | 'copy' = 'mount';
+	#source: 'mount' | 'mirror' = 'mount';
 
-	constructor(node: Node) {
+	constructor(node: ControllerState) {
 		this.#node = node;
 		this.#startedAtMs = node.ports.now();
 	}
@@ -83,33 +85,33 @@ export class Reads {
 	 * Chooses the source. Call before setting the gate: when it opens, reads and writes must use the same generation.
 	 */
 	choose(): void {
-		const {current, look, ports, problems, switching, answeredAtMs} = this.#node;
-		const {copy, problem, complete} = ports.overlay.copies();
-		this.#from = readsFrom({
-			look: current === undefined ? undefined : look,
+		const {current, probe, ports, problems, switching, respondedAtMs} = this.#node;
+		const {mirror, problem, complete} = ports.overlay.mirrorState();
+		this.#source = chooseReadSource({
+			probe: current === undefined ? undefined : probe,
 			switching: switching.why !== undefined,
 			runningForMs: ports.now() - this.#startedAtMs,
 			mountFailed: problems.has('mount'),
-			answeredMsAgo: ports.overlay.mountAnsweredMsAgo(),
-			silentForMs: ports.now() - answeredAtMs,
+			respondedMsAgo: ports.overlay.mountRespondedMsAgo(),
+			unresponsiveForMs: ports.now() - respondedAtMs,
 			// A lock holder must see the previous holder's writes, which the mirror may briefly lack.
 			complete: complete && !ports.overlay.hasLocks(),
-			ownServer: ownServer(this.#node),
+			ownServer: localServerUuid(this.#node),
 		});
-		if (this.#from === 'mount') ports.overlay.serveMount();
-		if (this.#from === 'copy' && copy !== undefined)
-			problems.set('copy', reasonFor.readingCopy(new Date(copy.checkedMs)));
-		else if (problem !== undefined) problems.set('copy', reasonFor.copyNotKept(problem));
-		else problems.delete('copy');
+		if (this.#source === 'mount') ports.overlay.serveMount();
+		if (this.#source === 'mirror' && mirror !== undefined)
+			problems.set('mirror', reasonFor.readingMirror(new Date(mirror.checkedMs)));
+		else if (problem !== undefined) problems.set('mirror', reasonFor.mirrorIncomplete(problem));
+		else problems.delete('mirror');
 	}
 
 	/** Whether reads go to the mount, or wait for it. */
-	get toMount(): boolean {
-		return this.#from === 'mount';
+	get usesMount(): boolean {
+		return this.#source === 'mount';
 	}
 
 	/** Switches to the mirror if that was chosen. The gate must be closed. */
 	apply(): void {
-		if (this.#from === 'copy') this.#node.ports.overlay.serveCopy();
+		if (this.#source === 'mirror') this.#node.ports.overlay.serveMirror();
 	}
 }

@@ -3,19 +3,19 @@
  * the next server can be restarted safely (ADR-0070). The node's brick has no dirty entries from a power failure
  * (ADR-0069).
  */
-import {errorCodeOf, HekafsError} from '../errors.ts';
+import {getErrorCode, HekafsError} from '../errors.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Member} from '../membership/report.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
-import {type Node} from './controller-state.ts';
+import {type ControllerState} from './controller-state.ts';
 import {type PeerRequest} from './ports.ts';
 
-const locksUnknown = (node: NodeUuid): HekafsError =>
+const locksNotReclaimedError = (node: NodeUuid): HekafsError =>
 	new HekafsError('HEKAFS_BUSY', `node ${node} has not reclaimed all of its locks yet`, {
 		remedy: 'Wait: the node reclaims them once it is connected to all config servers.',
 	});
 
-const changesCut = (node: NodeUuid): HekafsError =>
+const dirtyEntriesError = (node: NodeUuid): HekafsError =>
 	new HekafsError(
 		'HEKAFS_BUSY',
 		`server ${node} has interrupted writes, so some files may not be readable yet`,
@@ -28,27 +28,28 @@ const changesCut = (node: NodeUuid): HekafsError =>
  * Reclaims this node's locks on all bricks, and checks that its brick has no dirty entries.
  * @throws HekafsError HEKAFS_BUSY if the node is not ready yet.
  */
-export const requireReady = async (node: Node): Promise<void> => {
+export const requireReady = async (node: ControllerState): Promise<void> => {
 	const {self, ports, state} = node;
 	const directory = state?.brick?.directory;
-	if (directory !== undefined && (await ports.bricks.hasCutChanges(directory))) throw changesCut(self);
+	if (directory !== undefined && (await ports.bricks.hasDirtyEntries(directory)))
+		throw dirtyEntriesError(self);
 	// Bricks stop during a change of the server set. A lock reclaimed at that moment would count as lost, although no
 	// other node can take it. A node with neither brick nor locks has nothing to confirm: it grants no lock before its
 	// switchover, which may be deferred.
 	if (node.changing && directory === undefined && !ports.overlay.hasLocks()) return;
-	if (node.changing) throw locksUnknown(self);
-	if (!(await ports.overlay.keepLocks())) throw locksUnknown(self);
+	if (node.changing) throw locksNotReclaimedError(self);
+	if (!(await ports.overlay.reclaimLocks())) throw locksNotReclaimedError(self);
 };
 
 /** Checks the readiness of all nodes. Each method throws HekafsError HEKAFS_BUSY while a node is not ready. */
-export class AllReady {
-	readonly #node: Node;
+export class ClusterReadiness {
+	readonly #node: ControllerState;
 	readonly #members: () => readonly Member[];
 	/** The running round of requests, and the one queued after it. */
 	#round: Promise<unknown> = Promise.resolve();
 	#next: Promise<void> | undefined;
 
-	constructor(node: Node, members: () => readonly Member[]) {
+	constructor(node: ControllerState, members: () => readonly Member[]) {
 		this.#node = node;
 		this.#members = members;
 	}
@@ -61,20 +62,21 @@ export class AllReady {
 		const node = this.#node;
 		await requireReady(node);
 		if (!hasServer(set, node.self))
-			for (const {uuid} of set.servers) if (await this.#ask(uuid, {kind: 'locks', set, forAll: true})) return;
-		await this.#askAll(set);
+			for (const {uuid} of set.servers)
+				if (await this.#checkPeer(uuid, {kind: 'locks', set, forAll: true})) return;
+		await this.#checkAll(set);
 	}
 
 	/**
 	 * Checks all nodes for a peer. Callers that arrive during a round share the next one, so no result predates its
 	 * request.
 	 */
-	async requireForOther(set: ServerSet): Promise<void> {
+	async requireForPeer(set: ServerSet): Promise<void> {
 		if (this.#next === undefined) {
 			this.#next = this.#round.then(async () => {
 				this.#next = undefined;
 				await requireReady(this.#node);
-				await this.#askAll(set);
+				await this.#checkAll(set);
 			});
 			this.#round = this.#next.catch(() => undefined);
 		}
@@ -85,20 +87,20 @@ export class AllReady {
 	 * Skips unreachable nodes, which are usually down and so hold no locks. Config servers are always tried, because
 	 * they may have started their bricks since the last poll.
 	 */
-	async #askAll(set: ServerSet): Promise<void> {
-		const answering = this.#members().filter(({answers}) => answers === true);
-		const others = new Set([...set.servers, ...answering].map(({uuid}) => uuid));
+	async #checkAll(set: ServerSet): Promise<void> {
+		const responsive = this.#members().filter(({answers}) => answers === true);
+		const others = new Set([...set.servers, ...responsive].map(({uuid}) => uuid));
 		others.delete(this.#node.self);
-		await Promise.all([...others].map(async peer => this.#ask(peer, {kind: 'locks', set})));
+		await Promise.all([...others].map(async peer => this.#checkPeer(peer, {kind: 'locks', set})));
 	}
 
 	/** Returns whether the peer responded. */
-	async #ask(peer: NodeUuid, request: PeerRequest): Promise<boolean> {
+	async #checkPeer(peer: NodeUuid, request: PeerRequest): Promise<boolean> {
 		try {
 			await this.#node.ports.peers.post(peer, request);
 			return true;
 		} catch (error) {
-			if (errorCodeOf(error) === 'HEKAFS_BUSY') throw error;
+			if (getErrorCode(error) === 'HEKAFS_BUSY') throw error;
 			return false;
 		}
 	}
@@ -109,6 +111,6 @@ export class AllReady {
  * have.
  * @throws HekafsError HEKAFS_BUSY if it has not.
  */
-export const requireLocksTaken = async ({self, ports: {overlay}}: Node): Promise<void> => {
-	if (overlay.hasLocks() && !(await overlay.checkLocks())) throw locksUnknown(self);
+export const requireLocksReclaimed = async ({self, ports: {overlay}}: ControllerState): Promise<void> => {
+	if (overlay.hasLocks() && !(await overlay.checkLocks())) throw locksNotReclaimedError(self);
 };

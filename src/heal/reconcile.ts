@@ -1,28 +1,35 @@
 /**
  * Reconcile actions, which bring this node in line with the cluster: a pure function chooses one, and another runs it.
  */
-import {inOneLine, errorCodeOf, HekafsError} from '../errors.ts';
+import {describeErrorInline, getErrorCode, HekafsError} from '../errors.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {isToRejoin, type NodeState} from '../membership/node-state.ts';
+import {shouldRejoin, type NodeState} from '../membership/node-state.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {hasQuorumWithout, hasServer, type ServerSet} from '../membership/server-set.ts';
-import {type Decision} from './decide.ts';
+import {type ControllerDecision} from './decide.ts';
 import {
-	adopt,
-	adoptRecorded,
+	switchOver,
+	switchOverToRecorded,
 	reconnect,
-	remember,
-	retiredState,
-	switchTo,
-	untilAgreed,
+	persistState,
+	toRetiredState,
+	activateMount,
+	waitUntilVerified,
 } from './switch-mount.ts';
-import {settle, settleFounding} from './reconfigure/recover.ts';
-import {type Look} from './probe.ts';
-import {type Node} from './controller-state.ts';
-import {brickProblem, dropBrick, startBrick, startSelfHeal, startServing, whereKept} from './local-brick.ts';
+import {recoverChange, recoverBootstrap} from './reconfigure/recover.ts';
+import {type ProbeResult} from './probe.ts';
+import {type ControllerState} from './controller-state.ts';
+import {
+	toBrickReason,
+	archiveBrick,
+	startBrick,
+	startSelfHeal,
+	startServing,
+	describeArchive,
+} from './local-brick.ts';
 
-export type Correction =
+export type ReconcileAction =
 	| {readonly kind: 'none'}
 	| {readonly kind: 'start-brick'; readonly set: ServerSet}
 	/** For a brick that is running but unresponsive. */
@@ -40,7 +47,7 @@ export type Correction =
 	 */
 	| {readonly kind: 'rebuild-brick'; readonly directory: string | undefined};
 
-export interface CorrectionFacts {
+export interface ReconcileInput {
 	readonly self: NodeUuid;
 	readonly state: NodeState | undefined;
 	/** Whether the brick matches its desired state, running or stopped. */
@@ -49,7 +56,7 @@ export interface CorrectionFacts {
 	readonly brickFailed: boolean;
 	readonly brickStuck: boolean;
 	/** Whether the brick was rolled back. */
-	readonly brickOutdated: boolean;
+	readonly brickRolledBack: boolean;
 	/** Whether the self-heal daemon is running. */
 	readonly selfHealRunning: boolean;
 	/** Whether the pending change has lost its coordinator. */
@@ -59,22 +66,22 @@ export interface CorrectionFacts {
 	readonly mounted: ServerSet | undefined;
 	readonly mountAlive: boolean;
 	/** How long probes of the current mount have timed out. */
-	readonly silentForMs: number;
+	readonly unresponsiveForMs: number;
 	/** Whether the current mount lacks quorum although a quorum of bricks accepts connections again. */
 	readonly quorumBack: boolean;
-	readonly decision: Decision;
+	readonly decision: ControllerDecision;
 }
 
 /** A mount that is unresponsive this long is replaced: its client is stuck, not merely waiting for a server. */
-export const REPLACE_SILENT_MS = 15_000;
+export const REPLACE_UNRESPONSIVE_MS = 15_000;
 
 /** During a pending change the brick exports the new set's name. An orphaned change is recovered. */
-const pendingCorrection = ({orphaned, brickRunning}: CorrectionFacts, change: SetChange): Correction =>
+const choosePendingAction = ({orphaned, brickRunning}: ReconcileInput, change: SetChange): ReconcileAction =>
 	orphaned ? {kind: 'settle', change} : brickRunning ? {kind: 'none'} : {kind: 'start-brick', set: change.to};
 
 /** Chooses the most urgent reconcile action. Pure. */
-export const chooseCorrection = (facts: CorrectionFacts): Correction => {
-	const {state, newestKnown, mounted} = facts;
+export const chooseAction = (input: ReconcileInput): ReconcileAction => {
+	const {state, newestKnown, mounted} = input;
 	const known = state?.set;
 	const target = newestKnown !== undefined && newestKnown.epoch > (known?.epoch ?? 0) ? newestKnown : known;
 	if (target === undefined) return {kind: 'none'};
@@ -82,145 +89,145 @@ export const chooseCorrection = (facts: CorrectionFacts): Correction => {
 	const change = state?.pending?.change;
 	// A set that a peer reports may be that of the forcibly retired server, so a forced change is completed first.
 	if (change !== undefined && (target === known || (change.forced && change.to.epoch > target.epoch)))
-		return pendingCorrection(facts, change);
-	if (directory !== undefined && !hasServer(target, facts.self))
+		return choosePendingAction(input, change);
+	if (directory !== undefined && !hasServer(target, input.self))
 		return {kind: 'become-retired', set: target, directory};
 	if (target !== known) return {kind: 'adopt', set: target, why: `a peer reports epoch ${target.epoch}`};
 	if (state?.founding === true) return {kind: 'settle-founding', set: target};
 	// Start the brick first, since the mount may need it. If that fails, mount through the other servers before
 	// retrying.
-	const othersFirst = mounted === undefined && facts.brickFailed && hasQuorumWithout(target, facts.self);
-	if (directory !== undefined && !facts.brickRunning && !othersFirst)
+	const othersFirst = mounted === undefined && input.brickFailed && hasQuorumWithout(target, input.self);
+	if (directory !== undefined && !input.brickRunning && !othersFirst)
 		return {kind: 'start-brick', set: target};
-	if (directory !== undefined && facts.brickRunning && facts.brickStuck)
+	if (directory !== undefined && input.brickRunning && input.brickStuck)
 		return {kind: 'restart-brick', set: target};
 	if (mounted === undefined) return {kind: 'adopt', set: target, why: 'nothing is mounted'};
-	if (!facts.mountAlive) return {kind: 'adopt', set: target, why: 'the mount is gone'};
-	if (facts.silentForMs > REPLACE_SILENT_MS)
+	if (!input.mountAlive) return {kind: 'adopt', set: target, why: 'the mount is gone'};
+	if (input.unresponsiveForMs > REPLACE_UNRESPONSIVE_MS)
 		return {kind: 'adopt', set: target, why: 'the mount is unresponsive'};
 	const recorded =
-		facts.decision.judgement?.kind === 'disagreed' ? facts.decision.judgement.recorded : undefined;
+		input.decision.fullVerdict?.kind === 'disagreed' ? input.decision.fullVerdict.recorded : undefined;
 	if (recorded !== undefined && recorded.epoch > mounted.epoch) {
 		return {kind: 'adopt-recorded', set: recorded};
 	}
 	if (mounted.epoch < target.epoch)
 		return {kind: 'adopt', set: target, why: `epoch ${mounted.epoch} is outdated`};
-	if (facts.quorumBack) return {kind: 'reconnect', set: target};
-	if ((directory !== undefined && facts.brickOutdated) || isToRejoin(state, facts.self))
-		return facts.decision.verdict === 'agreed' ? {kind: 'rebuild-brick', directory} : {kind: 'none'};
-	if (directory !== undefined && !facts.selfHealRunning) return {kind: 'start-self-heal', set: target};
+	if (input.quorumBack) return {kind: 'reconnect', set: target};
+	if ((directory !== undefined && input.brickRolledBack) || shouldRejoin(state, input.self))
+		return input.decision.verdict === 'agreed' ? {kind: 'rebuild-brick', directory} : {kind: 'none'};
+	if (directory !== undefined && !input.selfHealRunning) return {kind: 'start-self-heal', set: target};
 	return {kind: 'none'};
 };
 
 /** Describes an action for `hfs_config plan` and the log. */
-export const describeCorrection = (correction: Correction): string => {
-	switch (correction.kind) {
+export const describeAction = (action: ReconcileAction): string => {
+	switch (action.kind) {
 		case 'none':
 			return 'nothing: this node is in its desired state';
 		case 'start-brick':
-			return `start this node's brick for epoch ${correction.set.epoch}`;
+			return `start this node's brick for epoch ${action.set.epoch}`;
 		case 'restart-brick':
 			return "restart this node's brick, which is running but unresponsive";
 		case 'start-self-heal':
 			return "start this node's self-heal daemon";
 		case 'become-retired':
-			return `stop serving and archive ${correction.directory}: this node is not a server of epoch ${correction.set.epoch}`;
+			return `stop serving and archive ${action.directory}: this node is not a server of epoch ${action.set.epoch}`;
 		case 'settle':
-			return `recover the interrupted change from epoch ${correction.change.from.epoch} to epoch ${correction.change.to.epoch}: complete it or roll it back`;
+			return `recover the interrupted change from epoch ${action.change.from.epoch} to epoch ${action.change.to.epoch}: complete it or roll it back`;
 		case 'settle-founding':
-			return `complete or roll back the bootstrap of filesystem ${correction.set.filesystemId}`;
+			return `complete or roll back the bootstrap of filesystem ${action.set.filesystemId}`;
 		case 'adopt-recorded':
-			return `mount the servers of epoch ${correction.set.epoch}, which the filesystem records`;
+			return `mount the servers of epoch ${action.set.epoch}, which the filesystem records`;
 		case 'adopt':
-			return `mount the servers of epoch ${correction.set.epoch}: ${correction.why}`;
+			return `mount the servers of epoch ${action.set.epoch}: ${action.why}`;
 		case 'reconnect':
-			return `reconnect to the servers of epoch ${correction.set.epoch}: a quorum is reachable again`;
+			return `reconnect to the servers of epoch ${action.set.epoch}: a quorum is reachable again`;
 		case 'rebuild-brick':
-			return correction.directory === undefined
+			return action.directory === undefined
 				? 'rejoin the config servers with a new brick'
-				: `archive the rolled-back brick ${correction.directory} and rebuild it from the other servers`;
+				: `archive the rolled-back brick ${action.directory} and rebuild it from the other servers`;
 	}
 };
 
 /** Archives the brick, but only after the volume itself confirms the peer's report that this node was retired. */
-const becomeRetired = async (node: Node, set: ServerSet, directory: string): Promise<void> => {
+const becomeRetired = async (node: ControllerState, set: ServerSet, directory: string): Promise<void> => {
 	const {mounts, log} = node.ports;
 	const mount = await mounts.mount(set);
-	let look: Look;
+	let probe: ProbeResult;
 	try {
-		const judged = await untilAgreed(node, mount);
-		({look} = judged);
-		if (judged.verdict.kind !== 'agreed') {
+		const verified = await waitUntilVerified(node, mount);
+		({probe} = verified);
+		if (verified.verdict.kind !== 'agreed') {
 			throw new HekafsError(
 				'HEKAFS_MOUNT_FAILED',
 				`a peer reports that this node was retired in epoch ${set.epoch}, but the filesystem does not confirm it`,
 			);
 		}
-		const kept = await dropBrick(node, directory);
-		remember(node, retiredState(node.state, set, kept ?? directory, new Date().toISOString()));
-		log(`this node was retired; ${whereKept(kept)}`);
+		const location = await archiveBrick(node, directory);
+		persistState(node, toRetiredState(node.state, set, location ?? directory, new Date().toISOString()));
+		log(`this node was retired; ${describeArchive(location)}`);
 	} catch (error) {
 		await mount.end();
 		throw error;
 	}
-	await switchTo(node, mount, set, look);
+	await activateMount(node, mount, set, probe);
 };
 
 /** Runs one reconcile action that does not start a change. Never rejects: a failure is recorded in `node.problems`. */
-export const correct = async (
-	node: Node,
-	correction: Exclude<Correction, {kind: 'rebuild-brick'}>,
+export const runAction = async (
+	node: ControllerState,
+	action: Exclude<ReconcileAction, {kind: 'rebuild-brick'}>,
 ): Promise<void> => {
-	if (correction.kind === 'none') return;
-	const what = describeCorrection(correction);
+	if (action.kind === 'none') return;
+	const description = describeAction(action);
 	// A failing action is retried every few seconds, so log only when the error changes.
-	const isRepeated = node.failed?.startsWith(what) === true;
-	if (!isRepeated) node.ports.log(what);
+	const isRepeated = node.lastFailure?.startsWith(description) === true;
+	if (!isRepeated) node.ports.log(description);
 	try {
-		switch (correction.kind) {
+		switch (action.kind) {
 			case 'start-brick':
 				// Start no self-heal daemon for an undecided set: it would drop the blame for the leaving server.
-				if (node.state?.pending != null) await startBrick(node, correction.set);
-				else await startServing(node, correction.set);
+				if (node.state?.pending != null) await startBrick(node, action.set);
+				else await startServing(node, action.set);
 				break;
 			case 'restart-brick':
-				await node.withBrick(async () => node.ports.bricks.stop());
-				await startServing(node, correction.set);
+				await node.withBrickLock(async () => node.ports.bricks.stop());
+				await startServing(node, action.set);
 				break;
 			case 'start-self-heal':
-				await startSelfHeal(node, correction.set);
+				await startSelfHeal(node, action.set);
 				break;
 			case 'become-retired':
-				await becomeRetired(node, correction.set, correction.directory);
+				await becomeRetired(node, action.set, action.directory);
 				break;
 			case 'settle':
-				await settle(node, correction.change);
+				await recoverChange(node, action.change);
 				break;
 			case 'settle-founding':
-				await settleFounding(node);
+				await recoverBootstrap(node);
 				break;
 			case 'adopt-recorded':
-				await adoptRecorded(node, correction.set);
+				await switchOverToRecorded(node, action.set);
 				break;
 			case 'adopt':
-				await adopt(node, correction.set);
+				await switchOver(node, action.set);
 				break;
 			case 'reconnect':
-				await reconnect(node, correction.set);
+				await reconnect(node, action.set);
 				break;
 		}
-		if (isRepeated) node.ports.log(`${what}: done`);
-		node.failed = undefined;
+		if (isRepeated) node.ports.log(`${description}: done`);
+		node.lastFailure = undefined;
 	} catch (error) {
-		const text = inOneLine(error);
-		const failed = `${what}: ${text}`;
-		if (failed !== node.failed) node.ports.log(`failed: ${text}`);
-		node.failed = failed;
-		const aboutBrick =
+		const text = describeErrorInline(error);
+		const failure = `${description}: ${text}`;
+		if (failure !== node.lastFailure) node.ports.log(`failed: ${text}`);
+		node.lastFailure = failure;
+		const isBrickProblem =
 			['start-brick', 'restart-brick', 'start-self-heal', 'become-retired', 'settle-founding'].includes(
-				correction.kind,
-			) || /^HEKAFS_BRICK_/.test(errorCodeOf(error) ?? '');
-		if (aboutBrick) node.problems.set('brick', brickProblem(error));
+				action.kind,
+			) || /^HEKAFS_BRICK_/.test(getErrorCode(error) ?? '');
+		if (isBrickProblem) node.problems.set('brick', toBrickReason(error));
 		else node.problems.set('mount', reasonFor.mountFailed(text));
 	}
 };

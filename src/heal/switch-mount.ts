@@ -2,19 +2,25 @@
  * Switches this node over to a server set: mounts the set alongside the old generation, verifies it against the record
  * and markers, then updates the overlay, the state file and the brick.
  */
-import {HekafsError, inOneLine} from '../errors.ts';
+import {HekafsError, describeErrorInline} from '../errors.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {reasonFor} from '../membership/reasons.ts';
-import {hasQuorumWithout, hasServer, sameSet, type ServerSet, setIdOf} from '../membership/server-set.ts';
-import {judge, type Verdict} from '../membership/verdict.ts';
-import {type Look, lookThrough, passes, QuorumWatch, seesAll} from './probe.ts';
-import {type Node} from './controller-state.ts';
+import {
+	hasQuorumWithout,
+	hasServer,
+	isSameSet,
+	type ServerSet,
+	computeSetId,
+} from '../membership/server-set.ts';
+import {verifyMount, type Verdict} from '../membership/verdict.ts';
+import {type ProbeResult, probeMount, isTransientFailure, QuorumWatch, isFullyConnected} from './probe.ts';
+import {type ControllerState} from './controller-state.ts';
 import {type GenerationMount, sleep} from './ports.ts';
-import {brickProblem, ownServer, startBrick, startServing} from './local-brick.ts';
+import {toBrickReason, localServerUuid, startBrick, startServing} from './local-brick.ts';
 
 /** A probe of a mount, with its verdict. */
-export interface Judged {
-	readonly look: Look;
+export interface ProbeVerdict {
+	readonly probe: ProbeResult;
 	readonly verdict: Verdict;
 }
 
@@ -23,19 +29,19 @@ export interface Judged {
  * after the set is verified, unless it takes part in the change to this set.
  * @throws HekafsError HEKAFS_MOUNT_FAILED, in which case the current generation stays in use.
  */
-export const adopt = async (node: Node, set: ServerSet): Promise<void> => {
+export const switchOver = async (node: ControllerState, set: ServerSet): Promise<void> => {
 	await startBrickIfPossible(node, set);
-	const {mount, verdict, look} = await mountJudged(node, set);
+	const {mount, verdict, probe} = await mountAndVerify(node, set);
 	if (verdict.kind === 'agreed') {
-		await switchTo(node, mount, set, look);
-		await serveAdopted(node, set);
+		await activateMount(node, mount, set, probe);
+		await tryStartServing(node, set);
 		return;
 	}
 	await mount.end();
 	const recorded = verdict.kind === 'disagreed' ? verdict.recorded : undefined;
-	if (recorded !== undefined && recorded.epoch > set.epoch && !sameSet(recorded, set)) {
+	if (recorded !== undefined && recorded.epoch > set.epoch && !isSameSet(recorded, set)) {
 		node.ports.log(`the filesystem records epoch ${recorded.epoch}; mounting that set`);
-		await adoptRecorded(node, recorded);
+		await switchOverToRecorded(node, recorded);
 		return;
 	}
 	throw new HekafsError(
@@ -47,12 +53,12 @@ export const adopt = async (node: Node, set: ServerSet): Promise<void> => {
 /**
  * A brick that fails to start, for example after a disk failure, is fatal only if the other servers have no quorum.
  */
-const startBrickIfPossible = async (node: Node, set: ServerSet): Promise<void> => {
+const startBrickIfPossible = async (node: ControllerState, set: ServerSet): Promise<void> => {
 	try {
 		await startBrick(node, set);
 	} catch (error) {
 		if (!hasQuorumWithout(set, node.self)) throw error;
-		node.problems.set('brick', brickProblem(error));
+		node.problems.set('brick', toBrickReason(error));
 	}
 };
 
@@ -61,16 +67,16 @@ const startBrickIfPossible = async (node: Node, set: ServerSet): Promise<void> =
  * may need the local brick.
  * @throws HekafsError as `switchOver`.
  */
-export const adoptRecorded = async (node: Node, set: ServerSet): Promise<void> => {
-	if (node.state !== undefined && hasServer(set, node.self)) rememberVerified(node, set);
-	await adopt(node, set);
+export const switchOverToRecorded = async (node: ControllerState, set: ServerSet): Promise<void> => {
+	if (node.state !== undefined && hasServer(set, node.self)) persistVerified(node, set);
+	await switchOver(node, set);
 };
 
 /**
  * Returns the state of a node that was retired from `set`, with its brick archived in `directory`.
  * @param at Time of the retirement, ISO 8601.
  */
-export const retiredState = (
+export const toRetiredState = (
 	before: NodeState | undefined,
 	set: ServerSet,
 	directory: string,
@@ -85,10 +91,10 @@ export const retiredState = (
 	founding: false,
 	retired: {epoch: set.epoch, at, directory},
 	// A node rejoins only if it left to rebuild its brick, not if another node retired it.
-	rejoinsAfter: before?.rejoinsAfter === setIdOf(set) ? before.rejoinsAfter : undefined,
+	rejoinsAfter: before?.rejoinsAfter === computeSetId(set) ? before.rejoinsAfter : undefined,
 });
 
-const LOOK_AGAIN_MS = 100;
+const PROBE_INTERVAL_MS = 100;
 /** The GlusterFS client retries a connection every 3 s. */
 const CLIENT_RETRIES_MS = 4000;
 
@@ -98,44 +104,44 @@ const CLIENT_RETRIES_MS = 4000;
  * current one has already done.
  * @throws HekafsError HEKAFS_MOUNT_FAILED if neither reaches a quorum.
  */
-export const reconnect = async (node: Node, set: ServerSet): Promise<void> => {
+export const reconnect = async (node: ControllerState, set: ServerSet): Promise<void> => {
 	// The mount recovered or was replaced while this action was queued. Another mount would waste CPU time while writers
 	// wait.
-	if (node.look?.kind !== 'failed') return;
-	const over = new AbortController();
-	const isOver = (): boolean => over.signal.aborted;
-	const recovered = untilRecovered(node, over.signal).then(() => over.abort());
+	if (node.probe?.kind !== 'failed') return;
+	const cancel = new AbortController();
+	const isCancelled = (): boolean => cancel.signal.aborted;
+	const recovered = waitUntilRecovered(node, cancel.signal).then(() => cancel.abort());
 	// With two servers, the surviving one holds this node's locks, and a new mount would have to release them first
 	// (ADR-0070).
 	if (set.servers.length === 2 && node.ports.overlay.hasLocks())
 		await Promise.race([recovered, sleep(node.ports, CLIENT_RETRIES_MS)]);
-	if (isOver()) return;
+	if (isCancelled()) return;
 	try {
-		const {mount, verdict, look} = await mountJudged(node, set, over.signal);
-		if (verdict.kind === 'agreed' && !isOver()) await switchTo(node, mount, set, look);
+		const {mount, verdict, probe} = await mountAndVerify(node, set, cancel.signal);
+		if (verdict.kind === 'agreed' && !isCancelled()) await activateMount(node, mount, set, probe);
 		else await mount.end();
 	} catch (error) {
 		// If a newer set is known by now, the switchover to it comes next and this failure is irrelevant.
-		if (!isOver() && node.heardEpoch <= set.epoch) throw error;
+		if (!isCancelled() && node.highestKnownEpoch <= set.epoch) throw error;
 	} finally {
-		over.abort();
+		cancel.abort();
 	}
 };
 
 /** Probes the current mount until it works again or `cancel` is aborted. On success, opens the gate at once. */
-const untilRecovered = async (node: Node, over: AbortSignal): Promise<void> => {
+const waitUntilRecovered = async (node: ControllerState, cancel: AbortSignal): Promise<void> => {
 	const {current} = node;
 	while (current !== undefined) {
-		const look = await lookThrough(current);
+		const probe = await probeMount(current);
 		// Discard the result of an older generation (I6).
-		if (over.aborted || node.current !== current) return;
-		if (look.kind === 'seen' && judge(look.view).kind === 'agreed') {
-			node.look = look;
-			node.answeredAtMs = node.ports.now();
-			node.switched();
+		if (cancel.aborted || node.current !== current) return;
+		if (probe.kind === 'seen' && verifyMount(probe.view).kind === 'agreed') {
+			node.probe = probe;
+			node.respondedAtMs = node.ports.now();
+			node.onMountChange();
 			return;
 		}
-		await sleep(node.ports, LOOK_AGAIN_MS);
+		await sleep(node.ports, PROBE_INTERVAL_MS);
 	}
 };
 
@@ -145,20 +151,20 @@ const untilRecovered = async (node: Node, over: AbortSignal): Promise<void> => {
  * @param cancel Aborted when the mount is no longer needed; the verdict may then be `unknown`.
  * @returns The verdict and the mount, which the caller must end.
  */
-const mountJudged = async (
-	node: Node,
+const mountAndVerify = async (
+	node: ControllerState,
 	set: ServerSet,
-	over?: AbortSignal,
-): Promise<Judged & {readonly mount: GenerationMount}> => {
+	cancel?: AbortSignal,
+): Promise<ProbeVerdict & {readonly mount: GenerationMount}> => {
 	for (;;) {
 		const watch = new QuorumWatch();
 		const mount = await node.ports.mounts.mount(set);
 		try {
-			const judged = await untilAgreed(node, mount, look => {
-				watch.looked(look);
-				return watch.isBack || over?.aborted === true;
+			const verified = await waitUntilVerified(node, mount, probe => {
+				watch.recordProbe(probe);
+				return watch.isBack || cancel?.aborted === true;
 			});
-			if (judged.verdict.kind !== 'unknown' || over?.aborted === true) return {...judged, mount};
+			if (verified.verdict.kind !== 'unknown' || cancel?.aborted === true) return {...verified, mount};
 		} catch (error) {
 			await mount.end();
 			throw error;
@@ -171,46 +177,51 @@ const mountJudged = async (
  * Timeout for verifying a new mount. Restarted bricks need a moment, and AFR waits 10 s for a server that does not
  * respond at all (afr_notify, observed).
  */
-const AGREE_LIMIT_MS = 25_000;
-const AGREE_POLL_MS = 50;
+const VERIFY_LIMIT_MS = 25_000;
+const VERIFY_POLL_MS = 50;
 
 /**
  * Probes a mount until the verdict is `agreed` or `disagreed`.
  * @param shouldStop Called after each inconclusive probe. True ends the wait with the verdict `unknown`.
  * @throws HekafsError HEKAFS_MOUNT_FAILED on timeout, if the client exits, or if further probes are pointless.
  */
-export const untilAgreed = async (
-	node: Node,
+export const waitUntilVerified = async (
+	node: ControllerState,
 	mount: GenerationMount,
-	leave: (look: Look) => boolean = () => false,
-): Promise<Judged> => {
-	const deadline = node.ports.now() + AGREE_LIMIT_MS;
+	shouldStop: (probe: ProbeResult) => boolean = () => false,
+): Promise<ProbeVerdict> => {
+	const deadline = node.ports.now() + VERIFY_LIMIT_MS;
 	for (;;) {
-		const look = await lookThrough(mount);
-		if (look.kind === 'local') throw new Error('BUG: a local directory has no set to verify');
-		const verdict: Verdict = look.kind === 'seen' ? judge(look.view) : {kind: 'unknown', reasons: []};
-		if (verdict.kind !== 'unknown' || leave(look)) return {look, verdict};
-		sayWhyNotMounted(node, look);
-		const outdated = node.heardEpoch > (mount.set?.epoch ?? 0);
+		const probe = await probeMount(mount);
+		if (probe.kind === 'local') throw new Error('BUG: a local directory has no set to verify');
+		const verdict: Verdict = probe.kind === 'seen' ? verifyMount(probe.view) : {kind: 'unknown', reasons: []};
+		if (verdict.kind !== 'unknown' || shouldStop(probe)) return {probe, verdict};
+		reportMissingQuorum(node, probe);
+		const outdated = node.highestKnownEpoch > (mount.set?.epoch ?? 0);
 		// Only the bootstrapping node writes the first record, so if its brick responds without one, none will appear.
-		const isCutOff = node.state?.founding === true && seesAll(look, node.state.set);
-		if (outdated || isCutOff || node.ports.now() > deadline || !(await mount.alive())) {
-			const problem = look.kind === 'failed' ? look.problem : 'the mount is unresponsive';
+		const isBootstrapIncomplete = node.state?.founding === true && isFullyConnected(probe, node.state.set);
+		if (outdated || isBootstrapIncomplete || node.ports.now() > deadline || !(await mount.alive())) {
+			const problem = probe.kind === 'failed' ? probe.problem : 'the mount is unresponsive';
 			throw new HekafsError(
 				'HEKAFS_MOUNT_FAILED',
 				`cannot use the config filesystem (epoch ${mount.set?.epoch ?? '?'}): ${verdict.reasons.map(({text}) => text).join('; ') || problem}`,
 			);
 		}
-		await sleep(node.ports, AGREE_POLL_MS);
+		await sleep(node.ports, VERIFY_POLL_MS);
 	}
 };
 
 /** Reports a missing quorum at once, long before the mount attempt times out. */
-const sayWhyNotMounted = (node: Node, look: Look): void => {
+const reportMissingQuorum = (node: ControllerState, probe: ProbeResult): void => {
 	// A brick that has just started may not accept connections yet.
-	if (node.current !== undefined || look.kind !== 'failed' || passes(look, 0, ownServer(node))) return;
-	node.problems.set('mount', reasonFor.tooFewServers(look.set, look.reachable));
-	node.switched();
+	if (
+		node.current !== undefined ||
+		probe.kind !== 'failed' ||
+		isTransientFailure(probe, 0, localServerUuid(node))
+	)
+		return;
+	node.problems.set('mount', reasonFor.noQuorum(probe.set, probe.reachable));
+	node.onMountChange();
 };
 
 /**
@@ -219,15 +230,15 @@ const sayWhyNotMounted = (node: Node, look: Look): void => {
  * @param probe The probe that verified this mount (I1).
  * @throws The overlay's error, or that of `persistState`.
  */
-export const switchTo = async (
-	node: Node,
+export const activateMount = async (
+	node: ControllerState,
 	mount: GenerationMount,
 	set: ServerSet,
-	look: Look,
+	probe: ProbeResult,
 ): Promise<void> => {
 	const old = node.current;
 	try {
-		await node.ports.overlay.switchTo(mount.generation, mount, node.heldFrom(set));
+		await node.ports.overlay.switchTo(mount.generation, mount, node.findCheckedGeneration(set));
 	} catch (error) {
 		await mount.end();
 		throw error;
@@ -235,42 +246,45 @@ export const switchTo = async (
 	node.current = mount;
 	// Do this before anything that can throw, because no other reference to the old mount remains.
 	if (old !== undefined) void old.end();
-	rememberVerified(node, set);
-	node.look = look;
-	node.answeredAtMs = node.ports.now();
+	persistVerified(node, set);
+	node.probe = probe;
+	node.respondedAtMs = node.ports.now();
 	node.problems.delete('mount');
 	node.switching.end();
 	// Opens the gate.
-	node.switched();
+	node.onMountChange();
 	node.ports.log(`generation ${mount.generation} in use, epoch ${set.epoch}`);
 };
 
 /** Like `startServing`, but never rejects: the switchover stays valid, and the controller retries the start. */
-export const serveAdopted = async (node: Node, set: ServerSet): Promise<void> => {
+export const tryStartServing = async (node: ControllerState, set: ServerSet): Promise<void> => {
 	await startServing(node, set).catch((error: unknown) => {
-		node.problems.set('brick', brickProblem(error));
+		node.problems.set('brick', toBrickReason(error));
 	});
 };
 
-const rememberVerified = (node: Node, set: ServerSet): void => {
+const persistVerified = (node: ControllerState, set: ServerSet): void => {
 	const {state, self} = node;
-	const next = verifiedState(state, set);
+	const next = toVerifiedState(state, set);
 	// A node rejoins only if it left to rebuild its brick, not if another node retired it.
 	const hasLeft = state !== undefined && hasServer(state.set, self) && !hasServer(set, self);
-	remember(node, hasLeft && state.rejoinsAfter !== setIdOf(set) ? {...next, rejoinsAfter: undefined} : next);
+	persistState(
+		node,
+		hasLeft && state.rejoinsAfter !== computeSetId(set) ? {...next, rejoinsAfter: undefined} : next,
+	);
 };
 
 /**
  * Returns the node state after `set` was verified. The brick is retained even if the set does not include this node: a
  * joining node has its brick early, and a retired one must still archive it.
  */
-export const verifiedState = (before: NodeState | undefined, set: ServerSet): NodeState => ({
+export const toVerifiedState = (before: NodeState | undefined, set: ServerSet): NodeState => ({
 	format: 2,
 	filesystemId: set.filesystemId,
 	set,
-	closed: before !== undefined && sameSet(before.set, set) ? before.closed : 0,
+	closed: before !== undefined && isSameSet(before.set, set) ? before.closed : 0,
 	// A pending change that starts from this set is still in progress.
-	pending: before?.pending != null && sameSet(before.pending.change.from, set) ? before.pending : null,
+	pending: before?.pending != null && isSameSet(before.pending.change.from, set) ? before.pending : null,
 	brick: before?.brick ?? null,
 	founding: false,
 	retired: before?.retired ?? null,
@@ -282,13 +296,13 @@ export const verifiedState = (before: NodeState | undefined, set: ServerSet): No
  * and learns the state again after a restart.
  * @throws HekafsError if the state of a config server cannot be written.
  */
-export const remember = (node: Node, state: NodeState): void => {
+export const persistState = (node: ControllerState, state: NodeState): void => {
 	try {
 		node.setState(state);
 	} catch (error) {
 		if (state.brick !== null) throw error;
 		node.ports.log(
-			`cannot persist epoch ${state.set.epoch}, so it is held in memory only: ${inOneLine(error)}`,
+			`cannot persist epoch ${state.set.epoch}, so it is held in memory only: ${describeErrorInline(error)}`,
 		);
 		node.state = state;
 	}

@@ -21,17 +21,17 @@ export const acceptTls = (
 	closing: AbortSignal,
 ): ((socket: Socket) => Socket) => {
 	const [serveHttp] = server.listeners('connection') as [(this: Server, socket: Socket) => void];
-	const below = new WeakMap<Socket, Socket>();
-	const silent = new Set<Socket>();
-	closing.addEventListener('abort', () => silent.forEach(socket => socket.destroy()));
+	const tcpSockets = new WeakMap<Socket, Socket>();
+	const awaitingFirstByte = new Set<Socket>();
+	closing.addEventListener('abort', () => awaitingFirstByte.forEach(socket => socket.destroy()));
 	server.off('connection', serveHttp);
 	server.on('connection', socket => {
 		const timer = setTimeout(() => socket.destroy(), firstByteMs);
 		const stopWaiting = (): void => {
 			clearTimeout(timer);
-			silent.delete(socket);
+			awaitingFirstByte.delete(socket);
 		};
-		silent.add(socket);
+		awaitingFirstByte.add(socket);
 		socket.on('error', () => socket.destroy()).once('close', stopWaiting);
 		socket.once('readable', () => {
 			stopWaiting();
@@ -46,9 +46,9 @@ export const acceptTls = (
 				received[0] === TLS_HANDSHAKE
 					? new TLSSocket(socket, {...options, rejectUnauthorized: false})
 					: socket;
-			if (stream !== socket) below.set(stream, socket);
+			if (stream !== socket) tcpSockets.set(stream, socket);
 			serveHttp.call(server, stream);
 		});
 	});
-	return socket => below.get(socket) ?? socket;
+	return socket => tcpSockets.get(socket) ?? socket;
 };

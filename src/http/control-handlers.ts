@@ -4,21 +4,28 @@
  */
 import os from 'node:os';
 import {HekafsError} from '../errors.ts';
-import {type Changes, whileBusy} from '../heal/reconfigure/coordinator.ts';
-import {describeCorrection} from '../heal/reconcile.ts';
-import {type Decision} from '../heal/decide.ts';
-import {initialTree} from '../heal/initial-tree.ts';
+import {type ChangeCoordinator, retryWhileBusy} from '../heal/reconfigure/coordinator.ts';
+import {describeAction} from '../heal/reconcile.ts';
+import {type ControllerDecision} from '../heal/decide.ts';
+import {buildInitialTree} from '../heal/initial-tree.ts';
 import {initialise} from '../heal/initialise.ts';
 import {type Journal} from '../journal/journal.ts';
-import {type Loop} from '../heal/controller.ts';
-import {type Node} from '../heal/controller-state.ts';
+import {type Controller} from '../heal/controller.ts';
+import {type ControllerState} from '../heal/controller-state.ts';
 import {startServing} from '../heal/local-brick.ts';
-import {type KeptVersion} from '../journal/history.ts';
-import {isChosen, lineAsJson, type LogLine, type LogQuery, mergeLines, pathText} from '../journal/log.ts';
-import {Departures, nameOf} from '../journal/rename-tracking.ts';
+import {type ArchivedVersion} from '../journal/history.ts';
+import {
+	matchesQuery,
+	logLineToJson,
+	type LogLine,
+	type LogQuery,
+	mergeLines,
+	escapePath,
+} from '../journal/log.ts';
+import {RenameIndex, toPathKey} from '../journal/rename-tracking.ts';
 import {type Member} from '../membership/report.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
-import {pathFromRoot} from '../util/paths.ts';
+import {toRootRelativePath} from '../util/paths.ts';
 import {type Plugins} from '../plugins/daemon-plugins.ts';
 import {errnoName} from '../posix/errno.ts';
 import {type Quarantine} from '../repair/quarantine.ts';
@@ -27,7 +34,7 @@ import {
 	type ControlOperations,
 	type ControlContext,
 	type ControlResult,
-	type GoneRequest,
+	type MissingPathsRequest,
 	type HealRequest,
 	type HistoryRequest,
 	type InitRequest,
@@ -56,42 +63,44 @@ interface LogSource {
  * Streams the audit trail for `hfs_config log`: existing records first, then new ones if `follow` is set.
  * @throws HekafsError HEKAFS_NOT_RUNNING when following ends, because hekafsd stops or the client disconnects.
  */
-const tellLog = async (
+const streamLog = async (
 	{journal, memberLog, mountpoint}: LogSource,
 	request: LogRequest,
 	{line, signal}: ControlContext,
 ): Promise<void> => {
 	const {path, node, uid, sinceMs, lines, locks, follow} = request;
 	const query: LogQuery = {
-		path: path === undefined ? undefined : Buffer.from(pathFromRoot(path, mountpoint)),
+		path: path === undefined ? undefined : Buffer.from(toRootRelativePath(path, mountpoint)),
 		node,
 		uid,
 		sinceMs,
 		locks,
 	};
-	const tell = (each: LogLine): void => line(JSON.stringify(lineAsJson(each, {errnoName})));
+	const emit = (each: LogLine): void => line(JSON.stringify(logLineToJson(each, {errnoName})));
 	// Records that arrive while the journals are read are buffered. Other nodes' records arrive late, so they may be
 	// duplicates.
-	const told = new Set<string>();
-	const keyOf = (each: LogLine): string =>
+	const sent = new Set<string>();
+	const recordKey = (each: LogLine): string =>
 		each.kind === 'record' ? `${each.node} ${each.record.counter}` : '';
-	const early: LogLine[] = [];
-	let onLine = (each: LogLine): void => void early.push(each);
+	const buffered: LogLine[] = [];
+	let onLine = (each: LogLine): void => void buffered.push(each);
 	const onMemberLine = (each: LogLine): void => {
-		if (isChosen(each, query)) onLine(each);
+		if (matchesQuery(each, query)) onLine(each);
 	};
-	const memberLines = memberLog.lines().filter(each => isChosen(each, query));
-	const ends = follow ? [journal.follow(query, each => onLine(each)), memberLog.follow(onMemberLine)] : [];
+	const memberLines = memberLog.lines().filter(each => matchesQuery(each, query));
+	const unsubscribers = follow
+		? [journal.follow(query, each => onLine(each)), memberLog.follow(onMemberLine)]
+		: [];
 	try {
-		const found = mergeLines([await journal.log(query), memberLines]);
-		for (const each of lines === undefined ? found : found.slice(Math.max(0, found.length - lines)))
-			tell(each);
+		const existing = mergeLines([await journal.log(query), memberLines]);
+		for (const each of lines === undefined ? existing : existing.slice(Math.max(0, existing.length - lines)))
+			emit(each);
 		if (!follow) return;
-		for (const each of found) if (each.kind === 'record') told.add(keyOf(each));
+		for (const each of existing) if (each.kind === 'record') sent.add(recordKey(each));
 		onLine = each => {
-			if (!told.delete(keyOf(each))) tell(each);
+			if (!sent.delete(recordKey(each))) emit(each);
 		};
-		early.forEach(onLine);
+		buffered.forEach(onLine);
 		if (!signal.aborted)
 			await new Promise<void>(resolve => signal.addEventListener('abort', () => resolve(), {once: true}));
 		// If the client disconnected, this error is discarded.
@@ -99,20 +108,20 @@ const tellLog = async (
 			remedy: 'Run the command again to follow further changes.',
 		});
 	} finally {
-		for (const end of ends) end();
+		for (const unsubscribe of unsubscribers) unsubscribe();
 	}
 };
 
 /** A shorter hash prefix could match many versions. */
 const MIN_DIGITS = 4;
 
-const noHistory = (path: string): HekafsError =>
-	new HekafsError('HEKAFS_REFUSED', `there is no history of ${pathText(Buffer.from(path))}`, {
+const noHistoryError = (path: string): HekafsError =>
+	new HekafsError('HEKAFS_REFUSED', `there is no history of ${escapePath(Buffer.from(path))}`, {
 		remedy:
 			'History covers recent versions of files up to 512 KiB that were changed through the mount point. To see all changes, run: hfs_config log',
 	});
 
-const asJson = (version: KeptVersion): Readonly<Record<string, unknown>> => ({
+const versionToJson = (version: ArchivedVersion): Readonly<Record<string, unknown>> => ({
 	version: version.hash,
 	time: new Date(version.timeMs).toISOString(),
 	counter: version.counter,
@@ -126,25 +135,25 @@ const asJson = (version: KeptVersion): Readonly<Record<string, unknown>> => ({
  * Streams one JSON object per version, oldest first. For a directory, streams the newest version of each file below
  * it, with a printable `path` and the base64 `pathBytes`.
  */
-const tellHistory = async (
+const streamHistory = async (
 	{journal, mountpoint}: LogSource,
 	request: HistoryRequest,
 	{line}: ControlContext,
 ): Promise<void> => {
-	const path = pathFromRoot(request.path, mountpoint);
-	const versions = await journal.versionsOf(Buffer.from(path));
-	const below = await journal.newestBelow(Buffer.from(path));
+	const path = toRootRelativePath(request.path, mountpoint);
+	const versions = await journal.listVersions(Buffer.from(path));
+	const below = await journal.listLatestBelow(Buffer.from(path));
 	const last = versions.at(-1);
 	// The path may have been a file at one time and a directory at another. The more recent change decides.
 	if (last !== undefined && below.every(({timeMs}) => timeMs <= last.timeMs)) {
-		for (const version of versions) line(JSON.stringify(asJson(version)));
+		for (const version of versions) line(JSON.stringify(versionToJson(version)));
 		return;
 	}
-	if (below.length === 0) throw noHistory(path);
+	if (below.length === 0) throw noHistoryError(path);
 	for (const version of below) {
-		const {path: own, isRemoved} = version;
-		const names = {path: pathText(own), pathBytes: own.toString('base64')};
-		line(JSON.stringify({...asJson(version), ...names, removed: isRemoved || undefined}));
+		const {path: filePath, isRemoved} = version;
+		const names = {path: escapePath(filePath), pathBytes: filePath.toString('base64')};
+		line(JSON.stringify({...versionToJson(version), ...names, removed: isRemoved || undefined}));
 	}
 };
 
@@ -152,27 +161,27 @@ const tellHistory = async (
  * Selects the newest version whose hash starts with a prefix of at least four digits.
  * @throws HekafsError HEKAFS_REFUSED if the prefix matches no version or is ambiguous.
  */
-export const chooseVersion = (versions: readonly KeptVersion[], wanted: string): KeptVersion => {
-	const matching = versions.filter(({hash}) => wanted.length >= MIN_DIGITS && hash.startsWith(wanted));
+export const selectVersion = (versions: readonly ArchivedVersion[], prefix: string): ArchivedVersion => {
+	const matching = versions.filter(({hash}) => prefix.length >= MIN_DIGITS && hash.startsWith(prefix));
 	const chosen = matching.at(-1);
 	const remedy = 'List the versions with: hfs_config history PATH';
 	if (chosen === undefined)
-		throw new HekafsError('HEKAFS_REFUSED', `version '${wanted}' is not in the history`, {remedy});
+		throw new HekafsError('HEKAFS_REFUSED', `version '${prefix}' is not in the history`, {remedy});
 	if (matching.some(({hash}) => hash !== chosen.hash))
-		throw new HekafsError('HEKAFS_REFUSED', `version '${wanted}' is ambiguous`, {remedy});
+		throw new HekafsError('HEKAFS_REFUSED', `version '${prefix}' is ambiguous`, {remedy});
 	return chosen;
 };
 
 /** Sends one JSON object: the version, its `path` relative to the root, and its `content` in base64. */
-const tellVersion = async (
+const sendVersion = async (
 	source: LogSource,
 	request: VersionRequest,
 	{line}: ControlContext,
 ): Promise<void> => {
-	const path = pathFromRoot(request.path, source.mountpoint);
-	const versions = await source.journal.versionsOf(Buffer.from(path));
-	if (versions.length === 0) throw noHistory(path);
-	const version = chooseVersion(versions, request.version.toLowerCase());
+	const path = toRootRelativePath(request.path, source.mountpoint);
+	const versions = await source.journal.listVersions(Buffer.from(path));
+	if (versions.length === 0) throw noHistoryError(path);
+	const version = selectVersion(versions, request.version.toLowerCase());
 	const content = await source.journal.content(version);
 	if (content === null)
 		throw new HekafsError(
@@ -182,35 +191,35 @@ const tellVersion = async (
 				remedy: 'Choose another version: hfs_config history PATH',
 			},
 		);
-	line(JSON.stringify({...asJson(version), path, content: content.toString('base64')}));
+	line(JSON.stringify({...versionToJson(version), path, content: content.toString('base64')}));
 };
 
 /**
  * Sends one JSON object per missing path: whether the file was renamed and, for a directory, its last owner and mode.
  * Limited to what the journals still hold.
  */
-const tellGone = async (
+const describeMissingPaths = async (
 	{journal, mountpoint}: LogSource,
-	{paths}: GoneRequest,
+	{paths}: MissingPathsRequest,
 	{line}: ControlContext,
 ): Promise<void> => {
-	const departures = new Departures(await journal.log({locks: true}));
+	const renames = new RenameIndex(await journal.log({locks: true}));
 	for (const path of paths) {
-		const name = nameOf(Buffer.from(pathFromRoot(path, mountpoint)));
-		const state = departures.lastStateOf(name);
+		const name = toPathKey(Buffer.from(toRootRelativePath(path, mountpoint)));
+		const state = renames.findFinalState(name);
 		const directory = state && {mode: state.mode & 0o7777, uid: state.uid, gid: state.gid};
-		line(JSON.stringify({path, renamed: departures.wasRenamed(name), directory}));
+		line(JSON.stringify({path, renamed: renames.wasRenamed(name), directory}));
 	}
 };
 
 /** Archive bytes per line; base64 adds a third. */
-const PIECE_BYTES = 192 * 1024;
+const CHUNK_BYTES = 192 * 1024;
 
 /**
  * Handles `hfs_config quarantine`: lists versions, streams an archive, or purges versions.
  * @returns The final message for the user.
  */
-const tellQuarantine = async (
+const handleQuarantine = async (
 	quarantine: Quarantine,
 	request: QuarantineRequest,
 	{line}: ControlContext,
@@ -221,8 +230,8 @@ const tellQuarantine = async (
 			return '';
 		case 'read': {
 			const item = await quarantine.read(request.id, piece => {
-				for (let at = 0; at < piece.length; at += PIECE_BYTES)
-					line(JSON.stringify({piece: Buffer.from(piece.subarray(at, at + PIECE_BYTES)).toString('base64')}));
+				for (let at = 0; at < piece.length; at += CHUNK_BYTES)
+					line(JSON.stringify({piece: Buffer.from(piece.subarray(at, at + CHUNK_BYTES)).toString('base64')}));
 			});
 			line(JSON.stringify(item));
 			return '';
@@ -236,9 +245,9 @@ const tellQuarantine = async (
 
 /** Dependencies of the control handlers. */
 export interface ControlOptions {
-	readonly node: Node;
-	readonly loop: Loop;
-	readonly changes: Changes;
+	readonly node: ControllerState;
+	readonly loop: Controller;
+	readonly changes: ChangeCoordinator;
 	readonly members: () => readonly Member[];
 	readonly backend: 'gluster' | 'local';
 	/** Renders this node's client volfile for a server set. */
@@ -248,11 +257,11 @@ export interface ControlOptions {
 	readonly mountpoint: string;
 	readonly repairs: RepairSchedule;
 	readonly plugins: Pick<Plugins, 'dryRun'>;
-	readonly renewal: Renewing;
+	readonly reloader: Reloader;
 }
 
 /** Reloads hekafsd by re-executing it. */
-export interface Renewing {
+export interface Reloader {
 	/** @throws HekafsError If the installed binary or the current settings are unusable. */
 	check(): Promise<void>;
 	/** @throws HekafsError HEKAFS_BUSY if a reload is not possible now; nothing has changed in that case. */
@@ -262,13 +271,13 @@ export interface Renewing {
 /** How long `init` waits for another operation on this node to finish. */
 const INIT_WAIT_MS = 15_000;
 
-const HOW_TO_WATCH =
+const HEAL_IN_PROGRESS_NOTE =
 	'The new brick is being filled and counts as a replica only once that is done. Run hfs_config status until it reports healthy.';
 
-const notHere = (what: string): HekafsError =>
+const glusterRequiredError = (command: string): HekafsError =>
 	new HekafsError(
 		'HEKAFS_REFUSED',
-		`${what} requires the gluster backend, but hekafsd runs with --backend local`,
+		`${command} requires the gluster backend, but hekafsd runs with --backend local`,
 		{
 			remedy: 'A local directory has no servers. Start hekafsd without --backend.',
 		},
@@ -276,44 +285,50 @@ const notHere = (what: string): HekafsError =>
 
 /** The daemon's implementation of the control operations; see `ControlOperations` for each method. */
 export class DaemonControl implements ControlOperations {
-	readonly #o: ControlOptions;
+	readonly #options: ControlOptions;
 
 	constructor(options: ControlOptions) {
-		this.#o = options;
+		this.#options = options;
 	}
 
-	async serve({found, rebuild, wait}: ServeRequest, asker: ControlContext): Promise<ControlResult> {
+	async serve({bootstrap, rebuild, wait}: ServeRequest, context: ControlContext): Promise<ControlResult> {
 		this.#requireGluster('serve');
-		const {changes, loop} = this.#o;
+		const {changes, loop} = this.#options;
 		const {notJoined} = loop;
 		if (notJoined !== undefined)
 			throw new HekafsError('HEKAFS_NOT_JOINED', notJoined.text, {remedy: notJoined.remedy});
-		const text = await (rebuild ? changes.rebuild({...asker, wait}) : changes.serve({...asker, found, wait}));
-		const isAlone = (this.#o.node.state?.set.servers.length ?? 1) === 1;
-		return {text: wait || isAlone ? text : `${text}\n${HOW_TO_WATCH}`};
+		const text = await (rebuild
+			? changes.rebuild({...context, wait})
+			: changes.serve({...context, bootstrap, wait}));
+		const isAlone = (this.#options.node.state?.set.servers.length ?? 1) === 1;
+		return {text: wait || isAlone ? text : `${text}\n${HEAL_IN_PROGRESS_NOTE}`};
 	}
 
 	async retire(
-		{node, force}: {node: Node['self'] | undefined; force: boolean},
-		asker: ControlContext,
+		{node, force}: {node: ControllerState['self'] | undefined; force: boolean},
+		context: ControlContext,
 	): Promise<ControlResult> {
 		this.#requireGluster('retire');
-		const text = await this.#o.changes.retire({...asker, subject: node ?? this.#o.node.self, force});
+		const text = await this.#options.changes.retire({
+			...context,
+			subject: node ?? this.#options.node.self,
+			force,
+		});
 		// Logged afterwards, because the retirement may be refused.
 		if (force)
-			this.#o.node.ports.log(
+			this.#options.node.ports.log(
 				`forced by the operator, who declared ${node ?? 'this node'} permanently lost: data that only it held is discarded`,
 			);
 		return {text};
 	}
 
 	async init({tree}: InitRequest, context: ControlContext): Promise<ControlResult> {
-		return whileBusy(this.#o.node, context, async () => this.#init(tree, context.progress));
+		return retryWhileBusy(this.#options.node, context, async () => this.#init(tree, context.progress));
 	}
 
 	async #init(tree: InitRequest['tree'], progress: ControlContext['progress']): Promise<ControlResult> {
-		const {node, members} = this.#o;
-		const decision = await this.#atRest(progress);
+		const {node, members} = this.#options;
+		const decision = await this.#waitUntilStable(progress);
 		const store = node.current?.store;
 		if (store === undefined || decision.gate !== 'open') {
 			throw new HekafsError(
@@ -327,14 +342,14 @@ export class DaemonControl implements ControlOperations {
 		progress('writing the initial tree');
 		const entries =
 			tree ??
-			initialTree({
+			buildInitialTree({
 				filesystemId: node.state?.filesystemId,
 				servers: node.state?.set.servers ?? [],
 				// The member list does not include this node.
 				members: [...members(), {uuid: node.self, addresses: [os.hostname()]}],
 			});
 		// This serializes init on this node; a lock in the filesystem serializes it across nodes.
-		const count = await node.exclusive(INIT_WAIT_MS, async () =>
+		const count = await node.runExclusive(INIT_WAIT_MS, async () =>
 			initialise(store, entries, `${node.self}-${process.pid}`),
 		);
 		return {
@@ -344,29 +359,29 @@ export class DaemonControl implements ControlOperations {
 
 	async heal({keep}: HealRequest, {progress}: ControlContext): Promise<ControlResult> {
 		progress('starting heals and counting pending entries');
-		const {node, loop, repairs} = this.#o;
-		await this.#atRest(progress);
+		const {node, loop, repairs} = this.#options;
+		await this.#waitUntilStable(progress);
 		const set = node.current?.set;
 		if (keep !== undefined && (set === undefined || !hasServer(set, node.self)))
 			throw new HekafsError('HEKAFS_REFUSED', '--keep can only be used on a config server', {
 				remedy: 'Run the command on a config server. To list them, run: hfs_config status',
 			});
 		if (set !== undefined && loop.notJoined === undefined) await startServing(node, set);
-		if (keep !== undefined || (loop.heals?.splitBrain ?? 0) > 0) await repairs.now(keep);
+		if (keep !== undefined || (loop.heals?.splitBrain ?? 0) > 0) await repairs.repairNow(keep);
 		loop.recount();
-		return this.#result(await loop.untilCounted());
+		return this.#healthResult(await loop.waitForHealCount());
 	}
 
 	async verify({progress}: Pick<ControlContext, 'progress'>): Promise<ControlResult> {
-		await this.#atRest(progress);
-		return this.#result(await this.#o.loop.untilCounted());
+		await this.#waitUntilStable(progress);
+		return this.#healthResult(await this.#options.loop.waitForHealCount());
 	}
 
 	async remount({progress}: ControlContext): Promise<ControlResult> {
 		this.#requireGluster('remount');
-		const {node, loop, changes} = this.#o;
+		const {node, loop, changes} = this.#options;
 		// Do not wait for a hung mount: replacing it is the purpose of a remount.
-		if (node.look?.kind !== 'silent') await this.#atRest(progress);
+		if (node.probe?.kind !== 'silent') await this.#waitUntilStable(progress);
 		const set = node.state?.set;
 		if (set === undefined)
 			throw new HekafsError('HEKAFS_REFUSED', 'there is no config filesystem to mount', {
@@ -374,72 +389,70 @@ export class DaemonControl implements ControlOperations {
 			});
 		progress(`remounting epoch ${set.epoch}`);
 		await changes.remount();
-		const {health} = await loop.untilCounted();
+		const {health} = await loop.waitForHealCount();
 		return {text: `generation ${node.current?.generation ?? 0} is in use`, health};
 	}
 
 	async reload({progress, signal}: ControlContext): Promise<ControlResult> {
-		const {node, loop, renewal} = this.#o;
+		const {node, loop, reloader: renewal} = this.#options;
 		loop.resume();
 		progress('checking the new binary and settings');
 		await renewal.check();
-		await whileBusy(node, {progress, signal}, async () => renewal.begin());
+		await retryWhileBusy(node, {progress, signal}, async () => renewal.begin());
 		// From here on this process accepts no requests; new ones wait for the next process.
 		await new Promise(resolve => signal.addEventListener('abort', resolve, {once: true}));
 		return {text: ''};
 	}
 
 	async log(request: LogRequest, context: ControlContext): Promise<ControlResult> {
-		await this.#afterChange(context);
-		await tellLog(this.#o, request, context);
+		await this.#waitForSwitch(context);
+		await streamLog(this.#options, request, context);
 		return {text: ''};
 	}
 
 	async history(request: HistoryRequest, context: ControlContext): Promise<ControlResult> {
-		await this.#afterChange(context);
-		await tellHistory(this.#o, request, context);
+		await this.#waitForSwitch(context);
+		await streamHistory(this.#options, request, context);
 		return {text: ''};
 	}
 
 	async version(request: VersionRequest, context: ControlContext): Promise<ControlResult> {
-		await this.#afterChange(context);
-		await tellVersion(this.#o, request, context);
+		await this.#waitForSwitch(context);
+		await sendVersion(this.#options, request, context);
 		return {text: ''};
 	}
 
-	async gone(request: GoneRequest, context: ControlContext): Promise<ControlResult> {
-		await this.#afterChange(context);
-		await tellGone(this.#o, request, context);
+	async missingPaths(request: MissingPathsRequest, context: ControlContext): Promise<ControlResult> {
+		await this.#waitForSwitch(context);
+		await describeMissingPaths(this.#options, request, context);
 		return {text: ''};
 	}
 
 	async quarantine(request: QuarantineRequest, context: ControlContext): Promise<ControlResult> {
 		this.#requireGluster('quarantine');
-		await this.#afterChange(context);
-		return {text: await tellQuarantine(this.#o.repairs.quarantine, request, context)};
+		await this.#waitForSwitch(context);
+		return {text: await handleQuarantine(this.#options.repairs.quarantine, request, context)};
 	}
 
 	async validate(request: ValidateRequest, context: ControlContext): Promise<ControlResult> {
-		const path = pathFromRoot(request.path, this.#o.mountpoint);
+		const path = toRootRelativePath(request.path, this.#options.mountpoint);
 		if (path === '')
 			throw new HekafsError('HEKAFS_USAGE', `${request.path} is the root directory, not a file`);
 		// Validators may read other files of the tree.
-		await this.#afterChange(context);
-		const validators = await this.#o.plugins.dryRun(path, request.content);
-		context.line(JSON.stringify({path: pathText(Buffer.from(path)), validators}));
+		await this.#waitForSwitch(context);
+		const validators = await this.#options.plugins.dryRun(path, request.content);
+		context.line(JSON.stringify({path: escapePath(Buffer.from(path)), validators}));
 		return {text: ''};
 	}
 
 	async plan(): Promise<PlanView> {
-		const {loop, repairs} = this.#o;
-		const correction = await loop.plannedCorrection();
+		const {loop, repairs} = this.#options;
+		const action = await loop.planAction();
 		const {health, reasons} = loop.decision;
-		const why = reasons.map(r => r.text).join('; ') || 'no problems found';
+		const why = reasons.map(r => r.text).join('; ') || 'no problems bootstrap';
 		const steps = [
-			...(correction.kind === 'none'
-				? []
-				: [{name: correction.kind, text: describeCorrection(correction), why}]),
-			...(await repairs.planned()),
+			...(action.kind === 'none' ? [] : [{name: action.kind, text: describeAction(action), why}]),
+			...(await repairs.listPlanned()),
 		];
 		const count =
 			steps.length === 0 ? 'nothing to do' : steps.length === 1 ? 'one step' : `${steps.length} steps`;
@@ -449,35 +462,35 @@ export class DaemonControl implements ControlOperations {
 	// oxlint-disable-next-line typescript/require-await -- the interface is asynchronous, but this result is in memory
 	async volfile(): Promise<string> {
 		this.#requireGluster('volfile');
-		const {node} = this.#o;
+		const {node} = this.#options;
 		const set = node.current?.set ?? node.state?.set;
 		if (set === undefined) {
 			throw new HekafsError('HEKAFS_REFUSED', 'there is no config filesystem, so it has no volfile', {
 				remedy: 'Create one with: hfs_config serve',
 			});
 		}
-		return this.#o.volfile(set);
+		return this.#options.volfile(set);
 	}
 
 	/**
 	 * Waits for a change of the server set, which fences the current mount. An idle node of a large cluster stays fenced
 	 * until it is used.
 	 */
-	async #afterChange({progress}: ControlContext): Promise<void> {
-		if (this.#o.node.switching.why !== undefined) await this.#atRest(progress);
+	async #waitForSwitch({progress}: ControlContext): Promise<void> {
+		if (this.#options.node.switching.why !== undefined) await this.#waitUntilStable(progress);
 	}
 
 	/** Waits until the control loop is stable. A local directory needs only one tick. */
-	async #atRest(progress: ControlContext['progress']): Promise<Decision> {
-		const {backend, changes, loop} = this.#o;
-		return backend === 'local' ? loop.turnNow() : changes.atRest(progress);
+	async #waitUntilStable(progress: ControlContext['progress']): Promise<ControllerDecision> {
+		const {backend, changes, loop} = this.#options;
+		return backend === 'local' ? loop.tickNow() : changes.stabilize(progress);
 	}
 
-	#result({health, reasons}: Decision): ControlResult {
+	#healthResult({health, reasons}: ControllerDecision): ControlResult {
 		return {text: [health, ...reasons.map(r => `${r.code}: ${r.text}`)].join('\n'), health};
 	}
 
-	#requireGluster(what: string): void {
-		if (this.#o.backend === 'local') throw notHere(what);
+	#requireGluster(command: string): void {
+		if (this.#options.backend === 'local') throw glusterRequiredError(command);
 	}
 }

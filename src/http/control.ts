@@ -5,7 +5,7 @@ import path from 'node:path';
 import {HekafsError} from '../errors.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 
-interface Owned {
+interface InitEntryBase {
 	/** Relative to the root of the config filesystem, in UTF-8. */
 	readonly path: string;
 	readonly uid: number;
@@ -14,9 +14,9 @@ interface Owned {
 
 /** An entry of the tree that `hfs_config init --from DIR` sends. A directory precedes its entries. */
 export type InitEntry =
-	| (Owned & {readonly kind: 'dir'; readonly mode: number})
-	| (Owned & {readonly kind: 'file'; readonly mode: number; readonly content: Buffer})
-	| (Owned & {readonly kind: 'symlink'; readonly target: string});
+	| (InitEntryBase & {readonly kind: 'dir'; readonly mode: number})
+	| (InitEntryBase & {readonly kind: 'file'; readonly mode: number; readonly content: Buffer})
+	| (InitEntryBase & {readonly kind: 'symlink'; readonly target: string});
 
 /** Top-level names that belong to HekaFS, or to GlusterFS: `.meta` in a mount, `.glusterfs*` on a brick. */
 const isReserved = (name: string): boolean =>
@@ -83,7 +83,7 @@ export interface PlanView {
 
 export interface ServeRequest {
 	/** Bootstrap a new filesystem even though some members are unreachable. */
-	readonly found: boolean;
+	readonly bootstrap: boolean;
 	/** Replace this config server's brick with a new one. */
 	readonly rebuild: boolean;
 	/** Respond only when the change is complete. */
@@ -128,7 +128,7 @@ export interface VersionRequest extends HistoryRequest {
 }
 
 /** Paths that no longer exist, each as in `HistoryRequest`. */
-export interface GoneRequest {
+export interface MissingPathsRequest {
 	readonly paths: readonly string[];
 }
 
@@ -160,7 +160,7 @@ export type QuarantineRequest =
  * Returns the path of the handover state for the next hekafsd (ADR-0080). After the handover the file is empty, and
  * its mtime is the time of the handover.
  */
-export const leftIn = (run: string): string => path.join(run, 'left.json');
+export const handoverPath = (run: string): string => path.join(run, 'left.json');
 
 /** The operations of the control socket. A HekafsError reaches the client with its code, message and remedy. */
 export interface ControlOperations {
@@ -181,7 +181,7 @@ export interface ControlOperations {
 	/** Sends one version with its content, as a JSON object. */
 	version(request: VersionRequest, context: ControlContext): Promise<ControlResult>;
 	/** Sends what the journal knows about each missing path, one JSON object per line. */
-	gone(request: GoneRequest, context: ControlContext): Promise<ControlResult>;
+	missingPaths(request: MissingPathsRequest, context: ControlContext): Promise<ControlResult>;
 	/** Streams JSON lines: versions, or the chunks of an archive as `{"piece": BASE64}`. */
 	quarantine(request: QuarantineRequest, context: ControlContext): Promise<ControlResult>;
 	/** Runs the matching validators without saving anything, and sends their results as one JSON object (docs/INTERFACE.md). */
@@ -236,138 +236,143 @@ export type ControlMessage =
 	| ({readonly type: 'result'} & ControlResult)
 	| {readonly type: 'error'; readonly code: string; readonly message: string; readonly remedy?: string};
 
-const usage = (what: string): HekafsError =>
-	new HekafsError('HEKAFS_USAGE', `invalid request: ${what}`, {
+const invalidRequestError = (detail: string): HekafsError =>
+	new HekafsError('HEKAFS_USAGE', `invalid request: ${detail}`, {
 		remedy: 'Use the hfs_config of the same version as hekafsd.',
 	});
 
 type Fields = Readonly<Record<string, unknown>>;
-const fieldsOf = (body: unknown): Fields => {
-	if (typeof body !== 'object' || body === null || Array.isArray(body)) throw usage('not an object');
+const requireObject = (body: unknown): Fields => {
+	if (typeof body !== 'object' || body === null || Array.isArray(body))
+		throw invalidRequestError('not an object');
 	return body as Fields;
 };
 
-const flag = (fields: Fields, name: string, absent: boolean): boolean => {
-	const value = fields[name] ?? absent;
-	if (typeof value !== 'boolean') throw usage(`${name} is not a boolean`);
+const optionalBoolean = (fields: Fields, name: string, fallback: boolean): boolean => {
+	const value = fields[name] ?? fallback;
+	if (typeof value !== 'boolean') throw invalidRequestError(`${name} is not a boolean`);
 	return value;
 };
 
 /** Parses the body of `/v1/serve`. Like all parsers here, it throws HekafsError HEKAFS_USAGE for an invalid body. */
 export const parseServeRequest = (body: unknown): ServeRequest => {
-	const fields = fieldsOf(body);
-	const rebuild = flag(fields, 'rebuild', false);
-	const found = flag(fields, 'found', false);
-	if (rebuild && found) throw usage('found and rebuild are mutually exclusive');
-	return {found, rebuild, wait: flag(fields, 'wait', true)};
+	const fields = requireObject(body);
+	const rebuild = optionalBoolean(fields, 'rebuild', false);
+	const bootstrap = optionalBoolean(fields, 'bootstrap', false);
+	if (rebuild && bootstrap) throw invalidRequestError('bootstrap and rebuild are mutually exclusive');
+	return {bootstrap, rebuild, wait: optionalBoolean(fields, 'wait', true)};
 };
 
 /** Parses the body of `/v1/retire`. */
 export const parseRetireRequest = (body: unknown): RetireRequest => {
-	const fields = fieldsOf(body);
-	return {node: nodeOf(fields, 'node'), force: flag(fields, 'force', false)};
+	const fields = requireObject(body);
+	return {node: optionalUuid(fields, 'node'), force: optionalBoolean(fields, 'force', false)};
 };
 
-const nodeOf = (fields: Fields, name: string): NodeUuid | undefined => {
+const optionalUuid = (fields: Fields, name: string): NodeUuid | undefined => {
 	const value = fields[name];
 	if (value === undefined || value === null) return undefined;
 	const uuid = typeof value === 'string' ? parseNodeUuid(value) : undefined;
-	if (uuid === undefined) throw usage(`${name} is not a UUID`);
+	if (uuid === undefined) throw invalidRequestError(`${name} is not a UUID`);
 	return uuid;
 };
 
 /** Parses the body of `/v1/heal`. */
-export const parseHealRequest = (body: unknown): HealRequest => ({keep: nodeOf(fieldsOf(body), 'keep')});
+export const parseHealRequest = (body: unknown): HealRequest => ({
+	keep: optionalUuid(requireObject(body), 'keep'),
+});
 
-const count = (fields: Fields, name: string): number | undefined => {
+const optionalCount = (fields: Fields, name: string): number | undefined => {
 	const value = fields[name];
 	if (value === undefined || value === null) return undefined;
 	if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < 0)
-		throw usage(`${name} is not a non-negative integer`);
+		throw invalidRequestError(`${name} is not a non-negative integer`);
 	return value;
 };
 
-const word = (fields: Fields, name: string): string | undefined => {
+const optionalString = (fields: Fields, name: string): string | undefined => {
 	const value = fields[name];
 	if (value === undefined || value === null) return undefined;
-	if (typeof value !== 'string' || value.includes('\0')) throw usage(`${name} is not a string`);
+	if (typeof value !== 'string' || value.includes('\0')) throw invalidRequestError(`${name} is not a string`);
 	return value;
 };
 
-const required = (fields: Fields, name: string): string => {
-	const value = word(fields, name);
-	if (value === undefined || value === '') throw usage(`${name} is missing`);
+const requireString = (fields: Fields, name: string): string => {
+	const value = optionalString(fields, name);
+	if (value === undefined || value === '') throw invalidRequestError(`${name} is missing`);
 	return value;
 };
 
 /** Parses the body of `/v1/token`. The lifetime must be between 1 ms and 30 days. */
 export const parseTokenRequest = (body: unknown): {readonly ttlMs: number} => {
-	const ttlMs = count(fieldsOf(body), 'ttlMs') ?? 0;
-	if (ttlMs === 0 || ttlMs > MAX_TOKEN_TTL_MS) throw usage('ttlMs is out of range');
+	const ttlMs = optionalCount(requireObject(body), 'ttlMs') ?? 0;
+	if (ttlMs === 0 || ttlMs > MAX_TOKEN_TTL_MS) throw invalidRequestError('ttlMs is out of range');
 	return {ttlMs};
 };
 
 /** Parses the body of `/v1/join`. */
 export const parseTokenArgument = (body: unknown): {readonly token: string} => ({
-	token: required(fieldsOf(body), 'token'),
+	token: requireString(requireObject(body), 'token'),
 });
 
 /** Parses the body of `/v1/remove`. */
 export const parseRemoveRequest = (body: unknown): {readonly node: NodeUuid} => {
-	const node = nodeOf(fieldsOf(body), 'node');
-	if (node === undefined) throw usage('node is missing');
+	const node = optionalUuid(requireObject(body), 'node');
+	if (node === undefined) throw invalidRequestError('node is missing');
 	return {node};
 };
 
 /** Parses the body of `/v1/history`. */
 export const parseHistoryRequest = (body: unknown): HistoryRequest => ({
-	path: required(fieldsOf(body), 'path'),
+	path: requireString(requireObject(body), 'path'),
 });
 
 /** Parses the body of `/v1/version`. */
 export const parseVersionRequest = (body: unknown): VersionRequest => {
-	const fields = fieldsOf(body);
-	return {path: required(fields, 'path'), version: required(fields, 'version')};
+	const fields = requireObject(body);
+	return {path: requireString(fields, 'path'), version: requireString(fields, 'version')};
 };
 
-const texts = (fields: Fields, name: string): readonly string[] => {
+const requireStrings = (fields: Fields, name: string): readonly string[] => {
 	const value = fields[name];
 	if (Array.isArray(value) && value.every(each => typeof each === 'string')) return value;
-	throw usage(`${name} is not a list of strings`);
+	throw invalidRequestError(`${name} is not a list of strings`);
 };
 
 /** Parses the body of `/v1/gone`. */
-export const parseGoneRequest = (body: unknown): GoneRequest => ({paths: texts(fieldsOf(body), 'paths')});
+export const parseMissingPathsRequest = (body: unknown): MissingPathsRequest => ({
+	paths: requireStrings(requireObject(body), 'paths'),
+});
 
 /** Parses the body of `/v1/validate`, whose `content` is base64 and may be empty. */
 export const parseValidateRequest = (body: unknown): ValidateRequest => {
-	const fields = fieldsOf(body);
-	const content = word(fields, 'content');
-	if (content === undefined) throw usage('content is missing');
-	return {path: required(fields, 'path'), content: Buffer.from(content, 'base64')};
+	const fields = requireObject(body);
+	const content = optionalString(fields, 'content');
+	if (content === undefined) throw invalidRequestError('content is missing');
+	return {path: requireString(fields, 'path'), content: Buffer.from(content, 'base64')};
 };
 
 /** Parses the body of `/v1/quarantine`. */
 export const parseQuarantineRequest = (body: unknown): QuarantineRequest => {
-	const fields = fieldsOf(body);
+	const fields = requireObject(body);
 	const {action} = fields;
 	if (action === 'list') return {action};
-	if (action === 'read') return {action, id: required(fields, 'id')};
-	if (action !== 'purge') throw usage('unknown quarantine action');
-	return {action, ids: texts(fields, 'ids')};
+	if (action === 'read') return {action, id: requireString(fields, 'id')};
+	if (action !== 'purge') throw invalidRequestError('unknown quarantine action');
+	return {action, ids: requireStrings(fields, 'ids')};
 };
 
 /** Parses the body of `/v1/log`. */
 export const parseLogRequest = (body: unknown): LogRequest => {
-	const fields = fieldsOf(body);
+	const fields = requireObject(body);
 	return {
-		path: word(fields, 'path'),
-		node: nodeOf(fields, 'node'),
-		uid: count(fields, 'uid'),
-		sinceMs: count(fields, 'sinceMs'),
-		lines: count(fields, 'lines'),
-		locks: flag(fields, 'locks', false),
-		follow: flag(fields, 'follow', false),
+		path: optionalString(fields, 'path'),
+		node: optionalUuid(fields, 'node'),
+		uid: optionalCount(fields, 'uid'),
+		sinceMs: optionalCount(fields, 'sinceMs'),
+		lines: optionalCount(fields, 'lines'),
+		locks: optionalBoolean(fields, 'locks', false),
+		follow: optionalBoolean(fields, 'follow', false),
 	};
 };
 
@@ -375,34 +380,36 @@ const isId = (value: unknown): value is number =>
 	typeof value === 'number' && Number.isInteger(value) && value >= 0 && value < 0xffff_ffff;
 
 const parseInitEntry = (value: unknown): InitEntry => {
-	const fields = fieldsOf(value);
+	const fields = requireObject(value);
 	const {kind, path, mode, uid, gid, content, target} = fields;
-	if (typeof path !== 'string' || !isInitPath(path)) throw usage(`bad path ${JSON.stringify(path)}`);
-	if (!isId(uid) || !isId(gid)) throw usage(`bad owner for ${path}`);
+	if (typeof path !== 'string' || !isInitPath(path))
+		throw invalidRequestError(`bad path ${JSON.stringify(path)}`);
+	if (!isId(uid) || !isId(gid)) throw invalidRequestError(`bad owner for ${path}`);
 	if (kind === 'symlink') {
 		if (typeof target !== 'string' || target === '' || target.includes('\0'))
-			throw usage(`bad link target for ${path}`);
+			throw invalidRequestError(`bad link target for ${path}`);
 		return {kind, path, uid, gid, target};
 	}
 	if (typeof mode !== 'number' || !Number.isInteger(mode) || mode < 0 || mode > 0o7777)
-		throw usage(`bad mode for ${path}`);
+		throw invalidRequestError(`bad mode for ${path}`);
 	if (kind === 'dir') return {kind, path, mode, uid, gid};
-	if (kind !== 'file' || typeof content !== 'string') throw usage(`bad kind or content for ${path}`);
+	if (kind !== 'file' || typeof content !== 'string')
+		throw invalidRequestError(`bad kind or content for ${path}`);
 	return {kind, path, mode, uid, gid, content: Buffer.from(content, 'base64')};
 };
 
 /** Parses the body of `/v1/init`. Paths must be unique, and each must follow its directory. */
 export const parseInitRequest = (body: unknown): InitRequest => {
-	const {tree} = fieldsOf(body);
+	const {tree} = requireObject(body);
 	if (tree === undefined || tree === null) return {tree: undefined};
-	if (!Array.isArray(tree)) throw usage('tree is not a list');
+	if (!Array.isArray(tree)) throw invalidRequestError('tree is not a list');
 	const entries = tree.map(parseInitEntry);
 	const directories = new Set(['']);
 	const seen = new Set<string>();
 	for (const {path, kind} of entries) {
-		if (seen.has(path)) throw usage(`duplicate path ${path}`);
+		if (seen.has(path)) throw invalidRequestError(`duplicate path ${path}`);
 		if (!directories.has(path.slice(0, Math.max(0, path.lastIndexOf('/')))))
-			throw usage(`${path} comes before its directory`);
+			throw invalidRequestError(`${path} comes before its directory`);
 		seen.add(path);
 		if (kind === 'dir') directories.add(path);
 	}

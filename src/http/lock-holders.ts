@@ -1,11 +1,11 @@
 /** The daemon's side of `hfs_config locks`: describes this node's file locks, and collects those of all nodes. */
 import * as z from 'zod';
-import {HekafsError, inOneLine} from '../errors.ts';
-import {pathText} from '../journal/log.ts';
-import {cleanText, decodeJson} from '../membership/decode.ts';
+import {HekafsError, describeErrorInline} from '../errors.ts';
+import {escapePath} from '../journal/log.ts';
+import {sanitizeText, decodeJson} from '../membership/decode.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type LocalLock} from '../overlay/locks/list-locks.ts';
-import {toJsonText} from './answers.ts';
+import {toJsonText} from './responses.ts';
 import {type ControlContext, type ControlResult} from './control.ts';
 import {PEER_MAX_BODY_BYTES, type PeerReply} from './peer-requests.ts';
 
@@ -15,9 +15,9 @@ export const LOCK_HOLDERS_PATH = '/v1/peer/lock-holders';
 /** The handlers of the two routes. Both take `{"path": …}` and throw HekafsError HEKAFS_USAGE for anything else. */
 export interface LockListing {
 	/** Handles LOCK_HOLDERS_PATH. @returns This node's locks, as `NodeLocks`. */
-	answerPeer(body: Uint8Array): Promise<PeerReply>;
+	handlePeerRequest(body: Uint8Array): Promise<PeerReply>;
 	/** Handles `/v1/locks`: sends one line for each node, which `mergeNodeLocks` combines. */
-	answerControl(body: unknown, context: Pick<ControlContext, 'line'>): Promise<ControlResult>;
+	handleControlRequest(body: unknown, context: Pick<ControlContext, 'line'>): Promise<ControlResult>;
 }
 
 const MAX_PATH_CHARS = 1024;
@@ -29,28 +29,28 @@ const MAX_LOCKS_BYTES = 60 * 1024;
 const MAX_LOCKS = 400;
 
 /** Paths and command names are chosen by users, and end up on root's terminal. */
-const printable = (maxChars: number) => z.string().transform(text => cleanText(text, maxChars));
+const printableString = (maxChars: number) => z.string().transform(text => sanitizeText(text, maxChars));
 
 const lockSchema = z.object({
-	path: printable(MAX_PATH_CHARS).nullable(),
+	path: printableString(MAX_PATH_CHARS).nullable(),
 	kind: z.enum(['flock', 'posix']),
 	mode: z.enum(['shared', 'exclusive']),
 	state: z.enum(['held', 'lost', 'waiting']),
 	pid: z.int().nullable(),
-	command: printable(MAX_NAME_CHARS).nullable(),
+	command: printableString(MAX_NAME_CHARS).nullable(),
 	uid: z.int().nullable(),
-	user: printable(MAX_NAME_CHARS).nullable(),
+	user: printableString(MAX_NAME_CHARS).nullable(),
 });
 const nodeLocksSchema = z.object({
-	hostname: printable(MAX_NAME_CHARS),
+	hostname: printableString(MAX_NAME_CHARS),
 	locks: z.array(lockSchema),
 	omitted: z.int().nonnegative(),
 });
-const nodeSchema = z.object({node: printable(MAX_NAME_CHARS), nodeUuid: z.string()});
+const nodeSchema = z.object({node: printableString(MAX_NAME_CHARS), nodeUuid: z.string()});
 const clusterLocksSchema = z.object({
 	locks: z.array(z.object({...nodeSchema.shape, ...lockSchema.shape})),
 	truncated: z.array(nodeSchema.extend({omitted: z.int()})),
-	unreachable: z.array(nodeSchema.extend({error: printable(MAX_ERROR_CHARS)})),
+	unreachable: z.array(nodeSchema.extend({error: printableString(MAX_ERROR_CHARS)})),
 	membersKnown: z.boolean(),
 });
 const requestSchema = z.object({path: z.string().default('')});
@@ -75,7 +75,7 @@ export const parseLocksRequest = (body: Uint8Array): string => {
 export interface LockOwnerLookup {
 	readonly hostname: string;
 	/** Returns the process that a thread belongs to, or undefined if it has exited. */
-	readonly processOf: (threadId: number) => {readonly pid: number; readonly command: string} | undefined;
+	readonly findProcess: (threadId: number) => {readonly pid: number; readonly command: string} | undefined;
 	/** Returns the names by uid; unknown users are absent. */
 	readonly userNames: (uids: readonly number[]) => Promise<ReadonlyMap<number, string>>;
 }
@@ -106,10 +106,10 @@ const interleaveUsers = (locks: readonly LocalLock[]): LocalLock[] => {
  */
 export const describeLocks = async (
 	all: readonly LocalLock[],
-	below: string,
-	{hostname, processOf, userNames}: LockOwnerLookup,
+	prefix: string,
+	{hostname, findProcess: processOf, userNames}: LockOwnerLookup,
 ): Promise<NodeLocks> => {
-	const directory = Buffer.from(below);
+	const directory = Buffer.from(prefix);
 	const matching = all.filter(({path}) => isAtOrBelow(path, directory));
 	const candidates = [
 		...interleaveUsers(matching.filter(({state}) => state !== 'waiting')),
@@ -121,7 +121,7 @@ export const describeLocks = async (
 	for (const {path, kind, mode, state, pids, uid} of candidates) {
 		const owner = pids.map(pid => processOf(pid)).find(found => found !== undefined);
 		const lock = lockSchema.parse({
-			path: path === null ? null : pathText(path),
+			path: path === null ? null : escapePath(path),
 			kind,
 			mode,
 			state,
@@ -160,7 +160,11 @@ export const collectLocks = async (
 					unreachable: [],
 				};
 			} catch (error) {
-				return {locks: [], truncated: [], unreachable: [{node: name, nodeUuid, error: inOneLine(error)}]};
+				return {
+					locks: [],
+					truncated: [],
+					unreachable: [{node: name, nodeUuid, error: describeErrorInline(error)}],
+				};
 			}
 		}),
 	);
@@ -185,10 +189,10 @@ export const mergeNodeLocks = (lines: readonly string[]): ClusterLocks => {
 		);
 	});
 	// The states are in alphabetical order: held, lost, waiting.
-	const keyOf = ({path, state, node}: ClusterLocks['locks'][number]): Buffer =>
+	const sortKey = ({path, state, node}: ClusterLocks['locks'][number]): Buffer =>
 		Buffer.from([path, state, node].join('\0'));
 	return {
-		locks: parts.flatMap(({locks}) => locks).sort((a, b) => keyOf(a).compare(keyOf(b))),
+		locks: parts.flatMap(({locks}) => locks).sort((a, b) => sortKey(a).compare(sortKey(b))),
 		truncated: parts.flatMap(({truncated}) => truncated),
 		unreachable: parts.flatMap(({unreachable}) => unreachable),
 		membersKnown: parts.every(({membersKnown}) => membersKnown),

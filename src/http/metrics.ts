@@ -3,10 +3,10 @@
  * metrics.
  */
 import {collectDefaultMetrics, type Gauge, Registry} from 'prom-client';
-import {BOUNDS_MS, RESULTS, type Tallied} from '../fuse/stats.ts';
+import {BOUNDS_MS, RESULTS, type OpcodeStats} from '../fuse/stats.ts';
 import {OPCODE, OPCODE_LIMIT, type OpcodeName} from '../fuse/wire/abi.ts';
-import {type Decision} from '../heal/decide.ts';
-import {type JournalFigures} from '../journal/journal.ts';
+import {type ControllerDecision} from '../heal/decide.ts';
+import {type JournalStats} from '../journal/journal.ts';
 import {REASON_CODES, type ReasonCode} from '../membership/reason.ts';
 import {type StatusReport} from '../membership/report.ts';
 
@@ -30,7 +30,7 @@ const KINDS = [
 type OperationKind = (typeof KINDS)[number];
 
 /** The type check fails if an opcode is missing. */
-const KIND_OF = {
+const KIND_BY_NAME = {
 	LOOKUP: 'lookup',
 	FORGET: 'other',
 	GETATTR: 'attributes',
@@ -84,10 +84,10 @@ const KIND_OF = {
 	COPY_FILE_RANGE_64: 'write',
 } as const satisfies Record<OpcodeName, OperationKind>;
 
-const BY_OPCODE = new Array<OperationKind>(OPCODE_LIMIT).fill('other');
-for (const [name, kind] of Object.entries(KIND_OF)) BY_OPCODE[OPCODE[name as OpcodeName]] = kind;
+const KIND_BY_OPCODE = new Array<OperationKind>(OPCODE_LIMIT).fill('other');
+for (const [name, kind] of Object.entries(KIND_BY_NAME)) KIND_BY_OPCODE[OPCODE[name as OpcodeName]] = kind;
 
-interface KindFigures {
+interface KindStats {
 	readonly kind: OperationKind;
 	/** In the order of RESULTS. */
 	readonly results: readonly number[];
@@ -96,20 +96,20 @@ interface KindFigures {
 	readonly durationsMs: number;
 }
 
-const added = (rows: ReadonlyArray<readonly number[]>, length: number): number[] =>
+const sumColumns = (rows: ReadonlyArray<readonly number[]>, length: number): number[] =>
 	Array.from({length}, (_, i) => rows.reduce((sum, row) => sum + row[i]!, 0));
 
 /** Sums the per-opcode statistics by kind. Returns one entry for each of KINDS, in that order. */
-const byKind = (tallied: readonly Tallied[]): readonly KindFigures[] =>
+const groupByKind = (opcodeStats: readonly OpcodeStats[]): readonly KindStats[] =>
 	KINDS.map(kind => {
-		const rows = tallied.filter(({opcode}) => BY_OPCODE[opcode] === kind);
+		const rows = opcodeStats.filter(({opcode}) => KIND_BY_OPCODE[opcode] === kind);
 		return {
 			kind,
-			results: added(
+			results: sumColumns(
 				rows.map(row => row.results),
 				RESULTS.length,
 			),
-			durations: added(
+			durations: sumColumns(
 				rows.map(row => row.durations),
 				BOUNDS_MS.length + 1,
 			),
@@ -118,37 +118,37 @@ const byKind = (tallied: readonly Tallied[]): readonly KindFigures[] =>
 	});
 
 /** Counts the requests that failed with EROFS. */
-export const refusedOf = (tallied: readonly Tallied[]): number =>
-	tallied.reduce((sum, {results}) => sum + results[RESULTS.indexOf('refused')]!, 0);
+export const countRefused = (opcodeStats: readonly OpcodeStats[]): number =>
+	opcodeStats.reduce((sum, {results}) => sum + results[RESULTS.indexOf('refused')]!, 0);
 
 /** `other`: the backing filesystem returned EROFS while the gate was open. */
 type RefusalReason = ReasonCode | 'other';
 
-type InForce = Pick<Decision, 'gate' | 'reasons'>;
+type GateDecision = Pick<ControllerDecision, 'gate' | 'reasons'>;
 
-const firstReason = ({gate, reasons}: InForce): ReasonCode | undefined =>
+const firstReason = ({gate, reasons}: GateDecision): ReasonCode | undefined =>
 	gate === 'open' ? undefined : reasons[0]?.code;
 
 /**
  * Counts refused operations by reason. Workers only know that the gate is closed, so new refusals are attributed to
  * the first reason of the control loop's current decision.
  */
-export class Refusals {
+export class RefusalCounter {
 	readonly #counts = new Map<RefusalReason, number>();
-	#seen = 0;
-	#before: InForce = {gate: 'refusing', reasons: []};
+	#lastTotal = 0;
+	#lastDecision: GateDecision = {gate: 'refusing', reasons: []};
 
 	/**
 	 * Attributes the refusals since the last call.
 	 * @param total Number of refusals since startup.
 	 * @param decision The decision that applies from now on.
 	 */
-	note(total: number, decision: InForce): void {
+	update(total: number, decision: GateDecision): void {
 		// A gate that has just closed refuses operations before the loop's tick ends.
-		const reason = firstReason(this.#before) ?? firstReason(decision) ?? 'other';
-		this.#counts.set(reason, (this.#counts.get(reason) ?? 0) + total - this.#seen);
-		this.#seen = total;
-		this.#before = decision;
+		const reason = firstReason(this.#lastDecision) ?? firstReason(decision) ?? 'other';
+		this.#counts.set(reason, (this.#counts.get(reason) ?? 0) + total - this.#lastTotal);
+		this.#lastTotal = total;
+		this.#lastDecision = decision;
 	}
 
 	get counts(): ReadonlyMap<RefusalReason, number> {
@@ -157,7 +157,7 @@ export class Refusals {
 }
 
 /** Statistics of the overlay; all 0 while it is not mounted. */
-export interface RequestFigures {
+export interface OverlayRequestStats {
 	readonly workers: number;
 	readonly inFlight: number;
 	readonly queued: number;
@@ -170,12 +170,12 @@ export interface RequestFigures {
 }
 
 /** The inputs of all metrics, taken at one moment. */
-export interface Moment {
+export interface MetricsSnapshot {
 	readonly report: StatusReport;
-	readonly fuse: RequestFigures;
-	readonly tallied: readonly Tallied[];
+	readonly fuse: OverlayRequestStats;
+	readonly opcodeStats: readonly OpcodeStats[];
 	readonly refusals: ReadonlyMap<RefusalReason, number>;
-	readonly journal: JournalFigures;
+	readonly journal: JournalStats;
 }
 
 interface Sample {
@@ -186,126 +186,129 @@ interface Sample {
 }
 
 /** The definition of one metric. */
-export interface Figure {
+export interface MetricDefinition {
 	readonly name: string;
 	readonly type: 'gauge' | 'counter' | 'histogram';
 	readonly help: string;
-	readonly samples: (moment: Moment) => readonly Sample[];
+	readonly samples: (snapshot: MetricsSnapshot) => readonly Sample[];
 }
 
-const one = (value: number): readonly Sample[] => [{value, labels: {}}];
-const perhaps = (value: number | null | undefined): readonly Sample[] => (value == null ? [] : one(value));
+const sample = (value: number): readonly Sample[] => [{value, labels: {}}];
+const optionalSample = (value: number | null | undefined): readonly Sample[] =>
+	value == null ? [] : sample(value);
 
-const gauge = (name: string, help: string, samples: Figure['samples']): Figure => ({
+const gauge = (name: string, help: string, samples: MetricDefinition['samples']): MetricDefinition => ({
 	name,
 	type: 'gauge',
 	help,
 	samples,
 });
-const counter = (name: string, help: string, samples: Figure['samples']): Figure => ({
+const counter = (name: string, help: string, samples: MetricDefinition['samples']): MetricDefinition => ({
 	...gauge(name, help, samples),
 	type: 'counter',
 });
 
 /** Builds one sample per state: 1 if the state applies, otherwise 0. */
-const states = (
+const stateSamples = (
 	label: string,
-	words: readonly string[],
-	holds: (word: string) => boolean,
-): readonly Sample[] => words.map(word => ({value: Number(holds(word)), labels: {[label]: word}}));
+	values: readonly string[],
+	isActive: (state: string) => boolean,
+): readonly Sample[] => values.map(state => ({value: Number(isActive(state)), labels: {[label]: state}}));
 
-const NAME_OF_DURATIONS = 'hekafs_operation_duration_seconds';
+const DURATION_METRIC = 'hekafs_operation_duration_seconds';
 
-const histogram = ({kind, durations, durationsMs}: KindFigures): readonly Sample[] => {
+const histogram = ({kind, durations, durationsMs}: KindStats): readonly Sample[] => {
 	let count = 0;
 	const buckets = durations.map((n, i) => {
 		const bound = BOUNDS_MS[i];
 		count += n;
 		const labels = {le: bound === undefined ? '+Inf' : bound / 1000, kind};
-		return {value: count, labels, metricName: `${NAME_OF_DURATIONS}_bucket`};
+		return {value: count, labels, metricName: `${DURATION_METRIC}_bucket`};
 	});
 	return [
 		...buckets,
-		{value: durationsMs / 1000, labels: {kind}, metricName: `${NAME_OF_DURATIONS}_sum`},
-		{value: count, labels: {kind}, metricName: `${NAME_OF_DURATIONS}_count`},
+		{value: durationsMs / 1000, labels: {kind}, metricName: `${DURATION_METRIC}_sum`},
+		{value: count, labels: {kind}, metricName: `${DURATION_METRIC}_count`},
 	];
 };
 
-const OF_THE_CLUSTER: readonly Figure[] = [
+const CLUSTER_METRICS: readonly MetricDefinition[] = [
 	gauge('hekafs_build_info', 'Always 1; the label is the version of hekafsd', m => [
 		{value: 1, labels: {version: m.report.version}},
 	]),
 	gauge('hekafs_healthy', 'Whether writes are allowed, all servers are up and no heals are pending', m =>
-		one(Number(m.report.health === 'healthy')),
+		sample(Number(m.report.health === 'healthy')),
 	),
 	gauge('hekafs_health', 'Health of this node: 1 for the current state', m =>
-		states('health', ['healthy', 'degraded', 'refusing'], word => word === m.report.health),
+		stateSamples('health', ['healthy', 'degraded', 'refusing'], state => state === m.report.health),
 	),
 	gauge(
 		'hekafs_verdict',
 		'Whether the mounted server set matches the markers: 1 for the current verdict',
-		m => states('verdict', ['agreed', 'disagreed', 'unknown'], word => word === m.report.verdict),
+		m => stateSamples('verdict', ['agreed', 'disagreed', 'unknown'], state => state === m.report.verdict),
 	),
 	gauge('hekafs_gate_open', 'Whether writes are allowed (1) or not (0)', m =>
-		one(Number(m.report.gate.state === 'open')),
+		sample(Number(m.report.gate.state === 'open')),
 	),
 	gauge('hekafs_gate_state', 'State of the gate: 1 for the current state', m =>
-		states('state', ['open', 'switching', 'refusing'], word => word === m.report.gate.state),
+		stateSamples('state', ['open', 'switching', 'refusing'], state => state === m.report.gate.state),
 	),
 	gauge('hekafs_reason', 'Reasons why the node is not healthy: 1 for each active reason', m =>
-		states('code', REASON_CODES, word => m.report.reasons.some(reason => reason.code === word)),
+		stateSamples('code', REASON_CODES, state => m.report.reasons.some(reason => reason.code === state)),
 	),
-	gauge('hekafs_epoch', 'Epoch of the server set, 0 if there is none', m => one(m.report.set?.epoch ?? 0)),
-	gauge('hekafs_servers', 'Config servers in the set', m => one(m.report.servers.length)),
+	gauge('hekafs_epoch', 'Epoch of the server set, 0 if there is none', m => sample(m.report.set?.epoch ?? 0)),
+	gauge('hekafs_servers', 'Config servers in the set', m => sample(m.report.servers.length)),
 	gauge('hekafs_servers_up', 'Config servers whose bricks this node is connected to', m =>
-		one(m.report.servers.filter(server => server.up).length),
+		sample(m.report.servers.filter(server => server.up).length),
 	),
 	gauge('hekafs_server_up', 'Whether this node is connected to the brick of a config server', m =>
 		m.report.servers.map(({uuid, address, up}) => ({value: Number(up), labels: {uuid, address}})),
 	),
-	gauge('hekafs_members', 'Other members of the cluster', m => one(m.report.members.length)),
+	gauge('hekafs_members', 'Other members of the cluster', m => sample(m.report.members.length)),
 	gauge('hekafs_members_connected', 'Other members that glusterd is connected to', m =>
-		one(m.report.members.filter(member => member.connected).length),
+		sample(m.report.members.filter(member => member.connected).length),
 	),
 	gauge(
 		'hekafs_brick_running',
 		'Whether the local brick is running; absent if this node is not a config server',
-		m => perhaps(m.report.brick === null ? null : Number(m.report.brick.running)),
+		m => optionalSample(m.report.brick === null ? null : Number(m.report.brick.running)),
 	),
 	gauge('hekafs_heals_pending', 'Entries waiting to be healed, -1 if unknown', m =>
-		one(m.report.heals?.pending ?? -1),
+		sample(m.report.heals?.pending ?? -1),
 	),
 	gauge('hekafs_split_brain', 'Entries in split brain, -1 if unknown', m =>
-		one(m.report.heals?.splitBrain ?? -1),
+		sample(m.report.heals?.splitBrain ?? -1),
 	),
 	gauge('hekafs_generation', 'Generation of the current private mount, 0 if there is none', m =>
-		one(m.report.gate.generation),
+		sample(m.report.gate.generation),
 	),
-	counter('hekafs_generation_switches_total', 'Switches to a new private mount', m => one(m.fuse.switches)),
+	counter('hekafs_generation_switches_total', 'Switches to a new private mount', m =>
+		sample(m.fuse.switches),
+	),
 ];
 
-const OF_THE_COPY: readonly Figure[] = [
+const MIRROR_AND_JOURNAL_METRICS: readonly MetricDefinition[] = [
 	gauge('hekafs_mirror_serving', 'Whether reads are served from the local mirror', m =>
-		one(Number(m.report.copy?.serving === true)),
+		sample(Number(m.report.mirror?.serving === true)),
 	),
 	gauge('hekafs_mirror_age_seconds', 'Age of the mirror; absent if there is none', m =>
-		perhaps(m.report.copy?.ageSeconds),
+		optionalSample(m.report.mirror?.ageSeconds),
 	),
-	gauge('hekafs_mirror_files', 'Files in the mirror', m => one(m.report.copy?.files ?? 0)),
-	gauge('hekafs_mirror_bytes', 'Bytes of content in the mirror', m => one(m.report.copy?.bytes ?? 0)),
+	gauge('hekafs_mirror_files', 'Files in the mirror', m => sample(m.report.mirror?.files ?? 0)),
+	gauge('hekafs_mirror_bytes', 'Bytes of content in the mirror', m => sample(m.report.mirror?.bytes ?? 0)),
 	gauge('hekafs_mirror_unreadable', 'Files that the last mirror scan could not read', m =>
-		one(m.report.copy?.unreadable ?? 0),
+		sample(m.report.mirror?.unreadable ?? 0),
 	),
 	gauge('hekafs_journal_counter', 'Highest known journal counter of each node', m =>
 		[...m.journal.counters].map(([node, value]) => ({value, labels: {node}})),
 	),
-	gauge('hekafs_journal_waiting', 'Local journal records not yet written', m => one(m.journal.waiting)),
+	gauge('hekafs_journal_waiting', 'Local journal records not yet written', m => sample(m.journal.waiting)),
 	counter('hekafs_journal_dropped_total', 'Journal records dropped because the buffer was full', m =>
-		one(m.journal.dropped),
+		sample(m.journal.dropped),
 	),
 ];
 
-const OF_PLUGINS: readonly Figure[] = [
+const PLUGIN_METRICS: readonly MetricDefinition[] = [
 	counter('hekafs_validations_total', 'Validations by validator and result', m =>
 		(m.report.plugins?.validators ?? []).flatMap(({name: validator, accepted, refused, failed}) =>
 			Object.entries({accepted, refused, failed}).map(([result, value]) => ({
@@ -332,21 +335,21 @@ const OF_PLUGINS: readonly Figure[] = [
 		})),
 	),
 	gauge('hekafs_plugin_problems', 'Files in the plugin folder that cannot be loaded', m =>
-		one(m.report.plugins?.problems.length ?? 0),
+		sample(m.report.plugins?.problems.length ?? 0),
 	),
 ];
 
-const OF_THE_OVERLAY: readonly Figure[] = [
+const OVERLAY_METRICS: readonly MetricDefinition[] = [
 	counter('hekafs_operations_total', 'Completed file operations by kind and result', m =>
-		byKind(m.tallied).flatMap(({kind, results}) =>
+		groupByKind(m.opcodeStats).flatMap(({kind, results}) =>
 			results.map((value, i) => ({value, labels: {kind, result: RESULTS[i]!}})),
 		),
 	),
 	{
-		name: NAME_OF_DURATIONS,
+		name: DURATION_METRIC,
 		type: 'histogram',
 		help: 'Duration of file operations that are not served from memory, by kind',
-		samples: m => byKind(m.tallied).flatMap(histogram),
+		samples: m => groupByKind(m.opcodeStats).flatMap(histogram),
 	},
 	counter('hekafs_refusals_total', 'Operations refused with EROFS, by primary reason', m =>
 		[...REASON_CODES, 'other' as const].map(reason => ({
@@ -357,61 +360,63 @@ const OF_THE_OVERLAY: readonly Figure[] = [
 	counter(
 		'hekafs_deadline_answers_total',
 		'Operations that missed their deadline and failed with ETIMEDOUT',
-		m => one(m.fuse.overdueAnswered),
+		m => sample(m.fuse.overdueAnswered),
 	),
 	counter('hekafs_fuse_requests_total', 'FUSE requests received, including those that need no reply', m =>
-		one(m.fuse.requests),
+		sample(m.fuse.requests),
 	),
 	counter('hekafs_fuse_requests_rejected_total', 'Requests rejected because the queue was full', m =>
-		one(m.fuse.refused),
+		sample(m.fuse.refused),
 	),
-	gauge('hekafs_fuse_requests_in_flight', 'Requests in progress', m => one(m.fuse.inFlight)),
-	gauge('hekafs_fuse_requests_queued', 'Requests waiting for a worker thread', m => one(m.fuse.queued)),
-	gauge('hekafs_fuse_workers', 'Threads that serve the overlay', m => one(m.fuse.workers)),
-	gauge('hekafs_known_files', 'Inodes referenced by the kernel', m => one(m.fuse.nodes)),
-	gauge('hekafs_open_handles', 'Open files and directories, locks included', m => one(m.fuse.handles)),
+	gauge('hekafs_fuse_requests_in_flight', 'Requests in progress', m => sample(m.fuse.inFlight)),
+	gauge('hekafs_fuse_requests_queued', 'Requests waiting for a worker thread', m => sample(m.fuse.queued)),
+	gauge('hekafs_fuse_workers', 'Threads that serve the overlay', m => sample(m.fuse.workers)),
+	gauge('hekafs_known_files', 'Inodes referenced by the kernel', m => sample(m.fuse.nodes)),
+	gauge('hekafs_open_handles', 'Open files and directories, locks included', m => sample(m.fuse.handles)),
 ];
 
 /** All metrics, in the order of docs/INTERFACE.md. */
-export const FIGURES: readonly Figure[] = [
-	...OF_THE_CLUSTER,
-	...OF_THE_COPY,
-	...OF_THE_OVERLAY,
-	...OF_PLUGINS,
+export const METRIC_DEFINITIONS: readonly MetricDefinition[] = [
+	...CLUSTER_METRICS,
+	...MIRROR_AND_JOURNAL_METRICS,
+	...OVERLAY_METRICS,
+	...PLUGIN_METRICS,
 ];
 
 const DAY_MS = 86_400_000;
 
 /** Renders the daemon's metrics as Prometheus text. */
 export class Metrics {
-	readonly #ofNode: Registry;
-	readonly #ofOverlay: Registry;
-	#moment: Moment | undefined;
+	readonly #nodeRegistry: Registry;
+	readonly #overlayRegistry: Registry;
+	#snapshot: MetricsSnapshot | undefined;
 	/**
 	 * Cached, because most lines belong to the overlay and do not change while it is idle. Rendering them took a fifth
 	 * of an idle node's CPU time.
 	 */
-	#overlay: {readonly source: string; readonly text: Promise<string>} | undefined;
+	#overlay: {readonly source: string; readonly render: Promise<string>} | undefined;
 
 	/** Starts collecting the process metrics: CPU, memory, event loop and garbage collection. */
 	constructor() {
-		this.#ofNode = this.#registryOf(FIGURES.filter(figure => !OF_THE_OVERLAY.includes(figure)));
-		this.#ofOverlay = this.#registryOf(OF_THE_OVERLAY);
+		this.#nodeRegistry = this.#createRegistry(
+			METRIC_DEFINITIONS.filter(definition => !OVERLAY_METRICS.includes(definition)),
+		);
+		this.#overlayRegistry = this.#createRegistry(OVERLAY_METRICS);
 		// The lag statistics use a timer that wakes the process 100 times a second, and its period counts as lag. The
 		// timer cannot be disabled, only slowed down. `nodejs_eventloop_lag_seconds` does not depend on it.
-		collectDefaultMetrics({register: this.#ofNode, eventLoopMonitoringPrecision: DAY_MS});
+		collectDefaultMetrics({register: this.#nodeRegistry, eventLoopMonitoringPrecision: DAY_MS});
 		for (const statistic of ['min', 'max', 'mean', 'stddev', 'p50', 'p90', 'p99'])
-			this.#ofNode.removeSingleMetric(`nodejs_eventloop_lag_${statistic}_seconds`);
+			this.#nodeRegistry.removeSingleMetric(`nodejs_eventloop_lag_${statistic}_seconds`);
 	}
 
-	#registryOf(figures: readonly Figure[]): Registry {
+	#createRegistry(definitions: readonly MetricDefinition[]): Registry {
 		const registry = new Registry();
-		for (const {name, type, help, samples} of figures) {
+		for (const {name, type, help, samples} of definitions) {
 			// The registry only needs `name` and `get`. prom-client's metric classes store values, whereas ours are computed
 			// on demand.
 			const metric = {
 				name,
-				get: () => ({name, type, help, values: this.#moment === undefined ? [] : samples(this.#moment)}),
+				get: () => ({name, type, help, values: this.#snapshot === undefined ? [] : samples(this.#snapshot)}),
 			};
 			registry.registerMetric(metric as unknown as Gauge);
 		}
@@ -419,10 +424,10 @@ export class Metrics {
 	}
 
 	/** @returns Text in the Prometheus exposition format, version 0.0.4. */
-	async text(moment: Moment): Promise<string> {
-		this.#moment = moment;
-		const source = JSON.stringify([moment.fuse, moment.tallied, [...moment.refusals]]);
-		if (this.#overlay?.source !== source) this.#overlay = {source, text: this.#ofOverlay.metrics()};
-		return (await Promise.all([this.#ofNode.metrics(), this.#overlay.text])).join('\n');
+	async render(snapshot: MetricsSnapshot): Promise<string> {
+		this.#snapshot = snapshot;
+		const source = JSON.stringify([snapshot.fuse, snapshot.opcodeStats, [...snapshot.refusals]]);
+		if (this.#overlay?.source !== source) this.#overlay = {source, render: this.#overlayRegistry.metrics()};
+		return (await Promise.all([this.#nodeRegistry.metrics(), this.#overlay.render])).join('\n');
 	}
 }

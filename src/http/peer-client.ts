@@ -1,16 +1,16 @@
 /** Sends requests to other nodes' hekafsd over mutual TLS. Nothing is sent until the server has presented the expected key. */
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
-import {type BlameQuestion, type PeerPort, type PeerRequest, type Question} from '../heal/ports.ts';
+import {type BlameCommand, type PeerPort, type PeerRequest, type ChangeCommand} from '../heal/ports.ts';
 import {type HttpResponse, TooLargeError} from '../util/http-exchange.ts';
 import {type Credentials} from '../keys/key-store.ts';
 import {syncKeyring, type SyncReply} from '../keys/keyring-sync.ts';
 import {connectTls, type TlsConnection} from '../keys/tls-client.ts';
-import {hostPort} from '../membership/address.ts';
+import {formatHostPort} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Fingerprint, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
-import {errorFromBody} from './answers.ts';
-import {parseAnswer, parseBlames, PEER_PATHS, type PeerReply} from './peer-requests.ts';
+import {parseErrorBody} from './responses.ts';
+import {parseChangeReply, parseBlameCount, PEER_PATHS, type PeerReply} from './peer-requests.ts';
 
 /** Longer than a brick restart, or a mount and its verification, takes on a loaded machine. */
 const REQUEST_TIMEOUT_MS = 40_000;
@@ -19,8 +19,8 @@ const REQUEST_TIMEOUT_MS = 40_000;
  * How long a reloading hekafsd may refuse connections (ADR-0080). Retrying is reasonable because these peers have just
  * responded.
  */
-const RENEWAL_MS = 3000;
-const AGAIN_MS = 100;
+const RELOAD_GRACE_MS = 3000;
+const RETRY_INTERVAL_MS = 100;
 
 /** A vote waits for a state file write and for a brick to exit. A hung server must not delay the others. */
 const VOTE_TIMEOUT_MS = 8000;
@@ -38,13 +38,13 @@ const PATHS = {
 export interface PeerClientOptions {
 	readonly credentials: Credentials;
 	/** Returns a node's addresses in order of preference. */
-	readonly addressesOf: (peer: NodeUuid) => readonly string[];
+	readonly listAddresses: (peer: NodeUuid) => readonly string[];
 	/** The port of hekafsd on all nodes. */
 	readonly port: number;
 }
 
 /** Returns the error for a server that presents an unacceptable key, or undefined to accept it. */
-export type KeyCheck = (fingerprint: Fingerprint, where: string) => HekafsError | undefined;
+export type KeyCheck = (fingerprint: Fingerprint, endpoint: string) => HekafsError | undefined;
 
 /**
  * Each method tries the node's addresses in order; `timeoutMs` applies to each of them.
@@ -52,10 +52,10 @@ export type KeyCheck = (fingerprint: Fingerprint, where: string) => HekafsError 
  *   HEKAFS_PEER_INVALID (a malformed response), or the peer's own error with its code.
  */
 export class PeerClient {
-	readonly #o: PeerClientOptions;
+	readonly #options: PeerClientOptions;
 
 	constructor(options: PeerClientOptions) {
-		this.#o = options;
+		this.#options = options;
 	}
 
 	/**
@@ -64,7 +64,7 @@ export class PeerClient {
 	 * @returns The JSON object of the response.
 	 */
 	async send(peer: NodeUuid, path: string, body: object, timeoutMs: number): Promise<PeerReply> {
-		return this.sendPinned(peer, this.#listedFor(peer), path, body, timeoutMs);
+		return this.sendPinned(peer, this.#keyringCheck(peer), path, body, timeoutMs);
 	}
 
 	/** As `send`, but `check` decides on the server's key instead of the keyring. */
@@ -75,15 +75,15 @@ export class PeerClient {
 		body: object,
 		timeoutMs: number,
 	): Promise<PeerReply> {
-		const post = async (connection: TlsConnection, where: string): Promise<PeerReply> =>
-			parseReply(await connection.post(path, body, MAX_KEYRING_BYTES), where);
-		return untilListening(async () => this.#withConnection(peer, check, timeoutMs, post));
+		const post = async (connection: TlsConnection, endpoint: string): Promise<PeerReply> =>
+			parseReply(await connection.post(path, body, MAX_KEYRING_BYTES), endpoint);
+		return retryWhileRefused(async () => this.#withConnection(peer, check, timeoutMs, post));
 	}
 
 	/** Exchanges all keyring records with a member. */
 	async syncKeyring(peer: NodeUuid, timeoutMs: number): Promise<SyncReply> {
-		return this.#withConnection(peer, this.#listedFor(peer), timeoutMs, async connection =>
-			syncKeyring(connection, this.#o.credentials, 'all'),
+		return this.#withConnection(peer, this.#keyringCheck(peer), timeoutMs, async connection =>
+			syncKeyring(connection, this.#options.credentials, 'all'),
 		);
 	}
 
@@ -97,48 +97,54 @@ export class PeerClient {
 		);
 	}
 
-	#listedFor(peer: NodeUuid): KeyCheck {
-		return (fingerprint, where) =>
-			this.#o.credentials.keyring.ownerOf(fingerprint) === peer
+	#keyringCheck(peer: NodeUuid): KeyCheck {
+		return (fingerprint, endpoint) =>
+			this.#options.credentials.keyring.findOwner(fingerprint) === peer
 				? undefined
-				: new HekafsError('HEKAFS_PEER_UNREACHABLE', `${where} does not hold a valid key of node ${peer}`, {
-						remedy:
-							'Check that the name resolves to the right machine, and that the node has joined: hfs_config members',
-					});
+				: new HekafsError(
+						'HEKAFS_PEER_UNREACHABLE',
+						`${endpoint} does not hold a valid key of node ${peer}`,
+						{
+							remedy:
+								'Check that the name resolves to the right machine, and that the node has joined: hfs_config members',
+						},
+					);
 	}
 
 	async #withConnection<T>(
 		peer: NodeUuid,
 		check: KeyCheck,
 		timeoutMs: number,
-		use: (connection: TlsConnection, where: string) => Promise<T>,
+		use: (connection: TlsConnection, endpoint: string) => Promise<T>,
 	): Promise<T> {
-		const {credentials, addressesOf, port} = this.#o;
-		let last = new HekafsError('HEKAFS_PEER_UNREACHABLE', `no address of node ${peer} is known`, {
+		const {credentials, listAddresses, port} = this.#options;
+		let lastError = new HekafsError('HEKAFS_PEER_UNREACHABLE', `no address of node ${peer} is known`, {
 			remedy: 'Check the peer list with: gluster pool list',
 		});
-		for (const address of addressesOf(peer)) {
-			const where = hostPort(address, port);
-			const late = AbortSignal.timeout(Math.max(1, Math.ceil(timeoutMs)));
+		for (const address of listAddresses(peer)) {
+			const endpoint = formatHostPort(address, port);
+			const deadline = AbortSignal.timeout(Math.max(1, Math.ceil(timeoutMs)));
 			try {
-				using connection = await connectTls({address, port}, credentials.key, late);
-				const refusal = check(connection.fingerprint, where);
-				if (refusal === undefined) return await use(connection, where);
-				last = refusal;
+				using connection = await connectTls({address, port}, credentials.key, deadline);
+				const refusal = check(connection.fingerprint, endpoint);
+				if (refusal === undefined) return await use(connection, endpoint);
+				lastError = refusal;
 			} catch (error) {
 				if (error instanceof HekafsError) throw error;
 				if (error instanceof TooLargeError)
-					throw new HekafsError('HEKAFS_PEER_INVALID', `${where} sent an oversized response`, {cause: error});
-				const problem = late.aborted
+					throw new HekafsError('HEKAFS_PEER_INVALID', `${endpoint} sent an oversized response`, {
+						cause: error,
+					});
+				const problem = deadline.aborted
 					? `did not respond within ${Math.round(timeoutMs)} ms`
 					: 'is unreachable';
-				last = new HekafsError('HEKAFS_PEER_UNREACHABLE', `${where} ${problem}`, {
-					...(late.aborted ? {} : {cause: error}),
+				lastError = new HekafsError('HEKAFS_PEER_UNREACHABLE', `${endpoint} ${problem}`, {
+					...(deadline.aborted ? {} : {cause: error}),
 					remedy: `Check that hekafsd 0.3 or later runs there and that port ${port}/tcp is open between the nodes.`,
 				});
 			}
 		}
-		throw last;
+		throw lastError;
 	}
 }
 
@@ -146,7 +152,7 @@ export class PeerClient {
  * Builds the port through which a reconfiguration sends its requests.
  * @param self The sending node.
  */
-export const peerPort = (client: Pick<PeerClient, 'send'>, self: NodeUuid): PeerPort => {
+export const createPeerPort = (client: Pick<PeerClient, 'send'>, self: NodeUuid): PeerPort => {
 	const reason = `node ${self} changes the server set`;
 	return {
 		post: async (peer, {kind, ...request}) => {
@@ -155,13 +161,15 @@ export const peerPort = (client: Pick<PeerClient, 'send'>, self: NodeUuid): Peer
 			const reply = await client.send(peer, PATHS[kind], {...request, reason}, timeoutMs);
 			return reply['defers'] === true ? {defers: true} : {};
 		},
-		ask: async (peer, change, question) => {
+		request: async (peer, change, question) => {
 			const timeoutMs = isVote(question.kind) ? VOTE_TIMEOUT_MS : REQUEST_TIMEOUT_MS;
-			return parseAnswer(await client.send(peer, PEER_PATHS.change, {change, question, reason}, timeoutMs));
+			return parseChangeReply(
+				await client.send(peer, PEER_PATHS.change, {change, question, reason}, timeoutMs),
+			);
 		},
-		blames: async (peer, change, among) => {
-			const question: BlameQuestion = {kind: 'blames', among};
-			return parseBlames(
+		countBlame: async (peer, change, among) => {
+			const question: BlameCommand = {kind: 'blames', among};
+			return parseBlameCount(
 				await client.send(peer, PEER_PATHS.change, {change, question, reason}, VOTE_TIMEOUT_MS),
 			);
 		},
@@ -169,40 +177,40 @@ export const peerPort = (client: Pick<PeerClient, 'send'>, self: NodeUuid): Peer
 };
 
 /** Retries a request while the peer refuses connections, as it does briefly during a reload. */
-const untilListening = async (post: () => Promise<PeerReply>): Promise<PeerReply> => {
-	const untilMs = performance.now() + RENEWAL_MS;
+const retryWhileRefused = async (post: () => Promise<PeerReply>): Promise<PeerReply> => {
+	const deadlineMs = performance.now() + RELOAD_GRACE_MS;
 	for (;;) {
 		try {
 			return await post();
 		} catch (error) {
-			if (!isRefused(error) || performance.now() >= untilMs) throw error;
-			await delay(AGAIN_MS);
+			if (!isConnectionRefused(error) || performance.now() >= deadlineMs) throw error;
+			await delay(RETRY_INTERVAL_MS);
 		}
 	}
 };
 
-const parseReply = (answer: HttpResponse, peer: string): PeerReply => {
+const parseReply = (response: HttpResponse, peer: string): PeerReply => {
 	const invalid = (problem: string): HekafsError =>
 		new HekafsError('HEKAFS_PEER_INVALID', `${peer} responded with ${problem}`, {
 			remedy: 'Check that the same version of hekafsd listens there, and check its --listen and --peer-port.',
 		});
 	let value: unknown;
 	try {
-		value = JSON.parse(answer.body.toString('utf8'));
+		value = JSON.parse(response.body.toString('utf8'));
 	} catch {
-		throw invalid(`status ${answer.status} and a body that is not JSON`);
+		throw invalid(`status ${response.status} and a body that is not JSON`);
 	}
-	if (answer.status !== 200)
-		throw errorFromBody(value, `${peer}: `) ?? invalid(`HTTP status ${answer.status}`);
+	if (response.status !== 200)
+		throw parseErrorBody(value, `${peer}: `) ?? invalid(`HTTP status ${response.status}`);
 	if (typeof value !== 'object' || value === null || Array.isArray(value))
 		throw invalid('JSON that is not an object');
 	return value as PeerReply;
 };
 
-const isRefused = (error: unknown): boolean => {
+const isConnectionRefused = (error: unknown): boolean => {
 	const cause = error instanceof HekafsError ? error.cause : undefined;
 	return cause instanceof Error && 'code' in cause && cause.code === 'ECONNREFUSED';
 };
 
-const isVote = (kind: Question['kind']): boolean =>
+const isVote = (kind: ChangeCommand['kind']): boolean =>
 	kind === 'promise' || kind === 'accept' || kind === 'abandon';

@@ -1,9 +1,9 @@
 /** The peer protocol: request paths, body schemas, and the interfaces of the handlers. */
 import * as z from 'zod';
 import {HekafsError} from '../errors.ts';
-import {type ChangeRequest, type Question} from '../heal/ports.ts';
+import {type ChangeRequest, type ChangeCommand} from '../heal/ports.ts';
 import {setChangeSchema} from '../membership/change.ts';
-import {cleanText, decodeJson} from '../membership/decode.ts';
+import {sanitizeText, decodeJson} from '../membership/decode.ts';
 import {PEER_STATUS_PATH} from '../discovery/peer-http.ts';
 import {KEYRING_PATH, type SyncReply, type SyncRequest, syncRequestSchema} from '../keys/keyring-sync.ts';
 import {
@@ -13,7 +13,7 @@ import {
 	MAX_KEYRING_BYTES,
 } from '../membership/keyring.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {type ReachAnswer, type ReachRequest, reachRequestSchema} from '../membership/reach.ts';
+import {type ReachResponse, type ReachRequest, reachRequestSchema} from '../membership/reach.ts';
 import {
 	addressSchema,
 	counterSchema,
@@ -23,7 +23,7 @@ import {
 	serverSetSchema,
 } from '../membership/schema.ts';
 import {type ServerSet} from '../membership/server-set.ts';
-import {type Answer} from '../membership/vote.ts';
+import {type VoteResponse} from '../membership/vote.ts';
 
 export interface PeerRequestBody {
 	/** The server set that the request is about. */
@@ -39,7 +39,7 @@ export interface PeerRequestBody {
 }
 
 /** The number of entries for which a server blames others. */
-export interface Blames {
+export interface BlameCount {
 	readonly kind: 'blames';
 	readonly entries: number;
 }
@@ -57,7 +57,7 @@ export interface PeerRequests {
 	 * Executes one step of a change on a server of the old set. Replies after the vote is persisted and the step is
 	 * done.
 	 */
-	change(request: ChangeRequest, context: {readonly signal: AbortSignal}): Promise<Answer | Blames>;
+	change(request: ChangeRequest, context: {readonly signal: AbortSignal}): Promise<VoteResponse | BlameCount>;
 	/** Mounts the given set and switches over to it. */
 	adopt(request: PeerRequestBody, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
 	/**
@@ -66,7 +66,7 @@ export interface PeerRequests {
 	 */
 	locks(request: PeerRequestBody, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
 	/** Tests connections to ports of the sender, and of no other host. Has no side effects. */
-	reach(request: ReachRequest, context: {readonly signal: AbortSignal}): Promise<ReachAnswer>;
+	reach(request: ReachRequest, context: {readonly signal: AbortSignal}): Promise<ReachResponse>;
 }
 
 export interface JoinRequest {
@@ -120,7 +120,7 @@ export const PEER_PATHS = {
 const MAX_REASON_CHARS = 500;
 
 // Control characters from a peer must not reach logs or terminals.
-const reasonSchema = z.string().transform(text => cleanText(text, MAX_REASON_CHARS));
+const reasonSchema = z.string().transform(text => sanitizeText(text, MAX_REASON_CHARS));
 const requestSchema: z.ZodType<PeerRequestBody> = z.object({
 	set: serverSetSchema,
 	reason: reasonSchema,
@@ -128,13 +128,13 @@ const requestSchema: z.ZodType<PeerRequestBody> = z.object({
 	turnMs: counterSchema.optional(),
 });
 
-const wordSchema = z.enum(['go', 'abort']);
-const questionSchema: z.ZodType<Question> = z.discriminatedUnion('kind', [
+const decisionSchema = z.enum(['go', 'abort']);
+const questionSchema: z.ZodType<ChangeCommand> = z.discriminatedUnion('kind', [
 	z.object({kind: z.enum(['prepare', 'abandon', 'start', 'marked'])}),
 	z.object({kind: z.literal('heal'), isDead: z.boolean().optional()}),
 	z.object({kind: z.literal('blames'), among: z.array(nodeUuidSchema).max(MAX_SERVERS)}),
 	z.object({kind: z.literal('promise'), ballot: counterSchema}),
-	z.object({kind: z.literal('accept'), ballot: counterSchema, word: wordSchema}),
+	z.object({kind: z.literal('accept'), ballot: counterSchema, word: decisionSchema}),
 ]);
 const changeSchema: z.ZodType<ChangeRequest> = z.object({
 	change: setChangeSchema,
@@ -142,10 +142,10 @@ const changeSchema: z.ZodType<ChangeRequest> = z.object({
 	reason: reasonSchema,
 });
 
-const answerSchema: z.ZodType<Answer> = z.discriminatedUnion('kind', [
+const answerSchema: z.ZodType<VoteResponse> = z.discriminatedUnion('kind', [
 	z.object({
 		kind: z.literal('yes'),
-		accepted: z.object({ballot: counterSchema, word: wordSchema}).nullable(),
+		accepted: z.object({ballot: counterSchema, word: decisionSchema}).nullable(),
 	}),
 	z.object({kind: z.literal('later'), promised: counterSchema}),
 	z.object({kind: z.enum(['busy', 'behind'])}),
@@ -154,7 +154,7 @@ const answerSchema: z.ZodType<Answer> = z.discriminatedUnion('kind', [
 	z.object({kind: z.literal('moved'), set: serverSetSchema}),
 ]);
 
-const parse = <T>(body: Uint8Array, schema: z.ZodType<T>, maxBytes = PEER_MAX_BODY_BYTES): T => {
+const parseBody = <T>(body: Uint8Array, schema: z.ZodType<T>, maxBytes = PEER_MAX_BODY_BYTES): T => {
 	const decoded = decodeJson(body, schema, maxBytes);
 	if (decoded.ok) return decoded.value;
 	throw new HekafsError('HEKAFS_PEER_INVALID', `invalid request body: ${decoded.problem}`, {
@@ -166,31 +166,31 @@ const parse = <T>(body: Uint8Array, schema: z.ZodType<T>, maxBytes = PEER_MAX_BO
  * Parses an `announce`, `switching`, `adopt` or `locks` request. Like all parsers here, it throws HekafsError
  * HEKAFS_PEER_INVALID for an invalid body.
  */
-export const parsePeerRequest = (body: Uint8Array): PeerRequestBody => parse(body, requestSchema);
+export const parsePeerRequest = (body: Uint8Array): PeerRequestBody => parseBody(body, requestSchema);
 
 /** Parses a `change` request. */
-export const parseChangeRequest = (body: Uint8Array): ChangeRequest => parse(body, changeSchema);
+export const parseChangeRequest = (body: Uint8Array): ChangeRequest => parseBody(body, changeSchema);
 
 /** Parses a `reach` request. */
 export const parseReachRequest = (body: Uint8Array): Omit<ReachRequest, 'from'> =>
-	parse(body, reachRequestSchema);
+	parseBody(body, reachRequestSchema);
 
 /** Parses a `keyring` request. */
 export const parseKeyringRequest = (body: Uint8Array): SyncRequest =>
-	parse(body, syncRequestSchema, MAX_KEYRING_BYTES);
+	parseBody(body, syncRequestSchema, MAX_KEYRING_BYTES);
 
 const joinSchema = z.object({token: z.string(), node: nodeUuidSchema, name: addressSchema});
 
 /** Parses a `join` request. */
-export const parseJoinRequest = (body: Uint8Array): JoinRequest => parse(body, joinSchema);
+export const parseJoinRequest = (body: Uint8Array): JoinRequest => parseBody(body, joinSchema);
 
 /** Parses a `connections` request. @returns The port. */
 export const parseConnectionsRequest = (body: Uint8Array): number =>
-	parse(body, z.object({port: portSchema})).port;
+	parseBody(body, z.object({port: portSchema})).port;
 
-const blamesSchema: z.ZodType<Blames> = z.object({kind: z.literal('blames'), entries: counterSchema});
+const blamesSchema: z.ZodType<BlameCount> = z.object({kind: z.literal('blames'), entries: counterSchema});
 
-const read = <T>(reply: PeerReply, schema: z.ZodType<T>): T => {
+const parseReply = <T>(reply: PeerReply, schema: z.ZodType<T>): T => {
 	const result = schema.safeParse(reply);
 	if (result.success) return result.data;
 	throw new HekafsError('HEKAFS_PEER_INVALID', 'the peer sent an invalid reply', {
@@ -199,11 +199,11 @@ const read = <T>(reply: PeerReply, schema: z.ZodType<T>): T => {
 };
 
 /** Parses a server's reply to a `change` request. */
-export const parseAnswer = (reply: PeerReply): Answer => read(reply, answerSchema);
+export const parseChangeReply = (reply: PeerReply): VoteResponse => parseReply(reply, answerSchema);
 
 /** Parses the reply to a `blames` request. @returns The number of entries for which the server blames others. */
-export const parseBlames = (reply: PeerReply): number => read(reply, blamesSchema).entries;
+export const parseBlameCount = (reply: PeerReply): number => parseReply(reply, blamesSchema).entries;
 
 /** Parses the reply to a `join` request. */
 export const parseJoinReply = (reply: PeerReply): JoinReply =>
-	read(reply, z.object({records: keyRecordsSchema}));
+	parseReply(reply, z.object({records: keyRecordsSchema}));

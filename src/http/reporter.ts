@@ -1,28 +1,34 @@
 /** Publishes the control loop's decisions as the status report, the sentinel files and the metrics. */
 import os from 'node:os';
 import {isDeepStrictEqual} from 'node:util';
-import {type Decision} from '../heal/decide.ts';
+import {type ControllerDecision} from '../heal/decide.ts';
 import {type Journal} from '../journal/journal.ts';
-import {type Loop} from '../heal/controller.ts';
-import {type Node} from '../heal/controller-state.ts';
+import {type Controller} from '../heal/controller.ts';
+import {type ControllerState} from '../heal/controller-state.ts';
 import {type Generation} from '../membership/ids.ts';
-import {sentinelTexts} from '../membership/report-text.ts';
+import {renderSentinels} from '../membership/report-text.ts';
 import {type Member, type StatusReport} from '../membership/report.ts';
 import {hasServer} from '../membership/server-set.ts';
 import {type Overlay} from '../overlay/overlay.ts';
 import {repeat} from '../util/repeat.ts';
 import {VERSION} from '../version.ts';
-import {Metrics, type Moment, Refusals, refusedOf, type RequestFigures} from './metrics.ts';
+import {
+	Metrics,
+	type MetricsSnapshot,
+	RefusalCounter,
+	countRefused,
+	type OverlayRequestStats,
+} from './metrics.ts';
 
 interface ReportSource {
-	readonly node: Node;
-	readonly loop: Loop;
+	readonly node: ControllerState;
+	readonly loop: Controller;
 	readonly backend: 'gluster' | 'local';
 	readonly mountpoint: string;
 	/** `Keyring.digest`. */
 	readonly keyring?: () => string;
 	readonly members: () => readonly Member[];
-	readonly copy: () => StatusReport['copy'];
+	readonly mirror: () => StatusReport['mirror'];
 	readonly plugins: () => StatusReport['plugins'];
 	readonly clocks: () => StatusReport['clocks'];
 	/** When the gate last changed its state. */
@@ -30,14 +36,14 @@ interface ReportSource {
 }
 
 /** Builds this node's status report from the state of the control loop. */
-export const makeReport = ({
+export const buildStatusReport = ({
 	node,
 	loop,
 	backend,
 	mountpoint,
 	keyring,
 	members,
-	copy,
+	mirror,
 	plugins,
 	clocks,
 	gateSince,
@@ -47,10 +53,10 @@ export const makeReport = ({
 	const set = node.state === undefined || node.state.founding ? null : node.state.set;
 	const brick = node.state?.brick ?? null;
 	const up =
-		node.look?.kind === 'seen'
-			? node.look.view.up
-			: node.look?.kind === 'failed'
-				? node.look.reachable
+		node.probe?.kind === 'seen'
+			? node.probe.view.up
+			: node.probe?.kind === 'failed'
+				? node.probe.reachable
 				: undefined;
 	return {
 		format: 2,
@@ -79,7 +85,7 @@ export const makeReport = ({
 		servers: (set?.servers ?? []).map(({uuid, address}) => ({uuid, address, up: up?.has(uuid) ?? false})),
 		members: members(),
 		heals: heals === undefined ? null : {pending: heals.pending, splitBrain: heals.splitBrain},
-		copy: copy(),
+		mirror: mirror(),
 		plugins: plugins(),
 		clocks: clocks(),
 		mountpoint,
@@ -87,10 +93,10 @@ export const makeReport = ({
 };
 
 /** Refresh interval of `.hekafs/metrics`, which costs more than all other sentinel files together. */
-const METRICS = {everyMs: 10_000};
+const METRICS_INTERVAL = {everyMs: 10_000};
 /** Refresh interval of the other sentinel files while the decision does not change. */
-const TEXTS = {everyMs: 2000};
-const NO_REQUESTS: RequestFigures = {
+const SENTINEL_INTERVAL = {everyMs: 2000};
+const NO_REQUESTS: OverlayRequestStats = {
 	workers: 0,
 	inFlight: 0,
 	queued: 0,
@@ -102,7 +108,7 @@ const NO_REQUESTS: RequestFigures = {
 	switches: 0,
 };
 
-const METRICS_KEPT_MS = 1000;
+const METRICS_CACHE_MS = 1000;
 
 /** Keeps the sentinel files up to date, and serves the status report and the metrics. */
 export class Reporter {
@@ -110,15 +116,15 @@ export class Reporter {
 	readonly #overlay: () => Overlay | undefined;
 	readonly #journal: Pick<Journal, 'version' | 'figures'>;
 	readonly #rejected: () => string;
-	readonly #figures = new Metrics();
-	readonly #refusals = new Refusals();
+	readonly #metricsRenderer = new Metrics();
+	readonly #refusals = new RefusalCounter();
 	#gateSince = new Date();
 	#gateState = 'refusing';
 	#metrics = '';
-	#taken: Promise<string> = Promise.resolve('');
-	#takenMs = -Infinity;
-	#decision: Decision | undefined;
-	#ends: ReadonlyArray<() => void> = [];
+	#cachedMetrics: Promise<string> = Promise.resolve('');
+	#cachedAtMs = -Infinity;
+	#decision: ControllerDecision | undefined;
+	#stopTimers: ReadonlyArray<() => void> = [];
 
 	/**
 	 * @param overlay Returns undefined until the overlay is mounted.
@@ -138,7 +144,7 @@ export class Reporter {
 
 	/** Builds the current status report, including the fields that only root may see. */
 	report(): StatusReport {
-		return makeReport({...this.#source, gateSince: this.#gateSince});
+		return buildStatusReport({...this.#source, gateSince: this.#gateSince});
 	}
 
 	/**
@@ -146,33 +152,36 @@ export class Reporter {
 	 */
 	async metrics(): Promise<string> {
 		const nowMs = performance.now();
-		if (nowMs - this.#takenMs >= METRICS_KEPT_MS) {
-			this.#takenMs = nowMs;
-			this.#taken = this.#figures.text(this.#moment());
+		if (nowMs - this.#cachedAtMs >= METRICS_CACHE_MS) {
+			this.#cachedAtMs = nowMs;
+			this.#cachedMetrics = this.#metricsRenderer.render(this.#snapshot());
 		}
-		return this.#taken;
+		return this.#cachedMetrics;
 	}
 
 	/** Starts refreshing the sentinel files periodically. */
 	start(): void {
-		const renew = async (): Promise<void> => {
+		const refreshMetrics = async (): Promise<void> => {
 			this.#metrics = await this.metrics();
 		};
 		const {node} = this.#source;
-		this.#ends = [repeat(node.paced(METRICS), renew), repeat(node.paced(TEXTS), () => this.publish())];
-		void renew().then(() => this.publish());
+		this.#stopTimers = [
+			repeat(node.scaleSchedule(METRICS_INTERVAL), refreshMetrics),
+			repeat(node.scaleSchedule(SENTINEL_INTERVAL), () => this.publish()),
+		];
+		void refreshMetrics().then(() => this.publish());
 	}
 
 	/** Stops the periodic refresh. */
 	stop(): void {
-		for (const end of this.#ends) end();
+		for (const stopTimer of this.#stopTimers) stopTimer();
 	}
 
 	/** Publishes the decision if it has changed. Called after each tick of the control loop. */
-	decided(decision: Decision): void {
+	onDecision(decision: ControllerDecision): void {
 		if (isDeepStrictEqual(decision, this.#decision)) return;
 		this.#decision = decision;
-		this.#refusals.note(refusedOf(this.#overlay()?.tallied() ?? []), decision);
+		this.#refusals.update(countRefused(this.#overlay()?.opcodeStats() ?? []), decision);
 		if (decision.gate !== this.#gateState) this.#gateSince = new Date();
 		this.#gateState = decision.gate;
 		this.publish();
@@ -184,18 +193,18 @@ export class Reporter {
 	 */
 	publish(): void {
 		const version = `${this.#journal.version}\n`;
-		const texts = {...sentinelTexts(this.report()), version, metrics: this.#metrics};
+		const texts = {...renderSentinels(this.report()), version, metrics: this.#metrics};
 		this.#overlay()?.publish({...texts, rejected: this.#rejected()});
 	}
 
-	#moment(): Moment {
+	#snapshot(): MetricsSnapshot {
 		const overlay = this.#overlay();
-		const tallied = overlay?.tallied() ?? [];
-		this.#refusals.note(refusedOf(tallied), this.#source.loop.decision);
+		const opcodeStats = overlay?.opcodeStats() ?? [];
+		this.#refusals.update(countRefused(opcodeStats), this.#source.loop.decision);
 		return {
 			report: this.report(),
 			fuse: overlay?.stats() ?? NO_REQUESTS,
-			tallied,
+			opcodeStats,
 			refusals: this.#refusals.counts,
 			journal: this.#journal.figures,
 		};

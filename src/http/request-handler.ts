@@ -8,16 +8,16 @@ import createDebug from 'debug';
 import {abortWith} from '../util/abort-with.ts';
 import {HekafsError} from '../errors.ts';
 import {PAGE_HEADERS} from './page/document.ts';
-import {type Watchers} from './page/events.ts';
+import {type EventStreams} from './page/events.ts';
 import {type Credentials} from '../keys/key-store.ts';
-import {peerCertificateOf} from '../keys/tls-client.ts';
-import {fingerprintOf} from '../membership/keyring.ts';
-import {errorBody, HttpError, send, sendError} from './answers.ts';
+import {getPeerCertificate} from '../keys/tls-client.ts';
+import {computeFingerprint} from '../membership/keyring.ts';
+import {toErrorBody, HttpError, sendResponse, sendError} from './responses.ts';
 import {type ControlMessage} from './control.ts';
 import {PEER_MAX_BODY_BYTES} from './peer-requests.ts';
-import {type Door, methodsOf, type Route, TEXT_TYPE} from './routes.ts';
+import {type HttpTransport, allowedMethods, type Route, TEXT_TYPE} from './routes.ts';
 
-const tooLarge = (maxBytes: number): HttpError =>
+const tooLargeError = (maxBytes: number): HttpError =>
 	new HttpError(413, `the request body exceeds ${maxBytes} bytes`, 'Send a smaller request.', {
 		// The rest of the request is not read.
 		connection: 'close',
@@ -28,7 +28,7 @@ const tooLarge = (maxBytes: number): HttpError =>
  * @throws HttpError 413 above `maxBytes`; HekafsError HEKAFS_USAGE if the body is truncated.
  */
 const readBody = async (request: IncomingMessage, maxBytes: number): Promise<Buffer> => {
-	if (Number(request.headers['content-length'] ?? 0) > maxBytes) throw tooLarge(maxBytes);
+	if (Number(request.headers['content-length'] ?? 0) > maxBytes) throw tooLargeError(maxBytes);
 	const chunks: Buffer[] = [];
 	let length = 0;
 	return await new Promise<Buffer>((resolve, reject) => {
@@ -37,7 +37,7 @@ const readBody = async (request: IncomingMessage, maxBytes: number): Promise<Buf
 			if (length > maxBytes) {
 				request.removeAllListeners('data');
 				request.pause();
-				reject(tooLarge(maxBytes));
+				reject(tooLargeError(maxBytes));
 			} else chunks.push(chunk);
 		});
 		request.once('end', () => resolve(Buffer.concat(chunks)));
@@ -67,16 +67,16 @@ const HEARTBEAT_MS = 2000;
  * records of a log count as one write.
  */
 const UNREAD_MAX_BYTES = 16 * 2 ** 20;
-const STUCK_BEATS = 300;
+const MAX_STALLED_HEARTBEATS = 300;
 /** A peer's request is abandoned after this time. */
 const PEER_DEADLINE_MS = 60_000;
 
-export interface HandlerOptions {
+export interface RequestHandlerOptions {
 	readonly routes: readonly Route[];
 	readonly credentials: Credentials;
 	/** Called for each request whose client has authenticated as a member. */
 	readonly onMember: (request: IncomingMessage) => void;
-	readonly watchers: Watchers;
+	readonly eventStreams: EventStreams;
 	/** Aborted when the server closes. */
 	readonly closing: AbortSignal;
 }
@@ -89,16 +89,20 @@ interface Exchange {
 	readonly signal: AbortSignal;
 }
 
-const unauthenticated = (problem: string): HekafsError =>
+const unauthenticatedError = (problem: string): HekafsError =>
 	new HekafsError('HEKAFS_UNAUTHENTICATED', problem, {
 		remedy:
 			'Run `hfs_config token` on a member, then `hfs_config join TOKEN` on the node that sent the request.',
 	});
 
-const withDeadline = async <T>(work: Promise<T>, timeoutMs: number, late: () => HekafsError): Promise<T> => {
+const withDeadline = async <T>(
+	work: Promise<T>,
+	timeoutMs: number,
+	createError: () => HekafsError,
+): Promise<T> => {
 	let timer: NodeJS.Timeout | undefined;
 	const deadline = new Promise<never>((_resolve, reject) => {
-		timer = setTimeout(() => reject(late()), timeoutMs);
+		timer = setTimeout(() => reject(createError()), timeoutMs);
 	});
 	try {
 		return await Promise.race([work, deadline]);
@@ -107,11 +111,16 @@ const withDeadline = async <T>(work: Promise<T>, timeoutMs: number, late: () => 
 	}
 };
 
-const findRoute = (routes: readonly Route[], door: Door, method: string, path: string): Route => {
-	const route = routes.find(r => r.path === path && r.doors.includes(door));
+const findRoute = (
+	routes: readonly Route[],
+	transport: HttpTransport,
+	method: string,
+	path: string,
+): Route => {
+	const route = routes.find(r => r.path === path && r.transports.includes(transport));
 	if (route === undefined)
 		throw new HttpError(404, `path not found: ${path.slice(0, 200)}`, 'GET / lists the available paths.');
-	const methods = methodsOf(route);
+	const methods = allowedMethods(route);
 	if (!methods.includes(method))
 		throw new HttpError(405, `${path} does not allow ${method}`, `Use ${methods.join(' or ')}.`, {
 			allow: methods.join(', '),
@@ -120,33 +129,34 @@ const findRoute = (routes: readonly Route[], door: Door, method: string, path: s
 };
 
 /** The key is checked against the keyring for every request, so a revocation also applies to connections that are already open. */
-const answerPeer = async (
+const handlePeerRequest = async (
 	route: RouteOf<'peer' | 'enrollment'>,
 	{request, response, signal}: Exchange,
-	{credentials, onMember}: HandlerOptions,
+	{credentials, onMember}: RequestHandlerOptions,
 ): Promise<void> => {
-	const certificate = request.socket instanceof TLSSocket ? peerCertificateOf(request.socket) : undefined;
-	if (certificate === undefined) throw unauthenticated('the client presented no certificate');
-	const from = credentials.keyring.ownerOf(fingerprintOf(certificate));
+	const certificate = request.socket instanceof TLSSocket ? getPeerCertificate(request.socket) : undefined;
+	if (certificate === undefined) throw unauthenticatedError('the client presented no certificate');
+	const from = credentials.keyring.findOwner(computeFingerprint(certificate));
 	if (from !== undefined) onMember(request);
 	const handle = async (): Promise<object> => {
 		if (route.kind === 'enrollment') {
 			const maxBytes = route.maxBodyBytes?.[from === undefined ? 'others' : 'members'];
 			return route.handle(await readBody(request, maxBytes ?? PEER_MAX_BODY_BYTES), certificate);
 		}
-		if (from === undefined) throw unauthenticated("the client's key is not in the keyring, or was revoked");
+		if (from === undefined)
+			throw unauthenticatedError("the client's key is not in the keyring, or was revoked");
 		const body = await readBody(request, PEER_MAX_BODY_BYTES);
-		return route.handle(body, {from, signal: signal});
+		return route.handle(body, {from, signal});
 	};
 	const reply = await withDeadline(
 		handle(),
 		PEER_DEADLINE_MS,
 		() => new HekafsError('HEKAFS_TIMEOUT', `${route.path} took longer than ${PEER_DEADLINE_MS / 1000} s`),
 	);
-	send(response, 200, 'application/json; charset=utf-8', JSON.stringify(reply));
+	sendResponse(response, 200, 'application/json; charset=utf-8', JSON.stringify(reply));
 };
 
-const answerOperation = async (
+const handleOperation = async (
 	route: RouteOf<'operation'>,
 	{request, response, signal}: Exchange,
 ): Promise<void> => {
@@ -160,13 +170,16 @@ const answerOperation = async (
 		if (!response.destroyed && !response.writableEnded) response.write(`${JSON.stringify(message)}\n`);
 	};
 	let unread = 0;
-	let stuck = 0;
+	let stalledHeartbeats = 0;
 	const heartbeat = setInterval(() => {
 		if (response.destroyed) return;
 		// A suspended client, such as `log --follow` after Ctrl-Z, must not fill the daemon's memory.
-		stuck = response.writableLength > UNREAD_MAX_BYTES && response.writableLength >= unread ? stuck + 1 : 0;
+		stalledHeartbeats =
+			response.writableLength > UNREAD_MAX_BYTES && response.writableLength >= unread
+				? stalledHeartbeats + 1
+				: 0;
 		unread = response.writableLength;
-		if (stuck > STUCK_BEATS) response.destroy();
+		if (stalledHeartbeats > MAX_STALLED_HEARTBEATS) response.destroy();
 		else response.write('\n');
 	}, HEARTBEAT_MS);
 	try {
@@ -185,38 +198,42 @@ const answerOperation = async (
 		write({type: 'result', ...result});
 	} catch (error) {
 		debug('%s failed: %O', route.path, error);
-		write({type: 'error', ...errorBody(error)});
+		write({type: 'error', ...toErrorBody(error)});
 	} finally {
 		clearInterval(heartbeat);
 		response.end();
 	}
 };
 
-const answer = async (door: Door, exchange: Exchange, options: HandlerOptions): Promise<void> => {
+const dispatch = async (
+	transport: HttpTransport,
+	exchange: Exchange,
+	options: RequestHandlerOptions,
+): Promise<void> => {
 	const {request, response, signal} = exchange;
 	const [path = ''] = (request.url ?? '').split('?', 1);
-	const route = findRoute(options.routes, door, request.method ?? '', path);
+	const route = findRoute(options.routes, transport, request.method ?? '', path);
 	switch (route.kind) {
 		case 'text':
-			send(response, 200, route.contentType, route.text(door));
+			sendResponse(response, 200, route.contentType, route.text(transport));
 			break;
 		case 'page':
 			if (request.headers.accept?.includes('text/html') === true)
-				send(response, 200, 'text/html; charset=utf-8', route.page(door), PAGE_HEADERS);
-			else send(response, 200, TEXT_TYPE, route.text(), {vary: 'accept'});
+				sendResponse(response, 200, 'text/html; charset=utf-8', route.page(transport), PAGE_HEADERS);
+			else sendResponse(response, 200, TEXT_TYPE, route.text(), {vary: 'accept'});
 			break;
 		case 'events':
-			options.watchers.watch(response, {sections: () => route.sections(door), signal});
+			options.eventStreams.serve(response, {sections: () => route.sections(transport), signal});
 			break;
 		case 'query':
-			send(response, 200, route.contentType, await route.query({signal}));
+			sendResponse(response, 200, route.contentType, await route.query({signal}));
 			break;
 		case 'peer':
 		case 'enrollment':
-			await answerPeer(route, exchange, options);
+			await handlePeerRequest(route, exchange, options);
 			break;
 		case 'operation':
-			await answerOperation(route, exchange);
+			await handleOperation(route, exchange);
 			break;
 		default:
 			route satisfies never;
@@ -227,20 +244,20 @@ const answer = async (door: Door, exchange: Exchange, options: HandlerOptions): 
  * Creates a listener for node:http's `request` event. The listener never throws, and always responds or closes the
  * connection.
  */
-export const requestHandler =
-	(listener: 'tcp' | 'socket', options: HandlerOptions) =>
+export const createRequestHandler =
+	(listener: 'tcp' | 'socket', options: RequestHandlerOptions) =>
 	(request: IncomingMessage, response: ServerResponse): void => {
-		const door = request.socket instanceof TLSSocket ? 'tls' : listener;
-		const gone = new AbortController();
-		const {signal} = gone;
-		const unlink = abortWith(options.closing, gone);
+		const transport = request.socket instanceof TLSSocket ? 'tls' : listener;
+		const disconnected = new AbortController();
+		const {signal} = disconnected;
+		const unlink = abortWith(options.closing, disconnected);
 		request.on('error', error => debug('request: %s', error.message));
 		response.on('error', error => debug('response: %s', error.message));
 		response.on('close', () => {
 			unlink();
-			if (!response.writableFinished) gone.abort(new Error('the client disconnected'));
+			if (!response.writableFinished) disconnected.abort(new Error('the client disconnected'));
 		});
-		answer(door, {request, response, signal}, options).catch((error: unknown) => {
+		dispatch(transport, {request, response, signal}, options).catch((error: unknown) => {
 			debug('%s %s: %s', request.method, request.url, error instanceof Error ? error.message : error);
 			sendError(response, error);
 			// Unread body bytes would be parsed as the next request.

@@ -1,16 +1,16 @@
 /** The route table of hekafsd: each path, its handler, and the transports on which it is available. */
 import {MAX_CHAIN_BYTES} from '../keys/keyring-sync.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {fingerprintOf, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
+import {computeFingerprint, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
 import {type PeerContact} from '../membership/peer-answer.ts';
-import {reportForAll, reportForMember, type StatusReport} from '../membership/report.ts';
+import {toPublicReport, toPeerReport, type StatusReport} from '../membership/report.ts';
 import {
 	type ControlOperations,
 	type ControlContext,
 	type ControlResult,
 	INIT_MAX_BODY_BYTES,
 	type MemberOperations,
-	parseGoneRequest,
+	parseMissingPathsRequest,
 	parseHealRequest,
 	parseHistoryRequest,
 	parseInitRequest,
@@ -36,41 +36,45 @@ import {
 	type PeerRequests,
 	type TrustRequests,
 } from './peer-requests.ts';
-import {toJsonText} from './answers.ts';
+import {toJsonText} from './responses.ts';
 import {LOCK_HOLDERS_PATH, type LockListing} from './lock-holders.ts';
-import {pageText} from './page/document.ts';
-import {type Sections, sectionsOf} from './page/sections.ts';
+import {renderPage} from './page/document.ts';
+import {type PageSections, renderSections} from './page/sections.ts';
 import {type PageState} from './page/source.ts';
 
 /**
  * `tcp`: plain HTTP from anywhere. `tls`: HTTPS on the same port. `socket`: the control socket, for root on this node.
  */
-export type Door = 'tcp' | 'tls' | 'socket';
+export type HttpTransport = 'tcp' | 'tls' | 'socket';
 
-interface Common {
+interface RouteBase {
 	readonly path: string;
-	readonly doors: readonly Door[];
+	readonly transports: readonly HttpTransport[];
 }
 
 export type Route =
 	/** A GET that is served synchronously from memory. */
-	| (Common & {
+	| (RouteBase & {
 			readonly kind: 'text';
 			readonly contentType: string;
-			readonly text: (door: Door) => string;
+			readonly text: (transport: HttpTransport) => string;
 	  })
 	/** A page for browsers; other clients get text. */
-	| (Common & {readonly kind: 'page'; readonly text: () => string; readonly page: (door: Door) => string})
+	| (RouteBase & {
+			readonly kind: 'page';
+			readonly text: () => string;
+			readonly page: (transport: HttpTransport) => string;
+	  })
 	/** Server-sent events: the page's sections as they change. */
-	| (Common & {readonly kind: 'events'; readonly sections: (door: Door) => Sections})
+	| (RouteBase & {readonly kind: 'events'; readonly sections: (transport: HttpTransport) => PageSections})
 	/** A GET with an asynchronous handler. */
-	| (Common & {
+	| (RouteBase & {
 			readonly kind: 'query';
 			readonly contentType: string;
 			readonly query: (context: {readonly signal: AbortSignal}) => Promise<string>;
 	  })
 	/** A POST from a member, authenticated by its key. The result is sent as JSON. */
-	| (Common & {
+	| (RouteBase & {
 			readonly kind: 'peer';
 			readonly handle: (
 				body: Uint8Array,
@@ -78,7 +82,7 @@ export type Route =
 			) => Promise<object> | object;
 	  })
 	/** A POST from any client with a certificate. The body carries its own proof: a token, or signed records. */
-	| (Common & {
+	| (RouteBase & {
 			readonly kind: 'enrollment';
 			/** Default: PEER_MAX_BODY_BYTES for both. */
 			readonly maxBodyBytes?: {readonly members: number; readonly others: number};
@@ -86,14 +90,14 @@ export type Route =
 			readonly handle: (body: Uint8Array, certificate: string) => Promise<object> | object;
 	  })
 	/** A POST from hfs_config. The response is a stream of JSON lines. */
-	| (Common & {
+	| (RouteBase & {
 			readonly kind: 'operation';
 			readonly maxBodyBytes: number;
 			readonly run: (body: unknown, context: ControlContext) => Promise<ControlResult>;
 	  });
 
 /** Returns the HTTP methods that a route accepts. */
-export const methodsOf = (route: Route): readonly string[] => {
+export const allowedMethods = (route: Route): readonly string[] => {
 	if (route.kind === 'peer' || route.kind === 'enrollment' || route.kind === 'operation') return ['POST'];
 	return route.kind === 'events' ? ['GET'] : ['GET', 'HEAD'];
 };
@@ -106,9 +110,9 @@ export interface RouteHandlers {
 	 * Returns the data of the status page.
 	 * @param isRoot Whether the client is root on this node.
 	 */
-	readonly page: (names: boolean) => PageState;
+	readonly page: (isRoot: boolean) => PageState;
 	/** Called when a client other than a peer requests the status or the metrics. */
-	readonly onWatched?: () => void;
+	readonly onStatusRequest?: () => void;
 	readonly peers: PeerRequests;
 	readonly control: ControlOperations;
 	readonly contacts?: () => readonly PeerContact[];
@@ -118,16 +122,16 @@ export interface RouteHandlers {
 
 const JSON_TYPE = 'application/json; charset=utf-8';
 export const TEXT_TYPE = 'text/plain; charset=utf-8';
-const BOTH: readonly Door[] = ['tcp', 'socket'];
-const TLS: readonly Door[] = ['tls'];
-const SOCKET: readonly Door[] = ['socket'];
+const PUBLIC: readonly HttpTransport[] = ['tcp', 'socket'];
+const TLS: readonly HttpTransport[] = ['tls'];
+const SOCKET: readonly HttpTransport[] = ['socket'];
 const CONTROL_BODY_BYTES = 64 * 1024;
 /** Large enough for the paths of a whole tree. */
-const GONE_MAX_BODY_BYTES = 16 * 1024 * 1024;
+const MISSING_PATHS_MAX_BODY_BYTES = 16 * 1024 * 1024;
 
 const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8';
 
-const welcome = (report: StatusReport): string =>
+const indexText = (report: StatusReport): string =>
 	[
 		`HekaFS configuration filesystem, node ${report.node.hostname} (${report.node.uuid}): ${report.health}`,
 		'',
@@ -138,37 +142,43 @@ const welcome = (report: StatusReport): string =>
 	].join('\n');
 
 /** These routes need no authentication: they expose no secrets, and no node acts on their content. */
-const statusRoutes = ({report, metrics, page, contacts, onWatched}: RouteHandlers): readonly Route[] => [
+const statusRoutes = ({
+	report,
+	metrics,
+	page,
+	contacts,
+	onStatusRequest,
+}: RouteHandlers): readonly Route[] => [
 	{
 		kind: 'page',
 		path: '/',
-		doors: BOTH,
-		text: () => welcome(report()),
-		page: door => pageText({...page(door === 'socket'), contacts: contacts?.()}),
+		transports: PUBLIC,
+		text: () => indexText(report()),
+		page: transport => renderPage({...page(transport === 'socket'), contacts: contacts?.()}),
 	},
 	{
 		kind: 'events',
 		path: '/v1/events',
-		doors: BOTH,
-		sections: door => sectionsOf({...page(door === 'socket'), contacts: contacts?.()}),
+		transports: PUBLIC,
+		sections: transport => renderSections({...page(transport === 'socket'), contacts: contacts?.()}),
 	},
 	{
 		kind: 'text',
 		path: '/v1/status',
-		doors: BOTH,
+		transports: PUBLIC,
 		contentType: JSON_TYPE,
-		text: door => {
-			onWatched?.();
-			return toJsonText(door === 'socket' ? report() : reportForAll(report()));
+		text: transport => {
+			onStatusRequest?.();
+			return toJsonText(transport === 'socket' ? report() : toPublicReport(report()));
 		},
 	},
 	{
 		kind: 'query',
 		path: '/metrics',
-		doors: BOTH,
+		transports: PUBLIC,
 		contentType: METRICS_TYPE,
 		query: async () => {
-			onWatched?.();
+			onStatusRequest?.();
 			return metrics();
 		},
 	},
@@ -182,7 +192,7 @@ const operation = (
 ): OperationRoute => ({
 	kind: 'operation',
 	path,
-	doors: SOCKET,
+	transports: SOCKET,
 	maxBodyBytes,
 	run,
 });
@@ -192,7 +202,7 @@ const controlRoutes = ({control, locks, contacts}: RouteHandlers): readonly Rout
 	{
 		kind: 'text',
 		path: '/v1/contacts',
-		doors: SOCKET,
+		transports: SOCKET,
 		contentType: JSON_TYPE,
 		text: () => toJsonText(contacts?.() ?? []),
 	},
@@ -216,8 +226,8 @@ const controlRoutes = ({control, locks, contacts}: RouteHandlers): readonly Rout
 	),
 	operation(
 		'/v1/gone',
-		async (body, context) => await control.gone(parseGoneRequest(body), context),
-		GONE_MAX_BODY_BYTES,
+		async (body, context) => await control.missingPaths(parseMissingPathsRequest(body), context),
+		MISSING_PATHS_MAX_BODY_BYTES,
 	),
 	operation(
 		'/v1/quarantine',
@@ -228,20 +238,20 @@ const controlRoutes = ({control, locks, contacts}: RouteHandlers): readonly Rout
 		async (body, context) => await control.validate(parseValidateRequest(body), context),
 		VALIDATE_MAX_BODY_BYTES,
 	),
-	operation('/v1/locks', async (body, context) => await locks.answerControl(body, context)),
+	operation('/v1/locks', async (body, context) => await locks.handleControlRequest(body, context)),
 	operation('/v1/remount', async (_body, context) => await control.remount(context)),
 	operation('/v1/reload', async (_body, context) => await control.reload(context)),
 	{
 		kind: 'query',
 		path: '/v1/plan',
-		doors: SOCKET,
+		transports: SOCKET,
 		contentType: JSON_TYPE,
 		query: async context => toJsonText(await control.plan(context)),
 	},
 	{
 		kind: 'query',
 		path: '/v1/volfile',
-		doors: SOCKET,
+		transports: SOCKET,
 		contentType: TEXT_TYPE,
 		query: async context => await control.volfile(context),
 	},
@@ -255,7 +265,7 @@ const memberRoutes = ({trust}: RouteHandlers): readonly Route[] => [
 	{
 		kind: 'query',
 		path: '/v1/members',
-		doors: SOCKET,
+		transports: SOCKET,
 		contentType: JSON_TYPE,
 		query: async () => toJsonText(await trust.members()),
 	},
@@ -265,11 +275,11 @@ const peerRoutes = ({peers, trust, locks, report}: RouteHandlers): readonly Rout
 	const route = (path: string, handle: Extract<Route, {kind: 'peer'}>['handle']): Route => ({
 		kind: 'peer',
 		path,
-		doors: TLS,
+		transports: TLS,
 		handle,
 	});
 	return [
-		route(PEER_PATHS.status, (_body, {from}) => reportForMember(reportForAll(report()), from)),
+		route(PEER_PATHS.status, (_body, {from}) => toPeerReport(toPublicReport(report()), from)),
 		...(['announce', 'switching', 'adopt', 'locks'] as const).map(name =>
 			route(PEER_PATHS[name], async (body, {from, signal}) =>
 				peers[name]({...parsePeerRequest(body), from}, {signal}),
@@ -281,28 +291,29 @@ const peerRoutes = ({peers, trust, locks, report}: RouteHandlers): readonly Rout
 		route(PEER_PATHS.reach, async (body, {from, signal}) =>
 			peers.reach({...parseReachRequest(body), from}, {signal}),
 		),
-		route(LOCK_HOLDERS_PATH, async body => locks.answerPeer(body)),
+		route(LOCK_HOLDERS_PATH, async body => locks.handlePeerRequest(body)),
 		route(PEER_PATHS.retire, async (_body, {from, signal}) => trust.retire(from, signal).then(() => ({}))),
 		route(PEER_PATHS.pool, async () => ({peers: await trust.pool()})),
 		route(PEER_PATHS.connections, body => ({connections: trust.connections(parseConnectionsRequest(body))})),
 		{
 			kind: 'enrollment',
 			path: PEER_PATHS.keyring,
-			doors: TLS,
+			transports: TLS,
 			maxBodyBytes: {members: MAX_KEYRING_BYTES, others: MAX_CHAIN_BYTES},
-			handle: (body, certificate) => trust.keyring(parseKeyringRequest(body), fingerprintOf(certificate)),
+			handle: (body, certificate) =>
+				trust.keyring(parseKeyringRequest(body), computeFingerprint(certificate)),
 		},
 		{
 			kind: 'enrollment',
 			path: PEER_PATHS.join,
-			doors: TLS,
+			transports: TLS,
 			handle: async (body, certificate) => trust.admit(parseJoinRequest(body), certificate),
 		},
 	];
 };
 
 /** Builds the route table. Each path appears once. */
-export const routeTable = (handlers: RouteHandlers): readonly Route[] => [
+export const buildRouteTable = (handlers: RouteHandlers): readonly Route[] => [
 	...statusRoutes(handlers),
 	...peerRoutes(handlers),
 	...controlRoutes(handlers),

@@ -15,48 +15,48 @@ import {setTimeout as delay} from 'node:timers/promises';
 import createDebug from 'debug';
 import {LRUCache} from 'lru-cache';
 import {HekafsError} from '../errors.ts';
-import {Watchers} from './page/events.ts';
+import {EventStreams} from './page/events.ts';
 import {type Credentials} from '../keys/key-store.ts';
 import {describeListener} from '../posix/tcp-sockets.ts';
 import {acceptTls} from './accept-tls.ts';
-import {requestHandler} from './request-handler.ts';
-import {type RouteHandlers, routeTable} from './routes.ts';
+import {createRequestHandler} from './request-handler.ts';
+import {type RouteHandlers, buildRouteTable} from './routes.ts';
 import {listenOnUnixSocket} from './unix-socket.ts';
 
 const debug = createDebug('hekafs:http');
 
-const PLACES = 256;
+const MAX_CONNECTIONS = 256;
 
 /** Limits the number of connections. When all slots are in use, a new connection evicts the slowest. */
 class ConnectionSlots {
 	/** Oldest first, each with its request in progress. */
-	readonly #taken = new Map<Socket, IncomingMessage | undefined>();
+	readonly #connections = new Map<Socket, IncomingMessage | undefined>();
 
-	take(socket: Socket): void {
-		if (this.#taken.size === PLACES) this.#cutSlowest();
-		this.#taken.set(socket, undefined);
-		socket.once('close', () => this.#taken.delete(socket));
+	add(socket: Socket): void {
+		if (this.#connections.size === MAX_CONNECTIONS) this.#evictSlowest();
+		this.#connections.set(socket, undefined);
+		socket.once('close', () => this.#connections.delete(socket));
 	}
 
 	/**
 	 * Called when the headers of a request are complete.
 	 * @param socket The TCP socket, even for a request over TLS.
 	 */
-	answer(socket: Socket, request: IncomingMessage, response: ServerResponse): void {
-		if (!this.#taken.has(socket)) return;
-		this.#taken.set(socket, request);
+	trackRequest(socket: Socket, request: IncomingMessage, response: ServerResponse): void {
+		if (!this.#connections.has(socket)) return;
+		this.#connections.set(socket, request);
 		response.once('close', () => {
-			if (this.#taken.has(socket)) this.#taken.set(socket, undefined);
+			if (this.#connections.has(socket)) this.#connections.set(socket, undefined);
 		});
 	}
 
 	/**
 	 * Closes the oldest connection without a complete request or, if there is none, the oldest with an unread response.
 	 */
-	#cutSlowest(): void {
-		const all = [...this.#taken];
+	#evictSlowest(): void {
+		const all = [...this.#connections];
 		const [slowest] = all.find(([, request]) => request?.complete !== true) ?? all[0]!;
-		this.#taken.delete(slowest);
+		this.#connections.delete(slowest);
 		slowest.destroy();
 	}
 }
@@ -77,8 +77,8 @@ const MAX_REQUESTS_PER_SOCKET = 100;
 /** An idle connection is closed after this time, which is longer than a peer's request may take. */
 const IDLE_TIMEOUT_MS = 65_000;
 const CLOSE_GRACE_MS = 500;
-const LISTEN_AGAIN_MS = 1000;
-const DESCRIBE_EVERY = 30;
+const LISTEN_RETRY_MS = 1000;
+const DESCRIBE_EVERY_ATTEMPTS = 30;
 const MAX_MEMBER_ADDRESSES = 4096;
 
 export interface HttpServerOptions extends RouteHandlers {
@@ -99,16 +99,16 @@ export interface HttpServer extends AsyncDisposable {
 	readonly socketPath: string;
 }
 
-const listenFailed = (error: unknown, host: string, port: number): HekafsError => {
+const listenError = (error: unknown, host: string, port: number): HekafsError => {
 	const code = error instanceof Error && 'code' in error ? error.code : undefined;
-	const where = host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
+	const endpoint = host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
 	switch (code) {
 		case 'EACCES':
-			return new HekafsError('HEKAFS_NOT_ROOT', `no permission to listen on ${where}`, {
+			return new HekafsError('HEKAFS_NOT_ROOT', `no permission to listen on ${endpoint}`, {
 				remedy: 'Start hekafsd as root, or choose a port above 1023 with --listen ADDR:PORT.',
 			});
 		default:
-			return new HekafsError('HEKAFS_USAGE', `cannot listen on ${where}`, {
+			return new HekafsError('HEKAFS_USAGE', `cannot listen on ${endpoint}`, {
 				cause: error,
 				remedy: 'Pass an address of this machine with --listen ADDR:PORT, or 0.0.0.0 for all addresses.',
 			});
@@ -123,7 +123,7 @@ const listenOnTcp = async (server: Server, host: string, port: number): Promise<
 		return true;
 	} catch (error) {
 		if ((error as NodeJS.ErrnoException).code === 'EADDRINUSE') return false;
-		throw listenFailed(error, host, port);
+		throw listenError(error, host, port);
 	}
 };
 
@@ -136,8 +136,9 @@ const listenWhenFree = async (
 ): Promise<void> => {
 	// Finding the process reads the descriptors of all processes, which is too slow for every attempt.
 	for (let attempt = 0; !closing.aborted; attempt++) {
-		if (attempt % DESCRIBE_EVERY === 0) onPortInUse(`port ${port} is in use by ${describeListener(port)}`);
-		const isDue = await delay(LISTEN_AGAIN_MS, true, {signal: closing}).catch(() => false);
+		if (attempt % DESCRIBE_EVERY_ATTEMPTS === 0)
+			onPortInUse(`port ${port} is in use by ${describeListener(port)}`);
+		const isDue = await delay(LISTEN_RETRY_MS, true, {signal: closing}).catch(() => false);
 		if (isDue && (await listenOnTcp(server, host, port).catch(() => false))) {
 			onPortInUse(undefined);
 			return;
@@ -158,22 +159,22 @@ const closeServer = async (server: Server): Promise<void> => {
  * Disconnects clients that pipeline requests, which HekaFS' own clients never do. Node would dispatch all buffered
  * requests at once, and thousands of them would block the event loop.
  */
-const oneByOne = (handler: RequestListener): RequestListener => {
-	const answered = new WeakMap<Socket, boolean>();
+const rejectPipelining = (handler: RequestListener): RequestListener => {
+	const isIdle = new WeakMap<Socket, boolean>();
 	return (request, response) => {
 		const {socket} = request;
-		if (answered.get(socket) === false) {
+		if (isIdle.get(socket) === false) {
 			socket.destroy();
 			return;
 		}
-		answered.set(socket, false);
-		response.once('close', () => answered.set(socket, !socket.destroyed));
+		isIdle.set(socket, false);
+		response.once('close', () => isIdle.set(socket, !socket.destroyed));
 		handler(request, response);
 	};
 };
 
-const makeServer = (handler: ReturnType<typeof requestHandler>): Server => {
-	const server = createServer(LIMITS, oneByOne(handler));
+const createHardenedServer = (handler: ReturnType<typeof createRequestHandler>): Server => {
+	const server = createServer(LIMITS, rejectPipelining(handler));
 	server.maxHeadersCount = MAX_HEADERS;
 	server.maxRequestsPerSocket = MAX_REQUESTS_PER_SOCKET;
 	server.on('clientError', (error, socket) => {
@@ -197,16 +198,16 @@ const makeServer = (handler: ReturnType<typeof requestHandler>): Server => {
 const limitConnections = (
 	server: Server,
 	memberAddresses: Pick<ReadonlySet<string>, 'has'>,
-	tcpSocketOf: (socket: Socket) => Socket,
+	getTcpSocket: (socket: Socket) => Socket,
 ): void => {
-	const ofMembers = new ConnectionSlots();
-	const ofOthers = new ConnectionSlots();
+	const memberSlots = new ConnectionSlots();
+	const otherSlots = new ConnectionSlots();
 	server.on('connection', socket => {
-		(memberAddresses.has(socket.remoteAddress ?? '') ? ofMembers : ofOthers).take(socket);
+		(memberAddresses.has(socket.remoteAddress ?? '') ? memberSlots : otherSlots).add(socket);
 	});
-	for (const places of [ofMembers, ofOthers])
+	for (const slots of [memberSlots, otherSlots])
 		server.on('request', (request, response) =>
-			places.answer(tcpSocketOf(request.socket), request, response),
+			slots.trackRequest(getTcpSocket(request.socket), request, response),
 		);
 };
 
@@ -218,17 +219,17 @@ export const startHttpServer = async (options: HttpServerOptions): Promise<HttpS
 	const closing = new AbortController();
 	const memberAddresses = new LRUCache<string, true>({max: MAX_MEMBER_ADDRESSES});
 	const shared = {
-		routes: routeTable(options),
+		routes: buildRouteTable(options),
 		credentials: options.credentials,
 		onMember: ({socket}: IncomingMessage) => void memberAddresses.set(socket.remoteAddress ?? '', true),
-		watchers: new Watchers(),
+		eventStreams: new EventStreams(),
 		closing: closing.signal,
 	};
-	const tcp = makeServer(requestHandler('tcp', shared));
-	const tcpSocketOf = acceptTls(tcp, options.credentials, LIMITS.headersTimeout, closing.signal);
-	limitConnections(tcp, memberAddresses, tcpSocketOf);
+	const tcp = createHardenedServer(createRequestHandler('tcp', shared));
+	const getTcpSocket = acceptTls(tcp, options.credentials, LIMITS.headersTimeout, closing.signal);
+	limitConnections(tcp, memberAddresses, getTcpSocket);
 	tcp.timeout = IDLE_TIMEOUT_MS;
-	const socket = makeServer(requestHandler('socket', shared));
+	const socket = createHardenedServer(createRequestHandler('socket', shared));
 	const isPortInUse = options.tcp !== null && !(await listenOnTcp(tcp, options.tcp.host, options.tcp.port));
 	let removeSocket: () => Promise<void>;
 	try {

@@ -24,10 +24,10 @@ const isAlive = async (path: string): Promise<boolean> =>
 		);
 	});
 
-const refuseUnlessReplaceable = async (path: string): Promise<void> => {
-	const found = await lstat(path).catch(() => undefined);
-	if (found === undefined) return;
-	if (!found.isSocket())
+const assertReplaceable = async (path: string): Promise<void> => {
+	const existing = await lstat(path).catch(() => undefined);
+	if (existing === undefined) return;
+	if (!existing.isSocket())
 		throw new HekafsError('HEKAFS_STATE_INVALID', `${path} exists and is not a socket`, {
 			remedy: 'Move it away, or choose another directory with --run.',
 		});
@@ -37,7 +37,7 @@ const refuseUnlessReplaceable = async (path: string): Promise<void> => {
 		});
 };
 
-const tooLong = (path: string): HekafsError =>
+const pathTooLongError = (path: string): HekafsError =>
 	new HekafsError('HEKAFS_USAGE', `the socket path is longer than ${MAX_SOCKET_PATH_BYTES} bytes: ${path}`, {
 		remedy: 'Choose a shorter directory with --run.',
 	});
@@ -50,7 +50,7 @@ const bindPrivately = async (server: Server, path: string): Promise<number> => {
 	const temporary = await mkdtemp(join(dirname(path), '.s'));
 	const bound = join(temporary, 's');
 	try {
-		if (Buffer.byteLength(bound) > MAX_SOCKET_PATH_BYTES) throw tooLong(path);
+		if (Buffer.byteLength(bound) > MAX_SOCKET_PATH_BYTES) throw pathTooLongError(path);
 		server.listen(bound);
 		await once(server, 'listening');
 		await chmod(bound, 0o600);
@@ -73,14 +73,14 @@ const bindPrivately = async (server: Server, path: string): Promise<number> => {
  *   socket, HEKAFS_STATE_UNREADABLE if the directory is unusable, HEKAFS_USAGE if the path is too long.
  */
 export const listenOnUnixSocket = async (server: Server, path: string): Promise<() => Promise<void>> => {
-	if (Buffer.byteLength(path) > MAX_SOCKET_PATH_BYTES) throw tooLong(path);
+	if (Buffer.byteLength(path) > MAX_SOCKET_PATH_BYTES) throw pathTooLongError(path);
 	try {
 		await mkdir(dirname(path), {recursive: true, mode: 0o700});
-		await refuseUnlessReplaceable(path);
+		await assertReplaceable(path);
 		const inode = await bindPrivately(server, path);
 		return async () => {
-			const now = await lstat(path).catch(() => undefined);
-			if (now?.ino === inode) await unlink(path).catch(() => undefined);
+			const current = await lstat(path).catch(() => undefined);
+			if (current?.ino === inode) await unlink(path).catch(() => undefined);
 		};
 	} catch (error) {
 		if (error instanceof HekafsError) throw error;

@@ -2,65 +2,65 @@
 import {extname} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {fileURLToPath} from 'node:url';
-import {confine, type Confined} from '../subprocess/sandbox.ts';
-import {type Act} from './events.ts';
-import {type EchoAnswer, type EchoTask} from './replay-process.ts';
+import {spawnSandboxed, type SandboxedProcess} from '../subprocess/sandbox.ts';
+import {type ReplayEvent} from './events.ts';
+import {type ReplayReply, type ReplayBatch} from './replay-process.ts';
 
 const PROGRAM = fileURLToPath(new URL(`replay-process${extname(import.meta.url)}`, import.meta.url));
-const END_MAX_MS = 2000;
+const EXIT_TIMEOUT_MS = 2000;
 /** The process retains no state, so it needs little heap. */
-const SMALL = ['--no-warnings', '--max-semi-space-size=1', '--max-old-space-size=128'];
+const NODE_FLAGS = ['--no-warnings', '--max-semi-space-size=1', '--max-old-space-size=128'];
 
 /** hekafsd's handle on one replay process. */
-export class Repeater {
-	readonly #process: Confined;
-	#hear: (problem: string | undefined) => void = () => undefined;
+export class ReplayProcess {
+	readonly #process: SandboxedProcess;
+	#onDone: (problem: string | undefined) => void = () => undefined;
 	/** The exit description; undefined while the process runs. */
-	#ended: string | undefined;
+	#exitReason: string | undefined;
 	readonly #ready: Promise<void>;
 
 	/**
 	 * Starts the process.
 	 * @param register Registers its PID with the overlay, and returns a function that unregisters it.
 	 */
-	constructor(mountpoint: string, admit: (pid: number) => () => void) {
-		let dismiss = (): void => undefined;
+	constructor(mountpoint: string, register: (pid: number) => () => void) {
+		let unregister = (): void => undefined;
 		let ready = (): void => undefined;
 		this.#ready = new Promise(resolve => (ready = resolve));
-		this.#process = confine([process.execPath, ...SMALL, PROGRAM, mountpoint], {
+		this.#process = spawnSandboxed([process.execPath, ...NODE_FLAGS, PROGRAM, mountpoint], {
 			env: {},
 			onMessage: message => {
-				const answer = message as EchoAnswer;
-				if (answer.kind === 'done') this.#hear(answer.problem);
+				const reply = message as ReplayReply;
+				if (reply.kind === 'done') this.#onDone(reply.problem);
 				else {
-					dismiss = admit(answer.pid);
+					unregister = register(reply.pid);
 					ready();
 				}
 			},
 		});
 		void this.#process.ended.then(({how, output}) => {
-			this.#ended = `${how} ${output}`.trim();
-			dismiss();
+			this.#exitReason = `${how} ${output}`.trim();
+			unregister();
 			ready();
-			this.#hear(this.#ended);
+			this.#onDone(this.#exitReason);
 		});
 	}
 
 	/** How the process exited, with its last output; undefined while it runs. */
-	get ended(): string | undefined {
-		return this.#ended;
+	get exitReason(): string | undefined {
+		return this.#exitReason;
 	}
 
 	/**
 	 * Replays events. Calls must not overlap.
 	 * @returns undefined on success. Otherwise the reason for the failure; some events may still have been delivered.
 	 */
-	async tell(acts: readonly Act[]): Promise<string | undefined> {
+	async replay(events: readonly ReplayEvent[]): Promise<string | undefined> {
 		await this.#ready;
-		if (this.#ended !== undefined) return this.#ended;
+		if (this.#exitReason !== undefined) return this.#exitReason;
 		return new Promise(resolve => {
-			this.#hear = resolve;
-			this.#process.send({acts} satisfies EchoTask);
+			this.#onDone = resolve;
+			this.#process.send({events} satisfies ReplayBatch);
 		});
 	}
 
@@ -68,8 +68,8 @@ export class Repeater {
 	 * Kills the process, and waits until it has exited and so closed its files in the mount. Gives up if the kernel
 	 * holds it.
 	 */
-	async end(): Promise<void> {
+	async stop(): Promise<void> {
 		this.#process.kill();
-		await Promise.race([this.#process.ended, delay(END_MAX_MS, undefined, {ref: false})]);
+		await Promise.race([this.#process.ended, delay(EXIT_TIMEOUT_MS, undefined, {ref: false})]);
 	}
 }

@@ -11,7 +11,7 @@ import {type JournalRecord} from '../journal/format.ts';
  * - `written`: OPEN, MODIFY, CLOSE_WRITE.
  * - `attributes`: ATTRIB.
  */
-export type Act =
+export type ReplayEvent =
 	| {readonly kind: 'appear'; readonly path: string; readonly isDirectory: boolean}
 	| {readonly kind: 'modified' | 'closed' | 'written' | 'attributes'; readonly path: string}
 	| {
@@ -25,24 +25,24 @@ export type Act =
 const S_IFMT = 0o170000;
 const S_IFDIR = 0o040000;
 
-const textOf = (path: Uint8Array): string => Buffer.from(path).toString('latin1');
+const toLatin1 = (path: Uint8Array): string => Buffer.from(path).toString('latin1');
 
 /** Returns the parent directory of a path; `''` for the root. */
-export const parentOf = (path: string): string => path.slice(0, Math.max(0, path.lastIndexOf('/')));
+export const getParentPath = (path: string): string => path.slice(0, Math.max(0, path.lastIndexOf('/')));
 /** Returns the last component of a path. */
-export const nameOf = (path: string): string => path.slice(path.lastIndexOf('/') + 1);
+export const getBaseName = (path: string): string => path.slice(path.lastIndexOf('/') + 1);
 
 /** Converts a journal record into events. A failed operation has none. */
-export const actsOf = ({
+export const recordToEvents = ({
 	operation,
 	errno,
 	path: bytes,
 	to: toBytes,
 	after,
-}: JournalRecord): readonly Act[] => {
+}: JournalRecord): readonly ReplayEvent[] => {
 	if (errno !== 0 || bytes === null) return [];
-	const path = textOf(bytes);
-	const to = toBytes === null ? path : textOf(toBytes);
+	const path = toLatin1(bytes);
+	const to = toBytes === null ? path : toLatin1(toBytes);
 	const isDirectory = after !== null && (after.mode & S_IFMT) === S_IFDIR;
 	switch (operation) {
 		case 'create':
@@ -82,86 +82,94 @@ export const actsOf = ({
 };
 
 /** Whether an event creates, removes or renames a directory entry. */
-export const isOfName = ({kind}: Act): boolean => kind === 'appear' || kind === 'vanish' || kind === 'move';
+export const isEntryEvent = ({kind}: ReplayEvent): boolean =>
+	kind === 'appear' || kind === 'vanish' || kind === 'move';
 
 /** Returns the paths that an event affects: two for a rename, otherwise one. */
-export const namesOf = (act: Act): readonly string[] =>
-	act.kind === 'move' ? [act.path, act.to] : [act.path];
+export const getEventPaths = (event: ReplayEvent): readonly string[] =>
+	event.kind === 'move' ? [event.path, event.to] : [event.path];
 
 /** Drops repeated events for the same file, since a watcher reads the current content anyway. Preserves the order. */
-const withoutRepetitions = (acts: readonly Act[]): readonly Act[] => {
+const dropRepeats = (events: readonly ReplayEvent[]): readonly ReplayEvent[] => {
 	/** By path: the kinds of events seen since the file got that name. */
-	const since = new Map<string, Set<Act['kind']>>();
-	return acts.filter(act => {
-		if (isOfName(act)) {
-			for (const name of namesOf(act)) since.delete(name);
+	const kindsByPath = new Map<string, Set<ReplayEvent['kind']>>();
+	return events.filter(event => {
+		if (isEntryEvent(event)) {
+			for (const name of getEventPaths(event)) kindsByPath.delete(name);
 			return true;
 		}
-		const had = since.get(act.path) ?? new Set();
-		since.set(act.path, had);
-		return !had.has(act.kind) && had.add(act.kind);
+		const kinds = kindsByPath.get(event.path) ?? new Set();
+		kindsByPath.set(event.path, kinds);
+		return !kinds.has(event.kind) && kinds.add(event.kind);
 	});
 };
 
-interface End {
+interface NameOutcome {
 	/** Whether the name existed before the batch. */
-	readonly wasThere: boolean;
-	readonly last: Act;
+	readonly existedBefore: boolean;
+	readonly last: ReplayEvent;
 	/** The rename that moved the file away from this name. */
-	readonly by?: Act;
+	readonly renamedBy?: ReplayEvent;
 	/**
 	 * The removal or replacement of the file that had the name before. A watcher of that file learns of its end only
 	 * from this event.
 	 */
-	readonly former?: Act | undefined;
+	readonly removal?: ReplayEvent | undefined;
 }
 
 /**
  * Reduces events to the net effect on each name. Transient names are omitted, and a reused name reports its last file.
  */
-const ends = (acts: readonly Act[]): readonly Act[] => {
-	const names = new Map<string, End>();
-	const end = (name: string, next: End): void => {
+const reduceToNetEffect = (events: readonly ReplayEvent[]): readonly ReplayEvent[] => {
+	const names = new Map<string, NameOutcome>();
+	const recordOutcome = (name: string, next: NameOutcome): void => {
 		const known = names.get(name);
-		const {last, by} = next;
-		const wasThere = known?.wasThere ?? next.wasThere;
-		const isEnd = wasThere && by === undefined && (last.kind === 'vanish' || last.kind === 'move');
+		const {last, renamedBy} = next;
+		const existedBefore = known?.existedBefore ?? next.existedBefore;
+		const isRemoval =
+			existedBefore && renamedBy === undefined && (last.kind === 'vanish' || last.kind === 'move');
 		// Reinsert, to order the names by their last event.
 		names.delete(name);
-		names.set(name, {...next, wasThere, former: known?.former ?? (isEnd ? last : undefined)});
+		names.set(name, {...next, existedBefore, removal: known?.removal ?? (isRemoval ? last : undefined)});
 	};
-	for (const act of acts) {
-		const {path} = act;
-		if (act.kind === 'move') {
-			const {isDirectory, to} = act;
-			end(path, {wasThere: true, last: {kind: 'vanish', path, isDirectory, ino: null}, by: act});
-			end(to, {wasThere: true, last: act});
+	for (const event of events) {
+		const {path} = event;
+		if (event.kind === 'move') {
+			const {isDirectory, to} = event;
+			recordOutcome(path, {
+				existedBefore: true,
+				last: {kind: 'vanish', path, isDirectory, ino: null},
+				renamedBy: event,
+			});
+			recordOutcome(to, {existedBefore: true, last: event});
 			continue;
 		}
 		const known = names.get(path)?.last;
-		const isPart = known !== undefined && !isOfName(act) && (isOfName(known) || known.kind === 'written');
-		end(path, {wasThere: act.kind !== 'appear', last: isPart ? known : act});
+		const isSubsumed =
+			known !== undefined && !isEntryEvent(event) && (isEntryEvent(known) || known.kind === 'written');
+		recordOutcome(path, {existedBefore: event.kind !== 'appear', last: isSubsumed ? known : event});
 	}
-	const isTold = ({wasThere, last, by}: End): boolean =>
-		last.kind !== 'vanish' || (wasThere && (by?.kind !== 'move' || names.get(by.to)?.last !== by));
-	return [...names.values()].flatMap((each): readonly Act[] => {
-		const {last, former} = each;
+	const isReported = ({existedBefore, last, renamedBy}: NameOutcome): boolean =>
+		last.kind !== 'vanish' ||
+		(existedBefore && (renamedBy?.kind !== 'move' || names.get(renamedBy.to)?.last !== renamedBy));
+	return [...names.values()].flatMap((each): readonly ReplayEvent[] => {
+		const {last, removal} = each;
 		const {kind, path} = last;
 		const isNewFile = kind === 'appear' && !last.isDirectory;
 		return [
 			// A rename already implies the removal of the file that it replaces.
-			...(former === undefined || former === last || kind === 'move' ? [] : [former]),
-			...(isTold(each) ? [last] : []),
+			...(removal === undefined || removal === last || kind === 'move' ? [] : [removal]),
+			...(isReported(each) ? [last] : []),
 			...(isNewFile ? [{kind: 'written', path} as const] : []),
 		];
 	});
 };
 
 /** Up to this many events are replayed individually. */
-const FEW = 256;
+const COALESCE_THRESHOLD = 256;
 
 /** Coalesces a chronological batch: drops repetitions, and reduces a large batch to its net effect. */
-export const toldOf = (acts: readonly Act[]): readonly Act[] => {
-	const all = withoutRepetitions(acts);
-	return all.length <= FEW ? all : ends(all);
+export const coalesceEvents = (events: readonly ReplayEvent[]): readonly ReplayEvent[] => {
+	const all = dropRepeats(events);
+	return all.length <= COALESCE_THRESHOLD ? all : reduceToNetEffect(all);
 };

@@ -15,11 +15,11 @@ import {crc32} from 'node:zlib';
  * - `move`: the old name resolves to the file that `place` found; the new name to the replaced file, or it does not
  *   exist.
  */
-export const ECHO_KINDS = ['see', 'fresh', 'appear', 'vanish', 'place', 'move'] as const;
-export type EchoKind = (typeof ECHO_KINDS)[number];
+export const REPLAY_MODES = ['see', 'fresh', 'appear', 'vanish', 'place', 'move'] as const;
+export type ReplayMode = (typeof REPLAY_MODES)[number];
 
-export interface EchoWord {
-	readonly kind: EchoKind;
+export interface ReplayCommand {
+	readonly kind: ReplayMode;
 	readonly isDirectory: boolean;
 	/** For `vanish`: the inode number of the removed file, as 16 hexadecimal digits; all zeros if unknown. */
 	readonly ino: string;
@@ -28,16 +28,16 @@ export interface EchoWord {
 }
 
 export const NO_INO = '0'.repeat(16);
-const FORM = /^echo:([a-z]+):([df]):([0-9a-f]{16}):([0-9]+)$/;
+const COMMAND_PATTERN = /^echo:([a-z]+):([df]):([0-9a-f]{16}):([0-9]+)$/;
 
 /** Encodes a command as the name to look up. */
-export const encodeEcho = ({kind, isDirectory, ino, from}: EchoWord): string =>
+export const encodeReplayCommand = ({kind, isDirectory, ino, from}: ReplayCommand): string =>
 	`echo:${kind}:${isDirectory ? 'd' : 'f'}:${ino}:${from}`;
 
 /** Decodes a looked-up name. Returns undefined if it is not a command. */
-export const decodeEcho = (name: Buffer): EchoWord | undefined => {
-	const [, word, type, ino, from] = FORM.exec(name.toString('latin1')) ?? [];
-	const kind = ECHO_KINDS.find(each => each === word);
+export const decodeReplayCommand = (name: Buffer): ReplayCommand | undefined => {
+	const [, mode, type, ino, from] = COMMAND_PATTERN.exec(name.toString('latin1')) ?? [];
+	const kind = REPLAY_MODES.find(each => each === mode);
 	if (kind === undefined || ino === undefined) return undefined;
 	return {kind, isDirectory: type === 'd', ino, from: Number(from)};
 };
@@ -46,5 +46,5 @@ export const decodeEcho = (name: Buffer): EchoWord | undefined => {
  * Hashes a directory entry, to distinguish the two names of a rename.
  * @param directory The inode number of the parent directory.
  */
-export const echoNameHash = (directory: bigint, name: Uint8Array): number =>
+export const hashDentryName = (directory: bigint, name: Uint8Array): number =>
 	crc32(name, crc32(`${directory}/`));

@@ -9,18 +9,18 @@ import {futimens, type TimeChange, utimensat} from '../posix/attributes.ts';
 import {ERRNO, errnoName} from '../posix/errno.ts';
 import {close, O, openat, openWithin} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
-import {lookAgain, mkdirat, renameat2, symlinkat, unlinkat} from '../posix/names.ts';
+import {revalidateDentry, mkdirat, renameat2, symlinkat, unlinkat} from '../posix/names.ts';
 import {statx, STATX, STATX_BASIC_STATS, STATX_SIZE} from '../posix/statx.ts';
-import {type EchoKind, echoNameHash, encodeEcho, NO_INO} from './protocol.ts';
-import {type Act, isOfName, nameOf, namesOf, parentOf} from './events.ts';
+import {type ReplayMode, hashDentryName, encodeReplayCommand, NO_INO} from './protocol.ts';
+import {type ReplayEvent, isEntryEvent, getBaseName, getEventPaths, getParentPath} from './events.ts';
 
 /** A batch of events from hekafsd. */
-export interface EchoTask {
-	readonly acts: readonly Act[];
+export interface ReplayBatch {
+	readonly events: readonly ReplayEvent[];
 }
 
 /** The process reports its PID once, and then the completion of each batch. */
-export type EchoAnswer =
+export type ReplayReply =
 	| {readonly kind: 'ready'; readonly pid: number}
 	/**
 	 * `problem` is undefined on success. Otherwise the mount could not be opened, or the overlay did not recognize this
@@ -35,18 +35,18 @@ const TO_WRITE = O.WRONLY | O.NOFOLLOW | O.NONBLOCK | O.NOCTTY | O.CLOEXEC;
 const ANY_TIME = {sec: 0n, nsec: 0};
 
 /** A name relative to an open directory, so that replaying an event looks up no other name. */
-interface NameAt {
+interface DirectoryEntry {
 	readonly directory: number;
 	readonly name: CString;
 }
 
 /** Replays one batch of events on the mount. */
-class Echoing {
+class BatchReplayer {
 	readonly #root: number;
 	readonly #mounts: readonly string[];
 	readonly #directories = new Map<string, number>();
 	readonly #statx = Buffer.alloc(STATX_SIZE);
-	#said = '';
+	#lastCommand = '';
 
 	/**
 	 * @param root A descriptor of the mount's root, which pins this mount even if another is mounted at the same path.
@@ -61,54 +61,54 @@ class Echoing {
 	 * Sets how the overlay answers subsequent lookups.
 	 * @returns false if the overlay did not acknowledge; no operation may be performed then.
 	 */
-	say(kind: EchoKind, {isDirectory = false, ino = NO_INO, from = 0} = {}): boolean {
-		const word = encodeEcho({kind, isDirectory, ino, from});
-		if (word === this.#said) return true;
-		const isHeard = openat(this.#root, cstring(word), DIRECTORY) === -ERRNO.EALREADY;
-		this.#said = isHeard ? word : '';
-		return isHeard;
+	sendCommand(kind: ReplayMode, {isDirectory = false, ino = NO_INO, from = 0} = {}): boolean {
+		const command = encodeReplayCommand({kind, isDirectory, ino, from});
+		if (command === this.#lastCommand) return true;
+		const isAcknowledged = openat(this.#root, cstring(command), DIRECTORY) === -ERRNO.EALREADY;
+		this.#lastCommand = isAcknowledged ? command : '';
+		return isAcknowledged;
 	}
 
 	/**
 	 * Replays one event. A failed event is dropped: usually its directory is gone, and has no watchers left.
 	 * @returns false if the overlay did not acknowledge a command.
 	 */
-	run(act: Act): boolean {
-		if (!this.say('see')) return false;
+	replay(event: ReplayEvent): boolean {
+		if (!this.sendCommand('see')) return false;
 		// Skip mount points: removing or renaming their dentry would make the kernel detach the mount.
-		if (isOfName(act) && namesOf(act).some(name => this.#hasMount(name))) return true;
-		const at = this.#placeOf(act.path);
-		const to = act.kind === 'move' ? this.#placeOf(act.to) : undefined;
-		const isHeard = this.#repeat(act, at, to);
-		if (!isHeard || !('isDirectory' in act) || !act.isDirectory) return isHeard;
+		if (isEntryEvent(event) && getEventPaths(event).some(name => this.#hasMount(name))) return true;
+		const at = this.#resolveEntry(event.path);
+		const to = event.kind === 'move' ? this.#resolveEntry(event.to) : undefined;
+		const isAcknowledged = this.#perform(event, at, to);
+		if (!isAcknowledged || !('isDirectory' in event) || !event.isDirectory) return isAcknowledged;
 		// The kernel may have the directory that now has this name cached. A lookup restores the path for processes
 		// working in it.
-		if (!this.say('place')) return false;
-		for (const place of [at, to]) if (place !== undefined) lookAgain(place.directory, place.name);
+		if (!this.sendCommand('place')) return false;
+		for (const entry of [at, to]) if (entry !== undefined) revalidateDentry(entry.directory, entry.name);
 		// The cached paths may now refer to different directories.
-		this.leave();
+		this.closeDirectories();
 		return true;
 	}
 
 	/** Closes all cached directories except the root. */
-	leave(): void {
+	closeDirectories(): void {
 		for (const fd of this.#directories.values()) close(fd);
 		this.#directories.clear();
 	}
 
-	#repeat(act: Act, at: NameAt | undefined, to: NameAt | undefined): boolean {
+	#perform(event: ReplayEvent, at: DirectoryEntry | undefined, to: DirectoryEntry | undefined): boolean {
 		// In a rename across directories, one of them may be gone. For the other, the name then simply appears or
 		// vanishes.
-		if (at === undefined) return to === undefined || this.#appear(to, act);
-		switch (act.kind) {
+		if (at === undefined) return to === undefined || this.#appear(to, event);
+		switch (event.kind) {
 			case 'appear':
-				return this.#appear(at, act);
+				return this.#appear(at, event);
 			case 'vanish':
-				return this.#vanish(at, act.isDirectory, act.ino);
+				return this.#vanish(at, event.isDirectory, event.ino);
 			case 'move':
 				return to === undefined
-					? this.#vanish(at, act.isDirectory, null)
-					: this.#move(at, to, act.isDirectory);
+					? this.#vanish(at, event.isDirectory, null)
+					: this.#move(at, to, event.isDirectory);
 			case 'attributes':
 				this.#setTimes(at, ANY_TIME);
 				return true;
@@ -117,44 +117,44 @@ class Echoing {
 				this.#setTimes(at, 'omit');
 				return true;
 			default:
-				this.#write(at, act.kind === 'written');
+				this.#write(at, event.kind === 'written');
 				return true;
 		}
 	}
 
-	#appear({directory, name}: NameAt, act: Act): boolean {
-		if (!this.say('appear')) return false;
-		if ('isDirectory' in act && act.isDirectory) mkdirat(directory, name, 0o700);
+	#appear({directory, name}: DirectoryEntry, event: ReplayEvent): boolean {
+		if (!this.sendCommand('appear')) return false;
+		if ('isDirectory' in event && event.isDirectory) mkdirat(directory, name, 0o700);
 		else symlinkat(name, directory, name);
 		return true;
 	}
 
-	#vanish({directory, name}: NameAt, isDirectory: boolean, ino: string | null): boolean {
-		if (!this.say('vanish', {isDirectory, ino: ino ?? NO_INO})) return false;
-		lookAgain(directory, name);
+	#vanish({directory, name}: DirectoryEntry, isDirectory: boolean, ino: string | null): boolean {
+		if (!this.sendCommand('vanish', {isDirectory, ino: ino ?? NO_INO})) return false;
+		revalidateDentry(directory, name);
 		unlinkat(directory, name, isDirectory ? AT.REMOVEDIR : 0);
 		return true;
 	}
 
-	#move(from: NameAt, to: NameAt, isDirectory: boolean): boolean {
-		if (!this.say('place')) return false;
-		lookAgain(to.directory, to.name);
+	#move(from: DirectoryEntry, to: DirectoryEntry, isDirectory: boolean): boolean {
+		if (!this.sendCommand('place')) return false;
+		revalidateDentry(to.directory, to.name);
 		statx(from.directory, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_DONT_SYNC, this.#statx, STATX_BASIC_STATS);
-		const hash = echoNameHash(this.#statx.readBigUInt64LE(STATX.ino), from.name);
-		if (!this.say('move', {isDirectory, from: hash})) return false;
-		lookAgain(from.directory, from.name);
+		const hash = hashDentryName(this.#statx.readBigUInt64LE(STATX.ino), from.name);
+		if (!this.sendCommand('move', {isDirectory, from: hash})) return false;
+		revalidateDentry(from.directory, from.name);
 		renameat2(from.directory, from.name, to.directory, to.name);
 		return true;
 	}
 
-	#setTimes({directory, name}: NameAt, atime: TimeChange): void {
+	#setTimes({directory, name}: DirectoryEntry, atime: TimeChange): void {
 		const fd = openWithin(directory, name, PATH_ONLY);
 		if (fd < 0) return;
 		utimensat(fd, EMPTY_PATH, atime, ANY_TIME, AT.EMPTY_PATH);
 		close(fd);
 	}
 
-	#write({directory, name}: NameAt, isModified: boolean): void {
+	#write({directory, name}: DirectoryEntry, isModified: boolean): void {
 		const fd = openWithin(directory, name, TO_WRITE);
 		if (fd < 0) return;
 		if (isModified) futimens(fd, 'omit', ANY_TIME);
@@ -165,10 +165,10 @@ class Echoing {
 		return this.#mounts.some(mount => mount === path || mount.startsWith(`${path}/`));
 	}
 
-	#placeOf(path: string): NameAt | undefined {
-		const parent = parentOf(path);
+	#resolveEntry(path: string): DirectoryEntry | undefined {
+		const parent = getParentPath(path);
 		const directory = parent === '' ? this.#root : (this.#directories.get(parent) ?? this.#open(parent));
-		return directory < 0 ? undefined : {directory, name: cstring(Buffer.from(nameOf(path), 'latin1'))};
+		return directory < 0 ? undefined : {directory, name: cstring(Buffer.from(getBaseName(path), 'latin1'))};
 	}
 
 	#open(path: string): number {
@@ -179,24 +179,24 @@ class Echoing {
 }
 
 /** Lists the mount points inside the mount, relative to its root. */
-const mountsIn = (mountpoint: string): readonly string[] =>
+const listSubmounts = (mountpoint: string): readonly string[] =>
 	mountsBelow(readMountTable(), mountpoint)
 		.map(({mountPoint}) => mountPoint.toString('latin1', Buffer.byteLength(mountpoint) + 1))
 		.filter(path => path !== '');
 
 /** Replays a batch. Returns the reason if it could not be completed. */
-const repeatAll = (mountpoint: string, acts: readonly Act[]): string | undefined => {
+const replayBatch = (mountpoint: string, events: readonly ReplayEvent[]): string | undefined => {
 	const root = openat(AT_FDCWD, cstring(mountpoint), DIRECTORY);
 	if (root < 0) return `cannot open ${mountpoint}: ${errnoName(root)}`;
-	const echoing = new Echoing(root, mountsIn(mountpoint));
-	const isHeard = echoing.say('fresh') && acts.every(act => echoing.run(act));
-	echoing.leave();
+	const replayer = new BatchReplayer(root, listSubmounts(mountpoint));
+	const isAcknowledged = replayer.sendCommand('fresh') && events.every(event => replayer.replay(event));
+	replayer.closeDirectories();
 	close(root);
-	return isHeard ? undefined : `the overlay does not recognize replay process ${process.pid}`;
+	return isAcknowledged ? undefined : `the overlay does not recognize replay process ${process.pid}`;
 };
 
-const send = (answer: EchoAnswer): void => {
-	process.send?.(answer);
+const send = (reply: ReplayReply): void => {
+	process.send?.(reply);
 };
 
 // The name in ps, instead of "node".
@@ -205,5 +205,7 @@ process.title = 'hekafsd-echo';
 process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'));
 const mountpoint = process.argv[2];
 if (mountpoint === undefined) throw new Error('usage: replay-process MOUNTPOINT');
-process.on('message', ({acts}: EchoTask) => send({kind: 'done', problem: repeatAll(mountpoint, acts)}));
+process.on('message', ({events}: ReplayBatch) =>
+	send({kind: 'done', problem: replayBatch(mountpoint, events)}),
+);
 send({kind: 'ready', pid: process.pid});

@@ -4,14 +4,14 @@ import {close, O, openat} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
 import {readlinkat} from '../posix/names.ts';
 
-export interface Watched {
+export interface WatchSet {
 	/** The FUSE node IDs of the watched files and directories. */
 	readonly nodeids: ReadonlySet<number>;
 	/** Whether the whole mount is watched (fanotify). */
 	readonly everything: boolean;
 }
 
-export const NOBODY: Watched = {nodeids: new Set(), everything: false};
+export const NO_WATCHES: WatchSet = {nodeids: new Set(), everything: false};
 
 /** Identifies a mount as fdinfo does. */
 export interface WatchedMount {
@@ -21,13 +21,13 @@ export interface WatchedMount {
 	readonly mountId: number;
 }
 
-const hexOf = (line: string, field: string): number | undefined => {
+const parseHexField = (line: string, field: string): number | undefined => {
 	const [, digits] = new RegExp(`\\b${field}:([0-9a-f]+)`).exec(line) ?? [];
 	return digits === undefined ? undefined : Number.parseInt(digits, 16);
 };
 
 /** A FUSE file handle starts with the node ID: the upper half, then the lower half, each in host byte order. */
-const nodeOf = (line: string): number | undefined => {
+const parseNodeid = (line: string): number | undefined => {
 	const [, digits] = /\bf_handle:([0-9a-f]{16})/.exec(line) ?? [];
 	if (digits === undefined) return undefined;
 	const bytes = Buffer.from(digits, 'hex');
@@ -38,16 +38,16 @@ const nodeOf = (line: string): number | undefined => {
  * Extracts one descriptor's watches on a mount.
  * @param fdinfo The content of /proc/PID/fdinfo/FD.
  */
-export const watchedIn = (fdinfo: string, {device, mountId}: WatchedMount): Watched => {
+export const parseWatches = (fdinfo: string, {device, mountId}: WatchedMount): WatchSet => {
 	const nodeids = new Set<number>();
 	let everything = false;
 	for (const line of fdinfo.split('\n')) {
 		if (!/^(inotify|fanotify) /.test(line)) continue;
-		if (hexOf(line, 'mnt_id') === mountId) everything = true;
-		if (hexOf(line, 'sdev') !== device) continue;
-		const node = nodeOf(line);
-		if (node === undefined) everything = true;
-		else nodeids.add(node);
+		if (parseHexField(line, 'mnt_id') === mountId) everything = true;
+		if (parseHexField(line, 'sdev') !== device) continue;
+		const nodeid = parseNodeid(line);
+		if (nodeid === undefined) everything = true;
+		else nodeids.add(nodeid);
 	}
 	return {nodeids, everything};
 };
@@ -56,14 +56,14 @@ const WATCHER = /^anon_inode:(inotify|\[fanotify\])/;
 const target = Buffer.alloc(64);
 
 /** Lists the watches of one process; none if it exits meanwhile. */
-const watchedBy = (pid: string, mount: WatchedMount): readonly Watched[] => {
+const listProcessWatches = (pid: string, mount: WatchedMount): readonly WatchSet[] => {
 	const directory = openat(AT_FDCWD, cstring(`/proc/${pid}/fd`), O.RDONLY | O.DIRECTORY | O.CLOEXEC);
 	if (directory < 0) return [];
 	try {
 		return readdirSync(`/proc/${pid}/fd`).flatMap(fd => {
 			const length = readlinkat(directory, cstring(fd), target);
 			if (length < 0 || !WATCHER.test(target.toString('latin1', 0, length))) return [];
-			return [watchedIn(readFileSync(`/proc/${pid}/fdinfo/${fd}`, 'latin1'), mount)];
+			return [parseWatches(readFileSync(`/proc/${pid}/fdinfo/${fd}`, 'latin1'), mount)];
 		});
 	} catch {
 		return [];
@@ -76,12 +76,12 @@ const watchedBy = (pid: string, mount: WatchedMount): readonly Watched[] => {
 const SLICE_MS = 2;
 
 /** Scans all visible processes for watches on a mount. Never rejects. */
-export const findWatched = async (mount: WatchedMount): Promise<Watched> => {
-	const found: Watched[] = [];
+export const scanWatches = async (mount: WatchedMount): Promise<WatchSet> => {
+	const found: WatchSet[] = [];
 	let sliceMs = performance.now();
 	for (const name of readdirSync('/proc')) {
 		if (!/^\d+$/.test(name)) continue;
-		found.push(...watchedBy(name, mount));
+		found.push(...listProcessWatches(name, mount));
 		if (performance.now() - sliceMs < SLICE_MS) continue;
 		await new Promise(resolve => setImmediate(resolve));
 		sliceMs = performance.now();

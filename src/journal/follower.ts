@@ -5,26 +5,26 @@ import {
 	type SegmentItem,
 	FRAME_MAX_BYTES,
 	JOURNAL_DIRECTORY,
-	journalOf,
+	getJournalDirectory,
 	readFrames,
-	segmentsAmong,
+	filterSegments,
 } from './format.ts';
 import {type JournalFiles} from './ports.ts';
 
 /** Larger than any frame, so that each read makes progress. */
 const CHUNK_BYTES = 4 * FRAME_MAX_BYTES;
 /** New segments and nodes are listed every this many ticks; appended entries are read on every tick. */
-const LIST_EVERY_TURNS = 2;
+const LIST_EVERY_TICKS = 2;
 /**
  * While the cluster seems idle, all journals are still read every this many ticks: a node may have died before
  * signalling a write.
  */
-const REST_TURNS = 10;
+const IDLE_READ_TICKS = 10;
 /**
  * With many journals the interval is this many ticks per journal, so that an idle node's load does not grow with the
  * cluster.
  */
-const REST_TURNS_EACH = 3;
+const IDLE_READ_TICKS_PER_JOURNAL = 3;
 
 interface Position {
 	/** Segments not yet read to their end, oldest first. */
@@ -50,32 +50,32 @@ const readSegment = async (
 	files: JournalFiles,
 	path: string,
 	from: number,
-	give: (entries: readonly SegmentItem[]) => void,
+	deliver: (entries: readonly SegmentItem[]) => void,
 ): Promise<number> => {
 	for (let offset = from; ;) {
 		const bytes = await files.readAt(path, offset, CHUNK_BYTES);
 		if (bytes === null || bytes.length === 0) return offset;
 		const {payloads, used} = readFrames(bytes);
 		if (used === 0) return offset;
-		give(payloads.map(decodeEntry));
+		deliver(payloads.map(decodeEntry));
 		offset += used;
 	}
 };
 
 /** Tracks a read position in each node's journal and polls for new entries. */
 export class JournalFollower {
-	readonly #o: FollowerOptions;
+	readonly #options: FollowerOptions;
 	readonly #positions = new Map<NodeUuid, Position>();
 	readonly #done = new Set<NodeUuid>();
-	#turns = 0;
+	#ticks = 0;
 	/** The mtime of the journal directory, which every node touches after an append. */
-	#written: string | undefined;
+	#lastMtime: string | undefined;
 	/** Ticks since `#lastMtime` changed. */
-	#quiet = 0;
+	#idleTicks = 0;
 	#isCaughtUp = false;
 
 	constructor(options: FollowerOptions) {
-		this.#o = options;
+		this.#options = options;
 	}
 
 	/** Whether all journals have been read to their end once, so that further entries are new. */
@@ -87,42 +87,42 @@ export class JournalFollower {
 	 * Reads new entries. Rejects if the filesystem cannot be read; the next tick resumes from the same position.
 	 * @param isFastPoll For extra polls between regular ticks: reads nothing unless the journal directory was touched.
 	 */
-	async turn(isHurried = false): Promise<void> {
-		const files = this.#o.files();
+	async tick(isFastPoll = false): Promise<void> {
+		const files = this.#options.files();
 		if (files === undefined) return;
 		const directory = await files.stateAgain(JOURNAL_DIRECTORY);
-		const written = directory === null ? undefined : `${directory.mtimeSec}.${directory.mtimeNsec}`;
-		if (isHurried && written === this.#written) return;
-		this.#quiet = this.#isCaughtUp && written === this.#written ? this.#quiet + 1 : 0;
-		const restTurns = Math.max(REST_TURNS, REST_TURNS_EACH * this.#positions.size);
+		const mtime = directory === null ? undefined : `${directory.mtimeSec}.${directory.mtimeNsec}`;
+		if (isFastPoll && mtime === this.#lastMtime) return;
+		this.#idleTicks = this.#isCaughtUp && mtime === this.#lastMtime ? this.#idleTicks + 1 : 0;
+		const idleReadTicks = Math.max(IDLE_READ_TICKS, IDLE_READ_TICKS_PER_JOURNAL * this.#positions.size);
 		// Read once more after the last change: a record appended during the previous read may have left the same mtime.
-		if (this.#quiet > 1 && this.#quiet % restTurns !== 0) return;
-		await this.#look(files, isHurried);
-		this.#written = written;
+		if (this.#idleTicks > 1 && this.#idleTicks % idleReadTicks !== 0) return;
+		await this.#poll(files, isFastPoll);
+		this.#lastMtime = mtime;
 		this.#isCaughtUp = true;
 	}
 
-	async #look(files: JournalFiles, isHurried: boolean): Promise<void> {
-		const isToList = this.#quiet > 0 || this.#turns++ % LIST_EVERY_TURNS === 0;
-		if (isToList) await this.#list(files);
-		const isFound = await this.#readAll(files);
+	async #poll(files: JournalFiles, isFastPoll: boolean): Promise<void> {
+		const shouldList = this.#idleTicks > 0 || this.#ticks++ % LIST_EVERY_TICKS === 0;
+		if (shouldList) await this.#list(files);
+		const hasAdvanced = await this.#readAll(files);
 		// A node has written, but not to a known segment. A fast poll lists again instead of waiting for the next tick.
-		if (isFound || isToList || !isHurried) return;
+		if (hasAdvanced || shouldList || !isFastPoll) return;
 		await this.#list(files);
 		await this.#readAll(files);
 	}
 
 	/** Returns whether any journal has advanced. */
 	async #readAll(files: JournalFiles): Promise<boolean> {
-		let isFound = false;
+		let hasAdvanced = false;
 		for (const [node, position] of this.#positions) {
 			const {names, offset} = position;
 			await this.#read(files, node, position);
-			isFound ||= position.names !== names || position.offset !== offset;
-			if (this.#o.onlyOnce(node)) this.#done.add(node);
+			hasAdvanced ||= position.names !== names || position.offset !== offset;
+			if (this.#options.onlyOnce(node)) this.#done.add(node);
 		}
 		for (const node of this.#done) this.#positions.delete(node);
-		return isFound;
+		return hasAdvanced;
 	}
 
 	async #list(files: JournalFiles): Promise<void> {
@@ -131,7 +131,7 @@ export class JournalFollower {
 			if (node === undefined || this.#done.has(node)) continue;
 			const position = this.#positions.get(node) ?? {names: [], offset: 0, last: ''};
 			this.#positions.set(node, position);
-			const names = segmentsAmong((await files.listAgain(journalOf(node))) ?? []);
+			const names = filterSegments((await files.listAgain(getJournalDirectory(node))) ?? []);
 			position.names = [...position.names, ...names.filter(each => each > position.last)];
 			position.last = names.at(-1) ?? position.last;
 		}
@@ -141,8 +141,11 @@ export class JournalFollower {
 		for (;;) {
 			const [name, next] = position.names;
 			if (name === undefined) return;
-			position.offset = await readSegment(files, `${journalOf(node)}/${name}`, position.offset, entries =>
-				this.#o.onEntries(node, entries),
+			position.offset = await readSegment(
+				files,
+				`${getJournalDirectory(node)}/${name}`,
+				position.offset,
+				entries => this.#options.onEntries(node, entries),
 			);
 			// Only the last segment grows. Trailing bytes in an earlier segment are a torn write.
 			if (next === undefined) return;
@@ -156,4 +159,4 @@ export class JournalFollower {
 export const readJournals = async (
 	files: JournalFiles,
 	onEntries: FollowerOptions['onEntries'],
-): Promise<void> => new JournalFollower({files: () => files, onlyOnce: () => false, onEntries}).turn();
+): Promise<void> => new JournalFollower({files: () => files, onlyOnce: () => false, onEntries}).tick();

@@ -8,7 +8,7 @@ import {type VersionVector} from './vector.ts';
 export const JOURNAL_DIRECTORY = '.hekafs/journal';
 
 /** Returns the directory that holds a node's segments. */
-export const journalOf = (node: NodeUuid): string => `${JOURNAL_DIRECTORY}/${node}`;
+export const getJournalDirectory = (node: NodeUuid): string => `${JOURNAL_DIRECTORY}/${node}`;
 
 /** A new segment is started once the current one exceeds this size. */
 export const SEGMENT_MAX_BYTES = 256 * 1024;
@@ -17,7 +17,7 @@ export const SEGMENTS_MAX = 64;
 
 const SEGMENT_NAME = /^\d{16}-\d{4}\.journal$/;
 
-const digits = (value: number, count: number): string => String(value).padStart(count, '0');
+const zeroPad = (value: number, count: number): string => String(value).padStart(count, '0');
 
 /**
  * Names a new segment after the counter of its first record, so that names sort like records. The name never sorts
@@ -26,21 +26,21 @@ const digits = (value: number, count: number): string => String(value).padStart(
  *   with the next suffix.
  */
 export const segmentName = (first: number, names: readonly string[]): string => {
-	const newest = Number(segmentsAmong(names).at(-1)?.slice(0, 16) ?? 0);
-	const begin = `${digits(Math.max(first, newest), 16)}-`;
-	return `${begin}${digits(names.filter(name => name.startsWith(begin)).length, 4)}.journal`;
+	const newest = Number(filterSegments(names).at(-1)?.slice(0, 16) ?? 0);
+	const prefix = `${zeroPad(Math.max(first, newest), 16)}-`;
+	return `${prefix}${zeroPad(names.filter(name => name.startsWith(prefix)).length, 4)}.journal`;
 };
 
 /** Filters a directory listing down to segment names, oldest first. */
-export const segmentsAmong = (names: readonly string[]): readonly string[] =>
+export const filterSegments = (names: readonly string[]): readonly string[] =>
 	names.filter(name => SEGMENT_NAME.test(name)).toSorted();
 
 /**
  * Returns the segments to remove before a new one is started.
  * @param names Existing names in the directory.
  */
-export const outdatedSegments = (names: readonly string[]): readonly string[] =>
-	segmentsAmong(names).slice(0, -(SEGMENTS_MAX - 1));
+export const selectExpiredSegments = (names: readonly string[]): readonly string[] =>
+	filterSegments(names).slice(0, -(SEGMENTS_MAX - 1));
 
 /** Length and CRC-32 of the payload, each 32 bits, little endian. */
 const HEADER_BYTES = 8;
@@ -84,12 +84,12 @@ export const readFrames = (bytes: Buffer): Frames => {
 	const payloads: Buffer[] = [];
 	let used = 0;
 	for (;;) {
-		const left = bytes.length - used;
-		if (left === 0) return {payloads, used, rest: 'end'};
-		if (left < HEADER_BYTES) return {payloads, used, rest: 'short'};
+		const remaining = bytes.length - used;
+		if (remaining === 0) return {payloads, used, rest: 'end'};
+		if (remaining < HEADER_BYTES) return {payloads, used, rest: 'short'};
 		const length = bytes.readUInt32LE(used);
 		if (length === 0 || length > FRAME_MAX_BYTES) return {payloads, used, rest: 'broken'};
-		if (left < HEADER_BYTES + length) return {payloads, used, rest: 'short'};
+		if (remaining < HEADER_BYTES + length) return {payloads, used, rest: 'short'};
 		const payload = bytes.subarray(used + HEADER_BYTES, used + HEADER_BYTES + length);
 		if (crc32(payload) !== bytes.readUInt32LE(used + 4)) return {payloads, used, rest: 'broken'};
 		payloads.push(payload);
@@ -118,7 +118,7 @@ export const OPERATIONS = [
 ] as const;
 export type Operation = (typeof OPERATIONS)[number];
 /** Operations that remove the path. */
-export const REMOVING: ReadonlySet<Operation> = new Set(['unlink', 'rmdir']);
+export const REMOVAL_OPERATIONS: ReadonlySet<Operation> = new Set(['unlink', 'rmdir']);
 
 /** A file's attributes shortly after a change. They are used to match a replica to the record that produced it. */
 export interface FileState {

@@ -3,10 +3,10 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {type SegmentItem, type JournalRecord} from './format.ts';
 
 /** How far out of order concurrent records can be. A real gap is larger, because counters are reserved in blocks. */
-export const OUT_OF_ORDER = 64;
+export const REORDER_WINDOW = 64;
 
 /** Tracks the last counter read from each node. */
-export class Gaps {
+export class GapDetector {
 	readonly #last = new Map<NodeUuid, Pick<JournalRecord, 'counter' | 'timeMs'>>();
 	/** The current run of hekafsd, by node. */
 	readonly #runs = new Map<NodeUuid, number>();
@@ -16,7 +16,7 @@ export class Gaps {
 	 * @returns The time of the last record before the gap, in ms since the epoch by that node's clock; undefined if
 	 *   there is no gap.
 	 */
-	before(node: NodeUuid, entries: readonly SegmentItem[]): number | undefined {
+	findGap(node: NodeUuid, entries: readonly SegmentItem[]): number | undefined {
 		let sinceMs: number | undefined;
 		for (const entry of entries) {
 			if (entry.kind === 'header') {
@@ -28,7 +28,7 @@ export class Gaps {
 			if (entry.kind !== 'record') continue;
 			const {counter, timeMs} = entry.record;
 			const last = this.#last.get(node);
-			if (last !== undefined && counter > last.counter + OUT_OF_ORDER) sinceMs ??= last.timeMs;
+			if (last !== undefined && counter > last.counter + REORDER_WINDOW) sinceMs ??= last.timeMs;
 			if (last === undefined || counter > last.counter) this.#last.set(node, {counter, timeMs});
 		}
 		return sinceMs;

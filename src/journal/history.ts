@@ -5,11 +5,11 @@
 import {createHash} from 'node:crypto';
 import {Packr} from 'msgpackr';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
-import {nameOf} from './rename-tracking.ts';
-import {encodeFrame, type FileState, type JournalRecord, readFrames, REMOVING} from './format.ts';
-import {requireMissing} from '../backing/backing.ts';
-import {type KeptFile} from '../backing/directory.ts';
-import {isNotNow, type JournalFiles} from './ports.ts';
+import {toPathKey} from './rename-tracking.ts';
+import {encodeFrame, type FileState, type JournalRecord, readFrames, REMOVAL_OPERATIONS} from './format.ts';
+import {confirmMissing} from '../backing/backing.ts';
+import {type ArchivedFile} from '../backing/directory.ts';
+import {isRetryable, type JournalFiles} from './ports.ts';
 
 /** Number of versions that each node retains per file, plus up to VERSIONS_SLACK. */
 export const VERSIONS_PER_FILE = 20;
@@ -30,7 +30,7 @@ const VERSION_BYTES = 115;
 const STATES_AT_ONCE = 500;
 
 /** A version of a file that can be restored. */
-export interface KeptVersion {
+export interface ArchivedVersion {
 	readonly path: Buffer;
 	/** SHA-256 of the content, 64 hexadecimal digits. */
 	readonly hash: string;
@@ -45,50 +45,50 @@ export interface KeptVersion {
 	readonly timeMs: number;
 }
 
-const keyOf = ({path}: Pick<KeptVersion, 'path'>): string => path.toString('latin1');
+const toVersionKey = ({path}: Pick<ArchivedVersion, 'path'>): string => path.toString('latin1');
 
 /** Whether two versions differ only in time. */
-const isSame = (a: KeptVersion, b: KeptVersion): boolean =>
+const differsOnlyInTime = (a: ArchivedVersion, b: ArchivedVersion): boolean =>
 	a.hash === b.hash && a.mode === b.mode && a.uid === b.uid && a.gid === b.gid;
 
 /** The versions that one node retains. Adding one takes constant time, since busy nodes add several per second. */
-export class KeptVersions {
-	readonly #all: KeptVersion[] = [];
-	readonly #files = new Map<string, {last: KeptVersion; count: number}>();
+export class VersionIndex {
+	readonly #all: ArchivedVersion[] = [];
+	readonly #files = new Map<string, {last: ArchivedVersion; count: number}>();
 	readonly #contents = new Set<string>();
 	#bytes = 0;
-	#isTooMuch = false;
+	#exceedsLimits = false;
 
-	constructor(versions: Iterable<KeptVersion>) {
+	constructor(versions: Iterable<ArchivedVersion>) {
 		for (const version of versions) this.add(version);
 	}
 
 	/** All versions, oldest first. */
-	get all(): readonly KeptVersion[] {
+	get all(): readonly ArchivedVersion[] {
 		return this.#all;
 	}
 
 	/** Whether a limit is exceeded, so that the index should be pruned with `selectRetained`. */
-	get isTooMuch(): boolean {
-		return this.#isTooMuch;
+	get exceedsLimits(): boolean {
+		return this.#exceedsLimits;
 	}
 
 	/** Returns the newest version of a file. */
-	lastOf(path: Buffer): KeptVersion | undefined {
-		return this.#files.get(keyOf({path}))?.last;
+	getLatest(path: Buffer): ArchivedVersion | undefined {
+		return this.#files.get(toVersionKey({path}))?.last;
 	}
 
 	/** Appends a version, which must be the newest of its file. */
-	add(version: KeptVersion): void {
+	add(version: ArchivedVersion): void {
 		this.#all.push(version);
-		const key = keyOf(version);
+		const key = toVersionKey(version);
 		const before = this.#files.get(key);
-		const isOneMore = before === undefined || !isSame(before.last, version);
-		const count = (before?.count ?? 0) + (isOneMore ? 1 : 0);
+		const isDistinct = before === undefined || !differsOnlyInTime(before.last, version);
+		const count = (before?.count ?? 0) + (isDistinct ? 1 : 0);
 		this.#files.set(key, {last: version, count});
 		if (!this.#contents.has(version.hash)) this.#bytes += version.size;
 		this.#contents.add(version.hash);
-		this.#isTooMuch ||=
+		this.#exceedsLimits ||=
 			count > VERSIONS_PER_FILE + VERSIONS_SLACK || this.#bytes > HISTORY_MAX_BYTES + HISTORY_SLACK_BYTES;
 	}
 }
@@ -98,16 +98,16 @@ export class KeptVersions {
  * versions that differ only in time, the last is retained.
  * @param versions Oldest first, as is the result.
  */
-export const keptOf = (versions: readonly KeptVersion[]): readonly KeptVersion[] => {
-	const perFile = new Map<string, {readonly next: KeptVersion; readonly count: number}>();
+export const selectRetained = (versions: readonly ArchivedVersion[]): readonly ArchivedVersion[] => {
+	const perFile = new Map<string, {readonly next: ArchivedVersion; readonly count: number}>();
 	const contents = new Set<string>();
 	let total = 0;
 	let indexBytes = 0;
-	const kept: KeptVersion[] = [];
+	const retained: ArchivedVersion[] = [];
 	for (const version of versions.toReversed()) {
-		const key = keyOf(version);
+		const key = toVersionKey(version);
 		const newer = perFile.get(key);
-		if (newer !== undefined && isSame(newer.next, version)) continue;
+		if (newer !== undefined && differsOnlyInTime(newer.next, version)) continue;
 		const count = (newer?.count ?? 0) + 1;
 		const added = contents.has(version.hash) ? 0 : version.size;
 		if (count > VERSIONS_PER_FILE || total + added > HISTORY_MAX_BYTES) continue;
@@ -116,15 +116,15 @@ export const keptOf = (versions: readonly KeptVersion[]): readonly KeptVersion[]
 		perFile.set(key, {next: version, count});
 		contents.add(version.hash);
 		total += added;
-		kept.push(version);
+		retained.push(version);
 	}
-	return kept.toReversed();
+	return retained.toReversed();
 };
 
 export const HISTORY_DIRECTORY = '.hekafs/history';
-const directoryOf = (node: NodeUuid): string => `${HISTORY_DIRECTORY}/${node}`;
-const objectsOf = (node: NodeUuid): string => `${directoryOf(node)}/objects`;
-const indexOf = (node: NodeUuid): string => `${directoryOf(node)}/index`;
+const getHistoryDirectory = (node: NodeUuid): string => `${HISTORY_DIRECTORY}/${node}`;
+const getObjectDirectory = (node: NodeUuid): string => `${getHistoryDirectory(node)}/objects`;
+const getIndexPath = (node: NodeUuid): string => `${getHistoryDirectory(node)}/index`;
 
 /** Larger files have no history. */
 const HISTORY_FILE_MAX_BYTES = 512 * 1024;
@@ -133,11 +133,11 @@ const INDEX_SLACK_BYTES = 64 * 1024;
 /** Version 0.2.0 may have left an index far above the limit. */
 const INDEX_READ_BYTES = 64 * 1024 * 1024;
 /** Maximum number of files queued for archiving. If a queued file changes again, only its last content is archived. */
-const WAITING_MAX = 4096;
+const PENDING_MAX = 4096;
 /** Files per `keep` call. */
 const FILES_AT_ONCE = 64;
 /** Time budget of one `keep` call, so that it meets its deadline. */
-const LONGEST_CALL_MS = 1000;
+const CALL_BUDGET_MS = 1000;
 const DIRECTORY_MODE = 0o700;
 const FILE_MODE = 0o600;
 const S_IFMT = 0o170000;
@@ -145,12 +145,12 @@ const S_IFREG = 0o100000;
 const S_IFDIR = 0o040000;
 
 /** A file is archived once it has been unchanged this long, because editors and scripts write in several steps. */
-export const REST_MS = 2000;
+export const DEBOUNCE_MS = 2000;
 /**
  * A constantly changing file is archived this often. Each version costs several changes on all bricks and one more
  * file to heal.
  */
-export const LONGEST_WAIT_MS = 60_000;
+export const MAX_DELAY_MS = 60_000;
 
 /** A file queued for archiving, or a renamed directory whose files are all to be archived. */
 interface PendingVersion {
@@ -163,20 +163,20 @@ interface PendingVersion {
 	readonly notBeforeMs?: number;
 }
 
-const isRipe = ({record, sinceMs, notBeforeMs = 0}: PendingVersion, nowMs: number): boolean =>
-	nowMs >= notBeforeMs && (nowMs - record.timeMs >= REST_MS || nowMs - sinceMs >= LONGEST_WAIT_MS);
+const isDue = ({record, sinceMs, notBeforeMs = 0}: PendingVersion, nowMs: number): boolean =>
+	nowMs >= notBeforeMs && (nowMs - record.timeMs >= DEBOUNCE_MS || nowMs - sinceMs >= MAX_DELAY_MS);
 
 const packr = new Packr({useRecords: false});
 const VERSION = 1;
 
-const encodeVersion = (v: KeptVersion): Buffer =>
+const encodeVersion = (v: ArchivedVersion): Buffer =>
 	encodeFrame(packr.pack([VERSION, v.counter, v.timeMs, v.path, v.hash, v.size, v.mode, v.uid, v.gid]));
 
 const isCount = (value: unknown): value is number =>
 	typeof value === 'number' && Number.isSafeInteger(value) && value >= 0;
 
 /** Returns undefined for a malformed payload. Never throws. */
-const decodeVersion = (payload: Buffer): KeptVersion | undefined => {
+const decodeVersion = (payload: Buffer): ArchivedVersion | undefined => {
 	let values: unknown;
 	try {
 		values = packr.unpack(payload);
@@ -188,14 +188,14 @@ const decodeVersion = (payload: Buffer): KeptVersion | undefined => {
 	if (![counter, timeMs, size, mode, uid, gid].every(isCount) || !(path instanceof Uint8Array))
 		return undefined;
 	if (typeof hash !== 'string' || !/^[0-9a-f]{64}$/.test(hash)) return undefined;
-	return {counter, timeMs, path: Buffer.from(path), hash, size, mode, uid, gid} as KeptVersion;
+	return {counter, timeMs, path: Buffer.from(path), hash, size, mode, uid, gid} as ArchivedVersion;
 };
 
 /** Decodes the versions in an index, oldest first. */
-const decodeIndex = (bytes: Buffer): KeptVersion[] =>
+const decodeIndex = (bytes: Buffer): ArchivedVersion[] =>
 	readFrames(bytes).payloads.flatMap(payload => decodeVersion(payload) ?? []);
 
-interface TurnLimits {
+interface FlushLimits {
 	/** The current Date.now(). Files that changed just before it are skipped. */
 	readonly nowMs: number;
 	readonly limitMs: number;
@@ -203,7 +203,7 @@ interface TurnLimits {
 
 /** The results of one flush. */
 interface Batch {
-	readonly added: KeptVersion[];
+	readonly added: ArchivedVersion[];
 	/** Entries to dequeue once the index is written. */
 	readonly done: Array<readonly [string, PendingVersion]>;
 }
@@ -215,31 +215,31 @@ interface Batch {
  * @param remoteChangeMs When another node last changed the file, by that node's clock.
  */
 const newVersion = (
-	versions: KeptVersions,
+	versions: VersionIndex,
 	path: Buffer,
-	{hash, size, mode, uid, gid, changedMs}: KeptFile,
+	{hash, size, mode, uid, gid, changedMs}: ArchivedFile,
 	{counter, timeMs}: JournalRecord,
-	elsewhereMs: number,
-): KeptVersion | undefined => {
+	remoteChangeMs: number,
+): ArchivedVersion | undefined => {
 	// The content may be newer than the record and stem from another node. It is also newer than every known remote
 	// change, even if that node's clock is ahead.
-	const atMs = Math.max(timeMs, changedMs, elsewhereMs + 1);
+	const atMs = Math.max(timeMs, changedMs, remoteChangeMs + 1);
 	const version = {path, hash, size, mode: mode & 0o7777, uid, gid, counter, timeMs: atMs};
-	const last = versions.lastOf(path);
-	return last !== undefined && isSame(last, version) && atMs <= last.timeMs ? undefined : version;
+	const last = versions.getLatest(path);
+	return last !== undefined && differsOnlyInTime(last, version) && atMs <= last.timeMs ? undefined : version;
 };
 
 /** Queues the files changed on this node and archives their contents. */
-export class HistoryKeeper {
+export class HistoryArchiver {
 	readonly #node: NodeUuid;
 	readonly #files: () => JournalFiles | undefined;
-	readonly #waiting = new Map<string, PendingVersion>();
+	readonly #pending = new Map<string, PendingVersion>();
 	/** When other nodes last changed each file, by their clocks; least recently changed first. */
-	readonly #elsewhereMs = new Map<string, number>();
+	readonly #remoteChangeMs = new Map<string, number>();
 	/** The versions in the index; undefined until it is loaded. */
-	#versions: KeptVersions | undefined;
+	#versions: VersionIndex | undefined;
 	#indexBytes = 0;
-	#turning: Promise<void> = Promise.resolve();
+	#flushing: Promise<void> = Promise.resolve();
 
 	/** @param files Returns undefined while writes are not allowed. */
 	constructor(node: NodeUuid, files: () => JournalFiles | undefined) {
@@ -248,36 +248,36 @@ export class HistoryKeeper {
 	}
 
 	/** Queues the files that this node's records have changed. */
-	changed(records: readonly JournalRecord[]): void {
+	enqueue(records: readonly JournalRecord[]): void {
 		for (const record of records) {
 			const path = record.to ?? record.path;
 			const {after} = record;
-			if (path === null || after === null || REMOVING.has(record.operation)) continue;
-			if (this.#waiting.size >= WAITING_MAX) continue;
+			if (path === null || after === null || REMOVAL_OPERATIONS.has(record.operation)) continue;
+			if (this.#pending.size >= PENDING_MAX) continue;
 			// The files in a renamed directory have no records under their new paths.
 			const isDirectory = (after.mode & S_IFMT) === S_IFDIR;
 			if (isDirectory ? record.to === null : (after.mode & S_IFMT) !== S_IFREG) continue;
 			if (!isDirectory && after.size > HISTORY_FILE_MAX_BYTES) continue;
-			const key = nameOf(path);
-			this.#waiting.set(key, {
+			const key = toPathKey(path);
+			this.#pending.set(key, {
 				isDirectory,
 				record,
-				sinceMs: this.#waiting.get(key)?.sinceMs ?? record.timeMs,
+				sinceMs: this.#pending.get(key)?.sinceMs ?? record.timeMs,
 			});
 		}
 	}
 
 	/** Records when other nodes changed files, so that versions are ordered correctly despite clock skew. */
-	changedElsewhere(records: readonly JournalRecord[]): void {
+	recordRemoteChanges(records: readonly JournalRecord[]): void {
 		for (const {path, to, timeMs, validator} of records) {
-			const changed = to ?? path;
-			if (changed === null || validator !== undefined) continue;
-			const key = nameOf(changed);
-			const atMs = Math.max(timeMs, this.#elsewhereMs.get(key) ?? 0);
-			this.#elsewhereMs.delete(key);
-			this.#elsewhereMs.set(key, atMs);
-			if (this.#elsewhereMs.size > WAITING_MAX)
-				this.#elsewhereMs.delete(this.#elsewhereMs.keys().next().value!);
+			const changedPath = to ?? path;
+			if (changedPath === null || validator !== undefined) continue;
+			const key = toPathKey(changedPath);
+			const atMs = Math.max(timeMs, this.#remoteChangeMs.get(key) ?? 0);
+			this.#remoteChangeMs.delete(key);
+			this.#remoteChangeMs.set(key, atMs);
+			if (this.#remoteChangeMs.size > PENDING_MAX)
+				this.#remoteChangeMs.delete(this.#remoteChangeMs.keys().next().value!);
 		}
 	}
 
@@ -285,72 +285,74 @@ export class HistoryKeeper {
 	 * Archives the queued files. Rejects if the filesystem is unavailable; the next flush retries the remainder.
 	 * @param limits If given, archives only files that are due, and stops after `limitMs`.
 	 */
-	async turn(only?: TurnLimits): Promise<void> {
-		const turn = this.#turning.then(async () => this.#turn(only));
-		this.#turning = turn.catch(() => undefined);
-		return turn;
+	async flush(limits?: FlushLimits): Promise<void> {
+		const flush = this.#flushing.then(async () => this.#flush(limits));
+		this.#flushing = flush.catch(() => undefined);
+		return flush;
 	}
 
-	async #turn(only: TurnLimits | undefined): Promise<void> {
+	async #flush(limits: FlushLimits | undefined): Promise<void> {
 		const batch: Batch = {added: [], done: []};
 		try {
-			await this.#keep(batch, only);
+			await this.#archive(batch, limits);
 		} finally {
 			await this.#write(batch);
 		}
 	}
 
-	async #keep(batch: Batch, only: TurnLimits | undefined): Promise<void> {
-		const endMs = performance.now() + (only?.limitMs ?? Number.POSITIVE_INFINITY);
-		const queue: Array<readonly [string, PendingVersion]> = [...this.#waiting].filter(
-			([, waiting]) => only === undefined || isRipe(waiting, only.nowMs),
+	async #archive(batch: Batch, limits: FlushLimits | undefined): Promise<void> {
+		const endMs = performance.now() + (limits?.limitMs ?? Number.POSITIVE_INFINITY);
+		const queue: Array<readonly [string, PendingVersion]> = [...this.#pending].filter(
+			([, pending]) => limits === undefined || isDue(pending, limits.nowMs),
 		);
-		const rest: typeof queue = [];
+		const remaining: typeof queue = [];
 		for (const each of queue) {
 			const files = this.#files();
 			if (performance.now() >= endMs || files === undefined) return;
-			const [key, waiting] = each;
-			if (!waiting.isDirectory) {
-				rest.push(each);
+			const [key, pending] = each;
+			if (!pending.isDirectory) {
+				remaining.push(each);
 				continue;
 			}
 			try {
-				queue.push(...(await this.#unfold(files, Buffer.from(key, 'latin1'), waiting)));
+				queue.push(...(await this.#expandDirectory(files, Buffer.from(key, 'latin1'), pending)));
 			} catch (error) {
-				if (isNotNow(error)) throw error;
+				if (isRetryable(error)) throw error;
 				// The directory contains a file in split brain. Retry it later without blocking the other entries.
-				if (this.#waiting.get(key) === waiting)
-					this.#waiting.set(key, {...waiting, notBeforeMs: (only?.nowMs ?? Date.now()) + LONGEST_WAIT_MS});
+				if (this.#pending.get(key) === pending)
+					this.#pending.set(key, {...pending, notBeforeMs: (limits?.nowMs ?? Date.now()) + MAX_DELAY_MS});
 				continue;
 			}
 			batch.done.push(each);
 		}
-		while (rest.length > 0) {
+		while (remaining.length > 0) {
 			const files = this.#files();
-			const leftMs = Math.min(endMs - performance.now(), LONGEST_CALL_MS);
-			if (leftMs <= 0 || files === undefined) return;
-			await this.#keepSome(files, batch, rest, leftMs);
+			const budgetMs = Math.min(endMs - performance.now(), CALL_BUDGET_MS);
+			if (budgetMs <= 0 || files === undefined) return;
+			await this.#archiveBatch(files, batch, remaining, budgetMs);
 		}
 	}
 
 	/** Archives one batch from the front of `remaining` and removes it from that array. */
-	async #keepSome(
+	async #archiveBatch(
 		files: JournalFiles,
 		{added, done}: Batch,
-		rest: Array<readonly [string, PendingVersion]>,
+		remaining: Array<readonly [string, PendingVersion]>,
 		limitMs: number,
 	): Promise<void> {
-		const versions = await this.#open(files);
-		const paths = rest.slice(0, FILES_AT_ONCE).map(([key]) => Buffer.from(key, 'latin1'));
+		const versions = await this.#loadIndex(files);
+		const paths = remaining.slice(0, FILES_AT_ONCE).map(([key]) => Buffer.from(key, 'latin1'));
 		// Sample these before reading the content: a change learned of during the read may be newer than the content.
-		const elsewhereMs = rest.slice(0, FILES_AT_ONCE).map(([key]) => this.#elsewhereMs.get(key) ?? -1);
-		const states = await files.keep(paths, objectsOf(this.#node), HISTORY_FILE_MAX_BYTES, limitMs);
-		const kept = rest.splice(0, states.length);
-		done.push(...kept);
-		for (const [i, [, {record}]] of kept.entries()) {
+		const remoteChangeMs = remaining
+			.slice(0, FILES_AT_ONCE)
+			.map(([key]) => this.#remoteChangeMs.get(key) ?? -1);
+		const states = await files.keep(paths, getObjectDirectory(this.#node), HISTORY_FILE_MAX_BYTES, limitMs);
+		const processed = remaining.splice(0, states.length);
+		done.push(...processed);
+		for (const [i, [, {record}]] of processed.entries()) {
 			const state = states[i] ?? null;
 			const version =
-				state === null ? undefined : newVersion(versions, paths[i]!, state, record, elsewhereMs[i]!);
+				state === null ? undefined : newVersion(versions, paths[i]!, state, record, remoteChangeMs[i]!);
 			if (version === undefined) continue;
 			versions.add(version);
 			added.push(version);
@@ -368,20 +370,20 @@ export class HistoryKeeper {
 			// If the write fails, the index is loaded again.
 			this.#versions = undefined;
 			if (files === undefined) return;
-			if (versions.isTooMuch || this.#indexBytes > INDEX_MAX_BYTES + INDEX_SLACK_BYTES)
-				await this.#rewrite(files, versions.all, keptOf(versions.all));
+			if (versions.exceedsLimits || this.#indexBytes > INDEX_MAX_BYTES + INDEX_SLACK_BYTES)
+				await this.#rewrite(files, versions.all, selectRetained(versions.all));
 			else {
 				const bytes = Buffer.concat(added.map(encodeVersion));
-				this.#indexBytes = await files.append(indexOf(this.#node), bytes, FILE_MODE);
+				this.#indexBytes = await files.append(getIndexPath(this.#node), bytes, FILE_MODE);
 				this.#versions = versions;
 			}
 		}
 		// A file that has changed again stays queued with its newer record.
-		for (const [key, waiting] of done) if (this.#waiting.get(key) === waiting) this.#waiting.delete(key);
+		for (const [key, pending] of done) if (this.#pending.get(key) === pending) this.#pending.delete(key);
 	}
 
 	/** Queues the entries of a renamed directory and returns them. */
-	async #unfold(
+	async #expandDirectory(
 		files: JournalFiles,
 		path: Buffer,
 		{record, sinceMs}: PendingVersion,
@@ -390,57 +392,62 @@ export class HistoryKeeper {
 		for (const {name, isDirectory} of (await files.entries(path)) ?? []) {
 			const key = `${path.toString('latin1')}/${Buffer.from(name).toString('latin1')}`;
 			// A file changed since the rename has its own record.
-			if (this.#waiting.has(key) || this.#waiting.size >= WAITING_MAX) continue;
-			const waiting = {isDirectory, record, sinceMs};
-			this.#waiting.set(key, waiting);
-			added.push([key, waiting]);
+			if (this.#pending.has(key) || this.#pending.size >= PENDING_MAX) continue;
+			const pending = {isDirectory, record, sinceMs};
+			this.#pending.set(key, pending);
+			added.push([key, pending]);
 		}
 		return added;
 	}
 
-	async #open(files: JournalFiles): Promise<KeptVersions> {
+	async #loadIndex(files: JournalFiles): Promise<VersionIndex> {
 		if (this.#versions !== undefined) return this.#versions;
-		for (const path of ['.hekafs', HISTORY_DIRECTORY, directoryOf(this.#node), objectsOf(this.#node)])
+		for (const path of [
+			'.hekafs',
+			HISTORY_DIRECTORY,
+			getHistoryDirectory(this.#node),
+			getObjectDirectory(this.#node),
+		])
 			await files.mkdir(path, DIRECTORY_MODE);
-		const found = await files.read(indexOf(this.#node), INDEX_READ_BYTES);
-		if (found === null) await requireMissing(files, indexOf(this.#node));
+		const found = await files.read(getIndexPath(this.#node), INDEX_READ_BYTES);
+		if (found === null) await confirmMissing(files, getIndexPath(this.#node));
 		const bytes = found ?? Buffer.alloc(0);
-		const versions = (this.#versions = new KeptVersions(decodeIndex(bytes)));
+		const versions = (this.#versions = new VersionIndex(decodeIndex(bytes)));
 		// Readers would miss versions after a torn tail, so force a rewrite.
 		this.#indexBytes = readFrames(bytes).rest === 'end' ? bytes.length : Number.MAX_SAFE_INTEGER;
-		const named = new Set(versions.all.map(({hash}) => hash));
+		const referenced = new Set(versions.all.map(({hash}) => hash));
 		// Remove contents that were stored just before a shutdown and never indexed.
-		for (const name of (await files.listAgain(objectsOf(this.#node))) ?? [])
-			if (!named.has(name)) await files.remove(`${objectsOf(this.#node)}/${name}`);
+		for (const name of (await files.listAgain(getObjectDirectory(this.#node))) ?? [])
+			if (!referenced.has(name)) await files.remove(`${getObjectDirectory(this.#node)}/${name}`);
 		return versions;
 	}
 
 	/** Prunes the history. The index is written first, so that it never refers to removed contents. */
 	async #rewrite(
 		files: JournalFiles,
-		all: readonly KeptVersion[],
-		kept: readonly KeptVersion[],
+		all: readonly ArchivedVersion[],
+		retained: readonly ArchivedVersion[],
 	): Promise<void> {
-		const gone = new Set(all.map(version => version.hash));
-		for (const {hash} of kept) gone.delete(hash);
-		const bytes = Buffer.concat(kept.map(encodeVersion));
-		await files.writeAtomic(indexOf(this.#node), bytes, FILE_MODE);
-		this.#versions = new KeptVersions(kept);
+		const unreferenced = new Set(all.map(version => version.hash));
+		for (const {hash} of retained) unreferenced.delete(hash);
+		const bytes = Buffer.concat(retained.map(encodeVersion));
+		await files.writeAtomic(getIndexPath(this.#node), bytes, FILE_MODE);
+		this.#versions = new VersionIndex(retained);
 		this.#indexBytes = bytes.length;
-		for (const hash of gone) await files.remove(`${objectsOf(this.#node)}/${hash}`);
+		for (const hash of unreferenced) await files.remove(`${getObjectDirectory(this.#node)}/${hash}`);
 	}
 }
 
 /** Returns the matching versions from the indexes of all nodes, oldest first. */
-const versionsWhere = async (
+const findVersions = async (
 	files: JournalFiles,
 	isWanted: (path: Buffer) => boolean,
-): Promise<readonly KeptVersion[]> => {
-	const found: KeptVersion[] = [];
+): Promise<readonly ArchivedVersion[]> => {
+	const found: ArchivedVersion[] = [];
 	for (const name of (await files.listAgain(HISTORY_DIRECTORY)) ?? []) {
 		const node = parseNodeUuid(name);
 		if (node === undefined) continue;
-		const bytes = await files.read(indexOf(node), INDEX_READ_BYTES);
+		const bytes = await files.read(getIndexPath(node), INDEX_READ_BYTES);
 		if (bytes !== null) found.push(...decodeIndex(bytes).filter(({path}) => isWanted(path)));
 	}
 	return found.toSorted((a, b) => a.timeMs - b.timeMs);
@@ -450,34 +457,39 @@ const versionsWhere = async (
  * Lists the versions of a file, oldest first. Of consecutive versions with equal content only the last is returned:
  * every node that changed the file may have archived one, and a change of owner or mode adds another.
  */
-export const historyOf = async (files: JournalFiles, path: Uint8Array): Promise<readonly KeptVersion[]> => {
-	const found = await versionsWhere(files, each => each.equals(path));
+export const listVersions = async (
+	files: JournalFiles,
+	path: Uint8Array,
+): Promise<readonly ArchivedVersion[]> => {
+	const found = await findVersions(files, each => each.equals(path));
 	return found.filter(({hash}, i) => found[i + 1]?.hash !== hash);
 };
 
 /** Lists the newest version of each file below a directory, sorted by path. The directory need not exist any more. */
-export const historyBelow = async (
+export const listLatestVersionsBelow = async (
 	files: JournalFiles,
 	path: Uint8Array,
-): Promise<ReadonlyArray<KeptVersion & {readonly isRemoved: boolean}>> => {
+): Promise<ReadonlyArray<ArchivedVersion & {readonly isRemoved: boolean}>> => {
 	const start = path.length === 0 ? Buffer.alloc(0) : Buffer.concat([path, Buffer.from('/')]);
-	const found = await versionsWhere(files, each => each.subarray(0, start.length).equals(start));
+	const found = await findVersions(files, each => each.subarray(0, start.length).equals(start));
 	const newest = new Map(found.map(version => [version.path.toString('latin1'), version]));
 	const versions = [...newest.values()].toSorted((a, b) => Buffer.compare(a.path, b.path));
 	const states: Array<FileState | null> = [];
 	for (let i = 0; i < versions.length; i += STATES_AT_ONCE)
 		states.push(
-			...(await files.states(versions.slice(i, i + STATES_AT_ONCE).map(each => nameOf(each.path)))),
+			...(await files.states(versions.slice(i, i + STATES_AT_ONCE).map(each => toPathKey(each.path)))),
 		);
 	return versions.map((version, i) => ({...version, isRemoved: states[i] == null}));
 };
 
 /** Reads archived content by its SHA-256 from any node's history. Returns null if no node retains it. */
-export const contentOf = async (files: JournalFiles, hash: string): Promise<Buffer | null> => {
+export const readArchivedContent = async (files: JournalFiles, hash: string): Promise<Buffer | null> => {
 	for (const name of (await files.listAgain(HISTORY_DIRECTORY)) ?? []) {
 		const node = parseNodeUuid(name);
 		const content =
-			node === undefined ? null : await files.read(`${objectsOf(node)}/${hash}`, HISTORY_FILE_MAX_BYTES);
+			node === undefined
+				? null
+				: await files.read(`${getObjectDirectory(node)}/${hash}`, HISTORY_FILE_MAX_BYTES);
 		// An interrupted write leaves content that does not match its hash.
 		if (content !== null && createHash('sha256').update(content).digest('hex') === hash) return content;
 	}

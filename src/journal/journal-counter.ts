@@ -3,7 +3,7 @@ import {readFileSync} from 'node:fs';
 import path from 'node:path';
 import * as z from 'zod';
 import {decodeJson, encodeJson} from '../membership/decode.ts';
-import {replaceFileOnAnyDisk} from '../util/replace-file.ts';
+import {replaceOrOverwriteFile} from '../util/replace-file.ts';
 
 const FILE = 'journal.json';
 const MAX_BYTES = 4096;
@@ -11,9 +11,9 @@ const MAX_BYTES = 4096;
 const RESERVE = 1 << 16;
 
 const schema = z.object({format: z.literal(1), next: z.int().nonnegative(), clean: z.boolean()});
-type Kept = z.infer<typeof schema>;
+type CounterState = z.infer<typeof schema>;
 
-const read = (file: string): Kept | undefined => {
+const read = (file: string): CounterState | undefined => {
 	try {
 		const decoded = decodeJson(readFileSync(file), schema, MAX_BYTES);
 		return decoded.ok ? decoded.value : undefined;
@@ -23,7 +23,7 @@ const read = (file: string): Kept | undefined => {
 };
 
 /** Works on a full disk too: the node keeps running through the other servers, and may have been restarted. */
-const write = (file: string, kept: Kept): void => replaceFileOnAnyDisk(file, encodeJson(kept));
+const write = (file: string, state: CounterState): void => replaceOrOverwriteFile(file, encodeJson(state));
 
 /** The counter reservation of one run of hekafsd, stored in the state directory. */
 export class JournalCounter {
@@ -42,15 +42,15 @@ export class JournalCounter {
 	 */
 	constructor(directory: string, nowMs: number = Date.now()) {
 		this.#file = path.join(directory, FILE);
-		const kept = read(this.#file);
-		this.start = Math.max(kept?.next ?? 0, nowMs);
-		this.cleanly = kept?.clean ?? true;
+		const state = read(this.#file);
+		this.start = Math.max(state?.next ?? 0, nowMs);
+		this.cleanly = state?.clean ?? true;
 		this.#reserved = this.start + RESERVE;
 		write(this.#file, {format: 1, next: this.#reserved, clean: false});
 	}
 
 	/** Extends the reservation when half of it is used. Call this regularly with the last counter used. */
-	used(counter: number): void {
+	reserveAhead(counter: number): void {
 		if (counter < this.#reserved - RESERVE / 2) return;
 		try {
 			write(this.#file, {format: 1, next: counter + RESERVE, clean: false});

@@ -2,15 +2,21 @@
  * The journal's facade: writes this node's records, follows those of other nodes, archives file versions and serves
  * `log`.
  */
-import {type Backing, directoryOf} from '../backing/backing.ts';
+import {type Backing, bindBackingCalls} from '../backing/backing.ts';
 import {describeError} from '../errors.ts';
 import {JournalFollower, readJournals} from './follower.ts';
 import {type SegmentItem, type JournalRecord} from './format.ts';
-import {Gaps} from './gaps.ts';
-import {contentOf, historyBelow, HistoryKeeper, historyOf, type KeptVersion} from './history.ts';
+import {GapDetector} from './gaps.ts';
+import {
+	readArchivedContent,
+	listLatestVersionsBelow,
+	HistoryArchiver,
+	listVersions,
+	type ArchivedVersion,
+} from './history.ts';
 import {type JournalCounter} from './journal-counter.ts';
-import {JournalKeeper} from './writer.ts';
-import {chosenLines, isChosen, linesOfNode, type LogLine, type LogQuery, mergeLines} from './log.ts';
+import {JournalWriter} from './writer.ts';
+import {filterLines, matchesQuery, toLogLines, type LogLine, type LogQuery, mergeLines} from './log.ts';
 import {type JournalFiles, type JournalNode, type JournalOverlay, whenReadable} from './ports.ts';
 import {formatVector} from './vector.ts';
 import {type NodeUuid} from '../membership/ids.ts';
@@ -20,25 +26,26 @@ import {repeat} from '../util/repeat.ts';
 const TIMEOUT_MS = 10_000;
 
 /** Wraps a backing for use by the journal, with the journal's deadline on each call. */
-export const filesOf = (backing: Backing): JournalFiles => directoryOf(backing, () => TIMEOUT_MS);
+export const bindJournalFiles = (backing: Backing): JournalFiles =>
+	bindBackingCalls(backing, () => TIMEOUT_MS);
 
 /**
  * How often records are written. On busy servers, all journal work is limited to a sixth of the time in favour of
  * users.
  */
-const WRITING = {everyMs: 100, share: 12, restMaxMs: 1000};
+const WRITE_SCHEDULE = {everyMs: 100, share: 12, restMaxMs: 1000};
 /** How often the journals of other nodes are polled. */
-const FOLLOWING = {everyMs: 1000, share: 20, restMaxMs: 5000};
+const FOLLOW_SCHEDULE = {everyMs: 1000, share: 20, restMaxMs: 5000};
 /**
  * How often, and for how long, changed files are archived. Not throttled on busy servers, because content that is
  * overwritten before it is read is lost to the history.
  */
-const KEEPING = {everyMs: 1000};
-const KEEPING_LIMIT_MS = 100;
+const ARCHIVE_SCHEDULE = {everyMs: 1000};
+const ARCHIVE_BUDGET_MS = 100;
 /** How long shutdown waits for the last records. */
-const END_TIMEOUT_MS = 3000;
+const FLUSH_TIMEOUT_MS = 3000;
 /** How long readers wait for the filesystem after startup; it is usually mounted by then. */
-const START_MS = 10_000;
+const STARTUP_WAIT_MS = 10_000;
 
 export interface JournalOptions {
 	readonly node: JournalNode;
@@ -54,7 +61,7 @@ export interface JournalOptions {
 	readonly onMissing?: (sinceMs: number) => void;
 }
 
-export interface JournalFigures {
+export interface JournalStats {
 	/** The last counter seen from each node. */
 	readonly counters: ReadonlyMap<string, number>;
 	/** Records of this node that are not written yet. */
@@ -65,25 +72,25 @@ export interface JournalFigures {
 
 /** Runs the journal's writer, follower and history archiver, and answers queries about them. */
 export class Journal {
-	readonly #o: JournalOptions;
-	readonly #history: HistoryKeeper;
+	readonly #options: JournalOptions;
+	readonly #history: HistoryArchiver;
 	/** The highest counter seen from each node. */
 	readonly #vector = new Map<NodeUuid, number>();
-	readonly #keeper: JournalKeeper;
+	readonly #writer: JournalWriter;
 	readonly #follower: JournalFollower;
-	readonly #gaps = new Gaps();
+	readonly #gaps = new GapDetector();
 	readonly #listeners = new Set<(line: LogLine) => void>();
-	#ends: ReadonlyArray<() => void> = [];
-	#ending = false;
+	#stopLoops: ReadonlyArray<() => void> = [];
+	#stopping = false;
 	/** Whether the last attempt to archive succeeded. */
-	#keepsHistory = true;
+	#archiveOk = true;
 	#following: Promise<void> = Promise.resolve();
 	readonly #startedAtMs = performance.now();
 
 	constructor(options: JournalOptions) {
-		this.#o = options;
+		this.#options = options;
 		const {node, counter, overlay} = options;
-		this.#keeper = new JournalKeeper({
+		this.#writer = new JournalWriter({
 			node: node.self,
 			run: Date.now(),
 			cleanly: counter.cleanly,
@@ -91,14 +98,14 @@ export class Journal {
 			drain: () => overlay()?.records.drain() ?? [],
 			release: () => overlay()?.records.release(),
 			files: () => (this.#mayWrite() ? this.#files() : undefined),
-			seen: () => this.#othersSeen(),
+			seen: () => this.#remoteVector(),
 			onRecords: records => {
-				this.#learn(node.self, records);
-				this.#history.changed(records);
+				this.#apply(node.self, records);
+				this.#history.enqueue(records);
 			},
 			onProblem: problem => node.ports.log(`cannot write the journal: ${describeError(problem)}`),
 		});
-		this.#history = new HistoryKeeper(node.self, () => (this.#mayWrite() ? this.#files() : undefined));
+		this.#history = new HistoryArchiver(node.self, () => (this.#mayWrite() ? this.#files() : undefined));
 		this.#follower = new JournalFollower({
 			// A node that defers a switch has a fenced mount.
 			files: () => (node.switching.isDeferred ? undefined : this.#files()),
@@ -113,48 +120,48 @@ export class Journal {
 	}
 
 	/** Statistics for the metrics. */
-	get figures(): JournalFigures {
+	get figures(): JournalStats {
 		return {
 			counters: this.#vector,
-			waiting: this.#keeper.waiting,
-			dropped: this.#o.overlay()?.records.dropped ?? 0,
+			waiting: this.#writer.waiting,
+			dropped: this.#options.overlay()?.records.dropped ?? 0,
 		};
 	}
 
 	/** Starts the background loops. */
 	start(): void {
-		const records = this.#o.overlay()?.records;
-		if (records !== undefined) void this.#writeWhenAsked(records);
-		const {node} = this.#o;
-		this.#ends = [
+		const records = this.#options.overlay()?.records;
+		if (records !== undefined) void this.#writeOnDemand(records);
+		const {node} = this.#options;
+		this.#stopLoops = [
 			repeat(
-				WRITING,
+				WRITE_SCHEDULE,
 				async () => this.#write(),
-				() => (this.#keeper.waiting > 0 ? undefined : records?.untilPushed()),
+				() => (this.#writer.waiting > 0 ? undefined : records?.untilPushed()),
 			),
 			repeat(
-				() => ({...FOLLOWING, everyMs: node.askingPaceOf(FOLLOWING.everyMs)}),
+				() => ({...FOLLOW_SCHEDULE, everyMs: node.scaleProbeInterval(FOLLOW_SCHEDULE.everyMs)}),
 				async () => this.#follow(),
 			),
-			repeat(node.paced(KEEPING), async () =>
-				this.#counted(async () => this.#keepHistory({nowMs: Date.now(), limitMs: KEEPING_LIMIT_MS})),
+			repeat(node.scaleSchedule(ARCHIVE_SCHEDULE), async () =>
+				this.#asMutation(async () => this.#archiveHistory({nowMs: Date.now(), limitMs: ARCHIVE_BUDGET_MS})),
 			),
 		];
 	}
 
 	/** Writes all pending records and archives all queued files. Gives up after 3 s. */
-	async settle(): Promise<void> {
-		const late = new Promise<void>(resolve => setTimeout(resolve, END_TIMEOUT_MS).unref());
-		await Promise.race([this.#keeper.turn().then(async () => this.#keepHistory()), late]);
+	async flush(): Promise<void> {
+		const timeout = new Promise<void>(resolve => setTimeout(resolve, FLUSH_TIMEOUT_MS).unref());
+		await Promise.race([this.#writer.flush().then(async () => this.#archiveHistory()), timeout]);
 	}
 
 	/** Stops the loops and flushes. Call this after the overlay has stopped and before the backing is unmounted. */
 	async stop(): Promise<void> {
-		for (const end of this.#ends) end();
-		this.#ending = true;
-		await this.settle();
-		const last = this.#o.overlay()?.records.counter;
-		if (last !== undefined && this.#keeper.waiting === 0) this.#o.counter.close(last);
+		for (const stopLoop of this.#stopLoops) stopLoop();
+		this.#stopping = true;
+		await this.flush();
+		const last = this.#options.overlay()?.records.counter;
+		if (last !== undefined && this.#writer.waiting === 0) this.#options.counter.close(last);
 	}
 
 	/**
@@ -162,13 +169,13 @@ export class Journal {
 	 * @throws HekafsError HEKAFS_MOUNT_LOST if the filesystem cannot be read.
 	 */
 	async log(query: LogQuery): Promise<readonly LogLine[]> {
-		await this.#keeper.turn();
-		const entries = await this.#reading(async files => {
+		await this.#writer.flush();
+		const entries = await this.#whenReadable(async files => {
 			const found = new Map<NodeUuid, SegmentItem[]>();
 			await readJournals(files, (node, read) => found.set(node, [...(found.get(node) ?? []), ...read]));
 			return found;
 		});
-		const lines = [...entries].map(([node, read]) => chosenLines(linesOfNode(node, read), query));
+		const lines = [...entries].map(([node, read]) => filterLines(toLogLines(node, read), query));
 		return mergeLines(lines);
 	}
 
@@ -176,20 +183,20 @@ export class Journal {
 	 * Lists the retained versions of a file, oldest first.
 	 * @throws HekafsError HEKAFS_MOUNT_LOST if the filesystem cannot be read.
 	 */
-	async versionsOf(path: Uint8Array): Promise<readonly KeptVersion[]> {
-		await this.#keeper.turn();
-		await this.#keepHistory();
-		return this.#reading(async files => historyOf(files, path));
+	async listVersions(path: Uint8Array): Promise<readonly ArchivedVersion[]> {
+		await this.#writer.flush();
+		await this.#archiveHistory();
+		return this.#whenReadable(async files => listVersions(files, path));
 	}
 
 	/** Lists the newest version of each file below a directory, which need not exist. Throws like `listVersions`. */
-	async newestBelow(path: Uint8Array): ReturnType<typeof historyBelow> {
-		return this.#reading(async files => historyBelow(files, path));
+	async listLatestBelow(path: Uint8Array): ReturnType<typeof listLatestVersionsBelow> {
+		return this.#whenReadable(async files => listLatestVersionsBelow(files, path));
 	}
 
 	/** Reads the content of a version, or returns null if it was pruned. Throws like `listVersions`. */
-	async content({hash}: KeptVersion): Promise<Buffer | null> {
-		return this.#reading(async files => contentOf(files, hash));
+	async content({hash}: ArchivedVersion): Promise<Buffer | null> {
+		return this.#whenReadable(async files => readArchivedContent(files, hash));
 	}
 
 	/**
@@ -198,7 +205,7 @@ export class Journal {
 	 */
 	follow(query: LogQuery, onLine: (line: LogLine) => void): () => void {
 		const listener = (line: LogLine): void => {
-			if (isChosen(line, query)) onLine(line);
+			if (matchesQuery(line, query)) onLine(line);
 		};
 		this.#listeners.add(listener);
 		return () => this.#listeners.delete(listener);
@@ -214,7 +221,7 @@ export class Journal {
 	 * second. Never rejects.
 	 * @returns Whether all journals have been read to their end once, so that further records are new.
 	 */
-	async listen(): Promise<boolean> {
+	async pollFast(): Promise<boolean> {
 		await this.#follow(true);
 		return this.#follower.isCaughtUp;
 	}
@@ -231,16 +238,16 @@ export class Journal {
 	async writing<T>(write: (files: JournalFiles) => Promise<T>): Promise<T | undefined> {
 		const files = this.#files();
 		if (files === undefined || !this.#mayWrite()) return undefined;
-		return this.#counted(async () => write(files));
+		return this.#asMutation(async () => write(files));
 	}
 
-	async #reading<T>(read: (files: JournalFiles) => Promise<T>): Promise<T> {
-		return whenReadable(() => this.#files(), read, this.#startedAtMs + START_MS);
+	async #whenReadable<T>(read: (files: JournalFiles) => Promise<T>): Promise<T> {
+		return whenReadable(() => this.#files(), read, this.#startedAtMs + STARTUP_WAIT_MS);
 	}
 
 	#files(): JournalFiles | undefined {
-		const backing = this.#o.node.current?.backingOf('journal');
-		return backing && filesOf(backing);
+		const backing = this.#options.node.current?.backingFor('journal');
+		return backing && bindJournalFiles(backing);
 	}
 
 	/**
@@ -248,24 +255,26 @@ export class Journal {
 	 * that were already acknowledged are still written.
 	 */
 	#mayWrite(): boolean {
-		const {current, ports} = this.#o.node;
+		const {current, ports} = this.#options.node;
 		const {state, generation} = ports.gate.view();
-		return current !== undefined && (this.#ending || (state === 'open' && generation === current.generation));
+		return (
+			current !== undefined && (this.#stopping || (state === 'open' && generation === current.generation))
+		);
 	}
 
 	async #write(): Promise<void> {
-		const records = this.#o.overlay()?.records;
-		if (records !== undefined) this.#o.counter.used(records.counter);
-		const question = records?.asked;
-		await this.#counted(async () => this.#keeper.turn());
-		if (question !== undefined && this.#keeper.waiting === 0) records!.written(question);
+		const records = this.#options.overlay()?.records;
+		if (records !== undefined) this.#options.counter.reserveAhead(records.counter);
+		const request = records?.asked;
+		await this.#asMutation(async () => this.#writer.flush());
+		if (request !== undefined && this.#writer.waiting === 0) records!.written(request);
 	}
 
 	/** Writes at once whenever an operation waits for its record to reach the journal. */
-	async #writeWhenAsked(records: JournalOverlay['records']): Promise<void> {
-		for (let question = 0; !this.#ending;) {
-			await records.untilAsked(question);
-			question = records.asked;
+	async #writeOnDemand(records: JournalOverlay['records']): Promise<void> {
+		for (let request = 0; !this.#stopping;) {
+			await records.untilAsked(request);
+			request = records.asked;
 			await this.#write();
 		}
 	}
@@ -274,55 +283,58 @@ export class Journal {
 	 * Counts the write as an in-flight mutation, like those of users, so that a change of the server set drains it
 	 * before the fence. Otherwise it would leave a pending heal while writers are blocked.
 	 */
-	async #counted<T>(write: () => Promise<T>): Promise<T> {
-		const {gate} = this.#o.node.ports;
+	async #asMutation<T>(write: () => Promise<T>): Promise<T> {
+		const {gate} = this.#options.node.ports;
 		const admitted = gate.enter(0) !== 0;
 		try {
 			return await write();
 		} finally {
-			if (admitted) gate.leave();
+			if (admitted) gate.exit();
 		}
 	}
 
 	/** Archives queued files. Failures are logged once and retried on a later tick. */
-	async #keepHistory(only?: Parameters<HistoryKeeper['turn']>[0]): Promise<void> {
+	async #archiveHistory(limits?: Parameters<HistoryArchiver['flush']>[0]): Promise<void> {
 		try {
-			await this.#history.turn(only);
-			this.#keepsHistory = true;
+			await this.#history.flush(limits);
+			this.#archiveOk = true;
 		} catch (error) {
-			if (this.#keepsHistory) this.#o.node.ports.log(`cannot archive file versions: ${describeError(error)}`);
-			this.#keepsHistory = false;
+			if (this.#archiveOk)
+				this.#options.node.ports.log(`cannot archive file versions: ${describeError(error)}`);
+			this.#archiveOk = false;
 		}
 	}
 
-	async #follow(isHurried = false): Promise<void> {
+	async #follow(isFastPoll = false): Promise<void> {
 		// The control loop handles mount errors; the next tick resumes from the same position.
-		this.#following = this.#following.then(async () => this.#follower.turn(isHurried).catch(() => undefined));
+		this.#following = this.#following.then(async () =>
+			this.#follower.tick(isFastPoll).catch(() => undefined),
+		);
 		return this.#following;
 	}
 
-	#othersSeen(): ReadonlyMap<NodeUuid, number> {
-		return new Map([...this.#vector].filter(([node]) => node !== this.#o.node.self));
+	#remoteVector(): ReadonlyMap<NodeUuid, number> {
+		return new Map([...this.#vector].filter(([node]) => node !== this.#options.node.self));
 	}
 
 	#read(node: NodeUuid, entries: readonly SegmentItem[]): void {
-		const own = node === this.#o.node.self;
-		const before = this.#o.counter.start;
+		const own = node === this.#options.node.self;
+		const before = this.#options.counter.start;
 		const records = entries
 			.flatMap(entry => (entry.kind === 'record' ? [entry.record] : []))
 			// The records of this run were already applied when they were written.
 			.filter(record => !own || record.counter <= before);
-		const missingSinceMs = own ? undefined : this.#gaps.before(node, entries);
-		if (!own) this.#history.changedElsewhere(records);
-		if (missingSinceMs !== undefined && this.#follower.isCaughtUp) this.#o.onMissing?.(missingSinceMs);
-		this.#learn(node, records);
+		const missingSinceMs = own ? undefined : this.#gaps.findGap(node, entries);
+		if (!own) this.#history.recordRemoteChanges(records);
+		if (missingSinceMs !== undefined && this.#follower.isCaughtUp) this.#options.onMissing?.(missingSinceMs);
+		this.#apply(node, records);
 	}
 
-	#learn(node: NodeUuid, records: readonly JournalRecord[]): void {
+	#apply(node: NodeUuid, records: readonly JournalRecord[]): void {
 		for (const record of records) {
 			this.#vector.set(node, Math.max(record.counter, this.#vector.get(node) ?? 0));
 			for (const listener of this.#listeners) listener({kind: 'record', node, timeMs: record.timeMs, record});
 		}
-		this.#o.onRecords?.(node, records, this.#follower.isCaughtUp);
+		this.#options.onRecords?.(node, records, this.#follower.isCaughtUp);
 	}
 }

@@ -53,19 +53,19 @@ const isAtOrBelow = (path: Uint8Array | null, wanted: Uint8Array): boolean => {
 	if (path === null) return false;
 	if (wanted.length === 0) return true;
 	// Avoids allocations, since this runs several times per record.
-	const begins = wanted.every((byte, i) => path[i] === byte);
-	return begins && (path.length === wanted.length || path[wanted.length] === SLASH);
+	const hasPrefix = wanted.every((byte, i) => path[i] === byte);
+	return hasPrefix && (path.length === wanted.length || path[wanted.length] === SLASH);
 };
 
 /**
  * Whether a record concerns the scripts' locks. Moving a file out of the lock directory, as for a new tenant, does not
  * count.
  */
-export const isOfLocks = ({path, to}: Pick<JournalRecord, 'path' | 'to'>): boolean =>
+export const isScriptLockRecord = ({path, to}: Pick<JournalRecord, 'path' | 'to'>): boolean =>
 	isAtOrBelow(path, LOCKS) && (to === null || isAtOrBelow(to, LOCKS));
 
 /** Whether a line matches a query. Gaps pass the path and user filters, since missing records could concern any. */
-export const isChosen = (line: LogLine, query: LogQuery): boolean => {
+export const matchesQuery = (line: LogLine, query: LogQuery): boolean => {
 	if (query.node !== undefined && line.node !== query.node) return false;
 	if (query.sinceMs !== undefined && line.timeMs < query.sinceMs) return false;
 	if (line.kind === 'member') return query.path === undefined && (query.uid ?? 0) === 0;
@@ -73,7 +73,7 @@ export const isChosen = (line: LogLine, query: LogQuery): boolean => {
 	const {path, to, uid} = line.record;
 	if (query.uid !== undefined && uid !== query.uid) return false;
 	const wanted = query.path;
-	if (wanted === undefined && query.locks !== true && isOfLocks(line.record)) return false;
+	if (wanted === undefined && query.locks !== true && isScriptLockRecord(line.record)) return false;
 	return wanted === undefined || isAtOrBelow(path, wanted) || isAtOrBelow(to, wanted);
 };
 
@@ -81,7 +81,7 @@ export const isChosen = (line: LogLine, query: LogQuery): boolean => {
  * Converts one node's journal to log lines, removing duplicate records and marking gaps.
  * @param entries The entries of all its segments, oldest first.
  */
-export const linesOfNode = (node: NodeUuid, entries: readonly SegmentItem[]): readonly LogLine[] => {
+export const toLogLines = (node: NodeUuid, entries: readonly SegmentItem[]): readonly LogLine[] => {
 	const records = new Map<number, JournalRecord>();
 	/** Headers of segments, by the counter of the first record. */
 	const starts = new Map<number, {readonly run: number; readonly cleanly: boolean}>();
@@ -98,31 +98,31 @@ export const linesOfNode = (node: NodeUuid, entries: readonly SegmentItem[]): re
 		}
 	}
 	const lines: LogLine[] = [];
-	let before: number | undefined;
+	let previous: number | undefined;
 	for (const record of [...records.values()].toSorted((a, b) => a.counter - b.counter)) {
 		const {counter, timeMs} = record;
 		const start = starts.get(counter);
 		if (start?.cleanly === false) lines.push({kind: 'cut-off', node, timeMs: start.run});
 		// Counters are contiguous only within a run.
-		else if (before !== undefined && counter > before + 1 && runs.get(counter) === runs.get(before))
-			lines.push({kind: 'missing', node, timeMs, from: before + 1, to: counter - 1});
+		else if (previous !== undefined && counter > previous + 1 && runs.get(counter) === runs.get(previous))
+			lines.push({kind: 'missing', node, timeMs, from: previous + 1, to: counter - 1});
 		lines.push({kind: 'record', node, timeMs, record});
-		before = counter;
+		previous = counter;
 	}
 	return lines;
 };
 
 /** Filters one node's lines. With a path filter, an unclean shutdown is shown only if that run changed the path. */
-export const chosenLines = (lines: readonly LogLine[], query: LogQuery): readonly LogLine[] => {
+export const filterLines = (lines: readonly LogLine[], query: LogQuery): readonly LogLine[] => {
 	let touched = false;
 	return lines.filter(line => {
-		if (line.kind === 'record') touched ||= isChosen(line, {...query, sinceMs: undefined});
+		if (line.kind === 'record') touched ||= matchesQuery(line, {...query, sinceMs: undefined});
 		if (line.kind === 'cut-off') {
-			const matters = touched || query.path === undefined;
+			const isRelevant = touched || query.path === undefined;
 			touched = false;
-			if (!matters) return false;
+			if (!isRelevant) return false;
 		}
-		return isChosen(line, query);
+		return matchesQuery(line, query);
 	});
 };
 
@@ -152,7 +152,7 @@ const escapeByte = (byte: number): string => `\\x${byte.toString(16).padStart(2,
  * Escapes a path for display. In valid UTF-8, a backslash becomes `\\` and control characters become `\xNN`.
  * Otherwise, backslashes and all bytes except printable ASCII become `\xNN`.
  */
-export const pathText = (path: Uint8Array): string => {
+export const escapePath = (path: Uint8Array): string => {
 	let text: string | undefined;
 	try {
 		text = utf8.decode(path);
@@ -181,7 +181,7 @@ interface LogNames {
 }
 
 /** Converts a line to its JSON form (docs/INTERFACE.md, "Audit trail"). */
-export const lineAsJson = (line: LogLine, {errnoName}: LogNames): Readonly<Record<string, unknown>> => {
+export const logLineToJson = (line: LogLine, {errnoName}: LogNames): Readonly<Record<string, unknown>> => {
 	const base = {kind: line.kind, node: line.node, time: new Date(line.timeMs).toISOString()};
 	if (line.kind === 'missing') return {...base, from: line.from, to: line.to};
 	if (line.kind === 'cut-off') return base;
@@ -194,15 +194,15 @@ export const lineAsJson = (line: LogLine, {errnoName}: LogNames): Readonly<Recor
 		...base,
 		counter: r.counter,
 		operation: r.operation,
-		path: r.path === null ? null : pathText(r.path),
-		...(r.to === null ? {} : {to: pathText(r.to)}),
+		path: r.path === null ? null : escapePath(r.path),
+		...(r.to === null ? {} : {to: escapePath(r.to)}),
 		uid: r.uid,
 		pid: r.pid,
 		// Escaped, because any user can give a process any name.
-		command: pathText(Buffer.from(r.command)),
+		command: escapePath(Buffer.from(r.command)),
 		result: r.errno === 0 ? 'ok' : errnoName(r.errno),
 		...(r.operation === 'write' ? {writes: r.writes, bytes: r.bytes} : {}),
-		...(r.validator === undefined ? {} : {validator: pathText(Buffer.from(r.validator))}),
+		...(r.validator === undefined ? {} : {validator: escapePath(Buffer.from(r.validator))}),
 		...(r.after === null ? {} : {after: r.after}),
 	};
 };

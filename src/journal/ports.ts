@@ -1,19 +1,19 @@
 /** The interfaces through which the journal uses the node, the overlay and its own files. */
 import {setTimeout as delay} from 'node:timers/promises';
-import {type Backing, type Directory} from '../backing/backing.ts';
-import {errorCodeOf, HekafsError, type HekafsErrorCode} from '../errors.ts';
+import {type Backing, type BackingCalls} from '../backing/backing.ts';
+import {getErrorCode, HekafsError, type HekafsErrorCode} from '../errors.ts';
 import {type Gate} from '../membership/gate.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {type Pace} from '../util/repeat.ts';
+import {type RepeatSchedule} from '../util/repeat.ts';
 
 /** The subset of the controller state that the journal uses; see src/heal/controller-state.ts. */
 export interface JournalNode {
 	readonly self: NodeUuid;
 	readonly ports: {readonly gate: Gate; readonly log: (text: string) => void};
-	readonly current: {readonly generation: number; backingOf(user: 'journal'): Backing} | undefined;
+	readonly current: {readonly generation: number; backingFor(user: 'journal'): Backing} | undefined;
 	readonly switching: {readonly isDeferred: boolean};
-	askingPaceOf(everyMs: number): number;
-	paced(pace: Pace): () => Pace;
+	scaleProbeInterval(everyMs: number): number;
+	scaleSchedule(pace: RepeatSchedule): () => RepeatSchedule;
 }
 
 /** Described in src/overlay/tables/: the ring of records that requests leave. */
@@ -32,7 +32,7 @@ export interface JournalOverlay {
 
 /** The calls that the journal and the history make in a mount. */
 export type JournalFiles = Pick<
-	Directory,
+	BackingCalls,
 	| 'append'
 	| 'entries'
 	| 'keep'
@@ -48,15 +48,15 @@ export type JournalFiles = Pick<
 	| 'writeAtomic'
 >;
 
-const AGAIN_AFTER_MS = 200;
-const NOT_NOW: ReadonlySet<HekafsErrorCode | undefined> = new Set<HekafsErrorCode>([
+const RETRY_MS = 200;
+const RETRYABLE: ReadonlySet<HekafsErrorCode | undefined> = new Set<HekafsErrorCode>([
 	'HEKAFS_MOUNT_LOST',
 	'HEKAFS_TIMEOUT',
 	'HEKAFS_NOT_RUNNING',
 ]);
 
 /** Whether an error means that the whole filesystem is temporarily unavailable, as opposed to one file. */
-export const isNotNow = (error: unknown): boolean => NOT_NOW.has(errorCodeOf(error));
+export const isRetryable = (error: unknown): boolean => RETRYABLE.has(getErrorCode(error));
 
 /**
  * Runs a read of the journals or the history for a user, and retries while the filesystem is unavailable.
@@ -70,11 +70,11 @@ export const whenReadable = async <T>(
 	untilMs: number,
 ): Promise<T> => {
 	for (;;) {
-		const now = files();
+		const current = files();
 		try {
-			if (now !== undefined) return await read(now);
+			if (current !== undefined) return await read(current);
 		} catch (error) {
-			if (!isNotNow(error)) throw error;
+			if (!isRetryable(error)) throw error;
 		}
 		if (performance.now() >= untilMs)
 			throw new HekafsError(
@@ -82,6 +82,6 @@ export const whenReadable = async <T>(
 				'cannot read the journal and the history: they are stored in the filesystem, which needs a quorum of config servers',
 				{remedy: 'To see which servers are down, run: hfs_config status'},
 			);
-		await delay(AGAIN_AFTER_MS);
+		await delay(RETRY_MS);
 	}
 };

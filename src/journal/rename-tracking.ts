@@ -1,20 +1,26 @@
 /** Tracks removals and renames through the records of all nodes. Uses bounded memory and no I/O. */
-import {type SegmentItem, type FileState, type JournalRecord, type Operation, REMOVING} from './format.ts';
-import {isOfLocks, type LogLine} from './log.ts';
+import {
+	type SegmentItem,
+	type FileState,
+	type JournalRecord,
+	type Operation,
+	REMOVAL_OPERATIONS,
+} from './format.ts';
+import {isScriptLockRecord, type LogLine} from './log.ts';
 
 /** A name was added to a file, renamed or removed. */
-interface Event {
+interface NameEvent {
 	/** Position in chronological order. */
 	readonly index: number;
 	readonly name: string;
-	readonly what: 'came' | 'moved' | 'removed';
+	readonly kind: 'came' | 'moved' | 'removed';
 	/** The new name of a moved file. */
 	readonly to: string;
 	readonly record: JournalRecord;
 }
 
 /** Operations that add a name: the record's `to`, or its `path` if it has no `to`. */
-export const COMING: ReadonlySet<Operation> = new Set<Operation>([
+export const NAME_ADDING_OPERATIONS: ReadonlySet<Operation> = new Set<Operation>([
 	'create',
 	'mkdir',
 	'mknod',
@@ -25,13 +31,13 @@ export const COMING: ReadonlySet<Operation> = new Set<Operation>([
 ]);
 
 /** Converts a path to a Latin-1 string, one character per byte, for use as a key. */
-export const nameOf = ({buffer, byteOffset, length}: Uint8Array): string =>
+export const toPathKey = ({buffer, byteOffset, length}: Uint8Array): string =>
 	Buffer.from(buffer, byteOffset, length).toString('latin1');
 /** The inverse of `toPathKey`. */
-const pathOf = (name: string): Uint8Array => Buffer.from(name, 'latin1');
+const fromPathKey = (name: string): Uint8Array => Buffer.from(name, 'latin1');
 
 /** Returns the ancestors of a path, outermost first, without the root. */
-export const directoriesAbove = (name: string): readonly string[] =>
+export const listAncestors = (name: string): readonly string[] =>
 	[...name.matchAll(/\//g)].map(({index}) => name.slice(0, index));
 
 const S_IFMT = 0o170000;
@@ -41,15 +47,15 @@ const S_IFDIR = 0o040000;
  * Returns the names to which a record may have moved a directory. Any path below them may then refer again to a file
  * that had left it. Only renames count, since a new directory is empty.
  */
-export const directoriesGiven = ({operation, path, to, after}: JournalRecord): readonly string[] => {
+export const getDirectoryTargets = ({operation, path, to, after}: JournalRecord): readonly string[] => {
 	if (path === null || to === null || (operation !== 'rename' && operation !== 'exchange')) return [];
-	if (operation === 'exchange') return [nameOf(path), nameOf(to)];
-	return after === null || (after.mode & S_IFMT) === S_IFDIR ? [nameOf(to)] : [];
+	if (operation === 'exchange') return [toPathKey(path), toPathKey(to)];
+	return after === null || (after.mode & S_IFMT) === S_IFDIR ? [toPathKey(to)] : [];
 };
 
 /** An index of renames and removals, used to find out what became of a missing path. */
-export class Departures {
-	readonly #events = new Map<string, Event[]>();
+export class RenameIndex {
+	readonly #events = new Map<string, NameEvent[]>();
 
 	/** @param lines The audit trail of all nodes, oldest first. */
 	constructor(lines: readonly LogLine[]) {
@@ -57,41 +63,41 @@ export class Departures {
 			if (line.kind !== 'record' || line.record.errno !== 0 || line.record.path === null) continue;
 			const {record} = line;
 			const {operation} = record;
-			const from = nameOf(line.record.path);
-			const to = record.to === null ? from : nameOf(record.to);
-			const note = (name: string, what: Event['what'], target = name): void => {
+			const from = toPathKey(line.record.path);
+			const to = record.to === null ? from : toPathKey(record.to);
+			const addEvent = (name: string, kind: NameEvent['kind'], target = name): void => {
 				const events = this.#events.get(name) ?? [];
-				events.push({index, name, what, to: target, record});
+				events.push({index, name, kind, to: target, record});
 				this.#events.set(name, events);
 			};
-			if (REMOVING.has(operation)) note(from, 'removed');
-			if (operation === 'rename' || operation === 'exchange') note(from, 'moved', to);
+			if (REMOVAL_OPERATIONS.has(operation)) addEvent(from, 'removed');
+			if (operation === 'rename' || operation === 'exchange') addEvent(from, 'moved', to);
 			if (operation === 'exchange') {
-				note(to, 'moved', from);
-				note(from, 'came');
+				addEvent(to, 'moved', from);
+				addEvent(from, 'came');
 			}
-			if (COMING.has(operation)) note(to, 'came');
+			if (NAME_ADDING_OPERATIONS.has(operation)) addEvent(to, 'came');
 		}
 	}
 
 	/** Whether the file at this path was renamed. A move into a script's lock directory counts as a removal instead. */
 	wasRenamed(name: string): boolean {
 		const last = this.#events.get(name)?.at(-1);
-		return last?.what === 'moved' && !isOfLocks({path: last.record.to, to: null});
+		return last?.kind === 'moved' && !isScriptLockRecord({path: last.record.to, to: null});
 	}
 
 	/** Returns a directory's state at its removal, following renames; undefined if no record has it. */
-	lastStateOf(directory: string): FileState | undefined {
-		const last = this.#eventsOf(directory, events => events.at(-1)).at(-1);
+	findFinalState(directory: string): FileState | undefined {
+		const last = this.#selectEvents(directory, events => events.at(-1)).at(-1);
 		return last && this.#stateAfter(directory, last);
 	}
 
-	#stateAfter(directory: string, {index, name, what, to, record}: Event): FileState | undefined {
+	#stateAfter(directory: string, {index, name, kind: what, to, record}: NameEvent): FileState | undefined {
 		if (what === 'removed') return record.operation === 'rmdir' ? (record.after ?? undefined) : undefined;
 		if (what === 'came') return undefined;
 		const moved = to + directory.slice(name.length);
-		const [next] = this.#eventsOf(moved, events =>
-			events.find(each => each.index > index && each.what !== 'came'),
+		const [next] = this.#selectEvents(moved, events =>
+			events.find(each => each.index > index && each.kind !== 'came'),
 		);
 		return next && this.#stateAfter(moved, next);
 	}
@@ -100,16 +106,19 @@ export class Departures {
 	 * Selects one event for the path and one rename for each ancestor, in chronological order. Removals of ancestors are
 	 * irrelevant, because the path must have been removed first.
 	 */
-	#eventsOf(name: string, choose: (events: readonly Event[]) => Event | undefined): readonly Event[] {
+	#selectEvents(
+		name: string,
+		choose: (events: readonly NameEvent[]) => NameEvent | undefined,
+	): readonly NameEvent[] {
 		const own = choose(this.#events.get(name) ?? []);
-		const above = directoriesAbove(name).map(each =>
-			choose((this.#events.get(each) ?? []).filter(({what}) => what === 'moved')),
+		const above = listAncestors(name).map(each =>
+			choose((this.#events.get(each) ?? []).filter(({kind: what}) => what === 'moved')),
 		);
 		return [own, ...above].filter(event => event !== undefined).toSorted((a, b) => a.index - b.index);
 	}
 }
 
-const MAKING = new Set<Operation>(['create', 'mknod', 'symlink']);
+const CREATING_OPERATIONS = new Set<Operation>(['create', 'mknod', 'symlink']);
 
 /** A file gained a name, lost one, or both. */
 interface NameChange {
@@ -117,15 +126,16 @@ interface NameChange {
 	readonly from: string | undefined;
 	readonly to: string | undefined;
 	/** Whether this change created the file. */
-	readonly isMade: boolean;
+	readonly isCreation: boolean;
 }
 
-const stepOf = ({operation, path, to, timeMs}: JournalRecord): NameChange | undefined => {
+const toNameChange = ({operation, path, to, timeMs}: JournalRecord): NameChange | undefined => {
 	if (path === null) return undefined;
-	if (MAKING.has(operation)) return {timeMs, from: undefined, to: nameOf(path), isMade: true};
+	if (CREATING_OPERATIONS.has(operation))
+		return {timeMs, from: undefined, to: toPathKey(path), isCreation: true};
 	if (to === null) return undefined;
-	if (operation === 'rename') return {timeMs, from: nameOf(path), to: nameOf(to), isMade: false};
-	return operation === 'link' ? {timeMs, from: undefined, to: nameOf(to), isMade: false} : undefined;
+	if (operation === 'rename') return {timeMs, from: toPathKey(path), to: toPathKey(to), isCreation: false};
+	return operation === 'link' ? {timeMs, from: undefined, to: toPathKey(to), isCreation: false} : undefined;
 };
 
 /** Finds the names that files had before their last rename. */
@@ -144,9 +154,9 @@ export class FormerNames {
 		for (const entry of entries) {
 			if (entry.kind !== 'record' || entry.record.errno !== 0) continue;
 			const {timeMs} = entry.record;
-			this.#directories.push(...directoriesGiven(entry.record).map(name => ({name, timeMs})));
+			this.#directories.push(...getDirectoryTargets(entry.record).map(name => ({name, timeMs})));
 			if (entry.record.after === null) continue;
-			const step = stepOf(entry.record);
+			const step = toNameChange(entry.record);
 			if (step !== undefined) this.#steps.get(entry.record.after.ino)?.push(step);
 		}
 	}
@@ -156,8 +166,8 @@ export class FormerNames {
 	 * @param name The file's current name.
 	 * @returns undefined if the records do not show it, or if the file may have both names.
 	 */
-	of(ino: string, name: string): string | undefined {
-		const former = this.#formerOf(ino, name);
+	find(ino: string, name: string): string | undefined {
+		const former = this.#deriveFormerName(ino, name);
 		const sinceMs = Math.min(...(this.#steps.get(ino) ?? []).map(({timeMs}) => timeMs));
 		// Renaming an ancestor changes the file's path without a record for the file.
 		const isMoved = this.#directories.some(
@@ -166,20 +176,22 @@ export class FormerNames {
 		return isMoved ? undefined : former;
 	}
 
-	#formerOf(ino: string, name: string): string | undefined {
+	#deriveFormerName(ino: string, name: string): string | undefined {
 		const names = new Set<string>();
 		let former: string | undefined;
-		let isWhole = false;
-		for (const {from, to, isMade} of (this.#steps.get(ino) ?? []).toSorted((a, b) => a.timeMs - b.timeMs)) {
+		let hasFullHistory = false;
+		for (const {from, to, isCreation} of (this.#steps.get(ino) ?? []).toSorted(
+			(a, b) => a.timeMs - b.timeMs,
+		)) {
 			if (from !== undefined) names.delete(from);
 			if (to !== undefined) names.add(to);
 			if (to === name) former = from;
-			isWhole ||= isMade;
+			hasFullHistory ||= isCreation;
 		}
 		if (names.has(name)) return former !== undefined && !names.has(former) ? former : undefined;
 		// The renaming node died before it wrote the record. The only recorded name is the former one, provided that the
 		// records go back to the file's creation. Otherwise the current name may be older, and the other one a hard link.
-		return isWhole && names.size === 1 ? [...names][0] : undefined;
+		return hasFullHistory && names.size === 1 ? [...names][0] : undefined;
 	}
 }
 
@@ -197,23 +209,23 @@ export interface Removal {
  * Tracks deleted files. If one exists again, GlusterFS has resurrected it (ADR-0061). Records can arrive out of order,
  * so confirm with `Tombstones` before acting.
  */
-export class Removals {
+export class RemovalTracker {
 	/** By inode number, since journals are read in any order. Names are stored as strings; see `RenameTracker`. */
 	readonly #removals = new Map<string, {readonly name: string; readonly timeMs: number}>();
 
 	/** Applies records. Only the removal of a file's last link counts, and a later change or new link cancels it. */
-	learn(records: readonly JournalRecord[]): void {
+	apply(records: readonly JournalRecord[]): void {
 		for (const record of records) {
 			const {operation, errno, path, after, timeMs} = record;
 			if (errno !== 0 || path === null || after === null) continue;
-			if (!REMOVING.has(operation)) {
+			if (!REMOVAL_OPERATIONS.has(operation)) {
 				const removal = this.#removals.get(after.ino);
 				if (removal !== undefined && timeMs >= removal.timeMs) this.#removals.delete(after.ino);
 				continue;
 			}
 			// Scripts take and release thousands of locks, and clean up leftovers themselves.
-			if (isOfLocks(record)) continue;
-			this.#removals.set(after.ino, {name: nameOf(path), timeMs});
+			if (isScriptLockRecord(record)) continue;
+			this.#removals.set(after.ino, {name: toPathKey(path), timeMs});
 			if (this.#removals.size > REMOVALS_MAX) this.#removals.delete(this.#removals.keys().next().value!);
 		}
 	}
@@ -222,7 +234,7 @@ export class Removals {
 	get all(): readonly Removal[] {
 		return [...this.#removals]
 			.toSorted(([, a], [, b]) => (a.name < b.name ? 1 : -1))
-			.map(([ino, {name, timeMs}]) => ({path: pathOf(name), ino, timeMs}));
+			.map(([ino, {name, timeMs}]) => ({path: fromPathKey(name), ino, timeMs}));
 	}
 
 	/** Stops tracking removals on which all servers agree. */
@@ -235,7 +247,7 @@ export class Removals {
  * Returns the removals whose file exists again.
  * @param found The current file at each removal's path.
  */
-export const returnedAmong = (
+export const filterResurrected = (
 	removals: readonly Removal[],
 	found: ReadonlyArray<FileState | null>,
 ): readonly Removal[] => removals.filter(({ino}, i) => found[i]?.ino === ino);
@@ -253,44 +265,48 @@ export interface Rename {
  * Tracks renamed files. If one has both names, GlusterFS has resurrected the former name (ADR-0062). Records can
  * arrive out of order, so confirm with `Tombstones` before acting.
  */
-export class Renames {
+export class RenameTracker {
 	/** The last rename from each name. Strings are used because a view into a record would pin its whole buffer. */
 	readonly #renames = new Map<string, {readonly to: string; readonly timeMs: number}>();
 
 	/** Applies records. A rename is dropped once its source name is in use again. */
-	learn(records: readonly JournalRecord[]): void {
+	apply(records: readonly JournalRecord[]): void {
 		for (const record of records) {
 			const {operation, errno, path, to, timeMs} = record;
-			if (errno !== 0 || path === null || isOfLocks(record)) continue;
-			if (COMING.has(operation)) this.#given(nameOf(to ?? path), timeMs);
-			for (const directory of directoriesGiven(record)) {
+			if (errno !== 0 || path === null || isScriptLockRecord(record)) continue;
+			if (NAME_ADDING_OPERATIONS.has(operation)) this.#markReused(toPathKey(to ?? path), timeMs);
+			for (const directory of getDirectoryTargets(record)) {
 				const above = `${directory}/`;
-				for (const name of this.#renames.keys()) if (name.startsWith(above)) this.#given(name, timeMs);
+				for (const name of this.#renames.keys()) if (name.startsWith(above)) this.#markReused(name, timeMs);
 			}
 			if (operation !== 'rename' || to === null) continue;
-			const from = nameOf(path);
+			const from = toPathKey(path);
 			if ((this.#renames.get(from)?.timeMs ?? 0) > timeMs) continue;
 			this.#renames.delete(from);
-			this.#renames.set(from, {to: nameOf(to), timeMs});
+			this.#renames.set(from, {to: toPathKey(to), timeMs});
 			if (this.#renames.size > RENAMES_MAX) this.#renames.delete(this.#renames.keys().next().value!);
 		}
 	}
 
 	/** All tracked renames. */
 	get all(): readonly Rename[] {
-		return [...this.#renames].map(([from, {to, timeMs}]) => ({from: pathOf(from), to: pathOf(to), timeMs}));
+		return [...this.#renames].map(([from, {to, timeMs}]) => ({
+			from: fromPathKey(from),
+			to: fromPathKey(to),
+			timeMs,
+		}));
 	}
 
 	/** Stops tracking renames on which all servers agree. */
 	forget(renames: readonly Rename[]): void {
-		for (const {from} of renames) this.#renames.delete(nameOf(from));
+		for (const {from} of renames) this.#renames.delete(toPathKey(from));
 	}
 
 	/**
 	 * Drops the rename from a name that is in use again. Journals are read one by one, so this record may be older than
 	 * the rename, which is then retained.
 	 */
-	#given(name: string, timeMs: number): void {
+	#markReused(name: string, timeMs: number): void {
 		if ((this.#renames.get(name)?.timeMs ?? Infinity) <= timeMs) this.#renames.delete(name);
 	}
 }
@@ -300,5 +316,5 @@ export class Renames {
  * @param former The file at the former name.
  * @param current The file at the current name.
  */
-export const fileOfBoth = (former: FileState, current: FileState | null): string | undefined =>
+export const getSharedIno = (former: FileState, current: FileState | null): string | undefined =>
 	former.ino === current?.ino && (former.mode & S_IFMT) !== S_IFDIR ? former.ino : undefined;

@@ -1,6 +1,6 @@
 /** Writes this node's journal: drains the records queued by requests and appends them in batches. */
 import {type NodeUuid} from '../membership/ids.ts';
-import {nameOf} from './rename-tracking.ts';
+import {toPathKey} from './rename-tracking.ts';
 import {
 	decodeEntry,
 	encodeFrames,
@@ -8,15 +8,15 @@ import {
 	encodeRecord,
 	encodeSeen,
 	JOURNAL_DIRECTORY,
-	journalOf,
+	getJournalDirectory,
 	type JournalRecord,
-	outdatedSegments,
-	REMOVING,
+	selectExpiredSegments,
+	REMOVAL_OPERATIONS,
 	SEGMENT_MAX_BYTES,
 	segmentName,
-	segmentsAmong,
+	filterSegments,
 } from './format.ts';
-import {OUT_OF_ORDER} from './gaps.ts';
+import {REORDER_WINDOW} from './gaps.ts';
 import {compareVectors, type VersionVector} from './vector.ts';
 import {type JournalFiles} from './ports.ts';
 
@@ -27,7 +27,7 @@ const BATCH_MAX = 1000;
 const DIRECTORY_MODE = 0o700;
 const FILE_MODE = 0o600;
 
-export interface KeeperOptions {
+export interface JournalWriterOptions {
 	readonly node: NodeUuid;
 	/** When this run of hekafsd started, in ms since the epoch. */
 	readonly run: number;
@@ -55,25 +55,25 @@ interface Segment {
 }
 
 /** Appends this node's records to its journal, and rotates and prunes the segments. */
-export class JournalKeeper {
-	readonly #o: KeeperOptions;
+export class JournalWriter {
+	readonly #options: JournalWriterOptions;
 	#pending: JournalRecord[] = [];
 	#segment: Segment | undefined;
 	#cleanly: boolean;
 	/** The counter of the last record that was written. */
 	#last: number | undefined;
 	/** The last `seen` vector written to the segment. */
-	#told: VersionVector | undefined;
+	#lastSeenVector: VersionVector | undefined;
 	#failing = false;
 	/**
 	 * Size limit of the next batch: halved after a failure, doubled after a success. With distant servers, the lookups
 	 * for a full batch can exceed the deadline, and the same batch would never succeed.
 	 */
 	#batchMax = BATCH_MAX;
-	#turning: Promise<void> = Promise.resolve();
+	#flushing: Promise<void> = Promise.resolve();
 
-	constructor(options: KeeperOptions) {
-		this.#o = options;
+	constructor(options: JournalWriterOptions) {
+		this.#options = options;
 		this.#cleanly = options.cleanly;
 	}
 
@@ -83,15 +83,15 @@ export class JournalKeeper {
 	}
 
 	/** Writes all pending records. Concurrent calls are serialized. Never rejects. */
-	async turn(): Promise<void> {
-		this.#turning = this.#turning.then(async () => this.#turn());
-		return this.#turning;
+	async flush(): Promise<void> {
+		this.#flushing = this.#flushing.then(async () => this.#flush());
+		return this.#flushing;
 	}
 
-	async #turn(): Promise<void> {
-		this.#take();
+	async #flush(): Promise<void> {
+		this.#drain();
 		while (this.#pending.length > 0) {
-			const files = this.#o.files();
+			const files = this.#options.files();
 			if (files === undefined) return;
 			try {
 				await this.#write(files, this.#nextBatch());
@@ -100,17 +100,17 @@ export class JournalKeeper {
 			} catch (error) {
 				// A partial append leaves a torn tail that hides later records from readers, so start a new segment.
 				this.#segment = undefined;
-				if (!this.#failing) this.#o.onProblem(error);
+				if (!this.#failing) this.#options.onProblem(error);
 				this.#failing = true;
 				this.#batchMax = Math.ceil(this.#batchMax / 2);
 				return;
 			}
 		}
-		this.#o.release();
+		this.#options.release();
 	}
 
-	#take(): void {
-		for (const payload of this.#o.drain()) {
+	#drain(): void {
+		for (const payload of this.#options.drain()) {
 			const entry = decodeEntry(payload);
 			if (entry.kind === 'record' && this.#pending.length < PENDING_MAX) this.#pending.push(entry.record);
 		}
@@ -126,45 +126,52 @@ export class JournalKeeper {
 
 	/** Whether `counter` belongs to a later run than `before`. Readers rely on each run having its own segments. */
 	#isNextRun(before: number, counter: number): boolean {
-		return before <= this.#o.start && counter > before + OUT_OF_ORDER;
+		return before <= this.#options.start && counter > before + REORDER_WINDOW;
 	}
 
 	async #write(files: JournalFiles, batch: readonly JournalRecord[]): Promise<void> {
-		const records = await this.#lookAt(files, batch);
+		const records = await this.#addFileStates(files, batch);
 		const first = batch[0]!.counter;
 		// Records recovered from a killed run continue that run. The unclean shutdown is marked after them.
-		if (this.#last === undefined) this.#cleanly ||= first <= this.#o.start;
+		if (this.#last === undefined) this.#cleanly ||= first <= this.#options.start;
 		else if (this.#isNextRun(this.#last, first)) {
 			this.#segment = undefined;
 			this.#cleanly = false;
 		}
 		const segment = await this.#openSegment(files, first);
-		const seen = this.#o.seen();
+		const seen = this.#options.seen();
 		const payloads: Buffer[] = [];
 		if (segment.size === 0) payloads.push(encodeHeader(this.#header(first)));
-		if (segment.size === 0 || this.#told === undefined || compareVectors(this.#told, seen) !== 'equal')
+		if (
+			segment.size === 0 ||
+			this.#lastSeenVector === undefined ||
+			compareVectors(this.#lastSeenVector, seen) !== 'equal'
+		)
 			payloads.push(encodeSeen(seen));
 		for (const record of records) payloads.push(encodeRecord(record));
 		segment.size = await files.append(segment.path, encodeFrames(payloads), FILE_MODE);
 		// Other nodes poll this mtime. A node that misses the change finds the records a few seconds later.
 		await files.touch(JOURNAL_DIRECTORY).catch(() => undefined);
-		this.#told = seen;
+		this.#lastSeenVector = seen;
 		this.#cleanly = true;
 		this.#last = batch.at(-1)!.counter;
 		this.#pending = this.#pending.slice(batch.length);
-		this.#o.onRecords(records);
+		this.#options.onRecords(records);
 	}
 
 	#header(first: number): Parameters<typeof encodeHeader>[0] {
-		return {node: this.#o.node, run: this.#o.run, first, cleanly: this.#cleanly};
+		return {node: this.#options.node, run: this.#options.run, first, cleanly: this.#cleanly};
 	}
 
 	/**
 	 * Fills in `after`, with one stat per changed file. It can therefore reflect later changes too (docs/FORMATS.md).
 	 */
-	async #lookAt(files: JournalFiles, batch: readonly JournalRecord[]): Promise<readonly JournalRecord[]> {
-		const changed = batch.map(changedName);
-		const names = namesLeft(batch, changed);
+	async #addFileStates(
+		files: JournalFiles,
+		batch: readonly JournalRecord[],
+	): Promise<readonly JournalRecord[]> {
+		const changed = batch.map(getChangedPath);
+		const names = findSurvivingPaths(batch, changed);
 		const states = await files.states(names);
 		const found = new Map(names.map((name, i) => [name, states[i] ?? null]));
 		return batch.map((record, i) => {
@@ -175,21 +182,21 @@ export class JournalKeeper {
 
 	async #openSegment(files: JournalFiles, first: number): Promise<Segment> {
 		if (this.#segment !== undefined && this.#segment.size < SEGMENT_MAX_BYTES) return this.#segment;
-		const directory = journalOf(this.#o.node);
+		const directory = getJournalDirectory(this.#options.node);
 		for (const path of [JOURNAL_DIRECTORY.split('/')[0]!, JOURNAL_DIRECTORY, directory])
 			await files.mkdir(path, DIRECTORY_MODE);
-		const names = segmentsAmong((await files.listAgain(directory)) ?? []);
-		for (const name of outdatedSegments(names)) await files.remove(`${directory}/${name}`);
+		const names = filterSegments((await files.listAgain(directory)) ?? []);
+		for (const name of selectExpiredSegments(names)) await files.remove(`${directory}/${name}`);
 		this.#segment = {path: `${directory}/${segmentName(first, names)}`, size: 0};
-		this.#told = undefined;
+		this.#lastSeenVector = undefined;
 		return this.#segment;
 	}
 }
 
 /** Returns the path key at which a change leaves a file, or null if it leaves none. */
-const changedName = ({operation, errno, path, to}: JournalRecord): string | null => {
-	const changed = errno !== 0 || REMOVING.has(operation) ? null : (to ?? path);
-	return changed && nameOf(changed);
+const getChangedPath = ({operation, errno, path, to}: JournalRecord): string | null => {
+	const changed = errno !== 0 || REMOVAL_OPERATIONS.has(operation) ? null : (to ?? path);
+	return changed && toPathKey(changed);
 };
 
 /**
@@ -197,14 +204,14 @@ const changedName = ({operation, errno, path, to}: JournalRecord): string | null
  * scripts write to and then rename or remove.
  * @param changed The result of `getChangedPath` for each record.
  */
-const namesLeft = (
+const findSurvivingPaths = (
 	batch: readonly JournalRecord[],
 	changed: ReadonlyArray<string | null>,
 ): readonly string[] => {
 	const names = new Set<string>();
 	for (const [i, {errno, operation, path}] of batch.entries()) {
-		if (errno === 0 && path !== null && (REMOVING.has(operation) || operation === 'rename'))
-			names.delete(nameOf(path));
+		if (errno === 0 && path !== null && (REMOVAL_OPERATIONS.has(operation) || operation === 'rename'))
+			names.delete(toPathKey(path));
 		const name = changed[i];
 		if (name != null) names.add(name);
 	}

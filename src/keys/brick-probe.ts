@@ -23,7 +23,7 @@ export const isBrickReachable = async (
 		const {fingerprint} = connection;
 		return (
 			server ===
-			(fingerprint === credentials.key.fingerprint ? self : credentials.keyring.ownerOf(fingerprint))
+			(fingerprint === credentials.key.fingerprint ? self : credentials.keyring.findOwner(fingerprint))
 		);
 	} catch {
 		return isConnected && timeout.aborted;

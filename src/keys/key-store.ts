@@ -3,7 +3,7 @@ import {X509Certificate} from 'node:crypto';
 import {mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import * as z from 'zod';
-import {HekafsError, inOneLine} from '../errors.ts';
+import {HekafsError, describeErrorInline} from '../errors.ts';
 import {decodeJson, encodeJson} from '../membership/decode.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {
@@ -43,16 +43,16 @@ export interface KeyDirectories {
 }
 
 /** Returns the path of the private key in a state directory. */
-export const keyFileIn = (state: string): string => path.join(state, 'node.pem');
+export const keyFilePath = (state: string): string => path.join(state, 'node.pem');
 /** Returns the path of the keyring in a state directory. */
-export const keyringFileIn = (state: string): string => path.join(state, 'keyring.json');
+export const keyringFilePath = (state: string): string => path.join(state, 'keyring.json');
 
 /**
  * Returns the paths of the PEM files. The lists are in the run directory, so that a revocation takes effect even if
  * the state disk is full.
  */
-export const tlsFilesIn = ({state, run}: KeyDirectories): TlsFiles => ({
-	identity: keyFileIn(state),
+export const tlsFilePaths = ({state, run}: KeyDirectories): TlsFiles => ({
+	identity: keyFilePath(state),
 	members: path.join(run, 'certificates', 'members.pem'),
 	memberFile: node => path.join(run, 'certificates', `${node}.pem`),
 });
@@ -80,8 +80,8 @@ const readKeyring = (file: string): Keyring => {
  * @throws HekafsError HEKAFS_STATE_INVALID or HEKAFS_STATE_UNREADABLE
  */
 export const readCredentials = (state: string): Credentials | undefined => {
-	const key = readNodeKey(keyFileIn(state));
-	return key && {key, keyring: readKeyring(keyringFileIn(state)), merge: () => undefined};
+	const key = readNodeKey(keyFilePath(state));
+	return key && {key, keyring: readKeyring(keyringFilePath(state)), merge: () => undefined};
 };
 
 const toPem = ({certificate}: Pick<MemberKey, 'certificate'>): string => {
@@ -113,12 +113,12 @@ export class KeyStore implements Credentials {
 		key: NodeKey,
 		log: (text: string) => void,
 	) {
-		this.files = tlsFilesIn(directories);
+		this.files = tlsFilePaths(directories);
 		this.#self = self;
 		this.#directories = directories;
 		this.#log = log;
 		this.#key = key;
-		this.#keyring = readKeyring(keyringFileIn(directories.state));
+		this.#keyring = readKeyring(keyringFilePath(directories.state));
 		this.#persisted = this.#keyring;
 		this.#writeCertificateLists(this.#keyring);
 	}
@@ -132,7 +132,7 @@ export class KeyStore implements Credentials {
 		directories: KeyDirectories,
 		log: (text: string) => void,
 	): Promise<KeyStore> {
-		const file = keyFileIn(directories.state);
+		const file = keyFilePath(directories.state);
 		let key = readNodeKey(file);
 		if (key === undefined) {
 			key = await generateNodeKey(path.join(directories.run, 'keygen'));
@@ -151,7 +151,7 @@ export class KeyStore implements Credentials {
 
 	/** Whether the keyring lists this node's current key as valid. */
 	get isMember(): boolean {
-		return this.#keyring.ownerOf(this.#key.fingerprint) === this.#self;
+		return this.#keyring.findOwner(this.#key.fingerprint) === this.#self;
 	}
 
 	/**
@@ -197,7 +197,7 @@ export class KeyStore implements Credentials {
 		try {
 			this.#apply(merged);
 		} catch (error) {
-			this.#log(`could not apply the keyring: ${inOneLine(error)}`);
+			this.#log(`could not apply the keyring: ${describeErrorInline(error)}`);
 		}
 		this.flush();
 	}
@@ -208,13 +208,14 @@ export class KeyStore implements Credentials {
 		try {
 			this.#persist(this.#keyring);
 		} catch (error) {
-			if (this.#failed !== this.#keyring) this.#log(`could not store the keyring: ${inOneLine(error)}`);
+			if (this.#failed !== this.#keyring)
+				this.#log(`could not store the keyring: ${describeErrorInline(error)}`);
 			this.#failed = this.#keyring;
 		}
 	}
 
 	#persist(keyring: Keyring): void {
-		replaceFile(keyringFileIn(this.#directories.state), encodeJson({format: 1, records: keyring.records}));
+		replaceFile(keyringFilePath(this.#directories.state), encodeJson({format: 1, records: keyring.records}));
 		this.#persisted = keyring;
 	}
 

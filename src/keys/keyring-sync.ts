@@ -42,7 +42,7 @@ const replySchema: z.ZodType<SyncReply> = z.object({
  * Handles a sync request: merges the client's records and returns those that the client may see.
  * @param client The key that the client presented. It need not be known, since the records are signed.
  */
-export const answerSync = (
+export const handleSyncRequest = (
 	credentials: Credentials,
 	client: Fingerprint,
 	{records, want}: SyncRequest,
@@ -51,9 +51,9 @@ export const answerSync = (
 	credentials.merge(records);
 	const {keyring} = credentials;
 	const has = keyring.isEmpty ? (hasFilesystem ? 'filesystem' : 'nothing') : 'keyring';
-	const visible = keyring.recordsFor(client);
+	const visible = keyring.recordsVisibleTo(client);
 	const isChainEnough = want === 'chain' && visible.length > 0;
-	return {records: isChainEnough ? keyring.chainOf(credentials.key.fingerprint) : visible, has};
+	return {records: isChainEnough ? keyring.findTrustChain(credentials.key.fingerprint) : visible, has};
 };
 
 /**
@@ -69,8 +69,8 @@ export const syncKeyring = async (
 	send: 'all' | 'chain',
 ): Promise<SyncReply> => {
 	const {keyring, key} = credentials;
-	const offered = send === 'all' ? keyring.records : keyring.chainOf(key.fingerprint);
-	const isTrusted = keyring.ownerOf(connection.fingerprint) !== undefined;
+	const offered = send === 'all' ? keyring.records : keyring.findTrustChain(key.fingerprint);
+	const isTrusted = keyring.findOwner(connection.fingerprint) !== undefined;
 	const request: SyncRequest = isTrusted ? {records: offered, want: 'all'} : {records: [], want: 'chain'};
 	const {status, body} = await connection.post(
 		KEYRING_PATH,

@@ -5,7 +5,7 @@ import {mkdir, readFile, rm, writeFile} from 'node:fs/promises';
 import path from 'node:path';
 import {createSecureContext, type SecureContext} from 'node:tls';
 import {HekafsError} from '../errors.ts';
-import {fingerprintOf, type RecordSigner} from '../membership/keyring.ts';
+import {computeFingerprint, type RecordSigner} from '../membership/keyring.ts';
 import {run} from '../subprocess/command.ts';
 
 export interface NodeKey extends RecordSigner {
@@ -32,7 +32,7 @@ const parseNodeKey = (pem: string): NodeKey => {
 		ca: x509.toString(),
 		minVersion: 'TLSv1.3',
 	});
-	return {pem, privateKey, certificate, fingerprint: fingerprintOf(certificate), secureContext};
+	return {pem, privateKey, certificate, fingerprint: computeFingerprint(certificate), secureContext};
 };
 
 /** The validity covers every date, so that neither expiry nor a wrong clock can cause an outage (RFC 5280, section 4.1.2.5). */

@@ -1,7 +1,7 @@
 /** The client side of mutual TLS between nodes. The caller decides by the server's fingerprint whether to send anything. */
 import {connect, type TLSSocket} from 'node:tls';
-import {exchange, type HttpResponse} from '../util/http-exchange.ts';
-import {type Fingerprint, fingerprintOf} from '../membership/keyring.ts';
+import {sendHttpRequest, type HttpResponse} from '../util/http-exchange.ts';
+import {type Fingerprint, computeFingerprint} from '../membership/keyring.ts';
 import {type NodeKey} from './node-key.ts';
 
 export interface Endpoint {
@@ -23,7 +23,7 @@ export interface TlsConnection extends Disposable {
 }
 
 /** Returns the peer's certificate as base64 DER; undefined if it presented none. */
-export const peerCertificateOf = (socket: TLSSocket): string | undefined =>
+export const getPeerCertificate = (socket: TLSSocket): string | undefined =>
 	(socket.getPeerCertificate() as {raw?: Buffer} | null)?.raw?.toString('base64');
 
 /** Whether an error of `connectTls` means that the server answered in clear text. */
@@ -52,9 +52,9 @@ export const connectTls = async (
 	socket.once('close', () => signal.removeEventListener('abort', abort));
 	await new Promise((resolve, reject) => socket.once('secureConnect', resolve).on('error', reject));
 	return {
-		fingerprint: fingerprintOf(peerCertificateOf(socket) ?? ''),
+		fingerprint: computeFingerprint(getPeerCertificate(socket) ?? ''),
 		post: async (path, body, maxBytes) =>
-			exchange({
+			sendHttpRequest({
 				target: {host: address, port, path, method: 'POST', createConnection: () => socket},
 				body: Buffer.from(JSON.stringify(body)),
 				maxBytes,

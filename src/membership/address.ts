@@ -18,5 +18,5 @@ export const isAddress = (text: string): boolean => {
 export const isPort = (value: number): boolean => Number.isInteger(value) && value >= 1 && value <= 65_535;
 
 /** Formats `host:port` as in a URL, with brackets around an IPv6 address. */
-export const hostPort = (address: string, port: number): string =>
+export const formatHostPort = (address: string, port: number): string =>
 	isIPv6(address) ? `[${address}]:${port}` : `${address}:${port}`;

@@ -1,8 +1,8 @@
 /** Format and parser of the change intent, which is written to the volume before the server set changes. Pure. */
 import * as z from 'zod';
 import {decodeJson, encodeJson} from './decode.ts';
-import {epochOnWord, nextEpoch, type NodeUuid} from './ids.ts';
-import {formatSchema, nodeUuidSchema, plainServerSet, serverSetSchema, timeSchema} from './schema.ts';
+import {forcedEpoch, nextEpoch, type NodeUuid} from './ids.ts';
+import {formatSchema, nodeUuidSchema, toPlainServerSet, serverSetSchema, timeSchema} from './schema.ts';
 import {hasServer, type ServerSet} from './server-set.ts';
 
 /** `.hekafs/change` in the backing filesystem. Exists while the server set is being changed. */
@@ -36,7 +36,7 @@ const MAX_CHANGE_BYTES = 64 * 1024;
 const isConsistent = ({kind, from, to, subject, forced}: ChangeIntent): boolean => {
 	if (kind === 'found') return from === null && to.epoch === 1 && hasServer(to, subject);
 	if (from === null || from.filesystemId !== to.filesystemId) return false;
-	if (to.epoch !== (forced ? epochOnWord(from.epoch) : nextEpoch(from.epoch))) return false;
+	if (to.epoch !== (forced ? forcedEpoch(from.epoch) : nextEpoch(from.epoch))) return false;
 	const [larger, smaller] = kind === 'join' ? [to, from] : [from, to];
 	return (
 		hasServer(larger, subject) &&
@@ -75,7 +75,7 @@ export const setChangeSchema: z.ZodType<SetChange> = changeSchema.transform((cha
 });
 
 /** Returns a change as a plain object, with its keys in on-disk order. */
-export const plainChange = ({
+export const toPlainChange = ({
 	format,
 	kind,
 	from,
@@ -87,8 +87,8 @@ export const plainChange = ({
 }: ChangeIntent): object => ({
 	format,
 	kind,
-	from: from && plainServerSet(from),
-	to: plainServerSet(to),
+	from: from && toPlainServerSet(from),
+	to: toPlainServerSet(to),
 	subject,
 	by,
 	startedAt,
@@ -96,4 +96,4 @@ export const plainChange = ({
 });
 
 /** Serializes `.hekafs/change`. */
-export const formatChange = (change: ChangeIntent): string => encodeJson(plainChange(change));
+export const formatChange = (change: ChangeIntent): string => encodeJson(toPlainChange(change));

@@ -6,22 +6,22 @@ export type Decoded<T> =
 
 const utf8 = new TextDecoder('utf-8', {fatal: true});
 /** How many schema errors are quoted. */
-const MAX_COMPLAINTS = 3;
+const MAX_ISSUES = 3;
 /** Maximum length of each quoted error, which may contain untrusted text. */
-const MAX_COMPLAINT_LENGTH = 200;
+const MAX_ISSUE_LENGTH = 200;
 
 /** Makes untrusted text safe for terminals and logs: replaces control characters with spaces, and truncates. */
-export const cleanText = (text: string, maxLength: number): string =>
+export const sanitizeText = (text: string, maxLength: number): string =>
 	// oxlint-disable-next-line no-control-regex -- control characters are what must not reach a terminal
 	text.replaceAll(/[\u0000-\u001F\u007F-\u009F\u2028\u2029]/g, ' ').slice(0, maxLength);
 
-const complaints = (error: z.ZodError): string =>
+const formatIssues = (error: z.ZodError): string =>
 	error.issues
-		.slice(0, MAX_COMPLAINTS)
+		.slice(0, MAX_ISSUES)
 		.map(issue =>
-			cleanText(
+			sanitizeText(
 				[issue.path.map(String).join('.'), issue.message].filter(Boolean).join(': '),
-				MAX_COMPLAINT_LENGTH,
+				MAX_ISSUE_LENGTH,
 			),
 		)
 		.join('; ');
@@ -42,7 +42,7 @@ export const decodeJson = <T>(bytes: Uint8Array, schema: z.ZodType<T>, maxBytes:
 		return {ok: false, problem: why};
 	}
 	const result = schema.safeParse(value);
-	if (!result.success) return {ok: false, problem: complaints(result.error)};
+	if (!result.success) return {ok: false, problem: formatIssues(result.error)};
 	return {ok: true, value: result.data};
 };
 

@@ -35,23 +35,23 @@ const LEASE_UNTIL = 6;
 const SWITCHING_SINCE = 7;
 const UNHEALED = 8;
 /** When all servers were last up and healed, by `steadyS`. */
-const WHOLE_AT = 9;
-const CELLS = 10;
+const HEALED_AT = 9;
+const SLOT_COUNT = 10;
 
 /** An open gate reads as `switching` after this long without renewal. The controller renews it every 0.5 to 3 s. */
 export const GATE_LEASE_MS = 5000;
 
 /** Allocates the shared memory of a gate in the state `refusing`. */
 export const createGateBuffer = (): SharedArrayBuffer =>
-	new SharedArrayBuffer(CELLS * Int32Array.BYTES_PER_ELEMENT);
+	new SharedArrayBuffer(SLOT_COUNT * Int32Array.BYTES_PER_ELEMENT);
 
 /** Reads the gate and admits mutations. Usable from any thread. */
 export class GateReader {
-	protected readonly cells: Int32Array;
+	protected readonly slots: Int32Array;
 	readonly #now: () => number;
 
 	constructor(buffer: SharedArrayBuffer, now: () => number = steadyMs) {
-		this.cells = new Int32Array(buffer);
+		this.slots = new Int32Array(buffer);
 		this.#now = now;
 	}
 
@@ -59,29 +59,29 @@ export class GateReader {
 	view(): GateView {
 		return {
 			state: this.state,
-			generation: Atomics.load(this.cells, GENERATION) as Generation,
-			epoch: Atomics.load(this.cells, EPOCH),
-			degraded: Atomics.load(this.cells, DEGRADED) === 1,
-			unhealed: Atomics.load(this.cells, UNHEALED) === 1,
+			generation: Atomics.load(this.slots, GENERATION) as Generation,
+			epoch: Atomics.load(this.slots, EPOCH),
+			degraded: Atomics.load(this.slots, DEGRADED) === 1,
+			unhealed: Atomics.load(this.slots, UNHEALED) === 1,
 		};
 	}
 
 	/** The effective state, which takes the lease into account. */
 	get state(): GateState {
-		const state = this.#stored();
+		const state = this.#readStoredState();
 		// An expired lease usually means a brief stall on a busy machine, so mutations wait instead of failing.
-		return state === 'open' && ((Atomics.load(this.cells, LEASE_UNTIL) - this.#now()) | 0) <= 0
+		return state === 'open' && ((Atomics.load(this.slots, LEASE_UNTIL) - this.#now()) | 0) <= 0
 			? 'switching'
 			: state;
 	}
 
-	#stored(): GateState {
-		return STATES[Atomics.load(this.cells, STATE)] ?? 'refusing';
+	#readStoredState(): GateState {
+		return STATES[Atomics.load(this.slots, STATE)] ?? 'refusing';
 	}
 
 	/** Milliseconds since the main thread last renewed the lease. */
 	get renewedMsAgo(): number {
-		return GATE_LEASE_MS + ((this.#now() - Atomics.load(this.cells, LEASE_UNTIL)) | 0);
+		return GATE_LEASE_MS + ((this.#now() - Atomics.load(this.slots, LEASE_UNTIL)) | 0);
 	}
 
 	/**
@@ -89,12 +89,12 @@ export class GateReader {
 	 * caused.
 	 */
 	get isHealed(): boolean {
-		return this.state === 'open' && Atomics.load(this.cells, UNHEALED) === 0;
+		return this.state === 'open' && Atomics.load(this.slots, UNHEALED) === 0;
 	}
 
 	/** When all servers were last seen up with no pending heals, by `steadyS`; 0 if never. */
-	get wholeAtS(): number {
-		return Atomics.load(this.cells, WHOLE_AT);
+	get lastHealedAtS(): number {
+		return Atomics.load(this.slots, HEALED_AT);
 	}
 
 	/**
@@ -106,27 +106,27 @@ export class GateReader {
 	 */
 	enter(waitMs: number): number {
 		for (;;) {
-			const changes = Atomics.load(this.cells, CHANGES);
-			Atomics.add(this.cells, IN_FLIGHT, 1);
+			const changes = Atomics.load(this.slots, CHANGES);
+			Atomics.add(this.slots, IN_FLIGHT, 1);
 			const state = this.state;
-			if (state === 'open') return Atomics.load(this.cells, GENERATION);
-			this.leave();
+			if (state === 'open') return Atomics.load(this.slots, GENERATION);
+			this.exit();
 			// Stored as `open`: the lease has run out.
-			const since = this.#stored() === 'open' ? LEASE_UNTIL : SWITCHING_SINCE;
-			const left = (Atomics.load(this.cells, since) + waitMs - this.#now()) | 0;
-			if (state === 'refusing' || left <= 0) return 0;
-			Atomics.wait(this.cells, CHANGES, changes, left);
+			const since = this.#readStoredState() === 'open' ? LEASE_UNTIL : SWITCHING_SINCE;
+			const remainingMs = (Atomics.load(this.slots, since) + waitMs - this.#now()) | 0;
+			if (state === 'refusing' || remainingMs <= 0) return 0;
+			Atomics.wait(this.slots, CHANGES, changes, remainingMs);
 		}
 	}
 
 	/** Ends a mutation that `enter` admitted. */
-	leave(): void {
-		Atomics.sub(this.cells, IN_FLIGHT, 1);
+	exit(): void {
+		Atomics.sub(this.slots, IN_FLIGHT, 1);
 	}
 
 	/** The number of admitted mutations that have not ended. */
 	get inFlight(): number {
-		return Atomics.load(this.cells, IN_FLIGHT);
+		return Atomics.load(this.slots, IN_FLIGHT);
 	}
 }
 
@@ -149,35 +149,35 @@ export class Gate extends GateReader {
 	set(view: GateView): boolean {
 		const before = this.view();
 		// Leave `open` first and enter it last, so that no reader sees `open` with the wrong generation.
-		if (view.state === 'switching' && Atomics.load(this.cells, STATE) !== STATES.indexOf('switching'))
-			Atomics.store(this.cells, SWITCHING_SINCE, this.#clock());
-		if (view.state !== 'open') Atomics.store(this.cells, STATE, STATES.indexOf(view.state));
-		Atomics.store(this.cells, GENERATION, view.generation);
-		Atomics.store(this.cells, EPOCH, view.epoch);
-		Atomics.store(this.cells, DEGRADED, view.degraded ? 1 : 0);
-		Atomics.store(this.cells, UNHEALED, view.unhealed ? 1 : 0);
-		if (view.state === 'open' && !view.unhealed) Atomics.store(this.cells, WHOLE_AT, steadyS());
+		if (view.state === 'switching' && Atomics.load(this.slots, STATE) !== STATES.indexOf('switching'))
+			Atomics.store(this.slots, SWITCHING_SINCE, this.#clock());
+		if (view.state !== 'open') Atomics.store(this.slots, STATE, STATES.indexOf(view.state));
+		Atomics.store(this.slots, GENERATION, view.generation);
+		Atomics.store(this.slots, EPOCH, view.epoch);
+		Atomics.store(this.slots, DEGRADED, view.degraded ? 1 : 0);
+		Atomics.store(this.slots, UNHEALED, view.unhealed ? 1 : 0);
+		if (view.state === 'open' && !view.unhealed) Atomics.store(this.slots, HEALED_AT, steadyS());
 		this.renew();
-		if (view.state === 'open') Atomics.store(this.cells, STATE, STATES.indexOf('open'));
+		if (view.state === 'open') Atomics.store(this.slots, STATE, STATES.indexOf('open'));
 		const changed =
 			before.state !== view.state ||
 			before.generation !== view.generation ||
 			before.epoch !== view.epoch ||
 			before.degraded !== view.degraded;
 		if (changed) {
-			Atomics.add(this.cells, CHANGES, 1);
-			Atomics.notify(this.cells, CHANGES);
+			Atomics.add(this.slots, CHANGES, 1);
+			Atomics.notify(this.slots, CHANGES);
 		}
 		return changed;
 	}
 
 	/** Restarts the timeout of mutations that wait at a `switching` gate. */
-	waitAnew(): void {
-		Atomics.store(this.cells, SWITCHING_SINCE, this.#clock());
+	restartWait(): void {
+		Atomics.store(this.slots, SWITCHING_SINCE, this.#clock());
 	}
 
 	/** Extends the lease of an open gate by `GATE_LEASE_MS`. */
 	renew(): void {
-		Atomics.store(this.cells, LEASE_UNTIL, (this.#clock() + GATE_LEASE_MS) | 0);
+		Atomics.store(this.slots, LEASE_UNTIL, (this.#clock() + GATE_LEASE_MS) | 0);
 	}
 }

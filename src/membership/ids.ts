@@ -30,8 +30,8 @@ export const parseEpoch = (value: unknown): Epoch | undefined =>
 /** Returns the epoch after a regular change. */
 export const nextEpoch = (epoch: Epoch): Epoch => (epoch + 1) as Epoch;
 /** A forced epoch skips ahead, so that it is newer than changes that the remaining server may have missed. */
-const WORD_STEP = 100;
+const FORCED_EPOCH_STEP = 100;
 /** Returns the epoch after a forced retirement: the next multiple of 100 (ADR-0039). */
-export const epochOnWord = (epoch: Epoch): Epoch =>
-	((Math.floor(epoch / WORD_STEP) + 1) * WORD_STEP) as Epoch;
+export const forcedEpoch = (epoch: Epoch): Epoch =>
+	((Math.floor(epoch / FORCED_EPOCH_STEP) + 1) * FORCED_EPOCH_STEP) as Epoch;
 export const FIRST_EPOCH = 1 as Epoch;

@@ -7,7 +7,7 @@ import {hasQuorum, type ServerSet} from './server-set.ts';
  * servers are down, possibly all that remain.
  * @returns An empty list if there is no quorum already.
  */
-export const indispensableServers = (set: ServerSet, up: ReadonlySet<NodeUuid>): readonly NodeUuid[] => {
+export const findIndispensableServers = (set: ServerSet, up: ReadonlySet<NodeUuid>): readonly NodeUuid[] => {
 	if (!hasQuorum(set, up)) return [];
 	return set.servers
 		.map(server => server.uuid)

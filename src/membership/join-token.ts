@@ -20,47 +20,56 @@ export interface TokenClaims {
 
 const PREFIX = 'hekafs1.';
 /** Byte offsets in the decoded token. */
-const AT = {filesystem: 0, issuer: 16, key: 32, expiry: 64, removals: 70, secret: 74, checksum: 90, end: 94};
+const OFFSET = {
+	filesystem: 0,
+	issuer: 16,
+	key: 32,
+	expiry: 64,
+	removals: 70,
+	secret: 74,
+	checksum: 90,
+	end: 94,
+};
 
 /** Matches a token in any text, for masking. */
 export const TOKEN_PATTERN = /hekafs1\.[\w-]+/g;
 
-const uuidOf = (bytes: Buffer): string =>
+const formatUuid = (bytes: Buffer): string =>
 	bytes.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
 
-const secretOf = (token: Buffer, {privateKey}: RecordSigner): Buffer => {
+const deriveSecret = (token: Buffer, {privateKey}: RecordSigner): Buffer => {
 	const material = privateKey.export({type: 'pkcs8', format: 'der'});
-	const claims = token.subarray(0, AT.secret);
-	return Buffer.from(hkdfSync('sha256', material, PREFIX, claims, AT.checksum - AT.secret));
+	const claims = token.subarray(0, OFFSET.secret);
+	return Buffer.from(hkdfSync('sha256', material, PREFIX, claims, OFFSET.checksum - OFFSET.secret));
 };
 
-const checksumOf = (token: Buffer): Buffer =>
+const computeChecksum = (token: Buffer): Buffer =>
 	createHash('sha256')
-		.update(token.subarray(0, AT.checksum))
+		.update(token.subarray(0, OFFSET.checksum))
 		.digest()
-		.subarray(0, AT.end - AT.checksum);
+		.subarray(0, OFFSET.end - OFFSET.checksum);
 
 /**
  * Creates a token that only the holder of `key` can verify.
  * @returns ASCII without spaces, which needs no quoting in a shell.
  */
 export const issueToken = (claims: Omit<TokenClaims, 'fingerprint'>, key: RecordSigner): string => {
-	const token = Buffer.alloc(AT.end);
-	token.write(claims.filesystemId.replaceAll('-', ''), AT.filesystem, 'hex');
-	token.write(claims.issuer.replaceAll('-', ''), AT.issuer, 'hex');
-	token.write(key.fingerprint, AT.key, 'hex');
-	token.writeUIntBE(claims.expiresAt, AT.expiry, AT.removals - AT.expiry);
-	token.writeUInt32BE(claims.removals, AT.removals);
-	secretOf(token, key).copy(token, AT.secret);
-	checksumOf(token).copy(token, AT.checksum);
+	const token = Buffer.alloc(OFFSET.end);
+	token.write(claims.filesystemId.replaceAll('-', ''), OFFSET.filesystem, 'hex');
+	token.write(claims.issuer.replaceAll('-', ''), OFFSET.issuer, 'hex');
+	token.write(key.fingerprint, OFFSET.key, 'hex');
+	token.writeUIntBE(claims.expiresAt, OFFSET.expiry, OFFSET.removals - OFFSET.expiry);
+	token.writeUInt32BE(claims.removals, OFFSET.removals);
+	deriveSecret(token, key).copy(token, OFFSET.secret);
+	computeChecksum(token).copy(token, OFFSET.checksum);
 	return PREFIX + token.toString('base64url');
 };
 
 const decode = (text: string): Buffer => {
 	const token = Buffer.from(text.slice(PREFIX.length), 'base64url');
 	// Decoding skips invalid characters and ignores trailing bits, so compare with the re-encoded text.
-	const isWellFormed = token.length === AT.end && text === PREFIX + token.toString('base64url');
-	if (isWellFormed && checksumOf(token).equals(token.subarray(AT.checksum))) return token;
+	const isWellFormed = token.length === OFFSET.end && text === PREFIX + token.toString('base64url');
+	if (isWellFormed && computeChecksum(token).equals(token.subarray(OFFSET.checksum))) return token;
 	throw new HekafsError('HEKAFS_USAGE', 'the token is mistyped or incomplete', {
 		remedy: `Copy the whole line that \`hfs_config token\` prints on a member. It starts with "${PREFIX}".`,
 	});
@@ -73,15 +82,15 @@ const decode = (text: string): Buffer => {
 export const parseToken = (text: string): TokenClaims => {
 	const token = decode(text);
 	return {
-		filesystemId: uuidOf(token.subarray(AT.filesystem, AT.issuer)) as FilesystemId,
-		issuer: uuidOf(token.subarray(AT.issuer, AT.key)) as NodeUuid,
-		fingerprint: token.toString('hex', AT.key, AT.expiry),
-		expiresAt: token.readUIntBE(AT.expiry, AT.removals - AT.expiry),
-		removals: token.readUInt32BE(AT.removals),
+		filesystemId: formatUuid(token.subarray(OFFSET.filesystem, OFFSET.issuer)) as FilesystemId,
+		issuer: formatUuid(token.subarray(OFFSET.issuer, OFFSET.key)) as NodeUuid,
+		fingerprint: token.toString('hex', OFFSET.key, OFFSET.expiry),
+		expiresAt: token.readUIntBE(OFFSET.expiry, OFFSET.removals - OFFSET.expiry),
+		removals: token.readUInt32BE(OFFSET.removals),
 	};
 };
 
-export const NEW_TOKEN = 'Run `hfs_config token` on a member to get a new token.';
+export const NEW_TOKEN_REMEDY = 'Run `hfs_config token` on a member to get a new token.';
 
 /**
  * Checks a token on the node that issued it.
@@ -97,8 +106,11 @@ export const verifyToken = (
 	const token = decode(text);
 	const {filesystemId, expiresAt, removals} = parseToken(text);
 	const refusal = (message: string): HekafsError =>
-		new HekafsError('HEKAFS_UNAUTHENTICATED', message, {remedy: NEW_TOKEN});
-	const isAuthentic = timingSafeEqual(secretOf(token, key), token.subarray(AT.secret, AT.checksum));
+		new HekafsError('HEKAFS_UNAUTHENTICATED', message, {remedy: NEW_TOKEN_REMEDY});
+	const isAuthentic = timingSafeEqual(
+		deriveSecret(token, key),
+		token.subarray(OFFSET.secret, OFFSET.checksum),
+	);
 	if (!isAuthentic || filesystemId !== current.filesystemId)
 		throw refusal('the token was not issued for this cluster');
 	const expiry = new Date(expiresAt * 1000);

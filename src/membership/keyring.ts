@@ -56,10 +56,10 @@ export interface MemberKey extends KeyAddition {
 }
 
 const hash = z.string().regex(/^[0-9a-f]{64}$/);
-const signed = {at: timeSchema, signer: hash, signature: z.base64().max(256)};
+const signatureFields = {at: timeSchema, signer: hash, signature: z.base64().max(256)};
 
 /** `z.array` collects an issue for every invalid element, which an unauthenticated sender could use to exhaust memory. This stops at the first. */
-const listOf = <T>(element: z.ZodType<T>): z.ZodType<readonly T[]> =>
+const failFastArray = <T>(element: z.ZodType<T>): z.ZodType<readonly T[]> =>
 	z.custom<readonly unknown[]>(Array.isArray, 'not a list').transform((values, context) => {
 		const parsed: T[] = [];
 		for (const value of values) {
@@ -73,22 +73,22 @@ const listOf = <T>(element: z.ZodType<T>): z.ZodType<readonly T[]> =>
 		return parsed;
 	});
 
-export const keyRecordsSchema: z.ZodType<readonly KeyRecord[]> = listOf(
+export const keyRecordsSchema: z.ZodType<readonly KeyRecord[]> = failFastArray(
 	z.discriminatedUnion('kind', [
 		z.object({
 			kind: z.literal('add'),
 			node: nodeUuidSchema,
 			name: addressSchema,
 			certificate: z.base64().max(4096),
-			...signed,
+			...signatureFields,
 		}),
 		z.object({
 			kind: z.literal('revoke'),
 			key: hash,
 			node: nodeUuidSchema,
 			cause: z.enum(['removed', 'detached', 'replaced']),
-			upholds: listOf(hash),
-			...signed,
+			upholds: failFastArray(hash),
+			...signatureFields,
 		}),
 	]),
 );
@@ -99,9 +99,10 @@ const sha256 = (data: string | Uint8Array): string => createHash('sha256').updat
  * Computes a certificate's fingerprint.
  * @param certificate DER in base64.
  */
-export const fingerprintOf = (certificate: string): Fingerprint => sha256(Buffer.from(certificate, 'base64'));
+export const computeFingerprint = (certificate: string): Fingerprint =>
+	sha256(Buffer.from(certificate, 'base64'));
 
-const canonical = (record: KeyRecord): string =>
+const canonicalize = (record: KeyRecord): string =>
 	JSON.stringify([
 		record.kind,
 		record.at,
@@ -111,11 +112,11 @@ const canonical = (record: KeyRecord): string =>
 			: [record.key, record.node, record.cause, record.upholds]),
 	]);
 
-const idOf = (record: KeyRecord): string => sha256(canonical(record));
+const computeRecordId = (record: KeyRecord): string => sha256(canonicalize(record));
 
 /** The keyring's ID is signed too, so that a record cannot be replayed in another cluster that lists the same key. */
 const signedBytes = (keyringId: string, record: KeyRecord): Buffer =>
-	Buffer.from(`hekafs-keyring-1\n${keyringId}\n${canonical(record)}`);
+	Buffer.from(`hekafs-keyring-1\n${keyringId}\n${canonicalize(record)}`);
 
 const hasValidSignature = (keyringId: string, record: KeyRecord, certificate: string): boolean => {
 	try {
@@ -146,13 +147,13 @@ export class Keyring {
 	 *   `merge`.
 	 */
 	constructor(records: readonly KeyRecord[]) {
-		const ids = records.map(idOf);
+		const ids = records.map(computeRecordId);
 		this.records = records;
 		this.id = ids[0] ?? '';
 		this.digest = sha256(ids.toSorted().join());
 		for (const record of records) {
 			if (record.kind !== 'add') continue;
-			const fingerprint = fingerprintOf(record.certificate);
+			const fingerprint = computeFingerprint(record.certificate);
 			if (!this.#keys.has(fingerprint))
 				this.#keys.set(fingerprint, {...record, fingerprint, revocation: undefined});
 		}
@@ -188,13 +189,13 @@ export class Keyring {
 	}
 
 	/** Returns the member that the key authenticates; undefined for an unknown or revoked key. */
-	ownerOf(fingerprint: Fingerprint): NodeUuid | undefined {
+	findOwner(fingerprint: Fingerprint): NodeUuid | undefined {
 		const key = this.#keys.get(fingerprint);
 		return key?.revocation === undefined ? key?.node : undefined;
 	}
 
 	/** Returns a node's valid keys: normally one, two during a rotation, none if the node is not a member. */
-	keysOf(node: NodeUuid): readonly MemberKey[] {
+	findValidKeys(node: NodeUuid): readonly MemberKey[] {
 		return this.validKeys.filter(key => key.node === node);
 	}
 
@@ -205,7 +206,7 @@ export class Keyring {
 
 	/** Signs and appends a revocation. The records that this replica holds from the revoked key stay valid. `key` must be listed. */
 	revoke(key: Fingerprint, cause: KeyRevocation['cause'], signer: RecordSigner, now: Date): Keyring {
-		const upholds = this.records.filter(record => record.signer === key).map(idOf);
+		const upholds = this.records.filter(record => record.signer === key).map(computeRecordId);
 		return this.#append({kind: 'revoke', key, node: this.#keys.get(key)!.node, cause, upholds}, signer, now);
 	}
 
@@ -219,7 +220,7 @@ export class Keyring {
 		let merged = new MergeState(this.records);
 		let isChanged = false;
 		for (const record of incoming) {
-			const certificate = merged.signerOfNew(record);
+			const certificate = merged.findSignerCertificate(record);
 			if (certificate === undefined) continue;
 			// No honest node sends a forged record, and verifying more of them would only cost CPU time.
 			if (!hasValidSignature(this.id, record, certificate)) break;
@@ -233,11 +234,11 @@ export class Keyring {
 	 * Returns the additions that lead from the first record to this key, which is all that a stale replica needs to
 	 * trust it.
 	 */
-	chainOf(fingerprint: Fingerprint): readonly KeyRecord[] {
+	findTrustChain(fingerprint: Fingerprint): readonly KeyRecord[] {
 		const chain: KeyRecord[] = [];
 		let wanted = fingerprint;
 		for (const record of this.records.toReversed()) {
-			if (record.kind !== 'add' || fingerprintOf(record.certificate) !== wanted) continue;
+			if (record.kind !== 'add' || computeFingerprint(record.certificate) !== wanted) continue;
 			chain.unshift(record);
 			wanted = record.signer;
 		}
@@ -248,7 +249,7 @@ export class Keyring {
 	 * Returns the records that a key's holder may see: all for a valid key, those up to its revocation for a revoked
 	 * key, none for an unknown key.
 	 */
-	recordsFor(fingerprint: Fingerprint): readonly KeyRecord[] {
+	recordsVisibleTo(fingerprint: Fingerprint): readonly KeyRecord[] {
 		const key = this.#keys.get(fingerprint);
 		if (key === undefined) return [];
 		if (key.revocation === undefined) return this.records;
@@ -279,8 +280,8 @@ class MergeState {
 	}
 
 	/** @returns The signer's certificate if the record is new and its signer may have signed it. */
-	signerOfNew(record: KeyRecord): string | undefined {
-		const id = idOf(record);
+	findSignerCertificate(record: KeyRecord): string | undefined {
+		const id = computeRecordId(record);
 		const isUpheld = (this.#revocations.get(record.signer) ?? []).every(({upholds}) => upholds.includes(id));
 		const isAcceptable = isUpheld && !this.#ids.has(id) && this.#hasKnownKeys(record);
 		return isAcceptable ? this.#additions.get(record.signer)?.certificate : undefined;
@@ -291,7 +292,7 @@ class MergeState {
 			record.kind === 'revoke' &&
 			index > 0 &&
 			other.signer === record.key &&
-			!record.upholds.includes(idOf(other));
+			!record.upholds.includes(computeRecordId(other));
 		if (this.records.some(isVoid))
 			return new MergeState([...this.records.filter((other, index) => !isVoid(other, index)), record]);
 		this.#push(record);
@@ -305,8 +306,8 @@ class MergeState {
 
 	#push(record: KeyRecord): void {
 		this.records.push(record);
-		this.#ids.add(idOf(record));
-		const key = record.kind === 'add' ? fingerprintOf(record.certificate) : record.key;
+		this.#ids.add(computeRecordId(record));
+		const key = record.kind === 'add' ? computeFingerprint(record.certificate) : record.key;
 		if (record.kind === 'revoke') this.#revocations.set(key, [...(this.#revocations.get(key) ?? []), record]);
 		else if (!this.#additions.has(key)) this.#additions.set(key, record);
 	}

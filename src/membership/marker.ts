@@ -8,7 +8,7 @@ import {
 	filesystemIdSchema,
 	formatSchema,
 	nodeUuidSchema,
-	plainServerSet,
+	toPlainServerSet,
 	portSchema,
 	serverSetSchema,
 	timeSchema,
@@ -104,7 +104,7 @@ export const formatMarker = (marker: Marker): string =>
 export const formatSetRecord = (record: SetRecord): string =>
 	encodeJson({
 		format: record.format,
-		set: plainServerSet(record.set),
+		set: toPlainServerSet(record.set),
 		changedBy: record.changedBy,
 		changedAt: record.changedAt,
 		...(record.givenUp === undefined ? {} : {givenUp: record.givenUp}),

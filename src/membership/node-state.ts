@@ -1,6 +1,6 @@
 /** Format and parser of a node's persistent state, `state.json` in its state directory. Pure. */
 import * as z from 'zod';
-import {plainChange, type SetChange, setChangeSchema} from './change.ts';
+import {toPlainChange, type SetChange, setChangeSchema} from './change.ts';
 import {decodeJson, encodeJson} from './decode.ts';
 import {type Epoch, type FilesystemId, type NodeUuid, type SetId} from './ids.ts';
 import {
@@ -9,14 +9,14 @@ import {
 	filesystemIdSchema,
 	nodeUuidSchema,
 	pathSchema,
-	plainServerSet,
+	toPlainServerSet,
 	portSchema,
 	serverSetSchema,
 	setIdSchema,
 	timeSchema,
 } from './schema.ts';
 import {hasServer, type ServerSet} from './server-set.ts';
-import {type Pending} from './vote.ts';
+import {type PendingChange} from './vote.ts';
 
 interface NodeBrick {
 	readonly directory: string;
@@ -36,7 +36,7 @@ export interface NodeState {
 	 * An unfinished change of `set` that this node has recorded. The brick exports the new set's name, but peers are not
 	 * yet sent that set as the current one.
 	 */
-	readonly pending: Pending | null;
+	readonly pending: PendingChange | null;
 	/** This node's brick; null on a client. */
 	readonly brick: NodeBrick | null;
 	/**
@@ -68,12 +68,12 @@ export type NodeStateRead =
 	| {readonly kind: 'invalid'; readonly problem: string};
 
 /** Whether this node left the set to rebuild its brick and has not rejoined yet. */
-export const isToRejoin = (state: NodeState | undefined, self: NodeUuid): boolean =>
+export const shouldRejoin = (state: NodeState | undefined, self: NodeUuid): boolean =>
 	state?.rejoinsAfter !== undefined && state.brick === null && !hasServer(state.set, self);
 
 export const MAX_STATE_BYTES = 64 * 1024;
 
-const common = {
+const commonFields = {
 	filesystemId: filesystemIdSchema,
 	set: serverSetSchema,
 	brick: z.object({directory: pathSchema, port: portSchema, setId: setIdSchema}).nullable(),
@@ -81,14 +81,14 @@ const common = {
 	retired: z.object({epoch: epochSchema, at: timeSchema, directory: pathSchema}).nullable().default(null),
 };
 
-const pendingSchema: z.ZodType<Pending> = z.object({
+const pendingSchema: z.ZodType<PendingChange> = z.object({
 	change: setChangeSchema,
 	promised: counterSchema,
 	accepted: z.object({ballot: counterSchema, word: z.enum(['go', 'abort'])}).nullable(),
 });
 
-const currentSchema = z.object({
-	...common,
+const format2Schema = z.object({
+	...commonFields,
 	format: z.literal(2),
 	closed: counterSchema.default(0),
 	pending: pendingSchema.nullable().default(null),
@@ -97,29 +97,29 @@ const currentSchema = z.object({
 });
 
 /** The server that joins or leaves between two sets. */
-const subjectOf = (from: ServerSet, to: ServerSet): NodeUuid | undefined =>
+const findSubject = (from: ServerSet, to: ServerSet): NodeUuid | undefined =>
 	to.servers.find(s => !hasServer(from, s.uuid))?.uuid ??
 	from.servers.find(s => !hasServer(to, s.uuid))?.uuid;
 
 /** Reconstructs the pending change of format 1, which stored only the next set. */
-const changeOf = (from: ServerSet, to: ServerSet): SetChange | undefined => {
-	const subject = subjectOf(from, to);
+const inferChange = (from: ServerSet, to: ServerSet): SetChange | undefined => {
+	const subject = findSubject(from, to);
 	if (subject === undefined) return undefined;
 	const kind = to.servers.length > from.servers.length ? 'join' : 'retire';
 	const startedAt = new Date(0).toISOString();
 	return {format: 1, kind, from, to, subject, by: subject, startedAt, forced: false};
 };
 
-const firstSchema = z
-	.object({...common, format: z.literal(1), next: serverSetSchema.nullable().default(null)})
+const format1Schema = z
+	.object({...commonFields, format: z.literal(1), next: serverSetSchema.nullable().default(null)})
 	.transform(({next, ...state}) => {
-		const change = next === null ? undefined : changeOf(state.set, next);
+		const change = next === null ? undefined : inferChange(state.set, next);
 		const pending = change === undefined ? null : {change, promised: 0, accepted: null};
 		return {...state, format: 2 as const, closed: 0, pending};
 	});
 
 const stateSchema: z.ZodType<NodeState> = z
-	.discriminatedUnion('format', [currentSchema, firstSchema], {
+	.discriminatedUnion('format', [format2Schema, format1Schema], {
 		error: 'unknown format: it was written by another version of HekaFS',
 	})
 	.refine(s => s.set.filesystemId === s.filesystemId, 'the server set belongs to another filesystem');
@@ -147,10 +147,10 @@ export const formatNodeState = ({
 	encodeJson({
 		format,
 		filesystemId,
-		set: plainServerSet(set),
+		set: toPlainServerSet(set),
 		closed,
 		pending: pending && {
-			change: plainChange(pending.change),
+			change: toPlainChange(pending.change),
 			promised: pending.promised,
 			accepted: pending.accepted && {ballot: pending.accepted.ballot, word: pending.accepted.word},
 		},

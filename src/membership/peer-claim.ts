@@ -1,6 +1,6 @@
 /** What a peer states about itself in its public status report. Pure. */
 import * as z from 'zod';
-import {cleanText, decodeJson} from './decode.ts';
+import {sanitizeText, decodeJson} from './decode.ts';
 import {type FilesystemId, type NodeUuid} from './ids.ts';
 import {MAX_REPORT_BYTES} from './report.ts';
 import {filesystemIdSchema, nodeUuidSchema} from './schema.ts';
@@ -17,7 +17,7 @@ export interface PeerClaim {
 /** The fields that the status reports of all versions have. */
 const claimSchema = z.object({
 	node: z.object({uuid: nodeUuidSchema}),
-	version: z.string().transform(text => cleanText(text, 32)),
+	version: z.string().transform(text => sanitizeText(text, 32)),
 	filesystemId: filesystemIdSchema.nullable(),
 	members: z.array(z.object({uuid: nodeUuidSchema})),
 });

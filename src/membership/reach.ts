@@ -1,6 +1,6 @@
 /** Request and response of the reachability check, in which a peer connects back to this node's ports. Pure. */
 import * as z from 'zod';
-import {cleanText} from './decode.ts';
+import {sanitizeText} from './decode.ts';
 import {type NodeUuid} from './ids.ts';
 import {addressSchema, nodeUuidSchema, portSchema} from './schema.ts';
 
@@ -12,7 +12,7 @@ import {addressSchema, nodeUuidSchema, portSchema} from './schema.ts';
 const PORT_RESULTS = ['open', 'refused', 'silent', 'unresolved', 'failed'] as const;
 export type PortResult = (typeof PORT_RESULTS)[number];
 
-export interface PortSeen {
+export interface PortCheck {
 	readonly port: number;
 	readonly result: PortResult;
 	/** Human-readable; empty if the port is open. */
@@ -34,10 +34,10 @@ export interface ReachRequest {
 	readonly ports: readonly number[];
 }
 
-export interface ReachAnswer {
+export interface ReachResponse {
 	/** The responder's name for the requesting node; null if it does not know that node. */
 	readonly called: string | null;
-	readonly ports: readonly PortSeen[];
+	readonly ports: readonly PortCheck[];
 	/** The responder's GlusterFS version; null if it cannot be determined. */
 	readonly glusterfs: string | null;
 	readonly firewall: Firewall;
@@ -61,27 +61,27 @@ const firewallSchema: z.ZodType<Firewall> = z.object({
 	chains: z.array(z.string().regex(/^(ip|ip6|inet) [\w-]{1,64} [\w-]{1,64}$/)).max(MAX_CHAINS),
 });
 
-const answerSchema: z.ZodType<ReachAnswer> = z.object({
+const responseSchema: z.ZodType<ReachResponse> = z.object({
 	called: addressSchema.nullable(),
 	ports: z
 		.array(
 			z.object({
 				port: portSchema,
 				result: z.enum(PORT_RESULTS),
-				problem: z.string().transform(text => cleanText(text, MAX_TEXT)),
+				problem: z.string().transform(text => sanitizeText(text, MAX_TEXT)),
 			}),
 		)
 		.max(MAX_PORTS),
 	glusterfs: z
 		.string()
-		.transform(text => cleanText(text, 32))
+		.transform(text => sanitizeText(text, 32))
 		.nullable(),
 	firewall: firewallSchema,
 	addresses: z.array(z.object({uuid: nodeUuidSchema, address: addressSchema})).max(MAX_MEMBERS),
 });
 
 /** Validates a peer's response; returns undefined if it is invalid. */
-export const parseReachAnswer = (value: unknown): ReachAnswer | undefined => {
-	const read = answerSchema.safeParse(value);
-	return read.success ? read.data : undefined;
+export const parseReachResponse = (value: unknown): ReachResponse | undefined => {
+	const parsed = responseSchema.safeParse(value);
+	return parsed.success ? parsed.data : undefined;
 };

@@ -2,35 +2,35 @@
  * The text and remedy of every reason. src/doctor/examine-agreement.ts extracts marker paths, server names and brick
  * problems from these texts, so check its patterns when you reword one.
  */
-import {type BrickClock} from './brick-clock.ts';
+import {type RollbackStamp} from './rollback-stamp.ts';
 import {type Epoch, type FilesystemId, type NodeUuid} from './ids.ts';
 import {type KeyRevocation} from './keyring.ts';
 import {type Marker} from './marker.ts';
 import {MAX_REASON_LENGTH, type Reason, type ReasonCode} from './reason.ts';
-import {majorityOf, type Server, type ServerSet} from './server-set.ts';
+import {majoritySize, type Server, type ServerSet} from './server-set.ts';
 
 /** Formats a server as its address followed by its UUID in parentheses. */
-export const serverName = ({uuid, address}: Pick<Server, 'uuid' | 'address'>): string =>
+export const formatServer = ({uuid, address}: Pick<Server, 'uuid' | 'address'>): string =>
 	`${address} (${uuid})`;
 /** Lists the servers of a set as `formatServer` does. */
-export const serverNames = (set: ServerSet): string => set.servers.map(serverName).join(', ');
+export const formatServers = (set: ServerSet): string => set.servers.map(formatServer).join(', ');
 
 const markerPath = (name: string): string => `.hekafs/markers/${JSON.stringify(name).slice(1, -1)}`;
 /** The overlay hides the internal metadata, so an admin needs a direct GlusterFS mount to reach it. */
-const BY_HAND =
+const MOUNT_DIRECTLY =
 	'Mount the volume directly with `hfs_config volfile > ~/hekafs.vol && glusterfs -f ~/hekafs.vol /mnt`. Then, in /mnt, run';
 /** Names both commands, because it is not known how hekafsd was installed on another node. */
-const START = '`systemctl start hekafsd`, or `hekafsd --daemonize` without systemd';
+const START_COMMANDS = '`systemctl start hekafsd`, or `hekafsd --daemonize` without systemd';
 const STOP_AND_RESET =
 	'stop hekafsd (`systemctl stop hekafsd`, or `kill $(cat /run/hekafs/hekafsd.pid)`), run `mv /var/lib/hekafs/state.json /var/lib/hekafs/state.json.old`';
 /** How a node leaves its filesystem. Without a state file it follows the filesystem of its peers. Its brick is not touched. */
-export const FORGET = `${STOP_AND_RESET}, and start hekafsd again (${START})`;
+export const LEAVE_FILESYSTEM_STEPS = `${STOP_AND_RESET}, and start hekafsd again (${START_COMMANDS})`;
 /** The remedy for two filesystems in one cluster. A node that restarts too early would rejoin the discarded filesystem. */
-export const KEEP_ONE = `Choose the filesystem to keep. On every node of the other one, including clients, ${STOP_AND_RESET}, and leave hekafsd stopped. When all of them are stopped, start them again (${START}).`;
-const joinVia = (member: string): string =>
+export const TWO_FILESYSTEMS_REMEDY = `Choose the filesystem to keep. On every node of the other one, including clients, ${STOP_AND_RESET}, and leave hekafsd stopped. When all of them are stopped, start them again (${START_COMMANDS}).`;
+const joinRemedy = (member: string): string =>
 	`Run \`hfs_config token\` on ${member}, then \`hfs_config join TOKEN\` on this node.`;
 
-const HEAL =
+const HEAL_REMEDY =
 	'Wait: the servers heal automatically. To start a heal now, run `echo heal > /etc/hekafs/.hekafs/control`.';
 
 /** Phrases a count of pending heals, with the correct plural. */
@@ -42,13 +42,13 @@ export const describeSplitBrain = (count: number): string =>
 	count === 1 ? '1 file is in split brain' : `${count} files are in split brain`;
 
 /** Quoted errors and server lists can have any length, but a report must not exceed `MAX_REASON_LENGTH`. */
-const cut = (text: string): string =>
+const truncate = (text: string): string =>
 	text.length > MAX_REASON_LENGTH ? `${text.slice(0, MAX_REASON_LENGTH - 1)}…` : text;
 
 const reason = (code: ReasonCode, text: string, remedy: string): Reason => ({
 	code,
-	text: cut(text),
-	remedy: cut(remedy),
+	text: truncate(text),
+	remedy: truncate(remedy),
 });
 
 /** Reason constructors: one per code, or several if the code has distinct causes. */
@@ -79,7 +79,7 @@ export const reasonFor = {
 		),
 	/** @param member The address of a peer that claims to belong to a cluster. */
 	notJoined: (member: string) =>
-		reason('not-joined', `this node has not joined the cluster of ${member}`, joinVia(member)),
+		reason('not-joined', `this node has not joined the cluster of ${member}`, joinRemedy(member)),
 	/** After an upgrade from version 0.2, or after the loss of the keyring file. */
 	noKeyring: ({servers}: ServerSet) =>
 		reason(
@@ -94,9 +94,9 @@ export const reasonFor = {
 			revocation === undefined
 				? "the cluster's keyring does not list the key of this node"
 				: `the key of this node was revoked at ${revocation.at} (${revocation.cause})`,
-			`To rejoin, check that \`gluster peer status\` on a member lists this node. ${joinVia('that member')}`,
+			`To rejoin, check that \`gluster peer status\` on a member lists this node. ${joinRemedy('that member')}`,
 		),
-	mountSilent: (timeoutMs: number) =>
+	mountUnresponsive: (timeoutMs: number) =>
 		reason(
 			'mount-unresponsive',
 			`the GlusterFS mount has not responded for ${timeoutMs} ms`,
@@ -106,66 +106,66 @@ export const reasonFor = {
 		reason(
 			'markers-unreadable',
 			`cannot read the set record and the markers: ${problem}`,
-			`Check with \`hfs_config status\` that the servers are up. If they are, inspect the files. ${BY_HAND} \`ls -la .hekafs .hekafs/markers\`.`,
+			`Check with \`hfs_config status\` that the servers are up. If they are, inspect the files. ${MOUNT_DIRECTLY} \`ls -la .hekafs .hekafs/markers\`.`,
 		),
 	markerMissing: (server: Server, set: ServerSet) => {
 		const {filesystemId, epoch} = set;
 		const marker: Marker = {format: 1, filesystemId, ...server, since: epoch};
 		return reason(
 			'marker-missing',
-			`config server ${serverName(server)} has no marker: ${markerPath(server.uuid)} is missing`,
-			`Restore the marker. ${BY_HAND} \`echo '${JSON.stringify(marker)}' > ${markerPath(server.uuid)}\`. To remove the server instead, restore its marker first and run \`hfs_config retire\` afterwards.`,
+			`config server ${formatServer(server)} has no marker: ${markerPath(server.uuid)} is missing`,
+			`Restore the marker. ${MOUNT_DIRECTLY} \`echo '${JSON.stringify(marker)}' > ${markerPath(server.uuid)}\`. To remove the server instead, restore its marker first and run \`hfs_config retire\` afterwards.`,
 		);
 	},
 	markerForeign: (name: string, marker: Marker, set: ServerSet) =>
 		reason(
 			'marker-foreign',
-			`${markerPath(name)} names ${serverName(marker)}, which is not a config server of epoch ${set.epoch} (${serverNames(set)})`,
-			`Remove the marker. ${BY_HAND} \`rm ${markerPath(name)}\`. If that node should be a config server, run \`hfs_config serve\` on it afterwards.`,
+			`${markerPath(name)} names ${formatServer(marker)}, which is not a config server of epoch ${set.epoch} (${formatServers(set)})`,
+			`Remove the marker. ${MOUNT_DIRECTLY} \`rm ${markerPath(name)}\`. If that node should be a config server, run \`hfs_config serve\` on it afterwards.`,
 		),
 	markerInvalid: (name: string, problem: string) =>
 		reason(
 			'marker-invalid',
 			`${markerPath(name)} is not a valid marker: ${problem}`,
-			`Correct or remove the file. ${BY_HAND} \`cat ${markerPath(name)}\`.`,
+			`Correct or remove the file. ${MOUNT_DIRECTLY} \`cat ${markerPath(name)}\`.`,
 		),
 	epochDiffers: (what: string, found: ServerSet | Epoch, mounted: ServerSet) =>
 		reason(
 			'epoch-differs',
 			typeof found === 'number'
 				? `${what} names epoch ${found}, but epoch ${mounted.epoch} is mounted`
-				: `${what} has epoch ${found.epoch} with ${serverNames(found)}, but epoch ${mounted.epoch} with ${serverNames(mounted)} is mounted`,
+				: `${what} has epoch ${found.epoch} with ${formatServers(found)}, but epoch ${mounted.epoch} with ${formatServers(mounted)} is mounted`,
 			'Wait: hekafsd switches over to the recorded server set. If this persists, run `hfs_config plan` to see why.',
 		),
 	filesystemDiffers: (what: string, found: FilesystemId, expected: FilesystemId) =>
 		reason(
 			'filesystem-differs',
 			`${what} belongs to filesystem ${found}, but this node belongs to ${expected}`,
-			`Run \`hfs_config status\` on each node to see its filesystem. To move a node to the other filesystem, ${FORGET}.`,
+			`Run \`hfs_config status\` on each node to see its filesystem. To move a node to the other filesystem, ${LEAVE_FILESYSTEM_STEPS}.`,
 		),
 	twoFilesystems: (ours: FilesystemId, other: ServerSet) =>
 		reason(
 			'two-filesystems',
-			`this cluster has two config filesystems: this node uses ${ours}, and ${other.filesystemId} is served by ${serverNames(other)}`,
-			KEEP_ONE,
+			`this cluster has two config filesystems: this node uses ${ours}, and ${other.filesystemId} is served by ${formatServers(other)}`,
+			TWO_FILESYSTEMS_REMEDY,
 		),
-	tooFewServers: (set: ServerSet, up: ReadonlySet<NodeUuid>) => {
+	noQuorum: (set: ServerSet, up: ReadonlySet<NodeUuid>) => {
 		const down = set.servers.filter(s => !up.has(s.uuid));
 		const total = set.servers.length;
 		const upCount = total - down.length;
 		// In an even set, half of the servers suffice if they include the first.
 		const isTie = upCount * 2 === total;
 		const needed = isTie
-			? `${majorityOf(set)} needed, or ${upCount} including ${set.servers[0]!.address}`
-			: `${majorityOf(set)} needed`;
+			? `${majoritySize(set)} needed, or ${upCount} including ${set.servers[0]!.address}`
+			: `${majoritySize(set)} needed`;
 		const ifLost =
 			total === 2
 				? `If ${down[0]?.address ?? 'a server'} is permanently lost, run \`hfs_config retire ${down[0]?.uuid ?? 'NODE'} --force\` on the other server.`
 				: 'If the data cannot be brought back online, see "Rescuing files from a brick" in OPERATING.md.';
 		return reason(
 			'no-quorum',
-			`no quorum: ${upCount} of ${total} config ${total === 1 ? 'server' : 'servers'} ${upCount === 1 || total === 1 ? 'is' : 'are'} up (${needed}); down: ${down.map(serverName).join(', ')}`,
-			`Start hekafsd on ${down.map(({address}) => address).join(', ')} (${START}), or fix the network. ${ifLost}`,
+			`no quorum: ${upCount} of ${total} config ${total === 1 ? 'server' : 'servers'} ${upCount === 1 || total === 1 ? 'is' : 'are'} up (${needed}); down: ${down.map(formatServer).join(', ')}`,
+			`Start hekafsd on ${down.map(({address}) => address).join(', ')} (${START_COMMANDS}), or fix the network. ${ifLost}`,
 		);
 	},
 	changing: (what?: string) =>
@@ -177,7 +177,7 @@ export const reasonFor = {
 	retired: (set: ServerSet) =>
 		reason(
 			'retired',
-			`this node was retired: epoch ${set.epoch} is served by ${serverNames(set)}`,
+			`this node was retired: epoch ${set.epoch} is served by ${formatServers(set)}`,
 			'No action is needed if this was intended. To make this node a config server again, with a new brick, run `hfs_config serve`.',
 		),
 	brickDown: (problem: string) =>
@@ -196,10 +196,10 @@ export const reasonFor = {
 	 * @param stamp The rollback stamp found in the brick.
 	 * @param known The later stamp that the servers remember.
 	 */
-	brickOutdated: (clock: BrickClock, known: BrickClock) =>
+	brickRolledBack: (stamp: RollbackStamp, known: RollbackStamp) =>
 		reason(
 			'brick-down',
-			`this node is a config server, but its brick is offline: it was rolled back${clock.at === 0 ? '' : ` to ${new Date(clock.at).toISOString()}`}, and had changes until ${new Date(known.at).toISOString()} (was a snapshot or backup restored?)`,
+			`this node is a config server, but its brick is offline: it was rolled back${stamp.at === 0 ? '' : ` to ${new Date(stamp.at).toISOString()}`}, and had changes until ${new Date(known.at).toISOString()} (was a snapshot or backup restored?)`,
 			'Wait: hekafsd rebuilds the brick from the other servers. If this persists, see "A machine that was rolled back" in OPERATING.md.',
 		),
 	brickLost: (problem: string) =>
@@ -209,24 +209,24 @@ export const reasonFor = {
 			'If the disk is merely unmounted, mount it. Otherwise run `hfs_config serve --rebuild` to fill a new brick from the other servers.',
 		),
 	/** @param reported The server's own `brick-down` reason, which has a more specific remedy. */
-	serverDown: (server: Server, its?: Reason) =>
-		its !== undefined
+	serverDown: (server: Server, reported?: Reason) =>
+		reported !== undefined
 			? reason(
 					'server-down',
-					`the brick of config server ${serverName(server)} is down; its hekafsd reports: ${its.text}`,
-					`On ${server.address}: ${its.remedy}`,
+					`the brick of config server ${formatServer(server)} is down; its hekafsd reports: ${reported.text}`,
+					`On ${server.address}: ${reported.remedy}`,
 				)
 			: reason(
 					'server-down',
-					`config server ${serverName(server)} is down`,
-					`Start hekafsd on ${server.address} (${START}). If ${server.address} is permanently lost, run \`hfs_config retire ${server.uuid}\`.`,
+					`config server ${formatServer(server)} is down`,
+					`Start hekafsd on ${server.address} (${START_COMMANDS}). If ${server.address} is permanently lost, run \`hfs_config retire ${server.uuid}\`.`,
 				),
-	healsPending: (pending: number) => reason('heals-pending', describePendingHeals(pending), HEAL),
+	healsPending: (pending: number) => reason('heals-pending', describePendingHeals(pending), HEAL_REMEDY),
 	healsUnknown: () =>
 		reason(
 			'heals-pending',
 			'still checking for pending heals, unreclaimed locks and interrupted writes',
-			HEAL,
+			HEAL_REMEDY,
 		),
 	splitBrain: (count: number) =>
 		reason(
@@ -238,22 +238,22 @@ export const reasonFor = {
 	 * @param text The number of conflicts of each kind.
 	 * @param needsAdmin Whether the admin must choose a version.
 	 */
-	splitBrainFound: (text: string, waits: boolean) =>
+	splitBrainFound: (text: string, needsAdmin: boolean) =>
 		reason(
 			'split-brain',
 			`the servers have conflicting versions of files (split brain): ${text}`,
-			waits
+			needsAdmin
 				? 'Choose a version: `hfs_config heal --keep NODE` keeps the versions of that server. `hfs_config plan` lists the conflicts, and `hfs_config quarantine list` the losing versions.'
 				: 'Wait: this is being resolved automatically. `hfs_config quarantine list` shows the losing versions.',
 		),
 	/** Gives a timestamp instead of an age, so that the text does not change constantly. */
-	readingCopy: (checkedAt: Date) =>
+	readingMirror: (checkedAt: Date) =>
 		reason(
 			'reading-mirror',
 			`reads are served from this node's mirror, as of ${checkedAt.toISOString()}`,
 			'Wait: reads return to the cluster as soon as it responds. The other reasons explain why it does not.',
 		),
-	copyNotKept: (problem: string) =>
+	mirrorIncomplete: (problem: string) =>
 		reason(
 			'mirror-incomplete',
 			`this node's mirror, which serves reads without quorum, is out of date: ${problem}`,
@@ -263,7 +263,7 @@ export const reasonFor = {
 		reason(
 			'peer-unreachable',
 			`cannot reach hekafsd on ${node}: ${problem}`,
-			`Start hekafsd on ${node} (${START}), or check that no firewall blocks its port (8080, unless changed with --listen).`,
+			`Start hekafsd on ${node} (${START_COMMANDS}), or check that no firewall blocks its port (8080, unless changed with --listen).`,
 		),
 	peerUntrusted: (name: string, problem: string) =>
 		reason(
@@ -284,5 +284,5 @@ export const reasonFor = {
 			`cannot list the members of the cluster: ${problem}`,
 			'Run `systemctl start glusterd`, then check `gluster peer status`.',
 		),
-	stopping: () => reason('stopping', 'hekafsd is stopping', `Start hekafsd again (${START}).`),
+	stopping: () => reason('stopping', 'hekafsd is stopping', `Start hekafsd again (${START_COMMANDS}).`),
 } as const satisfies Readonly<Record<string, (...args: never[]) => Reason>>;

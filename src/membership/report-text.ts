@@ -1,30 +1,32 @@
 /** Renders the sentinel files from the status report, one item per line for shell scripts. Pure. */
 import {formatReason} from './reason.ts';
-import {type Member, reportForAll, type StatusReport} from './report.ts';
+import {type Member, toPublicReport, type StatusReport} from './report.ts';
 
-const lines = (rows: readonly string[]): string => rows.map(row => `${row}\n`).join('');
+const joinLines = (rows: readonly string[]): string => rows.map(row => `${row}\n`).join('');
 
 /** Replaces the characters that separate fields and lines. */
-const field = (text: string): string => text.replaceAll(/[\t\n\r]/g, ' ');
+const sanitizeField = (text: string): string => text.replaceAll(/[\t\n\r]/g, ' ');
 
 /**
  * Renders the sentinel files, keyed by file name. docs/INTERFACE.md describes the columns. `version`, `metrics` and
  * `control` do not come from the report.
  */
-export const sentinelTexts = (report: StatusReport): Readonly<Record<string, string>> => ({
+export const renderSentinels = (report: StatusReport): Readonly<Record<string, string>> => ({
 	healthy: '',
 	writable: '',
-	degraded: lines(report.reasons.map(formatReason)),
-	reason: report.health === 'healthy' ? '' : lines(report.reasons.map(formatReason)),
-	status: `${JSON.stringify(reportForAll(report), null, 2)}\n`,
-	members: lines(
+	degraded: joinLines(report.reasons.map(formatReason)),
+	reason: report.health === 'healthy' ? '' : joinLines(report.reasons.map(formatReason)),
+	status: `${JSON.stringify(toPublicReport(report), null, 2)}\n`,
+	members: joinLines(
 		report.members.map(m =>
-			[m.uuid, field(m.addresses[0] ?? '-'), m.connected ? 'connected' : 'disconnected'].join('\t'),
+			[m.uuid, sanitizeField(m.addresses[0] ?? '-'), m.connected ? 'connected' : 'disconnected'].join('\t'),
 		),
 	),
-	servers: lines(report.servers.map(s => [s.uuid, field(s.address), s.up ? 'up' : 'down'].join('\t'))),
-	epoch: lines([String(report.set?.epoch ?? 0)]),
-	heals: lines(
+	servers: joinLines(
+		report.servers.map(s => [s.uuid, sanitizeField(s.address), s.up ? 'up' : 'down'].join('\t')),
+	),
+	epoch: joinLines([String(report.set?.epoch ?? 0)]),
+	heals: joinLines(
 		report.heals === null
 			? ['unknown']
 			: [`pending ${report.heals.pending}`, `split-brain ${report.heals.splitBrain}`],
@@ -34,7 +36,7 @@ export const sentinelTexts = (report: StatusReport): Readonly<Record<string, str
 /**
  * Describes the state of a server's brick. The local brick may be running although the mount is not connected to it.
  */
-export const brickWord = (
+export const describeBrickState = (
 	{node, brick}: Pick<StatusReport, 'node' | 'brick'>,
 	{uuid, up}: StatusReport['servers'][number],
 ): 'up' | 'down' | 'running, unreachable' =>
@@ -43,7 +45,7 @@ export const brickWord = (
 /**
  * Describes glusterd's connection to a member. glusterd takes minutes to detect a partition, so its view may be stale.
  */
-export const connectionWord = ({connected, answers, joined}: Member): string =>
+export const describeConnection = ({connected, answers, joined}: Member): string =>
 	connected
 		? answers === false && joined !== false
 			? 'connected (may be stale)'
@@ -55,7 +57,7 @@ export const connectionWord = ({connected, answers, joined}: Member): string =>
  * server can be counted only after it returns, and until then GlusterFS does not heal among the other servers either
  * (findings/gluster-heals-wait-for-all-bricks.sh).
  */
-export const healsAmong = ({servers, heals}: Pick<StatusReport, 'servers' | 'heals'>): string => {
+export const describeHealScope = ({servers, heals}: Pick<StatusReport, 'servers' | 'heals'>): string => {
 	if (servers.every(({up}) => up)) return '';
 	const until = heals?.pending === 0 ? '' : ', until all are up or retired';
 	return ` among the servers that are up${until}`;

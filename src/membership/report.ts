@@ -1,7 +1,7 @@
 /** The status report: the response to `GET /v1/status`, which peers poll and `hfs_config status` displays. */
 import * as z from 'zod';
-import {type ServerClock, serverClocksSchema} from './brick-clock.ts';
-import {cleanText, decodeJson} from './decode.ts';
+import {type ServerStamp, serverStampsSchema} from './rollback-stamp.ts';
+import {sanitizeText, decodeJson} from './decode.ts';
 import {type Epoch, type FilesystemId, type Generation, type NodeUuid, type SetId} from './ids.ts';
 import {type GateState} from './gate.ts';
 import {MAX_REASON_LENGTH, type Reason, REASON_CODES, type ReasonCode} from './reason.ts';
@@ -34,7 +34,7 @@ export interface Member {
 	readonly joined?: boolean | undefined;
 }
 
-interface CopyReport {
+interface MirrorReport {
 	/** Whether reads are currently served from the mirror. */
 	readonly serving: boolean;
 	/** When the last full scan began, ISO 8601; null if there is no mirror. */
@@ -119,11 +119,11 @@ export interface StatusReport {
 	/** Null while heals cannot be counted. */
 	readonly heals: {readonly pending: number; readonly splitBrain: number} | null;
 	/** This node's mirror; null if it has none. */
-	readonly copy: CopyReport | null;
+	readonly mirror: MirrorReport | null;
 	/** This node's validators and hooks; null when there are none. */
 	readonly plugins: PluginsReport | null;
 	/** The rollback stamps of the servers' bricks, as this config server remembers them. */
-	readonly clocks?: readonly ServerClock[] | undefined;
+	readonly clocks?: readonly ServerStamp[] | undefined;
 	readonly mountpoint: string;
 }
 
@@ -131,7 +131,7 @@ export interface StatusReport {
  * Redacts the report for unauthenticated readers of port 8080 and `.hekafs/status`. Plugin patterns and messages can
  * reveal paths and file contents, so they are emptied. The fields remain because other nodes parse them.
  */
-export const reportForAll = (report: StatusReport): StatusReport => {
+export const toPublicReport = (report: StatusReport): StatusReport => {
 	if (report.plugins === null) return report;
 	const {validators, hooks, problems} = report.plugins;
 	return {
@@ -149,7 +149,7 @@ export const reportForAll = (report: StatusReport): StatusReport => {
 };
 
 /** Trims the report for a peer: lists only that peer as a member, so that the size does not grow with the cluster. */
-export const reportForMember = (report: StatusReport, uuid: string): StatusReport => ({
+export const toPeerReport = (report: StatusReport, uuid: string): StatusReport => ({
 	...report,
 	members: report.members.filter(member => member.uuid === uuid),
 });
@@ -172,7 +172,7 @@ const text = (maxLength: number): z.ZodType<string> =>
 	z
 		.string()
 		.max(maxLength)
-		.transform(value => cleanText(value, maxLength));
+		.transform(value => sanitizeText(value, maxLength));
 const count = z.number().int().min(0);
 const isKnownCode = (code: string): code is ReasonCode => (REASON_CODES as readonly string[]).includes(code);
 
@@ -196,7 +196,7 @@ const memberSchema: z.ZodType<Member> = z.object({
 	joined: z.boolean().optional(),
 });
 
-const copySchema = z.object({
+const mirrorSchema = z.object({
 	serving: z.boolean(),
 	checkedAt: timeSchema.nullable(),
 	updatedAt: timeSchema.nullable(),
@@ -269,9 +269,9 @@ const reportSchema: z.ZodType<StatusReport> = z
 		members: z.array(memberSchema).max(MAX_MEMBERS),
 		heals: z.object({pending: count, splitBrain: count}).nullable(),
 		// Peers of version 0.1.0 don't have it.
-		copy: copySchema.nullish().transform(value => value ?? null),
+		mirror: mirrorSchema.nullish().transform(value => value ?? null),
 		plugins: pluginsSchema.nullish().transform(value => value ?? null),
-		clocks: serverClocksSchema.optional(),
+		clocks: serverStampsSchema.optional(),
 		mountpoint: pathSchema,
 	})
 	.refine(

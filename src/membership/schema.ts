@@ -61,7 +61,7 @@ export const serverSetSchema: z.ZodType<ServerSet> = z
 	);
 
 /** Returns a set as a plain object, with its keys in on-disk order. */
-export const plainServerSet = (set: ServerSet): object => ({
+export const toPlainServerSet = (set: ServerSet): object => ({
 	filesystemId: set.filesystemId,
 	epoch: set.epoch,
 	...(set.attempt === 0 ? {} : {attempt: set.attempt}),

@@ -42,15 +42,15 @@ export const makeServerSet = (
 };
 
 /** Cache for `computeSetId`: sets are immutable and compared often. */
-const ids = new WeakMap<ServerSet, SetId>();
+const idCache = new WeakMap<ServerSet, SetId>();
 
 /**
  * Hashes the filesystem ID, the epoch, the attempt and the servers' UUIDs in order. Addresses are excluded, since they
  * may change within an epoch. With attempt 0 the ID equals that of earlier versions, which sorted the servers by UUID.
  */
-export const setIdOf = (set: ServerSet): SetId => {
-	const known = ids.get(set);
-	if (known !== undefined) return known;
+export const computeSetId = (set: ServerSet): SetId => {
+	const cached = idCache.get(set);
+	if (cached !== undefined) return cached;
 	const id = createHash('sha256')
 		.update(
 			[
@@ -61,7 +61,7 @@ export const setIdOf = (set: ServerSet): SetId => {
 		)
 		.digest('hex')
 		.slice(0, 16) as SetId;
-	ids.set(set, id);
+	idCache.set(set, id);
 	return id;
 };
 
@@ -69,13 +69,13 @@ export const setIdOf = (set: ServerSet): SetId => {
 export const hasServer = (set: ServerSet, uuid: NodeUuid): boolean => set.servers.some(s => s.uuid === uuid);
 
 /** Whether two sets have the same filesystem, epoch, attempt and ordered UUIDs. */
-export const sameSet = (a: ServerSet, b: ServerSet): boolean => setIdOf(a) === setIdOf(b);
+export const isSameSet = (a: ServerSet, b: ServerSet): boolean => computeSetId(a) === computeSetId(b);
 
 /**
  * The size of a strict majority. In an even set, AFR also accepts half if that includes the first server (`quorum-type
  * auto`).
  */
-export const majorityOf = (set: ServerSet): number => Math.floor(set.servers.length / 2) + 1;
+export const majoritySize = (set: ServerSet): number => Math.floor(set.servers.length / 2) + 1;
 
 /** Whether GlusterFS admits writes with these servers up: AFR's `quorum-type auto` rule. */
 export const hasQuorum = (set: ServerSet, up: ReadonlySet<NodeUuid>): boolean => {

@@ -3,7 +3,7 @@ import {type Generation, type NodeUuid} from './ids.ts';
 import {isMarkerName, type MarkerRead, type RecordRead} from './marker.ts';
 import {reasonFor} from './reasons.ts';
 import {type Reason} from './reason.ts';
-import {hasQuorum, hasServer, sameSet, type ServerSet} from './server-set.ts';
+import {hasQuorum, hasServer, isSameSet, type ServerSet} from './server-set.ts';
 
 export type Verdict =
 	| {readonly kind: 'agreed'; readonly generation: Generation; readonly set: ServerSet}
@@ -32,18 +32,18 @@ export interface MountView {
  *   is up. `unknown` if there is no quorum, so that the data may be stale, or no valid data. Otherwise `disagreed`,
  *   with one reason per difference.
  */
-export const judge = ({generation, mounted, up, record, markers}: MountView): Verdict => {
+export const verifyMount = ({generation, mounted, up, record, markers}: MountView): Verdict => {
 	const reasons: Reason[] = [];
 	const quorum = hasQuorum(mounted, up);
-	if (!quorum) reasons.push(reasonFor.tooFewServers(mounted, up));
-	const recordReason = judgeRecord(record, mounted);
+	if (!quorum) reasons.push(reasonFor.noQuorum(mounted, up));
+	const recordReason = checkRecord(record, mounted);
 	if (recordReason !== undefined) reasons.push(recordReason);
-	const read = markers.filter(m => isMarkerName(m.name));
-	for (const marker of read) {
-		const reason = judgeMarker(marker, mounted);
+	const visibleMarkers = markers.filter(m => isMarkerName(m.name));
+	for (const marker of visibleMarkers) {
+		const reason = checkMarker(marker, mounted);
 		if (reason !== undefined) reasons.push(reason);
 	}
-	const marked = new Set(read.flatMap(m => (m.kind === 'marker' ? [m.marker.uuid] : [])));
+	const marked = new Set(visibleMarkers.flatMap(m => (m.kind === 'marker' ? [m.marker.uuid] : [])));
 	for (const server of mounted.servers)
 		if (!marked.has(server.uuid)) reasons.push(reasonFor.markerMissing(server, mounted));
 	if (reasons.length === 0) return {kind: 'agreed', generation, set: mounted};
@@ -56,18 +56,18 @@ export const judge = ({generation, mounted, up, record, markers}: MountView): Ve
 	};
 };
 
-const judgeRecord = (read: RecordRead, mounted: ServerSet): Reason | undefined => {
+const checkRecord = (read: RecordRead, mounted: ServerSet): Reason | undefined => {
 	if (read.kind === 'absent') return reasonFor.markersUnreadable('.hekafs/set is missing');
 	if (read.kind === 'invalid')
 		return reasonFor.markersUnreadable(`.hekafs/set is not valid: ${read.problem}`);
 	const {set} = read.record;
 	if (set.filesystemId !== mounted.filesystemId)
 		return reasonFor.filesystemDiffers('.hekafs/set', set.filesystemId, mounted.filesystemId);
-	return sameSet(set, mounted) ? undefined : reasonFor.epochDiffers('.hekafs/set', set, mounted);
+	return isSameSet(set, mounted) ? undefined : reasonFor.epochDiffers('.hekafs/set', set, mounted);
 };
 
 /** Returns the reason why a marker contradicts the mounted set, if it does. */
-const judgeMarker = (read: MarkerRead, mounted: ServerSet): Reason | undefined => {
+const checkMarker = (read: MarkerRead, mounted: ServerSet): Reason | undefined => {
 	if (read.kind === 'invalid') return reasonFor.markerInvalid(read.name, read.problem);
 	const {name, marker} = read;
 	if (name !== marker.uuid)

@@ -6,42 +6,42 @@
  */
 import {type SetChange} from './change.ts';
 import {type NodeUuid} from './ids.ts';
-import {hasQuorum, sameSet, type ServerSet} from './server-set.ts';
+import {hasQuorum, isSameSet, type ServerSet} from './server-set.ts';
 
 /** `go`: S′ replaces S. `abort`: S stays in use, and the attempt is over. */
-export type Word = 'go' | 'abort';
+export type ChangeDecision = 'go' | 'abort';
 
-interface Accepted {
+interface AcceptedValue {
 	readonly ballot: number;
-	readonly word: Word;
+	readonly word: ChangeDecision;
 }
 
 /** An unfinished change that this server has recorded. While it exists, the server does not serve S. */
-export interface Pending {
+export interface PendingChange {
 	readonly change: SetChange;
 	/** The highest ballot that the server has promised. Lower ballots are rejected. */
 	readonly promised: number;
-	readonly accepted: Accepted | null;
+	readonly accepted: AcceptedValue | null;
 }
 
 /** A server's persistent Paxos acceptor state for the change of its current set. */
-export interface Voter {
+export interface VoterState {
 	readonly set: ServerSet;
 	/** All attempts up to this one are aborted: none was or will be decided as `go`. */
 	readonly closed: number;
-	readonly pending: Pending | null;
+	readonly pending: PendingChange | null;
 }
 
-export type Ask =
+export type VoteRequest =
 	/** Stop serving S and wait for the decision. */
 	| {readonly kind: 'prepare'}
 	| {readonly kind: 'promise'; readonly ballot: number}
-	| {readonly kind: 'accept'; readonly ballot: number; readonly word: Word}
+	| {readonly kind: 'accept'; readonly ballot: number; readonly word: ChangeDecision}
 	/** A quorum has aborted the attempt: serve S again. */
 	| {readonly kind: 'abandon'};
 
-export type Answer =
-	| {readonly kind: 'yes'; readonly accepted: Accepted | null}
+export type VoteResponse =
+	| {readonly kind: 'yes'; readonly accepted: AcceptedValue | null}
 	/** The server has promised a higher ballot. */
 	| {readonly kind: 'later'; readonly promised: number}
 	/** The server is taking part in an earlier, unfinished attempt. */
@@ -60,36 +60,38 @@ export type Answer =
  * @returns The response, and the state that must be persisted before the response is sent.
  */
 export const vote = (
-	before: Voter,
+	before: VoterState,
 	change: SetChange,
-	ask: Ask,
-): {readonly voter: Voter; readonly answer: Answer} => {
-	const voter = caughtUp(before, change.from);
+	request: VoteRequest,
+): {readonly voter: VoterState; readonly response: VoteResponse} => {
+	const voter = catchUp(before, change.from);
 	const {set, closed, pending} = voter;
 	const {attempt} = change.to;
-	const say = (answer: Answer): {readonly voter: Voter; readonly answer: Answer} => ({voter, answer});
-	if (!sameSet(set, change.from))
-		return say(set.epoch > change.from.epoch ? {kind: 'moved', set} : {kind: 'behind'});
-	if (attempt <= closed) return say({kind: 'closed', closed});
-	const mine = pending !== null && sameSet(pending.change.to, change.to) ? pending : null;
-	if (ask.kind === 'abandon')
-		return {voter: abandoned(voter, change), answer: {kind: 'closed', closed: attempt}};
-	if (pending !== null && mine === null)
-		return say(
+	const respond = (
+		response: VoteResponse,
+	): {readonly voter: VoterState; readonly response: VoteResponse} => ({voter, response});
+	if (!isSameSet(set, change.from))
+		return respond(set.epoch > change.from.epoch ? {kind: 'moved', set} : {kind: 'behind'});
+	if (attempt <= closed) return respond({kind: 'closed', closed});
+	const sameChange = pending !== null && isSameSet(pending.change.to, change.to) ? pending : null;
+	if (request.kind === 'abandon')
+		return {voter: abandonChange(voter, change), response: {kind: 'closed', closed: attempt}};
+	if (pending !== null && sameChange === null)
+		return respond(
 			attempt < pending.change.to.attempt
 				? {kind: 'never', attempt: pending.change.to.attempt}
 				: {kind: 'busy'},
 		);
-	const [next, answer] = answerOf(mine ?? {change, promised: 0, accepted: null}, ask);
-	return {voter: next === pending ? voter : {set, closed, pending: next}, answer};
+	const [next, response] = applyRequest(sameChange ?? {change, promised: 0, accepted: null}, request);
+	return {voter: next === pending ? voter : {set, closed, pending: next}, response};
 };
 
 /**
  * A node that requests a change from a set has verified that set. If this voter still has a pending change *to* that
  * set, the change must have been decided and recorded, so the voter advances to the set.
  */
-const caughtUp = (voter: Voter, from: ServerSet): Voter =>
-	voter.pending !== null && sameSet(voter.pending.change.to, from)
+const catchUp = (voter: VoterState, from: ServerSet): VoterState =>
+	voter.pending !== null && isSameSet(voter.pending.change.to, from)
 		? {set: from, closed: 0, pending: null}
 		: voter;
 
@@ -98,27 +100,32 @@ const caughtUp = (voter: Voter, from: ServerSet): Voter =>
  * attempt is different, because only the remaining server aborted it: the lost server, as the first of two, may have
  * decided an earlier attempt alone and may return with it.
  */
-const abandoned = ({set, closed, pending}: Voter, {to, forced}: SetChange): Voter => {
+const abandonChange = ({set, closed, pending}: VoterState, {to, forced}: SetChange): VoterState => {
 	const isOver = forced
-		? pending !== null && sameSet(pending.change.to, to)
+		? pending !== null && isSameSet(pending.change.to, to)
 		: pending !== null && pending.change.to.attempt <= to.attempt;
 	return {set, closed: forced ? closed : to.attempt, pending: isOver ? null : pending};
 };
 
 /** Returns the new pending state and the response of a server that takes part in the change. */
-const answerOf = (pending: Pending, ask: Exclude<Ask, {kind: 'abandon'}>): readonly [Pending, Answer] => {
-	const yes: Answer = {kind: 'yes', accepted: pending.accepted};
-	const later: Answer = {kind: 'later', promised: pending.promised};
-	switch (ask.kind) {
+const applyRequest = (
+	pending: PendingChange,
+	request: Exclude<VoteRequest, {kind: 'abandon'}>,
+): readonly [PendingChange, VoteResponse] => {
+	const yes: VoteResponse = {kind: 'yes', accepted: pending.accepted};
+	const later: VoteResponse = {kind: 'later', promised: pending.promised};
+	switch (request.kind) {
 		case 'prepare':
 			return [pending, pending.promised === 0 ? yes : later];
 		case 'promise':
-			return ask.ballot < pending.promised ? [pending, later] : [{...pending, promised: ask.ballot}, yes];
+			return request.ballot < pending.promised
+				? [pending, later]
+				: [{...pending, promised: request.ballot}, yes];
 		case 'accept': {
-			if (ask.ballot < pending.promised) return [pending, later];
-			const accepted = {ballot: ask.ballot, word: ask.word};
+			if (request.ballot < pending.promised) return [pending, later];
+			const accepted = {ballot: request.ballot, word: request.word};
 			return [
-				{...pending, promised: ask.ballot, accepted},
+				{...pending, promised: request.ballot, accepted},
 				{kind: 'yes', accepted},
 			];
 		}
@@ -126,58 +133,65 @@ const answerOf = (pending: Pending, ask: Exclude<Ask, {kind: 'abandon'}>): reado
 };
 
 /** Whether these servers can decide: an AFR quorum of the old set or, for a forced change, all remaining servers. */
-export const mayDecide = ({from, to, forced}: SetChange, servers: ReadonlySet<NodeUuid>): boolean =>
+export const canDecide = ({from, to, forced}: SetChange, servers: ReadonlySet<NodeUuid>): boolean =>
 	forced ? to.servers.every(s => servers.has(s.uuid)) : hasQuorum(from, servers);
 
-export type Answers = ReadonlyMap<NodeUuid, Answer>;
+export type VoteResponses = ReadonlyMap<NodeUuid, VoteResponse>;
 
 export type VoteOutcome =
-	| {readonly kind: 'decided'; readonly word: Word}
+	| {readonly kind: 'decided'; readonly word: ChangeDecision}
 	| {readonly kind: 'moved'; readonly set: ServerSet}
 	/** The responses are inconclusive. `promised` is the highest ballot among them. */
 	| {readonly kind: 'open'; readonly promised: number};
 
 /** Returns the outcome if a single response proves it. */
-const settled = (answers: Answers): VoteOutcome | undefined => {
-	for (const answer of answers.values()) {
-		if (answer.kind === 'moved') return answer;
-		if (answer.kind === 'closed') return {kind: 'decided', word: 'abort'};
+const findProvenOutcome = (responses: VoteResponses): VoteOutcome | undefined => {
+	for (const response of responses.values()) {
+		if (response.kind === 'moved') return response;
+		if (response.kind === 'closed') return {kind: 'decided', word: 'abort'};
 	}
 	return undefined;
 };
 
-const open = (answers: Answers): VoteOutcome => ({
+const toOpenOutcome = (responses: VoteResponses): VoteOutcome => ({
 	kind: 'open',
-	promised: Math.max(0, ...[...answers.values()].map(a => (a.kind === 'later' ? a.promised : 0))),
+	promised: Math.max(0, ...[...responses.values()].map(a => (a.kind === 'later' ? a.promised : 0))),
 });
 
-const among = (answers: Answers, kinds: readonly Answer['kind'][]): ReadonlySet<NodeUuid> =>
-	new Set([...answers].filter(([, answer]) => kinds.includes(answer.kind)).map(([uuid]) => uuid));
+const selectVoters = (
+	responses: VoteResponses,
+	kinds: readonly VoteResponse['kind'][],
+): ReadonlySet<NodeUuid> =>
+	new Set([...responses].filter(([, response]) => kinds.includes(response.kind)).map(([uuid]) => uuid));
 
 /**
  * Evaluates Paxos phase 1. With a quorum of promises, proposes the decision accepted in the highest ballot, or `abort`
  * if there is none, since `go` cannot have been decided then. A `never` response counts as a promise: that voter has
  * accepted nothing and never will.
  */
-export const afterPromises = (
+export const evaluatePromises = (
 	change: SetChange,
-	answers: Answers,
-): VoteOutcome | {readonly kind: 'propose'; readonly word: Word} => {
-	const known = settled(answers);
-	if (known !== undefined) return known;
-	if (!mayDecide(change, among(answers, ['yes', 'never']))) return open(answers);
-	const accepted = [...answers.values()]
-		.flatMap(answer => (answer.kind === 'yes' && answer.accepted !== null ? [answer.accepted] : []))
+	responses: VoteResponses,
+): VoteOutcome | {readonly kind: 'propose'; readonly word: ChangeDecision} => {
+	const proven = findProvenOutcome(responses);
+	if (proven !== undefined) return proven;
+	if (!canDecide(change, selectVoters(responses, ['yes', 'never']))) return toOpenOutcome(responses);
+	const accepted = [...responses.values()]
+		.flatMap(response => (response.kind === 'yes' && response.accepted !== null ? [response.accepted] : []))
 		.toSorted((a, b) => b.ballot - a.ballot);
 	return {kind: 'propose', word: accepted[0]?.word ?? 'abort'};
 };
 
 /** Evaluates Paxos phase 2: whether a quorum accepted the proposed decision. */
-export const afterAccepts = (change: SetChange, word: Word, answers: Answers): VoteOutcome => {
-	const known = settled(answers);
-	if (known !== undefined) return known;
-	const counted = among(answers, word === 'go' ? ['yes'] : ['yes', 'never']);
-	return mayDecide(change, counted) ? {kind: 'decided', word} : open(answers);
+export const evaluateAccepts = (
+	change: SetChange,
+	word: ChangeDecision,
+	responses: VoteResponses,
+): VoteOutcome => {
+	const proven = findProvenOutcome(responses);
+	if (proven !== undefined) return proven;
+	const counted = selectVoters(responses, word === 'go' ? ['yes'] : ['yes', 'never']);
+	return canDecide(change, counted) ? {kind: 'decided', word} : toOpenOutcome(responses);
 };
 
 /** Exceeds the maximum set size, so that no two servers use the same ballot. */
@@ -187,9 +201,9 @@ const BALLOT_OWNERS = 32;
  * Returns this node's first ballot above `promised`. All nodes outside S share one series of ballots, because only the
  * coordinator among them may run a recovery.
  */
-export const ballotAbove = (promised: number, change: SetChange, self: NodeUuid): number => {
-	const place = change.from.servers.findIndex(server => server.uuid === self);
-	const owner = place < 0 ? BALLOT_OWNERS - 1 : place;
+export const nextBallot = (promised: number, change: SetChange, self: NodeUuid): number => {
+	const rank = change.from.servers.findIndex(server => server.uuid === self);
+	const owner = rank < 0 ? BALLOT_OWNERS - 1 : rank;
 	return (Math.floor(promised / BALLOT_OWNERS) + 1) * BALLOT_OWNERS + owner;
 };
 
@@ -199,5 +213,5 @@ export const ballotAbove = (promised: number, change: SetChange, self: NodeUuid)
 const ATTEMPT_OWNERS = 2 ** 32;
 
 /** Returns this node's next attempt number above the highest one known. */
-export const attemptAbove = (heard: number, self: NodeUuid): number =>
-	(Math.floor(heard / ATTEMPT_OWNERS) + 1) * ATTEMPT_OWNERS + Number.parseInt(self.slice(0, 8), 16);
+export const nextAttemptAbove = (highestKnown: number, self: NodeUuid): number =>
+	(Math.floor(highestKnown / ATTEMPT_OWNERS) + 1) * ATTEMPT_OWNERS + Number.parseInt(self.slice(0, 8), 16);

@@ -6,8 +6,8 @@
 /** Header slot: the number of changes ever queued. The follower waits on it. */
 const HEAD = 0;
 /** Header slot: the position up to which all changes are in the mirror. */
-const TAKEN = 1;
-const HEADER_WORDS = 4;
+const APPLIED = 1;
+const HEADER_SLOTS = 4;
 const ENTRIES = 2048;
 /** An entry holds a sequence number, the path length, two flags, the inode number and the path. */
 const ENTRY_BYTES = 384;
@@ -32,18 +32,18 @@ export interface ChangedFile {
 export type NameReport = Partial<Pick<ChangedFile, 'isRenamed' | 'isMade'>>;
 
 /** Allocates the shared memory for a `DirtyQueue`. */
-export const createChangedRing = (): SharedArrayBuffer =>
-	new SharedArrayBuffer(HEADER_WORDS * 4 + ENTRIES * ENTRY_BYTES);
+export const createDirtyQueueBuffer = (): SharedArrayBuffer =>
+	new SharedArrayBuffer(HEADER_SLOTS * 4 + ENTRIES * ENTRY_BYTES);
 
 /** One thread's view of the queue. Any thread may add entries; only the follower consumes them. */
-export class ChangedRing {
-	readonly #words: Int32Array;
+export class DirtyQueue {
+	readonly #slots: Int32Array;
 	readonly #bytes: Buffer;
 	/** For inode numbers, because writeBigUInt64LE takes a third of a microsecond. */
 	readonly #longs: BigUint64Array;
 
 	constructor(buffer: SharedArrayBuffer) {
-		this.#words = new Int32Array(buffer);
+		this.#slots = new Int32Array(buffer);
 		this.#bytes = Buffer.from(buffer);
 		this.#longs = new BigUint64Array(buffer);
 	}
@@ -69,60 +69,60 @@ export class ChangedRing {
 			this.noteName(null);
 			return;
 		}
-		const place = Atomics.add(this.#words, HEAD, 1);
-		const at = this.#at(place);
+		const position = Atomics.add(this.#slots, HEAD, 1);
+		const at = this.#entryOffset(position);
 		// An entry's sequence number equals its position while it is being written, and position + 1 once it is complete.
-		Atomics.store(this.#words, at / 4, place);
+		Atomics.store(this.#slots, at / 4, position);
 		this.#longs[(at + FILE) / 8] = file;
 		this.#bytes.writeUInt16LE(path?.length ?? NO_PATH, at + LENGTH);
 		this.#bytes[at + RENAMED] = Number(isRenamed);
 		this.#bytes[at + MADE] = Number(isMade);
 		if (path !== null) this.#bytes.set(path, at + PATH);
-		Atomics.store(this.#words, at / 4, (place + 1) | 0);
-		Atomics.notify(this.#words, HEAD);
+		Atomics.store(this.#slots, at / 4, (position + 1) | 0);
+		Atomics.notify(this.#slots, HEAD);
 	}
 
 	/**
 	 * Whether a local user created this name and the follower has not mirrored it yet. Only entries still in the ring
 	 * count.
 	 */
-	isAwaited(path: Buffer): boolean {
-		const sought = path.toString('latin1');
+	isCreatePending(path: Buffer): boolean {
+		const key = path.toString('latin1');
 		const {head} = this;
-		const count = Math.min((head - Atomics.load(this.#words, TAKEN)) >>> 0, ENTRIES);
-		const {changes = []} = this.takeFrom((head - count) | 0) ?? {};
-		return changes.findLast(each => each.file === 0n && each.path === sought)?.isMade === true;
+		const count = Math.min((head - Atomics.load(this.#slots, APPLIED)) >>> 0, ENTRIES);
+		const {changes = []} = this.readFrom((head - count) | 0) ?? {};
+		return changes.findLast(each => each.file === 0n && each.path === key)?.isMade === true;
 	}
 
 	/** Records that all changes before this position are in the mirror. Called by the follower. */
-	copiedUpTo(place: number): void {
-		Atomics.store(this.#words, TAKEN, place);
+	markApplied(position: number): void {
+		Atomics.store(this.#slots, APPLIED, position);
 	}
 
 	/** The position of the next entry; wraps at 32 bits. */
 	get head(): number {
-		return Atomics.load(this.#words, HEAD);
+		return Atomics.load(this.#slots, HEAD);
 	}
 
 	/** Resolves when the head moves past this position. Does not keep the process alive. */
-	async beyond(place: number): Promise<void> {
-		await Atomics.waitAsync(this.#words, HEAD, place).value;
+	async waitBeyond(position: number): Promise<void> {
+		await Atomics.waitAsync(this.#slots, HEAD, position).value;
 	}
 
 	/**
 	 * Reads the entries from a position up to the first one that is still being written.
 	 * @returns The changes and the next position; undefined if unread entries were overwritten.
 	 */
-	takeFrom(from: number): {readonly changes: readonly ChangedFile[]; readonly next: number} | undefined {
+	readFrom(from: number): {readonly changes: readonly ChangedFile[]; readonly next: number} | undefined {
 		const count = (this.head - from) | 0;
 		if (count > ENTRIES) return undefined;
 		const changes: ChangedFile[] = [];
 		for (let i = 0; i < count; i++) {
-			const place = (from + i) | 0;
-			const at = this.#at(place);
-			const ahead = this.#aheadOf(place, at);
+			const position = (from + i) | 0;
+			const at = this.#entryOffset(position);
+			const delta = this.#sequenceDelta(position, at);
 			// Not complete yet.
-			if (ahead < 1) return {changes, next: place};
+			if (delta < 1) return {changes, next: position};
 			const length = this.#bytes.readUInt16LE(at + LENGTH);
 			const change = {
 				path: length === NO_PATH ? null : this.#bytes.toString('latin1', at + PATH, at + PATH + length),
@@ -131,7 +131,7 @@ export class ChangedRing {
 				isMade: this.#bytes[at + MADE] === 1,
 			};
 			// A later entry has overwritten this one, possibly during the read.
-			if (this.#aheadOf(place, at) !== 1) return undefined;
+			if (this.#sequenceDelta(position, at) !== 1) return undefined;
 			changes.push(change);
 		}
 		return {changes, next: (from + count) | 0};
@@ -141,11 +141,11 @@ export class ChangedRing {
 	 * Returns 1 if the entry at this position is complete, less if it is not written yet, and more if it was
 	 * overwritten.
 	 */
-	#aheadOf(place: number, at: number): number {
-		return (Atomics.load(this.#words, at / 4) - place) | 0;
+	#sequenceDelta(position: number, at: number): number {
+		return (Atomics.load(this.#slots, at / 4) - position) | 0;
 	}
 
-	#at(place: number): number {
-		return HEADER_WORDS * 4 + ((place >>> 0) % ENTRIES) * ENTRY_BYTES;
+	#entryOffset(position: number): number {
+		return HEADER_SLOTS * 4 + ((position >>> 0) % ENTRIES) * ENTRY_BYTES;
 	}
 }

@@ -4,8 +4,8 @@ import {type NodeState} from '../membership/node-state.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 import {type MountedRoot} from '../posix/mount.ts';
-import {CopyFollower, type CopyFollowerOptions} from './follower.ts';
-import {type CopyFacts} from './record.ts';
+import {MirrorFollower, type MirrorFollowerOptions} from './follower.ts';
+import {type MirrorMetadata} from './record.ts';
 
 /** Allows for node clocks that are 30 s apart. */
 const RECENT_MS = 60_000;
@@ -13,12 +13,12 @@ const RECENT_MS = 60_000;
  * How often the whole tree is scanned; journals report the changes in between. A scan lists every directory on every
  * server, which made up half the load of an idle cluster.
  */
-const LOOK_EVERY_MS = 10_000;
+const SCAN_EVERY_MS = 10_000;
 
 /** The state of this node's mirror, as seen by the control loop. */
-export interface CopiesSeen {
+export interface MirrorState {
 	/** Undefined if there is no mirror of this filesystem. */
-	readonly copy: {readonly checkedMs: number} | undefined;
+	readonly mirror: {readonly checkedMs: number} | undefined;
 	/** Why the mirror is not being updated. */
 	readonly problem: string | undefined;
 	/** Whether the mirror includes all changes made on this node. */
@@ -26,9 +26,9 @@ export interface CopiesSeen {
 }
 
 /** The subset of the overlay that the mirror uses; see src/overlay/overlay.ts. */
-interface CopyOverlay {
+interface MirrorOverlay {
 	readonly changed: SharedArrayBuffer;
-	serveCopy(): boolean;
+	serveMirror(): boolean;
 	serveMount(): void;
 }
 
@@ -37,32 +37,32 @@ interface ClusterNode {
 	readonly state: NodeState | undefined;
 	readonly current:
 		(MountedRoot & {readonly generation: number; readonly set?: ServerSet | undefined}) | undefined;
-	paceOf(everyMs: number): number;
+	scaleInterval(everyMs: number): number;
 }
 
-export type KeptCopiesOptions = Pick<
-	CopyFollowerOptions,
+export type MirrorOptions = Pick<
+	MirrorFollowerOptions,
 	'directory' | 'limitBytes' | 'isHealed' | 'onProblem'
 >;
 
 /** This node's verified, read-only mirror of the filesystem, which serves reads without quorum (ADR-0025). */
-export class KeptCopies {
-	readonly #follower: CopyFollower;
-	readonly #overlay: CopyOverlay;
+export class Mirror {
+	readonly #follower: MirrorFollower;
+	readonly #overlay: MirrorOverlay;
 	readonly #node: () => ClusterNode;
 	#followed = 0;
 
-	constructor(options: KeptCopiesOptions, overlay: CopyOverlay, node: () => ClusterNode) {
-		this.#follower = new CopyFollower({...options, lookEveryMs: LOOK_EVERY_MS, ring: overlay.changed});
+	constructor(options: MirrorOptions, overlay: MirrorOverlay, node: () => ClusterNode) {
+		this.#follower = new MirrorFollower({...options, scanEveryMs: SCAN_EVERY_MS, ring: overlay.changed});
 		this.#overlay = overlay;
 		this.#node = node;
 	}
 
 	/** Returns the state on which the control loop bases its choice between mount and mirror. */
-	seen(): CopiesSeen {
-		const copy = this.#facts();
+	getState(): MirrorState {
+		const metadata = this.#getMetadata();
 		return {
-			copy: copy === undefined ? undefined : {checkedMs: copy.checkedMs},
+			mirror: metadata === undefined ? undefined : {checkedMs: metadata.checkedMs},
 			problem: this.#follower.problem,
 			complete: this.#follower.isComplete,
 		};
@@ -70,7 +70,7 @@ export class KeptCopies {
 
 	/** Serves reads from the mirror, if there is one, and freezes it. */
 	serve(): void {
-		if (this.#facts() !== undefined) this.#follower.isServed = this.#overlay.serveCopy();
+		if (this.#getMetadata() !== undefined) this.#follower.isServed = this.#overlay.serveMirror();
 	}
 
 	/** Serves reads from the mount again and unfreezes the mirror. Idempotent. */
@@ -84,7 +84,7 @@ export class KeptCopies {
 	 * Queues the changes from another node's journal.
 	 * @param areNew False for records replayed at startup. The first scan covers all but the most recent of those.
 	 */
-	learn(records: readonly JournalRecord[], areNew: boolean): void {
+	applyRemoteRecords(records: readonly JournalRecord[], areNew: boolean): void {
 		const sinceMs = areNew ? 0 : Date.now() - RECENT_MS;
 		const changes = records
 			.filter(({errno, timeMs}) => errno === 0 && timeMs > sinceMs)
@@ -93,20 +93,20 @@ export class KeptCopies {
 					.filter(each => each !== null)
 					.map(each => [each, {isRenamed: operation === 'rename' || operation === 'exchange'}] as const),
 			);
-		this.#follower.changedElsewhere(changes);
+		this.#follower.queueRemoteChanges(changes);
 	}
 
 	/** Requests a full scan, because another node's journal has a gap. */
-	missed(): void {
-		this.#follower.changedElsewhere([[null]]);
+	requestFullScan(): void {
+		this.#follower.queueRemoteChanges([[null]]);
 	}
 
 	/**
 	 * Starts following the current generation once it is verified. Called after each tick of the control loop.
 	 * @param nodes Number of nodes in the cluster.
 	 */
-	turn(agreed: boolean, nodes: number): void {
-		this.#follower.cluster = {nodes, slowdown: this.#node().paceOf(1)};
+	tick(agreed: boolean, nodes: number): void {
+		this.#follower.cluster = {nodes, slowdown: this.#node().scaleInterval(1)};
 		const {current, state} = this.#node();
 		if (!agreed || current?.set === undefined || state === undefined) return;
 		if (current.generation === this.#followed) return;
@@ -115,17 +115,18 @@ export class KeptCopies {
 	}
 
 	/** Returns the mirror's section of the status report. */
-	report(nowMs = Date.now()): StatusReport['copy'] {
-		const {problem, unreadable, lookMs} = this.#follower;
-		const copy = this.#facts();
+	report(nowMs = Date.now()): StatusReport['mirror'] {
+		const {problem, unreadable, scanMs: lookMs} = this.#follower;
+		const metadata = this.#getMetadata();
 		return {
 			serving: this.#follower.isServed,
-			checkedAt: copy === undefined ? null : new Date(copy.checkedMs).toISOString(),
-			updatedAt: copy === undefined ? null : new Date(copy.updatedMs).toISOString(),
-			ageSeconds: copy === undefined ? null : Math.max(0, Math.round((nowMs - copy.checkedMs) / 1000)),
-			files: copy?.files ?? 0,
-			bytes: copy?.bytes ?? 0,
-			quiet: copy?.quiet ?? false,
+			checkedAt: metadata === undefined ? null : new Date(metadata.checkedMs).toISOString(),
+			updatedAt: metadata === undefined ? null : new Date(metadata.updatedMs).toISOString(),
+			ageSeconds:
+				metadata === undefined ? null : Math.max(0, Math.round((nowMs - metadata.checkedMs) / 1000)),
+			files: metadata?.files ?? 0,
+			bytes: metadata?.bytes ?? 0,
+			quiet: metadata?.quiet ?? false,
 			complete: this.#follower.isComplete,
 			unreadable,
 			lookMs,
@@ -138,8 +139,8 @@ export class KeptCopies {
 		await this.#follower.stop();
 	}
 
-	#facts(): CopyFacts | undefined {
+	#getMetadata(): MirrorMetadata | undefined {
 		const filesystem = this.#node().state?.filesystemId;
-		return filesystem === undefined ? undefined : this.#follower.copyOf(filesystem);
+		return filesystem === undefined ? undefined : this.#follower.getMetadata(filesystem);
 	}
 }

@@ -1,19 +1,19 @@
 /** Reads and verifies the mirror on disk (src/mirror/store.ts). Errors are negative errnos; -EIO means corruption. */
 import {crc32} from 'node:zlib';
 import {
-	type CopyFacts,
+	type MirrorMetadata,
 	decodeFileRecord,
-	factsIn,
+	readMirrorMetadata,
 	type FileRecord,
-	inoOf,
-	RECORD,
-	sizeOf,
+	getIno,
+	RECORD_XATTR,
+	getSize,
 	TREE,
 } from './record.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {close, lseek, O, openat, pread} from '../posix/files.ts';
 import {AT_FDCWD, cstring, type CString} from '../posix/libc.ts';
-import {DIRENT64, getdents64, nameLengthOf} from '../posix/names.ts';
+import {DIRENT64, getdents64, readNameLength} from '../posix/names.ts';
 import {STATX_SIZE} from '../posix/statx.ts';
 import {fgetxattr, lgetxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
 
@@ -23,19 +23,19 @@ const SEEK_SET = 0;
 const LIST_BYTES = 4096;
 /** Limits the search for a renamed file, since a client is waiting. */
 const SEARCHED_MAX = 6000;
-const CHECKED_MAX = 256;
+const VERIFIED_MAX = 256;
 
 /** An open file or directory of the mirror. The caller must close `fd`. */
-export interface CopiedFile extends FileRecord {
+export interface MirrorFile extends FileRecord {
 	readonly fd: number;
 }
 
 /** Read access to the mirror. Each thread needs its own instance. */
-export class CopyView {
+export class MirrorReader {
 	readonly #directory: string | undefined;
 	readonly #scratch = Buffer.allocUnsafeSlow(XATTR_SIZE_MAX);
 	/** Checksums of the files that were verified when read from offset 0, by inode number. */
-	readonly #checked = new Map<bigint, number>();
+	readonly #verified = new Map<bigint, number>();
 
 	/** @param directory The mirror's directory; undefined if there is no mirror. */
 	constructor(directory: string | undefined) {
@@ -43,12 +43,12 @@ export class CopyView {
 	}
 
 	/** Reads the mirror's metadata; undefined if there is no mirror or it is corrupt. */
-	facts(): CopyFacts | undefined {
-		return this.#directory === undefined ? undefined : factsIn(this.#directory);
+	readMetadata(): MirrorMetadata | undefined {
+		return this.#directory === undefined ? undefined : readMirrorMetadata(this.#directory);
 	}
 
 	/** Opens the root directory. Returns -EIO if the mirror is missing or corrupt. */
-	root(): CopiedFile | number {
+	root(): MirrorFile | number {
 		const root =
 			this.#directory === undefined ? -EIO : this.#open(AT_FDCWD, cstring(`${this.#directory}/${TREE}`));
 		return root === -ENOENT ? -EIO : root;
@@ -63,23 +63,23 @@ export class CopyView {
 	}
 
 	/** Opens a name in a directory. Returns -ENOENT if it is missing, and -EIO for any other failure. */
-	open(directory: CopiedFile, name: Buffer): CopiedFile | number {
+	open(directory: MirrorFile, name: Buffer): MirrorFile | number {
 		return this.#open(directory.fd, cstring(name));
 	}
 
 	/** Reads a name's record without opening the file. Returns -ENOENT, -ENAMETOOLONG or -EIO on failure. */
-	recordAt({fd}: CopiedFile, name: Buffer): FileRecord | number {
+	recordAt({fd}: MirrorFile, name: Buffer): FileRecord | number {
 		const path = cstring(Buffer.concat([Buffer.from(`/proc/self/fd/${fd}/`), name]));
-		const size = lgetxattr(path, RECORD, this.#scratch);
-		return size === -ENOENT || size === -ENAMETOOLONG ? size : this.#decoded(size);
+		const size = lgetxattr(path, RECORD_XATTR, this.#scratch);
+		return size === -ENOENT || size === -ENAMETOOLONG ? size : this.#decodeScratch(size);
 	}
 
 	/**
 	 * Opens the first file in a directory whose attributes match. Returns undefined if none of the first SEARCHED_MAX
 	 * does.
 	 */
-	find(directory: CopiedFile, isWanted: (statx: Buffer) => boolean): CopiedFile | number | undefined {
-		let found: CopiedFile | number | undefined;
+	find(directory: MirrorFile, isWanted: (statx: Buffer) => boolean): MirrorFile | number | undefined {
+		let found: MirrorFile | number | undefined;
 		let searched = 0;
 		this.list(directory, 0n, name => {
 			const record = this.recordAt(directory, name);
@@ -95,7 +95,7 @@ export class CopyView {
 	 * @param onEntry Receives each name and the position after it; returns whether to continue.
 	 * @returns 0 or a negative errno.
 	 */
-	list({fd}: CopiedFile, from: bigint, take: (name: Buffer, next: bigint) => boolean): number {
+	list({fd}: MirrorFile, from: bigint, onEntry: (name: Buffer, next: bigint) => boolean): number {
 		const position = lseek(fd, from, SEEK_SET);
 		if (position < 0n) return Number(position);
 		const records = Buffer.allocUnsafeSlow(LIST_BYTES);
@@ -104,8 +104,8 @@ export class CopyView {
 			if (size <= 0) return size;
 			for (let at = 0; at < size; at += records.readUInt16LE(at + DIRENT64.recordLength)) {
 				const start = at + DIRENT64.name;
-				const name = records.subarray(start, start + nameLengthOf(records, at));
-				if (!take(name, records.readBigInt64LE(at + DIRENT64.offset))) return 0;
+				const name = records.subarray(start, start + readNameLength(records, at));
+				if (!onEntry(name, records.readBigInt64LE(at + DIRENT64.offset))) return 0;
 			}
 		}
 	}
@@ -114,37 +114,37 @@ export class CopyView {
 	 * Reads file content or a symbolic link's target. A read at offset 0 verifies the whole file first.
 	 * @returns The number of bytes read; -EIO on a checksum mismatch; any other negative errno from pread(2).
 	 */
-	read(file: CopiedFile, offset: bigint, into: Buffer): number {
-		const ino = inoOf(file.statx);
-		if (offset === 0n || this.#checked.get(ino) !== file.crc) {
-			this.#checked.delete(ino);
-			if (!this.#isWhole(file)) return -EIO;
-			if (this.#checked.size === CHECKED_MAX) this.#checked.clear();
-			this.#checked.set(ino, file.crc);
+	read(file: MirrorFile, offset: bigint, into: Buffer): number {
+		const ino = getIno(file.statx);
+		if (offset === 0n || this.#verified.get(ino) !== file.crc) {
+			this.#verified.delete(ino);
+			if (!this.#isIntact(file)) return -EIO;
+			if (this.#verified.size === VERIFIED_MAX) this.#verified.clear();
+			this.#verified.set(ino, file.crc);
 		}
 		return pread(file.fd, into, offset);
 	}
 
-	#isWhole({fd, statx, crc}: CopiedFile): boolean {
-		for (let length = 0, found = 0; ;) {
+	#isIntact({fd, statx, crc}: MirrorFile): boolean {
+		for (let length = 0, checksum = 0; ;) {
 			const got = pread(fd, this.#scratch, length);
-			if (got <= 0) return got === 0 && length === sizeOf(statx) && found === crc;
-			found = crc32(this.#scratch.subarray(0, got), found);
+			if (got <= 0) return got === 0 && length === getSize(statx) && checksum === crc;
+			checksum = crc32(this.#scratch.subarray(0, got), checksum);
 			length += got;
 		}
 	}
 
-	#open(directory: number, name: CString): CopiedFile | number {
+	#open(directory: number, name: CString): MirrorFile | number {
 		const fd = openat(directory, name, O.RDONLY | O.NOFOLLOW | O.NONBLOCK | O.CLOEXEC);
 		if (fd < 0) return fd === -ENOENT ? fd : -EIO;
-		const record = this.#decoded(fgetxattr(fd, RECORD, this.#scratch));
+		const record = this.#decodeScratch(fgetxattr(fd, RECORD_XATTR, this.#scratch));
 		if (typeof record !== 'number') return {...record, fd};
 		close(fd);
 		return record;
 	}
 
 	/** @param size Result of the getxattr call that read a record into the scratch buffer. */
-	#decoded(size: number): FileRecord | number {
+	#decodeScratch(size: number): FileRecord | number {
 		return decodeFileRecord(this.#scratch.subarray(0, Math.max(0, size))) ?? -EIO;
 	}
 }

@@ -10,8 +10,8 @@ import {getxattr, type Xattr} from '../posix/xattr.ts';
 
 /** Only root may use `trusted.`, but tmpfs supports no other namespace before Linux 6.6. */
 const NAMESPACE = process.getuid?.() === 0 ? 'trusted' : 'user';
-export const RECORD = cstring(`${NAMESPACE}.hekafs.file`);
-export const FACTS = cstring(`${NAMESPACE}.hekafs.copy`);
+export const RECORD_XATTR = cstring(`${NAMESPACE}.hekafs.file`);
+export const METADATA_XATTR = cstring(`${NAMESPACE}.hekafs.copy`);
 /** The name of the tree's root within the mirror's directory. */
 export const TREE = 'tree';
 
@@ -22,29 +22,29 @@ const S_IFMT = 0o170000;
 export const TYPE = {directory: 0o040000, regular: 0o100000, symlink: 0o120000} as const;
 
 /** Returns the inode number from a `struct statx`. */
-export const inoOf = (statx: Buffer): bigint => statx.readBigUInt64LE(STATX.ino);
+export const getIno = (statx: Buffer): bigint => statx.readBigUInt64LE(STATX.ino);
 /** Returns the S_IFMT bits from a `struct statx`; compare them with `TYPE`. */
-export const typeOf = (statx: Buffer): number => statx.readUInt16LE(STATX.mode) & S_IFMT;
+export const getFileType = (statx: Buffer): number => statx.readUInt16LE(STATX.mode) & S_IFMT;
 /** Returns the size in bytes from a `struct statx`. */
-export const sizeOf = (statx: Buffer): number => Number(statx.readBigUInt64LE(STATX.size));
+export const getSize = (statx: Buffer): number => Number(statx.readBigUInt64LE(STATX.size));
 /** Returns the number of names that a file has: its link count, or 1 for a directory. */
-export const linksOf = (statx: Buffer): number =>
-	typeOf(statx) === TYPE.directory ? 1 : statx.readUInt32LE(STATX.nlink);
+export const countLinks = (statx: Buffer): number =>
+	getFileType(statx) === TYPE.directory ? 1 : statx.readUInt32LE(STATX.nlink);
 
 /** Copies a `struct statx` and clears the fields that depend on the mount or on the individual call. */
-export const keepAttributes = (statx: Buffer): Buffer => {
-	const kept = Buffer.from(statx.subarray(0, STATX_BYTES));
-	kept.writeUInt32LE(0x7ff, STATX.mask);
-	kept.fill(0, STATX.btimeSec, STATX.ctimeSec);
-	kept.fill(0, STATX.devMajor, STATX_BYTES);
-	return kept;
+export const normalizeStatx = (statx: Buffer): Buffer => {
+	const normalized = Buffer.from(statx.subarray(0, STATX_BYTES));
+	normalized.writeUInt32LE(0x7ff, STATX.mask);
+	normalized.fill(0, STATX.btimeSec, STATX.ctimeSec);
+	normalized.fill(0, STATX.devMajor, STATX_BYTES);
+	return normalized;
 };
 
 /**
  * Whether two normalized `struct statx` describe the same version of the same file, ignoring the access time. Any
  * change to content or xattrs updates the ctime, which users cannot set.
  */
-export const sameStamp = (a: Buffer, b: Buffer): boolean =>
+export const isSameVersion = (a: Buffer, b: Buffer): boolean =>
 	a.compare(b, STATX.nlink, STATX.blocks, STATX.nlink, STATX.blocks) === 0 &&
 	a.compare(b, STATX.ctimeSec, STATX_BYTES, STATX.ctimeSec, STATX_BYTES) === 0;
 
@@ -58,38 +58,43 @@ export interface FileRecord {
 }
 
 /** Concatenates the parts and prepends their CRC-32. */
-const sealed = (...parts: readonly Buffer[]): Buffer => {
+const addChecksum = (...parts: readonly Buffer[]): Buffer => {
 	const bytes = Buffer.concat([Buffer.alloc(4), ...parts]);
 	bytes.writeUInt32LE(crc32(bytes.subarray(4)));
 	return bytes;
 };
 
 /** Verifies and strips the CRC-32. Returns a new buffer, or undefined on a mismatch. */
-const unsealed = (bytes: Buffer): Buffer | undefined =>
+const stripChecksum = (bytes: Buffer): Buffer | undefined =>
 	bytes.length > 4 && bytes.readUInt32LE() === crc32(bytes.subarray(4))
 		? Buffer.from(bytes.subarray(4))
 		: undefined;
 
-const word = (value: number): Buffer => {
+const encodeUint32 = (value: number): Buffer => {
 	const bytes = Buffer.allocUnsafe(4);
 	bytes.writeUInt32LE(value);
 	return bytes;
 };
 
-const LEFT_OUT = 0xffff_ffff;
+const XATTRS_OMITTED = 0xffff_ffff;
 
 /** Encodes attributes, content checksum, xattr count, and each xattr's length-prefixed name and value. */
 export const encodeFileRecord = ({statx, crc, xattrs}: FileRecord): Buffer =>
-	sealed(
+	addChecksum(
 		statx,
-		word(crc),
-		word(xattrs?.length ?? LEFT_OUT),
-		...(xattrs ?? []).flatMap(({name, value}) => [word(name.length), name, word(value.length), value]),
+		encodeUint32(crc),
+		encodeUint32(xattrs?.length ?? XATTRS_OMITTED),
+		...(xattrs ?? []).flatMap(({name, value}) => [
+			encodeUint32(name.length),
+			name,
+			encodeUint32(value.length),
+			value,
+		]),
 	);
 
 /** Decodes a record. Returns undefined if it is corrupt. */
 export const decodeFileRecord = (stored: Buffer): FileRecord | undefined => {
-	const bytes = unsealed(stored);
+	const bytes = stripChecksum(stored);
 	if (bytes === undefined) return undefined;
 	const count = bytes.readUInt32LE(STATX_BYTES + 4);
 	let end = STATX_BYTES + 8;
@@ -102,11 +107,13 @@ export const decodeFileRecord = (stored: Buffer): FileRecord | undefined => {
 		statx: bytes.subarray(0, STATX_BYTES),
 		crc: bytes.readUInt32LE(STATX_BYTES),
 		xattrs:
-			count === LEFT_OUT ? undefined : Array.from({length: count}, () => ({name: next(), value: next()})),
+			count === XATTRS_OMITTED
+				? undefined
+				: Array.from({length: count}, () => ({name: next(), value: next()})),
 	};
 };
 
-export interface CopyFacts {
+export interface MirrorMetadata {
 	/** The filesystem ID. Inode numbers are only meaningful within one filesystem. */
 	readonly filesystem: string;
 	/** When the last full scan started, and when the mirror last changed; in ms since the epoch. */
@@ -120,16 +127,16 @@ export interface CopyFacts {
 }
 
 /** A fixed size, so that metadata that once fitted next to the root's record always fits. */
-const FACTS_BYTES = 256;
+const METADATA_BYTES = 256;
 
 /** Encodes the metadata as padded JSON with a checksum. */
-export const encodeFacts = (facts: CopyFacts): Buffer =>
-	sealed(Buffer.from(JSON.stringify(facts).padEnd(FACTS_BYTES)));
+export const encodeMetadata = (metadata: MirrorMetadata): Buffer =>
+	addChecksum(Buffer.from(JSON.stringify(metadata).padEnd(METADATA_BYTES)));
 
 /** Reads the metadata of the mirror in a directory. Returns undefined if it is missing or corrupt. */
-export const factsIn = (directory: string): CopyFacts | undefined => {
-	const into = Buffer.alloc(2 * FACTS_BYTES);
-	const size = getxattr(cstring(`${directory}/${TREE}`), FACTS, into);
-	const text = unsealed(into.subarray(0, Math.max(0, size)))?.toString();
-	return text === undefined ? undefined : (JSON.parse(text) as CopyFacts);
+export const readMirrorMetadata = (directory: string): MirrorMetadata | undefined => {
+	const into = Buffer.alloc(2 * METADATA_BYTES);
+	const size = getxattr(cstring(`${directory}/${TREE}`), METADATA_XATTR, into);
+	const text = stripChecksum(into.subarray(0, Math.max(0, size)))?.toString();
+	return text === undefined ? undefined : (JSON.parse(text) as MirrorMetadata);
 };

@@ -7,29 +7,29 @@ import {ERRNO} from '../posix/errno.ts';
 import {close as closeAtOnce, O} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, type CString} from '../posix/libc.ts';
 import {checkConnection, type MountedRoot} from '../posix/mount.ts';
-import {DIRENT64, nameLengthOf} from '../posix/names.ts';
+import {DIRENT64, readNameLength} from '../posix/names.ts';
 import * as pooled from '../posix/pooled.ts';
 import {STATX, STATX_SIZE} from '../posix/statx.ts';
-import {isOfUsers, type Xattr} from '../posix/xattr.ts';
-import {type FileRecord, keepAttributes, sameStamp, sizeOf, TYPE, typeOf} from './record.ts';
+import {isUserVisibleXattr, type Xattr} from '../posix/xattr.ts';
+import {type FileRecord, normalizeStatx, isSameVersion, getSize, TYPE, getFileType} from './record.ts';
 
 /** A file that changes during this many reads is unstable. If it fits into a page, it is read with one atomic call. */
-export const READINGS = 3;
+export const READ_ATTEMPTS = 3;
 const PAGE_BYTES = 4096;
-const PIECE_BYTES = 1 << 18;
+const CHUNK_BYTES = 1 << 18;
 const LIST_BYTES = 65536;
 /** PATH_MAX, linux/limits.h. */
 const TARGET_BYTES = 4096;
 
 /** Converts a Latin-1 name to a NUL-terminated string. */
-export const bytesOf = (name: string): CString => cstring(Buffer.from(name, 'latin1'));
+export const toCString = (name: string): CString => cstring(Buffer.from(name, 'latin1'));
 
 /**
  * Returns a path to a name in an open directory.
  * @param name Empty for the descriptor's own file, which requires a call that follows symbolic links.
  */
 export const pathIn = (fd: number, name: string): CString =>
-	bytesOf(name === '' ? `/proc/self/fd/${fd}` : `/proc/self/fd/${fd}/${name}`);
+	toCString(name === '' ? `/proc/self/fd/${fd}` : `/proc/self/fd/${fd}/${name}`);
 
 /** Whether a negative errno means that one name has vanished, as opposed to a failure of the mount. */
 export const isGone = (errno: number): boolean => errno === -ERRNO.ENOENT || errno === -ERRNO.ESTALE;
@@ -40,16 +40,16 @@ export const isGone = (errno: number): boolean => errno === -ERRNO.ENOENT || err
  * @param isFresh Bypass the kernel's attribute cache.
  * @returns A `struct statx` as from `normalizeStatx`, or a negative errno.
  */
-export const attributesAt = async (fd: number, name: string, isFresh = false): Promise<Buffer | number> => {
+export const statAt = async (fd: number, name: string, isFresh = false): Promise<Buffer | number> => {
 	const into = Buffer.allocUnsafe(STATX_SIZE);
 	const flags = AT.EMPTY_PATH | AT.SYMLINK_NOFOLLOW | AT.NO_AUTOMOUNT | (isFresh ? AT.STATX_FORCE_SYNC : 0);
-	const result = await pooled.statx(fd, bytesOf(name), flags, into);
-	return result < 0 ? result : keepAttributes(into);
+	const result = await pooled.statx(fd, toCString(name), flags, into);
+	return result < 0 ? result : normalizeStatx(into);
 };
 
 /** Opens a name with O_NOFOLLOW and O_CLOEXEC. Returns a descriptor or a negative errno. */
 export const openAt = async (directory: number, name: string, flags: number): Promise<number> =>
-	pooled.openat(directory, bytesOf(name), flags | O.NOFOLLOW | O.CLOEXEC, 0);
+	pooled.openat(directory, toCString(name), flags | O.NOFOLLOW | O.CLOEXEC, 0);
 
 /** Opens a mount's root with O_PATH and checks its FUSE connection. Returns a descriptor or a negative errno. */
 export const openRoot = async ({path, connection}: MountedRoot): Promise<number> => {
@@ -66,7 +66,9 @@ export const openRoot = async ({path, connection}: MountedRoot): Promise<number>
  * The private mount caches the attributes from a listing for only 0.1 s, so each chunk is statted before it is
  * yielded.
  */
-export async function* entriesOf(fd: number): AsyncGenerator<readonly [string, Buffer | number] | number> {
+export async function* readDirectory(
+	fd: number,
+): AsyncGenerator<readonly [string, Buffer | number] | number> {
 	const records = Buffer.allocUnsafe(LIST_BYTES);
 	for (;;) {
 		const size = await pooled.getdents64(fd, records);
@@ -75,8 +77,8 @@ export async function* entriesOf(fd: number): AsyncGenerator<readonly [string, B
 		const entries: Array<readonly [string, Buffer | number]> = [];
 		for (let at = 0; at < size; at += records.readUInt16LE(at + DIRENT64.recordLength)) {
 			const start = at + DIRENT64.name;
-			const name = records.toString('latin1', start, start + nameLengthOf(records, at));
-			if (name !== '.' && name !== '..') entries.push([name, await attributesAt(fd, name)]);
+			const name = records.toString('latin1', start, start + readNameLength(records, at));
+			if (name !== '.' && name !== '..') entries.push([name, await statAt(fd, name)]);
 		}
 		yield* entries;
 	}
@@ -86,15 +88,15 @@ export async function* entriesOf(fd: number): AsyncGenerator<readonly [string, B
  * Reads the xattrs that are visible to users, or returns a negative errno.
  * @param name Empty for the descriptor's own file.
  */
-export const xattrsAt = async (fd: number, name: string): Promise<readonly Xattr[] | number> => {
+export const readXattrsAt = async (fd: number, name: string): Promise<readonly Xattr[] | number> => {
 	const path = pathIn(fd, name);
 	const [list, get] =
 		name === '' ? [pooled.listxattr, pooled.getxattr] : [pooled.llistxattr, pooled.lgetxattr];
-	const names = await pooled.sized(async into => list(path, into, into.length));
+	const names = await pooled.readXattrBytes(async into => list(path, into, into.length));
 	if (typeof names === 'number') return names === -ERRNO.EOPNOTSUPP ? [] : names;
 	const found: Xattr[] = [];
-	for (const each of names.toString('latin1').split('\0').map(bytesOf).filter(isOfUsers)) {
-		const value = await pooled.sized(async into => get(path, each, into, into.length));
+	for (const each of names.toString('latin1').split('\0').map(toCString).filter(isUserVisibleXattr)) {
+		const value = await pooled.readXattrBytes(async into => get(path, each, into, into.length));
 		if (typeof value !== 'number') found.push({name: each, value});
 		else if (value !== -ERRNO.ENODATA) return value;
 	}
@@ -109,7 +111,7 @@ export interface ContentSink {
 	write(bytes: Buffer, offset: number): Promise<void>;
 }
 
-export interface ReadFile extends FileRecord {
+export interface SourceFileRecord extends FileRecord {
 	/** Set if the file changed during every read. The record is outdated, so the next scan reads the file again. */
 	readonly isUnstable?: true;
 }
@@ -120,13 +122,13 @@ const readContent = async (
 	size: number,
 	sink: ContentSink,
 ): Promise<{readonly length: number; readonly crc: number} | number> => {
-	const buffer = Buffer.allocUnsafe(Math.min(size + 1, PIECE_BYTES));
+	const buffer = Buffer.allocUnsafe(Math.min(size + 1, CHUNK_BYTES));
 	for (let length = 0, crc = 0; ;) {
 		const got = await pooled.pread(fd, buffer, buffer.length, length);
 		if (got < 0) return got;
-		const piece = buffer.subarray(0, got);
-		await sink.write(piece, length);
-		crc = crc32(piece, crc);
+		const chunk = buffer.subarray(0, got);
+		await sink.write(chunk, length);
+		crc = crc32(chunk, crc);
 		length += got;
 		// Skip the read that would only find the end of the file or further growth. The next stat reveals both.
 		if (got === 0 || length >= size) return {length, crc};
@@ -134,21 +136,21 @@ const readContent = async (
 };
 
 /** Reads an open regular file repeatedly until its attributes are the same before and after. */
-const readWhole = async (fd: number, sink: ContentSink): Promise<ReadFile | number> => {
-	let before = await attributesAt(fd, '', true);
-	for (let reading = 1; typeof before !== 'number'; reading++) {
+const readUntilStable = async (fd: number, sink: ContentSink): Promise<SourceFileRecord | number> => {
+	let before = await statAt(fd, '', true);
+	for (let attempt = 1; typeof before !== 'number'; attempt++) {
 		// The file was replaced since the lookup.
-		if (typeOf(before) !== TYPE.regular) return -ERRNO.ESTALE;
-		await sink.expect(sizeOf(before));
-		const content = await readContent(fd, sizeOf(before), sink);
+		if (getFileType(before) !== TYPE.regular) return -ERRNO.ESTALE;
+		await sink.expect(getSize(before));
+		const content = await readContent(fd, getSize(before), sink);
 		if (typeof content === 'number') return content;
-		const xattrs = await xattrsAt(fd, '');
+		const xattrs = await readXattrsAt(fd, '');
 		if (typeof xattrs === 'number') return xattrs;
-		const after = await attributesAt(fd, '', true);
+		const after = await statAt(fd, '', true);
 		if (typeof after === 'number') return after;
-		if (sameStamp(before, after) && content.length === sizeOf(after))
+		if (isSameVersion(before, after) && content.length === getSize(after))
 			return {statx: after, crc: content.crc, xattrs};
-		if (reading === READINGS) return readPage(fd, sink, {statx: before, xattrs});
+		if (attempt === READ_ATTEMPTS) return readPage(fd, sink, {statx: before, xattrs});
 		before = after;
 	}
 	return before;
@@ -159,11 +161,11 @@ const readPage = async (
 	fd: number,
 	sink: ContentSink,
 	{statx, xattrs}: Omit<FileRecord, 'crc'>,
-): Promise<ReadFile | number> => {
+): Promise<SourceFileRecord | number> => {
 	const buffer = Buffer.allocUnsafe(PAGE_BYTES + 1);
 	const got = await pooled.pread(fd, buffer, buffer.length, 0);
 	if (got < 0 || got > PAGE_BYTES) return got < 0 ? got : -ERRNO.EBUSY;
-	const after = await attributesAt(fd, '', true);
+	const after = await statAt(fd, '', true);
 	if (typeof after === 'number') return after;
 	// Content written after a chmod or chown must not be served under the old permissions.
 	if (statx.compare(after, STATX.uid, STATX.ino, STATX.uid, STATX.ino) !== 0) return -ERRNO.EBUSY;
@@ -178,30 +180,30 @@ const readPage = async (
  * @param statx The entry's recent attributes.
  * @returns Its record, or a negative errno: -ESTALE if it was replaced meanwhile, -EBUSY if it keeps changing.
  */
-export const readAt = async (
+export const readEntry = async (
 	directory: number,
 	name: string,
 	statx: Buffer,
 	sink: ContentSink,
-): Promise<ReadFile | number> => {
-	if (typeOf(statx) === TYPE.regular) {
+): Promise<SourceFileRecord | number> => {
+	if (getFileType(statx) === TYPE.regular) {
 		const fd = await openAt(directory, name, O.RDONLY | O.NONBLOCK);
 		if (fd < 0) return fd === -ERRNO.ELOOP ? -ERRNO.ESTALE : fd;
 		try {
-			return await readWhole(fd, sink);
+			return await readUntilStable(fd, sink);
 		} finally {
 			await pooled.close(fd);
 		}
 	}
 	const buffer = Buffer.allocUnsafe(TARGET_BYTES);
 	const length =
-		typeOf(statx) === TYPE.symlink
-			? await pooled.readlinkat(directory, bytesOf(name), buffer, buffer.length)
+		getFileType(statx) === TYPE.symlink
+			? await pooled.readlinkat(directory, toCString(name), buffer, buffer.length)
 			: 0;
-	const xattrs = await xattrsAt(directory, name);
-	const after = await attributesAt(directory, name);
+	const xattrs = await readXattrsAt(directory, name);
+	const after = await statAt(directory, name);
 	if (typeof after === 'number') return after;
-	if (!sameStamp(statx, after)) return -ERRNO.ESTALE;
+	if (!isSameVersion(statx, after)) return -ERRNO.ESTALE;
 	if (length < 0) return length;
 	if (typeof xattrs === 'number') return xattrs;
 	const target = buffer.subarray(0, length);
@@ -210,21 +212,21 @@ export const readAt = async (
 };
 
 /** Sums the readable content below a directory, in bytes. Stops counting above `limit`. */
-export const contentBytesBelow = async (
+export const measureTree = async (
 	directory: number,
 	name: string,
 	limit: number,
-	leftOut?: string,
+	excludedName?: string,
 ): Promise<number> => {
 	const fd = await openAt(directory, name, O.RDONLY | O.DIRECTORY);
 	if (fd < 0) return 0;
 	let bytes = 0;
-	for await (const entry of entriesOf(fd)) {
+	for await (const entry of readDirectory(fd)) {
 		if (typeof entry === 'number' || bytes > limit) break;
 		const [each, statx] = entry;
-		if (typeof statx === 'number' || each === leftOut) continue;
+		if (typeof statx === 'number' || each === excludedName) continue;
 		bytes +=
-			typeOf(statx) === TYPE.directory ? await contentBytesBelow(fd, each, limit - bytes) : sizeOf(statx);
+			getFileType(statx) === TYPE.directory ? await measureTree(fd, each, limit - bytes) : getSize(statx);
 	}
 	await pooled.close(fd);
 	return bytes;

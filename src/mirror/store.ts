@@ -10,30 +10,30 @@ import {mkdir, readdir, rmdir, unlink} from 'node:fs/promises';
 import {promisify} from 'node:util';
 import {crc32} from 'node:zlib';
 import {fsync, open, orNull, orThrow, readInto} from '../backing/files.ts';
-import {ERRNO, isCode} from '../posix/errno.ts';
+import {ERRNO, hasErrorCode} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT_FDCWD} from '../posix/libc.ts';
 import {fsetxattr, getxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
 import {
-	type CopyFacts,
+	type MirrorMetadata,
 	decodeFileRecord,
-	encodeFacts,
+	encodeMetadata,
 	encodeFileRecord,
-	FACTS,
-	factsIn,
+	METADATA_XATTR,
+	readMirrorMetadata,
 	type FileRecord,
-	RECORD,
-	sizeOf,
+	RECORD_XATTR,
+	getSize,
 	TREE,
 	TYPE,
-	typeOf,
+	getFileType,
 } from './record.ts';
-import {attributesAt, bytesOf, openAt, pathIn} from './source.ts';
+import {statAt, toCString, openAt, pathIn} from './source.ts';
 
 const write = promisify(fs.write);
 const ftruncate = promisify(fs.ftruncate);
 
-const PIECE_BYTES = 1 << 18;
+const CHUNK_BYTES = 1 << 18;
 /** A record of this size fits on every filesystem with xattrs; ext4 has one block for all xattrs of a file. */
 const RECORD_FITS_BYTES = 2048;
 const TOO_LONG = new Set([-ERRNO.ENOSPC, -ERRNO.E2BIG, -ERRNO.ERANGE]);
@@ -45,27 +45,27 @@ const scratch = Buffer.allocUnsafeSlow(XATTR_SIZE_MAX);
  * @param name Empty for the descriptor's own file.
  * @returns undefined if the name does not exist or its record is corrupt.
  */
-export const recordAt = (fd: number, name: string): FileRecord | undefined =>
-	decodeFileRecord(scratch.subarray(0, Math.max(0, getxattr(pathIn(fd, name), RECORD, scratch))));
+export const readRecordAt = (fd: number, name: string): FileRecord | undefined =>
+	decodeFileRecord(scratch.subarray(0, Math.max(0, getxattr(pathIn(fd, name), RECORD_XATTR, scratch))));
 
 /** Opens a directory of the mirror. Returns a descriptor or a negative errno. */
-export const openBelow = (directory: number, name: string): number =>
-	openat(directory, bytesOf(name), O.RDONLY | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC);
+export const openSubdirectory = (directory: number, name: string): number =>
+	openat(directory, toCString(name), O.RDONLY | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC);
 
 /** Whether a mirrored file's content matches the checksum in its record. */
-export const isWhole = async (
+export const isContentIntact = async (
 	directory: number,
 	name: string,
 	{statx, crc}: FileRecord,
 ): Promise<boolean> => {
 	const fd = await openAt(directory, name, O.RDONLY);
 	if (fd < 0) return false;
-	const buffer = Buffer.allocUnsafe(Math.min(sizeOf(statx) + 1, PIECE_BYTES));
-	let found = 0;
+	const buffer = Buffer.allocUnsafe(Math.min(getSize(statx) + 1, CHUNK_BYTES));
+	let checksum = 0;
 	try {
-		for (let got = buffer.length; got === buffer.length; found = crc32(buffer.subarray(0, got), found))
+		for (let got = buffer.length; got === buffer.length; checksum = crc32(buffer.subarray(0, got), checksum))
 			got = await readInto(fd, buffer, null);
-		return found === crc;
+		return checksum === crc;
 	} catch {
 		// A read error counts as corruption.
 		return false;
@@ -75,19 +75,19 @@ export const isWhole = async (
 };
 
 /** Lists the names in an open directory. */
-export const namesIn = async (directory: number): Promise<string[]> =>
+export const listNames = async (directory: number): Promise<string[]> =>
 	readdir(pathIn(directory, ''), 'latin1');
 
 /** Stores a record on a file or directory. Omits the users' xattrs if they do not fit. */
 export const setRecord = (fd: number, record: FileRecord): void => {
 	const bytes = encodeFileRecord(record);
-	const result = fsetxattr(fd, RECORD, bytes);
+	const result = fsetxattr(fd, RECORD_XATTR, bytes);
 	if (TOO_LONG.has(result) && bytes.length > RECORD_FITS_BYTES) setRecord(fd, {...record, xattrs: undefined});
 	else orThrow(result, 'setxattr');
 };
 
 /** An open file or directory that is to be renamed into the tree. */
-export class Draft {
+export class StagedEntry {
 	readonly fd: number;
 	/** Its current path. */
 	readonly path: Buffer;
@@ -113,14 +113,14 @@ export class Draft {
  * Modifies the mirror on disk. Each change to the tree completes within one turn of the event loop, so the follower
  * can check just before it that the mirror is not being served, and serving cannot start in the middle of it.
  */
-export class CopyStore {
+export class MirrorStore {
 	readonly #directory: string;
 	readonly #onChanged: () => void;
 	/**
 	 * Prefix of this process's temporary names. Any other name next to the tree is left over from an earlier process.
 	 */
 	readonly #prefix = `new-${randomBytes(4).toString('hex')}-`;
-	#drafts = 0;
+	#nameCounter = 0;
 	/** Directories of the tree with changes that may not be on disk yet. */
 	readonly #unsynced = new Set<string>();
 	/** The number of names and content bytes in the tree and in staged directories. */
@@ -139,7 +139,7 @@ export class CopyStore {
 		if ((fs.statSync(this.#directory).mode & 0o077) !== 0) fs.chmodSync(this.#directory, 0o700);
 		for (const name of await readdir(this.#directory, 'latin1'))
 			if (name !== TREE && !name.startsWith(this.#prefix))
-				await this.#removeAll(AT_FDCWD, this.#beside(name));
+				await this.#removeAll(AT_FDCWD, this.#siblingPath(name));
 	}
 
 	/** Opens the directory that contains the tree. */
@@ -149,11 +149,11 @@ export class CopyStore {
 
 	/** Opens a directory by its path in the tree. Returns a descriptor or a negative errno. */
 	openInTree(path: string): number {
-		let fd = openBelow(AT_FDCWD, this.#beside(TREE));
+		let fd = openSubdirectory(AT_FDCWD, this.#siblingPath(TREE));
 		for (const name of path === '' ? [] : path.split('/')) {
 			if (fd < 0) break;
 			const above = fd;
-			fd = openBelow(above, name);
+			fd = openSubdirectory(above, name);
 			close(above);
 		}
 		return fd;
@@ -162,18 +162,18 @@ export class CopyStore {
 	/**
 	 * Runs `use` with a temporary file or directory, which is removed afterwards unless `use` has put it into the tree.
 	 */
-	async withDraft<T>(kind: 'file' | 'directory', use: (draft: Draft) => Promise<T>): Promise<T> {
-		const path = bytesOf(this.#newName());
+	async withStagedEntry<T>(kind: 'file' | 'directory', use: (staged: StagedEntry) => Promise<T>): Promise<T> {
+		const path = toCString(this.#newName());
 		if (kind === 'directory') await mkdir(path, 0o700);
 		const flags = kind === 'file' ? O.WRONLY | O.CREAT | O.EXCL : O.RDONLY | O.DIRECTORY;
-		const draft = new Draft(await open(path, flags, 0o600), path);
+		const staged = new StagedEntry(await open(path, flags, 0o600), path);
 		if (kind === 'directory') this.files++;
 		try {
-			return await use(draft);
+			return await use(staged);
 		} finally {
-			close(draft.fd);
+			close(staged.fd);
 			if (kind === 'directory') await this.#discard(path.toString('latin1'));
-			else if (!draft.isPlaced) await orNull(unlink(path));
+			else if (!staged.isPlaced) await orNull(unlink(path));
 		}
 	}
 
@@ -182,24 +182,24 @@ export class CopyStore {
 	 * existing entry.
 	 * @param path The open directory's path in the tree.
 	 */
-	async put(draft: Draft, directory: number, path: string, name: string): Promise<void> {
+	async put(staged: StagedEntry, directory: number, path: string, name: string): Promise<void> {
 		const target = pathIn(directory, name);
-		const [old, own] = [fs.lstatSync(target, {throwIfNoEntry: false}), fs.fstatSync(draft.fd)];
+		const [old, own] = [fs.lstatSync(target, {throwIfNoEntry: false}), fs.fstatSync(staged.fd)];
 		// rename(2) only replaces a file with a file. The name is briefly missing, but the mirror is not being served
 		// then.
-		const isInTheWay = old !== undefined && (old.isDirectory() || own.isDirectory());
+		const mustMoveAside = old !== undefined && (old.isDirectory() || own.isDirectory());
 		const aside = this.#newName();
-		if (isInTheWay) fs.renameSync(target, bytesOf(aside));
+		if (mustMoveAside) fs.renameSync(target, toCString(aside));
 		try {
-			fs.renameSync(draft.path, target);
+			fs.renameSync(staged.path, target);
 		} catch (error) {
-			if (isInTheWay) fs.renameSync(bytesOf(aside), target);
+			if (mustMoveAside) fs.renameSync(toCString(aside), target);
 			throw error;
 		}
-		draft.isPlaced = true;
-		this.changed(path);
+		staged.isPlaced = true;
+		this.markUnsynced(path);
 		if (own.isFile()) this.#count(1, own.size);
-		if (isInTheWay) await this.#discard(aside);
+		if (mustMoveAside) await this.#discard(aside);
 		else if (old !== undefined) this.#count(-1, -old.size);
 	}
 
@@ -210,29 +210,30 @@ export class CopyStore {
 	async remove(directory: number, path: string, name: string): Promise<void> {
 		const aside = this.#newName();
 		try {
-			fs.renameSync(pathIn(directory, name), bytesOf(aside));
+			fs.renameSync(pathIn(directory, name), toCString(aside));
 		} catch (error) {
-			if (isCode(error, 'ENOENT')) return;
+			if (hasErrorCode(error, 'ENOENT')) return;
 			throw error;
 		}
-		this.changed(path);
+		this.markUnsynced(path);
 		await this.#discard(aside);
 	}
 
 	/** Marks a directory of the tree as needing a sync. */
-	changed(path: string): void {
+	markUnsynced(path: string): void {
 		this.#unsynced.add(path);
 		this.#onChanged();
 	}
 
 	/** Syncs all changes to disk, followed by the metadata that describes them. */
-	async sync(facts: CopyFacts): Promise<void> {
+	async sync(metadata: MirrorMetadata): Promise<void> {
 		const paths = [...this.#unsynced];
 		this.#unsynced.clear();
 		for (const path of paths) await this.#syncDirectory(path, () => undefined);
 		await this.#syncDirectory('', root => {
 			// The tree may have been replaced by that of another filesystem.
-			if (factsIn(this.#directory)?.filesystem === facts.filesystem) setFacts(root, facts);
+			if (readMirrorMetadata(this.#directory)?.filesystem === metadata.filesystem)
+				writeMetadata(root, metadata);
 		});
 	}
 
@@ -248,12 +249,12 @@ export class CopyStore {
 		}
 	}
 
-	#beside(name: string): string {
+	#siblingPath(name: string): string {
 		return `${Buffer.from(this.#directory).toString('latin1')}/${name}`;
 	}
 
 	#newName(): string {
-		return this.#beside(`${this.#prefix}${++this.#drafts}`);
+		return this.#siblingPath(`${this.#prefix}${++this.#nameCounter}`);
 	}
 
 	#count(files: number, bytes: number): void {
@@ -267,19 +268,19 @@ export class CopyStore {
 
 	/** Uses descriptors, because a path in the tree can exceed PATH_MAX. */
 	async #removeAll(directory: number, name: string, onRemoved?: (size: number) => void): Promise<void> {
-		const statx = await attributesAt(directory, name);
+		const statx = await statAt(directory, name);
 		if (typeof statx === 'number') return;
-		const isDirectory = typeOf(statx) === TYPE.directory;
+		const isDirectory = getFileType(statx) === TYPE.directory;
 		if (isDirectory) {
-			const fd = orThrow(openBelow(directory, name), 'open');
+			const fd = orThrow(openSubdirectory(directory, name), 'open');
 			try {
-				for (const each of await namesIn(fd)) await this.#removeAll(fd, each, onRemoved);
+				for (const each of await listNames(fd)) await this.#removeAll(fd, each, onRemoved);
 			} finally {
 				close(fd);
 			}
 		}
-		await (isDirectory ? rmdir : unlink)(directory === AT_FDCWD ? bytesOf(name) : pathIn(directory, name));
-		onRemoved?.(isDirectory ? 0 : sizeOf(statx));
+		await (isDirectory ? rmdir : unlink)(directory === AT_FDCWD ? toCString(name) : pathIn(directory, name));
+		onRemoved?.(isDirectory ? 0 : getSize(statx));
 	}
 }
 
@@ -287,5 +288,5 @@ export class CopyStore {
  * Stores the mirror's metadata.
  * @param root Descriptor of the tree's root, or of the staged directory that will become it.
  */
-export const setFacts = (root: number, facts: CopyFacts): void =>
-	void orThrow(fsetxattr(root, FACTS, encodeFacts(facts)), 'setxattr');
+export const writeMetadata = (root: number, metadata: MirrorMetadata): void =>
+	void orThrow(fsetxattr(root, METADATA_XATTR, encodeMetadata(metadata)), 'setxattr');

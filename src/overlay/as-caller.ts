@@ -4,7 +4,7 @@ import {type Caller} from '../fuse/filesystem.ts';
 import {setfsgid, setfsuid, setThreadGroups} from '../posix/credentials.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {AT, cstring, EMPTY_PATH} from '../posix/libc.ts';
-import {lookAgain} from '../posix/names.ts';
+import {revalidateDentry} from '../posix/names.ts';
 import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
 
 /** Name for a dummy lookup. It need not exist. */
@@ -25,9 +25,9 @@ const runAs = ({uid, gid}: Caller, groups: readonly number[], create: () => numb
 };
 
 /** Reads a thread's supplementary groups from /proc. Returns none if the thread has exited. */
-const groupsOf = (thread: number): readonly number[] => {
+const readThreadGroups = (threadId: number): readonly number[] => {
 	try {
-		const status = readFileSync(`/proc/${thread}/status`, 'latin1');
+		const status = readFileSync(`/proc/${threadId}/status`, 'latin1');
 		return /^Groups:(.*)$/m.exec(status)?.[1]?.match(/\d+/g)?.map(Number) ?? [];
 	} catch {
 		return [];
@@ -46,11 +46,11 @@ const groupsOf = (thread: number): readonly number[] => {
 export const asCaller = (caller: Caller, directory: number, create: () => number): number => {
 	if (caller.uid === 0 && caller.gid === 0) return create();
 	const result = runAs(caller, caller.suppGroup === undefined ? [] : [caller.suppGroup], create);
-	const groups = result === -ERRNO.EACCES ? groupsOf(caller.pid) : [];
+	const groups = result === -ERRNO.EACCES ? readThreadGroups(caller.pid) : [];
 	if (groups.length === 0) return result;
 	// GlusterFS rereads a thread's groups only after a request from that thread as another user (get_groups,
 	// fuse-helpers.c).
-	lookAgain(directory, ANY_NAME);
+	revalidateDentry(directory, ANY_NAME);
 	statx(directory, EMPTY_PATH, AT.EMPTY_PATH, attributes);
 	const group = attributes.readUInt32LE(STATX.gid);
 	// `setThreadGroups` truncates a long list, so the directory's group goes first.

@@ -1,26 +1,26 @@
 /** State and reply builders shared by the FUSE operations of one worker thread. */
-import {type ChangedRing} from '../mirror/dirty-queue.ts';
+import {type DirtyQueue} from '../mirror/dirty-queue.ts';
 import {type AttrReply, type Entry} from '../fuse/filesystem.ts';
 import {ERRNO} from '../posix/errno.ts';
-import {type StateOfFile, STATX, STATX_SIZE} from '../posix/statx.ts';
+import {type StatxSummary, STATX, STATX_SIZE} from '../posix/statx.ts';
 import {NegativeLookups} from './caches/noted-names.ts';
-import {type Bindings} from './reopen-handles.ts';
+import {type HandleReopener} from './reopen-handles.ts';
 import {type BrickConnections} from './locks/brick-connections.ts';
-import {copyOf, type CurrentRoot} from './tables/current-root.ts';
+import {mirrorSerial, type CurrentRoot} from './tables/current-root.ts';
 import {type Freshness, PRIVATE_NAMES_MS} from './caches/freshness.ts';
 import {DENTRY_MARGIN_MS, DENTRY_MAX_MS, DentryAges} from './caches/dentry-ages.ts';
 import {type Guard, pause} from './guard.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {type HeldLocks} from './tables/held-locks.ts';
 import {newIdentity, readIdentity, S_IFDIR, S_IFMT} from './tables/identity.ts';
-import {ROOT_NODE} from './tables/inode-layout.ts';
+import {ROOT_NODEID} from './tables/inode-layout.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 import {type KeptPages} from './caches/kept-pages.ts';
 import {listAhead, type Listings} from './caches/listings.ts';
 import {type LateOpens} from './caches/late-opens.ts';
-import {type RenamedAway} from './tables/recent-renames.ts';
+import {type RecentRenames} from './tables/recent-renames.ts';
 import {type MemoryOpens} from './caches/memory-opens.ts';
-import {type Nodes, statDescriptor} from './inode-resolver.ts';
+import {type InodeResolver, statDescriptor} from './inode-resolver.ts';
 
 /** How long the kernel may cache attributes and dentries of backing files. */
 export interface CacheTimes {
@@ -29,35 +29,35 @@ export interface CacheTimes {
 }
 
 /** Dependencies of `ThreadContext`. */
-export interface ContextParts {
+export interface ThreadContextParts {
 	readonly inodes: InodeTable;
-	readonly kept: KeptPages;
+	readonly pageCache: KeptPages;
 	/** For `DentryAges`. */
-	readonly inodeCells: SharedArrayBuffer;
+	readonly inodeBuffer: SharedArrayBuffer;
 	readonly handles: HandleTable;
 	readonly held: HeldLocks;
-	readonly nodes: Nodes;
-	readonly bindings: Bindings;
+	readonly resolver: InodeResolver;
+	readonly reopener: HandleReopener;
 	readonly connections: BrickConnections;
 	readonly root: CurrentRoot;
 	readonly guard: Guard;
 	readonly freshness: Freshness;
 	readonly listings: Listings;
 	readonly lateOpens: LateOpens;
-	readonly left: RenamedAway;
-	readonly reports: ChangedRing;
+	readonly recentRenames: RecentRenames;
+	readonly dirtyQueue: DirtyQueue;
 	readonly memoryOpens: MemoryOpens;
 	readonly times: CacheTimes;
 	/** For `NegativeLookups`. */
-	readonly absent: SharedArrayBuffer;
+	readonly negativeLookups: SharedArrayBuffer;
 	/** Whether the thread is replaying a remote rename, which is about to remove the old dentry. */
-	readonly isEchoingRename: (thread: number) => boolean;
+	readonly isReplayingRename: (threadId: number) => boolean;
 	/** Maps a node ID to the inode number in the backing. */
 	readonly inoOf: (nodeid: number) => bigint;
 }
 
 /** A lookup that takes longer than this missed the private mount's dentry cache. */
-const UNKNOWN_MS = 0.15;
+const CACHE_MISS_MS = 0.15;
 
 const DENTRY_STEP_MS = 20;
 /** Limits how long a lookup waits while another node keeps renaming files to the same name. */
@@ -66,25 +66,25 @@ const DENTRY_WAIT_MS = 3000;
 /**
  * Gives the operations of one worker thread access to the shared tables, and builds their entry and attribute replies.
  */
-export class Context {
+export class ThreadContext {
 	readonly inodes: InodeTable;
-	readonly kept: KeptPages;
+	readonly pageCache: KeptPages;
 	readonly handles: HandleTable;
 	readonly held: HeldLocks;
-	readonly nodes: Nodes;
-	readonly bindings: Bindings;
+	readonly resolver: InodeResolver;
+	readonly reopener: HandleReopener;
 	readonly connections: BrickConnections;
 	readonly root: CurrentRoot;
 	readonly guard: Guard;
 	readonly freshness: Freshness;
 	readonly listings: Listings;
 	readonly lateOpens: LateOpens;
-	readonly left: RenamedAway;
-	readonly reports: ChangedRing;
+	readonly recentRenames: RecentRenames;
+	readonly dirtyQueue: DirtyQueue;
 	readonly memoryOpens: MemoryOpens;
 	readonly times: CacheTimes;
 	readonly inoOf: (nodeid: number) => bigint;
-	readonly #isEchoingRename: ContextParts['isEchoingRename'];
+	readonly #isReplayingRename: ThreadContextParts['isReplayingRename'];
 	readonly #dentryAges: DentryAges;
 	readonly #negativeLookups: NegativeLookups;
 	/** Scratch `struct statx` with the attributes for the current reply. */
@@ -92,35 +92,35 @@ export class Context {
 	/**
 	 * Attributes of the last removed file, for the journal. Null if nothing was removed or the file has another link.
 	 */
-	removed: StateOfFile | null = null;
+	removed: StatxSummary | null = null;
 	readonly #rootStatx = Buffer.alloc(STATX_SIZE);
 	readonly #identity = newIdentity();
 
-	constructor(parts: ContextParts) {
+	constructor(parts: ThreadContextParts) {
 		this.inodes = parts.inodes;
-		this.kept = parts.kept;
+		this.pageCache = parts.pageCache;
 		this.handles = parts.handles;
 		this.held = parts.held;
-		this.nodes = parts.nodes;
-		this.bindings = parts.bindings;
+		this.resolver = parts.resolver;
+		this.reopener = parts.reopener;
 		this.connections = parts.connections;
 		this.root = parts.root;
 		this.guard = parts.guard;
 		this.freshness = parts.freshness;
 		this.listings = parts.listings;
 		this.lateOpens = parts.lateOpens;
-		this.left = parts.left;
-		this.reports = parts.reports;
+		this.recentRenames = parts.recentRenames;
+		this.dirtyQueue = parts.dirtyQueue;
 		this.memoryOpens = parts.memoryOpens;
 		this.times = parts.times;
 		this.inoOf = parts.inoOf;
-		this.#isEchoingRename = parts.isEchoingRename;
+		this.#isReplayingRename = parts.isReplayingRename;
 		// Even if the overlay's dentries are not cached, the private mount may still have the dentry from the last lookup.
 		this.#dentryAges = new DentryAges(
-			parts.inodeCells,
+			parts.inodeBuffer,
 			Math.max(parts.times.entryTimeoutMs, PRIVATE_NAMES_MS),
 		);
-		this.#negativeLookups = new NegativeLookups(parts.absent, parts.freshness);
+		this.#negativeLookups = new NegativeLookups(parts.negativeLookups, parts.freshness);
 	}
 
 	/**
@@ -128,9 +128,12 @@ export class Context {
 	 * servers, and one of the two files would be lost (ADR-0076).
 	 * @param directory Descriptor of the directory whose node ID is `parent`.
 	 */
-	isDenied(directory: number, parent: number, name: Buffer): boolean {
-		const {nodes, statx} = this;
-		return nodes.mayDeny && nodes.nameAnew(directory, parent, name, statx) === -ERRNO.ENOTCONN;
+	existsBelowQuorum(directory: number, parent: number, name: Buffer): boolean {
+		const {resolver, statx} = this;
+		return (
+			resolver.enoentMayBeSpurious &&
+			resolver.statNameFresh(directory, parent, name, statx) === -ERRNO.ENOTCONN
+		);
 	}
 
 	/**
@@ -140,7 +143,7 @@ export class Context {
 	 */
 	attrReply(nodeid: number, byName = true): AttrReply {
 		if (byName) this.memoryOpens.seen(nodeid, this.statx);
-		if (this.freshness.isShared) this.kept.told(nodeid, this.statx);
+		if (this.freshness.isShared) this.pageCache.told(nodeid, this.statx);
 		return {
 			statx: this.statx,
 			attrTimeoutMs: this.freshness.told(nodeid) ? this.times.attrTimeoutMs : 0,
@@ -152,21 +155,21 @@ export class Context {
 	 * @param callerTid Thread that looked up or listed the name.
 	 * @returns -EXDEV if the file is on another filesystem; -ENFILE if the inode table is full.
 	 */
-	entry(parent: number, name: Buffer, asker?: number): Entry | number {
+	entry(parent: number, name: Buffer, callerTid?: number): Entry | number {
 		if (this.root.isForeign(this.statx)) return -ERRNO.EXDEV;
 		const identity = readIdentity(this.statx, this.#identity);
-		return this.entryOf(this.inodes.reference(identity, parent, name), asker);
+		return this.buildEntry(this.inodes.reference(identity, parent, name), callerTid);
 	}
 
 	/**
 	 * Builds an entry reply for an inode whose lookup reference has already been taken.
 	 * @param nodeid 0 if the inode table is full, which yields -ENFILE.
 	 */
-	entryOf(nodeid: number, asker?: number): Entry | number {
+	buildEntry(nodeid: number, callerTid?: number): Entry | number {
 		if (nodeid === 0) return -ERRNO.ENFILE;
 		const {statx, attrTimeoutMs} = this.attrReply(nodeid);
-		const generation = this.inodes.reuseOf(nodeid);
-		this.#dentryAges.add(nodeid, this.freshness.nowMs, asker);
+		const generation = this.inodes.getInodeGeneration(nodeid);
+		this.#dentryAges.add(nodeid, this.freshness.nowMs, callerTid);
 		const entryTimeoutMs = this.#mayHaveOtherNames() ? 0 : this.times.entryTimeoutMs;
 		// Avoids object spread: V8 would build the object property by property, which cost more than 2 µs per LOOKUP.
 		return {statx, attrTimeoutMs, nodeid, generation, entryTimeoutMs};
@@ -177,7 +180,7 @@ export class Context {
 	 * of a file with several names. The mirror may have a renamed file under both names.
 	 */
 	#mayHaveOtherNames(): boolean {
-		if (copyOf(this.root.generation) !== 0) return !this.#isDirectory();
+		if (mirrorSerial(this.root.generation) !== 0) return !this.#isDirectory();
 		return this.freshness.isShared && this.#hasHardLinks();
 	}
 
@@ -193,13 +196,13 @@ export class Context {
 	/** Whether the kernel may still use its cached dentry for the inode without a LOOKUP. */
 	#hasDentry(nodeid: number): boolean {
 		const validMs = Math.min(this.times.entryTimeoutMs, DENTRY_MAX_MS);
-		return validMs > 0 && this.inodes.toldMsAgo(nodeid) < validMs + DENTRY_MARGIN_MS;
+		return validMs > 0 && this.inodes.entryAgeMs(nodeid) < validMs + DENTRY_MARGIN_MS;
 	}
 
 	/** Whether the kernel may still use a dentry for the inode that predates the last lock. */
 	hasDentryFromBeforeLock(nodeid: number): boolean {
-		const steadyToldMs = (this.freshness.nowMs - this.inodes.toldMsAgo(nodeid)) | 0;
-		return this.#hasDentry(nodeid) && this.freshness.lockedSince(steadyToldMs);
+		const repliedAtMs = (this.freshness.nowMs - this.inodes.entryAgeMs(nodeid)) | 0;
+		return this.#hasDentry(nodeid) && this.freshness.lockedSince(repliedAtMs);
 	}
 
 	/**
@@ -209,32 +212,39 @@ export class Context {
 	 * the file that has become `f.bak`. Directories are exempt because the kernel moves their dentries itself
 	 * (ADR-0040).
 	 */
-	hasFormerDentry(parent: number, name: Buffer): boolean {
+	hasStaleDentry(parent: number, name: Buffer): boolean {
 		if (!this.freshness.isShared || this.#isDirectory() || this.#hasHardLinks()) return false;
-		const nodeid = this.knownNode();
-		const place = nodeid !== 0 && this.#hasDentry(nodeid) ? this.inodes.placeOf(nodeid) : undefined;
-		return place !== undefined && (place.parent !== parent || !place.name.equals(name));
+		const nodeid = this.findNodeid();
+		const dentry = nodeid !== 0 && this.#hasDentry(nodeid) ? this.inodes.getDentry(nodeid) : undefined;
+		return dentry !== undefined && (dentry.parent !== parent || !dentry.name.equals(name));
 	}
 
 	/** Whether a heal has resurrected this old name of the renamed file in `statx` (ADR-0062). */
-	isBack(parent: number, name: Buffer): boolean {
+	isResurrected(parent: number, name: Buffer): boolean {
 		if (this.statx.readUInt32LE(STATX.nlink) <= 1 || this.guard.isHealed) return false;
-		return this.left.has(this.statx.readBigUInt64LE(STATX.ino), {parent, name}, this.guard.wholeAtS);
+		return this.recentRenames.has(
+			this.statx.readBigUInt64LE(STATX.ino),
+			{parent, name},
+			this.guard.lastHealedAtS,
+		);
 	}
 
 	/**
 	 * Answers a LOOKUP from the cache of recent negative lookups.
 	 * @returns A negative entry, or undefined if the backing must be queried.
 	 */
-	stillAbsent(parent: number, name: Buffer): Entry | undefined {
-		const reuse = this.inodes.reuseOf(parent);
-		const isAbsent = this.times.entryTimeoutMs > 0 && this.#negativeLookups.has({parent, reuse, name});
-		return isAbsent ? this.nothing(true) : undefined;
+	findNegativeEntry(parent: number, name: Buffer): Entry | undefined {
+		const inodeGeneration = this.inodes.getInodeGeneration(parent);
+		const isAbsent =
+			this.times.entryTimeoutMs > 0 && this.#negativeLookups.has({parent, reuse: inodeGeneration, name});
+		return isAbsent ? this.negativeEntry(true) : undefined;
 	}
 
 	/** Records an ENOENT from the backing and builds the negative entry for it. */
-	saidAbsent(parent: number, name: Buffer): Entry {
-		return this.nothing(this.#negativeLookups.add({parent, reuse: this.inodes.reuseOf(parent), name}));
+	recordNegativeEntry(parent: number, name: Buffer): Entry {
+		return this.negativeEntry(
+			this.#negativeLookups.add({parent, reuse: this.inodes.getInodeGeneration(parent), name}),
+		);
 	}
 
 	/**
@@ -242,8 +252,8 @@ export class Context {
 	 * @param isFrequent Whether the name is looked up repeatedly. Only then may the kernel cache the negative dentry on
 	 *   GlusterFS.
 	 */
-	nothing(isSought = false): Entry {
-		const entryTimeoutMs = this.freshness.absentMs(isSought, this.times.entryTimeoutMs);
+	negativeEntry(isFrequent = false): Entry {
+		const entryTimeoutMs = this.freshness.absentMs(isFrequent, this.times.entryTimeoutMs);
 		const {statx} = this;
 		return {statx, attrTimeoutMs: 0, nodeid: 0, generation: 0, entryTimeoutMs};
 	}
@@ -252,10 +262,10 @@ export class Context {
 	 * Counts a lookup in a directory. After many lookups, prefetches the following entries by listing the directory.
 	 * @param sinceMs Start of the lookup, from performance.now().
 	 */
-	lookedAt(parent: number, directory: number, sinceMs: number): void {
+	recordLookup(parent: number, directory: number, sinceMs: number): void {
 		const {isShared, mustRevalidateNames} = this.freshness;
 		if (!isShared || mustRevalidateNames) return;
-		if (this.listings.lookedUp(parent, performance.now() - sinceMs > UNKNOWN_MS))
+		if (this.listings.lookedUp(parent, performance.now() - sinceMs > CACHE_MISS_MS))
 			listAhead(this.listings, parent, directory);
 	}
 
@@ -263,9 +273,9 @@ export class Context {
 	 * Looks up a name and builds its entry reply.
 	 * @returns The entry, or a negative errno from statx(2) or `entry`.
 	 */
-	entryAt(directory: number, parent: number, name: Buffer, asker?: number): Entry | number {
-		const result = this.nodes.nameNow(directory, parent, name, this.statx);
-		return result < 0 ? result : this.entry(parent, name, asker);
+	lookUpEntry(directory: number, parent: number, name: Buffer, callerTid?: number): Entry | number {
+		const result = this.resolver.statName(directory, parent, name, this.statx);
+		return result < 0 ? result : this.entry(parent, name, callerTid);
 	}
 
 	/**
@@ -274,39 +284,39 @@ export class Context {
 	 * file to expire.
 	 * @returns -ESTALE if that wait exceeds DENTRY_WAIT_MS.
 	 */
-	entryFor(directory: number, parent: number, name: Buffer, asker: number): Entry | number {
-		const {freshness, nodes, statx} = this;
+	resolveLookup(directory: number, parent: number, name: Buffer, callerTid: number): Entry | number {
+		const {freshness, resolver, statx} = this;
 		const sinceMs = performance.now();
-		let result = freshness.mustRevalidateNames ? undefined : nodes.nameCached(directory, name, statx);
-		if (result === undefined || (result === 0 && this.#isDoubted(asker)))
-			result = nodes.nameAnew(directory, parent, name, statx);
+		let result = freshness.mustRevalidateNames ? undefined : resolver.statNameCached(directory, name, statx);
+		if (result === undefined || (result === 0 && this.#needsRevalidation(callerTid)))
+			result = resolver.statNameFresh(directory, parent, name, statx);
 		if (result < 0) return result;
 		// Must precede recording the reply: other lookups of this name arrive during the prefetch.
-		this.lookedAt(parent, directory, sinceMs);
-		while (this.hasFormerDentry(parent, name) && !this.#isEchoingRename(asker)) {
+		this.recordLookup(parent, directory, sinceMs);
+		while (this.hasStaleDentry(parent, name) && !this.#isReplayingRename(callerTid)) {
 			if (performance.now() - sinceMs > DENTRY_WAIT_MS) return -ERRNO.ESTALE;
 			// Poll, because another file may take the name, or another thread may be about to record a local rename.
 			pause(DENTRY_STEP_MS);
-			result = nodes.nameNow(directory, parent, name, statx);
+			result = resolver.statName(directory, parent, name, statx);
 			if (result < 0) return result;
 		}
-		return this.entry(parent, name, asker);
+		return this.entry(parent, name, callerTid);
 	}
 
 	/** Applies the revalidation check of `DentryAges` to the file in `statx`. */
-	#isDoubted(asker: number): boolean {
+	#needsRevalidation(callerTid: number): boolean {
 		const {isShared, nowMs} = this.freshness;
-		const nodeid = isShared ? this.knownNode() : 0;
-		return nodeid !== 0 && this.#dentryAges.isDoubted(nodeid, nowMs, asker);
+		const nodeid = isShared ? this.findNodeid() : 0;
+		return nodeid !== 0 && this.#dentryAges.isDoubted(nodeid, nowMs, callerTid);
 	}
 
 	/** Returns when the kernel last received an entry for the inode, in ms since the Unix epoch. */
-	toldAtMs(nodeid: number): number {
-		return Date.now() - this.inodes.toldMsAgo(nodeid);
+	lastEntryAtMs(nodeid: number): number {
+		return Date.now() - this.inodes.entryAgeMs(nodeid);
 	}
 
 	/** Returns the node ID of the file in `statx`, or 0 if the inode table does not have it. */
-	knownNode(): number {
+	findNodeid(): number {
 		return this.inodes.find(readIdentity(this.statx, this.#identity));
 	}
 
@@ -315,8 +325,8 @@ export class Context {
 	 * answered.
 	 * @param directory Node ID of the directory that `fd` refers to.
 	 */
-	changed(directory: number, fd: number, generation: number): void {
-		if (directory !== ROOT_NODE) return;
+	directoryChanged(directory: number, fd: number, generation: number): void {
+		if (directory !== ROOT_NODEID) return;
 		if (statDescriptor(fd, this.#rootStatx) === 0) this.root.store(generation, this.#rootStatx);
 	}
 }

@@ -13,20 +13,20 @@ export interface Deadlines {
 }
 
 /** No client waits for these requests, and abandoning one would leak a reference. */
-const NEVER = new Set<OpcodeName>(['RELEASE', 'RELEASEDIR', 'FORGET', 'BATCH_FORGET']);
-const MAKES_SURE = new Set<OpcodeName>(['FSYNC', 'FSYNCDIR', 'FLUSH']);
+const NO_DEADLINE = new Set<OpcodeName>(['RELEASE', 'RELEASEDIR', 'FORGET', 'BATCH_FORGET']);
+const SYNC_OPCODES = new Set<OpcodeName>(['FSYNC', 'FSYNCDIR', 'FLUSH']);
 
-const classOf = (name: OpcodeName): keyof Deadlines => {
+const classify = (name: OpcodeName): keyof Deadlines => {
 	if (name === 'SETLKW') return 'lockWaitsMs';
-	return alwaysMutates(OPCODE[name]) || MAKES_SURE.has(name) ? 'writesMs' : 'readsMs';
+	return alwaysMutates(OPCODE[name]) || SYNC_OPCODES.has(name) ? 'writesMs' : 'readsMs';
 };
 
 /** Expands per-class deadlines to per-opcode deadlines in ms. Omits opcodes whose class has none. */
 export const deadlinesByOpcode = (deadlines: Deadlines): Partial<Record<OpcodeName, number>> => {
 	const result: Partial<Record<OpcodeName, number>> = {};
 	for (const name of Object.keys(OPCODE) as OpcodeName[]) {
-		const deadlineMs = deadlines[classOf(name)];
-		if (deadlineMs !== undefined && !NEVER.has(name)) result[name] = deadlineMs;
+		const deadlineMs = deadlines[classify(name)];
+		if (deadlineMs !== undefined && !NO_DEADLINE.has(name)) result[name] = deadlineMs;
 	}
 	return result;
 };

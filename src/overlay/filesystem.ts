@@ -4,22 +4,22 @@ import {OPCODE} from '../fuse/wire/abi.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {close} from '../posix/files.ts';
 import {F} from '../posix/locks.ts';
-import {Asking, type ValidationMessage} from './validation/validator-client.ts';
-import {Bindings} from './reopen-handles.ts';
+import {ValidatorClient, type ValidationMessage} from './validation/validator-client.ts';
+import {HandleReopener} from './reopen-handles.ts';
 import {BrickConnections} from './locks/brick-connections.ts';
-import {Committing} from './validation/staged-writes.ts';
-import {type CacheTimes, Context} from './context.ts';
+import {StagedWrites} from './validation/staged-writes.ts';
+import {type CacheTimes, ThreadContext} from './context.ts';
 import {isVirtualName} from './virtual/reserved-names.ts';
-import {copyOperations, withCopy} from './stages/mirror-reads.ts';
-import {CopyView} from '../mirror/reader.ts';
+import {mirrorOperations, withMirror} from './stages/mirror-reads.ts';
+import {MirrorReader} from '../mirror/reader.ts';
 import {type CurrentRoot} from './tables/current-root.ts';
 import {type Freshness} from './caches/freshness.ts';
 import {Guard} from './guard.ts';
-import {ROOT_NODE} from './tables/inode-layout.ts';
+import {ROOT_NODEID} from './tables/inode-layout.ts';
 import {MemoryOpens} from './caches/memory-opens.ts';
 import {alwaysMutates} from './mutating.ts';
-import {NewLocks} from './locks/grace-period.ts';
-import {Nodes} from './inode-resolver.ts';
+import {LockGracePeriod} from './locks/grace-period.ts';
+import {InodeResolver} from './inode-resolver.ts';
 import {RevalidatedNames} from './caches/noted-names.ts';
 import {attributeOperations, xattrOperations} from './passthrough/attributes.ts';
 import {dataOperations} from './passthrough/data.ts';
@@ -28,37 +28,37 @@ import {fileOperations} from './passthrough/files.ts';
 import {recordOpeners} from './locks/list-locks.ts';
 import {lockOperations} from './passthrough/locks.ts';
 import {nameOperations} from './passthrough/names.ts';
-import {Recorder} from './recorder.ts';
-import {type ControlWord, isVirtualNode} from './virtual/sentinels.ts';
-import {type Tables} from './shared-state.ts';
-import {Sources} from './validation/read-content.ts';
+import {JournalRecorder} from './recorder.ts';
+import {type ControlFileCommand, isVirtualInode} from './virtual/sentinels.ts';
+import {type OverlayTables} from './shared-state.ts';
+import {ContentReader} from './validation/read-content.ts';
 import {VirtualFiles, withVirtual} from './virtual/virtual-files.ts';
-import {type Listeners, withChanges} from './stages/change-events.ts';
-import {isEchoingRename, withEcho} from './stages/inotify-replay.ts';
+import {type ChangeListeners, withChangeEvents} from './stages/change-events.ts';
+import {isReplayingRename, withReplay} from './stages/inotify-replay.ts';
 import {withValidation} from './validation/with-validation.ts';
 
 /** Options of `createFilesystem`. */
 export interface FilesystemOptions {
-	readonly tables: Tables;
+	readonly tables: OverlayTables;
 	readonly freshness: Freshness;
 	/** For `BrickConnections`. */
 	readonly connections: SharedArrayBuffer;
 	/** From `createReplayBuffer`. */
-	readonly echo: SharedArrayBuffer;
+	readonly replay: SharedArrayBuffer;
 	/** Invalidates the kernel's cached attributes of an inode. Never blocks. */
-	readonly dropAttributes: (nodeid: number) => void;
+	readonly invalidateAttributes: (nodeid: number) => void;
 	readonly times: CacheTimes;
 	/** How long a mutation waits while the gate is `switching`. */
 	readonly writeWaitMs: number;
 	/** Whether another thread has already replied to this thread's current request. */
 	readonly isAnswered: () => boolean;
 	/** As in `GuardOptions`. */
-	readonly isRepeated: () => boolean;
+	readonly isResent: () => boolean;
 	/** As in `GuardOptions`. */
-	readonly onCutOff: () => void;
+	readonly onDisconnect: () => void;
 	/** Directory of the mirror, if there is one. */
-	readonly copyDirectory: string | undefined;
-	readonly onControl: (word: ControlWord) => void;
+	readonly mirrorDirectory: string | undefined;
+	readonly onControl: (command: ControlFileCommand) => void;
 	/** Receives validation requests. Undefined disables validation. */
 	readonly onValidation: ((message: ValidationMessage) => void) | undefined;
 }
@@ -69,8 +69,8 @@ type Stage = (next: FilesystemOps) => FilesystemOps;
 /** Builds the FUSE operations of one worker thread. A request passes through the stages in the order listed. */
 export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 	const {tables, freshness, onControl} = options;
-	const {inodes, handles, root, board, told} = tables;
-	const parts = partsOf(options);
+	const {inodes, handles, root, statusBuffer, cachedAttributes} = tables;
+	const parts = createThreadParts(options);
 	const {ctx, inoOf} = parts;
 	const {guard} = ctx;
 	// The FUSE layer calls this before the first stage.
@@ -83,17 +83,17 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		// Reserve the last handles and locks for root.
 		next => withHandleLimits(next, handles),
 		// Intercept the inotify replay process, whose changes must not reach any file.
-		next => withEcho(next, {cells: options.echo, inodes, inoOf, freshness, told}),
+		next => withReplay(next, {shared: options.replay, inodes, inoOf, freshness, cachedAttributes}),
 		// `.hekafs/` is answered from memory.
-		next => withVirtual(next, new VirtualFiles({board, handles, guard, onControl})),
+		next => withVirtual(next, new VirtualFiles({statusBuffer, handles, guard, onControl})),
 		// GlusterFS does not support renameat2(2) flags.
 		next => withRenameFlags(next, root),
 		// Hold back new content until the validators accept it.
-		next => withValidationIfWanted(next, options, ctx),
+		next => withOptionalValidation(next, options, ctx),
 		// Without quorum, serve reads from this node's mirror.
-		next => withCopy(next, copyOperations(ctx, new CopyView(options.copyDirectory)), root),
+		next => withMirror(next, mirrorOperations(ctx, new MirrorReader(options.mirrorDirectory)), root),
 		// Notify the caches, the journal and the mirror of each change before replying.
-		next => withChanges(next, listenersOf(options, parts)),
+		next => withChangeEvents(next, createListeners(options, parts)),
 	];
 	// Finally, each mutation passes the gate (guard.ts) and becomes a system call on the private mount (passthrough/).
 	return stages.reduceRight((next, stage) => stage(next), {...passthrough(options, ctx), isLocal});
@@ -102,17 +102,17 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 /**
  * Requests that release backing resources. They must reach the backing even while all others are answered from memory.
  */
-const ENDS = new Set<number>([OPCODE.RELEASE, OPCODE.RELEASEDIR, OPCODE.FLUSH]);
-const FORGETS = new Set<number>([OPCODE.FORGET, OPCODE.BATCH_FORGET]);
+const RELEASE_OPCODES = new Set<number>([OPCODE.RELEASE, OPCODE.RELEASEDIR, OPCODE.FLUSH]);
+const FORGET_OPCODES = new Set<number>([OPCODE.FORGET, OPCODE.BATCH_FORGET]);
 
 /** Whether a request can be answered from memory and therefore cannot hang. */
 const isInMemory = (guard: Guard, opcode: number, nodeid: number, name: Name | undefined): boolean => {
-	if (FORGETS.has(opcode) || isVirtualNode(nodeid)) return true;
-	if (nodeid === ROOT_NODE) {
+	if (FORGET_OPCODES.has(opcode) || isVirtualInode(nodeid)) return true;
+	if (nodeid === ROOT_NODEID) {
 		if (opcode === OPCODE.GETATTR) return true;
 		if (name !== undefined && isVirtualName(nodeid, name)) return true;
 	}
-	if (ENDS.has(opcode)) return false;
+	if (RELEASE_OPCODES.has(opcode)) return false;
 	return guard.nothingMounted || (alwaysMutates(opcode) && guard.refusing);
 };
 
@@ -121,7 +121,7 @@ const isInMemory = (guard: Guard, opcode: number, nodeid: number, name: Name | u
  */
 export const withHandleLimits = (
 	ops: FilesystemOps,
-	handles: Pick<Tables['handles'], 'isFullForUsers' | 'isFullForLocks'>,
+	handles: Pick<OverlayTables['handles'], 'isFullForUsers' | 'isFullForLocks'>,
 ): FilesystemOps => {
 	const isFull = ({uid}: Caller): boolean => uid !== 0 && handles.isFullForUsers;
 	return {
@@ -148,35 +148,39 @@ export const withRenameFlags = (ops: FilesystemOps, root: Pick<CurrentRoot, 'isF
 		flags !== 0 && root.isFuse ? -ERRNO.EINVAL : ops.rename(caller, parent, name, newParent, newName, flags),
 });
 
-const withValidationIfWanted = (
+const withOptionalValidation = (
 	ops: FilesystemOps,
-	{onValidation, dropAttributes, tables}: FilesystemOptions,
-	{guard, nodes, bindings}: Context,
+	{onValidation, invalidateAttributes, tables}: FilesystemOptions,
+	{guard, resolver, reopener}: ThreadContext,
 ): FilesystemOps => {
 	if (onValidation === undefined) return ops;
-	const {staging, rules, handles, inodes} = tables;
-	const asking = new Asking(onValidation, dropAttributes);
-	const sources = new Sources({guard, nodes, bindings});
-	const committing = new Committing({ops, staging, rules, sources, asking, inodes, handles, guard});
-	return withValidation(ops, {staging, committing, sources, asking, guard, handles});
+	const {staging, patterns, handles, inodes} = tables;
+	const validator = new ValidatorClient(onValidation, invalidateAttributes);
+	const reader = new ContentReader({guard, resolver, reopener});
+	const stagedWrites = new StagedWrites({ops, staging, patterns, reader, validator, inodes, handles, guard});
+	return withValidation(ops, {staging, stagedWrites, reader, validator, guard, handles});
 };
 
-const listenersOf = ({tables, freshness}: FilesystemOptions, {ctx, asked, inoOf}: ThreadParts): Listeners => {
-	const {inodes, kept, ring, writes, changed, gate} = tables;
+const createListeners = (
+	{tables, freshness}: FilesystemOptions,
+	{ctx, revalidatedNames, inoOf}: ThreadParts,
+): ChangeListeners => {
+	const {inodes, pageCache, ring, writes, dirtyQueue, gate} = tables;
 	return {
 		freshness,
-		nameTaken: (parent, name) => asked.made({parent, reuse: inodes.reuseOf(parent), name}),
-		recorder: new Recorder(ring, inodes, writes),
-		copy: changed,
+		onExclusiveCreate: (parent, name) =>
+			revalidatedNames.made({parent, reuse: inodes.getInodeGeneration(parent), name}),
+		recorder: new JournalRecorder(ring, inodes, writes),
+		dirtyQueue,
 		inoOf,
-		stateRemoved: () => ctx.removed,
+		getRemovedState: () => ctx.removed,
 		isUnhealed: () => !gate.isHealed,
 		// Only this node changes a local directory.
-		hasRested: nodeid => !freshness.isShared || kept.has(nodeid),
+		isStable: nodeid => !freshness.isShared || pageCache.has(nodeid),
 	};
 };
 
-const passthrough = ({tables}: FilesystemOptions, ctx: Context): Omit<FilesystemOps, 'isLocal'> => {
+const passthrough = ({tables}: FilesystemOptions, ctx: ThreadContext): Omit<FilesystemOps, 'isLocal'> => {
 	const {inodes, handles, directories} = tables;
 
 	const forget = (nodeid: number, count: number): void => {
@@ -197,63 +201,65 @@ const passthrough = ({tables}: FilesystemOptions, ctx: Context): Omit<Filesystem
 		...xattrOperations(ctx),
 		...lockOperations(ctx),
 		forget,
-		undo(given) {
-			if (given.nodeid !== undefined && !isVirtualNode(given.nodeid)) forget(given.nodeid, 1);
-			if (given.fh !== undefined) releaseHandle(given.fh);
+		undo(granted) {
+			if (granted.nodeid !== undefined && !isVirtualInode(granted.nodeid)) forget(granted.nodeid, 1);
+			if (granted.fh !== undefined) releaseHandle(granted.fh);
 		},
 	};
 };
 
 /** The objects that the stages of one thread share. */
 interface ThreadParts {
-	readonly ctx: Context;
-	readonly asked: RevalidatedNames;
+	readonly ctx: ThreadContext;
+	readonly revalidatedNames: RevalidatedNames;
 	/** Like `ctx.inoOf`, but also maps the root, to its inode number in the current generation. */
 	readonly inoOf: (nodeid: number) => bigint;
 }
 
 /** How long to wait for the root thread to log a lost lock. */
-const LOSS_LOGGED_MS = 500;
+const LOSS_LOG_TIMEOUT_MS = 500;
 
-const partsOf = (options: FilesystemOptions): ThreadParts => {
-	const {inodes, kept, handles, held, directories, root, gate, told, lateOpens} = options.tables;
-	const {writeWaitMs: waitMs, isAnswered, isRepeated, onCutOff} = options;
-	const guard = new Guard({gate, root, waitMs, isAnswered, isRepeated, onCutOff});
+const createThreadParts = (options: FilesystemOptions): ThreadParts => {
+	const {inodes, pageCache, handles, held, directories, root, gate, cachedAttributes, lateOpens} =
+		options.tables;
+	const {writeWaitMs: waitMs, isAnswered, isResent, onDisconnect} = options;
+	const guard = new Guard({gate, root, waitMs, isAnswered, isResent, onDisconnect});
 	const {freshness, times} = options;
-	const asked = new RevalidatedNames(options.tables.asked, freshness);
-	const nodes = new Nodes(inodes, handles, directories, freshness, {asked, gate});
-	const connections = new BrickConnections(options.connections, root, nodes);
-	const bindings = new Bindings({
+	const revalidatedNames = new RevalidatedNames(options.tables.revalidatedNames, freshness);
+	const resolver = new InodeResolver(inodes, handles, directories, freshness, {revalidatedNames, gate});
+	const connections = new BrickConnections(options.connections, root, resolver);
+	const reopener = new HandleReopener({
 		handles,
 		held,
-		nodes,
+		resolver,
 		root,
 		connections,
-		newLocks: new NewLocks(root, nodes),
+		gracePeriod: new LockGracePeriod(root, resolver),
 		// Log the loss first: the holder may exit as soon as it gets the error, which removes the lock from the table.
 		onLoss: fh => {
 			root.wake();
-			held.awaitNews(fh, LOSS_LOGGED_MS);
+			held.awaitLossReported(fh, LOSS_LOG_TIMEOUT_MS);
 		},
 	});
 	const {attrTimeoutMs} = times;
 	const memoryOpens = new MemoryOpens({
 		inodes,
 		handles,
-		kept,
-		told,
+		kept: pageCache,
+		told: cachedAttributes,
 		lateOpens,
 		freshness,
 		root,
 		attrTimeoutMs,
 	});
-	const parts = {nodes, bindings, connections, guard, freshness, memoryOpens, times};
-	const ctx = new Context({
+	const parts = {resolver, reopener, connections, guard, freshness, memoryOpens, times};
+	const ctx = new ThreadContext({
 		...options.tables,
 		...parts,
-		reports: options.tables.changed,
-		isEchoingRename: thread => isEchoingRename(options.echo, thread),
+		dirtyQueue: options.tables.dirtyQueue,
+		isReplayingRename: thread => isReplayingRename(options.replay, thread),
 	});
-	const inoOf = (nodeid: number): bigint => (nodeid === ROOT_NODE ? root.ino : options.tables.inoOf(nodeid));
-	return {ctx, asked, inoOf};
+	const inoOf = (nodeid: number): bigint =>
+		nodeid === ROOT_NODEID ? root.ino : options.tables.inoOf(nodeid);
+	return {ctx, revalidatedNames, inoOf};
 };

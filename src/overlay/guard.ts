@@ -4,28 +4,28 @@
  */
 import {type GateReader} from '../membership/gate.ts';
 import {ERRNO} from '../posix/errno.ts';
-import {COPY_SERVES, copyOf, type CurrentRoot} from './tables/current-root.ts';
+import {USE_MIRROR, mirrorSerial, type CurrentRoot} from './tables/current-root.ts';
 
 /** Never changes, so Atomics.wait on it always times out. */
-const NEVER = new Int32Array(new SharedArrayBuffer(4));
+const SLEEP_WORD = new Int32Array(new SharedArrayBuffer(4));
 
 /** Blocks the calling thread for `ms`, which may be fractional. */
 export const pause = (ms: number): void => {
-	Atomics.wait(NEVER, 0, 0, ms);
+	Atomics.wait(SLEEP_WORD, 0, 0, ms);
 };
 
 /** How long an interrupted operation is retried on one mount. Shorter than the request deadline. */
-const PATIENCE_MS = 3000;
+const RETRY_TIMEOUT_MS = 3000;
 
 /** Limits the retries of one request, both in total and per mount, since the next mount may die too. */
-class Patience {
+class RetryDeadline {
 	readonly #endsAtMs: number;
 	#generation = 0;
-	#nextLossByMs = 0;
+	#mountDeadlineMs = 0;
 
 	/** @param waitMs How long a request waits while the gate is `switching`. */
 	constructor(waitMs: number) {
-		this.#endsAtMs = performance.now() + Math.max(PATIENCE_MS, waitMs);
+		this.#endsAtMs = performance.now() + Math.max(RETRY_TIMEOUT_MS, waitMs);
 	}
 
 	/**
@@ -33,13 +33,13 @@ class Patience {
 	 * @param isRepairing Whether the mount works and a repair is in progress. Repairs are slow, so only the total limit
 	 *   applies.
 	 */
-	lasts(generation: number, isRepaired = false): boolean {
+	allowsRetry(generation: number, isRepairing = false): boolean {
 		const nowMs = performance.now();
-		if (generation !== this.#generation || isRepaired) {
+		if (generation !== this.#generation || isRepairing) {
 			this.#generation = generation;
-			this.#nextLossByMs = nowMs + PATIENCE_MS;
+			this.#mountDeadlineMs = nowMs + RETRY_TIMEOUT_MS;
 		}
-		return nowMs < Math.min(this.#nextLossByMs, this.#endsAtMs);
+		return nowMs < Math.min(this.#mountDeadlineMs, this.#endsAtMs);
 	}
 }
 
@@ -58,7 +58,7 @@ export const isLost = (result: unknown): boolean => LOST.has(result);
  * others continue. When the client process dies, the kernel returns ECONNABORTED for requests in flight and ENOTCONN
  * for new ones.
  */
-const isCutOff = (result: unknown): boolean => result === -ENOTCONN || result === -ECONNABORTED;
+const isDisconnect = (result: unknown): boolean => result === -ENOTCONN || result === -ECONNABORTED;
 
 /** Outcome: the mutation did not take effect and can be retried. */
 export const NOT_DONE = Symbol('not done');
@@ -70,19 +70,19 @@ export const UNKNOWN = Symbol('unknown');
  * Outcome of a mutation whose reply was lost: one of the two symbols, the reconstructed reply, or an `isLost` error if
  * the mount failed again.
  */
-export type MutationFate<T> = T | number | typeof NOT_DONE | typeof UNKNOWN;
+export type MutationOutcome<T> = T | number | typeof NOT_DONE | typeof UNKNOWN;
 
 /** Determines in the given generation whether a mutation took effect. */
-export type Inspect<T> = (generation: number) => MutationFate<T>;
+export type OutcomeCheck<T> = (generation: number) => MutationOutcome<T>;
 
 /** The `OutcomeCheck` for mutations that are safe to repeat. */
-export const repeatable = (): typeof NOT_DONE => NOT_DONE;
+export const idempotent = (): typeof NOT_DONE => NOT_DONE;
 
 /** Delay between retries. */
-const PAUSE_MS = 20;
+const RETRY_DELAY_MS = 20;
 /** Delay between retries during a repair, which takes seconds. Each retry makes GlusterFS query all servers. */
-const REPAIR_PAUSE_MS = 100;
-const rest = (result: unknown): void => pause(result === -EIO ? REPAIR_PAUSE_MS : PAUSE_MS);
+const REPAIR_RETRY_DELAY_MS = 100;
+const backOff = (result: unknown): void => pause(result === -EIO ? REPAIR_RETRY_DELAY_MS : RETRY_DELAY_MS);
 /**
  * Config servers normally repair split brain within this time. After that, EIO is returned immediately, so that a file
  * that needs manual repair blocks no process.
@@ -98,18 +98,18 @@ export interface GuardOptions {
 	/** Whether the client has already received an error or has exited. The request must then not be executed. */
 	readonly isAnswered?: () => boolean;
 	/** Whether a crashed hekafsd may already have executed this request. */
-	readonly isRepeated?: () => boolean;
+	readonly isResent?: () => boolean;
 	/**
 	 * Called when the mount has lost a server or its client process, which the control loop may not have noticed yet.
 	 */
-	readonly onCutOff?: () => void;
+	readonly onDisconnect?: () => void;
 }
 
 /** Runs the backing operations of one worker thread in the right generation, with gate checks and retries. */
 export class Guard {
 	readonly #gate: GateReader;
 	readonly #root: CurrentRoot;
-	readonly #onCutOff: () => void;
+	readonly #onDisconnect: () => void;
 	/** As in `GuardOptions`. */
 	readonly waitMs: number;
 	/**
@@ -126,15 +126,15 @@ export class Guard {
 	/** As in `GuardOptions`. */
 	readonly isAnswered: () => boolean;
 	/** As in `GuardOptions`, but false for staged changes, whose log records which ones were applied. */
-	readonly isRepeated: () => boolean;
+	readonly isResent: () => boolean;
 
-	constructor({gate, root, waitMs, isAnswered, isRepeated, onCutOff}: GuardOptions) {
+	constructor({gate, root, waitMs, isAnswered, isResent, onDisconnect}: GuardOptions) {
 		this.#gate = gate;
 		this.#root = root;
 		this.waitMs = waitMs;
 		this.isAnswered = isAnswered ?? (() => false);
-		this.isRepeated = () => !this.isCompleting && isRepeated?.() === true;
-		this.#onCutOff = onCutOff ?? (() => undefined);
+		this.isResent = () => !this.isCompleting && isResent?.() === true;
+		this.#onDisconnect = onDisconnect ?? (() => undefined);
 	}
 
 	/** Whether a mutation would be refused at once. */
@@ -158,8 +158,8 @@ export class Guard {
 	}
 
 	/** As in `GateReader`. */
-	get wholeAtS(): number {
-		return this.#gate.wholeAtS;
+	get lastHealedAtS(): number {
+		return this.#gate.lastHealedAtS;
 	}
 
 	/**
@@ -167,7 +167,7 @@ export class Guard {
 	 * request.
 	 */
 	get #refusal(): number {
-		return this.isRepeated() ? -EIO : -EROFS;
+		return this.isResent() ? -EIO : -EROFS;
 	}
 
 	/**
@@ -177,33 +177,33 @@ export class Guard {
 	 * @returns The result of `run`; -EROFS if not admitted; -EIO if the outcome is unknown; -EINTR if the client no
 	 *   longer waits.
 	 */
-	mutate<T>(run: (generation: number) => T, inspect?: Inspect<T>): T | number {
+	mutate<T>(run: (generation: number) => T, inspect?: OutcomeCheck<T>): T | number {
 		if (this.memoryOnly) return this.#refusal;
 		// The reply to the first attempt was lost with the crashed process.
-		let lost: T | number | undefined = this.isRepeated() ? -EIO : undefined;
+		let lost: T | number | undefined = this.isResent() ? -EIO : undefined;
 		if (lost !== undefined && inspect === undefined) return lost;
-		let patience: Patience | undefined;
+		let retryDeadline: RetryDeadline | undefined;
 		for (;;) {
 			const generation = this.#enter();
 			if (generation === 0) return lost ?? -EROFS;
 			let result: T | number;
 			try {
-				const found: MutationFate<T> = lost === undefined ? NOT_DONE : inspect!(generation);
-				if (found === UNKNOWN) return -EIO;
-				if (found === NOT_DONE && !this.isCompleting && this.isAnswered()) return lost ?? -EINTR;
+				const outcome: MutationOutcome<T> = lost === undefined ? NOT_DONE : inspect!(generation);
+				if (outcome === UNKNOWN) return -EIO;
+				if (outcome === NOT_DONE && !this.isCompleting && this.isAnswered()) return lost ?? -EINTR;
 				// After ESTALE the kernel repeats the system call. The repeat could be refused although this attempt took
 				// effect.
-				if (found === -ESTALE && lost !== -ESTALE) result = -EIO;
-				else result = this.#answerIn(generation, found === NOT_DONE ? run(generation) : found);
+				if (outcome === -ESTALE && lost !== -ESTALE) result = -EIO;
+				else result = this.#mapStaleExdev(generation, outcome === NOT_DONE ? run(generation) : outcome);
 			} finally {
-				this.#gate.leave();
+				this.#gate.exit();
 			}
-			if (!isFailure(result)) this.#root.uncover(generation);
-			if (inspect === undefined || !this.#mayGoOn(result)) return result;
-			patience ??= new Patience(this.waitMs);
-			if (!patience.lasts(generation, result === -EIO)) return result;
+			if (!isFailure(result)) this.#root.restoreMount(generation);
+			if (inspect === undefined || !this.#isRetryable(result)) return result;
+			retryDeadline ??= new RetryDeadline(this.waitMs);
+			if (!retryDeadline.allowsRetry(generation, result === -EIO)) return result;
 			lost = result;
-			if (this.#gate.state === 'open') rest(result);
+			if (this.#gate.state === 'open') backOff(result);
 		}
 	}
 
@@ -213,13 +213,13 @@ export class Guard {
 	 * @returns The generation, or 0 if not admitted.
 	 */
 	#enter(): number {
-		const giveUpAtMs = performance.now() + this.waitMs;
+		const deadlineMs = performance.now() + this.waitMs;
 		for (;;) {
 			const generation = this.#gate.enter(this.waitMs);
 			if (generation === 0 || this.#root.generation === generation) return generation;
-			this.#gate.leave();
-			if (performance.now() >= giveUpAtMs) return 0;
-			pause(PAUSE_MS);
+			this.#gate.exit();
+			if (performance.now() >= deadlineMs) return 0;
+			pause(RETRY_DELAY_MS);
 		}
 	}
 
@@ -227,25 +227,25 @@ export class Guard {
 	 * Maps EXDEV to ENOTCONN if the mount was replaced during the request, because its files are then on a different
 	 * device than the new root. A client must not see that EXDEV: mv(1) would copy the file instead of renaming it.
 	 */
-	#answerIn<T>(generation: number, result: T): T | number {
+	#mapStaleExdev<T>(generation: number, result: T): T | number {
 		return result === -EXDEV && this.#root.generation !== generation ? -ENOTCONN : result;
 	}
 
 	/** Whether a retry may soon succeed: after a switch, on the remaining servers, or after a repair. */
-	#mayGoOn(result: unknown): boolean {
+	#isRetryable(result: unknown): boolean {
 		if (!isLost(result)) return false;
-		if (isCutOff(result)) this.#onCutOff();
+		if (isDisconnect(result)) this.#onDisconnect();
 		const {state, degraded} = this.#gate.view();
 		if (state !== 'open') return state === 'switching';
-		return isCutOff(result) || (result === -EIO && degraded && this.#root.unreadable() < REPAIR_MS);
+		return isDisconnect(result) || (result === -EIO && degraded && this.#root.recordEio() < REPAIR_MS);
 	}
 
 	/**
 	 * Whether a late success has just moved reads from the mirror back to a dead mount. GlusterFS acknowledges FLUSH
 	 * even without quorum. The control loop switches to the mirror again on its next tick.
 	 */
-	#copyReturns(result: unknown): boolean {
-		return isCutOff(result) && (this.#root.uncoveredMsAgo ?? Infinity) < PATIENCE_MS;
+	#isMirrorReturning(result: unknown): boolean {
+		return isDisconnect(result) && (this.#root.mountRestoredMsAgo ?? Infinity) < RETRY_TIMEOUT_MS;
 	}
 
 	/**
@@ -255,7 +255,7 @@ export class Guard {
 	 *   operations that `withMirror` redirects may return USE_MIRROR.
 	 */
 	read<T>(run: (generation: number) => T): T | number {
-		let patience: Patience | undefined;
+		let retryDeadline: RetryDeadline | undefined;
 		for (let waited = false; ;) {
 			const generation = this.#root.generation;
 			if (this.memoryOnly) return -ENOTCONN;
@@ -265,16 +265,16 @@ export class Guard {
 				this.awaitSwitch();
 				continue;
 			}
-			if (copyOf(generation) !== 0) return COPY_SERVES;
-			const result = this.#answerIn(generation, run(generation));
+			if (mirrorSerial(generation) !== 0) return USE_MIRROR;
+			const result = this.#mapStaleExdev(generation, run(generation));
 			if (!isLost(result)) return result;
 			const moved = (): boolean => this.#root.generation !== generation;
 			// Check `moved` last: the mirror becomes current before the gate starts refusing.
-			if (!this.#mayGoOn(result) && !this.#copyReturns(result) && !moved()) return result;
-			patience ??= new Patience(this.waitMs);
-			if (!patience.lasts(generation, result === -EIO)) return result;
+			if (!this.#isRetryable(result) && !this.#isMirrorReturning(result) && !moved()) return result;
+			retryDeadline ??= new RetryDeadline(this.waitMs);
+			if (!retryDeadline.allowsRetry(generation, result === -EIO)) return result;
 			if (moved()) continue;
-			if (this.#gate.state !== 'switching') rest(result);
+			if (this.#gate.state !== 'switching') backOff(result);
 			else if (!this.awaitSwitch() && !moved()) return result;
 		}
 	}
@@ -284,7 +284,7 @@ export class Guard {
 	 * @returns Whether the switch has finished.
 	 */
 	awaitSwitch(): boolean {
-		if (this.#gate.enter(this.waitMs) !== 0) this.#gate.leave();
+		if (this.#gate.enter(this.waitMs) !== 0) this.#gate.exit();
 		return this.#gate.state !== 'switching';
 	}
 
@@ -292,10 +292,10 @@ export class Guard {
 	 * Like `read`, for requests that flush earlier changes to the servers. A success switches reads back from the
 	 * mirror, which lacks those changes.
 	 */
-	finish<T>(run: (generation: number) => T): T | number {
+	sync<T>(run: (generation: number) => T): T | number {
 		return this.read(generation => {
 			const result = run(generation);
-			if (!isFailure(result)) this.#root.uncover(generation);
+			if (!isFailure(result)) this.#root.restoreMount(generation);
 			return result;
 		});
 	}
@@ -307,21 +307,21 @@ export class Guard {
 	 */
 	readForChange<T>(run: (generation: number) => T): T | number {
 		let result = this.read(run);
-		if (result === COPY_SERVES && this.awaitSwitch()) result = this.read(run);
-		return result === COPY_SERVES ? this.#refusal : result;
+		if (result === USE_MIRROR && this.awaitSwitch()) result = this.read(run);
+		return result === USE_MIRROR ? this.#refusal : result;
 	}
 
 	/**
 	 * Like `read`, but retries any `isLost` error for RETRY_TIMEOUT_MS. Used to read back a completed change.
 	 * @returns -EIO if the mirror, which lacks the change, is still current after that time.
 	 */
-	readPatiently<T>(run: (generation: number) => T): T | number {
-		const giveUpAtMs = performance.now() + PATIENCE_MS;
+	readWithRetry<T>(run: (generation: number) => T): T | number {
+		const deadlineMs = performance.now() + RETRY_TIMEOUT_MS;
 		let result = this.read(run);
-		while ((isLost(result) || result === COPY_SERVES) && performance.now() < giveUpAtMs) {
-			pause(PAUSE_MS);
+		while ((isLost(result) || result === USE_MIRROR) && performance.now() < deadlineMs) {
+			pause(RETRY_DELAY_MS);
 			result = this.read(run);
 		}
-		return result === COPY_SERVES ? -EIO : result;
+		return result === USE_MIRROR ? -EIO : result;
 	}
 }

@@ -4,7 +4,7 @@ import {type GateReader} from '../membership/gate.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT, type CString, EMPTY_PATH} from '../posix/libc.ts';
-import {DIRENT64, getdents64, lookAgain, nameLengthOf} from '../posix/names.ts';
+import {DIRENT64, getdents64, revalidateDentry, readNameLength} from '../posix/names.ts';
 import {statx, STATX_BASIC_STATS, STATX_SIZE} from '../posix/statx.ts';
 import {DENTRY_MARGIN_MS, DENTRY_MAX_MS} from './caches/dentry-ages.ts';
 import {type RevalidatedNames} from './caches/noted-names.ts';
@@ -12,7 +12,7 @@ import {type DirectoryCache, type DirectoryKey, type PinnedDirectory} from './ta
 import {type Freshness} from './caches/freshness.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {newIdentity, readIdentity, S_IFDIR} from './tables/identity.ts';
-import {type Dentry, ROOT_NODE} from './tables/inode-layout.ts';
+import {type Dentry, ROOT_NODEID} from './tables/inode-layout.ts';
 import {reopen} from './proc-fd.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 
@@ -30,8 +30,8 @@ const DEPTH_MAX = 2048;
 const TRIES = 3;
 
 /** Limits of the search for a renamed file, during which a client waits. One chunk holds about 1,500 names. */
-const PART_BYTES = 65536;
-const SEARCHED_PARTS = 4;
+const CHUNK_BYTES = 65536;
+const SEARCH_CHUNKS = 4;
 const SEARCH_MS = 1000;
 
 const PATH_ONLY = O.PATH | O.NOFOLLOW | O.CLOEXEC;
@@ -41,8 +41,14 @@ const PATH_ONLY = O.PATH | O.NOFOLLOW | O.CLOEXEC;
  * @param allowStale Accept the attributes cached with the dentry, even if the file has been written since.
  * @returns 0 or a negative errno.
  */
-export const statAt = (directory: number, name: CString, into: Buffer, kept = false): number =>
-	statx(directory, name, AT.SYMLINK_NOFOLLOW | AT.NO_AUTOMOUNT | (kept ? AT.STATX_DONT_SYNC : 0), into, MASK);
+export const statAt = (directory: number, name: CString, into: Buffer, allowStale = false): number =>
+	statx(
+		directory,
+		name,
+		AT.SYMLINK_NOFOLLOW | AT.NO_AUTOMOUNT | (allowStale ? AT.STATX_DONT_SYNC : 0),
+		into,
+		MASK,
+	);
 
 /**
  * Calls statx(2) on a descriptor, which may be an O_PATH descriptor.
@@ -53,17 +59,17 @@ export const statDescriptor = (fd: number, into: Buffer, fresh = false): number 
 	statx(fd, EMPTY_PATH, AT.EMPTY_PATH | (fresh ? AT.STATX_FORCE_SYNC : 0), into, MASK);
 
 /** Like `statDescriptor`, but uses only the kernel's cache and never queries the backing. */
-export const statKept = (fd: number, into: Buffer): number =>
+export const statCached = (fd: number, into: Buffer): number =>
 	statx(fd, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_DONT_SYNC, into, MASK);
 
 /** Returns the first name in the directory that matches. Stops after SEARCH_CHUNKS chunks or SEARCH_MS. */
-const findName = (directory: number, isIt: (name: CString) => boolean): CString | undefined => {
+const findName = (directory: number, matches: (name: CString) => boolean): CString | undefined => {
 	const fd = reopen(directory, O.RDONLY | O.DIRECTORY);
 	if (fd < 0) return undefined;
-	const records = Buffer.alloc(PART_BYTES);
+	const records = Buffer.alloc(CHUNK_BYTES);
 	let found: CString | undefined;
 	const endMs = performance.now() + SEARCH_MS;
-	for (let part = 0; part < SEARCHED_PARTS && found === undefined && performance.now() < endMs; part++) {
+	for (let chunk = 0; chunk < SEARCH_CHUNKS && found === undefined && performance.now() < endMs; chunk++) {
 		const size = getdents64(fd, records);
 		if (size <= 0) break;
 		for (
@@ -72,8 +78,8 @@ const findName = (directory: number, isIt: (name: CString) => boolean): CString 
 			at += records.readUInt16LE(at + DIRENT64.recordLength)
 		) {
 			const start = at + DIRENT64.name;
-			const name = records.subarray(start, start + nameLengthOf(records, at));
-			if (isIt(name)) found = name;
+			const name = records.subarray(start, start + readNameLength(records, at));
+			if (matches(name)) found = name;
 		}
 	}
 	close(fd);
@@ -94,12 +100,12 @@ const BY_HANDLE = 1;
  * Opens and stats inodes by their last known name, falling back to open handles. All methods report failure as a
  * negative errno.
  */
-export class Nodes {
+export class InodeResolver {
 	readonly #inodes: InodeTable;
 	readonly #handles: HandleTable;
 	readonly #directories: DirectoryCache;
 	readonly #freshness: Staleness;
-	readonly #asked: RevalidatedNames | undefined;
+	readonly #revalidatedNames: RevalidatedNames | undefined;
 	readonly #gate: GateReader | undefined;
 	readonly #identity = newIdentity();
 	readonly #statx = Buffer.alloc(STATX_SIZE);
@@ -110,14 +116,14 @@ export class Nodes {
 		handles: HandleTable,
 		directories: DirectoryCache,
 		freshness: Staleness,
-		doubts?: {readonly asked: RevalidatedNames; readonly gate: GateReader},
+		revalidation?: {readonly revalidatedNames: RevalidatedNames; readonly gate: GateReader},
 	) {
 		this.#inodes = inodes;
 		this.#handles = handles;
 		this.#directories = directories;
 		this.#freshness = freshness;
-		this.#asked = doubts?.asked;
-		this.#gate = doubts?.gate;
+		this.#revalidatedNames = revalidation?.revalidatedNames;
+		this.#gate = revalidation?.gate;
 	}
 
 	/**
@@ -130,7 +136,7 @@ export class Nodes {
 		try {
 			return use(pinned.fd);
 		} finally {
-			this.#letGo(pinned);
+			this.#unpin(pinned);
 		}
 	}
 
@@ -142,15 +148,15 @@ export class Nodes {
 	 *   walk); another negative errno.
 	 */
 	withFile<T>(nodeid: number, generation: number, use: (fd: number) => T, byName = false): T | number {
-		if (this.#inodes.typeOf(nodeid) === S_IFDIR) return this.inDirectory(nodeid, generation, use);
-		const found = this.#atPlace(nodeid, generation, (directory, {parent, name}) => {
-			const asked = this.#ask(directory, parent, name);
-			if (asked < 0) return asked;
+		if (this.#inodes.getType(nodeid) === S_IFDIR) return this.inDirectory(nodeid, generation, use);
+		const found = this.#atDentry(nodeid, generation, (directory, {parent, name}) => {
+			const revalidated = this.#revalidate(directory, parent, name);
+			if (revalidated < 0) return revalidated;
 			const fd = this.#openPath(directory, name, nodeid);
 			return fd < 0 ? fd : {fd};
 		});
 		if (typeof found === 'number')
-			return byName && this.#inodes.placeOf(nodeid) !== undefined
+			return byName && this.#inodes.getDentry(nodeid) !== undefined
 				? found
 				: this.#withOpenFile(nodeid, generation, found, use);
 		try {
@@ -171,47 +177,47 @@ export class Nodes {
 		nodeid: number,
 		generation: number,
 		into: Buffer,
-		looked: (parent: number, directory: number, sinceMs: number) => void,
+		onLookup: (parent: number, directory: number, sinceMs: number) => void,
 		mustHaveName = false,
 	): number {
 		// The directory was removed on this node, but may still be open or be a working directory.
-		if (this.#inodes.typeOf(nodeid) === S_IFDIR && this.#inodes.placeOf(nodeid) === undefined)
-			return this.inDirectory(nodeid, generation, fd => this.descriptorNow(fd, into));
-		const result = this.#atPlace(nodeid, generation, (directory, {parent, name}) => {
+		if (this.#inodes.getType(nodeid) === S_IFDIR && this.#inodes.getDentry(nodeid) === undefined)
+			return this.inDirectory(nodeid, generation, fd => this.statFd(fd, into));
+		const result = this.#atDentry(nodeid, generation, (directory, {parent, name}) => {
 			const sinceMs = performance.now();
-			const got = this.nameNow(directory, parent, name, into);
-			if (got < 0) return got;
-			looked(parent, directory, sinceMs);
-			return this.#is(nodeid, into) ? got : -ESTALE;
+			const statResult = this.statName(directory, parent, name, into);
+			if (statResult < 0) return statResult;
+			onLookup(parent, directory, sinceMs);
+			return this.#isSameFile(nodeid, into) ? statResult : -ESTALE;
 		});
 		if (result >= 0) return result;
 		return this.#withOpenFile(nodeid, generation, result, fd =>
-			mustHaveName ? statDescriptor(fd, into, true) || MOVED : this.descriptorNow(fd, into) || BY_HANDLE,
+			mustHaveName ? statDescriptor(fd, into, true) || MOVED : this.statFd(fd, into) || BY_HANDLE,
 		);
 	}
 
 	/** Like `statAt`, but checks an ENOENT with `confirmEnoent`. */
-	nameCached(directory: number, name: Buffer, into: Buffer, kept = false): number {
-		return this.confirmed(statAt(directory, name, into, kept), directory, name);
+	statNameCached(directory: number, name: Buffer, into: Buffer, allowStale = false): number {
+		return this.confirmEnoent(statAt(directory, name, into, allowStale), directory, name);
 	}
 
 	/** Like `statNameCached`, but the result is no older than the last lock on this node. */
-	nameNow(directory: number, parent: number, name: Buffer, into: Buffer): number {
-		const asked = this.#askInDoubt(directory, parent, name);
-		return asked < 0 ? asked : this.nameCached(directory, name, into);
+	statName(directory: number, parent: number, name: Buffer, into: Buffer): number {
+		const revalidated = this.#revalidateIfStale(directory, parent, name);
+		return revalidated < 0 ? revalidated : this.statNameCached(directory, name, into);
 	}
 
 	/** Like `statNameCached`, but always revalidates the dentry with the servers first. */
-	nameAnew(directory: number, parent: number, name: Buffer, into: Buffer): number {
-		const asked = this.#ask(directory, parent, name);
-		return asked < 0 ? asked : this.nameCached(directory, name, into);
+	statNameFresh(directory: number, parent: number, name: Buffer, into: Buffer): number {
+		const revalidated = this.#revalidate(directory, parent, name);
+		return revalidated < 0 ? revalidated : this.statNameCached(directory, name, into);
 	}
 
 	/**
 	 * Whether ENOENT may be spurious. GlusterFS returns it for a file that exists on fewer servers than a quorum
 	 * (ADR-0076).
 	 */
-	get mayDeny(): boolean {
+	get enoentMayBeSpurious(): boolean {
 		return this.#freshness.isShared && this.#gate?.isHealed === false;
 	}
 
@@ -221,15 +227,15 @@ export class Nodes {
 	 * @returns `result`, or -ENOTCONN if the name is listed or the listing fails. ENOTCONN is GlusterFS's usual error
 	 *   for such a file.
 	 */
-	confirmed(result: number, directory: number, name: Buffer): number {
-		if (result !== -ENOENT || !this.mayDeny) return result;
+	confirmEnoent(result: number, directory: number, name: Buffer): number {
+		if (result !== -ENOENT || !this.enoentMayBeSpurious) return result;
 		const listed = isListed(`/proc/self/fd/${directory}`, name);
 		// ESTALE: the directory itself is gone.
 		return listed === false || listed === -ESTALE ? result : -ENOTCONN;
 	}
 
 	/** Like `statDescriptor`, but the result is no older than the last lock on this node. */
-	descriptorNow(fd: number, into: Buffer): number {
+	statFd(fd: number, into: Buffer): number {
 		return statDescriptor(fd, into, this.#freshness.mustRevalidateAttributes);
 	}
 
@@ -246,22 +252,22 @@ export class Nodes {
 	 * Like `open`, for a file that was open in an earlier generation. If another node has renamed it since, searches its
 	 * last known directory.
 	 */
-	openAgain(nodeid: number, generation: number, flags: number): number {
+	openOrSearch(nodeid: number, generation: number, flags: number): number {
 		const fd = this.open(nodeid, generation, flags);
-		const place = fd === -ESTALE ? this.#inodes.placeOf(nodeid) : undefined;
-		if (place === undefined) return fd;
-		return this.inDirectory(place.parent, generation, directory => {
+		const dentry = fd === -ESTALE ? this.#inodes.getDentry(nodeid) : undefined;
+		if (dentry === undefined) return fd;
+		return this.inDirectory(dentry.parent, generation, directory => {
 			// The private mount caches the attributes along with the listing.
 			const name = findName(
 				directory,
-				each => statAt(directory, each, this.#statx, true) === 0 && this.#is(nodeid, this.#statx),
+				each => statAt(directory, each, this.#statx, true) === 0 && this.#isSameFile(nodeid, this.#statx),
 			);
 			if (name === undefined) return -ESTALE;
 			const found = this.#openPath(directory, name, nodeid);
 			if (found < 0) return found === -ENOENT ? -ESTALE : found;
 			// Keep the old name while the kernel may have it cached, so that a request by that name gets ESTALE.
-			if (this.#inodes.toldMsAgo(nodeid) >= DENTRY_MAX_MS + DENTRY_MARGIN_MS)
-				this.#inodes.moved(nodeid, place.parent, name);
+			if (this.#inodes.entryAgeMs(nodeid) >= DENTRY_MAX_MS + DENTRY_MARGIN_MS)
+				this.#inodes.recordMove(nodeid, dentry.parent, name);
 			const opened = reopen(found, flags);
 			close(found);
 			return opened;
@@ -275,28 +281,28 @@ export class Nodes {
 	 * @returns A descriptor that the caller must close, or a negative errno.
 	 */
 	openFile(nodeid: number, generation: number, flags: number, into: Buffer): number {
-		const opened = this.#atPlace(nodeid, generation, (directory, {parent, name}) => {
+		const opened = this.#atDentry(nodeid, generation, (directory, {parent, name}) => {
 			// An append must not go to a file that another node has just renamed in order to process it.
-			const asked =
+			const revalidated =
 				(flags & O.APPEND) === 0
-					? this.#askInDoubt(directory, parent, name)
-					: this.#ask(directory, parent, name);
-			if (asked < 0) return asked;
+					? this.#revalidateIfStale(directory, parent, name)
+					: this.#revalidate(directory, parent, name);
+			if (revalidated < 0) return revalidated;
 			// The name may now be a FIFO or symbolic link. Do not block on it or follow it.
 			const fd = openat(directory, name, flags | O.NOFOLLOW | O.NONBLOCK | O.NOCTTY | O.CLOEXEC);
 			if (fd < 0) return fd === -ELOOP || fd === -ENXIO || fd === -EISDIR ? -ESTALE : fd;
 			const result = statDescriptor(fd, into);
-			if (result === 0 && this.#is(nodeid, into)) return fd;
+			if (result === 0 && this.#isSameFile(nodeid, into)) return fd;
 			close(fd);
 			return result < 0 ? result : -ESTALE;
 		});
 		if (opened >= 0) return opened;
 		// After a lock, or before a write, the kernel must look up the name again. The file that previously had the name
 		// is only for processes that already have it open.
-		const isToFollowName = this.#freshness.dentriesMayBeStale || (flags & O.ACCMODE) !== O.RDONLY;
-		if (isToFollowName && this.#inodes.placeOf(nodeid) !== undefined) return opened;
-		return this.#withOpenFile(nodeid, generation, opened, held => {
-			const fd = reopen(held, flags);
+		const mustFollowName = this.#freshness.dentriesMayBeStale || (flags & O.ACCMODE) !== O.RDONLY;
+		if (mustFollowName && this.#inodes.getDentry(nodeid) !== undefined) return opened;
+		return this.#withOpenFile(nodeid, generation, opened, openFd => {
+			const fd = reopen(openFd, flags);
 			const result = fd < 0 ? fd : statDescriptor(fd, into);
 			if (result >= 0) return fd;
 			if (fd >= 0) close(fd);
@@ -309,60 +315,57 @@ export class Nodes {
 		const fd = openat(directory, name, PATH_ONLY);
 		if (fd < 0) return fd;
 		const result = statDescriptor(fd, this.#statx);
-		if (result === 0 && this.#is(nodeid, this.#statx)) return fd;
+		if (result === 0 && this.#isSameFile(nodeid, this.#statx)) return fd;
 		close(fd);
 		return result < 0 ? result : -ESTALE;
 	}
 
 	/** Forces the private mount to look up the name again. The dentries of a local filesystem are always current. */
-	#ask(directory: number, parent: number, name: Buffer): number {
+	#revalidate(directory: number, parent: number, name: Buffer): number {
 		if (!this.#freshness.isShared) return 0;
 		const {locks} = this.#freshness;
-		const result = this.confirmed(lookAgain(directory, name), directory, name);
-		if (result === 0) this.#asked?.add({parent, reuse: this.#inodes.reuseOf(parent), name}, locks);
+		const result = this.confirmEnoent(revalidateDentry(directory, name), directory, name);
+		if (result === 0)
+			this.#revalidatedNames?.add({parent, reuse: this.#inodes.getInodeGeneration(parent), name}, locks);
 		return result;
 	}
 
 	/** Revalidates only if the private mount may have cached the name before the last lock. */
-	#askInDoubt(directory: number, parent: number, name: Buffer): number {
+	#revalidateIfStale(directory: number, parent: number, name: Buffer): number {
 		if (!this.#freshness.mustRevalidateNames) return 0;
-		const isKnown = this.#asked?.has({parent, reuse: this.#inodes.reuseOf(parent), name}) === true;
-		return isKnown ? 0 : this.#ask(directory, parent, name);
+		const isKnown =
+			this.#revalidatedNames?.has({parent, reuse: this.#inodes.getInodeGeneration(parent), name}) === true;
+		return isKnown ? 0 : this.#revalidate(directory, parent, name);
 	}
 
-	#is(nodeid: number, attributes: Buffer): boolean {
-		return this.#inodes.is(nodeid, readIdentity(attributes, this.#identity));
+	#isSameFile(nodeid: number, attributes: Buffer): boolean {
+		return this.#inodes.isSameFile(nodeid, readIdentity(attributes, this.#identity));
 	}
 
 	/** Runs `use` at the inode's last known dentry, and retries if the inode is renamed concurrently. */
-	#atPlace<T extends object | number>(
+	#atDentry<T extends object | number>(
 		nodeid: number,
 		generation: number,
-		look: (directory: number, place: Dentry) => T | number,
+		use: (directory: number, dentry: Dentry) => T | number,
 	): T | number {
-		let place = this.#inodes.placeOf(nodeid);
-		for (let tries = 1; place !== undefined; tries++) {
-			const here = place;
-			const found = this.inDirectory(here.parent, generation, fd => look(fd, here));
+		let dentry = this.#inodes.getDentry(nodeid);
+		for (let tries = 1; dentry !== undefined; tries++) {
+			const current = dentry;
+			const found = this.inDirectory(current.parent, generation, fd => use(fd, current));
 			if (typeof found !== 'number' || (found !== -ESTALE && found !== -ENOENT)) return found;
-			const next = this.#inodes.placeOf(nodeid);
-			const moved = next !== undefined && (next.parent !== here.parent || !next.name.equals(here.name));
+			const next = this.#inodes.getDentry(nodeid);
+			const moved = next !== undefined && (next.parent !== current.parent || !next.name.equals(current.name));
 			if (!moved || tries === TRIES) return -ESTALE;
-			place = next;
+			dentry = next;
 		}
 		return -ESTALE;
 	}
 
 	/** After ESTALE, falls back to the descriptor of a handle that still has the file open. */
-	#withOpenFile<T>(
-		nodeid: number,
-		generation: number,
-		otherwise: number,
-		use: (fd: number) => T,
-	): T | number {
-		if (otherwise !== -ESTALE) return otherwise;
-		const kind = this.#inodes.typeOf(nodeid) === S_IFDIR ? 'directory' : 'file';
-		const handle = this.#handles.pinOpenOf(nodeid, kind);
+	#withOpenFile<T>(nodeid: number, generation: number, error: number, use: (fd: number) => T): T | number {
+		if (error !== -ESTALE) return error;
+		const kind = this.#inodes.getType(nodeid) === S_IFDIR ? 'directory' : 'file';
+		const handle = this.#handles.pinOpenHandle(nodeid, kind);
 		if (handle === undefined) return -ESTALE;
 		try {
 			if (handle.generation !== generation) return -ESTALE;
@@ -374,10 +377,14 @@ export class Nodes {
 	}
 
 	#key(nodeid: number, generation: number): DirectoryKey {
-		return {nodeid, reuse: nodeid === ROOT_NODE ? 0 : this.#inodes.reuseOf(nodeid), generation};
+		return {
+			nodeid,
+			inodeGeneration: nodeid === ROOT_NODEID ? 0 : this.#inodes.getInodeGeneration(nodeid),
+			generation,
+		};
 	}
 
-	#letGo(pinned: PinnedDirectory): void {
+	#unpin(pinned: PinnedDirectory): void {
 		if (pinned.slot < 0) close(pinned.fd);
 		else this.#directories.unpin(pinned);
 	}
@@ -388,17 +395,18 @@ export class Nodes {
 		let at = nodeid;
 		let pinned = this.#directories.pin(this.#key(at, generation));
 		while (pinned === undefined) {
-			const place = this.#inodes.placeOf(at);
+			const dentry = this.#inodes.getDentry(at);
 			// The cache holds the root's descriptor as long as its generation lives.
-			if (place === undefined || missing.length === DEPTH_MAX) return at === ROOT_NODE ? -ENOTCONN : -ESTALE;
-			missing.push({nodeid: at, name: place.name});
-			at = place.parent;
+			if (dentry === undefined || missing.length === DEPTH_MAX)
+				return at === ROOT_NODEID ? -ENOTCONN : -ESTALE;
+			missing.push({nodeid: at, name: dentry.name});
+			at = dentry.parent;
 			pinned = this.#directories.pin(this.#key(at, generation));
 		}
 		for (let step = missing.pop(); step !== undefined; step = missing.pop()) {
 			const parent: PinnedDirectory = pinned;
 			const next = this.#openDirectory(parent.fd, step.nodeid, step.name, generation);
-			this.#letGo(parent);
+			this.#unpin(parent);
 			if (typeof next === 'number') return next;
 			pinned = next;
 		}
@@ -412,7 +420,7 @@ export class Nodes {
 		if (fd === -ENOENT || fd === -ENOTDIR || fd === -ELOOP) return -ESTALE;
 		if (fd < 0) return fd;
 		const result = statDescriptor(fd, this.#statx);
-		if (result < 0 || !this.#is(nodeid, this.#statx)) {
+		if (result < 0 || !this.#isSameFile(nodeid, this.#statx)) {
 			close(fd);
 			return result < 0 ? result : -ESTALE;
 		}

@@ -1,8 +1,8 @@
 /** Prepares the overlay's mount point: free of stale mounts, empty, and read-only while unmounted (P9). */
 import path from 'node:path';
 import {run} from '../subprocess/command.ts';
-import {findMount, prepareMountPoint, takeAway} from '../gluster/mount-point.ts';
-import {errorCodeOf, HekafsError} from '../errors.ts';
+import {findMount, prepareMountPoint, forceUnmount} from '../gluster/mount-point.ts';
+import {getErrorCode, HekafsError} from '../errors.ts';
 
 /** Timeout for probing an existing mount. */
 const PROBE_TIMEOUT_MS = 3000;
@@ -15,12 +15,12 @@ export const OVERLAY_TYPE = 'fuse.hekafs';
  * daemon.
  */
 const requireDead = async (mountpoint: string): Promise<void> => {
-	const look = await run('stat', ['-f', path.join(mountpoint, '.hekafs')], {
+	const probe = await run('stat', ['-f', path.join(mountpoint, '.hekafs')], {
 		timeoutMs: PROBE_TIMEOUT_MS,
 	}).catch((error: unknown) => {
-		if (errorCodeOf(error) !== 'HEKAFS_TIMEOUT') throw error;
+		if (getErrorCode(error) !== 'HEKAFS_TIMEOUT') throw error;
 	});
-	if (look !== undefined && look.exitCode !== 0) return;
+	if (probe !== undefined && probe.exitCode !== 0) return;
 	throw new HekafsError('HEKAFS_ALREADY_RUNNING', `another hekafsd serves ${mountpoint}`, {
 		remedy: 'Stop the other hekafsd, or choose a different directory with --mountpoint.',
 	});
@@ -43,7 +43,7 @@ export const prepareOverlayMountpoint = async (mountpoint: string): Promise<void
 			});
 		}
 		await requireDead(mountpoint);
-		takeAway(mountpoint);
+		forceUnmount(mountpoint);
 	}
 	await prepareMountPoint(mountpoint);
 };

@@ -10,32 +10,32 @@ import {resolveMountpoint} from '../fuse/device.ts';
 import {mountSession, type Session, type SessionStats} from '../fuse/session.ts';
 import {type JournalRecord} from '../journal/format.ts';
 import {type MountedRoot} from '../posix/mount.ts';
-import {isValidationMessage, type Validation, ValidationDesk} from './validation/validator-client.ts';
+import {isValidationMessage, type Validation, ValidationDispatcher} from './validation/validator-client.ts';
 import {type CacheTimes} from './context.ts';
-import {CopyView} from '../mirror/reader.ts';
-import {copyGeneration, copyOf, type CurrentRoot} from './tables/current-root.ts';
+import {MirrorReader} from '../mirror/reader.ts';
+import {mirrorGeneration, mirrorSerial, type CurrentRoot} from './tables/current-root.ts';
 import {type Deadlines, deadlinesByOpcode} from './deadlines.ts';
 import {DIRECTORIES_MAX} from './tables/directory-fds.ts';
-import {GenerationRoot, NextRoot} from './generations/generation-root.ts';
+import {GenerationRoot, SpareRootThread} from './generations/generation-root.ts';
 import {HANDLES_MAX} from './tables/handle-layout.ts';
 import {S_IFDIR} from './tables/identity.ts';
-import {pathOf} from './tables/inode-table.ts';
+import {resolvePath} from './tables/inode-table.ts';
 import {type JournalRing} from './tables/journal-ring.ts';
-import {type OverlayPlaces, placesOfTables} from './handover/recovered-state.ts';
-import {fillTables, type LeftOverlay, recordsOfTables} from './handover/saved-state.ts';
-import {type LocksAre} from './generations/root-protocol.ts';
+import {type OverlayLayout, locateTables} from './handover/recovered-state.ts';
+import {restoreTables, type OverlayHandover, saveTables} from './handover/saved-state.ts';
+import {type LockCondition} from './generations/root-protocol.ts';
 import {listLocks, type LocalLock} from './locks/list-locks.ts';
 import {SENTINELS} from './virtual/sentinels.ts';
-import {createSharedState, openTables, type SharedState, type Tables} from './shared-state.ts';
+import {createSharedState, openTables, type OverlayBuffers, type OverlayTables} from './shared-state.ts';
 import {VirtualPin} from './virtual/virtual-pin.ts';
-import {type EchoOverlay, type KnownFile} from '../inotify/replay.ts';
-import {admitEcho} from './stages/inotify-replay.ts';
+import {type ReplayOverlay, type BackingFileInfo} from '../inotify/replay.ts';
+import {registerReplayProcess} from './stages/inotify-replay.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
 
 /** Options of `mountOverlay`. */
 export interface OverlayOptions {
 	/** State of the previous hekafsd, whose mount is taken over. Omit to create a new mount. */
-	readonly left?: LeftOverlay | undefined;
+	readonly handover?: OverlayHandover | undefined;
 	readonly mountpoint: string;
 	readonly gateBuffer: SharedArrayBuffer;
 	/** How long a mutation waits while the gate is `switching`. */
@@ -46,7 +46,7 @@ export interface OverlayOptions {
 	readonly deadlines?: Deadlines;
 	readonly workers?: number;
 	/** Directory of this node's mirror (src/mirror/). Without it, reads never fall back to a mirror. */
-	readonly copyDirectory?: string;
+	readonly mirrorDirectory?: string;
 	/** How long the kernel may cache attributes of the backing's files. Default 800. */
 	readonly attrTimeoutMs?: number;
 	/** How long the kernel may cache dentries of the backing's files. Default 800. */
@@ -56,16 +56,16 @@ export interface OverlayOptions {
 	/** Validates new file content; see `Overlay.validate`. Omit to disable validation. */
 	readonly validation?: Validation;
 	/** Called with each command that root writes to `.hekafs/control`. */
-	readonly onControl: (word: string) => void;
+	readonly onControl: (command: string) => void;
 	/** Called when a request finds that the mount has lost a server or has died. */
-	readonly onCutOff?: () => void;
+	readonly onDisconnect?: () => void;
 	/** Called with a log message about a bug, a dead thread or a lost lock. */
 	readonly onProblem?: (problem: string) => void;
 }
 
 const DEFAULT_CACHE_MS = 800;
 
-const cacheTimesOf = ({
+const resolveCacheTimes = ({
 	attrTimeoutMs = DEFAULT_CACHE_MS,
 	entryTimeoutMs = DEFAULT_CACHE_MS,
 }: OverlayOptions): CacheTimes => ({attrTimeoutMs, entryTimeoutMs});
@@ -90,68 +90,68 @@ const RESERVED_DESCRIPTORS = DIRECTORIES_MAX + 512;
 const HANDLES_MIN = 256;
 
 /** Reads the soft RLIMIT_NOFILE, which Node.js raises to the hard limit at startup. */
-const descriptorLimit = (): number => {
+const readDescriptorLimit = (): number => {
 	const limits = readFileSync('/proc/self/limits', 'latin1');
 	const soft = /^Max open files\s+(\d+)/m.exec(limits)?.[1];
 	return soft === undefined ? DEFAULT_DESCRIPTORS : Number(soft);
 };
 
 /** Each open handle uses one descriptor, so the descriptor limit bounds the handle table. */
-const handlesMax = (): number =>
-	Math.min(HANDLES_MAX, Math.max(HANDLES_MIN, descriptorLimit() - RESERVED_DESCRIPTORS));
+const computeHandleLimit = (): number =>
+	Math.min(HANDLES_MAX, Math.max(HANDLES_MIN, readDescriptorLimit() - RESERVED_DESCRIPTORS));
 
 /** Invalidations per event loop iteration. */
-const AT_ONCE = 256;
+const BATCH_SIZE = 256;
 
 /**
  * Invalidates the kernel's attributes of all inodes: the root and the first batch synchronously, the rest in the
  * background.
  */
-class AttributeDrops {
-	readonly #nodes: () => Generator<number>;
-	readonly #drop: (nodeid: number) => void;
-	#left: Generator<number> | undefined;
+class AttributeInvalidator {
+	readonly #listInodes: () => Generator<number>;
+	readonly #invalidate: (nodeid: number) => void;
+	#pending: Generator<number> | undefined;
 
 	/** @param invalidate Invalidates one inode. Must not block. */
-	constructor(nodes: () => Generator<number>, drop: (nodeid: number) => void) {
-		this.#nodes = nodes;
-		this.#drop = drop;
+	constructor(listInodes: () => Generator<number>, invalidate: (nodeid: number) => void) {
+		this.#listInodes = listInodes;
+		this.#invalidate = invalidate;
 	}
 
 	/** Starts or restarts from the first inode. */
 	start(): void {
-		const running = this.#left !== undefined;
-		this.#left = this.#nodes();
-		this.#some();
-		if (!running) this.#later();
+		const running = this.#pending !== undefined;
+		this.#pending = this.#listInodes();
+		this.#runBatch();
+		if (!running) this.#scheduleBatch();
 	}
 
 	stop(): void {
-		this.#left = undefined;
+		this.#pending = undefined;
 	}
 
 	/** Yields to the event loop between batches. */
-	#later(): void {
+	#scheduleBatch(): void {
 		setImmediate(() => {
-			this.#some();
-			if (this.#left !== undefined) this.#later();
+			this.#runBatch();
+			if (this.#pending !== undefined) this.#scheduleBatch();
 		});
 	}
 
-	#some(): void {
-		for (let i = 0; i < AT_ONCE; i++) {
-			const next = this.#left?.next();
+	#runBatch(): void {
+		for (let i = 0; i < BATCH_SIZE; i++) {
+			const next = this.#pending?.next();
 			if (next === undefined || next.done === true) {
-				this.#left = undefined;
+				this.#pending = undefined;
 				return;
 			}
-			this.#drop(next.value);
+			this.#invalidate(next.value);
 		}
 	}
 }
 
 /** A mounted overlay, as seen from the main thread. */
-export interface Overlay extends EchoOverlay, AsyncDisposable {
+export interface Overlay extends ReplayOverlay, AsyncDisposable {
 	readonly closed: Session['closed'];
 	/**
 	 * Serves new requests from the given generation. Locks move immediately, and the promise resolves when they have
@@ -167,20 +167,20 @@ export interface Overlay extends EchoOverlay, AsyncDisposable {
 	 * Checks or reacquires this node's locks.
 	 * @returns Whether the condition holds for all locks. False if the mount does not respond in time.
 	 */
-	haveLocks(are: LocksAre): Promise<boolean>;
+	ensureLocks(condition: LockCondition): Promise<boolean>;
 	/**
 	 * Switches reads to this node's mirror immediately. The current generation stays mounted for `serveMount`. The gate
 	 * must not be open.
 	 * @returns False, without any change, if there is no mirror.
 	 */
-	serveCopy(): boolean;
+	serveMirror(): boolean;
 	/** Serves reads from the current generation again. */
 	serveMount(): void;
 	/**
 	 * Time since a successful change through the mount last switched reads back from the mirror. Undefined if that never
 	 * happened.
 	 */
-	readonly mountAnsweredMsAgo: number | undefined;
+	readonly mountRespondedMsAgo: number | undefined;
 	/** Buffer of the queue through which worker threads report changes to the mirror. */
 	readonly changed: SharedArrayBuffer;
 	/** Removes the backing: reads fail with ENOTCONN, mutations with EROFS. */
@@ -192,16 +192,16 @@ export interface Overlay extends EchoOverlay, AsyncDisposable {
 	/**
 	 * Call with the journal records of other nodes, so that a name they assign is not mistaken for a resurrected one.
 	 */
-	learn(records: readonly JournalRecord[]): void;
+	recordRemoteChanges(records: readonly JournalRecord[]): void;
 	/**
 	 * Starts the next generation's root thread ahead of a change of the server set. Resolves when the thread is ready.
 	 */
-	makeReady(): Promise<void>;
+	prepareGeneration(): Promise<void>;
 	/**
 	 * Keeps a root thread ready while writers wait for the next generation.
 	 * @param isExpected Whether writers are waiting. If false, an unused thread exits soon.
 	 */
-	expect(wanted: boolean): void;
+	expectSwitch(isExpected: boolean): void;
 	/** Sets the path patterns of the files whose new content is validated. */
 	validate(patterns: readonly string[]): void;
 	/** Journal records produced by the worker threads. */
@@ -210,19 +210,19 @@ export interface Overlay extends EchoOverlay, AsyncDisposable {
 	/** The locks that this node's clients hold or wait for. Reads only memory, so it works while the mount hangs. */
 	listLocks(): readonly LocalLock[];
 	/** Returns statistics of completed requests since the start, by opcode. */
-	readonly tallied: Session['tallied'];
+	readonly opcodeStats: Session['opcodeStats'];
 	/** Where the next hekafsd finds the shared state if this process crashes. */
-	readonly places: OverlayPlaces;
+	readonly layout: OverlayLayout;
 	/**
 	 * Finishes the requests in flight and stops reading new ones, which wait for the next hekafsd or for `resume`.
 	 * @returns The handover state, or undefined (with serving resumed) if draining takes longer than `limitMs`.
 	 */
-	leave(limitMs: number): Promise<LeftOverlay | undefined>;
+	suspend(limitMs: number): Promise<OverlayHandover | undefined>;
 	/**
 	 * Resumes serving after `suspend`, or starts serving a mount taken over from another hekafsd.
 	 * @param handover The result of this overlay's `suspend`, if any.
 	 */
-	goOn(left?: Pick<LeftOverlay, 'session'>): void;
+	resume(handover?: Pick<OverlayHandover, 'session'>): void;
 	unmount(): Promise<void>;
 }
 
@@ -238,7 +238,7 @@ const LOCKS_MOVE_MS = 5000;
 
 const MODULE = new URL(`serving-thread${extname(import.meta.url)}`, import.meta.url);
 /** Path of the worker threads' module, whose code determines the layout of the shared tables. */
-export const OVERLAY_PROGRAM = fileURLToPath(MODULE);
+export const OVERLAY_WORKER_PATH = fileURLToPath(MODULE);
 
 const isWorkerMessage = (message: unknown): message is WorkerMessage =>
 	typeof message === 'object' &&
@@ -250,60 +250,60 @@ interface OverlayParts {
 	readonly mountpoint: string;
 	readonly session: Session;
 	readonly pin: Promise<VirtualPin>;
-	readonly state: SharedState;
-	readonly tables: Tables;
+	readonly state: OverlayBuffers;
+	readonly tables: OverlayTables;
 	readonly deadlineMs: number;
-	readonly copyDirectory: string | undefined;
+	readonly mirrorDirectory: string | undefined;
 	readonly onProblem: OverlayOptions['onProblem'] | undefined;
 }
 
 class MountedOverlay implements Overlay {
 	readonly closed: Session['closed'];
-	readonly tallied: Session['tallied'];
+	readonly opcodeStats: Session['opcodeStats'];
 	readonly mountpoint: string;
-	readonly places: OverlayPlaces;
+	readonly layout: OverlayLayout;
 	readonly records: JournalRing;
 	readonly changed: SharedArrayBuffer;
 	readonly #session: Session;
-	readonly #state: SharedState;
-	readonly #tables: Tables;
+	readonly #state: OverlayBuffers;
+	readonly #tables: OverlayTables;
 	readonly #root: CurrentRoot;
 	readonly #pin: Promise<VirtualPin>;
 	readonly #deadlineMs: number;
 	readonly #onProblem: (problem: string) => void;
-	readonly #copyDirectory: string | undefined;
+	readonly #mirrorDirectory: string | undefined;
 	readonly #roots = new Set<GenerationRoot>();
-	readonly #used = new Set<number>();
+	readonly #usedGenerations = new Set<number>();
 	#current: GenerationRoot | undefined;
 	/** Each switch to the mirror gets a new generation, because its listings may have changed in between. */
-	#copiesServed = 0;
+	#mirrorSerial = 0;
 	/** Request count at the last idle check, and when it last increased. */
 	#requests = 0;
 	#usedAtMs = performance.now();
-	readonly #next: NextRoot;
-	readonly #drops: AttributeDrops;
+	readonly #spareThread: SpareRootThread;
+	readonly #invalidator: AttributeInvalidator;
 
 	constructor(parts: OverlayParts) {
 		const {session, pin} = parts;
 		this.#session = session;
 		this.closed = session.closed;
-		this.tallied = () => session.tallied();
+		this.opcodeStats = () => session.opcodeStats();
 		this.mountpoint = parts.mountpoint;
-		this.places = {session: session.places, tables: placesOfTables(parts.state)};
+		this.layout = {session: session.layout, tables: locateTables(parts.state)};
 		this.#pin = pin;
 		// A failure is either reported by `mountOverlay` or means that the mount is gone.
 		pin.catch(() => undefined);
-		void session.closed.then(async () => this.#release());
+		void session.closed.then(async () => this.#releasePin());
 		this.#state = parts.state;
-		this.#next = new NextRoot(parts.state);
+		this.#spareThread = new SpareRootThread(parts.state);
 		this.#tables = parts.tables;
 		this.#root = parts.tables.root;
 		this.records = parts.tables.ring;
-		this.changed = parts.state.changed;
+		this.changed = parts.state.dirtyQueue;
 		this.#deadlineMs = parts.deadlineMs;
-		this.#copyDirectory = parts.copyDirectory;
-		this.#drops = new AttributeDrops(
-			() => this.#tables.inodes.nodes(),
+		this.#mirrorDirectory = parts.mirrorDirectory;
+		this.#invalidator = new AttributeInvalidator(
+			() => this.#tables.inodes.nodeids(),
 			nodeid => session.notifier.invalAttributes(nodeid),
 		);
 		this.#onProblem = parts.onProblem ?? (() => undefined);
@@ -311,11 +311,11 @@ class MountedOverlay implements Overlay {
 
 	async switchTo(generation: number, mounted: MountedRoot, heldFrom = generation): Promise<void> {
 		debug('generation %d: %s', generation, mounted.path);
-		if (this.#used.has(generation))
+		if (this.#usedGenerations.has(generation))
 			throw new HekafsError('HEKAFS_INTERNAL', `generation ${generation} was used before: ${mounted.path}`);
-		this.#used.add(generation);
+		this.#usedGenerations.add(generation);
 		const options = {
-			thread: this.#next.take(),
+			thread: this.#spareThread.take(),
 			generation,
 			mounted,
 			heldFrom,
@@ -328,89 +328,89 @@ class MountedOverlay implements Overlay {
 		this.#current = next;
 		await next.becomeCurrent(Math.min(this.#deadlineMs, LOCKS_MOVE_MS));
 		before?.supersede();
-		this.#drops.start();
+		this.#invalidator.start();
 	}
 
-	async haveLocks(are: LocksAre): Promise<boolean> {
-		return (await this.#current?.haveLocks(are, this.#deadlineMs)) ?? true;
+	async ensureLocks(condition: LockCondition): Promise<boolean> {
+		return (await this.#current?.ensureLocks(condition, this.#deadlineMs)) ?? true;
 	}
 
-	serveCopy(): boolean {
-		if (copyOf(this.#root.generation) !== 0) return true;
-		const attributes = new CopyView(this.#copyDirectory).rootAttributes();
+	serveMirror(): boolean {
+		if (mirrorSerial(this.#root.generation) !== 0) return true;
+		const attributes = new MirrorReader(this.#mirrorDirectory).rootAttributes();
 		if (attributes === undefined) return false;
 		debug('serving reads from the mirror');
-		this.#root.cover(copyGeneration(++this.#copiesServed), attributes);
-		this.#drops.start();
+		this.#root.switchToMirror(mirrorGeneration(++this.#mirrorSerial), attributes);
+		this.#invalidator.start();
 		return true;
 	}
 
 	serveMount(): void {
 		debug('serving reads from the mount');
-		if (copyOf(this.#root.generation) !== 0)
+		if (mirrorSerial(this.#root.generation) !== 0)
 			if (this.#current === undefined) this.#root.detach();
-			else this.#root.uncover(this.#current.generation, false);
-		this.#drops.start();
+			else this.#root.restoreMount(this.#current.generation, false);
+		this.#invalidator.start();
 	}
 
-	get mountAnsweredMsAgo(): number | undefined {
-		return this.#root.uncoveredMsAgo;
+	get mountRespondedMsAgo(): number | undefined {
+		return this.#root.mountRestoredMsAgo;
 	}
 
 	validate(patterns: readonly string[]): void {
-		this.#tables.rules.publish(patterns);
+		this.#tables.patterns.publish(patterns);
 	}
 
 	detach(): void {
 		this.#root.detach();
 		this.#current?.supersede();
 		this.#current = undefined;
-		this.#drops.start();
+		this.#invalidator.start();
 	}
 
 	publish(texts: Readonly<Record<string, string>>): void {
-		this.#tables.board.publish(SENTINELS.map(({name}) => texts[name] ?? ''));
+		this.#tables.statusBuffer.publish(SENTINELS.map(({name}) => texts[name] ?? ''));
 	}
 
 	get device(): number {
 		return this.#session.connection;
 	}
 
-	pathOf(nodeid: number): Uint8Array | null {
-		return pathOf(this.#tables.inodes, {nodeid});
+	getPath(nodeid: number): Uint8Array | null {
+		return resolvePath(this.#tables.inodes, {nodeid});
 	}
 
-	fileOf(nodeid: number): KnownFile {
+	getBackingFile(nodeid: number): BackingFileInfo {
 		const {inodes, inoOf} = this.#tables;
 		return {
 			ino: inoOf(nodeid).toString(16).padStart(16, '0'),
-			isDirectory: inodes.typeOf(nodeid) === S_IFDIR,
+			isDirectory: inodes.getType(nodeid) === S_IFDIR,
 		};
 	}
 
-	namesIn(nodeid: number): readonly Uint8Array[] {
-		return this.#tables.inodes.namesIn(nodeid);
+	listKnownNames(nodeid: number): readonly Uint8Array[] {
+		return this.#tables.inodes.listNames(nodeid);
 	}
 
-	learn(records: readonly JournalRecord[]): void {
+	recordRemoteChanges(records: readonly JournalRecord[]): void {
 		for (const {operation, path, to, errno, after} of records) {
 			if (to === null || errno !== 0 || after === null) continue;
 			// After a link, both names are legitimate.
 			for (const name of operation === 'rename' ? [to] : [to, path])
-				if (name !== null) this.#tables.left.givenElsewhere(BigInt(`0x${after.ino}`), name);
+				if (name !== null) this.#tables.recentRenames.recordRemoteLink(BigInt(`0x${after.ino}`), name);
 		}
 	}
 
-	admitEcho(pid: number): () => void {
-		return admitEcho(this.#state.echo, pid);
+	registerReplayProcess(pid: number): () => void {
+		return registerReplayProcess(this.#state.echo, pid);
 	}
 
-	async makeReady(): Promise<void> {
-		await this.#next.makeReady();
+	async prepareGeneration(): Promise<void> {
+		await this.#spareThread.prestart();
 	}
 
-	expect(wanted: boolean): void {
-		this.#next.expect(wanted);
+	expectSwitch(isExpected: boolean): void {
+		this.#spareThread.expect(isExpected);
 	}
 
 	stats(): OverlayStats {
@@ -420,13 +420,13 @@ class MountedOverlay implements Overlay {
 			nodes: this.#tables.inodes.used,
 			names: this.#tables.inodes.namesUsed,
 			handles: this.#tables.handles.used,
-			locked: this.#tables.held.watched,
+			locked: this.#tables.held.mayHaveLocks,
 			switches: this.#roots.size,
 		};
 	}
 
 	listLocks(): readonly LocalLock[] {
-		return listLocks(this.#state, this.#session.lockWaiters(), nodeid => this.pathOf(nodeid));
+		return listLocks(this.#state, this.#session.lockWaiters(), nodeid => this.getPath(nodeid));
 	}
 
 	get idleForMs(): number {
@@ -437,28 +437,28 @@ class MountedOverlay implements Overlay {
 		return nowMs - this.#usedAtMs;
 	}
 
-	async leave(limitMs: number): Promise<LeftOverlay | undefined> {
-		const session = await this.#session.leave(limitMs);
+	async suspend(limitMs: number): Promise<OverlayHandover | undefined> {
+		const session = await this.#session.suspend(limitMs);
 		if (session === undefined) return undefined;
-		return {session, ...recordsOfTables(this.#state, this.#tables)};
+		return {session, ...saveTables(this.#state, this.#tables)};
 	}
 
-	goOn(left?: Pick<LeftOverlay, 'session'>): void {
-		this.#session.goOn(left?.session);
+	resume(handover?: Pick<OverlayHandover, 'session'>): void {
+		this.#session.resume(handover?.session);
 	}
 
 	async unmount(): Promise<void> {
-		this.#drops.stop();
-		this.#next.drop();
+		this.#invalidator.stop();
+		this.#spareThread.drop();
 		// On a mount that was taken over but never served, the pin's open(2) is still waiting for a reply.
-		this.goOn();
-		await this.#release();
+		this.resume();
+		await this.#releasePin();
 		await this.#session.unmount();
 		await Promise.all([...this.#roots].map(root => root.end(END_TIMEOUT_MS)));
 		this.#roots.clear();
 	}
 
-	async #release(): Promise<void> {
+	async #releasePin(): Promise<void> {
 		await this.#pin.then(
 			pin => pin.release(),
 			() => undefined,
@@ -477,12 +477,12 @@ class MountedOverlay implements Overlay {
  */
 export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> => {
 	process.umask(0);
-	const state = createSharedState(options.gateBuffer, handlesMax());
+	const state = createSharedState(options.gateBuffer, computeHandleLimit());
 	const tables = openTables(state);
 	tables.root.detach();
-	const {left} = options;
-	tables.rules.publish(options.validation?.patterns ?? []);
-	if (left !== undefined) fillTables(state, tables, left);
+	const {handover} = options;
+	tables.patterns.publish(options.validation?.patterns ?? []);
+	if (handover !== undefined) restoreTables(state, tables, handover);
 	const {
 		deadlineMs,
 		deadlines = {},
@@ -490,23 +490,23 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		workers,
 		onProblem,
 		onControl,
-		onCutOff,
-		copyDirectory,
+		onDisconnect,
+		mirrorDirectory,
 	} = options;
 	// Resolve the path before mounting, because afterwards it leads into the overlay.
 	const mountpoint = resolveMountpoint(options.mountpoint);
 	tables.ring.startAt(options.journalFrom ?? 0);
-	const times = cacheTimesOf(options);
+	const times = resolveCacheTimes(options);
 	const workerData: OverlayWorkerData = {
 		state,
 		writeWaitMs,
-		copyDirectory,
+		mirrorDirectory,
 		validation: options.validation !== undefined,
 		times,
 	};
-	const desk = options.validation && new ValidationDesk(options.validation);
+	const dispatcher = options.validation && new ValidationDispatcher(options.validation);
 	const session = await mountSession({
-		left: left?.session,
+		left: handover?.session,
 		mountpoint,
 		fsname: 'hekafs',
 		subtype: 'hekafs',
@@ -516,17 +516,26 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		deadlineMs,
 		deadlinesMs: deadlinesByOpcode(deadlines),
 		onMessage: message => {
-			if (isValidationMessage(message)) desk?.take(message);
+			if (isValidationMessage(message)) dispatcher?.dispatch(message);
 			else if (isWorkerMessage(message))
-				if (message.kind === 'control') onControl(message.word);
-				else onCutOff?.();
+				if (message.kind === 'control') onControl(message.command);
+				else onDisconnect?.();
 		},
 		...(workers !== undefined && {workers}),
 		...(onProblem !== undefined && {onProblem}),
 	});
-	desk?.notifyBy(session.notifier);
+	dispatcher?.setNotifier(session.notifier);
 	const pin = VirtualPin.take(mountpoint, session.connection);
 	// A mount that was taken over is not served until `resume`, so waiting here would deadlock.
-	if (left === undefined) await pin;
-	return new MountedOverlay({mountpoint, session, pin, state, tables, deadlineMs, copyDirectory, onProblem});
+	if (handover === undefined) await pin;
+	return new MountedOverlay({
+		mountpoint,
+		session,
+		pin,
+		state,
+		tables,
+		deadlineMs,
+		mirrorDirectory,
+		onProblem,
+	});
 };

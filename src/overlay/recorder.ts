@@ -3,7 +3,7 @@ import {readFileSync} from 'node:fs';
 import {type Caller} from '../fuse/filesystem.ts';
 import {encodeRecord, type FileState, type JournalRecord, type Operation} from '../journal/format.ts';
 import {ERRNO} from '../posix/errno.ts';
-import {type InodeTable, pathOf, type Where} from './tables/inode-table.ts';
+import {type InodeTable, resolvePath, type InodeLocation} from './tables/inode-table.ts';
 import {type JournalRing} from './tables/journal-ring.ts';
 import {type WriteCounts} from './tables/write-counts.ts';
 
@@ -14,10 +14,10 @@ const COMMANDS_MAX = 256;
  * Timeout for a journal flush. A write to reachable servers is faster, and the sum with --write-wait stays below the
  * request deadline.
  */
-const WRITTEN_LIMIT_MS = 1500;
+const FLUSH_TIMEOUT_MS = 1500;
 
 /** Pushes the journal records of one worker thread into the shared ring. */
-export class Recorder {
+export class JournalRecorder {
 	readonly #ring: JournalRing;
 	readonly #inodes: InodeTable;
 	readonly #writes: WriteCounts;
@@ -30,19 +30,19 @@ export class Recorder {
 	}
 
 	/** Returns the path relative to the root, or null if it is unknown. */
-	pathOf(where: Where): Buffer | null {
-		return pathOf(this.#inodes, where);
+	pathOf(location: InodeLocation): Buffer | null {
+		return resolvePath(this.#inodes, location);
 	}
 
 	/** Counts a successful write. The writes through one handle become a single record on close, or after 5 s. */
-	wrote(caller: Caller, nodeid: number, fh: number, bytes: number): void {
+	countWrite(caller: Caller, nodeid: number, fh: number, bytes: number): void {
 		// Cache the process name while the writer waits for the reply. It may have exited by the time of the record.
-		this.#commandOf(caller.pid);
-		if (this.#writes.add(fh, bytes, caller)) this.closed(nodeid, fh);
+		this.#getCommand(caller.pid);
+		if (this.#writes.add(fh, bytes, caller)) this.recordWrites(nodeid, fh);
 	}
 
 	/** Records the pending writes of a handle. Call on each close(2). */
-	closed(nodeid: number, fh: number): void {
+	recordWrites(nodeid: number, fh: number): void {
 		const writes = this.#writes.take(fh);
 		if (writes !== undefined) this.record(writes, 'write', 0, {path: this.pathOf({nodeid})}, writes);
 	}
@@ -73,7 +73,7 @@ export class Recorder {
 			to: paths.to ?? null,
 			uid: caller.uid,
 			pid: caller.pid,
-			command: this.#commandOf(caller.pid),
+			command: this.#getCommand(caller.pid),
 			errno: result < 0 ? -result : 0,
 			writes: writes.count,
 			bytes: writes.bytes,
@@ -87,17 +87,17 @@ export class Recorder {
 	 * resurrect a removed name, and only the journal proves the removal. The record must therefore survive a power
 	 * failure of this node (ADR-0061).
 	 */
-	bringToServers(): void {
-		this.#ring.untilWritten(WRITTEN_LIMIT_MS);
+	flush(): void {
+		this.#ring.untilWritten(FLUSH_TIMEOUT_MS);
 	}
 
-	#commandOf(pid: number): string {
+	#getCommand(pid: number): string {
 		if (pid === 0) return '';
 		const now = performance.now();
-		const known = this.#commands.get(pid);
-		if (known !== undefined && now - known.atMs < COMMAND_MAX_AGE_MS) return known.name;
+		const cached = this.#commands.get(pid);
+		if (cached !== undefined && now - cached.atMs < COMMAND_MAX_AGE_MS) return cached.name;
 		if (this.#commands.size >= COMMANDS_MAX) this.#commands.clear();
-		const name = readCommand(pid) ?? known?.name ?? '';
+		const name = readCommand(pid) ?? cached?.name ?? '';
 		this.#commands.set(pid, {name, atMs: now});
 		return name;
 	}

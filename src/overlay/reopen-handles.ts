@@ -10,34 +10,34 @@ import {type Handle} from './tables/handle-layout.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {type HeldLocks} from './tables/held-locks.ts';
 import {decodeLocks} from './locks/lock-ranges.ts';
-import {type NewLocks} from './locks/grace-period.ts';
-import {type Nodes} from './inode-resolver.ts';
-import {isNothing, type Locked, moveLocks} from './locks/take-locks.ts';
+import {type LockGracePeriod} from './locks/grace-period.ts';
+import {type InodeResolver} from './inode-resolver.ts';
+import {isEmptyLockSet, type LockSet, moveLocks} from './locks/take-locks.ts';
 
 const {EBADF, EBADFD, ENFILE, ENOENT, ENOTCONN, ESTALE} = ERRNO;
 
 /** Errors after which a locked handle needs no retry: closed, lock lost and reported, table full, file removed. */
-export const SETTLED = new Set<number>([-EBADF, -EBADFD, -ENFILE, -ESTALE]);
+export const FINAL_ERRORS = new Set<number>([-EBADF, -EBADFD, -ENFILE, -ESTALE]);
 
-const SEARCHES = 3;
+const MAX_SEARCHES = 3;
 
 /** The client's flags that matter to the backing's descriptor; O_TRUNC and O_EXCL took effect at open. */
-const KEPT_FLAGS = O.ACCMODE | O.APPEND | O.SYNC | O.DSYNC;
+const FORWARDED_FLAGS = O.ACCMODE | O.APPEND | O.SYNC | O.DSYNC;
 
 /**
  * Maps EBADFD from GlusterFS to ENOTCONN. GlusterFS returns EBADFD between reconnecting to a brick and reopening the
  * file there. That is temporary and must not be mistaken for a lost lock.
  */
-export const notReady = <T>(result: T): T | number => (result === -EBADFD ? -ENOTCONN : result);
+export const mapReconnectError = <T>(result: T): T | number => (result === -EBADFD ? -ENOTCONN : result);
 
 /** Dependencies of `HandleReopener`. */
-export interface BindingParts {
+export interface HandleReopenerParts {
 	readonly handles: HandleTable;
 	readonly held: HeldLocks;
-	readonly nodes: Nodes;
+	readonly resolver: InodeResolver;
 	readonly root: CurrentRoot;
 	readonly connections: BrickConnections;
-	readonly newLocks: NewLocks;
+	readonly gracePeriod: LockGracePeriod;
 	/** Called before the holder of a lost lock gets its error. */
 	readonly onLoss?: (fh: number) => void;
 }
@@ -45,24 +45,24 @@ export interface BindingParts {
 /**
  * Provides each handle with a descriptor in the requested generation, moves its locks along, and detects lost locks.
  */
-export class Bindings {
+export class HandleReopener {
 	readonly #handles: HandleTable;
 	readonly #held: HeldLocks;
-	readonly #nodes: Nodes;
+	readonly #resolver: InodeResolver;
 	readonly #root: CurrentRoot;
 	readonly #connections: BrickConnections;
-	readonly #newLocks: NewLocks;
+	readonly #gracePeriod: LockGracePeriod;
 	readonly #onLoss: (fh: number) => void;
 	/** For each handle: the number of failed searches for its file in this generation. */
-	#gone = {generation: 0, searches: new Map<number, number>()};
+	#failedSearches = {generation: 0, searches: new Map<number, number>()};
 
-	constructor(parts: BindingParts) {
+	constructor(parts: HandleReopenerParts) {
 		this.#handles = parts.handles;
 		this.#held = parts.held;
-		this.#nodes = parts.nodes;
+		this.#resolver = parts.resolver;
 		this.#root = parts.root;
 		this.#connections = parts.connections;
-		this.#newLocks = parts.newLocks;
+		this.#gracePeriod = parts.gracePeriod;
 		this.#onLoss = parts.onLoss ?? (() => undefined);
 	}
 
@@ -75,7 +75,7 @@ export class Bindings {
 	 */
 	backingFlags(flags: number): number {
 		const direct = (flags & O.APPEND) !== 0 && this.#root.isFuse ? O.DIRECT : 0;
-		return (flags & KEPT_FLAGS) | direct;
+		return (flags & FORWARDED_FLAGS) | direct;
 	}
 
 	/**
@@ -85,11 +85,13 @@ export class Bindings {
 	 *   the handle has lost a lock.
 	 */
 	withHandle<T>(fh: number, generation: number, use: (handle: Handle) => T): T | number {
-		return this.withAny(fh, generation, handle => {
+		return this.withHandleUnchecked(fh, generation, handle => {
 			const checked = this.#check(handle, generation);
-			const result = checked < 0 ? checked : notReady(use(handle));
+			const result = checked < 0 ? checked : mapReconnectError(use(handle));
 			// A server that has just returned may lack the open file (ADR-0076).
-			return result === -ENOENT && handle.kind === 'file' && this.#nodes.mayDeny ? -ENOTCONN : result;
+			return result === -ENOENT && handle.kind === 'file' && this.#resolver.enoentMayBeSpurious
+				? -ENOTCONN
+				: result;
 		});
 	}
 
@@ -98,33 +100,33 @@ export class Bindings {
 	 * prevented the check.
 	 */
 	#check(handle: Handle, generation: number): number {
-		const since = this.#held.sinceOf(handle.fh);
+		const since = this.#held.lockEpoch(handle.fh);
 		if (since === 0) return 0;
-		if (since < 0) return this.#tellLoss(handle.fh);
-		const epoch = this.#connections.lookedLately(generation);
+		if (since < 0) return this.#reportLoss(handle.fh);
+		const epoch = this.#connections.pollCached(generation);
 		if (epoch <= since) return Math.min(epoch, 0);
-		const standing = this.#connections.standing(generation, since);
-		if (standing === undefined) return -ENOTCONN;
-		if (standing.isKept) return 0;
-		this.lose(handle);
-		return this.#tellLoss(handle.fh);
+		const quorum = this.#connections.getLockQuorum(generation, since);
+		if (quorum === undefined) return -ENOTCONN;
+		if (quorum.hasLockQuorum) return 0;
+		this.markLost(handle);
+		return this.#reportLoss(handle.fh);
 	}
 
-	#tellLoss(fh: number): number {
+	#reportLoss(fh: number): number {
 		this.#onLoss(fh);
 		return -EBADFD;
 	}
 
 	/** Like `withHandle`, but does not check for lost locks. */
-	withAny<T>(fh: number, generation: number, use: (handle: Handle) => T): T | number {
+	withHandleUnchecked<T>(fh: number, generation: number, use: (handle: Handle) => T): T | number {
 		const handle = this.#handles.pin(fh);
 		if (handle === undefined) return -EBADF;
 		try {
 			if (handle.generation === generation || handle.kind === 'text') return use(handle);
 			const fd = this.#rebind(handle, generation);
-			return fd < 0 ? notReady(fd) : use({...handle, fd, generation});
+			return fd < 0 ? mapReconnectError(fd) : use({...handle, fd, generation});
 		} finally {
-			this.#letGo(handle.fh);
+			this.#unpin(handle.fh);
 		}
 	}
 
@@ -133,11 +135,11 @@ export class Bindings {
 	 * @param options.check Also check for lost locks.
 	 * @returns False if the mount failed for some handle and the call must be retried.
 	 */
-	bindAll(handles: readonly number[], generation: number, {check}: {readonly check: boolean}): boolean {
+	reopenAll(handles: readonly number[], generation: number, {check}: {readonly check: boolean}): boolean {
 		const results = handles.map(fh =>
-			check ? this.withHandle(fh, generation, () => 0) : this.withAny(fh, generation, () => 0),
+			check ? this.withHandle(fh, generation, () => 0) : this.withHandleUnchecked(fh, generation, () => 0),
 		);
-		return results.every(result => result === 0 || SETTLED.has(result));
+		return results.every(result => result === 0 || FINAL_ERRORS.has(result));
 	}
 
 	/**
@@ -149,15 +151,15 @@ export class Bindings {
 	}
 
 	/** Runs `use`, then unpins the handle. */
-	release<T>(handle: Handle, use: () => T): T {
+	unpinAfter<T>(handle: Handle, use: () => T): T {
 		try {
 			return use();
 		} finally {
-			this.#letGo(handle.fh);
+			this.#unpin(handle.fh);
 		}
 	}
 
-	#letGo(fh: number): void {
+	#unpin(fh: number): void {
 		const fd = this.#handles.unpin(fh);
 		if (fd >= 0) close(fd);
 	}
@@ -177,12 +179,12 @@ export class Bindings {
 	 * whether they were lost.
 	 */
 	#moveOwnedLocks({fh, nodeid}: Handle, generation: number): number {
-		if (!this.#held.watched) return 0;
+		if (!this.#held.mayHaveLocks) return 0;
 		const results = this.#handles
-			.pinLocksOf(nodeid)
+			.pinLockHandles(nodeid)
 			.map(lock =>
-				this.release(lock, () =>
-					this.usedWith(lock).includes(fh) ? this.withAny(lock.fh, generation, () => 0) : 0,
+				this.unpinAfter(lock, () =>
+					this.relatedHandles(lock).includes(fh) ? this.withHandleUnchecked(lock.fh, generation, () => 0) : 0,
 				),
 			);
 		// EBADF: closed meanwhile.
@@ -194,11 +196,12 @@ export class Bindings {
 	 * lock check on a removed file would search again.
 	 */
 	#openFile({fh, nodeid}: Handle, generation: number, flags: number): number {
-		if (this.#gone.generation !== generation) this.#gone = {generation, searches: new Map()};
-		const searches = this.#gone.searches.get(fh) ?? 0;
-		if (searches === SEARCHES) return this.#nodes.open(nodeid, generation, flags);
-		const fd = this.#nodes.openAgain(nodeid, generation, flags);
-		if (fd === -ESTALE) this.#gone.searches.set(fh, searches + 1);
+		if (this.#failedSearches.generation !== generation)
+			this.#failedSearches = {generation, searches: new Map()};
+		const searches = this.#failedSearches.searches.get(fh) ?? 0;
+		if (searches === MAX_SEARCHES) return this.#resolver.open(nodeid, generation, flags);
+		const fd = this.#resolver.openOrSearch(nodeid, generation, flags);
+		if (fd === -ESTALE) this.#failedSearches.searches.set(fh, searches + 1);
 		return fd;
 	}
 
@@ -207,8 +210,8 @@ export class Bindings {
 	 * @param prepare Runs on the new descriptor first, and can reject it with a negative errno.
 	 */
 	#openIn(handle: Handle, generation: number, prepare: (fd: number) => number): number {
-		const quicker = this.boundIn(handle.fh, generation);
-		if (quicker !== undefined) return quicker;
+		const existing = this.getDescriptor(handle.fh, generation);
+		if (existing !== undefined) return existing;
 		const flags = handle.kind === 'directory' ? O.RDONLY | O.DIRECTORY : this.backingFlags(handle.flags);
 		const fd = this.#openFile(handle, generation, flags);
 		if (fd < 0) return fd;
@@ -216,17 +219,17 @@ export class Bindings {
 		if (prepared >= 0 && this.#handles.rebind(handle, fd, generation)) return fd;
 		close(fd);
 		if (prepared < 0) return prepared;
-		return this.boundIn(handle.fh, generation) ?? -ENFILE;
+		return this.getDescriptor(handle.fh, generation) ?? -ENFILE;
 	}
 
 	/**
 	 * Returns the handle's descriptor, undefined if it belongs to another generation, or -EBADF if the handle is closed.
 	 */
-	boundIn(fh: number, generation: number): number | undefined {
-		const now = this.#handles.pin(fh);
-		if (now === undefined) return -EBADF;
-		this.#letGo(fh);
-		return now.generation === generation ? now.fd : undefined;
+	getDescriptor(fh: number, generation: number): number | undefined {
+		const current = this.#handles.pin(fh);
+		if (current === undefined) return -EBADF;
+		this.#unpin(fh);
+		return current.generation === generation ? current.fd : undefined;
 	}
 
 	/**
@@ -235,44 +238,44 @@ export class Bindings {
 	 */
 	#moveLocks(handle: Handle, fd: number, generation: number): number {
 		const {fh} = handle;
-		const locked = this.lockedThrough(handle);
-		if (isNothing(locked)) return 0;
-		const epoch = this.#connections.look(generation);
+		const locks = this.getLocks(handle);
+		if (isEmptyLockSet(locks)) return 0;
+		const epoch = this.#connections.poll(generation);
 		if (epoch < 0) return epoch;
 		const moved = moveLocks(
 			handle.fd,
 			fd,
-			locked,
-			() => this.#newLocks.areHeldBack(generation, handle.generation),
-			() => this.#connections.previousMountHeldLock(handle.generation, generation, this.#held.sinceOf(fh)),
+			locks,
+			() => this.#gracePeriod.checkProtected(generation, handle.generation),
+			() => this.#connections.previousMountHeldLock(handle.generation, generation, this.#held.lockEpoch(fh)),
 		);
 		if (moved < 0 || this.#held.isLost(fh)) return Math.min(moved, 0);
-		if (moved === 1) this.known(handle, epoch);
-		else this.lose(handle);
+		if (moved === 1) this.markHeld(handle, epoch);
+		else this.markLost(handle);
 		return 0;
 	}
 
 	/** Returns the locks currently held through the handle. */
-	lockedThrough({fh, kind}: Handle): Locked {
-		const ranges = kind === 'lock' ? decodeLocks(this.#handles.bytesOf(fh)).ranges : [];
-		return {flock: this.#held.flockOf(fh), ranges};
+	getLocks({fh, kind}: Handle): LockSet {
+		const ranges = kind === 'lock' ? decodeLocks(this.#handles.getPayload(fh)).ranges : [];
+		return {flock: this.#held.getFlock(fh), ranges};
 	}
 
 	/** Records that all bricks have held the handle's locks since the given connection epoch. */
-	known(handle: Handle, epoch: number): void {
-		for (const fh of this.usedWith(handle))
-			if (fh === handle.fh || this.#held.flockOf(fh) === 0) this.#held.known(fh, epoch);
+	markHeld(handle: Handle, epoch: number): void {
+		for (const fh of this.relatedHandles(handle))
+			if (fh === handle.fh || this.#held.getFlock(fh) === 0) this.#held.markHeld(fh, epoch);
 	}
 
 	/** Records that another client may have held the handle's locks. Calls that rely on them fail from now on. */
-	lose(handle: Handle): void {
-		for (const fh of this.usedWith(handle)) this.#held.lose(fh);
+	markLost(handle: Handle): void {
+		for (const fh of this.relatedHandles(handle)) this.#held.markLost(fh);
 	}
 
 	/**
 	 * Returns the handle itself and, for a POSIX lock handle, the file handle through which the last lock was acquired.
 	 */
-	usedWith({fh, kind}: Handle): readonly number[] {
-		return kind === 'lock' ? [fh, decodeLocks(this.#handles.bytesOf(fh)).via] : [fh];
+	relatedHandles({fh, kind}: Handle): readonly number[] {
+		return kind === 'lock' ? [fh, decodeLocks(this.#handles.getPayload(fh)).via] : [fh];
 	}
 }

@@ -1,6 +1,6 @@
 /** Entry point of each FUSE worker thread: builds the operations and serves requests until the session ends. */
 import {parentPort, workerData} from 'node:worker_threads';
-import {Control} from '../fuse/control.ts';
+import {ControlBlock} from '../fuse/control.ts';
 import {serve, type WorkerContext} from '../fuse/serve.ts';
 import {setThreadGroups} from '../posix/credentials.ts';
 import {encodeInvalInode} from '../fuse/wire/notify.ts';
@@ -13,20 +13,20 @@ import {openTables} from './shared-state.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
 
 /** Rate limit for disconnect messages, since a request that waits for a new mount retries repeatedly. */
-const TELL_AGAIN_MS = 200;
+const DISCONNECT_REPORT_INTERVAL_MS = 200;
 
 const {user, fuse} = workerData as {readonly user: OverlayWorkerData; readonly fuse: WorkerContext};
-const control = new Control(fuse.control);
+const control = new ControlBlock(fuse.control);
 const tables = openTables(user.state);
 // Invalidates attributes only, not pages: this never blocks.
-const dropAttributes = (nodeid: number): number => write(fuse.fd, encodeInvalInode(nodeid, -1n, 0n));
+const invalidateAttributes = (nodeid: number): number => write(fuse.fd, encodeInvalInode(nodeid, -1n, 0n));
 const freshness = new Freshness(user.state.freshness, {
 	isShared: () => tables.root.isFuse,
-	nodes: () => tables.inodes.nodes(),
-	drop: nodeid => dropAttributes(nodeid) !== -ERRNO.ENOENT || !tables.inodes.isReferenced(nodeid),
+	nodes: () => tables.inodes.nodeids(),
+	drop: nodeid => invalidateAttributes(nodeid) !== -ERRNO.ENOENT || !tables.inodes.isReferenced(nodeid),
 });
-const tell = (message: WorkerMessage): void => parentPort?.postMessage(message);
-let cutOffToldMs = -Infinity;
+const post = (message: WorkerMessage): void => parentPort?.postMessage(message);
+let disconnectReportedMs = -Infinity;
 // Callers must not get the daemon's own supplementary groups.
 setThreadGroups([]);
 serve(
@@ -34,22 +34,22 @@ serve(
 		tables,
 		freshness,
 		connections: user.state.connections,
-		echo: user.state.echo,
-		dropAttributes,
+		replay: user.state.echo,
+		invalidateAttributes,
 		times: user.times,
 		writeWaitMs: user.writeWaitMs,
-		isAnswered: () => control.isAnswered(fuse.slot),
-		isRepeated: () => control.isRepeated(fuse.slot),
-		copyDirectory: user.copyDirectory,
+		isAnswered: () => control.hasReply(fuse.slot),
+		isResent: () => control.isResent(fuse.slot),
+		mirrorDirectory: user.mirrorDirectory,
 		onValidation: user.validation
 			? (message: ValidationMessage) => parentPort?.postMessage(message)
 			: undefined,
-		onControl: word => tell({kind: 'control', word}),
-		onCutOff: () => {
+		onControl: word => post({kind: 'control', command: word}),
+		onDisconnect: () => {
 			const nowMs = performance.now();
-			if (nowMs - cutOffToldMs < TELL_AGAIN_MS) return;
-			cutOffToldMs = nowMs;
-			tell({kind: 'disconnected'});
+			if (nowMs - disconnectReportedMs < DISCONNECT_REPORT_INTERVAL_MS) return;
+			disconnectReportedMs = nowMs;
+			post({kind: 'disconnected'});
 		},
 	}),
 );

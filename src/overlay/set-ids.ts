@@ -3,7 +3,7 @@ import {type Caller} from '../fuse/filesystem.ts';
 import {fchmodat} from '../posix/attributes.ts';
 import {AT, AT_FDCWD, EMPTY_PATH} from '../posix/libc.ts';
 import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
-import {pathOfDescriptor} from './proc-fd.ts';
+import {procFdPath} from './proc-fd.ts';
 
 const S_ISUID = 0o4000;
 const S_ISGID = 0o2000;
@@ -34,6 +34,6 @@ export const dropSetIds = (fd: number, caller: Caller): number => {
 	if (result < 0) return result;
 	const mode = scratch.readUInt16LE(STATX.mode) & 0o7777;
 	if ((mode & (S_ISUID | S_ISGID)) === 0) return 0;
-	const left = modeAfterChange(mode, scratch.readUInt32LE(STATX.gid) === caller.gid);
-	return left === mode ? 0 : fchmodat(AT_FDCWD, pathOfDescriptor(fd), left);
+	const newMode = modeAfterChange(mode, scratch.readUInt32LE(STATX.gid) === caller.gid);
+	return newMode === mode ? 0 : fchmodat(AT_FDCWD, procFdPath(fd), newMode);
 };

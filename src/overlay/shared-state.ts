@@ -1,32 +1,32 @@
 /** Allocates the memory that all overlay threads share, and opens the tables in it. */
 import {GateReader} from '../membership/gate.ts';
-import {ChangedRing, createChangedRing} from '../mirror/dirty-queue.ts';
-import {Board, createBoardBuffer} from './tables/status-buffer.ts';
-import {createConnectionCells} from './locks/brick-connections.ts';
-import {createRootCells, CurrentRoot} from './tables/current-root.ts';
-import {createDirectoryCells, DirectoryCache} from './tables/directory-fds.ts';
+import {DirtyQueue, createDirtyQueueBuffer} from '../mirror/dirty-queue.ts';
+import {StatusBuffer, createStatusBuffer} from './tables/status-buffer.ts';
+import {createConnectionBuffer} from './locks/brick-connections.ts';
+import {createRootBuffer, CurrentRoot} from './tables/current-root.ts';
+import {createDirectoryBuffer, DirectoryCache} from './tables/directory-fds.ts';
 import {createFreshnessCells} from './caches/freshness.ts';
-import {createEchoCells} from './stages/inotify-replay.ts';
-import {createHandleCells} from './tables/handle-layout.ts';
+import {createReplayBuffer} from './stages/inotify-replay.ts';
+import {createHandleBuffer} from './tables/handle-layout.ts';
 import {HandleTable} from './tables/handle-table.ts';
 import {HeldLocks} from './tables/held-locks.ts';
-import {createInodeCells, inodeNumbers} from './tables/inode-layout.ts';
+import {createInodeBuffer, createInoLookup} from './tables/inode-layout.ts';
 import {InodeTable} from './tables/inode-table.ts';
-import {CommitRules, createRulesBuffer} from './tables/validator-patterns.ts';
+import {ValidatorPatterns, createPatternBuffer} from './tables/validator-patterns.ts';
 import {createRingBuffer, JournalRing} from './tables/journal-ring.ts';
 import {KeptPages} from './caches/kept-pages.ts';
 import {createListingCells, Listings} from './caches/listings.ts';
 import {SENTINELS} from './virtual/sentinels.ts';
 import {createSlabBuffer} from './tables/slab.ts';
 import {createNotedNames} from './caches/noted-names.ts';
-import {createStagingCells, StagingTable} from './tables/staging-table.ts';
+import {createStagingBuffer, StagingTable} from './tables/staging-table.ts';
 import {LateOpens} from './caches/late-opens.ts';
-import {createLeftCells, RenamedAway} from './tables/recent-renames.ts';
+import {createRecentRenamesBuffer, RecentRenames} from './tables/recent-renames.ts';
 import {createToldCells, CachedAttributes} from './caches/memory-opens.ts';
-import {createWriteCounts, WriteCounts} from './tables/write-counts.ts';
+import {createWriteCountBuffer, WriteCounts} from './tables/write-counts.ts';
 
 /** Maximum number of inodes that the kernel may reference; more yield ENFILE. Untouched memory costs nothing. */
-const NODES_MAX = 1 << 20;
+const INODES_MAX = 1 << 20;
 const NAMES_MAX_BYTES = 128 << 20;
 /** Space for the content of open virtual files. */
 const TEXTS_MAX_BYTES = 16 << 20;
@@ -34,7 +34,7 @@ const TEXTS_MAX_BYTES = 16 << 20;
 const RING_BYTES = 4 << 20;
 
 /** The raw shared buffers, passed to threads in `workerData`. Crash recovery stores some of the keys on disk. */
-export interface SharedState {
+export interface OverlayBuffers {
 	readonly gate: SharedArrayBuffer;
 	readonly nodes: SharedArrayBuffer;
 	readonly names: SharedArrayBuffer;
@@ -42,17 +42,17 @@ export interface SharedState {
 	readonly texts: SharedArrayBuffer;
 	readonly directories: SharedArrayBuffer;
 	readonly root: SharedArrayBuffer;
-	readonly board: SharedArrayBuffer;
+	readonly statusBuffer: SharedArrayBuffer;
 	readonly ring: SharedArrayBuffer;
 	readonly writes: SharedArrayBuffer;
 	/** Local changes that the mirror has yet to apply. */
-	readonly changed: SharedArrayBuffer;
+	readonly dirtyQueue: SharedArrayBuffer;
 	readonly freshness: SharedArrayBuffer;
 	readonly listings: SharedArrayBuffer;
-	readonly told: SharedArrayBuffer;
-	readonly left: SharedArrayBuffer;
-	readonly absent: SharedArrayBuffer;
-	readonly asked: SharedArrayBuffer;
+	readonly cachedAttributes: SharedArrayBuffer;
+	readonly recentRenames: SharedArrayBuffer;
+	readonly negativeLookups: SharedArrayBuffer;
+	readonly revalidatedNames: SharedArrayBuffer;
 	/** Path patterns of the validators, and the content that awaits validation. */
 	readonly rules: SharedArrayBuffer;
 	readonly staging: SharedArrayBuffer;
@@ -66,83 +66,83 @@ export interface SharedState {
  * Allocates all shared buffers except the gate's.
  * @param handlesMax Capacity of the handle table. The process needs one descriptor per handle.
  */
-export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): SharedState => ({
+export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): OverlayBuffers => ({
 	gate,
-	nodes: createInodeCells(NODES_MAX),
+	nodes: createInodeBuffer(INODES_MAX),
 	names: createSlabBuffer(NAMES_MAX_BYTES),
-	handles: createHandleCells(handlesMax),
+	handles: createHandleBuffer(handlesMax),
 	texts: createSlabBuffer(TEXTS_MAX_BYTES),
-	directories: createDirectoryCells(),
-	root: createRootCells(),
-	board: createBoardBuffer(SENTINELS.length),
+	directories: createDirectoryBuffer(),
+	root: createRootBuffer(),
+	statusBuffer: createStatusBuffer(SENTINELS.length),
 	ring: createRingBuffer(RING_BYTES),
-	writes: createWriteCounts(),
-	changed: createChangedRing(),
+	writes: createWriteCountBuffer(),
+	dirtyQueue: createDirtyQueueBuffer(),
 	freshness: createFreshnessCells(),
 	listings: createListingCells(),
-	told: createToldCells(),
-	left: createLeftCells(),
-	absent: createNotedNames(),
-	asked: createNotedNames(),
-	rules: createRulesBuffer(),
-	staging: createStagingCells(),
-	connections: createConnectionCells(),
-	echo: createEchoCells(),
+	cachedAttributes: createToldCells(),
+	recentRenames: createRecentRenamesBuffer(),
+	negativeLookups: createNotedNames(),
+	revalidatedNames: createNotedNames(),
+	rules: createPatternBuffer(),
+	staging: createStagingBuffer(),
+	connections: createConnectionBuffer(),
+	echo: createReplayBuffer(),
 });
 
 /** One thread's views of the shared buffers. */
-export interface Tables {
+export interface OverlayTables {
 	readonly gate: GateReader;
 	readonly inodes: InodeTable;
-	readonly kept: KeptPages;
+	readonly pageCache: KeptPages;
 	/** For `DentryAges`. */
-	readonly inodeCells: SharedArrayBuffer;
+	readonly inodeBuffer: SharedArrayBuffer;
 	readonly handles: HandleTable;
 	readonly held: HeldLocks;
 	readonly directories: DirectoryCache;
 	readonly root: CurrentRoot;
-	readonly board: Board;
+	readonly statusBuffer: StatusBuffer;
 	readonly inoOf: (nodeid: number) => bigint;
 	readonly ring: JournalRing;
 	readonly writes: WriteCounts;
-	readonly changed: ChangedRing;
+	readonly dirtyQueue: DirtyQueue;
 	readonly listings: Listings;
-	readonly told: CachedAttributes;
+	readonly cachedAttributes: CachedAttributes;
 	readonly lateOpens: LateOpens;
-	readonly left: RenamedAway;
+	readonly recentRenames: RecentRenames;
 	/** For `NegativeLookups`. */
-	readonly absent: SharedArrayBuffer;
+	readonly negativeLookups: SharedArrayBuffer;
 	/** For `RevalidatedNames`. */
-	readonly asked: SharedArrayBuffer;
-	readonly rules: CommitRules;
+	readonly revalidatedNames: SharedArrayBuffer;
+	readonly patterns: ValidatorPatterns;
 	readonly staging: StagingTable;
 }
 
 /** Creates the calling thread's views of the shared memory. */
-export const openTables = (state: SharedState): Tables => {
+export const openTables = (state: OverlayBuffers): OverlayTables => {
 	const inodes = new InodeTable(state);
-	const inoOf = inodeNumbers(state.nodes);
+	const inoOf = createInoLookup(state.nodes);
 	return {
 		gate: new GateReader(state.gate),
 		inodes,
-		kept: new KeptPages(state.nodes),
-		inodeCells: state.nodes,
+		pageCache: new KeptPages(state.nodes),
+		inodeBuffer: state.nodes,
 		handles: new HandleTable(state),
 		held: new HeldLocks(state),
 		directories: new DirectoryCache(state.directories),
 		root: new CurrentRoot(state.root),
-		board: new Board(state.board, SENTINELS.length),
+		statusBuffer: new StatusBuffer(state.statusBuffer, SENTINELS.length),
 		inoOf,
 		ring: new JournalRing(state.ring),
 		writes: new WriteCounts(state.writes),
-		changed: new ChangedRing(state.changed),
+		dirtyQueue: new DirtyQueue(state.dirtyQueue),
 		listings: new Listings(state.listings),
-		told: new CachedAttributes(state.told),
+		cachedAttributes: new CachedAttributes(state.cachedAttributes),
 		lateOpens: new LateOpens(state),
-		left: new RenamedAway(state.left, inoOf),
-		absent: state.absent,
-		asked: state.asked,
-		rules: new CommitRules(state.rules),
+		recentRenames: new RecentRenames(state.recentRenames, inoOf),
+		negativeLookups: state.negativeLookups,
+		revalidatedNames: state.revalidatedNames,
+		patterns: new ValidatorPatterns(state.rules),
 		staging: new StagingTable(state.staging),
 	};
 };

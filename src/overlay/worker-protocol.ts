@@ -1,14 +1,14 @@
 /** Data and messages between the main thread and the FUSE worker threads. */
 import {type CacheTimes} from './context.ts';
-import {type ControlWord} from './virtual/sentinels.ts';
-import {type SharedState} from './shared-state.ts';
+import {type ControlFileCommand} from './virtual/sentinels.ts';
+import {type OverlayBuffers} from './shared-state.ts';
 
 /** The `workerData` that overlay.ts passes to each worker thread. */
 export interface OverlayWorkerData {
-	readonly state: SharedState;
+	readonly state: OverlayBuffers;
 	readonly times: CacheTimes;
 	readonly writeWaitMs: number;
-	readonly copyDirectory: string | undefined;
+	readonly mirrorDirectory: string | undefined;
 	/** Whether the main thread runs validators. */
 	readonly validation: boolean;
 }
@@ -16,6 +16,6 @@ export interface OverlayWorkerData {
 /** A message from a worker to the main thread. */
 export type WorkerMessage =
 	/** Root has written a command to `.hekafs/control`. */
-	| {readonly kind: 'control'; readonly word: ControlWord}
+	| {readonly kind: 'control'; readonly command: ControlFileCommand}
 	/** A request found that the mount has lost a server or has died. */
 	| {readonly kind: 'disconnected'};

@@ -3,27 +3,33 @@
  * plugin folder is polled.
  */
 import {join} from 'node:path';
-import {entriesOf} from '../backing/backing.ts';
+import {listEntries} from '../backing/backing.ts';
 import {describeError} from '../errors.ts';
-import {matcherOf} from '../util/globs.ts';
+import {compileGlobs} from '../util/globs.ts';
 import {generationsDirectory} from '../heal/gluster-ports.ts';
-import {type Node} from '../heal/controller-state.ts';
+import {type ControllerState} from '../heal/controller-state.ts';
 import {type GenerationMount} from '../heal/ports.ts';
 import {type JournalRecord} from '../journal/format.ts';
 import {type PluginsReport} from '../membership/report.ts';
-import {type CommitRequest, type Validation} from '../overlay/validation/validator-client.ts';
+import {type ValidationRequest, type Validation} from '../overlay/validation/validator-client.ts';
 import {type Overlay} from '../overlay/overlay.ts';
-import {readOrNothing} from '../posix/process-status.ts';
-import {repeat, restAfter} from '../util/repeat.ts';
-import {lookAt} from './hook-schedule.ts';
-import {HookMemory, Hooks, HOOKS_FOLDER} from './hooks.ts';
+import {readFileOrEmpty} from '../posix/process-status.ts';
+import {repeat, computeInterval} from '../util/repeat.ts';
+import {scanStamps} from './hook-schedule.ts';
+import {HookStateStore, Hooks, HOOKS_FOLDER} from './hooks.ts';
 import {recordRejectedWrite, type RejectedWrite} from './rejection-record.ts';
-import {type DryRunResult, type FailurePolicy, Rejections, rejectionText, Validators} from './validators.ts';
+import {
+	type DryRunResult,
+	type FailurePolicy,
+	RecentRejections,
+	formatRejection,
+	Validators,
+} from './validators.ts';
 
 /** Interval of the hook loop. Scans that the journal triggers take at most a twentieth of the time. */
-const ASKING = {everyMs: 100, share: 20, restMaxMs: 5000};
+const HOOK_LOOP_INTERVAL = {everyMs: 100, share: 20, restMaxMs: 5000};
 /** Interval of the periodic scan, which finds changes that are in no journal. */
-const LOOKING = {everyMs: 2000, share: 50, restMaxMs: 30_000};
+const TREE_SCAN_INTERVAL = {everyMs: 2000, share: 50, restMaxMs: 30_000};
 /** Deadline for listing one directory, or one part of a large directory. */
 const LIST_TIMEOUT_MS = 10_000;
 
@@ -36,36 +42,43 @@ interface DaemonHooksOptions {
 	/** Timeouts of the kernel's attribute and dentry caches. */
 	readonly attrTimeoutMs: number;
 	readonly entryTimeoutMs: number;
-	readonly node: Node;
+	readonly node: ControllerState;
 	/** Called when the plugin report has changed. */
 	readonly changed: () => void;
 	readonly log: (text: string) => void;
 }
 
 /** The private mount caches attributes for this long, in addition to the overlay's timeout (ADR-0017). */
-const PRIVATE_MS = 200;
+const PRIVATE_MOUNT_CACHE_MS = 200;
 
 /** These operations can move a directory, and so affect paths that the record does not name. */
-const MOVES = new Set<JournalRecord['operation']>(['rename', 'exchange']);
+const RENAME_OPERATIONS = new Set<JournalRecord['operation']>(['rename', 'exchange']);
 
 /** Scans the tree for changes and passes the result to the hooks. */
 class DaemonHooks {
-	readonly #o: DaemonHooksOptions;
+	readonly #options: DaemonHooksOptions;
 	readonly #hooks: Hooks;
-	#end: (() => void) | undefined;
+	#stopTimer: (() => void) | undefined;
 	#matches: (path: string) => boolean = () => false;
 	/** Set when a journal record may affect a hook. */
-	#isToLook = false;
-	#lookDueMs = 0;
+	#needsScan = false;
+	#nextScanMs = 0;
 	#problem: string | undefined;
 	#isStopped = false;
 
 	constructor(options: DaemonHooksOptions) {
-		this.#o = options;
+		this.#options = options;
 		const {plugins, state, mountpoint: root, attrTimeoutMs, entryTimeoutMs, changed, log} = options;
-		const memory = new HookMemory(join(state, 'hooks'));
-		const settleMs = Math.max(attrTimeoutMs, entryTimeoutMs) + PRIVATE_MS;
-		this.#hooks = new Hooks({directory: join(plugins, HOOKS_FOLDER), memory, root, settleMs, changed, log});
+		const memory = new HookStateStore(join(state, 'hooks'));
+		const settleMs = Math.max(attrTimeoutMs, entryTimeoutMs) + PRIVATE_MOUNT_CACHE_MS;
+		this.#hooks = new Hooks({
+			directory: join(plugins, HOOKS_FOLDER),
+			stateStore: memory,
+			root,
+			settleMs,
+			changed,
+			log,
+		});
 	}
 
 	get all(): Hooks['all'] {
@@ -73,58 +86,58 @@ class DaemonHooks {
 	}
 
 	get problems(): Hooks['problems'] {
-		const waiting = {name: HOOKS_FOLDER, problem: `no hook can run: ${this.#problem ?? ''}`};
+		const scanProblem = {name: HOOKS_FOLDER, problem: `no hook can run: ${this.#problem ?? ''}`};
 		return this.#problem === undefined || this.all.length === 0
 			? this.#hooks.problems
-			: [...this.#hooks.problems, waiting];
+			: [...this.#hooks.problems, scanProblem];
 	}
 
 	/**
 	 * Rescans the hooks folder, and starts or stops the hook loop as needed.
 	 * @returns Whether the plugin report has changed.
 	 */
-	async renew(): Promise<boolean> {
-		const changed = await this.#hooks.renew(performance.now());
+	async reload(): Promise<boolean> {
+		const changed = await this.#hooks.reload(performance.now());
 		if (!changed || this.#isStopped) return false;
-		this.#matches = matcherOf(this.#hooks.patterns);
-		this.#isToLook = true;
-		if (this.all.length === 0) this.#rest();
-		else this.#end ??= repeat(ASKING, async () => this.#turn());
+		this.#matches = compileGlobs(this.#hooks.patterns);
+		this.#needsScan = true;
+		if (this.all.length === 0) this.#stopLoop();
+		else this.#stopTimer ??= repeat(HOOK_LOOP_INTERVAL, async () => this.#tick());
 		return true;
 	}
 
 	/** Schedules a scan if a record, from any node, may affect a hook. */
-	learn(records: readonly JournalRecord[]): void {
-		if (this.all.length === 0 || this.#isToLook) return;
-		this.#isToLook = records.some(
+	onRecords(records: readonly JournalRecord[]): void {
+		if (this.all.length === 0 || this.#needsScan) return;
+		this.#needsScan = records.some(
 			({errno, operation, path, to}) =>
 				errno === 0 &&
 				(path === null ||
-					MOVES.has(operation) ||
-					this.#concerns(path) ||
-					(to !== null && this.#concerns(to))),
+					RENAME_OPERATIONS.has(operation) ||
+					this.#matchesAnyHook(path) ||
+					(to !== null && this.#matchesAnyHook(to))),
 		);
 	}
 
 	/** Stops all hooks permanently. */
 	stop(): void {
 		this.#isStopped = true;
-		this.#rest();
+		this.#stopLoop();
 	}
 
-	#rest(): void {
-		this.#end?.();
-		this.#end = undefined;
-		this.#hooks.end();
+	#stopLoop(): void {
+		this.#stopTimer?.();
+		this.#stopTimer = undefined;
+		this.#hooks.stop();
 	}
 
-	#concerns(path: Uint8Array): boolean {
+	#matchesAnyHook(path: Uint8Array): boolean {
 		return this.#matches(Buffer.from(path).toString());
 	}
 
 	/** Whether the gate is open for this mount. Any other mount may show stale files (P1). */
-	#isAgreed(mount: GenerationMount | undefined): boolean {
-		const {current, ports} = this.#o.node;
+	#isMountVerified(mount: GenerationMount | undefined): boolean {
+		const {current, ports} = this.#options.node;
 		const {state, generation} = ports.gate.view();
 		return mount === current && state === 'open' && generation === current?.generation;
 	}
@@ -132,39 +145,40 @@ class DaemonHooks {
 	#setProblem(problem: string | undefined): void {
 		if (problem === this.#problem) return;
 		this.#problem = problem;
-		this.#o.changed();
+		this.#options.changed();
 	}
 
-	async #turn(): Promise<void> {
-		const {node, log} = this.#o;
+	async #tick(): Promise<void> {
+		const {node, log} = this.#options;
 		const mount = node.current;
-		const backing = mount?.backingOf('plugins');
+		const backing = mount?.backingFor('plugins');
 		const nowMs = performance.now();
-		const isDue = this.#isToLook || nowMs >= this.#lookDueMs || this.#hooks.isDue(nowMs);
-		if (!isDue || backing === undefined || !this.#isAgreed(mount)) return;
+		const isDue = this.#needsScan || nowMs >= this.#nextScanMs || this.#hooks.isDue(nowMs);
+		if (!isDue || backing === undefined || !this.#isMountVerified(mount)) return;
 		// Cleared before the scan: a change that is reported during the scan may be in a directory that was already
 		// listed.
-		this.#isToLook = false;
+		this.#needsScan = false;
 		try {
 			const limit = {timeoutMs: LIST_TIMEOUT_MS};
-			const stamps = await lookAt(this.#hooks.patterns, async path => entriesOf(backing, path, limit));
+			const stamps = await scanStamps(this.#hooks.patterns, async path => listEntries(backing, path, limit));
 			// Discard the scan if the mount was abandoned in the meantime.
-			if (this.#isAgreed(mount) && this.#end !== undefined) this.#hooks.saw(stamps, performance.now());
+			if (this.#isMountVerified(mount) && this.#stopTimer !== undefined)
+				this.#hooks.recordScan(stamps, performance.now());
 			this.#setProblem(undefined);
 		} catch (error) {
 			// The control loop detects a lost mount on its own.
 			const problem = describeError(error);
 			if (problem !== this.#problem) log(`hooks are paused because the tree cannot be scanned: ${problem}`);
 			this.#setProblem(problem);
-			this.#isToLook = true;
+			this.#needsScan = true;
 		}
 		const endMs = performance.now();
-		this.#lookDueMs = endMs + restAfter(LOOKING, endMs - nowMs);
+		this.#nextScanMs = endMs + computeInterval(TREE_SCAN_INTERVAL, endMs - nowMs);
 	}
 }
 
 /** Polling interval of the plugin folder on a node that is not idle. */
-const LOOKING_AT_FOLDER = {everyMs: 1000, share: 20, restMaxMs: 5000};
+const FOLDER_POLL_INTERVAL = {everyMs: 1000, share: 20, restMaxMs: 5000};
 
 interface PluginsOptions extends DaemonHooksOptions {
 	readonly validatorTimeoutMs: number;
@@ -180,20 +194,20 @@ interface PluginsOptions extends DaemonHooksOptions {
 
 /** The daemon's validators and hooks. */
 export class Plugins implements Validation {
-	readonly #o: PluginsOptions;
+	readonly #options: PluginsOptions;
 	readonly #validators: Validators;
 	readonly #hooks: DaemonHooks;
-	readonly #rejections = new Rejections();
+	readonly #rejections = new RecentRejections();
 	/** Rejected content of open handles, by handle. Separate from the recent rejections, which drop old entries. */
 	readonly #pendingWrites = new Map<number, RejectedWrite>();
-	#end: (() => void) | undefined;
+	#stopTimer: (() => void) | undefined;
 	/** Patterns inherited from the previous hekafsd, used until the validators are loaded. */
-	#expected: readonly string[] = [];
+	#inheritedPatterns: readonly string[] = [];
 	#loaded: Promise<void> = Promise.resolve();
-	#tellLoaded = (): void => undefined;
+	#resolveLoaded = (): void => undefined;
 
 	constructor(options: PluginsOptions) {
-		this.#o = options;
+		this.#options = options;
 		const {plugins: directory, validatorTimeoutMs: limitMs, validatorFailure: onFailure, log} = options;
 		const {validatorUser: user, backend, run} = options;
 		const tree =
@@ -206,8 +220,8 @@ export class Plugins implements Validation {
 
 	/** Loads the validators. To validate every write, call this or `deferLoad` before the overlay is mounted. */
 	async load(): Promise<void> {
-		await this.#validators.renew();
-		this.#tellLoaded();
+		await this.#validators.reload();
+		this.#resolveLoaded();
 	}
 
 	/**
@@ -215,14 +229,14 @@ export class Plugins implements Validation {
 	 * that mount or read from it, so they can only be loaded once it is served.
 	 * @param patterns The validator patterns of the previous hekafsd.
 	 */
-	expect(patterns: readonly string[]): void {
-		this.#expected = patterns;
-		this.#loaded = new Promise(resolve => (this.#tellLoaded = resolve));
+	deferLoad(patterns: readonly string[]): void {
+		this.#inheritedPatterns = patterns;
+		this.#loaded = new Promise(resolve => (this.#resolveLoaded = resolve));
 	}
 
 	/** Glob patterns of all files that must be validated. */
 	get patterns(): readonly string[] {
-		return [...new Set([...this.#expected, ...this.#validators.patterns])];
+		return [...new Set([...this.#inheritedPatterns, ...this.#validators.patterns])];
 	}
 
 	/**
@@ -230,11 +244,13 @@ export class Plugins implements Validation {
 	 * finished.
 	 */
 	start(): void {
-		this.#expected = [];
-		this.#publish();
+		this.#inheritedPatterns = [];
+		this.#publishPatterns();
 		// `load` has already scanned the validators.
-		void this.#hooks.renew();
-		this.#end = repeat(this.#o.node.paced(LOOKING_AT_FOLDER), async () => this.#renew());
+		void this.#hooks.reload();
+		this.#stopTimer = repeat(this.#options.node.scaleSchedule(FOLDER_POLL_INTERVAL), async () =>
+			this.#reload(),
+		);
 	}
 
 	/**
@@ -242,19 +258,19 @@ export class Plugins implements Validation {
 	 * then.
 	 */
 	stopHooks(): void {
-		this.#end?.();
+		this.#stopTimer?.();
 		this.#hooks.stop();
 	}
 
 	/** Stops all hooks and validators. */
 	stop(): void {
 		this.stopHooks();
-		this.#validators.end();
+		this.#validators.stop();
 	}
 
 	/** Passes journal records of any node to the hooks. */
-	learn(records: readonly JournalRecord[]): void {
-		this.#hooks.learn(records);
+	onRecords(records: readonly JournalRecord[]): void {
+		this.#hooks.onRecords(records);
 	}
 
 	get hasHooks(): boolean {
@@ -269,7 +285,7 @@ export class Plugins implements Validation {
 	/** Builds the `plugins` field of the status report; null if the folder has neither plugins nor problems. */
 	report(): PluginsReport | null {
 		const {all} = this.#validators;
-		const hooks = this.#hooks.all.map(({facts}) => facts);
+		const hooks = this.#hooks.all.map(({status: facts}) => facts);
 		const problems = [...this.#validators.problems, ...this.#hooks.problems];
 		if (all.length + hooks.length + problems.length === 0) return null;
 		const validators = all.map(({name, digest, patterns, counts, problem}) => ({
@@ -283,16 +299,16 @@ export class Plugins implements Validation {
 	}
 
 	/** Validates a file's new content and records a rejection. @returns Whether the content is accepted. */
-	async check({path, content, uid, pid, fh}: CommitRequest): Promise<boolean> {
+	async check({path, content, uid, pid, fh}: ValidationRequest): Promise<boolean> {
 		await this.#loaded;
 		const text = Buffer.from(path).toString();
-		const refusal = await this.#validators.check(text, content, this.#o.root() ?? '');
+		const refusal = await this.#validators.check(text, content, this.#options.root() ?? '');
 		if (fh !== undefined) this.#pendingWrites.delete(fh);
 		if (refusal === undefined) return true;
 		const rejection = {timeMs: Date.now(), path: Uint8Array.from(path), uid, fh, ...refusal};
 		this.#rejections.add(rejection);
 		// Read the process name now: by the time the handle is released, the writer may have exited.
-		const command = readOrNothing(`/proc/${pid}/comm`).trimEnd();
+		const command = readFileOrEmpty(`/proc/${pid}/comm`).trimEnd();
 		const write = {
 			path: rejection.path,
 			uid,
@@ -303,22 +319,22 @@ export class Plugins implements Validation {
 		};
 		// The writer can still correct content on an open handle, so such a rejection is logged in `dropped`.
 		if (fh === undefined) {
-			this.#o.log(rejectionText(rejection));
+			this.#options.log(formatRejection(rejection));
 			this.#recordInJournal(write);
 		} else this.#pendingWrites.set(fh, write);
-		this.#o.changed();
+		this.#options.changed();
 		return false;
 	}
 
 	/** Withdraws the handle's rejection, because corrected content was saved. */
 	committed(fh: number): void {
-		if (this.#rejections.accepted(fh)) this.#o.changed();
+		if (this.#rejections.withdrawAccepted(fh)) this.#options.changed();
 	}
 
 	/** Logs and journals the handle's rejection, which became final when the handle was closed. */
 	dropped(fh: number): void {
-		const rejection = this.#rejections.settle(fh);
-		if (rejection !== undefined) this.#o.log(rejectionText(rejection));
+		const rejection = this.#rejections.finalize(fh);
+		if (rejection !== undefined) this.#options.log(formatRejection(rejection));
 		const write = this.#pendingWrites.get(fh);
 		this.#pendingWrites.delete(fh);
 		if (write !== undefined) this.#recordInJournal(write);
@@ -327,26 +343,26 @@ export class Plugins implements Validation {
 	/** Validates content for `hfs_config validate`; see `Validators.dryRun`. */
 	async dryRun(path: string, content: Uint8Array): Promise<readonly DryRunResult[]> {
 		await this.#loaded;
-		return this.#validators.dryRun(path, content, this.#o.root() ?? '');
+		return this.#validators.dryRun(path, content, this.#options.root() ?? '');
 	}
 
 	#recordInJournal(write: RejectedWrite): void {
-		const ring = this.#o.overlay()?.records;
+		const ring = this.#options.overlay()?.records;
 		if (ring !== undefined) recordRejectedWrite(ring, write);
 	}
 
-	async #renew(): Promise<void> {
+	async #reload(): Promise<void> {
 		try {
-			if (await this.#hooks.renew()) this.#o.changed();
-			if (!(await this.#validators.renew())) return;
-			this.#publish();
-			this.#o.changed();
+			if (await this.#hooks.reload()) this.#options.changed();
+			if (!(await this.#validators.reload())) return;
+			this.#publishPatterns();
+			this.#options.changed();
 		} catch (error) {
-			this.#o.log(`plugins: ${describeError(error)}`);
+			this.#options.log(`plugins: ${describeError(error)}`);
 		}
 	}
 
-	#publish(): void {
-		this.#o.overlay()?.validate(this.patterns);
+	#publishPatterns(): void {
+		this.#options.overlay()?.validate(this.patterns);
 	}
 }

@@ -28,14 +28,14 @@ export interface PluginProblem {
 	readonly problem: string;
 }
 
-export interface Folder {
+export interface PluginFolderScan {
 	readonly files: readonly PluginFile[];
 	readonly problems: readonly PluginProblem[];
 }
 
-const MODULES = new Set(['.js', '.mjs', '.cjs']);
+const MODULE_EXTENSIONS = new Set(['.js', '.mjs', '.cjs']);
 /** Only this many bytes at the start of a command are searched for settings. */
-const HEAD_BYTES = 4096;
+const HEADER_BYTES = 4096;
 const EXECUTABLE = 0o111;
 /** Documentation may quote a plugin's header. */
 const DOCUMENTATION = /^README|\.(md|txt)$/i;
@@ -46,27 +46,30 @@ const DIGEST_DIGITS = 16;
  * @returns Why no plugin in the folder may be run; undefined if the folder is safe.
  * @throws ENOENT if the folder does not exist, whether or not the directories above it are safe.
  */
-export const problemOfFolder = async (directory: string): Promise<string | undefined> => {
+export const checkFolderPermissions = async (directory: string): Promise<string | undefined> => {
 	await stat(directory);
 	const trusted = await resolveTrustedPath(directory);
 	return 'problem' in trusted ? trusted.problem : undefined;
 };
 
 /** Parses header lines such as `# hekafs-paths: a b` into a map from `paths` to `a b`. */
-export const settingsOf = (head: string): ReadonlyMap<string, string> =>
+export const parseHeaderSettings = (header: string): ReadonlyMap<string, string> =>
 	new Map(
-		[...head.matchAll(/^\W*hekafs-([a-z]+):[ \t]*(.*?)[ \t\r]*$/gm)].map(([, key, value]) => [key!, value!]),
+		[...header.matchAll(/^\W*hekafs-([a-z]+):[ \t]*(.*?)[ \t\r]*$/gm)].map(([, key, value]) => [
+			key!,
+			value!,
+		]),
 	);
 
 /** Returns the patterns of a command's `hekafs-paths` line, or a `problem` if they are missing or invalid. */
-export const patternsOfCommand = ({settings}: PluginFile): ReturnType<typeof checkPatterns> =>
+export const parseCommandPatterns = ({settings}: PluginFile): ReturnType<typeof checkPatterns> =>
 	checkPatterns(settings.get('paths')?.split(/\s+/).filter(Boolean) ?? []);
 
-const headOf = async (file: string): Promise<string> => {
+const readHeader = async (file: string): Promise<string> => {
 	// The path may not have been verified, and a user could have replaced the file with a FIFO or a terminal.
 	const handle = await open(file, constants.O_RDONLY | constants.O_NONBLOCK | constants.O_NOCTTY);
 	try {
-		const {buffer, bytesRead} = await handle.read(Buffer.alloc(HEAD_BYTES));
+		const {buffer, bytesRead} = await handle.read(Buffer.alloc(HEADER_BYTES));
 		return buffer.toString('utf8', 0, bytesRead);
 	} finally {
 		await handle.close();
@@ -91,22 +94,22 @@ export const digestPlugin = async ({file}: PluginFile): Promise<string | undefin
 
 /** Reports a non-executable file that has a `#!` or `hekafs-paths` line. Other files, such as a validator's data, are ignored. */
 const checkNonExecutable = async (file: string, name: string): Promise<PluginProblem | undefined> => {
-	const head = DOCUMENTATION.test(name) ? '' : await headOf(file).catch(() => '');
-	if (!head.startsWith('#!') && !settingsOf(head).has('paths')) return undefined;
+	const header = DOCUMENTATION.test(name) ? '' : await readHeader(file).catch(() => '');
+	if (!header.startsWith('#!') && !parseHeaderSettings(header).has('paths')) return undefined;
 	return {
 		name,
 		problem: `not executable. To ignore the file, add ~ to its name. To use it, run: chmod +x ${file}`,
 	};
 };
 
-const look = async (
+const inspectEntry = async (
 	directory: string,
 	name: string,
-	modules: boolean,
+	allowModules: boolean,
 ): Promise<PluginFile | PluginProblem | undefined> => {
 	const file = join(directory, name);
 	const entry = await stat(file);
-	const isModule = modules && MODULES.has(extname(name));
+	const isModule = allowModules && MODULE_EXTENSIONS.has(extname(name));
 	if (!entry.isFile()) return undefined;
 	if (!isModule && (entry.mode & EXECUTABLE) === 0) return checkNonExecutable(file, name);
 	const trusted = await resolveTrustedPath(file);
@@ -117,7 +120,7 @@ const look = async (
 		file,
 		kind: isModule ? 'module' : 'command',
 		stamp: [stats.ino, stats.size, stats.mtimeMs, stats.ctimeMs].join(' '),
-		settings: isModule ? new Map() : settingsOf(await headOf(path)),
+		settings: isModule ? new Map() : parseHeaderSettings(await readHeader(path)),
 	};
 };
 
@@ -125,12 +128,12 @@ const look = async (
  * Lists the plugins of a folder and the files that cannot be used. A missing folder counts as empty. Never rejects.
  * @param allowModules Whether JavaScript files are imported as modules, and so need not be executable.
  */
-export const readFolder = async (directory: string, modules = true): Promise<Folder> => {
+export const scanPluginFolder = async (directory: string, allowModules = true): Promise<PluginFolderScan> => {
 	const files: PluginFile[] = [];
 	const problems: PluginProblem[] = [];
 	let names: readonly string[];
 	try {
-		const problem = await problemOfFolder(directory);
+		const problem = await checkFolderPermissions(directory);
 		if (problem !== undefined) return {files, problems: [{name: directory, problem}]};
 		names = (await readdir(directory)).toSorted();
 	} catch (error) {
@@ -140,10 +143,10 @@ export const readFolder = async (directory: string, modules = true): Promise<Fol
 	for (const name of names) {
 		if (name.startsWith('.') || name.endsWith('~')) continue;
 		try {
-			const found = await look(directory, name, modules);
-			if (found === undefined) continue;
-			if ('problem' in found) problems.push(found);
-			else files.push(found);
+			const entry = await inspectEntry(directory, name, allowModules);
+			if (entry === undefined) continue;
+			if ('problem' in entry) problems.push(entry);
+			else files.push(entry);
 		} catch (error) {
 			problems.push({name, problem: `cannot be read: ${String(error)}`});
 		}

@@ -2,10 +2,10 @@
  * Decides when a hook runs. Changes within the hook's delay are batched into one run, changes during a run go to the
  * next run, and failed runs are retried. Performs no I/O of its own.
  */
-import {matcherOf, patternsOfDirectories} from '../util/globs.ts';
+import {compileGlobs, deriveDirectoryPatterns} from '../util/globs.ts';
 
 /** Maps a path (relative to the root, bytes as latin1) to a stamp that changes whenever the file does. */
-export type Stamps = ReadonlyMap<string, string>;
+export type FileStamps = ReadonlyMap<string, string>;
 
 interface StampedName {
 	readonly name: Uint8Array;
@@ -17,74 +17,74 @@ interface StampedName {
 export type ListDirectory = (path: Uint8Array) => Promise<readonly StampedName[] | null>;
 
 /** Patterns that match more files than this are assumed to be a mistake. */
-const LOOK_MAX_FILES = 65_536;
+const SCAN_MAX_FILES = 65_536;
 /** The directory of internal metadata, in the root. */
-const HIDDEN = '.hekafs';
+const METADATA_DIRECTORY = '.hekafs';
 
 /** Decodes a latin1 path as UTF-8, the form that patterns are matched against. */
-const textOf = (path: string): string => Buffer.from(path, 'latin1').toString();
+const decodePath = (path: string): string => Buffer.from(path, 'latin1').toString();
 
 /**
  * Collects the stamps of all files that match the patterns.
  * @throws If a directory cannot be read, since its files must not count as deleted, or if more than 65,536 files
  *   match.
  */
-export const lookAt = async (patterns: readonly string[], list: ListDirectory): Promise<Stamps> => {
-	const matches = matcherOf(patterns);
-	const leadsOn = matcherOf(patternsOfDirectories(patterns));
+export const scanStamps = async (patterns: readonly string[], list: ListDirectory): Promise<FileStamps> => {
+	const matches = compileGlobs(patterns);
+	const mayContainMatches = compileGlobs(deriveDirectoryPatterns(patterns));
 	const stamps = new Map<string, string>();
-	const look = async (directory: string): Promise<void> => {
+	const scanDirectory = async (directory: string): Promise<void> => {
 		for (const {name, isDirectory, stamp} of (await list(Buffer.from(directory, 'latin1'))) ?? []) {
-			const below = Buffer.from(name).toString('latin1');
-			const path = directory === '' ? below : `${directory}/${below}`;
-			if (path === HIDDEN) continue;
-			const text = textOf(path);
+			const entryName = Buffer.from(name).toString('latin1');
+			const path = directory === '' ? entryName : `${directory}/${entryName}`;
+			if (path === METADATA_DIRECTORY) continue;
+			const text = decodePath(path);
 			if (matches(text)) stamps.set(path, stamp);
-			if (stamps.size > LOOK_MAX_FILES)
-				throw new Error(`the patterns match more than ${LOOK_MAX_FILES} files`);
-			if (isDirectory && leadsOn(text)) await look(path);
+			if (stamps.size > SCAN_MAX_FILES)
+				throw new Error(`the patterns match more than ${SCAN_MAX_FILES} files`);
+			if (isDirectory && mayContainMatches(text)) await scanDirectory(path);
 		}
 	};
-	await look('');
+	await scanDirectory('');
 	return stamps;
 };
 
 /** Returns the paths that were added, removed or changed between two scans. */
-export const differencesOf = (before: Stamps, now: Stamps): readonly string[] => [
+export const diffStamps = (before: FileStamps, now: FileStamps): readonly string[] => [
 	...[...before.keys()].filter(path => !now.has(path)),
 	...[...now].flatMap(([path, stamp]) => (before.get(path) === stamp ? [] : [path])),
 ];
 
 /** Returns the stamps of the files that match a hook's patterns. */
-export const chosenOf = (stamps: Stamps, matches: (text: string) => boolean): Stamps =>
-	new Map([...stamps].filter(([path]) => matches(textOf(path))));
+export const filterStamps = (stamps: FileStamps, matches: (text: string) => boolean): FileStamps =>
+	new Map([...stamps].filter(([path]) => matches(decodePath(path))));
 
 /** After this many consecutive failures, a hook runs again only after a change. */
-export const TRIES_MAX = 4;
-const RESTS_MS = [1000, 4000, 16_000];
+export const MAX_HOOK_ATTEMPTS = 4;
+const BACKOFF_MS = [1000, 4000, 16_000];
 
 export type HookState = 'ready' | 'waiting' | 'running' | 'retrying' | 'failing';
 
 /**
  * Returns the backoff in milliseconds after a number of consecutive failures; Infinity once the retries are used up.
  */
-export const restAfterFailed = (failures: number): number =>
-	failures < TRIES_MAX ? (RESTS_MS[failures - 1] ?? 0) : Number.POSITIVE_INFINITY;
+export const hookBackoffMs = (failures: number): number =>
+	failures < MAX_HOOK_ATTEMPTS ? (BACKOFF_MS[failures - 1] ?? 0) : Number.POSITIVE_INFINITY;
 
 /** The state machine of one hook. All times are milliseconds on a monotonic clock. */
 export class HookSchedule {
 	delayMs: number;
 	readonly #settleMs: number;
 	/** Stamps at the last successful run. */
-	#done: Stamps;
+	#lastSuccess: FileStamps;
 	/** Stamps at the start of the last run, until that run succeeds. */
-	#tried: Stamps | undefined;
+	#lastAttempt: FileStamps | undefined;
 	/** Stamps of the last scan. */
-	#seen: Stamps;
+	#lastScan: FileStamps;
 	/** When a scan first returned these stamps. */
-	#seenSinceMs = Number.NEGATIVE_INFINITY;
+	#stableSinceMs = Number.NEGATIVE_INFINITY;
 	/** Stamps for a run that is due but waits for caches to expire. Later changes go to the following run. */
-	#next: {readonly stamps: Stamps; readonly settledAtMs: number} | undefined;
+	#next: {readonly stamps: FileStamps; readonly settledAtMs: number} | undefined;
 	#changed = false;
 	#running = false;
 	#failures = 0;
@@ -97,20 +97,20 @@ export class HookSchedule {
 	 *   node may still read cached content, and a further change may leave the stamps as they are.
 	 * @param lastSuccess Stamps at the last successful run, possibly before a restart.
 	 */
-	constructor(delayMs: number, settleMs: number, done: Stamps) {
+	constructor(delayMs: number, settleMs: number, lastSuccess: FileStamps) {
 		this.delayMs = delayMs;
 		this.#settleMs = settleMs;
-		this.#done = done;
-		this.#seen = done;
+		this.#lastSuccess = lastSuccess;
+		this.#lastScan = lastSuccess;
 	}
 
 	/** Stamps at the last successful run. */
-	get done(): Stamps {
-		return this.#done;
+	get lastSuccess(): FileStamps {
+		return this.#lastSuccess;
 	}
 
 	get isFailing(): boolean {
-		return this.#failures >= TRIES_MAX;
+		return this.#failures >= MAX_HOOK_ATTEMPTS;
 	}
 
 	get state(): HookState {
@@ -127,10 +127,10 @@ export class HookSchedule {
 	}
 
 	/** Records the result of a scan. */
-	saw(stamps: Stamps, nowMs: number): void {
-		if (differencesOf(this.#seen, stamps).length > 0) this.#seenSinceMs = nowMs;
-		this.#seen = stamps;
-		const changed = differencesOf(this.#tried ?? this.#done, stamps).length > 0;
+	recordScan(stamps: FileStamps, nowMs: number): void {
+		if (diffStamps(this.#lastScan, stamps).length > 0) this.#stableSinceMs = nowMs;
+		this.#lastScan = stamps;
+		const changed = diffStamps(this.#lastAttempt ?? this.#lastSuccess, stamps).length > 0;
 		if (changed !== this.#changed)
 			this.#changedDueMs = changed ? nowMs + this.delayMs : Number.POSITIVE_INFINITY;
 		this.#changed = changed;
@@ -141,11 +141,11 @@ export class HookSchedule {
 	 * Adapts to a new version of the hook. A failed run is retried immediately.
 	 * @param filter Keeps the stamps that match the new patterns.
 	 */
-	renew(choose: (stamps: Stamps) => Stamps, nowMs: number): void {
-		this.#done = choose(this.#done);
-		this.#seen = choose(this.#seen);
+	reconfigure(filter: (stamps: FileStamps) => FileStamps, nowMs: number): void {
+		this.#lastSuccess = filter(this.#lastSuccess);
+		this.#lastScan = filter(this.#lastScan);
 		this.#next = undefined;
-		if (this.#tried !== undefined) this.#tried = choose(this.#tried);
+		if (this.#lastAttempt !== undefined) this.#lastAttempt = filter(this.#lastAttempt);
 		if (this.#failures > 0) this.#retryDueMs = nowMs;
 		this.#failures = 0;
 	}
@@ -154,36 +154,37 @@ export class HookSchedule {
 	 * Starts a run if one is due.
 	 * @returns The sorted paths that changed since the last successful run; undefined if no run starts.
 	 */
-	begin(nowMs: number): readonly string[] | undefined {
+	beginRun(nowMs: number): readonly string[] | undefined {
 		if (!this.isDue(nowMs)) return undefined;
-		if (this.#next === undefined && nowMs < this.#seenSinceMs + this.#settleMs) {
-			this.#next = {stamps: this.#seen, settledAtMs: this.#seenSinceMs + this.#settleMs};
+		if (this.#next === undefined && nowMs < this.#stableSinceMs + this.#settleMs) {
+			this.#next = {stamps: this.#lastScan, settledAtMs: this.#stableSinceMs + this.#settleMs};
 			return undefined;
 		}
-		const stamps = this.#next?.stamps ?? this.#seen;
+		const stamps = this.#next?.stamps ?? this.#lastScan;
 		this.#next = undefined;
-		const paths = new Set(differencesOf(this.#done, stamps));
+		const paths = new Set(diffStamps(this.#lastSuccess, stamps));
 		// Include files that a failed run saw as changed and that have since been reverted.
-		if (this.#tried !== undefined) for (const path of differencesOf(this.#tried, stamps)) paths.add(path);
-		this.#tried = stamps;
+		if (this.#lastAttempt !== undefined)
+			for (const path of diffStamps(this.#lastAttempt, stamps)) paths.add(path);
+		this.#lastAttempt = stamps;
 		this.#running = true;
-		this.#changed = differencesOf(stamps, this.#seen).length > 0;
+		this.#changed = diffStamps(stamps, this.#lastScan).length > 0;
 		this.#changedDueMs = this.#changed ? nowMs + this.delayMs : Number.POSITIVE_INFINITY;
 		this.#retryDueMs = Number.POSITIVE_INFINITY;
 		return [...paths].toSorted();
 	}
 
 	/** Records the result of the current run, and schedules a retry if it failed. */
-	ended(well: boolean, nowMs: number): void {
+	endRun(succeeded: boolean, nowMs: number): void {
 		this.#running = false;
-		if (well) {
-			this.#done = this.#tried ?? this.#done;
-			this.#tried = undefined;
+		if (succeeded) {
+			this.#lastSuccess = this.#lastAttempt ?? this.#lastSuccess;
+			this.#lastAttempt = undefined;
 			this.#failures = 0;
 			this.#retryDueMs = Number.POSITIVE_INFINITY;
 			return;
 		}
 		this.#failures++;
-		this.#retryDueMs = nowMs + restAfterFailed(this.#failures);
+		this.#retryDueMs = nowMs + hookBackoffMs(this.#failures);
 	}
 }

@@ -5,17 +5,17 @@
 import {mkdirSync, readFileSync, rmSync} from 'node:fs';
 import {open, rename, stat} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
-import {matcherOf} from '../util/globs.ts';
-import {confine} from '../subprocess/sandbox.ts';
+import {compileGlobs} from '../util/globs.ts';
+import {spawnSandboxed} from '../subprocess/sandbox.ts';
 import {
-	patternsOfCommand,
+	parseCommandPatterns,
 	type PluginFile,
 	type PluginProblem,
-	problemOfFolder,
-	readFolder,
+	checkFolderPermissions,
+	scanPluginFolder,
 } from './folder.ts';
-import {chosenOf, HookSchedule, type HookState, type Stamps} from './hook-schedule.ts';
-import {messageOf} from './runners.ts';
+import {filterStamps, HookSchedule, type HookState, type FileStamps} from './hook-schedule.ts';
+import {sanitizeOutput} from './runners.ts';
 import {verifyBeforeStart} from './trusted-path.ts';
 
 interface HookSettings {
@@ -29,15 +29,18 @@ interface SettingBounds {
 	readonly key: string;
 	readonly min: number;
 	readonly max: number;
-	readonly usual: number;
+	readonly fallback: number;
 }
 
 /** Bounds and defaults, in seconds. */
-const DELAY: SettingBounds = {key: 'delay', min: 0, max: 3600, usual: 1};
-const LIMIT: SettingBounds = {key: 'limit', min: 0.1, max: 3600, usual: 60};
+const DELAY: SettingBounds = {key: 'delay', min: 0, max: 3600, fallback: 1};
+const LIMIT: SettingBounds = {key: 'limit', min: 0.1, max: 3600, fallback: 60};
 
-const secondsOf = (text: string | undefined, {key, min, max, usual}: SettingBounds): number | string => {
-	if (text === undefined) return usual;
+const parseSeconds = (
+	text: string | undefined,
+	{key, min, max, fallback}: SettingBounds,
+): number | string => {
+	if (text === undefined) return fallback;
 	const seconds = /^\d+(\.\d+)?$/.test(text) ? Number(text) : Number.NaN;
 	return seconds >= min && seconds <= max
 		? seconds
@@ -47,30 +50,30 @@ const secondsOf = (text: string | undefined, {key, min, max, usual}: SettingBoun
 /**
  * Parses the `hekafs-paths`, `hekafs-delay` and `hekafs-limit` lines of a hook. Returns a `problem` if one is invalid.
  */
-export const hookSettings = (file: PluginFile): HookSettings | {readonly problem: string} => {
-	const patterns = patternsOfCommand(file);
+export const parseHookSettings = (file: PluginFile): HookSettings | {readonly problem: string} => {
+	const patterns = parseCommandPatterns(file);
 	if ('problem' in patterns)
 		return {problem: `${patterns.problem}; its header needs a line '# hekafs-paths: PATTERN...'`};
-	const delay = secondsOf(file.settings.get(DELAY.key), DELAY);
+	const delay = parseSeconds(file.settings.get(DELAY.key), DELAY);
 	if (typeof delay === 'string') return {problem: delay};
-	const limit = secondsOf(file.settings.get(LIMIT.key), LIMIT);
+	const limit = parseSeconds(file.settings.get(LIMIT.key), LIMIT);
 	if (typeof limit === 'string') return {problem: limit};
 	return {patterns, delayMs: delay * 1000, limitMs: limit * 1000};
 };
 
-const isText = (value: unknown): value is string => typeof value === 'string';
+const isString = (value: unknown): value is string => typeof value === 'string';
 
 /** Invalid state counts as empty, so the hook runs once for all its files. */
-const parseMemory = (text: string): Stamps => {
+const parseState = (text: string): FileStamps => {
 	const value = JSON.parse(text) as unknown;
 	if (typeof value !== 'object' || value === null) return new Map();
 	const {format, files} = value as {format?: unknown; files?: unknown};
 	if (format !== 1 || typeof files !== 'object' || files === null) return new Map();
-	return new Map(Object.entries(files).filter((pair): pair is [string, string] => isText(pair[1])));
+	return new Map(Object.entries(files).filter((pair): pair is [string, string] => isString(pair[1])));
 };
 
 /** Persists the stamps of each hook's last successful run across restarts, in one JSON file per hook. */
-export class HookMemory {
+export class HookStateStore {
 	readonly #directory: string;
 
 	constructor(directory: string) {
@@ -78,18 +81,18 @@ export class HookMemory {
 	}
 
 	/** Returns a hook's stamps; empty if its file is missing or corrupt. */
-	read(name: string): Stamps {
+	read(name: string): FileStamps {
 		try {
-			return parseMemory(readFileSync(this.#fileOf(name), 'utf8'));
+			return parseState(readFileSync(this.#stateFile(name), 'utf8'));
 		} catch {
 			return new Map();
 		}
 	}
 
 	/** Replaces a hook's stamps atomically. If this rejects, the old stamps remain. */
-	async write(name: string, stamps: Stamps): Promise<void> {
+	async write(name: string, stamps: FileStamps): Promise<void> {
 		mkdirSync(this.#directory, {recursive: true, mode: 0o700});
-		const temporary = `${this.#fileOf(name)}.new`;
+		const temporary = `${this.#stateFile(name)}.new`;
 		const handle = await open(temporary, 'w', 0o600);
 		try {
 			await handle.writeFile(JSON.stringify({format: 1, files: Object.fromEntries(stamps)}));
@@ -97,15 +100,15 @@ export class HookMemory {
 		} finally {
 			await handle.close();
 		}
-		await rename(temporary, this.#fileOf(name));
+		await rename(temporary, this.#stateFile(name));
 	}
 
 	/** Deletes a hook's stamps. */
-	forget(name: string): void {
-		rmSync(this.#fileOf(name), {force: true});
+	delete(name: string): void {
+		rmSync(this.#stateFile(name), {force: true});
 	}
 
-	#fileOf(name: string): string {
+	#stateFile(name: string): string {
 		return join(this.#directory, `${name}.json`);
 	}
 }
@@ -128,10 +131,10 @@ interface HookRun {
 
 const OUTPUT_LINES_MAX = 20;
 
-const linesOf = (output: string): readonly string[] =>
+const splitOutput = (output: string): readonly string[] =>
 	output
 		.split('\n')
-		.map(line => messageOf(line))
+		.map(line => sanitizeOutput(line))
 		.filter(line => line !== '')
 		.slice(0, OUTPUT_LINES_MAX);
 
@@ -146,27 +149,27 @@ const runHook = (
 ): HookRun => {
 	const startMs = performance.now();
 	const input = Buffer.from(paths.map(path => `${path}\0`).join(''), 'latin1');
-	const process = confine([file], {env: {HEKAFS_ROOT: root}, input});
-	let late = false;
+	const process = spawnSandboxed([file], {env: {HEKAFS_ROOT: root}, input});
+	let timedOut = false;
 	const timer = setTimeout(() => {
-		late = true;
+		timedOut = true;
 		process.kill();
 	}, limitMs);
 	const ended = process.ended.then(({code, how, output}): HookResult => {
 		clearTimeout(timer);
-		const why = late ? `timed out after ${limitMs / 1000} s` : how;
+		const reason = timedOut ? `timed out after ${limitMs / 1000} s` : how;
 		return {
-			exitCode: late ? null : code,
+			exitCode: timedOut ? null : code,
 			tookMs: Math.round(performance.now() - startMs),
-			problem: !late && code === 0 ? undefined : `${why} ${messageOf(output, 200)}`.trim(),
-			output: linesOf(output),
+			problem: !timedOut && code === 0 ? undefined : `${reason} ${sanitizeOutput(output, 200)}`.trim(),
+			output: splitOutput(output),
 		};
 	});
 	return {ended, kill: process.kill};
 };
 
 interface HookOptions {
-	readonly memory: HookMemory;
+	readonly stateStore: HookStateStore;
 	/** The mount point, passed to hooks as HEKAFS_ROOT. */
 	readonly root: string;
 	/** Time after which a detected change is visible to every process on this node. */
@@ -177,7 +180,7 @@ interface HookOptions {
 }
 
 /** A hook's entry in the status report. */
-interface HookFacts {
+interface HookStatus {
 	readonly name: string;
 	readonly patterns: readonly string[];
 	readonly state: HookState;
@@ -192,27 +195,27 @@ interface HookFacts {
 /** Runs one hook according to its schedule and records the results. */
 class Hook {
 	readonly name: string;
-	readonly #o: HookOptions;
+	readonly #options: HookOptions;
 	readonly #schedule: HookSchedule;
 	#file: PluginFile;
 	#settings: HookSettings;
 	#matches: (path: string) => boolean;
 	#run: HookRun | undefined;
 	#saving: Promise<void> = Promise.resolve();
-	#ended = false;
+	#stopped = false;
 	#succeeded = 0;
 	#failed = 0;
-	#last: HookFacts['last'] = null;
-	#lastError: HookFacts['lastError'] = null;
+	#last: HookStatus['last'] = null;
+	#lastError: HookStatus['lastError'] = null;
 
 	constructor(file: PluginFile, settings: HookSettings, options: HookOptions) {
 		this.name = file.name;
 		this.#file = file;
 		this.#settings = settings;
-		this.#matches = matcherOf(settings.patterns);
-		this.#o = options;
-		const done = chosenOf(options.memory.read(file.name), this.#matches);
-		this.#schedule = new HookSchedule(settings.delayMs, options.settleMs, done);
+		this.#matches = compileGlobs(settings.patterns);
+		this.#options = options;
+		const lastSuccess = filterStamps(options.stateStore.read(file.name), this.#matches);
+		this.#schedule = new HookSchedule(settings.delayMs, options.settleMs, lastSuccess);
 	}
 
 	get stamp(): string {
@@ -223,7 +226,7 @@ class Hook {
 		return this.#settings.patterns;
 	}
 
-	get facts(): HookFacts {
+	get status(): HookStatus {
 		const {name, patterns} = this;
 		return {
 			name,
@@ -237,19 +240,19 @@ class Hook {
 	}
 
 	/** Switches to a new version of the hook. A run in progress is not interrupted. */
-	use(file: PluginFile, settings: HookSettings, nowMs: number): void {
+	update(file: PluginFile, settings: HookSettings, nowMs: number): void {
 		this.#file = file;
 		this.#settings = settings;
-		this.#matches = matcherOf(settings.patterns);
+		this.#matches = compileGlobs(settings.patterns);
 		this.#schedule.delayMs = settings.delayMs;
-		this.#schedule.renew(stamps => chosenOf(stamps, this.#matches), nowMs);
+		this.#schedule.reconfigure(stamps => filterStamps(stamps, this.#matches), nowMs);
 	}
 
 	/** @param stamps Stamps of the files that match any hook; this hook selects its own. */
-	saw(stamps: Stamps, nowMs: number): void {
+	recordScan(stamps: FileStamps, nowMs: number): void {
 		const before = this.#schedule.state;
-		this.#schedule.saw(chosenOf(stamps, this.#matches), nowMs);
-		if (this.#schedule.state !== before) this.#o.changed();
+		this.#schedule.recordScan(filterStamps(stamps, this.#matches), nowMs);
+		if (this.#schedule.state !== before) this.#options.changed();
 	}
 
 	isDue(nowMs: number): boolean {
@@ -257,43 +260,43 @@ class Hook {
 	}
 
 	/** Starts a run if one is due. Call it right after `recordScan`. */
-	start(nowMs: number): void {
-		const paths = this.#schedule.begin(nowMs);
-		if (paths !== undefined) void this.#go(paths);
+	startIfDue(nowMs: number): void {
+		const paths = this.#schedule.beginRun(nowMs);
+		if (paths !== undefined) void this.#execute(paths);
 	}
 
 	/** Kills a run in progress. The run is not recorded as successful. */
-	end(): void {
-		this.#ended = true;
+	stop(): void {
+		this.#stopped = true;
 		this.#run?.kill();
 	}
 
 	/** Stops the hook and deletes its state, so that a later hook of the same name runs for all its files. */
 	remove(): void {
-		this.end();
-		const {memory, log} = this.#o;
+		this.stop();
+		const {stateStore: memory, log} = this.#options;
 		void this.#saving
 			.then(async () => {
 				// If the file still exists, the folder's permissions are only temporarily wrong, and the state must be kept.
-				const isThere = await stat(this.#file.file).then(
+				const exists = await stat(this.#file.file).then(
 					() => true,
 					() => false,
 				);
-				if (!isThere) memory.forget(this.name);
+				if (!exists) memory.delete(this.name);
 			})
 			.catch((error: unknown) => log(`hook ${this.name}: cannot delete its state: ${String(error)}`));
 	}
 
-	async #go(paths: readonly string[]): Promise<void> {
+	async #execute(paths: readonly string[]): Promise<void> {
 		const at = new Date().toISOString();
-		const {changed, log} = this.#o;
+		const {changed, log} = this.#options;
 		changed();
 		const result = await this.#verifyAndRun(paths);
-		if (this.#ended) return;
-		this.#tell(paths.length, at, result);
-		const well = result.problem === undefined;
-		this.#schedule.ended(well, performance.now());
-		if (well) this.#save();
+		if (this.#stopped) return;
+		this.#recordResult(paths.length, at, result);
+		const succeeded = result.problem === undefined;
+		this.#schedule.endRun(succeeded, performance.now());
+		if (succeeded) this.#save();
 		else if (this.#schedule.isFailing)
 			log(`hook ${this.name} will not be retried until the hook or one of its files changes`);
 		changed();
@@ -304,8 +307,8 @@ class Hook {
 		const notStarted = (problem: string): HookResult => ({exitCode: null, tookMs: 0, problem, output: []});
 		const trusted = await verifyBeforeStart(this.#file.file, limitMs);
 		if ('problem' in trusted) return notStarted(trusted.problem);
-		if (this.#ended) return notStarted('the hook was stopped');
-		this.#run = runHook(trusted.path, paths, {root: this.#o.root, limitMs});
+		if (this.#stopped) return notStarted('the hook was stopped');
+		this.#run = runHook(trusted.path, paths, {root: this.#options.root, limitMs});
 		const result = await this.#run.ended;
 		this.#run = undefined;
 		return result;
@@ -313,14 +316,14 @@ class Hook {
 
 	/** Writes are serialized. If one fails, the hook may run once more after a restart. */
 	#save(): void {
-		const {memory, log} = this.#o;
+		const {stateStore: memory, log} = this.#options;
 		this.#saving = this.#saving
-			.then(async () => memory.write(this.name, this.#schedule.done))
+			.then(async () => memory.write(this.name, this.#schedule.lastSuccess))
 			.catch((error: unknown) => log(`hook ${this.name}: cannot save its state: ${String(error)}`));
 	}
 
-	#tell(paths: number, at: string, {exitCode, tookMs, problem, output}: HookResult): void {
-		const {log} = this.#o;
+	#recordResult(paths: number, at: string, {exitCode, tookMs, problem, output}: HookResult): void {
+		const {log} = this.#options;
 		for (const line of output) log(`hook ${this.name} output: ${line}`);
 		const how = problem === undefined ? 'exit code 0' : `failed: ${problem}`;
 		log(
@@ -345,14 +348,14 @@ export const HOOKS_FOLDER = 'hooks.d';
 
 /** The hooks of one folder. */
 export class Hooks {
-	readonly #o: HooksOptions;
+	readonly #options: HooksOptions;
 	readonly #hooks = new Map<string, Hook>();
 	/** Files that failed to load, by name. A file is tried again when its stamp changes. */
-	readonly #unfit = new Map<string, {readonly stamp: string; readonly problem: string}>();
+	readonly #loadFailures = new Map<string, {readonly stamp: string; readonly problem: string}>();
 	#folderProblems: readonly PluginProblem[] = [];
 
 	constructor(options: HooksOptions) {
-		this.#o = options;
+		this.#options = options;
 	}
 
 	get all(): readonly Hook[] {
@@ -365,29 +368,33 @@ export class Hooks {
 	}
 
 	get problems(): readonly PluginProblem[] {
-		return [...this.#folderProblems, ...[...this.#unfit].map(([name, {problem}]) => ({name, problem}))];
+		return [
+			...this.#folderProblems,
+			...[...this.#loadFailures].map(([name, {problem}]) => ({name, problem})),
+		];
 	}
 
 	/**
 	 * Rescans the folder, and loads, replaces or removes hooks.
 	 * @returns Whether the hooks or the problems have changed.
 	 */
-	async renew(nowMs: number): Promise<boolean> {
-		const {files, problems} = await this.#read();
-		let changed = this.#noteProblems(problems);
+	async reload(nowMs: number): Promise<boolean> {
+		const {files, problems} = await this.#scanFolder();
+		let changed = this.#updateProblems(problems);
 		const names = new Set(files.map(({name}) => name));
 		for (const [name, hook] of this.#hooks) {
 			if (names.has(name)) continue;
 			hook.remove();
 			this.#hooks.delete(name);
-			this.#o.log(`hook ${name} unloaded`);
+			this.#options.log(`hook ${name} unloaded`);
 			changed = true;
 		}
-		for (const name of [...this.#unfit.keys()])
-			if (!names.has(name)) changed = this.#unfit.delete(name) || changed;
+		for (const name of [...this.#loadFailures.keys()])
+			if (!names.has(name)) changed = this.#loadFailures.delete(name) || changed;
 		for (const file of files) {
-			if ((this.#unfit.get(file.name)?.stamp ?? this.#hooks.get(file.name)?.stamp) === file.stamp) continue;
-			this.#use(file, nowMs);
+			if ((this.#loadFailures.get(file.name)?.stamp ?? this.#hooks.get(file.name)?.stamp) === file.stamp)
+				continue;
+			this.#load(file, nowMs);
 			changed = true;
 		}
 		return changed;
@@ -399,54 +406,54 @@ export class Hooks {
 	}
 
 	/** Passes a scan of the tree to all hooks and starts those that are due. */
-	saw(stamps: Stamps, nowMs: number): void {
+	recordScan(stamps: FileStamps, nowMs: number): void {
 		for (const hook of this.#hooks.values()) {
-			hook.saw(stamps, nowMs);
-			hook.start(nowMs);
+			hook.recordScan(stamps, nowMs);
+			hook.startIfDue(nowMs);
 		}
 	}
 
 	/** Kills all running hooks. */
-	end(): void {
-		for (const hook of this.#hooks.values()) hook.end();
+	stop(): void {
+		for (const hook of this.#hooks.values()) hook.stop();
 	}
 
 	/**
 	 * Write access to the plugin folder allows replacing `hooks.d`, so no hook is loaded then. The validators report
 	 * that problem.
 	 */
-	async #read(): ReturnType<typeof readFolder> {
+	async #scanFolder(): ReturnType<typeof scanPluginFolder> {
 		const none = {files: [], problems: []};
 		try {
-			if ((await problemOfFolder(dirname(this.#o.directory))) !== undefined) return none;
+			if ((await checkFolderPermissions(dirname(this.#options.directory))) !== undefined) return none;
 		} catch {
 			return none;
 		}
-		return await readFolder(this.#o.directory, false);
+		return await scanPluginFolder(this.#options.directory, false);
 	}
 
 	/** If a new version is invalid, the previous version stays loaded. */
-	#use(file: PluginFile, nowMs: number): void {
+	#load(file: PluginFile, nowMs: number): void {
 		const {name, stamp} = file;
-		const settings = hookSettings(file);
+		const settings = parseHookSettings(file);
 		const before = this.#hooks.get(name);
 		if ('problem' in settings) {
-			this.#unfit.set(name, {stamp, problem: settings.problem});
-			const instead = before === undefined ? '' : '; keeping the previous version';
-			this.#o.log(`hook ${name} failed to load: ${settings.problem}${instead}`);
+			this.#loadFailures.set(name, {stamp, problem: settings.problem});
+			const suffix = before === undefined ? '' : '; keeping the previous version';
+			this.#options.log(`hook ${name} failed to load: ${settings.problem}${suffix}`);
 			return;
 		}
-		this.#unfit.delete(name);
-		if (before === undefined) this.#hooks.set(name, new Hook(file, settings, this.#o));
-		else before.use(file, settings, nowMs);
-		this.#o.log(`hook ${name} loaded for ${settings.patterns.join(' ')}`);
+		this.#loadFailures.delete(name);
+		if (before === undefined) this.#hooks.set(name, new Hook(file, settings, this.#options));
+		else before.update(file, settings, nowMs);
+		this.#options.log(`hook ${name} loaded for ${settings.patterns.join(' ')}`);
 	}
 
 	/** Logs new problems. @returns Whether the problems have changed. */
-	#noteProblems(problems: readonly PluginProblem[]): boolean {
+	#updateProblems(problems: readonly PluginProblem[]): boolean {
 		const known = new Set(this.#folderProblems.map(({name, problem}) => `${name} ${problem}`));
 		const added = problems.filter(({name, problem}) => !known.has(`${name} ${problem}`));
-		for (const {name, problem} of added) this.#o.log(`hook ${name} skipped: ${problem}`);
+		for (const {name, problem} of added) this.#options.log(`hook ${name} skipped: ${problem}`);
 		const changed = added.length > 0 || problems.length !== this.#folderProblems.length;
 		this.#folderProblems = problems;
 		return changed;

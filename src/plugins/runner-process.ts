@@ -3,8 +3,8 @@ import {accessSync, closeSync, constants, openSync} from 'node:fs';
 import {basename, dirname} from 'node:path';
 import {pathToFileURL} from 'node:url';
 import {dieWithParent, setDumpable} from '../posix/prctl.ts';
-import {type RunnerAnswer, type RunnerJob, type RunnerSetup} from './runners.ts';
-import {accessProblem, suffixBelow} from './validator-access.ts';
+import {type RunnerReply, type RunnerJob, type RunnerSetup} from './runners.ts';
+import {formatAccessProblem, suffixInTree} from './validator-access.ts';
 import {type UserIds} from './validator-user.ts';
 
 type Validate = (file: {
@@ -17,23 +17,23 @@ type Validate = (file: {
 const isObject = (value: unknown): value is Record<string, unknown> =>
 	(typeof value === 'object' && value !== null) || typeof value === 'function';
 
-const send = (answer: RunnerAnswer): void => {
-	process.send?.(answer);
+const send = (reply: RunnerReply): void => {
+	process.send?.(reply);
 };
 
-const wordsOf = (error: unknown): string =>
+const describeThrown = (error: unknown): string =>
 	(error instanceof Error ? error.message : String(error)) || 'refused';
 
 /**
  * Converts a validator's return value to a rejection message. Undefined, null, true and the empty string accept the
  * content.
  */
-const messageOf = (returned: unknown): string | undefined => {
+const toRejectionMessage = (returned: unknown): string | undefined => {
 	if (returned === undefined || returned === null || returned === true || returned === '') return undefined;
-	return typeof returned === 'string' ? returned : returned === false ? 'refused' : wordsOf(returned);
+	return typeof returned === 'string' ? returned : returned === false ? 'refused' : describeThrown(returned);
 };
 
-const run = async (validate: Validate, {id, path, content, root}: RunnerJob): Promise<RunnerAnswer> => {
+const run = async (validate: Validate, {id, path, content, root}: RunnerJob): Promise<RunnerReply> => {
 	const bytes = Buffer.from(content.buffer, content.byteOffset, content.byteLength);
 	const file = {
 		path,
@@ -44,17 +44,17 @@ const run = async (validate: Validate, {id, path, content, root}: RunnerJob): Pr
 		root,
 	};
 	try {
-		const message = messageOf(await validate(file));
+		const message = toRejectionMessage(await validate(file));
 		return {kind: 'answer', id, message};
 	} catch (error) {
-		return {kind: 'answer', id, message: wordsOf(error)};
+		return {kind: 'answer', id, message: describeThrown(error)};
 	}
 };
 
 const openDirectory = (path: string): number => openSync(path, constants.O_RDONLY | constants.O_DIRECTORY);
 
 /** Uses the PID instead of `self`, so that the path is valid in the validator's child processes too. */
-const pathOfDescriptor = (fd: number): string => `/proc/${process.pid}/fd/${fd}`;
+const descriptorPath = (fd: number): string => `/proc/${process.pid}/fd/${fd}`;
 
 /**
  * Switches all threads to the user permanently, which clears the capabilities. This is done here and not by setpriv(1)
@@ -66,7 +66,9 @@ const dropPrivileges = ({uid, gid}: UserIds): void => {
 		process.setgid!(gid);
 		process.setuid!(uid);
 	} catch (error) {
-		throw new Error(`cannot switch to validator-user ${uid}:${gid}: ${wordsOf(error)}`, {cause: error});
+		throw new Error(`cannot switch to validator-user ${uid}:${gid}: ${describeThrown(error)}`, {
+			cause: error,
+		});
 	}
 	dieWithParent();
 	setDumpable();
@@ -76,12 +78,12 @@ const dropPrivileges = ({uid, gid}: UserIds): void => {
 const importValidator = async ({file, isReachableByAll, user}: RunnerSetup): Promise<unknown> => {
 	if (user === undefined) return import(pathToFileURL(file).href);
 	const directory = isReachableByAll ? undefined : openDirectory(dirname(file));
-	const path = directory === undefined ? file : `${pathOfDescriptor(directory)}/${basename(file)}`;
+	const path = directory === undefined ? file : `${descriptorPath(directory)}/${basename(file)}`;
 	dropPrivileges(user);
 	try {
 		accessSync(path, constants.R_OK);
 	} catch (error) {
-		throw new Error(accessProblem(file, user.uid, 'a+r'), {cause: error});
+		throw new Error(formatAccessProblem(file, user.uid, 'a+r'), {cause: error});
 	}
 	const loaded: unknown = await import(pathToFileURL(path).href);
 	// The directory may be in a mount, which an open descriptor would keep busy.
@@ -92,9 +94,9 @@ const importValidator = async ({file, isReachableByAll, user}: RunnerSetup): Pro
 /** Opens the tree while this process is still root. @returns A function that rewrites the `root` of a job. */
 const openTree = (treeBase: string | undefined): ((root: string) => string) => {
 	if (treeBase === undefined) return root => root;
-	const base = pathOfDescriptor(openDirectory(treeBase));
+	const base = descriptorPath(openDirectory(treeBase));
 	return root => {
-		const suffix = suffixBelow(treeBase, root);
+		const suffix = suffixInTree(treeBase, root);
 		return suffix === undefined ? root : `${base}${suffix}`;
 	};
 };
@@ -119,5 +121,5 @@ process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'));
 const setup = process.argv[2];
 if (setup === undefined) throw new Error('usage: runner SETUP_AS_JSON');
 load(JSON.parse(setup) as RunnerSetup).catch((error: unknown) =>
-	send({kind: 'unfit', problem: wordsOf(error)}),
+	send({kind: 'unfit', problem: describeThrown(error)}),
 );

@@ -2,11 +2,11 @@
 import {basename, dirname, extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {checkPatterns} from '../util/globs.ts';
-import {confine, type Confined, type ConfinedEnd} from '../subprocess/sandbox.ts';
-import {patternsOfCommand, type PluginFile} from './folder.ts';
+import {spawnSandboxed, type SandboxedProcess, type SandboxExit} from '../subprocess/sandbox.ts';
+import {parseCommandPatterns, type PluginFile} from './folder.ts';
 import {type TrustedPath, verifyBeforeStart} from './trusted-path.ts';
-import {accessProblem, suffixBelow} from './validator-access.ts';
-import {type Unprivileged} from './validator-user.ts';
+import {formatAccessProblem, suffixInTree} from './validator-access.ts';
+import {type UnprivilegedUser} from './validator-user.ts';
 
 /** Content to validate. */
 export interface ValidatorJob {
@@ -29,7 +29,7 @@ export type ValidatorOutcome =
 	| {readonly kind: 'gone'};
 
 /** Executes one validator. */
-export interface Runner {
+export interface ValidatorRunner {
 	/** @returns The validator's glob patterns, or why it cannot be loaded. */
 	load(): Promise<readonly string[] | {readonly problem: string}>;
 	/**
@@ -40,7 +40,7 @@ export interface Runner {
 	/** Starts the subprocess ahead of the next job, if the runner keeps one. */
 	prepare(): void;
 	/** Kills the validator's process. */
-	end(): void;
+	stop(): void;
 }
 
 /** The argument of runner-process.ts, passed as JSON. */
@@ -50,7 +50,7 @@ export interface RunnerSetup {
 	/** As in `TrustedPath`. If false, an unprivileged runner imports the file through a descriptor of its directory. */
 	readonly isReachableByAll: boolean;
 	/** undefined: the runner keeps hekafsd's credentials. */
-	readonly user: Unprivileged | undefined;
+	readonly user: UnprivilegedUser | undefined;
 }
 
 /** IPC message from hekafsd to a module's subprocess. */
@@ -63,14 +63,14 @@ export interface RunnerJob {
 }
 
 /** IPC message from a module's subprocess to hekafsd. */
-export type RunnerAnswer =
+export type RunnerReply =
 	/** `paths` is the module's raw export; pass it to `checkPatterns`. */
 	| {readonly kind: 'ready'; readonly paths: unknown}
 	| {readonly kind: 'unfit'; readonly problem: string}
 	| {readonly kind: 'answer'; readonly id: number; readonly message: string | undefined};
 
 /** Converts a program's output to one line without control characters, truncated to `maxLength`. */
-export const messageOf = (text: string, maxLength = 500): string =>
+export const sanitizeOutput = (text: string, maxLength = 500): string =>
 	text
 		// oxlint-disable-next-line no-control-regex -- control characters must not reach a terminal
 		.replaceAll(/[\u0000-\u001F\u007F-\u009F\u2028\u2029]+/g, ' ')
@@ -78,7 +78,7 @@ export const messageOf = (text: string, maxLength = 500): string =>
 		.slice(0, maxLength);
 
 /** Deadline for a subprocess to load its validator. */
-const START_MAX_MS = 5000;
+const START_TIMEOUT_MS = 5000;
 
 /**
  * Runs as root. Opens the validator's directory ($1) as descriptor 7 and the tree ($2) as descriptor 8, unless the argument is
@@ -100,11 +100,11 @@ const TEST_ACCESS = `${LOCATE}; [ -r "$file" ] && [ -x "$file" ] || exit ${NO_AC
  */
 const unprivilegedArgv = (
 	{path, isReachableByAll}: TrustedPath,
-	{uid, gid, treeBase}: Unprivileged,
+	{uid, gid, treeBase}: UnprivilegedUser,
 	root: string,
 	script: string,
 ): string[] => {
-	const suffix = suffixBelow(treeBase, root);
+	const suffix = suffixInTree(treeBase, root);
 	return [
 		...['/bin/sh', '-c', OPEN_DIRECTORIES, 'sh', isReachableByAll ? '' : dirname(path)],
 		...(suffix === undefined ? ['', ''] : [treeBase!, suffix]),
@@ -119,19 +119,19 @@ const unprivilegedArgv = (
  * Runs a validator that is an executable. The content is passed on standard input. Exit code 0 accepts it; any other
  * code except 126 and 127 rejects it, with the output as the message.
  */
-export class CommandRunner implements Runner {
+export class CommandRunner implements ValidatorRunner {
 	readonly #plugin: PluginFile;
-	readonly #user: Unprivileged | undefined;
-	#process: Confined | undefined;
+	readonly #user: UnprivilegedUser | undefined;
+	#process: SandboxedProcess | undefined;
 
 	/** @param user undefined: the validator keeps hekafsd's credentials. */
-	constructor(plugin: PluginFile, user: Unprivileged | undefined) {
+	constructor(plugin: PluginFile, user: UnprivilegedUser | undefined) {
 		this.#plugin = plugin;
 		this.#user = user;
 	}
 
 	async load(): Promise<readonly string[] | {readonly problem: string}> {
-		const patterns = patternsOfCommand(this.#plugin);
+		const patterns = parseCommandPatterns(this.#plugin);
 		if ('problem' in patterns)
 			return {problem: `${patterns.problem}; its header needs a line '# hekafs-paths: PATTERN...'`};
 		const problem = this.#user && (await this.#testAccess(this.#user));
@@ -144,47 +144,50 @@ export class CommandRunner implements Runner {
 		if ('problem' in trusted) return {kind: 'failed', message: trusted.problem};
 		const argv =
 			this.#user === undefined ? [trusted.path] : unprivilegedArgv(trusted, this.#user, root, EXECUTE);
-		const process = confine([...argv, path], {env: {HEKAFS_PATH: path, HEKAFS_ROOT: root}, input: content});
+		const process = spawnSandboxed([...argv, path], {
+			env: {HEKAFS_PATH: path, HEKAFS_ROOT: root},
+			input: content,
+		});
 		const ended = await this.#waitForExit(process, Math.max(1, startMs + limitMs - performance.now()));
 		if (ended === undefined) return {kind: 'failed', message: `timed out after ${limitMs / 1000} s`};
 		const {code, how, output} = ended;
 		if (code === 0) return {kind: 'accepted'};
 		// A shell exits with 126 or 127 if it cannot execute the file.
 		if (code === null || code === 126 || code === 127)
-			return {kind: 'failed', message: `${how} ${messageOf(output, 200)}`.trim()};
-		return {kind: 'refused', message: messageOf(output) || how};
+			return {kind: 'failed', message: `${how} ${sanitizeOutput(output, 200)}`.trim()};
+		return {kind: 'refused', message: sanitizeOutput(output) || how};
 	}
 
 	prepare(): void {
 		// Each job starts its own process.
 	}
 
-	end(): void {
+	stop(): void {
 		this.#process?.kill();
 	}
 
 	/** @returns Why the user cannot run the validator; undefined if the user can. */
-	async #testAccess(user: Unprivileged): Promise<string | undefined> {
-		const trusted = await verifyBeforeStart(this.#plugin.file, START_MAX_MS);
+	async #testAccess(user: UnprivilegedUser): Promise<string | undefined> {
+		const trusted = await verifyBeforeStart(this.#plugin.file, START_TIMEOUT_MS);
 		if ('problem' in trusted) return trusted.problem;
-		const process = confine(unprivilegedArgv(trusted, user, '', TEST_ACCESS), {env: {}});
-		const ended = await this.#waitForExit(process, START_MAX_MS);
-		if (ended === undefined) return `did not start within ${START_MAX_MS / 1000} s`;
+		const process = spawnSandboxed(unprivilegedArgv(trusted, user, '', TEST_ACCESS), {env: {}});
+		const ended = await this.#waitForExit(process, START_TIMEOUT_MS);
+		if (ended === undefined) return `did not start within ${START_TIMEOUT_MS / 1000} s`;
 		if (ended.code === 0) return undefined;
 		return ended.code === NO_ACCESS
-			? accessProblem(trusted.path, user.uid, 'a+rx')
-			: `cannot start it as validator-user ${user.uid}:${user.gid}: ${messageOf(ended.output, 200) || ended.how}`;
+			? formatAccessProblem(trusted.path, user.uid, 'a+rx')
+			: `cannot start it as validator-user ${user.uid}:${user.gid}: ${sanitizeOutput(ended.output, 200) || ended.how}`;
 	}
 
 	/** Always kills the process group afterwards. @returns undefined on timeout. */
-	async #waitForExit(process: Confined, limitMs: number): Promise<ConfinedEnd | undefined> {
+	async #waitForExit(process: SandboxedProcess, limitMs: number): Promise<SandboxExit | undefined> {
 		this.#process = process;
 		let timer: NodeJS.Timeout | undefined;
-		const late = new Promise<undefined>(resolve => {
+		const timeout = new Promise<undefined>(resolve => {
 			timer = setTimeout(() => resolve(undefined), limitMs);
 		});
 		// The timeout also covers a process in uninterruptible sleep, which SIGKILL does not end.
-		const ended = await Promise.race([process.ended, late]);
+		const ended = await Promise.race([process.ended, timeout]);
 		clearTimeout(timer);
 		process.kill();
 		this.#process = undefined;
@@ -192,13 +195,13 @@ export class CommandRunner implements Runner {
 	}
 }
 
-const RUNNER = fileURLToPath(new URL(`runner-process${extname(import.meta.url)}`, import.meta.url));
+const RUNNER_SCRIPT = fileURLToPath(new URL(`runner-process${extname(import.meta.url)}`, import.meta.url));
 /** Limit of the V8 heap. */
 const HEAP_MAX_MIB = 128;
 
 const moduleArgv = (
 	{path: file, isReachableByAll}: TrustedPath,
-	user: Unprivileged | undefined,
+	user: UnprivilegedUser | undefined,
 ): string[] => [
 	...(user === undefined ? [] : ['setpriv', '--no-new-privs', '--']),
 	process.execPath,
@@ -206,33 +209,33 @@ const moduleArgv = (
 	`--max-old-space-size=${HEAP_MAX_MIB}`,
 	// Without this flag, Node resolves /proc/PID/fd/N to the real path, which the user cannot reach.
 	...(user === undefined || isReachableByAll ? [] : ['--preserve-symlinks']),
-	RUNNER,
+	RUNNER_SCRIPT,
 	JSON.stringify({file, isReachableByAll, user} satisfies RunnerSetup),
 ];
 
-const isAnswer = (message: unknown): message is RunnerAnswer =>
+const isReply = (message: unknown): message is RunnerReply =>
 	typeof message === 'object' && message !== null && 'kind' in message;
 
 /** A subprocess that has loaded its module. */
-interface Started {
-	readonly process: Confined;
+interface RunningModule {
+	readonly process: SandboxedProcess;
 	readonly patterns: readonly string[];
 }
 
 /** Runs a JavaScript validator in a long-lived subprocess, which is restarted after a failure. */
-export class ModuleRunner implements Runner {
+export class ModuleRunner implements ValidatorRunner {
 	readonly #file: string;
-	readonly #user: Unprivileged | undefined;
-	#started: Promise<Started | {readonly problem: string}> | undefined;
-	#process: Confined | undefined;
+	readonly #user: UnprivilegedUser | undefined;
+	#started: Promise<RunningModule | {readonly problem: string}> | undefined;
+	#process: SandboxedProcess | undefined;
 	/** Receives the subprocess's next message, or the reason why none will come. */
-	#hear: (said: RunnerAnswer | {readonly problem: string}) => void = () => undefined;
-	#id = 0;
+	#onReply: (reply: RunnerReply | {readonly problem: string}) => void = () => undefined;
+	#lastJobId = 0;
 	/** Incremented by `stop`, so that a launch in progress can detect it. */
-	#endCount = 0;
+	#stopCount = 0;
 
 	/** @param user undefined: the validator keeps hekafsd's credentials. */
-	constructor({file}: PluginFile, user: Unprivileged | undefined) {
+	constructor({file}: PluginFile, user: UnprivilegedUser | undefined) {
 		this.#user = user;
 		this.#file = file;
 	}
@@ -246,52 +249,53 @@ export class ModuleRunner implements Runner {
 		const started = await this.#start();
 		if ('problem' in started) return {kind: 'failed', message: started.problem};
 		const {process} = started;
-		const id = ++this.#id;
-		const answer = this.#next(process, limitMs, `timed out after ${limitMs / 1000} s`);
+		const id = ++this.#lastJobId;
+		const reply = this.#nextReply(process, limitMs, `timed out after ${limitMs / 1000} s`);
 		process.send({id, path, content, root});
-		const message = await answer;
-		if ('problem' in message) return this.#failed(message.problem);
-		if (message.kind !== 'answer' || message.id !== id) return this.#failed('sent an unexpected IPC message');
+		const message = await reply;
+		if ('problem' in message) return this.#stopAndFail(message.problem);
+		if (message.kind !== 'answer' || message.id !== id)
+			return this.#stopAndFail('sent an unexpected IPC message');
 		return message.message === undefined
 			? {kind: 'accepted'}
-			: {kind: 'refused', message: messageOf(message.message) || 'refused'};
+			: {kind: 'refused', message: sanitizeOutput(message.message) || 'refused'};
 	}
 
 	prepare(): void {
 		void this.#start();
 	}
 
-	end(): void {
-		this.#endCount++;
+	stop(): void {
+		this.#stopCount++;
 		this.#started = undefined;
 		this.#process?.kill();
 		this.#process = undefined;
-		this.#hear({problem: 'stopped by hekafsd'});
+		this.#onReply({problem: 'stopped by hekafsd'});
 	}
 
-	#failed(message: string): ValidatorOutcome {
-		this.end();
+	#stopAndFail(message: string): ValidatorOutcome {
+		this.stop();
 		return {kind: 'failed', message};
 	}
 
-	async #start(): Promise<Started | {readonly problem: string}> {
+	async #start(): Promise<RunningModule | {readonly problem: string}> {
 		return (this.#started ??= this.#launch());
 	}
 
-	async #launch(): Promise<Started | {readonly problem: string}> {
-		const endCount = this.#endCount;
-		const trusted = await verifyBeforeStart(this.#file, START_MAX_MS);
-		if (endCount !== this.#endCount) return {problem: 'stopped by hekafsd'};
+	async #launch(): Promise<RunningModule | {readonly problem: string}> {
+		const stopCount = this.#stopCount;
+		const trusted = await verifyBeforeStart(this.#file, START_TIMEOUT_MS);
+		if (stopCount !== this.#stopCount) return {problem: 'stopped by hekafsd'};
 		if ('problem' in trusted) {
-			this.end();
+			this.stop();
 			return trusted;
 		}
 		const argv = moduleArgv(trusted, this.#user);
-		const child: Confined = confine(argv, {
+		const child: SandboxedProcess = spawnSandboxed(argv, {
 			env: {},
 			onMessage: message => {
 				if (this.#process !== child) return;
-				this.#hear(isAnswer(message) ? message : {problem: 'sent an unexpected IPC message'});
+				this.#onReply(isReply(message) ? message : {problem: 'sent an unexpected IPC message'});
 			},
 		});
 		this.#process = child;
@@ -299,36 +303,40 @@ export class ModuleRunner implements Runner {
 		// weeks.
 		void child.ended.then(({how, output}) => {
 			if (this.#process !== child) return;
-			const said = messageOf(output, 200);
-			this.#hear({problem: said === '' ? how : `${how}: ${said}`});
+			const detail = sanitizeOutput(output, 200);
+			this.#onReply({problem: detail === '' ? how : `${how}: ${detail}`});
 			// If the process exits between jobs, the next job restarts it.
-			this.end();
+			this.stop();
 		});
-		const first = await this.#next(child, START_MAX_MS, `did not start within ${START_MAX_MS / 1000} s`);
+		const first = await this.#nextReply(
+			child,
+			START_TIMEOUT_MS,
+			`did not start within ${START_TIMEOUT_MS / 1000} s`,
+		);
 		const patterns =
 			'problem' in first
 				? {problem: first.problem}
 				: checkPatterns(first.kind === 'ready' ? first.paths : undefined);
 		if ('problem' in patterns) {
 			child.kill();
-			if (this.#process === child) this.end();
+			if (this.#process === child) this.stop();
 			return {problem: patterns.problem};
 		}
 		return {process: child, patterns};
 	}
 
 	/** Waits for the subprocess's next message. Returns a `problem` on timeout or exit. */
-	async #next(
-		process: Confined,
+	async #nextReply(
+		process: SandboxedProcess,
 		limitMs: number,
-		late: string,
-	): Promise<RunnerAnswer | {readonly problem: string}> {
+		timeoutMessage: string,
+	): Promise<RunnerReply | {readonly problem: string}> {
 		if (this.#process !== process) return {problem: 'the process has exited'};
 		return new Promise(resolve => {
-			const timer = setTimeout(() => resolve({problem: late}), limitMs);
-			this.#hear = said => {
+			const timer = setTimeout(() => resolve({problem: timeoutMessage}), limitMs);
+			this.#onReply = reply => {
 				clearTimeout(timer);
-				resolve(said);
+				resolve(reply);
 			};
 		});
 	}

@@ -33,7 +33,7 @@ const modeProblem = (path: string, {mode}: Stats): string | undefined =>
 const ancestorProblem = (path: string, stats: Stats): string | undefined =>
 	ownerProblem(path, stats) ?? ((stats.mode & STICKY) === 0 ? modeProblem(path, stats) : undefined);
 
-const componentsOf = (path: string): string[] => path.split('/').filter(name => name !== '' && name !== '.');
+const splitPath = (path: string): string[] => path.split('/').filter(name => name !== '' && name !== '.');
 
 const isReachableByAll = (path: string, directories: ReadonlyMap<string, Stats>): boolean => {
 	if (path === '/') return true;
@@ -53,7 +53,7 @@ const isReachableByAll = (path: string, directories: ReadonlyMap<string, Stats>)
  */
 export const resolveTrustedPath = async (path: string): Promise<TrustedPath | {readonly problem: string}> => {
 	const visited = new Map([['/', await lstat('/')]]);
-	const pending = componentsOf(path);
+	const pending = splitPath(path);
 	let current = '/';
 	let symlinks = 0;
 	for (let name = pending.shift(); name !== undefined; name = pending.shift()) {
@@ -75,7 +75,7 @@ export const resolveTrustedPath = async (path: string): Promise<TrustedPath | {r
 			throw Object.assign(new Error(`too many levels of symbolic links: ${path}`), {code: 'ELOOP'});
 		const target = await readlink(next);
 		if (isAbsolute(target)) current = '/';
-		pending.unshift(...componentsOf(target));
+		pending.unshift(...splitPath(target));
 	}
 	const stats = visited.get(current)!;
 	const problem = ownerProblem(current, stats) ?? modeProblem(current, stats);

@@ -27,7 +27,7 @@ export interface TreeBase {
 }
 
 /** How to start a validator without privileges. */
-export interface Unprivileged extends UserIds {
+export interface UnprivilegedUser extends UserIds {
 	/** `TreeBase.path`; undefined if there is no tree, as with `--check-config`. */
 	readonly treeBase: string | undefined;
 }
@@ -58,7 +58,7 @@ const allowSearch = (directory: string, gid: number): void => {
 export const prepareValidatorUser = async (
 	user: string,
 	tree: TreeBase | undefined,
-): Promise<Unprivileged | undefined | {readonly problem: string}> => {
+): Promise<UnprivilegedUser | undefined | {readonly problem: string}> => {
 	try {
 		const ids = await lookUpUser(user);
 		if (ids === undefined)

@@ -2,13 +2,19 @@
  * Loads the validators of a folder, reloads them when their files change, queues their jobs, and keeps the recent
  * rejections.
  */
-import {matcherOf} from '../util/globs.ts';
-import {pathText} from '../journal/log.ts';
-import {digestPlugin, type Folder, type PluginFile, type PluginProblem, readFolder} from './folder.ts';
+import {compileGlobs} from '../util/globs.ts';
+import {escapePath} from '../journal/log.ts';
+import {
+	digestPlugin,
+	type PluginFolderScan,
+	type PluginFile,
+	type PluginProblem,
+	scanPluginFolder,
+} from './folder.ts';
 import {
 	CommandRunner,
 	ModuleRunner,
-	type Runner,
+	type ValidatorRunner,
 	type ValidatorJob,
 	type ValidatorOutcome,
 } from './runners.ts';
@@ -16,14 +22,14 @@ import {prepareValidatorUser, type TreeBase} from './validator-user.ts';
 
 /** Maximum length of a validator's queue, and maximum time that a job may wait in it. */
 const QUEUE_MAX = 128;
-const WAIT_MAX_MS = 3000;
+const QUEUE_TIMEOUT_MS = 3000;
 /** Backoff after the second consecutive failure. It doubles with each further failure, up to the maximum. */
-const FIRST_REST_MS = 500;
-const LONGEST_REST_MS = 30_000;
+const INITIAL_BACKOFF_MS = 500;
+const MAX_BACKOFF_MS = 30_000;
 
 /** Returns a validator's backoff in milliseconds after a number of consecutive failures. */
-export const restAfterFailures = (failures: number): number =>
-	failures < 2 ? 0 : Math.min(LONGEST_REST_MS, FIRST_REST_MS * 2 ** (failures - 2));
+export const validatorBackoffMs = (failures: number): number =>
+	failures < 2 ? 0 : Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** (failures - 2));
 
 interface QueuedJob {
 	readonly job: ValidatorJob;
@@ -47,19 +53,25 @@ export class Validator {
 	/** Why the last job returned no result; undefined if it returned one. */
 	problem: string | undefined;
 	readonly matches: (path: string) => boolean;
-	readonly #runner: Runner;
+	readonly #runner: ValidatorRunner;
 	readonly #limitMs: number;
 	readonly #queue: QueuedJob[] = [];
 	#busy = false;
-	#ended = false;
+	#stopped = false;
 	#failures = 0;
 	#retryAtMs = 0;
 
-	constructor(name: string, patterns: readonly string[], runner: Runner, limitMs: number, digest?: string) {
+	constructor(
+		name: string,
+		patterns: readonly string[],
+		runner: ValidatorRunner,
+		limitMs: number,
+		digest?: string,
+	) {
 		this.digest = digest;
 		this.name = name;
 		this.patterns = patterns;
-		this.matches = matcherOf(patterns);
+		this.matches = compileGlobs(patterns);
 		this.#runner = runner;
 		this.#limitMs = limitMs;
 	}
@@ -73,33 +85,33 @@ export class Validator {
 				resolve({kind: 'failed', message: `queue is full (${QUEUE_MAX} files)`});
 				return;
 			}
-			const timer = setTimeout(() => this.#giveUp(waiting), WAIT_MAX_MS);
-			const waiting: QueuedJob = {job, resolve, timer};
-			this.#queue.push(waiting);
-			void this.#serve();
+			const timer = setTimeout(() => this.#expire(queued), QUEUE_TIMEOUT_MS);
+			const queued: QueuedJob = {job, resolve, timer};
+			this.#queue.push(queued);
+			void this.#drainQueue();
 		});
-		if (this.#ended || outcome.kind === 'gone') return {kind: 'gone'};
+		if (this.#stopped || outcome.kind === 'gone') return {kind: 'gone'};
 		if (job.isDryRun !== true) this.counts[outcome.kind]++;
 		return outcome;
 	}
 
 	/** Stops the validator. Queued jobs resolve as `gone`. */
-	end(): void {
-		this.#ended = true;
-		this.#runner.end();
+	stop(): void {
+		this.#stopped = true;
+		this.#runner.stop();
 		for (const {resolve, timer} of this.#queue.splice(0)) {
 			clearTimeout(timer);
 			resolve({kind: 'gone'});
 		}
 	}
 
-	#giveUp(waiting: QueuedJob): void {
-		const at = this.#queue.indexOf(waiting);
+	#expire(queued: QueuedJob): void {
+		const at = this.#queue.indexOf(queued);
 		if (at >= 0) this.#queue.splice(at, 1);
-		waiting.resolve({kind: 'failed', message: `busy with other files for ${WAIT_MAX_MS / 1000} s`});
+		queued.resolve({kind: 'failed', message: `busy with other files for ${QUEUE_TIMEOUT_MS / 1000} s`});
 	}
 
-	async #serve(): Promise<void> {
+	async #drainQueue(): Promise<void> {
 		if (this.#busy) return;
 		this.#busy = true;
 		for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift()) {
@@ -110,20 +122,20 @@ export class Validator {
 	}
 
 	async #run(job: ValidatorJob): Promise<ValidatorOutcome> {
-		const restMs = this.#retryAtMs - performance.now();
-		if (restMs > 0) {
-			const seconds = Math.ceil(restMs / 1000);
+		const remainingMs = this.#retryAtMs - performance.now();
+		if (remainingMs > 0) {
+			const seconds = Math.ceil(remainingMs / 1000);
 			return {kind: 'failed', message: `${this.problem ?? 'unknown error'}; next attempt in ${seconds} s`};
 		}
 		const outcome = await this.#runner.run(job, this.#limitMs);
 		if (job.isDryRun === true) {
-			if (outcome.kind === 'failed' && !this.#ended) this.#runner.prepare();
-		} else if (outcome.kind === 'failed' && !this.#ended) {
+			if (outcome.kind === 'failed' && !this.#stopped) this.#runner.prepare();
+		} else if (outcome.kind === 'failed' && !this.#stopped) {
 			this.#failures++;
 			this.problem = outcome.message;
-			const rest = restAfterFailures(this.#failures);
-			this.#retryAtMs = performance.now() + rest;
-			if (rest === 0) this.#runner.prepare();
+			const backoffMs = validatorBackoffMs(this.#failures);
+			this.#retryAtMs = performance.now() + backoffMs;
+			if (backoffMs === 0) this.#runner.prepare();
 		} else {
 			this.#failures = 0;
 			this.problem = undefined;
@@ -150,7 +162,7 @@ interface ValidatorsOptions {
 }
 
 /** Why content was rejected. */
-interface ContentRefusal {
+interface ContentRejection {
 	readonly validator: string;
 	readonly message: string;
 }
@@ -164,7 +176,7 @@ export interface DryRunResult {
 	readonly message: string | null;
 }
 
-interface Loaded {
+interface LoadedValidator {
 	readonly stamp: string;
 	readonly validator: Validator;
 }
@@ -173,7 +185,7 @@ interface Loaded {
  * A file that failed to load. It is retried even if unchanged, because the cause may be system load or a file that it
  * imports.
  */
-interface Unfit {
+interface LoadFailure {
 	readonly stamp: string;
 	readonly problem: string;
 	/** Number of consecutive failures. */
@@ -185,26 +197,28 @@ interface Unfit {
 const loadRunner = async (
 	file: PluginFile,
 	options: ValidatorsOptions,
-): Promise<{readonly runner: Runner; readonly patterns: readonly string[]} | {readonly problem: string}> => {
+): Promise<
+	{readonly runner: ValidatorRunner; readonly patterns: readonly string[]} | {readonly problem: string}
+> => {
 	const user = await prepareValidatorUser(options.user, options.tree);
 	if (user !== undefined && 'problem' in user) return user;
 	const runner = file.kind === 'module' ? new ModuleRunner(file, user) : new CommandRunner(file, user);
 	const patterns = await runner.load();
 	if (!('problem' in patterns)) return {runner, patterns};
-	runner.end();
+	runner.stop();
 	return patterns;
 };
 
 /** The validators of one folder. */
 export class Validators {
-	readonly #o: ValidatorsOptions;
-	readonly #loaded = new Map<string, Loaded>();
+	readonly #options: ValidatorsOptions;
+	readonly #loaded = new Map<string, LoadedValidator>();
 	/** Keyed by file name. */
-	readonly #unfit = new Map<string, Unfit>();
+	readonly #loadFailures = new Map<string, LoadFailure>();
 	#folderProblems: readonly PluginProblem[] = [];
 
 	constructor(options: ValidatorsOptions) {
-		this.#o = options;
+		this.#options = options;
 	}
 
 	get all(): readonly Validator[] {
@@ -217,21 +231,24 @@ export class Validators {
 	}
 
 	get problems(): readonly PluginProblem[] {
-		return [...this.#folderProblems, ...[...this.#unfit].map(([name, {problem}]) => ({name, problem}))];
+		return [
+			...this.#folderProblems,
+			...[...this.#loadFailures].map(([name, {problem}]) => ({name, problem})),
+		];
 	}
 
 	/**
 	 * Rescans the folder, and loads, replaces or removes validators.
 	 * @returns Whether the loaded validators have changed.
 	 */
-	async renew(): Promise<boolean> {
-		const folder = await readFolder(this.#o.directory);
-		this.#noteProblems(folder);
+	async reload(): Promise<boolean> {
+		const folder = await scanPluginFolder(this.#options.directory);
+		this.#updateProblems(folder);
 		const names = new Set(folder.files.map(({name}) => name));
 		const gone = [...this.#loaded.keys()].filter(name => !names.has(name));
-		for (const name of gone) this.#end(name);
-		for (const name of [...this.#unfit.keys()]) if (!names.has(name)) this.#unfit.delete(name);
-		const due = folder.files.filter(file => this.#isToLoad(file));
+		for (const name of gone) this.#unload(name);
+		for (const name of [...this.#loadFailures.keys()]) if (!names.has(name)) this.#loadFailures.delete(name);
+		const due = folder.files.filter(file => this.#needsLoad(file));
 		const results = await Promise.all(due.map(async file => this.#load(file)));
 		return gone.length > 0 || results.some(Boolean);
 	}
@@ -242,13 +259,13 @@ export class Validators {
 	 * @param root A directory in which validators can read the tree; empty while nothing is mounted.
 	 * @returns The first rejection; undefined if the content may be saved.
 	 */
-	async check(path: string, content: Uint8Array, root: string): Promise<ContentRefusal | undefined> {
+	async check(path: string, content: Uint8Array, root: string): Promise<ContentRejection | undefined> {
 		for (const {validator, outcome} of await this.#runMatching({path, content, root})) {
 			if (outcome.kind === 'accepted' || outcome.kind === 'gone') continue;
 			const {message} = outcome;
 			if (outcome.kind === 'refused') return {validator: validator.name, message};
-			this.#o.log(`validator ${validator.name} failed: ${message}`);
-			if (this.#o.onFailure === 'refuse')
+			this.#options.log(`validator ${validator.name} failed: ${message}`);
+			if (this.#options.onFailure === 'refuse')
 				return {validator: validator.name, message: `the validator failed: ${message}`};
 		}
 		return undefined;
@@ -270,71 +287,72 @@ export class Validators {
 	}
 
 	/** Stops all validators. */
-	end(): void {
-		for (const name of [...this.#loaded.keys()]) this.#end(name, false);
+	stop(): void {
+		for (const name of [...this.#loaded.keys()]) this.#unload(name, false);
 	}
 
 	/** Never returns the outcome `gone`: that validator may have been replaced, so the job is repeated. */
 	async #runMatching(
 		job: ValidatorJob,
 	): Promise<ReadonlyArray<{validator: Validator; outcome: ValidatorOutcome}>> {
-		const asked = this.all.filter(validator => validator.matches(job.path));
+		const matching = this.all.filter(validator => validator.matches(job.path));
 		const outcomes = await Promise.all(
-			asked.map(async validator => ({validator, outcome: await validator.check(job)})),
+			matching.map(async validator => ({validator, outcome: await validator.check(job)})),
 		);
 		return outcomes.some(({outcome}) => outcome.kind === 'gone') ? this.#runMatching(job) : outcomes;
 	}
 
-	#isToLoad({name, stamp}: PluginFile): boolean {
-		const unfit = this.#unfit.get(name);
-		if (unfit?.stamp === stamp) return performance.now() >= unfit.retryAtMs;
-		return (unfit ?? this.#loaded.get(name))?.stamp !== stamp;
+	#needsLoad({name, stamp}: PluginFile): boolean {
+		const failure = this.#loadFailures.get(name);
+		if (failure?.stamp === stamp) return performance.now() >= failure.retryAtMs;
+		return (failure ?? this.#loaded.get(name))?.stamp !== stamp;
 	}
 
-	#end(name: string, tell = true): void {
-		this.#loaded.get(name)?.validator.end();
+	#unload(name: string, shouldLog = true): void {
+		this.#loaded.get(name)?.validator.stop();
 		this.#loaded.delete(name);
-		if (tell) this.#o.log(`validator ${name} unloaded`);
+		if (shouldLog) this.#options.log(`validator ${name} unloaded`);
 	}
 
 	/** If a new version fails to load, the previous version stays loaded. @returns Whether the file was loaded. */
 	async #load(file: PluginFile): Promise<boolean> {
 		const {name, stamp} = file;
-		const loaded = await loadRunner(file, this.#o);
+		const loaded = await loadRunner(file, this.#options);
 		if ('problem' in loaded) {
 			const {problem} = loaded;
-			const known = this.#unfit.get(name);
+			const known = this.#loadFailures.get(name);
 			const before = known?.stamp === stamp ? known : undefined;
 			const failures = (before?.failures ?? 0) + 1;
-			const retryAtMs = performance.now() + restAfterFailures(failures);
-			this.#unfit.set(name, {stamp, problem, failures, retryAtMs});
-			const instead = this.#loaded.has(name) ? '; keeping the previous version' : '';
-			if (problem !== before?.problem) this.#o.log(`validator ${name} failed to load: ${problem}${instead}`);
+			const retryAtMs = performance.now() + validatorBackoffMs(failures);
+			this.#loadFailures.set(name, {stamp, problem, failures, retryAtMs});
+			const suffix = this.#loaded.has(name) ? '; keeping the previous version' : '';
+			if (problem !== before?.problem)
+				this.#options.log(`validator ${name} failed to load: ${problem}${suffix}`);
 			return false;
 		}
 		const {runner, patterns} = loaded;
 		const digest = await digestPlugin(file);
-		this.#unfit.delete(name);
-		this.#loaded.get(name)?.validator.end();
+		this.#loadFailures.delete(name);
+		this.#loaded.get(name)?.validator.stop();
 		this.#loaded.set(name, {
 			stamp,
-			validator: new Validator(name, patterns, runner, this.#o.limitMs, digest),
+			validator: new Validator(name, patterns, runner, this.#options.limitMs, digest),
 		});
-		this.#o.log(`validator ${name} loaded for ${patterns.join(' ')}`);
+		this.#options.log(`validator ${name} loaded for ${patterns.join(' ')}`);
 		return true;
 	}
 
-	#noteProblems({problems}: Folder): void {
+	#updateProblems({problems}: PluginFolderScan): void {
 		const known = new Set(this.#folderProblems.map(({name, problem}) => `${name} ${problem}`));
 		for (const {name, problem} of problems)
-			if (!known.has(`${name} ${problem}`)) this.#o.log(`plugin ${name} skipped: ${problem}`);
+			if (!known.has(`${name} ${problem}`)) this.#options.log(`plugin ${name} skipped: ${problem}`);
 		this.#folderProblems = problems;
 	}
 }
 
 // The most recent rejections on this node, for `.hekafs/rejected`.
 
-const KEPT = 100;
+const MAX_REJECTIONS = 100;
 /** Users control the length of paths, and all files in `.hekafs` share one fixed-size status buffer. */
 export const TEXT_MAX_BYTES = 256 * 1024;
 
@@ -350,17 +368,17 @@ export interface Rejection {
 }
 
 /** Formats a rejection as a log line. The support bundle masks log lines that start with "refused". */
-export const rejectionText = ({path, validator, message, uid}: Rejection): string =>
-	`refused ${pathText(path)} from uid ${uid}: ${validator}: ${message}`;
+export const formatRejection = ({path, validator, message, uid}: Rejection): string =>
+	`refused ${escapePath(path)} from uid ${uid}: ${validator}: ${message}`;
 
 /** The last 100 rejections. */
-export class Rejections {
-	#kept: readonly Rejection[] = [];
+export class RecentRejections {
+	#recent: readonly Rejection[] = [];
 
 	/** Adds a rejection. It replaces an earlier rejection of the same handle. */
 	add(rejection: Rejection): void {
 		this.#withdraw(rejection.fh);
-		this.#kept = [...this.#kept, rejection].slice(-KEPT);
+		this.#recent = [...this.#recent, rejection].slice(-MAX_REJECTIONS);
 	}
 
 	/**
@@ -368,19 +386,19 @@ export class Rejections {
 	 * a duplicate of its descriptor.
 	 * @returns Whether the handle had a rejection.
 	 */
-	accepted(fh: number): boolean {
-		const before = this.#kept.length;
+	withdrawAccepted(fh: number): boolean {
+		const before = this.#recent.length;
 		this.#withdraw(fh);
-		return this.#kept.length < before;
+		return this.#recent.length < before;
 	}
 
 	/**
 	 * Detaches a rejection from its handle when the handle is closed, because the number may be reused.
 	 * @returns The final rejection, if the handle had one.
 	 */
-	settle(fh: number): Rejection | undefined {
-		const found = this.#kept.find(each => each.fh === fh);
-		this.#kept = this.#kept.map(each => (each === found ? {...each, fh: undefined} : each));
+	finalize(fh: number): Rejection | undefined {
+		const found = this.#recent.find(each => each.fh === fh);
+		this.#recent = this.#recent.map(each => (each === found ? {...each, fh: undefined} : each));
 		return found;
 	}
 
@@ -389,9 +407,9 @@ export class Rejections {
 	 * to fit TEXT_MAX_BYTES.
 	 */
 	get text(): string {
-		const lines = this.#kept.map(
+		const lines = this.#recent.map(
 			({timeMs, path, validator, message}) =>
-				`${[new Date(timeMs).toISOString(), pathText(path), validator, message].join('\t')}\n`,
+				`${[new Date(timeMs).toISOString(), escapePath(path), validator, message].join('\t')}\n`,
 		);
 		let bytes = 0;
 		const tooOld = lines.findLastIndex(line => (bytes += Buffer.byteLength(line)) > TEXT_MAX_BYTES);
@@ -399,6 +417,6 @@ export class Rejections {
 	}
 
 	#withdraw(fh: number | undefined): void {
-		if (fh !== undefined) this.#kept = this.#kept.filter(each => each.fh !== fh);
+		if (fh !== undefined) this.#recent = this.#recent.filter(each => each.fh !== fh);
 	}
 }

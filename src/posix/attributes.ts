@@ -29,12 +29,12 @@ export type TimeChange = {readonly sec: bigint; readonly nsec: number} | 'now' |
 /** Special values of tv_nsec, from linux/stat.h. */
 const UTIME_NOW = 0x3fffffff;
 const UTIME_OMIT = 0x3ffffffe;
-const timesCell = Buffer.alloc(32);
+const timesBuffer = Buffer.alloc(32);
 
 const putTime = (time: TimeChange, at: number): void => {
-	timesCell.writeBigInt64LE(typeof time === 'string' ? 0n : time.sec, at);
+	timesBuffer.writeBigInt64LE(typeof time === 'string' ? 0n : time.sec, at);
 	const nsec = time === 'now' ? UTIME_NOW : time === 'omit' ? UTIME_OMIT : time.nsec;
-	timesCell.writeBigInt64LE(BigInt(nsec), at + 8);
+	timesBuffer.writeBigInt64LE(BigInt(nsec), at + 8);
 };
 
 /** Changes the mode of an open file. See fchmod(2). */
@@ -67,14 +67,14 @@ export const utimensat = (
 ): number => {
 	putTime(atime, 0);
 	putTime(mtime, 16);
-	return checked(sysUtimensat(dirfd, path, timesCell, flags));
+	return checked(sysUtimensat(dirfd, path, timesBuffer, flags));
 };
 
 /** Sets the timestamps of an open file, which must not be an O.PATH descriptor. See futimens(3). */
 export const futimens = (fd: number, atime: TimeChange, mtime: TimeChange): number => {
 	putTime(atime, 0);
 	putTime(mtime, 16);
-	return checked(sysFutimens(fd, timesCell));
+	return checked(sysFutimens(fd, timesBuffer));
 };
 
 export const STATFS_SIZE = 120;
@@ -119,18 +119,18 @@ export const FS_IMMUTABLE = 0x10;
 /** FS_SYNC_FL: a change is on the disk when the call that makes it returns. New files inherit the flag from their directory. */
 export const FS_SYNCHRONOUS = 0x8;
 
-const flagsCell = Buffer.alloc(8);
+const flagsBuffer = Buffer.alloc(8);
 
 /** Returns the inode flags of an open file or directory; -ENOTTY or -EOPNOTSUPP if the filesystem has none. */
 export const getInodeFlags = (fd: number): number => {
-	flagsCell.fill(0);
-	const result = checked(sysIoctl(fd, FS_IOC_GETFLAGS, flagsCell));
-	return result < 0 ? result : flagsCell.readInt32LE(0);
+	flagsBuffer.fill(0);
+	const result = checked(sysIoctl(fd, FS_IOC_GETFLAGS, flagsBuffer));
+	return result < 0 ? result : flagsBuffer.readInt32LE(0);
 };
 
 /** Replaces the inode flags of an open file or directory. Returns 0 or a negative errno. */
 export const setInodeFlags = (fd: number, flags: number): number => {
-	flagsCell.fill(0);
-	flagsCell.writeInt32LE(flags, 0);
-	return checked(sysIoctl(fd, FS_IOC_SETFLAGS, flagsCell));
+	flagsBuffer.fill(0);
+	flagsBuffer.writeInt32LE(flags, 0);
+	return checked(sysIoctl(fd, FS_IOC_SETFLAGS, flagsBuffer));
 };

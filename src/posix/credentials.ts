@@ -22,7 +22,7 @@ export const setfsuid = (uid: number): number => sysSetfsuid(uid);
 /** Like `setfsuid`, for the group; call this one first. Returns the previous gid. */
 export const setfsgid = (gid: number): number => sysSetfsgid(gid);
 
-const groupsCell = Buffer.alloc(4 * 64);
+const groupsBuffer = Buffer.alloc(4 * 64);
 
 /**
  * Sets this thread's supplementary groups with the raw system call, because glibc's setgroups changes all threads.
@@ -33,8 +33,8 @@ export const setThreadGroups = (groups: readonly number[]): number => {
 	const number = syscallNumber('setgroups');
 	if (number === undefined) return -ENOSYS;
 	const count = Math.min(groups.length, 64);
-	for (let i = 0; i < count; i++) groupsCell.writeUInt32LE(groups[i]!, i * 4);
-	return checked(sysSyscall(number, count, groupsCell));
+	for (let i = 0; i < count; i++) groupsBuffer.writeUInt32LE(groups[i]!, i * 4);
+	return checked(sysSyscall(number, count, groupsBuffer));
 };
 
 /** Returns the calling thread's ID, as listed in /proc/PID/task. */

@@ -142,9 +142,9 @@ const NAMES = new Map<number, string>(Object.entries(ERRNO).map(([name, number])
 export const errnoName = (errno: number): string => NAMES.get(Math.abs(errno)) ?? `errno ${Math.abs(errno)}`;
 
 /** Creates an error with a `code`, like those that node:fs throws. */
-export const systemError = (code: string, what: string): NodeJS.ErrnoException =>
-	Object.assign(new Error(`${code}: ${what}`), {code});
+export const systemError = (code: string, message: string): NodeJS.ErrnoException =>
+	Object.assign(new Error(`${code}: ${message}`), {code});
 
 /** Whether a system error has one of these codes, such as `ENOENT`. */
-export const isCode = (error: unknown, ...codes: string[]): boolean =>
+export const hasErrorCode = (error: unknown, ...codes: string[]): boolean =>
 	codes.includes((error as NodeJS.ErrnoException).code ?? '');

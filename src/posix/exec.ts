@@ -16,8 +16,8 @@ const FD_CLOEXEC = 1;
  * Clears or sets FD_CLOEXEC. A descriptor without it is also inherited by every child process.
  * @returns 0 or a negative errno.
  */
-export const keepInExec = (fd: number, isKept: boolean): number =>
-	checked(sysFcntl(fd, F_SETFD, isKept ? 0 : FD_CLOEXEC));
+export const setInheritable = (fd: number, isInheritable: boolean): number =>
+	checked(sysFcntl(fd, F_SETFD, isInheritable ? 0 : FD_CLOEXEC));
 
 /**
  * Replaces this process's program. All other threads are terminated, whatever they are doing.

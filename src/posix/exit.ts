@@ -11,19 +11,19 @@ const sysSignal = bind<(signal: number, handler: number) => number>(
 /** asm-generic/signal-defs.h */
 const SIG_DFL = 0;
 /** An exit takes milliseconds; the margin is for overloaded machines. */
-const EXIT_LIMIT_S = 10;
+const EXIT_TIMEOUT_S = 10;
 
 /** Calls _exit(2), skipping all of Node.js's cleanup. */
-export const exitAtOnce = (code: number): void => void sysExit(code);
+export const exitImmediately = (code: number): void => void sysExit(code);
 
 /**
  * Arranges for SIGALRM to kill this process if its exit hangs. An exiting Node.js joins all threads and runs no
  * timers. A thread may be stuck in a dead mount, and Node.js 24 has been seen to wait indefinitely for a V8 thread.
  */
-export const limitExit = (): void => {
+export const installExitTimeout = (): void => {
 	process.on('exit', () => {
 		// execa handles SIGALRM while a subprocess runs, but listeners are no longer called at this point.
 		sysSignal(constants.signals.SIGALRM, SIG_DFL);
-		sysAlarm(EXIT_LIMIT_S);
+		sysAlarm(EXIT_TIMEOUT_S);
 	});
 };

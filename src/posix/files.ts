@@ -73,7 +73,7 @@ const sysOpenat2 = bind<(number: Int64, dirfd: Int64, path: CString, how: Buffer
 /** RESOLVE_NO_XDEV, RESOLVE_NO_SYMLINKS and RESOLVE_BENEATH of linux/openat2.h. */
 const RESOLVE_WITHIN = 0x01 | 0x04 | 0x08;
 /** `struct open_how`: flags, mode, resolve; u64 each. */
-const howCell = Buffer.alloc(24);
+const openHowBuffer = Buffer.alloc(24);
 
 /**
  * Opens an existing file beneath a directory, without crossing mount points, following symbolic links or escaping
@@ -84,9 +84,9 @@ const howCell = Buffer.alloc(24);
 export const openWithin = (dirfd: number, path: CString, flags: number): number => {
 	const number = syscallNumber('openat2');
 	if (number === undefined) return -ENOSYS;
-	howCell.writeBigUInt64LE(BigInt(flags), 0);
-	howCell.writeBigUInt64LE(BigInt(RESOLVE_WITHIN), 16);
-	return checked(sysOpenat2(number, dirfd, path, howCell, howCell.length));
+	openHowBuffer.writeBigUInt64LE(BigInt(flags), 0);
+	openHowBuffer.writeBigUInt64LE(BigInt(RESOLVE_WITHIN), 16);
+	return checked(sysOpenat2(number, dirfd, path, openHowBuffer, openHowBuffer.length));
 };
 
 /** Closes a descriptor. Never retry: Linux frees it even when the result is EINTR or EIO. */
@@ -130,8 +130,8 @@ export const fallocate = (fd: number, mode: number, offset: Int64, length: Int64
 export const lseek = (fd: number, offset: Int64, whence: number): bigint =>
 	checked64(sysLseek(fd, offset, whence));
 
-const fromOffsetCell = Buffer.alloc(8);
-const toOffsetCell = Buffer.alloc(8);
+const fromOffsetBuffer = Buffer.alloc(8);
+const toOffsetBuffer = Buffer.alloc(8);
 
 /** Copies between two open files without moving their positions. Returns the number of bytes copied. */
 export const copyFileRange = (
@@ -141,9 +141,9 @@ export const copyFileRange = (
 	toOffset: bigint,
 	size: Int64,
 ): number => {
-	fromOffsetCell.writeBigInt64LE(fromOffset);
-	toOffsetCell.writeBigInt64LE(toOffset);
-	return checked(sysCopyFileRange(from, fromOffsetCell, to, toOffsetCell, size, 0));
+	fromOffsetBuffer.writeBigInt64LE(fromOffset);
+	toOffsetBuffer.writeBigInt64LE(toOffset);
+	return checked(sysCopyFileRange(from, fromOffsetBuffer, to, toOffsetBuffer, size, 0));
 };
 
 const sysDup = bind<(fd: number) => number>('int dup(int fd)');
@@ -171,4 +171,4 @@ const MFD_CLOEXEC = 1;
  * @param name Shown only in /proc.
  * @returns A descriptor or a negative errno.
  */
-export const memoryFile = (name: string): number => checked(sysMemfdCreate(cstring(name), MFD_CLOEXEC));
+export const createMemoryFile = (name: string): number => checked(sysMemfdCreate(cstring(name), MFD_CLOEXEC));

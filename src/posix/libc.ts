@@ -61,7 +61,7 @@ export const checked = (result: Int64): number => {
 };
 
 /** The arguments of pooled calls in progress, retained against garbage collection. */
-const inPool = new Set<unknown>();
+const pendingArguments = new Set<unknown>();
 
 /**
  * Binds a C prototype to run in libuv's thread pool.
@@ -74,7 +74,7 @@ export const bindPooled = <A extends readonly unknown[]>(
 	const func = library.func(prototype);
 	return async (...args) => {
 		// koffi passes the addresses of buffers and does not keep them from being collected.
-		inPool.add(args);
+		pendingArguments.add(args);
 		try {
 			return await new Promise((resolve, reject) => {
 				// errno belongs to this call only inside the callback.
@@ -83,7 +83,7 @@ export const bindPooled = <A extends readonly unknown[]>(
 				);
 			});
 		} finally {
-			inPool.delete(args);
+			pendingArguments.delete(args);
 		}
 	};
 };

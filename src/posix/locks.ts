@@ -27,19 +27,19 @@ export interface ByteLock {
 export const OFFSET_MAX = 0x7fffffffffffffffn;
 
 /** struct flock of 64-bit machines: type s16 @0, whence s16 @2, start s64 @8, len s64 @16, pid s32 @24. */
-const lockCell = Buffer.alloc(32);
+const lockBuffer = Buffer.alloc(32);
 
 const putLock = (type: number, start: bigint, end: bigint): void => {
-	lockCell.fill(0);
-	lockCell.writeInt16LE(type, 0);
-	lockCell.writeBigInt64LE(start, 8);
-	lockCell.writeBigInt64LE(end >= OFFSET_MAX ? 0n : end - start + 1n, 16);
+	lockBuffer.fill(0);
+	lockBuffer.writeInt16LE(type, 0);
+	lockBuffer.writeBigInt64LE(start, 8);
+	lockBuffer.writeBigInt64LE(end >= OFFSET_MAX ? 0n : end - start + 1n, 16);
 };
 
 /** Allocates a `struct flock` for an exclusive lock on the whole file. */
 export const wholeFileLock = (): Buffer => {
 	putLock(F.WRLCK, 0n, OFFSET_MAX);
-	return Buffer.from(lockCell);
+	return Buffer.from(lockBuffer);
 };
 
 /**
@@ -55,20 +55,20 @@ export const flock = (fd: number, operation: number): number => checked(sysFlock
  */
 export const ofdSetLock = (fd: number, type: number, start: bigint, end: bigint, wait = false): number => {
 	putLock(type, start, end);
-	return checked(sysFcntlLock(fd, wait ? F_OFD_SETLKW : F_OFD_SETLK, lockCell));
+	return checked(sysFcntlLock(fd, wait ? F_OFD_SETLKW : F_OFD_SETLK, lockBuffer));
 };
 
 /** Returns the conflicting lock, a lock of type F.UNLCK if there is none, or a negative errno. */
 export const ofdGetLock = (fd: number, type: number, start: bigint, end: bigint): ByteLock | number => {
 	putLock(type, start, end);
-	const result = checked(sysFcntlLock(fd, F_OFD_GETLK, lockCell));
+	const result = checked(sysFcntlLock(fd, F_OFD_GETLK, lockBuffer));
 	if (result < 0) return result;
-	const foundStart = lockCell.readBigInt64LE(8);
-	const length = lockCell.readBigInt64LE(16);
+	const foundStart = lockBuffer.readBigInt64LE(8);
+	const length = lockBuffer.readBigInt64LE(16);
 	return {
-		type: lockCell.readInt16LE(0),
+		type: lockBuffer.readInt16LE(0),
 		start: foundStart,
 		end: length === 0n ? OFFSET_MAX : foundStart + length - 1n,
-		pid: lockCell.readInt32LE(24),
+		pid: lockBuffer.readInt32LE(24),
 	};
 };

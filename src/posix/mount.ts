@@ -67,9 +67,9 @@ export const checkConnection = (fd: number, connection: number | undefined): num
 	const attributes = Buffer.alloc(STATX_SIZE);
 	const result = statx(fd, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_DONT_SYNC, attributes);
 	// The kernel gives a FUSE filesystem an anonymous device (major 0), whose minor is the connection's number (fs/fuse/control.c).
-	const isIt =
+	const matches =
 		attributes.readUInt32LE(STATX.devMajor) === 0 && attributes.readUInt32LE(STATX.devMinor) === connection;
-	return result < 0 || isIt ? result : -ERRNO.ENOTCONN;
+	return result < 0 || matches ? result : -ERRNO.ENOTCONN;
 };
 
 /**

@@ -61,14 +61,14 @@ export const linkat = (fromDir: number, from: CString, toDir: number, to: CStrin
 	checked(sysLinkat(fromDir, from, toDir, to, flags));
 
 /** A path that exists on every Linux system, and is on a different filesystem than any link target. */
-export const ELSEWHERE = cstring('/proc/self');
+export const FOREIGN_PATH = cstring('/proc/self');
 
 /**
  * Converts the result of linkat(2) from FOREIGN_PATH into that of its lookup: 0, -ENOENT or another negative errno.
  */
-export const lookupResultOf = (linked: number): number => {
-	if (linked === -ERRNO.EEXIST) return 0;
-	return linked === -ERRNO.EXDEV || linked === -ERRNO.EROFS ? -ERRNO.ENOENT : linked;
+export const toLookupResult = (linkResult: number): number => {
+	if (linkResult === -ERRNO.EEXIST) return 0;
+	return linkResult === -ERRNO.EXDEV || linkResult === -ERRNO.EROFS ? -ERRNO.ENOENT : linkResult;
 };
 
 /**
@@ -78,8 +78,8 @@ export const lookupResultOf = (linked: number): number => {
  * @param path A name in the directory, on any filesystem except procfs.
  * @returns 0, -ENOENT if the name does not exist, or another negative errno.
  */
-export const lookAgain = (dirfd: number, path: CString): number =>
-	lookupResultOf(linkat(AT_FDCWD, ELSEWHERE, dirfd, path));
+export const revalidateDentry = (dirfd: number, path: CString): number =>
+	toLookupResult(linkat(AT_FDCWD, FOREIGN_PATH, dirfd, path));
 
 /** Removes a name, or a directory if `flags` is AT.REMOVEDIR. See unlinkat(2). */
 export const unlinkat = (dirfd: number, path: CString, flags = 0): number =>
@@ -115,12 +115,12 @@ export const getdents64 = (fd: number, into: Buffer): number => {
 };
 
 /** The most bytes after the name's last byte in a record: its NUL and the padding to 8. */
-const BEHIND_NAME_MAX = 8;
+const NAME_PADDING_MAX = 8;
 
 /** Returns the length of the name in the getdents64(2) record at offset `at`. */
-export const nameLengthOf = (records: Buffer, at: number): number => {
+export const readNameLength = (records: Buffer, at: number): number => {
 	const end = at + (records[at + DIRENT64.recordLength]! | (records[at + DIRENT64.recordLength + 1]! << 8));
-	let nul = Math.max(at + DIRENT64.name, end - BEHIND_NAME_MAX);
+	let nul = Math.max(at + DIRENT64.name, end - NAME_PADDING_MAX);
 	while (nul < end && records[nul] !== 0) nul++;
 	return nul - at - DIRENT64.name;
 };

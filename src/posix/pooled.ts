@@ -5,7 +5,7 @@
 import {ENOSYS, ERRNO} from './errno.ts';
 import {AT_FDCWD, bindPooled, cstring, type CString, syscallNumber} from './libc.ts';
 import {F_OFD_SETLK, wholeFileLock} from './locks.ts';
-import {ELSEWHERE, lookupResultOf} from './names.ts';
+import {FOREIGN_PATH, toLookupResult} from './names.ts';
 import {STATX_BASIC_STATS} from './statx.ts';
 import {XATTR_SIZE_MAX} from './xattr.ts';
 
@@ -70,7 +70,7 @@ const XATTR_USUAL_BYTES = 512;
  * Runs a getxattr or listxattr call, and retries with the largest buffer if the first one is too small.
  * @returns The bytes, or a negative errno.
  */
-export const sized = async (call: (into: Buffer) => Promise<number>): Promise<Buffer | number> => {
+export const readXattrBytes = async (call: (into: Buffer) => Promise<number>): Promise<Buffer | number> => {
 	let into = Buffer.allocUnsafe(XATTR_USUAL_BYTES);
 	let size = await call(into);
 	if (size === -ERRNO.ERANGE) size = await call((into = Buffer.allocUnsafe(XATTR_SIZE_MAX)));
@@ -78,8 +78,8 @@ export const sized = async (call: (into: Buffer) => Promise<number>): Promise<Bu
 };
 
 /** The asynchronous counterpart of `revalidateDentry` in names.ts. */
-export const lookAgain = async (dirfd: number, path: Uint8Array | string): Promise<number> =>
-	lookupResultOf(await sysLinkat(AT_FDCWD, ELSEWHERE, dirfd, cstring(path), 0));
+export const revalidateDentry = async (dirfd: number, path: Uint8Array | string): Promise<number> =>
+	toLookupResult(await sysLinkat(AT_FDCWD, FOREIGN_PATH, dirfd, cstring(path), 0));
 
 /**
  * Takes an exclusive OFD lock on the whole file without waiting. Resolves with 0, -EAGAIN on a conflict, or another

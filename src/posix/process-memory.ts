@@ -44,7 +44,7 @@ const MAPPING = /^(?<from>[\da-f]+)-(?<to>[\da-f]+) (?<access>\S+) \S+ \S+ \S+ *
  * are included, because Debian's Node.js has its code in them.
  * @param smaps The content of /proc/PID/smaps (Documentation/filesystems/proc.rst).
  */
-export const unchangedPartsOf = (smaps: string): readonly MemoryRange[] => {
+export const findCleanMappings = (smaps: string): readonly MemoryRange[] => {
 	const found: MemoryRange[] = [];
 	let range: MemoryRange | undefined;
 	for (const line of smaps.split('\n')) {
@@ -63,10 +63,10 @@ export const unchangedPartsOf = (smaps: string): readonly MemoryRange[] => {
  * that are needed again come from the page cache. Takes about 20 ms.
  * @returns false on failure, for example if no descriptor is free.
  */
-export const leaveProgramPages = (): boolean => {
+export const dropCodePages = (): boolean => {
 	let parts;
 	try {
-		parts = unchangedPartsOf(readFileSync('/proc/self/smaps', 'latin1'));
+		parts = findCleanMappings(readFileSync('/proc/self/smaps', 'latin1'));
 	} catch {
 		return false;
 	}

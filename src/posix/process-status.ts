@@ -6,7 +6,7 @@ import {readFileSync} from 'node:fs';
  * each tick of the control loop were a third of an idle hekafsd's work.
  * @returns An empty string on any error.
  */
-export const readOrNothing = (path: string): string => {
+export const readFileOrEmpty = (path: string): string => {
 	try {
 		return readFileSync(path, 'utf8');
 	} catch {
@@ -18,7 +18,7 @@ export const readOrNothing = (path: string): string => {
  * Splits /proc/PID/stat from the third field on. The second, the name, may contain spaces and parentheses
  * (proc_pid_stat(5)).
  */
-const fieldsOf = (text: string): readonly string[] => text.slice(text.lastIndexOf(')') + 2).split(' ');
+const splitStatFields = (text: string): readonly string[] => text.slice(text.lastIndexOf(')') + 2).split(' ');
 const isDead = (state: string | undefined): boolean => state === 'Z' || state === 'X';
 
 /**
@@ -27,13 +27,13 @@ const isDead = (state: string | undefined): boolean => state === 'Z' || state ==
  * @returns undefined for a zombie or dead process.
  */
 export const parseStartTicks = (text: string): string | undefined => {
-	const fields = fieldsOf(text);
+	const fields = splitStatFields(text);
 	return isDead(fields[0]) ? undefined : fields[19];
 };
 
 /** Reads a process's start time, in clock ticks since boot; undefined if the process has exited. */
-export const startTicksOf = (pid: number): string | undefined =>
-	parseStartTicks(readOrNothing(`/proc/${pid}/stat`));
+export const readStartTicks = (pid: number): string | undefined =>
+	parseStartTicks(readFileOrEmpty(`/proc/${pid}/stat`));
 
 /** Identifies a process. The start time distinguishes it from a later process that reuses the PID. */
 export interface ProcessIdentity {
@@ -43,17 +43,20 @@ export interface ProcessIdentity {
 }
 
 /** Reads the identity of a process. `startTicks` is empty if the process has exited. */
-export const identityOf = (pid: number): ProcessIdentity => ({pid, startTicks: startTicksOf(pid) ?? ''});
+export const identifyProcess = (pid: number): ProcessIdentity => ({
+	pid,
+	startTicks: readStartTicks(pid) ?? '',
+});
 
 /** Whether the process's main thread is alive. */
-export const isRunning = ({pid, startTicks}: ProcessIdentity): boolean => startTicksOf(pid) === startTicks;
+export const isRunning = ({pid, startTicks}: ProcessIdentity): boolean => readStartTicks(pid) === startTicks;
 
 /**
  * Whether all threads of the process are gone. A thread that hangs in a mount survives SIGKILL, and its call may still
  * take effect.
  */
-export const hasEnded = ({pid, startTicks}: ProcessIdentity): boolean => {
-	const fields = fieldsOf(readOrNothing(`/proc/${pid}/stat`));
-	const [state, threads, began] = [fields[0], fields[17], fields[19]];
-	return began !== startTicks || (isDead(state) && Number(threads) <= 1);
+export const hasExited = ({pid, startTicks}: ProcessIdentity): boolean => {
+	const fields = splitStatFields(readFileOrEmpty(`/proc/${pid}/stat`));
+	const [state, threads, actualStartTicks] = [fields[0], fields[17], fields[19]];
+	return actualStartTicks !== startTicks || (isDead(state) && Number(threads) <= 1);
 };

@@ -24,7 +24,7 @@ const PATH_OFFSET = 2;
 const MAX_PATH_BYTES = 107;
 
 /** Encodes a path, or `@name` in the abstract namespace, as a sockaddr_un. Returns undefined if it does not fit. */
-const addressOf = (socket: string): Buffer | undefined => {
+const encodeAddress = (socket: string): Buffer | undefined => {
 	const name = Buffer.from(socket);
 	if (name.length === 0 || name.length > MAX_PATH_BYTES) return undefined;
 	const abstract = socket.startsWith('@');
@@ -42,7 +42,7 @@ const addressOf = (socket: string): Buffer | undefined => {
  * @returns The number of bytes sent; -EAGAIN if the receiver is slow; -ECONNREFUSED or -ENOENT if there is none.
  */
 export const sendDatagram = (socket: string, text: string): number => {
-	const address = addressOf(socket);
+	const address = encodeAddress(socket);
 	if (address === undefined) return -ERRNO.EINVAL;
 	const fd = checked(sysSocket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0));
 	if (fd < 0) return fd;

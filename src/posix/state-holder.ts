@@ -7,7 +7,7 @@ import {closeSync, openSync, readSync} from 'node:fs';
 import {ERRNO} from './errno.ts';
 import {close} from './files.ts';
 import {addressOf, bind, checked, cstring, type CString, nativeMemory, syscallNumber} from './libc.ts';
-import {startTicksOf} from './process-status.ts';
+import {readStartTicks} from './process-status.ts';
 
 /** linux/sched.h and asm-generic/signal.h */
 const CLONE_VM = 0x100;
@@ -41,13 +41,13 @@ const sysSyscall = bind<(number: number, first: number, second: number, third: n
 );
 
 /** The holder's stack, and the mutex on which it blocks. */
-interface AnchorMemory {
+interface HolderMemory {
 	readonly stack: bigint;
 	readonly mutex: bigint;
 }
-let place: AnchorMemory | undefined;
+let holderMemory: HolderMemory | undefined;
 
-const prepare = (): AnchorMemory => {
+const allocateHolderMemory = (): HolderMemory => {
 	const block = nativeMemory(STACK_BYTES + MUTEX_BYTES);
 	block.memory.fill(0, STACK_BYTES);
 	const mutex = block.address + BigInt(STACK_BYTES);
@@ -61,15 +61,17 @@ const prepare = (): AnchorMemory => {
  * storage it cannot run JavaScript, so it blocks in libc on a mutex that is never unlocked.
  * @returns Its PID, or a negative errno.
  */
-export const dropAnchor = (): number => {
+export const startStateHolder = (): number => {
 	const wait = sysDlsym(0, cstring('pthread_mutex_lock'));
 	if (Number(wait) === 0) return -ERRNO.ENOSYS;
-	place ??= prepare();
+	holderMemory ??= allocateHolderMemory();
 	// The holder inherits the signal mask. Block everything, because a handler would run in this process's memory.
-	const before = Buffer.alloc(SIGNALS_BYTES);
-	sysSigmask(SIG_BLOCK, Buffer.alloc(SIGNALS_BYTES, 0xff), before);
-	const pid = checked(sysClone(wait, place.stack, CLONE_VM | CLONE_FILES | SIGCHLD, place.mutex));
-	sysSigmask(SIG_SETMASK, before, null);
+	const previousMask = Buffer.alloc(SIGNALS_BYTES);
+	sysSigmask(SIG_BLOCK, Buffer.alloc(SIGNALS_BYTES, 0xff), previousMask);
+	const pid = checked(
+		sysClone(wait, holderMemory.stack, CLONE_VM | CLONE_FILES | SIGCHLD, holderMemory.mutex),
+	);
+	sysSigmask(SIG_SETMASK, previousMask, null);
 	return pid;
 };
 
@@ -79,25 +81,25 @@ export const dropAnchor = (): number => {
  *   while it closes files, so the call does not wait.
  * @returns Whether the holder has exited.
  */
-export const weighAnchor = (pid: number, isFormer = false): boolean => {
+export const killStateHolder = (pid: number, isInherited = false): boolean => {
 	try {
 		process.kill(pid, 'SIGKILL');
 	} catch {
 		// Already gone.
 	}
-	const result = checked(sysWaitpid(pid, null, isFormer ? WNOHANG : 0));
+	const result = checked(sysWaitpid(pid, null, isInherited ? WNOHANG : 0));
 	// ECHILD: the holder has another parent, which may reap it late or never.
-	return result === -ERRNO.ECHILD ? startTicksOf(pid) === undefined : result !== 0;
+	return result === -ERRNO.ECHILD ? readStartTicks(pid) === undefined : result !== 0;
 };
 
 /** A range of a process's address space. */
-export interface MemoryPlace {
+export interface MemoryRegion {
 	readonly address: number;
 	readonly bytes: number;
 }
 
 /** Returns the address and size of a shared buffer, so that another process can read it after a crash. */
-export const placeOf = (buffer: SharedArrayBuffer): MemoryPlace => ({
+export const locateBuffer = (buffer: SharedArrayBuffer): MemoryRegion => ({
 	address: addressOf(new Uint8Array(buffer)),
 	bytes: buffer.byteLength,
 });
@@ -106,14 +108,14 @@ export const placeOf = (buffer: SharedArrayBuffer): MemoryPlace => ({
  * Gives access to the memory and descriptors of a killed process through its state holder. Requires root or the same
  * user (ptrace(2)).
  */
-export class Remains implements Disposable {
-	readonly #memory: number;
-	readonly #process: number;
+export class CrashedProcess implements Disposable {
+	readonly #memoryFd: number;
+	readonly #pidfd: number;
 
 	/** @throws Error if the holder has exited or cannot be accessed. */
-	constructor(anchor: number) {
-		this.#memory = openSync(`/proc/${anchor}/mem`, 'r');
-		this.#process = checked(sysSyscall(syscallNumber('pidfdOpen') ?? -1, anchor, 0, 0));
+	constructor(holderPid: number) {
+		this.#memoryFd = openSync(`/proc/${holderPid}/mem`, 'r');
+		this.#pidfd = checked(sysSyscall(syscallNumber('pidfdOpen') ?? -1, holderPid, 0, 0));
 	}
 
 	/**
@@ -122,7 +124,7 @@ export class Remains implements Disposable {
 	 */
 	read(address: number, into: Uint8Array): void {
 		for (let at = 0; at < into.length;) {
-			const length = readSync(this.#memory, into, at, into.length - at, address + at);
+			const length = readSync(this.#memoryFd, into, at, into.length - at, address + at);
 			if (length === 0)
 				throw new Error(`cannot read the memory of the crashed process at address ${address + at}`);
 			at += length;
@@ -133,12 +135,12 @@ export class Remains implements Disposable {
 	 * Duplicates a descriptor of the crashed process into this one. See pidfd_getfd(2).
 	 * @returns The new descriptor, or a negative errno.
 	 */
-	descriptor(fd: number): number {
-		return checked(sysSyscall(syscallNumber('pidfdGetfd') ?? -1, this.#process, fd, 0));
+	duplicateDescriptor(fd: number): number {
+		return checked(sysSyscall(syscallNumber('pidfdGetfd') ?? -1, this.#pidfd, fd, 0));
 	}
 
 	[Symbol.dispose](): void {
-		closeSync(this.#memory);
-		if (this.#process >= 0) close(this.#process);
+		closeSync(this.#memoryFd);
+		if (this.#pidfd >= 0) close(this.#pidfd);
 	}
 }

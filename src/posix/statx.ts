@@ -56,7 +56,7 @@ export const statx = (
 ): number => checked(sysStatx(dirfd, path, flags, mask, into));
 
 /** Selected fields of `struct statx`, named as in `FileState` of src/journal/format.ts. */
-export interface StateOfFile {
+export interface StatxSummary {
 	/** 16 hexadecimal digits. */
 	readonly ino: string;
 	readonly size: number;
@@ -69,7 +69,7 @@ export interface StateOfFile {
 }
 
 /** Decodes a `struct statx` buffer. */
-export const stateFrom = (attributes: Buffer): StateOfFile => ({
+export const decodeStatx = (attributes: Buffer): StatxSummary => ({
 	ino: attributes.readBigUInt64LE(STATX.ino).toString(16).padStart(16, '0'),
 	size: Number(attributes.readBigUInt64LE(STATX.size)),
 	mtimeSec: Number(attributes.readBigInt64LE(STATX.mtimeSec)),

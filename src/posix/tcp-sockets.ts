@@ -5,7 +5,7 @@
 import {readdirSync, readlinkSync} from 'node:fs';
 import {close} from './files.ts';
 import {bind, checked, syscallNumber} from './libc.ts';
-import {readOrNothing} from './process-status.ts';
+import {readFileOrEmpty} from './process-status.ts';
 
 export interface TcpSocket {
 	/** `ADDRESS:PORT` in the kernel's hexadecimal form, such as `0100007F:5E24`. */
@@ -26,17 +26,17 @@ const STATES: Readonly<Partial<Record<string, TcpSocket['state']>>> = {
 /** Lists all IPv4 and IPv6 sockets in the network namespace of a process; none if the process is gone. */
 export const listTcpSockets = (pid: number | 'self' = 'self'): readonly TcpSocket[] =>
 	['tcp', 'tcp6']
-		.flatMap(name => readOrNothing(`/proc/${pid}/net/${name}`).trim().split('\n').slice(1))
+		.flatMap(name => readFileOrEmpty(`/proc/${pid}/net/${name}`).trim().split('\n').slice(1))
 		.map(line => {
 			const [, local = '', remote = '', state = '', , , , uid, , inode] = line.trim().split(/\s+/);
 			return {local, remote, state: STATES[state] ?? 'other', uid: Number(uid), inode: Number(inode)};
 		});
 
 /** Extracts the port from `TcpSocket.local` or `TcpSocket.remote`. */
-export const portOf = (endpoint: string): number => Number.parseInt(endpoint.slice(-4), 16);
+export const parseEndpointPort = (endpoint: string): number => Number.parseInt(endpoint.slice(-4), 16);
 
 /** Maps the inode of each socket of a process to its descriptor. Returns undefined if the process is gone. */
-export const socketDescriptorsOf = (pid: number): ReadonlyMap<number, number> | undefined => {
+export const listSocketDescriptors = (pid: number): ReadonlyMap<number, number> | undefined => {
 	const directory = `/proc/${pid}/fd`;
 	let names;
 	try {
@@ -56,7 +56,7 @@ export const socketDescriptorsOf = (pid: number): ReadonlyMap<number, number> | 
 	return descriptors;
 };
 
-export interface Listener {
+export interface TcpListener {
 	readonly uid: number;
 	/** Undefined if the process is not visible, as in another PID namespace. */
 	readonly pid: number | undefined;
@@ -67,16 +67,16 @@ export interface Listener {
 }
 
 /** Finds the process of each listening socket on a port. Reads the descriptors of all processes, so it is slow. */
-export const findListeners = (port: number): readonly Listener[] =>
+export const findListeners = (port: number): readonly TcpListener[] =>
 	listTcpSockets()
-		.filter(({state, local}) => state === 'listening' && portOf(local) === port)
+		.filter(({state, local}) => state === 'listening' && parseEndpointPort(local) === port)
 		.map(({uid, inode}) => {
 			const pid = readdirSync('/proc')
 				.map(Number)
-				.find(each => each > 0 && socketDescriptorsOf(each)?.has(inode));
+				.find(each => each > 0 && listSocketDescriptors(each)?.has(inode));
 			if (pid === undefined) return {uid, pid, command: '', description: `a process of uid ${uid}`};
 			// A user can give a process any name.
-			const command = readOrNothing(`/proc/${pid}/comm`)
+			const command = readFileOrEmpty(`/proc/${pid}/comm`)
 				.trim()
 				.replaceAll(/[^\w.:+-]/g, '?');
 			return {uid, pid, command, description: `${command} (process ${pid}, uid ${uid})`};
@@ -99,13 +99,13 @@ const sysSyscall = bind<(number: number, first: number, second: number, third: n
  * @returns 0, also if the process no longer has the socket; or a negative errno from pidfd_open(2) or pidfd_getfd(2).
  */
 export const shutDownSocket = (pid: number, inode: number): number => {
-	const theirs = socketDescriptorsOf(pid)?.get(inode);
-	if (theirs === undefined) return 0;
+	const remoteFd = listSocketDescriptors(pid)?.get(inode);
+	if (remoteFd === undefined) return 0;
 	const pidfd = checked(sysSyscall(syscallNumber('pidfdOpen') ?? -1, pid, 0, 0));
 	if (pidfd < 0) return pidfd;
-	const fd = checked(sysSyscall(syscallNumber('pidfdGetfd') ?? -1, pidfd, theirs, 0));
+	const fd = checked(sysSyscall(syscallNumber('pidfdGetfd') ?? -1, pidfd, remoteFd, 0));
 	close(pidfd);
-	if (fd < 0) return socketDescriptorsOf(pid)?.has(inode) === true ? fd : 0;
+	if (fd < 0) return listSocketDescriptors(pid)?.has(inode) === true ? fd : 0;
 	// The process may have reused the descriptor's number meanwhile.
 	if (readlinkSync(`/proc/self/fd/${fd}`) === `socket:[${inode}]`) sysShutdown(fd, SHUT_RDWR);
 	close(fd);

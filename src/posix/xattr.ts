@@ -83,7 +83,7 @@ export interface Xattr {
 /** The overlay hides all other namespaces. */
 const PREFIXES = ['user.', 'security.'].map(prefix => Buffer.from(prefix));
 /** Whether an attribute is in a namespace that the overlay shows to users. */
-export const isOfUsers = (name: Buffer): boolean =>
+export const isUserVisibleXattr = (name: Buffer): boolean =>
 	PREFIXES.some(prefix => name.subarray(0, prefix.length).equals(prefix));
 
 /** XATTR_LIST_MAX and XATTR_SIZE_MAX of linux/limits.h. */
@@ -98,7 +98,7 @@ export const readUserXattrs = (fd: number): readonly Xattr[] => {
 	const found: Xattr[] = [];
 	for (const text of scratch.toString('latin1', 0, size).split('\0')) {
 		const xattr = cstring(Buffer.from(text, 'latin1'));
-		if (!isOfUsers(xattr)) continue;
+		if (!isUserVisibleXattr(xattr)) continue;
 		const length = getxattr(path, xattr, scratch);
 		if (length >= 0) found.push({name: Buffer.from(xattr), value: Buffer.from(scratch.subarray(0, length))});
 	}

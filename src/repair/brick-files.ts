@@ -6,13 +6,13 @@
 import {createHash} from 'node:crypto';
 import {type BigIntStats} from 'node:fs';
 import {readdir, readlink, rename} from 'node:fs/promises';
-import {parentOf, SLASH} from '../backing/beneath.ts';
+import {getParentPath, SLASH} from '../backing/beneath.ts';
 import {
 	formatIno,
 	lstatOrNull,
 	open,
 	orThrow,
-	pathIn,
+	entryPathAt,
 	readInto,
 	removeTree,
 	withBeneath,
@@ -22,11 +22,11 @@ import {ERRNO, systemError} from '../posix/errno.ts';
 import {O} from '../posix/files.ts';
 import {cstring} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
-import {type StateOfFile} from '../posix/statx.ts';
+import {type StatxSummary} from '../posix/statx.ts';
 import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
 
 /** One server's replica of a file. Two replicas are the same version if `content` and `attributes` are equal. */
-export interface ReplicaState extends StateOfFile {
+export interface ReplicaState extends StatxSummary {
 	/** SHA-256 of a file's content or a symbolic link's target; for a directory or a device, its type. */
 	readonly content: string;
 	/** SHA-256 of the mode, the owner and the user-settable xattrs. */
@@ -56,7 +56,7 @@ const withEntry = async <T>(
 	use: (entry: Buffer) => Promise<T>,
 ): Promise<T | null> => {
 	const name = path.length === 0 ? Buffer.from('.') : path.subarray(path.lastIndexOf(SLASH) + 1);
-	return withBeneath(root, parentOf(path), DIRECTORY, async fd => use(pathIn(fd, name)));
+	return withBeneath(root, getParentPath(path), DIRECTORY, async fd => use(entryPathAt(fd, name)));
 };
 
 const hasIno = async (entry: Buffer, ino: string): Promise<boolean> => {
@@ -139,7 +139,7 @@ export const listInodes = async (
 	withBeneath(root, path, DIRECTORY, async fd => {
 		const entries = [];
 		for (const name of await readdir(`/proc/self/fd/${fd}`, {encoding: 'buffer'})) {
-			const stat = await lstatOrNull(pathIn(fd, name));
+			const stat = await lstatOrNull(entryPathAt(fd, name));
 			if (stat !== null) entries.push({name, ino: formatIno(stat.ino)});
 		}
 		return entries;

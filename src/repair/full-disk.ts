@@ -4,74 +4,74 @@
  * merges a returning server instead of healing it, which resurrects deleted files (observed; ADR-0057).
  */
 import {statfsSync} from 'node:fs';
-import {type Node} from '../heal/controller-state.ts';
+import {type ControllerState} from '../heal/controller-state.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {repeat} from '../util/repeat.ts';
 
-const TURNS = {everyMs: 200, share: 5, restMaxMs: 2000};
+const SCHEDULE = {everyMs: 200, share: 5, restMaxMs: 2000};
 /** Used while so much space is free that the disk can hardly fill up within a second. */
-const SELDOM = {...TURNS, everyMs: 1000};
-const MUCH_BYTES = 4 * 2 ** 30;
+const SLOW_SCHEDULE = {...SCHEDULE, everyMs: 1000};
+const AMPLE_BYTES = 4 * 2 ** 30;
 /** The brick is stopped below this. GlusterFS needs space for its own directories, and writes need more. */
 const FULL_BYTES = 1 << 20;
 /** The brick may run again from this much free space. */
-const ROOM_BYTES = 8 << 20;
+const RESUME_BYTES = 8 << 20;
 
 /**
  * ext4 reserves this many blocks even from root, or 2 % of a small disk (`ext4_calculate_resv_clusters`). XFS is
  * similar.
  */
-const KEPT_BLOCKS = 4096;
-const KEPT_SHARE = 0.02;
+const RESERVED_BLOCKS = 4096;
+const RESERVED_SHARE = 0.02;
 
 /** Returns the bytes still available to root; 0 if there are no free inodes. */
-const freeBytesAt = (directory: string): number => {
+const getFreeBytes = (directory: string): number => {
 	const {blocks, bfree, bsize, files, ffree} = statfsSync(directory);
-	const kept = Math.min(KEPT_BLOCKS, blocks * KEPT_SHARE);
-	return files > 0 && ffree === 0 ? 0 : Math.max(0, bfree - kept) * bsize;
+	const reserved = Math.min(RESERVED_BLOCKS, blocks * RESERVED_SHARE);
+	return files > 0 && ffree === 0 ? 0 : Math.max(0, bfree - reserved) * bsize;
 };
 
 /** Polls the free space on the brick's disk and maintains the node's `diskFull` flag. */
-export class FullDisk {
-	readonly #node: Node;
-	#end: () => void = () => undefined;
-	#hasMuch = false;
+export class FullDiskGuard {
+	readonly #node: ControllerState;
+	#stopLoop: () => void = () => undefined;
+	#hasAmpleSpace = false;
 
-	constructor(node: Node) {
+	constructor(node: ControllerState) {
 		this.#node = node;
 	}
 
 	/** Starts polling. */
 	start(): void {
-		this.#end = repeat(
-			() => (this.#hasMuch ? SELDOM : TURNS),
-			async () => this.#turn(),
+		this.#stopLoop = repeat(
+			() => (this.#hasAmpleSpace ? SLOW_SCHEDULE : SCHEDULE),
+			async () => this.#tick(),
 		);
 	}
 
 	/** Stops polling. */
 	stop(): void {
-		this.#end();
+		this.#stopLoop();
 	}
 
-	async #turn(): Promise<void> {
+	async #tick(): Promise<void> {
 		const node = this.#node;
 		const directory = node.state?.brick?.directory;
 		// A single server is never healed by others, so it keeps running and users get ENOSPC.
 		if (directory === undefined || node.state?.set.servers.length === 1) {
 			node.diskFull = false;
-			this.#hasMuch = true;
+			this.#hasAmpleSpace = true;
 			return;
 		}
 		let free: number;
 		try {
-			free = freeBytesAt(directory);
+			free = getFreeBytes(directory);
 		} catch {
 			// A lost brick is reported when it is started.
 			return;
 		}
-		this.#hasMuch = free >= MUCH_BYTES;
-		if (free >= (node.diskFull ? ROOM_BYTES : FULL_BYTES)) {
+		this.#hasAmpleSpace = free >= AMPLE_BYTES;
+		if (free >= (node.diskFull ? RESUME_BYTES : FULL_BYTES)) {
 			node.diskFull = false;
 			return;
 		}
@@ -79,6 +79,6 @@ export class FullDisk {
 		node.diskFull = true;
 		node.problems.set('brick', reasonFor.brickFull(directory));
 		// Stop it on every tick: a change of the server set may have started it, or the last stop may have failed.
-		await node.withBrick(async () => node.ports.bricks.stop()).catch(() => undefined);
+		await node.withBrickLock(async () => node.ports.bricks.stop()).catch(() => undefined);
 	}
 }

@@ -64,7 +64,7 @@ export interface QuarantineLimits {
  * Returns the IDs of the items to prune: those that are too old, then the oldest until the rest fits. The newest item
  * is never pruned for its size.
  */
-export const outdatedItems = (
+export const selectExpiredItems = (
 	items: readonly QuarantineItem[],
 	nowMs: number,
 	{maxAgeMs, maxBytes}: QuarantineLimits,

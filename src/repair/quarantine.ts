@@ -19,21 +19,21 @@ import path from 'node:path';
 import {type Backing} from '../backing/backing.ts';
 import {writeArchive} from '../backup/archive.ts';
 import {HekafsError} from '../errors.ts';
-import {type Node} from '../heal/controller-state.ts';
-import {MACHINERY} from '../heal/metadata.ts';
+import {type ControllerState} from '../heal/controller-state.ts';
+import {INTERNAL_METADATA} from '../heal/metadata.ts';
 import {encodeJson} from '../membership/decode.ts';
 import {
 	isItemId,
 	ITEM_MAX_BYTES,
 	itemId,
-	outdatedItems,
+	selectExpiredItems,
 	parseItem,
 	type QuarantineItem,
 	type QuarantineLimits,
 } from './quarantine-item.ts';
 
-const ARCHIVE_ENDING = '.tar.gz';
-const ITEM_ENDING = '.json';
+const ARCHIVE_SUFFIX = '.tar.gz';
+const ITEM_SUFFIX = '.json';
 
 const syncDirectory = (directory: string): void => {
 	const fd = openSync(directory, 'r');
@@ -48,7 +48,7 @@ const syncDirectory = (directory: string): void => {
 const isHarmless = (message: string): boolean => /: socket ignored$/.test(message);
 
 /** Stages losing versions on this server's own disk. */
-export class Staging {
+export class QuarantineStaging {
 	readonly directory: string;
 
 	constructor(directory: string) {
@@ -61,19 +61,19 @@ export class Staging {
 	 * @returns The new item's ID.
 	 * @throws HekafsError HEKAFS_NO_SPACE; HEKAFS_PROGRAM_MISSING; HEKAFS_PROGRAM_FAILED if the archive is incomplete.
 	 */
-	async keep(
+	async stage(
 		root: string,
 		paths: readonly string[],
-		about: Omit<QuarantineItem, 'format' | 'id' | 'time' | 'bytes'>,
+		details: Omit<QuarantineItem, 'format' | 'id' | 'time' | 'bytes'>,
 		signal: AbortSignal,
 	): Promise<string> {
 		mkdirSync(this.directory, {recursive: true, mode: 0o700});
 		const now = new Date();
 		const id = itemId(now, randomBytes(2).toString('hex'));
-		const archive = this.archiveOf(id);
+		const archive = this.getArchivePath(id);
 		const fd = openSync(archive, 'wx', 0o600);
 		try {
-			const said = await writeArchive({
+			const warnings = await writeArchive({
 				root,
 				paths,
 				compression: 'gzip',
@@ -81,7 +81,7 @@ export class Staging {
 				signal,
 				onBytes: () => undefined,
 			});
-			const missing = said.split('; ').filter(message => message !== '' && !isHarmless(message));
+			const missing = warnings.split('; ').filter(message => message !== '' && !isHarmless(message));
 			if (missing.length > 0)
 				throw new HekafsError('HEKAFS_PROGRAM_FAILED', `cannot quarantine a version: ${missing.join('; ')}`);
 			fsyncSync(fd);
@@ -92,21 +92,21 @@ export class Staging {
 			closeSync(fd);
 		}
 		const item: QuarantineItem = {
-			...about,
+			...details,
 			format: 1,
 			id,
 			time: now.toISOString(),
 			bytes: statSync(archive).size,
 		};
-		const file = path.join(this.directory, `${id}${ITEM_ENDING}`);
+		const file = path.join(this.directory, `${id}${ITEM_SUFFIX}`);
 		writeFileSync(file, encodeJson(item), {flag: 'wx', mode: 0o600, flush: true});
 		syncDirectory(this.directory);
 		return id;
 	}
 
 	/** Returns the path of a staged item's archive. */
-	archiveOf(id: string): string {
-		return path.join(this.directory, `${id}${ARCHIVE_ENDING}`);
+	getArchivePath(id: string): string {
+		return path.join(this.directory, `${id}${ARCHIVE_SUFFIX}`);
 	}
 
 	/** Lists the staged items, oldest first. */
@@ -120,30 +120,30 @@ export class Staging {
 			return [];
 		}
 		return names
-			.filter(name => name.endsWith(ITEM_ENDING) && isItemId(name.slice(0, -ITEM_ENDING.length)))
+			.filter(name => name.endsWith(ITEM_SUFFIX) && isItemId(name.slice(0, -ITEM_SUFFIX.length)))
 			.flatMap(name => parseItem(readFileSync(path.join(this.directory, name))) ?? []);
 	}
 
 	/** Removes a staged item, if it exists. */
 	remove(id: string): void {
-		rmSync(path.join(this.directory, `${id}${ITEM_ENDING}`), {force: true});
-		rmSync(this.archiveOf(id), {force: true});
+		rmSync(path.join(this.directory, `${id}${ITEM_SUFFIX}`), {force: true});
+		rmSync(this.getArchivePath(id), {force: true});
 	}
 }
 
-const DIRECTORY = MACHINERY.quarantine;
+const DIRECTORY = INTERNAL_METADATA.quarantine;
 const limit = {timeoutMs: 10_000};
 const CHUNK_BYTES = 1 << 20;
 /** How often old versions are removed. */
 const PRUNE_MS = 3_600_000;
 
-const archiveOf = (id: string): string => `${DIRECTORY}/${id}${ARCHIVE_ENDING}`;
-const itemOf = (id: string): string => `${DIRECTORY}/${id}${ITEM_ENDING}`;
+const getArchivePath = (id: string): string => `${DIRECTORY}/${id}${ARCHIVE_SUFFIX}`;
+const getItemPath = (id: string): string => `${DIRECTORY}/${id}${ITEM_SUFFIX}`;
 
-const publishedItems = async (backing: Backing): Promise<readonly QuarantineItem[]> => {
+const listPublishedItems = async (backing: Backing): Promise<readonly QuarantineItem[]> => {
 	const names = (await backing.call('list', [DIRECTORY], limit)) ?? [];
 	const items: QuarantineItem[] = [];
-	for (const name of names.filter(each => each.endsWith(ITEM_ENDING))) {
+	for (const name of names.filter(each => each.endsWith(ITEM_SUFFIX))) {
 		const bytes = await backing.call('read', [`${DIRECTORY}/${name}`, ITEM_MAX_BYTES], limit);
 		const item = bytes === null ? undefined : parseItem(bytes);
 		if (item !== undefined) items.push(item);
@@ -153,22 +153,22 @@ const publishedItems = async (backing: Backing): Promise<readonly QuarantineItem
 
 /** Removes the description first, so that no listed version lacks its archive. */
 const removeItem = async (backing: Backing, id: string): Promise<void> => {
-	await backing.call('remove', [itemOf(id)], limit);
-	await backing.call('remove', [archiveOf(id)], limit);
+	await backing.call('remove', [getItemPath(id)], limit);
+	await backing.call('remove', [getArchivePath(id)], limit);
 };
 
 /** Manages all quarantined versions: those in the internal metadata, and those still staged on this server. */
 export class Quarantine {
-	readonly #node: Node;
-	readonly #staging: Staging;
+	readonly #node: ControllerState;
+	readonly #staging: QuarantineStaging;
 	readonly #limits: QuarantineLimits;
 	#pruneAtMs = 0;
 	/**
 	 * Items that had already expired an hour ago. Pruning waits for a second check, in case the clock is briefly wrong.
 	 */
-	#outdated: ReadonlySet<string> = new Set();
+	#expired: ReadonlySet<string> = new Set();
 
-	constructor(node: Node, staging: Staging, limits: QuarantineLimits) {
+	constructor(node: ControllerState, staging: QuarantineStaging, limits: QuarantineLimits) {
 		this.#node = node;
 		this.#staging = staging;
 		this.#limits = limits;
@@ -178,23 +178,23 @@ export class Quarantine {
 	 * Moves staged items into the filesystem and prunes expired ones. Does nothing while writes are refused. Rejects if
 	 * the filesystem fails; the next tick continues.
 	 */
-	async turn(): Promise<void> {
-		const waiting = this.#staging.items();
-		const isToPrune = performance.now() >= this.#pruneAtMs;
-		if (waiting.length === 0 && !isToPrune) return;
+	async tick(): Promise<void> {
+		const staged = this.#staging.items();
+		const shouldPrune = performance.now() >= this.#pruneAtMs;
+		if (staged.length === 0 && !shouldPrune) return;
 		const {state, generation} = this.#node.ports.gate.view();
 		// Write only through the mount for which the gate is open (P1).
 		if (state !== 'open' || generation !== this.#node.current?.generation) return;
 		const backing = this.#backing();
-		for (const item of waiting) {
+		for (const item of staged) {
 			await this.#publish(backing, item);
 			this.#staging.remove(item.id);
 		}
 		// Only the first server prunes, so that one node's settings apply.
-		if (!isToPrune || this.#node.current.set?.servers[0]?.uuid !== this.#node.self) return;
-		const outdated = outdatedItems(await publishedItems(backing), Date.now(), this.#limits);
-		for (const id of outdated) if (this.#outdated.has(id)) await removeItem(backing, id);
-		this.#outdated = new Set(outdated);
+		if (!shouldPrune || this.#node.current.set?.servers[0]?.uuid !== this.#node.self) return;
+		const expired = selectExpiredItems(await listPublishedItems(backing), Date.now(), this.#limits);
+		for (const id of expired) if (this.#expired.has(id)) await removeItem(backing, id);
+		this.#expired = new Set(expired);
 		this.#pruneAtMs = performance.now() + PRUNE_MS;
 	}
 
@@ -204,7 +204,7 @@ export class Quarantine {
 	 */
 	async list(): Promise<readonly QuarantineItem[]> {
 		const items = new Map(this.#staging.items().map(item => [item.id, item]));
-		for (const item of await publishedItems(this.#backing())) items.set(item.id, item);
+		for (const item of await listPublishedItems(this.#backing())) items.set(item.id, item);
 		return [...items.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
 	}
 
@@ -212,22 +212,22 @@ export class Quarantine {
 	 * Streams an item's archive to `onChunk`, and returns the item.
 	 * @throws HekafsError HEKAFS_REFUSED if there is no such item; HEKAFS_STATE_INVALID if the archive is truncated.
 	 */
-	async read(id: string, onPiece: (piece: Uint8Array) => void): Promise<QuarantineItem> {
+	async read(id: string, onChunk: (chunk: Uint8Array) => void): Promise<QuarantineItem> {
 		const item = (await this.list()).find(each => each.id === id);
 		if (item === undefined)
 			throw new HekafsError('HEKAFS_REFUSED', `there is no '${id}' in the quarantine`, {
 				remedy: 'To list the quarantined versions, run: hfs_config quarantine list',
 			});
 		if (this.#staging.items().some(each => each.id === id)) {
-			onPiece(readFileSync(this.#staging.archiveOf(id)));
+			onChunk(readFileSync(this.#staging.getArchivePath(id)));
 			return item;
 		}
 		for (let offset = 0; offset < item.bytes;) {
-			const piece = await this.#backing().call('readAt', [archiveOf(id), offset, CHUNK_BYTES], limit);
-			if (piece === null || piece.length === 0)
+			const chunk = await this.#backing().call('readAt', [getArchivePath(id), offset, CHUNK_BYTES], limit);
+			if (chunk === null || chunk.length === 0)
 				throw new HekafsError('HEKAFS_STATE_INVALID', `the archive of ${id} is truncated`);
-			onPiece(piece);
-			offset += piece.length;
+			onChunk(chunk);
+			offset += chunk.length;
 		}
 		return item;
 	}
@@ -247,7 +247,7 @@ export class Quarantine {
 	}
 
 	#backing(): Backing {
-		const backing = this.#node.current?.backingOf('quarantine');
+		const backing = this.#node.current?.backingFor('quarantine');
 		if (backing !== undefined) return backing;
 		throw new HekafsError('HEKAFS_MOUNT_LOST', 'the config filesystem is not mounted', {
 			remedy: 'For details, run: hfs_config status',
@@ -256,13 +256,14 @@ export class Quarantine {
 
 	/** Writes the description last, so that an interrupted item is not listed and is written again. */
 	async #publish(backing: Backing, item: QuarantineItem): Promise<void> {
-		for (const path of [MACHINERY.directory, DIRECTORY]) await backing.call('mkdir', [path, 0o700], limit);
-		const archive = archiveOf(item.id);
+		for (const path of [INTERNAL_METADATA.directory, DIRECTORY])
+			await backing.call('mkdir', [path, 0o700], limit);
+		const archive = getArchivePath(item.id);
 		await backing.call('remove', [archive], limit);
-		const content = readFileSync(this.#staging.archiveOf(item.id));
+		const content = readFileSync(this.#staging.getArchivePath(item.id));
 		for (let at = 0; at < content.length; at += CHUNK_BYTES)
 			await backing.call('append', [archive, content.subarray(at, at + CHUNK_BYTES), 0o600], limit);
 		await backing.call('sync', [archive], limit);
-		await backing.call('writeAtomic', [itemOf(item.id), Buffer.from(encodeJson(item)), 0o600], limit);
+		await backing.call('writeAtomic', [getItemPath(item.id), Buffer.from(encodeJson(item)), 0o600], limit);
 	}
 }

@@ -2,71 +2,71 @@
  * Removes files and names that GlusterFS has resurrected after an acknowledged removal or rename (ADR-0061, ADR-0062).
  */
 import {describeError} from '../errors.ts';
-import {type Node} from '../heal/controller-state.ts';
+import {type ControllerState} from '../heal/controller-state.ts';
 import {readJournals} from '../journal/follower.ts';
 import {
-	fileOfBoth,
-	nameOf,
+	getSharedIno,
+	toPathKey,
 	type Removal,
-	Removals,
+	RemovalTracker,
 	type Rename,
-	Renames,
-	returnedAmong,
+	RenameTracker,
+	filterResurrected,
 } from '../journal/rename-tracking.ts';
-import {askedName, LastWords} from './tombstones.ts';
-import {pathText} from '../journal/log.ts';
+import {toNameKey, Tombstones} from './tombstones.ts';
+import {escapePath} from '../journal/log.ts';
 import {type JournalFiles} from '../journal/ports.ts';
 import {type JournalRecord} from '../journal/format.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
 import {type Journal} from '../journal/journal.ts';
 
 /** Maximum files per batch, since a change of the server set waits for the batch. */
-const AT_ONCE = 100;
+const BATCH_SIZE = 100;
 /** After this long all servers have the removal, even if the removing node's clock is wrong. */
-const SETTLED_MS = 60_000;
+const REPLICATED_AFTER_MS = 60_000;
 
 /** A name that refers to a file that was removed or renamed away from it. */
-interface Returned {
+interface ResurrectedName {
 	readonly path: Uint8Array;
 	readonly ino: string;
 	/** The key for `Tombstones`. */
-	readonly asked: string;
+	readonly key: string;
 	/** When the file was removed or renamed. */
 	readonly timeMs: number;
 }
 
 /** The names that are checked in one batch. */
-interface Part {
+interface Batch {
 	readonly removals: readonly Removal[];
 	readonly renames: readonly Rename[];
 }
 
-const partsOf = (removals: readonly Removal[], renames: readonly Rename[]): readonly Part[] =>
-	Array.from({length: Math.ceil(Math.max(removals.length, renames.length) / AT_ONCE)}, (_, i) => {
-		const [from, to] = [i * AT_ONCE, (i + 1) * AT_ONCE];
+const splitIntoBatches = (removals: readonly Removal[], renames: readonly Rename[]): readonly Batch[] =>
+	Array.from({length: Math.ceil(Math.max(removals.length, renames.length) / BATCH_SIZE)}, (_, i) => {
+		const [from, to] = [i * BATCH_SIZE, (i + 1) * BATCH_SIZE];
 		return {removals: removals.slice(from, to), renames: renames.slice(from, to)};
 	});
 
-export interface ReturnedFilesOptions {
-	readonly node: Node;
+export interface ResurrectedFilesOptions {
+	readonly node: ControllerState;
 	readonly journal: Pick<Journal, 'catchUp' | 'files' | 'writing'>;
 }
 
 /** Tracks recent removals and renames, and repeats those that a heal has undone. */
-export class ReturnedFiles {
-	readonly #o: ReturnedFilesOptions;
-	readonly #removals = new Removals();
-	readonly #renames = new Renames();
+export class ResurrectedFileCleaner {
+	readonly #options: ResurrectedFilesOptions;
+	readonly #removals = new RemovalTracker();
+	readonly #renames = new RenameTracker();
 	readonly #startedMs = Date.now();
 
-	constructor(options: ReturnedFilesOptions) {
-		this.#o = options;
+	constructor(options: ResurrectedFilesOptions) {
+		this.#options = options;
 	}
 
 	/** Tracks the removals and renames in records from any node. */
-	learn(records: readonly JournalRecord[]): void {
-		this.#removals.learn(records);
-		this.#renames.learn(records);
+	trackRecords(records: readonly JournalRecord[]): void {
+		this.#removals.apply(records);
+		this.#renames.apply(records);
 	}
 
 	/**
@@ -74,55 +74,64 @@ export class ReturnedFiles {
 	 * @returns The number of names removed.
 	 */
 	async remove(set: ServerSet): Promise<number> {
-		const {node, journal} = this.#o;
+		const {node, journal} = this.#options;
 		let count = 0;
 		try {
 			await journal.catchUp();
 			// Every config server does this, so that it does not depend on any one of them.
 			const [removals, renames] = [this.#removals.all, this.#renames.all];
-			const back: Returned[] = [];
-			for (const part of hasServer(set, node.self) ? partsOf(removals, renames) : []) {
-				const found = await journal.writing(async files => this.#returned(files, part));
+			const resurrected: ResurrectedName[] = [];
+			for (const batch of hasServer(set, node.self) ? splitIntoBatches(removals, renames) : []) {
+				const found = await journal.writing(async files => this.#findResurrected(files, batch));
 				if (found === undefined) return count;
-				back.push(...found);
+				resurrected.push(...found);
 			}
 			const {files} = journal;
 			if (files === undefined) return count;
-			for (const {path, ino} of await this.#goneAmong(files, back)) {
+			for (const {path, ino} of await this.#confirmRemoved(files, resurrected)) {
 				const isRemoved = await journal.writing(async files => files.removeIfSame(path, ino));
 				if (isRemoved === undefined) return count;
 				if (!isRemoved) continue;
-				node.ports.log(`heal: removed a file that GlusterFS had resurrected: ${pathText(Buffer.from(path))}`);
+				node.ports.log(
+					`heal: removed a file that GlusterFS had resurrected: ${escapePath(Buffer.from(path))}`,
+				);
 				count++;
 			}
-			const isSettled = ({timeMs}: {readonly timeMs: number}): boolean => timeMs < Date.now() - SETTLED_MS;
-			this.#removals.forget(removals.filter(isSettled));
-			this.#renames.forget(renames.filter(isSettled));
+			const isReplicated = ({timeMs}: {readonly timeMs: number}): boolean =>
+				timeMs < Date.now() - REPLICATED_AFTER_MS;
+			this.#removals.forget(removals.filter(isReplicated));
+			this.#renames.forget(renames.filter(isReplicated));
 		} catch (error) {
 			node.ports.log(`heal: cannot check for resurrected files: ${describeError(error)}`);
 		}
 		return count;
 	}
 
-	async #returned(files: JournalFiles, {removals, renames}: Part): Promise<readonly Returned[]> {
-		const found = await files.states(removals.map(({path}) => nameOf(path)));
-		const back = returnedAmong(removals, found).map((removal): Returned => ({
+	async #findResurrected(
+		files: JournalFiles,
+		{removals, renames}: Batch,
+	): Promise<readonly ResurrectedName[]> {
+		const found = await files.states(removals.map(({path}) => toPathKey(path)));
+		const resurrected = filterResurrected(removals, found).map((removal): ResurrectedName => ({
 			...removal,
-			asked: removal.ino,
+			key: removal.ino,
 		}));
-		return [...back, ...(await this.#formerNames(files, renames))];
+		return [...resurrected, ...(await this.#findFormerNames(files, renames))];
 	}
 
-	async #formerNames(files: JournalFiles, renames: readonly Rename[]): Promise<readonly Returned[]> {
-		const states = await files.states(renames.map(({from}) => nameOf(from)));
+	async #findFormerNames(
+		files: JournalFiles,
+		renames: readonly Rename[],
+	): Promise<readonly ResurrectedName[]> {
+		const states = await files.states(renames.map(({from}) => toPathKey(from)));
 		// Usually none of the former names exists, and no further requests are needed.
-		const there = renames.flatMap(({from, to, timeMs}, i) =>
+		const existing = renames.flatMap(({from, to, timeMs}, i) =>
 			states[i] == null ? [] : [{from, to, timeMs, former: states[i]}],
 		);
-		const current = await files.states(there.map(({to}) => nameOf(to)));
-		return there.flatMap(({from, timeMs, former}, i): readonly Returned[] => {
-			const ino = fileOfBoth(former, current[i] ?? null);
-			return ino === undefined ? [] : [{path: from, ino, asked: askedName(from), timeMs}];
+		const current = await files.states(existing.map(({to}) => toPathKey(to)));
+		return existing.flatMap(({from, timeMs, former}, i): readonly ResurrectedName[] => {
+			const ino = getSharedIno(former, current[i] ?? null);
+			return ino === undefined ? [] : [{path: from, ino, key: toNameKey(from), timeMs}];
 		});
 	}
 
@@ -130,19 +139,22 @@ export class ReturnedFiles {
 	 * Filters out files that users have since changed or linked to that name again. The trackers read one journal after
 	 * another and may have misordered changes, so all journals are read again. This is rarely needed.
 	 */
-	async #goneAmong(files: JournalFiles, back: readonly Returned[]): Promise<readonly Returned[]> {
-		if (back.length === 0) return [];
-		const words = new LastWords(
-			back.map(({asked}) => asked),
+	async #confirmRemoved(
+		files: JournalFiles,
+		resurrected: readonly ResurrectedName[],
+	): Promise<readonly ResurrectedName[]> {
+		if (resurrected.length === 0) return [];
+		const tombstones = new Tombstones(
+			resurrected.map(({key}) => key),
 			this.#startedMs,
 		);
-		await readJournals(files, (node, entries) => words.read(node, entries));
+		await readJournals(files, (node, entries) => tombstones.read(node, entries));
 		// Reading takes a while, during which a file may have changed.
-		await this.#o.journal.catchUp();
+		await this.#options.journal.catchUp();
 		const known = new Set([
 			...this.#removals.all.map(({ino}) => ino),
-			...this.#renames.all.map(({from}) => askedName(from)),
+			...this.#renames.all.map(({from}) => toNameKey(from)),
 		]);
-		return back.filter(({asked, timeMs}) => known.has(asked) && words.isGone(asked, timeMs));
+		return resurrected.filter(({key, timeMs}) => known.has(key) && tombstones.isGone(key, timeMs));
 	}
 }

@@ -1,20 +1,20 @@
 /** Mounts each brick of a set on its own, to find replicas in split brain, quarantine the losers and repair them. */
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
-import {type Backing, entriesOf, openBacking, runInBacking} from '../backing/backing.ts';
-import {errorCodeOf, HekafsError} from '../errors.ts';
+import {type Backing, listEntries, openBacking, runInBacking} from '../backing/backing.ts';
+import {getErrorCode, HekafsError} from '../errors.ts';
 import {type ClientMount, mountGeneration} from '../gluster/client-mount.ts';
 import {listHeals} from '../gluster/self-heal.ts';
-import {clientName, countingVolfile, singleVolfile} from '../gluster/volfile.ts';
+import {clientName, countingVolfile, singleBrickVolfile} from '../gluster/volfile.ts';
 import {type TlsFiles} from '../keys/key-store.ts';
-import {filesOf} from '../journal/journal.ts';
+import {bindJournalFiles} from '../journal/journal.ts';
 import {type GenerationMount} from '../heal/ports.ts';
-import {MACHINERY} from '../heal/metadata.ts';
+import {INTERNAL_METADATA} from '../heal/metadata.ts';
 import {readJournals} from '../journal/follower.ts';
-import {pathText} from '../journal/log.ts';
+import {escapePath} from '../journal/log.ts';
 import {FormerNames} from '../journal/rename-tracking.ts';
 import {formatVector, type VersionVector} from '../journal/vector.ts';
-import {CopyVersions, type KnownBy} from '../journal/versions.ts';
+import {ReplicaVersions, type ReplicaMatchMode} from '../journal/versions.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
 import {
@@ -25,18 +25,23 @@ import {
 	type ReplicaState,
 	setChangelogCounter,
 } from './brick-files.ts';
-import {type Staging} from './quarantine.ts';
-import {type Loser, type RepairPort, type SingleBricks, type CopyHistories} from './split-brain-repair.ts';
+import {type QuarantineStaging} from './quarantine.ts';
+import {
+	type LosingReplica,
+	type RepairPort,
+	type SingleBricks,
+	type ReplicaHistories,
+} from './split-brain-repair.ts';
 import {
 	type ChangelogStep,
 	isDirectory,
-	namesIn,
+	makeServerNamer,
 	parseBlame,
-	PLACES,
-	type ServerCopy,
+	CHANGELOG_OFFSETS,
+	type Replica,
 } from './split-brain.ts';
 
-const LOOK_TIMEOUT_MS = 10_000;
+const CALL_TIMEOUT_MS = 10_000;
 /** For reading a large file, or removing a directory with all its content. */
 const LONG_TIMEOUT_MS = 60_000;
 const CONNECT_LIMIT_MS = 5000;
@@ -49,7 +54,7 @@ interface SingleBricksOptions {
 	readonly volfileOf: (server: Server) => string;
 	readonly runDirectory: string;
 	readonly logFile: string;
-	readonly staging: Staging;
+	readonly staging: QuarantineStaging;
 }
 
 interface Brick {
@@ -58,18 +63,18 @@ interface Brick {
 	readonly backing: Backing;
 }
 
-const bytesOf = (latin1: string): Buffer => Buffer.from(latin1, 'latin1');
-const changelogOf = (server: NodeUuid): string => `trusted.afr.${clientName(server)}`;
+const toBytes = (latin1: string): Buffer => Buffer.from(latin1, 'latin1');
+const getChangelogXattr = (server: NodeUuid): string => `trusted.afr.${clientName(server)}`;
 
 /** Waits for a newly started client to connect to its brick. */
-const untilConnected = async (backing: Backing): Promise<void> => {
+const waitUntilConnected = async (backing: Backing): Promise<void> => {
 	const deadline = performance.now() + CONNECT_LIMIT_MS;
 	for (;;) {
 		try {
-			await backing.call('stat', [''], {timeoutMs: LOOK_TIMEOUT_MS});
+			await backing.call('stat', [''], {timeoutMs: CALL_TIMEOUT_MS});
 			return;
 		} catch (error) {
-			if (errorCodeOf(error) !== 'HEKAFS_MOUNT_LOST' || performance.now() > deadline) throw error;
+			if (getErrorCode(error) !== 'HEKAFS_MOUNT_LOST' || performance.now() > deadline) throw error;
 		}
 		await delay(POLL_MS);
 	}
@@ -87,12 +92,12 @@ const openBrick = async (o: SingleBricksOptions, server: Server): Promise<Brick>
 };
 
 const closeBrick = async ({mount, backing}: Brick): Promise<void> => {
-	if (backing.silent) mount.abort();
+	if (backing.unresponsive) mount.abort();
 	await backing[Symbol.asyncDispose]();
 	await mount.unmount();
 };
 
-const typeOf = ({mode}: ServerCopy): 'file' | 'directory' | 'symlink' | 'other' => {
+const getFileType = ({mode}: Replica): 'file' | 'directory' | 'symlink' | 'other' => {
 	switch (mode & 0o170000) {
 		case 0o100000:
 			return 'file';
@@ -106,12 +111,12 @@ const typeOf = ({mode}: ServerCopy): 'file' | 'directory' | 'symlink' | 'other' 
 };
 
 class MountedBricks implements SingleBricks {
-	readonly #o: SingleBricksOptions;
+	readonly #options: SingleBricksOptions;
 	readonly #bricks: readonly Brick[];
-	readonly #states = new Map<ServerCopy, ReplicaState>();
+	readonly #states = new Map<Replica, ReplicaState>();
 
 	constructor(options: SingleBricksOptions, bricks: readonly Brick[]) {
-		this.#o = options;
+		this.#options = options;
 		this.#bricks = bricks;
 	}
 
@@ -122,37 +127,40 @@ class MountedBricks implements SingleBricks {
 	async lock(): Promise<boolean> {
 		for (const {backing} of this.#bricks) {
 			// The lock file was created at bootstrap. Creating it here would give each server a different file.
-			const there = await backing.call('stat', [MACHINERY.lock], {timeoutMs: LOOK_TIMEOUT_MS});
-			if (there !== null && !(await backing.call('tryLock', [MACHINERY.lock], {timeoutMs: LOOK_TIMEOUT_MS})))
+			const lockFile = await backing.call('stat', [INTERNAL_METADATA.lock], {timeoutMs: CALL_TIMEOUT_MS});
+			if (
+				lockFile !== null &&
+				!(await backing.call('tryLock', [INTERNAL_METADATA.lock], {timeoutMs: CALL_TIMEOUT_MS}))
+			)
 				return false;
 		}
 		return true;
 	}
 
-	async copies(file: string): Promise<readonly ServerCopy[]> {
-		const {servers} = this.#o.set;
-		const names = servers.map(({uuid}) => changelogOf(uuid));
-		const found: ServerCopy[] = [];
+	async readReplicas(file: string): Promise<readonly Replica[]> {
+		const {servers} = this.#options.set;
+		const names = servers.map(({uuid}) => getChangelogXattr(uuid));
+		const found: Replica[] = [];
 		for (const {server, backing} of this.#bricks) {
-			const copy = await runInBacking(backing, async root => readReplica(root, bytesOf(file), names), {
+			const state = await runInBacking(backing, async root => readReplica(root, toBytes(file), names), {
 				timeoutMs: LONG_TIMEOUT_MS,
 			});
-			if (copy === null) continue;
-			const blames = new Map(servers.map(({uuid}, i) => [uuid, parseBlame(copy.changelogs[i] ?? null)]));
-			const {ino, mode, content, attributes, mtimeSec, mtimeNsec} = copy;
+			if (state === null) continue;
+			const blames = new Map(servers.map(({uuid}, i) => [uuid, parseBlame(state.changelogs[i] ?? null)]));
+			const {ino, mode, content, attributes, mtimeSec, mtimeNsec} = state;
 			const mtimeMs = mtimeSec * 1000 + mtimeNsec / 1e6;
-			const one = {server: server.uuid, ino, mode, mtimeMs, content, attributes, blames};
-			this.#states.set(one, copy);
-			found.push(one);
+			const replica = {server: server.uuid, ino, mode, mtimeMs, content, attributes, blames};
+			this.#states.set(replica, state);
+			found.push(replica);
 		}
 		return found;
 	}
 
-	async contradictions(directory: string): Promise<readonly string[]> {
+	async findGfidMismatches(directory: string): Promise<readonly string[]> {
 		const first = new Map<string, string>();
 		const differing = new Set<string>();
 		for (const {backing} of this.#bricks) {
-			const files = await runInBacking(backing, async root => listInodes(root, bytesOf(directory)), {
+			const files = await runInBacking(backing, async root => listInodes(root, toBytes(directory)), {
 				timeoutMs: LONG_TIMEOUT_MS,
 			});
 			for (const {name, ino} of files ?? []) {
@@ -165,81 +173,84 @@ class MountedBricks implements SingleBricks {
 	}
 
 	/** Reads the journals on every brick, since any one brick may be out of date. */
-	async told(
-		found: ReadonlyArray<{readonly copy: ServerCopy; readonly by: KnownBy}>,
-	): Promise<CopyHistories> {
-		const wanted = new Map(found.map(({copy, by}) => [copy, {state: this.#states.get(copy)!, by}] as const));
-		const versions = new CopyVersions(wanted);
-		const names = new FormerNames(found.map(({copy}) => copy.ino));
-		const formerName = ({ino}: ServerCopy, file: string) => names.of(ino, file);
+	async readHistories(
+		found: ReadonlyArray<{readonly replica: Replica; readonly by: ReplicaMatchMode}>,
+	): Promise<ReplicaHistories> {
+		const wanted = new Map(
+			found.map(({replica, by}) => [replica, {state: this.#states.get(replica)!, by}] as const),
+		);
+		const versions = new ReplicaVersions(wanted);
+		const names = new FormerNames(found.map(({replica}) => replica.ino));
+		const formerName = ({ino}: Replica, file: string) => names.find(ino, file);
 		if (wanted.size === 0) return {versions: new Map(), formerName};
 		for (const {backing} of this.#bricks) {
-			const reading = readJournals(filesOf(backing), (node, entries) => {
+			const reading = readJournals(bindJournalFiles(backing), (node, entries) => {
 				versions.read(node, entries);
 				names.read(entries);
 			});
 			// An unreadable journal, perhaps itself in split brain, only leaves some versions unknown.
 			await reading.catch(() => undefined);
 		}
-		const known = [...wanted.keys()].flatMap(copy => {
-			const version = versions.of(copy);
-			return version === undefined ? [] : [[copy, version] as const];
+		const known = [...wanted.keys()].flatMap(replica => {
+			const version = versions.get(replica);
+			return version === undefined ? [] : [[replica, version] as const];
 		});
 		return {versions: new Map(known), formerName};
 	}
 
-	async keep({path: file, resolution, copy, version, winnerVersion}: Loser): Promise<void> {
-		const {set, staging} = this.#o;
+	async quarantine({path: file, resolution, replica, version, winnerVersion}: LosingReplica): Promise<void> {
+		const {set, staging} = this.#options;
 		const {kind, winner, why} = resolution;
-		const brick = this.#brickOf(copy.server);
-		const whole = isDirectory(copy) && kind !== 'metadata';
-		const members = whole ? await this.#membersOf(brick, file) : [file];
-		const lineOf = (vector: VersionVector | undefined) =>
+		const brick = this.#getBrick(replica.server);
+		const isRecursive = isDirectory(replica) && kind !== 'metadata';
+		const members = isRecursive ? await this.#listTree(brick, file) : [file];
+		const formatVersion = (vector: VersionVector | undefined) =>
 			vector === undefined ? null : formatVector(vector);
-		const server = (uuid: NodeUuid) => ({uuid, address: namesIn(set)(uuid)});
-		const state = this.#states.get(copy)!;
-		await staging.keep(
+		const server = (uuid: NodeUuid) => ({uuid, address: makeServerNamer(set)(uuid)});
+		const state = this.#states.get(replica)!;
+		await staging.stage(
 			brick.mount.directory,
 			members,
 			{
-				path: pathText(bytesOf(file)),
-				pathBytes: bytesOf(file).toString('base64'),
+				path: escapePath(toBytes(file)),
+				pathBytes: toBytes(file).toString('base64'),
 				kind,
-				lost: server(copy.server),
+				lost: server(replica.server),
 				kept: server(winner.server),
 				why,
-				versions: {lost: lineOf(version), kept: lineOf(winnerVersion)},
-				type: typeOf(copy),
-				mode: copy.mode & 0o7777,
+				versions: {lost: formatVersion(version), kept: formatVersion(winnerVersion)},
+				type: getFileType(replica),
+				mode: replica.mode & 0o7777,
 				uid: state.uid,
 				gid: state.gid,
-				modified: new Date(copy.mtimeMs).toISOString(),
-				size: isDirectory(copy) ? 0 : state.size,
+				modified: new Date(replica.mtimeMs).toISOString(),
+				size: isDirectory(replica) ? 0 : state.size,
 			},
 			AbortSignal.timeout(LONG_TIMEOUT_MS),
 		);
 	}
 
 	async setChangelog(file: string, ino: string, {on, blamed, part, count}: ChangelogStep): Promise<void> {
-		const target = {path: bytesOf(file), ino};
+		const target = {path: toBytes(file), ino};
 		await runInBacking(
-			this.#brickOf(on).backing,
-			async root => setChangelogCounter(root, target, changelogOf(blamed), PLACES[part], count),
-			{timeoutMs: LOOK_TIMEOUT_MS},
+			this.#getBrick(on).backing,
+			async root =>
+				setChangelogCounter(root, target, getChangelogXattr(blamed), CHANGELOG_OFFSETS[part], count),
+			{timeoutMs: CALL_TIMEOUT_MS},
 		);
 	}
 
-	async remove(file: string, copy: ServerCopy): Promise<void> {
-		const {backing} = this.#brickOf(copy.server);
-		const target = {path: bytesOf(file), ino: copy.ino};
+	async remove(file: string, replica: Replica): Promise<void> {
+		const {backing} = this.#getBrick(replica.server);
+		const target = {path: toBytes(file), ino: replica.ino};
 		await runInBacking(backing, async root => removeReplica(root, target), {timeoutMs: LONG_TIMEOUT_MS});
 	}
 
-	async replace(file: string, copy: ServerCopy, by: string): Promise<void> {
-		const {backing} = this.#brickOf(copy.server);
-		const target = {path: bytesOf(file), ino: copy.ino};
-		await runInBacking(backing, async root => replaceReplica(root, target, bytesOf(by)), {
-			timeoutMs: LOOK_TIMEOUT_MS,
+	async replace(file: string, replica: Replica, by: string): Promise<void> {
+		const {backing} = this.#getBrick(replica.server);
+		const target = {path: toBytes(file), ino: replica.ino};
+		await runInBacking(backing, async root => replaceReplica(root, target, toBytes(by)), {
+			timeoutMs: CALL_TIMEOUT_MS,
 		});
 	}
 
@@ -247,22 +258,22 @@ class MountedBricks implements SingleBricks {
 		await Promise.all(this.#bricks.map(closeBrick));
 	}
 
-	#brickOf(server: NodeUuid): Brick {
+	#getBrick(server: NodeUuid): Brick {
 		const brick = this.#bricks.find(each => each.server.uuid === server);
 		if (brick === undefined) throw new Error(`BUG: no brick of ${server} is mounted`);
 		return brick;
 	}
 
 	/** Lists a directory and everything below it, parents first. */
-	async #membersOf(brick: Brick, directory: string): Promise<readonly string[]> {
+	async #listTree(brick: Brick, directory: string): Promise<readonly string[]> {
 		const members = [directory];
 		const directories = [directory];
 		for (let at = directories.pop(); at !== undefined; at = directories.pop()) {
-			const entries = await entriesOf(brick.backing, bytesOf(at), {timeoutMs: LONG_TIMEOUT_MS});
-			for (const {name, isDirectory: more} of entries ?? []) {
+			const entries = await listEntries(brick.backing, toBytes(at), {timeoutMs: LONG_TIMEOUT_MS});
+			for (const {name, isDirectory: isSubdirectory} of entries ?? []) {
 				const member = `${at}/${Buffer.from(name).toString('latin1')}`;
 				members.push(member);
-				if (more) directories.push(member);
+				if (isSubdirectory) directories.push(member);
 			}
 		}
 		return members;
@@ -279,7 +290,7 @@ const openSingleBricks = async (options: SingleBricksOptions): Promise<SingleBri
 	const mounted = new MountedBricks(options, bricks);
 	try {
 		for (const result of opened) if (result.status === 'rejected') throw result.reason;
-		for (const {backing} of bricks) await untilConnected(backing);
+		for (const {backing} of bricks) await waitUntilConnected(backing);
 		if (bricks.length === 0)
 			throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'no config server is reachable');
 		return mounted;
@@ -292,7 +303,7 @@ const openSingleBricks = async (options: SingleBricksOptions): Promise<SingleBri
 export interface GlusterRepairOptions {
 	readonly runDirectory: string;
 	readonly logDirectory: string;
-	readonly staging: Staging;
+	readonly staging: QuarantineStaging;
 	/** Returns the address at which this node reaches a server. */
 	readonly addressOf: (server: Server) => string;
 	/** Returns the servers whose bricks currently accept connections. */
@@ -302,30 +313,30 @@ export interface GlusterRepairOptions {
 
 /** Implements `RepairPort` with glfsheal and one mount per brick. */
 export class GlusterRepair implements RepairPort {
-	readonly #o: GlusterRepairOptions;
+	readonly #options: GlusterRepairOptions;
 
 	constructor(options: GlusterRepairOptions) {
-		this.#o = options;
+		this.#options = options;
 	}
 
-	async unhealed(set: ServerSet): Promise<readonly string[]> {
-		const {addressOf, runDirectory, tls} = this.#o;
-		const only: ReadonlySet<NodeUuid> = await this.#o.reachable(set);
+	async listUnhealed(set: ServerSet): Promise<readonly string[]> {
+		const {addressOf, runDirectory, tls} = this.#options;
+		const only: ReadonlySet<NodeUuid> = await this.#options.reachable(set);
 		if (only.size < 2) return [];
 		return listHeals({volfile: countingVolfile({set, addressOf, only, tls}), tmpDirectory: runDirectory});
 	}
 
 	async lookUp(mount: GenerationMount, paths: readonly string[]): Promise<readonly string[]> {
 		if (mount.connection === undefined) return [];
-		const backing = mount.backingOf('repair');
+		const backing = mount.backingFor('repair');
 		const split: string[] = [];
 		for (const file of paths.filter(each => each !== '')) {
 			const {dir, base} = path.parse(file);
 			const found = await backing
-				.call('lookUp', [bytesOf(dir), [bytesOf(base)]], {timeoutMs: LOOK_TIMEOUT_MS})
+				.call('lookUp', [toBytes(dir), [toBytes(base)]], {timeoutMs: CALL_TIMEOUT_MS})
 				.catch((error: unknown) => {
 					// A parent directory is unreadable, and is itself listed as pending.
-					if (backing.silent) throw error;
+					if (backing.unresponsive) throw error;
 					return null;
 				});
 			if (found !== null && found.length > 0) split.push(file);
@@ -334,12 +345,12 @@ export class GlusterRepair implements RepairPort {
 	}
 
 	async open(set: ServerSet): Promise<SingleBricks> {
-		const {addressOf, runDirectory, logDirectory, staging, tls} = this.#o;
-		const reachable = await this.#o.reachable(set);
+		const {addressOf, runDirectory, logDirectory, staging, tls} = this.#options;
+		const reachable = await this.#options.reachable(set);
 		return openSingleBricks({
 			set,
 			servers: set.servers.filter(({uuid}) => reachable.has(uuid)),
-			volfileOf: server => singleVolfile({set, addressOf, tls}, server),
+			volfileOf: server => singleBrickVolfile({set, addressOf, tls}, server),
 			runDirectory,
 			logFile: path.join(logDirectory, 'repair.log'),
 			staging,

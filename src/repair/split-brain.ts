@@ -26,7 +26,7 @@ export interface Blame {
 }
 
 /** One server's replica of a path. */
-export interface ServerCopy {
+export interface Replica {
 	readonly server: NodeUuid;
 	/** 16 hexadecimal digits, from the gfid. */
 	readonly ino: string;
@@ -43,7 +43,7 @@ export interface ServerCopy {
 export interface Conflict {
 	readonly kind: ConflictKind;
 	/** The candidate replicas, in set order. */
-	readonly copies: readonly ServerCopy[];
+	readonly replicas: readonly Replica[];
 }
 
 const S_IFMT = 0o170000;
@@ -52,7 +52,7 @@ const S_IFLNK = 0o120000;
 const BLAME_DIGITS = 24;
 
 /** Whether a replica is a directory. */
-export const isDirectory = ({mode}: Pick<ServerCopy, 'mode'>): boolean => (mode & S_IFMT) === S_IFDIR;
+export const isDirectory = ({mode}: Pick<Replica, 'mode'>): boolean => (mode & S_IFMT) === S_IFDIR;
 
 /**
  * Parses a changelog's three counters.
@@ -66,21 +66,21 @@ export const parseBlame = (changelog: string | null): Blame => {
 };
 
 /** Byte offset of each counter in a changelog. */
-export const PLACES = {data: 0, metadata: 4} as const;
+export const CHANGELOG_OFFSETS = {data: 0, metadata: 4} as const;
 
 /** Whether every replica is blamed by another, so that none can be the heal source. */
-export const blameEachOther = (copies: readonly ServerCopy[], part: keyof Blame): boolean =>
-	copies.length > 0 &&
-	copies.every(({server}) =>
-		copies.some(other => other.server !== server && (other.blames.get(server)?.[part] ?? 0) > 0),
+export const blameEachOther = (replicas: readonly Replica[], part: keyof Blame): boolean =>
+	replicas.length > 0 &&
+	replicas.every(({server}) =>
+		replicas.some(other => other.server !== server && (other.blames.get(server)?.[part] ?? 0) > 0),
 	);
 
-const versionsIn = (copies: readonly ServerCopy[], of: (copy: ServerCopy) => unknown): number =>
-	new Set(copies.map(of)).size;
+const countDistinct = (replicas: readonly Replica[], of: (replica: Replica) => unknown): number =>
+	new Set(replicas.map(of)).size;
 
 /** Returns the replicas that blame another. One that blames none is merely outdated. */
-const contenders = (copies: readonly ServerCopy[], part: keyof Blame): readonly ServerCopy[] =>
-	copies.filter(({server, blames}) =>
+const findContenders = (replicas: readonly Replica[], part: keyof Blame): readonly Replica[] =>
+	replicas.filter(({server, blames}) =>
 		[...blames].some(([blamed, blame]) => blamed !== server && blame[part] > 0),
 	);
 
@@ -88,16 +88,16 @@ const contenders = (copies: readonly ServerCopy[], part: keyof Blame): readonly 
  * Returns the conflicts among the replicas of one path that GlusterFS cannot heal.
  * @param replicas From the servers that have the path, in set order.
  */
-export const conflictsAmong = (copies: readonly ServerCopy[]): readonly Conflict[] => {
-	if (versionsIn(copies, ({mode}) => mode & S_IFMT) > 1) return [{kind: 'type', copies}];
-	if (versionsIn(copies, ({ino}) => ino) > 1) return [{kind: 'gfid', copies}];
+export const findReplicaConflicts = (replicas: readonly Replica[]): readonly Conflict[] => {
+	if (countDistinct(replicas, ({mode}) => mode & S_IFMT) > 1) return [{kind: 'type', replicas}];
+	if (countDistinct(replicas, ({ino}) => ino) > 1) return [{kind: 'gfid', replicas}];
 	return (['data', 'metadata'] as const)
-		.filter(part => blameEachOther(copies, part))
-		.map(part => ({kind: part, copies: contenders(copies, part)}));
+		.filter(part => blameEachOther(replicas, part))
+		.map(part => ({kind: part, replicas: findContenders(replicas, part)}));
 };
 
 /** Returns a key that is equal for interchangeable replicas. */
-const versionKey = (kind: ConflictKind, {ino, content, attributes}: ServerCopy): string => {
+const versionKey = (kind: ConflictKind, {ino, content, attributes}: Replica): string => {
 	switch (kind) {
 		case 'type':
 		case 'gfid':
@@ -112,40 +112,43 @@ const versionKey = (kind: ConflictKind, {ino, content, attributes}: ServerCopy):
 export interface Resolution {
 	readonly kind: ConflictKind;
 	/** The replica that is retained. */
-	readonly winner: ServerCopy;
+	readonly winner: Replica;
 	/** One replica of each losing version. */
-	readonly losers: readonly ServerCopy[];
+	readonly losers: readonly Replica[];
 	/** The reason for the choice, as a clause that follows "because". */
 	readonly why: string;
 }
 
-export interface Choice {
+export interface ResolutionOptions {
 	readonly policy: SplitBrainPolicy;
 	readonly set: ServerSet;
 	/** Returns undefined if the version is unknown. */
-	readonly versionOf: (copy: ServerCopy) => VersionVector | undefined;
+	readonly versionOf: (replica: Replica) => VersionVector | undefined;
 	/** The server whose replica the admin prefers. */
-	readonly wanted?: NodeUuid | undefined;
+	readonly preferred?: NodeUuid | undefined;
 }
 
 /** Modification times closer than this prove nothing, given clock skew (docs/OPERATING.md, `clock-differs`). */
 const CLOCK_TOLERANCE_MS = 10_000;
 
-type Group = readonly ServerCopy[];
+type Group = readonly Replica[];
 
-const groupsOf = ({kind, copies}: Conflict): readonly Group[] => {
-	const groups = new Map<string, ServerCopy[]>();
-	for (const copy of copies) {
-		const key = versionKey(kind, copy);
-		groups.set(key, [...(groups.get(key) ?? []), copy]);
+const groupByVersion = ({kind, replicas}: Conflict): readonly Group[] => {
+	const groups = new Map<string, Replica[]>();
+	for (const replica of replicas) {
+		const key = versionKey(kind, replica);
+		groups.set(key, [...(groups.get(key) ?? []), replica]);
 	}
 	return [...groups.values()];
 };
 
 /** Returns the group whose version dominates all others; undefined if none does or a version is unknown. */
-const dominant = (groups: readonly Group[], versionOf: Choice['versionOf']): Group | undefined => {
+const findDominant = (
+	groups: readonly Group[],
+	versionOf: ResolutionOptions['versionOf'],
+): Group | undefined => {
 	const versions = groups.map(group => {
-		const known = group.flatMap(copy => versionOf(copy) ?? []);
+		const known = group.flatMap(replica => versionOf(replica) ?? []);
 		return known.length === 0 ? undefined : joinVectors(known);
 	});
 	if (versions.includes(undefined)) return undefined;
@@ -154,7 +157,7 @@ const dominant = (groups: readonly Group[], versionOf: Choice['versionOf']): Gro
 	);
 };
 
-const newest = (groups: readonly Group[]): Group | undefined => {
+const findNewest = (groups: readonly Group[]): Group | undefined => {
 	const times = groups.map(group => Math.max(...group.map(({mtimeMs}) => mtimeMs)));
 	return groups.find((_, i) => times.every((time, j) => i === j || times[i]! - time > CLOCK_TOLERANCE_MS));
 };
@@ -163,25 +166,25 @@ const newest = (groups: readonly Group[]): Group | undefined => {
  * Returns the largest group. A tie goes to the first server in the set, without which a set of two acknowledges
  * nothing.
  */
-const most = (groups: readonly Group[]): Group =>
+const findLargest = (groups: readonly Group[]): Group =>
 	groups.reduce((best, group) => (group.length > best.length ? group : best));
 
 const choose = (
 	groups: readonly Group[],
-	{policy, versionOf, wanted}: Choice,
+	{policy, versionOf, preferred}: ResolutionOptions,
 ): readonly [Group, string] | undefined => {
 	if (groups.length === 1) return [groups[0]!, 'all replicas are identical'];
-	const contains = dominant(groups, versionOf);
-	if (contains !== undefined) {
-		const version = formatVector(joinVectors(contains.flatMap(copy => versionOf(copy) ?? [])));
-		return [contains, `it includes all changes of the others: ${version}`];
+	const dominantGroup = findDominant(groups, versionOf);
+	if (dominantGroup !== undefined) {
+		const version = formatVector(joinVectors(dominantGroup.flatMap(replica => versionOf(replica) ?? [])));
+		return [dominantGroup, `it includes all changes of the others: ${version}`];
 	}
-	const asked = groups.find(group => group.some(({server}) => server === wanted));
-	if (asked !== undefined) return [asked, 'the admin chose that server'];
+	const preferredGroup = groups.find(group => group.some(({server}) => server === preferred));
+	if (preferredGroup !== undefined) return [preferredGroup, 'the admin chose that server'];
 	if (policy === 'ask') return undefined;
-	const latest = policy === 'newest' ? newest(groups) : undefined;
+	const latest = policy === 'newest' ? findNewest(groups) : undefined;
 	if (latest !== undefined) return [latest, 'the versions cannot be ordered and it was modified last'];
-	const largest = most(groups);
+	const largest = findLargest(groups);
 	return groups.some(group => group !== largest && group.length === largest.length)
 		? [
 				largest,
@@ -194,23 +197,24 @@ const choose = (
  * Deduplicates the replicas of one file, which differ while a heal is pending. Directories all count, since their
  * contents are unknown.
  */
-const differingIn = (group: Group): Group =>
+const selectDistinct = (group: Group): Group =>
 	group.filter(
-		(copy, i) =>
-			isDirectory(copy) ||
-			group.findIndex(each => each.content === copy.content && each.attributes === copy.attributes) === i,
+		(replica, i) =>
+			isDirectory(replica) ||
+			group.findIndex(each => each.content === replica.content && each.attributes === replica.attributes) ===
+				i,
 	);
 
 /** Chooses the winner of a conflict. Returns undefined if the admin has to choose. */
-export const resolve = (conflict: Conflict, choice: Choice): Resolution | undefined => {
-	const groups = groupsOf(conflict);
-	const chosen = choose(groups, choice);
+export const resolveConflict = (conflict: Conflict, options: ResolutionOptions): Resolution | undefined => {
+	const groups = groupByVersion(conflict);
+	const chosen = choose(groups, options);
 	if (chosen === undefined) return undefined;
 	const [group, why] = chosen;
-	const isOfName = conflict.kind === 'gfid' || conflict.kind === 'type';
+	const isEntryConflict = conflict.kind === 'gfid' || conflict.kind === 'type';
 	const losers = groups
 		.filter(other => other !== group)
-		.flatMap(other => (isOfName ? differingIn(other) : [other[0]!]));
+		.flatMap(other => (isEntryConflict ? selectDistinct(other) : [other[0]!]));
 	return {kind: conflict.kind, winner: group[0]!, losers, why};
 };
 
@@ -229,23 +233,23 @@ export interface ChangelogStep {
  * Returns the steps that make the winner the heal source: it blames the others, and they stop blaming it. In this
  * order, an interruption leaves a split brain that is detected again.
  */
-export const preferSteps = (
+export const markHealSource = (
 	part: 'data' | 'metadata',
-	winner: ServerCopy,
-	copies: readonly ServerCopy[],
+	winner: Replica,
+	replicas: readonly Replica[],
 ): readonly ChangelogStep[] => {
-	const others = copies.filter(({server}) => server !== winner.server);
-	const blameOf = (from: ServerCopy, server: NodeUuid): Blame => from.blames.get(server) ?? parseBlame(null);
-	const accuse = others.map(({server}) => ({
+	const others = replicas.filter(({server}) => server !== winner.server);
+	const getBlame = (from: Replica, server: NodeUuid): Blame => from.blames.get(server) ?? parseBlame(null);
+	const addBlame = others.map(({server}) => ({
 		on: winner.server,
 		blamed: server,
 		part,
-		count: Math.max(1, blameOf(winner, server)[part]),
+		count: Math.max(1, getBlame(winner, server)[part]),
 	}));
-	const withdraw = others.map(({server}) => ({on: server, blamed: winner.server, part, count: 0}));
-	return [...accuse, ...withdraw].filter(
+	const clearBlame = others.map(({server}) => ({on: server, blamed: winner.server, part, count: 0}));
+	return [...addBlame, ...clearBlame].filter(
 		({on, blamed, count}) =>
-			blameOf(copies.find(({server}) => server === on) ?? winner, blamed)[part] !== count,
+			getBlame(replicas.find(({server}) => server === on) ?? winner, blamed)[part] !== count,
 	);
 };
 
@@ -256,13 +260,13 @@ export const preferSteps = (
  * unblocks it.
  * @param servers The reachable servers.
  */
-export const unmadeLinkSteps = (
-	copies: readonly ServerCopy[],
+export const unblockSymlinkHeal = (
+	replicas: readonly Replica[],
 	servers: readonly NodeUuid[],
 ): readonly ChangelogStep[] => {
-	if (copies.some(({mode}) => (mode & S_IFMT) !== S_IFLNK)) return [];
-	const lacking = servers.filter(uuid => !copies.some(({server}) => server === uuid));
-	return copies.flatMap(({server: on, blames}) =>
+	if (replicas.some(({mode}) => (mode & S_IFMT) !== S_IFLNK)) return [];
+	const lacking = servers.filter(uuid => !replicas.some(({server}) => server === uuid));
+	return replicas.flatMap(({server: on, blames}) =>
 		lacking.flatMap(blamed => {
 			const blame = blames.get(blamed);
 			return blame === undefined || blame.metadata === 0 ? [] : [{on, blamed, part: 'metadata', count: 0}];
@@ -287,16 +291,16 @@ export const describeConflict = (path: string, kind: ConflictKind): string => `$
 export const describeResolution = (
 	path: string,
 	{kind, winner, losers, why}: Resolution,
-	nameOf: (server: NodeUuid) => string,
+	getServerName: (server: NodeUuid) => string,
 ): string =>
-	`${describeConflict(path, kind)}; keeping the version on ${nameOf(winner.server)} because ${why}${
+	`${describeConflict(path, kind)}; keeping the version on ${getServerName(winner.server)} because ${why}${
 		losers.length === 0
 			? ''
-			: `; quarantining the ${losers.length === 1 ? 'version' : 'versions'} on ${losers.map(({server}) => nameOf(server)).join(', ')}`
+			: `; quarantining the ${losers.length === 1 ? 'version' : 'versions'} on ${losers.map(({server}) => getServerName(server)).join(', ')}`
 	}`;
 
 /** Returns a function that maps a server's UUID to its address, or to the UUID if it is not in the set. */
-export const namesIn =
+export const makeServerNamer =
 	({servers}: ServerSet) =>
 	(uuid: NodeUuid): string =>
 		servers.find((server: Server) => server.uuid === uuid)?.address ?? uuid;
@@ -305,20 +309,22 @@ export const namesIn =
  * Describes each server's replica and its blame, for the log.
  * @param reachable The servers that could be queried.
  */
-export const describeCopies = (
-	copies: readonly ServerCopy[],
+export const describeReplicas = (
+	replicas: readonly Replica[],
 	set: ServerSet,
-	asked: readonly NodeUuid[],
+	reachable: readonly NodeUuid[],
 ): string =>
 	set.servers
 		.map(({uuid, address}) => {
-			if (!asked.includes(uuid)) return `${address} is down`;
-			const copy = copies.find(({server}) => server === uuid);
-			if (copy === undefined) return `${address} lacks it`;
-			const blames = [...copy.blames].flatMap(([blamed, blame]) => {
+			if (!reachable.includes(uuid)) return `${address} is down`;
+			const replica = replicas.find(({server}) => server === uuid);
+			if (replica === undefined) return `${address} lacks it`;
+			const blames = [...replica.blames].flatMap(([blamed, blame]) => {
 				const parts = (['data', 'metadata', 'entries'] as const).filter(part => blame[part] > 0);
-				return parts.length === 0 ? [] : [`, blames ${namesIn(set)(blamed)} for ${parts.join(' and ')}`];
+				return parts.length === 0
+					? []
+					: [`, blames ${makeServerNamer(set)(blamed)} for ${parts.join(' and ')}`];
 			});
-			return `${address} has inode ${copy.ino}${blames.join('')}`;
+			return `${address} has inode ${replica.ino}${blames.join('')}`;
 		})
 		.join('; ');

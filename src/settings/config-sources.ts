@@ -91,7 +91,7 @@ const readConfigFile = (file: string, required: boolean): ConfigFile => {
  * Determines which configuration file to use, and whether it must exist.
  * @param flag The value of `--config`.
  */
-export const configFileOf = (
+export const resolveConfigFile = (
 	flag: string | undefined,
 	environment: NodeJS.ProcessEnv,
 ): {readonly file: string; readonly required: boolean} => {
@@ -101,7 +101,7 @@ export const configFileOf = (
 
 const ENVIRONMENT_PREFIX = 'HEKAFS_';
 /** An unknown variable within this edit distance of a known one is reported as a typo. Others are ignored. */
-const MAX_SLIP = 2;
+const MAX_TYPO_DISTANCE = 2;
 
 /** The effective value of one setting. */
 export interface Setting {
@@ -114,15 +114,16 @@ export interface Setting {
 }
 
 /** Lists the options that the file and the environment can set: all that take a value, except `--config`. */
-const settable = (program: Command): readonly Option[] =>
+const listSettableOptions = (program: Command): readonly Option[] =>
 	program.options.filter(option => option.required && option.long !== '--config');
 
-const keyOf = (option: Option): string => option.name();
+const getKey = (option: Option): string => option.name();
 
 /** Maps `write-wait` to `HEKAFS_WRITE_WAIT`. */
-const variableOf = (key: string): string => `${ENVIRONMENT_PREFIX}${key.toUpperCase().replaceAll('-', '_')}`;
+const toVariableName = (key: string): string =>
+	`${ENVIRONMENT_PREFIX}${key.toUpperCase().replaceAll('-', '_')}`;
 
-interface GivenSetting {
+interface RawSetting {
 	readonly option: Option;
 	readonly text: string;
 	readonly origin: string;
@@ -133,7 +134,10 @@ interface GivenSetting {
  * Parses a value from the file or the environment. Relative paths are rejected, because hekafsd's working directory
  * varies.
  */
-const parseGiven = ({option, text}: GivenSetting): {readonly value: unknown} | {readonly problem: string} => {
+const parseRawSetting = ({
+	option,
+	text,
+}: RawSetting): {readonly value: unknown} | {readonly problem: string} => {
 	if (option.parseArg === parsePath && !text.startsWith('/')) return {problem: 'Expected an absolute path.'};
 	try {
 		return {value: (option.parseArg as ((text: string) => unknown) | undefined)?.(text) ?? text};
@@ -143,7 +147,7 @@ const parseGiven = ({option, text}: GivenSetting): {readonly value: unknown} | {
 	}
 };
 
-const suggestion = (name: string, candidates: readonly string[]): string => {
+const formatSuggestion = (name: string, candidates: readonly string[]): string => {
 	const nearest = closestMatch(name, candidates);
 	return nearest === undefined ? '' : `; did you mean ${nearest}?`;
 };
@@ -152,40 +156,42 @@ const TLS_REMOVED =
 	"the setting 'tls' was removed in version 0.3: TLS is always on, with keys that hekafsd generates. Delete this line.";
 
 /** Reads the settings in the configuration file, appending errors to `problems`. */
-const fromFile = (
+const readFileSettings = (
 	program: Command,
 	environment: NodeJS.ProcessEnv,
 	problems: string[],
-): readonly GivenSetting[] => {
-	const options = new Map(settable(program).map(option => [keyOf(option), option]));
-	const {file, required} = configFileOf(program.opts<{config?: string}>().config, environment);
+): readonly RawSetting[] => {
+	const options = new Map(listSettableOptions(program).map(option => [getKey(option), option]));
+	const {file, required} = resolveConfigFile(program.opts<{config?: string}>().config, environment);
 	const read = readConfigFile(file, required);
 	problems.push(...read.problems.map(({line, text}) => `${file}:${line}: ${text}`));
-	return read.entries.flatMap(({key, value, line}): GivenSetting[] => {
+	return read.entries.flatMap(({key, value, line}): RawSetting[] => {
 		const option = options.get(key);
 		if (option !== undefined) return [{option, text: value, origin: `${file}:${line}`, source: 'config'}];
 		const problem =
-			key === 'tls' ? TLS_REMOVED : `unknown key '${key}'${suggestion(key, [...options.keys()])}`;
+			key === 'tls' ? TLS_REMOVED : `unknown key '${key}'${formatSuggestion(key, [...options.keys()])}`;
 		problems.push(`${file}:${line}: ${problem}`);
 		return [];
 	});
 };
 
 /** Reads the settings in the environment, appending errors to `problems`. An empty variable counts as unset. */
-const fromEnvironment = (
+const readEnvironmentSettings = (
 	program: Command,
 	environment: NodeJS.ProcessEnv,
 	problems: string[],
-): readonly GivenSetting[] => {
-	const options = new Map(settable(program).map(option => [variableOf(keyOf(option)), option]));
+): readonly RawSetting[] => {
+	const options = new Map(
+		listSettableOptions(program).map(option => [toVariableName(getKey(option)), option]),
+	);
 	const known = [CONFIG_FILE_VARIABLE, ...options.keys()];
 	for (const name of Object.keys(environment)) {
 		if (!name.startsWith(ENVIRONMENT_PREFIX) || known.includes(name)) continue;
-		const meant = closestMatch(name, known, {maxDistance: MAX_SLIP});
-		if (meant !== undefined)
-			problems.push(`unknown variable ${name} in the environment; did you mean ${meant}?`);
+		const intended = closestMatch(name, known, {maxDistance: MAX_TYPO_DISTANCE});
+		if (intended !== undefined)
+			problems.push(`unknown variable ${name} in the environment; did you mean ${intended}?`);
 	}
-	return [...options].flatMap(([name, option]): GivenSetting[] => {
+	return [...options].flatMap(([name, option]): RawSetting[] => {
 		const text = environment[name] ?? '';
 		return text === '' ? [] : [{option, text, origin: name, source: 'env'}];
 	});
@@ -201,11 +207,11 @@ const defaultText = (option: Option): string =>
  * Records the raw text of each flag value. Call it before `parse`.
  * @returns A map that `parse` fills.
  */
-export const noteFlags = (program: Command): ReadonlyMap<Option, string> => {
-	const noted = new Map<Option, string>();
-	for (const option of settable(program))
-		program.on(`option:${option.name()}`, (text: string) => noted.set(option, text));
-	return noted;
+export const recordFlags = (program: Command): ReadonlyMap<Option, string> => {
+	const recorded = new Map<Option, string>();
+	for (const option of listSettableOptions(program))
+		program.on(`option:${option.name()}`, (text: string) => recorded.set(option, text));
+	return recorded;
 };
 
 /**
@@ -221,29 +227,32 @@ export const applySources = (
 	environment: NodeJS.ProcessEnv,
 ): readonly Setting[] => {
 	const problems: string[] = [];
-	const counts = new Map<Option, {readonly text: string; readonly origin: string}>();
+	const effective = new Map<Option, {readonly text: string; readonly origin: string}>();
 	// Later sources take precedence.
-	for (const given of [
-		...fromFile(program, environment, problems),
-		...fromEnvironment(program, environment, problems),
+	for (const raw of [
+		...readFileSettings(program, environment, problems),
+		...readEnvironmentSettings(program, environment, problems),
 	]) {
-		const {option, text, origin, source} = given;
-		const parsed = parseGiven(given);
+		const {option, text, origin, source} = raw;
+		const parsed = parseRawSetting(raw);
 		if ('problem' in parsed)
-			problems.push(`${origin}: ${keyOf(option)} '${text}' is invalid: ${parsed.problem}`);
+			problems.push(`${origin}: ${getKey(option)} '${text}' is invalid: ${parsed.problem}`);
 		else if (!flags.has(option)) {
 			program.setOptionValueWithSource(option.attributeName(), parsed.value, source);
-			counts.set(option, {text, origin});
+			effective.set(option, {text, origin});
 		}
 	}
 	if (problems.length > 0)
 		throw new HekafsError('HEKAFS_USAGE', problems.join('\n').replaceAll(/(?!\n)\p{Cc}/gu, ' '), {
 			remedy: 'See `hekafsd --help` for valid settings, and test your changes with `hekafsd --check-config`.',
 		});
-	return settable(program).map(option => {
+	return listSettableOptions(program).map(option => {
 		const flag = flags.get(option);
-		if (flag !== undefined) return {key: keyOf(option), text: flag, origin: `--${keyOf(option)}`};
-		return {key: keyOf(option), ...(counts.get(option) ?? {text: defaultText(option), origin: 'default'})};
+		if (flag !== undefined) return {key: getKey(option), text: flag, origin: `--${getKey(option)}`};
+		return {
+			key: getKey(option),
+			...(effective.get(option) ?? {text: defaultText(option), origin: 'default'}),
+		};
 	});
 };
 
@@ -251,9 +260,9 @@ export const applySources = (
  * Finds the run directory that hekafsd would use without flags. Other settings are not validated.
  * @throws HekafsError HEKAFS_USAGE if the configuration file is unreadable or `run` is not a valid path.
  */
-export const configuredRun = (environment: NodeJS.ProcessEnv): string => {
-	const variable = variableOf('run');
-	const {file, required} = configFileOf(undefined, environment);
+export const resolveRunDirectory = (environment: NodeJS.ProcessEnv): string => {
+	const variable = toVariableName('run');
+	const {file, required} = resolveConfigFile(undefined, environment);
 	const text =
 		environment[variable] || readConfigFile(file, required).entries.find(({key}) => key === 'run')?.value;
 	if (text === undefined) return DEFAULT_RUN;

@@ -37,15 +37,15 @@ export const parseBackend = (value: string): BackendConfig => {
 };
 
 /** Creates a parser that accepts one of the given choices. */
-export const parseWord =
-	<W extends string>(words: readonly W[]) =>
+export const parseChoice =
+	<W extends string>(choices: readonly W[]) =>
 	(value: string): W => {
-		const word = words.find(each => each === value);
-		if (word === undefined) throw new InvalidArgumentError(`Expected one of: ${words.join(', ')}.`);
-		return word;
+		const choice = choices.find(each => each === value);
+		if (choice === undefined) throw new InvalidArgumentError(`Expected one of: ${choices.join(', ')}.`);
+		return choice;
 	};
 
-const portOf = (text: string, lowest: number): number => {
+const parsePortNumber = (text: string, lowest: number): number => {
 	const port = /^[0-9]{1,5}$/.test(text) ? Number(text) : -1;
 	if (port < lowest || port > 65_535)
 		throw new InvalidArgumentError(`Expected a port number from ${lowest} to 65535.`);
@@ -53,7 +53,7 @@ const portOf = (text: string, lowest: number): number => {
 };
 
 /** Parses a TCP port from 1 to 65535. */
-export const parsePort = (value: string): number => portOf(value, 1);
+export const parsePort = (value: string): number => parsePortNumber(value, 1);
 
 const isHost = (text: string): boolean => isIP(text) !== 0 || NAME.test(text);
 
@@ -67,7 +67,7 @@ export const parseListen = (value: string): ListenAddress => {
 		throw new InvalidArgumentError('Expected an IPv6 address between the brackets.');
 	const host = bracketed ?? (plain === '' ? '0.0.0.0' : plain);
 	if (!isHost(host)) throw new InvalidArgumentError('Expected an IP address or a host name before the port.');
-	return {host, port: portOf(port, 0)};
+	return {host, port: parsePortNumber(port, 0)};
 };
 
 /** Parses the name or address by which other nodes reach this one. The value is written into volfiles. */
@@ -80,14 +80,14 @@ export const parseAddress = (value: string): string => {
 	return value;
 };
 
-const decimal = (value: string): number =>
+const parseDecimal = (value: string): number =>
 	/^[0-9]{1,6}(\.[0-9]{1,3})?$/.test(value) ? Number(value) : Number.NaN;
 
 /** Creates a parser for a duration in seconds, with up to three decimals and inclusive bounds. */
 export const parseSeconds =
 	(lowest: number, highest: number) =>
 	(value: string): number => {
-		const seconds = decimal(value);
+		const seconds = parseDecimal(value);
 		if (!(seconds >= lowest && seconds <= highest))
 			throw new InvalidArgumentError(`Expected a number of seconds from ${lowest} to ${highest}.`);
 		return seconds;
@@ -97,7 +97,7 @@ export const parseSeconds =
 export const parseCount =
 	(lowest: number, highest: number) =>
 	(value: string): number => {
-		const count = decimal(value);
+		const count = parseDecimal(value);
 		if (!Number.isInteger(count) || count < lowest || count > highest)
 			throw new InvalidArgumentError(`Expected an integer from ${lowest} to ${highest}.`);
 		return count;
@@ -107,7 +107,7 @@ export const parseCount =
  * Converts commander's usage error into a HekafsError with code HEKAFS_USAGE.
  * @param help The command that shows the usage, such as `hekafsd --help`.
  */
-export const usageErrorOf = (error: CommanderError, help: string): HekafsError => {
+export const toUsageError = (error: CommanderError, help: string): HekafsError => {
 	const suggestion = /\n\(?(Did you mean .*\?)\)?$/s.exec(error.message);
 	const [whole, question] = suggestion ?? ['', undefined];
 	const text = error.message

@@ -9,20 +9,20 @@ import {type Deadlines} from '../overlay/deadlines.ts';
 import {type FailurePolicy} from '../plugins/validators.ts';
 import {type SplitBrainPolicy} from '../repair/split-brain.ts';
 import {renderRows} from '../util/text-table.ts';
-import {applySources, configFileOf, noteFlags, type Setting} from './config-sources.ts';
-import {type BackendConfig, type ListenAddress, usageErrorOf} from './config-values.ts';
+import {applySources, resolveConfigFile, recordFlags, type Setting} from './config-sources.ts';
+import {type BackendConfig, type ListenAddress, toUsageError} from './config-values.ts';
 import {daemonCommand, type Flags} from './daemon-command.ts';
 
 type NamedPath = readonly [flag: string, path: string];
 
-const usage = (message: string, remedy: string): HekafsError =>
+const usageError = (message: string, remedy: string): HekafsError =>
 	new HekafsError('HEKAFS_USAGE', message, {remedy});
 
 /**
  * Resolves symlinks in the existing parents of a directory. The directory itself is not accessed, because it may be a
  * hung mount.
  */
-const withRealParents = (directory: string): string => {
+const resolveParents = (directory: string): string => {
 	const rest: string[] = [];
 	for (let parent = directory; parent !== '/';) {
 		rest.unshift(basename(parent));
@@ -46,17 +46,17 @@ const contains = (outer: string, inner: string): boolean =>
  */
 const checkMountpoint = (mountpoint: string, others: readonly NamedPath[]): void => {
 	if (mountpoint === '/')
-		throw usage("--mountpoint '/': cannot mount over the root directory", 'Use a dedicated directory.');
+		throw usageError("--mountpoint '/': cannot mount over the root directory", 'Use a dedicated directory.');
 	// Compare the literal paths first, which needs no I/O and cannot hang.
-	for (const real of [(path: string) => path, withRealParents]) {
+	for (const real of [(path: string) => path, resolveParents]) {
 		for (const [flag, path] of others) {
 			if (contains(real(mountpoint), real(path)))
-				throw usage(
+				throw usageError(
 					`${flag} '${path}' is inside --mountpoint '${mountpoint}'`,
 					`The mount would hide it. Set ${flag} to a path outside ${mountpoint}.`,
 				);
 			if (contains(real(path), real(mountpoint)))
-				throw usage(
+				throw usageError(
 					`--mountpoint '${mountpoint}' is inside ${flag} '${path}'`,
 					`Choose a mount point outside ${path}.`,
 				);
@@ -116,9 +116,9 @@ export interface DaemonConfig {
 const MIB = 1 << 20;
 
 /** Returns the path of the control socket in a run directory. */
-export const controlSocketIn = (run: string): string => join(run, 'control.sock');
+export const controlSocketPath = (run: string): string => join(run, 'control.sock');
 
-const check = (config: DaemonConfig, configFile: string): void => {
+const validateConfig = (config: DaemonConfig, configFile: string): void => {
 	checkMountpoint(config.mountpoint, [
 		['--config', configFile],
 		['--state', config.state],
@@ -132,24 +132,24 @@ const check = (config: DaemonConfig, configFile: string): void => {
 	const {writesMs} = config.deadlines;
 	const writeDeadlineMs = writesMs ?? config.deadlineMs;
 	if (config.writeWaitMs >= writeDeadlineMs)
-		throw usage(
+		throw usageError(
 			`--write-wait ${config.writeWaitMs / 1000} is not shorter than ` +
 				`${writesMs === undefined ? '--deadline' : '--write-deadline'} ${writeDeadlineMs / 1000}`,
 			'A waiting write must finish before its deadline. Use a shorter wait or a longer deadline.',
 		);
 	if (Buffer.byteLength(config.controlSocket) > MAX_SOCKET_PATH_BYTES)
-		throw usage(
+		throw usageError(
 			`--run '${config.run}' is too long: a socket path is limited to ${MAX_SOCKET_PATH_BYTES} bytes`,
 			'Use a shorter path.',
 		);
 };
 
-const milliseconds = (seconds: number | undefined): number | undefined =>
+const toMilliseconds = (seconds: number | undefined): number | undefined =>
 	seconds === undefined ? undefined : seconds * 1000;
 
-const fromFlags = (flags: Flags, configFile: string): DaemonConfig => {
+const buildConfig = (flags: Flags, configFile: string): DaemonConfig => {
 	if (flags.foreground === true && flags.daemonize === true)
-		throw usage('--foreground and --daemonize are mutually exclusive', 'Use only one of them.');
+		throw usageError('--foreground and --daemonize are mutually exclusive', 'Use only one of them.');
 	const listen = flags.listen ?? {host: '0.0.0.0', port: 8080};
 	const config: DaemonConfig = {
 		mountpoint: flags.mountpoint,
@@ -166,9 +166,9 @@ const fromFlags = (flags: Flags, configFile: string): DaemonConfig => {
 		writeWaitMs: flags.writeWait * 1000,
 		deadlineMs: flags.deadline * 1000,
 		deadlines: {
-			readsMs: milliseconds(flags.readDeadline),
-			writesMs: milliseconds(flags.writeDeadline),
-			lockWaitsMs: milliseconds(flags.lockDeadline),
+			readsMs: toMilliseconds(flags.readDeadline),
+			writesMs: toMilliseconds(flags.writeDeadline),
+			lockWaitsMs: toMilliseconds(flags.lockDeadline),
 		},
 		attrTimeoutMs: flags.attrTimeout * 1000,
 		entryTimeoutMs: flags.entryTimeout * 1000,
@@ -184,9 +184,9 @@ const fromFlags = (flags: Flags, configFile: string): DaemonConfig => {
 		validatorTimeoutMs: flags.validatorTimeout * 1000,
 		validatorFailure: flags.validatorFailure,
 		validatorUser: flags.validatorUser,
-		controlSocket: controlSocketIn(flags.run),
+		controlSocket: controlSocketPath(flags.run),
 	};
-	check(config, configFile);
+	validateConfig(config, configFile);
 	return config;
 };
 
@@ -209,16 +209,16 @@ export const readSettings = (args: readonly string[], environment: NodeJS.Proces
 	const program = daemonCommand()
 		.exitOverride()
 		.configureOutput({outputError: () => undefined});
-	const given = noteFlags(program);
+	const rawFlags = recordFlags(program);
 	try {
 		program.parse(args, {from: 'user'});
 	} catch (error) {
 		if (!(error instanceof CommanderError) || error.exitCode === 0) throw error;
-		throw usageErrorOf(error, 'hekafsd --help');
+		throw toUsageError(error, 'hekafsd --help');
 	}
-	const settings = applySources(program, given, environment);
+	const settings = applySources(program, rawFlags, environment);
 	const flags = program.opts<Flags>();
-	const config = fromFlags(flags, configFileOf(flags.config, environment).file);
+	const config = buildConfig(flags, resolveConfigFile(flags.config, environment).file);
 	const json = flags.json === true;
 	return {config, settings, checkOnly: json || flags.checkConfig === true, json};
 };
@@ -230,7 +230,7 @@ export const parseDaemonConfig = (
 ): DaemonConfig => readSettings(args, environment).config;
 
 /** Formats settings as a table of key, value and origin. */
-export const settingsText = (settings: readonly Setting[]): string =>
+export const formatSettings = (settings: readonly Setting[]): string =>
 	renderRows(settings.map(({key, text, origin}) => [key, text, origin].map(cell => ({text: cell}))))
 		.map(line => `${line}\n`)
 		.join('');

@@ -15,7 +15,7 @@ import {
 	parsePort,
 	parseSeconds,
 	parseUser,
-	parseWord,
+	parseChoice,
 	type BackendConfig,
 	type ListenAddress,
 } from './config-values.ts';
@@ -73,7 +73,7 @@ Examples:
   hekafsd --daemonize --listen 10.0.0.1:8080
   hekafsd --backend local:/srv/config --mountpoint /tmp/hekafs --run /tmp/run --state /tmp/state`;
 
-const addPlaces = (command: Command): Command =>
+const addLocationOptions = (command: Command): Command =>
 	command
 		.description('Mount the replicated configuration filesystem and repair it automatically.')
 		.version(VERSION, '--version')
@@ -109,7 +109,7 @@ const addPlaces = (command: Command): Command =>
 			parseAddress,
 		);
 
-const addTimes = (command: Command): Command =>
+const addTimeoutOptions = (command: Command): Command =>
 	command
 		.option(
 			'--read-deadline <s>',
@@ -143,7 +143,7 @@ const addTimes = (command: Command): Command =>
 		.option('--entry-timeout <s>', 'seconds that the kernel caches name lookups', parseSeconds(0, 3600), 0.8)
 		.option('--workers <n>', 'number of threads that serve file operations', parseCount(2, 128), 8);
 
-const addKeeping = (command: Command): Command =>
+const addDataOptions = (command: Command): Command =>
 	command
 		.option(
 			'--mirror-limit <mib>',
@@ -154,7 +154,7 @@ const addKeeping = (command: Command): Command =>
 		.option(
 			'--split-brain <policy>',
 			'which of two conflicting versions wins: most (held by most servers), newest, or ask (resolve manually)',
-			parseWord(SPLIT_BRAIN_POLICIES),
+			parseChoice(SPLIT_BRAIN_POLICIES),
 			'most',
 		)
 		.option(
@@ -167,24 +167,24 @@ const addKeeping = (command: Command): Command =>
 		.option(
 			'--page-changes <kind>',
 			'recent changes on the status page: plain (without paths and users), names (with them), or none',
-			parseWord(PAGE_CHANGES),
+			parseChoice(PAGE_CHANGES),
 			'plain',
 		)
 		.option(
 			'--watchers <on|off>',
 			'raise inotify events for changes made on other nodes',
-			parseWord(['on', 'off']),
+			parseChoice(['on', 'off']),
 			'on',
 		);
 
-const addPlugins = (command: Command): Command =>
+const addPluginOptions = (command: Command): Command =>
 	command
 		.option('--plugins <dir>', 'directory of validators and hooks', parsePath, '/etc/hekafs.d')
 		.option('--validator-timeout <s>', 'timeout of a validator, in seconds', parseSeconds(0.1, 5), 1)
 		.option(
 			'--validator-failure <kind>',
 			'what to do with a write whose validator gives no result: refuse or accept',
-			parseWord(FAILURE_POLICIES),
+			parseChoice(FAILURE_POLICIES),
 			'refuse',
 		)
 		.option(
@@ -196,7 +196,7 @@ const addPlugins = (command: Command): Command =>
 
 /** Creates the commander program for hekafsd. */
 export const daemonCommand = (): Command =>
-	[addPlaces, addTimes, addKeeping, addPlugins]
+	[addLocationOptions, addTimeoutOptions, addDataOptions, addPluginOptions]
 		.reduce((command, add) => add(command), new Command('hekafsd'))
 		.option(
 			'--config <file>',

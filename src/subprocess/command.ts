@@ -42,7 +42,7 @@ const PACKAGES: Readonly<Partial<Record<string, string>>> = {
 };
 
 /** Creates the HEKAFS_PROGRAM_MISSING error, with an installation hint. `program` is a name or a path. */
-export const programMissing = (program: string, cause?: unknown): HekafsError => {
+export const programMissingError = (program: string, cause?: unknown): HekafsError => {
 	const name = program.slice(program.lastIndexOf('/') + 1);
 	const debianPackage = PACKAGES[name];
 	return new HekafsError('HEKAFS_PROGRAM_MISSING', `the program ${name} is not installed`, {
@@ -55,18 +55,22 @@ export const programMissing = (program: string, cause?: unknown): HekafsError =>
 };
 
 /** Formats a command line for messages, truncated to 200 characters. */
-const shown = (program: string, args: readonly string[]): string => {
+const formatCommand = (program: string, args: readonly string[]): string => {
 	const line = [program, ...args].join(' ');
 	return line.length > 200 ? `${line.slice(0, 200)}…` : line;
 };
 
 /** Creates the HEKAFS_TIMEOUT error for a command. */
-export const timedOut = (program: string, args: readonly string[], timeoutMs: number): HekafsError =>
-	new HekafsError('HEKAFS_TIMEOUT', `${shown(program, args)} timed out after ${timeoutMs} ms`, {
+export const commandTimeoutError = (
+	program: string,
+	args: readonly string[],
+	timeoutMs: number,
+): HekafsError =>
+	new HekafsError('HEKAFS_TIMEOUT', `${formatCommand(program, args)} timed out after ${timeoutMs} ms`, {
 		remedy: 'The machine may be overloaded, or a server may be unreachable. Try again.',
 	});
 
-const errnoOf = (result: Pick<Result, 'code' | 'cause'>): string | undefined => {
+const getErrorCode = (result: Pick<Result, 'code' | 'cause'>): string | undefined => {
 	if (result.code !== undefined) return result.code;
 	const {cause} = result;
 	if (typeof cause !== 'object' || cause === null || !('code' in cause)) return undefined;
@@ -80,10 +84,18 @@ const errnoOf = (result: Pick<Result, 'code' | 'cause'>): string | undefined => 
  *   could not be started or was killed by a signal.
  * @throws The abort reason if `signal` aborts.
  */
-export type Run = (program: string, args: readonly string[], options: RunOptions) => Promise<CommandResult>;
+export type CommandExecutor = (
+	program: string,
+	args: readonly string[],
+	options: RunOptions,
+) => Promise<CommandResult>;
 
 /** Runs a command as a child of this process. See `CommandExecutor`. */
-export const runHere: Run = async (program, args, {timeoutMs, signal, input, encoding = 'utf8'}) => {
+export const runAsChild: CommandExecutor = async (
+	program,
+	args,
+	{timeoutMs, signal, input, encoding = 'utf8'},
+) => {
 	signal?.throwIfAborted();
 	// Import lazily: execa has a hundred files, and most hfs_config commands start no subprocess.
 	const {execa} = await import('execa');
@@ -106,30 +118,32 @@ export const runHere: Run = async (program, args, {timeoutMs, signal, input, enc
 	const result = await Promise.race([subprocess, abandoned]).finally(() => clearTimeout(timer));
 	debug(
 		'%s: %s, %d ms',
-		shown(program, args),
+		formatCommand(program, args),
 		result?.exitCode ?? 'no exit',
 		Math.round(performance.now() - startMs),
 	);
 	if (result === undefined) {
 		subprocess.unref();
-		throw timedOut(program, args, timeoutMs);
+		throw commandTimeoutError(program, args, timeoutMs);
 	}
-	if (result.timedOut) throw timedOut(program, args, timeoutMs);
+	if (result.timedOut) throw commandTimeoutError(program, args, timeoutMs);
 	if (result.isCanceled) signal?.throwIfAborted();
 	if (result.exitCode !== undefined)
 		return {exitCode: result.exitCode, stdout: result.stdout, stderr: result.stderr};
-	const errno = errnoOf(result);
-	if (errno === 'ENOENT' || errno === 'ENOTDIR') throw programMissing(program, result.cause);
-	const how = result.signal === undefined ? 'could not be run' : `was killed by ${result.signal}`;
-	throw new HekafsError('HEKAFS_PROGRAM_FAILED', `${shown(program, args)} ${how}`, {cause: result.cause});
+	const errno = getErrorCode(result);
+	if (errno === 'ENOENT' || errno === 'ENOTDIR') throw programMissingError(program, result.cause);
+	const outcome = result.signal === undefined ? 'could not be run' : `was killed by ${result.signal}`;
+	throw new HekafsError('HEKAFS_PROGRAM_FAILED', `${formatCommand(program, args)} ${outcome}`, {
+		cause: result.cause,
+	});
 };
 
-let runner: Run = runHere;
+let executor: CommandExecutor = runAsChild;
 
 /** Routes all further `run` calls through another executor (launcher.ts). */
-export const runThrough = (other: Run): void => {
-	runner = other;
+export const setCommandExecutor = (replacement: CommandExecutor): void => {
+	executor = replacement;
 };
 
 /** Runs a command with the configured executor. See `CommandExecutor`. */
-export const run: Run = async (...command) => runner(...command);
+export const run: CommandExecutor = async (...command) => executor(...command);

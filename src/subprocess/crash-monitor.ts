@@ -4,27 +4,27 @@
  */
 import {spawn} from 'node:child_process';
 import {writeFileSync} from 'node:fs';
-import {hasEnded, isRunning, readOrNothing} from '../posix/process-status.ts';
-import {type Guarded} from './launch-protocol.ts';
+import {hasExited, isRunning, readFileOrEmpty} from '../posix/process-status.ts';
+import {type CrashMonitorTarget} from './launch-protocol.ts';
 
 /**
  * Polling is necessary: the state holder keeps hekafsd's end of the IPC channel open, so its death raises no event.
  */
-const LOOK_MS = 1000;
+const POLL_MS = 1000;
 /** Longer than the next hekafsd needs to start on a busy machine. */
-const GIVE_UP_MS = 30_000;
+const TAKEOVER_TIMEOUT_MS = 30_000;
 
-const say = (text: string): void => void process.stderr.write(`hekafsd: ${text}\n`);
+const log = (text: string): void => void process.stderr.write(`hekafsd: ${text}\n`);
 
 /**
  * Aborts the connection. Killing the state holder is not enough, since a hung thread of hekafsd also keeps the device
  * open.
  */
-const abort = (connection: number): void => {
+const abortConnection = (connection: number): void => {
 	// Check the filesystem type, because the kernel reuses connection numbers.
-	const isOurs = new RegExp(`^\\d+ \\d+ 0:${connection} .* - fuse\\.hekafs `, 'm');
+	const mountPattern = new RegExp(`^\\d+ \\d+ 0:${connection} .* - fuse\\.hekafs `, 'm');
 	try {
-		if (isOurs.test(readOrNothing('/proc/self/mountinfo')))
+		if (mountPattern.test(readFileOrEmpty('/proc/self/mountinfo')))
 			writeFileSync(`/sys/fs/fuse/connections/${connection}/abort`, '1');
 	} catch {
 		// Without fusectl the mount ends with the last thread.
@@ -38,7 +38,7 @@ const abort = (connection: number): void => {
  */
 export const isRecordedHolder = (file: string, pid: number): boolean => {
 	try {
-		const record = JSON.parse(readOrNothing(file)) as {anchor?: {pid?: unknown}} | null;
+		const record = JSON.parse(readFileOrEmpty(file)) as {anchor?: {pid?: unknown}} | null;
 		return record?.anchor?.pid === pid;
 	} catch {
 		return false;
@@ -59,47 +59,47 @@ const kill = (pid: number): void => {
  * @param onKilled Called once, when hekafsd is found dead.
  * @returns A function that stops monitoring.
  */
-export const guard = (
-	{hekafsd, anchor, note, connection, next}: Guarded,
+export const startCrashMonitor = (
+	{hekafsd, anchor: holder, note: recordFile, connection, next}: CrashMonitorTarget,
 	onKilled: () => void,
 ): (() => void) => {
 	let killedAtMs: number | undefined;
 	let isStarting = false;
-	let isGivenUp = false;
+	let isAborted = false;
 	const startNext = ([program, ...args]: readonly string[]): void => {
 		isStarting = true;
-		say(`process ${hekafsd.pid} was killed; starting a new hekafsd`);
+		log(`process ${hekafsd.pid} was killed; starting a new hekafsd`);
 		// Stay in this process group: autofs admits only the group that mounted.
 		const child = spawn(program!, args, {stdio: ['ignore', 'inherit', 'inherit']});
 		for (const event of ['exit', 'error']) child.on(event, () => (isStarting = false));
 		child.unref();
 	};
-	const look = (): void => {
+	const poll = (): void => {
 		// The next hekafsd has taken over, or this one is shutting down.
-		const isOver = !isGivenUp && !isRunning(anchor);
-		if (isOver) end();
+		const isOver = !isAborted && !isRunning(holder);
+		if (isOver) stop();
 		if (isOver || isRunning(hekafsd)) return;
 		if (killedAtMs === undefined) onKilled();
 		killedAtMs ??= performance.now();
 		// A hekafsd killed during a takeover leaves two state holders. The recorded one preserves the mount; the other
 		// would only block ports and locks.
-		if (!isGivenUp && !isRecordedHolder(note, anchor.pid)) {
-			kill(anchor.pid);
+		if (!isAborted && !isRecordedHolder(recordFile, holder.pid)) {
+			kill(holder.pid);
 			return;
 		}
-		if (!isGivenUp && performance.now() - killedAtMs >= GIVE_UP_MS) {
-			say(`no hekafsd took over within ${GIVE_UP_MS / 1000} s; aborting the mount`);
-			isGivenUp = true;
-			abort(connection);
-			kill(anchor.pid);
+		if (!isAborted && performance.now() - killedAtMs >= TAKEOVER_TIMEOUT_MS) {
+			log(`no hekafsd took over within ${TAKEOVER_TIMEOUT_MS / 1000} s; aborting the mount`);
+			isAborted = true;
+			abortConnection(connection);
+			kill(holder.pid);
 			return;
 		}
 		// A thread of hekafsd may hang in a mount, and no new hekafsd can start until it exits.
-		if (!hasEnded(hekafsd)) return;
+		if (!hasExited(hekafsd)) return;
 		if (next !== undefined && !isStarting) startNext(next);
-		if (isGivenUp) end();
+		if (isAborted) stop();
 	};
-	const timer = setInterval(look, LOOK_MS);
-	const end = (): void => clearInterval(timer);
-	return end;
+	const timer = setInterval(poll, POLL_MS);
+	const stop = (): void => clearInterval(timer);
+	return stop;
 };

@@ -1,11 +1,11 @@
 /** The IPC messages between hekafsd and its launcher process. */
-import {errorCodeOf, HekafsError, type HekafsErrorCode} from '../errors.ts';
+import {getErrorCode, HekafsError, type HekafsErrorCode} from '../errors.ts';
 import {type ProcessIdentity} from '../posix/process-status.ts';
 import {type CommandResult, type RunOptions} from './command.ts';
-import {type ConfinedEnd, type ConfinedOptions} from './sandbox.ts';
+import {type SandboxExit, type SandboxOptions} from './sandbox.ts';
 
 /** What the crash monitor needs to know (crash-monitor.ts). */
-export interface Guarded {
+export interface CrashMonitorTarget {
 	readonly hekafsd: ProcessIdentity;
 	/** The state holder. */
 	readonly anchor: ProcessIdentity;
@@ -18,7 +18,7 @@ export interface Guarded {
 }
 
 export type LaunchRequest =
-	| {readonly kind: 'guard'; readonly guarded: Guarded | undefined}
+	| {readonly kind: 'guard'; readonly guarded: CrashMonitorTarget | undefined}
 	| {
 			readonly kind: 'run';
 			readonly id: number;
@@ -32,7 +32,7 @@ export type LaunchRequest =
 			readonly kind: 'confine';
 			readonly id: number;
 			readonly argv: readonly string[];
-			readonly options: Omit<ConfinedOptions, 'onMessage'>;
+			readonly options: Omit<SandboxOptions, 'onMessage'>;
 			/** Whether the subprocess has an IPC channel. */
 			readonly talks: boolean;
 	  }
@@ -40,7 +40,7 @@ export type LaunchRequest =
 	| {readonly kind: 'tell'; readonly id: number; readonly message: unknown}
 	| {readonly kind: 'kill'; readonly id: number};
 
-interface Failure {
+interface SerializedError {
 	readonly code: HekafsErrorCode;
 	readonly message: string;
 	readonly remedy: string | undefined;
@@ -50,16 +50,16 @@ interface Failure {
 /** `id` is that of the request that started the subprocess. */
 export type LaunchReply =
 	| {readonly kind: 'result'; readonly id: number; readonly result: CommandResult}
-	| {readonly kind: 'failure'; readonly id: number; readonly failure: Failure}
+	| {readonly kind: 'failure'; readonly id: number; readonly failure: SerializedError}
 	/** A message from a sandboxed process. */
 	| {readonly kind: 'message'; readonly id: number; readonly message: unknown}
-	| {readonly kind: 'ended'; readonly id: number; readonly end: ConfinedEnd};
+	| {readonly kind: 'ended'; readonly id: number; readonly end: SandboxExit};
 
 /** Converts an error for transmission over IPC. */
-export const toFailure = (error: unknown): Failure => {
+export const serializeError = (error: unknown): SerializedError => {
 	const {message, cause} = error instanceof Error ? error : new Error(String(error));
 	return {
-		code: errorCodeOf(error) ?? 'HEKAFS_INTERNAL',
+		code: getErrorCode(error) ?? 'HEKAFS_INTERNAL',
 		message,
 		remedy: error instanceof HekafsError ? error.remedy : undefined,
 		cause: cause instanceof Error ? cause.message : undefined,
@@ -67,7 +67,7 @@ export const toFailure = (error: unknown): Failure => {
 };
 
 /** Reconstructs an error that `serializeError` converted. */
-export const fromFailure = ({code, message, remedy, cause}: Failure): HekafsError =>
+export const deserializeError = ({code, message, remedy, cause}: SerializedError): HekafsError =>
 	new HekafsError(code, message, {
 		...(remedy === undefined ? {} : {remedy}),
 		...(cause === undefined ? {} : {cause: new Error(cause)}),

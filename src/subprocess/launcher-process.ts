@@ -3,11 +3,11 @@
  * holder.
  */
 import {writeFileSync} from 'node:fs';
-import {readOrNothing} from '../posix/process-status.ts';
-import {guard} from './crash-monitor.ts';
-import {runHere} from './command.ts';
-import {confineHere, type Confined} from './sandbox.ts';
-import {type LaunchReply, type LaunchRequest, toFailure} from './launch-protocol.ts';
+import {readFileOrEmpty} from '../posix/process-status.ts';
+import {startCrashMonitor} from './crash-monitor.ts';
+import {runAsChild} from './command.ts';
+import {spawnSandboxedChild, type SandboxedProcess} from './sandbox.ts';
+import {type LaunchReply, type LaunchRequest, serializeError} from './launch-protocol.ts';
 
 const OOM_SCORE = '/proc/self/oom_score_adj';
 const EXEMPT = '-1000';
@@ -18,74 +18,74 @@ process.umask(Number(process.argv[2]));
 // Drop lines that cannot be logged, as on a full disk. By default Node.js would exit.
 process.stderr.on('error', () => undefined);
 // hekafsd may exempt itself from the OOM killer (ADR-0081). Subprocesses get the score from hekafsd.service instead.
-if (readOrNothing(OOM_SCORE).trim() === EXEMPT) writeFileSync(OOM_SCORE, '-500');
+if (readFileOrEmpty(OOM_SCORE).trim() === EXEMPT) writeFileSync(OOM_SCORE, '-500');
 
 const running = new Map<number, AbortController>();
-const confined = new Map<number, Confined>();
+const sandboxed = new Map<number, SandboxedProcess>();
 
-const reply = (answer: LaunchReply): void => {
+const reply = (message: LaunchReply): void => {
 	// hekafsd may be exiting. Without a callback, the send error would be thrown.
-	if (process.connected) process.send?.(answer, () => undefined);
+	if (process.connected) process.send?.(message, () => undefined);
 };
 
 const run = ({id, program, args, options}: LaunchRequest & {kind: 'run'}): void => {
 	const controller = new AbortController();
 	running.set(id, controller);
-	runHere(program, args, {...options, signal: controller.signal})
+	runAsChild(program, args, {...options, signal: controller.signal})
 		.then(
 			result => reply({kind: 'result', id, result}),
-			(error: unknown) => reply({kind: 'failure', id, failure: toFailure(error)}),
+			(error: unknown) => reply({kind: 'failure', id, failure: serializeError(error)}),
 		)
 		.finally(() => running.delete(id));
 };
 
-const confine = ({id, argv, options, talks}: LaunchRequest & {kind: 'confine'}): void => {
+const startSandboxed = ({id, argv, options, talks}: LaunchRequest & {kind: 'confine'}): void => {
 	const onMessage = (message: unknown): void => reply({kind: 'message', id, message});
-	let started: Confined;
+	let started: SandboxedProcess;
 	try {
-		started = confineHere(argv, talks ? {...options, onMessage} : options);
+		started = spawnSandboxedChild(argv, talks ? {...options, onMessage} : options);
 	} catch (error) {
 		// Out of memory, or the arguments are too long.
 		reply({kind: 'ended', id, end: {code: null, how: `cannot be started: ${String(error)}`, output: ''}});
 		return;
 	}
-	confined.set(id, started);
+	sandboxed.set(id, started);
 	void started.ended.then(end => {
-		confined.delete(id);
+		sandboxed.delete(id);
 		reply({kind: 'ended', id, end});
 	});
 };
 
-const endPrograms = (): void => {
+const killSubprocesses = (): void => {
 	for (const controller of running.values()) controller.abort();
-	for (const each of confined.values()) each.kill();
+	for (const each of sandboxed.values()) each.kill();
 };
 
-let endGuard: (() => void) | undefined;
+let stopCrashMonitor: (() => void) | undefined;
 
 process.on('message', (request: LaunchRequest) => {
 	switch (request.kind) {
 		case 'guard':
-			endGuard?.();
-			endGuard = request.guarded && guard(request.guarded, endPrograms);
+			stopCrashMonitor?.();
+			stopCrashMonitor = request.guarded && startCrashMonitor(request.guarded, killSubprocesses);
 			break;
 		case 'run':
 			run(request);
 			break;
 		case 'confine':
-			confine(request);
+			startSandboxed(request);
 			break;
 		case 'cancel':
 			running.get(request.id)?.abort();
 			break;
 		case 'tell':
-			confined.get(request.id)?.send(request.message);
+			sandboxed.get(request.id)?.send(request.message);
 			break;
 		case 'kill':
-			confined.get(request.id)?.kill();
+			sandboxed.get(request.id)?.kill();
 	}
 });
 // hekafsd needs subprocesses until it exits, even if its whole process group is signalled.
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => undefined);
 // This process then exits by itself, once the state holder and all subprocesses are gone.
-process.on('disconnect', endPrograms);
+process.on('disconnect', killSubprocesses);

@@ -7,37 +7,42 @@ import {type ChildProcess, fork} from 'node:child_process';
 import {extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {HekafsError} from '../errors.ts';
-import {ABANDON_AFTER_MS, type CommandResult, type Run, timedOut} from './command.ts';
-import {type Confine, type ConfinedEnd} from './sandbox.ts';
-import {fromFailure, type Guarded, type LaunchReply, type LaunchRequest} from './launch-protocol.ts';
+import {ABANDON_AFTER_MS, type CommandResult, type CommandExecutor, commandTimeoutError} from './command.ts';
+import {type SandboxSpawner, type SandboxExit} from './sandbox.ts';
+import {
+	deserializeError,
+	type CrashMonitorTarget,
+	type LaunchReply,
+	type LaunchRequest,
+} from './launch-protocol.ts';
 
 const PROGRAM = fileURLToPath(new URL(`launcher-process${extname(import.meta.url)}`, import.meta.url));
 /** The launcher only waits and relays text, so it needs little heap. */
-const SMALL = ['--max-semi-space-size=1', '--max-old-space-size=128'];
+const HEAP_FLAGS = ['--max-semi-space-size=1', '--max-old-space-size=128'];
 /** Extra time for a reply: right after startup on a busy machine, the launcher can take seconds. */
 const MARGIN_MS = 10_000;
 /** How long to wait for the launcher to exit; it only has to kill its subprocesses. */
-const END_MS = 500;
-const AGAIN_MS = 500;
-const LOST = 'the launcher process exited';
+const EXIT_TIMEOUT_MS = 500;
+const RESTART_DELAY_MS = 500;
+const LAUNCHER_EXITED = 'the launcher process exited';
 
 interface PendingCommand {
 	readonly resolve: (result: CommandResult) => void;
 	readonly reject: (error: Error) => void;
 }
 
-interface Listening {
+interface SandboxCallbacks {
 	readonly onMessage: ((message: unknown) => void) | undefined;
-	readonly onEnd: (end: ConfinedEnd) => void;
+	readonly onEnd: (end: SandboxExit) => void;
 }
 
 /** hekafsd's client for the launcher process. Restarts the launcher if it dies. */
 export class Launcher implements Disposable {
-	readonly #waiting = new Map<number, PendingCommand>();
-	readonly #confined = new Map<number, Listening>();
+	readonly #pending = new Map<number, PendingCommand>();
+	readonly #sandboxed = new Map<number, SandboxCallbacks>();
 	#child: ChildProcess | undefined;
-	#guarded: Guarded | undefined;
-	#last = 0;
+	#monitorTarget: CrashMonitorTarget | undefined;
+	#lastId = 0;
 	/** Saved at startup, because hekafsd's umask is 0 once the overlay is mounted. */
 	// oxlint-disable-next-line typescript/no-deprecated -- there is no other way to read it, and no other thread runs yet
 	readonly #umask = process.umask();
@@ -58,36 +63,36 @@ export class Launcher implements Disposable {
 	}
 
 	/** Runs a command in the launcher. See `CommandExecutor`. */
-	readonly run: Run = async (program, args, {signal, ...options}) => {
+	readonly run: CommandExecutor = async (program, args, {signal, ...options}) => {
 		signal?.throwIfAborted();
-		const id = ++this.#last;
+		const id = ++this.#lastId;
 		const send = this.#sender();
 		let timer: NodeJS.Timeout | undefined;
 		let cancel = (): void => undefined;
 		try {
 			return await new Promise<CommandResult>((resolve, reject) => {
-				this.#waiting.set(id, {resolve, reject});
+				this.#pending.set(id, {resolve, reject});
 				cancel = () => {
 					send({kind: 'cancel', id});
 					reject(signal?.reason as Error);
 				};
 				signal?.addEventListener('abort', cancel, {once: true});
-				const limitMs = options.timeoutMs + ABANDON_AFTER_MS + MARGIN_MS;
-				timer = setTimeout(() => reject(timedOut(program, args, options.timeoutMs)), limitMs);
+				const timeoutMs = options.timeoutMs + ABANDON_AFTER_MS + MARGIN_MS;
+				timer = setTimeout(() => reject(commandTimeoutError(program, args, options.timeoutMs)), timeoutMs);
 				send({kind: 'run', id, program, args, options});
 			});
 		} finally {
 			clearTimeout(timer);
 			signal?.removeEventListener('abort', cancel);
-			this.#waiting.delete(id);
+			this.#pending.delete(id);
 		}
 	};
 
 	/** Starts a sandboxed process in the launcher. See `SandboxSpawner`. */
-	readonly confine: Confine = (argv, {onMessage, ...options}) => {
-		const id = ++this.#last;
+	readonly spawnSandboxed: SandboxSpawner = (argv, {onMessage, ...options}) => {
+		const id = ++this.#lastId;
 		const send = this.#sender();
-		const ended = new Promise<ConfinedEnd>(onEnd => this.#confined.set(id, {onMessage, onEnd}));
+		const ended = new Promise<SandboxExit>(onEnd => this.#sandboxed.set(id, {onMessage, onEnd}));
 		send({kind: 'confine', id, argv, options, talks: onMessage !== undefined});
 		return {
 			ended,
@@ -97,8 +102,8 @@ export class Launcher implements Disposable {
 	};
 
 	/** Starts the crash monitor in the launcher, replacing any previous one (crash-monitor.ts). */
-	guard(guarded: Guarded): void {
-		this.#guarded = guarded;
+	startCrashMonitor(guarded: CrashMonitorTarget): void {
+		this.#monitorTarget = guarded;
 		this.#sender()({kind: 'guard', guarded});
 	}
 
@@ -107,21 +112,21 @@ export class Launcher implements Disposable {
 	 * @param keepMonitoring Leaves the crash monitor running, for the next hekafsd to kill. Otherwise the launcher exits
 	 *   and is reaped here, since nothing would reap it later.
 	 */
-	async end(isGuarding: boolean): Promise<void> {
+	async prepareForExec(keepMonitoring: boolean): Promise<void> {
 		const child = this.#child;
 		if (child?.connected !== true) return;
 		const ended = new Promise<void>(resolve =>
-			child.once(isGuarding ? 'disconnect' : 'exit', () => resolve()),
+			child.once(keepMonitoring ? 'disconnect' : 'exit', () => resolve()),
 		);
 		child.ref();
-		if (isGuarding) child.disconnect();
+		if (keepMonitoring) child.disconnect();
 		else this[Symbol.dispose]();
-		await Promise.race([ended, new Promise<void>(resolve => setTimeout(resolve, END_MS).unref())]);
+		await Promise.race([ended, new Promise<void>(resolve => setTimeout(resolve, EXIT_TIMEOUT_MS).unref())]);
 	}
 
 	/** Stops the launcher. No subprocess can be started afterwards. */
 	[Symbol.dispose](): void {
-		this.#guarded = undefined;
+		this.#monitorTarget = undefined;
 		if (this.#child?.connected !== true) return;
 		this.#sender()({kind: 'guard', guarded: undefined});
 		this.#child.disconnect();
@@ -137,45 +142,45 @@ export class Launcher implements Disposable {
 
 	#start(): ChildProcess {
 		const child = fork(PROGRAM, [String(this.#umask)], {
-			execArgv: SMALL,
+			execArgv: HEAP_FLAGS,
 			stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
 			serialization: 'advanced',
 		});
 		this.#child = child;
-		if (this.#guarded !== undefined) this.guard(this.#guarded);
-		child.on('message', (reply: LaunchReply) => this.#hear(reply));
-		const lost = (): void => {
+		if (this.#monitorTarget !== undefined) this.startCrashMonitor(this.#monitorTarget);
+		child.on('message', (reply: LaunchReply) => this.#handleReply(reply));
+		const handleExit = (): void => {
 			if (this.#child !== child) return;
 			this.#child = undefined;
 			// Restart it promptly: only the launcher kills the state holder after a crash.
-			setTimeout(() => this.#guarded && this.#sender(), AGAIN_MS).unref();
-			const error = new HekafsError('HEKAFS_PROGRAM_FAILED', LOST);
-			for (const {reject} of this.#waiting.values()) reject(error);
-			for (const {onEnd} of this.#confined.values()) onEnd({code: null, how: LOST, output: ''});
-			this.#confined.clear();
+			setTimeout(() => this.#monitorTarget && this.#sender(), RESTART_DELAY_MS).unref();
+			const error = new HekafsError('HEKAFS_PROGRAM_FAILED', LAUNCHER_EXITED);
+			for (const {reject} of this.#pending.values()) reject(error);
+			for (const {onEnd} of this.#sandboxed.values()) onEnd({code: null, how: LAUNCHER_EXITED, output: ''});
+			this.#sandboxed.clear();
 		};
-		child.once('exit', lost);
-		child.once('error', lost);
+		child.once('exit', handleExit);
+		child.once('error', handleExit);
 		// The launcher must not keep hekafsd from exiting.
 		child.unref();
 		child.channel?.unref();
 		return child;
 	}
 
-	#hear(reply: LaunchReply): void {
+	#handleReply(reply: LaunchReply): void {
 		switch (reply.kind) {
 			case 'result':
-				this.#waiting.get(reply.id)?.resolve(reply.result);
+				this.#pending.get(reply.id)?.resolve(reply.result);
 				break;
 			case 'failure':
-				this.#waiting.get(reply.id)?.reject(fromFailure(reply.failure));
+				this.#pending.get(reply.id)?.reject(deserializeError(reply.failure));
 				break;
 			case 'message':
-				this.#confined.get(reply.id)?.onMessage?.(reply.message);
+				this.#sandboxed.get(reply.id)?.onMessage?.(reply.message);
 				break;
 			case 'ended':
-				this.#confined.get(reply.id)?.onEnd(reply.end);
-				this.#confined.delete(reply.id);
+				this.#sandboxed.get(reply.id)?.onEnd(reply.end);
+				this.#sandboxed.delete(reply.id);
 		}
 	}
 }

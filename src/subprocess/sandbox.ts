@@ -9,11 +9,11 @@ const DATA_MAX_KIB = 1024 * 1024;
 /** How much output is retained for error messages. */
 const OUTPUT_MAX_BYTES = 64 * 1024;
 /** How long output is still read after the process has exited. */
-const REST_OF_OUTPUT_MS = 100;
+const OUTPUT_DRAIN_MS = 100;
 
 const LIMITS = `ulimit -c 0; ulimit -d ${DATA_MAX_KIB} && exec "$@"`;
 
-export interface ConfinedOptions {
+export interface SandboxOptions {
 	readonly env: Readonly<Record<string, string>>;
 	/** Written to standard input, which is /dev/null otherwise. */
 	readonly input?: Uint8Array;
@@ -21,7 +21,7 @@ export interface ConfinedOptions {
 	readonly onMessage?: (message: unknown) => void;
 }
 
-export interface ConfinedEnd {
+export interface SandboxExit {
 	/** Null if the process was killed by a signal or could not be started. */
 	readonly code: number | null;
 	/** The outcome as a phrase for messages, such as `exited with code 1`. */
@@ -30,11 +30,11 @@ export interface ConfinedEnd {
 	readonly output: string;
 }
 
-export interface Confined {
+export interface SandboxedProcess {
 	/** Sends an IPC message to the process. */
 	readonly send: (message: unknown) => void;
 	/** Resolves when the process and its descendants have exited. */
-	readonly ended: Promise<ConfinedEnd>;
+	readonly ended: Promise<SandboxExit>;
 	/** Kills the process and its descendants. */
 	readonly kill: () => void;
 }
@@ -43,13 +43,13 @@ export interface Confined {
  * Starts a sandboxed process.
  * @param argv The program and its arguments.
  */
-export type Confine = (argv: readonly string[], options: ConfinedOptions) => Confined;
+export type SandboxSpawner = (argv: readonly string[], options: SandboxOptions) => SandboxedProcess;
 
-const wordsFor = (code: number | null, signal: NodeJS.Signals | null): string =>
+const describeExit = (code: number | null, signal: NodeJS.Signals | null): string =>
 	signal === null ? `exited with code ${code ?? '?'}` : `killed by ${signal}`;
 
 /** Starts a sandboxed process as a child of this one. */
-export const confineHere: Confine = (argv, {env, input, onMessage}) => {
+export const spawnSandboxedChild: SandboxSpawner = (argv, {env, input, onMessage}) => {
 	const stdin = input === undefined ? 'ignore' : 'pipe';
 	const stdio: StdioOptions = [stdin, 'pipe', 'pipe', ...(onMessage === undefined ? [] : ['ipc' as const])];
 	// setpriv ensures that the process dies even if its parent is killed.
@@ -77,13 +77,13 @@ export const confineHere: Confine = (argv, {env, input, onMessage}) => {
 		}
 		for (const stream of [child.stdin, child.stdout, child.stderr]) stream?.destroy();
 	};
-	const ended = new Promise<ConfinedEnd>(resolve => {
+	const ended = new Promise<SandboxExit>(resolve => {
 		const end = (code: number | null, how: string): void => resolve({code, how, output: output.toString()});
 		child.once('error', error => end(null, `cannot be started: ${error.message}`));
-		child.once('close', (code, signal) => end(code, wordsFor(code, signal)));
+		child.once('close', (code, signal) => end(code, describeExit(code, signal)));
 	});
 	// Descendants may still hold the output pipes open.
-	child.once('exit', () => setTimeout(kill, REST_OF_OUTPUT_MS));
+	child.once('exit', () => setTimeout(kill, OUTPUT_DRAIN_MS));
 	child.stdin?.on('error', () => undefined);
 	child.stdin?.end(input);
 	if (onMessage !== undefined) child.on('message', onMessage);
@@ -94,12 +94,12 @@ export const confineHere: Confine = (argv, {env, input, onMessage}) => {
 	return {send, ended, kill};
 };
 
-let starter = confineHere;
+let spawner = spawnSandboxedChild;
 
 /** Routes all further `spawnSandboxed` calls through another spawner (launcher.ts). */
-export const confineThrough = (other: Confine): void => {
-	starter = other;
+export const setSandboxSpawner = (replacement: SandboxSpawner): void => {
+	spawner = replacement;
 };
 
 /** Starts a sandboxed process with the configured spawner. */
-export const confine: Confine = (argv, options) => starter(argv, options);
+export const spawnSandboxed: SandboxSpawner = (argv, options) => spawner(argv, options);

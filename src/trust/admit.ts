@@ -3,14 +3,20 @@ import {X509Certificate} from 'node:crypto';
 import {HekafsError} from '../errors.ts';
 import {type JoinReply, type JoinRequest} from '../http/peer-requests.ts';
 import {issueToken, verifyToken} from '../membership/join-token.ts';
-import {fingerprintOf} from '../membership/keyring.ts';
+import {computeFingerprint} from '../membership/keyring.ts';
 import {type NodeState} from '../membership/node-state.ts';
-import {distribute, nameOf, requireKeyring, type TrustContext, withoutKeysOf} from './context.ts';
-import {poolsOfServers} from './pool.ts';
+import {
+	distributeKeyring,
+	displayName,
+	requireKeyring,
+	type TrustContext,
+	revokeNodeKeys,
+} from './context.ts';
+import {fetchServerPools} from './pool.ts';
 
 const CALLBACK_TIMEOUT_MS = 8000;
 
-const stateOf = ({node, keys}: TrustContext): NodeState => {
+const requireMemberState = ({node, keys}: TrustContext): NodeState => {
 	if (keys.isMember && node.state !== undefined) return node.state;
 	throw new HekafsError(
 		'HEKAFS_NOT_JOINED',
@@ -32,7 +38,7 @@ export const createToken = async (
 ): Promise<{readonly token: string; readonly expiresAt: Date}> => {
 	await requireKeyring(context);
 	const {node, keys} = context;
-	const {filesystemId} = stateOf(context);
+	const {filesystemId} = requireMemberState(context);
 	const expiresAt = Math.ceil((Date.now() + ttlMs) / 1000);
 	const {removals} = keys.keyring;
 	const token = issueToken({filesystemId, issuer: node.self, expiresAt, removals}, keys.key);
@@ -42,10 +48,13 @@ export const createToken = async (
 /** A member that the servers do not list counts as detached, so its key would be revoked right away. */
 const requireInPool = async (context: TrustContext, {node: uuid, name}: JoinRequest): Promise<void> => {
 	const {node, discovery} = context;
-	const [own, pools] = await Promise.all([discovery.pool(), poolsOfServers(context, stateOf(context).set)]);
+	const [own, pools] = await Promise.all([
+		discovery.listPeers(),
+		fetchServerPools(context, requireMemberState(context).set),
+	]);
 	const lacking = own.includes(uuid) ? [...pools].find(([, pool]) => !pool.has(uuid))?.[0] : node.self;
 	if (lacking === undefined) return;
-	const where = nameOf(context, lacking);
+	const where = displayName(context, lacking);
 	// HEKAFS_BUSY makes the joining node retry: a probe takes a moment to reach every glusterd.
 	throw new HekafsError('HEKAFS_BUSY', `${name} is not a peer of glusterd on ${where}`, {
 		remedy: `Run \`gluster peer probe ${name}\` on ${where}.`,
@@ -61,9 +70,9 @@ const requireKeyAtAddress = async (
 	uuid: JoinRequest['node'],
 	fingerprint: string,
 ): Promise<void> => {
-	await context.discovery.askNow();
+	await context.discovery.pollAll();
 	if ((await context.peers.fingerprintAt(uuid, CALLBACK_TIMEOUT_MS)) === fingerprint) return;
-	const name = nameOf(context, uuid);
+	const name = displayName(context, uuid);
 	throw new HekafsError(
 		'HEKAFS_UNAUTHENTICATED',
 		`the hekafsd at ${name} does not hold the key that requests to join`,
@@ -85,11 +94,11 @@ export const admit = async (
 	certificate: string,
 ): Promise<JoinReply> => {
 	const {node, keys} = context;
-	const fingerprint = fingerprintOf(certificate);
+	const fingerprint = computeFingerprint(certificate);
 	const verify = (): void => {
-		const {filesystemId} = stateOf(context);
+		const {filesystemId} = requireMemberState(context);
 		verifyToken(request.token, keys.key, {filesystemId, removals: keys.keyring.removals}, new Date());
-		if (keys.keyring.find(fingerprint) !== undefined && keys.keyring.ownerOf(fingerprint) !== request.node)
+		if (keys.keyring.find(fingerprint) !== undefined && keys.keyring.findOwner(fingerprint) !== request.node)
 			throw new HekafsError('HEKAFS_KEY_REVOKED', 'this key was revoked, or belongs to another node');
 	};
 	verify();
@@ -109,9 +118,9 @@ export const admit = async (
 	verify();
 	if (keys.keyring.find(fingerprint) === undefined) {
 		const added = {node: request.node, name: request.name, certificate};
-		keys.commit(withoutKeysOf(keys, request.node, 'replaced').add(added, keys.key, new Date()));
+		keys.commit(revokeNodeKeys(keys, request.node, 'replaced').add(added, keys.key, new Date()));
 	}
 	await node.ports.atStep?.('admit:committed');
-	await distribute(context, request.node);
+	await distributeKeyring(context, request.node);
 	return {records: keys.keyring.records};
 };

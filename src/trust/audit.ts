@@ -2,11 +2,11 @@
 import {type MemberLog} from '../http/control-handlers.ts';
 import {type KeyStore} from '../keys/key-store.ts';
 import {type MemberLine} from '../journal/log.ts';
-import {fingerprintOf, type Keyring, type KeyRecord} from '../membership/keyring.ts';
+import {computeFingerprint, type Keyring, type KeyRecord} from '../membership/keyring.ts';
 
-const lineOf = (keyring: Keyring, record: KeyRecord): readonly MemberLine[] => {
+const toAuditLine = (keyring: Keyring, record: KeyRecord): readonly MemberLine[] => {
 	const signer = keyring.find(record.signer);
-	const key = keyring.find(record.kind === 'add' ? fingerprintOf(record.certificate) : record.key);
+	const key = keyring.find(record.kind === 'add' ? computeFingerprint(record.certificate) : record.key);
 	if (signer === undefined || key === undefined) return [];
 	const isRotation = signer.node === key.node && signer !== key;
 	const revoked = {removed: 'remove', detached: 'detach', replaced: 'revoke-key'} as const;
@@ -25,12 +25,12 @@ export const auditLines = (keyring: Keyring, known?: Keyring): readonly MemberLi
 	const signatures = new Set(known?.records.map(({signature}) => signature));
 	return keyring.records
 		.filter(({signature}) => !signatures.has(signature))
-		.flatMap(record => lineOf(keyring, record))
+		.flatMap(record => toAuditLine(keyring, record))
 		.toSorted((a, b) => a.timeMs - b.timeMs);
 };
 
 /** Adapts a key store to the audit log's source of membership events. */
-export const memberLogOf = (keys: Pick<KeyStore, 'keyring' | 'subscribe'>): MemberLog => ({
+export const createMemberLog = (keys: Pick<KeyStore, 'keyring' | 'subscribe'>): MemberLog => ({
 	lines: () => auditLines(keys.keyring),
 	follow: onLine =>
 		keys.subscribe((before, after) => auditLines(after, before).forEach(line => onLine(line))),

@@ -2,7 +2,7 @@
 import {hostname} from 'node:os';
 import {type DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {HekafsError} from '../errors.ts';
-import {type Node} from '../heal/controller-state.ts';
+import {type ControllerState} from '../heal/controller-state.ts';
 import {type PeerClient} from '../http/peer-client.ts';
 import {type KeyStore} from '../keys/key-store.ts';
 import {isAddress} from '../membership/address.ts';
@@ -13,14 +13,14 @@ import {reasonFor} from '../membership/reasons.ts';
 import {hasServer} from '../membership/server-set.ts';
 
 export interface TrustContext {
-	readonly node: Node;
+	readonly node: ControllerState;
 	readonly keys: KeyStore;
-	readonly discovery: Pick<DiscoveryLoop, 'addressesOf' | 'askNow' | 'pool' | 'refresh'>;
+	readonly discovery: Pick<DiscoveryLoop, 'listAddresses' | 'pollAll' | 'listPeers' | 'refresh'>;
 	readonly peers: Pick<PeerClient, 'fingerprintAt' | 'send' | 'sendPinned' | 'syncKeyring'>;
 }
 
 /** Returns this node's name for the keyring: its host name, or its UUID if the host name is not valid in DNS. */
-export const ownName = (self: NodeUuid): string => (isAddress(hostname()) ? hostname() : self);
+export const localNodeName = (self: NodeUuid): string => (isAddress(hostname()) ? hostname() : self);
 
 /**
  * Explains why this node may not use its filesystem.
@@ -41,7 +41,7 @@ export const notJoinedReason = ({node, keys}: Pick<TrustContext, 'node' | 'keys'
  */
 export const requireKeyring = async (context: TrustContext): Promise<void> => {
 	const {node, keys, discovery} = context;
-	const {answers} = await discovery.askNow();
+	const {answers} = await discovery.pollAll();
 	if (keys.isMember) return;
 	const {state, self} = node;
 	const isServer = state !== undefined && !state.founding && hasServer(state.set, self);
@@ -66,7 +66,7 @@ export const requireKeyring = async (context: TrustContext): Promise<void> => {
 		);
 	const {key} = keys;
 	keys.commit(
-		keys.keyring.add({node: self, name: ownName(self), certificate: key.certificate}, key, new Date()),
+		keys.keyring.add({node: self, name: localNodeName(self), certificate: key.certificate}, key, new Date()),
 	);
 	await discovery.refresh();
 };
@@ -75,14 +75,14 @@ export const requireKeyring = async (context: TrustContext): Promise<void> => {
  * Returns a new keyring in which all valid keys of a node, other than the fingerprint `except`, are revoked. Commits
  * nothing.
  */
-export const withoutKeysOf = (
+export const revokeNodeKeys = (
 	{keyring, key}: Pick<KeyStore, 'keyring' | 'key'>,
 	member: NodeUuid,
 	cause: KeyRevocation['cause'],
 	except?: string,
 ): Keyring =>
 	keyring
-		.keysOf(member)
+		.findValidKeys(member)
 		.filter(({fingerprint}) => fingerprint !== except)
 		.reduce((result, {fingerprint}) => result.revoke(fingerprint, cause, key, new Date()), keyring);
 
@@ -98,7 +98,7 @@ const PUSH_TIMEOUT_MS = 5000;
  * @param except A member to leave out.
  * @returns The members that now hold every record that this node held at the start.
  */
-export const distribute = async (
+export const distributeKeyring = async (
 	context: TrustContext,
 	except?: NodeUuid,
 ): Promise<ReadonlySet<NodeUuid>> => {
@@ -118,5 +118,5 @@ export const distribute = async (
 };
 
 /** Returns a node's name for messages: from glusterd, else from the keyring, else its UUID. */
-export const nameOf = ({discovery, keys}: TrustContext, uuid: NodeUuid): string =>
-	discovery.addressesOf(uuid)[0] ?? keys.keyring.keys.findLast(key => key.node === uuid)?.name ?? uuid;
+export const displayName = ({discovery, keys}: TrustContext, uuid: NodeUuid): string =>
+	discovery.listAddresses(uuid)[0] ?? keys.keyring.keys.findLast(key => key.node === uuid)?.name ?? uuid;

@@ -14,12 +14,12 @@ import {PEER_PATHS} from '../http/peer-requests.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Keyring} from '../membership/keyring.ts';
 import {errnoName} from '../posix/errno.ts';
-import {readOrNothing} from '../posix/process-status.ts';
-import {listTcpSockets, portOf, shutDownSocket, type TcpSocket} from '../posix/tcp-sockets.ts';
+import {readFileOrEmpty} from '../posix/process-status.ts';
+import {listTcpSockets, parseEndpointPort, shutDownSocket, type TcpSocket} from '../posix/tcp-sockets.ts';
 import {otherMembers, type TrustContext} from './context.ts';
 
 /** How long a member has to claim its connections. This covers a reload of its hekafsd, and stays well below the promised 30 s. */
-const CLAIM_LIMIT_MS = 10_000;
+const CLAIM_TIMEOUT_MS = 10_000;
 const RETRY_MS = 500;
 
 const replySchema = z.object({connections: z.array(z.string())});
@@ -27,10 +27,14 @@ const replySchema = z.object({connections: z.array(z.string())});
 const isLoopback = ({remote}: TcpSocket): boolean => remote.slice(0, -5).endsWith('7F');
 
 /** Lists root's connections from this node to a port, each as `CLIENT SERVER` in the notation of `TcpSocket`. */
-const ownConnections = (port: number, include: (socket: TcpSocket) => boolean): readonly string[] =>
+const listLocalConnections = (port: number, include: (socket: TcpSocket) => boolean): readonly string[] =>
 	listTcpSockets()
 		.filter(
-			each => each.state === 'established' && each.uid === 0 && portOf(each.remote) === port && include(each),
+			each =>
+				each.state === 'established' &&
+				each.uid === 0 &&
+				parseEndpointPort(each.remote) === port &&
+				include(each),
 		)
 		.map(({local, remote}) => `${local} ${remote}`);
 
@@ -39,10 +43,10 @@ const ownConnections = (port: number, include: (socket: TcpSocket) => boolean): 
  * server the same addresses denote other connections.
  */
 export const claimConnections = (port: number): readonly string[] =>
-	ownConnections(port, each => !isLoopback(each));
+	listLocalConnections(port, each => !isLoopback(each));
 
 /** Changes whenever a key that a brick may have accepted stops being valid. */
-const revocationsOf = (keyring: Keyring): string => {
+const hashRevocations = (keyring: Keyring): string => {
 	const revoked = keyring.keys.filter(key => key.revocation !== undefined).map(key => key.fingerprint);
 	return createHash('sha256')
 		.update([keyring.id, ...revoked.toSorted()].join())
@@ -54,12 +58,12 @@ const findUnclaimed = async (context: TrustContext, port: number): Promise<reado
 	const {ports} = context.node;
 	// Connections made after this snapshot are checked against the new certificate list.
 	const accepted = listTcpSockets().filter(
-		each => each.state !== 'listening' && each.inode !== 0 && portOf(each.local) === port,
+		each => each.state !== 'listening' && each.inode !== 0 && parseEndpointPort(each.local) === port,
 	);
 	const unclaimed = new Map(accepted.map(socket => [`${socket.remote} ${socket.local}`, socket]));
-	for (const connection of ownConnections(port, () => true)) unclaimed.delete(connection);
-	const deadline = ports.now() + CLAIM_LIMIT_MS;
-	const ask = async (member: NodeUuid): Promise<void> => {
+	for (const connection of listLocalConnections(port, () => true)) unclaimed.delete(connection);
+	const deadline = ports.now() + CLAIM_TIMEOUT_MS;
+	const requestClaims = async (member: NodeUuid): Promise<void> => {
 		while (unclaimed.size > 0 && ports.now() < deadline) {
 			try {
 				const reply = await context.peers.send(
@@ -75,7 +79,7 @@ const findUnclaimed = async (context: TrustContext, port: number): Promise<reado
 			}
 		}
 	};
-	await Promise.all(otherMembers(context).map(ask));
+	await Promise.all(otherMembers(context).map(requestClaims));
 	return [...unclaimed.values()];
 };
 
@@ -87,8 +91,8 @@ const findUnclaimed = async (context: TrustContext, port: number): Promise<reado
 export const disconnectRevoked = async (context: TrustContext, run: string): Promise<void> => {
 	const {node, keys} = context;
 	const record = path.join(run, 'revocations-enforced');
-	const revocations = revocationsOf(keys.keyring);
-	if (readOrNothing(record) === revocations) return;
+	const revocations = hashRevocations(keys.keyring);
+	if (readFileOrEmpty(record) === revocations) return;
 	const brick = await findBrick(run);
 	if (brick !== undefined) {
 		const unclaimed = await findUnclaimed(context, node.state?.brick?.port ?? node.ports.bricks.port);
@@ -97,7 +101,7 @@ export const disconnectRevoked = async (context: TrustContext, run: string): Pro
 			node.ports.log(
 				`restarting the brick, because its connections cannot be closed individually: ${errnoName(errno)}`,
 			);
-			await node.withBrick(async () => node.ports.bricks.stop());
+			await node.withBrickLock(async () => node.ports.bricks.stop());
 		} else if (unclaimed.length > 0)
 			node.ports.log(
 				`closed ${unclaimed.length} brick ${unclaimed.length === 1 ? 'connection' : 'connections'} after a key was revoked`,

@@ -1,20 +1,20 @@
 /** The new node's side of `hfs_config join`: presents the token to its issuer, installs the keyring, and waits for the mount. */
-import {errorCodeOf, HekafsError} from '../errors.ts';
-import {whileBusy} from '../heal/reconfigure/coordinator.ts';
+import {getErrorCode, HekafsError} from '../errors.ts';
+import {retryWhileBusy} from '../heal/reconfigure/coordinator.ts';
 import {holdsInitialTreeOnly} from '../heal/initialise.ts';
-import {type Loop} from '../heal/controller.ts';
+import {type Controller} from '../heal/controller.ts';
 import {sleep} from '../heal/ports.ts';
-import {dropBrick, whereKept} from '../heal/local-brick.ts';
+import {archiveBrick, describeArchive} from '../heal/local-brick.ts';
 import {type ControlContext} from '../http/control.ts';
 import {parseJoinReply, PEER_PATHS} from '../http/peer-requests.ts';
 import {FIRST_EPOCH} from '../membership/ids.ts';
-import {NEW_TOKEN, parseToken, type TokenClaims} from '../membership/join-token.ts';
+import {NEW_TOKEN_REMEDY, parseToken, type TokenClaims} from '../membership/join-token.ts';
 import {Keyring} from '../membership/keyring.ts';
-import {FORGET} from '../membership/reasons.ts';
-import {nameOf, otherMembers, ownName, type TrustContext} from './context.ts';
+import {LEAVE_FILESYSTEM_STEPS} from '../membership/reasons.ts';
+import {displayName, otherMembers, localNodeName, type TrustContext} from './context.ts';
 
 const REQUEST_TIMEOUT_MS = 40_000;
-const MOUNT_LIMIT_MS = 60_000;
+const MOUNT_TIMEOUT_MS = 60_000;
 const POLL_MS = 100;
 /** How long the join waits for a running reconcile action of the control loop. */
 const LOCK_WAIT_MS = 30_000;
@@ -29,7 +29,7 @@ const requireUnused = async (context: TrustContext, claims: TokenClaims): Promis
 		'HEKAFS_REFUSED',
 		`the token is for another cluster: it names filesystem ${claims.filesystemId}, but this node uses ${state?.filesystemId ?? 'none'}`,
 		{
-			remedy: `To move this node to that cluster, save its files with \`hfs_config backup\`, then ${FORGET}; then run \`hfs_config join\` again.`,
+			remedy: `To move this node to that cluster, save its files with \`hfs_config backup\`, then ${LEAVE_FILESYSTEM_STEPS}; then run \`hfs_config join\` again.`,
 		},
 	);
 };
@@ -45,10 +45,10 @@ const abandonUnused = async (context: TrustContext, claims: TokenClaims): Promis
 	try {
 		// Check again now that writes are blocked.
 		await requireUnused(context, claims);
-		const archived = await dropBrick(node, brick!.directory);
+		const archived = await archiveBrick(node, brick!.directory);
 		node.setState(undefined);
-		node.look = undefined;
-		node.ports.log(`abandoned the unused filesystem ${set.filesystemId}; ${whereKept(archived)}`);
+		node.probe = undefined;
+		node.ports.log(`abandoned the unused filesystem ${set.filesystemId}; ${describeArchive(archived)}`);
 	} finally {
 		node.switching.end();
 	}
@@ -61,8 +61,8 @@ const requestAdmission = async (
 	claims: TokenClaims,
 ): Promise<Keyring> => {
 	const {node, keys, discovery, peers} = context;
-	const name = ownName(node.self);
-	if (!(await discovery.pool()).includes(claims.issuer))
+	const name = localNodeName(node.self);
+	if (!(await discovery.listPeers()).includes(claims.issuer))
 		throw new HekafsError(
 			'HEKAFS_REFUSED',
 			`the token was issued by node ${claims.issuer}, which is not a peer of this node`,
@@ -70,11 +70,11 @@ const requestAdmission = async (
 				remedy: `Run \`gluster peer probe ${name}\` on that node. If it belongs to another cluster, use a token of this one.`,
 			},
 		);
-	await discovery.askNow();
+	await discovery.pollAll();
 	const wrongKey = new HekafsError(
 		'HEKAFS_UNAUTHENTICATED',
-		`${nameOf(context, claims.issuer)} does not hold the key that issued the token; it may have rotated its key since`,
-		{remedy: NEW_TOKEN},
+		`${displayName(context, claims.issuer)} does not hold the key that issued the token; it may have rotated its key since`,
+		{remedy: NEW_TOKEN_REMEDY},
 	);
 	const send = async (): Promise<Keyring> => {
 		const pin = (fingerprint: string) => (fingerprint === claims.fingerprint ? undefined : wrongKey);
@@ -85,7 +85,7 @@ const requestAdmission = async (
 	try {
 		return await send();
 	} catch (error) {
-		if (errorCodeOf(error) !== 'HEKAFS_KEY_REVOKED') throw error;
+		if (getErrorCode(error) !== 'HEKAFS_KEY_REVOKED') throw error;
 		keys.useKey(await keys.generateKey());
 		return await send();
 	}
@@ -93,11 +93,11 @@ const requestAdmission = async (
 
 const waitUntilMounted = async (
 	{node}: TrustContext,
-	loop: Pick<Loop, 'decision'>,
+	loop: Pick<Controller, 'decision'>,
 	claims: TokenClaims,
 	signal: AbortSignal,
 ): Promise<void> => {
-	const deadline = node.ports.now() + MOUNT_LIMIT_MS;
+	const deadline = node.ports.now() + MOUNT_TIMEOUT_MS;
 	while (node.current?.set?.filesystemId !== claims.filesystemId || loop.decision.gate !== 'open') {
 		signal.throwIfAborted();
 		if (node.ports.now() > deadline) {
@@ -122,9 +122,9 @@ const waitUntilMounted = async (
  */
 export const join = async (
 	context: TrustContext,
-	loop: Pick<Loop, 'decision'>,
+	loop: Pick<Controller, 'decision'>,
 	token: string,
-	asker: Pick<ControlContext, 'progress' | 'signal'>,
+	caller: Pick<ControlContext, 'progress' | 'signal'>,
 ): Promise<string> => {
 	const {node, keys, discovery} = context;
 	const claims = parseToken(token);
@@ -133,8 +133,8 @@ export const join = async (
 	if (claims.issuer === node.self && !hasOtherFilesystem() && keys.isMember)
 		return 'This node issued the token, and is already a member.';
 	if (hasOtherFilesystem()) await requireUnused(context, claims);
-	asker.progress('Requesting admission');
-	const received = await whileBusy(node, asker, async () => requestAdmission(context, token, claims));
+	caller.progress('Requesting admission');
+	const received = await retryWhileBusy(node, caller, async () => requestAdmission(context, token, claims));
 	await node.ports.atStep?.('join:admitted');
 	const install = async (): Promise<void> => {
 		// Before the keyring: members that saw a second filesystem on this node would refuse writes.
@@ -143,10 +143,10 @@ export const join = async (
 		keys.commit(received.merge(keys.keyring.records));
 	};
 	// A node without a filesystem of its own need not wait for the control loop, which may be busy trying to mount.
-	await (hasOtherFilesystem() ? node.exclusive(LOCK_WAIT_MS, install) : install());
+	await (hasOtherFilesystem() ? node.runExclusive(LOCK_WAIT_MS, install) : install());
 	await node.ports.atStep?.('join:installed');
-	asker.progress('Mounting the filesystem');
+	caller.progress('Mounting the filesystem');
 	await discovery.refresh();
-	await waitUntilMounted(context, loop, claims, asker.signal);
-	return `Joined the cluster of ${nameOf(context, claims.issuer)}; the filesystem is mounted.`;
+	await waitUntilMounted(context, loop, claims, caller.signal);
+	return `Joined the cluster of ${displayName(context, claims.issuer)}; the filesystem is mounted.`;
 };

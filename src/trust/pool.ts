@@ -14,17 +14,17 @@ const replySchema = z.object({peers: z.array(nodeUuidSchema)});
  * is used. Never rejects.
  * @returns The peers of each server that answered and whose glusterd is running.
  */
-export const poolsOfServers = async (
+export const fetchServerPools = async (
 	{node, discovery, peers}: TrustContext,
 	set: ServerSet,
 ): Promise<ReadonlyMap<NodeUuid, ReadonlySet<NodeUuid>>> => {
 	const pools = new Map<NodeUuid, ReadonlySet<NodeUuid>>();
-	const ask = async (server: NodeUuid): Promise<readonly NodeUuid[]> =>
+	const fetchPool = async (server: NodeUuid): Promise<readonly NodeUuid[]> =>
 		server === node.self
-			? discovery.pool()
+			? discovery.listPeers()
 			: replySchema.parse(await peers.send(server, PEER_PATHS.pool, {}, POOL_TIMEOUT_MS)).peers;
 	await Promise.allSettled(
-		set.servers.map(async ({uuid}) => pools.set(uuid, new Set([uuid, ...(await ask(uuid))]))),
+		set.servers.map(async ({uuid}) => pools.set(uuid, new Set([uuid, ...(await fetchPool(uuid))]))),
 	);
 	return pools;
 };

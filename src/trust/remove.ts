@@ -1,6 +1,6 @@
 /** Revokes a member's keys: on `hfs_config remove`, and when the member was detached from glusterd's pool. */
 import {HekafsError} from '../errors.ts';
-import {type Changes} from '../heal/reconfigure/coordinator.ts';
+import {type ChangeCoordinator} from '../heal/reconfigure/coordinator.ts';
 import {type ControlContext, type ControlResult} from '../http/control.ts';
 import {PEER_PATHS} from '../http/peer-requests.ts';
 import {type NodeUuid} from '../membership/ids.ts';
@@ -8,14 +8,14 @@ import {type NodeState} from '../membership/node-state.ts';
 import {type Member} from '../membership/report.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
 import {
-	distribute,
-	nameOf,
+	distributeKeyring,
+	displayName,
 	otherMembers,
 	requireKeyring,
 	type TrustContext,
-	withoutKeysOf,
+	revokeNodeKeys,
 } from './context.ts';
-import {poolsOfServers} from './pool.ts';
+import {fetchServerPools} from './pool.ts';
 
 /** Revoking a server's key would take its brick out of the quorum. */
 const isOrBecomesServer = ({set, pending}: NodeState, uuid: NodeUuid): boolean =>
@@ -26,8 +26,8 @@ const isOrBecomesServer = ({set, pending}: NodeState, uuid: NodeUuid): boolean =
  * @throws HekafsError HEKAFS_NO_SPACE if not even the run directory can be written.
  */
 const revoke = (keys: TrustContext['keys'], member: NodeUuid, cause: 'removed' | 'detached'): void => {
-	keys.merge(withoutKeysOf(keys, member, cause).records);
-	if (keys.keyring.keysOf(member).length > 0)
+	keys.merge(revokeNodeKeys(keys, member, cause).records);
+	if (keys.keyring.findValidKeys(member).length > 0)
 		throw new HekafsError('HEKAFS_NO_SPACE', `the key was not revoked: cannot write ${keys.files.members}`, {
 			remedy: 'Free some space there, then try again.',
 		});
@@ -39,13 +39,13 @@ const RETIRE_TIMEOUT_MS = 65_000;
 /** A live server must retire itself, so that it hands over what only its brick has. A dead one is retired from here. */
 const retireServer = async (
 	{node, peers}: TrustContext,
-	changes: Pick<Changes, 'atRest' | 'retire'>,
+	changes: Pick<ChangeCoordinator, 'stabilize' | 'retire'>,
 	subject: NodeUuid,
 	isAlive: boolean,
-	asker: Pick<ControlContext, 'progress' | 'signal'>,
+	caller: Pick<ControlContext, 'progress' | 'signal'>,
 ): Promise<void> => {
 	if (!isAlive) {
-		await changes.retire({...asker, subject, force: false});
+		await changes.retire({...caller, subject, force: false});
 		return;
 	}
 	const failure = await peers.send(subject, PEER_PATHS.retire, {}, RETIRE_TIMEOUT_MS).then(
@@ -53,7 +53,7 @@ const retireServer = async (
 		(error: unknown) => error,
 	);
 	// Check the server set instead of the reply, which may be lost or untruthful.
-	await changes.atRest(asker.progress);
+	await changes.stabilize(caller.progress);
 	if (node.state !== undefined && isOrBecomesServer(node.state, subject))
 		throw new HekafsError('HEKAFS_REFUSED', 'the config server did not retire, so its key is still valid', {
 			cause: failure,
@@ -69,9 +69,9 @@ const retireServer = async (
  */
 export const removeMember = async (
 	context: TrustContext,
-	changes: Pick<Changes, 'atRest' | 'retire'>,
+	changes: Pick<ChangeCoordinator, 'stabilize' | 'retire'>,
 	subject: NodeUuid,
-	asker: Pick<ControlContext, 'progress' | 'signal'>,
+	caller: Pick<ControlContext, 'progress' | 'signal'>,
 ): Promise<ControlResult> => {
 	const {node, keys} = context;
 	if (subject === node.self)
@@ -79,7 +79,7 @@ export const removeMember = async (
 			remedy: 'Run the command on another member.',
 		});
 	await requireKeyring(context);
-	const {verdict, reasons} = await changes.atRest(asker.progress);
+	const {verdict, reasons} = await changes.stabilize(caller.progress);
 	// With a stale server set, this could revoke a config server without retiring it.
 	if (verdict !== 'agreed')
 		throw new HekafsError(
@@ -89,11 +89,11 @@ export const removeMember = async (
 				remedy: 'Run the command on a member whose `hfs_config status` is healthy or degraded.',
 			},
 		);
-	const {answers} = await context.discovery.askNow();
-	const name = nameOf(context, subject);
+	const {answers} = await context.discovery.pollAll();
+	const name = displayName(context, subject);
 	if (node.state !== undefined && isOrBecomesServer(node.state, subject)) {
-		asker.progress(`Retiring the config server ${name}`);
-		await retireServer(context, changes, subject, answers.get(subject)?.kind === 'report', asker);
+		caller.progress(`Retiring the config server ${name}`);
+		await retireServer(context, changes, subject, answers.get(subject)?.kind === 'report', caller);
 	} else if (!keys.keyring.keys.some(key => key.node === subject))
 		throw new HekafsError('HEKAFS_REFUSED', `${name} has not joined this cluster`, {
 			remedy: 'List the members with `hfs_config members`.',
@@ -101,14 +101,14 @@ export const removeMember = async (
 	await node.ports.atStep?.('remove:retired');
 	revoke(keys, subject, 'removed');
 	await node.ports.atStep?.('remove:committed');
-	const confirmed = await distribute(context);
+	const confirmed = await distributeKeyring(context);
 	const missed = otherMembers(context).filter(uuid => !confirmed.has(uuid));
 	const lines = [
 		`Removed ${name} and revoked its key. It still has a copy of the files: change the credentials stored in them.`,
 	];
 	if (missed.length > 0)
 		lines.push(
-			`Not reached: ${missed.map(uuid => nameOf(context, uuid)).join(', ')}. They trust ${name} until they next reach a member.`,
+			`Not reached: ${missed.map(uuid => displayName(context, uuid)).join(', ')}. They trust ${name} until they next reach a member.`,
 		);
 	const isServerMissed = missed.some(uuid => node.state !== undefined && hasServer(node.state.set, uuid));
 	return {text: lines.join('\n'), ...(isServerMissed && {health: 'degraded'})};
@@ -141,8 +141,8 @@ export const revokeDetached = async (context: TrustContext, peers: readonly Memb
 	const missing = candidates();
 	if (missing.length === 0) return;
 	const {set} = node.state!;
-	const pools = await poolsOfServers(context, set);
+	const pools = await fetchServerPools(context, set);
 	const detached = candidates().filter(uuid => missing.includes(uuid) && isDetached(uuid, set, pools));
 	for (const uuid of detached) revoke(keys, uuid, 'detached');
-	if (detached.length > 0) await distribute(context);
+	if (detached.length > 0) await distributeKeyring(context);
 };

@@ -3,7 +3,14 @@ import {HekafsError} from '../errors.ts';
 import {type ControlContext} from '../http/control.ts';
 import {type Fingerprint} from '../membership/keyring.ts';
 import {hasQuorum} from '../membership/server-set.ts';
-import {distribute, nameOf, ownName, requireKeyring, type TrustContext, withoutKeysOf} from './context.ts';
+import {
+	distributeKeyring,
+	displayName,
+	localNodeName,
+	requireKeyring,
+	type TrustContext,
+	revokeNodeKeys,
+} from './context.ts';
 
 /**
  * Revokes every key of this node except the one in use. After an interrupted rotation, this completes it or rolls it back, depending on
@@ -12,8 +19,8 @@ import {distribute, nameOf, ownName, requireKeyring, type TrustContext, withoutK
  * @throws HekafsError HEKAFS_NO_SPACE
  */
 export const revokeUnusedKeys = ({node, keys}: Pick<TrustContext, 'node' | 'keys'>): boolean => {
-	if (!keys.isMember || keys.keyring.keysOf(node.self).length === 1) return false;
-	keys.commit(withoutKeysOf(keys, node.self, 'replaced', keys.key.fingerprint));
+	if (!keys.isMember || keys.keyring.findValidKeys(node.self).length === 1) return false;
+	keys.commit(revokeNodeKeys(keys, node.self, 'replaced', keys.key.fingerprint));
 	return true;
 };
 
@@ -31,17 +38,21 @@ export const rotateKey = async (
 	await requireKeyring(context);
 	const next = await keys.generateKey();
 	keys.commit(
-		keys.keyring.add({node: self, name: ownName(self), certificate: next.certificate}, keys.key, new Date()),
+		keys.keyring.add(
+			{node: self, name: localNodeName(self), certificate: next.certificate},
+			keys.key,
+			new Date(),
+		),
 	);
 	try {
 		await ports.atStep?.('rotate:added');
 		progress('Distributing the new certificate');
-		const confirmed = new Set([self, ...(await distribute(context))]);
+		const confirmed = new Set([self, ...(await distributeKeyring(context))]);
 		const set = node.state?.set;
 		if (set !== undefined && !hasQuorum(set, confirmed)) {
 			const missed = set.servers
 				.filter(({uuid}) => !confirmed.has(uuid))
-				.map(({uuid}) => nameOf(context, uuid));
+				.map(({uuid}) => displayName(context, uuid));
 			throw new HekafsError(
 				'HEKAFS_REFUSED',
 				`the key was not rotated: no answer from ${missed.join(', ')}`,
@@ -56,7 +67,7 @@ export const rotateKey = async (
 	} finally {
 		revokeUnusedKeys(context);
 		await ports.atStep?.('rotate:revoked');
-		await distribute(context);
+		await distributeKeyring(context);
 	}
 	return next.fingerprint;
 };

@@ -1,7 +1,7 @@
 /** Connects the operations on the keyring to hfs_config, to other nodes' requests, and to the background work of hekafsd. */
-import {HekafsError, inOneLine} from '../errors.ts';
-import {type Changes} from '../heal/reconfigure/coordinator.ts';
-import {type Loop} from '../heal/controller.ts';
+import {HekafsError, describeErrorInline} from '../errors.ts';
+import {type ChangeCoordinator} from '../heal/reconfigure/coordinator.ts';
+import {type Controller} from '../heal/controller.ts';
 import {
 	type ControlContext,
 	type ControlResult,
@@ -9,46 +9,52 @@ import {
 	type MemberRow,
 } from '../http/control.ts';
 import {type JoinReply, type JoinRequest, type TrustRequests} from '../http/peer-requests.ts';
-import {answerSync, type SyncReply, type SyncRequest} from '../keys/keyring-sync.ts';
+import {handleSyncRequest, type SyncReply, type SyncRequest} from '../keys/keyring-sync.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {EMPTY_KEYRING, type Fingerprint} from '../membership/keyring.ts';
 import {type Member} from '../membership/report.ts';
 import {hasServer} from '../membership/server-set.ts';
 import {admit, createToken} from './admit.ts';
 import {auditLines} from './audit.ts';
-import {distribute, nameOf, notJoinedReason, ownName, type TrustContext} from './context.ts';
+import {
+	distributeKeyring,
+	displayName,
+	notJoinedReason,
+	localNodeName,
+	type TrustContext,
+} from './context.ts';
 import {claimConnections, disconnectRevoked} from './disconnect.ts';
 import {join} from './join.ts';
 import {removeMember, revokeDetached} from './remove.ts';
 import {revokeUnusedKeys, rotateKey} from './rotate.ts';
 
 export interface TrustOptions extends TrustContext {
-	readonly loop: Loop;
-	readonly changes: Changes;
+	readonly loop: Controller;
+	readonly changes: ChangeCoordinator;
 	readonly backend: 'gluster' | 'local';
 	/** hekafsd's `--run`. */
 	readonly run: string;
 }
 
 /** Implements the membership commands and the related peer requests, and enforces revocations in the background. */
-export class Trust implements MemberOperations, TrustRequests {
-	readonly #o: TrustOptions;
+export class TrustService implements MemberOperations, TrustRequests {
+	readonly #options: TrustOptions;
 	/** The background jobs that are running, and whether each has to run once more. */
 	readonly #jobs = new Map<string, boolean>();
 	#isChangingKey = false;
 	#isStopped = false;
 
 	constructor(options: TrustOptions) {
-		this.#o = options;
+		this.#options = options;
 	}
 
 	/** Recovers from an interrupted rotation or revocation. To be called before the control loop starts. */
 	start(): void {
-		const {node, keys} = this.#o;
+		const {node, keys} = this.#options;
 		keys.subscribe((before, after) => {
 			for (const {operation, name, member, fingerprint, node: by} of auditLines(after, before))
 				node.ports.log(
-					`keyring: ${operation} ${name} (${member}), key ${fingerprint}, by ${nameOf(this.#o, by)}`,
+					`keyring: ${operation} ${name} (${member}), key ${fingerprint}, by ${displayName(this.#options, by)}`,
 				);
 			for (const {operation, name} of auditLines(before, after))
 				node.ports.log(`keyring: "${operation} ${name}" no longer applies; check \`hfs_config members\``);
@@ -57,7 +63,7 @@ export class Trust implements MemberOperations, TrustRequests {
 		this.#inBackground('recover the keyring', async () => {
 			// A removed node whose state file was moved away starts over.
 			if (node.state === undefined && !keys.isMember && !keys.keyring.isEmpty) keys.commit(EMPTY_KEYRING);
-			if (revokeUnusedKeys(this.#o)) await distribute(this.#o);
+			if (revokeUnusedKeys(this.#options)) await distributeKeyring(this.#options);
 		});
 		this.#disconnect();
 	}
@@ -71,54 +77,55 @@ export class Trust implements MemberOperations, TrustRequests {
 	 * Retries pending work and revokes detached nodes. To be called after each round of discovery.
 	 * @param peers Null while glusterd does not answer.
 	 */
-	discovered(peers: readonly Member[] | null): void {
-		this.#o.keys.flush();
+	handleDiscovery(peers: readonly Member[] | null): void {
+		this.#options.keys.flush();
 		this.#disconnect();
 		if (peers !== null)
-			this.#inBackground('revoke detached nodes', async () => revokeDetached(this.#o, peers));
+			this.#inBackground('revoke detached nodes', async () => revokeDetached(this.#options, peers));
 	}
 
 	/** Issues a join token and sends it to the client as a line of JSON. See `createToken`. */
 	async token({ttlMs}: {readonly ttlMs: number}, {line}: ControlContext): Promise<ControlResult> {
 		this.#requireGluster();
-		line(JSON.stringify(await createToken(this.#o, ttlMs)));
+		line(JSON.stringify(await createToken(this.#options, ttlMs)));
 		return {text: ''};
 	}
 
 	/** Joins the cluster that issued the token. Throws HEKAFS_BUSY during another join or rotation. */
-	async join({token}: {readonly token: string}, asker: ControlContext): Promise<ControlResult> {
-		return {text: await this.#changeKey(async () => join(this.#o, this.#o.loop, token, asker))};
+	async join({token}: {readonly token: string}, caller: ControlContext): Promise<ControlResult> {
+		return {text: await this.#changeKey(async () => join(this.#options, this.#options.loop, token, caller))};
 	}
 
 	/** Removes a member. See `removeMember`. */
-	async remove({node}: {readonly node: NodeUuid}, asker: ControlContext): Promise<ControlResult> {
+	async remove({node}: {readonly node: NodeUuid}, caller: ControlContext): Promise<ControlResult> {
 		this.#requireGluster();
-		return removeMember(this.#o, this.#o.changes, node, asker);
+		return removeMember(this.#options, this.#options.changes, node, caller);
 	}
 
 	/** Replaces this node's key. Throws HEKAFS_BUSY during another join or rotation. */
-	async rotateKey(asker: ControlContext): Promise<ControlResult> {
-		const fingerprint = await this.#changeKey(async () => rotateKey(this.#o, asker));
+	async rotateKey(caller: ControlContext): Promise<ControlResult> {
+		const fingerprint = await this.#changeKey(async () => rotateKey(this.#options, caller));
 		return {text: `Rotated the key of this node. New fingerprint: ${fingerprint}`};
 	}
 
 	/** Polls the other nodes, and lists all members and peers sorted by name. */
 	async members(): Promise<readonly MemberRow[]> {
 		this.#requireGluster();
-		const {node, keys, discovery} = this.#o;
-		const {others, answers} = await discovery.askNow();
+		const {node, keys, discovery} = this.#options;
+		const {others, answers} = await discovery.pollAll();
 		const {keyring} = keys;
-		const rowOf = (uuid: NodeUuid): MemberRow => {
+		const toRow = (uuid: NodeUuid): MemberRow => {
 			const isLocal = uuid === node.self;
-			const valid = keyring.keysOf(uuid).map(key => key.fingerprint);
-			const isSoleServer = isLocal && node.state !== undefined && notJoinedReason(this.#o) === undefined;
+			const valid = keyring.findValidKeys(uuid).map(key => key.fingerprint);
+			const isSoleServer =
+				isLocal && node.state !== undefined && notJoinedReason(this.#options) === undefined;
 			const fingerprints = valid.length === 0 && isSoleServer ? [keys.key.fingerprint] : valid;
 			const isUp = isLocal || answers.get(uuid)?.kind === 'report';
 			const absent = keyring.keys.some(key => key.node === uuid) ? 'removed' : 'not-joined';
 			const isServer = node.state !== undefined && hasServer(node.state.set, uuid);
 			return {
 				uuid,
-				name: isLocal ? ownName(uuid) : nameOf(this.#o, uuid),
+				name: isLocal ? localNodeName(uuid) : displayName(this.#options, uuid),
 				local: isLocal,
 				role: isServer ? 'server' : fingerprints.length > 0 ? 'client' : null,
 				state: fingerprints.length === 0 ? absent : isUp ? 'up' : 'down',
@@ -126,28 +133,28 @@ export class Trust implements MemberOperations, TrustRequests {
 			};
 		};
 		const uuids = new Set([node.self, ...others, ...keyring.validKeys.map(key => key.node)]);
-		return [...uuids].map(rowOf).toSorted((a, b) => a.name.localeCompare(b.name, 'en', {numeric: true}));
+		return [...uuids].map(toRow).toSorted((a, b) => a.name.localeCompare(b.name, 'en', {numeric: true}));
 	}
 
 	/** Handles a peer's keyring sync request. */
 	keyring(request: SyncRequest, client: Fingerprint): SyncReply {
-		return answerSync(this.#o.keys, client, request, this.#o.node.state !== undefined);
+		return handleSyncRequest(this.#options.keys, client, request, this.#options.node.state !== undefined);
 	}
 
 	/** Handles a node's request to join. `certificate` is its TLS client certificate as base64 DER. */
 	async admit(request: JoinRequest, certificate: string): Promise<JoinReply> {
-		return admit(this.#o, request, certificate);
+		return admit(this.#options, request, certificate);
 	}
 
 	/** Lists the peers in the local glusterd's pool. */
 	async pool(): Promise<readonly NodeUuid[]> {
-		return this.#o.discovery.pool();
+		return this.#options.discovery.listPeers();
 	}
 
 	/** Retires this config server at the request of the member that is removing it. */
 	async retire(from: NodeUuid, signal: AbortSignal): Promise<void> {
-		const {node, changes} = this.#o;
-		node.ports.log(`retiring, because ${nameOf(this.#o, from)} is removing this node`);
+		const {node, changes} = this.#options;
+		node.ports.log(`retiring, because ${displayName(this.#options, from)} is removing this node`);
 		await changes.retire({subject: node.self, force: false, signal, progress: () => undefined});
 	}
 
@@ -157,7 +164,9 @@ export class Trust implements MemberOperations, TrustRequests {
 	}
 
 	#disconnect(): void {
-		this.#inBackground('disconnect revoked nodes', async () => disconnectRevoked(this.#o, this.#o.run));
+		this.#inBackground('disconnect revoked nodes', async () =>
+			disconnectRevoked(this.#options, this.#options.run),
+		);
 	}
 
 	/** Runs a job unless it is running; in that case it runs once more afterwards. */
@@ -169,7 +178,7 @@ export class Trust implements MemberOperations, TrustRequests {
 			while (this.#jobs.get(name) === true && !this.#isStopped) {
 				this.#jobs.set(name, false);
 				await job().catch((error: unknown) =>
-					this.#o.node.ports.log(`could not ${name}: ${inOneLine(error)}`),
+					this.#options.node.ports.log(`could not ${name}: ${describeErrorInline(error)}`),
 				);
 			}
 			this.#jobs.delete(name);
@@ -192,7 +201,7 @@ export class Trust implements MemberOperations, TrustRequests {
 	}
 
 	#requireGluster(): void {
-		if (this.#o.backend === 'local')
+		if (this.#options.backend === 'local')
 			throw new HekafsError(
 				'HEKAFS_REFUSED',
 				'this hekafsd runs with --backend local, which has no cluster',

@@ -8,7 +8,7 @@ const PATTERNS_MAX = 64;
 const PATTERN_MAX_LENGTH = 1024;
 
 /** Returns why a value is not a valid pattern, as a phrase without a subject; undefined if it is valid. */
-const problemOfPattern = (pattern: unknown): string | undefined => {
+const findPatternProblem = (pattern: unknown): string | undefined => {
 	if (typeof pattern !== 'string' || pattern === '') return 'is not a non-empty string';
 	if (pattern.length > PATTERN_MAX_LENGTH) return `has more than ${PATTERN_MAX_LENGTH} characters`;
 	if (['\0', '\n', '\r'].some(character => pattern.includes(character))) return 'contains a newline or a NUL';
@@ -24,7 +24,7 @@ export const checkPatterns = (patterns: unknown): readonly string[] | {readonly 
 	if (!Array.isArray(patterns) || patterns.length === 0) return {problem: 'names no paths'};
 	if (patterns.length > PATTERNS_MAX) return {problem: `names more than ${PATTERNS_MAX} patterns`};
 	for (const pattern of patterns as readonly unknown[]) {
-		const problem = problemOfPattern(pattern);
+		const problem = findPatternProblem(pattern);
 		if (problem !== undefined) return {problem: `the pattern ${JSON.stringify(pattern)} ${problem}`};
 	}
 	return patterns as readonly string[];
@@ -36,7 +36,7 @@ const escape = (text: string): string => text.replaceAll(/[\\^$.|+()[\]{}*?]/g, 
  * Translates a pattern. `*` and `?` never match a slash. A `**` component matches any number of directories, or at the
  * end everything below.
  */
-const expressionOf = (pattern: string): string => {
+const patternToRegex = (pattern: string): string => {
 	const parts = pattern.split('/');
 	return parts
 		.map((part, i) => {
@@ -51,20 +51,20 @@ const expressionOf = (pattern: string): string => {
 };
 
 /** Compiles patterns into a predicate. It takes paths relative to the root, without a leading slash. */
-export const matcherOf = (patterns: readonly string[]): ((path: string) => boolean) => {
+export const compileGlobs = (patterns: readonly string[]): ((path: string) => boolean) => {
 	if (patterns.length === 0) return () => false;
-	const expression = new RegExp(`^(?:${patterns.map(expressionOf).join('|')})$`, 'su');
+	const expression = new RegExp(`^(?:${patterns.map(patternToRegex).join('|')})$`, 'su');
 	return path => expression.test(path);
 };
 
 /** Derives patterns for the directories that can contain a match, at any depth. */
-export const patternsOfDirectories = (patterns: readonly string[]): readonly string[] => [
+export const deriveDirectoryPatterns = (patterns: readonly string[]): readonly string[] => [
 	...new Set(
 		patterns.flatMap(pattern => {
 			const parts = pattern.split('/');
-			const any = parts.indexOf('**');
-			const ends = any === -1 ? parts.length - 1 : any + 1;
-			return parts.slice(0, ends).map((_, i) => parts.slice(0, i + 1).join('/'));
+			const globstarIndex = parts.indexOf('**');
+			const depth = globstarIndex === -1 ? parts.length - 1 : globstarIndex + 1;
+			return parts.slice(0, depth).map((_, i) => parts.slice(0, i + 1).join('/'));
 		}),
 	),
 ];

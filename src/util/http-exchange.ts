@@ -1,7 +1,7 @@
 /** Sends one HTTP request and reads the whole response, with limits on size and time. */
 import {request as httpRequest, type IncomingHttpHeaders, type RequestOptions} from 'node:http';
 
-export interface ExchangeOptions {
+export interface HttpRequestOptions {
 	readonly target: Omit<RequestOptions, 'headers'> & {readonly headers?: Readonly<Record<string, string>>};
 	readonly body?: Uint8Array;
 	readonly maxBytes: number;
@@ -27,7 +27,7 @@ export class TooLargeError extends Error {
  * Sends a request, with `body` as JSON if present, and resolves with the response whatever its status.
  * @throws The socket's error, TooLargeError, or an AbortError when the signal aborts.
  */
-export const exchange = async (options: ExchangeOptions): Promise<HttpResponse> =>
+export const sendHttpRequest = async (options: HttpRequestOptions): Promise<HttpResponse> =>
 	await new Promise((resolve, reject) => {
 		const {body, maxBytes, onData} = options;
 		const request = httpRequest({

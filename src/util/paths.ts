@@ -8,11 +8,11 @@ import {HekafsError} from '../errors.ts';
  * @returns The path without a leading slash; empty for the root itself.
  * @throws HekafsError HEKAFS_USAGE if the path is outside the mount point.
  */
-export const pathFromRoot = (given: string, mountpoint: string): string => {
-	const clean = posix.normalize(given).replace(/(.)\/+$/, '$1');
+export const toRootRelativePath = (input: string, mountpoint: string): string => {
+	const clean = posix.normalize(input).replace(/(.)\/+$/, '$1');
 	const inside = posix.isAbsolute(clean) ? posix.relative(mountpoint, clean) : clean;
 	if (inside === '..' || inside.startsWith('../'))
-		throw new HekafsError('HEKAFS_USAGE', `${given} is not below ${mountpoint}`, {
+		throw new HekafsError('HEKAFS_USAGE', `${input} is not below ${mountpoint}`, {
 			remedy: `Use an absolute path below ${mountpoint}, or a path relative to it.`,
 		});
 	return inside === '.' ? '' : inside;

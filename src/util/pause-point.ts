@@ -9,7 +9,7 @@ import {setTimeout as delay} from 'node:timers/promises';
 /** How often a paused change checks whether it may continue. */
 const POLL_MS = 10;
 
-const wanted = (file: string): string | undefined => {
+const readRequestedStep = (file: string): string | undefined => {
 	try {
 		return readFileSync(file, 'utf8').trim();
 	} catch {
@@ -23,14 +23,14 @@ const wanted = (file: string): string | undefined => {
  * @param directory The value of HEKAFS_PAUSE_DIR.
  * @returns undefined if `directory` is not set.
  */
-export const pausePoint = (
+export const createPauseHook = (
 	directory: string | undefined,
 	log: (text: string) => void,
 ): ((at: string) => Promise<void>) | undefined => {
 	if (directory === undefined || directory === '') return undefined;
 	const paused = join(directory, 'paused');
 	return async at => {
-		if (wanted(join(directory, 'at')) !== at) return;
+		if (readRequestedStep(join(directory, 'at')) !== at) return;
 		renameSync(join(directory, 'at'), paused);
 		log(`paused at ${at} (HEKAFS_PAUSE_DIR)`);
 		while (existsSync(paused)) await delay(POLL_MS);

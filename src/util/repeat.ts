@@ -3,7 +3,7 @@
  * free for clients.
  */
 
-export interface Pace {
+export interface RepeatSchedule {
 	/** The minimum interval between runs, and the delay before the first. */
 	readonly everyMs: number;
 	/**
@@ -15,44 +15,47 @@ export interface Pace {
 }
 
 /** Timers fire at multiples of this. */
-const BEAT_MS = 250;
+const FINE_STEP_MS = 250;
 /**
  * Delays at least this long fire at its multiples. Otherwise four jobs that run once a second would wake the process
  * four times.
  */
-const BAR_MS = 1000;
+const COARSE_STEP_MS = 1000;
 /**
  * An idle node's intervals are multiples of this (src/heal/controller-state.ts). Jobs in the same second also share
  * their lookups.
  */
-const IDLE_BAR_MS = 3000;
+const IDLE_STEP_MS = 3000;
 
 /**
  * Returns when a timer fires: rounded by up to half a step, and for an idle node's intervals moved earlier to align
  * with other jobs.
  */
-export const endOfWait = (nowMs: number, ms: number): number => {
-	const stepMs = ms < BAR_MS ? BEAT_MS : BAR_MS;
+export const alignDeadline = (nowMs: number, ms: number): number => {
+	const stepMs = ms < COARSE_STEP_MS ? FINE_STEP_MS : COARSE_STEP_MS;
 	const endMs = Math.round((nowMs + ms) / stepMs) * stepMs;
-	return ms % IDLE_BAR_MS === 0 ? endMs - (endMs % IDLE_BAR_MS) : endMs;
+	return ms % IDLE_STEP_MS === 0 ? endMs - (endMs % IDLE_STEP_MS) : endMs;
 };
 
 /** The scheduled actions, by timer slot. */
 const dueAt = new Map<number, Set<() => void>>();
 let timer: NodeJS.Timeout | undefined;
 
-const plan = (): void => {
+const armTimer = (): void => {
 	clearTimeout(timer);
 	const next = Math.min(...dueAt.keys());
-	timer = dueAt.size === 0 ? undefined : setTimeout(beat, Math.max(0, next * BEAT_MS - performance.now()));
+	timer =
+		dueAt.size === 0
+			? undefined
+			: setTimeout(runDueActions, Math.max(0, next * FINE_STEP_MS - performance.now()));
 };
 
-const beat = (): void => {
-	const now = Math.round(performance.now() / BEAT_MS);
+const runDueActions = (): void => {
+	const now = Math.round(performance.now() / FINE_STEP_MS);
 	const due = [...dueAt].filter(([at]) => at <= now);
 	for (const [at] of due) dueAt.delete(at);
 	// Rearm first, so that an action that throws does not stop all later timers.
-	plan();
+	armTimer();
 	for (const [, actions] of due) for (const action of actions) action();
 };
 
@@ -61,29 +64,31 @@ const beat = (): void => {
  * more CPU time than most of that work. Delays below 250 ms are exact.
  * @returns A function that cancels the timer.
  */
-export const afterAbout = (ms: number, action: () => void): (() => void) => {
-	if (ms < BEAT_MS) {
+export const setCoalescedTimeout = (ms: number, action: () => void): (() => void) => {
+	if (ms < FINE_STEP_MS) {
 		const exact = setTimeout(action, ms);
 		return () => clearTimeout(exact);
 	}
-	const at = endOfWait(performance.now(), ms) / BEAT_MS;
+	const at = alignDeadline(performance.now(), ms) / FINE_STEP_MS;
 	const actions = dueAt.get(at) ?? new Set();
 	actions.add(action);
 	if (!dueAt.has(at)) {
 		dueAt.set(at, actions);
-		plan();
+		armTimer();
 	}
 	return () => {
 		actions.delete(action);
 		if (actions.size > 0 || dueAt.get(at) !== actions) return;
 		dueAt.delete(at);
-		plan();
+		armTimer();
 	};
 };
 
 /** Returns the interval, in milliseconds, that follows a run of the given duration. */
-export const restAfter = ({everyMs, share = 1, restMaxMs = everyMs}: Pace, tookMs: number): number =>
-	Math.max(everyMs, Math.min(restMaxMs, tookMs * (share - 1)));
+export const computeInterval = (
+	{everyMs, share = 1, restMaxMs = everyMs}: RepeatSchedule,
+	durationMs: number,
+): number => Math.max(everyMs, Math.min(restMaxMs, durationMs * (share - 1)));
 
 /**
  * Runs a task repeatedly, never concurrently, until it is stopped.
@@ -94,28 +99,31 @@ export const restAfter = ({everyMs, share = 1, restMaxMs = everyMs}: Pace, tookM
  * @returns A function that stops the repetition without waiting for a run in progress.
  */
 export const repeat = (
-	pace: Pace | (() => Pace),
-	turn: () => Promise<void> | void,
-	due: () => Promise<void> | undefined = () => undefined,
+	schedule: RepeatSchedule | (() => RepeatSchedule),
+	task: () => Promise<void> | void,
+	waitForWork: () => Promise<void> | undefined = () => undefined,
 ): (() => void) => {
-	let callOff = (): void => undefined;
-	let ended = false;
-	const rest = async (tookMs: number): Promise<void> => {
+	let cancel = (): void => undefined;
+	let isStopped = false;
+	const scheduleNext = async (durationMs: number): Promise<void> => {
 		const sinceMs = performance.now();
-		await due();
-		if (ended) return;
-		const now = typeof pace === 'function' ? pace() : pace;
-		const restedMs = performance.now() - sinceMs;
-		callOff = afterAbout(Math.max(now.everyMs, restAfter(now, tookMs) - restedMs), () => void run());
+		await waitForWork();
+		if (isStopped) return;
+		const current = typeof schedule === 'function' ? schedule() : schedule;
+		const elapsedMs = performance.now() - sinceMs;
+		cancel = setCoalescedTimeout(
+			Math.max(current.everyMs, computeInterval(current, durationMs) - elapsedMs),
+			() => void run(),
+		);
 	};
 	const run = async (): Promise<void> => {
 		const startMs = performance.now();
-		await turn();
-		await rest(performance.now() - startMs);
+		await task();
+		await scheduleNext(performance.now() - startMs);
 	};
-	void rest(0);
+	void scheduleNext(0);
 	return () => {
-		ended = true;
-		callOff();
+		isStopped = true;
+		cancel();
 	};
 };

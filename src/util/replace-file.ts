@@ -56,7 +56,7 @@ export const replaceFile = (file: string, text: string): void => {
  * Shorter text is padded with spaces, so use this only for JSON.
  * @throws The errors of `replaceFile`; HEKAFS_NO_SPACE only if overwriting fails too, as when there is no old file.
  */
-export const replaceFileOnAnyDisk = (file: string, text: string): void => {
+export const replaceOrOverwriteFile = (file: string, text: string): void => {
 	try {
 		replaceFile(file, text);
 	} catch (error) {

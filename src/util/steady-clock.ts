@@ -4,16 +4,16 @@
  * performance.now() starts at 0 in each thread. Adding this offset is four times faster than reading CLOCK_MONOTONIC
  * as a bigint.
  */
-const THREAD_BEGAN_MS = Number(process.hrtime.bigint()) / 1e6 - performance.now();
+const THREAD_START_MS = Number(process.hrtime.bigint()) / 1e6 - performance.now();
 
 /** Returns the time in milliseconds as a 32-bit number that wraps. Use `msSince` for differences. */
-export const steadyMs = (): number => (THREAD_BEGAN_MS + performance.now()) | 0;
+export const steadyMs = (): number => (THREAD_START_MS + performance.now()) | 0;
 
 /** Returns the seconds since boot as a 32-bit number, which lasts for 68 years. */
-export const steadyS = (): number => ((THREAD_BEGAN_MS + performance.now()) / 1000) | 0;
+export const steadyS = (): number => ((THREAD_START_MS + performance.now()) / 1000) | 0;
 
 /** A timestamp from another thread may be up to this far ahead of `nowMs`. */
-const LATER_MS = 60_000;
+const MAX_AHEAD_MS = 60_000;
 
 /**
  * Returns the age of a timestamp, for up to 49 days. A signed 32-bit difference would turn negative after 24.8 days,
@@ -23,5 +23,5 @@ const LATER_MS = 60_000;
  */
 export const msSince = (thenMs: number, nowMs = steadyMs()): number => {
 	const ageMs = (nowMs - thenMs) | 0;
-	return ageMs < -LATER_MS ? ageMs + 2 ** 32 : ageMs;
+	return ageMs < -MAX_AHEAD_MS ? ageMs + 2 ** 32 : ageMs;
 };

@@ -6,9 +6,9 @@
  * The listeners are permanent. While a subprocess runs, execa's listener kills the process if it finds no other
  * listener, and a one-time listener would already be gone by then (signal-exit, `processEmit`; observed).
  */
-export const untilSignal = async (): Promise<NodeJS.Signals> =>
-	(first ??= new Promise(resolve => {
+export const waitForStopSignal = async (): Promise<NodeJS.Signals> =>
+	(firstSignal ??= new Promise(resolve => {
 		for (const signal of ['SIGTERM', 'SIGINT'] as const) process.on(signal, resolve);
 	}));
 
-let first: Promise<NodeJS.Signals> | undefined;
+let firstSignal: Promise<NodeJS.Signals> | undefined;

@@ -3,8 +3,14 @@
  * before and after each of its calls. Within a minute of restarting, there must be a single set and no lost data.
  */
 import test from 'ava';
-import {before, callsOf, type Change, CHANGES, dieAt} from '../support/crash-points.ts';
-import {REST_LIMIT_MS, type SimulatedRun} from '../support/simulated-run.ts';
+import {
+	prepareScenario,
+	countCalls,
+	type CrashScenario,
+	CRASH_SCENARIOS,
+	crashAtCall,
+} from '../support/crash-points.ts';
+import {CONVERGENCE_LIMIT_MS, type SimulatedRun} from '../support/simulated-run.ts';
 
 const SEED = Number(process.env['HEKAFS_SEED'] ?? 20_260_101);
 
@@ -12,30 +18,30 @@ const SEED = Number(process.env['HEKAFS_SEED'] ?? 20_260_101);
 const STRIDE = Number(process.env['HEKAFS_CRASH_STRIDE'] ?? 10);
 
 /** Waits for recovery. A dead server does not leave the set automatically, so the operator repeats its retirement. */
-const endOf = async (run: SimulatedRun, change: Change): Promise<void> => {
+const finishAfterCrash = async (run: SimulatedRun, change: CrashScenario): Promise<void> => {
 	const dead = change.dead ?? [];
 	if (dead.length > 0) {
-		await run.settled(...dead);
+		await run.awaitRecovery(...dead);
 		if (run.servers().some(number => dead.includes(number))) await run.require(change.request);
 	}
-	await run.rest(...dead);
+	await run.awaitConvergence(...dead);
 };
 
-for (const [c, change] of CHANGES.entries()) {
+for (const [c, change] of CRASH_SCENARIOS.entries()) {
 	test(`${change.title}: is completed or rolled back after a crash at any point`, async t => {
-		const calls = await callsOf(change, SEED);
+		const calls = await countCalls(change, SEED);
 		t.true(calls > 5, `${calls} calls`);
 		for (let index = c % STRIDE; index <= calls; index += STRIDE) {
 			for (const phase of ['before', 'after'] as const) {
 				for (const how of ['process', 'power'] as const) {
-					const run = await before(change, SEED + index);
-					const acting = run.cluster.daemon(change.request.node);
-					dieAt(run, acting, index, phase, how);
+					const run = await prepareScenario(change, SEED + index);
+					const coordinator = run.cluster.daemon(change.request.node);
+					crashAtCall(run, coordinator, index, phase, how);
 					try {
 						await run.request(change.request);
-						await run.pass(3000);
-						await endOf(run, change);
-						t.true(run.cluster.clock.now() < 10 * REST_LIMIT_MS);
+						await run.advance(3000);
+						await finishAfterCrash(run, change);
+						t.true(run.cluster.clock.now() < 10 * CONVERGENCE_LIMIT_MS);
 					} catch (error) {
 						t.log(run.cluster.log.slice(-60).join('\n'));
 						const where = `seed ${SEED}, call ${index} of ${calls}, ${phase}, ${how}`;
@@ -48,15 +54,15 @@ for (const [c, change] of CHANGES.entries()) {
 }
 
 test('rolls back a bootstrap that crashed before writing the set record, without waiting for it', async t => {
-	const run = await before(CHANGES[0]!, SEED);
+	const run = await prepareScenario(CRASH_SCENARIOS[0]!, SEED);
 	const {cluster} = run;
 	const {machine} = cluster.daemon(1);
-	cluster.dies = (_daemon, what) => (what.includes('.hekafs/set') ? 'process' : undefined);
+	cluster.crashAt = (_daemon, what) => (what.includes('.hekafs/set') ? 'process' : undefined);
 	t.is(await run.request({kind: 'serve', node: 1}), undefined);
 	t.is(machine.state?.founding, true);
-	cluster.dies = () => undefined;
+	cluster.crashAt = () => undefined;
 	cluster.startDaemon(machine);
 	// In simulated time. If the record could still appear, the node would wait 25 s.
-	await run.pass(10_000);
+	await run.advance(10_000);
 	t.is(machine.state, undefined);
 });

@@ -9,7 +9,7 @@ test('switches reads to the mirror while the gate is switching, before it refuse
 	const {node, gate} = cluster.daemon(1);
 	t.is(gate.state, 'open');
 	const states: GateState[] = [];
-	Object.assign(node.ports.overlay, {serveCopy: () => states.push(gate.state)});
+	Object.assign(node.ports.overlay, {serveMirror: () => states.push(gate.state)});
 	for (const number of [2, 3]) cluster.killBrick(number);
 	for (const number of [2, 3]) cluster.crash(number);
 	await cluster.clock.advance(10_000);

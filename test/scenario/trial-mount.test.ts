@@ -11,10 +11,10 @@ test('a trial mount does not close the gate of a working one', async t => {
 	const set = {...setOf(report.set!.epoch + 1, [1, 2]), filesystemId: report.set!.filesystemId};
 	Object.assign(reporter, {report: () => ({...report, set})});
 	const {gate, mounts} = cluster.daemon(4);
-	const seen = new Set<string>();
+	const states = new Set<string>();
 	await cluster.clock.advance(60_000, () => {
-		seen.add(`gate ${gate.state}`).add(`${mounts.size} mounted`);
+		states.add(`gate ${gate.state}`).add(`${mounts.size} mounted`);
 		return false;
 	});
-	t.deepEqual([...seen].toSorted(), ['1 mounted', '2 mounted', 'gate open']);
+	t.deepEqual([...states].toSorted(), ['1 mounted', '2 mounted', 'gate open']);
 });

@@ -1,30 +1,35 @@
 /** The server set changes that the crash scenarios cover, and helpers that inject a crash at a given call. */
-import {type Daemon} from './simulated-daemon.ts';
-import {type Request, SimulatedRun} from './simulated-run.ts';
+import {type SimulatedDaemon} from './simulated-daemon.ts';
+import {type SimulatedRequest, SimulatedRun} from './simulated-run.ts';
 import {type Defects} from './simulated-machine.ts';
 
-export interface Change {
+export interface CrashScenario {
 	readonly title: string;
 	readonly nodes: number;
 	readonly servers: readonly number[];
-	readonly request: Request;
+	readonly request: SimulatedRequest;
 	/** Nodes that are permanently powered off before the change. */
 	readonly dead?: readonly number[];
 }
 
-const join = (servers: readonly number[], node: number): Change => ({
+const join = (servers: readonly number[], node: number): CrashScenario => ({
 	title: `node ${node} joins {${servers.join()}}`,
 	nodes: Math.max(3, node, ...servers),
 	servers,
 	request: {kind: 'serve', node},
 });
-const retire = (servers: readonly number[], subject: number): Change => ({
+const retire = (servers: readonly number[], subject: number): CrashScenario => ({
 	title: `node ${subject} leaves {${servers.join()}}`,
 	nodes: Math.max(3, ...servers),
 	servers,
 	request: {kind: 'retire', node: subject, subject},
 });
-const retireDead = (servers: readonly number[], subject: number, node: number, force = false): Change => ({
+const retireDead = (
+	servers: readonly number[],
+	subject: number,
+	node: number,
+	force = false,
+): CrashScenario => ({
 	title: `node ${node} retires dead node ${subject} of {${servers.join()}}`,
 	nodes: Math.max(3, node, ...servers),
 	servers,
@@ -32,7 +37,7 @@ const retireDead = (servers: readonly number[], subject: number, node: number, f
 	dead: [subject],
 });
 
-export const CHANGES: readonly Change[] = [
+export const CRASH_SCENARIOS: readonly CrashScenario[] = [
 	{title: 'node 1 bootstraps', nodes: 2, servers: [], request: {kind: 'serve', node: 1}},
 	join([1], 2),
 	join([2], 1),
@@ -51,22 +56,26 @@ export const CHANGES: readonly Change[] = [
 ];
 
 /** Creates a cluster in the state before the change: healthy, except for the dead nodes. */
-export const before = async (change: Change, seed: number, defects: Defects = {}): Promise<SimulatedRun> => {
+export const prepareScenario = async (
+	change: CrashScenario,
+	seed: number,
+	defects: Defects = {},
+): Promise<SimulatedRun> => {
 	const run = new SimulatedRun({nodes: change.nodes, servers: change.servers, seed, defects});
-	if (change.servers.length > 0) await run.rest();
+	if (change.servers.length > 0) await run.awaitConvergence();
 	for (const number of change.dead ?? []) run.cluster.powerOff(number);
-	if ((change.dead ?? []).length > 0) await run.pass(5000);
-	await run.pass(500);
+	if ((change.dead ?? []).length > 0) await run.advance(5000);
+	await run.advance(500);
 	return run;
 };
 
 /** Counts the calls that the coordinator makes during the change. */
-export const callsOf = async (change: Change, seed: number): Promise<number> => {
-	const run = await before(change, seed);
-	const acting = run.cluster.daemon(change.request.node);
+export const countCalls = async (change: CrashScenario, seed: number): Promise<number> => {
+	const run = await prepareScenario(change, seed);
+	const coordinator = run.cluster.daemon(change.request.node);
 	let calls = 0;
-	run.cluster.dies = (daemon, _what, phase) => {
-		if (daemon === acting && phase === 'before') calls++;
+	run.cluster.crashAt = (daemon, _what, phase) => {
+		if (daemon === coordinator && phase === 'before') calls++;
 		return undefined;
 	};
 	await run.require(change.request);
@@ -74,16 +83,16 @@ export const callsOf = async (change: Change, seed: number): Promise<number> => 
 };
 
 /** Crashes the coordinator at its call number `index`, counted from now. */
-export const dieAt = (
+export const crashAtCall = (
 	run: SimulatedRun,
-	acting: Daemon,
+	coordinator: SimulatedDaemon,
 	index: number,
 	phase: 'before' | 'after',
 	how: 'process' | 'power',
 ): void => {
 	let calls = 0;
-	run.cluster.dies = (daemon, _what, at) => {
-		if (daemon !== acting || at !== phase) return undefined;
+	run.cluster.crashAt = (daemon, _what, at) => {
+		if (daemon !== coordinator || at !== phase) return undefined;
 		return calls++ === index ? how : undefined;
 	};
 };

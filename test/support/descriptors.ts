@@ -2,7 +2,7 @@
 import {readdirSync, readlinkSync} from 'node:fs';
 
 /** Counts the descriptors whose path starts with the prefix. Node may open and close other descriptors at any time. */
-export const descriptorsTo = (prefix: string): number =>
+export const countDescriptors = (prefix: string): number =>
 	readdirSync('/proc/self/fd').filter(fd => {
 		try {
 			return readlinkSync(`/proc/self/fd/${fd}`).startsWith(prefix);

@@ -1,24 +1,24 @@
 /** A manually advanced clock and a seeded random number generator. */
-import {type Clock} from '../../src/heal/ports.ts';
+import {type ControllerClock} from '../../src/heal/ports.ts';
 
 interface Timer {
 	readonly atMs: number;
 	readonly sequence: number;
 	readonly action: () => void;
-	off: boolean;
+	cancelled: boolean;
 }
 
 const isBefore = (a: Timer, b: Timer): boolean =>
 	a.atMs < b.atMs || (a.atMs === b.atMs && a.sequence < b.sequence);
 
 /** Lets all pending promise callbacks run. */
-const rest = async (): Promise<void> =>
+const flushPromises = async (): Promise<void> =>
 	new Promise(resolve => {
 		setImmediate(resolve);
 	});
 
 /** A clock that only moves when a test advances it. */
-export class FakeClock implements Clock {
+export class FakeClock implements ControllerClock {
 	#nowMs = 1000;
 	#sequence = 0;
 	/** A binary heap: the earliest timer is first. */
@@ -31,11 +31,11 @@ export class FakeClock implements Clock {
 			atMs: this.#nowMs + Math.max(0, ms),
 			sequence: this.#sequence++,
 			action,
-			off: false,
+			cancelled: false,
 		};
 		this.#push(timer);
 		return () => {
-			timer.off = true;
+			timer.cancelled = true;
 		};
 	};
 
@@ -47,15 +47,15 @@ export class FakeClock implements Clock {
 	 */
 	async advance(ms: number, afterEach: () => boolean = () => false): Promise<void> {
 		const untilMs = this.#nowMs + ms;
-		await rest();
+		await flushPromises();
 		for (;;) {
 			const first = this.#timers[0];
 			if (first === undefined || first.atMs > untilMs) break;
 			this.#pop();
-			if (first.off) continue;
+			if (first.cancelled) continue;
 			this.#nowMs = first.atMs;
 			first.action();
-			await rest();
+			await flushPromises();
 			if (afterEach()) return;
 		}
 		this.#nowMs = untilMs;
@@ -73,10 +73,10 @@ export class FakeClock implements Clock {
 	 */
 	async settled<T>(promise: Promise<T>, limitMs: number): Promise<T> {
 		let settled = false;
-		const note = (): void => {
+		const onSettled = (): void => {
 			settled = true;
 		};
-		promise.then(note, note);
+		promise.then(onSettled, onSettled);
 		await this.until(() => settled, limitMs, 'the promise did not settle');
 		return promise;
 	}

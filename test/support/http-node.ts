@@ -12,13 +12,13 @@ import {type ControlOperations, type ControlContext} from '../../src/http/contro
 import {type PeerRequests} from '../../src/http/peer-requests.ts';
 import {type HttpServer, type HttpServerOptions, startHttpServer} from '../../src/http/server.ts';
 import {type Credentials} from '../../src/keys/key-store.ts';
-import {answerSync} from '../../src/keys/keyring-sync.ts';
+import {handleSyncRequest} from '../../src/keys/keyring-sync.ts';
 import {type NodeKey} from '../../src/keys/node-key.ts';
 import {FIRST_EPOCH, parseFilesystemId, parseNodeUuid, type Generation} from '../../src/membership/ids.ts';
 import {type Keyring} from '../../src/membership/keyring.ts';
 import {type StatusReport} from '../../src/membership/report.ts';
 import {makeServerSet} from '../../src/membership/server-set.ts';
-import {credentialsOf, keyringOf, newKey} from './keys.ts';
+import {memoryCredentials, buildKeyring, newKey} from './keys.ts';
 
 export const NODE_A = parseNodeUuid('11111111-1111-4111-8111-111111111111')!;
 export const NODE_B = parseNodeUuid('22222222-2222-4222-8222-222222222222')!;
@@ -52,7 +52,7 @@ export const REPORT: StatusReport = {
 		{uuid: NODE_C, addresses: ['gamma'], connected: true, answers: true},
 	],
 	heals: {pending: 0, splitBrain: 0},
-	copy: null,
+	mirror: null,
 	plugins: null,
 	mountpoint: '/etc/hekafs',
 };
@@ -65,27 +65,27 @@ export interface Call {
 /** Creates control handlers that record their calls. `onCall` may wait, report progress or throw. */
 export const recordingControl = (
 	calls: Call[],
-	answer: (name: string, context: ControlContext) => Promise<void> = async () => Promise.resolve(),
+	onCall: (name: string, context: ControlContext) => Promise<void> = async () => Promise.resolve(),
 ): ControlOperations => {
-	const act = async (name: string, request: unknown, context: ControlContext): Promise<{text: string}> => {
+	const record = async (name: string, request: unknown, context: ControlContext): Promise<{text: string}> => {
 		calls.push({name, request});
-		await answer(name, context);
+		await onCall(name, context);
 		return {text: `${name} done`};
 	};
 	return {
-		serve: async (request, context) => await act('serve', request, context),
-		retire: async (request, context) => await act('retire', request, context),
-		init: async (request, context) => await act('init', request, context),
-		heal: async (request, context) => ({...(await act('heal', request, context)), health: 'degraded'}),
-		verify: async context => ({...(await act('verify', undefined, context)), health: 'refusing'}),
-		quarantine: async (request, context) => await act('quarantine', request, context),
-		remount: async context => await act('remount', undefined, context),
-		reload: async context => await act('reload', undefined, context),
-		history: async (request, context) => await act('history', request, context),
-		version: async (request, context) => await act('version', request, context),
-		gone: async (request, context) => await act('gone', request, context),
-		validate: async (request, context) => await act('validate', request, context),
-		log: async (request, context) => await act('log', request, context),
+		serve: async (request, context) => await record('serve', request, context),
+		retire: async (request, context) => await record('retire', request, context),
+		init: async (request, context) => await record('init', request, context),
+		heal: async (request, context) => ({...(await record('heal', request, context)), health: 'degraded'}),
+		verify: async context => ({...(await record('verify', undefined, context)), health: 'refusing'}),
+		quarantine: async (request, context) => await record('quarantine', request, context),
+		remount: async context => await record('remount', undefined, context),
+		reload: async context => await record('reload', undefined, context),
+		history: async (request, context) => await record('history', request, context),
+		version: async (request, context) => await record('version', request, context),
+		missingPaths: async (request, context) => await record('gone', request, context),
+		validate: async (request, context) => await record('validate', request, context),
+		log: async (request, context) => await record('log', request, context),
 		plan: async () =>
 			Promise.resolve({
 				summary: 'One server is not mounted.',
@@ -97,40 +97,40 @@ export const recordingControl = (
 
 /** Creates peer handlers that record their calls. */
 export const recordingPeers = (calls: Call[]): PeerRequests => {
-	const act = async (name: string, request: unknown): Promise<{done: string}> => {
+	const record = async (name: string, request: unknown): Promise<{done: string}> => {
 		calls.push({name, request});
 		return await Promise.resolve({done: name});
 	};
 	return {
-		announce: async request => await act('announce', request),
-		switching: async request => await act('switching', request),
+		announce: async request => await record('announce', request),
+		switching: async request => await record('switching', request),
 		change: async request => {
-			await act('change', request);
+			await record('change', request);
 			return {kind: 'yes', accepted: null};
 		},
-		adopt: async request => await act('adopt', request),
-		locks: async request => await act('locks', request),
+		adopt: async request => await record('adopt', request),
+		locks: async request => await record('locks', request),
 		reach: async request => {
-			await act('reach', request);
+			await record('reach', request);
 			return {called: null, ports: [], glusterfs: null, firewall: {kind: 'none', chains: []}, addresses: []};
 		},
 	};
 };
 
 const recordingTrust = (calls: Call[], credentials: Credentials): HttpServerOptions['trust'] => {
-	const act = async (name: string, request?: unknown): Promise<{text: string}> => {
+	const record = async (name: string, request?: unknown): Promise<{text: string}> => {
 		calls.push({name, request});
 		return Promise.resolve({text: `${name} done`});
 	};
 	return {
 		token: async (request, {line}) => {
-			await act('token', request);
+			await record('token', request);
 			line(JSON.stringify({token: 'hekafs1.x', expiresAt: REPORT.time}));
 			return {text: ''};
 		},
-		join: async request => act('join', request),
-		remove: async request => act('remove', request),
-		rotateKey: async () => act('rotateKey'),
+		join: async request => record('join', request),
+		remove: async request => record('remove', request),
+		rotateKey: async () => record('rotateKey'),
 		members: async () =>
 			Promise.resolve([
 				{
@@ -143,10 +143,10 @@ const recordingTrust = (calls: Call[], credentials: Credentials): HttpServerOpti
 				},
 				{uuid: NODE_C, name: 'gamma', local: false, role: null, state: 'not-joined', fingerprints: []},
 			]),
-		keyring: (records, client) => answerSync(credentials, client, records, true),
-		admit: async request => act('admit', request).then(() => ({records: []})),
-		pool: async () => act('pool').then(() => []),
-		retire: async from => act('retire', from).then(() => undefined),
+		keyring: (records, client) => handleSyncRequest(credentials, client, records, true),
+		admit: async request => record('admit', request).then(() => ({records: []})),
+		pool: async () => record('pool').then(() => []),
+		retire: async from => record('retire', from).then(() => undefined),
 		connections: () => [],
 	};
 };
@@ -155,17 +155,19 @@ let keys: Promise<readonly [NodeKey, NodeKey]> | undefined;
 let keyring: Keyring | undefined;
 
 /** Returns fresh credentials for NODE_A, which `startNode` runs, and NODE_B. Their keyrings list both nodes. */
-export const memberCredentials = async (): Promise<Record<'a' | 'b', ReturnType<typeof credentialsOf>>> => {
+export const memberCredentials = async (): Promise<
+	Record<'a' | 'b', ReturnType<typeof memoryCredentials>>
+> => {
 	const [a, b] = await (keys ??= Promise.all([newKey(), newKey()]));
-	keyring ??= keyringOf([NODE_A, a], [NODE_B, b]);
-	return {a: credentialsOf(a, keyring), b: credentialsOf(b, keyring)};
+	keyring ??= buildKeyring([NODE_A, a], [NODE_B, b]);
+	return {a: memoryCredentials(a, keyring), b: memoryCredentials(b, keyring)};
 };
 
 /** Creates a client for a server on loopback. It uses the key of NODE_B by default. */
-export const clientOf = async (port: number, credentials?: Credentials): Promise<PeerClient> =>
+export const createPeerClient = async (port: number, credentials?: Credentials): Promise<PeerClient> =>
 	new PeerClient({
 		credentials: credentials ?? (await memberCredentials()).b,
-		addressesOf: () => ['127.0.0.1'],
+		listAddresses: () => ['127.0.0.1'],
 		port,
 	});
 
@@ -212,8 +214,8 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		peers: recordingPeers(calls),
 		control: recordingControl(calls),
 		locks: {
-			answerPeer: async () => Promise.resolve({}),
-			answerControl: async () => Promise.resolve({text: ''}),
+			handlePeerRequest: async () => Promise.resolve({}),
+			handleControlRequest: async () => Promise.resolve({text: ''}),
 		},
 		...changes,
 	});

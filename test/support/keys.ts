@@ -24,11 +24,14 @@ export const withKey = (keyring: Keyring, node: NodeUuid, key: NodeKey, signer: 
 	keyring.add({node, name: `n${node.slice(7, 8)}`, certificate: key.certificate}, signer, NOW);
 
 /** Builds a keyring that the first node created and added the others to. */
-export const keyringOf = (...members: ReadonlyArray<readonly [NodeUuid, NodeKey]>): Keyring =>
+export const buildKeyring = (...members: ReadonlyArray<readonly [NodeUuid, NodeKey]>): Keyring =>
 	members.reduce((keyring, [node, key]) => withKey(keyring, node, key, members[0]![1]), EMPTY_KEYRING);
 
 /** Creates in-memory credentials. */
-export const credentialsOf = (key: NodeKey, keyring = EMPTY_KEYRING): Credentials & {keyring: Keyring} => ({
+export const memoryCredentials = (
+	key: NodeKey,
+	keyring = EMPTY_KEYRING,
+): Credentials & {keyring: Keyring} => ({
 	key,
 	keyring,
 	merge(records) {
@@ -40,7 +43,7 @@ export const credentialsOf = (key: NodeKey, keyring = EMPTY_KEYRING): Credential
  * Writes one key for all bricks and clients on this machine, for tests and benchmarks that run GlusterFS without
  * hekafsd.
  */
-export const sharedKeyIn = async (directory: string): Promise<TlsFiles> => {
+export const writeSharedKey = async (directory: string): Promise<TlsFiles> => {
 	const file = join(directory, 'node.pem');
 	await writeFile(file, (await newKey()).pem, {mode: 0o600});
 	return {identity: file, members: file, memberFile: () => file};

@@ -65,24 +65,24 @@ export class NotConnected extends Error {
 	readonly errno = 'ENOTCONN';
 }
 
-export interface Live {
+export interface ConnectedBrick {
 	readonly uuid: NodeUuid;
 	readonly brick: BrickProcess;
 }
 
 /** A model of the AFR client. Operations throw NotConnected without quorum or in split brain. */
 export class ReplicaClient {
-	readonly #o: ReplicaOptions;
+	readonly #options: ReplicaOptions;
 	readonly #sinceMs: number;
 
 	constructor(options: ReplicaOptions) {
-		this.#o = options;
+		this.#options = options;
 		this.#sinceMs = options.now();
 	}
 
 	/** Returns the connected bricks, in the order of the set. */
-	live(): readonly Live[] {
-		const {set, name, brickOf, now} = this.#o;
+	connectedBricks(): readonly ConnectedBrick[] {
+		const {set, name, brickOf, now} = this.#options;
 		return set.servers.flatMap(({uuid}) => {
 			const brick = brickOf(uuid);
 			if (brick?.name !== name) return [];
@@ -93,13 +93,13 @@ export class ReplicaClient {
 
 	/** AFR's `quorum-type auto`: more than half of the bricks, or exactly half including the first. */
 	hasQuorum(): boolean {
-		const {set, needsQuorum} = this.#o;
-		const live = this.live();
-		if (!needsQuorum) return live.length > 0;
+		const {set, needsQuorum} = this.#options;
+		const connectedBricks = this.connectedBricks();
+		if (!needsQuorum) return connectedBricks.length > 0;
 		const total = set.servers.length;
 		return (
-			live.length * 2 > total ||
-			(live.length * 2 === total && live.some(l => l.uuid === set.servers[0]!.uuid))
+			connectedBricks.length * 2 > total ||
+			(connectedBricks.length * 2 === total && connectedBricks.some(l => l.uuid === set.servers[0]!.uuid))
 		);
 	}
 
@@ -109,11 +109,11 @@ export class ReplicaClient {
 
 	/** Lists a directory; undefined if it does not exist. */
 	list(directory: string): readonly string[] | undefined {
-		const live = this.#quorum();
+		const connectedBricks = this.#quorum();
 		if (directory !== '' && this.read(directory)?.kind !== 'dir') return undefined;
 		const prefix = directory === '' ? '' : `${directory}/`;
 		const names = new Set<string>();
-		for (const {brick} of live) {
+		for (const {brick} of connectedBricks) {
 			for (const path of brick.disk.entries.keys()) {
 				if (!path.startsWith(prefix) || path.includes('/', prefix.length)) continue;
 				if (this.read(path) !== undefined) names.add(path.slice(prefix.length));
@@ -132,10 +132,12 @@ export class ReplicaClient {
 
 	/** Writes to all connected bricks, and blames the other servers of the set. An undefined entry deletes the path. */
 	write(path: string, entry: Entry | undefined): void {
-		const live = this.#quorum();
-		this.#source(path, live);
-		const missing = this.#o.set.servers.filter(server => !live.some(l => l.uuid === server.uuid));
-		for (const {brick} of live) {
+		const connectedBricks = this.#quorum();
+		this.#source(path, connectedBricks);
+		const missing = this.#options.set.servers.filter(
+			server => !connectedBricks.some(l => l.uuid === server.uuid),
+		);
+		for (const {brick} of connectedBricks) {
 			brick.disk.put(path, entry);
 			for (const {uuid} of missing) brick.disk.addBlame(uuid, path);
 		}
@@ -143,16 +145,16 @@ export class ReplicaClient {
 
 	/** @returns False if another mount holds the lock on any brick. */
 	tryLock(path: string, holder: object): boolean {
-		const live = this.#quorum();
+		const connectedBricks = this.#quorum();
 		if (this.read(path) === undefined) this.write(path, {kind: 'file', data: ''});
-		if (live.some(({brick}) => (brick.locks.get(path) ?? holder) !== holder)) return false;
-		for (const {brick} of live) brick.locks.set(path, holder);
+		if (connectedBricks.some(({brick}) => (brick.locks.get(path) ?? holder) !== holder)) return false;
+		for (const {brick} of connectedBricks) brick.locks.set(path, holder);
 		return true;
 	}
 
 	unlock(path: string, holder: object): boolean {
 		let held = false;
-		for (const {brick} of this.live()) {
+		for (const {brick} of this.connectedBricks()) {
 			if (brick.locks.get(path) !== holder) continue;
 			brick.locks.delete(path);
 			held = true;
@@ -161,24 +163,26 @@ export class ReplicaClient {
 	}
 
 	/** Returns the bricks that no brick blames for the path. An empty result means split brain. */
-	sources(path: string, live: readonly Live[]): readonly Live[] {
-		return live.filter(({uuid}) => !live.some(({brick}) => brick.disk.blames(uuid, path)));
+	sources(path: string, connectedBricks: readonly ConnectedBrick[]): readonly ConnectedBrick[] {
+		return connectedBricks.filter(
+			({uuid}) => !connectedBricks.some(({brick}) => brick.disk.blames(uuid, path)),
+		);
 	}
 
-	#quorum(): readonly Live[] {
+	#quorum(): readonly ConnectedBrick[] {
 		if (!this.hasQuorum()) throw new NotConnected('ENOTCONN: too few servers');
-		return this.live();
+		return this.connectedBricks();
 	}
 
-	#source(path: string, live: readonly Live[]): Live {
-		const sources = this.sources(path, live);
-		const source = sources.find(l => l.uuid === this.#o.local) ?? sources[0];
+	#source(path: string, connectedBricks: readonly ConnectedBrick[]): ConnectedBrick {
+		const sources = this.sources(path, connectedBricks);
+		const source = sources.find(l => l.uuid === this.#options.local) ?? sources[0];
 		if (source === undefined) throw new NotConnected(`ENOTCONN: split brain of ${path}`);
 		return source;
 	}
 }
 
-export interface Counts {
+export interface BlameCounts {
 	readonly pending: number;
 	readonly splitBrain: number;
 	readonly unreachable: number;
@@ -189,12 +193,12 @@ export const countBlame = (
 	client: ReplicaClient,
 	set: ServerSet,
 	only: ReadonlySet<NodeUuid> = new Set(set.servers.map(s => s.uuid)),
-): Counts => {
-	const live = client.live().filter(l => only.has(l.uuid));
-	if (live.length === 0) throw new NotConnected('no brick could count its heals');
+): BlameCounts => {
+	const connectedBricks = client.connectedBricks().filter(l => only.has(l.uuid));
+	if (connectedBricks.length === 0) throw new NotConnected('no brick could count its heals');
 	const pending = new Set<string>();
 	let entries = 0;
-	for (const {brick} of live) {
+	for (const {brick} of connectedBricks) {
 		const own = new Set<string>();
 		for (const uuid of only) for (const path of brick.disk.blame.get(uuid) ?? []) own.add(path);
 		entries += own.size;
@@ -202,35 +206,35 @@ export const countBlame = (
 	}
 	return {
 		pending: entries,
-		splitBrain: [...pending].filter(path => client.sources(path, live).length === 0).length,
-		unreachable: only.size - live.length,
+		splitBrain: [...pending].filter(path => client.sources(path, connectedBricks).length === 0).length,
+		unreachable: only.size - connectedBricks.length,
 	};
 };
 
 /** Counts the paths for which a brick blames any of these servers. */
-export const blamesOf = (disk: BrickDisk, among: readonly NodeUuid[]): number =>
+export const countBlamedPaths = (disk: BrickDisk, among: readonly NodeUuid[]): number =>
 	new Set(among.flatMap(server => [...(disk.blame.get(server) ?? [])])).size;
 
 /**
  * Runs one pass of a self-heal daemon: heals the entries for which the local brick blames others, but only if all
  * bricks are up. @returns The number of healed entries, at most `limit`.
  */
-export const healPass = (client: ReplicaClient, set: ServerSet, own: BrickDisk, limit: number): number => {
-	const live = client.live();
+export const runHealPass = (client: ReplicaClient, set: ServerSet, own: BrickDisk, limit: number): number => {
+	const connectedBricks = client.connectedBricks();
 	let healed = 0;
 	for (const [uuid, paths] of own.blame) {
 		if (!set.servers.some(server => server.uuid === uuid)) {
 			own.blame.delete(uuid);
 			continue;
 		}
-		const sink = live.find(l => l.uuid === uuid);
-		if (sink === undefined || live.length < set.servers.length) continue;
+		const sink = connectedBricks.find(l => l.uuid === uuid);
+		if (sink === undefined || connectedBricks.length < set.servers.length) continue;
 		for (const path of [...paths]) {
 			if (healed >= limit) return healed;
-			const source = client.sources(path, live)[0];
+			const source = client.sources(path, connectedBricks)[0];
 			if (source === undefined) continue;
 			sink.brick.disk.put(path, source.brick.disk.entries.get(path));
-			for (const {brick} of live) brick.disk.blame.get(uuid)?.delete(path);
+			for (const {brick} of connectedBricks) brick.disk.blame.get(uuid)?.delete(path);
 			healed++;
 		}
 	}
@@ -243,9 +247,9 @@ export const isMarked = (disk: BrickDisk, joining: NodeUuid): boolean =>
 
 /** Models `trusted.add-brick`: the other bricks blame the joining server for all their entries. */
 export const markNew = (client: ReplicaClient, set: ServerSet, joining: NodeUuid): void => {
-	const live = client.live();
-	if (live.length !== set.servers.length) throw new NotConnected('not all bricks can be reached');
-	for (const {uuid, brick} of live) {
+	const connectedBricks = client.connectedBricks();
+	if (connectedBricks.length !== set.servers.length) throw new NotConnected('not all bricks can be reached');
+	for (const {uuid, brick} of connectedBricks) {
 		if (uuid === joining) continue;
 		for (const path of brick.disk.entries.keys()) brick.disk.addBlame(joining, path);
 	}

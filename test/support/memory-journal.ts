@@ -1,6 +1,6 @@
 /** In-memory journal files with fault injection, and builders for records. */
 import {createHash} from 'node:crypto';
-import {type Dirent, type KeptFile} from '../../src/backing/directory.ts';
+import {type BackingDirent, type ArchivedFile} from '../../src/backing/directory.ts';
 import {type JournalFiles} from '../../src/journal/ports.ts';
 import {type FileState, type JournalRecord} from '../../src/journal/format.ts';
 
@@ -12,7 +12,7 @@ export class MemoryJournal implements JournalFiles {
 	/** Last change time by path; 0 if absent. */
 	readonly changedMs = new Map<string, number>();
 	/** Number of `readAt` calls. */
-	looks = 0;
+	readCount = 0;
 	#touched = 0;
 	/** If set, the next append writes this many bytes and then fails. */
 	failAfter: number | undefined;
@@ -40,12 +40,12 @@ export class MemoryJournal implements JournalFiles {
 	}
 
 	async readAt(path: string, offset: number, maxBytes: number): Promise<Buffer | null> {
-		this.looks++;
+		this.readCount++;
 		return Promise.resolve(this.files.get(path)?.subarray(offset, offset + maxBytes) ?? null);
 	}
 
 	async touch(path: string): Promise<void> {
-		this.states_.set(path, stateOf({mtimeNsec: ++this.#touched}));
+		this.states_.set(path, makeFileState({mtimeNsec: ++this.#touched}));
 		return Promise.resolve();
 	}
 
@@ -69,24 +69,24 @@ export class MemoryJournal implements JournalFiles {
 		paths: readonly Uint8Array[],
 		directory: string,
 		maxBytes: number,
-	): Promise<ReadonlyArray<KeptFile | null>> {
+	): Promise<ReadonlyArray<ArchivedFile | null>> {
 		return Promise.resolve(paths.map(path => this.#keepOne(String(Buffer.from(path)), directory, maxBytes)));
 	}
 
-	#keepOne(name: string, directory: string, maxBytes: number): KeptFile | null {
+	#keepOne(name: string, directory: string, maxBytes: number): ArchivedFile | null {
 		const content = this.files.get(name);
 		if (content === undefined || content.length > maxBytes) return null;
 		const hash = createHash('sha256').update(content).digest('hex');
 		this.files.set(`${directory}/${hash}`, content);
 		return {
-			...(this.states_.get(name) ?? stateOf()),
+			...(this.states_.get(name) ?? makeFileState()),
 			size: content.length,
 			hash,
 			changedMs: this.changedMs.get(name) ?? 0,
 		};
 	}
 
-	async entries(path: Uint8Array): Promise<readonly Dirent[] | null> {
+	async entries(path: Uint8Array): Promise<readonly BackingDirent[] | null> {
 		const start = `${Buffer.from(path).toString()}/`;
 		const below = [...this.files.keys()]
 			.filter(each => each.startsWith(start))
@@ -118,7 +118,7 @@ export class MemoryJournal implements JournalFiles {
 }
 
 /** Builds the attributes of a small regular file. */
-export const stateOf = (over: Partial<FileState> = {}): FileState => ({
+export const makeFileState = (overrides: Partial<FileState> = {}): FileState => ({
 	ino: '00000000000000ab',
 	size: 3,
 	mtimeSec: 1_700_000_000,
@@ -126,11 +126,14 @@ export const stateOf = (over: Partial<FileState> = {}): FileState => ({
 	mode: 0o100644,
 	uid: 0,
 	gid: 0,
-	...over,
+	...overrides,
 });
 
 /** Builds a successful `write` record for `a/b`. */
-export const recordOf = (counter: number, over: Partial<JournalRecord> = {}): JournalRecord => ({
+export const makeJournalRecord = (
+	counter: number,
+	overrides: Partial<JournalRecord> = {},
+): JournalRecord => ({
 	counter,
 	timeMs: 1_700_000_000_000 + counter,
 	operation: 'write',
@@ -143,5 +146,5 @@ export const recordOf = (counter: number, over: Partial<JournalRecord> = {}): Jo
 	writes: 1,
 	bytes: 3,
 	after: null,
-	...over,
+	...overrides,
 });

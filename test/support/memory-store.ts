@@ -1,10 +1,10 @@
 /** An in-memory Store, backed by simulated bricks or a plain tree, for the file calls of src/heal/. */
 import {HekafsError} from '../../src/errors.ts';
-import {type Store} from '../../src/heal/metadata.ts';
+import {type MetadataStore} from '../../src/heal/metadata.ts';
 import {formatMarker, formatSetRecord} from '../../src/membership/marker.ts';
 import {type ServerSet} from '../../src/membership/server-set.ts';
 import {type Entry} from './memory-bricks.ts';
-import {recordOf} from './sets.ts';
+import {makeSetRecord} from './sets.ts';
 
 /** The filesystem that backs a store. */
 export interface Tree {
@@ -17,7 +17,7 @@ export interface Tree {
 }
 
 /** Executes an effect. A simulation may delay it, or never run it if the process has crashed. */
-export type Carry = <T>(what: string, effect: () => T) => Promise<T>;
+export type EffectRunner = <T>(what: string, effect: () => T) => Promise<T>;
 
 const parentOf = (path: string): string => path.split('/').slice(0, -1).join('/');
 
@@ -57,10 +57,15 @@ const text = (data: string | Uint8Array): string => Buffer.from(data).toString('
  * @param runWrite Executes the calls that modify the tree.
  * @param runRead Executes the read-only calls.
  */
-export const memoryStore = (tree: Tree, holder: object, carry: Carry, look: Carry = carry): Store => ({
-	listAgain: async path => look(`list ${path}`, () => tree.list(path) ?? null),
+export const memoryStore = (
+	tree: Tree,
+	holder: object,
+	runWrite: EffectRunner,
+	runRead: EffectRunner = runWrite,
+): MetadataStore => ({
+	listAgain: async path => runRead(`list ${path}`, () => tree.list(path) ?? null),
 	filesAgain: async (path, maxBytes, maxFiles) =>
-		look(`read all ${path}`, () => {
+		runRead(`read all ${path}`, () => {
 			const names = tree.list(path)?.filter(name => !name.startsWith('.'));
 			if (names === undefined) return null;
 			return names.slice(0, maxFiles).flatMap(name => {
@@ -71,32 +76,32 @@ export const memoryStore = (tree: Tree, holder: object, carry: Carry, look: Carr
 			});
 		}),
 	readAgain: async (path, maxBytes) =>
-		look(`read ${path}`, () => {
+		runRead(`read ${path}`, () => {
 			const entry = tree.read(path);
 			if (entry === undefined) return null;
 			if (entry.kind !== 'file') throw new Error(`EISDIR: ${path}`);
 			return Buffer.from(entry.data, 'latin1').subarray(0, maxBytes);
 		}),
 	writeAtomic: async (path, data) =>
-		carry(`write ${path}`, () => write(tree, path, {kind: 'file', data: text(data)})),
+		runWrite(`write ${path}`, () => write(tree, path, {kind: 'file', data: text(data)})),
 	writeExclusive: async (path, data) =>
-		carry(`create ${path}`, () => {
+		runWrite(`create ${path}`, () => {
 			if (tree.read(path) !== undefined) return false;
 			write(tree, path, {kind: 'file', data: text(data)});
 			return true;
 		}),
 	mkdir: async path =>
-		carry(`mkdir ${path}`, () => {
+		runWrite(`mkdir ${path}`, () => {
 			if (tree.read(path) !== undefined) return false;
 			requireParent(tree, path);
 			tree.write(path, {kind: 'dir'});
 			return true;
 		}),
 	symlink: async (target, path) =>
-		carry(`symlink ${path}`, () => write(tree, path, {kind: 'symlink', target})),
-	chown: async path => carry(`chown ${path}`, () => undefined),
+		runWrite(`symlink ${path}`, () => write(tree, path, {kind: 'symlink', target})),
+	chown: async path => runWrite(`chown ${path}`, () => undefined),
 	remove: async (path, {recursive = false} = {}) =>
-		carry(`remove ${path}`, () => {
+		runWrite(`remove ${path}`, () => {
 			if (!recursive && tree.below(path).length > 0) throw notEmpty(path);
 			for (const inside of tree.below(path)) tree.write(inside, undefined);
 			if (tree.read(path) === undefined) return false;
@@ -104,13 +109,13 @@ export const memoryStore = (tree: Tree, holder: object, carry: Carry, look: Carr
 			return true;
 		}),
 	moveNew: async (from, to) =>
-		carry(`rename ${from}`, () => {
+		runWrite(`rename ${from}`, () => {
 			if (tree.read(to) !== undefined) return false;
 			rename(tree, from, to);
 			return true;
 		}),
-	tryLock: async path => carry(`lock ${path}`, () => tree.tryLock(path, holder)),
-	unlock: async path => carry(`unlock ${path}`, () => tree.unlock(path, holder)),
+	tryLock: async path => runWrite(`lock ${path}`, () => tree.tryLock(path, holder)),
+	unlock: async path => runWrite(`unlock ${path}`, () => tree.unlock(path, holder)),
 });
 
 /** An unreplicated tree for unit tests. */
@@ -158,13 +163,13 @@ export class MemoryTree implements Tree {
 
 /** Executes each effect immediately. */
 // oxlint-disable-next-line typescript/require-await -- callers expect a rejection, not a synchronous exception
-export const atOnce: Carry = async (_what, effect) => effect();
+export const runImmediately: EffectRunner = async (_what, effect) => effect();
 
 /** Builds a tree with the record and the markers of a set. */
-export const treeOfSet = (set: ServerSet): MemoryTree => {
+export const buildSetTree = (set: ServerSet): MemoryTree => {
 	const tree = new MemoryTree();
 	tree.write('.hekafs', {kind: 'dir'});
-	tree.write('.hekafs/set', {kind: 'file', data: formatSetRecord(recordOf(set))});
+	tree.write('.hekafs/set', {kind: 'file', data: formatSetRecord(makeSetRecord(set))});
 	tree.write('.hekafs/markers', {kind: 'dir'});
 	for (const server of set.servers) {
 		const data = formatMarker({format: 1, filesystemId: set.filesystemId, ...server, since: set.epoch});

@@ -1,5 +1,5 @@
 /** P1 to P3 over the fast model, and what "all is well" means once everything has come to rest. */
-import {hasServer, sameSet} from '../../src/membership/server-set.ts';
+import {hasServer, isSameSet} from '../../src/membership/server-set.ts';
 import {ABSENT, type Mount} from './quick-node.ts';
 import {judgeMount} from './quick-steps.ts';
 import {FILES, type QuickWorld, Violation} from './quick-world.ts';
@@ -42,7 +42,7 @@ export class QuickChecks {
 		let admitted: Mount | undefined;
 		for (const {mount, gateOpen} of nodes) {
 			if (mount === undefined || !gateOpen || !this.#throughGate(mount)) continue;
-			if (admitted !== undefined && admitted.set !== mount.set && !sameSet(admitted.set, mount.set))
+			if (admitted !== undefined && admitted.set !== mount.set && !isSameSet(admitted.set, mount.set))
 				throw new Violation(`P1: writes are admitted to epochs ${admitted.set.epoch} and ${mount.set.epoch}`);
 			admitted = mount;
 		}
@@ -74,7 +74,7 @@ export class QuickChecks {
 		const set = world.nodes[0]?.mount?.set;
 		if (set === undefined) return 'nothing is mounted';
 		for (const node of world.nodes) {
-			if (node.mount === undefined || !sameSet(node.mount.set, set)) return `${node.index} has another set`;
+			if (node.mount === undefined || !isSameSet(node.mount.set, set)) return `${node.index} has another set`;
 			if (!node.gateOpen) return `the gate of ${node.index} is closed`;
 			if (node.state?.pending != null) return `${node.index} has a pending change`;
 			const serves = hasServer(set, node.uuid);

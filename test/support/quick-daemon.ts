@@ -1,31 +1,37 @@
 /** hekafsd over the fast model: its turns, the changes that it carries out, and how it settles what was cut off. */
-import {chooseCorrection, type Correction} from '../../src/heal/reconcile.ts';
-import {type Decision} from '../../src/heal/decide.ts';
-import {retiredState} from '../../src/heal/switch-mount.ts';
+import {chooseAction, type ReconcileAction} from '../../src/heal/reconcile.ts';
+import {type ControllerDecision} from '../../src/heal/decide.ts';
+import {toRetiredState} from '../../src/heal/switch-mount.ts';
 import {
 	type ClusterObservation,
-	type Plan,
+	type ChangePlan,
 	planCompletion,
 	type PlanResult,
-	type Step,
+	type ChangeStep,
 } from '../../src/heal/reconfigure/plan.ts';
 import {planJoin} from '../../src/heal/reconfigure/plan-serve.ts';
 import {planRetire} from '../../src/heal/reconfigure/plan-retire.ts';
-import {exportedSet} from '../../src/heal/local-brick.ts';
+import {desiredExport} from '../../src/heal/local-brick.ts';
 import {type SetChange} from '../../src/membership/change.ts';
 import {nextEpoch, type NodeUuid} from '../../src/membership/ids.ts';
 import {type PeerAnswer} from '../../src/membership/peer-answer.ts';
-import {hasServer, makeServerSet, sameSet, type ServerSet, setIdOf} from '../../src/membership/server-set.ts';
+import {
+	hasServer,
+	makeServerSet,
+	isSameSet,
+	type ServerSet,
+	computeSetId,
+} from '../../src/membership/server-set.ts';
 import {type Verdict} from '../../src/membership/verdict.ts';
 import {
-	afterAccepts,
-	afterPromises,
-	ballotAbove,
+	evaluateAccepts,
+	evaluatePromises,
+	nextBallot,
 	type VoteOutcome,
 	vote,
-	type Word,
+	type ChangeDecision,
 } from '../../src/membership/vote.ts';
-import {NOW, reportOf, serverOf} from './sets.ts';
+import {NOW, makeNodeReport, serverOf} from './sets.ts';
 import {
 	ask,
 	fence,
@@ -55,7 +61,7 @@ const upOf = (world: QuickWorld, mount: Mount | undefined): ReadonlySet<NodeUuid
 const answer = (world: QuickWorld, other: QuickNode, asker: QuickNode): PeerAnswer => {
 	const up = upOf(world, other.mount);
 	const set = other.state?.set ?? null;
-	const report = reportOf(other.index + 1, set, {
+	const report = makeNodeReport(other.index + 1, set, {
 		closed: other.state?.closed ?? 0,
 		members: [{uuid: asker.uuid, addresses: ['h'], connected: true}],
 		servers: set?.servers.map(({uuid, address}) => ({uuid, address, up: up.has(uuid)})) ?? [],
@@ -89,20 +95,24 @@ const observe = (world: QuickWorld, node: QuickNode): ClusterObservation => {
 
 /** One round of settling: the word that was decided; undefined while it can't be. */
 function* round(world: QuickWorld, node: QuickNode, change: SetChange, promised: number): Run<VoteOutcome> {
-	const ballot = ballotAbove(promised, change, node.uuid);
+	const ballot = nextBallot(promised, change, node.uuid);
 	const servers = serversOf(change.from);
 	const promises = yield* ask(world, node, change, {kind: 'promise', ballot}, servers);
 	world.note(() => `${node.index}: ballot ${ballot}: ${JSON.stringify([...promises.values()])}`);
-	const first = afterPromises(change, promises);
+	const first = evaluatePromises(change, promises);
 	if (first.kind !== 'propose') return first;
 	const {word} = first;
-	return afterAccepts(change, word, yield* ask(world, node, change, {kind: 'accept', ballot, word}, servers));
+	return evaluateAccepts(
+		change,
+		word,
+		yield* ask(world, node, change, {kind: 'accept', ballot, word}, servers),
+	);
 }
 
-function* decide(world: QuickWorld, node: QuickNode, change: SetChange): Run<Word | 'moved'> {
+function* decide(world: QuickWorld, node: QuickNode, change: SetChange): Run<ChangeDecision | 'moved'> {
 	if (world.defects.goesBackAlone === true) return 'abort';
 	const pending = node.state?.pending;
-	const known = pending != null && sameSet(pending.change.to, change.to) ? pending.promised : 0;
+	const known = pending != null && isSameSet(pending.change.to, change.to) ? pending.promised : 0;
 	let outcome = yield* round(world, node, change, known);
 	if (outcome.kind === 'open' && outcome.promised > 0)
 		outcome = yield* round(world, node, change, outcome.promised);
@@ -116,7 +126,7 @@ const goBack = (world: QuickWorld, node: QuickNode, change: SetChange): void => 
 		const {set, closed, pending} = node.state;
 		node.state = {...node.state, ...vote({set, closed, pending}, change, {kind: 'abandon'}).voter};
 		world.point(node);
-		if (sameSet(node.state.set, change.from) && !hasServer(change.from, node.uuid)) {
+		if (isSameSet(node.state.set, change.from) && !hasServer(change.from, node.uuid)) {
 			if (node.state.brick !== null && node.state.pending === null) {
 				world.stopBrick(node);
 				node.selfHeal = undefined;
@@ -128,7 +138,7 @@ const goBack = (world: QuickWorld, node: QuickNode, change: SetChange): void => 
 	node.switching = false;
 };
 
-function* settle(world: QuickWorld, node: QuickNode, change: SetChange): Run<Word | 'moved'> {
+function* settle(world: QuickWorld, node: QuickNode, change: SetChange): Run<ChangeDecision | 'moved'> {
 	const word = yield* decide(world, node, change);
 	world.note(() => `${node.index}: settles epoch ${change.to.epoch}: ${word}`);
 	if (word === 'abort') {
@@ -171,11 +181,11 @@ function* trySettle(world: QuickWorld, node: QuickNode, change: SetChange): Run 
 }
 
 /** Planted bugs: who joins stands first, who goes on alone takes the next epoch. */
-const withDefects = (world: QuickWorld, plan: Plan): Plan => {
+const withDefects = (world: QuickWorld, plan: ChangePlan): ChangePlan => {
 	const {change} = plan;
 	if (world.defects.wordIsNextEpoch === true && change?.forced === true) {
 		const to = {...change.to, epoch: nextEpoch(change.from.epoch)};
-		const recorded = (step: Step): Step =>
+		const recorded = (step: ChangeStep): ChangeStep =>
 			step.kind === 'writeRecord' ? {...step, record: {...step.record, set: to}} : step;
 		return {...plan, to, change: {...change, to}, steps: plan.steps.map(recorded)};
 	}
@@ -215,7 +225,7 @@ export function* change(
 		locked: false,
 		directory: undefined,
 	};
-	node.acting = setIdOf(plan.to);
+	node.acting = computeSetId(plan.to);
 	try {
 		for (const step of plan.steps) yield* runStep(context, step);
 	} catch (error) {
@@ -266,21 +276,21 @@ function* becomeRetired(world: QuickWorld, node: QuickNode, set: ServerSet, dire
 	node.selfHeal = undefined;
 	world.stopBrick(node);
 	world.point(node);
-	node.state = retiredState(node.state, set, directory, NOW);
+	node.state = toRetiredState(node.state, set, directory, NOW);
 	switchTo(world, node, found);
 }
 
-const decisionOf = (judgement: Verdict | undefined): Decision => ({
+const decisionOf = (judgement: Verdict | undefined): ControllerDecision => ({
 	gate: 'refusing',
 	degraded: false,
 	unhealed: false,
 	verdict: judgement?.kind ?? 'unknown',
 	health: 'refusing',
 	reasons: [],
-	judgement,
+	fullVerdict: judgement,
 });
 
-function* correct(world: QuickWorld, node: QuickNode, correction: Correction): Run {
+function* correct(world: QuickWorld, node: QuickNode, correction: ReconcileAction): Run {
 	switch (correction.kind) {
 		case 'settle':
 			yield* settle(world, node, correction.change);
@@ -295,7 +305,7 @@ function* correct(world: QuickWorld, node: QuickNode, correction: Correction): R
 		case 'start-brick':
 			startBrick(world, node);
 			// Not of a set that is not decided: it would forget what it knows of a server that leaves.
-			if (node.state?.pending === null && sameSet(node.state.set, correction.set))
+			if (node.state?.pending === null && isSameSet(node.state.set, correction.set))
 				node.selfHeal = serving(correction.set);
 			break;
 		case 'none':
@@ -325,20 +335,20 @@ export const turn = (world: QuickWorld, node: QuickNode, orphaned: boolean): voi
 		world.version++;
 	}
 	if (node.task !== undefined || !node.asked || (node.switching && !orphaned)) return;
-	const exported = exportedSet(state, node.uuid);
-	const correction = chooseCorrection({
+	const exported = desiredExport(state, node.uuid);
+	const correction = chooseAction({
 		self: node.uuid,
 		state,
 		brickRunning: exported === undefined || node.served?.name === world.nameOf(exported),
 		brickFailed: false,
 		brickStuck: false,
-		brickOutdated: false,
+		brickRolledBack: false,
 		selfHealRunning: true,
 		orphaned,
 		newestKnown: node.heard,
 		mounted: mount?.set,
 		mountAlive: mount !== undefined,
-		silentForMs: 0,
+		unresponsiveForMs: 0,
 		quorumBack: false,
 		decision: decisionOf(judgement),
 	});

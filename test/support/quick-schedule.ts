@@ -1,5 +1,5 @@
 /** One random schedule over the fast model: changes, faults and writes in any order, P1 to P3 after each event, then rest. */
-import {hasServer, setIdOf} from '../../src/membership/server-set.ts';
+import {hasServer, computeSetId} from '../../src/membership/server-set.ts';
 import {QuickChecks} from './quick-checks.ts';
 import {hear, join, retire, turn} from './quick-daemon.ts';
 import {type QuickDefects} from './quick-defects.ts';
@@ -284,7 +284,8 @@ class Schedule {
 			if (node.waits !== undefined && world.messages.length === 0 && random.chance(0.3))
 				this.#resume(node, true);
 			const pending = node.state?.pending;
-			const isActedOn = pending != null && nodes.some(other => other.acting === setIdOf(pending.change.to));
+			const isActedOn =
+				pending != null && nodes.some(other => other.acting === computeSetId(pending.change.to));
 			if (node.task === undefined && nodes.every(other => other.acting === undefined)) node.switching = false;
 			this.#run(() => turn(world, node, pending != null && !isActedOn && random.chance(0.4)));
 			for (let path = 0; path < world.paths; path++) world.heal(node, path);

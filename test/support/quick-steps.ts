@@ -1,14 +1,14 @@
 /** The steps of a change over the fast model: what the executors of heal/ do, as generators that yield where others may run. */
 import {type SetChange} from '../../src/membership/change.ts';
-import {hasServer, sameSet, type ServerSet, setIdOf} from '../../src/membership/server-set.ts';
-import {afterAccepts, type Answer, type Answers, vote} from '../../src/membership/vote.ts';
-import {exportedSet} from '../../src/heal/local-brick.ts';
-import {verifiedState} from '../../src/heal/switch-mount.ts';
-import {type BlameQuestion, type Question} from '../../src/heal/ports.ts';
-import {type Step} from '../../src/heal/reconfigure/plan.ts';
+import {hasServer, isSameSet, type ServerSet, computeSetId} from '../../src/membership/server-set.ts';
+import {evaluateAccepts, type VoteResponse, type VoteResponses, vote} from '../../src/membership/vote.ts';
+import {desiredExport} from '../../src/heal/local-brick.ts';
+import {toVerifiedState} from '../../src/heal/switch-mount.ts';
+import {type BlameCommand, type ChangeCommand} from '../../src/heal/ports.ts';
+import {type ChangeStep} from '../../src/heal/reconfigure/plan.ts';
 import {type Generation, type NodeUuid} from '../../src/membership/ids.ts';
-import {judge, type Verdict} from '../../src/membership/verdict.ts';
-import {markerRead, recordOf} from './sets.ts';
+import {verifyMount, type Verdict} from '../../src/membership/verdict.ts';
+import {markerRead, makeSetRecord} from './sets.ts';
 import {ABSENT, Brick, countOf, type Mount, type QuickNode, type Waiting} from './quick-node.ts';
 import {markerPath, type QuickWorld, RECORD} from './quick-world.ts';
 
@@ -31,7 +31,7 @@ export const serving = (set: ServerSet): QuickNode['selfHeal'] => ({servers: set
 
 /** The brick exports what the state says, or nothing. */
 export const startBrick = (world: QuickWorld, node: QuickNode): void => {
-	const set = exportedSet(node.state, node.uuid);
+	const set = desiredExport(node.state, node.uuid);
 	const brick = node.bricks.get(node.state?.brick?.directory ?? '');
 	if (set === undefined || brick === undefined) return;
 	const name = world.nameOf(set);
@@ -41,7 +41,7 @@ export const startBrick = (world: QuickWorld, node: QuickNode): void => {
 };
 
 export const fence = (world: QuickWorld, node: QuickNode): void => {
-	const set = exportedSet(node.state, node.uuid);
+	const set = desiredExport(node.state, node.uuid);
 	if (set !== undefined && node.served?.name === world.nameOf(set)) return;
 	world.note(() => `${node.index}: fenced`);
 	node.selfHeal = undefined;
@@ -53,11 +53,11 @@ export const answer = (
 	world: QuickWorld,
 	node: QuickNode,
 	change: SetChange,
-	question: Exclude<Question, BlameQuestion>,
-): Answer | undefined => {
+	question: Exclude<ChangeCommand, BlameCommand>,
+): VoteResponse | undefined => {
 	if (question.kind === 'start' || question.kind === 'heal' || question.kind === 'marked') {
-		const exported = exportedSet(node.state, node.uuid);
-		if (exported === undefined || !sameSet(exported, change.to)) return undefined;
+		const exported = desiredExport(node.state, node.uuid);
+		if (exported === undefined || !isSameSet(exported, change.to)) return undefined;
 		startBrick(world, node);
 		if (question.kind !== 'marked')
 			node.selfHeal =
@@ -69,7 +69,7 @@ export const answer = (
 	if (node.state === undefined) return {kind: 'behind'};
 	world.point(node);
 	const {set, closed, pending} = node.state;
-	const {voter, answer: said} = vote({set, closed, pending}, change, question);
+	const {voter, response: said} = vote({set, closed, pending}, change, question);
 	if (voter.pending !== pending || voter.closed !== closed || voter.set !== set)
 		node.state = {...node.state, ...voter};
 	world.point(node);
@@ -101,10 +101,10 @@ export function* ask(
 	world: QuickWorld,
 	node: QuickNode,
 	change: SetChange,
-	question: Exclude<Question, BlameQuestion>,
+	question: Exclude<ChangeCommand, BlameCommand>,
 	servers: readonly NodeUuid[],
-): Run<Answers> {
-	const answers = new Map<NodeUuid, Answer>();
+): Run<VoteResponses> {
+	const answers = new Map<NodeUuid, VoteResponse>();
 	for (const server of servers) {
 		const to = world.nodeOf(server);
 		if (to === node) {
@@ -152,11 +152,11 @@ export const judgeMount = (
 	const before = known.get(key);
 	if (before !== undefined) return before;
 	const set = world.sets[record];
-	const verdict = judge({
+	const verdict = verifyMount({
 		generation: 1 as Generation,
 		mounted: mount.set,
 		up: new Set(world.nodes.filter(({bit}) => (live & bit) !== 0).map(({uuid}) => uuid)),
-		record: set === undefined ? {kind: 'absent'} : {kind: 'record', record: recordOf(set)},
+		record: set === undefined ? {kind: 'absent'} : {kind: 'record', record: makeSetRecord(set)},
 		markers: world.nodes
 			.filter(({bit}) => (markers & bit) !== 0)
 			.map(({index}) => markerRead(index + 1, {filesystemId: mount.set.filesystemId})),
@@ -168,7 +168,7 @@ export const judgeMount = (
 export const switchTo = (world: QuickWorld, node: QuickNode, mount: Mount): void => {
 	const old = node.mount;
 	node.mount = mount;
-	node.state = verifiedState(node.state, mount.set);
+	node.state = toVerifiedState(node.state, mount.set);
 	if (old !== undefined && old !== mount) old.ended = true;
 	world.version++;
 	world.point(node);
@@ -206,7 +206,7 @@ const record = (context: QuickContext, set: ServerSet): void => {
 	const number = world.setNumber(set);
 	const found = world.sets[world.read(mount, RECORD, world.live(mount)) ?? 0];
 	if (found !== undefined && found.epoch > set.epoch) throw new Failed('recorded already');
-	if (found !== undefined && sameSet(found, set)) return;
+	if (found !== undefined && isSameSet(found, set)) return;
 	world.note(() => `${context.node.index}: records epoch ${set.epoch}`);
 	if (context.change.forced) world.givenUp(world.live(mount));
 	if (set.epoch > world.recordedEpoch) count(context);
@@ -258,7 +258,7 @@ function* healed(context: QuickContext, servers: readonly NodeUuid[]): Run {
 
 function* healthy({world, node, change}: QuickContext, except: NodeUuid | undefined): Run {
 	const mount = node.mount;
-	if (mount === undefined || !sameSet(mount.set, change.from)) throw new Failed('the set was changed');
+	if (mount === undefined || !isSameSet(mount.set, change.from)) throw new Failed('the set was changed');
 	const gone = except === undefined ? 0 : world.nodeOf(except).bit;
 	const all = world.bitsOf(change.from.servers.map(s => s.uuid));
 	const isClean = (): boolean =>
@@ -271,7 +271,7 @@ const startNewBrick = ({world, node, change, directory}: QuickContext): void => 
 	node.state = {
 		...node.state!,
 		pending: {change, promised: 0, accepted: null},
-		brick: {directory: directory!, port: 1, setId: setIdOf(change.to)},
+		brick: {directory: directory!, port: 1, setId: computeSetId(change.to)},
 	};
 	world.point(node);
 	startBrick(world, node);
@@ -289,7 +289,7 @@ const tellMembers = ({world, node, change}: QuickContext, members: readonly Node
 };
 
 /** One step of a plan. Throws Failed when it can't be done, Crash when its process dies. */
-export function* runStep(context: QuickContext, step: Step): Run {
+export function* runStep(context: QuickContext, step: ChangeStep): Run {
 	const {world, node, change} = context;
 	const {to} = change;
 	switch (step.kind) {
@@ -352,7 +352,7 @@ export function* runStep(context: QuickContext, step: Step): Run {
 		case 'decide': {
 			const question = {kind: 'accept', ballot: 0, word: 'go'} as const;
 			const answers = yield* ask(world, node, change, question, step.servers);
-			const outcome = afterAccepts(change, 'go', answers);
+			const outcome = evaluateAccepts(change, 'go', answers);
 			const isGo = outcome.kind === 'decided' && outcome.word === 'go';
 			const isEnough = world.defects.oneDecides === true && [...answers.values()].some(a => a.kind === 'yes');
 			if (!isGo && !isEnough) throw new Failed('not decided');

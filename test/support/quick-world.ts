@@ -4,7 +4,7 @@
  * set, the own brick is read first, the largest wins where nobody is blamed). Groups of nodes are bits: node i is 1 << i.
  */
 import {type NodeUuid} from '../../src/membership/ids.ts';
-import {type ServerSet, setIdOf} from '../../src/membership/server-set.ts';
+import {type ServerSet, computeSetId} from '../../src/membership/server-set.ts';
 import {type Verdict} from '../../src/membership/verdict.ts';
 import {SeededRandom} from './fake-clock.ts';
 import {type QuickDefects} from './quick-defects.ts';
@@ -110,7 +110,7 @@ export class QuickWorld {
 	}
 
 	nameOf(set: ServerSet): string {
-		return this.defects.noFence === true ? 'conf' : setIdOf(set);
+		return this.defects.noFence === true ? 'conf' : computeSetId(set);
 	}
 
 	/** Between two effects of one process. */

@@ -39,7 +39,7 @@ export interface Recorded {
 }
 
 const open = {fh: 7, openFlags: 1};
-const ANSWERS: Readonly<Record<keyof FilesystemOps, () => unknown>> = {
+const DEFAULT_RESULTS: Readonly<Record<keyof FilesystemOps, () => unknown>> = {
 	isLocal: () => false,
 	lookup: goldenEntry,
 	forget: () => undefined,
@@ -93,13 +93,13 @@ export const recordingOps = (
 ): {readonly ops: FilesystemOps; readonly calls: Recorded[]} => {
 	const calls: Recorded[] = [];
 	const ops: Record<string, unknown> = {};
-	for (const [name, answer] of Object.entries({...ANSWERS, ...overrides}) as [
+	for (const [name, implementation] of Object.entries({...DEFAULT_RESULTS, ...overrides}) as [
 		string,
 		(...args: never[]) => unknown,
 	][])
 		ops[name] = (...args: never[]): unknown => {
 			calls.push({name, args});
-			return answer(...args);
+			return implementation(...args);
 		};
 	return {ops: ops as unknown as FilesystemOps, calls};
 };

@@ -8,7 +8,7 @@ import {type ExecutionContext} from 'ava';
 
 export const EXAMPLES = fileURLToPath(new URL('../../../examples/', import.meta.url));
 
-export interface Outcome {
+export interface ScriptResult {
 	readonly code: number | null;
 	readonly out: string;
 	readonly err: string;
@@ -41,16 +41,16 @@ export class ScriptTree {
 	}
 
 	/** Runs one of the example scripts. */
-	async run(script: string, args: readonly string[], options: RunOptions = {}): Promise<Outcome> {
+	async run(script: string, args: readonly string[], options: RunOptions = {}): Promise<ScriptResult> {
 		return await this.spawn([...(options.shell ?? ['sh']), join(EXAMPLES, script), ...args], options);
 	}
 
 	/** Runs shell code after sourcing hfs-lib.sh. */
-	async shell(code: string, env: Readonly<Record<string, string>> = {}): Promise<Outcome> {
+	async shell(code: string, env: Readonly<Record<string, string>> = {}): Promise<ScriptResult> {
 		return await this.spawn(['sh', '-c', `. "${EXAMPLES}/hfs-lib.sh"\n${code}`, 'test'], {env});
 	}
 
-	async spawn(command: readonly string[], {input = '', env = {}}: RunOptions): Promise<Outcome> {
+	async spawn(command: readonly string[], {input = '', env = {}}: RunOptions): Promise<ScriptResult> {
 		const child = spawn(command[0]!, command.slice(1), {
 			env: {...process.env, HEKAFS_ROOT: this.root, ...env},
 			timeout: 30_000,

@@ -3,7 +3,7 @@ import {type Epoch, type FilesystemId, type Generation, type NodeUuid} from '../
 import {type Marker, type MarkerRead, type SetRecord} from '../../src/membership/marker.ts';
 import {type StatusReport} from '../../src/membership/report.ts';
 import {makeServerSet, type Server, type ServerSet} from '../../src/membership/server-set.ts';
-import {attemptAbove} from '../../src/membership/vote.ts';
+import {nextAttemptAbove} from '../../src/membership/vote.ts';
 
 /** Returns the UUID of node n. UUIDs sort in the order of their numbers. */
 export const uuidOf = (n: number): NodeUuid =>
@@ -22,17 +22,17 @@ export const setOf = (
 	attempt = 0,
 ): ServerSet => makeServerSet(filesystem, epoch as Epoch, numbers.map(serverOf), attempt);
 /** Returns the first attempt number that node `by` would use. */
-export const firstAttempt = (by: number): number => attemptAbove(0, uuidOf(by));
+export const firstAttempt = (by: number): number => nextAttemptAbove(0, uuidOf(by));
 export const uuids = (...numbers: readonly number[]): ReadonlySet<NodeUuid> => new Set(numbers.map(uuidOf));
 export const generationOf = (n: number): Generation => n as Generation;
 
-export const recordOf = (set: ServerSet): SetRecord => ({
+export const makeSetRecord = (set: ServerSet): SetRecord => ({
 	format: 1,
 	set,
 	changedBy: set.servers[0]!.uuid,
 	changedAt: NOW,
 });
-export const markerOf = (n: number, changes: Partial<Marker> = {}): Marker => ({
+export const makeMarker = (n: number, changes: Partial<Marker> = {}): Marker => ({
 	format: 1,
 	filesystemId: FS,
 	...serverOf(n),
@@ -42,11 +42,11 @@ export const markerOf = (n: number, changes: Partial<Marker> = {}): Marker => ({
 export const markerRead = (n: number, changes: Partial<Marker> = {}): MarkerRead => ({
 	kind: 'marker',
 	name: uuidOf(n),
-	marker: markerOf(n, changes),
+	marker: makeMarker(n, changes),
 });
 
 /** Builds a healthy report of node n, which is a config server if it is in `set`. */
-export const reportOf = (
+export const makeNodeReport = (
 	n: number,
 	set: ServerSet | null,
 	changes: Partial<StatusReport> = {},
@@ -72,12 +72,12 @@ export const reportOf = (
 			.filter(m => m !== n)
 			.map(m => ({uuid: uuidOf(m), addresses: [`h${m}`], connected: true})),
 		heals: {pending: 0, splitBrain: 0},
-		copy: null,
+		mirror: null,
 		plugins: null,
 		mountpoint: '/etc/hekafs',
 		...changes,
 	};
 };
 
-export const bytesOf = (value: unknown): Uint8Array =>
+export const encodeBytes = (value: unknown): Uint8Array =>
 	new TextEncoder().encode(typeof value === 'string' ? value : JSON.stringify(value));

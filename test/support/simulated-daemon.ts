@@ -1,28 +1,28 @@
 /** One run of hekafsd on a simulated machine: the real control plane on fake ports, which can crash at any call. */
-import {AllReady} from '../../src/heal/readiness.ts';
-import {Changes, type Findings} from '../../src/heal/reconfigure/coordinator.ts';
-import {areHealthy, type Knowledge, setsIn} from '../../src/heal/cluster-view.ts';
-import {Loop} from '../../src/heal/controller.ts';
-import {Node} from '../../src/heal/controller-state.ts';
+import {ClusterReadiness} from '../../src/heal/readiness.ts';
+import {ChangeCoordinator, type PeerObservation} from '../../src/heal/reconfigure/coordinator.ts';
+import {areHealthy, type ClusterView, collectReportedSets} from '../../src/heal/cluster-view.ts';
+import {Controller} from '../../src/heal/controller.ts';
+import {ControllerState} from '../../src/heal/controller-state.ts';
 import {PeerHandler} from '../../src/heal/reconfigure/peer-handler.ts';
 import {
 	type GenerationMount,
 	type PeerRequest,
-	type Question,
+	type ChangeCommand,
 	type PeerResult,
 } from '../../src/heal/ports.ts';
 import {HekafsError} from '../../src/errors.ts';
-import {makeReport} from '../../src/http/reporter.ts';
+import {buildStatusReport} from '../../src/http/reporter.ts';
 import {type SetChange} from '../../src/membership/change.ts';
 import {Gate} from '../../src/membership/gate.ts';
 import {type Generation, type NodeUuid} from '../../src/membership/ids.ts';
 import {type PeerAnswer} from '../../src/membership/peer-answer.ts';
 import {type StatusReport} from '../../src/membership/report.ts';
 import {type ServerSet} from '../../src/membership/server-set.ts';
-import {type Answer} from '../../src/membership/vote.ts';
+import {type VoteResponse} from '../../src/membership/vote.ts';
 import {NotConnected, type ReplicaClient} from './memory-bricks.ts';
-import {type Carry, memoryStore, noBacking} from './memory-store.ts';
-import {type Machine} from './simulated-machine.ts';
+import {type EffectRunner, memoryStore, noBacking} from './memory-store.ts';
+import {type SimulatedMachine} from './simulated-machine.ts';
 import {serverOf} from './sets.ts';
 
 /** The daemon's environment outside its machine. */
@@ -35,22 +35,22 @@ export interface DaemonWorld {
 	/** Returns the servers whose bricks accept a connection from this machine, whatever they export. */
 	readonly reachable: (set: ServerSet, from: NodeUuid) => ReadonlySet<NodeUuid>;
 	/** Sends a request to another node. Rejects if the request or the response is lost. */
-	readonly post: (from: Daemon, to: NodeUuid, request: Message) => Promise<unknown>;
+	readonly post: (from: SimulatedDaemon, to: NodeUuid, request: SimulatedMessage) => Promise<unknown>;
 	/** Returns the result of one round of discovery. */
-	readonly ask: (from: Daemon) => Findings;
+	readonly discover: (from: SimulatedDaemon) => PeerObservation;
 	/** Whether the daemon crashes before or after this call. */
-	readonly dies: (daemon: Daemon, what: string, phase: 'before' | 'after') => boolean;
+	readonly shouldCrash: (daemon: SimulatedDaemon, what: string, phase: 'before' | 'after') => boolean;
 	readonly changed: () => void;
-	readonly log: (daemon: Daemon, text: string) => void;
+	readonly log: (daemon: SimulatedDaemon, text: string) => void;
 	/** Releases the locks of these holders. */
-	readonly drop: (holders: ReadonlySet<object>) => void;
+	readonly releaseLocks: (holders: ReadonlySet<object>) => void;
 }
 
 /** A request from one daemon to another. */
-export type Message =
-	PeerRequest | {readonly kind: 'change'; readonly change: SetChange; readonly question: Question};
+export type SimulatedMessage =
+	PeerRequest | {readonly kind: 'change'; readonly change: SetChange; readonly question: ChangeCommand};
 
-const nameOf = (message: Message): string =>
+const messageName = (message: SimulatedMessage): string =>
 	message.kind === 'change' ? message.question.kind : message.kind;
 
 export class Crash extends Error {}
@@ -58,9 +58,9 @@ export class Crash extends Error {}
 /** Never settles, like a call in a process that has died. */
 const never = async <T>(): Promise<T> => new Promise<T>(() => undefined);
 
-const ASK_MS = 2000;
-const ASK_TAKES_MS = 5;
-const LOOK_TAKES_MS = 2;
+const DISCOVERY_INTERVAL_MS = 2000;
+const DISCOVERY_DURATION_MS = 5;
+const PROBE_DURATION_MS = 2;
 
 export interface SimulatedMount extends GenerationMount {
 	readonly set: ServerSet;
@@ -71,12 +71,12 @@ export interface SimulatedMount extends GenerationMount {
 }
 
 /** A simulated hekafsd process. */
-export class Daemon {
-	readonly machine: Machine;
+export class SimulatedDaemon {
+	readonly machine: SimulatedMachine;
 	readonly #world: DaemonWorld;
-	readonly node: Node;
-	readonly loop: Loop;
-	readonly changes: Changes;
+	readonly node: ControllerState;
+	readonly loop: Controller;
+	readonly changes: ChangeCoordinator;
 	readonly peers: PeerHandler;
 	readonly gate: Gate;
 	/** The mount that the overlay currently uses. */
@@ -84,39 +84,39 @@ export class Daemon {
 	alive = true;
 	readonly mounts = new Set<SimulatedMount>();
 	#generation = 0;
-	#latest: Findings | undefined;
+	#latest: PeerObservation | undefined;
 
-	constructor(machine: Machine, world: DaemonWorld) {
+	constructor(machine: SimulatedMachine, world: DaemonWorld) {
 		this.machine = machine;
 		this.#world = world;
 		this.gate = new Gate(undefined, world.now);
-		this.node = new Node(machine.uuid, {
+		this.node = new ControllerState(machine.uuid, {
 			gate: this.gate,
-			stateStore: machine.stateStore((what, effect) => this.#now(what, effect)),
+			stateStore: machine.stateStore((what, effect) => this.#runSync(what, effect)),
 			mounts: {
 				mount: async set => this.#mount(set),
 			},
-			bricks: machine.bricks(this.#carry),
+			bricks: machine.bricks(this.#runAsync),
 			overlay: {
-				switchTo: async generation => this.#carry('switch', () => this.#switchTo(generation)),
+				switchTo: async generation => this.#runAsync('switch', () => this.#switchTo(generation)),
 				hasLocks: () => false,
 				// Even-numbered nodes have no users.
 				idleForMs: () => (machine.number % 2 === 0 ? Infinity : 0),
 				checkLocks: async () => Promise.resolve(true),
-				keepLocks: async () => Promise.resolve(true),
+				reclaimLocks: async () => Promise.resolve(true),
 				detach: () => (this.overlay = undefined),
-				makeReady: async () => Promise.resolve(),
+				prepareGeneration: async () => Promise.resolve(),
 				expect: () => world.changed(),
-				serveCopy: () => undefined,
+				serveMirror: () => undefined,
 				serveMount: () => undefined,
-				mountAnsweredMsAgo: () => undefined,
-				copies: () => ({copy: undefined, problem: undefined, complete: false}),
+				mountRespondedMsAgo: () => undefined,
+				mirrorState: () => ({mirror: undefined, problem: undefined, complete: false}),
 			},
 			peers: {
 				post: async (peer, request) => (await this.#post(peer, request)) as PeerResult,
-				ask: async (peer, change, question) =>
-					(await this.#post(peer, {kind: 'change', change, question})) as Answer,
-				blames: async (peer, change, among) => {
+				request: async (peer, change, question) =>
+					(await this.#post(peer, {kind: 'change', change, question})) as VoteResponse,
+				countBlame: async (peer, change, among) => {
 					const question = {kind: 'blames', among} as const;
 					const reply = await this.#post(peer, {kind: 'change', change, question});
 					return (reply as {entries: number}).entries;
@@ -127,21 +127,25 @@ export class Daemon {
 			after: (ms, action) => this.after(ms, action),
 			afterAbout: (ms, action) => this.after(ms, action),
 		});
-		this.peers = new PeerHandler(this.node, () => this.loop.nudge(), new AllReady(this.node, () => []));
-		this.loop = new Loop({
+		this.peers = new PeerHandler(
+			this.node,
+			() => this.loop.requestTick(),
+			new ClusterReadiness(this.node, () => []),
+		);
+		this.loop = new Controller({
 			node: this.node,
-			knowledge: () => this.#knowledge(),
-			afterTurn: () => undefined,
+			clusterView: () => this.#knowledge(),
+			onDecision: () => undefined,
 		});
-		this.changes = new Changes({
+		this.changes = new ChangeCoordinator({
 			node: this.node,
-			loop: this.loop,
-			discover: async () => this.#ask(),
+			controller: this.loop,
+			discover: async () => this.#discover(),
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
-			addressOfSelf: async () => `h${machine.number}`,
+			resolveOwnAddress: async () => `h${machine.number}`,
 		});
 		this.loop.start();
-		void this.#round();
+		void this.#discoveryLoop();
 	}
 
 	/** Sets a timer that does not fire after a crash. @returns A function that cancels it. */
@@ -154,16 +158,16 @@ export class Daemon {
 	/** Models SIGKILL: the brick and the self-heal daemon keep running, but mounts and locks are lost. */
 	crash(): void {
 		this.alive = false;
-		this.#world.drop(new Set([...this.mounts].map(mount => mount.holder)));
+		this.#world.releaseLocks(new Set([...this.mounts].map(mount => mount.holder)));
 		this.#world.changed();
 	}
 
 	report(): StatusReport {
-		return makeReport({
+		return buildStatusReport({
 			node: this.node,
 			loop: this.loop,
 			backend: 'gluster',
-			copy: () => null,
+			mirror: () => null,
 			plugins: () => null,
 			clocks: () => undefined,
 			mountpoint: '/etc/hekafs',
@@ -173,7 +177,7 @@ export class Daemon {
 	}
 
 	/** Dispatches an authenticated request, as the HTTP server does. */
-	async handle(message: Message): Promise<unknown> {
+	async handle(message: SimulatedMessage): Promise<unknown> {
 		switch (message.kind) {
 			case 'announce':
 				return this.peers.announce({...message, reason: 'a change'});
@@ -188,26 +192,26 @@ export class Daemon {
 		}
 	}
 
-	#dies(what: string, phase: 'before' | 'after'): boolean {
-		if (this.alive && this.#world.dies(this, what, phase)) this.crash();
+	#crashesAt(what: string, phase: 'before' | 'after'): boolean {
+		if (this.alive && this.#world.shouldCrash(this, what, phase)) this.crash();
 		return !this.alive;
 	}
 
 	/** Runs a synchronous call, such as a write of the state file. */
-	#now(what: string, effect: () => void): void {
-		if (this.#dies(what, 'before')) throw new Crash(what);
+	#runSync(what: string, effect: () => void): void {
+		if (this.#crashesAt(what, 'before')) throw new Crash(what);
 		effect();
-		if (this.#dies(what, 'after')) throw new Crash(what);
+		if (this.#crashesAt(what, 'after')) throw new Crash(what);
 	}
 
-	readonly #carry: Carry = async (what, effect) => {
+	readonly #runAsync: EffectRunner = async (what, effect) => {
 		if (!this.alive) return never();
 		return new Promise((resolve, reject) => {
 			this.after(this.#world.latencyMs(), () => {
-				if (this.#dies(what, 'before')) return;
+				if (this.#crashesAt(what, 'before')) return;
 				try {
 					const result = effect();
-					if (!this.#dies(what, 'after')) resolve(result);
+					if (!this.#crashesAt(what, 'after')) resolve(result);
 				} catch (error) {
 					reject(error instanceof Error ? error : new Error('not an error', {cause: error}));
 				}
@@ -215,18 +219,18 @@ export class Daemon {
 		});
 	};
 
-	async #post(peer: NodeUuid, message: Message): Promise<unknown> {
-		const what = `post ${nameOf(message)}`;
-		if (!this.alive || this.#dies(what, 'before')) return never();
+	async #post(peer: NodeUuid, message: SimulatedMessage): Promise<unknown> {
+		const what = `post ${messageName(message)}`;
+		if (!this.alive || this.#crashesAt(what, 'before')) return never();
 		try {
 			return await this.#world.post(this, peer, message);
 		} finally {
-			if (this.#dies(what, 'after')) await never();
+			if (this.#crashesAt(what, 'after')) await never();
 		}
 	}
 
 	async #mount(set: ServerSet): Promise<SimulatedMount> {
-		const mount = await this.#carry(`mount ${set.epoch}`, () => this.#makeMount(set));
+		const mount = await this.#runAsync(`mount ${set.epoch}`, () => this.#makeMount(set));
 		this.mounts.add(mount);
 		return mount;
 	}
@@ -242,9 +246,9 @@ export class Daemon {
 			return effect();
 		};
 		// oxlint-disable-next-line typescript/require-await -- callers expect a rejection, not a synchronous exception
-		const look: Carry = async (_what, effect) => usable(effect);
-		const change: Carry = async (what, effect) =>
-			this.#carry(what, () => {
+		const runRead: EffectRunner = async (_what, effect) => usable(effect);
+		const runWrite: EffectRunner = async (what, effect) =>
+			this.#runAsync(what, () => {
 				const result = usable(effect);
 				world.changed();
 				return result;
@@ -259,15 +263,15 @@ export class Daemon {
 				return ended;
 			},
 			path: `/gen/${generation}`,
-			backingOf: noBacking,
-			looking: memoryStore(client, holder, look),
-			store: memoryStore(client, holder, change, look),
+			backingFor: noBacking,
+			probeStore: memoryStore(client, holder, runRead),
+			store: memoryStore(client, holder, runWrite, runRead),
 			up: async () => {
-				await this.#pause(LOOK_TAKES_MS);
+				await this.#pause(PROBE_DURATION_MS);
 				// Without quorum, the state of the servers cannot be read either.
 				return usable(() => {
 					if (!client.hasQuorum()) throw new NotConnected('ENOTCONN: too few servers');
-					return new Set(client.live().map(l => l.uuid));
+					return new Set(client.connectedBricks().map(l => l.uuid));
 				});
 			},
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
@@ -278,7 +282,7 @@ export class Daemon {
 			end: async () => {
 				ended = true;
 				this.mounts.delete(mount);
-				world.drop(new Set([holder]));
+				world.releaseLocks(new Set([holder]));
 			},
 		};
 		return mount;
@@ -297,27 +301,27 @@ export class Daemon {
 		this.#world.changed();
 	}
 
-	async #ask(): Promise<Findings> {
-		await this.#pause(ASK_TAKES_MS);
-		this.#latest = this.#world.ask(this);
+	async #discover(): Promise<PeerObservation> {
+		await this.#pause(DISCOVERY_DURATION_MS);
+		this.#latest = this.#world.discover(this);
 		return this.#latest;
 	}
 
-	async #round(): Promise<void> {
-		await this.#ask();
-		this.loop.learnt();
-		this.after(ASK_MS, () => void this.#round());
+	async #discoveryLoop(): Promise<void> {
+		await this.#discover();
+		this.loop.onDiscovery();
+		this.after(DISCOVERY_INTERVAL_MS, () => void this.#discoveryLoop());
 	}
 
-	#knowledge(): Knowledge {
+	#knowledge(): ClusterView {
 		const answers: ReadonlyMap<NodeUuid, PeerAnswer> = this.#latest?.answers ?? new Map();
 		return {
-			asked: this.#latest !== undefined,
+			polled: this.#latest !== undefined,
 			members: answers.size,
-			sets: setsIn(
+			sets: collectReportedSets(
 				[...answers.values()].flatMap(answer => (answer.kind === 'report' ? [answer.report] : [])),
 			),
-			acting: [...answers.values()].flatMap(answer =>
+			activeChanges: [...answers.values()].flatMap(answer =>
 				answer.kind === 'report' && answer.report.acting !== undefined ? [answer.report.acting] : [],
 			),
 			hints: [],
@@ -331,7 +335,7 @@ export class Daemon {
 }
 
 /** Builds the daemon's response to a status request. */
-export const answerOf = (daemon: Daemon): PeerAnswer => ({
+export const statusResponse = (daemon: SimulatedDaemon): PeerAnswer => ({
 	kind: 'report',
 	report: daemon.report(),
 	address: serverOf(daemon.machine.number).address,

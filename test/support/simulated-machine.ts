@@ -2,19 +2,19 @@
 import {formatNodeState, type NodeState, parseNodeState} from '../../src/membership/node-state.ts';
 import {type NodeUuid} from '../../src/membership/ids.ts';
 import {type ServerSet} from '../../src/membership/server-set.ts';
-import {type Bricks, type Heals} from '../../src/heal/ports.ts';
+import {type BrickPort, type HealSummary} from '../../src/heal/ports.ts';
 import {type StateStore} from '../../src/heal/node-state-store.ts';
 import {
-	blamesOf,
+	countBlamedPaths,
 	BrickDisk,
 	type BrickProcess,
 	countBlame,
-	healPass,
+	runHealPass,
 	isMarked,
 	markNew,
 	type ReplicaClient,
 } from './memory-bricks.ts';
-import {type Carry} from './memory-store.ts';
+import {type EffectRunner} from './memory-store.ts';
 
 /** Planted bugs. With no field set, the simulation behaves correctly. */
 export interface Defects {
@@ -35,7 +35,7 @@ export interface MachineWorld {
 	readonly after: (ms: number, action: () => void) => void;
 	/** Creates a client on this machine. */
 	readonly client: (set: ServerSet, local: NodeUuid, under?: ServerSet) => ReplicaClient;
-	readonly nameOf: (set: ServerSet) => string;
+	readonly exportName: (set: ServerSet) => string;
 	/** Signals a change that may affect an invariant. */
 	readonly changed: () => void;
 	readonly defects: Defects;
@@ -47,7 +47,7 @@ const HEAL_MS = 1000;
 const HEALS_PER_PASS = 5;
 
 /** One node's disks and GlusterFS processes. */
-export class Machine {
+export class SimulatedMachine {
 	readonly uuid: NodeUuid;
 	readonly number: number;
 	readonly #world: MachineWorld;
@@ -58,9 +58,9 @@ export class Machine {
 	/** Models a failed brick disk, on which nothing can be created or renamed. The state file is on another disk. */
 	isDiskReadOnly = false;
 	/** Models a firewall between this machine and the other bricks. */
-	isWalledOff = false;
+	isFirewalled = false;
 	stateFile: string | undefined;
-	#aside = 0;
+	#retiredCount = 0;
 
 	constructor(uuid: NodeUuid, number: number, world: MachineWorld) {
 		this.uuid = uuid;
@@ -88,51 +88,52 @@ export class Machine {
 	}
 
 	/** Creates the machine's state store. @param runWrite Executes a write, or throws if the process crashes. */
-	stateStore(carry: (what: string, effect: () => void) => void): StateStore {
+	stateStore(runWrite: (what: string, effect: () => void) => void): StateStore {
 		const {defects} = this.#world;
 		return {
 			read: () => this.state,
 			write: state =>
-				carry('state.json', () => {
+				runWrite('state.json', () => {
 					this.stateFile = formatNodeState(defects.forgets?.(state) ?? state);
 				}),
-			remove: () => carry('state.json', () => (this.stateFile = undefined)),
+			remove: () => runWrite('state.json', () => (this.stateFile = undefined)),
 		};
 	}
 
 	/** Creates the port for the machine's brick and self-heal daemon. */
-	bricks(carry: Carry): Bricks {
+	bricks(runWrite: EffectRunner): BrickPort {
 		const {client, changed, after, defects} = this.#world;
 		return {
 			port: BRICK_PORT,
-			prepare: async set => carry('prepare', () => this.#prepare(set)),
-			start: async (set, directory) => carry('start brick', () => this.#start(set, directory)),
+			prepare: async set => runWrite('prepare', () => this.#prepare(set)),
+			start: async (set, directory) => runWrite('start brick', () => this.#start(set, directory)),
 			stop: async () =>
-				carry('stop brick', () => {
+				runWrite('stop brick', () => {
 					this.brick = undefined;
 					changed();
 				}),
-			running: async (set, directory) =>
+			isRunning: async (set, directory) =>
 				// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
-				(async () => this.brick?.name === this.#world.nameOf(set) && this.brick.directory === directory)(),
-			setAside: async directory => carry('set aside', () => this.#setAside(directory)),
+				(async () =>
+					this.brick?.name === this.#world.exportName(set) && this.brick.directory === directory)(),
+			archive: async directory => runWrite('set aside', () => this.#setAside(directory)),
 			startSelfHeal: async (set, under = set) =>
-				carry('start self-heal', () => void (this.selfHeal = {set, under})),
-			stopSelfHeal: async () => carry('stop self-heal', () => void (this.selfHeal = undefined)),
-			selfHealing: async () => Promise.resolve(this.selfHeal !== undefined),
-			forget: async (directory, joining) =>
-				carry('forget', () => {
+				runWrite('start self-heal', () => void (this.selfHeal = {set, under})),
+			stopSelfHeal: async () => runWrite('stop self-heal', () => void (this.selfHeal = undefined)),
+			isSelfHealRunning: async () => Promise.resolve(this.selfHeal !== undefined),
+			dropBlame: async (directory, joining) =>
+				runWrite('forget', () => {
 					const {blame, saved} = this.directories.get(directory)!;
 					saved.delete(joining);
 					blame.delete(joining);
 				}),
 			saveIndex: async (directory, leaving) =>
-				carry('save index', () => {
+				runWrite('save index', () => {
 					const {blame, saved} = this.directories.get(directory)!;
 					if (!saved.has(leaving)) saved.set(leaving, [...(blame.get(leaving) ?? [])]);
 				}),
-			markNew: async (set, joining) =>
-				carry('mark', () => {
+			markNewBrick: async (set, joining) =>
+				runWrite('mark', () => {
 					const mark = (): void => markNew(client(set, this.uuid), set, joining);
 					if (defects.markDelayMs === undefined) mark();
 					else
@@ -144,22 +145,22 @@ export class Machine {
 							}
 						});
 				}),
-			reaches: async () => Promise.resolve(!this.isWalledOff),
+			canReach: async () => Promise.resolve(!this.isFirewalled),
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 			isMarked: async (directory, joining) => isMarked(this.directories.get(directory)!, joining),
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
-			blames: async (directory, among) => blamesOf(this.directories.get(directory)!, among),
+			countBlame: async (directory, among) => countBlamedPaths(this.directories.get(directory)!, among),
 			isIndexEmpty: async directory =>
 				Promise.resolve([...this.directories.get(directory)!.blame.values()].every(({size}) => size === 0)),
-			hasCutChanges: async () => Promise.resolve(false),
+			hasDirtyEntries: async () => Promise.resolve(false),
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
-			countHeals: async (set, only, under): Promise<Heals> =>
+			countHeals: async (set, only, under): Promise<HealSummary> =>
 				countBlame(client(set, this.uuid, under), set, only),
 		};
 	}
 
 	#prepare(set: ServerSet): string {
-		const directory = `/bricks/${this.#world.nameOf(set)}`;
+		const directory = `/bricks/${this.#world.exportName(set)}`;
 		this.#setAside(directory);
 		const old = this.#world.defects.reusesBricks === true ? [...this.directories.values()].at(-1) : undefined;
 		const disk = new BrickDisk();
@@ -171,7 +172,7 @@ export class Machine {
 	#start(set: ServerSet, directory: string): void {
 		const disk = this.directories.get(directory);
 		if (disk === undefined) throw new Error(`there is no brick directory ${directory}`);
-		const name = this.#world.nameOf(set);
+		const name = this.#world.exportName(set);
 		if (this.brick?.name === name && this.brick.directory === directory) return;
 		for (const {uuid} of set.servers) {
 			for (const path of disk.saved.get(uuid) ?? []) disk.addBlame(uuid, path);
@@ -186,7 +187,7 @@ export class Machine {
 		if (this.isDiskReadOnly) throw new Error('EROFS: read-only file system');
 		if (disk === undefined) return undefined;
 		if (this.brick?.directory === directory) throw new Error(`BUG: ${directory} is moved while it is served`);
-		const aside = `/retired/${++this.#aside}`;
+		const aside = `/retired/${++this.#retiredCount}`;
 		this.directories.delete(directory);
 		this.directories.set(aside, disk);
 		return aside;
@@ -194,9 +195,9 @@ export class Machine {
 
 	#heal(): void {
 		const {brick, selfHeal} = this;
-		if (!this.on || selfHeal === undefined || brick?.name !== this.#world.nameOf(selfHeal.under)) return;
+		if (!this.on || selfHeal === undefined || brick?.name !== this.#world.exportName(selfHeal.under)) return;
 		const {set, under} = selfHeal;
 		const client = this.#world.client(set, this.uuid, under);
-		if (healPass(client, set, brick.disk, HEALS_PER_PASS) > 0) this.#world.changed();
+		if (runHealPass(client, set, brick.disk, HEALS_PER_PASS) > 0) this.#world.changed();
 	}
 }

@@ -1,20 +1,20 @@
 /** Drives a simulated cluster with writers, and checks the invariants after every event. */
 import {type NodeUuid} from '../../src/membership/ids.ts';
-import {checkNow, unrest, Violation} from './cluster-checks.ts';
+import {checkInvariants, findDivergence, InvariantViolation} from './cluster-checks.ts';
 import {type ClusterOptions, SimulatedCluster} from './simulated-cluster.ts';
 import {Writers} from './simulated-writers.ts';
 import {uuidOf} from './sets.ts';
 
-export type Request =
-	| {readonly kind: 'serve'; readonly node: number; readonly found?: boolean}
+export type SimulatedRequest =
+	| {readonly kind: 'serve'; readonly node: number; readonly bootstrap?: boolean}
 	| {readonly kind: 'retire'; readonly node: number; readonly subject: number; readonly force?: boolean};
 
-export type Outcome = {readonly done: string} | {readonly failed: string};
+export type RequestOutcome = {readonly done: string} | {readonly failed: string};
 
 /** A request that takes longer than this will never finish, because its daemon is dead. */
 const REQUEST_LIMIT_MS = 120_000;
 /** Time allowed for convergence once everything is running again. */
-export const REST_LIMIT_MS = 60_000;
+export const CONVERGENCE_LIMIT_MS = 60_000;
 /** Additional time for healing a new brick. */
 const HEAL_LIMIT_MS = 60_000;
 
@@ -30,7 +30,7 @@ export class SimulatedRun {
 	}
 
 	/** Advances the clock by `ms`, or until `done` returns true. @throws InvariantViolation */
-	async pass(ms: number, done: () => boolean = () => false): Promise<void> {
+	async advance(ms: number, done: () => boolean = () => false): Promise<void> {
 		await this.cluster.clock.advance(ms, () => {
 			this.check();
 			return done();
@@ -42,92 +42,90 @@ export class SimulatedRun {
 		if (this.writers.violation !== undefined) throw this.writers.violation;
 		if (this.#checked === this.cluster.version) return;
 		this.#checked = this.cluster.version;
-		checkNow(this.cluster);
+		checkInvariants(this.cluster);
 	}
 
 	/** Starts a request. The promise never settles if the daemon crashes. */
-	async begin(request: Request): Promise<Outcome> {
+	async begin(request: SimulatedRequest): Promise<RequestOutcome> {
 		const {cluster} = this;
 		const {changes} = cluster.daemon(request.node);
-		cluster.note(`request: ${JSON.stringify(request)}`);
+		cluster.trace(`request: ${JSON.stringify(request)}`);
 		const progress = (): void => undefined;
-		const carriedOut =
+		const operation =
 			request.kind === 'serve'
-				? changes.serve({found: request.found ?? false, wait: false, progress})
+				? changes.serve({bootstrap: request.bootstrap ?? false, wait: false, progress})
 				: changes.retire({subject: uuidOf(request.subject), force: request.force ?? false, progress});
 		try {
-			const done = await carriedOut;
-			cluster.note(`done: ${done}`);
+			const done = await operation;
+			cluster.trace(`done: ${done}`);
 			return {done};
 		} catch (error) {
 			const failed = error instanceof Error ? error.message : String(error);
-			cluster.note(`failed: ${failed}`);
+			cluster.trace(`failed: ${failed}`);
 			return {failed};
 		}
 	}
 
 	/** Runs a request to its end. @returns undefined if the daemon crashed. */
-	async request(request: Request): Promise<Outcome | undefined> {
-		let outcome: Outcome | undefined;
+	async request(request: SimulatedRequest): Promise<RequestOutcome | undefined> {
+		let outcome: RequestOutcome | undefined;
 		const {cluster} = this;
 		const daemon = cluster.daemon(request.node);
 		void this.begin(request).then(ended => (outcome = ended));
-		await this.pass(REQUEST_LIMIT_MS, () => outcome !== undefined || !daemon.alive);
+		await this.advance(REQUEST_LIMIT_MS, () => outcome !== undefined || !daemon.alive);
 		return outcome;
 	}
 
 	/** Runs a request. @throws Unless it succeeds. */
-	async require(request: Request): Promise<void> {
+	async require(request: SimulatedRequest): Promise<void> {
 		const outcome = await this.request(request);
 		if (outcome === undefined || 'failed' in outcome)
 			throw new Error(`${JSON.stringify(request)}: ${outcome?.failed ?? 'the daemon crashed'}`);
 	}
 
 	/** Makes these nodes config servers, one at a time, and waits for convergence. */
-	async founded(...servers: readonly number[]): Promise<void> {
+	async bootstrap(...servers: readonly number[]): Promise<void> {
 		for (const node of servers) {
 			await this.require({kind: 'serve', node});
-			await this.rest();
+			await this.awaitConvergence();
 		}
 	}
 
 	/** Removes all faults and restarts every node that is not permanently lost. */
-	#mend(goneForGood: readonly number[]): void {
+	#removeFaults(lostNodes: readonly number[]): void {
 		const {cluster} = this;
-		cluster.dies = () => undefined;
-		cluster.fateOf = () => 'delivered';
-		cluster.mend();
+		cluster.crashAt = () => undefined;
+		cluster.deliveryOf = () => 'delivered';
+		cluster.healPartitions();
 		for (const machine of cluster.machines)
-			if (!goneForGood.includes(machine.number)) cluster.startDaemon(machine);
+			if (!lostNodes.includes(machine.number)) cluster.startDaemon(machine);
 	}
 
 	/** Removes all faults, and requires that no change is pending after a minute. */
-	async settled(...goneForGood: readonly number[]): Promise<void> {
+	async awaitRecovery(...lostNodes: readonly number[]): Promise<void> {
 		const {cluster} = this;
-		this.#mend(goneForGood);
-		await this.pass(5000);
+		this.#removeFaults(lostNodes);
+		await this.advance(5000);
 		const isPending = (): boolean =>
-			cluster.machines.some(
-				machine => !goneForGood.includes(machine.number) && machine.state?.pending != null,
-			);
-		await this.pass(REST_LIMIT_MS, () => !isPending());
-		if (isPending()) throw new Violation('a change is still pending');
-		await this.pass(5000);
+			cluster.machines.some(machine => !lostNodes.includes(machine.number) && machine.state?.pending != null);
+		await this.advance(CONVERGENCE_LIMIT_MS, () => !isPending());
+		if (isPending()) throw new InvariantViolation('a change is still pending');
+		await this.advance(5000);
 	}
 
 	/** Removes all faults, and requires that the cluster converges on its own and has kept all acknowledged writes. */
-	async rest(...goneForGood: readonly number[]): Promise<void> {
+	async awaitConvergence(...lostNodes: readonly number[]): Promise<void> {
 		const {cluster} = this;
-		this.#mend(goneForGood);
-		const found: {why: string | undefined} = {why: 'not checked yet'};
-		let lookedAtMs = 0;
-		await this.pass(REST_LIMIT_MS + HEAL_LIMIT_MS, () => {
-			if (cluster.clock.now() - lookedAtMs < 500) return false;
-			lookedAtMs = cluster.clock.now();
-			found.why = unrest(cluster, goneForGood);
-			return found.why === undefined;
+		this.#removeFaults(lostNodes);
+		const divergence: {reason: string | undefined} = {reason: 'not checked yet'};
+		let checkedAtMs = 0;
+		await this.advance(CONVERGENCE_LIMIT_MS + HEAL_LIMIT_MS, () => {
+			if (cluster.clock.now() - checkedAtMs < 500) return false;
+			checkedAtMs = cluster.clock.now();
+			divergence.reason = findDivergence(cluster, lostNodes);
+			return divergence.reason === undefined;
 		});
-		if (found.why !== undefined) throw new Violation(`no convergence: ${found.why}`);
+		if (divergence.reason !== undefined) throw new InvariantViolation(`no convergence: ${divergence.reason}`);
 		this.writers.checkAll();
 	}
 

@@ -1,7 +1,7 @@
 /** Writers on every node of a simulated cluster. Acknowledged writes must survive (P2) and be visible on all nodes. */
 import {type Entry, NotConnected} from './memory-bricks.ts';
-import {Violation} from './cluster-checks.ts';
-import {type Daemon} from './simulated-daemon.ts';
+import {InvariantViolation} from './cluster-checks.ts';
+import {type SimulatedDaemon} from './simulated-daemon.ts';
 import {type SimulatedCluster} from './simulated-cluster.ts';
 
 const WRITE_EVERY_MS = 400;
@@ -14,7 +14,7 @@ export class Writers {
 	readonly #cluster: SimulatedCluster;
 	/** The last acknowledged content by path; undefined means deleted. */
 	readonly acknowledged = new Map<string, string | undefined>();
-	violation: Violation | undefined;
+	violation: InvariantViolation | undefined;
 	written = 0;
 	refused = 0;
 	#count = 0;
@@ -33,7 +33,7 @@ export class Writers {
 	}
 
 	/** Like the overlay, passes the gate first and then uses the mount that was current at that time. */
-	#begin(daemon: Daemon): void {
+	#begin(daemon: SimulatedDaemon): void {
 		const {clock, random} = this.#cluster;
 		const mount = daemon.overlay;
 		if (mount === undefined || daemon.gate.enter(0) === 0) {
@@ -41,7 +41,7 @@ export class Writers {
 			return;
 		}
 		clock.after(random.chance(0.03) ? HANGING_MS : 1 + random.below(5), () => {
-			daemon.gate.leave();
+			daemon.gate.exit();
 			if (!daemon.alive || mount.ended) return;
 			const path = `w${random.below(FILES)}`;
 			try {
@@ -51,21 +51,21 @@ export class Writers {
 				this.acknowledged.set(path, text);
 				this.written++;
 			} catch (error) {
-				if (error instanceof Violation) this.violation ??= error;
+				if (error instanceof InvariantViolation) this.violation ??= error;
 				else if (!(error instanceof NotConnected)) throw error;
 			}
 		});
 	}
 
 	/** Checks that a read returns the last acknowledged content. @throws InvariantViolation */
-	checkRead(daemon: Daemon, path: string): void {
+	checkRead(daemon: SimulatedDaemon, path: string): void {
 		const mount = daemon.overlay!;
 		const entry: Entry | undefined = mount.client.read(path);
 		const text = entry?.kind === 'file' ? entry.data : undefined;
-		const wanted = this.acknowledged.get(path);
-		if (text !== wanted)
-			throw new Violation(
-				`P2: node ${daemon.machine.number} reads ${String(text)} from ${path} in epoch ${mount.set.epoch}, ${String(wanted)} was acknowledged`,
+		const expected = this.acknowledged.get(path);
+		if (text !== expected)
+			throw new InvariantViolation(
+				`P2: node ${daemon.machine.number} reads ${String(text)} from ${path} in epoch ${mount.set.epoch}, ${String(expected)} was acknowledged`,
 			);
 	}
 

@@ -9,7 +9,7 @@ export interface SourceFile {
 export type Rule = (file: SourceFile) => string[];
 
 /** Requires a header comment. Files in test/unit/ are exempt, because they are named after the file they test. */
-export const missingOpening: Rule = ({path, text}) =>
+export const missingHeader: Rule = ({path, text}) =>
 	path.startsWith('test/unit/') || /^(#![^\n]*\n)?\/\*\*/.test(text)
 		? []
 		: [`${path}: does not start with a header comment (/** ... */)`];
@@ -50,13 +50,13 @@ export const missingInComments =
 	};
 
 const TYPE = /^(?:export )?(?:abstract )?(?:class|interface|type) (\w+)/gm;
-const typesOf = ({text}: SourceFile): string[] => [...text.matchAll(TYPE)].map(match => match[1]!);
+const declaredTypes = ({text}: SourceFile): string[] => [...text.matchAll(TYPE)].map(match => match[1]!);
 
 /** Reports type names that another of `files` also declares, so that a search for a name finds one type. */
 export const sharedTypeNames = (files: readonly SourceFile[]): Rule => {
-	const all = files.flatMap(file => typesOf(file).map(name => ({name, path: file.path})));
+	const all = files.flatMap(file => declaredTypes(file).map(name => ({name, path: file.path})));
 	return file =>
-		typesOf(file).flatMap(name =>
+		declaredTypes(file).flatMap(name =>
 			all
 				.filter(other => other.name === name && other.path !== file.path)
 				.map(other => `${file.path}: ${other.path} also declares the type ${name}`),

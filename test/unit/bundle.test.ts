@@ -8,14 +8,14 @@ import {VERSION} from '../../src/version.ts';
 
 // This file runs as dist/test/unit/bundle.test.js.
 const root = fileURLToPath(new URL('../../../', import.meta.url));
-const OWN_FILE =
+const ENTRY_POINT_URL =
 	/new URL\(['"`](?:\.\/)?([\w-]+)(?:\.js|\$\{extname\(import\.meta\.url\)\})['"`], import\.meta\.url\)/g;
 
 test('bundles the entry point of every thread and subprocess', t => {
 	const sources = readdirSync(join(root, 'src'), {recursive: true, encoding: 'utf8'})
 		.filter(name => name.endsWith('.ts'))
 		.map(name => readFileSync(join(root, 'src', name), 'utf8'));
-	const started = sources.flatMap(text => [...text.matchAll(OWN_FILE)].map(match => match[1]!));
+	const started = sources.flatMap(text => [...text.matchAll(ENTRY_POINT_URL)].map(match => match[1]!));
 	t.is(
 		started.length,
 		sources.join('').match(/new URL\([^)]*import\.meta\.url/g)!.length - 1,
@@ -36,7 +36,7 @@ test('no bundle contains the loader for optional native addons', t => {
 });
 
 /** Runs a program with one flag, after evaluating `probe` in its process. */
-const probed = async (probe: string, program: string, flag: string) => {
+const runWithProbe = async (probe: string, program: string, flag: string) => {
 	const code = `${probe}; process.execArgv = []; require(process.argv[1]);`;
 	return execa(process.execPath, ['-e', code, join(root, 'dist/bin', program), flag], {
 		reject: false,
@@ -47,7 +47,7 @@ const probed = async (probe: string, program: string, flag: string) => {
 
 test('hekafsd enlarges the libuv pool and does not pass the size on to subprocesses', async t => {
 	const probe = `process.on('exit', () => console.error(fs.readdirSync('/proc/self/task').length, process.env.UV_THREADPOOL_SIZE))`;
-	const {stderr} = await probed(probe, 'hekafsd.js', '--version');
+	const {stderr} = await runWithProbe(probe, 'hekafsd.js', '--version');
 	const [threads, size] = stderr.split(' ');
 	t.true(Number(threads) > 48, stderr);
 	t.is(size, 'undefined');
@@ -55,10 +55,14 @@ test('hekafsd enlarges the libuv pool and does not pass the size on to subproces
 
 test('hekafsd --help and --version exit by draining the event loop', async t => {
 	const probe = `process.once('beforeExit', () => console.error('idle'))`;
-	const help = await probed(probe, 'hekafsd.js', '--help');
+	const help = await runWithProbe(probe, 'hekafsd.js', '--help');
 	t.regex(help.stdout, /Usage: hekafsd.*--mountpoint.*Examples:/s);
 	t.like(help, {exitCode: 0, stderr: 'idle'});
-	t.like(await probed(probe, 'hekafsd.js', '--version'), {exitCode: 0, stdout: VERSION, stderr: 'idle'});
+	t.like(await runWithProbe(probe, 'hekafsd.js', '--version'), {
+		exitCode: 0,
+		stdout: VERSION,
+		stderr: 'idle',
+	});
 	t.not(VERSION, '0.0.0');
 });
 
@@ -67,5 +71,5 @@ for (const program of ['hekafsd.js', 'hfs-config.js'])
 		const probe = `process.on('SIGALRM', () => undefined);
 			const sleep = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 30_000);
 			process.once('beforeExit', () => process.on('exit', sleep))`;
-		t.like(await probed(probe, program, '--version'), {signal: 'SIGALRM'});
+		t.like(await runWithProbe(probe, program, '--version'), {signal: 'SIGALRM'});
 	});

@@ -2,10 +2,10 @@ import {readdirSync, readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
-import {documentedCommands} from '../../native-tests/support/documented.ts';
-import {CATALOGUE, FINDING_CODES} from '../../src/doctor/finding.ts';
-import {leafCommands, type CommandModel, type OptionModel} from '../../src/cli/manual/model.ts';
-import {configModel, daemonModel} from '../../src/cli/manual/pages.ts';
+import {parseDocumentedCommands} from '../../native-tests/support/documented.ts';
+import {FINDING_CATALOGUE, FINDING_CODES} from '../../src/doctor/finding.ts';
+import {listLeafCommands, type CommandModel, type OptionModel} from '../../src/cli/manual/model.ts';
+import {buildCliModel, buildDaemonModel} from '../../src/cli/manual/pages.ts';
 import {REASON_CODES} from '../../src/membership/reason.ts';
 
 // This file runs as dist/test/unit/documents.test.js.
@@ -43,13 +43,13 @@ test('every reason code has an entry in OPERATING.md, with a cause and a command
 
 test('every finding of the doctor has an entry in OPERATING.md, with a cause and a command', t => {
 	const operating = read('docs/OPERATING.md');
-	t.true(FINDING_CODES.length > 30 && FINDING_CODES.every(code => code in CATALOGUE));
+	t.true(FINDING_CODES.length > 30 && FINDING_CODES.every(code => code in FINDING_CATALOGUE));
 	for (const code of FINDING_CODES)
 		t.regex(operating, new RegExp(`^\\| \`${code}\` \\| \\S.* \\| \\S.* \\|$`, 'm'), code);
 });
 
-const CONFIG = configModel();
-const COMMANDS = new Map(leafCommands(CONFIG).map(([words, command]) => [words.join(' '), command]));
+const CONFIG = buildCliModel();
+const COMMANDS = new Map(listLeafCommands(CONFIG).map(([words, command]) => [words.join(' '), command]));
 
 /** Returns the flags in the text that are not among the known options. */
 const unknownFlags = (text: string, known: readonly OptionModel[]): string[] =>
@@ -58,7 +58,7 @@ const unknownFlags = (text: string, known: readonly OptionModel[]): string[] =>
 		.filter(flag => flag !== '--help' && !known.some(option => option.long === flag));
 
 /** Returns the unknown commands and flags in an hfs_config command line. */
-const problemsOf = (call: string): string[] => {
+const findProblems = (call: string): string[] => {
 	const rest = call
 		.replace(/^hfs_config\s*/, '')
 		.replaceAll(/(--run|--socket)[ =]\S+\s*/g, '')
@@ -75,7 +75,7 @@ const problemsOf = (call: string): string[] => {
 };
 
 /** Extracts a program's command lines from inline code and shell blocks. */
-const callsIn = (text: string, program: string): string[] => [
+const extractCalls = (text: string, program: string): string[] => [
 	...[...text.matchAll(new RegExp(`\`(${program}(?: [^\`\n]*)?)\``, 'g'))].map(match => match[1]!),
 	...[...text.matchAll(/```sh\n(.*?)```/gs)].flatMap(block =>
 		block[1]!.split('\n').flatMap(line => {
@@ -89,19 +89,21 @@ for (const path of DOCUMENTS) {
 	test(`${path} names only commands and options that exist`, t => {
 		const text = read(path);
 		t.deepEqual(
-			callsIn(text, 'hfs_config').flatMap(call => problemsOf(call).map(problem => `${call}: ${problem}`)),
+			extractCalls(text, 'hfs_config').flatMap(call =>
+				findProblems(call).map(problem => `${call}: ${problem}`),
+			),
 			[],
 		);
-		const daemon = daemonModel().options;
+		const daemon = buildDaemonModel().options;
 		t.deepEqual(
-			callsIn(text, 'hekafsd').flatMap(call => unknownFlags(call.replace(/[;|&>#].*$/, ''), daemon)),
+			extractCalls(text, 'hekafsd').flatMap(call => unknownFlags(call.replace(/[;|&>#].*$/, ''), daemon)),
 			[],
 		);
 	});
 }
 
 /** Code blocks that are tested in another form, or not at all. Every other block is executed verbatim. */
-const RUN_OTHERWISE: Readonly<Record<string, string>> = {
+const NOT_RUN_VERBATIM: Readonly<Record<string, string>> = {
 	'README.md, Two commands': 'native-tests/commands/hekafs-up.test.ts; run-tests runs this test',
 	'docs/BENCHMARKS.md, Benchmarks': 'native-tests/long/bench.test.ts',
 	'docs/BENCHMARKS.md, Many files': 'manual: takes minutes, and its results are not a guarantee',
@@ -119,7 +121,7 @@ const nativeTests = readdirSync(join(root, 'native-tests'), {recursive: true, en
 
 test('every command of the manual is run by a test, or listed above', t => {
 	const blocks = DOCUMENTS.flatMap(path =>
-		documentedCommands(read(path))
+		parseDocumentedCommands(read(path))
 			// A script listing is not a command.
 			.filter(({command}) => !command.startsWith('#!'))
 			.map(({heading}) => ({path, heading})),
@@ -131,14 +133,14 @@ test('every command of the manual is run by a test, or listed above', t => {
 				(text.includes(`'${heading}'`) || text.includes(`compareAll(t, admins, '${path}')`)),
 		);
 	const others = blocks.filter(block => !isRun(block)).map(({path, heading}) => `${path}, ${heading}`);
-	t.deepEqual([...new Set(others)].sort(), Object.keys(RUN_OTHERWISE).sort());
+	t.deepEqual([...new Set(others)].sort(), Object.keys(NOT_RUN_VERBATIM).sort());
 });
 
 test('detects commands and options that do not exist', t => {
-	t.deepEqual(problemsOf('hfs_config serv'), ['no command serv']);
-	t.deepEqual(problemsOf('hfs_config serve --fund | cat --x'), ['serve has no --fund']);
-	t.deepEqual(problemsOf('hfs_config --run DIR status --watch'), []);
-	t.deepEqual(callsIn('a `hfs_config x --y` b\n```sh\n. <(hfs_config z)\n```\n', 'hfs_config'), [
+	t.deepEqual(findProblems('hfs_config serv'), ['no command serv']);
+	t.deepEqual(findProblems('hfs_config serve --fund | cat --x'), ['serve has no --fund']);
+	t.deepEqual(findProblems('hfs_config --run DIR status --watch'), []);
+	t.deepEqual(extractCalls('a `hfs_config x --y` b\n```sh\n. <(hfs_config z)\n```\n', 'hfs_config'), [
 		'hfs_config x --y',
 		'hfs_config z)',
 	]);

@@ -29,9 +29,9 @@ const makeDirectory = (t: ExecutionContext): string => {
  */
 const bash = (directory: string, text: string): {code: number | null; out: string; err: string} => {
 	const read = ['install', 'machine', 'down'].map(name => `. '${SCRIPTS}${name}.sh'`).join('; ');
-	const places =
+	const variables =
 		'root=$0 state=$0 run=$0/run log=$0/log mountpoint=$0/mountpoint program=$0/program record=$0/hekafs-up.done';
-	const script = `set -u; ${places} purge=yes force=; ${read}; ${text}`;
+	const script = `set -u; ${variables} purge=yes force=; ${read}; ${text}`;
 	const {status, stdout, stderr} = spawnSync('bash', ['-c', script, directory], {encoding: 'utf8'});
 	return {code: status, out: stdout, err: stderr};
 };
@@ -40,14 +40,14 @@ test('--purge refuses unless it is certain that no other config server needs the
 	const directory = makeDirectory(t);
 	const purge = (before = ''): ReturnType<typeof bash> =>
 		bash(directory, `${before} refuse_careless_purge; echo deleted`);
-	const remember = (brick: object | null, ...servers: readonly string[]): void =>
+	const writeState = (brick: object | null, ...servers: readonly string[]): void =>
 		writeFileSync(join(directory, 'state.json'), JSON.stringify({brick, set: {servers}}));
 	t.is(purge().out, 'deleted\n', 'the node was never part of a filesystem');
-	remember({}, 'h1');
+	writeState({}, 'h1');
 	t.is(purge().out, 'deleted\n');
-	remember(null, 'h1', 'h2', 'h3');
+	writeState(null, 'h1', 'h2', 'h3');
 	t.is(purge().out, 'deleted\n', 'the node is only a client');
-	remember({}, 'h1', 'h2', 'h3');
+	writeState({}, 'h1', 'h2', 'h3');
 	t.like(purge(), {code: 6, out: ''});
 	t.regex(purge().err, /one of 3 config servers\n {2}\S/);
 	// This happens under sudo if Node.js is installed in a home directory.
@@ -109,7 +109,7 @@ test('the installed program does not depend on node_modules of the clone', t => 
 });
 
 /** Creates an empty file and its parent directories. */
-const put = (...path: readonly string[]): void => {
+const createFile = (...path: readonly string[]): void => {
 	mkdirSync(dirname(join(...path)), {recursive: true});
 	writeFileSync(join(...path), '');
 };
@@ -123,9 +123,9 @@ test('--purge deletes the files that FORMATS.md lists, and no others', t => {
 	const inLog = [...logs.matchAll(/`([\w-]+\.log)`/g)].map(([, name]) => name!);
 	t.true(inState.length > 10 && inLog.length > 4);
 	for (const name of [...inState, 'state.json.old', 'lost+found/file', 'theirs/state.json'])
-		put(directory, name);
+		createFile(directory, name);
 	for (const name of [...inLog, 'client.log.1', 'brick.log.2.gz', 'syslog', 'mail.log'])
-		put(directory, 'log', name);
+		createFile(directory, 'log', name);
 	const {code, err} = bash(directory, 'delete_data');
 	t.is(code, 0, err);
 	t.deepEqual(readdirSync(directory).sort(), ['log', 'lost+found', 'theirs']);
@@ -138,17 +138,17 @@ test('accepts only a directory that is empty or already belongs to hekafsd', t =
 	t.true(bash(directory, 'may_take "$state/absent"').code === 0);
 	t.true(mayTake());
 	// A disk that the admin mounted for the bricks.
-	put(directory, 'bricks/lost+found/file');
+	createFile(directory, 'bricks/lost+found/file');
 	t.true(mayTake());
-	put(directory, 'bricks/volume/file');
+	createFile(directory, 'bricks/volume/file');
 	t.false(mayTake());
-	put(directory, 'hekafsd.pid');
+	createFile(directory, 'hekafsd.pid');
 	t.true(mayTake());
 });
 
 test('--down deletes nothing if --run differs from that of the running hekafsd', t => {
 	const directory = makeDirectory(t);
-	put(directory, 'theirs/file');
+	createFile(directory, 'theirs/file');
 	const {code, err} = bash(directory, 'is_root() { :; }; note "hekafsd $run"; run=$0/theirs; down');
 	t.is(code, 2);
 	t.regex(err, /with --run \S+\/run, not with \S+\/theirs\n {2}\S/);

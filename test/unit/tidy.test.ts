@@ -9,7 +9,7 @@ import test from 'ava';
 import {
 	machinePaths,
 	missingInComments,
-	missingOpening,
+	missingHeader,
 	missingPaths,
 	reExports,
 	type Rule,
@@ -28,11 +28,11 @@ const filesBelow = (folder: string, pattern: RegExp): SourceFile[] =>
 		: [];
 const SOURCE_FOLDERS = ['src', 'test', 'native-tests', 'bench'];
 const sources = SOURCE_FOLDERS.flatMap(folder => filesBelow(folder, /\.ts$/));
-const atTop = readdirSync(root).filter(name => /\.(md|js|json)$|^(hekafs-up|run-tests)$/.test(name));
+const topLevelFiles = readdirSync(root).filter(name => /\.(md|js|json)$|^(hekafs-up|run-tests)$/.test(name));
 const texts = [
 	...sources,
 	...['docs', 'examples', 'findings', 'scripts', '.ci'].flatMap(folder => filesBelow(folder, /./)),
-	...atTop.map(path => ({path, text: readFileSync(join(root, path), 'utf8')})),
+	...topLevelFiles.map(path => ({path, text: readFileSync(join(root, path), 'utf8')})),
 ];
 const documents = texts.filter(({path}) => path.endsWith('.md') || path.startsWith('src/'));
 const product = sources.filter(({path}) => path.startsWith('src/'));
@@ -51,7 +51,7 @@ test('finds the source files', t => {
 });
 
 const RULES: ReadonlyArray<readonly [string, Rule, readonly SourceFile[]]> = [
-	['every file starts with a header comment', missingOpening, sources],
+	['every file starts with a header comment', missingHeader, sources],
 	['type names in src/ are unique', sharedTypeNames(product), product],
 	['no file re-exports an import', reExports, sources],
 	['no file contains a machine-specific path', machinePaths, texts],
@@ -72,7 +72,7 @@ for (const [title, rule, files] of RULES) {
 // Offending samples are assembled at run time, so that the rules do not match this file.
 const home = ['', 'home', 'alice', 'clone'].join('/');
 const PLANTED: ReadonlyArray<readonly [string, Rule, string, string]> = [
-	['a missing header', missingOpening, 'src/heal/a.ts', "import {b} from './b.ts';"],
+	['a missing header', missingHeader, 'src/heal/a.ts', "import {b} from './b.ts';"],
 	['a duplicate type name', sharedTypeNames(product), 'src/heal/a.ts', 'interface Entry {}'],
 	['a re-export', reExports, 'src/heal/a.ts', "export {b} from './b.ts';"],
 	['a home directory', machinePaths, 'docs/a.md', `cd ${home}`],
@@ -92,7 +92,7 @@ for (const [title, rule, path, text] of PLANTED) {
 }
 
 const CLEAN: ReadonlyArray<readonly [string, Rule, string, string]> = [
-	['a header after the shebang', missingOpening, 'src/main/a.ts', '#!/usr/bin/env node\n/** Ends. */'],
+	['a header after the shebang', missingHeader, 'src/main/a.ts', '#!/usr/bin/env node\n/** Ends. */'],
 	['a path in a variable', machinePaths, 'scripts/a.sh', 'mkdir "$directory/work/upper"'],
 	[
 		'a comment that names existing files',

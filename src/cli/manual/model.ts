@@ -33,7 +33,7 @@ export interface CommandModel {
 }
 
 /** Extracts the text added with addHelpText('after'). Commander exposes it only as part of the full help output. */
-const afterHelp = (command: Command): string => {
+const extractAfterHelp = (command: Command): string => {
 	let text = '';
 	command.configureOutput({
 		writeOut: part => {
@@ -49,13 +49,13 @@ const afterHelp = (command: Command): string => {
  * Builds the model of a command and its subcommands.
  * @param parents Names of the parent commands, each followed by a space.
  */
-export const commandModel = (command: Command, parents = ''): CommandModel => {
+export const buildCommandModel = (command: Command, parents = ''): CommandModel => {
 	const help = command.createHelp();
-	const option = (one: Option): OptionModel => ({
-		flags: one.flags,
-		long: one.long ?? one.flags,
-		value: /<([\w:-]+)/.exec(one.flags)?.[1],
-		description: help.optionDescription(one),
+	const option = (item: Option): OptionModel => ({
+		flags: item.flags,
+		long: item.long ?? item.flags,
+		value: /<([\w:-]+)/.exec(item.flags)?.[1],
+		description: help.optionDescription(item),
 	});
 	const name = `${parents}${command.name()}`;
 	return {
@@ -63,22 +63,24 @@ export const commandModel = (command: Command, parents = ''): CommandModel => {
 		usage: `${name} ${command.usage()}`.trim(),
 		description: command.description(),
 		options: help.visibleOptions(command).map(option),
-		arguments: help.visibleArguments(command).map((one: Argument) => ({
-			name: one.name(),
-			description: help.argumentDescription(one),
-			choices: one.argChoices ?? [],
+		arguments: help.visibleArguments(command).map((item: Argument) => ({
+			name: item.name(),
+			description: help.argumentDescription(item),
+			choices: item.argChoices ?? [],
 		})),
-		after: afterHelp(command),
-		commands: help.visibleCommands(command).map(one => commandModel(one, `${name} `)),
+		after: extractAfterHelp(command),
+		commands: help.visibleCommands(command).map(item => buildCommandModel(item, `${name} `)),
 	};
 };
 
 /** Lists all runnable commands with their command paths, such as `['quarantine', 'show']`. */
-export const leafCommands = (
+export const listLeafCommands = (
 	model: CommandModel,
 	words: readonly string[] = [],
 ): ReadonlyArray<readonly [words: readonly string[], command: CommandModel]> =>
 	model.commands.flatMap(command => {
-		const here = [...words, command.name];
-		return command.commands.length === 0 ? [[here, command] as const] : leafCommands(command, here);
+		const commandPath = [...words, command.name];
+		return command.commands.length === 0
+			? [[commandPath, command] as const]
+			: listLeafCommands(command, commandPath);
 	});

@@ -8,13 +8,13 @@ import {SENTINELS} from '../../overlay/virtual/sentinels.ts';
 import {daemonCommand} from '../../settings/daemon-command.ts';
 import {VERSION} from '../../version.ts';
 import {buildProgram} from '../program.ts';
-import {EXIT_TEXTS} from '../help.ts';
+import {EXIT_CODE_DESCRIPTIONS} from '../help.ts';
 import {type Terminal} from '../terminal.ts';
 import {
 	type ArgumentModel,
 	type CommandModel,
-	commandModel,
-	leafCommands,
+	buildCommandModel,
+	listLeafCommands,
 	type OptionModel,
 } from './model.ts';
 import {type Block, code, type Page, terms, text, toRoff} from './roff.ts';
@@ -58,7 +58,7 @@ const examples = (after: string): Block[] => afterBlocks(after.slice(after.index
 
 const exitSection: readonly [string, readonly Block[]] = [
 	'EXIT STATUS',
-	[terms(...EXIT_TEXTS.map(([number, meaning]) => [String(number), `${meaning}.`] as const))],
+	[terms(...EXIT_CODE_DESCRIPTIONS.map(([number, meaning]) => [String(number), `${meaning}.`] as const))],
 ];
 
 const configPage = (model: CommandModel): Page => ({
@@ -76,7 +76,7 @@ const configPage = (model: CommandModel): Page => ({
 			],
 		],
 		['OPTIONS', [optionTerms(model.options)]],
-		['COMMANDS', leafCommands(model).flatMap(([words, command]) => commandBlocks(words, command))],
+		['COMMANDS', listLeafCommands(model).flatMap(([words, command]) => commandBlocks(words, command))],
 		exitSection,
 		['EXAMPLES', examples(model.after)],
 	],
@@ -274,7 +274,7 @@ export const overviewPage: Page = {
 /**
  * Options of mount(8), systemd and the kernel that the helper ignores. Must match the list in packaging/mount.hekafs.
  */
-export const PASSED_OVER = [
+export const IGNORED_MOUNT_OPTIONS = [
 	...['rw', 'auto', 'noauto', 'nofail', '_netdev', 'defaults', 'x-*', 'X-*', 'comment=*'],
 	...['user', 'nouser', 'users', 'group', 'owner'],
 	...['nosuid', 'nodev', 'exec', 'async', 'atime', 'relatime', 'dev', 'suid'],
@@ -320,7 +320,7 @@ const mountPage = (daemon: CommandModel): Page => ({
 						.filter(({long, value}) => value !== undefined && long !== '--mountpoint')
 						.map(({long, value, description}) => [`${long.slice(2)}=<${value ?? ''}>`, description] as const),
 				),
-				text(`These generic options are ignored: ${PASSED_OVER.join(', ')}.`),
+				text(`These generic options are ignored: ${IGNORED_MOUNT_OPTIONS.join(', ')}.`),
 				text('`ro` is rejected; use file permissions to restrict writes.'),
 			],
 		],
@@ -355,7 +355,7 @@ const mountPage = (daemon: CommandModel): Page => ({
 	seeAlso: ['hekafsd(8)', 'hekafs(7)', 'mount(8)', 'fstab(5)', 'systemd.automount(5)'],
 });
 
-const nowhere: Terminal = {
+const nullTerminal: Terminal = {
 	out: () => undefined,
 	err: () => undefined,
 	outColours: false,
@@ -367,23 +367,23 @@ const nowhere: Terminal = {
 };
 
 /** Builds hfs_config with its output discarded, for inspecting its commands. */
-export const configProgram = (): Command =>
-	buildProgram(nowhere, new AbortController().signal, () => undefined);
+export const buildSilentProgram = (): Command =>
+	buildProgram(nullTerminal, new AbortController().signal, () => undefined);
 
 /** Returns the model of hfs_config's commands. */
-export const configModel = (): CommandModel => commandModel(configProgram());
+export const buildCliModel = (): CommandModel => buildCommandModel(buildSilentProgram());
 
 /** Returns the model of hekafsd's options. */
-export const daemonModel = (): CommandModel => commandModel(daemonCommand());
+export const buildDaemonModel = (): CommandModel => buildCommandModel(daemonCommand());
 
-const pages = (): readonly Page[] => {
-	const daemon = daemonModel();
-	return [daemonPage(daemon), configPage(configModel()), mountPage(daemon), overviewPage];
+const buildPages = (): readonly Page[] => {
+	const daemon = buildDaemonModel();
+	return [daemonPage(daemon), configPage(buildCliModel()), mountPage(daemon), overviewPage];
 };
 
 /**
  * Renders all manual pages.
  * @returns The roff source by file name, such as `hekafs.7`.
  */
-export const manualPages = (): ReadonlyMap<string, string> =>
-	new Map(pages().map(page => [`${page.name}.${page.section}`, toRoff(page, VERSION)]));
+export const renderManualPages = (): ReadonlyMap<string, string> =>
+	new Map(buildPages().map(page => [`${page.name}.${page.section}`, toRoff(page, VERSION)]));

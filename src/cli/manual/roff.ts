@@ -41,23 +41,23 @@ const escape = (value: string): string =>
 		.replaceAll(/^([.'])/gm, '\\&$1');
 
 /** Text in backticks becomes bold. */
-const inline = (value: string): string =>
+const renderInline = (value: string): string =>
 	escape(value.replaceAll(/\s+/g, ' ').trim()).replaceAll(/`([^`]*)`/g, '\\fB$1\\fR');
 
-const quoted = (value: string): string => `"${escape(value).replaceAll('"', '\\(dq')}"`;
+const quote = (value: string): string => `"${escape(value).replaceAll('"', '\\(dq')}"`;
 
-const block = (one: Block): string[] => {
-	switch (one.kind) {
+const renderBlock = (block: Block): string[] => {
+	switch (block.kind) {
 		case 'text':
-			return ['.PP', inline(one.text)];
+			return ['.PP', renderInline(block.text)];
 		case 'code':
-			return ['.PP', '.RS 4', '.nf', ...one.lines.map(escape), '.fi', '.RE'];
+			return ['.PP', '.RS 4', '.nf', ...block.lines.map(escape), '.fi', '.RE'];
 		case 'terms':
-			return one.terms.flatMap(([term, value]) => ['.TP', `\\fB${escape(term)}\\fR`, inline(value)]);
+			return block.terms.flatMap(([term, value]) => ['.TP', `\\fB${escape(term)}\\fR`, renderInline(value)]);
 		case 'heading':
-			return [`.SS ${quoted(one.text)}`];
+			return [`.SS ${quote(block.text)}`];
 		default:
-			return one satisfies never;
+			return block satisfies never;
 	}
 };
 
@@ -67,14 +67,14 @@ const block = (one: Block): string[] => {
  */
 export const toRoff = (page: Page, version: string): string =>
 	[
-		`.TH ${quoted(page.name.toUpperCase())} ${page.section} "" ${quoted(`HekaFS ${version}`)} "HekaFS"`,
+		`.TH ${quote(page.name.toUpperCase())} ${page.section} "" ${quote(`HekaFS ${version}`)} "HekaFS"`,
 		'.ad l',
 		// Disable hyphenation, so that commands can be copied.
 		'.nh',
 		'.SH NAME',
-		`${escape(page.name)} \\- ${inline(page.summary)}`,
-		...page.sections.flatMap(([title, blocks]) => [`.SH ${quoted(title)}`, ...blocks.flatMap(block)]),
+		`${escape(page.name)} \\- ${renderInline(page.summary)}`,
+		...page.sections.flatMap(([title, blocks]) => [`.SH ${quote(title)}`, ...blocks.flatMap(renderBlock)]),
 		'.SH "SEE ALSO"',
-		page.seeAlso.map(inline).join(', '),
+		page.seeAlso.map(renderInline).join(', '),
 		'',
 	].join('\n');

@@ -5,8 +5,8 @@
 import {mkdirSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {EXIT} from '../../errors.ts';
-import {completionScript} from '../completion.ts';
-import {configModel, manualPages} from './pages.ts';
+import {generateCompletion} from '../completion.ts';
+import {buildCliModel, renderManualPages} from './pages.ts';
 
 const write = (directory: string, texts: Iterable<readonly [name: string, text: string]>): void => {
 	mkdirSync(directory, {recursive: true});
@@ -18,10 +18,10 @@ if (directory === undefined) {
 	process.stderr.write('Usage: write-texts.js DIR\n');
 	process.exitCode = EXIT.usage;
 } else {
-	write(join(directory, 'man'), manualPages());
+	write(join(directory, 'man'), renderManualPages());
 	// The file names that bash and zsh expect.
 	write(join(directory, 'completion'), [
-		['hfs_config', completionScript('bash', configModel())],
-		['_hfs_config', completionScript('zsh', configModel())],
+		['hfs_config', generateCompletion('bash', buildCliModel())],
+		['_hfs_config', generateCompletion('zsh', buildCliModel())],
 	]);
 }

@@ -17,7 +17,7 @@ const OLDEST_MINOR = 23;
  * Deliberately omitted: WRITEBACK_CACHE (the kernel would acknowledge writes before hekafsd sees them), DONT_MASK (the
  * kernel should apply the umask), HANDLE_KILLPRIV (superseded by V2), NO_OPEN* and SPLICE*.
  */
-const WANTED =
+const REQUESTED_FLAGS =
 	INIT.ASYNC_READ |
 	INIT.ATOMIC_O_TRUNC |
 	INIT.BIG_WRITES |
@@ -28,7 +28,7 @@ const WANTED =
 	INIT.MAX_PAGES |
 	INIT.HANDLE_KILLPRIV_V2 |
 	INIT.INIT_EXT;
-const WANTED2 = INIT2.CREATE_SUPP_GROUP | INIT2.DIRECT_IO_ALLOW_MMAP;
+const REQUESTED_FLAGS2 = INIT2.CREATE_SUPP_GROUP | INIT2.DIRECT_IO_ALLOW_MMAP;
 const READDIRPLUS = INIT.DO_READDIRPLUS | INIT.READDIRPLUS_AUTO;
 const LOCKS = INIT.POSIX_LOCKS | INIT.FLOCK_LOCKS;
 
@@ -49,7 +49,7 @@ export interface InitOptions {
 	readonly requestTimeoutS: number;
 }
 
-export interface Negotiated {
+export interface NegotiatedProtocol {
 	readonly minor: number;
 	/** Bits 0 to 31 of the negotiated flags. */
 	readonly flags: number;
@@ -57,14 +57,14 @@ export interface Negotiated {
 }
 
 /** 'retry': the kernel has a newer major version and will send INIT again. 'too-old': its version is unsupported. */
-export type InitOutcome = Negotiated | 'retry' | 'too-old';
+export type InitOutcome = NegotiatedProtocol | 'retry' | 'too-old';
 
 /**
  * Writes the payload of the reply to INIT.
  * @param request A parsed INIT request.
  * @returns The result of the negotiation, and the payload's size in bytes.
  */
-export const answerInit = (
+export const negotiateInit = (
 	request: RequestBuffer,
 	reply: ReplyBuffer,
 	options: InitOptions,
@@ -80,10 +80,10 @@ export const answerInit = (
 	if (major < FUSE_KERNEL_VERSION || kernelMinor < OLDEST_MINOR)
 		return {outcome: 'too-old', size: INIT_OUT_SIZE};
 	const minor = Math.min(kernelMinor, NEWEST_MINOR);
-	const wanted = WANTED | (options.locks ? LOCKS : 0) | (options.readdirplus ? READDIRPLUS : 0);
+	const wanted = REQUESTED_FLAGS | (options.locks ? LOCKS : 0) | (options.readdirplus ? READDIRPLUS : 0);
 	const flags = wanted & request.uint32(52);
 	const extended = (flags & INIT.INIT_EXT) !== 0 && request.end >= 60;
-	const wanted2 = WANTED2 | (options.requestTimeoutS > 0 ? INIT2.REQUEST_TIMEOUT : 0);
+	const wanted2 = REQUESTED_FLAGS2 | (options.requestTimeoutS > 0 ? INIT2.REQUEST_TIMEOUT : 0);
 	const flags2 = extended ? wanted2 & request.uint32(56) : 0;
 	out[base + 1] = minor;
 	out[base + 2] = request.uint32(48);

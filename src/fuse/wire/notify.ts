@@ -1,7 +1,7 @@
 /** Encodes notifications to the kernel. Their `unique` is 0, and the error field holds the notify code. */
 import {NOTIFY, OUT_HEADER_SIZE} from './abi.ts';
 
-const start = (size: number, code: number): Buffer => {
+const allocateMessage = (size: number, code: number): Buffer => {
 	const message = Buffer.alloc(OUT_HEADER_SIZE + size);
 	message.writeUInt32LE(message.length, 0);
 	message.writeInt32LE(code, 4);
@@ -14,7 +14,7 @@ const start = (size: number, code: number): Buffer => {
  * @param length 0 for the rest of the file.
  */
 export const encodeInvalInode = (nodeid: number, offset: bigint, length: bigint): Buffer => {
-	const message = start(24, NOTIFY.INVAL_INODE);
+	const message = allocateMessage(24, NOTIFY.INVAL_INODE);
 	message.writeBigUInt64LE(BigInt(nodeid), 16);
 	message.writeBigInt64LE(offset, 24);
 	message.writeBigInt64LE(length, 32);
@@ -26,7 +26,7 @@ export const encodeInvalInode = (nodeid: number, offset: bigint, length: bigint)
  * kernel.
  */
 export const encodeInvalEntry = (parent: number, name: Uint8Array): Buffer => {
-	const message = start(16 + name.length + 1, NOTIFY.INVAL_ENTRY);
+	const message = allocateMessage(16 + name.length + 1, NOTIFY.INVAL_ENTRY);
 	message.writeBigUInt64LE(BigInt(parent), 16);
 	message.writeUInt32LE(name.length, 24);
 	message.set(name, 32);
@@ -37,4 +37,4 @@ export const encodeInvalEntry = (parent: number, name: Uint8Array): Buffer => {
  * Encodes FUSE_NOTIFY_RESEND (Linux 6.9). The kernel then resends all requests that were read but got no reply, with
  * the highest bit of their unique ID set.
  */
-export const encodeResend = (): Buffer => start(0, NOTIFY.RESEND);
+export const encodeResend = (): Buffer => allocateMessage(0, NOTIFY.RESEND);

@@ -173,24 +173,24 @@ export class RequestBuffer {
 		this.end = length - (this.u32[9]! & 0xffff) * 8;
 		this.tail = IN_HEADER_SIZE + shape.fixed;
 		if (this.end < this.tail) return 'truncated';
-		if (shape.fh !== 0 && !this.#takeHandle(shape.fh)) return 'number';
-		if (shape.names > 0) return this.#takeNames(shape);
+		if (shape.fh !== 0 && !this.#parseHandle(shape.fh)) return 'number';
+		if (shape.names > 0) return this.#parseNames(shape);
 		if (this.opcode === OPCODE.WRITE && this.uint32(56) > this.end - WRITE_DATA_OFFSET) return 'truncated';
 		if (this.opcode === OPCODE.BATCH_FORGET && this.uint32(40) > (this.end - 48) >>> 4) return 'truncated';
 		return undefined;
 	}
 
 	/** hekafsd allocates all handles, and they are below 2^31. */
-	#takeHandle(offset: number): boolean {
+	#parseHandle(offset: number): boolean {
 		this.fh = this.u32[offset >>> 2]! | 0;
 		return this.u32[(offset >>> 2) + 1] === 0 && this.fh >= 0;
 	}
 
-	#takeNames(shape: Shape): ParseFailure | undefined {
-		this.name = this.#takeName(shape.slash === true);
+	#parseNames(shape: Shape): ParseFailure | undefined {
+		this.name = this.#parseName(shape.slash === true);
 		if (this.name === undefined) return 'name';
 		if (shape.names === 2) {
-			this.secondName = this.#takeName(this.opcode === OPCODE.SYMLINK);
+			this.secondName = this.#parseName(this.opcode === OPCODE.SYMLINK);
 			if (this.secondName === undefined) return 'name';
 		}
 		if (this.opcode === OPCODE.SETXATTR)
@@ -199,7 +199,7 @@ export class RequestBuffer {
 	}
 
 	/** Consumes the next non-empty NUL-terminated string, and returns it without the NUL. */
-	#takeName(slash: boolean): Buffer | undefined {
+	#parseName(slash: boolean): Buffer | undefined {
 		const start = this.tail;
 		let at = start;
 		for (; at < this.end; at++) {

@@ -3,88 +3,88 @@
  * cluster, then plans and executes the change.
  */
 import {randomUUID} from 'node:crypto';
-import {describeError, errorCodeOf, HekafsError} from '../../errors.ts';
+import {describeError, getErrorCode, HekafsError} from '../../errors.ts';
 import {type GateState} from '../../membership/gate.ts';
 import {type FilesystemId, type NodeUuid} from '../../membership/ids.ts';
-import {isToRejoin, lacksBrick} from '../../membership/node-state.ts';
+import {shouldRejoin, lacksBrick} from '../../membership/node-state.ts';
 import {type PeerAnswer} from '../../membership/peer-answer.ts';
 import {type Member} from '../../membership/report.ts';
-import {sameSet, type Server, type ServerSet, setIdOf} from '../../membership/server-set.ts';
+import {isSameSet, type Server, type ServerSet, computeSetId} from '../../membership/server-set.ts';
 import {type Verdict} from '../../membership/verdict.ts';
 import {describePendingHeals} from '../../membership/reasons.ts';
-import {adopt} from '../switch-mount.ts';
-import {type Correction} from '../reconcile.ts';
-import {type Decision} from '../decide.ts';
-import {isClean, restAfterCount} from '../heal-counter.ts';
-import {type Loop} from '../controller.ts';
-import {type Node} from '../controller-state.ts';
-import {execute} from './execute.ts';
+import {switchOver} from '../switch-mount.ts';
+import {type ReconcileAction} from '../reconcile.ts';
+import {type ControllerDecision} from '../decide.ts';
+import {isClean, delayAfterCount} from '../heal-counter.ts';
+import {type Controller} from '../controller.ts';
+import {type ControllerState} from '../controller-state.ts';
+import {executePlan} from './execute.ts';
 import {planRetire, type RetireGoal} from './plan-retire.ts';
 import {planServe} from './plan-serve.ts';
-import {type ClusterObservation, namesIn, type Plan, type PlanResult} from './plan.ts';
+import {type ClusterObservation, createNodeFormatter, type ChangePlan, type PlanResult} from './plan.ts';
 import {sleep} from '../ports.ts';
 
-export interface RestFacts {
+export interface StabilityInput {
 	readonly gate: GateState;
 	/** The reconcile action that this node would run now. */
-	readonly next: Correction['kind'];
+	readonly next: ReconcileAction['kind'];
 	/** Whether the peers were polled since hekafsd started. Until then, this node follows no set. */
-	readonly asked: boolean;
+	readonly polled: boolean;
 }
 
-export interface RestOptions {
-	readonly node: Node;
-	readonly loop: Loop;
+export interface StabilityOptions {
+	readonly node: ControllerState;
+	readonly controller: Controller;
 	/** Polls the other nodes now, since one of them may have just changed the set. */
 	readonly discover: () => Promise<unknown>;
 }
 
 /** The results of discovery that the planners need. */
-export interface Findings {
+export interface PeerObservation {
 	readonly members: readonly Member[] | null;
 	readonly answers: ReadonlyMap<NodeUuid, PeerAnswer>;
 	/** Peers whose UUID glusterd does not know yet. */
 	readonly unidentified: readonly string[];
 }
 
-export interface ChangesOptions {
-	readonly node: Node;
-	readonly loop: Loop;
+export interface CoordinatorOptions {
+	readonly node: ControllerState;
+	readonly controller: Controller;
 	/** Polls all other nodes now. */
-	readonly discover: () => Promise<Findings>;
+	readonly discover: () => Promise<PeerObservation>;
 	/** The address by which other nodes reach this one. */
-	readonly addressOfSelf: (findings: Findings) => Promise<string>;
+	readonly resolveOwnAddress: (peers: PeerObservation) => Promise<string>;
 }
 
-export type Progress = (text: string, done?: number, total?: number, step?: string) => void;
+export type ChangeProgress = (text: string, done?: number, total?: number, step?: string) => void;
 
 /** The client that requests a change, such as `hfs_config`. */
-interface Asker {
-	readonly progress: Progress;
+interface Requester {
+	readonly progress: ChangeProgress;
 	/** Aborted when the client exits. A change that has not begun is then cancelled. */
 	readonly signal?: AbortSignal | undefined;
 }
 
 /** How long a change waits in `ControllerState.runExclusive` behind a reconcile action or another change. */
-const TURN_WAIT_MS = 15_000;
+const LOCK_WAIT_MS = 15_000;
 /**
  * Retry deadline for transient obstacles: another change, pending heals, or a member that the servers do not know yet.
  */
 const BUSY_LIMIT_MS = 60_000;
 const BUSY_POLL_MS = 1000;
 /** Maximum jitter, so that two nodes that collided retry at different times. */
-const BUSY_SPREAD_MS = 3000;
+const BUSY_JITTER_MS = 3000;
 
 /** Runs `serve`, `retire`, `serve --rebuild` and `remount` on this node. */
-export class Changes {
-	readonly #o: ChangesOptions;
+export class ChangeCoordinator {
+	readonly #options: CoordinatorOptions;
 	/** Serializes the leave phases of rebuilds. */
 	#leaving: Promise<void> = Promise.resolve();
 	/** The rejoin phase of a rebuild, shared by concurrent requests. */
-	#rejoining: Promise<Plan> | undefined;
+	#rejoining: Promise<ChangePlan> | undefined;
 
-	constructor(options: ChangesOptions) {
-		this.#o = options;
+	constructor(options: CoordinatorOptions) {
+		this.#options = options;
 	}
 
 	/**
@@ -94,8 +94,8 @@ export class Changes {
 	 * @returns A summary for the operator.
 	 * @throws HekafsError if the change is refused or rolled back.
 	 */
-	async serve(request: {found: boolean; wait: boolean} & Asker): Promise<string> {
-		return this.#served(await this.#serve(request, request.found), request);
+	async serve(request: {bootstrap: boolean; wait: boolean} & Requester): Promise<string> {
+		return this.#finishServe(await this.#serve(request, request.bootstrap), request);
 	}
 
 	/**
@@ -106,25 +106,26 @@ export class Changes {
 	 * @returns A summary for the operator.
 	 * @throws HekafsError if either change is refused or rolled back.
 	 */
-	async rebuild(request: {wait: boolean} & Asker): Promise<string> {
+	async rebuild(request: {wait: boolean} & Requester): Promise<string> {
 		const left = this.#leaving.then(async () => this.#leave(request));
 		this.#leaving = left.catch(() => undefined);
 		await left;
 		this.#rejoining ??= this.#serve({progress: request.progress}, false).finally(() => {
 			this.#rejoining = undefined;
 		});
-		return this.#served(await this.#rejoining, request);
+		return this.#finishServe(await this.#rejoining, request);
 	}
 
 	/** The leave phase of a rebuild. Does nothing if this server has already left. */
-	async #leave(asker: Asker): Promise<void> {
-		const {node} = this.#o;
-		const {progress} = asker;
+	async #leave(requester: Requester): Promise<void> {
+		const {node} = this.#options;
+		const {progress} = requester;
 		const isServer = node.state?.brick != null || lacksBrick(node.state, node.self);
 		if (!isServer || this.#rejoining !== undefined) return;
-		const leave = async (): Promise<Plan> => this.#retire({...asker, subject: node.self, force: false}, true);
+		const leave = async (): Promise<ChangePlan> =>
+			this.#retire({...requester, subject: node.self, force: false}, true);
 		await leave().catch(async (error: unknown) => {
-			await this.atRest(progress);
+			await this.stabilize(progress);
 			if (!node.problems.has('brick')) throw error;
 			progress('the brick does not start, so this node is retired as a dead server');
 			await leave();
@@ -132,9 +133,9 @@ export class Changes {
 		progress('this server has left the set; hekafsd keeps trying until it has rejoined');
 	}
 
-	async #serve(asker: Asker, found: boolean): Promise<Plan> {
+	async #serve(requester: Requester, bootstrap: boolean): Promise<ChangePlan> {
 		const newFilesystemId = randomUUID() as string as FilesystemId;
-		return this.#change(asker, o => planServe(o, {newFilesystemId, found}));
+		return this.#change(requester, observation => planServe(observation, {newFilesystemId, bootstrap}));
 	}
 
 	/**
@@ -142,24 +143,24 @@ export class Changes {
 	 * @returns A summary for the operator.
 	 * @throws HekafsError if the change is refused or rolled back.
 	 */
-	async retire(request: RetireGoal & Asker): Promise<string> {
+	async retire(request: RetireGoal & Requester): Promise<string> {
 		const plan = await this.#retire(request, false);
-		const subject = namesIn({members: null}, plan)(request.subject);
+		const subject = createNodeFormatter({members: null}, plan)(request.subject);
 		const {servers, epoch} = plan.to;
 		return `${subject} is no longer a config server; ${servers.length} ${servers.length === 1 ? 'remains' : 'remain'} in epoch ${epoch}`;
 	}
 
-	async #retire(request: RetireGoal & Asker, rejoins: boolean): Promise<Plan> {
-		const {node} = this.#o;
-		return this.#change(request, o => {
-			const plan = planRetire(o, request);
+	async #retire(request: RetireGoal & Requester, rejoins: boolean): Promise<ChangePlan> {
+		const {node} = this.#options;
+		return this.#change(request, observation => {
+			const plan = planRetire(observation, request);
 			if (request.subject !== node.self || node.state === undefined) return plan;
-			const rejoinsAfter = rejoins && plan.kind === 'plan' ? setIdOf(plan.to) : undefined;
+			const rejoinsAfter = rejoins && plan.kind === 'plan' ? computeSetId(plan.to) : undefined;
 			// Persist the intent before the first step, since hekafsd may die at any step. A plain retirement writes
 			// nothing, because the disk may be dead.
 			if (plan.kind === 'plan') {
 				if (rejoinsAfter !== node.state.rejoinsAfter) node.setState({...node.state, rejoinsAfter});
-			} else if (!rejoins && isToRejoin(node.state, node.self)) {
+			} else if (!rejoins && shouldRejoin(node.state, node.self)) {
 				node.setState({...node.state, rejoinsAfter: undefined});
 				request.progress('cancelled the pending rejoin of this node');
 			}
@@ -167,25 +168,31 @@ export class Changes {
 		});
 	}
 
-	async #change(asker: Asker, planner: (o: ClusterObservation) => PlanResult): Promise<Plan> {
-		const {node, loop} = this.#o;
-		return whileBusy(node, asker, async () => {
-			await this.atRest(asker.progress);
-			const plan = await node.exclusive(TURN_WAIT_MS, async () => this.#attempt(asker, planner));
+	async #change(
+		requester: Requester,
+		planner: (observation: ClusterObservation) => PlanResult,
+	): Promise<ChangePlan> {
+		const {node, controller} = this.#options;
+		return retryWhileBusy(node, requester, async () => {
+			await this.stabilize(requester.progress);
+			const plan = await node.runExclusive(LOCK_WAIT_MS, async () => this.#attempt(requester, planner));
 			// Otherwise `status` would show `degraded` right after a successful change.
-			loop.recount();
-			await loop.untilCounted();
+			controller.recount();
+			await controller.waitForHealCount();
 			return plan;
 		});
 	}
 
 	/** Applies `waitUntilStable` to this node. Call before a command evaluates or changes anything. */
-	async atRest(progress: Progress): Promise<Decision> {
-		return untilAtRest(this.#o, progress);
+	async stabilize(progress: ChangeProgress): Promise<ControllerDecision> {
+		return waitUntilStable(this.#options, progress);
 	}
 
 	/** Observes, plans and executes once. Requires the exclusive lock. */
-	async #attempt({progress, signal}: Asker, planner: (o: ClusterObservation) => PlanResult): Promise<Plan> {
+	async #attempt(
+		{progress, signal}: Requester,
+		planner: (observation: ClusterObservation) => PlanResult,
+	): Promise<ChangePlan> {
 		const observed = await this.observe();
 		if (signal?.aborted === true)
 			throw new HekafsError('HEKAFS_REFUSED', 'the change was cancelled before it began', {
@@ -195,38 +202,41 @@ export class Changes {
 		if (result.kind === 'refused')
 			throw new HekafsError(result.code, result.message, {remedy: result.remedy});
 		for (const warning of result.warnings) progress(`note: ${warning}`);
-		await execute(this.#o, result, namesIn(observed, result), progress);
+		await executePlan(this.#options, result, createNodeFormatter(observed, result), progress);
 		return result;
 	}
 
 	/** Polls all nodes and gathers the input for a planner. */
 	async observe(): Promise<ClusterObservation> {
-		const {node, loop, discover, addressOfSelf} = this.#o;
-		const findings = await discover();
+		const {node, controller, discover, resolveOwnAddress} = this.#options;
+		const peers = await discover();
 		const self: Server = {
 			uuid: node.self,
-			address: await addressOfSelf(findings),
+			address: await resolveOwnAddress(peers),
 			port: node.ports.bricks.port,
 		};
-		const {look} = node;
+		const {probe} = node;
 		return {
 			now: new Date().toISOString(),
 			self,
 			state: node.state,
-			members: findings.members,
-			answers: findings.answers,
-			unidentified: findings.unidentified,
-			verdict: verdictOf(node, loop),
-			up: look?.kind === 'seen' ? look.view.up : look?.kind === 'failed' ? look.reachable : new Set(),
+			members: peers.members,
+			answers: peers.answers,
+			unidentified: peers.unidentified,
+			verdict: toPlannerVerdict(node, controller),
+			up: probe?.kind === 'seen' ? probe.view.up : probe?.kind === 'failed' ? probe.reachable : new Set(),
 			// Heals are counted later, under the lock, where writes in progress are waited for.
 			heals: null,
 		};
 	}
 
-	async #served({from, to}: Plan, {wait, ...asker}: {wait: boolean} & Asker): Promise<string> {
+	async #finishServe(
+		{from, to}: ChangePlan,
+		{wait, ...requester}: {wait: boolean} & Requester,
+	): Promise<string> {
 		if (from === undefined)
 			return `created the config filesystem ${to.filesystemId}; this node is its first config server`;
-		if (wait) await untilFilled(this.#o.node, to, asker);
+		if (wait) await waitUntilFilled(this.#options.node, to, requester);
 		return `this node is now one of ${to.servers.length} config servers in epoch ${to.epoch}`;
 	}
 
@@ -235,10 +245,10 @@ export class Changes {
 	 * @throws HekafsError HEKAFS_BUSY or HEKAFS_MOUNT_FAILED.
 	 */
 	async remount(): Promise<void> {
-		const {node} = this.#o;
-		await node.exclusive(TURN_WAIT_MS, async () => {
+		const {node} = this.#options;
+		await node.runExclusive(LOCK_WAIT_MS, async () => {
 			const set = node.state?.set;
-			if (set !== undefined) await adopt(node, set);
+			if (set !== undefined) await switchOver(node, set);
 		});
 	}
 }
@@ -247,55 +257,55 @@ export class Changes {
  * Retries `attempt` for up to a minute while it fails with HEKAFS_BUSY, and reports each new cause as progress.
  * @throws Any other error at once; the last HEKAFS_BUSY at the deadline or when the client exits.
  */
-export const whileBusy = async <T>(
-	{ports, self}: Pick<Node, 'ports' | 'self'>,
-	{progress, signal}: Asker,
+export const retryWhileBusy = async <T>(
+	{ports, self}: Pick<ControllerState, 'ports' | 'self'>,
+	{progress, signal}: Requester,
 	attempt: () => Promise<T>,
 ): Promise<T> => {
 	const deadline = ports.now() + BUSY_LIMIT_MS;
 	const isGone = (): boolean => signal?.aborted === true;
-	for (let said = ''; ;) {
+	for (let lastReported = ''; ;) {
 		try {
 			return await attempt();
 		} catch (error) {
-			if (errorCodeOf(error) !== 'HEKAFS_BUSY' || isGone() || ports.now() >= deadline) throw error;
+			if (getErrorCode(error) !== 'HEKAFS_BUSY' || isGone() || ports.now() >= deadline) throw error;
 			const why = describeError(error);
-			if (why !== said) progress(`waiting: ${why}`);
-			said = why;
-			await sleep(ports, BUSY_POLL_MS + ownShareOf(self) * BUSY_SPREAD_MS);
+			if (why !== lastReported) progress(`waiting: ${why}`);
+			lastReported = why;
+			await sleep(ports, BUSY_POLL_MS + jitterFraction(self) * BUSY_JITTER_MS);
 			if (isGone()) throw error;
 		}
 	}
 };
 
-const ownShareOf = (node: NodeUuid): number => Number.parseInt(node.slice(-2), 16) / 256;
+const jitterFraction = (node: NodeUuid): number => Number.parseInt(node.slice(-2), 16) / 256;
 
 /** How long a command waits for the node to stabilize. A start or switchover usually takes less. */
-const REST_LIMIT_MS = 20_000;
-const REST_POLL_MS = 100;
+const STABILIZE_LIMIT_MS = 20_000;
+const STABILIZE_POLL_MS = 100;
 
 /**
  * Waits up to 20 s for this node to finish its own reconcile actions, because scripts run commands back to back.
  * @returns The last gate decision, even after a timeout.
  */
-export const untilAtRest = async (
-	{node, loop, discover}: RestOptions,
+export const waitUntilStable = async (
+	{node, controller, discover}: StabilityOptions,
 	progress: (text: string) => void,
-): Promise<Decision> => {
-	const deadline = node.ports.now() + REST_LIMIT_MS;
+): Promise<ControllerDecision> => {
+	const deadline = node.ports.now() + STABILIZE_LIMIT_MS;
 	await discover();
-	for (let waits = false; ; waits = true) {
-		const decision = await loop.turnNow();
-		const {kind: next} = await loop.plannedCorrection();
-		if (isAtRest({gate: decision.gate, next, asked: node.asked}) || node.ports.now() >= deadline)
+	for (let isWaiting = false; ; isWaiting = true) {
+		const decision = await controller.tickNow();
+		const {kind: next} = await controller.planAction();
+		if (isStable({gate: decision.gate, next, polled: node.polled}) || node.ports.now() >= deadline)
 			return decision;
-		if (!waits) progress('waiting for this node to mount the config filesystem');
-		await sleep(node.ports, REST_POLL_MS);
+		if (!isWaiting) progress('waiting for this node to mount the config filesystem');
+		await sleep(node.ports, STABILIZE_POLL_MS);
 	}
 };
 
 /** Reconcile actions that replace the current mount. */
-const TO_ANOTHER_MOUNT: ReadonlySet<Correction['kind']> = new Set([
+const REMOUNTING_ACTIONS: ReadonlySet<ReconcileAction['kind']> = new Set([
 	'adopt',
 	'adopt-recorded',
 	'become-retired',
@@ -305,32 +315,36 @@ const TO_ANOTHER_MOUNT: ReadonlySet<Correction['kind']> = new Set([
 ]);
 
 /** Whether the gate and the mount will stay as they are without outside events. Pure. */
-export const isAtRest = ({gate, next, asked}: RestFacts): boolean =>
-	gate !== 'switching' && !TO_ANOTHER_MOUNT.has(next) && (gate === 'open' || asked);
+export const isStable = ({gate, next, polled}: StabilityInput): boolean =>
+	gate !== 'switching' && !REMOUNTING_ACTIONS.has(next) && (gate === 'open' || polled);
 
 /**
  * Returns the verdict for the planners: `agreed`, or `unknown` with the reasons why the set is not verified. Undefined
  * if this node belongs to no filesystem, and so may bootstrap one.
  */
-const verdictOf = (node: Node, loop: Loop): Verdict | undefined => {
-	const {judgement, verdict, reasons} = loop.decision;
-	if (verdict === 'agreed') return judgement;
-	return node.state === undefined && judgement === undefined ? undefined : {kind: 'unknown', reasons};
+const toPlannerVerdict = (node: ControllerState, controller: Controller): Verdict | undefined => {
+	const {fullVerdict, verdict, reasons} = controller.decision;
+	if (verdict === 'agreed') return fullVerdict;
+	return node.state === undefined && fullVerdict === undefined ? undefined : {kind: 'unknown', reasons};
 };
 
 /** Maximum wait for a new brick to be filled. */
 const FILL_LIMIT_MS = 30 * 60_000;
 /** If at most this many heals stay pending for `FEW_LIMIT_MS`, they count as writes in progress and the wait ends. */
-const FEW = 8;
+const FEW_HEALS = 8;
 const FEW_LIMIT_MS = 30_000;
 
 /** Reports progress until the new brick is filled. The change is already complete, so only the requester waits. */
-export const untilFilled = async (node: Node, set: ServerSet, {progress, signal}: Asker): Promise<void> => {
+export const waitUntilFilled = async (
+	node: ControllerState,
+	set: ServerSet,
+	{progress, signal}: Requester,
+): Promise<void> => {
 	const {ports} = node;
 	const deadline = ports.now() + FILL_LIMIT_MS;
 	/** False once another change has followed or the client has exited. */
 	const isWanted = (): boolean =>
-		node.state !== undefined && sameSet(node.state.set, set) && signal?.aborted !== true;
+		node.state !== undefined && isSameSet(node.state.set, set) && signal?.aborted !== true;
 	// Healing a directory reveals its entries, so the pending count can grow. `done` never decreases.
 	let done = 0;
 	let before: number | undefined;
@@ -339,7 +353,7 @@ export const untilFilled = async (node: Node, set: ServerSet, {progress, signal}
 	while (zeros < 2 && isWanted() && ports.now() < deadline && ports.now() - manyAtMs < FEW_LIMIT_MS) {
 		const startMs = ports.now();
 		const heals = await ports.bricks.countHeals(set).catch(() => undefined);
-		const restMs = restAfterCount(ports.now() - startMs, heals !== undefined && isClean(heals));
+		const delayMs = delayAfterCount(ports.now() - startMs, heals !== undefined && isClean(heals));
 		if (heals !== undefined) {
 			done += Math.max(0, (before ?? 0) - heals.pending);
 			before = heals.pending;
@@ -347,8 +361,8 @@ export const untilFilled = async (node: Node, set: ServerSet, {progress, signal}
 			progress('filling the new server', done, done + heals.pending);
 		}
 		// A failed count may hide many heals.
-		if (heals === undefined || heals.pending > FEW || heals.unreachable > 0) manyAtMs = ports.now();
-		if (zeros < 2) await sleep(ports, restMs);
+		if (heals === undefined || heals.pending > FEW_HEALS || heals.unreachable > 0) manyAtMs = ports.now();
+		if (zeros < 2) await sleep(ports, delayMs);
 	}
 	if (zeros < 2 && isWanted())
 		progress(

@@ -3,21 +3,21 @@ import {describeError, HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {claimsCluster, type PeerAnswer} from '../../membership/peer-answer.ts';
-import {setIdOf} from '../../membership/server-set.ts';
-import {type Word} from '../../membership/vote.ts';
-import {type Loop} from '../controller.ts';
-import {type Node} from '../controller-state.ts';
+import {computeSetId} from '../../membership/server-set.ts';
+import {type ChangeDecision} from '../../membership/vote.ts';
+import {type Controller} from '../controller.ts';
+import {type ControllerState} from '../controller-state.ts';
 import {sleep} from '../ports.ts';
-import {dropBrick} from '../local-brick.ts';
-import {MACHINERY} from '../metadata.ts';
-import {describeStep, type NameOf, type Plan} from './plan.ts';
-import {settle, undoFounding} from './recover.ts';
+import {archiveBrick} from '../local-brick.ts';
+import {INTERNAL_METADATA} from '../metadata.ts';
+import {describeStep, type NodeFormatter, type ChangePlan} from './plan.ts';
+import {recoverChange, rollBackBootstrap} from './recover.ts';
 import {type ChangeContext, runStep} from './steps.ts';
 
 /** The node that coordinates the change. */
-interface ActingNode {
-	readonly node: Node;
-	readonly loop: Pick<Loop, 'nudge'>;
+interface CoordinatorNode {
+	readonly node: ControllerState;
+	readonly controller: Pick<Controller, 'requestTick'>;
 	/** Polls all other nodes now. */
 	readonly discover: () => Promise<{readonly answers: ReadonlyMap<NodeUuid, PeerAnswer>}>;
 }
@@ -27,10 +27,10 @@ interface ActingNode {
  * @param formatNode Names the nodes in progress messages.
  * @throws The step's error, unless the change was completed anyway.
  */
-export const execute = async (
-	{node, loop, discover}: ActingNode,
-	plan: Plan,
-	nameOf: NameOf,
+export const executePlan = async (
+	{node, controller, discover}: CoordinatorNode,
+	plan: ChangePlan,
+	formatNode: NodeFormatter,
 	progress: ChangeContext['progress'],
 ): Promise<void> => {
 	const context: ChangeContext = {
@@ -48,34 +48,34 @@ export const execute = async (
 		decided: false,
 	};
 	const {steps} = plan;
-	const told = steps.filter(({kind}) => kind !== 'unlock');
+	const reported = steps.filter(({kind}) => kind !== 'unlock');
 	// No other node recovers the change while the status report shows this.
-	node.acting = setIdOf(plan.to);
+	node.acting = computeSetId(plan.to);
 	try {
 		for (const [i, step] of steps.entries()) {
-			const text = describeStep(step, nameOf);
+			const text = describeStep(step, formatNode);
 			node.ports.log(`step ${i + 1} of ${steps.length}, ${step.kind}: ${text}`);
 			for (const name of [i + 1, step.kind]) await node.ports.atStep?.(`before:${name}`);
-			if (told.includes(step)) progress(text, told.indexOf(step) + 1, told.length, step.kind);
-			if (step.kind === 'adopt' && plan.from === undefined) await requireOnlyFounder(discover, plan);
+			if (reported.includes(step)) progress(text, reported.indexOf(step) + 1, reported.length, step.kind);
+			if (step.kind === 'adopt' && plan.from === undefined) await requireSoleBootstrap(discover, plan);
 			await runStep(context, step);
 			await node.ports.atStep?.(`after:${i + 1}`);
 		}
 	} catch (error) {
 		node.ports.log(`the change failed: ${describeError(error)}`);
-		if (!(await endFailed(context))) throw overtaken(context, error);
+		if (!(await recoverFailedChange(context))) throw explainDisconnect(context, error);
 	} finally {
 		node.acting = undefined;
-		node.pendingHeardAtMs = node.ports.now();
-		node.switching.undone();
-		loop.nudge();
+		node.coordinatorSeenAtMs = node.ports.now();
+		node.switching.markAbandoned();
+		controller.requestTick();
 	}
 };
 
 /** Two nodes that bootstrap simultaneously did not see each other when they planned. Now both do, and both abort. */
-const requireOnlyFounder = async (
-	discover: ActingNode['discover'],
-	{to, ignoresPeers}: Plan,
+const requireSoleBootstrap = async (
+	discover: CoordinatorNode['discover'],
+	{to, ignoresPeers}: ChangePlan,
 ): Promise<void> => {
 	const {answers} = await discover();
 	for (const [uuid, answer] of answers) {
@@ -97,18 +97,18 @@ const requireOnlyFounder = async (
  * the change later.
  * @returns Whether the new set is in use.
  */
-const endFailed = async (context: ChangeContext): Promise<boolean> => {
+const recoverFailedChange = async (context: ChangeContext): Promise<boolean> => {
 	const {node, change, brickDirectory} = context;
-	await context.lockedIn?.unlock(MACHINERY.lock).catch(() => false);
+	await context.lockedIn?.unlock(INTERNAL_METADATA.lock).catch(() => false);
 	await context.maintenance?.end();
 	try {
-		if (change === undefined) return await undoFounding(node, brickDirectory);
+		if (change === undefined) return await rollBackBootstrap(node, brickDirectory);
 		if (context.fenced) {
-			const word = await settlePatiently(node, change);
+			const decision = await recoverWithRetries(node, change);
 			// `moved` after a decision means that other servers have completed the change.
-			return word === 'go' || (word === 'moved' && context.decided);
+			return decision === 'go' || (decision === 'moved' && context.decided);
 		}
-		if (brickDirectory !== undefined) await dropBrick(node, brickDirectory);
+		if (brickDirectory !== undefined) await archiveBrick(node, brickDirectory);
 	} catch (error) {
 		node.ports.log(`cannot recover the change yet: ${describeError(error)}`);
 	}
@@ -116,21 +116,24 @@ const endFailed = async (context: ChangeContext): Promise<boolean> => {
 };
 
 /** Retry deadline and interval for the coordinator's own recovery. */
-const SETTLE_LIMIT_MS = 10_000;
-const SETTLE_POLL_MS = 500;
+const RECOVER_LIMIT_MS = 10_000;
+const RECOVER_POLL_MS = 500;
 
 /**
  * Retries `recoverChange` for a few seconds. Most changes fail because of a brick that is about to be restarted, and
  * the other servers would start their recovery later.
  */
-const settlePatiently = async (node: Node, change: SetChange): Promise<Word | 'moved'> => {
-	const deadline = node.ports.now() + SETTLE_LIMIT_MS;
+const recoverWithRetries = async (
+	node: ControllerState,
+	change: SetChange,
+): Promise<ChangeDecision | 'moved'> => {
+	const deadline = node.ports.now() + RECOVER_LIMIT_MS;
 	for (;;) {
 		try {
-			return await settle(node, change);
+			return await recoverChange(node, change);
 		} catch (error) {
 			if (node.ports.now() > deadline) throw error;
-			await sleep(node.ports, SETTLE_POLL_MS);
+			await sleep(node.ports, RECOVER_POLL_MS);
 		}
 	}
 };
@@ -139,8 +142,8 @@ const settlePatiently = async (node: Node, change: SetChange): Promise<Word | 'm
  * Explains a mount that was disconnected before this change reached the servers. Usually another node's change came
  * first.
  */
-const overtaken = ({fenced}: ChangeContext, error: unknown): unknown => {
-	if (fenced || !isCutOff(error)) return error;
+const explainDisconnect = ({fenced}: ChangeContext, error: unknown): unknown => {
+	if (fenced || !isDisconnect(error)) return error;
 	return new HekafsError(
 		'HEKAFS_BUSY',
 		'lost the connection to the config filesystem before the change began: another node is changing the server set, or servers are down',
@@ -152,9 +155,9 @@ const overtaken = ({fenced}: ChangeContext, error: unknown): unknown => {
 };
 
 /** Errors of a mount that is fenced by another change or has lost servers. ENOENT can then be spurious (ADR-0076). */
-const CUT_OFF: ReadonlySet<string> = new Set(['ENOTCONN', 'ESTALE', 'EIO', 'EROFS', 'ENOENT']);
+const DISCONNECT_ERRNOS: ReadonlySet<string> = new Set(['ENOTCONN', 'ESTALE', 'EIO', 'EROFS', 'ENOENT']);
 
 /** Also checks the chain of causes, since a HekafsError may wrap the system error. */
-const isCutOff = (error: unknown): boolean =>
+const isDisconnect = (error: unknown): boolean =>
 	error instanceof Error &&
-	(CUT_OFF.has((error as NodeJS.ErrnoException).code ?? '') || isCutOff(error.cause));
+	(DISCONNECT_ERRNOS.has((error as NodeJS.ErrnoException).code ?? '') || isDisconnect(error.cause));

@@ -4,7 +4,7 @@
 import {rmSync} from 'node:fs';
 import path from 'node:path';
 import {type SetId} from '../../membership/ids.ts';
-import {readOrNothing} from '../../posix/process-status.ts';
+import {readFileOrEmpty} from '../../posix/process-status.ts';
 import {replaceFile} from '../../util/replace-file.ts';
 
 /** Records that all locks of `generation` were checked when the change to the set `to` began. */
@@ -13,11 +13,11 @@ export interface LockCheck {
 	readonly generation: number;
 }
 
-export interface KeptLockCheck {
+export interface LockCheckStore {
 	/** The check saved by the previous hekafsd. */
-	readonly before: LockCheck | undefined;
+	readonly previous: LockCheck | undefined;
 	/** Never throws. Without the file, holders are notified after a crash that their locks are lost. */
-	keep(check: LockCheck): void;
+	save(check: LockCheck): void;
 }
 
 /**
@@ -25,13 +25,13 @@ export interface KeptLockCheck {
  * @param run The `--run` directory.
  * @param isTakeover If false, generations restart at 1, so a saved check is discarded.
  */
-export const keptLockCheck = (run: string, isTakeover: boolean): KeptLockCheck => {
+export const openLockCheckStore = (run: string, isTakeover: boolean): LockCheckStore => {
 	const file = path.join(run, 'locks-checked');
 	if (!isTakeover) rmSync(file, {force: true});
-	const [, to, generation] = /^(\S+) (\d+)\n$/.exec(readOrNothing(file)) ?? [];
+	const [, to, generation] = /^(\S+) (\d+)\n$/.exec(readFileOrEmpty(file)) ?? [];
 	return {
-		before: to === undefined ? undefined : {to: to as SetId, generation: Number(generation)},
-		keep(check) {
+		previous: to === undefined ? undefined : {to: to as SetId, generation: Number(generation)},
+		save(check) {
 			try {
 				replaceFile(file, `${check.to} ${check.generation}\n`);
 			} catch {

@@ -2,25 +2,25 @@
 import {HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
-import {KEEP_ONE} from '../../membership/reasons.ts';
+import {TWO_FILESYSTEMS_REMEDY} from '../../membership/reasons.ts';
 import {hasServer, type ServerSet} from '../../membership/server-set.ts';
-import {type Answer, type Ask} from '../../membership/vote.ts';
-import {adopt} from '../switch-mount.ts';
-import {type AllReady, requireLocksTaken, requireReady} from '../readiness.ts';
-import {type Node} from '../controller-state.ts';
-import {type ChangeRequest, type PeerResult, type Reply} from '../ports.ts';
+import {type VoteResponse, type VoteRequest} from '../../membership/vote.ts';
+import {switchOver} from '../switch-mount.ts';
+import {type ClusterReadiness, requireLocksReclaimed, requireReady} from '../readiness.ts';
+import {type ControllerState} from '../controller-state.ts';
+import {type ChangeRequest, type PeerResult, type ChangeResponse} from '../ports.ts';
 import {
-	exportsNow,
-	fence,
-	noBrick,
-	prepare,
-	startChanged,
+	shouldExport,
+	fenceBrick,
+	rolledBackError,
+	prepareForChange,
+	startBrickForChange,
 	startHealingFenced,
 	startServing,
 } from '../local-brick.ts';
 
 /** How long a request waits in `ControllerState.runExclusive` behind a reconcile action or another change. */
-const TURN_WAIT_MS = 15_000;
+const LOCK_WAIT_MS = 15_000;
 
 interface Request {
 	readonly set: ServerSet;
@@ -30,14 +30,14 @@ interface Request {
 	readonly from?: NodeUuid | undefined;
 }
 
-const requireOurs = (node: Node, set: ServerSet): void => {
+const requireSameFilesystem = (node: ControllerState, set: ServerSet): void => {
 	const ours = node.state?.filesystemId;
 	if (ours !== undefined && ours !== set.filesystemId) {
 		throw new HekafsError(
 			'HEKAFS_REFUSED',
 			`this node belongs to the config filesystem ${ours}, not to ${set.filesystemId}`,
 			{
-				remedy: KEEP_ONE,
+				remedy: TWO_FILESYSTEMS_REMEDY,
 			},
 		);
 	}
@@ -48,39 +48,39 @@ const requireOurs = (node: Node, set: ServerSet): void => {
  * that reports the rollback may itself have been down and forcibly retired, and clients of the old set could then
  * write again (P1).
  */
-const mayServe = ({asked, heardEpoch, state}: Node): boolean =>
-	asked && heardEpoch <= (state?.set.epoch ?? 0);
+const mayServe = ({polled, highestKnownEpoch, state}: ControllerState): boolean =>
+	polled && highestKnownEpoch <= (state?.set.epoch ?? 0);
 
 /** Every method throws HekafsError HEKAFS_REFUSED if the request is for a different filesystem. */
 export class PeerHandler {
-	readonly #node: Node;
-	readonly #nudge: () => void;
-	readonly #allReady: AllReady;
+	readonly #node: ControllerState;
+	readonly #requestTick: () => void;
+	readonly #readiness: ClusterReadiness;
 
-	constructor(node: Node, nudge: () => void, allReady: AllReady) {
+	constructor(node: ControllerState, requestTick: () => void, readiness: ClusterReadiness) {
 		this.#node = node;
-		this.#nudge = nudge;
-		this.#allReady = allReady;
+		this.#requestTick = requestTick;
+		this.#readiness = readiness;
 	}
 
 	/** Prepares for a change by starting the next mount's thread, or defers the switchover if this node is idle. */
 	async announce({set, reason, from, turnMs}: Request): Promise<PeerResult> {
 		const node = this.#node;
-		requireOurs(node, set);
+		requireSameFilesystem(node, set);
 		if (turnMs !== undefined && node.defer(set, reason, turnMs)) {
-			node.heardFrom = from;
+			node.lastCoordinator = from;
 			node.ports.log(`another node is changing the server set: ${node.switching.why}`);
-			this.#nudge();
+			this.#requestTick();
 			return {defers: true};
 		}
-		await node.ports.overlay.makeReady();
+		await node.ports.overlay.prepareGeneration();
 		return {};
 	}
 
 	/** Closes the gate and drains the mutations in flight. */
 	async switching({set, reason, from}: Request): Promise<Record<string, never>> {
-		requireOurs(this.#node, set);
-		this.#node.heardFrom = from;
+		requireSameFilesystem(this.#node, set);
+		this.#node.lastCoordinator = from;
 		this.#node.ports.log(`another node is changing the server set: ${reason}`);
 		await this.#node.closeForSwitch(set, reason);
 		return {};
@@ -91,8 +91,8 @@ export class PeerHandler {
 	 * @throws HekafsError HEKAFS_BUSY if one is not.
 	 */
 	async locks({set, forAll}: Request): Promise<Record<string, never>> {
-		requireOurs(this.#node, set);
-		await (forAll === true ? this.#allReady.requireForOther(set) : requireReady(this.#node));
+		requireSameFilesystem(this.#node, set);
+		await (forAll === true ? this.#readiness.requireForPeer(set) : requireReady(this.#node));
 		return {};
 	}
 
@@ -101,9 +101,9 @@ export class PeerHandler {
 	 * @throws HekafsError HEKAFS_REFUSED if this node is not a server of the old set; HEKAFS_BUSY if the change was
 	 *   rolled back.
 	 */
-	async change({change, question, reason, from}: ChangeRequest): Promise<Reply> {
+	async change({change, question, reason, from}: ChangeRequest): Promise<ChangeResponse> {
 		const node = this.#node;
-		requireOurs(node, change.to);
+		requireSameFilesystem(node, change.to);
 		if (!hasServer(change.from, node.self))
 			throw new HekafsError(
 				'HEKAFS_REFUSED',
@@ -112,13 +112,13 @@ export class PeerHandler {
 					remedy: 'Another change came first. Check `hfs_config status`.',
 				},
 			);
-		node.pendingHeardAtMs = node.ports.now();
-		node.heardFrom = from;
+		node.coordinatorSeenAtMs = node.ports.now();
+		node.lastCoordinator = from;
 		switch (question.kind) {
 			case 'prepare':
-				return node.exclusive(TURN_WAIT_MS, async () => {
+				return node.runExclusive(LOCK_WAIT_MS, async () => {
 					await node.closeForSwitch(change.to, reason);
-					return prepare(node, change);
+					return prepareForChange(node, change);
 				});
 			case 'start':
 			case 'heal':
@@ -126,39 +126,39 @@ export class PeerHandler {
 			case 'blames':
 				return {
 					kind: 'blames',
-					entries: await node.ports.bricks.blames(this.#directoryServed(change), question.among),
+					entries: await node.ports.bricks.countBlame(this.#requireBrickDirectory(change), question.among),
 				};
 			case 'marked':
-				return this.#marked(change);
+				return this.#confirmMark(change);
 			case 'promise':
 			case 'accept':
-				return this.#answer(change, question);
+				return this.#vote(change, question);
 			case 'abandon': {
-				const answer = node.vote(change, question);
+				const response = node.vote(change, question);
 				node.problems.delete('mount');
-				node.switching.undone();
+				node.switching.markAbandoned();
 				if (mayServe(node)) await startServing(node, change.from);
-				this.#nudge();
-				return answer;
+				this.#requestTick();
+				return response;
 			}
 		}
 	}
 
 	/** Requires that this node has recorded the change. */
-	async #serve(change: SetChange, question: ChangeRequest['question']): Promise<Answer> {
+	async #serve(change: SetChange, question: ChangeRequest['question']): Promise<VoteResponse> {
 		const node = this.#node;
 		const {bricks} = node.ports;
-		await startChanged(node, change.to);
+		await startBrickForChange(node, change.to);
 		if (question.kind === 'heal') await startHealingFenced(node, change, question.isDead);
-		else await node.withBrick(async () => bricks.stopSelfHeal());
+		else await node.withBrickLock(async () => bricks.stopSelfHeal());
 		return {kind: 'yes', accepted: node.state?.pending?.accepted ?? null};
 	}
 
 	/** Confirms that the local brick blames the joining server and that this node can reach it for healing. */
-	async #marked(change: SetChange): Promise<Answer> {
+	async #confirmMark(change: SetChange): Promise<VoteResponse> {
 		const node = this.#node;
 		const joining = change.to.servers.find(server => server.uuid === change.subject);
-		if (joining !== undefined && !(await node.ports.bricks.reaches(joining)))
+		if (joining !== undefined && !(await node.ports.bricks.canReach(joining)))
 			throw new HekafsError(
 				'HEKAFS_REFUSED',
 				`server ${node.self} cannot connect to the new brick at ${joining.address}, port ${joining.port}`,
@@ -167,7 +167,7 @@ export class PeerHandler {
 						'Open that port on the new server for all members, then try again. docs/INSTALL.md lists the ports.',
 				},
 			);
-		if (!(await node.ports.bricks.isMarked(this.#directoryServed(change), change.subject)))
+		if (!(await node.ports.bricks.isMarked(this.#requireBrickDirectory(change), change.subject)))
 			throw new HekafsError('HEKAFS_BRICK_FAILED', `the new brick is not marked on server ${node.self}`, {
 				remedy: 'The change was rolled back. Try again.',
 			});
@@ -175,10 +175,10 @@ export class PeerHandler {
 	}
 
 	/** Returns the directory of the brick that takes part in the change. */
-	#directoryServed({to}: SetChange): string {
+	#requireBrickDirectory({to}: SetChange): string {
 		const node = this.#node;
 		const directory = node.state?.brick?.directory;
-		if (directory === undefined || !exportsNow(node, to)) throw noBrick();
+		if (directory === undefined || !shouldExport(node, to)) throw rolledBackError();
 		return directory;
 	}
 
@@ -186,10 +186,10 @@ export class PeerHandler {
 	 * Avoids `runExclusive`, which could deadlock: this node may be recovering the same change and waiting for the
 	 * requester.
 	 */
-	async #answer(change: SetChange, ask: Ask): Promise<Answer> {
-		const answer = this.#node.vote(change, ask);
-		if (answer.kind === 'yes') await fence(this.#node);
-		return answer;
+	async #vote(change: SetChange, request: VoteRequest): Promise<VoteResponse> {
+		const response = this.#node.vote(change, request);
+		if (response.kind === 'yes') await fenceBrick(this.#node);
+		return response;
 	}
 
 	/**
@@ -198,18 +198,18 @@ export class PeerHandler {
 	 */
 	async adopt({set}: Request): Promise<Record<string, never>> {
 		const node = this.#node;
-		requireOurs(node, set);
+		requireSameFilesystem(node, set);
 		if (set.epoch < (node.state?.set.epoch ?? 0)) return {};
-		node.heardEpoch = Math.max(node.heardEpoch, set.epoch);
-		await node.exclusive(TURN_WAIT_MS, async () => {
+		node.highestKnownEpoch = Math.max(node.highestKnownEpoch, set.epoch);
+		await node.runExclusive(LOCK_WAIT_MS, async () => {
 			const mounted = node.current?.set?.epoch ?? 0;
 			// The controller handles a retired node, because it must also archive the brick.
 			if (mounted < set.epoch && (node.state?.brick == null || hasServer(set, node.self)))
-				await adopt(node, set);
+				await switchOver(node, set);
 			node.switching.end();
 		});
-		this.#nudge();
-		await requireLocksTaken(node);
+		this.#requestTick();
+		await requireLocksReclaimed(node);
 		return {};
 	}
 }

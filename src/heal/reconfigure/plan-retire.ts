@@ -1,25 +1,25 @@
 /** Plans the retirement of a config server: either this node or a dead one. Pure. */
 import {type SetChange} from '../../membership/change.ts';
-import {epochOnWord, nextEpoch, type NodeUuid} from '../../membership/ids.ts';
-import {serverName, serverNames} from '../../membership/reasons.ts';
+import {forcedEpoch, nextEpoch, type NodeUuid} from '../../membership/ids.ts';
+import {formatServer, formatServers} from '../../membership/reasons.ts';
 import {hasServer, makeServerSet, type ServerSet} from '../../membership/server-set.ts';
 import {
-	agreedSet,
-	allAnswer,
-	allServing,
+	getVerifiedSet,
+	areAllReachable,
+	refuseIfServerDown,
 	type ClusterObservation,
-	listeners,
+	listRespondingPeers,
 	nextAttempt,
-	nodeName,
-	nothingToHeal,
-	oneFilesystem,
+	describeNode,
+	refuseIfUnhealed,
+	refuseIfTwoFilesystems,
 	type PlanResult,
-	type Refusal,
+	type PlanRefusal,
 	refuse,
-	silentMembers,
-	sizeWarnings,
-	type Step,
-	stepsAfterDecision,
+	listUnreachableMembers,
+	warnAboutSize,
+	type ChangeStep,
+	planAfterDecision,
 } from './plan.ts';
 
 export interface RetireGoal {
@@ -35,56 +35,56 @@ export interface RetireGoal {
  * Plans a retirement. Refuses for the last server, a non-server, or a remote node that is alive, and unless all other
  * servers are up. Retiring the dead first server of two requires `force`.
  */
-export const planRetire = (o: ClusterObservation, request: RetireGoal): PlanResult => {
+export const planRetire = (observation: ClusterObservation, request: RetireGoal): PlanResult => {
 	const {subject} = request;
-	const halved = subject === o.self.uuid ? undefined : halvedSet(o, subject);
-	if (halved !== undefined)
+	const twoServerSet = subject === observation.self.uuid ? undefined : findTwoServerSet(observation, subject);
+	if (twoServerSet !== undefined)
 		return (
-			alive(o, subject) ??
-			seenByOthers(o, subject) ??
-			newerKnown(o, halved) ??
-			unheard(o, subject) ??
-			planWithoutQuorum(o, halved, request)
+			refuseIfAlive(observation, subject) ??
+			refuseIfSeenByOthers(observation, subject) ??
+			refuseIfNewerEpoch(observation, twoServerSet) ??
+			refuseIfMembersUnreachable(observation, subject) ??
+			planWithoutQuorum(observation, twoServerSet, request)
 		);
-	const from = agreedSet(o);
+	const from = getVerifiedSet(observation);
 	if ('kind' in from) return from;
-	const dead = !o.up.has(subject);
+	const dead = !observation.up.has(subject);
 	const refusal =
-		notServing(o, from, subject) ??
-		lastServer(from) ??
-		alive(o, subject) ??
-		oneFilesystem(o, from) ??
-		allServing(
-			o,
+		refuseIfNotServer(observation, from, subject) ??
+		refuseIfLastServer(from) ??
+		refuseIfAlive(observation, subject) ??
+		refuseIfTwoFilesystems(observation, from) ??
+		refuseIfServerDown(
+			observation,
 			from.servers.filter(s => s.uuid !== subject),
 		) ??
-		nothingToHeal(o, {pendingAllowed: dead});
+		refuseIfUnhealed(observation, {pendingAllowed: dead});
 	if (refusal !== undefined) return refusal;
 	// With a quorum, `--force` is unnecessary and ignored.
-	const change = changeOf(o, from, {subject, force: false});
+	const change = buildChange(observation, from, {subject, force: false});
 	const {to} = change;
 	return {
 		kind: 'plan',
 		from,
 		to,
 		change,
-		steps: stepsOf(o, change, dead),
-		warnings: sizeWarnings(to),
+		steps: buildSteps(observation, change, dead),
+		warnings: warnAboutSize(to),
 	};
 };
 
 /** Returns the last known set if it has two servers and lost its quorum with `subject`. */
-const halvedSet = (o: ClusterObservation, subject: NodeUuid): ServerSet | undefined => {
-	const set = o.state?.set;
-	const unsure = o.verdict === undefined || o.verdict.kind === 'unknown';
-	return unsure && set?.servers.length === 2 && set.servers[0]!.uuid === subject ? set : undefined;
+const findTwoServerSet = (observation: ClusterObservation, subject: NodeUuid): ServerSet | undefined => {
+	const set = observation.state?.set;
+	const isUnverified = observation.verdict === undefined || observation.verdict.kind === 'unknown';
+	return isUnverified && set?.servers.length === 2 && set.servers[0]!.uuid === subject ? set : undefined;
 };
 
 /** A remote node that shows any sign of life may be writing, so it must retire itself. */
-const alive = (o: ClusterObservation, subject: NodeUuid): Refusal | undefined => {
-	if (subject === o.self.uuid) return undefined;
-	const answer = o.answers.get(subject);
-	const sign = o.up.has(subject)
+const refuseIfAlive = (observation: ClusterObservation, subject: NodeUuid): PlanRefusal | undefined => {
+	if (subject === observation.self.uuid) return undefined;
+	const answer = observation.answers.get(subject);
+	const sign = observation.up.has(subject)
 		? 'its brick is up'
 		: answer?.kind === 'report'
 			? 'its hekafsd responds'
@@ -93,7 +93,7 @@ const alive = (o: ClusterObservation, subject: NodeUuid): Refusal | undefined =>
 				: undefined;
 	if (sign === undefined) return undefined;
 	return refuse(
-		`${nodeName(o, subject)} is alive (${sign}) and cannot be retired from here`,
+		`${describeNode(observation, subject)} is alive (${sign}) and cannot be retired from here`,
 		'Run `hfs_config retire` on that node. Or, if it will never serve again, stop its hekafsd first.',
 	);
 };
@@ -103,13 +103,16 @@ const alive = (o: ClusterObservation, subject: NodeUuid): Refusal | undefined =>
  * node, and its writes would be lost, since no quorum decides. Nodes detect a lost server within seconds, hence
  * HEKAFS_BUSY.
  */
-const seenByOthers = (o: ClusterObservation, subject: NodeUuid): Refusal | undefined => {
-	const witness = [...o.answers.values()].find(
+const refuseIfSeenByOthers = (
+	observation: ClusterObservation,
+	subject: NodeUuid,
+): PlanRefusal | undefined => {
+	const witness = [...observation.answers.values()].find(
 		answer => answer.kind === 'report' && answer.report.servers.some(s => s.uuid === subject && s.up),
 	);
 	if (witness?.kind !== 'report') return undefined;
 	return refuse(
-		`${nodeName(o, subject)} is not down: ${nodeName(o, witness.report.node.uuid)} has a connection to its brick`,
+		`${describeNode(observation, subject)} is not down: ${describeNode(observation, witness.report.node.uuid)} has a connection to its brick`,
 		'Fix the network between that server and this node, then run `hfs_config retire` on that server. Or stop its hekafsd and try again in a few seconds.',
 		'HEKAFS_BUSY',
 	);
@@ -119,13 +122,13 @@ const seenByOthers = (o: ClusterObservation, subject: NodeUuid): Refusal | undef
  * Refuses while another node reports a newer epoch. The local brick may then lack changes, so a server of that epoch
  * must return first.
  */
-const newerKnown = (o: ClusterObservation, from: ServerSet): Refusal | undefined => {
-	for (const [uuid, answer] of o.answers) {
+const refuseIfNewerEpoch = (observation: ClusterObservation, from: ServerSet): PlanRefusal | undefined => {
+	for (const [uuid, answer] of observation.answers) {
 		const set = answer.kind === 'report' ? answer.report.set : null;
 		if (set?.filesystemId === from.filesystemId && set.epoch > from.epoch)
 			return refuse(
-				`${nodeName(o, uuid)} knows epoch ${set.epoch}, but this node only epoch ${from.epoch}: its replica may be stale`,
-				`Start a config server of epoch ${set.epoch}: ${serverNames(set)}`,
+				`${describeNode(observation, uuid)} knows epoch ${set.epoch}, but this node only epoch ${from.epoch}: its replica may be stale`,
+				`Start a config server of epoch ${set.epoch}: ${formatServers(set)}`,
 			);
 	}
 	return undefined;
@@ -135,16 +138,19 @@ const newerKnown = (o: ClusterObservation, from: ServerSet): Refusal | undefined
  * Refuses while a member is unreachable. That member may serve a newer set, created while this node was down. If this
  * node continued alone with its old brick, two sets would take writes (P1).
  */
-const unheard = (o: ClusterObservation, subject: NodeUuid): Refusal | undefined => {
-	if (o.members === null)
+const refuseIfMembersUnreachable = (
+	observation: ClusterObservation,
+	subject: NodeUuid,
+): PlanRefusal | undefined => {
+	if (observation.members === null)
 		return refuse(
 			'cannot list the members of the cluster, and one of them may know a newer server set',
 			'Start glusterd on this node, and check that `gluster peer status` works.',
 		);
-	const silent = silentMembers(o, [subject]);
-	if (silent.length === 0) return undefined;
+	const unreachable = listUnreachableMembers(observation, [subject]);
+	if (unreachable.length === 0) return undefined;
 	return refuse(
-		`unreachable members may know a newer server set: ${silent.join(', ')}`,
+		`unreachable members may know a newer server set: ${unreachable.join(', ')}`,
 		'Start hekafsd on them and check `gluster peer status`. To remove a machine that is permanently lost, run: gluster peer detach HOST force',
 		'HEKAFS_PEER_UNREACHABLE',
 	);
@@ -155,18 +161,18 @@ const unheard = (o: ClusterObservation, subject: NodeUuid): Refusal | undefined 
  * mount to probe. Only the operator can know that the first server is off and not merely partitioned.
  */
 const planWithoutQuorum = (
-	o: ClusterObservation,
+	observation: ClusterObservation,
 	from: ServerSet,
 	{subject, force}: RetireGoal,
 ): PlanResult => {
-	const dead = nodeName(o, subject);
+	const dead = describeNode(observation, subject);
 	const survivor = from.servers.find(s => s.uuid !== subject)!;
-	if (survivor.uuid !== o.self.uuid)
+	if (survivor.uuid !== observation.self.uuid)
 		return refuse(
 			`without ${dead} there is no quorum, so only the other server can retire it`,
-			`Run it on ${serverName(survivor)}: hfs_config retire ${subject} --force`,
+			`Run it on ${formatServer(survivor)}: hfs_config retire ${subject} --force`,
 		);
-	if (o.state?.brick == null)
+	if (observation.state?.brick == null)
 		return refuse(
 			'this node has no record of its brick directory, so the remaining replica cannot be served',
 			'Restore state.json in the state directory from a backup.',
@@ -177,7 +183,7 @@ const planWithoutQuorum = (
 			`without ${dead} there is no quorum, and this node cannot tell whether that server is dead or only partitioned; if it is alive, writes made there would be lost`,
 			`If that machine is off and will never come back: hfs_config retire ${subject} --force`,
 		);
-	const change = changeOf(o, from, {subject, force});
+	const change = buildChange(observation, from, {subject, force});
 	const {to} = change;
 	const servers = [survivor.uuid];
 	return {
@@ -191,26 +197,30 @@ const planWithoutQuorum = (
 			{kind: 'startBricks', servers, fresh: false},
 			{kind: 'mountMaintenance', need: 'all'},
 			{kind: 'decide', servers},
-			...stepsAfterDecision(change, {
+			...planAfterDecision(change, {
 				by: survivor.uuid,
-				now: o.now,
-				members: listeners(o),
-				brick: o.state.brick.directory,
+				now: observation.now,
+				members: listRespondingPeers(observation),
+				brick: observation.state.brick.directory,
 			}),
 		],
-		warnings: [...sizeWarnings(to), `${dead} must never be started again with its old brick.`],
+		warnings: [...warnAboutSize(to), `${dead} must never be started again with its old brick.`],
 	};
 };
 
-const notServing = (o: ClusterObservation, set: ServerSet, subject: NodeUuid): Refusal | undefined =>
+const refuseIfNotServer = (
+	observation: ClusterObservation,
+	set: ServerSet,
+	subject: NodeUuid,
+): PlanRefusal | undefined =>
 	hasServer(set, subject)
 		? undefined
 		: refuse(
-				`${nodeName(o, subject)} is not a config server`,
-				`The config servers of epoch ${set.epoch} are: ${serverNames(set)}`,
+				`${describeNode(observation, subject)} is not a config server`,
+				`The config servers of epoch ${set.epoch} are: ${formatServers(set)}`,
 			);
 
-const lastServer = (set: ServerSet): Refusal | undefined =>
+const refuseIfLastServer = (set: ServerSet): PlanRefusal | undefined =>
 	set.servers.length > 1
 		? undefined
 		: refuse(
@@ -218,26 +228,34 @@ const lastServer = (set: ServerSet): Refusal | undefined =>
 				'Make another node a config server first: run `hfs_config serve` there.',
 			);
 
-const changeOf = (o: ClusterObservation, from: ServerSet, {subject, force}: RetireGoal): SetChange => ({
+const buildChange = (
+	observation: ClusterObservation,
+	from: ServerSet,
+	{subject, force}: RetireGoal,
+): SetChange => ({
 	format: 1,
 	kind: 'retire',
 	from,
 	to: makeServerSet(
 		from.filesystemId,
-		force ? epochOnWord(from.epoch) : nextEpoch(from.epoch),
+		force ? forcedEpoch(from.epoch) : nextEpoch(from.epoch),
 		from.servers.filter(s => s.uuid !== subject),
-		nextAttempt(o),
+		nextAttempt(observation),
 	),
 	subject,
-	by: o.self.uuid,
-	startedAt: o.now,
+	by: observation.self.uuid,
+	startedAt: observation.now,
 	forced: force,
 });
 
-const stepsOf = (o: ClusterObservation, change: SetChange, dead: boolean): readonly Step[] => {
-	const {self, now, state} = o;
+const buildSteps = (
+	observation: ClusterObservation,
+	change: SetChange,
+	dead: boolean,
+): readonly ChangeStep[] => {
+	const {self, now, state} = observation;
 	const {from, subject} = change;
-	const members = listeners(o);
+	const members = listRespondingPeers(observation);
 	const servers = from.servers.map(s => s.uuid).filter(uuid => !dead || uuid !== subject);
 	return [
 		{kind: 'lock'},
@@ -251,11 +269,11 @@ const stepsOf = (o: ClusterObservation, change: SetChange, dead: boolean): reado
 		{kind: 'requireHealed', servers},
 		{kind: 'mountMaintenance', need: 'all'},
 		{kind: 'decide', servers},
-		...stepsAfterDecision(change, {
+		...planAfterDecision(change, {
 			by: self.uuid,
 			now,
 			members,
-			areAll: allAnswer(o),
+			areAll: areAllReachable(observation),
 			brick: state?.brick?.directory,
 		}),
 	];

@@ -4,50 +4,55 @@
 import {type SetChange} from '../../membership/change.ts';
 import {type FilesystemId, FIRST_EPOCH, nextEpoch} from '../../membership/ids.ts';
 import {claimsCluster} from '../../membership/peer-answer.ts';
-import {serverNames} from '../../membership/reasons.ts';
+import {formatServers} from '../../membership/reasons.ts';
 import {type Member} from '../../membership/report.ts';
 import {MAX_SERVERS} from '../../membership/schema.ts';
 import {hasServer, makeServerSet, type ServerSet} from '../../membership/server-set.ts';
 import {
-	agreedSet,
-	allAnswer,
-	allServing,
+	getVerifiedSet,
+	areAllReachable,
+	refuseIfServerDown,
 	type ClusterObservation,
-	listeners,
+	listRespondingPeers,
 	nextAttempt,
-	nodeName,
-	nothingToHeal,
-	oneFilesystem,
+	describeNode,
+	refuseIfUnhealed,
+	refuseIfTwoFilesystems,
 	type PlanResult,
-	type Refusal,
+	type PlanRefusal,
 	refuse,
-	sizeWarnings,
-	stepsAfterDecision,
+	warnAboutSize,
+	planAfterDecision,
 } from './plan.ts';
 
-interface FoundRequest {
+interface BootstrapRequest {
 	/** A new random UUID. Ignored if an interrupted bootstrap already chose one. */
 	readonly newFilesystemId: FilesystemId;
-	/** `--found`: the operator asserts that no peer has a filesystem that this node should join. */
-	readonly found: boolean;
+	/** `--bootstrap`: the operator asserts that no peer has a filesystem that this node should join. */
+	readonly bootstrap: boolean;
 }
 
 /** Plans a join if this node belongs to a filesystem, otherwise a bootstrap. */
-export const planServe = (o: ClusterObservation, request: FoundRequest): PlanResult =>
-	o.verdict?.kind === 'agreed' || (o.state !== undefined && !o.state.founding)
-		? planJoin(o)
-		: planFound(o, request);
+export const planServe = (observation: ClusterObservation, request: BootstrapRequest): PlanResult =>
+	observation.verdict?.kind === 'agreed' || (observation.state !== undefined && !observation.state.founding)
+		? planJoin(observation)
+		: planBootstrap(observation, request);
 
 /**
  * Plans a join. Refuses unless the set is verified, all servers are up and know this node, and no heals are pending.
  */
-export const planJoin = (o: ClusterObservation): PlanResult => {
-	const from = agreedSet(o);
+export const planJoin = (observation: ClusterObservation): PlanResult => {
+	const from = getVerifiedSet(observation);
 	if ('kind' in from) return from;
-	const refusal = refusalOf(o, from);
+	const refusal = checkJoin(observation, from);
 	if (refusal !== undefined) return refusal;
-	const {self, now} = o;
-	const to = makeServerSet(from.filesystemId, nextEpoch(from.epoch), [...from.servers, self], nextAttempt(o));
+	const {self, now} = observation;
+	const to = makeServerSet(
+		from.filesystemId,
+		nextEpoch(from.epoch),
+		[...from.servers, self],
+		nextAttempt(observation),
+	);
 	const change: SetChange = {
 		format: 1,
 		kind: 'join',
@@ -58,7 +63,7 @@ export const planJoin = (o: ClusterObservation): PlanResult => {
 		startedAt: now,
 		forced: false,
 	};
-	const members = listeners(o);
+	const members = listRespondingPeers(observation);
 	const servers = from.servers.map(s => s.uuid);
 	return {
 		kind: 'plan',
@@ -80,20 +85,20 @@ export const planJoin = (o: ClusterObservation): PlanResult => {
 			{kind: 'markNewBrick', servers},
 			{kind: 'mountMaintenance', need: 'all'},
 			{kind: 'decide', servers},
-			...stepsAfterDecision(change, {
+			...planAfterDecision(change, {
 				by: self.uuid,
 				now,
 				members,
-				areAll: allAnswer(o),
+				areAll: areAllReachable(observation),
 				brick: undefined,
 			}),
 		],
-		warnings: sizeWarnings(to),
+		warnings: warnAboutSize(to),
 	};
 };
 
-const refusalOf = (o: ClusterObservation, from: ServerSet): Refusal | undefined => {
-	if (hasServer(from, o.self.uuid))
+const checkJoin = (observation: ClusterObservation, from: ServerSet): PlanRefusal | undefined => {
+	if (hasServer(from, observation.self.uuid))
 		return refuse(
 			'this node is already a config server',
 			'Run `hfs_config status` to list the config servers.',
@@ -103,52 +108,60 @@ const refusalOf = (o: ClusterObservation, from: ServerSet): Refusal | undefined 
 			`there are already ${from.servers.length} config servers, which is the maximum`,
 			'Retire one first; three are recommended.',
 		);
-	if (o.members === null)
+	if (observation.members === null)
 		return refuse(
 			'cannot list the members of the cluster, so they cannot be notified of the change',
 			'Start glusterd on this node, and check that `gluster peer status` works.',
 		);
-	if (o.state?.brick != null)
+	if (observation.state?.brick != null)
 		return refuse(
-			`this node's previous brick ${o.state.brick.directory} has not been archived yet`,
+			`this node's previous brick ${observation.state.brick.directory} has not been archived yet`,
 			'hekafsd archives it within seconds. Then try again.',
 			'HEKAFS_BUSY',
 		);
 	return (
-		oneFilesystem(o, from) ??
-		allServing(o, from.servers) ??
-		knownToServers(o, from) ??
-		nothingToHeal(o, {pendingAllowed: false})
+		refuseIfTwoFilesystems(observation, from) ??
+		refuseIfServerDown(observation, from.servers) ??
+		refuseIfUnknownToServers(observation, from) ??
+		refuseIfUnhealed(observation, {pendingAllowed: false})
 	);
 };
 
 /** A server must list this node as a member, or the other nodes would not find it. */
-const knownToServers = (o: ClusterObservation, from: ServerSet): Refusal | undefined => {
+const refuseIfUnknownToServers = (
+	observation: ClusterObservation,
+	from: ServerSet,
+): PlanRefusal | undefined => {
 	const known = from.servers.some(server => {
-		const answer = o.answers.get(server.uuid);
-		return answer?.kind === 'report' && answer.report.members.some(m => m.uuid === o.self.uuid);
+		const answer = observation.answers.get(server.uuid);
+		return answer?.kind === 'report' && answer.report.members.some(m => m.uuid === observation.self.uuid);
 	});
 	return known
 		? undefined
 		: refuse(
-				`none of the config servers (${serverNames(from)}) knows this node ${o.self.uuid} as a member`,
-				`Run on one of them: gluster peer probe ${o.self.address}`,
+				`none of the config servers (${formatServers(from)}) knows this node ${observation.self.uuid} as a member`,
+				`Run on one of them: gluster peer probe ${observation.self.address}`,
 				// The servers learn of a new member a few seconds after `gluster peer probe`.
 				'HEKAFS_BUSY',
 			);
 };
 
-const ALONE =
+const NO_PEERS_WARNING =
 	'This node has no peers, so it bootstraps its own filesystem. It can still join another cluster with `hfs_config join`, as long as nothing has been written to this filesystem.';
 
 /**
  * Plans a bootstrap. Refuses if a filesystem exists or may exist. An interrupted bootstrap restarts with the same ID.
  */
-export const planFound = (o: ClusterObservation, {newFilesystemId, found}: FoundRequest): PlanResult => {
-	const refusal = existing(o) ?? (found ? undefined : (unjoined(o) ?? unasked(o)));
+export const planBootstrap = (
+	observation: ClusterObservation,
+	{newFilesystemId, bootstrap}: BootstrapRequest,
+): PlanResult => {
+	const refusal =
+		refuseIfFilesystemExists(observation) ??
+		(bootstrap ? undefined : (refuseIfNotJoined(observation) ?? refuseIfMembersUnreachable(observation)));
 	if (refusal !== undefined) return refusal;
-	const {self, now} = o;
-	const filesystemId = o.state?.filesystemId ?? newFilesystemId;
+	const {self, now} = observation;
+	const filesystemId = observation.state?.filesystemId ?? newFilesystemId;
 	const to = makeServerSet(filesystemId, FIRST_EPOCH, [self]);
 	return {
 		kind: 'plan',
@@ -163,25 +176,25 @@ export const planFound = (o: ClusterObservation, {newFilesystemId, found}: Found
 			{kind: 'writeMarker', marker: {format: 1, filesystemId, ...self, since: to.epoch}},
 			{kind: 'adopt', members: []},
 		],
-		ignoresPeers: found,
-		warnings: [...(o.members?.length === 0 ? [ALONE] : []), ...sizeWarnings(to)],
+		ignoresPeers: bootstrap,
+		warnings: [...(observation.members?.length === 0 ? [NO_PEERS_WARNING] : []), ...warnAboutSize(to)],
 	};
 };
 
-const existing = (o: ClusterObservation): Refusal | undefined => {
-	const {state, self} = o;
-	if (o.verdict?.kind === 'agreed' || (state !== undefined && !state.founding))
+const refuseIfFilesystemExists = (observation: ClusterObservation): PlanRefusal | undefined => {
+	const {state, self} = observation;
+	if (observation.verdict?.kind === 'agreed' || (state !== undefined && !state.founding))
 		return state !== undefined && hasServer(state.set, self.uuid)
 			? refuse('this node is already a config server', 'Run `hfs_config status` to list the config servers.')
 			: refuse(
 					`this node already belongs to the config filesystem ${state?.filesystemId ?? 'that it has mounted'}`,
 					'Wait until `hfs_config status` shows that filesystem as mounted, then run `hfs_config serve` to become one of its servers.',
 				);
-	for (const [uuid, answer] of o.answers) {
+	for (const [uuid, answer] of observation.answers) {
 		const id = answer.kind === 'report' ? answer.report.filesystemId : null;
 		if (id !== null && id !== state?.filesystemId)
 			return refuse(
-				`a config filesystem already exists: node ${nodeName(o, uuid)} belongs to ${id}`,
+				`a config filesystem already exists: node ${describeNode(observation, uuid)} belongs to ${id}`,
 				'Wait until `hfs_config status` shows that filesystem as mounted, then run `hfs_config serve` to become one of its servers.',
 				'HEKAFS_BUSY',
 			);
@@ -189,36 +202,39 @@ const existing = (o: ClusterObservation): Refusal | undefined => {
 	return undefined;
 };
 
-/** The peer's claim is not authenticated, so `--found` overrides it. */
-const unjoined = (o: ClusterObservation): Refusal | undefined => {
-	const [uuid] = [...o.answers].find(([, answer]) => claimsCluster(answer)) ?? [];
+/** The peer's claim is not authenticated, so `--bootstrap` overrides it. */
+const refuseIfNotJoined = (observation: ClusterObservation): PlanRefusal | undefined => {
+	const [uuid] = [...observation.answers].find(([, answer]) => claimsCluster(answer)) ?? [];
 	if (uuid === undefined) return undefined;
 	return refuse(
-		`${nodeName(o, uuid)} belongs to a cluster that this node has not joined`,
-		'Run `hfs_config token` there and `hfs_config join TOKEN` here, then `hfs_config serve` again. For a separate filesystem: hfs_config serve --found',
+		`${describeNode(observation, uuid)} belongs to a cluster that this node has not joined`,
+		'Run `hfs_config token` there and `hfs_config join TOKEN` here, then `hfs_config serve` again. For a separate filesystem: hfs_config serve --bootstrap',
 		'HEKAFS_NOT_JOINED',
 	);
 };
 
 /** An unreachable node may have a filesystem, in which case this bootstrap would create a second one. */
-const unasked = (o: ClusterObservation): Refusal | undefined => {
-	const remedy = 'Or, if you are sure that no config filesystem exists yet, run: hfs_config serve --found';
-	if (o.members === null)
+const refuseIfMembersUnreachable = (observation: ClusterObservation): PlanRefusal | undefined => {
+	const remedy =
+		'Or, if you are sure that no config filesystem exists yet, run: hfs_config serve --bootstrap';
+	if (observation.members === null)
 		return refuse(
 			'cannot list the members of the cluster, and one of them may have a config filesystem',
 			`Start glusterd on this node, and check that \`gluster peer status\` works. ${remedy}`,
 		);
-	const hasAnswered = ({uuid}: Member): boolean => {
-		const answer = o.answers.get(uuid);
+	const hasResponded = ({uuid}: Member): boolean => {
+		const answer = observation.answers.get(uuid);
 		return answer?.kind === 'report' || (answer?.kind === 'untrusted' && answer.has !== undefined);
 	};
-	const silent = [
-		...o.members.filter(member => !hasAnswered(member)).map(({uuid}) => nodeName(o, uuid)),
-		...(o.unidentified ?? []),
+	const unreachable = [
+		...observation.members
+			.filter(member => !hasResponded(member))
+			.map(({uuid}) => describeNode(observation, uuid)),
+		...(observation.unidentified ?? []),
 	];
-	if (silent.length === 0) return undefined;
+	if (unreachable.length === 0) return undefined;
 	return refuse(
-		`no reachable member has a config filesystem, but some members are unreachable: ${silent.join(', ')}`,
+		`no reachable member has a config filesystem, but some members are unreachable: ${unreachable.join(', ')}`,
 		`Start hekafsd on them. ${remedy}`,
 	);
 };

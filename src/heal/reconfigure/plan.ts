@@ -8,14 +8,19 @@ import {type NodeUuid} from '../../membership/ids.ts';
 import {type Marker, type SetRecord} from '../../membership/marker.ts';
 import {type NodeState} from '../../membership/node-state.ts';
 import {type PeerAnswer} from '../../membership/peer-answer.ts';
-import {describePendingHeals, describeSplitBrain, KEEP_ONE, serverName} from '../../membership/reasons.ts';
+import {
+	describePendingHeals,
+	describeSplitBrain,
+	TWO_FILESYSTEMS_REMEDY,
+	formatServer,
+} from '../../membership/reasons.ts';
 import {type Member, type StatusReport} from '../../membership/report.ts';
 import {type Server, type ServerSet} from '../../membership/server-set.ts';
 import {type Verdict} from '../../membership/verdict.ts';
-import {attemptAbove} from '../../membership/vote.ts';
+import {nextAttemptAbove} from '../../membership/vote.ts';
 
 /** One unconditional step. Every step refers to the old and new set of its plan. */
-export type Step =
+export type ChangeStep =
 	/** Takes the cluster lock through the current mount. */
 	| {readonly kind: 'lock'}
 	| {readonly kind: 'unlock'}
@@ -89,43 +94,46 @@ export interface ClusterObservation {
 	readonly heals: StatusReport['heals'];
 }
 
-export interface Plan {
+export interface ChangePlan {
 	readonly kind: 'plan';
 	/** Undefined for a bootstrap. */
 	readonly from: ServerSet | undefined;
 	readonly to: ServerSet;
 	/** The change on which the old set votes; undefined for a bootstrap. */
 	readonly change: SetChange | undefined;
-	readonly steps: readonly Step[];
-	/** With `serve --found`: bootstrap regardless of what untrusted peers claim. */
+	readonly steps: readonly ChangeStep[];
+	/** With `serve --bootstrap`: bootstrap regardless of what untrusted peers claim. */
 	readonly ignoresPeers?: boolean;
 	/** Shown to the operator; they do not stop the change. */
 	readonly warnings: readonly string[];
 }
 
-export interface Refusal {
+export interface PlanRefusal {
 	readonly kind: 'refused';
 	readonly code: HekafsErrorCode;
 	readonly message: string;
 	readonly remedy: string;
 }
 
-export type PlanResult = Plan | Refusal;
+export type PlanResult = ChangePlan | PlanRefusal;
 
 /** Creates a planner's refusal, which the coordinator throws as a HekafsError. */
 export const refuse = (
 	message: string,
 	remedy: string,
 	code: HekafsErrorCode = 'HEKAFS_REFUSED',
-): Refusal => ({kind: 'refused', code, message, remedy});
+): PlanRefusal => ({kind: 'refused', code, message, remedy});
 
-const list = (uuids: readonly NodeUuid[], nameOf: NameOf): string =>
-	uuids.length === 0 ? 'none' : uuids.map(nameOf).join(', ');
+const listNodes = (uuids: readonly NodeUuid[], formatNode: NodeFormatter): string =>
+	uuids.length === 0 ? 'none' : uuids.map(formatNode).join(', ');
 
-export type NameOf = (uuid: NodeUuid) => string;
+export type NodeFormatter = (uuid: NodeUuid) => string;
 
 /** Returns a formatter that names the nodes of a plan by address, or by UUID if no address is known. */
-export const namesIn = ({members}: Pick<ClusterObservation, 'members'>, {from, to}: Plan): NameOf => {
+export const createNodeFormatter = (
+	{members}: Pick<ClusterObservation, 'members'>,
+	{from, to}: ChangePlan,
+): NodeFormatter => {
 	const names = new Map<NodeUuid, string | undefined>([
 		...(members ?? []).map(({uuid, addresses}) => [uuid, addresses[0]] as const),
 		...[...(from?.servers ?? []), ...to.servers].map(({uuid, address}) => [uuid, address] as const),
@@ -137,7 +145,7 @@ export const namesIn = ({members}: Pick<ClusterObservation, 'members'>, {from, t
  * Describes a step for `hfs_config plan`, progress output and the log.
  * @param formatNode Names a node. Default: its UUID.
  */
-export const describeStep = (step: Step, nameOf: NameOf = uuid => uuid): string => {
+export const describeStep = (step: ChangeStep, formatNode: NodeFormatter = uuid => uuid): string => {
 	switch (step.kind) {
 		case 'lock':
 			return 'acquire the cluster lock';
@@ -146,7 +154,7 @@ export const describeStep = (step: Step, nameOf: NameOf = uuid => uuid): string 
 		case 'requireHealthy':
 			return step.except === undefined
 				? 'check that all servers are up and no heals are pending'
-				: `check that all servers except ${nameOf(step.except)} are up and there is no split brain`;
+				: `check that all servers except ${formatNode(step.except)} are up and there is no split brain`;
 		case 'writeChange':
 			return `write the change intent for epoch ${step.change.to.epoch}`;
 		case 'removeChange':
@@ -154,121 +162,130 @@ export const describeStep = (step: Step, nameOf: NameOf = uuid => uuid): string 
 		case 'closeGate':
 			return 'pause writes on this node';
 		case 'announce':
-			return `announce the change to the other nodes: ${list(step.members, nameOf)}`;
+			return `announce the change to the other nodes: ${listNodes(step.members, formatNode)}`;
 		case 'tellMembersSwitching':
-			return `pause writes on the other nodes: ${list(step.members, nameOf)}`;
+			return `pause writes on the other nodes: ${listNodes(step.members, formatNode)}`;
 		case 'prepareBrick':
 			return 'create an empty brick directory on this node';
 		case 'prepareServers':
-			return `record the change and stop the brick on ${list(step.servers, nameOf)}`;
+			return `record the change and stop the brick on ${listNodes(step.servers, formatNode)}`;
 		case 'startBricks':
 			return step.servers.length === 0
 				? "start this node's new brick"
-				: `start the ${step.servers.length === 1 ? 'brick' : 'bricks'} on ${list(step.servers, nameOf)}${step.fresh ? " and this node's new brick" : ''} for the new set, which fences clients of the old set`;
+				: `start the ${step.servers.length === 1 ? 'brick' : 'bricks'} on ${listNodes(step.servers, formatNode)}${step.fresh ? " and this node's new brick" : ''} for the new set, which fences clients of the old set`;
 		case 'requireHealed':
-			return `check that no heals are pending on ${list(step.servers, nameOf)}`;
+			return `check that no heals are pending on ${listNodes(step.servers, formatNode)}`;
 		case 'markNewBrick':
-			return `mark the new brick for healing from ${list(step.servers, nameOf)}`;
+			return `mark the new brick for healing from ${listNodes(step.servers, formatNode)}`;
 		case 'mountMaintenance':
 			return 'mount the new server set for maintenance';
 		case 'decide':
-			return `commit the change by a vote of ${list(step.servers, nameOf)}`;
+			return `commit the change by a vote of ${listNodes(step.servers, formatNode)}`;
 		case 'writeRecord':
-			return `record epoch ${step.record.set.epoch} with ${list(
+			return `record epoch ${step.record.set.epoch} with ${listNodes(
 				step.record.set.servers.map(s => s.uuid),
-				nameOf,
+				formatNode,
 			)} in the filesystem`;
 		case 'writeMarker':
-			return `write the marker of ${nameOf(step.marker.uuid)}`;
+			return `write the marker of ${formatNode(step.marker.uuid)}`;
 		case 'removeMarker':
-			return `remove the marker of ${nameOf(step.uuid)}`;
+			return `remove the marker of ${formatNode(step.uuid)}`;
 		case 'matchMarkers':
-			return `update the markers to match ${list(
+			return `update the markers to match ${listNodes(
 				step.set.servers.map(s => s.uuid),
-				nameOf,
+				formatNode,
 			)}`;
 		case 'adopt':
-			return `verify the new mount and switch over${step.members.length === 0 ? '' : `, together with ${list(step.members, nameOf)}`}`;
+			return `verify the new mount and switch over${step.members.length === 0 ? '' : `, together with ${listNodes(step.members, formatNode)}`}`;
 		case 'setBrickAside':
 			return `archive this node's old brick ${step.directory}`;
 	}
 };
 
-const LOOK = 'Run `hfs_config status` for details.';
+const STATUS_REMEDY = 'Run `hfs_config status` for details.';
 
 /** Formats a node as its first address and UUID, or as the UUID alone if it has no address. */
-export const nodeName = (o: ClusterObservation, uuid: NodeUuid): string => {
+export const describeNode = (observation: ClusterObservation, uuid: NodeUuid): string => {
 	const address =
-		o.members?.find(m => m.uuid === uuid)?.addresses[0] ??
-		o.state?.set.servers.find(s => s.uuid === uuid)?.address;
-	return address === undefined ? uuid : serverName({uuid, address});
+		observation.members?.find(m => m.uuid === uuid)?.addresses[0] ??
+		observation.state?.set.servers.find(s => s.uuid === uuid)?.address;
+	return address === undefined ? uuid : formatServer({uuid, address});
 };
 
 /**
  * Lists the nodes to notify of a change: those that respond. The others are fenced, and switch over when they return.
  */
-export const listeners = (o: ClusterObservation): readonly NodeUuid[] =>
-	[...o.answers]
-		.filter(([uuid, answer]) => answer.kind === 'report' && uuid !== o.self.uuid)
+export const listRespondingPeers = (observation: ClusterObservation): readonly NodeUuid[] =>
+	[...observation.answers]
+		.filter(([uuid, answer]) => answer.kind === 'report' && uuid !== observation.self.uuid)
 		.map(([uuid]) => uuid);
 
 /** Names the members that returned no report, apart from `except`. Peers that have not joined are ignored. */
-export const silentMembers = (o: ClusterObservation, except: readonly NodeUuid[] = []): readonly string[] =>
-	(o.members ?? [])
+export const listUnreachableMembers = (
+	observation: ClusterObservation,
+	except: readonly NodeUuid[] = [],
+): readonly string[] =>
+	(observation.members ?? [])
 		.filter(
 			({uuid, joined}) =>
-				joined !== false && !except.includes(uuid) && o.answers.get(uuid)?.kind !== 'report',
+				joined !== false && !except.includes(uuid) && observation.answers.get(uuid)?.kind !== 'report',
 		)
-		.map(({uuid}) => nodeName(o, uuid));
+		.map(({uuid}) => describeNode(observation, uuid));
 
 /** Whether every member returned a report. */
-export const allAnswer = (o: ClusterObservation): boolean =>
-	o.members !== null && silentMembers(o).length === 0;
+export const areAllReachable = (observation: ClusterObservation): boolean =>
+	observation.members !== null && listUnreachableMembers(observation).length === 0;
 
 /** Returns the current set if it is verified, otherwise a refusal. */
-export const agreedSet = (o: ClusterObservation): ServerSet | Refusal => {
-	if (o.verdict?.kind === 'agreed') return o.verdict.set;
-	const [reason] = o.verdict?.reasons ?? [];
+export const getVerifiedSet = (observation: ClusterObservation): ServerSet | PlanRefusal => {
+	if (observation.verdict?.kind === 'agreed') return observation.verdict.set;
+	const [reason] = observation.verdict?.reasons ?? [];
 	return refuse(
 		`cannot change the server set until it is verified: ${reason?.text ?? 'the config filesystem is not mounted on this node'}`,
-		reason?.remedy ?? LOOK,
+		reason?.remedy ?? STATUS_REMEDY,
 		// Another node's change is transient, so the caller should retry.
 		reason?.code === 'changing' ? 'HEKAFS_BUSY' : undefined,
 	);
 };
 
 /** Refuses if a peer belongs to a different filesystem. */
-export const oneFilesystem = (o: ClusterObservation, set: ServerSet): Refusal | undefined => {
-	for (const [uuid, answer] of o.answers) {
+export const refuseIfTwoFilesystems = (
+	observation: ClusterObservation,
+	set: ServerSet,
+): PlanRefusal | undefined => {
+	for (const [uuid, answer] of observation.answers) {
 		const other = answer.kind === 'report' ? answer.report.filesystemId : null;
 		if (other !== null && other !== set.filesystemId)
 			return refuse(
-				`node ${nodeName(o, uuid)} belongs to the config filesystem ${other}, but this node belongs to ${set.filesystemId}`,
-				KEEP_ONE,
+				`node ${describeNode(observation, uuid)} belongs to the config filesystem ${other}, but this node belongs to ${set.filesystemId}`,
+				TWO_FILESYSTEMS_REMEDY,
 			);
 	}
 	return undefined;
 };
 
 /** Refuses unless each server's brick is connected and its hekafsd, which must restart the brick, is reachable. */
-export const allServing = (o: ClusterObservation, servers: readonly Server[]): Refusal | undefined => {
+export const refuseIfServerDown = (
+	observation: ClusterObservation,
+	servers: readonly Server[],
+): PlanRefusal | undefined => {
 	for (const server of servers) {
-		const answer = o.answers.get(server.uuid);
-		const isUp = o.up.has(server.uuid);
-		if (!isUp && (server.uuid === o.self.uuid || answer?.kind === 'report'))
+		const answer = observation.answers.get(server.uuid);
+		const isUp = observation.up.has(server.uuid);
+		if (!isUp && (server.uuid === observation.self.uuid || answer?.kind === 'report'))
 			return refuse(
-				`the brick of config server ${serverName(server)} is down`,
+				`the brick of config server ${formatServer(server)} is down`,
 				'Its hekafsd restarts the brick. Wait until `hfs_config status` shows healthy, or follow the advice shown there.',
 				'HEKAFS_BUSY',
 			);
 		if (!isUp)
 			return refuse(
-				`config server ${serverName(server)} is down`,
+				`config server ${formatServer(server)} is down`,
 				`Start hekafsd on ${server.address}. If that server is permanently lost, run: hfs_config retire ${server.uuid}`,
 			);
-		if (server.uuid !== o.self.uuid && answer?.kind !== 'report')
+		if (server.uuid !== observation.self.uuid && answer?.kind !== 'report')
 			return refuse(
-				`cannot reach hekafsd on config server ${serverName(server)}: ${answer?.problem ?? 'the server is not a member of this cluster'}`,
+				`cannot reach hekafsd on config server ${formatServer(server)}: ${answer?.problem ?? 'the server is not a member of this cluster'}`,
 				'Start hekafsd on that server and check `gluster peer status`. Every server must restart its brick for the new set.',
 				'HEKAFS_PEER_UNREACHABLE',
 			);
@@ -284,10 +301,10 @@ export const PENDING_HEALS_REMEDY =
  * Refuses while files are in split brain or heals are pending.
  * @param pendingAllowed Set when a dead server leaves, since its pending heals cannot be distinguished from others.
  */
-export const nothingToHeal = (
+export const refuseIfUnhealed = (
 	{heals}: ClusterObservation,
 	{pendingAllowed}: {readonly pendingAllowed: boolean},
-): Refusal | undefined => {
+): PlanRefusal | undefined => {
 	if (heals === null) return undefined;
 	if (heals.splitBrain > 0) return refuse(describeSplitBrain(heals.splitBrain), SPLIT_BRAIN_REMEDY);
 	if (heals.pending > 0 && !pendingAllowed)
@@ -296,24 +313,26 @@ export const nothingToHeal = (
 };
 
 /** Returns warnings about the fault tolerance of a set of this size. */
-export const sizeWarnings = (set: ServerSet): readonly string[] => {
+export const warnAboutSize = (set: ServerSet): readonly string[] => {
 	const n = set.servers.length;
 	if (n === 1) return ['One config server: its disk holds the only replica. Three are recommended.'];
 	if (n === 2)
 		return [
-			`Two config servers: writes stop if ${serverName(set.servers[0]!)} fails, and reads then come from each node's mirror. Three are recommended.`,
+			`Two config servers: writes stop if ${formatServer(set.servers[0]!)} fails, and reads then come from each node's mirror. Three are recommended.`,
 		];
 	return n % 2 === 0 ? [`${n} config servers tolerate no more failures than ${n - 1}.`] : [];
 };
 
 /** Returns an attempt number above all known attempts to change this set. */
-export const nextAttempt = (o: ClusterObservation): number => {
-	const reported = [...o.answers.values()].map(a => (a.kind === 'report' ? (a.report.closed ?? 0) : 0));
-	return attemptAbove(Math.max(o.state?.closed ?? 0, ...reported), o.self.uuid);
+export const nextAttempt = (observation: ClusterObservation): number => {
+	const reported = [...observation.answers.values()].map(a =>
+		a.kind === 'report' ? (a.report.closed ?? 0) : 0,
+	);
+	return nextAttemptAbove(Math.max(observation.state?.closed ?? 0, ...reported), observation.self.uuid);
 };
 
 /** Parameters for completing a decided change, by its coordinator or by a server that recovers it. */
-export interface Completion {
+export interface ChangeCompletion {
 	/** The node that completes the change. */
 	readonly by: NodeUuid;
 	/** ISO 8601. */
@@ -326,7 +345,7 @@ export interface Completion {
 	readonly brick: string | undefined;
 }
 
-const recordOf = ({kind, to, subject, forced}: SetChange, {by, now}: Completion): SetRecord => ({
+const buildRecord = ({kind, to, subject, forced}: SetChange, {by, now}: ChangeCompletion): SetRecord => ({
 	format: 1,
 	set: to,
 	changedBy: by,
@@ -335,12 +354,12 @@ const recordOf = ({kind, to, subject, forced}: SetChange, {by, now}: Completion)
 });
 
 /** Lists the steps that write the record and markers and switch all nodes over. Each step is idempotent. */
-export const stepsAfterDecision = (change: SetChange, completion: Completion): readonly Step[] => {
+export const planAfterDecision = (change: SetChange, completion: ChangeCompletion): readonly ChangeStep[] => {
 	const {kind, to, subject, forced} = change;
 	const joined = to.servers.find(server => server.uuid === subject);
 	const {by, brick, members, areAll = false} = completion;
 	return [
-		{kind: 'writeRecord', record: recordOf(change, completion)},
+		{kind: 'writeRecord', record: buildRecord(change, completion)},
 		kind === 'join' && joined !== undefined
 			? {
 					kind: 'writeMarker',
@@ -361,7 +380,7 @@ export const stepsAfterDecision = (change: SetChange, completion: Completion): r
 };
 
 /** Lists the steps that complete a decided but interrupted change. They need only a quorum of the new set. */
-export const planCompletion = (change: SetChange, completion: Completion): readonly Step[] => [
+export const planCompletion = (change: SetChange, completion: ChangeCompletion): readonly ChangeStep[] => [
 	{kind: 'mountMaintenance', need: 'quorum'},
-	...stepsAfterDecision(change, completion),
+	...planAfterDecision(change, completion),
 ];

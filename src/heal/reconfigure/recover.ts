@@ -1,45 +1,52 @@
 /** Recovers an interrupted or failed change: completes it if the old set decided `go`, and rolls it back otherwise. */
 import {describeError, HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
-import {hasServer, sameSet} from '../../membership/server-set.ts';
+import {hasServer, isSameSet} from '../../membership/server-set.ts';
 import {
-	afterAccepts,
-	afterPromises,
-	ballotAbove,
+	evaluateAccepts,
+	evaluatePromises,
+	nextBallot,
 	type VoteOutcome,
-	type Word,
+	type ChangeDecision,
 } from '../../membership/vote.ts';
-import {adopt} from '../switch-mount.ts';
-import {type Node} from '../controller-state.ts';
+import {switchOver} from '../switch-mount.ts';
+import {type ControllerState} from '../controller-state.ts';
 import {planCompletion} from './plan.ts';
-import {dropBrick, startServing, whereKept} from '../local-brick.ts';
-import {askServers, type ChangeContext, runStep} from './steps.ts';
-import {MACHINERY} from '../metadata.ts';
+import {archiveBrick, startServing, describeArchive} from '../local-brick.ts';
+import {requestVotes, type ChangeContext, runStep} from './steps.ts';
+import {INTERNAL_METADATA} from '../metadata.ts';
 
 /**
  * Obtains the old set's decision on a change, carries it out, and notifies the servers.
  * @returns The decision, or `moved` if a server has already verified a newer set, in which case nothing was done.
  * @throws HekafsError HEKAFS_BUSY, or the error of a completion step. Retry later.
  */
-export const settle = async (node: Node, change: SetChange): Promise<Word | 'moved'> => {
-	const word = await decide(node, change);
-	node.ports.log(`outcome of the change to epoch ${change.to.epoch}: ${word}`);
-	if (word === 'go') await complete(node, change);
-	if (word === 'abort') {
+export const recoverChange = async (
+	node: ControllerState,
+	change: SetChange,
+): Promise<ChangeDecision | 'moved'> => {
+	const decision = await obtainDecision(node, change);
+	node.ports.log(`outcome of the change to epoch ${change.to.epoch}: ${decision}`);
+	if (decision === 'go') await completeChange(node, change);
+	if (decision === 'abort') {
 		const others = change.from.servers.map(s => s.uuid).filter(uuid => uuid !== node.self);
-		await Promise.all([goBack(node, change), askServers(node, change, {kind: 'abandon'}, others)]);
+		await Promise.all([rollBack(node, change), requestVotes(node, change, {kind: 'abandon'}, others)]);
 	}
-	return word;
+	return decision;
 };
 
 /**
  * Learns the old set's decision, or forces one: the value accepted in the highest ballot, otherwise `abort`.
  * @throws HekafsError HEKAFS_BUSY if no quorum responds, or another node is recovering the change concurrently.
  */
-const decide = async (node: Node, change: SetChange): Promise<Word | 'moved'> => {
-	let outcome = await round(node, change, promisedHere(node, change));
+const obtainDecision = async (
+	node: ControllerState,
+	change: SetChange,
+): Promise<ChangeDecision | 'moved'> => {
+	let outcome = await runBallot(node, change, localPromise(node, change));
 	// A server has promised a higher ballot than this node knew, so retry once above it.
-	if (outcome.kind === 'open' && outcome.promised > 0) outcome = await round(node, change, outcome.promised);
+	if (outcome.kind === 'open' && outcome.promised > 0)
+		outcome = await runBallot(node, change, outcome.promised);
 	if (outcome.kind === 'moved') return 'moved';
 	if (outcome.kind === 'decided') return outcome.word;
 	throw new HekafsError(
@@ -50,22 +57,26 @@ const decide = async (node: Node, change: SetChange): Promise<Word | 'moved'> =>
 };
 
 /** Runs both Paxos phases with a new ballot (docs/MEMBERSHIP.md). */
-const round = async (node: Node, change: SetChange, promised: number): Promise<VoteOutcome> => {
-	const ballot = ballotAbove(promised, change, node.self);
-	const first = afterPromises(change, await askServers(node, change, {kind: 'promise', ballot}));
-	if (first.kind !== 'propose') return first;
-	const {word} = first;
-	return afterAccepts(change, word, await askServers(node, change, {kind: 'accept', ballot, word}));
+const runBallot = async (
+	node: ControllerState,
+	change: SetChange,
+	promised: number,
+): Promise<VoteOutcome> => {
+	const ballot = nextBallot(promised, change, node.self);
+	const phase1 = evaluatePromises(change, await requestVotes(node, change, {kind: 'promise', ballot}));
+	if (phase1.kind !== 'propose') return phase1;
+	const {word} = phase1;
+	return evaluateAccepts(change, word, await requestVotes(node, change, {kind: 'accept', ballot, word}));
 };
 
 /** Returns the highest ballot that this node has promised for the change. */
-const promisedHere = (node: Node, change: SetChange): number => {
+const localPromise = (node: ControllerState, change: SetChange): number => {
 	const pending = node.state?.pending;
-	return pending != null && sameSet(pending.change.to, change.to) ? pending.promised : 0;
+	return pending != null && isSameSet(pending.change.to, change.to) ? pending.promised : 0;
 };
 
 /** Runs the steps that follow the decision. */
-const complete = async (node: Node, change: SetChange): Promise<void> => {
+const completeChange = async (node: ControllerState, change: SetChange): Promise<void> => {
 	const context: ChangeContext = {
 		node,
 		progress: () => undefined,
@@ -89,25 +100,25 @@ const complete = async (node: Node, change: SetChange): Promise<void> => {
 		for (const step of planCompletion(change, {by: node.self, now, members: [...others], brick}))
 			await runStep(context, step);
 	} finally {
-		await context.lockedIn?.unlock(MACHINERY.lock).catch(() => undefined);
+		await context.lockedIn?.unlock(INTERNAL_METADATA.lock).catch(() => undefined);
 		await context.maintenance?.end();
 	}
 };
 
 /** Rolls the attempt back locally: a server exports the old set again, and a joining node archives its new brick. */
-const goBack = async (node: Node, change: SetChange): Promise<void> => {
+const rollBack = async (node: ControllerState, change: SetChange): Promise<void> => {
 	node.vote(change, {kind: 'abandon'});
 	const {state} = node;
-	if (state !== undefined && sameSet(state.set, change.from)) {
+	if (state !== undefined && isSameSet(state.set, change.from)) {
 		if (hasServer(change.from, node.self)) await startServing(node, change.from);
 		else if (state.brick !== null && state.pending === null) {
-			const kept = await dropBrick(node, state.brick.directory);
+			const location = await archiveBrick(node, state.brick.directory);
 			node.setState({...state, brick: null});
-			node.ports.log(whereKept(kept));
+			node.ports.log(describeArchive(location));
 		}
 	}
 	node.problems.delete('mount');
-	node.switching.undone();
+	node.switching.markAbandoned();
 	node.ports.log(
 		`rolled back the change to epoch ${change.to.epoch}; epoch ${change.from.epoch} stays in use`,
 	);
@@ -119,27 +130,27 @@ const ORPHANED_MS = 6500;
 const ORPHANED_STAGGER_MS = 2500;
 
 /** Whether this node must recover its pending change, because no coordinator has reported it for several seconds. */
-export const isOrphaned = (node: Node): boolean => {
+export const isOrphaned = (node: ControllerState): boolean => {
 	const pending = node.state?.pending;
 	if (pending == null || node.acting !== undefined) return false;
 	const {servers} = pending.change.from;
-	const place = servers.findIndex(server => server.uuid === node.self);
-	const patience = ORPHANED_MS + (place < 0 ? servers.length : place) * ORPHANED_STAGGER_MS;
-	return node.ports.now() - node.pendingHeardAtMs > patience;
+	const rank = servers.findIndex(server => server.uuid === node.self);
+	const timeoutMs = ORPHANED_MS + (rank < 0 ? servers.length : rank) * ORPHANED_STAGGER_MS;
+	return node.ports.now() - node.coordinatorSeenAtMs > timeoutMs;
 };
 
 /**
  * Recovers an interrupted bootstrap after a restart: completes it if the record and marker exist, and rolls it back
  * otherwise.
  */
-export const settleFounding = async (node: Node): Promise<void> => {
+export const recoverBootstrap = async (node: ControllerState): Promise<void> => {
 	const set = node.state?.set;
 	if (set === undefined) return;
 	try {
-		await adopt(node, set);
+		await switchOver(node, set);
 	} catch (error) {
 		node.ports.log(`the bootstrap was interrupted: ${describeError(error)}`);
-		await undoFounding(node, undefined);
+		await rollBackBootstrap(node, undefined);
 	}
 };
 
@@ -148,11 +159,14 @@ export const settleFounding = async (node: Node): Promise<void> => {
  * filesystem yet. Does nothing once the bootstrap is complete, since user files may exist by then.
  * @returns Whether the filesystem exists.
  */
-export const undoFounding = async (node: Node, brickDirectory: string | undefined): Promise<boolean> => {
+export const rollBackBootstrap = async (
+	node: ControllerState,
+	brickDirectory: string | undefined,
+): Promise<boolean> => {
 	if (node.state?.founding === false) return true;
 	const directory = node.state?.brick?.directory ?? brickDirectory;
 	if (directory !== undefined)
-		node.ports.log(`rolled back the bootstrap; ${whereKept(await dropBrick(node, directory))}`);
+		node.ports.log(`rolled back the bootstrap; ${describeArchive(await archiveBrick(node, directory))}`);
 	if (node.state !== undefined) node.setState(undefined);
 	return false;
 };

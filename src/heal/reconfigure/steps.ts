@@ -5,30 +5,41 @@
 import {describeError, HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
-import {hasQuorum, sameSet, type ServerSet, setIdOf} from '../../membership/server-set.ts';
-import {afterAccepts, type Answer, type Answers, type Ask} from '../../membership/vote.ts';
-import {describePendingHeals, describeSplitBrain} from '../../membership/reasons.ts';
-import {remember, retiredState, serveAdopted, switchTo, untilAgreed} from '../switch-mount.ts';
-import {requireLocksTaken} from '../readiness.ts';
-import {type Node} from '../controller-state.ts';
-import {PENDING_HEALS_REMEDY, SPLIT_BRAIN_REMEDY, type Step} from './plan.ts';
-import {type GenerationMount, type Heals, sleep} from '../ports.ts';
+import {hasQuorum, isSameSet, type ServerSet, computeSetId} from '../../membership/server-set.ts';
 import {
-	dropBrick,
-	fence,
-	prepare as prepareHere,
-	startChanged,
+	evaluateAccepts,
+	type VoteResponse,
+	type VoteResponses,
+	type VoteRequest,
+} from '../../membership/vote.ts';
+import {describePendingHeals, describeSplitBrain} from '../../membership/reasons.ts';
+import {
+	persistState,
+	toRetiredState,
+	tryStartServing,
+	activateMount,
+	waitUntilVerified,
+} from '../switch-mount.ts';
+import {requireLocksReclaimed} from '../readiness.ts';
+import {type ControllerState} from '../controller-state.ts';
+import {PENDING_HEALS_REMEDY, SPLIT_BRAIN_REMEDY, type ChangeStep} from './plan.ts';
+import {type GenerationMount, type HealSummary, sleep} from '../ports.ts';
+import {
+	archiveBrick,
+	fenceBrick,
+	prepareForChange as prepareHere,
+	startBrickForChange,
 	startHealingFenced,
-	whereKept,
+	describeArchive,
 } from '../local-brick.ts';
 import {
-	MACHINERY,
+	INTERNAL_METADATA,
 	matchMarkers,
 	readChange,
 	readStoredSet,
 	removeChange,
 	removeMarker,
-	type Store,
+	type MetadataStore,
 	writeChange,
 	writeMarker,
 	writeRecord,
@@ -36,7 +47,7 @@ import {
 
 /** The state that the steps of one change share. */
 export interface ChangeContext {
-	readonly node: Node;
+	readonly node: ControllerState;
 	readonly progress: (text: string, done?: number, total?: number, step?: string) => void;
 	/** The change on which the old set votes; undefined for a bootstrap. */
 	readonly change: SetChange | undefined;
@@ -48,7 +59,7 @@ export interface ChangeContext {
 	/** The new set's mount, until it is handed to the overlay. */
 	maintenance: GenerationMount | undefined;
 	/** The mount through which the cluster lock is held. */
-	lockedIn: Store | undefined;
+	lockedIn: MetadataStore | undefined;
 	/** The new brick directory of this node. */
 	brickDirectory: string | undefined;
 	/** The nodes that defer their switchover and need no further requests. */
@@ -63,14 +74,14 @@ export interface ChangeContext {
  * Runs one step. The cases, and the functions below, are in the order of a join.
  * @throws HekafsError, or a system error of the mount. The caller must then recover the change.
  */
-export const runStep = async (context: ChangeContext, step: Step): Promise<void> => {
+export const runStep = async (context: ChangeContext, step: ChangeStep): Promise<void> => {
 	switch (step.kind) {
 		case 'lock':
 			return lock(context, step);
 		case 'requireHealthy':
 			return requireHealthy(context, step);
 		case 'writeChange':
-			return writeChange(currentStore(context), step.change);
+			return writeChange(requireCurrentStore(context), step.change);
 		case 'prepareBrick':
 			return prepareBrick(context, step);
 		case 'announce':
@@ -78,7 +89,7 @@ export const runStep = async (context: ChangeContext, step: Step): Promise<void>
 		case 'closeGate':
 			return closeGate(context, step);
 		case 'tellMembersSwitching':
-			return tellMembersSwitching(context, step);
+			return pauseMembers(context, step);
 		case 'prepareServers':
 			return prepareServers(context, step);
 		case 'startBricks':
@@ -94,30 +105,30 @@ export const runStep = async (context: ChangeContext, step: Step): Promise<void>
 		case 'writeRecord':
 			return writeRecordOnce(context, step);
 		case 'writeMarker':
-			return writeMarker(maintenanceOf(context).store, step.marker);
+			return writeMarker(requireMaintenanceMount(context).store, step.marker);
 		case 'matchMarkers':
-			return matchMarkers(maintenanceOf(context).store, step.set);
+			return matchMarkers(requireMaintenanceMount(context).store, step.set);
 		case 'removeMarker':
-			return removeMarker(maintenanceOf(context).store, step.uuid);
+			return removeMarker(requireMaintenanceMount(context).store, step.uuid);
 		case 'removeChange':
-			return removeChange(maintenanceOf(context).store);
+			return removeChange(requireMaintenanceMount(context).store);
 		case 'adopt':
-			return adopt(context, step);
+			return switchOverAll(context, step);
 		case 'setBrickAside':
-			return setBrickAside(context, step);
+			return archiveOwnBrick(context, step);
 		case 'unlock':
 			return unlock(context, step);
 	}
 };
 
-type Executor<K extends Step['kind']> = (
+type Executor<K extends ChangeStep['kind']> = (
 	context: ChangeContext,
-	step: Extract<Step, {kind: K}>,
+	step: Extract<ChangeStep, {kind: K}>,
 ) => Promise<void>;
 
 const lock: Executor<'lock'> = async context => {
-	const store = currentStore(context);
-	if (!(await store.tryLock(MACHINERY.lock))) {
+	const store = requireCurrentStore(context);
+	if (!(await store.tryLock(INTERNAL_METADATA.lock))) {
 		throw new HekafsError('HEKAFS_BUSY', 'another node is changing or initialising the config filesystem', {
 			remedy: 'Only one change can run at a time. Wait for it to finish, then check `hfs_config status`.',
 		});
@@ -128,13 +139,13 @@ const lock: Executor<'lock'> = async context => {
 /** A change may start only from a healthy state, which is checked again under the lock. */
 const requireHealthy: Executor<'requireHealthy'> = async (context, step) => {
 	const {node, from} = context;
-	const look = node.look;
-	if (from === undefined || look?.kind !== 'seen' || node.current?.set?.epoch !== from.epoch) {
+	const probe = node.probe;
+	if (from === undefined || probe?.kind !== 'seen' || node.current?.set?.epoch !== from.epoch) {
 		throw new HekafsError('HEKAFS_REFUSED', 'the server set has changed meanwhile', {
 			remedy: 'Run `hfs_config status` for details.',
 		});
 	}
-	const down = from.servers.filter(server => server.uuid !== step.except && !look.view.up.has(server.uuid));
+	const down = from.servers.filter(server => server.uuid !== step.except && !probe.view.up.has(server.uuid));
 	if (down.length > 0) {
 		// All were up at planning time. The retry's plan distinguishes a restarting brick from a lost server.
 		const names = down.map(s => s.address).join(', ');
@@ -151,16 +162,17 @@ const requireHealthy: Executor<'requireHealthy'> = async (context, step) => {
 	if (heals.pending > 0 && step.except === undefined)
 		throw new HekafsError('HEKAFS_BUSY', describePendingHeals(heals.pending), {remedy: PENDING_HEALS_REMEDY});
 	// A leftover intent belongs to a finished attempt. Otherwise its servers would refuse to take part in this one.
-	if ((await readChange(currentStore(context))) !== undefined) await removeChange(currentStore(context));
+	if ((await readChange(requireCurrentStore(context))) !== undefined)
+		await removeChange(requireCurrentStore(context));
 };
 
 const HEAL_POLL_MS = 1000;
 /** How long a change waits for heals that were pending when it began. */
 const PENDING_LIMIT_MS = 20_000;
 /** Retry deadline for a heal count that fails. */
-const UNCOUNTED_LIMIT_MS = 10_000;
+const COUNT_RETRY_LIMIT_MS = 10_000;
 /** If at most this many entries are still pending after `FEW_BEFORE_CHANGE_MS`, they count as writes in progress. */
-const FEW = 8;
+const FEW_HEALS = 8;
 const FEW_BEFORE_CHANGE_MS = 4000;
 
 /**
@@ -172,13 +184,13 @@ const countHealsUnderLock = async (
 	context: ChangeContext,
 	set: ServerSet,
 	pendingAllowed: boolean,
-): Promise<Heals> => {
+): Promise<HealSummary> => {
 	const {now} = context.node.ports;
 	const start = now();
 	for (;;) {
 		const heals = await context.node.ports.bricks.countHeals(set).catch((error: unknown) => {
 			// On an overloaded machine, a running brick may time out.
-			if (now() - start > UNCOUNTED_LIMIT_MS) throw error;
+			if (now() - start > COUNT_RETRY_LIMIT_MS) throw error;
 			return undefined;
 		});
 		if (heals === undefined) {
@@ -186,7 +198,7 @@ const countHealsUnderLock = async (
 			continue;
 		}
 		if (heals.pending === 0 || pendingAllowed || heals.splitBrain > 0) return heals;
-		if (heals.pending <= FEW && now() - start > FEW_BEFORE_CHANGE_MS) return {...heals, pending: 0};
+		if (heals.pending <= FEW_HEALS && now() - start > FEW_BEFORE_CHANGE_MS) return {...heals, pending: 0};
 		if (now() - start > PENDING_LIMIT_MS) return heals;
 		context.progress(`waiting for ${heals.pending} ${heals.pending === 1 ? 'heal' : 'heals'}`);
 		await sleep(context.node.ports, HEAL_POLL_MS);
@@ -197,15 +209,15 @@ const prepareBrick: Executor<'prepareBrick'> = async context => {
 	const {node, to} = context;
 	context.brickDirectory = await node.ports.bricks.prepare(to);
 	// A failed attempt may have archived a directory of the same name.
-	node.dropped = undefined;
+	node.archivedBrick = undefined;
 };
 
 /** With up to this many other nodes, all switch over at once. With more, idle nodes are staggered (ADR-0082). */
-const AT_ONCE = 7;
+const MAX_UNSTAGGERED_PEERS = 7;
 /** By this time a change is usually over, and the servers have counted their heals. */
-const FIRST_TURN_MS = 10_000;
+const FIRST_DELAY_MS = 10_000;
 /** Roughly the CPU time that one switchover takes. */
-const TURN_MS = 1000;
+const STAGGER_MS = 1000;
 
 /**
  * Has all nodes start the next mount's thread now, instead of while writers wait. A node that misses this starts it
@@ -213,12 +225,13 @@ const TURN_MS = 1000;
  */
 const announce: Executor<'announce'> = async (context, step) => {
 	const {node, to} = context;
-	const tell = async (peer: NodeUuid, index: number): Promise<void> => {
-		const turnMs = step.members.length > AT_ONCE ? FIRST_TURN_MS + index * TURN_MS : undefined;
+	const notify = async (peer: NodeUuid, index: number): Promise<void> => {
+		const turnMs =
+			step.members.length > MAX_UNSTAGGERED_PEERS ? FIRST_DELAY_MS + index * STAGGER_MS : undefined;
 		const {defers} = await node.ports.peers.post(peer, {kind: 'announce', set: to, turnMs});
 		if (defers === true) context.deferring.add(peer);
 	};
-	await untilTold(context, [node.ports.overlay.makeReady(), ...step.members.map(tell)]);
+	await waitForNotifications(context, [node.ports.overlay.prepareGeneration(), ...step.members.map(notify)]);
 };
 
 /** How long a change may keep this node's writers waiting. The individual steps have shorter timeouts. */
@@ -229,8 +242,8 @@ const closeGate: Executor<'closeGate'> = async context => {
 };
 
 /** A node that is unreachable or hangs is fenced, and switches over when it returns. */
-const tellMembersSwitching: Executor<'tellMembersSwitching'> = async (context, step) => {
-	await untilTold(
+const pauseMembers: Executor<'tellMembersSwitching'> = async (context, step) => {
+	await waitForNotifications(
 		context,
 		withoutDeferring(context, step.members).map(async peer =>
 			context.node.ports.peers.post(peer, {kind: 'switching', set: context.to}),
@@ -239,23 +252,26 @@ const tellMembersSwitching: Executor<'tellMembersSwitching'> = async (context, s
 };
 
 /** How long a change waits for nodes that it does not depend on. A healthy node drains its writes within 3 s. */
-const TOLD_LIMIT_MS = 5000;
+const NOTIFY_LIMIT_MS = 5000;
 
-const untilTold = async ({node}: ChangeContext, requests: ReadonlyArray<Promise<unknown>>): Promise<void> => {
-	await Promise.race([Promise.allSettled(requests), sleep(node.ports, TOLD_LIMIT_MS)]);
+const waitForNotifications = async (
+	{node}: ChangeContext,
+	requests: ReadonlyArray<Promise<unknown>>,
+): Promise<void> => {
+	await Promise.race([Promise.allSettled(requests), sleep(node.ports, NOTIFY_LIMIT_MS)]);
 };
 
 /** Each server records the change and stops its brick. After the last of them, no client of the old set has a quorum (P1). */
 const prepareServers: Executor<'prepareServers'> = async (context, step) => {
 	const {node} = context;
-	const change = changeOf(context);
+	const change = requireChange(context);
 	context.fenced = true;
 	const prepare = async (server: NodeUuid): Promise<void> => {
-		const answer =
+		const response =
 			server === node.self
 				? await prepareHere(node, change)
-				: await node.ports.peers.ask(server, change, {kind: 'prepare'});
-		if (answer.kind !== 'yes') throw refusalOf(server, answer);
+				: await node.ports.peers.request(server, change, {kind: 'prepare'});
+		if (response.kind !== 'yes') throw toRefusalError(server, response);
 	};
 	// Wait for all responses: a slow server could otherwise prepare after the rollback.
 	const results = await Promise.allSettled(step.servers.map(prepare));
@@ -263,13 +279,13 @@ const prepareServers: Executor<'prepareServers'> = async (context, step) => {
 };
 
 /** Converts a server's refusal to take part into an error. */
-const refusalOf = (server: NodeUuid, answer: Answer): HekafsError => {
+const toRefusalError = (server: NodeUuid, response: VoteResponse): HekafsError => {
 	const remedy = 'Only one change can run at a time. Check `hfs_config status`.';
-	switch (answer.kind) {
+	switch (response.kind) {
 		case 'moved':
 			return new HekafsError(
 				'HEKAFS_REFUSED',
-				`the server set has changed: ${server} is in epoch ${answer.set.epoch}`,
+				`the server set has changed: ${server} is in epoch ${response.set.epoch}`,
 				{
 					remedy,
 				},
@@ -289,8 +305,8 @@ const refusalOf = (server: NodeUuid, answer: Answer): HekafsError => {
 const startBricks: Executor<'startBricks'> = async (context, step) => {
 	const {node, to} = context;
 	const start = async (server: NodeUuid): Promise<void> => {
-		if (server === node.self) await startChanged(node, to);
-		else await node.ports.peers.ask(server, changeOf(context), {kind: 'start'});
+		if (server === node.self) await startBrickForChange(node, to);
+		else await node.ports.peers.request(server, requireChange(context), {kind: 'start'});
 	};
 	// Wait for all responses: no brick may start after the rollback.
 	const results = await Promise.allSettled([
@@ -310,12 +326,12 @@ const startNewBrick = async (context: ChangeContext): Promise<void> => {
 		set: from ?? to,
 		closed: node.state?.closed ?? 0,
 		pending: change === undefined ? null : {change, promised: 0, accepted: null},
-		brick: {directory, port: node.ports.bricks.port, setId: setIdOf(to)},
+		brick: {directory, port: node.ports.bricks.port, setId: computeSetId(to)},
 		founding: from === undefined,
 		retired: node.state?.retired ?? null,
 		rejoinsAfter: node.state?.rejoinsAfter,
 	});
-	await startChanged(node, to);
+	await startBrickForChange(node, to);
 };
 
 /** How long a change waits for heals behind the fence, while writers wait too. */
@@ -332,18 +348,18 @@ const requireHealed: Executor<'requireHealed'> = async (context, step) => {
 	const {node} = context;
 	const {now} = node.ports;
 	if (step.servers.length < 2) return;
-	const isDead = step.servers.length < changeOf(context).from.servers.length;
+	const isDead = step.servers.length < requireChange(context).from.servers.length;
 	let deadline = now() + HEALED_LIMIT_MS;
 	// The daemons also work through everything that the dead server lacks. A new attempt would start that over, so the
 	// deadline is extended while the backlog shrinks.
 	const countBacklog = async (): Promise<number> =>
-		isDead ? blamesAmong(context, step.servers, [changeOf(context).subject]) : 0;
+		isDead ? countBlameAmong(context, step.servers, [requireChange(context).subject]) : 0;
 	let backlog = 0;
 	let healing = false;
 	for (;;) {
-		let unknown: unknown;
-		const blames = await blamesAmong(context, step.servers).catch((error: unknown) => {
-			unknown = error;
+		let countError: unknown;
+		const blames = await countBlameAmong(context, step.servers).catch((error: unknown) => {
+			countError = error;
 			return undefined;
 		});
 		if (blames === 0) {
@@ -358,9 +374,9 @@ const requireHealed: Executor<'requireHealed'> = async (context, step) => {
 			}
 			healing = true;
 		}
-		if (now() > deadline && blames === undefined) throw unknown;
-		const left = now() > deadline ? await countBacklog() : backlog;
-		if (left < backlog) [backlog, deadline] = [left, now() + HEALED_LIMIT_MS];
+		if (now() > deadline && blames === undefined) throw countError;
+		const remaining = now() > deadline ? await countBacklog() : backlog;
+		if (remaining < backlog) [backlog, deadline] = [remaining, now() + HEALED_LIMIT_MS];
 		if (now() > deadline)
 			// Not HEKAFS_BUSY: an immediate retry would block writers again.
 			throw new HekafsError('HEKAFS_REFUSED', describePendingHeals(blames!), {
@@ -373,17 +389,17 @@ const requireHealed: Executor<'requireHealed'> = async (context, step) => {
 };
 
 /** Sums the entries for which the bricks of `servers` blame one of `among`. */
-const blamesAmong = async (
+const countBlameAmong = async (
 	context: ChangeContext,
 	servers: readonly NodeUuid[],
 	among = servers,
 ): Promise<number> => {
 	const {node} = context;
 	const blames = async (server: NodeUuid): Promise<number> => {
-		if (server !== node.self) return node.ports.peers.blames(server, changeOf(context), among);
+		if (server !== node.self) return node.ports.peers.countBlame(server, requireChange(context), among);
 		const directory = node.state?.brick?.directory;
 		if (directory === undefined) throw new Error('BUG: a server without a brick');
-		return node.ports.bricks.blames(directory, among);
+		return node.ports.bricks.countBlame(directory, among);
 	};
 	return (await Promise.all(servers.map(blames))).reduce((sum, n) => sum + n, 0);
 };
@@ -397,8 +413,8 @@ const startHealing = async (
 	await Promise.all(
 		servers.map(async server =>
 			server === node.self
-				? startHealingFenced(node, changeOf(context), isDead)
-				: node.ports.peers.ask(server, changeOf(context), {kind: 'heal', isDead}),
+				? startHealingFenced(node, requireChange(context), isDead)
+				: node.ports.peers.request(server, requireChange(context), {kind: 'heal', isDead}),
 		),
 	);
 };
@@ -412,8 +428,8 @@ const stopHealing = async (context: ChangeContext, servers: readonly NodeUuid[])
 	const {node} = context;
 	await Promise.all(
 		servers.map(async server => {
-			if (server === node.self) await node.withBrick(async () => node.ports.bricks.stopSelfHeal());
-			else await node.ports.peers.ask(server, changeOf(context), {kind: 'start'});
+			if (server === node.self) await node.withBrickLock(async () => node.ports.bricks.stopSelfHeal());
+			else await node.ports.peers.request(server, requireChange(context), {kind: 'start'});
 		}),
 	);
 };
@@ -421,9 +437,11 @@ const stopHealing = async (context: ChangeContext, servers: readonly NodeUuid[])
 /** Marks the new brick on the bricks that will fill it. Each server confirms the mark on its own brick. */
 const markNewBrick: Executor<'markNewBrick'> = async (context, step) => {
 	const {node, to} = context;
-	await node.ports.bricks.markNew(to, node.self);
+	await node.ports.bricks.markNewBrick(to, node.self);
 	await Promise.all(
-		step.servers.map(async server => node.ports.peers.ask(server, changeOf(context), {kind: 'marked'})),
+		step.servers.map(async server =>
+			node.ports.peers.request(server, requireChange(context), {kind: 'marked'}),
+		),
 	);
 };
 
@@ -436,7 +454,7 @@ const mountMaintenance: Executor<'mountMaintenance'> = async (context, step) => 
 	const mount = await node.ports.mounts.mount(to);
 	context.maintenance = mount;
 	const deadline = node.ports.now() + CONNECT_LIMIT_MS;
-	while (!reaches(to, await mount.up().catch(() => new Set<NodeUuid>()), step.need)) {
+	while (!isConnectedEnough(to, await mount.up().catch(() => new Set<NodeUuid>()), step.need)) {
 		if (node.ports.now() > deadline)
 			throw new HekafsError(
 				'HEKAFS_MOUNT_FAILED',
@@ -445,17 +463,17 @@ const mountMaintenance: Executor<'mountMaintenance'> = async (context, step) => 
 		await sleep(node.ports, CONNECT_POLL_MS);
 	}
 	if (context.from === undefined) {
-		await mount.store.mkdir(MACHINERY.directory, 0o700);
+		await mount.store.mkdir(INTERNAL_METADATA.directory, 0o700);
 		return;
 	}
-	if (!(await mount.store.tryLock(MACHINERY.lock))) {
+	if (!(await mount.store.tryLock(INTERNAL_METADATA.lock))) {
 		throw new HekafsError('HEKAFS_BUSY', 'another node holds the lock of the config filesystem');
 	}
 	context.lockedIn = mount.store;
 };
 
 /** Whether a mount of the new set is connected to the servers that the step needs. */
-const reaches = (set: ServerSet, up: ReadonlySet<NodeUuid>, need: 'all' | 'quorum'): boolean =>
+const isConnectedEnough = (set: ServerSet, up: ReadonlySet<NodeUuid>, need: 'all' | 'quorum'): boolean =>
 	need === 'all' ? set.servers.every(server => up.has(server.uuid)) : hasQuorum(set, up);
 
 /** The coordinator's ballot, for which `prepare` was the promise. */
@@ -464,9 +482,9 @@ const FIRST_BALLOT = 0;
 /** Once a quorum has accepted `go`, the new set is final (P1). */
 const decide: Executor<'decide'> = async (context, step) => {
 	const {node} = context;
-	const change = changeOf(context);
-	const question = {kind: 'accept', ballot: FIRST_BALLOT, word: 'go'} as const;
-	const outcome = afterAccepts(change, 'go', await askServers(node, change, question, step.servers));
+	const change = requireChange(context);
+	const request = {kind: 'accept', ballot: FIRST_BALLOT, word: 'go'} as const;
+	const outcome = evaluateAccepts(change, 'go', await requestVotes(node, change, request, step.servers));
 	if (outcome.kind !== 'decided' || outcome.word !== 'go')
 		throw new HekafsError('HEKAFS_BUSY', 'too few config servers agreed to the new set', {
 			remedy: 'Run `hfs_config status` for details.',
@@ -474,7 +492,7 @@ const decide: Executor<'decide'> = async (context, step) => {
 	context.decided = true;
 };
 
-const changeOf = (context: ChangeContext): SetChange => {
+const requireChange = (context: ChangeContext): SetChange => {
 	if (context.change === undefined) throw new Error('BUG: a bootstrap has no change to vote on');
 	return context.change;
 };
@@ -483,52 +501,52 @@ const changeOf = (context: ChangeContext): SetChange => {
  * Sends a vote request to the servers of the old set in parallel. Never rejects; servers that fail are omitted from
  * the result.
  */
-export const askServers = async (
-	node: Node,
+export const requestVotes = async (
+	node: ControllerState,
 	change: SetChange,
-	question: Ask,
+	request: VoteRequest,
 	servers: readonly NodeUuid[] = change.from.servers.map(s => s.uuid),
-): Promise<Answers> => {
-	const ask = async (server: NodeUuid): Promise<Answer> => {
-		if (server !== node.self) return node.ports.peers.ask(server, change, question);
-		const answer = node.vote(change, question);
-		if (question.kind !== 'promise') await fence(node);
-		return answer;
+): Promise<VoteResponses> => {
+	const requestVote = async (server: NodeUuid): Promise<VoteResponse> => {
+		if (server !== node.self) return node.ports.peers.request(server, change, request);
+		const response = node.vote(change, request);
+		if (request.kind !== 'promise') await fenceBrick(node);
+		return response;
 	};
-	const answers = new Map<NodeUuid, Answer>();
+	const responses = new Map<NodeUuid, VoteResponse>();
 	await Promise.all(
 		servers.map(async server => {
 			try {
-				answers.set(server, await ask(server));
+				responses.set(server, await requestVote(server));
 			} catch (error) {
 				node.ports.log(`no vote from ${server} on epoch ${change.to.epoch}: ${describeError(error)}`);
 			}
 		}),
 	);
-	return answers;
+	return responses;
 };
 
 /** A recovery may run late, so it must not overwrite the record of a later change. */
 const writeRecordOnce: Executor<'writeRecord'> = async (context, step) => {
-	const {store} = maintenanceOf(context);
-	const {record: found} = await readStoredSet(store);
-	if (found.kind === 'record' && found.record.set.epoch > step.record.set.epoch)
-		throw new HekafsError('HEKAFS_REFUSED', `epoch ${found.record.set.epoch} is already recorded`);
-	if (found.kind === 'record' && sameSet(found.record.set, step.record.set)) return;
+	const {store} = requireMaintenanceMount(context);
+	const {record: stored} = await readStoredSet(store);
+	if (stored.kind === 'record' && stored.record.set.epoch > step.record.set.epoch)
+		throw new HekafsError('HEKAFS_REFUSED', `epoch ${stored.record.set.epoch} is already recorded`);
+	if (stored.kind === 'record' && isSameSet(stored.record.set, step.record.set)) return;
 	// Create `keep-locks` before the record, by which nodes verify the new set. While it exists no node grants new
 	// locks, because another node may still have to reclaim its own.
-	if (context.from !== undefined) await store.writeExclusive(MACHINERY.keepLocks, '', 0o600);
+	if (context.from !== undefined) await store.writeExclusive(INTERNAL_METADATA.keepLocks, '', 0o600);
 	await writeRecord(store, step.record);
 };
 
-const adopt: Executor<'adopt'> = async (context, step) => {
-	const told = tellMembers(context, withoutDeferring(context, step.members));
-	await adoptHere(context).finally(async () => told);
-	if (step.areAll !== true || !(await told)) return;
+const switchOverAll: Executor<'adopt'> = async (context, step) => {
+	const notified = notifySwitchover(context, withoutDeferring(context, step.members));
+	await switchOverLocally(context).finally(async () => notified);
+	if (step.areAll !== true || !(await notified)) return;
 	// All other nodes have reclaimed their locks, and deferring nodes have none. Once this node has too, new locks may
 	// be granted. Otherwise `keep-locks` stays until the nodes expire it (src/overlay/locks/grace-period.ts).
-	await requireLocksTaken(context.node)
-		.then(async () => currentStore(context).remove(MACHINERY.keepLocks))
+	await requireLocksReclaimed(context.node)
+		.then(async () => requireCurrentStore(context).remove(INTERNAL_METADATA.keepLocks))
 		.catch(() => undefined);
 };
 
@@ -537,26 +555,26 @@ const adopt: Executor<'adopt'> = async (context, step) => {
  * later.
  * @returns Whether all have switched over.
  */
-const tellMembers = async (context: ChangeContext, members: readonly NodeUuid[]): Promise<boolean> => {
+const notifySwitchover = async (context: ChangeContext, members: readonly NodeUuid[]): Promise<boolean> => {
 	if (members.length === 0) return true;
 	const results = await Promise.allSettled(
 		members.map(async peer => context.node.ports.peers.post(peer, {kind: 'adopt', set: context.to})),
 	);
-	const late = results.filter(result => result.status === 'rejected');
-	if (late.length > 0)
+	const failed = results.filter(result => result.status === 'rejected');
+	if (failed.length > 0)
 		context.progress(
-			`${late.length} ${late.length === 1 ? 'node has' : 'nodes have'} not switched over yet and will catch up automatically`,
+			`${failed.length} ${failed.length === 1 ? 'node has' : 'nodes have'} not switched over yet and will catch up automatically`,
 		);
-	return late.length === 0;
+	return failed.length === 0;
 };
 
 const withoutDeferring = ({deferring}: ChangeContext, members: readonly NodeUuid[]): readonly NodeUuid[] =>
 	members.filter(peer => !deferring.has(peer));
 
-const adoptHere = async (context: ChangeContext): Promise<void> => {
+const switchOverLocally = async (context: ChangeContext): Promise<void> => {
 	const {node, to} = context;
-	const mount = maintenanceOf(context);
-	const agreed = await untilAgreed(node, mount);
+	const mount = requireMaintenanceMount(context);
+	const agreed = await waitUntilVerified(node, mount);
 	if (agreed.verdict.kind !== 'agreed') {
 		throw new HekafsError(
 			'HEKAFS_MOUNT_FAILED',
@@ -564,17 +582,17 @@ const adoptHere = async (context: ChangeContext): Promise<void> => {
 		);
 	}
 	context.maintenance = undefined;
-	await switchTo(node, mount, to, agreed.look);
-	await serveAdopted(node, to);
+	await activateMount(node, mount, to, agreed.probe);
+	await tryStartServing(node, to);
 };
 
-const maintenanceOf = (context: ChangeContext): GenerationMount => {
+const requireMaintenanceMount = (context: ChangeContext): GenerationMount => {
 	if (context.maintenance === undefined)
 		throw new Error('BUG: a step needs the new mount before it was made');
 	return context.maintenance;
 };
 
-const currentStore = (context: ChangeContext): Store => {
+const requireCurrentStore = (context: ChangeContext): MetadataStore => {
 	const store = context.node.current?.store;
 	if (store === undefined) {
 		throw new HekafsError('HEKAFS_REFUSED', 'the config filesystem is not mounted on this node', {
@@ -584,14 +602,14 @@ const currentStore = (context: ChangeContext): Store => {
 	return store;
 };
 
-const setBrickAside: Executor<'setBrickAside'> = async (context, step) => {
+const archiveOwnBrick: Executor<'setBrickAside'> = async (context, step) => {
 	const {node, to} = context;
-	const kept = await dropBrick(node, step.directory);
-	remember(node, retiredState(node.state, to, kept ?? step.directory, new Date().toISOString()));
-	context.progress(whereKept(kept));
+	const location = await archiveBrick(node, step.directory);
+	persistState(node, toRetiredState(node.state, to, location ?? step.directory, new Date().toISOString()));
+	context.progress(describeArchive(location));
 };
 
 const unlock: Executor<'unlock'> = async context => {
-	await context.lockedIn?.unlock(MACHINERY.lock);
+	await context.lockedIn?.unlock(INTERNAL_METADATA.lock);
 	context.lockedIn = undefined;
 };

@@ -4,34 +4,34 @@
  * idle node defers its switchover (ADR-0082).
  */
 import {type SetId} from '../../membership/ids.ts';
-import {judge} from '../../membership/verdict.ts';
-import {type Clock} from '../ports.ts';
-import {type Look} from '../probe.ts';
+import {verifyMount} from '../../membership/verdict.ts';
+import {type ControllerClock} from '../ports.ts';
+import {type ProbeResult} from '../probe.ts';
 
 /** How long clients may take to reconnect to the bricks of the old set. They retry every 3 s. */
 const RECONNECT_LIMIT_MS = 10_000;
 /** A change counts as interrupted after this many rounds of discovery in which no node reports it. */
-const SILENT_ROUNDS = 2;
+const MAX_UNREPORTED_ROUNDS = 2;
 
 interface AnnouncedChange {
 	readonly why: string;
 	readonly to: SetId;
 	untilMs: number;
 	/** Whether the current mount has been fenced since the announcement. */
-	cut: boolean;
+	fenced: boolean;
 	/** Whether the change has no coordinator any more. */
-	over: boolean;
-	silentRounds: number;
+	abandoned: boolean;
+	unreportedRounds: number;
 	/** When the deferred switchover is due; undefined if it is not deferred. */
-	turnAtMs: number | undefined;
+	dueAtMs: number | undefined;
 }
 
 /** Tracks at most one announced change, which expires by itself. */
-export class Switching {
-	readonly #clock: Pick<Clock, 'now'>;
+export class SwitchoverTracker {
+	readonly #clock: Pick<ControllerClock, 'now'>;
 	#change: AnnouncedChange | undefined;
 
-	constructor(clock: Pick<Clock, 'now'>) {
+	constructor(clock: Pick<ControllerClock, 'now'>) {
 		this.#clock = clock;
 	}
 
@@ -45,18 +45,18 @@ export class Switching {
 	}
 
 	/** Whether a node is still coordinating the change, as far as this node knows. */
-	get underWay(): boolean {
-		return this.#current()?.over === false;
+	get inProgress(): boolean {
+		return this.#current()?.abandoned === false;
 	}
 
 	/** Whether this node ignores the change until `resume`. */
 	get isDeferred(): boolean {
-		return this.#change?.turnAtMs !== undefined;
+		return this.#change?.dueAtMs !== undefined;
 	}
 
 	/** Whether a deferred switchover is due. */
 	get isDue(): boolean {
-		return this.#clock.now() >= (this.#change?.turnAtMs ?? 0);
+		return this.#clock.now() >= (this.#change?.dueAtMs ?? 0);
 	}
 
 	/**
@@ -65,17 +65,17 @@ export class Switching {
 	 * @param limitMs When the wait expires, counted from the end of any deferral.
 	 * @param delayMs Defers the switchover by this long.
 	 */
-	begin(why: string, to: SetId, limitMs: number, turnMs?: number): void {
+	begin(why: string, to: SetId, limitMs: number, delayMs?: number): void {
 		const nowMs = this.#clock.now();
-		const turnAtMs = turnMs === undefined ? undefined : nowMs + turnMs;
-		const untilMs = (turnAtMs ?? nowMs) + limitMs;
-		const cut = this.#current()?.to === to && this.#change!.cut;
-		this.#change = {why, to, untilMs, cut, over: false, silentRounds: 0, turnAtMs};
+		const dueAtMs = delayMs === undefined ? undefined : nowMs + delayMs;
+		const untilMs = (dueAtMs ?? nowMs) + limitMs;
+		const fenced = this.#current()?.to === to && this.#change!.fenced;
+		this.#change = {why, to, untilMs, fenced, abandoned: false, unreportedRounds: 0, dueAtMs};
 	}
 
 	/** Ends the deferral. */
 	resume(): void {
-		if (this.#change !== undefined) this.#change.turnAtMs = undefined;
+		if (this.#change !== undefined) this.#change.dueAtMs = undefined;
 	}
 
 	/** Ends the wait, because a verified set is in use. */
@@ -86,20 +86,24 @@ export class Switching {
 	/**
 	 * Records that the change was rolled back or abandoned. Writers continue as soon as the current mount works again.
 	 */
-	undone(): void {
+	markAbandoned(): void {
 		const change = this.#current();
 		if (change === undefined) return;
-		change.over = true;
+		change.abandoned = true;
 		change.untilMs = Math.min(change.untilMs, this.#clock.now() + RECONNECT_LIMIT_MS);
 	}
 
 	/** Records a probe of the current mount, which is a mount of the old set. */
-	looked(look: Look): void {
+	recordProbe(probe: ProbeResult): void {
 		const change = this.#current();
 		if (change === undefined) return;
 		// Behind the fence no client of the old set is served, unless the change was rolled back.
-		if (look.kind === 'failed') change.cut = true;
-		else if (look.kind === 'seen' && (change.cut || change.over) && judge(look.view).kind === 'agreed')
+		if (probe.kind === 'failed') change.fenced = true;
+		else if (
+			probe.kind === 'seen' &&
+			(change.fenced || change.abandoned) &&
+			verifyMount(probe.view).kind === 'agreed'
+		)
 			this.end();
 	}
 
@@ -107,11 +111,11 @@ export class Switching {
 	 * Records a round of discovery.
 	 * @param activeChanges The target sets of the changes that nodes are coordinating.
 	 */
-	heard(acting: readonly SetId[]): void {
+	recordDiscovery(activeChanges: readonly SetId[]): void {
 		const change = this.#current();
-		if (change === undefined || change.over) return;
-		change.silentRounds = acting.includes(change.to) ? 0 : change.silentRounds + 1;
+		if (change === undefined || change.abandoned) return;
+		change.unreportedRounds = activeChanges.includes(change.to) ? 0 : change.unreportedRounds + 1;
 		// The servers may still complete the change, so the writers' timeout stays as it is.
-		change.over = change.silentRounds >= SILENT_ROUNDS;
+		change.abandoned = change.unreportedRounds >= MAX_UNREPORTED_ROUNDS;
 	}
 }

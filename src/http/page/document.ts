@@ -1,6 +1,6 @@
 /** Renders the status page as a complete HTML document, and defines its style, script and security headers. */
 import {createHash} from 'node:crypto';
-import {Html, markup, sectionsOf} from './sections.ts';
+import {Html, markup, renderSections} from './sections.ts';
 import {type PageState} from './source.ts';
 
 /** Uses one column on narrow screens and supports dark mode. Every state is shown in words as well as in colour. */
@@ -119,14 +119,14 @@ const SCRIPT = `
 })();
 `;
 
-const hashOf = (text: string): string => `'sha256-${createHash('sha256').update(text).digest('base64')}'`;
+const cspHash = (text: string): string => `'sha256-${createHash('sha256').update(text).digest('base64')}'`;
 
 /** The content security policy allows only the inline style and script, by hash, and requests to this origin. */
 export const PAGE_HEADERS: Readonly<Record<string, string>> = {
 	'content-security-policy': [
 		"default-src 'none'",
-		`style-src ${hashOf(STYLE)}`,
-		`script-src ${hashOf(SCRIPT)}`,
+		`style-src ${cspHash(STYLE)}`,
+		`script-src ${cspHash(SCRIPT)}`,
 		"connect-src 'self'",
 		'img-src data:',
 		"base-uri 'none'",
@@ -140,9 +140,9 @@ export const PAGE_HEADERS: Readonly<Record<string, string>> = {
 };
 
 /** Renders the page. The result is complete without JavaScript. */
-export const pageText = (state: PageState): string => {
+export const renderPage = (state: PageState): string => {
 	const {hostname} = state.report.node;
-	const sections = sectionsOf(state);
+	const sections = renderSections(state);
 	const section = (id: keyof typeof sections, heading: string, wide = false): Html =>
 		markup`<section class="${wide ? 'wide' : 'part'}" aria-labelledby="${id}-heading">
 			<h2 id="${id}-heading">${heading}</h2>

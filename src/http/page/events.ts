@@ -1,30 +1,30 @@
 /** Server-sent events for the status page. Each client receives only the sections that have changed. */
 import {type ServerResponse} from 'node:http';
 import createDebug from 'debug';
-import {HttpError} from '../answers.ts';
+import {HttpError} from '../responses.ts';
 
 const debug = createDebug('hekafs:http');
 
 /** Maximum number of concurrent clients; further ones get a 503. */
-export const MAX_WATCHERS = 32;
+export const MAX_EVENT_CLIENTS = 32;
 /** How often the sections are compared. */
-const LOOK_MS = 500;
+const POLL_MS = 500;
 /** Heartbeats let both sides detect a lost connection. */
 const HEARTBEAT_MS = 10_000;
 /** A client with more unread data than this is disconnected. */
 const MAX_UNSENT_BYTES = 256 * 1024;
 
-export interface WatchOptions {
+export interface EventStreamOptions {
 	/** Returns the current HTML of each section, by element ID. */
 	readonly sections: () => Readonly<Record<string, string>>;
 	/** Aborted when the client disconnects or the server closes. */
 	readonly signal: AbortSignal;
-	readonly lookMs?: number;
+	readonly pollMs?: number;
 	readonly heartbeatMs?: number;
 }
 
 /** The event streams of one server. */
-export class Watchers {
+export class EventStreams {
 	#count = 0;
 
 	get count(): number {
@@ -35,12 +35,12 @@ export class Watchers {
 	 * Streams events until the client disconnects or reads too slowly, or the server closes.
 	 * @throws HttpError 503 if there are already MAX_EVENT_CLIENTS clients.
 	 */
-	watch(response: ServerResponse, options: WatchOptions): void {
-		const {sections, signal, lookMs = LOOK_MS, heartbeatMs = HEARTBEAT_MS} = options;
-		if (this.#count >= MAX_WATCHERS)
+	serve(response: ServerResponse, options: EventStreamOptions): void {
+		const {sections, signal, pollMs = POLL_MS, heartbeatMs = HEARTBEAT_MS} = options;
+		if (this.#count >= MAX_EVENT_CLIENTS)
 			throw new HttpError(
 				503,
-				`too many status page clients (limit ${MAX_WATCHERS})`,
+				`too many status page clients (limit ${MAX_EVENT_CLIENTS})`,
 				'Close another status page, or reload this one manually.',
 				{
 					'retry-after': '10',
@@ -54,20 +54,20 @@ export class Watchers {
 			'x-content-type-options': 'nosniff',
 		});
 		response.write('retry: 2000\n\n');
-		const stream = new Stream(response);
-		stream.tell(first);
-		const looking = setInterval(() => {
+		const stream = new EventStream(response);
+		stream.sendChanges(first);
+		const pollTimer = setInterval(() => {
 			try {
-				stream.tell(sections());
+				stream.sendChanges(sections());
 			} catch (error) {
 				debug('sections: %O', error);
 				response.destroy();
 			}
-		}, lookMs);
-		const beating = setInterval(() => stream.write(':\n\n'), heartbeatMs);
+		}, pollMs);
+		const heartbeatTimer = setInterval(() => stream.write(':\n\n'), heartbeatMs);
 		const end = (): void => {
-			clearInterval(looking);
-			clearInterval(beating);
+			clearInterval(pollTimer);
+			clearInterval(heartbeatTimer);
 			response.end();
 		};
 		signal.addEventListener('abort', end, {once: true});
@@ -79,18 +79,18 @@ export class Watchers {
 	}
 }
 
-class Stream {
+class EventStream {
 	readonly #response: ServerResponse;
-	#told: Readonly<Record<string, string>> = {};
+	#sent: Readonly<Record<string, string>> = {};
 
 	constructor(response: ServerResponse) {
 		this.#response = response;
 	}
 
-	tell(now: Readonly<Record<string, string>>): void {
-		const changed = Object.entries(now).filter(([id, text]) => this.#told[id] !== text);
+	sendChanges(sections: Readonly<Record<string, string>>): void {
+		const changed = Object.entries(sections).filter(([id, text]) => this.#sent[id] !== text);
 		if (changed.length === 0) return;
-		this.#told = now;
+		this.#sent = sections;
 		const data = {time: new Date().toISOString(), sections: Object.fromEntries(changed)};
 		this.write(`event: sections\ndata: ${JSON.stringify(data)}\n\n`);
 	}

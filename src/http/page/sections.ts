@@ -1,5 +1,5 @@
 /** Renders the sections of the status page, in the layout of `hfs_config status`: summary, nodes, then reasons with remedies. */
-import {indispensableServers} from '../../membership/indispensable.ts';
+import {findIndispensableServers} from '../../membership/indispensable.ts';
 import {type Reason} from '../../membership/reason.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {type PageChange, type PageState} from './source.ts';
@@ -128,7 +128,7 @@ const renderNodes = (state: PageState): Html => {
 	const {report, markers} = state;
 	if (report.backend === 'local') return markup`<p>The local backend has no other nodes.</p>`;
 	const up = new Set(report.servers.filter(server => server.up).map(server => server.uuid));
-	const needed = new Set<string>(report.set === null ? [] : indispensableServers(report.set, up));
+	const needed = new Set<string>(report.set === null ? [] : findIndispensableServers(report.set, up));
 	const withoutMarker = new Set<string>(
 		report.servers.filter(({uuid}) => markers?.has(uuid) === false).map(({uuid}) => uuid),
 	);
@@ -162,9 +162,9 @@ const renderReasons = ({report}: PageState): Html =>
 				<ul class="reasons">${report.reasons.map(renderReason)}</ul>
 			</section>`;
 
-const describeMirror = ({copy}: StatusReport): Html => {
-	if (copy === null) return markup`disabled`;
-	return copy.checkedAt === null ? markup`not created yet` : markup`as of ${renderTime(copy.checkedAt)}`;
+const describeMirror = ({mirror}: StatusReport): Html => {
+	if (mirror === null) return markup`disabled`;
+	return mirror.checkedAt === null ? markup`not created yet` : markup`as of ${renderTime(mirror.checkedAt)}`;
 };
 
 const renderDetails = ({report}: PageState): Html => {
@@ -219,10 +219,10 @@ const RENDERERS = {
 	details: renderDetails,
 } as const;
 export type SectionId = keyof typeof RENDERERS;
-export type Sections = Readonly<Record<SectionId, string>>;
+export type PageSections = Readonly<Record<SectionId, string>>;
 
 /** Renders all sections, keyed by the ID of the element that each fills. `title` is escaped text without tags. */
-export const sectionsOf = (state: PageState): Sections =>
+export const renderSections = (state: PageState): PageSections =>
 	Object.fromEntries(
 		Object.entries(RENDERERS).map(([id, render]) => [
 			id,

@@ -1,6 +1,6 @@
 /** Collects the data of the status page: the report, the markers, heal progress and recent changes. */
-import {type Look} from '../../heal/probe.ts';
-import {type LogLine, pathText} from '../../journal/log.ts';
+import {type ProbeResult} from '../../heal/probe.ts';
+import {type LogLine, escapePath} from '../../journal/log.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type PeerContact} from '../../membership/peer-answer.ts';
 import {type StatusReport} from '../../membership/report.ts';
@@ -39,22 +39,22 @@ const CHANGES_MAX = 12;
 
 type ChangeLine = Extract<LogLine, {kind: 'record'}>;
 
-const changeOf = ({timeMs, node, record}: ChangeLine, withNames: boolean): PageChange => {
+const toPageChange = ({timeMs, node, record}: ChangeLine, withNames: boolean): PageChange => {
 	const {operation, path, to, uid, command} = record;
 	if (!withNames) return {timeMs, node, operation};
-	const from = path === null ? '(no name)' : pathText(path);
+	const from = path === null ? '(no name)' : escapePath(path);
 	const names = {
-		path: to === null ? from : `${from} \u2192 ${pathText(to)}`,
+		path: to === null ? from : `${from} \u2192 ${escapePath(to)}`,
 		user: `uid ${uid} (${command})`,
 	};
 	return {timeMs, node, operation, names};
 };
 
 /** Returns the nodes with a valid marker; undefined if the probe could not read the markers. */
-const markersOf = (look: Look | undefined): ReadonlySet<NodeUuid> | undefined =>
-	look?.kind === 'seen'
+const validMarkers = (probe: ProbeResult | undefined): ReadonlySet<NodeUuid> | undefined =>
+	probe?.kind === 'seen'
 		? new Set(
-				look.view.markers.flatMap(read =>
+				probe.view.markers.flatMap(read =>
 					read.kind === 'marker' && read.name === read.marker.uuid ? [read.marker.uuid] : [],
 				),
 			)
@@ -62,24 +62,24 @@ const markersOf = (look: Look | undefined): ReadonlySet<NodeUuid> | undefined =>
 
 export interface PageSourceOptions {
 	readonly report: () => StatusReport;
-	readonly look: () => Look | undefined;
+	readonly probe: () => ProbeResult | undefined;
 	readonly changes: PageChanges;
 	readonly peerPort: number;
 }
 
 /** Tracks recent changes and heal progress for the status page. */
 export class PageSource {
-	readonly #o: PageSourceOptions;
+	readonly #options: PageSourceOptions;
 	/** Newest first. Converted only when rendered: there may be thousands per second, and most are never shown. */
 	readonly #changes: ChangeLine[] = [];
 	#healsPeak = 0;
 
 	constructor(options: PageSourceOptions) {
-		this.#o = options;
+		this.#options = options;
 	}
 
 	/** Adds a journal line, in any order. Failed requests are ignored. */
-	learn(line: LogLine): void {
+	addLogLine(line: LogLine): void {
 		if (line.kind !== 'record' || line.record.errno !== 0) return;
 		const changes = this.#changes;
 		const at = changes.findIndex(({timeMs}) => timeMs < line.timeMs);
@@ -91,7 +91,7 @@ export class PageSource {
 	 * Tracks the peak of pending heals, which the progress bar is relative to. Called after each tick of the control
 	 * loop.
 	 */
-	counted(pending: number): void {
+	recordHealCount(pending: number): void {
 		this.#healsPeak = pending === 0 ? 0 : Math.max(pending, this.#healsPeak);
 	}
 
@@ -99,15 +99,15 @@ export class PageSource {
 	 * Returns the data to render.
 	 * @param isRoot Whether the client is root on this node. Root sees paths and users regardless of `--page-changes`.
 	 */
-	state(names: boolean): PageState {
-		const {report, look, changes, peerPort} = this.#o;
-		const withNames = names || changes === 'names';
+	state(isRoot: boolean): PageState {
+		const {report, probe, changes, peerPort} = this.#options;
+		const withNames = isRoot || changes === 'names';
 		return {
 			report: report(),
-			markers: markersOf(look()),
+			markers: validMarkers(probe()),
 			healsPeak: this.#healsPeak,
 			changes:
-				changes === 'none' && !names ? undefined : this.#changes.map(each => changeOf(each, withNames)),
+				changes === 'none' && !isRoot ? undefined : this.#changes.map(each => toPageChange(each, withNames)),
 			peerPort,
 		};
 	}

@@ -31,15 +31,17 @@ const describeQuorum = ({set, servers}: StatusReport): StatusLine => {
 	const tieBreak = total % 2 === 0 ? ` (or ${total / 2} including ${first})` : '';
 	const needed = total === 2 ? `${first} needed` : `${Math.floor(total / 2) + 1} needed${tieBreak}`;
 	const text = `${up.size} of ${countNoun(total, 'server')} up, ${needed}`;
-	return hasQuorum(set, up) ? {label: 'Quorum', text} : {label: 'Quorum', text: `lost: ${text}`, isCritical: true};
+	return hasQuorum(set, up)
+		? {label: 'Quorum', text}
+		: {label: 'Quorum', text: `lost: ${text}`, isCritical: true};
 };
 
-const describeMount = ({mountpoint, backend, set, copy}: StatusReport): StatusLine => {
+const describeMount = ({mountpoint, backend, set, mirror}: StatusReport): StatusLine => {
 	const parts = [mountpoint];
 	if (backend === 'local') parts.push('local directory (not replicated)');
 	else parts.push(set === null ? 'no filesystem yet' : `epoch ${set.epoch}`);
-	if (copy !== null && copy.checkedAt !== null) parts.push(countNoun(copy.files, 'file'));
-	if (copy?.serving === true) parts.push('reading from the local mirror');
+	if (mirror !== null && mirror.checkedAt !== null) parts.push(countNoun(mirror.files, 'file'));
+	if (mirror?.serving === true) parts.push('reading from the local mirror');
 	return {label: 'Mount', text: parts.join(', ')};
 };
 
@@ -74,7 +76,13 @@ const clientState = ({joined, answers, connected}: Member): StatusNode['state'] 
 };
 
 /** Lists each node once: the config servers in the order of the set, then the other nodes by name. */
-export const listStatusNodes = ({node, servers, members, brick, reasons}: StatusReport): readonly StatusNode[] => {
+export const listStatusNodes = ({
+	node,
+	servers,
+	members,
+	brick,
+	reasons,
+}: StatusReport): readonly StatusNode[] => {
 	const local = {uuid: node.uuid, name: `${node.hostname} (local)`, address: undefined};
 	const serverRows = servers.map(({uuid, address, up}): StatusNode => {
 		if (uuid === node.uuid) {
@@ -91,9 +99,19 @@ export const listStatusNodes = ({node, servers, members, brick, reasons}: Status
 		// A node outside the cluster trusts no peer, so it knows nothing about their roles or states.
 		const state = hasJoined ? clientState(member) : 'unknown';
 		const role = hasJoined && state !== 'not-joined' ? 'client' : '-';
-		return {uuid: member.uuid, name: displayName(member.uuid, member.addresses), address: member.addresses[0], role, state};
+		return {
+			uuid: member.uuid,
+			name: displayName(member.uuid, member.addresses),
+			address: member.addresses[0],
+			role,
+			state,
+		};
 	});
-	const localRow: StatusNode = {...local, role: hasJoined ? 'client' : '-', state: hasJoined ? 'up' : 'not-joined'};
+	const localRow: StatusNode = {
+		...local,
+		role: hasJoined ? 'client' : '-',
+		state: hasJoined ? 'up' : 'not-joined',
+	};
 	const otherRows = [localRow, ...peerRows]
 		.filter(({uuid}) => !servers.some(server => server.uuid === uuid))
 		.toSorted((a, b) => a.name.localeCompare(b.name, 'en', {numeric: true}));

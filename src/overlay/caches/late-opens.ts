@@ -7,12 +7,12 @@ import {
 	KIND,
 	LENGTH,
 	LOCK,
-	openHandlesOf,
+	findOpenHandles,
 	readHandle,
 	STATE,
 	STATE_OPEN,
-	UNTOUCHED,
-	WATCHED,
+	HIGH_WATER,
+	HAS_DEFERRED_OPENS,
 	WORDS,
 	type HandleBuffers,
 } from '../tables/handle-layout.ts';
@@ -40,7 +40,7 @@ export class LateOpens {
 	of(nodeid: number): number[] {
 		const cells = this.#cells;
 		return this.#lock.run(() =>
-			openHandlesOf(cells, this.#buckets, nodeid, 'file')
+			findOpenHandles(cells, this.#buckets, nodeid, 'file')
 				.filter(at => cells[at + DESCRIPTOR]! < 0)
 				.map(at => readHandle(cells, at).fh),
 		);
@@ -48,19 +48,19 @@ export class LateOpens {
 
 	/** To be called after a file was opened from memory. @returns whether to wake the root thread, which opens them */
 	added(): boolean {
-		return Atomics.exchange(this.#cells, WATCHED, 1) === 0;
+		return Atomics.exchange(this.#cells, HAS_DEFERRED_OPENS, 1) === 0;
 	}
 
 	/** Whether there may be such files. */
 	get watched(): boolean {
-		return Atomics.load(this.#cells, WATCHED) === 1;
+		return Atomics.load(this.#cells, HAS_DEFERRED_OPENS) === 1;
 	}
 
 	/** Handles that should get a descriptor now. When none is left without one, the next open from memory wakes the root thread. */
 	due(): number[] {
-		Atomics.store(this.#cells, WATCHED, 0);
+		Atomics.store(this.#cells, HAS_DEFERRED_OPENS, 0);
 		const late = this.#lock.run(() => this.#late());
-		if (late.length > 0) Atomics.store(this.#cells, WATCHED, 1);
+		if (late.length > 0) Atomics.store(this.#cells, HAS_DEFERRED_OPENS, 1);
 		const now = steadyMs();
 		return late
 			.filter(at => msSince(this.#cells[at + LENGTH]!, now) >= DUE_MS)
@@ -78,7 +78,7 @@ export class LateOpens {
 	#late(): number[] {
 		const cells = this.#cells;
 		const found: number[] = [];
-		for (let at = WORDS; at < cells[UNTOUCHED]! * WORDS; at += WORDS)
+		for (let at = WORDS; at < cells[HIGH_WATER]! * WORDS; at += WORDS)
 			if (
 				cells[at + STATE] === STATE_OPEN &&
 				cells[at + KIND] === HANDLE_KINDS.file &&

@@ -100,17 +100,17 @@ export class MemoryOpens {
 	/** Notes attributes that the backing has given since the request began. */
 	seen(nodeid: number, statx: Buffer): void {
 		const {inodes, kept, told, freshness} = this.#parts;
-		if (!freshness.isShared || !kept.has(nodeid) || inodes.typeOf(nodeid) !== S_IFREG) return;
+		if (!freshness.isShared || !kept.has(nodeid) || inodes.getType(nodeid) !== S_IFREG) return;
 		const at = freshness.nowMs;
 		// After the clock was read: a lock that comes later has this time or a later one, so `open` notices it.
-		if (freshness.isCurrent) told.put(nodeid, inodes.reuseOf(nodeid), statx, at);
+		if (freshness.isCurrent) told.put(nodeid, inodes.getInodeGeneration(nodeid), statx, at);
 	}
 
 	/** @returns undefined when the backing must be asked */
 	open(nodeid: number, flags: number, scratch: Buffer): OpenReply | undefined {
 		const {inodes, handles, kept, told, lateOpens, freshness, root, attrTimeoutMs} = this.#parts;
 		if (!freshness.isShared || (flags & O.DIRECT) !== 0 || !kept.has(nodeid)) return undefined;
-		const at = told.get(nodeid, inodes.reuseOf(nodeid), scratch);
+		const at = told.get(nodeid, inodes.getInodeGeneration(nodeid), scratch);
 		if (at === undefined || msSince(at, freshness.nowMs) > attrTimeoutMs || freshness.lockedSince(at))
 			return undefined;
 		if (!kept.isSame(nodeid, scratch)) return undefined;
@@ -127,6 +127,9 @@ export class MemoryOpens {
 	 */
 	lastSeen(nodeid: number, fh: number, into: Buffer): boolean {
 		const {inodes, told, lateOpens} = this.#parts;
-		return lateOpens.of(nodeid).includes(fh) && told.get(nodeid, inodes.reuseOf(nodeid), into) !== undefined;
+		return (
+			lateOpens.of(nodeid).includes(fh) &&
+			told.get(nodeid, inodes.getInodeGeneration(nodeid), into) !== undefined
+		);
 	}
 }

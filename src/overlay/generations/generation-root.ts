@@ -9,34 +9,34 @@ import {errnoName} from '../../posix/errno.ts';
 import {type MountedRoot} from '../../posix/mount.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {
-	ASKED,
+	REQUEST_COUNTERS,
 	ENDED,
-	type LocksAre,
+	type LockCondition,
 	type RootMessage,
 	type RootTask,
 	type RootThreadData,
-	STOP_CELLS,
+	STOP_WORDS,
 	SUPERSEDED,
 } from './root-protocol.ts';
-import {type SharedState} from '../shared-state.ts';
+import {type OverlayBuffers} from '../shared-state.ts';
 
 /** Uses this file's own extension, which is `.js` after the build. */
 const MODULE = new URL(`root-thread${extname(import.meta.url)}`, import.meta.url);
 
-type Opened = Extract<RootMessage, {readonly kind: 'opened'}>;
+type OpenedMessage = Extract<RootMessage, {readonly kind: 'opened'}>;
 
 /** A root thread that has been started but not yet assigned a generation. */
 export class RootThread {
 	readonly worker: Worker;
-	readonly stop = new SharedArrayBuffer(STOP_CELLS * Int32Array.BYTES_PER_ELEMENT);
+	readonly stop = new SharedArrayBuffer(STOP_WORDS * Int32Array.BYTES_PER_ELEMENT);
 	/** Resolves when the thread has loaded its modules or has failed. */
-	readonly waits: Promise<void>;
+	readonly ready: Promise<void>;
 	#failed = false;
 
-	constructor(state: SharedState) {
+	constructor(state: OverlayBuffers) {
 		this.worker = new Worker(MODULE, {workerData: {state, stop: this.stop} satisfies RootThreadData});
 		this.worker.on('error', () => (this.#failed = true));
-		this.waits = new Promise(resolve => {
+		this.ready = new Promise(resolve => {
 			this.worker.once('message', () => resolve()).once('exit', () => resolve());
 		});
 	}
@@ -47,7 +47,7 @@ export class RootThread {
 	}
 
 	/** Assigns the thread its generation. */
-	begin(task: RootTask): void {
+	assign(task: RootTask): void {
 		this.worker.postMessage(task);
 	}
 
@@ -56,7 +56,7 @@ export class RootThread {
 	 * src/fuse/pool.ts).
 	 */
 	end(): void {
-		this.begin(null);
+		this.assign(null);
 	}
 }
 
@@ -76,7 +76,7 @@ export interface GenerationRootOptions {
 export class GenerationRoot {
 	readonly generation: number;
 	/** The root's attributes and filesystem type at the time it was opened. */
-	readonly #opened: Opened;
+	readonly #opened: OpenedMessage;
 	readonly #worker: Worker;
 	readonly #stop: Int32Array;
 	readonly #root: CurrentRoot;
@@ -87,7 +87,7 @@ export class GenerationRoot {
 		options: GenerationRootOptions,
 		worker: Worker,
 		stop: Int32Array,
-		opened: Opened,
+		opened: OpenedMessage,
 		root: CurrentRoot,
 	) {
 		this.generation = options.generation;
@@ -112,9 +112,9 @@ export class GenerationRoot {
 	static async open(options: GenerationRootOptions, root: CurrentRoot): Promise<GenerationRoot> {
 		const {thread, generation, mounted, timeoutMs} = options;
 		const {worker, stop} = thread;
-		const answer = firstMessage(worker, mounted.path, timeoutMs);
-		thread.begin({generation, mounted});
-		const message = await answer.catch((error: unknown) => {
+		const reply = waitForOpenResult(worker, mounted.path, timeoutMs);
+		thread.assign({generation, mounted});
+		const message = await reply.catch((error: unknown) => {
 			// If open(2) returns after the timeout, this makes the thread close the root again.
 			Atomics.store(new Int32Array(stop), 0, ENDED);
 			throw error;
@@ -124,13 +124,13 @@ export class GenerationRoot {
 			worker.unref();
 			return new GenerationRoot(options, worker, new Int32Array(stop), message, root);
 		}
-		const why = message.kind === 'failed' ? errnoName(message.errno) : message.kind;
-		throw new HekafsError('HEKAFS_MOUNT_LOST', `cannot open ${mounted.path}: ${why}`);
+		const reason = message.kind === 'failed' ? errnoName(message.errno) : message.kind;
+		throw new HekafsError('HEKAFS_MOUNT_LOST', `cannot open ${mounted.path}: ${reason}`);
 	}
 
 	/** Makes the generation current. Resolves when the locks have moved to it, or after `timeoutMs`. */
 	async becomeCurrent(timeoutMs: number): Promise<void> {
-		const moved = this.#answer('locks moved', timeoutMs);
+		const moved = this.#waitForMessage('locks moved', timeoutMs);
 		const {attributes, isFuse} = this.#opened;
 		this.#root.attach(this.generation, attributes, isFuse, {heldFrom: this.#heldFrom, client: this.#client});
 		this.#root.wake();
@@ -138,53 +138,53 @@ export class GenerationRoot {
 	}
 
 	/** Implements `Overlay.ensureLocks`. Resolves to false after `timeoutMs`. */
-	async haveLocks(are: LocksAre, timeoutMs: number): Promise<boolean> {
-		const answer = this.#answer(`locks ${are}`, timeoutMs);
-		Atomics.add(this.#stop, ASKED[are], 1);
+	async ensureLocks(condition: LockCondition, timeoutMs: number): Promise<boolean> {
+		const reply = this.#waitForMessage(`locks ${condition}`, timeoutMs);
+		Atomics.add(this.#stop, REQUEST_COUNTERS[condition], 1);
 		this.#root.wake();
-		return (await answer)?.all ?? false;
+		return (await reply)?.all ?? false;
 	}
 
 	/** Waits for the next message of the given kind. Resolves to undefined after `timeoutMs`. */
-	async #answer<K extends RootMessage['kind']>(
+	async #waitForMessage<K extends RootMessage['kind']>(
 		kind: K,
 		timeoutMs: number,
 	): Promise<Extract<RootMessage, {readonly kind: K}> | undefined> {
 		return new Promise(resolve => {
-			const take = (message: RootMessage): void => {
+			const onMessage = (message: RootMessage): void => {
 				if (message.kind === kind) done(message as Extract<RootMessage, {readonly kind: K}>);
 			};
 			const timer = setTimeout(() => done(undefined), timeoutMs).unref();
 			const done = (message: Extract<RootMessage, {readonly kind: K}> | undefined): void => {
 				clearTimeout(timer);
-				this.#worker.off('message', take);
+				this.#worker.off('message', onMessage);
 				resolve(message);
 			};
-			this.#worker.on('message', take);
+			this.#worker.on('message', onMessage);
 		});
 	}
 
 	/** Marks the generation as replaced. The thread closes its descriptors as they fall out of use, then exits. */
 	supersede(): void {
-		this.#tell(SUPERSEDED);
+		this.#signal(SUPERSEDED);
 	}
 
 	/** Call after unmounting. The thread closes all descriptors and exits. Resolves after `timeoutMs` at the latest. */
 	async end(timeoutMs: number): Promise<void> {
 		const ended = new Promise<void>(resolve => this.#worker.once('exit', () => resolve()));
 		if (this.#worker.threadId === -1) return;
-		this.#tell(ENDED);
+		this.#signal(ENDED);
 		await Promise.race([ended, new Promise<void>(resolve => setTimeout(resolve, timeoutMs).unref())]);
 	}
 
-	#tell(state: number): void {
+	#signal(state: number): void {
 		Atomics.store(this.#stop, 0, state);
 		Atomics.notify(this.#stop, 0);
 		this.#root.wake();
 	}
 }
 
-const firstMessage = async (worker: Worker, path: string, timeoutMs: number): Promise<RootMessage> => {
+const waitForOpenResult = async (worker: Worker, path: string, timeoutMs: number): Promise<RootMessage> => {
 	let timer: NodeJS.Timeout | undefined;
 	try {
 		return await new Promise<RootMessage>((resolve, reject) => {
@@ -204,19 +204,19 @@ const firstMessage = async (worker: Worker, path: string, timeoutMs: number): Pr
 };
 
 /** Exceeds the time from `prestart` on all nodes to the new mount, even on busy machines. */
-const KEPT_FOR_MS = 10_000;
+const IDLE_TIMEOUT_MS = 10_000;
 
 /** Starts the next generation's root thread in advance, because starting a thread takes longer than mounting. */
-export class NextRoot {
-	readonly #state: SharedState;
-	readonly #keptForMs: number;
+export class SpareRootThread {
+	readonly #state: OverlayBuffers;
+	readonly #idleTimeoutMs: number;
 	#thread: RootThread | undefined;
 	#isExpected = false;
-	#end: NodeJS.Timeout | undefined;
+	#idleTimer: NodeJS.Timeout | undefined;
 
-	constructor(state: SharedState, keptForMs = KEPT_FOR_MS) {
+	constructor(state: OverlayBuffers, idleTimeoutMs = IDLE_TIMEOUT_MS) {
 		this.#state = state;
-		this.#keptForMs = keptForMs;
+		this.#idleTimeoutMs = idleTimeoutMs;
 	}
 
 	/**
@@ -227,14 +227,14 @@ export class NextRoot {
 	expect(isExpected: boolean): void {
 		this.#isExpected = isExpected;
 		if (isExpected) this.#start();
-		this.#endSoon();
+		this.#resetIdleTimer();
 	}
 
 	/** Starts the spare thread if necessary. Resolves when it is ready. */
-	async makeReady(): Promise<void> {
+	async prestart(): Promise<void> {
 		const thread = this.#start();
-		this.#endSoon();
-		await thread.waits;
+		this.#resetIdleTimer();
+		await thread.ready;
 	}
 
 	/** Hands over the spare thread, starting one if necessary. */
@@ -246,7 +246,7 @@ export class NextRoot {
 
 	/** Stops the spare thread, if any. */
 	drop(): void {
-		clearTimeout(this.#end);
+		clearTimeout(this.#idleTimer);
 		this.#thread?.end();
 		this.#thread = undefined;
 	}
@@ -256,8 +256,8 @@ export class NextRoot {
 		return this.#thread;
 	}
 
-	#endSoon(): void {
-		clearTimeout(this.#end);
-		if (!this.#isExpected) this.#end = setTimeout(() => this.drop(), this.#keptForMs).unref();
+	#resetIdleTimer(): void {
+		clearTimeout(this.#idleTimer);
+		if (!this.#isExpected) this.#idleTimer = setTimeout(() => this.drop(), this.#idleTimeoutMs).unref();
 	}
 }

@@ -4,18 +4,18 @@
  */
 import {ERRNO} from '../../posix/errno.ts';
 import {STATX_SIZE} from '../../posix/statx.ts';
-import {type Bindings, SETTLED} from '../reopen-handles.ts';
-import {type BrickConnections, type Standing} from '../locks/brick-connections.ts';
+import {type HandleReopener, FINAL_ERRORS} from '../reopen-handles.ts';
+import {type BrickConnections, type LockQuorum} from '../locks/brick-connections.ts';
 import {type Handle} from '../tables/handle-layout.ts';
 import {type HeldLocks} from '../tables/held-locks.ts';
 import {statDescriptor} from '../inode-resolver.ts';
-import {isNothing, letGo, type Locked, takeLocks} from '../locks/take-locks.ts';
+import {isEmptyLockSet, releaseLocks, type LockSet, acquireLocks} from '../locks/take-locks.ts';
 
 /** Dependencies of `LockReclaimer`. */
-export interface LockKeeperParts {
+export interface LockReclaimerParts {
 	readonly generation: number;
 	readonly held: HeldLocks;
-	readonly bindings: Bindings;
+	readonly reopener: HandleReopener;
 	readonly connections: BrickConnections;
 	/** Called with the inode of a file whose lock may have been granted to another client. */
 	readonly onLost: (nodeid: number) => void;
@@ -24,24 +24,24 @@ export interface LockKeeperParts {
 }
 
 /** Conflicts further apart than this are attributed to different contenders. */
-const RIVAL_MS = 1000;
+const CONTENDER_GAP_MS = 1000;
 /**
  * A conflict that lasts this long is permanent. After a brick restart, a stream of try-lock attempts can block the
  * holder for several seconds.
  */
-const FOR_GOOD_MS = 10_000;
+const PERMANENT_CONFLICT_MS = 10_000;
 
 /** Checks and reclaims the locks of one generation. Runs on that generation's root thread. */
-export class LockKeeper {
-	readonly #p: LockKeeperParts;
+export class LockReclaimer {
+	readonly #parts: LockReclaimerParts;
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 	/** For each handle with a lost lock: the connection epoch in which the lock was reacquired. */
-	readonly #lostTaken = new Map<number, number>();
+	readonly #reacquiredIn = new Map<number, number>();
 	/** For each handle: when a conflict with another client's lock on a brick was first and last seen. */
-	readonly #refused = new Map<number, {readonly sinceMs: number; readonly lastMs: number}>();
+	readonly #conflicts = new Map<number, {readonly sinceMs: number; readonly lastMs: number}>();
 
-	constructor(parts: LockKeeperParts) {
-		this.#p = parts;
+	constructor(parts: LockReclaimerParts) {
+		this.#parts = parts;
 	}
 
 	/**
@@ -49,15 +49,17 @@ export class LockKeeper {
 	 * @returns Whether every lock could be checked.
 	 */
 	check(): boolean {
-		const {generation, held, bindings, connections, onLost} = this.#p;
-		if (connections.look(generation) < 0) return false;
+		const {generation, held, reopener, connections, onLost} = this.#parts;
+		if (connections.poll(generation) < 0) return false;
 		const holders = held.holders();
-		const areChecked = bindings.bindAll(holders, generation, {check: true});
+		const areChecked = reopener.reopenAll(holders, generation, {check: true});
 		for (const fh of holders)
-			bindings.withAny(fh, generation, handle => {
+			reopener.withHandleUnchecked(fh, generation, handle => {
 				// Call `markLossReported` on every handle: each call wakes a request that waits for the loss to be logged.
-				const news = bindings.usedWith(handle).filter(each => held.isOpen(each) && held.isNews(each));
-				if (news.length > 0) onLost(handle.nodeid);
+				const newlyLost = reopener
+					.relatedHandles(handle)
+					.filter(each => held.isOpen(each) && held.markLossReported(each));
+				if (newlyLost.length > 0) onLost(handle.nodeid);
 			});
 		return areChecked;
 	}
@@ -68,46 +70,45 @@ export class LockKeeper {
 	 *   no lock on it.
 	 * @returns Whether all locks are now held on every connected brick or, with `all`, on every brick.
 	 */
-	turn(all = false): boolean {
-		const {generation, held, connections} = this.#p;
-		const epoch = connections.lookedLately(generation);
+	reclaim(all = false): boolean {
+		const {generation, held, connections} = this.#parts;
+		const epoch = connections.pollCached(generation);
 		if (epoch < 0) return false;
 		const holders = held.holders();
 		// This node may reconnect to a brick 3 s later than other clients. The next brick must not be restarted before
 		// then.
-		let isWhole = !all || holders.length === 0 || connections.standing(generation, 0)?.areAll === true;
-		for (const fh of holders) isWhole = this.#keep(fh, epoch, all) && isWhole;
-		return isWhole;
+		let isComplete = !all || holders.length === 0 || connections.getLockQuorum(generation, 0)?.allUp === true;
+		for (const fh of holders) isComplete = this.#reclaimHandle(fh, epoch, all) && isComplete;
+		return isComplete;
 	}
 
-	#keep(fh: number, epoch: number, all: boolean): boolean {
-		const {generation, held, bindings} = this.#p;
-		const result = bindings.withHandle(fh, generation, handle =>
+	#reclaimHandle(fh: number, epoch: number, all: boolean): boolean {
+		const {generation, held, reopener} = this.#parts;
+		const result = reopener.withHandle(fh, generation, handle =>
 			held.exclusively(fh, () => {
 				// The handle was released meanwhile. A reacquired lock would belong to no process.
 				if (!held.isOpen(fh)) return 1;
-				const isKnown = held.sinceOf(fh) >= epoch && !all;
-				return isKnown || this.#takeAnew(handle, epoch) ? 1 : 0;
+				const isKnown = held.lockEpoch(fh) >= epoch && !all;
+				return isKnown || this.#reacquire(handle, epoch) ? 1 : 0;
 			}),
 		);
-		if (result === -ERRNO.EBADFD) this.#takeLost(fh, epoch);
+		if (result === -ERRNO.EBADFD) this.#reacquireLost(fh, epoch);
 		// A lost or released lock needs no further attempts.
-		return result === 1 || SETTLED.has(result);
+		return result === 1 || FINAL_ERRORS.has(result);
 	}
 
 	/**
 	 * Reacquires a lost lock to exclude other clients until the holder closes the file. The holder may continue without
 	 * touching the file, and so never see the error.
 	 */
-	#takeLost(fh: number, epoch: number): void {
-		const {generation, held, bindings, connections} = this.#p;
-		if (this.#lostTaken.get(fh) === epoch || connections.standing(generation, 0)?.areBack !== true) return;
-		const taken = bindings.withAny(fh, generation, handle =>
-			held.exclusively(fh, () =>
-				held.isOpen(fh) ? takeLocks(handle.fd, bindings.lockedThrough(handle)) : 0,
-			),
+	#reacquireLost(fh: number, epoch: number): void {
+		const {generation, held, reopener, connections} = this.#parts;
+		if (this.#reacquiredIn.get(fh) === epoch || connections.getLockQuorum(generation, 0)?.allReady !== true)
+			return;
+		const taken = reopener.withHandleUnchecked(fh, generation, handle =>
+			held.exclusively(fh, () => (held.isOpen(fh) ? acquireLocks(handle.fd, reopener.getLocks(handle)) : 0)),
 		);
-		if (taken >= 0 || taken === -ERRNO.EAGAIN) this.#lostTaken.set(fh, epoch);
+		if (taken >= 0 || taken === -ERRNO.EAGAIN) this.#reacquiredIn.set(fh, epoch);
 	}
 
 	/**
@@ -115,42 +116,42 @@ export class LockKeeper {
 	 * may have acquired the lock on the first brick while this node was disconnected. The two would then block each
 	 * other indefinitely. A try-lock, by contrast, holds a brick only briefly.
 	 */
-	#isRefusedForGood(handle: Handle, locked: Locked, {areBack, isMajority}: Standing): boolean {
-		const nowMs = (this.#p.now ?? performance.now.bind(performance))();
-		const before = this.#refused.get(handle.fh);
-		this.#refused.delete(handle.fh);
-		if (!areBack || isMajority) return false;
-		const sinceMs = before !== undefined && nowMs - before.lastMs < RIVAL_MS ? before.sinceMs : nowMs;
-		if (nowMs - sinceMs < FOR_GOOD_MS) {
-			this.#refused.set(handle.fh, {sinceMs, lastMs: nowMs});
+	#isPermanentConflict(handle: Handle, locked: LockSet, {allReady, isMajority}: LockQuorum): boolean {
+		const nowMs = (this.#parts.now ?? performance.now.bind(performance))();
+		const before = this.#conflicts.get(handle.fh);
+		this.#conflicts.delete(handle.fh);
+		if (!allReady || isMajority) return false;
+		const sinceMs = before !== undefined && nowMs - before.lastMs < CONTENDER_GAP_MS ? before.sinceMs : nowMs;
+		if (nowMs - sinceMs < PERMANENT_CONFLICT_MS) {
+			this.#conflicts.set(handle.fh, {sinceMs, lastMs: nowMs});
 			return false;
 		}
-		this.#p.bindings.lose(handle);
+		this.#parts.reopener.markLost(handle);
 		// Otherwise the other holder would be blocked on this brick and lose its lock too.
-		letGo(handle.fd, locked);
+		releaseLocks(handle.fd, locked);
 		return true;
 	}
 
-	#takeAnew(handle: Handle, epoch: number): boolean {
-		const {generation, held, bindings, connections} = this.#p;
-		const locked = bindings.lockedThrough(handle);
-		if (isNothing(locked)) return true;
+	#reacquire(handle: Handle, epoch: number): boolean {
+		const {generation, held, reopener, connections} = this.#parts;
+		const locked = reopener.getLocks(handle);
+		if (isEmptyLockSet(locked)) return true;
 		// If AFR acquires a lock on fewer bricks than a quorum, it releases it on the others, even where it was already
 		// held (`afr_lk_cbk`). So wait until all connected bricks are ready.
-		if (connections.standing(generation, 0)?.areBack !== true) return false;
+		if (connections.getLockQuorum(generation, 0)?.allReady !== true) return false;
 		// Makes AFR open the file on bricks that lacked it at open (`afr_fix_open`).
 		statDescriptor(handle.fd, this.#statx, true);
-		const taken = takeLocks(handle.fd, locked);
-		const isTakenBack = taken < 0 && taken !== -ERRNO.EAGAIN;
+		const taken = acquireLocks(handle.fd, locked);
+		const wasRolledBack = taken < 0 && taken !== -ERRNO.EAGAIN;
 		// Check the quorum only now: a dead server counts as holding the lock until a request to it has failed.
-		const standing = connections.standing(generation, held.sinceOf(handle.fh));
-		if (standing === undefined && !isTakenBack) return false;
-		if (isTakenBack || standing?.isKept !== true) {
-			bindings.lose(handle);
+		const quorum = connections.getLockQuorum(generation, held.lockEpoch(handle.fh));
+		if (quorum === undefined && !wasRolledBack) return false;
+		if (wasRolledBack || quorum?.hasLockQuorum !== true) {
+			reopener.markLost(handle);
 			return true;
 		}
-		if (taken < 0 || !standing.areBack) return this.#isRefusedForGood(handle, locked, standing);
-		bindings.known(handle, epoch);
+		if (taken < 0 || !quorum.allReady) return this.#isPermanentConflict(handle, locked, quorum);
+		reopener.markHeld(handle, epoch);
 		return true;
 	}
 }

@@ -1,6 +1,6 @@
 /** Messages and shared state between the main thread and a generation's root thread. */
 import {type MountedRoot} from '../../posix/mount.ts';
-import {type SharedState} from '../shared-state.ts';
+import {type OverlayBuffers} from '../shared-state.ts';
 
 /** Values of the first word of `RootThreadData.stop`. */
 export const RUN = 0;
@@ -11,7 +11,7 @@ export const ENDED = 2;
 
 /** The `workerData` of a root thread. */
 export interface RootThreadData {
-	readonly state: SharedState;
+	readonly state: OverlayBuffers;
 	/** RUN, SUPERSEDED or ENDED, followed by the request counters at `REQUEST_COUNTERS`. */
 	readonly stop: SharedArrayBuffer;
 }
@@ -24,14 +24,14 @@ export type RootTask = {readonly generation: number; readonly mounted: MountedRo
  * - `checked`: either no other node can have had the lock, or its holder gets errors.
  * - `known`: all bricks have the lock; it was reacquired wherever a brick had dropped it.
  */
-export type LocksAre = 'checked' | 'known';
+export type LockCondition = 'checked' | 'known';
 
 /**
  * Index of the request counter for each condition. `checked` reacquires nothing, because it is requested just before
  * bricks are stopped.
  */
-export const ASKED: Readonly<Record<LocksAre, number>> = {checked: 1, known: 2};
-export const STOP_CELLS = 3;
+export const REQUEST_COUNTERS: Readonly<Record<LockCondition, number>> = {checked: 1, known: 2};
+export const STOP_WORDS = 3;
 
 /** A message from a root thread to the main thread. */
 export type RootMessage =
@@ -43,6 +43,6 @@ export type RootMessage =
 	/** Sent once after the generation became current: all locks that were not lost have moved to its mount. */
 	| {readonly kind: 'locks moved'}
 	/** Reply to a request: whether the condition holds for all locks. */
-	| {readonly kind: `locks ${LocksAre}`; readonly all: boolean}
+	| {readonly kind: `locks ${LockCondition}`; readonly all: boolean}
 	/** Another node may have had a lock on this file. */
 	| {readonly kind: 'lock lost'; readonly path: string};

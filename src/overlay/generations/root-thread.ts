@@ -10,17 +10,17 @@ import {close} from '../../posix/files.ts';
 import {type MountedRoot, openMountedRoot} from '../../posix/mount.ts';
 import {STATX_SIZE} from '../../posix/statx.ts';
 import {steadyMs} from '../../util/steady-clock.ts';
-import {Bindings} from '../reopen-handles.ts';
+import {HandleReopener} from '../reopen-handles.ts';
 import {BrickConnections} from '../locks/brick-connections.ts';
-import {ROOT_NODE} from '../tables/inode-layout.ts';
-import {LockKeeper} from './lock-reclaim.ts';
-import {NewLocks} from '../locks/grace-period.ts';
-import {Nodes, statDescriptor} from '../inode-resolver.ts';
-import {pathOf} from '../tables/inode-table.ts';
+import {ROOT_NODEID} from '../tables/inode-layout.ts';
+import {LockReclaimer} from './lock-reclaim.ts';
+import {LockGracePeriod} from '../locks/grace-period.ts';
+import {InodeResolver, statDescriptor} from '../inode-resolver.ts';
+import {resolvePath} from '../tables/inode-table.ts';
 import {
-	ASKED,
+	REQUEST_COUNTERS,
 	ENDED,
-	type LocksAre,
+	type LockCondition,
 	type RootMessage,
 	type RootTask,
 	type RootThreadData,
@@ -35,7 +35,7 @@ import {openTables} from '../shared-state.ts';
  */
 const RETIRED_GRACE_MS = 15_000;
 const SWEEP_EVERY_MS = 1000;
-const SOON_MS = 50;
+const RETRY_MS = 50;
 /**
  * Interval of lock checks. Clients take up to 3 s to reconnect to a restarted brick, and no two bricks return within
  * one interval.
@@ -49,7 +49,7 @@ const attributes = Buffer.alloc(STATX_SIZE);
 const filesystem = Buffer.alloc(STATFS_SIZE);
 
 /** This thread only reopens files that were already open, so cached dentries are sufficient. */
-const NO_DOUBTS = {
+const TRUST_CACHE = {
 	isShared: false,
 	mustRevalidateAttributes: false,
 	mustRevalidateNames: false,
@@ -57,24 +57,25 @@ const NO_DOUBTS = {
 	locks: 0,
 };
 
-const nodes = new Nodes(inodes, handles, directories, NO_DOUBTS);
-const connections = new BrickConnections(state.connections, root, nodes);
-const newLocks = new NewLocks(root, nodes);
-const bindings = new Bindings({handles, held, nodes, root, connections, newLocks});
+const resolver = new InodeResolver(inodes, handles, directories, TRUST_CACHE);
+const connections = new BrickConnections(state.connections, root, resolver);
+const gracePeriod = new LockGracePeriod(root, resolver);
+const reopener = new HandleReopener({handles, held, resolver, root, connections, gracePeriod});
 
-const tell = (message: RootMessage): void => parentPort?.postMessage(message);
+const post = (message: RootMessage): void => parentPort?.postMessage(message);
 
 /** The thread is started in advance and waits here for its generation. */
-tell({kind: 'ready'});
+post({kind: 'ready'});
 const [task] = (await once(parentPort!, 'message')) as [RootTask];
 const generation = task?.generation ?? 0;
 
-const keeper = new LockKeeper({
+const reclaimer = new LockReclaimer({
 	generation,
 	held,
-	bindings,
+	reopener,
 	connections,
-	onLost: nodeid => tell({kind: 'lock lost', path: pathOf(inodes, {nodeid})?.toString() ?? 'a deleted file'}),
+	onLost: nodeid =>
+		post({kind: 'lock lost', path: resolvePath(inodes, {nodeid})?.toString() ?? 'a deleted file'}),
 });
 
 /**
@@ -83,59 +84,63 @@ const keeper = new LockKeeper({
  * @returns False if the mount failed for some lock and the call must be retried.
  */
 const moveLocks = (): boolean => {
-	if (!bindings.bindAll(held.holders(), generation, {check: false})) return false;
-	tell({kind: 'locks moved'});
+	if (!reopener.reopenAll(held.holders(), generation, {check: false})) return false;
+	post({kind: 'locks moved'});
 	return true;
 };
 
 let areLocksKnown = true;
-const answered = {checked: 0, known: 0};
+const handledRequests = {checked: 0, known: 0};
 /** Returns whether the condition has been requested since the last call. */
-const takeQuestion = (are: LocksAre): boolean => {
-	const before = answered[are];
-	answered[are] = Atomics.load(stop, ASKED[are]);
-	return answered[are] !== before;
+const takeRequest = (condition: LockCondition): boolean => {
+	const before = handledRequests[condition];
+	handledRequests[condition] = Atomics.load(stop, REQUEST_COUNTERS[condition]);
+	return handledRequests[condition] !== before;
 };
 
-const keepLocks = (): void => {
-	const isToCheck = takeQuestion('checked');
-	const isToTake = takeQuestion('known');
-	if (!isToCheck && !isToTake && !held.watched) return;
+const maintainLocks = (): void => {
+	const shouldCheck = takeRequest('checked');
+	const shouldReclaim = takeRequest('known');
+	if (!shouldCheck && !shouldReclaim && !held.mayHaveLocks) return;
 	// Query the bricks before counting connections, so that the count reveals a reconnect in between.
-	const isUp = isToCheck && connections.standing(generation, 0) !== undefined;
-	const areChecked = keeper.check() && isUp;
-	if (isToCheck) tell({kind: 'locks checked', all: areChecked});
-	areLocksKnown = keeper.turn(isToTake);
-	if (isToTake) tell({kind: 'locks known', all: areLocksKnown});
+	const isUp = shouldCheck && connections.getLockQuorum(generation, 0) !== undefined;
+	const areChecked = reclaimer.check() && isUp;
+	if (shouldCheck) post({kind: 'locks checked', all: areChecked});
+	areLocksKnown = reclaimer.reclaim(shouldReclaim);
+	if (shouldReclaim) post({kind: 'locks known', all: areLocksKnown});
 };
 
 /**
  * Opens the backing file for handles that were opened from cache and are still open, before another node can remove
  * the file.
  */
-const openLate = (): void => {
+const openDeferredHandles = (): void => {
 	for (const fh of lateOpens.due())
-		if (bindings.withHandle(fh, generation, () => 0) === -ERRNO.ESTALE) lateOpens.gone(fh);
+		if (reopener.withHandle(fh, generation, () => 0) === -ERRNO.ESTALE) lateOpens.gone(fh);
 };
 
-const keepFresh = (fd: number): void => {
+const runMainLoop = (fd: number): void => {
 	let currentSinceMs: number | undefined;
-	let haveMoved = false;
-	let givesLocks = false;
-	const untilNext = (): number => {
-		if (lateOpens.watched || !areLocksKnown || (currentSinceMs !== undefined && !(haveMoved && givesLocks)))
-			return SOON_MS;
-		return held.watched ? LOCKS_EVERY_MS : Infinity;
+	let locksMoved = false;
+	let grantsLocks = false;
+	const nextDelayMs = (): number => {
+		if (lateOpens.watched || !areLocksKnown || (currentSinceMs !== undefined && !(locksMoved && grantsLocks)))
+			return RETRY_MS;
+		return held.mayHaveLocks ? LOCKS_EVERY_MS : Infinity;
 	};
-	for (let seen = root.requests; Atomics.load(stop, 0) === RUN; seen = root.awaitRequest(seen, untilNext())) {
+	for (
+		let requestCount = root.requests;
+		Atomics.load(stop, 0) === RUN;
+		requestCount = root.awaitRequest(requestCount, nextDelayMs())
+	) {
 		if (root.generation !== generation) continue;
 		currentSinceMs ??= steadyMs();
-		haveMoved ||= moveLocks();
-		givesLocks ||= newLocks.allow(generation, currentSinceMs);
+		locksMoved ||= moveLocks();
+		grantsLocks ||= gracePeriod.tryEnd(generation, currentSinceMs);
 		if (root.stale && statDescriptor(fd, attributes) === 0) root.store(generation, attributes);
-		root.answered();
-		if (lateOpens.watched) openLate();
-		keepLocks();
+		root.completeRefresh();
+		if (lateOpens.watched) openDeferredHandles();
+		maintainLocks();
 	}
 };
 
@@ -158,17 +163,17 @@ const cleanUp = (): void => {
 
 const run = (mounted: MountedRoot): void => {
 	const fd = openMountedRoot(mounted);
-	const known = fd < 0 ? fd : fstatfs(fd, filesystem);
-	const result = known < 0 ? known : statDescriptor(fd, attributes);
+	const statfsResult = fd < 0 ? fd : fstatfs(fd, filesystem);
+	const result = statfsResult < 0 ? statfsResult : statDescriptor(fd, attributes);
 	if (result < 0) {
 		if (fd >= 0) close(fd);
-		tell({kind: 'failed', errno: result});
+		post({kind: 'failed', errno: result});
 		return;
 	}
-	const pinned = directories.add({nodeid: ROOT_NODE, reuse: 0, generation}, fd);
+	const pinned = directories.add({nodeid: ROOT_NODEID, inodeGeneration: 0, generation}, fd);
 	const isFuse = filesystem.readBigUInt64LE(STATFS.type) === FUSE_SUPER_MAGIC;
-	tell({kind: 'opened', attributes: Uint8Array.from(attributes), isFuse});
-	keepFresh(fd);
+	post({kind: 'opened', attributes: Uint8Array.from(attributes), isFuse});
+	runMainLoop(fd);
 	directories.unpin(pinned);
 	cleanUp();
 	if (pinned.slot < 0) close(fd);

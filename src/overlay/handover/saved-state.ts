@@ -2,10 +2,10 @@
  * Saves and restores the overlay state that the next hekafsd needs to serve the same mount after execve(2): the FUSE
  * session and the tables behind open files. All other tables are caches (ADR-0080).
  */
-import {type LeftSession} from '../../fuse/recovered-session.ts';
+import {type SessionHandover} from '../../fuse/recovered-session.ts';
 import {errnoName} from '../../posix/errno.ts';
 import {STATX_SIZE} from '../../posix/statx.ts';
-import {type ConnectionsRecord, fillConnections, recordOfConnections} from '../locks/brick-connections.ts';
+import {type ConnectionsRecord, restoreConnections, saveConnections} from '../locks/brick-connections.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {
 	BLOCK,
@@ -19,40 +19,40 @@ import {
 	type HandleBuffers,
 	KIND,
 	LENGTH,
-	LOCKED,
+	HAS_LOCKS,
 	LOCKED_BY,
 	LOCKER_PID,
 	LOCKER_UID,
 	NEXT,
 	OPENER,
-	ownerOf,
+	readOwner,
 	readHandle,
 	SEQUENCE,
-	SINCE,
+	LOCK_EPOCH,
 	SLOT_BITS,
 	SLOT_MASK,
 	STATE,
 	STATE_OPEN,
 	UNKNOWN_UID,
-	UNTOUCHED,
+	HIGH_WATER,
 	USED,
-	WATCHED,
+	HAS_DEFERRED_OPENS,
 	WORDS,
 	writeHandle,
 } from '../tables/handle-layout.ts';
-import {type NodeRecord} from '../tables/inode-table.ts';
+import {type InodeRecord} from '../tables/inode-table.ts';
 import {decodeLocks, encodeLocks} from '../locks/lock-ranges.ts';
-import {Recorder} from '../recorder.ts';
-import {type SharedState, type Tables} from '../shared-state.ts';
+import {JournalRecorder} from '../recorder.ts';
+import {type OverlayBuffers, type OverlayTables} from '../shared-state.ts';
 import {Slab} from '../tables/slab.ts';
 import {
-	descriptorsOfStaged,
-	fillStaging,
+	listStagedDescriptors,
+	restoreStaging,
 	type StagedRecord,
-	stagedRecordsOf,
-	withStagedDescriptors,
+	saveStaging,
+	remapStagedDescriptors,
 } from '../tables/staging-table.ts';
-import {echoIn} from '../stages/inotify-replay.ts';
+import {getReplayPid} from '../stages/inotify-replay.ts';
 
 /** Serialized form of an open handle. */
 export interface HandleRecord extends Handle {
@@ -77,14 +77,14 @@ export interface HandleRecord extends Handle {
  * @param duplicate Maps a descriptor of the crashed process to a local one. If it returns a negative errno, the file
  *   is reopened on the handle's next use.
  */
-export const renumber = (buffers: HandleBuffers, take: (fd: number) => number): void => {
-	const cells = new Int32Array(buffers.handles);
-	for (let at = WORDS; at < cells[UNTOUCHED]! * WORDS; at += WORDS) {
-		const isOpen = cells[at + STATE] === STATE_OPEN && cells[at + KIND] !== HANDLE_KINDS.retired;
-		if (!isOpen || cells[at + DESCRIPTOR]! < 0) continue;
-		const fd = take(cells[at + DESCRIPTOR]!);
-		cells[at + DESCRIPTOR] = Math.max(fd, -1);
-		if (fd < 0) cells[at + GENERATION] = 0;
+export const remapHandleDescriptors = (buffers: HandleBuffers, duplicate: (fd: number) => number): void => {
+	const shared = new Int32Array(buffers.handles);
+	for (let at = WORDS; at < shared[HIGH_WATER]! * WORDS; at += WORDS) {
+		const isOpen = shared[at + STATE] === STATE_OPEN && shared[at + KIND] !== HANDLE_KINDS.retired;
+		if (!isOpen || shared[at + DESCRIPTOR]! < 0) continue;
+		const fd = duplicate(shared[at + DESCRIPTOR]!);
+		shared[at + DESCRIPTOR] = Math.max(fd, -1);
+		if (fd < 0) shared[at + GENERATION] = 0;
 	}
 };
 
@@ -92,22 +92,22 @@ export const renumber = (buffers: HandleBuffers, take: (fd: number) => number): 
  * Serializes all open handles. The names already listed from a directory are omitted, so a listing resumes by offset.
  * The table must not be in use.
  */
-export const recordsOf = (buffers: HandleBuffers): readonly HandleRecord[] => {
-	const cells = new Int32Array(buffers.handles);
+export const saveHandles = (buffers: HandleBuffers): readonly HandleRecord[] => {
+	const shared = new Int32Array(buffers.handles);
 	const texts = new Slab(buffers.texts);
 	const records: HandleRecord[] = [];
-	for (let at = WORDS; at < cells[UNTOUCHED]! * WORDS; at += WORDS) {
-		if (cells[at + STATE] !== STATE_OPEN || cells[at + KIND] === HANDLE_KINDS.retired) continue;
-		const handle = readHandle(cells, at);
-		const block = cells[at + BLOCK]!;
-		const bytes = Buffer.from(block === 0 ? [] : texts.view(block, cells[at + LENGTH]!));
+	for (let at = WORDS; at < shared[HIGH_WATER]! * WORDS; at += WORDS) {
+		if (shared[at + STATE] !== STATE_OPEN || shared[at + KIND] === HANDLE_KINDS.retired) continue;
+		const handle = readHandle(shared, at);
+		const block = shared[at + BLOCK]!;
+		const bytes = Buffer.from(block === 0 ? [] : texts.view(block, shared[at + LENGTH]!));
 		const {via, ranges} = decodeLocks(handle.kind === 'lock' ? bytes : Buffer.alloc(0));
 		records.push({
 			...handle,
-			owner: String(ownerOf(cells, at)),
-			since: cells[at + SINCE]!,
-			lockedBy: cells[at + LOCKED_BY]!,
-			client: [cells[at + OPENER]!, cells[at + LOCKER_PID]!, cells[at + LOCKER_UID]!],
+			owner: String(readOwner(shared, at)),
+			since: shared[at + LOCK_EPOCH]!,
+			lockedBy: shared[at + LOCKED_BY]!,
+			client: [shared[at + OPENER]!, shared[at + LOCKER_PID]!, shared[at + LOCKER_UID]!],
 			locks:
 				handle.kind === 'lock'
 					? {via, ranges: ranges.map(({type, pid, start, end}) => [type, pid, String(start), String(end)])}
@@ -118,7 +118,7 @@ export const recordsOf = (buffers: HandleBuffers): readonly HandleRecord[] => {
 	return records;
 };
 
-const bytesFor = ({locks, text}: HandleRecord): Buffer | undefined => {
+const decodePayload = ({locks, text}: HandleRecord): Buffer | undefined => {
 	if (text !== null) return Buffer.from(text, 'base64');
 	if (locks === null) return undefined;
 	const ranges = locks.ranges.map(([type, pid, start, end]) => ({
@@ -131,44 +131,44 @@ const bytesFor = ({locks, text}: HandleRecord): Buffer | undefined => {
 };
 
 /** Restores saved handles into an unused table, which must be large enough for their slots. */
-export const fillHandles = (buffers: HandleBuffers, records: readonly HandleRecord[]): void => {
-	const cells = new Int32Array(buffers.handles);
+export const restoreHandles = (buffers: HandleBuffers, records: readonly HandleRecord[]): void => {
+	const shared = new Int32Array(buffers.handles);
 	const texts = new Slab(buffers.texts);
-	const buckets = ((cells.length - BUCKETS) / WORDS) * WORDS;
+	const buckets = ((shared.length - BUCKETS) / WORDS) * WORDS;
 	for (const record of records) {
 		const slot = record.fh & SLOT_MASK;
-		for (; cells[UNTOUCHED]! < slot; cells[UNTOUCHED]!++) {
-			cells[cells[UNTOUCHED]! * WORDS + NEXT] = cells[FREE_HEAD]!;
-			cells[FREE_HEAD] = cells[UNTOUCHED]!;
+		for (; shared[HIGH_WATER]! < slot; shared[HIGH_WATER]!++) {
+			shared[shared[HIGH_WATER]! * WORDS + NEXT] = shared[FREE_HEAD]!;
+			shared[FREE_HEAD] = shared[HIGH_WATER]!;
 		}
-		cells[UNTOUCHED] = slot + 1;
+		shared[HIGH_WATER] = slot + 1;
 		const at = slot * WORDS;
-		const bytes = bytesFor(record);
+		const bytes = decodePayload(record);
 		const block = bytes === undefined ? 0 : texts.store(bytes);
-		writeHandle(cells, at, {...record, owner: BigInt(record.owner)}, block, bytes?.length ?? 0);
-		cells[at + SEQUENCE] = record.fh >>> SLOT_BITS;
-		cells[at + FLOCK] = record.flock;
-		cells[at + SINCE] = record.since;
-		cells[at + LOCKED_BY] = record.lockedBy;
-		[cells[at + OPENER], cells[at + LOCKER_PID], cells[at + LOCKER_UID]] = record.client ?? [
+		writeHandle(shared, at, {...record, owner: BigInt(record.owner)}, block, bytes?.length ?? 0);
+		shared[at + SEQUENCE] = record.fh >>> SLOT_BITS;
+		shared[at + FLOCK] = record.flock;
+		shared[at + LOCK_EPOCH] = record.since;
+		shared[at + LOCKED_BY] = record.lockedBy;
+		[shared[at + OPENER], shared[at + LOCKER_PID], shared[at + LOCKER_UID]] = record.client ?? [
 			0,
 			0,
 			UNKNOWN_UID,
 		];
 		const bucket = buckets + (record.nodeid & (BUCKETS - 1));
-		cells[at + NEXT] = cells[bucket]!;
-		cells[bucket] = slot;
-		cells[USED] = cells[USED]! + 1;
+		shared[at + NEXT] = shared[bucket]!;
+		shared[bucket] = slot;
+		shared[USED] = shared[USED]! + 1;
 	}
 	// Make the root thread check for locks and for handles that were opened from cache.
-	cells[WATCHED] = 1;
-	cells[LOCKED] = 1;
+	shared[HAS_DEFERRED_OPENS] = 1;
+	shared[HAS_LOCKS] = 1;
 };
 
 /** The overlay state that one hekafsd hands to the next. Serialized as JSON. */
-export interface LeftOverlay {
-	readonly session: LeftSession;
-	readonly nodes: readonly NodeRecord[];
+export interface OverlayHandover {
+	readonly session: SessionHandover;
+	readonly nodes: readonly InodeRecord[];
 	readonly handles: readonly HandleRecord[];
 	readonly staged: readonly StagedRecord[];
 	readonly connections: ConnectionsRecord;
@@ -181,51 +181,51 @@ export interface LeftOverlay {
 }
 
 /** Serializes the tables. No request may be served meanwhile. */
-export const recordsOfTables = (
-	state: SharedState,
-	{inodes, ring, writes, root}: Tables,
-): Omit<LeftOverlay, 'session'> => {
-	const handles = recordsOf(state);
+export const saveTables = (
+	state: OverlayBuffers,
+	{inodes, ring, writes, root}: OverlayTables,
+): Omit<OverlayHandover, 'session'> => {
+	const handles = saveHandles(state);
 	// Journal the pending writes now, because the next process starts counting from zero.
-	const recorder = new Recorder(ring, inodes, writes);
-	for (const {fh, nodeid} of handles) recorder.closed(nodeid, fh);
-	const staged = stagedRecordsOf(state.staging, handles);
-	return {nodes: inodes.records(), handles, staged, ...otherRecords(state, root)};
+	const recorder = new JournalRecorder(ring, inodes, writes);
+	for (const {fh, nodeid} of handles) recorder.recordWrites(nodeid, fh);
+	const staged = saveStaging(state.staging, handles);
+	return {nodes: inodes.save(), handles, staged, ...saveMountState(state, root)};
 };
 
 /** Serializes the brick connections, the root's attributes and the PID of the replay process. */
-export const otherRecords = (
-	{connections, echo}: Pick<SharedState, 'connections' | 'echo'>,
+export const saveMountState = (
+	{connections, echo}: Pick<OverlayBuffers, 'connections' | 'echo'>,
 	root: CurrentRoot,
-): Pick<LeftOverlay, 'connections' | 'root' | 'echo'> => {
+): Pick<OverlayHandover, 'connections' | 'root' | 'echo'> => {
 	const attributes = Buffer.alloc(STATX_SIZE);
 	root.read(attributes);
 	return {
-		connections: recordOfConnections(connections),
+		connections: saveConnections(connections),
 		root: attributes.toString('base64'),
-		echo: echoIn(echo),
+		echo: getReplayPid(echo),
 	};
 };
 
 /** Restores the tables. Call before the first request is served. */
-export const fillTables = (
-	state: SharedState,
-	{inodes, ring, root}: Tables,
-	{nodes, handles, staged, connections, root: attributes, unwritten = []}: LeftOverlay,
+export const restoreTables = (
+	state: OverlayBuffers,
+	{inodes, ring, root}: OverlayTables,
+	{nodes, handles, staged, connections, root: attributes, unwritten = []}: OverlayHandover,
 ): void => {
 	// No generation is current yet, so requests that need one wait.
 	root.attach(0, Buffer.from(attributes, 'base64'), false);
-	inodes.fill(nodes);
-	fillHandles(state, handles);
-	fillStaging(state.staging, staged);
-	fillConnections(state.connections, connections);
+	inodes.restore(nodes);
+	restoreHandles(state, handles);
+	restoreStaging(state.staging, staged);
+	restoreConnections(state.connections, connections);
 	for (const record of unwritten) ring.push(Buffer.from(record, 'base64'));
 };
 
 /** Lists the descriptors that the next process must inherit. */
-export const descriptorsOf = ({session, handles, staged}: LeftOverlay): readonly number[] => [
+export const listHandoverDescriptors = ({session, handles, staged}: OverlayHandover): readonly number[] => [
 	session.fd,
-	...staged.flatMap(descriptorsOfStaged),
+	...staged.flatMap(listStagedDescriptors),
 	...handles.flatMap(({fd}) => (fd < 0 ? [] : [fd])),
 ];
 
@@ -234,13 +234,16 @@ export const descriptorsOf = ({session, handles, staged}: LeftOverlay): readonly
  * @param duplicate As in `remapHandleDescriptors`.
  * @throws Error if /dev/fuse or staged content cannot be duplicated.
  */
-export const withDescriptors = (left: LeftOverlay, take: (fd: number) => number): LeftOverlay => {
-	const fd = take(left.session.fd);
+export const remapDescriptors = (
+	handover: OverlayHandover,
+	duplicate: (fd: number) => number,
+): OverlayHandover => {
+	const fd = duplicate(handover.session.fd);
 	if (fd < 0) throw new Error(`cannot take over the /dev/fuse descriptor: ${errnoName(fd)}`);
-	const handles = left.handles.map(handle => {
-		const own = handle.fd < 0 ? handle.fd : take(handle.fd);
-		return handle.fd < 0 || own >= 0 ? {...handle, fd: own} : {...handle, fd: -1, generation: 0};
+	const handles = handover.handles.map(handle => {
+		const localFd = handle.fd < 0 ? handle.fd : duplicate(handle.fd);
+		return handle.fd < 0 || localFd >= 0 ? {...handle, fd: localFd} : {...handle, fd: -1, generation: 0};
 	});
-	const staged = left.staged.map(record => withStagedDescriptors(record, take));
-	return {...left, session: {...left.session, fd}, handles, staged};
+	const staged = handover.staged.map(record => remapStagedDescriptors(record, duplicate));
+	return {...handover, session: {...handover.session, fd}, handles, staged};
 };

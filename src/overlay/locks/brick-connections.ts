@@ -7,8 +7,8 @@ import {close, O, openat, read} from '../../posix/files.ts';
 import {cstring, type CString} from '../../posix/libc.ts';
 import {ClientSockets} from '../../gluster/client-sockets.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
-import {ROOT_NODE} from '../tables/inode-layout.ts';
-import {type Nodes} from '../inode-resolver.ts';
+import {ROOT_NODEID} from '../tables/inode-layout.ts';
+import {type InodeResolver} from '../inode-resolver.ts';
 import {SharedLock} from '../tables/shared-lock.ts';
 import {msSince, steadyMs} from '../../util/steady-clock.ts';
 
@@ -18,7 +18,7 @@ const GENERATION = 1;
 const EPOCH = 2;
 const COUNT = 3;
 /** Time of the last poll, from `steadyMs`. */
-const LOOKED_AT = 4;
+const POLLED_AT = 4;
 /** Process ID of the GlusterFS client. */
 const CLIENT = 5;
 const HEADER = 6;
@@ -28,13 +28,13 @@ const CONNECTIONS_MAX = 16;
 /** The buffer holds two tables of this many words: the current generation's, then the previous generation's. */
 const TABLE_WORDS = HEADER + CONNECTIONS_MAX * WORDS;
 
-const STATE = cstring('.meta/graphs/active/afr/private');
+const AFR_STATE_PATH = cstring('.meta/graphs/active/afr/private');
 const TEXT_MAX_BYTES = 16_384;
 /** Less than the time needed to restart a brick and reconnect. */
 const RECENT_MS = 10;
 
 /** Allocates the shared memory for `BrickConnections`. */
-export const createConnectionCells = (): SharedArrayBuffer =>
+export const createConnectionBuffer = (): SharedArrayBuffer =>
 	new SharedArrayBuffer(2 * TABLE_WORDS * Int32Array.BYTES_PER_ELEMENT);
 
 /** Serialized form of the connections, for the next hekafsd: each socket and the epoch in which it first appeared. */
@@ -46,28 +46,28 @@ export interface ConnectionsRecord {
 }
 
 /** Serializes a buffer from `createConnectionBuffer`. */
-export const recordOfConnections = (buffer: ArrayBufferLike): ConnectionsRecord => {
-	const cells = new Int32Array(buffer);
+export const saveConnections = (buffer: ArrayBufferLike): ConnectionsRecord => {
+	const shared = new Int32Array(buffer);
 	const at = (i: number): number => HEADER + i * WORDS;
 	return {
-		generation: cells[GENERATION]!,
-		client: cells[CLIENT]!,
-		epoch: cells[EPOCH]!,
-		sockets: Array.from({length: cells[COUNT]!}, (_, i) => [cells[at(i)]!, cells[at(i) + 1]!]),
+		generation: shared[GENERATION]!,
+		client: shared[CLIENT]!,
+		epoch: shared[EPOCH]!,
+		sockets: Array.from({length: shared[COUNT]!}, (_, i) => [shared[at(i)]!, shared[at(i) + 1]!]),
 	};
 };
 
 /** Restores saved connections into a buffer from `createConnectionBuffer`. */
-export const fillConnections = (
+export const restoreConnections = (
 	buffer: SharedArrayBuffer,
 	{generation, client, epoch, sockets}: ConnectionsRecord,
 ): void => {
-	const cells = new Int32Array(buffer);
-	cells[GENERATION] = generation;
-	cells[CLIENT] = client;
-	cells[EPOCH] = epoch;
-	cells[COUNT] = sockets.length;
-	cells.set(sockets.flat(), HEADER);
+	const shared = new Int32Array(buffer);
+	shared[GENERATION] = generation;
+	shared[CLIENT] = client;
+	shared[EPOCH] = epoch;
+	shared[COUNT] = sockets.length;
+	shared.set(sockets.flat(), HEADER);
 };
 
 /**
@@ -76,19 +76,19 @@ export const fillConnections = (
  * server.
  * @param holding Number of bricks that have held the lock without interruption.
  */
-export const isKept = (known: number, bricks: number): boolean =>
-	known * 2 > bricks || (bricks === 2 && known === 1);
+export const hasLockQuorum = (holding: number, bricks: number): boolean =>
+	holding * 2 > bricks || (bricks === 2 && holding === 1);
 
 /** The state of the bricks with respect to one lock. */
-export interface Standing {
+export interface LockQuorum {
 	/** No other client can have had the lock. */
-	readonly isKept: boolean;
+	readonly hasLockQuorum: boolean;
 	/** More than half of the bricks hold the lock. */
 	readonly isMajority: boolean;
 	/** All connected bricks are up and have reopened their files. */
-	readonly areBack: boolean;
+	readonly allReady: boolean;
 	/** Every brick is up, so all will hold the locks once they are reacquired. */
-	readonly areAll: boolean;
+	readonly allUp: boolean;
 }
 
 /** @param state AFR's state dump. */
@@ -96,24 +96,24 @@ const countBricks = (state: string): number => state.match(/^child_up\[\d+\] = /
 
 /** Detects reconnects to bricks by watching the sockets of the GlusterFS client process. */
 export class BrickConnections {
-	readonly #cells: Int32Array;
+	readonly #shared: Int32Array;
 	readonly #lock: SharedLock;
-	readonly #root: Pick<CurrentRoot, 'clientOf'>;
-	readonly #nodes: Pick<Nodes, 'inDirectory'>;
-	readonly #sockets: Pick<ClientSockets, 'of'>;
+	readonly #root: Pick<CurrentRoot, 'getClientPid'>;
+	readonly #resolver: Pick<InodeResolver, 'inDirectory'>;
+	readonly #sockets: Pick<ClientSockets, 'listConnected'>;
 	readonly #text = Buffer.alloc(TEXT_MAX_BYTES);
 
 	/** @param buffer From `createConnectionBuffer`. */
 	constructor(
 		buffer: SharedArrayBuffer,
-		root: Pick<CurrentRoot, 'clientOf'>,
-		nodes: Pick<Nodes, 'inDirectory'>,
-		sockets: Pick<ClientSockets, 'of'> = new ClientSockets(),
+		root: Pick<CurrentRoot, 'getClientPid'>,
+		resolver: Pick<InodeResolver, 'inDirectory'>,
+		sockets: Pick<ClientSockets, 'listConnected'> = new ClientSockets(),
 	) {
-		this.#cells = new Int32Array(buffer);
-		this.#lock = new SharedLock(this.#cells, LOCK);
+		this.#shared = new Int32Array(buffer);
+		this.#lock = new SharedLock(this.#shared, LOCK);
 		this.#root = root;
-		this.#nodes = nodes;
+		this.#resolver = resolver;
 		this.#sockets = sockets;
 	}
 
@@ -122,46 +122,50 @@ export class BrickConnections {
 	 * @returns The connection epoch, which increases on each reconnect; -ENOTCONN if the generation is not in use or its
 	 *   client is dead.
 	 */
-	look(generation: number): number {
-		const client = this.#root.clientOf(generation);
+	poll(generation: number): number {
+		const client = this.#root.getClientPid(generation);
 		if (client === undefined) return -ERRNO.ENOTCONN;
 		// A local directory, or another FUSE filesystem.
 		if (client === 0) return 1;
 		return this.#lock.run(() => {
 			const nowMs = steadyMs();
-			const sockets = this.#sockets.of(client);
-			return sockets === undefined ? -ERRNO.ENOTCONN : this.#note(generation, client, sockets, nowMs);
+			const sockets = this.#sockets.listConnected(client);
+			return sockets === undefined ? -ERRNO.ENOTCONN : this.#record(generation, client, sockets, nowMs);
 		});
 	}
 
 	/** Like `poll`, but reuses a result that is less than RECENT_MS old. */
-	lookedLately(generation: number): number {
-		const cells = this.#cells;
-		const isRecent = msSince(Atomics.load(cells, LOOKED_AT)) < RECENT_MS;
-		return isRecent && cells[GENERATION] === generation ? Atomics.load(cells, EPOCH) : this.look(generation);
+	pollCached(generation: number): number {
+		const shared = this.#shared;
+		const isRecent = msSince(Atomics.load(shared, POLLED_AT)) < RECENT_MS;
+		return isRecent && shared[GENERATION] === generation
+			? Atomics.load(shared, EPOCH)
+			: this.poll(generation);
 	}
 
 	/**
 	 * Evaluates the quorum of a lock that was acquired in the given connection epoch.
 	 * @returns Undefined if the mount has no quorum or cannot be queried.
 	 */
-	standing(generation: number, epoch: number): Standing | undefined {
-		const client = this.#root.clientOf(generation);
+	getLockQuorum(generation: number, epoch: number): LockQuorum | undefined {
+		const client = this.#root.getClientPid(generation);
 		if (client === undefined) return undefined;
-		if (client === 0) return {isKept: true, isMajority: true, areBack: true, areAll: true};
-		const state = this.#nodes.inDirectory(ROOT_NODE, generation, root => this.#read(root, STATE));
+		if (client === 0) return {hasLockQuorum: true, isMajority: true, allReady: true, allUp: true};
+		const state = this.#resolver.inDirectory(ROOT_NODEID, generation, root =>
+			this.#read(root, AFR_STATE_PATH),
+		);
 		// Without quorum nothing is read or written. After a fence, the next generation does the check.
 		if (typeof state === 'number' || !state.includes('\nup = 1\n')) return undefined;
 		const bricks = countBricks(state);
 		const up = state.match(/^child_up\[\d+\] = 1$/gm)?.length ?? 0;
 		const since = this.#lock.run(() => this.#connections().map(([, seenIn]) => seenIn));
-		const known = since.filter(seenIn => seenIn <= epoch).length;
+		const holding = since.filter(seenIn => seenIn <= epoch).length;
 		return {
-			isKept: isKept(known, bricks),
-			isMajority: known * 2 > bricks,
+			hasLockQuorum: hasLockQuorum(holding, bricks),
+			isMajority: holding * 2 > bricks,
 			// A brick that is connected and not up yet is still in its handshake.
-			areBack: since.length <= up,
-			areAll: up === bricks,
+			allReady: since.length <= up,
+			allUp: up === bricks,
 		};
 	}
 
@@ -174,39 +178,41 @@ export class BrickConnections {
 	 * @returns Whether a lock quorum of the connections of that epoch is still open; false if that cannot be determined.
 	 */
 	previousMountHeldLock(previous: number, generation: number, epoch: number): boolean {
-		if (this.#root.clientOf(generation) === 0) return true;
-		const table = recordOfConnections(this.#lock.run(() => this.#cells.slice(TABLE_WORDS).buffer));
-		const state = this.#nodes.inDirectory(ROOT_NODE, generation, root => this.#read(root, STATE));
+		if (this.#root.getClientPid(generation) === 0) return true;
+		const table = saveConnections(this.#lock.run(() => this.#shared.slice(TABLE_WORDS).buffer));
+		const state = this.#resolver.inDirectory(ROOT_NODEID, generation, root =>
+			this.#read(root, AFR_STATE_PATH),
+		);
 		if (table.generation !== previous || typeof state === 'number') return false;
-		const open = new Set(this.#sockets.of(table.client)?.map(socket => socket | 0));
+		const open = new Set(this.#sockets.listConnected(table.client)?.map(socket => socket | 0));
 		const unbroken = table.sockets.filter(([socket, seenIn]) => seenIn <= epoch && open.has(socket));
-		return isKept(unbroken.length, countBricks(state));
+		return hasLockQuorum(unbroken.length, countBricks(state));
 	}
 
 	#connections(): ReadonlyArray<readonly [socket: number, seenIn: number]> {
-		const cells = this.#cells;
-		return Array.from({length: cells[COUNT]!}, (_, i) => {
+		const shared = this.#shared;
+		return Array.from({length: shared[COUNT]!}, (_, i) => {
 			const at = HEADER + i * WORDS;
-			return [cells[at]!, cells[at + 1]!];
+			return [shared[at]!, shared[at + 1]!];
 		});
 	}
 
-	#note(generation: number, client: number, sockets: readonly number[], nowMs: number): number {
-		const cells = this.#cells;
-		cells[LOOKED_AT] = nowMs;
-		if (generation < cells[GENERATION]!) return cells[EPOCH]!;
-		const isNew = generation > cells[GENERATION]!;
-		if (isNew) cells.copyWithin(TABLE_WORDS, 0, TABLE_WORDS);
-		cells[CLIENT] = client;
+	#record(generation: number, client: number, sockets: readonly number[], nowMs: number): number {
+		const shared = this.#shared;
+		shared[POLLED_AT] = nowMs;
+		if (generation < shared[GENERATION]!) return shared[EPOCH]!;
+		const isNew = generation > shared[GENERATION]!;
+		if (isNew) shared.copyWithin(TABLE_WORDS, 0, TABLE_WORDS);
+		shared[CLIENT] = client;
 		const before = new Map(isNew ? [] : this.#connections());
 		// Signed, to compare equal to the values in the Int32Array.
-		const now = sockets.slice(0, CONNECTIONS_MAX).map(socket => socket | 0);
-		if (isNew || now.some(socket => !before.has(socket))) cells[EPOCH] = cells[EPOCH]! + 1;
-		cells[GENERATION] = generation;
-		cells[COUNT] = now.length;
-		for (const [i, socket] of now.entries())
-			cells.set([socket, before.get(socket) ?? cells[EPOCH]!], HEADER + i * WORDS);
-		return cells[EPOCH]!;
+		const current = sockets.slice(0, CONNECTIONS_MAX).map(socket => socket | 0);
+		if (isNew || current.some(socket => !before.has(socket))) shared[EPOCH] = shared[EPOCH]! + 1;
+		shared[GENERATION] = generation;
+		shared[COUNT] = current.length;
+		for (const [i, socket] of current.entries())
+			shared.set([socket, before.get(socket) ?? shared[EPOCH]!], HEADER + i * WORDS);
+		return shared[EPOCH]!;
 	}
 
 	#read(root: number, file: CString): string | number {

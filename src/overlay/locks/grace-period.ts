@@ -5,14 +5,14 @@
  */
 import {ERRNO} from '../../posix/errno.ts';
 import {cstring} from '../../posix/libc.ts';
-import {lookAgain, unlinkat} from '../../posix/names.ts';
+import {revalidateDentry, unlinkat} from '../../posix/names.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
-import {ROOT_NODE} from '../tables/inode-layout.ts';
-import {type Nodes} from '../inode-resolver.ts';
+import {ROOT_NODEID} from '../tables/inode-layout.ts';
+import {type InodeResolver} from '../inode-resolver.ts';
 import {msSince} from '../../util/steady-clock.ts';
 
 /** Path relative to the backing's root. Must match the one in src/heal/metadata.ts. */
-const FILE = cstring('.hekafs/keep-locks');
+const GRACE_FILE = cstring('.hekafs/keep-locks');
 /**
  * The coordinator removes the file when all nodes have switched. After this time any node removes it, assuming that
  * the coordinator has died or a node hangs.
@@ -20,13 +20,13 @@ const FILE = cstring('.hekafs/keep-locks');
 const LIMIT_MS = 15_000;
 
 /** Checks and ends the grace period on this node. */
-export class NewLocks {
+export class LockGracePeriod {
 	readonly #root: CurrentRoot;
-	readonly #nodes: Nodes;
+	readonly #resolver: InodeResolver;
 
-	constructor(root: CurrentRoot, nodes: Nodes) {
+	constructor(root: CurrentRoot, resolver: InodeResolver) {
 		this.#root = root;
-		this.#nodes = nodes;
+		this.#resolver = resolver;
 	}
 
 	/**
@@ -35,12 +35,12 @@ export class NewLocks {
 	 * @returns 1 if no node has granted new locks since; 0 if one may have; a negative errno if that cannot be
 	 *   determined now.
 	 */
-	areHeldBack(generation: number, before: number): number {
+	checkProtected(generation: number, before: number): number {
 		// Only this node locks files of a local directory.
 		if (!this.#root.isFuse) return 1;
 		// If this node was partitioned when this change began or during the previous one, another client may have had the
 		// lock on the old servers.
-		const found = this.#root.wereHeld(before) ? this.#look(generation) : -ERRNO.ENOENT;
+		const found = this.#root.locksWereExclusive(before) ? this.#lookUpFile(generation) : -ERRNO.ENOENT;
 		if (found === 0) return 1;
 		return found === -ERRNO.ENOENT ? 0 : found;
 	}
@@ -49,18 +49,18 @@ export class NewLocks {
 	 * Enables new locks once the grace period is over. The root thread polls this until it returns true.
 	 * @param sinceMs When the generation became current, from `steadyMs`.
 	 */
-	allow(generation: number, sinceMs: number): boolean {
-		const found = this.#root.isFuse ? this.#look(generation) : -ERRNO.ENOENT;
+	tryEnd(generation: number, sinceMs: number): boolean {
+		const found = this.#root.isFuse ? this.#lookUpFile(generation) : -ERRNO.ENOENT;
 		// Nodes that switch later find the file gone and report their locks as lost.
 		if (found === 0 && msSince(sinceMs) > LIMIT_MS)
-			this.#nodes.inDirectory(ROOT_NODE, generation, root => unlinkat(root, FILE));
+			this.#resolver.inDirectory(ROOT_NODEID, generation, root => unlinkat(root, GRACE_FILE));
 		if (found !== -ERRNO.ENOENT) return false;
 		this.#root.allowLocks(generation);
 		return true;
 	}
 
 	/** Returns 0 if the file exists, -ENOENT if it does not, or another negative errno. */
-	#look(generation: number): number {
-		return this.#nodes.inDirectory(ROOT_NODE, generation, root => lookAgain(root, FILE));
+	#lookUpFile(generation: number): number {
+		return this.#resolver.inDirectory(ROOT_NODEID, generation, root => revalidateDentry(root, GRACE_FILE));
 	}
 }

@@ -12,13 +12,13 @@ import {
 	LOCK,
 	LOCKER_PID,
 	LOCKER_UID,
-	NODE,
+	NODEID,
 	OPENER,
-	SINCE,
+	LOCK_EPOCH,
 	STATE,
 	STATE_OPEN,
 	UNKNOWN_UID,
-	UNTOUCHED,
+	HIGH_WATER,
 	WORDS,
 } from '../tables/handle-layout.ts';
 import {SharedLock} from '../tables/shared-lock.ts';
@@ -65,30 +65,30 @@ export const recordOpeners = <T extends Pick<FilesystemOps, 'open' | 'create'>>(
 	return {...ops, ...recording};
 };
 
-const modeOf = (type: number): LocalLock['mode'] => (type === F.WRLCK ? 'exclusive' : 'shared');
+const toLockMode = (type: number): LocalLock['mode'] => (type === F.WRLCK ? 'exclusive' : 'shared');
 
 /** Reads the table under its mutex instead of pinning handles: unpinning may have to close a descriptor, which can hang. */
-const grantedLocks = (buffers: HandleBuffers): InodeLock[] => {
-	const cells = new Int32Array(buffers.handles);
+const listGrantedLocks = (buffers: HandleBuffers): InodeLock[] => {
+	const shared = new Int32Array(buffers.handles);
 	const texts = new Slab(buffers.texts);
 	const locks: InodeLock[] = [];
-	new SharedLock(cells, LOCK).run(() => {
-		for (let at = WORDS; at < cells[UNTOUCHED]! * WORDS; at += WORDS) {
-			if (cells[at + STATE] !== STATE_OPEN) continue;
-			const uid = cells[at + LOCKER_UID]! >>> 0;
+	new SharedLock(shared, LOCK).run(() => {
+		for (let at = WORDS; at < shared[HIGH_WATER]! * WORDS; at += WORDS) {
+			if (shared[at + STATE] !== STATE_OPEN) continue;
+			const uid = shared[at + LOCKER_UID]! >>> 0;
 			const common = {
-				nodeid: cells[at + NODE]!,
-				state: cells[at + SINCE]! < 0 ? 'lost' : 'held',
+				nodeid: shared[at + NODEID]!,
+				state: shared[at + LOCK_EPOCH]! < 0 ? 'lost' : 'held',
 				uid: uid === UNKNOWN_UID ? null : uid,
 			} as const;
-			if (cells[at + FLOCK] !== 0) {
-				const mode = cells[at + FLOCK] === FLOCK_OPERATION.EX ? 'exclusive' : 'shared';
-				locks.push({...common, kind: 'flock', mode, pids: [cells[at + OPENER]!, cells[at + LOCKER_PID]!]});
+			if (shared[at + FLOCK] !== 0) {
+				const mode = shared[at + FLOCK] === FLOCK_OPERATION.EX ? 'exclusive' : 'shared';
+				locks.push({...common, kind: 'flock', mode, pids: [shared[at + OPENER]!, shared[at + LOCKER_PID]!]});
 			}
-			if (cells[at + KIND] !== HANDLE_KINDS.lock || cells[at + BLOCK] === 0) continue;
-			const {ranges} = decodeLocks(Buffer.from(texts.view(cells[at + BLOCK]!, cells[at + LENGTH]!)));
+			if (shared[at + KIND] !== HANDLE_KINDS.lock || shared[at + BLOCK] === 0) continue;
+			const {ranges} = decodeLocks(Buffer.from(texts.view(shared[at + BLOCK]!, shared[at + LENGTH]!)));
 			for (const {type, pid} of ranges)
-				locks.push({...common, kind: 'posix', mode: modeOf(type), pids: [pid]});
+				locks.push({...common, kind: 'posix', mode: toLockMode(type), pids: [pid]});
 		}
 	});
 	return locks;
@@ -108,10 +108,12 @@ export const listLocks = (
 		state: 'waiting',
 		uid,
 		kind: flock ? 'flock' : 'posix',
-		mode: modeOf(type),
+		mode: toLockMode(type),
 		pids: [pid],
 	}));
-	const distinct = new Map([...grantedLocks(buffers), ...waiting].map(lock => [JSON.stringify(lock), lock]));
+	const distinct = new Map(
+		[...listGrantedLocks(buffers), ...waiting].map(lock => [JSON.stringify(lock), lock]),
+	);
 	return [...distinct.values()].map(({nodeid, pids, ...lock}) => ({
 		...lock,
 		path: pathOf(nodeid),

@@ -4,34 +4,34 @@ import {F, flock, LOCK, OFFSET_MAX, ofdSetLock} from '../../posix/locks.ts';
 import {type LockRange} from './lock-ranges.ts';
 
 /** All locks held through one handle. */
-export interface Locked {
+export interface LockSet {
 	/** LOCK.SH, LOCK.EX or 0. */
 	readonly flock: number;
 	readonly ranges: readonly LockRange[];
 }
 
 /** Whether the set contains no locks. */
-export const isNothing = (locked: Locked): boolean => locked.flock === 0 && locked.ranges.length === 0;
+export const isEmptyLockSet = (locks: LockSet): boolean => locks.flock === 0 && locks.ranges.length === 0;
 
 /**
  * Acquires the locks without blocking. Idempotent.
  * @returns 0, -EAGAIN on a conflict, or another negative errno.
  */
-export const takeLocks = (fd: number, locked: Locked): number => {
-	let result = locked.flock === 0 ? 0 : flock(fd, locked.flock | LOCK.NB);
-	for (const {type, start, end} of locked.ranges) if (result >= 0) result = ofdSetLock(fd, type, start, end);
+export const acquireLocks = (fd: number, locks: LockSet): number => {
+	let result = locks.flock === 0 ? 0 : flock(fd, locks.flock | LOCK.NB);
+	for (const {type, start, end} of locks.ranges) if (result >= 0) result = ofdSetLock(fd, type, start, end);
 	return result === -ERRNO.EACCES ? -ERRNO.EAGAIN : result;
 };
 
 /** Releases the locks, ignoring errors. */
-export const letGo = (fd: number, {flock: operation, ranges}: Locked): void => {
+export const releaseLocks = (fd: number, {flock: operation, ranges}: LockSet): void => {
 	if (operation !== 0) flock(fd, LOCK.UN);
 	if (ranges.length > 0) ofdSetLock(fd, F.UNLCK, 0n, OFFSET_MAX);
 };
 
-const all = (locked: Locked, operation: number, type: number): Locked => ({
-	flock: locked.flock === 0 ? 0 : operation,
-	ranges: locked.ranges.map(range => ({...range, type})),
+const withMode = (locks: LockSet, operation: number, type: number): LockSet => ({
+	flock: locks.flock === 0 ? 0 : operation,
+	ranges: locks.ranges.map(range => ({...range, type})),
 });
 
 /**
@@ -46,21 +46,22 @@ const all = (locked: Locked, operation: number, type: number): Locked => ({
 export const moveLocks = (
 	from: number,
 	to: number,
-	locked: Locked,
-	areHeldBack: () => number,
+	locks: LockSet,
+	checkProtected: () => number,
 	wasHeldThroughout: () => boolean,
 ): number => {
-	const taken = takeLocks(to, locked);
-	const isFirst = taken < 0 ? taken : areHeldBack();
-	if (isFirst < 0 && isFirst !== -ERRNO.EAGAIN) return isFirst;
-	if (isFirst === 1) {
-		letGo(from, locked);
+	const acquired = acquireLocks(to, locks);
+	const protection = acquired < 0 ? acquired : checkProtected();
+	if (protection < 0 && protection !== -ERRNO.EAGAIN) return protection;
+	if (protection === 1) {
+		releaseLocks(from, locks);
 		return 1;
 	}
 	// If there is no conflict, the old descriptor holds no locks either: the servers have dropped them.
-	const isFree = takeLocks(to, all(locked, LOCK.EX, F.WRLCK)) >= 0;
-	const shared = all(locked, LOCK.SH, F.RDLCK);
-	const isKept = !isFree && takeLocks(from, shared) >= 0 && takeLocks(to, shared) >= 0 && wasHeldThroughout();
-	if (!isFree) letGo(from, locked);
-	return takeLocks(to, locked) >= 0 && isKept ? 1 : 0;
+	const isFree = acquireLocks(to, withMode(locks, LOCK.EX, F.WRLCK)) >= 0;
+	const shared = withMode(locks, LOCK.SH, F.RDLCK);
+	const wasContinuous =
+		!isFree && acquireLocks(from, shared) >= 0 && acquireLocks(to, shared) >= 0 && wasHeldThroughout();
+	if (!isFree) releaseLocks(from, locks);
+	return acquireLocks(to, locks) >= 0 && wasContinuous ? 1 : 0;
 };

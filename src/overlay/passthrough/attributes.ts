@@ -14,19 +14,26 @@ import {ERRNO} from '../../posix/errno.ts';
 import {close, ftruncate, O} from '../../posix/files.ts';
 import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../../posix/libc.ts';
 import {readlinkat} from '../../posix/names.ts';
-import {getxattr, isOfUsers, listxattr, removexattr, setxattr, XATTR_SIZE_MAX} from '../../posix/xattr.ts';
-import {type Context} from '../context.ts';
+import {
+	getxattr,
+	isUserVisibleXattr,
+	listxattr,
+	removexattr,
+	setxattr,
+	XATTR_SIZE_MAX,
+} from '../../posix/xattr.ts';
+import {type ThreadContext} from '../context.ts';
 import {type Freshness} from '../caches/freshness.ts';
-import {notReady} from '../reopen-handles.ts';
-import {isLost, repeatable} from '../guard.ts';
+import {mapReconnectError} from '../reopen-handles.ts';
+import {isLost, idempotent} from '../guard.ts';
 import {S_IFDIR, S_IFLNK} from '../tables/identity.ts';
-import {ROOT_NODE} from '../tables/inode-layout.ts';
-import {MOVED, statDescriptor, statKept} from '../inode-resolver.ts';
-import {pathOfDescriptor, reopen} from '../proc-fd.ts';
+import {ROOT_NODEID} from '../tables/inode-layout.ts';
+import {MOVED, statDescriptor, statCached} from '../inode-resolver.ts';
+import {procFdPath, reopen} from '../proc-fd.ts';
 import {dropSetIds} from '../set-ids.ts';
 
 /** GF_XATTR_TRIGGER_SYNC: features/changelog does not store this attribute, but writes a record synchronously. */
-const TRIGGER = cstring('glusterfs.geo-rep.trigger-sync');
+const SYNC_TRIGGER_XATTR = cstring('glusterfs.geo-rep.trigger-sync');
 const ON = Buffer.from('1');
 
 /**
@@ -35,23 +42,23 @@ const ON = Buffer.from('1');
  * @param fd A regular file or directory. Other file types do not support the attribute.
  * @returns 0 or an `isLost` error.
  */
-const bringToDisk = ({isShared}: Pick<Freshness, 'isShared'>, fd: number): number => {
+const syncToDisk = ({isShared}: Pick<Freshness, 'isShared'>, fd: number): number => {
 	if (!isShared) return 0;
-	const result = setxattr(pathOfDescriptor(fd), TRIGGER, ON);
+	const result = setxattr(procFdPath(fd), SYNC_TRIGGER_XATTR, ON);
 	// Ignore ESTALE: an unlinked file does not survive a power failure anyway.
 	return isLost(result) && result !== -ERRNO.ESTALE ? result : 0;
 };
 
 const setSize = (fd: number, size: bigint, writable: boolean): number => {
 	if (writable) return ftruncate(fd, size);
-	const own = reopen(fd, O.WRONLY);
-	if (own < 0) return own;
-	const result = ftruncate(own, size);
-	close(own);
+	const tempFd = reopen(fd, O.WRONLY);
+	if (tempFd < 0) return tempFd;
+	const result = ftruncate(tempFd, size);
+	close(tempFd);
 	return result;
 };
 
-const timeOf = (time: SetAttr['atime']): TimeChange => time ?? 'omit';
+const toTimeChange = (time: SetAttr['atime']): TimeChange => time ?? 'omit';
 
 /** chown(-1, -1) arrives as a SETATTR without fields. It still clears the set-id bits and updates the ctime. */
 const isBareChown = ({mode, size, atime, mtime}: SetAttr): boolean =>
@@ -61,29 +68,29 @@ const isBareChown = ({mode, size, atime, mtime}: SetAttr): boolean =>
  * Applies all changes except the size, stopping at the first error.
  * @param fd May be an O_PATH descriptor.
  */
-const setOthers = (fd: number, change: SetAttr): number => {
+const setMetadata = (fd: number, change: SetAttr): number => {
 	// Owner before mode: chown clears the set-id bits, which a mode in the same request may set again.
 	if (change.uid !== undefined || change.gid !== undefined || isBareChown(change)) {
 		const result = fchownat(fd, EMPTY_PATH, change.uid ?? KEEP_ID, change.gid ?? KEEP_ID, AT.EMPTY_PATH);
 		if (result < 0) return result;
 	}
 	if (change.mode !== undefined) {
-		const result = fchmodat(AT_FDCWD, pathOfDescriptor(fd), change.mode & 0o7777);
+		const result = fchmodat(AT_FDCWD, procFdPath(fd), change.mode & 0o7777);
 		if (result < 0) return result;
 	}
 	if (change.atime !== undefined || change.mtime !== undefined)
-		return utimensat(fd, EMPTY_PATH, timeOf(change.atime), timeOf(change.mtime), AT.EMPTY_PATH);
+		return utimensat(fd, EMPTY_PATH, toTimeChange(change.atime), toTimeChange(change.mtime), AT.EMPTY_PATH);
 	return 0;
 };
 
 /** Creates the GETATTR, SETATTR, READLINK and STATFS handlers. */
 export const attributeOperations = (
-	ctx: Context,
+	ctx: ThreadContext,
 ): Pick<FilesystemOps, 'getattr' | 'setattr' | 'readlink' | 'statfs'> => {
-	const {guard, nodes, bindings, inodes, handles} = ctx;
+	const {guard, resolver, reopener, inodes, handles} = ctx;
 
-	const looked = (...where: Parameters<Context['lookedAt']>): void => {
-		ctx.lookedAt(...where);
+	const onLookup = (...args: Parameters<ThreadContext['recordLookup']>): void => {
+		ctx.recordLookup(...args);
 	};
 
 	/**
@@ -92,44 +99,45 @@ export const attributeOperations = (
 	 * lookup fails with ENOENT, as on a local filesystem (ADR-0071).
 	 */
 	const isOpenDirectory = (nodeid: number): boolean => {
-		const handle = inodes.typeOf(nodeid) === S_IFDIR ? handles.pinOpenOf(nodeid, 'directory') : undefined;
+		const handle =
+			inodes.getType(nodeid) === S_IFDIR ? handles.pinOpenHandle(nodeid, 'directory') : undefined;
 		if (handle === undefined) return false;
-		const result = statKept(handle.fd, ctx.statx);
+		const result = statCached(handle.fd, ctx.statx);
 		const toClose = handles.unpin(handle.fh);
 		if (toClose >= 0) close(toClose);
 		return result === 0;
 	};
 
-	const setSizeOf = (nodeid: number, change: SetAttr, size: bigint, generation: number): number => {
+	const resizeInode = (nodeid: number, change: SetAttr, size: bigint, generation: number): number => {
 		const {fh} = change;
-		if (fh === undefined) return nodes.withFile(nodeid, generation, fd => setSize(fd, size, false), true);
-		return bindings.withHandle(fh, generation, handle =>
+		if (fh === undefined) return resolver.withFile(nodeid, generation, fd => setSize(fd, size, false), true);
+		return reopener.withHandle(fh, generation, handle =>
 			setSize(handle.fd, size, (handle.flags & O.ACCMODE) !== O.RDONLY),
 		);
 	};
 
 	const setattr = (caller: Caller, nodeid: number, change: SetAttr, generation: number): number => {
 		if (change.size !== undefined) {
-			const result = setSizeOf(nodeid, change, change.size, generation);
+			const result = resizeInode(nodeid, change, change.size, generation);
 			if (result < 0) return result;
 		}
-		return nodes.withFile(
+		return resolver.withFile(
 			nodeid,
 			generation,
 			fd => {
 				// When the owner changes, the backing drops the set-id bits itself.
-				const killed = change.killSuidgid && change.size !== undefined ? dropSetIds(fd, caller) : 0;
-				if (killed < 0) return killed;
+				const dropResult = change.killSuidgid && change.size !== undefined ? dropSetIds(fd, caller) : 0;
+				if (dropResult < 0) return dropResult;
 				// Linux can't change the mode of a symbolic link; fchmodat through /proc would fail as well.
-				if (change.mode !== undefined && inodes.typeOf(nodeid) === S_IFLNK) return -ERRNO.EOPNOTSUPP;
-				const set = setOthers(fd, change);
+				if (change.mode !== undefined && inodes.getType(nodeid) === S_IFLNK) return -ERRNO.EOPNOTSUPP;
+				const set = setMetadata(fd, change);
 				if (set < 0) return set;
 				// The private mount has cached the attributes from the reply to the change. Read them before `syncToDisk`
 				// invalidates them.
-				const got = statDescriptor(fd, ctx.statx);
-				if (got === 0 && nodeid === ROOT_NODE) ctx.root.store(generation, ctx.statx);
-				const settled = bringToDisk(ctx.freshness, fd);
-				return settled < 0 ? settled : got;
+				const statResult = statDescriptor(fd, ctx.statx);
+				if (statResult === 0 && nodeid === ROOT_NODEID) ctx.root.store(generation, ctx.statx);
+				const synced = syncToDisk(ctx.freshness, fd);
+				return synced < 0 ? synced : statResult;
 			},
 			change.fh === undefined,
 		);
@@ -138,7 +146,7 @@ export const attributeOperations = (
 	const statfs: FilesystemOps['statfs'] = () => {
 		const into = Buffer.alloc(STATFS_SIZE);
 		const result = guard.read(generation =>
-			nodes.inDirectory(ROOT_NODE, generation, fd => fstatfs(fd, into)),
+			resolver.inDirectory(ROOT_NODEID, generation, fd => fstatfs(fd, into)),
 		);
 		if (result < 0) return result;
 		const reply: StatfsReply = {
@@ -157,17 +165,17 @@ export const attributeOperations = (
 	return {
 		getattr(_caller, nodeid, fh) {
 			// Every access to a sentinel checks the root's permissions first, so the root is answered from memory (P5).
-			if (nodeid === ROOT_NODE) {
+			if (nodeid === ROOT_NODEID) {
 				ctx.root.refresh();
 				ctx.root.read(ctx.statx);
 				return ctx.attrReply(nodeid);
 			}
 			// After a lock, a path must not resolve to a directory that has been renamed, even if it is still open (P10).
-			const mustHaveName = inodes.typeOf(nodeid) === S_IFDIR && ctx.hasDentryFromBeforeLock(nodeid);
+			const mustHaveName = inodes.getType(nodeid) === S_IFDIR && ctx.hasDentryFromBeforeLock(nodeid);
 			const result = guard.read(generation =>
 				fh === undefined
-					? notReady(nodes.attributes(nodeid, generation, ctx.statx, looked, mustHaveName))
-					: bindings.withHandle(fh, generation, ({fd}) => nodes.descriptorNow(fd, ctx.statx)),
+					? mapReconnectError(resolver.attributes(nodeid, generation, ctx.statx, onLookup, mustHaveName))
+					: reopener.withHandle(fh, generation, ({fd}) => resolver.statFd(fd, ctx.statx)),
 			);
 			// ESTALE makes the kernel repeat the path walk.
 			if (result === MOVED) return -ERRNO.ESTALE;
@@ -180,13 +188,13 @@ export const attributeOperations = (
 		},
 
 		setattr(caller, nodeid, change) {
-			if (change.size !== undefined) ctx.kept.forget(nodeid);
-			const result = guard.mutate(generation => setattr(caller, nodeid, change, generation), repeatable);
+			if (change.size !== undefined) ctx.pageCache.forget(nodeid);
+			const result = guard.mutate(generation => setattr(caller, nodeid, change, generation), idempotent);
 			return result < 0 ? result : ctx.attrReply(nodeid, change.fh === undefined);
 		},
 
 		readlink: (_caller, nodeid, into) =>
-			guard.read(generation => nodes.withFile(nodeid, generation, fd => readlinkat(fd, EMPTY_PATH, into))),
+			guard.read(generation => resolver.withFile(nodeid, generation, fd => readlinkat(fd, EMPTY_PATH, into))),
 
 		statfs,
 	};
@@ -207,60 +215,60 @@ const isNeverStored = (name: Buffer): boolean => NEVER_STORED.some(each => name.
  * Only user namespaces are supported. `trusted.*`, `glusterfs.*` and similar control GlusterFS replication and
  * healing, and the kernel's permission check would ignore `system.posix_acl_*` (no FUSE_POSIX_ACL).
  */
-const isOurs = (name: Buffer): boolean => isOfUsers(name) && !isNeverStored(name);
+const isSupported = (name: Buffer): boolean => isUserVisibleXattr(name) && !isNeverStored(name);
 
 /**
  * Removes unsupported attributes from a listxattr(2) result, in place.
  * @returns The new length in bytes.
  */
-export const filterNames = (list: Buffer): number => {
-	let kept = 0;
+export const filterXattrNames = (list: Buffer): number => {
+	let length = 0;
 	for (let start = 0; start < list.length;) {
 		const end = list.indexOf(0, start);
 		if (end < 0) break;
-		if (isOurs(list.subarray(start, end))) {
-			list.copy(list, kept, start, end + 1);
-			kept += end + 1 - start;
+		if (isSupported(list.subarray(start, end))) {
+			list.copy(list, length, start, end + 1);
+			length += end + 1 - start;
 		}
 		start = end + 1;
 	}
-	return kept;
+	return length;
 };
 
 /** Creates the handlers for extended attributes. */
-export const xattrOperations = ({guard, nodes, freshness}: Context): XattrOperations => {
+export const xattrOperations = ({guard, resolver, freshness}: ThreadContext): XattrOperations => {
 	const list = Buffer.alloc(XATTR_SIZE_MAX);
-	const changed = (fd: number, result: number): number => (result < 0 ? result : bringToDisk(freshness, fd));
+	const syncAfter = (fd: number, result: number): number => (result < 0 ? result : syncToDisk(freshness, fd));
 
 	return {
 		setxattr(_caller, nodeid, name, value, flags) {
-			if (!isOurs(name)) return -EOPNOTSUPP;
+			if (!isSupported(name)) return -EOPNOTSUPP;
 			return guard.mutate(
 				generation =>
-					nodes.withFile(
+					resolver.withFile(
 						nodeid,
 						generation,
-						fd => changed(fd, setxattr(pathOfDescriptor(fd), name, value, flags)),
+						fd => syncAfter(fd, setxattr(procFdPath(fd), name, value, flags)),
 						true,
 					),
 				// Not idempotent with XATTR_CREATE or XATTR_REPLACE.
-				flags === 0 ? repeatable : undefined,
+				flags === 0 ? idempotent : undefined,
 			);
 		},
 
 		getxattr(_caller, nodeid, name, into) {
-			if (!isOurs(name)) return isNeverStored(name) ? -ENODATA : -EOPNOTSUPP;
+			if (!isSupported(name)) return isNeverStored(name) ? -ENODATA : -EOPNOTSUPP;
 			return guard.read(generation =>
-				nodes.withFile(nodeid, generation, fd => getxattr(pathOfDescriptor(fd), name, into)),
+				resolver.withFile(nodeid, generation, fd => getxattr(procFdPath(fd), name, into)),
 			);
 		},
 
 		listxattr(_caller, nodeid, into) {
 			const result = guard.read(generation =>
-				nodes.withFile(nodeid, generation, fd => listxattr(pathOfDescriptor(fd), list)),
+				resolver.withFile(nodeid, generation, fd => listxattr(procFdPath(fd), list)),
 			);
 			if (result <= 0) return result;
-			const size = filterNames(list.subarray(0, result));
+			const size = filterXattrNames(list.subarray(0, result));
 			if (into.length === 0) return size;
 			if (size > into.length) return -ERANGE;
 			list.copy(into, 0, 0, size);
@@ -268,9 +276,9 @@ export const xattrOperations = ({guard, nodes, freshness}: Context): XattrOperat
 		},
 
 		removexattr(_caller, nodeid, name) {
-			if (!isOurs(name)) return -EOPNOTSUPP;
+			if (!isSupported(name)) return -EOPNOTSUPP;
 			return guard.mutate(generation =>
-				nodes.withFile(nodeid, generation, fd => changed(fd, removexattr(pathOfDescriptor(fd), name)), true),
+				resolver.withFile(nodeid, generation, fd => syncAfter(fd, removexattr(procFdPath(fd), name)), true),
 			);
 		},
 	};

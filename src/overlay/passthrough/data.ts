@@ -4,8 +4,8 @@ import {ERRNO} from '../../posix/errno.ts';
 import {futimens} from '../../posix/attributes.ts';
 import {close, copyFileRange, fallocate, lseek, O, pread, pwrite, write} from '../../posix/files.ts';
 import {STATX} from '../../posix/statx.ts';
-import {type Context} from '../context.ts';
-import {type MutationFate, NOT_DONE, repeatable, UNKNOWN} from '../guard.ts';
+import {type ThreadContext} from '../context.ts';
+import {type MutationOutcome, NOT_DONE, idempotent, UNKNOWN} from '../guard.ts';
 import {isFromAhead} from '../caches/kept-pages.ts';
 import {statDescriptor} from '../inode-resolver.ts';
 import {reopen} from '../proc-fd.ts';
@@ -17,22 +17,29 @@ const FALLOC_FL_ZERO_RANGE = 0x10;
 const MOVES_DATA = 0x08 | 0x20;
 
 /** Limit for one COPY_FILE_RANGE, so that slow servers finish within the deadline. The client requests the rest. */
-const COPIED_MAX_BYTES = 4n << 20n;
+const COPY_MAX_BYTES = 4n << 20n;
 
 type DataOperations = Pick<FilesystemOps, 'read' | 'write' | 'fallocate' | 'lseek' | 'copyFileRange'>;
 
 /** Creates the handlers that read and write file content. */
-export const dataOperations = ({guard, bindings, root, statx, kept, lateOpens}: Context): DataOperations => ({
+export const dataOperations = ({
+	guard,
+	reopener,
+	root,
+	statx,
+	pageCache,
+	lateOpens,
+}: ThreadContext): DataOperations => ({
 	read: (_caller, _nodeid, fh, offset, _flags, into) =>
-		guard.read(generation => bindings.withHandle(fh, generation, ({fd}) => pread(fd, into, offset))),
+		guard.read(generation => reopener.withHandle(fh, generation, ({fd}) => pread(fd, into, offset))),
 
 	write(caller, nodeid, fh, offset, flags, data, killSuidgid) {
 		// Until the file has been unchanged for 10 s, each open queries the backing and the kernel drops the cached pages.
-		kept.forget(nodeid);
-		let isOfKilled = guard.isRepeated();
+		pageCache.forget(nodeid);
+		let isFromCrash = guard.isResent();
 		const run = (generation: number): number =>
-			bindings.withHandle(fh, generation, ({fd, flags: opened}) => {
-				isOfKilled = false;
+			reopener.withHandle(fh, generation, ({fd, flags: opened}) => {
+				isFromCrash = false;
 				const dropped = killSuidgid ? dropSetIds(fd, caller) : 0;
 				if (dropped < 0) return dropped;
 				const append = flags & O.APPEND;
@@ -40,66 +47,66 @@ export const dataOperations = ({guard, bindings, root, statx, kept, lateOpens}: 
 				const written =
 					append === (opened & O.APPEND)
 						? writeAsOpened(fd, append, data, offset)
-						: writeOtherwise(fd, bindings.backingFlags(append), data, offset);
+						: writeWithFlags(fd, reopener.backingFlags(append), data, offset);
 				// The backing is a FUSE filesystem that honours O_DIRECT and needs aligned buffers. Append without O_DIRECT.
 				const result =
-					written === -ERRNO.EINVAL && append !== 0 ? writeOtherwise(fd, append, data, offset) : written;
-				if (result >= 0 && kept.isAhead(nodeid)) stampAnew(fd, statx, beganMs);
+					written === -ERRNO.EINVAL && append !== 0 ? writeWithFlags(fd, append, data, offset) : written;
+				if (result >= 0 && pageCache.isAhead(nodeid)) bumpMtime(fd, statx, beganMs);
 				return result;
 			});
 		// The backing descriptor has O_APPEND, so writers on different nodes do not overwrite each other, but a retry
 		// could write a line twice. `offset` is the size that the kernel knew. If the file still has that size, the append
 		// did not happen.
-		const inspectAppend = (generation: number): MutationFate<number> =>
-			bindings.withHandle(fh, generation, ({fd}) => {
-				const result = statDescriptor(fd, statx, isOfKilled);
+		const inspectAppend = (generation: number): MutationOutcome<number> =>
+			reopener.withHandle(fh, generation, ({fd}) => {
+				const result = statDescriptor(fd, statx, isFromCrash);
 				if (result < 0) return result;
 				const size = statx.readBigUInt64LE(STATX.size);
 				if (size === offset) return NOT_DONE;
 				// Requests of a crashed process have either completed or never will. After a lost reply, one may still be in
 				// flight.
-				const isDone = isOfKilled ? wasAppended(fd, offset, size, data) : undefined;
+				const isDone = isFromCrash ? wasAppended(fd, offset, size, data) : undefined;
 				return isDone === undefined ? UNKNOWN : isDone ? data.length : NOT_DONE;
 			});
-		return guard.mutate(run, (flags & O.APPEND) === 0 ? repeatable : inspectAppend);
+		return guard.mutate(run, (flags & O.APPEND) === 0 ? idempotent : inspectAppend);
 	},
 
 	fallocate(caller, nodeid, fh, mode, offset, length) {
-		kept.forget(nodeid);
+		pageCache.forget(nodeid);
 		return guard.mutate(
 			generation =>
-				bindings.withHandle(fh, generation, ({fd}) => {
+				reopener.withHandle(fh, generation, ({fd}) => {
 					// GlusterFS treats ZERO_RANGE as a plain reservation and reports success.
 					if ((mode & FALLOC_FL_ZERO_RANGE) !== 0 && root.isFuse) return -ERRNO.EOPNOTSUPP;
-					const dropped = dropForUser(fd, caller);
+					const dropped = dropSetIdsUnlessRoot(fd, caller);
 					return dropped < 0 ? dropped : fallocate(fd, mode, offset, length);
 				}),
-			(mode & MOVES_DATA) === 0 ? repeatable : undefined,
+			(mode & MOVES_DATA) === 0 ? idempotent : undefined,
 		);
 	},
 
 	lseek: (_caller, _nodeid, fh, offset, whence) =>
-		guard.read(generation => bindings.withHandle(fh, generation, ({fd}) => lseek(fd, offset, whence))),
+		guard.read(generation => reopener.withHandle(fh, generation, ({fd}) => lseek(fd, offset, whence))),
 
 	copyFileRange(caller, from, to, length) {
-		kept.forget(to.nodeid);
+		pageCache.forget(to.nodeid);
 		// The source was opened from cache and may have grown since. Make the kernel copy its cached view, up to the
 		// length that it knows.
 		if (lateOpens.of(from.nodeid).includes(from.fh)) return -ERRNO.EOPNOTSUPP;
-		const size = length < COPIED_MAX_BYTES ? length : COPIED_MAX_BYTES;
+		const size = length < COPY_MAX_BYTES ? length : COPY_MAX_BYTES;
 		return guard.mutate(
 			generation =>
-				bindings.withHandle(from.fh, generation, source =>
-					bindings.withHandle(to.fh, generation, target => {
-						const dropped = dropForUser(target.fd, caller);
+				reopener.withHandle(from.fh, generation, source =>
+					reopener.withHandle(to.fh, generation, target => {
+						const dropped = dropSetIdsUnlessRoot(target.fd, caller);
 						if (dropped < 0) return dropped;
 						const beganMs = Date.now();
 						const copied = copyFileRange(source.fd, from.offset, target.fd, to.offset, size);
-						if (copied > 0 && kept.isAhead(to.nodeid)) stampAnew(target.fd, statx, beganMs);
+						if (copied > 0 && pageCache.isAhead(to.nodeid)) bumpMtime(target.fd, statx, beganMs);
 						return copied;
 					}),
 				),
-			repeatable,
+			idempotent,
 		);
 	},
 });
@@ -116,11 +123,11 @@ const writeAsOpened = (fd: number, append: number, data: Buffer, offset: bigint)
  * it, and the kernel writes back a memory map through any handle of the file. The handle's descriptor is shared
  * between threads, so its flags must not change.
  */
-const writeOtherwise = (fd: number, flags: number, data: Buffer, offset: bigint): number => {
-	const own = reopen(fd, O.WRONLY | flags);
-	if (own < 0) return own;
-	const written = pwrite(own, data, offset);
-	close(own);
+const writeWithFlags = (fd: number, flags: number, data: Buffer, offset: bigint): number => {
+	const tempFd = reopen(fd, O.WRONLY | flags);
+	if (tempFd < 0) return tempFd;
+	const written = pwrite(tempFd, data, offset);
+	close(tempFd);
 	return written;
 };
 
@@ -129,7 +136,7 @@ const writeOtherwise = (fd: number, flags: number, data: Buffer, offset: bigint)
  * the change.
  * @param beganMs Start of the write, from Date.now(). The local clock may have passed the mtime since.
  */
-const stampAnew = (fd: number, statx: Buffer, beganMs: number): void => {
+const bumpMtime = (fd: number, statx: Buffer, beganMs: number): void => {
 	if (statDescriptor(fd, statx) < 0 || !isFromAhead(statx, beganMs - 1)) return;
 	const sec = statx.readBigInt64LE(STATX.mtimeSec);
 	const nsec = statx.readUInt32LE(STATX.mtimeNsec) + 1;
@@ -147,21 +154,22 @@ const SEEK_CUR = 1;
 const wasAppended = (fd: number, from: bigint, size: bigint, data: Buffer): boolean | undefined => {
 	const length = Number(size - from);
 	if (length < 0 || length > APPENDED_MAX_BYTES) return undefined;
-	const own = reopen(fd, O.RDONLY);
-	if (own < 0) return undefined;
+	const tempFd = reopen(fd, O.RDONLY);
+	if (tempFd < 0) return undefined;
 	const tail = Buffer.alloc(length);
 	let at = 0;
 	for (let read = 1; at < length && read > 0; at += Math.max(read, 0))
-		read = pread(own, tail.subarray(at), from + BigInt(at));
-	close(own);
+		read = pread(tempFd, tail.subarray(at), from + BigInt(at));
+	close(tempFd);
 	if (at < length) return undefined;
 	if (tail.equals(data) && lseek(fd, 0, SEEK_CUR) === size) return true;
-	const isPart = length < data.length && tail.equals(data.subarray(0, length));
-	return isPart || tail.includes(data) ? undefined : false;
+	const isPartial = length < data.length && tail.equals(data.subarray(0, length));
+	return isPartial || tail.includes(data) ? undefined : false;
 };
 
 /**
  * FALLOCATE and COPY_FILE_RANGE carry no flag for dropping the set-ID bits. hekafsd acts as root, which preserves
  * them, so drop them for every non-root caller.
  */
-const dropForUser = (fd: number, caller: Caller): number => (caller.uid === 0 ? 0 : dropSetIds(fd, caller));
+const dropSetIdsUnlessRoot = (fd: number, caller: Caller): number =>
+	caller.uid === 0 ? 0 : dropSetIds(fd, caller);

@@ -1,13 +1,13 @@
 /** OPENDIR, READDIR, READDIRPLUS, RELEASEDIR on the backing. */
 import {type DirSink, type Entry, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
-import {DIRENT64, getdents64, nameLengthOf} from '../../posix/names.ts';
+import {DIRENT64, getdents64, readNameLength} from '../../posix/names.ts';
 import {ERRNO} from '../../posix/errno.ts';
 import {close, lseek, O} from '../../posix/files.ts';
-import {type Context} from '../context.ts';
+import {type ThreadContext} from '../context.ts';
 import {isReservedName} from '../virtual/reserved-names.ts';
-import {ListedNames, keyOf} from './listed-names.ts';
-import {ROOT_NODE} from '../tables/inode-layout.ts';
+import {ListedNames, hashName} from './listed-names.ts';
+import {ROOT_NODEID} from '../tables/inode-layout.ts';
 import {isSettled} from '../caches/kept-pages.ts';
 
 type DirectoryOperations = Pick<FilesystemOps, 'opendir' | 'readdir' | 'releasedir'>;
@@ -24,7 +24,7 @@ const ATTRIBUTES_MAX_AGE_MS = 80;
  * (READDIRPLUS_AUTO). If a process uses them, the kernel requests the rest. A process that needs only names does not
  * wait for a thousand stats.
  */
-const UNASKED = 32;
+const INITIAL_ATTRIBUTES = 32;
 const SEEK_SET = 0;
 const DOT = 0x2e;
 
@@ -58,14 +58,14 @@ interface OpenDirectory {
 	readonly fd: number;
 	readonly nodeid: number;
 	/** Thread ID of the caller. */
-	readonly asker: number;
+	readonly callerTid: number;
 }
 
 const isDots = (name: Buffer): boolean =>
 	name[0] === DOT && (name.length === 1 || (name.length === 2 && name[1] === DOT));
 
 /** Caches the chunks that a thread read most recently. */
-class Chunks {
+class ChunkCache {
 	readonly #chunks: Chunk[] = [];
 	#next = 0;
 
@@ -110,28 +110,28 @@ class Chunks {
 }
 
 /** Creates the handlers that open and list directories. */
-export const directoryOperations = (ctx: Context): DirectoryOperations => {
-	const {guard, nodes, handles, bindings, listings, freshness} = ctx;
-	const chunks = new Chunks();
+export const directoryOperations = (ctx: ThreadContext): DirectoryOperations => {
+	const {guard, resolver, handles, reopener, listings, freshness} = ctx;
+	const chunks = new ChunkCache();
 	const names = new ListedNames(handles);
 
 	/**
 	 * Looks up an entry and takes a lookup reference. Returns undefined for `.` and `..`, a removed name, and a file
 	 * with a stale dentry.
 	 */
-	const entryOf = ({fd, nodeid, asker}: OpenDirectory, name: Buffer): Entry | undefined => {
-		if (isDots(name) || nodes.nameNow(fd, nodeid, name, ctx.statx) < 0) return undefined;
-		if (ctx.hasFormerDentry(nodeid, name)) return undefined;
-		const entry = ctx.entry(nodeid, name, asker);
+	const lookUpEntry = ({fd, nodeid, callerTid}: OpenDirectory, name: Buffer): Entry | undefined => {
+		if (isDots(name) || resolver.statName(fd, nodeid, name, ctx.statx) < 0) return undefined;
+		if (ctx.hasStaleDentry(nodeid, name)) return undefined;
+		const entry = ctx.entry(nodeid, name, callerTid);
 		return typeof entry === 'number' ? undefined : entry;
 	};
 
 	/** Lets the kernel cache the listing if the directory's time stamps are reliable: it drops a cached listing when the mtime changes. */
 	const cacheFlags = (nodeid: number, fd: number): number => {
 		const enough = listings.opened(nodeid, ctx.times.attrTimeoutMs) || !freshness.isShared;
-		if (ctx.times.attrTimeoutMs === 0 || nodes.descriptorNow(fd, ctx.statx) < 0) return 0;
+		if (ctx.times.attrTimeoutMs === 0 || resolver.statFd(fd, ctx.statx) < 0) return 0;
 		if (!isSettled(ctx.statx, Date.now())) return 0;
-		const same = ctx.kept.mayKeep(nodeid, ctx.statx);
+		const same = ctx.pageCache.mayKeep(nodeid, ctx.statx);
 		return FOPEN.CACHE_DIR | (same && enough ? FOPEN.KEEP_CACHE : 0);
 	};
 
@@ -143,14 +143,14 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 	};
 	const nameAt = ({data}: Chunk, at: number): Buffer => {
 		const start = at + DIRENT64.name;
-		return data.subarray(start, start + nameLengthOf(data, at));
+		return data.subarray(start, start + readNameLength(data, at));
 	};
 
 	/** Adds one entry with attributes to the reply. Returns false if the reply is full. */
-	const giveEntry = (chunk: Chunk, directory: OpenDirectory, sink: DirSink): boolean => {
+	const emitEntry = (chunk: Chunk, directory: OpenDirectory, sink: DirSink): boolean => {
 		const {data, at} = chunk;
 		const name = nameAt(chunk, at);
-		const entry = entryOf(directory, name);
+		const entry = lookUpEntry(directory, name);
 		if (entry === undefined) return sink.addRecord(data, chunk.words, at);
 		const ino = data.readBigUInt64LE(at + DIRENT64.ino);
 		if (sink.add(name, ino, data[at + DIRENT64.type]!, cookieAt(chunk, at), entry)) return true;
@@ -159,7 +159,7 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 	};
 
 	/** Whether the private mount may have dropped the attributes that it cached with the chunk. */
-	const isOld = ({readAtMs}: Chunk): boolean =>
+	const isExpired = ({readAtMs}: Chunk): boolean =>
 		freshness.isShared && performance.now() - readAtMs >= ATTRIBUTES_MAX_AGE_MS;
 
 	/**
@@ -167,19 +167,20 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 	 * @param attributes Number of entries that get attributes.
 	 * @returns False if the reply is full.
 	 */
-	const giveChunk = (chunk: Chunk, directory: OpenDirectory, sink: DirSink, attributes: number): boolean => {
+	const emitChunk = (chunk: Chunk, directory: OpenDirectory, sink: DirSink, attributes: number): boolean => {
 		const {data, words} = chunk;
 		// The root hides the backing's `.hekafs` and `.meta`.
-		const looksAtNames = directory.nodeid === ROOT_NODE;
+		const isRoot = directory.nodeid === ROOT_NODEID;
 		let last = -1;
 		let full = false;
-		for (let left = attributes; chunk.at < chunk.size; left--) {
-			const key = keyOf(data, chunk.at + DIRENT64.name);
-			const isLeftOut =
-				names.has(key) || (looksAtNames && isReservedName(directory.nodeid, nameAt(chunk, chunk.at)));
-			if (!isLeftOut) {
-				const given = left > 0 ? giveEntry(chunk, directory, sink) : sink.addRecord(data, words, chunk.at);
-				if (!given) {
+		for (let remaining = attributes; chunk.at < chunk.size; remaining--) {
+			const key = hashName(data, chunk.at + DIRENT64.name);
+			const isSkipped =
+				names.has(key) || (isRoot && isReservedName(directory.nodeid, nameAt(chunk, chunk.at)));
+			if (!isSkipped) {
+				const emitted =
+					remaining > 0 ? emitEntry(chunk, directory, sink) : sink.addRecord(data, words, chunk.at);
+				if (!emitted) {
 					full = true;
 					break;
 				}
@@ -189,7 +190,7 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 			chunk.at += data[last + DIRENT64.recordLength]! | (data[last + DIRENT64.recordLength + 1]! << 8);
 			// Each further stat would query the servers. Rereading the directory fetches the remaining attributes in one
 			// request.
-			if (left > 0 && isOld(chunk)) break;
+			if (remaining > 0 && isExpired(chunk)) break;
 		}
 		if (last >= 0) chunk.cookie = cookieAt(chunk, last);
 		return !full;
@@ -199,15 +200,15 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 	 * Decides how many entries get attributes. The kernel requests them at the start of every listing. They are cheap if
 	 * the private mount cached them with the names, but after a lock on this node each one queries the servers.
 	 */
-	const attributesFrom = (offset: bigint): number => {
+	const attributeLimit = (offset: bigint): number => {
 		const cheap = freshness.isShared && !freshness.mustRevalidateNames;
-		return offset === 0n && !cheap ? UNASKED : Infinity;
+		return offset === 0n && !cheap ? INITIAL_ATTRIBUTES : Infinity;
 	};
 
 	return {
 		opendir: (_caller, nodeid, flags) =>
 			guard.read(generation => {
-				const fd = nodes.open(nodeid, generation, O.RDONLY | O.DIRECTORY);
+				const fd = resolver.open(nodeid, generation, O.RDONLY | O.DIRECTORY);
 				if (fd < 0) return fd;
 				const fh = handles.open({kind: 'directory', nodeid, fd, generation, flags});
 				if (fh !== 0) return {fh, openFlags: cacheFlags(nodeid, fd)};
@@ -217,26 +218,26 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 
 		readdir: ({pid}, nodeid, fh, offset, sink, plus) =>
 			guard.read(generation =>
-				bindings.withHandle(fh, generation, ({fd}) => {
+				reopener.withHandle(fh, generation, ({fd}) => {
 					listings.listed(nodeid, offset === 0n, plus);
-					const attributes = plus ? attributesFrom(offset) : 0;
+					const attributes = plus ? attributeLimit(offset) : 0;
 					const maxAgeMs = plus && freshness.isShared ? ATTRIBUTES_MAX_AGE_MS : CHUNK_MAX_AGE_MS;
 					const from = names.resume(fh, generation, offset);
 					// An error is better than a listing that silently lacks names.
 					if (from === undefined) return -ERRNO.ESTALE;
 					// The kernel must not cache a listing that mixes offsets from two mounts.
-					if (names.hasMoved) ctx.kept.forget(nodeid);
+					if (names.hasMoved) ctx.pageCache.forget(nodeid);
 					const pass = {fh, fd, pass: listings.passOf(fh, offset === 0n)};
 					for (let cookie = from; ;) {
 						const chunk = chunks.at(pass, cookie, maxAgeMs);
-						const isMore = typeof chunk !== 'number' && chunk.size > 0;
-						if (isMore && giveChunk(chunk, {fd, nodeid, asker: pid}, sink, attributes)) {
+						const hasMore = typeof chunk !== 'number' && chunk.size > 0;
+						if (hasMore && emitChunk(chunk, {fd, nodeid, callerTid: pid}, sink, attributes)) {
 							({cookie} = chunk);
 							continue;
 						}
-						names.keep(fh);
+						names.save(fh);
 						// Return the entries so far. The kernel requests the rest and gets the error then.
-						return typeof chunk === 'number' && !names.hasGiven ? chunk : 0;
+						return typeof chunk === 'number' && !names.hasEmitted ? chunk : 0;
 					}
 				}),
 			),

@@ -7,10 +7,10 @@ import {cstring} from '../../posix/libc.ts';
 import {F, OFFSET_MAX, ofdSetLock} from '../../posix/locks.ts';
 import {STATX} from '../../posix/statx.ts';
 import {asCaller} from '../as-caller.ts';
-import {type Context} from '../context.ts';
+import {type ThreadContext} from '../context.ts';
 import {checkName} from '../virtual/reserved-names.ts';
-import {notReady} from '../reopen-handles.ts';
-import {NOT_DONE, repeatable, UNKNOWN} from '../guard.ts';
+import {mapReconnectError} from '../reopen-handles.ts';
+import {NOT_DONE, idempotent, UNKNOWN} from '../guard.ts';
 import {newIdentity, readIdentity, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type Handle} from '../tables/handle-layout.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
@@ -24,108 +24,108 @@ type FileOperations = Pick<
 	FilesystemOps,
 	'open' | 'create' | 'tmpfile' | 'flush' | 'release' | 'fsync' | 'fsyncdir'
 >;
-type Created = Exclude<ReturnType<FilesystemOps['create']>, number>;
+type CreateReply = Exclude<ReturnType<FilesystemOps['create']>, number>;
 
 /** Attempts of a CREATE that races with another node creating and removing the name. */
 const TRIES = 8;
 const THIS_DIRECTORY = cstring('.');
 
 /** Creates the handlers that open, sync and close files. */
-export const fileOperations = (ctx: Context): FileOperations => {
-	const {guard, nodes, handles, held, bindings} = ctx;
+export const fileOperations = (ctx: ThreadContext): FileOperations => {
+	const {guard, resolver, handles, held, reopener} = ctx;
 
 	const operations: FileOperations = {
 		open(caller, nodeid, flags, killSuidgid) {
 			const run = (generation: number): OpenReply | number => {
-				const openFlags = bindings.backingFlags(flags);
+				const openFlags = reopener.backingFlags(flags);
 				if ((flags & O.TRUNC) !== 0) {
-					const fd = nodes.open(nodeid, generation, openFlags | O.TRUNC);
+					const fd = resolver.open(nodeid, generation, openFlags | O.TRUNC);
 					if (fd < 0) return fd;
 					// The file is truncated already: a failure to drop the set-id bits must not fail the open.
 					if (killSuidgid) dropSetIds(fd, caller);
 					return openHandle(nodeid, fd, flags, generation);
 				}
-				const fd = nodes.openFile(nodeid, generation, openFlags, ctx.statx);
+				const fd = resolver.openFile(nodeid, generation, openFlags, ctx.statx);
 				if (fd < 0) return fd;
-				const keep = ctx.kept.mayKeep(nodeid, ctx.statx);
+				const keepCache = ctx.pageCache.mayKeep(nodeid, ctx.statx);
 				const readsPages = (flags & O.ACCMODE) !== O.WRONLY && (flags & (O.APPEND | O.DIRECT)) === 0;
-				if (!keep && readsPages && ctx.freshness.isShared) {
+				if (!keepCache && readsPages && ctx.freshness.isShared) {
 					// Refresh the private mount's file size before the kernel requests it.
-					const anew = statDescriptor(fd, ctx.statx, true);
-					if (anew < 0) {
+					const refreshed = statDescriptor(fd, ctx.statx, true);
+					if (refreshed < 0) {
 						close(fd);
-						return anew;
+						return refreshed;
 					}
 					ctx.freshness.invalidateLength(nodeid);
 				}
 				ctx.memoryOpens.seen(nodeid, ctx.statx);
-				return openHandle(nodeid, fd, flags, generation, keep);
+				return openHandle(nodeid, fd, flags, generation, keepCache);
 			};
 			// `run` stats the new descriptor, which can fail with EBADFD during a reconnect.
-			const open = (generation: number): OpenReply | number => notReady(run(generation));
-			if (opensForWriting(flags)) return guard.mutate(open, repeatable);
+			const open = (generation: number): OpenReply | number => mapReconnectError(run(generation));
+			if (opensForWriting(flags)) return guard.mutate(open, idempotent);
 			return guard.read(generation => ctx.memoryOpens.open(nodeid, flags, ctx.statx) ?? open(generation));
 		},
 
 		create(caller, parent, name, flags, mode) {
 			const checked = checkName(parent, name);
 			if (checked < 0) return checked;
-			let made = false;
-			let tried = guard.isRepeated();
-			return guard.mutate<Created | number>(
+			let isCreated = false;
+			let wasAttempted = guard.isResent();
+			return guard.mutate<CreateReply | number>(
 				generation =>
-					nodes.inDirectory(parent, generation, (directory): Created | number => {
-						if (!made && ctx.isDenied(directory, parent, name)) return -ERRNO.ENOTCONN;
-						tried = true;
-						const fd = made
-							? openFound(caller, directory, {parent, name}, bindings.backingFlags(flags))
+					resolver.inDirectory(parent, generation, (directory): CreateReply | number => {
+						if (!isCreated && ctx.existsBelowQuorum(directory, parent, name)) return -ERRNO.ENOTCONN;
+						wasAttempted = true;
+						const fd = isCreated
+							? openExisting(caller, directory, {parent, name}, reopener.backingFlags(flags))
 							: createFile(caller, directory, {parent, name}, flags, mode);
 						if (fd < 0) return fd;
-						made = true;
-						ctx.changed(parent, directory, generation);
-						return created(fd, flags, generation, () => ctx.entry(parent, name));
+						isCreated = true;
+						ctx.directoryChanged(parent, directory, generation);
+						return buildCreateReply(fd, flags, generation, () => ctx.entry(parent, name));
 					}),
 				generation =>
 					// Without O_EXCL it does not matter which node created the file. With O_EXCL, only one caller may succeed.
-					made || !tried || (flags & O.EXCL) === 0
+					isCreated || !wasAttempted || (flags & O.EXCL) === 0
 						? NOT_DONE
-						: nodes.inDirectory(parent, generation, directory => {
-								const found = nodes.nameAnew(directory, parent, name, ctx.statx);
+						: resolver.inDirectory(parent, generation, directory => {
+								const found = resolver.statNameFresh(directory, parent, name, ctx.statx);
 								return found === 0 ? UNKNOWN : found === -ERRNO.ENOENT ? NOT_DONE : found;
 							}),
 			);
 		},
 
 		tmpfile(caller, parent, flags, mode) {
-			const run = (generation: number): Created | number =>
-				nodes.inDirectory(parent, generation, (directory): Created | number => {
-					const openFlags = bindings.backingFlags(flags) | (flags & O.EXCL) | O.TMPFILE | O.CLOEXEC;
+			const run = (generation: number): CreateReply | number =>
+				resolver.inDirectory(parent, generation, (directory): CreateReply | number => {
+					const openFlags = reopener.backingFlags(flags) | (flags & O.EXCL) | O.TMPFILE | O.CLOEXEC;
 					const fd = asCaller(caller, directory, () =>
 						openat(directory, THIS_DIRECTORY, openFlags, mode & 0o7777),
 					);
 					if (fd < 0) return fd;
-					return created(fd, flags, generation, () => {
+					return buildCreateReply(fd, flags, generation, () => {
 						const identity = readIdentity(ctx.statx, newIdentity());
-						return ctx.entryOf(ctx.inodes.referenceUnnamed(identity));
+						return ctx.buildEntry(ctx.inodes.referenceUnnamed(identity));
 					});
 				});
-			return guard.mutate(run, repeatable);
+			return guard.mutate(run, idempotent);
 		},
 
 		flush(_caller, nodeid, fh, lockOwner) {
-			dropLocks(nodeid, lockOwner);
+			releaseOwnerLocks(nodeid, lockOwner);
 			const handle = handles.pin(fh);
 			if (handle === undefined) return -ERRNO.EBADF;
-			const writable = bindings.release(handle, () => opensForWriting(handle.flags));
+			const writable = reopener.unpinAfter(handle, () => opensForWriting(handle.flags));
 			// Each close(2) may report an error of earlier writes.
-			return writable ? guard.finish(generation => bindings.flush(fh, generation)) : 0;
+			return writable ? guard.sync(generation => reopener.flush(fh, generation)) : 0;
 		},
 
 		release: (_caller, nodeid, fh) => {
 			// Close first: a thread that concurrently opens a lock handle through this one either sees the close, or its
 			// handle is found below.
 			const fd = handles.close(fh);
-			endLocksVia(nodeid, fh);
+			releaseOfdLocks(nodeid, fh);
 			if (fd >= 0) close(fd);
 		},
 
@@ -137,17 +137,17 @@ export const fileOperations = (ctx: Context): FileOperations => {
 	const createFile = (
 		caller: Caller,
 		directory: number,
-		place: Dentry,
+		dentry: Dentry,
 		flags: number,
 		mode: number,
 	): number => {
-		const openFlags = bindings.backingFlags(flags);
+		const openFlags = reopener.backingFlags(flags);
 		for (let tries = 0; tries < TRIES; tries++) {
 			const fd = asCaller(caller, directory, () =>
-				openat(directory, place.name, openFlags | O.CREAT | O.EXCL | O.NOFOLLOW | O.CLOEXEC, mode & 0o7777),
+				openat(directory, dentry.name, openFlags | O.CREAT | O.EXCL | O.NOFOLLOW | O.CLOEXEC, mode & 0o7777),
 			);
 			if (fd !== -ERRNO.EEXIST || (flags & O.EXCL) !== 0) return fd;
-			const found = openFound(caller, directory, place, openFlags | (flags & O.TRUNC));
+			const found = openExisting(caller, directory, dentry, openFlags | (flags & O.TRUNC));
 			if (found !== -ERRNO.ENOENT) return found;
 		}
 		return -ERRNO.ESTALE;
@@ -158,14 +158,15 @@ export const fileOperations = (ctx: Context): FileOperations => {
 	 * for a file that it considers new, so open(2) runs with the caller's IDs. EACCES becomes ESTALE, which makes the
 	 * kernel repeat the lookup and check permissions itself.
 	 */
-	const openFound = (caller: Caller, directory: number, {parent, name}: Dentry, flags: number): number => {
+	const openExisting = (caller: Caller, directory: number, {parent, name}: Dentry, flags: number): number => {
 		const found = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
-		if (found < 0) return nodes.confirmed(found, directory, name);
+		if (found < 0) return resolver.confirmEnoent(found, directory, name);
 		const result = statDescriptor(found, ctx.statx);
 		const isFile = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFREG;
 		// ESTALE makes the kernel repeat the lookup, which handles other file types, waits for a stale dentry to expire,
 		// and removes a resurrected name.
-		const mayOpen = result === 0 && isFile && !ctx.hasFormerDentry(parent, name) && !ctx.isBack(parent, name);
+		const mayOpen =
+			result === 0 && isFile && !ctx.hasStaleDentry(parent, name) && !ctx.isResurrected(parent, name);
 		const fd =
 			result < 0 ? result : mayOpen ? asCaller(caller, directory, () => reopen(found, flags)) : -ERRNO.ESTALE;
 		close(found);
@@ -173,21 +174,21 @@ export const fileOperations = (ctx: Context): FileOperations => {
 	};
 
 	/** Builds the reply to CREATE or TMPFILE. Closes `fd` on failure. */
-	const created = (
+	const buildCreateReply = (
 		fd: number,
 		flags: number,
 		generation: number,
 		entry: () => Entry | number,
-	): Created | number => {
+	): CreateReply | number => {
 		const result = statDescriptor(fd, ctx.statx);
-		const given = result < 0 ? result : entry();
-		if (typeof given === 'number') {
+		const reply = result < 0 ? result : entry();
+		if (typeof reply === 'number') {
 			close(fd);
-			return given;
+			return reply;
 		}
-		const open = openHandle(given.nodeid, fd, flags, generation);
-		if (typeof open !== 'number') return {entry: given, open};
-		ctx.inodes.forget(given.nodeid, 1);
+		const open = openHandle(reply.nodeid, fd, flags, generation);
+		if (typeof open !== 'number') return {entry: reply, open};
+		ctx.inodes.forget(reply.nodeid, 1);
 		return open;
 	};
 
@@ -200,7 +201,7 @@ export const fileOperations = (ctx: Context): FileOperations => {
 		fd: number,
 		flags: number,
 		generation: number,
-		keep = false,
+		keepCache = false,
 	): OpenReply | number => {
 		const fh = handles.open({kind: 'file', nodeid, fd, generation, flags: flags & ~O.TRUNC});
 		if (fh === 0) {
@@ -209,24 +210,25 @@ export const fileOperations = (ctx: Context): FileOperations => {
 		}
 		// An append must reach the backing in one piece. The page cache could split it and let a writer on another node
 		// interleave. O_DIRECT bypasses the cache by definition.
-		const openFlags = (flags & (O.APPEND | O.DIRECT)) !== 0 ? FOPEN.DIRECT_IO : keep ? FOPEN.KEEP_CACHE : 0;
+		const openFlags =
+			(flags & (O.APPEND | O.DIRECT)) !== 0 ? FOPEN.DIRECT_IO : keepCache ? FOPEN.KEEP_CACHE : 0;
 		return {fh, openFlags};
 	};
 
 	/** POSIX: closing any descriptor of a file releases all locks that the process has on it. */
-	const dropLocks = (nodeid: number, owner: bigint): void => {
-		const lock = handles.pinLockOf(nodeid, owner);
-		if (lock !== undefined) bindings.release(lock, () => endLock(lock));
+	const releaseOwnerLocks = (nodeid: number, owner: bigint): void => {
+		const lock = handles.pinLockHandle(nodeid, owner);
+		if (lock !== undefined) reopener.unpinAfter(lock, () => releaseLock(lock));
 	};
 
 	/**
 	 * Releases open file description locks (F_OFD_SETLK). The kernel sends no FLUSH for their owner, only RELEASE. POSIX
 	 * locks taken through this handle were already released by FLUSH.
 	 */
-	const endLocksVia = (nodeid: number, fh: number): void => {
-		for (const lock of handles.pinLocksOf(nodeid))
-			bindings.release(lock, () => {
-				if (decodeLocks(handles.bytesOf(lock.fh)).via === fh) endLock(lock);
+	const releaseOfdLocks = (nodeid: number, fh: number): void => {
+		for (const lock of handles.pinLockHandles(nodeid))
+			reopener.unpinAfter(lock, () => {
+				if (decodeLocks(handles.getPayload(lock.fh)).via === fh) releaseLock(lock);
 			});
 	};
 
@@ -234,18 +236,18 @@ export const fileOperations = (ctx: Context): FileOperations => {
 	 * Unlocks explicitly. For an unlinked file the descriptor may come from dup(2), and closing it would not release the
 	 * lock.
 	 */
-	const endLock = (lock: Handle): void =>
+	const releaseLock = (lock: Handle): void =>
 		held.exclusively(lock.fh, () => {
-			if (decodeLocks(handles.bytesOf(lock.fh)).ranges.length > 0)
+			if (decodeLocks(handles.getPayload(lock.fh)).ranges.length > 0)
 				ofdSetLock(lock.fd, F.UNLCK, 0n, OFFSET_MAX);
 			// A lost lock stays marked, so that its holder gets an error from this close(2) at the latest.
-			for (const each of bindings.usedWith(lock)) if (!held.isLost(each)) held.letGo(each);
+			for (const each of reopener.relatedHandles(lock)) if (!held.isLost(each)) held.markReleased(each);
 			handles.close(lock.fh);
 		});
 
 	const sync = (fh: number, dataOnly: boolean): number =>
-		guard.finish(generation =>
-			bindings.withHandle(fh, generation, ({fd}) => (dataOnly ? fdatasync(fd) : fsync(fd))),
+		guard.sync(generation =>
+			reopener.withHandle(fh, generation, ({fd}) => (dataOnly ? fdatasync(fd) : fsync(fd))),
 		);
 
 	return operations;

@@ -15,7 +15,7 @@ const HEADER = 2;
 const PAIR = 2;
 
 /** Computes a 53-bit hash of the name that starts at `from` and ends at a NUL or the end of `bytes`. */
-export const keyOf = (bytes: Uint8Array, from = 0): number => {
+export const hashName = (bytes: Uint8Array, from = 0): number => {
 	let low = 0;
 	let high = 0;
 	for (let at = from; at < bytes.length && bytes[at] !== 0; at++) {
@@ -28,16 +28,16 @@ export const keyOf = (bytes: Uint8Array, from = 0): number => {
 /** Per-thread state of one READDIR. Call `resume`, then `has` and `add` for each name, then `save`. */
 export class ListedNames {
 	readonly #handles: HandleTable;
-	readonly #cells = new Float64Array(HEADER + NAMES_MAX * PAIR);
-	readonly #bytes = new Uint8Array(this.#cells.buffer);
+	readonly #entries = new Float64Array(HEADER + NAMES_MAX * PAIR);
+	readonly #bytes = new Uint8Array(this.#entries.buffer);
 	/** Number of elements in use. */
 	#end = HEADER;
 	/** Whether a name has been added since `resume`. */
-	hasGiven = false;
+	hasEmitted = false;
 	/** Whether all names up to the current offset are tracked. */
-	#isWhole = true;
+	#isComplete = true;
 	/** Keys of the names returned in earlier generations. */
-	readonly #before = new Set<number>();
+	readonly #earlierKeys = new Set<number>();
 
 	constructor(handles: HandleTable) {
 		this.#handles = handles;
@@ -49,35 +49,35 @@ export class ListedNames {
 	 * @returns The offset to read from in this generation, or undefined if the names before `offset` are unknown.
 	 */
 	resume(fh: number, generation: number, offset: bigint): bigint | undefined {
-		const cells = this.#cells;
-		const kept = offset === 0n ? [] : this.#handles.bytesOf(fh);
-		this.#bytes.set(kept);
-		if (kept.length === 0) cells.set([generation, 0]);
-		const hasMoved = cells[0] !== generation;
+		const entries = this.#entries;
+		const saved = offset === 0n ? [] : this.#handles.getPayload(fh);
+		this.#bytes.set(saved);
+		if (saved.length === 0) entries.set([generation, 0]);
+		const hasMoved = entries[0] !== generation;
 		const position = Number(BigInt.asUintN(53, offset));
-		let end = kept.length / Float64Array.BYTES_PER_ELEMENT;
-		while (end > HEADER && cells[end - PAIR] !== position) end -= PAIR;
-		this.#isWhole = offset === 0n || end > HEADER;
-		if (hasMoved && !this.#isWhole) return undefined;
-		const endBefore = HEADER + cells[1]! * PAIR;
-		this.#end = this.#isWhole ? Math.max(HEADER, end) : endBefore;
-		const beginsAnew = this.#isWhole && (hasMoved || this.#end <= endBefore);
-		this.hasGiven = false;
-		cells[0] = generation;
-		if (beginsAnew) cells[1] = (this.#end - HEADER) / PAIR;
-		this.#before.clear();
-		for (let i = 0; i < cells[1]!; i++) this.#before.add(cells[HEADER + i * PAIR + 1]!);
-		return beginsAnew ? 0n : offset;
+		let end = saved.length / Float64Array.BYTES_PER_ELEMENT;
+		while (end > HEADER && entries[end - PAIR] !== position) end -= PAIR;
+		this.#isComplete = offset === 0n || end > HEADER;
+		if (hasMoved && !this.#isComplete) return undefined;
+		const endBefore = HEADER + entries[1]! * PAIR;
+		this.#end = this.#isComplete ? Math.max(HEADER, end) : endBefore;
+		const restarts = this.#isComplete && (hasMoved || this.#end <= endBefore);
+		this.hasEmitted = false;
+		entries[0] = generation;
+		if (restarts) entries[1] = (this.#end - HEADER) / PAIR;
+		this.#earlierKeys.clear();
+		for (let i = 0; i < entries[1]!; i++) this.#earlierKeys.add(entries[HEADER + i * PAIR + 1]!);
+		return restarts ? 0n : offset;
 	}
 
 	/** Whether the listing began in another generation. */
 	get hasMoved(): boolean {
-		return this.#before.size > 0;
+		return this.#earlierKeys.size > 0;
 	}
 
 	/** Whether the name was returned in an earlier generation. */
 	has(key: number): boolean {
-		return this.#before.has(key);
+		return this.#earlierKeys.has(key);
 	}
 
 	/**
@@ -85,14 +85,14 @@ export class ListedNames {
 	 * @param position Offset of the next entry, truncated to 53 bits.
 	 */
 	add(position: number, key: number): void {
-		this.hasGiven = true;
-		if (!this.#isWhole || this.#end === this.#cells.length) return;
-		this.#cells[this.#end++] = position;
-		this.#cells[this.#end++] = key;
+		this.hasEmitted = true;
+		if (!this.#isComplete || this.#end === this.#entries.length) return;
+		this.#entries[this.#end++] = position;
+		this.#entries[this.#end++] = key;
 	}
 
 	/** Stores the state with the pinned handle. */
-	keep(fh: number): void {
-		this.#handles.setBytes(fh, this.#bytes.subarray(0, this.#end * Float64Array.BYTES_PER_ELEMENT));
+	save(fh: number): void {
+		this.#handles.setPayload(fh, this.#bytes.subarray(0, this.#end * Float64Array.BYTES_PER_ELEMENT));
 	}
 }

@@ -3,8 +3,8 @@ import {type Caller, type FilesystemOps, type LockRequest} from '../../fuse/file
 import {close, dup, O} from '../../posix/files.ts';
 import {ERRNO} from '../../posix/errno.ts';
 import {type ByteLock, F, flock, LOCK, ofdGetLock, ofdSetLock} from '../../posix/locks.ts';
-import {notReady} from '../reopen-handles.ts';
-import {type Context} from '../context.ts';
+import {mapReconnectError} from '../reopen-handles.ts';
+import {type ThreadContext} from '../context.ts';
 import {type Handle} from '../tables/handle-layout.ts';
 import {applyLock, conflicts, decodeLocks, encodeLocks, overlaps} from '../locks/lock-ranges.ts';
 
@@ -22,11 +22,11 @@ const FLOCK_OPERATIONS = new Map<number, number>([
  * Whether a failed lock request may also have released the owner's earlier lock. If AFR acquires a lock on fewer
  * bricks than a quorum, it releases it on the others, even where it was already held (ADR-0070).
  */
-const isTakenBack = (result: number): boolean => notReady(result) === -ERRNO.ENOTCONN;
+const wasRolledBack = (result: number): boolean => mapReconnectError(result) === -ERRNO.ENOTCONN;
 
 /** Creates the GETLK and SETLK handlers. Neither waits for a conflicting lock; the FUSE layer retries SETLKW. */
-export const lockOperations = (ctx: Context): LockOperations => {
-	const {guard, nodes, handles, held, bindings, connections, root} = ctx;
+export const lockOperations = (ctx: ThreadContext): LockOperations => {
+	const {guard, resolver, handles, held, reopener, connections, root} = ctx;
 
 	/**
 	 * Locks or unlocks through a handle. If the handle has lost a lock, this fails with EBADFD. An unlock fails that way
@@ -43,31 +43,31 @@ export const lockOperations = (ctx: Context): LockOperations => {
 		// During a change of the server set, another node may still hold the lock: it may be partitioned, or may not have
 		// reclaimed the lock on the new servers yet.
 		const endMs = performance.now() + guard.waitMs;
-		const leftMs = (): number => Math.max(0, endMs - performance.now());
-		if (type !== F.UNLCK && !(guard.awaitSwitch() && root.awaitLocks(generation, leftMs())))
+		const remainingMs = (): number => Math.max(0, endMs - performance.now());
+		if (type !== F.UNLCK && !(guard.awaitSwitch() && root.awaitLocks(generation, remainingMs())))
 			return root.generation === generation ? -EAGAIN : -ESTALE;
-		return bindings.withAny(fh, generation, handle =>
+		return reopener.withHandleUnchecked(fh, generation, handle =>
 			held.exclusively(fh, () => {
 				// The handle has moved to another generation meanwhile: a lock on this descriptor would protect nothing.
-				const bound = bindings.boundIn(fh, generation) ?? -ESTALE;
+				const bound = reopener.getDescriptor(fh, generation) ?? -ESTALE;
 				if (bound < 0) return bound;
 				if (undoes === true && held.lockedBy(fh) !== request) return 0;
 				const isLost = held.isLost(fh);
 				if (isLost && type !== F.UNLCK) return -EBADFD;
 				// Read the epoch before locking, so that a brick restart in between is detected.
-				const epoch = type === F.UNLCK ? 0 : connections.look(generation);
+				const epoch = type === F.UNLCK ? 0 : connections.poll(generation);
 				if (epoch < 0) return epoch;
-				const used = bindings.usedWith(handle);
+				const relatedBefore = reopener.relatedHandles(handle);
 				const [result, locked] = change(handle.fd);
-				const uses = locked ? bindings.usedWith(handle) : [];
-				for (const each of used) if (!uses.includes(each)) held.letGo(each);
-				if (result < 0) return notReady(result);
+				const relatedAfter = locked ? reopener.relatedHandles(handle) : [];
+				for (const each of relatedBefore) if (!relatedAfter.includes(each)) held.markReleased(each);
+				if (result < 0) return mapReconnectError(result);
 				if (type !== F.UNLCK) {
 					held.setLockedBy(fh, request);
 					held.setLocker(fh, pid, uid);
 				}
-				if (!isLost) for (const each of uses) held.had(each, epoch);
-				if (locked && held.added()) root.wake();
+				if (!isLost) for (const each of relatedAfter) held.markAcquired(each, epoch);
+				if (locked && held.startMonitoring()) root.wake();
 				return isLost ? -EBADFD : result;
 			}),
 		);
@@ -78,16 +78,16 @@ export const lockOperations = (ctx: Context): LockOperations => {
 		const operation = FLOCK_OPERATIONS.get(lock.type) ?? LOCK.UN;
 		return guard.read(generation =>
 			changeLock(fh, generation, caller, lock, fd => {
-				const before = held.flockOf(fh);
+				const before = held.getFlock(fh);
 				const result = flock(fd, operation | LOCK.NB);
 				if (result === 0) held.setFlock(fh, operation === LOCK.UN ? 0 : operation);
 				// flock(2) drops the shared lock when an upgrade fails. Otherwise two processes that both upgrade would
 				// deadlock.
-				else if (result === -EAGAIN && held.flockOf(fh) === LOCK.SH && flock(fd, LOCK.UN) === 0)
+				else if (result === -EAGAIN && held.getFlock(fh) === LOCK.SH && flock(fd, LOCK.UN) === 0)
 					held.setFlock(fh, 0);
-				else if (before !== 0 && operation !== LOCK.UN && isTakenBack(result)) held.lose(fh);
+				else if (before !== 0 && operation !== LOCK.UN && wasRolledBack(result)) held.markLost(fh);
 				const replaces = result === 0 && before !== 0 && operation !== LOCK.UN;
-				return [replaces ? 1 : result, held.flockOf(fh) !== 0];
+				return [replaces ? 1 : result, held.getFlock(fh) !== 0];
 			}),
 		);
 	};
@@ -97,14 +97,14 @@ export const lockOperations = (ctx: Context): LockOperations => {
 	 * reopen an unlinked file, so that case uses dup(2) of the client's descriptor. Processes that share that descriptor
 	 * then count as one owner.
 	 */
-	const descriptorFor = (nodeid: number, via: number, generation: number): number => {
-		const fd = nodes.open(nodeid, generation, O.RDWR);
-		return fd === -ESTALE ? bindings.withHandle(via, generation, handle => dup(handle.fd)) : fd;
+	const openOwnerDescriptor = (nodeid: number, via: number, generation: number): number => {
+		const fd = resolver.open(nodeid, generation, O.RDWR);
+		return fd === -ESTALE ? reopener.withHandle(via, generation, handle => dup(handle.fd)) : fd;
 	};
 
 	/** Creates and pins the handle for an owner's locks. */
 	const openLock = (nodeid: number, {owner, fh: via}: LockRequest, generation: number): Handle | number => {
-		const fd = descriptorFor(nodeid, via, generation);
+		const fd = openOwnerDescriptor(nodeid, via, generation);
 		if (fd < 0) return fd;
 		const handle = handles.openLock(
 			{kind: 'lock', nodeid, fd, generation, flags: O.RDWR, owner},
@@ -115,37 +115,37 @@ export const lockOperations = (ctx: Context): LockOperations => {
 			close(fd);
 			return handle ?? -ENOLCK;
 		}
-		if (bindings.boundIn(via, generation) !== -EBADF) return handle;
+		if (reopener.getDescriptor(via, generation) !== -EBADF) return handle;
 		// The client was killed while this thread opened the file, and its RELEASE missed the new handle.
 		handles.close(handle.fh);
-		return bindings.release(handle, () => -EBADF);
+		return reopener.unpinAfter(handle, () => -EBADF);
 	};
 
-	const setOwned = (caller: Caller, nodeid: number, lock: LockRequest): number =>
+	const setPosixLock = (caller: Caller, nodeid: number, lock: LockRequest): number =>
 		guard.read(generation => {
-			let owned = handles.pinLockOf(nodeid, lock.owner);
+			let owned = handles.pinLockHandle(nodeid, lock.owner);
 			if (owned === undefined) {
 				if (lock.type === F.UNLCK) return 0;
-				const made = openLock(nodeid, lock, generation);
-				if (typeof made === 'number') return made;
-				owned = made;
+				const opened = openLock(nodeid, lock, generation);
+				if (typeof opened === 'number') return opened;
+				owned = opened;
 			}
-			const own = owned;
-			const {fh} = own;
-			return bindings.release(owned, () =>
+			const lockHandle = owned;
+			const {fh} = lockHandle;
+			return reopener.unpinAfter(owned, () =>
 				changeLock(fh, generation, caller, lock, fd => {
-					const {ranges} = decodeLocks(handles.bytesOf(fh));
+					const {ranges} = decodeLocks(handles.getPayload(fh));
 					const result = ofdSetLock(fd, lock.type, lock.start, lock.end);
 					// POSIX allows EACCES and EAGAIN; Linux gives EAGAIN.
 					if (result < 0) {
 						const isLost =
-							lock.type !== F.UNLCK && ranges.some(range => overlaps(range, lock)) && isTakenBack(result);
-						if (isLost) bindings.lose(own);
+							lock.type !== F.UNLCK && ranges.some(range => overlaps(range, lock)) && wasRolledBack(result);
+						if (isLost) reopener.markLost(lockHandle);
 						return [result === -EACCES ? -EAGAIN : result, ranges.length > 0];
 					}
 					// An unrecorded lock would be lost at the next switch, so unlock if there is no space to record it.
 					const after = applyLock(ranges, lock);
-					if (handles.setBytes(fh, encodeLocks({via: lock.fh, ranges: after})))
+					if (handles.setPayload(fh, encodeLocks({via: lock.fh, ranges: after})))
 						return [ranges.some(range => overlaps(range, lock)) ? 1 : result, after.length > 0];
 					ofdSetLock(fd, F.UNLCK, lock.start, lock.end);
 					return [-ENOLCK, ranges.length > 0];
@@ -157,11 +157,11 @@ export const lockOperations = (ctx: Context): LockOperations => {
 	 * Finds the PID that holds a conflicting lock, which the backing cannot report because it sees only hekafsd's
 	 * descriptors. Returns 0 if the holder is on another node.
 	 */
-	const holderOf = (nodeid: number, wanted: ByteLock): number => {
+	const findHolderPid = (nodeid: number, wanted: ByteLock): number => {
 		let pid = 0;
-		for (const held of handles.pinLocksOf(nodeid))
-			bindings.release(held, () => {
-				const {ranges} = decodeLocks(handles.bytesOf(held.fh));
+		for (const handle of handles.pinLockHandles(nodeid))
+			reopener.unpinAfter(handle, () => {
+				const {ranges} = decodeLocks(handles.getPayload(handle.fh));
 				pid ||= ranges.find(range => conflicts(range, wanted))?.pid ?? 0;
 			});
 		return pid;
@@ -171,18 +171,19 @@ export const lockOperations = (ctx: Context): LockOperations => {
 		getlk: (_caller, nodeid, lock) =>
 			guard.read(generation => {
 				// Test through the owner's own descriptor: its own locks must not conflict.
-				const held = handles.pinLockOf(nodeid, lock.owner) ?? handles.pin(lock.fh);
-				if (held === undefined) return -EBADF;
-				return bindings.release(held, () =>
-					bindings.withHandle(held.fh, generation, ({fd}): LockRequest | number => {
+				const handle = handles.pinLockHandle(nodeid, lock.owner) ?? handles.pin(lock.fh);
+				if (handle === undefined) return -EBADF;
+				return reopener.unpinAfter(handle, () =>
+					reopener.withHandle(handle.fh, generation, ({fd}): LockRequest | number => {
 						const found = ofdGetLock(fd, lock.type, lock.start, lock.end);
 						if (typeof found === 'number') return found;
-						const pid = found.pid > 0 || found.type === F.UNLCK ? found.pid : holderOf(nodeid, found);
+						const pid = found.pid > 0 || found.type === F.UNLCK ? found.pid : findHolderPid(nodeid, found);
 						return {...lock, ...found, pid: Math.max(0, pid)};
 					}),
 				);
 			}),
 
-		setlk: (caller, nodeid, lock) => (lock.flock ? setFlock(caller, lock) : setOwned(caller, nodeid, lock)),
+		setlk: (caller, nodeid, lock) =>
+			lock.flock ? setFlock(caller, lock) : setPosixLock(caller, nodeid, lock),
 	};
 };

@@ -1,5 +1,5 @@
 /** Serves lookups, reads and listings from the mirror. Mutations never get here, because the guard refuses them. */
-import {inoOf, sizeOf, typeOf} from '../../mirror/record.ts';
+import {getIno, getSize, getFileType} from '../../mirror/record.ts';
 import {
 	type DirSink,
 	type Entry,
@@ -12,15 +12,15 @@ import {close, O} from '../../posix/files.ts';
 import {F, flock, LOCK, ofdSetLock} from '../../posix/locks.ts';
 import {DT} from '../../posix/names.ts';
 import {ctimeMs} from '../caches/kept-pages.ts';
-import {type Context} from '../context.ts';
-import {type CopiedFile, type CopyView} from '../../mirror/reader.ts';
-import {COPY_SERVES, copyGeneration, copyOf, type CurrentRoot} from '../tables/current-root.ts';
-import {ListedNames, keyOf} from '../passthrough/listed-names.ts';
+import {type ThreadContext} from '../context.ts';
+import {type MirrorFile, type MirrorReader} from '../../mirror/reader.ts';
+import {USE_MIRROR, mirrorGeneration, mirrorSerial, type CurrentRoot} from '../tables/current-root.ts';
+import {ListedNames, hashName} from '../passthrough/listed-names.ts';
 import {isLost} from '../guard.ts';
 import {type Handle} from '../tables/handle-layout.ts';
 import {S_IFLNK, S_IFREG} from '../tables/identity.ts';
-import {type Dentry, NAME_MAX, ROOT_NODE} from '../tables/inode-layout.ts';
-import {pathOf} from '../tables/inode-table.ts';
+import {type Dentry, NAME_MAX, ROOT_NODEID} from '../tables/inode-layout.ts';
+import {resolvePath} from '../tables/inode-table.ts';
 import {applyLock, decodeLocks, encodeLocks, type LockRange} from '../locks/lock-ranges.ts';
 import {opensForWriting} from '../mutating.ts';
 
@@ -35,7 +35,7 @@ const UNKNOWN_INO = 0xffff_ffffn;
 const DEPTH_MAX = 2048;
 
 /** The operations that the mirror can serve. */
-export type CopyOperations = Pick<
+export type MirrorOperations = Pick<
 	FilesystemOps,
 	| 'lookup'
 	| 'getattr'
@@ -55,31 +55,31 @@ export type CopyOperations = Pick<
 >;
 
 /** Creates the read-only handlers that are backed by the mirror. */
-export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => {
-	const {handles, held, bindings, root} = ctx;
+export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): MirrorOperations => {
+	const {handles, held, reopener, root} = ctx;
 	const names = new ListedNames(handles);
 
 	/**
 	 * As on a mount, searches the directory for a renamed file. A match counts only if its ctime is later than the
 	 * kernel's entry, as after a rename. An older match predates the name and may be a half-written temporary file.
 	 */
-	const openIn = (directory: CopiedFile, nodeid: number, {name}: Dentry): CopiedFile | number => {
+	const openIn = (directory: MirrorFile, nodeid: number, {name}: Dentry): MirrorFile | number => {
 		const ino = ctx.inoOf(nodeid);
 		const named = view.open(directory, name);
-		if (typeof named === 'number' ? named !== -ENOENT : inoOf(named.statx) === ino) return named;
+		if (typeof named === 'number' ? named !== -ENOENT : getIno(named.statx) === ino) return named;
 		if (typeof named !== 'number') close(named.fd);
 		const renamed = view.find(
 			directory,
-			statx => inoOf(statx) === ino && ctimeMs(statx) > ctx.toldAtMs(nodeid),
+			statx => getIno(statx) === ino && ctimeMs(statx) > ctx.lastEntryAtMs(nodeid),
 		);
 		return renamed ?? -ESTALE;
 	};
 
-	const openNode = (nodeid: number, depth = 0): CopiedFile | number => {
-		if (nodeid === ROOT_NODE) return view.root();
-		const dentry = ctx.inodes.placeOf(nodeid);
+	const openInode = (nodeid: number, depth = 0): MirrorFile | number => {
+		if (nodeid === ROOT_NODEID) return view.root();
+		const dentry = ctx.inodes.getDentry(nodeid);
 		if (dentry === undefined || depth === DEPTH_MAX) return -ESTALE;
-		const directory = openNode(dentry.parent, depth + 1);
+		const directory = openInode(dentry.parent, depth + 1);
 		if (typeof directory === 'number') return directory;
 		const file = openIn(directory, nodeid, dentry);
 		close(directory.fd);
@@ -92,8 +92,8 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 	 * @returns -ESTALE if the mirror lacks the file (the kernel then repeats the path walk); -EIO if there is no mirror
 	 *   or the file is corrupt.
 	 */
-	const withNode = <T>(nodeid: number, use: (file: CopiedFile) => T): T | number => {
-		const file = openNode(nodeid);
+	const withInode = <T>(nodeid: number, use: (file: MirrorFile) => T): T | number => {
+		const file = openInode(nodeid);
 		if (typeof file === 'number') return file;
 		try {
 			ctx.statx.fill(0).set(file.statx);
@@ -108,13 +108,13 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 			kind,
 			nodeid,
 			fd: -1,
-			generation: copyGeneration(copyOf(root.generation)),
+			generation: mirrorGeneration(mirrorSerial(root.generation)),
 			flags,
 		});
 		return fh === 0 ? -ENFILE : {fh, openFlags: 0};
 	};
 
-	const entryOf = (statx: Buffer, parent: number, name: Buffer): Entry | number => {
+	const buildEntry = (statx: Buffer, parent: number, name: Buffer): Entry | number => {
 		ctx.statx.fill(0).set(statx);
 		return ctx.entry(parent, name);
 	};
@@ -123,28 +123,28 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 	 * Handles the lookup of a name that the mirror lacks. A client that has just created a file and now renames it must
 	 * not get ENOENT. It waits for the mount and then gets EROFS, as the rename would.
 	 */
-	const absent = (parent: number, name: Buffer): number => {
-		const path = pathOf(ctx.inodes, {nodeid: parent, name});
-		if (path === null || !ctx.reports.isAwaited(path)) return -ENOENT;
+	const handleMissingName = (parent: number, name: Buffer): number => {
+		const path = resolvePath(ctx.inodes, {nodeid: parent, name});
+		if (path === null || !ctx.dirtyQueue.isCreatePending(path)) return -ENOENT;
 		ctx.guard.awaitSwitch();
 		return -ERRNO.EROFS;
 	};
 
 	/** Adds the entries from the given offset to the reply. */
-	const list = (directory: CopiedFile, nodeid: number, from: bigint, sink: DirSink, plus: boolean): number =>
+	const list = (directory: MirrorFile, nodeid: number, from: bigint, sink: DirSink, plus: boolean): number =>
 		view.list(directory, from, (name, next) => {
-			const key = keyOf(name);
+			const key = hashName(name);
 			if (names.has(key)) return true;
 			const isDots = DOTS.some(dots => dots.equals(name));
 			const record = isDots ? directory : view.recordAt(directory, name);
 			// A corrupt file is still listed, but its lookup fails.
 			const statx = typeof record === 'number' ? undefined : record.statx;
-			const entry = plus && !isDots && statx !== undefined ? entryOf(statx, nodeid, name) : undefined;
-			const given = typeof entry === 'number' ? undefined : entry;
+			const entry = plus && !isDots && statx !== undefined ? buildEntry(statx, nodeid, name) : undefined;
+			const listed = typeof entry === 'number' ? undefined : entry;
 			const [ino, type] =
-				statx === undefined ? [UNKNOWN_INO, DT.UNKNOWN] : [inoOf(statx), typeOf(statx) >> 12];
-			if (!sink.add(name, ino, type, next, given)) {
-				if (given !== undefined) ctx.inodes.forget(given.nodeid, 1);
+				statx === undefined ? [UNKNOWN_INO, DT.UNKNOWN] : [getIno(statx), getFileType(statx) >> 12];
+			if (!sink.add(name, ino, type, next, listed)) {
+				if (listed !== undefined) ctx.inodes.forget(listed.nodeid, 1);
 				return false;
 			}
 			names.add(Number(BigInt.asUintN(53, next)), key);
@@ -155,53 +155,53 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 	const sync = (fh: number): number => {
 		const handle = handles.pin(fh);
 		if (handle === undefined) return -EBADF;
-		return bindings.release(handle, () => ((handle.flags & O.ACCMODE) === O.RDONLY ? 0 : -EIO));
+		return reopener.unpinAfter(handle, () => ((handle.flags & O.ACCMODE) === O.RDONLY ? 0 : -EIO));
 	};
 
 	/** Releases locks on the mount where they were acquired. Returns -EBADFD if they were lost. */
 	const unlock = (handle: Handle, lock: LockRequest): number => {
 		const {fh, fd} = handle;
 		const isLost = held.isLost(fh);
-		const used = bindings.usedWith(handle);
-		let left: readonly LockRange[] = [];
+		const used = reopener.relatedHandles(handle);
+		let remaining: readonly LockRange[] = [];
 		if (lock.flock) {
 			held.setFlock(fh, 0);
 			if (fd >= 0) flock(fd, LOCK.UN);
 		} else {
-			const {via, ranges} = decodeLocks(handles.bytesOf(fh));
-			left = applyLock(ranges, lock);
+			const {via, ranges} = decodeLocks(handles.getPayload(fh));
+			remaining = applyLock(ranges, lock);
 			ofdSetLock(fd, F.UNLCK, lock.start, lock.end);
-			if (left.length === 0) handles.close(fh);
-			else handles.setBytes(fh, encodeLocks({via, ranges: left}));
+			if (remaining.length === 0) handles.close(fh);
+			else handles.setPayload(fh, encodeLocks({via, ranges: remaining}));
 		}
-		if (left.length === 0) for (const each of used) held.letGo(each);
+		if (remaining.length === 0) for (const each of used) held.markReleased(each);
 		return isLost ? -EBADFD : 0;
 	};
 
 	return {
 		lookup: (_caller, parent, name) =>
-			withNode(parent, directory => {
+			withInode(parent, directory => {
 				const record = view.recordAt(directory, name);
-				if (record === -ENOENT) return absent(parent, name);
+				if (record === -ENOENT) return handleMissingName(parent, name);
 				if (typeof record === 'number') return record;
 				ctx.statx.fill(0).set(record.statx);
 				// A writer may wait at the gate and later open the inode returned here, so hide resurrected names.
-				return ctx.isBack(parent, name) ? -ENOENT : ctx.entry(parent, name);
+				return ctx.isResurrected(parent, name) ? -ENOENT : ctx.entry(parent, name);
 			}),
 
-		getattr: (_caller, nodeid) => withNode(nodeid, () => ctx.attrReply(nodeid)),
+		getattr: (_caller, nodeid) => withInode(nodeid, () => ctx.attrReply(nodeid)),
 
 		readlink: (_caller, nodeid, into) =>
-			withNode(nodeid, file => (typeOf(file.statx) === S_IFLNK ? view.read(file, 0n, into) : -EINVAL)),
+			withInode(nodeid, file => (getFileType(file.statx) === S_IFLNK ? view.read(file, 0n, into) : -EINVAL)),
 
 		statfs() {
-			const facts = view.facts();
-			if (facts === undefined) return -EIO;
+			const usage = view.readMetadata();
+			if (usage === undefined) return -EIO;
 			return {
-				blocks: BigInt(Math.ceil(facts.bytes / BLOCK_BYTES)),
+				blocks: BigInt(Math.ceil(usage.bytes / BLOCK_BYTES)),
 				bfree: 0n,
 				bavail: 0n,
-				files: BigInt(facts.files),
+				files: BigInt(usage.files),
 				ffree: 0n,
 				bsize: BLOCK_BYTES,
 				namelen: NAME_MAX,
@@ -209,17 +209,17 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 			};
 		},
 
-		open: (_caller, nodeid, flags) => withNode(nodeid, () => openHandle(nodeid, 'file', flags)),
+		open: (_caller, nodeid, flags) => withInode(nodeid, () => openHandle(nodeid, 'file', flags)),
 
 		read: (_caller, nodeid, _fh, offset, _flags, into) =>
-			withNode(nodeid, file => {
-				ctx.kept.forget(nodeid);
-				return typeOf(file.statx) === S_IFREG ? view.read(file, offset, into) : -EINVAL;
+			withInode(nodeid, file => {
+				ctx.pageCache.forget(nodeid);
+				return getFileType(file.statx) === S_IFREG ? view.read(file, offset, into) : -EINVAL;
 			}),
 
 		lseek: (_caller, nodeid, _fh, offset, whence) =>
-			withNode(nodeid, ({statx}): bigint | number => {
-				const length = BigInt(sizeOf(statx));
+			withInode(nodeid, ({statx}): bigint | number => {
+				const length = BigInt(getSize(statx));
 				if (offset >= length) return -ENXIO;
 				if (whence === SEEK_DATA) return offset;
 				return whence === SEEK_HOLE ? length : -EINVAL;
@@ -228,26 +228,26 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 		fsync: (_caller, _nodeid, fh) => sync(fh),
 		fsyncdir: () => 0,
 
-		opendir: (_caller, nodeid, flags) => withNode(nodeid, () => openHandle(nodeid, 'directory', flags)),
+		opendir: (_caller, nodeid, flags) => withInode(nodeid, () => openHandle(nodeid, 'directory', flags)),
 
 		readdir(_caller, nodeid, fh, offset, sink, plus) {
 			const handle = handles.pin(fh);
 			if (handle === undefined) return -EBADF;
-			return bindings.release(handle, () =>
-				withNode(nodeid, directory => {
-					ctx.kept.forget(nodeid);
+			return reopener.unpinAfter(handle, () =>
+				withInode(nodeid, directory => {
+					ctx.pageCache.forget(nodeid);
 					const from = names.resume(fh, root.generation, offset);
 					if (from === undefined) return -ESTALE;
 					const result = list(directory, nodeid, from, sink, plus);
-					names.keep(fh);
+					names.save(fh);
 					// Return the entries so far. The kernel requests the rest and gets the error then.
-					return names.hasGiven ? 0 : result;
+					return names.hasEmitted ? 0 : result;
 				}),
 			);
 		},
 
 		getxattr: (_caller, nodeid, name, into) =>
-			withNode(nodeid, ({xattrs}) => {
+			withInode(nodeid, ({xattrs}) => {
 				if (xattrs === undefined) return -EIO;
 				const found = xattrs.find(xattr => xattr.name.equals(name));
 				if (found === undefined) return -ENODATA;
@@ -257,7 +257,7 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 			}),
 
 		listxattr: (_caller, nodeid, into) =>
-			withNode(nodeid, ({xattrs}) => {
+			withInode(nodeid, ({xattrs}) => {
 				if (xattrs === undefined) return -EIO;
 				const all = Buffer.concat(xattrs.flatMap(({name}) => [name, Buffer.alloc(1)]));
 				if (into.length > 0 && all.length > into.length) return -ERANGE;
@@ -271,9 +271,9 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 		setlk(_caller, nodeid, lock) {
 			// Like a write, a lock request waits until it is clear whether the mount comes back.
 			if (lock.type !== F.UNLCK) return ctx.guard.awaitSwitch() ? -ENOLCK : -EAGAIN;
-			const handle = lock.flock ? handles.pin(lock.fh) : handles.pinLockOf(nodeid, lock.owner);
+			const handle = lock.flock ? handles.pin(lock.fh) : handles.pinLockHandle(nodeid, lock.owner);
 			if (handle === undefined) return 0;
-			return bindings.release(handle, () =>
+			return reopener.unpinAfter(handle, () =>
 				held.exclusively(handle.fh, () =>
 					lock.undoes === true && held.lockedBy(handle.fh) !== lock.request ? 0 : unlock(handle, lock),
 				),
@@ -291,58 +291,62 @@ const TRIES = 4;
  * Stage that sends reads to the mirror while it is current, and retries a read on the other side if a switch
  * interrupts it.
  */
-export const withCopy = (mount: FilesystemOps, copy: CopyOperations, root: CurrentRoot): FilesystemOps => {
+export const withMirror = (
+	mount: FilesystemOps,
+	mirror: MirrorOperations,
+	root: CurrentRoot,
+): FilesystemOps => {
 	const choose = <A extends readonly unknown[], T>(
 		fromMount: (...args: A) => T,
-		fromCopy: (...args: A) => T,
+		fromMirror: (...args: A) => T,
 	): ((...args: A) => T | number) => {
 		return (...args) => {
 			for (let tries = 0; tries < TRIES; tries++) {
 				const serving = root.generation;
-				if (copyOf(serving) !== 0) {
-					const result = fromCopy(...args);
+				if (mirrorSerial(serving) !== 0) {
+					const result = fromMirror(...args);
 					// The mirror failed, but the mount has come back meanwhile.
 					if (typeof result === 'number' && result < 0 && root.generation !== serving) continue;
 					return result;
 				}
 				const result = fromMount(...args);
-				if (result !== COPY_SERVES) return result;
+				if (result !== USE_MIRROR) return result;
 			}
 			return -ERRNO.EIO;
 		};
 	};
 	return {
 		...mount,
-		lookup: choose(mount.lookup, copy.lookup),
+		lookup: choose(mount.lookup, mirror.lookup),
 		// The root's attributes always come from memory (P5).
 		getattr: choose(mount.getattr, (caller, nodeid, fh) =>
-			nodeid === ROOT_NODE ? mount.getattr(caller, nodeid, fh) : copy.getattr(caller, nodeid, fh),
+			nodeid === ROOT_NODEID ? mount.getattr(caller, nodeid, fh) : mirror.getattr(caller, nodeid, fh),
 		),
-		readlink: choose(mount.readlink, copy.readlink),
-		statfs: choose(mount.statfs, copy.statfs),
+		readlink: choose(mount.readlink, mirror.readlink),
+		statfs: choose(mount.statfs, mirror.statfs),
 		open: choose(mount.open, (caller, nodeid, flags, kill) =>
 			opensForWriting(flags)
 				? mount.open(caller, nodeid, flags, kill)
-				: copy.open(caller, nodeid, flags, kill),
+				: mirror.open(caller, nodeid, flags, kill),
 		),
-		read: choose(mount.read, copy.read),
-		lseek: choose(mount.lseek, copy.lseek),
+		read: choose(mount.read, mirror.read),
+		lseek: choose(mount.lseek, mirror.lseek),
 		// Always goes to the mount, to release locks. Earlier writes have already reached the servers or failed.
 		flush(...args) {
 			const result = mount.flush(...args);
-			return result === COPY_SERVES ? 0 : result;
+			return result === USE_MIRROR ? 0 : result;
 		},
-		fsync: choose(mount.fsync, copy.fsync),
-		fsyncdir: choose(mount.fsyncdir, copy.fsyncdir),
-		opendir: choose(mount.opendir, copy.opendir),
-		readdir: choose(mount.readdir, copy.readdir),
-		getxattr: choose(mount.getxattr, copy.getxattr),
-		listxattr: choose(mount.listxattr, copy.listxattr),
-		getlk: choose(mount.getlk, copy.getlk),
+		fsync: choose(mount.fsync, mirror.fsync),
+		fsyncdir: choose(mount.fsyncdir, mirror.fsyncdir),
+		opendir: choose(mount.opendir, mirror.opendir),
+		readdir: choose(mount.readdir, mirror.readdir),
+		getxattr: choose(mount.getxattr, mirror.getxattr),
+		listxattr: choose(mount.listxattr, mirror.listxattr),
+		getlk: choose(mount.getlk, mirror.getlk),
 		setlk: choose((caller, nodeid, lock) => {
 			const result = mount.setlk(caller, nodeid, lock);
 			// A lock that is released while the servers are down must not be reclaimed when they return.
-			return lock.type === F.UNLCK && isLost(result) ? copy.setlk(caller, nodeid, lock) : result;
-		}, copy.setlk),
+			return lock.type === F.UNLCK && isLost(result) ? mirror.setlk(caller, nodeid, lock) : result;
+		}, mirror.setlk),
 	};
 };

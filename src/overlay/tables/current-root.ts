@@ -10,20 +10,20 @@ import {SharedLock} from './shared-lock.ts';
 // This bit marks generations that stand for the mirror (src/mirror/) instead of a mount. No descriptor belongs to
 // them.
 
-const COPY_BIT = 1 << 30;
+const MIRROR_BIT = 1 << 30;
 
 /**
  * Returns the generation number for a switch to the mirror.
  * @param serial Counts the switches to the mirror, from 1.
  */
-export const copyGeneration = (serial: number): number => COPY_BIT | serial;
+export const mirrorGeneration = (serial: number): number => MIRROR_BIT | serial;
 
 /** Returns the serial of a mirror generation, or 0 for a mount or no backing. */
-export const copyOf = (generation: number): number =>
-	(generation & COPY_BIT) === 0 ? 0 : generation & ~COPY_BIT;
+export const mirrorSerial = (generation: number): number =>
+	(generation & MIRROR_BIT) === 0 ? 0 : generation & ~MIRROR_BIT;
 
 /** Result of an operation on the mount if the mirror has become current. Internal to the overlay; not an errno. */
-export const COPY_SERVES = -4000;
+export const USE_MIRROR = -4000;
 
 const LOCK = 0;
 const GENERATION = 1;
@@ -31,24 +31,24 @@ const REFRESHED_AT = 2;
 /** Counts requests to the root thread, which waits on this field. */
 const REQUESTS = 3;
 /** Counts the root thread's replies. Requesters wait on this field. */
-const ANSWERS = 4;
+const REPLIES = 4;
 /** 1 while a refresh is pending. */
 const PENDING = 5;
 /** 1 when the mount itself is a FUSE filesystem. */
 const IS_FUSE = 6;
 /** While the mirror is current: the generation of the mount that it replaces, or 0. */
-const COVERED = 7;
+const REPLACED_MOUNT = 7;
 /**
  * Time of the last successful change through a mount that the mirror had replaced. The next field is 1 if there was
  * one.
  */
-const ANSWERED_AT = 8;
-const HAS_ANSWERED = 9;
+const RESTORED_AT = 8;
+const WAS_RESTORED = 9;
 /** First and last time of the current series of EIO results. */
-const UNREADABLE_SINCE = 10;
-const UNREADABLE_AT = 11;
+const EIO_SINCE = 10;
+const EIO_AT = 11;
 /** The generation in which new locks are granted (grace-period.ts). */
-const LOCKS_IN = 12;
+const LOCKS_GRANTED_IN = 12;
 /** First generation whose locks can move to the current one even though its servers do not hold them. */
 const HELD_FROM = 13;
 /** PID of the GlusterFS client of the mount in use (0 if none), and that mount's generation. */
@@ -59,83 +59,84 @@ const HEADER_BYTES = 64;
 /** Older attributes are refreshed on demand. */
 const FRESH_MS = 1000;
 /** An EIO after a gap this long starts a new series. */
-const UNREADABLE_NEWS_MS = 60_000;
+const EIO_SERIES_GAP_MS = 60_000;
 /** How long a GETATTR of the root waits for the root thread. Short, since the stat of a sentinel may need that GETATTR. */
 const REFRESH_WAIT_MS = 3;
 
 /** Allocates the shared memory for `CurrentRoot`. */
-export const createRootCells = (): SharedArrayBuffer => {
+export const createRootBuffer = (): SharedArrayBuffer => {
 	const buffer = new SharedArrayBuffer(HEADER_BYTES + 2 * STATX_SIZE);
-	new Int32Array(buffer)[UNREADABLE_AT] = steadyMs() - 2 * UNREADABLE_NEWS_MS;
+	new Int32Array(buffer)[EIO_AT] = steadyMs() - 2 * EIO_SERIES_GAP_MS;
 	return buffer;
 };
 
 /** One thread's view of which mount or mirror is current. Also carries wake-ups between workers and root threads. */
 export class CurrentRoot {
-	readonly #cells: Int32Array;
+	readonly #shared: Int32Array;
 	readonly #attributes: Uint8Array;
-	readonly #covered: Uint8Array;
+	readonly #mountAttributes: Uint8Array;
 	readonly #device: DataView;
 	readonly #lock: SharedLock;
 
 	constructor(buffer: SharedArrayBuffer) {
-		this.#cells = new Int32Array(buffer, 0, HEADER_BYTES / Int32Array.BYTES_PER_ELEMENT);
+		this.#shared = new Int32Array(buffer, 0, HEADER_BYTES / Int32Array.BYTES_PER_ELEMENT);
 		this.#attributes = new Uint8Array(buffer, HEADER_BYTES, STATX_SIZE);
-		this.#covered = new Uint8Array(buffer, HEADER_BYTES + STATX_SIZE, STATX_SIZE);
+		this.#mountAttributes = new Uint8Array(buffer, HEADER_BYTES + STATX_SIZE, STATX_SIZE);
 		this.#device = new DataView(buffer, HEADER_BYTES, STATX_SIZE);
-		this.#lock = new SharedLock(this.#cells, LOCK);
+		this.#lock = new SharedLock(this.#shared, LOCK);
 	}
 
 	/** The current generation, or 0 if there is no backing. */
 	get generation(): number {
-		return Atomics.load(this.#cells, GENERATION);
+		return Atomics.load(this.#shared, GENERATION);
 	}
 
 	/** Generation of the mount in use, even while the mirror replaces it, or 0. */
 	get mountGeneration(): number {
-		return Atomics.load(this.#cells, MOUNT);
+		return Atomics.load(this.#shared, MOUNT);
 	}
 
 	/** Whether the mount in use is itself a FUSE filesystem (normally GlusterFS), even while the mirror replaces it. */
 	get isFuse(): boolean {
-		return Atomics.load(this.#cells, IS_FUSE) === 1;
+		return Atomics.load(this.#shared, IS_FUSE) === 1;
 	}
 
 	/**
 	 * Returns the PID of the generation's GlusterFS client, even while the mirror replaces the mount.
 	 * @returns 0 if the backing has no client; undefined if another generation's mount is in use.
 	 */
-	clientOf(generation: number): number | undefined {
-		const cells = this.#cells;
-		return this.#lock.run(() => (cells[MOUNT] === generation ? cells[CLIENT] : undefined));
+	getClientPid(generation: number): number | undefined {
+		const shared = this.#shared;
+		return this.#lock.run(() => (shared[MOUNT] === generation ? shared[CLIENT] : undefined));
 	}
 
 	/** Ends the lock grace period for the generation. */
 	allowLocks(generation: number): void {
 		this.#lock.run(() => {
 			// The root thread of an older generation may call late.
-			if (this.#cells[LOCKS_IN]! < generation) Atomics.store(this.#cells, LOCKS_IN, generation);
+			if (this.#shared[LOCKS_GRANTED_IN]! < generation)
+				Atomics.store(this.#shared, LOCKS_GRANTED_IN, generation);
 		});
-		Atomics.notify(this.#cells, LOCKS_IN);
+		Atomics.notify(this.#shared, LOCKS_GRANTED_IN);
 	}
 
 	/**
 	 * Blocks until the generation grants new locks, for at most `timeoutMs`.
 	 * @returns False on timeout or if a newer generation has taken over.
 	 */
-	awaitLocks(generation: number, forMs: number): boolean {
-		const endMs = performance.now() + forMs;
+	awaitLocks(generation: number, timeoutMs: number): boolean {
+		const endMs = performance.now() + timeoutMs;
 		for (;;) {
-			const now = Atomics.load(this.#cells, LOCKS_IN);
-			const leftMs = endMs - performance.now();
-			if (now >= generation || leftMs <= 0) return now === generation;
-			Atomics.wait(this.#cells, LOCKS_IN, now, leftMs);
+			const granted = Atomics.load(this.#shared, LOCKS_GRANTED_IN);
+			const remainingMs = endMs - performance.now();
+			if (granted >= generation || remainingMs <= 0) return granted === generation;
+			Atomics.wait(this.#shared, LOCKS_GRANTED_IN, granted, remainingMs);
 		}
 	}
 
 	/** Whether no other client can have held the generation's locks before the server set changed. */
-	wereHeld(generation: number): boolean {
-		return generation >= Atomics.load(this.#cells, HELD_FROM);
+	locksWereExclusive(generation: number): boolean {
+		return generation >= Atomics.load(this.#shared, HELD_FROM);
 	}
 
 	/**
@@ -151,16 +152,16 @@ export class CurrentRoot {
 		{heldFrom = generation, client = 0}: {readonly heldFrom?: number; readonly client?: number} = {},
 	): void {
 		this.#lock.run(() => {
-			Atomics.store(this.#cells, CLIENT, client);
-			Atomics.store(this.#cells, MOUNT, generation);
-			Atomics.store(this.#cells, HELD_FROM, heldFrom);
+			Atomics.store(this.#shared, CLIENT, client);
+			Atomics.store(this.#shared, MOUNT, generation);
+			Atomics.store(this.#shared, HELD_FROM, heldFrom);
 			this.#attributes.set(attributes);
-			Atomics.store(this.#cells, IS_FUSE, isFuse ? 1 : 0);
-			Atomics.store(this.#cells, REFRESHED_AT, steadyMs());
-			Atomics.store(this.#cells, COVERED, 0);
-			Atomics.store(this.#cells, GENERATION, generation);
+			Atomics.store(this.#shared, IS_FUSE, isFuse ? 1 : 0);
+			Atomics.store(this.#shared, REFRESHED_AT, steadyMs());
+			Atomics.store(this.#shared, REPLACED_MOUNT, 0);
+			Atomics.store(this.#shared, GENERATION, generation);
 		});
-		this.answered();
+		this.completeRefresh();
 	}
 
 	/**
@@ -168,16 +169,16 @@ export class CurrentRoot {
 	 * @param mirror From `mirrorGeneration`.
 	 * @param attributes `struct statx` of the mirror's root.
 	 */
-	cover(copy: number, attributes: Uint8Array): void {
+	switchToMirror(mirror: number, attributes: Uint8Array): void {
 		this.#lock.run(() => {
-			if (copyOf(this.generation) === 0) {
-				this.#covered.set(this.#attributes);
-				Atomics.store(this.#cells, COVERED, this.generation);
+			if (mirrorSerial(this.generation) === 0) {
+				this.#mountAttributes.set(this.#attributes);
+				Atomics.store(this.#shared, REPLACED_MOUNT, this.generation);
 			}
 			this.#attributes.set(attributes);
-			Atomics.store(this.#cells, GENERATION, copy);
+			Atomics.store(this.#shared, GENERATION, mirror);
 		});
-		this.answered();
+		this.completeRefresh();
 	}
 
 	/**
@@ -185,39 +186,39 @@ export class CurrentRoot {
 	 * acknowledging a change through the mount, because the mirror lacks that change.
 	 * @param hasChanged False if reads return to the mount without a change.
 	 */
-	uncover(mount: number, hasChanged = true): void {
+	restoreMount(mount: number, hasChanged = true): void {
 		if (this.generation === mount) return;
 		this.#lock.run(() => {
-			if (copyOf(this.generation) === 0 || Atomics.load(this.#cells, COVERED) !== mount) return;
-			this.#attributes.set(this.#covered);
-			Atomics.store(this.#cells, COVERED, 0);
-			Atomics.store(this.#cells, REFRESHED_AT, steadyMs() - 2 * FRESH_MS);
+			if (mirrorSerial(this.generation) === 0 || Atomics.load(this.#shared, REPLACED_MOUNT) !== mount) return;
+			this.#attributes.set(this.#mountAttributes);
+			Atomics.store(this.#shared, REPLACED_MOUNT, 0);
+			Atomics.store(this.#shared, REFRESHED_AT, steadyMs() - 2 * FRESH_MS);
 			if (hasChanged) {
-				Atomics.store(this.#cells, ANSWERED_AT, steadyMs());
-				Atomics.store(this.#cells, HAS_ANSWERED, 1);
+				Atomics.store(this.#shared, RESTORED_AT, steadyMs());
+				Atomics.store(this.#shared, WAS_RESTORED, 1);
 			}
-			Atomics.store(this.#cells, GENERATION, mount);
+			Atomics.store(this.#shared, GENERATION, mount);
 		});
 		// The root thread does not reply while the mirror is current, so clear any pending request.
-		this.answered();
+		this.completeRefresh();
 	}
 
 	/** Time since a change last made a mount current again. Undefined if that never happened. */
-	get uncoveredMsAgo(): number | undefined {
-		if (Atomics.load(this.#cells, HAS_ANSWERED) === 0) return undefined;
-		return msSince(Atomics.load(this.#cells, ANSWERED_AT));
+	get mountRestoredMsAgo(): number | undefined {
+		if (Atomics.load(this.#shared, WAS_RESTORED) === 0) return undefined;
+		return msSince(Atomics.load(this.#shared, RESTORED_AT));
 	}
 
 	/**
 	 * Records an EIO from the mount, which GlusterFS returns for a file in split brain.
 	 * @returns How long the mount has been returning EIO for any file, in ms.
 	 */
-	unreadable(): number {
+	recordEio(): number {
 		const nowMs = steadyMs();
-		const quietMs = msSince(Atomics.load(this.#cells, UNREADABLE_AT), nowMs);
-		if (quietMs > UNREADABLE_NEWS_MS) Atomics.store(this.#cells, UNREADABLE_SINCE, nowMs);
-		Atomics.store(this.#cells, UNREADABLE_AT, nowMs);
-		return msSince(Atomics.load(this.#cells, UNREADABLE_SINCE), nowMs);
+		const gapMs = msSince(Atomics.load(this.#shared, EIO_AT), nowMs);
+		if (gapMs > EIO_SERIES_GAP_MS) Atomics.store(this.#shared, EIO_SINCE, nowMs);
+		Atomics.store(this.#shared, EIO_AT, nowMs);
+		return msSince(Atomics.load(this.#shared, EIO_SINCE), nowMs);
 	}
 
 	/** Removes the backing. The root then appears as an empty read-only directory owned by root. */
@@ -235,12 +236,12 @@ export class CurrentRoot {
 	 * only within one filesystem, and the next generation would lack that mount.
 	 */
 	isForeign(attributes: Buffer): boolean {
-		const here = this.#device;
+		const rootStatx = this.#device;
 		// The mirror has no device number. These attributes belong to a request that began on the mount.
-		if (copyOf(this.generation) !== 0) return false;
+		if (mirrorSerial(this.generation) !== 0) return false;
 		return (
-			attributes.readUInt32LE(STATX.devMajor) !== here.getUint32(STATX.devMajor, true) ||
-			attributes.readUInt32LE(STATX.devMinor) !== here.getUint32(STATX.devMinor, true)
+			attributes.readUInt32LE(STATX.devMajor) !== rootStatx.getUint32(STATX.devMajor, true) ||
+			attributes.readUInt32LE(STATX.devMinor) !== rootStatx.getUint32(STATX.devMinor, true)
 		);
 	}
 
@@ -249,7 +250,7 @@ export class CurrentRoot {
 		this.#lock.run(() => {
 			if (this.generation !== generation) return;
 			this.#attributes.set(attributes);
-			Atomics.store(this.#cells, REFRESHED_AT, steadyMs());
+			Atomics.store(this.#shared, REFRESHED_AT, steadyMs());
 		});
 	}
 
@@ -265,7 +266,7 @@ export class CurrentRoot {
 
 	/** Whether the stored attributes are older than FRESH_MS. */
 	get stale(): boolean {
-		return msSince(Atomics.load(this.#cells, REFRESHED_AT)) > FRESH_MS;
+		return msSince(Atomics.load(this.#shared, REFRESHED_AT)) > FRESH_MS;
 	}
 
 	/**
@@ -273,37 +274,37 @@ export class CurrentRoot {
 	 * if a refresh is already pending.
 	 */
 	refresh(): void {
-		if (this.generation === 0 || copyOf(this.generation) !== 0 || !this.stale) return;
-		const answers = Atomics.load(this.#cells, ANSWERS);
-		if (Atomics.compareExchange(this.#cells, PENDING, 0, 1) !== 0) return;
+		if (this.generation === 0 || mirrorSerial(this.generation) !== 0 || !this.stale) return;
+		const replies = Atomics.load(this.#shared, REPLIES);
+		if (Atomics.compareExchange(this.#shared, PENDING, 0, 1) !== 0) return;
 		this.wake();
-		Atomics.wait(this.#cells, ANSWERS, answers, REFRESH_WAIT_MS);
+		Atomics.wait(this.#shared, REPLIES, replies, REFRESH_WAIT_MS);
 	}
 
 	/**
 	 * Blocks the root thread until the next request, for at most `timeoutMs`.
 	 * @param lastCount The value of `requests`, or the result of the previous call.
 	 */
-	awaitRequest(seen: number, forMs: number): number {
-		Atomics.wait(this.#cells, REQUESTS, seen, forMs);
-		return Atomics.load(this.#cells, REQUESTS);
+	awaitRequest(lastCount: number, timeoutMs: number): number {
+		Atomics.wait(this.#shared, REQUESTS, lastCount, timeoutMs);
+		return Atomics.load(this.#shared, REQUESTS);
 	}
 
 	/** The request counter, for `awaitRequest`. */
 	get requests(): number {
-		return Atomics.load(this.#cells, REQUESTS);
+		return Atomics.load(this.#shared, REQUESTS);
 	}
 
 	/** Completes the pending refresh and wakes its requesters. */
-	answered(): void {
-		Atomics.store(this.#cells, PENDING, 0);
-		Atomics.add(this.#cells, ANSWERS, 1);
-		Atomics.notify(this.#cells, ANSWERS);
+	completeRefresh(): void {
+		Atomics.store(this.#shared, PENDING, 0);
+		Atomics.add(this.#shared, REPLIES, 1);
+		Atomics.notify(this.#shared, REPLIES);
 	}
 
 	/** Wakes the root threads to do work or to exit. */
 	wake(): void {
-		Atomics.add(this.#cells, REQUESTS, 1);
-		Atomics.notify(this.#cells, REQUESTS);
+		Atomics.add(this.#shared, REQUESTS, 1);
+		Atomics.notify(this.#shared, REQUESTS);
 	}
 }

@@ -8,9 +8,9 @@ import {SharedLock} from './shared-lock.ts';
 const SETS = 256;
 const WAYS = 4;
 const WORDS = 8;
-const NODE = 0;
+const NODEID = 0;
 /** Inode generation, so that an entry never matches a later file with the same node ID. */
-const REUSE = 1;
+const INODE_GENERATION = 1;
 const GENERATION = 2;
 const DESCRIPTOR = 3;
 const PINS = 4;
@@ -25,7 +25,7 @@ const HEADER = 8;
 export const DIRECTORIES_MAX = SETS * WAYS;
 
 /** Allocates the shared memory for `DirectoryCache`. */
-export const createDirectoryCells = (): SharedArrayBuffer =>
+export const createDirectoryBuffer = (): SharedArrayBuffer =>
 	new SharedArrayBuffer((HEADER + SETS * WAYS * WORDS) * Int32Array.BYTES_PER_ELEMENT);
 
 /** A pinned descriptor. If `slot` is -1, the cache was full and the caller must close it. */
@@ -37,21 +37,21 @@ export interface PinnedDirectory {
 /** Identifies a directory in one mount generation. */
 export interface DirectoryKey {
 	readonly nodeid: number;
-	readonly reuse: number;
+	readonly inodeGeneration: number;
 	readonly generation: number;
 }
 
 /** One thread's view of the cache. Evicts the least recently used unpinned entry of a set. */
 export class DirectoryCache {
-	readonly #cells: Int32Array;
+	readonly #shared: Int32Array;
 	readonly #lock: SharedLock;
 	readonly #discard: (fd: number) => void;
 
 	/** @param discard Closes a descriptor. */
 	constructor(buffer: SharedArrayBuffer, discard: (fd: number) => void = close) {
 		this.#discard = discard;
-		this.#cells = new Int32Array(buffer);
-		this.#lock = new SharedLock(this.#cells, LOCK);
+		this.#shared = new Int32Array(buffer);
+		this.#lock = new SharedLock(this.#shared, LOCK);
 	}
 
 	/** Pins a cached descriptor until `unpin`. Returns undefined on a miss. */
@@ -66,27 +66,27 @@ export class DirectoryCache {
 	 */
 	add(key: DirectoryKey, fd: number): PinnedDirectory {
 		const {pinned, toClose} = this.#lock.run(() => {
-			const cells = this.#cells;
-			const first = this.#pin(key);
-			if (first !== undefined) return {pinned: first, toClose: fd};
+			const shared = this.#shared;
+			const existing = this.#pin(key);
+			if (existing !== undefined) return {pinned: existing, toClose: fd};
 			let oldest = 0;
 			for (let way = 0; way < WAYS; way++) {
 				const at = this.#at(key.nodeid, way);
-				if (cells[at + NODE] === 0) {
+				if (shared[at + NODEID] === 0) {
 					oldest = at;
 					break;
 				}
-				if (cells[at + PINS] !== 0) continue;
-				if (oldest === 0 || ((cells[at + LAST_USE]! - cells[oldest + LAST_USE]!) | 0) < 0) oldest = at;
+				if (shared[at + PINS] !== 0) continue;
+				if (oldest === 0 || ((shared[at + LAST_USE]! - shared[oldest + LAST_USE]!) | 0) < 0) oldest = at;
 			}
 			if (oldest === 0) return {pinned: {fd, slot: -1}, toClose: -1};
-			const toClose = cells[oldest + NODE] === 0 ? -1 : cells[oldest + DESCRIPTOR]!;
-			cells[oldest + NODE] = key.nodeid;
-			cells[oldest + REUSE] = key.reuse;
-			cells[oldest + GENERATION] = key.generation;
-			cells[oldest + DESCRIPTOR] = fd;
-			cells[oldest + PINS] = 1;
-			cells[oldest + LAST_USE] = ++cells[CLOCK]!;
+			const toClose = shared[oldest + NODEID] === 0 ? -1 : shared[oldest + DESCRIPTOR]!;
+			shared[oldest + NODEID] = key.nodeid;
+			shared[oldest + INODE_GENERATION] = key.inodeGeneration;
+			shared[oldest + GENERATION] = key.generation;
+			shared[oldest + DESCRIPTOR] = fd;
+			shared[oldest + PINS] = 1;
+			shared[oldest + LAST_USE] = ++shared[CLOCK]!;
 			return {pinned: {fd, slot: oldest}, toClose};
 		});
 		if (toClose >= 0) this.#discard(toClose);
@@ -97,7 +97,7 @@ export class DirectoryCache {
 	unpin(pinned: PinnedDirectory): void {
 		if (pinned.slot < 0) return;
 		this.#lock.run(() => {
-			this.#cells[pinned.slot + PINS] = this.#cells[pinned.slot + PINS]! - 1;
+			this.#shared[pinned.slot + PINS] = this.#shared[pinned.slot + PINS]! - 1;
 		});
 	}
 
@@ -108,7 +108,7 @@ export class DirectoryCache {
 	sweep(unwanted: (key: DirectoryKey) => boolean): number[] {
 		return this.#lock.run(() => {
 			const closing: number[] = [];
-			for (let at = HEADER; at < this.#cells.length; at += WORDS) this.#takeOut(at, unwanted, closing);
+			for (let at = HEADER; at < this.#shared.length; at += WORDS) this.#evictIf(at, unwanted, closing);
 			return closing;
 		});
 	}
@@ -118,7 +118,7 @@ export class DirectoryCache {
 		return this.#lock.run(() => {
 			const closing: number[] = [];
 			for (let way = 0; way < WAYS; way++)
-				this.#takeOut(this.#at(nodeid, way), key => key.nodeid === nodeid, closing);
+				this.#evictIf(this.#at(nodeid, way), key => key.nodeid === nodeid, closing);
 			return closing;
 		});
 	}
@@ -128,32 +128,32 @@ export class DirectoryCache {
 	}
 
 	#pin(key: DirectoryKey): PinnedDirectory | undefined {
-		const cells = this.#cells;
+		const shared = this.#shared;
 		for (let way = 0; way < WAYS; way++) {
 			const at = this.#at(key.nodeid, way);
 			if (
-				cells[at + NODE] !== key.nodeid ||
-				cells[at + REUSE] !== key.reuse ||
-				cells[at + GENERATION] !== key.generation
+				shared[at + NODEID] !== key.nodeid ||
+				shared[at + INODE_GENERATION] !== key.inodeGeneration ||
+				shared[at + GENERATION] !== key.generation
 			)
 				continue;
-			cells[at + PINS] = cells[at + PINS]! + 1;
-			cells[at + LAST_USE] = ++cells[CLOCK]!;
-			return {fd: cells[at + DESCRIPTOR]!, slot: at};
+			shared[at + PINS] = shared[at + PINS]! + 1;
+			shared[at + LAST_USE] = ++shared[CLOCK]!;
+			return {fd: shared[at + DESCRIPTOR]!, slot: at};
 		}
 		return undefined;
 	}
 
-	#takeOut(at: number, unwanted: (key: DirectoryKey) => boolean, closing: number[]): void {
-		const cells = this.#cells;
-		if (cells[at + NODE] === 0 || cells[at + PINS] !== 0) return;
+	#evictIf(at: number, unwanted: (key: DirectoryKey) => boolean, closing: number[]): void {
+		const shared = this.#shared;
+		if (shared[at + NODEID] === 0 || shared[at + PINS] !== 0) return;
 		const key = {
-			nodeid: cells[at + NODE]!,
-			reuse: cells[at + REUSE]!,
-			generation: cells[at + GENERATION]!,
+			nodeid: shared[at + NODEID]!,
+			inodeGeneration: shared[at + INODE_GENERATION]!,
+			generation: shared[at + GENERATION]!,
 		};
 		if (!unwanted(key)) return;
-		closing.push(cells[at + DESCRIPTOR]!);
-		cells[at + NODE] = 0;
+		closing.push(shared[at + DESCRIPTOR]!);
+		shared[at + NODEID] = 0;
 	}
 }

@@ -25,7 +25,7 @@ export const WORDS = 20;
 export const STATE = 0;
 export const SEQUENCE = 1;
 export const KIND = 2;
-export const NODE = 3;
+export const NODEID = 3;
 export const DESCRIPTOR = 4;
 export const GENERATION = 5;
 const FLAGS = 6;
@@ -39,9 +39,9 @@ export const LENGTH = 12;
 /** Next handle in the inode's hash chain or in the free list. */
 export const NEXT = 13;
 /** Connection epoch since which all bricks have held the handle's locks (held-locks.ts). */
-export const SINCE = 14;
+export const LOCK_EPOCH = 14;
 /** Mutex that is held while the handle's locks change. */
-export const LOCKING = 15;
+export const LOCK_MUTEX = 15;
 /** ID of the last request that acquired a lock. */
 export const LOCKED_BY = 16;
 /** For `hfs_config locks`: the thread that opened the file, and the process and user that got a lock last. */
@@ -60,12 +60,12 @@ export const STATE_CLOSING = 2;
 /** Slot 0 is not a handle and holds these header fields. */
 export const LOCK = 0;
 export const FREE_HEAD = 1;
-export const UNTOUCHED = 2;
+export const HIGH_WATER = 2;
 export const USED = 3;
 /** 1 if there may be handles that were opened from cache (late-opens.ts). */
-export const WATCHED = 4;
+export const HAS_DEFERRED_OPENS = 4;
 /** 1 if there may be locks (held-locks.ts). */
-export const LOCKED = 5;
+export const HAS_LOCKS = 5;
 
 /** Initial sequence number of each slot. It varies because the kernel may still send handles of an earlier process. */
 const FIRST_SEQUENCE = 6;
@@ -85,12 +85,12 @@ export interface HandleBuffers {
 }
 
 /** Allocates a handle table. `capacity` is capped at HANDLES_MAX. */
-export const createHandleCells = (capacity: number): SharedArrayBuffer => {
+export const createHandleBuffer = (capacity: number): SharedArrayBuffer => {
 	const buffer = new SharedArrayBuffer(
 		(Math.min(capacity, HANDLES_MAX) * WORDS + BUCKETS) * Int32Array.BYTES_PER_ELEMENT,
 	);
 	new Int32Array(buffer).set([Math.trunc(Date.now() / 1000) & SEQUENCE_MASK], FIRST_SEQUENCE);
-	new Int32Array(buffer)[UNTOUCHED] = 1;
+	new Int32Array(buffer)[HIGH_WATER] = 1;
 	return buffer;
 };
 
@@ -98,22 +98,22 @@ export const createHandleCells = (capacity: number): SharedArrayBuffer => {
  * Returns how many bytes of the table have ever been used.
  * @param shared At least the table's header.
  */
-export const usedHandleBytes = (cells: Int32Array): number =>
-	cells[UNTOUCHED]! * WORDS * Int32Array.BYTES_PER_ELEMENT;
+export const usedHandleBytes = (shared: Int32Array): number =>
+	shared[HIGH_WATER]! * WORDS * Int32Array.BYTES_PER_ELEMENT;
 
-const putOwner = (cells: Int32Array, at: number, owner: bigint): void => {
-	cells[at + OWNER_LOW] = Number(BigInt.asIntN(32, owner));
-	cells[at + OWNER_HIGH] = Number(BigInt.asIntN(32, owner >> 32n));
+const writeOwner = (shared: Int32Array, at: number, owner: bigint): void => {
+	shared[at + OWNER_LOW] = Number(BigInt.asIntN(32, owner));
+	shared[at + OWNER_HIGH] = Number(BigInt.asIntN(32, owner >> 32n));
 };
 
 /** Reads the lock owner of the handle at word offset `at`. */
-export const ownerOf = (cells: Int32Array, at: number): bigint =>
-	(BigInt(cells[at + OWNER_HIGH]! >>> 0) << 32n) | BigInt(cells[at + OWNER_LOW]! >>> 0);
+export const readOwner = (shared: Int32Array, at: number): bigint =>
+	(BigInt(shared[at + OWNER_HIGH]! >>> 0) << 32n) | BigInt(shared[at + OWNER_LOW]! >>> 0);
 
 /** Whether the handle at word offset `at` belongs to the lock owner. */
-export const hasOwner = (cells: Int32Array, at: number, owner: bigint): boolean =>
-	cells[at + OWNER_LOW] === Number(BigInt.asIntN(32, owner)) &&
-	cells[at + OWNER_HIGH] === Number(BigInt.asIntN(32, owner >> 32n));
+export const hasOwner = (shared: Int32Array, at: number, owner: bigint): boolean =>
+	shared[at + OWNER_LOW] === Number(BigInt.asIntN(32, owner)) &&
+	shared[at + OWNER_HIGH] === Number(BigInt.asIntN(32, owner >> 32n));
 
 /** Snapshot of a handle at the time it was pinned. */
 export interface Handle {
@@ -131,14 +131,14 @@ export interface Handle {
 }
 
 /** Reads the handle at word offset `at`. */
-export const readHandle = (cells: Int32Array, at: number): Handle => ({
-	fh: (cells[at + SEQUENCE]! << SLOT_BITS) | (at / WORDS),
-	kind: KIND_NAMES[cells[at + KIND]!]!,
-	nodeid: cells[at + NODE]!,
-	fd: cells[at + DESCRIPTOR]!,
-	generation: cells[at + GENERATION]!,
-	flags: cells[at + FLAGS]!,
-	flock: cells[at + FLOCK]!,
+export const readHandle = (shared: Int32Array, at: number): Handle => ({
+	fh: (shared[at + SEQUENCE]! << SLOT_BITS) | (at / WORDS),
+	kind: KIND_NAMES[shared[at + KIND]!]!,
+	nodeid: shared[at + NODEID]!,
+	fd: shared[at + DESCRIPTOR]!,
+	generation: shared[at + GENERATION]!,
+	flags: shared[at + FLAGS]!,
+	flock: shared[at + FLOCK]!,
 });
 
 /** Initial values of a handle. */
@@ -157,28 +157,28 @@ export interface NewHandle {
  * @param length See LENGTH.
  */
 export const writeHandle = (
-	cells: Int32Array,
+	shared: Int32Array,
 	at: number,
 	handle: NewHandle,
 	block: number,
 	length: number,
 ): void => {
-	cells[at + SEQUENCE] = ((cells[at + SEQUENCE]! || cells[FIRST_SEQUENCE]!) + 1) & SEQUENCE_MASK;
-	cells[at + STATE] = STATE_OPEN;
-	cells[at + KIND] = HANDLE_KINDS[handle.kind];
-	cells[at + NODE] = handle.nodeid;
-	cells[at + DESCRIPTOR] = handle.fd;
-	cells[at + GENERATION] = handle.generation;
-	cells[at + FLAGS] = handle.flags;
-	cells[at + PINS] = 0;
-	putOwner(cells, at, handle.owner ?? 0n);
-	cells[at + FLOCK] = 0;
-	cells[at + BLOCK] = block;
-	cells[at + LENGTH] = length;
-	cells[at + SINCE] = 0;
-	cells[at + OPENER] = 0;
-	cells[at + LOCKER_PID] = 0;
-	cells[at + LOCKER_UID] = UNKNOWN_UID;
+	shared[at + SEQUENCE] = ((shared[at + SEQUENCE]! || shared[FIRST_SEQUENCE]!) + 1) & SEQUENCE_MASK;
+	shared[at + STATE] = STATE_OPEN;
+	shared[at + KIND] = HANDLE_KINDS[handle.kind];
+	shared[at + NODEID] = handle.nodeid;
+	shared[at + DESCRIPTOR] = handle.fd;
+	shared[at + GENERATION] = handle.generation;
+	shared[at + FLAGS] = handle.flags;
+	shared[at + PINS] = 0;
+	writeOwner(shared, at, handle.owner ?? 0n);
+	shared[at + FLOCK] = 0;
+	shared[at + BLOCK] = block;
+	shared[at + LENGTH] = length;
+	shared[at + LOCK_EPOCH] = 0;
+	shared[at + OPENER] = 0;
+	shared[at + LOCKER_PID] = 0;
+	shared[at + LOCKER_UID] = UNKNOWN_UID;
 };
 
 /**
@@ -186,18 +186,18 @@ export const writeHandle = (
  * @param buckets Word offset of the hash buckets.
  * @returns The word offset of each handle.
  */
-export const openHandlesOf = (
-	cells: Int32Array,
+export const findOpenHandles = (
+	shared: Int32Array,
 	buckets: number,
 	nodeid: number,
 	kind: HandleKind,
 ): number[] => {
 	const found: number[] = [];
-	for (let slot = cells[buckets + (nodeid & (BUCKETS - 1))]!; slot !== 0;) {
+	for (let slot = shared[buckets + (nodeid & (BUCKETS - 1))]!; slot !== 0;) {
 		const at = slot * WORDS;
-		const same = cells[at + NODE] === nodeid && cells[at + KIND] === HANDLE_KINDS[kind];
-		if (same && cells[at + STATE] === STATE_OPEN) found.push(at);
-		slot = cells[at + NEXT]!;
+		const same = shared[at + NODEID] === nodeid && shared[at + KIND] === HANDLE_KINDS[kind];
+		if (same && shared[at + STATE] === STATE_OPEN) found.push(at);
+		slot = shared[at + NEXT]!;
 	}
 	return found;
 };

@@ -18,8 +18,8 @@ import {
 	LOCK,
 	type NewHandle,
 	NEXT,
-	NODE,
-	openHandlesOf,
+	NODEID,
+	findOpenHandles,
 	PINS,
 	readHandle,
 	SEQUENCE,
@@ -29,7 +29,7 @@ import {
 	STATE_CLOSING,
 	STATE_FREE,
 	STATE_OPEN,
-	UNTOUCHED,
+	HIGH_WATER,
 	USED,
 	WORDS,
 	writeHandle,
@@ -45,30 +45,30 @@ const ROOT_HANDLES = 1024;
  * descriptors itself, because close(2) can block.
  */
 export class HandleTable {
-	readonly #cells: Int32Array;
+	readonly #shared: Int32Array;
 	readonly #texts: Slab;
 	readonly #lock: SharedLock;
 	readonly #capacity: number;
 	readonly #buckets: number;
 
 	constructor(buffers: HandleBuffers) {
-		this.#cells = new Int32Array(buffers.handles);
+		this.#shared = new Int32Array(buffers.handles);
 		this.#texts = new Slab(buffers.texts);
-		this.#lock = new SharedLock(this.#cells, LOCK);
-		this.#capacity = (this.#cells.length - BUCKETS) / WORDS;
+		this.#lock = new SharedLock(this.#shared, LOCK);
+		this.#capacity = (this.#shared.length - BUCKETS) / WORDS;
 		this.#buckets = this.#capacity * WORDS;
 	}
 
 	/** Number of slots in use. */
 	get used(): number {
-		return Atomics.load(this.#cells, USED);
+		return Atomics.load(this.#shared, USED);
 	}
 
 	/** Returns the inode's handles that are open for writing. */
-	writersOf(nodeid: number): number[] {
+	findWriters(nodeid: number): number[] {
 		return this.#lock.run(() =>
-			openHandlesOf(this.#cells, this.#buckets, nodeid, 'file')
-				.map(at => readHandle(this.#cells, at))
+			findOpenHandles(this.#shared, this.#buckets, nodeid, 'file')
+				.map(at => readHandle(this.#shared, at))
 				.filter(({flags}) => (flags & O.ACCMODE) !== O.RDONLY)
 				.map(({fh}) => fh),
 		);
@@ -109,8 +109,8 @@ export class HandleTable {
 	 */
 	openLock(handle: NewHandle & {readonly owner: bigint}, bytes: Uint8Array): Handle | undefined {
 		return this.#lock.run(() => {
-			const first = this.#lockOf(handle.nodeid, handle.owner);
-			return this.#pin(first ?? (this.#openWith(handle, bytes) & SLOT_MASK) * WORDS);
+			const existing = this.#findLockHandle(handle.nodeid, handle.owner);
+			return this.#pin(existing ?? (this.#openWith(handle, bytes) & SLOT_MASK) * WORDS);
 		});
 	}
 
@@ -126,7 +126,7 @@ export class HandleTable {
 	unpin(fh: number): number {
 		return this.#lock.run(() => {
 			const at = (fh & SLOT_MASK) * WORDS;
-			this.#cells[at + PINS] = this.#cells[at + PINS]! - 1;
+			this.#shared[at + PINS] = this.#shared[at + PINS]! - 1;
 			return this.#freeIfDone(at);
 		});
 	}
@@ -139,7 +139,7 @@ export class HandleTable {
 		return this.#lock.run(() => {
 			const at = this.#slot(fh);
 			if (at === 0) return -1;
-			this.#cells[at + STATE] = STATE_CLOSING;
+			this.#shared[at + STATE] = STATE_CLOSING;
 			return this.#freeIfDone(at);
 		});
 	}
@@ -152,38 +152,38 @@ export class HandleTable {
 	 */
 	rebind(handle: Handle, fd: number, generation: number): boolean {
 		return this.#lock.run(() => {
-			const cells = this.#cells;
+			const shared = this.#shared;
 			const at = (handle.fh & SLOT_MASK) * WORDS;
-			if (cells[at + GENERATION] === generation) return false;
-			const old = {...handle, kind: 'retired', fd: cells[at + DESCRIPTOR]!} as const;
+			if (shared[at + GENERATION] === generation) return false;
+			const old = {...handle, kind: 'retired', fd: shared[at + DESCRIPTOR]!} as const;
 			// A handle that was opened from the mirror or from cache has no descriptor yet.
-			if (old.fd >= 0 && this.#open({...old, generation: cells[at + GENERATION]!}, 0, steadyMs()) === 0)
+			if (old.fd >= 0 && this.#open({...old, generation: shared[at + GENERATION]!}, 0, steadyMs()) === 0)
 				return false;
-			cells[at + DESCRIPTOR] = fd;
-			cells[at + GENERATION] = generation;
+			shared[at + DESCRIPTOR] = fd;
+			shared[at + GENERATION] = generation;
 			return true;
 		});
 	}
 
 	/** Replaces the payload of a pinned handle. Returns false if the slab is full. */
-	setBytes(fh: number, bytes: Uint8Array): boolean {
+	setPayload(fh: number, bytes: Uint8Array): boolean {
 		return this.#lock.run(() => {
 			const at = (fh & SLOT_MASK) * WORDS;
-			const block = this.#texts.store(bytes, this.#cells[at + KIND] !== HANDLE_KINDS.lock);
+			const block = this.#texts.store(bytes, this.#shared[at + KIND] !== HANDLE_KINDS.lock);
 			if (block === 0) return false;
-			if (this.#cells[at + BLOCK] !== 0) this.#texts.free(this.#cells[at + BLOCK]!);
-			this.#cells[at + BLOCK] = block;
-			this.#cells[at + LENGTH] = bytes.length;
+			if (this.#shared[at + BLOCK] !== 0) this.#texts.free(this.#shared[at + BLOCK]!);
+			this.#shared[at + BLOCK] = block;
+			this.#shared[at + LENGTH] = bytes.length;
 			return true;
 		});
 	}
 
 	/** Returns a copy of a pinned handle's payload. */
-	bytesOf(fh: number): Buffer {
+	getPayload(fh: number): Buffer {
 		const at = (fh & SLOT_MASK) * WORDS;
 		return this.#lock.run(() => {
-			const block = this.#cells[at + BLOCK]!;
-			return Buffer.from(block === 0 ? [] : this.#texts.view(block, this.#cells[at + LENGTH]!));
+			const block = this.#shared[at + BLOCK]!;
+			return Buffer.from(block === 0 ? [] : this.#texts.view(block, this.#shared[at + LENGTH]!));
 		});
 	}
 
@@ -192,12 +192,12 @@ export class HandleTable {
 	 * @returns Their descriptors, to be closed by a thread that may block.
 	 */
 	takeRetired(generation: number, graceMs: number): number[] {
-		const cells = this.#cells;
+		const shared = this.#shared;
 		return this.#take(
 			at =>
-				cells[at + KIND] === HANDLE_KINDS.retired &&
-				cells[at + GENERATION] === generation &&
-				msSince(cells[at + LENGTH]!) >= graceMs,
+				shared[at + KIND] === HANDLE_KINDS.retired &&
+				shared[at + GENERATION] === generation &&
+				msSince(shared[at + LENGTH]!) >= graceMs,
 		);
 	}
 
@@ -206,32 +206,32 @@ export class HandleTable {
 	 * @returns The descriptors of the unpinned ones, to be closed by a thread that may block.
 	 */
 	takeAll(generation: number): number[] {
-		return this.#take(at => this.#cells[at + GENERATION] === generation);
+		return this.#take(at => this.#shared[at + GENERATION] === generation);
 	}
 
 	/** Whether any handle still belongs to that generation. */
 	hasGeneration(generation: number): boolean {
-		const cells = this.#cells;
-		return this.#lock.run(() => this.#slots().some(at => cells[at + GENERATION] === generation));
+		const shared = this.#shared;
+		return this.#lock.run(() => this.#slots().some(at => shared[at + GENERATION] === generation));
 	}
 
 	/** Pins any open handle of the inode that has a descriptor, in any generation. */
-	pinOpenOf(nodeid: number, kind: 'file' | 'directory'): Handle | undefined {
-		const cells = this.#cells;
-		const hasDescriptor = (at: number): boolean => cells[at + DESCRIPTOR]! >= 0;
+	pinOpenHandle(nodeid: number, kind: 'file' | 'directory'): Handle | undefined {
+		const shared = this.#shared;
+		const hasDescriptor = (at: number): boolean => shared[at + DESCRIPTOR]! >= 0;
 		return this.#lock.run(() =>
-			this.#pin(openHandlesOf(cells, this.#buckets, nodeid, kind).find(hasDescriptor)),
+			this.#pin(findOpenHandles(shared, this.#buckets, nodeid, kind).find(hasDescriptor)),
 		);
 	}
 
 	/** Pins the handle that holds the owner's POSIX locks on the inode. */
-	pinLockOf(nodeid: number, owner: bigint): Handle | undefined {
-		return this.#lock.run(() => this.#pin(this.#lockOf(nodeid, owner)));
+	pinLockHandle(nodeid: number, owner: bigint): Handle | undefined {
+		return this.#lock.run(() => this.#pin(this.#findLockHandle(nodeid, owner)));
 	}
 
 	/** Pins all handles that hold POSIX locks on the inode. */
-	pinLocksOf(nodeid: number): Handle[] {
-		return this.#lock.run(() => this.#locksOf(nodeid).map(at => this.#pin(at)!));
+	pinLockHandles(nodeid: number): Handle[] {
+		return this.#lock.run(() => this.#findLockHandles(nodeid).map(at => this.#pin(at)!));
 	}
 
 	/**
@@ -241,32 +241,32 @@ export class HandleTable {
 	readText(fh: number, offset: number, into: Uint8Array): number | undefined {
 		return this.#lock.run(() => {
 			const at = this.#slot(fh);
-			if (at === 0 || this.#cells[at + KIND] !== HANDLE_KINDS.text) return -1;
-			if (this.#cells[at + BLOCK] === 0) return undefined;
-			const length = this.#cells[at + LENGTH]!;
+			if (at === 0 || this.#shared[at + KIND] !== HANDLE_KINDS.text) return -1;
+			if (this.#shared[at + BLOCK] === 0) return undefined;
+			const length = this.#shared[at + LENGTH]!;
 			const count = Math.max(0, Math.min(into.length, length - offset));
 			if (count > 0)
-				into.set(this.#texts.view(this.#cells[at + BLOCK]!, length).subarray(offset, offset + count));
+				into.set(this.#texts.view(this.#shared[at + BLOCK]!, length).subarray(offset, offset + count));
 			return count;
 		});
 	}
 
 	/** Returns the word offsets of all handles except those of virtual files. */
 	#slots(): number[] {
-		const cells = this.#cells;
+		const shared = this.#shared;
 		const found: number[] = [];
-		for (let at = WORDS; at < cells[UNTOUCHED]! * WORDS; at += WORDS)
-			if (cells[at + STATE] !== STATE_FREE && cells[at + KIND] !== HANDLE_KINDS.text) found.push(at);
+		for (let at = WORDS; at < shared[HIGH_WATER]! * WORDS; at += WORDS)
+			if (shared[at + STATE] !== STATE_FREE && shared[at + KIND] !== HANDLE_KINDS.text) found.push(at);
 		return found;
 	}
 
 	/** Closes the matching open handles and returns the descriptors of the unpinned ones. */
-	#take(chosen: (at: number) => boolean): number[] {
+	#take(matches: (at: number) => boolean): number[] {
 		return this.#lock.run(() => {
 			const taken: number[] = [];
 			for (const at of this.#slots()) {
-				if (this.#cells[at + STATE] !== STATE_OPEN || !chosen(at)) continue;
-				this.#cells[at + STATE] = STATE_CLOSING;
+				if (this.#shared[at + STATE] !== STATE_OPEN || !matches(at)) continue;
+				this.#shared[at + STATE] = STATE_CLOSING;
 				const fd = this.#freeIfDone(at);
 				if (fd >= 0) taken.push(fd);
 			}
@@ -278,22 +278,22 @@ export class HandleTable {
 		const slot = fh & SLOT_MASK;
 		if (slot === 0 || slot >= this.#capacity) return 0;
 		const at = slot * WORDS;
-		const same = this.#cells[at + SEQUENCE] === fh >>> SLOT_BITS;
-		return same && this.#cells[at + STATE] === STATE_OPEN ? at : 0;
+		const same = this.#shared[at + SEQUENCE] === fh >>> SLOT_BITS;
+		return same && this.#shared[at + STATE] === STATE_OPEN ? at : 0;
 	}
 
-	#locksOf(nodeid: number): number[] {
-		return openHandlesOf(this.#cells, this.#buckets, nodeid, 'lock');
+	#findLockHandles(nodeid: number): number[] {
+		return findOpenHandles(this.#shared, this.#buckets, nodeid, 'lock');
 	}
 
-	#lockOf(nodeid: number, owner: bigint): number | undefined {
-		return this.#locksOf(nodeid).find(at => hasOwner(this.#cells, at, owner));
+	#findLockHandle(nodeid: number, owner: bigint): number | undefined {
+		return this.#findLockHandles(nodeid).find(at => hasOwner(this.#shared, at, owner));
 	}
 
 	#pin(at = 0): Handle | undefined {
 		if (at === 0) return undefined;
-		this.#cells[at + PINS] = this.#cells[at + PINS]! + 1;
-		return readHandle(this.#cells, at);
+		this.#shared[at + PINS] = this.#shared[at + PINS]! + 1;
+		return readHandle(this.#shared, at);
 	}
 
 	#openWith(handle: NewHandle, bytes: Uint8Array): number {
@@ -305,32 +305,32 @@ export class HandleTable {
 	}
 
 	#open(handle: NewHandle, block: number, length: number): number {
-		const cells = this.#cells;
-		let slot = cells[FREE_HEAD]!;
-		if (slot !== 0) cells[FREE_HEAD] = cells[slot * WORDS + NEXT]!;
-		else if (cells[UNTOUCHED]! < this.#capacity) slot = cells[UNTOUCHED]!++;
+		const shared = this.#shared;
+		let slot = shared[FREE_HEAD]!;
+		if (slot !== 0) shared[FREE_HEAD] = shared[slot * WORDS + NEXT]!;
+		else if (shared[HIGH_WATER]! < this.#capacity) slot = shared[HIGH_WATER]!++;
 		else return 0;
 		const at = slot * WORDS;
-		writeHandle(cells, at, handle, block, length);
+		writeHandle(shared, at, handle, block, length);
 		const bucket = this.#buckets + (handle.nodeid & (BUCKETS - 1));
-		cells[at + NEXT] = cells[bucket]!;
-		cells[bucket] = slot;
-		Atomics.add(cells, USED, 1);
-		return (cells[at + SEQUENCE]! << SLOT_BITS) | slot;
+		shared[at + NEXT] = shared[bucket]!;
+		shared[bucket] = slot;
+		Atomics.add(shared, USED, 1);
+		return (shared[at + SEQUENCE]! << SLOT_BITS) | slot;
 	}
 
 	#freeIfDone(at: number): number {
-		const cells = this.#cells;
-		if (cells[at + STATE] !== STATE_CLOSING || cells[at + PINS]! > 0) return -1;
+		const shared = this.#shared;
+		if (shared[at + STATE] !== STATE_CLOSING || shared[at + PINS]! > 0) return -1;
 		const slot = at / WORDS;
-		let link = this.#buckets + (cells[at + NODE]! & (BUCKETS - 1));
-		while (cells[link] !== slot) link = cells[link]! * WORDS + NEXT;
-		cells[link] = cells[at + NEXT]!;
-		if (cells[at + BLOCK] !== 0) this.#texts.free(cells[at + BLOCK]!);
-		cells[at + STATE] = STATE_FREE;
-		cells[at + NEXT] = cells[FREE_HEAD]!;
-		cells[FREE_HEAD] = slot;
-		Atomics.sub(cells, USED, 1);
-		return cells[at + DESCRIPTOR]!;
+		let link = this.#buckets + (shared[at + NODEID]! & (BUCKETS - 1));
+		while (shared[link] !== slot) link = shared[link]! * WORDS + NEXT;
+		shared[link] = shared[at + NEXT]!;
+		if (shared[at + BLOCK] !== 0) this.#texts.free(shared[at + BLOCK]!);
+		shared[at + STATE] = STATE_FREE;
+		shared[at + NEXT] = shared[FREE_HEAD]!;
+		shared[FREE_HEAD] = slot;
+		Atomics.sub(shared, USED, 1);
+		return shared[at + DESCRIPTOR]!;
 	}
 }

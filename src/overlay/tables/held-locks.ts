@@ -8,72 +8,72 @@ import {
 	type HandleBuffers,
 	KIND,
 	LOCK,
-	LOCKED,
+	HAS_LOCKS,
 	LOCKED_BY,
 	LOCKER_PID,
 	LOCKER_UID,
-	LOCKING,
+	LOCK_MUTEX,
 	OPENER,
 	readHandle,
 	SEQUENCE,
-	SINCE,
+	LOCK_EPOCH,
 	SLOT_BITS,
 	SLOT_MASK,
 	STATE,
 	STATE_OPEN,
-	UNTOUCHED,
+	HIGH_WATER,
 	WORDS,
 } from './handle-layout.ts';
 import {SharedLock} from './shared-lock.ts';
 
 const LOST = -1;
 /** Lost, and the loss has been logged. */
-const TOLD = -2;
+const LOST_REPORTED = -2;
 
 /** One thread's view of the lock state. Handles passed to its methods must be pinned unless stated otherwise. */
 export class HeldLocks {
-	readonly #cells: Int32Array;
+	readonly #shared: Int32Array;
 	readonly #lock: SharedLock;
 
 	constructor(buffers: HandleBuffers) {
-		this.#cells = new Int32Array(buffers.handles);
-		this.#lock = new SharedLock(this.#cells, LOCK);
+		this.#shared = new Int32Array(buffers.handles);
+		this.#lock = new SharedLock(this.#shared, LOCK);
 	}
 
 	/**
 	 * Call after acquiring a lock.
 	 * @returns Whether to wake the root thread so that it starts monitoring locks.
 	 */
-	added(): boolean {
-		return Atomics.exchange(this.#cells, LOCKED, 1) === 0;
+	startMonitoring(): boolean {
+		return Atomics.exchange(this.#shared, HAS_LOCKS, 1) === 0;
 	}
 
 	/** Whether any handle may hold a lock. */
-	get watched(): boolean {
-		return Atomics.load(this.#cells, LOCKED) === 1;
+	get mayHaveLocks(): boolean {
+		return Atomics.load(this.#shared, HAS_LOCKS) === 1;
 	}
 
 	/** Lists the handles that hold locks. If there are none, the next lock wakes the root thread. */
 	holders(): number[] {
 		const found = this.#find();
 		if (found.length > 0) return found;
-		Atomics.store(this.#cells, LOCKED, 0);
+		Atomics.store(this.#shared, HAS_LOCKS, 0);
 		// Another thread may have taken a lock meanwhile, without waking the root thread.
 		const late = this.#find();
-		if (late.length > 0) Atomics.store(this.#cells, LOCKED, 1);
+		if (late.length > 0) Atomics.store(this.#shared, HAS_LOCKS, 1);
 		return late;
 	}
 
 	#find(): number[] {
-		const cells = this.#cells;
+		const shared = this.#shared;
 		const found: number[] = [];
 		this.#lock.run(() => {
-			for (let at = WORDS; at < cells[UNTOUCHED]! * WORDS; at += WORDS)
+			for (let at = WORDS; at < shared[HIGH_WATER]! * WORDS; at += WORDS)
 				if (
-					cells[at + STATE] === STATE_OPEN &&
-					(cells[at + KIND] === HANDLE_KINDS.lock || cells[at + FLOCK] !== 0)
+					shared[at + STATE] === STATE_OPEN &&
+					(shared[at + KIND] === HANDLE_KINDS.lock || shared[at + FLOCK] !== 0)
 				)
-					found.push(readHandle(cells, at).fh);
+					found.push(readHandle(shared, at).fh);
 		});
 		return found;
 	}
@@ -83,7 +83,7 @@ export class HeldLocks {
 	 * would hang too.
 	 */
 	exclusively<T>(fh: number, change: () => T): T {
-		return new SharedLock(this.#cells, this.#at(fh) + LOCKING).run(change);
+		return new SharedLock(this.#shared, this.#at(fh) + LOCK_MUTEX).run(change);
 	}
 
 	/**
@@ -91,12 +91,12 @@ export class HeldLocks {
 	 * @param operation LOCK.SH, LOCK.EX or 0.
 	 */
 	setFlock(fh: number, operation: number): void {
-		Atomics.store(this.#cells, this.#at(fh) + FLOCK, operation);
+		Atomics.store(this.#shared, this.#at(fh) + FLOCK, operation);
 	}
 
 	/** Returns LOCK.SH, LOCK.EX or 0. */
-	flockOf(fh: number): number {
-		return Atomics.load(this.#cells, this.#at(fh) + FLOCK);
+	getFlock(fh: number): number {
+		return Atomics.load(this.#shared, this.#at(fh) + FLOCK);
 	}
 
 	/**
@@ -104,86 +104,86 @@ export class HeldLocks {
 	 * @param request The ID from `LockRequest`.
 	 */
 	setLockedBy(fh: number, request: number): void {
-		Atomics.store(this.#cells, this.#at(fh) + LOCKED_BY, request);
+		Atomics.store(this.#shared, this.#at(fh) + LOCKED_BY, request);
 	}
 
 	/** Returns the value stored by `setLockedBy`. */
 	lockedBy(fh: number): number {
-		return Atomics.load(this.#cells, this.#at(fh) + LOCKED_BY);
+		return Atomics.load(this.#shared, this.#at(fh) + LOCKED_BY);
 	}
 
 	/** Records the thread that opened the file. Call it before the kernel learns of the handle, which then need not be pinned. */
 	setOpener(fh: number, threadId: number): void {
-		Atomics.store(this.#cells, this.#at(fh) + OPENER, threadId);
+		Atomics.store(this.#shared, this.#at(fh) + OPENER, threadId);
 	}
 
 	/** Records the process and the user that got a lock through the handle. */
 	setLocker(fh: number, pid: number, uid: number): void {
-		Atomics.store(this.#cells, this.#at(fh) + LOCKER_PID, pid);
-		Atomics.store(this.#cells, this.#at(fh) + LOCKER_UID, uid);
+		Atomics.store(this.#shared, this.#at(fh) + LOCKER_PID, pid);
+		Atomics.store(this.#shared, this.#at(fh) + LOCKER_UID, uid);
 	}
 
 	/** Whether the handle has not been released. */
 	isOpen(fh: number): boolean {
-		return Atomics.load(this.#cells, this.#at(fh) + STATE) === STATE_OPEN;
+		return Atomics.load(this.#shared, this.#at(fh) + STATE) === STATE_OPEN;
 	}
 
 	/**
 	 * Returns the connection epoch since which all bricks have held the handle's locks: 0 if none is recorded, negative
 	 * if they are lost.
 	 */
-	sinceOf(fh: number): number {
-		return Atomics.load(this.#cells, this.#at(fh) + SINCE);
+	lockEpoch(fh: number): number {
+		return Atomics.load(this.#shared, this.#at(fh) + LOCK_EPOCH);
 	}
 
 	/** Records the connection epoch of a new lock. If the handle already holds locks, their earlier epoch is kept. */
-	had(fh: number, epoch: number): void {
-		Atomics.compareExchange(this.#cells, this.#at(fh) + SINCE, 0, epoch);
+	markAcquired(fh: number, epoch: number): void {
+		Atomics.compareExchange(this.#shared, this.#at(fh) + LOCK_EPOCH, 0, epoch);
 	}
 
 	/** Records that all bricks hold the handle's locks as of this connection epoch. The handle need not be pinned. */
-	known(fh: number, epoch: number): void {
+	markHeld(fh: number, epoch: number): void {
 		this.#mark(fh, epoch);
 	}
 
 	/** Records that another client may have held the handle's locks. The handle need not be pinned. */
-	lose(fh: number): void {
+	markLost(fh: number): void {
 		this.#mark(fh, LOST);
 	}
 
 	/** Whether the handle's locks are marked as lost. */
 	isLost(fh: number): boolean {
-		return this.sinceOf(fh) < 0;
+		return this.lockEpoch(fh) < 0;
 	}
 
 	/** Returns true exactly once after the handle's locks are lost, and wakes `awaitLossReported`. */
-	isNews(fh: number): boolean {
-		const at = this.#at(fh) + SINCE;
-		const isNews = Atomics.compareExchange(this.#cells, at, LOST, TOLD) === LOST;
-		if (isNews) Atomics.notify(this.#cells, at);
-		return isNews;
+	markLossReported(fh: number): boolean {
+		const at = this.#at(fh) + LOCK_EPOCH;
+		const isFirstReport = Atomics.compareExchange(this.#shared, at, LOST, LOST_REPORTED) === LOST;
+		if (isFirstReport) Atomics.notify(this.#shared, at);
+		return isFirstReport;
 	}
 
 	/** Blocks until `markLossReported` has been called for a lost lock, for at most `timeoutMs`. */
-	awaitNews(fh: number, forMs: number): void {
-		Atomics.wait(this.#cells, this.#at(fh) + SINCE, LOST, forMs);
+	awaitLossReported(fh: number, timeoutMs: number): void {
+		Atomics.wait(this.#shared, this.#at(fh) + LOCK_EPOCH, LOST, timeoutMs);
 	}
 
 	/**
 	 * Clears the lock state after an unlock, unless the handle still holds a flock(2) lock. The handle need not be
 	 * pinned.
 	 */
-	letGo(fh: number): void {
-		if (this.flockOf(fh) === 0) this.#mark(fh, 0);
+	markReleased(fh: number): void {
+		if (this.getFlock(fh) === 0) this.#mark(fh, 0);
 	}
 
 	#mark(fh: number, since: number): void {
-		const cells = this.#cells;
+		const shared = this.#shared;
 		const at = this.#at(fh);
 		this.#lock.run(() => {
-			const isIt = cells[at + SEQUENCE] === fh >>> SLOT_BITS && cells[at + STATE] === STATE_OPEN;
+			const isSameHandle = shared[at + SEQUENCE] === fh >>> SLOT_BITS && shared[at + STATE] === STATE_OPEN;
 			// A lost lock stays lost until it is released.
-			if (isIt && (since === 0 || !this.isLost(fh))) Atomics.store(cells, at + SINCE, since);
+			if (isSameHandle && (since === 0 || !this.isLost(fh))) Atomics.store(shared, at + LOCK_EPOCH, since);
 		});
 	}
 

@@ -15,7 +15,7 @@ export const S_IFLNK = 0o120000;
  * filesystems reuse inode numbers immediately. GlusterFS derives them from the gfid, does not reuse them, and has no
  * birth times.
  */
-export interface Identity {
+export interface FileIdentity {
 	inoLow: number;
 	inoHigh: number;
 	/** 0 if unknown. */
@@ -25,7 +25,7 @@ export interface Identity {
 }
 
 /** Reads the identity from a `struct statx` into `into` and returns it, so that the hot path allocates nothing. */
-export const readIdentity = (attributes: Buffer, into: Identity): Identity => {
+export const readIdentity = (attributes: Buffer, into: FileIdentity): FileIdentity => {
 	into.inoLow = attributes.readInt32LE(STATX.ino);
 	into.inoHigh = attributes.readInt32LE(STATX.ino + 4);
 	into.type = attributes.readUInt16LE(STATX.mode) & S_IFMT;
@@ -39,10 +39,10 @@ export const readIdentity = (attributes: Buffer, into: Identity): Identity => {
 };
 
 /** Allocates an empty identity for `readIdentity`. */
-export const newIdentity = (): Identity => ({inoLow: 0, inoHigh: 0, birth: 0, type: 0});
+export const newIdentity = (): FileIdentity => ({inoLow: 0, inoHigh: 0, birth: 0, type: 0});
 
 /** Whether two identities refer to the same file. An unknown birth time matches any. */
-export const sameIdentity = (a: Identity, b: Identity): boolean =>
+export const sameIdentity = (a: FileIdentity, b: FileIdentity): boolean =>
 	a.inoLow === b.inoLow &&
 	a.inoHigh === b.inoHigh &&
 	a.type === b.type &&

@@ -2,9 +2,9 @@
 import {S_IFDIR} from './identity.ts';
 
 /** FUSE_ROOT_ID; the root has no name, is never freed and takes no references. */
-export const ROOT_NODE = 1;
+export const ROOT_NODEID = 1;
 /** Lower node IDs are reserved for the root and the virtual files. */
-export const FIRST_NODE = 64;
+export const FIRST_NODEID = 64;
 /** NAME_MAX of Linux. */
 export const NAME_MAX = 255;
 
@@ -12,7 +12,7 @@ export const NAME_MAX = 255;
 export const WORDS = 16;
 export const FLAGS = 0;
 /** Incremented each time the slot is reused. Sent to the kernel as the inode generation. */
-export const REUSE = 1;
+export const INODE_GENERATION = 1;
 export const PARENT = 2;
 export const NAME = 3;
 export const NAME_LENGTH = 4;
@@ -30,7 +30,7 @@ export const NEXT = 12;
 export const STAMP_LOW = 13;
 export const STAMP_HIGH = 14;
 /** When the kernel last received an entry for the inode (dentry-ages.ts). */
-export const TOLD_AT = 15;
+export const ENTRY_SENT_AT = 15;
 
 export const FLAG_USED = 1;
 export const FLAG_HASHED = 2;
@@ -39,21 +39,21 @@ export const FLAG_DISCARDED = 4;
 /** The mtime was ahead of this node's clock when it was sent to the kernel (kept-pages.ts). */
 export const FLAG_AHEAD = 8;
 /** Bits of FLAGS that identify the thread that found the dentry expired, or 0 (dentry-ages.ts). */
-export const ASKER_SHIFT = 8;
-export const ASKER_MASK = 0xffff << ASKER_SHIFT;
+export const CALLER_SHIFT = 8;
+export const CALLER_MASK = 0xffff << CALLER_SHIFT;
 
 /** Slot 0 is not an inode and holds these header fields. */
 export const LOCK = 0;
 export const FREE_HEAD = 1;
-export const UNTOUCHED = 2;
+export const HIGH_WATER = 2;
 export const USED = 3;
 
 /**
  * Returns how many bytes of the table have ever been used.
  * @param shared At least the table's header.
  */
-export const usedNodeBytes = (cells: Int32Array): number =>
-	cells[UNTOUCHED]! * WORDS * Int32Array.BYTES_PER_ELEMENT;
+export const usedInodeBytes = (shared: Int32Array): number =>
+	shared[HIGH_WATER]! * WORDS * Int32Array.BYTES_PER_ELEMENT;
 
 const TWO_32 = 2 ** 32;
 
@@ -61,12 +61,12 @@ const TWO_32 = 2 ** 32;
  * Adds to an inode's 64-bit lookup count, clamping at zero. A count that is too high only leaks the inode, while one
  * that is too low would free it in use.
  */
-export const addLookups = (cells: Int32Array, nodeid: number, count: number): void => {
+export const addLookups = (shared: Int32Array, nodeid: number, count: number): void => {
 	const at = nodeid * WORDS;
-	const before = (cells[at + LOOKUPS_HIGH]! >>> 0) * TWO_32 + (cells[at + LOOKUPS_LOW]! >>> 0);
+	const before = (shared[at + LOOKUPS_HIGH]! >>> 0) * TWO_32 + (shared[at + LOOKUPS_LOW]! >>> 0);
 	const after = Math.max(0, before + count);
-	cells[at + LOOKUPS_LOW] = after | 0;
-	cells[at + LOOKUPS_HIGH] = Math.floor(after / TWO_32);
+	shared[at + LOOKUPS_LOW] = after | 0;
+	shared[at + LOOKUPS_HIGH] = Math.floor(after / TWO_32);
 };
 
 /** The shared memory of the inode table: its slots, and a slab for the names. */
@@ -76,20 +76,20 @@ export interface InodeBuffers {
 }
 
 /** Load factor of a full table. Unlike the slots, all buckets become resident once a few thousand files are known. */
-export const NODES_PER_BUCKET = 8;
+export const INODES_PER_BUCKET = 8;
 /** Words per inode, including its share of the hash buckets that follow the slots. */
-export const WORDS_WITH_BUCKET = WORDS + 1 / NODES_PER_BUCKET;
+export const WORDS_WITH_BUCKET = WORDS + 1 / INODES_PER_BUCKET;
 
 /**
  * Allocates an inode table.
  * @param capacity Maximum number of inodes, a power of two. Each takes 64 bytes once used.
  */
-export const createInodeCells = (capacity: number): SharedArrayBuffer => {
+export const createInodeBuffer = (capacity: number): SharedArrayBuffer => {
 	const buffer = new SharedArrayBuffer(capacity * WORDS_WITH_BUCKET * Int32Array.BYTES_PER_ELEMENT);
-	const cells = new Int32Array(buffer);
-	cells[UNTOUCHED] = FIRST_NODE;
-	cells[ROOT_NODE * WORDS + FLAGS] = FLAG_USED;
-	cells[ROOT_NODE * WORDS + TYPE] = S_IFDIR;
+	const shared = new Int32Array(buffer);
+	shared[HIGH_WATER] = FIRST_NODEID;
+	shared[ROOT_NODEID * WORDS + FLAGS] = FLAG_USED;
+	shared[ROOT_NODEID * WORDS + TYPE] = S_IFDIR;
 	return buffer;
 };
 
@@ -98,11 +98,11 @@ export const createInodeCells = (capacity: number): SharedArrayBuffer => {
  * number is not stored.
  * @param buffer From `createInodeBuffer`.
  */
-export const inodeNumbers = (nodes: SharedArrayBuffer): ((nodeid: number) => bigint) => {
-	const cells = new Int32Array(nodes);
+export const createInoLookup = (buffer: SharedArrayBuffer): ((nodeid: number) => bigint) => {
+	const shared = new Int32Array(buffer);
 	return nodeid => {
 		const at = nodeid * WORDS;
-		return (BigInt(cells[at + INO_HIGH]! >>> 0) << 32n) | BigInt(cells[at + INO_LOW]! >>> 0);
+		return (BigInt(shared[at + INO_HIGH]! >>> 0) << 32n) | BigInt(shared[at + INO_LOW]! >>> 0);
 	};
 };
 

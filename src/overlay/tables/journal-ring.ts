@@ -12,8 +12,8 @@ const DROPPED = 3;
 /** The last counter issued: 64 bits, at byte 16. */
 const COUNTER_64 = 2;
 /** Sequence numbers of the last flush requested by `untilWritten` and of the last one completed. */
-const ASKED = 6;
-const WRITTEN = 7;
+const FLUSH_REQUESTED = 6;
+const FLUSH_COMPLETED = 7;
 const HEADER_BYTES = 64;
 const LENGTH_BYTES = 4;
 
@@ -120,32 +120,32 @@ export class JournalRing {
 	 * @returns False if that takes longer than `limitMs`.
 	 */
 	untilWritten(limitMs: number): boolean {
-		const question = Atomics.add(this.#words, ASKED, 1) + 1;
-		Atomics.notify(this.#words, ASKED);
+		const request = Atomics.add(this.#words, FLUSH_REQUESTED, 1) + 1;
+		Atomics.notify(this.#words, FLUSH_REQUESTED);
 		const end = performance.now() + limitMs;
 		for (;;) {
-			const written = Atomics.load(this.#words, WRITTEN);
-			if (((written - question) | 0) >= 0) return true;
-			const leftMs = end - performance.now();
-			if (leftMs <= 0) return false;
-			Atomics.wait(this.#words, WRITTEN, written, leftMs);
+			const written = Atomics.load(this.#words, FLUSH_COMPLETED);
+			if (((written - request) | 0) >= 0) return true;
+			const remainingMs = end - performance.now();
+			if (remainingMs <= 0) return false;
+			Atomics.wait(this.#words, FLUSH_COMPLETED, written, remainingMs);
 		}
 	}
 
 	/** Sequence number of the last flush request. Read it before draining. */
 	get asked(): number {
-		return Atomics.load(this.#words, ASKED);
+		return Atomics.load(this.#words, FLUSH_REQUESTED);
 	}
 
 	/** Completes all flush requests up to this one. Call once the records drained after reading it are written. */
-	written(question: number): void {
-		Atomics.store(this.#words, WRITTEN, question);
-		Atomics.notify(this.#words, WRITTEN);
+	written(request: number): void {
+		Atomics.store(this.#words, FLUSH_COMPLETED, request);
+		Atomics.notify(this.#words, FLUSH_COMPLETED);
 	}
 
 	/** Resolves when a flush later than `request` is requested. Consumer only. */
-	async untilAsked(question: number): Promise<void> {
-		await Atomics.waitAsync(this.#words, ASKED, question).value;
+	async untilAsked(request: number): Promise<void> {
+		await Atomics.waitAsync(this.#words, FLUSH_REQUESTED, request).value;
 	}
 
 	#copyIn(bytes: Uint8Array, position: number): void {

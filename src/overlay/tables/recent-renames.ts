@@ -14,19 +14,19 @@ const SLOTS = 1024;
  * A free slot is all zero.
  */
 const WORDS = 5;
-const LEFT_AT = 4;
+const RENAMED_AT = 4;
 /**
  * A server may lack a rename from this long before its failure was detected. Detection takes seconds, and a power
  * failure loses the latest writes.
  */
-const UNNOTICED_S = 60;
+const DETECTION_MARGIN_S = 60;
 
 /** Allocates the shared memory for `RecentRenames`. */
-export const createLeftCells = (): SharedArrayBuffer =>
+export const createRecentRenamesBuffer = (): SharedArrayBuffer =>
 	new SharedArrayBuffer(SLOTS * WORDS * Int32Array.BYTES_PER_ELEMENT);
 
 /** FNV-1a. */
-const digestOf = (name: Uint8Array): number =>
+const hashName = (name: Uint8Array): number =>
 	name.reduce((hash, byte) => Math.imul(hash ^ byte, 0x01000193), 0x811c9dc5) | 0;
 
 interface NameSlot {
@@ -35,43 +35,43 @@ interface NameSlot {
 	readonly words: readonly number[];
 }
 
-const wordsOf = (ino: bigint): readonly [number, number] => [
+const splitIno = (ino: bigint): readonly [number, number] => [
 	Number(BigInt.asIntN(32, ino)),
 	Number(BigInt.asIntN(32, ino >> 32n)),
 ];
 
 /** A lossy, lock-free hash table of old names. */
-export class RenamedAway {
-	readonly #cells: Int32Array;
+export class RecentRenames {
+	readonly #shared: Int32Array;
 	readonly #inoOf: (nodeid: number) => bigint;
 
 	/** @param inoOf Maps a node ID to the inode number in the backing. */
-	constructor(cells: SharedArrayBuffer, inoOf: (nodeid: number) => bigint) {
-		this.#cells = new Int32Array(cells);
+	constructor(shared: SharedArrayBuffer, inoOf: (nodeid: number) => bigint) {
+		this.#shared = new Int32Array(shared);
 		this.#inoOf = inoOf;
 	}
 
 	/** Records a rename of the file with inode number `ino`. */
-	moved(ino: bigint, from: Dentry, to: Dentry, nowS = steadyS()): void {
-		const left = this.#entry(ino, from);
-		[...left.words, nowS].forEach((word, i) => Atomics.store(this.#cells, left.at + i, word));
-		this.given(ino, to);
+	recordRename(ino: bigint, from: Dentry, to: Dentry, nowS = steadyS()): void {
+		const oldEntry = this.#entry(ino, from);
+		[...oldEntry.words, nowS].forEach((word, i) => Atomics.store(this.#shared, oldEntry.at + i, word));
+		this.recordLink(ino, to);
 	}
 
 	/** Call after a file has legitimately received a name, which may be one of its old names. */
-	given(ino: bigint, place: Dentry): void {
-		const entry = this.#entry(ino, place);
-		if (this.#holds(entry)) this.#cells.fill(0, entry.at, entry.at + WORDS);
+	recordLink(ino: bigint, dentry: Dentry): void {
+		const entry = this.#entry(ino, dentry);
+		if (this.#matches(entry)) this.#shared.fill(0, entry.at, entry.at + WORDS);
 	}
 
 	/**
 	 * Like `recordLink`, for a name assigned by another node.
 	 * @param path Only the last component is compared.
 	 */
-	givenElsewhere(ino: bigint, path: Uint8Array): void {
-		const words = [...wordsOf(ino), digestOf(path.subarray(path.lastIndexOf(SLASH) + 1))];
-		for (let at = 0; at < this.#cells.length; at += WORDS)
-			if (this.#holds({at, words})) this.#cells.fill(0, at, at + WORDS);
+	recordRemoteLink(ino: bigint, path: Uint8Array): void {
+		const words = [...splitIno(ino), hashName(path.subarray(path.lastIndexOf(SLASH) + 1))];
+		for (let at = 0; at < this.#shared.length; at += WORDS)
+			if (this.#matches({at, words})) this.#shared.fill(0, at, at + WORDS);
 	}
 
 	/**
@@ -79,21 +79,24 @@ export class RenamedAway {
 	 * from long before a failure, so if such a name exists, another node has assigned it again.
 	 * @param lastHealedAtS When all servers were last fully healed, from `steadyS`.
 	 */
-	has(ino: bigint, place: Dentry, wholeAtS: number): boolean {
-		const entry = this.#entry(ino, place);
-		return this.#holds(entry) && Atomics.load(this.#cells, entry.at + LEFT_AT) >= wholeAtS - UNNOTICED_S;
+	has(ino: bigint, dentry: Dentry, lastHealedAtS: number): boolean {
+		const entry = this.#entry(ino, dentry);
+		return (
+			this.#matches(entry) &&
+			Atomics.load(this.#shared, entry.at + RENAMED_AT) >= lastHealedAtS - DETECTION_MARGIN_S
+		);
 	}
 
 	/** Needs no lock, because a partly written slot does not match. */
-	#holds({at, words}: NameSlot): boolean {
-		return words.every((word, i) => Atomics.load(this.#cells, at + i) === word);
+	#matches({at, words}: NameSlot): boolean {
+		return words.every((word, i) => Atomics.load(this.#shared, at + i) === word);
 	}
 
 	#entry(ino: bigint, {parent, name}: Dentry): NameSlot {
-		const [low, high] = wordsOf(ino);
-		const digest = digestOf(name);
+		const [low, high] = splitIno(ino);
+		const digest = hashName(name);
 		// Identify the directory by inode number, which survives a rename and differs for a replacement.
-		const directory = wordsOf(this.#inoOf(parent)).reduce((one, other) => one ^ other);
+		const directory = splitIno(this.#inoOf(parent)).reduce((one, other) => one ^ other);
 		const at = ((low ^ digest ^ directory) & (SLOTS - 1)) * WORDS;
 		return {at, words: [low, high, digest, directory]};
 	}

@@ -12,15 +12,15 @@ const SPINS = 200;
 
 /** The three-state futex mutex of U. Drepper, "Futexes are tricky", section "Mutex, take 2". Not recursive. */
 export class SharedLock {
-	readonly #cells: Int32Array;
+	readonly #shared: Int32Array;
 	readonly #index: number;
 
 	/**
 	 * @param shared Shared memory in which the mutex is initially zero.
 	 * @param index Position of the mutex in `shared`.
 	 */
-	constructor(cells: Int32Array, index: number) {
-		this.#cells = cells;
+	constructor(shared: Int32Array, index: number) {
+		this.#shared = shared;
 		this.#index = index;
 	}
 
@@ -35,14 +35,14 @@ export class SharedLock {
 	}
 
 	#acquire(): void {
-		const cells = this.#cells;
+		const shared = this.#shared;
 		const index = this.#index;
-		for (let i = 0; i < SPINS; i++) if (Atomics.compareExchange(cells, index, FREE, HELD) === FREE) return;
-		while (Atomics.exchange(cells, index, CONTENDED) !== FREE) Atomics.wait(cells, index, CONTENDED);
+		for (let i = 0; i < SPINS; i++) if (Atomics.compareExchange(shared, index, FREE, HELD) === FREE) return;
+		while (Atomics.exchange(shared, index, CONTENDED) !== FREE) Atomics.wait(shared, index, CONTENDED);
 	}
 
 	#release(): void {
-		if (Atomics.exchange(this.#cells, this.#index, FREE) === CONTENDED)
-			Atomics.notify(this.#cells, this.#index, 1);
+		if (Atomics.exchange(this.#shared, this.#index, FREE) === CONTENDED)
+			Atomics.notify(this.#shared, this.#index, 1);
 	}
 }

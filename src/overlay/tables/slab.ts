@@ -24,9 +24,9 @@ export const createSlabBuffer = (bytes: number): SharedArrayBuffer => {
  */
 export const usedSlabBytes = (words: Int32Array): number => words[BUMP]!;
 
-const classOf = (length: number): number =>
+const sizeClassFor = (length: number): number =>
 	Math.max(0, 32 - Math.clz32(Math.max(length, 1) - 1) - SMALLEST_SHIFT);
-const bytesOf = (sizeClass: number): number => 1 << (sizeClass + SMALLEST_SHIFT);
+const blockBytes = (sizeClass: number): number => 1 << (sizeClass + SMALLEST_SHIFT);
 
 /**
  * A block number is the block's offset, a multiple of 16, with one of 16 size classes in the low bits. Blocks never
@@ -52,11 +52,11 @@ export class Slab {
 	 * @param isLowPriority Do not use the last quarter of the arena.
 	 * @returns The block number, or 0 if there is no space.
 	 */
-	store(bytes: Uint8Array, isSparing = false): number {
+	store(bytes: Uint8Array, isLowPriority = false): number {
 		if (bytes.length > SLAB_MAX_BYTES) return 0;
-		const wanted = classOf(bytes.length);
+		const wanted = sizeClassFor(bytes.length);
 		const isScarce = this.#words[BUMP]! > this.#bytes.length * 0.75;
-		const block = this.#take(wanted, isSparing && isScarce);
+		const block = this.#allocate(wanted, isLowPriority && isScarce);
 		if (block !== 0) this.#bytes.set(bytes, block & ~0xf);
 		return block;
 	}
@@ -85,10 +85,10 @@ export class Slab {
 	}
 
 	/** @param freeListOnly Do not extend the arena. */
-	#take(wanted: number, isUsed: boolean): number {
+	#allocate(wanted: number, freeListOnly: boolean): number {
 		const words = this.#words;
 		let block = 0;
-		if (words[wanted] === 0 && !isUsed) block = this.#bump(wanted);
+		if (words[wanted] === 0 && !freeListOnly) block = this.#bump(wanted);
 		for (let c = wanted; block === 0 && c < CLASSES; c++) {
 			block = words[c]!;
 			if (block !== 0) words[c] = words[(block & ~0xf) >> 2]!;
@@ -99,7 +99,7 @@ export class Slab {
 
 	#bump(sizeClass: number): number {
 		const at = this.#words[BUMP]!;
-		const end = at + bytesOf(sizeClass);
+		const end = at + blockBytes(sizeClass);
 		if (end > this.#bytes.length) return 0;
 		this.#words[BUMP] = end;
 		return at | sizeClass;

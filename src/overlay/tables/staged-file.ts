@@ -3,7 +3,7 @@
  */
 import {type SetAttr} from '../../fuse/filesystem.ts';
 import {ERRNO} from '../../posix/errno.ts';
-import {close, ftruncate, lseek, memoryFile, pread, pwrite} from '../../posix/files.ts';
+import {close, ftruncate, lseek, createMemoryFile, pread, pwrite} from '../../posix/files.ts';
 
 // Layout of a slot in the staging table, in 32-bit words.
 
@@ -40,7 +40,7 @@ const MTIME_NSEC = 17;
 const ATIME_SEC = 18;
 const MTIME_SEC = 20;
 /** 64-bit digest of the file's content when the truncation was staged. */
-const CUT_FROM = 22;
+const TRUNCATED_DIGEST = 22;
 
 export const STATE_NONE = 0;
 export const STATE_ARMED = 1;
@@ -61,7 +61,7 @@ export const CONTENT_MAX_BYTES = 4 << 20;
 /** Size of the changes that one handle may collect until close(2) or fsync(2). */
 const LOG_MAX_BYTES = 16 << 20;
 /** GlusterFS receives this much in one request and appends it atomically (ADR-0013). */
-const JOINED_MAX_BYTES = 120 * 1024;
+const MERGED_MAX_BYTES = 120 * 1024;
 const SEEK_END = 2;
 
 /** Size of a log entry's header, before the data. */
@@ -83,48 +83,48 @@ export interface StagedWrite {
 type Time = Exclude<SetAttr['atime'], 'now' | undefined>;
 
 /** IDs of the last writer, under which the changes are applied later. */
-export interface Writer {
+export interface WriterIds {
 	readonly uid: number;
 	readonly gid: number;
 	readonly pid: number;
 }
 
-const read64 = (cells: Int32Array, at: number): bigint =>
-	(BigInt(cells[at + 1]!) << 32n) | BigInt(cells[at]! >>> 0);
-const put64 = (cells: Int32Array, at: number, value: bigint): void => {
-	cells[at] = Number(BigInt.asIntN(32, value));
-	cells[at + 1] = Number(BigInt.asIntN(32, value >> 32n));
+const read64 = (shared: Int32Array, at: number): bigint =>
+	(BigInt(shared[at + 1]!) << 32n) | BigInt(shared[at]! >>> 0);
+const put64 = (shared: Int32Array, at: number, value: bigint): void => {
+	shared[at] = Number(BigInt.asIntN(32, value));
+	shared[at + 1] = Number(BigInt.asIntN(32, value >> 32n));
 };
 
 /** A view of one slot. Except for the getters, the caller must hold the slot's lock. */
 export class StagedFile {
-	readonly #cells: Int32Array;
+	readonly #shared: Int32Array;
 	readonly #at: number;
 
-	constructor(cells: Int32Array, at: number) {
-		this.#cells = cells;
+	constructor(shared: Int32Array, at: number) {
+		this.#shared = shared;
 		this.#at = at;
 	}
 
 	/** Whether there is staged content. */
-	get holds(): boolean {
-		return this.#word(CONTENT) !== 0;
+	get hasContent(): boolean {
+		return this.#load(CONTENT) !== 0;
 	}
 	/** Whether there are staged changes that have not been applied. */
 	get dirty(): boolean {
-		return this.#word(VERSION) !== this.#word(CLEAN);
+		return this.#load(VERSION) !== this.#load(CLEAN);
 	}
 	/** Whether a validator rejected the current staged content. */
 	get refused(): boolean {
-		return this.dirty && this.#word(REFUSED) === this.#word(VERSION);
+		return this.dirty && this.#load(REFUSED) === this.#load(VERSION);
 	}
 	/** Whether all of the content was written through this handle, after a truncation to 0. */
 	get replaced(): boolean {
 		return this.#has(FLAG.replaced);
 	}
 	/** Whether the only change so far is a truncation to 0, as by a shell's `>file`. */
-	get onlyCut(): boolean {
-		return this.replaced && this.#word(VERSION) === 1;
+	get isTruncateOnly(): boolean {
+		return this.replaced && this.#load(VERSION) === 1;
 	}
 	/**
 	 * Whether to remove the file if its content is rejected: this open created it (or `inherit` was called) and nothing
@@ -134,22 +134,22 @@ export class StagedFile {
 		return this.#has(FLAG.created);
 	}
 	/** Digest of the file's content when `isTruncateOnly` became true. */
-	get cutFrom(): bigint {
-		return read64(this.#cells, this.#at + CUT_FROM);
+	get truncatedDigest(): bigint {
+		return read64(this.#shared, this.#at + TRUNCATED_DIGEST);
 	}
-	set cutFrom(digest: bigint) {
-		put64(this.#cells, this.#at + CUT_FROM, digest);
+	set truncatedDigest(digest: bigint) {
+		put64(this.#shared, this.#at + TRUNCATED_DIGEST, digest);
 	}
 	/** Whether applying the changes must clear the set-ID bits. */
 	get killsSetIds(): boolean {
 		return this.#has(FLAG.killSetIds);
 	}
-	get writer(): Writer {
-		return {uid: this.#word(UID) >>> 0, gid: this.#word(GID) >>> 0, pid: this.#word(PID)};
+	get writer(): WriterIds {
+		return {uid: this.#load(UID) >>> 0, gid: this.#load(GID) >>> 0, pid: this.#load(PID)};
 	}
 	/** Size of the staged content in bytes. */
 	get size(): number {
-		return Number(lseek(this.#word(CONTENT) - 1, 0, SEEK_END));
+		return Number(lseek(this.#load(CONTENT) - 1, 0, SEEK_END));
 	}
 
 	/**
@@ -158,10 +158,10 @@ export class StagedFile {
 	 * @returns 0 or a negative errno.
 	 */
 	begin(base: Buffer): number {
-		for (const word of [CONTENT, LOG]) {
-			const fd = memoryFile('hekafs-staged');
+		for (const field of [CONTENT, LOG]) {
+			const fd = createMemoryFile('hekafs-staged');
 			if (fd < 0) return fd;
-			this.#cells[this.#at + word] = fd + 1;
+			this.#shared[this.#at + field] = fd + 1;
 		}
 		return this.#fill(base);
 	}
@@ -171,7 +171,7 @@ export class StagedFile {
 	 * @returns 0 or a negative errno.
 	 */
 	rebase(base: Buffer): number {
-		const cut = ftruncate(this.#word(CONTENT) - 1, 0);
+		const cut = ftruncate(this.#load(CONTENT) - 1, 0);
 		let result = cut < 0 ? cut : this.#fill(base);
 		for (const change of this.changes()) if (result >= 0) result = this.#apply(change);
 		return Math.min(result, 0);
@@ -182,14 +182,14 @@ export class StagedFile {
 	 * @returns The number of bytes written; -EFBIG if the content or the log would exceed its limit; another negative
 	 *   errno.
 	 */
-	write(writer: Writer, data: Buffer, offset: bigint, append: boolean, killSetIds: boolean): number {
+	write(writer: WriterIds, data: Buffer, offset: bigint, append: boolean, killSetIds: boolean): number {
 		const kind = append ? 'append' : 'write';
 		const end = append ? this.size + data.length : Number(offset) + data.length;
 		if (end > CONTENT_MAX_BYTES) return -ERRNO.EFBIG;
-		const noted = this.#note({kind, offset, data});
-		const result = noted < 0 ? noted : this.#apply({kind, offset, data});
+		const logged = this.#appendToLog({kind, offset, data});
+		const result = logged < 0 ? logged : this.#apply({kind, offset, data});
 		if (result < 0) return result;
-		this.#changed(writer);
+		this.#markChanged(writer);
 		if (killSetIds) this.#set(FLAG.killSetIds);
 		return data.length;
 	}
@@ -198,7 +198,7 @@ export class StagedFile {
 	 * Stages a change of size.
 	 * @returns 0; -EFBIG if the content or the log would exceed its limit; another negative errno.
 	 */
-	truncate(writer: Writer, size: bigint): number {
+	truncate(writer: WriterIds, size: bigint): number {
 		if (size > BigInt(CONTENT_MAX_BYTES)) return -ERRNO.EFBIG;
 		const change = {kind: 'truncate', offset: size, data: Buffer.alloc(0)} as const;
 		if (size === 0n) {
@@ -206,21 +206,21 @@ export class StagedFile {
 			this.#emptyLog();
 			this.#set(FLAG.replaced);
 		}
-		const noted = this.#note(change);
-		const result = noted < 0 ? noted : this.#apply(change);
+		const logged = this.#appendToLog(change);
+		const result = logged < 0 ? logged : this.#apply(change);
 		if (result < 0) return result;
-		this.#changed(writer);
+		this.#markChanged(writer);
 		return 0;
 	}
 
 	/** Reads staged content like pread(2). */
 	read(into: Buffer, offset: bigint): number {
-		return pread(this.#word(CONTENT) - 1, into, offset);
+		return pread(this.#load(CONTENT) - 1, into, offset);
 	}
 
 	/** Seeks in the staged content like lseek(2). */
 	seek(offset: bigint, whence: number): bigint {
-		return lseek(this.#word(CONTENT) - 1, offset, whence);
+		return lseek(this.#load(CONTENT) - 1, offset, whence);
 	}
 
 	/** Returns a copy of the staged content. */
@@ -234,34 +234,34 @@ export class StagedFile {
 	*changes(): Generator<StagedWrite> {
 		let run: StagedWrite[] = [];
 		let bytes = 0;
-		const joined = (): StagedWrite => ({
+		const merged = (): StagedWrite => ({
 			...run[0]!,
 			data: Buffer.concat(run.map(({data}) => data)),
 			end: run.at(-1)!.end,
 		});
 		for (const next of this.#entries()) {
 			const last = run.at(-1);
-			const isNeighbour =
+			const isAdjacent =
 				last !== undefined &&
 				last.kind === next.kind &&
 				next.kind !== 'truncate' &&
-				bytes + next.data.length <= JOINED_MAX_BYTES &&
+				bytes + next.data.length <= MERGED_MAX_BYTES &&
 				(next.kind === 'append' || next.offset === last.offset + BigInt(last.data.length));
-			if (last !== undefined && !isNeighbour) {
-				yield joined();
+			if (last !== undefined && !isAdjacent) {
+				yield merged();
 				run = [];
 				bytes = 0;
 			}
 			run.push(next);
 			bytes += next.data.length;
 		}
-		if (run.length > 0) yield joined();
+		if (run.length > 0) yield merged();
 	}
 
 	*#entries(): Generator<StagedWrite> {
 		const header = Buffer.alloc(ENTRY_BYTES);
-		const log = this.#word(LOG) - 1;
-		for (let at = this.#word(LOG_DONE); at < this.#word(LOG_SIZE);) {
+		const log = this.#load(LOG) - 1;
+		for (let at = this.#load(LOG_DONE); at < this.#load(LOG_SIZE);) {
 			pread(log, header, at);
 			const data = Buffer.alloc(header.readUInt32LE(4));
 			pread(log, data, at + ENTRY_BYTES);
@@ -272,15 +272,15 @@ export class StagedFile {
 	}
 
 	/** Marks a change as applied, so that it is not repeated even if the next one fails. */
-	done({end}: StagedWrite): void {
-		this.#cells[this.#at + LOG_DONE] = end;
+	markApplied({end}: StagedWrite): void {
+		this.#shared[this.#at + LOG_DONE] = end;
 	}
 
 	/** Runs `apply`. An append is marked as in flight meanwhile, for crash recovery. */
-	bringing({kind, end}: StagedWrite, bring: () => number): number {
-		this.#cells[this.#at + APPENDING] = kind === 'append' ? end : 0;
-		const result = bring();
-		this.#cells[this.#at + APPENDING] = 0;
+	trackAppend({kind, end}: StagedWrite, apply: () => number): number {
+		this.#shared[this.#at + APPENDING] = kind === 'append' ? end : 0;
+		const result = apply();
+		this.#shared[this.#at + APPENDING] = 0;
 		return result;
 	}
 
@@ -289,17 +289,17 @@ export class StagedFile {
 	 * @returns Whether there was one.
 	 */
 	skipInterrupted(): boolean {
-		const end = this.#word(APPENDING);
+		const end = this.#load(APPENDING);
 		if (end === 0) return false;
-		this.#cells[this.#at + LOG_DONE] = end;
-		this.#cells[this.#at + APPENDING] = 0;
+		this.#shared[this.#at + LOG_DONE] = end;
+		this.#shared[this.#at + APPENDING] = 0;
 		return true;
 	}
 
 	/** Times set explicitly after the last write. They must be set again after the changes are applied. */
 	get times(): Pick<SetAttr, 'atime' | 'mtime'> {
 		const time = (flag: number, sec: number, nsec: number): Time | undefined =>
-			this.#has(flag) ? {sec: read64(this.#cells, this.#at + sec), nsec: this.#word(nsec)} : undefined;
+			this.#has(flag) ? {sec: read64(this.#shared, this.#at + sec), nsec: this.#load(nsec)} : undefined;
 		return {
 			atime: time(FLAG.atime, ATIME_SEC, ATIME_NSEC),
 			mtime: time(FLAG.mtime, MTIME_SEC, MTIME_NSEC),
@@ -307,7 +307,7 @@ export class StagedFile {
 	}
 
 	/** Records explicitly set times for `times`. */
-	noteTimes({atime, mtime}: Pick<SetAttr, 'atime' | 'mtime'>): void {
+	recordTimes({atime, mtime}: Pick<SetAttr, 'atime' | 'mtime'>): void {
 		for (const [time, flag, sec, nsec] of [
 			[atime, FLAG.atime, ATIME_SEC, ATIME_NSEC],
 			[mtime, FLAG.mtime, MTIME_SEC, MTIME_NSEC],
@@ -315,14 +315,14 @@ export class StagedFile {
 			if (time === undefined) continue;
 			this.#clear(flag);
 			if (time === 'now') continue;
-			put64(this.#cells, this.#at + sec, time.sec);
-			this.#cells[this.#at + nsec] = time.nsec;
+			put64(this.#shared, this.#at + sec, time.sec);
+			this.#shared[this.#at + nsec] = time.nsec;
 			this.#set(flag);
 		}
 	}
 
 	/** Call when the mode is set after the last write, so that its set-ID bits are preserved. */
-	noteMode(): void {
+	recordMode(): void {
 		this.#clear(FLAG.killSetIds);
 	}
 
@@ -333,62 +333,62 @@ export class StagedFile {
 
 	/** Marks the staged content as rejected. */
 	refuse(): void {
-		this.#cells[this.#at + REFUSED] = this.#word(VERSION);
+		this.#shared[this.#at + REFUSED] = this.#load(VERSION);
 	}
 
 	/** Call when all changes have been applied. The next write starts from the file's content again. */
 	accept(): void {
-		this.#cells[this.#at + CLEAN] = this.#word(VERSION);
+		this.#shared[this.#at + CLEAN] = this.#load(VERSION);
 		this.#clear(FLAG.created | FLAG.replaced | FLAG.killSetIds | FLAG.atime | FLAG.mtime);
-		this.forget();
+		this.discard();
 	}
 
 	/** Drops the staged content and the log. */
-	forget(): void {
-		for (const word of [CONTENT, LOG]) {
-			const fd = this.#word(word) - 1;
-			this.#cells[this.#at + word] = 0;
+	discard(): void {
+		for (const field of [CONTENT, LOG]) {
+			const fd = this.#load(field) - 1;
+			this.#shared[this.#at + field] = 0;
 			if (fd >= 0) close(fd);
 		}
-		this.#cells[this.#at + LOG_SIZE] = 0;
-		this.#cells[this.#at + LOG_DONE] = 0;
-		this.#cells[this.#at + APPENDING] = 0;
+		this.#shared[this.#at + LOG_SIZE] = 0;
+		this.#shared[this.#at + LOG_DONE] = 0;
+		this.#shared[this.#at + APPENDING] = 0;
 	}
 
-	#word(word: number): number {
-		return Atomics.load(this.#cells, this.#at + word);
+	#load(field: number): number {
+		return Atomics.load(this.#shared, this.#at + field);
 	}
 	#has(flag: number): boolean {
-		return (this.#word(FLAGS) & flag) !== 0;
+		return (this.#load(FLAGS) & flag) !== 0;
 	}
 	#set(flag: number): void {
-		Atomics.or(this.#cells, this.#at + FLAGS, flag);
+		Atomics.or(this.#shared, this.#at + FLAGS, flag);
 	}
 	#clear(flag: number): void {
-		Atomics.and(this.#cells, this.#at + FLAGS, ~flag);
+		Atomics.and(this.#shared, this.#at + FLAGS, ~flag);
 	}
 
-	#changed({uid, gid, pid}: Writer): void {
-		this.#cells[this.#at + UID] = uid | 0;
-		this.#cells[this.#at + GID] = gid | 0;
-		this.#cells[this.#at + PID] = pid;
+	#markChanged({uid, gid, pid}: WriterIds): void {
+		this.#shared[this.#at + UID] = uid | 0;
+		this.#shared[this.#at + GID] = gid | 0;
+		this.#shared[this.#at + PID] = pid;
 		this.#clear(FLAG.atime | FLAG.mtime);
-		Atomics.add(this.#cells, this.#at + VERSION, 1);
+		Atomics.add(this.#shared, this.#at + VERSION, 1);
 	}
 
 	#fill(base: Buffer): number {
-		const written = base.length === 0 ? 0 : pwrite(this.#word(CONTENT) - 1, base, 0);
+		const written = base.length === 0 ? 0 : pwrite(this.#load(CONTENT) - 1, base, 0);
 		return written < 0 ? written : written === base.length ? 0 : -ERRNO.ENOSPC;
 	}
 
 	#apply({kind, offset, data}: Omit<StagedWrite, 'end'>): number {
-		const fd = this.#word(CONTENT) - 1;
+		const fd = this.#load(CONTENT) - 1;
 		if (kind === 'truncate') return ftruncate(fd, offset);
 		return pwrite(fd, data, kind === 'append' ? this.size : offset);
 	}
 
-	#note({kind, offset, data}: Omit<StagedWrite, 'end'>): number {
-		const at = this.#word(LOG_SIZE);
+	#appendToLog({kind, offset, data}: Omit<StagedWrite, 'end'>): number {
+		const at = this.#load(LOG_SIZE);
 		const end = at + ENTRY_BYTES + data.length;
 		if (end > LOG_MAX_BYTES) return -ERRNO.EFBIG;
 		const entry = Buffer.alloc(ENTRY_BYTES + data.length);
@@ -396,15 +396,15 @@ export class StagedFile {
 		entry.writeUInt32LE(data.length, 4);
 		entry.writeBigUInt64LE(offset, 8);
 		data.copy(entry, ENTRY_BYTES);
-		const written = pwrite(this.#word(LOG) - 1, entry, at);
-		if (written >= 0) this.#cells[this.#at + LOG_SIZE] = end;
+		const written = pwrite(this.#load(LOG) - 1, entry, at);
+		if (written >= 0) this.#shared[this.#at + LOG_SIZE] = end;
 		return Math.min(written, 0);
 	}
 
 	#emptyLog(): void {
-		ftruncate(this.#word(LOG) - 1, 0);
-		this.#cells[this.#at + LOG_SIZE] = 0;
-		this.#cells[this.#at + LOG_DONE] = 0;
-		this.#cells[this.#at + APPENDING] = 0;
+		ftruncate(this.#load(LOG) - 1, 0);
+		this.#shared[this.#at + LOG_SIZE] = 0;
+		this.#shared[this.#at + LOG_DONE] = 0;
+		this.#shared[this.#at + APPENDING] = 0;
 	}
 }

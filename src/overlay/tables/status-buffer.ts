@@ -6,16 +6,17 @@ const HEADER_WORDS = 16;
 const ROW_WORDS = 8;
 
 /** Maximum size of all texts together. */
-export const BOARD_MAX_BYTES = 1 << 20;
+export const STATUS_MAX_BYTES = 1 << 20;
 
-const halfBytes = (rows: number): number => rows * ROW_WORDS * Int32Array.BYTES_PER_ELEMENT + BOARD_MAX_BYTES;
+const halfBytes = (rows: number): number =>
+	rows * ROW_WORDS * Int32Array.BYTES_PER_ELEMENT + STATUS_MAX_BYTES;
 
 /** Allocates a status buffer for `rows` texts. */
-export const createBoardBuffer = (rows: number): SharedArrayBuffer =>
+export const createStatusBuffer = (rows: number): SharedArrayBuffer =>
 	new SharedArrayBuffer(HEADER_WORDS * Int32Array.BYTES_PER_ELEMENT + 2 * halfBytes(rows));
 
 /** The content of one sentinel. */
-export interface BoardText {
+export interface StatusBufferText {
 	readonly text: Buffer;
 	/** When the text last changed, in ms since the Unix epoch, or 0 if it was never published. */
 	readonly changedMs: number;
@@ -26,7 +27,7 @@ export interface BoardText {
  * each flip, before the writer touches the other half again, so a reader that sees it unchanged has read consistent
  * data.
  */
-export class Board {
+export class StatusBuffer {
 	readonly #words: Int32Array;
 	readonly #bytes: Uint8Array;
 	readonly #rows: number;
@@ -41,7 +42,10 @@ export class Board {
 	publish(texts: readonly string[], nowMs: number = Date.now()): void {
 		const encoded = Array.from({length: this.#rows}, (_, row) => Buffer.from(texts[row] ?? ''));
 		const lengths = encoded.map(text => text.length);
-		for (let over: number; (over = lengths.reduce((sum, length) => sum + length, 0) - BOARD_MAX_BYTES) > 0;) {
+		for (
+			let over: number;
+			(over = lengths.reduce((sum, length) => sum + length, 0) - STATUS_MAX_BYTES) > 0;
+		) {
 			const longest = lengths.indexOf(Math.max(...lengths));
 			lengths[longest] = Math.max(0, lengths[longest]! - over);
 			encoded[longest] = encoded[longest]!.subarray(0, lengths[longest]);
@@ -66,8 +70,8 @@ export class Board {
 	}
 
 	/** Returns a copy of one text. */
-	read(row: number): BoardText {
-		return this.#undisturbed(at => {
+	read(row: number): StatusBufferText {
+		return this.#readConsistent(at => {
 			const offset = this.#words[at]!;
 			return {
 				text: Buffer.from(this.#bytes.subarray(offset, offset + this.#words[at + 1]!)),
@@ -78,7 +82,7 @@ export class Board {
 
 	/** Returns a text's length in bytes and its modification time, without copying it. */
 	describe(row: number): {readonly length: number; readonly changedMs: number} {
-		return this.#undisturbed(at => ({length: this.#words[at + 1]!, changedMs: this.#changedMs(at)}), row);
+		return this.#readConsistent(at => ({length: this.#words[at + 1]!, changedMs: this.#changedMs(at)}), row);
 	}
 
 	#changedMs(at: number): number {
@@ -90,7 +94,7 @@ export class Board {
 	}
 
 	/** Repeats `read` until no flip happens during it. The writer flips at most a few times per second. */
-	#undisturbed<T>(read: (at: number) => T, row: number): T {
+	#readConsistent<T>(read: (at: number) => T, row: number): T {
 		for (;;) {
 			const sequence = Atomics.load(this.#words, SEQUENCE);
 			const base = this.#base(Atomics.load(this.#words, ACTIVE));

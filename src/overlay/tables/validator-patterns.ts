@@ -1,5 +1,5 @@
 /** The validators' path patterns in shared memory. The main thread writes them and all threads read them. */
-import {matcherOf} from '../../util/globs.ts';
+import {compileGlobs} from '../../util/globs.ts';
 
 const SEQUENCE = 0;
 const LENGTH = 1;
@@ -8,15 +8,15 @@ const HEADER_BYTES = 8;
 const TEXT_MAX_BYTES = 1 << 20;
 
 /** Allocates the shared memory for `ValidatorPatterns`. */
-export const createRulesBuffer = (): SharedArrayBuffer =>
+export const createPatternBuffer = (): SharedArrayBuffer =>
 	new SharedArrayBuffer(HEADER_BYTES + TEXT_MAX_BYTES);
 
 /** One thread's view of the patterns, protected by a seqlock and compiled on first use. */
-export class CommitRules {
+export class ValidatorPatterns {
 	readonly #words: Int32Array;
 	readonly #text: Uint8Array;
 	/** Sequence number of the compiled patterns; always even. */
-	#seen = 0;
+	#compiledSequence = 0;
 	#matches: (path: string) => boolean = () => false;
 
 	constructor(buffer: SharedArrayBuffer) {
@@ -54,18 +54,18 @@ export class CommitRules {
 	/** Whether a path relative to the root is validated. Null matches nothing. */
 	match(path: Buffer | null): boolean {
 		if (path === null || !this.any) return false;
-		this.#renew();
+		this.#recompileIfChanged();
 		return this.#matches(path.toString());
 	}
 
-	#renew(): void {
+	#recompileIfChanged(): void {
 		for (;;) {
 			const sequence = Atomics.load(this.#words, SEQUENCE);
-			if (sequence === this.#seen) return;
+			if (sequence === this.#compiledSequence) return;
 			const {patterns} = this;
 			if ((sequence & 1) === 1 || Atomics.load(this.#words, SEQUENCE) !== sequence) continue;
-			this.#matches = matcherOf(patterns);
-			this.#seen = sequence;
+			this.#matches = compileGlobs(patterns);
+			this.#compiledSequence = sequence;
 		}
 	}
 }

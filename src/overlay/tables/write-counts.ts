@@ -15,7 +15,7 @@ const BYTES_64 = 2;
 const OPEN_HANDLE_MS = 5000;
 
 /** Allocates the shared memory for `WriteCounts`. */
-export const createWriteCounts = (): SharedArrayBuffer =>
+export const createWriteCountBuffer = (): SharedArrayBuffer =>
 	new SharedArrayBuffer(HANDLES_MAX * WORDS * Int32Array.BYTES_PER_ELEMENT);
 
 interface WritingProcess {
@@ -24,7 +24,7 @@ interface WritingProcess {
 }
 
 /** Accumulated writes. The IDs are those of the first writer, since another process may close the handle. */
-export interface Writes extends WritingProcess {
+export interface PendingWrites extends WritingProcess {
 	readonly count: number;
 	readonly bytes: number;
 }
@@ -64,7 +64,7 @@ export class WriteCounts {
 	}
 
 	/** Returns and resets the writes since the last call. Only one of several concurrent callers gets them. */
-	take(fh: number): Writes | undefined {
+	take(fh: number): PendingWrites | undefined {
 		const at = (fh & SLOT_MASK) * WORDS;
 		const count = Atomics.exchange(this.#words, at + COUNT, 0);
 		if (count === 0) return undefined;

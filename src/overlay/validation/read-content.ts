@@ -4,10 +4,10 @@ import {ERRNO} from '../../posix/errno.ts';
 import {close, O, openat, pread} from '../../posix/files.ts';
 import {cstring} from '../../posix/libc.ts';
 import {STATX, STATX_SIZE} from '../../posix/statx.ts';
-import {type Bindings} from '../reopen-handles.ts';
+import {type HandleReopener} from '../reopen-handles.ts';
 import {type Guard} from '../guard.ts';
 import {S_IFDIR, S_IFMT, S_IFREG} from '../tables/identity.ts';
-import {type Nodes, statDescriptor} from '../inode-resolver.ts';
+import {type InodeResolver, statDescriptor} from '../inode-resolver.ts';
 import {reopen} from '../proc-fd.ts';
 import {CONTENT_MAX_BYTES} from '../tables/staged-file.ts';
 
@@ -50,11 +50,11 @@ const readWhole = (fd: number, fresh: boolean): Buffer | number => {
 };
 
 /** Reopens the file of a descriptor, which may be an O_PATH one, and reads it. */
-const readAnew = (fd: number, fresh = false): Buffer | number => {
-	const own = reopen(fd, O.RDONLY);
-	if (own < 0) return own;
-	const content = readWhole(own, fresh);
-	close(own);
+const reopenAndRead = (fd: number, fresh = false): Buffer | number => {
+	const readFd = reopen(fd, O.RDONLY);
+	if (readFd < 0) return readFd;
+	const content = readWhole(readFd, fresh);
+	close(readFd);
 	return content;
 };
 
@@ -62,27 +62,37 @@ const readAnew = (fd: number, fresh = false): Buffer | number => {
  * Reads file content from the mount, never from the mirror. Methods return -EFBIG for a file that is too large to
  * validate.
  */
-export class Sources {
+export class ContentReader {
 	readonly #guard: Guard;
-	readonly #nodes: Nodes;
-	readonly #bindings: Bindings;
+	readonly #resolver: InodeResolver;
+	readonly #reopener: HandleReopener;
 
-	constructor({guard, nodes, bindings}: {guard: Guard; nodes: Nodes; bindings: Bindings}) {
+	constructor({
+		guard,
+		resolver,
+		reopener,
+	}: {
+		guard: Guard;
+		resolver: InodeResolver;
+		reopener: HandleReopener;
+	}) {
 		this.#guard = guard;
-		this.#nodes = nodes;
-		this.#bindings = bindings;
+		this.#resolver = resolver;
+		this.#reopener = reopener;
 	}
 
 	/** Returns the content of a handle's backing file, or a negative errno. */
-	ofHandle(fh: number): Buffer | number {
+	readHandle(fh: number): Buffer | number {
 		return this.#guard.readForChange(generation =>
-			this.#bindings.withHandle(fh, generation, ({fd}) => readAnew(fd, true)),
+			this.#reopener.withHandle(fh, generation, ({fd}) => reopenAndRead(fd, true)),
 		);
 	}
 
 	/** Returns the content of an inode, or a negative errno. */
-	ofNode(nodeid: number): Buffer | number {
-		return this.#guard.readForChange(generation => this.#nodes.withFile(nodeid, generation, readAnew));
+	readInode(nodeid: number): Buffer | number {
+		return this.#guard.readForChange(generation =>
+			this.#resolver.withFile(nodeid, generation, reopenAndRead),
+		);
 	}
 
 	/**
@@ -90,11 +100,11 @@ export class Sources {
 	 * @param wanted Selects files by their `FoundFile.suffix`.
 	 * @returns The files; -ENOENT if the name does not exist; -EXDEV if the tree is too large; another negative errno.
 	 */
-	below(parent: number, name: Buffer, wanted: (suffix: Buffer) => boolean): FoundFile[] | number {
+	readTree(parent: number, name: Buffer, wanted: (suffix: Buffer) => boolean): FoundFile[] | number {
 		return this.#guard.readForChange(generation =>
-			this.#nodes.inDirectory(parent, generation, directory => {
+			this.#resolver.inDirectory(parent, generation, directory => {
 				const found: FoundFile[] = [];
-				const walk = new Walk(this.#nodes, wanted, found);
+				const walk = new TreeReader(this.#resolver, wanted, found);
 				const result = walk.enter(directory, name, Buffer.alloc(0), 0);
 				return result < 0 ? result : found;
 			}),
@@ -102,15 +112,15 @@ export class Sources {
 	}
 }
 
-class Walk {
-	readonly #nodes: Nodes;
+class TreeReader {
+	readonly #resolver: InodeResolver;
 	readonly #wanted: (suffix: Buffer) => boolean;
 	readonly #found: FoundFile[];
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 	#entries = 0;
 
-	constructor(nodes: Nodes, wanted: (suffix: Buffer) => boolean, found: FoundFile[]) {
-		this.#nodes = nodes;
+	constructor(resolver: InodeResolver, wanted: (suffix: Buffer) => boolean, found: FoundFile[]) {
+		this.#resolver = resolver;
 		this.#wanted = wanted;
 		this.#found = found;
 	}
@@ -119,18 +129,18 @@ class Walk {
 		if (++this.#entries > MOVED_MAX || depth > DEPTH_MAX) return -ERRNO.EXDEV;
 		const fd = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
 		// After a spurious ENOENT the file would be moved without validation.
-		if (fd < 0) return this.#nodes.confirmed(fd, directory, name);
-		const result = this.#look(fd, suffix, depth);
+		if (fd < 0) return this.#resolver.confirmEnoent(fd, directory, name);
+		const result = this.#visit(fd, suffix, depth);
 		close(fd);
 		return result;
 	}
 
-	#look(fd: number, suffix: Buffer, depth: number): number {
+	#visit(fd: number, suffix: Buffer, depth: number): number {
 		const result = statDescriptor(fd, this.#statx);
 		if (result < 0) return result;
 		const type = this.#statx.readUInt16LE(STATX.mode) & S_IFMT;
 		if (type === S_IFREG && this.#wanted(suffix)) {
-			const content = readAnew(fd);
+			const content = reopenAndRead(fd);
 			if (typeof content === 'number') return content;
 			this.#found.push({suffix, content});
 		}

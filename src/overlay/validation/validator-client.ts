@@ -6,7 +6,7 @@ import {type Notifier} from '../../fuse/notifier.ts';
 import {ERRNO} from '../../posix/errno.ts';
 
 /** A file's new content, to be validated. */
-export interface CommitRequest {
+export interface ValidationRequest {
 	/** Relative to the root. */
 	readonly path: Uint8Array;
 	/** The writer's thread ID; 0 if the writer is in another PID namespace. */
@@ -23,11 +23,11 @@ export interface CommitRequest {
 
 /** A message from a worker to the main thread. The reply, if any, is stored in `replyBuffer`. */
 export type ValidationMessage =
-	| {readonly kind: 'check'; readonly cell: SharedArrayBuffer; readonly request: CommitRequest}
+	| {readonly kind: 'check'; readonly replyBuffer: SharedArrayBuffer; readonly request: ValidationRequest}
 	/** The new content was committed or rejected. Either way, the kernel's cache of the inode must be invalidated. */
 	| {
 			readonly kind: 'committed' | 'refused';
-			readonly cell: SharedArrayBuffer;
+			readonly replyBuffer: SharedArrayBuffer;
 			readonly nodeid: number;
 			readonly fh: number;
 	  }
@@ -54,49 +54,49 @@ const ACCEPTED = 1;
 const REFUSED = 2;
 
 /** The main thread enforces the validator timeout. This limit only applies if the main thread itself is stalled. */
-const ANSWER_MAX_MS = 9000;
+const REPLY_TIMEOUT_MS = 9000;
 /**
  * Wait for a page cache invalidation. After a timeout, the kernel still refetches the attributes and drops the pages
  * if they differ.
  */
-const DROP_MAX_MS = 1000;
+const INVALIDATE_TIMEOUT_MS = 1000;
 
 /** Stores the result and wakes the waiting worker. Main thread only. */
-export const answer = (cell: SharedArrayBuffer, accepted: boolean): void => {
-	const cells = new Int32Array(cell);
-	Atomics.store(cells, 0, accepted ? ACCEPTED : REFUSED);
-	Atomics.notify(cells, 0);
+export const sendValidationReply = (replyBuffer: SharedArrayBuffer, accepted: boolean): void => {
+	const shared = new Int32Array(replyBuffer);
+	Atomics.store(shared, 0, accepted ? ACCEPTED : REFUSED);
+	Atomics.notify(shared, 0);
 };
 
 /** The worker's side of the protocol. */
-export class Asking {
+export class ValidatorClient {
 	readonly #post: (message: ValidationMessage) => void;
-	readonly #dropAttributes: (nodeid: number) => void;
+	readonly #invalidateAttributes: (nodeid: number) => void;
 
 	/** @param invalidateAttributes Invalidates the kernel's cached attributes of an inode. Must not block. */
-	constructor(post: (message: ValidationMessage) => void, dropAttributes: (nodeid: number) => void) {
+	constructor(post: (message: ValidationMessage) => void, invalidateAttributes: (nodeid: number) => void) {
 		this.#post = post;
-		this.#dropAttributes = dropAttributes;
+		this.#invalidateAttributes = invalidateAttributes;
 	}
 
 	/**
 	 * Blocks until the validators have checked the content.
 	 * @returns 0 if accepted, -EINVAL if rejected, or -ETIMEDOUT.
 	 */
-	check(request: CommitRequest): number {
-		const result = this.#ask(cell => ({kind: 'check', cell, request}), ANSWER_MAX_MS);
+	check(request: ValidationRequest): number {
+		const result = this.#request(replyBuffer => ({kind: 'check', replyBuffer, request}), REPLY_TIMEOUT_MS);
 		return result === ACCEPTED ? 0 : result === REFUSED ? -ERRNO.EINVAL : -ERRNO.ETIMEDOUT;
 	}
 
 	/** Reports a commit. Once this returns, readers see all of the new content, even if the main thread is slow. */
 	committed(nodeid: number, fh: number): void {
-		this.#dropAttributes(nodeid);
-		this.#ask(cell => ({kind: 'committed', cell, nodeid, fh}), DROP_MAX_MS);
+		this.#invalidateAttributes(nodeid);
+		this.#request(replyBuffer => ({kind: 'committed', replyBuffer, nodeid, fh}), INVALIDATE_TIMEOUT_MS);
 	}
 
 	/** Makes the kernel drop rejected content, which a memory map leaves in the page cache. */
 	refused(nodeid: number, fh: number): void {
-		this.#ask(cell => ({kind: 'refused', cell, nodeid, fh}), DROP_MAX_MS);
+		this.#request(replyBuffer => ({kind: 'refused', replyBuffer, nodeid, fh}), INVALIDATE_TIMEOUT_MS);
 	}
 
 	/**
@@ -105,16 +105,16 @@ export class Asking {
 	 */
 	dropped(fh: number, removed: Extract<ValidationMessage, {readonly kind: 'dropped'}>['removed']): void {
 		// Copied, since the name's memory is reused.
-		const place = removed && {parent: removed.parent, name: Uint8Array.from(removed.name)};
-		this.#post({kind: 'dropped', fh, removed: place});
+		const dentry = removed && {parent: removed.parent, name: Uint8Array.from(removed.name)};
+		this.#post({kind: 'dropped', fh, removed: dentry});
 	}
 
-	#ask(message: (cell: SharedArrayBuffer) => ValidationMessage, waitMs: number): number {
-		const cell = new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT);
-		const cells = new Int32Array(cell);
-		this.#post(message(cell));
-		Atomics.wait(cells, 0, WAITING, waitMs);
-		return Atomics.load(cells, 0);
+	#request(message: (replyBuffer: SharedArrayBuffer) => ValidationMessage, waitMs: number): number {
+		const replyBuffer = new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT);
+		const shared = new Int32Array(replyBuffer);
+		this.#post(message(replyBuffer));
+		Atomics.wait(shared, 0, WAITING, waitMs);
+		return Atomics.load(shared, 0);
 	}
 }
 
@@ -123,7 +123,7 @@ export interface Validation {
 	/** Initial path patterns, as for `Overlay.validate`. */
 	readonly patterns: readonly string[];
 	/** Resolves within seconds to whether the content is accepted. Never rejects. */
-	check(request: CommitRequest): Promise<boolean>;
+	check(request: ValidationRequest): Promise<boolean>;
 	/** Called when a handle's content has been written to the file, possibly after an earlier rejection. */
 	committed(fh: number): void;
 	/** Called when a handle's rejected content has been discarded. */
@@ -131,7 +131,7 @@ export interface Validation {
 }
 
 /** The main thread's side of the protocol. Passes content to the validators and invalidates the kernel's caches. */
-export class ValidationDesk {
+export class ValidationDispatcher {
 	readonly #validation: Validation;
 	#notifier: Notifier | undefined;
 
@@ -140,18 +140,20 @@ export class ValidationDesk {
 	}
 
 	/** Call once the filesystem is mounted. */
-	notifyBy(notifier: Notifier): void {
+	setNotifier(notifier: Notifier): void {
 		this.#notifier = notifier;
 	}
 
 	/** Handles a message from a worker. */
-	take(message: ValidationMessage): void {
+	dispatch(message: ValidationMessage): void {
 		if (message.kind === 'check')
-			void this.#validation.check(message.request).then(accepted => answer(message.cell, accepted));
+			void this.#validation
+				.check(message.request)
+				.then(accepted => sendValidationReply(message.replyBuffer, accepted));
 		else if (message.kind !== 'dropped') {
 			if (message.kind === 'committed') this.#validation.committed(message.fh);
 			const dropped = this.#notifier?.invalInode(message.nodeid, 0n, 0n) ?? Promise.resolve(false);
-			void dropped.then(() => answer(message.cell, true));
+			void dropped.then(() => sendValidationReply(message.replyBuffer, true));
 		} else {
 			this.#validation.dropped(message.fh);
 			if (message.removed !== undefined)

@@ -1,13 +1,13 @@
 /** Names in the root directory that clients cannot create, rename or remove. */
 import {ERRNO} from '../../posix/errno.ts';
-import {NAME_MAX, ROOT_NODE} from '../tables/inode-layout.ts';
+import {NAME_MAX, ROOT_NODEID} from '../tables/inode-layout.ts';
 import {VIRTUAL_DIRECTORY_NAME} from './sentinels.ts';
 
 const VIRTUAL_NAME = Buffer.from(VIRTUAL_DIRECTORY_NAME);
 
 /** Whether this is the virtual directory, which hides the backing's entry of the same name even from root. */
 export const isVirtualName = (parent: number, name: Buffer): boolean =>
-	parent === ROOT_NODE && name.equals(VIRTUAL_NAME);
+	parent === ROOT_NODEID && name.equals(VIRTUAL_NAME);
 
 const GLUSTER_META_NAME = Buffer.from('.meta');
 
@@ -16,7 +16,7 @@ const GLUSTER_META_NAME = Buffer.from('.meta');
  * reserved with a local backend too, so that a tree can move between backends. (ADR-0007)
  */
 export const isGlusterMetaName = (parent: number, name: Buffer): boolean =>
-	parent === ROOT_NODE && name.equals(GLUSTER_META_NAME);
+	parent === ROOT_NODEID && name.equals(GLUSTER_META_NAME);
 
 /** Whether the backing's entry of this name is hidden from all clients. */
 export const isReservedName = (parent: number, name: Buffer): boolean =>

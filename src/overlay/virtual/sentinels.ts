@@ -3,8 +3,8 @@ import {type GateView} from '../../membership/gate.ts';
 
 /** The virtual directory in the root. It hides the backing's directory of that name. */
 export const VIRTUAL_DIRECTORY_NAME = '.hekafs';
-export const VIRTUAL_DIRECTORY_NODE = 2;
-const FIRST_SENTINEL_NODE = 3;
+export const VIRTUAL_DIRECTORY_NODEID = 2;
+const FIRST_SENTINEL_NODEID = 3;
 
 /** The highest 256 inode numbers: ext4 and xfs count up from the bottom, and GlusterFS uses 64-bit hashes. */
 const FIRST_VIRTUAL_INO = 0xffff_ffff_ffff_ff00n;
@@ -12,8 +12,8 @@ const FIRST_VIRTUAL_INO = 0xffff_ffff_ffff_ff00n;
 export const virtualIno = (nodeid: number): bigint => FIRST_VIRTUAL_INO + BigInt(nodeid);
 
 /** Commands that `control` accepts. */
-export const CONTROL_WORDS = ['verify', 'heal', 'remount'] as const;
-export type ControlWord = (typeof CONTROL_WORDS)[number];
+export const CONTROL_COMMANDS = ['verify', 'heal', 'remount'] as const;
+export type ControlFileCommand = (typeof CONTROL_COMMANDS)[number];
 
 /** Definition of one sentinel. */
 export interface SentinelRow {
@@ -48,18 +48,18 @@ export const SENTINELS = [
 ] as const satisfies readonly SentinelRow[];
 
 const ROWS: readonly SentinelRow[] = SENTINELS;
-const BY_NAME = new Map(ROWS.map((row, index) => [row.name, index + FIRST_SENTINEL_NODE]));
+const BY_NAME = new Map(ROWS.map((row, index) => [row.name, index + FIRST_SENTINEL_NODEID]));
 
 /** Whether the inode is the virtual directory or one of its files. */
-export const isVirtualNode = (nodeid: number): boolean =>
-	nodeid >= VIRTUAL_DIRECTORY_NODE && nodeid < FIRST_SENTINEL_NODE + SENTINELS.length;
+export const isVirtualInode = (nodeid: number): boolean =>
+	nodeid >= VIRTUAL_DIRECTORY_NODEID && nodeid < FIRST_SENTINEL_NODEID + SENTINELS.length;
 
 /** Returns the node ID of the sentinel with this name, whether or not it currently exists. */
-export const sentinelNode = (name: Buffer): number | undefined => BY_NAME.get(name.toString('latin1'));
+export const findSentinelNodeid = (name: Buffer): number | undefined => BY_NAME.get(name.toString('latin1'));
 
 /** Maps a sentinel's node ID to its index in `SENTINELS`. */
-export const sentinelIndex = (nodeid: number): number => nodeid - FIRST_SENTINEL_NODE;
+export const sentinelIndex = (nodeid: number): number => nodeid - FIRST_SENTINEL_NODEID;
 /** Maps an index in `SENTINELS` to a node ID. */
-export const sentinelNodeAt = (index: number): number => index + FIRST_SENTINEL_NODE;
+export const sentinelNodeidAt = (index: number): number => index + FIRST_SENTINEL_NODEID;
 /** Returns a sentinel's definition, or undefined for any other inode. */
 export const sentinelRow = (nodeid: number): SentinelRow | undefined => ROWS[sentinelIndex(nodeid)];

@@ -15,22 +15,22 @@ import {ERRNO} from '../../posix/errno.ts';
 import {O} from '../../posix/files.ts';
 import {DT} from '../../posix/names.ts';
 import {STATX, STATX_SIZE} from '../../posix/statx.ts';
-import {type Board} from '../tables/status-buffer.ts';
+import {type StatusBuffer} from '../tables/status-buffer.ts';
 import {isGlusterMetaName, isVirtualName} from './reserved-names.ts';
 import {type Guard} from '../guard.ts';
 import {type HandleTable} from '../tables/handle-table.ts';
 import {S_IFDIR, S_IFREG} from '../tables/identity.ts';
-import {NAME_MAX, ROOT_NODE} from '../tables/inode-layout.ts';
+import {NAME_MAX, ROOT_NODEID} from '../tables/inode-layout.ts';
 import {
-	CONTROL_WORDS,
-	type ControlWord,
-	isVirtualNode,
+	CONTROL_COMMANDS,
+	type ControlFileCommand,
+	isVirtualInode,
 	sentinelIndex,
-	sentinelNode,
-	sentinelNodeAt,
+	findSentinelNodeid,
+	sentinelNodeidAt,
 	sentinelRow,
 	SENTINELS,
-	VIRTUAL_DIRECTORY_NODE,
+	VIRTUAL_DIRECTORY_NODEID,
 	virtualIno,
 } from './sentinels.ts';
 
@@ -42,11 +42,12 @@ const {EACCES, EBADF, EINVAL, EISDIR, ENFILE, ENODATA, ENOENT, EOPNOTSUPP, EPERM
  */
 const FOREVER_MS = 315_360_000_000;
 
-const CONTROL_NODE = sentinelNode(Buffer.from('control'));
+const CONTROL_NODEID = findSentinelNodeid(Buffer.from('control'));
 /** Longer than any command with its newline. */
 const CONTROL_MAX_BYTES = 64;
 
-const isControlWord = (text: string): text is ControlWord => CONTROL_WORDS.some(word => word === text);
+const isControlCommand = (text: string): text is ControlFileCommand =>
+	CONTROL_COMMANDS.some(command => command === text);
 
 /** The statfs reply for the virtual directory. */
 const NO_SPACE: StatfsReply = {
@@ -63,122 +64,122 @@ const NO_SPACE: StatfsReply = {
 /** Stage that serves requests for virtual inodes and forwards all others. */
 export const withVirtual = (backing: FilesystemOps, virtual: VirtualFiles): FilesystemOps => ({
 	...backing,
-	...names(backing, virtual),
-	...files(backing, virtual),
-	...rarities(backing),
+	...nameHandlers(backing, virtual),
+	...fileHandlers(backing, virtual),
+	...unsupportedHandlers(backing),
 });
 
 /** Nothing can be created, renamed or removed in the virtual directory. */
-const names = (backing: FilesystemOps, virtual: VirtualFiles): Partial<FilesystemOps> => ({
+const nameHandlers = (backing: FilesystemOps, virtual: VirtualFiles): Partial<FilesystemOps> => ({
 	lookup(caller, parent, name) {
 		if (isVirtualName(parent, name)) return virtual.directoryEntry();
 		if (isGlusterMetaName(parent, name)) return -ENOENT;
-		return isVirtualNode(parent) ? virtual.lookup(parent, name) : backing.lookup(caller, parent, name);
+		return isVirtualInode(parent) ? virtual.lookup(parent, name) : backing.lookup(caller, parent, name);
 	},
 	symlink: (caller, parent, ...rest) =>
-		isVirtualNode(parent) ? -EPERM : backing.symlink(caller, parent, ...rest),
+		isVirtualInode(parent) ? -EPERM : backing.symlink(caller, parent, ...rest),
 	mknod: (caller, parent, ...rest) =>
-		isVirtualNode(parent) ? -EPERM : backing.mknod(caller, parent, ...rest),
+		isVirtualInode(parent) ? -EPERM : backing.mknod(caller, parent, ...rest),
 	mkdir: (caller, parent, ...rest) =>
-		isVirtualNode(parent) ? -EPERM : backing.mkdir(caller, parent, ...rest),
-	unlink: (caller, parent, name) => (isVirtualNode(parent) ? -EPERM : backing.unlink(caller, parent, name)),
-	rmdir: (caller, parent, name) => (isVirtualNode(parent) ? -EPERM : backing.rmdir(caller, parent, name)),
+		isVirtualInode(parent) ? -EPERM : backing.mkdir(caller, parent, ...rest),
+	unlink: (caller, parent, name) => (isVirtualInode(parent) ? -EPERM : backing.unlink(caller, parent, name)),
+	rmdir: (caller, parent, name) => (isVirtualInode(parent) ? -EPERM : backing.rmdir(caller, parent, name)),
 	rename: (caller, parent, name, newParent, ...rest) =>
-		isVirtualNode(parent) || isVirtualNode(newParent)
+		isVirtualInode(parent) || isVirtualInode(newParent)
 			? -EPERM
 			: backing.rename(caller, parent, name, newParent, ...rest),
 	link: (caller, nodeid, newParent, newName) =>
-		isVirtualNode(nodeid) || isVirtualNode(newParent)
+		isVirtualInode(nodeid) || isVirtualInode(newParent)
 			? -EPERM
 			: backing.link(caller, nodeid, newParent, newName),
 	create: (caller, parent, ...rest) =>
-		isVirtualNode(parent) ? -EPERM : backing.create(caller, parent, ...rest),
+		isVirtualInode(parent) ? -EPERM : backing.create(caller, parent, ...rest),
 	tmpfile: (caller, parent, ...rest) =>
-		isVirtualNode(parent) ? -EPERM : backing.tmpfile(caller, parent, ...rest),
+		isVirtualInode(parent) ? -EPERM : backing.tmpfile(caller, parent, ...rest),
 });
 
-const files = (backing: FilesystemOps, virtual: VirtualFiles): Partial<FilesystemOps> => ({
+const fileHandlers = (backing: FilesystemOps, virtual: VirtualFiles): Partial<FilesystemOps> => ({
 	getattr: (caller, nodeid, fh) =>
-		isVirtualNode(nodeid) ? virtual.getattr(nodeid) : backing.getattr(caller, nodeid, fh),
+		isVirtualInode(nodeid) ? virtual.getattr(nodeid) : backing.getattr(caller, nodeid, fh),
 	setattr: (caller, nodeid, change) =>
-		isVirtualNode(nodeid) ? virtual.setattr(nodeid, change) : backing.setattr(caller, nodeid, change),
+		isVirtualInode(nodeid) ? virtual.setattr(nodeid, change) : backing.setattr(caller, nodeid, change),
 	readlink: (caller, nodeid, into) =>
-		isVirtualNode(nodeid) ? -EINVAL : backing.readlink(caller, nodeid, into),
+		isVirtualInode(nodeid) ? -EINVAL : backing.readlink(caller, nodeid, into),
 	open: (caller, nodeid, flags, ...rest) =>
-		isVirtualNode(nodeid) ? virtual.open(nodeid, flags) : backing.open(caller, nodeid, flags, ...rest),
+		isVirtualInode(nodeid) ? virtual.open(nodeid, flags) : backing.open(caller, nodeid, flags, ...rest),
 	read: (caller, nodeid, fh, offset, flags, into) =>
-		isVirtualNode(nodeid)
+		isVirtualInode(nodeid)
 			? virtual.read(nodeid, fh, offset, into)
 			: backing.read(caller, nodeid, fh, offset, flags, into),
 	write: (caller, nodeid, fh, offset, flags, data, ...rest) =>
-		isVirtualNode(nodeid)
+		isVirtualInode(nodeid)
 			? virtual.write(caller, nodeid, data)
 			: backing.write(caller, nodeid, fh, offset, flags, data, ...rest),
 	flush: (caller, nodeid, fh, owner) =>
-		isVirtualNode(nodeid) ? 0 : backing.flush(caller, nodeid, fh, owner),
+		isVirtualInode(nodeid) ? 0 : backing.flush(caller, nodeid, fh, owner),
 	release(caller, nodeid, fh, flockOwner) {
-		if (isVirtualNode(nodeid)) virtual.release(fh);
+		if (isVirtualInode(nodeid)) virtual.release(fh);
 		else backing.release(caller, nodeid, fh, flockOwner);
 	},
 	fsync: (caller, nodeid, fh, dataOnly) =>
-		isVirtualNode(nodeid) ? 0 : backing.fsync(caller, nodeid, fh, dataOnly),
+		isVirtualInode(nodeid) ? 0 : backing.fsync(caller, nodeid, fh, dataOnly),
 	opendir: (caller, nodeid, flags) =>
-		isVirtualNode(nodeid) ? virtual.opendir(nodeid) : backing.opendir(caller, nodeid, flags),
+		isVirtualInode(nodeid) ? virtual.opendir(nodeid) : backing.opendir(caller, nodeid, flags),
 	readdir: (caller, nodeid, fh, offset, sink, plus) =>
-		isVirtualNode(nodeid)
+		isVirtualInode(nodeid)
 			? virtual.readdir(offset, sink)
 			: backing.readdir(caller, nodeid, fh, offset, sink, plus),
 	releasedir(caller, nodeid, fh) {
-		if (isVirtualNode(nodeid)) virtual.release(fh);
+		if (isVirtualInode(nodeid)) virtual.release(fh);
 		else backing.releasedir(caller, nodeid, fh);
 	},
 	fsyncdir: (caller, nodeid, fh, dataOnly) =>
-		isVirtualNode(nodeid) ? 0 : backing.fsyncdir(caller, nodeid, fh, dataOnly),
-	statfs: (caller, nodeid) => (isVirtualNode(nodeid) ? NO_SPACE : backing.statfs(caller, nodeid)),
+		isVirtualInode(nodeid) ? 0 : backing.fsyncdir(caller, nodeid, fh, dataOnly),
+	statfs: (caller, nodeid) => (isVirtualInode(nodeid) ? NO_SPACE : backing.statfs(caller, nodeid)),
 });
 
-const rarities = (backing: FilesystemOps): Partial<FilesystemOps> => ({
+const unsupportedHandlers = (backing: FilesystemOps): Partial<FilesystemOps> => ({
 	setxattr: (caller, nodeid, ...rest) =>
-		isVirtualNode(nodeid) ? -EOPNOTSUPP : backing.setxattr(caller, nodeid, ...rest),
+		isVirtualInode(nodeid) ? -EOPNOTSUPP : backing.setxattr(caller, nodeid, ...rest),
 	getxattr: (caller, nodeid, ...rest) =>
-		isVirtualNode(nodeid) ? -ENODATA : backing.getxattr(caller, nodeid, ...rest),
-	listxattr: (caller, nodeid, into) => (isVirtualNode(nodeid) ? 0 : backing.listxattr(caller, nodeid, into)),
+		isVirtualInode(nodeid) ? -ENODATA : backing.getxattr(caller, nodeid, ...rest),
+	listxattr: (caller, nodeid, into) => (isVirtualInode(nodeid) ? 0 : backing.listxattr(caller, nodeid, into)),
 	removexattr: (caller, nodeid, name) =>
-		isVirtualNode(nodeid) ? -EOPNOTSUPP : backing.removexattr(caller, nodeid, name),
+		isVirtualInode(nodeid) ? -EOPNOTSUPP : backing.removexattr(caller, nodeid, name),
 	fallocate: (caller, nodeid, ...rest) =>
-		isVirtualNode(nodeid) ? -EOPNOTSUPP : backing.fallocate(caller, nodeid, ...rest),
+		isVirtualInode(nodeid) ? -EOPNOTSUPP : backing.fallocate(caller, nodeid, ...rest),
 	lseek: (caller, nodeid, ...rest) =>
-		isVirtualNode(nodeid) ? -EINVAL : backing.lseek(caller, nodeid, ...rest),
+		isVirtualInode(nodeid) ? -EINVAL : backing.lseek(caller, nodeid, ...rest),
 	// The kernel falls back to read and write.
 	copyFileRange: (caller, from, to, length) =>
-		isVirtualNode(from.nodeid) || isVirtualNode(to.nodeid)
+		isVirtualInode(from.nodeid) || isVirtualInode(to.nodeid)
 			? -EOPNOTSUPP
 			: backing.copyFileRange(caller, from, to, length),
 	getlk: (caller, nodeid, lock) =>
-		isVirtualNode(nodeid) ? -EOPNOTSUPP : backing.getlk(caller, nodeid, lock),
+		isVirtualInode(nodeid) ? -EOPNOTSUPP : backing.getlk(caller, nodeid, lock),
 	setlk: (caller, nodeid, lock) =>
-		isVirtualNode(nodeid) ? -EOPNOTSUPP : backing.setlk(caller, nodeid, lock),
+		isVirtualInode(nodeid) ? -EOPNOTSUPP : backing.setlk(caller, nodeid, lock),
 });
 
 /** Dependencies of `VirtualFiles`. */
 export interface VirtualParts {
-	readonly board: Board;
+	readonly statusBuffer: StatusBuffer;
 	readonly handles: HandleTable;
 	readonly guard: Guard;
-	readonly onControl: (word: ControlWord) => void;
+	readonly onControl: (command: ControlFileCommand) => void;
 }
 
 /** Implements the FUSE operations on the virtual directory and the sentinels. Failures are negative errnos. */
 export class VirtualFiles {
-	readonly #board: Board;
+	readonly #statusBuffer: StatusBuffer;
 	readonly #handles: HandleTable;
 	readonly #guard: Guard;
-	readonly #onControl: (word: ControlWord) => void;
+	readonly #onControl: (command: ControlFileCommand) => void;
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 	readonly #startedMs = Date.now();
 
-	constructor({board, handles, guard, onControl}: VirtualParts) {
-		this.#board = board;
+	constructor({statusBuffer, handles, guard, onControl}: VirtualParts) {
+		this.#statusBuffer = statusBuffer;
 		this.#handles = handles;
 		this.#guard = guard;
 		this.#onControl = onControl;
@@ -186,20 +187,23 @@ export class VirtualFiles {
 
 	/** Returns the virtual directory as an entry of the root. */
 	directoryEntry(): Entry {
-		return {...this.#attributes(VIRTUAL_DIRECTORY_NODE), ...this.#node(VIRTUAL_DIRECTORY_NODE, FOREVER_MS)};
+		return {
+			...this.#attributes(VIRTUAL_DIRECTORY_NODEID),
+			...this.#entryFields(VIRTUAL_DIRECTORY_NODEID, FOREVER_MS),
+		};
 	}
 
 	/** Looks up a sentinel. The entry is not cacheable, so a change of the gate shows immediately. */
 	lookup(parent: number, name: Buffer): Entry | number {
-		const nodeid = parent === VIRTUAL_DIRECTORY_NODE ? sentinelNode(name) : undefined;
+		const nodeid = parent === VIRTUAL_DIRECTORY_NODEID ? findSentinelNodeid(name) : undefined;
 		if (nodeid === undefined || !this.#exists(nodeid)) return -ENOENT;
-		return {...this.#attributes(nodeid), ...this.#node(nodeid, 0)};
+		return {...this.#attributes(nodeid), ...this.#entryFields(nodeid, 0)};
 	}
 
 	/** Returns -ENOENT for a sentinel that does not currently exist. */
 	getattr(nodeid: number): AttrReply | number {
 		if (!this.#exists(nodeid)) return -ENOENT;
-		const attrTimeoutMs = nodeid === VIRTUAL_DIRECTORY_NODE ? FOREVER_MS : 0;
+		const attrTimeoutMs = nodeid === VIRTUAL_DIRECTORY_NODEID ? FOREVER_MS : 0;
 		return {...this.#attributes(nodeid), attrTimeoutMs};
 	}
 
@@ -207,18 +211,18 @@ export class VirtualFiles {
 	setattr(nodeid: number, change: SetAttr): AttrReply | number {
 		const {mode, uid, gid, atime, mtime, size} = change;
 		const others = [mode, uid, gid, atime, mtime].some(value => value !== undefined);
-		if (nodeid !== CONTROL_NODE || others || size === undefined) return -EPERM;
+		if (nodeid !== CONTROL_NODEID || others || size === undefined) return -EPERM;
 		return this.getattr(nodeid);
 	}
 
 	/** Takes a snapshot of the sentinel's content. `control` is write-only and all others are read-only (-EACCES). */
 	open(nodeid: number, flags: number): OpenReply | number {
-		if (nodeid === VIRTUAL_DIRECTORY_NODE) return -EISDIR;
+		if (nodeid === VIRTUAL_DIRECTORY_NODEID) return -EISDIR;
 		if (!this.#exists(nodeid)) return -ENOENT;
 		const writing = (flags & O.ACCMODE) !== O.RDONLY;
 		// Root passes the kernel's permission check, so the access mode is enforced here.
-		if (writing !== (nodeid === CONTROL_NODE)) return -EACCES;
-		const {text} = this.#board.read(sentinelIndex(nodeid));
+		if (writing !== (nodeid === CONTROL_NODEID)) return -EACCES;
+		const {text} = this.#statusBuffer.read(sentinelIndex(nodeid));
 		const fh = this.#handles.openText(nodeid, flags, text);
 		return fh === 0 ? -ENFILE : {fh, openFlags: FOPEN.DIRECT_IO};
 	}
@@ -228,7 +232,7 @@ export class VirtualFiles {
 		const count = this.#handles.readText(fh, Number(offset), into);
 		// Without a snapshot, the text may change between two reads.
 		if (count === undefined)
-			return this.#board.read(sentinelIndex(nodeid)).text.subarray(Number(offset)).copy(into);
+			return this.#statusBuffer.read(sentinelIndex(nodeid)).text.subarray(Number(offset)).copy(into);
 		return count < 0 ? -EBADF : count;
 	}
 
@@ -237,17 +241,17 @@ export class VirtualFiles {
 	 * unknown command.
 	 */
 	write(caller: Caller, nodeid: number, data: Buffer): number {
-		if (nodeid !== CONTROL_NODE) return -EPERM;
+		if (nodeid !== CONTROL_NODEID) return -EPERM;
 		if (caller.uid !== 0) return -EPERM;
-		const word = data.length <= CONTROL_MAX_BYTES ? data.toString('latin1').trim() : '';
-		if (!isControlWord(word)) return -EINVAL;
-		this.#onControl(word);
+		const command = data.length <= CONTROL_MAX_BYTES ? data.toString('latin1').trim() : '';
+		if (!isControlCommand(command)) return -EINVAL;
+		this.#onControl(command);
 		return data.length;
 	}
 
 	/** Opens the virtual directory. Returns -ENFILE if the handle table is full. */
 	opendir(nodeid: number): OpenReply | number {
-		if (nodeid !== VIRTUAL_DIRECTORY_NODE) return -ERRNO.ENOTDIR;
+		if (nodeid !== VIRTUAL_DIRECTORY_NODEID) return -ERRNO.ENOTDIR;
 		const fh = this.#handles.openText(nodeid, 0, Buffer.alloc(0));
 		return fh === 0 ? -ENFILE : {fh, openFlags: 0};
 	}
@@ -258,11 +262,12 @@ export class VirtualFiles {
 	 */
 	readdir(offset: bigint, sink: DirSink): number {
 		let next = offset;
-		if (next === 0n && sink.add(Buffer.from('.'), virtualIno(VIRTUAL_DIRECTORY_NODE), DT.DIR, 1n)) next = 1n;
-		if (next === 1n && sink.add(Buffer.from('..'), BigInt(ROOT_NODE), DT.DIR, 2n)) next = 2n;
+		if (next === 0n && sink.add(Buffer.from('.'), virtualIno(VIRTUAL_DIRECTORY_NODEID), DT.DIR, 1n))
+			next = 1n;
+		if (next === 1n && sink.add(Buffer.from('..'), BigInt(ROOT_NODEID), DT.DIR, 2n)) next = 2n;
 		if (next < 2n) return 0;
 		for (let index = Number(next) - 2; index < SENTINELS.length; index++) {
-			const nodeid = sentinelNodeAt(index);
+			const nodeid = sentinelNodeidAt(index);
 			const name = Buffer.from(SENTINELS[index]!.name);
 			if (!this.#exists(nodeid)) continue;
 			if (!sink.add(name, virtualIno(nodeid), DT.REG, BigInt(index + 3))) break;
@@ -276,11 +281,11 @@ export class VirtualFiles {
 	}
 
 	#exists(nodeid: number): boolean {
-		if (nodeid === VIRTUAL_DIRECTORY_NODE) return true;
+		if (nodeid === VIRTUAL_DIRECTORY_NODEID) return true;
 		return sentinelRow(nodeid)?.exists(this.#guard.view()) ?? false;
 	}
 
-	#node(
+	#entryFields(
 		nodeid: number,
 		timeoutMs: number,
 	): Pick<Entry, 'nodeid' | 'generation' | 'entryTimeoutMs' | 'attrTimeoutMs'> {
@@ -291,8 +296,8 @@ export class VirtualFiles {
 	#attributes(nodeid: number): Attributes {
 		const row = sentinelRow(nodeid);
 		const index = sentinelIndex(nodeid);
-		const text = row === undefined ? undefined : this.#board.describe(index);
-		const length = nodeid === CONTROL_NODE ? 0 : (text?.length ?? 0);
+		const text = row === undefined ? undefined : this.#statusBuffer.describe(index);
+		const length = nodeid === CONTROL_NODEID ? 0 : (text?.length ?? 0);
 		const changedMs = text !== undefined && text.changedMs !== 0 ? text.changedMs : this.#startedMs;
 		const out = this.#statx;
 		out.writeUInt32LE(4096, STATX.blksize);

@@ -3,7 +3,7 @@
  * root's inode lock, which a hung CREATE or MKDIR may hold (P5).
  */
 import {join} from 'node:path';
-import {connectionAt} from '../../fuse/device.ts';
+import {findConnectionNumber} from '../../fuse/device.ts';
 import {close, O} from '../../posix/files.ts';
 import {AT_FDCWD, cstring} from '../../posix/libc.ts';
 import * as pooled from '../../posix/pooled.ts';
@@ -11,18 +11,18 @@ import {repeat} from '../../util/repeat.ts';
 import {VIRTUAL_DIRECTORY_NAME} from './sentinels.ts';
 
 /** How often to check that the overlay is still mounted. */
-const WATCHING = {everyMs: 3000};
+const MOUNT_CHECK = {everyMs: 3000};
 
 /** Holds the descriptor until `release` is called or the overlay is unmounted. */
 export class VirtualPin {
 	#fd: number;
-	readonly #end: () => void;
+	readonly #stopChecking: () => void;
 
 	private constructor(fd: number, mountpoint: string, connection: number) {
 		this.#fd = fd;
 		// Otherwise the descriptor would keep an unreachable session alive after `umount -l`.
-		this.#end = repeat(WATCHING, () => {
-			if (connectionAt(mountpoint) !== connection) this.release();
+		this.#stopChecking = repeat(MOUNT_CHECK, () => {
+			if (findConnectionNumber(mountpoint) !== connection) this.release();
 		});
 	}
 
@@ -43,7 +43,7 @@ export class VirtualPin {
 
 	/** Call before unmounting, because the descriptor keeps the mount busy. */
 	release(): void {
-		this.#end();
+		this.#stopChecking();
 		if (this.#fd >= 0) close(this.#fd);
 		this.#fd = -1;
 	}

@@ -19,8 +19,14 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
-import {describeError, errorCodeOf} from '../../../src/errors.ts';
-import {Backings, entriesOf, errnoOf, openBacking, type Backing} from '../../../src/backing/backing.ts';
+import {describeError, getErrorCode} from '../../../src/errors.ts';
+import {
+	BackingPool,
+	listEntries,
+	getCauseErrno,
+	openBacking,
+	type Backing,
+} from '../../../src/backing/backing.ts';
 
 const T = {timeoutMs: 30_000};
 
@@ -87,11 +93,11 @@ test('reads only regular files within the size limit', async t => {
 	await writeFile(join(root, 'a'), '0123456789');
 	t.is((await backing.call('read', ['a', 10], T))?.toString(), '0123456789');
 	const long = await t.throwsAsync(backing.call('read', ['a', 9], T), {code: 'HEKAFS_STATE_INVALID'});
-	t.is(errnoOf(long), 'EFBIG');
+	t.is(getCauseErrno(long), 'EFBIG');
 	execFileSync('mkfifo', [join(root, 'fifo')]);
 	await t.throwsAsync(backing.call('read', ['fifo', 10], T), {code: 'HEKAFS_STATE_INVALID'});
 	await symlink('a', join(root, 'link'));
-	t.is(errnoOf(await t.throwsAsync(backing.call('read', ['link', 10], T))), 'ELOOP');
+	t.is(getCauseErrno(await t.throwsAsync(backing.call('read', ['link', 10], T))), 'ELOOP');
 	t.is((await backing.call('stat', ['link'], T))?.kind, 'symlink');
 	await t.throwsAsync(backing.call('read', ['', 10], T));
 	t.is(await backing.call('read', ['/proc/self/x'.slice(1), 10], T), null);
@@ -100,7 +106,11 @@ test('reads only regular files within the size limit', async t => {
 test('rejects paths that escape from the root', async t => {
 	const {backing} = await setUp(t);
 	for (const path of ['..', '../x', 'a/../../x', '/etc/passwd', 'a\0b'])
-		t.is(errnoOf(await t.throwsAsync(backing.call('read', [path, 10], T), undefined, path)), 'EINVAL', path);
+		t.is(
+			getCauseErrno(await t.throwsAsync(backing.call('read', [path, 10], T), undefined, path)),
+			'EINVAL',
+			path,
+		);
 });
 
 test('lists entries with stamps that reflect any change except one inside a subdirectory', async t => {
@@ -111,35 +121,38 @@ test('lists entries with stamps that reflect any change except one inside a subd
 	await mkdir(join(root, 'd/sub'));
 	const odd = Buffer.from([0x66, 0xff]);
 	await writeFile(Buffer.concat([Buffer.from(`${root}/d/`), odd]), '');
-	const look = async (path = 'd'): Promise<Map<string, {isDirectory: boolean; stamp: string}>> => {
-		const found = await entriesOf(backing, Buffer.from(path), T);
+	const list = async (path = 'd'): Promise<Map<string, {isDirectory: boolean; stamp: string}>> => {
+		const found = await listEntries(backing, Buffer.from(path), T);
 		return new Map((found ?? []).map(({name, ...entry}) => [Buffer.from(name).toString('latin1'), entry]));
 	};
-	const before = await look();
+	const before = await list();
 	t.deepEqual([...before.keys()].toSorted(), ['a', 'f\u00FF', 'l', 'sub']);
 	t.deepEqual(
 		[...before].filter(([, {isDirectory}]) => isDirectory).map(([name]) => name),
 		['sub'],
 	);
-	t.deepEqual([...(await look('')).keys()], ['d']);
-	t.deepEqual(await look(), before);
+	t.deepEqual([...(await list('')).keys()], ['d']);
+	t.deepEqual(await list(), before);
 	const {atime, mtime} = await stat(join(root, 'd/a'));
-	const moved = async (name: string, change: () => Promise<unknown>): Promise<boolean> => {
-		const stamp = (await look()).get(name)?.stamp;
+	const changesStamp = async (name: string, change: () => Promise<unknown>): Promise<boolean> => {
+		const stamp = (await list()).get(name)?.stamp;
 		// Timestamps have the granularity of the kernel's clock.
 		await delay(20);
 		await change();
-		return (await look()).get(name)?.stamp !== stamp;
+		return (await list()).get(name)?.stamp !== stamp;
 	};
-	t.true(await moved('a', async () => writeFile(join(root, 'd/a'), 'two')));
-	t.true(await moved('a', async () => utimes(join(root, 'd/a'), atime, mtime)), 'even back to the old times');
-	t.true(await moved('a', async () => chmod(join(root, 'd/a'), 0o600)));
-	t.false(await moved('a', async () => readFile(join(root, 'd/a'))));
-	t.false(await moved('sub', async () => writeFile(join(root, 'd/sub/x'), '')));
-	t.true(await moved('sub', async () => chmod(join(root, 'd/sub'), 0o700)));
+	t.true(await changesStamp('a', async () => writeFile(join(root, 'd/a'), 'two')));
+	t.true(
+		await changesStamp('a', async () => utimes(join(root, 'd/a'), atime, mtime)),
+		'even back to the old times',
+	);
+	t.true(await changesStamp('a', async () => chmod(join(root, 'd/a'), 0o600)));
+	t.false(await changesStamp('a', async () => readFile(join(root, 'd/a'))));
+	t.false(await changesStamp('sub', async () => writeFile(join(root, 'd/sub/x'), '')));
+	t.true(await changesStamp('sub', async () => chmod(join(root, 'd/sub'), 0o700)));
 	for (const path of ['no', 'd/a', 'd/l', 'd/l/x'])
-		t.is(await entriesOf(backing, Buffer.from(path), T), null);
-	await t.throwsAsync(entriesOf(backing, Buffer.from('../x'), T));
+		t.is(await listEntries(backing, Buffer.from(path), T), null);
+	await t.throwsAsync(listEntries(backing, Buffer.from('../x'), T));
 });
 
 test('removes and renames files, and reports attributes and free space', async t => {
@@ -147,7 +160,7 @@ test('removes and renames files, and reports attributes and free space', async t
 	await mkdir(join(root, 'd', 'e'), {recursive: true});
 	await writeFile(join(root, 'd', 'f'), 'x');
 	const full = await t.throwsAsync(backing.call('remove', ['d'], T));
-	t.is(errnoOf(full), 'ENOTEMPTY');
+	t.is(getCauseErrno(full), 'ENOTEMPTY');
 	t.true(await backing.call('moveNew', ['d/f', 'g'], T));
 	t.like(await backing.call('stat', ['g'], T), {kind: 'file', size: 1, nlink: 1, uid: process.getuid?.()});
 	t.like(await backing.call('stat', ['d'], T), {kind: 'directory'});
@@ -237,19 +250,20 @@ const becomesFree = async (other: Backing, file: string): Promise<boolean> => {
 	return false;
 };
 
-const untilAnswered = async (backing: Backing): Promise<void> => {
-	for (const end = performance.now() + 60_000; backing.silent && performance.now() < end;) await delay(5);
+const waitUntilResponsive = async (backing: Backing): Promise<void> => {
+	for (const end = performance.now() + 60_000; backing.unresponsive && performance.now() < end;)
+		await delay(5);
 };
 
 test.serial('fails calls at once while one is overdue, and recovers when it completes', async t => {
 	const {backing} = await withBigFile(t);
 	// A call that completed while this process was stalled counts as on time.
-	while (!backing.silent)
+	while (!backing.unresponsive)
 		await backing.call('read', ['big', BIG_BYTES], {timeoutMs: 1}).catch((error: unknown) => {
-			t.is(errorCodeOf(error), 'HEKAFS_TIMEOUT');
+			t.is(getErrorCode(error), 'HEKAFS_TIMEOUT');
 		});
 	await t.throwsAsync(backing.call('list', [''], T), {code: 'HEKAFS_TIMEOUT'});
-	await untilAnswered(backing);
+	await waitUntilResponsive(backing);
 	t.deepEqual(await backing.call('list', [''], T), ['big']);
 });
 
@@ -257,7 +271,7 @@ test.serial('never runs a call that timed out in the queue', async t => {
 	const {root, backing} = await withBigFile(t);
 	const first = backing.call('read', ['big', BIG_BYTES], T);
 	await t.throwsAsync(backing.call('mkdir', ['late', 0o700], {timeoutMs: 1}), {code: 'HEKAFS_TIMEOUT'});
-	t.false(backing.silent, 'the running call is still within its deadline');
+	t.false(backing.unresponsive, 'the running call is still within its deadline');
 	t.is((await first)?.length, BIG_BYTES);
 	t.true(await backing.call('mkdir', ['next', 0o700], T));
 	t.deepEqual(await readdir(root), ['big', 'next']);
@@ -270,7 +284,7 @@ test.serial('fails the calls queued behind an overdue call', async t => {
 	const [a, b] = await Promise.allSettled([late, behind]);
 	t.is(a.status, 'rejected');
 	t.is(b.status, 'rejected');
-	await untilAnswered(backing);
+	await waitUntilResponsive(backing);
 	t.deepEqual(await readdir(root), ['big']);
 });
 
@@ -283,26 +297,26 @@ test.serial(
 			backing.call('read', ['big', BIG_BYTES], {timeoutMs}).catch(() => undefined);
 
 		for (const file of ['silent', 'behind', 'own']) t.true(await backing.call('tryLock', [file], T));
-		while (!backing.silent) await read(1);
+		while (!backing.unresponsive) await read(1);
 		await t.throwsAsync(backing.call('unlock', ['silent'], T), {code: 'HEKAFS_TIMEOUT'});
 		t.true(await becomesFree(other, 'silent'));
-		await untilAnswered(backing);
+		await waitUntilResponsive(backing);
 		await Promise.allSettled([read(1), backing.call('unlock', ['behind'], T)]);
 		t.true(await becomesFree(other, 'behind'));
-		await untilAnswered(backing);
+		await waitUntilResponsive(backing);
 		await Promise.allSettled([read(), read(), backing.call('unlock', ['own'], {timeoutMs: 1})]);
 		t.true(await becomesFree(other, 'own'));
 
 		// Locking takes several event loop iterations, each of which now exceeds the deadline.
 		let isSlow = true;
-		const dawdle = (): void => {
+		const stall = (): void => {
 			block(3);
-			if (isSlow) setImmediate(dawdle);
+			if (isSlow) setImmediate(stall);
 		};
-		setImmediate(dawdle);
+		setImmediate(stall);
 		await t.throwsAsync(backing.call('tryLock', ['late'], {timeoutMs: 1}), {code: 'HEKAFS_TIMEOUT'});
 		isSlow = false;
-		await untilAnswered(backing);
+		await waitUntilResponsive(backing);
 		t.true(await becomesFree(other, 'late'));
 	},
 );
@@ -368,9 +382,9 @@ test('names the operation and a relative path in errors, never a /proc/self/fd p
 	t.notRegex(describeError(await t.throwsAsync(backing.call('moveNew', ['no', 'd/f'], T))), /\/proc\//);
 });
 test('gives each user of a mount its own backing and closes them all together', async t => {
-	const backings = new Backings({root: (await setUp(t)).root});
-	const [one, other] = [backings.of('one'), backings.of('other')];
-	t.is(backings.of('one'), one);
+	const backings = new BackingPool({root: (await setUp(t)).root});
+	const [one, other] = [backings.forUser('one'), backings.forUser('other')];
+	t.is(backings.forUser('one'), one);
 	t.not(one, other);
 	await backings[Symbol.asyncDispose]();
 	for (const backing of [one, other])

@@ -17,12 +17,12 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import test from 'ava';
-import {type Backing, entriesOf, openBacking} from '../../../src/backing/backing.ts';
+import {type Backing, listEntries, openBacking} from '../../../src/backing/backing.ts';
 import {BackingDirectory} from '../../../src/backing/directory.ts';
 
 const T = {timeoutMs: 30_000};
 /** Longer than `STABLE_AFTER_MS` in src/backing/read-cache.ts. */
-const SETTLED_MS = 2500;
+const STABLE_MS = 2500;
 
 test('states: handles several directories, odd names and missing files, and follows no links', async t => {
 	const root = await mkdtemp(join(tmpdir(), 'hekafs-backing-'));
@@ -39,7 +39,7 @@ test('states: handles several directories, odd names and missing files, and foll
 	for (const [name, size] of sizes)
 		await writeFile(Buffer.from(`${root}/${name}`, 'latin1'), Buffer.alloc(size));
 	await using backing = openBacking({root});
-	const asked = [
+	const paths = [
 		...sizes.keys(),
 		'absent',
 		'a/absent',
@@ -50,7 +50,7 @@ test('states: handles several directories, odd names and missing files, and foll
 		'link',
 		'',
 	];
-	const found = await backing.call('states', [asked], T);
+	const found = await backing.call('states', [paths], T);
 	t.deepEqual(
 		found.slice(0, -2).map(state => state?.size),
 		[...sizes.values(), ...Array.from({length: 6}, () => undefined)],
@@ -81,7 +81,7 @@ test('entries: lists a slow directory in pages while names are added and removed
 			return backing.call(name, [...args.slice(0, -1), 0] as unknown as typeof args, options);
 		},
 	};
-	const found = await entriesOf(slow, Buffer.from(''), T);
+	const found = await listEntries(slow, Buffer.from(''), T);
 	t.deepEqual(
 		found?.map(({name}) => Buffer.from(name).toString('latin1')),
 		['a', 'c', 'd', '\xff'],
@@ -93,26 +93,26 @@ test('filesAgain: skips dot files and sees a replaced file at once', async t => 
 	const root = await mkdtemp(join(tmpdir(), 'hekafs-files-'));
 	t.teardown(async () => rm(root, {recursive: true, force: true}));
 	await using backing = openBacking({root});
-	const look = async (maxFiles = 9): Promise<string[] | undefined> =>
+	const readFiles = async (maxFiles = 9): Promise<string[] | undefined> =>
 		(await backing.call('filesAgain', ['d', 99, maxFiles, Infinity], T))?.map(
 			({name, content}) => `${name}: ${Buffer.from(content).toString()}`,
 		);
-	t.is(await look(), undefined);
+	t.is(await readFiles(), undefined);
 	await mkdir(join(root, 'd'));
 	for (const name of ['b', 'a', '.a.tmp']) await writeFile(join(root, 'd', name), `of ${name}`);
-	t.deepEqual(await look(), ['a: of a', 'b: of b']);
-	t.deepEqual(await look(1), ['a: of a']);
+	t.deepEqual(await readFiles(), ['a: of a', 'b: of b']);
+	t.deepEqual(await readFiles(1), ['a: of a']);
 	await writeFile(join(root, 'd/.new'), 'new');
 	await rename(join(root, 'd/.new'), join(root, 'd/a'));
-	t.deepEqual(await look(), ['a: new', 'b: of b']);
+	t.deepEqual(await readFiles(), ['a: new', 'b: of b']);
 
 	// After this delay the directory counts as stable, so its contents are cached.
-	await delay(SETTLED_MS);
-	t.deepEqual(await look(), ['a: new', 'b: of b']);
+	await delay(STABLE_MS);
+	t.deepEqual(await readFiles(), ['a: new', 'b: of b']);
 	await writeFile(join(root, 'd/b'), 'in place');
-	t.deepEqual(await look(), ['a: new', 'b: of b'], 'the directory is unchanged');
+	t.deepEqual(await readFiles(), ['a: new', 'b: of b'], 'the directory is unchanged');
 	await rm(join(root, 'd/a'));
-	t.deepEqual(await look(), ['b: in place']);
+	t.deepEqual(await readFiles(), ['b: in place']);
 });
 
 test('does not confuse a cached directory with its replacement', async t => {
@@ -124,7 +124,7 @@ test('does not confuse a cached directory with its replacement', async t => {
 	};
 	await make('moved', 'old');
 	await make('removed', 'old');
-	await delay(SETTLED_MS);
+	await delay(STABLE_MS);
 	await using backing = openBacking({root});
 	const moved = async (): Promise<string> =>
 		String((await backing.call('filesAgain', ['moved', 99, 9, Infinity], T))?.[0]?.content);
@@ -145,18 +145,18 @@ test('filesAgain: does not cache a spurious ENOENT', async t => {
 	t.teardown(async () => rm(root, {recursive: true, force: true}));
 	await mkdir(join(root, 'd'));
 	await writeFile(join(root, 'd/a'), '');
-	await delay(SETTLED_MS);
+	await delay(STABLE_MS);
 	/** GlusterFS briefly returns spurious ENOENT while servers connect or disconnect. */
-	class Denying extends BackingDirectory {
-		isDenying = true;
+	class FlakyDirectory extends BackingDirectory {
+		returnsEnoent = true;
 		override async readAgain(path: string, maxBytes: number): Promise<Buffer | null> {
-			return this.isDenying ? null : super.readAgain(path, maxBytes);
+			return this.returnsEnoent ? null : super.readAgain(path, maxBytes);
 		}
 	}
-	const directory = new Denying(root, undefined);
+	const directory = new FlakyDirectory(root, undefined);
 	t.teardown(async () => directory.close());
 	t.deepEqual(await directory.filesAgain('d', 99, 9, Infinity), []);
-	directory.isDenying = false;
+	directory.returnsEnoent = false;
 	t.is((await directory.filesAgain('d', 99, 9, Infinity))?.length, 1);
 });
 

@@ -23,29 +23,29 @@ class Directory implements Disposable {
 
 test('opens an existing file without O_CREAT', t => {
 	using directory = new Directory();
-	const asked: number[] = [];
+	const flagsUsed: number[] = [];
 	const fd = openOrCreate(directory.file, flags => {
-		asked.push(flags);
+		flagsUsed.push(flags);
 		return FD;
 	});
 	t.is(fd, FD);
-	t.deepEqual(asked, [0]);
+	t.deepEqual(flagsUsed, [0]);
 });
 
 test('does not create a listed file after a spurious ENOENT', t => {
 	using directory = new Directory();
 	directory.makeFile();
-	const asked = new Set<number>();
-	const denied = (times: number): number => {
+	const flagsUsed = new Set<number>();
+	const openWithEnoent = (times: number): number => {
 		let lookups = 0;
 		return openOrCreate(directory.file, flags => {
-			asked.add(flags);
+			flagsUsed.add(flags);
 			return ++lookups <= times ? -ERRNO.ENOENT : FD;
 		});
 	};
-	t.is(denied(1), FD);
-	t.is(denied(Number.POSITIVE_INFINITY), -ERRNO.ENOTCONN, 'not ENOENT');
-	t.deepEqual([...asked], [0]);
+	t.is(openWithEnoent(1), FD);
+	t.is(openWithEnoent(Number.POSITIVE_INFINITY), -ERRNO.ENOTCONN, 'not ENOENT');
+	t.deepEqual([...flagsUsed], [0]);
 });
 
 test('creates a missing file, or opens it after losing the race', t => {

@@ -1,7 +1,7 @@
 /** The read cache must never return stale content. */
 import {setTimeout as delay} from 'node:timers/promises';
 import test from 'ava';
-import {Remembered} from '../../../src/backing/read-cache.ts';
+import {ReadCache} from '../../../src/backing/read-cache.ts';
 import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
 
 const LONG_AGO_S = 1_700_000_000;
@@ -16,10 +16,10 @@ const changedAt = (seconds: number, over: {readonly size?: number; readonly ino?
 };
 
 test('caches per path until the attributes change', async t => {
-	const remembered = new Remembered();
+	const cache = new ReadCache();
 	let reads = 0;
 	const read = async (attributes: Buffer | undefined, path = 'a'): Promise<number> =>
-		remembered.get(path, attributes, async () => Promise.resolve(++reads));
+		cache.get(path, attributes, async () => Promise.resolve(++reads));
 	t.is(await read(changedAt(LONG_AGO_S)), 1);
 	t.is(await read(changedAt(LONG_AGO_S)), 1);
 	t.is(await read(changedAt(LONG_AGO_S), 'b'), 2);
@@ -30,19 +30,19 @@ test('caches per path until the attributes change', async t => {
 });
 
 test('does not cache a recently changed file or one without attributes', async t => {
-	const remembered = new Remembered();
+	const cache = new ReadCache();
 	let reads = 0;
 	const now = Math.floor(Date.now() / 1000);
 	for (const attributes of [changedAt(now), changedAt(now), undefined, undefined])
-		await remembered.get('a', attributes, async () => Promise.resolve(++reads));
+		await cache.get('a', attributes, async () => Promise.resolve(++reads));
 	t.is(reads, 4);
 });
 
 test('rereads after the maximum age even if the attributes are unchanged', async t => {
-	const remembered = new Remembered();
+	const cache = new ReadCache();
 	let reads = 0;
-	const read = async (keepMs: number): Promise<number> =>
-		remembered.get('a', changedAt(LONG_AGO_S), async () => Promise.resolve(++reads), keepMs);
+	const read = async (maxAgeMs: number): Promise<number> =>
+		cache.get('a', changedAt(LONG_AGO_S), async () => Promise.resolve(++reads), maxAgeMs);
 	t.is(await read(60_000), 1);
 	t.is(await read(60_000), 1);
 	await delay(20);

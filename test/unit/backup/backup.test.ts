@@ -1,24 +1,24 @@
 /** The pure parts of backup and restore: archive names, member validation and restore plans. */
 import test from 'ava';
-import {compressionOf, membersProblems} from '../../../src/backup/archive.ts';
-import {type DigestedFile, planRestore, type Tree} from '../../../src/backup/restore-plan.ts';
-import {differing, innermost, type FileKind} from '../../../src/backup/scan.ts';
+import {detectCompression, findUnsafeMembers} from '../../../src/backup/archive.ts';
+import {type DigestedFile, planRestore, type DigestedTree} from '../../../src/backup/restore-plan.ts';
+import {diffScans, dropAncestors, type FileKind} from '../../../src/backup/scan.ts';
 import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
 
 test('derives the compression from the extension, and rejects file@version', t => {
-	t.is(compressionOf('/x/a.tar.zst'), 'zstd');
-	t.is(compressionOf('a.tar.gz'), 'gzip');
-	t.is(compressionOf('a.tgz'), 'gzip');
-	t.is(compressionOf('a.tar'), 'none');
+	t.is(detectCompression('/x/a.tar.zst'), 'zstd');
+	t.is(detectCompression('a.tar.gz'), 'gzip');
+	t.is(detectCompression('a.tgz'), 'gzip');
+	t.is(detectCompression('a.tar'), 'none');
 	for (const other of ['a.conf@3f2a', 'a.zip', 'tar', 'a.tar.zst@3f2a91'])
-		t.is(compressionOf(other), undefined);
+		t.is(detectCompression(other), undefined);
 });
 
 test('rejects members that escape the root, use reserved names or are special files', t => {
 	const line = (type: string, rest: string, size = '12'): string =>
 		`${type}rw-r--r-- 0/0 ${size.padStart(12)} 2026-01-02 03:04:05.678901234 ${rest}`;
 	t.deepEqual(
-		membersProblems([
+		findUnsafeMembers([
 			line('d', './'),
 			line('-', './a b -> c'),
 			line('-', './x..y/..z'),
@@ -31,7 +31,7 @@ test('rejects members that escape the root, use reserved names or are special fi
 		]),
 		[],
 	);
-	for (const [member, says] of [
+	for (const [member, expected] of [
 		[line('-', '../a'), /outside the filesystem/],
 		[line('-', './a/../../b'), /outside the filesystem/],
 		[line('-', '/etc/a'), /outside the filesystem/],
@@ -53,13 +53,13 @@ test('rejects members that escape the root, use reserved names or are special fi
 		['nonsense', /unknown type/],
 		[line('-', './fine link/x'), /through a symbolic link/],
 	] as const) {
-		const problems = membersProblems([line('l', './fine link -> /etc'), member]);
+		const problems = findUnsafeMembers([line('l', './fine link -> /etc'), member]);
 		t.is(problems.length, 1, member);
-		t.regex(problems[0]!, says);
+		t.regex(problems[0]!, expected);
 	}
 });
 
-const entry = (ino: number, over: Partial<DigestedFile> = {}): DigestedFile => ({
+const entry = (ino: number, overrides: Partial<DigestedFile> = {}): DigestedFile => ({
 	kind: 'file',
 	mode: 0o644,
 	uid: 0,
@@ -69,15 +69,15 @@ const entry = (ino: number, over: Partial<DigestedFile> = {}): DigestedFile => (
 	mtime: {sec: 1n, nsec: 5},
 	stamp: Buffer.alloc(0),
 	digest: 'x',
-	...over,
+	...overrides,
 });
-const directory = (ino: number, over: Partial<DigestedFile> = {}): DigestedFile =>
-	entry(ino, {kind: 'directory', digest: 'd', ...over});
-const tree = (entries: Readonly<Record<string, DigestedFile>>): Tree =>
+const directory = (ino: number, overrides: Partial<DigestedFile> = {}): DigestedFile =>
+	entry(ino, {kind: 'directory', digest: 'd', ...overrides});
+const tree = (entries: Readonly<Record<string, DigestedFile>>): DigestedTree =>
 	new Map(Object.entries({'': directory(1), ...entries}));
 
-const lines = (archive: Tree, now: Tree, remove = false): readonly string[] =>
-	planRestore(archive, now, remove).changes.map(
+const lines = (archive: DigestedTree, current: DigestedTree, remove = false): readonly string[] =>
+	planRestore(archive, current, remove).changes.map(
 		({what, path, linkOf}) => `${what} ${path}${linkOf === undefined ? '' : ` = ${linkOf}`}`,
 	);
 
@@ -96,13 +96,13 @@ test('skips equal entries, replaces different ones and creates missing ones', t 
 		{digest: 'y'},
 		{kind: 'symlink' as FileKind},
 	]) {
-		const now = tree({
+		const current = tree({
 			'': directory(1, {mtime: {sec: 9n, nsec: 9}}),
 			d: directory(2),
 			'd/f': entry(3, different),
 			s: entry(4, {kind: 'symlink'}),
 		});
-		t.deepEqual(lines(archive, now), ['replace d/f']);
+		t.deepEqual(lines(archive, current), ['replace d/f']);
 	}
 	const adjusted = tree({d: directory(2, {mode: 0o700}), 'd/f': entry(3), s: entry(4, {kind: 'symlink'})});
 	t.deepEqual(lines(archive, adjusted), ['adjust d']);
@@ -110,20 +110,26 @@ test('skips equal entries, replaces different ones and creates missing ones', t 
 
 test('preserves extra entries by default, and otherwise removes them deepest first', t => {
 	const archive = tree({a: entry(2)});
-	const now = tree({a: entry(2), d: directory(3), 'd/e': directory(4), 'd/e/f': entry(5)});
-	const staying = planRestore(archive, now, false);
-	t.deepEqual(staying.changes, []);
-	t.deepEqual(staying.extra, ['d', 'd/e', 'd/e/f']);
-	t.deepEqual(lines(archive, now, true), ['remove d/e/f', 'remove d/e', 'remove d']);
+	const current = tree({a: entry(2), d: directory(3), 'd/e': directory(4), 'd/e/f': entry(5)});
+	const preserving = planRestore(archive, current, false);
+	t.deepEqual(preserving.changes, []);
+	t.deepEqual(preserving.extra, ['d', 'd/e', 'd/e/f']);
+	t.deepEqual(lines(archive, current, true), ['remove d/e/f', 'remove d/e', 'remove d']);
 });
 
 test('replaces a directory with a file only if removal is enabled, and removes it first', t => {
 	const archive = tree({a: entry(2), b: directory(3), 'b/f': entry(4)});
-	const now = tree({a: directory(2), 'a/x': entry(8), b: entry(9)});
-	t.deepEqual(planRestore(archive, now, false).inTheWay, ['a']);
-	const plan = planRestore(archive, now, true);
+	const current = tree({a: directory(2), 'a/x': entry(8), b: entry(9)});
+	t.deepEqual(planRestore(archive, current, false).inTheWay, ['a']);
+	const plan = planRestore(archive, current, true);
 	t.deepEqual(plan.inTheWay, []);
-	t.deepEqual(lines(archive, now, true), ['remove a/x', 'remove a', 'replace b', 'replace a', 'make b/f']);
+	t.deepEqual(lines(archive, current, true), [
+		'remove a/x',
+		'remove a',
+		'replace b',
+		'replace a',
+		'make b/f',
+	]);
 });
 
 test('reproduces exactly the hard links of the archive', t => {
@@ -156,12 +162,12 @@ test('detects added and removed entries and changed ctimes between two scans', t
 		['changed', stamped(2)],
 		['new', stamped(1)],
 	]);
-	t.deepEqual(differing(before, after), ['changed', 'gone', 'new']);
-	t.deepEqual(differing(before, before), []);
+	t.deepEqual(diffScans(before, after), ['changed', 'gone', 'new']);
+	t.deepEqual(diffScans(before, before), []);
 });
 
 test('omits the ancestors of changed paths', t => {
-	t.deepEqual(innermost(['', 'a', 'a/b', 'a/b/c', 'a.d', 'e']), ['a/b/c', 'a.d', 'e']);
-	t.deepEqual(innermost(['']), ['']);
-	t.deepEqual(innermost([]), []);
+	t.deepEqual(dropAncestors(['', 'a', 'a/b', 'a/b/c', 'a.d', 'e']), ['a/b/c', 'a.d', 'e']);
+	t.deepEqual(dropAncestors(['']), ['']);
+	t.deepEqual(dropAncestors([]), []);
 });

@@ -14,16 +14,16 @@ import {tmpdir} from 'node:os';
 import path from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {describeError} from '../../../src/errors.ts';
-import {type BackupResult, takeBackup} from '../../../src/backup/create.ts';
+import {type BackupResult, createBackup} from '../../../src/backup/create.ts';
 
-const directoryOf = (t: ExecutionContext): string => {
+const createTestDirectory = (t: ExecutionContext): string => {
 	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-take-'));
 	t.teardown(() => rmSync(directory, {recursive: true, force: true}));
 	mkdirSync(path.join(directory, 'tree'));
 	return directory;
 };
 
-const take = async (
+const backUp = async (
 	directory: string,
 	name: string,
 	{
@@ -31,7 +31,7 @@ const take = async (
 		progress = () => undefined,
 	}: {readonly anyMoment?: boolean; readonly progress?: () => void} = {},
 ): Promise<BackupResult> =>
-	takeBackup({
+	createBackup({
 		root: path.join(directory, 'tree'),
 		file: path.join(directory, name),
 		waitMs: 0,
@@ -41,7 +41,7 @@ const take = async (
 	});
 
 test('preserves file modes', async t => {
-	const directory = directoryOf(t);
+	const directory = createTestDirectory(t);
 	const at = (name: string): string => path.join(directory, 'tree', name);
 	const long = `${'d'.repeat(90)}/${'f'.repeat(200)}`;
 	const odd = 'zürich \n x';
@@ -56,16 +56,16 @@ test('preserves file modes', async t => {
 	chmodSync(at('tenants'), 0o2775);
 	chmodSync(at('read-only'), 0o444);
 	chmodSync(at('open'), 0o640);
-	await take(directory, 'all.tar');
+	await backUp(directory, 'all.tar');
 	const out = path.join(directory, 'out');
 	mkdirSync(out);
 	execFileSync('tar', ['-C', out, '-xpf', path.join(directory, 'all.tar')]);
-	const found = execFileSync('find', ['.', '-mindepth', '1', '-printf', '%m %P\\0'], {
+	const listing = execFileSync('find', ['.', '-mindepth', '1', '-printf', '%m %P\\0'], {
 		cwd: out,
 		encoding: 'utf8',
 	});
 	t.deepEqual(
-		found.split('\0').filter(Boolean).toSorted(),
+		listing.split('\0').filter(Boolean).toSorted(),
 		[
 			`2775 tenants`,
 			'600 tenants/key',
@@ -80,21 +80,21 @@ test('preserves file modes', async t => {
 });
 
 test('does not overwrite a target that appears during the backup, and removes the partial file', async t => {
-	const directory = directoryOf(t);
+	const directory = createTestDirectory(t);
 	const file = path.join(directory, 'all.tar');
 	const progress = (): void => writeFileSync(file, 'theirs');
-	await t.throwsAsync(take(directory, 'all.tar', {progress}), {code: 'HEKAFS_REFUSED', message: /exists/});
+	await t.throwsAsync(backUp(directory, 'all.tar', {progress}), {code: 'HEKAFS_REFUSED', message: /exists/});
 	t.is(readFileSync(file, 'utf8'), 'theirs');
 	t.deepEqual(readdirSync(directory).toSorted(), ['all.tar', 'tree']);
 });
 
 test.serial('fails on a read error of tar instead of treating it as a concurrent change', async t => {
-	const directory = directoryOf(t);
+	const directory = createTestDirectory(t);
 	const before = process.env['PATH'];
 	t.teardown(() => (process.env['PATH'] = before));
 	const programs = path.join(directory, 'bin');
 	mkdirSync(programs);
-	const says = (message: string): void =>
+	const stubTar = (message: string): void =>
 		writeFileSync(
 			path.join(programs, 'tar'),
 			`#!/bin/sh\n/bin/cat >/dev/null; echo x >>'${directory}/tree/other'; echo "tar: ./key: ${message}" >&2; exit 2\n`,
@@ -102,17 +102,17 @@ test.serial('fails on a read error of tar instead of treating it as a concurrent
 		);
 	process.env['PATH'] = programs;
 	let count = 0;
-	const taken = async (): Promise<unknown> => take(directory, `${count++}.tar`, {anyMoment: true});
-	says('Cannot open: Input/output error');
-	await t.throwsAsync(taken(), {code: 'HEKAFS_PROGRAM_FAILED', message: /Input\/output error/});
+	const backUpNext = async (): Promise<unknown> => backUp(directory, `${count++}.tar`, {anyMoment: true});
+	stubTar('Cannot open: Input/output error');
+	await t.throwsAsync(backUpNext(), {code: 'HEKAFS_PROGRAM_FAILED', message: /Input\/output error/});
 	for (const change of ['No such file or directory', 'Not a directory']) {
-		says(`Cannot stat: ${change}`);
-		await t.notThrowsAsync(taken());
+		stubTar(`Cannot stat: ${change}`);
+		await t.notThrowsAsync(backUpNext());
 	}
 });
 
 test.serial('explains how to install a missing zstd, which the Debian package depends on', async t => {
-	const directory = directoryOf(t);
+	const directory = createTestDirectory(t);
 	const before = process.env['PATH'];
 	t.teardown(() => (process.env['PATH'] = before));
 	const programs = path.join(directory, 'bin');
@@ -122,7 +122,7 @@ test.serial('explains how to install a missing zstd, which the Debian package de
 		path.join(programs, 'tar'),
 	);
 	process.env['PATH'] = programs;
-	const error = await t.throwsAsync(take(directory, 'all.tar.zst'), {code: 'HEKAFS_PROGRAM_MISSING'});
+	const error = await t.throwsAsync(backUp(directory, 'all.tar.zst'), {code: 'HEKAFS_PROGRAM_MISSING'});
 	t.is(
 		describeError(error),
 		'the program zstd is not installed\n  Install it with `apt-get install zstd`, or use FILE.tar.gz instead.',

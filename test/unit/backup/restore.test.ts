@@ -17,7 +17,7 @@ import {tmpdir} from 'node:os';
 import path from 'node:path';
 import test from 'ava';
 import {writeArchive} from '../../../src/backup/archive.ts';
-import {Unpacked} from '../../../src/backup/restore.ts';
+import {ExtractedArchive} from '../../../src/backup/restore.ts';
 
 const {signal} = new AbortController();
 
@@ -40,8 +40,8 @@ test('does not follow a symlink that replaces a directory after the scan', async
 		onBytes: () => undefined,
 	});
 	closeSync(fd);
-	const read = async (): Promise<Unpacked> =>
-		Unpacked.read({
+	const read = async (): Promise<ExtractedArchive> =>
+		ExtractedArchive.read({
 			file: file!,
 			compression: 'none',
 			root: root!,
@@ -79,7 +79,7 @@ test('tolerates a removed directory, and does not replace a changed file with a 
 	writeFileSync(sub, 'a file');
 	mkdirSync(path.join(root, 'extra'));
 	writeFileSync(path.join(root, 'extra/f'), '');
-	using unpacked = await Unpacked.read({
+	using unpacked = await ExtractedArchive.read({
 		file,
 		compression: 'none',
 		root,
@@ -107,8 +107,8 @@ test('preserves files written after the scan, and tolerates removed ones', async
 	rmSync(x);
 	const extra = path.join(root, 'extra');
 	writeFileSync(extra, '');
-	const read = async (): Promise<Unpacked> =>
-		Unpacked.read({file, compression: 'none', root, remove: true, signal, progress: () => undefined});
+	const read = async (): Promise<ExtractedArchive> =>
+		ExtractedArchive.read({file, compression: 'none', root, remove: true, signal, progress: () => undefined});
 	{
 		using unpacked = await read();
 		writeFileSync(x, 'new');
@@ -125,12 +125,12 @@ test('preserves files written after the scan, and tolerates removed ones', async
 		writeFileSync(extra, '');
 		using unpacked = await read();
 		change();
-		const now = readFileSync(x, 'utf8');
+		const current = readFileSync(x, 'utf8');
 		writeFileSync(extra, 'new');
 		t.deepEqual((await unpacked.apply()).toSorted(), ['extra', 'x']);
 		t.deepEqual(
 			[x, extra].map(each => readFileSync(each, 'utf8')),
-			[now, 'new'],
+			[current, 'new'],
 		);
 	}
 	rmSync(x);
@@ -138,7 +138,7 @@ test('preserves files written after the scan, and tolerates removed ones', async
 	const leftOver = path.join(root, '.hekafs-restore.0123456789abcdef');
 	writeFileSync(leftOver, '');
 	{
-		using staying = await Unpacked.read({
+		using preserving = await ExtractedArchive.read({
 			file,
 			compression: 'none',
 			root,
@@ -146,8 +146,8 @@ test('preserves files written after the scan, and tolerates removed ones', async
 			signal,
 			progress: () => undefined,
 		});
-		t.deepEqual(staying.plan.extra, ['extra']);
-		await staying.apply();
+		t.deepEqual(preserving.plan.extra, ['extra']);
+		await preserving.apply();
 		t.deepEqual(
 			readdirSync(root),
 			['extra', 'x'],

@@ -1,8 +1,8 @@
 import {execFileSync} from 'node:child_process';
 import test from 'ava';
-import {inputChains} from '../../../src/doctor/observe-network.ts';
+import {parseInputChains} from '../../../src/doctor/observe-network.ts';
 import {parseVersion} from '../../../src/doctor/observe-machine.ts';
-import {tar} from '../../../src/backup/tar.ts';
+import {buildTar} from '../../../src/backup/tar.ts';
 
 test('builds an archive that tar(1) can list and extract', t => {
 	const entries = [
@@ -11,7 +11,7 @@ test('builds an archive that tar(1) can list and extract', t => {
 		{name: 'd/c', data: Buffer.alloc(0)},
 		{name: `${'long'.repeat(20)}/markers/${'u'.repeat(36)}`, data: Buffer.from('two')},
 	];
-	const archive = tar(entries, 1_700_000_000);
+	const archive = buildTar(entries, 1_700_000_000);
 	const listed = execFileSync('tar', ['-tvf', '-', '--full-time', '--utc'], {input: archive}).toString();
 	t.deepEqual(
 		listed
@@ -27,13 +27,13 @@ test('builds an archive that tar(1) can list and extract', t => {
 	);
 	for (const {name, data} of entries)
 		t.deepEqual(execFileSync('tar', ['-xOf', '-', name], {input: archive}), data);
-	t.throws(() => tar([{name: 'x'.repeat(101), data: Buffer.alloc(0)}], 0), {instanceOf: RangeError});
+	t.throws(() => buildTar([{name: 'x'.repeat(101), data: Buffer.alloc(0)}], 0), {instanceOf: RangeError});
 });
 
 test('extracts the input chains from the output of nft', t => {
 	const text = `table inet filter {\n\tchain input {\n\t\ttype filter hook input priority filter; policy accept;\n\t}\n\tchain out {\n\t\ttype filter hook output priority 0;\n\t}\n}\ntable arp x {\n\tchain y {\n\t\ttype filter hook input priority 0;\n\t}\n}\n`;
-	t.deepEqual(inputChains(text), ['inet filter input']);
-	t.deepEqual(inputChains(''), []);
+	t.deepEqual(parseInputChains(text), ['inet filter input']);
+	t.deepEqual(parseInputChains(''), []);
 });
 
 test('parses the version of GlusterFS', t => {

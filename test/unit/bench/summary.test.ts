@@ -1,9 +1,9 @@
 import test from 'ava';
-import {glusterBars, localBars} from '../../../bench/bars.ts';
+import {evaluateGlusterTargets, evaluateLocalTargets} from '../../../bench/targets.ts';
 import {CLIENTS, OPERATIONS} from '../../../bench/operations.ts';
 import {
-	barsTable,
-	figuresTable,
+	formatTargetsTable,
+	formatValuesTable,
 	geometricMean,
 	isMet,
 	latencyTable,
@@ -13,10 +13,10 @@ import {
 	ratiosTable,
 	type Sample,
 } from '../../../bench/summary.ts';
-import {addOptions, addTranslators, answerLater, stackTranslators} from '../../../bench/volfile-variants.ts';
+import {addOptions, addTranslators, addLatency, stackTranslators} from '../../../bench/volfile-variants.ts';
 
 /** Builds samples with one rate per row. Each round is twice as fast as the previous one. */
-const samplesOf = (rates: Readonly<Record<string, number>>): Sample[] =>
+const buildSamples = (rates: Readonly<Record<string, number>>): Sample[] =>
 	[1, 2, 3].flatMap(round =>
 		Object.entries(rates).flatMap(([row, rate]) =>
 			OPERATIONS.flatMap(({name: operation}) =>
@@ -37,16 +37,16 @@ test('computes the median of odd and even counts, and throws for an empty list',
 test('computes the geometric mean of ratios', t => t.true(Math.abs(geometricMean([4, 0.25, 8]) - 2) < 1e-9));
 
 test('ratios compare samples of the same round', t => {
-	const samples = samplesOf({a: 30, b: 10});
-	const found = ratio(samples, ['a', 'b'], 'create', 8);
-	t.deepEqual([found.min, found.median, found.max].map(Math.round), [3, 3, 3]);
+	const samples = buildSamples({a: 30, b: 10});
+	const result = ratio(samples, ['a', 'b'], 'create', 8);
+	t.deepEqual([result.min, result.median, result.max].map(Math.round), [3, 3, 3]);
 	t.is(Math.round(overallRatio(samples, ['a', 'b']) * 1000), 3000);
 });
 
 test('tables have one line per operation', t => {
-	const samples = samplesOf({a: 30, b: 10});
+	const samples = buildSamples({a: 30, b: 10});
 	t.is(ratiosTable(samples, [['a', 'b']]).split('\n').length, 2 + OPERATIONS.length * CLIENTS.length + 1);
-	t.is(figuresTable(samples, 1).split('\n').length, 2 + OPERATIONS.length);
+	t.is(formatValuesTable(samples, 1).split('\n').length, 2 + OPERATIONS.length);
 	const latencies = latencyTable(samples).split('\n');
 	t.is(latencies.length, 2 + OPERATIONS.length);
 	// The second of three rounds has the median rate: 4 times 30 and 4 times 10 per second.
@@ -61,12 +61,12 @@ test('evaluates performance targets against the samples', t => {
 		'bindfs, 0 s': 30,
 		'fuse-native, 0 s': 4,
 	};
-	const bars = localBars(samplesOf(rows));
+	const bars = evaluateLocalTargets(buildSamples(rows));
 	t.deepEqual(bars.map(isMet).slice(0, 3), [true, false, true]);
-	t.is(barsTable(bars).match(/\*\*not met\*\*/g)?.length, bars.filter(bar => !isMet(bar)).length);
-	const gluster = glusterBars(samplesOf({overlay: 10, 'GlusterFS A': 1, 'GlusterFS B': 6}));
+	t.is(formatTargetsTable(bars).match(/\*\*not met\*\*/g)?.length, bars.filter(bar => !isMet(bar)).length);
+	const gluster = evaluateGlusterTargets(buildSamples({overlay: 10, 'GlusterFS A': 1, 'GlusterFS B': 6}));
 	t.deepEqual(
-		gluster.filter(bar => !isMet(bar)).map(bar => bar.what),
+		gluster.filter(bar => !isMet(bar)).map(bar => bar.description),
 		['open, read, close: rate against bare B'],
 	);
 });
@@ -94,7 +94,7 @@ test('inserts translators directly below the top one', t => {
 });
 
 test('inserts the delay above all other translators of a brick', t => {
-	const text = answerLater(VOLFILE, 3);
+	const text = addLatency(VOLFILE, 3);
 	t.regex(text, /volume later\n.*\n.*\n {4}option delay-duration 3000\n {4}subvolumes utime\n/);
 	t.regex(text, /volume waiting\n[^]*? {4}subvolumes later\n[^]*volume top\n.*\n {4}subvolumes waiting\n/);
 });

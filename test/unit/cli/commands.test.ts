@@ -12,7 +12,7 @@ import {Command} from 'commander';
 import {indexChanges, type LoggedChange} from '../../../src/cli/authors.ts';
 import {formatAge, formatSize} from '../../../src/cli/format.ts';
 import {groupCommands} from '../../../src/cli/help.ts';
-import {configProgram} from '../../../src/cli/manual/pages.ts';
+import {buildSilentProgram} from '../../../src/cli/manual/pages.ts';
 import {buildProgram} from '../../../src/cli/program.ts';
 import {type Terminal} from '../../../src/cli/terminal.ts';
 import {type StatusReport} from '../../../src/membership/report.ts';
@@ -56,7 +56,7 @@ const renderHelp = (command: Command): string => {
 };
 
 test('--help groups the commands, one line each', t => {
-	const program = configProgram();
+	const program = buildSilentProgram();
 	const help = renderHelp(program);
 	t.regex(help, /^Inspect the cluster:\n {2}status +Show health, quorum and nodes\n {2}doctor +\S/m);
 	for (const command of program.createHelp().visibleCommands(program))
@@ -65,7 +65,7 @@ test('--help groups the commands, one line each', t => {
 
 test('the main help and the options of every command fit in 80 columns', t => {
 	const listCommands = (command: Command): Command[] => [command, ...command.commands.flatMap(listCommands)];
-	const program = configProgram();
+	const program = buildSilentProgram();
 	const texts = [renderHelp(program), ...listCommands(program).map(command => command.helpInformation())];
 	const lines = texts.flatMap(text => text.split('\n'));
 	t.deepEqual(

@@ -4,8 +4,8 @@ import {tmpdir} from 'node:os';
 import {dirname, join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
-import {completionScript} from '../../../src/cli/completion.ts';
-import {configModel} from '../../../src/cli/manual/pages.ts';
+import {generateCompletion} from '../../../src/cli/completion.ts';
+import {buildCliModel} from '../../../src/cli/manual/pages.ts';
 import {NODE_A, NODE_B, NODE_C, startNode} from '../../support/http-node.ts';
 
 const PROGRAM = fileURLToPath(new URL('../../../bin/hfs-config.js', import.meta.url));
@@ -34,7 +34,7 @@ const complete = async (...words: readonly string[]): Promise<string[]> =>
 
 test('completes commands, options and choices', async t => {
 	t.deepEqual(await complete('ser'), ['serve']);
-	t.deepEqual(await complete('serve', '--f'), ['--found']);
+	t.deepEqual(await complete('serve', '--b'), ['--bootstrap']);
 	t.deepEqual(await complete('--run', '/tmp', 'vol'), ['volfile']);
 	t.deepEqual(await complete('completion', 'z'), ['zsh']);
 	t.deepEqual(await complete('no-such-command', '--no'), []);
@@ -66,7 +66,7 @@ test('completes no node names and prints no error while hekafsd is down', async 
 });
 
 test('the zsh script offers the same commands and options', t => {
-	const script = completionScript('zsh', configModel());
+	const script = generateCompletion('zsh', buildCliModel());
 	t.regex(script, /^#compdef hfs_config$/m);
 	// Without this line, the first TAB after login does nothing in zsh 5.9.
 	t.regex(script, /^if \[\[ \$\{funcstack\[1\]\} == _hfs_config \]\]; then _hfs_config "\$@"/m);

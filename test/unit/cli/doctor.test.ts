@@ -1,15 +1,22 @@
 /** The text output of `hfs_config doctor`. */
 import {execFileSync} from 'node:child_process';
 import test from 'ava';
-import {diagnosisText} from '../../../src/cli/doctor.ts';
-import {painter} from '../../../src/cli/terminal.ts';
+import {formatDiagnosis} from '../../../src/cli/doctor.ts';
+import {createPainter} from '../../../src/cli/terminal.ts';
 import {diagnose} from '../../../src/doctor/diagnose.ts';
 import {type Observations} from '../../../src/doctor/observations.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
-import {BETA, GAMMA, HEALTHY, saying, seen, unseen} from '../../support/doctor-seen.ts';
+import {
+	BETA,
+	GAMMA,
+	HEALTHY,
+	withReasons,
+	asObserved,
+	asUnobserved,
+} from '../../support/doctor-observations.ts';
 
 const render = (changes: Partial<Observations>): string =>
-	diagnosisText(diagnose({...HEALTHY, ...changes}), painter(false), 100);
+	formatDiagnosis(diagnose({...HEALTHY, ...changes}), createPainter(false), 100);
 
 test('prints one line per check and a summary on a healthy node', t => {
 	t.regex(render({}), /^(\u2713 .+\n){15}\nAll 15 checks passed\.\n$/);
@@ -18,9 +25,9 @@ test('prints one line per check and a summary on a healthy node', t => {
 
 test('marks problems, warnings and incomplete checks, with details below each check', t => {
 	const text = render({
-		glusterd: seen({kind: 'down', problem: 'glusterd is not running'}),
-		leftovers: seen([{path: '/m', pid: null}]),
-		routes: unseen('routes: timed out'),
+		glusterd: asObserved({kind: 'down', problem: 'glusterd is not running'}),
+		staleMounts: asObserved([{path: '/m', pid: null}]),
+		routes: asUnobserved('routes: timed out'),
 	});
 	t.regex(
 		text,
@@ -32,15 +39,17 @@ test('marks problems, warnings and incomplete checks, with details below each ch
 });
 
 test('does not mark a check as passed if its findings are suppressed by their root cause', t => {
-	const text = render({...saying(reasonFor.mountFailed('x')), fuse: seen('missing')});
+	const text = render({...withReasons(reasonFor.mountFailed('x')), fuse: asObserved('missing')});
 	t.regex(text, /^\? Server set, markers and heals\n {4}No result: /m);
 });
 
 test('names the node of a remote command in a shell comment', t => {
 	const glusterd = {port: 24_007, result: 'refused', problem: ''} as const;
-	const diagnosis = diagnose({...HEALTHY, members: seen([{...BETA, glusterd}, GAMMA])});
-	const pasted = /^ +# on beta, as root:\n +(.+)\n/m.exec(diagnosisText(diagnosis, painter(false), 80));
+	const diagnosis = diagnose({...HEALTHY, members: asObserved([{...BETA, glusterd}, GAMMA])});
+	const pasted = /^ +# on beta, as root:\n +(.+)\n/m.exec(
+		formatDiagnosis(diagnosis, createPainter(false), 80),
+	);
 	t.is(pasted?.[1], diagnosis.findings[0]!.remedy.command ?? '');
 	t.notThrows(() => execFileSync('sh', ['-n'], {input: pasted![0]}));
-	t.notRegex(render({glusterd: seen({kind: 'down', problem: 'x'})}), /^ *#/m);
+	t.notRegex(render({glusterd: asObserved({kind: 'down', problem: 'x'})}), /^ *#/m);
 });

@@ -5,7 +5,7 @@ import {HekafsError} from '../../../src/errors.ts';
 import {type NodeUuid, parseNodeUuid} from '../../../src/membership/ids.ts';
 import {NODE_A, NODE_B, NODE_C, REPORT} from '../../support/http-node.ts';
 
-const found: ReadonlyArray<readonly [typed: string, node: NodeUuid]> = [
+const CASES: ReadonlyArray<readonly [typed: string, node: NodeUuid]> = [
 	[NODE_B, NODE_B],
 	['22222222-3333-4333-8333-33333333333', NODE_C],
 	['1111', NODE_A],
@@ -16,9 +16,9 @@ const found: ReadonlyArray<readonly [typed: string, node: NodeUuid]> = [
 	['beta', NODE_B],
 	['gamma', NODE_C],
 ];
-for (const [typed, node] of found)
-	test(`resolves '${typed}'`, t => {
-		t.is(resolveNode(typed, REPORT), node);
+for (const [input, node] of CASES)
+	test(`resolves '${input}'`, t => {
+		t.is(resolveNode(input, REPORT), node);
 	});
 
 test('rejects an ambiguous UUID prefix and lists the matches', t => {
@@ -31,9 +31,9 @@ test('rejects an ambiguous UUID prefix and lists the matches', t => {
 });
 
 test('rejects unknown names and short prefixes, and lists the known nodes', t => {
-	for (const typed of ['delta', '111', '', '-'])
+	for (const input of ['delta', '111', '', '-'])
 		t.regex(
-			t.throws(() => resolveNode(typed, REPORT), {instanceOf: HekafsError, code: 'HEKAFS_USAGE'}).remedy ??
+			t.throws(() => resolveNode(input, REPORT), {instanceOf: HekafsError, code: 'HEKAFS_USAGE'}).remedy ??
 				'',
 			/^Known nodes: alpha \(1111.*; .*beta \(2222/,
 		);

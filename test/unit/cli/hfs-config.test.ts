@@ -8,8 +8,8 @@ import {createInterface} from 'node:readline';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
 import {EXIT, HekafsError} from '../../../src/errors.ts';
-import {leafCommands} from '../../../src/cli/manual/model.ts';
-import {configModel} from '../../../src/cli/manual/pages.ts';
+import {listLeafCommands} from '../../../src/cli/manual/model.ts';
+import {buildCliModel} from '../../../src/cli/manual/pages.ts';
 import {
 	NODE_B,
 	recordingControl,
@@ -35,7 +35,7 @@ const runIn = async (cwd: string, ...args: string[]): Promise<Outcome> =>
 	});
 const run = async (...args: string[]): Promise<Outcome> => await runIn('/', ...args);
 
-const at = (node: HttpNode): string[] => ['--run', dirname(node.socketPath)];
+const runFlag = (node: HttpNode): string[] => ['--run', dirname(node.socketPath)];
 
 for (const [health, code] of [
 	['healthy', EXIT.ok],
@@ -44,7 +44,7 @@ for (const [health, code] of [
 ] as const)
 	test(`status exits with ${code} when ${health}`, async t => {
 		await using node = await startNode({report: () => ({...REPORT, health})});
-		const {code: got, out, err} = await run(...at(node), 'status');
+		const {code: got, out, err} = await run(...runFlag(node), 'status');
 		t.is(got, code);
 		t.is(err, '');
 		t.regex(out, new RegExp(`^Health: +${health}`, 'm'));
@@ -63,27 +63,27 @@ test('heal --wait shows progress and does not wait for a server that is down', a
 		heals: {pending: up ? (pending.length > 1 ? pending.shift()! : pending[0]!) : 3, splitBrain: 0},
 	});
 	await using node = await startNode({report: healing(true)});
-	const done = await run(...at(node), 'heal', '--wait');
+	const done = await run(...runFlag(node), 'heal', '--wait');
 	t.is(done.code, EXIT.ok, done.err);
 	t.regex(done.out, /\nhealthy\n$/);
 	t.regex(done.err, /healing replicas \(0 of 5\)\n.*\(3 done, 2 pending, \d+\/s\)\n$/);
 	await using alone = await startNode({report: healing(false)});
-	t.is((await run(...at(alone), 'heal', '--wait')).err, '');
+	t.is((await run(...runFlag(alone), 'heal', '--wait')).err, '');
 	for (const never of [{set: null}, {verdict: 'unknown'}] as const) {
 		await using uncounted = await startNode({
 			report: () => ({...REPORT, ...never, health: 'refusing', heals: null}),
 		});
-		t.is((await run(...at(uncounted), 'heal', '--wait')).code, EXIT.refusing, 'heals cannot be counted');
+		t.is((await run(...runFlag(uncounted), 'heal', '--wait')).code, EXIT.refusing, 'heals cannot be counted');
 	}
 });
 
 test('retire --force sends no request without confirmation', async t => {
 	await using node = await startNode();
-	const {code, out, err} = await run(...at(node), 'retire', 'beta', '--force');
+	const {code, out, err} = await run(...runFlag(node), 'retire', 'beta', '--force');
 	t.is(code, EXIT.usage);
 	t.is(out, '');
 	t.regex(err, /You will lose:\n- writes on beta [^]*--force --yes/);
-	t.is((await run(...at(node), 'retire', 'beta', '--yes')).code, EXIT.usage);
+	t.is((await run(...runFlag(node), 'retire', 'beta', '--yes')).code, EXIT.usage);
 	t.deepEqual(node.calls, []);
 });
 
@@ -100,19 +100,19 @@ test('exits with 5 and a remedy if hekafsd is not running', async t => {
 
 test('operations send their options and print the result', async t => {
 	await using node = await startNode();
-	t.deepEqual(await run(...at(node), 'serve'), {code: 0, out: 'serve done\n', err: ''});
-	await run(...at(node), 'serve', '--found', '--no-wait');
-	await run(...at(node), 'retire');
-	await run(...at(node), 'retire', 'beta', '--force', '--yes');
-	await run('remount', ...at(node));
-	t.is((await run('reload', ...at(node))).out, 'reload done\nReloaded hekafsd 0.1.0.\n');
-	await run(...at(node), 'init');
-	t.is((await run(...at(node), 'heal')).code, EXIT.degraded);
-	await run(...at(node), 'heal', '--keep', 'beta');
-	t.is((await run(...at(node), 'verify')).code, EXIT.refusing);
+	t.deepEqual(await run(...runFlag(node), 'serve'), {code: 0, out: 'serve done\n', err: ''});
+	await run(...runFlag(node), 'serve', '--bootstrap', '--no-wait');
+	await run(...runFlag(node), 'retire');
+	await run(...runFlag(node), 'retire', 'beta', '--force', '--yes');
+	await run('remount', ...runFlag(node));
+	t.is((await run('reload', ...runFlag(node))).out, 'reload done\nReloaded hekafsd 0.1.0.\n');
+	await run(...runFlag(node), 'init');
+	t.is((await run(...runFlag(node), 'heal')).code, EXIT.degraded);
+	await run(...runFlag(node), 'heal', '--keep', 'beta');
+	t.is((await run(...runFlag(node), 'verify')).code, EXIT.refusing);
 	t.deepEqual(node.calls, [
-		{name: 'serve', request: {found: false, rebuild: false, wait: true}},
-		{name: 'serve', request: {found: true, rebuild: false, wait: false}},
+		{name: 'serve', request: {bootstrap: false, rebuild: false, wait: true}},
+		{name: 'serve', request: {bootstrap: true, rebuild: false, wait: false}},
 		{name: 'retire', request: {node: undefined, force: false}},
 		{name: 'retire', request: {node: NODE_B, force: true}},
 		{name: 'remount', request: undefined},
@@ -126,7 +126,7 @@ test('operations send their options and print the result', async t => {
 
 test('retire sends no request for an unknown node', async t => {
 	await using node = await startNode();
-	const {code, err} = await run(...at(node), 'retire', 'omega');
+	const {code, err} = await run(...runFlag(node), 'retire', 'omega');
 	t.is(code, EXIT.usage);
 	t.regex(err, /^hfs_config: unknown node 'omega'\n {2}Known nodes: /);
 	t.deepEqual(node.calls, []);
@@ -141,7 +141,7 @@ test('prints progress to standard error, one line per step', async t => {
 			return Promise.resolve();
 		}),
 	});
-	t.deepEqual(await run(...at(node), 'serve'), {
+	t.deepEqual(await run(...runFlag(node), 'serve'), {
 		code: 0,
 		out: 'serve done\n',
 		err: 'making a brick\nmarking (1 of 2)\n',
@@ -154,7 +154,7 @@ test('prints the message and remedy of a daemon error and exits with its code', 
 			Promise.reject(new HekafsError('HEKAFS_POPULATED', 'the filesystem is populated', {remedy: 'Use cp.'})),
 		),
 	});
-	t.deepEqual(await run(...at(node), 'init'), {
+	t.deepEqual(await run(...runFlag(node), 'init'), {
 		code: EXIT.refused,
 		out: '',
 		err: 'hfs_config: the filesystem is populated\n  Use cp.\n',
@@ -166,7 +166,7 @@ test('init --from sends a tree', async t => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-from-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
 	await writeFile(join(directory, 'format'), '1\n', {mode: 0o640});
-	t.is((await run(...at(node), 'init', '--from', directory)).code, 0);
+	t.is((await run(...runFlag(node), 'init', '--from', directory)).code, 0);
 	t.like(node.calls[0], {
 		name: 'init',
 		request: {tree: [{kind: 'file', path: 'format', mode: 0o640, content: Buffer.from('1\n')}]},
@@ -179,11 +179,11 @@ test('resolves relative paths from the working directory inside the mount, other
 	await mkdir(join(mountpoint, 'tenants'));
 	await using node = await startNode({report: () => ({...REPORT, mountpoint})});
 	const inside = join(mountpoint, 'tenants');
-	await runIn(inside, ...at(node), 'history', 'acme');
-	await runIn(inside, ...at(node), 'history', '../volumes');
-	await runIn(inside, ...at(node), 'show', 'acme/uid@3f2a');
-	await runIn(inside, ...at(node), 'history', '/elsewhere');
-	await runIn(`${mountpoint}/..`, ...at(node), 'history', 'tenants/acme');
+	await runIn(inside, ...runFlag(node), 'history', 'acme');
+	await runIn(inside, ...runFlag(node), 'history', '../volumes');
+	await runIn(inside, ...runFlag(node), 'show', 'acme/uid@3f2a');
+	await runIn(inside, ...runFlag(node), 'history', '/elsewhere');
+	await runIn(`${mountpoint}/..`, ...runFlag(node), 'history', 'tenants/acme');
 	t.deepEqual(node.calls, [
 		{name: 'history', request: {path: `${inside}/acme`}},
 		{name: 'history', request: {path: `${mountpoint}/volumes`}},
@@ -195,13 +195,15 @@ test('resolves relative paths from the working directory inside the mount, other
 
 test("plan and volfile print the daemon's response", async t => {
 	await using node = await startNode();
-	t.deepEqual(await run(...at(node), 'plan'), {
+	t.deepEqual(await run(...runFlag(node), 'plan'), {
 		code: 0,
 		out: 'One server is not mounted.\n\n1. mount\n   mount epoch 2\n   because: the record names epoch 2\n',
 		err: '',
 	});
-	t.like(JSON.parse((await run(...at(node), 'plan', '--json')).out), {summary: 'One server is not mounted.'});
-	t.is((await run(...at(node), 'volfile')).out, 'volume afr\nend-volume\n');
+	t.like(JSON.parse((await run(...runFlag(node), 'plan', '--json')).out), {
+		summary: 'One server is not mounted.',
+	});
+	t.is((await run(...runFlag(node), 'volfile')).out, 'volume afr\nend-volume\n');
 });
 
 test('exits with 2 and a suggestion on wrong arguments', async t => {
@@ -227,7 +229,7 @@ test('each command has help with an example, and takes --json', async t => {
 	t.regex((await run('--help')).out, /Exit codes:/);
 	t.deepEqual(await run('help'), await run('--help'));
 	t.deepEqual(await run('help', 'quarantine', 'list'), await run('quarantine', 'list', '--help'));
-	const commands = leafCommands(configModel()).map(([words]) => words);
+	const commands = listLeafCommands(buildCliModel()).map(([words]) => words);
 	for (const name of ['serve', 'retire', 'init', 'volfile', 'status', 'plan', 'heal', 'verify', 'remount'])
 		t.true(commands.some(words => words.join(' ') === name));
 	for (const words of commands) {
@@ -241,11 +243,11 @@ test('each command has help with an example, and takes --json', async t => {
 
 test('--json prints one document, also for errors', async t => {
 	await using node = await startNode();
-	t.deepEqual(JSON.parse((await run(...at(node), 'serve', '--json')).out), {text: 'serve done'});
-	const verify = await run(...at(node), 'verify', '--json');
+	t.deepEqual(JSON.parse((await run(...runFlag(node), 'serve', '--json')).out), {text: 'serve done'});
+	const verify = await run(...runFlag(node), 'verify', '--json');
 	t.is(verify.code, EXIT.refusing);
 	t.deepEqual(JSON.parse(verify.out), {text: 'verify done', health: 'refusing'});
-	t.deepEqual(JSON.parse((await run(...at(node), 'volfile', '--json')).out), {
+	t.deepEqual(JSON.parse((await run(...runFlag(node), 'volfile', '--json')).out), {
 		volfile: 'volume afr\nend-volume\n',
 	});
 	const down = await run('--run', '/nonexistent', 'heal', '--json');
@@ -259,7 +261,7 @@ test('status --watch prints changes and keeps running after hekafsd stops', asyn
 	const node = await startNode({
 		report: () => ({...REPORT, time: new Date().toISOString(), health}),
 	});
-	const child = spawn(process.execPath, [PROGRAM, ...at(node), 'status', '--watch', '0.1', '--json']);
+	const child = spawn(process.execPath, [PROGRAM, ...runFlag(node), 'status', '--watch', '0.1', '--json']);
 	const ended = once(child, 'close');
 	const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
 	const next = async (): Promise<unknown> => JSON.parse(String((await lines.next()).value));
@@ -267,35 +269,39 @@ test('status --watch prints changes and keeps running after hekafsd stops', asyn
 	health = 'refusing';
 	t.like(await next(), {health: 'refusing'});
 	await node[Symbol.asyncDispose]();
-	const gone = await next();
-	t.like(gone, {error: {code: 'HEKAFS_NOT_RUNNING'}});
+	const afterStop = await next();
+	t.like(afterStop, {error: {code: 'HEKAFS_NOT_RUNNING'}});
 	child.kill('SIGINT');
 	t.deepEqual(await ended, [EXIT.down, null]);
 	// An interrupted request has a different message than the next one, which finds no socket.
-	const said = [JSON.stringify(gone)];
-	for await (const line of lines) said.push(line);
-	t.deepEqual(said, [...new Set(said)], 'no state is printed twice');
-	for (const line of said) t.like(JSON.parse(line), {error: {code: 'HEKAFS_NOT_RUNNING'}});
+	const printed = [JSON.stringify(afterStop)];
+	for await (const line of lines) printed.push(line);
+	t.deepEqual(printed, [...new Set(printed)], 'no state is printed twice');
+	for (const line of printed) t.like(JSON.parse(line), {error: {code: 'HEKAFS_NOT_RUNNING'}});
 });
 
 test('rejects a status report in an unknown format', async t => {
 	await using node = await startNode({report: () => ({...REPORT, format: 3 as 2})});
-	const {code, err} = await run(...at(node), 'status');
+	const {code, err} = await run(...runFlag(node), 'status');
 	t.is(code, EXIT.failure);
 	t.regex(err, /invalid status report from hekafsd: .*unknown format/);
 });
 
 test('token prints the token alone on standard output, and rejects a wrong --ttl', async t => {
 	await using node = await startNode();
-	t.deepEqual(await run(...at(node), 'token', '--ttl', '15m'), {code: EXIT.ok, out: 'hekafs1.x\n', err: ''});
+	t.deepEqual(await run(...runFlag(node), 'token', '--ttl', '15m'), {
+		code: EXIT.ok,
+		out: 'hekafs1.x\n',
+		err: '',
+	});
 	for (const ttl of ['0s', '31d', 'soon'])
-		t.is((await run(...at(node), 'token', '--ttl', ttl)).code, EXIT.usage);
+		t.is((await run(...runFlag(node), 'token', '--ttl', ttl)).code, EXIT.usage);
 	t.deepEqual(node.calls, [{name: 'token', request: {ttlMs: 900_000}}]);
 });
 
 test('join rejects a mistyped token before it contacts hekafsd', async t => {
 	await using node = await startNode();
-	const {code, err} = await run(...at(node), 'join', 'hekafs1.x');
+	const {code, err} = await run(...runFlag(node), 'join', 'hekafs1.x');
 	t.is(code, EXIT.usage);
 	t.regex(err, /mistyped[^]*hfs_config token/);
 	t.deepEqual(node.calls, []);
@@ -303,10 +309,10 @@ test('join rejects a mistyped token before it contacts hekafsd', async t => {
 
 test('members lists role, state and fingerprint; remove takes a name', async t => {
 	await using node = await startNode();
-	const {out} = await run(...at(node), 'members');
+	const {out} = await run(...runFlag(node), 'members');
 	t.regex(out, /^alpha \(local\) +server +up +(ab){8} +1{8}-/m);
 	t.regex(out, /^gamma +- +not-joined +- /m);
-	t.is((await run(...at(node), 'remove', 'beta')).code, EXIT.ok);
+	t.is((await run(...runFlag(node), 'remove', 'beta')).code, EXIT.ok);
 	t.deepEqual(node.calls, [{name: 'remove', request: {node: NODE_B}}]);
 });
 
@@ -326,14 +332,14 @@ test('locks: prints a table, and exits with 3 if the list is incomplete', async 
 	let reply: object = complete;
 	await using node = await startNode({
 		locks: {
-			answerPeer: async () => Promise.resolve({}),
-			answerControl: async (_body, {line}) => {
+			handlePeerRequest: async () => Promise.resolve({}),
+			handleControlRequest: async (_body, {line}) => {
 				line(JSON.stringify(reply));
 				return Promise.resolve({text: ''});
 			},
 		},
 	});
-	t.deepEqual(await run(...at(node), 'locks'), {
+	t.deepEqual(await run(...runFlag(node), 'locks'), {
 		code: EXIT.ok,
 		out: 'PATH  NODE  TYPE   MODE    STATE  PID  COMMAND  USER\na     beta  flock  shared  held   7    -        5\n',
 		err: '',
@@ -344,7 +350,7 @@ test('locks: prints a table, and exits with 3 if the list is incomplete', async 
 		unreachable: [{...beta, error: 'down'}],
 		membersKnown: false,
 	};
-	const {code, out, err} = await run(...at(node), 'locks', '--json');
+	const {code, out, err} = await run(...runFlag(node), 'locks', '--json');
 	t.is(code, EXIT.degraded);
 	t.deepEqual(JSON.parse(out), reply);
 	t.regex(err, /^1 more lock on beta .*\nCould not list the locks on beta: down\nNodes may be missing/);

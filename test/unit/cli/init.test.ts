@@ -40,9 +40,9 @@ test('rejects unsupported entries and oversized trees', async t => {
 	mkdirSync(join(reserved, '.hekafs'));
 	await t.throwsAsync(readTree(reserved), {code: 'HEKAFS_REFUSED', message: /\.hekafs/});
 
-	const odd = directory(t);
-	writeFileSync(Buffer.concat([Buffer.from(`${odd}/`), Buffer.from([0x61, 0xff])]), '');
-	await t.throwsAsync(readTree(odd), {code: 'HEKAFS_REFUSED', message: /not UTF-8: a\?$/});
+	const nonUtf8 = directory(t);
+	writeFileSync(Buffer.concat([Buffer.from(`${nonUtf8}/`), Buffer.from([0x61, 0xff])]), '');
+	await t.throwsAsync(readTree(nonUtf8), {code: 'HEKAFS_REFUSED', message: /not UTF-8: a\?$/});
 
 	const huge = directory(t);
 	writeFileSync(join(huge, 'disk'), '');

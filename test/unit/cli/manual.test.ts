@@ -4,17 +4,17 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
-import {documentedCommands} from '../../../native-tests/support/documented.ts';
-import {leafCommands} from '../../../src/cli/manual/model.ts';
+import {parseDocumentedCommands} from '../../../native-tests/support/documented.ts';
+import {listLeafCommands} from '../../../src/cli/manual/model.ts';
 import {
-	configModel,
-	configProgram,
-	daemonModel,
+	buildCliModel,
+	buildSilentProgram,
+	buildDaemonModel,
 	LOCKED_UPDATE,
-	manualPages,
+	renderManualPages,
 	MOUNT_EXITS,
 	overviewPage,
-	PASSED_OVER,
+	IGNORED_MOUNT_OPTIONS,
 } from '../../../src/cli/manual/pages.ts';
 import {code, terms, text, toRoff} from '../../../src/cli/manual/roff.ts';
 import {REASON_CODES} from '../../../src/membership/reason.ts';
@@ -29,10 +29,10 @@ const help = async (program: string, ...words: readonly string[]): Promise<strin
 	});
 
 /** Returns the help of an hfs_config command without spawning a process. */
-const helpOf = (words: readonly string[]): string => {
+const renderHelp = (words: readonly string[]): string => {
 	const command = words.reduce(
-		(above, word) => above.commands.find(one => one.name() === word)!,
-		configProgram(),
+		(parent, word) => parent.commands.find(one => one.name() === word)!,
+		buildSilentProgram(),
 	);
 	let out = '';
 	command.configureOutput({writeOut: text => void (out += text)}).outputHelp();
@@ -40,7 +40,7 @@ const helpOf = (words: readonly string[]): string => {
 };
 
 /** Strips the roff markup and joins the page into one line. */
-const readable = (roff: string): string =>
+const stripRoff = (roff: string): string =>
 	roff
 		.replaceAll(/\\f[BR]/g, '')
 		.replaceAll('\\-', '-')
@@ -54,7 +54,7 @@ const readable = (roff: string): string =>
 		.replaceAll(/[\s`]+/g, ' ');
 
 /** Extracts the flags, descriptions and examples from a help text. */
-const facts = (out: string): string[] => {
+const extractHelpItems = (out: string): string[] => {
 	const list: string[] = [];
 	for (const line of out.split('\n')) {
 		// "  --flag <value>  description"; the description continues on indented lines.
@@ -64,36 +64,36 @@ const facts = (out: string): string[] => {
 		else if (/^ {2}hfs_config /.test(line)) list.push(line.trim());
 	}
 	return list
-		.map(fact => fact.replaceAll(/[\s`]+/g, ' '))
-		.filter(fact => fact !== 'display help for command');
+		.map(item => item.replaceAll(/[\s`]+/g, ' '))
+		.filter(item => item !== 'display help for command');
 };
 
 const page = (name: string): string => {
-	const roff = manualPages().get(name);
+	const roff = renderManualPages().get(name);
 	if (roff === undefined) throw new Error(`no page ${name}`);
-	return readable(roff);
+	return stripRoff(roff);
 };
 
 test('hfs_config(8) contains the help of every command', async t => {
 	const manual = page('hfs_config.8');
-	const commands = leafCommands(configModel());
+	const commands = listLeafCommands(buildCliModel());
 	t.true(commands.length >= 10);
-	t.is(await help('cli/hfs-config.js', 'retire'), helpOf(['retire']));
+	t.is(await help('cli/hfs-config.js', 'retire'), renderHelp(['retire']));
 	for (const [words] of commands) {
-		const shown = helpOf(words);
+		const shown = renderHelp(words);
 		t.regex(shown, /^Examples?: .*\n {2}\S/m, `${words.join(' ')} has an example`);
-		const found = facts(shown);
+		const found = extractHelpItems(shown);
 		t.true(found.length > 0, words.join(' '));
-		for (const fact of found.filter(one => one !== '-h, --help'))
-			t.true(manual.includes(fact), `${words.join(' ')}: ${fact}`);
+		for (const item of found.filter(one => one !== '-h, --help'))
+			t.true(manual.includes(item), `${words.join(' ')}: ${item}`);
 	}
 });
 
 test('hekafsd(8) contains hekafsd --help', async t => {
 	const manual = page('hekafsd.8');
-	const found = facts(await help('daemon/hekafsd.js'));
+	const found = extractHelpItems(await help('daemon/hekafsd.js'));
 	t.true(found.includes('--write-wait <s>'));
-	for (const fact of found) t.true(manual.includes(fact), fact);
+	for (const item of found) t.true(manual.includes(item), item);
 });
 
 // This file runs as dist/test/unit/cli/manual.test.js.
@@ -110,14 +110,14 @@ test('mount.hekafs(8) matches the options and exit codes of the mount helpers', 
 		const example = /^Example:\n {2}(.+)$/m.exec(stdout)?.[1];
 		t.true(example !== undefined && manual.includes(example), stdout);
 	}
-	for (const {long, value} of daemonModel().options)
+	for (const {long, value} of buildDaemonModel().options)
 		if (value !== undefined && long !== '--mountpoint')
 			t.true(manual.includes(` ${long.slice(2)}=<${value}> `), long);
-	const passedOver = [...readFileSync(helper('mount.hekafs'), 'utf8').matchAll(/^\t([^()\n]+)\) ;;$/gm)]
+	const ignored = [...readFileSync(helper('mount.hekafs'), 'utf8').matchAll(/^\t([^()\n]+)\) ;;$/gm)]
 		.flatMap(([, patterns]) => patterns!.split(' | '))
 		.filter(pattern => pattern !== "''");
-	t.deepEqual(passedOver, [...PASSED_OVER]);
-	const samples = PASSED_OVER.map(pattern => pattern.replace('*', 'a')).join();
+	t.deepEqual(ignored, [...IGNORED_MOUNT_OPTIONS]);
+	const samples = IGNORED_MOUNT_OPTIONS.map(pattern => pattern.replace('*', 'a')).join();
 	t.is(call('mount.hekafs', 'hekafs', '/nowhere', '-f', '-o', samples).status, 0);
 	const wrong = call('mount.hekafs', 'hekafs', '/nowhere', '-f', '-o', `${samples},noise`);
 	t.deepEqual([wrong.status, wrong.stderr.includes("'noise'")], [1, true]);
@@ -133,7 +133,7 @@ test('the setup commands in hekafs(7) appear in the tour, which a native test ru
 	const commands = blocks.flatMap(block => (block.kind === 'code' ? block.lines : []));
 	t.true(commands.length >= 4);
 	const tour = readFileSync(fileURLToPath(new URL('../../../../docs/TOUR.md', import.meta.url)), 'utf8');
-	const toured = new Set(documentedCommands(tour).map(({command}) => command));
+	const toured = new Set(parseDocumentedCommands(tour).map(({command}) => command));
 	for (const command of commands) t.true(toured.has(command), command);
 });
 

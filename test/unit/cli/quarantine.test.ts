@@ -18,13 +18,13 @@ import path from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {writeArchive} from '../../../src/backup/archive.ts';
 import {fullPath} from '../../../src/backup/scan.ts';
-import {putBack} from '../../../src/cli/quarantine.ts';
+import {restoreQuarantined} from '../../../src/cli/quarantine.ts';
 import {type QuarantineItem} from '../../../src/repair/quarantine-item.ts';
 
 const {signal} = new AbortController();
 
 /** Creates a tree, a directory outside it, and an archive of one path from a brick. */
-const prepared = async (
+const setUp = async (
 	t: ExecutionContext,
 	/** Bytes in latin1. */
 	name: string,
@@ -54,27 +54,27 @@ const prepared = async (
 	closeSync(fd);
 	const item = {...about, pathBytes: Buffer.from(name, 'latin1').toString('base64')} as QuarantineItem;
 	const restore = async (to?: string, replace?: (file: Buffer) => Promise<unknown>): Promise<string> =>
-		putBack(item, archive, root!, {to, replace}, signal);
+		restoreQuarantined(item, archive, root!, {to, replace}, signal);
 	return {root: root!, outside: outside!, restore};
 };
 
 test('restores a name that is not UTF-8', async t => {
-	const {root, restore} = await prepared(t, 'd/gr\xfcn', {kind: 'data', type: 'file'});
+	const {root, restore} = await setUp(t, 'd/gr\xfcn', {kind: 'data', type: 'file'});
 	await t.throwsAsync(restore(), {code: 'HEKAFS_REFUSED'}, 'its directory is missing');
 	mkdirSync(path.join(root, 'd'));
 	t.is(await restore(), path.join(root, 'd/gr\\xfcn'));
 	t.is(readFileSync(fullPath(root, 'd/gr\xfcn'), 'utf8'), 'lost');
 	await t.throwsAsync(restore(), {code: 'HEKAFS_REFUSED'}, 'the target exists');
-	const asked: Buffer[] = [];
-	await restore(undefined, async file => Promise.resolve(asked.push(file)));
-	t.deepEqual(asked, [fullPath(root, 'd/gr\xfcn')], 'the raw name, not the escaped one');
+	const checked: Buffer[] = [];
+	await restore(undefined, async file => Promise.resolve(checked.push(file)));
+	t.deepEqual(checked, [fullPath(root, 'd/gr\xfcn')], 'the raw name, not the escaped one');
 	await restore('d/other');
 	t.is(readFileSync(path.join(root, 'd/other'), 'utf8'), 'lost');
 	t.deepEqual(readdirSync(root), ['d']);
 });
 
 test('does not follow a symbolic link out of the tree', async t => {
-	const {root, outside, restore} = await prepared(t, 'd/f', {kind: 'data', type: 'file'});
+	const {root, outside, restore} = await setUp(t, 'd/f', {kind: 'data', type: 'file'});
 	symlinkSync(outside, path.join(root, 'd'));
 	await t.throwsAsync(restore(), {code: 'HEKAFS_REFUSED'});
 	await t.throwsAsync(restore('d/other'), {code: 'HEKAFS_REFUSED'});
@@ -82,7 +82,7 @@ test('does not follow a symbolic link out of the tree', async t => {
 });
 
 test('restores the mode of an existing directory and preserves its contents', async t => {
-	const {root, restore} = await prepared(t, 'd', {kind: 'metadata', type: 'directory'});
+	const {root, restore} = await setUp(t, 'd', {kind: 'metadata', type: 'directory'});
 	mkdirSync(path.join(root, 'd/e'), {recursive: true});
 	await restore();
 	t.is(statSync(path.join(root, 'd')).mode & 0o7777, 0o2750);
@@ -91,7 +91,7 @@ test('restores the mode of an existing directory and preserves its contents', as
 });
 
 test('restores the mode of the root directory', async t => {
-	const {root, restore} = await prepared(t, '', {kind: 'metadata', type: 'directory'});
+	const {root, restore} = await setUp(t, '', {kind: 'metadata', type: 'directory'});
 	t.is(await restore(), root);
 	t.is(statSync(root).mode & 0o7777, 0o2750);
 	t.deepEqual(readdirSync(root), []);

@@ -14,17 +14,17 @@ import {tmpdir} from 'node:os';
 import path from 'node:path';
 import test from 'ava';
 import {
-	absentAmong,
-	exitOfRestore,
-	missingAbove,
-	putVersion,
+	findMissingFiles,
+	restoreExitCode,
+	findMissingAncestors,
+	writeVersion,
 	withDirectories,
 } from '../../../src/cli/restore.ts';
-import {pathText} from '../../../src/journal/log.ts';
+import {escapePath} from '../../../src/journal/log.ts';
 
 const put = (root: string, file: string, content: string, isNew = false): boolean => {
 	const {uid, gid} = statSync(root);
-	return putVersion(root, file, {mode: 0o640, uid, gid}, {content: Buffer.from(content), isNew});
+	return writeVersion(root, file, {mode: 0o640, uid, gid}, {content: Buffer.from(content), isNew});
 };
 
 const modeOf = (file: string): string => (statSync(file).mode & 0o7777).toString(8);
@@ -37,7 +37,11 @@ test('missing directories are root-only until filled, and stay so if their mode 
 	mkdirSync(tenants);
 	chmodSync(tenants, 0o755);
 	const [acme, old, secret] = ['acme', 'acme/old', 'acme/secret'].map(name => path.join(tenants, name));
-	const missing = missingAbove([path.join(secret!, 'key'), path.join(old!, 'f'), path.join(tenants, 'g')]);
+	const missing = findMissingAncestors([
+		path.join(secret!, 'key'),
+		path.join(old!, 'f'),
+		path.join(tenants, 'g'),
+	]);
 	t.deepEqual(missing, [acme, old, secret]);
 	const gone = new Map(
 		[
@@ -46,10 +50,10 @@ test('missing directories are root-only until filled, and stay so if their mode 
 		].map(({path: of, mode}) => [of, {renamed: false, directory: {mode, uid, gid}}]),
 	);
 	gone.set(old!, {renamed: false} as never);
-	const said: string[] = [];
+	const lines: string[] = [];
 	const fail = new Error('no space');
 	const failed = withDirectories(root, missing, gone, {
-		say: line => said.push(line),
+		log: line => lines.push(line),
 		fill() {
 			t.deepEqual(missing.map(modeOf), ['700', '700', '700']);
 			throw fail;
@@ -57,13 +61,13 @@ test('missing directories are root-only until filled, and stay so if their mode 
 	});
 	t.is(await t.throwsAsync(failed), fail);
 	t.deepEqual(missing.map(modeOf), ['2755', '700', '510']);
-	t.is(said.length, 3);
-	t.regex(said[1]!, /acme\/old .* are unknown/);
+	t.is(lines.length, 3);
+	t.regex(lines[1]!, /acme\/old .* are unknown/);
 	rmSync(acme!, {recursive: true});
-	const closed = await withDirectories(root, missing, gone, {say: () => undefined, fill: () => undefined});
+	const closed = await withDirectories(root, missing, gone, {log: () => undefined, fill: () => undefined});
 	t.deepEqual(closed, [old]);
-	t.is(exitOfRestore(closed), 3);
-	t.is(exitOfRestore([]), 0);
+	t.is(restoreExitCode(closed), 3);
+	t.is(restoreExitCode([]), 0);
 });
 
 test('restores the other directories and prints the manual fix if one fails', async t => {
@@ -72,25 +76,25 @@ test('restores the other directories and prints the manual fix if one fails', as
 	const {uid, gid} = statSync(root);
 	const [a, b] = [path.join(root, 'a'), path.join(root, 'b')];
 	const gone = new Map([a, b].map(of => [of, {renamed: false, directory: {mode: 0o750, uid, gid}}]));
-	const said: string[] = [];
-	const making = withDirectories(root, [a, b], gone, {
-		say: line => said.push(line),
+	const lines: string[] = [];
+	const creating = withDirectories(root, [a, b], gone, {
+		log: line => lines.push(line),
 		fill: () => rmSync(b, {recursive: true}),
 	});
-	await t.throwsAsync(making, {code: 'HEKAFS_REFUSED'});
+	await t.throwsAsync(creating, {code: 'HEKAFS_REFUSED'});
 	t.is(modeOf(a), '750');
-	t.regex(said[0]!, new RegExp(`/b, still for root only.* chown ${uid}:${gid}, chmod 750`));
+	t.regex(lines[0]!, new RegExp(`/b, still for root only.* chown ${uid}:${gid}, chmod 750`));
 });
 
 test('refuses if a directory cannot be created', async t => {
 	const root = mkdtempSync(path.join(tmpdir(), 'hekafs-missing-'));
 	t.teardown(() => rmSync(root, {recursive: true, force: true}));
 	writeFileSync(path.join(root, 'file'), '');
-	const making = withDirectories(root, [path.join(root, 'file', 'd')], new Map(), {
-		say: () => undefined,
+	const creating = withDirectories(root, [path.join(root, 'file', 'd')], new Map(), {
+		log: () => undefined,
 		fill: () => undefined,
 	});
-	await t.throwsAsync(making, {code: 'HEKAFS_REFUSED'});
+	await t.throwsAsync(creating, {code: 'HEKAFS_REFUSED'});
 });
 
 test('replaces a file atomically and leaves no temporary file', t => {
@@ -116,21 +120,21 @@ test('does not follow a symbolic link that replaces a directory', async t => {
 	const file = path.join(root, 'sub', 'x.sh');
 	t.throws(() => put(root, file, 'evil'), {code: 'HEKAFS_REFUSED'});
 	const fill = (): void => undefined;
-	const making = withDirectories(root, [path.join(root, 'sub', 'd')], new Map(), {say: fill, fill});
-	await t.throwsAsync(making, {code: 'HEKAFS_REFUSED'});
+	const creating = withDirectories(root, [path.join(root, 'sub', 'd')], new Map(), {log: fill, fill});
+	await t.throwsAsync(creating, {code: 'HEKAFS_REFUSED'});
 	// The link replaces a new directory before its owner and mode are set.
 	const made = path.join(root, 'made');
 	const mode = modeOf(outside);
 	const {uid, gid} = statSync(root);
 	const gone = new Map([[made, {renamed: false, directory: {mode: 0o777, uid, gid}}]]);
-	const exchanged = withDirectories(root, [made], gone, {
-		say: () => undefined,
+	const swapped = withDirectories(root, [made], gone, {
+		log: () => undefined,
 		fill() {
 			rmSync(made, {recursive: true});
 			symlinkSync(outside, made);
 		},
 	});
-	await t.throwsAsync(exchanged, {code: 'HEKAFS_REFUSED'});
+	await t.throwsAsync(swapped, {code: 'HEKAFS_REFUSED'});
 	t.is(modeOf(outside), mode);
 	t.deepEqual(readdirSync(outside), []);
 });
@@ -162,12 +166,12 @@ test('finds missing files by their exact names and lists those it cannot restore
 		mode: 0o600,
 		uid: 1,
 		gid: 2,
-		path: pathText(name),
+		path: escapePath(name),
 		pathBytes: name.toString('base64'),
 		removed: true,
 		content: '',
 	}));
-	const {absent, left} = absentAmong(versions, {root, top: root});
+	const {absent, left} = findMissingFiles(versions, {root, top: root});
 	t.deepEqual(
 		absent.map(({file}) => path.relative(root, file)),
 		['a/mnt-my\\x2ddata.mount', 'gr\u00fcn'],
@@ -176,5 +180,5 @@ test('finds missing files by their exact names and lists those it cannot restore
 		left.map(each => each.path),
 		['link/x', 'a\\xff'],
 	);
-	t.is(exitOfRestore([], left), 3);
+	t.is(restoreExitCode([], left), 3);
 });

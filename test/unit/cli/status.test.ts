@@ -2,14 +2,14 @@
 import {readFileSync, writeFileSync} from 'node:fs';
 import test from 'ava';
 import {formatStatus} from '../../../src/cli/status-text.ts';
-import {painter} from '../../../src/cli/terminal.ts';
+import {createPainter} from '../../../src/cli/terminal.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {type StatusReport} from '../../../src/membership/report.ts';
 import {renderRows, textWidth, wrap} from '../../../src/util/text-table.ts';
 import {NODE_A, NODE_B, REPORT} from '../../support/http-node.ts';
 import {setOf} from '../../support/sets.ts';
 
-const plain = painter(false);
+const plain = createPainter(false);
 const golden = (name: string): URL => new URL(`../../../../test/golden/status/${name}.txt`, import.meta.url);
 
 const CONTACTS = [{uuid: NODE_B, version: '0.0.9', ageMs: 245_000}];
@@ -107,7 +107,7 @@ test('shows the file count, mirror reads, paused writes and peers that have not 
 	};
 	const members = REPORT.members.map(member => ({...member, joined: member.uuid === NODE_B}));
 	const gate = {...REPORT.gate, state: 'switching'} as const;
-	const text = formatStatus({...REPORT, copy, members, gate}, [], plain, 80);
+	const text = formatStatus({...REPORT, mirror: copy, members, gate}, [], plain, 80);
 	t.regex(text, /^Mount: +\/etc\/hekafs, epoch 1, 52 files, reading from the local mirror$/m);
 	t.regex(text, /^Health: .*writes paused/m);
 	t.regex(text, /^gamma +- +not-joined /m);
@@ -122,7 +122,7 @@ test('a node that has not joined claims nothing about its peers', t => {
 
 test('colour does not change the text or its alignment', t => {
 	for (const report of Object.values(REPORTS)) {
-		const coloured = formatStatus(report, CONTACTS, painter(true), 80);
+		const coloured = formatStatus(report, CONTACTS, createPainter(true), 80);
 		t.true(coloured.includes('\u001B['));
 		// oxlint-disable-next-line no-control-regex -- the codes are what is removed
 		t.is(coloured.replaceAll(/\u001B\[\d+m/g, ''), formatStatus(report, CONTACTS, plain, 80));

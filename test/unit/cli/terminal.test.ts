@@ -2,10 +2,15 @@
 import {spawnSync} from 'node:child_process';
 import {PassThrough} from 'node:stream';
 import test from 'ava';
-import {countText, progressOn, RateMeter, type Terminal} from '../../../src/cli/terminal.ts';
+import {
+	formatProgressCount,
+	createProgressDisplay,
+	RateMeter,
+	type Terminal,
+} from '../../../src/cli/terminal.ts';
 
 /** Creates a terminal that records its output. cli-progress draws only on a stream that claims to be a TTY. */
-const recording = (errIsTerminal: boolean): {terminal: Terminal; text: () => string} => {
+const createRecordingTerminal = (errIsTerminal: boolean): {terminal: Terminal; text: () => string} => {
 	let written = '';
 	const errStream = Object.assign(new PassThrough(), {
 		isTTY: true,
@@ -31,8 +36,8 @@ const recording = (errIsTerminal: boolean): {terminal: Terminal; text: () => str
 };
 
 test('prints one line per step in a pipe and drops repeats', t => {
-	const {terminal, text} = recording(false);
-	const progress = progressOn(terminal);
+	const {terminal, text} = createRecordingTerminal(false);
+	const progress = createProgressDisplay(terminal);
 	progress.step('take the lock', 1, 18);
 	progress.step('note: two servers', undefined, undefined);
 	progress.step('filling', 0, 10);
@@ -46,8 +51,8 @@ test('prints one line per step in a pipe and drops repeats', t => {
 });
 
 test('draws a bar with counts and rate on a terminal', async t => {
-	const {terminal, text} = recording(true);
-	const progress = progressOn(terminal);
+	const {terminal, text} = createRecordingTerminal(true);
+	const progress = createProgressDisplay(terminal);
 	progress.step('filling', 0, 12);
 	progress.step('filling', 6, 12);
 	await new Promise(resolve => setTimeout(resolve, 150));
@@ -59,18 +64,18 @@ test('draws a bar with counts and rate on a terminal', async t => {
 test('restarts the rate when the text changes', t => {
 	let nowMs = 0;
 	const meter = new RateMeter(() => nowMs);
-	t.is(meter.take('a', 5), undefined);
+	t.is(meter.sample('a', 5), undefined);
 	nowMs = 2000;
-	t.is(meter.take('a', 25), 10);
-	t.is(meter.take('b', 30), undefined);
-	t.is(meter.take('b', 40), undefined, 'no time has passed');
+	t.is(meter.sample('a', 25), 10);
+	t.is(meter.sample('b', 30), undefined);
+	t.is(meter.sample('b', 40), undefined, 'no time has passed');
 });
 
 test('formats progress counts', t => {
-	t.is(countText(undefined, undefined, undefined), '');
-	t.is(countText(3, undefined, undefined), '3');
-	t.is(countText(3, 18, undefined), '3 of 18');
-	t.is(countText(3, 18, 1.6), '3 done, 15 pending, 2/s');
+	t.is(formatProgressCount(undefined, undefined, undefined), '');
+	t.is(formatProgressCount(3, undefined, undefined), '3');
+	t.is(formatProgressCount(3, 18, undefined), '3 of 18');
+	t.is(formatProgressCount(3, 18, 1.6), '3 done, 15 pending, 2/s');
 });
 
 test('treats end of input at a prompt as an empty answer', t => {

@@ -71,12 +71,20 @@ test('applies the size limit of the overlay', async t => {
 
 test('refuses a missing file, and standard input without --as', async t => {
 	await using node = await startWithResults([ACCEPTED]);
-	for (const file of ['/nonexistent', '-']) t.is((await run(node, ['validate', file])).exitCode, EXIT.usage, file);
+	for (const file of ['/nonexistent', '-'])
+		t.is((await run(node, ['validate', file])).exitCode, EXIT.usage, file);
 });
 
 test('log names the validator that rejected a write', async t => {
 	const writer = {node: NODE_A, time: REPORT.time, uid: 4242, pid: 9, command: 'vi'};
-	const rejected = {operation: 'write', path: 'a.json', result: 'EINVAL', writes: 1, bytes: 3, validator: 'json.mjs'};
+	const rejected = {
+		operation: 'write',
+		path: 'a.json',
+		result: 'EINVAL',
+		writes: 1,
+		bytes: 3,
+		validator: 'json.mjs',
+	};
 	await using node = await startNode({
 		control: recordingControl([], async (_name, {line}) =>
 			Promise.resolve(line(JSON.stringify({kind: 'record', ...writer, ...rejected}))),

@@ -3,11 +3,11 @@ import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
-import {IdentityWatch, isStateOf} from '../../../src/daemon/identity.ts';
+import {UuidWatcher, ownsState} from '../../../src/daemon/identity.ts';
 import {NodeStateStore} from '../../../src/heal/node-state-store.ts';
-import {Node, type Ports} from '../../../src/heal/controller-state.ts';
+import {ControllerState, type ControllerPorts} from '../../../src/heal/controller-state.ts';
 import {type NodeState} from '../../../src/membership/node-state.ts';
-import {setIdOf} from '../../../src/membership/server-set.ts';
+import {computeSetId} from '../../../src/membership/server-set.ts';
 import {setOf, uuidOf} from '../../support/sample-set.ts';
 
 const SET = setOf(3, 1, 2);
@@ -17,16 +17,16 @@ const state: NodeState = {
 	set: SET,
 	closed: 0,
 	pending: null,
-	brick: {directory: '/b', port: 1, setId: setIdOf(SET)},
+	brick: {directory: '/b', port: 1, setId: computeSetId(SET)},
 	founding: false,
 	retired: null,
 };
 
 test('a state with a brick belongs to a server of its set, and one without to any node', t => {
-	t.true(isStateOf(uuidOf(1), state));
-	t.false(isStateOf(uuidOf(3), state));
-	t.true(isStateOf(uuidOf(3), {...state, brick: null}));
-	t.true(isStateOf(uuidOf(3), undefined));
+	t.true(ownsState(uuidOf(1), state));
+	t.false(ownsState(uuidOf(3), state));
+	t.true(ownsState(uuidOf(3), {...state, brick: null}));
+	t.true(ownsState(uuidOf(3), undefined));
 });
 
 test('the recorded node owns a joining or retired brick even if it is not in the set', t => {
@@ -34,23 +34,23 @@ test('the recorded node owns a joining or retired brick even if it is not in the
 	t.teardown(() => rmSync(directory, {recursive: true}));
 	const stateStore = new NodeStateStore(directory);
 	// The cast is safe because no other port is used.
-	const node = new Node(uuidOf(3), {stateStore, now: () => 0} as unknown as Ports);
+	const node = new ControllerState(uuidOf(3), {stateStore, now: () => 0} as unknown as ControllerPorts);
 	node.setState(state);
-	t.true(isStateOf(uuidOf(3), stateStore.read()));
-	t.false(isStateOf(uuidOf(1), stateStore.read()), 'a different server of the set');
+	t.true(ownsState(uuidOf(3), stateStore.read()));
+	t.false(ownsState(uuidOf(1), stateStore.read()), 'a different server of the set');
 });
 
 test("switches to glusterd's new UUID only if the node has no brick", async t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-identity-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
-	const places = {backend: {kind: 'gluster'}, glusterdDir: directory} as const;
+	const sources = {backend: {kind: 'gluster'}, glusterdDir: directory} as const;
 	writeFileSync(join(directory, 'glusterd.info'), `UUID=${uuidOf(2)}\n`);
-	const same = new IdentityWatch(places, uuidOf(2), () => undefined);
-	const serving = new IdentityWatch(places, uuidOf(1), () => state);
-	const other = new IdentityWatch(places, uuidOf(1), () => ({...state, brick: null}));
-	let told = 0;
-	for (const watch of [same, serving]) void watch.changed.then(() => told++);
+	const same = new UuidWatcher(sources, uuidOf(2), () => undefined);
+	const serving = new UuidWatcher(sources, uuidOf(1), () => state);
+	const other = new UuidWatcher(sources, uuidOf(1), () => ({...state, brick: null}));
+	let notifications = 0;
+	for (const watch of [same, serving]) void watch.changed.then(() => notifications++);
 	t.is(await other.changed, 'renamed');
-	t.is(told, 0);
+	t.is(notifications, 0);
 	for (const watch of [same, serving, other]) watch.stop();
 });

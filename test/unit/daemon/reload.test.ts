@@ -3,35 +3,35 @@ import test from 'ava';
 import {mkdtempSync, readFileSync, rmSync, statSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
-import {type Left} from '../../../src/daemon/compose.ts';
-import {differenceOf, noteLeft, takeLeft} from '../../../src/daemon/reexec.ts';
+import {type DaemonHandover} from '../../../src/daemon/compose.ts';
+import {findIncompatibleChange, saveHandover, loadHandover} from '../../../src/daemon/reexec.ts';
 import {readSettings} from '../../../src/settings/config.ts';
 import {type Setting} from '../../../src/settings/config-sources.ts';
 import {O, openat} from '../../../src/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
-import {descriptorsTo} from '../../support/descriptors.ts';
+import {countDescriptors} from '../../support/descriptors.ts';
 
 const settings = (...args: string[]): readonly Setting[] =>
 	readSettings(['--config', '/dev/null', ...args], {}).settings;
 
 test('allows a reload if only tunable settings changed', t => {
-	t.is(differenceOf(settings(), settings('--workers', '7')), undefined);
+	t.is(findIncompatibleChange(settings(), settings('--workers', '7')), undefined);
 });
 
 test('allows a reload if a path is unchanged but comes from another source', t => {
-	t.is(differenceOf(settings(), settings('--mountpoint', '/etc/hekafs')), undefined);
+	t.is(findIncompatibleChange(settings(), settings('--mountpoint', '/etc/hekafs')), undefined);
 });
 
 test('refuses a reload if the backend changed', t => {
 	t.is(
-		differenceOf(settings(), settings('--backend', 'local:/srv/a b')),
+		findIncompatibleChange(settings(), settings('--backend', 'local:/srv/a b')),
 		'backend changed from gluster to local:/srv/a b',
 	);
 });
 
 test('compares whole paths, even if they contain consecutive spaces', t => {
 	t.is(
-		differenceOf(settings('--state', '/srv/a  b'), settings('--state', '/srv/a  c')),
+		findIncompatibleChange(settings('--state', '/srv/a  b'), settings('--state', '/srv/a  c')),
 		'state changed from /srv/a  b to /srv/a  c',
 	);
 });
@@ -50,21 +50,21 @@ test.serial('loads a handover in a known format, and closes the descriptors of a
 	// reused it.
 	const fd = openat(AT_FDCWD, cstring(held), O.CREAT | O.WRONLY | O.CLOEXEC, 0o600);
 	// The cast omits the fields that hold no descriptors.
-	const left = {overlay: {session: {fd}, handles: [{fd: -1}], staged: []}} as unknown as Left;
+	const handover = {overlay: {session: {fd}, handles: [{fd: -1}], staged: []}} as unknown as DaemonHandover;
 
-	const said: string[] = [];
-	const take = (): Left | undefined => takeLeft(text => said.push(text));
+	const logged: string[] = [];
+	const load = (): DaemonHandover | undefined => loadHandover(text => logged.push(text));
 
-	t.is(take(), undefined);
-	noteLeft(run, left);
-	t.deepEqual(take(), left);
+	t.is(load(), undefined);
+	saveHandover(run, handover);
+	t.deepEqual(load(), handover);
 	t.is(statSync(file).size, 0);
-	t.is(take(), undefined, 'the handover is loaded only once');
+	t.is(load(), undefined, 'the handover is loaded only once');
 
-	noteLeft(run, left);
+	saveHandover(run, handover);
 	writeFileSync(file, JSON.stringify({...JSON.parse(readFileSync(file, 'utf8')), format: 1e9}));
-	t.is(descriptorsTo(held), 1);
-	t.is(take(), undefined);
-	t.is(descriptorsTo(held), 0);
-	t.regex(said.join(), /^cannot take over .*another version/);
+	t.is(countDescriptors(held), 1);
+	t.is(load(), undefined);
+	t.is(countDescriptors(held), 0);
+	t.regex(logged.join(), /^cannot take over .*another version/);
 });

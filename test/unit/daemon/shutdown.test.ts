@@ -1,27 +1,27 @@
 import {readFileSync} from 'node:fs';
 import test from 'ava';
-import {STOP_DEADLINE_MS, stopParts} from '../../../src/daemon/shutdown.ts';
+import {STOP_DEADLINE_MS, stopComponents} from '../../../src/daemon/shutdown.ts';
 
 test('stops components in order, and logs and skips those that fail or hang', async t => {
-	const ended: string[] = [];
-	const told: string[] = [];
-	await stopParts(
-		text => told.push(text),
+	const stopped: string[] = [];
+	const logged: string[] = [];
+	await stopComponents(
+		text => logged.push(text),
 		{
-			first: () => void ended.push('first'),
+			first: () => void stopped.push('first'),
 			fails: () => Promise.reject(new Error('no')),
 			throws: () => {
 				throw new Error('not at all');
 			},
 			hangs: () => new Promise(() => undefined),
-			last: () => void ended.push('last'),
+			last: () => void stopped.push('last'),
 		},
 		50,
 	);
-	t.deepEqual(ended, ['first', 'last']);
-	t.is(told.length, 3);
+	t.deepEqual(stopped, ['first', 'last']);
+	t.is(logged.length, 3);
 	t.regex(
-		told.join('\n'),
+		logged.join('\n'),
 		/^stopping fails: .*no\nstopping throws: .*not at all\nstopping hangs: timed out after 50 ms$/s,
 	);
 });

@@ -2,7 +2,7 @@ import {getEventListeners, once} from 'node:events';
 import {createServer} from 'node:http';
 import {type AddressInfo, createServer as createTcpServer} from 'node:net';
 import test from 'ava';
-import {askAddress, type AskOptions, askPeer} from '../../../src/discovery/peer-http.ts';
+import {pollAddress, type PeerPollOptions, pollPeer} from '../../../src/discovery/peer-http.ts';
 import {type PeerAnswer} from '../../../src/membership/peer-answer.ts';
 import {
 	listenAsNodeA,
@@ -12,16 +12,16 @@ import {
 	REPORT,
 	startNode,
 } from '../../support/http-node.ts';
-import {credentialsOf, newKey, NOW, withKey} from '../../support/keys.ts';
-import {reportOf, uuidOf} from '../../support/sets.ts';
+import {memoryCredentials, newKey, NOW, withKey} from '../../support/keys.ts';
+import {makeNodeReport, uuidOf} from '../../support/sets.ts';
 
 const {b: credentials} = await memberCredentials();
 const report = {...REPORT, keyring: credentials.keyring.digest};
 const json = JSON.stringify(report);
 const {signal} = new AbortController();
 
-const ask = async (port: number, options: Partial<AskOptions> = {}): Promise<PeerAnswer> =>
-	askAddress(
+const poll = async (port: number, options: Partial<PeerPollOptions> = {}): Promise<PeerAnswer> =>
+	pollAddress(
 		{uuid: NODE_A, address: '127.0.0.1', port},
 		{credentials, signal, timeoutMs: 30_000, ...options},
 	);
@@ -33,21 +33,21 @@ test('returns the report of a member', async t => {
 		t.is(request.url, '/v1/peer/status');
 		response.end(json);
 	});
-	const answer = await ask(port);
+	const answer = await poll(port);
 	t.like(answer, {kind: 'report', report, address: '127.0.0.1'});
 });
 
 test('leaves no listener on a long-lived abort signal', async t => {
 	const lasting = new AbortController().signal;
 	const port = await listenAsNodeA(t, (_request, response) => response.end(json));
-	await askAddress({uuid: NODE_A, address: '127.0.0.1', port}, {credentials, signal: lasting});
+	await pollAddress({uuid: NODE_A, address: '127.0.0.1', port}, {credentials, signal: lasting});
 	t.deepEqual(getEventListeners(lasting, 'abort'), []);
 	// Node stores the signals derived by AbortSignal.any under this symbol.
 	const derived = Object.getOwnPropertySymbols(lasting).filter(symbol =>
 		/dependant/i.test(symbol.description ?? ''),
 	);
 	t.deepEqual(derived, []);
-	const gone = await askAddress(
+	const gone = await pollAddress(
 		{uuid: NODE_A, address: '127.0.0.1', port},
 		{credentials, signal: AbortSignal.abort()},
 	);
@@ -60,11 +60,11 @@ test('is silent if the connection is refused', async t => {
 	const {port} = server.address() as AddressInfo;
 	server.close();
 	await once(server, 'close');
-	t.regex(problem(await ask(port)), /^silent: 127.0.0.1:\d+: .*ECONNREFUSED/);
+	t.regex(problem(await poll(port)), /^silent: 127.0.0.1:\d+: .*ECONNREFUSED/);
 });
 
 test('is silent if the name does not resolve', async t => {
-	const answer = await askAddress(
+	const answer = await pollAddress(
 		{uuid: NODE_A, address: 'no.such.invalid', port: 80},
 		{credentials, signal, timeoutMs: 5000},
 	);
@@ -74,7 +74,7 @@ test('is silent if the name does not resolve', async t => {
 test('times out if the peer accepts but never responds', async t => {
 	const port = await listenAsNodeA(t, () => undefined);
 	const start = performance.now();
-	t.regex(problem(await ask(port, {timeoutMs: 300})), /^silent: .*no complete response within 300 ms/);
+	t.regex(problem(await poll(port, {timeoutMs: 300})), /^silent: .*no complete response within 300 ms/);
 	t.true(performance.now() - start < 10_000);
 });
 
@@ -82,7 +82,7 @@ test('times out if the response never ends', async t => {
 	const port = await listenAsNodeA(t, (_request, response) => {
 		response.write('{');
 	});
-	t.regex(problem(await ask(port, {timeoutMs: 1500})), /^silent: .*no complete response within 1500 ms/);
+	t.regex(problem(await poll(port, {timeoutMs: 1500})), /^silent: .*no complete response within 1500 ms/);
 });
 
 test('times out if the response trickles in', async t => {
@@ -90,7 +90,7 @@ test('times out if the response trickles in', async t => {
 		const timer = setInterval(() => response.write(' '), 10);
 		response.on('close', () => clearInterval(timer));
 	});
-	t.regex(problem(await ask(port, {timeoutMs: 1500})), /^silent: .*no complete response/);
+	t.regex(problem(await poll(port, {timeoutMs: 1500})), /^silent: .*no complete response/);
 });
 
 test('closes the connection when a response exceeds the size limit', async t => {
@@ -106,7 +106,7 @@ test('closes the connection when a response exceeds the size limit', async t => 
 		more();
 	});
 	t.regex(
-		problem(await ask(port, {timeoutMs: 30_000})),
+		problem(await poll(port, {timeoutMs: 30_000})),
 		/^invalid: .*the response has more than 262144 bytes$/,
 	);
 	await done;
@@ -119,13 +119,13 @@ test('rejects garbage, an empty body, redirects and other status codes', async t
 	const port = await listenAsNodeA(t, (_request, response) => {
 		response.writeHead(status, {location: '/v1/status'}).end(body);
 	});
-	t.regex(problem(await ask(port)), /^invalid: .*not JSON/);
+	t.regex(problem(await poll(port)), /^invalid: .*not JSON/);
 	body = Buffer.from([0xff, 0xfe, 0x00]);
-	t.regex(problem(await ask(port)), /^invalid: .*not UTF-8/);
+	t.regex(problem(await poll(port)), /^invalid: .*not UTF-8/);
 	body = '';
-	t.regex(problem(await ask(port)), /^invalid: .*empty/);
+	t.regex(problem(await poll(port)), /^invalid: .*empty/);
 	body = json;
-	for (status of [204, 302, 404, 500]) t.regex(problem(await ask(port)), new RegExp(`status ${status}$`));
+	for (status of [204, 302, 404, 500]) t.regex(problem(await poll(port)), new RegExp(`status ${status}$`));
 });
 
 test('returns no report from a server that does not speak HTTP', async t => {
@@ -135,30 +135,30 @@ test('returns no report from a server that does not speak HTTP', async t => {
 	}).listen(0, '127.0.0.1');
 	await once(server, 'listening');
 	t.teardown(() => server.close());
-	const answer = await ask((server.address() as AddressInfo).port);
+	const answer = await poll((server.address() as AddressInfo).port);
 	t.not(answer.kind, 'report');
 });
 
 test('rejects the report of another node', async t => {
 	const port = await listenAsNodeA(t, (_request, response) =>
-		response.end(JSON.stringify(reportOf(2, null))),
+		response.end(JSON.stringify(makeNodeReport(2, null))),
 	);
-	t.regex(problem(await ask(port)), /^invalid: .*expected node 11111111-.*report is from node 00000002-/);
+	t.regex(problem(await poll(port)), /^invalid: .*expected node 11111111-.*report is from node 00000002-/);
 });
 
 test('returns the first report of several addresses, and prefers an invalid response to none', async t => {
 	const port = await listenAsNodeA(t, (_request, response) => response.end(json));
 	const peer = {uuid: NODE_A, port};
-	t.like(await askPeer({...peer, addresses: ['127.9.9.9', '127.0.0.1']}, {credentials, signal}), {
+	t.like(await pollPeer({...peer, addresses: ['127.9.9.9', '127.0.0.1']}, {credentials, signal}), {
 		kind: 'report',
 		address: '127.0.0.1',
 	});
-	const other = await askPeer(
+	const other = await pollPeer(
 		{uuid: NODE_B, port, addresses: ['127.9.9.9', '127.0.0.1', '127.9.9.8']},
 		{credentials, signal},
 	);
 	t.like(other, {kind: 'invalid', address: '127.0.0.1'});
-	t.like(await askPeer({...peer, addresses: []}, {credentials, signal}), {
+	t.like(await pollPeer({...peer, addresses: []}, {credentials, signal}), {
 		kind: 'silent',
 		problem: 'no address is known',
 	});
@@ -170,7 +170,7 @@ test('tries the next address when one hangs', async t => {
 		if (!hang) response.end(json);
 		hang = false;
 	});
-	const answer = await askPeer(
+	const answer = await pollPeer(
 		{uuid: NODE_A, port, addresses: ['127.0.0.1', '127.0.0.1']},
 		{credentials, signal, timeoutMs: 4000},
 	);
@@ -180,27 +180,30 @@ test('tries the next address when one hangs', async t => {
 test('returns at once when aborted', async t => {
 	const port = await listenAsNodeA(t, () => undefined);
 	const controller = new AbortController();
-	const asking = askPeer(
+	const polling = pollPeer(
 		{uuid: NODE_A, port, addresses: ['127.0.0.1', '127.0.0.1']},
 		{credentials, signal: controller.signal, timeoutMs: 60_000},
 	);
 	controller.abort(new Error('stopping'));
-	t.regex(problem(await asking), /^silent: .*stopping/);
+	t.regex(problem(await polling), /^silent: .*stopping/);
 });
 
 test('rejects a clear-text report of version 0.2', async t => {
 	const server = createServer((_request, response) => response.end(json)).listen(0, '127.0.0.1');
 	await once(server, 'listening');
 	t.teardown(() => server.close());
-	t.regex(problem(await ask((server.address() as AddressInfo).port)), /^untrusted: .*does not use TLS.*0\.2/);
+	t.regex(
+		problem(await poll((server.address() as AddressInfo).port)),
+		/^untrusted: .*does not use TLS.*0\.2/,
+	);
 });
 
 test('rejects a report from an unlisted key, even if that node trusts this one', async t => {
 	const key = await newKey();
 	// Its own replica lists its key, under a signature that this node cannot verify.
 	const forged = withKey(credentials.keyring, NODE_A, key, key);
-	await using node = await startNode({credentials: credentialsOf(key, forged)});
-	t.like(await ask(node.port, {credentials: (await memberCredentials()).b}), {
+	await using node = await startNode({credentials: memoryCredentials(key, forged)});
+	t.like(await poll(node.port, {credentials: (await memberCredentials()).b}), {
 		kind: 'untrusted',
 		has: 'keyring',
 	});
@@ -208,7 +211,7 @@ test('rejects a report from an unlisted key, even if that node trusts this one',
 
 test('names the member that responds at the address of another', async t => {
 	await using node = await startNode();
-	const answer = await askAddress(
+	const answer = await pollAddress(
 		{uuid: NODE_B, address: '127.0.0.1', port: node.port},
 		{credentials, signal, timeoutMs: 30_000},
 	);
@@ -219,8 +222,8 @@ test('a node that missed a rotation learns the new key, and gets the report at o
 	const {a, b} = await memberCredentials();
 	const next = await newKey();
 	const rotated = withKey(a.keyring, NODE_A, next, a.key).revoke(a.key.fingerprint, 'replaced', next, NOW);
-	await using node = await startNode({credentials: credentialsOf(next, rotated)});
-	t.is((await ask(node.port, {credentials: b})).kind, 'report');
+	await using node = await startNode({credentials: memoryCredentials(next, rotated)});
+	t.is((await poll(node.port, {credentials: b})).kind, 'report');
 	t.is(b.keyring.digest, rotated.digest);
 });
 
@@ -228,20 +231,23 @@ test('a new member introduces itself to a node that missed its join', async t =>
 	const {a, b} = await memberCredentials();
 	const key = await newKey();
 	await using node = await startNode({credentials: a});
-	const newcomer = credentialsOf(key, withKey(b.keyring, uuidOf(3), key, b.key));
-	t.is((await ask(node.port, {credentials: newcomer})).kind, 'report');
-	t.is(a.keyring.ownerOf(key.fingerprint), uuidOf(3));
+	const newcomer = memoryCredentials(key, withKey(b.keyring, uuidOf(3), key, b.key));
+	t.is((await poll(node.port, {credentials: newcomer})).kind, 'report');
+	t.is(a.keyring.findOwner(key.fingerprint), uuidOf(3));
 });
 
 test('a removed node gets no report, but learns of its removal', async t => {
 	const {a, b} = await memberCredentials();
 	a.keyring = a.keyring.revoke(b.key.fingerprint, 'removed', a.key, NOW);
 	await using node = await startNode({credentials: a});
-	t.is((await ask(node.port, {credentials: b})).kind, 'untrusted');
+	t.is((await poll(node.port, {credentials: b})).kind, 'untrusted');
 	t.is(b.keyring.find(b.key.fingerprint)?.revocation?.cause, 'removed');
 });
 
 test('a server with an unlisted key may send only a short keyring', async t => {
 	const port = await listenAsNodeA(t, (_request, response) => response.end(' '.repeat(300_000)));
-	t.regex(problem(await ask(port, {credentials: credentialsOf(await newKey())})), /more than 262144 bytes/);
+	t.regex(
+		problem(await poll(port, {credentials: memoryCredentials(await newKey())})),
+		/more than 262144 bytes/,
+	);
 });

@@ -70,7 +70,7 @@ test('omits invalid names but keeps the member', t => {
 });
 
 test('reports malformed or truncated output as a problem, never as a shorter list', t => {
-	const whole = wrap(`<peerStatus>${peer(2)}${peer(3)}</peerStatus>`);
+	const complete = wrap(`<peerStatus>${peer(2)}${peer(3)}</peerStatus>`);
 	const bad = [
 		'',
 		'Number of Peers: 0\n',
@@ -79,11 +79,12 @@ test('reports malformed or truncated output as a problem, never as a shorter lis
 		wrap('<peerStatus><peer/></peerStatus>'),
 		wrap(`<peerStatus>${peer(2, {uuid: 'h2'})}</peerStatus>`),
 		wrap(`<peerStatus>${peer(2)}`),
-		`<!DOCTYPE x [<!ENTITY a "b">]>${whole}`,
-		whole.replace('<peerStatus>', '<peerStatus><a>').replace('</peerStatus>', '</a></peerStatus>'),
+		`<!DOCTYPE x [<!ENTITY a "b">]>${complete}`,
+		complete.replace('<peerStatus>', '<peerStatus><a>').replace('</peerStatus>', '</a></peerStatus>'),
 	];
 	for (const text of bad) t.is(parse(text).kind, 'problem', text);
-	for (let n = 0; n < whole.trimEnd().length; n++) t.is(parse(whole.slice(0, n)).kind, 'problem', String(n));
+	for (let n = 0; n < complete.trimEnd().length; n++)
+		t.is(parse(complete.slice(0, n)).kind, 'problem', String(n));
 });
 
 test('rejects oversized output', t => {

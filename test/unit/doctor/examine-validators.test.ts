@@ -2,7 +2,14 @@
 import test from 'ava';
 import {type Observations} from '../../../src/doctor/observations.ts';
 import {type StatusReport} from '../../../src/membership/report.ts';
-import {BETA, codes, GAMMA, only, reportOf, seen} from '../../support/doctor-seen.ts';
+import {
+	BETA,
+	findingCodes,
+	GAMMA,
+	onlyFinding,
+	doctorReport,
+	asObserved,
+} from '../../support/doctor-observations.ts';
 
 type Digests = Readonly<Record<string, string | undefined>>;
 
@@ -24,17 +31,17 @@ const buildPlugins = (digests: Digests): StatusReport['plugins'] => ({
 const withValidators = (local: Digests, onBeta: Partial<StatusReport>): Partial<Observations> => {
 	const plugins = buildPlugins(local);
 	return {
-		report: seen(reportOf({plugins})),
-		members: seen([
-			{...BETA, report: seen(reportOf({node: {uuid: BETA.uuid, hostname: 'beta'}, ...onBeta}))},
-			{...GAMMA, report: seen(reportOf({node: {uuid: GAMMA.uuid, hostname: 'gamma'}, plugins}))},
+		report: asObserved(doctorReport({plugins})),
+		members: asObserved([
+			{...BETA, report: asObserved(doctorReport({node: {uuid: BETA.uuid, hostname: 'beta'}, ...onBeta}))},
+			{...GAMMA, report: asObserved(doctorReport({node: {uuid: GAMMA.uuid, hostname: 'gamma'}, plugins}))},
 		]),
 	};
 };
 
 test('names missing, extra and modified validators', t => {
 	const plugins = buildPlugins({same: '1', modified: '3', extra: '4'});
-	t.like(only(withValidators({same: '1', modified: '2', local: '5'}, {plugins})), {
+	t.like(onlyFinding(withValidators({same: '1', modified: '2', local: '5'}, {plugins})), {
 		code: 'validators-differ',
 		severity: 'warning',
 		subject: BETA.uuid,
@@ -44,11 +51,14 @@ test('names missing, extra and modified validators', t => {
 });
 
 test('warns of a node without any plugins', t => {
-	t.deepEqual(codes(withValidators({a: '1'}, {plugins: null})), ['validators-differ']);
+	t.deepEqual(findingCodes(withValidators({a: '1'}, {plugins: null})), ['validators-differ']);
 });
 
 test('does not warn if validators are equal, a digest is unknown, or the node is starting', t => {
-	t.deepEqual(codes(withValidators({a: '1', b: '2'}, {plugins: buildPlugins({b: '2', a: '1'})})), []);
-	t.deepEqual(codes(withValidators({a: '1'}, {plugins: buildPlugins({a: undefined})})), []);
-	t.deepEqual(codes(withValidators({a: '1'}, {reasons: [{code: 'starting', text: '', remedy: ''}]})), []);
+	t.deepEqual(findingCodes(withValidators({a: '1', b: '2'}, {plugins: buildPlugins({b: '2', a: '1'})})), []);
+	t.deepEqual(findingCodes(withValidators({a: '1'}, {plugins: buildPlugins({a: undefined})})), []);
+	t.deepEqual(
+		findingCodes(withValidators({a: '1'}, {reasons: [{code: 'starting', text: '', remedy: ''}]})),
+		[],
+	);
 });

@@ -8,12 +8,12 @@ import {
 	maskPlugins,
 	maskSecrets,
 } from '../../../src/doctor/mask.ts';
-import {repairFailed} from '../../../src/repair/split-brain-repair.ts';
-import {rejectionText} from '../../../src/plugins/validators.ts';
+import {describeRepairFailure} from '../../../src/repair/split-brain-repair.ts';
+import {formatRejection} from '../../../src/plugins/validators.ts';
 
 const OPTIONS: MaskOptions = {
-	shown: ['/run/hekafs', '/var/lib/hekafs', '/var/log/hekafs'],
-	trees: ['/etc/hekafs', '/var/lib/hekafs/bricks/0123456789abcdef', '/run/hekafs/gen'],
+	safeDirectories: ['/run/hekafs', '/var/lib/hekafs', '/var/log/hekafs'],
+	dataDirectories: ['/etc/hekafs', '/var/lib/hekafs/bricks/0123456789abcdef', '/run/hekafs/gen'],
 };
 const HEX = '0123456789abcdef'.repeat(4);
 
@@ -80,20 +80,26 @@ test('preserves the structure of JSON values', t => {
 
 const HEAD = '2026-01-02T03:04:05.000Z hekafsd: ';
 const JOURNAL_HEAD = '2026-01-02T03:04:05+0000 host-1 hekafsd[12]: ';
-const own = (line: string): string => maskLog(`${line}\n`, OPTIONS, 'hekafsd').trimEnd();
+const maskDaemonLine = (line: string): string => maskLog(`${line}\n`, OPTIONS, 'hekafsd').trimEnd();
 
 test('masks file names in daemon log lines about rejections, plugins and repairs', t => {
 	const rejection = {timeMs: 0, path: Buffer.from('acme/uid range'), validator: 'ids', message: 'acme: 7'};
 	for (const head of [HEAD, JOURNAL_HEAD]) {
-		t.is(own(head + rejectionText({...rejection, uid: 0, fh: undefined})), `${head}refused ‹path›`);
-		t.is(own(`${head}hook reload says: acme has no ids`), `${head}hook ‹path›`);
-		t.is(own(`${head}failed: no such file: acme/ids is gone`), `${head}failed: no such file: ‹path›`);
+		t.is(
+			maskDaemonLine(head + formatRejection({...rejection, uid: 0, fh: undefined})),
+			`${head}refused ‹path›`,
+		);
+		t.is(maskDaemonLine(`${head}hook reload says: acme has no ids`), `${head}hook ‹path›`);
+		t.is(
+			maskDaemonLine(`${head}failed: no such file: acme/ids is gone`),
+			`${head}failed: no such file: ‹path›`,
+		);
 		for (const line of [
 			'gate refusing: config server h2 has no marker: .hekafs/markers/11111111-1111-4111-8111-111111111111 is missing',
 			'step 3 of 12, closeGate: 1/2 done, see .hekafs/set.',
 			'generation 2 in use, epoch 3',
 		])
-			t.is(own(head + line), head + line);
+			t.is(maskDaemonLine(head + line), head + line);
 	}
 });
 
@@ -104,8 +110,8 @@ test('recognizes the prefix of every log call in the plugin and repair sources',
 		...readFileSync(new URL(file, source), 'utf8').matchAll(/\blog\(\s*[`'"]([^`'"]+)/g),
 	]);
 	t.true(texts.length > 15);
-	for (const [, text] of texts) t.regex(own(HEAD + text!), /^\S+ hekafsd: [a-z ]+ ‹path›$/, text);
-	t.regex(own(HEAD + repairFailed(new Error('acme'))), / ‹path›$/);
+	for (const [, text] of texts) t.regex(maskDaemonLine(HEAD + text!), /^\S+ hekafsd: [a-z ]+ ‹path›$/, text);
+	t.regex(maskDaemonLine(HEAD + describeRepairFailure(new Error('acme'))), / ‹path›$/);
 });
 
 test('retains only names and counters in a plugin report', t => {

@@ -4,9 +4,9 @@ import {type AddressInfo} from 'node:net';
 import test from 'ava';
 import {diagnose} from '../../../src/doctor/diagnose.ts';
 import {identifyHolders, probeAddresses} from '../../../src/doctor/observe-keys.ts';
-import {everybody, seeMembers, type MemberQuery} from '../../../src/doctor/observe-members.ts';
-import {listeningPorts, tryPorts, withReach} from '../../../src/doctor/observe-network.ts';
-import {HEALTHY, reportOf, seen} from '../../support/doctor-seen.ts';
+import {listOtherNodes, observeMembers, type MemberQuery} from '../../../src/doctor/observe-members.ts';
+import {parseListeningPorts, probePorts, withReachHandler} from '../../../src/doctor/observe-network.ts';
+import {HEALTHY, doctorReport, asObserved} from '../../support/doctor-observations.ts';
 import {
 	memberCredentials,
 	NODE_A,
@@ -17,10 +17,10 @@ import {
 	startNode,
 	type HttpNode,
 } from '../../support/http-node.ts';
-import {credentialsOf, newKey} from '../../support/keys.ts';
+import {memoryCredentials, newKey} from '../../support/keys.ts';
 
 const {b: credentials} = await memberCredentials();
-const asking = (node: Pick<HttpNode, 'port'>, changes: Partial<MemberQuery> = {}): MemberQuery => ({
+const buildQuery = (node: Pick<HttpNode, 'port'>, changes: Partial<MemberQuery> = {}): MemberQuery => ({
 	self: NODE_B,
 	set: null,
 	peerPort: node.port,
@@ -33,9 +33,9 @@ const MEMBER = {uuid: NODE_A, addresses: ['127.0.0.1']};
 
 test('measures a clock skew of one hour from the time in a report', async t => {
 	await using node = await startNode({
-		report: () => reportOf({time: new Date(Date.now() + 3_600_000).toISOString()}),
+		report: () => doctorReport({time: new Date(Date.now() + 3_600_000).toISOString()}),
 	});
-	const [member] = await seeMembers([MEMBER], asking(node));
+	const [member] = await observeMembers([MEMBER], buildQuery(node));
 	const clock = member!.clock.kind === 'seen' ? member!.clock.value : undefined;
 	t.true(Math.abs(clock!.aheadMs - 3_600_000) <= clock!.uncertaintyMs + 10);
 	t.is(member!.http.result, 'open');
@@ -43,7 +43,7 @@ test('measures a clock skew of one hour from the time in a report', async t => {
 		...HEALTHY,
 		self: {...HEALTHY.self, uuid: NODE_B},
 		addresses: [],
-		members: seen([{...member!, glusterd: {port: 24_007, result: 'open', problem: ''}}]),
+		members: asObserved([{...member!, glusterd: {port: 24_007, result: 'open', problem: ''}}]),
 	});
 	t.deepEqual(
 		findings.map(({code, subject}) => [code, subject]),
@@ -53,28 +53,31 @@ test('measures a clock skew of one hour from the time in a report', async t => {
 
 test('sends a reachability request unless this node has no key', async t => {
 	await using node = await startNode();
-	const [asked] = await seeMembers([MEMBER], asking(node));
+	const [asked] = await observeMembers([MEMBER], buildQuery(node));
 	t.is(asked!.reach.kind, 'seen');
 	t.deepEqual(node.calls, [{name: 'reach', request: {from: NODE_B, ports: [8080]}}]);
-	const [without] = await seeMembers([MEMBER], asking(node, {credentials: undefined}));
+	const [without] = await observeMembers([MEMBER], buildQuery(node, {credentials: undefined}));
 	t.is(without!.reach.kind, 'unseen');
 	t.is(node.calls.length, 1);
 });
 
 test('a peer that does not list this node is identified by its public report', async t => {
 	await using node = await startNode();
-	const [member] = await seeMembers([MEMBER], asking(node, {credentials: credentialsOf(await newKey())}));
+	const [member] = await observeMembers(
+		[MEMBER],
+		buildQuery(node, {credentials: memoryCredentials(await newKey())}),
+	);
 	t.like(member, {listed: 'never', has: 'keyring', claim: {uuid: NODE_A, peers: [NODE_B, NODE_C]}});
 });
 
 test('a listener without TLS is an old hekafsd only if it serves a status report', async t => {
 	for (const [body, version] of [
-		[JSON.stringify(reportOf({version: '0.2.0'})), '0.2.0'],
+		[JSON.stringify(doctorReport({version: '0.2.0'})), '0.2.0'],
 		['hello', undefined],
 	] as const) {
 		await using server = createServer((_, response) => response.end(body)).listen(0, '127.0.0.1');
 		await once(server, 'listening');
-		const [member] = await seeMembers([MEMBER], asking(server.address() as AddressInfo));
+		const [member] = await observeMembers([MEMBER], buildQuery(server.address() as AddressInfo));
 		t.deepEqual([member!.has, member!.claim?.version], ['no-tls', version]);
 	}
 });
@@ -92,16 +95,16 @@ test('an address is attributed to the member whose certificate any of its ports 
 test('reports the port results of a stopped member and sends no requests', async t => {
 	const gone = await startNode();
 	await gone[Symbol.asyncDispose]();
-	const [member] = await seeMembers([MEMBER], asking(gone, {set: SET}));
+	const [member] = await observeMembers([MEMBER], buildQuery(gone, {set: SET}));
 	t.is(member!.http.result, 'refused');
 	t.deepEqual([member!.report.kind, member!.clock.kind, member!.reach.kind], ['unseen', 'unseen', 'unseen']);
 	t.is(member!.brick?.port, 24_100);
 	t.deepEqual(
-		(await tryPorts(['no-such-name.invalid'], [80])).map(({result}) => result),
+		(await probePorts(['no-such-name.invalid'], [80])).map(({result}) => result),
 		['unresolved'],
 	);
 	t.deepEqual(
-		(await tryPorts([], [80])).map(({result}) => result),
+		(await probePorts([], [80])).map(({result}) => result),
 		['unresolved'],
 	);
 });
@@ -110,9 +113,9 @@ test('probes only the known addresses of the requesting node', async t => {
 	await using node = await startNode();
 	const known = {
 		members: () => [{uuid: NODE_B, addresses: ['127.0.0.1'], connected: true}],
-		addressesOf: (uuid: string) => (uuid === NODE_B ? ['127.0.0.1'] : []),
+		listAddresses: (uuid: string) => (uuid === NODE_B ? ['127.0.0.1'] : []),
 	};
-	const peers = withReach(recordingPeers([]), known);
+	const peers = withReachHandler(recordingPeers([]), known);
 	const context = {signal: new AbortController().signal};
 	const answer = await peers.reach({from: NODE_B, ports: [node.port]}, context);
 	t.deepEqual(answer.ports, [{port: node.port, result: 'open', problem: ''}]);
@@ -130,14 +133,14 @@ test('ignores ports that listen only on loopback', t => {
 		'LISTEN 0      4096            [::]:22            [::]:*   ',
 		'',
 	];
-	t.deepEqual(listeningPorts(lines.join('\n')), [8080, 24_100, 53, 22]);
+	t.deepEqual(parseListeningPorts(lines.join('\n')), [8080, 24_100, 53, 22]);
 });
 
 test('lists members and servers that glusterd does not know, but not this node', t => {
 	const members = [{uuid: NODE_C, addresses: ['gamma'], connected: true}];
 	t.deepEqual(
-		everybody(members, SET, NODE_A).map(({uuid}) => uuid),
+		listOtherNodes(members, SET, NODE_A).map(({uuid}) => uuid),
 		[NODE_C, NODE_B],
 	);
-	t.deepEqual(everybody([], null, null), []);
+	t.deepEqual(listOtherNodes([], null, null), []);
 });

@@ -14,13 +14,13 @@ test('reloads haproxy only if configuration files exist and are valid', t => {
 	t.teardown(() => rmSync(root, {recursive: true}));
 	mkdirSync(join(root, 'haproxy'));
 	mkdirSync(join(root, 'bin'));
-	const program = (name: string, text: string): void => {
+	const fakeProgram = (name: string, text: string): void => {
 		writeFileSync(join(root, 'bin', name), `#!/bin/sh\n${text}\n`);
 		chmodSync(join(root, 'bin', name), 0o755);
 	};
-	const asked = join(root, 'asked');
-	program('systemctl', `echo "$@" >> ${asked}`);
-	program('haproxy', 'echo "$@"; ! grep -q broken "$3"/*.cfg');
+	const systemctlLog = join(root, 'asked');
+	fakeProgram('systemctl', `echo "$@" >> ${systemctlLog}`);
+	fakeProgram('haproxy', 'echo "$@"; ! grep -q broken "$3"/*.cfg');
 	const run = () =>
 		spawnSync(HOOK, {
 			input: 'haproxy/a.cfg\0haproxy/b c.cfg\0',
@@ -30,13 +30,13 @@ test('reloads haproxy only if configuration files exist and are valid', t => {
 	const none = run();
 	t.is(none.status, 0);
 	t.is(none.stdout, 'changed: haproxy/a.cfg\nchanged: haproxy/b c.cfg\n');
-	t.false(existsSync(asked));
+	t.false(existsSync(systemctlLog));
 	writeFileSync(join(root, 'haproxy/a.cfg'), 'fine\n');
 	t.is(run().status, 0);
-	t.is(readFileSync(asked, 'utf8'), 'reload-or-restart haproxy\n');
+	t.is(readFileSync(systemctlLog, 'utf8'), 'reload-or-restart haproxy\n');
 	writeFileSync(join(root, 'haproxy/b.cfg'), 'broken\n');
 	const broken = run();
 	t.is(broken.status, 1);
 	t.regex(broken.stdout, /-c -f .*\/haproxy\n$/);
-	t.is(readFileSync(asked, 'utf8'), 'reload-or-restart haproxy\n');
+	t.is(readFileSync(systemctlLog, 'utf8'), 'reload-or-restart haproxy\n');
 });

@@ -205,7 +205,7 @@ test('fences a slow holder, which can then neither publish nor remove', async t 
 });
 
 /** Lists a tenant's directory; empty if the directory was removed or replaced meanwhile. */
-const contentOf = (tree: ScriptTree, tenant: string): string[] => {
+const listTenant = (tree: ScriptTree, tenant: string): string[] => {
 	const path = tree.path('tenants', tenant);
 	try {
 		const {ino} = statSync(path);
@@ -234,7 +234,7 @@ test('readers never see a partial tenant or volume', async t => {
 		// line.
 		t.regex((await tree.run('hfs_list_volumes', [])).out, /^(v\tstopped\t1(\th:\/[123])*\n)?$/);
 		for (const tenant of tree.names('tenants')) {
-			const names = contentOf(tree, tenant);
+			const names = listTenant(tree, tenant);
 			if (names.length > 0) t.deepEqual(names, ['credential', 'gid_range', 'uid_range', 'volumes']);
 		}
 	}

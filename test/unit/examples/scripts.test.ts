@@ -110,7 +110,7 @@ for (const name of oddNames)
 		t.deepEqual(tree.names(), ['.hfs-locks', 'tenants', 'volumes']);
 	});
 
-const wrongNames = [
+const invalidNames = [
 	'',
 	'.',
 	'..',
@@ -125,7 +125,7 @@ const wrongNames = [
 ];
 test('refuses invalid and hidden file names with exit code 2', async t => {
 	const tree = new ScriptTree(t);
-	for (const name of wrongNames) {
+	for (const name of invalidNames) {
 		for (const [script, args] of [
 			['hfs_add_tenant', [name, 'p', '10', '19', '10', '19']],
 			['hfs_delete_tenant', [name]],
@@ -198,7 +198,7 @@ test('refuses duplicate, missing and in-use objects with exit code 1 and a remed
 	await tree.run('hfs_add_tenant', xyzzy);
 	await tree.run('hfs_add_volume', ['v', 'h:/b']);
 	await tree.run('hfs_enable_tenant', ['XYZZY', 'v']);
-	for (const [script, args, words] of [
+	for (const [script, args, message] of [
 		['hfs_add_tenant', ['XYZZY', 'p', '1', '2', '1', '2'], /already exists/],
 		['hfs_delete_tenant', ['nobody'], /there is no tenant 'nobody'/],
 		['hfs_add_volume', ['v', 'h:/c'], /already exists/],
@@ -212,7 +212,7 @@ test('refuses duplicate, missing and in-use objects with exit code 1 and a remed
 	] as const) {
 		const {code, err} = await tree.run(script, args);
 		t.is(code, 1, script);
-		t.regex(err, words);
+		t.regex(err, message);
 		t.regex(err, /\n {2}\S/, 'and says what to do');
 	}
 	t.is((await tree.run('hfs_add_volume', ['-r', '2', 'w', 'h:/1'])).code, 2);

@@ -4,7 +4,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
-import {checkPatterns, matcherOf} from '../../../src/util/globs.ts';
+import {checkPatterns, compileGlobs} from '../../../src/util/globs.ts';
 
 interface Example {
 	readonly paths: readonly string[];
@@ -18,7 +18,7 @@ const load = async (name: string): Promise<Example> =>
 test('syntax.mjs validates JSON and INI files', async t => {
 	const {paths, default: validate} = await load('syntax.mjs');
 	t.deepEqual(checkPatterns(paths), paths);
-	t.true(matcherOf(paths)('d/a.json') && matcherOf(paths)('a.ini') && !matcherOf(paths)('a.conf'));
+	t.true(compileGlobs(paths)('d/a.json') && compileGlobs(paths)('a.ini') && !compileGlobs(paths)('a.conf'));
 	const check = (path: string, text: string) => (): void => validate({path, text, root: '/'});
 	t.notThrows(check('a.json', '{"a": [1, 2]}\n'));
 	for (const text of ['', '{', '{"a": }', '[1,]']) t.throws(check('a.json', text));

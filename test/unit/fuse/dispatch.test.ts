@@ -42,7 +42,7 @@ const message = (opcode: number, body: Uint8Array = Buffer.alloc(0)): Buffer => 
 	return bytes;
 };
 
-const only = (t: ExecutionContext, calls: readonly Recorded[]): Recorded => {
+const singleCall = (t: ExecutionContext, calls: readonly Recorded[]): Recorded => {
 	t.is(calls.length, 1);
 	return calls[0]!;
 };
@@ -51,7 +51,7 @@ const text = (value: unknown): string => (Buffer.isBuffer(value) ? value.toStrin
 test('LOOKUP decodes the name and the caller, and replies with fuse_entry_out', t => {
 	const {send, calls, dispatcher} = setUp();
 	t.deepEqual(send(goldenBytes('request-lookup')), goldenBytes('reply-entry'));
-	const {name, args} = only(t, calls);
+	const {name, args} = singleCall(t, calls);
 	t.is(name, 'lookup');
 	t.is(args[1], 1);
 	t.is(text(args[2]), 'a.conf');
@@ -67,16 +67,16 @@ test('LOOKUP decodes the name and the caller, and replies with fuse_entry_out', 
 test('GETATTR passes the handle only if its flag is set', t => {
 	const {send, calls} = setUp();
 	t.deepEqual(send(goldenBytes('request-getattr')), goldenBytes('reply-attr'));
-	t.deepEqual(only(t, calls).args.slice(1), [5, 7]);
+	t.deepEqual(singleCall(t, calls).args.slice(1), [5, 7]);
 	const without = setUp();
 	without.send(message(OPCODE.GETATTR, Buffer.alloc(16)));
-	t.deepEqual(only(t, without.calls).args.slice(1), [1, undefined]);
+	t.deepEqual(singleCall(t, without.calls).args.slice(1), [1, undefined]);
 });
 
 test('SETATTR passes only the fields marked valid', t => {
 	const {send, calls} = setUp();
 	t.deepEqual(send(goldenBytes('request-setattr')), goldenBytes('reply-attr'));
-	t.deepEqual(only(t, calls).args[2] as SetAttr, {
+	t.deepEqual(singleCall(t, calls).args[2] as SetAttr, {
 		fh: 7,
 		mode: 0o100640,
 		uid: undefined,
@@ -92,7 +92,7 @@ test('WRITE passes its data without copying', t => {
 	const {send, calls, request} = setUp();
 	const reply = send(goldenBytes('request-write'));
 	t.is(reply?.readUInt32LE(16), 5);
-	const [, nodeid, fh, offset, flags, data] = only(t, calls).args;
+	const [, nodeid, fh, offset, flags, data] = singleCall(t, calls).args;
 	t.deepEqual([nodeid, fh, offset, flags, text(data)], [5, 7, 1n << 33n, 0o2001, 'hello']);
 	t.is((data as Buffer).buffer, request.memory.buffer);
 });
@@ -109,10 +109,10 @@ test('READ reads directly into the reply buffer', t => {
 test('RENAME2, SETXATTR and BATCH_FORGET decode all arguments', t => {
 	const rename = setUp();
 	rename.send(goldenBytes('request-rename2'));
-	t.deepEqual(only(t, rename.calls).args.slice(1).map(text), ['3', 'old', '9', 'new', '1']);
+	t.deepEqual(singleCall(t, rename.calls).args.slice(1).map(text), ['3', 'old', '9', 'new', '1']);
 	const setxattr = setUp();
 	setxattr.send(goldenBytes('request-setxattr'));
-	t.deepEqual(only(t, setxattr.calls).args.slice(1).map(text), ['5', 'user.k', '\0\x01\xff', '1']);
+	t.deepEqual(singleCall(t, setxattr.calls).args.slice(1).map(text), ['5', 'user.k', '\0\x01\xff', '1']);
 	const forget = setUp();
 	t.is(forget.send(goldenBytes('request-batch-forget')), undefined);
 	t.deepEqual(
@@ -127,7 +127,7 @@ test('RENAME2, SETXATTR and BATCH_FORGET decode all arguments', t => {
 test('CREATE decodes the supplementary group, and replies with an entry and a handle', t => {
 	const {send, calls, dispatcher} = setUp();
 	t.deepEqual(send(goldenBytes('request-create')), goldenBytes('reply-create'));
-	t.deepEqual(only(t, calls).args.slice(1).map(text), ['1', 'f', '65', '33188', '18']);
+	t.deepEqual(singleCall(t, calls).args.slice(1).map(text), ['1', 'f', '65', '33188', '18']);
 	t.is(dispatcher.caller.suppGroup, 777);
 });
 
@@ -153,7 +153,7 @@ test('CREATE skips unknown extensions', t => {
 test('READDIR and READDIRPLUS encode as many entries as fit', t => {
 	const body = Buffer.alloc(40);
 	body.writeUInt32LE(7, 0);
-	const ask = (opcode: number, size: number): Buffer => {
+	const requestWithSize = (opcode: number, size: number): Buffer => {
 		body.writeUInt32LE(size, 16);
 		return message(opcode, body);
 	};
@@ -166,7 +166,7 @@ test('READDIR and READDIRPLUS encode as many entries as fit', t => {
 			return 0;
 		},
 	});
-	t.deepEqual(plain.send(ask(OPCODE.READDIR, 64)), goldenBytes('reply-readdir'));
+	t.deepEqual(plain.send(requestWithSize(OPCODE.READDIR, 64)), goldenBytes('reply-readdir'));
 	t.deepEqual(fits, [true, true, false]);
 	const plus = setUp({
 		readdir: (_c, _n, _f, _o, sink) => {
@@ -175,12 +175,12 @@ test('READDIR and READDIRPLUS encode as many entries as fit', t => {
 			return -ERRNO.EIO;
 		},
 	});
-	t.deepEqual(plus.send(ask(OPCODE.READDIRPLUS, 4096)), goldenBytes('reply-readdirplus'));
-	t.deepEqual(plus.dispatcher.directory.given, [42]);
+	t.deepEqual(plus.send(requestWithSize(OPCODE.READDIRPLUS, 4096)), goldenBytes('reply-readdirplus'));
+	t.deepEqual(plus.dispatcher.directory.referencedNodeids, [42]);
 	plus.dispatcher.undo(100);
 	t.deepEqual(plus.calls.at(-1), {name: 'undo', args: [{nodeid: 42}]});
 	const tiny = setUp({readdir: () => -ERRNO.EIO});
-	t.is(tiny.send(ask(OPCODE.READDIR, 8))?.readInt32LE(4), -ERRNO.EIO);
+	t.is(tiny.send(requestWithSize(OPCODE.READDIR, 8))?.readInt32LE(4), -ERRNO.EIO);
 });
 
 test('encodes STATFS, GETLK and error replies', t => {
@@ -193,13 +193,13 @@ test('encodes STATFS, GETLK and error replies', t => {
 
 test('GETXATTR with size 0 returns only the size', t => {
 	const {send, calls} = setUp();
-	const ask = (size: number): Buffer | undefined => {
+	const requestWithSize = (size: number): Buffer | undefined => {
 		const body = Buffer.from('\0\0\0\0\0\0\0\0user.k\0');
 		body.writeUInt32LE(size, 0);
 		return send(message(OPCODE.GETXATTR, body));
 	};
-	t.is(ask(0)?.length, OUT_HEADER_SIZE + 8);
-	t.is(ask(10)?.length, OUT_HEADER_SIZE + 2);
+	t.is(requestWithSize(0)?.length, OUT_HEADER_SIZE + 8);
+	t.is(requestWithSize(10)?.length, OUT_HEADER_SIZE + 2);
 	t.deepEqual(
 		calls.map(call => (call.args[3] as Buffer).length),
 		[0, 10],

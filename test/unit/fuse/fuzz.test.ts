@@ -2,7 +2,7 @@
 import {readdirSync} from 'node:fs';
 import {randomInt} from 'node:crypto';
 import test from 'ava';
-import {Dispatcher, NO_REPLY, WAITS} from '../../../src/fuse/dispatch.ts';
+import {Dispatcher, NO_REPLY, WOULD_BLOCK} from '../../../src/fuse/dispatch.ts';
 import {OPCODE, OUT_HEADER_SIZE} from '../../../src/fuse/wire/abi.ts';
 import {ReplyBuffer} from '../../../src/fuse/wire/reply.ts';
 import {RequestBuffer} from '../../../src/fuse/wire/request.ts';
@@ -63,36 +63,39 @@ test(`survives ${CASES} malformed messages`, t => {
 	const random = generator(seed);
 	const request = new RequestBuffer(MAX_WRITE);
 	const reply = new ReplyBuffer(65_536);
-	let outside = 0;
+	let violations = 0;
 	let length = 0;
 	/** Every buffer passed to an operation must lie within the message or the reply. */
 	const {ops, calls} = recordingOps();
 	const dispatcher = new Dispatcher(ops, request, reply);
 	const check = (argument: unknown): void => {
 		if (!Buffer.isBuffer(argument)) return;
-		const [home, end] =
+		const [container, end] =
 			argument.buffer === request.memory.buffer
 				? [request.memory, length]
 				: [reply.memory, reply.memory.length];
-		if (argument.buffer !== home.buffer || argument.byteOffset + argument.length > home.byteOffset + end)
-			outside++;
+		if (
+			argument.buffer !== container.buffer ||
+			argument.byteOffset + argument.length > container.byteOffset + end
+		)
+			violations++;
 	};
-	let sound = 0;
+	let valid = 0;
 	const startMs = performance.now();
 	for (let n = 0; n < CASES; n++) {
 		length = writeMessage(request.memory, random);
 		if (request.parse(length) !== undefined) continue;
-		sound++;
+		valid++;
 		calls.length = 0;
 		const result = dispatcher.run();
 		for (const {args} of calls) args.forEach(check);
-		if (result === NO_REPLY || result === WAITS) continue;
+		if (result === NO_REPLY || result === WOULD_BLOCK) continue;
 		const size = reply.finish(request.uniqueLow, request.uniqueHigh, result);
 		if (size < OUT_HEADER_SIZE || size > reply.memory.length || reply.memory.readUInt32LE(0) !== size)
-			outside++;
+			violations++;
 		if (n % 16 === 0) dispatcher.undo(result);
 	}
-	t.log(`${sound} of ${CASES} were valid; ${Math.round(performance.now() - startMs)} ms`);
-	t.is(outside, 0);
-	t.true(sound > CASES / 20 && sound < CASES, 'both valid and invalid messages occurred');
+	t.log(`${valid} of ${CASES} were valid; ${Math.round(performance.now() - startMs)} ms`);
+	t.is(violations, 0);
+	t.true(valid > CASES / 20 && valid < CASES, 'both valid and invalid messages occurred');
 });

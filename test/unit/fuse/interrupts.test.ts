@@ -1,7 +1,7 @@
 /** Tests that an interrupt finds its request in each of the tables. */
 import test from 'ava';
-import {Control, createControlBuffer, type InFlight} from '../../../src/fuse/control.ts';
-import {interrupt, isKilled} from '../../../src/fuse/interrupts.ts';
+import {ControlBlock, createControlBuffer, type InFlightRequest} from '../../../src/fuse/control.ts';
+import {handleInterrupt, hasFatalSignal} from '../../../src/fuse/interrupts.ts';
 import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
@@ -11,19 +11,25 @@ const UNIQUE = 7;
 
 const setUp = () => {
 	const replies: number[] = [];
-	const control = new Control(createControlBuffer(1), () => 5000);
+	const control = new ControlBlock(createControlBuffer(1), () => 5000);
 	const table = (): RequestQueue => new RequestQueue(createQueueBuffers(4, 0, 256));
 	const parked = table();
 	const park = (): void => {
 		parked.push(Buffer.alloc(64), 64, OPCODE.SETLKW, UNIQUE, 0, 0);
 	};
-	const context: Parameters<typeof interrupt>[0] = {
+	const context: Parameters<typeof handleInterrupt>[0] = {
 		control,
 		queue: table(),
 		parked,
-		answer: (_low: number, _high: number, error: number) => void replies.push(error),
+		sendError: (_low: number, _high: number, error: number) => void replies.push(error),
 	};
-	return {replies, control, park, context, interrupted: (ageMs = 0) => interrupt(context, UNIQUE, 0, ageMs)};
+	return {
+		replies,
+		control,
+		park,
+		context,
+		interrupted: (ageMs = 0) => handleInterrupt(context, UNIQUE, 0, ageMs),
+	};
 };
 
 test('interrupts a lock wait immediately, whether queued, parked or being retried', t => {
@@ -32,18 +38,18 @@ test('interrupts a lock wait immediately, whether queued, parked or being retrie
 	t.true(interrupted());
 	park();
 	t.true(interrupted());
-	control.begin(SLOT, UNIQUE, 0, OPCODE.SETLKW, 0);
+	control.beginRequest(SLOT, UNIQUE, 0, OPCODE.SETLKW, 0);
 	t.true(interrupted());
-	t.false(control.finish(SLOT), 'the worker must not reply again');
+	t.false(control.finishRequest(SLOT), 'the worker must not reply again');
 	t.deepEqual(replies, [-ERRNO.EINTR, -ERRNO.EINTR, -ERRNO.EINTR]);
 });
 
 test('finds a lock wait that is parked again while its interrupt is handled', t => {
 	const {replies, control, park, interrupted} = setUp();
-	control.begin(SLOT, UNIQUE, 0, OPCODE.SETLKW, 0);
-	const claim = control.claimAnswer.bind(control);
-	control.claimAnswer = (request: InFlight): boolean => {
-		t.true(control.finish(SLOT));
+	control.beginRequest(SLOT, UNIQUE, 0, OPCODE.SETLKW, 0);
+	const claim = control.claimReply.bind(control);
+	control.claimReply = (request: InFlightRequest): boolean => {
+		t.true(control.finishRequest(SLOT));
 		park();
 		return claim(request);
 	};
@@ -71,19 +77,19 @@ test('does not interrupt the request of a client that survives the signal', t =>
 	t.true(queue(0));
 	t.false(interrupted(999));
 	t.is(context.queue.pop(Buffer.alloc(256))?.length, 64);
-	control.begin(SLOT, UNIQUE, 0, OPCODE.CREATE, 0, process.pid);
+	control.beginRequest(SLOT, UNIQUE, 0, OPCODE.CREATE, 0, process.pid);
 	t.false(interrupted(5000), 'the client is alive');
 	t.deepEqual(replies, []);
-	control.begin(SLOT, UNIQUE, 0, OPCODE.CREATE, 0);
+	control.beginRequest(SLOT, UNIQUE, 0, OPCODE.CREATE, 0);
 	t.true(interrupted(5000), 'an unknown client counts as terminating');
 });
 
 test('a pending signal is fatal unless it is handled, ignored, blocked or harmless', t => {
 	const status = (own: string, shared = '0', caught = '0'): string =>
 		`Name:\tcat\nSigPnd:\t${own}\nShdPnd:\t${shared}\nSigBlk:\t0\nSigIgn:\t1000\nSigCgt:\t${caught}\n`;
-	t.true(isKilled(status('0000000000000100')), 'SIGKILL');
-	t.true(isKilled(status('0', '0000000000014000')), 'SIGTERM after SIGCHLD');
-	t.false(isKilled(status('0', '4000', '0000000000004002')), 'SIGTERM is handled');
-	t.false(isKilled(status('0000000000010000')), 'SIGCHLD');
-	t.false(isKilled(status('0000000000001000')), 'SIGPIPE is ignored');
+	t.true(hasFatalSignal(status('0000000000000100')), 'SIGKILL');
+	t.true(hasFatalSignal(status('0', '0000000000014000')), 'SIGTERM after SIGCHLD');
+	t.false(hasFatalSignal(status('0', '4000', '0000000000004002')), 'SIGTERM is handled');
+	t.false(hasFatalSignal(status('0000000000010000')), 'SIGCHLD');
+	t.false(hasFatalSignal(status('0000000000001000')), 'SIGPIPE is ignored');
 });

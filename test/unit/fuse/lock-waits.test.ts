@@ -1,5 +1,5 @@
 import test from 'ava';
-import {Control, createControlBuffer} from '../../../src/fuse/control.ts';
+import {ControlBlock, createControlBuffer} from '../../../src/fuse/control.ts';
 import {createLockWaitBuffers, LockWaits} from '../../../src/fuse/lock-waits.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
@@ -11,7 +11,7 @@ const BOB = 0xffff_fffe;
 
 const setUp = () => {
 	const buffers = createLockWaitBuffers();
-	const waits = new LockWaits(new Control(createControlBuffer(1)), buffers, 0);
+	const waits = new LockWaits(new ControlBlock(createControlBuffer(1)), buffers, 0);
 	const uids: number[] = [];
 	const evicted: Array<{uid: number; error: number}> = [];
 	const park = (id: number): boolean => {
@@ -31,7 +31,7 @@ const setUp = () => {
 		serve: (refusals: number): Array<{id: number; uid: number}> => {
 			const attempts: Array<{id: number; uid: number}> = [];
 			const into = Buffer.alloc(256);
-			waits.serve(into, () => {
+			waits.poll(into, () => {
 				const id = into.readUInt32LE(8);
 				return attempts.push({id, uid: uids[id]!}) > refusals || !park(id);
 			});

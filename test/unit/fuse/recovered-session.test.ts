@@ -1,13 +1,13 @@
 /** Tests the recovery of requests that a killed process had read but not replied to. */
 import test from 'ava';
 import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
-import {recallRequests, takeAll} from '../../../src/fuse/recovered-session.ts';
+import {recoverRequests, drainQueue} from '../../../src/fuse/recovered-session.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {RequestBuffer} from '../../../src/fuse/wire/request.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 
 const NEWEST = 1_000_000n;
-const WAITS = NEWEST - 100n;
+const LOCK_WAIT = NEWEST - 100n;
 const OLD = 2n;
 
 /** Builds a request with a unique ID, in base64 as in the handover file. */
@@ -16,13 +16,16 @@ const request = (number: bigint): string => {
 	const message = Buffer.alloc(64);
 	message.writeBigUInt64LE(number, 8);
 	new RequestQueue(buffers).push(message, 64, 1, Number(number), 0, 0);
-	return takeAll(new RequestQueue(buffers))[0]!;
+	return drainQueue(new RequestQueue(buffers))[0]!;
 };
 
-const recall = (hasResend: boolean) => {
+const recover = (hasResend: boolean) => {
 	const sent: Buffer[] = [];
-	const handover = {waiting: [request(WAITS)], killed: {last: [OLD, NEWEST], released: [{nodeid: 7, fh: 9}]}};
-	const recovered = recallRequests(handover, message => {
+	const handover = {
+		waiting: [request(LOCK_WAIT)],
+		killed: {last: [OLD, NEWEST], released: [{nodeid: 7, fh: 9}]},
+	};
+	const recovered = recoverRequests(handover, message => {
 		sent.push(Buffer.from(message));
 		return hasResend ? message.length : -ERRNO.EINVAL;
 	});
@@ -30,31 +33,31 @@ const recall = (hasResend: boolean) => {
 };
 
 test('relies on the kernel to resend all requests, including lock waits', t => {
-	const {recovered, sent} = recall(true);
+	const {recovered, sent} = recover(true);
 	t.deepEqual(recovered, []);
 	t.deepEqual(sent, [Buffer.from([16, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0])]);
 });
 
 test('without RESEND, fails every possibly outstanding request with EIO, except lock waits', t => {
-	const {recovered, sent, handover} = recall(false);
+	const {recovered, sent, handover} = recover(false);
 	t.deepEqual(recovered.slice(0, -1), handover.waiting);
 	const release = new RequestBuffer(4096);
 	t.is(release.parse(Buffer.from(recovered.at(-1)!, 'base64').copy(release.memory)), undefined);
 	t.deepEqual([release.opcode, release.nodeid, release.fh], [OPCODE.RELEASE, 7, 9]);
-	const answers = sent.slice(1);
-	const numbers = answers.map(answer => answer.readBigUInt64LE(8));
-	t.true(answers.every(answer => answer.readInt32LE(4) === -ERRNO.EIO && answer.length === 16));
-	for (const number of [OLD, WAITS - 2n, WAITS + 2n, NEWEST, NEWEST + 2n])
+	const replies = sent.slice(1);
+	const numbers = replies.map(reply => reply.readBigUInt64LE(8));
+	t.true(replies.every(reply => reply.readInt32LE(4) === -ERRNO.EIO && reply.length === 16));
+	for (const number of [OLD, LOCK_WAIT - 2n, LOCK_WAIT + 2n, NEWEST, NEWEST + 2n])
 		t.true(numbers.includes(number), `${number}`);
-	t.false(numbers.includes(WAITS));
+	t.false(numbers.includes(LOCK_WAIT));
 	t.false(numbers.includes(0n), 'unique ID 0 would be a notification');
 });
 
 test('after a reload, recovers only the lock waits', t => {
-	const waiting = [request(WAITS)];
+	const waiting = [request(LOCK_WAIT)];
 	const never = (): number => {
 		t.fail('sent');
 		return 0;
 	};
-	t.is(recallRequests({waiting}, never), waiting);
+	t.is(recoverRequests({waiting}, never), waiting);
 });

@@ -1,9 +1,9 @@
 import test from 'ava';
 import {
-	answerWithinMs,
-	deadlines,
-	limitOfOthers,
-	limitToAskFor,
+	getReplyLimitMs,
+	computeDeadlines,
+	getDefaultTimeoutS,
+	chooseRequestTimeoutS,
 	readRequestLimits,
 } from '../../../src/fuse/request-limits.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
@@ -11,24 +11,33 @@ import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 const NONE = {defaultS: 0, maxS: 0};
 
 test('requests no timeout and keeps the deadlines if the machine sets no limit', t => {
-	t.deepEqual([limitToAskFor(NONE), limitOfOthers(NONE), answerWithinMs(NONE)], [0, 0, Infinity]);
-	const own = deadlines({deadlineMs: 7000, deadlinesMs: {WRITE: 90_000}, requestLimits: NONE});
+	t.deepEqual(
+		[chooseRequestTimeoutS(NONE), getDefaultTimeoutS(NONE), getReplyLimitMs(NONE)],
+		[0, 0, Infinity],
+	);
+	const own = computeDeadlines({deadlineMs: 7000, deadlinesMs: {WRITE: 90_000}, requestLimits: NONE});
 	t.deepEqual([own[OPCODE.LOOKUP], own[OPCODE.WRITE], own[OPCODE.SETLKW]], [7000, 90_000, 0]);
 });
 
 test("overrides the default timeout, respects the maximum, and rounds up to the kernel's check interval", t => {
-	t.deepEqual([limitToAskFor({defaultS: 5, maxS: 0}), limitOfOthers({defaultS: 5, maxS: 0})], [65_535, 15]);
-	t.deepEqual([limitToAskFor({defaultS: 0, maxS: 60}), limitOfOthers({defaultS: 0, maxS: 60})], [60, 60]);
 	t.deepEqual(
-		[limitToAskFor({defaultS: 20, maxS: 1e6}), limitOfOthers({defaultS: 20, maxS: 1e6})],
+		[chooseRequestTimeoutS({defaultS: 5, maxS: 0}), getDefaultTimeoutS({defaultS: 5, maxS: 0})],
+		[65_535, 15],
+	);
+	t.deepEqual(
+		[chooseRequestTimeoutS({defaultS: 0, maxS: 60}), getDefaultTimeoutS({defaultS: 0, maxS: 60})],
+		[60, 60],
+	);
+	t.deepEqual(
+		[chooseRequestTimeoutS({defaultS: 20, maxS: 1e6}), getDefaultTimeoutS({defaultS: 20, maxS: 1e6})],
 		[65_535, 20],
 	);
-	t.true(answerWithinMs({defaultS: 0, maxS: 1}) < 15_000);
+	t.true(getReplyLimitMs({defaultS: 0, maxS: 1}) < 15_000);
 });
 
 test("caps every deadline below the kernel's timeout", t => {
 	const requestLimits = {defaultS: 0, maxS: 30};
-	const all = deadlines({deadlineMs: 5000, deadlinesMs: {WRITE: 90_000}, requestLimits});
+	const all = computeDeadlines({deadlineMs: 5000, deadlinesMs: {WRITE: 90_000}, requestLimits});
 	for (const [name, opcode] of Object.entries(OPCODE)) {
 		const never = name === 'FORGET' || name === 'BATCH_FORGET';
 		t.true(never ? all[opcode] === 0 : all[opcode]! > 0 && all[opcode]! < 30_000, name);

@@ -1,8 +1,8 @@
 /** Tests deadlines, interrupts, queuing and pool sizing, without threads or a kernel. */
 import test from 'ava';
 import fc from 'fast-check';
-import {Control, createControlBuffer} from '../../../src/fuse/control.ts';
-import {interrupt} from '../../../src/fuse/interrupts.ts';
+import {ControlBlock, createControlBuffer} from '../../../src/fuse/control.ts';
+import {handleInterrupt} from '../../../src/fuse/interrupts.ts';
 import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
 import {Watchdog} from '../../../src/fuse/watchdog.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
@@ -13,7 +13,7 @@ const SLOTS = 4;
 /** @param idle The idle fraction of CPU time. */
 const setUp = (workers = 3, idle = 0) => {
 	let nowMs = 0;
-	const control = new Control(createControlBuffer(8), () => nowMs);
+	const control = new ControlBlock(createControlBuffer(8), () => nowMs);
 	for (let opcode = 0; opcode < 64; opcode++) control.setDeadlineMs(opcode, 1000);
 	control.setDeadlineMs(OPCODE.SETLKW, 0);
 	const queue = new RequestQueue(createQueueBuffers(SLOTS, 1, 64));
@@ -22,17 +22,17 @@ const setUp = (workers = 3, idle = 0) => {
 	const grown: number[] = [];
 	const timedOut: number[] = [];
 	const answer = (low: number, high: number, error: number): void => void replies.push([low, high, error]);
-	const dog = new Watchdog({
+	const realWatchdog = new Watchdog({
 		control,
 		queue,
 		parked,
 		workers,
 		maxWorkers: 8,
-		answer,
+		sendError: answer,
 		onOverdue: opcode => timedOut.push(opcode),
 		grow: count => {
 			grown.push(count);
-			for (let i = 0; i < count; i++) control.prepare(control.live);
+			for (let i = 0; i < count; i++) control.prepareSlot(control.live);
 		},
 		starting: () => 0,
 		idleShare: () => idle,
@@ -40,51 +40,51 @@ const setUp = (workers = 3, idle = 0) => {
 	const watchdog = {
 		tick: (atMs: number): number => {
 			nowMs = atMs;
-			return dog.tick();
+			return realWatchdog.tick();
 		},
 		get overdueAnswered(): number {
-			return dog.overdueAnswered;
+			return realWatchdog.overdueAnswered;
 		},
 	};
 	const push = (unique: number, opcode: number = OPCODE.READ, readAtMs = nowMs): boolean =>
 		queue.push(Buffer.from(`request ${unique}`), 16, opcode, unique, 0, readAtMs);
-	const interruptible: Parameters<typeof interrupt>[0] = {control, queue, parked, answer};
+	const interruptible: Parameters<typeof handleInterrupt>[0] = {control, queue, parked, sendError: answer};
 	return {control, queue, parked, replies, grown, timedOut, watchdog, push, interruptible};
 };
 
 test('fails an overdue request with ETIMEDOUT once, and stops its worker from replying', t => {
 	const {control, watchdog, replies, timedOut} = setUp();
-	control.prepare(3);
-	control.begin(3, 11, 22, OPCODE.READ, 0);
+	control.prepareSlot(3);
+	control.beginRequest(3, 11, 22, OPCODE.READ, 0);
 	watchdog.tick(1000);
 	t.deepEqual(replies, []);
-	t.false(control.isAnswered(3));
+	t.false(control.hasReply(3));
 	watchdog.tick(1001);
 	watchdog.tick(1026);
 	t.deepEqual(replies, [[11, 22, -ERRNO.ETIMEDOUT]]);
-	t.true(control.isAnswered(3));
-	t.false(control.finish(3), 'the worker must not reply');
-	control.begin(3, 12, 22, OPCODE.READ, 1026);
-	t.true(control.finish(3), 'the worker may reply to the next request');
+	t.true(control.hasReply(3));
+	t.false(control.finishRequest(3), 'the worker must not reply');
+	control.beginRequest(3, 12, 22, OPCODE.READ, 1026);
+	t.true(control.finishRequest(3), 'the worker may reply to the next request');
 	t.is(watchdog.overdueAnswered, 1);
 	t.deepEqual(timedOut, [OPCODE.READ]);
 });
 
 test('a request without a deadline is never overdue', t => {
 	const {control, watchdog, replies} = setUp();
-	control.begin(0, 11, 0, OPCODE.SETLKW, 0);
+	control.beginRequest(0, 11, 0, OPCODE.SETLKW, 0);
 	watchdog.tick(1_000_000);
 	t.deepEqual(replies, []);
 });
 
 test('a stale snapshot cannot claim the next request in the slot', t => {
 	const {control} = setUp();
-	control.begin(0, 11, 0, OPCODE.READ, 0);
-	const seen = control.inFlight(0)!;
-	t.true(control.finish(0));
-	control.begin(0, 12, 0, OPCODE.READ, 0);
-	t.false(control.claimAnswer(seen));
-	t.true(control.finish(0));
+	control.beginRequest(0, 11, 0, OPCODE.READ, 0);
+	const snapshot = control.inFlight(0)!;
+	t.true(control.finishRequest(0));
+	control.beginRequest(0, 12, 0, OPCODE.READ, 0);
+	t.false(control.claimReply(snapshot));
+	t.true(control.finishRequest(0));
 });
 
 test('expires overdue queued requests, except RELEASE', t => {
@@ -106,14 +106,14 @@ test('expires overdue queued requests, except RELEASE', t => {
 test('interrupts lock waits immediately and other requests after a second, and drops unknown interrupts', t => {
 	const {control, queue, watchdog, replies, push, interruptible} = setUp();
 	push(1);
-	t.false(interrupt(interruptible, 1, 0, 999));
-	t.true(interrupt(interruptible, 1, 0, 1000));
+	t.false(handleInterrupt(interruptible, 1, 0, 999));
+	t.true(handleInterrupt(interruptible, 1, 0, 1000));
 	t.is(queue.count, 0);
-	control.begin(0, 2, 0, OPCODE.SETLKW, 0);
-	t.true(interrupt(interruptible, 2, 0, 0));
-	control.begin(1, 3, 0, OPCODE.LOOKUP, 0);
+	control.beginRequest(0, 2, 0, OPCODE.SETLKW, 0);
+	t.true(handleInterrupt(interruptible, 2, 0, 0));
+	control.beginRequest(1, 3, 0, OPCODE.LOOKUP, 0);
 	control.setDeadlineMs(OPCODE.LOOKUP, 0);
-	t.false(interrupt(interruptible, 3, 0, 0));
+	t.false(handleInterrupt(interruptible, 3, 0, 0));
 	control.addInterrupt(3, 0);
 	control.addInterrupt(99, 0);
 	watchdog.tick(999);
@@ -124,17 +124,17 @@ test('interrupts lock waits immediately and other requests after a second, and d
 	watchdog.tick(1000);
 	t.deepEqual(replies.at(-1), [3, 0, -ERRNO.EINTR]);
 	watchdog.tick(2100);
-	let left = 0;
-	control.forEachInterrupt(() => (left++, false));
-	t.is(left, 0);
+	let remaining = 0;
+	control.forEachInterrupt(() => (remaining++, false));
+	t.is(remaining, 0);
 	push(5, OPCODE.RELEASE);
-	t.false(interrupt(interruptible, 5, 0, 0), 'a RELEASE must run');
+	t.false(handleInterrupt(interruptible, 5, 0, 0), 'a RELEASE must run');
 });
 
 test('a stalled queue at most doubles the pool per tick, up to the limit', t => {
 	const {control, queue, watchdog, grown, push} = setUp();
-	control.prepare(0);
-	control.prepare(1);
+	control.prepareSlot(0);
+	control.prepareSlot(1);
 	watchdog.tick(0);
 	push(1);
 	watchdog.tick(25);
@@ -155,8 +155,8 @@ test('a stalled queue at most doubles the pool per tick, up to the limit', t => 
 
 test('a slow queue adds one worker at a time, up to the configured number', t => {
 	const {control, queue, watchdog, grown, push} = setUp();
-	control.prepare(0);
-	control.prepare(1);
+	control.prepareSlot(0);
+	control.prepareSlot(1);
 	for (let atMs = 0; atMs < 100; atMs += 25) {
 		push(atMs);
 		push(atMs + 1);
@@ -169,8 +169,8 @@ test('a slow queue adds one worker at a time, up to the configured number', t =>
 
 test('does not grow the pool if each request is queued only briefly', t => {
 	const {control, queue, watchdog, grown, push} = setUp();
-	control.prepare(0);
-	control.prepare(1);
+	control.prepareSlot(0);
+	control.prepareSlot(1);
 	push(0);
 	for (let atMs = 25; atMs < 200; atMs += 25) {
 		watchdog.tick(atMs);
@@ -180,34 +180,34 @@ test('does not grow the pool if each request is queued only briefly', t => {
 	t.deepEqual(grown, []);
 });
 
-const crowd = ({control, queue, watchdog, push}: ReturnType<typeof setUp>, looks: number): void => {
+const simulateBacklog = ({control, queue, watchdog, push}: ReturnType<typeof setUp>, ticks: number): void => {
 	const from = control.now();
-	if (control.live === 0) for (const slot of [0, 1]) control.prepare(slot);
+	if (control.live === 0) for (const slot of [0, 1]) control.prepareSlot(slot);
 	push(0);
-	for (let look = 1; look <= looks; look++) {
-		watchdog.tick(from + 25 * look);
-		push(look);
+	for (let tick = 1; tick <= ticks; tick++) {
+		watchdog.tick(from + 25 * tick);
+		push(tick);
 		queue.pop(Buffer.alloc(64));
 	}
 };
 
 test('a constant backlog grows the pool to the configured number only while CPUs are idle', t => {
 	const idle = setUp(6, 0.5);
-	crowd(idle, 9);
+	simulateBacklog(idle, 9);
 	t.deepEqual(idle.grown, []);
-	crowd(idle, 200);
+	simulateBacklog(idle, 200);
 	t.is(idle.control.live, 6);
 
 	const busy = setUp(6, 0.1);
-	crowd(busy, 200);
+	simulateBacklog(busy, 200);
 	t.deepEqual(busy.grown, []);
 });
 
 test('does not grow the pool for an occasional backlog', t => {
 	const {queue, watchdog, push, grown} = setUp(6, 0.5);
-	for (let look = 0; look < 200; look++) {
-		if (look % 3 === 0) push(look);
-		watchdog.tick(25 * look);
+	for (let tick = 0; tick < 200; tick++) {
+		if (tick % 3 === 0) push(tick);
+		watchdog.tick(25 * tick);
 		queue.pop(Buffer.alloc(64));
 	}
 	t.deepEqual(grown, []);
@@ -216,7 +216,7 @@ test('does not grow the pool for an occasional backlog', t => {
 test('keeps the last worker free, and retires surplus workers only after an idle period', t => {
 	const {control, watchdog} = setUp();
 	for (let slot = 0; slot < 3; slot++) {
-		control.prepare(slot);
+		control.prepareSlot(slot);
 		control.startServing(slot);
 	}
 	t.true(control.leaveFree(0));
@@ -228,13 +228,13 @@ test('keeps the last worker free, and retires surplus workers only after an idle
 	t.false(control.retire(2, 2), 'not allowed yet');
 	watchdog.tick(10_000);
 	t.true(control.retire(2, 2));
-	t.is(control.life(2), 'retired');
+	t.is(control.phase(2), 'retired');
 	t.false(control.retire(1, 2));
 	t.deepEqual([control.live, control.free], [2, 2]);
 	t.true(control.leaveFree(1));
-	control.begin(1, 5, 6, OPCODE.READ, 0);
-	t.is(control.cleanUp(1)?.uniqueLow, 5, 'the request of a crashed worker');
-	control.cleanUp(0);
+	control.beginRequest(1, 5, 6, OPCODE.READ, 0);
+	t.is(control.releaseSlot(1)?.uniqueLow, 5, 'the request of a crashed worker');
+	control.releaseSlot(0);
 	t.deepEqual([control.live, control.free], [0, 0]);
 });
 
@@ -264,9 +264,9 @@ test('the queue preserves order and content under any sequence of operations', t
 					if (fits) model.push({unique, release: s.release, size: s.size});
 				} else if (s.kind === 'pop') {
 					const expected = model.shift();
-					const taken = queue.pop(into);
-					t.is(taken?.length, expected?.size);
-					t.is(taken?.readAtMs, expected?.unique);
+					const dequeued = queue.pop(into);
+					t.is(dequeued?.length, expected?.size);
+					t.is(dequeued?.readAtMs, expected?.unique);
 					if (expected !== undefined)
 						t.true(into.subarray(0, expected.size).equals(Buffer.alloc(expected.size, expected.unique)));
 				} else {
@@ -286,7 +286,7 @@ test('a lock wait gets EINTR when interrupted, and ETIMEDOUT only if SETLKW has 
 	const park = (unique: number): boolean =>
 		parked.push(Buffer.from('lock'), 4, OPCODE.SETLKW, unique, 0, control.now());
 	t.true(park(1) && park(2));
-	t.true(interrupt(interruptible, 1, 0, 0));
+	t.true(handleInterrupt(interruptible, 1, 0, 0));
 	t.deepEqual(replies, [[1, 0, -ERRNO.EINTR]]);
 	watchdog.tick(1_000_000);
 	t.is(parked.count, 1);

@@ -1,13 +1,13 @@
 /** Tests the codec: malformed messages, INIT and notifications. */
 import test from 'ava';
 import fc from 'fast-check';
-import {answerInit} from '../../../src/fuse/wire/init.ts';
+import {negotiateInit} from '../../../src/fuse/wire/init.ts';
 import {encodeInvalEntry, encodeInvalInode} from '../../../src/fuse/wire/notify.ts';
 import {OPCODE, OUT_HEADER_SIZE} from '../../../src/fuse/wire/abi.ts';
 import {encodeErrorReply, ReplyBuffer} from '../../../src/fuse/wire/reply.ts';
 import {RequestBuffer, type ParseFailure} from '../../../src/fuse/wire/request.ts';
 import {encodeDevice} from '../../../src/fuse/dispatch.ts';
-import {nameLengthOf} from '../../../src/posix/names.ts';
+import {readNameLength} from '../../../src/posix/names.ts';
 import {goldenBytes} from '../../support/golden-bytes.ts';
 
 const load = (bytes: Uint8Array): RequestBuffer => {
@@ -88,7 +88,7 @@ test('INIT requests exactly the supported capabilities', t => {
 	const request = load(goldenBytes('request-init'));
 	request.parse(goldenBytes('request-init').length);
 	const reply = new ReplyBuffer(4096);
-	const {outcome, size} = answerInit(request, reply, {
+	const {outcome, size} = negotiateInit(request, reply, {
 		maxWrite: 262144,
 		locks: true,
 		readdirplus: true,
@@ -100,7 +100,7 @@ test('INIT requests exactly the supported capabilities', t => {
 });
 
 test('INIT adapts to an older minor version, retries a newer major, and rejects unsupported ones', t => {
-	const answer = (major: number, minor: number, flags: number) => {
+	const negotiate = (major: number, minor: number, flags: number) => {
 		const bytes = goldenBytes('request-init');
 		bytes.writeUInt32LE(major, 40);
 		bytes.writeUInt32LE(minor, 44);
@@ -108,31 +108,31 @@ test('INIT adapts to an older minor version, retries a newer major, and rejects 
 		const request = load(bytes);
 		request.parse(bytes.length);
 		const options = {maxWrite: 4096, locks: false, readdirplus: false, requestTimeoutS: 0};
-		return answerInit(request, new ReplyBuffer(4096), options).outcome;
+		return negotiateInit(request, new ReplyBuffer(4096), options).outcome;
 	};
-	t.deepEqual(answer(7, 31, 1), {minor: 31, flags: 1, flags2: 0});
-	t.deepEqual(answer(7, 31, 2), {minor: 31, flags: 0, flags2: 0}, 'locks only when wanted');
-	t.deepEqual(answer(7, 31, 1 << 13), {minor: 31, flags: 0, flags2: 0}, 'READDIRPLUS only when wanted');
-	t.is(answer(8, 0, 1), 'retry');
-	t.is(answer(7, 22, 1), 'too-old');
-	t.is(answer(6, 0, 1), 'too-old');
+	t.deepEqual(negotiate(7, 31, 1), {minor: 31, flags: 1, flags2: 0});
+	t.deepEqual(negotiate(7, 31, 2), {minor: 31, flags: 0, flags2: 0}, 'locks only when wanted');
+	t.deepEqual(negotiate(7, 31, 1 << 13), {minor: 31, flags: 0, flags2: 0}, 'READDIRPLUS only when wanted');
+	t.is(negotiate(8, 0, 1), 'retry');
+	t.is(negotiate(7, 22, 1), 'too-old');
+	t.is(negotiate(6, 0, 1), 'too-old');
 });
 
 test('INIT requests a timeout only if one is wanted and the kernel supports it', t => {
-	const asked = (offered: number, requestTimeoutS: number): readonly number[] => {
+	const negotiateTimeout = (offered: number, requestTimeoutS: number): readonly number[] => {
 		const bytes = goldenBytes('request-init');
 		bytes.writeUInt32LE(offered, 56);
 		const request = load(bytes);
 		request.parse(bytes.length);
 		const reply = new ReplyBuffer(4096);
-		answerInit(request, reply, {maxWrite: 4096, locks: true, readdirplus: true, requestTimeoutS});
+		negotiateInit(request, reply, {maxWrite: 4096, locks: true, readdirplus: true, requestTimeoutS});
 		const payload = reply.memory.subarray(OUT_HEADER_SIZE);
 		return [payload.readUInt32LE(32), payload.readUInt16LE(40)];
 	};
 	const REQUEST_TIMEOUT = 1 << 10;
-	t.deepEqual(asked(REQUEST_TIMEOUT, 65535), [REQUEST_TIMEOUT, 65535]);
-	t.deepEqual(asked(REQUEST_TIMEOUT, 0), [0, 0]);
-	t.deepEqual(asked(0, 65535), [0, 0]);
+	t.deepEqual(negotiateTimeout(REQUEST_TIMEOUT, 65535), [REQUEST_TIMEOUT, 65535]);
+	t.deepEqual(negotiateTimeout(REQUEST_TIMEOUT, 0), [0, 0]);
+	t.deepEqual(negotiateTimeout(0, 65535), [0, 0]);
 });
 
 test('encodes notifications and error replies', t => {
@@ -155,7 +155,7 @@ test('opcodes are unique and below the table limit', t => {
 });
 
 /** Builds a getdents64(2) record (linux/dirent.h), padded to a multiple of 8 with garbage. */
-const recordOf = (ino: bigint, next: bigint, type: number, name: Uint8Array): Buffer => {
+const buildRecord = (ino: bigint, next: bigint, type: number, name: Uint8Array): Buffer => {
 	const length = (19 + name.length + 1 + 7) & ~7;
 	const record = Buffer.alloc(length, 0x5a);
 	record.writeBigUInt64LE(ino, 0);
@@ -172,12 +172,12 @@ test('putRecord and putDirent produce the same bytes', t => {
 	const number = fc.bigInt({min: 0n, max: 2n ** 63n - 1n});
 	fc.assert(
 		fc.property(number, number, fc.nat(14), name, (ino, next, type, bytes) => {
-			const record = recordOf(ino, next, type, bytes);
+			const record = buildRecord(ino, next, type, bytes);
 			// Use a nonzero offset, as in a real listing.
 			const records = Buffer.alloc(16 + record.length);
 			records.set(record, 16);
 			const words = new Uint32Array(records.buffer, records.byteOffset, records.length >>> 2);
-			t.is(nameLengthOf(records, 16), bytes.length);
+			t.is(readNameLength(records, 16), bytes.length);
 			const [one, other] = [new ReplyBuffer(1024), new ReplyBuffer(1024)];
 			for (const reply of [one, other]) reply.memory.fill(0xff);
 			const end = one.putRecord(OUT_HEADER_SIZE, records, words, 16, bytes.length);

@@ -3,8 +3,8 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
 import {describeError} from '../../../src/errors.ts';
-import {brickFailure, startBrick} from '../../../src/gluster/brick.ts';
-import {runHere, runThrough} from '../../../src/subprocess/command.ts';
+import {explainBrickFailure, startBrick} from '../../../src/gluster/brick.ts';
+import {runAsChild, setCommandExecutor} from '../../../src/subprocess/command.ts';
 
 const BRICK = {directory: '/srv/brick', port: 24_100, logFile: '/var/log/hekafs/brick.log'};
 
@@ -35,7 +35,7 @@ const CASES = [
 
 for (const [message, code, expected] of CASES)
 	test(`explains a failed start and names the log without quoting it: ${message}`, t => {
-		const error = brickFailure(BRICK, 1, ['Initialization of volume failed.', message]);
+		const error = explainBrickFailure(BRICK, 1, ['Initialization of volume failed.', message]);
 		t.is(error.code, code);
 		t.regex(error.message, expected);
 		t.truthy(error.remedy);
@@ -45,16 +45,16 @@ for (const [message, code, expected] of CASES)
 	});
 
 test('reports the exit code and names the log if nothing was logged', t => {
-	const error = brickFailure(BRICK, 255, []);
+	const error = explainBrickFailure(BRICK, 255, []);
 	t.regex((error.cause as Error).message, /exit code 255/);
 	t.regex(error.remedy ?? '', /brick\.log/);
 });
 
 test('leaves a missing brick directory for glusterfsd to report', async t => {
 	const top = await mkdtemp(join(tmpdir(), 'hekafs-brick-'));
-	runThrough(async () => Promise.resolve({exitCode: 255, stdout: '', stderr: 'no'}));
+	setCommandExecutor(async () => Promise.resolve({exitCode: 255, stdout: '', stderr: 'no'}));
 	t.teardown(async () => {
-		runThrough(runHere);
+		setCommandExecutor(runAsChild);
 		await rm(top, {recursive: true});
 	});
 	const directory = join(top, 'brick');

@@ -1,5 +1,5 @@
 import test from 'ava';
-import {errorMessages, parseLogLine, summarizeFailure} from '../../../src/gluster/daemon.ts';
+import {extractErrorMessages, parseLogLine, summarizeFailure} from '../../../src/gluster/daemon.ts';
 
 const LOG = `[2026-11-23 06:48:13.658485 +0000] W [MSGID: 115024] [server.c:1337:server_init] 0-server: volfile-id argument not given. [{errno=22}]
 [2026-11-23 06:48:13.658572 +0000] E [MSGID: 138001] [index.c:2427:init] 0-index: Failed to find parent dir (/b/.glusterfs) of index basepath /b/.glusterfs/indices. [No such file or directory]
@@ -20,12 +20,12 @@ test('parses level, translator and message', t => {
 });
 
 test('extracts distinct error messages in order', t => {
-	t.deepEqual(errorMessages(LOG), [
+	t.deepEqual(extractErrorMessages(LOG), [
 		'Failed to find parent dir (/b/.glusterfs) of index basepath /b/.glusterfs/indices. [No such file or directory]',
 		'binding to  failed: Cannot assign requested address',
 		'critical',
 	]);
-	t.deepEqual(errorMessages(''), []);
+	t.deepEqual(extractErrorMessages(''), []);
 });
 
 test('summarizes known causes in plain words', t => {
@@ -41,6 +41,6 @@ test('summarizes known causes in plain words', t => {
 });
 
 test('reports only the exit code for an unknown cause', t => {
-	t.is(summarizeFailure(255, errorMessages(LOG)), 'GlusterFS failed with exit code 255');
+	t.is(summarizeFailure(255, extractErrorMessages(LOG)), 'GlusterFS failed with exit code 255');
 	t.is(summarizeFailure(0, []), 'GlusterFS exited unexpectedly');
 });

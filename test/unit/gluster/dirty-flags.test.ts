@@ -4,7 +4,7 @@ import {link, mkdir, mkdtemp, rm, writeFile} from 'node:fs/promises';
 import os from 'node:os';
 import {dirname, join} from 'node:path';
 import test from 'ava';
-import {mendHalfMade} from '../../../src/gluster/dirty-flags.ts';
+import {repairPartialCreates} from '../../../src/gluster/dirty-flags.ts';
 
 const NAMED = '11111111-0000-4000-8000-000000000000';
 const NAMELESS = '22222222-0000-4000-8000-000000000000';
@@ -13,7 +13,7 @@ const NOT_LISTED = '33333333-0000-4000-8000-000000000000';
 test('removes an orphaned gfid handle only if it is pending heal', async t => {
 	const brick = await mkdtemp(join(os.tmpdir(), 'hekafs-brick-'));
 	t.teardown(async () => rm(brick, {recursive: true}));
-	t.is(await mendHalfMade(brick, 0), 0, 'a new brick has no index');
+	t.is(await repairPartialCreates(brick, 0), 0, 'a new brick has no index');
 	const index = join(brick, '.glusterfs/indices/xattrop');
 	await mkdir(index, {recursive: true});
 	const handleOf = (gfid: string): string =>
@@ -24,8 +24,8 @@ test('removes an orphaned gfid handle only if it is pending heal', async t => {
 		if (gfid !== NOT_LISTED) await writeFile(join(index, gfid), '');
 	}
 	await link(handleOf(NAMED), join(brick, 'name'));
-	t.is(await mendHalfMade(brick, 60_000), 0, 'the file may still be getting its name');
-	t.is(await mendHalfMade(brick, 0), 1);
+	t.is(await repairPartialCreates(brick, 60_000), 0, 'the file may still be getting its name');
+	t.is(await repairPartialCreates(brick, 0), 1);
 	t.deepEqual(
 		[NAMED, NAMELESS, NOT_LISTED].map(gfid => existsSync(handleOf(gfid))),
 		[true, false, true],

@@ -8,7 +8,7 @@ import {
 	findProcessesBelow,
 	isAlive,
 	parsePid,
-	pidFileOfCommandLine,
+	parsePidFileArgument,
 	stopProcess,
 } from '../../../src/gluster/process.ts';
 import {parseStartTicks} from '../../../src/posix/process-status.ts';
@@ -19,10 +19,10 @@ test('accepts only one plausible number in a pid file', t => {
 });
 
 test('recognizes only GlusterFS command lines with a pid file', t => {
-	t.is(pidFileOfCommandLine('/usr/sbin/glusterfsd\0-f\0v\0-p\0/run/b.pid\0'), '/run/b.pid');
-	t.is(pidFileOfCommandLine('glusterfs\0-p\0/run/c.pid\0/mnt\0'), '/run/c.pid');
+	t.is(parsePidFileArgument('/usr/sbin/glusterfsd\0-f\0v\0-p\0/run/b.pid\0'), '/run/b.pid');
+	t.is(parsePidFileArgument('glusterfs\0-p\0/run/c.pid\0/mnt\0'), '/run/c.pid');
 	for (const line of ['', 'vi\0-p\0/run/b.pid\0', 'glusterfs\0--volfile=x\0', 'glusterd\0-p\0/run/b.pid\0'])
-		t.is(pidFileOfCommandLine(line), undefined, line);
+		t.is(parsePidFileArgument(line), undefined, line);
 });
 
 test('parses the start time after any process name, and returns none for a zombie', t => {
@@ -33,7 +33,7 @@ test('parses the start time after any process name, and returns none for a zombi
 });
 
 /** Starts a shell that passes for one of our glusterfs processes. */
-const disguised = async (
+const spawnFakeGlusterfs = async (
 	t: {teardown: (f: () => Promise<void>) => void},
 	{uid, way = ''}: {readonly uid?: number; readonly way?: string} = {},
 ) => {
@@ -55,7 +55,7 @@ const disguised = async (
 };
 
 test('finds a process with or without its pid file, but not through a stale one', async t => {
-	const {directory, pidFile, pid} = await disguised(t);
+	const {directory, pidFile, pid} = await spawnFakeGlusterfs(t);
 	t.is((await findProcess(pidFile))?.pid, pid);
 	await writeFile(pidFile, `${pid}\n`);
 	t.is((await findProcess(pidFile))?.pid, pid);
@@ -71,20 +71,20 @@ test('finds a process with or without its pid file, but not through a stale one'
 });
 
 test('ignores a process whose pid file path is not normalized', async t => {
-	const led = await disguised(t, {way: '../../tmp/'});
-	t.deepEqual(await findProcessesBelow(led.directory), []);
+	const fake = await spawnFakeGlusterfs(t, {way: '../../tmp/'});
+	t.deepEqual(await findProcessesBelow(fake.directory), []);
 });
 
 /** Only root can start a process as another user. */
 const asRoot = process.geteuid?.() === 0 ? test : test.skip;
 
 asRoot('ignores a process of another user', async t => {
-	const other = await disguised(t, {uid: 65_534});
+	const other = await spawnFakeGlusterfs(t, {uid: 65_534});
 	t.deepEqual(await findProcessesBelow(other.directory), []);
 });
 
 test('escalates from SIGTERM to SIGKILL, and spares a process that reuses the pid', async t => {
-	const {pidFile} = await disguised(t);
+	const {pidFile} = await spawnFakeGlusterfs(t);
 	const found = await findProcess(pidFile);
 	t.truthy(found);
 	t.false(isAlive({...found!, startTicks: '1'}));

@@ -8,9 +8,9 @@ import {
 	exportName,
 	formatVolfile,
 	shdVolfile,
-	word,
+	toVolfileToken,
 } from '../../../src/gluster/volfile.ts';
-import {tlsFilesIn} from '../../../src/keys/key-store.ts';
+import {tlsFilePaths} from '../../../src/keys/key-store.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
 
 // Relative to dist/test/unit/gluster.
@@ -22,7 +22,7 @@ const matches = (t: ExecutionContext, name: string, text: string): void => {
 	t.is(text, readFileSync(golden(name), 'utf8'));
 };
 
-const tls = tlsFilesIn({state: '/var/lib/hekafs', run: '/run/hekafs'});
+const tls = tlsFilePaths({state: '/var/lib/hekafs', run: '/run/hekafs'});
 const set = setOf(2, [1, 2, 3]);
 const brick: BrickVolfileOptions = {
 	set,
@@ -101,5 +101,5 @@ test('requires every part of a translator to be a single token', t => {
 		{subvolumes: ['"']},
 	])
 		t.throws(() => formatVolfile([{...good, ...bad}]), {code: 'HEKAFS_STATE_INVALID'});
-	t.is(word('x', 5), '5');
+	t.is(toVolfileToken('x', 5), '5');
 });

@@ -1,6 +1,6 @@
 import test from 'ava';
-import {decide, type Facts, SILENCE_TOLERATED_MS} from '../../../src/heal/decide.ts';
-import {FAILURE_TOLERATED_MS, type Look} from '../../../src/heal/probe.ts';
+import {decideGate, type ObservedState, UNRESPONSIVE_GRACE_MS} from '../../../src/heal/decide.ts';
+import {FAILURE_GRACE_MS, type ProbeResult} from '../../../src/heal/probe.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {type MarkerRead} from '../../../src/membership/marker.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
@@ -8,13 +8,13 @@ import {type ServerSet} from '../../../src/membership/server-set.ts';
 import {FILESYSTEM, OTHER_FILESYSTEM, setOf, uuidOf} from '../../support/sample-set.ts';
 
 const SET = setOf(3, 1, 2, 3);
-const markersOf = (set: ServerSet): readonly MarkerRead[] =>
+const makeMarkers = (set: ServerSet): readonly MarkerRead[] =>
 	set.servers.map(server => ({
 		kind: 'marker',
 		name: server.uuid,
 		marker: {format: 1, filesystemId: set.filesystemId, ...server, since: set.epoch},
 	}));
-const seen = (up: readonly number[], markers = markersOf(SET)): Look => ({
+const probeWith = (up: readonly number[], markers = makeMarkers(SET)): ProbeResult => ({
 	kind: 'seen',
 	view: {
 		generation: 1 as Generation,
@@ -28,10 +28,10 @@ const seen = (up: readonly number[], markers = markersOf(SET)): Look => ({
 	},
 });
 const CLEAN = {pending: 0, splitBrain: 0, unreachable: 0};
-const facts = (over: Partial<Facts>): Facts => ({
-	look: seen([1, 2, 3]),
-	silentForMs: 0,
-	failedForMs: FAILURE_TOLERATED_MS,
+const observed = (over: Partial<ObservedState>): ObservedState => ({
+	probe: probeWith([1, 2, 3]),
+	unresponsiveForMs: 0,
+	failedForMs: FAILURE_GRACE_MS,
 	ownServer: undefined,
 	switching: undefined,
 	stopping: false,
@@ -44,10 +44,11 @@ const facts = (over: Partial<Facts>): Facts => ({
 	heals: CLEAN,
 	...over,
 });
-const codes = (over: Partial<Facts>): readonly string[] => decide(facts(over)).reasons.map(r => r.code);
+const codes = (over: Partial<ObservedState>): readonly string[] =>
+	decideGate(observed(over)).reasons.map(r => r.code);
 
 test('is healthy when the set is verified, all servers are up and nothing is pending', t => {
-	const decision = decide(facts({}));
+	const decision = decideGate(observed({}));
 	t.is(decision.gate, 'open');
 	t.is(decision.health, 'healthy');
 	t.false(decision.degraded);
@@ -55,7 +56,7 @@ test('is healthy when the set is verified, all servers are up and nothing is pen
 });
 
 test('stays open but degraded with one server down', t => {
-	const decision = decide(facts({look: seen([1, 3])}));
+	const decision = decideGate(observed({probe: probeWith([1, 3])}));
 	t.is(decision.gate, 'open');
 	t.is(decision.health, 'degraded');
 	t.deepEqual(
@@ -73,69 +74,90 @@ test('is degraded with pending heals, unknown heals or split brain', t => {
 });
 
 test('is unhealed only while a server is down or being healed', t => {
-	const unhealed = (over: Partial<Facts>): boolean => decide(facts(over)).unhealed;
-	t.true(unhealed({look: seen([1, 3])}));
+	const unhealed = (over: Partial<ObservedState>): boolean => decideGate(observed(over)).unhealed;
+	t.true(unhealed({probe: probeWith([1, 3])}));
 	t.true(unhealed({heals: {...CLEAN, pending: 1}}));
 	t.true(unhealed({heals: undefined}));
 	t.false(unhealed({}));
-	const large = decide(facts({problems: [reasonFor.copyNotKept('the tree is too large')]}));
+	const large = decideGate(observed({problems: [reasonFor.mirrorIncomplete('the tree is too large')]}));
 	t.deepEqual([large.degraded, large.unhealed], [true, false]);
 });
 
 test('closes the gate without quorum', t => {
-	const decision = decide(facts({look: seen([2])}));
+	const decision = decideGate(observed({probe: probeWith([2])}));
 	t.is(decision.gate, 'refusing');
 	t.is(decision.verdict, 'unknown');
 });
 
 test('closes the gate for a missing or foreign marker, and names it', t => {
-	const missing = decide(facts({look: seen([1, 2, 3], markersOf(SET).slice(1))}));
+	const missing = decideGate(observed({probe: probeWith([1, 2, 3], makeMarkers(SET).slice(1))}));
 	t.is(missing.gate, 'refusing');
 	t.is(missing.verdict, 'disagreed');
 	t.true(missing.reasons.some(r => r.code === 'marker-missing' && r.text.includes(uuidOf(1))));
-	const foreign = decide(facts({look: seen([1, 2, 3], [...markersOf(SET), ...markersOf(setOf(3, 4))])}));
+	const foreign = decideGate(
+		observed({probe: probeWith([1, 2, 3], [...makeMarkers(SET), ...makeMarkers(setOf(3, 4))])}),
+	);
 	t.is(foreign.gate, 'refusing');
 	t.true(foreign.reasons.some(r => r.code === 'marker-foreign' && r.text.includes(uuidOf(4))));
 });
 
 test('closes the gate for two filesystems, regardless of the probe', t => {
 	const blocking = [reasonFor.twoFilesystems(FILESYSTEM, {...SET, filesystemId: OTHER_FILESYSTEM})];
-	t.is(decide(facts({blocking})).gate, 'refusing');
+	t.is(decideGate(observed({blocking})).gate, 'refusing');
 });
 
 test('makes writers wait for an unresponsive mount, then refuses them', t => {
-	t.is(decide(facts({look: {kind: 'silent'}, silentForMs: 100})).gate, 'switching');
-	t.is(decide(facts({look: {kind: 'silent'}, silentForMs: SILENCE_TOLERATED_MS})).gate, 'refusing');
+	t.is(decideGate(observed({probe: {kind: 'silent'}, unresponsiveForMs: 100})).gate, 'switching');
+	t.is(
+		decideGate(observed({probe: {kind: 'silent'}, unresponsiveForMs: UNRESPONSIVE_GRACE_MS})).gate,
+		'refusing',
+	);
 });
 
 test('distinguishes lost quorum from unreadable markers by the reachable servers', t => {
-	const failed = (reachable: readonly number[]): Look => ({
+	const failed = (reachable: readonly number[]): ProbeResult => ({
 		kind: 'failed',
 		problem: 'ENOTCONN',
 		set: SET,
 		reachable: new Set(reachable.map(uuidOf)),
 	});
-	t.deepEqual(codes({look: failed([2])}), ['no-quorum']);
-	t.deepEqual(codes({look: failed([1, 2, 3])}), ['markers-unreadable']);
-	t.is(decide(facts({look: failed([])})).gate, 'refusing');
-	t.is(decide(facts({look: failed([1, 2, 3])})).gate, 'refusing');
-	t.is(decide(facts({look: failed([1, 2, 3]), failedForMs: 500})).gate, 'switching', 'usually transient');
-	t.is(decide(facts({look: failed([2]), failedForMs: 500})).gate, 'refusing', 'lost quorum is not transient');
+	t.deepEqual(codes({probe: failed([2])}), ['no-quorum']);
+	t.deepEqual(codes({probe: failed([1, 2, 3])}), ['markers-unreadable']);
+	t.is(decideGate(observed({probe: failed([])})).gate, 'refusing');
+	t.is(decideGate(observed({probe: failed([1, 2, 3])})).gate, 'refusing');
+	t.is(
+		decideGate(observed({probe: failed([1, 2, 3]), failedForMs: 500})).gate,
+		'switching',
+		'usually transient',
+	);
+	t.is(
+		decideGate(observed({probe: failed([2]), failedForMs: 500})).gate,
+		'refusing',
+		'lost quorum is not transient',
+	);
 	const own = {ownServer: uuidOf(1), failedForMs: 500};
-	t.is(decide(facts({look: failed([2]), ...own})).gate, 'switching', "this node's brick is started again");
-	t.is(decide(facts({look: failed([1]), ...own})).gate, 'refusing', 'the others are missing');
-	t.is(decide(facts({look: failed([]), switching: 'a change'})).gate, 'switching');
+	t.is(
+		decideGate(observed({probe: failed([2]), ...own})).gate,
+		'switching',
+		"this node's brick is started again",
+	);
+	t.is(decideGate(observed({probe: failed([1]), ...own})).gate, 'refusing', 'the others are missing');
+	t.is(decideGate(observed({probe: failed([]), switching: 'a change'})).gate, 'switching');
 });
 
 test('refuses without a mount, but makes writers wait during a change or startup', t => {
-	t.deepEqual(codes({look: undefined}), ['starting']);
-	t.is(decide(facts({look: undefined})).gate, 'refusing');
-	t.is(decide(facts({look: undefined, switching: 'a change'})).gate, 'switching');
-	t.is(decide(facts({look: undefined, mounting: true})).gate, 'switching', 'it will be there in a moment');
+	t.deepEqual(codes({probe: undefined}), ['starting']);
+	t.is(decideGate(observed({probe: undefined})).gate, 'refusing');
+	t.is(decideGate(observed({probe: undefined, switching: 'a change'})).gate, 'switching');
+	t.is(
+		decideGate(observed({probe: undefined, mounting: true})).gate,
+		'switching',
+		'it will be there in a moment',
+	);
 });
 
 test('makes writers wait during a change although the set is verified', t => {
-	const decision = decide(facts({switching: 'node x joins'}));
+	const decision = decideGate(observed({switching: 'node x joins'}));
 	t.is(decision.gate, 'switching');
 	t.is(decision.health, 'refusing');
 	t.is(decision.reasons[0]!.code, 'changing');
@@ -143,30 +165,30 @@ test('makes writers wait during a change although the set is verified', t => {
 
 test('closes the gate when stopping, before any other check', t => {
 	t.deepEqual(codes({stopping: true}), ['stopping']);
-	t.is(decide(facts({stopping: true})).gate, 'refusing');
+	t.is(decideGate(observed({stopping: true})).gate, 'refusing');
 });
 
 test('is healthy on a local directory that responds', t => {
-	t.is(decide(facts({look: {kind: 'local'}, heals: undefined})).health, 'healthy');
+	t.is(decideGate(observed({probe: {kind: 'local'}, heals: undefined})).health, 'healthy');
 });
 
 test("quotes a server's own reason for its stopped brick, with and without quorum", t => {
 	const bricksDown = new Map([[uuidOf(2), reasonFor.brickFull('/srv/b')]]);
-	const says = /its hekafsd reports: .* the disk of \/srv\/b is full/;
-	const [down] = decide(facts({look: seen([1, 3]), bricksDown})).reasons;
-	t.regex(down!.text, says);
+	const quoted = /its hekafsd reports: .* the disk of \/srv\/b is full/;
+	const [down] = decideGate(observed({probe: probeWith([1, 3]), bricksDown})).reasons;
+	t.regex(down!.text, quoted);
 	const failed = {kind: 'failed', set: SET, reachable: new Set([uuidOf(1)]), problem: 'x'} as const;
-	for (const look of [seen([1]), failed]) {
-		const {reasons} = decide(facts({look, bricksDown}));
+	for (const probe of [probeWith([1]), failed]) {
+		const {reasons} = decideGate(observed({probe, bricksDown}));
 		t.is(reasons[0]!.code, 'no-quorum');
-		t.regex(reasons[1]!.text, says);
+		t.regex(reasons[1]!.text, quoted);
 	}
 });
 
 test('names an untrusted peer only while a server is down', t => {
 	const hints = [reasonFor.peerUntrusted('h3', 'it does not use TLS')];
 	const codes = (up: readonly number[]) =>
-		decide(facts({look: seen(up), hints})).reasons.map(({code}) => code);
+		decideGate(observed({probe: probeWith(up), hints})).reasons.map(({code}) => code);
 	t.deepEqual(codes([1, 2]), ['server-down', 'peer-untrusted']);
 	t.deepEqual(codes([1, 2, 3]), []);
 });

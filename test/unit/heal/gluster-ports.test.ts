@@ -3,7 +3,7 @@ import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
-import {oncePerBoot} from '../../../src/heal/gluster-ports.ts';
+import {runOncePerBoot} from '../../../src/heal/gluster-ports.ts';
 
 test('runs an action once per boot, even if the file of an earlier boot remains', async t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-boot-'));
@@ -14,16 +14,16 @@ test('runs an action once per boot, even if the file of an earlier boot remains'
 		searched++;
 		return Promise.resolve();
 	};
-	await t.throwsAsync(oncePerBoot(file, async () => Promise.reject(new Error('no'))));
+	await t.throwsAsync(runOncePerBoot(file, async () => Promise.reject(new Error('no'))));
 	for (const expected of [1, 1]) {
-		await oncePerBoot(file, search);
+		await runOncePerBoot(file, search);
 		t.is(searched, expected);
 	}
 	// The file as version 0.2.0 wrote it, and as another boot wrote it.
 	for (const before of ['', '00000000-0000-4000-8000-000000000000\n']) {
 		writeFileSync(file, before);
 		searched = 0;
-		for (let i = 0; i < 2; i++) await oncePerBoot(file, search);
+		for (let i = 0; i < 2; i++) await runOncePerBoot(file, search);
 		t.is(searched, 1);
 	}
 });

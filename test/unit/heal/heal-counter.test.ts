@@ -1,13 +1,13 @@
 import test from 'ava';
 import {HealCounter} from '../../../src/heal/heal-counter.ts';
-import {type Heals} from '../../../src/heal/ports.ts';
+import {type HealSummary} from '../../../src/heal/ports.ts';
 import {setOf} from '../../support/sample-set.ts';
 
 const SET = setOf(1, 1, 2, 3);
-const clean: Heals = {pending: 0, splitBrain: 0, unreachable: 0};
-const busy: Heals = {pending: 5, splitBrain: 0, unreachable: 0};
-const turn = async (counter: HealCounter, nowMs: number, heals: Heals | Error): Promise<boolean> =>
-	counter.turn(
+const clean: HealSummary = {pending: 0, splitBrain: 0, unreachable: 0};
+const busy: HealSummary = {pending: 5, splitBrain: 0, unreachable: 0};
+const countAt = async (counter: HealCounter, nowMs: number, heals: HealSummary | Error): Promise<boolean> =>
+	counter.countIfDue(
 		() => nowMs,
 		SET,
 		async () => (heals instanceof Error ? Promise.reject(heals) : Promise.resolve(heals)),
@@ -16,50 +16,50 @@ const turn = async (counter: HealCounter, nowMs: number, heals: Heals | Error): 
 test('is unknown until two consecutive counts are zero', async t => {
 	const counter = new HealCounter();
 	t.is(counter.heals, undefined);
-	await turn(counter, 0, clean);
+	await countAt(counter, 0, clean);
 	t.is(counter.heals, undefined);
-	t.true(await turn(counter, 2000, clean));
+	t.true(await countAt(counter, 2000, clean));
 	t.deepEqual(counter.heals, clean);
 });
 
 test('counts rarely in the steady state, and at once after an invalidation', async t => {
 	const counter = new HealCounter();
-	await turn(counter, 0, clean);
-	await turn(counter, 2000, clean);
+	await countAt(counter, 0, clean);
+	await countAt(counter, 2000, clean);
 	let counted = 0;
-	const counting = async (): Promise<Heals> => {
+	const counting = async (): Promise<HealSummary> => {
 		counted++;
 		return Promise.resolve(clean);
 	};
-	await counter.turn(() => 10_000, SET, counting);
+	await counter.countIfDue(() => 10_000, SET, counting);
 	t.is(counted, 0);
-	counter.disturb();
+	counter.invalidate();
 	t.is(counter.heals, undefined);
-	await counter.turn(() => 10_001, SET, counting);
+	await counter.countIfDue(() => 10_001, SET, counting);
 	t.is(counted, 1);
 });
 
 test('trusts pending entries only after writes in progress had time to finish', async t => {
 	const counter = new HealCounter();
 	t.false(counter.isKnown(-60_000));
-	counter.disturb();
-	await turn(counter, 0, busy);
+	counter.invalidate();
+	await countAt(counter, 0, busy);
 	t.deepEqual(counter.heals, busy);
 	t.false(counter.isKnown(0));
 	t.true(counter.isKnown(-10_000));
-	await turn(counter, 2000, {...busy, unreachable: 1});
+	await countAt(counter, 2000, {...busy, unreachable: 1});
 	t.true(counter.isKnown(0), 'an unreachable server is not transient');
-	await turn(counter, 4000, clean);
-	await turn(counter, 6000, clean);
+	await countAt(counter, 4000, clean);
+	await countAt(counter, 6000, clean);
 	t.true(counter.isKnown(0));
 });
 
 test('distrusts pending entries from a slow count that began too early', async t => {
 	const counter = new HealCounter();
 	let nowMs = 0;
-	const slowly = async (atMs: number, heals: Heals): Promise<void> => {
+	const slowly = async (atMs: number, heals: HealSummary): Promise<void> => {
 		nowMs = atMs;
-		await counter.turn(
+		await counter.countIfDue(
 			() => nowMs,
 			SET,
 			async () => {
@@ -68,7 +68,7 @@ test('distrusts pending entries from a slow count that began too early', async t
 			},
 		);
 	};
-	counter.disturb();
+	counter.invalidate();
 	await slowly(0, busy);
 	await slowly(8000, busy);
 	t.false(counter.isKnown(0), 'after 11 s, but begun after 8');
@@ -81,26 +81,26 @@ test('distrusts pending entries from a slow count that began too early', async t
 
 test('needs two non-zero counts to change a clean result', async t => {
 	const counter = new HealCounter();
-	await turn(counter, 0, clean);
-	await turn(counter, 2000, clean);
-	await turn(counter, 40_000, busy);
+	await countAt(counter, 0, clean);
+	await countAt(counter, 2000, clean);
+	await countAt(counter, 40_000, busy);
 	t.deepEqual(counter.heals, clean);
-	await turn(counter, 43_000, busy);
+	await countAt(counter, 43_000, busy);
 	t.deepEqual(counter.heals, busy);
 });
 
 test('reports the first non-zero count at once after an invalidation', async t => {
 	const counter = new HealCounter();
-	counter.disturb();
-	await turn(counter, 0, busy);
+	counter.invalidate();
+	await countAt(counter, 0, busy);
 	t.deepEqual(counter.heals, busy);
 });
 
 test('becomes unknown when a count fails', async t => {
 	const counter = new HealCounter();
-	await turn(counter, 0, clean);
-	await turn(counter, 2000, clean);
-	t.true(await turn(counter, 40_000, new Error('glfsheal')));
+	await countAt(counter, 0, clean);
+	await countAt(counter, 2000, clean);
+	t.true(await countAt(counter, 40_000, new Error('glfsheal')));
 	t.is(counter.heals, undefined);
 });
 
@@ -108,20 +108,20 @@ test('pauses three times as long as a count took, but at most five seconds', asy
 	const counter = new HealCounter();
 	let now = 0;
 	let counts = 0;
-	const count = async (tookMs: number): Promise<Heals> => {
+	const count = async (tookMs: number): Promise<HealSummary> => {
 		counts++;
 		now += tookMs;
 		return Promise.resolve({pending: 9, splitBrain: 0, unreachable: 0});
 	};
 	const countedAfter = async (tookMs: number): Promise<number> => {
-		await counter.turn(
+		await counter.countIfDue(
 			() => now,
 			SET,
 			async () => count(tookMs),
 		);
 		const endMs = now;
 		for (const before = counts; counts === before; now += 100)
-			await counter.turn(
+			await counter.countIfDue(
 				() => now,
 				SET,
 				async () => count(0),
@@ -138,33 +138,33 @@ test('pauses three times as long as a count took, but at most five seconds', asy
 test('reports unblamed faults as pending until they are repaired', async t => {
 	const wrong = [2, 0, 0];
 	const counter = new HealCounter(async () => Promise.resolve(wrong.shift()!));
-	await turn(counter, 0, busy);
+	await countAt(counter, 0, busy);
 	t.is(wrong.length, 3, 'not before the servers agree');
-	await turn(counter, 5000, clean);
+	await countAt(counter, 5000, clean);
 	t.is(counter.heals?.pending, 2);
-	await turn(counter, 10_000, clean);
-	await turn(counter, 15_000, clean);
+	await countAt(counter, 10_000, clean);
+	await countAt(counter, 15_000, clean);
 	t.deepEqual(counter.heals, clean);
 });
 
 test('ignores a server that times out, unless one went down', async t => {
 	const counter = new HealCounter();
 	const late = {...clean, unreachable: 1};
-	for (const at of [0, 2000]) await turn(counter, at, clean);
-	for (const at of [40_000, 50_000, 60_000]) await turn(counter, at, late);
+	for (const at of [0, 2000]) await countAt(counter, at, clean);
+	for (const at of [40_000, 50_000, 60_000]) await countAt(counter, at, late);
 	t.deepEqual(counter.heals, clean);
-	counter.disturb();
-	await turn(counter, 70_000, late);
+	counter.invalidate();
+	await countAt(counter, 70_000, late);
 	t.deepEqual(counter.heals, late);
 });
 
 test('backs off while a server is unreachable, and not after it returns', async t => {
 	const counter = new HealCounter();
 	const away = {...busy, unreachable: 1};
-	const counts = async (fromMs: number, heals: Heals): Promise<number> => {
+	const counts = async (fromMs: number, heals: HealSummary): Promise<number> => {
 		let counted = 0;
 		for (let nowMs = fromMs; nowMs < fromMs + 300_000; nowMs += 1000)
-			await counter.turn(
+			await counter.countIfDue(
 				() => nowMs,
 				SET,
 				async () => {
@@ -176,7 +176,7 @@ test('backs off while a server is unreachable, and not after it returns', async 
 	};
 	const whileAway = await counts(0, away);
 	t.true(whileAway < 20, String(whileAway));
-	counter.disturb();
+	counter.invalidate();
 	t.true((await counts(1_000_000, busy)) > 200);
 });
 
@@ -186,22 +186,22 @@ for (const [what, before] of Object.entries({
 }))
 	test(`does not rely on the old count of ${what}`, async t => {
 		const counter = new HealCounter();
-		counter.disturb();
-		await turn(counter, 0, before);
-		counter.disturb();
+		counter.invalidate();
+		await countAt(counter, 0, before);
+		counter.invalidate();
 		t.false(counter.isKnown(1000));
-		await turn(counter, 1000, clean);
+		await countAt(counter, 1000, clean);
 		t.false(counter.isKnown(1000));
-		await turn(counter, 2000, clean);
+		await countAt(counter, 2000, clean);
 		t.true(counter.isKnown(1000));
 		t.deepEqual(counter.heals, clean);
 	});
 
 test('discards a count that began before an invalidation, without delaying the next', async t => {
 	const counter = new HealCounter();
-	const counting = turn(counter, 0, {...clean, unreachable: 1});
-	counter.disturb();
+	const counting = countAt(counter, 0, {...clean, unreachable: 1});
+	counter.invalidate();
 	t.false(await counting);
 	t.is(counter.heals, undefined);
-	t.true(await turn(counter, 1, busy));
+	t.true(await countAt(counter, 1, busy));
 });

@@ -1,8 +1,8 @@
 import test from 'ava';
-import {initialTree, type InitialFile} from '../../../src/heal/initial-tree.ts';
+import {buildInitialTree, type InitialFile} from '../../../src/heal/initial-tree.ts';
 import {FS, serverOf, uuidOf} from '../../support/sets.ts';
 
-const tree = initialTree({
+const tree = buildInitialTree({
 	filesystemId: FS,
 	servers: [serverOf(2)],
 	members: [
@@ -47,6 +47,6 @@ test('restricts the keys directory to root and leaves the rest readable', t => {
 test('has no internal metadata, and no filesystem ID for a local directory', t => {
 	t.false(tree.some(e => e.path.startsWith('.hekafs')));
 	t.false(
-		initialTree({filesystemId: undefined, servers: [], members: []}).some(e => e.path === 'filesystem'),
+		buildInitialTree({filesystemId: undefined, servers: [], members: []}).some(e => e.path === 'filesystem'),
 	);
 });

@@ -1,15 +1,15 @@
 import test from 'ava';
 import {HekafsError} from '../../../src/errors.ts';
-import {prepare, startHealingFenced} from '../../../src/heal/local-brick.ts';
+import {prepareForChange, startHealingFenced} from '../../../src/heal/local-brick.ts';
 import {type ServerSet} from '../../../src/membership/server-set.ts';
-import {type Bricks} from '../../../src/heal/ports.ts';
+import {type BrickPort} from '../../../src/heal/ports.ts';
 import {setOf} from '../../support/sets.ts';
 import {SimulatedRun} from '../../support/simulated-run.ts';
 
 /** Three servers, with a read-only disk on node 3 so that its brick cannot be archived. */
 const withDeadDisk = async () => {
 	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2, 3]});
-	await run.rest();
+	await run.awaitConvergence();
 	const machine = run.cluster.machine(3);
 	machine.isDiskReadOnly = true;
 	return {run, machine, old: machine.state!.brick!.directory};
@@ -18,14 +18,14 @@ const withDeadDisk = async () => {
 test('retires a server whose brick cannot be archived, and never serves that brick again', async t => {
 	const {run, machine, old} = await withDeadDisk();
 	await run.require({kind: 'retire', node: 3, subject: 3});
-	await run.rest();
+	await run.awaitConvergence();
 	t.deepEqual(run.servers(), [1, 2]);
 	t.is(machine.state?.retired?.directory, old);
 
 	t.like(await run.request({kind: 'serve', node: 3}), {failed: 'EROFS: read-only file system'});
 	machine.isDiskReadOnly = false;
 	await run.require({kind: 'serve', node: 3});
-	await run.rest();
+	await run.awaitConvergence();
 	t.deepEqual(run.servers(), [1, 2, 3]);
 	t.not(machine.brick?.directory, old);
 	t.true(machine.directories.has(old));
@@ -34,24 +34,24 @@ test('retires a server whose brick cannot be archived, and never serves that bri
 test('lets a node that was retired while down use the filesystem although its brick cannot be archived', async t => {
 	const {run, machine, old} = await withDeadDisk();
 	run.cluster.powerOff(3);
-	await run.pass(5000);
+	await run.advance(5000);
 	await run.require({kind: 'retire', node: 1, subject: 3});
-	await run.rest();
+	await run.awaitConvergence();
 	t.is(machine.state?.retired?.directory, old);
 });
 
 test('refuses a new brick that another server cannot connect to', async t => {
 	const run = new SimulatedRun({nodes: 2, seed: 1, servers: [1]});
-	await run.rest();
+	await run.awaitConvergence();
 	const machine = run.cluster.machine(1);
-	machine.isWalledOff = true;
+	machine.isFirewalled = true;
 	const refused = await run.request({kind: 'serve', node: 2});
 	t.regex(JSON.stringify(refused), /server 00000001.* cannot connect to the new brick at /);
-	await run.rest();
+	await run.awaitConvergence();
 	t.deepEqual(run.servers(), [1]);
-	machine.isWalledOff = false;
+	machine.isFirewalled = false;
 	await run.require({kind: 'serve', node: 2});
-	await run.rest();
+	await run.awaitConvergence();
 	t.deepEqual(run.servers(), [1, 2]);
 });
 
@@ -64,14 +64,14 @@ test('retires a server whose whole state directory is on a dead disk', async t =
 	Object.assign(stateStore, {write});
 	machine.directories.delete(old);
 	machine.brick = undefined;
-	await run.pass(5000);
+	await run.advance(5000);
 	await run.request({kind: 'retire', node: 3, subject: 3});
 	t.is(run.cluster.machine(1).state?.set.servers.length, 2);
 });
 
 test('starts no self-heal daemon for a change that was rolled back meanwhile', async t => {
 	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2]});
-	await run.rest();
+	await run.awaitConvergence();
 	const {node} = run.cluster.daemon(1);
 	const started: ServerSet[] = [];
 	Object.assign(node.ports.bricks, {
@@ -87,9 +87,9 @@ test('starts no self-heal daemon for a change that was rolled back meanwhile', a
 /** Three servers, of which the third is dead. */
 const withDeadServer = async (): Promise<SimulatedRun> => {
 	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2, 3]});
-	await run.rest();
+	await run.awaitConvergence();
 	run.cluster.powerOff(3);
-	await run.pass(5000);
+	await run.advance(5000);
 	return run;
 };
 
@@ -97,18 +97,18 @@ test('saves no index for a change that was rolled back meanwhile', async t => {
 	const first = await withDeadServer();
 	const pending = () => first.cluster.machine(2).state!.pending;
 	Object.assign(first.cluster.daemon(1).node.ports.bricks, {
-		blames: async () => Promise.resolve(1),
-	} satisfies Partial<Bricks>);
+		countBlame: async () => Promise.resolve(1),
+	} satisfies Partial<BrickPort>);
 	void first.begin({kind: 'retire', node: 1, subject: 3});
-	await first.pass(10_000, () => pending() !== null);
+	await first.advance(10_000, () => pending() !== null);
 	const {change} = pending()!;
 
 	// An identical cluster, before that change.
 	const run = await withDeadServer();
 	const {node} = run.cluster.daemon(2);
-	const preparing = prepare(node, change);
+	const preparing = prepareForChange(node, change);
 	node.vote(change, {kind: 'abandon'});
-	await run.pass(1000);
+	await run.advance(1000);
 	t.like(await preparing, {kind: 'yes'});
 	t.is(run.cluster.machine(2).brick!.disk.saved.size, 0);
 });
@@ -119,10 +119,10 @@ for (const shrinks of [true, false])
 		const {ports} = run.cluster.daemon(1).node;
 		const healedAtMs = ports.now() + 40_000;
 		const blames = async (_directory: string, among: readonly unknown[]): Promise<number> => {
-			const leftMs = Math.max(0, healedAtMs - ports.now());
-			return Promise.resolve(among.length === 1 && shrinks ? leftMs : Math.min(1, leftMs));
+			const remainingMs = Math.max(0, healedAtMs - ports.now());
+			return Promise.resolve(among.length === 1 && shrinks ? remainingMs : Math.min(1, remainingMs));
 		};
-		Object.assign(ports.bricks, {blames} satisfies Partial<Bricks>);
+		Object.assign(ports.bricks, {countBlame: blames} satisfies Partial<BrickPort>);
 		const outcome = await run.request({kind: 'retire', node: 1, subject: 3});
 		t.is(run.cluster.machine(1).state!.set.servers.length, shrinks ? 2 : 3, JSON.stringify(outcome));
 	});

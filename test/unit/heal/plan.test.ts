@@ -3,37 +3,44 @@ import {
 	type ClusterObservation,
 	describeStep,
 	type PlanResult,
-	type Step,
+	type ChangeStep,
 } from '../../../src/heal/reconfigure/plan.ts';
-import {planFound, planJoin, planServe} from '../../../src/heal/reconfigure/plan-serve.ts';
+import {planBootstrap, planJoin, planServe} from '../../../src/heal/reconfigure/plan-serve.ts';
 import {planRetire} from '../../../src/heal/reconfigure/plan-retire.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
-import {type ServerSet, setIdOf} from '../../../src/membership/server-set.ts';
-import {answerOf, NODES, observationOf, silent, stateOf, withAnswers} from '../../support/observations.ts';
+import {type ServerSet, computeSetId} from '../../../src/membership/server-set.ts';
+import {
+	makePeerResponse,
+	NODES,
+	makeObservation,
+	UNRESPONSIVE,
+	makeNodeState,
+	withResponses,
+} from '../../support/observations.ts';
 import {
 	filesystemOf,
 	firstAttempt,
 	FS,
 	NOW,
-	recordOf,
+	makeSetRecord,
 	serverOf,
 	setOf,
 	uuidOf,
 	uuids,
 } from '../../support/sets.ts';
 
-const steps = (result: PlanResult): readonly Step['kind'][] | string =>
+const steps = (result: PlanResult): readonly ChangeStep['kind'][] | string =>
 	result.kind === 'plan' ? result.steps.map(s => s.kind) : result.message;
 const refusal = (result: PlanResult): string =>
 	result.kind === 'refused' ? `${result.code}: ${result.message} | ${result.remedy}` : 'planned';
 
-const request = {newFilesystemId: FS, found: false};
+const request = {newFilesystemId: FS, bootstrap: false};
 const unknown = {kind: 'unknown', reasons: [reasonFor.markersUnreadable('ENOTCONN')]} as const;
 
 // — bootstrap —
 
 test('bootstrap: plans the first server if no peer has a filesystem', t => {
-	const result = planFound(observationOf(1, null), request);
+	const result = planBootstrap(makeObservation(1, null), request);
 	t.deepEqual(steps(result), [
 		'prepareBrick',
 		'startBricks',
@@ -46,52 +53,74 @@ test('bootstrap: plans the first server if no peer has a filesystem', t => {
 	t.deepEqual(result.to, setOf(1, [1]));
 	t.is(result.from, undefined);
 	t.deepEqual(result.steps[1], {kind: 'startBricks', servers: [], fresh: true});
-	t.like(result.steps[3], {record: recordOf(setOf(1, [1]))});
+	t.like(result.steps[3], {record: makeSetRecord(setOf(1, [1]))});
 	t.like(result.steps[4], {marker: {...serverOf(1), since: 1, filesystemId: FS}});
 	t.regex(result.warnings[0]!, /only replica/);
-	const alone = planFound({...observationOf(1, null), members: []}, request);
+	const alone = planBootstrap({...makeObservation(1, null), members: []}, request);
 	t.regex(alone.kind === 'plan' ? alone.warnings[0]! : '', /no peers.*hfs_config join/);
 });
 
-test('bootstrap: refuses while a member is unreachable, unless --found is given', t => {
-	for (const answer of [silent, {kind: 'invalid', problem: 'not JSON', address: 'h3'} as const, undefined]) {
-		const o = withAnswers(observationOf(1, null), [3, answer]);
-		t.regex(refusal(planFound(o, request)), /^HEKAFS_REFUSED.*are unreachable: h3 .*--found/);
-		t.is(planFound(o, {...request, found: true}).kind, 'plan');
+test('bootstrap: refuses while a member is unreachable, unless --bootstrap is given', t => {
+	for (const answer of [
+		UNRESPONSIVE,
+		{kind: 'invalid', problem: 'not JSON', address: 'h3'} as const,
+		undefined,
+	]) {
+		const observation = withResponses(makeObservation(1, null), [3, answer]);
+		t.regex(
+			refusal(planBootstrap(observation, request)),
+			/^HEKAFS_REFUSED.*are unreachable: h3 .*--bootstrap/,
+		);
+		t.is(planBootstrap(observation, {...request, bootstrap: true}).kind, 'plan');
 	}
 });
 
-test('bootstrap: refuses next to a cluster that this node has not joined, unless --found is given', t => {
+test('bootstrap: refuses next to a cluster that this node has not joined, unless --bootstrap is given', t => {
 	const beside = (has: 'nothing' | 'keyring') =>
-		withAnswers(observationOf(1, null), [3, {kind: 'untrusted', problem: '', has}]);
-	t.regex(refusal(planFound(beside('keyring'), request)), /^HEKAFS_NOT_JOINED.*h3 .*hfs_config join TOKEN/);
-	t.is(planFound(beside('keyring'), {...request, found: true}).kind, 'plan');
-	t.is(planFound(beside('nothing'), request).kind, 'plan');
+		withResponses(makeObservation(1, null), [3, {kind: 'untrusted', problem: '', has}]);
+	t.regex(
+		refusal(planBootstrap(beside('keyring'), request)),
+		/^HEKAFS_NOT_JOINED.*h3 .*hfs_config join TOKEN/,
+	);
+	t.is(planBootstrap(beside('keyring'), {...request, bootstrap: true}).kind, 'plan');
+	t.is(planBootstrap(beside('nothing'), request).kind, 'plan');
 });
 
 test('bootstrap: treats a peer without a UUID as unreachable', t => {
-	const o = {...observationOf(1, null), unidentified: ['h9']};
-	t.regex(refusal(planFound(o, request)), /are unreachable: h9/);
+	const observation = {...makeObservation(1, null), unidentified: ['h9']};
+	t.regex(refusal(planBootstrap(observation, request)), /are unreachable: h9/);
 });
 
-test('bootstrap: refuses while the members are unknown, unless --found is given', t => {
-	const o: ClusterObservation = {...observationOf(1, null), members: null, answers: new Map()};
-	t.regex(refusal(planFound(o, request)), /cannot list the members.*gluster peer status.*--found/);
-	t.is(planFound(o, {...request, found: true}).kind, 'plan');
+test('bootstrap: refuses while the members are unknown, unless --bootstrap is given', t => {
+	const observation: ClusterObservation = {...makeObservation(1, null), members: null, answers: new Map()};
+	t.regex(
+		refusal(planBootstrap(observation, request)),
+		/cannot list the members.*gluster peer status.*--bootstrap/,
+	);
+	t.is(planBootstrap(observation, {...request, bootstrap: true}).kind, 'plan');
 });
 
-test('bootstrap: refuses if a filesystem exists, even with --found', t => {
-	const o = withAnswers(observationOf(1, null), [2, answerOf(2, setOf(1, [2]))]);
-	t.regex(refusal(planFound(o, {...request, found: true})), /already exists: node h2 .*one of its servers/);
-	t.regex(refusal(planFound(observationOf(1, setOf(1, [1])), request)), /is already a config server/);
-	t.regex(refusal(planFound(observationOf(4, setOf(1, [1])), request)), new RegExp(`belongs to .* ${FS}`));
-	const noState = {...observationOf(4, setOf(1, [1])), state: undefined};
-	t.regex(refusal(planFound(noState, request)), /belongs to the config filesystem that it has mounted/);
+test('bootstrap: refuses if a filesystem exists, even with --bootstrap', t => {
+	const observation = withResponses(makeObservation(1, null), [2, makePeerResponse(2, setOf(1, [2]))]);
+	t.regex(
+		refusal(planBootstrap(observation, {...request, bootstrap: true})),
+		/already exists: node h2 .*one of its servers/,
+	);
+	t.regex(refusal(planBootstrap(makeObservation(1, setOf(1, [1])), request)), /is already a config server/);
+	t.regex(
+		refusal(planBootstrap(makeObservation(4, setOf(1, [1])), request)),
+		new RegExp(`belongs to .* ${FS}`),
+	);
+	const noState = {...makeObservation(4, setOf(1, [1])), state: undefined};
+	t.regex(refusal(planBootstrap(noState, request)), /belongs to the config filesystem that it has mounted/);
 });
 
 test('bootstrap: restarts with the same ID after an interruption', t => {
-	const o = {...observationOf(1, null), state: {...stateOf(1, setOf(1, [1])), founding: true}};
-	const result = planServe(o, {newFilesystemId: filesystemOf(9), found: false});
+	const observation = {
+		...makeObservation(1, null),
+		state: {...makeNodeState(1, setOf(1, [1])), founding: true},
+	};
+	const result = planServe(observation, {newFilesystemId: filesystemOf(9), bootstrap: false});
 	t.is(result.kind, 'plan');
 	if (result.kind === 'plan') t.deepEqual(result.to, setOf(1, [1]));
 });
@@ -99,7 +128,7 @@ test('bootstrap: restarts with the same ID after an interruption', t => {
 // — join —
 
 test('join: plans the steps for a third server', t => {
-	const result = planJoin(observationOf(3, setOf(4, [1, 2])));
+	const result = planJoin(makeObservation(3, setOf(4, [1, 2])));
 	t.deepEqual(steps(result), [
 		'lock',
 		'requireHealthy',
@@ -123,13 +152,13 @@ test('join: plans the steps for a third server', t => {
 	if (result.kind !== 'plan') return;
 	t.deepEqual([result.from, result.to], [setOf(4, [1, 2]), setOf(5, [1, 2, 3], FS, firstAttempt(3))]);
 	t.deepEqual(result.warnings, []);
-	const [, , change, , announce, , tell, prepare, start, healed, mark, , decide, , marker, , adopt] =
+	const [, , change, , announce, , pause, prepare, start, healed, mark, , decide, , marker, , adopt] =
 		result.steps;
 	t.like(result.change, {forced: false, by: uuidOf(3)});
 	t.like(change, {change: {kind: 'join', subject: uuidOf(3), by: uuidOf(3), startedAt: NOW}});
 	const members = [uuidOf(1), uuidOf(2), uuidOf(4)];
 	t.deepEqual(announce, {kind: 'announce', members});
-	t.deepEqual(tell, {kind: 'tellMembersSwitching', members});
+	t.deepEqual(pause, {kind: 'tellMembersSwitching', members});
 	t.deepEqual(adopt, {kind: 'adopt', members, areAll: true});
 	const servers = [uuidOf(1), uuidOf(2)];
 	t.deepEqual(prepare, {kind: 'prepareServers', servers});
@@ -141,7 +170,7 @@ test('join: plans the steps for a third server', t => {
 });
 
 test('join: puts the new server last, so that an empty brick breaks no ties, and warns about two', t => {
-	const result = planJoin(observationOf(1, setOf(1, [2])));
+	const result = planJoin(makeObservation(1, setOf(1, [2])));
 	t.is(result.kind, 'plan');
 	if (result.kind !== 'plan') return;
 	t.is(result.to.servers[0]!.uuid, uuidOf(2));
@@ -149,65 +178,69 @@ test('join: puts the new server last, so that an empty brick breaks no ties, and
 });
 
 test('join: uses an attempt above all that any node reports as aborted', t => {
-	const o = observationOf(3, setOf(4, [1, 2]));
+	const observation = makeObservation(3, setOf(4, [1, 2]));
 	const closed = firstAttempt(9);
-	const result = planJoin(withAnswers(o, [2, answerOf(2, setOf(4, [1, 2]), {closed})]));
+	const result = planJoin(withResponses(observation, [2, makePeerResponse(2, setOf(4, [1, 2]), {closed})]));
 	if (result.kind !== 'plan') return t.fail();
 	t.true(result.to.attempt > closed);
-	return t.not(setIdOf(result.to), setIdOf(setOf(5, [1, 2, 3], FS, firstAttempt(3))));
+	return t.not(computeSetId(result.to), computeSetId(setOf(5, [1, 2, 3], FS, firstAttempt(3))));
 });
 
 test('join: warns that four servers tolerate no more failures than three', t => {
-	const result = planJoin(observationOf(4, setOf(1, [1, 2, 3])));
+	const result = planJoin(makeObservation(4, setOf(1, [1, 2, 3])));
 	t.regex(result.kind === 'plan' ? result.warnings[0]! : '', /^4 config servers/);
 });
 
 test('join: does not wait for an unreachable client', t => {
-	const result = planJoin(withAnswers(observationOf(3, setOf(1, [1, 2])), [4, silent]));
+	const result = planJoin(withResponses(makeObservation(3, setOf(1, [1, 2])), [4, UNRESPONSIVE]));
 	t.is(result.kind, 'plan');
 	if (result.kind !== 'plan') return;
 	t.like(result.steps[6], {members: [uuidOf(1), uuidOf(2)]});
 	t.like(result.steps[16], {kind: 'adopt', areAll: false});
 });
 
-const joining = observationOf(3, setOf(2, [1, 2]));
+const joining = makeObservation(3, setOf(2, [1, 2]));
 const refusedJoins: ReadonlyArray<readonly [string, ClusterObservation, RegExp]> = [
 	['nothing mounted', {...joining, verdict: undefined}, /not mounted.*status/],
 	['not verified', {...joining, verdict: unknown}, /until it is verified: .*ENOTCONN/],
-	['already a server', observationOf(2, setOf(2, [1, 2])), /is already a config server/],
+	['already a server', makeObservation(2, setOf(2, [1, 2])), /is already a config server/],
 	[
 		'a server down',
-		withAnswers({...joining, up: uuids(1)}, [2, silent]),
+		withResponses({...joining, up: uuids(1)}, [2, UNRESPONSIVE]),
 		/^HEKAFS_REFUSED: .*h2 .* is down.*hfs_config retire 0/,
 	],
 	['a brick that is restarted', {...joining, up: uuids(1)}, /^HEKAFS_BUSY: the brick of .*h2 .* is down/],
-	['a server’s hekafsd down', withAnswers(joining, [2, silent]), /UNREACHABLE.*h2 .*connection refused/],
-	['a server that is not a member', withAnswers(joining, [2, undefined]), /h2 .*not a member/],
+	[
+		'a server’s hekafsd down',
+		withResponses(joining, [2, UNRESPONSIVE]),
+		/UNREACHABLE.*h2 .*connection refused/,
+	],
+	['a server that is not a member', withResponses(joining, [2, undefined]), /h2 .*not a member/],
 	['heals pending', {...joining, heals: {pending: 2, splitBrain: 0}}, /^HEKAFS_BUSY: 2 heals/],
 	['split brain', {...joining, heals: {pending: 2, splitBrain: 1}}, /^HEKAFS_REFUSED: 1 file is/],
 	['members unknown', {...joining, members: null}, /cannot list the members.*gluster peer status/],
 	[
 		'an old brick in the way',
-		{...joining, state: {...stateOf(1, setOf(1, [1]))}},
+		{...joining, state: {...makeNodeState(1, setOf(1, [1]))}},
 		/^HEKAFS_BUSY.*not been archived/,
 	],
 	[
 		'no server knows this node',
-		withAnswers(
+		withResponses(
 			joining,
-			[1, answerOf(1, setOf(2, [1, 2]), {members: []})],
-			[2, answerOf(2, setOf(2, [1, 2]), {members: []})],
+			[1, makePeerResponse(1, setOf(2, [1, 2]), {members: []})],
+			[2, makePeerResponse(2, setOf(2, [1, 2]), {members: []})],
 		),
 		/knows this node .*gluster peer probe h3/,
 	],
 	[
 		'a second filesystem',
-		withAnswers(joining, [4, answerOf(4, setOf(1, [4], filesystemOf(2)))]),
+		withResponses(joining, [4, makePeerResponse(4, setOf(1, [4], filesystemOf(2)))]),
 		/node h4 .*Choose the filesystem to keep.*mv \S+state\.json /,
 	],
 	[
 		'already sixteen servers',
-		observationOf(
+		makeObservation(
 			20,
 			setOf(
 				1,
@@ -217,19 +250,19 @@ const refusedJoins: ReadonlyArray<readonly [string, ClusterObservation, RegExp]>
 		/16 config servers/,
 	],
 ];
-for (const [name, o, expected] of refusedJoins)
-	test(`join refused: ${name}`, t => t.regex(refusal(planJoin(o)), expected));
+for (const [name, observation, expected] of refusedJoins)
+	test(`join refused: ${name}`, t => t.regex(refusal(planJoin(observation)), expected));
 
 test('join: leaves uncounted heals to the check under the lock', t => {
 	t.is(planJoin({...joining, heals: null}).kind, 'plan');
 });
 
 test('serve: chooses between bootstrap and join', t => {
-	t.is(planServe(observationOf(1, null), request).kind, 'plan');
+	t.is(planServe(makeObservation(1, null), request).kind, 'plan');
 	t.is(steps(planServe(joining, request))[0], 'lock');
 	// A node whose filesystem is not mounted must never bootstrap a second one.
 	t.regex(
-		refusal(planServe({...joining, verdict: undefined}, {...request, found: true})),
+		refusal(planServe({...joining, verdict: undefined}, {...request, bootstrap: true})),
 		/until it is verified/,
 	);
 });
@@ -237,11 +270,11 @@ test('serve: chooses between bootstrap and join', t => {
 // — retire —
 
 const three = setOf(3, [1, 2, 3]);
-const retire = (o: ClusterObservation, n: number, force = false): PlanResult =>
-	planRetire(o, {subject: uuidOf(n), force});
+const retire = (observation: ClusterObservation, n: number, force = false): PlanResult =>
+	planRetire(observation, {subject: uuidOf(n), force});
 
 test('retire: plans the steps for the local server', t => {
-	const result = retire(observationOf(2, three), 2);
+	const result = retire(makeObservation(2, three), 2);
 	t.deepEqual(steps(result), [
 		'lock',
 		'requireHealthy',
@@ -271,31 +304,34 @@ test('retire: plans the steps for the local server', t => {
 		servers: [uuidOf(1), uuidOf(2), uuidOf(3)],
 		fresh: false,
 	});
-	t.like(result.steps[14], {directory: `/var/lib/hekafs/bricks/${setIdOf(three)}`});
+	t.like(result.steps[14], {directory: `/var/lib/hekafs/bricks/${computeSetId(three)}`});
 	t.regex(result.warnings[0]!, /^Two/);
 });
 
 test('retire: archives nothing on a node without a brick', t => {
-	const o = observationOf(2, three);
-	const result = retire({...o, state: {...o.state!, brick: null}}, 2);
+	const observation = makeObservation(2, three);
+	const result = retire({...observation, state: {...observation.state!, brick: null}}, 2);
 	t.false(steps(result).includes('setBrickAside'));
 });
 
 const two = setOf(2, [1, 2]);
 
 /** Returns the observation after the loss of server n, which all other nodes have detected. */
-const withoutServer = (o: ClusterObservation, set: ServerSet, n: number): ClusterObservation => {
+const withoutServer = (observation: ClusterObservation, set: ServerSet, n: number): ClusterObservation => {
 	const servers = set.servers.map(({uuid, address}) => ({uuid, address, up: uuid !== uuidOf(n)}));
-	const answers = NODES.filter(m => uuidOf(m) !== o.self.uuid).map(
-		m => [m, m === n ? silent : answerOf(m, set, {servers})] as const,
+	const answers = NODES.filter(m => uuidOf(m) !== observation.self.uuid).map(
+		m => [m, m === n ? UNRESPONSIVE : makePeerResponse(m, set, {servers})] as const,
 	);
-	return {...withAnswers(o, ...answers), up: new Set([...o.up].filter(uuid => uuid !== uuidOf(n)))};
+	return {
+		...withResponses(observation, ...answers),
+		up: new Set([...observation.up].filter(uuid => uuid !== uuidOf(n))),
+	};
 };
 
 test('retire: accepts a dead server, from a server and from a client', t => {
 	for (const n of [1, 4]) {
-		const o = withoutServer(observationOf(n, three), three, 3);
-		const result = retire({...o, heals: {pending: 9, splitBrain: 0}}, 3);
+		const observation = withoutServer(makeObservation(n, three), three, 3);
+		const result = retire({...observation, heals: {pending: 9, splitBrain: 0}}, 3);
 		t.is(result.kind, 'plan', refusal(result));
 		if (result.kind !== 'plan') continue;
 		t.deepEqual(result.steps[1], {kind: 'requireHealthy', except: uuidOf(3)});
@@ -305,66 +341,81 @@ test('retire: accepts a dead server, from a server and from a client', t => {
 });
 
 test('retire: accepts the dead second server of two, since the first has quorum', t => {
-	const result = retire(withoutServer(observationOf(1, two), two, 2), 2);
+	const result = retire(withoutServer(makeObservation(1, two), two, 2), 2);
 	t.is(result.kind, 'plan', refusal(result));
 	if (result.kind === 'plan') t.deepEqual(result.to, setOf(3, [1], FS, firstAttempt(1)));
 });
 
-const gone = withoutServer(observationOf(1, three), three, 3);
+const thirdLost = withoutServer(makeObservation(1, three), three, 3);
 
 test('retire: accepts a server that is partitioned only from this node, since a quorum decides', t => {
-	t.is(retire(withAnswers(gone, [4, answerOf(4, three)]), 3).kind, 'plan');
+	t.is(retire(withResponses(thirdLost, [4, makePeerResponse(4, three)]), 3).kind, 'plan');
 });
 
 test('retire: accepts a lost server whose address now belongs to another node', t => {
 	const other = {kind: 'invalid', problem: 'x', address: 'h3', other: uuidOf(4)} as const;
-	const result = retire(withAnswers(gone, [3, other]), 3);
+	const result = retire(withResponses(thirdLost, [3, other]), 3);
 	t.is(result.kind, 'plan', refusal(result));
 });
 const refusedRetirements: ReadonlyArray<readonly [string, ClusterObservation, number, RegExp]> = [
-	['the last server', observationOf(1, setOf(5, [1])), 1, /last config server.*hfs_config serve/],
-	['a node that is not a server', observationOf(1, three), 4, /h4 .*is not a config server.*h1 .*h2 .*h3 /],
-	['an unknown node', observationOf(1, three), 9, /^HEKAFS_REFUSED: 00000009.* h1 /],
+	['the last server', makeObservation(1, setOf(5, [1])), 1, /last config server.*hfs_config serve/],
+	['a node that is not a server', makeObservation(1, three), 4, /h4 .*is not a config server.*h1 .*h2 .*h3 /],
+	['an unknown node', makeObservation(1, three), 9, /^HEKAFS_REFUSED: 00000009.* h1 /],
 	[
 		'a server with a live brick and hekafsd',
-		observationOf(1, three),
+		makeObservation(1, three),
 		2,
 		/alive \(its brick is up\).*on that node/,
 	],
-	['a server with a live hekafsd', {...observationOf(1, three), up: uuids(1, 3)}, 2, /its hekafsd responds/],
-	['a server with a live brick', withAnswers(observationOf(1, three), [2, silent]), 2, /its brick is up/],
+	[
+		'a server with a live hekafsd',
+		{...makeObservation(1, three), up: uuids(1, 3)},
+		2,
+		/its hekafsd responds/,
+	],
+	[
+		'a server with a live brick',
+		withResponses(makeObservation(1, three), [2, UNRESPONSIVE]),
+		2,
+		/its brick is up/,
+	],
 	[
 		'a server whose address responds',
-		withAnswers(gone, [3, {kind: 'invalid', problem: 'x', address: 'h3'}]),
+		withResponses(thirdLost, [3, {kind: 'invalid', problem: 'x', address: 'h3'}]),
 		3,
 		/something responds at h3/,
 	],
-	['another brick restarted', {...gone, up: uuids(1)}, 3, /^HEKAFS_BUSY: the brick of .*h2 .*is down/],
-	['its own brick restarted', {...gone, up: uuids(2)}, 3, /^HEKAFS_BUSY: the brick of .*h1 .*is down/],
-	['another server’s hekafsd unreachable', withAnswers(gone, [2, silent]), 3, /cannot reach hekafsd .* h2 /],
-	['split brain', {...gone, heals: {pending: 0, splitBrain: 2}}, 3, /2 files are in split brain/],
+	['another brick restarted', {...thirdLost, up: uuids(1)}, 3, /^HEKAFS_BUSY: the brick of .*h2 .*is down/],
+	['its own brick restarted', {...thirdLost, up: uuids(2)}, 3, /^HEKAFS_BUSY: the brick of .*h1 .*is down/],
+	[
+		'another server’s hekafsd unreachable',
+		withResponses(thirdLost, [2, UNRESPONSIVE]),
+		3,
+		/cannot reach hekafsd .* h2 /,
+	],
+	['split brain', {...thirdLost, heals: {pending: 0, splitBrain: 2}}, 3, /2 files are in split brain/],
 	[
 		'itself with heals pending',
-		{...observationOf(1, three), heals: {pending: 1, splitBrain: 0}},
+		{...makeObservation(1, three), heals: {pending: 1, splitBrain: 0}},
 		1,
 		/1 heal is pending/,
 	],
-	['not verified', {...gone, verdict: unknown}, 3, /until it is verified/],
+	['not verified', {...thirdLost, verdict: unknown}, 3, /until it is verified/],
 	[
 		'two filesystems',
-		withAnswers(gone, [4, answerOf(4, setOf(1, [4], filesystemOf(2)))]),
+		withResponses(thirdLost, [4, makePeerResponse(4, setOf(1, [4], filesystemOf(2)))]),
 		3,
 		/Choose the filesystem to keep/,
 	],
 ];
-for (const [name, o, n, expected] of refusedRetirements)
-	test(`retire refused: ${name}`, t => t.regex(refusal(retire(o, n, true)), expected));
+for (const [name, observation, n, expected] of refusedRetirements)
+	test(`retire refused: ${name}`, t => t.regex(refusal(retire(observation, n, true)), expected));
 
-const halved = {...withoutServer(observationOf(2, two), two, 1), verdict: unknown};
+const firstOfTwoLost = {...withoutServer(makeObservation(2, two), two, 1), verdict: unknown};
 
 test('retire: requires --force for the dead first server of two', t => {
-	t.regex(refusal(retire(halved, 1)), /only partitioned.*retire 00000001-.* --force/);
-	const result = retire(halved, 1, true);
+	t.regex(refusal(retire(firstOfTwoLost, 1)), /only partitioned.*retire 00000001-.* --force/);
+	const result = retire(firstOfTwoLost, 1, true);
 	t.deepEqual(steps(result), [
 		'closeGate',
 		'prepareServers',
@@ -387,42 +438,54 @@ test('retire: requires --force for the dead first server of two', t => {
 });
 
 test('retire: accepts the dead first server of two even if nothing is mounted', t => {
-	t.is(retire({...halved, verdict: undefined}, 1, true).kind, 'plan');
+	t.is(retire({...firstOfTwoLost, verdict: undefined}, 1, true).kind, 'plan');
 });
 
 test('retire: refuses --force where it would be unsafe', t => {
-	t.regex(refusal(retire({...halved, up: uuids(1, 2)}, 1, true)), /alive/);
-	t.regex(refusal(retire(withAnswers(halved, [1, answerOf(1, setOf(2, [1, 2]))]), 1, true)), /alive/);
-	const newer = withAnswers(halved, [3, answerOf(3, setOf(3, [1]), {servers: []})]);
+	t.regex(refusal(retire({...firstOfTwoLost, up: uuids(1, 2)}, 1, true)), /alive/);
+	t.regex(
+		refusal(retire(withResponses(firstOfTwoLost, [1, makePeerResponse(1, setOf(2, [1, 2]))]), 1, true)),
+		/alive/,
+	);
+	const newer = withResponses(firstOfTwoLost, [3, makePeerResponse(3, setOf(3, [1]), {servers: []})]);
 	t.regex(refusal(retire(newer, 1, true)), /knows epoch 3, but this node only epoch 2.*h1 /s);
 	t.regex(
-		refusal(retire(withAnswers(halved, [3, answerOf(3, two)]), 1, true)),
+		refusal(retire(withResponses(firstOfTwoLost, [3, makePeerResponse(3, two)]), 1, true)),
 		/BUSY.*h3 .*has a connection/,
 	);
 	// An unreachable member may know a newer set.
 	t.regex(
-		refusal(retire(withAnswers(halved, [1, silent], [3, silent]), 1, true)),
+		refusal(retire(withResponses(firstOfTwoLost, [1, UNRESPONSIVE], [3, UNRESPONSIVE]), 1, true)),
 		/unreachable members.*: h3 /,
 	);
-	const strangers = halved.members!.map(member => ({...member, joined: member.uuid !== uuidOf(3)}));
-	const withStranger = {...withAnswers(halved, [1, silent], [3, silent]), members: strangers};
+	const strangers = firstOfTwoLost.members!.map(member => ({...member, joined: member.uuid !== uuidOf(3)}));
+	const withStranger = {
+		...withResponses(firstOfTwoLost, [1, UNRESPONSIVE], [3, UNRESPONSIVE]),
+		members: strangers,
+	};
 	t.is(retire(withStranger, 1, true).kind, 'plan', 'a peer that has not joined knows no set');
-	t.regex(refusal(retire({...halved, members: null}, 1, true)), /cannot list the members of the cluster/);
-	const member = {...withoutServer(observationOf(4, two), two, 1), verdict: unknown, up: uuids()};
+	t.regex(
+		refusal(retire({...firstOfTwoLost, members: null}, 1, true)),
+		/cannot list the members of the cluster/,
+	);
+	const member = {...withoutServer(makeObservation(4, two), two, 1), verdict: unknown, up: uuids()};
 	t.regex(refusal(retire(member, 1, true)), /Run it on h2 /);
-	t.regex(refusal(retire({...halved, state: {...halved.state!, brick: null}}, 1, true)), /STATE_INVALID/);
-	t.regex(refusal(retire(halved, 2, true)), /until it is verified/);
+	t.regex(
+		refusal(retire({...firstOfTwoLost, state: {...firstOfTwoLost.state!, brick: null}}, 1, true)),
+		/STATE_INVALID/,
+	);
+	t.regex(refusal(retire(firstOfTwoLost, 2, true)), /until it is verified/);
 });
 
 // — descriptions —
 
 test('describes every kind of step differently', t => {
 	const plans = [
-		planFound(observationOf(1, null), request),
+		planBootstrap(makeObservation(1, null), request),
 		planJoin(joining),
-		retire(observationOf(2, three), 2),
-		retire(gone, 3),
-		retire(halved, 1, true),
+		retire(makeObservation(2, three), 2),
+		retire(thirdLost, 3),
+		retire(firstOfTwoLost, 1, true),
 	];
 	const sentences = new Map<string, string>();
 	for (const plan of plans)

@@ -1,5 +1,5 @@
 import test from 'ava';
-import {rateLimitedProbe} from '../../../src/heal/probe-rate.ts';
+import {createRateLimitedProbe} from '../../../src/heal/probe-rate.ts';
 import {setOf, uuidOf, uuids} from '../../support/sets.ts';
 
 test('probes a reachable brick less often in a large cluster, and an unreachable one every time', async t => {
@@ -9,7 +9,7 @@ test('probes a reachable brick less often in a large cluster, and an unreachable
 		probed.push(address);
 		return Promise.resolve(uuid === uuidOf(1));
 	};
-	const reachable = rateLimitedProbe(
+	const reachable = createRateLimitedProbe(
 		setOf(1, [1, 2]),
 		canConnect,
 		() => 50,

@@ -1,42 +1,50 @@
 /** Tests the choice of the read source for each probe result. */
 import test from 'ava';
-import {FAILURE_TOLERATED_MS, type Look} from '../../../src/heal/probe.ts';
-import {type ReadFacts, ANSWER_COUNTS_MS, BETTER_WAITS_MS, readsFrom} from '../../../src/heal/read-source.ts';
+import {FAILURE_GRACE_MS, type ProbeResult} from '../../../src/heal/probe.ts';
+import {
+	type ReadSourceInput,
+	RECENT_SUCCESS_MS,
+	STALE_MIRROR_WAIT_MS,
+	chooseReadSource,
+} from '../../../src/heal/read-source.ts';
 import {setOf, uuidOf} from '../../support/sample-set.ts';
 
 const LATE_MS = 60_000;
 const SET = setOf(3, 1, 2, 3);
-const facts: ReadFacts = {
-	look: undefined,
+const input: ReadSourceInput = {
+	probe: undefined,
 	switching: false,
 	runningForMs: LATE_MS,
 	mountFailed: false,
-	answeredMsAgo: undefined,
-	silentForMs: 2000,
+	respondedMsAgo: undefined,
+	unresponsiveForMs: 2000,
 	complete: true,
 	ownServer: undefined,
 };
 
 test('falls back to the mirror for an unavailable mount, after a bounded wait during a change', t => {
-	t.is(readsFrom({...facts, look: {kind: 'local'}}), 'mount');
-	t.is(readsFrom({...facts, look: {kind: 'silent'}}), 'copy');
-	t.is(readsFrom({...facts, look: {kind: 'failed'} as Look}), 'copy');
-	t.is(readsFrom({...facts, look: {kind: 'failed'} as Look, switching: true}), 'mount');
-	const long = {...facts, silentForMs: BETTER_WAITS_MS};
-	t.is(readsFrom({...long, look: {kind: 'failed'} as Look, switching: true}), 'copy');
+	t.is(chooseReadSource({...input, probe: {kind: 'local'}}), 'mount');
+	t.is(chooseReadSource({...input, probe: {kind: 'silent'}}), 'mirror');
+	t.is(chooseReadSource({...input, probe: {kind: 'failed'} as ProbeResult}), 'mirror');
+	t.is(chooseReadSource({...input, probe: {kind: 'failed'} as ProbeResult, switching: true}), 'mount');
+	const long = {...input, silentForMs: STALE_MIRROR_WAIT_MS};
+	t.is(chooseReadSource({...long, probe: {kind: 'failed'} as ProbeResult, switching: true}), 'mirror');
 });
 
 test('stays on a mount that has just served a write, even if the last probe timed out', t => {
-	const answered = {...facts, answeredMsAgo: 10};
-	t.is(readsFrom({...answered, look: {kind: 'silent'}}), 'mount');
-	t.is(readsFrom({...answered, answeredMsAgo: ANSWER_COUNTS_MS, look: {kind: 'silent'}}), 'copy');
-	t.is(readsFrom({...answered, look: {kind: 'failed'} as Look}), 'copy');
+	const answered = {...input, answeredMsAgo: 10};
+	t.is(chooseReadSource({...answered, probe: {kind: 'silent'}}), 'mount');
+	t.is(chooseReadSource({...answered, respondedMsAgo: RECENT_SUCCESS_MS, probe: {kind: 'silent'}}), 'mirror');
+	t.is(chooseReadSource({...answered, probe: {kind: 'failed'} as ProbeResult}), 'mirror');
 });
 
 test('waits for the mount before using a mirror that lacks local writes', t => {
-	const lacking = {...facts, complete: false};
-	t.is(readsFrom({...lacking, look: {kind: 'silent'}}), 'mount');
-	t.is(readsFrom({...lacking, silentForMs: BETTER_WAITS_MS, look: {kind: 'silent'}}), 'copy');
+	const lacking = {...input, complete: false};
+	t.is(chooseReadSource({...lacking, probe: {kind: 'silent'}}), 'mount');
+	t.is(
+		chooseReadSource({...lacking, unresponsiveForMs: STALE_MIRROR_WAIT_MS, probe: {kind: 'silent'}}),
+		'mirror',
+	);
 	// A failing mount is waited for only if the failure is usually transient.
 	const failed = {
 		kind: 'failed',
@@ -44,18 +52,18 @@ test('waits for the mount before using a mirror that lacks local writes', t => {
 		set: SET,
 		reachable: new Set([uuidOf(1), uuidOf(2)]),
 	} as const;
-	t.is(readsFrom({...lacking, look: failed}), 'mount');
-	t.is(readsFrom({...facts, look: failed}), 'copy');
-	t.is(readsFrom({...lacking, look: {...failed, reachable: new Set([uuidOf(2)])}}), 'copy');
+	t.is(chooseReadSource({...lacking, probe: failed}), 'mount');
+	t.is(chooseReadSource({...input, probe: failed}), 'mirror');
+	t.is(chooseReadSource({...lacking, probe: {...failed, reachable: new Set([uuidOf(2)])}}), 'mirror');
 	t.is(
-		readsFrom({...lacking, ownServer: uuidOf(1), look: {...failed, reachable: new Set([uuidOf(2)])}}),
+		chooseReadSource({...lacking, ownServer: uuidOf(1), probe: {...failed, reachable: new Set([uuidOf(2)])}}),
 		'mount',
 	);
-	t.is(readsFrom({...lacking, silentForMs: FAILURE_TOLERATED_MS, look: failed}), 'copy');
+	t.is(chooseReadSource({...lacking, unresponsiveForMs: FAILURE_GRACE_MS, probe: failed}), 'mirror');
 });
 
 test('uses the mirror at startup once mounting fails or takes several seconds', t => {
-	t.is(readsFrom({...facts, look: undefined, runningForMs: 100}), 'mount');
-	t.is(readsFrom({...facts, look: undefined, runningForMs: 100, mountFailed: true}), 'copy');
-	t.is(readsFrom({...facts, look: undefined}), 'copy');
+	t.is(chooseReadSource({...input, probe: undefined, runningForMs: 100}), 'mount');
+	t.is(chooseReadSource({...input, probe: undefined, runningForMs: 100, mountFailed: true}), 'mirror');
+	t.is(chooseReadSource({...input, probe: undefined}), 'mirror');
 });

@@ -5,8 +5,8 @@
 import {setImmediate as tick} from 'node:timers/promises';
 import test from 'ava';
 import {HekafsError} from '../../../src/errors.ts';
-import {AllReady} from '../../../src/heal/readiness.ts';
-import {type Node} from '../../../src/heal/controller-state.ts';
+import {ClusterReadiness} from '../../../src/heal/readiness.ts';
+import {type ControllerState} from '../../../src/heal/controller-state.ts';
 import {PeerHandler} from '../../../src/heal/reconfigure/peer-handler.ts';
 import {type OverlayControl, type PeerRequest} from '../../../src/heal/ports.ts';
 import {type NodeUuid} from '../../../src/membership/ids.ts';
@@ -16,7 +16,7 @@ const NODES = 50;
 const SET = setOf(1, [1, 2, 3]);
 const NUMBERS = Array.from({length: NODES}, (_, i) => i + 1);
 
-const clusterOf = () => {
+const makeCluster = () => {
 	const state = {requests: 0, down: new Set<number>(), withoutLocks: new Set<number>()};
 	const post = async (peer: NodeUuid, request: PeerRequest): Promise<void> => {
 		state.requests++;
@@ -25,34 +25,34 @@ const clusterOf = () => {
 		if (state.down.has(n)) throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'it is down');
 		await nodes[n - 1]!.handler.locks({...request, reason: ''});
 	};
-	const nodes = NUMBERS.map((n): {readonly all: AllReady; readonly handler: PeerHandler} => {
+	const nodes = NUMBERS.map((n): {readonly all: ClusterReadiness; readonly handler: PeerHandler} => {
 		const overlay = {
-			keepLocks: async () => Promise.resolve(!state.withoutLocks.has(n)),
+			reclaimLocks: async () => Promise.resolve(!state.withoutLocks.has(n)),
 		} satisfies Partial<OverlayControl>;
 		const ports = {overlay, peers: {post}};
 		// The cast avoids building a complete node; the readiness check reads only these fields.
-		const node = {self: uuidOf(n), changing: false, ports} as unknown as Node;
+		const node = {self: uuidOf(n), changing: false, ports} as unknown as ControllerState;
 		const members = NUMBERS.map(each => ({
 			uuid: uuidOf(each),
 			addresses: [],
 			connected: true,
 			answers: true,
 		}));
-		const all = new AllReady(node, () => members);
+		const all = new ClusterReadiness(node, () => members);
 		return {all, handler: new PeerHandler(node, () => undefined, all)};
 	});
 	return {state, require: async (n: number) => nodes[n - 1]!.all.require(SET)};
 };
 
 test('needs a linear number of requests when all nodes check at once', async t => {
-	const {state, require} = clusterOf();
+	const {state, require} = makeCluster();
 	await Promise.all(NUMBERS.map(require));
 	t.true(state.requests < 7 * NODES, `${state.requests}`);
 });
 
 for (const down of [[], [1], [1, 2, 3]])
 	test(`fails on every node while one lacks its locks, with ${down.length} of 3 config servers down`, async t => {
-		const {state, require} = clusterOf();
+		const {state, require} = makeCluster();
 		state.down = new Set(down);
 		state.withoutLocks.add(40);
 		for (const n of [3, 20]) await t.throwsAsync(require(n), {code: 'HEKAFS_BUSY'});
@@ -61,7 +61,7 @@ for (const down of [[], [1], [1, 2, 3]])
 	});
 
 test('gives a caller that arrives during a round the result of the next round', async t => {
-	const {state, require} = clusterOf();
+	const {state, require} = makeCluster();
 	const first = require(20);
 	// Wait until the server has sent its requests.
 	while (state.requests < 2) await tick();

@@ -1,55 +1,55 @@
 import test from 'ava';
 import {
-	chooseCorrection,
-	type CorrectionFacts,
-	describeCorrection,
-	REPLACE_SILENT_MS,
+	chooseAction,
+	type ReconcileInput,
+	describeAction,
+	REPLACE_UNRESPONSIVE_MS,
 } from '../../../src/heal/reconcile.ts';
-import {retiredState} from '../../../src/heal/switch-mount.ts';
-import {type Decision} from '../../../src/heal/decide.ts';
+import {toRetiredState} from '../../../src/heal/switch-mount.ts';
+import {type ControllerDecision} from '../../../src/heal/decide.ts';
 import {type NodeState} from '../../../src/membership/node-state.ts';
-import {setIdOf} from '../../../src/membership/server-set.ts';
+import {computeSetId} from '../../../src/membership/server-set.ts';
 import {FILESYSTEM, setOf, uuidOf} from '../../support/sample-set.ts';
 
 const SET = setOf(3, 1, 2, 3);
-const stateOf = (over: Partial<NodeState> = {}): NodeState => ({
+const makeState = (over: Partial<NodeState> = {}): NodeState => ({
 	format: 2,
 	filesystemId: FILESYSTEM,
 	set: SET,
-	brick: {directory: '/b', port: 24100, setId: setIdOf(SET)},
+	brick: {directory: '/b', port: 24100, setId: computeSetId(SET)},
 	founding: false,
 	closed: 0,
 	pending: null,
 	retired: null,
 	...over,
 });
-const AGREED: Decision = {
+const AGREED: ControllerDecision = {
 	gate: 'open',
 	degraded: false,
 	unhealed: false,
 	verdict: 'agreed',
 	health: 'healthy',
 	reasons: [],
-	judgement: undefined,
+	fullVerdict: undefined,
 };
-const facts = (over: Partial<CorrectionFacts>): CorrectionFacts => ({
+const makeInput = (over: Partial<ReconcileInput>): ReconcileInput => ({
 	self: uuidOf(1),
-	state: stateOf(),
+	state: makeState(),
 	brickRunning: true,
 	brickFailed: false,
 	brickStuck: false,
-	brickOutdated: false,
+	brickRolledBack: false,
 	selfHealRunning: true,
 	orphaned: false,
 	newestKnown: SET,
 	mounted: SET,
 	mountAlive: true,
-	silentForMs: 0,
+	unresponsiveForMs: 0,
 	quorumBack: false,
 	decision: AGREED,
 	...over,
 });
-const kind = (over: Partial<CorrectionFacts>): string => chooseCorrection(facts(over)).kind;
+const kind = (over: Partial<ReconcileInput>): string => chooseAction(makeInput(over)).kind;
 
 test('does nothing in the desired state', t => {
 	t.is(kind({}), 'none');
@@ -63,34 +63,34 @@ test('starts a stopped brick before mounting', t => {
 test('restarts a dead self-heal daemon if nothing is more urgent', t => {
 	t.is(kind({selfHealRunning: false}), 'start-self-heal');
 	t.is(kind({selfHealRunning: false, mountAlive: false}), 'adopt');
-	t.is(kind({selfHealRunning: false, state: stateOf({brick: null})}), 'none');
+	t.is(kind({selfHealRunning: false, state: makeState({brick: null})}), 'none');
 });
 
 test('restarts a brick that is running but unresponsive', t => {
 	t.is(kind({brickStuck: true}), 'restart-brick');
 	t.is(kind({brickStuck: true, brickRunning: false}), 'start-brick');
-	t.is(kind({brickStuck: true, state: stateOf({brick: null})}), 'none');
+	t.is(kind({brickStuck: true, state: makeState({brick: null})}), 'none');
 });
 
 test('rebuilds a rolled-back brick once the set is verified', t => {
-	t.is(kind({brickOutdated: true}), 'rebuild-brick');
-	t.is(kind({brickOutdated: true, mounted: undefined}), 'adopt');
-	t.is(kind({brickOutdated: true, decision: {...AGREED, verdict: 'unknown'}}), 'none');
-	t.is(kind({brickOutdated: true, selfHealRunning: false, state: stateOf({brick: null})}), 'none');
-	t.regex(describeCorrection({kind: 'rebuild-brick', directory: '/b'}), /archive the rolled-back brick \/b /);
+	t.is(kind({brickRolledBack: true}), 'rebuild-brick');
+	t.is(kind({brickRolledBack: true, mounted: undefined}), 'adopt');
+	t.is(kind({brickRolledBack: true, decision: {...AGREED, verdict: 'unknown'}}), 'none');
+	t.is(kind({brickRolledBack: true, selfHealRunning: false, state: makeState({brick: null})}), 'none');
+	t.regex(describeAction({kind: 'rebuild-brick', directory: '/b'}), /archive the rolled-back brick \/b /);
 });
 
 test('rejoins after leaving for a rebuild', t => {
 	const after = setOf(4, 2, 3);
-	const state = stateOf({set: after, brick: null, rejoinsAfter: setIdOf(after)});
-	const left = {state, newestKnown: after, mounted: after};
-	t.deepEqual(chooseCorrection(facts(left)), {kind: 'rebuild-brick', directory: undefined});
-	t.is(kind({...left, decision: {...AGREED, verdict: 'unknown'}}), 'none');
-	t.is(kind({...left, state: {...state, rejoinsAfter: undefined}}), 'none', 'retired');
-	t.is(kind({state: stateOf({rejoinsAfter: setIdOf(after)})}), 'none', 'it has joined');
-	t.regex(describeCorrection({kind: 'rebuild-brick', directory: undefined}), /rejoin the config servers/);
-	t.is(retiredState(state, after, '/r', '').rejoinsAfter, state.rejoinsAfter);
-	t.is(retiredState(state, setOf(5, 2, 3), '/r', '').rejoinsAfter, undefined, 'retired by another node');
+	const state = makeState({set: after, brick: null, rejoinsAfter: computeSetId(after)});
+	const afterLeaving = {state, newestKnown: after, mounted: after};
+	t.deepEqual(chooseAction(makeInput(afterLeaving)), {kind: 'rebuild-brick', directory: undefined});
+	t.is(kind({...afterLeaving, decision: {...AGREED, verdict: 'unknown'}}), 'none');
+	t.is(kind({...afterLeaving, state: {...state, rejoinsAfter: undefined}}), 'none', 'retired');
+	t.is(kind({state: makeState({rejoinsAfter: computeSetId(after)})}), 'none', 'it has joined');
+	t.regex(describeAction({kind: 'rebuild-brick', directory: undefined}), /rejoin the config servers/);
+	t.is(toRetiredState(state, after, '/r', '').rejoinsAfter, state.rejoinsAfter);
+	t.is(toRetiredState(state, setOf(5, 2, 3), '/r', '').rejoinsAfter, undefined, 'retired by another node');
 });
 
 test('mounts through the other servers if the brick cannot start and they have quorum', t => {
@@ -98,15 +98,15 @@ test('mounts through the other servers if the brick cannot start and they have q
 	t.is(kind(lost), 'adopt');
 	t.is(kind({...lost, mounted: SET}), 'start-brick', 'it is tried again');
 	const alone = setOf(1, 1);
-	t.is(kind({...lost, state: stateOf({set: alone}), newestKnown: alone}), 'start-brick');
+	t.is(kind({...lost, state: makeState({set: alone}), newestKnown: alone}), 'start-brick');
 	const two = setOf(2, 1, 2);
-	t.is(kind({...lost, state: stateOf({set: two}), newestKnown: two}), 'start-brick', 'the first of two');
-	t.is(kind({...lost, self: uuidOf(2), state: stateOf({set: two}), newestKnown: two}), 'adopt');
+	t.is(kind({...lost, state: makeState({set: two}), newestKnown: two}), 'start-brick', 'the first of two');
+	t.is(kind({...lost, self: uuidOf(2), state: makeState({set: two}), newestKnown: two}), 'adopt');
 });
 
 test('switches over to a newer epoch that includes this node, never to an older one', t => {
 	const newer = setOf(4, 1, 2, 3, 4);
-	t.deepEqual(chooseCorrection(facts({newestKnown: newer})), {
+	t.deepEqual(chooseAction(makeInput({newestKnown: newer})), {
 		kind: 'adopt',
 		set: newer,
 		why: 'a peer reports epoch 4',
@@ -115,7 +115,7 @@ test('switches over to a newer epoch that includes this node, never to an older 
 });
 
 test('retires this node when a newer epoch excludes it', t => {
-	t.deepEqual(chooseCorrection(facts({newestKnown: setOf(4, 2, 3)})), {
+	t.deepEqual(chooseAction(makeInput({newestKnown: setOf(4, 2, 3)})), {
 		kind: 'become-retired',
 		set: setOf(4, 2, 3),
 		directory: '/b',
@@ -129,8 +129,8 @@ test('learns the set from its peers on a node without a brick', t => {
 test('replaces a mount that is gone, long unresponsive, or of an older epoch', t => {
 	t.is(kind({mounted: undefined}), 'adopt');
 	t.is(kind({mountAlive: false}), 'adopt');
-	t.is(kind({silentForMs: REPLACE_SILENT_MS}), 'none');
-	t.is(kind({silentForMs: REPLACE_SILENT_MS + 1}), 'adopt');
+	t.is(kind({unresponsiveForMs: REPLACE_UNRESPONSIVE_MS}), 'none');
+	t.is(kind({unresponsiveForMs: REPLACE_UNRESPONSIVE_MS + 1}), 'adopt');
 	t.is(kind({mounted: setOf(2, 1, 2)}), 'adopt');
 });
 
@@ -138,15 +138,15 @@ test('reconnects a mount once a quorum is reachable again', t => {
 	t.is(kind({quorumBack: true}), 'reconnect');
 	t.is(kind({quorumBack: true, brickRunning: false}), 'start-brick', 'it may be needed for quorum');
 	t.is(kind({quorumBack: true, mounted: setOf(2, 1, 2)}), 'adopt');
-	t.regex(describeCorrection({kind: 'reconnect', set: SET}), /epoch 3: a quorum is reachable again/);
+	t.regex(describeAction({kind: 'reconnect', set: SET}), /epoch 3: a quorum is reachable again/);
 });
 
 test('mounts the recorded set only if it is newer', t => {
-	const disagreed = (recorded: typeof SET): Decision => ({
+	const disagreed = (recorded: typeof SET): ControllerDecision => ({
 		...AGREED,
 		gate: 'refusing',
 		verdict: 'disagreed',
-		judgement: {kind: 'disagreed', reasons: [], recorded},
+		fullVerdict: {kind: 'disagreed', reasons: [], recorded},
 	});
 	t.is(kind({decision: disagreed(setOf(5, 1, 2))}), 'adopt-recorded');
 	t.is(kind({decision: disagreed(setOf(3, 1, 2))}), 'none');
@@ -162,21 +162,21 @@ const CHANGE = {
 	startedAt: '2026-01-01T00:00:00.000Z',
 	forced: false,
 } as const;
-const pending = stateOf({pending: {change: CHANGE, promised: 0, accepted: null}});
+const pending = makeState({pending: {change: CHANGE, promised: 0, accepted: null}});
 
 test('only runs the brick under the new name during a pending change, until that is orphaned', t => {
 	t.is(kind({state: pending, mounted: undefined}), 'none');
-	t.deepEqual(chooseCorrection(facts({state: pending, brickRunning: false})), {
+	t.deepEqual(chooseAction(makeInput({state: pending, brickRunning: false})), {
 		kind: 'start-brick',
 		set: CHANGE.to,
 	});
-	t.deepEqual(chooseCorrection(facts({state: pending, orphaned: true})), {kind: 'settle', change: CHANGE});
+	t.deepEqual(chooseAction(makeInput({state: pending, orphaned: true})), {kind: 'settle', change: CHANGE});
 	t.is(kind({state: pending, orphaned: true, newestKnown: CHANGE.to}), 'adopt');
 });
 
 test('completes a forced change before following an older set', t => {
 	const change = {...CHANGE, kind: 'retire', to: setOf(100, 2, 3), subject: uuidOf(1), forced: true} as const;
-	const state = stateOf({pending: {change, promised: 0, accepted: null}});
+	const state = makeState({pending: {change, promised: 0, accepted: null}});
 	t.is(kind({state, orphaned: true, newestKnown: setOf(4, 1)}), 'settle');
 	t.is(kind({state, orphaned: true, newestKnown: setOf(100, 2, 3)}), 'become-retired');
 	t.is(kind({state: pending, orphaned: true, newestKnown: setOf(4, 2)}), 'become-retired');
@@ -189,20 +189,20 @@ test('does not retire a joining node because the old set excludes it', t => {
 
 test('recovers an interrupted bootstrap', t => {
 	t.is(
-		kind({state: stateOf({founding: true}), newestKnown: undefined, mounted: undefined}),
+		kind({state: makeState({founding: true}), newestKnown: undefined, mounted: undefined}),
 		'settle-founding',
 	);
 });
 
 test('describes every reconcile action', t => {
-	for (const correction of [
-		chooseCorrection(facts({})),
-		chooseCorrection(facts({brickRunning: false})),
-		chooseCorrection(facts({newestKnown: setOf(4, 2, 3)})),
-		chooseCorrection(facts({mounted: undefined})),
-		chooseCorrection(facts({state: pending, orphaned: true})),
-		chooseCorrection(facts({state: stateOf({founding: true}), newestKnown: undefined})),
+	for (const action of [
+		chooseAction(makeInput({})),
+		chooseAction(makeInput({brickRunning: false})),
+		chooseAction(makeInput({newestKnown: setOf(4, 2, 3)})),
+		chooseAction(makeInput({mounted: undefined})),
+		chooseAction(makeInput({state: pending, orphaned: true})),
+		chooseAction(makeInput({state: makeState({founding: true}), newestKnown: undefined})),
 		{kind: 'adopt-recorded', set: SET} as const,
 	])
-		t.true(describeCorrection(correction).length > 20);
+		t.true(describeAction(action).length > 20);
 });

@@ -1,15 +1,15 @@
 import test, {type ExecutionContext} from 'ava';
 import {HekafsError} from '../../../src/errors.ts';
 import {reconnect} from '../../../src/heal/switch-mount.ts';
-import {lookThrough} from '../../../src/heal/probe.ts';
-import {Node, type Ports} from '../../../src/heal/controller-state.ts';
+import {probeMount} from '../../../src/heal/probe.ts';
+import {ControllerState, type ControllerPorts} from '../../../src/heal/controller-state.ts';
 import {type GenerationMount} from '../../../src/heal/ports.ts';
 import {Gate} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {FakeClock} from '../../support/fake-clock.ts';
-import {atOnce, memoryStore, treeOfSet, noBacking} from '../../support/memory-store.ts';
+import {runImmediately, memoryStore, buildSetTree, noBacking} from '../../support/memory-store.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
-import {type Daemon} from '../../support/simulated-daemon.ts';
+import {type SimulatedDaemon} from '../../support/simulated-daemon.ts';
 import {SimulatedRun} from '../../support/simulated-run.ts';
 
 const SET = setOf(3, [1, 2, 3]);
@@ -21,22 +21,27 @@ const SET = setOf(3, [1, 2, 3]);
  */
 const race = async (
 	t: ExecutionContext,
-	times: {readonly old: number; readonly fresh: number; readonly newerSet?: number; readonly isRight?: true},
+	times: {
+		readonly old: number;
+		readonly fresh: number;
+		readonly newerSet?: number;
+		readonly isRecovered?: true;
+	},
 ): Promise<{readonly inUse: number; readonly afterMs: number; readonly failed: unknown}> => {
 	const clock = new FakeClock();
 	const beganMs = clock.now();
-	const store = memoryStore(treeOfSet(SET), {}, atOnce);
+	const store = memoryStore(buildSetTree(SET), {}, runImmediately);
 	const ended: number[] = [];
-	const mountAt = (generation: number, rightAtMs: number): GenerationMount => ({
+	const mountAt = (generation: number, readyAtMs: number): GenerationMount => ({
 		generation: generation as Generation,
 		set: SET,
 		path: `/gen/${generation}`,
-		backingOf: noBacking,
-		looking: store,
+		backingFor: noBacking,
+		probeStore: store,
 		store,
 		// oxlint-disable-next-line typescript/require-await -- the port is asynchronous, and what it throws must reject
 		up: async () => {
-			if (ended.includes(generation) || clock.now() < rightAtMs) throw new Error('ENOTCONN');
+			if (ended.includes(generation) || clock.now() < readyAtMs) throw new Error('ENOTCONN');
 			return new Set([1, 2].map(uuidOf));
 		},
 		reachable: async () => Promise.resolve(new Set([1, 2].map(uuidOf))),
@@ -45,7 +50,7 @@ const race = async (
 	});
 	let mounted = 1;
 	// Only the ports that a reconnect uses; a complete set would duplicate the simulated daemon.
-	const node = new Node(uuidOf(1), {
+	const node = new ControllerState(uuidOf(1), {
 		gate: new Gate(undefined, clock.now),
 		stateStore: {
 			read: () => undefined,
@@ -59,16 +64,17 @@ const race = async (
 		log: () => undefined,
 		now: clock.now,
 		after: clock.after,
-	} as unknown as Ports);
+	} as unknown as ControllerPorts);
 	node.current = mountAt(1, beganMs + times.old);
-	node.look = times.isRight === true ? {kind: 'local'} : await lookThrough(mountAt(0, Infinity));
+	node.probe = times.isRecovered === true ? {kind: 'local'} : await probeMount(mountAt(0, Infinity));
 	let afterMs = NaN;
-	node.switched = () => (afterMs = clock.now() - beganMs);
+	node.onMountChange = () => (afterMs = clock.now() - beganMs);
 	const done = reconnect(node, SET).then(
 		() => undefined,
 		(error: unknown) => error,
 	);
-	if (times.newerSet !== undefined) clock.after(times.newerSet, () => (node.heardEpoch = SET.epoch + 1));
+	if (times.newerSet !== undefined)
+		clock.after(times.newerSet, () => (node.highestKnownEpoch = SET.epoch + 1));
 	await clock.advance(60_000);
 	const inUse = node.current.generation;
 	t.is(ended.length, mounted - 1, 'every other mount was ended');
@@ -101,18 +107,20 @@ test('stops without an error when a newer set becomes known', async t => {
 });
 
 test('mounts nothing if the current mount already works again', async t => {
-	const {afterMs} = await race(t, {old: 0, fresh: 100, isRight: true});
+	const {afterMs} = await race(t, {old: 0, fresh: 100, isRecovered: true});
 	t.is(afterMs, NaN, 'nothing was switched');
 });
 
 /** Changes the server set and returns the daemon of node 4, a client, to which `injectFault` was applied before. */
-const followerOf = async (broken: (daemon: Daemon) => void): Promise<Daemon> => {
+const changeSetWithClient = async (
+	injectFault: (daemon: SimulatedDaemon) => void,
+): Promise<SimulatedDaemon> => {
 	const run = new SimulatedRun({nodes: 4, seed: 1, servers: [1, 2, 3]});
-	await run.rest();
+	await run.awaitConvergence();
 	const daemon = run.cluster.daemon(4);
-	broken(daemon);
+	injectFault(daemon);
 	await run.require({kind: 'retire', node: 3, subject: 3});
-	await run.pass(30_000);
+	await run.advance(30_000);
 	return daemon;
 };
 
@@ -120,7 +128,7 @@ test('switches a client with a full disk over once, without leaking a mount', as
 	const full = (): never => {
 		throw new HekafsError('HEKAFS_NO_SPACE', 'no space to write state.json');
 	};
-	const {machine, node, gate, mounts} = await followerOf(daemon => {
+	const {machine, node, gate, mounts} = await changeSetWithClient(daemon => {
 		Object.assign(daemon.node.ports.stateStore, {write: full});
 	});
 	t.is(gate.state, 'open');
@@ -135,7 +143,7 @@ test('switches a client with a full disk over once, without leaking a mount', as
 
 test('ends a mount that the overlay rejects', async t => {
 	let tried = 0;
-	const {mounts} = await followerOf(daemon => {
+	const {mounts} = await changeSetWithClient(daemon => {
 		// oxlint-disable-next-line typescript/require-await -- the port is asynchronous, and what it throws must reject
 		const switchTo = async (): Promise<never> => {
 			tried++;

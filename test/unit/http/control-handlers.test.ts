@@ -3,7 +3,7 @@ import test from 'ava';
 import {type ControlOptions, DaemonControl} from '../../../src/http/control-handlers.ts';
 import {type LogLine} from '../../../src/journal/log.ts';
 import {type NodeUuid} from '../../../src/membership/ids.ts';
-import {recordOf} from '../../support/memory-journal.ts';
+import {makeJournalRecord} from '../../support/memory-journal.ts';
 import {uuidOf} from '../../support/sets.ts';
 
 test('logs a forced retirement only if it succeeds', async t => {
@@ -24,14 +24,17 @@ test('logs a forced retirement only if it succeeds', async t => {
 	t.regex(logged.join(), new RegExp(`^forced by the operator, .*${uuidOf(3)}`));
 });
 
-interface Kept {
+interface StoredVersion {
 	readonly name: string;
 	readonly timeMs: number;
 }
 
 /** Runs `history` with the given versions of the path itself and of files below it. @returns The listed paths. */
-const toldOf = async (own: readonly Kept[], below: readonly Kept[]): Promise<readonly string[]> => {
-	const versionOf = ({name, timeMs}: Kept): Readonly<Record<string, unknown>> => ({
+const listHistory = async (
+	own: readonly StoredVersion[],
+	below: readonly StoredVersion[],
+): Promise<readonly string[]> => {
+	const versionOf = ({name, timeMs}: StoredVersion): Readonly<Record<string, unknown>> => ({
 		path: Buffer.from(name),
 		hash: 'ab'.repeat(32),
 		size: 1,
@@ -48,8 +51,8 @@ const toldOf = async (own: readonly Kept[], below: readonly Kept[]): Promise<rea
 		node: {switching: {}},
 		mountpoint: '/etc/hekafs',
 		journal: {
-			versionsOf: async () => Promise.resolve(own.map(versionOf)),
-			newestBelow: async () => Promise.resolve(below.map(versionOf)),
+			listVersions: async () => Promise.resolve(own.map(versionOf)),
+			listLatestBelow: async () => Promise.resolve(below.map(versionOf)),
 		},
 	} as unknown as ControlOptions);
 	const context = {signal: new AbortController().signal, progress: () => undefined};
@@ -62,8 +65,8 @@ test('history of a path that was both a file and a directory follows the more re
 		{name: 'hosts', timeMs: 5},
 		{name: 'hosts/x', timeMs: 7},
 	] as const;
-	t.deepEqual(await toldOf([file], [inside]), ['hosts/x']);
-	t.deepEqual(await toldOf([{...file, timeMs: 9}], [inside]), ['itself']);
+	t.deepEqual(await listHistory([file], [inside]), ['hosts/x']);
+	t.deepEqual(await listHistory([{...file, timeMs: 9}], [inside]), ['itself']);
 });
 
 test('log --follow sends each record once and ends with an error when the daemon stops', async t => {
@@ -71,11 +74,11 @@ test('log --follow sends each record once and ends with an error when the daemon
 		kind: 'record',
 		node,
 		timeMs: counter,
-		record: recordOf(counter),
+		record: makeJournalRecord(counter),
 	});
 	const [a, b] = [uuidOf(1), uuidOf(2)];
-	const found = [recordAt(a, 1), recordAt(b, 1)];
-	let tell: (line: LogLine) => void = () => undefined;
+	const existing = [recordAt(a, 1), recordAt(b, 1)];
+	let emit: (line: LogLine) => void = () => undefined;
 	const lines: string[] = [];
 	const stopping = new AbortController();
 	// The cast is safe: the request uses only these parts.
@@ -84,9 +87,9 @@ test('log --follow sends each record once and ends with an error when the daemon
 		mountpoint: '/etc/hekafs',
 		memberLog: {lines: () => [], follow: () => () => undefined},
 		journal: {
-			log: async () => Promise.resolve(found),
+			log: async () => Promise.resolve(existing),
 			follow(_query: unknown, onLine: (line: LogLine) => void) {
-				tell = onLine;
+				emit = onLine;
 				return () => undefined;
 			},
 		},
@@ -103,10 +106,10 @@ test('log --follow sends each record once and ends with an error when the daemon
 		},
 		{signal: stopping.signal, progress: () => undefined, line: text => lines.push(text)},
 	);
-	while (lines.length < found.length) await new Promise(resolve => setImmediate(resolve));
+	while (lines.length < existing.length) await new Promise(resolve => setImmediate(resolve));
 	await new Promise(resolve => setImmediate(resolve));
 	// The follower delivers remote records slightly later than the initial read.
-	for (const line of [recordAt(b, 1), recordAt(b, 2)]) tell(line);
+	for (const line of [recordAt(b, 1), recordAt(b, 2)]) emit(line);
 	stopping.abort();
 	await t.throwsAsync(following, {code: 'HEKAFS_NOT_RUNNING'});
 	t.deepEqual(
@@ -118,21 +121,21 @@ test('log --follow sends each record once and ends with an error when the daemon
 test('history of a directory sends each path both escaped and as raw bytes', async t => {
 	const lines: string[] = [];
 	const path = Buffer.from('d/mnt-my\\x2ddata.mount');
-	const kept = {path, hash: 'ab'.repeat(32), size: 1, mode: 0o600, uid: 0, gid: 0, counter: 1, timeMs: 0};
+	const version = {path, hash: 'ab'.repeat(32), size: 1, mode: 0o600, uid: 0, gid: 0, counter: 1, timeMs: 0};
 	// The cast is safe: the request uses only these parts.
 	const control = new DaemonControl({
 		node: {switching: {}},
 		mountpoint: '/etc/hekafs',
 		journal: {
-			versionsOf: async () => Promise.resolve([]),
-			newestBelow: async () => Promise.resolve([{...kept, isRemoved: true}]),
+			listVersions: async () => Promise.resolve([]),
+			listLatestBelow: async () => Promise.resolve([{...version, isRemoved: true}]),
 		},
 	} as unknown as ControlOptions);
 	const context = {signal: new AbortController().signal, progress: () => undefined};
 	await control.history({path: 'd'}, {...context, line: text => lines.push(text)});
-	const [told] = lines.map(line => JSON.parse(line) as Readonly<Record<string, string>>);
-	t.is(told!['path'], 'd/mnt-my\\\\x2ddata.mount');
-	t.is(Buffer.from(told!['pathBytes']!, 'base64').toString(), path.toString());
+	const [entry] = lines.map(line => JSON.parse(line) as Readonly<Record<string, string>>);
+	t.is(entry!['path'], 'd/mnt-my\\\\x2ddata.mount');
+	t.is(Buffer.from(entry!['pathBytes']!, 'base64').toString(), path.toString());
 });
 
 test('validate resolves the path against the mount point and refuses other paths', async t => {

@@ -9,7 +9,7 @@ import {HekafsError} from '../../../src/errors.ts';
 import {
 	encodeInitEntry,
 	type InitEntry,
-	leftIn,
+	handoverPath,
 	parseInitRequest,
 	parseRetireRequest,
 	parseServeRequest,
@@ -22,7 +22,7 @@ const ignoreProgress = (): void => undefined;
 test('each operation reaches its handler with its arguments', async t => {
 	await using node = await startNode();
 	const options = {socketPath: node.socketPath};
-	t.deepEqual(await runControl('/v1/serve', {found: true, wait: false}, ignoreProgress, options), {
+	t.deepEqual(await runControl('/v1/serve', {bootstrap: true, wait: false}, ignoreProgress, options), {
 		text: 'serve done',
 	});
 	await runControl('/v1/retire', {node: NODE_B, force: true}, ignoreProgress, options);
@@ -35,7 +35,7 @@ test('each operation reaches its handler with its arguments', async t => {
 	t.is((await runControl('/v1/verify', {}, ignoreProgress, options)).health, 'refusing');
 	await runControl('/v1/remount', {}, ignoreProgress, options);
 	t.deepEqual(node.calls, [
-		{name: 'serve', request: {found: true, rebuild: false, wait: false}},
+		{name: 'serve', request: {bootstrap: true, rebuild: false, wait: false}},
 		{name: 'retire', request: {node: NODE_B, force: true}},
 		{name: 'retire', request: {node: undefined, force: false}},
 		{name: 'init', request: {tree: undefined}},
@@ -65,12 +65,12 @@ test('transfers the tree for init byte for byte', async t => {
 
 test('streams progress in order and strips control characters', async t => {
 	const calls: Call[] = [];
-	let seen: () => void = ignoreProgress;
-	const firstSeen = new Promise<void>(resolve => (seen = resolve));
+	let onProgress: () => void = ignoreProgress;
+	const firstProgress = new Promise<void>(resolve => (onProgress = resolve));
 	await using node = await startNode({
 		control: recordingControl(calls, async (_name, context) => {
 			context.progress('first\u0007');
-			await firstSeen;
+			await firstProgress;
 			context.progress('second', 1, 3);
 		}),
 	});
@@ -80,7 +80,7 @@ test('streams progress in order and strips control characters', async t => {
 		{},
 		(...step) => {
 			progress.push(step);
-			seen();
+			onProgress();
 		},
 		node,
 	);
@@ -119,10 +119,10 @@ test('aborts the handler when the client disconnects', async t => {
 			ended(signal.aborted);
 		}),
 	});
-	const asking = request({socketPath: node.socketPath, path: '/v1/serve', method: 'POST'});
-	asking.on('error', ignoreProgress);
-	asking.on('response', response => response.once('data', () => asking.destroy()));
-	asking.end('{}');
+	const clientRequest = request({socketPath: node.socketPath, path: '/v1/serve', method: 'POST'});
+	clientRequest.on('error', ignoreProgress);
+	clientRequest.on('response', response => response.once('data', () => clientRequest.destroy()));
+	clientRequest.end('{}');
 	t.true(await outcome);
 });
 
@@ -161,11 +161,11 @@ test('distinguishes a missing or invalid socket from an unresponsive daemon', as
 	await t.throwsAsync(queryControl('/v1/status', {socketPath: join(directory, 'file')}), {
 		code: 'HEKAFS_NOT_RUNNING',
 	});
-	const silent = createServer(() => undefined).listen(socketPath);
-	t.teardown(() => silent.close());
-	await new Promise(resolve => silent.once('listening', resolve));
-	await t.throwsAsync(queryControl('/v1/status', {socketPath, silenceMs: 200}), {code: 'HEKAFS_TIMEOUT'});
-	await t.throwsAsync(runControl('/v1/heal', {}, ignoreProgress, {socketPath, silenceMs: 200}), {
+	const unresponsive = createServer(() => undefined).listen(socketPath);
+	t.teardown(() => unresponsive.close());
+	await new Promise(resolve => unresponsive.once('listening', resolve));
+	await t.throwsAsync(queryControl('/v1/status', {socketPath, idleTimeoutMs: 200}), {code: 'HEKAFS_TIMEOUT'});
+	await t.throwsAsync(runControl('/v1/heal', {}, ignoreProgress, {socketPath, idleTimeoutMs: 200}), {
 		code: 'HEKAFS_TIMEOUT',
 	});
 });
@@ -174,23 +174,23 @@ test('retries a query during a reload, but not an operation that may have starte
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-http-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
 	const socketPath = join(directory, 's');
-	await writeFile(leftIn(directory), '');
-	const asked = [
+	await writeFile(handoverPath(directory), '');
+	const pending = [
 		queryControl('/v1/status', {socketPath}),
 		runControl('/v1/heal', {}, ignoreProgress, {socketPath}).then(({text}) => text),
 	];
 	// Drops connections, as a daemon does that exits before accepting them.
-	let broken = 0;
+	let dropped = 0;
 	const before = createServer(socket => {
-		broken++;
+		dropped++;
 		socket.destroy();
 	}).listen(socketPath);
 	await new Promise(resolve => before.once('listening', resolve));
-	await t.throwsAsync(asked[1]!, {code: 'HEKAFS_NOT_RUNNING'}, 'an operation may have begun');
-	t.true(broken > 0);
+	await t.throwsAsync(pending[1]!, {code: 'HEKAFS_NOT_RUNNING'}, 'an operation may have begun');
+	t.true(dropped > 0);
 	await new Promise(resolve => before.close(resolve));
 	await using node = await startNode({socketPath});
-	t.regex(await asked[0]!, /"format"/);
+	t.regex(await pending[0]!, /"format"/);
 	t.is((await runControl('/v1/heal', {}, ignoreProgress, {socketPath: node.socketPath})).health, 'degraded');
 });
 
@@ -198,13 +198,13 @@ test('does not time out during a slow reload', async t => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-http-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
 	const socketPath = join(directory, 's');
-	await writeFile(leftIn(directory), '');
-	const asked = t.notThrowsAsync(queryControl('/v1/status', {socketPath, silenceMs: 10}));
+	await writeFile(handoverPath(directory), '');
+	const pending = t.notThrowsAsync(queryControl('/v1/status', {socketPath, idleTimeoutMs: 10}));
 	// Timers fire in order, however busy the machine is.
 	await new Promise(resolve => setTimeout(resolve, 50));
 	await using node = await startNode({socketPath});
 	t.is(node.socketPath, socketPath);
-	await asked;
+	await pending;
 });
 
 test('heartbeats keep a long operation from timing out', async t => {
@@ -213,22 +213,22 @@ test('heartbeats keep a long operation from timing out', async t => {
 	});
 	// The operation outlasts this timeout, but heartbeats arrive every two seconds.
 	await t.notThrowsAsync(
-		runControl('/v1/heal', {}, ignoreProgress, {socketPath: node.socketPath, silenceMs: 3500}),
+		runControl('/v1/heal', {}, ignoreProgress, {socketPath: node.socketPath, idleTimeoutMs: 3500}),
 	);
 });
 
 test('names the invalid field of a request', t => {
 	for (const parse of [parseServeRequest, parseRetireRequest, parseInitRequest])
 		for (const body of [null, [], 'x', 5]) t.throws(() => parse(body), {code: 'HEKAFS_USAGE'});
-	t.throws(() => parseServeRequest({found: 'yes'}), {message: /found/});
+	t.throws(() => parseServeRequest({bootstrap: 'yes'}), {message: /bootstrap/});
 	t.throws(() => parseRetireRequest({node: 'alpha'}), {message: /UUID/});
-	t.deepEqual(parseServeRequest({}), {found: false, rebuild: false, wait: true});
-	t.throws(() => parseServeRequest({found: true, rebuild: true}), {message: /mutually exclusive/});
+	t.deepEqual(parseServeRequest({}), {bootstrap: false, rebuild: false, wait: true});
+	t.throws(() => parseServeRequest({bootstrap: true, rebuild: true}), {message: /mutually exclusive/});
 });
 
 const dir = {kind: 'dir', path: 'd', mode: 0o755, uid: 0, gid: 0};
 const file = {kind: 'file', path: 'f', mode: 0o644, uid: 0, gid: 0, content: ''};
-const wrongTrees: Record<string, unknown[]> = {
+const invalidTrees: Record<string, unknown[]> = {
 	'a parent reference': [{...file, path: '../f'}],
 	'an absolute path': [{...file, path: '/f'}],
 	'an empty name': [{...file, path: 'a//f'}],
@@ -248,7 +248,7 @@ const wrongTrees: Record<string, unknown[]> = {
 	'a negative owner': [{...file, gid: -1}],
 	'an empty target': [{kind: 'symlink', path: 'l', uid: 0, gid: 0, target: ''}],
 };
-for (const [what, tree] of Object.entries(wrongTrees))
+for (const [what, tree] of Object.entries(invalidTrees))
 	test(`init refuses a tree with ${what}`, t => {
 		t.throws(() => parseInitRequest({tree}), {code: 'HEKAFS_USAGE'});
 	});

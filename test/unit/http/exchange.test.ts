@@ -2,7 +2,7 @@
 import {createServer} from 'node:http';
 import {type AddressInfo} from 'node:net';
 import test from 'ava';
-import {exchange} from '../../../src/util/http-exchange.ts';
+import {sendHttpRequest} from '../../../src/util/http-exchange.ts';
 
 test('rejects the exchange if the data callback throws', async t => {
 	const server = createServer((_, response) => void response.write('piece'));
@@ -11,7 +11,7 @@ test('rejects the exchange if the data callback throws', async t => {
 	// The cast is safe for a TCP server.
 	const {port} = server.address() as AddressInfo;
 	const full = new Error('no space');
-	const asked = exchange({
+	const response = sendHttpRequest({
 		target: {host: '127.0.0.1', port},
 		maxBytes: 100,
 		signal: new AbortController().signal,
@@ -19,5 +19,5 @@ test('rejects the exchange if the data callback throws', async t => {
 			throw full;
 		},
 	});
-	t.is(await t.throwsAsync(asked), full);
+	t.is(await t.throwsAsync(response), full);
 });

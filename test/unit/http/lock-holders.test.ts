@@ -1,5 +1,5 @@
 import test from 'ava';
-import {toJsonText} from '../../../src/http/answers.ts';
+import {toJsonText} from '../../../src/http/responses.ts';
 import {
 	collectLocks,
 	describeLocks,
@@ -11,7 +11,7 @@ import {NODE_A, NODE_B, NODE_C} from '../../support/http-node.ts';
 
 const lookup: LockOwnerLookup = {
 	hostname: 'alpha',
-	processOf: threadId => (threadId === 11 ? {pid: 10, command: 'sh'} : undefined),
+	findProcess: threadId => (threadId === 11 ? {pid: 10, command: 'sh'} : undefined),
 	userNames: async () => Promise.resolve(new Map([[0, 'root']])),
 };
 

@@ -2,30 +2,38 @@
 import {readFileSync} from 'node:fs';
 import test from 'ava';
 import {parse} from 'yaml';
-import {addUp, createTallyBuffer, Tally} from '../../../src/fuse/stats.ts';
+import {sumStats, createStatsBuffer, RequestStatsWriter} from '../../../src/fuse/stats.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
-import {FIGURES, Metrics, type Moment, Refusals} from '../../../src/http/metrics.ts';
+import {
+	METRIC_DEFINITIONS,
+	Metrics,
+	type MetricsSnapshot,
+	RefusalCounter,
+} from '../../../src/http/metrics.ts';
 import {type Reason} from '../../../src/membership/reason.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {NODE_A, NODE_B, REPORT} from '../../support/http-node.ts';
 
-const because = (code: Reason['code']): Reason => ({code, text: 'x', remedy: 'y'});
-const OPEN = {gate: 'open', reasons: [because('server-down')]} as const;
-const NO_QUORUM = {gate: 'refusing', reasons: [because('no-quorum'), because('server-down')]} as const;
-const CHANGING = {gate: 'switching', reasons: [because('changing')]} as const;
+const reasonWithCode = (code: Reason['code']): Reason => ({code, text: 'x', remedy: 'y'});
+const OPEN = {gate: 'open', reasons: [reasonWithCode('server-down')]} as const;
+const NO_QUORUM = {
+	gate: 'refusing',
+	reasons: [reasonWithCode('no-quorum'), reasonWithCode('server-down')],
+} as const;
+const CHANGING = {gate: 'switching', reasons: [reasonWithCode('changing')]} as const;
 
 test('attributes refusals to the first reason of the current decision', t => {
-	const refusals = new Refusals();
-	refusals.note(2, CHANGING);
+	const refusals = new RefusalCounter();
+	refusals.update(2, CHANGING);
 	t.deepEqual([...refusals.counts], [['changing', 2]]);
-	refusals.note(5, OPEN);
+	refusals.update(5, OPEN);
 	t.is(refusals.counts.get('changing'), 5);
-	refusals.note(9, NO_QUORUM);
+	refusals.update(9, NO_QUORUM);
 	t.is(refusals.counts.get('no-quorum'), 4, 'the gate closed before the tick ended');
-	refusals.note(10, NO_QUORUM);
-	refusals.note(12, OPEN);
+	refusals.update(10, NO_QUORUM);
+	refusals.update(12, OPEN);
 	t.is(refusals.counts.get('no-quorum'), 7);
-	refusals.note(13, OPEN);
+	refusals.update(13, OPEN);
 	t.is(refusals.counts.get('other'), 1);
 	t.is(
 		[...refusals.counts.values()].reduce((a, b) => a + b, 0),
@@ -35,16 +43,16 @@ test('attributes refusals to the first reason of the current decision', t => {
 
 const read = (path: string): string => readFileSync(new URL(`../../../../${path}`, import.meta.url), 'utf8');
 
-const buffer = createTallyBuffer(2);
-const tally = new Tally(buffer, 0);
+const buffer = createStatsBuffer(2);
+const tally = new RequestStatsWriter(buffer, 0);
 tally.count(OPCODE.LOOKUP, 128);
 tally.count(OPCODE.LOOKUP, -ERRNO.ENOENT);
 tally.count(OPCODE.MKDIR, -ERRNO.EROFS);
 tally.count(OPCODE.RENAME2, 0);
-tally.took(OPCODE.LOOKUP, 0.3);
-tally.took(OPCODE.LOOKUP, 20_000);
+tally.recordDuration(OPCODE.LOOKUP, 0.3);
+tally.recordDuration(OPCODE.LOOKUP, 20_000);
 
-const MOMENT: Moment = {
+const SNAPSHOT: MetricsSnapshot = {
 	report: {
 		...REPORT,
 		servers: [
@@ -64,12 +72,12 @@ const MOMENT: Moment = {
 		handles: 8,
 		switches: 9,
 	},
-	tallied: addUp(buffer),
+	opcodeStats: sumStats(buffer),
 	refusals: new Map([['no-quorum', 4]]),
 	journal: {counters: new Map([[NODE_A, 17]]), waiting: 1, dropped: 2},
 };
 
-const text = await new Metrics().text(MOMENT);
+const text = await new Metrics().render(SNAPSHOT);
 /** Maps each metric in the text to its type. */
 const TYPES = new Map([...text.matchAll(/^# TYPE (\S+) (\S+)$/gm)].map(match => [match[1]!, match[2]!]));
 
@@ -111,18 +119,22 @@ test('omits event loop lag statistics that only measure the timer period', t => 
 
 test('never serves cached values for a changed snapshot', async t => {
 	const metrics = new Metrics();
-	const changes: ReadonlyArray<Partial<Moment>> = [
+	const changes: ReadonlyArray<Partial<MetricsSnapshot>> = [
 		{},
-		{fuse: {...MOMENT.fuse, handles: 4711}},
-		{tallied: []},
+		{fuse: {...SNAPSHOT.fuse, handles: 4711}},
+		{opcodeStats: []},
 		{refusals: new Map([['changing', 12]])},
-		{journal: {...MOMENT.journal, waiting: 13}},
+		{journal: {...SNAPSHOT.journal, waiting: 13}},
 	];
-	const ours = (all: string): readonly string[] => all.split('\n').filter(line => line.startsWith('hekafs_'));
-	let moment = MOMENT;
+	const hekafsLines = (all: string): readonly string[] =>
+		all.split('\n').filter(line => line.startsWith('hekafs_'));
+	let snapshot = SNAPSHOT;
 	for (const change of changes) {
-		moment = {...moment, ...change};
-		t.deepEqual(ours(await metrics.text(moment)), ours(await new Metrics().text(moment)));
+		snapshot = {...snapshot, ...change};
+		t.deepEqual(
+			hekafsLines(await metrics.render(snapshot)),
+			hekafsLines(await new Metrics().render(snapshot)),
+		);
 	}
 });
 
@@ -133,16 +145,16 @@ test('every line is in the exposition format', t => {
 });
 
 test('omits unknown values or reports them as -1', async t => {
-	const report = {...MOMENT.report, brick: null, copy: null, heals: null};
-	const unknown = await new Metrics().text({...MOMENT, report});
+	const report = {...SNAPSHOT.report, brick: null, mirror: null, heals: null};
+	const unknown = await new Metrics().render({...SNAPSHOT, report});
 	t.notRegex(unknown, /^hekafs_(mirror_age_seconds|brick_running) /m);
 	t.regex(unknown, /^hekafs_heals_pending -1$/m);
-	const known = await new Metrics().text({...MOMENT, report: {...report, brick: MOMENT.report.brick}});
+	const known = await new Metrics().render({...SNAPSHOT, report: {...report, brick: SNAPSHOT.report.brick}});
 	t.regex(known, /^hekafs_brick_running [01]$/m);
 });
 
 test('metric names follow the Prometheus conventions', t => {
-	for (const {name, type} of FIGURES) {
+	for (const {name, type} of METRIC_DEFINITIONS) {
 		t.is(type === 'counter', name.endsWith('_total'), name);
 		t.regex(name, /^hekafs_[a-z_]+$/);
 		if (type === 'histogram') t.true(name.endsWith('_seconds'), name);
@@ -156,7 +168,7 @@ test('docs/INTERFACE.md lists every metric with its type', t => {
 			match[2]!,
 		]),
 	);
-	t.deepEqual(table, new Map(FIGURES.map(({name, type}) => [name, type])));
+	t.deepEqual(table, new Map(METRIC_DEFINITIONS.map(({name, type}) => [name, type])));
 });
 
 /** Returns the metric names in the expressions that hekafsd does not export. `up` comes from Prometheus itself. */

@@ -3,11 +3,11 @@ import {createServer} from 'node:http';
 import {createServer as createTcpServer, type AddressInfo, type Socket} from 'node:net';
 import test, {type ExecutionContext} from 'ava';
 import {PEER_PATHS} from '../../../src/http/peer-requests.ts';
-import {clientOf, listenAsNodeA, NODE_A, NODE_B, SET, startNode} from '../../support/http-node.ts';
+import {createPeerClient, listenAsNodeA, NODE_A, NODE_B, SET, startNode} from '../../support/http-node.ts';
 import {HekafsError} from '../../../src/errors.ts';
 
 const post = async (port: number, {timeoutMs = 30_000} = {}): Promise<unknown> =>
-	(await clientOf(port)).send(NODE_A, PEER_PATHS.adopt, {set: SET, reason: 'x'}, timeoutMs);
+	(await createPeerClient(port)).send(NODE_A, PEER_PATHS.adopt, {set: SET, reason: 'x'}, timeoutMs);
 
 const listenRaw = async (t: ExecutionContext, listener: (socket: Socket) => void): Promise<number> => {
 	const sockets: Socket[] = [];
@@ -56,7 +56,7 @@ test('applies the timeout to the whole response, even if it trickles in', async 
 test('sends nothing to a server that holds the key of another node', async t => {
 	let requests = 0;
 	const port = await listenAsNodeA(t, (_request, response) => response.end(`{"n": ${++requests}}`));
-	const client = await clientOf(port);
+	const client = await createPeerClient(port);
 	await t.throwsAsync(client.send(NODE_B, PEER_PATHS.adopt, {}, 30_000), {
 		message: /does not hold a valid key/,
 	});

@@ -12,16 +12,16 @@ import {text as readText} from 'node:stream/consumers';
 import {connect as connectTls} from 'node:tls';
 import test from 'ava';
 import {HekafsError} from '../../../src/errors.ts';
-import {peerPort} from '../../../src/http/peer-client.ts';
-import {parseAnswer, parseBlames, PEER_PATHS} from '../../../src/http/peer-requests.ts';
+import {createPeerPort} from '../../../src/http/peer-client.ts';
+import {parseChangeReply, parseBlameCount, PEER_PATHS} from '../../../src/http/peer-requests.ts';
 import {type Credentials} from '../../../src/keys/key-store.ts';
 import {nextEpoch} from '../../../src/membership/ids.ts';
-import {sentinelTexts} from '../../../src/membership/report-text.ts';
+import {renderSentinels} from '../../../src/membership/report-text.ts';
 import {parseReport, type StatusReport} from '../../../src/membership/report.ts';
 import {makeServerSet} from '../../../src/membership/server-set.ts';
 import {queryControl} from '../../../src/http/control-client.ts';
 import {
-	clientOf,
+	createPeerClient,
 	FILESYSTEM,
 	memberCredentials,
 	NODE_A,
@@ -33,12 +33,12 @@ import {
 	type HttpNode,
 } from '../../support/http-node.ts';
 import {waitFor} from '../../../native-tests/support/wait-for.ts';
-import {credentialsOf, newKey, NOW} from '../../support/keys.ts';
+import {memoryCredentials, newKey, NOW} from '../../support/keys.ts';
 import {uuidOf} from '../../support/sets.ts';
 
 const url = (node: HttpNode, path: string): string => `http://127.0.0.1:${node.port}${path}`;
 const send = async (node: HttpNode, path: string, body: unknown = {}, credentials?: Credentials) =>
-	(await clientOf(node.port, credentials)).send(NODE_A, path, body as object, 30_000);
+	(await createPeerClient(node.port, credentials)).send(NODE_A, path, body as object, 30_000);
 const stillAlive = async (node: HttpNode): Promise<boolean> => (await fetch(url(node, '/v1/status'))).ok;
 
 test('GET /v1/status returns the report as indented JSON with a final newline', async t => {
@@ -60,20 +60,24 @@ test('the report for a peer lists only that peer as a member', async t => {
 });
 
 test('counts monitoring requests as activity, but not peer requests', async t => {
-	let watched = 0;
-	await using node = await startNode({onWatched: () => watched++});
+	let activity = 0;
+	await using node = await startNode({onStatusRequest: () => activity++});
 	await send(node, PEER_PATHS.status);
-	const counts = [watched];
+	const counts = [activity];
 	for (const path of ['/v1/status', '/metrics']) {
 		await (await fetch(url(node, path))).text();
-		counts.push(watched);
+		counts.push(activity);
 	}
 	t.deepEqual(counts, [0, 1, 2]);
 });
 
 test('passes forAll of a locks request to the handler', async t => {
 	await using node = await startNode();
-	await peerPort(await clientOf(node.port), NODE_B).post(NODE_A, {kind: 'locks', set: SET, forAll: true});
+	await createPeerPort(await createPeerClient(node.port), NODE_B).post(NODE_A, {
+		kind: 'locks',
+		set: SET,
+		forAll: true,
+	});
 	t.like(node.calls[0], {name: 'locks', request: {forAll: true}});
 });
 
@@ -91,13 +95,15 @@ test('shows plugin patterns and messages only to root', async t => {
 	const plugins = {validators: [validator], hooks: [hook], problems: [{name: 'p', problem: 'acme'}]};
 	const report: StatusReport = {...REPORT, plugins};
 	await using node = await startNode({report: () => report});
-	const told = await (await fetch(url(node, '/v1/status'))).text();
-	t.notRegex(told, /acme/);
-	const read = parseReport(Buffer.from(told));
+	const publicText = await (await fetch(url(node, '/v1/status'))).text();
+	t.notRegex(publicText, /acme/);
+	const read = parseReport(Buffer.from(publicText));
 	t.is(read.kind === 'report' && read.report.plugins?.hooks[0]?.state, 'failing', 'other nodes can parse it');
-	t.notRegex(Object.values(sentinelTexts(report)).join(''), /acme/);
-	const own = JSON.parse(await queryControl('/v1/status', {socketPath: node.socketPath})) as StatusReport;
-	t.deepEqual(own.plugins, plugins);
+	t.notRegex(Object.values(renderSentinels(report)).join(''), /acme/);
+	const rootReport = JSON.parse(
+		await queryControl('/v1/status', {socketPath: node.socketPath}),
+	) as StatusReport;
+	t.deepEqual(rootReport.plugins, plugins);
 });
 
 test('GET / and /metrics return plain text, and HEAD has no body', async t => {
@@ -124,10 +130,10 @@ test('unknown paths and methods are refused with code, message and remedy', asyn
 });
 
 test('disconnects a client that pipelines requests', async t => {
-	let asked = 0;
+	let requests = 0;
 	await using node = await startNode({
 		report() {
-			asked++;
+			requests++;
 			return REPORT;
 		},
 	});
@@ -135,7 +141,7 @@ test('disconnects a client that pipelines requests', async t => {
 	socket.on('error', () => undefined).resume();
 	socket.write('GET /v1/status HTTP/1.1\r\nhost: a\r\n\r\n'.repeat(1000));
 	await new Promise(resolve => socket.once('close', resolve));
-	t.is(asked, 1);
+	t.is(requests, 1);
 	t.true(await stillAlive(node));
 });
 
@@ -214,7 +220,7 @@ test('parses a change request and its reply', async t => {
 		{kind: 'blames', among: [NODE_B]},
 	]) {
 		const reply = await post(question);
-		t.deepEqual(parseAnswer(reply), {kind: 'yes', accepted: null});
+		t.deepEqual(parseChangeReply(reply), {kind: 'yes', accepted: null});
 		t.like(node.calls.at(-1)?.request, {question, reason: 'a test'});
 	}
 	for (const question of [
@@ -226,9 +232,9 @@ test('parses a change request and its reply', async t => {
 		{kind: 'blames', among: ['everybody']},
 	])
 		await t.throwsAsync(post(question), {code: 'HEKAFS_PEER_INVALID'});
-	t.throws(() => parseAnswer({kind: 'perhaps'}), {code: 'HEKAFS_PEER_INVALID'});
-	t.is(parseBlames({kind: 'blames', entries: 3}), 3);
-	t.throws(() => parseBlames({kind: 'yes', accepted: null}), {code: 'HEKAFS_PEER_INVALID'});
+	t.throws(() => parseChangeReply({kind: 'perhaps'}), {code: 'HEKAFS_PEER_INVALID'});
+	t.is(parseBlameCount({kind: 'blames', entries: 3}), 3);
+	t.throws(() => parseBlameCount({kind: 'yes', accepted: null}), {code: 'HEKAFS_PEER_INVALID'});
 });
 
 const MEMBERS_ONLY = Object.values(PEER_PATHS).filter(
@@ -245,7 +251,7 @@ test('does not serve peer routes without TLS', async t => {
 
 test('refuses a client whose key is unlisted or revoked', async t => {
 	const {a, b} = await memberCredentials();
-	const stranger = credentialsOf(await newKey(), b.keyring);
+	const stranger = memoryCredentials(await newKey(), b.keyring);
 	await using node = await startNode({credentials: a});
 	a.keyring = a.keyring.revoke(b.key.fingerprint, 'removed', a.key, NOW);
 	for (const credentials of [stranger, b])
@@ -282,10 +288,10 @@ test('only a member may send a large keyring', async t => {
 	await using node = await startNode();
 	const body = {want: 'all', records: Array.from({length: 600}, () => b.keyring.records[0])};
 	t.like(await send(node, PEER_PATHS.keyring, body), {has: 'keyring'});
-	await t.throwsAsync(send(node, PEER_PATHS.keyring, body, credentialsOf(await newKey(), b.keyring)));
+	await t.throwsAsync(send(node, PEER_PATHS.keyring, body, memoryCredentials(await newKey(), b.keyring)));
 });
 
-const wrongBodies: Record<string, unknown> = {
+const invalidBodies: Record<string, unknown> = {
 	'no object': [],
 	'no reason': {set: SET},
 	'no set': {reason: 'x'},
@@ -302,7 +308,7 @@ const wrongBodies: Record<string, unknown> = {
 };
 test('refuses authenticated requests with invalid bodies', async t => {
 	await using node = await startNode();
-	for (const [what, body] of Object.entries(wrongBodies))
+	for (const [what, body] of Object.entries(invalidBodies))
 		await t.throwsAsync(send(node, PEER_PATHS.adopt, body), {code: 'HEKAFS_PEER_INVALID'}, what);
 	t.deepEqual(node.calls, []);
 });

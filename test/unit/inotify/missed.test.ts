@@ -1,18 +1,20 @@
 /** Tests the events inferred after a gap in the journal records. */
 import test from 'ava';
-import {type Dirent} from '../../../src/backing/directory.ts';
-import {missedIn} from '../../../src/inotify/replay.ts';
+import {type BackingDirent} from '../../../src/backing/directory.ts';
+import {inferMissedEvents} from '../../../src/inotify/replay.ts';
 
 const SINCE_MS = 1_700_000_000_000;
 
-const entry = (name: string, changedMs: number, isDirectory = false): Dirent => ({
+const entry = (name: string, changedMs: number, isDirectory = false): BackingDirent => ({
 	name: Buffer.from(name),
 	ino: `ino of ${name}`,
 	isDirectory,
 	stamp: '',
 	changedMs,
 });
-const filesWith = (entries: readonly Dirent[] | null) => ({entries: async () => Promise.resolve(entries)});
+const filesWith = (entries: readonly BackingDirent[] | null) => ({
+	entries: async () => Promise.resolve(entries),
+});
 
 test('infers created, removed and changed files from a listing', async t => {
 	const files = filesWith([
@@ -23,7 +25,7 @@ test('infers created, removed and changed files from a listing', async t => {
 		entry('.hekafs', SINCE_MS + 1, true),
 	]);
 	const known = new Map(['old', 'changed', 'gone'].map(name => [name, undefined]));
-	t.deepEqual(await missedIn(files, '', known, SINCE_MS), [
+	t.deepEqual(await inferMissedEvents(files, '', known, SINCE_MS), [
 		{kind: 'vanish', path: 'gone', isDirectory: false, ino: null},
 		{kind: 'written', path: 'changed'},
 		{kind: 'appear', path: 'new', isDirectory: false},
@@ -31,11 +33,11 @@ test('infers created, removed and changed files from a listing', async t => {
 		{kind: 'appear', path: 'sub', isDirectory: true},
 		{kind: 'attributes', path: 'sub'},
 	]);
-	t.deepEqual(await missedIn(filesWith([entry('new', SINCE_MS)]), 'd', new Map(), SINCE_MS), [
+	t.deepEqual(await inferMissedEvents(filesWith([entry('new', SINCE_MS)]), 'd', new Map(), SINCE_MS), [
 		{kind: 'appear', path: 'd/new', isDirectory: false},
 		{kind: 'written', path: 'd/new'},
 	]);
-	t.deepEqual(await missedIn(filesWith(null), 'd', known, SINCE_MS), [], 'no directory');
+	t.deepEqual(await inferMissedEvents(filesWith(null), 'd', known, SINCE_MS), [], 'no directory');
 });
 
 test('reports the removal of a watched file even if its name was reused', async t => {
@@ -46,7 +48,7 @@ test('reports the removal of a watched file even if its name was reused', async 
 		['replaced', watched('former')],
 		['gone', watched('directory', true)],
 	]);
-	t.deepEqual(await missedIn(files, '', known, SINCE_MS), [
+	t.deepEqual(await inferMissedEvents(files, '', known, SINCE_MS), [
 		{kind: 'vanish', path: 'gone', isDirectory: true, ino: 'directory'},
 		{kind: 'written', path: 'same'},
 		{kind: 'vanish', path: 'replaced', isDirectory: false, ino: 'former'},

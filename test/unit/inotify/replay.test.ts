@@ -2,38 +2,38 @@
 import {mkdirSync, mkdtempSync, rmSync, statSync, watch} from 'node:fs';
 import {join} from 'node:path';
 import test from 'ava';
-import {type Act} from '../../../src/inotify/events.ts';
-import {type EchoTask} from '../../../src/inotify/replay-process.ts';
-import {Echo} from '../../../src/inotify/replay.ts';
+import {type ReplayEvent} from '../../../src/inotify/events.ts';
+import {type ReplayBatch} from '../../../src/inotify/replay-process.ts';
+import {InotifyReplay} from '../../../src/inotify/replay.ts';
 import {HekafsError} from '../../../src/errors.ts';
-import {confineThrough} from '../../../src/subprocess/sandbox.ts';
-import {MemoryJournal, recordOf} from '../../support/memory-journal.ts';
+import {setSandboxSpawner} from '../../../src/subprocess/sandbox.ts';
+import {MemoryJournal, makeJournalRecord} from '../../support/memory-journal.ts';
 
-const TURNS = 4;
+const TICKS = 4;
 
 test('reads no journals and starts no process without watchers', async t => {
 	const counts = {ticks: 0, listen: 0, files: 0, admit: 0};
-	let enough = (): void => undefined;
-	const turned = new Promise<void>(resolve => (enough = resolve));
-	const echo = new Echo({
+	let finish = (): void => undefined;
+	const finished = new Promise<void>(resolve => (finish = resolve));
+	const replay = new InotifyReplay({
 		overlay: () => ({
 			mountpoint: '/nowhere',
 			// Matches no mount.
 			device: 0xfffff,
-			pathOf: () => null,
-			fileOf: () => ({ino: '', isDirectory: true}),
-			namesIn: () => [],
-			admitEcho: () => {
+			getPath: () => null,
+			getBackingFile: () => ({ino: '', isDirectory: true}),
+			listKnownNames: () => [],
+			registerReplayProcess: () => {
 				counts.admit++;
 				return () => undefined;
 			},
 			get idleForMs() {
-				if (++counts.ticks === TURNS) enough();
+				if (++counts.ticks === TICKS) finish();
 				// The mount is in constant use.
 				return 0;
 			},
 		}),
-		listen: async () => {
+		pollJournals: async () => {
 			counts.listen++;
 			return Promise.resolve(true);
 		},
@@ -41,15 +41,15 @@ test('reads no journals and starts no process without watchers', async t => {
 			counts.files++;
 			return undefined;
 		},
-		keptMs: 800,
+		cacheTimeoutMs: 800,
 		log: text => t.fail(text),
 	});
-	echo.start();
-	echo.learn([recordOf(1), recordOf(2)]);
-	echo.learnOwn([recordOf(3)]);
-	echo.missed(Date.now());
-	await turned;
-	await echo.stop();
+	replay.start();
+	replay.addRemoteRecords([makeJournalRecord(1), makeJournalRecord(2)]);
+	replay.addLocalRecords([makeJournalRecord(3)]);
+	replay.reportGap(Date.now());
+	await finished;
+	await replay.stop();
 	t.deepEqual({...counts, ticks: 0}, {ticks: 0, listen: 0, files: 0, admit: 0});
 });
 
@@ -63,12 +63,12 @@ test('delivers missed events once despite a transient and a permanent listing er
 		const watcher = watch(join(root, name));
 		t.teardown(() => watcher.close());
 	}
-	const nodes: number[] = [];
-	const told: Act[] = [];
-	confineThrough((_argv, {onMessage}) => {
+	const nodeids: number[] = [];
+	const delivered: ReplayEvent[] = [];
+	setSandboxSpawner((_argv, {onMessage}) => {
 		setImmediate(() => onMessage!({kind: 'ready', pid: 1}));
 		const send = (message: unknown): void => {
-			told.push(...(message as EchoTask).acts);
+			delivered.push(...(message as ReplayBatch).events);
 			onMessage!({kind: 'done'});
 		};
 		return {send, ended: new Promise(() => undefined), kill: () => undefined};
@@ -76,13 +76,13 @@ test('delivers missed events once despite a transient and a permanent listing er
 
 	const files = new MemoryJournal();
 	// The root is listed last, because it is not watched.
-	let looks = 0;
+	let rootListings = 0;
 	let ticks = 0;
 	files.entries = async path => {
-		t.true(ticks >= TURNS, 'listed before the journals were read, so later changes would be lost');
+		t.true(ticks >= TICKS, 'listed before the journals were read, so later changes would be lost');
 		const name = Buffer.from(path).toString();
 		if (name === 'broken') throw new HekafsError('HEKAFS_STATE_UNREADABLE', 'EIO');
-		if (name === '' && ++looks < 3) throw new HekafsError('HEKAFS_MOUNT_LOST', 'no quorum');
+		if (name === '' && ++rootListings < 3) throw new HekafsError('HEKAFS_MOUNT_LOST', 'no quorum');
 		return Promise.resolve(
 			(name === '' ? names : ['new']).map(each => ({
 				name: Buffer.from(each),
@@ -93,36 +93,36 @@ test('delivers missed events once despite a transient and a permanent listing er
 			})),
 		);
 	};
-	let enough = (): void => undefined;
-	const turned = new Promise<void>(resolve => (enough = resolve));
-	const echo = new Echo({
+	let finish = (): void => undefined;
+	const finished = new Promise<void>(resolve => (finish = resolve));
+	const replay = new InotifyReplay({
 		overlay: () => ({
 			mountpoint: root,
 			device: statSync(root).dev,
-			pathOf(nodeid) {
-				if (!nodes.includes(nodeid)) nodes.push(nodeid);
-				const name = names[nodes.indexOf(nodeid)];
+			getPath(nodeid) {
+				if (!nodeids.includes(nodeid)) nodeids.push(nodeid);
+				const name = names[nodeids.indexOf(nodeid)];
 				return name === undefined ? null : Buffer.from(name);
 			},
-			fileOf: () => ({ino: '', isDirectory: true}),
-			namesIn: () => [],
-			admitEcho: () => () => undefined,
+			getBackingFile: () => ({ino: '', isDirectory: true}),
+			listKnownNames: () => [],
+			registerReplayProcess: () => () => undefined,
 			idleForMs: Infinity,
 		}),
-		listen: async () => {
-			if (++ticks === TURNS * 3) enough();
+		pollJournals: async () => {
+			if (++ticks === TICKS * 3) finish();
 			// The first call means that the watcher has been found.
-			if (ticks === 1) echo.missed(Date.now());
-			return Promise.resolve(ticks >= TURNS);
+			if (ticks === 1) replay.reportGap(Date.now());
+			return Promise.resolve(ticks >= TICKS);
 		},
 		files: () => files,
-		keptMs: 800,
+		cacheTimeoutMs: 800,
 		log: text => t.fail(text),
 	});
-	echo.start(Date.now());
-	await turned;
-	await echo.stop();
-	t.deepEqual(told, [
+	replay.start(Date.now());
+	await finished;
+	await replay.stop();
+	t.deepEqual(delivered, [
 		{kind: 'appear', path: 'd/new', isDirectory: false},
 		{kind: 'written', path: 'd/new'},
 	]);

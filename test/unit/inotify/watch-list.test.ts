@@ -1,6 +1,6 @@
 /** Tests the parsing of watches in proc_pid_fdinfo(5). */
 import test from 'ava';
-import {watchedIn} from '../../../src/inotify/watch-list.ts';
+import {parseWatches} from '../../../src/inotify/watch-list.ts';
 
 const MOUNT = {device: 0x4d, mountId: 0x1a3};
 
@@ -13,17 +13,17 @@ inotify wd:2 ino:ab04 sdev:4d mask:fce ignored_mask:0 fhandle-bytes:c fhandle-ty
 inotify wd:1 ino:7 sdev:fd00001 mask:fce ignored_mask:0 fhandle-bytes:8 fhandle-type:1 f_handle:0700000001000000
 inotify wd:3 ino:1 sdev:4d mask:2 ignored_mask:0 fhandle-bytes:c fhandle-type:81 f_handle:000000000100000000000000
 `;
-	t.deepEqual(watchedIn(text, MOUNT), {nodeids: new Set([0x42, 1]), everything: false});
+	t.deepEqual(parseWatches(text, MOUNT), {nodeids: new Set([0x42, 1]), everything: false});
 });
 
 test('finds fanotify marks on inodes, the filesystem and the mount', t => {
 	const head = 'pos:	0\nflags:	02\nmnt_id:	15\nfanotify flags:0 event-flags:8002\n';
 	const inode =
 		'fanotify ino:4f sdev:4d mflags:0 mask:3b ignored_mask:0 fhandle-bytes:c fhandle-type:81 f_handle:000000004300000001000000\n';
-	t.deepEqual(watchedIn(head + inode, MOUNT), {nodeids: new Set([0x43]), everything: false});
-	t.true(watchedIn(`${head}fanotify sdev:4d mflags:0 mask:3b ignored_mask:0\n`, MOUNT).everything);
-	t.true(watchedIn(`${head}fanotify mnt_id:1a3 mflags:0 mask:3b ignored_mask:0\n`, MOUNT).everything);
-	t.deepEqual(watchedIn(`${head}fanotify mnt_id:15 mflags:0 mask:3b ignored_mask:0\n`, MOUNT), {
+	t.deepEqual(parseWatches(head + inode, MOUNT), {nodeids: new Set([0x43]), everything: false});
+	t.true(parseWatches(`${head}fanotify sdev:4d mflags:0 mask:3b ignored_mask:0\n`, MOUNT).everything);
+	t.true(parseWatches(`${head}fanotify mnt_id:1a3 mflags:0 mask:3b ignored_mask:0\n`, MOUNT).everything);
+	t.deepEqual(parseWatches(`${head}fanotify mnt_id:15 mflags:0 mask:3b ignored_mask:0\n`, MOUNT), {
 		nodeids: new Set(),
 		everything: false,
 	});

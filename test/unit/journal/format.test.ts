@@ -10,14 +10,14 @@ import {
 	encodeSeen,
 	FRAME_MAX_BYTES,
 	OPERATIONS,
-	outdatedSegments,
+	selectExpiredSegments,
 	readFrames,
 	segmentName,
 	SEGMENTS_MAX,
-	segmentsAmong,
+	filterSegments,
 } from '../../../src/journal/format.ts';
 import {compareVectors, formatVector, joinVectors, parseVector} from '../../../src/journal/vector.ts';
-import {stateOf} from '../../support/memory-journal.ts';
+import {makeFileState} from '../../support/memory-journal.ts';
 import {uuidOf} from '../../support/sets.ts';
 
 test('reads all complete frames wherever the data is truncated', t => {
@@ -57,7 +57,7 @@ const big = fc.integer({min: 0, max: Number.MAX_SAFE_INTEGER});
 const states = fc
 	.tuple(fc.bigInt({min: 0n, max: 2n ** 64n - 1n}), big, counts, counts)
 	.map(([ino, size, mtimeNsec, mode]) =>
-		stateOf({ino: ino.toString(16).padStart(16, '0'), size, mtimeNsec, mode, mtimeSec: -5}),
+		makeFileState({ino: ino.toString(16).padStart(16, '0'), size, mtimeNsec, mode, mtimeSec: -5}),
 	);
 
 test('round-trips records', t => {
@@ -153,11 +153,11 @@ test('names segments in record order and expires the oldest', t => {
 	const name = segmentName(1_795_590_329_457, []);
 	t.is(name, '0001795590329457-0000.journal');
 	t.is(segmentName(1_795_590_329_457, [name]), '0001795590329457-0001.journal');
-	t.deepEqual(segmentsAmong(['x', '.a.tmp', segmentName(10, []), segmentName(9, [])]), [
+	t.deepEqual(filterSegments(['x', '.a.tmp', segmentName(10, []), segmentName(9, [])]), [
 		segmentName(9, []),
 		segmentName(10, []),
 	]);
 	const many = Array.from({length: SEGMENTS_MAX + 2}, (_, i) => segmentName(i, []));
-	t.deepEqual(outdatedSegments(many), many.slice(0, 3));
-	t.deepEqual(outdatedSegments(many.slice(0, SEGMENTS_MAX - 1)), []);
+	t.deepEqual(selectExpiredSegments(many), many.slice(0, 3));
+	t.deepEqual(selectExpiredSegments(many.slice(0, SEGMENTS_MAX - 1)), []);
 });

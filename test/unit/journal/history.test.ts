@@ -2,24 +2,24 @@
 import test from 'ava';
 import fc from 'fast-check';
 import {
-	contentOf,
+	readArchivedContent,
 	HISTORY_DIRECTORY,
 	HISTORY_MAX_BYTES,
 	HISTORY_SLACK_BYTES,
-	historyBelow,
-	HistoryKeeper,
-	historyOf,
-	keptOf,
-	type KeptVersion,
-	KeptVersions,
-	LONGEST_WAIT_MS,
-	REST_MS,
+	listLatestVersionsBelow,
+	HistoryArchiver,
+	listVersions,
+	selectRetained,
+	type ArchivedVersion,
+	VersionIndex,
+	MAX_DELAY_MS,
+	DEBOUNCE_MS,
 	VERSIONS_PER_FILE,
 	VERSIONS_SLACK,
 } from '../../../src/journal/history.ts';
-import {chooseVersion} from '../../../src/http/control-handlers.ts';
-import {historyText, parseAt} from '../../../src/cli/history.ts';
-import {MemoryJournal, recordOf, stateOf} from '../../support/memory-journal.ts';
+import {selectVersion} from '../../../src/http/control-handlers.ts';
+import {formatHistory, parseVersionSpec} from '../../../src/cli/history.ts';
+import {MemoryJournal, makeJournalRecord, makeFileState} from '../../support/memory-journal.ts';
 import {uuidOf} from '../../support/sets.ts';
 
 const NODE = uuidOf(1);
@@ -27,47 +27,51 @@ const INDEX = `${HISTORY_DIRECTORY}/${NODE}/index`;
 const PATH = Buffer.from('a/b');
 const NO_LIMIT = Number.POSITIVE_INFINITY;
 
-const historyIn = () => {
+const setUp = () => {
 	const files = new MemoryJournal();
-	const keeper = new HistoryKeeper(NODE, () => files);
+	const archiver = new HistoryArchiver(NODE, () => files);
 	let counter = 0;
 	const change = async (content: string, name = 'a/b'): Promise<void> => {
 		files.files.set(name, Buffer.from(content));
-		keeper.changed([recordOf(++counter, {path: Buffer.from(name), after: stateOf()})]);
-		await keeper.turn();
+		archiver.enqueue([makeJournalRecord(++counter, {path: Buffer.from(name), after: makeFileState()})]);
+		await archiver.flush();
 	};
 	const objects = () => [...files.files.keys()].filter(each => each.includes('/objects/'));
-	return {files, keeper, change, objects};
+	return {files, keeper: archiver, change, objects};
 };
 
 test('retains each content after the file is removed, and stores equal content once', async t => {
-	const {files, change, objects} = historyIn();
+	const {files, change, objects} = setUp();
 	for (const content of ['one', 'two', 'two', 'one']) await change(content);
 	await change('one', 'other');
 	files.files.delete('a/b');
-	const versions = await historyOf(files, PATH);
-	const contents = await Promise.all(versions.map(async ({hash}) => String(await contentOf(files, hash))));
+	const versions = await listVersions(files, PATH);
+	const contents = await Promise.all(
+		versions.map(async ({hash}) => String(await readArchivedContent(files, hash))),
+	);
 	t.deepEqual(contents, ['one', 'two', 'one']);
 	t.is(objects().length, 2);
-	t.deepEqual(await historyOf(files, Buffer.from('a')), []);
+	t.deepEqual(await listVersions(files, Buffer.from('a')), []);
 });
 
 test('archives the files in a renamed directory recursively', async t => {
-	const {files, keeper} = historyIn();
+	const {files, keeper: archiver} = setUp();
 	const rename = {operation: 'rename', path: Buffer.from('new/x'), to: Buffer.from('d/x')} as const;
 	for (const name of ['d/x/key', 'd/x/sub/f', 'd/xy']) files.files.set(name, Buffer.from(name));
 	// The file was written under a path that no longer exists.
-	keeper.changed([
-		recordOf(1, {path: Buffer.from('new/x/key'), after: stateOf()}),
-		recordOf(2, {...rename, after: stateOf({mode: 0o40755})}),
+	archiver.enqueue([
+		makeJournalRecord(1, {path: Buffer.from('new/x/key'), after: makeFileState()}),
+		makeJournalRecord(2, {...rename, after: makeFileState({mode: 0o40755})}),
 	]);
-	await keeper.turn();
-	const [version] = await historyOf(files, Buffer.from('d/x/key'));
-	t.is(String(await contentOf(files, version!.hash)), 'd/x/key');
+	await archiver.flush();
+	const [version] = await listVersions(files, Buffer.from('d/x/key'));
+	t.is(String(await readArchivedContent(files, version!.hash)), 'd/x/key');
 	files.files.delete('d/x/key');
-	files.states_.set('d/x/sub/f', stateOf());
+	files.states_.set('d/x/sub/f', makeFileState());
 	const below = async (path: string) =>
-		(await historyBelow(files, Buffer.from(path))).map(each => `${String(each.path)} ${each.isRemoved}`);
+		(await listLatestVersionsBelow(files, Buffer.from(path))).map(
+			each => `${String(each.path)} ${each.isRemoved}`,
+		);
 	t.deepEqual(await below('d'), ['d/x/key true', 'd/x/sub/f false']);
 	t.deepEqual(await below(''), ['d/x/key true', 'd/x/sub/f false']);
 	t.deepEqual(await below('d/x/key'), []);
@@ -75,19 +79,19 @@ test('archives the files in a renamed directory recursively', async t => {
 
 test('merges equal content from several nodes into one version with a valid time', async t => {
 	const files = new MemoryJournal();
-	const keepers = [1, 2, 3].map(n => new HistoryKeeper(uuidOf(n), () => files));
+	const archivers = [1, 2, 3].map(n => new HistoryArchiver(uuidOf(n), () => files));
 	const write = (node: number, timeMs: number, content: string): void => {
 		files.files.set('a/b', Buffer.from(content));
 		files.changedMs.set('a/b', timeMs);
-		keepers[node]!.changed([recordOf(timeMs, {path: PATH, after: stateOf(), timeMs})]);
+		archivers[node]!.enqueue([makeJournalRecord(timeMs, {path: PATH, after: makeFileState(), timeMs})]);
 	};
 	write(0, 100, 'one');
-	await keepers[0]!.turn();
+	await archivers[0]!.flush();
 	for (let i = 0; i < 9; i++) write(i % 3, 200 + i, `value ${i}`);
-	for (const keeper of keepers) await keeper.turn();
-	const versions = await historyOf(files, PATH);
+	for (const archiver of archivers) await archiver.flush();
+	const versions = await listVersions(files, PATH);
 	t.deepEqual(
-		await Promise.all(versions.map(async v => [v.timeMs, String(await contentOf(files, v.hash))])),
+		await Promise.all(versions.map(async v => [v.timeMs, String(await readArchivedContent(files, v.hash))])),
 		[
 			[100, 'one'],
 			[208, 'value 8'],
@@ -96,49 +100,49 @@ test('merges equal content from several nodes into one version with a valid time
 });
 
 test('retains only the newest versions of a file and their contents', async t => {
-	const {files, change, objects} = historyIn();
+	const {files, change, objects} = setUp();
 	for (let i = 0; i < VERSIONS_PER_FILE + VERSIONS_SLACK + 1; i++) await change(`content ${i}`);
 	await change('content 1', 'other');
-	const versions = await historyOf(files, PATH);
+	const versions = await listVersions(files, PATH);
 	t.is(versions.length, VERSIONS_PER_FILE);
-	t.is(String(await contentOf(files, versions[0]!.hash)), `content ${VERSIONS_SLACK + 1}`);
+	t.is(String(await readArchivedContent(files, versions[0]!.hash)), `content ${VERSIONS_SLACK + 1}`);
 	t.is(objects().length, VERSIONS_PER_FILE + 1);
 });
 
 test('debounces a changing file, up to a maximum delay', async t => {
-	const {files, keeper, objects} = historyIn();
+	const {files, keeper: archiver, objects} = setUp();
 	files.files.set('a/b', Buffer.from('one'));
 	const changedAt = (timeMs: number): void =>
-		keeper.changed([recordOf(timeMs, {path: PATH, after: stateOf(), timeMs})]);
+		archiver.enqueue([makeJournalRecord(timeMs, {path: PATH, after: makeFileState(), timeMs})]);
 	changedAt(1000);
-	await keeper.turn({nowMs: 1000 + REST_MS - 1, limitMs: NO_LIMIT});
+	await archiver.flush({nowMs: 1000 + DEBOUNCE_MS - 1, limitMs: NO_LIMIT});
 	t.is(objects().length, 0);
-	await keeper.turn({nowMs: 1000 + REST_MS, limitMs: NO_LIMIT});
+	await archiver.flush({nowMs: 1000 + DEBOUNCE_MS, limitMs: NO_LIMIT});
 	t.is(objects().length, 1);
 	files.files.set('a/b', Buffer.from('two'));
-	const began = 10_000;
-	for (let now = began; now < began + LONGEST_WAIT_MS; now += 1000) {
+	const startMs = 10_000;
+	for (let now = startMs; now < startMs + MAX_DELAY_MS; now += 1000) {
 		changedAt(now);
-		await keeper.turn({nowMs: now, limitMs: NO_LIMIT});
+		await archiver.flush({nowMs: now, limitMs: NO_LIMIT});
 	}
 	t.is(objects().length, 1, 'the file never stopped changing');
-	changedAt(began + LONGEST_WAIT_MS);
-	await keeper.turn({nowMs: began + LONGEST_WAIT_MS, limitMs: NO_LIMIT});
+	changedAt(startMs + MAX_DELAY_MS);
+	await archiver.flush({nowMs: startMs + MAX_DELAY_MS, limitMs: NO_LIMIT});
 	t.is(objects().length, 2);
 });
 
 test('leaves queued files to the next flush when the budget is used up', async t => {
-	const {files, keeper, objects} = historyIn();
+	const {files, keeper: archiver, objects} = setUp();
 	files.files.set('a/b', Buffer.from('one'));
-	keeper.changed([recordOf(1, {path: PATH, after: stateOf(), timeMs: 1000})]);
-	await keeper.turn({nowMs: 1000 + REST_MS, limitMs: 0});
+	archiver.enqueue([makeJournalRecord(1, {path: PATH, after: makeFileState(), timeMs: 1000})]);
+	await archiver.flush({nowMs: 1000 + DEBOUNCE_MS, limitMs: 0});
 	t.is(objects().length, 0);
-	await keeper.turn({nowMs: 1000 + REST_MS, limitMs: NO_LIMIT});
+	await archiver.flush({nowMs: 1000 + DEBOUNCE_MS, limitMs: NO_LIMIT});
 	t.is(objects().length, 1);
 });
 
 test('appends to the index once per flush, and only for archived files', async t => {
-	const {files, keeper} = historyIn();
+	const {files, keeper: archiver} = setUp();
 	const appended: string[] = [];
 	const append = files.append.bind(files);
 	files.append = async (path, ...rest) => {
@@ -147,150 +151,155 @@ test('appends to the index once per flush, and only for archived files', async t
 	};
 	const names = ['a', 'b', 'c'].map(name => Buffer.from(name));
 	for (const name of names) files.files.set(String(name), name);
-	keeper.changed(names.map((path, i) => recordOf(i + 1, {path, after: stateOf()})));
+	archiver.enqueue(names.map((path, i) => makeJournalRecord(i + 1, {path, after: makeFileState()})));
 	const keep = files.keep.bind(files);
 	files.keep = async (paths, ...rest) => {
 		if (String(paths[0]) === 'c') throw new Error('no quorum');
 		return keep(paths.slice(0, 2), ...rest);
 	};
-	await t.throwsAsync(keeper.turn(), {message: 'no quorum'});
+	await t.throwsAsync(archiver.flush(), {message: 'no quorum'});
 	t.is(appended.length, 1);
-	t.deepEqual(await Promise.all(names.map(async name => (await historyOf(files, name)).length)), [1, 1, 0]);
+	t.deepEqual(
+		await Promise.all(names.map(async name => (await listVersions(files, name)).length)),
+		[1, 1, 0],
+	);
 	files.keep = keep;
-	await keeper.turn();
+	await archiver.flush();
 	t.is(appended.length, 2);
-	t.is((await historyOf(files, names[2]!)).length, 1);
+	t.is((await listVersions(files, names[2]!)).length, 1);
 });
 
 test('resumes after a restart, and loses only the tail of a torn index', async t => {
-	const {files, change, objects} = historyIn();
+	const {files, change, objects} = setUp();
 	await change('one');
 	await change('two');
 	files.files.set(INDEX, files.files.get(INDEX)!.subarray(0, -3));
-	const again = new HistoryKeeper(NODE, () => files);
+	const restarted = new HistoryArchiver(NODE, () => files);
 	files.files.set('a/b', Buffer.from('three'));
-	again.changed([recordOf(9, {path: PATH, after: stateOf()})]);
-	await again.turn();
+	restarted.enqueue([makeJournalRecord(9, {path: PATH, after: makeFileState()})]);
+	await restarted.flush();
 	t.is(objects().length, 2, 'unreferenced content is removed');
-	const versions = await historyOf(files, PATH);
-	t.deepEqual(await Promise.all(versions.map(async ({hash}) => String(await contentOf(files, hash)))), [
-		'one',
-		'three',
-	]);
+	const versions = await listVersions(files, PATH);
+	t.deepEqual(
+		await Promise.all(versions.map(async ({hash}) => String(await readArchivedContent(files, hash)))),
+		['one', 'three'],
+	);
 });
 
 test('rewrites a torn index even if the first load failed', async t => {
-	const {files, change} = historyIn();
+	const {files, change} = setUp();
 	await change('one');
 	await change('two');
 	files.files.set(INDEX, files.files.get(INDEX)!.subarray(0, -3));
-	const again = new HistoryKeeper(NODE, () => files);
+	const restarted = new HistoryArchiver(NODE, () => files);
 	const remove = files.remove.bind(files);
 	files.remove = async () => Promise.reject(new Error('no quorum'));
 	for (const [i, content] of ['three', 'four'].entries()) {
 		files.files.set('a/b', Buffer.from(content));
-		again.changed([recordOf(9 + i, {path: PATH, after: stateOf()})]);
-		await again.turn().catch(() => undefined);
+		restarted.enqueue([makeJournalRecord(9 + i, {path: PATH, after: makeFileState()})]);
+		await restarted.flush().catch(() => undefined);
 		files.remove = remove;
 	}
-	const versions = await historyOf(files, PATH);
-	t.is(String(await contentOf(files, versions.at(-1)!.hash)), 'four');
+	const versions = await listVersions(files, PATH);
+	t.is(String(await readArchivedContent(files, versions.at(-1)!.hash)), 'four');
 });
 
 test("orders versions correctly when the previous writer's clock is ahead", async t => {
 	const files = new MemoryJournal();
-	const keepers = [1, 2].map(n => new HistoryKeeper(uuidOf(n), () => files));
-	const record = (timeMs: number) => recordOf(timeMs, {path: PATH, after: stateOf(), timeMs});
+	const archivers = [1, 2].map(n => new HistoryArchiver(uuidOf(n), () => files));
+	const record = (timeMs: number) => makeJournalRecord(timeMs, {path: PATH, after: makeFileState(), timeMs});
 	for (const [node, timeMs] of [6000, 4000].entries()) {
 		files.files.set('a/b', Buffer.from(`of ${node}`));
 		files.changedMs.set('a/b', timeMs);
-		keepers[node]!.changed([record(timeMs)]);
-		keepers[1 - node]!.changedElsewhere([record(timeMs)]);
-		await keepers[node]!.turn();
+		archivers[node]!.enqueue([record(timeMs)]);
+		archivers[1 - node]!.recordRemoteChanges([record(timeMs)]);
+		await archivers[node]!.flush();
 	}
-	const versions = await historyOf(files, PATH);
-	t.is(String(await contentOf(files, versions.at(-1)!.hash)), 'of 1');
+	const versions = await listVersions(files, PATH);
+	t.is(String(await readArchivedContent(files, versions.at(-1)!.hash)), 'of 1');
 });
 
 test('reads an oversized index and prunes it at the next change', async t => {
-	const {files, keeper, objects} = historyIn();
+	const {files, keeper: archiver, objects} = setUp();
 	const names = Array.from({length: 800}, (_, i) => `${i}`.padEnd(4000, '-'));
 	for (const name of names) files.files.set(name, Buffer.from(name));
-	keeper.changed(names.map((name, i) => recordOf(i + 1, {path: Buffer.from(name), after: stateOf()})));
-	await keeper.turn();
+	archiver.enqueue(
+		names.map((name, i) => makeJournalRecord(i + 1, {path: Buffer.from(name), after: makeFileState()})),
+	);
+	await archiver.flush();
 	const size = () => files.files.get(INDEX)!.length;
-	const count = async (name: string) => (await historyOf(files, Buffer.from(name))).length;
+	const count = async (name: string) => (await listVersions(files, Buffer.from(name))).length;
 	t.true(size() > 3_000_000);
 	t.is(await count(names[0]!), 1);
-	const again = new HistoryKeeper(NODE, () => files);
+	const restarted = new HistoryArchiver(NODE, () => files);
 	files.files.set('a/b', Buffer.from('new'));
-	again.changed([recordOf(900, {path: PATH, after: stateOf()})]);
-	await again.turn();
+	restarted.enqueue([makeJournalRecord(900, {path: PATH, after: makeFileState()})]);
+	await restarted.flush();
 	t.true(size() > 1_700_000 && size() <= 1.75 * 1024 * 1024);
 	t.deepEqual(await Promise.all([names[0]!, names.at(-1)!, 'a/b'].map(count)), [0, 1, 1]);
 	t.true(objects().length < 600);
 });
 
 test('does not treat a spurious ENOENT for the index as an empty history', async t => {
-	const {files, change, objects} = historyIn();
+	const {files, change, objects} = setUp();
 	await change('one');
-	const again = new HistoryKeeper(NODE, () => files);
+	const restarted = new HistoryArchiver(NODE, () => files);
 	const read = files.read.bind(files);
 	files.read = async () => Promise.resolve(null);
 	files.files.set('a/b', Buffer.from('two'));
-	again.changed([recordOf(9, {path: PATH, after: stateOf()})]);
-	await t.throwsAsync(again.turn(), {code: 'HEKAFS_MOUNT_LOST'});
+	restarted.enqueue([makeJournalRecord(9, {path: PATH, after: makeFileState()})]);
+	await t.throwsAsync(restarted.flush(), {code: 'HEKAFS_MOUNT_LOST'});
 	t.is(objects().length, 1);
 	files.read = read;
-	await again.turn();
-	t.is((await historyOf(files, PATH)).length, 2);
+	await restarted.flush();
+	t.is((await listVersions(files, PATH)).length, 2);
 });
 
 test('retries archiving after a filesystem error', async t => {
-	const {files, keeper, change} = historyIn();
+	const {files, keeper: archiver, change} = setUp();
 	await change('one');
 	files.failAfter = 5;
 	await t.throwsAsync(change('two'));
-	await keeper.turn();
-	const versions = await historyOf(files, PATH);
+	await archiver.flush();
+	const versions = await listVersions(files, PATH);
 	t.is(versions.length, 2);
-	t.is(String(await contentOf(files, versions[1]!.hash)), 'two');
+	t.is(String(await readArchivedContent(files, versions[1]!.hash)), 'two');
 });
 
 test('does not return content that fails its hash', async t => {
-	const {files, change, objects} = historyIn();
+	const {files, change, objects} = setUp();
 	await change('one');
 	files.files.set(objects()[0]!, Buffer.from('on'));
-	t.is(await contentOf(files, (await historyOf(files, PATH))[0]!.hash), null);
+	t.is(await readArchivedContent(files, (await listVersions(files, PATH))[0]!.hash), null);
 });
 
 test('does not let split brain in a renamed directory block other files', async t => {
-	const {files, keeper, objects} = historyIn();
+	const {files, keeper: archiver, objects} = setUp();
 	files.files.set('a/b', Buffer.from('one'));
 	files.entries = async () => Promise.reject(Object.assign(new Error('EIO'), {code: 'EIO'}));
 	const to = Buffer.from('d');
-	keeper.changed([
-		recordOf(1, {operation: 'rename', to, after: stateOf({mode: 0o40755})}),
-		recordOf(2, {path: PATH, after: stateOf()}),
+	archiver.enqueue([
+		makeJournalRecord(1, {operation: 'rename', to, after: makeFileState({mode: 0o40755})}),
+		makeJournalRecord(2, {path: PATH, after: makeFileState()}),
 	]);
-	await keeper.turn();
+	await archiver.flush();
 	t.is(objects().length, 1);
 });
 
 test('archives nothing for directories, failures and removals', async t => {
-	const {files, keeper, objects} = historyIn();
-	keeper.changed([
-		recordOf(1, {after: stateOf({mode: 0o40755})}),
-		recordOf(2, {after: null}),
-		recordOf(3, {path: null, after: stateOf()}),
-		recordOf(4, {after: stateOf({size: 10_000_000})}),
+	const {files, keeper: archiver, objects} = setUp();
+	archiver.enqueue([
+		makeJournalRecord(1, {after: makeFileState({mode: 0o40755})}),
+		makeJournalRecord(2, {after: null}),
+		makeJournalRecord(3, {path: null, after: makeFileState()}),
+		makeJournalRecord(4, {after: makeFileState({size: 10_000_000})}),
 	]);
-	await keeper.turn();
+	await archiver.flush();
 	t.deepEqual(objects(), []);
 	t.false(files.files.has(INDEX));
 });
 
-const version = (hash: string, over: Partial<KeptVersion> = {}): KeptVersion => ({
+const version = (hash: string, over: Partial<ArchivedVersion> = {}): ArchivedVersion => ({
 	path: PATH,
 	hash: hash.padEnd(64, '0'),
 	size: 1,
@@ -303,32 +312,34 @@ const version = (hash: string, over: Partial<KeptVersion> = {}): KeptVersion => 
 });
 
 test('records a new version for unchanged content, since another node may have changed it in between', async t => {
-	const {files, keeper} = historyIn();
+	const {files, keeper: archiver} = setUp();
 	const write = async (counter: number, content: string): Promise<void> => {
 		files.files.set('a/b', Buffer.from(content));
-		keeper.changed([recordOf(counter, {path: PATH, after: stateOf(), timeMs: 1000 * counter})]);
-		await keeper.turn();
+		archiver.enqueue([
+			makeJournalRecord(counter, {path: PATH, after: makeFileState(), timeMs: 1000 * counter}),
+		]);
+		await archiver.flush();
 	};
-	const timesOf = async (): Promise<readonly number[]> =>
-		(await historyOf(files, PATH)).map(({timeMs}) => timeMs / 1000);
+	const listTimes = async (): Promise<readonly number[]> =>
+		(await listVersions(files, PATH)).map(({timeMs}) => timeMs / 1000);
 	await write(1, 'one');
 	await write(3, 'one');
-	t.deepEqual(await timesOf(), [3]);
-	await keeper.turn();
-	const other = new HistoryKeeper(uuidOf(2), () => files);
+	t.deepEqual(await listTimes(), [3]);
+	await archiver.flush();
+	const other = new HistoryArchiver(uuidOf(2), () => files);
 	files.files.set('a/b', Buffer.from('two'));
-	other.changed([recordOf(1, {path: PATH, after: stateOf(), timeMs: 4000})]);
-	await other.turn();
+	other.enqueue([makeJournalRecord(1, {path: PATH, after: makeFileState(), timeMs: 4000})]);
+	await other.flush();
 	await write(5, 'one');
-	t.deepEqual(await timesOf(), [3, 4, 5]);
+	t.deepEqual(await listTimes(), [3, 4, 5]);
 });
 
 test('counts versions that differ only in time as one', t => {
 	const times = Array.from({length: 50}, (_, i) => version('a', {timeMs: i}));
-	const versions = new KeptVersions([version('b'), ...times]);
-	t.false(versions.isTooMuch);
+	const versions = new VersionIndex([version('b'), ...times]);
+	t.false(versions.exceedsLimits);
 	t.deepEqual(
-		keptOf(versions.all).map(({hash, timeMs}) => [hash[0], timeMs]),
+		selectRetained(versions.all).map(({hash, timeMs}) => [hash[0], timeMs]),
 		[
 			['b', 0],
 			['a', 49],
@@ -340,7 +351,7 @@ test('evicts the oldest versions when the contents exceed the size limit', t => 
 	const size = 30 * 1024 * 1024;
 	const versions = ['a', 'b', 'c'].map(hash => version(hash, {size}));
 	t.deepEqual(
-		keptOf(versions).map(({hash}) => hash[0]),
+		selectRetained(versions).map(({hash}) => hash[0]),
 		['b', 'c'],
 	);
 });
@@ -352,7 +363,7 @@ test('detects exceeded limits incrementally for any sequence of versions', t => 
 	const outcomes = new Set<boolean>();
 	fc.assert(
 		fc.property(changed, changes => {
-			const versions = new KeptVersions([]);
+			const versions = new VersionIndex([]);
 			const sizes = new Map<number, number>();
 			for (const {file, hash, size} of changes) {
 				// Equal content has equal size.
@@ -361,21 +372,21 @@ test('detects exceeded limits incrementally for any sequence of versions', t => 
 				const path = Buffer.from(`file ${file}`);
 				const added = version(String(100 + hash), {path, size: known});
 				versions.add(added);
-				t.is(versions.lastOf(path), added);
+				t.is(versions.getLatest(path), added);
 			}
-			const countOf = (each: readonly KeptVersion[]): number => {
+			const countDistinct = (each: readonly ArchivedVersion[]): number => {
 				const ofFile = (file: number) => each.filter(({path}) => path.equals(Buffer.from(`file ${file}`)));
-				const distinct = (some: readonly KeptVersion[]) =>
+				const distinct = (some: readonly ArchivedVersion[]) =>
 					some.filter(({hash}, i) => some[i + 1]?.hash !== hash).length;
 				return distinct(ofFile(0)) + distinct(ofFile(1));
 			};
-			const left = countOf(versions.all) - countOf(keptOf(versions.all));
+			const pruned = countDistinct(versions.all) - countDistinct(selectRetained(versions.all));
 			const bytes = [...sizes.values()].reduce((sum, size) => sum + size, 0);
-			outcomes.add(versions.isTooMuch);
+			outcomes.add(versions.exceedsLimits);
 			// Pruning must drop something, or every new version would rewrite the index.
-			if (versions.isTooMuch) t.true(left > 0);
-			else t.true(left <= 2 * VERSIONS_SLACK || bytes > HISTORY_MAX_BYTES);
-			if (bytes > HISTORY_MAX_BYTES + HISTORY_SLACK_BYTES) t.true(versions.isTooMuch);
+			if (versions.exceedsLimits) t.true(pruned > 0);
+			else t.true(pruned <= 2 * VERSIONS_SLACK || bytes > HISTORY_MAX_BYTES);
+			if (bytes > HISTORY_MAX_BYTES + HISTORY_SLACK_BYTES) t.true(versions.exceedsLimits);
 		}),
 	);
 	t.is(outcomes.size, 2);
@@ -388,13 +399,13 @@ test('selects a version by a prefix of its hash', t => {
 		version('ef012', {counter: 1}),
 		version('ef012', {counter: 2}),
 	];
-	t.is(chooseVersion(versions, 'ef01').counter, 2);
+	t.is(selectVersion(versions, 'ef01').counter, 2);
 	for (const bad of ['abcd', 'ef0', '9999'])
-		t.throws(() => chooseVersion(versions, bad), {code: 'HEKAFS_REFUSED'});
-	t.deepEqual(parseAt('a@b@12'), {path: 'a@b', version: '12'});
-	for (const bad of ['a', 'a@', '@a']) t.throws(() => parseAt(bad), {code: 'HEKAFS_USAGE'});
+		t.throws(() => selectVersion(versions, bad), {code: 'HEKAFS_REFUSED'});
+	t.deepEqual(parseVersionSpec('a@b@12'), {path: 'a@b', version: '12'});
+	for (const bad of ['a', 'a@', '@a']) t.throws(() => parseVersionSpec(bad), {code: 'HEKAFS_USAGE'});
 	t.is(
-		historyText([
+		formatHistory([
 			{
 				version: 'ab'.repeat(32),
 				time: 'T',

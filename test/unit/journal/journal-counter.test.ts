@@ -3,8 +3,8 @@ import {tmpdir} from 'node:os';
 import path from 'node:path';
 import test from 'ava';
 import {JournalCounter} from '../../../src/journal/journal-counter.ts';
-import {parseSince, parseUser, logText} from '../../../src/cli/log.ts';
-import {pathFromRoot} from '../../../src/util/paths.ts';
+import {parseSince, parseUser, formatLogLine} from '../../../src/cli/log.ts';
+import {toRootRelativePath} from '../../../src/util/paths.ts';
 import {uuidOf} from '../../support/sets.ts';
 
 test('never reuses a counter, however a run ends', t => {
@@ -12,13 +12,13 @@ test('never reuses a counter, however a run ends', t => {
 	t.teardown(() => rmSync(directory, {recursive: true}));
 	const first = new JournalCounter(directory, 1000);
 	t.deepEqual([first.start, first.cleanly], [1000, true]);
-	first.used(1000 + 60_000);
-	const cutOff = new JournalCounter(directory, 0);
-	t.true(cutOff.start > 61_000);
-	t.false(cutOff.cleanly);
-	cutOff.undo();
+	first.reserveAhead(1000 + 60_000);
+	const crashed = new JournalCounter(directory, 0);
+	t.true(crashed.start > 61_000);
+	t.false(crashed.cleanly);
+	crashed.undo();
 	const again = new JournalCounter(directory, 0);
-	t.deepEqual([again.start, again.cleanly], [cutOff.start, false]);
+	t.deepEqual([again.start, again.cleanly], [crashed.start, false]);
 	again.close(again.start + 3);
 	const state = readFileSync(path.join(directory, 'journal.json'));
 	const clean = new JournalCounter(directory, 0);
@@ -32,12 +32,12 @@ test('never reuses a counter, however a run ends', t => {
 });
 
 test('resolves paths given with the mount point or relative to it', t => {
-	t.is(pathFromRoot('/etc/hekafs/a/../b/', '/etc/hekafs'), 'b');
-	t.is(pathFromRoot('a/b', '/etc/hekafs'), 'a/b');
-	t.is(pathFromRoot('/etc/hekafs', '/etc/hekafs'), '');
-	t.is(pathFromRoot('.', '/etc/hekafs'), '');
+	t.is(toRootRelativePath('/etc/hekafs/a/../b/', '/etc/hekafs'), 'b');
+	t.is(toRootRelativePath('a/b', '/etc/hekafs'), 'a/b');
+	t.is(toRootRelativePath('/etc/hekafs', '/etc/hekafs'), '');
+	t.is(toRootRelativePath('.', '/etc/hekafs'), '');
 	for (const bad of ['/etc', '../x', '/', '/etc/hekafs/../x'])
-		t.throws(() => pathFromRoot(bad, '/etc/hekafs'), {code: 'HEKAFS_USAGE'}, bad);
+		t.throws(() => toRootRelativePath(bad, '/etc/hekafs'), {code: 'HEKAFS_USAGE'}, bad);
 });
 
 test('parses times, ages and users', t => {
@@ -53,7 +53,7 @@ test('parses times, ages and users', t => {
 test('formats log lines as text', t => {
 	const base = {node: uuidOf(1), time: '2026-01-31T12:00:00.000Z'};
 	const record = {...base, kind: 'record', operation: 'write', path: 'a', uid: 0, pid: 5, command: 'sh'};
-	const text = (value: object) => logText(JSON.stringify(value), () => 'h1');
+	const text = (value: object) => formatLogLine(JSON.stringify(value), () => 'h1');
 	t.is(
 		text({...record, result: 'ok', writes: 2, bytes: 9}),
 		'2026-01-31T12:00:00.000Z h1 root sh[5] write a (9 B in 2 writes)',

@@ -8,13 +8,13 @@ const soon = (): number => performance.now() + 10_000;
 
 test('retries until the filesystem is mounted and connected', async t => {
 	const files = new MemoryJournal();
-	let asked = 0;
+	let attempts = 0;
 	const read = async (): Promise<string> => {
-		if (asked < 3) throw new HekafsError('HEKAFS_MOUNT_LOST', 'no servers');
+		if (attempts < 3) throw new HekafsError('HEKAFS_MOUNT_LOST', 'no servers');
 		return Promise.resolve('read');
 	};
-	t.is(await whenReadable(() => (++asked < 2 ? undefined : files), read, soon()), 'read');
-	t.is(asked, 3);
+	t.is(await whenReadable(() => (++attempts < 2 ? undefined : files), read, soon()), 'read');
+	t.is(attempts, 3);
 });
 
 test('fails with a remedy and without the system error after the deadline', async t => {

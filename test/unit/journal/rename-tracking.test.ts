@@ -7,37 +7,37 @@ import {
 	type Operation,
 } from '../../../src/journal/format.ts';
 import {
-	Departures,
-	directoriesAbove,
-	fileOfBoth,
+	RenameIndex,
+	listAncestors,
+	getSharedIno,
 	FormerNames,
-	Removals,
-	Renames,
-	returnedAmong,
+	RemovalTracker,
+	RenameTracker,
+	filterResurrected,
 } from '../../../src/journal/rename-tracking.ts';
-import {recordOf, stateOf} from '../../support/memory-journal.ts';
+import {makeJournalRecord, makeFileState} from '../../support/memory-journal.ts';
 import {uuidOf} from '../../support/sets.ts';
 
 /** `[operation, path]`, followed by the target of a rename or the mode of a removed directory. */
 type Step = readonly [JournalRecord['operation'], string, (string | number)?];
 
-const after = (...steps: readonly Step[]): Departures =>
-	new Departures(
+const after = (...steps: readonly Step[]): RenameIndex =>
+	new RenameIndex(
 		steps.map(([operation, path, more], i) => ({
 			kind: 'record',
 			node: uuidOf(1),
 			timeMs: i,
-			record: recordOf(i, {
+			record: makeJournalRecord(i, {
 				operation,
 				path: Buffer.from(path),
 				to: typeof more === 'string' ? Buffer.from(more) : null,
-				after: typeof more === 'number' ? stateOf({mode: 0o040000 | more}) : null,
+				after: typeof more === 'number' ? makeFileState({mode: 0o040000 | more}) : null,
 			}),
 		})),
 	);
 
-const modeOf = (departures: Departures, path: string): string | undefined => {
-	const state = departures.lastStateOf(path);
+const getFinalMode = (index: RenameIndex, path: string): string | undefined => {
+	const state = index.findFinalState(path);
 	return state && (state.mode & 0o7777).toString(8);
 };
 
@@ -50,9 +50,9 @@ test('reports the state of a directory at its last removal', t => {
 		['rmdir', 'd/sub', 0o700],
 		['rmdir', 'd', 0o711],
 	);
-	t.is(modeOf(removed, 'd'), '711');
-	t.is(modeOf(removed, 'd/sub'), '700');
-	t.is(modeOf(removed, 'other'), undefined);
+	t.is(getFinalMode(removed, 'd'), '711');
+	t.is(getFinalMode(removed, 'd/sub'), '700');
+	t.is(getFinalMode(removed, 'other'), undefined);
 });
 
 test('follows renames to the removal, as done by the hfs_* scripts', t => {
@@ -65,20 +65,29 @@ test('follows renames to the removal, as done by the hfs_* scripts', t => {
 		['mkdir', 'locks/gone/old/acme'],
 		['rmdir', 'locks/gone/old/acme', 0o777],
 	);
-	t.is(modeOf(removed, 'tenants/acme'), '2700');
-	t.is(modeOf(removed, 'tenants/acme/volumes'), '750');
+	t.is(getFinalMode(removed, 'tenants/acme'), '2700');
+	t.is(getFinalMode(removed, 'tenants/acme/volumes'), '750');
 	const exchanged = after(['exchange', 'd', 'new'], ['rmdir', 'new', 0o700], ['rmdir', 'd', 0o755]);
-	t.is(modeOf(exchanged, 'new'), '700');
-	t.is(modeOf(exchanged, 'd'), '755');
+	t.is(getFinalMode(exchanged, 'new'), '700');
+	t.is(getFinalMode(exchanged, 'd'), '755');
 });
 
 test('never substitutes an older state for an unrecorded one', t => {
-	t.is(modeOf(after(['rmdir', 'd', 0o755], ['mkdir', 'd']), 'd'), undefined, 'the last removal is missing');
-	t.is(modeOf(after(['rmdir', 'd', 0o755], ['rmdir', 'd']), 'd'), undefined, 'by an older hekafsd');
-	t.is(modeOf(after(['rmdir', 'd', 0o755], ['mkdir', 'd'], ['rename', 'd', 'e']), 'd'), undefined);
-	const failed = recordOf(1, {operation: 'rmdir', path: Buffer.from('d'), errno: 39, after: stateOf()});
 	t.is(
-		new Departures([{kind: 'record', node: uuidOf(1), timeMs: 1, record: failed}]).lastStateOf('d'),
+		getFinalMode(after(['rmdir', 'd', 0o755], ['mkdir', 'd']), 'd'),
+		undefined,
+		'the last removal is missing',
+	);
+	t.is(getFinalMode(after(['rmdir', 'd', 0o755], ['rmdir', 'd']), 'd'), undefined, 'by an older hekafsd');
+	t.is(getFinalMode(after(['rmdir', 'd', 0o755], ['mkdir', 'd'], ['rename', 'd', 'e']), 'd'), undefined);
+	const failed = makeJournalRecord(1, {
+		operation: 'rmdir',
+		path: Buffer.from('d'),
+		errno: 39,
+		after: makeFileState(),
+	});
+	t.is(
+		new RenameIndex([{kind: 'record', node: uuidOf(1), timeMs: 1, record: failed}]).findFinalState('d'),
 		undefined,
 	);
 });
@@ -100,8 +109,8 @@ test('distinguishes a rename from a move into the lock directory of a script', t
 });
 
 test('lists the ancestors of a path without the root', t => {
-	t.deepEqual(directoriesAbove('a/b/c'), ['a', 'a/b']);
-	t.deepEqual(directoriesAbove('a'), []);
+	t.deepEqual(listAncestors('a/b/c'), ['a', 'a/b']);
+	t.deepEqual(listAncestors('a'), []);
 });
 
 const INO = 'a'.repeat(16);
@@ -119,7 +128,7 @@ const formerName = (name: string, lines: readonly Line[]): string | undefined =>
 	const names = new FormerNames([INO]);
 	const entries = lines.map(([operation, path, to, over], i): SegmentItem => ({
 		kind: 'record',
-		record: recordOf(i + 1, {
+		record: makeJournalRecord(i + 1, {
 			timeMs: i,
 			operation,
 			path: Buffer.from(path),
@@ -131,7 +140,7 @@ const formerName = (name: string, lines: readonly Line[]): string | undefined =>
 	// The journals of different nodes are read one after another.
 	names.read(entries.filter((_, i) => i % 2 === 1));
 	names.read(entries.filter((_, i) => i % 2 === 0));
-	return names.of(INO, name);
+	return names.find(INO, name);
 };
 
 test('former names: finds the source of a rename, unless the file has both names', t => {
@@ -162,7 +171,7 @@ test('former names: infers an unrecorded rename from the only recorded name', t 
 });
 
 test('former names: gives up if an ancestor was renamed', t => {
-	const directory = {after: stateOf({mode: 0o040755})};
+	const directory = {after: makeFileState({mode: 0o040755})};
 	const moved: Line = ['rename', 'site.new', 'site', directory];
 	t.is(formerName('site/a', [['create', 'site.new/a'], moved, ['link', 'site/a', 'site.new/a']]), undefined);
 	t.is(formerName('site/a', [['create', 'site.new/a'], moved]), undefined);
@@ -176,70 +185,76 @@ test('former names: gives up if an ancestor was renamed', t => {
 	);
 });
 
-const inoOf = (number: number): string => number.toString(16).padStart(16, '0');
+const makeIno = (number: number): string => number.toString(16).padStart(16, '0');
 
-const removalOf = (path: string, ino: number, over: Partial<JournalRecord> = {}): JournalRecord =>
-	recordOf(ino, {operation: 'unlink', path: Buffer.from(path), after: stateOf({ino: inoOf(ino)}), ...over});
+const makeRemoval = (path: string, ino: number, over: Partial<JournalRecord> = {}): JournalRecord =>
+	makeJournalRecord(ino, {
+		operation: 'unlink',
+		path: Buffer.from(path),
+		after: makeFileState({ino: makeIno(ino)}),
+		...over,
+	});
 
-const pathsOf = (removals: Removals): string[] => removals.all.map(({path}) => Buffer.from(path).toString());
+const listPaths = (removals: RemovalTracker): string[] =>
+	removals.all.map(({path}) => Buffer.from(path).toString());
 
 test('removals: lists deleted files, entries before their directory', t => {
-	const removals = new Removals();
-	removals.learn([
-		removalOf('d', 1, {operation: 'rmdir'}),
-		removalOf('d/f', 2),
-		removalOf('d/failed', 3, {errno: 2}),
-		removalOf('d/other-name-left', 4, {after: null}),
-		removalOf('d/written', 5, {operation: 'write'}),
-		removalOf('.hfs-locks/held/1', 6),
+	const removals = new RemovalTracker();
+	removals.apply([
+		makeRemoval('d', 1, {operation: 'rmdir'}),
+		makeRemoval('d/f', 2),
+		makeRemoval('d/failed', 3, {errno: 2}),
+		makeRemoval('d/other-name-left', 4, {after: null}),
+		makeRemoval('d/written', 5, {operation: 'write'}),
+		makeRemoval('.hfs-locks/held/1', 6),
 	]);
-	t.deepEqual(pathsOf(removals), ['d/f', 'd']);
+	t.deepEqual(listPaths(removals), ['d/f', 'd']);
 	removals.forget(removals.all.slice(0, 1));
-	t.deepEqual(pathsOf(removals), ['d']);
+	t.deepEqual(listPaths(removals), ['d']);
 });
 
 test('removals: drops a file that was linked or changed later', t => {
-	const removals = new Removals();
+	const removals = new RemovalTracker();
 	// ln f g; rm f; mv g f: the link may have been too recent to show in the link count.
-	removals.learn([removalOf('f', 1), removalOf('h', 2), removalOf('k', 3)]);
-	const later = {after: stateOf({ino: inoOf(1)}), timeMs: removalOf('f', 1).timeMs + 5};
-	removals.learn([
-		recordOf(9, {operation: 'rename', path: Buffer.from('g'), to: Buffer.from('f'), ...later}),
+	removals.apply([makeRemoval('f', 1), makeRemoval('h', 2), makeRemoval('k', 3)]);
+	const later = {after: makeFileState({ino: makeIno(1)}), timeMs: makeRemoval('f', 1).timeMs + 5};
+	removals.apply([
+		makeJournalRecord(9, {operation: 'rename', path: Buffer.from('g'), to: Buffer.from('f'), ...later}),
 	]);
-	removals.learn([recordOf(9, {path: Buffer.from('h'), after: stateOf({ino: inoOf(2)})})]);
+	removals.apply([makeJournalRecord(9, {path: Buffer.from('h'), after: makeFileState({ino: makeIno(2)})})]);
 	// A late record from another node that precedes the removal.
-	removals.learn([recordOf(2, {path: Buffer.from('k'), after: stateOf({ino: inoOf(3)})})]);
-	t.deepEqual(pathsOf(removals), ['k']);
+	removals.apply([makeJournalRecord(2, {path: Buffer.from('k'), after: makeFileState({ino: makeIno(3)})})]);
+	t.deepEqual(listPaths(removals), ['k']);
 });
 
 test('removals: does not treat a new file with the same name as resurrected', t => {
-	const removals = new Removals();
-	removals.learn([removalOf('a', 1), removalOf('b', 2), removalOf('c', 3)]);
-	const found = [null, stateOf({ino: inoOf(2)}), stateOf({ino: inoOf(9)})];
+	const removals = new RemovalTracker();
+	removals.apply([makeRemoval('a', 1), makeRemoval('b', 2), makeRemoval('c', 3)]);
+	const found = [null, makeFileState({ino: makeIno(2)}), makeFileState({ino: makeIno(9)})];
 	t.deepEqual(
-		returnedAmong(removals.all, found).map(({ino}) => ino),
-		[inoOf(2)],
+		filterResurrected(removals.all, found).map(({ino}) => ino),
+		[makeIno(2)],
 	);
 });
 
 test('removals: tracks only the last 8192', t => {
-	const removals = new Removals();
-	removals.learn(Array.from({length: 8200}, (_, i) => removalOf(`f${i}`, i)));
+	const removals = new RemovalTracker();
+	removals.apply(Array.from({length: 8200}, (_, i) => makeRemoval(`f${i}`, i)));
 	t.is(removals.all.length, 8192);
-	t.false(pathsOf(removals).includes('f7'));
-	t.true(pathsOf(removals).includes('f8'));
+	t.false(listPaths(removals).includes('f7'));
+	t.true(listPaths(removals).includes('f8'));
 });
 
 const at = (timeMs: number, over: Partial<JournalRecord>): JournalRecord =>
-	recordOf(timeMs, {timeMs, ...over});
+	makeJournalRecord(timeMs, {timeMs, ...over});
 const rename = (timeMs: number, from: string, to: string, over: Partial<JournalRecord> = {}): JournalRecord =>
 	at(timeMs, {operation: 'rename', path: Buffer.from(from), to: Buffer.from(to), ...over});
-const told = (renames: Renames): string[] =>
+const listRenames = (renames: RenameTracker): string[] =>
 	renames.all.map(({from, to}) => `${Buffer.from(from).toString()} → ${Buffer.from(to).toString()}`);
 
 test('renames: tracks the last rename from each name until the name is reused', t => {
-	const renames = new Renames();
-	renames.learn([
+	const renames = new RenameTracker();
+	renames.apply([
 		rename(1, 'f.new', 'f'),
 		rename(2, 'a', 'b'),
 		rename(3, 'c', 'd'),
@@ -249,41 +264,41 @@ test('renames: tracks the last rename from each name until the name is reused', 
 		at(7, {operation: 'link', path: Buffer.from('b'), to: Buffer.from('a')}),
 		rename(8, 'd', 'c'),
 	]);
-	t.deepEqual(told(renames), ['f.new → f', 'd → c']);
-	renames.learn([at(9, {operation: 'create', path: Buffer.from('f.new')}), rename(10, 'f.new', 'g')]);
-	t.deepEqual(told(renames), ['d → c', 'f.new → g']);
+	t.deepEqual(listRenames(renames), ['f.new → f', 'd → c']);
+	renames.apply([at(9, {operation: 'create', path: Buffer.from('f.new')}), rename(10, 'f.new', 'g')]);
+	t.deepEqual(listRenames(renames), ['d → c', 'f.new → g']);
 	// Late records from another node.
-	renames.learn([at(3, {operation: 'create', path: Buffer.from('d')}), rename(3, 'f.new', 'f')]);
-	t.deepEqual(told(renames), ['d → c', 'f.new → g']);
+	renames.apply([at(3, {operation: 'create', path: Buffer.from('d')}), rename(3, 'f.new', 'f')]);
+	t.deepEqual(listRenames(renames), ['d → c', 'f.new → g']);
 	renames.forget(renames.all.slice(0, 1));
-	t.deepEqual(told(renames), ['f.new → g']);
+	t.deepEqual(listRenames(renames), ['f.new → g']);
 });
 
 test('renames: treats the names below a moved directory as reused', t => {
-	const directory = {after: stateOf({mode: 0o40755})};
-	const renames = new Renames();
-	renames.learn([
+	const directory = {after: makeFileState({mode: 0o40755})};
+	const renames = new RenameTracker();
+	renames.apply([
 		rename(1, 'site/a', 'site.new/a'),
 		rename(2, 'sites/a', 'b'),
 		rename(3, 'x/a', 'c'),
 		rename(4, 'site.new', 'site', directory),
 		at(5, {operation: 'exchange', path: Buffer.from('x'), to: Buffer.from('y')}),
 	]);
-	t.deepEqual(told(renames), ['sites/a → b', 'site.new → site']);
+	t.deepEqual(listRenames(renames), ['sites/a → b', 'site.new → site']);
 });
 
 test('renames: tracks only the last 8192', t => {
-	const renames = new Renames();
-	renames.learn(Array.from({length: 8200}, (_, i) => rename(i + 1, `f${i}`, 'f')));
+	const renames = new RenameTracker();
+	renames.apply(Array.from({length: 8200}, (_, i) => rename(i + 1, `f${i}`, 'f')));
 	t.is(renames.all.length, 8192);
-	t.is(told(renames)[0], 'f8 → f');
+	t.is(listRenames(renames)[0], 'f8 → f');
 });
 
 test('renames: detects when both names refer to the same file', t => {
-	const [one, two] = [stateOf({ino: '0000000000000001'}), stateOf({ino: '0000000000000002'})];
-	t.is(fileOfBoth(one, one), one.ino);
-	t.is(fileOfBoth(one, two), undefined);
-	t.is(fileOfBoth(one, null), undefined);
-	const directory = stateOf({mode: 0o040755});
-	t.is(fileOfBoth(directory, directory), undefined, 'a directory has one name');
+	const [one, two] = [makeFileState({ino: '0000000000000001'}), makeFileState({ino: '0000000000000002'})];
+	t.is(getSharedIno(one, one), one.ino);
+	t.is(getSharedIno(one, two), undefined);
+	t.is(getSharedIno(one, null), undefined);
+	const directory = makeFileState({mode: 0o040755});
+	t.is(getSharedIno(directory, directory), undefined, 'a directory has one name');
 });

@@ -1,7 +1,7 @@
 import test from 'ava';
 import {type SegmentItem, type FileState, type JournalRecord} from '../../../src/journal/format.ts';
 import {formatVector} from '../../../src/journal/vector.ts';
-import {CopyVersions} from '../../../src/journal/versions.ts';
+import {ReplicaVersions} from '../../../src/journal/versions.ts';
 import {uuidOf} from '../../support/sets.ts';
 
 const state = (over: Partial<FileState> = {}): FileState => ({
@@ -26,7 +26,7 @@ const [A, B] = [uuidOf(1), uuidOf(2)];
 test('gives a replica the version of its matching record and all that its node had seen', t => {
 	const old = state();
 	const young = state({size: 9, mtimeSec: 90});
-	const versions = new CopyVersions(
+	const versions = new ReplicaVersions(
 		new Map([
 			['old', {state: old, by: 'state'}],
 			['young', {state: young, by: 'state'}],
@@ -41,20 +41,22 @@ test('gives a replica the version of its matching record and all that its node h
 		record(7, null),
 	]);
 	versions.read(B, [{kind: 'seen', seen: new Map([[A, 5]])}, record(9, young)]);
-	t.is(formatVector(versions.of('old')!), `${A}:5`);
-	t.is(formatVector(versions.of('young')!), `${A}:5,${B}:9`);
-	t.is(versions.of('unknown'), undefined);
+	t.is(formatVector(versions.get('old')!), `${A}:5`);
+	t.is(formatVector(versions.get('young')!), `${A}:5,${B}:9`);
+	t.is(versions.get('unknown'), undefined);
 });
 
 test('matches different files by inode alone, and tolerates reading a journal twice', t => {
-	const versions = new CopyVersions(new Map([['file', {state: state({size: 77}), by: 'inode'}]]));
+	const versions = new ReplicaVersions(new Map([['file', {state: state({size: 77}), by: 'inode'}]]));
 	for (let n = 0; n < 2; n++)
 		versions.read(A, [record(4, state()), record(5, state({size: 6})), record(6, state({ino: 'f'}))]);
-	t.is(formatVector(versions.of('file')!), `${A}:5`);
+	t.is(formatVector(versions.get('file')!), `${A}:5`);
 });
 
 test('matches a directory by owner and mode, ignoring its times', t => {
-	const versions = new CopyVersions(new Map([['root', {state: state({mode: 0o040755}), by: 'attributes'}]]));
+	const versions = new ReplicaVersions(
+		new Map([['root', {state: state({mode: 0o040755}), by: 'attributes'}]]),
+	);
 	versions.read(A, [record(4, state({mode: 0o040755, mtimeSec: 1})), record(5, state({mode: 0o040751}))]);
-	t.is(formatVector(versions.of('root')!), `${A}:4`);
+	t.is(formatVector(versions.get('root')!), `${A}:4`);
 });

@@ -14,7 +14,7 @@ import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {KeyStore, readCredentials} from '../../../src/keys/key-store.ts';
 import {type NodeKey} from '../../../src/keys/node-key.ts';
-import {keyringOf, newKey, NOW} from '../../support/keys.ts';
+import {buildKeyring, newKey, NOW} from '../../support/keys.ts';
 import {uuidOf} from '../../support/sets.ts';
 
 const [SELF, PEER] = [uuidOf(1), uuidOf(2)];
@@ -61,7 +61,7 @@ test('reports a damaged key or keyring, and replaces neither', async t => {
 test('writes the valid certificates to one combined list and one list per node', async t => {
 	const {state, store} = await setUp(t);
 	const {members, memberFile} = store.files;
-	store.commit(keyringOf([SELF, store.key], [PEER, peerKey]));
+	store.commit(buildKeyring([SELF, store.key], [PEER, peerKey]));
 	t.is(readFileSync(members, 'latin1'), pemOf(store.key) + pemOf(peerKey));
 	t.is(readFileSync(memberFile(PEER), 'latin1'), pemOf(peerKey));
 	store.commit(store.keyring.revoke(peerKey.fingerprint, 'removed', store.key, NOW));
@@ -72,11 +72,11 @@ test('writes the valid certificates to one combined list and one list per node',
 
 test('applies a merged revocation although it cannot be persisted, and persists it later', async t => {
 	const {state, store, logged} = await setUp(t);
-	store.commit(keyringOf([SELF, store.key], [PEER, peerKey]));
+	store.commit(buildKeyring([SELF, store.key], [PEER, peerKey]));
 	const revoked = store.keyring.revoke(peerKey.fingerprint, 'removed', store.key, NOW);
 	mkdirSync(join(state, 'keyring.json.new'));
 	t.throws(() => store.commit(revoked));
-	t.is(store.keyring.ownerOf(peerKey.fingerprint), PEER);
+	t.is(store.keyring.findOwner(peerKey.fingerprint), PEER);
 	store.merge(revoked.records);
 	t.is(readFileSync(store.files.members, 'latin1'), pemOf(store.key));
 	t.regex(logged.join(), /could not store the keyring/);

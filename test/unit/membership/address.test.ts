@@ -1,5 +1,5 @@
 import test from 'ava';
-import {hostPort, isAddress, isPort} from '../../../src/membership/address.ts';
+import {formatHostPort, isAddress, isPort} from '../../../src/membership/address.ts';
 
 for (const good of ['h1', 'a.b-c.example', '192.168.122.21', '::1', 'fe80::1', 'node_1', '3com.example', 'A'])
 	test(`accepts the address ${good}`, t => t.true(isAddress(good)));
@@ -36,6 +36,6 @@ test('accepts only integer ports from 1 to 65535', t => {
 });
 
 test('brackets an IPv6 address before a port', t => {
-	t.is(hostPort('h1', 80), 'h1:80');
-	t.is(hostPort('::1', 80), '[::1]:80');
+	t.is(formatHostPort('h1', 80), 'h1:80');
+	t.is(formatHostPort('::1', 80), '[::1]:80');
 });

@@ -5,7 +5,7 @@ import {
 	parseChange,
 	setChangeSchema,
 } from '../../../src/membership/change.ts';
-import {bytesOf, filesystemOf, NOW, setOf, uuidOf} from '../../support/sets.ts';
+import {encodeBytes, filesystemOf, NOW, setOf, uuidOf} from '../../support/sets.ts';
 
 const join: ChangeIntent = {
 	format: 1,
@@ -25,17 +25,17 @@ const retire: ChangeIntent = {
 	subject: uuidOf(2),
 };
 const forced: ChangeIntent = {...retire, to: setOf(100, [1, 3]), forced: true};
-const found: ChangeIntent = {...join, kind: 'found', from: null, to: setOf(1, [1]), subject: uuidOf(1)};
+const bootstrap: ChangeIntent = {...join, kind: 'found', from: null, to: setOf(1, [1]), subject: uuidOf(1)};
 
-for (const change of [join, retire, forced, found]) {
+for (const change of [join, retire, forced, bootstrap]) {
 	test(`round-trips a change of kind ${change.kind}${change.forced ? ' with force' : ''}`, t => {
-		t.deepEqual(parseChange(bytesOf(formatChange(change))), {kind: 'change', change});
+		t.deepEqual(parseChange(encodeBytes(formatChange(change))), {kind: 'change', change});
 	});
 }
 
 test('treats a missing file as absent and an empty one as invalid', t => {
 	t.deepEqual(parseChange(null), {kind: 'absent'});
-	t.is(parseChange(bytesOf('')).kind, 'invalid');
+	t.is(parseChange(encodeBytes('')).kind, 'invalid');
 });
 
 const inconsistent: ReadonlyArray<readonly [string, ChangeIntent]> = [
@@ -50,15 +50,15 @@ const inconsistent: ReadonlyArray<readonly [string, ChangeIntent]> = [
 	['a forced epoch without force', {...forced, forced: false}],
 	['another filesystem', {...join, to: setOf(2, [1, 2, 3], filesystemOf(2))}],
 	['a retirement that adds', {...join, kind: 'retire'}],
-	['a bootstrap with an old set', {...found, from: setOf(1, [1])}],
-	['a bootstrap in epoch 2', {...found, to: setOf(2, [1])}],
-	['a bootstrap by a node outside the set', {...found, subject: uuidOf(9)}],
+	['a bootstrap with an old set', {...bootstrap, from: setOf(1, [1])}],
+	['a bootstrap in epoch 2', {...bootstrap, to: setOf(2, [1])}],
+	['a bootstrap by a node outside the set', {...bootstrap, subject: uuidOf(9)}],
 ];
 for (const [name, change] of inconsistent) {
-	test(`rejects ${name}`, t => t.is(parseChange(bytesOf(formatChange(change))).kind, 'invalid'));
+	test(`rejects ${name}`, t => t.is(parseChange(encodeBytes(formatChange(change))).kind, 'invalid'));
 }
 
 test('does not accept a bootstrap as a change to vote on', t => {
 	t.true(setChangeSchema.safeParse(join).success);
-	t.false(setChangeSchema.safeParse(found).success);
+	t.false(setChangeSchema.safeParse(bootstrap).success);
 });

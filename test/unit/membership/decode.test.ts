@@ -1,6 +1,6 @@
 import test from 'ava';
 import * as z from 'zod';
-import {cleanText, decodeJson, encodeJson} from '../../../src/membership/decode.ts';
+import {sanitizeText, decodeJson, encodeJson} from '../../../src/membership/decode.ts';
 
 const schema = z.object({a: z.number()});
 const decode = (bytes: Uint8Array, max = 1000) => decodeJson(bytes, schema, max);
@@ -39,8 +39,8 @@ test('sanitizes untrusted keys in error messages', t => {
 });
 
 test('replaces control characters and truncates', t => {
-	t.is(cleanText('a\n\u001b\u0000\u0085b', 100), 'a    b');
-	t.is(cleanText('abcdef', 3), 'abc');
+	t.is(sanitizeText('a\n\u001b\u0000\u0085b', 100), 'a    b');
+	t.is(sanitizeText('abcdef', 3), 'abc');
 });
 
 test('ends encoded JSON with a newline', t => {

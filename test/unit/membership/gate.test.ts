@@ -25,7 +25,7 @@ test('admits mutations with its generation when open, and counts those in flight
 	t.deepEqual(reader.view(), open);
 	t.is(reader.enter(0), 3);
 	t.is(gate.inFlight, 1);
-	reader.leave();
+	reader.exit();
 	t.is(gate.inFlight, 0);
 });
 
@@ -42,21 +42,21 @@ test('makes mutations wait again after the wait was restarted', t => {
 	gate.set({...open, state: 'switching'});
 	clock.now = 60_000;
 	t.true(waitedMs() < 10);
-	gate.waitAnew();
+	gate.restartWait();
 	t.true(waitedMs() >= 10);
 });
 
 test('records when the filesystem was last healed', t => {
 	const {gate, reader} = gateAt({now: 0});
 	gate.set(open);
-	t.is(reader.wholeAtS, 0, 'heals are pending');
+	t.is(reader.lastHealedAtS, 0, 'heals are pending');
 	gate.set({...open, state: 'refusing', unhealed: false});
-	t.is(reader.wholeAtS, 0, 'unknown at a closed gate');
+	t.is(reader.lastHealedAtS, 0, 'unknown at a closed gate');
 	const beganS = steadyS();
 	gate.set({...open, unhealed: false});
-	t.true(reader.wholeAtS >= beganS && beganS > 0);
+	t.true(reader.lastHealedAtS >= beganS && beganS > 0);
 	gate.set(open);
-	t.true(reader.wholeAtS >= beganS);
+	t.true(reader.lastHealedAtS >= beganS);
 });
 
 test('reports healed only while open', t => {
@@ -87,7 +87,7 @@ test('closes when its lease expires', t => {
 	t.is(reader.enter(60), 0);
 	t.true(gate.set(open), 'waiters are woken');
 	t.is(reader.enter(0), 3);
-	reader.leave();
+	reader.exit();
 	// A later switch has its own timeout.
 	clock.now += GATE_LEASE_MS;
 	gate.set({...open, state: 'switching'});

@@ -1,7 +1,7 @@
 /** Tests which servers a set cannot lose without losing quorum. */
 import test from 'ava';
 import {FIRST_EPOCH, type FilesystemId, type NodeUuid} from '../../../src/membership/ids.ts';
-import {indispensableServers} from '../../../src/membership/indispensable.ts';
+import {findIndispensableServers} from '../../../src/membership/indispensable.ts';
 import {makeServerSet} from '../../../src/membership/server-set.ts';
 
 const uuid = (n: number): NodeUuid => `0000000${n}-1111-4111-8111-111111111111` as NodeUuid;
@@ -38,5 +38,5 @@ for (const [servers, upNow, expected] of [
 	],
 ] as const)
 	test(`finds {${expected.join()}} indispensable in {${servers.join()}} with {${upNow.join()}} up`, t => {
-		t.deepEqual(indispensableServers(setOf(...servers), up(...upNow)), expected.map(uuid));
+		t.deepEqual(findIndispensableServers(setOf(...servers), up(...upNow)), expected.map(uuid));
 	});

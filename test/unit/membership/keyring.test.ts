@@ -1,7 +1,7 @@
 import test from 'ava';
 import fc from 'fast-check';
 import {EMPTY_KEYRING, keyRecordsSchema, Keyring} from '../../../src/membership/keyring.ts';
-import {keyringOf, newKey, NOW, withKey} from '../../support/keys.ts';
+import {buildKeyring, newKey, NOW, withKey} from '../../support/keys.ts';
 import {uuidOf} from '../../support/sets.ts';
 
 const keys = await Promise.all(Array.from({length: 8}, newKey));
@@ -13,17 +13,17 @@ const [k1, k2, k3, k4, k5] = keys as [
 	(typeof keys)[0],
 ];
 const [N1, N2, N3, N4] = [uuidOf(1), uuidOf(2), uuidOf(3), uuidOf(4)];
-const base = keyringOf([N1, k1], [N2, k2], [N3, k3]);
+const base = buildKeyring([N1, k1], [N2, k2], [N3, k3]);
 const members = (keyring: Keyring) => keyring.validKeys.map(({node}) => node).toSorted();
 
 test('lists the keys that were added and not revoked', t => {
 	const keyring = base.revoke(k3.fingerprint, 'removed', k1, NOW);
 	t.deepEqual(members(keyring), [N1, N2]);
 	t.deepEqual(
-		[k2, k3, k4].map(key => keyring.ownerOf(key.fingerprint)),
+		[k2, k3, k4].map(key => keyring.findOwner(key.fingerprint)),
 		[N2, undefined, undefined],
 	);
-	t.deepEqual(keyring.keysOf(N3), []);
+	t.deepEqual(keyring.findValidKeys(N3), []);
 	t.is(keyring.find(k3.fingerprint)?.revocation?.cause, 'removed');
 	t.deepEqual(
 		[base.removals, keyring.removals, base.revoke(k3.fingerprint, 'replaced', k1, NOW).removals],
@@ -60,12 +60,12 @@ test('ignores a record whose content or signature was altered', t => {
 test('ignores a record signed by a listed key whose certificate cannot be parsed', t => {
 	const damaged = {...k4, certificate: 'AAAA'};
 	const keyring = withKey(base, N4, damaged, k1);
-	const signer = {...k4, fingerprint: keyring.keysOf(N4)[0]!.fingerprint};
+	const signer = {...k4, fingerprint: keyring.findValidKeys(N4)[0]!.fingerprint};
 	t.is(keyring.merge(keyring.revoke(k1.fingerprint, 'removed', signer, NOW).records), keyring);
 });
 
 test('ignores a record that a member signed for another cluster', t => {
-	const other = withKey(keyringOf([N2, k2]), N4, k4, k2);
+	const other = withKey(buildKeyring([N2, k2]), N4, k4, k2);
 	t.is(base.merge(other.records.slice(1)), base);
 });
 
@@ -103,16 +103,16 @@ test('a stale replica catches up although every key that it knew was replaced', 
 		later,
 	);
 	t.is(base.merge(replaced.records).digest, replaced.digest);
-	t.is(base.merge(replaced.chainOf(k5.fingerprint)).ownerOf(k5.fingerprint), N4);
-	t.is(replaced.chainOf(k5.fingerprint).length, 3);
+	t.is(base.merge(replaced.findTrustChain(k5.fingerprint)).findOwner(k5.fingerprint), N4);
+	t.is(replaced.findTrustChain(k5.fingerprint).length, 3);
 });
 
 test('shows a revoked key nothing after its revocation, and an unknown key nothing at all', t => {
 	const removed = base.revoke(k3.fingerprint, 'removed', k1, NOW);
 	const later = withKey(removed, N4, k4, k1);
-	t.deepEqual(later.recordsFor(k2.fingerprint), later.records);
-	t.deepEqual(later.recordsFor(k3.fingerprint), removed.records);
-	t.deepEqual(later.recordsFor(k5.fingerprint), []);
+	t.deepEqual(later.recordsVisibleTo(k2.fingerprint), later.records);
+	t.deepEqual(later.recordsVisibleTo(k3.fingerprint), removed.records);
+	t.deepEqual(later.recordsVisibleTo(k5.fingerprint), []);
 });
 
 test('replicas converge after concurrent joins and a removal, in any order of merges', t => {
@@ -128,10 +128,10 @@ test('replicas converge after concurrent joins and a removal, in any order of me
 			for (const {kind, at, from} of steps) {
 				const [own, key, added] = [replicas[at]!, keys[at]!, keys[unused]];
 				if (kind === 'merge') replicas[at] = own.merge(replicas[from]!.records);
-				else if (own.ownerOf(key.fingerprint) === undefined) continue;
+				else if (own.findOwner(key.fingerprint) === undefined) continue;
 				else if (kind === 'add' && added !== undefined)
 					replicas[at] = withKey(own, uuidOf(++unused), added, key);
-				else if (at < 2 && own.ownerOf(k3.fingerprint) !== undefined)
+				else if (at < 2 && own.findOwner(k3.fingerprint) !== undefined)
 					replicas[at] = own.revoke(k3.fingerprint, 'removed', key, NOW);
 			}
 			for (let round = 0; round < 2; round++)

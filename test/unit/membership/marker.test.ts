@@ -8,12 +8,12 @@ import {
 	parseMarker,
 	parseSetRecord,
 } from '../../../src/membership/marker.ts';
-import {bytesOf, markerOf, recordOf, setOf, uuidOf} from '../../support/sets.ts';
+import {encodeBytes, makeMarker, makeSetRecord, setOf, uuidOf} from '../../support/sets.ts';
 
 test('round-trips a marker with a stable key order', t => {
-	const marker = markerOf(1);
+	const marker = makeMarker(1);
 	const text = formatMarker(marker);
-	t.deepEqual(parseMarker(uuidOf(1), bytesOf(text)), {kind: 'marker', name: uuidOf(1), marker});
+	t.deepEqual(parseMarker(uuidOf(1), encodeBytes(text)), {kind: 'marker', name: uuidOf(1), marker});
 	t.deepEqual(Object.keys(JSON.parse(text) as object), [
 		'format',
 		'filesystemId',
@@ -26,32 +26,32 @@ test('round-trips a marker with a stable key order', t => {
 });
 
 test('round-trips a record with its server order and forcibly retired server', t => {
-	const record = recordOf(setOf(3, [3, 1, 2]));
+	const record = makeSetRecord(setOf(3, [3, 1, 2]));
 	const text = formatSetRecord(record);
-	t.deepEqual(parseSetRecord(bytesOf(text)), {kind: 'record', record});
+	t.deepEqual(parseSetRecord(encodeBytes(text)), {kind: 'record', record});
 	const swapped = JSON.parse(text) as {set: {servers: unknown[]}};
 	swapped.set.servers.reverse();
-	t.deepEqual(parseSetRecord(bytesOf(swapped)), {
+	t.deepEqual(parseSetRecord(encodeBytes(swapped)), {
 		kind: 'record',
 		record: {...record, set: setOf(3, [2, 1, 3])},
 	});
-	const forced = {...recordOf(setOf(4, [2], undefined, 9)), givenUp: uuidOf(1)};
-	t.deepEqual(parseSetRecord(bytesOf(formatSetRecord(forced))), {kind: 'record', record: forced});
+	const forced = {...makeSetRecord(setOf(4, [2], undefined, 9)), givenUp: uuidOf(1)};
+	t.deepEqual(parseSetRecord(encodeBytes(formatSetRecord(forced))), {kind: 'record', record: forced});
 });
 
 test('treats a missing record as absent and an empty one as invalid', t => {
 	t.deepEqual(parseSetRecord(null), {kind: 'absent'});
-	t.deepEqual(parseSetRecord(bytesOf('')), {kind: 'invalid', problem: 'the content is empty'});
+	t.deepEqual(parseSetRecord(encodeBytes('')), {kind: 'invalid', problem: 'the content is empty'});
 });
 
 test('ignores extra keys but rejects another format', t => {
-	t.is(parseMarker('x', bytesOf({...markerOf(1), comment: 'hello'})).kind, 'marker');
-	const future = parseMarker('x', bytesOf({...markerOf(1), format: 2}));
+	t.is(parseMarker('x', encodeBytes({...makeMarker(1), comment: 'hello'})).kind, 'marker');
+	const future = parseMarker('x', encodeBytes({...makeMarker(1), format: 2}));
 	t.is(future.kind, 'invalid');
 	if (future.kind === 'invalid') t.regex(future.problem, /unknown format/);
 });
 
-const spoiled: ReadonlyArray<readonly [string, object]> = [
+const invalidFields: ReadonlyArray<readonly [string, object]> = [
 	['uuid in capitals', {uuid: 'ABCDEF00-0000-4000-8000-000000000000'}],
 	['no uuid', {uuid: 'h1'}],
 	['address with a space', {address: 'a b'}],
@@ -63,16 +63,16 @@ const spoiled: ReadonlyArray<readonly [string, object]> = [
 	['epoch beyond 2^53', {since: 2 ** 60}],
 	['filesystem missing', {filesystemId: undefined}],
 ];
-for (const [name, changes] of spoiled) {
+for (const [name, changes] of invalidFields) {
 	test(`a marker with ${name} is invalid`, t => {
-		t.is(parseMarker('x', bytesOf({...markerOf(1), ...changes})).kind, 'invalid');
+		t.is(parseMarker('x', encodeBytes({...makeMarker(1), ...changes})).kind, 'invalid');
 	});
 }
 
 test('rejects a record with no, duplicate or too many servers', t => {
-	const record = recordOf(setOf(1, [1, 2]));
+	const record = makeSetRecord(setOf(1, [1, 2]));
 	const withServers = (servers: readonly unknown[]) =>
-		parseSetRecord(bytesOf({...record, set: {...record.set, servers}})).kind;
+		parseSetRecord(encodeBytes({...record, set: {...record.set, servers}})).kind;
 	const server = record.set.servers[0]!;
 	t.is(withServers([server]), 'record');
 	t.is(withServers([]), 'invalid');
@@ -81,7 +81,7 @@ test('rejects a record with no, duplicate or too many servers', t => {
 });
 
 test('rejects an oversized marker without parsing it', t => {
-	const result = parseMarker('x', bytesOf(' '.repeat(MAX_MARKER_BYTES + 1)));
+	const result = parseMarker('x', encodeBytes(' '.repeat(MAX_MARKER_BYTES + 1)));
 	t.deepEqual(result, {
 		kind: 'invalid',
 		name: 'x',
@@ -95,7 +95,7 @@ test('names with a leading dot are not markers', t => {
 });
 
 test('never throws on hostile bytes', t => {
-	const whole = bytesOf(formatSetRecord(recordOf(setOf(2, [1, 2, 3]))));
+	const complete = encodeBytes(formatSetRecord(makeSetRecord(setOf(2, [1, 2, 3]))));
 	fc.assert(
 		fc.property(fc.uint8Array({maxLength: 300}), bytes => {
 			t.is(parseMarker('x', bytes).kind, 'invalid');
@@ -105,11 +105,11 @@ test('never throws on hostile bytes', t => {
 	);
 	fc.assert(
 		fc.property(fc.json(), text => {
-			t.is(parseMarker('x', bytesOf(text)).kind, 'invalid');
+			t.is(parseMarker('x', encodeBytes(text)).kind, 'invalid');
 		}),
 		{numRuns: 200},
 	);
 	// No truncated record is accepted. The last byte is only the newline.
-	for (let n = 0; n < whole.length - 1; n++)
-		t.is(parseSetRecord(whole.subarray(0, n)).kind, 'invalid', String(n));
+	for (let n = 0; n < complete.length - 1; n++)
+		t.is(parseSetRecord(complete.subarray(0, n)).kind, 'invalid', String(n));
 });

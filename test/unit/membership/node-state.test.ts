@@ -7,8 +7,8 @@ import {
 	type NodeState,
 	parseNodeState,
 } from '../../../src/membership/node-state.ts';
-import {setIdOf} from '../../../src/membership/server-set.ts';
-import {bytesOf, filesystemOf, FS, NOW, setOf, uuidOf} from '../../support/sets.ts';
+import {computeSetId} from '../../../src/membership/server-set.ts';
+import {encodeBytes, filesystemOf, FS, NOW, setOf, uuidOf} from '../../support/sets.ts';
 
 const set = setOf(2, [1, 2]);
 const state: NodeState = {
@@ -30,25 +30,25 @@ const state: NodeState = {
 		promised: 33,
 		accepted: {ballot: 33, word: 'go'},
 	},
-	brick: {directory: '/var/lib/hekafs/bricks/x y', port: 24_100, setId: setIdOf(set)},
+	brick: {directory: '/var/lib/hekafs/bricks/x y', port: 24_100, setId: computeSetId(set)},
 	founding: true,
 	retired: {epoch: 1 as Epoch, at: NOW, directory: '/var/lib/hekafs/retired/1'},
 };
 
 test('round-trips a state', t => {
-	t.deepEqual(parseNodeState(bytesOf(formatNodeState(state))), {kind: 'state', state});
-	const leaving: NodeState = {...state, rejoinsAfter: setIdOf(set), node: uuidOf(1)};
-	t.deepEqual(parseNodeState(bytesOf(formatNodeState(leaving))), {kind: 'state', state: leaving});
+	t.deepEqual(parseNodeState(encodeBytes(formatNodeState(state))), {kind: 'state', state});
+	const leaving: NodeState = {...state, rejoinsAfter: computeSetId(set), node: uuidOf(1)};
+	t.deepEqual(parseNodeState(encodeBytes(formatNodeState(leaving))), {kind: 'state', state: leaving});
 	const client: NodeState = {...state, brick: null, pending: null, founding: false, retired: null};
-	t.deepEqual(parseNodeState(bytesOf(formatNodeState(client))), {kind: 'state', state: client});
+	t.deepEqual(parseNodeState(encodeBytes(formatNodeState(client))), {kind: 'state', state: client});
 });
 
 test('detects a missing brick on a reinstalled server, but not during a join', t => {
-	const anew: NodeState = {...state, brick: null, pending: null};
-	t.true(lacksBrick(anew, uuidOf(1)));
-	t.false(lacksBrick(anew, uuidOf(3)), 'a client');
-	t.false(lacksBrick({...anew, pending: state.pending}, uuidOf(1)));
-	t.false(lacksBrick({...anew, brick: state.brick}, uuidOf(1)));
+	const reinstalled: NodeState = {...state, brick: null, pending: null};
+	t.true(lacksBrick(reinstalled, uuidOf(1)));
+	t.false(lacksBrick(reinstalled, uuidOf(3)), 'a client');
+	t.false(lacksBrick({...reinstalled, pending: state.pending}, uuidOf(1)));
+	t.false(lacksBrick({...reinstalled, brick: state.brick}, uuidOf(1)));
 	t.false(lacksBrick(undefined, uuidOf(1)));
 });
 
@@ -62,28 +62,28 @@ test('upgrades format 1 with defaults, turning its next set into a pending chang
 		retired: undefined,
 	};
 	const read = {...state, closed: 0, pending: null, founding: false, retired: null};
-	t.deepEqual(parseNodeState(bytesOf(first)), {kind: 'state', state: read});
+	t.deepEqual(parseNodeState(encodeBytes(first)), {kind: 'state', state: read});
 	for (const [next, kind, subject] of [
 		[setOf(3, [1, 2, 3]), 'join', uuidOf(3)],
 		[setOf(3, [2]), 'retire', uuidOf(1)],
 	] as const) {
-		const parsed = parseNodeState(bytesOf({...first, next}));
+		const parsed = parseNodeState(encodeBytes({...first, next}));
 		if (parsed.kind !== 'state') return t.fail();
 		t.like(parsed.state.pending, {promised: 0, accepted: null});
 		t.like(parsed.state.pending?.change, {kind, subject, by: subject, forced: false});
 		t.deepEqual([parsed.state.pending?.change.from, parsed.state.pending?.change.to], [set, next]);
 	}
-	t.deepEqual(parseNodeState(bytesOf({...first, next: set})), {kind: 'state', state: read});
+	t.deepEqual(parseNodeState(encodeBytes({...first, next: set})), {kind: 'state', state: read});
 	return undefined;
 });
 
 test('treats a missing file as absent, and empty or inconsistent ones as invalid', t => {
 	t.deepEqual(parseNodeState(null), {kind: 'absent'});
-	t.is(parseNodeState(bytesOf('')).kind, 'invalid');
-	t.is(parseNodeState(bytesOf({...state, filesystemId: filesystemOf(2)})).kind, 'invalid');
-	t.is(parseNodeState(bytesOf({...state, brick: {...state.brick, directory: 'a'}})).kind, 'invalid');
-	t.is(parseNodeState(bytesOf({...state, brick: {...state.brick, directory: '/a\nb'}})).kind, 'invalid');
-	t.is(parseNodeState(bytesOf({...state, brick: {...state.brick, setId: 'x'}})).kind, 'invalid');
+	t.is(parseNodeState(encodeBytes('')).kind, 'invalid');
+	t.is(parseNodeState(encodeBytes({...state, filesystemId: filesystemOf(2)})).kind, 'invalid');
+	t.is(parseNodeState(encodeBytes({...state, brick: {...state.brick, directory: 'a'}})).kind, 'invalid');
+	t.is(parseNodeState(encodeBytes({...state, brick: {...state.brick, directory: '/a\nb'}})).kind, 'invalid');
+	t.is(parseNodeState(encodeBytes({...state, brick: {...state.brick, setId: 'x'}})).kind, 'invalid');
 });
 
 test('never throws on hostile bytes', t => {

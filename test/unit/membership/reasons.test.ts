@@ -1,7 +1,7 @@
 import test from 'ava';
 import {type Epoch} from '../../../src/membership/ids.ts';
 import {parseMarker} from '../../../src/membership/marker.ts';
-import {NO_CLOCK} from '../../../src/membership/brick-clock.ts';
+import {NO_STAMP} from '../../../src/membership/rollback-stamp.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
 import {
 	formatReason,
@@ -10,7 +10,16 @@ import {
 	REASON_CODES,
 	type ReasonCode,
 } from '../../../src/membership/reason.ts';
-import {bytesOf, filesystemOf, FS, markerOf, serverOf, setOf, uuidOf, uuids} from '../../support/sets.ts';
+import {
+	encodeBytes,
+	filesystemOf,
+	FS,
+	makeMarker,
+	serverOf,
+	setOf,
+	uuidOf,
+	uuids,
+} from '../../support/sets.ts';
 
 const set = setOf(2, [1, 2]);
 const samples: {readonly [Code in ReasonCode]: Reason} = {
@@ -18,23 +27,23 @@ const samples: {readonly [Code in ReasonCode]: Reason} = {
 	'no-filesystem': reasonFor.noFilesystem(),
 	'no-members': reasonFor.noMembers(),
 	'mount-failed': reasonFor.mountFailed('glusterfs ended with 1'),
-	'mount-unresponsive': reasonFor.mountSilent(2000),
+	'mount-unresponsive': reasonFor.mountUnresponsive(2000),
 	'markers-unreadable': reasonFor.markersUnreadable('ENOTCONN'),
 	'marker-missing': reasonFor.markerMissing(serverOf(1), set),
-	'marker-foreign': reasonFor.markerForeign(uuidOf(3), markerOf(3), set),
+	'marker-foreign': reasonFor.markerForeign(uuidOf(3), makeMarker(3), set),
 	'marker-invalid': reasonFor.markerInvalid('a\nb', 'it is empty'),
 	'epoch-differs': reasonFor.epochDiffers('.hekafs/set', setOf(3, [1, 2, 3]), set),
 	'filesystem-differs': reasonFor.filesystemDiffers('.hekafs/set', filesystemOf(2), FS),
 	'two-filesystems': reasonFor.twoFilesystems(FS, {...set, filesystemId: filesystemOf(2)}),
-	'no-quorum': reasonFor.tooFewServers(set, uuids(2)),
+	'no-quorum': reasonFor.noQuorum(set, uuids(2)),
 	changing: reasonFor.changing('h3 joins'),
 	retired: reasonFor.retired(set),
 	'brick-down': reasonFor.brickDown('port in use'),
 	'server-down': reasonFor.serverDown(serverOf(2)),
 	'heals-pending': reasonFor.healsPending(4),
 	'split-brain': reasonFor.splitBrain(1),
-	'reading-mirror': reasonFor.readingCopy(new Date(0)),
-	'mirror-incomplete': reasonFor.copyNotKept('more than 256 MiB of content'),
+	'reading-mirror': reasonFor.readingMirror(new Date(0)),
+	'mirror-incomplete': reasonFor.mirrorIncomplete('more than 256 MiB of content'),
 	'peer-unreachable': reasonFor.peerUnreachable('h3', 'refused'),
 	'members-unknown': reasonFor.membersUnknown('glusterd is not running'),
 	'not-joined': reasonFor.notJoined('h1'),
@@ -59,7 +68,7 @@ test('names the subject of a reason', t => {
 	t.true(samples['marker-foreign'].text.includes(uuidOf(3)));
 	t.true(samples['marker-invalid'].text.includes('.hekafs/markers/a\\nb'));
 	t.regex(samples['no-quorum'].text, /1 of 2 .* down: h1 /);
-	t.regex(reasonFor.tooFewServers(set, uuids(1, 2)).remedy, /retire NODE/);
+	t.regex(reasonFor.noQuorum(set, uuids(1, 2)).remedy, /retire NODE/);
 	t.regex(reasonFor.epochDiffers('marker x', 3 as Epoch, set).text, /epoch 3, but epoch 2/);
 	// An age would be wrong by the time the reason is read.
 	t.regex(samples['reading-mirror'].text, /mirror, as of 1970-01-01T00:00:00.000Z$/);
@@ -69,7 +78,7 @@ test('names the subject of a reason', t => {
 
 test('states how many servers are up and how many a quorum needs', t => {
 	const text = (servers: readonly number[], ...up: number[]): string =>
-		reasonFor.tooFewServers(setOf(1, servers), uuids(...up)).text.split(';', 1)[0]!;
+		reasonFor.noQuorum(setOf(1, servers), uuids(...up)).text.split(';', 1)[0]!;
 	t.is(text([1]), 'no quorum: 0 of 1 config server is up (1 needed)');
 	t.is(text([1, 2], 2), 'no quorum: 1 of 2 config servers is up (2 needed, or 1 including h1)');
 	t.is(text([1, 2, 3], 1), 'no quorum: 1 of 3 config servers is up (2 needed)');
@@ -82,7 +91,7 @@ test('asks the admin to resolve a split brain only if it is not resolved automat
 
 test('gives a remedy that writes a valid marker', t => {
 	const json = /echo '(.+)' >/.exec(samples['marker-missing'].remedy)?.[1] ?? '';
-	t.is(parseMarker(uuidOf(1), bytesOf(json)).kind, 'marker');
+	t.is(parseMarker(uuidOf(1), encodeBytes(json)).kind, 'marker');
 });
 
 test('never advises a change of the server set that would be refused', t => {
@@ -99,10 +108,10 @@ test('has distinct texts for the causes that share a code', t => {
 	t.is(reasonFor.healsUnknown().code, 'heals-pending');
 	const known = {epoch: 3, at: Date.UTC(2026, 0, 2)};
 	t.regex(
-		reasonFor.brickOutdated({epoch: 3, at: Date.UTC(2026, 0, 1)}, known).text,
+		reasonFor.brickRolledBack({epoch: 3, at: Date.UTC(2026, 0, 1)}, known).text,
 		/rolled back to 2026-01-01T.*until 2026-01-02T/,
 	);
-	t.regex(reasonFor.brickOutdated(NO_CLOCK, known).text, /rolled back, and/);
+	t.regex(reasonFor.brickRolledBack(NO_STAMP, known).text, /rolled back, and/);
 	t.regex(reasonFor.brickFull('/srv/brick').text, /the disk of \/srv\/brick is full/);
 	const full = reasonFor.serverDown(serverOf(2), reasonFor.brickFull('/srv/brick'));
 	t.regex(full.text, /the disk of \/srv\/brick is full/);

@@ -1,13 +1,18 @@
 import test from 'ava';
-import {brickWord, connectionWord, healsAmong, sentinelTexts} from '../../../src/membership/report-text.ts';
-import {reportOf, setOf, uuidOf} from '../../support/sets.ts';
+import {
+	describeBrickState,
+	describeConnection,
+	describeHealScope,
+	renderSentinels,
+} from '../../../src/membership/report-text.ts';
+import {makeNodeReport, setOf, uuidOf} from '../../support/sets.ts';
 
 const set = setOf(3, [1, 2]);
 const down = {code: 'server-down', text: 'h2\tis\ndown', remedy: 'start it'} as const;
 
 test('renders one item per line, with tab-separated fields', t => {
-	const texts = sentinelTexts(
-		reportOf(1, set, {
+	const texts = renderSentinels(
+		makeNodeReport(1, set, {
 			servers: [
 				{uuid: uuidOf(1), address: 'h1', up: true},
 				{uuid: uuidOf(2), address: 'h2', up: false},
@@ -26,39 +31,39 @@ test('renders one item per line, with tab-separated fields', t => {
 });
 
 test('leaves the reason file empty exactly while healthy', t => {
-	t.is(sentinelTexts(reportOf(1, set))['reason'], '');
-	const degraded = sentinelTexts(reportOf(1, set, {health: 'degraded', reasons: [down]}));
+	t.is(renderSentinels(makeNodeReport(1, set))['reason'], '');
+	const degraded = renderSentinels(makeNodeReport(1, set, {health: 'degraded', reasons: [down]}));
 	t.is(degraded['reason'], 'server-down\th2 is down\tstart it\n');
 	t.is(degraded['degraded'], degraded['reason']);
 });
 
 test('renders placeholders for an unknown epoch and heal count', t => {
-	const texts = sentinelTexts(reportOf(1, null, {heals: null}));
+	const texts = renderSentinels(makeNodeReport(1, null, {heals: null}));
 	t.is(texts['epoch'], '0\n');
 	t.is(texts['heals'], 'unknown\n');
-	t.deepEqual(JSON.parse(texts['status']!), reportOf(1, null, {heals: null}));
+	t.deepEqual(JSON.parse(texts['status']!), makeNodeReport(1, null, {heals: null}));
 });
 
 test("marks glusterd's connection state as possibly stale for an unresponsive member", t => {
 	const member = {uuid: uuidOf(2), addresses: ['h2']};
-	t.is(connectionWord({...member, connected: true}), 'connected');
-	t.is(connectionWord({...member, connected: true, answers: true}), 'connected');
-	t.is(connectionWord({...member, connected: true, answers: false}), 'connected (may be stale)');
-	t.is(connectionWord({...member, connected: false, answers: false}), 'disconnected');
+	t.is(describeConnection({...member, connected: true}), 'connected');
+	t.is(describeConnection({...member, connected: true, answers: true}), 'connected');
+	t.is(describeConnection({...member, connected: true, answers: false}), 'connected (may be stale)');
+	t.is(describeConnection({...member, connected: false, answers: false}), 'disconnected');
 });
 
 test('reports a brick as running but unreachable only for the local node', t => {
 	const own = {uuid: uuidOf(1), address: 'h1', up: false};
-	const running = reportOf(1, set);
-	t.is(brickWord(running, {...own, up: true}), 'up');
-	t.is(brickWord(running, own), 'running, unreachable');
-	t.is(brickWord(running, {...own, uuid: uuidOf(2)}), 'down');
-	t.is(brickWord(reportOf(1, set, {brick: null}), own), 'down');
+	const running = makeNodeReport(1, set);
+	t.is(describeBrickState(running, {...own, up: true}), 'up');
+	t.is(describeBrickState(running, own), 'running, unreachable');
+	t.is(describeBrickState(running, {...own, uuid: uuidOf(2)}), 'down');
+	t.is(describeBrickState(makeNodeReport(1, set, {brick: null}), own), 'down');
 });
 
 test('qualifies the heal count while a server is down', t => {
 	const among = (up: boolean, pending: number): string =>
-		healsAmong({servers: [{uuid: uuidOf(1), address: 'h1', up}], heals: {pending, splitBrain: 0}});
+		describeHealScope({servers: [{uuid: uuidOf(1), address: 'h1', up}], heals: {pending, splitBrain: 0}});
 	t.is(among(true, 2), '');
 	t.is(among(false, 0), ' among the servers that are up');
 	t.is(among(false, 2), ' among the servers that are up, until all are up or retired');

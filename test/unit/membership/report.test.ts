@@ -3,41 +3,41 @@ import test from 'ava';
 import {
 	MAX_REPORT_BYTES,
 	parseReport,
-	reportForAll,
-	reportForMember,
+	toPublicReport,
+	toPeerReport,
 	type StatusReport,
 } from '../../../src/membership/report.ts';
-import {bytesOf, filesystemOf, reportOf, setOf, uuidOf} from '../../support/sets.ts';
+import {encodeBytes, filesystemOf, makeNodeReport, setOf, uuidOf} from '../../support/sets.ts';
 
-const report = reportOf(1, setOf(2, [1, 2]), {
+const report = makeNodeReport(1, setOf(2, [1, 2]), {
 	reasons: [{code: 'server-down', text: 'h2 is down', remedy: 'start it'}],
 });
 
 test('round-trips a report through JSON', t => {
-	t.deepEqual(parseReport(bytesOf(report)), {kind: 'report', report});
-	const bare = reportOf(4, null, {heals: null});
-	t.deepEqual(parseReport(bytesOf(bare)), {kind: 'report', report: bare});
+	t.deepEqual(parseReport(encodeBytes(report)), {kind: 'report', report});
+	const bare = makeNodeReport(4, null, {heals: null});
+	t.deepEqual(parseReport(encodeBytes(bare)), {kind: 'report', report: bare});
 });
 
 test('ignores unknown keys at every depth', t => {
 	const more = {...report, extra: 1, gate: {...report.gate, extra: [1]}, set: {...report.set, extra: null}};
-	t.deepEqual(parseReport(bytesOf(more)), {kind: 'report', report});
+	t.deepEqual(parseReport(encodeBytes(more)), {kind: 'report', report});
 });
 
 test('drops a reason code of a newer version', t => {
 	const more = {...report, reasons: [...report.reasons, {code: 'new-code', text: 'a', remedy: 'b'}]};
-	t.deepEqual(parseReport(bytesOf(more)), {kind: 'report', report});
+	t.deepEqual(parseReport(encodeBytes(more)), {kind: 'report', report});
 });
 
 test('replaces control characters in untrusted text', t => {
 	const hostile = {...report, reasons: [{code: 'no-quorum', text: '\u001b[2Ja\nb', remedy: '\u0007'}]};
-	const read = parseReport(bytesOf(hostile));
+	const read = parseReport(encodeBytes(hostile));
 	t.is(read.kind, 'report');
 	if (read.kind === 'report')
 		t.deepEqual(read.report.reasons, [{code: 'no-quorum', text: ' [2Ja b', remedy: ' '}]);
 });
 
-const spoiled: ReadonlyArray<readonly [string, object]> = [
+const invalidFields: ReadonlyArray<readonly [string, object]> = [
 	['the format of version 0.2', {format: 1}],
 	['no node', {node: undefined}],
 	['a node ID that is not a UUID', {node: {uuid: 'h1', hostname: 'h1'}}],
@@ -52,15 +52,15 @@ const spoiled: ReadonlyArray<readonly [string, object]> = [
 	['a relative mount point', {mountpoint: 'etc/hekafs'}],
 	['a malformed time', {time: 'yesterday'}],
 ];
-for (const [name, changes] of spoiled) {
+for (const [name, changes] of invalidFields) {
 	test(`a report with ${name} is invalid`, t => {
-		t.is(parseReport(bytesOf({...report, ...changes})).kind, 'invalid');
+		t.is(parseReport(encodeBytes({...report, ...changes})).kind, 'invalid');
 	});
 }
 
 test('never throws on hostile or oversized input', t => {
 	t.is(parseReport(new Uint8Array(MAX_REPORT_BYTES + 1)).kind, 'invalid');
-	t.is(parseReport(bytesOf('{"__proto__":{"format":1}}')).kind, 'invalid');
+	t.is(parseReport(encodeBytes('{"__proto__":{"format":1}}')).kind, 'invalid');
 	fc.assert(
 		fc.property(fc.uint8Array({maxLength: 200}), bytes => {
 			t.is(parseReport(bytes).kind, 'invalid');
@@ -73,7 +73,7 @@ test('never throws when any one value is replaced by arbitrary JSON', t => {
 	const keys = Object.keys(report);
 	fc.assert(
 		fc.property(fc.constantFrom(...keys), fc.jsonValue(), (key, value) => {
-			const read = parseReport(bytesOf({...report, [key]: value}));
+			const read = parseReport(encodeBytes({...report, [key]: value}));
 			t.true(read.kind === 'report' || read.problem.length > 0);
 		}),
 		{numRuns: 300},
@@ -82,12 +82,12 @@ test('never throws when any one value is replaced by arbitrary JSON', t => {
 
 test('lists only the requesting member in a peer report', t => {
 	const members = [2, 3, 4].map(n => ({uuid: uuidOf(n), addresses: [`h${n}`], connected: true}));
-	t.deepEqual(reportForMember({...report, members}, uuidOf(3)), {...report, members: [members[1]]});
-	t.deepEqual(reportForMember({...report, members}, uuidOf(9)).members, []);
+	t.deepEqual(toPeerReport({...report, members}, uuidOf(3)), {...report, members: [members[1]]});
+	t.deepEqual(toPeerReport({...report, members}, uuidOf(9)).members, []);
 });
 
 test('redacts plugin patterns and messages in the public report', t => {
-	t.is(reportForAll(report), report);
+	t.is(toPublicReport(report), report);
 	const counts = {patterns: ['tenants/acme'], accepted: 1, refused: 0, failed: 0};
 	// The cast omits the hook's counters, which are passed through unchanged.
 	const plugins = {
@@ -98,7 +98,7 @@ test('redacts plugin patterns and messages in the public report', t => {
 		],
 		problems: [{name: 'p', problem: 'acme'}],
 	} as unknown as StatusReport['plugins'];
-	const shown = JSON.stringify(reportForAll({...report, plugins}));
+	const shown = JSON.stringify(toPublicReport({...report, plugins}));
 	t.notRegex(shown, /acme/);
 	t.regex(shown, /"bad".*2026-12-22/);
 });

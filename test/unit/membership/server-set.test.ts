@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import test from 'ava';
 import {
 	isUuid,
-	epochOnWord,
+	forcedEpoch,
 	nextEpoch,
 	parseEpoch,
 	parseFilesystemId,
@@ -11,10 +11,10 @@ import {
 import {
 	hasQuorum,
 	hasServer,
-	majorityOf,
+	majoritySize,
 	makeServerSet,
-	sameSet,
-	setIdOf,
+	isSameSet,
+	computeSetId,
 } from '../../../src/membership/server-set.ts';
 import {filesystemOf, FS, serverOf, setOf, uuidOf, uuids} from '../../support/sets.ts';
 
@@ -27,7 +27,7 @@ test('keeps servers in join order, since the first breaks ties', t => {
 			);
 		}),
 	);
-	t.false(sameSet(setOf(1, [1, 2]), setOf(1, [2, 1])));
+	t.false(isSameSet(setOf(1, [1, 2]), setOf(1, [2, 1])));
 });
 
 test('throws on an empty set or a duplicate server', t => {
@@ -37,15 +37,15 @@ test('throws on an empty set or a duplicate server', t => {
 
 test('derives the set ID from filesystem, epoch, attempt and UUIDs, but not addresses', t => {
 	const set = setOf(1, [1, 2]);
-	t.regex(setIdOf(set), /^[0-9a-f]{16}$/);
+	t.regex(computeSetId(set), /^[0-9a-f]{16}$/);
 	const moved = makeServerSet(FS, set.epoch, [serverOf(1), {...serverOf(2), address: 'new', port: 9}]);
-	t.true(sameSet(set, moved));
-	t.false(sameSet(set, setOf(2, [1, 2])));
-	t.false(sameSet(set, setOf(1, [1, 3])));
-	t.false(sameSet(set, setOf(1, [1, 2], FS, 1)));
-	t.false(sameSet(set, setOf(1, [1, 2], filesystemOf(2))));
+	t.true(isSameSet(set, moved));
+	t.false(isSameSet(set, setOf(2, [1, 2])));
+	t.false(isSameSet(set, setOf(1, [1, 3])));
+	t.false(isSameSet(set, setOf(1, [1, 2], FS, 1)));
+	t.false(isSameSet(set, setOf(1, [1, 2], filesystemOf(2))));
 	// This value must never change: bricks and clients of different versions must derive the same name.
-	t.is<string, string>(setIdOf(set), '53b2bbfd076b435c');
+	t.is<string, string>(computeSetId(set), '53b2bbfd076b435c');
 });
 
 test('has quorum with more than half of the servers, or half including the first', t => {
@@ -55,8 +55,8 @@ test('has quorum with more than half of the servers, or half including the first
 	t.false(hasQuorum(setOf(1, [1, 2]), uuids(2)));
 	t.true(hasQuorum(setOf(1, [1, 2, 3]), uuids(2, 3)));
 	t.false(hasQuorum(setOf(1, [1, 2, 3]), uuids(1, 9, 8)));
-	t.is(majorityOf(setOf(1, [1, 2])), 2);
-	t.is(majorityOf(setOf(1, [1, 2, 3])), 2);
+	t.is(majoritySize(setOf(1, [1, 2])), 2);
+	t.is(majoritySize(setOf(1, [1, 2, 3])), 2);
 });
 
 test('checks whether a node is a server of the set', t => {
@@ -74,7 +74,7 @@ test('parses identifiers and advances epochs', t => {
 	t.is(parseEpoch(0), undefined);
 	t.is<number, number>(nextEpoch(parseEpoch(1)!), 2);
 	t.deepEqual<number[], number[]>(
-		[1, 99, 100, 250].map(n => epochOnWord(parseEpoch(n)!)),
+		[1, 99, 100, 250].map(n => forcedEpoch(parseEpoch(n)!)),
 		[100, 100, 200, 300],
 	);
 });

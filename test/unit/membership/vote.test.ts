@@ -3,17 +3,17 @@ import test from 'ava';
 import {type SetChange} from '../../../src/membership/change.ts';
 import {type NodeUuid} from '../../../src/membership/ids.ts';
 import {
-	afterAccepts,
-	afterPromises,
-	type Answer,
-	type Answers,
-	type Ask,
-	attemptAbove,
-	ballotAbove,
-	mayDecide,
+	evaluateAccepts,
+	evaluatePromises,
+	type VoteResponse,
+	type VoteResponses,
+	type VoteRequest,
+	nextAttemptAbove,
+	nextBallot,
+	canDecide,
 	vote,
-	type Voter,
-	type Word,
+	type VoterState,
+	type ChangeDecision,
 } from '../../../src/membership/vote.ts';
 import {FS, NOW, setOf, uuidOf, uuids} from '../../support/sets.ts';
 
@@ -30,118 +30,124 @@ const changeTo = (numbers: readonly number[], attempt: number, forced = false, f
 });
 const A = changeTo([1, 2, 3, 4], 10);
 const B = changeTo([1, 2, 3, 5], 20);
-const fresh: Voter = {set: S, closed: 0, pending: null};
-const ask = (
-	voter: Voter,
+const fresh: VoterState = {set: S, closed: 0, pending: null};
+const send = (
+	voter: VoterState,
 	change: SetChange,
-	...asks: readonly Ask[]
-): readonly [Voter, Answer | undefined] =>
-	asks.reduce<readonly [Voter, Answer | undefined]>(
-		([v], question) => {
-			const {voter: next, answer} = vote(v, change, question);
-			return [next, answer];
+	...requests: readonly VoteRequest[]
+): readonly [VoterState, VoteResponse | undefined] =>
+	requests.reduce<readonly [VoterState, VoteResponse | undefined]>(
+		([v], request) => {
+			const {voter: next, response} = vote(v, change, request);
+			return [next, response];
 		},
 		[voter, undefined],
 	);
-const [prepared] = ask(fresh, A, {kind: 'prepare'});
+const [prepared] = send(fresh, A, {kind: 'prepare'});
 
 test('records prepare once, as the promise for ballot 0', t => {
 	t.deepEqual(prepared.pending, {change: A, promised: 0, accepted: null});
-	const [again, answer] = ask(prepared, A, {kind: 'prepare'});
+	const [again, response] = send(prepared, A, {kind: 'prepare'});
 	t.is(again, prepared);
-	t.deepEqual(answer, {kind: 'yes', accepted: null});
-	t.deepEqual(ask(prepared, A, {kind: 'promise', ballot: 32}, {kind: 'prepare'})[1], {
+	t.deepEqual(response, {kind: 'yes', accepted: null});
+	t.deepEqual(send(prepared, A, {kind: 'promise', ballot: 32}, {kind: 'prepare'})[1], {
 		kind: 'later',
 		promised: 32,
 	});
 });
 
 test('rejects ballots below a promise and accepts the promised one', t => {
-	const [promised, yes] = ask(prepared, A, {kind: 'promise', ballot: 40});
+	const [promised, yes] = send(prepared, A, {kind: 'promise', ballot: 40});
 	t.deepEqual(yes, {kind: 'yes', accepted: null});
-	t.deepEqual(ask(promised, A, {kind: 'promise', ballot: 33})[1], {kind: 'later', promised: 40});
-	t.deepEqual(ask(promised, A, {kind: 'accept', ballot: 0, word: 'go'})[1], {kind: 'later', promised: 40});
-	const [accepted] = ask(promised, A, {kind: 'accept', ballot: 40, word: 'abort'});
+	t.deepEqual(send(promised, A, {kind: 'promise', ballot: 33})[1], {kind: 'later', promised: 40});
+	t.deepEqual(send(promised, A, {kind: 'accept', ballot: 0, word: 'go'})[1], {kind: 'later', promised: 40});
+	const [accepted] = send(promised, A, {kind: 'accept', ballot: 40, word: 'abort'});
 	t.deepEqual(accepted.pending?.accepted, {ballot: 40, word: 'abort'});
-	t.deepEqual(ask(accepted, A, {kind: 'promise', ballot: 70})[1], {
+	t.deepEqual(send(accepted, A, {kind: 'promise', ballot: 70})[1], {
 		kind: 'yes',
 		accepted: {ballot: 40, word: 'abort'},
 	});
 });
 
 test('permanently closes an abandoned attempt and all earlier ones', t => {
-	const [after, answer] = ask(prepared, A, {kind: 'abandon'});
+	const [after, response] = send(prepared, A, {kind: 'abandon'});
 	t.deepEqual(after, {set: S, closed: 10, pending: null});
-	t.deepEqual(answer, {kind: 'closed', closed: 10});
-	t.deepEqual(ask(after, A, {kind: 'prepare'}), [after, {kind: 'closed', closed: 10}]);
-	t.deepEqual(ask(prepared, B, {kind: 'abandon'})[0], {set: S, closed: 20, pending: null});
-	const [inB] = ask(fresh, B, {kind: 'prepare'});
-	t.is(ask(inB, A, {kind: 'abandon'})[0].pending?.change, B);
+	t.deepEqual(response, {kind: 'closed', closed: 10});
+	t.deepEqual(send(after, A, {kind: 'prepare'}), [after, {kind: 'closed', closed: 10}]);
+	t.deepEqual(send(prepared, B, {kind: 'abandon'})[0], {set: S, closed: 20, pending: null});
+	const [inB] = send(fresh, B, {kind: 'prepare'});
+	t.is(send(inB, A, {kind: 'abandon'})[0].pending?.change, B);
 });
 
 test('abandons only the forced attempt, since the lost server may have decided an earlier one', t => {
 	const forced = {...B, forced: true};
-	t.is(ask(prepared, forced, {kind: 'abandon'})[0].pending?.change, A);
-	const [inForced] = ask(fresh, forced, {kind: 'prepare'});
-	t.deepEqual(ask(inForced, forced, {kind: 'abandon'})[0], {set: S, closed: 0, pending: null});
+	t.is(send(prepared, forced, {kind: 'abandon'})[0].pending?.change, A);
+	const [inForced] = send(fresh, forced, {kind: 'prepare'});
+	t.deepEqual(send(inForced, forced, {kind: 'abandon'})[0], {set: S, closed: 0, pending: null});
 });
 
 test('takes part in one attempt at a time: never in an earlier one, and in a later one only afterwards', t => {
-	t.deepEqual(ask(prepared, B, {kind: 'prepare'}), [prepared, {kind: 'busy'}]);
-	const [inB] = ask(fresh, B, {kind: 'prepare'});
-	t.deepEqual(ask(inB, A, {kind: 'promise', ballot: 64}), [inB, {kind: 'never', attempt: 20}]);
+	t.deepEqual(send(prepared, B, {kind: 'prepare'}), [prepared, {kind: 'busy'}]);
+	const [inB] = send(fresh, B, {kind: 'prepare'});
+	t.deepEqual(send(inB, A, {kind: 'promise', ballot: 64}), [inB, {kind: 'never', attempt: 20}]);
 });
 
 test('responds with behind or moved for a change from another set', t => {
 	const next = changeTo([1, 2, 3], 5, false, A.to);
-	t.deepEqual(ask(fresh, next, {kind: 'prepare'})[1], {kind: 'behind'});
-	t.deepEqual(ask({set: A.to, closed: 0, pending: null}, B, {kind: 'prepare'})[1], {
+	t.deepEqual(send(fresh, next, {kind: 'prepare'})[1], {kind: 'behind'});
+	t.deepEqual(send({set: A.to, closed: 0, pending: null}, B, {kind: 'prepare'})[1], {
 		kind: 'moved',
 		set: A.to,
 	});
 	// A voter with a pending change learns its outcome from a request that starts from the resulting set.
-	const [caught, answer] = ask(prepared, next, {kind: 'prepare'});
-	t.is(answer?.kind, 'yes');
+	const [caught, response] = send(prepared, next, {kind: 'prepare'});
+	t.is(response?.kind, 'yes');
 	t.deepEqual([caught.set, caught.pending?.change], [A.to, next]);
 });
 
-const answers = (...list: ReadonlyArray<readonly [number, Answer]>): Answers =>
-	new Map(list.map(([n, answer]) => [uuidOf(n), answer]));
-const yes = (accepted: {ballot: number; word: Word} | null = null): Answer => ({kind: 'yes', accepted});
+const answers = (...list: ReadonlyArray<readonly [number, VoteResponse]>): VoteResponses =>
+	new Map(list.map(([n, response]) => [uuidOf(n), response]));
+const yes = (accepted: {ballot: number; word: ChangeDecision} | null = null): VoteResponse => ({
+	kind: 'yes',
+	accepted,
+});
 
 test('proposes the decision of the highest ballot, or abort, once a quorum has promised', t => {
-	t.deepEqual(afterPromises(A, answers([1, yes()], [2, yes()])), {kind: 'propose', word: 'abort'});
-	t.deepEqual(afterPromises(A, answers([1, yes()], [2, {kind: 'never', attempt: 20}])), {
+	t.deepEqual(evaluatePromises(A, answers([1, yes()], [2, yes()])), {kind: 'propose', word: 'abort'});
+	t.deepEqual(evaluatePromises(A, answers([1, yes()], [2, {kind: 'never', attempt: 20}])), {
 		kind: 'propose',
 		word: 'abort',
 	});
 	t.deepEqual(
-		afterPromises(A, answers([1, yes({ballot: 0, word: 'go'})], [2, yes({ballot: 40, word: 'abort'})])),
+		evaluatePromises(A, answers([1, yes({ballot: 0, word: 'go'})], [2, yes({ballot: 40, word: 'abort'})])),
 		{kind: 'propose', word: 'abort'},
 	);
-	t.deepEqual(afterPromises(A, answers([1, yes({ballot: 0, word: 'go'})], [3, yes()])), {
+	t.deepEqual(evaluatePromises(A, answers([1, yes({ballot: 0, word: 'go'})], [3, yes()])), {
 		kind: 'propose',
 		word: 'go',
 	});
-	t.deepEqual(afterPromises(A, answers([1, yes()], [2, {kind: 'later', promised: 99}])), {
+	t.deepEqual(evaluatePromises(A, answers([1, yes()], [2, {kind: 'later', promised: 99}])), {
 		kind: 'open',
 		promised: 99,
 	});
-	t.deepEqual(afterPromises(A, answers([1, {kind: 'moved', set: B.to}])), {kind: 'moved', set: B.to});
-	t.deepEqual(afterPromises(A, answers([1, {kind: 'closed', closed: 10}])), {kind: 'decided', word: 'abort'});
-});
-
-test('decides once a quorum has accepted', t => {
-	t.deepEqual(afterAccepts(A, 'go', answers([1, yes()], [2, yes()])), {kind: 'decided', word: 'go'});
-	t.deepEqual(afterAccepts(A, 'go', answers([1, yes()], [2, {kind: 'never', attempt: 20}])), {
-		kind: 'open',
-		promised: 0,
-	});
-	t.deepEqual(afterAccepts(A, 'abort', answers([1, yes()], [2, {kind: 'never', attempt: 20}])), {
+	t.deepEqual(evaluatePromises(A, answers([1, {kind: 'moved', set: B.to}])), {kind: 'moved', set: B.to});
+	t.deepEqual(evaluatePromises(A, answers([1, {kind: 'closed', closed: 10}])), {
 		kind: 'decided',
 		word: 'abort',
 	});
-	t.deepEqual(afterAccepts(A, 'go', answers([1, {kind: 'closed', closed: 10}])), {
+});
+
+test('decides once a quorum has accepted', t => {
+	t.deepEqual(evaluateAccepts(A, 'go', answers([1, yes()], [2, yes()])), {kind: 'decided', word: 'go'});
+	t.deepEqual(evaluateAccepts(A, 'go', answers([1, yes()], [2, {kind: 'never', attempt: 20}])), {
+		kind: 'open',
+		promised: 0,
+	});
+	t.deepEqual(evaluateAccepts(A, 'abort', answers([1, yes()], [2, {kind: 'never', attempt: 20}])), {
+		kind: 'decided',
+		word: 'abort',
+	});
+	t.deepEqual(evaluateAccepts(A, 'go', answers([1, {kind: 'closed', closed: 10}])), {
 		kind: 'decided',
 		word: 'abort',
 	});
@@ -149,25 +155,27 @@ test('decides once a quorum has accepted', t => {
 
 test('needs an AFR quorum of the old set or, if forced, all remaining servers', t => {
 	const two = setOf(2, [1, 2]);
-	t.true(mayDecide(changeTo([1, 2, 3], 1, false, two), uuids(1)));
-	t.false(mayDecide(changeTo([1, 2, 3], 1, false, two), uuids(2)));
-	t.true(mayDecide(changeTo([2], 1, true, two), uuids(2)));
+	t.true(canDecide(changeTo([1, 2, 3], 1, false, two), uuids(1)));
+	t.false(canDecide(changeTo([1, 2, 3], 1, false, two), uuids(2)));
+	t.true(canDecide(changeTo([2], 1, true, two), uuids(2)));
 });
 
 test('generates increasing ballots and attempts that differ between nodes', t => {
 	const numbers = [1, 2, 3, 4];
-	const ballots = numbers.map(n => ballotAbove(70, A, uuidOf(n)));
+	const ballots = numbers.map(n => nextBallot(70, A, uuidOf(n)));
 	t.is(new Set(ballots).size, 4);
 	t.true(ballots.every(ballot => ballot > 70));
-	const attempts = numbers.map(n => attemptAbove(attemptAbove(0, uuidOf(2)), uuidOf(n)));
+	const attempts = numbers.map(n => nextAttemptAbove(nextAttemptAbove(0, uuidOf(2)), uuidOf(n)));
 	t.is(new Set(attempts).size, 4);
-	t.true(attempts.every(attempt => attempt > attemptAbove(0, uuidOf(2)) && Number.isSafeInteger(attempt)));
+	t.true(
+		attempts.every(attempt => attempt > nextAttemptAbove(0, uuidOf(2)) && Number.isSafeInteger(attempt)),
+	);
 });
 
 interface Round {
 	readonly ballot: number;
-	word: Word | undefined;
-	readonly answers: Map<NodeUuid, Answer>;
+	word: ChangeDecision | undefined;
+	readonly answers: Map<NodeUuid, VoteResponse>;
 }
 
 /** Runs several coordinators whose messages are reordered, duplicated or lost. */
@@ -179,39 +187,39 @@ test('reaches at most one decision per attempt, in any order of messages', t => 
 	let decided = 0;
 	fc.assert(
 		fc.property(fc.array(deliver, {minLength: 40, maxLength: 120, size: 'max'}), events => {
-			const voters = new Map<NodeUuid, Voter>(
+			const voters = new Map<NodeUuid, VoterState>(
 				servers.map(n => [uuidOf(n), {set: from, closed: 0, pending: null}]),
 			);
-			const words = new Set<Word>();
+			const decisions = new Set<ChangeDecision>();
 			// Coordinator 0 starts the change with ballot 0 and `go`; the others try to recover it.
 			const rounds: Round[] = servers.map((n, i) => ({
-				ballot: i === 0 ? 0 : ballotAbove(0, change, uuidOf(n)),
+				ballot: i === 0 ? 0 : nextBallot(0, change, uuidOf(n)),
 				word: i === 0 ? 'go' : undefined,
-				answers: new Map<NodeUuid, Answer>(),
+				answers: new Map<NodeUuid, VoteResponse>(),
 			}));
 			for (const {coordinator, server, lost} of events) {
 				const round = rounds[coordinator]!;
 				const uuid = uuidOf(server + 1);
-				const question: Ask =
+				const request: VoteRequest =
 					round.word === undefined
 						? {kind: 'promise', ballot: round.ballot}
 						: {kind: 'accept', ballot: round.ballot, word: round.word};
-				const {voter, answer} = vote(voters.get(uuid)!, change, question);
+				const {voter, response} = vote(voters.get(uuid)!, change, request);
 				voters.set(uuid, voter);
 				if (lost) continue;
-				round.answers.set(uuid, answer);
+				round.answers.set(uuid, response);
 				if (round.word === undefined) {
-					const first = afterPromises(change, round.answers);
+					const first = evaluatePromises(change, round.answers);
 					if (first.kind !== 'propose') continue;
 					round.word = first.word;
 					round.answers.clear();
 				} else {
-					const outcome = afterAccepts(change, round.word, round.answers);
-					if (outcome.kind === 'decided') words.add(outcome.word);
+					const outcome = evaluateAccepts(change, round.word, round.answers);
+					if (outcome.kind === 'decided') decisions.add(outcome.word);
 				}
 			}
-			decided += words.size;
-			return words.size <= 1;
+			decided += decisions.size;
+			return decisions.size <= 1;
 		}),
 		{numRuns: 2000},
 	);

@@ -1,65 +1,65 @@
 /** The queue through which the serving threads report changes to the follower. */
 import test from 'ava';
-import {ChangedRing, createChangedRing} from '../../../src/mirror/dirty-queue.ts';
+import {DirtyQueue, createDirtyQueueBuffer} from '../../../src/mirror/dirty-queue.ts';
 
 const HEAD = 0;
 const ENTRIES = 2048;
 
 test('returns each entry once and in order, and turns an overlong path into a full scan', t => {
-	const ring = new ChangedRing(createChangedRing());
+	const ring = new DirtyQueue(createDirtyQueueBuffer());
 	ring.noteName(Buffer.from('d/a'), {isRenamed: true, isMade: true});
 	ring.noteFile((1n << 64n) - 1n, null);
 	ring.noteFile(7n, Buffer.from('b'));
-	const taken = ring.takeFrom(0)!;
+	const taken = ring.readFrom(0)!;
 	t.deepEqual(taken.changes, [
 		{file: 0n, path: 'd/a', isRenamed: true, isMade: true},
 		{file: (1n << 64n) - 1n, path: null, isRenamed: false, isMade: false},
 		{file: 7n, path: 'b', isRenamed: false, isMade: false},
 	]);
 	for (const length of [368, 369]) ring.noteFile(7n, Buffer.alloc(length, 'x'));
-	t.deepEqual(ring.takeFrom(taken.next)!.changes, [
+	t.deepEqual(ring.readFrom(taken.next)!.changes, [
 		{file: 7n, path: 'x'.repeat(368), isRenamed: false, isMade: false},
 		{file: 0n, path: null, isRenamed: false, isMade: false},
 	]);
-	t.deepEqual(ring.takeFrom(ring.head)!.changes, []);
+	t.deepEqual(ring.readFrom(ring.head)!.changes, []);
 });
 
 test('stops reading at an entry that is still being written', t => {
-	const buffer = createChangedRing();
-	const ring = new ChangedRing(buffer);
+	const buffer = createDirtyQueueBuffer();
+	const ring = new DirtyQueue(buffer);
 	ring.noteFile(1n, Buffer.from('whole'));
 	// Another thread has reserved a position but not written its entry yet.
 	Atomics.add(new Int32Array(buffer), HEAD, 1);
 	ring.noteFile(3n, null);
-	const first = ring.takeFrom(0)!;
+	const first = ring.readFrom(0)!;
 	t.deepEqual(
 		first.changes.map(({file}) => file),
 		[1n],
 	);
 	t.is(first.next, 1);
-	t.deepEqual(ring.takeFrom(first.next), {changes: [], next: 1});
+	t.deepEqual(ring.readFrom(first.next), {changes: [], next: 1});
 });
 
 test('reports an overflow and keeps working after wrapping around', t => {
-	const ring = new ChangedRing(createChangedRing());
+	const ring = new DirtyQueue(createDirtyQueueBuffer());
 	for (let i = 0; i < ENTRIES; i++) ring.noteFile(BigInt(i), null);
-	t.is(ring.takeFrom(0)!.changes.length, ENTRIES);
+	t.is(ring.readFrom(0)!.changes.length, ENTRIES);
 	ring.noteFile(9999n, null);
-	t.is(ring.takeFrom(0), undefined);
+	t.is(ring.readFrom(0), undefined);
 	t.deepEqual(
-		ring.takeFrom(ENTRIES)!.changes.map(({file}) => file),
+		ring.readFrom(ENTRIES)!.changes.map(({file}) => file),
 		[9999n],
 	);
 });
 
 test('returns only complete entries while another thread writes', async t => {
-	const buffer = createChangedRing();
+	const buffer = createDirtyQueueBuffer();
 	const {Worker} = await import('node:worker_threads');
 	const COUNT = 200_000;
 	const worker = new Worker(
 		`const {workerData: d} = require('node:worker_threads');
-		import(d.module).then(({ChangedRing}) => {
-			const ring = new ChangedRing(d.buffer);
+		import(d.module).then(({DirtyQueue}) => {
+			const ring = new DirtyQueue(d.buffer);
 			for (let i = 0; i < d.count; i++) ring.noteFile(BigInt(i), Buffer.from(String(i).repeat(8)));
 		});`,
 		{
@@ -71,13 +71,13 @@ test('returns only complete entries while another thread writes', async t => {
 			},
 		},
 	);
-	const ring = new ChangedRing(buffer);
+	const ring = new DirtyQueue(buffer);
 	let seen = 0;
 	let taken = 0;
 	let torn = 0;
 	while (seen < COUNT) {
-		await ring.beyond(seen);
-		const got = ring.takeFrom(seen);
+		await ring.waitBeyond(seen);
+		const got = ring.readFrom(seen);
 		for (const {file, path} of got?.changes ?? []) if (path !== String(file).repeat(8)) torn++;
 		taken += got?.changes.length ?? 0;
 		seen = got?.next ?? ring.head;
@@ -89,18 +89,18 @@ test('returns only complete entries while another thread writes', async t => {
 });
 
 test('reports a created name as pending until it is mirrored or removed', t => {
-	const ring = new ChangedRing(createChangedRing());
+	const ring = new DirtyQueue(createDirtyQueueBuffer());
 	const names = ['copied', 'written', 'removed', 'other'].map(name => Buffer.from(name));
 	const [copied, written, removed] = names as [Buffer, Buffer, Buffer];
 	ring.noteName(copied, {isMade: true});
-	ring.copiedUpTo(ring.head);
-	t.false(ring.isAwaited(copied));
+	ring.markApplied(ring.head);
+	t.false(ring.isCreatePending(copied));
 	for (let i = 0; i < ENTRIES; i++) ring.noteFile(1n, null);
 	for (const name of [written, removed]) ring.noteName(name, {isMade: true});
 	ring.noteFile(7n, written);
 	ring.noteName(removed);
 	t.deepEqual(
-		names.filter(name => ring.isAwaited(name)),
+		names.filter(name => ring.isCreatePending(name)),
 		[written],
 	);
 });

@@ -3,317 +3,376 @@ import * as fs from 'node:fs';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
-import {type CopyFollowerOptions, goesOn} from '../../../src/mirror/follower.ts';
-import {descriptorsTo} from '../../support/descriptors.ts';
-import {FILESYSTEM, ScratchCopy, until} from '../../support/scratch-copy.ts';
+import {type MirrorFollowerOptions, canSkipRescan} from '../../../src/mirror/follower.ts';
+import {countDescriptors} from '../../support/descriptors.ts';
+import {FILESYSTEM, ScratchMirror, until} from '../../support/scratch-mirror.ts';
 
-const OFTEN: Partial<CopyFollowerOptions> = {lookEveryMs: 200};
+const FREQUENT_SCANS: Partial<MirrorFollowerOptions> = {scanEveryMs: 200};
 
 /** Starts a follower with a consistent mirror of `d/f`. By default it runs a full scan only when necessary. */
-const following = async (t: ExecutionContext, options: Partial<CopyFollowerOptions> = {}) => {
-	const copy = new ScratchCopy(t);
-	copy.write('d/f', 'one');
-	const follower = copy.follower(options);
-	const facts = () => follower.copyOf(FILESYSTEM)!;
-	follower.follow({path: copy.tree}, FILESYSTEM);
-	await until('a consistent mirror', () => follower.isComplete && facts().quiet);
+const startFollower = async (t: ExecutionContext, options: Partial<MirrorFollowerOptions> = {}) => {
+	const mirror = new ScratchMirror(t);
+	mirror.write('d/f', 'one');
+	const follower = mirror.follower(options);
+	const metadata = () => follower.getMetadata(FILESYSTEM)!;
+	follower.follow({path: mirror.tree}, FILESYSTEM);
+	await until('a consistent mirror', () => follower.isComplete && metadata().quiet);
 	const report = (path: string, isRenamed = false): void =>
-		copy.ring.noteName(Buffer.from(path), {isRenamed});
-	const complete = async (): Promise<void> => until('all reported changes', () => follower.isComplete);
-	const nextLook = async (): Promise<void> => {
+		mirror.ring.noteName(Buffer.from(path), {isRenamed});
+	const waitUntilComplete = async (): Promise<void> =>
+		until('all reported changes', () => follower.isComplete);
+	const waitForScan = async (): Promise<void> => {
 		const nowMs = Date.now();
-		await until('a full scan', () => facts().checkedMs > nowMs);
+		await until('a full scan', () => metadata().checkedMs > nowMs);
 	};
-	return {copy, follower, facts, report, complete, nextLook};
+	return {
+		copy: mirror,
+		follower,
+		facts: metadata,
+		report,
+		complete: waitUntilComplete,
+		nextLook: waitForScan,
+	};
 };
 
 test('applies reported and unreported changes, and reloads the mirror after a restart without the source', async t => {
-	const {copy, follower, facts, complete} = await following(t, OFTEN);
-	copy.write('d/new', 'reported');
-	copy.ring.noteName(Buffer.from('d/new'), {isMade: true});
+	const {
+		copy: mirror,
+		follower,
+		facts: metadata,
+		complete: waitUntilComplete,
+	} = await startFollower(t, FREQUENT_SCANS);
+	mirror.write('d/new', 'reported');
+	mirror.ring.noteName(Buffer.from('d/new'), {isMade: true});
 	t.false(follower.isComplete);
-	await complete();
-	t.false(copy.ring.isAwaited(Buffer.from('d/new')));
-	t.is(copy.read('d/new'), 'reported');
-	copy.write('other', 'unreported');
-	fs.rmSync(copy.at('d/f'));
-	await until('the unreported changes', () => copy.read('d/f') === 'ENOENT' && facts().quiet);
-	t.deepEqual(copy.copied(), copy.original());
+	await waitUntilComplete();
+	t.false(mirror.ring.isCreatePending(Buffer.from('d/new')));
+	t.is(mirror.read('d/new'), 'reported');
+	mirror.write('other', 'unreported');
+	fs.rmSync(mirror.at('d/f'));
+	await until('the unreported changes', () => mirror.read('d/f') === 'ENOENT' && metadata().quiet);
+	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
 	await follower.stop();
-	fs.rmSync(copy.tree, {recursive: true});
-	const again = copy.follower();
-	t.like(again.copyOf(FILESYSTEM), {files: 4, bytes: 'reported'.length + 'unreported'.length, quiet: true});
+	fs.rmSync(mirror.tree, {recursive: true});
+	const again = mirror.follower();
+	t.like(again.getMetadata(FILESYSTEM), {
+		files: 4,
+		bytes: 'reported'.length + 'unreported'.length,
+		quiet: true,
+	});
 	t.is(
-		again.copyOf('0f9d2a4c-0000-4000-8000-00000000ffff'),
+		again.getMetadata('0f9d2a4c-0000-4000-8000-00000000ffff'),
 		undefined,
 		'there is no mirror of another filesystem',
 	);
 });
 
 test('applies remote changes without a full scan, even if their directory is reported later', async t => {
-	const {copy, follower, facts, report, complete} = await following(t);
-	const {checkedMs} = facts();
-	copy.write('new/sub/f', 'two');
-	fs.rmSync(copy.at('d/f'));
-	follower.changedElsewhere(['new/sub/f', 'd/f', 'new/sub', 'new'].map(path => [Buffer.from(path)]));
+	const {
+		copy: mirror,
+		follower,
+		facts: metadata,
+		report,
+		complete: waitUntilComplete,
+	} = await startFollower(t);
+	const {checkedMs} = metadata();
+	mirror.write('new/sub/f', 'two');
+	fs.rmSync(mirror.at('d/f'));
+	follower.queueRemoteChanges(['new/sub/f', 'd/f', 'new/sub', 'new'].map(path => [Buffer.from(path)]));
 	t.true(follower.isComplete, "this node's users have changed nothing");
-	await until('the removal', () => copy.read('d/f') === 'ENOENT');
-	t.deepEqual(copy.copied(), copy.original());
+	await until('the removal', () => mirror.read('d/f') === 'ENOENT');
+	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
 	report('d/own');
-	follower.changedElsewhere([[Buffer.from('d')]]);
+	follower.queueRemoteChanges([[Buffer.from('d')]]);
 	t.false(follower.isComplete);
-	await complete();
-	t.is(facts().checkedMs, checkedMs, 'no full scan was needed');
+	await waitUntilComplete();
+	t.is(metadata().checkedMs, checkedMs, 'no full scan was needed');
 });
 
 test('resumes on the next generation without a full scan', async t => {
-	const {copy, follower, facts, report, complete} = await following(t);
-	const {checkedMs} = facts();
+	const {
+		copy: mirror,
+		follower,
+		facts: metadata,
+		report,
+		complete: waitUntilComplete,
+	} = await startFollower(t);
+	const {checkedMs} = metadata();
 	await follower.stop();
-	copy.write('d/f', 'second');
+	mirror.write('d/f', 'second');
 	report('d/f');
 	t.false(follower.isComplete);
-	follower.follow({path: copy.tree}, FILESYSTEM);
-	await complete();
-	t.is(copy.read('d/f'), 'second');
-	t.is(facts().checkedMs, checkedMs);
+	follower.follow({path: mirror.tree}, FILESYSTEM);
+	await waitUntilComplete();
+	t.is(mirror.read('d/f'), 'second');
+	t.is(metadata().checkedMs, checkedMs);
 });
 
 test('rescans a new generation after 30 s without a scan, unless scans are rarer than that', t => {
-	t.true(goesOn(5000, 15_000, 35_000));
-	t.false(goesOn(5000, 15_000, 35_001));
-	t.true(goesOn(5000, 600_000, 600_000));
+	t.true(canSkipRescan(5000, 15_000, 35_000));
+	t.false(canSkipRescan(5000, 15_000, 35_001));
+	t.true(canSkipRescan(5000, 600_000, 600_000));
 });
 
 test('replaces the mirror of another filesystem entirely', async t => {
-	const {copy, follower, complete} = await following(t);
-	const other = new ScratchCopy(t);
+	const {copy: mirror, follower, complete: waitUntilComplete} = await startFollower(t);
+	const other = new ScratchMirror(t);
 	other.write('theirs', 'x');
 	follower.follow({path: other.tree}, 'another');
 	t.false(follower.isComplete);
-	await complete();
-	t.deepEqual(copy.copied(), other.original());
-	t.is(follower.copyOf(FILESYSTEM), undefined);
-	t.like(follower.copyOf('another'), {files: 2, bytes: 1});
+	await waitUntilComplete();
+	t.deepEqual(mirror.describeMirror(), other.describeSource());
+	t.is(follower.getMetadata(FILESYSTEM), undefined);
+	t.like(follower.getMetadata('another'), {files: 2, bytes: 1});
 });
 
 test('writes nothing when scans find no change, but advances the scan time', async t => {
-	const {copy, follower, facts, nextLook} = await following(t, OFTEN);
+	const {
+		copy: mirror,
+		follower,
+		facts: metadata,
+		nextLook: waitForScan,
+	} = await startFollower(t, FREQUENT_SCANS);
 	await follower.stop();
-	follower.follow({path: copy.tree}, FILESYSTEM);
-	const stamps = () => ['..', '', 'd', 'd/f'].map(path => fs.statSync(copy.onDisk(path)).ctimeMs);
-	const [before, {updatedMs}] = [stamps(), facts()];
-	await nextLook();
-	await nextLook();
+	follower.follow({path: mirror.tree}, FILESYSTEM);
+	const stamps = () => ['..', '', 'd', 'd/f'].map(path => fs.statSync(mirror.onDisk(path)).ctimeMs);
+	const [before, {updatedMs}] = [stamps(), metadata()];
+	await waitForScan();
+	await waitForScan();
 	await follower.stop();
 	t.deepEqual(stamps(), before);
-	t.is(facts().updatedMs, updatedMs);
+	t.is(metadata().updatedMs, updatedMs);
 });
 
 test('freezes the mirror while it is served and catches up afterwards', async t => {
-	const {copy, follower, report, complete} = await following(t, OFTEN);
-	const before = copy.copied();
+	const {
+		copy: mirror,
+		follower,
+		report,
+		complete: waitUntilComplete,
+	} = await startFollower(t, FREQUENT_SCANS);
+	const before = mirror.describeMirror();
 	follower.isServed = true;
-	copy.write('d/f', 'second');
+	mirror.write('d/f', 'second');
 	report('d/f');
 	// Enough time for several attempts. On a slower machine the test proves less but does not fail.
 	await delay(1000);
-	t.deepEqual(copy.copied(), before);
+	t.deepEqual(mirror.describeMirror(), before);
 	t.false(follower.isComplete);
 	follower.isServed = false;
-	await complete();
-	t.deepEqual(copy.copied(), copy.original());
+	await waitUntilComplete();
+	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
 });
 
 test('leaves the mirror unchanged while the tree exceeds the limit', async t => {
-	const {copy, follower, facts, report, complete} = await following(t, {...OFTEN, limitBytes: 1000});
-	copy.write('d/a', 'a'.repeat(600));
+	const {
+		copy: mirror,
+		follower,
+		facts: metadata,
+		report,
+		complete: waitUntilComplete,
+	} = await startFollower(t, {...FREQUENT_SCANS, limitBytes: 1000});
+	mirror.write('d/a', 'a'.repeat(600));
 	report('d/a');
-	await complete();
+	await waitUntilComplete();
 	// Each alone would fit.
-	copy.write('d/b', 'b'.repeat(600));
+	mirror.write('d/b', 'b'.repeat(600));
 	report('d/b');
 	await until('the problem', () => /^more than [\d.]+ MiB of/.test(follower.problem ?? ''));
-	t.is(copy.read('d/b'), 'ENOENT');
+	t.is(mirror.read('d/b'), 'ENOENT');
 	t.false(follower.isComplete);
-	t.is(facts().bytes, 603);
+	t.is(metadata().bytes, 603);
 	// An aborted scan closes its descriptors.
-	await until('nothing is open', () => descriptorsTo(copy.tree) + descriptorsTo(copy.directory) === 0);
-	fs.rmSync(copy.at('d/a'));
+	await until(
+		'nothing is open',
+		() => countDescriptors(mirror.tree) + countDescriptors(mirror.directory) === 0,
+	);
+	fs.rmSync(mirror.at('d/a'));
 	await until('room again', () => follower.problem === undefined);
-	t.deepEqual(copy.copied(), copy.original());
+	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
 });
 
 test('still replaces small files above the limit, and does not let oversized writes postpone scans', async t => {
-	const {copy, follower, report} = await following(t, {...OFTEN, limitBytes: 1000});
-	copy.write('large', 'x'.repeat(2000));
+	const {copy: mirror, follower, report} = await startFollower(t, {...FREQUENT_SCANS, limitBytes: 1000});
+	mirror.write('large', 'x'.repeat(2000));
 	report('large');
 	await until('the problem', () => follower.problem !== undefined);
-	copy.write('d/f', 'ne');
+	mirror.write('d/f', 'ne');
 	const timer = setInterval(report, 5, 'd/f');
 	t.teardown(() => clearInterval(timer));
-	await until('the small file', () => copy.read('d/f') === 'ne');
+	await until('the small file', () => mirror.read('d/f') === 'ne');
 	// The full scan also aborts at `large`, but mirrors the root's attributes first.
 	const again = setInterval(report, 5, 'd/large');
 	t.teardown(() => clearInterval(again));
-	fs.renameSync(copy.at('large'), copy.at('d/large'));
+	fs.renameSync(mirror.at('large'), mirror.at('d/large'));
 	for (const mode of [0o711, 0o700, 0o755]) {
-		fs.chmodSync(copy.tree, mode);
-		await until('a full scan', () => copy.copied()[0] === copy.original()[0]);
+		fs.chmodSync(mirror.tree, mode);
+		await until('a full scan', () => mirror.describeMirror()[0] === mirror.describeSource()[0]);
 	}
 	t.false(follower.isComplete);
 });
 
 test('does not mirror the directory underneath a lost mount', async t => {
-	const {copy, follower} = await following(t, OFTEN);
-	const below = join(copy.tree, '..', 'below');
+	const {copy: mirror, follower} = await startFollower(t, FREQUENT_SCANS);
+	const below = join(mirror.tree, '..', 'below');
 	fs.mkdirSync(below);
 	follower.follow({path: below, connection: 4711}, FILESYSTEM);
 	await delay(1500);
-	t.is(copy.read('d/f'), 'one');
+	t.is(mirror.read('d/f'), 'one');
 	// The same without an expected FUSE connection.
 	follower.follow({path: below}, FILESYSTEM);
-	await until('an empty tree', () => copy.read('d') === 'ENOENT');
+	await until('an empty tree', () => mirror.read('d') === 'ENOENT');
 });
 
 test('preserves the mirror while the source is missing, and applies queued changes once it is back', async t => {
-	const {copy, follower, report, complete} = await following(t);
-	copy.write('d/f', 'second');
-	fs.renameSync(copy.tree, `${copy.tree}-away`);
+	const {copy: mirror, follower, report, complete: waitUntilComplete} = await startFollower(t);
+	mirror.write('d/f', 'second');
+	fs.renameSync(mirror.tree, `${mirror.tree}-away`);
 	report('d/f');
 	await delay(1500);
 	t.false(follower.isComplete, 'the unreadable change is missing');
-	t.is(copy.read('d/f'), 'one');
+	t.is(mirror.read('d/f'), 'one');
 	t.is(follower.problem, undefined, 'the control loop reports a lost mount');
-	fs.renameSync(`${copy.tree}-away`, copy.tree);
-	copy.write('d/g', 'reported');
+	fs.renameSync(`${mirror.tree}-away`, mirror.tree);
+	mirror.write('d/g', 'reported');
 	report('d/g');
-	await complete();
-	t.deepEqual(copy.copied('d'), copy.original('d'));
+	await waitUntilComplete();
+	t.deepEqual(mirror.describeMirror('d'), mirror.describeSource('d'));
 });
 
 test('mirrors a file created or moved by another node when this node changes it', async t => {
-	const {copy, facts, report, complete} = await following(t);
-	const {checkedMs} = facts();
-	copy.write('d/.new', 'made');
-	fs.renameSync(copy.at('d/.new'), copy.at('d/f'));
-	copy.ring.noteFile(copy.inoAt('d/f'), Buffer.from('d/f'));
-	await complete();
-	t.is(copy.read('d/f'), 'made');
+	const {copy: mirror, facts: metadata, report, complete: waitUntilComplete} = await startFollower(t);
+	const {checkedMs} = metadata();
+	mirror.write('d/.new', 'made');
+	fs.renameSync(mirror.at('d/.new'), mirror.at('d/f'));
+	mirror.ring.noteFile(mirror.inoAt('d/f'), Buffer.from('d/f'));
+	await waitUntilComplete();
+	t.is(mirror.read('d/f'), 'made');
 	// A file created and removed on this node triggers no search.
-	copy.write('d/lock', '1');
+	mirror.write('d/lock', '1');
 	report('d/lock');
-	copy.ring.noteFile(copy.inoAt('d/lock'), Buffer.from('d/lock'));
-	fs.rmSync(copy.at('d/lock'));
+	mirror.ring.noteFile(mirror.inoAt('d/lock'), Buffer.from('d/lock'));
+	fs.rmSync(mirror.at('d/lock'));
 	report('d/lock');
-	await complete();
-	t.is(facts().checkedMs, checkedMs, 'no full scan was needed so far');
+	await waitUntilComplete();
+	t.is(metadata().checkedMs, checkedMs, 'no full scan was needed so far');
 	// The file is no longer at the path that this node knows.
-	fs.renameSync(copy.at('d/f'), copy.at('g'));
-	copy.write('g', 'moved');
-	copy.ring.noteFile(copy.inoAt('g'), Buffer.from('d/f'));
-	await complete();
-	t.deepEqual(copy.copied(), copy.original());
+	fs.renameSync(mirror.at('d/f'), mirror.at('g'));
+	mirror.write('g', 'moved');
+	mirror.ring.noteFile(mirror.inoAt('g'), Buffer.from('d/f'));
+	await waitUntilComplete();
+	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
 });
 
 test('logs a write error once and retries', async t => {
-	const said: string[] = [];
-	const copy = new ScratchCopy(t);
-	fs.writeFileSync(copy.directory, 'in the way');
-	const follower = copy.follower({onProblem: problem => void said.push(problem)});
-	follower.follow({path: copy.tree}, FILESYSTEM);
+	const problems: string[] = [];
+	const mirror = new ScratchMirror(t);
+	fs.writeFileSync(mirror.directory, 'in the way');
+	const follower = mirror.follower({onProblem: problem => void problems.push(problem)});
+	follower.follow({path: mirror.tree}, FILESYSTEM);
 	await until('the problem', () => follower.problem !== undefined);
-	t.is(follower.problem, `cannot write to ${copy.directory}: EEXIST`);
-	fs.rmSync(copy.directory);
+	t.is(follower.problem, `cannot write to ${mirror.directory}: EEXIST`);
+	fs.rmSync(mirror.directory);
 	await until('the first scan', () => follower.isComplete);
 	t.is(follower.problem, undefined);
-	t.is(said.length, 1);
+	t.is(problems.length, 1);
 });
 
 test('rebuilds a deleted mirror', async t => {
-	const {copy, follower, report, complete} = await following(t, {onProblem: () => undefined});
-	fs.rmSync(copy.directory, {recursive: true});
-	copy.write('d/g', 'reported');
+	const {
+		copy: mirror,
+		follower,
+		report,
+		complete: waitUntilComplete,
+	} = await startFollower(t, {onProblem: () => undefined});
+	fs.rmSync(mirror.directory, {recursive: true});
+	mirror.write('d/g', 'reported');
 	report('d/g');
-	await complete();
-	t.deepEqual(copy.copied(), copy.original());
+	await waitUntilComplete();
+	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
 	t.is(follower.problem, undefined);
 });
 
 test('runs full scans despite continuous changes', async t => {
-	const {copy, report} = await following(t, OFTEN);
+	const {copy: mirror, report} = await startFollower(t, FREQUENT_SCANS);
 	let made = 0;
 	const timer = setInterval(() => {
 		// Another node creates the directory, and this node creates the file.
 		const path = `d${++made % 50}/ours`;
-		copy.write(path, String(made));
+		mirror.write(path, String(made));
 		report(path);
 	}, 5);
 	t.teardown(() => clearInterval(timer));
 	await until('some changes', () => made > 50);
-	copy.write('d/f', 'second');
-	await until('the next full scan', () => copy.read('d/f') === 'second');
+	mirror.write('d/f', 'second');
+	await until('the next full scan', () => mirror.read('d/f') === 'second');
 	t.pass();
 });
 
 test('repairs disk corruption in the first scan after a start', async t => {
-	const {copy, follower} = await following(t);
+	const {copy: mirror, follower} = await startFollower(t);
 	await follower.stop();
-	fs.writeFileSync(copy.onDisk('d/f'), 'onE');
-	t.is(copy.read('d/f'), 'EIO');
-	const again = copy.follower();
-	again.follow({path: copy.tree}, FILESYSTEM);
+	fs.writeFileSync(mirror.onDisk('d/f'), 'onE');
+	t.is(mirror.read('d/f'), 'EIO');
+	const again = mirror.follower();
+	again.follow({path: mirror.tree}, FILESYSTEM);
 	await until('the first scan', () => again.isComplete);
-	t.is(copy.read('d/f'), 'one');
+	t.is(mirror.read('d/f'), 'one');
 });
 
 test('finds a file created in a directory that another node has moved', async t => {
-	const {copy, follower, facts, report, complete} = await following(t);
-	fs.renameSync(copy.at('d'), copy.at('e'));
-	copy.write('e/new', 'reported');
+	const {
+		copy: mirror,
+		follower,
+		facts: metadata,
+		report,
+		complete: waitUntilComplete,
+	} = await startFollower(t);
+	fs.renameSync(mirror.at('d'), mirror.at('e'));
+	mirror.write('e/new', 'reported');
 	report('d/new');
-	copy.ring.noteFile(copy.inoAt('e/new'), Buffer.from('d/new'));
-	await complete();
-	t.is(copy.read('e/new'), 'reported');
+	mirror.ring.noteFile(mirror.inoAt('e/new'), Buffer.from('d/new'));
+	await waitUntilComplete();
+	t.is(mirror.read('e/new'), 'reported');
 	// No full scan is needed if this node removed the directory, or if the change is remote: that journal reports the
 	// rest.
-	await until('a consistent mirror', () => facts().quiet);
-	const {checkedMs} = facts();
-	fs.rmSync(copy.at('e'), {recursive: true});
+	await until('a consistent mirror', () => metadata().quiet);
+	const {checkedMs} = metadata();
+	fs.rmSync(mirror.at('e'), {recursive: true});
 	for (const path of ['e/f', 'e/new', 'e']) report(path);
-	await complete();
-	copy.write('last', 'x');
-	follower.changedElsewhere([[Buffer.from('gone/f')], [Buffer.from('last')]]);
-	await until("the other node's changes", () => copy.read('last') === 'x');
+	await waitUntilComplete();
+	mirror.write('last', 'x');
+	follower.queueRemoteChanges([[Buffer.from('gone/f')], [Buffer.from('last')]]);
+	await until("the other node's changes", () => mirror.read('last') === 'x');
 	report('last');
-	await complete();
-	t.is(facts().checkedMs, checkedMs);
+	await waitUntilComplete();
+	t.is(metadata().checkedMs, checkedMs);
 });
 
 test('does not mark the mirror consistent if stopped during a scan', async t => {
-	const {copy, follower} = await following(t);
+	const {copy: mirror, follower} = await startFollower(t);
 	await follower.stop();
-	t.like(copy.view.facts(), {quiet: true});
-	for (let i = 0; i < 200; i++) copy.write(`d/${i}`, 'x');
-	follower.follow({path: copy.tree}, FILESYSTEM);
-	follower.changedElsewhere([[null]]);
-	await until('some of the files', () => fs.readdirSync(copy.onDisk('d')).length > 1);
+	t.like(mirror.view.readMetadata(), {quiet: true});
+	for (let i = 0; i < 200; i++) mirror.write(`d/${i}`, 'x');
+	follower.follow({path: mirror.tree}, FILESYSTEM);
+	follower.queueRemoteChanges([[null]]);
+	await until('some of the files', () => fs.readdirSync(mirror.onDisk('d')).length > 1);
 	await follower.stop();
-	t.like(copy.view.facts(), {quiet: false});
+	t.like(mirror.view.readMetadata(), {quiet: false});
 });
 
 test('mirrors a write under the remaining name after one of two links is removed', async t => {
-	const {copy, report, complete} = await following(t);
-	const ino = copy.inoAt('d/f');
+	const {copy: mirror, report, complete: waitUntilComplete} = await startFollower(t);
+	const ino = mirror.inoAt('d/f');
 	// The follower never sees both links at once.
-	fs.linkSync(copy.at('d/f'), copy.at('g'));
+	fs.linkSync(mirror.at('d/f'), mirror.at('g'));
 	for (const path of ['g', 'd/f']) report(path);
-	copy.ring.noteFile(ino, null);
-	fs.rmSync(copy.at('d/f'));
+	mirror.ring.noteFile(ino, null);
+	fs.rmSync(mirror.at('d/f'));
 	report('d/f');
-	await complete();
-	copy.write('g', 'second');
-	copy.ring.noteFile(ino, null);
-	await complete();
-	t.is(copy.read('g'), 'second');
+	await waitUntilComplete();
+	mirror.write('g', 'second');
+	mirror.ring.noteFile(ino, null);
+	await waitUntilComplete();
+	t.is(mirror.read('g'), 'second');
 });

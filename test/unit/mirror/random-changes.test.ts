@@ -4,7 +4,7 @@ import {setTimeout as delay} from 'node:timers/promises';
 import test from 'ava';
 import {O} from '../../../src/posix/files.ts';
 import {SeededRandom} from '../../support/fake-clock.ts';
-import {FILESYSTEM, ScratchCopy, until} from '../../support/scratch-copy.ts';
+import {FILESYSTEM, ScratchMirror, until} from '../../support/scratch-mirror.ts';
 
 const FIRST_SEED = Number(process.env['HEKAFS_SEED'] ?? 1);
 const SEEDS = 12;
@@ -12,34 +12,34 @@ const ROUNDS = 15;
 const NAMES = ['a', 'b', 'c'];
 
 /** Returns a function that attempts one random change and reports it as the overlay would. */
-const changer = (copy: ScratchCopy, random: SeededRandom, held: number[], log: string[]) => {
+const makeRandomChanger = (mirror: ScratchMirror, random: SeededRandom, held: number[], log: string[]) => {
 	const anyPath = (): string => Array.from({length: 1 + random.below(3)}, () => random.pick(NAMES)).join('/');
 	const report = (path: string, isRenamed = false): void =>
-		copy.ring.noteName(Buffer.from(path), {isRenamed});
+		mirror.ring.noteName(Buffer.from(path), {isRenamed});
 	const writers: number[] = [];
-	const made = (path: string): void => {
+	const reportCreated = (path: string): void => {
 		// GlusterFS never reuses an inode number. A local filesystem does, unless the old file is still open.
-		held.push(fs.openSync(copy.at(path), O.PATH | O.NOFOLLOW));
+		held.push(fs.openSync(mirror.at(path), O.PATH | O.NOFOLLOW));
 		report(path);
 	};
 	const reportWrite = (fd: number): void => {
 		const {ino, nlink} = fs.fstatSync(fd, {bigint: true});
-		const path = fs.readlinkSync(`/proc/self/fd/${fd}`).slice(copy.tree.length + 1);
-		copy.ring.noteFile(ino, nlink === 0n || path.endsWith(' (deleted)') ? null : Buffer.from(path));
+		const path = fs.readlinkSync(`/proc/self/fd/${fd}`).slice(mirror.tree.length + 1);
+		mirror.ring.noteFile(ino, nlink === 0n || path.endsWith(' (deleted)') ? null : Buffer.from(path));
 	};
 	const changes: Record<string, (path: string, to: string) => void> = {
 		mkdir(path) {
-			fs.mkdirSync(copy.at(path));
-			made(path);
+			fs.mkdirSync(mirror.at(path));
+			reportCreated(path);
 		},
 		create(path) {
-			writers.push(fs.openSync(copy.at(path), 'ax'));
+			writers.push(fs.openSync(mirror.at(path), 'ax'));
 			held.push(writers.at(-1)!);
 			report(path);
 		},
 		symlink(path) {
-			fs.symlinkSync('nowhere', copy.at(path));
-			made(path);
+			fs.symlinkSync('nowhere', mirror.at(path));
+			reportCreated(path);
 		},
 		append() {
 			if (writers.length === 0) return;
@@ -48,18 +48,18 @@ const changer = (copy: ScratchCopy, random: SeededRandom, held: number[], log: s
 			reportWrite(fd);
 		},
 		link(path, to) {
-			fs.linkSync(copy.at(path), copy.at(to));
+			fs.linkSync(mirror.at(path), mirror.at(to));
 			report(to);
 			report(path);
-			copy.ring.noteFile(copy.inoAt(to), null);
+			mirror.ring.noteFile(mirror.inoAt(to), null);
 		},
 		rename(path, to) {
-			fs.renameSync(copy.at(path), copy.at(to));
+			fs.renameSync(mirror.at(path), mirror.at(to));
 			report(to, true);
 			report(path, true);
 		},
 		remove(path) {
-			(fs.lstatSync(copy.at(path)).isDirectory() ? fs.rmdirSync : fs.unlinkSync)(copy.at(path));
+			(fs.lstatSync(mirror.at(path)).isDirectory() ? fs.rmdirSync : fs.unlinkSync)(mirror.at(path));
 			report(path);
 		},
 	};
@@ -77,15 +77,15 @@ const changer = (copy: ScratchCopy, random: SeededRandom, held: number[], log: s
 
 for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++)
 	test(`converges under random changes with seed ${seed}`, async t => {
-		const copy = new ScratchCopy(t);
+		const mirror = new ScratchMirror(t);
 		const random = new SeededRandom(seed);
 		const held: number[] = [];
 		t.teardown(() => held.forEach(fd => fs.closeSync(fd)));
 		const log: string[] = [];
-		const change = changer(copy, random, held, log);
+		const change = makeRandomChanger(mirror, random, held, log);
 		// With even seeds, the changes overlap with full scans.
-		const follower = copy.follower(seed % 2 === 0 ? {lookEveryMs: 10} : {});
-		follower.follow({path: copy.tree}, FILESYSTEM);
+		const follower = mirror.follower(seed % 2 === 0 ? {scanEveryMs: 10} : {});
+		follower.follow({path: mirror.tree}, FILESYSTEM);
 		for (let round = 0; round < ROUNDS; round++) {
 			for (let burst = random.below(4); burst >= 0; burst--) {
 				for (let n = random.below(30); n >= 0; n--) change();
@@ -94,6 +94,6 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++)
 			}
 			await until('a complete mirror', () => follower.isComplete);
 			log.push('complete');
-			t.deepEqual(copy.copied(), copy.original(), log.slice(-60).join('; '));
+			t.deepEqual(mirror.describeMirror(), mirror.describeSource(), log.slice(-60).join('; '));
 		}
 	});

@@ -31,14 +31,14 @@ asRoot('creates a directory through a supplementary group that the kernel did no
 	member.stdin.write('x');
 	await once(member.stdout, 'data');
 	const caller: Caller = {unique: 0n, uid: USER, gid: USER, pid: member.pid!, suppGroup: undefined};
-	const make = (name: string): number => asCaller(caller, fd, () => mkdirat(fd, cstring(name), 0o755));
+	const mkdir = (name: string): number => asCaller(caller, fd, () => mkdirat(fd, cstring(name), 0o755));
 	setThreadGroups([]);
-	t.is(make('made'), 0);
+	t.is(mkdir('made'), 0);
 	const {uid, gid} = fs.statSync(join(directory, 'made'));
 	t.deepEqual([uid, gid], [USER, USER]);
 	member.kill();
 	await once(member, 'exit');
-	t.is(make('late'), -ERRNO.EACCES, 'the caller has exited');
+	t.is(mkdir('late'), -ERRNO.EACCES, 'the caller has exited');
 	fs.writeFileSync(join(directory, 'root'), '');
 	t.is(fs.statSync(join(directory, 'root')).uid, 0, 'the thread is root again');
 });

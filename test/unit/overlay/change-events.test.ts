@@ -4,47 +4,47 @@ import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
 import {createFreshnessCells, Freshness} from '../../../src/overlay/caches/freshness.ts';
-import {type Listeners, withChanges} from '../../../src/overlay/stages/change-events.ts';
+import {type ChangeListeners, withChangeEvents} from '../../../src/overlay/stages/change-events.ts';
 
 const CALLER: Caller = {unique: 1n, uid: 0, gid: 0, pid: 1, suppGroup: undefined};
 const NAME = Buffer.from('new');
 
-const setUp = (answer = 0) => {
+const setUp = (reply = 0) => {
 	const freshness = new Freshness(createFreshnessCells(), {
 		isShared: () => true,
 		nodes: () => [],
 		drop: () => true,
 	});
 	freshness.begin();
-	const told: string[] = [];
-	const say = (text: string) => (): void => void told.push(text);
+	const events: string[] = [];
+	const recordEvent = (text: string) => (): void => void events.push(text);
 	// Cast: these fake listeners only record their calls.
 	const listeners = {
 		freshness,
-		nameTaken: say('taken'),
+		onExclusiveCreate: recordEvent('taken'),
 		recorder: {
 			pathOf: ({name}: {name?: Buffer}) => name ?? Buffer.from('file'),
 			record: (_caller: Caller, operation: string, result: number) =>
-				void told.push(`${operation} ${result}`),
-			wrote: say('wrote'),
-			closed: say('closed'),
-			bringToServers: say('journal flushed'),
+				void events.push(`${operation} ${result}`),
+			countWrite: recordEvent('wrote'),
+			recordWrites: recordEvent('closed'),
+			flush: recordEvent('journal flushed'),
 		},
-		copy: {
-			noteName: (path: Buffer) => void told.push(`mirror ${path.toString()}`),
-			noteFile: say('mirror file'),
+		dirtyQueue: {
+			noteName: (path: Buffer) => void events.push(`mirror ${path.toString()}`),
+			noteFile: recordEvent('mirror file'),
 		},
 		inoOf: BigInt,
-		stateRemoved: () => null,
+		getRemovedState: () => null,
 		isUnhealed: () => true,
-		hasRested: () => true,
-	} as unknown as Listeners;
+		isStable: () => true,
+	} as unknown as ChangeListeners;
 	// Every operation returns the same result.
 	const below = new Proxy({} as FilesystemOps, {
-		get: () => () => answer,
+		get: () => () => reply,
 		ownKeys: () => [],
 	});
-	return {freshness, told, ops: withChanges(below, listeners)};
+	return {freshness, events, ops: withChangeEvents(below, listeners)};
 };
 
 test('a create invalidates negative lookups; only O_EXCL and mkdir also count as locks', t => {
@@ -103,17 +103,17 @@ test('reports changes to the journal and the mirror, and failures only to the jo
 		[ops => ops.open(CALLER, 2, O.WRONLY | O.TRUNC, false), ['truncate 0', 'mirror file'], 'truncate -5'],
 		[ops => ops.removexattr(CALLER, 2, NAME), ['removexattr 0', 'mirror file'], 'removexattr -5'],
 	];
-	for (const [change, heard, failed] of changes) {
+	for (const [change, expected, failed] of changes) {
 		const good = setUp();
 		change(good.ops);
-		t.deepEqual(good.told, heard);
+		t.deepEqual(good.events, expected);
 		const bad = setUp(-ERRNO.EIO);
 		change(bad.ops);
-		t.deepEqual(bad.told, [failed]);
+		t.deepEqual(bad.events, [failed]);
 	}
 	const reading = setUp();
 	reading.ops.open(CALLER, 2, O.RDONLY, false);
-	t.deepEqual(reading.told, []);
+	t.deepEqual(reading.events, []);
 });
 
 test('invalidates the caches after a rename with an unknown outcome', t => {

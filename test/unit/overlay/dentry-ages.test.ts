@@ -1,6 +1,6 @@
 /** Which lookups make the overlay ask the servers. */
 import test from 'ava';
-import {createInodeCells, FIRST_NODE} from '../../../src/overlay/tables/inode-layout.ts';
+import {createInodeBuffer, FIRST_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {TOGETHER_MS, DentryAges} from '../../../src/overlay/caches/dentry-ages.ts';
 
 const VALID_MS = 800;
@@ -8,11 +8,11 @@ const [ONE, OTHER] = [4711, 4712];
 
 /** Two threads of the overlay, with times from `startMs` on. */
 const setUp = (startMs = 5000) => {
-	const nodes = createInodeCells(128);
+	const nodes = createInodeBuffer(128);
 	const [telling, asking] = [new DentryAges(nodes, VALID_MS), new DentryAges(nodes, VALID_MS)];
 	return {
-		tell: (ms: number, thread: number | undefined) => telling.add(FIRST_NODE, (startMs + ms) | 0, thread),
-		isDoubted: (ms: number, thread: number) => asking.isDoubted(FIRST_NODE, (startMs + ms) | 0, thread),
+		tell: (ms: number, thread: number | undefined) => telling.add(FIRST_NODEID, (startMs + ms) | 0, thread),
+		isDoubted: (ms: number, thread: number) => asking.isDoubted(FIRST_NODEID, (startMs + ms) | 0, thread),
 	};
 };
 

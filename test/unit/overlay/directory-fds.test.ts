@@ -1,7 +1,7 @@
 /** The cache of directory descriptors: lookup, eviction, bounds and pinning. */
 import test from 'ava';
 import {
-	createDirectoryCells,
+	createDirectoryBuffer,
 	DIRECTORIES_MAX,
 	DirectoryCache,
 } from '../../../src/overlay/tables/directory-fds.ts';
@@ -9,9 +9,9 @@ import {
 /** Creates a cache and a list of the descriptors that it closes. */
 const build = () => {
 	const closed: number[] = [];
-	return {cache: new DirectoryCache(createDirectoryCells(), fd => void closed.push(fd)), closed};
+	return {cache: new DirectoryCache(createDirectoryBuffer(), fd => void closed.push(fd)), closed};
 };
-const key = (nodeid: number, generation = 1, reuse = 0) => ({nodeid, reuse, generation});
+const key = (nodeid: number, generation = 1, inodeGeneration = 0) => ({nodeid, inodeGeneration, generation});
 
 test('matches on node ID, inode generation and mount generation', t => {
 	const {cache, closed} = build();

@@ -9,15 +9,15 @@ import {Gate, type GateState} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {createFilesystem} from '../../../src/overlay/filesystem.ts';
 import {Freshness} from '../../../src/overlay/caches/freshness.ts';
-import {ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
-import {sentinelNode} from '../../../src/overlay/virtual/sentinels.ts';
+import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
+import {findSentinelNodeid} from '../../../src/overlay/virtual/sentinels.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {cstring} from '../../../src/posix/libc.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
 
 const CALLER: Caller = {unique: 1n, uid: 0, gid: 0, pid: 1, suppGroup: undefined};
-const REASON = sentinelNode(Buffer.from('reason'))!;
+const REASON = findSentinelNodeid(Buffer.from('reason'))!;
 const FILE = 100;
 
 const setUp = (state: GateState) => {
@@ -25,23 +25,23 @@ const setUp = (state: GateState) => {
 	const shared = createSharedState(gate.buffer, 64);
 	const tables = openTables(shared);
 	tables.root.attach(1, Buffer.alloc(STATX_SIZE), false);
-	tables.rules.publish(['**']);
+	tables.patterns.publish(['**']);
 	gate.set({state, generation: 1 as Generation, epoch: 1, degraded: false, unhealed: false});
-	const nothing = (): undefined => undefined;
+	const noop = (): undefined => undefined;
 	return createFilesystem({
 		tables,
 		freshness: new Freshness(shared.freshness, {isShared: () => false, nodes: () => [], drop: () => true}),
 		connections: shared.connections,
-		echo: shared.echo,
-		dropAttributes: nothing,
+		replay: shared.echo,
+		invalidateAttributes: noop,
 		times: {attrTimeoutMs: 0, entryTimeoutMs: 0},
 		writeWaitMs: 100,
 		isAnswered: () => false,
-		isRepeated: () => false,
-		copyDirectory: undefined,
-		onControl: nothing,
-		onCutOff: nothing,
-		onValidation: nothing,
+		isResent: () => false,
+		mirrorDirectory: undefined,
+		onControl: noop,
+		onDisconnect: noop,
+		onValidation: noop,
 	});
 };
 
@@ -56,6 +56,6 @@ test('rejects copy_file_range from a virtual file immediately, even during a swi
 test('refuses to rename the virtual directory without consulting validators', t => {
 	const ops = setUp('open');
 	const [name, other] = [cstring('.hekafs'), cstring('other')];
-	t.true(ops.isLocal(OPCODE.RENAME2, ROOT_NODE, 0, name));
-	t.is(ops.rename(CALLER, ROOT_NODE, name, ROOT_NODE, other, 0), -ERRNO.EPERM);
+	t.true(ops.isLocal(OPCODE.RENAME2, ROOT_NODEID, 0, name));
+	t.is(ops.rename(CALLER, ROOT_NODEID, name, ROOT_NODEID, other, 0), -ERRNO.EPERM);
 });

@@ -3,19 +3,19 @@ import test from 'ava';
 import {Gate, GATE_LEASE_MS, type GateState} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {
-	COPY_SERVES,
-	copyGeneration,
-	createRootCells,
+	USE_MIRROR,
+	mirrorGeneration,
+	createRootBuffer,
 	CurrentRoot,
 } from '../../../src/overlay/tables/current-root.ts';
-import {Guard, NOT_DONE, pause, repeatable, UNKNOWN} from '../../../src/overlay/guard.ts';
+import {Guard, NOT_DONE, pause, idempotent, UNKNOWN} from '../../../src/overlay/guard.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
 
 const setUp = (waitMs = 30, isAnswered = (): boolean => false) => {
-	let [aheadMs, cutOffs] = [0, 0];
+	let [aheadMs, disconnects] = [0, 0];
 	const gate = new Gate(undefined, () => Math.trunc(performance.now()) + aheadMs);
-	const root = new CurrentRoot(createRootCells());
+	const root = new CurrentRoot(createRootBuffer());
 	root.detach();
 	const set = (state: GateState, generation = 1, degraded = false): void => {
 		gate.set({state, generation: generation as Generation, epoch: 1, degraded, unhealed: degraded});
@@ -26,8 +26,8 @@ const setUp = (waitMs = 30, isAnswered = (): boolean => false) => {
 		root,
 		set,
 		attach,
-		cutOffs: () => cutOffs,
-		guard: new Guard({gate, root, waitMs, isAnswered, onCutOff: () => cutOffs++}),
+		cutOffs: () => disconnects,
+		guard: new Guard({gate, root, waitMs, isAnswered, onDisconnect: () => disconnects++}),
 		pass: (ms: number) => (aheadMs += ms),
 	};
 };
@@ -99,7 +99,7 @@ test('waits for the gate when the overlay is a mount ahead of it', t => {
 
 test('waits a limited time for the first mount after startup', t => {
 	const {set, attach, guard, gate} = setUp();
-	const generationOf = (generation: number): number => generation;
+	const returnGeneration = (generation: number): number => generation;
 	t.true(guard.nothingMounted);
 	set('switching', 0);
 	t.false(guard.nothingMounted);
@@ -109,12 +109,12 @@ test('waits a limited time for the first mount after startup', t => {
 		set('open', 1);
 		return enter(waitMs);
 	};
-	t.is(guard.read(generationOf), 1);
+	t.is(guard.read(returnGeneration), 1);
 	t.is(gate.inFlight, 0);
 	gate.enter = enter;
 	attach(0);
 	set('switching', 0);
-	t.is(guard.read(generationOf), -ERRNO.ENOTCONN, 'the wait is bounded');
+	t.is(guard.read(returnGeneration), -ERRNO.ENOTCONN, 'the wait is bounded');
 });
 
 test('retries only idempotent operations that a switch interrupted', t => {
@@ -140,7 +140,7 @@ test('retries only idempotent operations that a switch interrupted', t => {
 	attach(1);
 	set('open', 1);
 	t.is(
-		guard.mutate(lost, repeatable),
+		guard.mutate(lost, idempotent),
 		-ERRNO.ENOTCONN,
 		'the switch times out; not EROFS, because the mutation may have happened',
 	);
@@ -155,43 +155,43 @@ test('retries only idempotent operations that a switch interrupted', t => {
 });
 
 test('checks the outcome of an interrupted mutation and retries only if it did not happen', t => {
-	const {set, attach, guard, gate, cutOffs} = setUp();
+	const {set, attach, guard, gate, cutOffs: disconnects} = setUp();
 	attach(1);
 	set('open', 1);
-	const answers = (
-		...given: readonly number[]
+	const scriptResults = (
+		...results: readonly number[]
 	): {readonly run: () => number; readonly calls: () => number} => {
 		let calls = 0;
-		return {run: () => given[calls++] ?? 7, calls: () => calls};
+		return {run: () => results[calls++] ?? 7, calls: () => calls};
 	};
-	const again = answers(-ERRNO.ENOTCONN, -ERRNO.ENOTCONN);
-	t.is(guard.mutate(again.run, repeatable), 7);
+	const again = scriptResults(-ERRNO.ENOTCONN, -ERRNO.ENOTCONN);
+	t.is(guard.mutate(again.run, idempotent), 7);
 	t.is(again.calls(), 3);
-	t.is(cutOffs(), 2, 'each disconnect is reported');
-	const applied = answers(-ERRNO.ENOTCONN);
+	t.is(disconnects(), 2, 'each disconnect is reported');
+	const applied = scriptResults(-ERRNO.ENOTCONN);
 	t.is(
 		guard.mutate(applied.run, () => 0),
 		0,
 		'the mutation took effect',
 	);
 	t.is(applied.calls(), 1);
-	const untold = answers(-ERRNO.ENOTCONN);
+	const unknown = scriptResults(-ERRNO.ENOTCONN);
 	t.is(
-		guard.mutate(untold.run, () => UNKNOWN),
+		guard.mutate(unknown.run, () => UNKNOWN),
 		-ERRNO.EIO,
 	);
-	t.is(untold.calls(), 1);
-	let looks = 0;
-	const blind = answers(-ERRNO.ENOTCONN);
+	t.is(unknown.calls(), 1);
+	let checks = 0;
+	const checkFails = scriptResults(-ERRNO.ENOTCONN);
 	t.is(
-		guard.mutate(blind.run, () => (++looks < 3 ? -ERRNO.ENOTCONN : NOT_DONE)),
+		guard.mutate(checkFails.run, () => (++checks < 3 ? -ERRNO.ENOTCONN : NOT_DONE)),
 		7,
 		'an interrupted outcome check is retried',
 	);
-	t.deepEqual([looks, blind.calls()], [3, 2]);
+	t.deepEqual([checks, checkFails.calls()], [3, 2]);
 	for (const errno of [ERRNO.ESTALE, ERRNO.EIO, ERRNO.ENOSPC]) {
-		const definite = answers(-errno);
-		t.is(guard.mutate(definite.run, repeatable), -errno, 'the error is final without a switch');
+		const definite = scriptResults(-errno);
+		t.is(guard.mutate(definite.run, idempotent), -errno, 'the error is final without a switch');
 		t.is(definite.calls(), 1);
 	}
 	t.is(gate.inFlight, 0);
@@ -232,7 +232,7 @@ test('completes on the third mount after two mounts die in a row', t => {
 	next(1);
 	t.is(guard.read(dying(0)), 7);
 	next(1);
-	t.is(guard.mutate(dying(3100), repeatable), 7);
+	t.is(guard.mutate(dying(3100), idempotent), 7);
 	t.is(gate.inFlight, 0);
 });
 
@@ -243,7 +243,7 @@ test('retries EIO from split brain until it is repaired', t => {
 	let calls = 0;
 	const repaired = (): number => (++calls % 3 === 0 ? 7 : -ERRNO.EIO);
 	t.is(guard.read(repaired), 7);
-	t.is(guard.mutate(repaired, repeatable), 7);
+	t.is(guard.mutate(repaired, idempotent), 7);
 	t.is(calls, 6);
 	t.is(
 		guard.mutate(repaired, () => UNKNOWN),
@@ -257,30 +257,30 @@ test('retries EIO from split brain until it is repaired', t => {
 		7,
 		'a repair may outlast the retry timeout for one mount',
 	);
-	root.unreadable = () => 60_000;
+	root.recordEio = () => 60_000;
 	calls = 0;
 	t.is(guard.read(repaired), -ERRNO.EIO, 'no repair happens');
-	t.is(guard.mutate(repaired, repeatable), -ERRNO.EIO);
+	t.is(guard.mutate(repaired, idempotent), -ERRNO.EIO);
 	t.is(calls, 2);
 	t.is(gate.inFlight, 0);
 });
 
 test('measures how long the mount has been returning EIO', t => {
-	const root = new CurrentRoot(createRootCells());
-	t.is(root.unreadable(), 0);
+	const root = new CurrentRoot(createRootBuffer());
+	t.is(root.recordEio(), 0);
 	Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 30);
-	t.true(root.unreadable() >= 29);
+	t.true(root.recordEio() >= 29);
 });
 
 test('gives up on servers that stay unreachable', t => {
 	const {set, attach, guard, gate} = setUp();
 	attach(1);
 	set('open', 1);
-	const away = (): number => -ERRNO.ENOTCONN;
-	t.is(guard.mutate(away, repeatable), -ERRNO.ENOTCONN);
+	const unreachable = (): number => -ERRNO.ENOTCONN;
+	t.is(guard.mutate(unreachable, idempotent), -ERRNO.ENOTCONN);
 	// Renew the lease, as the control loop would.
 	set('open', 1);
-	t.is(guard.read(away), -ERRNO.ENOTCONN);
+	t.is(guard.read(unreachable), -ERRNO.ENOTCONN);
 	t.is(gate.inFlight, 0);
 });
 
@@ -289,11 +289,11 @@ test('retries reading back a completed change while the mount fails', t => {
 	attach(1);
 	set('open', 1);
 	let calls = 0;
-	const answersAtThird = (): number => (++calls < 3 ? -ERRNO.ENOTCONN : 7);
-	t.is(guard.readPatiently(answersAtThird), 7);
+	const succeedsOnThirdCall = (): number => (++calls < 3 ? -ERRNO.ENOTCONN : 7);
+	t.is(guard.readWithRetry(succeedsOnThirdCall), 7);
 	t.is(calls, 3);
 	t.is(
-		guard.readPatiently(() => (calls++, -ERRNO.ENOENT)),
+		guard.readWithRetry(() => (calls++, -ERRNO.ENOENT)),
 		-ERRNO.ENOENT,
 	);
 	t.is(calls, 4, 'a definite error is not retried');
@@ -301,37 +301,37 @@ test('retries reading back a completed change while the mount fails', t => {
 
 test('never reads the input of a mutation from the mirror', t => {
 	const {root, set, guard, gate} = setUp();
-	const generationOf = (generation: number): number => generation;
-	const cover = (): void => {
+	const returnGeneration = (generation: number): number => generation;
+	const switchToMirror = (): void => {
 		root.attach(3, Buffer.alloc(STATX_SIZE), true);
-		root.cover(copyGeneration(5), Buffer.alloc(STATX_SIZE));
+		root.switchToMirror(mirrorGeneration(5), Buffer.alloc(STATX_SIZE));
 	};
-	cover();
+	switchToMirror();
 	set('refusing', 3);
-	t.is(guard.readForChange(generationOf), -ERRNO.EROFS);
+	t.is(guard.readForChange(returnGeneration), -ERRNO.EROFS);
 	set('switching', 3);
 	const enter = gate.enter.bind(gate);
 	gate.enter = waitMs => {
-		root.uncover(3);
+		root.restoreMount(3);
 		set('open', 3);
 		return enter(waitMs);
 	};
-	t.is(guard.readForChange(generationOf), 3);
+	t.is(guard.readForChange(returnGeneration), 3);
 	t.is(gate.inFlight, 0);
 });
 
 test('reading back a change waits for the mount and returns EIO if the mirror stays current', t => {
 	const {root, guard} = setUp();
 	root.attach(3, Buffer.alloc(STATX_SIZE), true);
-	root.cover(copyGeneration(5), Buffer.alloc(STATX_SIZE));
+	root.switchToMirror(mirrorGeneration(5), Buffer.alloc(STATX_SIZE));
 	t.is(
-		guard.readPatiently(() => 7),
+		guard.readWithRetry(() => 7),
 		-ERRNO.EIO,
 	);
 	let reads = 0;
-	Object.defineProperty(root, 'generation', {get: () => (++reads < 3 ? copyGeneration(5) : 3)});
+	Object.defineProperty(root, 'generation', {get: () => (++reads < 3 ? mirrorGeneration(5) : 3)});
 	t.is(
-		guard.readPatiently(generation => generation),
+		guard.readWithRetry(generation => generation),
 		3,
 	);
 });
@@ -341,43 +341,43 @@ test('switches back from the mirror after a successful change', t => {
 	const mounted = Buffer.alloc(STATX_SIZE, 1);
 	root.attach(3, mounted, true);
 	set('open', 3);
-	const copy = copyGeneration(5);
-	const covered = (result: number) => () => {
-		root.cover(copy, Buffer.alloc(STATX_SIZE, 2));
+	const mirror = mirrorGeneration(5);
+	const switchAndReturn = (result: number) => () => {
+		root.switchToMirror(mirror, Buffer.alloc(STATX_SIZE, 2));
 		// A second switch to the mirror still replaces the same mount.
-		root.cover(copyGeneration(6), Buffer.alloc(STATX_SIZE, 2));
+		root.switchToMirror(mirrorGeneration(6), Buffer.alloc(STATX_SIZE, 2));
 		return result;
 	};
-	t.is(guard.mutate(covered(-ERRNO.ENOTCONN)), -ERRNO.ENOTCONN);
-	t.is(root.generation, copyGeneration(6));
+	t.is(guard.mutate(switchAndReturn(-ERRNO.ENOTCONN)), -ERRNO.ENOTCONN);
+	t.is(root.generation, mirrorGeneration(6));
 	t.true(root.isFuse, 'locks and appends depend on the mount');
-	t.is(root.uncoveredMsAgo, undefined);
+	t.is(root.mountRestoredMsAgo, undefined);
 	root.attach(3, mounted, true);
-	t.is(guard.mutate(covered(0)), 0);
+	t.is(guard.mutate(switchAndReturn(0)), 0);
 	t.is(root.generation, 3);
 	t.true(root.isFuse);
-	t.true(root.uncoveredMsAgo! < 1000);
+	t.true(root.mountRestoredMsAgo! < 1000);
 	const now = Buffer.alloc(STATX_SIZE);
 	root.read(now);
 	t.deepEqual(now, mounted);
 	// A successful flush switches back too, because its data has reached the servers.
-	t.is(guard.finish(covered(-ERRNO.ENOSPC)), -ERRNO.ENOSPC);
+	t.is(guard.sync(switchAndReturn(-ERRNO.ENOSPC)), -ERRNO.ENOSPC);
 	root.attach(3, mounted, true);
-	t.is(guard.read(covered(0)), 0);
-	t.is(root.generation, copyGeneration(6), 'a read may have been served from cache');
+	t.is(guard.read(switchAndReturn(0)), 0);
+	t.is(root.generation, mirrorGeneration(6), 'a read may have been served from cache');
 	root.attach(3, mounted, true);
-	t.is(guard.finish(covered(0)), 0);
+	t.is(guard.sync(switchAndReturn(0)), 0);
 	t.is(root.generation, 3);
 	// A late reply from an older mount says nothing about the mount that the mirror replaced.
 	attach(4);
-	root.cover(copy, Buffer.alloc(STATX_SIZE));
-	root.uncover(3);
-	t.is(root.generation, copy);
+	root.switchToMirror(mirror, Buffer.alloc(STATX_SIZE));
+	root.restoreMount(3);
+	t.is(root.generation, mirror);
 });
 
 test('after a late success without quorum, a read waits for the mirror', t => {
-	const {root, set, attach, guard, cutOffs} = setUp();
-	const cover = (): void => root.cover(copyGeneration(5), Buffer.alloc(STATX_SIZE));
+	const {root, set, attach, guard, cutOffs: disconnects} = setUp();
+	const switchToMirror = (): void => root.switchToMirror(mirrorGeneration(5), Buffer.alloc(STATX_SIZE));
 	attach(3);
 	set('refusing', 3);
 	t.is(
@@ -385,14 +385,14 @@ test('after a late success without quorum, a read waits for the mirror', t => {
 		-ERRNO.ENOTCONN,
 		'there is no mirror to wait for',
 	);
-	t.is(cutOffs(), 1);
-	guard.finish(() => (cover(), 0));
+	t.is(disconnects(), 1);
+	guard.sync(() => (switchToMirror(), 0));
 	const failing = (): number => {
 		// Simulate the control loop reacting to the second report.
-		if (cutOffs() === 3) cover();
+		if (disconnects() === 3) switchToMirror();
 		return -ERRNO.ENOTCONN;
 	};
-	t.is(guard.read(failing), COPY_SERVES);
+	t.is(guard.read(failing), USE_MIRROR);
 });
 
 test('redirects a read that fails during a switch to the mirror', t => {
@@ -403,13 +403,13 @@ test('redirects a read that fails during a switch to the mirror', t => {
 	const failing = (): number => {
 		gate.view = () => {
 			gate.view = view;
-			root.cover(copyGeneration(5), Buffer.alloc(STATX_SIZE));
+			root.switchToMirror(mirrorGeneration(5), Buffer.alloc(STATX_SIZE));
 			set('refusing', 3);
 			return view();
 		};
 		return -ERRNO.ENOTCONN;
 	};
-	t.is(guard.read(failing), COPY_SERVES);
+	t.is(guard.read(failing), USE_MIRROR);
 });
 
 test("restores the root's attributes as stale when reads return from the mirror", t => {
@@ -418,14 +418,14 @@ test("restores the root's attributes as stale when reads return from the mirror"
 	// A user changes the root while the mount is current.
 	const changed = Buffer.alloc(STATX_SIZE, 1);
 	root.store(3, changed);
-	root.cover(copyGeneration(5), Buffer.alloc(STATX_SIZE, 2));
-	root.uncover(3, false);
+	root.switchToMirror(mirrorGeneration(5), Buffer.alloc(STATX_SIZE, 2));
+	root.restoreMount(3, false);
 	t.is(root.generation, 3);
 	const now = Buffer.alloc(STATX_SIZE);
 	root.read(now);
 	t.deepEqual(now, changed);
 	t.true(root.stale);
-	t.is(root.uncoveredMsAgo, undefined, 'no change went through the mount');
+	t.is(root.mountRestoredMsAgo, undefined, 'no change went through the mount');
 });
 
 test('does not run a mutation after its client has received an error', t => {
@@ -438,7 +438,7 @@ test('does not run a mutation after its client has received an error', t => {
 		ran++;
 		answered = true;
 		return -ERRNO.ENOTCONN;
-	}, repeatable);
+	}, idempotent);
 	t.deepEqual([result, ran, gate.inFlight], [-ERRNO.ENOTCONN, 1, 0]);
 	t.is(
 		guard.mutate(() => t.fail()),
@@ -476,14 +476,14 @@ test('hides EXDEV from a replaced mount, but not from another filesystem', t => 
 		'the outcome is checked in the next generation',
 	);
 	t.is(
-		guard.mutate(() => -ERRNO.EXDEV, repeatable),
+		guard.mutate(() => -ERRNO.EXDEV, idempotent),
 		-ERRNO.EXDEV,
 	);
 	t.is(
 		guard.read(() => -ERRNO.EXDEV),
 		-ERRNO.EXDEV,
 	);
-	t.is(guard.mutate(replacedBy('refusing'), repeatable), -ERRNO.ENOTCONN);
+	t.is(guard.mutate(replacedBy('refusing'), idempotent), -ERRNO.ENOTCONN);
 	const alwaysReplaced = (generation: number): number => {
 		pause(100);
 		return replacedBy('open')(generation);

@@ -4,7 +4,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
 import {type Caller} from '../../../src/fuse/filesystem.ts';
-import {type Context} from '../../../src/overlay/context.ts';
+import {type ThreadContext} from '../../../src/overlay/context.ts';
 import {NOT_DONE, UNKNOWN} from '../../../src/overlay/guard.ts';
 import {statAt} from '../../../src/overlay/inode-resolver.ts';
 import {nameOperations} from '../../../src/overlay/passthrough/names.ts';
@@ -16,26 +16,29 @@ const CALLER: Caller = {unique: 0n, uid: 0, gid: 0, pid: 0, suppGroup: undefined
 
 /** Renames `new` to `a`. `between` runs after the first attempt, whose reply is lost. */
 const renameTwice = (directory: string, between: () => void, left: string[] = []): unknown =>
-	twice(directory, ops => ops.rename(CALLER, 1, cstring('new'), 1, cstring('a'), 0), {between, left});
+	runWithLostReply(directory, ops => ops.rename(CALLER, 1, cstring('new'), 1, cstring('a'), 0), {
+		between,
+		left,
+	});
 
-interface Meanwhile {
+interface RetryHooks {
 	readonly between?: () => void;
 	/** Called after each stat of the first attempt. */
-	readonly looked?: (name: Buffer) => void;
+	readonly onStat?: (name: Buffer) => void;
 	readonly left?: string[];
 }
 
 /** Makes a change whose first reply is lost, and returns the final result. */
-const twice = (
+const runWithLostReply = (
 	directory: string,
 	change: (ops: ReturnType<typeof nameOperations>) => unknown,
-	{between, looked, left = []}: Meanwhile,
+	{between, onStat, left = []}: RetryHooks,
 ): unknown => {
 	const fd = fs.openSync(directory, fs.constants.O_DIRECTORY);
 	const file = fs.openSync(join(directory, 'new'), 'r');
 	let isFirst = true;
 	const guard = {
-		isRepeated: () => false,
+		isResent: () => false,
 		mutate(run: (generation: number) => unknown, inspect: (generation: number) => unknown) {
 			run(1);
 			isFirst = false;
@@ -47,28 +50,28 @@ const twice = (
 	// A partial context with only what rename and link use. A real one needs the shared tables.
 	const ctx = {
 		guard,
-		nodes: {
+		resolver: {
 			inDirectory: (_parent: number, _generation: number, use: (fd: number) => unknown) => use(fd),
-			nameAnew: (directory: number, _parent: number, name: Buffer, into: Buffer) =>
+			statNameFresh: (directory: number, _parent: number, name: Buffer, into: Buffer) =>
 				statAt(directory, name, into),
-			nameCached(directory: number, name: Buffer, into: Buffer) {
+			statNameCached(directory: number, name: Buffer, into: Buffer) {
 				const result = statAt(directory, name, into);
-				looked?.(name);
+				onStat?.(name);
 				return result;
 			},
 			withFile: (_nodeid: number, _generation: number, use: (fd: number) => unknown) => use(file),
-			mayDeny: true,
-			confirmed: (result: number) => result,
+			enoentMayBeSpurious: true,
+			confirmEnoent: (result: number) => result,
 		},
-		inodes: {moved: () => undefined, unnamed: () => undefined},
+		inodes: {recordMove: () => undefined, recordUnlink: () => undefined},
 		freshness: {isShared: false},
 		lateOpens: {of: () => []},
 		statx: Buffer.alloc(STATX_SIZE),
-		knownNode: () => 0,
-		isDenied: () => isFirst,
-		left: {moved: () => left.push('moved'), given: () => left.push('given')},
-		changed: () => undefined,
-	} as unknown as Context;
+		findNodeid: () => 0,
+		existsBelowQuorum: () => isFirst,
+		recentRenames: {recordRename: () => left.push('moved'), recordLink: () => left.push('given')},
+		directoryChanged: () => undefined,
+	} as unknown as ThreadContext;
 	try {
 		return change(nameOperations(ctx));
 	} finally {
@@ -124,8 +127,8 @@ test("a retry after ENOENT does not claim another node's rename or link", t => {
 	const [from, to] = [join(directory, 'new'), join(directory, 'a')];
 	fs.writeFileSync(from, '');
 	const renameAfter = (other: string): unknown =>
-		twice(directory, ops => ops.rename(CALLER, 1, cstring('new'), 1, cstring('a'), 0), {
-			looked(name) {
+		runWithLostReply(directory, ops => ops.rename(CALLER, 1, cstring('new'), 1, cstring('a'), 0), {
+			onStat(name) {
 				if (name.toString() === 'a') fs.renameSync(from, other);
 			},
 		});
@@ -135,7 +138,7 @@ test("a retry after ENOENT does not claim another node's rename or link", t => {
 	fs.renameSync(join(directory, 'elsewhere'), from);
 	const between = (): void => fs.linkSync(from, to);
 	t.is(
-		twice(directory, ops => ops.link(CALLER, 0, 1, cstring('a')), {between}),
+		runWithLostReply(directory, ops => ops.link(CALLER, 0, 1, cstring('a')), {between}),
 		-ERRNO.EEXIST,
 	);
 });

@@ -8,7 +8,7 @@ import {F} from '../../../src/posix/locks.ts';
 const PASSED = -ERRNO.EIO;
 
 /** Returns the results of an open, a POSIX lock and an unlock. */
-const answers = (uid: number, isFull: boolean): readonly unknown[] => {
+const tryOperations = (uid: number, isFull: boolean): readonly unknown[] => {
 	const below: Pick<FilesystemOps, 'open' | 'setlk'> = {open: () => PASSED, setlk: () => PASSED};
 	const ops = withHandleLimits(below as FilesystemOps, {isFullForUsers: isFull, isFullForLocks: isFull});
 	const caller = {uid, gid: 0, pid: 1} as Caller;
@@ -18,9 +18,10 @@ const answers = (uid: number, isFull: boolean): readonly unknown[] => {
 };
 
 test('lets a user only unlock when the table is full', t => {
-	t.deepEqual(answers(1000, true), [-ERRNO.ENFILE, -ERRNO.ENOLCK, PASSED]);
+	t.deepEqual(tryOperations(1000, true), [-ERRNO.ENFILE, -ERRNO.ENOLCK, PASSED]);
 });
 
 test('admits root always, and users while there is space', t => {
-	for (const all of [answers(0, true), answers(1000, false)]) t.deepEqual(all, [PASSED, PASSED, PASSED]);
+	for (const all of [tryOperations(0, true), tryOperations(1000, false)])
+		t.deepEqual(all, [PASSED, PASSED, PASSED]);
 });

@@ -2,7 +2,7 @@
 import test from 'ava';
 import {
 	SLOT_BITS,
-	createHandleCells,
+	createHandleBuffer,
 	type HandleBuffers,
 	type NewHandle,
 } from '../../../src/overlay/tables/handle-layout.ts';
@@ -10,7 +10,7 @@ import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 
 const createBuffers = (capacity = 64): HandleBuffers => ({
-	handles: createHandleCells(capacity),
+	handles: createHandleBuffer(capacity),
 	texts: createSlabBuffer(4096),
 });
 const createTable = (capacity?: number): HandleTable => new HandleTable(createBuffers(capacity));
@@ -47,9 +47,9 @@ test('a full table leaves the descriptor to the caller', t => {
 
 test('rejects handle numbers that were never issued', t => {
 	const table = createTable();
-	const given = table.open(file(1));
+	const issued = table.open(file(1));
 	// The last value has the issued slot but a different sequence number.
-	const others = [0, 1, 2, 63, 64, 65, 0x7fff_ffff, given ^ (1 << SLOT_BITS)].filter(fh => fh !== given);
+	const others = [0, 1, 2, 63, 64, 65, 0x7fff_ffff, issued ^ (1 << SLOT_BITS)].filter(fh => fh !== issued);
 	for (const fh of others) t.is(table.pin(fh), undefined, String(fh));
 });
 
@@ -57,12 +57,12 @@ test('finds the open files of an inode and the locks of an owner', t => {
 	const table = createTable();
 	const other = table.open(file(1, {nodeid: 100 + 4096}));
 	const lock = table.open(file(2, {kind: 'lock', owner: 0xffff_ffff_ffff_fff0n}));
-	t.is(table.pinOpenOf(100, 'file'), undefined);
+	t.is(table.pinOpenHandle(100, 'file'), undefined);
 	const fh = table.open(file(3));
-	t.is(table.pinOpenOf(100, 'file')?.fh, fh);
-	t.is(table.pinLockOf(100, 0xffff_ffff_ffff_fff0n)?.fh, lock);
-	t.is(table.pinLockOf(100, 0xfff0n), undefined);
-	t.is(table.pinOpenOf(100 + 4096, 'file')?.fh, other);
+	t.is(table.pinOpenHandle(100, 'file')?.fh, fh);
+	t.is(table.pinLockHandle(100, 0xffff_ffff_ffff_fff0n)?.fh, lock);
+	t.is(table.pinLockHandle(100, 0xfff0n), undefined);
+	t.is(table.pinOpenHandle(100 + 4096, 'file')?.fh, other);
 });
 
 test('a rebound handle keeps its number and yields the old descriptor once, after the grace time', t => {

@@ -2,22 +2,22 @@
 import {Worker} from 'node:worker_threads';
 import test from 'ava';
 import fc from 'fast-check';
-import {type Identity, S_IFDIR, S_IFREG} from '../../../src/overlay/tables/identity.ts';
+import {type FileIdentity, S_IFDIR, S_IFREG} from '../../../src/overlay/tables/identity.ts';
 import {
-	createInodeCells,
-	FIRST_NODE,
+	createInodeBuffer,
+	FIRST_NODEID,
 	type InodeBuffers,
-	ROOT_NODE,
+	ROOT_NODEID,
 } from '../../../src/overlay/tables/inode-layout.ts';
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 
 const createBuffers = (capacity = 1024): InodeBuffers => ({
-	nodes: createInodeCells(capacity),
+	nodes: createInodeBuffer(capacity),
 	names: createSlabBuffer(1 << 20),
 });
 const createTable = (capacity?: number): InodeTable => new InodeTable(createBuffers(capacity));
-const file = (ino: number, birth = 0, type = S_IFREG): Identity => ({
+const file = (ino: number, birth = 0, type = S_IFREG): FileIdentity => ({
 	inoLow: ino,
 	inoHigh: -ino,
 	birth,
@@ -27,9 +27,9 @@ const name = (text: string): Buffer => Buffer.from(text, 'latin1');
 
 test('hard links share one inode, which has the latest name', t => {
 	const table = createTable();
-	const a = table.reference(file(1), ROOT_NODE, name('a'));
-	t.is(table.reference(file(1), ROOT_NODE, name('b')), a);
-	t.is(table.placeOf(a)?.name.toString(), 'b');
+	const a = table.reference(file(1), ROOT_NODEID, name('a'));
+	t.is(table.reference(file(1), ROOT_NODEID, name('b')), a);
+	t.is(table.getDentry(a)?.name.toString(), 'b');
 	t.is(table.used, 1);
 	table.forget(a, 1);
 	t.is(table.used, 1);
@@ -40,51 +40,51 @@ test('hard links share one inode, which has the latest name', t => {
 
 test('names are NUL-terminated copies', t => {
 	const table = createTable();
-	const place = table.placeOf(table.reference(file(1), ROOT_NODE, name('\xff\n')))!;
-	t.deepEqual([...place.name], [0xff, 0x0a]);
-	t.is(Buffer.from(place.name.buffer, place.name.byteOffset, 3)[2], 0);
+	const dentry = table.getDentry(table.reference(file(1), ROOT_NODEID, name('\xff\n')))!;
+	t.deepEqual([...dentry.name], [0xff, 0x0a]);
+	t.is(Buffer.from(dentry.name.buffer, dentry.name.byteOffset, 3)[2], 0);
 });
 
 test('a reused node ID gets a new inode generation', t => {
 	const table = createTable();
-	const first = table.reference(file(1), ROOT_NODE, name('a'));
-	const reuse = table.reuseOf(first);
+	const first = table.reference(file(1), ROOT_NODEID, name('a'));
+	const inodeGeneration = table.getInodeGeneration(first);
 	table.forget(first, 1);
-	t.is(table.reference(file(2), ROOT_NODE, name('b')), first);
-	t.not(table.reuseOf(first), reuse);
+	t.is(table.reference(file(2), ROOT_NODEID, name('b')), first);
+	t.not(table.getInodeGeneration(first), inodeGeneration);
 });
 
 test('a reused inode number gets a new node ID', t => {
 	const table = createTable();
-	const old = table.reference(file(1, 111), ROOT_NODE, name('a'));
-	const next = table.reference(file(1, 222), ROOT_NODE, name('a'));
+	const old = table.reference(file(1, 111), ROOT_NODEID, name('a'));
+	const next = table.reference(file(1, 222), ROOT_NODEID, name('a'));
 	t.not(old, next);
-	t.false(table.is(old, file(1, 222)));
-	t.is(table.placeOf(old), undefined);
-	t.not(table.reference(file(1, 222, S_IFDIR), ROOT_NODE, name('a')), next);
-	t.is(table.reference(file(1, 0, S_IFDIR), ROOT_NODE, name('a')), table.find(file(1, 222, S_IFDIR)));
+	t.false(table.isSameFile(old, file(1, 222)));
+	t.is(table.getDentry(old), undefined);
+	t.not(table.reference(file(1, 222, S_IFDIR), ROOT_NODEID, name('a')), next);
+	t.is(table.reference(file(1, 0, S_IFDIR), ROOT_NODEID, name('a')), table.find(file(1, 222, S_IFDIR)));
 });
 
 test('an unlinked file keeps its node ID but frees its inode number', t => {
 	const table = createTable();
-	const nodeid = table.reference(file(1), ROOT_NODE, name('a'));
-	table.unnamed(nodeid, ROOT_NODE, name('a'), true);
-	t.is(table.placeOf(nodeid), undefined);
-	t.true(table.is(nodeid, file(1)));
+	const nodeid = table.reference(file(1), ROOT_NODEID, name('a'));
+	table.recordUnlink(nodeid, ROOT_NODEID, name('a'), true);
+	t.is(table.getDentry(nodeid), undefined);
+	t.true(table.isSameFile(nodeid, file(1)));
 	t.is(table.find(file(1)), 0);
-	t.not(table.reference(file(1), ROOT_NODE, name('a')), nodeid);
+	t.not(table.reference(file(1), ROOT_NODEID, name('a')), nodeid);
 });
 
 test('ignores the removal of a name other than the stored one', t => {
 	const table = createTable();
-	const nodeid = table.reference(file(1), ROOT_NODE, name('a'));
-	table.unnamed(nodeid, ROOT_NODE, name('b'), false);
-	t.is(table.placeOf(nodeid)?.name.toString(), 'a');
+	const nodeid = table.reference(file(1), ROOT_NODEID, name('a'));
+	table.recordUnlink(nodeid, ROOT_NODEID, name('b'), false);
+	t.is(table.getDentry(nodeid)?.name.toString(), 'a');
 });
 
 test('keeps directories alive for their children and reports when they are freed', t => {
 	const table = createTable();
-	const a = table.reference(file(1, 0, S_IFDIR), ROOT_NODE, name('a'));
+	const a = table.reference(file(1, 0, S_IFDIR), ROOT_NODEID, name('a'));
 	const b = table.reference(file(2, 0, S_IFDIR), a, name('b'));
 	const c = table.reference(file(3), b, name('c'));
 	t.deepEqual(table.forget(a, 1), []);
@@ -95,17 +95,17 @@ test('keeps directories alive for their children and reports when they are freed
 
 test('returns 0 when full and recovers after a forget', t => {
 	const table = createTable(128);
-	for (let i = 1; i <= 128 - FIRST_NODE; i++) t.not(table.reference(file(i), ROOT_NODE, name(`${i}`)), 0);
-	t.is(table.reference(file(1000), ROOT_NODE, name('x')), 0);
+	for (let i = 1; i <= 128 - FIRST_NODEID; i++) t.not(table.reference(file(i), ROOT_NODEID, name(`${i}`)), 0);
+	t.is(table.reference(file(1000), ROOT_NODEID, name('x')), 0);
 	table.forget(table.find(file(7)), 1);
-	t.not(table.reference(file(1000), ROOT_NODE, name('x')), 0);
+	t.not(table.reference(file(1000), ROOT_NODEID, name('x')), 0);
 });
 
 test('accepts a forget count of more than 32 bits', t => {
 	const table = createTable();
-	const nodeid = table.reference(file(1), ROOT_NODE, name('a'));
+	const nodeid = table.reference(file(1), ROOT_NODEID, name('a'));
 	table.forget(nodeid, 0);
-	for (let i = 0; i < 3; i++) table.reference(file(1), ROOT_NODE, name('a'));
+	for (let i = 0; i < 3; i++) table.reference(file(1), ROOT_NODEID, name('a'));
 	table.forget(nodeid, 3);
 	t.is(table.used, 1);
 	// More than the lookup count, which only a kernel bug could cause.
@@ -115,7 +115,7 @@ test('accepts a forget count of more than 32 bits', t => {
 
 interface Model {
 	lookups: number;
-	place: string;
+	dentry: string;
 }
 
 test('matches a map model for any sequence of operations', t => {
@@ -128,31 +128,31 @@ test('matches a map model for any sequence of operations', t => {
 		fc.property(fc.array(step, {maxLength: 80, size: 'max'}), steps => {
 			const table = createTable(128);
 			const model = new Map<number, Model>();
-			for (const {what, ino, name: text} of steps) {
+			for (const {what: action, ino, name: text} of steps) {
 				const nodeid = table.find(file(ino));
 				const known = model.get(ino);
 				if ((nodeid !== 0) !== (known !== undefined)) return false;
-				if (what === 'reference') {
-					table.reference(file(ino), ROOT_NODE, name(text));
-					model.set(ino, {lookups: (known?.lookups ?? 0) + 1, place: text});
+				if (action === 'reference') {
+					table.reference(file(ino), ROOT_NODEID, name(text));
+					model.set(ino, {lookups: (known?.lookups ?? 0) + 1, dentry: text});
 				} else if (known !== undefined) {
-					if (what === 'forget') {
+					if (action === 'forget') {
 						table.forget(nodeid, 1);
 						if (--known.lookups === 0) model.delete(ino);
-					} else if (what === 'moved') {
-						table.moved(nodeid, ROOT_NODE, name(text));
-						known.place = text;
-					} else if (what === 'unnamed') {
-						table.unnamed(nodeid, ROOT_NODE, name(text), false);
-						if (known.place === text) known.place = '';
+					} else if (action === 'moved') {
+						table.recordMove(nodeid, ROOT_NODEID, name(text));
+						known.dentry = text;
+					} else if (action === 'unnamed') {
+						table.recordUnlink(nodeid, ROOT_NODEID, name(text), false);
+						if (known.dentry === text) known.dentry = '';
 					} else {
-						table.unnamed(nodeid, ROOT_NODE, name(text), true);
+						table.recordUnlink(nodeid, ROOT_NODEID, name(text), true);
 						table.forget(nodeid, known.lookups);
 						model.delete(ino);
 					}
 				}
 				const after = table.find(file(ino));
-				if (after !== 0 && (table.placeOf(after)?.name.toString() ?? '') !== model.get(ino)?.place)
+				if (after !== 0 && (table.getDentry(after)?.name.toString() ?? '') !== model.get(ino)?.dentry)
 					return false;
 			}
 			return table.used === model.size;
@@ -162,7 +162,7 @@ test('matches a map model for any sequence of operations', t => {
 	t.pass();
 });
 
-const HAMMER = `
+const STRESS_SCRIPT = `
 import {workerData, parentPort} from 'node:worker_threads';
 const {InodeTable} = await import(workerData.module);
 const table = new InodeTable(workerData.buffers);
@@ -174,10 +174,10 @@ for (let i = 0; i < 20000; i++) {
 		const ino = 1 + random(40);
 		const identity = {inoLow: ino, inoHigh: 0, birth: 0, type: 0o100000};
 		const nodeid = table.reference(identity, 1, Buffer.from('name' + random(5)));
-		if (nodeid === 0 || !table.is(nodeid, identity) || table.find(identity) !== nodeid) throw new Error('wrong node ID');
+		if (nodeid === 0 || !table.isSameFile(nodeid, identity) || table.find(identity) !== nodeid) throw new Error('wrong node ID');
 		held.push(nodeid);
 	} else if (held.length > 0) table.forget(held.splice(random(held.length), 1)[0], 1);
-	if (i % 7 === 0 && held.length > 0) table.placeOf(held[0]);
+	if (i % 7 === 0 && held.length > 0) table.getDentry(held[0]);
 }
 for (const nodeid of held) table.forget(nodeid, 1);
 parentPort.postMessage('done');
@@ -189,7 +189,7 @@ test('stays consistent under concurrent threads', async t => {
 	const threads = [1, 2, 3, 4].map(
 		seed =>
 			new Promise<void>((resolve, reject) => {
-				const url = new URL(`data:text/javascript,${encodeURIComponent(HAMMER)}`);
+				const url = new URL(`data:text/javascript,${encodeURIComponent(STRESS_SCRIPT)}`);
 				const worker = new Worker(url, {workerData: {buffers, seed, module}});
 				worker.once('message', () => resolve());
 				worker.once('error', reject);
@@ -199,5 +199,5 @@ test('stays consistent under concurrent threads', async t => {
 	const table = new InodeTable(buffers);
 	t.is(table.used, 0);
 	t.is(table.namesUsed, 0);
-	t.deepEqual([...table.nodes()], [ROOT_NODE]);
+	t.deepEqual([...table.nodeids()], [ROOT_NODEID]);
 });

@@ -1,17 +1,17 @@
 /** The replies to the replay process, and what other clients see of placeholder inodes. */
 import test from 'ava';
 import {type Caller, type Entry, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
-import {type EchoKind, encodeEcho, NO_INO} from '../../../src/inotify/protocol.ts';
+import {type ReplayMode, encodeReplayCommand, NO_INO} from '../../../src/inotify/protocol.ts';
 import {S_IFREG} from '../../../src/overlay/tables/identity.ts';
-import {createInodeCells, ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
+import {createInodeBuffer, ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 import {createToldCells, CachedAttributes} from '../../../src/overlay/caches/memory-opens.ts';
 import {
-	admitEcho,
-	createEchoCells,
-	isEchoingRename,
-	withEcho,
+	registerReplayProcess,
+	createReplayBuffer,
+	isReplayingRename,
+	withReplay,
 } from '../../../src/overlay/stages/inotify-replay.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
@@ -20,41 +20,42 @@ import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
 
 const {EALREADY, ENOENT, ESTALE} = ERRNO;
 const caller = (pid: number): Caller => ({unique: 1n, uid: 0, gid: 0, pid, suppGroup: undefined});
-const [ECHO, WATCHER] = [caller(10), caller(20)];
+const [REPLAYER, WATCHER] = [caller(10), caller(20)];
 const INO = 7;
 
 const setUp = () => {
-	const inodes = new InodeTable({nodes: createInodeCells(256), names: createSlabBuffer(4096)});
+	const inodes = new InodeTable({nodes: createInodeBuffer(256), names: createSlabBuffer(4096)});
 	const identity = {inoLow: INO, inoHigh: 0, birth: 0, type: S_IFREG};
-	const file = inodes.reference(identity, ROOT_NODE, Buffer.from('f'));
-	const told = new CachedAttributes(createToldCells());
+	const file = inodes.reference(identity, ROOT_NODEID, Buffer.from('f'));
+	const cachedAttributes = new CachedAttributes(createToldCells());
 	/** The file is deleted. No other operation may be called for an inode that is not in the table. */
 	const gone: Partial<FilesystemOps> = {lookup: () => -ENOENT, getattr: () => -ESTALE};
-	const cells = createEchoCells();
-	admitEcho(cells, ECHO.pid);
-	const ops = withEcho(gone as FilesystemOps, {
-		cells,
+	const buffer = createReplayBuffer();
+	registerReplayProcess(buffer, REPLAYER.pid);
+	const ops = withReplay(gone as FilesystemOps, {
+		shared: buffer,
 		inodes,
 		inoOf: () => BigInt(INO),
 		freshness: {invalidateAfterLock: () => undefined},
-		told,
+		cachedAttributes,
 	});
 	/** Sends a command as the replay process, then looks up the file. */
-	const find = (kind: EchoKind, ino = NO_INO): Entry => {
-		const word = encodeEcho({kind, isDirectory: false, ino, from: 0});
-		if (ops.lookup(ECHO, ROOT_NODE, cstring(word)) !== -EALREADY) throw new Error('command not acknowledged');
-		return ops.lookup(ECHO, ROOT_NODE, cstring('f')) as Entry;
+	const find = (kind: ReplayMode, ino = NO_INO): Entry => {
+		const command = encodeReplayCommand({kind, isDirectory: false, ino, from: 0});
+		if (ops.lookup(REPLAYER, ROOT_NODEID, cstring(command)) !== -EALREADY)
+			throw new Error('command not acknowledged');
+		return ops.lookup(REPLAYER, ROOT_NODEID, cstring('f')) as Entry;
 	};
-	return {cells, file, find, inodes, ops, told};
+	return {buffer, file, find, inodes, ops, cachedAttributes};
 };
 
 test('preserves the size and timestamps of a removed file for processes that have it open', t => {
-	const {file, find, inodes, told} = setUp();
+	const {file, find, inodes, cachedAttributes} = setUp();
 	const statx = Buffer.alloc(STATX_SIZE);
 	statx.writeBigUInt64LE(5000n, STATX.size);
 	statx.writeBigInt64LE(1234n, STATX.mtimeSec);
 	statx.writeUInt32LE(2, STATX.nlink);
-	told.put(file, inodes.reuseOf(file), statx, 0);
+	cachedAttributes.put(file, inodes.getInodeGeneration(file), statx, 0);
 	const found = find('vanish', INO.toString(16).padStart(16, '0'));
 	t.is(found.nodeid, file);
 	t.is(found.statx.readBigUInt64LE(STATX.size), 5000n);
@@ -78,10 +79,10 @@ test('a placeholder opens as an empty file', t => {
 });
 
 test('only the lookup for a replayed rename skips the wait for the stale dentry', t => {
-	const {cells, find} = setUp();
+	const {buffer, find} = setUp();
 	find('see');
-	t.false(isEchoingRename(cells, ECHO.pid));
+	t.false(isReplayingRename(buffer, REPLAYER.pid));
 	find('place');
-	t.true(isEchoingRename(cells, ECHO.pid));
-	t.false(isEchoingRename(cells, WATCHER.pid));
+	t.true(isReplayingRename(buffer, REPLAYER.pid));
+	t.false(isReplayingRename(buffer, WATCHER.pid));
 });

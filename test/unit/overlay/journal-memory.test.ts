@@ -2,7 +2,7 @@
 import {Worker} from 'node:worker_threads';
 import test from 'ava';
 import {createRingBuffer, JournalRing} from '../../../src/overlay/tables/journal-ring.ts';
-import {createWriteCounts, WriteCounts} from '../../../src/overlay/tables/write-counts.ts';
+import {createWriteCountBuffer, WriteCounts} from '../../../src/overlay/tables/write-counts.ts';
 
 const RING_URL = new URL('../../../src/overlay/tables/journal-ring.js', import.meta.url).href;
 
@@ -31,17 +31,17 @@ test('a full ring counts dropped records and accepts new ones after a release', 
 test('keeps records in memory until they are released', t => {
 	const buffer = createRingBuffer(64);
 	const ring = new JournalRing(buffer);
-	const left = (): string[] => new JournalRing(buffer).drain().map(String);
+	const pending = (): string[] => new JournalRing(buffer).drain().map(String);
 	ring.push(Buffer.from('one'));
 	ring.drain();
 	ring.push(Buffer.from('two'));
-	t.deepEqual(left(), ['one', 'two']);
+	t.deepEqual(pending(), ['one', 'two']);
 	ring.release();
-	t.deepEqual(left(), ['two']);
+	t.deepEqual(pending(), ['two']);
 	t.deepEqual(ring.drain().map(String), ['two']);
 	// Simulate a crash in `release`, which resets the head first.
 	new Int32Array(buffer)[1] = 0;
-	t.deepEqual(left(), []);
+	t.deepEqual(pending(), []);
 });
 
 test('continues the counter from a start value above 2^32', t => {
@@ -51,7 +51,7 @@ test('continues the counter from a start value above 2^32', t => {
 	t.is(ring.counter, 2 ** 41 + 1);
 });
 
-const ASKER = `
+const FLUSH_SCRIPT = `
 import {workerData} from 'node:worker_threads';
 const {JournalRing} = await import(workerData.module);
 const ring = new JournalRing(workerData.buffer);
@@ -63,20 +63,20 @@ test('blocks a thread until its records are written', async t => {
 	const buffer = createRingBuffer(4096);
 	const ring = new JournalRing(buffer);
 	t.false(ring.untilWritten(0), 'there is no journal writer');
-	const question = ring.asked;
-	const worker = new Worker(new URL(`data:text/javascript,${encodeURIComponent(ASKER)}`), {
+	const request = ring.asked;
+	const worker = new Worker(new URL(`data:text/javascript,${encodeURIComponent(FLUSH_SCRIPT)}`), {
 		workerData: {buffer, module: RING_URL},
 	});
 	const ended = new Promise<number>(resolve => worker.once('exit', resolve));
-	await ring.untilAsked(question);
-	ring.written(question);
+	await ring.untilAsked(request);
+	ring.written(request);
 	const asked = ring.asked;
 	t.deepEqual(ring.drain(), [Buffer.from('a record')]);
 	ring.written(asked);
 	t.is(await ended, 0);
 });
 
-const PUSHER = `
+const PUSH_SCRIPT = `
 import {workerData} from 'node:worker_threads';
 const {JournalRing} = await import(workerData.module);
 const ring = new JournalRing(workerData.buffer);
@@ -92,7 +92,7 @@ test('concurrent producers lose, mix and duplicate no records across wraparounds
 	const ring = new JournalRing(buffer);
 	let running = 3;
 	for (let id = 1; id <= 3; id++)
-		new Worker(new URL(`data:text/javascript,${encodeURIComponent(PUSHER)}`), {
+		new Worker(new URL(`data:text/javascript,${encodeURIComponent(PUSH_SCRIPT)}`), {
 			workerData: {buffer, id, module: RING_URL},
 		}).once('exit', () => running--);
 	const counters = new Set<number>();
@@ -112,7 +112,7 @@ test('concurrent producers lose, mix and duplicate no records across wraparounds
 });
 
 test("counts a handle's writes until they are taken", t => {
-	const counts = new WriteCounts(createWriteCounts());
+	const counts = new WriteCounts(createWriteCountBuffer());
 	t.is(counts.take(5), undefined);
 	t.false(counts.add(5, 10, {uid: 4_000_000_000, pid: 7}));
 	t.false(counts.add(5, 2 ** 31, {uid: 0, pid: 8}));
@@ -121,7 +121,7 @@ test("counts a handle's writes until they are taken", t => {
 });
 
 test.serial('attributes writes correctly when another thread takes them concurrently', t => {
-	const counts = new WriteCounts(createWriteCounts());
+	const counts = new WriteCounts(createWriteCountBuffer());
 	const [before, one] = [
 		{uid: 1, pid: 1},
 		{uid: 2, pid: 2},

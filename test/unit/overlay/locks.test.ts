@@ -5,19 +5,19 @@ import {type AddressInfo, createConnection, createServer, type Socket} from 'nod
 import {tmpdir} from 'node:os';
 import path from 'node:path';
 import test from 'ava';
-import {type BindingParts, Bindings} from '../../../src/overlay/reopen-handles.ts';
+import {type HandleReopenerParts, HandleReopener} from '../../../src/overlay/reopen-handles.ts';
 import {
 	BrickConnections,
-	createConnectionCells,
-	isKept,
+	createConnectionBuffer,
+	hasLockQuorum,
 } from '../../../src/overlay/locks/brick-connections.ts';
 import {ClientSockets} from '../../../src/gluster/client-sockets.ts';
-import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
+import {createHandleBuffer} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
 import {HeldLocks} from '../../../src/overlay/tables/held-locks.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
-import {LockKeeper, type LockKeeperParts} from '../../../src/overlay/generations/lock-reclaim.ts';
-import {letGo, type Locked, moveLocks, takeLocks} from '../../../src/overlay/locks/take-locks.ts';
+import {LockReclaimer, type LockReclaimerParts} from '../../../src/overlay/generations/lock-reclaim.ts';
+import {releaseLocks, type LockSet, moveLocks, acquireLocks} from '../../../src/overlay/locks/take-locks.ts';
 import {close, O, openat} from '../../../src/posix/files.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
@@ -27,25 +27,25 @@ test('identifies each established connection by its socket inode', async t => {
 	const server = createServer().listen(0, '127.0.0.1');
 	await once(server, 'listening');
 	const sockets = new ClientSockets();
-	const before = sockets.of(process.pid)!;
+	const before = sockets.listConnected(process.pid)!;
 	const connect = async (): Promise<Socket> => {
 		const socket = createConnection((server.address() as AddressInfo).port, '127.0.0.1');
 		await Promise.all([once(socket, 'connect'), once(server, 'connection')]);
 		return socket;
 	};
 	const first = await connect();
-	const withFirst = sockets.of(process.pid)!;
+	const withFirst = sockets.listConnected(process.pid)!;
 	// This process owns both ends.
 	t.is(withFirst.length, before.length + 2);
-	t.deepEqual(sockets.of(process.pid), withFirst);
+	t.deepEqual(sockets.listConnected(process.pid), withFirst);
 	first.destroy();
 	await once(first, 'close');
 	const second = await connect();
 	const isNew = (inode: number): boolean => !withFirst.includes(inode);
-	t.true(sockets.of(process.pid)!.some(isNew));
+	t.true(sockets.listConnected(process.pid)!.some(isNew));
 	second.destroy();
 	server.close();
-	t.is(sockets.of(2 ** 30), undefined);
+	t.is(sockets.listConnected(2 ** 30), undefined);
 });
 
 test('loses lock quorum when a holding brick restarts and another was never reached', t => {
@@ -61,39 +61,44 @@ test('loses lock quorum when a holding brick restarts and another was never reac
 	const fd = openat(AT_FDCWD, cstring(directory), O.PATH | O.CLOEXEC);
 	let sockets = [11, 12];
 	const connections = new BrickConnections(
-		createConnectionCells(),
-		{clientOf: generation => (generation === 1 ? 77 : undefined)},
+		createConnectionBuffer(),
+		{getClientPid: generation => (generation === 1 ? 77 : undefined)},
 		{inDirectory: (_nodeid, _generation, use) => use(fd)},
-		{of: () => sockets},
+		{listConnected: () => sockets},
 	);
-	const since = connections.look(1);
-	t.deepEqual(connections.standing(1, since), {isKept: true, isMajority: true, areBack: true, areAll: false});
-	t.is(connections.look(1), since);
+	const since = connections.poll(1);
+	t.deepEqual(connections.getLockQuorum(1, since), {
+		hasLockQuorum: true,
+		isMajority: true,
+		allReady: true,
+		allUp: false,
+	});
+	t.is(connections.poll(1), since);
 	sockets = [11];
-	t.is(connections.look(1), since, 'no brick has reconnected');
+	t.is(connections.poll(1), since, 'no brick has reconnected');
 	sockets = [11, 13];
-	t.true(connections.look(1) > since);
-	t.deepEqual(connections.standing(1, since), {
-		isKept: false,
+	t.true(connections.poll(1) > since);
+	t.deepEqual(connections.getLockQuorum(1, since), {
+		hasLockQuorum: false,
 		isMajority: false,
-		areBack: true,
-		areAll: false,
+		allReady: true,
+		allUp: false,
 	});
 	up(0, 1, 0);
-	t.false(connections.standing(1, since)!.areBack, 'the brick is not up yet');
-	t.true(connections.look(2) < 0);
-	t.is(connections.standing(2, since), undefined);
+	t.false(connections.getLockQuorum(1, since)!.allReady, 'the brick is not up yet');
+	t.true(connections.poll(2) < 0);
+	t.is(connections.getLockQuorum(2, since), undefined);
 	close(fd);
 	rmSync(directory, {recursive: true});
 });
 
 test('has lock quorum while the holding bricks exclude every other quorum', t => {
-	const kept = (bricks: number): boolean[] =>
-		Array.from({length: bricks + 1}, (_, known) => isKept(known, bricks));
-	t.deepEqual(kept(1), [false, true]);
-	t.deepEqual(kept(2), [false, true, true]);
-	t.deepEqual(kept(3), [false, false, true, true]);
-	t.deepEqual(kept(4), [false, false, false, true, true]);
+	const quorumByHolders = (bricks: number): boolean[] =>
+		Array.from({length: bricks + 1}, (_, known) => hasLockQuorum(known, bricks));
+	t.deepEqual(quorumByHolders(1), [false, true]);
+	t.deepEqual(quorumByHolders(2), [false, true, true]);
+	t.deepEqual(quorumByHolders(3), [false, false, true, true]);
+	t.deepEqual(quorumByHolders(4), [false, false, false, true, true]);
 });
 
 test('a lock survives a remount only while a quorum of its original connections is open', t => {
@@ -112,13 +117,13 @@ test('a lock survives a remount only while a quorum of its original connections 
 		[102, [21, 22, 23]],
 	]);
 	const connections = new BrickConnections(
-		createConnectionCells(),
-		{clientOf: generation => 100 + generation},
+		createConnectionBuffer(),
+		{getClientPid: generation => 100 + generation},
 		{inDirectory: (_nodeid, _generation, use) => use(fd)},
-		{of: client => socketsByClient.get(client)},
+		{listConnected: client => socketsByClient.get(client)},
 	);
-	const epoch = connections.look(1);
-	connections.look(2);
+	const epoch = connections.poll(1);
+	connections.poll(2);
 	const survivesWith = (...sockets: number[]): boolean => {
 		socketsByClient.set(101, sockets);
 		return connections.previousMountHeldLock(1, 2, epoch);
@@ -132,7 +137,7 @@ test('a lock survives a remount only while a quorum of its original connections 
 });
 
 const RANGE = {start: 10n, end: 19n, pid: 1};
-const LOCKED: Readonly<Record<string, Locked>> = {
+const LOCKED: Readonly<Record<string, LockSet>> = {
 	flock: {flock: LOCK.EX, ranges: []},
 	'shared flock': {flock: LOCK.SH, ranges: []},
 	range: {flock: 0, ranges: [{...RANGE, type: F.WRLCK}]},
@@ -148,120 +153,128 @@ for (const [kind, locked] of Object.entries(LOCKED))
 			flock: locked.flock && LOCK.EX,
 			ranges: locked.ranges.map(r => ({...r, type: F.WRLCK})),
 		};
-		t.is(takeLocks(old!, locked), 0);
-		const areHeldBack = (): number => 1;
-		const maybeNot = (): number => 0;
-		const uninterrupted = (): boolean => true;		t.is(moveLocks(old!, next!, locked, maybeNot, uninterrupted), 1, 'the old descriptor held it throughout');
-		t.true(takeLocks(other!, exclusive) < 0, 'the new descriptor holds it');
-		t.true(takeLocks(old!, exclusive) < 0, 'the old descriptor does not');
-		close(next!);
-		t.is(moveLocks(old!, other!, locked, maybeNot, uninterrupted), 0, 'the lock had been dropped');
+		t.is(acquireLocks(old!, locked), 0);
+		const isProtected = (): number => 1;
+		const isUnprotected = (): number => 0;
+		const uninterrupted = (): boolean => true;
 		t.is(
-			moveLocks(old!, other!, locked, areHeldBack, uninterrupted),
+			moveLocks(old!, next!, locked, isUnprotected, uninterrupted),
+			1,
+			'the old descriptor held it throughout',
+		);
+		t.true(acquireLocks(other!, exclusive) < 0, 'the new descriptor holds it');
+		t.true(acquireLocks(old!, exclusive) < 0, 'the old descriptor does not');
+		close(next!);
+		t.is(moveLocks(old!, other!, locked, isUnprotected, uninterrupted), 0, 'the lock had been dropped');
+		t.is(
+			moveLocks(old!, other!, locked, isProtected, uninterrupted),
 			1,
 			'the lock had been dropped, but the grace period protected it',
 		);
 		close(other!);
-		const [rival, late] = [4, 5].map(() => openat(AT_FDCWD, cstring(file), O.RDWR | O.CLOEXEC));
-		t.is(takeLocks(rival!, exclusive), 0);
-		t.is(moveLocks(old!, late!, locked, areHeldBack, uninterrupted), 0);
-		letGo(rival!, exclusive);
-		t.is(takeLocks(old!, locked), 0);
+		const [contender, late] = [4, 5].map(() => openat(AT_FDCWD, cstring(file), O.RDWR | O.CLOEXEC));
+		t.is(acquireLocks(contender!, exclusive), 0);
+		t.is(moveLocks(old!, late!, locked, isProtected, uninterrupted), 0);
+		releaseLocks(contender!, exclusive);
+		t.is(acquireLocks(old!, locked), 0);
 		t.is(
-			moveLocks(old!, late!, locked, maybeNot, () => false),
+			moveLocks(old!, late!, locked, isUnprotected, () => false),
 			0,
 			'the old mount has reconnected',
 		);
-		for (const fd of [old!, rival!, late!]) close(fd);
+		for (const fd of [old!, contender!, late!]) close(fd);
 		rmSync(directory, {recursive: true});
 	});
 
 test('reports a lost lock once, and clears it on unlock or handle reuse', t => {
-	const buffers = {handles: createHandleCells(8), texts: createSlabBuffer(4096)};
+	const buffers = {handles: createHandleBuffer(8), texts: createSlabBuffer(4096)};
 	const [table, held] = [new HandleTable(buffers), new HeldLocks(buffers)];
 	const open = (): number => table.open({kind: 'file', nodeid: 1, fd: 7, generation: 1, flags: 2});
 	const fh = open();
 	t.deepEqual(held.holders(), []);
-	t.true(held.added());
+	t.true(held.startMonitoring());
 	held.setFlock(fh, LOCK.EX);
-	held.had(fh, 3);
-	held.had(fh, 5);
-	t.is(held.sinceOf(fh), 3, 'the earliest epoch is kept');
+	held.markAcquired(fh, 3);
+	held.markAcquired(fh, 5);
+	t.is(held.lockEpoch(fh), 3, 'the earliest epoch is kept');
 	t.deepEqual(held.holders(), [fh]);
-	t.true(held.watched);
-	t.false(held.added());
-	held.lose(fh);
+	t.true(held.mayHaveLocks);
+	t.false(held.startMonitoring());
+	held.markLost(fh);
 	t.true(held.isLost(fh));
-	t.deepEqual([held.isNews(fh), held.isNews(fh)], [true, false]);
-	held.known(fh, 7);
-	held.letGo(fh);
+	t.deepEqual([held.markLossReported(fh), held.markLossReported(fh)], [true, false]);
+	held.markHeld(fh, 7);
+	held.markReleased(fh);
 	t.true(held.isLost(fh), 'stays lost while the flock is held');
 	held.setFlock(fh, 0);
-	held.letGo(fh);
+	held.markReleased(fh);
 	t.false(held.isLost(fh));
 	table.close(fh);
 	const next = open();
-	held.lose(fh);
+	held.markLost(fh);
 	t.false(held.isLost(next));
 });
 
 test('a full reclaim is incomplete while a brick is disconnected', t => {
-	let areAll = false;
+	let allUp = false;
 	// Cast: only these parts decide whether the reclaim is complete.
-	const keeper = new LockKeeper({
+	const reclaimer = new LockReclaimer({
 		generation: 1,
 		held: {holders: () => [1]},
-		bindings: {withHandle: () => 1},
-		connections: {lookedLately: () => 1, standing: () => ({isKept: true, areBack: true, areAll})},
+		reopener: {withHandle: () => 1},
+		connections: {pollCached: () => 1, getLockQuorum: () => ({hasLockQuorum: true, allReady: true, allUp})},
 		onLost: () => undefined,
-	} as unknown as LockKeeperParts);
-	t.deepEqual([keeper.turn(), keeper.turn(true)], [true, false]);
-	areAll = true;
-	t.true(keeper.turn(true));
+	} as unknown as LockReclaimerParts);
+	t.deepEqual([reclaimer.reclaim(), reclaimer.reclaim(true)], [true, false]);
+	allUp = true;
+	t.true(reclaimer.reclaim(true));
 });
 
 test('a reclaim is incomplete while a lock gets a transient error', t => {
-	let answer = 1;
-	let takenAgain = 0;
+	let reply = 1;
+	let reacquired = 0;
 	// Cast: only these parts decide whether the reclaim is complete.
-	const keeper = new LockKeeper({
+	const reclaimer = new LockReclaimer({
 		generation: 1,
 		held: {holders: () => [1]},
-		bindings: {withHandle: () => answer, withAny: () => (takenAgain++, 0)},
-		connections: {lookedLately: () => 1, standing: () => ({isKept: true, areBack: true, areAll: true})},
+		reopener: {withHandle: () => reply, withHandleUnchecked: () => (reacquired++, 0)},
+		connections: {
+			pollCached: () => 1,
+			getLockQuorum: () => ({hasLockQuorum: true, allReady: true, allUp: true}),
+		},
 		onLost: () => undefined,
-	} as unknown as LockKeeperParts);
-	const turn = (result: number): boolean => {
-		answer = result;
-		return keeper.turn(true);
+	} as unknown as LockReclaimerParts);
+	const reclaim = (result: number): boolean => {
+		reply = result;
+		return reclaimer.reclaim(true);
 	};
-	t.deepEqual([1, 0].map(turn), [true, false]);
-	t.deepEqual([-ERRNO.ENOTCONN, -ERRNO.EIO].map(turn), [false, false]);
+	t.deepEqual([1, 0].map(reclaim), [true, false]);
+	t.deepEqual([-ERRNO.ENOTCONN, -ERRNO.EIO].map(reclaim), [false, false]);
 	t.deepEqual(
-		[-ERRNO.EBADF, -ERRNO.EBADFD, -ERRNO.ESTALE].map(turn),
+		[-ERRNO.EBADF, -ERRNO.EBADFD, -ERRNO.ESTALE].map(reclaim),
 		[true, true, true],
 		'released, lost, removed',
 	);
-	t.true(turn(-ERRNO.EBADFD));
-	t.is(takenAgain, 1, 'a lost lock is reacquired once per connection epoch');
+	t.true(reclaim(-ERRNO.EBADFD));
+	t.is(reacquired, 1, 'a lost lock is reacquired once per connection epoch');
 });
 
 test('retries a locked file that a server has not reopened yet', t => {
-	let answer = 0;
+	let reply = 0;
 	const handle = {fh: 1, fd: 5, generation: 1, kind: 'directory'};
 	// Cast: reopening a handle needs no other part.
 	const parts = {
 		handles: {pin: () => handle, unpin: () => -1, rebind: () => true},
-		nodes: {open: () => answer, openAgain: () => answer},
-	} as unknown as BindingParts;
-	const bindings = new Bindings(parts);
+		resolver: {open: () => reply, openOrSearch: () => reply},
+	} as unknown as HandleReopenerParts;
+	const reopener = new HandleReopener(parts);
 	const isBound = (result: number): boolean => {
-		answer = result;
-		return bindings.bindAll([1], 2, {check: false});
+		reply = result;
+		return reopener.reopenAll([1], 2, {check: false});
 	};
 	t.false(isBound(-ERRNO.EBADFD));
 	t.is(
-		bindings.withAny(1, 2, () => 0),
+		reopener.withHandleUnchecked(1, 2, () => 0),
 		-ERRNO.ENOTCONN,
 		'EBADFD would signal a lost lock',
 	);
@@ -274,45 +287,45 @@ test('with two servers, gives up and releases a lock after a permanent conflict'
 	const directory = mkdtempSync(path.join(tmpdir(), 'locks-'));
 	const file = path.join(directory, 'file');
 	writeFileSync(file, '');
-	const [mine, rival] = [1, 2].map(() => openat(AT_FDCWD, cstring(file), O.RDWR | O.CLOEXEC));
+	const [mine, contender] = [1, 2].map(() => openat(AT_FDCWD, cstring(file), O.RDWR | O.CLOEXEC));
 	const handle = {fh: 1, fd: mine!, kind: 'file'};
 	/** Returns how often the lock is marked lost if a contender holds it for `contendedMs`. */
-	const lostAfter = (rivalMs: number, isMajority: boolean): number => {
+	const lostAfter = (contendedMs: number, isMajority: boolean): number => {
 		let lost = 0;
 		let nowMs = 0;
-		const keeper = new LockKeeper({
+		const reclaimer = new LockReclaimer({
 			generation: 1,
 			held: {
 				holders: () => [1],
 				exclusively: (_fh: number, run: () => unknown) => run(),
 				isOpen: () => true,
-				sinceOf: () => 1,
+				lockEpoch: () => 1,
 			},
-			bindings: {
+			reopener: {
 				withHandle: (_fh: number, _generation: number, use: (found: typeof handle) => unknown) => use(handle),
-				lockedThrough: () => ({flock: LOCK.EX, ranges: []}),
-				known: () => undefined,
-				lose: () => lost++,
+				getLocks: () => ({flock: LOCK.EX, ranges: []}),
+				markHeld: () => undefined,
+				markLost: () => lost++,
 			},
 			connections: {
-				lookedLately: () => 2,
-				standing: () => ({isKept: true, isMajority, areBack: true, areAll: true}),
+				pollCached: () => 2,
+				getLockQuorum: () => ({hasLockQuorum: true, isMajority, allReady: true, allUp: true}),
 			},
 			onLost: () => undefined,
 			now: () => nowMs,
 			// Cast: only these parts are needed to reacquire a lock.
-		} as unknown as LockKeeperParts);
-		takeLocks(rival!, {flock: LOCK.EX, ranges: []});
+		} as unknown as LockReclaimerParts);
+		acquireLocks(contender!, {flock: LOCK.EX, ranges: []});
 		for (; nowMs < 15_000 && lost === 0; nowMs += 50) {
-			if (nowMs >= rivalMs) letGo(rival!, {flock: LOCK.EX, ranges: []});
-			keeper.turn(true);
+			if (nowMs >= contendedMs) releaseLocks(contender!, {flock: LOCK.EX, ranges: []});
+			reclaimer.reclaim(true);
 		}
-		for (const fd of [mine!, rival!]) letGo(fd, {flock: LOCK.EX, ranges: []});
+		for (const fd of [mine!, contender!]) releaseLocks(fd, {flock: LOCK.EX, ranges: []});
 		return lost;
 	};
 	t.is(lostAfter(60_000, false), 1);
 	t.is(lostAfter(60_000, true), 0, 'a majority of bricks holds the lock');
 	t.is(lostAfter(3000, false), 0, 'a brief conflict with try-locks');
-	for (const fd of [mine!, rival!]) close(fd);
+	for (const fd of [mine!, contender!]) close(fd);
 	rmSync(directory, {recursive: true});
 });

@@ -2,17 +2,17 @@
 import test from 'ava';
 import {type CurrentRoot} from '../../../src/overlay/tables/current-root.ts';
 import {createFreshnessCells, Freshness} from '../../../src/overlay/caches/freshness.ts';
-import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
+import {createHandleBuffer} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
 import {S_IFREG} from '../../../src/overlay/tables/identity.ts';
-import {createInodeCells, ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
+import {createInodeBuffer, ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
 import {KeptPages} from '../../../src/overlay/caches/kept-pages.ts';
 import {LateOpens} from '../../../src/overlay/caches/late-opens.ts';
 import {createToldCells, MemoryOpens, CachedAttributes} from '../../../src/overlay/caches/memory-opens.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 import {attributeOperations} from '../../../src/overlay/passthrough/attributes.ts';
-import {type Context} from '../../../src/overlay/context.ts';
+import {type ThreadContext} from '../../../src/overlay/context.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
 import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
@@ -27,9 +27,9 @@ const attributes = (size: number): Buffer => {
 
 const setUp = ({shared = true} = {}) => {
 	const clock = {ms: 1000};
-	const nodes = createInodeCells(256);
+	const nodes = createInodeBuffer(256);
 	const inodes = new InodeTable({nodes, names: createSlabBuffer(4096)});
-	const buffers = {handles: createHandleCells(16), texts: createSlabBuffer(4096)};
+	const buffers = {handles: createHandleBuffer(16), texts: createSlabBuffer(4096)};
 	const parts = {isShared: () => shared, nodes: () => [], drop: () => true};
 	const freshness = new Freshness(createFreshnessCells(), parts, () => clock.ms | 0);
 	const [handles, kept, lateOpens] = [new HandleTable(buffers), new KeptPages(nodes), new LateOpens(buffers)];
@@ -44,7 +44,7 @@ const setUp = ({shared = true} = {}) => {
 	const opens = new MemoryOpens(all);
 	const file = inodes.reference(
 		{inoLow: 7, inoHigh: 0, birth: 0, type: S_IFREG},
-		ROOT_NODE,
+		ROOT_NODEID,
 		Buffer.from('f'),
 	);
 	const scratch = Buffer.alloc(STATX_SIZE);
@@ -131,7 +131,7 @@ test('who has a file open that is gone hears what it was last', t => {
 	scratch.fill(0);
 	t.true(opens.lastSeen(file, fh, scratch));
 	t.is(scratch.readBigUInt64LE(STATX.size), 5n);
-	t.is(handles.pinOpenOf(file, 'file'), undefined);
+	t.is(handles.pinOpenHandle(file, 'file'), undefined);
 	handles.close(fh);
 	t.false(opens.lastSeen(file, fh, scratch));
 });
@@ -141,11 +141,11 @@ test('the kernel may not cache the last attributes of a file that another node h
 	read();
 	const ctx = {
 		guard: {read: () => -ERRNO.ESTALE},
-		inodes: {typeOf: () => S_IFREG},
+		inodes: {getType: () => S_IFREG},
 		memoryOpens: opens,
 		statx: scratch,
 		times: {attrTimeoutMs: KEPT_MS},
-	} as unknown as Context; // GETATTR uses no other part of the overlay when the backing no longer has the file.
+	} as unknown as ThreadContext; // GETATTR uses no other part of the overlay when the backing no longer has the file.
 	const caller = {unique: 1n, uid: 0, gid: 0, pid: 1, suppGroup: undefined};
 	t.deepEqual(attributeOperations(ctx).getattr(caller, file, open()), {statx: scratch, attrTimeoutMs: 0});
 });

@@ -4,7 +4,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
 import {type Caller} from '../../../src/fuse/filesystem.ts';
-import {type Context} from '../../../src/overlay/context.ts';
+import {type ThreadContext} from '../../../src/overlay/context.ts';
 import {dataOperations} from '../../../src/overlay/passthrough/data.ts';
 
 const CALLER: Caller = {unique: 0n, uid: 0, gid: 0, pid: 0, suppGroup: undefined};
@@ -20,13 +20,13 @@ test('copies a large file in parts small enough to meet the deadline', t => {
 	fs.writeSync(source!, 'end', size - 3);
 	// Cast: copying needs no other part of the overlay.
 	const ctx = {
-		guard: {isRepeated: () => false, mutate: (run: (generation: number) => number) => run(1)},
-		bindings: {
+		guard: {isResent: () => false, mutate: (run: (generation: number) => number) => run(1)},
+		reopener: {
 			withHandle: (fd: number, _generation: number, use: (handle: {fd: number}) => number) => use({fd}),
 		},
-		kept: {forget: () => undefined, isAhead: () => false},
+		pageCache: {forget: () => undefined, isAhead: () => false},
 		lateOpens: {of: () => []},
-	} as unknown as Context;
+	} as unknown as ThreadContext;
 	const {copyFileRange} = dataOperations(ctx);
 	let largest = 0;
 	for (let at = 0; at < size;) {

@@ -3,28 +3,28 @@ import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {type Caller, type DirSink} from '../../../src/fuse/filesystem.ts';
-import {type BindingParts, Bindings} from '../../../src/overlay/reopen-handles.ts';
+import {type HandleReopenerParts, HandleReopener} from '../../../src/overlay/reopen-handles.ts';
 import {createListingCells, Listings} from '../../../src/overlay/caches/listings.ts';
-import {type Context} from '../../../src/overlay/context.ts';
-import {copyGeneration, copyOf} from '../../../src/overlay/tables/current-root.ts';
-import {copyOperations} from '../../../src/overlay/stages/mirror-reads.ts';
-import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
+import {type ThreadContext} from '../../../src/overlay/context.ts';
+import {mirrorGeneration, mirrorSerial} from '../../../src/overlay/tables/current-root.ts';
+import {mirrorOperations} from '../../../src/overlay/stages/mirror-reads.ts';
+import {createHandleBuffer} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
 import {HeldLocks} from '../../../src/overlay/tables/held-locks.ts';
-import {ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
+import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {directoryOperations} from '../../../src/overlay/passthrough/directories.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O, openat} from '../../../src/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
-import {DIRENT64, nameLengthOf} from '../../../src/posix/names.ts';
+import {DIRENT64, readNameLength} from '../../../src/posix/names.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
-import {ScratchCopy} from '../../support/scratch-copy.ts';
+import {ScratchMirror} from '../../support/scratch-mirror.ts';
 
 const caller = {} as Caller;
 const NAMES = Array.from({length: 40}, (_, i) => `f${i}`);
-const WHOLE = ['.', '..', ...NAMES].sort();
-const COPY = copyGeneration(1);
+const ALL_NAMES = ['.', '..', ...NAMES].sort();
+const MIRROR = mirrorGeneration(1);
 
 /** Creates a mirror and two tmpfs directories that list the same files in different orders. */
 const setUp = async (t: ExecutionContext) => {
@@ -34,29 +34,29 @@ const setUp = async (t: ExecutionContext) => {
 		for (const name of names) writeFileSync(path.join(directory, name), '');
 		return directory;
 	});
-	const buffers = {handles: createHandleCells(256), texts: createSlabBuffer(1 << 20)};
+	const buffers = {handles: createHandleBuffer(256), texts: createSlabBuffer(1 << 20)};
 	const [handles, held] = [new HandleTable(buffers), new HeldLocks(buffers)];
 	const root = {generation: 1};
 	const openIn = (generation: number): number =>
 		openat(AT_FDCWD, cstring(mounts[generation - 1]!), O.RDONLY | O.CLOEXEC);
 	const parts = {
 		...{handles, held, root},
-		nodes: {openAgain: (_nodeid: number, generation: number) => openIn(generation)},
+		resolver: {openOrSearch: (_nodeid: number, generation: number) => openIn(generation)},
 		guard: {read: (run: (generation: number) => unknown) => run(root.generation)},
 		listings: new Listings(createListingCells()),
 		freshness: {isShared: false},
-		kept: {forget: () => undefined},
+		pageCache: {forget: () => undefined},
 		statx: Buffer.alloc(STATX_SIZE),
 	};
 	// Casts: listings use no other part of the overlay.
-	const bindings = new Bindings(parts as unknown as BindingParts);
-	const ctx = {...parts, bindings} as unknown as Context;
-	const copied = new ScratchCopy(t);
-	for (const name of NAMES) copied.write(name, '');
-	await copied.scan();
+	const reopener = new HandleReopener(parts as unknown as HandleReopenerParts);
+	const ctx = {...parts, reopener} as unknown as ThreadContext;
+	const scratchMirror = new ScratchMirror(t);
+	for (const name of NAMES) scratchMirror.write(name, '');
+	await scratchMirror.scan();
 	const mount = directoryOperations(ctx);
-	const copy = copyOperations(ctx, copied.view);
-	const fh = handles.open({kind: 'directory', nodeid: ROOT_NODE, fd: openIn(1), generation: 1, flags: 0});
+	const mirror = mirrorOperations(ctx, scratchMirror.view);
+	const fh = handles.open({kind: 'directory', nodeid: ROOT_NODEID, fd: openIn(1), generation: 1, flags: 0});
 	/** Returns up to `max` names and the next offset, or a negative errno. */
 	const list = (from: bigint, max: number, thread = mount): {names: string[]; next: bigint} | number => {
 		const names: string[] = [];
@@ -70,12 +70,12 @@ const setUp = async (t: ExecutionContext) => {
 			add: (name, _ino, _type, cookie) => add(name.toString(), cookie),
 			addRecord: (records, _words, at) => {
 				const start = at + DIRENT64.name;
-				const name = records.toString('latin1', start, start + nameLengthOf(records, at));
+				const name = records.toString('latin1', start, start + readNameLength(records, at));
 				return add(name, records.readBigInt64LE(at + DIRENT64.offset));
 			},
 		};
-		const ops = copyOf(root.generation) === 0 ? thread : copy;
-		const result = ops.readdir(caller, ROOT_NODE, fh, from, sink, false);
+		const ops = mirrorSerial(root.generation) === 0 ? thread : mirror;
+		const result = ops.readdir(caller, ROOT_NODEID, fh, from, sink, false);
 		return result < 0 ? result : {names, next};
 	};
 	/** Lists the whole directory, switching to the next of these generations after each part. */
@@ -84,11 +84,11 @@ const setUp = async (t: ExecutionContext) => {
 		let next = 0n;
 		for (let part = 0; ; part++) {
 			root.generation = generations[Math.min(part, generations.length - 1)]!;
-			const got = list(next, max);
-			if (typeof got === 'number') throw new Error(`errno ${got}`);
-			if (got.names.length === 0 && part >= generations.length) return all.sort();
-			all.push(...got.names);
-			({next} = got);
+			const page = list(next, max);
+			if (typeof page === 'number') throw new Error(`errno ${page}`);
+			if (page.names.length === 0 && part >= generations.length) return all.sort();
+			all.push(...page.names);
+			({next} = page);
 		}
 	};
 	return {root, list, listIn, directory: mounts[0]!, otherThread: directoryOperations(ctx)};
@@ -98,13 +98,14 @@ for (const [where, generations] of Object.entries({
 	'on one mount': [1],
 	'to another mount': [1, 2],
 	'to another mount after several parts': [1, 1, 1, 2],
-	'to the mirror': [1, 1, COPY],
-	'to the mirror and back': [1, COPY, COPY, 1],
-	'across many switches': [1, 2, COPY, 2, 2, 1, COPY, 2],
+	'to the mirror': [1, 1, MIRROR],
+	'to the mirror and back': [1, MIRROR, MIRROR, 1],
+	'across many switches': [1, 2, MIRROR, 2, 2, 1, MIRROR, 2],
 }))
 	test(`lists each name exactly once: ${where}`, async t => {
 		const {listIn} = await setUp(t);
-		for (const max of [1, 3, 7, 42, 100]) t.deepEqual(listIn(generations, max), WHOLE, `${max} at a time`);
+		for (const max of [1, 3, 7, 42, 100])
+			t.deepEqual(listIn(generations, max), ALL_NAMES, `${max} at a time`);
 	});
 
 test('resumes a listing from an earlier offset, and fails for an unknown offset', async t => {
@@ -114,7 +115,7 @@ test('resumes a listing from an earlier offset, and fails for an unknown offset'
 	if (typeof first === 'number' || typeof second === 'number') throw new Error('no names');
 	root.generation = 2;
 	const rest = list(first.next, 100);
-	t.deepEqual(typeof rest === 'number' ? rest : [...first.names, ...rest.names].sort(), WHOLE);
+	t.deepEqual(typeof rest === 'number' ? rest : [...first.names, ...rest.names].sort(), ALL_NAMES);
 	root.generation = 1;
 	t.is(list(4711n, 5), -ERRNO.ESTALE);
 });
@@ -125,5 +126,5 @@ test("a restarted listing ignores another thread's read-ahead", async t => {
 	for (const name of NAMES.slice(10, 20)) rmSync(path.join(directory, name));
 	const first = list(0n, 3, otherThread);
 	const rest = typeof first === 'number' ? first : list(first.next, 100);
-	t.is(typeof rest === 'number' ? rest : rest.names.length, WHOLE.length - 10 - 3);
+	t.is(typeof rest === 'number' ? rest : rest.names.length, ALL_NAMES.length - 10 - 3);
 });

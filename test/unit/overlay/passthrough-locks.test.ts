@@ -6,11 +6,11 @@ import {tmpdir} from 'node:os';
 import path from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {type Caller, type LockRequest} from '../../../src/fuse/filesystem.ts';
-import {type BindingParts, Bindings} from '../../../src/overlay/reopen-handles.ts';
-import {type Context} from '../../../src/overlay/context.ts';
-import {copyOperations} from '../../../src/overlay/stages/mirror-reads.ts';
-import {CopyView} from '../../../src/mirror/reader.ts';
-import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
+import {type HandleReopenerParts, HandleReopener} from '../../../src/overlay/reopen-handles.ts';
+import {type ThreadContext} from '../../../src/overlay/context.ts';
+import {mirrorOperations} from '../../../src/overlay/stages/mirror-reads.ts';
+import {MirrorReader} from '../../../src/mirror/reader.ts';
+import {createHandleBuffer} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
 import {HeldLocks} from '../../../src/overlay/tables/held-locks.ts';
 import {listLocks} from '../../../src/overlay/locks/list-locks.ts';
@@ -23,7 +23,7 @@ import {close, O, openat} from '../../../src/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
 import {F, LOCK, ofdGetLock} from '../../../src/posix/locks.ts';
 
-const NODE = 70;
+const NODEID = 70;
 const GENERATION = 1;
 const caller = {} as Caller;
 
@@ -32,36 +32,36 @@ const setUp = (t: ExecutionContext) => {
 	const file = path.join(directory, 'file');
 	writeFileSync(file, '');
 	const openFile = (): number => openat(AT_FDCWD, cstring(file), O.RDWR | O.CLOEXEC);
-	const rival = openFile();
+	const contender = openFile();
 	t.teardown(() => {
-		close(rival);
+		close(contender);
 		rmSync(directory, {recursive: true});
 	});
-	const buffers = {handles: createHandleCells(16), texts: createSlabBuffer(4096)};
+	const buffers = {handles: createHandleBuffer(16), texts: createSlabBuffer(4096)};
 	const [handles, held] = [new HandleTable(buffers), new HeldLocks(buffers)];
 	/** Actions of another thread, run while this one opens the file for its locks. */
 	const meanwhile: (() => void)[] = [];
-	const nodes = {
+	const resolver = {
 		open: () => {
 			meanwhile.pop()?.();
 			return openFile();
 		},
 	};
-	const standing = {isKept: true, areBack: true, areAll: true};
-	const connections = {look: () => 5, lookedLately: () => 5, standing: () => standing};
+	const quorum = {hasLockQuorum: true, allReady: true, allUp: true};
+	const connections = {poll: () => 5, pollCached: () => 5, getLockQuorum: () => quorum};
 	const root = {generation: GENERATION, awaitLocks: () => true, wake: () => undefined};
 	const gate = {isOver: true};
 	const guard = {
 		read: (run: (generation: number) => unknown) => run(GENERATION),
 		awaitSwitch: () => gate.isOver,
 	};
-	const parts = {handles, held, nodes, connections, root, guard};
+	const parts = {handles, held, resolver, connections, root, guard};
 	// Casts: locks use no other part of the overlay.
-	const bindings = new Bindings(parts as unknown as BindingParts);
-	const ctx = {...parts, bindings} as unknown as Context;
+	const reopener = new HandleReopener(parts as unknown as HandleReopenerParts);
+	const ctx = {...parts, reopener} as unknown as ThreadContext;
 	const open = (): number => {
 		const fd = openFile();
-		return handles.open({kind: 'file', nodeid: NODE, fd, generation: GENERATION, flags: O.RDWR});
+		return handles.open({kind: 'file', nodeid: NODEID, fd, generation: GENERATION, flags: O.RDWR});
 	};
 	const lock = (fh: number, start: bigint, type: number = F.WRLCK): LockRequest => ({
 		...{fh, owner: 9n, start, end: start + 9n, type, pid: 1, flock: false, request: 1},
@@ -76,9 +76,9 @@ const setUp = (t: ExecutionContext) => {
 		lock,
 		locks: lockOperations(ctx),
 		files: fileOperations(ctx),
-		copy: copyOperations(ctx, new CopyView(undefined)),
+		copy: mirrorOperations(ctx, new MirrorReader(undefined)),
 		isFree: (start: bigint): boolean => {
-			const found = ofdGetLock(rival, F.WRLCK, start, start);
+			const found = ofdGetLock(contender, F.WRLCK, start, start);
 			return typeof found !== 'number' && found.type === F.UNLCK;
 		},
 	};
@@ -87,19 +87,19 @@ const setUp = (t: ExecutionContext) => {
 test('grants no lock through a handle that is released concurrently', t => {
 	const {handles, meanwhile, open, lock, locks, files, isFree} = setUp(t);
 	const first = open();
-	meanwhile.push(() => files.release(caller, NODE, first, undefined));
-	t.is(locks.setlk(caller, NODE, lock(first, 0n)), -ERRNO.EBADF);
+	meanwhile.push(() => files.release(caller, NODEID, first, undefined));
+	t.is(locks.setlk(caller, NODEID, lock(first, 0n)), -ERRNO.EBADF);
 	t.is(handles.used, 0);
 
 	const second = open();
-	const look = handles.pinLocksOf.bind(handles);
+	const pinAll = handles.pinLockHandles.bind(handles);
 	let late = 0;
-	handles.pinLocksOf = nodeid => {
-		const found = look(nodeid);
-		late = locks.setlk(caller, NODE, lock(second, 0n));
+	handles.pinLockHandles = nodeid => {
+		const found = pinAll(nodeid);
+		late = locks.setlk(caller, NODEID, lock(second, 0n));
 		return found;
 	};
-	files.release(caller, NODE, second, undefined);
+	files.release(caller, NODEID, second, undefined);
 	t.is(late, -ERRNO.EBADF, 'the release has already searched for locks');
 	t.is(handles.used, 0);
 	t.true(isFree(0n));
@@ -108,11 +108,11 @@ test('grants no lock through a handle that is released concurrently', t => {
 test("two threads that take an owner's first locks concurrently share one lock handle", t => {
 	const {handles, meanwhile, open, lock, locks, isFree} = setUp(t);
 	const fh = open();
-	meanwhile.push(() => t.is(locks.setlk(caller, NODE, lock(fh, 20n)), 0));
-	t.is(locks.setlk(caller, NODE, lock(fh, 0n)), 0);
+	meanwhile.push(() => t.is(locks.setlk(caller, NODEID, lock(fh, 20n)), 0));
+	t.is(locks.setlk(caller, NODEID, lock(fh, 0n)), 0);
 	t.is(handles.used, 2);
 	t.deepEqual([isFree(0n), isFree(20n)], [false, false]);
-	for (const start of [0n, 20n]) t.true(locks.setlk(caller, NODE, lock(fh, start, F.UNLCK)) >= 0);
+	for (const start of [0n, 20n]) t.true(locks.setlk(caller, NODEID, lock(fh, start, F.UNLCK)) >= 0);
 	t.deepEqual([isFree(0n), isFree(20n)], [true, true]);
 });
 
@@ -121,25 +121,25 @@ test('lists granted locks with their process and user until they are released', 
 	const [fh, refused] = [open(), open()];
 	const user = {...caller, uid: 0xffff_fffe};
 	held.setOpener(fh, 5);
-	t.is(locks.setlk(user, NODE, {...lock(fh, 0n), flock: true, pid: 6}), 0);
-	t.is(locks.setlk(user, NODE, {...lock(fh, 0n, F.RDLCK), pid: 7}), 0);
-	t.is(locks.setlk(user, NODE, {...lock(refused, 0n), flock: true}), -ERRNO.EAGAIN);
-	t.is(locks.setlk(user, NODE, {...lock(refused, 0n), owner: 10n}), -ERRNO.EAGAIN);
-	const common = {path: Buffer.from(`inode-${NODE}`), state: 'held', uid: user.uid};
+	t.is(locks.setlk(user, NODEID, {...lock(fh, 0n), flock: true, pid: 6}), 0);
+	t.is(locks.setlk(user, NODEID, {...lock(fh, 0n, F.RDLCK), pid: 7}), 0);
+	t.is(locks.setlk(user, NODEID, {...lock(refused, 0n), flock: true}), -ERRNO.EAGAIN);
+	t.is(locks.setlk(user, NODEID, {...lock(refused, 0n), owner: 10n}), -ERRNO.EAGAIN);
+	const common = {path: Buffer.from(`inode-${NODEID}`), state: 'held', uid: user.uid};
 	t.deepEqual(list(), [
 		{...common, kind: 'flock', mode: 'exclusive', pids: [5, 6]},
 		{...common, kind: 'posix', mode: 'shared', pids: [7]},
 	]);
-	held.lose(fh);
+	held.markLost(fh);
 	t.is(list()[0]?.state, 'lost');
-	files.release(user, NODE, fh, undefined);
+	files.release(user, NODEID, fh, undefined);
 	t.deepEqual(list(), []);
 });
 
 test('returns 1 when a lock replaces another of the same owner', t => {
 	const {open, lock, locks} = setUp(t);
 	const fh = open();
-	const set = (start: bigint, type: number): number => locks.setlk(caller, NODE, lock(fh, start, type));
+	const set = (start: bigint, type: number): number => locks.setlk(caller, NODEID, lock(fh, start, type));
 	t.deepEqual([set(0n, F.RDLCK), set(10n, F.WRLCK), set(9n, F.WRLCK)], [0, 0, 1]);
 });
 
@@ -149,53 +149,53 @@ test('undoing an abandoned request does not release a lock that was acquired aga
 	const undo = (request: number) => ({type: F.UNLCK, request, undoes: true});
 	for (const flock of [true, false]) {
 		const taken = {...lock(fh, 0n), flock};
-		t.is(locks.setlk(caller, NODE, {...taken, request: 1}), 0);
-		t.is(locks.setlk(caller, NODE, {...taken, request: 2}), 1);
-		t.is(locks.setlk(caller, NODE, {...taken, ...undo(1)}), 0);
-		t.is(flock ? held.flockOf(fh) : Number(!isFree(0n)) * LOCK.EX, LOCK.EX);
-		t.is(locks.setlk(caller, NODE, {...taken, ...undo(2)}), flock ? 0 : 1);
-		t.deepEqual([held.flockOf(fh), isFree(0n)], [0, true]);
+		t.is(locks.setlk(caller, NODEID, {...taken, request: 1}), 0);
+		t.is(locks.setlk(caller, NODEID, {...taken, request: 2}), 1);
+		t.is(locks.setlk(caller, NODEID, {...taken, ...undo(1)}), 0);
+		t.is(flock ? held.getFlock(fh) : Number(!isFree(0n)) * LOCK.EX, LOCK.EX);
+		t.is(locks.setlk(caller, NODEID, {...taken, ...undo(2)}), flock ? 0 : 1);
+		t.deepEqual([held.getFlock(fh), isFree(0n)], [0, true]);
 	}
 });
 
 test('without the mount, a new lock waits as long as a write', t => {
-	const {gate, open, lock, copy} = setUp(t);
+	const {gate, open, lock, copy: mirror} = setUp(t);
 	const fh = open();
-	t.is(copy.setlk(caller, NODE, lock(fh, 0n)), -ERRNO.ENOLCK);
+	t.is(mirror.setlk(caller, NODEID, lock(fh, 0n)), -ERRNO.ENOLCK);
 	gate.isOver = false;
-	t.is(copy.setlk(caller, NODE, lock(fh, 0n)), -ERRNO.EAGAIN);
+	t.is(mirror.setlk(caller, NODEID, lock(fh, 0n)), -ERRNO.EAGAIN);
 });
 
 test("an unlock while the mirror is current clears that lock and keeps the owner's others", t => {
-	const {handles, held, open, lock, locks, copy, isFree} = setUp(t);
+	const {handles, held, open, lock, locks, copy: mirror, isFree} = setUp(t);
 	const fh = open();
 	const flock = (type: number): LockRequest => ({...lock(fh, 0n, type), flock: true});
-	t.is(locks.setlk(caller, NODE, flock(F.WRLCK)), 0);
-	t.is(locks.setlk(caller, NODE, flock(F.WRLCK)), 1, 'replaces the previous lock');
-	t.is(held.flockOf(fh), LOCK.EX);
-	t.is(held.sinceOf(fh), 5);
-	t.is(copy.setlk(caller, NODE, flock(F.UNLCK)), 0);
-	t.is(held.sinceOf(fh), 0);
+	t.is(locks.setlk(caller, NODEID, flock(F.WRLCK)), 0);
+	t.is(locks.setlk(caller, NODEID, flock(F.WRLCK)), 1, 'replaces the previous lock');
+	t.is(held.getFlock(fh), LOCK.EX);
+	t.is(held.lockEpoch(fh), 5);
+	t.is(mirror.setlk(caller, NODEID, flock(F.UNLCK)), 0);
+	t.is(held.lockEpoch(fh), 0);
 
-	for (const start of [0n, 20n]) t.is(locks.setlk(caller, NODE, lock(fh, start)), 0);
-	t.is(copy.setlk(caller, NODE, lock(fh, 0n, F.UNLCK)), 0);
+	for (const start of [0n, 20n]) t.is(locks.setlk(caller, NODEID, lock(fh, start)), 0);
+	t.is(mirror.setlk(caller, NODEID, lock(fh, 0n, F.UNLCK)), 0);
 	t.deepEqual([isFree(0n), isFree(20n)], [true, false]);
-	t.is(held.sinceOf(fh), 5);
-	held.lose(handles.pinLockOf(NODE, 9n)!.fh);
-	t.is(copy.setlk(caller, NODE, lock(fh, 20n, F.UNLCK)), -ERRNO.EBADFD);
-	t.is(held.sinceOf(fh), 0);
+	t.is(held.lockEpoch(fh), 5);
+	held.markLost(handles.pinLockHandle(NODEID, 9n)!.fh);
+	t.is(mirror.setlk(caller, NODEID, lock(fh, 20n, F.UNLCK)), -ERRNO.EBADFD);
+	t.is(held.lockEpoch(fh), 0);
 });
 
 test("open and stat map GlusterFS's transient EBADFD to ENOTCONN", t => {
 	const run = (operation: (generation: number) => unknown) => operation(GENERATION);
 	const ctx = {
 		guard: {read: run, mutate: run},
-		nodes: {openFile: () => -ERRNO.EBADFD, attributes: () => -ERRNO.EBADFD},
-		bindings: {backingFlags: (flags: number) => flags},
+		resolver: {openFile: () => -ERRNO.EBADFD, attributes: () => -ERRNO.EBADFD},
+		reopener: {backingFlags: (flags: number) => flags},
 		memoryOpens: {open: () => undefined},
-		inodes: {typeOf: () => 0},
-	} as unknown as Context; // These operations use no other part of the overlay before they fail.
+		inodes: {getType: () => 0},
+	} as unknown as ThreadContext; // These operations use no other part of the overlay before they fail.
 	for (const flags of [O.RDONLY, O.WRONLY])
-		t.is(fileOperations(ctx).open(caller, NODE, flags, false), -ERRNO.ENOTCONN);
-	t.is(attributeOperations(ctx).getattr(caller, NODE, undefined), -ERRNO.ENOTCONN);
+		t.is(fileOperations(ctx).open(caller, NODEID, flags, false), -ERRNO.ENOTCONN);
+	t.is(attributeOperations(ctx).getattr(caller, NODEID, undefined), -ERRNO.ENOTCONN);
 });

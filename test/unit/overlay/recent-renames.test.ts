@@ -1,59 +1,59 @@
 /** The table of old names of recently renamed files. */
 import test from 'ava';
 import {type Dentry} from '../../../src/overlay/tables/inode-layout.ts';
-import {createLeftCells, RenamedAway} from '../../../src/overlay/tables/recent-renames.ts';
+import {createRecentRenamesBuffer, RecentRenames} from '../../../src/overlay/tables/recent-renames.ts';
 
 /** The inode number of a directory is derived from its node ID. */
 const setUp = () => {
-	const cells = createLeftCells();
-	const make = (): RenamedAway => new RenamedAway(cells, nodeid => BigInt(nodeid) << 20n);
+	const buffer = createRecentRenamesBuffer();
+	const make = (): RecentRenames => new RecentRenames(buffer, nodeid => BigInt(nodeid) << 20n);
 	return {left: make(), other: make()};
 };
 const at = (parent: number, name: string): Dentry => ({parent, name: Buffer.from(name)});
 
 test('all threads see an old name until the file gets it again', t => {
-	const {left, other} = setUp();
+	const {left: recentRenames, other} = setUp();
 	const [from, to] = [at(1, 'f.new'), at(1, 'f')];
 	const ino = 0xf234_5678_9abc_def0n;
-	t.false(left.has(ino, from, 0));
-	left.moved(ino, from, to);
+	t.false(recentRenames.has(ino, from, 0));
+	recentRenames.recordRename(ino, from, to);
 	t.true(other.has(ino, from, 0));
 	t.false(other.has(ino, to, 0));
 	t.false(other.has(ino + (1n << 40n), from, 0), 'another file');
-	other.given(ino, to);
-	t.true(left.has(ino, from, 0));
-	other.given(ino, from);
-	t.false(left.has(ino, from, 0));
-	left.moved(ino, from, to);
-	left.moved(ino, to, from);
-	t.false(left.has(ino, from, 0), 'renamed back');
-	t.true(left.has(ino, to, 0));
+	other.recordLink(ino, to);
+	t.true(recentRenames.has(ino, from, 0));
+	other.recordLink(ino, from);
+	t.false(recentRenames.has(ino, from, 0));
+	recentRenames.recordRename(ino, from, to);
+	recentRenames.recordRename(ino, to, from);
+	t.false(recentRenames.has(ino, from, 0), 'renamed back');
+	t.true(recentRenames.has(ino, to, 0));
 });
 
 test('distinguishes the same name in different directories', t => {
-	const {left} = setUp();
-	left.moved(7n, at(2, 'f'), at(3, 'f'));
-	t.true(left.has(7n, at(2, 'f'), 0));
-	t.false(left.has(7n, at(3, 'f'), 0));
-	t.false(left.has(7n, at(4, 'f'), 0));
+	const {left: recentRenames} = setUp();
+	recentRenames.recordRename(7n, at(2, 'f'), at(3, 'f'));
+	t.true(recentRenames.has(7n, at(2, 'f'), 0));
+	t.false(recentRenames.has(7n, at(3, 'f'), 0));
+	t.false(recentRenames.has(7n, at(4, 'f'), 0));
 });
 
 test('forgets an old name that another node assigns again', t => {
-	const {left} = setUp();
-	left.moved(7n, at(1, 'a'), at(1, 'b'));
-	left.moved(8n, at(1, 'a'), at(1, 'd'));
-	left.givenElsewhere(7n, Buffer.from('dir/done'));
-	t.true(left.has(7n, at(1, 'a'), 0), 'a different name');
-	left.givenElsewhere(7n, Buffer.from('dir/a'));
-	t.false(left.has(7n, at(1, 'a'), 0));
-	t.true(left.has(8n, at(1, 'a'), 0), 'a different file');
+	const {left: recentRenames} = setUp();
+	recentRenames.recordRename(7n, at(1, 'a'), at(1, 'b'));
+	recentRenames.recordRename(8n, at(1, 'a'), at(1, 'd'));
+	recentRenames.recordRemoteLink(7n, Buffer.from('dir/done'));
+	t.true(recentRenames.has(7n, at(1, 'a'), 0), 'a different name');
+	recentRenames.recordRemoteLink(7n, Buffer.from('dir/a'));
+	t.false(recentRenames.has(7n, at(1, 'a'), 0));
+	t.true(recentRenames.has(8n, at(1, 'a'), 0), 'a different file');
 });
 
 test('ignores renames from long before a server failed', t => {
-	const {left} = setUp();
+	const {left: recentRenames} = setUp();
 	const [from, to] = [at(1, 'a'), at(1, 'b')];
-	left.moved(7n, from, to, 1000);
-	t.true(left.has(7n, from, 1000), 'the server failed at that moment');
-	t.true(left.has(7n, from, 1060), 'the failure was detected late');
-	t.false(left.has(7n, from, 1061));
+	recentRenames.recordRename(7n, from, to, 1000);
+	t.true(recentRenames.has(7n, from, 1000), 'the server failed at that moment');
+	t.true(recentRenames.has(7n, from, 1060), 'the failure was detected late');
+	t.false(recentRenames.has(7n, from, 1061));
 });

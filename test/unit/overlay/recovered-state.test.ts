@@ -4,23 +4,23 @@ import {tmpdir} from 'node:os';
 import path from 'node:path';
 import test from 'ava';
 import {createControlBuffer} from '../../../src/fuse/control.ts';
-import {placesOfSession} from '../../../src/fuse/recovered-session.ts';
+import {describeSessionLayout} from '../../../src/fuse/recovered-session.ts';
 import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {createGateBuffer} from '../../../src/membership/gate.ts';
 import {SLOT_BITS} from '../../../src/overlay/tables/handle-layout.ts';
-import {fillHandles, recordsOf} from '../../../src/overlay/handover/saved-state.ts';
-import {type Identity, S_IFDIR, S_IFREG} from '../../../src/overlay/tables/identity.ts';
-import {ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
-import {overlayOfKilled, placesOfTables} from '../../../src/overlay/handover/recovered-state.ts';
+import {restoreHandles, saveHandles} from '../../../src/overlay/handover/saved-state.ts';
+import {type FileIdentity, S_IFDIR, S_IFREG} from '../../../src/overlay/tables/identity.ts';
+import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
+import {recoverOverlay, locateTables} from '../../../src/overlay/handover/recovered-state.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
-import {admitEcho} from '../../../src/overlay/stages/inotify-replay.ts';
-import {dropAnchor, Remains, weighAnchor} from '../../../src/posix/state-holder.ts';
+import {registerReplayProcess} from '../../../src/overlay/stages/inotify-replay.ts';
+import {startStateHolder, CrashedProcess, killStateHolder} from '../../../src/posix/state-holder.ts';
 import {close} from '../../../src/posix/files.ts';
 import {LOCK} from '../../../src/posix/locks.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
 
-const identity = (ino: number, type = S_IFREG): Identity => ({inoLow: ino, inoHigh: 0, birth: 5, type});
+const identity = (ino: number, type = S_IFREG): FileIdentity => ({inoLow: ino, inoHigh: 0, birth: 5, type});
 
 test.serial('recovers inodes, names, locks and waiting requests with local descriptors', t => {
 	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-killed-'));
@@ -32,10 +32,10 @@ test.serial('recovers inodes, names, locks and waiting requests with local descr
 	const state = createSharedState(createGateBuffer(), 64);
 	const tables = openTables(state);
 	tables.root.attach(3, Buffer.alloc(STATX_SIZE, 1), true);
-	tables.rules.publish(['*.json', 'a/**']);
-	admitEcho(state.echo, 4711);
+	tables.patterns.publish(['*.json', 'a/**']);
+	registerReplayProcess(state.echo, 4711);
 	const {inodes, handles, held} = tables;
-	const parent = inodes.reference(identity(10, S_IFDIR), ROOT_NODE, Buffer.from('d'));
+	const parent = inodes.reference(identity(10, S_IFDIR), ROOT_NODEID, Buffer.from('d'));
 	const nodeid = inodes.reference(identity(11), parent, Buffer.from('file'));
 	// Simulate a crash while the name was being written.
 	const torn = inodes.reference(identity(12), parent, Buffer.from('a/b'));
@@ -45,37 +45,37 @@ test.serial('recovers inodes, names, locks and waiting requests with local descr
 	const parked = createQueueBuffers(4, 0, 64);
 	new RequestQueue(parked).push(Buffer.alloc(64, 7), 48, 33, 1, 0, 0);
 	const queue = createQueueBuffers(4, 0, 64);
-	const given = handles.open({kind: 'file', nodeid, fd: file, generation: 3, flags: 0});
+	const releasing = handles.open({kind: 'file', nodeid, fd: file, generation: 3, flags: 0});
 	const release = Buffer.alloc(64);
 	release.writeInt32LE(nodeid, 16);
-	release.writeInt32LE(given, 40);
+	release.writeInt32LE(releasing, 40);
 	new RequestQueue(queue).push(release, 64, OPCODE.RELEASE, 1, 0, 0);
 	const requestLimits = {defaultS: 0, maxS: 20};
-	const session = placesOfSession(
+	const session = describeSessionLayout(
 		{fd: device, connection: 9, requestLimits},
 		createControlBuffer(2),
 		queue,
 		parked,
 	);
-	const places = JSON.parse(JSON.stringify({session, tables: placesOfTables(state)})) as Parameters<
-		typeof overlayOfKilled
+	const layout = JSON.parse(JSON.stringify({session, tables: locateTables(state)})) as Parameters<
+		typeof recoverOverlay
 	>[1];
 
-	const anchor = dropAnchor();
-	t.true(anchor > 0);
+	const holderPid = startStateHolder();
+	t.true(holderPid > 0);
 	let killed;
 	try {
-		using remains = new Remains(anchor);
-		killed = overlayOfKilled(remains, places);
+		using crashed = new CrashedProcess(holderPid);
+		killed = recoverOverlay(crashed, layout);
 	} finally {
-		weighAnchor(anchor);
+		killStateHolder(holderPid);
 	}
-	t.false(existsSync(`/proc/${anchor}`), 'no zombie remains');
+	t.false(existsSync(`/proc/${holderPid}`), 'no zombie remains');
 	if (typeof killed === 'string') return void t.fail(killed);
 	t.like(killed, {generation: 3, patterns: ['*.json', 'a/**'], overlay: {echo: 4711}});
 	const {overlay} = killed;
 	t.deepEqual(
-		overlay.nodes.map(({nodeid: node, name}) => [node, name]),
+		overlay.nodes.map(({nodeid: id, name}) => [id, name]),
 		[
 			[parent, 'd'],
 			[nodeid, 'file'],
@@ -83,7 +83,7 @@ test.serial('recovers inodes, names, locks and waiting requests with local descr
 		],
 	);
 	const [open, without, toRelease] = overlay.handles;
-	t.is(toRelease!.fh, given, 'its RELEASE may have staged content to write');
+	t.is(toRelease!.fh, releasing, 'its RELEASE may have staged content to write');
 	t.like(open, {fh, nodeid, generation: 3, flock: LOCK.EX});
 	t.not(open!.fd, file);
 	t.is(fstatSync(open!.fd).ino, fstatSync(file).ino);
@@ -92,7 +92,7 @@ test.serial('recovers inodes, names, locks and waiting requests with local descr
 	t.like(overlay.session, {
 		connection: 9,
 		requestLimits,
-		killed: {last: [], released: [{nodeid, fh: given}]},
+		killed: {last: [], released: [{nodeid, fh: releasing}]},
 	});
 	t.deepEqual(overlay.session.waiting, [Buffer.alloc(48, 7).toString('base64')]);
 	for (const fd of [device, file]) closeSync(fd);
@@ -103,11 +103,11 @@ test('restores a handle with any sequence number', t => {
 	const state = createSharedState(createGateBuffer(), 64);
 	const file = {kind: 'file', nodeid: 5, fd: -1, generation: 1, flags: 0} as const;
 	openTables(state).handles.open(file);
-	const [record] = recordsOf(state);
+	const [record] = saveHandles(state);
 	for (const sequence of [0, 1, 2]) {
 		const next = createSharedState(createGateBuffer(), 64);
 		const fh = (sequence << SLOT_BITS) | 1;
-		fillHandles(next, [{...record!, fh}]);
+		restoreHandles(next, [{...record!, fh}]);
 		t.is(openTables(next).handles.pin(fh)?.fh, fh);
 	}
 });

@@ -10,16 +10,16 @@ const name = Buffer.from('x');
 
 /** Renames without and with a flag. Returns the results and the flags that were forwarded. */
 const rename = (isFuse: boolean) => {
-	const asked: number[] = [];
+	const forwarded: number[] = [];
 	const below: Pick<FilesystemOps, 'rename'> = {
 		rename(...args) {
-			asked.push(args[5]);
+			forwarded.push(args[5]);
 			return 0;
 		},
 	};
 	const ops = withRenameFlags(below as FilesystemOps, {isFuse});
-	const answers = [0, RENAME.NOREPLACE].map(flags => ops.rename(caller, 1, name, 1, name, flags));
-	return {answers, asked};
+	const results = [0, RENAME.NOREPLACE].map(flags => ops.rename(caller, 1, name, 1, name, flags));
+	return {answers: results, asked: forwarded};
 };
 
 test('rejects rename flags on GlusterFS', t => {

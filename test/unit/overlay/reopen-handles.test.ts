@@ -3,15 +3,15 @@ import fs from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
-import {type BindingParts, Bindings} from '../../../src/overlay/reopen-handles.ts';
-import {createDirectoryCells, DirectoryCache} from '../../../src/overlay/tables/directory-fds.ts';
-import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
+import {type HandleReopenerParts, HandleReopener} from '../../../src/overlay/reopen-handles.ts';
+import {createDirectoryBuffer, DirectoryCache} from '../../../src/overlay/tables/directory-fds.ts';
+import {createHandleBuffer} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
 import {HeldLocks} from '../../../src/overlay/tables/held-locks.ts';
 import {newIdentity, readIdentity} from '../../../src/overlay/tables/identity.ts';
-import {createInodeCells, ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
+import {createInodeBuffer, ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
-import {Nodes, statAt} from '../../../src/overlay/inode-resolver.ts';
+import {InodeResolver, statAt} from '../../../src/overlay/inode-resolver.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O, openat, write} from '../../../src/posix/files.ts';
@@ -22,40 +22,45 @@ import {STATX_SIZE} from '../../../src/posix/statx.ts';
 const setUp = (t: ExecutionContext) => {
 	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-bindings-'));
 	t.teardown(() => fs.rmSync(directory, {recursive: true}));
-	const buffers = {handles: createHandleCells(16), texts: createSlabBuffer(4096)};
+	const buffers = {handles: createHandleBuffer(16), texts: createSlabBuffer(4096)};
 	const [handles, held] = [new HandleTable(buffers), new HeldLocks(buffers)];
-	const inodes = new InodeTable({nodes: createInodeCells(1024), names: createSlabBuffer(1 << 16)});
-	const directories = new DirectoryCache(createDirectoryCells());
+	const inodes = new InodeTable({nodes: createInodeBuffer(1024), names: createSlabBuffer(1 << 16)});
+	const directories = new DirectoryCache(createDirectoryBuffer());
 	for (const generation of [1, 2])
 		directories.add(
-			{nodeid: ROOT_NODE, reuse: 0, generation},
+			{nodeid: ROOT_NODEID, inodeGeneration: 0, generation},
 			openat(AT_FDCWD, cstring(directory), O.PATH | O.DIRECTORY | O.CLOEXEC),
 		);
-	const doubts = {
+	const staleness = {
 		isShared: false,
 		mustRevalidateAttributes: false,
 		mustRevalidateNames: false,
 		dentriesMayBeStale: false,
 		locks: 0,
 	};
-	const nodes = new Nodes(inodes, handles, directories, doubts);
+	const resolver = new InodeResolver(inodes, handles, directories, staleness);
 	// Cast: a handle without locks needs no other part.
-	const bindings = new Bindings({handles, held, nodes, root: {isFuse: false}} as unknown as BindingParts);
+	const reopener = new HandleReopener({
+		handles,
+		held,
+		resolver,
+		root: {isFuse: false},
+	} as unknown as HandleReopenerParts);
 	const path = join(directory, 'x.log');
 	fs.writeFileSync(path, '');
 	const root = openat(AT_FDCWD, cstring(directory), O.PATH | O.DIRECTORY | O.CLOEXEC);
 	const statx = Buffer.alloc(STATX_SIZE);
 	statAt(root, cstring('x.log'), statx);
-	const nodeid = inodes.reference(readIdentity(statx, newIdentity()), ROOT_NODE, Buffer.from('x.log'));
+	const nodeid = inodes.reference(readIdentity(statx, newIdentity()), ROOT_NODEID, Buffer.from('x.log'));
 	const fd = openat(root, cstring('x.log'), O.WRONLY | O.CLOEXEC);
 	const fh = handles.open({kind: 'file', nodeid, fd, generation: 1, flags: O.WRONLY});
 	const writeIn = (generation: number, text: string): number =>
-		bindings.withHandle(fh, generation, handle => write(handle.fd, Buffer.from(text)));
-	return {directory, path, writeIn, placeOf: () => inodes.placeOf(nodeid)?.name.toString()};
+		reopener.withHandle(fh, generation, handle => write(handle.fd, Buffer.from(text)));
+	return {directory, path, writeIn, placeOf: () => inodes.getDentry(nodeid)?.name.toString()};
 };
 
 test('reopens a file that another node has renamed', t => {
-	const {directory, path, writeIn, placeOf} = setUp(t);
+	const {directory, path, writeIn, placeOf: currentName} = setUp(t);
 	t.is(writeIn(1, 'a'), 1);
 	fs.renameSync(path, `${path}.1`);
 	fs.writeFileSync(path, 'new');
@@ -63,7 +68,7 @@ test('reopens a file that another node has renamed', t => {
 	t.is(writeIn(2, 'b'), 1);
 	t.is(fs.readFileSync(`${path}.1`, 'utf8'), 'b');
 	t.is(fs.readFileSync(path, 'utf8'), 'new');
-	t.is(placeOf(), 'x.log.1');
+	t.is(currentName(), 'x.log.1');
 });
 
 test('does not reopen a different file that has taken the name', t => {

@@ -2,13 +2,13 @@
 import test from 'ava';
 import {type GateState} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
-import {FIRST_NODE} from '../../../src/overlay/tables/inode-layout.ts';
+import {FIRST_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {
-	isVirtualNode,
+	isVirtualInode,
 	SENTINELS,
 	sentinelIndex,
-	sentinelNode,
-	sentinelNodeAt,
+	findSentinelNodeid,
+	sentinelNodeidAt,
 	type SentinelRow,
 	virtualIno,
 } from '../../../src/overlay/virtual/sentinels.ts';
@@ -16,15 +16,15 @@ import {
 test('gives sentinels unique reserved node IDs that map back to their names', t => {
 	const inos = new Set<bigint>();
 	for (const [index, {name}] of SENTINELS.entries()) {
-		const nodeid = sentinelNode(Buffer.from(name))!;
+		const nodeid = findSentinelNodeid(Buffer.from(name))!;
 		t.is(sentinelIndex(nodeid), index);
-		t.is(sentinelNodeAt(index), nodeid);
-		t.true(isVirtualNode(nodeid) && nodeid < FIRST_NODE);
+		t.is(sentinelNodeidAt(index), nodeid);
+		t.true(isVirtualInode(nodeid) && nodeid < FIRST_NODEID);
 		inos.add(virtualIno(nodeid));
 	}
 	t.is(inos.size, SENTINELS.length);
-	t.is(sentinelNode(Buffer.from('other')), undefined);
-	t.false(isVirtualNode(1) || isVirtualNode(FIRST_NODE));
+	t.is(findSentinelNodeid(Buffer.from('other')), undefined);
+	t.false(isVirtualInode(1) || isVirtualInode(FIRST_NODEID));
 });
 
 test('shows the sentinels that match the state of the gate', t => {

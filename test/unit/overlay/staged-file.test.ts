@@ -1,40 +1,40 @@
 /** Staged writes: reads, truncations, appends, rebasing, times, limits and descriptor cleanup. */
 import test from 'ava';
-import {CommitRules, createRulesBuffer} from '../../../src/overlay/tables/validator-patterns.ts';
+import {ValidatorPatterns, createPatternBuffer} from '../../../src/overlay/tables/validator-patterns.ts';
 import {CONTENT_MAX_BYTES, type StagedFile} from '../../../src/overlay/tables/staged-file.ts';
-import {createStagingCells, StagingTable} from '../../../src/overlay/tables/staging-table.ts';
-import {descriptorsTo} from '../../support/descriptors.ts';
+import {createStagingBuffer, StagingTable} from '../../../src/overlay/tables/staging-table.ts';
+import {countDescriptors} from '../../support/descriptors.ts';
 
-const WHO = {uid: 5, gid: 6, pid: 7};
+const WRITER = {uid: 5, gid: 6, pid: 7};
 const FH = (3 << 16) | 9;
 
-const begun = (text: string): {table: StagingTable; staged: StagedFile} => {
-	const table = new StagingTable(createStagingCells());
-	table.arm(FH, false);
-	const staged = table.of(FH)!;
+const startStaging = (text: string): {table: StagingTable; staged: StagedFile} => {
+	const table = new StagingTable(createStagingBuffer());
+	table.start(FH, false);
+	const staged = table.get(FH)!;
 	staged.begin(Buffer.from(text));
 	return {table, staged};
 };
 const write = (staged: StagedFile, text: string, offset: number): number =>
-	staged.write(WHO, Buffer.from(text), BigInt(Math.max(0, offset)), offset < 0, false);
+	staged.write(WRITER, Buffer.from(text), BigInt(Math.max(0, offset)), offset < 0, false);
 
 test("all threads see a handle's slot, under its exact number, while it stages writes", t => {
-	const cells = createStagingCells();
-	const table = new StagingTable(cells);
+	const buffer = createStagingBuffer();
+	const table = new StagingTable(buffer);
 	t.false(table.any);
-	t.is(table.of(FH), undefined);
-	table.arm(FH, true);
-	const other = new StagingTable(cells);
+	t.is(table.get(FH), undefined);
+	table.start(FH, true);
+	const other = new StagingTable(buffer);
 	t.true(other.any);
-	t.true(other.of(FH)?.created);
+	t.true(other.get(FH)?.created);
 	// A different handle with the same slot.
-	t.is(other.of((4 << 16) | 9), undefined);
-	other.disarm(FH);
+	t.is(other.get((4 << 16) | 9), undefined);
+	other.stop(FH);
 	t.false(table.any);
 });
 
 test('rebases staged changes onto new content, with appends at its end', t => {
-	const {table, staged} = begun('one\n');
+	const {table, staged} = startStaging('one\n');
 	t.false(staged.dirty);
 	t.is(write(staged, 'two\n', -1), 4);
 	t.is(write(staged, 'O', 0), 1);
@@ -50,57 +50,57 @@ test('rebases staged changes onto new content, with appends at its end', t => {
 		],
 	);
 	// The first change has been applied and is not repeated.
-	staged.done([...staged.changes()][0]!);
+	staged.markApplied([...staged.changes()][0]!);
 	t.is(staged.rebase(Buffer.from('one\ntwo\n')), 0);
 	t.is(staged.content().toString(), 'One\ntwo\n');
-	table.disarm(FH);
+	table.stop(FH);
 });
 
 test('a truncation to 0 replaces the content, and a rejection lasts until the next change', t => {
-	const {table, staged} = begun('old');
-	staged.truncate(WHO, 0n);
-	t.true(staged.replaced && staged.onlyCut);
+	const {table, staged} = startStaging('old');
+	staged.truncate(WRITER, 0n);
+	t.true(staged.replaced && staged.isTruncateOnly);
 	write(staged, 'new', 0);
-	t.false(staged.onlyCut);
-	staged.truncate(WHO, 2n);
+	t.false(staged.isTruncateOnly);
+	staged.truncate(WRITER, 2n);
 	t.is(staged.content().toString(), 'ne');
 	staged.refuse();
 	t.true(staged.refused);
 	write(staged, 'w', 2);
 	t.false(staged.refused);
-	t.deepEqual(staged.writer, WHO);
+	t.deepEqual(staged.writer, WRITER);
 	staged.accept();
-	t.false(staged.dirty || staged.holds || staged.replaced);
-	table.disarm(FH);
+	t.false(staged.dirty || staged.hasContent || staged.replaced);
+	table.stop(FH);
 });
 
 test('keeps only times that were set after the last write', t => {
-	const {table, staged} = begun('');
+	const {table, staged} = startStaging('');
 	write(staged, 'a', 0);
-	staged.noteTimes({mtime: {sec: -5n, nsec: 7}, atime: undefined});
+	staged.recordTimes({mtime: {sec: -5n, nsec: 7}, atime: undefined});
 	t.deepEqual(staged.times, {atime: undefined, mtime: {sec: -5n, nsec: 7}});
-	staged.noteTimes({mtime: 'now', atime: {sec: 1n << 33n, nsec: 0}});
+	staged.recordTimes({mtime: 'now', atime: {sec: 1n << 33n, nsec: 0}});
 	t.deepEqual(staged.times, {atime: {sec: 1n << 33n, nsec: 0}, mtime: undefined});
 	write(staged, 'b', 1);
 	t.deepEqual(staged.times, {atime: undefined, mtime: undefined});
-	table.disarm(FH);
+	table.stop(FH);
 });
 
 test('returns EFBIG for oversized content and leaks no descriptor', t => {
-	const descriptors = (): number => descriptorsTo('/memfd:hekafs-staged');
+	const descriptors = (): number => countDescriptors('/memfd:hekafs-staged');
 	const before = descriptors();
-	const {table, staged} = begun('');
+	const {table, staged} = startStaging('');
 	t.is(write(staged, 'x', CONTENT_MAX_BYTES), -27);
-	t.is(staged.truncate(WHO, BigInt(CONTENT_MAX_BYTES) + 1n), -27);
+	t.is(staged.truncate(WRITER, BigInt(CONTENT_MAX_BYTES) + 1n), -27);
 	t.is(write(staged, 'x', CONTENT_MAX_BYTES - 1), 1);
 	t.is(descriptors(), before + 2);
-	table.disarm(FH);
+	table.stop(FH);
 	t.is(descriptors(), before);
 });
 
 test('publishes and clears validator patterns for all threads', t => {
-	const buffer = createRulesBuffer();
-	const [writer, reader] = [new CommitRules(buffer), new CommitRules(buffer)];
+	const buffer = createPatternBuffer();
+	const [writer, reader] = [new ValidatorPatterns(buffer), new ValidatorPatterns(buffer)];
 	t.false(reader.any || reader.match(Buffer.from('a.json')));
 	writer.publish(['*.json', 'd/**']);
 	t.true(reader.any && reader.match(Buffer.from('a.json')) && reader.match(Buffer.from('d/e')));
@@ -111,7 +111,7 @@ test('publishes and clears validator patterns for all threads', t => {
 });
 
 test('merges adjacent writes', t => {
-	const {table, staged} = begun('');
+	const {table, staged} = startStaging('');
 	for (const [text, offset] of [
 		['a', -1],
 		['b', -1],
@@ -122,7 +122,7 @@ test('merges adjacent writes', t => {
 		write(staged, text, offset);
 	const texts = () => [...staged.changes()].map(({data}) => data.toString());
 	t.deepEqual(texts(), ['ab', 'CD', 'e']);
-	staged.done([...staged.changes()][0]!);
+	staged.markApplied([...staged.changes()][0]!);
 	t.deepEqual(texts(), ['CD', 'e']);
 	write(staged, 'x'.repeat(100_000), -1);
 	write(staged, 'y'.repeat(100_000), -1);
@@ -130,5 +130,5 @@ test('merges adjacent writes', t => {
 		texts().map(({length}) => length),
 		[2, 1, 100_000, 100_000],
 	);
-	table.disarm(FH);
+	table.stop(FH);
 });

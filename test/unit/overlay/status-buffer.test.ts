@@ -1,36 +1,40 @@
 /** The status buffer returns exact, consistent texts while a writer is active. */
 import {Worker} from 'node:worker_threads';
 import test from 'ava';
-import {Board, BOARD_MAX_BYTES, createBoardBuffer} from '../../../src/overlay/tables/status-buffer.ts';
+import {
+	StatusBuffer,
+	STATUS_MAX_BYTES,
+	createStatusBuffer,
+} from '../../../src/overlay/tables/status-buffer.ts';
 
 test('returns each published text with the time of its last change', t => {
-	const board = new Board(createBoardBuffer(3), 3);
-	t.deepEqual(board.read(0), {text: Buffer.alloc(0), changedMs: 0});
-	board.publish(['a', 'äöü'], 1_700_000_000_123);
-	board.publish(['a', 'b', 'c'], 1_800_000_000_456);
-	t.deepEqual(board.read(0), {text: Buffer.from('a'), changedMs: 1_700_000_000_123});
-	t.deepEqual(board.describe(1), {length: 1, changedMs: 1_800_000_000_456});
-	t.is(board.read(2).text.toString(), 'c');
+	const statusBuffer = new StatusBuffer(createStatusBuffer(3), 3);
+	t.deepEqual(statusBuffer.read(0), {text: Buffer.alloc(0), changedMs: 0});
+	statusBuffer.publish(['a', 'äöü'], 1_700_000_000_123);
+	statusBuffer.publish(['a', 'b', 'c'], 1_800_000_000_456);
+	t.deepEqual(statusBuffer.read(0), {text: Buffer.from('a'), changedMs: 1_700_000_000_123});
+	t.deepEqual(statusBuffer.describe(1), {length: 1, changedMs: 1_800_000_000_456});
+	t.is(statusBuffer.read(2).text.toString(), 'c');
 });
 
 test('truncates the longest texts when they exceed the buffer', t => {
-	const board = new Board(createBoardBuffer(3), 3);
-	const long = 'x'.repeat(BOARD_MAX_BYTES + 1);
-	board.publish([long, 'y', long]);
-	const lengths = [0, 1, 2].map(row => board.read(row).text.length);
+	const statusBuffer = new StatusBuffer(createStatusBuffer(3), 3);
+	const long = 'x'.repeat(STATUS_MAX_BYTES + 1);
+	statusBuffer.publish([long, 'y', long]);
+	const lengths = [0, 1, 2].map(row => statusBuffer.read(row).text.length);
 	t.is(lengths[1], 1);
-	t.is(lengths[0]! + lengths[2]!, BOARD_MAX_BYTES - 1);
+	t.is(lengths[0]! + lengths[2]!, STATUS_MAX_BYTES - 1);
 });
 
 const WRITER = `
 import {workerData} from 'node:worker_threads';
-const {Board} = await import(workerData.module);
-const board = new Board(workerData.buffer, 1);
+const {StatusBuffer} = await import(workerData.module);
+const board = new StatusBuffer(workerData.buffer, 1);
 for (let i = 0; i < 3000; i++) board.publish([String.fromCharCode(97 + (i % 26)).repeat(1 + (i * 37) % 5000)]);
 `;
 
 test('never returns a torn text', async t => {
-	const buffer = createBoardBuffer(1);
+	const buffer = createStatusBuffer(1);
 	const module = new URL('../../../src/overlay/tables/status-buffer.js', import.meta.url).href;
 	const url = new URL(`data:text/javascript,${encodeURIComponent(WRITER)}`);
 	const worker = new Worker(url, {workerData: {buffer, module}});
@@ -38,11 +42,11 @@ test('never returns a torn text', async t => {
 	const exit = new Promise<void>(resolve => worker.once('exit', () => resolve())).then(
 		() => (state.ended = true),
 	);
-	const board = new Board(buffer, 1);
+	const statusBuffer = new StatusBuffer(buffer, 1);
 	const seen = new Set<string>();
 	while (!state.ended) {
 		for (let i = 0; i < 200; i++) {
-			const text = board.read(0).text.toString();
+			const text = statusBuffer.read(0).text.toString();
 			if (text !== (text[0] ?? '').repeat(text.length)) t.fail('a mixture of two texts');
 			seen.add(text[0] ?? '');
 		}

@@ -8,27 +8,27 @@ import {
 	type SetAttr,
 } from '../../../src/fuse/filesystem.ts';
 import {
-	answer,
-	Asking,
-	type CommitRequest,
+	sendValidationReply,
+	ValidatorClient,
+	type ValidationRequest,
 	type ValidationMessage,
 } from '../../../src/overlay/validation/validator-client.ts';
-import {CommitRules, createRulesBuffer} from '../../../src/overlay/tables/validator-patterns.ts';
-import {Committing} from '../../../src/overlay/validation/staged-writes.ts';
+import {ValidatorPatterns, createPatternBuffer} from '../../../src/overlay/tables/validator-patterns.ts';
+import {StagedWrites} from '../../../src/overlay/validation/staged-writes.ts';
 import {type Guard} from '../../../src/overlay/guard.ts';
-import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
+import {createHandleBuffer} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
 import {S_IFREG} from '../../../src/overlay/tables/identity.ts';
-import {createInodeCells, ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
+import {createInodeBuffer, ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
-import {type FoundFile, type Sources} from '../../../src/overlay/validation/read-content.ts';
+import {type FoundFile, type ContentReader} from '../../../src/overlay/validation/read-content.ts';
 import {CONTENT_MAX_BYTES} from '../../../src/overlay/tables/staged-file.ts';
 import {
-	createStagingCells,
-	fillStaging,
+	createStagingBuffer,
+	restoreStaging,
 	type StagedRecord,
-	stagedRecordsOf,
+	saveStaging,
 	StagingTable,
 } from '../../../src/overlay/tables/staging-table.ts';
 import {withValidation} from '../../../src/overlay/validation/with-validation.ts';
@@ -39,7 +39,7 @@ import {recordingOps} from '../../support/recording-ops.ts';
 
 const caller = {uid: 0, gid: 0, pid: 1} as Caller;
 const NAME = Buffer.from('a.json');
-const TO_NOTHING: SetAttr = {
+const TRUNCATE_TO_ZERO: SetAttr = {
 	fh: undefined,
 	mode: undefined,
 	uid: undefined,
@@ -51,38 +51,38 @@ const TO_NOTHING: SetAttr = {
 };
 
 /** A fake backing with a single validated name. Content that is empty or contains `bad` is rejected. */
-class OneName {
+class SingleFileBacking {
 	content: Buffer | undefined;
 	readonly checked: string[] = [];
 	/** The files below a renamed name. */
 	below: readonly FoundFile[] = [];
 	/** Error that the next write returns although it takes effect. */
-	lostAnswer = 0;
+	lostReplyError = 0;
 	/** Whether requests are resent after a crash. */
-	isRepeated = false;
+	isResent = false;
 	/** Called after a write takes effect and before its reply. */
 	onWritten = (): void => undefined;
-	readonly stagingCells = createStagingCells();
+	readonly stagingBuffer = createStagingBuffer();
 	accepts = (text: string): boolean => text !== '' && !text.includes('bad');
 	readonly ops: FilesystemOps;
 	readonly backing: Partial<FilesystemOps>;
 	readonly #handles: HandleTable;
 	readonly #inodes: InodeTable;
-	#made = 0;
+	#createdCount = 0;
 
 	constructor() {
-		const handles = {handles: createHandleCells(64), texts: createSlabBuffer(4096)};
-		const inodes = new InodeTable({nodes: createInodeCells(1024), names: createSlabBuffer(1 << 16)});
+		const handles = {handles: createHandleBuffer(64), texts: createSlabBuffer(4096)};
+		const inodes = new InodeTable({nodes: createInodeBuffer(1024), names: createSlabBuffer(1 << 16)});
 		this.#handles = new HandleTable(handles);
 		this.#inodes = inodes;
 		this.backing = this.#backing();
 		const {ops} = recordingOps(this.backing);
-		const rules = new CommitRules(createRulesBuffer());
-		rules.publish(['*.json']);
-		const staging = new StagingTable(this.stagingCells);
+		const patterns = new ValidatorPatterns(createPatternBuffer());
+		patterns.publish(['*.json']);
+		const staging = new StagingTable(this.stagingBuffer);
 		const table = new HandleTable(handles);
-		const asking = new Asking(
-			message => this.#answer(message),
+		const validator = new ValidatorClient(
+			message => this.#reply(message),
 			() => undefined,
 		);
 		const read = (): Buffer | number => {
@@ -90,15 +90,28 @@ class OneName {
 			return content.length > CONTENT_MAX_BYTES ? -ERRNO.EFBIG : content;
 		};
 		// Casts: only these methods are used here, and the rest needs a mount.
-		const sources = {ofHandle: read, ofNode: read, below: () => this.below} as unknown as Sources;
+		const reader = {
+			readHandle: read,
+			readInode: read,
+			readTree: () => this.below,
+		} as unknown as ContentReader;
 		const guard = {
 			memoryOnly: false,
 			refusing: false,
-			isRepeated: () => this.isRepeated,
+			isResent: () => this.isResent,
 			mutate: (run: () => unknown) => run(),
 		} as unknown as Guard;
-		const committing = new Committing({ops, staging, rules, sources, asking, inodes, handles: table, guard});
-		this.ops = withValidation(ops, {staging, committing, sources, asking, guard, handles: table});
+		const stagedWrites = new StagedWrites({
+			ops,
+			staging,
+			patterns,
+			reader,
+			validator,
+			inodes,
+			handles: table,
+			guard,
+		});
+		this.ops = withValidation(ops, {staging, stagedWrites, reader, validator, guard, handles: table});
 	}
 
 	get text(): string | undefined {
@@ -107,7 +120,7 @@ class OneName {
 
 	/** Acts like `echo TEXT > a.json` up to the write. Returns the open file or a negative errno. */
 	make(text: string): {readonly nodeid: number; readonly fh: number} | number {
-		const made = this.ops.create(caller, ROOT_NODE, NAME, O.WRONLY, 0o644, 0);
+		const made = this.ops.create(caller, ROOT_NODEID, NAME, O.WRONLY, 0o644, 0);
 		if (typeof made === 'number') return made;
 		const file = {nodeid: made.entry.nodeid, fh: made.open.fh};
 		this.write(file, text);
@@ -133,11 +146,12 @@ class OneName {
 		this.ops.release(caller, nodeid, fh, undefined);
 	}
 
-	#answer(message: ValidationMessage): void {
-		if ('cell' in message) answer(message.cell, message.kind !== 'check' || this.#accepts(message.request));
+	#reply(message: ValidationMessage): void {
+		if ('replyBuffer' in message)
+			sendValidationReply(message.replyBuffer, message.kind !== 'check' || this.#accepts(message.request));
 	}
 
-	#accepts({content}: CommitRequest): boolean {
+	#accepts({content}: ValidationRequest): boolean {
 		const text = Buffer.from(content).toString();
 		this.checked.push(text);
 		return this.accepts(text);
@@ -150,10 +164,14 @@ class OneName {
 	}
 
 	#backing(): Partial<FilesystemOps> {
-		const node = (): number =>
-			this.#inodes.reference({inoLow: this.#made, inoHigh: 0, birth: 0, type: S_IFREG}, ROOT_NODE, NAME);
+		const referenceInode = (): number =>
+			this.#inodes.reference(
+				{inoLow: this.#createdCount, inoHigh: 0, birth: 0, type: S_IFREG},
+				ROOT_NODEID,
+				NAME,
+			);
 		const entry = () => ({
-			nodeid: node(),
+			nodeid: referenceInode(),
 			generation: 0,
 			entryTimeoutMs: 0,
 			attrTimeoutMs: 1000,
@@ -171,9 +189,9 @@ class OneName {
 			forget: (nodeid, count) => void this.#inodes.forget(nodeid, count),
 			create: (_caller, _parent, _name, flags) => {
 				if (this.content !== undefined && (flags & O.EXCL) !== 0)
-					return this.isRepeated ? -ERRNO.EIO : -ERRNO.EEXIST;
+					return this.isResent ? -ERRNO.EIO : -ERRNO.EEXIST;
 				if (this.content === undefined) {
-					this.#made++;
+					this.#createdCount++;
 					put(Buffer.alloc(0));
 				}
 				const made = entry();
@@ -182,7 +200,7 @@ class OneName {
 			// Like the mount, allow opening an unlinked file that is still open.
 			open: (_caller, nodeid, flags) => open(nodeid, flags),
 			unlink: () => {
-				this.#inodes.unnamed(node(), ROOT_NODE, NAME, true);
+				this.#inodes.recordUnlink(referenceInode(), ROOT_NODEID, NAME, true);
 				this.content = undefined;
 				return 0;
 			},
@@ -200,9 +218,9 @@ class OneName {
 				const at = (flags & O.APPEND) === 0 ? Number(offset) : old.length;
 				put(Buffer.concat([old.subarray(0, at), data, old.subarray(at + data.length)]));
 				this.onWritten();
-				const answered = this.lostAnswer || data.length;
-				this.lostAnswer = 0;
-				return answered;
+				const reply = this.lostReplyError || data.length;
+				this.lostReplyError = 0;
+				return reply;
 			},
 			release: (_caller, _nodeid, fh) => void this.#handles.close(fh),
 			undo: ({fh}) => {
@@ -219,7 +237,7 @@ const opened = <T>(result: T | number): T => {
 };
 
 test('keeps a file created for rejected content while other writers have it open', t => {
-	const files = new OneName();
+	const files = new SingleFileBacking();
 	const first = opened(files.make(''));
 	files.close(first);
 	const second = opened(files.open(first.nodeid));
@@ -232,11 +250,11 @@ test('keeps a file created for rejected content while other writers have it open
 });
 
 test('the last of several writers removes the file if nothing was accepted', t => {
-	const files = new OneName();
+	const files = new SingleFileBacking();
 	const first = opened(files.make(''));
 	const second = opened(files.open(first.nodeid));
 	const third = opened(files.open(first.nodeid));
-	for (const [file, left] of [
+	for (const [file, expected] of [
 		[second, ''],
 		[first, ''],
 		[third, undefined],
@@ -244,12 +262,12 @@ test('the last of several writers removes the file if nothing was accepted', t =
 		files.write(file, 'bad');
 		t.is(files.close(file), -ERRNO.EINVAL);
 		files.release(file);
-		t.is(files.text, left);
+		t.is(files.text, expected);
 	}
 });
 
 test('returns ESTALE for an open of a discarded file through a cached dentry', t => {
-	const files = new OneName();
+	const files = new SingleFileBacking();
 	const first = opened(files.make('bad'));
 	files.release(first);
 	t.is(files.text, undefined);
@@ -261,14 +279,14 @@ test('returns ESTALE for an open of a discarded file through a cached dentry', t
 
 test('does not repeat an append whose reply was lost', t => {
 	for (const lost of [ERRNO.EIO, ERRNO.ENOTCONN]) {
-		const files = new OneName();
+		const files = new SingleFileBacking();
 		const first = opened(files.make('one\n'));
 		t.is(files.close(first), 0);
 		files.release(first);
 		const second = opened(files.open(first.nodeid, O.APPEND));
 		files.write(second, 'two\n', O.APPEND);
 		files.write(second, 'three\n', O.APPEND);
-		files.lostAnswer = -lost;
+		files.lostReplyError = -lost;
 		t.is(files.close(second), -lost);
 		files.release(second);
 		t.is(files.text, 'one\ntwo\nthree\n');
@@ -276,29 +294,29 @@ test('does not repeat an append whose reply was lost', t => {
 });
 
 test('does not repeat an append that was in flight during a crash', t => {
-	const files = new OneName();
+	const files = new SingleFileBacking();
 	const first = opened(files.make('one\n'));
 	files.close(first);
 	files.release(first);
 	const second = opened(files.open(first.nodeid, O.APPEND));
 	files.write(second, 'two\n', O.APPEND);
-	let left: readonly StagedRecord[] = [];
+	let expected: readonly StagedRecord[] = [];
 	files.onWritten = () => {
-		left = stagedRecordsOf(files.stagingCells, [second]);
+		expected = saveStaging(files.stagingBuffer, [second]);
 		throw new Error('killed');
 	};
 	t.throws(() => files.close(second), {message: 'killed'});
 	files.onWritten = () => undefined;
-	fillStaging(files.stagingCells, left);
+	restoreStaging(files.stagingBuffer, expected);
 	t.is(files.close(second), -ERRNO.EIO);
 	files.release(second);
 	t.is(files.text, 'one\ntwo\n');
 });
 
 test('opens a file that a crashed hekafsd created, and removes it if its content is rejected', t => {
-	const files = new OneName();
-	files.backing.create!(caller, ROOT_NODE, NAME, O.RDONLY, 0o644, 0);
-	files.isRepeated = true;
+	const files = new SingleFileBacking();
+	files.backing.create!(caller, ROOT_NODEID, NAME, O.RDONLY, 0o644, 0);
+	files.isResent = true;
 	const file = opened(files.make('bad'));
 	t.is(files.close(file), -ERRNO.EINVAL);
 	files.release(file);
@@ -306,7 +324,7 @@ test('opens a file that a crashed hekafsd created, and removes it if its content
 });
 
 test('applies a bare O_TRUNC on release unless another client has saved the file since', t => {
-	const files = new OneName();
+	const files = new SingleFileBacking();
 	files.accepts = () => true;
 	const first = opened(files.make('old'));
 	files.close(first);
@@ -329,19 +347,19 @@ test('applies a bare O_TRUNC on release unless another client has saved the file
 });
 
 test('truncates an oversized file to 0 by name and by handle', t => {
-	const files = new OneName();
+	const files = new SingleFileBacking();
 	files.accepts = text => text === '';
 	const first = opened(files.make(''));
 	files.release(first);
 	const {nodeid} = first;
 
 	files.content = Buffer.alloc(CONTENT_MAX_BYTES + 1);
-	t.is(typeof files.ops.setattr(caller, nodeid, TO_NOTHING), 'object');
+	t.is(typeof files.ops.setattr(caller, nodeid, TRUNCATE_TO_ZERO), 'object');
 	t.is(files.text, '');
 
 	files.content = Buffer.alloc(CONTENT_MAX_BYTES + 1);
 	const second = opened(files.open(nodeid, 0));
-	t.is(typeof files.ops.setattr(caller, nodeid, {...TO_NOTHING, fh: second.fh}), 'object');
+	t.is(typeof files.ops.setattr(caller, nodeid, {...TRUNCATE_TO_ZERO, fh: second.fh}), 'object');
 	files.release(second);
 	t.is(files.text, '');
 });
@@ -353,7 +371,7 @@ test('returns EXDEV when validating a renamed directory takes too long', t => {
 	t.teardown(() => {
 		performance.now = now;
 	});
-	const files = new OneName();
+	const files = new SingleFileBacking();
 	files.accepts = () => {
 		passedMs += 3000;
 		return true;
@@ -361,7 +379,7 @@ test('returns EXDEV when validating a renamed directory takes too long', t => {
 	const move = (suffixes: readonly string[]): number => {
 		files.below = suffixes.map(suffix => ({suffix: Buffer.from(suffix), content: Buffer.from(suffix)}));
 		files.checked.length = 0;
-		return files.ops.rename(caller, ROOT_NODE, Buffer.from('old'), ROOT_NODE, Buffer.from('new'), 0);
+		return files.ops.rename(caller, ROOT_NODEID, Buffer.from('old'), ROOT_NODEID, Buffer.from('new'), 0);
 	};
 	t.is(move(['/a', '/b']), 0);
 	t.is(move(['/a', '/b', '/c', '/d']), -ERRNO.EXDEV);
@@ -370,7 +388,7 @@ test('returns EXDEV when validating a renamed directory takes too long', t => {
 });
 
 test('disables attribute caching while content is staged', t => {
-	const files = new OneName();
+	const files = new SingleFileBacking();
 	const first = opened(files.make('good'));
 	const {nodeid, fh} = first;
 	const listed = (): Entry | undefined => {
@@ -379,18 +397,18 @@ test('disables attribute caching while content is staged', t => {
 			found = entry;
 			return true;
 		};
-		files.ops.readdir(caller, ROOT_NODE, 1, 0n, {add, addRecord: () => true}, true);
+		files.ops.readdir(caller, ROOT_NODEID, 1, 0n, {add, addRecord: () => true}, true);
 		return found;
 	};
-	const answers = () => [
+	const replies = () => [
 		listed(),
-		files.ops.lookup(caller, ROOT_NODE, NAME),
+		files.ops.lookup(caller, ROOT_NODEID, NAME),
 		files.ops.getattr(caller, nodeid, undefined),
-		files.ops.setattr(caller, nodeid, {...TO_NOTHING, size: undefined, mode: 0o600}),
+		files.ops.setattr(caller, nodeid, {...TRUNCATE_TO_ZERO, size: undefined, mode: 0o600}),
 	];
-	for (const answered of answers()) t.like(answered, {attrTimeoutMs: 0});
-	const own = opened(files.ops.getattr(caller, nodeid, fh));
-	t.is(own.statx.readBigUInt64LE(STATX.size), 4n);
+	for (const reply of replies()) t.like(reply, {attrTimeoutMs: 0});
+	const writerView = opened(files.ops.getattr(caller, nodeid, fh));
+	t.is(writerView.statx.readBigUInt64LE(STATX.size), 4n);
 	files.close(first);
-	for (const answered of answers()) t.like(answered, {attrTimeoutMs: 1000});
+	for (const reply of replies()) t.like(reply, {attrTimeoutMs: 1000});
 });

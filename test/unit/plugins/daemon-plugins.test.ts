@@ -6,14 +6,14 @@ import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {Packr} from 'msgpackr';
 import {decodeEntry, encodeRecord, type JournalRecord} from '../../../src/journal/format.ts';
-import {HistoryKeeper, historyOf} from '../../../src/journal/history.ts';
-import {lineAsJson} from '../../../src/journal/log.ts';
-import {parseReport, reportForAll} from '../../../src/membership/report.ts';
+import {HistoryArchiver, listVersions} from '../../../src/journal/history.ts';
+import {logLineToJson} from '../../../src/journal/log.ts';
+import {parseReport, toPublicReport} from '../../../src/membership/report.ts';
 import {createRingBuffer, JournalRing} from '../../../src/overlay/tables/journal-ring.ts';
 import {Plugins} from '../../../src/plugins/daemon-plugins.ts';
 import {ERRNO, errnoName} from '../../../src/posix/errno.ts';
 import {NODE_A, REPORT} from '../../support/http-node.ts';
-import {MemoryJournal, recordOf, stateOf} from '../../support/memory-journal.ts';
+import {MemoryJournal, makeJournalRecord, makeFileState} from '../../support/memory-journal.ts';
 
 const VALIDATOR = `#!/bin/sh
 # hekafs-paths: *.conf
@@ -73,7 +73,7 @@ test('journals a rejection with user, process, path and validator, but without t
 	t.is(payloads.length, 1);
 	t.false(payloads[0]!.includes('secret'));
 	const record = decodeRecord(payloads[0]!);
-	t.like(lineAsJson({kind: 'record', node: NODE_A, timeMs: record.timeMs, record}, {errnoName}), {
+	t.like(logLineToJson({kind: 'record', node: NODE_A, timeMs: record.timeMs, record}, {errnoName}), {
 		operation: 'write',
 		path: 'a.conf',
 		uid: 7,
@@ -109,7 +109,7 @@ test('does not journal a rejection that the writer corrected before closing', as
 
 test('the validator only extends the record format of version 0.2', t => {
 	const packr = new Packr({useRecords: false});
-	const failed = recordOf(1, {errno: ERRNO.EINVAL});
+	const failed = makeJournalRecord(1, {errno: ERRNO.EINVAL});
 	const oldFields = packr.unpack(encodeRecord(failed)) as unknown[];
 	t.is(oldFields.length, 13);
 	t.deepEqual(packr.unpack(encodeRecord({...failed, validator: 'check'})), [...oldFields, 'check']);
@@ -118,17 +118,17 @@ test('the validator only extends the record format of version 0.2', t => {
 
 test('a rejected write neither creates a version nor changes the time of one', async t => {
 	const files = new MemoryJournal();
-	const history = new HistoryKeeper(NODE_A, () => files);
+	const history = new HistoryArchiver(NODE_A, () => files);
 	const path = Buffer.from('a/b');
-	const rejected = recordOf(1, {timeMs: 9000, errno: ERRNO.EINVAL, validator: 'check'});
+	const rejected = makeJournalRecord(1, {timeMs: 9000, errno: ERRNO.EINVAL, validator: 'check'});
 	files.files.set('a/b', Buffer.from('good'));
-	history.changed([rejected]);
-	history.changedElsewhere([rejected]);
-	await history.turn();
-	t.deepEqual(await historyOf(files, path), []);
-	history.changed([recordOf(2, {timeMs: 5000, after: stateOf()})]);
-	await history.turn();
-	t.like(await historyOf(files, path), [{timeMs: 5000}]);
+	history.enqueue([rejected]);
+	history.recordRemoteChanges([rejected]);
+	await history.flush();
+	t.deepEqual(await listVersions(files, path), []);
+	history.enqueue([makeJournalRecord(2, {timeMs: 5000, after: makeFileState()})]);
+	await history.flush();
+	t.like(await listVersions(files, path), [{timeMs: 5000}]);
 });
 
 test('a dry run reports the result of each matching validator', async t => {
@@ -142,7 +142,8 @@ test('a dry run reports the result of each matching validator', async t => {
 
 test('dry runs are not logged, journaled or counted, and cause no backoff', async t => {
 	const {plugins, ring, logged, write} = await loadPlugins(t);
-	for (const content of ['bad', 'crash', 'crash', 'crash']) await plugins.dryRun('a.conf', Buffer.from(content));
+	for (const content of ['bad', 'crash', 'crash', 'crash'])
+		await plugins.dryRun('a.conf', Buffer.from(content));
 	t.deepEqual([ring.drain(), logged, plugins.rejected], [[], [], '']);
 	t.like(plugins.report()?.validators, [{accepted: 0, refused: 0, failed: 0, failing: false}]);
 	t.true(await write('good'));
@@ -150,7 +151,9 @@ test('dry runs are not logged, journaled or counted, and cause no backoff', asyn
 
 test("other nodes receive the digest of each validator's file", async t => {
 	const {plugins} = await loadPlugins(t);
-	const parsed = parseReport(Buffer.from(JSON.stringify(reportForAll({...REPORT, plugins: plugins.report()}))));
+	const parsed = parseReport(
+		Buffer.from(JSON.stringify(toPublicReport({...REPORT, plugins: plugins.report()}))),
+	);
 	const digest = createHash('sha256').update(VALIDATOR).digest('hex').slice(0, 16);
 	t.like(parsed, {report: {plugins: {validators: [{name: 'check', digest}]}}});
 });

@@ -3,12 +3,17 @@ import {chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync} from 'node:fs'
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
-import {patternsOfCommand, readFolder, settingsOf} from '../../../src/plugins/folder.ts';
+import {parseCommandPatterns, scanPluginFolder, parseHeaderSettings} from '../../../src/plugins/folder.ts';
 
 test('parses header settings in any comment syntax', t => {
 	const head =
 		'#!/bin/sh\n# hekafs-paths: a/* **/b \n// hekafs-delay: 500\r\n  -- hekafs-x:\nhekafs-y: 1\n#hekafs-Z: 2\n';
-	t.deepEqual(Object.fromEntries(settingsOf(head)), {paths: 'a/* **/b', delay: '500', x: '', y: '1'});
+	t.deepEqual(Object.fromEntries(parseHeaderSettings(head)), {
+		paths: 'a/* **/b',
+		delay: '500',
+		x: '',
+		y: '1',
+	});
 });
 
 test('loads modules and executables, ignores other files, and reports group-writable ones', async t => {
@@ -24,7 +29,7 @@ test('loads modules and executables, ignores other files, and reports group-writ
 	file('run', 0o755, '#!/bin/sh\n# hekafs-paths: x/* straße/*\n');
 	file('open.js', 0o664);
 	mkdirSync(join(directory, 'hooks.d'));
-	const {files, problems} = await readFolder(directory);
+	const {files, problems} = await scanPluginFolder(directory);
 	t.deepEqual(
 		files.map(({name, kind}) => [name, kind]),
 		[
@@ -34,17 +39,20 @@ test('loads modules and executables, ignores other files, and reports group-writ
 			['run', 'command'],
 		],
 	);
-	t.deepEqual(patternsOfCommand(files[3]!), ['x/*', 'straße/*']);
+	t.deepEqual(parseCommandPatterns(files[3]!), ['x/*', 'straße/*']);
 	t.deepEqual(
 		problems.map(({name}) => name),
 		['open.js'],
 	);
 	const before = files[0]!.stamp;
 	file('a.js', 0o644, 'another');
-	t.not((await readFolder(directory)).files[0]!.stamp, before);
+	t.not((await scanPluginFolder(directory)).files[0]!.stamp, before);
 	chmodSync(directory, 0o777);
-	t.regex((await readFolder(directory)).problems[0]!.problem, /is writable by its group or by all users/);
-	t.deepEqual(await readFolder(join(directory, 'absent')), {files: [], problems: []});
+	t.regex(
+		(await scanPluginFolder(directory)).problems[0]!.problem,
+		/is writable by its group or by all users/,
+	);
+	t.deepEqual(await scanPluginFolder(join(directory, 'absent')), {files: [], problems: []});
 });
 
 test('reports plugins that are not executable, but not documentation, data or backups', async t => {
@@ -60,12 +68,12 @@ test('reports plugins that are not executable, but not documentation, data or ba
 		'schema.json': '{}',
 	}))
 		writeFileSync(join(directory, name), text, {mode: 0o644});
-	const asValidators = await readFolder(directory);
+	const asValidators = await scanPluginFolder(directory);
 	t.deepEqual(
 		asValidators.problems.map(({name}) => name),
 		['script'],
 	);
 	t.regex(asValidators.problems[0]!.problem, /^not executable\..*chmod \+x \/.*\/script$/);
-	const asHooks = await readFolder(directory, false);
+	const asHooks = await scanPluginFolder(directory, false);
 	t.deepEqual([asHooks.files, asHooks.problems.map(({name}) => name)], [[], ['module.js', 'script']]);
 });

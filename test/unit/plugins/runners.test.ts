@@ -2,19 +2,19 @@
 import test from 'ava';
 import {type PluginFile} from '../../../src/plugins/folder.ts';
 import {CommandRunner, ModuleRunner, type RunnerJob} from '../../../src/plugins/runners.ts';
-import {type ConfinedEnd, confineThrough} from '../../../src/subprocess/sandbox.ts';
+import {type SandboxExit, setSandboxSpawner} from '../../../src/subprocess/sandbox.ts';
 
 /** The path must pass the ownership check. The file is never executed. */
 const FILE: PluginFile = {name: 'v.mjs', file: '/bin/sh', kind: 'module', stamp: '', settings: new Map()};
 const JOB = {path: 'a', content: Buffer.from(''), root: '/'};
-const QUESTIONS = 20;
+const JOB_COUNT = 20;
 
 /** Accepts every job, except that it never replies for the path `silent`. */
 class FakeProcess {
 	/** Number of callbacks attached to `ended`. */
 	listeners = 0;
 	end: (how: string) => void = () => undefined;
-	readonly ended = new Promise<ConfinedEnd>(resolve => {
+	readonly ended = new Promise<SandboxExit>(resolve => {
 		this.end = how => resolve({code: null, how, output: ''});
 	});
 
@@ -37,13 +37,13 @@ class FakeProcess {
 
 test.serial('reuses one subprocess, subscribes to its exit once, and restarts it after an exit', async t => {
 	const processes: FakeProcess[] = [];
-	confineThrough((_argv, {onMessage}) => {
+	setSandboxSpawner((_argv, {onMessage}) => {
 		processes.push(new FakeProcess(onMessage!));
 		return processes.at(-1)!;
 	});
 	const runner = new ModuleRunner(FILE, undefined);
 	t.deepEqual(await runner.load(), ['*']);
-	for (let i = 0; i < QUESTIONS; i++) t.deepEqual(await runner.run(JOB, 60_000), {kind: 'accepted'});
+	for (let i = 0; i < JOB_COUNT; i++) t.deepEqual(await runner.run(JOB, 60_000), {kind: 'accepted'});
 	t.is(processes.length, 1);
 	t.is(processes[0]!.listeners, 1);
 
@@ -63,7 +63,7 @@ test.serial('reuses one subprocess, subscribes to its exit once, and restarts it
 
 test.serial('treats a non-zero exit code as a rejection, except for 126 and 127', async t => {
 	let code: number | null = 0;
-	confineThrough(() => ({
+	setSandboxSpawner(() => ({
 		send: () => undefined,
 		ended: Promise.resolve({code, how: 'it ended', output: 'line 3'}),
 		kill: () => undefined,

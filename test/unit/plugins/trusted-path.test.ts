@@ -13,8 +13,8 @@ import {
 import {tmpdir} from 'node:os';
 import {dirname, join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
-import {readFolder} from '../../../src/plugins/folder.ts';
-import {HookMemory, Hooks} from '../../../src/plugins/hooks.ts';
+import {scanPluginFolder} from '../../../src/plugins/folder.ts';
+import {HookStateStore, Hooks} from '../../../src/plugins/hooks.ts';
 import {CommandRunner, ModuleRunner} from '../../../src/plugins/runners.ts';
 import {resolveTrustedPath} from '../../../src/plugins/trusted-path.ts';
 
@@ -45,7 +45,7 @@ const createTree = (
 	return at;
 };
 
-const problemOf = async (path: string): Promise<string> => {
+const findProblem = async (path: string): Promise<string> => {
 	const result = await resolveTrustedPath(path);
 	return 'problem' in result ? result.problem : '';
 };
@@ -67,7 +67,7 @@ for (const part of ['etc', 'etc/plugins', 'hop', 'opt', 'opt/bin', 'opt/bin/chec
 		const at = createTree(t, ['opt/bin/check'], CHAIN);
 		for (const mode of [0o775, 0o757]) {
 			chmodSync(at(part), mode);
-			const {files, problems} = await readFolder(at('etc/plugins'));
+			const {files, problems} = await scanPluginFolder(at('etc/plugins'));
 			t.deepEqual(files, []);
 			t.true(problems[0]?.problem.endsWith(`chmod go-w ${at(part)}`));
 		}
@@ -76,7 +76,7 @@ for (const part of ['etc', 'etc/plugins', 'hop', 'opt', 'opt/bin', 'opt/bin/chec
 	rootTest(`refuses a plugin if ${part} is owned by another user`, async t => {
 		const at = createTree(t, ['opt/bin/check'], CHAIN);
 		lchownSync(at(part), OTHER_USER, 0);
-		const {files, problems} = await readFolder(at('etc/plugins'));
+		const {files, problems} = await scanPluginFolder(at('etc/plugins'));
 		t.deepEqual(files, []);
 		t.true(problems[0]?.problem.endsWith(`chown -h root ${at(part)}`));
 	});
@@ -85,17 +85,17 @@ for (const part of ['etc', 'etc/plugins', 'hop', 'opt', 'opt/bin', 'opt/bin/chec
 test('accepts a sticky directory above a plugin, but not as the plugin folder', async t => {
 	const at = createTree(t, ['opt/bin/check'], CHAIN);
 	for (const part of ['etc', 'hop', 'opt/bin']) chmodSync(at(part), 0o1777);
-	t.like(await readFolder(at('etc/plugins')), {files: [{name: 'check'}], problems: []});
+	t.like(await scanPluginFolder(at('etc/plugins')), {files: [{name: 'check'}], problems: []});
 	chmodSync(at('etc/plugins'), 0o1777);
-	t.deepEqual((await readFolder(at('etc/plugins'))).files, []);
+	t.deepEqual((await scanPluginFolder(at('etc/plugins'))).files, []);
 });
 
 rootTest("refuses another user's link only if it is in a sticky directory", async t => {
 	const at = createTree(t, ['opt/bin/check'], CHAIN);
 	lchownSync(at('hop/link'), OTHER_USER, 0);
-	t.is(await problemOf(at('etc/plugins/check')), '');
+	t.is(await findProblem(at('etc/plugins/check')), '');
 	chmodSync(at('hop'), 0o1777);
-	t.regex(await problemOf(at('etc/plugins/check')), /hop\/link is owned by user 4242/);
+	t.regex(await findProblem(at('etc/plugins/check')), /hop\/link is owned by user 4242/);
 });
 
 test('fails with ELOOP on a cycle of links', async t => {
@@ -106,14 +106,14 @@ test('fails with ELOOP on a cycle of links', async t => {
 test('treats a missing folder as empty, even below an unsafe directory', async t => {
 	const at = createTree(t, ['open/x']);
 	chmodSync(at('open'), 0o777);
-	t.deepEqual(await readFolder(at('open/missing')), {files: [], problems: []});
+	t.deepEqual(await scanPluginFolder(at('open/missing')), {files: [], problems: []});
 });
 
 const JOB = {path: 'a', content: Buffer.alloc(0), root: ''};
 
 test('does not start a validator whose path became unsafe after the scan', async t => {
 	const at = createTree(t, ['opt/bin/check'], CHAIN);
-	const file = (await readFolder(at('etc/plugins'))).files[0]!;
+	const file = (await scanPluginFolder(at('etc/plugins'))).files[0]!;
 	chmodSync(at('hop'), 0o777);
 	for (const runner of [new CommandRunner(file, undefined), new ModuleRunner(file, undefined)])
 		t.regex(JSON.stringify(await runner.run(JOB, 60_000)), /"failed".*hop is writable/);
@@ -123,7 +123,7 @@ test('does not start a validator whose path became unsafe after the scan', async
 test('executes the resolved path of a validator', async t => {
 	const at = createTree(t, ['opt/bin/check'], CHAIN);
 	writeFileSync(at('opt/bin/check'), '#!/bin/sh\necho "$0"; exit 1\n');
-	const runner = new CommandRunner((await readFolder(at('etc/plugins'))).files[0]!, undefined);
+	const runner = new CommandRunner((await scanPluginFolder(at('etc/plugins'))).files[0]!, undefined);
 	t.deepEqual(await runner.run(JOB, 60_000), {kind: 'refused', message: at('opt/bin/check')});
 });
 
@@ -133,17 +133,17 @@ const runHookOnce = async (at: (path: string) => string, afterScan: () => void):
 	let onChange = (): void => undefined;
 	const hooks = new Hooks({
 		directory: at('plugins/hooks.d'),
-		memory: new HookMemory(at('memory')),
+		stateStore: new HookStateStore(at('memory')),
 		root: '/',
 		settleMs: 0,
 		changed: () => onChange(),
 		log: line => lines.push(line),
 	});
-	await hooks.renew(0);
+	await hooks.reload(0);
 	afterScan();
 	await new Promise<void>(resolve => {
-		onChange = () => hooks.all[0]!.facts.last !== null && resolve();
-		for (const nowMs of [0, 10_000]) hooks.saw(new Map([['a', '1']]), nowMs);
+		onChange = () => hooks.all[0]!.status.last !== null && resolve();
+		for (const nowMs of [0, 10_000]) hooks.recordScan(new Map([['a', '1']]), nowMs);
 	});
 	return lines.join('\n');
 };

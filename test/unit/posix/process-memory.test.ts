@@ -2,7 +2,7 @@
 import {execFile} from 'node:child_process';
 import {promisify} from 'node:util';
 import test from 'ava';
-import {unchangedPartsOf} from '../../../src/posix/process-memory.ts';
+import {findCleanMappings} from '../../../src/posix/process-memory.ts';
 
 const MODULE = new URL('../../../src/posix/process-memory.js', import.meta.url).href;
 const run = promisify(execFile);
@@ -26,7 +26,7 @@ test('selects only read-only file mappings without modified pages', t => {
 		'7ffd00000000-7ffd00001000 r-xp 00000000 00:00 0 [vdso]',
 		'Anonymous:             0 kB',
 	].join('\n');
-	t.deepEqual(unchangedPartsOf(smaps), [
+	t.deepEqual(findCleanMappings(smaps), [
 		{start: 0x400000n, length: 0x800000n},
 		{start: 0xc00000n, length: 0x400000n},
 		{start: 0x7f0000000000n, length: 0x1000n},
@@ -35,9 +35,9 @@ test('selects only read-only file mappings without modified pages', t => {
 
 test('dropping the code pages reduces the RSS, and the process keeps working', async t => {
 	const program = `
-		const {leaveProgramPages} = await import(${JSON.stringify(MODULE)});
+		const {dropCodePages} = await import(${JSON.stringify(MODULE)});
 		const before = process.memoryUsage.rss();
-		const ok = leaveProgramPages();
+		const ok = dropCodePages();
 		const after = process.memoryUsage.rss();
 		console.log(JSON.stringify({ok, saved: before - after, sorted: [3, 1, 2].toSorted().join('')}));`;
 	const {stdout} = await run(process.execPath, ['--input-type=module', '-e', program]);

@@ -1,9 +1,9 @@
 import test from 'ava';
-import {quarantineText, itemText} from '../../../src/cli/quarantine.ts';
+import {formatQuarantine, formatQuarantineItem} from '../../../src/cli/quarantine.ts';
 import {
 	isItemId,
 	itemId,
-	outdatedItems,
+	selectExpiredItems,
 	parseItem,
 	type QuarantineItem,
 } from '../../../src/repair/quarantine-item.ts';
@@ -45,20 +45,20 @@ test('round-trips an item and rejects malformed ones', t => {
 test('expires old items, then the oldest until the rest fits, but not the newest', t => {
 	const items = [item(100), item(2, 600), item(1, 500), item(0, 400)];
 	const ids = (days: readonly number[]): readonly string[] => days.map(day => item(day).id);
-	t.deepEqual(outdatedItems(items, NOW, {maxAgeMs: 90 * DAY, maxBytes: 10_000}), ids([100]));
-	t.deepEqual(outdatedItems(items, NOW, {maxAgeMs: 90 * DAY, maxBytes: 1000}), ids([2, 100]));
-	t.deepEqual(outdatedItems(items, NOW, {maxAgeMs: 90 * DAY, maxBytes: 1}), ids([1, 2, 100]));
-	t.deepEqual(outdatedItems([], NOW, {maxAgeMs: 1, maxBytes: 1}), []);
+	t.deepEqual(selectExpiredItems(items, NOW, {maxAgeMs: 90 * DAY, maxBytes: 10_000}), ids([100]));
+	t.deepEqual(selectExpiredItems(items, NOW, {maxAgeMs: 90 * DAY, maxBytes: 1000}), ids([2, 100]));
+	t.deepEqual(selectExpiredItems(items, NOW, {maxAgeMs: 90 * DAY, maxBytes: 1}), ids([1, 2, 100]));
+	t.deepEqual(selectExpiredItems([], NOW, {maxAgeMs: 1, maxBytes: 1}), []);
 });
 
 test('shows the path, the servers and the reason', t => {
 	t.regex(
-		quarantineText([item(0)]),
+		formatQuarantine([item(0)]),
 		/^ID +PATH +TYPE +SIZE +LOST ON +KEPT FROM\n\d{8}T\d{6}Z-3f2a +tenants\/a.conf +file +12 +h2 +h1\n$/,
 	);
-	t.is(quarantineText([]), 'The quarantine is empty.\n');
+	t.is(formatQuarantine([]), 'The quarantine is empty.\n');
 	t.regex(
-		itemText(item(0), ['-rw-r----- a.conf']),
+		formatQuarantineItem(item(0), ['-rw-r----- a.conf']),
 		/reason +it includes all changes of the others\n[^]*\n\n-rw-r----- a.conf\n$/,
 	);
 });

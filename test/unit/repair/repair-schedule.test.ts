@@ -1,6 +1,6 @@
 import test from 'ava';
-import {type Loop} from '../../../src/heal/controller.ts';
-import {type Node} from '../../../src/heal/controller-state.ts';
+import {type Controller} from '../../../src/heal/controller.ts';
+import {type ControllerState} from '../../../src/heal/controller-state.ts';
 import {type Quarantine} from '../../../src/repair/quarantine.ts';
 import {BrickLog} from '../../../src/gluster/brick-log.ts';
 import {RepairSchedule} from '../../../src/repair/repair-schedule.ts';
@@ -13,17 +13,17 @@ const set = setOf(3, [1, 2]);
 /** Sets up a repair on server 1 whose first `refusals` attempts to take the lock fail. */
 const lockedFor = (refusals: number) => {
 	const clock = new FakeClock();
-	let asked = 0;
-	let looks = 0;
+	let attempts = 0;
+	let inspections = 0;
 	// The cast: only the methods needed to inspect a file without replicas.
 	const bricks = {
 		servers: [uuidOf(1), uuidOf(2)],
-		lock: async () => Promise.resolve(++asked > refusals),
-		async copies() {
-			looks++;
+		lock: async () => Promise.resolve(++attempts > refusals),
+		async readReplicas() {
+			inspections++;
 			return Promise.resolve([]);
 		},
-		told: async () => Promise.resolve({versions: new Map(), formerName: () => undefined}),
+		readHistories: async () => Promise.resolve({versions: new Map(), formerName: () => undefined}),
 		[Symbol.asyncDispose]: async () => Promise.resolve(),
 	} satisfies Partial<SingleBricks> as unknown as SingleBricks;
 	const schedule = new RepairSchedule({
@@ -32,15 +32,15 @@ const lockedFor = (refusals: number) => {
 		node: {
 			self: uuidOf(1),
 			current: {set},
-			switching: {underWay: false},
+			switching: {inProgress: false},
 			problems: new Map(),
-			contradictory: new Set(),
+			conflictingPaths: new Set(),
 			ports: {now: clock.now, after: clock.after, log: () => undefined},
-		} as unknown as Node,
+		} as unknown as ControllerState,
 		// The cast: a repair only requests a new heal count.
-		loop: {countSoon: () => undefined} as unknown as Loop,
+		loop: {countSoon: () => undefined} as unknown as Controller,
 		port: {
-			unhealed: async () => Promise.resolve(['a.conf']),
+			listUnhealed: async () => Promise.resolve(['a.conf']),
 			open: async () => Promise.resolve(bricks),
 			lookUp: async () => Promise.resolve([]),
 		},
@@ -49,24 +49,24 @@ const lockedFor = (refusals: number) => {
 		// The cast: nothing is quarantined.
 		quarantine: {} as unknown as Quarantine,
 	});
-	return {clock, schedule, looks: () => looks};
+	return {clock, schedule, looks: () => inspections};
 };
 
 test("retries the admin's choice while another server holds the lock", async t => {
-	const {clock, schedule, looks} = lockedFor(3);
-	t.deepEqual(await clock.settled(schedule.now(uuidOf(2)), 10_000), []);
-	t.true(looks() > 0);
+	const {clock, schedule, looks: inspections} = lockedFor(3);
+	t.deepEqual(await clock.settled(schedule.repairNow(uuidOf(2)), 10_000), []);
+	t.true(inspections() > 0);
 });
 
 test("fails if the admin's choice cannot be applied", async t => {
-	const {clock, schedule, looks} = lockedFor(Infinity);
-	await t.throwsAsync(clock.settled(schedule.now(uuidOf(2)), 60_000), {code: 'HEKAFS_BUSY'});
-	t.is(looks(), 0);
+	const {clock, schedule, looks: inspections} = lockedFor(Infinity);
+	await t.throwsAsync(clock.settled(schedule.repairNow(uuidOf(2)), 60_000), {code: 'HEKAFS_BUSY'});
+	t.is(inspections(), 0);
 });
 
 test('leaves the repair to the lock holder if there is no choice to apply', async t => {
 	const {clock, schedule} = lockedFor(Infinity);
 	const startMs = clock.now();
-	t.deepEqual(await clock.settled(schedule.now(undefined), 10_000), []);
+	t.deepEqual(await clock.settled(schedule.repairNow(undefined), 10_000), []);
 	t.is(clock.now(), startMs);
 });

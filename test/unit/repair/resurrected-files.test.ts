@@ -1,13 +1,18 @@
 /** Resurrected names are removed, but later user changes survive in whichever order the journals are read. */
 import test from 'ava';
-import {type Node} from '../../../src/heal/controller-state.ts';
-import {encodeFrames, encodeRecord, journalOf, type JournalRecord} from '../../../src/journal/format.ts';
-import {ReturnedFiles} from '../../../src/repair/resurrected-files.ts';
-import {MemoryJournal, recordOf, stateOf} from '../../support/memory-journal.ts';
+import {type ControllerState} from '../../../src/heal/controller-state.ts';
+import {
+	encodeFrames,
+	encodeRecord,
+	getJournalDirectory,
+	type JournalRecord,
+} from '../../../src/journal/format.ts';
+import {ResurrectedFileCleaner} from '../../../src/repair/resurrected-files.ts';
+import {MemoryJournal, makeJournalRecord, makeFileState} from '../../support/memory-journal.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
 
 const at = (timeMs: number, over: Partial<JournalRecord>): JournalRecord =>
-	recordOf(timeMs, {timeMs, after: stateOf(), ...over});
+	makeJournalRecord(timeMs, {timeMs, after: makeFileState(), ...over});
 const named = (operation: 'rename' | 'link', path: string, to: string) =>
 	({operation, path: Buffer.from(path), to: Buffer.from(to)}) as const;
 
@@ -17,59 +22,62 @@ const named = (operation: 'rename' | 'link', path: string, to: string) =>
  * @param journals The journals of two nodes, in reading order.
  * @param meanwhile Records that arrive while the journals are being read.
  */
-const left = async (
+const runCleaner = async (
 	names: readonly string[],
 	journals: readonly JournalRecord[][],
 	meanwhile: readonly JournalRecord[] = [],
 ): Promise<string[]> => {
 	const news = [[], meanwhile];
 	const files = new MemoryJournal();
-	for (const name of names) files.states_.set(name, stateOf());
+	for (const name of names) files.states_.set(name, makeFileState());
 	await files.mkdir('.hekafs/journal');
-	const returned: ReturnedFiles = new ReturnedFiles({
+	const cleaner: ResurrectedFileCleaner = new ResurrectedFileCleaner({
 		// The cast: the cleaner needs only the node's UUID and log.
-		node: {self: uuidOf(1), ports: {log: () => undefined}} as unknown as Node,
+		node: {self: uuidOf(1), ports: {log: () => undefined}} as unknown as ControllerState,
 		journal: {
 			files,
 			catchUp: async () => {
-				returned.learn(news.shift() ?? []);
+				cleaner.trackRecords(news.shift() ?? []);
 				return Promise.resolve();
 			},
 			writing: async write => write(files),
 		},
 	});
 	for (const [i, records] of journals.entries()) {
-		const directory = journalOf(uuidOf(i + 1));
+		const directory = getJournalDirectory(uuidOf(i + 1));
 		await files.mkdir(directory);
 		await files.append(`${directory}/0000000000000001-0000.journal`, encodeFrames(records.map(encodeRecord)));
-		returned.learn(records);
+		cleaner.trackRecords(records);
 	}
-	const count = await returned.remove(setOf(1, [1]));
-	const rest = [...files.states_.keys()];
-	return count === names.length - rest.length ? rest : ['a wrong count'];
+	const count = await cleaner.remove(setOf(1, [1]));
+	const remaining = [...files.states_.keys()];
+	return count === names.length - remaining.length ? remaining : ['a wrong count'];
 };
 
 test('removes a former name unless a user has linked it again', async t => {
 	const renamed = [at(2, named('rename', 'a', 'b'))];
-	t.deepEqual(await left(['a', 'b'], [[at(1, named('link', 'x', 'a'))], renamed]), ['b']);
-	t.deepEqual(await left(['a', 'b'], [[at(7, named('link', 'b', 'a'))], renamed]), ['a', 'b']);
-	t.deepEqual(await left(['a', 'b'], [renamed, [at(7, named('link', 'b', 'a'))]]), ['a', 'b']);
+	t.deepEqual(await runCleaner(['a', 'b'], [[at(1, named('link', 'x', 'a'))], renamed]), ['b']);
+	t.deepEqual(await runCleaner(['a', 'b'], [[at(7, named('link', 'b', 'a'))], renamed]), ['a', 'b']);
+	t.deepEqual(await runCleaner(['a', 'b'], [renamed, [at(7, named('link', 'b', 'a'))]]), ['a', 'b']);
 });
 
 test('retains a name reused through a directory rename: mv site/a site.new/, mv site.new site, cp -al site backup', async t => {
 	const journal = [
 		at(2, named('rename', 'site/a', 'site.new/a')),
-		at(3, {...named('rename', 'site.new', 'site'), after: stateOf({mode: 0o40755, ino: '00000000000000dd'})}),
+		at(3, {
+			...named('rename', 'site.new', 'site'),
+			after: makeFileState({mode: 0o40755, ino: '00000000000000dd'}),
+		}),
 		at(4, named('link', 'site/a', 'site.new/a')),
 	];
-	t.deepEqual(await left(['site/a', 'site.new/a'], [journal, []]), ['site/a', 'site.new/a']);
+	t.deepEqual(await runCleaner(['site/a', 'site.new/a'], [journal, []]), ['site/a', 'site.new/a']);
 });
 
 test('removes a resurrected file unless a user has changed it since', async t => {
 	const path = Buffer.from('a');
 	const removed = [at(2, {operation: 'unlink', path})];
-	t.deepEqual(await left(['a'], [[at(1, {path})], removed]), []);
-	t.deepEqual(await left(['a'], [[at(7, {path})], removed]), ['a']);
-	t.deepEqual(await left(['a'], [removed, [at(7, {path})]]), ['a']);
-	t.deepEqual(await left(['a'], [removed], [at(7, {path})]), ['a']);
+	t.deepEqual(await runCleaner(['a'], [[at(1, {path})], removed]), []);
+	t.deepEqual(await runCleaner(['a'], [[at(7, {path})], removed]), ['a']);
+	t.deepEqual(await runCleaner(['a'], [removed, [at(7, {path})]]), ['a']);
+	t.deepEqual(await runCleaner(['a'], [removed], [at(7, {path})]), ['a']);
 });

@@ -1,23 +1,23 @@
 import test from 'ava';
-import {type Node} from '../../../src/heal/controller-state.ts';
+import {type ControllerState} from '../../../src/heal/controller-state.ts';
 import {parseReport} from '../../../src/membership/report.ts';
-import {BrickAges, type BrickAgesOptions} from '../../../src/repair/rollback-detector.ts';
-import {bytesOf, reportOf, setOf, uuidOf} from '../../support/sets.ts';
+import {RollbackDetector, type RollbackDetectorOptions} from '../../../src/repair/rollback-detector.ts';
+import {encodeBytes, makeNodeReport, setOf, uuidOf} from '../../support/sets.ts';
 
 test('records and reports only its own stamp and those of current servers', t => {
 	const set = setOf(70, [1, 2]);
 	const clocks = Array.from({length: 40}, (_, i) => ({server: uuidOf(i + 1), epoch: i + 1, at: 1}));
-	const read = parseReport(bytesOf(reportOf(2, set, {clocks})));
+	const read = parseReport(encodeBytes(makeNodeReport(2, set, {clocks})));
 	t.is(read.kind, 'report');
 	if (read.kind !== 'report') return;
 	const state = {filesystemId: set.filesystemId, set, brick: {directory: '/nowhere'}};
 	// The cast: the test provides only the parts of a node that `applyReports` reads.
-	const node = {state, self: uuidOf(40)} as unknown as Node;
+	const node = {state, self: uuidOf(40)} as unknown as ControllerState;
 	const store = {readBrickClocks: () => undefined, writeBrickClocks: () => undefined};
-	const ages = new BrickAges({node, store} as unknown as BrickAgesOptions);
-	ages.learn([read.report]);
+	const detector = new RollbackDetector({node, store} as unknown as RollbackDetectorOptions);
+	detector.applyReports([read.report]);
 	t.deepEqual(
-		ages.told()?.map(({server}) => server),
+		detector.getStamps()?.map(({server}) => server),
 		[1, 2, 40].map(uuidOf),
 	);
 });
@@ -26,15 +26,15 @@ test('accepts rollback stamps only from servers of its own set, whatever a repor
 	const set = setOf(2, [1, 2]);
 	const state = {filesystemId: set.filesystemId, set, brick: {directory: '/nowhere'}};
 	// The cast: the test provides only the parts of a node that `applyReports` reads.
-	const node = {state, self: uuidOf(1)} as unknown as Node;
-	const ages = new BrickAges({
+	const node = {state, self: uuidOf(1)} as unknown as ControllerState;
+	const detector = new RollbackDetector({
 		node,
 		store: {readBrickClocks: () => undefined},
 		// The cast: the test provides only the options that `applyReports` reads.
-	} as unknown as BrickAgesOptions);
+	} as unknown as RollbackDetectorOptions);
 	const clocks = [{server: uuidOf(2), epoch: 2, at: 1}];
-	ages.learn([reportOf(3, setOf(2, [1, 2, 3]), {serving: true, clocks})]);
-	t.deepEqual(ages.told(), []);
-	ages.learn([reportOf(2, set, {clocks})]);
-	t.deepEqual(ages.told(), clocks);
+	detector.applyReports([makeNodeReport(3, setOf(2, [1, 2, 3]), {serving: true, clocks})]);
+	t.deepEqual(detector.getStamps(), []);
+	detector.applyReports([makeNodeReport(2, set, {clocks})]);
+	t.deepEqual(detector.getStamps(), clocks);
 });

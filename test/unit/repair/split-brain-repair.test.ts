@@ -1,19 +1,19 @@
 import test from 'ava';
 import {
-	repairFailed,
+	describeRepairFailure,
 	type RepairPort,
 	type SingleBricks,
 	SplitBrainRepair,
 } from '../../../src/repair/split-brain-repair.ts';
-import {type Node} from '../../../src/heal/controller-state.ts';
-import {type ServerCopy} from '../../../src/repair/split-brain.ts';
+import {type ControllerState} from '../../../src/heal/controller-state.ts';
+import {type Replica} from '../../../src/repair/split-brain.ts';
 import {type Reason} from '../../../src/membership/reason.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
 
 const set = setOf(3, [1, 2]);
 const DIRECTORY = 0o040755;
-const copy = (n: number, over: Partial<ServerCopy> = {}, part: 'data' | 'entries' = 'data'): ServerCopy => ({
+const copy = (n: number, over: Partial<Replica> = {}, part: 'data' | 'entries' = 'data'): Replica => ({
 	server: uuidOf(n),
 	ino: 'a'.repeat(16),
 	mode: 0o100644,
@@ -24,62 +24,66 @@ const copy = (n: number, over: Partial<ServerCopy> = {}, part: 'data' | 'entries
 	...over,
 });
 
-type Files = Readonly<Record<string, readonly ServerCopy[]>>;
+type Files = Readonly<Record<string, readonly Replica[]>>;
 
 /** Creates fake bricks that hold these replicas and record the operations in order. */
-const bricksWith = (files: Files, over: Partial<SingleBricks> = {}, unreadable: readonly string[] = []) => {
-	const done: string[] = [];
+const createFakeBricks = (
+	files: Files,
+	over: Partial<SingleBricks> = {},
+	unreadable: readonly string[] = [],
+) => {
+	const operations: string[] = [];
 	const bricks: SingleBricks = {
 		servers: set.servers.map(({uuid}) => uuid),
 		lock: async () => Promise.resolve(true),
-		copies: async path => Promise.resolve(files[path] ?? []),
-		contradictions: async path =>
+		readReplicas: async path => Promise.resolve(files[path] ?? []),
+		findGfidMismatches: async path =>
 			Promise.resolve(Object.keys(files).filter(name => name !== path && name.startsWith(path))),
-		told: async () => Promise.resolve({versions: new Map(), formerName: () => undefined}),
-		async keep({path, copy: {server}}) {
-			done.push(`keep ${path} of ${set.servers.findIndex(({uuid}) => uuid === server) + 1}`);
+		readHistories: async () => Promise.resolve({versions: new Map(), formerName: () => undefined}),
+		async quarantine({path, replica: {server}}) {
+			operations.push(`keep ${path} of ${set.servers.findIndex(({uuid}) => uuid === server) + 1}`);
 			return Promise.resolve();
 		},
 		async setChangelog(path) {
-			done.push(`prefer ${path}`);
+			operations.push(`prefer ${path}`);
 			return Promise.resolve();
 		},
 		async remove(path, {server}) {
-			done.push(`remove ${path} of ${set.servers.findIndex(({uuid}) => uuid === server) + 1}`);
+			operations.push(`remove ${path} of ${set.servers.findIndex(({uuid}) => uuid === server) + 1}`);
 			return Promise.resolve();
 		},
 		async replace(path, {server}, by) {
-			done.push(`rename ${by} to ${path} on ${set.servers.findIndex(({uuid}) => uuid === server) + 1}`);
+			operations.push(`rename ${by} to ${path} on ${set.servers.findIndex(({uuid}) => uuid === server) + 1}`);
 			return Promise.resolve();
 		},
 		[Symbol.asyncDispose]: async () => Promise.resolve(),
 		...over,
 	};
 	const port: RepairPort = {
-		unhealed: async () => Promise.resolve(Object.keys(files).slice(0, 1)),
+		listUnhealed: async () => Promise.resolve(Object.keys(files).slice(0, 1)),
 		open: async () => Promise.resolve(bricks),
 		lookUp: async (_, paths) => Promise.resolve(paths.filter(path => unreadable.includes(path))),
 	};
 	const problems = new Map<string, Reason>();
 	const log: string[] = [];
-	const contradictory = new Set<string>();
+	const conflictingPaths = new Set<string>();
 	const up = new Set(bricks.servers);
 	const node = {
 		problems,
-		contradictory,
+		conflictingPaths,
 		current: {set},
-		look: {kind: 'seen', view: {up}},
+		probe: {kind: 'seen', view: {up}},
 		ports: {log: (text: string) => log.push(text)},
 		// The cast: the test provides only the parts of a node that a repair reads.
-	} as unknown as Node;
-	const repair = new SplitBrainRepair({node, port, policy: 'most', shown: path => `/${path}`});
-	return {repair, done, problems, log, contradictory, up};
+	} as unknown as ControllerState;
+	const repair = new SplitBrainRepair({node, port, policy: 'most', formatPath: path => `/${path}`});
+	return {repair, done: operations, problems, log, conflictingPaths, up};
 };
 
 test('P7: quarantines the loser before changing it', async t => {
-	const {repair, done, problems, log} = bricksWith({'a.conf': [copy(1), copy(2)]});
+	const {repair, done: operations, problems, log} = createFakeBricks({'a.conf': [copy(1), copy(2)]});
 	t.is((await repair.run(set))?.findings.length, 1);
-	t.deepEqual(done, ['keep a.conf of 2', 'prefer a.conf']);
+	t.deepEqual(operations, ['keep a.conf of 2', 'prefer a.conf']);
 	t.is(problems.get('split-brain')?.text, reasonFor.splitBrainFound('1 data conflict', false).text);
 	t.regex(
 		log[0]!,
@@ -89,23 +93,27 @@ test('P7: quarantines the loser before changing it', async t => {
 
 test('P7: changes nothing if the quarantine fails, and keeps reporting the split brain', async t => {
 	const keep = async (): Promise<void> => Promise.reject(new Error('no space'));
-	const {repair, done, problems} = bricksWith({'a.conf': [copy(1), copy(2)]}, {keep});
+	const {
+		repair,
+		done: operations,
+		problems,
+	} = createFakeBricks({'a.conf': [copy(1), copy(2)]}, {quarantine: keep});
 	const error = await t.throwsAsync(repair.run(set));
-	t.is(repairFailed(error), 'split brain is not resolved yet: no space');
-	t.deepEqual(done, []);
+	t.is(describeRepairFailure(error), 'split brain is not resolved yet: no space');
+	t.deepEqual(operations, []);
 	t.is(problems.get('split-brain')?.code, 'split-brain');
 });
 
 test('resolves entries of unmergeable directories, and skips the contents of a losing directory', async t => {
 	const root = {mode: DIRECTORY, content: 'd'};
-	const {repair, done} = bricksWith({
+	const {repair, done: operations} = createFakeBricks({
 		'': [copy(1, root, 'entries'), copy(2, root, 'entries')],
 		type: [copy(1, {ino: '1'}), copy(2, {ino: '2', mode: DIRECTORY})],
 		'type/inner': [copy(1), copy(2)],
 		'.glusterfs-anonymous-inode': [copy(1, {ino: '1'}), copy(2, {ino: '2'})],
 	});
 	t.is((await repair.run(set))?.findings.length, 1);
-	t.deepEqual(done, ['keep type of 2', 'remove type of 2']);
+	t.deepEqual(operations, ['keep type of 2', 'remove type of 2']);
 });
 
 test('completes a rename that a server missed, and removes the resurrected old name', async t => {
@@ -116,19 +124,19 @@ test('completes a rename that a server missed, and removes the resurrected old n
 		'a.conf': [copy(1, {ino: renamed}), copy(2, {ino: old})],
 		'a.new': [copy(1, {ino: renamed}), copy(2, {ino: renamed})],
 	};
-	const formerName = ({ino}: ServerCopy, path: string) =>
+	const formerName = ({ino}: Replica, path: string) =>
 		ino === renamed && path === 'a.conf' ? 'a.new' : undefined;
 	const told = async () => Promise.resolve({versions: new Map(), formerName});
-	const {repair, done, log} = bricksWith(files, {told});
+	const {repair, done: operations, log} = createFakeBricks(files, {readHistories: told});
 	await repair.run(set);
 	t.is(log[1], 'heal: /a.new was renamed to /a.conf; removing the old name from all servers');
-	t.deepEqual(done, [
+	t.deepEqual(operations, [
 		'keep a.conf of 2',
 		'remove a.new of 1',
 		'rename a.new to a.conf on 2',
 		'remove a.conf of 2',
 	]);
-	const newer = bricksWith({...files, 'a.new': [copy(1, {ino: old})]}, {told});
+	const newer = createFakeBricks({...files, 'a.new': [copy(1, {ino: old})]}, {readHistories: told});
 	await newer.repair.run(set);
 	t.deepEqual(newer.done, ['keep a.conf of 2', 'remove a.conf of 2'], 'another file has the old name now');
 });
@@ -138,34 +146,34 @@ test('resolves a gfid mismatch without blame, as after a power failure of all se
 		'': [copy(1, {mode: DIRECTORY, blames: new Map()}), copy(2, {mode: DIRECTORY, blames: new Map()})],
 		'a.conf': [copy(1, {ino: '1', blames: new Map()}), copy(2, {ino: '2', blames: new Map()})],
 	};
-	const {repair, done, contradictory} = bricksWith(files);
+	const {repair, done: operations, conflictingPaths} = createFakeBricks(files);
 	await repair.run(set);
-	t.deepEqual(done, [], 'a change may be in progress until a lookup has failed');
-	contradictory.add('a.conf');
+	t.deepEqual(operations, [], 'a change may be in progress until a lookup has failed');
+	conflictingPaths.add('a.conf');
 	await repair.run(set);
-	t.deepEqual(done, ['keep a.conf of 2', 'remove a.conf of 2']);
-	t.is(contradictory.size, 0);
+	t.deepEqual(operations, ['keep a.conf of 2', 'remove a.conf of 2']);
+	t.is(conflictingPaths.size, 0);
 });
 
 test('leaves an outdated replica for GlusterFS to heal, whatever the versions are', async t => {
-	const behind = copy(2, {ino: 'b'.repeat(16), blames: new Map()});
-	const {repair, done} = bricksWith({'a.conf': [copy(1), behind]});
+	const outdated = copy(2, {ino: 'b'.repeat(16), blames: new Map()});
+	const {repair, done: operations} = createFakeBricks({'a.conf': [copy(1), outdated]});
 	t.deepEqual(await repair.run(set), {findings: [], links: 0});
-	t.deepEqual(done, []);
+	t.deepEqual(operations, []);
 });
 
 test('treats a pending file whose lookup fails as split brain, even if no directory is blamed', async t => {
 	const other = copy(2, {ino: 'b'.repeat(16), blames: new Map()});
-	const {repair, done, up} = bricksWith({'a.conf': [copy(1), other]}, {}, ['a.conf']);
+	const {repair, done: operations, up} = createFakeBricks({'a.conf': [copy(1), other]}, {}, ['a.conf']);
 	up.delete(uuidOf(2));
 	t.is((await repair.run(set))?.findings.length, 0, 'the mount lacks a server');
 	up.add(uuidOf(2));
 	t.is((await repair.run(set))?.findings.length, 1);
-	t.deepEqual(done, ['keep a.conf of 2', 'remove a.conf of 2']);
+	t.deepEqual(operations, ['keep a.conf of 2', 'remove a.conf of 2']);
 });
 
 test('logs the replicas of a stalled file once', async t => {
-	const {repair, log} = bricksWith({'a.conf': [copy(1)]});
+	const {repair, log} = createFakeBricks({'a.conf': [copy(1)]});
 	await repair.run(set);
 	await repair.run(set);
 	t.deepEqual(log, [
@@ -175,13 +183,13 @@ test('logs the replicas of a stalled file once', async t => {
 
 test('changes nothing while another node holds the lock, or when only planning', async t => {
 	const files = {'a.conf': [copy(1), copy(2)]};
-	const locked = bricksWith(files, {lock: async () => Promise.resolve(false)});
+	const locked = createFakeBricks(files, {lock: async () => Promise.resolve(false)});
 	t.is(await locked.repair.run(set), undefined, 'distinct from finding nothing');
-	const {repair, done} = bricksWith(files);
-	t.is((await repair.findings(set))[0]?.resolution?.winner.server, uuidOf(1));
-	t.deepEqual([...locked.done, ...done], []);
-	t.deepEqual(await bricksWith({}).repair.findings(set), []);
-	const healed = bricksWith({});
+	const {repair, done: operations} = createFakeBricks(files);
+	t.is((await repair.plan(set))[0]?.resolution?.winner.server, uuidOf(1));
+	t.deepEqual([...locked.done, ...operations], []);
+	t.deepEqual(await createFakeBricks({}).repair.plan(set), []);
+	const healed = createFakeBricks({});
 	healed.problems.set('split-brain', reasonFor.splitBrain(1));
 	t.deepEqual(await healed.repair.run(set), {findings: [], links: 0});
 	t.is(healed.problems.size, 0);
@@ -189,13 +197,17 @@ test('changes nothing while another node holds the lock, or when only planning',
 
 test('unblocks a missing symbolic link whose metadata is blamed', async t => {
 	const link = {mode: 0o120777, blames: new Map([[uuidOf(2), {data: 0, metadata: 1, entries: 0}]])};
-	const {repair, done, log} = bricksWith({link: [copy(1, link)]});
+	const {repair, done: operations, log} = createFakeBricks({link: [copy(1, link)]});
 	t.deepEqual(await repair.run(set), {findings: [], links: 1});
-	t.deepEqual(done, ['prefer link']);
+	t.deepEqual(operations, ['prefer link']);
 	t.is(log[0], 'heal: unblocked the creation of symbolic link /link on all servers');
-	t.is((await bricksWith({link: [copy(1, link), copy(2, link)]}).repair.run(set))?.links, 0, 'all have it');
 	t.is(
-		(await bricksWith({file: [copy(1)]}).repair.run(set))?.links,
+		(await createFakeBricks({link: [copy(1, link), copy(2, link)]}).repair.run(set))?.links,
+		0,
+		'all have it',
+	);
+	t.is(
+		(await createFakeBricks({file: [copy(1)]}).repair.run(set))?.links,
 		0,
 		'GlusterFS recreates regular files by itself',
 	);

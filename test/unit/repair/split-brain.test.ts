@@ -3,16 +3,16 @@ import test from 'ava';
 import {
 	type Blame,
 	blameEachOther,
-	type Choice,
+	type ResolutionOptions,
 	type Conflict,
-	conflictsAmong,
-	describeCopies,
+	findReplicaConflicts,
+	describeReplicas,
 	describeResolution,
-	namesIn,
+	makeServerNamer,
 	parseBlame,
-	preferSteps,
-	resolve,
-	type ServerCopy,
+	markHealSource,
+	resolveConflict,
+	type Replica,
 } from '../../../src/repair/split-brain.ts';
 import {type VersionVector} from '../../../src/journal/vector.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
@@ -23,12 +23,12 @@ const NOW = Date.parse('2026-03-01T12:00:00Z');
 const set = setOf(3, [1, 2, 3]);
 
 /** Creates the replica of server `n`, which blames the given servers with these counters. */
-const copy = (
+const makeReplica = (
 	n: number,
 	blamed: readonly number[],
 	parts: Partial<Blame>,
-	over: Partial<ServerCopy> = {},
-): ServerCopy => ({
+	over: Partial<Replica> = {},
+): Replica => ({
 	server: uuidOf(n),
 	ino: 'a'.repeat(16),
 	mode: FILE,
@@ -38,15 +38,15 @@ const copy = (
 	blames: new Map(blamed.map(other => [uuidOf(other), {data: 0, metadata: 0, entries: 0, ...parts}])),
 	...over,
 });
-const choice = (over: Partial<Choice> = {}): Choice => ({
+const choice = (over: Partial<ResolutionOptions> = {}): ResolutionOptions => ({
 	policy: 'most',
 	set,
 	versionOf: () => undefined,
 	...over,
 });
-const known =
+const makeVersionLookup =
 	(versions: Readonly<Record<string, readonly (readonly [number, number])[]>>) =>
-	({server}: ServerCopy): VersionVector | undefined => {
+	({server}: Replica): VersionVector | undefined => {
 		const found = Object.entries(versions).find(([n]) => uuidOf(Number(n)) === server)?.[1];
 		return found === undefined ? undefined : new Map(found.map(([n, counter]) => [uuidOf(n), counter]));
 	};
@@ -57,49 +57,59 @@ test('parses three counters from a changelog, and zeros from anything else', t =
 });
 
 test('leaves a replica that is only blamed for GlusterFS to heal', t => {
-	const copies = [copy(1, [3], {data: 2}), copy(2, [3], {data: 2}), copy(3, [], {})];
+	const copies = [makeReplica(1, [3], {data: 2}), makeReplica(2, [3], {data: 2}), makeReplica(3, [], {})];
 	t.false(blameEachOther(copies, 'data'));
-	t.deepEqual(conflictsAmong(copies), []);
+	t.deepEqual(findReplicaConflicts(copies), []);
 	t.false(blameEachOther([], 'data'));
 });
 
 test('finds split brain between replicas that blame each other, excluding an outdated one', t => {
-	const copies = [copy(1, [2, 3], {data: 2}), copy(2, [1, 3], {data: 2}), copy(3, [], {})];
-	const [conflict, ...more] = conflictsAmong(copies);
+	const copies = [
+		makeReplica(1, [2, 3], {data: 2}),
+		makeReplica(2, [1, 3], {data: 2}),
+		makeReplica(3, [], {}),
+	];
+	const [conflict, ...more] = findReplicaConflicts(copies);
 	t.deepEqual(more, []);
 	t.is(conflict?.kind, 'data');
 	t.deepEqual(
-		conflict?.copies.map(({server}) => server),
+		conflict?.replicas.map(({server}) => server),
 		[uuidOf(1), uuidOf(2)],
 	);
 });
 
 test('reports data and metadata conflicts separately', t => {
 	const parts = {data: 1, metadata: 1};
-	const kinds = conflictsAmong([copy(1, [2], parts), copy(2, [1], parts)]).map(({kind}) => kind);
+	const kinds = findReplicaConflicts([makeReplica(1, [2], parts), makeReplica(2, [1], parts)]).map(
+		({kind}) => kind,
+	);
 	t.deepEqual(kinds, ['data', 'metadata']);
 });
 
 test('detects gfid and type conflicts', t => {
 	const other = {ino: 'b'.repeat(16)};
-	t.is(conflictsAmong([copy(1, [], {}), copy(2, [], {}, other)])[0]?.kind, 'gfid');
-	t.is(conflictsAmong([copy(1, [], {}), copy(2, [], {}, {...other, mode: DIRECTORY})])[0]?.kind, 'type');
+	t.is(findReplicaConflicts([makeReplica(1, [], {}), makeReplica(2, [], {}, other)])[0]?.kind, 'gfid');
+	t.is(
+		findReplicaConflicts([makeReplica(1, [], {}), makeReplica(2, [], {}, {...other, mode: DIRECTORY})])[0]
+			?.kind,
+		'type',
+	);
 });
 
-const CASES: ReadonlyArray<readonly [title: string, conflict: Conflict, choice: Choice]> = [
+const CASES: ReadonlyArray<readonly [title: string, conflict: Conflict, choice: ResolutionOptions]> = [
 	[
 		'the dominant version wins, although its mtime is older and fewer servers have it',
 		{
 			kind: 'data',
-			copies: [
-				copy(1, [], {}, {content: 'old', mtimeMs: NOW + 3_600_000}),
-				copy(2, [], {}, {content: 'new'}),
-				copy(3, [], {}, {content: 'old', mtimeMs: NOW + 3_600_000}),
+			replicas: [
+				makeReplica(1, [], {}, {content: 'old', mtimeMs: NOW + 3_600_000}),
+				makeReplica(2, [], {}, {content: 'new'}),
+				makeReplica(3, [], {}, {content: 'old', mtimeMs: NOW + 3_600_000}),
 			],
 		},
 		choice({
 			policy: 'newest',
-			versionOf: known({
+			versionOf: makeVersionLookup({
 				1: [[1, 5]],
 				2: [
 					[1, 5],
@@ -113,55 +123,65 @@ const CASES: ReadonlyArray<readonly [title: string, conflict: Conflict, choice: 
 		'concurrent versions: the majority wins',
 		{
 			kind: 'gfid',
-			copies: [copy(1, [], {}, {ino: '1'}), copy(2, [], {}, {ino: '2'}), copy(3, [], {}, {ino: '2'})],
+			replicas: [
+				makeReplica(1, [], {}, {ino: '1'}),
+				makeReplica(2, [], {}, {ino: '2'}),
+				makeReplica(3, [], {}, {ino: '2'}),
+			],
 		},
-		choice({versionOf: known({1: [[1, 5]], 2: [[2, 9]]})}),
+		choice({versionOf: makeVersionLookup({1: [[1, 5]], 2: [[2, 9]]})}),
 	],
 	[
 		'one version is unknown and there is no majority: the first server in the set wins',
-		{kind: 'data', copies: [copy(1, [], {}), copy(2, [], {})]},
-		choice({versionOf: known({2: [[2, 9]]})}),
+		{kind: 'data', replicas: [makeReplica(1, [], {}), makeReplica(2, [], {})]},
+		choice({versionOf: makeVersionLookup({2: [[2, 9]]})}),
 	],
 	[
 		'newest: wins by more than the clock tolerance',
-		{kind: 'data', copies: [copy(1, [], {}), copy(2, [], {}, {mtimeMs: NOW + 11_000})]},
+		{kind: 'data', replicas: [makeReplica(1, [], {}), makeReplica(2, [], {}, {mtimeMs: NOW + 11_000})]},
 		choice({policy: 'newest'}),
 	],
 	[
 		'newest: a difference within the clock tolerance is ignored',
-		{kind: 'metadata', copies: [copy(1, [], {}), copy(2, [], {}, {mtimeMs: NOW + 9000})]},
+		{kind: 'metadata', replicas: [makeReplica(1, [], {}), makeReplica(2, [], {}, {mtimeMs: NOW + 9000})]},
 		choice({policy: 'newest'}),
 	],
 	[
 		'ask: nothing is done without the admin',
-		{kind: 'data', copies: [copy(1, [], {}), copy(2, [], {})]},
+		{kind: 'data', replicas: [makeReplica(1, [], {}), makeReplica(2, [], {})]},
 		choice({policy: 'ask'}),
 	],
 	[
 		'ask: the admin has chosen',
-		{kind: 'type', copies: [copy(1, [], {}, {ino: '1'}), copy(2, [], {}, {ino: '2', mode: DIRECTORY})]},
-		choice({policy: 'ask', wanted: uuidOf(2)}),
+		{
+			kind: 'type',
+			replicas: [makeReplica(1, [], {}, {ino: '1'}), makeReplica(2, [], {}, {ino: '2', mode: DIRECTORY})],
+		},
+		choice({policy: 'ask', preferred: uuidOf(2)}),
 	],
 	[
 		"ask: a dominant version overrides the admin's choice",
-		{kind: 'data', copies: [copy(1, [], {}), copy(2, [], {})]},
-		choice({policy: 'ask', wanted: uuidOf(2), versionOf: known({1: [[1, 7]], 2: [[1, 6]]})}),
+		{kind: 'data', replicas: [makeReplica(1, [], {}), makeReplica(2, [], {})]},
+		choice({policy: 'ask', preferred: uuidOf(2), versionOf: makeVersionLookup({1: [[1, 7]], 2: [[1, 6]]})}),
 	],
 	[
 		'equal content: no replica loses',
-		{kind: 'data', copies: [copy(1, [], {}, {content: 'same'}), copy(2, [], {}, {content: 'same'})]},
+		{
+			kind: 'data',
+			replicas: [makeReplica(1, [], {}, {content: 'same'}), makeReplica(2, [], {}, {content: 'same'})],
+		},
 		choice({policy: 'ask'}),
 	],
 ];
 
 test('resolves conflicts as listed in test/golden/heal/split-brain.txt', t => {
-	const text = CASES.map(([title, conflict, how]) => {
-		const resolution = resolve(conflict, how);
-		const said =
+	const text = CASES.map(([title, conflict, options]) => {
+		const resolution = resolveConflict(conflict, options);
+		const description =
 			resolution === undefined
 				? 'waits for the admin'
-				: describeResolution('a.conf', resolution, namesIn(set));
-		return `${title}\n\t${said}\n`;
+				: describeResolution('a.conf', resolution, makeServerNamer(set));
+		return `${title}\n\t${description}\n`;
 	}).join('\n');
 	const golden = new URL('../../../../test/golden/heal/split-brain.txt', import.meta.url);
 	if (process.env['UPDATE_GOLDEN'] === '1') writeFileSync(golden, text);
@@ -170,30 +190,33 @@ test('resolves conflicts as listed in test/golden/heal/split-brain.txt', t => {
 
 test('blames the losers before clearing their blame for the winner', t => {
 	const copies = [
-		copy(1, [2, 3], {data: 2, metadata: 4}),
-		copy(2, [1], {data: 3, metadata: 5}),
-		copy(3, [], {}),
+		makeReplica(1, [2, 3], {data: 2, metadata: 4}),
+		makeReplica(2, [1], {data: 3, metadata: 5}),
+		makeReplica(3, [], {}),
 	];
-	t.deepEqual(preferSteps('data', copies[1]!, copies), [
+	t.deepEqual(markHealSource('data', copies[1]!, copies), [
 		{on: uuidOf(2), blamed: uuidOf(3), part: 'data', count: 1},
 		{on: uuidOf(1), blamed: uuidOf(2), part: 'data', count: 0},
 	]);
 });
 
 test('falls back to the UUID for a server that has left the set', t => {
-	t.is(namesIn(set)(uuidOf(1)), 'h1');
-	t.is(namesIn(set)(uuidOf(9)), uuidOf(9));
+	t.is(makeServerNamer(set)(uuidOf(1)), 'h1');
+	t.is(makeServerNamer(set)(uuidOf(9)), uuidOf(9));
 });
 
 test('quarantines each distinct replica of a losing file, since one may not be healed yet', t => {
 	const loser = {ino: 'b'.repeat(16), attributes: 'same'};
 	const copies = [
-		copy(1, [], {}, {...loser, content: 'old'}),
-		copy(2, [], {}, {...loser, content: 'new'}),
-		copy(3, [], {}, {...loser, content: 'new'}),
-		copy(4, [], {}),
+		makeReplica(1, [], {}, {...loser, content: 'old'}),
+		makeReplica(2, [], {}, {...loser, content: 'new'}),
+		makeReplica(3, [], {}, {...loser, content: 'new'}),
+		makeReplica(4, [], {}),
 	];
-	const found = resolve({kind: 'gfid', copies}, choice({policy: 'ask', wanted: uuidOf(4)}));
+	const found = resolveConflict(
+		{kind: 'gfid', replicas: copies},
+		choice({policy: 'ask', preferred: uuidOf(4)}),
+	);
 	t.deepEqual(
 		found?.losers.map(({content}) => content),
 		['old', 'new'],
@@ -201,5 +224,8 @@ test('quarantines each distinct replica of a losing file, since one may not be h
 });
 
 test('reports an unreachable server as down, not as lacking the file', t => {
-	t.regex(describeCopies([copy(1, [], {})], set, [uuidOf(1), uuidOf(2)]), /; h2 lacks it; h3 is down$/);
+	t.regex(
+		describeReplicas([makeReplica(1, [], {})], set, [uuidOf(1), uuidOf(2)]),
+		/; h2 lacks it; h3 is down$/,
+	);
 });

@@ -4,8 +4,8 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {HekafsError} from '../../../src/errors.ts';
-import {configuredRun, parseConfigFile} from '../../../src/settings/config-sources.ts';
-import {readSettings, settingsText} from '../../../src/settings/config.ts';
+import {resolveRunDirectory, parseConfigFile} from '../../../src/settings/config-sources.ts';
+import {readSettings, formatSettings} from '../../../src/settings/config.ts';
 
 /** A configuration file with this text, removed after the test. */
 const fileWith = async (t: ExecutionContext, text: string | Uint8Array): Promise<string> => {
@@ -34,7 +34,7 @@ test('prefers flags to the environment, the environment to the file, and the fil
 		listen: ['0.0.0.0:8080', 'default'],
 		backend: ['gluster', 'default'],
 	});
-	t.regex(settingsText(settings), /^workers +7 +--workers$/m);
+	t.regex(formatSettings(settings), /^workers +7 +--workers$/m);
 });
 
 test('prefers --config to HEKAFS_CONFIG, and requires a named file to exist', async t => {
@@ -133,11 +133,11 @@ test('ignores white space and comment lines, but not a # in a value', t => {
 
 test('hfs_config finds the run directory where hekafsd does', async t => {
 	const file = await fileWith(t, 'lissten = 1\nrun = /run/other\n');
-	t.is(configuredRun({HEKAFS_CONFIG: file}), '/run/other');
-	t.is(configuredRun({HEKAFS_CONFIG: file, HEKAFS_RUN: '/run/third'}), '/run/third');
-	t.is(configuredRun({HEKAFS_CONFIG: '/dev/null'}), '/run/hekafs');
-	t.throws(() => configuredRun({HEKAFS_CONFIG: '/nowhere/x'}), {code: 'HEKAFS_USAGE'});
-	t.throws(() => configuredRun({HEKAFS_CONFIG: '/dev/null', HEKAFS_RUN: `/${'r'.repeat(4000)}`}), {
+	t.is(resolveRunDirectory({HEKAFS_CONFIG: file}), '/run/other');
+	t.is(resolveRunDirectory({HEKAFS_CONFIG: file, HEKAFS_RUN: '/run/third'}), '/run/third');
+	t.is(resolveRunDirectory({HEKAFS_CONFIG: '/dev/null'}), '/run/hekafs');
+	t.throws(() => resolveRunDirectory({HEKAFS_CONFIG: '/nowhere/x'}), {code: 'HEKAFS_USAGE'});
+	t.throws(() => resolveRunDirectory({HEKAFS_CONFIG: '/dev/null', HEKAFS_RUN: `/${'r'.repeat(4000)}`}), {
 		message: /run '.*' is invalid/,
 	});
 });

@@ -27,9 +27,9 @@ test('relays input, output, exit codes, and errors with their remedies', async t
 test('aborting a call kills its subprocess', async t => {
 	using launcher = new Launcher();
 	const controller = new AbortController();
-	const asked = launcher.run('sleep', ['31.7'], {...T, signal: controller.signal});
+	const pending = launcher.run('sleep', ['31.7'], {...T, signal: controller.signal});
 	controller.abort(new Error('no more'));
-	await t.throwsAsync(asked, {message: 'no more'});
+	await t.throwsAsync(pending, {message: 'no more'});
 	// Lists the launcher's children, which include this cat.
 	const children = async (): Promise<string> =>
 		(await launcher.run('cat', [`/proc/${launcher.pid}/task/${launcher.pid}/children`], T)).stdout;
@@ -41,9 +41,9 @@ test('aborting a call kills its subprocess', async t => {
 test('rejects pending calls when the launcher is killed, and restarts it for the next call', async t => {
 	using launcher = new Launcher();
 	const pid = launcher.pid!;
-	const asked = launcher.run('sleep', ['5'], T);
+	const pending = launcher.run('sleep', ['5'], T);
 	process.kill(pid, 'SIGKILL');
-	await t.throwsAsync(asked, {code: 'HEKAFS_PROGRAM_FAILED'});
+	await t.throwsAsync(pending, {code: 'HEKAFS_PROGRAM_FAILED'});
 	t.is((await launcher.run('echo', ['again'], T)).stdout, 'again\n');
 	t.not(launcher.pid, pid);
 });
@@ -52,28 +52,28 @@ const ECHO = `process.on('message', text => { console.log('heard'); process.send
 
 test('relays the messages and exit status of sandboxed processes', async t => {
 	using launcher = new Launcher();
-	const heard: unknown[] = [];
+	const received: unknown[] = [];
 	const options = {env: {WORD: 'hello'}, input: Buffer.from('some content')};
-	const reader = launcher.confine(['sh', '-c', 'cat; echo " $WORD"; exit 2'], options);
+	const reader = launcher.spawnSandboxed(['sh', '-c', 'cat; echo " $WORD"; exit 2'], options);
 	t.deepEqual(await reader.ended, {
 		code: 2,
 		how: 'exited with code 2',
 		output: 'some content hello\n',
 	});
-	const talker = launcher.confine([process.execPath, '-e', ECHO], {
+	const responder = launcher.spawnSandboxed([process.execPath, '-e', ECHO], {
 		env: {},
-		onMessage: text => heard.push(text),
+		onMessage: text => received.push(text),
 	});
-	talker.send('end');
-	t.like(await talker.ended, {code: 4, output: 'heard\n'});
-	t.deepEqual(heard, ['no end']);
-	const sleeper = launcher.confine(['sh', '-c', 'sleep 100 & sleep 100'], {env: {}});
+	responder.send('end');
+	t.like(await responder.ended, {code: 4, output: 'heard\n'});
+	t.deepEqual(received, ['no end']);
+	const sleeper = launcher.spawnSandboxed(['sh', '-c', 'sleep 100 & sleep 100'], {env: {}});
 	sleeper.kill();
 	t.like(await sleeper.ended, {code: null, how: 'killed by SIGKILL'});
-	const orphan = launcher.confine(['sleep', '100'], {env: {}});
+	const orphan = launcher.spawnSandboxed(['sleep', '100'], {env: {}});
 	process.kill(launcher.pid!, 'SIGKILL');
 	t.like(await orphan.ended, {code: null, how: 'the launcher process exited'});
-	const tooLong = launcher.confine(['true', 'x'.repeat(3 << 20)], {env: {}});
+	const tooLong = launcher.spawnSandboxed(['true', 'x'.repeat(3 << 20)], {env: {}});
 	t.regex((await tooLong.ended).how, /cannot be started|E2BIG/);
 });
 

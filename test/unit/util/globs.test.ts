@@ -1,6 +1,6 @@
 /** Tests the matching and validation of path patterns. */
 import test from 'ava';
-import {checkPatterns, matcherOf} from '../../../src/util/globs.ts';
+import {checkPatterns, compileGlobs} from '../../../src/util/globs.ts';
 
 const CASES: readonly (readonly [pattern: string, matching: readonly string[], others: readonly string[]])[] =
 	[
@@ -19,16 +19,16 @@ const CASES: readonly (readonly [pattern: string, matching: readonly string[], o
 	];
 for (const [pattern, matching, others] of CASES)
 	test(`matches the pattern ${pattern}`, t => {
-		const matches = matcherOf([pattern]);
+		const matches = compileGlobs([pattern]);
 		for (const path of matching) t.true(matches(path), path);
 		for (const path of others) t.false(matches(path), path);
 	});
 
 test('matches if any pattern does, and never for an empty list', t => {
-	const matches = matcherOf(['a', 'b/*']);
+	const matches = compileGlobs(['a', 'b/*']);
 	t.true(matches('a') && matches('b/c'));
 	t.false(matches('b') || matches('ab/c'));
-	t.false(matcherOf([])(''));
+	t.false(compileGlobs([])(''));
 });
 
 test('reports why a pattern is invalid', t => {

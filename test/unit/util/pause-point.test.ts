@@ -4,15 +4,15 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import test from 'ava';
-import {pausePoint} from '../../../src/util/pause-point.ts';
+import {createPauseHook} from '../../../src/util/pause-point.ts';
 
 test('creates no hook without a directory', t => {
 	t.is(
-		pausePoint(undefined, () => t.fail()),
+		createPauseHook(undefined, () => t.fail()),
 		undefined,
 	);
 	t.is(
-		pausePoint('', () => t.fail()),
+		createPauseHook('', () => t.fail()),
 		undefined,
 	);
 });
@@ -20,22 +20,22 @@ test('creates no hook without a directory', t => {
 test('pauses once at the requested step, and continues when the file is removed', async t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-pause-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
-	const said: string[] = [];
-	const at = pausePoint(directory, text => said.push(text))!;
+	const logged: string[] = [];
+	const at = createPauseHook(directory, text => logged.push(text))!;
 	await at('before:3');
 	writeFileSync(join(directory, 'at'), 'before:3\n');
 	await at('before:2');
-	let wentOn = false;
-	const waiting = at('before:3').then(() => (wentOn = true));
+	let continued = false;
+	const waiting = at('before:3').then(() => (continued = true));
 	await delay(50);
-	t.false(wentOn);
+	t.false(continued);
 	t.false(existsSync(join(directory, 'at')));
 	rmSync(join(directory, 'paused'));
 	await waiting;
 	await at('before:3');
-	t.deepEqual(said, ['paused at before:3 (HEKAFS_PAUSE_DIR)']);
+	t.deepEqual(logged, ['paused at before:3 (HEKAFS_PAUSE_DIR)']);
 });
 
 test('does not pause if the directory is missing', async t => {
-	await t.notThrowsAsync(pausePoint('/nonexistent/pause', () => t.fail())!('before:1'));
+	await t.notThrowsAsync(createPauseHook('/nonexistent/pause', () => t.fail())!('before:1'));
 });

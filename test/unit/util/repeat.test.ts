@@ -1,33 +1,33 @@
 /** Tests the scheduling of background work. */
 import test from 'ava';
 import {setTimeout as delay} from 'node:timers/promises';
-import {afterAbout, endOfWait, repeat, restAfter} from '../../../src/util/repeat.ts';
+import {setCoalescedTimeout, alignDeadline, repeat, computeInterval} from '../../../src/util/repeat.ts';
 
-const PACE = {everyMs: 100, share: 10, restMaxMs: 1000};
+const SCHEDULE = {everyMs: 100, share: 10, restMaxMs: 1000};
 
 test('lengthens the interval after a slow run, within the minimum and maximum', t => {
-	t.is(restAfter(PACE, 0), 100);
-	t.is(restAfter(PACE, 11), 100);
-	t.is(restAfter(PACE, 50), 450);
-	t.is(restAfter(PACE, 5000), 1000);
+	t.is(computeInterval(SCHEDULE, 0), 100);
+	t.is(computeInterval(SCHEDULE, 11), 100);
+	t.is(computeInterval(SCHEDULE, 50), 450);
+	t.is(computeInterval(SCHEDULE, 5000), 1000);
 });
 
 test('runs sequentially until stopped', async t => {
-	let turns = 0;
+	let runs = 0;
 	let running = 0;
 	let done = (): void => undefined;
 	const third = new Promise<void>(resolve => (done = resolve));
-	const end = repeat({everyMs: 1, share: 2, restMaxMs: 2}, async () => {
+	const stop = repeat({everyMs: 1, share: 2, restMaxMs: 2}, async () => {
 		t.is(++running, 1, 'concurrent runs');
 		await delay(5);
 		running--;
-		if (++turns < 3) return;
-		end();
+		if (++runs < 3) return;
+		stop();
 		done();
 	});
 	await third;
 	await delay(50);
-	t.is(turns, 3);
+	t.is(runs, 3);
 });
 
 test('coalesces timers that are due at about the same time', async t => {
@@ -35,7 +35,7 @@ test('coalesces timers that are due at about the same time', async t => {
 		[300, 340, 260].map(
 			async ms =>
 				new Promise<number>(resolve => {
-					afterAbout(ms, () => resolve(performance.now()));
+					setCoalescedTimeout(ms, () => resolve(performance.now()));
 				}),
 		),
 	);
@@ -49,7 +49,7 @@ test('coalesces delays of a second or more that are half a second apart', async 
 		[1000, 1250, 1500, 1750].map(
 			async ms =>
 				new Promise<number>(resolve => {
-					afterAbout(ms, () => resolve(performance.now()));
+					setCoalescedTimeout(ms, () => resolve(performance.now()));
 				}),
 		),
 	);
@@ -59,29 +59,29 @@ test('coalesces delays of a second or more that are half a second apart', async 
 
 test('cancelling a timer does not affect the others', async t => {
 	const done: string[] = [];
-	const callOff = afterAbout(250, () => done.push('first'));
+	const cancel = setCoalescedTimeout(250, () => done.push('first'));
 	const other = new Promise<void>(resolve => {
-		afterAbout(250, () => {
+		setCoalescedTimeout(250, () => {
 			done.push('second');
 			resolve();
 		});
 	});
-	callOff();
+	cancel();
 	await other;
 	t.deepEqual(done, ['second']);
 });
 
 test('runs only when there is work, and evaluates the schedule for each run', async t => {
-	const paces: number[] = [];
-	let turns = 0;
+	const scheduledAfter: number[] = [];
+	let runs = 0;
 	let wake = (): void => undefined;
-	const end = repeat(
+	const stop = repeat(
 		() => {
-			paces.push(turns);
+			scheduledAfter.push(runs);
 			return {everyMs: 1, share: 1, restMaxMs: 1};
 		},
 		() => {
-			turns++;
+			runs++;
 		},
 		async () =>
 			new Promise(resolve => {
@@ -89,25 +89,25 @@ test('runs only when there is work, and evaluates the schedule for each run', as
 			}),
 	);
 	await delay(50);
-	t.is(turns, 0);
+	t.is(runs, 0);
 	wake();
 	await delay(50);
-	t.is(turns, 1);
-	end();
+	t.is(runs, 1);
+	stop();
 	wake();
 	await delay(50);
-	t.is(turns, 1);
-	t.deepEqual(paces, [0]);
+	t.is(runs, 1);
+	t.deepEqual(scheduledAfter, [0]);
 });
 
 test('counts the time spent waiting for work towards the interval', async t => {
 	const LONG_MS = 100;
-	const turnsMs: number[] = [];
+	const runTimesMs: number[] = [];
 	let wake = (): void => undefined;
-	const end = repeat(
+	const stop = repeat(
 		{everyMs: 1, share: 11, restMaxMs: 1000},
 		async () => {
-			turnsMs.push(performance.now());
+			runTimesMs.push(performance.now());
 			await delay(LONG_MS);
 		},
 		async () =>
@@ -120,19 +120,19 @@ test('counts the time spent waiting for work towards the interval', async t => {
 	const dueMs = performance.now();
 	wake();
 	await delay(500);
-	end();
-	t.is(turnsMs.length, 2);
-	t.true(turnsMs[1]! - dueMs < 500, `${turnsMs[1]! - dueMs} ms`);
+	stop();
+	t.is(runTimesMs.length, 2);
+	t.true(runTimesMs[1]! - dueMs < 500, `${runTimesMs[1]! - dueMs} ms`);
 });
 
 test('aligns the jobs of an idle node to the same second', t => {
 	t.deepEqual(
-		[3020, 4020, 5020].map(nowMs => endOfWait(nowMs, 3000)),
+		[3020, 4020, 5020].map(nowMs => alignDeadline(nowMs, 3000)),
 		[6000, 6000, 6000],
 	);
 	t.deepEqual(
-		[5999, 6020].map(nowMs => endOfWait(nowMs, 3000)),
+		[5999, 6020].map(nowMs => alignDeadline(nowMs, 3000)),
 		[9000, 9000],
 	);
-	t.is(endOfWait(4020, 1000), 5000);
+	t.is(alignDeadline(4020, 1000), 5000);
 });

@@ -8,7 +8,7 @@ const module = (path: string): string => new URL(`../../../src/${path}.js`, impo
 const PROGRAM = `
 import {run} from '${module('subprocess/command')}';
 import {untilSignal} from '${module('util/until-signal')}';
-const signalled = untilSignal();
+const signalled = waitForStopSignal();
 run('sleep', ['30'], {timeoutMs: 30_000}).catch(() => undefined);
 setTimeout(() => console.log('ready'), 500);
 const signal = await signalled;
@@ -22,12 +22,12 @@ for (const signal of ['SIGTERM', 'SIGINT'] as const) {
 		const child = spawn(process.execPath, ['--input-type=module', '-e', PROGRAM], {
 			stdio: ['ignore', 'pipe', 'inherit'],
 		});
-		let said = '';
+		let output = '';
 		child.stdout.on('data', (data: Buffer) => {
-			said += data.toString();
-			if (said === 'ready\n') child.kill(signal);
+			output += data.toString();
+			if (output === 'ready\n') child.kill(signal);
 		});
 		t.deepEqual(await once(child, 'close'), [0, null]);
-		t.is(said, `ready\nstopped in order after ${signal}\n`);
+		t.is(output, `ready\nstopped in order after ${signal}\n`);
 	});
 }

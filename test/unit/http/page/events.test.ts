@@ -3,25 +3,25 @@ import {once, setMaxListeners} from 'node:events';
 import {createServer, type Server} from 'node:http';
 import {connect, type AddressInfo} from 'node:net';
 import test from 'ava';
-import {MAX_WATCHERS, Watchers, type WatchOptions} from '../../../../src/http/page/events.ts';
-import {sendError} from '../../../../src/http/answers.ts';
+import {MAX_EVENT_CLIENTS, EventStreams, type EventStreamOptions} from '../../../../src/http/page/events.ts';
+import {sendError} from '../../../../src/http/responses.ts';
 import {startNode} from '../../../support/http-node.ts';
 
-interface Watched extends AsyncDisposable {
+interface EventServer extends AsyncDisposable {
 	readonly url: string;
 	readonly port: number;
-	readonly watchers: Watchers;
+	readonly streams: EventStreams;
 	readonly closing: AbortController;
 }
 
-const serve = async (options: Omit<WatchOptions, 'signal'>): Promise<Watched> => {
-	const watchers = new Watchers();
+const serve = async (options: Omit<EventStreamOptions, 'signal'>): Promise<EventServer> => {
+	const streams = new EventStreams();
 	const closing = new AbortController();
 	// In hekafsd, each request has its own signal.
 	setMaxListeners(0, closing.signal);
 	const server: Server = createServer((_request, response) => {
 		try {
-			watchers.watch(response, {...options, signal: closing.signal});
+			streams.serve(response, {...options, signal: closing.signal});
 		} catch (error) {
 			sendError(response, error);
 		}
@@ -31,7 +31,7 @@ const serve = async (options: Omit<WatchOptions, 'signal'>): Promise<Watched> =>
 	return {
 		url: `http://127.0.0.1:${port}/`,
 		port,
-		watchers,
+		streams,
 		closing,
 		async [Symbol.asyncDispose]() {
 			closing.abort();
@@ -57,48 +57,50 @@ const listen = (response: Response): {readonly text: () => string; readonly ende
 	})();
 	return {text: () => text, ended};
 };
-const eventsIn = (text: string): Record<string, string>[] =>
+const parseEvents = (text: string): Record<string, string>[] =>
 	[...text.matchAll(/^data: (.*)$/gm)].map(
 		match => (JSON.parse(match[1]!) as {sections: Record<string, string>}).sections,
 	);
 
 test('sends all sections first, then only changes and heartbeats', async t => {
 	let now: Record<string, string> = {a: '1', b: '1\n2'};
-	await using watched = await serve({sections: () => now, lookMs: 5, heartbeatMs: 20});
-	const response = await fetch(watched.url);
+	await using eventServer = await serve({sections: () => now, pollMs: 5, heartbeatMs: 20});
+	const response = await fetch(eventServer.url);
 	t.is(response.headers.get('content-type'), 'text/event-stream; charset=utf-8');
 	t.is(response.headers.get('cache-control'), 'no-store');
 	const stream = listen(response);
 	await until(() => (stream.text().match(/^:$/gm) ?? []).length > 1, 'two heartbeats have arrived');
 	now = {a: '1', b: '3'};
-	await until(() => eventsIn(stream.text()).length > 1, 'a second event has arrived');
-	t.deepEqual(eventsIn(stream.text()), [{a: '1', b: '1\n2'}, {b: '3'}]);
-	watched.closing.abort();
+	await until(() => parseEvents(stream.text()).length > 1, 'a second event has arrived');
+	t.deepEqual(parseEvents(stream.text()), [{a: '1', b: '1\n2'}, {b: '3'}]);
+	eventServer.closing.abort();
 	await stream.ended;
-	await until(() => watched.watchers.count === 0, 'all clients are gone');
+	await until(() => eventServer.streams.count === 0, 'all clients are gone');
 });
 
 test('returns 503 above the client limit until a client disconnects', async t => {
-	await using watched = await serve({sections: () => ({a: '1'})});
-	const leaving = Array.from({length: MAX_WATCHERS}, () => new AbortController());
-	await Promise.all(leaving.map(async ({signal}) => fetch(watched.url, {signal})));
-	const refused = await fetch(watched.url);
+	await using eventServer = await serve({sections: () => ({a: '1'})});
+	const disconnect = Array.from({length: MAX_EVENT_CLIENTS}, () => new AbortController());
+	await Promise.all(disconnect.map(async ({signal}) => fetch(eventServer.url, {signal})));
+	const refused = await fetch(eventServer.url);
 	t.is(refused.status, 503);
 	t.is(refused.headers.get('retry-after'), '10');
-	leaving[0]!.abort();
-	await until(() => watched.watchers.count === MAX_WATCHERS - 1, 'one client has disconnected');
-	t.is((await fetch(watched.url)).status, 200);
-	for (const each of leaving.slice(1)) each.abort();
+	disconnect[0]!.abort();
+	await until(() => eventServer.streams.count === MAX_EVENT_CLIENTS - 1, 'one client has disconnected');
+	t.is((await fetch(eventServer.url)).status, 200);
+	for (const each of disconnect.slice(1)) each.abort();
 });
 
 test('disconnects a client that does not read', async t => {
 	let n = 0;
-	await using watched = await serve({sections: () => ({a: `${n++}`.padEnd(200_000, '.')}), lookMs: 1});
-	const socket = connect(watched.port, '127.0.0.1', () => socket.write('GET / HTTP/1.1\r\nHost: x\r\n\r\n'));
+	await using eventServer = await serve({sections: () => ({a: `${n++}`.padEnd(200_000, '.')}), pollMs: 1});
+	const socket = connect(eventServer.port, '127.0.0.1', () =>
+		socket.write('GET / HTTP/1.1\r\nHost: x\r\n\r\n'),
+	);
 	socket.on('error', () => undefined);
 	socket.pause();
-	await until(() => watched.watchers.count === 1, 'the client is connected');
-	await until(() => watched.watchers.count === 0, 'the client is disconnected');
+	await until(() => eventServer.streams.count === 1, 'the client is connected');
+	await until(() => eventServer.streams.count === 0, 'the client is disconnected');
 	t.true(n > 2);
 	socket.destroy();
 });
@@ -109,12 +111,12 @@ test('closes the stream if rendering fails', async t => {
 		if (fail) throw new Error('broken');
 		return {a: '1'};
 	};
-	await using watched = await serve({sections, lookMs: 5});
-	const stream = listen(await fetch(watched.url));
-	await until(() => eventsIn(stream.text()).length === 1, 'the first event has arrived');
+	await using eventServer = await serve({sections, pollMs: 5});
+	const stream = listen(await fetch(eventServer.url));
+	await until(() => parseEvents(stream.text()).length === 1, 'the first event has arrived');
 	fail = true;
 	await t.throwsAsync(stream.ended);
-	await until(() => watched.watchers.count === 0, 'all clients are gone');
+	await until(() => eventServer.streams.count === 0, 'all clients are gone');
 });
 
 test('serves HTML to browsers and text to other clients, and streams events', async t => {
@@ -129,11 +131,11 @@ test('serves HTML to browsers and text to other clients, and streams events', as
 	t.regex(await page.text(), /^<!doctype html>\n<html lang="en">/);
 	t.regex(await (await fetch(`${url}/`)).text(), /GET \/v1\/events/);
 	t.is((await fetch(`${url}/v1/events`, {method: 'POST'})).status, 405);
-	const leaving = new AbortController();
-	const events = await fetch(`${url}/v1/events`, {signal: leaving.signal});
+	const disconnect = new AbortController();
+	const events = await fetch(`${url}/v1/events`, {signal: disconnect.signal});
 	const reader = events.body!.getReader();
 	let text = '';
 	while (!text.includes('data: ')) text += Buffer.from((await reader.read()).value).toString();
-	t.true('health' in eventsIn(text)[0]!);
-	leaving.abort();
+	t.true('health' in parseEvents(text)[0]!);
+	disconnect.abort();
 });

@@ -1,8 +1,8 @@
 /** The status page: its content in each state, HTML escaping, and security headers. */
 import {createHash} from 'node:crypto';
 import test from 'ava';
-import {PAGE_HEADERS, pageText} from '../../../../src/http/page/document.ts';
-import {markup, sectionsOf} from '../../../../src/http/page/sections.ts';
+import {PAGE_HEADERS, renderPage} from '../../../../src/http/page/document.ts';
+import {markup, renderSections} from '../../../../src/http/page/sections.ts';
 import {type PageState} from '../../../../src/http/page/source.ts';
 import {type Generation} from '../../../../src/membership/ids.ts';
 import {NODE_A, NODE_B, REPORT, startNode} from '../../../support/http-node.ts';
@@ -51,16 +51,16 @@ const tableRows = (html: string): string[] =>
 	[...html.matchAll(/<tr>.*?<\/tr>/g)].map(([row]) => stripTags(row));
 
 test('shows health, quorum, mount, heals, nodes and reasons in that order', t => {
-	const main = stripTags(/<main>.*<\/main>/s.exec(pageText(DEGRADED))![0]);
+	const main = stripTags(/<main>.*<\/main>/s.exec(renderPage(DEGRADED))![0]);
 	t.regex(
 		main,
 		/^Health ! degraded \(writes allowed\) Quorum 2 of 3 servers up, 2 needed Mount \/etc\/hekafs, epoch 3 Heals 12 pending.* Nodes .* Problems server-down: config server h3 is down run systemctl start hekafsd there /,
 	);
-	t.true(sectionsOf(DEGRADED).reasons.includes('<code>systemctl start hekafsd</code>'));
+	t.true(renderSections(DEGRADED).reasons.includes('<code>systemctl start hekafsd</code>'));
 });
 
 test('shows no reasons while healthy', t => {
-	const {title, health, summary, reasons} = sectionsOf(STATE);
+	const {title, health, summary, reasons} = renderSections(STATE);
 	t.is(stripTags(health), 'Health \u2713 healthy');
 	t.is(reasons, '');
 	t.is(title, 'alpha: healthy · HekaFS');
@@ -80,7 +80,7 @@ test('lists each node once, by host name, with role, state, version and last con
 		{uuid: uuidOf(2), version: '0.3.0', ageMs: 1000},
 		{uuid: uuidOf(3), version: '0.3.1', ageMs: 250_000},
 	];
-	const {nodes} = sectionsOf({...DEGRADED, report: {...DEGRADED.report, members}, contacts});
+	const {nodes} = renderSections({...DEGRADED, report: {...DEGRADED.report, members}, contacts});
 	t.deepEqual(tableRows(nodes), [
 		'Node Role State Version Last seen',
 		'h1 (local) needed for quorum server up 0.1.0',
@@ -91,7 +91,7 @@ test('lists each node once, by host name, with role, state, version and last con
 	]);
 	t.true(nodes.includes('href="http://h2:8080/"'));
 	t.false(nodes.includes('href="http://h1:8080/"'));
-	t.regex(tableRows(sectionsOf(STATE).nodes)[2]!, /^beta \(10\.0\.0\.2\) server up/);
+	t.regex(tableRows(renderSections(STATE).nodes)[2]!, /^beta \(10\.0\.0\.2\) server up/);
 });
 
 test('serves the version and last contact of other nodes', async t => {
@@ -101,12 +101,12 @@ test('serves the version and last contact of other nodes', async t => {
 });
 
 test('shows the progress of heals, split brain, and that a down server is not counted', t => {
-	const {summary} = sectionsOf(DEGRADED);
+	const {summary} = renderSections(DEGRADED);
 	t.true(summary.includes('max="40" value="28"'));
 	t.regex(stripTags(summary), /Heals 12 pending, 1 in split brain \(paused while a server is down\)$/);
 	const report = {...DEGRADED.report, heals: {pending: 0, splitBrain: 0}};
 	t.regex(
-		stripTags(sectionsOf({...DEGRADED, report}).summary),
+		stripTags(renderSections({...DEGRADED, report}).summary),
 		/Heals none pending on the servers that are up$/,
 	);
 });
@@ -115,17 +115,17 @@ test('shows lost quorum, unknown heals and paused writes', t => {
 	const gate = {state: 'refusing', generation: 0 as Generation, since: '2026-01-02T03:03:00.000Z'} as const;
 	const servers = DEGRADED.report.servers.map((server, i) => ({...server, up: i === 0}));
 	const refusing = {...DEGRADED.report, health: 'refusing', gate, servers, heals: null} as const;
-	const closed = sectionsOf({...DEGRADED, report: refusing, markers: undefined});
+	const closed = renderSections({...DEGRADED, report: refusing, markers: undefined});
 	t.regex(stripTags(closed.health), /refusing writes/);
 	t.regex(stripTags(closed.summary), /^Quorum lost: 1 of 3 servers up, 2 needed .* Heals unknown$/);
 	t.notRegex(closed.nodes, /marker missing/);
 	t.regex(stripTags(closed.details), /Gate closed since 2026-01-02 03:03:00 UTC/);
 	const switching = {...refusing, gate: {...gate, state: 'switching'}} as const;
-	t.regex(stripTags(sectionsOf({...DEGRADED, report: switching}).health), /writes paused/);
+	t.regex(stripTags(renderSections({...DEGRADED, report: switching}).health), /writes paused/);
 });
 
 test('omits quorum, heals and the node table for a local backend', t => {
-	const {summary, nodes, details} = sectionsOf({...STATE, report: {...REPORT, backend: 'local'}});
+	const {summary, nodes, details} = renderSections({...STATE, report: {...REPORT, backend: 'local'}});
 	t.is(stripTags(summary), 'Mount /etc/hekafs, local directory (not replicated)');
 	t.deepEqual(tableRows(nodes), []);
 	t.false(details.includes('Brick'));
@@ -133,7 +133,8 @@ test('omits quorum, heals and the node table for a local backend', t => {
 
 test('shows recent changes with or without names, or hides them', t => {
 	const change = {timeMs: Date.UTC(2026, 0, 2, 3, 4, 5), node: NODE_B, operation: 'write'};
-	const shown = (changes: PageState['changes']): string => stripTags(sectionsOf({...STATE, changes}).changes);
+	const shown = (changes: PageState['changes']): string =>
+		stripTags(renderSections({...STATE, changes}).changes);
 	t.regex(shown([change]), /^2026-01-02 03:04:05 UTC write on \S+$/);
 	t.regex(
 		shown([{...change, node: NODE_A, names: {path: 'tenants/a', user: 'uid 0 (sh)'}}]),
@@ -145,7 +146,7 @@ test('shows recent changes with or without names, or hides them', t => {
 
 test('escapes HTML in node names, versions, reasons, paths and addresses', t => {
 	const evil = `<img src=x onerror=alert(1)>"'&`;
-	const page = pageText({
+	const page = renderPage({
 		...DEGRADED,
 		report: {
 			...DEGRADED.report,
@@ -165,7 +166,7 @@ test('escapes HTML in node names, versions, reasons, paths and addresses', t => 
 });
 
 test('allows only the inline style and script, by hash', t => {
-	const page = pageText(DEGRADED);
+	const page = renderPage(DEGRADED);
 	const policy = PAGE_HEADERS['content-security-policy']!;
 	t.regex(
 		policy,
@@ -182,7 +183,7 @@ test('allows only the inline style and script, by hash', t => {
 });
 
 test('brackets IPv6 addresses in links', t => {
-	const {nodes} = sectionsOf({
+	const {nodes} = renderSections({
 		...DEGRADED,
 		report: {...DEGRADED.report, servers: [{uuid: uuidOf(2), address: 'fd00::2', up: true}]},
 	});

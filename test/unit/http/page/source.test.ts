@@ -4,7 +4,7 @@ import {type LogLine} from '../../../../src/journal/log.ts';
 import {type JournalRecord} from '../../../../src/journal/format.ts';
 import {type PageChanges, PageSource} from '../../../../src/http/page/source.ts';
 import {REPORT} from '../../../support/http-node.ts';
-import {generationOf, markerRead, recordOf, setOf, uuidOf, uuids} from '../../../support/sets.ts';
+import {generationOf, markerRead, makeSetRecord, setOf, uuidOf, uuids} from '../../../support/sets.ts';
 
 const record = (timeMs: number, more: Partial<JournalRecord> = {}): LogLine => ({
 	kind: 'record',
@@ -28,12 +28,12 @@ const record = (timeMs: number, more: Partial<JournalRecord> = {}): LogLine => (
 });
 
 const source = (changes: PageChanges): PageSource =>
-	new PageSource({report: () => REPORT, look: () => undefined, changes, peerPort: 8080});
+	new PageSource({report: () => REPORT, probe: () => undefined, changes, peerPort: 8080});
 
 test('shows paths and users only to root, or with --page-changes names', t => {
 	const shown = (setting: PageChanges, names: boolean): string | undefined => {
 		const page = source(setting);
-		page.learn(record(5));
+		page.addLogLine(record(5));
 		return JSON.stringify(page.state(names).changes);
 	};
 	const plain = `[{"timeMs":5,"node":"${uuidOf(1)}","operation":"write"}]`;
@@ -46,9 +46,9 @@ test('shows paths and users only to root, or with --page-changes names', t => {
 test('keeps the 12 newest successful changes regardless of arrival order', t => {
 	const page = source('plain');
 	for (const timeMs of [50, 10, 30, ...Array.from({length: 20}, (_, i) => 100 + i), 20])
-		page.learn(record(timeMs));
-	page.learn(record(500, {errno: 28}));
-	page.learn({kind: 'cut-off', node: uuidOf(1), timeMs: 600});
+		page.addLogLine(record(timeMs));
+	page.addLogLine(record(500, {errno: 28}));
+	page.addLogLine({kind: 'cut-off', node: uuidOf(1), timeMs: 600});
 	t.deepEqual(
 		page.state(false).changes?.map(change => change.timeMs),
 		Array.from({length: 12}, (_, i) => 119 - i),
@@ -57,14 +57,14 @@ test('keeps the 12 newest successful changes regardless of arrival order', t => 
 
 test('a rename shows both names', t => {
 	const page = source('names');
-	page.learn(record(1, {operation: 'rename', path: Buffer.from('a\n'), to: Buffer.from('b')}));
+	page.addLogLine(record(1, {operation: 'rename', path: Buffer.from('a\n'), to: Buffer.from('b')}));
 	t.is(page.state(false).changes?.[0]?.names?.path, 'a\\x0a → b');
 });
 
 test('tracks the peak of pending heals until the count reaches zero', t => {
 	const page = source('plain');
 	const peaks = [3, 40, 12, 0, 5].map(pending => {
-		page.counted(pending);
+		page.recordHealCount(pending);
 		return page.state(false).healsPeak;
 	});
 	t.deepEqual(peaks, [3, 40, 40, 0, 5]);
@@ -81,12 +81,12 @@ test('counts only valid markers whose file name matches their UUID', t => {
 		generation: generationOf(1),
 		mounted: set,
 		up: uuids(1, 2),
-		record: {kind: 'record', record: recordOf(set)} as const,
+		record: {kind: 'record', record: makeSetRecord(set)} as const,
 		markers,
 	};
 	const page = new PageSource({
 		report: () => REPORT,
-		look: () => ({kind: 'seen', view}),
+		probe: () => ({kind: 'seen', view}),
 		changes: 'plain',
 		peerPort: 1,
 	});

@@ -1,0 +1,79 @@
+/** Reads the memory and CPU time of processes from /proc. */
+import {readdirSync, readFileSync, readlinkSync} from 'node:fs';
+import {type Host} from '../native-tests/support/lab-host.ts';
+
+/**
+ * Returns a process's resident memory in MiB (`VmRSS`).
+ * @throws Error if the process has exited.
+ */
+export const readRssMib = (pid: number): number => {
+	const match = /^VmRSS:\s+(\d+) kB$/m.exec(readFileSync(`/proc/${pid}/status`, 'latin1'));
+	if (match === null) throw new Error(`process ${pid} has no VmRSS`);
+	return Number(match[1]) / 1024;
+};
+
+/** USER_HZ of Linux. */
+const TICKS_PER_S = 100;
+
+/**
+ * Returns the CPU time of a process, its threads and its reaped children, in milliseconds.
+ * @throws Error if the process has exited.
+ */
+export const readCpuMs = (pid: number): number => {
+	// The command name may contain anything, so parsing starts after it, at field 3. utime, stime, cutime and cstime are
+	// fields 14 to 17.
+	const fields = readFileSync(`/proc/${pid}/stat`, 'latin1').split(') ').at(-1)!.split(' ');
+	const ticks = fields.slice(11, 15).reduce((total, field) => total + Number(field), 0);
+	return (ticks * 1000) / TICKS_PER_S;
+};
+
+/** Maps a command-line pattern to the program's name in the tables. */
+const PROGRAMS: ReadonlyArray<readonly [RegExp, string]> = [
+	[/hekafsd\.js/, 'hekafsd'],
+	[/^hekafsd-run/, 'helper'],
+	[/--process-name brick/, 'brick'],
+	[/--process-name fuse/, 'private mount'],
+];
+
+interface Process {
+	readonly pid: number;
+	readonly program: string;
+}
+
+/** Lists a host's HekaFS and GlusterFS processes. */
+export const listHostProcesses = (host: Host): readonly Process[] => {
+	const pidNamespace = readlinkSync(`/proc/${host.namespaces.initPid}/ns/pid`);
+	return readdirSync('/proc').flatMap(name => {
+		try {
+			if (!/^\d+$/.test(name) || readlinkSync(`/proc/${name}/ns/pid`) !== pidNamespace) return [];
+			// The state holder shares hekafsd's memory, which would be counted twice.
+			if (readFileSync(`/proc/${name}/comm`, 'latin1') === 'hekafsd-anchor\n') return [];
+			const command = readFileSync(`/proc/${name}/cmdline`, 'latin1').replaceAll('\0', ' ');
+			// The lab runs each program under timeout(1), whose arguments would match too.
+			if (command.startsWith('timeout ')) return [];
+			const program = PROGRAMS.find(([pattern]) => pattern.test(command))?.[1];
+			return program === undefined ? [] : [{pid: Number(name), program}];
+		} catch {
+			// The process has exited.
+			return [];
+		}
+	});
+};
+
+/** Sums a metric over the processes of one program. */
+export const sumForProgram = (
+	processes: readonly Process[],
+	program: string,
+	metric: (pid: number) => number,
+): number =>
+	processes.filter(each => each.program === program).reduce((total, {pid}) => total + metric(pid), 0);
+
+/**
+ * Sums a metric over hekafsd and its launcher.
+ * @throws Error if one of them is not found, since the sum would then be too low.
+ */
+export const sumWithLauncher = (processes: readonly Process[], metric: (pid: number) => number): number =>
+	['hekafsd', 'helper'].reduce((total, program) => {
+		if (!processes.some(each => each.program === program)) throw new Error(`no ${program} process was found`);
+		return total + sumForProgram(processes, program, metric);
+	}, 0);

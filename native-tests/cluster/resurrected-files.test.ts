@@ -1,0 +1,86 @@
+/**
+ * GlusterFS merges directory entries when no brick is a clean source, which resurrects removed files (docs/adr/0061,
+ * 0062).
+ */
+import {Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
+import {type Host} from '../support/lab-host.ts';
+import {killAndRestart} from '../support/replacing.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {EVENT_FORMAT, InotifyEvents} from '../support/inotify-events.ts';
+
+const NEEDS = [...LAB, 'gluster', 'inotify'] as const;
+
+/** Marks a directory dirty, as a client does that dies unnoticed during an entry operation (docs/adr/0055). */
+const markDirty = async (host: Host, directory: string): Promise<unknown> =>
+	host.shell(
+		`setfattr -n trusted.afr.dirty -v 0x000000000000000000000001 /var/lib/hekafs/bricks/*/${directory}`,
+	);
+
+/** Adds a name to a file directly on the bricks, as a merge with a brick that missed a rename does. */
+const addStaleName = async (hosts: readonly Host[], file: string, name: string): Promise<void> => {
+	for (const host of hosts) await host.shell(`cd /var/lib/hekafs/bricks/*/d && ln ${file} ${name}`);
+};
+
+nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', async t => {
+	await using cluster = await Cluster.startServing(4, 3);
+	const [h1, h2, h3, h4] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)];
+	const servers = [h1, h2, h3];
+	await h1.shell(`mkdir -p ${ROOT}/d/sub && cd ${ROOT}/d && touch removed unwritten last kept sub/file`);
+	const waitUntilHealed = async (): Promise<void> => {
+		for (const host of servers) await waitForSentinel(host, 'healthy', true);
+		await cluster.waitForIdenticalBricks(servers);
+	};
+	await waitUntilHealed();
+	await h3.powerOff();
+	// Until its mount responds again, a node reads from its mirror, which may lack another node's latest files.
+	for (const host of [h1, h2, h4]) await waitForSentinel(host, 'degraded', true);
+	await h1.shell(`cd ${ROOT}/d && rm -r removed sub`);
+	await h2.shell(`cd ${ROOT}/d && rm kept && echo new > kept`);
+	await h1.shell(`cd ${ROOT}/d && echo 1 >f.new && mv f.new f && echo 1 >g.new && mv g.new g`);
+	await addStaleName([h1, h2], 'f', 'f.new');
+	await addStaleName([h1, h2], 'g', 'g.new');
+	await h1.shell(`cd ${ROOT}/d && ln f f.bak && echo 2 >f.new`);
+	t.is(await h2.readFile(`${ROOT}/d/f`), '1\n', 'a write to a stale name must not reach the renamed file');
+	await h1.shell(`cd ${ROOT}/d && mv f.new f`);
+	// Another node restores the old name and adds a link; both must stay. The inotify event shows that h1 has received
+	// those changes.
+	await using watcher = await h1.spawn(['inotifywait', '-m', '-q', '--format', EVENT_FORMAT, `${ROOT}/d`]);
+	const events = new InotifyEvents(() => watcher.output(), ROOT);
+	await h1.shell(`cd ${ROOT}/d && echo 3 >a && mv a b`);
+	await h2.shell(`cd ${ROOT}/d && mv b a && ln a a.bak`);
+	await events.waitForEvents(['CREATE d/a.bak']);
+	t.is(await h1.readFile(`${ROOT}/d/a`), '3\n');
+	// hekafsd is killed with the record only in memory, because the bricks reject writes to its journal.
+	const lockJournals = async (flag: string): Promise<void> => {
+		const {uuid} = (await fetchStatus(h1)).node;
+		for (const host of [h1, h2])
+			await host.shell(`chattr -R ${flag} /var/lib/hekafs/bricks/*/.hekafs/journal/${uuid}`);
+	};
+	await lockJournals('+i');
+	try {
+		await h1.shell(`rm ${ROOT}/d/unwritten`);
+		await killAndRestart(cluster, h1);
+	} finally {
+		await lockJournals('-i');
+	}
+	// Only h4's journal records this removal, and no other node may have read it before the power-off.
+	await h4.shell(`rm ${ROOT}/d/last`);
+	await h4.powerOff();
+	for (const host of [h1, h2]) await markDirty(host, 'd');
+	await h3.powerOn();
+	await h3.startGlusterd();
+	await cluster.start(h3);
+	// GlusterFS first has to abandon a merge that it cannot finish, which takes about 20 s on an idle machine.
+	await waitUntilHealed();
+	for (const host of servers) {
+		t.is(
+			await host.shell(`cd ${ROOT}/d && echo * && cat a f f.bak g kept`),
+			'a a.bak f f.bak g kept\n3\n2\n1\n1\nnew\n',
+			host.name,
+		);
+		t.is(await host.shell('ls -A /var/lib/hekafs/bricks/*/.hekafs | grep returned || true'), '');
+	}
+	const logs = servers.map(host => cluster.readDaemonOutput(host)).join('');
+	t.regex(logs, /heal: removed a file .*: d\/removed\n/);
+	t.regex(logs, /heal: removed a file .*: d\/g\.new\n/);
+});

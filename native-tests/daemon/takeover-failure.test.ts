@@ -1,0 +1,111 @@
+/** If no hekafsd can take over a mount, the mount is aborted so that clients do not block indefinitely (ADR-0081). */
+import path from 'node:path';
+import type {ExecutionContext} from 'ava';
+import {LocalDaemon, type DaemonProcess} from '../support/local-daemon.ts';
+import {copyBuild, makeIncompatible, prependCode} from '../support/other-build.ts';
+import {type PythonClient, startPython} from '../support/python.ts';
+import {nativeTest} from '../support/requirements.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+const NEEDS = ['root', 'fuse'] as const;
+
+/** Writes to an open file until the mount is aborted. */
+const WRITER = `import errno, os, sys, time
+fd = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT)
+print('uses', flush=True)
+while True:
+    try: os.pwrite(fd, b'x', 0)
+    except OSError as error:
+        if error.errno in (errno.ENOTCONN, errno.ECONNABORTED): break
+    time.sleep(0.01)
+print('the mount has ended')`;
+
+const startWriter = async (t: ExecutionContext, daemon: LocalDaemon): Promise<PythonClient> =>
+	startPython(t, ['-c', WRITER, path.join(daemon.mountpoint, 'file')]);
+
+const checkWriterReleased = async (t: ExecutionContext, writer: PythonClient): Promise<void> => {
+	await waitFor(() => writer.output().includes('the mount has ended'), {what: 'the writer gets an error'});
+	t.pass();
+};
+
+const checkRemounted = async (
+	t: ExecutionContext,
+	daemon: LocalDaemon,
+	next: DaemonProcess,
+	reason: RegExp,
+): Promise<void> => {
+	t.regex(next.output(), /cannot take over from the previous hekafsd: .*remounting/);
+	t.regex(next.output(), reason);
+	t.is((await daemon.shell('echo new >"$1"/other && cat "$1"/other')).stdout, 'new\n', next.output());
+};
+
+const kill = async ({child, ended}: DaemonProcess): Promise<void> => {
+	child.kill('SIGKILL');
+	await ended;
+};
+
+nativeTest(
+	NEEDS,
+	'after a crash, an incompatible hekafsd logs why it cannot take over and remounts',
+	async t => {
+		await using daemon = new LocalDaemon();
+		const program = copyBuild(daemon.directory);
+		makeIncompatible(program);
+		const running = await daemon.start();
+		const writer = await startWriter(t, daemon);
+		await kill(running);
+		await checkRemounted(t, daemon, await daemon.start({}, {program}), /another version/);
+		await checkWriterReleased(t, writer);
+	},
+);
+
+nativeTest(NEEDS, 'after a reload, a hekafsd that cannot read the handover state remounts', async t => {
+	await using daemon = new LocalDaemon();
+	const program = copyBuild(daemon.directory);
+	const running = await daemon.start({}, {program});
+	const writer = await startWriter(t, daemon);
+	makeIncompatible(program);
+	await daemon.hfs('reload');
+	await waitFor(
+		() => running.output().split('hekafsd: mounted').length > 2 || running.child.exitCode !== null,
+		{
+			what: 'the next hekafsd has started',
+		},
+	);
+	await checkRemounted(t, daemon, running, /another version/);
+	await checkWriterReleased(t, writer);
+});
+
+nativeTest(NEEDS, 'after three takeovers crash in a row, the fourth hekafsd remounts', async t => {
+	await using daemon = new LocalDaemon();
+	const dying = copyBuild(daemon.directory);
+	const crashCode = 'process.stdout.write = () => process.kill(process.pid, "SIGKILL");';
+	prependCode(dying, crashCode);
+	const running = await daemon.start();
+	const writer = await startWriter(t, daemon);
+	await kill(running);
+	for (let attempt = 1; attempt <= 3; attempt++) {
+		const next = daemon.spawn({}, {program: dying});
+		t.is((await next.ended).signal, 'SIGKILL', next.output());
+		t.is(writer.output(), 'uses\n');
+	}
+	await checkRemounted(t, daemon, await daemon.start(), /the last 3 takeovers crashed/);
+	await checkWriterReleased(t, writer);
+});
+
+nativeTest(NEEDS, 'the mount is aborted if no hekafsd starts after a crash or during a reload', async t => {
+	await using killed = new LocalDaemon();
+	await using reloaded = new LocalDaemon();
+	const program = copyBuild(reloaded.directory);
+	const [running] = await Promise.all([killed.start(), reloaded.start({}, {program})]);
+	const writers = [await startWriter(t, killed), await startWriter(t, reloaded)];
+	await kill(running);
+	const crashCode = 'if (process.env.HEKAFS_LEFT) process.kill(process.pid, "SIGKILL");';
+	prependCode(program, crashCode);
+	const [status] = await Promise.all([killed.hfs('status'), reloaded.hfs('reload')]);
+	t.is(status.exitCode, 5, status.stderr);
+	for (const writer of writers) await checkWriterReleased(t, writer);
+	await waitFor(() => running.output().includes('aborting the mount'), {what: 'the log says so'});
+	await killed.start();
+	t.is((await killed.shell('cat "$1"/file')).stdout, 'x');
+});

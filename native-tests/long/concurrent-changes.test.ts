@@ -1,0 +1,140 @@
+/** Concurrent requests to change the server set, and a partition of the coordinating node during a change. */
+import {type ExecutionContext} from 'ava';
+import {
+	listBrickContent,
+	Cluster,
+	runHfsConfig,
+	joinAll,
+	ROOT,
+	fetchStatus,
+	waitForSentinel,
+} from '../support/cluster.ts';
+import {type Host} from '../support/lab-host.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+const NEEDS = [...LAB, 'gluster'] as const;
+const PAUSE_DIRECTORY = '/run/pause';
+const REFUSED = 6;
+const CHANGE = {timeoutMs: 120_000};
+
+/** Runs the commands concurrently and asserts that all succeed. */
+const runConcurrently = async (
+	t: ExecutionContext,
+	requests: ReadonlyArray<readonly [Host, ...string[]]>,
+): Promise<void> => {
+	await Promise.all(
+		requests.map(async ([host, ...args]) => {
+			const {exitCode, stdout, stderr} = await host.hfs(args, CHANGE);
+			t.is(exitCode, 0, `${host.name} ${args.join(' ')}: ${stdout}${stderr}`);
+		}),
+	);
+};
+
+/** Asserts that all nodes use the same set, consisting of these servers, and that their bricks are identical. */
+const checkConverged = async (
+	t: ExecutionContext,
+	cluster: Cluster,
+	servers: readonly Host[],
+): Promise<void> => {
+	const {hosts} = cluster.lab;
+	for (const host of hosts) await waitForSentinel(host, 'healthy', true);
+	const sets = await Promise.all(hosts.map(async host => (await fetchStatus(host)).set));
+	for (const set of sets) t.deepEqual(set, sets[0]!);
+	t.deepEqual(sets[0]!.servers.map(s => s.address).toSorted(), servers.map(host => host.name).toSorted());
+	await cluster.waitForIdenticalBricks(servers);
+	t.regex(await listBrickContent(servers[0]!), /kept/);
+};
+
+nativeTest(NEEDS, 'of two nodes that bootstrap at once, one succeeds and the other has to join', async t => {
+	await using cluster = await Cluster.up(2);
+	const [h1, h2] = [cluster.host(1), cluster.host(2)];
+	const results = await Promise.all([h1.hfs(['serve'], CHANGE), h2.hfs(['serve'], CHANGE)]);
+	const errors = results.map(({stderr}) => stderr).join('');
+	t.deepEqual(results.map(({exitCode}) => exitCode).sort(), [0, REFUSED], errors);
+	t.regex(errors, /hfs_config token.*hfs_config join TOKEN/);
+	const [first, second] = results[0].exitCode === 0 ? [h1, h2] : [h2, h1];
+	await joinAll(first, [second]);
+	await runHfsConfig(second, 'serve');
+	await h1.writeFile(`${ROOT}/kept`, 'all the time\n');
+	await checkConverged(t, cluster, [h1, h2]);
+});
+
+nativeTest(NEEDS, 'concurrent serve and retire commands are serialized', async t => {
+	await using cluster = await Cluster.startServing(4, 1);
+	const [h1, h2, h3, h4] = [1, 2, 3, 4].map(n => cluster.host(n)) as [Host, Host, Host, Host];
+	await h1.writeFile(`${ROOT}/kept`, 'all the time\n');
+
+	await runConcurrently(t, [
+		[h2, 'serve'],
+		[h3, 'serve'],
+	]);
+	await checkConverged(t, cluster, [h1, h2, h3]);
+
+	await runConcurrently(t, [
+		[h4, 'serve'],
+		[h3, 'retire'],
+	]);
+	await checkConverged(t, cluster, [h1, h2, h4]);
+
+	// A live node cannot be retired by another node.
+	for (const [host, other] of [
+		[h1, h2],
+		[h2, h1],
+	] as const) {
+		const refused = await host.hfs(['retire', other.name], CHANGE);
+		t.is(refused.exitCode, REFUSED);
+		t.regex(refused.stderr, /is alive .*\n.*Run `hfs_config retire` on that node/);
+	}
+	// Each node can retire itself.
+	await runConcurrently(t, [
+		[h1, 'retire'],
+		[h2, 'retire'],
+	]);
+	await checkConverged(t, cluster, [h4]);
+});
+
+/** Pauses h3's retirement at a pause point, partitions h3, resumes it, and checks both sides of the partition. */
+const checkPartitionAt = async (t: ExecutionContext, cluster: Cluster, at: string): Promise<void> => {
+	const [h1, h2, h3] = [1, 2, 3].map(n => cluster.host(n)) as [Host, Host, Host];
+	const before = (await fetchStatus(h1)).set!.epoch;
+	await h3.run(['mkdir', '-p', PAUSE_DIRECTORY]);
+	await h3.writeFile(`${PAUSE_DIRECTORY}/at`, `${at}\n`);
+	const retired = h3.hfs(['retire'], CHANGE);
+	await waitFor(async () => h3.exists(`${PAUSE_DIRECTORY}/paused`), {
+		what: `the retirement is paused at ${at}`,
+	});
+	await h3.partition();
+	await h3.run(['rm', `${PAUSE_DIRECTORY}/paused`]);
+	// The majority continues in a single epoch.
+	for (const host of [h1, h2]) await waitForSentinel(host, 'writable', true);
+	await h1.writeFile(`${ROOT}/from-${at.replaceAll(':', '-')}`, 'the majority\n');
+	const sets = await Promise.all([h1, h2].map(async host => (await fetchStatus(host)).set!));
+	t.deepEqual(sets[0], sets[1]!);
+	t.log(`${at}: epoch ${before} became ${sets[0]!.epoch}`);
+	// The minority refuses writes.
+	await waitForSentinel(h3, 'writable', false);
+	t.regex((await h3.exec(['touch', `${ROOT}/split`])).stderr, /Read-only file system/);
+	const result = await retired;
+	t.not(result.exitCode, 0);
+	t.log(`${at}: ${result.stderr.trim()}`);
+	await cluster.lab.healNet();
+	for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
+	const after = await Promise.all([h1, h2, h3].map(async host => (await fetchStatus(host)).set!));
+	for (const set of after) t.deepEqual(set, after[0]!);
+	t.is(await h3.readFile(`${ROOT}/from-${at.replaceAll(':', '-')}`), 'the majority\n');
+	t.false(await h3.exists(`${ROOT}/split`));
+	if (after[0]!.servers.length === 2) await runHfsConfig(h3, 'serve');
+	await checkConverged(t, cluster, [h1, h2, h3]);
+};
+
+nativeTest(
+	NEEDS,
+	'the majority continues when the coordinating node is partitioned during its change',
+	async t => {
+		await using cluster = await Cluster.startServing(3, 3, {env: {HEKAFS_PAUSE_DIR: PAUSE_DIRECTORY}});
+		await cluster.host(1).writeFile(`${ROOT}/kept`, 'all the time\n');
+		await checkPartitionAt(t, cluster, 'before:decide');
+		await checkPartitionAt(t, cluster, 'before:writeRecord');
+	},
+);

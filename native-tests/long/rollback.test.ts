@@ -1,0 +1,69 @@
+/** Servers whose state is rolled back, as by restoring a virtual machine snapshot. */
+import {Cluster, runHfsConfig, ROOT, fetchStatus} from '../support/cluster.ts';
+import {type Host} from '../support/lab-host.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+const NEEDS = [...LAB, 'gluster'] as const;
+const STATE = '/var/lib/hekafs';
+
+const stop = async (cluster: Cluster, host: Host): Promise<void> => {
+	cluster.daemon(host).signal('SIGTERM');
+	await cluster.daemon(host).exited;
+};
+const takeSnapshot = async (host: Host): Promise<unknown> =>
+	host.shell(`rm -rf /srv/kept && cp -a ${STATE} /srv/kept`);
+const restoreSnapshot = async (host: Host): Promise<unknown> =>
+	host.shell(`find ${STATE} -mindepth 1 -delete && cp -a /srv/kept/. ${STATE}`);
+
+/** Returns a server's rollback stamp as another node has recorded it. */
+const fetchRollbackStamp = async (server: Host, observer: Host): Promise<number> => {
+	const {node} = await fetchStatus(server);
+	const {stdout} = await observer.hfs(['status', '--json']);
+	const {clocks} = JSON.parse(stdout) as {clocks?: ReadonlyArray<{server: string; at: number}>};
+	return clocks?.find(clock => clock.server === node.uuid)?.at ?? 0;
+};
+
+nativeTest(
+	NEEDS,
+	'a rolled-back server is rebuilt without resurrecting files, and a rollback of all servers is accepted',
+	async t => {
+		await using cluster = await Cluster.startServing(3);
+		const hosts = [1, 2, 3].map(number => cluster.host(number));
+		const [h1, h2, h3] = hosts as [Host, Host, Host];
+		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && for i in $(seq 20); do echo old > $i; done`);
+		await cluster.waitForIdenticalBricks(hosts);
+		for (const host of hosts) await stop(cluster, host);
+		await Promise.all(hosts.map(takeSnapshot));
+		await Promise.all(hosts.map(async host => cluster.start(host)));
+		await cluster.waitUntilHealed();
+
+		const before = await fetchRollbackStamp(h3, h1);
+		await h1.shell(`cd ${ROOT}/d && rm 1 2 3 && echo new > 4 && mkdir ../later && echo new > ../later/5`);
+		await waitFor(async () => (await fetchRollbackStamp(h3, h1)) > before, {
+			intervalMs: 500,
+			what: 'the others know that the brick of h3 has changed',
+		});
+		await stop(cluster, h3);
+		await restoreSnapshot(h3);
+		await cluster.start(h3);
+		await waitFor(() => /rolled back to 20/.test(cluster.readDaemonOutput(h3)), {
+			what: 'h3 logs the rollback',
+		});
+		t.is(await h3.shell(`cat ${ROOT}/d/4`), 'new\n', 'the rolled-back content is never read');
+		await waitFor(async () => (await fetchStatus(h1)).set?.epoch === 5, {
+			intervalMs: 500,
+			what: 'h3 has left and joined again',
+		});
+		await cluster.waitUntilHealed();
+		t.is(await h2.shell(`cd ${ROOT}/d && ls | wc -l && cat 4 ../later/5`), '17\nnew\nnew\n');
+
+		for (const host of hosts) await stop(cluster, host);
+		await Promise.all(hosts.map(restoreSnapshot));
+		await Promise.all(hosts.map(async host => cluster.start(host)));
+		await cluster.waitUntilHealed();
+		t.is(await h2.shell(`cd ${ROOT}/d && ls | wc -l && cat 4`), '20\nold\n');
+		t.is((await fetchStatus(h1)).set?.epoch, 3);
+		await runHfsConfig(h1, 'verify');
+	},
+);

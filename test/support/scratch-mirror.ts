@@ -1,0 +1,173 @@
+/** A scratch directory that stands in for the mount, together with its mirror. */
+import * as fs from 'node:fs';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import {setTimeout as delay} from 'node:timers/promises';
+import {type ExecutionContext} from 'ava';
+import {DirtyQueue, createDirtyQueueBuffer} from '../../src/mirror/dirty-queue.ts';
+import {MirrorFollower, type MirrorFollowerOptions} from '../../src/mirror/follower.ts';
+import {getIno, getSize, TREE, TYPE, getFileType} from '../../src/mirror/record.ts';
+import {Scan, type ScanOptions} from '../../src/mirror/scan.ts';
+import {MirrorStore} from '../../src/mirror/store.ts';
+import {type MirrorFile, MirrorReader} from '../../src/mirror/reader.ts';
+import {errnoName} from '../../src/posix/errno.ts';
+import {close} from '../../src/posix/files.ts';
+import {STATX} from '../../src/posix/statx.ts';
+
+export const FILESYSTEM = '0f9d2a4c-0000-4000-8000-000000000001';
+const DEADLINE_MS = 60_000;
+
+/** Polls until `check` returns true. @throws After one minute. */
+export const until = async (what: string, check: () => boolean): Promise<void> => {
+	for (const end = performance.now() + DEADLINE_MS; !check();) {
+		if (performance.now() > end) throw new Error(`timed out after ${DEADLINE_MS} ms: ${what}`);
+		await delay(5);
+	}
+};
+
+/** A source tree and its mirror in a temporary directory, removed when the test ends. */
+export class ScratchMirror {
+	/** The source tree. */
+	readonly tree: string;
+	/** The mirror's directory. */
+	readonly directory: string;
+	readonly view: MirrorReader;
+	readonly store: MirrorStore;
+	readonly #buffer = createDirtyQueueBuffer();
+	readonly ring = new DirtyQueue(this.#buffer);
+	readonly #known = new Map<bigint, readonly string[]>();
+	readonly #t: ExecutionContext;
+
+	constructor(t: ExecutionContext) {
+		const scratch = fs.mkdtempSync(join(tmpdir(), 'hekafs-copy-'));
+		// A stopped follower may still be removing its temporary file.
+		t.teardown(async () => fs.promises.rm(scratch, {recursive: true, force: true, maxRetries: 5}));
+		this.#t = t;
+		this.tree = join(scratch, 'mount');
+		this.directory = join(scratch, 'copy');
+		this.view = new MirrorReader(this.directory);
+		this.store = new MirrorStore(this.directory);
+		fs.mkdirSync(this.tree);
+	}
+
+	/** Returns the absolute path in the source tree. */
+	at(path: string): string {
+		return join(this.tree, path);
+	}
+
+	/** Returns the absolute path in the mirror's directory. */
+	onDisk(path: string): string {
+		return join(this.directory, TREE, path);
+	}
+
+	inoAt(path: string): bigint {
+		return fs.lstatSync(this.at(path), {bigint: true}).ino;
+	}
+
+	/** Writes a file in the source tree, creating its parent directories. */
+	write(path: string, content: string | Buffer): void {
+		fs.mkdirSync(join(this.at(path), '..'), {recursive: true});
+		fs.writeFileSync(this.at(path), content);
+	}
+
+	/** Creates a follower that is stopped when the test ends. */
+	follower(options: Partial<MirrorFollowerOptions> = {}): MirrorFollower {
+		const follower = new MirrorFollower({
+			directory: this.directory,
+			limitBytes: 1 << 20,
+			scanEveryMs: 3_600_000,
+			ring: this.#buffer,
+			isHealed: () => true,
+			onProblem: problem => this.#t.fail(problem),
+			...options,
+		});
+		this.#t.teardown(async () => follower.stop());
+		return follower;
+	}
+
+	/** Runs `use` on a new scan, or scans the whole tree. */
+	async scan(options: Partial<ScanOptions> = {}, use?: (scan: Scan) => Promise<unknown>): Promise<Scan> {
+		const {store} = this;
+		await store.prepare();
+		const root = fs.openSync(this.tree, 'r');
+		const scan = new Scan({
+			root,
+			store,
+			limitBytes: 1 << 30,
+			known: this.#known,
+			canContinue: () => true,
+			isHealed: () => true,
+			...options,
+		});
+		try {
+			if (use !== undefined) await use(scan);
+			else if (this.view.readMetadata() !== undefined) await scan.scanAll();
+			else await scan.buildTree({filesystem: FILESYSTEM, checkedMs: 1, updatedMs: 1, quiet: false});
+			return scan;
+		} finally {
+			fs.closeSync(root);
+		}
+	}
+
+	/** Runs `use` on a file of the mirror. @returns Its result, or the errno name if the file cannot be opened. */
+	withFile<T>(path: string, use: (file: MirrorFile) => T): T | string {
+		let file = this.view.root();
+		for (const name of path.split('/').filter(Boolean)) {
+			if (typeof file === 'number') break;
+			const directory = file;
+			file = this.view.open(directory, Buffer.from(name));
+			close(directory.fd);
+		}
+		if (typeof file === 'number') return errnoName(file);
+		try {
+			return use(file);
+		} finally {
+			close(file.fd);
+		}
+	}
+
+	/** Reads a file from the mirror. @returns The content, or the errno name. */
+	read(path: string): string {
+		return this.withFile(path, file => {
+			const into = Buffer.alloc(getSize(file.statx) + 1);
+			const length = this.view.read(file, 0n, into);
+			return length < 0 ? errnoName(length) : into.toString('latin1', 0, length);
+		});
+	}
+
+	/** Describes the source tree, one line per entry: path, inode number, mode, link count, ctime and content. */
+	describeSource(path = ''): string[] {
+		const stat = fs.lstatSync(this.at(path), {bigint: true});
+		const content = stat.isFile() ? fs.readFileSync(this.at(path), 'latin1') : '';
+		const target = stat.isSymbolicLink() ? fs.readlinkSync(this.at(path)) : '';
+		const names = stat.isDirectory() ? fs.readdirSync(this.at(path)).sort() : [];
+		const line = [path, stat.ino, stat.mode, stat.nlink, stat.ctimeNs, content + target].join(' ');
+		return [line, ...names.flatMap(name => this.describeSource(join(path, name)))];
+	}
+
+	/** Describes the mirror, in the format of `describeSource`. */
+	describeMirror(path = ''): string[] {
+		return [
+			this.withFile(path, file => {
+				const {statx} = file;
+				const isDirectory = getFileType(statx) === TYPE.directory;
+				const names: string[] = [];
+				if (isDirectory) this.view.list(file, 0n, name => names.push(name.toString()) > 0);
+				const ctimeNs =
+					statx.readBigInt64LE(STATX.ctimeSec) * 1_000_000_000n +
+					BigInt(statx.readUInt32LE(STATX.ctimeSec + 8));
+				const attributes = [
+					getIno(statx),
+					statx.readUInt16LE(STATX.mode),
+					statx.readUInt32LE(STATX.nlink),
+					ctimeNs,
+				];
+				const below = names.filter(name => name !== '.' && name !== '..').sort();
+				return [
+					[path, ...attributes, isDirectory ? '' : this.read(path)].join(' '),
+					...below.flatMap(name => this.describeMirror(join(path, name))),
+				];
+			}),
+		].flat();
+	}
+}
