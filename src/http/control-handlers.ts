@@ -449,7 +449,7 @@ export class DaemonControl implements ControlOperations {
 		const {loop, repairs} = this.#options;
 		const action = await loop.planAction();
 		const {health, reasons} = loop.decision;
-		const why = reasons.map(r => r.text).join('; ') || 'no problems bootstrap';
+		const why = reasons.map(r => r.text).join('; ') || 'no problems found';
 		const steps = [
 			...(action.kind === 'none' ? [] : [{name: action.kind, text: describeAction(action), why}]),
 			...(await repairs.listPlanned()),
