@@ -202,7 +202,7 @@ interface FlushLimits {
 }
 
 /** The results of one flush. */
-interface Batch {
+interface ArchiveBatch {
 	readonly added: ArchivedVersion[];
 	/** Entries to dequeue once the index is written. */
 	readonly done: Array<readonly [string, PendingVersion]>;
@@ -292,7 +292,7 @@ export class HistoryArchiver {
 	}
 
 	async #flush(limits: FlushLimits | undefined): Promise<void> {
-		const batch: Batch = {added: [], done: []};
+		const batch: ArchiveBatch = {added: [], done: []};
 		try {
 			await this.#archive(batch, limits);
 		} finally {
@@ -300,7 +300,7 @@ export class HistoryArchiver {
 		}
 	}
 
-	async #archive(batch: Batch, limits: FlushLimits | undefined): Promise<void> {
+	async #archive(batch: ArchiveBatch, limits: FlushLimits | undefined): Promise<void> {
 		const endMs = performance.now() + (limits?.limitMs ?? Number.POSITIVE_INFINITY);
 		const queue: Array<readonly [string, PendingVersion]> = [...this.#pending].filter(
 			([, pending]) => limits === undefined || isDue(pending, limits.nowMs),
@@ -336,7 +336,7 @@ export class HistoryArchiver {
 	/** Archives one batch from the front of `remaining` and removes it from that array. */
 	async #archiveBatch(
 		files: JournalFiles,
-		{added, done}: Batch,
+		{added, done}: ArchiveBatch,
 		remaining: Array<readonly [string, PendingVersion]>,
 		limitMs: number,
 	): Promise<void> {
@@ -363,7 +363,7 @@ export class HistoryArchiver {
 	 * Adds the whole batch to the index with one append, which costs as much as a file. On failure, all entries stay
 	 * queued.
 	 */
-	async #write({added, done}: Batch): Promise<void> {
+	async #write({added, done}: ArchiveBatch): Promise<void> {
 		const versions = this.#versions;
 		if (versions !== undefined && added.length > 0) {
 			const files = this.#files();

@@ -51,8 +51,8 @@ const simulateRounds = (first: PollRound, count: number): ReadonlyArray<Readonly
 };
 
 for (const [what, over] of [
-	['during a problem', {quiet: false}],
-	['while there is no filesystem', {quiet: false, servers: []}],
+	['during a problem', {steady: false}],
+	['while there is no filesystem', {steady: false, servers: []}],
 	['as the only config server', {serving: true, servers: []}],
 ] as const)
 	test(`polls a few nodes per round and eventually all, ${what}`, t => {
@@ -67,7 +67,7 @@ test('polls a whole cluster of eight in every round during a problem', t => {
 });
 
 for (const [subject, over] of [
-	['a node that sees a conflicting report', {doubt: true}],
+	['a node that sees a conflicting report', {hasConflict: true}],
 	['a config server with a problem', {serving: true}],
 ] as const)
 	test(`${subject} polls all nodes at once, then at a rate that is independent of the cluster size`, t => {
@@ -101,7 +101,7 @@ test('polls a node that was never polled', t => {
 });
 
 test('polls a sole client every third round in the steady state, and every round during a problem', t => {
-	const small = {...round, others: others.slice(0, 4), serving: true, sinceAll: 0};
+	const small = {...round, others: others.slice(0, 4), serving: true, roundsSinceFullPoll: 0};
 	const timesPolled = (steady: boolean): number =>
 		[0, 1, 2, 3, 4, 5].filter(number => selectPollTargets({...small, number, steady}).has(others[3]!)).length;
 	t.deepEqual([timesPolled(true), timesPolled(false)], [2, 6]);

@@ -27,12 +27,12 @@ test('falls back to the mirror for an unavailable mount, after a bounded wait du
 	t.is(chooseReadSource({...input, probe: {kind: 'silent'}}), 'mirror');
 	t.is(chooseReadSource({...input, probe: {kind: 'failed'} as ProbeResult}), 'mirror');
 	t.is(chooseReadSource({...input, probe: {kind: 'failed'} as ProbeResult, switching: true}), 'mount');
-	const long = {...input, silentForMs: STALE_MIRROR_WAIT_MS};
+	const long = {...input, unresponsiveForMs: STALE_MIRROR_WAIT_MS};
 	t.is(chooseReadSource({...long, probe: {kind: 'failed'} as ProbeResult, switching: true}), 'mirror');
 });
 
 test('stays on a mount that has just served a write, even if the last probe timed out', t => {
-	const answered = {...input, answeredMsAgo: 10};
+	const answered = {...input, respondedMsAgo: 10};
 	t.is(chooseReadSource({...answered, probe: {kind: 'silent'}}), 'mount');
 	t.is(chooseReadSource({...answered, respondedMsAgo: RECENT_SUCCESS_MS, probe: {kind: 'silent'}}), 'mirror');
 	t.is(chooseReadSource({...answered, probe: {kind: 'failed'} as ProbeResult}), 'mirror');

@@ -13,7 +13,7 @@ test('records and reports only its own stamp and those of current servers', t =>
 	const state = {filesystemId: set.filesystemId, set, brick: {directory: '/nowhere'}};
 	// The cast: the test provides only the parts of a node that `applyReports` reads.
 	const node = {state, self: uuidOf(40)} as unknown as ControllerState;
-	const store = {readBrickClocks: () => undefined, writeBrickClocks: () => undefined};
+	const store = {readRollbackStamps: () => undefined, writeRollbackStamps: () => undefined};
 	const detector = new RollbackDetector({node, store} as unknown as RollbackDetectorOptions);
 	detector.applyReports([read.report]);
 	t.deepEqual(
@@ -29,7 +29,7 @@ test('accepts rollback stamps only from servers of its own set, whatever a repor
 	const node = {state, self: uuidOf(1)} as unknown as ControllerState;
 	const detector = new RollbackDetector({
 		node,
-		store: {readBrickClocks: () => undefined},
+		store: {readRollbackStamps: () => undefined},
 		// The cast: the test provides only the options that `applyReports` reads.
 	} as unknown as RollbackDetectorOptions);
 	const clocks = [{server: uuidOf(2), epoch: 2, at: 1}];

@@ -7,7 +7,7 @@ const module = (path: string): string => new URL(`../../../src/${path}.js`, impo
 /** Runs a subprocess, as hekafsd does to count heals, and waits for the signal meanwhile. */
 const PROGRAM = `
 import {run} from '${module('subprocess/command')}';
-import {untilSignal} from '${module('util/until-signal')}';
+import {waitForStopSignal} from '${module('util/until-signal')}';
 const signalled = waitForStopSignal();
 run('sleep', ['30'], {timeoutMs: 30_000}).catch(() => undefined);
 setTimeout(() => console.log('ready'), 500);
