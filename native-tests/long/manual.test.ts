@@ -45,7 +45,7 @@ const runReadOnlySections = async (t: ExecutionContext, h1: Admin): Promise<void
 	const history = await bash(t, h1, 'hfs_config history tenants/acme/uid --json | head -n 1');
 	const {version} = JSON.parse(history) as {version: string};
 	// diff exits with 1 if there is a difference, like diff(1).
-	await runDocumentSection(t, h1, OPERATING, 'A file as it was', {
+	await runDocumentSection(t, h1, OPERATING, 'Restoring a file', {
 		'hfs_config restore tenants/XYZZY  ':
 			'rm /etc/hekafs/tenants/XYZZY/uid && hfs_config restore tenants/XYZZY --yes  ',
 		'tenants/XYZZY/uid_range': 'tenants/acme/uid',
@@ -131,9 +131,9 @@ const rescue = async (t: ExecutionContext, h2: Admin, h3: Admin): Promise<void> 
 	t.is(await bash(t, h3, 'cat /etc/hekafs/tenants/acme/uid'), before);
 	await bash(t, h2, 'hfs_config remove h1');
 	await bash(t, h2, 'rm -r /etc/hekafs/*; mkdir /srv/old-config; echo kept > /srv/old-config/a.conf');
-	await runDocumentSection(t, h2, MIGRATING, '1. Gather one good copy');
-	await runDocumentSection(t, h2, MIGRATING, '2. Fill the empty filesystem with it');
-	await runDocumentSection(t, h2, MIGRATING, '3. Let programs find it');
+	await runDocumentSection(t, h2, MIGRATING, '1. Collect the files');
+	await runDocumentSection(t, h2, MIGRATING, '2. Import the files');
+	await runDocumentSection(t, h2, MIGRATING, '3. Redirect programs');
 	t.is(await bash(t, h2, 'cat /srv/old-config/a.conf'), 'kept\n');
 };
 
