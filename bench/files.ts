@@ -23,9 +23,10 @@ const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [
   --join-up-to N  above this count, skip adding a second config server, the slowest step (default: 20000)
   --memory        instead, compare hekafsd's memory in all clusters with the first, sampled simultaneously
   --backups       instead, run backups in the last two clusters simultaneously, to cancel out varying machine speed
-  --write         write the table to docs/BENCHMARKS.md
+  --write         write the table to docs/BENCHMARKS.md; ignored with --memory and --backups
 `;
 const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.url));
+const BEGIN = '<!-- npm run bench:files writes from here -->';
 const END = '<!-- to here -->';
 const LIMIT = {timeoutMs: 3_600_000};
 const POLL_MS = 500;
@@ -307,13 +308,7 @@ const {values} = parseArgs({
 	},
 });
 
-/** Prints a table and, with --write, stores it in docs/BENCHMARKS.md under the marker for `flags`. */
-const printTable = (flags: string, text: string): void => {
-	process.stdout.write(`\n${text}\n`);
-	const begin = `<!-- npm run bench:files${flags} writes from here -->`;
-	if (values.write)
-		writeFileSync(DOCUMENT, replaceGeneratedSection(readFileSync(DOCUMENT, 'utf8'), begin, END, text));
-};
+const printTable = (text: string): void => void process.stdout.write(`\n${text}\n`);
 
 const compareClusters = async (counts: readonly number[]): Promise<void> => {
 	const all: PopulatedCluster[] = [];
@@ -323,8 +318,8 @@ const compareClusters = async (counts: readonly number[]): Promise<void> => {
 			all.push({cluster: await Cluster.startServing(2, 1, {env}), files, env});
 		}
 		await Promise.all(all.map(populatePrivateMount));
-		if (values.memory) printTable(' -- --memory', await memoryTable(all));
-		if (values.backups) printTable(' -- --backups', await backupsTable(all));
+		if (values.memory) printTable(await memoryTable(all));
+		if (values.backups) printTable(await backupsTable(all));
 	} finally {
 		for (const {cluster} of all) await cluster[Symbol.asyncDispose]();
 	}
@@ -333,4 +328,9 @@ const compareClusters = async (counts: readonly number[]): Promise<void> => {
 const fileCounts = values.files.split(',').map(Number);
 if (values.help) process.stdout.write(USAGE);
 else if (values.memory || values.backups) await compareClusters(fileCounts);
-else printTable('', await filesTable(fileCounts, Number(values['join-up-to'])));
+else {
+	const text = await filesTable(fileCounts, Number(values['join-up-to']));
+	printTable(text);
+	if (values.write)
+		writeFileSync(DOCUMENT, replaceGeneratedSection(readFileSync(DOCUMENT, 'utf8'), BEGIN, END, text));
+}

@@ -127,6 +127,13 @@ const {values: options} = parseArgs({
 		before: {type: 'string'},
 	},
 });
+if (
+	options.write &&
+	(options.only !== undefined || options.group.some(name => !DEFAULT_GROUPS.includes(name)))
+)
+	throw new Error(
+		`--write cannot be combined with --only, or with groups other than ${DEFAULT_GROUPS.join(' and ')}`,
+	);
 const rounds = Number(options.rounds ?? (options.quick ? 1 : 5));
 const milliseconds = Number(options.milliseconds ?? (options.quick ? 100 : 300));
 
@@ -186,7 +193,7 @@ const describeMachine = async (): Promise<string> => {
 	].join('\n');
 };
 
-/** Formats the tables for the document. */
+/** Formats the targets, throughput ratios and latencies. */
 const formatReport = (group: Group, samples: readonly Sample[], memoryTargets: readonly Target[]): string =>
 	[
 		formatTargetsTable([...group.targets(samples), ...memoryTargets]),
@@ -196,7 +203,7 @@ const formatReport = (group: Group, samples: readonly Sample[], memoryTargets: r
 		.filter(part => part !== '')
 		.join('\n\n');
 
-/** Formats the absolute values. They depend on the machine, so they are printed for diagnosis but not stored. */
+/** Formats the absolute values. They are printed for diagnosis. */
 const formatDetails = (samples: readonly Sample[]): string =>
 	[
 		'Operations per second: median [min\u2013max]; median latency in µs; CPU time of the serving processes per operation in µs.',
@@ -219,9 +226,11 @@ const formatQuickReport = (samples: readonly Sample[]): string =>
 const begin = (group: string): string => `<!-- npm run bench writes the group ${group} from here -->`;
 const END = '<!-- to here -->';
 
-/** Replaces the group's tables in the document. */
-const writeDocument = (group: string, text: string): void =>
+/** Replaces the group's section in the document. It gets only the latencies, without the rows of `--before`. */
+const writeDocument = (group: string, heading: string, samples: readonly Sample[]): void => {
+	const text = `${heading}\n\n${latencyTable(samples.filter(({row}) => !row.startsWith('overlay before')))}`;
 	writeFileSync(DOCUMENT, replaceGeneratedSection(readFileSync(DOCUMENT, 'utf8'), begin(group), END, text));
+};
 
 const directory = mkdtempSync(join(tmpdir(), 'hekafs-bench-'));
 const files = join(directory, 'files');
@@ -246,11 +255,10 @@ try {
 				? formatReport(group, samples, evaluateMemoryTargets(rows))
 				: formatQuickReport(samples);
 		const comparison = options.before === undefined ? '' : ratiosTable(samples, group.beforePairs);
-		const text = [`### ${group.title}`, await describeMachine(), comparison, tables]
-			.filter(part => part !== '')
-			.join('\n\n');
+		const heading = `### ${group.title}\n\n${await describeMachine()}`;
+		const text = [heading, comparison, tables].filter(part => part !== '').join('\n\n');
 		process.stdout.write(`${text}\n\n${options.only === undefined ? `${formatDetails(samples)}\n\n` : ''}`);
-		if (options.write) writeDocument(name, text);
+		if (options.write) writeDocument(name, heading, samples);
 	}
 } finally {
 	await run('umount', ['-l', files]);
