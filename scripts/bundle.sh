@@ -1,6 +1,6 @@
 #!/bin/bash
 # bundle.sh: bundles the output of tsc into dist/bin, with one file per program and thread plus shared chunks. Part of
-# the build (ADR-0059).
+# the build (ADR-0030).
 set -eu
 export LC_ALL=C.UTF-8
 cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."

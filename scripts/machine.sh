@@ -53,7 +53,7 @@ hekafsd_pid() {
 	return 0
 }
 
-# Prints "PID START" of the state holder, which keeps the mount alive for the next hekafsd (ADR-0081), if there is
+# Prints "PID START" of the state holder, which keeps the mount alive for the next hekafsd (ADR-0080), if there is
 # one.
 state_holder() {
 	local pid

@@ -62,7 +62,7 @@ export const FAULTS: Readonly<Record<string, (context: FaultContext) => Promise<
 		await daemon.exited;
 		await delay(holdMs);
 		await cluster.start(host);
-		// After three crashes in quicker succession, the mount is deliberately abandoned (docs/adr/0081).
+		// After three crashes in quicker succession, the mount is deliberately abandoned (ADR-0080).
 		await delay(STABLE_AFTER_MS);
 	},
 	'full disk': async ({host, holdMs}) => {

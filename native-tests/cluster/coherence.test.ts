@@ -79,7 +79,7 @@ nativeTest(
 const CACHEABLE_AFTER_MS = 11_000;
 
 /**
- * A file opened from memory (ADR-0045) stays readable after another node removes it, even if the kernel has dropped
+ * A file opened from memory (ADR-0017) stays readable after another node removes it, even if the kernel has dropped
  * its pages.
  */
 const checkReadAfterRemoteUnlink = async (t: ExecutionContext, h1: Host, h2: Host): Promise<void> => {

@@ -1,6 +1,6 @@
 /**
  * In a large cluster, idle nodes follow a change of the server set after a staggered delay, or on first use
- * (docs/adr/0082).
+ * (ADR-0077).
  */
 import {setTimeout as delay} from 'node:timers/promises';
 import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';

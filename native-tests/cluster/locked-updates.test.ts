@@ -14,7 +14,7 @@ const METHODS = {
 	'flock, in place': {rounds: 8, change: `flock lock sh -c '${IN_PLACE}'`},
 	'flock, replaced': {rounds: 8, change: `flock lock sh -c '${REPLACED}'`},
 	'mkdir, in place': {
-		// Without ADR-0051, an orphaned lock appeared once in several hundred rounds.
+		// Without sdfs (GLUSTER.md G8), an orphaned lock appeared once in several hundred rounds.
 		rounds: 40,
 		change: `until mkdir held 2>/dev/null; do sleep 0.1; done; sh -c '${IN_PLACE}' && rmdir held`,
 	},

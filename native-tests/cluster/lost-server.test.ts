@@ -17,7 +17,7 @@ const threeServers = sharedCluster(3);
  */
 const IN_FLIGHT_FAILURE = /^(append|mkdir) EIO /;
 const IN_FLIGHT_MAX = 1;
-/** The kernel drops the connection after three seconds (ADR-0015). GlusterFS alone needs four to eight, or more. */
+/** The kernel drops the connection after three seconds (GLUSTER.md G4). GlusterFS alone needs four to eight, or more. */
 const PARTITION_PAUSE_MAX_MS = 6000;
 const MOUNT_KILLS = 3;
 const STOP_FILE = '/run/stop-writing';

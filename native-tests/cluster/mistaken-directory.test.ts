@@ -1,6 +1,6 @@
 /**
  * A brick that mistakes a directory for a symbolic link is restarted and then receives the directory's content
- * (docs/adr/0056).
+ * (GLUSTER.md G14).
  */
 import {randomUUID} from 'node:crypto';
 import {REPLICATE_META} from '../../src/gluster/client-mount.ts';

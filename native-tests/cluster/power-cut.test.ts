@@ -1,4 +1,4 @@
-/** Power cuts on config servers: only the data that has reached their disks survives (docs/adr/0069). */
+/** Power cuts on config servers: only the data that has reached their disks survives (ADR-0069). */
 import {type ExecutionContext} from 'ava';
 import {Cluster, ROOT} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';

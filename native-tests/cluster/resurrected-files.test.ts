@@ -1,6 +1,6 @@
 /**
- * GlusterFS merges directory entries when no brick is a clean source, which resurrects removed files (docs/adr/0061,
- * 0062).
+ * GlusterFS merges directory entries when no brick is a clean source, which resurrects removed files (GLUSTER.md G19,
+ * G20).
  */
 import {Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
@@ -10,7 +10,7 @@ import {EVENT_FORMAT, InotifyEvents} from '../support/inotify-events.ts';
 
 const NEEDS = [...LAB, 'gluster', 'inotify'] as const;
 
-/** Marks a directory dirty, as a client does that dies unnoticed during an entry operation (docs/adr/0055). */
+/** Marks a directory dirty, as a client does that dies unnoticed during an entry operation (GLUSTER.md G12). */
 const markDirty = async (host: Host, directory: string): Promise<unknown> =>
 	host.shell(
 		`setfattr -n trusted.afr.dirty -v 0x000000000000000000000001 /var/lib/hekafs/bricks/*/${directory}`,

@@ -1,6 +1,6 @@
 /**
  * A server dies before another one is healed. GlusterFS heals only when all bricks are up, so waiting does not help
- * (ADR-0085).
+ * (GLUSTER.md G28).
  */
 import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';

@@ -1,4 +1,4 @@
-/** The self-heal daemon never completes heals of files whose parent directory blames no brick (docs/adr/0056). */
+/** The self-heal daemon never completes heals of files whose parent directory blames no brick (GLUSTER.md G15). */
 import {Cluster, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 

@@ -1,4 +1,4 @@
-/** If no hekafsd can take over a mount, the mount is aborted so that clients do not block indefinitely (ADR-0081). */
+/** If no hekafsd can take over a mount, the mount is aborted so that clients do not block indefinitely (ADR-0080). */
 import path from 'node:path';
 import type {ExecutionContext} from 'ava';
 import {LocalDaemon, type DaemonProcess} from '../support/local-daemon.ts';

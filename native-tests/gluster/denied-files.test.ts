@@ -1,6 +1,6 @@
 /**
  * GlusterFS returns a spurious ENOENT for a file that too few servers have. HekaFS neither recreates it nor passes
- * that on (docs/adr/0076).
+ * that on (GLUSTER.md G27).
  */
 import {once} from 'node:events';
 import {existsSync, readdirSync, readFileSync} from 'node:fs';

@@ -1,4 +1,4 @@
-/** Makes bricks created by an older version synchronous, and prunes old changelog records (docs/adr/0069). */
+/** Makes bricks created by an older version synchronous, and prunes old changelog records (ADR-0069). */
 import {execFileSync} from 'node:child_process';
 import {existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';

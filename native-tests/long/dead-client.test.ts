@@ -1,4 +1,4 @@
-/** A GlusterFS client dies during a transaction while a server is down (docs/adr/0055). */
+/** A GlusterFS client dies during a transaction while a server is down (GLUSTER.md G12). */
 import {setTimeout as delay} from 'node:timers/promises';
 import {Cluster, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';

@@ -1,6 +1,6 @@
 /**
  * A config server's disk fills up, alone or while another server is down. It catches up once there is space
- * (docs/adr/0056, 0057).
+ * (GLUSTER.md G13, G16).
  */
 import {setTimeout as delay} from 'node:timers/promises';
 import {Cluster, ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster.ts';

@@ -1,4 +1,4 @@
-/** All config servers lose power at once while files are being saved (docs/adr/0069). */
+/** All config servers lose power at once while files are being saved (ADR-0069). */
 import {Cluster, ROOT} from '../support/cluster.ts';
 import {cutPower, mountDisk, restorePower} from '../support/loop-disk.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';

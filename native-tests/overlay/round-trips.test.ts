@@ -27,7 +27,7 @@ interface OperationCounts {
 /**
  * The maximum number of each GlusterFS operation per change.
  * - LOOKUP: the name, once for the overlay and once more when the private mount creates it or renames to it. Also the
- *   directory, by name or by gfid (STAT), since each of these changes counts as a lock (ADR-0040).
+ *   directory, by name or by gfid (STAT), since each of these changes counts as a lock (ADR-0017).
  * - FSTAT: the size of a file that may have changed, at open and, within 0.3 s of a lock, again when the kernel
  *   requests it.
  */

@@ -32,7 +32,7 @@ let directories = 0;
 
 /**
  * Uses hekafsd's own volfiles, because the overlay relies on their non-default translators such as features/sdfs
- * (ADR-0051).
+ * (GLUSTER.md G8).
  */
 const startGluster = async (): NonNullable<typeof sharedGluster> => {
 	const lab = await GlusterLab.create();

@@ -112,7 +112,7 @@ export const bindBackingCalls = (backing: Backing, getTimeoutMs: (name: CallName
 
 /**
  * Confirms that an internal metadata file is really missing. GlusterFS can return a spurious ENOENT for the file or
- * for one of its parent directories (ADR-0076).
+ * for one of its parent directories (GLUSTER.md G27).
  * @throws HekafsError HEKAFS_MOUNT_LOST if the parent directory still lists the name.
  */
 export const confirmMissing = async (files: Pick<BackingCalls, 'listAgain'>, file: string): Promise<void> => {

@@ -135,7 +135,7 @@ export const withBeneath = async <T>(
 };
 /**
  * Runs `create` unless the lookup of `path` gives a spurious ENOENT, that is, the directory lists the name. Creating
- * the file then would put a second file on some servers (ADR-0076).
+ * the file then would put a second file on some servers (GLUSTER.md G27).
  * @throws ENOTCONN in that case, like any other access while too few servers have the file.
  */
 export const createGuarded = async <T>(path: string, create: () => Promise<T>): Promise<T> => {

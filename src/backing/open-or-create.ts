@@ -2,7 +2,7 @@
  * Opens a file that may be missing, and creates it only if the directory listing also lacks it.
  * GlusterFS can return ENOENT for a file that exists on fewer servers than a quorum. Creating it would put a second
  * file on the other servers, and later writes would be lost or fail. A listing is reliable because it comes from an
- * up-to-date server (ADR-0076).
+ * up-to-date server (GLUSTER.md G27).
  */
 import {readdirSync} from 'node:fs';
 import {basename, dirname} from 'node:path';

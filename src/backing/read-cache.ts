@@ -78,7 +78,7 @@ export class ReadCache {
 		this.#entries.delete(path);
 		const changedMs = Number(attributes?.readBigInt64LE(STATX.ctimeSec) ?? 0n) * 1000;
 		const value = await read();
-		// Attributes without content indicate a spurious ENOENT while a server connects or disconnects (ADR-0076).
+		// Attributes without content indicate a spurious ENOENT while a server connects or disconnects (GLUSTER.md G27).
 		const isCacheable = stamp !== undefined && value !== null;
 		if (isCacheable && this.#entries.size < ENTRIES_MAX && Date.now() - changedMs > STABLE_AFTER_MS)
 			this.#entries.set(path, {stamp, value, atMs});

@@ -1,7 +1,7 @@
 /**
  * Lets the next hekafsd take over the open files of one that was killed. While hekafsd serves a mount, a state holder
  * (src/posix/state-holder.ts) keeps its memory and descriptors alive, and clients block until the takeover. On disk
- * and in `ps` the state holder is called `anchor` (ADR-0081).
+ * and in `ps` the state holder is called `anchor` (ADR-0080).
  */
 import {createHash} from 'node:crypto';
 import {closeSync, openSync, readFileSync, rmSync, writeFileSync, writeSync} from 'node:fs';

@@ -198,7 +198,7 @@ const checkPlugins = async (config: DaemonConfig): Promise<string> => {
 
 const log = createStderrLogger(process.env);
 
-/** How often unused memory is returned to the kernel (ADR-0046). */
+/** How often unused memory is returned to the kernel (ADR-0086). */
 const TRIM_INTERVAL_MS = 120_000;
 
 const trimMemory = (): void => {

@@ -9,7 +9,7 @@ if (process.env['HEKAFS_LEFT'] !== undefined) void waitForStopSignal();
 /**
  * Each thread has its own heap, and V8 favours speed over memory. With eight threads the daemon used 330 MiB after a
  * minute of stress; with the first two flags it used 190 MiB and was no slower. The flags affect only later
- * allocations (ADR-0046). In heaps this small, parallel scavenging costs more time than it saves.
+ * allocations (ADR-0086). In heaps this small, parallel scavenging costs more time than it saves.
  */
 const FLAGS = ['--optimize-for-size', '--semi-space-growth-factor=1', '--no-parallel-scavenge'];
 

@@ -165,7 +165,7 @@ export class DaemonReloader implements Reloader {
 }
 
 // Detects whether the service manager is restarting hekafsd rather than stopping it. Only then is a handover useful
-// (ADR-0081).
+// (ADR-0080).
 
 const SYSTEMCTL_TIMEOUT_MS = 3000;
 

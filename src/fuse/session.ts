@@ -88,7 +88,7 @@ export interface SessionOptions {
 	readonly onProblem?: (problem: string) => void;
 }
 
-/** The reader, and the last free worker, which never runs a request that may hang. Each costs a V8 heap (ADR-0046). */
+/** The reader, and the last free worker, which never runs a request that may hang. Each costs a V8 heap (ADR-0086). */
 const MIN_WORKERS = 2;
 
 /** Options with every default filled in. */

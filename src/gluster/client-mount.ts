@@ -123,7 +123,7 @@ const DEFAULT_TIMEOUT_MS = 10_000;
 const DEFAULT_EXIT_TIMEOUT_MS = 3000;
 /** The overlay's kernel cache adds 0.8 s, so another node's change is visible after at most one second. */
 const DEFAULT_ATTRIBUTE_S = 0.2;
-/** Long enough for the calls of one operation, or for a listing with attributes (ADR-0044). */
+/** Long enough for the calls of one operation, or for a listing with attributes (ADR-0017). */
 const DEFAULT_ENTRY_S = 0.1;
 /**
  * Size of the client's inode table. Beyond GlusterFS' default of 65,536, every listed file evicts another, which makes

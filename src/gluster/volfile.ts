@@ -100,7 +100,7 @@ const HEALTH_CHECK_INTERVAL_S = 30;
 
 /**
  * Requests from self-heal daemons have the lowest priority and get one thread by default. With GlusterFS 10.3 that
- * made healing slow and saturated all CPUs (observed), so they may use all threads (ADR-0052).
+ * made healing slow and saturated all CPUs (observed), so they may use all threads (GLUSTER.md G10).
  */
 const IO_THREADS = {'thread-count': 16, 'least-prio-threads': 16};
 
@@ -167,11 +167,11 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 			subvolumes: ['posix'],
 		},
 		// Directly above the translators that can block on the disk. In-memory translators such as locks need no thread
-		// switch (ADR-0066).
+		// switch (docs/GLUSTER.md).
 		{name: 'iot', type: 'performance/io-threads', options: IO_THREADS, subvolumes: ['durable']},
 		{name: 'acl', type: 'features/access-control', options: {}, subvolumes: ['iot']},
 		{name: 'locks', type: 'features/locks', options: {}, subvolumes: ['acl']},
-		// Serializes lookups and changes of the same name, to keep the brick's dentry table consistent (ADR-0051). Off by
+		// Serializes lookups and changes of the same name, to keep the brick's dentry table consistent (GLUSTER.md G8). Off by
 		// default.
 		{name: 'sdfs', type: 'features/sdfs', options: {'pass-through': 'off'}, subvolumes: ['locks']},
 		{

@@ -163,7 +163,7 @@ export class ControllerState {
 	/**
 	 * Like `scaleInterval`, for work that loads the bricks: all idle nodes together cause no more load than `IDLE_NODES`
 	 * would. This extra scaling is off while a server is down, because a node must then learn of new names quickly
-	 * (ADR-0062).
+	 * (GLUSTER.md G20).
 	 */
 	scaleProbeInterval(everyMs: number): number {
 		const factor = this.isIdle && this.#isHealthy ? Math.ceil(this.clusterSize / IDLE_NODES) : 1;
@@ -242,7 +242,7 @@ export class ControllerState {
 
 	/**
 	 * Closes the gate for a change, but postpones the switchover by `delayMs` or until the filesystem is used
-	 * (ADR-0082).
+	 * (ADR-0077).
 	 * @returns False, without any effect, if this node must switch over at once.
 	 */
 	defer(to: ServerSet, why: string, delayMs: number): boolean {

@@ -70,7 +70,7 @@ export class Controller {
 	#brickMissed = false;
 	/**
 	 * True on a lock-free node that switched over by itself and has not been used since. Its own heal count would only
-	 * repeat that of the servers and slow their healing, so it waits for their reports instead (ADR-0082).
+	 * repeat that of the servers and slow their healing, so it waits for their reports instead (ADR-0077).
 	 */
 	#awaitsServerCount = false;
 	/** `ClusterView.areServersHealthy` as of the last round of discovery. */

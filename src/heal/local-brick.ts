@@ -84,7 +84,7 @@ export const localServerUuid = (node: ControllerState): NodeUuid | undefined =>
 /**
  * Starts a self-heal daemon for the servers of the old set, behind the fence.
  * @param isDead Whether the change retires a dead server. A daemon configured with that server would heal nothing
- *   (ADR-0085).
+ *   (GLUSTER.md G28).
  * @throws HekafsError HEKAFS_BUSY if the change was rolled back meanwhile. The daemon would then replace that of the
  *   current set and reach no brick.
  */

@@ -166,7 +166,7 @@ const connectError = (error: unknown, socketPath: string): HekafsError => {
 	}
 };
 
-/** The socket of a killed hekafsd still accepts connections while the state holder is alive (ADR-0081). */
+/** The socket of a killed hekafsd still accepts connections while the state holder is alive (ADR-0080). */
 const idleTimeoutError = (socketPath: string, idleTimeoutMs: number): HekafsError => {
 	const pid = Number(readFileOrEmpty(path.join(path.dirname(socketPath), 'hekafsd.pid')));
 	return pid > 0 && readStartTicks(pid) === undefined

@@ -206,7 +206,7 @@ export interface Removal {
 }
 
 /**
- * Tracks deleted files. If one exists again, GlusterFS has resurrected it (ADR-0061). Records can arrive out of order,
+ * Tracks deleted files. If one exists again, GlusterFS has resurrected it (GLUSTER.md G19). Records can arrive out of order,
  * so confirm with `Tombstones` before acting.
  */
 export class RemovalTracker {
@@ -262,7 +262,7 @@ export interface Rename {
 }
 
 /**
- * Tracks renamed files. If one has both names, GlusterFS has resurrected the former name (ADR-0062). Records can
+ * Tracks renamed files. If one has both names, GlusterFS has resurrected the former name (GLUSTER.md G20). Records can
  * arrive out of order, so confirm with `Tombstones` before acting.
  */
 export class RenameTracker {

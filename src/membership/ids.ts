@@ -31,7 +31,7 @@ export const parseEpoch = (value: unknown): Epoch | undefined =>
 export const nextEpoch = (epoch: Epoch): Epoch => (epoch + 1) as Epoch;
 /** A forced epoch skips ahead, so that it is newer than changes that the remaining server may have missed. */
 const FORCED_EPOCH_STEP = 100;
-/** Returns the epoch after a forced retirement: the next multiple of 100 (ADR-0039). */
+/** Returns the epoch after a forced retirement: the next multiple of 100 (ADR-0019). */
 export const forcedEpoch = (epoch: Epoch): Epoch =>
 	((Math.floor(epoch / FORCED_EPOCH_STEP) + 1) * FORCED_EPOCH_STEP) as Epoch;
 export const FIRST_EPOCH = 1 as Epoch;

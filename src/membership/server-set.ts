@@ -12,7 +12,7 @@ export interface Server {
 
 /**
  * `servers` are in the order in which they joined, the oldest first. AFR's first child breaks ties in the quorum, and a new, empty server
- * must not do that (docs/adr/0020-order-of-joining.md).
+ * must not do that (ADR-0020).
  */
 export interface ServerSet {
 	readonly filesystemId: FilesystemId;

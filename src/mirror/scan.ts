@@ -68,7 +68,7 @@ export interface ScanOptions {
 	readonly known: InodePathCache;
 	/** Whether the mirror may be changed. Checked for each name, and immediately before each change. */
 	readonly canContinue: () => boolean;
-	/** Whether all servers are up and healed. Otherwise a lookup can return a spurious ENOENT (ADR-0076). */
+	/** Whether all servers are up and healed. Otherwise a lookup can return a spurious ENOENT (GLUSTER.md G27). */
 	readonly isHealed: () => boolean;
 	/** Called between names, so that other scans can run. */
 	readonly between?: () => Promise<void>;

@@ -125,7 +125,7 @@ export class ThreadContext {
 
 	/**
 	 * Checks whether the name exists on fewer servers than a quorum. Creating it would put a second file on the other
-	 * servers, and one of the two files would be lost (ADR-0076).
+	 * servers, and one of the two files would be lost (GLUSTER.md G27).
 	 * @param directory Descriptor of the directory whose node ID is `parent`.
 	 */
 	existsBelowQuorum(directory: number, parent: number, name: Buffer): boolean {
@@ -210,7 +210,7 @@ export class ThreadContext {
 	 * name cached.
 	 * FUSE requests identify the inode, not the dentry. If the kernel learned the new name now, `echo >f` would truncate
 	 * the file that has become `f.bak`. Directories are exempt because the kernel moves their dentries itself
-	 * (ADR-0040).
+	 * (ADR-0017).
 	 */
 	hasStaleDentry(parent: number, name: Buffer): boolean {
 		if (!this.freshness.isShared || this.#isDirectory() || this.#hasHardLinks()) return false;
@@ -219,7 +219,7 @@ export class ThreadContext {
 		return dentry !== undefined && (dentry.parent !== parent || !dentry.name.equals(name));
 	}
 
-	/** Whether a heal has resurrected this old name of the renamed file in `statx` (ADR-0062). */
+	/** Whether a heal has resurrected this old name of the renamed file in `statx` (GLUSTER.md G20). */
 	isResurrected(parent: number, name: Buffer): boolean {
 		if (this.statx.readUInt32LE(STATX.nlink) <= 1 || this.guard.isHealed) return false;
 		return this.recentRenames.has(

@@ -215,7 +215,7 @@ export class InodeResolver {
 
 	/**
 	 * Whether ENOENT may be spurious. GlusterFS returns it for a file that exists on fewer servers than a quorum
-	 * (ADR-0076).
+	 * (GLUSTER.md G27).
 	 */
 	get enoentMayBeSpurious(): boolean {
 		return this.#freshness.isShared && this.#gate?.isHealed === false;

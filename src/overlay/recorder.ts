@@ -85,7 +85,7 @@ export class JournalRecorder {
 	/**
 	 * Blocks until all records so far are on the servers, or until a timeout. While a server is down, GlusterFS may
 	 * resurrect a removed name, and only the journal proves the removal. The record must therefore survive a power
-	 * failure of this node (ADR-0061).
+	 * failure of this node (GLUSTER.md G19).
 	 */
 	flush(): void {
 		this.#ring.untilWritten(FLUSH_TIMEOUT_MS);

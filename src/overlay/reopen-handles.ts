@@ -88,7 +88,7 @@ export class HandleReopener {
 		return this.withHandleUnchecked(fh, generation, handle => {
 			const checked = this.#check(handle, generation);
 			const result = checked < 0 ? checked : mapReconnectError(use(handle));
-			// A server that has just returned may lack the open file (ADR-0076).
+			// A server that has just returned may lack the open file (GLUSTER.md G27).
 			return result === -ENOENT && handle.kind === 'file' && this.#resolver.enoentMayBeSpurious
 				? -ENOTCONN
 				: result;

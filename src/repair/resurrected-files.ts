@@ -1,5 +1,5 @@
 /**
- * Removes files and names that GlusterFS has resurrected after an acknowledged removal or rename (ADR-0061, ADR-0062).
+ * Removes files and names that GlusterFS has resurrected after an acknowledged removal or rename (GLUSTER.md G19, G20).
  */
 import {describeError} from '../errors.ts';
 import {type ControllerState} from '../heal/controller-state.ts';

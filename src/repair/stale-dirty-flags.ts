@@ -1,5 +1,5 @@
 /**
- * Clears the dirty flags of transactions interrupted by a client crash (ADR-0055) or a power failure (ADR-0069), so
+ * Clears the dirty flags of transactions interrupted by a client crash (GLUSTER.md G12) or a power failure (ADR-0069), so
  * that they do not corrupt the heal of a server that is down.
  */
 import {describeError} from '../errors.ts';

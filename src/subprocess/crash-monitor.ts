@@ -1,6 +1,6 @@
 /**
  * Ensures that clients do not hang indefinitely in the mount of a killed hekafsd. Runs in the launcher process, which
- * outlives hekafsd (ADR-0081).
+ * outlives hekafsd (ADR-0080).
  */
 import {spawn} from 'node:child_process';
 import {writeFileSync} from 'node:fs';

@@ -17,7 +17,7 @@ process.title = 'hekafsd-run';
 process.umask(Number(process.argv[2]));
 // Drop lines that cannot be logged, as on a full disk. By default Node.js would exit.
 process.stderr.on('error', () => undefined);
-// hekafsd may exempt itself from the OOM killer (ADR-0081). Subprocesses get the score from hekafsd.service instead.
+// hekafsd may exempt itself from the OOM killer (ADR-0080). Subprocesses get the score from hekafsd.service instead.
 if (readFileOrEmpty(OOM_SCORE).trim() === EXEMPT) writeFileSync(OOM_SCORE, '-500');
 
 const running = new Map<number, AbortController>();

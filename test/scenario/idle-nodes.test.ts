@@ -1,4 +1,4 @@
-/** Simulation: in a large cluster, idle nodes switch to a new server set one after another (ADR-0082). */
+/** Simulation: in a large cluster, idle nodes switch to a new server set one after another (ADR-0077). */
 import test from 'ava';
 import {type SimulatedDaemon} from '../support/simulated-daemon.ts';
 import {SimulatedRun} from '../support/simulated-run.ts';

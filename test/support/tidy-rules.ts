@@ -1,4 +1,5 @@
 /** Repository rules that no linter checks. Each rule takes one file and returns a message per violation. */
+import {posix} from 'node:path';
 
 export interface SourceFile {
 	/** Relative to the repository, with slashes. */
@@ -68,3 +69,65 @@ export const reExports: Rule = ({path, text}) =>
 	[...text.matchAll(/^export (?:type )?(?:\*[^;]*|\{[^}]*\}) from ('[^']*')/gm)].map(
 		match => `${path}: re-exports from ${match[1]!}`,
 	);
+
+/**
+ * Reports citations of ADRs that do not exist.
+ * @param paths The repository's files. Those in docs/adr/ define the valid numbers.
+ */
+export const missingAdrs =
+	(paths: readonly string[]): Rule =>
+	({path, text}) =>
+		[...new Set([...text.matchAll(/\b(?:ADR[- ]|adr\/)(\d{4})\b/g)].map(match => match[1]!))]
+			.filter(number => !paths.some(known => known.startsWith(`docs/adr/${number}-`)))
+			.map(number => `${path}: ADR ${number} does not exist`);
+
+/**
+ * Reports citations of GlusterFS defects that do not exist.
+ * @param table The text of docs/GLUSTER.md.
+ */
+export const missingDefects =
+	(table: string): Rule =>
+	({path, text}) =>
+		[...text.matchAll(/GLUSTER\.md (G\d+(?:, G\d+)*)|\[(G\d+)\]\(/g)]
+			.flatMap(match => (match[1] ?? match[2]!).split(', '))
+			.filter(id => !table.includes(`\n| ${id} |`))
+			.map(id => `${path}: defect ${id} does not exist`);
+
+const stripCodeBlocks = (markdown: string): string => markdown.replaceAll(/^[ \t]*```.*?^[ \t]*```/gms, '');
+
+/** Returns the URL fragments that GitHub generates for a document's headings. Repeated headings get -1, -2 and so on. */
+const listFragments = (markdown: string): string[] =>
+	[...stripCodeBlocks(markdown).matchAll(/^#+ (.*)/gm)]
+		.map(match =>
+			match[1]!
+				.replaceAll(/\]\([^)]*\)/g, '')
+				.toLowerCase()
+				.replaceAll(/[^\p{L}\p{N}_ -]/gu, '')
+				.replaceAll(' ', '-'),
+		)
+		.map((slug, index, slugs) => {
+			const earlier = slugs.slice(0, index).filter(other => other === slug).length;
+			return earlier === 0 ? slug : `${slug}-${earlier}`;
+		});
+
+/**
+ * Reports relative links in a Markdown file whose target or heading does not exist. Links in code are ignored.
+ * @param exists Tests a path relative to the repository.
+ * @param documents The Markdown files whose headings can be linked to.
+ */
+export const brokenLinks =
+	(exists: (path: string) => boolean, documents: readonly SourceFile[]): Rule =>
+	file => {
+		const resolves = (link: string): boolean => {
+			const [name = '', fragment] = link.split('#');
+			const path = posix.join(posix.dirname(file.path), name);
+			if (fragment === undefined) return exists(path);
+			const target = name === '' ? file : documents.find(document => document.path === path);
+			return target === undefined ? exists(path) : listFragments(target.text).includes(fragment);
+		};
+		const prose = stripCodeBlocks(file.text).replaceAll(/`[^`\n]*`/g, '');
+		return [...prose.matchAll(/\]\(([^\s)]+)[^)]*\)/g)]
+			.map(match => match[1]!)
+			.filter(link => !/^[a-z]+:/.test(link) && !resolves(link))
+			.map(link => `${file.path}: broken link to ${link}`);
+	};

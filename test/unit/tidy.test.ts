@@ -1,5 +1,5 @@
 /**
- * Repository rules that no linter checks: file headers, references to existing files, and unique type names. Each rule
+ * Repository rules that no linter checks: file headers, valid references and links, and unique type names. Each rule
  * is also tested against a planted violation.
  */
 import {existsSync, readdirSync, readFileSync} from 'node:fs';
@@ -7,7 +7,10 @@ import {join, relative} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
 import {
+	brokenLinks,
 	machinePaths,
+	missingAdrs,
+	missingDefects,
 	missingInComments,
 	missingHeader,
 	missingPaths,
@@ -36,6 +39,13 @@ const texts = [
 ];
 const documents = texts.filter(({path}) => path.endsWith('.md') || path.startsWith('src/'));
 const product = sources.filter(({path}) => path.startsWith('src/'));
+const citingFiles = [
+	...texts.filter(({path}) => path !== 'test/unit/tidy.test.ts'),
+	...filesBelow('native-tests', /\.(md|py|sh)$/),
+	...filesBelow('packaging/debian', /./),
+];
+const markdown = citingFiles.filter(({path}) => path.endsWith('.md'));
+const exists = (path: string): boolean => existsSync(join(root, path));
 
 test('finds the source files', t => {
 	for (const path of [
@@ -61,7 +71,14 @@ const RULES: ReadonlyArray<readonly [string, Rule, readonly SourceFile[]]> = [
 		// The samples below contain comments.
 		sources.filter(({path}) => path !== 'test/unit/tidy.test.ts'),
 	],
-	['files that the docs name exist', missingPaths(path => existsSync(join(root, path))), documents],
+	['files that the docs name exist', missingPaths(exists), documents],
+	['cited ADRs exist', missingAdrs(texts.map(({path}) => path)), citingFiles],
+	[
+		'cited GlusterFS defects exist',
+		missingDefects(readFileSync(join(root, 'docs/GLUSTER.md'), 'utf8')),
+		citingFiles,
+	],
+	['relative links in Markdown resolve', brokenLinks(exists, markdown), markdown],
 ];
 for (const [title, rule, files] of RULES) {
 	test(title, t => {
@@ -71,6 +88,10 @@ for (const [title, rule, files] of RULES) {
 
 // Offending samples are assembled at run time, so that the rules do not match this file.
 const home = ['', 'home', 'alice', 'clone'].join('/');
+const sampleLinks = brokenLinks(
+	path => path === 'docs/b.md',
+	[{path: 'docs/b.md', text: '# The `a.b` file\n## Usage\n## Usage\n```sh\n# comment\n```\n'}],
+);
 const PLANTED: ReadonlyArray<readonly [string, Rule, string, string]> = [
 	['a missing header', missingHeader, 'src/heal/a.ts', "import {b} from './b.ts';"],
 	['a duplicate type name', sharedTypeNames(product), 'src/heal/a.ts', 'interface Entry {}'],
@@ -84,6 +105,11 @@ const PLANTED: ReadonlyArray<readonly [string, Rule, string, string]> = [
 		'// As b.ts does, and a.ts.',
 	],
 	['a missing document in a comment', missingPaths(() => false), 'src/heal/a.ts', '/** See docs/GONE.md. */'],
+	['a missing ADR', missingAdrs(['docs/adr/0001-a.md']), 'src/a.ts', '// ADR-0001, ADR-0002'],
+	['a missing defect', missingDefects('\n| G1 |'), 'src/a.ts', '// GLUSTER.md G1, G2'],
+	['a link to a missing file', sampleLinks, 'docs/a.md', '[c](c.md)'],
+	['a link to a missing heading', sampleLinks, 'docs/a.md', '[b](b.md#comment)'],
+	['a link to a missing heading in the same file', sampleLinks, 'docs/a.md', '# A\n[b](#b)'],
 ];
 for (const [title, rule, path, text] of PLANTED) {
 	test(`detects ${title}`, t => {
@@ -101,6 +127,8 @@ const CLEAN: ReadonlyArray<readonly [string, Rule, string, string]> = [
 		"/** As heal/b.ts\n * and README.md */ const a = 'c.ts';",
 	],
 	['a file that exists', missingPaths(path => path === 'src/heal'), 'docs/a.md', 'see `src/heal/`'],
+	['valid links', sampleLinks, 'docs/adr/a.md', '# A\n[a](#a) [b](../b.md#the-ab-file) [b](../b.md#usage-1)'],
+	['external links and links in code', sampleLinks, 'docs/a.md', '[a](https://example.org/a) `[c](c.md)`'],
 ];
 for (const [title, rule, path, text] of CLEAN) {
 	test(`accepts ${title}`, t => {

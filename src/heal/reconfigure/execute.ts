@@ -154,7 +154,7 @@ const explainDisconnect = ({fenced}: ChangeContext, error: unknown): unknown => 
 	);
 };
 
-/** Errors of a mount that is fenced by another change or has lost servers. ENOENT can then be spurious (ADR-0076). */
+/** Errors of a mount that is fenced by another change or has lost servers. ENOENT can then be spurious (GLUSTER.md G27). */
 const DISCONNECT_ERRNOS: ReadonlySet<string> = new Set(['ENOTCONN', 'ESTALE', 'EIO', 'EROFS', 'ENOENT']);
 
 /** Also checks the chain of causes, since a HekafsError may wrap the system error. */

@@ -1,5 +1,5 @@
 /**
- * Persists the lock check made before a change of the server set, for a hekafsd that takes over (ADR-0070, ADR-0081).
+ * Persists the lock check made before a change of the server set, for a hekafsd that takes over (ADR-0070, ADR-0080).
  */
 import {rmSync} from 'node:fs';
 import path from 'node:path';

@@ -212,7 +212,7 @@ const prepareBrick: Executor<'prepareBrick'> = async context => {
 	node.archivedBrick = undefined;
 };
 
-/** With up to this many other nodes, all switch over at once. With more, idle nodes are staggered (ADR-0082). */
+/** With up to this many other nodes, all switch over at once. With more, idle nodes are staggered (ADR-0077). */
 const MAX_UNSTAGGERED_PEERS = 7;
 /** By this time a change is usually over, and the servers have counted their heals. */
 const FIRST_DELAY_MS = 10_000;

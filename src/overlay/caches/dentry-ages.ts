@@ -1,6 +1,6 @@
 /**
  * When the kernel last got a name of a file. If it looks the name up again while its dentry is still valid, a process is about to make that
- * name or to rename to it, or has got ESTALE. Then the servers must say whether the name exists. (ADR-0071)
+ * name or to rename to it, or has got ESTALE. Then the servers must say whether the name exists. (ADR-0017)
  */
 import {msSince} from '../../util/steady-clock.ts';
 import {CALLER_MASK, CALLER_SHIFT, FLAGS, ENTRY_SENT_AT, WORDS} from '../tables/inode-layout.ts';
@@ -13,7 +13,7 @@ export const TOGETHER_MS = 20;
 
 /** Who sets a longer `--entry-timeout` is not promised a second, and waits no longer than this for a dentry to expire. */
 export const DENTRY_MAX_MS = 1000;
-/** The kernel counts a dentry's time from when it has read the reply, and a listing may take 150 ms to make (ADR-0044). */
+/** The kernel counts a dentry's time from when it has read the reply, and a listing may take 150 ms to make (ADR-0017). */
 export const DENTRY_MARGIN_MS = 200;
 
 /** Never 0. Two threads with the same one are taken for one, which costs a question. */

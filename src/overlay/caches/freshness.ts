@@ -1,6 +1,6 @@
 /**
  * Taking a lock invalidates what the kernel has cached of the backing: the previous holder, on another node, may have changed any file.
- * Locks are flock(2), fcntl(2), and operations that scripts use as locks: making a name that must not exist, and renaming. (ADR-0040)
+ * Locks are flock(2), fcntl(2), and operations that scripts use as locks: making a name that must not exist, and renaming. (ADR-0017)
  */
 import {SharedLock} from '../tables/shared-lock.ts';
 import {msSince, steadyMs} from '../../util/steady-clock.ts';
@@ -32,7 +32,7 @@ const ABSENT_MS = 50;
 const ABSENT_MARGIN_MS = 50;
 const ABSENT_PAUSE_MS = 10_000;
 
-/** How long a private mount caches attributes and names, and the kernel above the overlay names, with a margin (docs/adr/0017). */
+/** How long a private mount caches attributes and names, and the kernel above the overlay names, with a margin (ADR-0017). */
 const PRIVATE_MS = 300;
 export const PRIVATE_NAMES_MS = 150;
 const NAMES_MS = 1000;

@@ -1,4 +1,4 @@
-/** Files opened from memory: their handles get a descriptor in the private mount only when one is needed. (ADR-0045) */
+/** Files opened from memory: their handles get a descriptor in the private mount only when one is needed. (ADR-0017) */
 import {
 	BUCKETS,
 	DESCRIPTOR,

@@ -1,6 +1,6 @@
 /**
  * Guesses whether a program that lists a directory goes on to look at each file (`ls -l`, `for f in *`). Over a private mount each file
- * costs a request to the servers, while one listing brings the attributes of hundreds. (ADR-0044)
+ * costs a request to the servers, while one listing brings the attributes of hundreds. (ADR-0017)
  */
 import {close, lseek, O} from '../../posix/files.ts';
 import {DIRENT64, getdents64} from '../../posix/names.ts';

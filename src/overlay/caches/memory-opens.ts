@@ -1,6 +1,6 @@
 /**
  * Opens files for reading without asking the backing, if the kernel has their pages and the files are known to be unchanged. Over a private
- * mount the open is the most expensive part of reading a configuration. (ADR-0045)
+ * mount the open is the most expensive part of reading a configuration. (ADR-0017)
  */
 import {type OpenReply} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
@@ -17,7 +17,7 @@ import {type LateOpens} from './late-opens.ts';
 import {SharedLock} from '../tables/shared-lock.ts';
 
 // Attributes that the kernel was last told of files whose pages it may keep. With them, open(2) needs no answer from the servers, and a
-// process can go on reading a file that another node has removed. (ADR-0045)
+// process can go on reading a file that another node has removed. (ADR-0017)
 
 /** A power of two. When another file has taken its slot, a file is opened by asking the servers. */
 const SLOTS = 1024;

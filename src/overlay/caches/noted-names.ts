@@ -114,14 +114,14 @@ export class NotedNames {
 }
 
 // Names that the backing lacked a moment ago. Programs look up the same optional files again and again, and each lookup would ask all
-// servers. The kernel's negative dentries can't be dropped at once (freshness.ts), these notes can. (ADR-0065)
+// servers. The kernel's negative dentries can't be dropped at once (freshness.ts), these notes can. (ADR-0017)
 
 /** Another node may make the name meanwhile. The kernel's own negative dentry adds to this; both end long before the second of ADR-0017. */
 export const ABSENT_KEPT_MS = 300;
 
 /**
  * Only names that are looked up repeatedly for this long are remembered. A user who looked once or twice may have another node make the
- * name, and use it at once; for rm(1) the kernel sends the same LOOKUP as for stat(1). (ADR-0071)
+ * name, and use it at once; for rm(1) the kernel sends the same LOOKUP as for stat(1). (ADR-0017)
  */
 export const SOUGHT_MS = 500;
 
@@ -162,7 +162,7 @@ export class NegativeLookups {
 }
 
 // Names for which the servers were asked since the last lock on this node. The private mount's dentries for them are no older than that
-// lock, so the servers need not be asked again. (ADR-0044)
+// lock, so the servers need not be asked again. (ADR-0017)
 
 type Locks = Pick<Freshness, 'locks' | 'locksAtBegin' | 'nowMs'>;
 

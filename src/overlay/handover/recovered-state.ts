@@ -1,4 +1,4 @@
-/** Recovers the overlay's tables after a crash, from the memory that the state holder has preserved (ADR-0081). */
+/** Recovers the overlay's tables after a crash, from the memory that the state holder has preserved (ADR-0080). */
 import {
 	readLockedTable,
 	readTable,

@@ -96,7 +96,7 @@ export const attributeOperations = (
 	/**
 	 * Checks whether a removed directory is still open on this node, and reads its cached attributes into `ctx.statx`.
 	 * The kernel needs them for its permission check. ESTALE would reach the process, whereas with attributes its next
-	 * lookup fails with ENOENT, as on a local filesystem (ADR-0071).
+	 * lookup fails with ENOENT, as on a local filesystem (ADR-0017).
 	 */
 	const isOpenDirectory = (nodeid: number): boolean => {
 		const handle =

@@ -76,7 +76,7 @@ const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 const LOCK_FILE = '.hekafs/renames';
 const LOCK_PATH = cstring(LOCK_FILE);
 const LOCK_MODE = 0o600;
-/** The locks of a dead node are released within 4 s (ADR-0015). Shorter than the deadline of a request. */
+/** The locks of a dead node are released within 4 s (GLUSTER.md G4). Shorter than the deadline of a request. */
 const WAIT_MS = 6000;
 const FIRST_PAUSE_MS = 1;
 const LONGEST_PAUSE_MS = 16;
@@ -96,7 +96,7 @@ const acquireRenameLock = (fd: number): number => {
  * Works around a GlusterFS defect in renaming a directory over an empty one. A badly timed LOOKUP can leave a brick's
  * inode table with a different directory than its disk. That brick rejects the rename (posix_rename: EEXIST) while the
  * others perform it. The name then has two gfids and permanently returns EIO on all nodes.
- * So the empty directory is removed first, and directory renames are serialized across the cluster (ADR-0041).
+ * So the empty directory is removed first, and directory renames are serialized across the cluster (GLUSTER.md G7).
  */
 class DirectoryRenames {
 	readonly #resolver: InodeResolver;
@@ -170,7 +170,7 @@ interface RenameFiles {
 /**
  * Whether a rename completed on only some servers and GlusterFS merged the directories, leaving the file with both
  * names. rename(2) does nothing for two links to one file, and a later write to the old name would change the renamed
- * file (ADR-0060).
+ * file (GLUSTER.md G18).
  * @param first The files before the first attempt.
  */
 const isHalfDone = (first: RenameFiles, now: RenameFiles): boolean =>
@@ -313,7 +313,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 		let sawSuspectEnoent = false;
 		/**
 		 * Servers that lack the file return ENOENT even if another server has renamed it. Treat that as a lost reply
-		 * (ADR-0076).
+		 * (GLUSTER.md G27).
 		 */
 		const mapSuspectEnoent = (result: number, {source}: RenameFiles): number => {
 			if (

@@ -1,5 +1,5 @@
 /**
- * Reports each change to this node's caches (ADR-0040, ADR-0071), the journal and the mirror before the client gets
+ * Reports each change to this node's caches (ADR-0017), the journal and the mirror before the client gets
  * its reply.
  */
 import {type DirtyQueue, type NameReport} from '../../mirror/dirty-queue.ts';
@@ -129,7 +129,7 @@ const attributes = (ops: FilesystemOps, changes: ChangeNotifier): Partial<Filesy
 
 /**
  * The kernel looks up a name before creating, removing or renaming it. If the servers then return one of these errors,
- * another node has made a change since, and this node's caches are stale (ADR-0071).
+ * another node has made a change since, and this node's caches are stale (ADR-0017).
  */
 const STALE_CACHE_ERRORS = new Set<unknown>([-ENOENT, -EEXIST, -ENOTDIR, -EISDIR, -ESTALE]);
 

@@ -220,7 +220,7 @@ class ReplayResponder {
 
 	/**
 	 * Returns the last known attributes of a removed file. A process that has it open keeps reading from the page cache
-	 * (ADR-0045), which the kernel would drop if the size or timestamps changed.
+	 * (ADR-0017), which the kernel would drop if the size or timestamps changed.
 	 */
 	#lastAttributes(nodeid: number): Attributes & {readonly attrTimeoutMs: number} {
 		const {inodes, cachedAttributes, inoOf} = this.#parts;

@@ -1,7 +1,7 @@
 /**
  * Remembers the old names of files renamed on this node. When servers fail one after another, GlusterFS may resurrect
  * an old name beside the new one. A script that writes its temporary name again would then change the live file
- * (ADR-0062).
+ * (GLUSTER.md G20).
  */
 import {steadyS} from '../../util/steady-clock.ts';
 import {type Dentry} from './inode-layout.ts';
