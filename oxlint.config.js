@@ -67,6 +67,7 @@ const HOMES = {
 	leven: ['settings/config-sources.ts'],
 	'lru-cache': ['backing', 'mirror', 'discovery', 'http'],
 	msgpackr: ['journal'],
+	'p-limit': ['heal', 'journal', 'plugins', 'repair'],
 	'prom-client': ['http/metrics.ts'],
 	zod: ['membership', 'journal', 'heal', 'http', 'cli', 'daemon', 'settings', 'repair', 'keys', 'trust'],
 };

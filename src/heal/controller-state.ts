@@ -1,4 +1,5 @@
 /** The state shared by the controller, the coordinator of a change, and the handlers of peer requests. */
+import pLimit from 'p-limit';
 import {type RepeatSchedule} from '../util/repeat.ts';
 import {HekafsError} from '../errors.ts';
 import {type SetChange} from '../membership/change.ts';
@@ -113,8 +114,8 @@ export class ControllerState {
 	coordinatorSeenAtMs: number;
 	/** The latest change before which this node's locks were checked. */
 	#lockCheck: LockCheck | undefined;
-	#queue: Promise<unknown> = Promise.resolve();
-	#brickQueue: Promise<unknown> = Promise.resolve();
+	readonly #lock = pLimit(1);
+	readonly #brickLock = pLimit(1);
 	#waiting = 0;
 
 	/** @throws HekafsError HEKAFS_STATE_UNREADABLE or HEKAFS_STATE_INVALID if the state file cannot be loaded. */
@@ -235,9 +236,7 @@ export class ControllerState {
 	 * too long while a peer waits for the response.
 	 */
 	async withBrickLock<T>(action: () => Promise<T>): Promise<T> {
-		const result = this.#brickQueue.then(action);
-		this.#brickQueue = result.catch(() => undefined);
-		return result;
+		return this.#brickLock(action);
 	}
 
 	/**
@@ -300,34 +299,24 @@ export class ControllerState {
 	 * @throws HekafsError HEKAFS_BUSY if the lock is not acquired in time, or the error of `action`.
 	 */
 	async runExclusive<T>(waitMs: number, action: () => Promise<T>): Promise<T> {
-		let timedOut = false;
-		let started = false;
-		const before = this.#queue;
 		this.#waiting++;
-		const result = before.then(async () => {
-			if (timedOut) return undefined;
-			started = true;
-			return {value: await action()};
-		});
-		this.#queue = result.catch(() => undefined);
-		let cancelTimer: () => void = () => undefined;
-		const timeout = new Promise<never>((_, reject) => {
-			cancelTimer = this.ports.after(waitMs, () => {
-				if (started) return;
-				timedOut = true;
-				reject(
-					new HekafsError('HEKAFS_BUSY', 'this node is busy with another change', {
-						remedy: 'Wait for it to finish, then check `hfs_config status`.',
-					}),
-				);
-			});
-		});
 		try {
-			const outcome = await Promise.race([result, timeout]);
-			if (outcome === undefined) throw new Error('BUG: an action ran after its lock timeout');
-			return outcome.value;
+			return await new Promise<T>((resolve, reject) => {
+				let timedOut = false;
+				const cancelTimer = this.ports.after(waitMs, () => {
+					timedOut = true;
+					reject(
+						new HekafsError('HEKAFS_BUSY', 'this node is busy with another change', {
+							remedy: 'Wait for it to finish, then check `hfs_config status`.',
+						}),
+					);
+				});
+				this.#lock(async () => {
+					cancelTimer();
+					if (!timedOut) resolve(await action());
+				}).catch(reject);
+			});
 		} finally {
-			cancelTimer();
 			this.#waiting--;
 		}
 	}

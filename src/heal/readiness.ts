@@ -3,6 +3,7 @@
  * the next server can be restarted safely (ADR-0070). The node's brick has no dirty entries from a power failure
  * (ADR-0069).
  */
+import pLimit from 'p-limit';
 import {getErrorCode, HekafsError} from '../errors.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Member} from '../membership/report.ts';
@@ -45,8 +46,8 @@ export const requireReady = async (node: ControllerState): Promise<void> => {
 export class ClusterReadiness {
 	readonly #node: ControllerState;
 	readonly #members: () => readonly Member[];
-	/** The running round of requests, and the one queued after it. */
-	#round: Promise<unknown> = Promise.resolve();
+	readonly #roundLock = pLimit(1);
+	/** The round of requests that is queued after the running one. */
 	#next: Promise<void> | undefined;
 
 	constructor(node: ControllerState, members: () => readonly Member[]) {
@@ -72,14 +73,11 @@ export class ClusterReadiness {
 	 * request.
 	 */
 	async requireForPeer(set: ServerSet): Promise<void> {
-		if (this.#next === undefined) {
-			this.#next = this.#round.then(async () => {
-				this.#next = undefined;
-				await requireReady(this.#node);
-				await this.#checkAll(set);
-			});
-			this.#round = this.#next.catch(() => undefined);
-		}
+		this.#next ??= this.#roundLock(async () => {
+			this.#next = undefined;
+			await requireReady(this.#node);
+			await this.#checkAll(set);
+		});
 		return this.#next;
 	}
 

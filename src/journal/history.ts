@@ -4,6 +4,7 @@
  */
 import {createHash} from 'node:crypto';
 import {Packr} from 'msgpackr';
+import pLimit from 'p-limit';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {toPathKey} from './rename-tracking.ts';
 import {encodeFrame, type FileState, type JournalRecord, readFrames, REMOVAL_OPERATIONS} from './format.ts';
@@ -239,7 +240,7 @@ export class HistoryArchiver {
 	/** The versions in the index; undefined until it is loaded. */
 	#versions: VersionIndex | undefined;
 	#indexBytes = 0;
-	#flushing: Promise<void> = Promise.resolve();
+	readonly #flushLock = pLimit(1);
 
 	/** @param files Returns undefined while writes are not allowed. */
 	constructor(node: NodeUuid, files: () => JournalFiles | undefined) {
@@ -286,9 +287,7 @@ export class HistoryArchiver {
 	 * @param limits If given, archives only files that are due, and stops after `limitMs`.
 	 */
 	async flush(limits?: FlushLimits): Promise<void> {
-		const flush = this.#flushing.then(async () => this.#flush(limits));
-		this.#flushing = flush.catch(() => undefined);
-		return flush;
+		return this.#flushLock(async () => this.#flush(limits));
 	}
 
 	async #flush(limits: FlushLimits | undefined): Promise<void> {

@@ -2,6 +2,7 @@
  * The journal's facade: writes this node's records, follows those of other nodes, archives file versions and serves
  * `log`.
  */
+import pLimit from 'p-limit';
 import {type Backing, bindBackingCalls} from '../backing/backing.ts';
 import {describeError} from '../errors.ts';
 import {JournalFollower, readJournals} from './follower.ts';
@@ -84,7 +85,7 @@ export class Journal {
 	#stopping = false;
 	/** Whether the last attempt to archive succeeded. */
 	#archiveOk = true;
-	#following: Promise<void> = Promise.resolve();
+	readonly #followLock = pLimit(1);
 	readonly #startedAtMs = performance.now();
 
 	constructor(options: JournalOptions) {
@@ -307,10 +308,7 @@ export class Journal {
 
 	async #follow(isFastPoll = false): Promise<void> {
 		// The control loop handles mount errors; the next tick resumes from the same position.
-		this.#following = this.#following.then(async () =>
-			this.#follower.tick(isFastPoll).catch(() => undefined),
-		);
-		return this.#following;
+		return this.#followLock(async () => this.#follower.tick(isFastPoll).catch(() => undefined));
 	}
 
 	#remoteVector(): ReadonlyMap<NodeUuid, number> {

@@ -1,4 +1,5 @@
 /** Writes this node's journal: drains the records queued by requests and appends them in batches. */
+import pLimit from 'p-limit';
 import {type NodeUuid} from '../membership/ids.ts';
 import {toPathKey} from './rename-tracking.ts';
 import {
@@ -70,7 +71,7 @@ export class JournalWriter {
 	 * for a full batch can exceed the deadline, and the same batch would never succeed.
 	 */
 	#batchMax = BATCH_MAX;
-	#flushing: Promise<void> = Promise.resolve();
+	readonly #flushLock = pLimit(1);
 
 	constructor(options: JournalWriterOptions) {
 		this.#options = options;
@@ -84,8 +85,7 @@ export class JournalWriter {
 
 	/** Writes all pending records. Concurrent calls are serialized. Never rejects. */
 	async flush(): Promise<void> {
-		this.#flushing = this.#flushing.then(async () => this.#flush());
-		return this.#flushing;
+		return this.#flushLock(async () => this.#flush());
 	}
 
 	async #flush(): Promise<void> {

@@ -5,6 +5,7 @@
 import {mkdirSync, readFileSync, rmSync} from 'node:fs';
 import {open, rename, stat} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
+import pLimit from 'p-limit';
 import {compileGlobs} from '../util/globs.ts';
 import {spawnSandboxed} from '../subprocess/sandbox.ts';
 import {
@@ -201,7 +202,7 @@ class Hook {
 	#settings: HookSettings;
 	#matches: (path: string) => boolean;
 	#run: HookRun | undefined;
-	#saving: Promise<void> = Promise.resolve();
+	readonly #saveLock = pLimit(1);
 	#stopped = false;
 	#succeeded = 0;
 	#failed = 0;
@@ -275,7 +276,8 @@ class Hook {
 	remove(): void {
 		this.stop();
 		const {stateStore: memory, log} = this.#options;
-		void this.#saving
+		// Wait for the queued writes first.
+		void this.#saveLock(() => undefined)
 			.then(async () => {
 				// If the file still exists, the folder's permissions are only temporarily wrong, and the state must be kept.
 				const exists = await stat(this.#file.file).then(
@@ -317,9 +319,9 @@ class Hook {
 	/** Writes are serialized. If one fails, the hook may run once more after a restart. */
 	#save(): void {
 		const {stateStore: memory, log} = this.#options;
-		this.#saving = this.#saving
-			.then(async () => memory.write(this.name, this.#schedule.lastSuccess))
-			.catch((error: unknown) => log(`hook ${this.name}: cannot save its state: ${String(error)}`));
+		this.#saveLock(async () => memory.write(this.name, this.#schedule.lastSuccess)).catch((error: unknown) =>
+			log(`hook ${this.name}: cannot save its state: ${String(error)}`),
+		);
 	}
 
 	#recordResult(paths: number, at: string, {exitCode, tookMs, problem, output}: HookResult): void {

@@ -2,6 +2,7 @@
  * Schedules the repair of split brain and stalled heals: soon after the first symptom, and on one server at a time.
  */
 import path from 'node:path';
+import pLimit from 'p-limit';
 import {HekafsError} from '../errors.ts';
 import {BrickLog} from '../gluster/brick-log.ts';
 import {repairPartialCreates, RUNNING_MIN_AGE_MS} from '../gluster/dirty-flags.ts';
@@ -107,7 +108,8 @@ export class RepairSchedule {
 	readonly #stalled = new StalledHeals();
 	#pausedUntilMs = 0;
 	#problem = '';
-	#running: Promise<unknown> = Promise.resolve();
+	/** Serializes the actions that mount single bricks. */
+	readonly #withLock = pLimit(1);
 
 	constructor(options: RepairScheduleOptions) {
 		this.#options = options;
@@ -133,7 +135,7 @@ export class RepairSchedule {
 	/** Stops the loop and waits for a running repair. */
 	async stop(): Promise<void> {
 		this.#stopLoop();
-		await this.#running;
+		await this.#withLock(() => undefined);
 	}
 
 	/** Lists the repairs that would be made now, for `hfs_config plan`. */
@@ -258,13 +260,6 @@ export class RepairSchedule {
 		const serving = set.servers.filter(({uuid}) => up?.has(uuid) ?? true);
 		const rank = serving.findIndex(({uuid}) => uuid === self);
 		return rank < 0 ? serving.length : rank;
-	}
-
-	/** Serializes the actions that mount single bricks. */
-	async #withLock<T>(action: () => Promise<T>): Promise<T> {
-		const result = this.#running.then(action);
-		this.#running = result.catch(() => undefined);
-		return result;
 	}
 
 	/** Returns undefined if another node holds the lock. */

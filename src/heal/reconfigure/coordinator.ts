@@ -3,6 +3,7 @@
  * cluster, then plans and executes the change.
  */
 import {randomUUID} from 'node:crypto';
+import pLimit from 'p-limit';
 import {describeError, getErrorCode, HekafsError} from '../../errors.ts';
 import {type GateState} from '../../membership/gate.ts';
 import {type FilesystemId, type NodeUuid} from '../../membership/ids.ts';
@@ -79,7 +80,7 @@ const BUSY_JITTER_MS = 3000;
 export class ChangeCoordinator {
 	readonly #options: CoordinatorOptions;
 	/** Serializes the leave phases of rebuilds. */
-	#leaving: Promise<void> = Promise.resolve();
+	readonly #leaveLock = pLimit(1);
 	/** The rejoin phase of a rebuild, shared by concurrent requests. */
 	#rejoining: Promise<ChangePlan> | undefined;
 
@@ -107,9 +108,7 @@ export class ChangeCoordinator {
 	 * @throws HekafsError if either change is refused or rolled back.
 	 */
 	async rebuild(request: {wait: boolean} & Requester): Promise<string> {
-		const left = this.#leaving.then(async () => this.#leave(request));
-		this.#leaving = left.catch(() => undefined);
-		await left;
+		await this.#leaveLock(async () => this.#leave(request));
 		this.#rejoining ??= this.#serve({progress: request.progress}, false).finally(() => {
 			this.#rejoining = undefined;
 		});
