@@ -8,6 +8,7 @@ import {Readable, Transform, Writable} from 'node:stream';
 import {pipeline} from 'node:stream/promises';
 import {createGunzip, createGzip} from 'node:zlib';
 import {HekafsError} from '../errors.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 import {METADATA_DIRECTORY} from './scan.ts';
 
 export type Compression = 'zstd' | 'gzip' | 'none';
@@ -63,8 +64,8 @@ const startSubprocess = (
 		if (stderr.length < MAX_STDERR_LENGTH) stderr += chunk.toString('latin1');
 	});
 	const ended = new Promise<ArchiverExit>((resolve, reject) => {
-		child.once('error', (error: NodeJS.ErrnoException) => {
-			const missing = error.code === 'ENOENT';
+		child.once('error', error => {
+			const missing = hasErrorCode(error, 'ENOENT');
 			reject(
 				new HekafsError(
 					'HEKAFS_PROGRAM_MISSING',
@@ -210,7 +211,7 @@ export const writeArchive = async (options: WriteOptions): Promise<string> => {
 			ArchiverExit?,
 		];
 		const zstdError = packed === undefined || packed.code === 0 ? undefined : packed.stderr;
-		if (isNoSpace(zstdError ?? '') || (error instanceof Error && 'code' in error && error.code === 'ENOSPC'))
+		if (isNoSpace(zstdError ?? '') || hasErrorCode(error, 'ENOSPC'))
 			throw new HekafsError('HEKAFS_NO_SPACE', 'no space for the archive', {
 				remedy: 'Free some space or choose another location. The partial archive was removed.',
 			});

@@ -362,10 +362,9 @@ class RestoreExecutor {
 }
 
 const restoreError = (path: string, done: number, error: unknown): HekafsError => {
-	const code = error instanceof Error && 'code' in error ? error.code : undefined;
 	const remedy =
 		'Then run the restore again to finish it. The previous contents are in the backup that was taken before the restore.';
-	if (code === 'ENOSPC')
+	if (hasErrorCode(error, 'ENOSPC'))
 		return new HekafsError(
 			'HEKAFS_NO_SPACE',
 			`no space for ${JSON.stringify(path)} after ${done} ${done === 1 ? 'change' : 'changes'}`,

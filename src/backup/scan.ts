@@ -5,7 +5,7 @@
 import {readdir} from 'node:fs/promises';
 import {setImmediate as turn} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
-import {errnoName, ERRNO} from '../posix/errno.ts';
+import {ERRNO, errnoName, hasErrorCode} from '../posix/errno.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
 import {getIno, normalizeStatx, isSameVersion, getSize, TYPE, getFileType} from '../mirror/record.ts';
@@ -62,8 +62,7 @@ const unreadableError = (path: Buffer, detail: string): HekafsError =>
 		remedy: 'Check with `hfs_config status` that the filesystem is readable.',
 	});
 
-const isGone = (error: unknown): boolean =>
-	error instanceof Error && 'code' in error && (error.code === 'ENOENT' || error.code === 'ENOTDIR');
+const isGone = (error: unknown): boolean => hasErrorCode(error, 'ENOENT', 'ENOTDIR');
 
 /**
  * Reads the attributes of everything below `root`, bypassing the kernel's attribute cache. Files that vanish during

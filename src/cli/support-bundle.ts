@@ -9,6 +9,7 @@ import {toJsonText} from '../http/responses.ts';
 import {parsePath} from '../settings/config-values.ts';
 import {type SupportBundle} from '../doctor/support-bundle.ts';
 import {buildTar} from '../backup/tar.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 import {type RegisterCommand} from './context.ts';
 import {runChecks} from './doctor.ts';
 
@@ -31,9 +32,9 @@ const writeBundle = async (file: string, bytes: Buffer): Promise<void> => {
 	try {
 		await writeFile(file, bytes, {flag: 'wx', mode: 0o600, flush: true});
 	} catch (error) {
-		const code = (error as NodeJS.ErrnoException).code;
-		if (code === 'EEXIST') throw fileExistsError(file);
-		throw new HekafsError(code === 'ENOSPC' ? 'HEKAFS_NO_SPACE' : 'HEKAFS_USAGE', `cannot write ${file}`, {
+		if (hasErrorCode(error, 'EEXIST')) throw fileExistsError(file);
+		const code = hasErrorCode(error, 'ENOSPC') ? 'HEKAFS_NO_SPACE' : 'HEKAFS_USAGE';
+		throw new HekafsError(code, `cannot write ${file}`, {
 			cause: error,
 			remedy: 'Choose a file in an existing directory with enough free space.',
 		});

@@ -6,6 +6,7 @@ import {fileURLToPath} from 'node:url';
 import {GLUSTER_MOUNT_TYPE, type Mount, mountsBelow, readMountTable} from '../gluster/mount-point.ts';
 import {findByName} from '../gluster/process.ts';
 import {OVERLAY_TYPE} from '../overlay/mountpoint.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 import {DEFAULT_PATH, SBIN} from '../subprocess/command.ts';
 import {type DaemonConfig} from '../settings/config.ts';
 import {runDiagnosticCommand} from './attempt.ts';
@@ -84,7 +85,7 @@ export const observeFuse = async (): Promise<Extract<Observations['fuse'], {kind
 		await (await open('/dev/fuse', 'r+')).close();
 		return 'usable';
 	} catch (error) {
-		return (error as NodeJS.ErrnoException).code === 'ENOENT' ? 'missing' : 'unusable';
+		return hasErrorCode(error, 'ENOENT') ? 'missing' : 'unusable';
 	}
 };
 

@@ -4,6 +4,7 @@
  * later).
  */
 import fs from 'node:fs';
+import {hasErrorCode} from '../posix/errno.ts';
 import {OPCODE, OPCODE_LIMIT, type OpcodeName} from './wire/abi.ts';
 
 /** The two sysctls, in seconds; 0 means no limit. */
@@ -30,7 +31,7 @@ const readSeconds = (name: string): number => {
 		return Number(fs.readFileSync(`${DIRECTORY}/${name}`, 'utf8'));
 	} catch (error) {
 		// An older kernel has no such limit.
-		if ((error as NodeJS.ErrnoException).code === 'ENOENT') return 0;
+		if (hasErrorCode(error, 'ENOENT')) return 0;
 		throw error;
 	}
 };

@@ -72,8 +72,7 @@ export const prepareBrick = async (directory: string, filesystemId: string): Pro
 		await syncDirectory(dirname(directory));
 	} catch (error) {
 		await rm(temporary, {recursive: true, force: true}).catch(() => undefined);
-		const code = (error as NodeJS.ErrnoException).code;
-		if (code === 'ENOTEMPTY' || code === 'EEXIST' || code === 'ENOTDIR')
+		if (hasErrorCode(error, 'ENOTEMPTY', 'EEXIST', 'ENOTDIR'))
 			throw new HekafsError('HEKAFS_REFUSED', `${directory} exists and is not empty`, {
 				cause: error,
 				remedy:
@@ -153,14 +152,12 @@ export const setBrickAside = async (
 	try {
 		await rename(directory, target);
 	} catch (error) {
-		const code = (error as NodeJS.ErrnoException).code;
-		if (code === 'ENOENT') return undefined;
+		if (hasErrorCode(error, 'ENOENT')) return undefined;
 		throw new HekafsError('HEKAFS_BRICK_FAILED', `cannot move the brick ${directory} to ${target}`, {
 			cause: error,
-			remedy:
-				code === 'EXDEV' || code === 'EBUSY'
-					? 'The brick is a mount point or on another disk: move its content aside by hand.'
-					: 'Check that nothing uses it and that the disk is writable.',
+			remedy: hasErrorCode(error, 'EXDEV', 'EBUSY')
+				? 'The brick is a mount point or on another disk: move its content aside by hand.'
+				: 'Check that nothing uses it and that the disk is writable.',
 		});
 	}
 	await syncDirectory(retiredDirectory);

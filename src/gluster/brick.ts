@@ -2,6 +2,7 @@
 import {constants, existsSync} from 'node:fs';
 import {access, mkdir} from 'node:fs/promises';
 import {HekafsError} from '../errors.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 import {describeListener} from '../posix/tcp-sockets.ts';
 import {
 	isFull,
@@ -95,7 +96,7 @@ const requireWritable = async (directory: string): Promise<void> => {
 	try {
 		await access(directory, constants.W_OK);
 	} catch (error) {
-		if ((error as NodeJS.ErrnoException).code !== 'EROFS') return;
+		if (!hasErrorCode(error, 'EROFS')) return;
 		throw new HekafsError('HEKAFS_BRICK_FAILED', `the filesystem of ${directory} is read-only`, {
 			cause: error,
 			remedy:

@@ -3,6 +3,7 @@ import {mkdir, open, readFile, rename, rm, stat, statfs, writeFile} from 'node:f
 import {dirname, join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 import {programMissingError, run} from '../subprocess/command.ts';
 import {findGlusterMounts, removeMountPoint, forceUnmount} from './mount-point.ts';
 import {
@@ -118,10 +119,8 @@ export const noSpaceError = (path: string, cause?: unknown): HekafsError =>
 	});
 
 /** Converts ENOSPC and EDQUOT to HEKAFS_NO_SPACE, and returns other errors unchanged. */
-export const mapNoSpace = (path: string, error: unknown): unknown => {
-	const code = (error as NodeJS.ErrnoException).code;
-	return code === 'ENOSPC' || code === 'EDQUOT' ? noSpaceError(path, error) : error;
-};
+export const mapNoSpace = (path: string, error: unknown): unknown =>
+	hasErrorCode(error, 'ENOSPC', 'EDQUOT') ? noSpaceError(path, error) : error;
 
 /**
  * Replaces a file atomically, with mode 0600.

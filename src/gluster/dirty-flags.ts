@@ -116,7 +116,7 @@ const addSuspect = async (brick: string, gfid: string): Promise<void> => {
 		await writeFile(join(brick, SUSPECT_INDEX, gfid), '');
 	} catch (error) {
 		// Clear the flag even on a full disk: while it is set, nothing in the directory is healed.
-		if (!hasErrorCode(error, 'ENOSPC') && !hasErrorCode(error, 'EDQUOT')) throw error;
+		if (!hasErrorCode(error, 'ENOSPC', 'EDQUOT')) throw error;
 	}
 };
 

@@ -2,6 +2,7 @@
 import {readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {HekafsError} from '../errors.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 
 const UUID_LINE = /^UUID=([0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12})\s*$/m;
 
@@ -22,7 +23,7 @@ export const readNodeUuid = (glusterdDirectory: string): string | undefined => {
 		// Synchronous because an idle node polls this file, and the thread pool would wake it four times per read.
 		text = readFileSync(path, 'utf8');
 	} catch (error) {
-		if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
+		if (hasErrorCode(error, 'ENOENT')) return undefined;
 		throw new HekafsError('HEKAFS_STATE_UNREADABLE', `cannot read glusterd's UUID from ${path}`, {
 			cause: error,
 			remedy: 'Run as root, and check the disk that holds this path.',

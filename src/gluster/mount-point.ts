@@ -5,7 +5,7 @@
 import {closeSync, openSync, readFileSync} from 'node:fs';
 import {mkdir, readdir, rmdir} from 'node:fs/promises';
 import {HekafsError} from '../errors.ts';
-import {ERRNO, errnoName} from '../posix/errno.ts';
+import {ERRNO, errnoName, hasErrorCode} from '../posix/errno.ts';
 import {FS_IMMUTABLE, getInodeFlags, setInodeFlags} from '../posix/attributes.ts';
 import {MNT, umount2, UMOUNT_NOFOLLOW} from '../posix/mount.ts';
 
@@ -170,8 +170,7 @@ export const removeMountPoint = async (directory: string): Promise<void> => {
 		setImmutable(directory, false);
 		await rmdir(directory);
 	} catch (error) {
-		const code = (error as NodeJS.ErrnoException).code;
-		if (code !== 'ENOENT' && code !== 'ENOTEMPTY' && code !== 'EBUSY') throw error;
+		if (!hasErrorCode(error, 'ENOENT', 'ENOTEMPTY', 'EBUSY')) throw error;
 	}
 };
 

@@ -3,6 +3,7 @@ import {readdir, readFile, readlink, rm, stat} from 'node:fs/promises';
 import {basename, dirname, normalize} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 import {readFileOrEmpty, readStartTicks} from '../posix/process-status.ts';
 
 export interface VerifiedProcess {
@@ -128,7 +129,7 @@ const sendSignal = (target: VerifiedProcess, signal: NodeJS.Signals): void => {
 	try {
 		process.kill(target.pid, signal);
 	} catch (error) {
-		if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error;
+		if (!hasErrorCode(error, 'ESRCH')) throw error;
 	}
 };
 

@@ -13,10 +13,8 @@ import {
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {formatNodeState, type NodeState, parseNodeState} from '../membership/node-state.ts';
 import {UNKNOWN_FORMAT} from '../membership/schema.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 import {isNoSpace, noSpaceError, replaceFile} from '../util/replace-file.ts';
-
-const isErrno = (error: unknown, code: string): boolean =>
-	error instanceof Error && 'code' in error && error.code === code;
 
 /** The subset of `NodeStateStore` that the controller uses. */
 export type StateStore = Pick<NodeStateStore, 'read' | 'write' | 'remove'>;
@@ -105,7 +103,7 @@ export class NodeStateStore {
 			try {
 				return readFileSync(this.#file(name));
 			} catch (error) {
-				if (isErrno(error, 'ENOENT')) return undefined;
+				if (hasErrorCode(error, 'ENOENT')) return undefined;
 				throw error;
 			}
 		});

@@ -9,6 +9,7 @@ import {connectTls, type TlsConnection} from '../keys/tls-client.ts';
 import {formatHostPort} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Fingerprint, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 import {parseErrorBody} from './responses.ts';
 import {parseChangeReply, parseBlameCount, PEER_PATHS, type PeerReply} from './peer-requests.ts';
 
@@ -207,10 +208,8 @@ const parseReply = (response: HttpResponse, peer: string): PeerReply => {
 	return value as PeerReply;
 };
 
-const isConnectionRefused = (error: unknown): boolean => {
-	const cause = error instanceof HekafsError ? error.cause : undefined;
-	return cause instanceof Error && 'code' in cause && cause.code === 'ECONNREFUSED';
-};
+const isConnectionRefused = (error: unknown): boolean =>
+	error instanceof HekafsError && hasErrorCode(error.cause, 'ECONNREFUSED');
 
 const isVote = (kind: ChangeCommand['kind']): boolean =>
 	kind === 'promise' || kind === 'accept' || kind === 'abandon';

@@ -17,6 +17,7 @@ import {LRUCache} from 'lru-cache';
 import {HekafsError} from '../errors.ts';
 import {EventStreams} from './page/events.ts';
 import {type Credentials} from '../keys/key-store.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 import {describeListener} from '../posix/tcp-sockets.ts';
 import {acceptTls} from './accept-tls.ts';
 import {createRequestHandler} from './request-handler.ts';
@@ -100,19 +101,15 @@ export interface HttpServer extends AsyncDisposable {
 }
 
 const listenError = (error: unknown, host: string, port: number): HekafsError => {
-	const code = error instanceof Error && 'code' in error ? error.code : undefined;
 	const endpoint = host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
-	switch (code) {
-		case 'EACCES':
-			return new HekafsError('HEKAFS_NOT_ROOT', `no permission to listen on ${endpoint}`, {
-				remedy: 'Start hekafsd as root, or choose a port above 1023 with --listen ADDR:PORT.',
-			});
-		default:
-			return new HekafsError('HEKAFS_USAGE', `cannot listen on ${endpoint}`, {
-				cause: error,
-				remedy: 'Pass an address of this machine with --listen ADDR:PORT, or 0.0.0.0 for all addresses.',
-			});
-	}
+	if (hasErrorCode(error, 'EACCES'))
+		return new HekafsError('HEKAFS_NOT_ROOT', `no permission to listen on ${endpoint}`, {
+			remedy: 'Start hekafsd as root, or choose a port above 1023 with --listen ADDR:PORT.',
+		});
+	return new HekafsError('HEKAFS_USAGE', `cannot listen on ${endpoint}`, {
+		cause: error,
+		remedy: 'Pass an address of this machine with --listen ADDR:PORT, or 0.0.0.0 for all addresses.',
+	});
 };
 
 /** @returns False if another process holds the port. */
@@ -122,7 +119,7 @@ const listenOnTcp = async (server: Server, host: string, port: number): Promise<
 		await once(server, 'listening');
 		return true;
 	} catch (error) {
-		if ((error as NodeJS.ErrnoException).code === 'EADDRINUSE') return false;
+		if (hasErrorCode(error, 'EADDRINUSE')) return false;
 		throw listenError(error, host, port);
 	}
 };

@@ -15,6 +15,7 @@ import {
 	type MemberKey,
 } from '../membership/keyring.ts';
 import {formatSchema} from '../membership/schema.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 import {replaceFile} from '../util/replace-file.ts';
 import {generateNodeKey, type NodeKey, readNodeKey} from './node-key.ts';
 
@@ -64,7 +65,7 @@ const readKeyring = (file: string): Keyring => {
 	try {
 		bytes = readFileSync(file);
 	} catch (error) {
-		if ((error as NodeJS.ErrnoException).code === 'ENOENT') return EMPTY_KEYRING;
+		if (hasErrorCode(error, 'ENOENT')) return EMPTY_KEYRING;
 		throw new HekafsError('HEKAFS_STATE_UNREADABLE', `cannot read the keyring ${file}`, {cause: error});
 	}
 	const decoded = decodeJson(bytes, fileSchema, MAX_KEYRING_BYTES);

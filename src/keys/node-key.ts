@@ -6,6 +6,7 @@ import path from 'node:path';
 import {createSecureContext, type SecureContext} from 'node:tls';
 import {HekafsError} from '../errors.ts';
 import {computeFingerprint, type RecordSigner} from '../membership/keyring.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 import {run} from '../subprocess/command.ts';
 
 export interface NodeKey extends RecordSigner {
@@ -107,7 +108,7 @@ export const readNodeKey = (file: string): NodeKey | undefined => {
 	try {
 		fd = openSync(file, 'r');
 	} catch (error) {
-		if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
+		if (hasErrorCode(error, 'ENOENT')) return undefined;
 		throw new HekafsError('HEKAFS_STATE_UNREADABLE', `cannot read the private key ${file}`, {cause: error});
 	}
 	try {

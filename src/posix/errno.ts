@@ -145,6 +145,6 @@ export const errnoName = (errno: number): string => NAMES.get(Math.abs(errno)) ?
 export const systemError = (code: string, message: string): NodeJS.ErrnoException =>
 	Object.assign(new Error(`${code}: ${message}`), {code});
 
-/** Whether a system error has one of these codes, such as `ENOENT`. */
+/** Whether a system error has one of these codes, such as `ENOENT`. The cast is safe for any thrown value. */
 export const hasErrorCode = (error: unknown, ...codes: string[]): boolean =>
-	codes.includes((error as NodeJS.ErrnoException).code ?? '');
+	codes.includes((error as NodeJS.ErrnoException | undefined)?.code ?? '');

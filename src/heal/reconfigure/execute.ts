@@ -5,6 +5,7 @@ import {type NodeUuid} from '../../membership/ids.ts';
 import {claimsCluster, type PeerAnswer} from '../../membership/peer-answer.ts';
 import {computeSetId} from '../../membership/server-set.ts';
 import {type ChangeDecision} from '../../membership/vote.ts';
+import {hasErrorCode} from '../../posix/errno.ts';
 import {type Controller} from '../controller.ts';
 import {type ControllerState} from '../controller-state.ts';
 import {sleep} from '../ports.ts';
@@ -155,9 +156,8 @@ const explainDisconnect = ({fenced}: ChangeContext, error: unknown): unknown => 
 };
 
 /** Errors of a mount that is fenced by another change or has lost servers. ENOENT can then be spurious (ADR-0076). */
-const DISCONNECT_ERRNOS: ReadonlySet<string> = new Set(['ENOTCONN', 'ESTALE', 'EIO', 'EROFS', 'ENOENT']);
+const DISCONNECT_ERRNOS = ['ENOTCONN', 'ESTALE', 'EIO', 'EROFS', 'ENOENT'];
 
 /** Also checks the chain of causes, since a HekafsError may wrap the system error. */
 const isDisconnect = (error: unknown): boolean =>
-	error instanceof Error &&
-	(DISCONNECT_ERRNOS.has((error as NodeJS.ErrnoException).code ?? '') || isDisconnect(error.cause));
+	error instanceof Error && (hasErrorCode(error, ...DISCONNECT_ERRNOS) || isDisconnect(error.cause));
