@@ -6,6 +6,7 @@ import path from 'node:path';
 import {type EventLoopUtilization} from 'node:perf_hooks';
 import createDebug from 'debug';
 import {HekafsError, type HekafsErrorCode} from '../errors.ts';
+import {withTimeout} from '../util/wait.ts';
 import {BackingDirectory, type BackingDirent} from './directory.ts';
 
 /** The calls that a `Backing` takes. */
@@ -330,12 +331,7 @@ class QueuedBacking implements Backing {
 		}
 		this.#closed ??= this.#inFlight.then(async () => this.#directory.close());
 		if (this.#unresponsive) return;
-		let timer: NodeJS.Timeout | undefined;
-		const late = new Promise<void>(resolve => {
-			timer = setTimeout(resolve, CLOSE_TIMEOUT_MS);
-		});
-		await Promise.race([this.#closed, late]);
-		clearTimeout(timer);
+		await withTimeout(this.#closed, CLOSE_TIMEOUT_MS, () => undefined);
 	}
 }
 

@@ -47,6 +47,7 @@ import {type DaemonConfig} from '../settings/config.ts';
 import {createMemberLog} from '../trust/audit.ts';
 import {notJoinedReason} from '../trust/context.ts';
 import {TrustService} from '../trust/trust.ts';
+import {pollUntil} from '../util/wait.ts';
 import {chooseOwnAddress, determineNodeUuid, UuidWatcher} from './identity.ts';
 import {takeInstanceLock} from './instance-lock.ts';
 import {createLockListing} from './lock-listing.ts';
@@ -432,8 +433,10 @@ const FIRST_DECISION_TIMEOUT_MS = 5000;
  * read, a write waits only a limited time for the gate, which may be too short on a busy machine.
  */
 const waitForFirstDecision = async ({ports}: ControllerState): Promise<void> => {
-	const untilMs = performance.now() + FIRST_DECISION_TIMEOUT_MS;
-	while (ports.gate.state === 'switching' && performance.now() < untilMs) await sleep(5);
+	await pollUntil(() => ports.gate.state !== 'switching', {
+		intervalMs: 5,
+		timeoutMs: FIRST_DECISION_TIMEOUT_MS,
+	});
 };
 
 const PREVIOUS_REPLAY_POLL_MS = 50;

@@ -6,7 +6,6 @@
 import {createHash} from 'node:crypto';
 import {closeSync, openSync, readFileSync, rmSync, writeFileSync, writeSync} from 'node:fs';
 import path from 'node:path';
-import {setTimeout as delay} from 'node:timers/promises';
 import {describeError} from '../errors.ts';
 import {findConnectionNumber, resolveMountpoint} from '../fuse/device.ts';
 import {handoverPath} from '../http/control.ts';
@@ -28,6 +27,7 @@ import {
 import {type Setting} from '../settings/config-sources.ts';
 import {type Launcher} from '../subprocess/launcher.ts';
 import {replaceFile} from '../util/replace-file.ts';
+import {pollUntil} from '../util/wait.ts';
 import {type DaemonHandover} from './compose.ts';
 import {inheritInstanceLock, type InstanceLocks, listInstanceLocks} from './instance-lock.ts';
 import {setProcessName} from './process-name.ts';
@@ -97,14 +97,8 @@ const listLeftoverProcesses = ({hekafsd, anchor, guard}: RecoveryRecord): readon
  * crash monitor notices.
  * @returns false on timeout.
  */
-const takeLock = async (record: number): Promise<boolean> => {
-	const deadlineMs = performance.now() + LOCK_TIMEOUT_MS;
-	while (flock(record, LOCK.EX | LOCK.NB) < 0) {
-		if (performance.now() > deadlineMs) return false;
-		await delay(POLL_MS);
-	}
-	return true;
-};
+const takeLock = async (record: number): Promise<boolean> =>
+	pollUntil(() => flock(record, LOCK.EX | LOCK.NB) >= 0, {intervalMs: POLL_MS, timeoutMs: LOCK_TIMEOUT_MS});
 
 /** Hashing one file suffices, because it imports shared modules by their content digests (scripts/bundle.sh). */
 const hashBinary = (): string => createHash('sha256').update(readFileSync(OVERLAY_WORKER_PATH)).digest('hex');
@@ -374,12 +368,11 @@ export class CrashRecovery {
 			} catch {
 				// The disk is full, so that command fails instead.
 			}
-			const deadlineMs = performance.now() + KILL_TIMEOUT_MS;
-			for (;;) {
+			const killAll = (): boolean => {
 				previous = previous.filter(({pid}) => !killStateHolder(pid, true));
-				if (previous.length === 0 || performance.now() > deadlineMs) break;
-				await delay(POLL_MS);
-			}
+				return previous.length === 0;
+			};
+			await pollUntil(killAll, {intervalMs: POLL_MS, timeoutMs: KILL_TIMEOUT_MS});
 		}
 		this.#unlock();
 	}

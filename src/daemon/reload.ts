@@ -4,7 +4,6 @@
  */
 import {readlinkSync} from 'node:fs';
 import path from 'node:path';
-import {setTimeout as delay} from 'node:timers/promises';
 import {isDeepStrictEqual} from 'node:util';
 import {describeError, getErrorCode, HekafsError} from '../errors.ts';
 import {findProcessesBelow} from '../gluster/process.ts';
@@ -13,6 +12,7 @@ import {readFileOrEmpty} from '../posix/process-status.ts';
 import {type Setting} from '../settings/config-sources.ts';
 import {type CommandExecutor} from '../subprocess/command.ts';
 import {type Launcher} from '../subprocess/launcher.ts';
+import {retry} from '../util/wait.ts';
 import {type CrashRecovery} from './crash-recovery.ts';
 import {type Daemon, type DaemonHandover} from './compose.ts';
 import {createStderrLogger} from './log-line.ts';
@@ -125,15 +125,15 @@ export class DaemonReloader implements Reloader {
 			const newSettings = await this.#readNewSettings(HANDOVER_TIMEOUT_MS);
 			if (!isDeepStrictEqual(withoutPlugins(newSettings), withoutPlugins(this.#options.settings)))
 				return false;
-			for (const deadlineMs = performance.now() + HANDOVER_TIMEOUT_MS; ;)
-				try {
-					const stopRemaining = await daemon.suspend(handover => this.#saveForRestart(handover));
-					await stopRemaining();
-					return true;
-				} catch (error) {
-					if (getErrorCode(error) !== 'HEKAFS_BUSY' || performance.now() > deadlineMs) throw error;
-					await delay(BUSY_POLL_MS);
-				}
+			const suspend = async (): Promise<void> => {
+				const stopRemaining = await daemon.suspend(handover => this.#saveForRestart(handover));
+				await stopRemaining();
+			};
+			await retry(suspend, error => getErrorCode(error) === 'HEKAFS_BUSY', {
+				intervalMs: BUSY_POLL_MS,
+				timeoutMs: HANDOVER_TIMEOUT_MS,
+			});
+			return true;
 		} catch (error) {
 			createStderrLogger(process.env)(
 				`cannot hand open files over to the next hekafsd: ${describeError(error)}`,

@@ -1,5 +1,6 @@
 /** Stops the daemon's components, at shutdown or after a failed start. */
 import {describeError} from '../errors.ts';
+import {withTimeout} from '../util/wait.ts';
 
 /** Undoes the steps of a failed start in reverse order. (Node 20 lacks AsyncDisposableStack.) */
 export class Cleanup implements AsyncDisposable {
@@ -42,13 +43,8 @@ export const stopComponents = async (
 	timeoutMs = COMPONENT_TIMEOUT_MS,
 ): Promise<void> => {
 	for (const [name, stop] of Object.entries(components)) {
-		let timer: NodeJS.Timeout | undefined;
-		const timeout = new Promise<string>(resolve => {
-			timer = setTimeout(resolve, timeoutMs, `timed out after ${timeoutMs} ms`);
-		});
 		const stopped = (async () => stop())().then(() => undefined, describeError);
-		const problem = await Promise.race([stopped, timeout]);
-		clearTimeout(timer);
+		const problem = await withTimeout(stopped, timeoutMs, () => `timed out after ${timeoutMs} ms`);
 		if (problem !== undefined) log(`stopping ${name}: ${problem}`);
 	}
 };

@@ -2,6 +2,7 @@
 import {type Observed} from './observations.ts';
 import {describeError} from '../errors.ts';
 import {run, type CommandResult} from '../subprocess/command.ts';
+import {withTimeout} from '../util/wait.ts';
 
 /** Maximum length of an error summary, in characters. */
 const MAX_SUMMARY_LENGTH = 300;
@@ -20,24 +21,14 @@ export const runProbe = async <T>(
 	timeoutMs: number,
 	probe: () => Promise<T>,
 ): Promise<Observed<T>> => {
-	let timer: NodeJS.Timeout | undefined;
-	const timeout = new Promise<Observed<T>>(resolve => {
-		timer = setTimeout(
-			() => resolve({kind: 'unseen', problem: `${label}: timed out after ${timeoutMs / 1000} s`}),
-			timeoutMs,
-		);
-	});
-	const capture = async (): Promise<Observed<T>> => {
-		try {
-			return {kind: 'seen', value: await probe()};
-		} catch (error) {
-			return {kind: 'unseen', problem: `${label}: ${summarizeError(error)}`};
-		}
-	};
 	try {
-		return await Promise.race([capture(), timeout]);
-	} finally {
-		clearTimeout(timer);
+		const seen = probe().then((value): Observed<T> => ({kind: 'seen', value}));
+		return await withTimeout(seen, timeoutMs, (): Observed<T> => ({
+			kind: 'unseen',
+			problem: `${label}: timed out after ${timeoutMs / 1000} s`,
+		}));
+	} catch (error) {
+		return {kind: 'unseen', problem: `${label}: ${summarizeError(error)}`};
 	}
 };
 

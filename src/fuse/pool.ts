@@ -8,6 +8,7 @@ import type {QueueBuffers} from './queue.ts';
 import {releaseElectionRoles} from './reader-election.ts';
 import type {WorkerContext, WorkerProblem} from './serve.ts';
 import {ERRNO} from '../posix/errno.ts';
+import {withTimeout} from '../util/wait.ts';
 
 /** The session fails after this many worker crashes, unless CRASH_RESET_MS without a crash resets the count. */
 const MAX_CRASHES = 16;
@@ -155,11 +156,8 @@ export class WorkerPool {
 
 	/** Resolves with true when all threads have exited, or with false after `timeoutMs`. */
 	async waitUntilEmpty(timeoutMs: number): Promise<boolean> {
-		let timer: NodeJS.Timeout | undefined;
-		const timeout = new Promise<boolean>(resolve => (timer = setTimeout(resolve, timeoutMs, false)));
-		const result = await Promise.race([this.whenEmpty().then(() => true), timeout]);
-		clearTimeout(timer);
-		return result;
+		const emptied = this.whenEmpty().then(() => true);
+		return withTimeout(emptied, timeoutMs, () => false);
 	}
 
 	/**

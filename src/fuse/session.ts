@@ -8,6 +8,7 @@ import * as pooled from '../posix/pooled.ts';
 import {STATX_SIZE} from '../posix/statx.ts';
 import {FuseConnection, MNT, UMOUNT_NOFOLLOW} from '../posix/mount.ts';
 import {setCoalescedTimeout} from '../util/repeat.ts';
+import {pollUntil, realClock, sleep, unrefClock, withTimeout} from '../util/wait.ts';
 import {ControlBlock, createControlBuffer, type SessionEndReason} from './control.ts';
 import {
 	closeDevice,
@@ -189,10 +190,6 @@ const STEP_MS = 2000;
 /** How long in-flight operations may continue after a lazy unmount. */
 const DRAIN_MS = 1000;
 
-const sleep = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms));
-/** A timer that does not keep the process alive. */
-const timeout = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms).unref());
-
 class FuseSession implements Session {
 	readonly closed: Promise<SessionEndReason>;
 	readonly notifier: Notifier;
@@ -320,7 +317,7 @@ class FuseSession implements Session {
 						cause: this.#failure,
 					},
 				);
-			await sleep(5);
+			await sleep(realClock, 5);
 		}
 	}
 
@@ -357,7 +354,7 @@ class FuseSession implements Session {
 			wakeupCall ??= pooled
 				.statx(AT_FDCWD, mountpoint, AT.STATX_FORCE_SYNC, Buffer.alloc(STATX_SIZE))
 				.then(() => (wakeupCall = undefined));
-			await sleep(1);
+			await sleep(realClock, 1);
 		}
 		if (!isDone()) {
 			this.resume();
@@ -432,7 +429,7 @@ class FuseSession implements Session {
 		const umount = async (flags: number): Promise<number> => {
 			if (findConnectionNumber(mountpoint) !== this.connection) return -ERRNO.EINVAL;
 			const done = pooled.umount2(cstring(mountpoint), flags | UMOUNT_NOFOLLOW);
-			return Promise.race([done, timeout(STEP_MS).then(() => -ERRNO.ETIMEDOUT)]);
+			return withTimeout(done, STEP_MS, () => -ERRNO.ETIMEDOUT, unrefClock);
 		};
 		let result = lazy ? -ERRNO.EBUSY : await umount(0);
 		if (result === -ERRNO.EBUSY) {
@@ -454,7 +451,7 @@ class FuseSession implements Session {
 	}
 
 	async #waitUntil(condition: () => boolean, timeoutMs: number): Promise<void> {
-		for (const end = performance.now() + timeoutMs; !condition() && performance.now() < end;) await sleep(5);
+		await pollUntil(condition, {intervalMs: 5, timeoutMs});
 	}
 
 	/**

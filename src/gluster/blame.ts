@@ -136,7 +136,7 @@ const withMount = async <T>(o: MarkOptions, work: (backing: Backing) => Promise<
  * Polls until `check` returns a value. HEKAFS_MOUNT_LOST is retried, since the servers may not be connected yet.
  * @throws HekafsError HEKAFS_BRICK_FAILED with `failure` as its text when the deadline passes.
  */
-const pollUntil = async <T>(
+const pollMount = async <T>(
 	o: MarkOptions,
 	failure: string,
 	check: () => Promise<T | undefined>,
@@ -181,7 +181,7 @@ export const isMarked = (directory: string, newClientName: string): boolean => {
  */
 export const markNewBrick = async (o: MarkOptions): Promise<void> =>
 	withMount(o, async backing => {
-		await pollUntil(o, 'not all servers of the new set are up', async () => {
+		await pollMount(o, 'not all servers of the new set are up', async () => {
 			const text = await backing.call('read', [REPLICATE_META, MAX_META_BYTES], {
 				timeoutMs: CALL_TIMEOUT_MS,
 			});

@@ -1,7 +1,6 @@
 /** Starts and stops GlusterFS daemons, diagnoses failed starts, and cleans up after a killed hekafsd. */
 import {mkdir, open, readFile, rename, rm, stat, statfs, writeFile} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
-import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
 import {hasErrorCode} from '../posix/errno.ts';
 import {programMissingError, run} from '../subprocess/command.ts';
@@ -14,6 +13,7 @@ import {
 	type VerifiedProcess,
 } from './process.ts';
 import {readFileOrEmpty} from '../posix/process-status.ts';
+import {pollUntil} from '../util/wait.ts';
 
 /** A line of a GlusterFS log. Levels: E error, C critical, A alert, M emergency; W, N, I, D and T are less severe. */
 interface GlusterLogLine {
@@ -169,14 +169,8 @@ const readFrom = async (path: string, offset: number): Promise<string> => {
 	}
 };
 
-const waitForProcess = async (pidFile: string): Promise<VerifiedProcess | undefined> => {
-	const deadline = performance.now() + PID_FILE_TIMEOUT_MS;
-	for (;;) {
-		const found = await findProcess(pidFile);
-		if (found !== undefined || performance.now() >= deadline) return found;
-		await delay(POLL_MS);
-	}
-};
+const waitForProcess = async (pidFile: string): Promise<VerifiedProcess | undefined> =>
+	pollUntil(async () => findProcess(pidFile), {intervalMs: POLL_MS, timeoutMs: PID_FILE_TIMEOUT_MS});
 
 /** Whether a filesystem is out of blocks or inodes, in which case a daemon cannot even log why it failed. */
 export const isFull = async (path: string): Promise<boolean> => {

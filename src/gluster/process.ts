@@ -1,10 +1,10 @@
 /** Finds and stops our GlusterFS processes. A process is verified by its command line before it is signalled. */
 import {readdir, readFile, readlink, rm, stat} from 'node:fs/promises';
 import {basename, dirname, normalize} from 'node:path';
-import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
 import {hasErrorCode} from '../posix/errno.ts';
 import {readFileOrEmpty, readStartTicks} from '../posix/process-status.ts';
+import {pollUntil} from '../util/wait.ts';
 
 export interface VerifiedProcess {
 	readonly pid: number;
@@ -115,14 +115,8 @@ export const findProcess = async (pidFile: string): Promise<VerifiedProcess | un
 export const isAlive = ({pid, startTicks}: VerifiedProcess): boolean => readStartTicks(pid) === startTicks;
 
 /** Waits for a process to exit. Returns false on timeout. */
-export const waitForExit = async (process: VerifiedProcess, timeoutMs: number): Promise<boolean> => {
-	const deadline = performance.now() + timeoutMs;
-	while (isAlive(process)) {
-		if (performance.now() >= deadline) return false;
-		await delay(POLL_MS);
-	}
-	return true;
-};
+export const waitForExit = async (process: VerifiedProcess, timeoutMs: number): Promise<boolean> =>
+	pollUntil(() => !isAlive(process), {intervalMs: POLL_MS, timeoutMs});
 
 const sendSignal = (target: VerifiedProcess, signal: NodeJS.Signals): void => {
 	if (!isAlive(target)) return;

@@ -9,6 +9,7 @@ import {type NodeState} from '../membership/node-state.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type ServerSet, computeSetId} from '../membership/server-set.ts';
 import {type VoteResponse, type VoteRequest, vote} from '../membership/vote.ts';
+import {pollUntil, withTimeout} from '../util/wait.ts';
 import {
 	type BrickPort,
 	type ControllerClock,
@@ -16,7 +17,6 @@ import {
 	type MountPort,
 	type OverlayControl,
 	type PeerPort,
-	sleep,
 } from './ports.ts';
 import {type LockCheckStore, type LockCheck} from './reconfigure/lock-check.ts';
 import {type ProbeResult} from './probe.ts';
@@ -211,9 +211,12 @@ export class ControllerState {
 		const {gate} = this.ports;
 		gate.set({...gate.view(), state: 'switching'});
 		this.expectMount(true);
-		const deadline = this.ports.now() + DRAIN_LIMIT_MS;
 		const checked = this.#checkLocks(to);
-		while (gate.inFlight > 0 && this.ports.now() < deadline) await sleep(this.ports, DRAIN_POLL_MS);
+		await pollUntil(() => gate.inFlight <= 0, {
+			intervalMs: DRAIN_POLL_MS,
+			timeoutMs: DRAIN_LIMIT_MS,
+			clock: this.ports,
+		});
 		await checked;
 	}
 
@@ -273,9 +276,9 @@ export class ControllerState {
 		const {current} = this;
 		if (current === undefined || this.#lockCheck?.to === computeSetId(to)) return;
 		const {overlay} = this.ports;
-		const timeout = async (): Promise<boolean> => sleep(this.ports, DRAIN_LIMIT_MS).then(() => false);
 		const hasLocks = overlay.hasLocks();
-		if (hasLocks && !(await Promise.race([overlay.checkLocks(), timeout()]))) return;
+		if (hasLocks && !(await withTimeout(overlay.checkLocks(), DRAIN_LIMIT_MS, () => false, this.ports)))
+			return;
 		this.#lockCheck = {to: computeSetId(to), generation: current.generation};
 		if (hasLocks) this.ports.lockCheck?.save(this.#lockCheck);
 	}

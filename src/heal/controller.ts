@@ -8,8 +8,9 @@ import {lacksBrick} from '../membership/node-state.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type ServerSet, computeSetId} from '../membership/server-set.ts';
+import {sleep, withTimeout} from '../util/wait.ts';
 import {BrickWatch, probeMount, QuorumWatch, isFullyConnected} from './probe.ts';
-import {type HealSummary, sleep} from './ports.ts';
+import {type HealSummary} from './ports.ts';
 import {chooseAction, type ReconcileAction, runAction} from './reconcile.ts';
 import {decideGate, type ControllerDecision, type ObservedState} from './decide.ts';
 import {HealCounter, type UnblamedRepair, NO_HEALS} from './heal-counter.ts';
@@ -319,7 +320,7 @@ export class Controller {
 		const {node} = this.#options;
 		const done = action.then(() => true);
 		while (node.current !== undefined) {
-			if (await Promise.race([done, sleep(node.ports, TICK_MS).then(() => false)])) return;
+			if (await withTimeout(done, TICK_MS, () => false, node.ports)) return;
 			await this.#probe();
 			this.#updateGate();
 		}

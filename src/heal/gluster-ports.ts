@@ -4,7 +4,6 @@
  */
 import {readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
-import {setTimeout as delay} from 'node:timers/promises';
 import {BackingPool} from '../backing/backing.ts';
 import {countBlame, clearBlame, isMarked, markNewBrick} from '../gluster/blame.ts';
 import {type BrickOptions, startBrick, stopBrick} from '../gluster/brick.ts';
@@ -37,6 +36,7 @@ import {type Server, type ServerSet, computeSetId} from '../membership/server-se
 import {brickVolfile, clientName, clientVolfile, countingVolfile, shdVolfile} from '../gluster/volfile.ts';
 import {isBrickReachable} from '../keys/brick-probe.ts';
 import {type KeyStore, type TlsFiles} from '../keys/key-store.ts';
+import {pollUntil} from '../util/wait.ts';
 import {createRateLimitedProbe} from './probe-rate.ts';
 import {createMetadataStore} from './metadata.ts';
 
@@ -292,13 +292,11 @@ export class GlusterPorts implements MountPort, BrickPort {
 	}
 
 	async canReach(server: Server): Promise<boolean> {
-		const startMs = performance.now();
-		for (;;) {
-			const elapsedMs = performance.now() - startMs;
-			if (await this.#canConnect(server, CONNECT_LIMIT_MS - elapsedMs)) return true;
-			if (performance.now() - startMs >= REFUSED_LIMIT_MS) return false;
-			await delay(CONNECT_RETRY_MS);
-		}
+		const deadlineMs = performance.now() + CONNECT_LIMIT_MS;
+		return pollUntil(async () => this.#canConnect(server, deadlineMs - performance.now()), {
+			intervalMs: CONNECT_RETRY_MS,
+			timeoutMs: REFUSED_LIMIT_MS,
+		});
 	}
 
 	// oxlint-disable-next-line typescript/require-await -- the port's interface is asynchronous

@@ -9,35 +9,16 @@ import {type Generation, type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
 import {type VoteResponse, type VoteRequest} from '../membership/vote.ts';
 import {setCoalescedTimeout} from '../util/repeat.ts';
+import {type Clock, realClock} from '../util/wait.ts';
 import {type MetadataStore} from './metadata.ts';
 
 /** Injected so that tests can control time. */
-export interface ControllerClock {
-	/** Milliseconds, monotonic. */
-	readonly now: () => number;
-	/**
-	 * Calls `action` once after `ms` milliseconds.
-	 * @returns A function that cancels the timer.
-	 */
-	readonly after: (ms: number, action: () => void) => () => void;
+export interface ControllerClock extends Clock {
 	/** Like `after`, but may fire a little early or late to coalesce with other background timers. */
-	readonly afterAbout: ControllerClock['after'];
+	readonly afterAbout: Clock['after'];
 }
 
-export const systemClock: ControllerClock = {
-	now: () => performance.now(),
-	after: (ms, action) => {
-		const timer = setTimeout(action, ms);
-		return () => clearTimeout(timer);
-	},
-	afterAbout: setCoalescedTimeout,
-};
-
-/** Resolves after `ms` milliseconds on the given clock. */
-export const sleep = async (clock: ControllerClock, ms: number): Promise<void> =>
-	new Promise(resolve => {
-		clock.after(ms, resolve);
-	});
+export const systemClock: ControllerClock = {...realClock, afterAbout: setCoalescedTimeout};
 
 /** One private mount of the backing filesystem. */
 export interface GenerationMount {

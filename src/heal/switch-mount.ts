@@ -13,9 +13,10 @@ import {
 	computeSetId,
 } from '../membership/server-set.ts';
 import {verifyMount, type Verdict} from '../membership/verdict.ts';
+import {sleep, withTimeout} from '../util/wait.ts';
 import {type ProbeResult, probeMount, isTransientFailure, QuorumWatch, isFullyConnected} from './probe.ts';
 import {type ControllerState} from './controller-state.ts';
-import {type GenerationMount, sleep} from './ports.ts';
+import {type GenerationMount} from './ports.ts';
 import {toBrickReason, localServerUuid, startBrick, startServing} from './local-brick.ts';
 
 /** A probe of a mount, with its verdict. */
@@ -114,7 +115,7 @@ export const reconnect = async (node: ControllerState, set: ServerSet): Promise<
 	// With two servers, the surviving one holds this node's locks, and a new mount would have to release them first
 	// (ADR-0070).
 	if (set.servers.length === 2 && node.ports.overlay.hasLocks())
-		await Promise.race([recovered, sleep(node.ports, CLIENT_RETRIES_MS)]);
+		await withTimeout(recovered, CLIENT_RETRIES_MS, () => undefined, node.ports);
 	if (isCancelled()) return;
 	try {
 		const {mount, verdict, probe} = await mountAndVerify(node, set, cancel.signal);

@@ -1,5 +1,4 @@
 /** Sends requests to other nodes' hekafsd over mutual TLS. Nothing is sent until the server has presented the expected key. */
-import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
 import {type BlameCommand, type PeerPort, type PeerRequest, type ChangeCommand} from '../heal/ports.ts';
 import {type HttpResponse, TooLargeError} from '../util/http-exchange.ts';
@@ -10,6 +9,7 @@ import {formatHostPort} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Fingerprint, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
 import {hasErrorCode} from '../posix/errno.ts';
+import {retry} from '../util/wait.ts';
 import {parseErrorBody} from './responses.ts';
 import {parseChangeReply, parseBlameCount, PEER_PATHS, type PeerReply} from './peer-requests.ts';
 
@@ -178,17 +178,8 @@ export const createPeerPort = (client: Pick<PeerClient, 'send'>, self: NodeUuid)
 };
 
 /** Retries a request while the peer refuses connections, as it does briefly during a reload. */
-const retryWhileRefused = async (post: () => Promise<PeerReply>): Promise<PeerReply> => {
-	const deadlineMs = performance.now() + RELOAD_GRACE_MS;
-	for (;;) {
-		try {
-			return await post();
-		} catch (error) {
-			if (!isConnectionRefused(error) || performance.now() >= deadlineMs) throw error;
-			await delay(RETRY_INTERVAL_MS);
-		}
-	}
-};
+const retryWhileRefused = async (post: () => Promise<PeerReply>): Promise<PeerReply> =>
+	retry(post, isConnectionRefused, {intervalMs: RETRY_INTERVAL_MS, timeoutMs: RELOAD_GRACE_MS});
 
 const parseReply = (response: HttpResponse, peer: string): PeerReply => {
 	const invalid = (problem: string): HekafsError =>

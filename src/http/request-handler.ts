@@ -12,6 +12,7 @@ import {type EventStreams} from './page/events.ts';
 import {type Credentials} from '../keys/key-store.ts';
 import {getPeerCertificate} from '../keys/tls-client.ts';
 import {computeFingerprint} from '../membership/keyring.ts';
+import {withTimeout} from '../util/wait.ts';
 import {toErrorBody, HttpError, sendResponse, sendError} from './responses.ts';
 import {type ControlMessage} from './control.ts';
 import {PEER_MAX_BODY_BYTES} from './peer-requests.ts';
@@ -95,22 +96,6 @@ const unauthenticatedError = (problem: string): HekafsError =>
 			'Run `hfs_config token` on a member, then `hfs_config join TOKEN` on the node that sent the request.',
 	});
 
-const withDeadline = async <T>(
-	work: Promise<T>,
-	timeoutMs: number,
-	createError: () => HekafsError,
-): Promise<T> => {
-	let timer: NodeJS.Timeout | undefined;
-	const deadline = new Promise<never>((_resolve, reject) => {
-		timer = setTimeout(() => reject(createError()), timeoutMs);
-	});
-	try {
-		return await Promise.race([work, deadline]);
-	} finally {
-		clearTimeout(timer);
-	}
-};
-
 const findRoute = (
 	routes: readonly Route[],
 	transport: HttpTransport,
@@ -148,11 +133,9 @@ const handlePeerRequest = async (
 		const body = await readBody(request, PEER_MAX_BODY_BYTES);
 		return route.handle(body, {from, signal});
 	};
-	const reply = await withDeadline(
-		handle(),
-		PEER_DEADLINE_MS,
-		() => new HekafsError('HEKAFS_TIMEOUT', `${route.path} took longer than ${PEER_DEADLINE_MS / 1000} s`),
-	);
+	const reply = await withTimeout(handle(), PEER_DEADLINE_MS, () => {
+		throw new HekafsError('HEKAFS_TIMEOUT', `${route.path} took longer than ${PEER_DEADLINE_MS / 1000} s`);
+	});
 	sendResponse(response, 200, 'application/json; charset=utf-8', JSON.stringify(reply));
 };
 

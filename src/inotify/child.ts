@@ -1,8 +1,8 @@
 /** Starts, feeds and stops the inotify replay process (replay-process.ts) from hekafsd. */
 import {extname} from 'node:path';
-import {setTimeout as delay} from 'node:timers/promises';
 import {fileURLToPath} from 'node:url';
 import {spawnSandboxed, type SandboxedProcess} from '../subprocess/sandbox.ts';
+import {unrefClock, withTimeout} from '../util/wait.ts';
 import {type ReplayEvent} from './events.ts';
 import {type ReplayReply, type ReplayBatch} from './replay-process.ts';
 
@@ -70,6 +70,6 @@ export class ReplayProcess {
 	 */
 	async stop(): Promise<void> {
 		this.#process.kill();
-		await Promise.race([this.#process.ended, delay(EXIT_TIMEOUT_MS, undefined, {ref: false})]);
+		await withTimeout(this.#process.ended, EXIT_TIMEOUT_MS, () => undefined, unrefClock);
 	}
 }

@@ -22,6 +22,7 @@ import {type JournalFiles, type JournalNode, type JournalOverlay, whenReadable} 
 import {formatVector} from './vector.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {repeat} from '../util/repeat.ts';
+import {unrefClock, withTimeout} from '../util/wait.ts';
 
 /** Deadline for each call. Users never wait this long for the journal, but a hung call must be detected. */
 const TIMEOUT_MS = 10_000;
@@ -152,8 +153,8 @@ export class Journal {
 
 	/** Writes all pending records and archives all queued files. Gives up after 3 s. */
 	async flush(): Promise<void> {
-		const timeout = new Promise<void>(resolve => setTimeout(resolve, FLUSH_TIMEOUT_MS).unref());
-		await Promise.race([this.#writer.flush().then(async () => this.#archiveHistory()), timeout]);
+		const flushed = this.#writer.flush().then(async () => this.#archiveHistory());
+		await withTimeout(flushed, FLUSH_TIMEOUT_MS, () => undefined, unrefClock);
 	}
 
 	/** Stops the loops and flushes. Call this after the overlay has stopped and before the backing is unmounted. */

@@ -3,6 +3,7 @@ import {basename, dirname, extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {checkPatterns} from '../util/globs.ts';
 import {spawnSandboxed, type SandboxedProcess, type SandboxExit} from '../subprocess/sandbox.ts';
+import {withTimeout} from '../util/wait.ts';
 import {parseCommandPatterns, type PluginFile} from './folder.ts';
 import {type TrustedPath, verifyBeforeStart} from './trusted-path.ts';
 import {formatAccessProblem, suffixInTree} from './validator-access.ts';
@@ -182,13 +183,8 @@ export class CommandRunner implements ValidatorRunner {
 	/** Always kills the process group afterwards. @returns undefined on timeout. */
 	async #waitForExit(process: SandboxedProcess, limitMs: number): Promise<SandboxExit | undefined> {
 		this.#process = process;
-		let timer: NodeJS.Timeout | undefined;
-		const timeout = new Promise<undefined>(resolve => {
-			timer = setTimeout(() => resolve(undefined), limitMs);
-		});
 		// The timeout also covers a process in uninterruptible sleep, which SIGKILL does not end.
-		const ended = await Promise.race([process.ended, timeout]);
-		clearTimeout(timer);
+		const ended = await withTimeout(process.ended, limitMs, () => undefined);
 		process.kill();
 		this.#process = undefined;
 		return ended;
@@ -332,12 +328,7 @@ export class ModuleRunner implements ValidatorRunner {
 		timeoutMessage: string,
 	): Promise<RunnerReply | {readonly problem: string}> {
 		if (this.#process !== process) return {problem: 'the process has exited'};
-		return new Promise(resolve => {
-			const timer = setTimeout(() => resolve({problem: timeoutMessage}), limitMs);
-			this.#onReply = reply => {
-				clearTimeout(timer);
-				resolve(reply);
-			};
-		});
+		const reply = new Promise<RunnerReply | {readonly problem: string}>(resolve => (this.#onReply = resolve));
+		return withTimeout(reply, limitMs, () => ({problem: timeoutMessage}));
 	}
 }

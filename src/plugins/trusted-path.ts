@@ -2,6 +2,7 @@
 import {type Stats} from 'node:fs';
 import {lstat, readlink} from 'node:fs/promises';
 import {dirname, isAbsolute, join} from 'node:path';
+import {withTimeout} from '../util/wait.ts';
 
 export interface TrustedPath {
 	/** Absolute, without symbolic links. Execute this path, not the one that was passed in. */
@@ -93,12 +94,8 @@ export const verifyBeforeStart = async (
 	file: string,
 	timeoutMs: number,
 ): Promise<TrustedPath | {readonly problem: string}> =>
-	new Promise(resolve => {
-		const timer = setTimeout(resolve, timeoutMs, {
-			problem: `checking ${file} took longer than ${timeoutMs / 1000} s`,
-		});
-		void resolveTrustedPath(file)
-			.catch((error: unknown) => ({problem: `cannot be read: ${String(error)}`}))
-			.then(resolve)
-			.finally(() => clearTimeout(timer));
-	});
+	withTimeout(
+		resolveTrustedPath(file).catch((error: unknown) => ({problem: `cannot be read: ${String(error)}`})),
+		timeoutMs,
+		() => ({problem: `checking ${file} took longer than ${timeoutMs / 1000} s`}),
+	);

@@ -9,11 +9,11 @@ import {repairPartialCreates, RUNNING_MIN_AGE_MS} from '../gluster/dirty-flags.t
 import {brickLogPath, type GlusterPorts} from '../heal/gluster-ports.ts';
 import {type Controller} from '../heal/controller.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
-import {sleep} from '../heal/ports.ts';
 import {escapePath} from '../journal/log.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
 import {repeat} from '../util/repeat.ts';
+import {sleep} from '../util/wait.ts';
 import {Quarantine, QuarantineStaging} from './quarantine.ts';
 import {GlusterRepair} from './single-bricks.ts';
 import {

@@ -1,6 +1,5 @@
 /** Mounts each brick of a set on its own, to find replicas in split brain, quarantine the losers and repair them. */
 import path from 'node:path';
-import {setTimeout as delay} from 'node:timers/promises';
 import {type Backing, listEntries, openBacking, runInBacking} from '../backing/backing.ts';
 import {getErrorCode, HekafsError} from '../errors.ts';
 import {type ClientMount, mountGeneration} from '../gluster/client-mount.ts';
@@ -17,6 +16,7 @@ import {formatVector, type VersionVector} from '../journal/vector.ts';
 import {ReplicaVersions, type ReplicaMatchMode} from '../journal/versions.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
+import {retry} from '../util/wait.ts';
 import {
 	listInodes,
 	readReplica,
@@ -68,16 +68,11 @@ const getChangelogXattr = (server: NodeUuid): string => `trusted.afr.${clientNam
 
 /** Waits for a newly started client to connect to its brick. */
 const waitUntilConnected = async (backing: Backing): Promise<void> => {
-	const deadline = performance.now() + CONNECT_LIMIT_MS;
-	for (;;) {
-		try {
-			await backing.call('stat', [''], {timeoutMs: CALL_TIMEOUT_MS});
-			return;
-		} catch (error) {
-			if (getErrorCode(error) !== 'HEKAFS_MOUNT_LOST' || performance.now() > deadline) throw error;
-		}
-		await delay(POLL_MS);
-	}
+	await retry(
+		async () => backing.call('stat', [''], {timeoutMs: CALL_TIMEOUT_MS}),
+		error => getErrorCode(error) === 'HEKAFS_MOUNT_LOST',
+		{intervalMs: POLL_MS, timeoutMs: CONNECT_LIMIT_MS},
+	);
 };
 
 const openBrick = async (o: SingleBricksOptions, server: Server): Promise<Brick> => {

@@ -2,6 +2,7 @@
 import createDebug from 'debug';
 import {type Result} from 'execa';
 import {HekafsError} from '../errors.ts';
+import {withTimeout} from '../util/wait.ts';
 
 export interface CommandResult {
 	readonly exitCode: number;
@@ -111,11 +112,7 @@ export const runAsChild: CommandExecutor = async (
 		stripFinalNewline: false,
 		env: {LC_ALL: 'C', PATH: [process.env['PATH'] || DEFAULT_PATH, ...SBIN].join(':')},
 	});
-	let timer: NodeJS.Timeout | undefined;
-	const abandoned = new Promise<undefined>(resolve => {
-		timer = setTimeout(resolve, timeoutMs + ABANDON_AFTER_MS, undefined);
-	});
-	const result = await Promise.race([subprocess, abandoned]).finally(() => clearTimeout(timer));
+	const result = await withTimeout(subprocess, timeoutMs + ABANDON_AFTER_MS, () => undefined);
 	debug(
 		'%s: %s, %d ms',
 		formatCommand(program, args),

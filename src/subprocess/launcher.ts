@@ -7,6 +7,7 @@ import {type ChildProcess, fork} from 'node:child_process';
 import {extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {HekafsError} from '../errors.ts';
+import {unrefClock, withTimeout} from '../util/wait.ts';
 import {ABANDON_AFTER_MS, type CommandResult, type CommandExecutor, commandTimeoutError} from './command.ts';
 import {type SandboxSpawner, type SandboxExit} from './sandbox.ts';
 import {
@@ -121,7 +122,7 @@ export class Launcher implements Disposable {
 		child.ref();
 		if (keepMonitoring) child.disconnect();
 		else this[Symbol.dispose]();
-		await Promise.race([ended, new Promise<void>(resolve => setTimeout(resolve, EXIT_TIMEOUT_MS).unref())]);
+		await withTimeout(ended, EXIT_TIMEOUT_MS, () => undefined, unrefClock);
 	}
 
 	/** Stops the launcher. No subprocess can be started afterwards. */

@@ -9,13 +9,13 @@ import {writeFileSync} from 'node:fs';
 import path from 'node:path';
 import * as z from 'zod';
 import {findBrick} from '../gluster/brick.ts';
-import {sleep} from '../heal/ports.ts';
 import {PEER_PATHS} from '../http/peer-requests.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Keyring} from '../membership/keyring.ts';
 import {errnoName} from '../posix/errno.ts';
 import {readFileOrEmpty} from '../posix/process-status.ts';
 import {listTcpSockets, parseEndpointPort, shutDownSocket, type TcpSocket} from '../posix/tcp-sockets.ts';
+import {sleep} from '../util/wait.ts';
 import {otherMembers, type TrustContext} from './context.ts';
 
 /** How long a member has to claim its connections. This covers a reload of its hekafsd, and stays well below the promised 30 s. */

@@ -3,7 +3,6 @@ import {getErrorCode, HekafsError} from '../errors.ts';
 import {retryWhileBusy} from '../heal/reconfigure/coordinator.ts';
 import {holdsInitialTreeOnly} from '../heal/initialise.ts';
 import {type Controller} from '../heal/controller.ts';
-import {sleep} from '../heal/ports.ts';
 import {archiveBrick, describeArchive} from '../heal/local-brick.ts';
 import {type ControlContext} from '../http/control.ts';
 import {parseJoinReply, PEER_PATHS} from '../http/peer-requests.ts';
@@ -11,6 +10,7 @@ import {FIRST_EPOCH} from '../membership/ids.ts';
 import {NEW_TOKEN_REMEDY, parseToken, type TokenClaims} from '../membership/join-token.ts';
 import {Keyring} from '../membership/keyring.ts';
 import {LEAVE_FILESYSTEM_STEPS} from '../membership/reasons.ts';
+import {sleep} from '../util/wait.ts';
 import {displayName, otherMembers, localNodeName, type TrustContext} from './context.ts';
 
 const REQUEST_TIMEOUT_MS = 40_000;

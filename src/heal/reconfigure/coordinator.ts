@@ -13,6 +13,7 @@ import {type Member} from '../../membership/report.ts';
 import {isSameSet, type Server, type ServerSet, computeSetId} from '../../membership/server-set.ts';
 import {type Verdict} from '../../membership/verdict.ts';
 import {describePendingHeals} from '../../membership/reasons.ts';
+import {sleep} from '../../util/wait.ts';
 import {switchOver} from '../switch-mount.ts';
 import {type ReconcileAction} from '../reconcile.ts';
 import {type ControllerDecision} from '../decide.ts';
@@ -23,7 +24,6 @@ import {executePlan} from './execute.ts';
 import {planRetire, type RetireGoal} from './plan-retire.ts';
 import {planServe} from './plan-serve.ts';
 import {type ClusterObservation, createNodeFormatter, type ChangePlan, type PlanResult} from './plan.ts';
-import {sleep} from '../ports.ts';
 
 export interface StabilityInput {
 	readonly gate: GateState;

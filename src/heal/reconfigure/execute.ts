@@ -6,9 +6,9 @@ import {claimsCluster, type PeerAnswer} from '../../membership/peer-answer.ts';
 import {computeSetId} from '../../membership/server-set.ts';
 import {type ChangeDecision} from '../../membership/vote.ts';
 import {hasErrorCode} from '../../posix/errno.ts';
+import {retry} from '../../util/wait.ts';
 import {type Controller} from '../controller.ts';
 import {type ControllerState} from '../controller-state.ts';
-import {sleep} from '../ports.ts';
 import {archiveBrick} from '../local-brick.ts';
 import {INTERNAL_METADATA} from '../metadata.ts';
 import {describeStep, type NodeFormatter, type ChangePlan} from './plan.ts';
@@ -127,17 +127,12 @@ const RECOVER_POLL_MS = 500;
 const recoverWithRetries = async (
 	node: ControllerState,
 	change: SetChange,
-): Promise<ChangeDecision | 'moved'> => {
-	const deadline = node.ports.now() + RECOVER_LIMIT_MS;
-	for (;;) {
-		try {
-			return await recoverChange(node, change);
-		} catch (error) {
-			if (node.ports.now() > deadline) throw error;
-			await sleep(node.ports, RECOVER_POLL_MS);
-		}
-	}
-};
+): Promise<ChangeDecision | 'moved'> =>
+	retry(
+		async () => recoverChange(node, change),
+		() => true,
+		{intervalMs: RECOVER_POLL_MS, timeoutMs: RECOVER_LIMIT_MS, clock: node.ports},
+	);
 
 /**
  * Explains a mount that was disconnected before this change reached the servers. Usually another node's change came

@@ -13,6 +13,7 @@ import {
 	type VoteRequest,
 } from '../../membership/vote.ts';
 import {describePendingHeals, describeSplitBrain} from '../../membership/reasons.ts';
+import {pollUntil, sleep, withTimeout} from '../../util/wait.ts';
 import {
 	persistState,
 	toRetiredState,
@@ -23,7 +24,7 @@ import {
 import {requireLocksReclaimed} from '../readiness.ts';
 import {type ControllerState} from '../controller-state.ts';
 import {PENDING_HEALS_REMEDY, SPLIT_BRAIN_REMEDY, type ChangeStep} from './plan.ts';
-import {type GenerationMount, type HealSummary, sleep} from '../ports.ts';
+import {type GenerationMount, type HealSummary} from '../ports.ts';
 import {
 	archiveBrick,
 	fenceBrick,
@@ -258,7 +259,7 @@ const waitForNotifications = async (
 	{node}: ChangeContext,
 	requests: ReadonlyArray<Promise<unknown>>,
 ): Promise<void> => {
-	await Promise.race([Promise.allSettled(requests), sleep(node.ports, NOTIFY_LIMIT_MS)]);
+	await withTimeout(Promise.allSettled(requests), NOTIFY_LIMIT_MS, () => undefined, node.ports);
 };
 
 /** Each server records the change and stops its brick. After the last of them, no client of the old set has a quorum (P1). */
@@ -453,15 +454,14 @@ const mountMaintenance: Executor<'mountMaintenance'> = async (context, step) => 
 	const {node, to} = context;
 	const mount = await node.ports.mounts.mount(to);
 	context.maintenance = mount;
-	const deadline = node.ports.now() + CONNECT_LIMIT_MS;
-	while (!isConnectedEnough(to, await mount.up().catch(() => new Set<NodeUuid>()), step.need)) {
-		if (node.ports.now() > deadline)
-			throw new HekafsError(
-				'HEKAFS_MOUNT_FAILED',
-				`${step.need === 'all' ? 'not all' : 'too few'} servers of epoch ${to.epoch} can be reached through the new mount`,
-			);
-		await sleep(node.ports, CONNECT_POLL_MS);
-	}
+	const isConnected = async (): Promise<boolean> =>
+		isConnectedEnough(to, await mount.up().catch(() => new Set<NodeUuid>()), step.need);
+	const schedule = {intervalMs: CONNECT_POLL_MS, timeoutMs: CONNECT_LIMIT_MS, clock: node.ports};
+	if (!(await pollUntil(isConnected, schedule)))
+		throw new HekafsError(
+			'HEKAFS_MOUNT_FAILED',
+			`${step.need === 'all' ? 'not all' : 'too few'} servers of epoch ${to.epoch} can be reached through the new mount`,
+		);
 	if (context.from === undefined) {
 		await mount.store.mkdir(INTERNAL_METADATA.directory, 0o700);
 		return;

@@ -7,6 +7,7 @@ import {Worker} from 'node:worker_threads';
 import {HekafsError} from '../../errors.ts';
 import {errnoName} from '../../posix/errno.ts';
 import {type MountedRoot} from '../../posix/mount.ts';
+import {unrefClock, withTimeout} from '../../util/wait.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {
 	REQUEST_COUNTERS,
@@ -174,7 +175,7 @@ export class GenerationRoot {
 		const ended = new Promise<void>(resolve => this.#worker.once('exit', () => resolve()));
 		if (this.#worker.threadId === -1) return;
 		this.#signal(ENDED);
-		await Promise.race([ended, new Promise<void>(resolve => setTimeout(resolve, timeoutMs).unref())]);
+		await withTimeout(ended, timeoutMs, () => undefined, unrefClock);
 	}
 
 	#signal(state: number): void {

@@ -1,0 +1,97 @@
+/** Timeouts, polling and retries, on the real clock or on an injected one. */
+
+export interface Clock {
+	/** Milliseconds, monotonic. */
+	readonly now: () => number;
+	/**
+	 * Calls `action` once after `ms` milliseconds.
+	 * @returns A function that cancels the timer.
+	 */
+	readonly after: (ms: number, action: () => void) => () => void;
+}
+
+const createClock = (keepsAlive: boolean): Clock => ({
+	now: () => performance.now(),
+	after: (ms, action) => {
+		const timer = setTimeout(action, ms);
+		if (!keepsAlive) timer.unref();
+		return () => clearTimeout(timer);
+	},
+});
+
+/** The default clock. Its timers keep the process alive. */
+export const realClock = createClock(true);
+/** Like `realClock`, but its timers do not keep the process alive. */
+export const unrefClock = createClock(false);
+
+/** Resolves after `ms` milliseconds on the given clock. */
+export const sleep = async (clock: Clock, ms: number): Promise<void> =>
+	new Promise(resolve => {
+		clock.after(ms, resolve);
+	});
+
+/**
+ * Waits for `work` for at most `ms` milliseconds, and always clears the timer. After a timeout, `work` is not
+ * cancelled, and its result or error is ignored.
+ * @returns The result of `work`, or that of `onTimeout`.
+ * @throws The error of `work` or of `onTimeout`.
+ */
+export const withTimeout = async <T, F>(
+	work: PromiseLike<T>,
+	ms: number,
+	onTimeout: () => F,
+	clock = realClock,
+): Promise<T | F> => {
+	let cancel = (): void => undefined;
+	const expired = new Promise<void>(resolve => (cancel = clock.after(ms, resolve)));
+	try {
+		return await Promise.race([work, expired.then(onTimeout)]);
+	} finally {
+		cancel();
+	}
+};
+
+interface PollSchedule {
+	/** The delay between the end of one attempt and the start of the next. */
+	readonly intervalMs: number;
+	/** The first attempt that ends after this time is the last. An attempt is never interrupted. */
+	readonly timeoutMs: number;
+	readonly clock?: Clock;
+}
+
+/**
+ * Calls `check` at once, then repeatedly until it returns a truthy value.
+ * @returns The last result of `check`, which is falsy after a timeout.
+ * @throws The first error of `check`.
+ */
+export const pollUntil = async <T>(
+	check: () => T | Promise<T>,
+	{intervalMs, timeoutMs, clock = realClock}: PollSchedule,
+): Promise<T> => {
+	const deadlineMs = clock.now() + timeoutMs;
+	for (;;) {
+		const result = await check();
+		if (result || clock.now() >= deadlineMs) return result;
+		await sleep(clock, intervalMs);
+	}
+};
+
+/**
+ * Calls `attempt` at once, then repeatedly until it succeeds.
+ * @throws The first error for which `isRetryable` is false, or the last error after a timeout.
+ */
+export const retry = async <T>(
+	attempt: () => Promise<T>,
+	isRetryable: (error: unknown) => boolean,
+	{intervalMs, timeoutMs, clock = realClock}: PollSchedule,
+): Promise<T> => {
+	const deadlineMs = clock.now() + timeoutMs;
+	for (;;) {
+		try {
+			return await attempt();
+		} catch (error) {
+			if (!isRetryable(error) || clock.now() >= deadlineMs) throw error;
+		}
+		await sleep(clock, intervalMs);
+	}
+};
