@@ -237,7 +237,7 @@ const buildComponents = (
 		filesystemId: () => node.state?.filesystemId,
 		servers: (): readonly Server[] => node.state?.set.servers ?? [],
 		steady: () => loop.isSteady,
-		scaleInterval: everyMs => node.scaleInterval(everyMs, 'the cluster'),
+		scaleInterval: intervalMs => node.scaleInterval(intervalMs, 'the cluster'),
 		changing: () =>
 			node.changing && node.acting === undefined ? (node.lastCoordinator ?? 'unknown') : undefined,
 	});

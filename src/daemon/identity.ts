@@ -13,13 +13,13 @@ import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {hasServer} from '../membership/server-set.ts';
 import {run} from '../subprocess/command.ts';
-import {repeat} from '../util/repeat.ts';
+import {repeat, type RepeatSchedule} from '../util/repeat.ts';
 import {type DaemonConfig} from '../settings/config.ts';
 
 /** Makes glusterd generate its UUID, if it has none yet. */
 const UUID_ARGUMENTS = ['--mode=script', 'system::', 'uuid', 'get'];
 const UUID_TIMEOUT_MS = 5000;
-const POLL_SCHEDULE = {everyMs: 3000};
+const POLL_SCHEDULE: RepeatSchedule = {intervalMs: 3000};
 
 type IdentitySources = Pick<DaemonConfig, 'backend' | 'glusterdDir'>;
 

@@ -38,7 +38,7 @@ export interface DiscoveryLoopOptions {
 	/** Whether this node is in a steady state: no known problem and no change of the server set. */
 	readonly steady: () => boolean;
 	/** Scales the steady-state polling interval of an active node for this node, which may be idle. */
-	readonly scaleInterval: (everyMs: number) => number;
+	readonly scaleInterval: (intervalMs: number) => number;
 	/**
 	 * The coordinator of the current change of the server set; `unknown` if not identified; undefined without a change.
 	 */

@@ -153,12 +153,12 @@ export class ControllerState {
 
 	/**
 	 * Scales the interval of background work, which runs less often on a node without users.
-	 * @param everyMs The interval on a node that is in use.
+	 * @param intervalMs The interval on a node that is in use.
 	 * @param beneficiary A config server never slows work for `the cluster`, and slows nothing while it is unhealthy.
 	 */
-	scaleInterval(everyMs: number, beneficiary: Beneficiary = 'own users'): number {
+	scaleInterval(intervalMs: number, beneficiary: Beneficiary = 'own users'): number {
 		const maySlow = this.state?.brick == null || (beneficiary === 'own users' && this.#isHealthy);
-		return maySlow && this.#hasNoUsers ? everyMs * IDLE_FACTOR : everyMs;
+		return maySlow && this.#hasNoUsers ? intervalMs * IDLE_FACTOR : intervalMs;
 	}
 
 	/**
@@ -166,14 +166,14 @@ export class ControllerState {
 	 * would. This extra scaling is off while a server is down, because a node must then learn of new names quickly
 	 * (ADR-0062).
 	 */
-	scaleProbeInterval(everyMs: number): number {
+	scaleProbeInterval(intervalMs: number): number {
 		const factor = this.isIdle && this.#isHealthy ? Math.ceil(this.clusterSize / IDLE_NODES) : 1;
-		return this.scaleInterval(everyMs) * factor;
+		return this.scaleInterval(intervalMs) * factor;
 	}
 
 	/** Applies `scaleInterval` to a schedule for `repeat`. */
-	scaleSchedule(pace: RepeatSchedule, beneficiary?: Beneficiary): () => RepeatSchedule {
-		return () => ({...pace, everyMs: this.scaleInterval(pace.everyMs, beneficiary)});
+	scaleSchedule(schedule: RepeatSchedule, beneficiary?: Beneficiary): () => RepeatSchedule {
+		return () => ({...schedule, intervalMs: this.scaleInterval(schedule.intervalMs, beneficiary)});
 	}
 
 	/** Milliseconds for which probes of the current mount have timed out; 0 if the last one did not. */

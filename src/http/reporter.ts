@@ -10,7 +10,7 @@ import {renderSentinels} from '../membership/report-text.ts';
 import {type Member, type StatusReport} from '../membership/report.ts';
 import {hasServer} from '../membership/server-set.ts';
 import {type Overlay} from '../overlay/overlay.ts';
-import {repeat} from '../util/repeat.ts';
+import {repeat, type RepeatSchedule} from '../util/repeat.ts';
 import {VERSION} from '../version.ts';
 import {
 	Metrics,
@@ -93,9 +93,9 @@ export const buildStatusReport = ({
 };
 
 /** Refresh interval of `.hekafs/metrics`, which costs more than all other sentinel files together. */
-const METRICS_INTERVAL = {everyMs: 10_000};
+const METRICS_SCHEDULE: RepeatSchedule = {intervalMs: 10_000};
 /** Refresh interval of the other sentinel files while the decision does not change. */
-const SENTINEL_INTERVAL = {everyMs: 2000};
+const SENTINEL_SCHEDULE: RepeatSchedule = {intervalMs: 2000};
 const NO_REQUESTS: OverlayRequestStats = {
 	workers: 0,
 	inFlight: 0,
@@ -166,8 +166,8 @@ export class Reporter {
 		};
 		const {node} = this.#source;
 		this.#stopTimers = [
-			repeat(node.scaleSchedule(METRICS_INTERVAL), refreshMetrics),
-			repeat(node.scaleSchedule(SENTINEL_INTERVAL), () => this.publish()),
+			repeat(node.scaleSchedule(METRICS_SCHEDULE), refreshMetrics),
+			repeat(node.scaleSchedule(SENTINEL_SCHEDULE), () => this.publish()),
 		];
 		void refreshMetrics().then(() => this.publish());
 	}

@@ -5,7 +5,7 @@
 import {findMount} from '../gluster/mount-point.ts';
 import {type JournalRecord} from '../journal/format.ts';
 import {isRetryable, type JournalFiles} from '../journal/ports.ts';
-import {repeat, computeInterval} from '../util/repeat.ts';
+import {computeInterval, repeat, type RepeatSchedule} from '../util/repeat.ts';
 import {
 	type ReplayEvent,
 	recordToEvents,
@@ -81,12 +81,12 @@ export const inferMissedEvents = async (
  * How often other nodes' journals are polled while there are watchers. A storm of changes takes at most a quarter of
  * the time.
  */
-const WATCHED_SCHEDULE = {everyMs: 100, share: 4, restMaxMs: 1000};
-const UNWATCHED_SCHEDULE = {...WATCHED_SCHEDULE, everyMs: 1000};
+const WATCHED_SCHEDULE: RepeatSchedule = {intervalMs: 100, maxDutyCycle: 1 / 4, maxIntervalMs: 1000};
+const UNWATCHED_SCHEDULE: RepeatSchedule = {...WATCHED_SCHEDULE, intervalMs: 1000};
 /** How often /proc is scanned for watchers. A scan is expensive, since it visits every open file on the machine. */
-const SCAN_SCHEDULE = {everyMs: 750, share: 100, restMaxMs: 10_000};
+const SCAN_SCHEDULE: RepeatSchedule = {intervalMs: 750, maxDutyCycle: 1 / 100, maxIntervalMs: 10_000};
 /** The scan schedule while pending events may concern a watcher that was added since the last scan. */
-const FAST_SCAN_SCHEDULE = {everyMs: 100, share: 20, restMaxMs: 5000};
+const FAST_SCAN_SCHEDULE: RepeatSchedule = {intervalMs: 100, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
 /** How long events inside a new directory are buffered, so that a recursive watcher can add its watch. */
 const NEW_DIRECTORY_MS = 1000;
 /**

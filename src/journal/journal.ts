@@ -21,7 +21,7 @@ import {filterLines, matchesQuery, toLogLines, type LogLine, type LogQuery, merg
 import {type JournalFiles, type JournalNode, type JournalOverlay, whenReadable} from './ports.ts';
 import {formatVector} from './vector.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {repeat} from '../util/repeat.ts';
+import {repeat, type RepeatSchedule} from '../util/repeat.ts';
 import {unrefClock, withTimeout} from '../util/wait.ts';
 
 /** Deadline for each call. Users never wait this long for the journal, but a hung call must be detected. */
@@ -35,14 +35,14 @@ export const bindJournalFiles = (backing: Backing): JournalFiles =>
  * How often records are written. On busy servers, all journal work is limited to a sixth of the time in favour of
  * users.
  */
-const WRITE_SCHEDULE = {everyMs: 100, share: 12, restMaxMs: 1000};
+const WRITE_SCHEDULE: RepeatSchedule = {intervalMs: 100, maxDutyCycle: 1 / 12, maxIntervalMs: 1000};
 /** How often the journals of other nodes are polled. */
-const FOLLOW_SCHEDULE = {everyMs: 1000, share: 20, restMaxMs: 5000};
+const FOLLOW_SCHEDULE: RepeatSchedule = {intervalMs: 1000, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
 /**
  * How often, and for how long, changed files are archived. Not throttled on busy servers, because content that is
  * overwritten before it is read is lost to the history.
  */
-const ARCHIVE_SCHEDULE = {everyMs: 1000};
+const ARCHIVE_SCHEDULE: RepeatSchedule = {intervalMs: 1000};
 const ARCHIVE_BUDGET_MS = 100;
 /** How long shutdown waits for the last records. */
 const FLUSH_TIMEOUT_MS = 3000;
@@ -142,7 +142,7 @@ export class Journal {
 				() => (this.#writer.waiting > 0 ? undefined : records?.untilPushed()),
 			),
 			repeat(
-				() => ({...FOLLOW_SCHEDULE, everyMs: node.scaleProbeInterval(FOLLOW_SCHEDULE.everyMs)}),
+				() => ({...FOLLOW_SCHEDULE, intervalMs: node.scaleProbeInterval(FOLLOW_SCHEDULE.intervalMs)}),
 				async () => this.#follow(),
 			),
 			repeat(node.scaleSchedule(ARCHIVE_SCHEDULE), async () =>

@@ -12,8 +12,8 @@ export interface JournalNode {
 	readonly ports: {readonly gate: Gate; readonly log: (text: string) => void};
 	readonly current: {readonly generation: number; backingFor(user: 'journal'): Backing} | undefined;
 	readonly switching: {readonly isDeferred: boolean};
-	scaleProbeInterval(everyMs: number): number;
-	scaleSchedule(pace: RepeatSchedule): () => RepeatSchedule;
+	scaleProbeInterval(intervalMs: number): number;
+	scaleSchedule(schedule: RepeatSchedule): () => RepeatSchedule;
 }
 
 /** Described in src/overlay/tables/: the ring of records that requests leave. */

@@ -37,7 +37,7 @@ interface ClusterNode {
 	readonly state: NodeState | undefined;
 	readonly current:
 		(MountedRoot & {readonly generation: number; readonly set?: ServerSet | undefined}) | undefined;
-	scaleInterval(everyMs: number): number;
+	scaleInterval(intervalMs: number): number;
 }
 
 export type MirrorOptions = Pick<

@@ -14,7 +14,7 @@ import {type PluginsReport} from '../membership/report.ts';
 import {type ValidationRequest, type Validation} from '../overlay/validation/validator-client.ts';
 import {type Overlay} from '../overlay/overlay.ts';
 import {readFileOrEmpty} from '../posix/process-status.ts';
-import {repeat, computeInterval} from '../util/repeat.ts';
+import {computeInterval, repeat, type RepeatSchedule} from '../util/repeat.ts';
 import {scanStamps} from './hook-schedule.ts';
 import {HookStateStore, Hooks, HOOKS_FOLDER} from './hooks.ts';
 import {recordRejectedWrite, type RejectedWrite} from './rejection-record.ts';
@@ -27,9 +27,9 @@ import {
 } from './validators.ts';
 
 /** Interval of the hook loop. Scans that the journal triggers take at most a twentieth of the time. */
-const HOOK_LOOP_INTERVAL = {everyMs: 100, share: 20, restMaxMs: 5000};
+const HOOK_LOOP_SCHEDULE: RepeatSchedule = {intervalMs: 100, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
 /** Interval of the periodic scan, which finds changes that are in no journal. */
-const TREE_SCAN_INTERVAL = {everyMs: 2000, share: 50, restMaxMs: 30_000};
+const TREE_SCAN_SCHEDULE: RepeatSchedule = {intervalMs: 2000, maxDutyCycle: 1 / 50, maxIntervalMs: 30_000};
 /** Deadline for listing one directory, or one part of a large directory. */
 const LIST_TIMEOUT_MS = 10_000;
 
@@ -102,7 +102,7 @@ class DaemonHooks {
 		this.#matches = compileGlobs(this.#hooks.patterns);
 		this.#needsScan = true;
 		if (this.all.length === 0) this.#stopLoop();
-		else this.#stopTimer ??= repeat(HOOK_LOOP_INTERVAL, async () => this.#tick());
+		else this.#stopTimer ??= repeat(HOOK_LOOP_SCHEDULE, async () => this.#tick());
 		return true;
 	}
 
@@ -173,12 +173,12 @@ class DaemonHooks {
 			this.#needsScan = true;
 		}
 		const endMs = performance.now();
-		this.#nextScanMs = endMs + computeInterval(TREE_SCAN_INTERVAL, endMs - nowMs);
+		this.#nextScanMs = endMs + computeInterval(TREE_SCAN_SCHEDULE, endMs - nowMs);
 	}
 }
 
 /** Polling interval of the plugin folder on a node that is not idle. */
-const FOLDER_POLL_INTERVAL = {everyMs: 1000, share: 20, restMaxMs: 5000};
+const FOLDER_POLL_SCHEDULE: RepeatSchedule = {intervalMs: 1000, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
 
 interface PluginsOptions extends DaemonHooksOptions {
 	readonly validatorTimeoutMs: number;
@@ -248,7 +248,7 @@ export class Plugins implements Validation {
 		this.#publishPatterns();
 		// `load` has already scanned the validators.
 		void this.#hooks.reload();
-		this.#stopTimer = repeat(this.#options.node.scaleSchedule(FOLDER_POLL_INTERVAL), async () =>
+		this.#stopTimer = repeat(this.#options.node.scaleSchedule(FOLDER_POLL_SCHEDULE), async () =>
 			this.#reload(),
 		);
 	}

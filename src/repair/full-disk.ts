@@ -6,11 +6,11 @@
 import {statfsSync} from 'node:fs';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {reasonFor} from '../membership/reasons.ts';
-import {repeat} from '../util/repeat.ts';
+import {repeat, type RepeatSchedule} from '../util/repeat.ts';
 
-const SCHEDULE = {everyMs: 200, share: 5, restMaxMs: 2000};
+const SCHEDULE: RepeatSchedule = {intervalMs: 200, maxDutyCycle: 1 / 5, maxIntervalMs: 2000};
 /** Used while so much space is free that the disk can hardly fill up within a second. */
-const SLOW_SCHEDULE = {...SCHEDULE, everyMs: 1000};
+const SLOW_SCHEDULE: RepeatSchedule = {...SCHEDULE, intervalMs: 1000};
 const AMPLE_BYTES = 4 * 2 ** 30;
 /** The brick is stopped below this. GlusterFS needs space for its own directories, and writes need more. */
 const FULL_BYTES = 1 << 20;

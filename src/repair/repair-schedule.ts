@@ -12,7 +12,7 @@ import {type ControllerState} from '../heal/controller-state.ts';
 import {escapePath} from '../journal/log.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
-import {repeat} from '../util/repeat.ts';
+import {repeat, type RepeatSchedule} from '../util/repeat.ts';
 import {sleep} from '../util/wait.ts';
 import {Quarantine, QuarantineStaging} from './quarantine.ts';
 import {GlusterRepair} from './single-bricks.ts';
@@ -67,7 +67,7 @@ export class StalledHeals {
 }
 
 /** A tick only evaluates known state; a repair takes a second or two. */
-const SCHEDULE = {everyMs: 1000, share: 3, restMaxMs: 10_000};
+const SCHEDULE: RepeatSchedule = {intervalMs: 1000, maxDutyCycle: 1 / 3, maxIntervalMs: 10_000};
 /** How long a symptom must persist, since a heal in progress briefly shows the same. */
 const CONFIRM_MS = 1000;
 /** Extra delay for each further server, so that it repairs only if the previous one cannot. */

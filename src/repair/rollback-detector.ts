@@ -27,10 +27,10 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {hasServer} from '../membership/server-set.ts';
-import {repeat} from '../util/repeat.ts';
+import {repeat, type RepeatSchedule} from '../util/repeat.ts';
 
 /** A rollback by less than this interval may go unnoticed. */
-const SCHEDULE = {everyMs: 10_000, share: 20, restMaxMs: 60_000};
+const SCHEDULE: RepeatSchedule = {intervalMs: 10_000, maxDutyCycle: 1 / 20, maxIntervalMs: 60_000};
 /** Minimum interval between writes of the recorded stamps to disk. */
 const PERSIST_EVERY_MS = 60_000;
 const INITIAL_BACKOFF_MS = 60_000;
@@ -197,13 +197,13 @@ export class RollbackDetector {
 		}
 	}
 
-	/** Persists the recorded stamps, unless that was done less than `everyMs` ago. */
-	#persist(everyMs: number): void {
+	/** Persists the recorded stamps, unless that was done less than `intervalMs` ago. */
+	#persist(intervalMs: number): void {
 		const {node, store} = this.#options;
 		const {state} = node;
 		const nowMs = node.ports.now();
 		if (state?.brick == null || state.filesystemId !== this.#filesystemId) return;
-		if (nowMs - this.#persistedAtMs < everyMs) return;
+		if (nowMs - this.#persistedAtMs < intervalMs) return;
 		this.#persistedAtMs = nowMs;
 		store.writeRollbackStamps({filesystemId: state.filesystemId, servers: [...this.#stamps.values()]});
 	}

@@ -6,10 +6,10 @@ import {describeError} from '../errors.ts';
 import {type DirtyFlags} from '../gluster/dirty-flags.ts';
 import {isFullyConnected} from '../heal/probe.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
-import {repeat} from '../util/repeat.ts';
+import {repeat, type RepeatSchedule} from '../util/repeat.ts';
 
 /** Each check reads one directory of the brick. */
-const SCHEDULE = {everyMs: 1000, share: 10, restMaxMs: 10_000};
+const SCHEDULE: RepeatSchedule = {intervalMs: 1000, maxDutyCycle: 1 / 10, maxIntervalMs: 10_000};
 /** Longer than a transaction normally takes. Clearing the flag of one that is still running is harmless. */
 const STALE_MS = 3000;
 /** While all servers are up, GlusterFS clears most flags itself within a few seconds. */

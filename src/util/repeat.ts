@@ -5,13 +5,14 @@
 
 export interface RepeatSchedule {
 	/** The minimum interval between runs, and the delay before the first. */
-	readonly everyMs: number;
+	readonly intervalMs: number;
 	/**
-	 * Limits the work to 1/`share` of the time, by lengthening the interval after a slow run. Default: a fixed interval.
+	 * The largest fraction of the time that the task may take, above 0 and at most 1. The interval after a slow run is
+	 * lengthened accordingly. Default: 1, a fixed interval.
 	 */
-	readonly share?: number;
-	/** The maximum interval; required with `share`. */
-	readonly restMaxMs?: number;
+	readonly maxDutyCycle?: number;
+	/** The maximum interval; required with `maxDutyCycle`. */
+	readonly maxIntervalMs?: number;
 }
 
 /** Timers fire at multiples of this. */
@@ -86,15 +87,15 @@ export const setCoalescedTimeout = (ms: number, action: () => void): (() => void
 
 /** Returns the interval, in milliseconds, that follows a run of the given duration. */
 export const computeInterval = (
-	{everyMs, share = 1, restMaxMs = everyMs}: RepeatSchedule,
+	{intervalMs, maxDutyCycle = 1, maxIntervalMs = intervalMs}: RepeatSchedule,
 	durationMs: number,
-): number => Math.max(everyMs, Math.min(restMaxMs, durationMs * (share - 1)));
+): number => Math.max(intervalMs, Math.min(maxIntervalMs, durationMs * (1 / maxDutyCycle - 1)));
 
 /**
  * Runs a task repeatedly, never concurrently, until it is stopped.
  * @param schedule If it is a function, it is evaluated after each run.
  * @param task Must not reject.
- * @param waitForWork Resolves when there is work; by default there always is. The task runs `everyMs` later, or at the
+ * @param waitForWork Resolves when there is work; by default there always is. The task runs `intervalMs` later, or at the
  *   end of the interval after the previous run if that is later.
  * @returns A function that stops the repetition without waiting for a run in progress.
  */
@@ -112,7 +113,7 @@ export const repeat = (
 		const current = typeof schedule === 'function' ? schedule() : schedule;
 		const elapsedMs = performance.now() - sinceMs;
 		cancel = setCoalescedTimeout(
-			Math.max(current.everyMs, computeInterval(current, durationMs) - elapsedMs),
+			Math.max(current.intervalMs, computeInterval(current, durationMs) - elapsedMs),
 			() => void run(),
 		);
 	};

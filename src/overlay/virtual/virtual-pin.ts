@@ -7,11 +7,11 @@ import {findConnectionNumber} from '../../fuse/device.ts';
 import {close, O} from '../../posix/files.ts';
 import {AT_FDCWD, cstring} from '../../posix/libc.ts';
 import * as pooled from '../../posix/pooled.ts';
-import {repeat} from '../../util/repeat.ts';
+import {repeat, type RepeatSchedule} from '../../util/repeat.ts';
 import {VIRTUAL_DIRECTORY_NAME} from './sentinels.ts';
 
 /** How often to check that the overlay is still mounted. */
-const MOUNT_CHECK = {everyMs: 3000};
+const MOUNT_CHECK: RepeatSchedule = {intervalMs: 3000};
 
 /** Holds the descriptor until `release` is called or the overlay is unmounted. */
 export class VirtualPin {

@@ -3,7 +3,7 @@ import test from 'ava';
 import {setTimeout as delay} from 'node:timers/promises';
 import {setCoalescedTimeout, alignDeadline, repeat, computeInterval} from '../../../src/util/repeat.ts';
 
-const SCHEDULE = {everyMs: 100, share: 10, restMaxMs: 1000};
+const SCHEDULE = {intervalMs: 100, maxDutyCycle: 1 / 10, maxIntervalMs: 1000};
 
 test('lengthens the interval after a slow run, within the minimum and maximum', t => {
 	t.is(computeInterval(SCHEDULE, 0), 100);
@@ -17,7 +17,7 @@ test('runs sequentially until stopped', async t => {
 	let running = 0;
 	let done = (): void => undefined;
 	const third = new Promise<void>(resolve => (done = resolve));
-	const stop = repeat({everyMs: 1, share: 2, restMaxMs: 2}, async () => {
+	const stop = repeat({intervalMs: 1, maxDutyCycle: 1 / 2, maxIntervalMs: 2}, async () => {
 		t.is(++running, 1, 'concurrent runs');
 		await delay(5);
 		running--;
@@ -78,7 +78,7 @@ test('runs only when there is work, and evaluates the schedule for each run', as
 	const stop = repeat(
 		() => {
 			scheduledAfter.push(runs);
-			return {everyMs: 1, share: 1, restMaxMs: 1};
+			return {intervalMs: 1, maxDutyCycle: 1, maxIntervalMs: 1};
 		},
 		() => {
 			runs++;
@@ -105,7 +105,7 @@ test('counts the time spent waiting for work towards the interval', async t => {
 	const runTimesMs: number[] = [];
 	let wake = (): void => undefined;
 	const stop = repeat(
-		{everyMs: 1, share: 11, restMaxMs: 1000},
+		{intervalMs: 1, maxDutyCycle: 1 / 11, maxIntervalMs: 1000},
 		async () => {
 			runTimesMs.push(performance.now());
 			await delay(LONG_MS);
