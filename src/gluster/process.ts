@@ -2,7 +2,6 @@
 import {readdir, readFile, readlink, rm, stat} from 'node:fs/promises';
 import {basename, dirname, normalize} from 'node:path';
 import {HekafsError} from '../errors.ts';
-import {hasErrorCode} from '../posix/errno.ts';
 import {readFileOrEmpty, readStartTicks} from '../posix/process-status.ts';
 import {pollUntil} from '../util/wait.ts';
 
@@ -123,7 +122,7 @@ const sendSignal = (target: VerifiedProcess, signal: NodeJS.Signals): void => {
 	try {
 		process.kill(target.pid, signal);
 	} catch (error) {
-		if (!hasErrorCode(error, 'ESRCH')) throw error;
+		if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error;
 	}
 };
 

@@ -4,7 +4,6 @@ import path from 'node:path';
 import {StringDecoder} from 'node:string_decoder';
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
-import {hasErrorCode} from '../posix/errno.ts';
 import {type HttpResponse, sendHttpRequest} from '../util/http-exchange.ts';
 import {readFileOrEmpty, readStartTicks} from '../posix/process-status.ts';
 import {parseErrorBody, sanitizeText} from './responses.ts';
@@ -102,6 +101,9 @@ export interface ControlClientOptions {
 	readonly idleTimeoutMs?: number;
 }
 
+const systemErrorCode = (error: unknown): unknown =>
+	error instanceof Error && 'code' in error ? error.code : undefined;
+
 /** Longer than hekafsd takes to start on a busy machine. */
 const RELOAD_TIMEOUT_MS = 30_000;
 const RELOAD_POLL_MS = 50;
@@ -125,7 +127,7 @@ const retryDuringReload = async <T>(
 		try {
 			return await request();
 		} catch (error) {
-			if (!hasErrorCode(error, ...retryableCodes) || !isReloading(socketPath)) throw error;
+			if (!retryableCodes.includes(String(systemErrorCode(error))) || !isReloading(socketPath)) throw error;
 			await delay(RELOAD_POLL_MS, undefined, signal && {signal});
 		}
 	}
@@ -135,27 +137,33 @@ const CONNECT_ERRORS = ['ENOENT', 'ECONNREFUSED'];
 const CONNECTION_ERRORS = [...CONNECT_ERRORS, 'ECONNRESET', 'EPIPE'];
 
 const connectError = (error: unknown, socketPath: string): HekafsError => {
-	if (hasErrorCode(error, 'ENOENT', 'ECONNREFUSED', 'ENOTDIR'))
-		return new HekafsError(
-			'HEKAFS_NOT_RUNNING',
-			`hekafsd is not running on this node (no socket at ${socketPath})`,
-			{
-				remedy:
-					'Start it with `systemctl start hekafsd`, or with `hekafsd --daemonize` if there is no unit. If it uses another run directory, run `hfs_config --run DIR ...`.',
-			},
-		);
-	if (hasErrorCode(error, 'EACCES', 'EPERM'))
-		return new HekafsError('HEKAFS_NOT_ROOT', `no permission to use ${socketPath}`, {
-			remedy: 'Run hfs_config as root.',
-		});
-	return new HekafsError(
-		'HEKAFS_NOT_RUNNING',
-		`hekafsd at ${socketPath} closed the connection unexpectedly`,
-		{
-			cause: error,
-			remedy: 'Check the log of hekafsd. Once it runs again, run `hfs_config status`.',
-		},
-	);
+	switch (systemErrorCode(error)) {
+		case 'ENOENT':
+		case 'ECONNREFUSED':
+		case 'ENOTDIR':
+			return new HekafsError(
+				'HEKAFS_NOT_RUNNING',
+				`hekafsd is not running on this node (no socket at ${socketPath})`,
+				{
+					remedy:
+						'Start it with `systemctl start hekafsd`, or with `hekafsd --daemonize` if there is no unit. If it uses another run directory, run `hfs_config --run DIR ...`.',
+				},
+			);
+		case 'EACCES':
+		case 'EPERM':
+			return new HekafsError('HEKAFS_NOT_ROOT', `no permission to use ${socketPath}`, {
+				remedy: 'Run hfs_config as root.',
+			});
+		default:
+			return new HekafsError(
+				'HEKAFS_NOT_RUNNING',
+				`hekafsd at ${socketPath} closed the connection unexpectedly`,
+				{
+					cause: error,
+					remedy: 'Check the log of hekafsd. Once it runs again, run `hfs_config status`.',
+				},
+			);
+	}
 };
 
 /** The socket of a killed hekafsd still accepts connections while the state holder is alive (ADR-0081). */

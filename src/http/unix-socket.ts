@@ -4,7 +4,6 @@ import {lstat, mkdir, mkdtemp, chmod, rename, rm, rmdir, unlink} from 'node:fs/p
 import {connect, type Server} from 'node:net';
 import {dirname, join} from 'node:path';
 import {HekafsError} from '../errors.ts';
-import {hasErrorCode} from '../posix/errno.ts';
 
 /** sockaddr_un.sun_path has 108 bytes with its NUL (unix(7)). */
 export const MAX_SOCKET_PATH_BYTES = 107;
@@ -20,7 +19,9 @@ const isAlive = async (path: string): Promise<boolean> =>
 		};
 		socket.setTimeout(PROBE_TIMEOUT_MS, () => end(true));
 		socket.once('connect', () => end(true));
-		socket.once('error', error => end(!hasErrorCode(error, 'ENOENT', 'ECONNREFUSED')));
+		socket.once('error', error =>
+			end(!('code' in error && (error.code === 'ENOENT' || error.code === 'ECONNREFUSED'))),
+		);
 	});
 
 const assertReplaceable = async (path: string): Promise<void> => {

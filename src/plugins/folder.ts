@@ -6,7 +6,6 @@ import {createHash} from 'node:crypto';
 import {constants, createReadStream} from 'node:fs';
 import {open, readdir, stat} from 'node:fs/promises';
 import {extname, join} from 'node:path';
-import {hasErrorCode} from '../posix/errno.ts';
 import {checkPatterns} from '../util/globs.ts';
 import {resolveTrustedPath} from './trusted-path.ts';
 
@@ -138,7 +137,7 @@ export const scanPluginFolder = async (directory: string, allowModules = true): 
 		if (problem !== undefined) return {files, problems: [{name: directory, problem}]};
 		names = (await readdir(directory)).toSorted();
 	} catch (error) {
-		if (hasErrorCode(error, 'ENOENT')) return {files, problems};
+		if ((error as NodeJS.ErrnoException).code === 'ENOENT') return {files, problems};
 		return {files, problems: [{name: directory, problem: `cannot be read: ${String(error)}`}]};
 	}
 	for (const name of names) {

@@ -6,7 +6,6 @@ import {readFileSync} from 'node:fs';
 import {type Command, InvalidArgumentError, type Option} from 'commander';
 import {closestMatch} from 'leven';
 import {HekafsError} from '../errors.ts';
-import {hasErrorCode} from '../posix/errno.ts';
 import {parsePath} from './config-values.ts';
 import {DEFAULT_RUN} from './daemon-command.ts';
 
@@ -77,7 +76,7 @@ const readConfigFile = (file: string, required: boolean): ConfigFile => {
 	try {
 		bytes = readFileSync(file);
 	} catch (error) {
-		if (!required && hasErrorCode(error, 'ENOENT')) return {entries: [], problems: []};
+		if (!required && (error as NodeJS.ErrnoException).code === 'ENOENT') return {entries: [], problems: []};
 		return refuse('cannot be read', error);
 	}
 	if (bytes.length > MAX_FILE_BYTES) return refuse(`is longer than ${MAX_FILE_BYTES} bytes`);
