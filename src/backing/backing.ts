@@ -116,9 +116,12 @@ export const bindBackingCalls = (backing: Backing, getTimeoutMs: (name: CallName
  * for one of its parent directories (ADR-0076).
  * @throws HekafsError HEKAFS_MOUNT_LOST if the parent directory still lists the name.
  */
-export const confirmMissing = async (files: Pick<BackingCalls, 'listAgain'>, file: string): Promise<void> => {
+export const confirmMissing = async (
+	files: Pick<BackingCalls, 'listCached'>,
+	file: string,
+): Promise<void> => {
 	const {dir, base} = path.parse(file);
-	const names = await files.listAgain(dir);
+	const names = await files.listCached(dir);
 	if (names === null && dir !== '') return confirmMissing(files, dir);
 	if (names?.includes(base) === false) return;
 	throw new HekafsError('HEKAFS_MOUNT_LOST', `too few servers have ${file}`);
@@ -165,14 +168,14 @@ export const getCauseErrno = (error: unknown): string | undefined =>
 const VERBS: Readonly<Partial<Record<CallName, string>>> = {
 	append: 'append to',
 	entriesFrom: 'list a directory',
-	filesAgain: 'read',
+	readFilesCached: 'read',
 	keep: 'archive files',
 	list: 'list',
-	listAgain: 'list',
+	listCached: 'list',
 	mkdir: 'create',
-	moveNew: 'rename',
+	renameNoReplace: 'rename',
 	read: 'read',
-	readAgain: 'read',
+	readCached: 'read',
 	readAt: 'read',
 	remove: 'remove',
 	symlink: 'create a symbolic link to',

@@ -92,7 +92,7 @@ interface DirectoryPage {
 	readonly next: Uint8Array | undefined;
 }
 
-/** A file returned by `filesAgain`. */
+/** A file returned by `readFilesCached`. */
 interface FileContent {
 	readonly name: string;
 	readonly content: Uint8Array;
@@ -261,12 +261,12 @@ export class BackingDirectory {
 	}
 
 	/** Cached `read`, for files that are polled. An unchanged file costs one request to the servers instead of five. */
-	async readAgain(path: string, maxBytes: number): Promise<Buffer | null> {
+	async readCached(path: string, maxBytes: number): Promise<Buffer | null> {
 		return this.#readCache.get(path, await this.#statFresh(path), async () => this.read(path, maxBytes));
 	}
 
-	/** Cached `list`; see `readAgain`. */
-	async listAgain(path: string): Promise<readonly string[] | null> {
+	/** Cached `list`; see `readCached`. */
+	async listCached(path: string): Promise<readonly string[] | null> {
 		return this.#readCache.get(path, await this.#statFresh(path), async () => this.list(path));
 	}
 
@@ -276,7 +276,7 @@ export class BackingDirectory {
 	 *   the directory; writing it in place does not.
 	 * @returns null if the directory does not exist.
 	 */
-	async filesAgain(
+	async readFilesCached(
 		path: string,
 		maxBytes: number,
 		maxFiles: number,
@@ -293,7 +293,7 @@ export class BackingDirectory {
 			if (names === null) return null;
 			const files: FileContent[] = [];
 			for (const name of names.filter(each => !each.startsWith('.')).slice(0, maxFiles)) {
-				const content = await this.readAgain(`${path}/${name}`, maxBytes);
+				const content = await this.readCached(`${path}/${name}`, maxBytes);
 				// Removed since the listing, or a spurious ENOENT while a server connects or disconnects. Do not cache this.
 				if (content === null) vanished.push(name);
 				else files.push({name, content});
@@ -316,7 +316,7 @@ export class BackingDirectory {
 	}
 
 	/** Like `states` for one internal metadata file that is polled. Does not look up the parent directories again. */
-	async stateAgain(path: string): Promise<StatxSummary | null> {
+	async statCached(path: string): Promise<StatxSummary | null> {
 		const {dir, base} = paths.parse(path);
 		const directory = await this.#openCachedDirectory(dir);
 		const state =
@@ -533,7 +533,7 @@ export class BackingDirectory {
 	 * GlusterFS has no RENAME_NOREPLACE, so the target is reserved with link(2), or with mkdir(2) for a directory.
 	 * @returns false if the target exists; nothing is changed in that case.
 	 */
-	async moveNew(from: string, to: string): Promise<boolean> {
+	async renameNoReplace(from: string, to: string): Promise<boolean> {
 		const [source, target] = [await this.#resolve(from), await this.#resolve(to)];
 		const move = (await fs.lstat(source)).isDirectory() ? moveDirectory : moveLink;
 		if (!(await move(source, target))) return false;

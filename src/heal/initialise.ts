@@ -14,7 +14,7 @@ const topLevelName = (path: string): string => path.split('/', 1)[0]!;
 
 /** Lists the root without the internal metadata. */
 const listUserEntries = async (store: MetadataStore): Promise<readonly string[]> =>
-	((await store.listAgain('')) ?? []).filter(name => name !== INTERNAL_METADATA.directory);
+	((await store.listCached('')) ?? []).filter(name => name !== INTERNAL_METADATA.directory);
 
 const stageTree = async (store: MetadataStore, base: string, tree: readonly InitialFile[]): Promise<void> => {
 	await store.mkdir(INTERNAL_METADATA.staging, 0o700);
@@ -39,8 +39,8 @@ const summarizeNames = (names: readonly string[]): string =>
  */
 const publish = async (store: MetadataStore, base: string): Promise<void> => {
 	const taken: string[] = [];
-	for (const name of (await store.listAgain(base)) ?? [])
-		if (!(await store.moveNew(`${base}/${name}`, name))) taken.push(name);
+	for (const name of (await store.listCached(base)) ?? [])
+		if (!(await store.renameNoReplace(`${base}/${name}`, name))) taken.push(name);
 	if (taken.length > 0)
 		throw new HekafsError(
 			'HEKAFS_POPULATED',
@@ -60,14 +60,14 @@ const removeTree = async (store: MetadataStore, path: string): Promise<void> => 
 		await store.remove(path);
 	} catch (error) {
 		if (getCauseErrno(error) !== 'ENOTEMPTY') throw error;
-		for (const name of (await store.listAgain(path)) ?? []) await removeTree(store, `${path}/${name}`);
+		for (const name of (await store.listCached(path)) ?? []) await removeTree(store, `${path}/${name}`);
 		await store.remove(path);
 	}
 };
 
 /** Completes or cleans up an interrupted init. Returns true if it completed one. */
 const finishInterrupted = async (store: MetadataStore): Promise<boolean> => {
-	const base = (await store.readAgain(INTERNAL_METADATA.init, 256))?.toString('latin1').trim();
+	const base = (await store.readCached(INTERNAL_METADATA.init, 256))?.toString('latin1').trim();
 	if (base?.startsWith(`${INTERNAL_METADATA.staging}/`) === true) {
 		await publish(store, base);
 		return true;
@@ -132,11 +132,11 @@ const INITIAL_MAX_BYTES = 64 * 1024;
  * @throws The errors of the mount.
  */
 export const holdsInitialTreeOnly = async (
-	store: Pick<MetadataStore, 'listAgain' | 'readAgain'>,
+	store: Pick<MetadataStore, 'listCached' | 'readCached'>,
 ): Promise<boolean> => {
-	const list = async (path: string): Promise<readonly string[]> => (await store.listAgain(path)) ?? [];
+	const list = async (path: string): Promise<readonly string[]> => (await store.listCached(path)) ?? [];
 	const read = async (path: string): Promise<string | undefined> =>
-		(await store.readAgain(path, INITIAL_MAX_BYTES))?.toString();
+		(await store.readCached(path, INITIAL_MAX_BYTES))?.toString();
 	try {
 		const members: Array<Pick<Member, 'uuid' | 'addresses'>> = [];
 		for (const name of await list('nodes')) {

@@ -21,11 +21,11 @@ import {type ServerSet} from '../membership/server-set.ts';
 export type MetadataStore = Pick<
 	BackingCalls,
 	| 'chown'
-	| 'filesAgain'
-	| 'listAgain'
+	| 'readFilesCached'
+	| 'listCached'
 	| 'mkdir'
-	| 'moveNew'
-	| 'readAgain'
+	| 'renameNoReplace'
+	| 'readCached'
 	| 'remove'
 	| 'symlink'
 	| 'tryLock'
@@ -59,9 +59,9 @@ const PROBE_TIMEOUT_MS = 2000;
 const CHANGE_TIMEOUT_MS = 10_000;
 
 const READ_CALLS: ReadonlySet<string> = new Set<keyof MetadataStore>([
-	'filesAgain',
-	'listAgain',
-	'readAgain',
+	'readFilesCached',
+	'listCached',
+	'readCached',
 ]);
 
 /** Wraps a backing so that reads get the probe deadline and writes a longer one. */
@@ -105,9 +105,10 @@ export const MARKER_CACHE_MS = 3000;
  * @throws If the mount times out or fails.
  */
 export const readStoredSet = async (store: MetadataStore, maxAgeMs = MARKER_CACHE_MS): Promise<StoredSet> => {
-	const recordBytes = await store.readAgain(INTERNAL_METADATA.record, MAX_BYTES);
+	const recordBytes = await store.readCached(INTERNAL_METADATA.record, MAX_BYTES);
 	const record: RecordRead = recordBytes === null ? {kind: 'absent'} : parseRecordCached('', recordBytes);
-	const files = (await store.filesAgain(INTERNAL_METADATA.markers, MAX_BYTES, MAX_MARKERS, maxAgeMs)) ?? [];
+	const files =
+		(await store.readFilesCached(INTERNAL_METADATA.markers, MAX_BYTES, MAX_MARKERS, maxAgeMs)) ?? [];
 	return {record, markers: files.map(({name, content}) => parseMarkerCached(name, content))};
 };
 
@@ -143,7 +144,7 @@ export const removeMarker = async (store: MetadataStore, uuid: NodeUuid): Promis
 
 /** Removes and writes markers until they match `set`. A new marker gets the set's epoch as its `since`. */
 export const matchMarkers = async (store: MetadataStore, set: ServerSet): Promise<void> => {
-	const names = new Set(await store.listAgain(INTERNAL_METADATA.markers));
+	const names = new Set(await store.listCached(INTERNAL_METADATA.markers));
 	for (const name of names)
 		if (!set.servers.some(server => server.uuid === name))
 			await store.remove(`${INTERNAL_METADATA.markers}/${name}`);
@@ -163,7 +164,7 @@ export const matchMarkers = async (store: MetadataStore, set: ServerSet): Promis
 
 /** Reads the change intent: undefined if there is none, `invalid` if it cannot be parsed. */
 export const readChange = async (store: MetadataStore): Promise<ChangeIntent | 'invalid' | undefined> => {
-	const bytes = await store.readAgain(INTERNAL_METADATA.change, MAX_BYTES);
+	const bytes = await store.readCached(INTERNAL_METADATA.change, MAX_BYTES);
 	if (bytes === null) return undefined;
 	const read = parseChange(bytes);
 	return read.kind === 'change' ? read.change : 'invalid';

@@ -59,7 +59,7 @@ export const isTransientFailure = (
 export const probeMount = async (mount: GenerationMount, maxAgeMs?: number): Promise<ProbeResult> => {
 	try {
 		if (mount.set === undefined) {
-			await mount.probeStore.listAgain('');
+			await mount.probeStore.listCached('');
 			return {kind: 'local'};
 		}
 		const up = await mount.up();

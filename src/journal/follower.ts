@@ -90,7 +90,7 @@ export class JournalFollower {
 	async tick(isFastPoll = false): Promise<void> {
 		const files = this.#options.files();
 		if (files === undefined) return;
-		const directory = await files.stateAgain(JOURNAL_DIRECTORY);
+		const directory = await files.statCached(JOURNAL_DIRECTORY);
 		const mtime = directory === null ? undefined : `${directory.mtimeSec}.${directory.mtimeNsec}`;
 		if (isFastPoll && mtime === this.#lastMtime) return;
 		this.#idleTicks = this.#isCaughtUp && mtime === this.#lastMtime ? this.#idleTicks + 1 : 0;
@@ -126,12 +126,12 @@ export class JournalFollower {
 	}
 
 	async #list(files: JournalFiles): Promise<void> {
-		for (const name of (await files.listAgain(JOURNAL_DIRECTORY)) ?? []) {
+		for (const name of (await files.listCached(JOURNAL_DIRECTORY)) ?? []) {
 			const node = parseNodeUuid(name);
 			if (node === undefined || this.#done.has(node)) continue;
 			const position = this.#positions.get(node) ?? {names: [], offset: 0, last: ''};
 			this.#positions.set(node, position);
-			const names = filterSegments((await files.listAgain(getJournalDirectory(node))) ?? []);
+			const names = filterSegments((await files.listCached(getJournalDirectory(node))) ?? []);
 			position.names = [...position.names, ...names.filter(each => each > position.last)];
 			position.last = names.at(-1) ?? position.last;
 		}

@@ -416,7 +416,7 @@ export class HistoryArchiver {
 		this.#indexBytes = readFrames(bytes).rest === 'end' ? bytes.length : Number.MAX_SAFE_INTEGER;
 		const referenced = new Set(versions.all.map(({hash}) => hash));
 		// Remove contents that were stored just before a shutdown and never indexed.
-		for (const name of (await files.listAgain(getObjectDirectory(this.#node))) ?? [])
+		for (const name of (await files.listCached(getObjectDirectory(this.#node))) ?? [])
 			if (!referenced.has(name)) await files.remove(`${getObjectDirectory(this.#node)}/${name}`);
 		return versions;
 	}
@@ -443,7 +443,7 @@ const findVersions = async (
 	isWanted: (path: Buffer) => boolean,
 ): Promise<readonly ArchivedVersion[]> => {
 	const found: ArchivedVersion[] = [];
-	for (const name of (await files.listAgain(HISTORY_DIRECTORY)) ?? []) {
+	for (const name of (await files.listCached(HISTORY_DIRECTORY)) ?? []) {
 		const node = parseNodeUuid(name);
 		if (node === undefined) continue;
 		const bytes = await files.read(getIndexPath(node), INDEX_READ_BYTES);
@@ -483,7 +483,7 @@ export const listLatestVersionsBelow = async (
 
 /** Reads archived content by its SHA-256 from any node's history. Returns null if no node retains it. */
 export const readArchivedContent = async (files: JournalFiles, hash: string): Promise<Buffer | null> => {
-	for (const name of (await files.listAgain(HISTORY_DIRECTORY)) ?? []) {
+	for (const name of (await files.listCached(HISTORY_DIRECTORY)) ?? []) {
 		const node = parseNodeUuid(name);
 		const content =
 			node === undefined

@@ -185,7 +185,7 @@ export class JournalWriter {
 		const directory = getJournalDirectory(this.#options.node);
 		for (const path of [JOURNAL_DIRECTORY.split('/')[0]!, JOURNAL_DIRECTORY, directory])
 			await files.mkdir(path, DIRECTORY_MODE);
-		const names = filterSegments((await files.listAgain(directory)) ?? []);
+		const names = filterSegments((await files.listCached(directory)) ?? []);
 		for (const name of selectExpiredSegments(names)) await files.remove(`${directory}/${name}`);
 		this.#segment = {path: `${directory}/${segmentName(first, names)}`, size: 0};
 		this.#lastSeenVector = undefined;

@@ -17,7 +17,7 @@ export class MemoryJournal implements JournalFiles {
 	/** If set, the next append writes this many bytes and then fails. */
 	failAfter: number | undefined;
 
-	async listAgain(path: string): Promise<readonly string[] | null> {
+	async listCached(path: string): Promise<readonly string[] | null> {
 		const names = [...this.files.keys(), ...this.directories]
 			.filter(each => each.startsWith(`${path}/`))
 			.map(each => each.slice(path.length + 1).split('/', 1)[0]!);
@@ -103,7 +103,7 @@ export class MemoryJournal implements JournalFiles {
 		);
 	}
 
-	async stateAgain(path: string): Promise<FileState | null> {
+	async statCached(path: string): Promise<FileState | null> {
 		return Promise.resolve(this.states_.get(path) ?? null);
 	}
 

@@ -63,8 +63,8 @@ export const memoryStore = (
 	runWrite: EffectRunner,
 	runRead: EffectRunner = runWrite,
 ): MetadataStore => ({
-	listAgain: async path => runRead(`list ${path}`, () => tree.list(path) ?? null),
-	filesAgain: async (path, maxBytes, maxFiles) =>
+	listCached: async path => runRead(`list ${path}`, () => tree.list(path) ?? null),
+	readFilesCached: async (path, maxBytes, maxFiles) =>
 		runRead(`read all ${path}`, () => {
 			const names = tree.list(path)?.filter(name => !name.startsWith('.'));
 			if (names === undefined) return null;
@@ -75,7 +75,7 @@ export const memoryStore = (
 					: [];
 			});
 		}),
-	readAgain: async (path, maxBytes) =>
+	readCached: async (path, maxBytes) =>
 		runRead(`read ${path}`, () => {
 			const entry = tree.read(path);
 			if (entry === undefined) return null;
@@ -108,7 +108,7 @@ export const memoryStore = (
 			tree.write(path, undefined);
 			return true;
 		}),
-	moveNew: async (from, to) =>
+	renameNoReplace: async (from, to) =>
 		runWrite(`rename ${from}`, () => {
 			if (tree.read(to) !== undefined) return false;
 			rename(tree, from, to);

@@ -161,7 +161,7 @@ test('removes and renames files, and reports attributes and free space', async t
 	await writeFile(join(root, 'd', 'f'), 'x');
 	const full = await t.throwsAsync(backing.call('remove', ['d'], T));
 	t.is(getCauseErrno(full), 'ENOTEMPTY');
-	t.true(await backing.call('moveNew', ['d/f', 'g'], T));
+	t.true(await backing.call('renameNoReplace', ['d/f', 'g'], T));
 	t.like(await backing.call('stat', ['g'], T), {kind: 'file', size: 1, nlink: 1, uid: process.getuid?.()});
 	t.like(await backing.call('stat', ['d'], T), {kind: 'directory'});
 	t.is((await backing.call('stat', ['g'], T))?.ino, (await stat(join(root, 'g'), {bigint: true})).ino);
@@ -180,7 +180,7 @@ test('renames only to a free name, and resumes an interrupted rename', async t =
 	await writeFile(at('s', 'f'), 'ours');
 	await symlink('f', at('s', 'l'));
 	const names = ['d', 'f', 'l'];
-	const move = async (name: string) => backing.call('moveNew', [`s/${name}`, name], T);
+	const move = async (name: string) => backing.call('renameNoReplace', [`s/${name}`, name], T);
 	const theirs: ReadonlyArray<() => Promise<unknown>> = [
 		...names.map(name => async () => writeFile(at(name), 'theirs')),
 		...names.map(name => async () => mkdir(at(name))),
@@ -379,7 +379,10 @@ test('names the operation and a relative path in errors, never a /proc/self/fd p
 		describeError(await t.throwsAsync(backing.call('append', ['', Buffer.from('x'), 0o600], T))),
 		/: EISDIR: open '\.'$/,
 	);
-	t.notRegex(describeError(await t.throwsAsync(backing.call('moveNew', ['no', 'd/f'], T))), /\/proc\//);
+	t.notRegex(
+		describeError(await t.throwsAsync(backing.call('renameNoReplace', ['no', 'd/f'], T))),
+		/\/proc\//,
+	);
 });
 test('gives each user of a mount its own backing and closes them all together', async t => {
 	const backings = new BackingPool({root: (await setUp(t)).root});

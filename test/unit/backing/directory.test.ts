@@ -89,12 +89,12 @@ test('entries: lists a slow directory in pages while names are added and removed
 	t.is(calls, 4, 'one name per call');
 });
 
-test('filesAgain: skips dot files and sees a replaced file at once', async t => {
+test('readFilesCached: skips dot files and sees a replaced file at once', async t => {
 	const root = await mkdtemp(join(tmpdir(), 'hekafs-files-'));
 	t.teardown(async () => rm(root, {recursive: true, force: true}));
 	await using backing = openBacking({root});
 	const readFiles = async (maxFiles = 9): Promise<string[] | undefined> =>
-		(await backing.call('filesAgain', ['d', 99, maxFiles, Infinity], T))?.map(
+		(await backing.call('readFilesCached', ['d', 99, maxFiles, Infinity], T))?.map(
 			({name, content}) => `${name}: ${Buffer.from(content).toString()}`,
 		);
 	t.is(await readFiles(), undefined);
@@ -127,9 +127,9 @@ test('does not confuse a cached directory with its replacement', async t => {
 	await delay(STABLE_MS);
 	await using backing = openBacking({root});
 	const moved = async (): Promise<string> =>
-		String((await backing.call('filesAgain', ['moved', 99, 9, Infinity], T))?.[0]?.content);
+		String((await backing.call('readFilesCached', ['moved', 99, 9, Infinity], T))?.[0]?.content);
 	const removed = async (): Promise<number | undefined> =>
-		(await backing.call('stateAgain', ['removed/a'], T))?.size;
+		(await backing.call('statCached', ['removed/a'], T))?.size;
 	t.deepEqual([await moved(), await removed()], ['old', 3]);
 	await rename(join(root, 'moved'), join(root, 'aside'));
 	await make('moved', 'newer');
@@ -140,7 +140,7 @@ test('does not confuse a cached directory with its replacement', async t => {
 	t.is(await removed(), 5);
 });
 
-test('filesAgain: does not cache a spurious ENOENT', async t => {
+test('readFilesCached: does not cache a spurious ENOENT', async t => {
 	const root = await mkdtemp(join(tmpdir(), 'hekafs-denied-'));
 	t.teardown(async () => rm(root, {recursive: true, force: true}));
 	await mkdir(join(root, 'd'));
@@ -149,15 +149,15 @@ test('filesAgain: does not cache a spurious ENOENT', async t => {
 	/** GlusterFS briefly returns spurious ENOENT while servers connect or disconnect. */
 	class FlakyDirectory extends BackingDirectory {
 		returnsEnoent = true;
-		override async readAgain(path: string, maxBytes: number): Promise<Buffer | null> {
-			return this.returnsEnoent ? null : super.readAgain(path, maxBytes);
+		override async readCached(path: string, maxBytes: number): Promise<Buffer | null> {
+			return this.returnsEnoent ? null : super.readCached(path, maxBytes);
 		}
 	}
 	const directory = new FlakyDirectory(root, undefined);
 	t.teardown(async () => directory.close());
-	t.deepEqual(await directory.filesAgain('d', 99, 9, Infinity), []);
+	t.deepEqual(await directory.readFilesCached('d', 99, 9, Infinity), []);
 	directory.returnsEnoent = false;
-	t.is((await directory.filesAgain('d', 99, 9, Infinity))?.length, 1);
+	t.is((await directory.readFilesCached('d', 99, 9, Infinity))?.length, 1);
 });
 
 test('append: follows a replaced or removed file, and keeps few descriptors open until it is closed', async t => {

@@ -124,7 +124,7 @@ test('completes an interrupted run despite a spurious ENOENT for the intent file
 		const tree = new MemoryTree();
 		await t.throwsAsync(initialise(makeStore(tree, interruptAfter(limit).carry), TREE, 'first'));
 		tree.locks.clear();
-		await attempt({...makeStore(tree), readAgain: async () => Promise.resolve(null)});
+		await attempt({...makeStore(tree), readCached: async () => Promise.resolve(null)});
 		await attempt(makeStore(tree));
 		t.deepEqual(listNames(tree), NAMES, `interrupted after ${limit} of ${count} changes`);
 	}

@@ -38,15 +38,15 @@ const probeWithout = async (path: string, {isListed}: {readonly isListed: boolea
 	const [complete, partial] = [buildSetTree(SET), buildSetTree(SET)];
 	for (const name of [path, ...partial.below(path)]) partial.write(name, undefined);
 	const store = memoryStore(partial, {}, runImmediately);
-	const listAgain = async (directory: string): Promise<readonly string[] | null> =>
-		(await store.listAgain(directory)) && ((isListed ? complete : partial).list(directory) ?? null);
+	const listCached = async (directory: string): Promise<readonly string[] | null> =>
+		(await store.listCached(directory)) && ((isListed ? complete : partial).list(directory) ?? null);
 	const up = async (): Promise<ReadonlySet<NodeUuid>> => Promise.resolve(new Set([1, 3].map(uuidOf)));
 	const probe = await probeMount({
 		generation: generationOf(1),
 		set: SET,
 		path: '/gen/1',
 		backingFor: noBacking,
-		probeStore: {...store, listAgain},
+		probeStore: {...store, listCached},
 		store,
 		up,
 		reachable: up,

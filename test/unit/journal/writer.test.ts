@@ -297,7 +297,7 @@ test('follower: does no more idle reads in a large cluster than in a small one',
 test('follower: stays idle while no journal exists', async t => {
 	const files = new MemoryJournal();
 	let listings = 0;
-	files.listAgain = async () => Promise.resolve(listings++).then(() => null);
+	files.listCached = async () => Promise.resolve(listings++).then(() => null);
 	const follower = new JournalFollower({
 		files: () => files,
 		onlyOnce: () => false,
