@@ -9,7 +9,7 @@ const fail = (message: string): never => {
 
 test('withTimeout passes on the outcome of the work and cancels its timer', async t => {
 	let cancelled = 0;
-	const clock: Clock = {now: () => 0, after: () => () => void cancelled++};
+	const clock: Clock = {now: () => 0, after: () => () => cancelled++};
 	t.is(await withTimeout(Promise.resolve('done'), 100, () => 'late', clock), 'done');
 	await t.throwsAsync(
 		withTimeout(Promise.reject(new Error('failed')), 100, () => 'late', clock),
