@@ -6,6 +6,7 @@ import path from 'node:path';
 import {type EventLoopUtilization} from 'node:perf_hooks';
 import createDebug from 'debug';
 import {HekafsError, type HekafsErrorCode} from '../errors.ts';
+import {withTimeout} from '../util/wait.ts';
 import {BackingDirectory, type BackingDirent} from './directory.ts';
 
 /** The calls that a `Backing` takes. */
@@ -115,9 +116,12 @@ export const bindBackingCalls = (backing: Backing, getTimeoutMs: (name: CallName
  * for one of its parent directories (GLUSTER.md G27).
  * @throws HekafsError HEKAFS_MOUNT_LOST if the parent directory still lists the name.
  */
-export const confirmMissing = async (files: Pick<BackingCalls, 'listAgain'>, file: string): Promise<void> => {
+export const confirmMissing = async (
+	files: Pick<BackingCalls, 'listCached'>,
+	file: string,
+): Promise<void> => {
 	const {dir, base} = path.parse(file);
-	const names = await files.listAgain(dir);
+	const names = await files.listCached(dir);
 	if (names === null && dir !== '') return confirmMissing(files, dir);
 	if (names?.includes(base) === false) return;
 	throw new HekafsError('HEKAFS_MOUNT_LOST', `too few servers have ${file}`);
@@ -164,14 +168,14 @@ export const getCauseErrno = (error: unknown): string | undefined =>
 const VERBS: Readonly<Partial<Record<CallName, string>>> = {
 	append: 'append to',
 	entriesFrom: 'list a directory',
-	filesAgain: 'read',
+	readFilesCached: 'read',
 	keep: 'archive files',
 	list: 'list',
-	listAgain: 'list',
+	listCached: 'list',
 	mkdir: 'create',
-	moveNew: 'rename',
+	renameNoReplace: 'rename',
 	read: 'read',
-	readAgain: 'read',
+	readCached: 'read',
 	readAt: 'read',
 	remove: 'remove',
 	symlink: 'create a symbolic link to',
@@ -330,12 +334,7 @@ class QueuedBacking implements Backing {
 		}
 		this.#closed ??= this.#inFlight.then(async () => this.#directory.close());
 		if (this.#unresponsive) return;
-		let timer: NodeJS.Timeout | undefined;
-		const late = new Promise<void>(resolve => {
-			timer = setTimeout(resolve, CLOSE_TIMEOUT_MS);
-		});
-		await Promise.race([this.#closed, late]);
-		clearTimeout(timer);
+		await withTimeout(this.#closed, CLOSE_TIMEOUT_MS, () => undefined);
 	}
 }
 

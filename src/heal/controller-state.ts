@@ -1,4 +1,5 @@
 /** The state shared by the controller, the coordinator of a change, and the handlers of peer requests. */
+import pLimit from 'p-limit';
 import {type RepeatSchedule} from '../util/repeat.ts';
 import {HekafsError} from '../errors.ts';
 import {type SetChange} from '../membership/change.ts';
@@ -8,6 +9,7 @@ import {type NodeState} from '../membership/node-state.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type ServerSet, computeSetId} from '../membership/server-set.ts';
 import {type VoteResponse, type VoteRequest, vote} from '../membership/vote.ts';
+import {pollUntil, withTimeout} from '../util/wait.ts';
 import {
 	type BrickPort,
 	type ControllerClock,
@@ -15,7 +17,6 @@ import {
 	type MountPort,
 	type OverlayControl,
 	type PeerPort,
-	sleep,
 } from './ports.ts';
 import {type LockCheckStore, type LockCheck} from './reconfigure/lock-check.ts';
 import {type ProbeResult} from './probe.ts';
@@ -113,8 +114,8 @@ export class ControllerState {
 	coordinatorSeenAtMs: number;
 	/** The latest change before which this node's locks were checked. */
 	#lockCheck: LockCheck | undefined;
-	#queue: Promise<unknown> = Promise.resolve();
-	#brickQueue: Promise<unknown> = Promise.resolve();
+	readonly #lock = pLimit(1);
+	readonly #brickLock = pLimit(1);
 	#waiting = 0;
 
 	/** @throws HekafsError HEKAFS_STATE_UNREADABLE or HEKAFS_STATE_INVALID if the state file cannot be loaded. */
@@ -152,12 +153,12 @@ export class ControllerState {
 
 	/**
 	 * Scales the interval of background work, which runs less often on a node without users.
-	 * @param everyMs The interval on a node that is in use.
+	 * @param intervalMs The interval on a node that is in use.
 	 * @param beneficiary A config server never slows work for `the cluster`, and slows nothing while it is unhealthy.
 	 */
-	scaleInterval(everyMs: number, beneficiary: Beneficiary = 'own users'): number {
+	scaleInterval(intervalMs: number, beneficiary: Beneficiary = 'own users'): number {
 		const maySlow = this.state?.brick == null || (beneficiary === 'own users' && this.#isHealthy);
-		return maySlow && this.#hasNoUsers ? everyMs * IDLE_FACTOR : everyMs;
+		return maySlow && this.#hasNoUsers ? intervalMs * IDLE_FACTOR : intervalMs;
 	}
 
 	/**
@@ -165,14 +166,14 @@ export class ControllerState {
 	 * would. This extra scaling is off while a server is down, because a node must then learn of new names quickly
 	 * (GLUSTER.md G20).
 	 */
-	scaleProbeInterval(everyMs: number): number {
+	scaleProbeInterval(intervalMs: number): number {
 		const factor = this.isIdle && this.#isHealthy ? Math.ceil(this.clusterSize / IDLE_NODES) : 1;
-		return this.scaleInterval(everyMs) * factor;
+		return this.scaleInterval(intervalMs) * factor;
 	}
 
 	/** Applies `scaleInterval` to a schedule for `repeat`. */
-	scaleSchedule(pace: RepeatSchedule, beneficiary?: Beneficiary): () => RepeatSchedule {
-		return () => ({...pace, everyMs: this.scaleInterval(pace.everyMs, beneficiary)});
+	scaleSchedule(schedule: RepeatSchedule, beneficiary?: Beneficiary): () => RepeatSchedule {
+		return () => ({...schedule, intervalMs: this.scaleInterval(schedule.intervalMs, beneficiary)});
 	}
 
 	/** Milliseconds for which probes of the current mount have timed out; 0 if the last one did not. */
@@ -210,9 +211,12 @@ export class ControllerState {
 		const {gate} = this.ports;
 		gate.set({...gate.view(), state: 'switching'});
 		this.expectMount(true);
-		const deadline = this.ports.now() + DRAIN_LIMIT_MS;
 		const checked = this.#checkLocks(to);
-		while (gate.inFlight > 0 && this.ports.now() < deadline) await sleep(this.ports, DRAIN_POLL_MS);
+		await pollUntil(() => gate.inFlight <= 0, {
+			intervalMs: DRAIN_POLL_MS,
+			timeoutMs: DRAIN_LIMIT_MS,
+			clock: this.ports,
+		});
 		await checked;
 	}
 
@@ -235,9 +239,7 @@ export class ControllerState {
 	 * too long while a peer waits for the response.
 	 */
 	async withBrickLock<T>(action: () => Promise<T>): Promise<T> {
-		const result = this.#brickQueue.then(action);
-		this.#brickQueue = result.catch(() => undefined);
-		return result;
+		return this.#brickLock(action);
 	}
 
 	/**
@@ -274,9 +276,9 @@ export class ControllerState {
 		const {current} = this;
 		if (current === undefined || this.#lockCheck?.to === computeSetId(to)) return;
 		const {overlay} = this.ports;
-		const timeout = async (): Promise<boolean> => sleep(this.ports, DRAIN_LIMIT_MS).then(() => false);
 		const hasLocks = overlay.hasLocks();
-		if (hasLocks && !(await Promise.race([overlay.checkLocks(), timeout()]))) return;
+		if (hasLocks && !(await withTimeout(overlay.checkLocks(), DRAIN_LIMIT_MS, () => false, this.ports)))
+			return;
 		this.#lockCheck = {to: computeSetId(to), generation: current.generation};
 		if (hasLocks) this.ports.lockCheck?.save(this.#lockCheck);
 	}
@@ -300,34 +302,24 @@ export class ControllerState {
 	 * @throws HekafsError HEKAFS_BUSY if the lock is not acquired in time, or the error of `action`.
 	 */
 	async runExclusive<T>(waitMs: number, action: () => Promise<T>): Promise<T> {
-		let timedOut = false;
-		let started = false;
-		const before = this.#queue;
 		this.#waiting++;
-		const result = before.then(async () => {
-			if (timedOut) return undefined;
-			started = true;
-			return {value: await action()};
-		});
-		this.#queue = result.catch(() => undefined);
-		let cancelTimer: () => void = () => undefined;
-		const timeout = new Promise<never>((_, reject) => {
-			cancelTimer = this.ports.after(waitMs, () => {
-				if (started) return;
-				timedOut = true;
-				reject(
-					new HekafsError('HEKAFS_BUSY', 'this node is busy with another change', {
-						remedy: 'Wait for it to finish, then check `hfs_config status`.',
-					}),
-				);
-			});
-		});
 		try {
-			const outcome = await Promise.race([result, timeout]);
-			if (outcome === undefined) throw new Error('BUG: an action ran after its lock timeout');
-			return outcome.value;
+			return await new Promise<T>((resolve, reject) => {
+				let timedOut = false;
+				const cancelTimer = this.ports.after(waitMs, () => {
+					timedOut = true;
+					reject(
+						new HekafsError('HEKAFS_BUSY', 'this node is busy with another change', {
+							remedy: 'Wait for it to finish, then check `hfs_config status`.',
+						}),
+					);
+				});
+				this.#lock(async () => {
+					cancelTimer();
+					if (!timedOut) resolve(await action());
+				}).catch(reject);
+			});
 		} finally {
-			cancelTimer();
 			this.#waiting--;
 		}
 	}

@@ -4,6 +4,7 @@
  */
 import {createHash} from 'node:crypto';
 import {Packr} from 'msgpackr';
+import pLimit from 'p-limit';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {toPathKey} from './rename-tracking.ts';
 import {encodeFrame, type FileState, type JournalRecord, readFrames, REMOVAL_OPERATIONS} from './format.ts';
@@ -239,7 +240,7 @@ export class HistoryArchiver {
 	/** The versions in the index; undefined until it is loaded. */
 	#versions: VersionIndex | undefined;
 	#indexBytes = 0;
-	#flushing: Promise<void> = Promise.resolve();
+	readonly #flushLock = pLimit(1);
 
 	/** @param files Returns undefined while writes are not allowed. */
 	constructor(node: NodeUuid, files: () => JournalFiles | undefined) {
@@ -286,9 +287,7 @@ export class HistoryArchiver {
 	 * @param limits If given, archives only files that are due, and stops after `limitMs`.
 	 */
 	async flush(limits?: FlushLimits): Promise<void> {
-		const flush = this.#flushing.then(async () => this.#flush(limits));
-		this.#flushing = flush.catch(() => undefined);
-		return flush;
+		return this.#flushLock(async () => this.#flush(limits));
 	}
 
 	async #flush(limits: FlushLimits | undefined): Promise<void> {
@@ -417,7 +416,7 @@ export class HistoryArchiver {
 		this.#indexBytes = readFrames(bytes).rest === 'end' ? bytes.length : Number.MAX_SAFE_INTEGER;
 		const referenced = new Set(versions.all.map(({hash}) => hash));
 		// Remove contents that were stored just before a shutdown and never indexed.
-		for (const name of (await files.listAgain(getObjectDirectory(this.#node))) ?? [])
+		for (const name of (await files.listCached(getObjectDirectory(this.#node))) ?? [])
 			if (!referenced.has(name)) await files.remove(`${getObjectDirectory(this.#node)}/${name}`);
 		return versions;
 	}
@@ -444,7 +443,7 @@ const findVersions = async (
 	isWanted: (path: Buffer) => boolean,
 ): Promise<readonly ArchivedVersion[]> => {
 	const found: ArchivedVersion[] = [];
-	for (const name of (await files.listAgain(HISTORY_DIRECTORY)) ?? []) {
+	for (const name of (await files.listCached(HISTORY_DIRECTORY)) ?? []) {
 		const node = parseNodeUuid(name);
 		if (node === undefined) continue;
 		const bytes = await files.read(getIndexPath(node), INDEX_READ_BYTES);
@@ -484,7 +483,7 @@ export const listLatestVersionsBelow = async (
 
 /** Reads archived content by its SHA-256 from any node's history. Returns null if no node retains it. */
 export const readArchivedContent = async (files: JournalFiles, hash: string): Promise<Buffer | null> => {
-	for (const name of (await files.listAgain(HISTORY_DIRECTORY)) ?? []) {
+	for (const name of (await files.listCached(HISTORY_DIRECTORY)) ?? []) {
 		const node = parseNodeUuid(name);
 		const content =
 			node === undefined

@@ -2,6 +2,7 @@
  * The journal's facade: writes this node's records, follows those of other nodes, archives file versions and serves
  * `log`.
  */
+import pLimit from 'p-limit';
 import {type Backing, bindBackingCalls} from '../backing/backing.ts';
 import {describeError} from '../errors.ts';
 import {JournalFollower, readJournals} from './follower.ts';
@@ -20,7 +21,8 @@ import {filterLines, matchesQuery, toLogLines, type LogLine, type LogQuery, merg
 import {type JournalFiles, type JournalNode, type JournalOverlay, whenReadable} from './ports.ts';
 import {formatVector} from './vector.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {repeat} from '../util/repeat.ts';
+import {repeat, type RepeatSchedule} from '../util/repeat.ts';
+import {unrefClock, withTimeout} from '../util/wait.ts';
 
 /** Deadline for each call. Users never wait this long for the journal, but a hung call must be detected. */
 const TIMEOUT_MS = 10_000;
@@ -33,14 +35,14 @@ export const bindJournalFiles = (backing: Backing): JournalFiles =>
  * How often records are written. On busy servers, all journal work is limited to a sixth of the time in favour of
  * users.
  */
-const WRITE_SCHEDULE = {everyMs: 100, share: 12, restMaxMs: 1000};
+const WRITE_SCHEDULE: RepeatSchedule = {intervalMs: 100, maxDutyCycle: 1 / 12, maxIntervalMs: 1000};
 /** How often the journals of other nodes are polled. */
-const FOLLOW_SCHEDULE = {everyMs: 1000, share: 20, restMaxMs: 5000};
+const FOLLOW_SCHEDULE: RepeatSchedule = {intervalMs: 1000, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
 /**
  * How often, and for how long, changed files are archived. Not throttled on busy servers, because content that is
  * overwritten before it is read is lost to the history.
  */
-const ARCHIVE_SCHEDULE = {everyMs: 1000};
+const ARCHIVE_SCHEDULE: RepeatSchedule = {intervalMs: 1000};
 const ARCHIVE_BUDGET_MS = 100;
 /** How long shutdown waits for the last records. */
 const FLUSH_TIMEOUT_MS = 3000;
@@ -84,7 +86,7 @@ export class Journal {
 	#stopping = false;
 	/** Whether the last attempt to archive succeeded. */
 	#archiveOk = true;
-	#following: Promise<void> = Promise.resolve();
+	readonly #followLock = pLimit(1);
 	readonly #startedAtMs = performance.now();
 
 	constructor(options: JournalOptions) {
@@ -140,7 +142,7 @@ export class Journal {
 				() => (this.#writer.waiting > 0 ? undefined : records?.untilPushed()),
 			),
 			repeat(
-				() => ({...FOLLOW_SCHEDULE, everyMs: node.scaleProbeInterval(FOLLOW_SCHEDULE.everyMs)}),
+				() => ({...FOLLOW_SCHEDULE, intervalMs: node.scaleProbeInterval(FOLLOW_SCHEDULE.intervalMs)}),
 				async () => this.#follow(),
 			),
 			repeat(node.scaleSchedule(ARCHIVE_SCHEDULE), async () =>
@@ -151,8 +153,8 @@ export class Journal {
 
 	/** Writes all pending records and archives all queued files. Gives up after 3 s. */
 	async flush(): Promise<void> {
-		const timeout = new Promise<void>(resolve => setTimeout(resolve, FLUSH_TIMEOUT_MS).unref());
-		await Promise.race([this.#writer.flush().then(async () => this.#archiveHistory()), timeout]);
+		const flushed = this.#writer.flush().then(async () => this.#archiveHistory());
+		await withTimeout(flushed, FLUSH_TIMEOUT_MS, () => undefined, unrefClock);
 	}
 
 	/** Stops the loops and flushes. Call this after the overlay has stopped and before the backing is unmounted. */
@@ -307,10 +309,7 @@ export class Journal {
 
 	async #follow(isFastPoll = false): Promise<void> {
 		// The control loop handles mount errors; the next tick resumes from the same position.
-		this.#following = this.#following.then(async () =>
-			this.#follower.tick(isFastPoll).catch(() => undefined),
-		);
-		return this.#following;
+		return this.#followLock(async () => this.#follower.tick(isFastPoll).catch(() => undefined));
 	}
 
 	#remoteVector(): ReadonlyMap<NodeUuid, number> {

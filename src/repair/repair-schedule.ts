@@ -2,17 +2,18 @@
  * Schedules the repair of split brain and stalled heals: soon after the first symptom, and on one server at a time.
  */
 import path from 'node:path';
+import pLimit from 'p-limit';
 import {HekafsError} from '../errors.ts';
 import {BrickLog} from '../gluster/brick-log.ts';
 import {repairPartialCreates, RUNNING_MIN_AGE_MS} from '../gluster/dirty-flags.ts';
 import {brickLogPath, type GlusterPorts} from '../heal/gluster-ports.ts';
 import {type Controller} from '../heal/controller.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
-import {sleep} from '../heal/ports.ts';
 import {escapePath} from '../journal/log.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
-import {repeat} from '../util/repeat.ts';
+import {repeat, type RepeatSchedule} from '../util/repeat.ts';
+import {sleep} from '../util/wait.ts';
 import {Quarantine, QuarantineStaging} from './quarantine.ts';
 import {GlusterRepair} from './single-bricks.ts';
 import {
@@ -66,7 +67,7 @@ export class StalledHeals {
 }
 
 /** A tick only evaluates known state; a repair takes a second or two. */
-const SCHEDULE = {everyMs: 1000, share: 3, restMaxMs: 10_000};
+const SCHEDULE: RepeatSchedule = {intervalMs: 1000, maxDutyCycle: 1 / 3, maxIntervalMs: 10_000};
 /** How long a symptom must persist, since a heal in progress briefly shows the same. */
 const CONFIRM_MS = 1000;
 /** Extra delay for each further server, so that it repairs only if the previous one cannot. */
@@ -107,7 +108,8 @@ export class RepairSchedule {
 	readonly #stalled = new StalledHeals();
 	#pausedUntilMs = 0;
 	#problem = '';
-	#running: Promise<unknown> = Promise.resolve();
+	/** Serializes the actions that mount single bricks. */
+	readonly #withLock = pLimit(1);
 
 	constructor(options: RepairScheduleOptions) {
 		this.#options = options;
@@ -133,7 +135,7 @@ export class RepairSchedule {
 	/** Stops the loop and waits for a running repair. */
 	async stop(): Promise<void> {
 		this.#stopLoop();
-		await this.#running;
+		await this.#withLock(() => undefined);
 	}
 
 	/** Lists the repairs that would be made now, for `hfs_config plan`. */
@@ -258,13 +260,6 @@ export class RepairSchedule {
 		const serving = set.servers.filter(({uuid}) => up?.has(uuid) ?? true);
 		const rank = serving.findIndex(({uuid}) => uuid === self);
 		return rank < 0 ? serving.length : rank;
-	}
-
-	/** Serializes the actions that mount single bricks. */
-	async #withLock<T>(action: () => Promise<T>): Promise<T> {
-		const result = this.#running.then(action);
-		this.#running = result.catch(() => undefined);
-		return result;
 	}
 
 	/** Returns undefined if another node holds the lock. */

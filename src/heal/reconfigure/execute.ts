@@ -5,9 +5,10 @@ import {type NodeUuid} from '../../membership/ids.ts';
 import {claimsCluster, type PeerAnswer} from '../../membership/peer-answer.ts';
 import {computeSetId} from '../../membership/server-set.ts';
 import {type ChangeDecision} from '../../membership/vote.ts';
+import {hasErrorCode} from '../../posix/errno.ts';
+import {retry} from '../../util/wait.ts';
 import {type Controller} from '../controller.ts';
 import {type ControllerState} from '../controller-state.ts';
-import {sleep} from '../ports.ts';
 import {archiveBrick} from '../local-brick.ts';
 import {INTERNAL_METADATA} from '../metadata.ts';
 import {describeStep, type NodeFormatter, type ChangePlan} from './plan.ts';
@@ -126,17 +127,12 @@ const RECOVER_POLL_MS = 500;
 const recoverWithRetries = async (
 	node: ControllerState,
 	change: SetChange,
-): Promise<ChangeDecision | 'moved'> => {
-	const deadline = node.ports.now() + RECOVER_LIMIT_MS;
-	for (;;) {
-		try {
-			return await recoverChange(node, change);
-		} catch (error) {
-			if (node.ports.now() > deadline) throw error;
-			await sleep(node.ports, RECOVER_POLL_MS);
-		}
-	}
-};
+): Promise<ChangeDecision | 'moved'> =>
+	retry(
+		async () => recoverChange(node, change),
+		() => true,
+		{intervalMs: RECOVER_POLL_MS, timeoutMs: RECOVER_LIMIT_MS, clock: node.ports},
+	);
 
 /**
  * Explains a mount that was disconnected before this change reached the servers. Usually another node's change came
@@ -155,9 +151,8 @@ const explainDisconnect = ({fenced}: ChangeContext, error: unknown): unknown => 
 };
 
 /** Errors of a mount that is fenced by another change or has lost servers. ENOENT can then be spurious (GLUSTER.md G27). */
-const DISCONNECT_ERRNOS: ReadonlySet<string> = new Set(['ENOTCONN', 'ESTALE', 'EIO', 'EROFS', 'ENOENT']);
+const DISCONNECT_ERRNOS = ['ENOTCONN', 'ESTALE', 'EIO', 'EROFS', 'ENOENT'];
 
 /** Also checks the chain of causes, since a HekafsError may wrap the system error. */
 const isDisconnect = (error: unknown): boolean =>
-	error instanceof Error &&
-	(DISCONNECT_ERRNOS.has((error as NodeJS.ErrnoException).code ?? '') || isDisconnect(error.cause));
+	error instanceof Error && (hasErrorCode(error, ...DISCONNECT_ERRNOS) || isDisconnect(error.cause));
