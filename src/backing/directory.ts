@@ -13,7 +13,7 @@ import {close as closeAtOnce, O} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
 import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
-import {decodeStatx, type StatxSummary, STATX_SIZE} from '../posix/statx.ts';
+import {decodeStatx, type StatxSummary, STATX_SIZE, S_IFDIR, S_IFMT, S_IFREG} from '../posix/statx.ts';
 import {splitPath, getParentPath} from './beneath.ts';
 import {
 	groupByDirectory,
@@ -101,9 +101,6 @@ interface FileContent {
 /** O_NONBLOCK prevents a hang if the file turns out to be a FIFO. */
 const READING = O.RDONLY | O.NOFOLLOW | O.NONBLOCK;
 const DIRECTORY = O.PATH | O.DIRECTORY | O.NOFOLLOW;
-const S_IFMT = 0o170000;
-const S_IFDIR = 0o040000;
-const S_IFREG = 0o100000;
 const DOT = Buffer.from('.');
 /** Cached directory descriptors expire, because the name may have come to refer to another directory. */
 const DIRECTORY_CACHE_TTL_MS = 30_000;

@@ -1,8 +1,5 @@
 /** Detects file changes from attributes, and caches read results for unchanged files. */
-import {type StatxSummary, STATX} from '../posix/statx.ts';
-
-const S_IFMT = 0o170000;
-const S_IFDIR = 0o040000;
+import {type StatxSummary, STATX, S_IFDIR, S_IFMT} from '../posix/statx.ts';
 
 /**
  * Returns a string that changes with every change to a file, because it includes the ctime, which users cannot set. A

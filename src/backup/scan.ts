@@ -7,8 +7,8 @@ import {setImmediate as turn} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
 import {errnoName, ERRNO} from '../posix/errno.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
-import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
-import {getIno, normalizeStatx, isSameVersion, getSize, TYPE, getFileType} from '../mirror/record.ts';
+import {statx, STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG} from '../posix/statx.ts';
+import {getIno, normalizeStatx, isSameVersion, getSize, getFileType} from '../mirror/record.ts';
 
 /** The top-level directory of internal metadata, which is never backed up or restored. */
 export const METADATA_DIRECTORY = '.hekafs';
@@ -37,9 +37,9 @@ export const fullPath = (root: string, path: string): Buffer =>
 	Buffer.concat([Buffer.from(root), Buffer.from(path === '' ? '' : `/${path}`, 'latin1')]);
 
 const KINDS = new Map<number, FileKind>([
-	[TYPE.directory, 'directory'],
-	[TYPE.regular, 'file'],
-	[TYPE.symlink, 'symlink'],
+	[S_IFDIR, 'directory'],
+	[S_IFREG, 'file'],
+	[S_IFLNK, 'symlink'],
 ]);
 
 /** Decodes a `struct statx`. The result does not refer to the buffer, which can be reused. */

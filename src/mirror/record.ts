@@ -5,7 +5,7 @@
  */
 import {crc32} from 'node:zlib';
 import {cstring} from '../posix/libc.ts';
-import {STATX} from '../posix/statx.ts';
+import {STATX, S_IFMT, S_IFDIR} from '../posix/statx.ts';
 import {getxattr, type Xattr} from '../posix/xattr.ts';
 
 /** Only root may use `trusted.`, but tmpfs supports no other namespace before Linux 6.6. */
@@ -18,18 +18,15 @@ export const TREE = 'tree';
 /** The used part of a `struct statx`; the rest is padding. */
 const STATX_BYTES = 144;
 
-const S_IFMT = 0o170000;
-export const TYPE = {directory: 0o040000, regular: 0o100000, symlink: 0o120000} as const;
-
 /** Returns the inode number from a `struct statx`. */
 export const getIno = (statx: Buffer): bigint => statx.readBigUInt64LE(STATX.ino);
-/** Returns the S_IFMT bits from a `struct statx`; compare them with `TYPE`. */
+/** Returns the S_IFMT bits from a `struct statx`. */
 export const getFileType = (statx: Buffer): number => statx.readUInt16LE(STATX.mode) & S_IFMT;
 /** Returns the size in bytes from a `struct statx`. */
 export const getSize = (statx: Buffer): number => Number(statx.readBigUInt64LE(STATX.size));
 /** Returns the number of names that a file has: its link count, or 1 for a directory. */
 export const countLinks = (statx: Buffer): number =>
-	getFileType(statx) === TYPE.directory ? 1 : statx.readUInt32LE(STATX.nlink);
+	getFileType(statx) === S_IFDIR ? 1 : statx.readUInt32LE(STATX.nlink);
 
 /** Copies a `struct statx` and clears the fields that depend on the mount or on the individual call. */
 export const normalizeStatx = (statx: Buffer): Buffer => {

@@ -5,6 +5,7 @@ import {groupByDirectory, fsync, openBeneath, orThrow} from '../backing/files.ts
 import {ERRNO, errnoName, hasErrorCode} from '../posix/errno.ts';
 import {close, O} from '../posix/files.ts';
 import * as pooled from '../posix/pooled.ts';
+import {S_IFDIR} from '../posix/statx.ts';
 import {
 	type MirrorMetadata,
 	type FileRecord,
@@ -13,7 +14,6 @@ import {
 	isSameVersion,
 	getSize,
 	TREE,
-	TYPE,
 	getFileType,
 } from './record.ts';
 import {
@@ -98,7 +98,7 @@ const FSYNC_EACH_MAX = 64;
 
 const join = (path: string, name: string): string => (path === '' ? name : `${path}/${name}`);
 const getBaseName = (path: string): string => path.slice(path.lastIndexOf('/') + 1);
-const isDirectory = (statx: Buffer): boolean => getFileType(statx) === TYPE.directory;
+const isDirectory = (statx: Buffer): boolean => getFileType(statx) === S_IFDIR;
 const isRecordOfDirectory = (record: FileRecord | undefined, ino: bigint): boolean =>
 	record !== undefined && isDirectory(record.statx) && getIno(record.statx) === ino;
 

@@ -9,9 +9,9 @@ import {AT, AT_FDCWD, cstring, type CString} from '../posix/libc.ts';
 import {checkConnection, type MountedRoot} from '../posix/mount.ts';
 import {DIRENT64, readNameLength} from '../posix/names.ts';
 import * as pooled from '../posix/pooled.ts';
-import {STATX, STATX_SIZE} from '../posix/statx.ts';
+import {STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG} from '../posix/statx.ts';
 import {isUserVisibleXattr, type Xattr} from '../posix/xattr.ts';
-import {type FileRecord, normalizeStatx, isSameVersion, getSize, TYPE, getFileType} from './record.ts';
+import {type FileRecord, normalizeStatx, isSameVersion, getSize, getFileType} from './record.ts';
 
 /** A file that changes during this many reads is unstable. If it fits into a page, it is read with one atomic call. */
 export const READ_ATTEMPTS = 3;
@@ -140,7 +140,7 @@ const readUntilStable = async (fd: number, sink: ContentSink): Promise<SourceFil
 	let before = await statAt(fd, '', true);
 	for (let attempt = 1; typeof before !== 'number'; attempt++) {
 		// The file was replaced since the lookup.
-		if (getFileType(before) !== TYPE.regular) return -ERRNO.ESTALE;
+		if (getFileType(before) !== S_IFREG) return -ERRNO.ESTALE;
 		await sink.expect(getSize(before));
 		const content = await readContent(fd, getSize(before), sink);
 		if (typeof content === 'number') return content;
@@ -186,7 +186,7 @@ export const readEntry = async (
 	statx: Buffer,
 	sink: ContentSink,
 ): Promise<SourceFileRecord | number> => {
-	if (getFileType(statx) === TYPE.regular) {
+	if (getFileType(statx) === S_IFREG) {
 		const fd = await openAt(directory, name, O.RDONLY | O.NONBLOCK);
 		if (fd < 0) return fd === -ERRNO.ELOOP ? -ERRNO.ESTALE : fd;
 		try {
@@ -197,7 +197,7 @@ export const readEntry = async (
 	}
 	const buffer = Buffer.allocUnsafe(TARGET_BYTES);
 	const length =
-		getFileType(statx) === TYPE.symlink
+		getFileType(statx) === S_IFLNK
 			? await pooled.readlinkat(directory, toCString(name), buffer, buffer.length)
 			: 0;
 	const xattrs = await readXattrsAt(directory, name);
@@ -225,8 +225,7 @@ export const measureTree = async (
 		if (typeof entry === 'number' || bytes > limit) break;
 		const [each, statx] = entry;
 		if (typeof statx === 'number' || each === excludedName) continue;
-		bytes +=
-			getFileType(statx) === TYPE.directory ? await measureTree(fd, each, limit - bytes) : getSize(statx);
+		bytes += getFileType(statx) === S_IFDIR ? await measureTree(fd, each, limit - bytes) : getSize(statx);
 	}
 	await pooled.close(fd);
 	return bytes;

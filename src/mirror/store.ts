@@ -14,6 +14,7 @@ import {ERRNO, hasErrorCode} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT_FDCWD} from '../posix/libc.ts';
 import {fsetxattr, getxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
+import {S_IFDIR} from '../posix/statx.ts';
 import {
 	type MirrorMetadata,
 	decodeFileRecord,
@@ -25,7 +26,6 @@ import {
 	RECORD_XATTR,
 	getSize,
 	TREE,
-	TYPE,
 	getFileType,
 } from './record.ts';
 import {statAt, toCString, openAt, pathIn} from './source.ts';
@@ -270,7 +270,7 @@ export class MirrorStore {
 	async #removeAll(directory: number, name: string, onRemoved?: (size: number) => void): Promise<void> {
 		const statx = await statAt(directory, name);
 		if (typeof statx === 'number') return;
-		const isDirectory = getFileType(statx) === TYPE.directory;
+		const isDirectory = getFileType(statx) === S_IFDIR;
 		if (isDirectory) {
 			const fd = orThrow(openSubdirectory(directory, name), 'open');
 			try {

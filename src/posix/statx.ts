@@ -34,6 +34,12 @@ export const STATX = {
 	mntId: 144, // u64
 } as const;
 
+/** The mask for the file type in a mode, and the types. They are an enumeration, not flags. See inode(7). */
+export const S_IFMT = 0o170000;
+export const S_IFDIR = 0o040000;
+export const S_IFREG = 0o100000;
+export const S_IFLNK = 0o120000;
+
 /** STATX_BASIC_STATS: everything that stat(2) gives. */
 export const STATX_BASIC_STATS = 0x7ff;
 

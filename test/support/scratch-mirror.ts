@@ -6,13 +6,13 @@ import {setTimeout as delay} from 'node:timers/promises';
 import {type ExecutionContext} from 'ava';
 import {DirtyQueue, createDirtyQueueBuffer} from '../../src/mirror/dirty-queue.ts';
 import {MirrorFollower, type MirrorFollowerOptions} from '../../src/mirror/follower.ts';
-import {getIno, getSize, TREE, TYPE, getFileType} from '../../src/mirror/record.ts';
+import {getIno, getSize, TREE, getFileType} from '../../src/mirror/record.ts';
 import {Scan, type ScanOptions} from '../../src/mirror/scan.ts';
 import {MirrorStore} from '../../src/mirror/store.ts';
 import {type MirrorFile, MirrorReader} from '../../src/mirror/reader.ts';
 import {errnoName} from '../../src/posix/errno.ts';
 import {close} from '../../src/posix/files.ts';
-import {STATX} from '../../src/posix/statx.ts';
+import {STATX, S_IFDIR} from '../../src/posix/statx.ts';
 
 export const FILESYSTEM = '0f9d2a4c-0000-4000-8000-000000000001';
 const DEADLINE_MS = 60_000;
@@ -150,7 +150,7 @@ export class ScratchMirror {
 		return [
 			this.withFile(path, file => {
 				const {statx} = file;
-				const isDirectory = getFileType(statx) === TYPE.directory;
+				const isDirectory = getFileType(statx) === S_IFDIR;
 				const names: string[] = [];
 				if (isDirectory) this.view.list(file, 0n, name => names.push(name.toString()) > 0);
 				const ctimeNs =

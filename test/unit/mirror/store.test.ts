@@ -3,10 +3,11 @@ import test from 'ava';
 import {execFileSync} from 'node:child_process';
 import * as fs from 'node:fs';
 import {join} from 'node:path';
-import {METADATA_XATTR, RECORD_XATTR, TYPE, getFileType} from '../../../src/mirror/record.ts';
+import {METADATA_XATTR, RECORD_XATTR, getFileType} from '../../../src/mirror/record.ts';
 import {MirrorStore, StagedEntry, readRecordAt, setRecord} from '../../../src/mirror/store.ts';
 import {cstring} from '../../../src/posix/libc.ts';
 import {getxattr, removexattr, setxattr, XATTR_SIZE_MAX} from '../../../src/posix/xattr.ts';
+import {S_IFLNK} from '../../../src/posix/statx.ts';
 import {ScratchMirror} from '../../support/scratch-mirror.ts';
 
 const flipBit = (path: string, name: typeof RECORD_XATTR): void => {
@@ -28,7 +29,7 @@ test('stores only directories and regular files, accessible to their owner alone
 	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
 	t.is(
 		mirror.withFile('link', ({statx}) => getFileType(statx)),
-		TYPE.symlink,
+		S_IFLNK,
 	);
 });
 
