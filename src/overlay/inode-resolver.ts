@@ -291,10 +291,7 @@ export class InodeResolver {
 			// The name may now be a FIFO or symbolic link. Do not block on it or follow it.
 			const fd = openat(directory, name, flags | O.NOFOLLOW | O.NONBLOCK | O.NOCTTY | O.CLOEXEC);
 			if (fd < 0) return fd === -ELOOP || fd === -ENXIO || fd === -EISDIR ? -ESTALE : fd;
-			const result = statDescriptor(fd, into);
-			if (result === 0 && this.#isSameFile(nodeid, into)) return fd;
-			close(fd);
-			return result < 0 ? result : -ESTALE;
+			return this.#verifyOrClose(fd, nodeid, into);
 		});
 		if (opened >= 0) return opened;
 		// After a lock, or before a write, the kernel must look up the name again. The file that previously had the name
@@ -313,9 +310,13 @@ export class InodeResolver {
 	/** Returns an O_PATH descriptor, -ESTALE if the name refers to a different file, or another negative errno. */
 	#openPath(directory: number, name: Buffer, nodeid: number): number {
 		const fd = openat(directory, name, PATH_ONLY);
-		if (fd < 0) return fd;
-		const result = statDescriptor(fd, this.#statx);
-		if (result === 0 && this.#isSameFile(nodeid, this.#statx)) return fd;
+		return fd < 0 ? fd : this.#verifyOrClose(fd, nodeid);
+	}
+
+	/** Returns `fd` if it refers to the inode's file. Otherwise closes it, and returns -ESTALE or the errno of statx(2). */
+	#verifyOrClose(fd: number, nodeid: number, into: Buffer = this.#statx): number {
+		const result = statDescriptor(fd, into);
+		if (result === 0 && this.#isSameFile(nodeid, into)) return fd;
 		close(fd);
 		return result < 0 ? result : -ESTALE;
 	}
@@ -418,12 +419,7 @@ export class InodeResolver {
 		const fd = openat(parent, name, PATH_ONLY | O.DIRECTORY);
 		// Another file has taken the name. ESTALE makes the kernel repeat the path walk.
 		if (fd === -ENOENT || fd === -ENOTDIR || fd === -ELOOP) return -ESTALE;
-		if (fd < 0) return fd;
-		const result = statDescriptor(fd, this.#statx);
-		if (result < 0 || !this.#isSameFile(nodeid, this.#statx)) {
-			close(fd);
-			return result < 0 ? result : -ESTALE;
-		}
-		return this.#directories.add(key, fd);
+		const verified = fd < 0 ? fd : this.#verifyOrClose(fd, nodeid);
+		return verified < 0 ? verified : this.#directories.add(key, fd);
 	}
 }
