@@ -61,13 +61,14 @@ const makeUnpackDirectory = (parent: string): string => {
 
 const CHUNK = 1 << 20;
 
-const hashContent = (hash: ReturnType<typeof createHash>, full: Buffer): void => {
+/** Reads a file without following a final symlink. Each chunk is valid only until `use` returns. */
+const readChunks = (full: Buffer, use: (chunk: Buffer) => void): void => {
 	const fd = fs.openSync(full, fs.constants.O_RDONLY | fs.constants.O_NOFOLLOW);
 	try {
 		const chunk = Buffer.alloc(CHUNK);
 		for (let bytesRead = 1; bytesRead > 0;) {
 			bytesRead = fs.readSync(fd, chunk, 0, chunk.length, null);
-			hash.update(chunk.subarray(0, bytesRead));
+			use(chunk.subarray(0, bytesRead));
 		}
 	} finally {
 		fs.closeSync(fd);
@@ -90,7 +91,7 @@ const serializeXattrs = (full: Buffer): string => {
 const computeDigest = (full: Buffer, {kind}: ScannedFile): string => {
 	const hash = createHash('sha256');
 	if (kind === 'symlink') return hash.update(fs.readlinkSync(full, {encoding: 'buffer'})).digest('hex');
-	if (kind === 'file') hashContent(hash, full);
+	if (kind === 'file') readChunks(full, chunk => void hash.update(chunk));
 	return kind === 'other' ? '' : `${hash.digest('hex')} ${serializeXattrs(full)}`;
 };
 
@@ -143,19 +144,10 @@ const checkResult = (syscall: string, result: number): void => {
 	if (result < 0) throw new Error(`${syscall}: ${errnoName(result)}`);
 };
 
-const copyContent = (from: Buffer, to: number): void => {
-	const source = fs.openSync(from, fs.constants.O_RDONLY | fs.constants.O_NOFOLLOW);
-	try {
-		const chunk = Buffer.alloc(CHUNK);
-		for (;;) {
-			const bytesRead = fs.readSync(source, chunk, 0, chunk.length, null);
-			if (bytesRead === 0) return;
-			for (let done = 0; done < bytesRead;) done += fs.writeSync(to, chunk, done, bytesRead - done);
-		}
-	} finally {
-		fs.closeSync(source);
-	}
-};
+const copyContent = (from: Buffer, to: number): void =>
+	readChunks(from, chunk => {
+		for (let done = 0; done < chunk.length;) done += fs.writeSync(to, chunk, done);
+	});
 
 /**
  * Checks that a descriptor refers to the expected inode.
