@@ -54,7 +54,6 @@ const OVERLAY_LAYERS = [
 	'deadlines.ts',
 	'mutating.ts',
 	'as-caller.ts',
-	'proc-fd.ts',
 ];
 
 /** Package → the folders or files of src/ that may import it. All may import `debug`. */

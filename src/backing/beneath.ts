@@ -5,6 +5,7 @@
 import {errnoName, systemError} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
+import {procFdPath} from '../posix/blocking.ts';
 
 /** The path separator. Paths are bytes, because names need not be UTF-8. */
 export const SLASH = 0x2f;
@@ -75,7 +76,7 @@ export class ResolvedPath implements Disposable {
 
 	/** Returns the full path of another name in the same directory. */
 	siblingPath(name: Uint8Array | string): Buffer {
-		return Buffer.concat([Buffer.from(`/proc/self/fd/${this.#directory}/`), Buffer.from(name)]);
+		return procFdPath(this.#directory, Buffer.from(name));
 	}
 
 	[Symbol.dispose](): void {

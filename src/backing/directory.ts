@@ -14,6 +14,7 @@ import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
 import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
 import {decodeStatx, type StatxSummary, STATX_SIZE, S_IFDIR, S_IFMT, S_IFREG} from '../posix/statx.ts';
+import {procFdPath} from '../posix/blocking.ts';
 import {splitPath, getParentPath} from './beneath.ts';
 import {
 	groupByDirectory,
@@ -31,7 +32,6 @@ import {
 	openExistingOrNew,
 	orNull,
 	orThrow,
-	entryPathAt,
 	readInto,
 	readToEnd,
 	removeTree,
@@ -376,7 +376,7 @@ export class BackingDirectory {
 	async entriesFrom(path: Uint8Array, from: Uint8Array, limitMs: number): Promise<DirectoryPage | null> {
 		const startMs = performance.now();
 		return this.#beneath(path, DIRECTORY, async fd => {
-			const names = (await orNull(fs.readdir(`/proc/self/fd/${fd}`, {encoding: 'buffer'}))) ?? [];
+			const names = (await orNull(fs.readdir(procFdPath(fd), {encoding: 'buffer'}))) ?? [];
 			// Every page rereads the names, and must make progress however long that took.
 			const endMs = Math.max(startMs + limitMs, performance.now() + limitMs / 10);
 			// Names can be added and removed between pages, so resume by sort order.
@@ -504,11 +504,11 @@ export class BackingDirectory {
 			(await this.#revalidate(directory, entryName)) && decodeStatx(this.#attributes).ino === ino;
 		const removed = await this.#beneath(getParentPath(path), DIRECTORY, async directory => {
 			if (!(await hasExpectedIno(directory, name))) return false;
-			const original = entryPathAt(directory, name);
+			const original = procFdPath(directory, name);
 			if ((decodeStatx(this.#attributes).mode & S_IFMT) === S_IFDIR) return succeeds(fs.rmdir(original));
 			const root = await this.#openRoot();
 			const asideName = Buffer.from(`.hekafs/returned-${ino}`);
-			const aside = entryPathAt(root, asideName);
+			const aside = procFdPath(root, asideName);
 			await fs.rename(original, aside);
 			const same = await hasExpectedIno(root, asideName);
 			try {

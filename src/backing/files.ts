@@ -70,9 +70,6 @@ export const lstatOrNull = async (path: string | Buffer): Promise<fs.BigIntStats
 /** Formats an inode number as 16 hexadecimal digits. */
 export const formatIno = (ino: bigint): string => BigInt.asUintN(64, ino).toString(16).padStart(16, '0');
 
-/** Returns a path to a name in an open directory. */
-export const entryPathAt = (directory: number, name: Uint8Array): Buffer =>
-	Buffer.concat([Buffer.from(`/proc/self/fd/${directory}/`), name]);
 /** Resolves to true if `call` succeeds, and to false if it fails with one of `codes`. Rethrows other errors. */
 export const succeedsUnless = async (codes: readonly string[], call: Promise<unknown>): Promise<boolean> =>
 	(await nullOnError(codes, call)) !== null;

@@ -16,6 +16,7 @@ import {AT_FDCWD, cstring, type CString} from '../posix/libc.ts';
 import {DIRENT64, getdents64, readNameLength} from '../posix/names.ts';
 import {STATX_SIZE} from '../posix/statx.ts';
 import {fgetxattr, lgetxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
+import {procFdPath} from '../posix/blocking.ts';
 
 const {EIO, ENAMETOOLONG, ENOENT} = ERRNO;
 const SEEK_SET = 0;
@@ -69,8 +70,7 @@ export class MirrorReader {
 
 	/** Reads a name's record without opening the file. Returns -ENOENT, -ENAMETOOLONG or -EIO on failure. */
 	recordAt({fd}: MirrorFile, name: Buffer): FileRecord | number {
-		const path = cstring(Buffer.concat([Buffer.from(`/proc/self/fd/${fd}/`), name]));
-		const size = lgetxattr(path, RECORD_XATTR, this.#scratch);
+		const size = lgetxattr(procFdPath(fd, name), RECORD_XATTR, this.#scratch);
 		return size === -ENOENT || size === -ENAMETOOLONG ? size : this.#decodeScratch(size);
 	}
 

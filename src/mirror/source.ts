@@ -11,6 +11,7 @@ import {DIRENT64, readNameLength} from '../posix/names.ts';
 import * as pooled from '../posix/pooled.ts';
 import {STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG} from '../posix/statx.ts';
 import {isUserVisibleXattr, type Xattr} from '../posix/xattr.ts';
+import {procFdPath} from '../posix/blocking.ts';
 import {type FileRecord, normalizeStatx, isSameVersion, getSize, getFileType} from './record.ts';
 
 /** A file that changes during this many reads is unstable. If it fits into a page, it is read with one atomic call. */
@@ -29,7 +30,7 @@ export const toCString = (name: string): CString => cstring(Buffer.from(name, 'l
  * @param name Empty for the descriptor's own file, which requires a call that follows symbolic links.
  */
 export const pathIn = (fd: number, name: string): CString =>
-	toCString(name === '' ? `/proc/self/fd/${fd}` : `/proc/self/fd/${fd}/${name}`);
+	procFdPath(fd, name === '' ? undefined : Buffer.from(name, 'latin1'));
 
 /** Whether a negative errno means that one name has vanished, as opposed to a failure of the mount. */
 export const isGone = (errno: number): boolean => errno === -ERRNO.ENOENT || errno === -ERRNO.ESTALE;

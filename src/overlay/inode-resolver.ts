@@ -13,7 +13,7 @@ import {type Freshness} from './caches/freshness.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {newIdentity, readIdentity, S_IFDIR} from './tables/identity.ts';
 import {type Dentry, ROOT_NODEID} from './tables/inode-layout.ts';
-import {reopen} from './proc-fd.ts';
+import {reopen} from '../posix/blocking.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 
 const {ENOTCONN, ESTALE, ENOENT, EISDIR, ENOTDIR, ELOOP, ENXIO} = ERRNO;

@@ -3,7 +3,7 @@ import {type Caller} from '../fuse/filesystem.ts';
 import {fchmodat} from '../posix/attributes.ts';
 import {AT, AT_FDCWD, EMPTY_PATH} from '../posix/libc.ts';
 import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
-import {procFdPath} from './proc-fd.ts';
+import {procFdPath} from '../posix/blocking.ts';
 
 const S_ISUID = 0o4000;
 const S_ISGID = 0o2000;

@@ -3,6 +3,7 @@
  * are negative errnos. See xattr(7).
  */
 import {bind, checked, type CString, cstring, type Int64} from './libc.ts';
+import {procFdPath} from './blocking.ts';
 
 const sysSet = bind<(path: CString, name: CString, value: Buffer, size: number, flags: number) => number>(
 	'int setxattr(const void *path, const void *name, const void *value, size_t size, int flags)',
@@ -92,7 +93,7 @@ const scratch = Buffer.alloc(XATTR_SIZE_MAX);
 
 /** Reads all user-visible attributes of an open file, skipping any that cannot be read. */
 export const readUserXattrs = (fd: number): readonly Xattr[] => {
-	const path = cstring(`/proc/self/fd/${fd}`);
+	const path = procFdPath(fd);
 	const size = listxattr(path, scratch);
 	if (size <= 0) return [];
 	const found: Xattr[] = [];

@@ -12,7 +12,6 @@ import {
 	lstatOrNull,
 	open,
 	orThrow,
-	entryPathAt,
 	readInto,
 	removeTree,
 	withBeneath,
@@ -24,6 +23,7 @@ import {cstring} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
 import {type StatxSummary} from '../posix/statx.ts';
 import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
+import {procFdPath} from '../posix/blocking.ts';
 
 /** One server's replica of a file. Two replicas are the same version if `content` and `attributes` are equal. */
 export interface ReplicaState extends StatxSummary {
@@ -56,7 +56,7 @@ const withEntry = async <T>(
 	use: (entry: Buffer) => Promise<T>,
 ): Promise<T | null> => {
 	const name = path.length === 0 ? Buffer.from('.') : path.subarray(path.lastIndexOf(SLASH) + 1);
-	return withBeneath(root, getParentPath(path), DIRECTORY, async fd => use(entryPathAt(fd, name)));
+	return withBeneath(root, getParentPath(path), DIRECTORY, async fd => use(procFdPath(fd, name)));
 };
 
 const hasIno = async (entry: Buffer, ino: string): Promise<boolean> => {
@@ -138,8 +138,8 @@ export const listInodes = async (
 ): Promise<ReadonlyArray<{readonly name: Buffer; readonly ino: string}> | null> =>
 	withBeneath(root, path, DIRECTORY, async fd => {
 		const entries = [];
-		for (const name of await readdir(`/proc/self/fd/${fd}`, {encoding: 'buffer'})) {
-			const stat = await lstatOrNull(entryPathAt(fd, name));
+		for (const name of await readdir(procFdPath(fd), {encoding: 'buffer'})) {
+			const stat = await lstatOrNull(procFdPath(fd, name));
 			if (stat !== null) entries.push({name, ino: formatIno(stat.ino)});
 		}
 		return entries;

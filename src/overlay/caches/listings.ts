@@ -5,7 +5,7 @@
 import {close, lseek, O} from '../../posix/files.ts';
 import {DIRENT64, getdents64} from '../../posix/names.ts';
 import {msSince, steadyMs} from '../../util/steady-clock.ts';
-import {reopen} from '../proc-fd.ts';
+import {reopen} from '../../posix/blocking.ts';
 
 /** Directories remembered at a time; a power of two. Two in the same slot only make listings slower. */
 const SLOTS = 4096;

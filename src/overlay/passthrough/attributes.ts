@@ -29,7 +29,7 @@ import {isLost, idempotent} from '../guard.ts';
 import {S_IFDIR, S_IFLNK} from '../tables/identity.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
 import {MOVED, statDescriptor, statCached} from '../inode-resolver.ts';
-import {procFdPath, reopen} from '../proc-fd.ts';
+import {procFdPath, reopen} from '../../posix/blocking.ts';
 import {dropSetIds} from '../set-ids.ts';
 
 /** GF_XATTR_TRIGGER_SYNC: features/changelog does not store this attribute, but writes a record synchronously. */

@@ -8,7 +8,7 @@ import {type ThreadContext} from '../context.ts';
 import {type MutationOutcome, NOT_DONE, idempotent, UNKNOWN} from '../guard.ts';
 import {isFromAhead} from '../caches/kept-pages.ts';
 import {statDescriptor} from '../inode-resolver.ts';
-import {reopen} from '../proc-fd.ts';
+import {reopen} from '../../posix/blocking.ts';
 import {dropSetIds} from '../set-ids.ts';
 
 /** linux/falloc.h */

@@ -17,7 +17,7 @@ import {type Dentry} from '../tables/inode-layout.ts';
 import {decodeLocks} from '../locks/lock-ranges.ts';
 import {opensForWriting} from '../mutating.ts';
 import {statDescriptor} from '../inode-resolver.ts';
-import {reopen} from '../proc-fd.ts';
+import {reopen} from '../../posix/blocking.ts';
 import {dropSetIds} from '../set-ids.ts';
 
 type FileOperations = Pick<

@@ -8,7 +8,7 @@ import {type HandleReopener} from '../reopen-handles.ts';
 import {type Guard} from '../guard.ts';
 import {S_IFDIR, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type InodeResolver, statDescriptor} from '../inode-resolver.ts';
-import {reopen} from '../proc-fd.ts';
+import {reopen} from '../../posix/blocking.ts';
 import {CONTENT_MAX_BYTES} from '../tables/staged-file.ts';
 
 const SLASH = Buffer.from('/');

@@ -1,0 +1,30 @@
+/** Tests blocking file access against the real kernel, in a temporary directory, without root. */
+import fs from 'node:fs';
+import os from 'node:os';
+import path from 'node:path';
+import test, {type ExecutionContext} from 'ava';
+import {procFdPath} from '../../../src/posix/blocking.ts';
+import {close, O, openat} from '../../../src/posix/files.ts';
+import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
+
+/** Creates a directory that contains `a/b/` and `link`, a symbolic link to `a`. */
+const makeTree = (t: ExecutionContext): string => {
+	const top = fs.realpathSync(fs.mkdtempSync(path.join(os.tmpdir(), 'hekafs-blocking-')));
+	t.teardown(() => fs.rmSync(top, {recursive: true}));
+	fs.mkdirSync(`${top}/a/b`, {recursive: true});
+	fs.symlinkSync('a', `${top}/link`);
+	return top;
+};
+
+const openDirectory = (directory: string): number =>
+	openat(AT_FDCWD, cstring(directory), O.RDONLY | O.DIRECTORY);
+
+test('procFdPath reaches a renamed directory and its entries, whatever their encoding', t => {
+	const top = makeTree(t);
+	const fd = openDirectory(`${top}/a/b`);
+	fs.renameSync(`${top}/a/b`, `${top}/c`);
+	fs.writeFileSync(procFdPath(fd, Buffer.of(0xff)), '');
+	t.is(fs.readlinkSync(procFdPath(fd)), `${top}/c`);
+	t.deepEqual(fs.readdirSync(`${top}/c`, 'latin1'), ['\xff']);
+	close(fd);
+});
