@@ -5,7 +5,7 @@
 import {errnoName, systemError} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
-import {procFdPath} from '../posix/blocking.ts';
+import {procFdPath, descend} from '../posix/blocking.ts';
 
 /** The path separator. Paths are bytes, because names need not be UTF-8. */
 export const SLASH = 0x2f;
@@ -34,25 +34,6 @@ export const splitPath = (path: Uint8Array): Uint8Array[] => {
 export const getParentPath = (path: Uint8Array): Uint8Array =>
 	path.subarray(0, Math.max(0, path.lastIndexOf(SLASH)));
 
-const DIRECTORY = O.PATH | O.DIRECTORY | O.CLOEXEC;
-
-/**
- * Opens a directory without following symbolic links in `path`.
- * @param root Symbolic links in the root are followed.
- * @returns A descriptor, or a negative errno.
- */
-const openDirectory = (root: string, path: Uint8Array): number => {
-	const parts = splitPath(path);
-	let fd = openat(AT_FDCWD, cstring(root), DIRECTORY);
-	for (const part of parts) {
-		if (fd < 0) break;
-		const next = openat(fd, cstring(part), DIRECTORY | O.NOFOLLOW);
-		close(fd);
-		fd = next;
-	}
-	return fd;
-};
-
 /**
  * A name in a directory that is held open; the name need not exist. Renaming or replacing the parent directories does
  * not change what it refers to.
@@ -68,7 +49,12 @@ export class ResolvedPath implements Disposable {
 	 * @throws The system error; ENOTDIR if a parent is a symbolic link or a file.
 	 */
 	constructor(root: string, path: Uint8Array) {
-		this.#directory = openDirectory(root, getParentPath(path));
+		const parents = splitPath(getParentPath(path));
+		this.#directory = descend(
+			openat(AT_FDCWD, cstring(root), O.PATH | O.DIRECTORY | O.CLOEXEC),
+			parents,
+			O.PATH,
+		);
 		if (this.#directory < 0)
 			throw systemError(errnoName(this.#directory), `${root}/${Buffer.from(path).toString()}`);
 		this.full = this.siblingPath(path.length === 0 ? '.' : path.subarray(path.lastIndexOf(SLASH) + 1));

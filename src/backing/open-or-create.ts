@@ -4,22 +4,19 @@
  * file on the other servers, and later writes would be lost or fail. A listing is reliable because it comes from an
  * up-to-date server (ADR-0076).
  */
-import {readdirSync} from 'node:fs';
 import {basename, dirname} from 'node:path';
 import {ERRNO} from '../posix/errno.ts';
 import {O} from '../posix/files.ts';
+import {readNames} from '../posix/blocking.ts';
 
 /** Number of tries for a name that is created or removed between lookup and listing. */
 export const CREATE_ATTEMPTS = 8;
 
 /** Returns whether a directory lists a name, or a negative errno. A missing directory lists nothing. */
-export const isListed = (directory: string, name: Buffer): boolean | number => {
-	try {
-		return readdirSync(directory, {encoding: 'buffer'}).some(each => each.equals(name));
-	} catch (error) {
-		const errno = (error as NodeJS.ErrnoException).errno ?? -ERRNO.EIO;
-		return errno === -ERRNO.ENOENT ? false : errno;
-	}
+export const isListed = (directory: string | Buffer, name: Buffer): boolean | number => {
+	const names = readNames(directory);
+	if (typeof names === 'number') return names === -ERRNO.ENOENT ? false : names;
+	return names.some(each => each.equals(name));
 };
 
 /**

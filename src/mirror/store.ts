@@ -15,6 +15,7 @@ import {close, O, openat} from '../posix/files.ts';
 import {AT_FDCWD} from '../posix/libc.ts';
 import {fsetxattr, getxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
 import {S_IFDIR} from '../posix/statx.ts';
+import {descend} from '../posix/blocking.ts';
 import {
 	type MirrorMetadata,
 	decodeFileRecord,
@@ -149,14 +150,8 @@ export class MirrorStore {
 
 	/** Opens a directory by its path in the tree. Returns a descriptor or a negative errno. */
 	openInTree(path: string): number {
-		let fd = openSubdirectory(AT_FDCWD, this.#siblingPath(TREE));
-		for (const name of path === '' ? [] : path.split('/')) {
-			if (fd < 0) break;
-			const above = fd;
-			fd = openSubdirectory(above, name);
-			close(above);
-		}
-		return fd;
+		const names = path === '' ? [] : path.split('/').map(toCString);
+		return descend(openSubdirectory(AT_FDCWD, this.#siblingPath(TREE)), names, O.RDONLY);
 	}
 
 	/**

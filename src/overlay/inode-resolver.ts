@@ -13,7 +13,7 @@ import {type Freshness} from './caches/freshness.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {newIdentity, readIdentity, S_IFDIR} from './tables/identity.ts';
 import {type Dentry, ROOT_NODEID} from './tables/inode-layout.ts';
-import {reopen} from '../posix/blocking.ts';
+import {reopen, procFdPath} from '../posix/blocking.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 
 const {ENOTCONN, ESTALE, ENOENT, EISDIR, ENOTDIR, ELOOP, ENXIO} = ERRNO;
@@ -229,7 +229,7 @@ export class InodeResolver {
 	 */
 	confirmEnoent(result: number, directory: number, name: Buffer): number {
 		if (result !== -ENOENT || !this.enoentMayBeSpurious) return result;
-		const listed = isListed(`/proc/self/fd/${directory}`, name);
+		const listed = isListed(procFdPath(directory), name);
 		// ESTALE: the directory itself is gone.
 		return listed === false || listed === -ESTALE ? result : -ENOTCONN;
 	}

@@ -1,5 +1,7 @@
 /** Blocking file access relative to open descriptors. Failures are negative errnos. */
-import {O, openat} from './files.ts';
+import {readdirSync} from 'node:fs';
+import {ERRNO} from './errno.ts';
+import {close, O, openat} from './files.ts';
 import {AT_FDCWD, cstring, type CString} from './libc.ts';
 
 /**
@@ -18,3 +20,26 @@ export const procFdPath = (fd: number, name?: Uint8Array): CString =>
  */
 export const reopen = (fd: number, flags: number): number =>
 	openat(AT_FDCWD, procFdPath(fd), (flags & ~(O.CREAT | O.EXCL)) | O.CLOEXEC | O.NOCTTY);
+
+/**
+ * Opens each name in the previous one, without following symbolic links.
+ * @param start A directory's descriptor, which this function takes over. A negative errno is passed through.
+ * @returns A descriptor that the caller must close (`start` if there are no names), or a negative errno.
+ */
+export const descend = (start: number, names: readonly Uint8Array[], flags: number): number =>
+	names.reduce((fd, name) => {
+		if (fd < 0) return fd;
+		const next = openat(fd, cstring(name), flags | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC);
+		close(fd);
+		return next;
+	}, start);
+
+/** Returns the names in a directory, without `.` and `..`, or a negative errno. */
+export const readNames = (directory: string | Buffer): Buffer[] | number => {
+	try {
+		return readdirSync(directory, {encoding: 'buffer'});
+	} catch (error) {
+		// node:fs throws errors that carry the negative errno.
+		return (error as NodeJS.ErrnoException).errno ?? -ERRNO.EIO;
+	}
+};

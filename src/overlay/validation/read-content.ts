@@ -1,5 +1,4 @@
 /** Reads whole backing files for validators: by handle, by inode, or all files below a name that is being renamed. */
-import {readdirSync} from 'node:fs';
 import {ERRNO} from '../../posix/errno.ts';
 import {close, O, openat, pread} from '../../posix/files.ts';
 import {cstring} from '../../posix/libc.ts';
@@ -8,7 +7,7 @@ import {type HandleReopener} from '../reopen-handles.ts';
 import {type Guard} from '../guard.ts';
 import {S_IFDIR, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type InodeResolver, statDescriptor} from '../inode-resolver.ts';
-import {reopen} from '../../posix/blocking.ts';
+import {reopen, procFdPath, readNames} from '../../posix/blocking.ts';
 import {CONTENT_MAX_BYTES} from '../tables/staged-file.ts';
 
 const SLASH = Buffer.from('/');
@@ -148,13 +147,8 @@ class TreeReader {
 	}
 
 	#children(fd: number, suffix: Buffer, depth: number): number {
-		let names: Buffer[];
-		try {
-			names = readdirSync(`/proc/self/fd/${fd}`, {encoding: 'buffer'});
-		} catch (error) {
-			// Node.js errors carry the negative errno.
-			return (error as {readonly errno?: number}).errno ?? -ERRNO.EIO;
-		}
+		const names = readNames(procFdPath(fd));
+		if (typeof names === 'number') return names;
 		for (const name of names) {
 			const result = this.enter(fd, cstring(name), Buffer.concat([suffix, SLASH, name]), depth + 1);
 			// Removed since the listing: there is nothing to move.

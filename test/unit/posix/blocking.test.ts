@@ -3,9 +3,10 @@ import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import test, {type ExecutionContext} from 'ava';
-import {procFdPath} from '../../../src/posix/blocking.ts';
+import {procFdPath, descend, readNames} from '../../../src/posix/blocking.ts';
 import {close, O, openat} from '../../../src/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
+import {ERRNO} from '../../../src/posix/errno.ts';
 
 /** Creates a directory that contains `a/b/` and `link`, a symbolic link to `a`. */
 const makeTree = (t: ExecutionContext): string => {
@@ -27,4 +28,25 @@ test('procFdPath reaches a renamed directory and its entries, whatever their enc
 	t.is(fs.readlinkSync(procFdPath(fd)), `${top}/c`);
 	t.deepEqual(fs.readdirSync(`${top}/c`, 'latin1'), ['\xff']);
 	close(fd);
+});
+
+test('descend follows no symbolic link, and leaves only its result open', t => {
+	const top = makeTree(t);
+	const open = (...names: string[]): number => descend(openDirectory(top), names.map(cstring), O.PATH);
+	const before = fs.readdirSync('/proc/self/fd').length;
+	for (const names of [[], ['a', 'b']]) {
+		const fd = open(...names);
+		t.is(fs.readlinkSync(procFdPath(fd)), path.join(top, ...names));
+		close(fd);
+	}
+	t.is(open('link', 'b'), -ERRNO.ENOTDIR);
+	t.is(open('missing', 'b'), -ERRNO.ENOENT);
+	t.is(descend(-ERRNO.EACCES, [cstring('a')], O.PATH), -ERRNO.EACCES);
+	t.is(fs.readdirSync('/proc/self/fd').length, before);
+});
+
+test('readNames returns the names or a negative errno', t => {
+	const top = makeTree(t);
+	t.deepEqual(readNames(`${top}/a`), [Buffer.from('b')]);
+	t.is(readNames(`${top}/missing`), -ERRNO.ENOENT);
 });
