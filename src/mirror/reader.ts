@@ -13,7 +13,7 @@ import {
 import {ERRNO} from '../posix/errno.ts';
 import {close, lseek, O, openat, pread} from '../posix/files.ts';
 import {AT_FDCWD, cstring, type CString} from '../posix/libc.ts';
-import {DIRENT64, getdents64, readNameLength} from '../posix/names.ts';
+import {DIRENT64, getdents64, parseDirents} from '../posix/names.ts';
 import {STATX_SIZE} from '../posix/statx.ts';
 import {fgetxattr, lgetxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
 import {procFdPath} from '../posix/blocking.ts';
@@ -102,11 +102,8 @@ export class MirrorReader {
 		for (;;) {
 			const size = getdents64(fd, records);
 			if (size <= 0) return size;
-			for (let at = 0; at < size; at += records.readUInt16LE(at + DIRENT64.recordLength)) {
-				const start = at + DIRENT64.name;
-				const name = records.subarray(start, start + readNameLength(records, at));
+			for (const [name, at] of parseDirents(records, size))
 				if (!onEntry(name, records.readBigInt64LE(at + DIRENT64.offset))) return 0;
-			}
 		}
 	}
 

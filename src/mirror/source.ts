@@ -7,7 +7,7 @@ import {ERRNO} from '../posix/errno.ts';
 import {close as closeAtOnce, O} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, type CString} from '../posix/libc.ts';
 import {checkConnection, type MountedRoot} from '../posix/mount.ts';
-import {DIRENT64, readNameLength} from '../posix/names.ts';
+import {parseDirents} from '../posix/names.ts';
 import * as pooled from '../posix/pooled.ts';
 import {STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG} from '../posix/statx.ts';
 import {isUserVisibleXattr, type Xattr} from '../posix/xattr.ts';
@@ -76,9 +76,8 @@ export async function* readDirectory(
 		if (size < 0) yield size;
 		if (size <= 0) return;
 		const entries: Array<readonly [string, Buffer | number]> = [];
-		for (let at = 0; at < size; at += records.readUInt16LE(at + DIRENT64.recordLength)) {
-			const start = at + DIRENT64.name;
-			const name = records.toString('latin1', start, start + readNameLength(records, at));
+		for (const [bytes] of parseDirents(records, size)) {
+			const name = bytes.toString('latin1');
 			if (name !== '.' && name !== '..') entries.push([name, await statAt(fd, name)]);
 		}
 		yield* entries;

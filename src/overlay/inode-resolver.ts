@@ -4,7 +4,7 @@ import {type GateReader} from '../membership/gate.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT, type CString, EMPTY_PATH} from '../posix/libc.ts';
-import {DIRENT64, getdents64, revalidateDentry, readNameLength} from '../posix/names.ts';
+import {getdents64, revalidateDentry, parseDirents} from '../posix/names.ts';
 import {statx, STATX_BASIC_STATS, STATX_SIZE} from '../posix/statx.ts';
 import {DENTRY_MARGIN_MS, DENTRY_MAX_MS} from './caches/dentry-ages.ts';
 import {type RevalidatedNames} from './caches/noted-names.ts';
@@ -72,13 +72,8 @@ const findName = (directory: number, matches: (name: CString) => boolean): CStri
 	for (let chunk = 0; chunk < SEARCH_CHUNKS && found === undefined && performance.now() < endMs; chunk++) {
 		const size = getdents64(fd, records);
 		if (size <= 0) break;
-		for (
-			let at = 0;
-			at < size && found === undefined && performance.now() < endMs;
-			at += records.readUInt16LE(at + DIRENT64.recordLength)
-		) {
-			const start = at + DIRENT64.name;
-			const name = records.subarray(start, start + readNameLength(records, at));
+		for (const [name] of parseDirents(records, size)) {
+			if (found !== undefined || performance.now() >= endMs) break;
 			if (matches(name)) found = name;
 		}
 	}

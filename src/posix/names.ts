@@ -124,3 +124,14 @@ export const readNameLength = (records: Buffer, at: number): number => {
 	while (nul < end && records[nul] !== 0) nul++;
 	return nul - at - DIRENT64.name;
 };
+
+/** Yields each name, as a view of `records`, and its record's offset, for the `size` bytes that getdents64(2) stored. */
+export function* parseDirents(
+	records: Buffer,
+	size: number,
+): Generator<readonly [name: CString, at: number]> {
+	for (let at = 0; at < size; at += records.readUInt16LE(at + DIRENT64.recordLength)) {
+		const start = at + DIRENT64.name;
+		yield [records.subarray(start, start + readNameLength(records, at)), at];
+	}
+}

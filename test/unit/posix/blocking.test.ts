@@ -7,6 +7,7 @@ import {procFdPath, descend, readNames} from '../../../src/posix/blocking.ts';
 import {close, O, openat} from '../../../src/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
+import {getdents64, parseDirents} from '../../../src/posix/names.ts';
 
 /** Creates a directory that contains `a/b/` and `link`, a symbolic link to `a`. */
 const makeTree = (t: ExecutionContext): string => {
@@ -49,4 +50,13 @@ test('readNames returns the names or a negative errno', t => {
 	const top = makeTree(t);
 	t.deepEqual(readNames(`${top}/a`), [Buffer.from('b')]);
 	t.is(readNames(`${top}/missing`), -ERRNO.ENOENT);
+});
+
+test('parseDirents yields every name, each followed by a NUL', t => {
+	const fd = openDirectory(makeTree(t));
+	const records = Buffer.alloc(4096, 0xff);
+	const names = [...parseDirents(records, getdents64(fd, records))].map(([name]) => name);
+	close(fd);
+	t.deepEqual(names.map(String).sort(), ['.', '..', 'a', 'link']);
+	t.true(names.every(name => records[name.byteOffset + name.length] === 0));
 });
