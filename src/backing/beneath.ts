@@ -34,6 +34,10 @@ export const splitPath = (path: Uint8Array): Uint8Array[] => {
 export const getParentPath = (path: Uint8Array): Uint8Array =>
 	path.subarray(0, Math.max(0, path.lastIndexOf(SLASH)));
 
+/** Joins a directory path and an entry name. */
+export const entryPath = (directory: Buffer, name: Buffer): Buffer =>
+	Buffer.concat([directory, Buffer.of(SLASH), name]);
+
 /**
  * A name in a directory that is held open; the name need not exist. Renaming or replacing the parent directories does
  * not change what it refers to.

@@ -8,7 +8,7 @@ import {close as closeAtOnce, dup, O} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
 import {CREATE_ATTEMPTS} from './open-or-create.ts';
 import * as pooled from '../posix/pooled.ts';
-import {splitPath, SLASH} from './beneath.ts';
+import {splitPath, entryPath} from './beneath.ts';
 
 const CHUNK_BYTES = 65_536;
 /** Less than half of `Buffer.poolSize`, so that the buffer is allocated from Node's pool. */
@@ -258,7 +258,7 @@ export const removeTree = async (path: Buffer): Promise<void> => {
 	const stat = await orNull(lstat(path));
 	if (stat?.isDirectory() === true)
 		for (const name of (await orNull(readdir(path, {encoding: 'buffer'}))) ?? [])
-			await removeTree(Buffer.concat([path, Buffer.of(SLASH), name]));
+			await removeTree(entryPath(path, name));
 	if (stat !== null) await orNull(stat.isDirectory() ? rmdir(path) : unlink(path));
 };
 

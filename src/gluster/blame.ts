@@ -1,13 +1,13 @@
 /** Counts, clears and sets the blame in `trusted.afr.*` on a brick, which tells GlusterFS what to heal. */
-import {readdir} from 'node:fs/promises';
 import {join} from 'node:path';
 import {setImmediate as yieldToEventLoop, setTimeout as delay} from 'node:timers/promises';
 import {type Backing, openBacking} from '../backing/backing.ts';
+import {entryPath} from '../backing/beneath.ts';
 import {getErrorCode, HekafsError} from '../errors.ts';
 import {ERRNO, errnoName, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
 import {lgetxattr, lremovexattr} from '../posix/xattr.ts';
-import {readIndex} from './brick-tree.ts';
+import {readIndex, walkDirectories} from './brick-tree.ts';
 import {type ClientMount, mountGeneration, parseReplicateState, REPLICATE_META} from './client-mount.ts';
 
 const MAX_VALUE_BYTES = 256;
@@ -39,9 +39,6 @@ export const countBlame = async (directory: string, clientNames: readonly string
 	return count;
 };
 
-/** GlusterFS' internal directory at the top of a brick. */
-const GLUSTERFS_DIRECTORY_BYTES = Buffer.from('.glusterfs');
-const SLASH = Buffer.from('/');
 /** Yield to the event loop after this many entries. */
 const YIELD_EVERY = 500;
 
@@ -65,19 +62,12 @@ export const clearBlame = async (directory: string, clientName: string): Promise
 		else if (result !== -ERRNO.ENODATA)
 			throw systemError(errnoName(result), `removexattr of ${path.toString()}`);
 	};
-	const top = Buffer.from(directory);
-	clear(top);
-	const pending = [top];
-	for (let parent = pending.pop(); parent !== undefined; parent = pending.pop()) {
-		// Names need not be UTF-8.
-		for (const entry of await readdir(parent, {withFileTypes: true, encoding: 'buffer'})) {
-			if (parent === top && entry.name.equals(GLUSTERFS_DIRECTORY_BYTES)) continue;
-			const path = Buffer.concat([parent, SLASH, entry.name]);
-			clear(path);
-			if (entry.isDirectory()) pending.push(path);
+	clear(Buffer.from(directory));
+	for await (const {path, entries} of walkDirectories(directory, {strict: true}))
+		for (const {name} of entries) {
+			clear(entryPath(path, name));
 			if (++visited % YIELD_EVERY === 0) await yieldToEventLoop();
 		}
-	}
 	return cleared;
 };
 

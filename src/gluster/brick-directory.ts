@@ -10,7 +10,8 @@ import {ERRNO, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
 import {FS_SYNCHRONOUS, getInodeFlags, setInodeFlags} from '../posix/attributes.ts';
 import {cstring} from '../posix/libc.ts';
 import {lgetxattr, lsetxattr} from '../posix/xattr.ts';
-import {walkDirectories, entryPath, GLUSTERFS_DIRECTORY} from './brick-tree.ts';
+import {entryPath} from '../backing/beneath.ts';
+import {walkDirectories, GLUSTERFS_DIRECTORY} from './brick-tree.ts';
 import {mapNoSpace, noSpaceError} from './daemon.ts';
 
 const VOLUME_ID = cstring('trusted.glusterfs.volume-id');

@@ -3,6 +3,7 @@ import {type Dirent} from 'node:fs';
 import {lstat, readdir} from 'node:fs/promises';
 import {join} from 'node:path';
 import {setImmediate as yieldToEventLoop} from 'node:timers/promises';
+import {entryPath} from '../backing/beneath.ts';
 import {hasErrorCode} from '../posix/errno.ts';
 
 /** GlusterFS' internal directory at the top of a brick. */
@@ -13,20 +14,21 @@ interface BrickDirectory {
 	readonly entries: ReadonlyArray<Dirent<Buffer>>;
 }
 
-/** Joins a directory path and an entry name. */
-export const entryPath = (directory: Buffer, name: Buffer): Buffer =>
-	Buffer.concat([directory, Buffer.from('/'), name]);
-
 /**
- * Yields all directories of a brick except `.glusterfs`, parents first. A directory removed during the walk appears
- * empty.
+ * Yields all directories of a brick except `.glusterfs`, parents first.
  * @param brick The brick directory.
+ * @param strict Throw the system error if a directory cannot be read. By default it appears empty, since it may have
+ *   been removed during the walk.
  */
-export const walkDirectories = async function* (brick: string): AsyncGenerator<BrickDirectory> {
+export const walkDirectories = async function* (
+	brick: string,
+	{strict = false} = {},
+): AsyncGenerator<BrickDirectory> {
 	const top = Buffer.from(brick);
 	const pending: Buffer[] = [top];
 	for (let path = pending.pop(); path !== undefined; path = pending.pop()) {
-		const found = await readdir(path, {encoding: 'buffer', withFileTypes: true}).catch(() => []);
+		const listing = readdir(path, {encoding: 'buffer', withFileTypes: true});
+		const found = await (strict ? listing : listing.catch(() => []));
 		const entries =
 			path === top ? found.filter(({name}) => name.toString('latin1') !== GLUSTERFS_DIRECTORY) : found;
 		yield {path, entries};

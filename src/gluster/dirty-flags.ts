@@ -8,9 +8,9 @@ import {setTimeout as delay} from 'node:timers/promises';
 import {ERRNO, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
 import {lgetxattr, lsetxattr} from '../posix/xattr.ts';
+import {entryPath} from '../backing/beneath.ts';
 import {
 	walkDirectories,
-	entryPath,
 	getHandlePath,
 	type IndexedFile,
 	readIndex,

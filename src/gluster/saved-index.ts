@@ -9,8 +9,9 @@ import {join} from 'node:path';
 import {errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
 import {lsetxattr} from '../posix/xattr.ts';
+import {entryPath} from '../backing/beneath.ts';
 import {replaceFile} from '../util/replace-file.ts';
-import {entryPath, resolveGfid, readIndex, INDICES} from './brick-tree.ts';
+import {resolveGfid, readIndex, INDICES} from './brick-tree.ts';
 import {DIRTY_XATTR, readDirtyXattr} from './dirty-flags.ts';
 
 interface SavedFile {

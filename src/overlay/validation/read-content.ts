@@ -1,4 +1,5 @@
 /** Reads whole backing files for validators: by handle, by inode, or all files below a name that is being renamed. */
+import {entryPath} from '../../backing/beneath.ts';
 import {ERRNO} from '../../posix/errno.ts';
 import {close, O, openat, pread} from '../../posix/files.ts';
 import {cstring} from '../../posix/libc.ts';
@@ -10,7 +11,6 @@ import {type InodeResolver, statDescriptor} from '../inode-resolver.ts';
 import {reopen, procFdPath, readNames} from '../../posix/blocking.ts';
 import {CONTENT_MAX_BYTES} from '../tables/staged-file.ts';
 
-const SLASH = Buffer.from('/');
 /**
  * Maximum number of entries that a rename may move while validators exist. A larger tree yields EXDEV, so mv(1) copies
  * it file by file.
@@ -150,7 +150,7 @@ class TreeReader {
 		const names = readNames(procFdPath(fd));
 		if (typeof names === 'number') return names;
 		for (const name of names) {
-			const result = this.enter(fd, cstring(name), Buffer.concat([suffix, SLASH, name]), depth + 1);
+			const result = this.enter(fd, cstring(name), entryPath(suffix, name), depth + 1);
 			// Removed since the listing: there is nothing to move.
 			if (result < 0 && result !== -ERRNO.ENOENT) return result;
 		}
