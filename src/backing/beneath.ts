@@ -5,6 +5,7 @@
 import {errnoName, systemError} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
+import {procFdPath, descend} from '../posix/blocking.ts';
 
 /** The path separator. Paths are bytes, because names need not be UTF-8. */
 export const SLASH = 0x2f;
@@ -33,24 +34,9 @@ export const splitPath = (path: Uint8Array): Uint8Array[] => {
 export const getParentPath = (path: Uint8Array): Uint8Array =>
 	path.subarray(0, Math.max(0, path.lastIndexOf(SLASH)));
 
-const DIRECTORY = O.PATH | O.DIRECTORY | O.CLOEXEC;
-
-/**
- * Opens a directory without following symbolic links in `path`.
- * @param root Symbolic links in the root are followed.
- * @returns A descriptor, or a negative errno.
- */
-const openDirectory = (root: string, path: Uint8Array): number => {
-	const parts = splitPath(path);
-	let fd = openat(AT_FDCWD, cstring(root), DIRECTORY);
-	for (const part of parts) {
-		if (fd < 0) break;
-		const next = openat(fd, cstring(part), DIRECTORY | O.NOFOLLOW);
-		close(fd);
-		fd = next;
-	}
-	return fd;
-};
+/** Joins a directory path and an entry name. */
+export const entryPath = (directory: Buffer, name: Buffer): Buffer =>
+	Buffer.concat([directory, Buffer.of(SLASH), name]);
 
 /**
  * A name in a directory that is held open; the name need not exist. Renaming or replacing the parent directories does
@@ -67,7 +53,12 @@ export class ResolvedPath implements Disposable {
 	 * @throws The system error; ENOTDIR if a parent is a symbolic link or a file.
 	 */
 	constructor(root: string, path: Uint8Array) {
-		this.#directory = openDirectory(root, getParentPath(path));
+		const parents = splitPath(getParentPath(path));
+		this.#directory = descend(
+			openat(AT_FDCWD, cstring(root), O.PATH | O.DIRECTORY | O.CLOEXEC),
+			parents,
+			O.PATH,
+		);
 		if (this.#directory < 0)
 			throw systemError(errnoName(this.#directory), `${root}/${Buffer.from(path).toString()}`);
 		this.full = this.siblingPath(path.length === 0 ? '.' : path.subarray(path.lastIndexOf(SLASH) + 1));
@@ -75,7 +66,7 @@ export class ResolvedPath implements Disposable {
 
 	/** Returns the full path of another name in the same directory. */
 	siblingPath(name: Uint8Array | string): Buffer {
-		return Buffer.concat([Buffer.from(`/proc/self/fd/${this.#directory}/`), Buffer.from(name)]);
+		return procFdPath(this.#directory, Buffer.from(name));
 	}
 
 	[Symbol.dispose](): void {

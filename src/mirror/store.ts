@@ -14,6 +14,8 @@ import {ERRNO, hasErrorCode} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT_FDCWD} from '../posix/libc.ts';
 import {fsetxattr, getxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
+import {S_IFDIR} from '../posix/statx.ts';
+import {descend} from '../posix/blocking.ts';
 import {
 	type MirrorMetadata,
 	decodeFileRecord,
@@ -25,7 +27,6 @@ import {
 	RECORD_XATTR,
 	getSize,
 	TREE,
-	TYPE,
 	getFileType,
 } from './record.ts';
 import {statAt, toCString, openAt, pathIn} from './source.ts';
@@ -149,14 +150,8 @@ export class MirrorStore {
 
 	/** Opens a directory by its path in the tree. Returns a descriptor or a negative errno. */
 	openInTree(path: string): number {
-		let fd = openSubdirectory(AT_FDCWD, this.#siblingPath(TREE));
-		for (const name of path === '' ? [] : path.split('/')) {
-			if (fd < 0) break;
-			const above = fd;
-			fd = openSubdirectory(above, name);
-			close(above);
-		}
-		return fd;
+		const names = path === '' ? [] : path.split('/').map(toCString);
+		return descend(openSubdirectory(AT_FDCWD, this.#siblingPath(TREE)), names, O.RDONLY);
 	}
 
 	/**
@@ -270,7 +265,7 @@ export class MirrorStore {
 	async #removeAll(directory: number, name: string, onRemoved?: (size: number) => void): Promise<void> {
 		const statx = await statAt(directory, name);
 		if (typeof statx === 'number') return;
-		const isDirectory = getFileType(statx) === TYPE.directory;
+		const isDirectory = getFileType(statx) === S_IFDIR;
 		if (isDirectory) {
 			const fd = orThrow(openSubdirectory(directory, name), 'open');
 			try {

@@ -4,7 +4,7 @@ import {type GateReader} from '../membership/gate.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT, type CString, EMPTY_PATH} from '../posix/libc.ts';
-import {DIRENT64, getdents64, revalidateDentry, readNameLength} from '../posix/names.ts';
+import {getdents64, revalidateDentry, parseDirents} from '../posix/names.ts';
 import {statx, STATX_BASIC_STATS, STATX_SIZE} from '../posix/statx.ts';
 import {DENTRY_MARGIN_MS, DENTRY_MAX_MS} from './caches/dentry-ages.ts';
 import {type RevalidatedNames} from './caches/noted-names.ts';
@@ -13,7 +13,7 @@ import {type Freshness} from './caches/freshness.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {newIdentity, readIdentity, S_IFDIR} from './tables/identity.ts';
 import {type Dentry, ROOT_NODEID} from './tables/inode-layout.ts';
-import {reopen} from './proc-fd.ts';
+import {reopen, procFdPath} from '../posix/blocking.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 
 const {ENOTCONN, ESTALE, ENOENT, EISDIR, ENOTDIR, ELOOP, ENXIO} = ERRNO;
@@ -72,13 +72,8 @@ const findName = (directory: number, matches: (name: CString) => boolean): CStri
 	for (let chunk = 0; chunk < SEARCH_CHUNKS && found === undefined && performance.now() < endMs; chunk++) {
 		const size = getdents64(fd, records);
 		if (size <= 0) break;
-		for (
-			let at = 0;
-			at < size && found === undefined && performance.now() < endMs;
-			at += records.readUInt16LE(at + DIRENT64.recordLength)
-		) {
-			const start = at + DIRENT64.name;
-			const name = records.subarray(start, start + readNameLength(records, at));
+		for (const [name] of parseDirents(records, size)) {
+			if (found !== undefined || performance.now() >= endMs) break;
 			if (matches(name)) found = name;
 		}
 	}
@@ -229,7 +224,7 @@ export class InodeResolver {
 	 */
 	confirmEnoent(result: number, directory: number, name: Buffer): number {
 		if (result !== -ENOENT || !this.enoentMayBeSpurious) return result;
-		const listed = isListed(`/proc/self/fd/${directory}`, name);
+		const listed = isListed(procFdPath(directory), name);
 		// ESTALE: the directory itself is gone.
 		return listed === false || listed === -ESTALE ? result : -ENOTCONN;
 	}
@@ -291,10 +286,7 @@ export class InodeResolver {
 			// The name may now be a FIFO or symbolic link. Do not block on it or follow it.
 			const fd = openat(directory, name, flags | O.NOFOLLOW | O.NONBLOCK | O.NOCTTY | O.CLOEXEC);
 			if (fd < 0) return fd === -ELOOP || fd === -ENXIO || fd === -EISDIR ? -ESTALE : fd;
-			const result = statDescriptor(fd, into);
-			if (result === 0 && this.#isSameFile(nodeid, into)) return fd;
-			close(fd);
-			return result < 0 ? result : -ESTALE;
+			return this.#verifyOrClose(fd, nodeid, into);
 		});
 		if (opened >= 0) return opened;
 		// After a lock, or before a write, the kernel must look up the name again. The file that previously had the name
@@ -313,9 +305,13 @@ export class InodeResolver {
 	/** Returns an O_PATH descriptor, -ESTALE if the name refers to a different file, or another negative errno. */
 	#openPath(directory: number, name: Buffer, nodeid: number): number {
 		const fd = openat(directory, name, PATH_ONLY);
-		if (fd < 0) return fd;
-		const result = statDescriptor(fd, this.#statx);
-		if (result === 0 && this.#isSameFile(nodeid, this.#statx)) return fd;
+		return fd < 0 ? fd : this.#verifyOrClose(fd, nodeid);
+	}
+
+	/** Returns `fd` if it refers to the inode's file. Otherwise closes it, and returns -ESTALE or the errno of statx(2). */
+	#verifyOrClose(fd: number, nodeid: number, into: Buffer = this.#statx): number {
+		const result = statDescriptor(fd, into);
+		if (result === 0 && this.#isSameFile(nodeid, into)) return fd;
 		close(fd);
 		return result < 0 ? result : -ESTALE;
 	}
@@ -418,12 +414,7 @@ export class InodeResolver {
 		const fd = openat(parent, name, PATH_ONLY | O.DIRECTORY);
 		// Another file has taken the name. ESTALE makes the kernel repeat the path walk.
 		if (fd === -ENOENT || fd === -ENOTDIR || fd === -ELOOP) return -ESTALE;
-		if (fd < 0) return fd;
-		const result = statDescriptor(fd, this.#statx);
-		if (result < 0 || !this.#isSameFile(nodeid, this.#statx)) {
-			close(fd);
-			return result < 0 ? result : -ESTALE;
-		}
-		return this.#directories.add(key, fd);
+		const verified = fd < 0 ? fd : this.#verifyOrClose(fd, nodeid);
+		return verified < 0 ? verified : this.#directories.add(key, fd);
 	}
 }
