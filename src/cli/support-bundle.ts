@@ -65,10 +65,10 @@ export const addSupportBundle: RegisterCommand = (program, context) => {
 				const {json, observed: seen} = await runChecks(context);
 				const report = seen.report.kind === 'seen' ? seen.report.value : null;
 				// Imported lazily, because other commands must start quickly.
-				const {collectBundle: gather} = await import('../doctor/support-bundle.ts');
+				const {collectBundle} = await import('../doctor/support-bundle.ts');
 				const {observeSettings: seeSettings} = await import('../doctor/observe-daemon.ts');
 				const {config} = await seeSettings(context.run().directory);
-				const bundle = await gather(
+				const bundle = await collectBundle(
 					{
 						config,
 						state: seen.state.kind === 'seen' ? seen.state.value : null,

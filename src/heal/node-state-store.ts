@@ -53,7 +53,7 @@ export class NodeStateStore {
 		if (read.kind !== 'state') {
 			throw new HekafsError(
 				'HEKAFS_STATE_INVALID',
-				`${this.#file('the file is empty')}: ${read.kind === 'invalid' ? read.problem : 'it is empty'}`,
+				`${this.#file('state.json')}: ${read.kind === 'invalid' ? read.problem : 'the file is empty'}`,
 				{
 					remedy:
 						'Restore the file from a backup. If this node is not a config server, you can instead move the file away: the node then learns the server set from its peers.',
