@@ -18,7 +18,7 @@ import {Rows} from './row.ts';
 import {addTranslators, GLUSTER_CACHES} from './volfile-variants.ts';
 
 const SERVERS = 3;
-/** Avoids the default ports of GlusterFS and HekaFS, and those of the native tests. */
+/** Avoids the default ports of GlusterFS and HekaFS, and the ports that the native tests use. */
 export const FIRST_PORT = 34_300;
 const FILESYSTEM_ID = 'f0000000-0000-4000-8000-00000000be4c' as FilesystemId;
 
@@ -88,7 +88,7 @@ export class BenchServers implements AsyncDisposable {
 	/**
 	 * Mounts the bricks.
 	 * @param change Transforms the client volfile.
-	 * @param timeouts Kernel cache timeouts. Default: those of hekafsd's private mount.
+	 * @param timeouts Kernel cache timeouts. Default: the same as for hekafsd's private mount.
 	 */
 	async mount(
 		name: string,

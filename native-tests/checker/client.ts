@@ -2,7 +2,7 @@
  * The history checker's client. It uses the filesystem as a node's scripts do and logs each operation to a ledger
  * (history.ts).
  * - `node client.js run ROOT NODE NODES LEDGER STOPFILE` runs until STOPFILE exists. NODES is comma-separated.
- * - `node client.js look ROOT` prints the tree as JSON.
+ * - `node client.js dump ROOT` prints the tree as JSON.
  */
 import fs from 'node:fs';
 import path from 'node:path';
@@ -110,7 +110,7 @@ const readTree = (root: string): Tree => {
 };
 
 const [mode, root = '', node = '', nodes = '', ledger = '', stopFile = ''] = process.argv.slice(2);
-if (mode === 'look') process.stdout.write(JSON.stringify(readTree(root)));
+if (mode === 'dump') process.stdout.write(JSON.stringify(readTree(root)));
 if (mode === 'run') {
 	const text = fs.existsSync(ledger) ? fs.readFileSync(ledger, 'utf8') : '';
 	const before = readHistory(text);

@@ -168,7 +168,7 @@ class CheckerRun {
 
 const readTreeFrom = async (host: Host): Promise<Tree> =>
 	JSON.parse(
-		await host.run(['node', checkerClientPath, 'look', ROOT], {timeoutMs: COMMAND_LIMIT_MS}),
+		await host.run(['node', checkerClientPath, 'dump', ROOT], {timeoutMs: COMMAND_LIMIT_MS}),
 	) as Tree;
 
 /** Returns the last hekafsd log lines, without debug output, and the last warnings of the self-heal daemon. */

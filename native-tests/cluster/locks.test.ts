@@ -39,7 +39,7 @@ const waitForAllKinds = async (locker: HostProcess, what: string): Promise<void>
 const waitForLostLockLog = async (cluster: Cluster, host: Host): Promise<void> => {
 	const isLogged = (): boolean =>
 		cluster.readDaemonOutput(host).includes(`lost a lock on locks-${directories}/flock:`);
-	await waitFor(isLogged, {what: 'the log says that the lock is lost'});
+	await waitFor(isLogged, {what: 'the lost lock is logged'});
 };
 
 /** Asserts that the holder made no successful write after the contender got the lock. */
@@ -89,8 +89,8 @@ const checkLocksUnchanged = (
 	when: string,
 	{holder, others, log}: {holder: HostProcess; others: readonly HostProcess[]; log: string},
 ): void => {
-	t.deepEqual(listReportedKinds(holder), [], `the holder was told nothing ${when}: ${log.slice(-4000)}`);
-	for (const other of others) t.deepEqual(listReportedKinds(other), [], `nobody had a lock ${when}`);
+	t.deepEqual(listReportedKinds(holder), [], `the holder was not notified ${when}: ${log.slice(-4000)}`);
+	for (const other of others) t.deepEqual(listReportedKinds(other), [], `no process held a lock ${when}`);
 };
 
 const checkRollingRestart = async (
@@ -114,7 +114,7 @@ const checkRollingRestart = async (
 	}
 	holder.signal('SIGKILL');
 	for (const contender of contenders)
-		await waitForAllKinds(contender, 'a rival gets the locks of a dead holder');
+		await waitForAllKinds(contender, 'a contender gets the locks of a dead holder');
 	for (const other of waiting) t.is(await other.exited, 0, other.output());
 };
 
@@ -126,7 +126,7 @@ nativeTest(NEEDS, 'restarting the only server reports lost locks to the holder',
 	const contender = await start(h1, 'rival');
 	t.deepEqual(listReportedKinds(contender), []);
 	await restartBrick(h1);
-	await waitForAllKinds(holder, 'the holder is told');
+	await waitForAllKinds(holder, 'the holder is notified');
 	checkNoOverlap(t, holder, contender);
 });
 
@@ -150,7 +150,7 @@ nativeTest(NEEDS, 'locks survive changes of the server set', async t => {
 	}
 	holder.signal('SIGKILL');
 	for (const contender of contenders)
-		await waitForAllKinds(contender, 'a rival gets the locks of a dead holder');
+		await waitForAllKinds(contender, 'a contender gets the locks of a dead holder');
 });
 
 nativeTest(
@@ -168,7 +168,7 @@ nativeTest(
 		contender.signal('SIGKILL');
 		t.is(await contender.exited, null);
 		cluster.daemon(h3).signal('SIGCONT');
-		await waitForAllKinds(holder, 'the holder is told');
+		await waitForAllKinds(holder, 'the holder is notified');
 		checkNoOverlap(t, holder, contender);
 		await waitForLostLockLog(cluster, h3);
 	},
@@ -192,7 +192,7 @@ nativeTest(
 		const hasSwitched = (): boolean => cluster.readDaemonOutput(h1).includes('in use, epoch 2');
 		await Promise.race([serving, waitFor(hasSwitched, {what: 'the first node follows'})]);
 		await h3.healNet();
-		await Promise.all([serving, waitForAllKinds(holder, 'the holder is told')]);
+		await Promise.all([serving, waitForAllKinds(holder, 'the holder is notified')]);
 		checkNoOverlap(t, holder, contender);
 	},
 );
@@ -284,7 +284,7 @@ nativeTest(
 			'the first server knows the locks',
 		);
 		h1.kill(h1.processes('--process-name brick')[0]!.pid);
-		await waitForAllKinds(holder, 'the holder is told');
+		await waitForAllKinds(holder, 'the holder is notified');
 		checkNoOverlap(t, holder, contender);
 	},
 );
@@ -298,7 +298,7 @@ nativeTest(NEEDS, 'a partitioned node reports lost locks to the holder', async t
 	await h1.partition();
 	await waitForAllKinds(contender, 'others get the locks');
 	await h1.healNet();
-	await waitForAllKinds(holder, 'the holder is told');
+	await waitForAllKinds(holder, 'the holder is notified');
 	checkNoOverlap(t, holder, contender);
 	t.regex(holder.output(), /^flock EBADFD /m);
 	await waitForLostLockLog(cluster, h1);

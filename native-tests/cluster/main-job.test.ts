@@ -19,7 +19,7 @@ nativeTest(
 		// Sentinels exist before a backing is mounted, and the configuration never appears to be empty.
 		t.false(await h1.exists(`${SENTINELS}/healthy`));
 		await waitFor(async () => /^no-filesystem\t/m.test(await h1.readFile(`${SENTINELS}/reason`)), {
-			what: 'the reason says that there is no filesystem',
+			what: 'the reason states that there is no filesystem',
 		});
 		t.regex((await h1.exec(['touch', `${ROOT}/x`])).stderr, /not connected/);
 		t.regex((await h1.exec(['ls', ROOT])).stderr, /not connected/);

@@ -38,7 +38,7 @@ while not os.path.exists('/run/reader-end'):
     time.sleep(.005)
 span=failed[-1][0]-failed[0][0] if failed else 0
 print(f'{len(failed)} reads failed, first to last {span*1000:.0f} ms, errnos {sorted(set(e for _,e in failed))}; longest read {longest*1000:.0f} ms')
-open('/run/reader-said','w').write(' '.join(str(e) for e in sorted(set(e for _,e in failed))))
+open('/run/reader-errors','w').write(' '.join(str(e) for e in sorted(set(e for _,e in failed))))
 `;
 
 /**
@@ -136,10 +136,10 @@ nativeTest(
 		await waitFor(async () => (await fetchMirrorStatus())?.serving === true, {
 			what: 'the mirror serves reads',
 		});
-		await h1.shell('touch /run/reader-end; until test -e /run/reader-said; do sleep 0.05; done');
+		await h1.shell('touch /run/reader-end; until test -e /run/reader-errors; do sleep 0.05; done');
 		t.log(`during the switch to the mirror: ${reader.output().trim()}`);
 		// Never ENOENT, which a script would take for an empty configuration.
-		t.regex(await h1.shell('cat /run/reader-said'), /^(107)?$/);
+		t.regex(await h1.shell('cat /run/reader-errors'), /^(107)?$/);
 		const [errno, latencies] = (await h1.shell('python3 - "$1"', [ROOT], {input: PROBE})).trim().split('\n');
 		t.log(`write refused after, reads p99 in ms: ${latencies}`);
 		t.is(errno, '30');

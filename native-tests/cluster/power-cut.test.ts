@@ -120,7 +120,7 @@ for (const filesystem of ['ext4', 'xfs'] as const) {
 	);
 }
 
-/** Renames that reached only one server's disk. GlusterFS records no blame for them while all servers are up. */
+/** Renames that reached only one server's disk. GlusterFS records no pending heal for them while all servers are up. */
 const PARTIAL_RENAMES = `cd /var/lib/hekafs/bricks/*/d
 mv .saved saved && mv tree/.file tree/file`;
 

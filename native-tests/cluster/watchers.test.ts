@@ -13,7 +13,7 @@ const CHANGES = 12;
 const READER_SCRIPT = `inotifywait -m -q -e close_write,moved_to --format %f ${D} | while read f; do cat ${D}/$f; done`;
 
 const isReplayRunning = async (host: Host): Promise<boolean> =>
-	(await host.exec(['pgrep', '-x', 'hekafsd-echo'])).exitCode === 0;
+	(await host.exec(['pgrep', '-x', 'hekafsd-inotify'])).exitCode === 0;
 
 nativeTest(
 	[...LAB, 'gluster', 'inotify'],
@@ -59,7 +59,7 @@ nativeTest(
 			},
 		);
 
-		await h2.exec(['pkill', '-KILL', '-x', 'hekafsd-echo']);
+		await h2.exec(['pkill', '-KILL', '-x', 'hekafsd-inotify']);
 		await h1.shell(`echo x >${D}/after`);
 		await inotify.waitForEvents(['CREATE d/after', 'CLOSE_WRITE d/after']);
 
@@ -74,7 +74,10 @@ nativeTest(
 			0,
 			'replayed events are not journaled',
 		);
-		t.notRegex((await h2.exec(['sh', '-c', 'ls -l /proc/$(pgrep -x hekafsd-echo)/fd'])).stdout, /etc.hekafs/);
+		t.notRegex(
+			(await h2.exec(['sh', '-c', 'ls -l /proc/$(pgrep -x hekafsd-inotify)/fd'])).stdout,
+			/etc.hekafs/,
+		);
 
 		await h2.exec(['pkill', '-x', 'inotifywait']);
 		await waitFor(async () => !(await isReplayRunning(h2)), {what: 'the inotify replay process has exited'});

@@ -195,7 +195,7 @@ nativeTest(LAB, 'missing prerequisites and invalid arguments are refused with a 
 	await checkRefusal([command, '--state'], 2, /--state needs a value/);
 	await checkRefusal([command, '--state', 'relative'], 2, /not an absolute path/);
 	await checkRefusal([command, '--purge'], 2, /--purge requires --down/);
-	await h1.writeFile('/srv/file', 'of somebody else');
+	await h1.writeFile('/srv/file', 'of another user');
 	await checkRefusal([command, '--state', '/srv'], 6, /\/srv contains files that do not belong/);
 	await checkRefusal([...asNobody, command], 7, /not root/);
 	const withoutFuse = 'mount -t tmpfs tmpfs /dev && exec "$1"';

@@ -23,7 +23,7 @@ const PLANTED = {
 	argument: 'planted-argument',
 	retired: 'planted-retired',
 	refused: 'planted-refusal',
-	said: 'planted-output',
+	output: 'planted-output',
 } as const;
 
 const GLUSTER_LOG = [
@@ -39,7 +39,7 @@ const GLUSTER_LOG = [
 /** A validator that quotes the rejected content, and a hook that prints the changed paths. */
 const PLUGINS = `mkdir -p /etc/hekafs.d/hooks.d && cd /etc/hekafs.d
 printf '#!/bin/sh\n# hekafs-paths: ${PLANTED.name}/*.json\necho "not ${PLANTED.refused}"; exit 1\n' > json
-printf '#!/bin/sh\n# hekafs-paths: ${PLANTED.name}/**\necho ${PLANTED.said}; tr "\\0" " "; exit 1\n' > hooks.d/reload
+printf '#!/bin/sh\n# hekafs-paths: ${PLANTED.name}/**\necho ${PLANTED.output}; tr "\\0" " "; exit 1\n' > hooks.d/reload
 chmod 755 . json hooks.d hooks.d/reload`;
 
 nativeTest(
@@ -52,15 +52,15 @@ nativeTest(
 			`mkdir ${ROOT}/${PLANTED.name} && echo ${PLANTED.content} > "${ROOT}/${PLANTED.name}/a ${PLANTED.blank}.conf"`,
 		);
 		await h1.shell(PLUGINS);
-		const said = async (text: string): Promise<void> => {
+		const waitForLog = async (text: string): Promise<void> => {
 			await waitFor(() => cluster.daemon(h1).output().includes(text), {
 				what: `hekafsd logs ${text}`,
 			});
 		};
-		await said('validator json loaded for');
+		await waitForLog('validator json loaded for');
 		t.not((await h1.exec(['cp', '/etc/hostname', `${ROOT}/${PLANTED.name}/x.json`])).exitCode, 0);
-		await said(`refused ${PLANTED.name}/x.json`);
-		await said(`hook reload output: ${PLANTED.said}`);
+		await waitForLog(`refused ${PLANTED.name}/x.json`);
+		await waitForLog(`hook reload output: ${PLANTED.output}`);
 		await h1.shell('cat >> /var/log/hekafs/hekafsd.log', [], {input: cluster.daemon(h1).output()});
 		await runHfsConfig(h1, 'history', `${PLANTED.name}/a ${PLANTED.blank}.conf`).catch(() => '');
 		await h1.shell(

@@ -92,9 +92,9 @@ export const createRandom = (seed: number): (() => number) => {
 export const shuffleCases = (cases: readonly Case[], seed: number): Case[] => {
 	const random = createRandom(seed);
 	return cases
-		.map(crashCase => ({one: crashCase, key: random()}))
+		.map(crashCase => ({crashCase, key: random()}))
 		.sort((a, b) => a.key - b.key)
-		.map(({one: crashCase}) => crashCase);
+		.map(({crashCase}) => crashCase);
 };
 
 /** Extracts the step kinds of the last executed plan from the acting hekafsd's log. */

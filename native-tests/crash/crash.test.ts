@@ -59,11 +59,11 @@ nativeTest(
 			[],
 			`HEKAFS_CRASH_SEED=${seed}; of ${all.length} cases ${results.length} were tried`,
 		);
-		const left = KEY_CASES.filter(
+		const remaining = KEY_CASES.filter(
 			({change, step, fault}) =>
 				KEY_SAMPLE.has(step) && fault === (change === 'join-cluster' ? 'kill-issuer' : 'kill-acting'),
 		);
-		const keyResults = await runSeries(lab, {...common, remaining: left, untilMs: Infinity});
+		const keyResults = await runSeries(lab, {...common, remaining, untilMs: Infinity});
 		t.deepEqual(keyResults.filter(result => !result.ok).map(formatResult), []);
 		t.is(keyResults.length, KEY_SAMPLE.size);
 	},

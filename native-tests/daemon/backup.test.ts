@@ -225,7 +225,7 @@ nativeTest(
 			await daemon.exec(['umount', full]);
 		}
 		const cases: ReadonlyArray<
-			readonly [prefix: readonly string[], file: string, exitCode: number, says: RegExp]
+			readonly [prefix: readonly string[], file: string, exitCode: number, message: RegExp]
 		> = [
 			[asNobody, path.join(daemon.directory, 'b.tar.gz'), 7, /no permission/],
 			[

@@ -105,7 +105,7 @@ nativeTest(NEEDS, 'the mount is aborted if no hekafsd starts after a crash or du
 	const [status] = await Promise.all([killed.hfs('status'), reloaded.hfs('reload')]);
 	t.is(status.exitCode, 5, status.stderr);
 	for (const writer of writers) await checkWriterReleased(t, writer);
-	await waitFor(() => running.output().includes('aborting the mount'), {what: 'the log says so'});
+	await waitFor(() => running.output().includes('aborting the mount'), {what: 'the abort is logged'});
 	await killed.start();
 	t.is((await killed.shell('cat "$1"/file')).stdout, 'x');
 });

@@ -1,5 +1,5 @@
 /**
- * Reads a brick's blame from a handmade index and handles, laid out as in GlusterFS (posix-handle.c, and observed).
+ * Reads a brick's pending-heal counters from a handmade index and handles, laid out as in GlusterFS (posix-handle.c).
  */
 import {
 	linkSync,
@@ -65,7 +65,7 @@ nativeTest(
 		linkSync(join(brick.root, 'file'), brick.handle(1));
 		mkdirSync(join(brick.root, 'directory'));
 		symlinkSync('../../../directory', brick.handle(2));
-		// A user's symbolic links: one to a directory that has blame itself, and a loop.
+		// A user's symbolic links: one to a directory that itself blames a server, and a loop.
 		symlinkSync('../../../directory', join(brick.root, 'link'));
 		linkSync(join(brick.root, 'link'), brick.handle(3));
 		symlinkSync('loop', join(brick.root, 'loop'));

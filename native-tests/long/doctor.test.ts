@@ -111,11 +111,11 @@ const checkFindingsAndFix = async (
 				t.true(why.length > 10);
 			}
 			t.is(exitCode, result === 'problems' ? 4 : 3);
-			return {host, own: findings.filter(({remedy}) => remedy.on === null)};
+			return {host, localFindings: findings.filter(({remedy}) => remedy.on === null)};
 		}),
 	);
 	await Promise.all(
-		diagnoses.map(async ({host, own: localFindings}) => {
+		diagnoses.map(async ({host, localFindings}) => {
 			for (const one of localFindings) await runRemedy(cluster, host, one);
 		}),
 	);

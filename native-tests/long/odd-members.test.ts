@@ -147,7 +147,7 @@ nativeTest(
 
 nativeTest(
 	NEEDS,
-	'a wrong address is identified by certificate, also by that of the brick alone',
+	'a wrong address is identified by certificate, even if only the brick presents one',
 	async t => {
 		await using cluster = await Cluster.startServing(3, 2);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];

@@ -96,7 +96,7 @@ const FS_WATCH = `require('fs').watch('${D}', (kind, name) => console.log(kind, 
 /** The copies of the file that lsyncd, incron and the path unit make. */
 const COPIES = ['/srv/copy/conf', '/srv/by-incron', '/srv/by-systemd'];
 
-/** The cgroup under which the user's systemd creates those of its units. */
+/** The cgroup that contains the cgroups of the user's systemd units. */
 const GROUP = `hekafs-test-${process.pid}`;
 const HIERARCHIES = ['/sys/fs/cgroup', '/sys/fs/cgroup/systemd', '/sys/fs/cgroup/unified'];
 const SYSTEMD = `

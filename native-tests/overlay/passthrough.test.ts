@@ -28,7 +28,7 @@ two"; : >$M/f; test ! -s $B/f; truncate -s 1000 $M/f; test $(stat -c %s $M/f) = 
 		`echo x >$M/a; ln $M/a $M/b; test $(stat -c %i $M/a) = $(stat -c %i $M/b); test $(stat -c %h $M/b) = 2; echo y >>$M/a; test "$(tail -1 $M/b)" = y; rm $M/a; test "$(tail -1 $M/b)" = y; test $(stat -c %h $M/b) = 1`,
 	],
 	[
-		'inode numbers are those of the backing',
+		'inode numbers come from the backing',
 		`echo x >$M/a; test $(stat -c %i $M/a) = $(stat -c %i $B/a); mkdir $M/d; test $(stat -c %i $M/d) = $(stat -c %i $B/d); test $(stat -c %i $M) = $(stat -c %i $B)`,
 	],
 	['fifo', `mkfifo $M/p; test -p $B/p; (echo through >$M/p &) ; test "$(cat $M/p)" = through`],

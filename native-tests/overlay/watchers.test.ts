@@ -115,8 +115,8 @@ nativeTest(
 					['DELETE d/new'],
 				);
 				t.is(await send({do: 'repeat', acts: [{kind: 'written', path: 'nowhere/at/all'}]}), null);
-				t.regex(await ok('ls /proc/$(pgrep -n hekafsd-echo)/fd -l'), /socket/);
-				t.notRegex(await ok('ls /proc/$(pgrep -n hekafsd-echo)/fd -l'), new RegExp(mnt));
+				t.regex(await ok('ls /proc/$(pgrep -n hekafsd-inotify)/fd -l'), /socket/);
+				t.notRegex(await ok('ls /proc/$(pgrep -n hekafsd-inotify)/fd -l'), new RegExp(mnt));
 			} finally {
 				watcher.kill();
 			}

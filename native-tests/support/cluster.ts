@@ -139,7 +139,7 @@ const START_BATCH_SIZE = 10;
  * Directory in which run-tests caches the state of three bootstrapped servers. Restoring it takes half as long as a
  * bootstrap.
  */
-const BOOTSTRAP_CACHE = process.env['HEKAFS_TEST_FOUNDED'];
+const BOOTSTRAP_CACHE = process.env['HEKAFS_TEST_BOOTSTRAPPED'];
 
 /** Copies the persistent state of glusterd and hekafsd, preserving xattrs and hard links. */
 const copyState = async (from: string, to: string): Promise<void> => {

@@ -170,7 +170,7 @@ export const requireSameInode = (fd: number, ino: bigint): void => {
 export const readInodeNumber = (full: Buffer): bigint =>
 	BigInt.asUintN(64, lstatSync(full, {bigint: true}).ino);
 
-/** Sets the extended attributes, owner, mode and mtime of an open file or directory to exactly those of `from`. */
+/** Sets the extended attributes, owner, mode and mtime of an open file or directory to match `from`. */
 const copyAttributes = (fd: number, from: Buffer, {uid, gid, mode, mtime}: ScannedFile): void => {
 	fs.fchownSync(fd, uid, gid);
 	const source = fs.openSync(from, fs.constants.O_RDONLY | fs.constants.O_NOFOLLOW);

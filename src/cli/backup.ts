@@ -18,7 +18,7 @@ export const formatLatin1Path = (path: string): string => escapePath(Buffer.from
 
 /** Whether reads came from the filesystem or from the local mirror. */
 interface BackupSource {
-	readonly source: 'filesystem' | 'copy';
+	readonly source: 'filesystem' | 'mirror';
 	/** When the mirror was last compared with the filesystem, ISO 8601; null if the filesystem was read. */
 	readonly mirrorTime: string | null;
 	/** False if the mirror is not a consistent snapshot. */
@@ -27,19 +27,19 @@ interface BackupSource {
 
 const detectSource = ({mirror, mountpoint: root}: StatusReport): BackupSource & {readonly root: string} => {
 	if (mirror?.serving !== true) return {source: 'filesystem', mirrorTime: null, consistent: true, root};
-	return {source: 'copy', mirrorTime: mirror.checkedAt, consistent: mirror.quiet, root};
+	return {source: 'mirror', mirrorTime: mirror.checkedAt, consistent: mirror.quiet, root};
 };
 
 const formatPathList = (paths: readonly string[]): string =>
 	`${paths.slice(0, 5).map(formatLatin1Path).join(', ')}${paths.length > 5 ? ` and ${paths.length - 5} more` : ''}`;
 
-const warnings = (taken: BackupResult, {mirrorTime}: BackupSource): readonly string[] => [
+const warnings = (result: BackupResult, {mirrorTime}: BackupSource): readonly string[] => [
 	...(mirrorTime === null
 		? []
 		: [`the filesystem is unavailable, so the backup was taken from this node's mirror of ${mirrorTime}`]),
-	...(taken.consistent ? [] : ['the backup is not a consistent snapshot']),
-	...(taken.changed.length === 0 ? [] : [`changed during the backup: ${formatPathList(taken.changed)}`]),
-	...(taken.leftOut.length === 0 ? [] : [`skipped special files: ${formatPathList(taken.leftOut)}`]),
+	...(result.consistent ? [] : ['the backup is not a consistent snapshot']),
+	...(result.changed.length === 0 ? [] : [`changed during the backup: ${formatPathList(result.changed)}`]),
+	...(result.leftOut.length === 0 ? [] : [`skipped special files: ${formatPathList(result.leftOut)}`]),
 ];
 
 /**
@@ -52,14 +52,14 @@ export const runBackup = async (
 	context: CommandContext,
 	options: {readonly file: string; readonly waitMs: number; readonly anyMoment: boolean},
 ): Promise<{
-	readonly taken: BackupResult;
+	readonly result: BackupResult;
 	readonly warnings: readonly string[];
 	readonly source: BackupSource['source'];
 }> => {
 	const progress = createProgressDisplay(context.terminal);
 	try {
 		const before = detectSource((await fetchStableStatus(context)).report);
-		const taken = await createBackup({
+		const archive = await createBackup({
 			...options,
 			root: before.root,
 			signal: context.signal,
@@ -67,18 +67,18 @@ export const runBackup = async (
 		});
 		const after = detectSource((await fetchStatus(context)).report);
 		// A backup of the mirror is only as consistent as the mirror.
-		const consistent = taken.consistent && before.consistent && after.consistent;
+		const consistent = archive.consistent && before.consistent && after.consistent;
 		if (!consistent && !options.anyMoment) {
-			rmSync(taken.file, {force: true});
+			rmSync(archive.file, {force: true});
 			throw new HekafsError(
 				'HEKAFS_BUSY',
 				"only this node's mirror is readable, and it is not a consistent snapshot",
 				{remedy: 'Wait until hfs_config status shows a quorum, or use --any-moment.'},
 			);
 		}
-		const source = before.source === 'copy' ? before : after;
-		const result = {...taken, consistent, asOf: source.mirrorTime ?? taken.asOf};
-		return {taken: result, warnings: warnings(result, source), source: source.source};
+		const source = before.source === 'mirror' ? before : after;
+		const result = {...archive, consistent, asOf: source.mirrorTime ?? archive.asOf};
+		return {result, warnings: warnings(result, source), source: source.source};
 	} finally {
 		progress.clear();
 	}
@@ -110,7 +110,7 @@ Examples: back up before a change; back up every night
 		.action(
 			context.wrapAction(async (file: string, options: {wait?: number; anyMoment?: boolean}) => {
 				const {
-					taken,
+					result,
 					warnings: warningLines,
 					source,
 				} = await runBackup(context, {
@@ -118,13 +118,13 @@ Examples: back up before a change; back up every night
 					waitMs: (options.wait ?? DEFAULT_WAIT_S) * 1000,
 					anyMoment: options.anyMoment ?? false,
 				});
-				const {changed, leftOut} = taken;
+				const {changed, leftOut} = result;
 				const names = {changed: changed.map(formatLatin1Path), leftOut: leftOut.map(formatLatin1Path)};
 				for (const line of warningLines) context.terminal.err(`hfs_config: ${line}\n`);
-				if (context.json()) context.terminal.out(toJsonText({...taken, ...names, source}));
+				if (context.json()) context.terminal.out(toJsonText({...result, ...names, source}));
 				else {
 					context.terminal.out(
-						`${taken.file}: ${formatCount(taken.entries, 'entry', 'entries')}, ${formatSize(taken.bytes)}, as of ${taken.asOf}\n`,
+						`${result.file}: ${formatCount(result.entries, 'entry', 'entries')}, ${formatSize(result.bytes)}, as of ${result.asOf}\n`,
 					);
 					context.terminal.err(
 						'hfs_config: the archive contains all secrets of the filesystem; keep it and its copies at mode 0600\n',

@@ -166,9 +166,9 @@ export const runChecks = async (
 			remedy: 'Run the command as root.',
 		});
 	// Imported lazily: the probes need many modules, and other commands must start quickly.
-	const {collectObservations: collect} = await import('../doctor/observe.ts');
+	const {collectObservations} = await import('../doctor/observe.ts');
 	const {directory, isDefault} = context.run();
-	const observed = await collect({
+	const observed = await collectObservations({
 		run: directory,
 		runIsDefault: isDefault,
 		socketPath: context.socketPath(),

@@ -58,7 +58,7 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 	},
 	'Repair and maintain:': {
 		heal: 'Heal all replicas and resolve split brain',
-		quarantine: 'Manage the versions that lost in a split brain',
+		quarantine: 'Manage file versions set aside by split-brain repair',
 		verify: 'Check the mounted server set now',
 		remount: 'Replace the private GlusterFS mount',
 		reload: 'Reload the binary and settings without unmounting',

@@ -17,7 +17,7 @@ export const registerServe: RegisterCommand = (program, context) => {
 		.option('--bootstrap', 'create a new filesystem even if a peer has one or is unreachable')
 		.option(
 			'--rebuild',
-			"replace this server's brick with a new one, filled from the other servers; the old brick is retained",
+			"replace this server's brick with a new one, healed from the other servers; the old brick is retained",
 		)
 		.option('--no-wait', 'do not wait until the new brick has all data')
 		.option('-v, --verbose', 'show every step')

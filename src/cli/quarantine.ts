@@ -1,4 +1,4 @@
-/** `hfs_config quarantine`: lists, shows, restores and removes versions that lost in a split brain. */
+/** `hfs_config quarantine`: lists, shows, restores and removes the file versions set aside by split-brain repair. */
 import {mkdtempSync, lstatSync, renameSync, rmSync, writeFileSync, type Stats} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
@@ -301,7 +301,7 @@ const registerPurge = (group: Command, context: CommandContext): void => {
 export const registerQuarantine: RegisterCommand = (program, context) => {
 	const group = program
 		.command('quarantine')
-		.description('Manage the file versions that lost in a split brain')
+		.description('Manage the file versions set aside by split-brain repair')
 		.helpCommand(false);
 	for (const add of [registerList, registerShow, registerRestore, registerPurge]) add(group, context);
 };

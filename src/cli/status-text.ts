@@ -1,5 +1,5 @@
 /** Formats the status report for `hfs_config status`: a summary, a table of nodes, and the open problems. */
-import {listStatusNodes, summarizeStatus} from '../http/page/summary.ts';
+import {buildNodeRows, summarizeStatus} from '../http/page/summary.ts';
 import {type PeerContact} from '../membership/peer-answer.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {type Cell, renderRows, wrap} from '../util/text-table.ts';
@@ -40,7 +40,7 @@ const formatSummary = (report: StatusReport, paint: Paint): string[] => {
 
 const formatNodes = (report: StatusReport, contacts: readonly PeerContact[], paint: Paint): string[] => {
 	const byNode = new Map<string, PeerContact>(contacts.map(contact => [contact.uuid, contact]));
-	const rows = listStatusNodes(report).map(({uuid, name, role, state}): Cell[] => {
+	const rows = buildNodeRows(report).map(({uuid, name, role, state}): Cell[] => {
 		const contact = byNode.get(uuid);
 		const colour = state === 'up' ? 'green' : state === 'down' ? 'red' : 'yellow';
 		const [version, lastSeen] =

@@ -61,16 +61,16 @@ export const addSupportBundle: RegisterCommand = (program, context) => {
 				const file = fileArgument ?? resolve(`${directory}.tar.gz`);
 				// Fail before the slow checks. The exclusive create below closes the race.
 				if (existsSync(file)) throw fileExistsError(file);
-				const {json, observed: seen} = await runChecks(context);
-				const report = seen.report.kind === 'seen' ? seen.report.value : null;
+				const {json, observed} = await runChecks(context);
+				const report = observed.report.kind === 'seen' ? observed.report.value : null;
 				// Imported lazily, because other commands must start quickly.
-				const {collectBundle: gather} = await import('../doctor/support-bundle.ts');
-				const {observeSettings: seeSettings} = await import('../doctor/observe-daemon.ts');
-				const {config} = await seeSettings(context.run().directory);
-				const bundle = await gather(
+				const {collectBundle} = await import('../doctor/support-bundle.ts');
+				const {observeSettings} = await import('../doctor/observe-daemon.ts');
+				const {config} = await observeSettings(context.run().directory);
+				const bundle = await collectBundle(
 					{
 						config,
-						state: seen.state.kind === 'seen' ? seen.state.value : null,
+						state: observed.state.kind === 'seen' ? observed.state.value : null,
 						generation: report?.gate.generation ?? 0,
 					},
 					json,

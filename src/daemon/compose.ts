@@ -223,7 +223,7 @@ interface Prerequisites {
 const buildComponents = (
 	config: DaemonConfig,
 	self: NodeUuid,
-	{stateStore, keys, slot, reloader: renewal, lockCheck}: Prerequisites,
+	{stateStore, keys, slot, reloader, lockCheck}: Prerequisites,
 ): Components => {
 	const backend = config.backend.kind;
 	const discovery: DiscoveryLoop = new DiscoveryLoop({
@@ -336,7 +336,7 @@ const buildComponents = (
 		backend,
 		volfile,
 		mountpoint,
-		reloader: renewal,
+		reloader,
 		memberLog: createMemberLog(keys),
 		plugins,
 	});
@@ -458,10 +458,10 @@ const startComponents = async (
 		loop,
 		discovery,
 		repairs,
-		dirtyFlagCleaner: deadChanges,
+		dirtyFlagCleaner,
 		fullDisk,
-		rollbackDetector: brickAges,
-		inotifyReplay: echo,
+		rollbackDetector,
+		inotifyReplay,
 		trust,
 	}: Components,
 	overlay: Overlay,
@@ -485,15 +485,15 @@ const startComponents = async (
 		if (node.current !== undefined) await waitForFirstDecision(node);
 		overlay.resume();
 		discovery.start(peers => {
-			brickAges.applyReports(discovery.reports());
+			rollbackDetector.applyReports(discovery.reports());
 			loop.onDiscovery();
 			trust.handleDiscovery(peers);
 		});
 		repairs.start();
-		deadChanges.start();
+		dirtyFlagCleaner.start();
 		fullDisk.start();
-		brickAges.start();
-		if (config.watchers) echo.start(handover?.atMs, previousReplay);
+		rollbackDetector.start();
+		if (config.watchers) inotifyReplay.start(handover?.atMs, previousReplay);
 		return;
 	}
 	node.current = new LocalMount(config.backend.directory);

@@ -1,7 +1,7 @@
 /**
  * Lets the next hekafsd take over the open files of one that was killed. While hekafsd serves a mount, a state holder
  * (src/posix/state-holder.ts) keeps its memory and descriptors alive, and clients block until the takeover. On disk
- * and in `ps` the state holder is called `anchor` (ADR-0080).
+ * the state holder is called `anchor`, and in `ps` it is `hekafsd-state` (ADR-0080).
  */
 import {createHash} from 'node:crypto';
 import {closeSync, openSync, readFileSync, rmSync, writeFileSync, writeSync} from 'node:fs';
@@ -33,7 +33,7 @@ import {inheritInstanceLock, type InstanceLocks, listInstanceLocks} from './inst
 import {setProcessName} from './process-name.ts';
 import {findIncompatibleChange, FORMAT, formatTakeoverFailure, OTHER_VERSION} from './reexec.ts';
 
-const HOLDER_PROCESS_NAME = 'hekafsd-anchor';
+const HOLDER_PROCESS_NAME = 'hekafsd-state';
 /**
  * A hekafsd that dies sooner than this after a takeover may have crashed on a request that the next one would also
  * receive.
@@ -267,7 +267,7 @@ export class CrashRecovery {
 	 * @param generation See `RecoveryRecord.generation`.
 	 * @returns Resolves when the previous daemon's resources, such as its sockets, are released.
 	 */
-	async startHolder(places: OverlayLayout, generation: number): Promise<void> {
+	async startHolder(layout: OverlayLayout, generation: number): Promise<void> {
 		const {settings, launcher, next, log} = this.#options;
 		const program = hashBinary();
 		// The state holder inherits its name and arguments from this process.
@@ -281,7 +281,7 @@ export class CrashRecovery {
 				settings,
 				program,
 				...processes,
-				places,
+				places: layout,
 				generation,
 				locks: listInstanceLocks(),
 				attempts: this.#attempts,
@@ -290,7 +290,7 @@ export class CrashRecovery {
 			launcher.startCrashMonitor({
 				...processes,
 				note: recordPath(this.#options.run),
-				connection: places.session.connection,
+				connection: layout.session.connection,
 				next,
 			});
 			process.on('uncaughtException', this.#crash);

@@ -69,7 +69,7 @@ interface ServiceManager {
 
 const noop = (): void => undefined;
 
-/** A send failure is logged once per outage, to explain a harmful restart that lost keep-alives may cause. */
+/** A send failure is logged once per outage, because missing keep-alives may cause a harmful restart. */
 const connectServiceManager = (
 	environment: NodeJS.ProcessEnv,
 	log: (text: string) => void,
@@ -157,10 +157,10 @@ const notifyParent = (message: ChildMessage): void => {
 const WIDTH = {kind: 15, name: 24};
 
 const loadHooks = async ({plugins, state, mountpoint}: DaemonConfig): Promise<Hooks> => {
-	const memory = new HookStateStore(path.join(state, 'hooks'));
+	const stateStore = new HookStateStore(path.join(state, 'hooks'));
 	const hooks = new Hooks({
 		directory: path.join(plugins, HOOKS_FOLDER),
-		stateStore: memory,
+		stateStore,
 		root: mountpoint,
 		settleMs: 0,
 		changed: noop,

@@ -1,7 +1,7 @@
 /**
  * Determines this node's UUID and the address at which other nodes reach it. Members identify each other by their
  * glusterd UUIDs, so hekafsd uses the same; host names are aliases. glusterd generates its UUID on first use, which on
- * a fresh machine is after hekafsd has started (observed on 10.3).
+ * a fresh machine is after hekafsd has started (observed in GlusterFS 10.3).
  */
 import {lookup} from 'node:dns/promises';
 import os from 'node:os';

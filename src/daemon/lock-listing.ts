@@ -23,7 +23,7 @@ const PEER_TIMEOUT_MS = 5000;
 const GETENT_TIMEOUT_MS = 2000;
 
 /** @see proc_pid_status(5) */
-const processOf: LockOwnerLookup['findProcess'] = threadId => {
+const findProcess: LockOwnerLookup['findProcess'] = threadId => {
 	const status = readFileOrEmpty(`/proc/${threadId}/status`);
 	const pid = /\nTgid:\t(\d+)\n/.exec(status)?.[1];
 	if (pid === undefined || status.includes('\nState:\tZ')) return undefined;
@@ -54,7 +54,7 @@ export const createLockListing = (
 	const localLocks = async (path: string): Promise<NodeLocks> =>
 		describeLocks(slot.mounted?.listLocks() ?? [], path, {
 			hostname: os.hostname(),
-			findProcess: processOf,
+			findProcess,
 			userNames,
 		});
 	return {

@@ -19,7 +19,7 @@ const debug = createDebug('hekafs:discovery');
 const PEER_STATUS_TIMEOUT_MS = 5000;
 
 /**
- * Timeout per polled node. One thread reads all responses, and on a busy node a false timeout would block a change.
+ * Timeout per polled node. One thread reads all responses, and on a busy node a false timeout would block a server set change.
  */
 const TIMEOUT_PER_NODE_MS = 200;
 

@@ -45,9 +45,9 @@ export interface DiscoveryLoopOptions {
 	readonly changing: () => NodeUuid | 'unknown' | undefined;
 }
 
-/** Polling interval during a problem or a change. A node that missed a change follows within this time. */
+/** Polling interval during a problem or a server set change. A node that missed a change follows within this time. */
 const POLL_MS = 2000;
-/** Steady-state polling interval. A node that misses a change is fenced by the bricks and then polls at once. */
+/** Steady-state polling interval. A node that misses a server set change is fenced by the bricks and then polls at once. */
 const STEADY_POLL_MS = 5000;
 /** Interval of `gluster peer status`, which costs a process. Members rarely change. */
 const MEMBERS_MS = 10_000;

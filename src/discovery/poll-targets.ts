@@ -1,6 +1,6 @@
 /**
  * Selects the nodes to poll in one round, so that the cost per node does not grow with the cluster (ADR-0077). Config
- * servers learn of a newer set first, so in the steady state one server's report is enough. Pure.
+ * servers learn of a newer server set first, so in the steady state one server's report is enough. Pure.
  */
 import {type NodeUuid} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
@@ -44,7 +44,7 @@ export const selectPollTargets = (round: PollRound): ReadonlySet<NodeUuid> => {
 	// (src/heal/readiness.ts).
 	const wantsAll = hasConflict || (serving && !steady);
 	const isDue = wantsAll && changing === undefined && roundsSinceFullPoll * OTHERS_PER_ROUND >= others.length;
-	// The coordinator must be found: after a few rounds without its report, the change counts as interrupted.
+	// The coordinator must be found: after a few rounds without its report, the server set change counts as interrupted.
 	if (isDue || changing === 'unknown') return new Set(others);
 	const chosen = new Set(
 		steady && !serving && servers.length > 0 ? [servers[number % servers.length]!] : servers,

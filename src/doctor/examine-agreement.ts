@@ -262,7 +262,7 @@ const compareKeyrings = (
 	others
 		.filter(([, report]) => report.keyring !== own.keyring)
 		.map(([name, {node}]) =>
-			createFinding('keyring-differs', node.uuid, `the keyring of ${name} differs from that of this node`, {
+			createFinding('keyring-differs', node.uuid, `the keyring of ${name} differs from this node's keyring`, {
 				on: name,
 				command: 'hfs_config members',
 				text: "Synchronize the keyrings by listing the members. If the list still differs from this node's, rejoin the node whose list is wrong.",

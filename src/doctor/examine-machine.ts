@@ -167,23 +167,23 @@ const isLow = (free: number, total: number, {least, most}: typeof MIN_FREE_BYTES
 	free < Math.min(Math.max(total * MIN_FREE_FRACTION, least), most, total / 2);
 
 const checkDisk = ({
-	purpose: what,
+	purpose,
 	path,
 	freeBytes,
 	totalBytes,
 	freeInodes,
 	totalInodes,
-	rotatedLogs: spare,
+	rotatedLogs,
 }: DiskObservation): DoctorCheckResult => {
 	const show = localRemedy(
 		diskUsageCommand(path),
 		'Free some space or enlarge the filesystem. The command shows what uses the most.',
 	);
 	const remedy =
-		spare.length === 0
+		rotatedLogs.length === 0
 			? show
 			: localRemedy(
-					`rm -f -- ${spare.map(shellQuote).join(' ')}`,
+					`rm -f -- ${rotatedLogs.map(shellQuote).join(' ')}`,
 					'Delete the rotated logs, which are no longer needed.',
 				);
 	return withFindings(
@@ -192,7 +192,7 @@ const checkDisk = ({
 					createFinding(
 						'disk-full',
 						path,
-						`${what}: only ${formatMib(freeBytes)} of ${formatMib(totalBytes)} free at ${path}`,
+						`${purpose}: only ${formatMib(freeBytes)} of ${formatMib(totalBytes)} free at ${path}`,
 						remedy,
 					),
 				]
@@ -202,7 +202,7 @@ const checkDisk = ({
 					createFinding(
 						'inodes-full',
 						path,
-						`${what}: only ${freeInodes} of ${totalInodes} inodes free at ${path}`,
+						`${purpose}: only ${freeInodes} of ${totalInodes} inodes free at ${path}`,
 						{
 							...show,
 							command: `du -x --inodes ${mountPointExpression(path)} | sort -rn | head -n 20`,
@@ -345,8 +345,8 @@ const checkStaleMounts = ({staleMounts: observed, hekafsd: daemon}: Observations
 };
 
 /** Returns this machine's source address on the route to the members, or any of its addresses if that is unknown. */
-export const getLocalAddress = ({self, outboundRoute: wayOut}: Observations): string =>
-	(wayOut.kind === 'seen' ? wayOut.value?.address : undefined) ?? self.address;
+export const getLocalAddress = ({self, outboundRoute}: Observations): string =>
+	(outboundRoute.kind === 'seen' ? outboundRoute.value?.address : undefined) ?? self.address;
 
 /** Whether another node may use this name to reach this node. An unused host name does not have to resolve. */
 const isNameInUse = (name: string, {members, report}: Observations): boolean =>

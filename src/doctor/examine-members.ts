@@ -291,10 +291,10 @@ const checkInbound = (member: MemberObservation, observed: Observations): Doctor
 						createFinding(
 							'name-unresolved',
 							`${called ?? ''} on ${member.name}`,
-							`${formatMemberName(member)} cannot resolve this node's name, ${called ?? ''}: ${problem}`,
+							`${formatMemberName(member)} cannot resolve this node's name${called === undefined ? '' : `, ${called}`}: ${problem}`,
 							remoteRemedy(
 								member.name,
-								`echo '${getLocalAddress(observed)} ${called ?? ''}' >> /etc/hosts`,
+								`echo '${getLocalAddress(observed)} ${called ?? 'NAME'}' >> /etc/hosts`,
 								"Add this node's address to /etc/hosts.",
 							),
 						),
@@ -356,17 +356,17 @@ const hasReachableQuorum = (members: readonly MemberObservation[], observed: Obs
 /** If at least half of all nodes are unresponsive, the likely cause is this node's own network. */
 const checkIsolation = (
 	members: readonly MemberObservation[],
-	{outboundRoute: wayOut}: Observations,
+	{outboundRoute}: Observations,
 ): DoctorCheckResult => {
 	const unresponsive = members.filter(isUnresponsive);
 	if (unresponsive.length < 2 || unresponsive.length * 2 < members.length + 1) return withFindings();
 	const count = unresponsive.length === members.length ? 'none' : members.length - unresponsive.length;
 	const route =
-		wayOut.kind === 'unseen'
+		outboundRoute.kind === 'unseen'
 			? ''
-			: wayOut.value === null
+			: outboundRoute.value === null
 				? '; there is no route to them, so an interface is down or has lost its address'
-				: `; the route to them uses ${wayOut.value.device} with address ${wayOut.value.address}`;
+				: `; the route to them uses ${outboundRoute.value.device} with address ${outboundRoute.value.address}`;
 	return withFindings(
 		createFinding(
 			'node-isolated',

@@ -1,4 +1,4 @@
-/** Compares the validators of this node with those of the other nodes. */
+/** Compares this node's validators with the other nodes' validators. */
 import {type StatusReport} from '../membership/report.ts';
 import {createFinding, type Finding} from './finding.ts';
 

@@ -3,7 +3,7 @@ import {TOKEN_PATTERN} from '../membership/join-token.ts';
 import {type PluginsReport} from '../membership/report.ts';
 
 export interface MaskOptions {
-	/** HekaFS directories whose paths may be shown. `trees` takes precedence. */
+	/** HekaFS directories whose paths may be shown. `dataDirectories` takes precedence. */
 	readonly safeDirectories: readonly string[];
 	/** Directories that contain, or contained, users' files. Paths below them are redacted. */
 	readonly dataDirectories: readonly string[];

@@ -145,7 +145,7 @@ export interface LocalNodeObservation {
 	readonly backend: 'gluster' | 'local';
 	readonly httpPort: number;
 	readonly brickPort: number;
-	/** Those of `hekafsd` and `glusterd` that have a systemd unit on this machine. */
+	/** The services (`hekafsd`, `glusterd`) that have a systemd unit on this machine. */
 	readonly units: readonly string[];
 	/** An address by which others may reach this machine. */
 	readonly address: string;

@@ -149,9 +149,13 @@ const findRotatedLogs = async (directory: string, device: string): Promise<reado
  * @param log The log directory, which is searched for rotated logs.
  * @throws Error if stat(1) fails or times out.
  */
-export const observeDisk = async (what: string, directory: string, log: string): Promise<DiskObservation> => {
+export const observeDisk = async (
+	purpose: string,
+	directory: string,
+	log: string,
+): Promise<DiskObservation> => {
 	const {path, device, disk} = await statFilesystem(directory);
-	return {purpose: what, path, device, ...disk, rotatedLogs: await findRotatedLogs(log, device)};
+	return {purpose, path, device, ...disk, rotatedLogs: await findRotatedLogs(log, device)};
 };
 
 const TRY_XATTR = fileURLToPath(new URL(`try-xattr${extname(import.meta.url)}`, import.meta.url));

@@ -177,7 +177,7 @@ export const collectObservations = async ({
 	const list = others.kind === 'seen' ? others.value : [];
 	const ownBrick = state.kind === 'seen' ? state.value?.brick : undefined;
 	const ports = [config.peerPort, config.brickPort, ...(set?.servers ?? []).map(({port}) => port)];
-	const [probes, names, members, leftovers] = await Promise.all([
+	const [probes, names, members, staleMounts] = await Promise.all([
 		isGluster && credentials ? probeAddresses(listNamesInUse(list, set), ports, credentials) : [],
 		resolveNames(list, config.address ?? hostname()),
 		others.kind === 'unseen'
@@ -236,7 +236,7 @@ export const collectObservations = async ({
 		programs,
 		disks,
 		xattr,
-		staleMounts: leftovers,
+		staleMounts,
 		names,
 		routes: await runProbe('routes', PROBE_TIMEOUT_MS, async () => findBlockingRoutes(targets)),
 		listening,

@@ -65,13 +65,13 @@ export interface InterruptContext {
  * @returns true if the interrupt is handled or obsolete; false if the caller must try again later.
  */
 export const handleInterrupt = (
-	{control, queue, parked, sendError: answer}: InterruptContext,
+	{control, queue, parked, sendError}: InterruptContext,
 	uniqueLow: number,
 	uniqueHigh: number,
 	ageMs: number,
 ): boolean => {
 	const sendEintr = (): true => {
-		answer(uniqueLow, uniqueHigh, -ERRNO.EINTR);
+		sendError(uniqueLow, uniqueHigh, -ERRNO.EINTR);
 		return true;
 	};
 	if (parked.count > 0 && parked.remove(uniqueLow, uniqueHigh)) return sendEintr();

@@ -3,7 +3,7 @@
  * parked, and a single worker, the poller, retries all parked requests.
  *
  * The retries and the table's slots are both shared fairly by uid, so that one user's many waits neither delay nor
- * displace those of other users.
+ * displace other users' requests.
  */
 import type {ControlBlock} from './control.ts';
 import {decodeLockRequest} from './dispatch.ts';

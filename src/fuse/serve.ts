@@ -185,10 +185,10 @@ class ServingThread {
 		const readAtMs = this.#control.now();
 		for (;;) {
 			// Read the counter first: a slot may become free right after the push fails.
-			const {dequeueCount: taken} = this.#queue;
+			const {dequeueCount} = this.#queue;
 			if (this.#queue.push(memory, length, opcode, uniqueLow, uniqueHigh, readAtMs, pid)) return;
-			if (taken !== this.#stalledAt && this.#queue.waitForProgress(taken)) continue;
-			this.#stalledAt = taken;
+			if (dequeueCount !== this.#stalledAt && this.#queue.waitForProgress(dequeueCount)) continue;
+			this.#stalledAt = dequeueCount;
 			this.#refuse();
 			return;
 		}

@@ -156,10 +156,10 @@ export class Watchdog {
 	 */
 	#resizePool(nowMs: number, previousTickMs: number): void {
 		const {control, queue, workers, maxWorkers} = this.#options;
-		const {dequeueCount: taken, oldestReadAtMs} = queue;
+		const {dequeueCount, oldestReadAtMs} = queue;
 		const hasBacklog = oldestReadAtMs !== undefined && ((oldestReadAtMs - previousTickMs) | 0) < 0;
-		const stalled = hasBacklog && taken === this.#dequeueCount;
-		this.#dequeueCount = taken;
+		const stalled = hasBacklog && dequeueCount === this.#dequeueCount;
+		this.#dequeueCount = dequeueCount;
 		const isContended = this.#growthPolicy.shouldGrow(queue.count > 0);
 		const needed = hasBacklog || isContended;
 		if (needed) this.#lastBacklogMs = nowMs;

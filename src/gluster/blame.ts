@@ -1,4 +1,4 @@
-/** Counts, clears and sets the blame in `trusted.afr.*` on a brick, which tells GlusterFS what to heal. */
+/** Counts, clears and sets a brick's pending counters (`trusted.afr.*`), with which AFR blames a server that needs healing. */
 import {readdir} from 'node:fs/promises';
 import {join} from 'node:path';
 import {setImmediate as yieldToEventLoop, setTimeout as delay} from 'node:timers/promises';
@@ -14,7 +14,7 @@ const MAX_VALUE_BYTES = 256;
 
 /**
  * Whether a file has a non-zero counter in this attribute. False if the attribute or the file does not exist.
- * @throws Any other system error, since ignoring it could hide blame.
+ * @throws Any other system error, since ignoring it could hide a pending heal.
  */
 const hasBlame = (path: string, attribute: Buffer): boolean => {
 	const value = Buffer.alloc(MAX_VALUE_BYTES);
@@ -26,7 +26,7 @@ const hasBlame = (path: string, attribute: Buffer): boolean => {
 
 /**
  * Counts the files and directories for which a brick blames any of the given servers. Dirty flags (dirty-flags.ts) do
- * not count: AFR writes the blame before it acknowledges a change that a server has missed.
+ * not count: AFR increments the pending counter before it acknowledges a change that a server has missed.
  * @param directory The brick directory.
  * @param clientNames Client translator names: `cfs-<uuid>`.
  * @throws The system error if the brick has no index, or a file cannot be read.
@@ -46,14 +46,14 @@ const SLASH = Buffer.from('/');
 const YIELD_EVERY = 500;
 
 /**
- * Clears all blame for a server that rejoins with an empty brick. The brick must be stopped.
- * GlusterFS fills a new brick entry by entry, and indexes each file it creates as pending until the content is healed.
+ * Clears all pending counters for a server that rejoins with an empty brick. The brick must be stopped.
+ * GlusterFS heals a new brick entry by entry, and indexes each file it creates as pending until the content is healed.
  * It skips that step for a file that already blames the server, even if the index entry is long gone. Such files
- * stayed empty with no heal pending (observed on 10.3).
+ * stayed empty with no heal pending (observed in GlusterFS 10.3).
  * @param directory The brick directory.
  * @param clientName The server's client translator name: `cfs-<uuid>`.
- * @returns The number of files and directories that had such blame.
- * @throws The system error. Leftover blame would leave files empty on the new brick.
+ * @returns The number of files and directories that blamed the server.
+ * @throws The system error. Leftover counters would leave files empty on the new brick.
  */
 export const clearBlame = async (directory: string, clientName: string): Promise<number> => {
 	const attribute = cstring(`trusted.afr.${clientName}`);
@@ -82,7 +82,7 @@ export const clearBlame = async (directory: string, clientName: string): Promise
 };
 
 export interface MarkOptions {
-	/** Client volfile of the new set. */
+	/** Client volfile of the new server set. */
 	readonly volfile: string;
 	/** Client translator of the new brick: `cfs-<uuid>`. */
 	readonly newClientName: string;
@@ -159,7 +159,7 @@ const pollUntil = async <T>(
 
 /**
  * Whether a changelog of the root is the add-brick mark, which sets all three counters (data, metadata, entries).
- * Blame left from the server's earlier membership has no data counter, because a directory has no data.
+ * A changelog left from the server's earlier membership has no data counter, because a directory has no data.
  */
 export const isMarkValue = (value: Buffer | null): boolean =>
 	value?.length === 12 && [0, 4, 8].every(at => value.readUInt32BE(at) !== 0);

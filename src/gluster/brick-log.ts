@@ -20,7 +20,7 @@ export class BrickLog {
 
 	/**
 	 * Searches new log lines for a directory that the running brick mistakes for a symbolic link. The brick rejects
-	 * every name in that directory until it is restarted (observed; GLUSTER.md G14).
+	 * every name in that directory until it is restarted (GLUSTER.md G14).
 	 * @param brick The brick directory.
 	 * @returns The directory's gfid; undefined if there is none or the log is unreadable.
 	 */

@@ -139,7 +139,7 @@ export const clientArguments = (o: ClientMountOptions): string[] => [
 	'fuse',
 	`--attribute-timeout=${o.attributeTimeoutS ?? DEFAULT_ATTRIBUTE_S}`,
 	`--entry-timeout=${o.entryTimeoutS ?? DEFAULT_ENTRY_S}`,
-	// Without this, a cached page is served indefinitely, whatever other nodes write (observed on 10.3).
+	// Without this, a cached page is served indefinitely, whatever other nodes write (observed in GlusterFS 10.3).
 	'--fopen-keep-cache=no',
 	'--auto-invalidation=yes',
 	// Without this, a failed direct write (appends are direct) truncates the file to the size that this kernel has

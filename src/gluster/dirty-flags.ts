@@ -90,7 +90,7 @@ const sampleStaleCount = async (path: string): Promise<number> => {
 };
 
 /**
- * HekaFS' own index, next to those of GlusterFS. It lists suspect directories, in which a change may have reached only
+ * HekaFS' own index, next to GlusterFS' indices. It lists suspect directories, in which a change may have reached only
  * some servers. An entry is on disk before the dirty flag is cleared, so it survives a crash or power failure.
  */
 const SUSPECT_INDEX = join(INDICES, 'hekafs-half');
@@ -132,7 +132,7 @@ interface SuspectDirectory {
  * while a server is down.
  * A client that dies during a transaction leaves its flag set permanently. AFR then merges the entries of all servers
  * instead of healing the one that returns (`afr_does_witness_exist`). This resurrects deleted files, and makes a
- * directory unreadable if a file in it was replaced (observed; GLUSTER.md G12).
+ * directory unreadable if a file in it was replaced (GLUSTER.md G12).
  */
 export class DirtyFlags {
 	/** When each flag was first seen, by gfid. */
@@ -289,7 +289,7 @@ const removeOrphanedHandles = async (brick: string, minAgeMs: number): Promise<n
 
 /**
  * Repairs files that GlusterFS created only partially because of a full disk or a crash (`posix_create` in 10.3).
- * GlusterFS cannot heal a directory that contains one (observed; GLUSTER.md G13).
+ * GlusterFS cannot heal a directory that contains one (GLUSTER.md G13).
  * - A missing gfid handle (the hard link below `.glusterfs`) is created.
  * - An empty file without a gfid is removed; its creation was never acknowledged.
  * - A handle that is pending heal but has no file is removed.

@@ -1,6 +1,6 @@
 /**
  * Saves a brick's index of pending heals before a server is retired, and restores it if the retirement is aborted. A
- * self-heal daemon that does not know a server drops that server's pending heals from the index, although the blame in
+ * self-heal daemon that does not know a server drops that server's pending heals from the index, although the pending counter in
  * the xattrs remains (GLUSTER.md G28).
  */
 import {randomUUID} from 'node:crypto';

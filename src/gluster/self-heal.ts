@@ -148,7 +148,7 @@ let glfsheal: string | undefined;
 let runs = 0;
 
 /**
- * Runs glfsheal on all bricks of a set and returns its output.
+ * Runs glfsheal on all bricks of a server set and returns its output.
  * @param subcommand undefined lists the entries.
  */
 const runGlfsheal = async (
@@ -183,7 +183,7 @@ const runGlfsheal = async (
 };
 
 /**
- * Counts the entries that are pending heal or in split brain on all bricks of a set. Uses glfsheal, which needs no
+ * Counts the entries that are pending heal or in split brain on all bricks of a server set. Uses glfsheal, which needs no
  * glusterd and takes about 0.1 s.
  * @throws HekafsError HEKAFS_PEER_UNREACHABLE without a quorum of bricks; HEKAFS_PROGRAM_MISSING,
  *   HEKAFS_PROGRAM_FAILED or HEKAFS_TIMEOUT.
@@ -208,7 +208,7 @@ export const parseHealList = (text: string): readonly string[] => {
 };
 
 /**
- * Lists the paths that are pending heal on any brick of a set, in the format of `parseHealList`.
+ * Lists the paths that are pending heal on any brick of a server set, in the format of `parseHealList`.
  * @throws As `countHeals`.
  */
 export const listHeals = async (o: HealCountOptions): Promise<readonly string[]> =>

@@ -12,7 +12,7 @@ import {type Server, type ServerSet, computeSetId} from '../membership/server-se
  */
 export const clientName = (uuid: NodeUuid): string => `${CLIENT_PREFIX}${uuid}`;
 const CLIENT_PREFIX = 'cfs-';
-/** Returns the name that a set's bricks export. This is the fence: a client of another set gets ENOTCONN. */
+/** Returns the name that a server set's bricks export. This is the fence: a client of another set gets ENOTCONN. */
 export const exportName = (set: ServerSet): string => `conf-${computeSetId(set)}`;
 /** The replicate translator; its state is in `.meta/graphs/active/afr/private`. */
 const REPLICATE_NAME = 'afr';
@@ -76,7 +76,7 @@ const PROBE_INTERVAL_S = 1;
 /**
  * Makes the kernel drop the connection to a partitioned or powered-off host after 3 s (tcp(7): TCP_USER_TIMEOUT,
  * TCP_KEEPIDLE). An overloaded host still acknowledges, however slow its processes are. Without these options,
- * GlusterFS' ping timer needs one to two timeouts, and a brick holds the locks of a lost node for 42 s (observed).
+ * GlusterFS' ping timer needs one to two timeouts, and a brick holds the locks of a lost node for 42 s (GLUSTER.md G4).
  * Option names are from `rpc-transport/socket` in GlusterFS 10.
  */
 const TRANSPORT_OPTIONS: Translator['options'] = {
@@ -100,7 +100,7 @@ const HEALTH_CHECK_INTERVAL_S = 30;
 
 /**
  * Requests from self-heal daemons have the lowest priority and get one thread by default. With GlusterFS 10.3 that
- * made healing slow and saturated all CPUs (observed), so they may use all threads (GLUSTER.md G10).
+ * made healing slow and saturated all CPUs, so they may use all threads (GLUSTER.md G10).
  */
 const IO_THREADS = {'thread-count': 16, 'least-prio-threads': 16};
 
@@ -206,7 +206,7 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 
 /**
  * A server whose process does not respond for this long counts as down. The first write blocks for one to two times as
- * long (observed: 7 to 10 s with 5), because sending anything restarts the timer (GlusterFS' `rpc-clnt-ping`). That is
+ * long (measured: 7 to 10 s with a timeout of 5 s), because sending anything restarts the timer (GlusterFS' `rpc-clnt-ping`). That is
  * still within an operation's deadline. This covers a stalled process; `TRANSPORT_OPTIONS` detects a lost host sooner.
  */
 const PING_TIMEOUT_S = 4;
@@ -227,7 +227,7 @@ interface ClientVolfileOptions {
 	 * s because AFR waits for every child. Never use it for a writable mount.
 	 */
 	readonly only?: ReadonlySet<NodeUuid> | undefined;
-	/** The set whose name the bricks export, if not `set`. Used to heal the servers of an old set after the fence. */
+	/** The server set whose name the bricks export, if not `set`. Used to heal the servers of an old set after the fence. */
 	readonly under?: ServerSet | undefined;
 	readonly tls: TlsFiles;
 }
@@ -293,7 +293,7 @@ const buildReplicaGraph = (
 
 /**
  * With quorum enabled, AFR overlooks most split brains: it heals from the largest file or the first server and loses
- * the other version (`afr_selfheal_post_op_failure_accounting`, observed). So self-heal daemons run without quorum,
+ * the other version (`afr_selfheal_post_op_failure_accounting`; observed in GlusterFS 10.3). So self-heal daemons run without quorum,
  * and mounts, which need it, heal only entries. hekafsd repairs the rest, since it knows the versions and quarantines
  * the loser (P7, ADR-0043).
  */

@@ -20,7 +20,7 @@ export interface ClusterView {
 	readonly members: number | undefined;
 	/** The number of nodes in the keyring, including this one. If absent, all `members` count. */
 	readonly joined?: number;
-	/** The sets that peers report. */
+	/** The server sets that peers report. */
 	readonly sets: readonly ReportedSet[];
 	/** The target sets of the changes that peers are coordinating. */
 	readonly activeChanges: readonly SetId[];

@@ -1,4 +1,4 @@
-/** The state shared by the controller, the coordinator of a change, and the handlers of peer requests. */
+/** The state shared by the controller, the coordinator of a server set change, and the handlers of peer requests. */
 import {type RepeatSchedule} from '../util/repeat.ts';
 import {HekafsError} from '../errors.ts';
 import {type SetChange} from '../membership/change.ts';
@@ -44,13 +44,13 @@ export interface ControllerPorts extends ControllerClock {
 	/** Writes one line to the log. */
 	readonly log: (text: string) => void;
 	/**
-	 * Test hook, called around each step of a change (`before:N`, `before:KIND`, `after:N`) and at the steps in
+	 * Test hook, called around each step of a server set change (`before:N`, `before:KIND`, `after:N`) and at the steps in
 	 * src/trust/.
 	 */
 	readonly atStep?: ((at: string) => Promise<void>) | undefined;
 }
 
-/** How long writers wait for a change that a peer announced, if no further request follows. */
+/** How long writers wait for a server set change that a peer announced, if no further request follows. */
 const SWITCHING_LIMIT_MS = 30_000;
 /** How long closing the gate waits for mutations in flight. The fence stops those that hang longer. */
 const DRAIN_LIMIT_MS = 3000;
@@ -92,7 +92,7 @@ export class ControllerState {
 	rolledBackBrick: string | undefined;
 	/**
 	 * Paths that resolve to different files on different servers although no server is blamed, because all lost power
-	 * during a change. Relative to the root, with bytes as latin1.
+	 * during a server set change. Relative to the root, with bytes as latin1.
 	 */
 	readonly conflictingPaths = new Set<string>();
 	/** Problems that a probe does not show, keyed by source so that each source replaces only its own. */
@@ -127,7 +127,7 @@ export class ControllerState {
 		this.coordinatorSeenAtMs = ports.now();
 	}
 
-	/** Whether a change of the set is under way, as far as this node knows. */
+	/** Whether a server set change is under way, as far as this node knows. */
 	get changing(): boolean {
 		return this.acting !== undefined || this.state?.pending != null || this.switching.inProgress;
 	}
@@ -201,7 +201,7 @@ export class ControllerState {
 	}
 
 	/**
-	 * Closes the gate for a change, then drains the mutations in flight for up to `DRAIN_LIMIT_MS` (I2).
+	 * Closes the gate for a server set change, then drains the mutations in flight for up to `DRAIN_LIMIT_MS` (I2).
 	 * @param why Describes the change in the `changing` reason.
 	 * @param limitMs How long the gate stays `switching` if the change never ends.
 	 */
@@ -241,7 +241,7 @@ export class ControllerState {
 	}
 
 	/**
-	 * Closes the gate for a change, but postpones the switchover by `delayMs` or until the filesystem is used
+	 * Closes the gate for a server set change, but postpones the switchover by `delayMs` or until the filesystem is used
 	 * (ADR-0077).
 	 * @returns False, without any effect, if this node must switch over at once.
 	 */
@@ -289,7 +289,7 @@ export class ControllerState {
 		return this.#lockCheck?.to === computeSetId(set) ? this.#lockCheck.generation : undefined;
 	}
 
-	/** Whether a change or reconcile action is running or queued. */
+	/** Whether a server set change or reconcile action is running or queued. */
 	get busy(): boolean {
 		return this.#waiting > 0;
 	}
@@ -316,7 +316,7 @@ export class ControllerState {
 				if (started) return;
 				timedOut = true;
 				reject(
-					new HekafsError('HEKAFS_BUSY', 'this node is busy with another change', {
+					new HekafsError('HEKAFS_BUSY', 'this node is busy with another server set change', {
 						remedy: 'Wait for it to finish, then check `hfs_config status`.',
 					}),
 				);

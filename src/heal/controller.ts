@@ -70,7 +70,7 @@ export class Controller {
 	#brickMissed = false;
 	/**
 	 * True on a lock-free node that switched over by itself and has not been used since. Its own heal count would only
-	 * repeat that of the servers and slow their healing, so it waits for their reports instead (ADR-0077).
+	 * repeat the servers' count and slow their healing, so it waits for their reports instead (ADR-0077).
 	 */
 	#awaitsServerCount = false;
 	/** `ClusterView.areServersHealthy` as of the last round of discovery. */
@@ -265,7 +265,7 @@ export class Controller {
 				this.isSteady && !node.switching.isDeferred
 					? node.scaleInterval(STEADY_TICK_MS, 'the cluster')
 					: TICK_MS;
-			this.#cancelTick = node.ports.afterAbout(again ? 0 : intervalMs, () =>
+			this.#cancelTick = node.ports.afterCoalesced(again ? 0 : intervalMs, () =>
 				again ? this.requestTick() : this.#startTick(),
 			);
 		});
@@ -313,7 +313,7 @@ export class Controller {
 
 	/**
 	 * Waits for a reconcile action and keeps probing the current mount meanwhile. The gate's lease would otherwise
-	 * expire during a slow action, such as the trial mount of a set whose servers do not respond.
+	 * expire during a slow action, such as the trial mount of a server set whose servers do not respond.
 	 */
 	async #whileProbing(action: Promise<void>): Promise<void> {
 		const {node} = this.#options;
@@ -380,14 +380,14 @@ export class Controller {
 		}
 		const action = await this.planAction();
 		if (action.kind === 'none' && node.probe?.kind === 'seen') node.problems.delete('mount'); // The client reconnected.
-		// During a change, a node switches over on request, or once no coordinator reports the change. A deferring node
+		// During a server set change, a node switches over on request, or once no coordinator reports the change. A deferring node
 		// gets no request, so a node without a brick also switches over when a peer has verified the new set.
 		const isFollowing =
 			action.kind === 'adopt' &&
 			node.state?.brick == null &&
 			action.set.epoch > (node.current?.set?.epoch ?? Infinity);
 		const isSuspended = node.busy || (node.switching.inProgress && !isOrphaned(node) && !isFollowing);
-		// A dead brick is restarted even during a change. The change itself restarts bricks, so a brick counts as dead
+		// A dead brick is restarted even during a server set change. The change itself restarts bricks, so a brick counts as dead
 		// only if it is missing in two consecutive ticks.
 		const missed = this.#brickMissed;
 		this.#brickMissed = isSuspended && action.kind === 'start-brick' && node.state?.pending != null;

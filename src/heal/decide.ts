@@ -48,7 +48,7 @@ export interface ControllerDecision {
 	/** `refusing` whenever the gate is not open, including `switching`. */
 	readonly health: 'healthy' | 'degraded' | 'refusing';
 	readonly reasons: readonly Reason[];
-	/** The full verdict on the mounted set, if there is one. */
+	/** The full result of verifying the mounted set, if there is one. */
 	readonly fullVerdict: Verdict | undefined;
 }
 

@@ -69,7 +69,7 @@ export const brickLogPath = (logDirectory: string): string => path.join(logDirec
 /** A probe that takes longer marks the mount as unresponsive. */
 const PROBE_TIMEOUT_MS = 2000;
 const CONNECT_TIMEOUT_MS = 500;
-/** Generous, because a failure rolls back a change, which a lost packet or slow DNS must not cause. */
+/** Generous, because a failure rolls back a server set change, which a lost packet or slow DNS must not cause. */
 const CONNECT_LIMIT_MS = 10_000;
 /** A restarting brick refuses connections for about a second. Writers wait meanwhile. */
 const REFUSED_LIMIT_MS = 3000;
@@ -97,7 +97,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 	readonly dirtyFlags = new DirtyFlags();
 	readonly #options: GlusterPortsOptions;
 	#generation = 0;
-	/** Caches the brick's volfile, which the controller compares with that of the running brick every second. */
+	/** Caches the brick's volfile, which the controller compares with the running brick's volfile every second. */
 	#volfile: {readonly key: string; readonly text: string} | undefined;
 
 	constructor(options: GlusterPortsOptions) {
@@ -129,7 +129,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 		return isBrickReachable(endpoint, server.uuid, {credentials, self}, timeoutMs);
 	}
 
-	/** Generates this node's client volfile for a set, which `hfs_config volfile` also prints. */
+	/** Generates this node's client volfile for a server set, which `hfs_config volfile` also prints. */
 	volfile(set: ServerSet): string {
 		return clientVolfile({set, addressOf: this.addressOf, tls: this.tls});
 	}
@@ -325,7 +325,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 	): Promise<HealSummary> {
 		const reachable = await this.reachable(set);
 		// A single replica has nothing to heal. Its index may list writes of clients that died, but a second server can
-		// still be filled from it.
+		// still be healed from it.
 		if (set.servers.length === 1) return {pending: 0, splitBrain: 0, unreachable: 1 - reachable.size};
 		const only = new Set([...reachable].filter(uuid => wanted?.has(uuid) ?? true));
 		if (only.size === 0)

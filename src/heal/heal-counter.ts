@@ -16,7 +16,7 @@ const STEADY_INTERVAL_MS = 30_000;
 const COUNTING_SHARE = 4;
 /** Maximum interval while heals are pending. */
 const MAX_BUSY_INTERVAL_MS = 5000;
-/** How long an entry that needs no heal can show as pending: a write in progress, or blame for a retired server. */
+/** How long an entry that needs no heal can show as pending: a write in progress, or a pending counter for a retired server. */
 const TRANSIENT_MS = 10_000;
 /** Consecutive counts that must agree before the result flips between zero and non-zero without an event. */
 const AGREEING_COUNTS = 2;
@@ -65,7 +65,7 @@ export class HealCounter {
 	}
 
 	/**
-	 * Discards all counts, including a running one, because a server went down or came up or the set changed. A non-zero
+	 * Discards all counts, including a running one, because a server went down or came up or the server set changed. A non-zero
 	 * result stays visible until there is a new one.
 	 */
 	invalidate(): void {

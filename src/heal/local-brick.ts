@@ -12,9 +12,9 @@ import {type VoteResponse} from '../membership/vote.ts';
 import {type ControllerState} from './controller-state.ts';
 
 /**
- * Handles `prepare`: records the change and stops the brick. Before another server is retired, the brick saves its
- * pending heals. Before a join, it drops its old blame for the joining server; this happens under the same hold of the
- * brick lock, since the controller may restart the brick right afterwards. A repeated request does not drop the blame
+ * Handles `prepare`: records the server set change and stops the brick. Before another server is retired, the brick saves its
+ * pending heals. Before a join, it drops its old pending counters for the joining server; this happens under the same hold of the
+ * brick lock, since the controller may restart the brick right afterwards. A repeated request does not drop the counters
  * if the new brick was marked in between.
  * @returns This server's vote. Unless it is `yes`, the brick is untouched.
  */
@@ -32,7 +32,7 @@ export const prepareForChange = async (node: ControllerState, change: SetChange)
 		if (!shouldExport(node, change.to)) return;
 		if (change.kind !== 'join') return bricks.saveIndex(directory, change.subject);
 		if (await bricks.isRunning(change.to, directory)) return;
-		// Old blame is indistinguishable from the mark of a new brick.
+		// Old pending counters are indistinguishable from the mark of a new brick.
 		if (isRepeated && (await bricks.isMarked(directory, change.subject))) return;
 		await bricks.dropBlame(directory, change.subject);
 	});
@@ -40,7 +40,7 @@ export const prepareForChange = async (node: ControllerState, change: SetChange)
 };
 
 /**
- * Stops the brick if it exports a different set than the state file says, so that it serves no client of that set
+ * Stops the brick if it exports a different server set than the state file says, so that it serves no client of that set
  * (P1).
  */
 export const fenceBrick = async (node: ControllerState): Promise<void> =>
@@ -85,7 +85,7 @@ export const localServerUuid = (node: ControllerState): NodeUuid | undefined =>
  * Starts a self-heal daemon for the servers of the old set, behind the fence.
  * @param isDead Whether the change retires a dead server. A daemon configured with that server would heal nothing
  *   (GLUSTER.md G28).
- * @throws HekafsError HEKAFS_BUSY if the change was rolled back meanwhile. The daemon would then replace that of the
+ * @throws HekafsError HEKAFS_BUSY if the change was rolled back meanwhile. The new daemon would then replace the daemon for the
  *   current set and reach no brick.
  */
 export const startHealingFenced = async (
@@ -105,7 +105,7 @@ export const startHealingFenced = async (
 export const rolledBackError = (): HekafsError =>
 	new HekafsError(
 		'HEKAFS_BUSY',
-		'the change was rolled back meanwhile: this node has no brick for the new set',
+		'the change was rolled back meanwhile: this node has no brick for the new server set',
 		{
 			remedy: 'Try again.',
 		},
@@ -162,7 +162,7 @@ export const shouldExport = (node: ControllerState, set: ServerSet): boolean => 
 };
 
 /**
- * Returns the set whose name the brick should export: the target of a pending change, otherwise the current set. A
+ * Returns the server set whose name the brick should export: the target of a pending change, otherwise the current set. A
  * leaving server exports the new name too until the change ends, so that its data can be healed to the others; no
  * client of the new set uses it.
  * @returns Undefined if this node has no brick, or is not in the current set.

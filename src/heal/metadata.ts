@@ -141,7 +141,7 @@ export const removeMarker = async (store: MetadataStore, uuid: NodeUuid): Promis
 	await store.remove(`${INTERNAL_METADATA.markers}/${uuid}`);
 };
 
-/** Removes and writes markers until they match `set`. A new marker gets the set's epoch as its `since`. */
+/** Removes and writes markers until they match `set`. A new marker gets the server set's epoch as its `since`. */
 export const matchMarkers = async (store: MetadataStore, set: ServerSet): Promise<void> => {
 	const names = new Set(await store.listAgain(INTERNAL_METADATA.markers));
 	for (const name of names)

@@ -21,7 +21,7 @@ export interface ControllerClock {
 	 */
 	readonly after: (ms: number, action: () => void) => () => void;
 	/** Like `after`, but may fire a little early or late to coalesce with other background timers. */
-	readonly afterAbout: ControllerClock['after'];
+	readonly afterCoalesced: ControllerClock['after'];
 }
 
 export const systemClock: ControllerClock = {
@@ -30,7 +30,7 @@ export const systemClock: ControllerClock = {
 		const timer = setTimeout(action, ms);
 		return () => clearTimeout(timer);
 	},
-	afterAbout: setCoalescedTimeout,
+	afterCoalesced: setCoalescedTimeout,
 };
 
 /** Resolves after `ms` milliseconds on the given clock. */
@@ -42,7 +42,7 @@ export const sleep = async (clock: ControllerClock, ms: number): Promise<void> =
 /** One private mount of the backing filesystem. */
 export interface GenerationMount {
 	readonly generation: Generation;
-	/** The set that was mounted. Undefined for a local directory, which has no servers. */
+	/** The server set that was mounted. Undefined for a local directory, which has no servers. */
 	readonly set: ServerSet | undefined;
 	readonly path: string;
 	/** Number of the FUSE connection expected at `path`; undefined for a local directory. */
@@ -79,7 +79,7 @@ export interface BrickPort {
 	/** Creates an empty brick directory for joining `set`, archiving any existing one. Returns its path. */
 	prepare(set: ServerSet): Promise<string>;
 	/**
-	 * Starts glusterfsd on an existing directory under the set's name. First stops a brick that exports another name.
+	 * Starts glusterfsd on an existing directory under the server set's name. First stops a brick that exports another name.
 	 */
 	start(set: ServerSet, directory: string): Promise<void>;
 	/** Stops glusterfsd, if it is running. */
@@ -94,15 +94,15 @@ export interface BrickPort {
 	/**
 	 * Starts the self-heal daemon for the servers of `set`. It heals only while all of them are up, and drops pending
 	 * heals for any other server.
-	 * @param under The set whose name the bricks export. Default: `set`.
+	 * @param under The server set whose name the bricks export. Default: `set`.
 	 */
 	startSelfHeal(set: ServerSet, under?: ServerSet): Promise<void>;
 	stopSelfHeal(): Promise<void>;
 	/** Whether a self-heal daemon is running on this node. */
 	isSelfHealRunning(): Promise<boolean>;
-	/** Removes all blame for `joining` from the stopped brick, because that server comes with a new brick. */
+	/** Removes all pending counters for `joining` from the stopped brick, because that server comes with a new brick. */
 	dropBlame(directory: string, joining: NodeUuid): Promise<void>;
-	/** Saves the brick's index of pending heals. `start` restores it for a set that includes `leaving`. */
+	/** Saves the brick's index of pending heals. `start` restores it for a server set that includes `leaving`. */
 	saveIndex(directory: string, leaving: NodeUuid): Promise<void>;
 	/** Marks the brick of `joining` as new (`trusted.add-brick`) on the bricks of the set. */
 	markNewBrick(set: ServerSet, joining: NodeUuid): Promise<void>;
@@ -138,7 +138,7 @@ export interface HealSummary {
 export interface OverlayControl {
 	/**
 	 * Switches the overlay to a new generation.
-	 * @param heldFrom The generation whose locks were checked before the change, if any.
+	 * @param heldFrom The generation whose locks were checked before the server set change, if any.
 	 */
 	switchTo(
 		generation: number,
@@ -180,7 +180,7 @@ export interface OverlayControl {
 export interface PeerPort {
 	/** Sends a notification. Rejects with HEKAFS_PEER_UNREACHABLE or with the peer's error. */
 	post(peer: NodeUuid, request: PeerRequest): Promise<PeerResult>;
-	/** Sends a request about a change to a server of the old set. Rejects as `post` does. */
+	/** Sends a request about a server set change to a server of the old set. Rejects as `post` does. */
 	request(
 		peer: NodeUuid,
 		change: SetChange,
@@ -205,7 +205,7 @@ export interface PeerRequest {
  */
 export type PeerResult = Readonly<Partial<Record<'defers', true>>>;
 
-/** What a server can be requested to do for a change: vote, or run a step of a change that it has recorded. */
+/** What a server can be requested to do for a server set change: vote, or run a step of a change that it has recorded. */
 export type ChangeCommand =
 	| VoteRequest
 	/** Start the brick under the name of the new set, without a self-heal daemon. */
@@ -216,7 +216,7 @@ export type ChangeCommand =
 	| {readonly kind: 'marked'}
 	| BlameCommand;
 
-/** A request about a change, as the server receives it. */
+/** A request about a server set change, as the server receives it. */
 export interface ChangeRequest {
 	readonly change: SetChange;
 	readonly question: ChangeCommand;

@@ -10,7 +10,7 @@ import {type Server, type ServerSet} from '../membership/server-set.ts';
 const REUSE_PER_MEMBER_MS = 200;
 
 /**
- * Creates a rate-limited reachability check for the bricks of a set.
+ * Creates a rate-limited reachability check for the bricks of a server set.
  * @param canConnect Probes one server; must not reject.
  * @param members The number of nodes in the cluster.
  * @param now Monotonic time in milliseconds.

@@ -33,7 +33,7 @@ export const isFullyConnected = (probe: ProbeResult | undefined, set: ServerSet)
 
 /**
  * How long writers wait for a mount that fails although a quorum is reachable. When a brick returns during writes,
- * GlusterFS fails the whole mount for up to 1.5 s ("no read subvols for /", observed). A client that lost its only
+ * GlusterFS fails the whole mount for up to 1.5 s ("no read subvols for /"; observed in GlusterFS 10.3). A client that lost its only
  * brick reconnects after 3 s.
  */
 export const FAILURE_GRACE_MS = 5000;

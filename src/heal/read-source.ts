@@ -19,8 +19,8 @@ export const START_GRACE_MS = 5000;
 export const RECENT_SUCCESS_MS = 3000;
 
 /**
- * How long reads wait for an unavailable mount if the mirror lacks local writes or the set is changing, because reads
- * must not go back in time. The client drops a lost server after 3 to 4 s (GLUSTER.md G4), and a change takes about as
+ * How long reads wait for an unavailable mount if the mirror lacks local writes or the server set is changing, because reads
+ * must not go back in time. The client drops a lost server after 3 to 4 s (GLUSTER.md G4), and a server set change takes about as
  * long. The limit is below the read deadline, so that a node partitioned during a change does not wait for its end.
  */
 export const STALE_MIRROR_WAIT_MS = 6000;

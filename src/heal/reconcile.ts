@@ -75,7 +75,7 @@ export interface ReconcileInput {
 /** A mount that is unresponsive this long is replaced: its client is stuck, not merely waiting for a server. */
 export const REPLACE_UNRESPONSIVE_MS = 15_000;
 
-/** During a pending change the brick exports the new set's name. An orphaned change is recovered. */
+/** During a pending change the brick exports the new server set's name. An orphaned change is recovered. */
 const choosePendingAction = ({orphaned, brickRunning}: ReconcileInput, change: SetChange): ReconcileAction =>
 	orphaned ? {kind: 'settle', change} : brickRunning ? {kind: 'none'} : {kind: 'start-brick', set: change.to};
 
@@ -87,7 +87,7 @@ export const chooseAction = (input: ReconcileInput): ReconcileAction => {
 	if (target === undefined) return {kind: 'none'};
 	const directory = state?.brick?.directory;
 	const change = state?.pending?.change;
-	// A set that a peer reports may be that of the forcibly retired server, so a forced change is completed first.
+	// A server set that a peer reports may come from the forcibly retired server, so a forced change is completed first.
 	if (change !== undefined && (target === known || (change.forced && change.to.epoch > target.epoch)))
 		return choosePendingAction(input, change);
 	if (directory !== undefined && !hasServer(target, input.self))
@@ -173,7 +173,7 @@ const becomeRetired = async (node: ControllerState, set: ServerSet, directory: s
 	await activateMount(node, mount, set, probe);
 };
 
-/** Runs one reconcile action that does not start a change. Never rejects: a failure is recorded in `node.problems`. */
+/** Runs one reconcile action that does not start a server set change. Never rejects: a failure is recorded in `node.problems`. */
 export const runAction = async (
 	node: ControllerState,
 	action: Exclude<ReconcileAction, {kind: 'rebuild-brick'}>,
@@ -186,7 +186,7 @@ export const runAction = async (
 	try {
 		switch (action.kind) {
 			case 'start-brick':
-				// Start no self-heal daemon for an undecided set: it would drop the blame for the leaving server.
+				// Start no self-heal daemon for an undecided set: it would drop the pending heals for the leaving server.
 				if (node.state?.pending != null) await startBrick(node, action.set);
 				else await startServing(node, action.set);
 				break;

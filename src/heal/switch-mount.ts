@@ -26,7 +26,7 @@ export interface ProbeVerdict {
 
 /**
  * Switches over to `set`, or to a newer set if the volume records one. The local brick changes its exported name only
- * after the set is verified, unless it takes part in the change to this set.
+ * after the server set is verified, unless it takes part in the change to this set.
  * @throws HekafsError HEKAFS_MOUNT_FAILED, in which case the current generation stays in use.
  */
 export const switchOver = async (node: ControllerState, set: ServerSet): Promise<void> => {
@@ -40,7 +40,7 @@ export const switchOver = async (node: ControllerState, set: ServerSet): Promise
 	await mount.end();
 	const recorded = verdict.kind === 'disagreed' ? verdict.recorded : undefined;
 	if (recorded !== undefined && recorded.epoch > set.epoch && !isSameSet(recorded, set)) {
-		node.ports.log(`the filesystem records epoch ${recorded.epoch}; mounting that set`);
+		node.ports.log(`the filesystem records epoch ${recorded.epoch}; mounting the server set of that epoch`);
 		await switchOverToRecorded(node, recorded);
 		return;
 	}
@@ -63,7 +63,7 @@ const startBrickIfPossible = async (node: ControllerState, set: ServerSet): Prom
 };
 
 /**
- * Switches over to a set that was read from the volume with quorum. The set is persisted first, because mounting it
+ * Switches over to a server set that was read from the volume with quorum. The set is persisted first, because mounting it
  * may need the local brick.
  * @throws HekafsError as `switchOver`.
  */
@@ -99,7 +99,7 @@ const PROBE_INTERVAL_MS = 100;
 const CLIENT_RETRIES_MS = 4000;
 
 /**
- * Restores a mount that lost quorum by racing the current client against a new one. A new client connects at once, the
+ * Restores a mount after a loss of quorum by racing the current client against a new one. A new client connects at once, the
  * current one within 3 s. But a new client first waits 10 s for any server that does not respond at all, which the
  * current one has already done.
  * @throws HekafsError HEKAFS_MOUNT_FAILED if neither reaches a quorum.
@@ -146,10 +146,10 @@ const waitUntilRecovered = async (node: ControllerState, cancel: AbortSignal): P
 };
 
 /**
- * Mounts a set and waits for a verdict. Remounts when a quorum becomes reachable: a new client connects at once, while
- * one that was refused retries only after 3 s (rpc_clnt_reconnect, observed).
- * @param cancel Aborted when the mount is no longer needed; the verdict may then be `unknown`.
- * @returns The verdict and the mount, which the caller must end.
+ * Mounts a server set and verifies it. Remounts when a quorum becomes reachable: a new client connects at once, while
+ * one that was refused retries only after 3 s (GLUSTER.md G5).
+ * @param cancel Aborted when the mount is no longer needed; the result may then be `unknown`.
+ * @returns The verification result and the mount, which the caller must unmount.
  */
 const mountAndVerify = async (
 	node: ControllerState,
@@ -175,14 +175,14 @@ const mountAndVerify = async (
 
 /**
  * Timeout for verifying a new mount. Restarted bricks need a moment, and AFR waits 10 s for a server that does not
- * respond at all (afr_notify, observed).
+ * respond at all (afr_notify; observed in GlusterFS 10.3).
  */
 const VERIFY_LIMIT_MS = 25_000;
 const VERIFY_POLL_MS = 50;
 
 /**
- * Probes a mount until the verdict is `agreed` or `disagreed`.
- * @param shouldStop Called after each inconclusive probe. True ends the wait with the verdict `unknown`.
+ * Probes a mount until the verification result is `agreed` or `disagreed`.
+ * @param shouldStop Called after each inconclusive probe. True ends the wait with the result `unknown`.
  * @throws HekafsError HEKAFS_MOUNT_FAILED on timeout, if the client exits, or if further probes are pointless.
  */
 export const waitUntilVerified = async (
@@ -228,7 +228,7 @@ const reportMissingQuorum = (node: ControllerState, probe: ProbeResult): void =>
  * Hands a verified generation to the overlay, opens the gate, and ends the old generation.
  * @param mount Ended if the overlay rejects it.
  * @param probe The probe that verified this mount (I1).
- * @throws The overlay's error, or that of `persistState`.
+ * @throws Any error from the overlay or from `persistState`.
  */
 export const activateMount = async (
 	node: ControllerState,
@@ -275,7 +275,7 @@ const persistVerified = (node: ControllerState, set: ServerSet): void => {
 };
 
 /**
- * Returns the node state after `set` was verified. The brick is retained even if the set does not include this node: a
+ * Returns the node state after `set` was verified. The brick is retained even if the server set does not include this node: a
  * joining node has its brick early, and a retired one must still archive it.
  */
 export const toVerifiedState = (before: NodeState | undefined, set: ServerSet): NodeState => ({
@@ -283,7 +283,7 @@ export const toVerifiedState = (before: NodeState | undefined, set: ServerSet): 
 	filesystemId: set.filesystemId,
 	set,
 	closed: before !== undefined && isSameSet(before.set, set) ? before.closed : 0,
-	// A pending change that starts from this set is still in progress.
+	// A pending change that starts from this server set is still in progress.
 	pending: before?.pending != null && isSameSet(before.pending.change.from, set) ? before.pending : null,
 	brick: before?.brick ?? null,
 	founding: false,

@@ -272,7 +272,7 @@ export interface Reloader {
 const INIT_WAIT_MS = 15_000;
 
 const HEAL_IN_PROGRESS_NOTE =
-	'The new brick is being filled and counts as a replica only once that is done. Run hfs_config status until it reports healthy.';
+	'The new brick is being healed and counts as a replica only once that is done. Run hfs_config status until it reports healthy.';
 
 const glusterRequiredError = (command: string): HekafsError =>
 	new HekafsError(
@@ -394,11 +394,11 @@ export class DaemonControl implements ControlOperations {
 	}
 
 	async reload({progress, signal}: ControlContext): Promise<ControlResult> {
-		const {node, loop, reloader: renewal} = this.#options;
+		const {node, loop, reloader} = this.#options;
 		loop.resume();
 		progress('checking the new binary and settings');
-		await renewal.check();
-		await retryWhileBusy(node, {progress, signal}, async () => renewal.begin());
+		await reloader.check();
+		await retryWhileBusy(node, {progress, signal}, async () => reloader.begin());
 		// From here on this process accepts no requests; new ones wait for the next process.
 		await new Promise(resolve => signal.addEventListener('abort', resolve, {once: true}));
 		return {text: ''};

@@ -250,7 +250,7 @@ const requireObject = (body: unknown): Fields => {
 
 const optionalBoolean = (fields: Fields, name: string, fallback: boolean): boolean => {
 	const value = fields[name] ?? fallback;
-	if (typeof value !== 'boolean') throw invalidRequestError(`${name} is not a boolean`);
+	if (typeof value !== 'boolean') throw invalidRequestError(`field '${name}' is not a boolean`);
 	return value;
 };
 
@@ -273,7 +273,7 @@ const optionalUuid = (fields: Fields, name: string): NodeUuid | undefined => {
 	const value = fields[name];
 	if (value === undefined || value === null) return undefined;
 	const uuid = typeof value === 'string' ? parseNodeUuid(value) : undefined;
-	if (uuid === undefined) throw invalidRequestError(`${name} is not a UUID`);
+	if (uuid === undefined) throw invalidRequestError(`field '${name}' is not a UUID`);
 	return uuid;
 };
 
@@ -286,27 +286,28 @@ const optionalCount = (fields: Fields, name: string): number | undefined => {
 	const value = fields[name];
 	if (value === undefined || value === null) return undefined;
 	if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < 0)
-		throw invalidRequestError(`${name} is not a non-negative integer`);
+		throw invalidRequestError(`field '${name}' is not a non-negative integer`);
 	return value;
 };
 
 const optionalString = (fields: Fields, name: string): string | undefined => {
 	const value = fields[name];
 	if (value === undefined || value === null) return undefined;
-	if (typeof value !== 'string' || value.includes('\0')) throw invalidRequestError(`${name} is not a string`);
+	if (typeof value !== 'string' || value.includes('\0'))
+		throw invalidRequestError(`field '${name}' is not a string`);
 	return value;
 };
 
 const requireString = (fields: Fields, name: string): string => {
 	const value = optionalString(fields, name);
-	if (value === undefined || value === '') throw invalidRequestError(`${name} is missing`);
+	if (value === undefined || value === '') throw invalidRequestError(`field '${name}' is missing`);
 	return value;
 };
 
 /** Parses the body of `/v1/token`. The lifetime must be between 1 ms and 30 days. */
 export const parseTokenRequest = (body: unknown): {readonly ttlMs: number} => {
 	const ttlMs = optionalCount(requireObject(body), 'ttlMs') ?? 0;
-	if (ttlMs === 0 || ttlMs > MAX_TOKEN_TTL_MS) throw invalidRequestError('ttlMs is out of range');
+	if (ttlMs === 0 || ttlMs > MAX_TOKEN_TTL_MS) throw invalidRequestError("field 'ttlMs' is out of range");
 	return {ttlMs};
 };
 
@@ -318,7 +319,7 @@ export const parseTokenArgument = (body: unknown): {readonly token: string} => (
 /** Parses the body of `/v1/remove`. */
 export const parseRemoveRequest = (body: unknown): {readonly node: NodeUuid} => {
 	const node = optionalUuid(requireObject(body), 'node');
-	if (node === undefined) throw invalidRequestError('node is missing');
+	if (node === undefined) throw invalidRequestError("field 'node' is missing");
 	return {node};
 };
 
@@ -336,7 +337,7 @@ export const parseVersionRequest = (body: unknown): VersionRequest => {
 const requireStrings = (fields: Fields, name: string): readonly string[] => {
 	const value = fields[name];
 	if (Array.isArray(value) && value.every(each => typeof each === 'string')) return value;
-	throw invalidRequestError(`${name} is not a list of strings`);
+	throw invalidRequestError(`field '${name}' is not a list of strings`);
 };
 
 /** Parses the body of `/v1/gone`. */
@@ -348,7 +349,7 @@ export const parseMissingPathsRequest = (body: unknown): MissingPathsRequest => 
 export const parseValidateRequest = (body: unknown): ValidateRequest => {
 	const fields = requireObject(body);
 	const content = optionalString(fields, 'content');
-	if (content === undefined) throw invalidRequestError('content is missing');
+	if (content === undefined) throw invalidRequestError("field 'content' is missing");
 	return {path: requireString(fields, 'path'), content: Buffer.from(content, 'base64')};
 };
 
@@ -402,7 +403,7 @@ const parseInitEntry = (value: unknown): InitEntry => {
 export const parseInitRequest = (body: unknown): InitRequest => {
 	const {tree} = requireObject(body);
 	if (tree === undefined || tree === null) return {tree: undefined};
-	if (!Array.isArray(tree)) throw invalidRequestError('tree is not a list');
+	if (!Array.isArray(tree)) throw invalidRequestError("field 'tree' is not a list");
 	const entries = tree.map(parseInitEntry);
 	const directories = new Set(['']);
 	const seen = new Set<string>();

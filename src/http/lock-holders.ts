@@ -1,4 +1,4 @@
-/** The daemon's side of `hfs_config locks`: describes this node's file locks, and collects those of all nodes. */
+/** The daemon's side of `hfs_config locks`: describes this node's file locks, and collects the locks of all nodes. */
 import * as z from 'zod';
 import {HekafsError, describeErrorInline} from '../errors.ts';
 import {escapePath} from '../journal/log.ts';
@@ -107,7 +107,7 @@ const interleaveUsers = (locks: readonly LocalLock[]): LocalLock[] => {
 export const describeLocks = async (
 	all: readonly LocalLock[],
 	prefix: string,
-	{hostname, findProcess: processOf, userNames}: LockOwnerLookup,
+	{hostname, findProcess, userNames}: LockOwnerLookup,
 ): Promise<NodeLocks> => {
 	const directory = Buffer.from(prefix);
 	const matching = all.filter(({path}) => isAtOrBelow(path, directory));
@@ -119,7 +119,7 @@ export const describeLocks = async (
 	const locks: NodeLocks['locks'] = [];
 	let bytes = 0;
 	for (const {path, kind, mode, state, pids, uid} of candidates) {
-		const owner = pids.map(pid => processOf(pid)).find(found => found !== undefined);
+		const owner = pids.map(pid => findProcess(pid)).find(found => found !== undefined);
 		const lock = lockSchema.parse({
 			path: path === null ? null : escapePath(path),
 			kind,

@@ -257,7 +257,7 @@ const CLUSTER_METRICS: readonly MetricDefinition[] = [
 		stateSamples('code', REASON_CODES, state => m.report.reasons.some(reason => reason.code === state)),
 	),
 	gauge('hekafs_epoch', 'Epoch of the server set, 0 if there is none', m => sample(m.report.set?.epoch ?? 0)),
-	gauge('hekafs_servers', 'Config servers in the set', m => sample(m.report.servers.length)),
+	gauge('hekafs_servers', 'Config servers in the server set', m => sample(m.report.servers.length)),
 	gauge('hekafs_servers_up', 'Config servers whose bricks this node is connected to', m =>
 		sample(m.report.servers.filter(server => server.up).length),
 	),

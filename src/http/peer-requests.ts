@@ -51,10 +51,10 @@ export type PeerReply = Readonly<Record<string, unknown>>;
 export interface PeerRequests {
 	/** Prepares for an upcoming change of the server set, without disturbing users. */
 	announce(request: PeerRequestBody, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
-	/** Sets the gate to `switching` and drains writes, immediately before a change. */
+	/** Sets the gate to `switching` and drains writes, immediately before a server set change. */
 	switching(request: PeerRequestBody, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
 	/**
-	 * Executes one step of a change on a server of the old set. Replies after the vote is persisted and the step is
+	 * Executes one step of a server set change on a server of the old set. Replies after the vote is persisted and the step is
 	 * done.
 	 */
 	change(request: ChangeRequest, context: {readonly signal: AbortSignal}): Promise<VoteResponse | BlameCount>;

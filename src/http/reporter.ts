@@ -49,7 +49,7 @@ export const buildStatusReport = ({
 	gateSince,
 }: ReportSource): StatusReport => {
 	const {decision, heals} = loop;
-	// A set is reported only once the filesystem records it, so not during bootstrap or while it is pending.
+	// A server set is reported only once the filesystem records it, so not during bootstrap or while it is pending.
 	const set = node.state === undefined || node.state.founding ? null : node.state.set;
 	const brick = node.state?.brick ?? null;
 	const up =

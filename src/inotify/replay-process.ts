@@ -200,7 +200,7 @@ const send = (reply: ReplayReply): void => {
 };
 
 // The name in ps, instead of "node".
-process.title = 'hekafsd-echo';
+process.title = 'hekafsd-inotify';
 // hekafsd is gone.
 process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'));
 const mountpoint = process.argv[2];

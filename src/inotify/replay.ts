@@ -190,7 +190,7 @@ export class InotifyReplay {
 
 	/**
 	 * Starts the background loop.
-	 * @param missingSinceMs After a handover, the time since which no events were delivered, in ms since the Unix epoch.
+	 * @param missingSinceMs After a handover, the time when event delivery stopped, in ms since the Unix epoch.
 	 * @param previousExited Resolves when the previous daemon's replay process has exited. The overlay accepts only one
 	 *   at a time.
 	 */

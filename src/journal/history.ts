@@ -134,9 +134,9 @@ const INDEX_SLACK_BYTES = 64 * 1024;
 const INDEX_READ_BYTES = 64 * 1024 * 1024;
 /** Maximum number of files queued for archiving. If a queued file changes again, only its last content is archived. */
 const PENDING_MAX = 4096;
-/** Files per `keep` call. */
+/** Files per `#archive` call. */
 const FILES_AT_ONCE = 64;
-/** Time budget of one `keep` call, so that it meets its deadline. */
+/** Time budget of one `#archive` call, so that it meets its deadline. */
 const CALL_BUDGET_MS = 1000;
 const DIRECTORY_MODE = 0o700;
 const FILE_MODE = 0o600;

@@ -1,5 +1,5 @@
 /**
- * The journal's facade: writes this node's records, follows those of other nodes, archives file versions and serves
+ * The journal's facade: writes this node's records, follows other nodes' records, archives file versions and serves
  * `log`.
  */
 import {type Backing, bindBackingCalls} from '../backing/backing.ts';
@@ -280,7 +280,7 @@ export class Journal {
 	}
 
 	/**
-	 * Counts the write as an in-flight mutation, like those of users, so that a change of the server set drains it
+	 * Counts the write as an in-flight mutation, like a user's write, so that a change of the server set drains it
 	 * before the fence. Otherwise it would leave a pending heal while writers are blocked.
 	 */
 	async #asMutation<T>(write: () => Promise<T>): Promise<T> {

@@ -163,7 +163,7 @@ export class KeyStore implements Credentials {
 		return () => this.#listeners.delete(listener);
 	}
 
-	/** Generates a key without using it. Throws as `generateNodeKey`. */
+	/** Generates a key without using it. @throws The same errors as `generateNodeKey`. */
 	async generateKey(): Promise<NodeKey> {
 		return generateNodeKey(path.join(this.#directories.run, 'keygen'));
 	}

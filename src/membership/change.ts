@@ -22,7 +22,7 @@ export interface ChangeIntent {
 	readonly forced: boolean;
 }
 
-/** A change from one set to the next, on which the servers of the old set decide. */
+/** A change from one server set to the next, on which the servers of the old set decide. */
 export type SetChange = ChangeIntent & {readonly from: ServerSet};
 
 export type ChangeRead =

@@ -1,4 +1,4 @@
-/** Finds the servers whose failure would cost the set its quorum. Pure. */
+/** Finds the servers whose failure would cost the server set its quorum. Pure. */
 import {type NodeUuid} from './ids.ts';
 import {hasQuorum, type ServerSet} from './server-set.ts';
 

@@ -21,14 +21,14 @@ import {type PendingChange} from './vote.ts';
 interface NodeBrick {
 	readonly directory: string;
 	readonly port: number;
-	/** The set for which the directory was created when the node joined. The brick may export a later set by now. */
+	/** The server set for which the directory was created when the node joined. The brick may export a later set by now. */
 	readonly setId: SetId;
 }
 
 export interface NodeState {
 	readonly format: 2;
 	readonly filesystemId: FilesystemId;
-	/** The last set that this node verified; during a bootstrap, the set being created. */
+	/** The last server set that this node verified; during a bootstrap, the set being created. */
 	readonly set: ServerSet;
 	/** The highest attempt to change `set` that is known to be aborted. */
 	readonly closed: number;
@@ -46,7 +46,7 @@ export interface NodeState {
 	readonly founding: boolean;
 	/** Where this node's brick was archived when the node was retired. */
 	readonly retired: {readonly epoch: Epoch; readonly at: string; readonly directory: string} | null;
-	/** Set during a brick rebuild: the set without this node. The node rejoins once that set is in use. */
+	/** Set during a brick rebuild: the server set without this node. The node rejoins once that set is in use. */
 	readonly rejoinsAfter?: SetId | undefined;
 	/**
 	 * The node that wrote the file, and so owns the brick. Added by `ControllerState.setState`; absent up to version
@@ -67,7 +67,7 @@ export type NodeStateRead =
 	| {readonly kind: 'absent'}
 	| {readonly kind: 'invalid'; readonly problem: string};
 
-/** Whether this node left the set to rebuild its brick and has not rejoined yet. */
+/** Whether this node left the server set to rebuild its brick and has not rejoined yet. */
 export const shouldRejoin = (state: NodeState | undefined, self: NodeUuid): boolean =>
 	state?.rejoinsAfter !== undefined && state.brick === null && !hasServer(state.set, self);
 

@@ -141,7 +141,7 @@ export const reasonFor = {
 		reason(
 			'filesystem-differs',
 			`${what} belongs to filesystem ${found}, but this node belongs to ${expected}`,
-			`Run \`hfs_config status\` on each node to see its filesystem. To move a node to the other filesystem, ${LEAVE_FILESYSTEM_STEPS}.`,
+			`Run \`hfs_config status --json\` on each node to see its filesystemId. To move a node to the other filesystem, ${LEAVE_FILESYSTEM_STEPS}.`,
 		),
 	twoFilesystems: (ours: FilesystemId, other: ServerSet) =>
 		reason(

@@ -60,7 +60,7 @@ export const serverSetSchema: z.ZodType<ServerSet> = z
 		makeServerSet(filesystemId, epoch, servers, attempt),
 	);
 
-/** Returns a set as a plain object, with its keys in on-disk order. */
+/** Returns a server set as a plain object, with its keys in on-disk order. */
 export const toPlainServerSet = (set: ServerSet): object => ({
 	filesystemId: set.filesystemId,
 	epoch: set.epoch,

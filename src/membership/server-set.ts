@@ -46,7 +46,7 @@ const idCache = new WeakMap<ServerSet, SetId>();
 
 /**
  * Hashes the filesystem ID, the epoch, the attempt and the servers' UUIDs in order. Addresses are excluded, since they
- * may change within an epoch. With attempt 0 the ID equals that of earlier versions, which sorted the servers by UUID.
+ * may change within an epoch. With attempt 0 the ID is the same as in earlier versions, which sorted the servers by UUID.
  */
 export const computeSetId = (set: ServerSet): SetId => {
 	const cached = idCache.get(set);

@@ -1,4 +1,4 @@
-/** The verdict: whether the mounted server set matches the set record and markers stored in the volume. Pure. */
+/** Verifies that the mounted server set matches the set record and markers stored in the volume. Pure. */
 import {type Generation, type NodeUuid} from './ids.ts';
 import {isMarkerName, type MarkerRead, type RecordRead} from './marker.ts';
 import {reasonFor} from './reasons.ts';
@@ -10,7 +10,7 @@ export type Verdict =
 	| {
 			readonly kind: 'disagreed';
 			readonly reasons: readonly Reason[];
-			/** The set that the volume records, if readable. This is the set to mount instead. */
+			/** The server set that the volume records, if readable. This is the set to mount instead. */
 			readonly recorded: ServerSet | undefined;
 	  }
 	| {readonly kind: 'unknown'; readonly reasons: readonly Reason[]};
@@ -18,7 +18,7 @@ export type Verdict =
 /** The result of one successful probe of a mount. */
 export interface MountView {
 	readonly generation: Generation;
-	/** The set that this generation was mounted with. */
+	/** The server set that this generation was mounted with. */
 	readonly mounted: ServerSet;
 	/** Servers whose bricks the client is connected to, from `.meta`. */
 	readonly up: ReadonlySet<NodeUuid>;
@@ -28,7 +28,7 @@ export interface MountView {
 
 /**
  * Checks a probe's result against the mounted set (P1, P3).
- * @returns `agreed` if the record equals the mounted set, the markers are exactly those of its servers, and a quorum
+ * @returns `agreed` if the record equals the mounted set, the markers match its servers exactly, and a quorum
  *   is up. `unknown` if there is no quorum, so that the data may be stale, or no valid data. Otherwise `disagreed`,
  *   with one reason per difference.
  */

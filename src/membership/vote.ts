@@ -24,7 +24,7 @@ export interface PendingChange {
 	readonly accepted: AcceptedValue | null;
 }
 
-/** A server's persistent Paxos acceptor state for the change of its current set. */
+/** A server's persistent Paxos acceptor state for the change of its current server set. */
 export interface VoterState {
 	readonly set: ServerSet;
 	/** All attempts up to this one are aborted: none was or will be decided as `go`. */
@@ -87,7 +87,7 @@ export const vote = (
 };
 
 /**
- * A node that requests a change from a set has verified that set. If this voter still has a pending change *to* that
+ * A node that requests a change from a server set has verified that set. If this voter still has a pending change *to* that
  * set, the change must have been decided and recorded, so the voter advances to the set.
  */
 const catchUp = (voter: VoterState, from: ServerSet): VoterState =>

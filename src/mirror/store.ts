@@ -231,7 +231,7 @@ export class MirrorStore {
 		this.#unsynced.clear();
 		for (const path of paths) await this.#syncDirectory(path, () => undefined);
 		await this.#syncDirectory('', root => {
-			// The tree may have been replaced by that of another filesystem.
+			// The tree may have been replaced by another filesystem's tree.
 			if (readMirrorMetadata(this.#directory)?.filesystem === metadata.filesystem)
 				writeMetadata(root, metadata);
 		});

@@ -44,7 +44,7 @@ serve(
 		onValidation: user.validation
 			? (message: ValidationMessage) => parentPort?.postMessage(message)
 			: undefined,
-		onControl: word => post({kind: 'control', command: word}),
+		onControl: command => post({kind: 'control', command}),
 		onDisconnect: () => {
 			const nowMs = performance.now();
 			if (nowMs - disconnectReportedMs < DISCONNECT_REPORT_INTERVAL_MS) return;

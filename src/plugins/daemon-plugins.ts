@@ -69,11 +69,11 @@ class DaemonHooks {
 	constructor(options: DaemonHooksOptions) {
 		this.#options = options;
 		const {plugins, state, mountpoint: root, attrTimeoutMs, entryTimeoutMs, changed, log} = options;
-		const memory = new HookStateStore(join(state, 'hooks'));
+		const stateStore = new HookStateStore(join(state, 'hooks'));
 		const settleMs = Math.max(attrTimeoutMs, entryTimeoutMs) + PRIVATE_MOUNT_CACHE_MS;
 		this.#hooks = new Hooks({
 			directory: join(plugins, HOOKS_FOLDER),
-			stateStore: memory,
+			stateStore,
 			root,
 			settleMs,
 			changed,
@@ -184,7 +184,7 @@ interface PluginsOptions extends DaemonHooksOptions {
 	readonly validatorTimeoutMs: number;
 	readonly validatorFailure: FailurePolicy;
 	readonly validatorUser: string;
-	/** hekafsd's --run and --backend, which determine where `root` can be. */
+	/** The run directory (--run). With `backend`, it determines which directories `root()` can return. */
 	readonly run: string;
 	readonly backend: {readonly kind: 'gluster'} | {readonly kind: 'local'; readonly directory: string};
 	/** Returns a directory in which validators can read the tree; undefined while nothing is mounted. */
@@ -285,7 +285,7 @@ export class Plugins implements Validation {
 	/** Builds the `plugins` field of the status report; null if the folder has neither plugins nor problems. */
 	report(): PluginsReport | null {
 		const {all} = this.#validators;
-		const hooks = this.#hooks.all.map(({status: facts}) => facts);
+		const hooks = this.#hooks.all.map(({status}) => status);
 		const problems = [...this.#validators.problems, ...this.#hooks.problems];
 		if (all.length + hooks.length + problems.length === 0) return null;
 		const validators = all.map(({name, digest, patterns, counts, problem}) => ({

@@ -274,7 +274,7 @@ class Hook {
 	/** Stops the hook and deletes its state, so that a later hook of the same name runs for all its files. */
 	remove(): void {
 		this.stop();
-		const {stateStore: memory, log} = this.#options;
+		const {stateStore, log} = this.#options;
 		void this.#saving
 			.then(async () => {
 				// If the file still exists, the folder's permissions are only temporarily wrong, and the state must be kept.
@@ -282,7 +282,7 @@ class Hook {
 					() => true,
 					() => false,
 				);
-				if (!exists) memory.delete(this.name);
+				if (!exists) stateStore.delete(this.name);
 			})
 			.catch((error: unknown) => log(`hook ${this.name}: cannot delete its state: ${String(error)}`));
 	}
@@ -316,9 +316,9 @@ class Hook {
 
 	/** Writes are serialized. If one fails, the hook may run once more after a restart. */
 	#save(): void {
-		const {stateStore: memory, log} = this.#options;
+		const {stateStore, log} = this.#options;
 		this.#saving = this.#saving
-			.then(async () => memory.write(this.name, this.#schedule.lastSuccess))
+			.then(async () => stateStore.write(this.name, this.#schedule.lastSuccess))
 			.catch((error: unknown) => log(`hook ${this.name}: cannot save its state: ${String(error)}`));
 	}
 

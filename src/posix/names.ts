@@ -64,7 +64,7 @@ export const linkat = (fromDir: number, from: CString, toDir: number, to: CStrin
 export const FOREIGN_PATH = cstring('/proc/self');
 
 /**
- * Converts the result of linkat(2) from FOREIGN_PATH into that of its lookup: 0, -ENOENT or another negative errno.
+ * Converts the result of linkat(2) from FOREIGN_PATH into the result of its lookup: 0, -ENOENT or another negative errno.
  */
 export const toLookupResult = (linkResult: number): number => {
 	if (linkResult === -ERRNO.EEXIST) return 0;

@@ -1,7 +1,7 @@
 /**
  * Stops the local brick while its disk is full; the control loop restarts it once there is space.
  * On a full disk, a GlusterFS 10.3 brick miscounts transactions (`trusted.afr.dirty` drops below zero). GlusterFS then
- * merges a returning server instead of healing it, which resurrects deleted files (observed; GLUSTER.md G16).
+ * merges a returning server instead of healing it, which resurrects deleted files (GLUSTER.md G16).
  */
 import {statfsSync} from 'node:fs';
 import {type ControllerState} from '../heal/controller-state.ts';

@@ -1,5 +1,5 @@
 /**
- * Stores the versions that lost a split brain. Each is first staged on this server's disk, because the filesystem
+ * Stores the losing versions of split-brain files. Each is first staged on this server's disk, because the filesystem
  * itself may need the repair. It is then moved into the internal metadata, where every node can read it.
  */
 import {randomBytes} from 'node:crypto';

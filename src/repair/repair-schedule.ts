@@ -253,8 +253,9 @@ export class RepairSchedule {
 
 	/** Returns the number of running servers that precede this one. A server without a brick comes last. */
 	#getRank(set: ServerSet): number {
-		const {probe: look, self} = this.#options.node;
-		const up = look?.kind === 'seen' ? look.view.up : look?.kind === 'failed' ? look.reachable : undefined;
+		const {probe, self} = this.#options.node;
+		const up =
+			probe?.kind === 'seen' ? probe.view.up : probe?.kind === 'failed' ? probe.reachable : undefined;
 		const serving = set.servers.filter(({uuid}) => up?.has(uuid) ?? true);
 		const rank = serving.findIndex(({uuid}) => uuid === self);
 		return rank < 0 ? serving.length : rank;

@@ -165,10 +165,10 @@ export class RollbackDetector {
 	 */
 	async #advanceStamp(): Promise<void> {
 		const {node, loop} = this.#options;
-		const {self, probe: look, state} = node;
+		const {self, probe, state} = node;
 		const directory = state?.brick?.directory;
-		if (directory === undefined || directory === node.rolledBackBrick || look?.kind !== 'seen') return;
-		const {up} = look.view;
+		if (directory === undefined || directory === node.rolledBackBrick || probe?.kind !== 'seen') return;
+		const {up} = probe.view;
 		if (loop.decision.verdict !== 'agreed' || !up.has(self)) return;
 		if (![...up].every(uuid => uuid === self || this.#reportedBy.has(uuid))) return;
 		const journalPositions = await readJournalPositions(directory, JOURNAL_DIRECTORY);

@@ -1,4 +1,4 @@
-/** Mounts each brick of a set on its own, to find replicas in split brain, quarantine the losers and repair them. */
+/** Mounts each brick of a server set on its own, to find replicas in split brain, quarantine the losers and repair them. */
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {type Backing, listEntries, openBacking, runInBacking} from '../backing/backing.ts';

@@ -47,7 +47,7 @@ export interface ReplicaHistories {
 }
 
 /**
- * The bricks of a set, each mounted on its own. Paths are relative to the root, in Latin-1. Every call has a deadline.
+ * The bricks of a server set, each mounted on its own. Paths are relative to the root, in Latin-1. Every call has a deadline.
  */
 export interface SingleBricks extends AsyncDisposable {
 	/** The reachable servers, in set order. */
@@ -262,7 +262,7 @@ export class SplitBrainRepair {
 
 	/**
 	 * Handles heals that stall although the changelogs show no conflict. The self-heal daemon finds files by gfid, and
-	 * creates one on a server only if that server is blamed for the parent directory. If that blame is lost, only a
+	 * creates one on a server only if that server is blamed for the parent directory. If that pending counter is lost, only a
 	 * lookup by name completes the heal.
 	 */
 	async #healByLookup(
@@ -271,9 +271,9 @@ export class SplitBrainRepair {
 		paths: readonly string[],
 		preferred: NodeUuid | undefined,
 	): Promise<RepairPlan> {
-		const {current, probe: look} = this.#options.node;
+		const {current, probe} = this.#options.node;
 		// A mount that lacks a server heals no names, and can fail on healthy ones.
-		const areAllUp = current !== undefined && isFullyConnected(look, set);
+		const areAllUp = current !== undefined && isFullyConnected(probe, set);
 		const split = areAllUp ? await this.#options.port.lookUp(current, paths.slice(0, FINDINGS_MAX)) : [];
 		return this.#decide(bricks, set, [], new Set(split), preferred);
 	}

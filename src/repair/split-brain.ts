@@ -256,7 +256,7 @@ export const markHealSource = (
 /**
  * Returns the steps that let GlusterFS 10.3 create a symbolic link on the servers that lack it.
  * If a server failed to create the link, the others blame it for the link's metadata. GlusterFS then fails to heal the
- * link and everything else pending in its directory (`afr_selfheal_recreate_entry`, observed). Clearing that blame
+ * link and everything else pending in its directory (`afr_selfheal_recreate_entry`; observed in GlusterFS 10.3). Clearing that counter
  * unblocks it.
  * @param servers The reachable servers.
  */
@@ -299,14 +299,14 @@ export const describeResolution = (
 			: `; quarantining the ${losers.length === 1 ? 'version' : 'versions'} on ${losers.map(({server}) => getServerName(server)).join(', ')}`
 	}`;
 
-/** Returns a function that maps a server's UUID to its address, or to the UUID if it is not in the set. */
+/** Returns a function that maps a server's UUID to its address, or to the UUID if it is not in the server set. */
 export const makeServerNamer =
 	({servers}: ServerSet) =>
 	(uuid: NodeUuid): string =>
 		servers.find((server: Server) => server.uuid === uuid)?.address ?? uuid;
 
 /**
- * Describes each server's replica and its blame, for the log.
+ * Describes each server's replica and the servers that it blames, for the log.
  * @param reachable The servers that could be queried.
  */
 export const describeReplicas = (

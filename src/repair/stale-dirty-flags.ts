@@ -49,14 +49,14 @@ export class DirtyFlagCleaner {
 	}
 
 	async #tick(): Promise<void> {
-		const {ports, state, current, probe: look} = this.#node;
+		const {ports, state, current, probe} = this.#node;
 		const brick = state?.brick?.directory;
 		const gate = ports.gate.view();
 		const isHealthy = gate.state === 'open' && !gate.degraded;
 		if (brick === undefined || (isHealthy && ++this.#ticks % HEALTHY_TICKS !== 0)) return;
 		try {
 			// While a server is down, its list of pending heals can be long, and nothing can be healed anyway.
-			const areAllUp = current?.set !== undefined && isFullyConnected(look, current.set);
+			const areAllUp = current?.set !== undefined && isFullyConnected(probe, current.set);
 			const cleared = await (areAllUp
 				? this.#flags.clearStale(brick, STALE_WITH_ALL_UP_MS, ['dirty', 'xattrop'])
 				: this.#flags.clearStale(brick, STALE_MS, ['dirty']));
@@ -78,7 +78,7 @@ export class DirtyFlagCleaner {
 	 * (repair-schedule.ts).
 	 */
 	async #reconcileSuspects(brick: string): Promise<void> {
-		const {current, conflictingPaths: contradictory} = this.#node;
+		const {current, conflictingPaths} = this.#node;
 		if (current?.connection === undefined) return;
 		const backing = current.backingFor('repair');
 		const found = new Set<string>();
@@ -93,8 +93,8 @@ export class DirtyFlagCleaner {
 			}
 			if (isConsistent) await this.#flags.markConsistent(brick, gfid);
 		}
-		for (const name of found) contradictory.add(name);
+		for (const name of found) conflictingPaths.add(name);
 		// Drop names that another server has repaired.
-		for (const name of contradictory) if (!found.has(name)) contradictory.delete(name);
+		for (const name of conflictingPaths) if (!found.has(name)) conflictingPaths.delete(name);
 	}
 }

@@ -49,7 +49,7 @@ export class Tombstones {
 	readonly #events: ReadonlyMap<string, TombstoneEvent[]>;
 	readonly #seen = new Map<NodeUuid, VersionVector>();
 	readonly #segments = new Map<NodeUuid, number>();
-	/** The keys that are paths. */
+	/** The keys of `#events` that are paths, which start with a slash. */
 	readonly #names: readonly string[];
 	/** The time of each node's oldest record. */
 	readonly #oldestMs = new Map<NodeUuid, number>();
@@ -98,7 +98,7 @@ export class Tombstones {
 	}
 
 	/**
-	 * Returns the time since which the journals are complete. A node with SEGMENTS_MAX segments has pruned older ones.
+	 * Returns the start of the period that the journals cover completely. A node with SEGMENTS_MAX segments has pruned older ones.
 	 */
 	#completeSinceMs(): number {
 		const pruned = [...this.#oldestMs].filter(([node]) => (this.#segments.get(node) ?? 0) >= SEGMENTS_MAX);

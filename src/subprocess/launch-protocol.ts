@@ -47,7 +47,7 @@ interface SerializedError {
 	readonly cause: string | undefined;
 }
 
-/** `id` is that of the request that started the subprocess. */
+/** `id` identifies the request that started the subprocess. */
 export type LaunchReply =
 	| {readonly kind: 'result'; readonly id: number; readonly result: CommandResult}
 	| {readonly kind: 'failure'; readonly id: number; readonly failure: SerializedError}

@@ -1,6 +1,6 @@
 /**
  * Starts subprocesses through a helper process, the launcher. hekafsd has files open in the private mount. While that
- * mount is unresponsive, forking from hekafsd can hang its main thread, and `ps` with it (observed; ADR-0086). The
+ * mount is unresponsive, forking from hekafsd can hang its main thread, and `ps` with it (ADR-0086). The
  * launcher has no such files.
  */
 import {type ChildProcess, fork} from 'node:child_process';

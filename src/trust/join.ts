@@ -27,7 +27,7 @@ const requireUnused = async (context: TrustContext, claims: TokenClaims): Promis
 	if (isAlone && current !== undefined && (await holdsInitialTreeOnly(current.store))) return;
 	throw new HekafsError(
 		'HEKAFS_REFUSED',
-		`the token is for another cluster: it names filesystem ${claims.filesystemId}, but this node uses ${state?.filesystemId ?? 'none'}`,
+		`the token is for another cluster: it names filesystem ${claims.filesystemId}, but this node uses ${state?.filesystemId ?? 'a different one'}`,
 		{
 			remedy: `To move this node to that cluster, save its files with \`hfs_config backup\`, then ${LEAVE_FILESYSTEM_STEPS}; then run \`hfs_config join\` again.`,
 		},
@@ -104,9 +104,9 @@ const waitUntilMounted = async (
 			const [reason] = loop.decision.reasons;
 			throw new HekafsError(
 				'HEKAFS_TIMEOUT',
-				`this node has joined, but the filesystem is not mounted yet: ${reason?.text ?? ''}`,
+				`this node has joined, but the filesystem is not mounted yet${reason === undefined ? '' : `: ${reason.text}`}`,
 				{
-					remedy: `hekafsd keeps trying; there is no need to join again. ${reason?.remedy ?? ''}`,
+					remedy: `hekafsd keeps trying; there is no need to join again. ${reason?.remedy ?? ''}`.trimEnd(),
 				},
 			);
 		}

@@ -65,7 +65,7 @@ const retireServer = async (
 /**
  * Retires the node if it is a config server, revokes its keys, and distributes the revocation. Safe to run again.
  * @returns A text for the admin. `health` is `degraded` if a config server has not confirmed the revocation.
- * @throws HekafsError HEKAFS_REFUSED for this node itself, for one that never joined, or without quorum; HEKAFS_NOT_JOINED; the errors of `Changes.retire`.
+ * @throws HekafsError HEKAFS_REFUSED for this node itself, for one that never joined, or without quorum; HEKAFS_NOT_JOINED; the errors of `changes.retire`.
  */
 export const removeMember = async (
 	context: TrustContext,
@@ -84,7 +84,7 @@ export const removeMember = async (
 	if (verdict !== 'agreed')
 		throw new HekafsError(
 			'HEKAFS_REFUSED',
-			`cannot remove a node without quorum: ${reasons[0]?.text ?? ''}`,
+			`cannot remove a node without quorum${reasons[0] === undefined ? '' : `: ${reasons[0].text}`}`,
 			{
 				remedy: 'Run the command on a member whose `hfs_config status` is healthy or degraded.',
 			},

@@ -39,7 +39,7 @@ export class FakeClock implements ControllerClock {
 		};
 	};
 
-	readonly afterAbout = this.after;
+	readonly afterCoalesced = this.after;
 
 	/**
 	 * Advances the clock by `ms`, firing timers in order and running promise callbacks after each.

@@ -15,7 +15,7 @@ export class BrickDisk {
 	readonly entries = new Map<string, Entry>();
 	/** The paths that each server has missed, according to this brick: `trusted.afr.cfs-<uuid>` and its index. */
 	readonly blame = new Map<NodeUuid, Set<string>>();
-	/** The blame saved for each retiring server, as in src/gluster/saved-index.ts. */
+	/** The pending heals saved for each retiring server, as in src/gluster/saved-index.ts. */
 	readonly saved = new Map<NodeUuid, readonly string[]>();
 
 	blames(server: NodeUuid, path: string): boolean {
@@ -195,7 +195,7 @@ export const countBlame = (
 	only: ReadonlySet<NodeUuid> = new Set(set.servers.map(s => s.uuid)),
 ): BlameCounts => {
 	const connectedBricks = client.connectedBricks().filter(l => only.has(l.uuid));
-	if (connectedBricks.length === 0) throw new NotConnected('no brick could count its heals');
+	if (connectedBricks.length === 0) throw new NotConnected('no brick could count pending heals');
 	const pending = new Set<string>();
 	let entries = 0;
 	for (const {brick} of connectedBricks) {

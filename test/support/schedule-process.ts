@@ -10,7 +10,7 @@ export type ScheduleReport =
 
 const [first = 0, step = 1, end = 0] = process.argv.slice(2).map(Number);
 
-// Steps that can't be done are errors by the million; nobody reads where they came from.
+// Impossible steps throw millions of errors, whose stack traces are never used.
 Error.stackTraceLimit = 0;
 
 const run = (): ScheduleReport => {

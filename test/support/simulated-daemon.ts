@@ -125,7 +125,7 @@ export class SimulatedDaemon {
 			log: text => world.log(this, text),
 			now: world.now,
 			after: (ms, action) => this.after(ms, action),
-			afterAbout: (ms, action) => this.after(ms, action),
+			afterCoalesced: (ms, action) => this.after(ms, action),
 		});
 		this.peers = new PeerHandler(
 			this.node,
@@ -134,7 +134,7 @@ export class SimulatedDaemon {
 		);
 		this.loop = new Controller({
 			node: this.node,
-			clusterView: () => this.#knowledge(),
+			clusterView: () => this.#buildClusterView(),
 			onDecision: () => undefined,
 		});
 		this.changes = new ChangeCoordinator({
@@ -313,7 +313,7 @@ export class SimulatedDaemon {
 		this.after(DISCOVERY_INTERVAL_MS, () => void this.#discoveryLoop());
 	}
 
-	#knowledge(): ClusterView {
+	#buildClusterView(): ClusterView {
 		const answers: ReadonlyMap<NodeUuid, PeerAnswer> = this.#latest?.answers ?? new Map();
 		return {
 			polled: this.#latest !== undefined,

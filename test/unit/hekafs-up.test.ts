@@ -146,7 +146,7 @@ test('accepts only a directory that is empty or already belongs to hekafsd', t =
 	t.true(mayTake());
 });
 
-test('--down deletes nothing if --run differs from that of the running hekafsd', t => {
+test('--down deletes nothing if --run does not match the running hekafsd', t => {
 	const directory = makeDirectory(t);
 	createFile(directory, 'theirs/file');
 	const {code, err} = bash(directory, 'is_root() { :; }; note "hekafsd $run"; run=$0/theirs; down');

@@ -204,7 +204,7 @@ export const overviewPage: Page = {
 				),
 				code('hfs_config status', 'hfs_config doctor'),
 				text(
-					'A server that comes back is healed automatically. If a server is permanently lost, remove it from HekaFS and GlusterFS on another node:',
+					'A server that comes back is healed automatically. If a server is permanently lost, run these commands on another node to remove it from HekaFS and GlusterFS:',
 				),
 				code('hfs_config remove NODE', 'gluster peer detach NODE force'),
 				text(

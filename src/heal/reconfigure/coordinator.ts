@@ -28,14 +28,14 @@ export interface StabilityInput {
 	readonly gate: GateState;
 	/** The reconcile action that this node would run now. */
 	readonly next: ReconcileAction['kind'];
-	/** Whether the peers were polled since hekafsd started. Until then, this node follows no set. */
+	/** Whether the peers were polled since hekafsd started. Until then, this node follows no server set. */
 	readonly polled: boolean;
 }
 
 export interface StabilityOptions {
 	readonly node: ControllerState;
 	readonly controller: Controller;
-	/** Polls the other nodes now, since one of them may have just changed the set. */
+	/** Polls the other nodes now, since one of them may have just changed the server set. */
 	readonly discover: () => Promise<unknown>;
 }
 
@@ -58,7 +58,7 @@ export interface CoordinatorOptions {
 
 export type ChangeProgress = (text: string, done?: number, total?: number, step?: string) => void;
 
-/** The client that requests a change, such as `hfs_config`. */
+/** The client that requests a server set change, such as `hfs_config`. */
 interface Requester {
 	readonly progress: ChangeProgress;
 	/** Aborted when the client exits. A change that has not begun is then cancelled. */
@@ -89,8 +89,8 @@ export class ChangeCoordinator {
 
 	/**
 	 * Makes this node a config server, by bootstrapping the filesystem or joining its server set.
-	 * @param request `found` bootstraps even if peers cannot be checked. `wait` also waits for the new brick to be
-	 *   filled.
+	 * @param request `bootstrap` bootstraps even if peers cannot be checked. `wait` also waits for the new brick to be
+	 *   healed.
 	 * @returns A summary for the operator.
 	 * @throws HekafsError if the change is refused or rolled back.
 	 */
@@ -130,7 +130,7 @@ export class ChangeCoordinator {
 			progress('the brick does not start, so this node is retired as a dead server');
 			await leave();
 		});
-		progress('this server has left the set; hekafsd keeps trying until it has rejoined');
+		progress('this server has left the server set; hekafsd keeps trying until it has rejoined');
 	}
 
 	async #serve(requester: Requester, bootstrap: boolean): Promise<ChangePlan> {
@@ -195,7 +195,7 @@ export class ChangeCoordinator {
 	): Promise<ChangePlan> {
 		const observed = await this.observe();
 		if (signal?.aborted === true)
-			throw new HekafsError('HEKAFS_REFUSED', 'the change was cancelled before it began', {
+			throw new HekafsError('HEKAFS_REFUSED', 'the server set change was cancelled before it began', {
 				cause: signal.reason,
 			});
 		const result = planner(observed);
@@ -319,7 +319,7 @@ export const isStable = ({gate, next, polled}: StabilityInput): boolean =>
 	gate !== 'switching' && !REMOUNTING_ACTIONS.has(next) && (gate === 'open' || polled);
 
 /**
- * Returns the verdict for the planners: `agreed`, or `unknown` with the reasons why the set is not verified. Undefined
+ * Returns the verification result for the planners: `agreed`, or `unknown` with the reasons why the server set is not verified. Undefined
  * if this node belongs to no filesystem, and so may bootstrap one.
  */
 const toPlannerVerdict = (node: ControllerState, controller: Controller): Verdict | undefined => {
@@ -328,13 +328,13 @@ const toPlannerVerdict = (node: ControllerState, controller: Controller): Verdic
 	return node.state === undefined && fullVerdict === undefined ? undefined : {kind: 'unknown', reasons};
 };
 
-/** Maximum wait for a new brick to be filled. */
+/** Maximum wait for a new brick to be healed. */
 const FILL_LIMIT_MS = 30 * 60_000;
 /** If at most this many heals stay pending for `FEW_LIMIT_MS`, they count as writes in progress and the wait ends. */
 const FEW_HEALS = 8;
 const FEW_LIMIT_MS = 30_000;
 
-/** Reports progress until the new brick is filled. The change is already complete, so only the requester waits. */
+/** Reports progress until the new brick is healed. The change is already complete, so only the requester waits. */
 export const waitUntilFilled = async (
 	node: ControllerState,
 	set: ServerSet,

@@ -14,7 +14,7 @@ import {describeStep, type NodeFormatter, type ChangePlan} from './plan.ts';
 import {recoverChange, rollBackBootstrap} from './recover.ts';
 import {type ChangeContext, runStep} from './steps.ts';
 
-/** The node that coordinates the change. */
+/** The node that coordinates the server set change. */
 interface CoordinatorNode {
 	readonly node: ControllerState;
 	readonly controller: Pick<Controller, 'requestTick'>;
@@ -110,7 +110,7 @@ const recoverFailedChange = async (context: ChangeContext): Promise<boolean> => 
 		}
 		if (brickDirectory !== undefined) await archiveBrick(node, brickDirectory);
 	} catch (error) {
-		node.ports.log(`cannot recover the change yet: ${describeError(error)}`);
+		node.ports.log(`cannot recover the server set change yet: ${describeError(error)}`);
 	}
 	return false;
 };

@@ -7,7 +7,7 @@ import {type SetId} from '../../membership/ids.ts';
 import {readFileOrEmpty} from '../../posix/process-status.ts';
 import {replaceFile} from '../../util/replace-file.ts';
 
-/** Records that all locks of `generation` were checked when the change to the set `to` began. */
+/** Records that all locks of `generation` were checked when the change to the server set `to` began. */
 export interface LockCheck {
 	readonly to: SetId;
 	readonly generation: number;

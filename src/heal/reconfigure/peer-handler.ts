@@ -44,7 +44,7 @@ const requireSameFilesystem = (node: ControllerState, set: ServerSet): void => {
 };
 
 /**
- * Whether this node may serve its set again after a rollback, which requires that it knows of no newer set. The node
+ * Whether this node may serve its server set again after a rollback, which requires that it knows of no newer set. The node
  * that reports the rollback may itself have been down and forcibly retired, and clients of the old set could then
  * write again (P1).
  */
@@ -63,7 +63,7 @@ export class PeerHandler {
 		this.#readiness = readiness;
 	}
 
-	/** Prepares for a change by starting the next mount's thread, or defers the switchover if this node is idle. */
+	/** Prepares for a server set change by starting the next mount's thread, or defers the switchover if this node is idle. */
 	async announce({set, reason, from, turnMs}: Request): Promise<PeerResult> {
 		const node = this.#node;
 		requireSameFilesystem(node, set);
@@ -97,7 +97,7 @@ export class PeerHandler {
 	}
 
 	/**
-	 * Votes on a change or runs one of its steps. The vote is persisted and the step is finished before this returns.
+	 * Votes on a server set change or runs one of its steps. The vote is persisted and the step is finished before this returns.
 	 * @throws HekafsError HEKAFS_REFUSED if this node is not a server of the old set; HEKAFS_BUSY if the change was
 	 *   rolled back.
 	 */
@@ -109,7 +109,7 @@ export class PeerHandler {
 				'HEKAFS_REFUSED',
 				`this node is not a config server of epoch ${change.from.epoch}`,
 				{
-					remedy: 'Another change came first. Check `hfs_config status`.',
+					remedy: 'Another server set change came first. Check `hfs_config status`.',
 				},
 			);
 		node.coordinatorSeenAtMs = node.ports.now();

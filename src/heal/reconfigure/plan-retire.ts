@@ -73,7 +73,7 @@ export const planRetire = (observation: ClusterObservation, request: RetireGoal)
 	};
 };
 
-/** Returns the last known set if it has two servers and lost its quorum with `subject`. */
+/** Returns the last known server set if it has two servers and lost its quorum with `subject`. */
 const findTwoServerSet = (observation: ClusterObservation, subject: NodeUuid): ServerSet | undefined => {
 	const set = observation.state?.set;
 	const isUnverified = observation.verdict === undefined || observation.verdict.kind === 'unknown';

@@ -39,7 +39,7 @@ export const planServe = (observation: ClusterObservation, request: BootstrapReq
 		: planBootstrap(observation, request);
 
 /**
- * Plans a join. Refuses unless the set is verified, all servers are up and know this node, and no heals are pending.
+ * Plans a join. Refuses unless the server set is verified, all servers are up and know this node, and no heals are pending.
  */
 export const planJoin = (observation: ClusterObservation): PlanResult => {
 	const from = getVerifiedSet(observation);

@@ -84,7 +84,7 @@ export interface ClusterObservation {
 	/** The poll results. A node without an entry counts as unreachable. */
 	readonly answers: ReadonlyMap<NodeUuid, PeerAnswer>;
 	/**
-	 * `agreed`, or `unknown` with the reasons why the set is not verified. Undefined if this node belongs to no
+	 * `agreed`, or `unknown` with the reasons why the server set is not verified. Undefined if this node belongs to no
 	 * filesystem.
 	 */
 	readonly verdict: Verdict | undefined;
@@ -213,7 +213,7 @@ export const describeNode = (observation: ClusterObservation, uuid: NodeUuid): s
 };
 
 /**
- * Lists the nodes to notify of a change: those that respond. The others are fenced, and switch over when they return.
+ * Lists the nodes to notify of a server set change: those that respond. The others are fenced, and switch over when they return.
  */
 export const listRespondingPeers = (observation: ClusterObservation): readonly NodeUuid[] =>
 	[...observation.answers]
@@ -286,7 +286,7 @@ export const refuseIfServerDown = (
 		if (server.uuid !== observation.self.uuid && answer?.kind !== 'report')
 			return refuse(
 				`cannot reach hekafsd on config server ${formatServer(server)}: ${answer?.problem ?? 'the server is not a member of this cluster'}`,
-				'Start hekafsd on that server and check `gluster peer status`. Every server must restart its brick for the new set.',
+				'Start hekafsd on that server and check `gluster peer status`. Every server must restart its brick for the new server set.',
 				'HEKAFS_PEER_UNREACHABLE',
 			);
 	}
@@ -323,7 +323,7 @@ export const warnAboutSize = (set: ServerSet): readonly string[] => {
 	return n % 2 === 0 ? [`${n} config servers tolerate no more failures than ${n - 1}.`] : [];
 };
 
-/** Returns an attempt number above all known attempts to change this set. */
+/** Returns an attempt number above all known attempts to change this server set. */
 export const nextAttempt = (observation: ClusterObservation): number => {
 	const reported = [...observation.answers.values()].map(a =>
 		a.kind === 'report' ? (a.report.closed ?? 0) : 0,

@@ -1,4 +1,4 @@
-/** Recovers an interrupted or failed change: completes it if the old set decided `go`, and rolls it back otherwise. */
+/** Recovers an interrupted or failed change: completes it if the old server set decided `go`, and rolls it back otherwise. */
 import {describeError, HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {hasServer, isSameSet} from '../../membership/server-set.ts';

@@ -51,7 +51,7 @@ export interface ChangeContext {
 	readonly progress: (text: string, done?: number, total?: number, step?: string) => void;
 	/** The change on which the old set votes; undefined for a bootstrap. */
 	readonly change: SetChange | undefined;
-	/** The set before the change; undefined for a bootstrap. */
+	/** The server set before the change; undefined for a bootstrap. */
 	readonly from: ServerSet | undefined;
 	readonly to: ServerSet;
 	/** A one-line description of the change, for reasons and logs. */
@@ -136,7 +136,7 @@ const lock: Executor<'lock'> = async context => {
 	context.lockedIn = store;
 };
 
-/** A change may start only from a healthy state, which is checked again under the lock. */
+/** A server set change may start only from a healthy state, which is checked again under the lock. */
 const requireHealthy: Executor<'requireHealthy'> = async (context, step) => {
 	const {node, from} = context;
 	const probe = node.probe;
@@ -214,7 +214,7 @@ const prepareBrick: Executor<'prepareBrick'> = async context => {
 
 /** With up to this many other nodes, all switch over at once. With more, idle nodes are staggered (ADR-0077). */
 const MAX_UNSTAGGERED_PEERS = 7;
-/** By this time a change is usually over, and the servers have counted their heals. */
+/** By this time a server set change is usually over, and each server has counted the pending heals. */
 const FIRST_DELAY_MS = 10_000;
 /** Roughly the CPU time that one switchover takes. */
 const STAGGER_MS = 1000;
@@ -291,13 +291,17 @@ const toRefusalError = (server: NodeUuid, response: VoteResponse): HekafsError =
 				},
 			);
 		case 'behind':
-			return new HekafsError('HEKAFS_BUSY', `config server ${server} has not verified the set yet`, {
+			return new HekafsError('HEKAFS_BUSY', `config server ${server} has not verified the server set yet`, {
 				remedy: 'Wait a few seconds, then try again.',
 			});
 		default:
-			return new HekafsError('HEKAFS_BUSY', `config server ${server} is taking part in another change`, {
-				remedy,
-			});
+			return new HekafsError(
+				'HEKAFS_BUSY',
+				`config server ${server} is taking part in another server set change`,
+				{
+					remedy,
+				},
+			);
 	}
 };
 
@@ -340,9 +344,9 @@ const HEALED_POLL_MS = 200;
 
 /**
  * Heals what was written between the heal count and the fence. Such a write may be missing on a remaining server, and
- * would be lost with the server that has it, which may be the leaving one (P2). No client can write now, so the blame
- * is complete. Interrupted writes cause no blame: they were not acknowledged, and AFR resolves them later, when all
- * servers are up (observed).
+ * would be lost with the server that has it, which may be the leaving one (P2). No client can write now, so the list of pending heals
+ * is complete. Interrupted writes blame no server: they were not acknowledged, and AFR resolves them later, when all
+ * servers are up (observed in GlusterFS 10.3).
  */
 const requireHealed: Executor<'requireHealed'> = async (context, step) => {
 	const {node} = context;

@@ -10,7 +10,7 @@ import {type ProbeResult} from '../probe.ts';
 
 /** How long clients may take to reconnect to the bricks of the old set. They retry every 3 s. */
 const RECONNECT_LIMIT_MS = 10_000;
-/** A change counts as interrupted after this many rounds of discovery in which no node reports it. */
+/** A server set change counts as interrupted after this many rounds of discovery in which no node reports it. */
 const MAX_UNREPORTED_ROUNDS = 2;
 
 interface AnnouncedChange {
@@ -60,7 +60,7 @@ export class SwitchoverTracker {
 	}
 
 	/**
-	 * Makes writers wait for a change.
+	 * Makes writers wait for a server set change.
 	 * @param to The target set.
 	 * @param limitMs When the wait expires, counted from the end of any deferral.
 	 * @param delayMs Defers the switchover by this long.

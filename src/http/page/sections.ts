@@ -3,7 +3,7 @@ import {findIndispensableServers} from '../../membership/indispensable.ts';
 import {type Reason} from '../../membership/reason.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {type PageChange, type PageState} from './source.ts';
-import {listStatusNodes, type StatusNode, summarizeStatus} from './summary.ts';
+import {buildNodeRows, type StatusNode, summarizeStatus} from './summary.ts';
 
 /** Trusted HTML, which `markup` inserts without escaping. */
 export class Html {
@@ -132,7 +132,7 @@ const renderNodes = (state: PageState): Html => {
 	const withoutMarker = new Set<string>(
 		report.servers.filter(({uuid}) => markers?.has(uuid) === false).map(({uuid}) => uuid),
 	);
-	const rows = listStatusNodes(report).map(node =>
+	const rows = buildNodeRows(report).map(node =>
 		renderNodeRow(state, node, [
 			...(needed.has(node.uuid) ? ['needed for quorum'] : []),
 			...(withoutMarker.has(node.uuid) ? ['marker missing'] : []),

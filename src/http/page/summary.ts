@@ -49,7 +49,7 @@ const describeHeals = ({heals, servers}: StatusReport): StatusLine => {
 	if (heals === null) return {label: 'Heals', text: 'unknown'};
 	const {pending, splitBrain} = heals;
 	const text = `${pending === 0 ? 'none' : pending} pending${splitBrain === 0 ? '' : `, ${splitBrain} in split brain`}`;
-	// While a server is down, its heals cannot be counted, and GlusterFS heals nothing among the others either
+	// While a server is down, the heals pending for it cannot be counted, and GlusterFS heals nothing among the others either
 	// (findings/gluster-heals-wait-for-all-bricks.sh).
 	const note = pending === 0 ? ' on the servers that are up' : ' (paused while a server is down)';
 	return {label: 'Heals', text: servers.every(({up}) => up) ? text : text + note, isCritical: splitBrain > 0};
@@ -75,8 +75,8 @@ const clientState = ({joined, answers, connected}: Member): StatusNode['state'] 
 	return answers ? 'up' : 'down';
 };
 
-/** Lists each node once: the config servers in the order of the set, then the other nodes by name. */
-export const listStatusNodes = ({
+/** Lists each node once: the config servers in the order of the server set, then the other nodes by name. */
+export const buildNodeRows = ({
 	node,
 	servers,
 	members,

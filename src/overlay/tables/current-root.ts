@@ -60,7 +60,7 @@ const HEADER_BYTES = 64;
 const FRESH_MS = 1000;
 /** An EIO after a gap this long starts a new series. */
 const EIO_SERIES_GAP_MS = 60_000;
-/** How long a GETATTR of the root waits for the root thread. Short, since the stat of a sentinel may need that GETATTR. */
+/** How long a GETATTR of the root waits for fresh attributes. Short, because a sentinel's stat(2) may be blocked behind it. */
 const REFRESH_WAIT_MS = 3;
 
 /** Allocates the shared memory for `CurrentRoot`. */

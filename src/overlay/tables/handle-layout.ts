@@ -38,7 +38,7 @@ export const BLOCK = 11;
 export const LENGTH = 12;
 /** Next handle in the inode's hash chain or in the free list. */
 export const NEXT = 13;
-/** Connection epoch since which all bricks have held the handle's locks (held-locks.ts). */
+/** All bricks have held the handle's locks since this connection epoch (held-locks.ts). */
 export const LOCK_EPOCH = 14;
 /** Mutex that is held while the handle's locks change. */
 export const LOCK_MUTEX = 15;

@@ -251,7 +251,7 @@ export class HandleTable {
 		});
 	}
 
-	/** Returns the word offsets of all handles except those of virtual files. */
+	/** Returns the word offsets of all handles except virtual files' handles. */
 	#slots(): number[] {
 		const shared = this.#shared;
 		const found: number[] = [];

@@ -129,7 +129,7 @@ export class HeldLocks {
 	}
 
 	/**
-	 * Returns the connection epoch since which all bricks have held the handle's locks: 0 if none is recorded, negative
+	 * Returns the connection epoch in which all bricks began to hold the handle's locks: 0 if none is recorded, negative
 	 * if they are lost.
 	 */
 	lockEpoch(fh: number): number {

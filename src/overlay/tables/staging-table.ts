@@ -24,7 +24,7 @@ export const createStagingBuffer = (): SharedArrayBuffer =>
 /** Number of slots in use, stored in slot 0, which belongs to no handle. */
 const USED = 0;
 
-/** One thread's view of the staging table. Slots are indexed like those of the handle table. */
+/** One thread's view of the staging table. Slots are indexed as in the handle table. */
 export class StagingTable {
 	readonly #shared: Int32Array;
 

@@ -23,7 +23,7 @@ interface WritingProcess {
 	readonly pid: number;
 }
 
-/** Accumulated writes. The IDs are those of the first writer, since another process may close the handle. */
+/** Accumulated writes. The IDs identify the first writer, since another process may close the handle. */
 export interface PendingWrites extends WritingProcess {
 	readonly count: number;
 	readonly bytes: number;

@@ -93,7 +93,7 @@ test('states the quorum rule for odd and even sets, and when quorum is lost', t 
 });
 
 test('shows the file count, mirror reads, paused writes and peers that have not joined', t => {
-	const copy = {
+	const mirror = {
 		serving: true,
 		checkedAt: REPORT.time,
 		updatedAt: null,
@@ -107,7 +107,7 @@ test('shows the file count, mirror reads, paused writes and peers that have not 
 	};
 	const members = REPORT.members.map(member => ({...member, joined: member.uuid === NODE_B}));
 	const gate = {...REPORT.gate, state: 'switching'} as const;
-	const text = formatStatus({...REPORT, mirror: copy, members, gate}, [], plain, 80);
+	const text = formatStatus({...REPORT, mirror, members, gate}, [], plain, 80);
 	t.regex(text, /^Mount: +\/etc\/hekafs, epoch 1, 52 files, reading from the local mirror$/m);
 	t.regex(text, /^Health: .*writes paused/m);
 	t.regex(text, /^gamma +- +not-joined /m);

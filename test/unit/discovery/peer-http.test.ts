@@ -200,7 +200,7 @@ test('rejects a clear-text report of version 0.2', async t => {
 
 test('rejects a report from an unlisted key, even if that node trusts this one', async t => {
 	const key = await newKey();
-	// Its own replica lists its key, under a signature that this node cannot verify.
+	// The peer's copy of the keyring lists the peer's key, under a signature that this node cannot verify.
 	const forged = withKey(credentials.keyring, NODE_A, key, key);
 	await using node = await startNode({credentials: memoryCredentials(key, forged)});
 	t.like(await poll(node.port, {credentials: (await memberCredentials()).b}), {

@@ -21,14 +21,14 @@ const setUp = (workers = 3, idle = 0) => {
 	const replies: [number, number, number][] = [];
 	const grown: number[] = [];
 	const timedOut: number[] = [];
-	const answer = (low: number, high: number, error: number): void => void replies.push([low, high, error]);
+	const sendError = (low: number, high: number, error: number): void => void replies.push([low, high, error]);
 	const realWatchdog = new Watchdog({
 		control,
 		queue,
 		parked,
 		workers,
 		maxWorkers: 8,
-		sendError: answer,
+		sendError,
 		onOverdue: opcode => timedOut.push(opcode),
 		grow: count => {
 			grown.push(count);
@@ -48,7 +48,7 @@ const setUp = (workers = 3, idle = 0) => {
 	};
 	const push = (unique: number, opcode: number = OPCODE.READ, readAtMs = nowMs): boolean =>
 		queue.push(Buffer.from(`request ${unique}`), 16, opcode, unique, 0, readAtMs);
-	const interruptible: Parameters<typeof handleInterrupt>[0] = {control, queue, parked, sendError: answer};
+	const interruptible: Parameters<typeof handleInterrupt>[0] = {control, queue, parked, sendError};
 	return {control, queue, parked, replies, grown, timedOut, watchdog, push, interruptible};
 };
 

@@ -23,25 +23,25 @@ const setUp = async (t: ExecutionContext, before = '') => {
 	const log = new BrickLog(file);
 	const check = async () => log.findMistypedDirectory(brick);
 	t.is(await check(), undefined);
-	return {file, handle, log, look: check};
+	return {file, handle, log, check};
 };
 
 test('reports a new line once and ignores lines from before the first read', async t => {
-	const {file, look: check} = await setUp(t, makeLogLine(GFID));
+	const {file, check} = await setUp(t, makeLogLine(GFID));
 	await appendFile(file, makeLogLine(GFID));
 	t.is(await check(), GFID);
 	t.is(await check(), undefined);
 });
 
 test('ignores the last lines of a stopped brick', async t => {
-	const {file, log, look: check} = await setUp(t);
+	const {file, log, check} = await setUp(t);
 	await appendFile(file, makeLogLine(GFID));
 	log.skip();
 	t.is(await check(), undefined);
 });
 
 test('reads a truncated log from the start and tolerates a missing one', async t => {
-	const {file, look: check} = await setUp(t, makeLogLine(OTHER).repeat(3));
+	const {file, check} = await setUp(t, makeLogLine(OTHER).repeat(3));
 	await writeFile(file, makeLogLine(GFID));
 	t.is(await check(), GFID);
 	await rm(file);
@@ -49,7 +49,7 @@ test('reads a truncated log from the start and tolerates a missing one', async t
 });
 
 test('reports a gfid only if it is a directory on disk', async t => {
-	const {file, handle, look: check} = await setUp(t);
+	const {file, handle, check} = await setUp(t);
 	await link(handle, `${handle}.second`);
 	await appendFile(file, makeLogLine(OTHER) + makeLogLine(GFID));
 	t.is(await check(), undefined);

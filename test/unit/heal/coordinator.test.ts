@@ -39,16 +39,16 @@ const stabilizeAfter = (ticks: number) => {
 	const decided = waitUntilStable({node, controller, discover: async () => Promise.resolve()}, text =>
 		messages.push(text),
 	);
-	return {decided, said: messages, nowMs: () => nowMs};
+	return {decided, messages, nowMs: () => nowMs};
 };
 
 test('waits up to 20 s for the node to stabilize, and reports that once', async t => {
 	const stable = stabilizeAfter(0);
 	t.is((await stable.decided).gate, 'open');
-	t.deepEqual([stable.said.length, stable.nowMs()], [0, 0]);
+	t.deepEqual([stable.messages.length, stable.nowMs()], [0, 0]);
 	const following = stabilizeAfter(5);
 	t.is((await following.decided).gate, 'open');
-	t.is(following.said.length, 1);
+	t.is(following.messages.length, 1);
 	const never = stabilizeAfter(Infinity);
 	t.is((await never.decided).gate, 'refusing');
 	t.is(never.nowMs(), 20_000);
@@ -56,7 +56,7 @@ test('waits up to 20 s for the node to stabilize, and reports that once', async 
 
 const MINUTE_MS = 60_000;
 
-/** Waits for a new server to be filled. Returns the last progress message and the elapsed time. */
+/** Waits for a new server to be healed. Returns the last progress message and the elapsed time. */
 const waitForFill = async (
 	count: (ms: number) => HealSummary,
 	signal?: AbortSignal,
@@ -78,7 +78,7 @@ const waitForFill = async (
 	return {messages, ms: clock.now() - startMs};
 };
 
-test('does not consider a new server filled while heals cannot be counted', async t => {
+test('does not consider a new server healed while heals cannot be counted', async t => {
 	const uncounted = (): never => {
 		throw new Error('no answer');
 	};

@@ -118,11 +118,11 @@ for (const shrinks of [true, false])
 		const run = await withDeadServer();
 		const {ports} = run.cluster.daemon(1).node;
 		const healedAtMs = ports.now() + 40_000;
-		const blames = async (_directory: string, among: readonly unknown[]): Promise<number> => {
+		const countBlame = async (_directory: string, among: readonly unknown[]): Promise<number> => {
 			const remainingMs = Math.max(0, healedAtMs - ports.now());
 			return Promise.resolve(among.length === 1 && shrinks ? remainingMs : Math.min(1, remainingMs));
 		};
-		Object.assign(ports.bricks, {countBlame: blames} satisfies Partial<BrickPort>);
+		Object.assign(ports.bricks, {countBlame} satisfies Partial<BrickPort>);
 		const outcome = await run.request({kind: 'retire', node: 1, subject: 3});
 		t.is(run.cluster.machine(1).state!.set.servers.length, shrinks ? 2 : 3, JSON.stringify(outcome));
 	});

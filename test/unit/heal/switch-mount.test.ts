@@ -77,7 +77,7 @@ const race = async (
 		clock.after(times.newerSet, () => (node.highestKnownEpoch = SET.epoch + 1));
 	await clock.advance(60_000);
 	const inUse = node.current.generation;
-	t.is(ended.length, mounted - 1, 'every other mount was ended');
+	t.is(ended.length, mounted - 1, 'every other mount was unmounted');
 	t.false(ended.includes(inUse));
 	return {inUse, afterMs, failed: await done};
 };
@@ -141,7 +141,7 @@ test('switches a client with a full disk over once, without leaking a mount', as
 	t.is(node.problems.size, 0);
 });
 
-test('ends a mount that the overlay rejects', async t => {
+test('unmounts a mount that the overlay rejects', async t => {
 	let tried = 0;
 	const {mounts} = await changeSetWithClient(daemon => {
 		// oxlint-disable-next-line typescript/require-await -- the port is asynchronous, and what it throws must reject

@@ -37,7 +37,7 @@ const setUp = () => {
 		await archiver.flush();
 	};
 	const objects = () => [...files.files.keys()].filter(each => each.includes('/objects/'));
-	return {files, keeper: archiver, change, objects};
+	return {files, archiver, change, objects};
 };
 
 test('retains each content after the file is removed, and stores equal content once', async t => {
@@ -55,7 +55,7 @@ test('retains each content after the file is removed, and stores equal content o
 });
 
 test('archives the files in a renamed directory recursively', async t => {
-	const {files, keeper: archiver} = setUp();
+	const {files, archiver} = setUp();
 	const rename = {operation: 'rename', path: Buffer.from('new/x'), to: Buffer.from('d/x')} as const;
 	for (const name of ['d/x/key', 'd/x/sub/f', 'd/xy']) files.files.set(name, Buffer.from(name));
 	// The file was written under a path that no longer exists.
@@ -110,7 +110,7 @@ test('retains only the newest versions of a file and their contents', async t =>
 });
 
 test('debounces a changing file, up to a maximum delay', async t => {
-	const {files, keeper: archiver, objects} = setUp();
+	const {files, archiver, objects} = setUp();
 	files.files.set('a/b', Buffer.from('one'));
 	const changedAt = (timeMs: number): void =>
 		archiver.enqueue([makeJournalRecord(timeMs, {path: PATH, after: makeFileState(), timeMs})]);
@@ -132,7 +132,7 @@ test('debounces a changing file, up to a maximum delay', async t => {
 });
 
 test('leaves queued files to the next flush when the budget is used up', async t => {
-	const {files, keeper: archiver, objects} = setUp();
+	const {files, archiver, objects} = setUp();
 	files.files.set('a/b', Buffer.from('one'));
 	archiver.enqueue([makeJournalRecord(1, {path: PATH, after: makeFileState(), timeMs: 1000})]);
 	await archiver.flush({nowMs: 1000 + DEBOUNCE_MS, limitMs: 0});
@@ -142,7 +142,7 @@ test('leaves queued files to the next flush when the budget is used up', async t
 });
 
 test('appends to the index once per flush, and only for archived files', async t => {
-	const {files, keeper: archiver} = setUp();
+	const {files, archiver} = setUp();
 	const appended: string[] = [];
 	const append = files.append.bind(files);
 	files.append = async (path, ...rest) => {
@@ -220,7 +220,7 @@ test("orders versions correctly when the previous writer's clock is ahead", asyn
 });
 
 test('reads an oversized index and prunes it at the next change', async t => {
-	const {files, keeper: archiver, objects} = setUp();
+	const {files, archiver, objects} = setUp();
 	const names = Array.from({length: 800}, (_, i) => `${i}`.padEnd(4000, '-'));
 	for (const name of names) files.files.set(name, Buffer.from(name));
 	archiver.enqueue(
@@ -256,7 +256,7 @@ test('does not treat a spurious ENOENT for the index as an empty history', async
 });
 
 test('retries archiving after a filesystem error', async t => {
-	const {files, keeper: archiver, change} = setUp();
+	const {files, archiver, change} = setUp();
 	await change('one');
 	files.failAfter = 5;
 	await t.throwsAsync(change('two'));
@@ -274,7 +274,7 @@ test('does not return content that fails its hash', async t => {
 });
 
 test('does not let split brain in a renamed directory block other files', async t => {
-	const {files, keeper: archiver, objects} = setUp();
+	const {files, archiver, objects} = setUp();
 	files.files.set('a/b', Buffer.from('one'));
 	files.entries = async () => Promise.reject(Object.assign(new Error('EIO'), {code: 'EIO'}));
 	const to = Buffer.from('d');
@@ -287,7 +287,7 @@ test('does not let split brain in a renamed directory block other files', async 
 });
 
 test('archives nothing for directories, failures and removals', async t => {
-	const {files, keeper: archiver, objects} = setUp();
+	const {files, archiver, objects} = setUp();
 	archiver.enqueue([
 		makeJournalRecord(1, {after: makeFileState({mode: 0o40755})}),
 		makeJournalRecord(2, {after: null}),
@@ -312,7 +312,7 @@ const version = (hash: string, over: Partial<ArchivedVersion> = {}): ArchivedVer
 });
 
 test('records a new version for unchanged content, since another node may have changed it in between', async t => {
-	const {files, keeper: archiver} = setUp();
+	const {files, archiver} = setUp();
 	const write = async (counter: number, content: string): Promise<void> => {
 		files.files.set('a/b', Buffer.from(content));
 		archiver.enqueue([

@@ -48,7 +48,7 @@ const createWriter = (
 		onProblem: problem => problems.push(problem),
 	});
 	const push = (...records: JournalRecord[]) => ring.push(...records.map(encodeRecord));
-	return {keeper: writer, push, written, problems, place: state};
+	return {writer, push, written, problems, state};
 };
 
 const readAll = async (files: MemoryJournal): Promise<Map<NodeUuid, SegmentItem[]>> => {
@@ -68,7 +68,7 @@ const countersIn = (entries: readonly SegmentItem[] = []): number[] =>
 test('writes records in counter order with the current file state', async t => {
 	const files = new MemoryJournal();
 	files.states_.set('a/b', makeFileState());
-	const {keeper: writer, push, written} = createWriter(files);
+	const {writer, push, written} = createWriter(files);
 	push(makeJournalRecord(2), makeJournalRecord(1, {operation: 'unlink'}), makeJournalRecord(3, {errno: 13}));
 	await writer.flush();
 	const entries = (await readAll(files)).get(NODE)!;
@@ -91,7 +91,7 @@ test('stats only the paths that still exist at the end of a batch', async t => {
 		statted.push(...paths);
 		return Promise.resolve(paths.map(() => makeFileState()));
 	};
-	const {keeper: writer, push, written} = createWriter(files);
+	const {writer, push, written} = createWriter(files);
 	const of = (operation: Operation, path: string, to?: string) => ({
 		operation,
 		path: Buffer.from(path),
@@ -118,7 +118,7 @@ test('stats only the paths that still exist at the end of a batch', async t => {
 
 test('retries failed writes, in a new segment after a torn append', async t => {
 	const files = new MemoryJournal();
-	const {keeper: writer, push, problems, place: state} = createWriter(files);
+	const {writer, push, problems, state} = createWriter(files);
 	push(makeJournalRecord(1));
 	await writer.flush();
 	files.failAfter = 20;
@@ -140,11 +140,11 @@ test('delivers the unwritten records of killed runs once, before the unclean shu
 	const files = new MemoryJournal();
 	const killed = createWriter(files);
 	killed.push(makeJournalRecord(1));
-	await killed.keeper.flush();
+	await killed.writer.flush();
 	files.failAfter = 20;
 	killed.push(makeJournalRecord(2), makeJournalRecord(3));
-	await killed.keeper.flush();
-	t.is(killed.place.released, 1, 'unwritten records are not released');
+	await killed.writer.flush();
+	t.is(killed.state.released, 1, 'unwritten records are not released');
 	const delivered: SegmentItem[] = [];
 	const follower = new JournalFollower({
 		files: () => files,
@@ -157,8 +157,8 @@ test('delivers the unwritten records of killed runs once, before the unclean shu
 	await follower.tick();
 	const next = createWriter(files, {cleanly: false, start: 2000});
 	next.push(...[1, 2, 3, 4, 1001, 2001].map(counter => makeJournalRecord(counter)));
-	await next.keeper.flush();
-	t.is(next.place.released, 6);
+	await next.writer.flush();
+	t.is(next.state.released, 6);
 	await follower.tick();
 	await follower.tick();
 	t.deepEqual(
@@ -177,7 +177,7 @@ test('shrinks batches that exceed the deadline', async t => {
 		const isLate = paths.length > 100 || calls % 3 === 0;
 		return isLate ? Promise.reject(new Error('no answer in time')) : states(paths);
 	};
-	const {keeper: writer, push} = createWriter(files);
+	const {writer, push} = createWriter(files);
 	const counters = Array.from({length: 3000}, (_, i) => i + 1);
 	push(...counters.map(counter => makeJournalRecord(counter, {path: Buffer.from(`f${counter}`)})));
 	// Far fewer flushes than records suffice, because batches grow again after a success.
@@ -188,7 +188,7 @@ test('shrinks batches that exceed the deadline', async t => {
 
 test('deduplicates records that were written twice after a failed append', async t => {
 	const files = new MemoryJournal();
-	const {keeper: writer, push} = createWriter(files);
+	const {writer, push} = createWriter(files);
 	push(makeJournalRecord(1), makeJournalRecord(2));
 	files.failAfter = 100_000;
 	await writer.flush();
@@ -203,7 +203,7 @@ test('deduplicates records that were written twice after a failed append', async
 
 test('rotates segments at their size limit and removes the oldest', async t => {
 	const files = new MemoryJournal();
-	const {keeper: writer, push} = createWriter(files);
+	const {writer, push} = createWriter(files);
 	const path = Buffer.alloc(4000, 0x61);
 	const perFile = Math.ceil(SEGMENT_MAX_BYTES / 4000);
 	for (let i = 0; i < (SEGMENTS_MAX + 20) * perFile; i++) {
@@ -219,9 +219,9 @@ test('rotates segments at their size limit and removes the oldest', async t => {
 	t.is(counters.length, counters.at(-1)! - counters[0]! + 1);
 });
 
-test('follower: reads each appended entry once, including those of a new node', async t => {
+test('follower: reads each appended entry once, including entries from a new node', async t => {
 	const files = new MemoryJournal();
-	const {keeper: writer, push} = createWriter(files);
+	const {writer, push} = createWriter(files);
 	const read: number[] = [];
 	const follower = new JournalFollower({
 		files: () => files,
@@ -247,7 +247,7 @@ test('follower: reads each appended entry once, including those of a new node', 
 
 test('follower: reads the journals after a write, and periodically without one', async t => {
 	const files = new MemoryJournal();
-	const {keeper: writer, push} = createWriter(files);
+	const {writer, push} = createWriter(files);
 	const read: number[] = [];
 	const follower = new JournalFollower({
 		files: () => files,
@@ -277,7 +277,7 @@ test('follower: does no more idle reads in a large cluster than in a small one',
 	const countIdleReads = async (nodes: number): Promise<number> => {
 		const files = new MemoryJournal();
 		for (let i = 1; i <= nodes; i++) {
-			const {keeper: writer, push} = createWriter(files, {node: uuidOf(i)});
+			const {writer, push} = createWriter(files, {node: uuidOf(i)});
 			push(makeJournalRecord(1));
 			await writer.flush();
 		}
@@ -316,7 +316,7 @@ test('follower: finds the first record of a node in the next fast poll', async t
 		onEntries: (_, entries) => read.push(...countersIn(entries)),
 	});
 	for (let i = 1; i <= 4; i++) {
-		const {keeper: writer, push} = createWriter(files, {node: uuidOf(i)});
+		const {writer, push} = createWriter(files, {node: uuidOf(i)});
 		push(makeJournalRecord(i));
 		await writer.flush();
 		await follower.tick(true);

@@ -26,22 +26,17 @@ const startFollower = async (t: ExecutionContext, options: Partial<MirrorFollowe
 		await until('a full scan', () => metadata().checkedMs > nowMs);
 	};
 	return {
-		copy: mirror,
+		mirror,
 		follower,
-		facts: metadata,
+		metadata,
 		report,
-		complete: waitUntilComplete,
-		nextLook: waitForScan,
+		waitUntilComplete,
+		waitForScan,
 	};
 };
 
 test('applies reported and unreported changes, and reloads the mirror after a restart without the source', async t => {
-	const {
-		copy: mirror,
-		follower,
-		facts: metadata,
-		complete: waitUntilComplete,
-	} = await startFollower(t, FREQUENT_SCANS);
+	const {mirror, follower, metadata, waitUntilComplete} = await startFollower(t, FREQUENT_SCANS);
 	mirror.write('d/new', 'reported');
 	mirror.ring.noteName(Buffer.from('d/new'), {isMade: true});
 	t.false(follower.isComplete);
@@ -68,13 +63,7 @@ test('applies reported and unreported changes, and reloads the mirror after a re
 });
 
 test('applies remote changes without a full scan, even if their directory is reported later', async t => {
-	const {
-		copy: mirror,
-		follower,
-		facts: metadata,
-		report,
-		complete: waitUntilComplete,
-	} = await startFollower(t);
+	const {mirror, follower, metadata, report, waitUntilComplete} = await startFollower(t);
 	const {checkedMs} = metadata();
 	mirror.write('new/sub/f', 'two');
 	fs.rmSync(mirror.at('d/f'));
@@ -90,13 +79,7 @@ test('applies remote changes without a full scan, even if their directory is rep
 });
 
 test('resumes on the next generation without a full scan', async t => {
-	const {
-		copy: mirror,
-		follower,
-		facts: metadata,
-		report,
-		complete: waitUntilComplete,
-	} = await startFollower(t);
+	const {mirror, follower, metadata, report, waitUntilComplete} = await startFollower(t);
 	const {checkedMs} = metadata();
 	await follower.stop();
 	mirror.write('d/f', 'second');
@@ -115,7 +98,7 @@ test('rescans a new generation after 30 s without a scan, unless scans are rarer
 });
 
 test('replaces the mirror of another filesystem entirely', async t => {
-	const {copy: mirror, follower, complete: waitUntilComplete} = await startFollower(t);
+	const {mirror, follower, waitUntilComplete} = await startFollower(t);
 	const other = new ScratchMirror(t);
 	other.write('theirs', 'x');
 	follower.follow({path: other.tree}, 'another');
@@ -127,12 +110,7 @@ test('replaces the mirror of another filesystem entirely', async t => {
 });
 
 test('writes nothing when scans find no change, but advances the scan time', async t => {
-	const {
-		copy: mirror,
-		follower,
-		facts: metadata,
-		nextLook: waitForScan,
-	} = await startFollower(t, FREQUENT_SCANS);
+	const {mirror, follower, metadata, waitForScan} = await startFollower(t, FREQUENT_SCANS);
 	await follower.stop();
 	follower.follow({path: mirror.tree}, FILESYSTEM);
 	const stamps = () => ['..', '', 'd', 'd/f'].map(path => fs.statSync(mirror.onDisk(path)).ctimeMs);
@@ -145,12 +123,7 @@ test('writes nothing when scans find no change, but advances the scan time', asy
 });
 
 test('freezes the mirror while it is served and catches up afterwards', async t => {
-	const {
-		copy: mirror,
-		follower,
-		report,
-		complete: waitUntilComplete,
-	} = await startFollower(t, FREQUENT_SCANS);
+	const {mirror, follower, report, waitUntilComplete} = await startFollower(t, FREQUENT_SCANS);
 	const before = mirror.describeMirror();
 	follower.isServed = true;
 	mirror.write('d/f', 'second');
@@ -165,13 +138,10 @@ test('freezes the mirror while it is served and catches up afterwards', async t 
 });
 
 test('leaves the mirror unchanged while the tree exceeds the limit', async t => {
-	const {
-		copy: mirror,
-		follower,
-		facts: metadata,
-		report,
-		complete: waitUntilComplete,
-	} = await startFollower(t, {...FREQUENT_SCANS, limitBytes: 1000});
+	const {mirror, follower, metadata, report, waitUntilComplete} = await startFollower(t, {
+		...FREQUENT_SCANS,
+		limitBytes: 1000,
+	});
 	mirror.write('d/a', 'a'.repeat(600));
 	report('d/a');
 	await waitUntilComplete();
@@ -193,7 +163,7 @@ test('leaves the mirror unchanged while the tree exceeds the limit', async t => 
 });
 
 test('still replaces small files above the limit, and does not let oversized writes postpone scans', async t => {
-	const {copy: mirror, follower, report} = await startFollower(t, {...FREQUENT_SCANS, limitBytes: 1000});
+	const {mirror, follower, report} = await startFollower(t, {...FREQUENT_SCANS, limitBytes: 1000});
 	mirror.write('large', 'x'.repeat(2000));
 	report('large');
 	await until('the problem', () => follower.problem !== undefined);
@@ -213,7 +183,7 @@ test('still replaces small files above the limit, and does not let oversized wri
 });
 
 test('does not mirror the directory underneath a lost mount', async t => {
-	const {copy: mirror, follower} = await startFollower(t, FREQUENT_SCANS);
+	const {mirror, follower} = await startFollower(t, FREQUENT_SCANS);
 	const below = join(mirror.tree, '..', 'below');
 	fs.mkdirSync(below);
 	follower.follow({path: below, connection: 4711}, FILESYSTEM);
@@ -225,7 +195,7 @@ test('does not mirror the directory underneath a lost mount', async t => {
 });
 
 test('preserves the mirror while the source is missing, and applies queued changes once it is back', async t => {
-	const {copy: mirror, follower, report, complete: waitUntilComplete} = await startFollower(t);
+	const {mirror, follower, report, waitUntilComplete} = await startFollower(t);
 	mirror.write('d/f', 'second');
 	fs.renameSync(mirror.tree, `${mirror.tree}-away`);
 	report('d/f');
@@ -241,7 +211,7 @@ test('preserves the mirror while the source is missing, and applies queued chang
 });
 
 test('mirrors a file created or moved by another node when this node changes it', async t => {
-	const {copy: mirror, facts: metadata, report, complete: waitUntilComplete} = await startFollower(t);
+	const {mirror, metadata, report, waitUntilComplete} = await startFollower(t);
 	const {checkedMs} = metadata();
 	mirror.write('d/.new', 'made');
 	fs.renameSync(mirror.at('d/.new'), mirror.at('d/f'));
@@ -279,12 +249,7 @@ test('logs a write error once and retries', async t => {
 });
 
 test('rebuilds a deleted mirror', async t => {
-	const {
-		copy: mirror,
-		follower,
-		report,
-		complete: waitUntilComplete,
-	} = await startFollower(t, {onProblem: () => undefined});
+	const {mirror, follower, report, waitUntilComplete} = await startFollower(t, {onProblem: () => undefined});
 	fs.rmSync(mirror.directory, {recursive: true});
 	mirror.write('d/g', 'reported');
 	report('d/g');
@@ -294,7 +259,7 @@ test('rebuilds a deleted mirror', async t => {
 });
 
 test('runs full scans despite continuous changes', async t => {
-	const {copy: mirror, report} = await startFollower(t, FREQUENT_SCANS);
+	const {mirror, report} = await startFollower(t, FREQUENT_SCANS);
 	let made = 0;
 	const timer = setInterval(() => {
 		// Another node creates the directory, and this node creates the file.
@@ -310,7 +275,7 @@ test('runs full scans despite continuous changes', async t => {
 });
 
 test('repairs disk corruption in the first scan after a start', async t => {
-	const {copy: mirror, follower} = await startFollower(t);
+	const {mirror, follower} = await startFollower(t);
 	await follower.stop();
 	fs.writeFileSync(mirror.onDisk('d/f'), 'onE');
 	t.is(mirror.read('d/f'), 'EIO');
@@ -321,13 +286,7 @@ test('repairs disk corruption in the first scan after a start', async t => {
 });
 
 test('finds a file created in a directory that another node has moved', async t => {
-	const {
-		copy: mirror,
-		follower,
-		facts: metadata,
-		report,
-		complete: waitUntilComplete,
-	} = await startFollower(t);
+	const {mirror, follower, metadata, report, waitUntilComplete} = await startFollower(t);
 	fs.renameSync(mirror.at('d'), mirror.at('e'));
 	mirror.write('e/new', 'reported');
 	report('d/new');
@@ -350,7 +309,7 @@ test('finds a file created in a directory that another node has moved', async t 
 });
 
 test('does not mark the mirror consistent if stopped during a scan', async t => {
-	const {copy: mirror, follower} = await startFollower(t);
+	const {mirror, follower} = await startFollower(t);
 	await follower.stop();
 	t.like(mirror.view.readMetadata(), {quiet: true});
 	for (let i = 0; i < 200; i++) mirror.write(`d/${i}`, 'x');
@@ -362,7 +321,7 @@ test('does not mark the mirror consistent if stopped during a scan', async t => 
 });
 
 test('mirrors a write under the remaining name after one of two links is removed', async t => {
-	const {copy: mirror, report, complete: waitUntilComplete} = await startFollower(t);
+	const {mirror, report, waitUntilComplete} = await startFollower(t);
 	const ino = mirror.inoAt('d/f');
 	// The follower never sees both links at once.
 	fs.linkSync(mirror.at('d/f'), mirror.at('g'));

@@ -11,9 +11,9 @@ import {ScratchMirror, until} from '../../support/scratch-mirror.ts';
 
 /** Calls `watch` for each staged file, which a scan creates between stat(2) and open(2). */
 const watchStagedFiles = ({store}: ScratchMirror, watch: (staged: StagedEntry) => void): void => {
-	const withDraft = store.withStagedEntry.bind(store);
+	const withStagedEntry = store.withStagedEntry.bind(store);
 	store.withStagedEntry = async (kind, use) =>
-		withDraft(kind, async staged => {
+		withStagedEntry(kind, async staged => {
 			if (kind === 'file') watch(staged);
 			return use(staged);
 		});

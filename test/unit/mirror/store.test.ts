@@ -83,9 +83,9 @@ test('retains the previous version and leaves no staged file when the disk is fu
 	mirror.write('f', 'second');
 	const full = fs.openSync('/dev/full', 'w');
 	t.teardown(() => fs.closeSync(full));
-	const withDraft = mirror.store.withStagedEntry.bind(mirror.store);
+	const withStagedEntry = mirror.store.withStagedEntry.bind(mirror.store);
 	mirror.store.withStagedEntry = async (kind, use) =>
-		withDraft(kind, async ({path}) => use(new StagedEntry(full, path)));
+		withStagedEntry(kind, async ({path}) => use(new StagedEntry(full, path)));
 	await t.throwsAsync(mirror.scan(), {code: 'ENOSPC'});
 	t.is(mirror.read('f'), 'one');
 	t.deepEqual(fs.readdirSync(mirror.directory), ['tree']);

@@ -26,7 +26,7 @@ const setUp = (waitMs = 30, isAnswered = (): boolean => false) => {
 		root,
 		set,
 		attach,
-		cutOffs: () => disconnects,
+		disconnects: () => disconnects,
 		guard: new Guard({gate, root, waitMs, isAnswered, onDisconnect: () => disconnects++}),
 		pass: (ms: number) => (aheadMs += ms),
 	};
@@ -155,7 +155,7 @@ test('retries only idempotent operations that a switch interrupted', t => {
 });
 
 test('checks the outcome of an interrupted mutation and retries only if it did not happen', t => {
-	const {set, attach, guard, gate, cutOffs: disconnects} = setUp();
+	const {set, attach, guard, gate, disconnects} = setUp();
 	attach(1);
 	set('open', 1);
 	const scriptResults = (
@@ -376,7 +376,7 @@ test('switches back from the mirror after a successful change', t => {
 });
 
 test('after a late success without quorum, a read waits for the mirror', t => {
-	const {root, set, attach, guard, cutOffs: disconnects} = setUp();
+	const {root, set, attach, guard, disconnects} = setUp();
 	const switchToMirror = (): void => root.switchToMirror(mirrorGeneration(5), Buffer.alloc(STATX_SIZE));
 	attach(3);
 	set('refusing', 3);

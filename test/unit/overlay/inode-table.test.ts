@@ -120,7 +120,7 @@ interface Model {
 
 test('matches a map model for any sequence of operations', t => {
 	const step = fc.record({
-		what: fc.constantFrom('reference', 'forget', 'moved', 'unnamed', 'gone'),
+		action: fc.constantFrom('reference', 'forget', 'moved', 'unnamed', 'gone'),
 		ino: fc.integer({min: 1, max: 6}),
 		name: fc.constantFrom('a', 'b', 'a-name-of-more-than-sixteen-bytes'),
 	});
@@ -128,7 +128,7 @@ test('matches a map model for any sequence of operations', t => {
 		fc.property(fc.array(step, {maxLength: 80, size: 'max'}), steps => {
 			const table = createTable(128);
 			const model = new Map<number, Model>();
-			for (const {what: action, ino, name: text} of steps) {
+			for (const {action, ino, name: text} of steps) {
 				const nodeid = table.find(file(ino));
 				const known = model.get(ino);
 				if ((nodeid !== 0) !== (known !== undefined)) return false;

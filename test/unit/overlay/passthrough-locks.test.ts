@@ -76,7 +76,7 @@ const setUp = (t: ExecutionContext) => {
 		lock,
 		locks: lockOperations(ctx),
 		files: fileOperations(ctx),
-		copy: mirrorOperations(ctx, new MirrorReader(undefined)),
+		mirror: mirrorOperations(ctx, new MirrorReader(undefined)),
 		isFree: (start: bigint): boolean => {
 			const found = ofdGetLock(contender, F.WRLCK, start, start);
 			return typeof found !== 'number' && found.type === F.UNLCK;
@@ -159,7 +159,7 @@ test('undoing an abandoned request does not release a lock that was acquired aga
 });
 
 test('without the mount, a new lock waits as long as a write', t => {
-	const {gate, open, lock, copy: mirror} = setUp(t);
+	const {gate, open, lock, mirror} = setUp(t);
 	const fh = open();
 	t.is(mirror.setlk(caller, NODEID, lock(fh, 0n)), -ERRNO.ENOLCK);
 	gate.isOver = false;
@@ -167,7 +167,7 @@ test('without the mount, a new lock waits as long as a write', t => {
 });
 
 test("an unlock while the mirror is current clears that lock and keeps the owner's others", t => {
-	const {handles, held, open, lock, locks, copy: mirror, isFree} = setUp(t);
+	const {handles, held, open, lock, locks, mirror, isFree} = setUp(t);
 	const fh = open();
 	const flock = (type: number): LockRequest => ({...lock(fh, 0n, type), flock: true});
 	t.is(locks.setlk(caller, NODEID, flock(F.WRLCK)), 0);

@@ -7,12 +7,12 @@ import {createRecentRenamesBuffer, RecentRenames} from '../../../src/overlay/tab
 const setUp = () => {
 	const buffer = createRecentRenamesBuffer();
 	const make = (): RecentRenames => new RecentRenames(buffer, nodeid => BigInt(nodeid) << 20n);
-	return {left: make(), other: make()};
+	return {recentRenames: make(), other: make()};
 };
 const at = (parent: number, name: string): Dentry => ({parent, name: Buffer.from(name)});
 
 test('all threads see an old name until the file gets it again', t => {
-	const {left: recentRenames, other} = setUp();
+	const {recentRenames, other} = setUp();
 	const [from, to] = [at(1, 'f.new'), at(1, 'f')];
 	const ino = 0xf234_5678_9abc_def0n;
 	t.false(recentRenames.has(ino, from, 0));
@@ -31,7 +31,7 @@ test('all threads see an old name until the file gets it again', t => {
 });
 
 test('distinguishes the same name in different directories', t => {
-	const {left: recentRenames} = setUp();
+	const {recentRenames} = setUp();
 	recentRenames.recordRename(7n, at(2, 'f'), at(3, 'f'));
 	t.true(recentRenames.has(7n, at(2, 'f'), 0));
 	t.false(recentRenames.has(7n, at(3, 'f'), 0));
@@ -39,7 +39,7 @@ test('distinguishes the same name in different directories', t => {
 });
 
 test('forgets an old name that another node assigns again', t => {
-	const {left: recentRenames} = setUp();
+	const {recentRenames} = setUp();
 	recentRenames.recordRename(7n, at(1, 'a'), at(1, 'b'));
 	recentRenames.recordRename(8n, at(1, 'a'), at(1, 'd'));
 	recentRenames.recordRemoteLink(7n, Buffer.from('dir/done'));
@@ -50,7 +50,7 @@ test('forgets an old name that another node assigns again', t => {
 });
 
 test('ignores renames from long before a server failed', t => {
-	const {left: recentRenames} = setUp();
+	const {recentRenames} = setUp();
 	const [from, to] = [at(1, 'a'), at(1, 'b')];
 	recentRenames.recordRename(7n, from, to, 1000);
 	t.true(recentRenames.has(7n, from, 1000), 'the server failed at that moment');

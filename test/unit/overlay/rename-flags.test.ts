@@ -19,13 +19,13 @@ const rename = (isFuse: boolean) => {
 	};
 	const ops = withRenameFlags(below as FilesystemOps, {isFuse});
 	const results = [0, RENAME.NOREPLACE].map(flags => ops.rename(caller, 1, name, 1, name, flags));
-	return {answers: results, asked: forwarded};
+	return {results, forwarded};
 };
 
 test('rejects rename flags on GlusterFS', t => {
-	t.deepEqual(rename(true), {answers: [0, -ERRNO.EINVAL], asked: [0]});
+	t.deepEqual(rename(true), {results: [0, -ERRNO.EINVAL], forwarded: [0]});
 });
 
 test('forwards rename flags to a local filesystem', t => {
-	t.deepEqual(rename(false), {answers: [0, 0], asked: [0, RENAME.NOREPLACE]});
+	t.deepEqual(rename(false), {results: [0, 0], forwarded: [0, RENAME.NOREPLACE]});
 });

@@ -56,11 +56,11 @@ const setUp = (t: ExecutionContext) => {
 	const fh = handles.open({kind: 'file', nodeid, fd, generation: 1, flags: O.WRONLY});
 	const writeIn = (generation: number, text: string): number =>
 		reopener.withHandle(fh, generation, handle => write(handle.fd, Buffer.from(text)));
-	return {directory, path, writeIn, placeOf: () => inodes.getDentry(nodeid)?.name.toString()};
+	return {directory, path, writeIn, currentName: () => inodes.getDentry(nodeid)?.name.toString()};
 };
 
 test('reopens a file that another node has renamed', t => {
-	const {directory, path, writeIn, placeOf: currentName} = setUp(t);
+	const {directory, path, writeIn, currentName} = setUp(t);
 	t.is(writeIn(1, 'a'), 1);
 	fs.renameSync(path, `${path}.1`);
 	fs.writeFileSync(path, 'new');

@@ -67,7 +67,7 @@ const setUp = (t: ExecutionContext, files: Readonly<Record<string, string>>) => 
 		gate,
 		ops,
 		tables,
-		nodeOf: (name: string) => nodeids.get(name)!,
+		getNodeid: (name: string) => nodeids.get(name)!,
 		rename: (from: string, to: string, flags = 0) =>
 			ops.rename(CALLER, ROOT_NODEID, cstring(from), ROOT_NODEID, cstring(to), flags),
 		read: (name: string) => fs.readFileSync(join(directory, name), 'utf8'),
@@ -103,7 +103,7 @@ test('does not repeat RENAME_EXCHANGE', t => {
 });
 
 test('unlinks a name only if it still refers to the same file', t => {
-	const {ops, names, directory, tables, nodeOf: getNodeid} = setUp(t, {a: '', b: '', c: ''});
+	const {ops, names, directory, tables, getNodeid} = setUp(t, {a: '', b: '', c: ''});
 	const unlink = (name: string): number => ops.unlink(CALLER, ROOT_NODEID, cstring(name));
 	t.is(unlink('a'), 0);
 	t.is(unlink('a'), 0, 'done and recorded');
@@ -127,7 +127,7 @@ test('only one exclusive create of a name succeeds', t => {
 });
 
 test('appends a line once, even if others have appended since', t => {
-	const {ops, read, directory, nodeOf: getNodeid} = setUp(t, {log: 'one\n'});
+	const {ops, read, directory, getNodeid} = setUp(t, {log: 'one\n'});
 	const flags = O.WRONLY | O.APPEND;
 	const {fh} = ops.open(CALLER, getNodeid('log'), flags, false) as OpenReply;
 	const append = (text: string, offset: bigint): number =>
@@ -145,6 +145,6 @@ test('appends a line once, even if others have appended since', t => {
 });
 
 test('does not repeat a mutation without an outcome check', t => {
-	const {ops, nodeOf: getNodeid} = setUp(t, {a: ''});
+	const {ops, getNodeid} = setUp(t, {a: ''});
 	t.is(ops.removexattr(CALLER, getNodeid('a'), cstring('user.name')), -ERRNO.EIO);
 });

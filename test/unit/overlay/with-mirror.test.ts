@@ -36,13 +36,13 @@ const build = (mountResult: (root: CurrentRoot) => number) => {
 	const mount = createRecordingOps(calls, 'mount', () => mountResult(root));
 	// Cast: the proxy provides every operation, which a literal of that type could not.
 	const mirror = createRecordingOps(calls, 'mirror', () => 7) as unknown as MirrorOperations;
-	return {said: calls, root, ops: withMirror(mount, mirror, root)};
+	return {calls, root, ops: withMirror(mount, mirror, root)};
 };
 
 const serveMirror = (root: CurrentRoot) => root.attach(mirrorGeneration(4), Buffer.alloc(STATX_SIZE), false);
 
 test('sends reads to the mount or the mirror, whichever is current', t => {
-	const {said: calls, root, ops} = build(() => 5);
+	const {calls, root, ops} = build(() => 5);
 	t.is(ops.read(caller, NODEID, 1, 0n, 0, Buffer.alloc(1)), 5);
 	serveMirror(root);
 	t.is(ops.read(caller, NODEID, 1, 0n, 0, Buffer.alloc(1)), 7);
@@ -53,7 +53,7 @@ test('sends reads to the mount or the mirror, whichever is current', t => {
 });
 
 test('retries a read on the mirror if it becomes current meanwhile', t => {
-	const {said: calls, ops} = build(root => {
+	const {calls, ops} = build(root => {
 		serveMirror(root);
 		return USE_MIRROR;
 	});
@@ -62,7 +62,7 @@ test('retries a read on the mirror if it becomes current meanwhile', t => {
 });
 
 test('keeps mutations, write opens, the root and FLUSH on the mount', t => {
-	const {said: calls, root, ops} = build(() => -30);
+	const {calls, root, ops} = build(() => -30);
 	serveMirror(root);
 	t.is(ops.unlink(caller, NODEID, Buffer.from('x')), -30);
 	t.is(ops.open(caller, NODEID, O.WRONLY, false), -30);
@@ -79,7 +79,7 @@ test('FLUSH succeeds while the mirror is current', t => {
 });
 
 test('releases a lock through the mirror while the servers are down', t => {
-	const {said: calls, ops} = build(() => -ERRNO.ENOTCONN);
+	const {calls, ops} = build(() => -ERRNO.ENOTCONN);
 	const lock = {fh: 1, owner: 9n, start: 0n, end: 9n, pid: 1, flock: false, request: 1};
 	t.is(ops.setlk(caller, NODEID, {...lock, type: F.WRLCK}), -ERRNO.ENOTCONN);
 	t.is(ops.setlk(caller, NODEID, {...lock, type: F.UNLCK}), 7);

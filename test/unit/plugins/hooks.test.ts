@@ -89,7 +89,7 @@ test('loads, replaces and unloads hooks, keeps the last valid version, and refus
 	t.true(await hooks.reload(0));
 	t.deepEqual(hooks.patterns, ['z', 'y']);
 	t.deepEqual(
-		hooks.all.map(({status: facts}) => facts.state),
+		hooks.all.map(({status}) => status.state),
 		['ready', 'ready'],
 	);
 	const stateStore = new HookStateStore(join(outer, 'memory'));

@@ -49,17 +49,17 @@ const lockedFor = (refusals: number) => {
 		// The cast: nothing is quarantined.
 		quarantine: {} as unknown as Quarantine,
 	});
-	return {clock, schedule, looks: () => inspections};
+	return {clock, schedule, inspections: () => inspections};
 };
 
 test("retries the admin's choice while another server holds the lock", async t => {
-	const {clock, schedule, looks: inspections} = lockedFor(3);
+	const {clock, schedule, inspections} = lockedFor(3);
 	t.deepEqual(await clock.settled(schedule.repairNow(uuidOf(2)), 10_000), []);
 	t.true(inspections() > 0);
 });
 
 test("fails if the admin's choice cannot be applied", async t => {
-	const {clock, schedule, looks: inspections} = lockedFor(Infinity);
+	const {clock, schedule, inspections} = lockedFor(Infinity);
 	await t.throwsAsync(clock.settled(schedule.repairNow(uuidOf(2)), 60_000), {code: 'HEKAFS_BUSY'});
 	t.is(inspections(), 0);
 });

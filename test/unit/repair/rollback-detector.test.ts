@@ -4,7 +4,7 @@ import {parseReport} from '../../../src/membership/report.ts';
 import {RollbackDetector, type RollbackDetectorOptions} from '../../../src/repair/rollback-detector.ts';
 import {encodeBytes, makeNodeReport, setOf, uuidOf} from '../../support/sets.ts';
 
-test('records and reports only its own stamp and those of current servers', t => {
+test('records and reports only its own stamp and the stamps of current servers', t => {
 	const set = setOf(70, [1, 2]);
 	const clocks = Array.from({length: 40}, (_, i) => ({server: uuidOf(i + 1), epoch: i + 1, at: 1}));
 	const read = parseReport(encodeBytes(makeNodeReport(2, set, {clocks})));

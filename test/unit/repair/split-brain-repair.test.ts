@@ -13,7 +13,7 @@ import {setOf, uuidOf} from '../../support/sets.ts';
 
 const set = setOf(3, [1, 2]);
 const DIRECTORY = 0o040755;
-const copy = (n: number, over: Partial<Replica> = {}, part: 'data' | 'entries' = 'data'): Replica => ({
+const makeReplica = (n: number, over: Partial<Replica> = {}, part: 'data' | 'entries' = 'data'): Replica => ({
 	server: uuidOf(n),
 	ino: 'a'.repeat(16),
 	mode: 0o100644,
@@ -77,11 +77,11 @@ const createFakeBricks = (
 		// The cast: the test provides only the parts of a node that a repair reads.
 	} as unknown as ControllerState;
 	const repair = new SplitBrainRepair({node, port, policy: 'most', formatPath: path => `/${path}`});
-	return {repair, done: operations, problems, log, conflictingPaths, up};
+	return {repair, operations, problems, log, conflictingPaths, up};
 };
 
 test('P7: quarantines the loser before changing it', async t => {
-	const {repair, done: operations, problems, log} = createFakeBricks({'a.conf': [copy(1), copy(2)]});
+	const {repair, operations, problems, log} = createFakeBricks({'a.conf': [makeReplica(1), makeReplica(2)]});
 	t.is((await repair.run(set))?.findings.length, 1);
 	t.deepEqual(operations, ['keep a.conf of 2', 'prefer a.conf']);
 	t.is(problems.get('split-brain')?.text, reasonFor.splitBrainFound('1 data conflict', false).text);
@@ -92,12 +92,11 @@ test('P7: quarantines the loser before changing it', async t => {
 });
 
 test('P7: changes nothing if the quarantine fails, and keeps reporting the split brain', async t => {
-	const keep = async (): Promise<void> => Promise.reject(new Error('no space'));
-	const {
-		repair,
-		done: operations,
-		problems,
-	} = createFakeBricks({'a.conf': [copy(1), copy(2)]}, {quarantine: keep});
+	const quarantine = async (): Promise<void> => Promise.reject(new Error('no space'));
+	const {repair, operations, problems} = createFakeBricks(
+		{'a.conf': [makeReplica(1), makeReplica(2)]},
+		{quarantine},
+	);
 	const error = await t.throwsAsync(repair.run(set));
 	t.is(describeRepairFailure(error), 'split brain is not resolved yet: no space');
 	t.deepEqual(operations, []);
@@ -106,11 +105,11 @@ test('P7: changes nothing if the quarantine fails, and keeps reporting the split
 
 test('resolves entries of unmergeable directories, and skips the contents of a losing directory', async t => {
 	const root = {mode: DIRECTORY, content: 'd'};
-	const {repair, done: operations} = createFakeBricks({
-		'': [copy(1, root, 'entries'), copy(2, root, 'entries')],
-		type: [copy(1, {ino: '1'}), copy(2, {ino: '2', mode: DIRECTORY})],
-		'type/inner': [copy(1), copy(2)],
-		'.glusterfs-anonymous-inode': [copy(1, {ino: '1'}), copy(2, {ino: '2'})],
+	const {repair, operations} = createFakeBricks({
+		'': [makeReplica(1, root, 'entries'), makeReplica(2, root, 'entries')],
+		type: [makeReplica(1, {ino: '1'}), makeReplica(2, {ino: '2', mode: DIRECTORY})],
+		'type/inner': [makeReplica(1), makeReplica(2)],
+		'.glusterfs-anonymous-inode': [makeReplica(1, {ino: '1'}), makeReplica(2, {ino: '2'})],
 	});
 	t.is((await repair.run(set))?.findings.length, 1);
 	t.deepEqual(operations, ['keep type of 2', 'remove type of 2']);
@@ -120,14 +119,14 @@ test('completes a rename that a server missed, and removes the resurrected old n
 	const [old, renamed] = ['0'.repeat(16), 'f'.repeat(16)];
 	const root = {mode: DIRECTORY, content: 'd'};
 	const files = {
-		'': [copy(1, root, 'entries'), copy(2, root, 'entries')],
-		'a.conf': [copy(1, {ino: renamed}), copy(2, {ino: old})],
-		'a.new': [copy(1, {ino: renamed}), copy(2, {ino: renamed})],
+		'': [makeReplica(1, root, 'entries'), makeReplica(2, root, 'entries')],
+		'a.conf': [makeReplica(1, {ino: renamed}), makeReplica(2, {ino: old})],
+		'a.new': [makeReplica(1, {ino: renamed}), makeReplica(2, {ino: renamed})],
 	};
 	const formerName = ({ino}: Replica, path: string) =>
 		ino === renamed && path === 'a.conf' ? 'a.new' : undefined;
-	const told = async () => Promise.resolve({versions: new Map(), formerName});
-	const {repair, done: operations, log} = createFakeBricks(files, {readHistories: told});
+	const readHistories = async () => Promise.resolve({versions: new Map(), formerName});
+	const {repair, operations, log} = createFakeBricks(files, {readHistories});
 	await repair.run(set);
 	t.is(log[1], 'heal: /a.new was renamed to /a.conf; removing the old name from all servers');
 	t.deepEqual(operations, [
@@ -136,17 +135,24 @@ test('completes a rename that a server missed, and removes the resurrected old n
 		'rename a.new to a.conf on 2',
 		'remove a.conf of 2',
 	]);
-	const newer = createFakeBricks({...files, 'a.new': [copy(1, {ino: old})]}, {readHistories: told});
+	const newer = createFakeBricks({...files, 'a.new': [makeReplica(1, {ino: old})]}, {readHistories});
 	await newer.repair.run(set);
-	t.deepEqual(newer.done, ['keep a.conf of 2', 'remove a.conf of 2'], 'another file has the old name now');
+	t.deepEqual(
+		newer.operations,
+		['keep a.conf of 2', 'remove a.conf of 2'],
+		'another file has the old name now',
+	);
 });
 
-test('resolves a gfid mismatch without blame, as after a power failure of all servers', async t => {
+test('resolves a gfid mismatch in which no replica is blamed, as after a power failure of all servers', async t => {
 	const files = {
-		'': [copy(1, {mode: DIRECTORY, blames: new Map()}), copy(2, {mode: DIRECTORY, blames: new Map()})],
-		'a.conf': [copy(1, {ino: '1', blames: new Map()}), copy(2, {ino: '2', blames: new Map()})],
+		'': [
+			makeReplica(1, {mode: DIRECTORY, blames: new Map()}),
+			makeReplica(2, {mode: DIRECTORY, blames: new Map()}),
+		],
+		'a.conf': [makeReplica(1, {ino: '1', blames: new Map()}), makeReplica(2, {ino: '2', blames: new Map()})],
 	};
-	const {repair, done: operations, conflictingPaths} = createFakeBricks(files);
+	const {repair, operations, conflictingPaths} = createFakeBricks(files);
 	await repair.run(set);
 	t.deepEqual(operations, [], 'a change may be in progress until a lookup has failed');
 	conflictingPaths.add('a.conf');
@@ -156,15 +162,15 @@ test('resolves a gfid mismatch without blame, as after a power failure of all se
 });
 
 test('leaves an outdated replica for GlusterFS to heal, whatever the versions are', async t => {
-	const outdated = copy(2, {ino: 'b'.repeat(16), blames: new Map()});
-	const {repair, done: operations} = createFakeBricks({'a.conf': [copy(1), outdated]});
+	const outdated = makeReplica(2, {ino: 'b'.repeat(16), blames: new Map()});
+	const {repair, operations} = createFakeBricks({'a.conf': [makeReplica(1), outdated]});
 	t.deepEqual(await repair.run(set), {findings: [], links: 0});
 	t.deepEqual(operations, []);
 });
 
 test('treats a pending file whose lookup fails as split brain, even if no directory is blamed', async t => {
-	const other = copy(2, {ino: 'b'.repeat(16), blames: new Map()});
-	const {repair, done: operations, up} = createFakeBricks({'a.conf': [copy(1), other]}, {}, ['a.conf']);
+	const other = makeReplica(2, {ino: 'b'.repeat(16), blames: new Map()});
+	const {repair, operations, up} = createFakeBricks({'a.conf': [makeReplica(1), other]}, {}, ['a.conf']);
 	up.delete(uuidOf(2));
 	t.is((await repair.run(set))?.findings.length, 0, 'the mount lacks a server');
 	up.add(uuidOf(2));
@@ -173,7 +179,7 @@ test('treats a pending file whose lookup fails as split brain, even if no direct
 });
 
 test('logs the replicas of a stalled file once', async t => {
-	const {repair, log} = createFakeBricks({'a.conf': [copy(1)]});
+	const {repair, log} = createFakeBricks({'a.conf': [makeReplica(1)]});
 	await repair.run(set);
 	await repair.run(set);
 	t.deepEqual(log, [
@@ -182,12 +188,12 @@ test('logs the replicas of a stalled file once', async t => {
 });
 
 test('changes nothing while another node holds the lock, or when only planning', async t => {
-	const files = {'a.conf': [copy(1), copy(2)]};
+	const files = {'a.conf': [makeReplica(1), makeReplica(2)]};
 	const locked = createFakeBricks(files, {lock: async () => Promise.resolve(false)});
 	t.is(await locked.repair.run(set), undefined, 'distinct from finding nothing');
-	const {repair, done: operations} = createFakeBricks(files);
+	const {repair, operations} = createFakeBricks(files);
 	t.is((await repair.plan(set))[0]?.resolution?.winner.server, uuidOf(1));
-	t.deepEqual([...locked.done, ...operations], []);
+	t.deepEqual([...locked.operations, ...operations], []);
 	t.deepEqual(await createFakeBricks({}).repair.plan(set), []);
 	const healed = createFakeBricks({});
 	healed.problems.set('split-brain', reasonFor.splitBrain(1));
@@ -197,17 +203,17 @@ test('changes nothing while another node holds the lock, or when only planning',
 
 test('unblocks a missing symbolic link whose metadata is blamed', async t => {
 	const link = {mode: 0o120777, blames: new Map([[uuidOf(2), {data: 0, metadata: 1, entries: 0}]])};
-	const {repair, done: operations, log} = createFakeBricks({link: [copy(1, link)]});
+	const {repair, operations, log} = createFakeBricks({link: [makeReplica(1, link)]});
 	t.deepEqual(await repair.run(set), {findings: [], links: 1});
 	t.deepEqual(operations, ['prefer link']);
 	t.is(log[0], 'heal: unblocked the creation of symbolic link /link on all servers');
 	t.is(
-		(await createFakeBricks({link: [copy(1, link), copy(2, link)]}).repair.run(set))?.links,
+		(await createFakeBricks({link: [makeReplica(1, link), makeReplica(2, link)]}).repair.run(set))?.links,
 		0,
 		'all have it',
 	);
 	t.is(
-		(await createFakeBricks({file: [copy(1)]}).repair.run(set))?.links,
+		(await createFakeBricks({file: [makeReplica(1)]}).repair.run(set))?.links,
 		0,
 		'GlusterFS recreates regular files by itself',
 	);

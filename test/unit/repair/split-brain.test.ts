@@ -57,19 +57,19 @@ test('parses three counters from a changelog, and zeros from anything else', t =
 });
 
 test('leaves a replica that is only blamed for GlusterFS to heal', t => {
-	const copies = [makeReplica(1, [3], {data: 2}), makeReplica(2, [3], {data: 2}), makeReplica(3, [], {})];
-	t.false(blameEachOther(copies, 'data'));
-	t.deepEqual(findReplicaConflicts(copies), []);
+	const replicas = [makeReplica(1, [3], {data: 2}), makeReplica(2, [3], {data: 2}), makeReplica(3, [], {})];
+	t.false(blameEachOther(replicas, 'data'));
+	t.deepEqual(findReplicaConflicts(replicas), []);
 	t.false(blameEachOther([], 'data'));
 });
 
 test('finds split brain between replicas that blame each other, excluding an outdated one', t => {
-	const copies = [
+	const replicas = [
 		makeReplica(1, [2, 3], {data: 2}),
 		makeReplica(2, [1, 3], {data: 2}),
 		makeReplica(3, [], {}),
 	];
-	const [conflict, ...more] = findReplicaConflicts(copies);
+	const [conflict, ...more] = findReplicaConflicts(replicas);
 	t.deepEqual(more, []);
 	t.is(conflict?.kind, 'data');
 	t.deepEqual(
@@ -188,13 +188,13 @@ test('resolves conflicts as listed in test/golden/heal/split-brain.txt', t => {
 	t.is(text, readFileSync(golden, 'utf8'));
 });
 
-test('blames the losers before clearing their blame for the winner', t => {
-	const copies = [
+test('blames the losers before clearing their pending counters for the winner', t => {
+	const replicas = [
 		makeReplica(1, [2, 3], {data: 2, metadata: 4}),
 		makeReplica(2, [1], {data: 3, metadata: 5}),
 		makeReplica(3, [], {}),
 	];
-	t.deepEqual(markHealSource('data', copies[1]!, copies), [
+	t.deepEqual(markHealSource('data', replicas[1]!, replicas), [
 		{on: uuidOf(2), blamed: uuidOf(3), part: 'data', count: 1},
 		{on: uuidOf(1), blamed: uuidOf(2), part: 'data', count: 0},
 	]);
@@ -207,16 +207,13 @@ test('falls back to the UUID for a server that has left the set', t => {
 
 test('quarantines each distinct replica of a losing file, since one may not be healed yet', t => {
 	const loser = {ino: 'b'.repeat(16), attributes: 'same'};
-	const copies = [
+	const replicas = [
 		makeReplica(1, [], {}, {...loser, content: 'old'}),
 		makeReplica(2, [], {}, {...loser, content: 'new'}),
 		makeReplica(3, [], {}, {...loser, content: 'new'}),
 		makeReplica(4, [], {}),
 	];
-	const found = resolveConflict(
-		{kind: 'gfid', replicas: copies},
-		choice({policy: 'ask', preferred: uuidOf(4)}),
-	);
+	const found = resolveConflict({kind: 'gfid', replicas}, choice({policy: 'ask', preferred: uuidOf(4)}));
 	t.deepEqual(
 		found?.losers.map(({content}) => content),
 		['old', 'new'],

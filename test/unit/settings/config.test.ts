@@ -153,7 +153,7 @@ for (const [flags, message, remedy] of wrong)
 		t.regex(error.remedy ?? '', remedy);
 	});
 
-test('accepts a sibling directory whose name starts with that of the mount point', t => {
+test('accepts a sibling directory whose name starts with the name of the mount point', t => {
 	t.is(
 		parseDaemonConfig(['--mountpoint', '/etc/hekafs', '--state', '/etc/hekafs-state']).state,
 		'/etc/hekafs-state',
