@@ -15,15 +15,17 @@ import {type MetadataStore} from './metadata.ts';
 /** Injected so that tests can control time. */
 export interface ControllerClock extends Clock {
 	/** Like `after`, but may fire a little early or late to coalesce with other background timers. */
-	readonly afterAbout: Clock['after'];
+	readonly afterCoalesced: Clock['after'];
 }
 
-export const systemClock: ControllerClock = {...realClock, afterAbout: setCoalescedTimeout};
+export const systemClock: ControllerClock = {...realClock,
+	afterCoalesced: setCoalescedTimeout
+};
 
 /** One private mount of the backing filesystem. */
 export interface GenerationMount {
 	readonly generation: Generation;
-	/** The set that was mounted. Undefined for a local directory, which has no servers. */
+	/** The server set that was mounted. Undefined for a local directory, which has no servers. */
 	readonly set: ServerSet | undefined;
 	readonly path: string;
 	/** Number of the FUSE connection expected at `path`; undefined for a local directory. */
@@ -60,7 +62,7 @@ export interface BrickPort {
 	/** Creates an empty brick directory for joining `set`, archiving any existing one. Returns its path. */
 	prepare(set: ServerSet): Promise<string>;
 	/**
-	 * Starts glusterfsd on an existing directory under the set's name. First stops a brick that exports another name.
+	 * Starts glusterfsd on an existing directory under the server set's name. First stops a brick that exports another name.
 	 */
 	start(set: ServerSet, directory: string): Promise<void>;
 	/** Stops glusterfsd, if it is running. */
@@ -75,15 +77,15 @@ export interface BrickPort {
 	/**
 	 * Starts the self-heal daemon for the servers of `set`. It heals only while all of them are up, and drops pending
 	 * heals for any other server.
-	 * @param under The set whose name the bricks export. Default: `set`.
+	 * @param under The server set whose name the bricks export. Default: `set`.
 	 */
 	startSelfHeal(set: ServerSet, under?: ServerSet): Promise<void>;
 	stopSelfHeal(): Promise<void>;
 	/** Whether a self-heal daemon is running on this node. */
 	isSelfHealRunning(): Promise<boolean>;
-	/** Removes all blame for `joining` from the stopped brick, because that server comes with a new brick. */
+	/** Removes all pending counters for `joining` from the stopped brick, because that server comes with a new brick. */
 	dropBlame(directory: string, joining: NodeUuid): Promise<void>;
-	/** Saves the brick's index of pending heals. `start` restores it for a set that includes `leaving`. */
+	/** Saves the brick's index of pending heals. `start` restores it for a server set that includes `leaving`. */
 	saveIndex(directory: string, leaving: NodeUuid): Promise<void>;
 	/** Marks the brick of `joining` as new (`trusted.add-brick`) on the bricks of the set. */
 	markNewBrick(set: ServerSet, joining: NodeUuid): Promise<void>;
@@ -119,7 +121,7 @@ export interface HealSummary {
 export interface OverlayControl {
 	/**
 	 * Switches the overlay to a new generation.
-	 * @param heldFrom The generation whose locks were checked before the change, if any.
+	 * @param heldFrom The generation whose locks were checked before the server set change, if any.
 	 */
 	switchTo(
 		generation: number,
@@ -161,7 +163,7 @@ export interface OverlayControl {
 export interface PeerPort {
 	/** Sends a notification. Rejects with HEKAFS_PEER_UNREACHABLE or with the peer's error. */
 	post(peer: NodeUuid, request: PeerRequest): Promise<PeerResult>;
-	/** Sends a request about a change to a server of the old set. Rejects as `post` does. */
+	/** Sends a request about a server set change to a server of the old set. Rejects as `post` does. */
 	request(
 		peer: NodeUuid,
 		change: SetChange,
@@ -186,7 +188,7 @@ export interface PeerRequest {
  */
 export type PeerResult = Readonly<Partial<Record<'defers', true>>>;
 
-/** What a server can be requested to do for a change: vote, or run a step of a change that it has recorded. */
+/** What a server can be requested to do for a server set change: vote, or run a step of a change that it has recorded. */
 export type ChangeCommand =
 	| VoteRequest
 	/** Start the brick under the name of the new set, without a self-heal daemon. */
@@ -197,7 +199,7 @@ export type ChangeCommand =
 	| {readonly kind: 'marked'}
 	| BlameCommand;
 
-/** A request about a change, as the server receives it. */
+/** A request about a server set change, as the server receives it. */
 export interface ChangeRequest {
 	readonly change: SetChange;
 	readonly question: ChangeCommand;

@@ -275,8 +275,9 @@ class Hook {
 	/** Stops the hook and deletes its state, so that a later hook of the same name runs for all its files. */
 	remove(): void {
 		this.stop();
-		const {stateStore: memory, log} = this.#options;
+		const {stateStore, log} = this.#options;
 		// Wait for the queued writes first.
+
 		void this.#saveLock(() => undefined)
 			.then(async () => {
 				// If the file still exists, the folder's permissions are only temporarily wrong, and the state must be kept.
@@ -284,7 +285,7 @@ class Hook {
 					() => true,
 					() => false,
 				);
-				if (!exists) memory.delete(this.name);
+				if (!exists) stateStore.delete(this.name);
 			})
 			.catch((error: unknown) => log(`hook ${this.name}: cannot delete its state: ${String(error)}`));
 	}
@@ -318,10 +319,9 @@ class Hook {
 
 	/** Writes are serialized. If one fails, the hook may run once more after a restart. */
 	#save(): void {
-		const {stateStore: memory, log} = this.#options;
-		this.#saveLock(async () => memory.write(this.name, this.#schedule.lastSuccess)).catch((error: unknown) =>
-			log(`hook ${this.name}: cannot save its state: ${String(error)}`),
-		);
+		const {stateStore, log} = this.#options;
+		this.#saveLock(async () => stateStore.write(this.name, this.#schedule.lastSuccess))
+			.catch((error: unknown) => log(`hook ${this.name}: cannot save its state: ${String(error)}`),);
 	}
 
 	#recordResult(paths: number, at: string, {exitCode, tookMs, problem, output}: HookResult): void {
