@@ -4,7 +4,7 @@ import type {AttrReply, Entry, FilesystemOps, Name} from '../../src/fuse/filesys
 import {serve} from '../../src/fuse/serve.ts';
 import {OPCODE} from '../../src/fuse/wire/abi.ts';
 import {DT} from '../../src/posix/names.ts';
-import {ERRNO} from '../../src/posix/errno.ts';
+import {Errno} from '../../src/posix/errno.ts';
 import {close, O, openat} from '../../src/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../src/posix/libc.ts';
 import {STATX, STATX_SIZE} from '../../src/posix/statx.ts';
@@ -59,8 +59,8 @@ const hang = (): void => {
 	Atomics.sub(slots, SLOT.hung, 1);
 };
 const isHanging = (name: Name): boolean => name.toString('latin1', 0, 4) === 'hang';
-const refuse = (): number => -ERRNO.EROFS;
-const unsupported = (): number => -ERRNO.ENOSYS;
+const refuse = (): Errno => Errno.EROFS;
+const unsupported = (): Errno => Errno.ENOSYS;
 
 const ops: FilesystemOps = {
 	isLocal: (opcode, nodeid, _fh, name) =>
@@ -75,7 +75,7 @@ const ops: FilesystemOps = {
 		if (text === 'stuck') close(openat(AT_FDCWD, cstring(user.fifo), O.RDONLY));
 		if (text === 'throws') throw new Error('planted');
 		const nodeid = text.startsWith('hang') ? INODES.hang : INODES[text as InodeName];
-		if ((nodeid as number | undefined) === undefined) return -ERRNO.ENOENT;
+		if ((nodeid as number | undefined) === undefined) return Errno.ENOENT;
 		if (nodeid === INODES.appearing && Atomics.load(slots, SLOT.appearing) === 0)
 			return {...entry(nodeid), nodeid: 0, entryTimeoutMs: HOUR_MS};
 		Atomics.add(slots, SLOT.lookups, 1);
@@ -84,11 +84,11 @@ const ops: FilesystemOps = {
 	forget: (_nodeid, nlookup) => void Atomics.add(slots, SLOT.forgets, nlookup),
 	getattr: (_caller, nodeid) => attributes(nodeid),
 	setattr: (_caller, nodeid, change) => {
-		if (nodeid !== INODES.data) return -ERRNO.EROFS;
+		if (nodeid !== INODES.data) return Errno.EROFS;
 		if (change.size !== undefined) Atomics.store(slots, SLOT.dataSize, Number(change.size));
 		return attributes(nodeid);
 	},
-	readlink: () => -ERRNO.EINVAL,
+	readlink: () => Errno.EINVAL,
 	symlink: refuse,
 	mknod: refuse,
 	mkdir: refuse,
@@ -108,7 +108,7 @@ const ops: FilesystemOps = {
 	},
 	write: (_caller, nodeid, _fh, offset, _flags, bytes) => {
 		const end = Number(offset) + bytes.length;
-		if (nodeid !== INODES.data || end > DATA_CAPACITY) return -ERRNO.ENOSPC;
+		if (nodeid !== INODES.data || end > DATA_CAPACITY) return Errno.ENOSPC;
 		data.set(bytes, Number(offset));
 		if (end > Atomics.load(slots, SLOT.dataSize)) Atomics.store(slots, SLOT.dataSize, end);
 		return bytes.length;
@@ -136,15 +136,15 @@ const ops: FilesystemOps = {
 		frsize: 4096,
 	}),
 	setxattr: unsupported,
-	getxattr: () => -ERRNO.ENODATA,
+	getxattr: () => Errno.ENODATA,
 	listxattr: () => 0,
 	removexattr: unsupported,
 	fallocate: unsupported,
-	lseek: () => BigInt(-ERRNO.EINVAL),
+	lseek: () => BigInt(Errno.EINVAL),
 	copyFileRange: unsupported,
 	getlk: unsupported,
 	// Every lock appears to be held by another owner.
-	setlk: () => -ERRNO.EAGAIN,
+	setlk: () => Errno.EAGAIN,
 	undo: () => void Atomics.add(slots, SLOT.undone, 1),
 };
 

@@ -8,7 +8,7 @@ import {type BigIntStats} from 'node:fs';
 import * as fs from 'node:fs/promises';
 import {posix as paths} from 'node:path';
 import {LRUCache} from 'lru-cache';
-import {ERRNO, hasErrorCode, systemError} from '../posix/errno.ts';
+import {Errno, hasErrorCode, systemError} from '../posix/errno.ts';
 import {close as closeAtOnce, O} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
@@ -112,7 +112,7 @@ const DIRECTORY_CACHE_MAX = 16;
 /** Beyond this many cached names the object directory is listed again, since most have been pruned by then. */
 const CONTENTS_MAX = 32_768;
 /** AFR's errors for a name that refers to different files on different bricks. */
-const UNREADABLE = new Set([-ERRNO.EIO, -ERRNO.ENOTCONN]);
+const UNREADABLE = new Set<0 | Errno>([Errno.EIO, Errno.ENOTCONN]);
 
 const getFileKind = (stat: BigIntStats): FileStat['kind'] =>
 	stat.isFile() ? 'file' : stat.isDirectory() ? 'directory' : stat.isSymbolicLink() ? 'symlink' : 'other';
@@ -551,7 +551,7 @@ export class BackingDirectory {
 			value,
 			value.length,
 		);
-		return size === -ERRNO.ENODATA ? null : value.subarray(0, orThrow(size, `getxattr ${name} of ${path}`));
+		return size === Errno.ENODATA ? null : value.subarray(0, orThrow(size, `getxattr ${name} of ${path}`));
 	}
 
 	/** Sets an extended attribute with lsetxattr(2). */
@@ -651,7 +651,7 @@ export class BackingDirectory {
 		const result = await pooled.lockWholeFile(fd);
 		if (result >= 0) this.#locks.set(path, fd);
 		else await close(fd);
-		const isHeldElsewhere = result === -ERRNO.EAGAIN || result === -ERRNO.EACCES;
+		const isHeldElsewhere = result === Errno.EAGAIN || result === Errno.EACCES;
 		return !isHeldElsewhere && orThrow(result, `lock ${path}`) >= 0;
 	}
 

@@ -3,7 +3,7 @@ import * as fs from 'node:fs';
 import {link, lstat, mkdir, readdir, rename, rmdir, unlink} from 'node:fs/promises';
 import {basename, dirname} from 'node:path';
 import {promisify} from 'node:util';
-import {ERRNO, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
+import {Errno, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
 import {close as closeAtOnce, dup, O} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
 import {CREATE_ATTEMPTS} from './open-or-create.ts';
@@ -267,7 +267,7 @@ export const removeTree = async (path: Buffer): Promise<void> => {
 
 /** Whether a negative errno means that the file does not exist, or that a parent is not a directory. */
 export const isMissing = (errno: number): boolean =>
-	errno === -ERRNO.ENOENT || errno === -ERRNO.ENOTDIR || errno === -ERRNO.ELOOP || errno === -ERRNO.ESTALE;
+	errno === Errno.ENOENT || errno === Errno.ENOTDIR || errno === Errno.ELOOP || errno === Errno.ESTALE;
 
 /** Groups Latin-1 paths by directory. Returns the indexes into `paths` for each directory. */
 export const groupByDirectory = (paths: readonly string[]): ReadonlyMap<string, readonly number[]> => {

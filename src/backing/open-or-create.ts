@@ -6,19 +6,19 @@
  */
 import {readdirSync} from 'node:fs';
 import {basename, dirname} from 'node:path';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno, errnoOf, isErrno} from '../posix/errno.ts';
 import {O} from '../posix/files.ts';
 
 /** Number of tries for a name that is created or removed between lookup and listing. */
 export const CREATE_ATTEMPTS = 8;
 
-/** Returns whether a directory lists a name, or a negative errno. A missing directory lists nothing. */
-export const isListed = (directory: string, name: Buffer): boolean | number => {
+/** Returns whether a directory lists a name. A missing directory lists nothing. */
+export const isListed = (directory: string, name: Buffer): boolean | Errno => {
 	try {
 		return readdirSync(directory, {encoding: 'buffer'}).some(each => each.equals(name));
 	} catch (error) {
-		const errno = (error as NodeJS.ErrnoException).errno ?? -ERRNO.EIO;
-		return errno === -ERRNO.ENOENT ? false : errno;
+		const errno = errnoOf(error);
+		return errno === Errno.ENOENT ? false : errno;
 	}
 };
 
@@ -29,15 +29,15 @@ export const isListed = (directory: string, name: Buffer): boolean | number => {
  * @returns The last result of `open`, or -ENOTCONN if the file exists on too few servers.
  */
 export const openOrCreate = (path: string, open: (flags: number) => number): number => {
-	let result = -ERRNO.ENOENT;
+	let result: number = Errno.ENOENT;
 	for (let attempt = 1; attempt <= CREATE_ATTEMPTS; attempt++) {
 		const found = open(0);
-		if (found !== -ERRNO.ENOENT) return found;
+		if (found !== Errno.ENOENT) return found;
 		const listed = isListed(dirname(path), Buffer.from(basename(path)));
-		if (typeof listed === 'number') return listed;
+		if (isErrno(listed)) return listed;
 		// ENOTCONN is what GlusterFS usually returns for such a file.
-		result = listed ? -ERRNO.ENOTCONN : open(O.CREAT | O.EXCL);
-		if (!listed && result !== -ERRNO.EEXIST) return result;
+		result = listed ? Errno.ENOTCONN : open(O.CREAT | O.EXCL);
+		if (!listed && result !== Errno.EEXIST) return result;
 	}
 	return result;
 };

@@ -10,7 +10,7 @@ import {setImmediate as turn} from 'node:timers/promises';
 import {ResolvedPath} from '../backing/beneath.ts';
 import {HekafsError} from '../errors.ts';
 import {futimens, utimensat} from '../posix/attributes.ts';
-import {errnoName, ERRNO, hasErrorCode, systemError} from '../posix/errno.ts';
+import {Errno, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import {statx, STATX_SIZE} from '../posix/statx.ts';
@@ -276,7 +276,7 @@ class RestoreExecutor {
 		using target = this.#resolve(path);
 		const flags = AT.SYMLINK_NOFOLLOW | AT.STATX_FORCE_SYNC;
 		const result = statx(AT_FDCWD, cstring(target.full), flags, this.#statxBuffer);
-		if (result === -ERRNO.ENOENT) return true;
+		if (result === Errno.ENOENT) return true;
 		checkResult('statx', result);
 		const {ino, size, mtime} = toScannedFile(this.#statxBuffer);
 		return (

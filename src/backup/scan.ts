@@ -5,7 +5,7 @@
 import {readdir} from 'node:fs/promises';
 import {setImmediate as turn} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
-import {errnoName, ERRNO} from '../posix/errno.ts';
+import {Errno, errnoName} from '../posix/errno.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
 import {getIno, normalizeStatx, isSameVersion, getSize, TYPE, getFileType} from '../mirror/record.ts';
@@ -78,7 +78,7 @@ export const scanTree = async (root: string, {signal}: {readonly signal: AbortSi
 		signal.throwIfAborted();
 		const full = fullPath(root, path);
 		const result = statx(AT_FDCWD, cstring(full), AT.SYMLINK_NOFOLLOW | AT.STATX_FORCE_SYNC, statxBuffer);
-		if (result === -ERRNO.ENOENT && path !== '') return;
+		if (result === Errno.ENOENT && path !== '') return;
 		if (result < 0) throw unreadableError(full, errnoName(result));
 		const entry = toScannedFile(statxBuffer);
 		entries.set(path, entry);

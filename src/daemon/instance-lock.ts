@@ -2,7 +2,7 @@
 import {constants, ftruncateSync, mkdirSync, openSync, readFileSync, writeSync} from 'node:fs';
 import path from 'node:path';
 import {HekafsError} from '../errors.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno} from '../posix/errno.ts';
 import {flock, LOCK} from '../posix/locks.ts';
 import {isNoSpace, noSpaceError} from '../util/replace-file.ts';
 
@@ -58,7 +58,7 @@ export const takeInstanceLock = (flag: '--run' | '--state', directory: string): 
 	try {
 		mkdirSync(directory, {recursive: true, mode: 0o700});
 		const fd = openSync(file, constants.O_RDWR | constants.O_CREAT, 0o644);
-		if (flock(fd, LOCK.EX | LOCK.NB) === -ERRNO.EAGAIN) {
+		if (flock(fd, LOCK.EX | LOCK.NB) === Errno.EAGAIN) {
 			const holder = readFileSync(file, 'latin1').trim();
 			throw new HekafsError(
 				'HEKAFS_ALREADY_RUNNING',

@@ -2,7 +2,7 @@
  * Tests whether a directory supports `trusted.*` attributes. Runs as a separate process, because a hung disk would
  * block it.
  */
-import {ERRNO, errnoName} from '../posix/errno.ts';
+import {Errno, errnoName} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
 import {removexattr, setxattr} from '../posix/xattr.ts';
 
@@ -14,5 +14,5 @@ const result = setxattr(directory, NAME, Buffer.from('1'));
 if (result >= 0) removexattr(directory, NAME);
 else {
 	process.stderr.write(`setxattr: ${errnoName(result)}\n`);
-	process.exitCode = result === -ERRNO.EOPNOTSUPP || result === -ERRNO.EPERM ? 1 : 2;
+	process.exitCode = result === Errno.EOPNOTSUPP || result === Errno.EPERM ? 1 : 2;
 }

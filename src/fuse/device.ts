@@ -2,7 +2,7 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import {HekafsError} from '../errors.ts';
-import {ERRNO, errnoName} from '../posix/errno.ts';
+import {Errno, errnoName} from '../posix/errno.ts';
 import {close, O, openat, read, write} from '../posix/files.ts';
 import {FuseConnection, MNT, mount, MS, umount2, UMOUNT_NOFOLLOW} from '../posix/mount.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
@@ -47,11 +47,11 @@ export const openDevice = (): number => {
 };
 
 const REMEDIES: Readonly<Record<number, string>> = {
-	[ERRNO.EPERM]: 'Run as root with CAP_SYS_ADMIN.',
-	[ERRNO.ENOENT]: 'Create the directory.',
-	[ERRNO.ENOTDIR]: 'The mount point must be a directory.',
-	[ERRNO.ENOTCONN]: 'Remove the stale mount with "umount -l".',
-	[ERRNO.ENODEV]: 'Load the FUSE kernel module with "modprobe fuse".',
+	[Errno.EPERM]: 'Run as root with CAP_SYS_ADMIN.',
+	[Errno.ENOENT]: 'Create the directory.',
+	[Errno.ENOTDIR]: 'The mount point must be a directory.',
+	[Errno.ENOTCONN]: 'Remove the stale mount with "umount -l".',
+	[Errno.ENODEV]: 'Load the FUSE kernel module with "modprobe fuse".',
 };
 
 /**
@@ -67,9 +67,9 @@ export const mountDevice = (fd: number, options: FuseMountOptions): FuseConnecti
 	const {mountpoint, fsname, subtype} = options;
 	const result = mount(fsname, mountpoint, `fuse.${subtype}`, MS.NOSUID | MS.NODEV, data);
 	if (result < 0) {
-		const remedy = REMEDIES[-result];
+		const remedy = REMEDIES[result];
 		throw new HekafsError(
-			result === -ERRNO.EPERM ? 'HEKAFS_NOT_ROOT' : 'HEKAFS_MOUNT_FAILED',
+			result === Errno.EPERM ? 'HEKAFS_NOT_ROOT' : 'HEKAFS_MOUNT_FAILED',
 			`cannot mount ${fsname} on ${mountpoint}: ${errnoName(result)}`,
 			remedy === undefined ? {} : {remedy},
 		);

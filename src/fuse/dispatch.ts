@@ -1,6 +1,6 @@
 /** Decodes a parsed request, calls the filesystem operation for its opcode, and encodes the reply. */
 import {readNameLength} from '../posix/names.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno, isErrno} from '../posix/errno.ts';
 import {F} from '../posix/locks.ts';
 import {STATX} from '../posix/statx.ts';
 import {
@@ -11,7 +11,6 @@ import {
 	type Entry,
 	type FilesystemOps,
 	type LockRequest,
-	type NegativeErrno,
 	type OpenReply,
 	type SetAttr,
 } from './filesystem.ts';
@@ -275,11 +274,11 @@ export class Dispatcher {
 		this.directory.referencedNodeids.length = 0;
 		// HANDLERS is `BY_NAME`, indexed by opcode.
 		const handler = HANDLERS[this.request.opcode];
-		if (handler === undefined) return -ERRNO.ENOSYS;
+		if (handler === undefined) return Errno.ENOSYS;
 		const result = handler(this, this.request);
 		if (result < -ERRNO_MAX) throw new Error(`${result} is not a valid errno`);
 		// The kernel caches ENOSYS for the life of the mount, so only NOT_IMPLEMENTED may return it.
-		return result === -ERRNO.ENOSYS && handler !== NOT_IMPLEMENTED ? -ERRNO.EOPNOTSUPP : result;
+		return result === Errno.ENOSYS && handler !== NOT_IMPLEMENTED ? Errno.EOPNOTSUPP : result;
 	}
 
 	/**
@@ -313,20 +312,20 @@ export class Dispatcher {
 	}
 
 	/** Encodes fuse_entry_out. Returns the payload size, or passes a negative errno through. */
-	encodeEntry(value: Entry | NegativeErrno): number {
-		if (typeof value === 'number') return value;
+	encodeEntry(value: Entry | Errno): number {
+		if (isErrno(value)) return value;
 		this.grantedNodeid = value.nodeid;
 		return this.encoder.entryOut(OUT_HEADER_SIZE, value);
 	}
 
 	/** Encodes fuse_attr_out. Returns the payload size, or passes a negative errno through. */
-	encodeAttr(value: AttrReply | NegativeErrno): number {
-		return typeof value === 'number' ? value : this.encoder.attrOut(value);
+	encodeAttr(value: AttrReply | Errno): number {
+		return isErrno(value) ? value : this.encoder.attrOut(value);
 	}
 
 	/** Encodes fuse_open_out. Returns the payload size, or passes a negative errno through. */
-	encodeOpen(value: OpenReply | NegativeErrno): number {
-		if (typeof value === 'number') return value;
+	encodeOpen(value: OpenReply | Errno): number {
+		if (isErrno(value)) return value;
 		this.grantedHandle = value.fh;
 		this.reply.putOpen(OUT_HEADER_SIZE, value.fh, value.openFlags);
 		return OPEN_OUT_SIZE;
@@ -334,7 +333,7 @@ export class Dispatcher {
 
 	/** Encodes the reply to CREATE or TMPFILE. Returns the payload size, or passes a negative errno through. */
 	encodeCreate(value: ReturnType<FilesystemOps['create']>): number {
-		if (typeof value === 'number') return value;
+		if (isErrno(value)) return value;
 		this.encodeEntry(value.entry);
 		this.grantedHandle = value.open.fh;
 		this.reply.putOpen(OUT_HEADER_SIZE + ENTRY_OUT_SIZE, value.open.fh, value.open.openFlags);
@@ -359,7 +358,7 @@ export class Dispatcher {
 
 const getlk: Handler = (d, r) => {
 	const value = d.ops.getlk(d.caller, r.nodeid, decodeLockRequest(r));
-	return typeof value === 'number' ? value : d.reply.putLock(value.start, value.end, value.type, value.pid);
+	return isErrno(value) ? value : d.reply.putLock(value.start, value.end, value.type, value.pid);
 };
 
 const batchForget: Handler = (d, r) => {
@@ -370,11 +369,11 @@ const batchForget: Handler = (d, r) => {
 
 const copyFileRange: Handler = (d, r) => {
 	// `parse` validates only the first handle. Handles are below 2^31, so the upper half of the second must be 0 too.
-	if (r.uint32(68) !== 0) return -ERRNO.EBADF;
+	if (r.uint32(68) !== 0) return Errno.EBADF;
 	const from = {nodeid: r.nodeid, fh: r.fh, offset: r.uint64(48)};
 	const to = {nodeid: r.number(56), fh: r.uint32(64), offset: r.uint64(72)};
 	const copied = d.ops.copyFileRange(d.caller, from, to, r.uint64(80));
-	return copied < 0 ? copied : d.reply.putSize(copied);
+	return isErrno(copied) ? copied : d.reply.putSize(copied);
 };
 
 const setlk: Handler = (d, r) => {
@@ -388,9 +387,9 @@ const setlk: Handler = (d, r) => {
  * Replies ENOSYS, which the kernel caches for the life of the mount. Use it only for operations that the kernel can
  * skip or emulate.
  */
-const NOT_IMPLEMENTED: Handler = () => -ERRNO.ENOSYS;
+const NOT_IMPLEMENTED: Handler = () => Errno.ENOSYS;
 /** Filesystems without ioctls return ENOTTY, not ENOSYS. */
-const rejectIoctl: Handler = () => -ERRNO.ENOTTY;
+const rejectIoctl: Handler = () => Errno.ENOTTY;
 const emptyReply: Handler = () => 0;
 const noReply: Handler = () => NO_REPLY;
 
@@ -419,11 +418,11 @@ const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
 	WRITE: (d, r) => {
 		const kill = (r.uint32(60) & FUSE_WRITE_KILL_SUIDGID) !== 0;
 		const written = d.ops.write(d.caller, r.nodeid, r.fh, r.int64(48), r.uint32(72), r.writeData(), kill);
-		return written < 0 ? written : d.reply.putSize(written);
+		return isErrno(written) ? written : d.reply.putSize(written);
 	},
 	STATFS: (d, r) => {
 		const value = d.ops.statfs(d.caller, r.nodeid);
-		return typeof value === 'number' ? value : d.reply.putStatfs(value);
+		return isErrno(value) ? value : d.reply.putStatfs(value);
 	},
 	RELEASE: (d, r) => {
 		const unlock = (r.uint32(52) & FUSE_RELEASE_FLOCK_UNLOCK) !== 0;
@@ -438,7 +437,7 @@ const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
 	REMOVEXATTR: (d, r) => d.ops.removexattr(d.caller, r.nodeid, r.name!),
 	FLUSH: (d, r) => d.ops.flush(d.caller, r.nodeid, r.fh, r.uint64(56)),
 	// Handled once, before any worker starts (`handshake` in device.ts).
-	INIT: () => -ERRNO.EIO,
+	INIT: () => Errno.EIO,
 	OPENDIR: (d, r) => d.encodeOpen(d.ops.opendir(d.caller, r.nodeid, r.uint32(40))),
 	READDIR: d => d.runReaddir(false),
 	READDIRPLUS: d => d.runReaddir(true),
@@ -448,7 +447,7 @@ const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
 	SETLK: setlk,
 	SETLKW: (d, r) => {
 		const result = setlk(d, r);
-		return result === -ERRNO.EAGAIN || result === -ERRNO.EACCES ? WOULD_BLOCK : result;
+		return result === Errno.EAGAIN || result === Errno.EACCES ? WOULD_BLOCK : result;
 	},
 	// With default_permissions the kernel checks permissions itself and never sends this.
 	ACCESS: emptyReply,
@@ -467,7 +466,7 @@ const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
 	FALLOCATE: (d, r) => d.ops.fallocate(d.caller, r.nodeid, r.fh, r.uint32(64), r.uint64(48), r.uint64(56)),
 	LSEEK: (d, r) => {
 		const at = d.ops.lseek(d.caller, r.nodeid, r.fh, r.int64(48), r.uint32(56));
-		if (typeof at === 'number') return at;
+		if (isErrno(at)) return at;
 		if (at < 0n) return Number(at);
 		d.reply.u64[2] = at;
 		return 8;

@@ -3,10 +3,7 @@
  * thread, so one that blocks stalls only that thread. They report failures as negative errnos, as the kernel protocol
  * does, and do not throw.
  */
-/* oxlint-disable typescript/no-duplicate-type-constituents -- `number | NegativeErrno` says what each half means */
-
-/** A negative errno: -2 is ENOENT. */
-export type NegativeErrno = number;
+import type {Errno} from '../posix/errno.ts';
 
 /**
  * The calling process, from `fuse_in_header`. The object is reused for the next request, so copy any field that must
@@ -125,24 +122,17 @@ export interface FilesystemOps {
 	 */
 	isLocal(opcode: number, nodeid: number, fh: number, name: Name | undefined): boolean;
 
-	lookup(caller: Caller, parent: number, name: Name): Entry | NegativeErrno;
+	lookup(caller: Caller, parent: number, name: Name): Entry | Errno;
 	forget(nodeid: number, nlookup: number): void;
-	getattr(caller: Caller, nodeid: number, fh: number | undefined): AttrReply | NegativeErrno;
-	setattr(caller: Caller, nodeid: number, change: SetAttr): AttrReply | NegativeErrno;
+	getattr(caller: Caller, nodeid: number, fh: number | undefined): AttrReply | Errno;
+	setattr(caller: Caller, nodeid: number, change: SetAttr): AttrReply | Errno;
 	/** Writes the link's target to `into`, and returns its length. */
-	readlink(caller: Caller, nodeid: number, into: Buffer): number | NegativeErrno;
-	symlink(caller: Caller, parent: number, name: Name, target: Name): Entry | NegativeErrno;
-	mknod(
-		caller: Caller,
-		parent: number,
-		name: Name,
-		mode: number,
-		rdev: number,
-		umask: number,
-	): Entry | NegativeErrno;
-	mkdir(caller: Caller, parent: number, name: Name, mode: number, umask: number): Entry | NegativeErrno;
-	unlink(caller: Caller, parent: number, name: Name): NegativeErrno;
-	rmdir(caller: Caller, parent: number, name: Name): NegativeErrno;
+	readlink(caller: Caller, nodeid: number, into: Buffer): number | Errno;
+	symlink(caller: Caller, parent: number, name: Name, target: Name): Entry | Errno;
+	mknod(caller: Caller, parent: number, name: Name, mode: number, rdev: number, umask: number): Entry | Errno;
+	mkdir(caller: Caller, parent: number, name: Name, mode: number, umask: number): Entry | Errno;
+	unlink(caller: Caller, parent: number, name: Name): 0 | Errno;
+	rmdir(caller: Caller, parent: number, name: Name): 0 | Errno;
 	/** `flags`: RENAME_NOREPLACE 1, RENAME_EXCHANGE 2. */
 	rename(
 		caller: Caller,
@@ -151,10 +141,10 @@ export interface FilesystemOps {
 		newParent: number,
 		newName: Name,
 		flags: number,
-	): NegativeErrno;
-	link(caller: Caller, nodeid: number, newParent: number, newName: Name): Entry | NegativeErrno;
+	): 0 | Errno;
+	link(caller: Caller, nodeid: number, newParent: number, newName: Name): Entry | Errno;
 	/** @param killSuidgid With O_TRUNC: clear the setuid and setgid bits (FUSE_OPEN_KILL_SUIDGID). */
-	open(caller: Caller, nodeid: number, flags: number, killSuidgid: boolean): OpenReply | NegativeErrno;
+	open(caller: Caller, nodeid: number, flags: number, killSuidgid: boolean): OpenReply | Errno;
 	create(
 		caller: Caller,
 		parent: number,
@@ -162,7 +152,7 @@ export interface FilesystemOps {
 		flags: number,
 		mode: number,
 		umask: number,
-	): {readonly entry: Entry; readonly open: OpenReply} | NegativeErrno;
+	): {readonly entry: Entry; readonly open: OpenReply} | Errno;
 	/** Reads up to `into.length` bytes, and returns the number read. */
 	read(
 		caller: Caller,
@@ -171,7 +161,7 @@ export interface FilesystemOps {
 		offset: bigint,
 		flags: number,
 		into: Buffer,
-	): number | NegativeErrno;
+	): number | Errno;
 	/**
 	 * @param killSuidgid Clear the setuid and setgid bits (FUSE_WRITE_KILL_SUIDGID).
 	 * @returns The number of bytes written.
@@ -184,12 +174,12 @@ export interface FilesystemOps {
 		flags: number,
 		data: Buffer,
 		killSuidgid: boolean,
-	): number | NegativeErrno;
-	flush(caller: Caller, nodeid: number, fh: number, lockOwner: bigint): NegativeErrno;
+	): number | Errno;
+	flush(caller: Caller, nodeid: number, fh: number, lockOwner: bigint): 0 | Errno;
 	/** @param flockOwner Present if the request has FUSE_RELEASE_FLOCK_UNLOCK. */
 	release(caller: Caller, nodeid: number, fh: number, flockOwner: bigint | undefined): void;
-	fsync(caller: Caller, nodeid: number, fh: number, dataOnly: boolean): NegativeErrno;
-	opendir(caller: Caller, nodeid: number, flags: number): OpenReply | NegativeErrno;
+	fsync(caller: Caller, nodeid: number, fh: number, dataOnly: boolean): 0 | Errno;
+	opendir(caller: Caller, nodeid: number, flags: number): OpenReply | Errno;
 	readdir(
 		caller: Caller,
 		nodeid: number,
@@ -197,18 +187,18 @@ export interface FilesystemOps {
 		offset: bigint,
 		sink: DirSink,
 		plus: boolean,
-	): NegativeErrno;
+	): 0 | Errno;
 	releasedir(caller: Caller, nodeid: number, fh: number): void;
-	fsyncdir(caller: Caller, nodeid: number, fh: number, dataOnly: boolean): NegativeErrno;
-	statfs(caller: Caller, nodeid: number): StatfsReply | NegativeErrno;
-	setxattr(caller: Caller, nodeid: number, name: Name, value: Buffer, flags: number): NegativeErrno;
+	fsyncdir(caller: Caller, nodeid: number, fh: number, dataOnly: boolean): 0 | Errno;
+	statfs(caller: Caller, nodeid: number): StatfsReply | Errno;
+	setxattr(caller: Caller, nodeid: number, name: Name, value: Buffer, flags: number): 0 | Errno;
 	/**
 	 * @param into Empty to query only the size.
 	 * @returns The size of the value; -ERANGE if it does not fit.
 	 */
-	getxattr(caller: Caller, nodeid: number, name: Name, into: Buffer): number | NegativeErrno;
-	listxattr(caller: Caller, nodeid: number, into: Buffer): number | NegativeErrno;
-	removexattr(caller: Caller, nodeid: number, name: Name): NegativeErrno;
+	getxattr(caller: Caller, nodeid: number, name: Name, into: Buffer): number | Errno;
+	listxattr(caller: Caller, nodeid: number, into: Buffer): number | Errno;
+	removexattr(caller: Caller, nodeid: number, name: Name): 0 | Errno;
 	fallocate(
 		caller: Caller,
 		nodeid: number,
@@ -216,27 +206,27 @@ export interface FilesystemOps {
 		mode: number,
 		offset: bigint,
 		length: bigint,
-	): NegativeErrno;
-	lseek(caller: Caller, nodeid: number, fh: number, offset: bigint, whence: number): bigint | NegativeErrno;
+	): 0 | Errno;
+	lseek(caller: Caller, nodeid: number, fh: number, offset: bigint, whence: number): bigint | Errno;
 	copyFileRange(
 		caller: Caller,
 		from: {readonly nodeid: number; readonly fh: number; readonly offset: bigint},
 		to: {readonly nodeid: number; readonly fh: number; readonly offset: bigint},
 		length: bigint,
-	): number | NegativeErrno;
+	): number | Errno;
 	tmpfile(
 		caller: Caller,
 		parent: number,
 		flags: number,
 		mode: number,
 		umask: number,
-	): {readonly entry: Entry; readonly open: OpenReply} | NegativeErrno;
-	getlk(caller: Caller, nodeid: number, lock: LockRequest): LockRequest | NegativeErrno;
+	): {readonly entry: Entry; readonly open: OpenReply} | Errno;
+	getlk(caller: Caller, nodeid: number, lock: LockRequest): LockRequest | Errno;
 	/**
 	 * Acquires or releases a lock without waiting. The FUSE layer implements SETLKW by retrying this call.
 	 * @returns 0; 1 if the lock replaces one that the owner already held; -EAGAIN if another owner holds it.
 	 */
-	setlk(caller: Caller, nodeid: number, lock: LockRequest): number;
+	setlk(caller: Caller, nodeid: number, lock: LockRequest): 0 | 1 | Errno;
 
 	/**
 	 * Releases the lookup reference (`nodeid`) and the open handle (`fh`) of a reply that was not delivered, because the

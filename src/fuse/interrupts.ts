@@ -6,7 +6,7 @@ import {readFileSync} from 'node:fs';
 import type {ControlBlock} from './control.ts';
 import type {RequestQueue} from './queue.ts';
 import {OPCODE} from './wire/abi.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno} from '../posix/errno.ts';
 
 /** Requests other than lock waits are interrupted only after this time, by which nearly all have finished. */
 const INTERRUPT_AFTER_MS = 1000;
@@ -47,8 +47,8 @@ const mayBeTerminating = (threadId: number): boolean => {
 	}
 };
 
-/** Sends an error reply (a negative errno) for a request that another thread may be running. */
-export type ErrorReplySender = (uniqueLow: number, uniqueHigh: number, error: number) => void;
+/** Sends an error reply for a request that another thread may be running. */
+export type ErrorReplySender = (uniqueLow: number, uniqueHigh: number, error: Errno) => void;
 
 /** The tables in which an interrupted request can be found. */
 export interface InterruptContext {
@@ -71,7 +71,7 @@ export const handleInterrupt = (
 	ageMs: number,
 ): boolean => {
 	const sendEintr = (): true => {
-		answer(uniqueLow, uniqueHigh, -ERRNO.EINTR);
+		answer(uniqueLow, uniqueHigh, Errno.EINTR);
 		return true;
 	};
 	if (parked.count > 0 && parked.remove(uniqueLow, uniqueHigh)) return sendEintr();

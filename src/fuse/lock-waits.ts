@@ -18,7 +18,7 @@ import {
 } from './queue.ts';
 import {OPCODE} from './wire/abi.ts';
 import {RequestBuffer} from './wire/request.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno} from '../posix/errno.ts';
 
 /** At most this many clients can wait at the same time. Beyond that, the user with the most waits gets ENOLCK. */
 const PARKED_MAX = 4096;
@@ -127,7 +127,7 @@ export class LockWaits {
 		while (!this.parked.push(memory, length, opcode, uniqueLow, uniqueHigh, sinceMs)) {
 			const evicted = this.parked.evictFor(uid);
 			if (evicted === undefined) return false;
-			sendError(evicted.uniqueLow, evicted.uniqueHigh, -ERRNO.ENOLCK);
+			sendError(evicted.uniqueLow, evicted.uniqueHigh, Errno.ENOLCK);
 		}
 		return true;
 	}

@@ -7,7 +7,7 @@ import {releasePollerRole, type LockWaitBuffers} from './lock-waits.ts';
 import type {QueueBuffers} from './queue.ts';
 import {releaseElectionRoles} from './reader-election.ts';
 import type {WorkerContext, WorkerProblem} from './serve.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno} from '../posix/errno.ts';
 
 /** The session fails after this many worker crashes, unless CRASH_RESET_MS without a crash resets the count. */
 const MAX_CRASHES = 16;
@@ -133,7 +133,7 @@ export class WorkerPool {
 		releasePollerRole(this.#options.lockWaits, slot);
 		if (control.ended !== undefined) return;
 		if (orphan !== undefined && control.claimReply(orphan))
-			sendError(orphan.uniqueLow, orphan.uniqueHigh, -ERRNO.EIO);
+			sendError(orphan.uniqueLow, orphan.uniqueHigh, Errno.EIO);
 		if (orphan !== undefined) control.finishRequest(slot);
 		const nowMs = performance.now();
 		if (nowMs - this.#lastCrashMs > CRASH_RESET_MS) this.#crashes = 0;

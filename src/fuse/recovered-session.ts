@@ -1,6 +1,6 @@
 /** Recovers a FUSE session from a killed process, including the requests that it had read but not replied to. */
 import {type MemoryRegion, locateBuffer, type CrashedProcess} from '../posix/state-holder.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno} from '../posix/errno.ts';
 import {ControlBlock, SYNTHETIC_UNIQUE, type ReleasedHandle} from './control.ts';
 import {findRequestOffsets, type QueueBuffers, RequestQueue} from './queue.ts';
 import {type RequestLimits} from './request-limits.ts';
@@ -185,7 +185,7 @@ export const recoverRequests = (
 	const message = Buffer.alloc(OUT_HEADER_SIZE);
 	const fail = (unique: bigint): void => {
 		if (lockWaitIds.has(unique)) return;
-		encodeErrorReply(message, Number(unique & 0xffff_ffffn) | 0, Number(unique >> 32n), -ERRNO.EIO);
+		encodeErrorReply(message, Number(unique & 0xffff_ffffn) | 0, Number(unique >> 32n), Errno.EIO);
 		// Fails with ENOENT if no such request is outstanding.
 		send(message);
 	};

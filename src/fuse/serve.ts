@@ -11,7 +11,7 @@ import {RequestStatsWriter} from './stats.ts';
 import {IN_HEADER_SIZE, OPCODE, opcodeName, OUT_HEADER_SIZE} from './wire/abi.ts';
 import {encodeErrorReply, ReplyBuffer} from './wire/reply.ts';
 import {RequestBuffer, type ParseFailure} from './wire/request.ts';
-import {ERRNO, errnoName} from '../posix/errno.ts';
+import {Errno, errnoName} from '../posix/errno.ts';
 import {read, write} from '../posix/files.ts';
 
 /** The session passes this to each worker as `workerData.fuse`. */
@@ -201,7 +201,7 @@ class ServingThread {
 			this.#report(
 				`the request queue is full: dropped a ${opcodeName(opcode)} request, which leaks its reference`,
 			);
-		if (opcode !== OPCODE.FORGET && opcode !== OPCODE.BATCH_FORGET) this.#sendReply(-ERRNO.ETIMEDOUT);
+		if (opcode !== OPCODE.FORGET && opcode !== OPCODE.BATCH_FORGET) this.#sendReply(Errno.ETIMEDOUT);
 	}
 
 	/**
@@ -264,7 +264,7 @@ class ServingThread {
 		this.#election.recordDuration(opcode, durationMs);
 		this.#stats.recordDuration(opcode, durationMs);
 		// A slow attempt has already waited, as it does during the lock grace period.
-		if (opcode === OPCODE.SETLK && result === -ERRNO.EAGAIN && durationMs < RELEASE_WAIT_MS)
+		if (opcode === OPCODE.SETLK && result === Errno.EAGAIN && durationMs < RELEASE_WAIT_MS)
 			result = this.#lockWaits.retryAfterRelease(result, () => this.#runOperation());
 		const mayReply = this.#control.finishRequest(this.#context.slot);
 		if (result === WOULD_BLOCK) {
@@ -282,7 +282,7 @@ class ServingThread {
 			return this.#dispatcher.run();
 		} catch (error) {
 			this.#reportThrown(error);
-			return -ERRNO.EIO;
+			return Errno.EIO;
 		}
 	}
 
@@ -290,7 +290,7 @@ class ServingThread {
 	#park(sinceMs: number): void {
 		const {uid} = this.#dispatcher.caller;
 		if (!this.#lockWaits.park(this.#request, uid, sinceMs, this.#interruptContext.sendError))
-			this.#sendReply(-ERRNO.ENOLCK);
+			this.#sendReply(Errno.ENOLCK);
 	}
 
 	#deliver(result: number): void {
@@ -305,9 +305,9 @@ class ServingThread {
 		const length = this.#reply.finish(uniqueLow, uniqueHigh, result);
 		// Node ID 0 is a negative dentry: like ENOENT, it means that the name does not exist.
 		const absent = opcode === OPCODE.LOOKUP && result > 0 && this.#dispatcher.grantedNodeid === 0;
-		this.#stats.count(opcode, absent ? -ERRNO.ENOENT : result);
+		this.#stats.count(opcode, absent ? Errno.ENOENT : result);
 		const written = write(this.#context.fd, this.#reply.memory, length);
-		if (written === -ERRNO.EINVAL)
+		if (written === Errno.EINVAL)
 			this.#report(`the kernel rejected the reply to ${opcodeName(opcode)} (${length} bytes)`);
 		return written;
 	}
@@ -333,9 +333,9 @@ class ServingThread {
 	 */
 	#handleReadError(error: number): boolean {
 		// ENOENT: the request was interrupted before it was read.
-		if (error === -ERRNO.EINTR || error === -ERRNO.EAGAIN || error === -ERRNO.ENOENT) return true;
-		if (error === -ERRNO.ENODEV) this.#control.end('unmounted');
-		else if (error === -ERRNO.ECONNABORTED) this.#control.end('aborted');
+		if (error === Errno.EINTR || error === Errno.EAGAIN || error === Errno.ENOENT) return true;
+		if (error === Errno.ENODEV) this.#control.end('unmounted');
+		else if (error === Errno.ECONNABORTED) this.#control.end('aborted');
 		else {
 			this.#report(`cannot read requests from /dev/fuse: ${errnoName(error)}`);
 			this.#control.end('failed');
@@ -344,5 +344,5 @@ class ServingThread {
 	}
 }
 
-const parseFailureToErrno = (failure: ParseFailure): number =>
-	failure === 'opcode' ? -ERRNO.ENOSYS : -ERRNO.EINVAL;
+const parseFailureToErrno = (failure: ParseFailure): Errno =>
+	failure === 'opcode' ? Errno.ENOSYS : Errno.EINVAL;

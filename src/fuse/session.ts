@@ -1,7 +1,7 @@
 /** Mounts a FUSE filesystem, runs its workers and watchdog, and unmounts it even if requests hang. */
 import createDebug from 'debug';
 import {HekafsError} from '../errors.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno} from '../posix/errno.ts';
 import {write} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
@@ -274,7 +274,7 @@ class FuseSession implements Session {
 		const parked = (this.#parked = new RequestQueue(lockWaits.parked));
 		const starting = (): number => pool.starting;
 		const timeoutStats = new RequestStatsWriter(stats, maxWorkers);
-		const onOverdue = (opcode: number): void => timeoutStats.count(opcode, -ERRNO.ETIMEDOUT);
+		const onOverdue = (opcode: number): void => timeoutStats.count(opcode, Errno.ETIMEDOUT);
 		this.#watchdog = new Watchdog({
 			control,
 			queue,
@@ -429,13 +429,13 @@ class FuseSession implements Session {
 	/** Detaches the mount, and ends the connection. */
 	async #detach(lazy: boolean): Promise<void> {
 		const {mountpoint} = this.#settings;
-		const umount = async (flags: number): Promise<number> => {
-			if (findConnectionNumber(mountpoint) !== this.connection) return -ERRNO.EINVAL;
+		const umount = async (flags: number): Promise<0 | Errno> => {
+			if (findConnectionNumber(mountpoint) !== this.connection) return Errno.EINVAL;
 			const done = pooled.umount2(cstring(mountpoint), flags | UMOUNT_NOFOLLOW);
-			return Promise.race([done, timeout(STEP_MS).then(() => -ERRNO.ETIMEDOUT)]);
+			return Promise.race([done, timeout(STEP_MS).then(() => Errno.ETIMEDOUT)]);
 		};
-		let result = lazy ? -ERRNO.EBUSY : await umount(0);
-		if (result === -ERRNO.EBUSY) {
+		let result = lazy ? Errno.EBUSY : await umount(0);
+		if (result === Errno.EBUSY) {
 			result = await umount(MNT.DETACH);
 			await this.#waitUntil(() => this.#isIdle(), DRAIN_MS);
 		} else await this.#waitUntil(() => this.#control.ended !== undefined, DRAIN_MS);
@@ -444,7 +444,7 @@ class FuseSession implements Session {
 			this.#control.end('unmounted');
 			if (!this.#connection.abort()) await umount(MNT.FORCE | MNT.DETACH);
 		}
-		if (result === -ERRNO.ETIMEDOUT) await umount(MNT.DETACH);
+		if (result === Errno.ETIMEDOUT) await umount(MNT.DETACH);
 		// Never leave a dead mount, even after a failure above. The connection is aborted, so this cannot block.
 		if (findConnectionNumber(mountpoint) === this.connection) abortAndUnmount(mountpoint, this.#connection);
 	}

@@ -3,7 +3,7 @@
  * locking, and readers sum the shards.
  */
 import {OPCODE_LIMIT} from './wire/abi.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno} from '../posix/errno.ts';
 
 /** The classes of results. `error` is any errno without a class of its own. */
 export const RESULTS = [
@@ -24,14 +24,14 @@ export const BOUNDS_MS = [0.1, 0.5, 2, 10, 50, 250, 1000, 10_000] as const;
 const OTHER_ERROR = 1;
 const RESULT_BY_ERRNO = new Uint8Array(4096).fill(OTHER_ERROR);
 const RESULT_CLASSES: readonly (readonly [number, Result])[] = [
-	[ERRNO.ENOENT, 'absent'],
-	[ERRNO.EROFS, 'refused'],
-	[ERRNO.ENOTCONN, 'disconnected'],
-	[ERRNO.ESTALE, 'stale'],
-	[ERRNO.ETIMEDOUT, 'timeout'],
-	[ERRNO.EIO, 'io'],
+	[Errno.ENOENT, 'absent'],
+	[Errno.EROFS, 'refused'],
+	[Errno.ENOTCONN, 'disconnected'],
+	[Errno.ESTALE, 'stale'],
+	[Errno.ETIMEDOUT, 'timeout'],
+	[Errno.EIO, 'io'],
 ];
-for (const [errno, result] of RESULT_CLASSES) RESULT_BY_ERRNO[errno] = RESULTS.indexOf(result);
+for (const [errno, result] of RESULT_CLASSES) RESULT_BY_ERRNO[-errno] = RESULTS.indexOf(result);
 
 const BUCKETS = BOUNDS_MS.length + 1;
 const DURATIONS = RESULTS.length;

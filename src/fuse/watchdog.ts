@@ -3,7 +3,7 @@
  * pool. Ticks every 25 ms, or once a second while there are no requests.
  */
 import {cpus} from 'node:os';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno} from '../posix/errno.ts';
 import {type ControlBlock} from './control.ts';
 import {type ErrorReplySender, handleInterrupt} from './interrupts.ts';
 import {type RequestQueue} from './queue.ts';
@@ -141,7 +141,7 @@ export class Watchdog {
 	#timeOut(opcode: number, uniqueLow: number, uniqueHigh: number): void {
 		this.overdueAnswered++;
 		this.#options.onOverdue(opcode);
-		this.#options.sendError(uniqueLow, uniqueHigh, -ERRNO.ETIMEDOUT);
+		this.#options.sendError(uniqueLow, uniqueHigh, Errno.ETIMEDOUT);
 	}
 
 	#isOverdue(opcode: number, runningMs: number): boolean {

@@ -4,7 +4,7 @@ import {join} from 'node:path';
 import {setImmediate as yieldToEventLoop, setTimeout as delay} from 'node:timers/promises';
 import {type Backing, openBacking} from '../backing/backing.ts';
 import {getErrorCode, HekafsError} from '../errors.ts';
-import {ERRNO, errnoName, systemError} from '../posix/errno.ts';
+import {Errno, errnoName, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
 import {lgetxattr, lremovexattr} from '../posix/xattr.ts';
 import {readIndex} from './brick-tree.ts';
@@ -19,7 +19,7 @@ const MAX_VALUE_BYTES = 256;
 const hasBlame = (path: string, attribute: Buffer): boolean => {
 	const value = Buffer.alloc(MAX_VALUE_BYTES);
 	const size = lgetxattr(cstring(path), attribute, value);
-	if (size === -ERRNO.ENODATA || size === -ERRNO.ENOENT) return false;
+	if (size === Errno.ENODATA || size === Errno.ENOENT) return false;
 	if (size < 0) throw systemError(errnoName(size), `getxattr of ${path}`);
 	return value.subarray(0, size).some(byte => byte !== 0);
 };
@@ -62,7 +62,7 @@ export const clearBlame = async (directory: string, clientName: string): Promise
 	const clear = (path: Buffer): void => {
 		const result = lremovexattr(cstring(path), attribute);
 		if (result >= 0) cleared++;
-		else if (result !== -ERRNO.ENODATA)
+		else if (result !== Errno.ENODATA)
 			throw systemError(errnoName(result), `removexattr of ${path.toString()}`);
 	};
 	const top = Buffer.from(directory);

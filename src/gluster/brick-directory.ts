@@ -6,7 +6,7 @@ import {constants} from 'node:fs';
 import {chmod, mkdir, open, readdir, rename, rm, stat} from 'node:fs/promises';
 import {basename, dirname, join} from 'node:path';
 import {HekafsError} from '../errors.ts';
-import {ERRNO, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
+import {Errno, errnoName, hasErrorCode, isErrno, systemError} from '../posix/errno.ts';
 import {FS_SYNCHRONOUS, getInodeFlags, setInodeFlags} from '../posix/attributes.ts';
 import {cstring} from '../posix/libc.ts';
 import {lgetxattr, lsetxattr} from '../posix/xattr.ts';
@@ -33,14 +33,14 @@ const setVolumeId = (directory: string, filesystemId: string, displayPath: strin
 	const result = lsetxattr(cstring(directory), VOLUME_ID, uuidToBytes(filesystemId));
 	if (result >= 0) return;
 	const cause = new Error(`setxattr trusted.glusterfs.volume-id: ${errnoName(result)}`);
-	if (result === -ERRNO.ENOSPC || result === -ERRNO.EDQUOT) throw noSpaceError(displayPath, cause);
+	if (result === Errno.ENOSPC || result === Errno.EDQUOT) throw noSpaceError(displayPath, cause);
 	throw new HekafsError(
 		'HEKAFS_BRICK_FAILED',
 		`the filesystem of ${displayPath} does not support trusted xattrs`,
 		{
 			cause,
 			remedy:
-				result === -ERRNO.EPERM
+				result === Errno.EPERM
 					? 'Run as real root: the kernel refuses trusted xattrs in a user namespace.'
 					: 'Put the state directory on ext4 or XFS.',
 		},
@@ -97,8 +97,8 @@ type BrickCheck =
 export const checkBrick = (directory: string, filesystemId: string): BrickCheck => {
 	const value = Buffer.alloc(VOLUME_ID_BYTES);
 	const size = lgetxattr(cstring(directory), VOLUME_ID, value);
-	if (size === -ERRNO.ENOENT) return {kind: 'missing'};
-	if (size === -ERRNO.ENODATA || size === -ERRNO.EOPNOTSUPP || size === -ERRNO.ENOTDIR)
+	if (size === Errno.ENOENT) return {kind: 'missing'};
+	if (size === Errno.ENODATA || size === Errno.EOPNOTSUPP || size === Errno.ENOTDIR)
 		return {kind: 'not-a-brick'};
 	if (size < 0)
 		throw new HekafsError('HEKAFS_STATE_UNREADABLE', `cannot check the brick directory ${directory}`, {
@@ -169,7 +169,7 @@ export const setBrickAside = async (
 };
 
 /** Errors from filesystems that do not support inode flags. */
-const UNSUPPORTED = new Set([-ERRNO.ENOTTY, -ERRNO.EOPNOTSUPP, -ERRNO.EINVAL]);
+const UNSUPPORTED = new Set([Errno.ENOTTY, Errno.EOPNOTSUPP, Errno.EINVAL]);
 
 /** Sets FS_SYNC_FL on a file. Returns whether the file now has the flag or cannot have it. */
 const setSynchronous = async (file: string | Buffer, {checkOnly = false} = {}): Promise<boolean> => {
@@ -179,7 +179,7 @@ const setSynchronous = async (file: string | Buffer, {checkOnly = false} = {}): 
 		if (flags < 0 || (flags & FS_SYNCHRONOUS) !== 0) return true;
 		if (checkOnly) return false;
 		const result = setInodeFlags(handle.fd, flags | FS_SYNCHRONOUS);
-		if (result < 0 && !UNSUPPORTED.has(result))
+		if (isErrno(result) && !UNSUPPORTED.has(result))
 			throw systemError(errnoName(result), `chattr +S ${String(file)}`);
 		return true;
 	} finally {
@@ -237,7 +237,7 @@ const getStampDirectory = (brick: string): string => join(brick, GLUSTERFS_DIREC
 export const readRollbackStamp = (brick: string): string | null | undefined => {
 	const value = Buffer.alloc(STAMP_MAX_BYTES);
 	const size = lgetxattr(cstring(getStampDirectory(brick)), STAMP_XATTR, value);
-	if (size === -ERRNO.ENODATA) return null;
+	if (size === Errno.ENODATA) return null;
 	return size < 0 ? undefined : value.toString('latin1', 0, size);
 };
 

@@ -5,7 +5,7 @@
 import {link, lstat, mkdir, readdir, realpath, rm, rmdir, unlink, writeFile} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
-import {ERRNO, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
+import {Errno, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
 import {lgetxattr, lsetxattr} from '../posix/xattr.ts';
 import {
@@ -32,7 +32,7 @@ const SAMPLES = 40;
 const RECENT_MS = 10_000;
 const BETWEEN_SAMPLES_MS = 15;
 
-const isGone = (result: number): boolean => result === -ERRNO.ENODATA || result === -ERRNO.ENOENT;
+const isGone = (result: number): boolean => result === Errno.ENODATA || result === Errno.ENOENT;
 
 /**
  * Reads `trusted.afr.dirty`.
@@ -234,7 +234,7 @@ const readGfid = (file: Buffer): Buffer | null | undefined => {
 	const gfid = Buffer.alloc(GFID_BYTES);
 	const size = lgetxattr(cstring(file), GFID_ATTRIBUTE, gfid);
 	if (size === GFID_BYTES) return gfid;
-	return size === -ERRNO.ENODATA ? null : undefined;
+	return size === Errno.ENODATA ? null : undefined;
 };
 
 const createHandle = async (brick: string, file: Buffer, gfid: Buffer): Promise<boolean> => {

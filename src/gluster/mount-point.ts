@@ -5,7 +5,7 @@
 import {closeSync, openSync, readFileSync} from 'node:fs';
 import {mkdir, readdir, rmdir} from 'node:fs/promises';
 import {HekafsError} from '../errors.ts';
-import {ERRNO, errnoName} from '../posix/errno.ts';
+import {Errno, errnoName} from '../posix/errno.ts';
 import {FS_IMMUTABLE, getInodeFlags, setInodeFlags} from '../posix/attributes.ts';
 import {MNT, umount2, UMOUNT_NOFOLLOW} from '../posix/mount.ts';
 
@@ -184,7 +184,7 @@ export const removeMountPoint = async (directory: string): Promise<void> => {
 export const forceUnmount = (directory: string): 'unmounted' | 'detached' | 'absent' => {
 	const result = umount2(directory, UMOUNT_NOFOLLOW);
 	if (result >= 0) return 'unmounted';
-	if (result === -ERRNO.EINVAL || result === -ERRNO.ENOENT) return 'absent';
+	if (result === Errno.EINVAL || result === Errno.ENOENT) return 'absent';
 	const lazily = umount2(directory, UMOUNT_NOFOLLOW | MNT.DETACH);
 	if (lazily >= 0) return 'detached';
 	throw new HekafsError('HEKAFS_MOUNT_FAILED', `cannot unmount ${directory}`, {

@@ -6,7 +6,7 @@
  */
 import {mountsBelow, readMountTable} from '../gluster/mount-point.ts';
 import {futimens, type TimeChange, utimensat} from '../posix/attributes.ts';
-import {ERRNO, errnoName} from '../posix/errno.ts';
+import {Errno, errnoName} from '../posix/errno.ts';
 import {close, O, openat, openWithin} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
 import {revalidateDentry, mkdirat, renameat2, symlinkat, unlinkat} from '../posix/names.ts';
@@ -64,7 +64,7 @@ class BatchReplayer {
 	sendCommand(kind: ReplayMode, {isDirectory = false, ino = NO_INO, from = 0} = {}): boolean {
 		const command = encodeReplayCommand({kind, isDirectory, ino, from});
 		if (command === this.#lastCommand) return true;
-		const isAcknowledged = openat(this.#root, cstring(command), DIRECTORY) === -ERRNO.EALREADY;
+		const isAcknowledged = openat(this.#root, cstring(command), DIRECTORY) === Errno.EALREADY;
 		this.#lastCommand = isAcknowledged ? command : '';
 		return isAcknowledged;
 	}

@@ -10,14 +10,14 @@ import {
 	getSize,
 	TREE,
 } from './record.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno, isErrno} from '../posix/errno.ts';
 import {close, lseek, O, openat, pread} from '../posix/files.ts';
 import {AT_FDCWD, cstring, type CString} from '../posix/libc.ts';
 import {DIRENT64, getdents64, readNameLength} from '../posix/names.ts';
 import {STATX_SIZE} from '../posix/statx.ts';
 import {fgetxattr, lgetxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
 
-const {EIO, ENAMETOOLONG, ENOENT} = ERRNO;
+const {EIO, ENAMETOOLONG, ENOENT} = Errno;
 const SEEK_SET = 0;
 /** About a hundred names, roughly what the kernel requests at a time. */
 const LIST_BYTES = 4096;
@@ -48,42 +48,43 @@ export class MirrorReader {
 	}
 
 	/** Opens the root directory. Returns -EIO if the mirror is missing or corrupt. */
-	root(): MirrorFile | number {
+	root(): MirrorFile | Errno {
 		const root =
-			this.#directory === undefined ? -EIO : this.#open(AT_FDCWD, cstring(`${this.#directory}/${TREE}`));
-		return root === -ENOENT ? -EIO : root;
+			this.#directory === undefined ? EIO : this.#open(AT_FDCWD, cstring(`${this.#directory}/${TREE}`));
+		return root === ENOENT ? EIO : root;
 	}
 
 	/** Returns the root's `struct statx`, or undefined if there is no mirror. */
 	rootAttributes(): Buffer | undefined {
 		const root = this.root();
-		if (typeof root === 'number') return undefined;
+		if (isErrno(root)) return undefined;
 		close(root.fd);
 		return Buffer.concat([root.statx], STATX_SIZE);
 	}
 
 	/** Opens a name in a directory. Returns -ENOENT if it is missing, and -EIO for any other failure. */
-	open(directory: MirrorFile, name: Buffer): MirrorFile | number {
+	open(directory: MirrorFile, name: Buffer): MirrorFile | Errno {
 		return this.#open(directory.fd, cstring(name));
 	}
 
 	/** Reads a name's record without opening the file. Returns -ENOENT, -ENAMETOOLONG or -EIO on failure. */
-	recordAt({fd}: MirrorFile, name: Buffer): FileRecord | number {
+	recordAt({fd}: MirrorFile, name: Buffer): FileRecord | Errno {
 		const path = cstring(Buffer.concat([Buffer.from(`/proc/self/fd/${fd}/`), name]));
 		const size = lgetxattr(path, RECORD_XATTR, this.#scratch);
-		return size === -ENOENT || size === -ENAMETOOLONG ? size : this.#decodeScratch(size);
+		if (size === ENOENT) return ENOENT;
+		return size === ENAMETOOLONG ? ENAMETOOLONG : this.#decodeScratch(size);
 	}
 
 	/**
 	 * Opens the first file in a directory whose attributes match. Returns undefined if none of the first SEARCHED_MAX
 	 * does.
 	 */
-	find(directory: MirrorFile, isWanted: (statx: Buffer) => boolean): MirrorFile | number | undefined {
-		let found: MirrorFile | number | undefined;
+	find(directory: MirrorFile, isWanted: (statx: Buffer) => boolean): MirrorFile | Errno | undefined {
+		let found: MirrorFile | Errno | undefined;
 		let searched = 0;
 		this.list(directory, 0n, name => {
 			const record = this.recordAt(directory, name);
-			if (typeof record !== 'number' && isWanted(record.statx)) found = this.open(directory, name);
+			if (!isErrno(record) && isWanted(record.statx)) found = this.open(directory, name);
 			return found === undefined && ++searched < SEARCHED_MAX;
 		});
 		return found;
@@ -93,15 +94,14 @@ export class MirrorReader {
 	 * Lists a directory, including `.` and `..`.
 	 * @param from A position passed to `onEntry` earlier, or 0n.
 	 * @param onEntry Receives each name and the position after it; returns whether to continue.
-	 * @returns 0 or a negative errno.
 	 */
-	list({fd}: MirrorFile, from: bigint, onEntry: (name: Buffer, next: bigint) => boolean): number {
-		const position = lseek(fd, from, SEEK_SET);
-		if (position < 0n) return Number(position);
+	list({fd}: MirrorFile, from: bigint, onEntry: (name: Buffer, next: bigint) => boolean): 0 | Errno {
+		const position = Number(lseek(fd, from, SEEK_SET));
+		if (isErrno(position)) return position;
 		const records = Buffer.allocUnsafeSlow(LIST_BYTES);
 		for (;;) {
 			const size = getdents64(fd, records);
-			if (size <= 0) return size;
+			if (size === 0 || isErrno(size)) return size;
 			for (let at = 0; at < size; at += records.readUInt16LE(at + DIRENT64.recordLength)) {
 				const start = at + DIRENT64.name;
 				const name = records.subarray(start, start + readNameLength(records, at));
@@ -118,7 +118,7 @@ export class MirrorReader {
 		const ino = getIno(file.statx);
 		if (offset === 0n || this.#verified.get(ino) !== file.crc) {
 			this.#verified.delete(ino);
-			if (!this.#isIntact(file)) return -EIO;
+			if (!this.#isIntact(file)) return EIO;
 			if (this.#verified.size === VERIFIED_MAX) this.#verified.clear();
 			this.#verified.set(ino, file.crc);
 		}
@@ -134,17 +134,17 @@ export class MirrorReader {
 		}
 	}
 
-	#open(directory: number, name: CString): MirrorFile | number {
+	#open(directory: number, name: CString): MirrorFile | Errno {
 		const fd = openat(directory, name, O.RDONLY | O.NOFOLLOW | O.NONBLOCK | O.CLOEXEC);
-		if (fd < 0) return fd === -ENOENT ? fd : -EIO;
+		if (isErrno(fd)) return fd === ENOENT ? fd : EIO;
 		const record = this.#decodeScratch(fgetxattr(fd, RECORD_XATTR, this.#scratch));
-		if (typeof record !== 'number') return {...record, fd};
+		if (!isErrno(record)) return {...record, fd};
 		close(fd);
 		return record;
 	}
 
 	/** @param size Result of the getxattr call that read a record into the scratch buffer. */
-	#decodeScratch(size: number): FileRecord | number {
-		return decodeFileRecord(this.#scratch.subarray(0, Math.max(0, size))) ?? -EIO;
+	#decodeScratch(size: number): FileRecord | Errno {
+		return decodeFileRecord(this.#scratch.subarray(0, Math.max(0, size))) ?? EIO;
 	}
 }

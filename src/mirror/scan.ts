@@ -2,7 +2,7 @@
  * Compares the mount with the mirror and applies the differences file by file. Names and paths are Latin-1 strings.
  */
 import {groupByDirectory, fsync, openBeneath, orThrow} from '../backing/files.ts';
-import {ERRNO, errnoName, hasErrorCode} from '../posix/errno.ts';
+import {Errno, errnoName, hasErrorCode, isErrno} from '../posix/errno.ts';
 import {close, O} from '../posix/files.ts';
 import * as pooled from '../posix/pooled.ts';
 import {
@@ -195,7 +195,7 @@ export class Scan {
 			}
 			try {
 				const own = await this.#syncAttributes(directory);
-				if (typeof own === 'number') await this.#handleError(parent, own);
+				if (isErrno(own)) await this.#handleError(parent, own);
 				for (const path of indexes.map(i => paths[i]!)) {
 					const statx =
 						path === '' ? own : await this.#compareEntry(directory, getBaseName(path), deep.has(path));
@@ -225,19 +225,18 @@ export class Scan {
 			throw new ScanAbortedError('stopped', 'the mirror is being served or follows another mount');
 	}
 
-	async #inRoot(use: (source: number) => Promise<Buffer | number>): Promise<void> {
+	async #inRoot(use: (source: number) => Promise<Buffer | Errno>): Promise<void> {
 		const result = await this.#withListing(this.#options.root, '.', use);
-		if (typeof result === 'number')
-			throw new ScanAbortedError('lost', `the root directory: ${errnoName(result)}`);
+		if (isErrno(result)) throw new ScanAbortedError('lost', `the root directory: ${errnoName(result)}`);
 	}
 
 	async #withListing<T>(
 		directory: number,
 		name: string,
 		use: (source: number) => Promise<T>,
-	): Promise<T | number> {
+	): Promise<T | Errno> {
 		const fd = await openAt(directory, name, O.RDONLY | O.DIRECTORY);
-		if (fd < 0) return fd === -ERRNO.ENOTDIR || fd === -ERRNO.ELOOP ? -ERRNO.ESTALE : fd;
+		if (isErrno(fd)) return fd === Errno.ENOTDIR || fd === Errno.ELOOP ? Errno.ESTALE : fd;
 		try {
 			return await use(fd);
 		} finally {
@@ -259,7 +258,7 @@ export class Scan {
 			try {
 				directory = await this.#enter(parentDirectory, name);
 				// A vanished directory stays until its own change is reported: it may have a new name that the mirror lacks.
-				if (directory === undefined && (await statAt(parentDirectory.source, name)) !== -ERRNO.ENOENT) {
+				if (directory === undefined && (await statAt(parentDirectory.source, name)) !== Errno.ENOENT) {
 					if ((await this.#compareEntry(parentDirectory, name, false)) !== undefined)
 						directory = await this.#enter(parentDirectory, name);
 				}
@@ -281,11 +280,7 @@ export class Scan {
 		if (source < 0) return undefined;
 		const statx = await statAt(source, '');
 		const mirror = openSubdirectory(parentDirectory.mirror, name);
-		if (
-			mirror >= 0 &&
-			typeof statx !== 'number' &&
-			isRecordOfDirectory(readRecordAt(mirror, ''), getIno(statx))
-		)
+		if (mirror >= 0 && !isErrno(statx) && isRecordOfDirectory(readRecordAt(mirror, ''), getIno(statx)))
 			return {source, mirror, path: join(parentDirectory.path, name), isStaged: false};
 		close(source);
 		if (mirror >= 0) close(mirror);
@@ -296,20 +291,20 @@ export class Scan {
 	 * Aborts the scan if the whole mount has failed, since its errors prove nothing. Otherwise counts one unreadable
 	 * name.
 	 */
-	async #handleError(label: string, errno: number): Promise<void> {
-		if (typeof (await statAt(this.#options.root, '', true)) === 'number')
+	async #handleError(label: string, errno: Errno): Promise<void> {
+		if (isErrno(await statAt(this.#options.root, '', true)))
 			throw new ScanAbortedError('lost', `${label}: ${errnoName(errno)}`);
 		if (!isGone(errno)) this.unreadable++;
 	}
 
-	/** Mirrors the directory's own attributes. Returns them, or a negative errno. */
-	async #syncAttributes({source, mirror, path}: DirectoryPair): Promise<Buffer | number> {
+	/** Mirrors the directory's own attributes. Returns them. */
+	async #syncAttributes({source, mirror, path}: DirectoryPair): Promise<Buffer | Errno> {
 		const statx = await statAt(source, '');
-		if (typeof statx === 'number') return statx;
+		if (isErrno(statx)) return statx;
 		const record = readRecordAt(mirror, '');
 		if (record !== undefined && isSameVersion(record.statx, statx)) return statx;
 		const xattrs = await readXattrsAt(source, '');
-		if (typeof xattrs === 'number') return xattrs;
+		if (isErrno(xattrs)) return xattrs;
 		this.#checkCanContinue();
 		setRecord(mirror, {statx, crc: 0, xattrs});
 		this.#options.store.markUnsynced(path);
@@ -317,18 +312,18 @@ export class Scan {
 		return statx;
 	}
 
-	/** Recursively compares a directory that is open for reading. Returns its attributes, or a negative errno. */
-	async #compare(directory: DirectoryPair): Promise<Buffer | number> {
+	/** Recursively compares a directory that is open for reading. Returns its attributes. */
+	async #compare(directory: DirectoryPair): Promise<Buffer | Errno> {
 		const statx = await this.#syncAttributes(directory);
-		if (typeof statx === 'number') return statx;
+		if (isErrno(statx)) return statx;
 		const ino = getIno(statx);
-		if (this.#entered.has(ino)) return -ERRNO.ELOOP;
+		if (this.#entered.has(ino)) return Errno.ELOOP;
 		this.#entered.add(ino);
 		this.files++;
 		try {
 			const missing = new Set(await listNames(directory.mirror));
 			for await (const entry of readDirectory(directory.source)) {
-				if (typeof entry === 'number') return entry;
+				if (isErrno(entry)) return entry;
 				const [name, listed] = entry;
 				missing.delete(name);
 				if (!directory.isStaged) await this.#options.between?.();
@@ -350,7 +345,7 @@ export class Scan {
 		directory: DirectoryPair,
 		name: string,
 		isDeep: boolean,
-		listed?: Buffer | number,
+		listed?: Buffer | Errno,
 	): Promise<Buffer | undefined> {
 		this.#checkCanContinue();
 		if (directory.path === '' && name === HIDDEN) return undefined;
@@ -358,14 +353,13 @@ export class Scan {
 			const statx =
 				attempt === 1 && listed !== undefined ? listed : await statAt(directory.source, name, attempt > 1);
 			// A persistent ESTALE means that the directory is gone.
-			if (statx === -ERRNO.ENOENT || (statx === -ERRNO.ESTALE && attempt === READ_ATTEMPTS)) {
+			if (statx === Errno.ENOENT || (statx === Errno.ESTALE && attempt === READ_ATTEMPTS)) {
 				if (await this.#isSpuriousEnoent(directory, name)) break;
 				await this.#removeEntry(directory, name);
 				return undefined;
 			}
-			const result =
-				typeof statx === 'number' ? statx : await this.#syncEntry(directory, name, statx, isDeep);
-			if (typeof result !== 'number') {
+			const result = isErrno(statx) ? statx : await this.#syncEntry(directory, name, statx, isDeep);
+			if (!isErrno(result)) {
 				this.#cachePath(result, join(directory.path, name));
 				return result;
 			}
@@ -389,7 +383,7 @@ export class Scan {
 	}
 
 	async #removeEntry({mirror, path, isStaged}: DirectoryPair, name: string): Promise<void> {
-		if (typeof (await statAt(mirror, name)) === 'number') return;
+		if (isErrno(await statAt(mirror, name))) return;
 		this.changes++;
 		if (this.#pendingRemovals !== undefined && !isStaged) {
 			this.#pendingRemovals.push(join(path, name));
@@ -415,7 +409,7 @@ export class Scan {
 		name: string,
 		statx: Buffer,
 		isDeep: boolean,
-	): Promise<Buffer | number> {
+	): Promise<Buffer | Errno> {
 		const record = readRecordAt(directory.mirror, name);
 		if (!isDirectory(statx)) return this.#syncFile(directory, name, statx, record);
 		if (!isDeep && isRecordOfDirectory(record, getIno(statx)) && isSameVersion(record!.statx, statx))
@@ -423,7 +417,7 @@ export class Scan {
 		return this.#withListing(directory.source, name, async source => {
 			// Stat the open directory, since the name may refer to another one by now.
 			const opened = await statAt(source, '');
-			if (typeof opened === 'number') return opened;
+			if (isErrno(opened)) return opened;
 			const path = join(directory.path, name);
 			const put = async (staged: StagedEntry): Promise<void> => this.#put(staged, directory, name);
 			const mirror = openSubdirectory(directory.mirror, name);
@@ -458,13 +452,13 @@ export class Scan {
 		source: number,
 		path: string,
 		put: (staged: StagedEntry) => Promise<void>,
-	): Promise<Buffer | number> {
+	): Promise<Buffer | Errno> {
 		const isOutermost = this.#newNames === undefined;
 		this.#newNames ??= 0;
 		try {
 			return await this.#options.store.withStagedEntry('directory', async staged => {
 				const statx = await this.#compare({source, mirror: staged.fd, path, isStaged: true});
-				if (typeof statx === 'number') return statx;
+				if (isErrno(statx)) return statx;
 				await this.#sync(staged);
 				if (isOutermost && this.#newNames! > FSYNC_EACH_MAX)
 					orThrow(await pooled.syncfs(staged.fd), 'syncfs');
@@ -491,7 +485,7 @@ export class Scan {
 		ino: bigint,
 		path: string,
 		put: (staged: StagedEntry) => Promise<void>,
-	): Promise<Buffer | number | undefined> {
+	): Promise<Buffer | Errno | undefined> {
 		const {known, root, store} = this.#options;
 		const [from] = known.get(ino) ?? [];
 		if (from === undefined || `${path}/`.startsWith(`${from}/`)) return undefined;
@@ -507,7 +501,7 @@ export class Scan {
 		try {
 			if (mirror < 0 || !isRecordOfDirectory(readRecordAt(mirror, ''), ino)) return undefined;
 			const statx = await this.#compare({source, mirror, path, isStaged: true});
-			if (typeof statx === 'number') return statx;
+			if (isErrno(statx)) return statx;
 			store.markUnsynced(parent);
 			await put(new StagedEntry(mirror, pathIn(parentDirectory, getBaseName(from))));
 			return statx;
@@ -526,7 +520,7 @@ export class Scan {
 		name: string,
 		statx: Buffer,
 		record: FileRecord | undefined,
-	): Promise<Buffer | number> {
+	): Promise<Buffer | Errno> {
 		const isSame = record !== undefined && isSameVersion(record.statx, statx);
 		if (
 			isSame &&
@@ -543,7 +537,7 @@ export class Scan {
 				expect: async bytes => this.#checkLimit(bytes - replacedBytes),
 				write: async (bytes, offset) => staged.write(bytes, offset),
 			});
-			if (typeof read === 'number') return read;
+			if (isErrno(read)) return read;
 			if (read.isUnstable === true) this.unstable++;
 			setRecord(staged.fd, read);
 			await this.#sync(staged);

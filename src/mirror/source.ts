@@ -3,7 +3,7 @@
  * negative errnos; names are Latin-1 strings.
  */
 import {crc32} from 'node:zlib';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno, isErrno} from '../posix/errno.ts';
 import {close as closeAtOnce, O} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, type CString} from '../posix/libc.ts';
 import {checkConnection, type MountedRoot} from '../posix/mount.ts';
@@ -32,19 +32,19 @@ export const pathIn = (fd: number, name: string): CString =>
 	toCString(name === '' ? `/proc/self/fd/${fd}` : `/proc/self/fd/${fd}/${name}`);
 
 /** Whether a negative errno means that one name has vanished, as opposed to a failure of the mount. */
-export const isGone = (errno: number): boolean => errno === -ERRNO.ENOENT || errno === -ERRNO.ESTALE;
+export const isGone = (errno: number): boolean => errno === Errno.ENOENT || errno === Errno.ESTALE;
 
 /**
  * Stats a name without following symbolic links.
  * @param name Empty for the descriptor's own file.
  * @param isFresh Bypass the kernel's attribute cache.
- * @returns A `struct statx` as from `normalizeStatx`, or a negative errno.
+ * @returns A `struct statx` as from `normalizeStatx`.
  */
-export const statAt = async (fd: number, name: string, isFresh = false): Promise<Buffer | number> => {
+export const statAt = async (fd: number, name: string, isFresh = false): Promise<Buffer | Errno> => {
 	const into = Buffer.allocUnsafe(STATX_SIZE);
 	const flags = AT.EMPTY_PATH | AT.SYMLINK_NOFOLLOW | AT.NO_AUTOMOUNT | (isFresh ? AT.STATX_FORCE_SYNC : 0);
 	const result = await pooled.statx(fd, toCString(name), flags, into);
-	return result < 0 ? result : normalizeStatx(into);
+	return isErrno(result) ? result : normalizeStatx(into);
 };
 
 /** Opens a name with O_NOFOLLOW and O_CLOEXEC. Returns a descriptor or a negative errno. */
@@ -54,10 +54,10 @@ export const openAt = async (directory: number, name: string, flags: number): Pr
 /** Opens a mount's root with O_PATH and checks its FUSE connection. Returns a descriptor or a negative errno. */
 export const openRoot = async ({path, connection}: MountedRoot): Promise<number> => {
 	const fd = await pooled.openat(AT_FDCWD, cstring(path), O.PATH | O.DIRECTORY | O.CLOEXEC, 0);
-	if (fd < 0) return fd;
+	if (isErrno(fd)) return fd;
 	const result = checkConnection(fd, connection);
 	if (result < 0) closeAtOnce(fd);
-	return result < 0 ? result : fd;
+	return isErrno(result) ? result : fd;
 };
 
 /**
@@ -66,15 +66,13 @@ export const openRoot = async ({path, connection}: MountedRoot): Promise<number>
  * The private mount caches the attributes from a listing for only 0.1 s, so each chunk is statted before it is
  * yielded.
  */
-export async function* readDirectory(
-	fd: number,
-): AsyncGenerator<readonly [string, Buffer | number] | number> {
+export async function* readDirectory(fd: number): AsyncGenerator<readonly [string, Buffer | Errno] | Errno> {
 	const records = Buffer.allocUnsafe(LIST_BYTES);
 	for (;;) {
 		const size = await pooled.getdents64(fd, records);
-		if (size < 0) yield size;
+		if (isErrno(size)) yield size;
 		if (size <= 0) return;
-		const entries: Array<readonly [string, Buffer | number]> = [];
+		const entries: Array<readonly [string, Buffer | Errno]> = [];
 		for (let at = 0; at < size; at += records.readUInt16LE(at + DIRENT64.recordLength)) {
 			const start = at + DIRENT64.name;
 			const name = records.toString('latin1', start, start + readNameLength(records, at));
@@ -88,17 +86,17 @@ export async function* readDirectory(
  * Reads the xattrs that are visible to users, or returns a negative errno.
  * @param name Empty for the descriptor's own file.
  */
-export const readXattrsAt = async (fd: number, name: string): Promise<readonly Xattr[] | number> => {
+export const readXattrsAt = async (fd: number, name: string): Promise<readonly Xattr[] | Errno> => {
 	const path = pathIn(fd, name);
 	const [list, get] =
 		name === '' ? [pooled.listxattr, pooled.getxattr] : [pooled.llistxattr, pooled.lgetxattr];
 	const names = await pooled.readXattrBytes(async into => list(path, into, into.length));
-	if (typeof names === 'number') return names === -ERRNO.EOPNOTSUPP ? [] : names;
+	if (isErrno(names)) return names === Errno.EOPNOTSUPP ? [] : names;
 	const found: Xattr[] = [];
 	for (const each of names.toString('latin1').split('\0').map(toCString).filter(isUserVisibleXattr)) {
 		const value = await pooled.readXattrBytes(async into => get(path, each, into, into.length));
-		if (typeof value !== 'number') found.push({name: each, value});
-		else if (value !== -ERRNO.ENODATA) return value;
+		if (!isErrno(value)) found.push({name: each, value});
+		else if (value !== Errno.ENODATA) return value;
 	}
 	return found;
 };
@@ -116,16 +114,16 @@ export interface SourceFileRecord extends FileRecord {
 	readonly isUnstable?: true;
 }
 
-/** Copies a file's content to the sink. Returns its length and checksum, or a negative errno. */
+/** Copies a file's content to the sink. Returns its length and checksum. */
 const readContent = async (
 	fd: number,
 	size: number,
 	sink: ContentSink,
-): Promise<{readonly length: number; readonly crc: number} | number> => {
+): Promise<{readonly length: number; readonly crc: number} | Errno> => {
 	const buffer = Buffer.allocUnsafe(Math.min(size + 1, CHUNK_BYTES));
 	for (let length = 0, crc = 0; ;) {
 		const got = await pooled.pread(fd, buffer, buffer.length, length);
-		if (got < 0) return got;
+		if (isErrno(got)) return got;
 		const chunk = buffer.subarray(0, got);
 		await sink.write(chunk, length);
 		crc = crc32(chunk, crc);
@@ -136,18 +134,18 @@ const readContent = async (
 };
 
 /** Reads an open regular file repeatedly until its attributes are the same before and after. */
-const readUntilStable = async (fd: number, sink: ContentSink): Promise<SourceFileRecord | number> => {
+const readUntilStable = async (fd: number, sink: ContentSink): Promise<SourceFileRecord | Errno> => {
 	let before = await statAt(fd, '', true);
-	for (let attempt = 1; typeof before !== 'number'; attempt++) {
+	for (let attempt = 1; !isErrno(before); attempt++) {
 		// The file was replaced since the lookup.
-		if (getFileType(before) !== TYPE.regular) return -ERRNO.ESTALE;
+		if (getFileType(before) !== TYPE.regular) return Errno.ESTALE;
 		await sink.expect(getSize(before));
 		const content = await readContent(fd, getSize(before), sink);
-		if (typeof content === 'number') return content;
+		if (isErrno(content)) return content;
 		const xattrs = await readXattrsAt(fd, '');
-		if (typeof xattrs === 'number') return xattrs;
+		if (isErrno(xattrs)) return xattrs;
 		const after = await statAt(fd, '', true);
-		if (typeof after === 'number') return after;
+		if (isErrno(after)) return after;
 		if (isSameVersion(before, after) && content.length === getSize(after))
 			return {statx: after, crc: content.crc, xattrs};
 		if (attempt === READ_ATTEMPTS) return readPage(fd, sink, {statx: before, xattrs});
@@ -161,14 +159,14 @@ const readPage = async (
 	fd: number,
 	sink: ContentSink,
 	{statx, xattrs}: Omit<FileRecord, 'crc'>,
-): Promise<SourceFileRecord | number> => {
+): Promise<SourceFileRecord | Errno> => {
 	const buffer = Buffer.allocUnsafe(PAGE_BYTES + 1);
 	const got = await pooled.pread(fd, buffer, buffer.length, 0);
-	if (got < 0 || got > PAGE_BYTES) return got < 0 ? got : -ERRNO.EBUSY;
+	if (got < 0 || got > PAGE_BYTES) return isErrno(got) ? got : Errno.EBUSY;
 	const after = await statAt(fd, '', true);
-	if (typeof after === 'number') return after;
+	if (isErrno(after)) return after;
 	// Content written after a chmod or chown must not be served under the old permissions.
-	if (statx.compare(after, STATX.uid, STATX.ino, STATX.uid, STATX.ino) !== 0) return -ERRNO.EBUSY;
+	if (statx.compare(after, STATX.uid, STATX.ino, STATX.uid, STATX.ino) !== 0) return Errno.EBUSY;
 	const page = buffer.subarray(0, got);
 	await sink.write(page, 0);
 	statx.writeBigUInt64LE(BigInt(got), STATX.size);
@@ -185,10 +183,10 @@ export const readEntry = async (
 	name: string,
 	statx: Buffer,
 	sink: ContentSink,
-): Promise<SourceFileRecord | number> => {
+): Promise<SourceFileRecord | Errno> => {
 	if (getFileType(statx) === TYPE.regular) {
 		const fd = await openAt(directory, name, O.RDONLY | O.NONBLOCK);
-		if (fd < 0) return fd === -ERRNO.ELOOP ? -ERRNO.ESTALE : fd;
+		if (isErrno(fd)) return fd === Errno.ELOOP ? Errno.ESTALE : fd;
 		try {
 			return await readUntilStable(fd, sink);
 		} finally {
@@ -202,10 +200,10 @@ export const readEntry = async (
 			: 0;
 	const xattrs = await readXattrsAt(directory, name);
 	const after = await statAt(directory, name);
-	if (typeof after === 'number') return after;
-	if (!isSameVersion(statx, after)) return -ERRNO.ESTALE;
-	if (length < 0) return length;
-	if (typeof xattrs === 'number') return xattrs;
+	if (isErrno(after)) return after;
+	if (!isSameVersion(statx, after)) return Errno.ESTALE;
+	if (isErrno(length)) return length;
+	if (isErrno(xattrs)) return xattrs;
 	const target = buffer.subarray(0, length);
 	await sink.write(target, 0);
 	return {statx, crc: crc32(target), xattrs};
@@ -222,9 +220,9 @@ export const measureTree = async (
 	if (fd < 0) return 0;
 	let bytes = 0;
 	for await (const entry of readDirectory(fd)) {
-		if (typeof entry === 'number' || bytes > limit) break;
+		if (isErrno(entry) || bytes > limit) break;
 		const [each, statx] = entry;
-		if (typeof statx === 'number' || each === excludedName) continue;
+		if (isErrno(statx) || each === excludedName) continue;
 		bytes +=
 			getFileType(statx) === TYPE.directory ? await measureTree(fd, each, limit - bytes) : getSize(statx);
 	}

@@ -10,7 +10,7 @@ import {mkdir, readdir, rmdir, unlink} from 'node:fs/promises';
 import {promisify} from 'node:util';
 import {crc32} from 'node:zlib';
 import {fsync, open, orNull, orThrow, readInto} from '../backing/files.ts';
-import {ERRNO, hasErrorCode} from '../posix/errno.ts';
+import {Errno, hasErrorCode, isErrno} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT_FDCWD} from '../posix/libc.ts';
 import {fsetxattr, getxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
@@ -36,7 +36,7 @@ const ftruncate = promisify(fs.ftruncate);
 const CHUNK_BYTES = 1 << 18;
 /** A record of this size fits on every filesystem with xattrs; ext4 has one block for all xattrs of a file. */
 const RECORD_FITS_BYTES = 2048;
-const TOO_LONG = new Set([-ERRNO.ENOSPC, -ERRNO.E2BIG, -ERRNO.ERANGE]);
+const TOO_LONG = new Set<0 | Errno>([Errno.ENOSPC, Errno.E2BIG, Errno.ERANGE]);
 
 const scratch = Buffer.allocUnsafeSlow(XATTR_SIZE_MAX);
 
@@ -269,7 +269,7 @@ export class MirrorStore {
 	/** Uses descriptors, because a path in the tree can exceed PATH_MAX. */
 	async #removeAll(directory: number, name: string, onRemoved?: (size: number) => void): Promise<void> {
 		const statx = await statAt(directory, name);
-		if (typeof statx === 'number') return;
+		if (isErrno(statx)) return;
 		const isDirectory = getFileType(statx) === TYPE.directory;
 		if (isDirectory) {
 			const fd = orThrow(openSubdirectory(directory, name), 'open');

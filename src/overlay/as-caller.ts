@@ -2,7 +2,7 @@
 import {readFileSync} from 'node:fs';
 import {type Caller} from '../fuse/filesystem.ts';
 import {setfsgid, setfsuid, setThreadGroups} from '../posix/credentials.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno} from '../posix/errno.ts';
 import {AT, cstring, EMPTY_PATH} from '../posix/libc.ts';
 import {revalidateDentry} from '../posix/names.ts';
 import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
@@ -46,7 +46,7 @@ const readThreadGroups = (threadId: number): readonly number[] => {
 export const asCaller = (caller: Caller, directory: number, create: () => number): number => {
 	if (caller.uid === 0 && caller.gid === 0) return create();
 	const result = runAs(caller, caller.suppGroup === undefined ? [] : [caller.suppGroup], create);
-	const groups = result === -ERRNO.EACCES ? readThreadGroups(caller.pid) : [];
+	const groups = result === Errno.EACCES ? readThreadGroups(caller.pid) : [];
 	if (groups.length === 0) return result;
 	// GlusterFS rereads a thread's groups only after a request from that thread as another user (get_groups,
 	// fuse-helpers.c).

@@ -1,7 +1,7 @@
 /** State and reply builders shared by the FUSE operations of one worker thread. */
 import {type DirtyQueue} from '../mirror/dirty-queue.ts';
 import {type AttrReply, type Entry} from '../fuse/filesystem.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno, isErrno} from '../posix/errno.ts';
 import {type StatxSummary, STATX, STATX_SIZE} from '../posix/statx.ts';
 import {NegativeLookups} from './caches/noted-names.ts';
 import {type HandleReopener} from './reopen-handles.ts';
@@ -132,7 +132,7 @@ export class ThreadContext {
 		const {resolver, statx} = this;
 		return (
 			resolver.enoentMayBeSpurious &&
-			resolver.statNameFresh(directory, parent, name, statx) === -ERRNO.ENOTCONN
+			resolver.statNameFresh(directory, parent, name, statx) === Errno.ENOTCONN
 		);
 	}
 
@@ -155,8 +155,8 @@ export class ThreadContext {
 	 * @param callerTid Thread that looked up or listed the name.
 	 * @returns -EXDEV if the file is on another filesystem; -ENFILE if the inode table is full.
 	 */
-	entry(parent: number, name: Buffer, callerTid?: number): Entry | number {
-		if (this.root.isForeign(this.statx)) return -ERRNO.EXDEV;
+	entry(parent: number, name: Buffer, callerTid?: number): Entry | Errno {
+		if (this.root.isForeign(this.statx)) return Errno.EXDEV;
 		const identity = readIdentity(this.statx, this.#identity);
 		return this.buildEntry(this.inodes.reference(identity, parent, name), callerTid);
 	}
@@ -165,8 +165,8 @@ export class ThreadContext {
 	 * Builds an entry reply for an inode whose lookup reference has already been taken.
 	 * @param nodeid 0 if the inode table is full, which yields -ENFILE.
 	 */
-	buildEntry(nodeid: number, callerTid?: number): Entry | number {
-		if (nodeid === 0) return -ERRNO.ENFILE;
+	buildEntry(nodeid: number, callerTid?: number): Entry | Errno {
+		if (nodeid === 0) return Errno.ENFILE;
 		const {statx, attrTimeoutMs} = this.attrReply(nodeid);
 		const generation = this.inodes.getInodeGeneration(nodeid);
 		this.#dentryAges.add(nodeid, this.freshness.nowMs, callerTid);
@@ -273,9 +273,9 @@ export class ThreadContext {
 	 * Looks up a name and builds its entry reply.
 	 * @returns The entry, or a negative errno from statx(2) or `entry`.
 	 */
-	lookUpEntry(directory: number, parent: number, name: Buffer, callerTid?: number): Entry | number {
+	lookUpEntry(directory: number, parent: number, name: Buffer, callerTid?: number): Entry | Errno {
 		const result = this.resolver.statName(directory, parent, name, this.statx);
-		return result < 0 ? result : this.entry(parent, name, callerTid);
+		return isErrno(result) ? result : this.entry(parent, name, callerTid);
 	}
 
 	/**
@@ -284,21 +284,21 @@ export class ThreadContext {
 	 * file to expire.
 	 * @returns -ESTALE if that wait exceeds DENTRY_WAIT_MS.
 	 */
-	resolveLookup(directory: number, parent: number, name: Buffer, callerTid: number): Entry | number {
+	resolveLookup(directory: number, parent: number, name: Buffer, callerTid: number): Entry | Errno {
 		const {freshness, resolver, statx} = this;
 		const sinceMs = performance.now();
 		let result = freshness.mustRevalidateNames ? undefined : resolver.statNameCached(directory, name, statx);
 		if (result === undefined || (result === 0 && this.#needsRevalidation(callerTid)))
 			result = resolver.statNameFresh(directory, parent, name, statx);
-		if (result < 0) return result;
+		if (isErrno(result)) return result;
 		// Must precede recording the reply: other lookups of this name arrive during the prefetch.
 		this.recordLookup(parent, directory, sinceMs);
 		while (this.hasStaleDentry(parent, name) && !this.#isReplayingRename(callerTid)) {
-			if (performance.now() - sinceMs > DENTRY_WAIT_MS) return -ERRNO.ESTALE;
+			if (performance.now() - sinceMs > DENTRY_WAIT_MS) return Errno.ESTALE;
 			// Poll, because another file may take the name, or another thread may be about to record a local rename.
 			pause(DENTRY_STEP_MS);
 			result = resolver.statName(directory, parent, name, statx);
-			if (result < 0) return result;
+			if (isErrno(result)) return result;
 		}
 		return this.entry(parent, name, callerTid);
 	}

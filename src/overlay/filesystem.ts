@@ -1,7 +1,7 @@
 /** Assembles the overlay's FUSE operations as a pipeline of stages from the kernel down to the private mount. */
 import {type Caller, type FilesystemOps, type Name} from '../fuse/filesystem.ts';
 import {OPCODE} from '../fuse/wire/abi.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno} from '../posix/errno.ts';
 import {close} from '../posix/files.ts';
 import {F} from '../posix/locks.ts';
 import {ValidatorClient, type ValidationMessage} from './validation/validator-client.ts';
@@ -126,14 +126,14 @@ export const withHandleLimits = (
 	const isFull = ({uid}: Caller): boolean => uid !== 0 && handles.isFullForUsers;
 	return {
 		...ops,
-		open: (caller, ...rest) => (isFull(caller) ? -ERRNO.ENFILE : ops.open(caller, ...rest)),
-		opendir: (caller, ...rest) => (isFull(caller) ? -ERRNO.ENFILE : ops.opendir(caller, ...rest)),
-		create: (caller, ...rest) => (isFull(caller) ? -ERRNO.ENFILE : ops.create(caller, ...rest)),
+		open: (caller, ...rest) => (isFull(caller) ? Errno.ENFILE : ops.open(caller, ...rest)),
+		opendir: (caller, ...rest) => (isFull(caller) ? Errno.ENFILE : ops.opendir(caller, ...rest)),
+		create: (caller, ...rest) => (isFull(caller) ? Errno.ENFILE : ops.create(caller, ...rest)),
 		setlk: (caller, nodeid, lock) =>
 			caller.uid !== 0 && !lock.flock && lock.type !== F.UNLCK && handles.isFullForLocks
-				? -ERRNO.ENOLCK
+				? Errno.ENOLCK
 				: ops.setlk(caller, nodeid, lock),
-		tmpfile: (caller, ...rest) => (isFull(caller) ? -ERRNO.ENFILE : ops.tmpfile(caller, ...rest)),
+		tmpfile: (caller, ...rest) => (isFull(caller) ? Errno.ENFILE : ops.tmpfile(caller, ...rest)),
 	};
 };
 
@@ -145,7 +145,7 @@ export const withHandleLimits = (
 export const withRenameFlags = (ops: FilesystemOps, root: Pick<CurrentRoot, 'isFuse'>): FilesystemOps => ({
 	...ops,
 	rename: (caller, parent, name, newParent, newName, flags) =>
-		flags !== 0 && root.isFuse ? -ERRNO.EINVAL : ops.rename(caller, parent, name, newParent, newName, flags),
+		flags !== 0 && root.isFuse ? Errno.EINVAL : ops.rename(caller, parent, name, newParent, newName, flags),
 });
 
 const withOptionalValidation = (

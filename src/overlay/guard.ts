@@ -3,7 +3,7 @@
  * the outcome of those whose reply was lost.
  */
 import {type GateReader} from '../membership/gate.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno, isErrno} from '../posix/errno.ts';
 import {USE_MIRROR, mirrorSerial, type CurrentRoot} from './tables/current-root.ts';
 
 /** Never changes, so Atomics.wait on it always times out. */
@@ -43,12 +43,12 @@ class RetryDeadline {
 	}
 }
 
-const {EINTR, EROFS, ENOTCONN, ESTALE, EIO, ECONNABORTED, EXDEV} = ERRNO;
+const {EINTR, EROFS, ENOTCONN, ESTALE, EIO, ECONNABORTED, EXDEV} = Errno;
 
 /** Errors from a dying mount. EXDEV occurs because its files are on a different device than the current root. */
-const LOST = new Set<unknown>([-ENOTCONN, -ESTALE, -EIO, -ECONNABORTED, -EXDEV]);
+const LOST = new Set<unknown>([ENOTCONN, ESTALE, EIO, ECONNABORTED, EXDEV]);
 
-const isFailure = (result: unknown): boolean => typeof result === 'number' && result < 0;
+const isFailure = (result: unknown): boolean => isErrno(result);
 
 /** Whether a result is an error that a dying or replaced mount can return. */
 export const isLost = (result: unknown): boolean => LOST.has(result);
@@ -58,7 +58,7 @@ export const isLost = (result: unknown): boolean => LOST.has(result);
  * others continue. When the client process dies, the kernel returns ECONNABORTED for requests in flight and ENOTCONN
  * for new ones.
  */
-const isDisconnect = (result: unknown): boolean => result === -ENOTCONN || result === -ECONNABORTED;
+const isDisconnect = (result: unknown): boolean => result === ENOTCONN || result === ECONNABORTED;
 
 /** Outcome: the mutation did not take effect and can be retried. */
 export const NOT_DONE = Symbol('not done');
@@ -70,7 +70,7 @@ export const UNKNOWN = Symbol('unknown');
  * Outcome of a mutation whose reply was lost: one of the two symbols, the reconstructed reply, or an `isLost` error if
  * the mount failed again.
  */
-export type MutationOutcome<T> = T | number | typeof NOT_DONE | typeof UNKNOWN;
+export type MutationOutcome<T> = T | Errno | typeof NOT_DONE | typeof UNKNOWN;
 
 /** Determines in the given generation whether a mutation took effect. */
 export type OutcomeCheck<T> = (generation: number) => MutationOutcome<T>;
@@ -82,7 +82,7 @@ export const idempotent = (): typeof NOT_DONE => NOT_DONE;
 const RETRY_DELAY_MS = 20;
 /** Delay between retries during a repair, which takes seconds. Each retry makes GlusterFS query all servers. */
 const REPAIR_RETRY_DELAY_MS = 100;
-const backOff = (result: unknown): void => pause(result === -EIO ? REPAIR_RETRY_DELAY_MS : RETRY_DELAY_MS);
+const backOff = (result: unknown): void => pause(result === EIO ? REPAIR_RETRY_DELAY_MS : RETRY_DELAY_MS);
 /**
  * Config servers normally repair split brain within this time. After that, EIO is returned immediately, so that a file
  * that needs manual repair blocks no process.
@@ -166,8 +166,8 @@ export class Guard {
 	 * Error for a mutation that is not admitted. EROFS promises that nothing changed, which is not certain for a resent
 	 * request.
 	 */
-	get #refusal(): number {
-		return this.isResent() ? -EIO : -EROFS;
+	get #refusal(): Errno {
+		return this.isResent() ? EIO : EROFS;
 	}
 
 	/**
@@ -177,23 +177,23 @@ export class Guard {
 	 * @returns The result of `run`; -EROFS if not admitted; -EIO if the outcome is unknown; -EINTR if the client no
 	 *   longer waits.
 	 */
-	mutate<T>(run: (generation: number) => T, inspect?: OutcomeCheck<T>): T | number {
+	mutate<T>(run: (generation: number) => T, inspect?: OutcomeCheck<T>): T | Errno {
 		if (this.memoryOnly) return this.#refusal;
 		// The reply to the first attempt was lost with the crashed process.
-		let lost: T | number | undefined = this.isResent() ? -EIO : undefined;
+		let lost: T | Errno | undefined = this.isResent() ? EIO : undefined;
 		if (lost !== undefined && inspect === undefined) return lost;
 		let retryDeadline: RetryDeadline | undefined;
 		for (;;) {
 			const generation = this.#enter();
-			if (generation === 0) return lost ?? -EROFS;
-			let result: T | number;
+			if (generation === 0) return lost ?? EROFS;
+			let result: T | Errno;
 			try {
 				const outcome: MutationOutcome<T> = lost === undefined ? NOT_DONE : inspect!(generation);
-				if (outcome === UNKNOWN) return -EIO;
-				if (outcome === NOT_DONE && !this.isCompleting && this.isAnswered()) return lost ?? -EINTR;
+				if (outcome === UNKNOWN) return EIO;
+				if (outcome === NOT_DONE && !this.isCompleting && this.isAnswered()) return lost ?? EINTR;
 				// After ESTALE the kernel repeats the system call. The repeat could be refused although this attempt took
 				// effect.
-				if (outcome === -ESTALE && lost !== -ESTALE) result = -EIO;
+				if (outcome === ESTALE && lost !== ESTALE) result = EIO;
 				else result = this.#mapStaleExdev(generation, outcome === NOT_DONE ? run(generation) : outcome);
 			} finally {
 				this.#gate.exit();
@@ -201,7 +201,7 @@ export class Guard {
 			if (!isFailure(result)) this.#root.restoreMount(generation);
 			if (inspect === undefined || !this.#isRetryable(result)) return result;
 			retryDeadline ??= new RetryDeadline(this.waitMs);
-			if (!retryDeadline.allowsRetry(generation, result === -EIO)) return result;
+			if (!retryDeadline.allowsRetry(generation, result === EIO)) return result;
 			lost = result;
 			if (this.#gate.state === 'open') backOff(result);
 		}
@@ -227,8 +227,8 @@ export class Guard {
 	 * Maps EXDEV to ENOTCONN if the mount was replaced during the request, because its files are then on a different
 	 * device than the new root. A client must not see that EXDEV: mv(1) would copy the file instead of renaming it.
 	 */
-	#mapStaleExdev<T>(generation: number, result: T): T | number {
-		return result === -EXDEV && this.#root.generation !== generation ? -ENOTCONN : result;
+	#mapStaleExdev<T>(generation: number, result: T): T | Errno {
+		return result === EXDEV && this.#root.generation !== generation ? ENOTCONN : result;
 	}
 
 	/** Whether a retry may soon succeed: after a switch, on the remaining servers, or after a repair. */
@@ -237,7 +237,7 @@ export class Guard {
 		if (isDisconnect(result)) this.#onDisconnect();
 		const {state, degraded} = this.#gate.view();
 		if (state !== 'open') return state === 'switching';
-		return isDisconnect(result) || (result === -EIO && degraded && this.#root.recordEio() < REPAIR_MS);
+		return isDisconnect(result) || (result === EIO && degraded && this.#root.recordEio() < REPAIR_MS);
 	}
 
 	/**
@@ -254,13 +254,13 @@ export class Guard {
 	 * @returns The result of `run`; -ENOTCONN if there is no backing; USE_MIRROR if the mirror is current. Only
 	 *   operations that `withMirror` redirects may return USE_MIRROR.
 	 */
-	read<T>(run: (generation: number) => T): T | number {
+	read<T>(run: (generation: number) => T): T | Errno {
 		let retryDeadline: RetryDeadline | undefined;
 		for (let waited = false; ;) {
 			const generation = this.#root.generation;
-			if (this.memoryOnly) return -ENOTCONN;
+			if (this.memoryOnly) return ENOTCONN;
 			if (generation === 0) {
-				if (waited || this.nothingMounted) return -ENOTCONN;
+				if (waited || this.nothingMounted) return ENOTCONN;
 				waited = true;
 				this.awaitSwitch();
 				continue;
@@ -272,7 +272,7 @@ export class Guard {
 			// Check `moved` last: the mirror becomes current before the gate starts refusing.
 			if (!this.#isRetryable(result) && !this.#isMirrorReturning(result) && !moved()) return result;
 			retryDeadline ??= new RetryDeadline(this.waitMs);
-			if (!retryDeadline.allowsRetry(generation, result === -EIO)) return result;
+			if (!retryDeadline.allowsRetry(generation, result === EIO)) return result;
 			if (moved()) continue;
 			if (this.#gate.state !== 'switching') backOff(result);
 			else if (!this.awaitSwitch() && !moved()) return result;
@@ -292,7 +292,7 @@ export class Guard {
 	 * Like `read`, for requests that flush earlier changes to the servers. A success switches reads back from the
 	 * mirror, which lacks those changes.
 	 */
-	sync<T>(run: (generation: number) => T): T | number {
+	sync<T>(run: (generation: number) => T): T | Errno {
 		return this.read(generation => {
 			const result = run(generation);
 			if (!isFailure(result)) this.#root.restoreMount(generation);
@@ -305,7 +305,7 @@ export class Guard {
 	 * it is current this waits for the mount as the mutation would.
 	 * @returns -EROFS if the mount does not come back.
 	 */
-	readForChange<T>(run: (generation: number) => T): T | number {
+	readForChange<T>(run: (generation: number) => T): T | Errno {
 		let result = this.read(run);
 		if (result === USE_MIRROR && this.awaitSwitch()) result = this.read(run);
 		return result === USE_MIRROR ? this.#refusal : result;
@@ -315,13 +315,13 @@ export class Guard {
 	 * Like `read`, but retries any `isLost` error for RETRY_TIMEOUT_MS. Used to read back a completed change.
 	 * @returns -EIO if the mirror, which lacks the change, is still current after that time.
 	 */
-	readWithRetry<T>(run: (generation: number) => T): T | number {
+	readWithRetry<T>(run: (generation: number) => T): T | Errno {
 		const deadlineMs = performance.now() + RETRY_TIMEOUT_MS;
 		let result = this.read(run);
 		while ((isLost(result) || result === USE_MIRROR) && performance.now() < deadlineMs) {
 			pause(RETRY_DELAY_MS);
 			result = this.read(run);
 		}
-		return result === USE_MIRROR ? -EIO : result;
+		return result === USE_MIRROR ? EIO : result;
 	}
 }

@@ -1,7 +1,7 @@
 /** Resolves FUSE node IDs to descriptors in the backing, and verifies that each still refers to the same file. */
 import {isListed} from '../backing/open-or-create.ts';
 import {type GateReader} from '../membership/gate.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno, isErrno} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT, type CString, EMPTY_PATH} from '../posix/libc.ts';
 import {DIRENT64, getdents64, revalidateDentry, readNameLength} from '../posix/names.ts';
@@ -16,7 +16,7 @@ import {type Dentry, ROOT_NODEID} from './tables/inode-layout.ts';
 import {reopen} from './proc-fd.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 
-const {ENOTCONN, ESTALE, ENOENT, EISDIR, ENOTDIR, ELOOP, ENXIO} = ERRNO;
+const {ENOTCONN, ESTALE, ENOENT, EISDIR, ENOTDIR, ELOOP, ENXIO} = Errno;
 
 /**
  * Adds STATX_BTIME, because birth times distinguish files that reuse an inode number.
@@ -39,9 +39,8 @@ const PATH_ONLY = O.PATH | O.NOFOLLOW | O.CLOEXEC;
 /**
  * Calls statx(2) on a name without following symbolic links. A private mount may return attributes up to 0.1 s old.
  * @param allowStale Accept the attributes cached with the dentry, even if the file has been written since.
- * @returns 0 or a negative errno.
  */
-export const statAt = (directory: number, name: CString, into: Buffer, allowStale = false): number =>
+export const statAt = (directory: number, name: CString, into: Buffer, allowStale = false): 0 | Errno =>
 	statx(
 		directory,
 		name,
@@ -53,13 +52,12 @@ export const statAt = (directory: number, name: CString, into: Buffer, allowStal
 /**
  * Calls statx(2) on a descriptor, which may be an O_PATH descriptor.
  * @param fresh Bypass the kernel's attribute cache.
- * @returns 0 or a negative errno.
  */
-export const statDescriptor = (fd: number, into: Buffer, fresh = false): number =>
+export const statDescriptor = (fd: number, into: Buffer, fresh = false): 0 | Errno =>
 	statx(fd, EMPTY_PATH, AT.EMPTY_PATH | (fresh ? AT.STATX_FORCE_SYNC : 0), into, MASK);
 
 /** Like `statDescriptor`, but uses only the kernel's cache and never queries the backing. */
-export const statCached = (fd: number, into: Buffer): number =>
+export const statCached = (fd: number, into: Buffer): 0 | Errno =>
 	statx(fd, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_DONT_SYNC, into, MASK);
 
 /** Returns the first name in the directory that matches. Stops after SEARCH_CHUNKS chunks or SEARCH_MS. */
@@ -93,7 +91,7 @@ type Staleness = Pick<
 >;
 
 /** Result for a file that still exists under another name. Distinct from ESTALE, which also covers deleted files. */
-export const MOVED = -ERRNO.EREMCHG;
+export const MOVED = Errno.EREMCHG;
 const BY_HANDLE = 1;
 
 /**
@@ -130,9 +128,9 @@ export class InodeResolver {
 	 * Runs `use` with an O_PATH descriptor of a directory in the given generation.
 	 * @returns The result of `use`; -ESTALE if the directory has moved or is gone; another negative errno.
 	 */
-	inDirectory<T>(nodeid: number, generation: number, use: (fd: number) => T): T | number {
+	inDirectory<T>(nodeid: number, generation: number, use: (fd: number) => T): T | Errno {
 		const pinned = this.#pinDirectory(nodeid, generation);
-		if (typeof pinned === 'number') return this.#withOpenFile(nodeid, generation, pinned, use);
+		if (isErrno(pinned)) return this.#withOpenFile(nodeid, generation, pinned, use);
 		try {
 			return use(pinned.fd);
 		} finally {
@@ -147,15 +145,15 @@ export class InodeResolver {
 	 * @returns The result of `use`; -ESTALE if the name no longer refers to the file (the kernel then repeats the path
 	 *   walk); another negative errno.
 	 */
-	withFile<T>(nodeid: number, generation: number, use: (fd: number) => T, byName = false): T | number {
+	withFile<T>(nodeid: number, generation: number, use: (fd: number) => T, byName = false): T | Errno {
 		if (this.#inodes.getType(nodeid) === S_IFDIR) return this.inDirectory(nodeid, generation, use);
 		const found = this.#atDentry(nodeid, generation, (directory, {parent, name}) => {
 			const revalidated = this.#revalidate(directory, parent, name);
-			if (revalidated < 0) return revalidated;
+			if (isErrno(revalidated)) return revalidated;
 			const fd = this.#openPath(directory, name, nodeid);
-			return fd < 0 ? fd : {fd};
+			return isErrno(fd) ? fd : {fd};
 		});
-		if (typeof found === 'number')
+		if (isErrno(found))
 			return byName && this.#inodes.getDentry(nodeid) !== undefined
 				? found
 				: this.#withOpenFile(nodeid, generation, found, use);
@@ -186,31 +184,31 @@ export class InodeResolver {
 		const result = this.#atDentry(nodeid, generation, (directory, {parent, name}) => {
 			const sinceMs = performance.now();
 			const statResult = this.statName(directory, parent, name, into);
-			if (statResult < 0) return statResult;
+			if (isErrno(statResult)) return statResult;
 			onLookup(parent, directory, sinceMs);
-			return this.#isSameFile(nodeid, into) ? statResult : -ESTALE;
+			return this.#isSameFile(nodeid, into) ? statResult : ESTALE;
 		});
-		if (result >= 0) return result;
+		if (!isErrno(result)) return result;
 		return this.#withOpenFile(nodeid, generation, result, fd =>
 			mustHaveName ? statDescriptor(fd, into, true) || MOVED : this.statFd(fd, into) || BY_HANDLE,
 		);
 	}
 
 	/** Like `statAt`, but checks an ENOENT with `confirmEnoent`. */
-	statNameCached(directory: number, name: Buffer, into: Buffer, allowStale = false): number {
+	statNameCached(directory: number, name: Buffer, into: Buffer, allowStale = false): 0 | Errno {
 		return this.confirmEnoent(statAt(directory, name, into, allowStale), directory, name);
 	}
 
 	/** Like `statNameCached`, but the result is no older than the last lock on this node. */
-	statName(directory: number, parent: number, name: Buffer, into: Buffer): number {
+	statName(directory: number, parent: number, name: Buffer, into: Buffer): 0 | Errno {
 		const revalidated = this.#revalidateIfStale(directory, parent, name);
-		return revalidated < 0 ? revalidated : this.statNameCached(directory, name, into);
+		return isErrno(revalidated) ? revalidated : this.statNameCached(directory, name, into);
 	}
 
 	/** Like `statNameCached`, but always revalidates the dentry with the servers first. */
-	statNameFresh(directory: number, parent: number, name: Buffer, into: Buffer): number {
+	statNameFresh(directory: number, parent: number, name: Buffer, into: Buffer): 0 | Errno {
 		const revalidated = this.#revalidate(directory, parent, name);
-		return revalidated < 0 ? revalidated : this.statNameCached(directory, name, into);
+		return isErrno(revalidated) ? revalidated : this.statNameCached(directory, name, into);
 	}
 
 	/**
@@ -227,15 +225,15 @@ export class InodeResolver {
 	 * @returns `result`, or -ENOTCONN if the name is listed or the listing fails. ENOTCONN is GlusterFS's usual error
 	 *   for such a file.
 	 */
-	confirmEnoent(result: number, directory: number, name: Buffer): number {
-		if (result !== -ENOENT || !this.enoentMayBeSpurious) return result;
+	confirmEnoent(result: 0 | Errno, directory: number, name: Buffer): 0 | Errno {
+		if (result !== ENOENT || !this.enoentMayBeSpurious) return result;
 		const listed = isListed(`/proc/self/fd/${directory}`, name);
 		// ESTALE: the directory itself is gone.
-		return listed === false || listed === -ESTALE ? result : -ENOTCONN;
+		return listed === false || listed === ESTALE ? result : ENOTCONN;
 	}
 
 	/** Like `statDescriptor`, but the result is no older than the last lock on this node. */
-	statFd(fd: number, into: Buffer): number {
+	statFd(fd: number, into: Buffer): 0 | Errno {
 		return statDescriptor(fd, into, this.#freshness.mustRevalidateAttributes);
 	}
 
@@ -254,7 +252,7 @@ export class InodeResolver {
 	 */
 	openOrSearch(nodeid: number, generation: number, flags: number): number {
 		const fd = this.open(nodeid, generation, flags);
-		const dentry = fd === -ESTALE ? this.#inodes.getDentry(nodeid) : undefined;
+		const dentry = fd === ESTALE ? this.#inodes.getDentry(nodeid) : undefined;
 		if (dentry === undefined) return fd;
 		return this.inDirectory(dentry.parent, generation, directory => {
 			// The private mount caches the attributes along with the listing.
@@ -262,9 +260,9 @@ export class InodeResolver {
 				directory,
 				each => statAt(directory, each, this.#statx, true) === 0 && this.#isSameFile(nodeid, this.#statx),
 			);
-			if (name === undefined) return -ESTALE;
+			if (name === undefined) return ESTALE;
 			const found = this.#openPath(directory, name, nodeid);
-			if (found < 0) return found === -ENOENT ? -ESTALE : found;
+			if (isErrno(found)) return found === ENOENT ? ESTALE : found;
 			// Keep the old name while the kernel may have it cached, so that a request by that name gets ESTALE.
 			if (this.#inodes.entryAgeMs(nodeid) >= DENTRY_MAX_MS + DENTRY_MARGIN_MS)
 				this.#inodes.recordMove(nodeid, dentry.parent, name);
@@ -287,23 +285,23 @@ export class InodeResolver {
 				(flags & O.APPEND) === 0
 					? this.#revalidateIfStale(directory, parent, name)
 					: this.#revalidate(directory, parent, name);
-			if (revalidated < 0) return revalidated;
+			if (isErrno(revalidated)) return revalidated;
 			// The name may now be a FIFO or symbolic link. Do not block on it or follow it.
 			const fd = openat(directory, name, flags | O.NOFOLLOW | O.NONBLOCK | O.NOCTTY | O.CLOEXEC);
-			if (fd < 0) return fd === -ELOOP || fd === -ENXIO || fd === -EISDIR ? -ESTALE : fd;
+			if (isErrno(fd)) return fd === ELOOP || fd === ENXIO || fd === EISDIR ? ESTALE : fd;
 			const result = statDescriptor(fd, into);
 			if (result === 0 && this.#isSameFile(nodeid, into)) return fd;
 			close(fd);
-			return result < 0 ? result : -ESTALE;
+			return isErrno(result) ? result : ESTALE;
 		});
-		if (opened >= 0) return opened;
+		if (!isErrno(opened)) return opened;
 		// After a lock, or before a write, the kernel must look up the name again. The file that previously had the name
 		// is only for processes that already have it open.
 		const mustFollowName = this.#freshness.dentriesMayBeStale || (flags & O.ACCMODE) !== O.RDONLY;
 		if (mustFollowName && this.#inodes.getDentry(nodeid) !== undefined) return opened;
 		return this.#withOpenFile(nodeid, generation, opened, openFd => {
 			const fd = reopen(openFd, flags);
-			const result = fd < 0 ? fd : statDescriptor(fd, into);
+			const result = isErrno(fd) ? fd : statDescriptor(fd, into);
 			if (result >= 0) return fd;
 			if (fd >= 0) close(fd);
 			return result;
@@ -313,15 +311,15 @@ export class InodeResolver {
 	/** Returns an O_PATH descriptor, -ESTALE if the name refers to a different file, or another negative errno. */
 	#openPath(directory: number, name: Buffer, nodeid: number): number {
 		const fd = openat(directory, name, PATH_ONLY);
-		if (fd < 0) return fd;
+		if (isErrno(fd)) return fd;
 		const result = statDescriptor(fd, this.#statx);
 		if (result === 0 && this.#isSameFile(nodeid, this.#statx)) return fd;
 		close(fd);
-		return result < 0 ? result : -ESTALE;
+		return isErrno(result) ? result : ESTALE;
 	}
 
 	/** Forces the private mount to look up the name again. The dentries of a local filesystem are always current. */
-	#revalidate(directory: number, parent: number, name: Buffer): number {
+	#revalidate(directory: number, parent: number, name: Buffer): 0 | Errno {
 		if (!this.#freshness.isShared) return 0;
 		const {locks} = this.#freshness;
 		const result = this.confirmEnoent(revalidateDentry(directory, name), directory, name);
@@ -331,7 +329,7 @@ export class InodeResolver {
 	}
 
 	/** Revalidates only if the private mount may have cached the name before the last lock. */
-	#revalidateIfStale(directory: number, parent: number, name: Buffer): number {
+	#revalidateIfStale(directory: number, parent: number, name: Buffer): 0 | Errno {
 		if (!this.#freshness.mustRevalidateNames) return 0;
 		const isKnown =
 			this.#revalidatedNames?.has({parent, reuse: this.#inodes.getInodeGeneration(parent), name}) === true;
@@ -346,30 +344,30 @@ export class InodeResolver {
 	#atDentry<T extends object | number>(
 		nodeid: number,
 		generation: number,
-		use: (directory: number, dentry: Dentry) => T | number,
-	): T | number {
+		use: (directory: number, dentry: Dentry) => T | Errno,
+	): T | Errno {
 		let dentry = this.#inodes.getDentry(nodeid);
 		for (let tries = 1; dentry !== undefined; tries++) {
 			const current = dentry;
 			const found = this.inDirectory(current.parent, generation, fd => use(fd, current));
-			if (typeof found !== 'number' || (found !== -ESTALE && found !== -ENOENT)) return found;
+			if (found !== ESTALE && found !== ENOENT) return found;
 			const next = this.#inodes.getDentry(nodeid);
 			const moved = next !== undefined && (next.parent !== current.parent || !next.name.equals(current.name));
-			if (!moved || tries === TRIES) return -ESTALE;
+			if (!moved || tries === TRIES) return ESTALE;
 			dentry = next;
 		}
-		return -ESTALE;
+		return ESTALE;
 	}
 
 	/** After ESTALE, falls back to the descriptor of a handle that still has the file open. */
-	#withOpenFile<T>(nodeid: number, generation: number, error: number, use: (fd: number) => T): T | number {
-		if (error !== -ESTALE) return error;
+	#withOpenFile<T>(nodeid: number, generation: number, error: Errno, use: (fd: number) => T): T | Errno {
+		if (error !== ESTALE) return error;
 		const kind = this.#inodes.getType(nodeid) === S_IFDIR ? 'directory' : 'file';
 		const handle = this.#handles.pinOpenHandle(nodeid, kind);
-		if (handle === undefined) return -ESTALE;
+		if (handle === undefined) return ESTALE;
 		try {
-			if (handle.generation !== generation) return -ESTALE;
-			return handle.fd < 0 ? handle.fd : use(handle.fd);
+			if (handle.generation !== generation) return ESTALE;
+			return isErrno(handle.fd) ? handle.fd : use(handle.fd);
 		} finally {
 			const fd = this.#handles.unpin(handle.fh);
 			if (fd >= 0) close(fd);
@@ -390,15 +388,14 @@ export class InodeResolver {
 	}
 
 	/** Walks up to the nearest cached directory, then back down, verifying each directory on the way. */
-	#pinDirectory(nodeid: number, generation: number): PinnedDirectory | number {
+	#pinDirectory(nodeid: number, generation: number): PinnedDirectory | Errno {
 		const missing: {readonly nodeid: number; readonly name: Buffer}[] = [];
 		let at = nodeid;
 		let pinned = this.#directories.pin(this.#key(at, generation));
 		while (pinned === undefined) {
 			const dentry = this.#inodes.getDentry(at);
 			// The cache holds the root's descriptor as long as its generation lives.
-			if (dentry === undefined || missing.length === DEPTH_MAX)
-				return at === ROOT_NODEID ? -ENOTCONN : -ESTALE;
+			if (dentry === undefined || missing.length === DEPTH_MAX) return at === ROOT_NODEID ? ENOTCONN : ESTALE;
 			missing.push({nodeid: at, name: dentry.name});
 			at = dentry.parent;
 			pinned = this.#directories.pin(this.#key(at, generation));
@@ -407,22 +404,22 @@ export class InodeResolver {
 			const parent: PinnedDirectory = pinned;
 			const next = this.#openDirectory(parent.fd, step.nodeid, step.name, generation);
 			this.#unpin(parent);
-			if (typeof next === 'number') return next;
+			if (isErrno(next)) return next;
 			pinned = next;
 		}
 		return pinned;
 	}
 
-	#openDirectory(parent: number, nodeid: number, name: Buffer, generation: number): PinnedDirectory | number {
+	#openDirectory(parent: number, nodeid: number, name: Buffer, generation: number): PinnedDirectory | Errno {
 		const key = this.#key(nodeid, generation);
 		const fd = openat(parent, name, PATH_ONLY | O.DIRECTORY);
 		// Another file has taken the name. ESTALE makes the kernel repeat the path walk.
-		if (fd === -ENOENT || fd === -ENOTDIR || fd === -ELOOP) return -ESTALE;
-		if (fd < 0) return fd;
+		if (fd === ENOENT || fd === ENOTDIR || fd === ELOOP) return ESTALE;
+		if (isErrno(fd)) return fd;
 		const result = statDescriptor(fd, this.#statx);
 		if (result < 0 || !this.#isSameFile(nodeid, this.#statx)) {
 			close(fd);
-			return result < 0 ? result : -ESTALE;
+			return isErrno(result) ? result : ESTALE;
 		}
 		return this.#directories.add(key, fd);
 	}

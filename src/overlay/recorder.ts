@@ -2,7 +2,7 @@
 import {readFileSync} from 'node:fs';
 import {type Caller} from '../fuse/filesystem.ts';
 import {encodeRecord, type FileState, type JournalRecord, type Operation} from '../journal/format.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno} from '../posix/errno.ts';
 import {type InodeTable, resolvePath, type InodeLocation} from './tables/inode-table.ts';
 import {type JournalRing} from './tables/journal-ring.ts';
 import {type WriteCounts} from './tables/write-counts.ts';
@@ -64,7 +64,7 @@ export class JournalRecorder {
 		},
 		writes: {readonly count: number; readonly bytes: number} = {count: 0, bytes: 0},
 	): void {
-		if (result === -ERRNO.EROFS) return;
+		if (result === Errno.EROFS) return;
 		const record: JournalRecord = {
 			counter: this.#ring.nextCounter(),
 			timeMs: Date.now(),

@@ -2,7 +2,7 @@
  * Reopens handles after a generation switch. A handle with a descriptor from an older generation is reopened on its
  * next use.
  */
-import {ERRNO} from '../posix/errno.ts';
+import {Errno, isErrno} from '../posix/errno.ts';
 import {close, flush, O} from '../posix/files.ts';
 import {type BrickConnections} from './locks/brick-connections.ts';
 import {type CurrentRoot} from './tables/current-root.ts';
@@ -14,10 +14,10 @@ import {type LockGracePeriod} from './locks/grace-period.ts';
 import {type InodeResolver} from './inode-resolver.ts';
 import {isEmptyLockSet, type LockSet, moveLocks} from './locks/take-locks.ts';
 
-const {EBADF, EBADFD, ENFILE, ENOENT, ENOTCONN, ESTALE} = ERRNO;
+const {EBADF, EBADFD, ENFILE, ENOENT, ENOTCONN, ESTALE} = Errno;
 
 /** Errors after which a locked handle needs no retry: closed, lock lost and reported, table full, file removed. */
-export const FINAL_ERRORS = new Set<number>([-EBADF, -EBADFD, -ENFILE, -ESTALE]);
+export const FINAL_ERRORS = new Set<number>([EBADF, EBADFD, ENFILE, ESTALE]);
 
 const MAX_SEARCHES = 3;
 
@@ -28,7 +28,7 @@ const FORWARDED_FLAGS = O.ACCMODE | O.APPEND | O.SYNC | O.DSYNC;
  * Maps EBADFD from GlusterFS to ENOTCONN. GlusterFS returns EBADFD between reconnecting to a brick and reopening the
  * file there. That is temporary and must not be mistaken for a lost lock.
  */
-export const mapReconnectError = <T>(result: T): T | number => (result === -EBADFD ? -ENOTCONN : result);
+export const mapReconnectError = <T>(result: T): T | Errno => (result === EBADFD ? ENOTCONN : result);
 
 /** Dependencies of `HandleReopener`. */
 export interface HandleReopenerParts {
@@ -84,13 +84,13 @@ export class HandleReopener {
 	 * @returns The result of `use`; -EBADF if the handle is closed; -ESTALE if the new mount lacks the inode; -EBADFD if
 	 *   the handle has lost a lock.
 	 */
-	withHandle<T>(fh: number, generation: number, use: (handle: Handle) => T): T | number {
+	withHandle<T>(fh: number, generation: number, use: (handle: Handle) => T): T | Errno {
 		return this.withHandleUnchecked(fh, generation, handle => {
 			const checked = this.#check(handle, generation);
-			const result = checked < 0 ? checked : mapReconnectError(use(handle));
+			const result = isErrno(checked) ? checked : mapReconnectError(use(handle));
 			// A server that has just returned may lack the open file (ADR-0076).
-			return result === -ENOENT && handle.kind === 'file' && this.#resolver.enoentMayBeSpurious
-				? -ENOTCONN
+			return result === ENOENT && handle.kind === 'file' && this.#resolver.enoentMayBeSpurious
+				? ENOTCONN
 				: result;
 		});
 	}
@@ -106,25 +106,25 @@ export class HandleReopener {
 		const epoch = this.#connections.pollCached(generation);
 		if (epoch <= since) return Math.min(epoch, 0);
 		const quorum = this.#connections.getLockQuorum(generation, since);
-		if (quorum === undefined) return -ENOTCONN;
+		if (quorum === undefined) return ENOTCONN;
 		if (quorum.hasLockQuorum) return 0;
 		this.markLost(handle);
 		return this.#reportLoss(handle.fh);
 	}
 
-	#reportLoss(fh: number): number {
+	#reportLoss(fh: number): Errno {
 		this.#onLoss(fh);
-		return -EBADFD;
+		return EBADFD;
 	}
 
 	/** Like `withHandle`, but does not check for lost locks. */
-	withHandleUnchecked<T>(fh: number, generation: number, use: (handle: Handle) => T): T | number {
+	withHandleUnchecked<T>(fh: number, generation: number, use: (handle: Handle) => T): T | Errno {
 		const handle = this.#handles.pin(fh);
-		if (handle === undefined) return -EBADF;
+		if (handle === undefined) return EBADF;
 		try {
 			if (handle.generation === generation || handle.kind === 'text') return use(handle);
 			const fd = this.#rebind(handle, generation);
-			return fd < 0 ? mapReconnectError(fd) : use({...handle, fd, generation});
+			return isErrno(fd) ? mapReconnectError(fd) : use({...handle, fd, generation});
 		} finally {
 			this.#unpin(handle.fh);
 		}
@@ -142,11 +142,8 @@ export class HandleReopener {
 		return results.every(result => result === 0 || FINAL_ERRORS.has(result));
 	}
 
-	/**
-	 * Flushes the backing file as close(2) would, but keeps the handle open.
-	 * @returns 0 or a negative errno.
-	 */
-	flush(fh: number, generation: number): number {
+	/** Flushes the backing file as close(2) would, but keeps the handle open. */
+	flush(fh: number, generation: number): 0 | Errno {
 		return this.withHandle(fh, generation, ({fd}) => flush(fd));
 	}
 
@@ -167,7 +164,7 @@ export class HandleReopener {
 	#rebind(handle: Handle, generation: number): number {
 		if (handle.kind === 'directory') return this.#openIn(handle, generation, () => 0);
 		const moved = handle.kind === 'file' ? this.#moveOwnedLocks(handle, generation) : 0;
-		if (moved < 0) return moved;
+		if (isErrno(moved)) return moved;
 		// No other thread may lock the old descriptor while its locks are being moved.
 		return this.#held.exclusively(handle.fh, () =>
 			this.#openIn(handle, generation, fd => this.#moveLocks(handle, fd, generation)),
@@ -188,7 +185,7 @@ export class HandleReopener {
 				),
 			);
 		// EBADF: closed meanwhile.
-		return results.find(result => result < 0 && result !== -EBADF) ?? 0;
+		return results.find(result => result < 0 && result !== EBADF) ?? 0;
 	}
 
 	/**
@@ -201,7 +198,7 @@ export class HandleReopener {
 		const searches = this.#failedSearches.searches.get(fh) ?? 0;
 		if (searches === MAX_SEARCHES) return this.#resolver.open(nodeid, generation, flags);
 		const fd = this.#resolver.openOrSearch(nodeid, generation, flags);
-		if (fd === -ESTALE) this.#failedSearches.searches.set(fh, searches + 1);
+		if (fd === ESTALE) this.#failedSearches.searches.set(fh, searches + 1);
 		return fd;
 	}
 
@@ -214,12 +211,12 @@ export class HandleReopener {
 		if (existing !== undefined) return existing;
 		const flags = handle.kind === 'directory' ? O.RDONLY | O.DIRECTORY : this.backingFlags(handle.flags);
 		const fd = this.#openFile(handle, generation, flags);
-		if (fd < 0) return fd;
+		if (isErrno(fd)) return fd;
 		const prepared = prepare(fd);
 		if (prepared >= 0 && this.#handles.rebind(handle, fd, generation)) return fd;
 		close(fd);
-		if (prepared < 0) return prepared;
-		return this.getDescriptor(handle.fh, generation) ?? -ENFILE;
+		if (isErrno(prepared)) return prepared;
+		return this.getDescriptor(handle.fh, generation) ?? ENFILE;
 	}
 
 	/**
@@ -227,7 +224,7 @@ export class HandleReopener {
 	 */
 	getDescriptor(fh: number, generation: number): number | undefined {
 		const current = this.#handles.pin(fh);
-		if (current === undefined) return -EBADF;
+		if (current === undefined) return EBADF;
 		this.#unpin(fh);
 		return current.generation === generation ? current.fd : undefined;
 	}
@@ -241,7 +238,7 @@ export class HandleReopener {
 		const locks = this.getLocks(handle);
 		if (isEmptyLockSet(locks)) return 0;
 		const epoch = this.#connections.poll(generation);
-		if (epoch < 0) return epoch;
+		if (isErrno(epoch)) return epoch;
 		const moved = moveLocks(
 			handle.fd,
 			fd,

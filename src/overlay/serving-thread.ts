@@ -4,7 +4,7 @@ import {ControlBlock} from '../fuse/control.ts';
 import {serve, type WorkerContext} from '../fuse/serve.ts';
 import {setThreadGroups} from '../posix/credentials.ts';
 import {encodeInvalInode} from '../fuse/wire/notify.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno} from '../posix/errno.ts';
 import {write} from '../posix/files.ts';
 import {type ValidationMessage} from './validation/validator-client.ts';
 import {createFilesystem} from './filesystem.ts';
@@ -23,7 +23,7 @@ const invalidateAttributes = (nodeid: number): number => write(fuse.fd, encodeIn
 const freshness = new Freshness(user.state.freshness, {
 	isShared: () => tables.root.isFuse,
 	nodes: () => tables.inodes.nodeids(),
-	drop: nodeid => invalidateAttributes(nodeid) !== -ERRNO.ENOENT || !tables.inodes.isReferenced(nodeid),
+	drop: nodeid => invalidateAttributes(nodeid) !== Errno.ENOENT || !tables.inodes.isReferenced(nodeid),
 });
 const post = (message: WorkerMessage): void => parentPort?.postMessage(message);
 let disconnectReportedMs = -Infinity;

@@ -1,6 +1,7 @@
 /** Drops a file's set-id bits when a user without CAP_FSETID changes its content. */
 import {type Caller} from '../fuse/filesystem.ts';
 import {fchmodat} from '../posix/attributes.ts';
+import {type Errno, isErrno} from '../posix/errno.ts';
 import {AT, AT_FDCWD, EMPTY_PATH} from '../posix/libc.ts';
 import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
 import {procFdPath} from './proc-fd.ts';
@@ -27,11 +28,10 @@ const modeAfterChange = (mode: number, inGroup: boolean): number => {
 /**
  * Clears the set-ID bits that a write by this caller must clear. The kernel delegates this to the filesystem
  * (FUSE_HANDLE_KILLPRIV_V2), and hekafsd writes as root, which preserves them.
- * @returns 0 or a negative errno.
  */
-export const dropSetIds = (fd: number, caller: Caller): number => {
+export const dropSetIds = (fd: number, caller: Caller): 0 | Errno => {
 	const result = statx(fd, EMPTY_PATH, AT.EMPTY_PATH, scratch, MASK);
-	if (result < 0) return result;
+	if (isErrno(result)) return result;
 	const mode = scratch.readUInt16LE(STATX.mode) & 0o7777;
 	if ((mode & (S_ISUID | S_ISGID)) === 0) return 0;
 	const newMode = modeAfterChange(mode, scratch.readUInt32LE(STATX.gid) === caller.gid);

@@ -1,7 +1,7 @@
 /** Records content that a validator rejected in the journal, so that it appears in `hfs_config log`. */
 import {encodeRecord} from '../journal/format.ts';
 import {type JournalRing} from '../overlay/tables/journal-ring.ts';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno} from '../posix/errno.ts';
 
 /**
  * The part of a rejection that goes into the journal. The validator's message is left out: it can quote the file, and the journal is
@@ -27,6 +27,6 @@ export const recordRejectedWrite = (
 	ring: Pick<JournalRing, 'nextCounter' | 'push'>,
 	write: RejectedWrite,
 ): void => {
-	const outcome = {operation: 'write', errno: ERRNO.EINVAL, to: null, writes: 1, after: null} as const;
+	const outcome = {operation: 'write', errno: -Errno.EINVAL, to: null, writes: 1, after: null} as const;
 	ring.push(encodeRecord({...write, ...outcome, counter: ring.nextCounter(), timeMs: Date.now()}));
 };

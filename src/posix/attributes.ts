@@ -2,7 +2,8 @@
  * Bindings for modes, owners, timestamps, inode flags and statfs. All return a non-negative result or a negative
  * errno.
  */
-import {bind, checked, type CString} from './libc.ts';
+import {type Errno, isErrno} from './errno.ts';
+import {bind, checkedStatus, type CString} from './libc.ts';
 
 const sysFchmod = bind<(fd: number, mode: number) => number>('int fchmod(int fd, unsigned int mode)');
 const sysFchmodat = bind<(dirfd: number, path: CString, mode: number, flags: number) => number>(
@@ -38,21 +39,22 @@ const putTime = (time: TimeChange, at: number): void => {
 };
 
 /** Changes the mode of an open file. See fchmod(2). */
-export const fchmod = (fd: number, mode: number): number => checked(sysFchmod(fd, mode));
+export const fchmod = (fd: number, mode: number): 0 | Errno => checkedStatus(sysFchmod(fd, mode));
 
 /** Changes the mode of a path, following symbolic links. See fchmodat(2). */
-export const fchmodat = (dirfd: number, path: CString, mode: number): number =>
-	checked(sysFchmodat(dirfd, path, mode, 0));
+export const fchmodat = (dirfd: number, path: CString, mode: number): 0 | Errno =>
+	checkedStatus(sysFchmodat(dirfd, path, mode, 0));
 
 /** Changes the owner and group of an open file. KEEP_ID leaves either unchanged. See fchown(2). */
-export const fchown = (fd: number, uid: number, gid: number): number => checked(sysFchown(fd, uid, gid));
+export const fchown = (fd: number, uid: number, gid: number): 0 | Errno =>
+	checkedStatus(sysFchown(fd, uid, gid));
 
 /**
  * Changes the owner and group of a path. See fchownat(2).
  * @param flags AT.SYMLINK_NOFOLLOW, or AT.EMPTY_PATH, with which `dirfd` may be an O.PATH descriptor.
  */
-export const fchownat = (dirfd: number, path: CString, uid: number, gid: number, flags: number): number =>
-	checked(sysFchownat(dirfd, path, uid, gid, flags));
+export const fchownat = (dirfd: number, path: CString, uid: number, gid: number, flags: number): 0 | Errno =>
+	checkedStatus(sysFchownat(dirfd, path, uid, gid, flags));
 
 /**
  * Sets the timestamps of a path. See utimensat(2).
@@ -64,17 +66,17 @@ export const utimensat = (
 	atime: TimeChange,
 	mtime: TimeChange,
 	flags: number,
-): number => {
+): 0 | Errno => {
 	putTime(atime, 0);
 	putTime(mtime, 16);
-	return checked(sysUtimensat(dirfd, path, timesBuffer, flags));
+	return checkedStatus(sysUtimensat(dirfd, path, timesBuffer, flags));
 };
 
 /** Sets the timestamps of an open file, which must not be an O.PATH descriptor. See futimens(3). */
-export const futimens = (fd: number, atime: TimeChange, mtime: TimeChange): number => {
+export const futimens = (fd: number, atime: TimeChange, mtime: TimeChange): 0 | Errno => {
 	putTime(atime, 0);
 	putTime(mtime, 16);
-	return checked(sysFutimens(fd, timesBuffer));
+	return checkedStatus(sysFutimens(fd, timesBuffer));
 };
 
 export const STATFS_SIZE = 120;
@@ -101,7 +103,7 @@ export const FUSE_SUPER_MAGIC = 0x65735546n;
  * @param fd May be an O.PATH descriptor.
  * @param into At least STATFS_SIZE bytes.
  */
-export const fstatfs = (fd: number, into: Buffer): number => checked(sysFstatfs(fd, into));
+export const fstatfs = (fd: number, into: Buffer): 0 | Errno => checkedStatus(sysFstatfs(fd, into));
 
 const sysIoctl = bind<(fd: number, request: number, argument: Buffer) => number>(
 	'int ioctl(int fd, unsigned long request, void *argument)',
@@ -124,13 +126,13 @@ const flagsBuffer = Buffer.alloc(8);
 /** Returns the inode flags of an open file or directory; -ENOTTY or -EOPNOTSUPP if the filesystem has none. */
 export const getInodeFlags = (fd: number): number => {
 	flagsBuffer.fill(0);
-	const result = checked(sysIoctl(fd, FS_IOC_GETFLAGS, flagsBuffer));
-	return result < 0 ? result : flagsBuffer.readInt32LE(0);
+	const result = checkedStatus(sysIoctl(fd, FS_IOC_GETFLAGS, flagsBuffer));
+	return isErrno(result) ? result : flagsBuffer.readInt32LE(0);
 };
 
-/** Replaces the inode flags of an open file or directory. Returns 0 or a negative errno. */
-export const setInodeFlags = (fd: number, flags: number): number => {
+/** Replaces the inode flags of an open file or directory. */
+export const setInodeFlags = (fd: number, flags: number): 0 | Errno => {
 	flagsBuffer.fill(0);
 	flagsBuffer.writeInt32LE(flags, 0);
-	return checked(sysIoctl(fd, FS_IOC_SETFLAGS, flagsBuffer));
+	return checkedStatus(sysIoctl(fd, FS_IOC_SETFLAGS, flagsBuffer));
 };

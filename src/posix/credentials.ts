@@ -2,8 +2,8 @@
  * Changes the filesystem credentials of the calling thread only, using calls that glibc does not broadcast to all
  * threads.
  */
-import {ENOSYS} from './errno.ts';
-import {bind, checked, syscallNumber, type Int64} from './libc.ts';
+import {Errno} from './errno.ts';
+import {bind, checked, checkedStatus, syscallNumber, type Int64} from './libc.ts';
 
 const sysSetfsuid = bind<(uid: number) => number>('int setfsuid(unsigned int uid)');
 const sysSetfsgid = bind<(gid: number) => number>('int setfsgid(unsigned int gid)');
@@ -27,18 +27,17 @@ const groupsBuffer = Buffer.alloc(4 * 64);
 /**
  * Sets this thread's supplementary groups with the raw system call, because glibc's setgroups changes all threads.
  * @param groups Only the first 64 are used.
- * @returns 0 or a negative errno.
  */
-export const setThreadGroups = (groups: readonly number[]): number => {
+export const setThreadGroups = (groups: readonly number[]): 0 | Errno => {
 	const number = syscallNumber('setgroups');
-	if (number === undefined) return -ENOSYS;
+	if (number === undefined) return Errno.ENOSYS;
 	const count = Math.min(groups.length, 64);
 	for (let i = 0; i < count; i++) groupsBuffer.writeUInt32LE(groups[i]!, i * 4);
-	return checked(sysSyscall(number, count, groupsBuffer));
+	return checkedStatus(sysSyscall(number, count, groupsBuffer));
 };
 
 /** Returns the calling thread's ID, as listed in /proc/PID/task. */
 export const gettid = (): number => {
 	const number = syscallNumber('gettid');
-	return number === undefined ? -ENOSYS : checked(sysSyscall0(number));
+	return number === undefined ? Errno.ENOSYS : checked(sysSyscall0(number));
 };

@@ -1,6 +1,6 @@
 /** Error numbers of Linux (asm-generic/errno.h: the same on x86_64 and aarch64) and their names. */
 
-export const ERRNO = {
+const NUMBERS = {
 	EPERM: 1,
 	ENOENT: 2,
 	ESRCH: 3,
@@ -133,10 +133,29 @@ export const ERRNO = {
 	ERFKILL: 132,
 } as const;
 
-/** Shorthands for the bindings in this folder. */
-export const {EIO, ENOSYS} = ERRNO;
+declare const errnoBrand: unique symbol;
 
-const NAMES = new Map<number, string>(Object.entries(ERRNO).map(([name, number]) => [number, name]));
+/**
+ * A negative errno, as system calls and the FUSE protocol report a failure. A call returns `T | Errno`, or `0 | Errno`
+ * if it has no result. A descriptor or a count stays a `number`, which `isErrno` narrows.
+ */
+export type Errno = number & {readonly [errnoBrand]: true};
+
+/** The negative errnos by name: `Errno.ENOENT` is -2. */
+export const Errno = Object.fromEntries(
+	Object.entries(NUMBERS).map(([name, number]) => [name, -number]),
+	// Object.fromEntries loses the keys, and the brand exists only for the compiler.
+) as Readonly<Record<keyof typeof NUMBERS, Errno>>;
+
+/** Whether the result of a call is a failure. */
+export const isErrno = (result: unknown): result is Errno => typeof result === 'number' && result < 0;
+
+const NAMES = new Map<number, string>(Object.entries(NUMBERS).map(([name, number]) => [number, name]));
+
+/** Returns the errno of an error from node:fs; -EIO if it has none. */
+export const errnoOf = (error: unknown): Errno =>
+	// libuv's error numbers are the negative errnos.
+	(error as {readonly errno?: Errno}).errno ?? Errno.EIO;
 
 /** Returns the name of an errno of either sign: `errnoName(-2)` is `ENOENT`. Unknown numbers give `errno 4711`. */
 export const errnoName = (errno: number): string => NAMES.get(Math.abs(errno)) ?? `errno ${Math.abs(errno)}`;

@@ -1,5 +1,6 @@
 /** Bindings for execve(2), which preserves the process ID, the working directory and selected descriptors. */
-import {bind, checked, cstring, type CString} from './libc.ts';
+import type {Errno} from './errno.ts';
+import {bind, checked, checkedStatus, cstring, type CString} from './libc.ts';
 
 const sysFcntl = bind<(fd: number, command: number, argument: number) => number>(
 	'int fcntl(int fd, int command, long argument)',
@@ -12,12 +13,9 @@ const sysExecve = bind<
 const F_SETFD = 2;
 const FD_CLOEXEC = 1;
 
-/**
- * Clears or sets FD_CLOEXEC. A descriptor without it is also inherited by every child process.
- * @returns 0 or a negative errno.
- */
-export const setInheritable = (fd: number, isInheritable: boolean): number =>
-	checked(sysFcntl(fd, F_SETFD, isInheritable ? 0 : FD_CLOEXEC));
+/** Clears or sets FD_CLOEXEC. A descriptor without it is also inherited by every child process. */
+export const setInheritable = (fd: number, isInheritable: boolean): 0 | Errno =>
+	checkedStatus(sysFcntl(fd, F_SETFD, isInheritable ? 0 : FD_CLOEXEC));
 
 /**
  * Replaces this process's program. All other threads are terminated, whatever they are doing.

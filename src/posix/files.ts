@@ -1,7 +1,16 @@
 /** Bindings for calls on open files. All return a non-negative result or a negative errno. */
 import {constants} from 'node:fs';
-import {ENOSYS} from './errno.ts';
-import {bind, checked, checked64, type CString, cstring, type Int64, syscallNumber} from './libc.ts';
+import {Errno, isErrno} from './errno.ts';
+import {
+	bind,
+	checked,
+	checkedStatus,
+	checked64,
+	type CString,
+	cstring,
+	type Int64,
+	syscallNumber,
+} from './libc.ts';
 
 /**
  * Flags of open(2). Those that differ between x86_64 and aarch64 come from Node.js, which is compiled for the machine.
@@ -83,14 +92,14 @@ const openHowBuffer = Buffer.alloc(24);
  */
 export const openWithin = (dirfd: number, path: CString, flags: number): number => {
 	const number = syscallNumber('openat2');
-	if (number === undefined) return -ENOSYS;
+	if (number === undefined) return Errno.ENOSYS;
 	openHowBuffer.writeBigUInt64LE(BigInt(flags), 0);
 	openHowBuffer.writeBigUInt64LE(BigInt(RESOLVE_WITHIN), 16);
 	return checked(sysOpenat2(number, dirfd, path, openHowBuffer, openHowBuffer.length));
 };
 
 /** Closes a descriptor. Never retry: Linux frees it even when the result is EINTR or EIO. */
-export const close = (fd: number): number => checked(sysClose(fd));
+export const close = (fd: number): 0 | Errno => checkedStatus(sysClose(fd));
 
 /** Reads at the file position. Returns the number of bytes read, 0 at the end of the file. */
 export const read = (fd: number, into: Buffer, size: number = into.length): number =>
@@ -109,18 +118,18 @@ export const pwrite = (fd: number, data: Buffer, offset: Int64, size: number = d
 	checked(sysPwrite(fd, data, size, offset));
 
 /** Flushes a file's data and metadata to storage. See fsync(2). */
-export const fsync = (fd: number): number => checked(sysFsync(fd));
+export const fsync = (fd: number): 0 | Errno => checkedStatus(sysFsync(fd));
 /** Flushes a file's data to storage. See fdatasync(2). */
-export const fdatasync = (fd: number): number => checked(sysFdatasync(fd));
+export const fdatasync = (fd: number): 0 | Errno => checkedStatus(sysFdatasync(fd));
 /** Sets the size of an open file. See ftruncate(2). */
-export const ftruncate = (fd: number, size: Int64): number => checked(sysFtruncate(fd, size));
+export const ftruncate = (fd: number, size: Int64): 0 | Errno => checkedStatus(sysFtruncate(fd, size));
 
 /**
  * Allocates or deallocates a range of a file. See fallocate(2).
  * @param mode FALLOC_FL_* bits from linux/falloc.h; 0 allocates.
  */
-export const fallocate = (fd: number, mode: number, offset: Int64, length: Int64): number =>
-	checked(sysFallocate(fd, mode, offset, length));
+export const fallocate = (fd: number, mode: number, offset: Int64, length: Int64): 0 | Errno =>
+	checkedStatus(sysFallocate(fd, mode, offset, length));
 
 /**
  * Moves the file position.
@@ -151,13 +160,10 @@ const sysDup = bind<(fd: number) => number>('int dup(int fd)');
 /** Returns a second descriptor for the same open file. See dup(2). */
 export const dup = (fd: number): number => checked(sysDup(fd));
 
-/**
- * Triggers the filesystem's flush by closing a duplicate of the descriptor. FUSE sends FLUSH on each close(2).
- * @returns 0 or a negative errno.
- */
-export const flush = (fd: number): number => {
+/** Triggers the filesystem's flush by closing a duplicate of the descriptor. FUSE sends FLUSH on each close(2). */
+export const flush = (fd: number): 0 | Errno => {
 	const second = dup(fd);
-	return second < 0 ? second : close(second);
+	return isErrno(second) ? second : close(second);
 };
 
 const sysMemfdCreate = bind<(name: CString, flags: number) => number>(

@@ -3,7 +3,7 @@
  * pooled.
  */
 import koffi from 'koffi';
-import {EIO} from './errno.ts';
+import {Errno} from './errno.ts';
 
 /**
  * The process's own symbols. Node.js is linked with libc, so the library's file name and flavour need not be known.
@@ -57,8 +57,13 @@ export const checked = (result: Int64): number => {
 	if (result !== -1) return Number(result);
 	// errno is per thread, and nothing runs between the two calls. Never return 0 here, which would mean success.
 	const errno = koffi.errno();
-	return errno > 0 ? -errno : -EIO;
+	return errno > 0 ? -errno : Errno.EIO;
 };
+
+/** Like `checked`, for calls that return 0 on success. */
+export const checkedStatus = (result: Int64): 0 | Errno =>
+	// The man page of each such call promises 0 or -1.
+	checked(result) as 0 | Errno;
 
 /** The arguments of pooled calls in progress, retained against garbage collection. */
 const pendingArguments = new Set<unknown>();
@@ -68,18 +73,18 @@ const pendingArguments = new Set<unknown>();
  * @returns A function that resolves with the result or a negative errno. Its buffers must not be used until then.
  */
 // oxlint-disable-next-line typescript/no-unnecessary-type-parameters -- the caller states the C function's arguments, as for `bind`
-export const bindPooled = <A extends readonly unknown[]>(
+export const bindPooled = <A extends readonly unknown[], R extends number = number>(
 	prototype: string,
-): ((...args: A) => Promise<number>) => {
+): ((...args: A) => Promise<R>) => {
 	const func = library.func(prototype);
 	return async (...args) => {
 		// koffi passes the addresses of buffers and does not keep them from being collected.
 		pendingArguments.add(args);
 		try {
-			return await new Promise((resolve, reject) => {
-				// errno belongs to this call only inside the callback.
+			return await new Promise<R>((resolve, reject) => {
+				// errno belongs to this call only inside the callback. The caller states the result type with the prototype.
 				func.async(...args, (error: Error | null, result: Int64) =>
-					error ? reject(error) : resolve(checked(result)),
+					error ? reject(error) : resolve(checked(result) as R),
 				);
 			});
 		} finally {

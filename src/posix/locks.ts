@@ -1,5 +1,6 @@
 /** Bindings for flock(2) and the open file description (OFD) locks of fcntl(2). Failures are negative errnos. */
-import {bind, checked} from './libc.ts';
+import {type Errno, isErrno} from './errno.ts';
+import {bind, checkedStatus} from './libc.ts';
 
 const sysFlock = bind<(fd: number, operation: number) => number>('int flock(int fd, int operation)');
 const sysFcntlLock = bind<(fd: number, command: number, lock: Buffer) => number>(
@@ -46,23 +47,23 @@ export const wholeFileLock = (): Buffer => {
  * Acquires or releases a lock on a whole file. See flock(2).
  * @param operation LOCK.SH, LOCK.EX or LOCK.UN. With LOCK.NB a conflict returns -EAGAIN instead of blocking.
  */
-export const flock = (fd: number, operation: number): number => checked(sysFlock(fd, operation));
+export const flock = (fd: number, operation: number): 0 | Errno => checkedStatus(sysFlock(fd, operation));
 
 /**
  * Acquires or releases an OFD lock on the bytes from `start` to `end`, inclusive.
  * @param wait Blocks this thread until the lock is granted.
  * @returns 0, -EAGAIN on a conflict, or another negative errno.
  */
-export const ofdSetLock = (fd: number, type: number, start: bigint, end: bigint, wait = false): number => {
+export const ofdSetLock = (fd: number, type: number, start: bigint, end: bigint, wait = false): 0 | Errno => {
 	putLock(type, start, end);
-	return checked(sysFcntlLock(fd, wait ? F_OFD_SETLKW : F_OFD_SETLK, lockBuffer));
+	return checkedStatus(sysFcntlLock(fd, wait ? F_OFD_SETLKW : F_OFD_SETLK, lockBuffer));
 };
 
-/** Returns the conflicting lock, a lock of type F.UNLCK if there is none, or a negative errno. */
-export const ofdGetLock = (fd: number, type: number, start: bigint, end: bigint): ByteLock | number => {
+/** Returns the conflicting lock, a lock of type F.UNLCK if there is none. */
+export const ofdGetLock = (fd: number, type: number, start: bigint, end: bigint): ByteLock | Errno => {
 	putLock(type, start, end);
-	const result = checked(sysFcntlLock(fd, F_OFD_GETLK, lockBuffer));
-	if (result < 0) return result;
+	const result = checkedStatus(sysFcntlLock(fd, F_OFD_GETLK, lockBuffer));
+	if (isErrno(result)) return result;
 	const foundStart = lockBuffer.readBigInt64LE(8);
 	const length = lockBuffer.readBigInt64LE(16);
 	return {

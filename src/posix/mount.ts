@@ -2,9 +2,9 @@
  * Mounts and unmounts filesystems, opens the root of a mount safely, and controls FUSE connections through fusectl.
  */
 import fs from 'node:fs';
-import {ERRNO} from './errno.ts';
+import {Errno, isErrno} from './errno.ts';
 import {close, O, openat} from './files.ts';
-import {AT, AT_FDCWD, bind, checked, cstring, type CString, EMPTY_PATH} from './libc.ts';
+import {AT, AT_FDCWD, bind, checkedStatus, cstring, type CString, EMPTY_PATH} from './libc.ts';
 import {STATX, statx, STATX_SIZE} from './statx.ts';
 
 const sysMount = bind<
@@ -38,17 +38,17 @@ export const UMOUNT_NOFOLLOW = 8;
  * Mounts a filesystem. See mount(2).
  * @param flags `MS` bits.
  * @param data Filesystem-specific options.
- * @returns 0 or a negative errno.
  */
-export const mount = (source: string, target: string, type: string, flags: number, data: string): number =>
-	checked(sysMount(cstring(source), cstring(target), cstring(type), flags, cstring(data)));
+export const mount = (source: string, target: string, type: string, flags: number, data: string): 0 | Errno =>
+	checkedStatus(sysMount(cstring(source), cstring(target), cstring(type), flags, cstring(data)));
 
 /**
  * Unmounts a filesystem. See umount2(2).
  * @param flags `MNT` bits and UMOUNT_NOFOLLOW.
  * @returns 0, -EBUSY if it is in use, -EINVAL if nothing is mounted there, or another negative errno.
  */
-export const umount2 = (target: string, flags = 0): number => checked(sysUmount2(cstring(target), flags));
+export const umount2 = (target: string, flags = 0): 0 | Errno =>
+	checkedStatus(sysUmount2(cstring(target), flags));
 
 export interface MountedRoot {
 	readonly path: string;
@@ -62,14 +62,14 @@ export interface MountedRoot {
  * Checks that a descriptor belongs to a FUSE connection, without sending a request to the filesystem.
  * @returns 0 if it does or `connection` is undefined; -ENOTCONN if it does not; or another negative errno.
  */
-export const checkConnection = (fd: number, connection: number | undefined): number => {
+export const checkConnection = (fd: number, connection: number | undefined): 0 | Errno => {
 	if (connection === undefined) return 0;
 	const attributes = Buffer.alloc(STATX_SIZE);
 	const result = statx(fd, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_DONT_SYNC, attributes);
 	// The kernel gives a FUSE filesystem an anonymous device (major 0), whose minor is the connection's number (fs/fuse/control.c).
 	const matches =
 		attributes.readUInt32LE(STATX.devMajor) === 0 && attributes.readUInt32LE(STATX.devMinor) === connection;
-	return result < 0 || matches ? result : -ERRNO.ENOTCONN;
+	return result < 0 || matches ? result : Errno.ENOTCONN;
 };
 
 /**
@@ -81,7 +81,7 @@ export const openMountedRoot = ({path, connection}: MountedRoot): number => {
 	const fd = openat(AT_FDCWD, cstring(path), O.PATH | O.DIRECTORY | O.CLOEXEC);
 	const result = fd < 0 ? 0 : checkConnection(fd, connection);
 	if (result < 0) close(fd);
-	return result < 0 ? result : fd;
+	return isErrno(result) ? result : fd;
 };
 
 /** Where fusectl is mounted: Documentation/filesystems/fuse.rst, "Control filesystem". */

@@ -2,8 +2,17 @@
  * Bindings that create, remove, rename, link and list directory entries. All return a non-negative result or a
  * negative errno.
  */
-import {ENOSYS, ERRNO} from './errno.ts';
-import {AT_FDCWD, bind, checked, cstring, type CString, type Int64, syscallNumber} from './libc.ts';
+import {Errno} from './errno.ts';
+import {
+	AT_FDCWD,
+	bind,
+	checked,
+	checkedStatus,
+	cstring,
+	type CString,
+	type Int64,
+	syscallNumber,
+} from './libc.ts';
 
 const sysReadlinkat = bind<(dirfd: number, path: CString, into: Buffer, size: number) => Int64>(
 	'int64_t readlinkat(int dirfd, const void *path, void *into, size_t size)',
@@ -38,27 +47,27 @@ export const readlinkat = (dirfd: number, path: CString, into: Buffer): number =
 	checked(sysReadlinkat(dirfd, path, into, into.length));
 
 /** Creates a directory. See mkdirat(2). */
-export const mkdirat = (dirfd: number, path: CString, mode: number): number =>
-	checked(sysMkdirat(dirfd, path, mode));
+export const mkdirat = (dirfd: number, path: CString, mode: number): 0 | Errno =>
+	checkedStatus(sysMkdirat(dirfd, path, mode));
 
 /**
  * Creates a file, FIFO, socket or device node. See mknodat(2).
  * @param mode The type and permission bits.
  * @param device In the kernel's 32-bit encoding, which FUSE uses and which equals the low half of glibc's.
  */
-export const mknodat = (dirfd: number, path: CString, mode: number, device: number): number =>
-	checked(sysMknodat(dirfd, path, mode, device));
+export const mknodat = (dirfd: number, path: CString, mode: number, device: number): 0 | Errno =>
+	checkedStatus(sysMknodat(dirfd, path, mode, device));
 
 /** Creates a symbolic link. See symlinkat(2). */
-export const symlinkat = (target: CString, dirfd: number, path: CString): number =>
-	checked(sysSymlinkat(target, dirfd, path));
+export const symlinkat = (target: CString, dirfd: number, path: CString): 0 | Errno =>
+	checkedStatus(sysSymlinkat(target, dirfd, path));
 
 /**
  * Creates a hard link. See linkat(2).
  * @param flags AT.SYMLINK_FOLLOW, AT.EMPTY_PATH, or 0 to link a symbolic link itself.
  */
-export const linkat = (fromDir: number, from: CString, toDir: number, to: CString, flags = 0): number =>
-	checked(sysLinkat(fromDir, from, toDir, to, flags));
+export const linkat = (fromDir: number, from: CString, toDir: number, to: CString, flags = 0): 0 | Errno =>
+	checkedStatus(sysLinkat(fromDir, from, toDir, to, flags));
 
 /** A path that exists on every Linux system, and is on a different filesystem than any link target. */
 export const FOREIGN_PATH = cstring('/proc/self');
@@ -66,9 +75,9 @@ export const FOREIGN_PATH = cstring('/proc/self');
 /**
  * Converts the result of linkat(2) from FOREIGN_PATH into that of its lookup: 0, -ENOENT or another negative errno.
  */
-export const toLookupResult = (linkResult: number): number => {
-	if (linkResult === -ERRNO.EEXIST) return 0;
-	return linkResult === -ERRNO.EXDEV || linkResult === -ERRNO.EROFS ? -ERRNO.ENOENT : linkResult;
+export const toLookupResult = (linkResult: 0 | Errno): 0 | Errno => {
+	if (linkResult === Errno.EEXIST) return 0;
+	return linkResult === Errno.EXDEV || linkResult === Errno.EROFS ? Errno.ENOENT : linkResult;
 };
 
 /**
@@ -78,16 +87,16 @@ export const toLookupResult = (linkResult: number): number => {
  * @param path A name in the directory, on any filesystem except procfs.
  * @returns 0, -ENOENT if the name does not exist, or another negative errno.
  */
-export const revalidateDentry = (dirfd: number, path: CString): number =>
+export const revalidateDentry = (dirfd: number, path: CString): 0 | Errno =>
 	toLookupResult(linkat(AT_FDCWD, FOREIGN_PATH, dirfd, path));
 
 /** Removes a name, or a directory if `flags` is AT.REMOVEDIR. See unlinkat(2). */
-export const unlinkat = (dirfd: number, path: CString, flags = 0): number =>
-	checked(sysUnlinkat(dirfd, path, flags));
+export const unlinkat = (dirfd: number, path: CString, flags = 0): 0 | Errno =>
+	checkedStatus(sysUnlinkat(dirfd, path, flags));
 
 /** Renames an entry; `flags` are `RENAME` bits. See renameat2(2). */
-export const renameat2 = (fromDir: number, from: CString, toDir: number, to: CString, flags = 0): number =>
-	checked(sysRenameat2(fromDir, from, toDir, to, flags));
+export const renameat2 = (fromDir: number, from: CString, toDir: number, to: CString, flags = 0): 0 | Errno =>
+	checkedStatus(sysRenameat2(fromDir, from, toDir, to, flags));
 
 const sysGetdents64 = bind<(number: Int64, fd: Int64, into: Buffer, size: Int64) => Int64>(
 	'int64_t syscall(int64_t number, int64_t fd, void *into, int64_t size)',
@@ -111,7 +120,7 @@ export const DT = {UNKNOWN: 0, FIFO: 1, CHR: 2, DIR: 4, BLK: 6, REG: 8, LNK: 10,
 /** Reads raw directory records. Returns the number of bytes stored in `into`, 0 at the end, or a negative errno. */
 export const getdents64 = (fd: number, into: Buffer): number => {
 	const number = syscallNumber('getdents64');
-	return number === undefined ? -ENOSYS : checked(sysGetdents64(number, fd, into, into.length));
+	return number === undefined ? Errno.ENOSYS : checked(sysGetdents64(number, fd, into, into.length));
 };
 
 /** The most bytes after the name's last byte in a record: its NUL and the padding to 8. */

@@ -2,7 +2,7 @@
  * Asynchronous bindings for system calls that may hang and that node:fs lacks. Each resolves with the same result as
  * its synchronous counterpart. They run in libuv's pool, so a hung call costs a thread but no V8 heap (ADR-0086).
  */
-import {ENOSYS, ERRNO} from './errno.ts';
+import {Errno, isErrno} from './errno.ts';
 import {AT_FDCWD, bindPooled, cstring, type CString, syscallNumber} from './libc.ts';
 import {F_OFD_SETLK, wholeFileLock} from './locks.ts';
 import {FOREIGN_PATH, toLookupResult} from './names.ts';
@@ -12,7 +12,7 @@ import {XATTR_SIZE_MAX} from './xattr.ts';
 export const openat = bindPooled<[dirfd: number, path: CString, flags: number, mode: number]>(
 	'int openat(int dirfd, const void *path, int flags, unsigned int mode)',
 );
-export const close = bindPooled<[fd: number]>('int close(int fd)');
+export const close = bindPooled<[fd: number], 0 | Errno>('int close(int fd)');
 export const write = bindPooled<[fd: number, data: Uint8Array, size: number]>(
 	'int64_t write(int fd, const void *data, size_t size)',
 );
@@ -22,8 +22,8 @@ export const pread = bindPooled<[fd: number, into: Buffer, size: number, offset:
 export const readlinkat = bindPooled<[dirfd: number, path: CString, into: Buffer, size: number]>(
 	'int64_t readlinkat(int dirfd, const void *path, void *into, size_t size)',
 );
-export const syncfs = bindPooled<[fd: number]>('int syncfs(int fd)');
-export const umount2 = bindPooled<[target: CString, flags: number]>(
+export const syncfs = bindPooled<[fd: number], 0 | Errno>('int syncfs(int fd)');
+export const umount2 = bindPooled<[target: CString, flags: number], 0 | Errno>(
 	'int umount2(const void *target, int flags)',
 );
 export const getxattr = bindPooled<[path: CString, name: CString, into: Buffer, size: number]>(
@@ -36,31 +36,34 @@ export const lgetxattr = bindPooled<[path: CString, name: CString, into: Buffer,
 	'int64_t lgetxattr(const void *path, const void *name, void *into, size_t size)',
 );
 export const lsetxattr = bindPooled<
-	[path: CString, name: CString, value: Uint8Array, size: number, flags: number]
+	[path: CString, name: CString, value: Uint8Array, size: number, flags: number],
+	0 | Errno
 >('int lsetxattr(const void *path, const void *name, const void *value, size_t size, int flags)');
 export const llistxattr = bindPooled<[path: CString, into: Buffer, size: number]>(
 	'int64_t llistxattr(const void *path, void *into, size_t size)',
 );
 
-const sysStatx = bindPooled<[number, CString, number, number, Buffer]>(
+const sysStatx = bindPooled<[number, CString, number, number, Buffer], 0 | Errno>(
 	'int statx(int dirfd, const void *path, int flags, unsigned int mask, void *into)',
 );
-const sysLinkat = bindPooled<[number, CString, number, CString, number]>(
+const sysLinkat = bindPooled<[number, CString, number, CString, number], 0 | Errno>(
 	'int linkat(int fromDir, const void *from, int toDir, const void *to, int flags)',
 );
 const sysGetdents64 = bindPooled<[number, number, Buffer, number]>(
 	'int64_t syscall(int64_t number, int64_t fd, void *into, int64_t size)',
 );
-const sysFcntl = bindPooled<[number, number, Buffer]>('int fcntl(int fd, int command, void *lock)');
+const sysFcntl = bindPooled<[number, number, Buffer], 0 | Errno>(
+	'int fcntl(int fd, int command, void *lock)',
+);
 
 /** Reads a file's basic attributes into `into`, of at least STATX_SIZE bytes. See statx(2). */
-export const statx = async (dirfd: number, path: CString, flags: number, into: Buffer): Promise<number> =>
+export const statx = async (dirfd: number, path: CString, flags: number, into: Buffer): Promise<0 | Errno> =>
 	sysStatx(dirfd, path, flags, STATX_BASIC_STATS, into);
 
 /** Reads raw directory records. Resolves with the number of bytes, 0 at the end, or a negative errno. */
 export const getdents64 = async (fd: number, into: Buffer): Promise<number> => {
 	const number = syscallNumber('getdents64');
-	return number === undefined ? -ENOSYS : sysGetdents64(number, fd, into, into.length);
+	return number === undefined ? Errno.ENOSYS : sysGetdents64(number, fd, into, into.length);
 };
 
 /** Most values and lists of extended attributes are shorter. */
@@ -68,22 +71,22 @@ const XATTR_USUAL_BYTES = 512;
 
 /**
  * Runs a getxattr or listxattr call, and retries with the largest buffer if the first one is too small.
- * @returns The bytes, or a negative errno.
+ * @returns The bytes.
  */
-export const readXattrBytes = async (call: (into: Buffer) => Promise<number>): Promise<Buffer | number> => {
+export const readXattrBytes = async (call: (into: Buffer) => Promise<number>): Promise<Buffer | Errno> => {
 	let into = Buffer.allocUnsafe(XATTR_USUAL_BYTES);
 	let size = await call(into);
-	if (size === -ERRNO.ERANGE) size = await call((into = Buffer.allocUnsafe(XATTR_SIZE_MAX)));
-	return size < 0 ? size : into.subarray(0, size);
+	if (size === Errno.ERANGE) size = await call((into = Buffer.allocUnsafe(XATTR_SIZE_MAX)));
+	return isErrno(size) ? size : into.subarray(0, size);
 };
 
 /** The asynchronous counterpart of `revalidateDentry` in names.ts. */
-export const revalidateDentry = async (dirfd: number, path: Uint8Array | string): Promise<number> =>
+export const revalidateDentry = async (dirfd: number, path: Uint8Array | string): Promise<0 | Errno> =>
 	toLookupResult(await sysLinkat(AT_FDCWD, FOREIGN_PATH, dirfd, cstring(path), 0));
 
 /**
  * Takes an exclusive OFD lock on the whole file without waiting. Resolves with 0, -EAGAIN on a conflict, or another
  * negative errno.
  */
-export const lockWholeFile = async (fd: number): Promise<number> =>
+export const lockWholeFile = async (fd: number): Promise<0 | Errno> =>
 	sysFcntl(fd, F_OFD_SETLK, wholeFileLock());

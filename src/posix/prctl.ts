@@ -1,6 +1,7 @@
 /** Process attributes that the kernel resets when the user ID changes. */
 import {constants} from 'node:os';
-import {bind, checked, type Int64} from './libc.ts';
+import type {Errno} from './errno.ts';
+import {bind, checkedStatus, type Int64} from './libc.ts';
 
 const PR_SET_PDEATHSIG = 1;
 const PR_SET_DUMPABLE = 4;
@@ -9,14 +10,13 @@ const sysPrctl = bind<(option: number, value: Int64) => number>('int prctl(int o
 
 /**
  * Has the kernel send SIGKILL to this process when its parent exits.
- * @returns 0 or a negative errno.
  * @see prctl(2)
  */
-export const dieWithParent = (): number => checked(sysPrctl(PR_SET_PDEATHSIG, constants.signals.SIGKILL));
+export const dieWithParent = (): 0 | Errno =>
+	checkedStatus(sysPrctl(PR_SET_PDEATHSIG, constants.signals.SIGKILL));
 
 /**
  * Lets other processes with the same user and group IDs, such as this one's children, use `/proc/PID/fd`.
- * @returns 0 or a negative errno.
  * @see prctl(2)
  */
-export const setDumpable = (): number => checked(sysPrctl(PR_SET_DUMPABLE, 1));
+export const setDumpable = (): 0 | Errno => checkedStatus(sysPrctl(PR_SET_DUMPABLE, 1));

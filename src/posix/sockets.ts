@@ -1,5 +1,5 @@
 /** Unix datagram sockets, which Node.js lacks. */
-import {ERRNO} from './errno.ts';
+import {Errno, isErrno} from './errno.ts';
 import {close} from './files.ts';
 import {bind, checked, cstring, type CString} from './libc.ts';
 
@@ -43,9 +43,9 @@ const encodeAddress = (socket: string): Buffer | undefined => {
  */
 export const sendDatagram = (socket: string, text: string): number => {
 	const address = encodeAddress(socket);
-	if (address === undefined) return -ERRNO.EINVAL;
+	if (address === undefined) return Errno.EINVAL;
 	const fd = checked(sysSocket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0));
-	if (fd < 0) return fd;
+	if (isErrno(fd)) return fd;
 	const data = cstring(text);
 	const sent = checked(
 		sysSendto(fd, data, data.length, MSG_DONTWAIT | MSG_NOSIGNAL, address, address.length),

@@ -4,7 +4,7 @@
  * another process can recover them (ADR-0081).
  */
 import {closeSync, openSync, readSync} from 'node:fs';
-import {ERRNO} from './errno.ts';
+import {Errno} from './errno.ts';
 import {close} from './files.ts';
 import {addressOf, bind, checked, cstring, type CString, nativeMemory, syscallNumber} from './libc.ts';
 import {readStartTicks} from './process-status.ts';
@@ -63,7 +63,7 @@ const allocateHolderMemory = (): HolderMemory => {
  */
 export const startStateHolder = (): number => {
 	const wait = sysDlsym(0, cstring('pthread_mutex_lock'));
-	if (Number(wait) === 0) return -ERRNO.ENOSYS;
+	if (Number(wait) === 0) return Errno.ENOSYS;
 	holderMemory ??= allocateHolderMemory();
 	// The holder inherits the signal mask. Block everything, because a handler would run in this process's memory.
 	const previousMask = Buffer.alloc(SIGNALS_BYTES);
@@ -89,7 +89,7 @@ export const killStateHolder = (pid: number, isInherited = false): boolean => {
 	}
 	const result = checked(sysWaitpid(pid, null, isInherited ? WNOHANG : 0));
 	// ECHILD: the holder has another parent, which may reap it late or never.
-	return result === -ERRNO.ECHILD ? readStartTicks(pid) === undefined : result !== 0;
+	return result === Errno.ECHILD ? readStartTicks(pid) === undefined : result !== 0;
 };
 
 /** A range of a process's address space. */

@@ -2,7 +2,8 @@
  * Binds statx(2), which fills a caller's buffer. `struct statx` has the same layout on every architecture
  * (linux/stat.h).
  */
-import {bind, checked, type CString} from './libc.ts';
+import type {Errno} from './errno.ts';
+import {bind, checkedStatus, type CString} from './libc.ts';
 
 export const STATX_SIZE = 256;
 
@@ -45,7 +46,6 @@ const sysStatx = bind<(fd: number, path: CString, flags: number, mask: number, i
  * Reads a file's attributes.
  * @param flags `AT` bits. AT.EMPTY_PATH with `EMPTY_PATH` refers to `dirfd` itself.
  * @param into At least STATX_SIZE bytes.
- * @returns 0 or a negative errno.
  */
 export const statx = (
 	dirfd: number,
@@ -53,7 +53,7 @@ export const statx = (
 	flags: number,
 	into: Buffer,
 	mask: number = STATX_BASIC_STATS,
-): number => checked(sysStatx(dirfd, path, flags, mask, into));
+): 0 | Errno => checkedStatus(sysStatx(dirfd, path, flags, mask, into));
 
 /** Selected fields of `struct statx`, named as in `FileState` of src/journal/format.ts. */
 export interface StatxSummary {

@@ -3,6 +3,7 @@
  * @see proc_net(5)
  */
 import {readdirSync, readlinkSync} from 'node:fs';
+import {type Errno, isErrno} from './errno.ts';
 import {close} from './files.ts';
 import {bind, checked, syscallNumber} from './libc.ts';
 import {readFileOrEmpty} from './process-status.ts';
@@ -98,14 +99,14 @@ const sysSyscall = bind<(number: number, first: number, second: number, third: n
  * Shuts down a connection of another process, which sees it as a disconnect by the peer. Needs Linux 5.6 and CAP_SYS_PTRACE.
  * @returns 0, also if the process no longer has the socket; or a negative errno from pidfd_open(2) or pidfd_getfd(2).
  */
-export const shutDownSocket = (pid: number, inode: number): number => {
+export const shutDownSocket = (pid: number, inode: number): 0 | Errno => {
 	const remoteFd = listSocketDescriptors(pid)?.get(inode);
 	if (remoteFd === undefined) return 0;
 	const pidfd = checked(sysSyscall(syscallNumber('pidfdOpen') ?? -1, pid, 0, 0));
-	if (pidfd < 0) return pidfd;
+	if (isErrno(pidfd)) return pidfd;
 	const fd = checked(sysSyscall(syscallNumber('pidfdGetfd') ?? -1, pidfd, remoteFd, 0));
 	close(pidfd);
-	if (fd < 0) return listSocketDescriptors(pid)?.has(inode) === true ? fd : 0;
+	if (isErrno(fd)) return listSocketDescriptors(pid)?.has(inode) === true ? fd : 0;
 	// The process may have reused the descriptor's number meanwhile.
 	if (readlinkSync(`/proc/self/fd/${fd}`) === `socket:[${inode}]`) sysShutdown(fd, SHUT_RDWR);
 	close(fd);

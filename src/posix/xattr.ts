@@ -2,7 +2,8 @@
  * Bindings for extended attributes, by path, by symbolic link (`l` prefix) and by descriptor (`f` prefix). Failures
  * are negative errnos. See xattr(7).
  */
-import {bind, checked, type CString, cstring, type Int64} from './libc.ts';
+import type {Errno} from './errno.ts';
+import {bind, checked, checkedStatus, type CString, cstring, type Int64} from './libc.ts';
 
 const sysSet = bind<(path: CString, name: CString, value: Buffer, size: number, flags: number) => number>(
 	'int setxattr(const void *path, const void *name, const void *value, size_t size, int flags)',
@@ -39,39 +40,40 @@ const sysFRemove = bind<(fd: number, name: CString) => number>('int fremovexattr
 // By path, following symbolic links.
 
 /** Sets an attribute. `flags` is XATTR_CREATE, XATTR_REPLACE or 0, as in setxattr(2). */
-export const setxattr = (path: CString, name: CString, value: Buffer, flags = 0): number =>
-	checked(sysSet(path, name, value, value.length, flags));
+export const setxattr = (path: CString, name: CString, value: Buffer, flags = 0): 0 | Errno =>
+	checkedStatus(sysSet(path, name, value, value.length, flags));
 /** Reads an attribute and returns its size; -ERANGE if it does not fit. An empty `into` queries only the size. */
 export const getxattr = (path: CString, name: CString, into: Buffer): number =>
 	checked(sysGet(path, name, into, into.length));
 /** Reads the NUL-terminated attribute names and returns their total size. An empty `into` queries only the size. */
 export const listxattr = (path: CString, into: Buffer): number => checked(sysList(path, into, into.length));
 /** Removes an attribute. */
-export const removexattr = (path: CString, name: CString): number => checked(sysRemove(path, name));
+export const removexattr = (path: CString, name: CString): 0 | Errno => checkedStatus(sysRemove(path, name));
 
 // By path, without following a final symbolic link.
 
 /** Like `setxattr`, on a symbolic link itself. */
-export const lsetxattr = (path: CString, name: CString, value: Buffer, flags = 0): number =>
-	checked(sysLSet(path, name, value, value.length, flags));
+export const lsetxattr = (path: CString, name: CString, value: Buffer, flags = 0): 0 | Errno =>
+	checkedStatus(sysLSet(path, name, value, value.length, flags));
 /** Like `getxattr`, on a symbolic link itself. */
 export const lgetxattr = (path: CString, name: CString, into: Buffer): number =>
 	checked(sysLGet(path, name, into, into.length));
 /** Like `removexattr`, on a symbolic link itself. */
-export const lremovexattr = (path: CString, name: CString): number => checked(sysLRemove(path, name));
+export const lremovexattr = (path: CString, name: CString): 0 | Errno =>
+	checkedStatus(sysLRemove(path, name));
 
 // By descriptor. O.PATH descriptors fail with EBADF.
 
 /** Like `setxattr`, on an open file. */
-export const fsetxattr = (fd: number, name: CString, value: Buffer, flags = 0): number =>
-	checked(sysFSet(fd, name, value, value.length, flags));
+export const fsetxattr = (fd: number, name: CString, value: Buffer, flags = 0): 0 | Errno =>
+	checkedStatus(sysFSet(fd, name, value, value.length, flags));
 /** Like `getxattr`, on an open file. */
 export const fgetxattr = (fd: number, name: CString, into: Buffer): number =>
 	checked(sysFGet(fd, name, into, into.length));
 /** Like `listxattr`, on an open file. */
 export const flistxattr = (fd: number, into: Buffer): number => checked(sysFList(fd, into, into.length));
 /** Like `removexattr`, on an open file. */
-export const fremovexattr = (fd: number, name: CString): number => checked(sysFRemove(fd, name));
+export const fremovexattr = (fd: number, name: CString): 0 | Errno => checkedStatus(sysFRemove(fd, name));
 
 // The extended attributes that users see.
 

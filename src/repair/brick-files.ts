@@ -18,7 +18,7 @@ import {
 	withBeneath,
 	withDescriptor,
 } from '../backing/files.ts';
-import {ERRNO, systemError} from '../posix/errno.ts';
+import {Errno, systemError} from '../posix/errno.ts';
 import {O} from '../posix/files.ts';
 import {cstring} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
@@ -68,7 +68,7 @@ const hasIno = async (entry: Buffer, ino: string): Promise<boolean> => {
 const readXattr = async (entry: Buffer, name: Buffer): Promise<Buffer | null> => {
 	const value = Buffer.alloc(XATTR_SIZE_MAX);
 	const size = await pooled.lgetxattr(cstring(entry), cstring(name), value, value.length);
-	if (size === -ERRNO.ENODATA || size === -ERRNO.ENOENT) return null;
+	if (size === Errno.ENODATA || size === Errno.ENOENT) return null;
 	return value.subarray(0, orThrow(size, `getxattr ${name.toString()}`));
 };
 

@@ -2,7 +2,7 @@
  * Reclaims a generation's locks on bricks that dropped them after a restart or disconnect. A lock stays exclusive
  * while enough other bricks have it. Otherwise it is lost, and its holder gets errors (ADR-0070).
  */
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno} from '../../posix/errno.ts';
 import {STATX_SIZE} from '../../posix/statx.ts';
 import {type HandleReopener, FINAL_ERRORS} from '../reopen-handles.ts';
 import {type BrickConnections, type LockQuorum} from '../locks/brick-connections.ts';
@@ -92,7 +92,7 @@ export class LockReclaimer {
 				return isKnown || this.#reacquire(handle, epoch) ? 1 : 0;
 			}),
 		);
-		if (result === -ERRNO.EBADFD) this.#reacquireLost(fh, epoch);
+		if (result === Errno.EBADFD) this.#reacquireLost(fh, epoch);
 		// A lost or released lock needs no further attempts.
 		return result === 1 || FINAL_ERRORS.has(result);
 	}
@@ -108,7 +108,7 @@ export class LockReclaimer {
 		const taken = reopener.withHandleUnchecked(fh, generation, handle =>
 			held.exclusively(fh, () => (held.isOpen(fh) ? acquireLocks(handle.fd, reopener.getLocks(handle)) : 0)),
 		);
-		if (taken >= 0 || taken === -ERRNO.EAGAIN) this.#reacquiredIn.set(fh, epoch);
+		if (taken >= 0 || taken === Errno.EAGAIN) this.#reacquiredIn.set(fh, epoch);
 	}
 
 	/**
@@ -142,7 +142,7 @@ export class LockReclaimer {
 		// Makes AFR open the file on bricks that lacked it at open (`afr_fix_open`).
 		statDescriptor(handle.fd, this.#statx, true);
 		const taken = acquireLocks(handle.fd, locked);
-		const wasRolledBack = taken < 0 && taken !== -ERRNO.EAGAIN;
+		const wasRolledBack = taken < 0 && taken !== Errno.EAGAIN;
 		// Check the quorum only now: a dead server counts as holding the lock until a request to it has failed.
 		const quorum = connections.getLockQuorum(generation, held.lockEpoch(handle.fh));
 		if (quorum === undefined && !wasRolledBack) return false;

@@ -5,7 +5,7 @@
 import {once} from 'node:events';
 import {parentPort, workerData} from 'node:worker_threads';
 import {fstatfs, FUSE_SUPER_MAGIC, STATFS, STATFS_SIZE} from '../../posix/attributes.ts';
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno, isErrno} from '../../posix/errno.ts';
 import {close} from '../../posix/files.ts';
 import {type MountedRoot, openMountedRoot} from '../../posix/mount.ts';
 import {STATX_SIZE} from '../../posix/statx.ts';
@@ -116,7 +116,7 @@ const maintainLocks = (): void => {
  */
 const openDeferredHandles = (): void => {
 	for (const fh of lateOpens.due())
-		if (reopener.withHandle(fh, generation, () => 0) === -ERRNO.ESTALE) lateOpens.gone(fh);
+		if (reopener.withHandle(fh, generation, () => 0) === Errno.ESTALE) lateOpens.gone(fh);
 };
 
 const runMainLoop = (fd: number): void => {
@@ -163,8 +163,8 @@ const cleanUp = (): void => {
 
 const run = (mounted: MountedRoot): void => {
 	const fd = openMountedRoot(mounted);
-	const statfsResult = fd < 0 ? fd : fstatfs(fd, filesystem);
-	const result = statfsResult < 0 ? statfsResult : statDescriptor(fd, attributes);
+	const statfsResult = isErrno(fd) ? fd : fstatfs(fd, filesystem);
+	const result = isErrno(statfsResult) ? statfsResult : statDescriptor(fd, attributes);
 	if (result < 0) {
 		if (fd >= 0) close(fd);
 		post({kind: 'failed', errno: result});

@@ -2,7 +2,7 @@
  * Tracks a private mount's connections to its bricks, and the age of each. When a connection ends, the brick drops the
  * client's locks, and GlusterFS neither reports this nor reacquires them (ADR-0070).
  */
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno, isErrno} from '../../posix/errno.ts';
 import {close, O, openat, read} from '../../posix/files.ts';
 import {cstring, type CString} from '../../posix/libc.ts';
 import {ClientSockets} from '../../gluster/client-sockets.ts';
@@ -124,13 +124,13 @@ export class BrickConnections {
 	 */
 	poll(generation: number): number {
 		const client = this.#root.getClientPid(generation);
-		if (client === undefined) return -ERRNO.ENOTCONN;
+		if (client === undefined) return Errno.ENOTCONN;
 		// A local directory, or another FUSE filesystem.
 		if (client === 0) return 1;
 		return this.#lock.run(() => {
 			const nowMs = steadyMs();
 			const sockets = this.#sockets.listConnected(client);
-			return sockets === undefined ? -ERRNO.ENOTCONN : this.#record(generation, client, sockets, nowMs);
+			return sockets === undefined ? Errno.ENOTCONN : this.#record(generation, client, sockets, nowMs);
 		});
 	}
 
@@ -155,7 +155,7 @@ export class BrickConnections {
 			this.#read(root, AFR_STATE_PATH),
 		);
 		// Without quorum nothing is read or written. After a fence, the next generation does the check.
-		if (typeof state === 'number' || !state.includes('\nup = 1\n')) return undefined;
+		if (isErrno(state) || !state.includes('\nup = 1\n')) return undefined;
 		const bricks = countBricks(state);
 		const up = state.match(/^child_up\[\d+\] = 1$/gm)?.length ?? 0;
 		const since = this.#lock.run(() => this.#connections().map(([, seenIn]) => seenIn));
@@ -183,7 +183,7 @@ export class BrickConnections {
 		const state = this.#resolver.inDirectory(ROOT_NODEID, generation, root =>
 			this.#read(root, AFR_STATE_PATH),
 		);
-		if (table.generation !== previous || typeof state === 'number') return false;
+		if (table.generation !== previous || isErrno(state)) return false;
 		const open = new Set(this.#sockets.listConnected(table.client)?.map(socket => socket | 0));
 		const unbroken = table.sockets.filter(([socket, seenIn]) => seenIn <= epoch && open.has(socket));
 		return hasLockQuorum(unbroken.length, countBricks(state));
@@ -215,11 +215,11 @@ export class BrickConnections {
 		return shared[EPOCH]!;
 	}
 
-	#read(root: number, file: CString): string | number {
+	#read(root: number, file: CString): string | Errno {
 		const fd = openat(root, file, O.RDONLY | O.CLOEXEC);
-		if (fd < 0) return fd;
+		if (isErrno(fd)) return fd;
 		const length = read(fd, this.#text);
 		close(fd);
-		return length < 0 ? length : this.#text.toString('latin1', 0, length);
+		return isErrno(length) ? length : this.#text.toString('latin1', 0, length);
 	}
 }

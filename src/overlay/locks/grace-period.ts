@@ -3,7 +3,7 @@
  * ones until all nodes have reclaimed theirs. The coordinator signals this with a file, which it creates before the
  * first node switches (ADR-0070).
  */
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno} from '../../posix/errno.ts';
 import {cstring} from '../../posix/libc.ts';
 import {revalidateDentry, unlinkat} from '../../posix/names.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
@@ -40,9 +40,9 @@ export class LockGracePeriod {
 		if (!this.#root.isFuse) return 1;
 		// If this node was partitioned when this change began or during the previous one, another client may have had the
 		// lock on the old servers.
-		const found = this.#root.locksWereExclusive(before) ? this.#lookUpFile(generation) : -ERRNO.ENOENT;
+		const found = this.#root.locksWereExclusive(before) ? this.#lookUpFile(generation) : Errno.ENOENT;
 		if (found === 0) return 1;
-		return found === -ERRNO.ENOENT ? 0 : found;
+		return found === Errno.ENOENT ? 0 : found;
 	}
 
 	/**
@@ -50,17 +50,17 @@ export class LockGracePeriod {
 	 * @param sinceMs When the generation became current, from `steadyMs`.
 	 */
 	tryEnd(generation: number, sinceMs: number): boolean {
-		const found = this.#root.isFuse ? this.#lookUpFile(generation) : -ERRNO.ENOENT;
+		const found = this.#root.isFuse ? this.#lookUpFile(generation) : Errno.ENOENT;
 		// Nodes that switch later find the file gone and report their locks as lost.
 		if (found === 0 && msSince(sinceMs) > LIMIT_MS)
 			this.#resolver.inDirectory(ROOT_NODEID, generation, root => unlinkat(root, GRACE_FILE));
-		if (found !== -ERRNO.ENOENT) return false;
+		if (found !== Errno.ENOENT) return false;
 		this.#root.allowLocks(generation);
 		return true;
 	}
 
 	/** Returns 0 if the file exists, -ENOENT if it does not, or another negative errno. */
-	#lookUpFile(generation: number): number {
+	#lookUpFile(generation: number): 0 | Errno {
 		return this.#resolver.inDirectory(ROOT_NODEID, generation, root => revalidateDentry(root, GRACE_FILE));
 	}
 }

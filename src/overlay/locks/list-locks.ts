@@ -1,6 +1,7 @@
 /** Lists the file locks of this node's clients for `hfs_config locks`, from the handle table and the waiting requests. */
 import {type FilesystemOps} from '../../fuse/filesystem.ts';
 import {type LockWaiter} from '../../fuse/lock-waits.ts';
+import {isErrno} from '../../posix/errno.ts';
 import {F, LOCK as FLOCK_OPERATION} from '../../posix/locks.ts';
 import {
 	BLOCK,
@@ -53,12 +54,12 @@ export const recordOpeners = <T extends Pick<FilesystemOps, 'open' | 'create'>>(
 	const recording: Pick<FilesystemOps, 'open' | 'create'> = {
 		open(caller, ...rest) {
 			const result = ops.open(caller, ...rest);
-			if (typeof result !== 'number') held.setOpener(result.fh, caller.pid);
+			if (!isErrno(result)) held.setOpener(result.fh, caller.pid);
 			return result;
 		},
 		create(caller, ...rest) {
 			const result = ops.create(caller, ...rest);
-			if (typeof result !== 'number') held.setOpener(result.open.fh, caller.pid);
+			if (!isErrno(result)) held.setOpener(result.open.fh, caller.pid);
 			return result;
 		},
 	};

@@ -1,5 +1,5 @@
 /** Reacquires a handle's locks on the same descriptor or moves them to a new one. */
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno, isErrno} from '../../posix/errno.ts';
 import {F, flock, LOCK, OFFSET_MAX, ofdSetLock} from '../../posix/locks.ts';
 import {type LockRange} from './lock-ranges.ts';
 
@@ -17,10 +17,10 @@ export const isEmptyLockSet = (locks: LockSet): boolean => locks.flock === 0 && 
  * Acquires the locks without blocking. Idempotent.
  * @returns 0, -EAGAIN on a conflict, or another negative errno.
  */
-export const acquireLocks = (fd: number, locks: LockSet): number => {
+export const acquireLocks = (fd: number, locks: LockSet): 0 | Errno => {
 	let result = locks.flock === 0 ? 0 : flock(fd, locks.flock | LOCK.NB);
 	for (const {type, start, end} of locks.ranges) if (result >= 0) result = ofdSetLock(fd, type, start, end);
-	return result === -ERRNO.EACCES ? -ERRNO.EAGAIN : result;
+	return result === Errno.EACCES ? Errno.EAGAIN : result;
 };
 
 /** Releases the locks, ignoring errors. */
@@ -51,8 +51,8 @@ export const moveLocks = (
 	wasHeldThroughout: () => boolean,
 ): number => {
 	const acquired = acquireLocks(to, locks);
-	const protection = acquired < 0 ? acquired : checkProtected();
-	if (protection < 0 && protection !== -ERRNO.EAGAIN) return protection;
+	const protection = isErrno(acquired) ? acquired : checkProtected();
+	if (protection < 0 && protection !== Errno.EAGAIN) return protection;
 	if (protection === 1) {
 		releaseLocks(from, locks);
 		return 1;

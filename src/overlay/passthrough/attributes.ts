@@ -10,7 +10,7 @@ import {
 	type TimeChange,
 	utimensat,
 } from '../../posix/attributes.ts';
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno, isErrno} from '../../posix/errno.ts';
 import {close, ftruncate, O} from '../../posix/files.ts';
 import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../../posix/libc.ts';
 import {readlinkat} from '../../posix/names.ts';
@@ -42,17 +42,17 @@ const ON = Buffer.from('1');
  * @param fd A regular file or directory. Other file types do not support the attribute.
  * @returns 0 or an `isLost` error.
  */
-const syncToDisk = ({isShared}: Pick<Freshness, 'isShared'>, fd: number): number => {
+const syncToDisk = ({isShared}: Pick<Freshness, 'isShared'>, fd: number): 0 | Errno => {
 	if (!isShared) return 0;
 	const result = setxattr(procFdPath(fd), SYNC_TRIGGER_XATTR, ON);
 	// Ignore ESTALE: an unlinked file does not survive a power failure anyway.
-	return isLost(result) && result !== -ERRNO.ESTALE ? result : 0;
+	return isLost(result) && result !== Errno.ESTALE ? result : 0;
 };
 
-const setSize = (fd: number, size: bigint, writable: boolean): number => {
+const setSize = (fd: number, size: bigint, writable: boolean): 0 | Errno => {
 	if (writable) return ftruncate(fd, size);
 	const tempFd = reopen(fd, O.WRONLY);
-	if (tempFd < 0) return tempFd;
+	if (isErrno(tempFd)) return tempFd;
 	const result = ftruncate(tempFd, size);
 	close(tempFd);
 	return result;
@@ -68,15 +68,15 @@ const isBareChown = ({mode, size, atime, mtime}: SetAttr): boolean =>
  * Applies all changes except the size, stopping at the first error.
  * @param fd May be an O_PATH descriptor.
  */
-const setMetadata = (fd: number, change: SetAttr): number => {
+const setMetadata = (fd: number, change: SetAttr): 0 | Errno => {
 	// Owner before mode: chown clears the set-id bits, which a mode in the same request may set again.
 	if (change.uid !== undefined || change.gid !== undefined || isBareChown(change)) {
 		const result = fchownat(fd, EMPTY_PATH, change.uid ?? KEEP_ID, change.gid ?? KEEP_ID, AT.EMPTY_PATH);
-		if (result < 0) return result;
+		if (isErrno(result)) return result;
 	}
 	if (change.mode !== undefined) {
 		const result = fchmodat(AT_FDCWD, procFdPath(fd), change.mode & 0o7777);
-		if (result < 0) return result;
+		if (isErrno(result)) return result;
 	}
 	if (change.atime !== undefined || change.mtime !== undefined)
 		return utimensat(fd, EMPTY_PATH, toTimeChange(change.atime), toTimeChange(change.mtime), AT.EMPTY_PATH);
@@ -108,7 +108,7 @@ export const attributeOperations = (
 		return result === 0;
 	};
 
-	const resizeInode = (nodeid: number, change: SetAttr, size: bigint, generation: number): number => {
+	const resizeInode = (nodeid: number, change: SetAttr, size: bigint, generation: number): 0 | Errno => {
 		const {fh} = change;
 		if (fh === undefined) return resolver.withFile(nodeid, generation, fd => setSize(fd, size, false), true);
 		return reopener.withHandle(fh, generation, handle =>
@@ -116,10 +116,10 @@ export const attributeOperations = (
 		);
 	};
 
-	const setattr = (caller: Caller, nodeid: number, change: SetAttr, generation: number): number => {
+	const setattr = (caller: Caller, nodeid: number, change: SetAttr, generation: number): 0 | Errno => {
 		if (change.size !== undefined) {
 			const result = resizeInode(nodeid, change, change.size, generation);
-			if (result < 0) return result;
+			if (isErrno(result)) return result;
 		}
 		return resolver.withFile(
 			nodeid,
@@ -127,17 +127,17 @@ export const attributeOperations = (
 			fd => {
 				// When the owner changes, the backing drops the set-id bits itself.
 				const dropResult = change.killSuidgid && change.size !== undefined ? dropSetIds(fd, caller) : 0;
-				if (dropResult < 0) return dropResult;
+				if (isErrno(dropResult)) return dropResult;
 				// Linux can't change the mode of a symbolic link; fchmodat through /proc would fail as well.
-				if (change.mode !== undefined && inodes.getType(nodeid) === S_IFLNK) return -ERRNO.EOPNOTSUPP;
+				if (change.mode !== undefined && inodes.getType(nodeid) === S_IFLNK) return Errno.EOPNOTSUPP;
 				const set = setMetadata(fd, change);
-				if (set < 0) return set;
+				if (isErrno(set)) return set;
 				// The private mount has cached the attributes from the reply to the change. Read them before `syncToDisk`
 				// invalidates them.
 				const statResult = statDescriptor(fd, ctx.statx);
 				if (statResult === 0 && nodeid === ROOT_NODEID) ctx.root.store(generation, ctx.statx);
 				const synced = syncToDisk(ctx.freshness, fd);
-				return synced < 0 ? synced : statResult;
+				return isErrno(synced) ? synced : statResult;
 			},
 			change.fh === undefined,
 		);
@@ -148,7 +148,7 @@ export const attributeOperations = (
 		const result = guard.read(generation =>
 			resolver.inDirectory(ROOT_NODEID, generation, fd => fstatfs(fd, into)),
 		);
-		if (result < 0) return result;
+		if (isErrno(result)) return result;
 		const reply: StatfsReply = {
 			blocks: into.readBigUInt64LE(STATFS.blocks),
 			bfree: into.readBigUInt64LE(STATFS.bfree),
@@ -178,19 +178,19 @@ export const attributeOperations = (
 					: reopener.withHandle(fh, generation, ({fd}) => resolver.statFd(fd, ctx.statx)),
 			);
 			// ESTALE makes the kernel repeat the path walk.
-			if (result === MOVED) return -ERRNO.ESTALE;
+			if (result === MOVED) return Errno.ESTALE;
 			const isRemovedButOpen =
-				result === -ERRNO.ESTALE &&
+				result === Errno.ESTALE &&
 				(isOpenDirectory(nodeid) || (fh !== undefined && ctx.memoryOpens.lastSeen(nodeid, fh, ctx.statx)));
 			// Must not be cached: the kernel would attribute them to the file that now has the name.
 			if (isRemovedButOpen) return {statx: ctx.statx, attrTimeoutMs: 0};
-			return result < 0 ? result : ctx.attrReply(nodeid, fh === undefined && result === 0);
+			return isErrno(result) ? result : ctx.attrReply(nodeid, fh === undefined && result === 0);
 		},
 
 		setattr(caller, nodeid, change) {
 			if (change.size !== undefined) ctx.pageCache.forget(nodeid);
 			const result = guard.mutate(generation => setattr(caller, nodeid, change, generation), idempotent);
-			return result < 0 ? result : ctx.attrReply(nodeid, change.fh === undefined);
+			return isErrno(result) ? result : ctx.attrReply(nodeid, change.fh === undefined);
 		},
 
 		readlink: (_caller, nodeid, into) =>
@@ -202,7 +202,7 @@ export const attributeOperations = (
 
 type XattrOperations = Pick<FilesystemOps, 'setxattr' | 'getxattr' | 'listxattr' | 'removexattr'>;
 
-const {ENODATA, EOPNOTSUPP, ERANGE} = ERRNO;
+const {ENODATA, EOPNOTSUPP, ERANGE} = Errno;
 
 /**
  * These are never stored, as on a default GlusterFS mount, and yield ENODATA from memory. The kernel requests the
@@ -238,11 +238,12 @@ export const filterXattrNames = (list: Buffer): number => {
 /** Creates the handlers for extended attributes. */
 export const xattrOperations = ({guard, resolver, freshness}: ThreadContext): XattrOperations => {
 	const list = Buffer.alloc(XATTR_SIZE_MAX);
-	const syncAfter = (fd: number, result: number): number => (result < 0 ? result : syncToDisk(freshness, fd));
+	const syncAfter = (fd: number, result: number): 0 | Errno =>
+		isErrno(result) ? result : syncToDisk(freshness, fd);
 
 	return {
 		setxattr(_caller, nodeid, name, value, flags) {
-			if (!isSupported(name)) return -EOPNOTSUPP;
+			if (!isSupported(name)) return EOPNOTSUPP;
 			return guard.mutate(
 				generation =>
 					resolver.withFile(
@@ -257,7 +258,7 @@ export const xattrOperations = ({guard, resolver, freshness}: ThreadContext): Xa
 		},
 
 		getxattr(_caller, nodeid, name, into) {
-			if (!isSupported(name)) return isNeverStored(name) ? -ENODATA : -EOPNOTSUPP;
+			if (!isSupported(name)) return isNeverStored(name) ? ENODATA : EOPNOTSUPP;
 			return guard.read(generation =>
 				resolver.withFile(nodeid, generation, fd => getxattr(procFdPath(fd), name, into)),
 			);
@@ -270,13 +271,13 @@ export const xattrOperations = ({guard, resolver, freshness}: ThreadContext): Xa
 			if (result <= 0) return result;
 			const size = filterXattrNames(list.subarray(0, result));
 			if (into.length === 0) return size;
-			if (size > into.length) return -ERANGE;
+			if (size > into.length) return ERANGE;
 			list.copy(into, 0, 0, size);
 			return size;
 		},
 
 		removexattr(_caller, nodeid, name) {
-			if (!isSupported(name)) return -EOPNOTSUPP;
+			if (!isSupported(name)) return EOPNOTSUPP;
 			return guard.mutate(generation =>
 				resolver.withFile(nodeid, generation, fd => syncAfter(fd, removexattr(procFdPath(fd), name)), true),
 			);

@@ -1,6 +1,6 @@
 /** READ, WRITE, FALLOCATE, LSEEK, COPY_FILE_RANGE on open files of the backing. */
 import {type Caller, type FilesystemOps} from '../../fuse/filesystem.ts';
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno, isErrno} from '../../posix/errno.ts';
 import {futimens} from '../../posix/attributes.ts';
 import {close, copyFileRange, fallocate, lseek, O, pread, pwrite, write} from '../../posix/files.ts';
 import {STATX} from '../../posix/statx.ts';
@@ -41,7 +41,7 @@ export const dataOperations = ({
 			reopener.withHandle(fh, generation, ({fd, flags: opened}) => {
 				isFromCrash = false;
 				const dropped = killSuidgid ? dropSetIds(fd, caller) : 0;
-				if (dropped < 0) return dropped;
+				if (isErrno(dropped)) return dropped;
 				const append = flags & O.APPEND;
 				const beganMs = Date.now();
 				const written =
@@ -50,7 +50,7 @@ export const dataOperations = ({
 						: writeWithFlags(fd, reopener.backingFlags(append), data, offset);
 				// The backing is a FUSE filesystem that honours O_DIRECT and needs aligned buffers. Append without O_DIRECT.
 				const result =
-					written === -ERRNO.EINVAL && append !== 0 ? writeWithFlags(fd, append, data, offset) : written;
+					written === Errno.EINVAL && append !== 0 ? writeWithFlags(fd, append, data, offset) : written;
 				if (result >= 0 && pageCache.isAhead(nodeid)) bumpMtime(fd, statx, beganMs);
 				return result;
 			});
@@ -60,7 +60,7 @@ export const dataOperations = ({
 		const inspectAppend = (generation: number): MutationOutcome<number> =>
 			reopener.withHandle(fh, generation, ({fd}) => {
 				const result = statDescriptor(fd, statx, isFromCrash);
-				if (result < 0) return result;
+				if (isErrno(result)) return result;
 				const size = statx.readBigUInt64LE(STATX.size);
 				if (size === offset) return NOT_DONE;
 				// Requests of a crashed process have either completed or never will. After a lost reply, one may still be in
@@ -77,9 +77,9 @@ export const dataOperations = ({
 			generation =>
 				reopener.withHandle(fh, generation, ({fd}) => {
 					// GlusterFS treats ZERO_RANGE as a plain reservation and reports success.
-					if ((mode & FALLOC_FL_ZERO_RANGE) !== 0 && root.isFuse) return -ERRNO.EOPNOTSUPP;
+					if ((mode & FALLOC_FL_ZERO_RANGE) !== 0 && root.isFuse) return Errno.EOPNOTSUPP;
 					const dropped = dropSetIdsUnlessRoot(fd, caller);
-					return dropped < 0 ? dropped : fallocate(fd, mode, offset, length);
+					return isErrno(dropped) ? dropped : fallocate(fd, mode, offset, length);
 				}),
 			(mode & MOVES_DATA) === 0 ? idempotent : undefined,
 		);
@@ -92,14 +92,14 @@ export const dataOperations = ({
 		pageCache.forget(to.nodeid);
 		// The source was opened from cache and may have grown since. Make the kernel copy its cached view, up to the
 		// length that it knows.
-		if (lateOpens.of(from.nodeid).includes(from.fh)) return -ERRNO.EOPNOTSUPP;
+		if (lateOpens.of(from.nodeid).includes(from.fh)) return Errno.EOPNOTSUPP;
 		const size = length < COPY_MAX_BYTES ? length : COPY_MAX_BYTES;
 		return guard.mutate(
 			generation =>
 				reopener.withHandle(from.fh, generation, source =>
 					reopener.withHandle(to.fh, generation, target => {
 						const dropped = dropSetIdsUnlessRoot(target.fd, caller);
-						if (dropped < 0) return dropped;
+						if (isErrno(dropped)) return dropped;
 						const beganMs = Date.now();
 						const copied = copyFileRange(source.fd, from.offset, target.fd, to.offset, size);
 						if (copied > 0 && pageCache.isAhead(to.nodeid)) bumpMtime(target.fd, statx, beganMs);
@@ -125,7 +125,7 @@ const writeAsOpened = (fd: number, append: number, data: Buffer, offset: bigint)
  */
 const writeWithFlags = (fd: number, flags: number, data: Buffer, offset: bigint): number => {
 	const tempFd = reopen(fd, O.WRONLY | flags);
-	if (tempFd < 0) return tempFd;
+	if (isErrno(tempFd)) return tempFd;
 	const written = pwrite(tempFd, data, offset);
 	close(tempFd);
 	return written;
@@ -171,5 +171,5 @@ const wasAppended = (fd: number, from: bigint, size: bigint, data: Buffer): bool
  * FALLOCATE and COPY_FILE_RANGE carry no flag for dropping the set-ID bits. hekafsd acts as root, which preserves
  * them, so drop them for every non-root caller.
  */
-const dropSetIdsUnlessRoot = (fd: number, caller: Caller): number =>
+const dropSetIdsUnlessRoot = (fd: number, caller: Caller): 0 | Errno =>
 	caller.uid === 0 ? 0 : dropSetIds(fd, caller);

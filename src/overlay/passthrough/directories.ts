@@ -2,7 +2,7 @@
 import {type DirSink, type Entry, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
 import {DIRENT64, getdents64, readNameLength} from '../../posix/names.ts';
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno, isErrno} from '../../posix/errno.ts';
 import {close, lseek, O} from '../../posix/files.ts';
 import {type ThreadContext} from '../context.ts';
 import {isReservedName} from '../virtual/reserved-names.ts';
@@ -69,8 +69,8 @@ class ChunkCache {
 	readonly #chunks: Chunk[] = [];
 	#next = 0;
 
-	/** Returns a chunk positioned at the cookie (size 0 at the end of the directory), or a negative errno. */
-	at({fh, fd, pass}: Pass, cookie: bigint, maxAgeMs: number): Chunk | number {
+	/** Returns a chunk positioned at the cookie (size 0 at the end of the directory). */
+	at({fh, fd, pass}: Pass, cookie: bigint, maxAgeMs: number): Chunk | Errno {
 		const now = performance.now();
 		// Cookie 0 starts a new listing or follows rewinddir(3), and must see the current directory.
 		if (cookie !== 0n)
@@ -92,9 +92,9 @@ class ChunkCache {
 		for (const chunk of this.#chunks) if (chunk.fh === fh) chunk.fh = 0;
 	}
 
-	#read({fh, fd, pass}: Pass, cookie: bigint): Chunk | number {
-		const at = lseek(fd, cookie, SEEK_SET);
-		if (at < 0n) return Number(at);
+	#read({fh, fd, pass}: Pass, cookie: bigint): Chunk | Errno {
+		const at = Number(lseek(fd, cookie, SEEK_SET));
+		if (isErrno(at)) return at;
 		const chunk = (this.#chunks[this.#next] ??= newChunk());
 		this.#next = (this.#next + 1) % CHUNKS;
 		const size = getdents64(fd, chunk.data);
@@ -105,7 +105,7 @@ class ChunkCache {
 		chunk.readAtMs = performance.now();
 		chunk.cookie = cookie;
 		chunk.at = 0;
-		return size < 0 ? size : chunk;
+		return isErrno(size) ? size : chunk;
 	}
 }
 
@@ -123,7 +123,7 @@ export const directoryOperations = (ctx: ThreadContext): DirectoryOperations => 
 		if (isDots(name) || resolver.statName(fd, nodeid, name, ctx.statx) < 0) return undefined;
 		if (ctx.hasStaleDentry(nodeid, name)) return undefined;
 		const entry = ctx.entry(nodeid, name, callerTid);
-		return typeof entry === 'number' ? undefined : entry;
+		return isErrno(entry) ? undefined : entry;
 	};
 
 	/** Lets the kernel cache the listing if the directory's time stamps are reliable: it drops a cached listing when the mtime changes. */
@@ -209,11 +209,11 @@ export const directoryOperations = (ctx: ThreadContext): DirectoryOperations => 
 		opendir: (_caller, nodeid, flags) =>
 			guard.read(generation => {
 				const fd = resolver.open(nodeid, generation, O.RDONLY | O.DIRECTORY);
-				if (fd < 0) return fd;
+				if (isErrno(fd)) return fd;
 				const fh = handles.open({kind: 'directory', nodeid, fd, generation, flags});
 				if (fh !== 0) return {fh, openFlags: cacheFlags(nodeid, fd)};
 				close(fd);
-				return -ERRNO.ENFILE;
+				return Errno.ENFILE;
 			}),
 
 		readdir: ({pid}, nodeid, fh, offset, sink, plus) =>
@@ -224,20 +224,20 @@ export const directoryOperations = (ctx: ThreadContext): DirectoryOperations => 
 					const maxAgeMs = plus && freshness.isShared ? ATTRIBUTES_MAX_AGE_MS : CHUNK_MAX_AGE_MS;
 					const from = names.resume(fh, generation, offset);
 					// An error is better than a listing that silently lacks names.
-					if (from === undefined) return -ERRNO.ESTALE;
+					if (from === undefined) return Errno.ESTALE;
 					// The kernel must not cache a listing that mixes offsets from two mounts.
 					if (names.hasMoved) ctx.pageCache.forget(nodeid);
 					const pass = {fh, fd, pass: listings.passOf(fh, offset === 0n)};
 					for (let cookie = from; ;) {
 						const chunk = chunks.at(pass, cookie, maxAgeMs);
-						const hasMore = typeof chunk !== 'number' && chunk.size > 0;
+						const hasMore = !isErrno(chunk) && chunk.size > 0;
 						if (hasMore && emitChunk(chunk, {fd, nodeid, callerTid: pid}, sink, attributes)) {
 							({cookie} = chunk);
 							continue;
 						}
 						names.save(fh);
 						// Return the entries so far. The kernel requests the rest and gets the error then.
-						return typeof chunk === 'number' && !names.hasEmitted ? chunk : 0;
+						return isErrno(chunk) && !names.hasEmitted ? chunk : 0;
 					}
 				}),
 			),

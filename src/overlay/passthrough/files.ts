@@ -1,7 +1,7 @@
 /** OPEN, CREATE, TMPFILE, FLUSH, RELEASE and FSYNC on the backing. */
 import {type Caller, type Entry, type FilesystemOps, type OpenReply} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno, isErrno} from '../../posix/errno.ts';
 import {close, fdatasync, fsync, O, openat} from '../../posix/files.ts';
 import {cstring} from '../../posix/libc.ts';
 import {F, OFFSET_MAX, ofdSetLock} from '../../posix/locks.ts';
@@ -36,23 +36,23 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 
 	const operations: FileOperations = {
 		open(caller, nodeid, flags, killSuidgid) {
-			const run = (generation: number): OpenReply | number => {
+			const run = (generation: number): OpenReply | Errno => {
 				const openFlags = reopener.backingFlags(flags);
 				if ((flags & O.TRUNC) !== 0) {
 					const fd = resolver.open(nodeid, generation, openFlags | O.TRUNC);
-					if (fd < 0) return fd;
+					if (isErrno(fd)) return fd;
 					// The file is truncated already: a failure to drop the set-id bits must not fail the open.
 					if (killSuidgid) dropSetIds(fd, caller);
 					return openHandle(nodeid, fd, flags, generation);
 				}
 				const fd = resolver.openFile(nodeid, generation, openFlags, ctx.statx);
-				if (fd < 0) return fd;
+				if (isErrno(fd)) return fd;
 				const keepCache = ctx.pageCache.mayKeep(nodeid, ctx.statx);
 				const readsPages = (flags & O.ACCMODE) !== O.WRONLY && (flags & (O.APPEND | O.DIRECT)) === 0;
 				if (!keepCache && readsPages && ctx.freshness.isShared) {
 					// Refresh the private mount's file size before the kernel requests it.
 					const refreshed = statDescriptor(fd, ctx.statx, true);
-					if (refreshed < 0) {
+					if (isErrno(refreshed)) {
 						close(fd);
 						return refreshed;
 					}
@@ -62,25 +62,25 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 				return openHandle(nodeid, fd, flags, generation, keepCache);
 			};
 			// `run` stats the new descriptor, which can fail with EBADFD during a reconnect.
-			const open = (generation: number): OpenReply | number => mapReconnectError(run(generation));
+			const open = (generation: number): OpenReply | Errno => mapReconnectError(run(generation));
 			if (opensForWriting(flags)) return guard.mutate(open, idempotent);
 			return guard.read(generation => ctx.memoryOpens.open(nodeid, flags, ctx.statx) ?? open(generation));
 		},
 
 		create(caller, parent, name, flags, mode) {
 			const checked = checkName(parent, name);
-			if (checked < 0) return checked;
+			if (isErrno(checked)) return checked;
 			let isCreated = false;
 			let wasAttempted = guard.isResent();
-			return guard.mutate<CreateReply | number>(
+			return guard.mutate<CreateReply | Errno>(
 				generation =>
-					resolver.inDirectory(parent, generation, (directory): CreateReply | number => {
-						if (!isCreated && ctx.existsBelowQuorum(directory, parent, name)) return -ERRNO.ENOTCONN;
+					resolver.inDirectory(parent, generation, (directory): CreateReply | Errno => {
+						if (!isCreated && ctx.existsBelowQuorum(directory, parent, name)) return Errno.ENOTCONN;
 						wasAttempted = true;
 						const fd = isCreated
 							? openExisting(caller, directory, {parent, name}, reopener.backingFlags(flags))
 							: createFile(caller, directory, {parent, name}, flags, mode);
-						if (fd < 0) return fd;
+						if (isErrno(fd)) return fd;
 						isCreated = true;
 						ctx.directoryChanged(parent, directory, generation);
 						return buildCreateReply(fd, flags, generation, () => ctx.entry(parent, name));
@@ -91,19 +91,19 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 						? NOT_DONE
 						: resolver.inDirectory(parent, generation, directory => {
 								const found = resolver.statNameFresh(directory, parent, name, ctx.statx);
-								return found === 0 ? UNKNOWN : found === -ERRNO.ENOENT ? NOT_DONE : found;
+								return found === 0 ? UNKNOWN : found === Errno.ENOENT ? NOT_DONE : found;
 							}),
 			);
 		},
 
 		tmpfile(caller, parent, flags, mode) {
-			const run = (generation: number): CreateReply | number =>
-				resolver.inDirectory(parent, generation, (directory): CreateReply | number => {
+			const run = (generation: number): CreateReply | Errno =>
+				resolver.inDirectory(parent, generation, (directory): CreateReply | Errno => {
 					const openFlags = reopener.backingFlags(flags) | (flags & O.EXCL) | O.TMPFILE | O.CLOEXEC;
 					const fd = asCaller(caller, directory, () =>
 						openat(directory, THIS_DIRECTORY, openFlags, mode & 0o7777),
 					);
-					if (fd < 0) return fd;
+					if (isErrno(fd)) return fd;
 					return buildCreateReply(fd, flags, generation, () => {
 						const identity = readIdentity(ctx.statx, newIdentity());
 						return ctx.buildEntry(ctx.inodes.referenceUnnamed(identity));
@@ -115,7 +115,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 		flush(_caller, nodeid, fh, lockOwner) {
 			releaseOwnerLocks(nodeid, lockOwner);
 			const handle = handles.pin(fh);
-			if (handle === undefined) return -ERRNO.EBADF;
+			if (handle === undefined) return Errno.EBADF;
 			const writable = reopener.unpinAfter(handle, () => opensForWriting(handle.flags));
 			// Each close(2) may report an error of earlier writes.
 			return writable ? guard.sync(generation => reopener.flush(fh, generation)) : 0;
@@ -146,11 +146,11 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 			const fd = asCaller(caller, directory, () =>
 				openat(directory, dentry.name, openFlags | O.CREAT | O.EXCL | O.NOFOLLOW | O.CLOEXEC, mode & 0o7777),
 			);
-			if (fd !== -ERRNO.EEXIST || (flags & O.EXCL) !== 0) return fd;
+			if (fd !== Errno.EEXIST || (flags & O.EXCL) !== 0) return fd;
 			const found = openExisting(caller, directory, dentry, openFlags | (flags & O.TRUNC));
-			if (found !== -ERRNO.ENOENT) return found;
+			if (found !== Errno.ENOENT) return found;
 		}
-		return -ERRNO.ESTALE;
+		return Errno.ESTALE;
 	};
 
 	/**
@@ -160,17 +160,20 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 	 */
 	const openExisting = (caller: Caller, directory: number, {parent, name}: Dentry, flags: number): number => {
 		const found = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
-		if (found < 0) return resolver.confirmEnoent(found, directory, name);
+		if (isErrno(found)) return resolver.confirmEnoent(found, directory, name);
 		const result = statDescriptor(found, ctx.statx);
 		const isFile = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFREG;
 		// ESTALE makes the kernel repeat the lookup, which handles other file types, waits for a stale dentry to expire,
 		// and removes a resurrected name.
 		const mayOpen =
 			result === 0 && isFile && !ctx.hasStaleDentry(parent, name) && !ctx.isResurrected(parent, name);
-		const fd =
-			result < 0 ? result : mayOpen ? asCaller(caller, directory, () => reopen(found, flags)) : -ERRNO.ESTALE;
+		const fd = isErrno(result)
+			? result
+			: mayOpen
+				? asCaller(caller, directory, () => reopen(found, flags))
+				: Errno.ESTALE;
 		close(found);
-		return fd === -ERRNO.EACCES ? -ERRNO.ESTALE : fd;
+		return fd === Errno.EACCES ? Errno.ESTALE : fd;
 	};
 
 	/** Builds the reply to CREATE or TMPFILE. Closes `fd` on failure. */
@@ -178,16 +181,16 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 		fd: number,
 		flags: number,
 		generation: number,
-		entry: () => Entry | number,
-	): CreateReply | number => {
+		entry: () => Entry | Errno,
+	): CreateReply | Errno => {
 		const result = statDescriptor(fd, ctx.statx);
-		const reply = result < 0 ? result : entry();
-		if (typeof reply === 'number') {
+		const reply = isErrno(result) ? result : entry();
+		if (isErrno(reply)) {
 			close(fd);
 			return reply;
 		}
 		const open = openHandle(reply.nodeid, fd, flags, generation);
-		if (typeof open !== 'number') return {entry: reply, open};
+		if (!isErrno(open)) return {entry: reply, open};
 		ctx.inodes.forget(reply.nodeid, 1);
 		return open;
 	};
@@ -202,11 +205,11 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 		flags: number,
 		generation: number,
 		keepCache = false,
-	): OpenReply | number => {
+	): OpenReply | Errno => {
 		const fh = handles.open({kind: 'file', nodeid, fd, generation, flags: flags & ~O.TRUNC});
 		if (fh === 0) {
 			close(fd);
-			return -ERRNO.ENFILE;
+			return Errno.ENFILE;
 		}
 		// An append must reach the backing in one piece. The page cache could split it and let a writer on another node
 		// interleave. O_DIRECT bypasses the cache by definition.
@@ -245,7 +248,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 			handles.close(lock.fh);
 		});
 
-	const sync = (fh: number, dataOnly: boolean): number =>
+	const sync = (fh: number, dataOnly: boolean): 0 | Errno =>
 		guard.sync(generation =>
 			reopener.withHandle(fh, generation, ({fd}) => (dataOnly ? fdatasync(fd) : fsync(fd))),
 		);

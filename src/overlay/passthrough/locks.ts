@@ -1,7 +1,7 @@
 /** Forwards flock and POSIX locks to the backing, so that they apply across nodes. */
 import {type Caller, type FilesystemOps, type LockRequest} from '../../fuse/filesystem.ts';
 import {close, dup, O} from '../../posix/files.ts';
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno, isErrno} from '../../posix/errno.ts';
 import {type ByteLock, F, flock, LOCK, ofdGetLock, ofdSetLock} from '../../posix/locks.ts';
 import {mapReconnectError} from '../reopen-handles.ts';
 import {type ThreadContext} from '../context.ts';
@@ -10,7 +10,7 @@ import {applyLock, conflicts, decodeLocks, encodeLocks, overlaps} from '../locks
 
 type LockOperations = Pick<FilesystemOps, 'getlk' | 'setlk'>;
 
-const {EAGAIN, EACCES, EBADF, EBADFD, ENOLCK, ESTALE} = ERRNO;
+const {EAGAIN, EACCES, EBADF, EBADFD, ENOLCK, ESTALE} = Errno;
 
 const FLOCK_OPERATIONS = new Map<number, number>([
 	[F.RDLCK, LOCK.SH],
@@ -22,7 +22,7 @@ const FLOCK_OPERATIONS = new Map<number, number>([
  * Whether a failed lock request may also have released the owner's earlier lock. If AFR acquires a lock on fewer
  * bricks than a quorum, it releases it on the others, even where it was already held (ADR-0070).
  */
-const wasRolledBack = (result: number): boolean => mapReconnectError(result) === -ERRNO.ENOTCONN;
+const wasRolledBack = (result: number): boolean => mapReconnectError(result) === Errno.ENOTCONN;
 
 /** Creates the GETLK and SETLK handlers. Neither waits for a conflicting lock; the FUSE layer retries SETLKW. */
 export const lockOperations = (ctx: ThreadContext): LockOperations => {
@@ -38,42 +38,42 @@ export const lockOperations = (ctx: ThreadContext): LockOperations => {
 		generation: number,
 		{uid}: Caller,
 		{type, request, undoes, pid}: LockRequest,
-		change: (fd: number) => readonly [result: number, locked: boolean],
-	): number => {
+		change: (fd: number) => readonly [result: 0 | 1 | Errno, locked: boolean],
+	): 0 | 1 | Errno => {
 		// During a change of the server set, another node may still hold the lock: it may be partitioned, or may not have
 		// reclaimed the lock on the new servers yet.
 		const endMs = performance.now() + guard.waitMs;
 		const remainingMs = (): number => Math.max(0, endMs - performance.now());
 		if (type !== F.UNLCK && !(guard.awaitSwitch() && root.awaitLocks(generation, remainingMs())))
-			return root.generation === generation ? -EAGAIN : -ESTALE;
+			return root.generation === generation ? EAGAIN : ESTALE;
 		return reopener.withHandleUnchecked(fh, generation, handle =>
 			held.exclusively(fh, () => {
 				// The handle has moved to another generation meanwhile: a lock on this descriptor would protect nothing.
-				const bound = reopener.getDescriptor(fh, generation) ?? -ESTALE;
-				if (bound < 0) return bound;
+				const bound = reopener.getDescriptor(fh, generation) ?? ESTALE;
+				if (isErrno(bound)) return bound;
 				if (undoes === true && held.lockedBy(fh) !== request) return 0;
 				const isLost = held.isLost(fh);
-				if (isLost && type !== F.UNLCK) return -EBADFD;
+				if (isLost && type !== F.UNLCK) return EBADFD;
 				// Read the epoch before locking, so that a brick restart in between is detected.
 				const epoch = type === F.UNLCK ? 0 : connections.poll(generation);
-				if (epoch < 0) return epoch;
+				if (isErrno(epoch)) return epoch;
 				const relatedBefore = reopener.relatedHandles(handle);
 				const [result, locked] = change(handle.fd);
 				const relatedAfter = locked ? reopener.relatedHandles(handle) : [];
 				for (const each of relatedBefore) if (!relatedAfter.includes(each)) held.markReleased(each);
-				if (result < 0) return mapReconnectError(result);
+				if (isErrno(result)) return mapReconnectError(result);
 				if (type !== F.UNLCK) {
 					held.setLockedBy(fh, request);
 					held.setLocker(fh, pid, uid);
 				}
 				if (!isLost) for (const each of relatedAfter) held.markAcquired(each, epoch);
 				if (locked && held.startMonitoring()) root.wake();
-				return isLost ? -EBADFD : result;
+				return isLost ? EBADFD : result;
 			}),
 		);
 	};
 
-	const setFlock = (caller: Caller, lock: LockRequest): number => {
+	const setFlock = (caller: Caller, lock: LockRequest): 0 | 1 | Errno => {
 		const {fh} = lock;
 		const operation = FLOCK_OPERATIONS.get(lock.type) ?? LOCK.UN;
 		return guard.read(generation =>
@@ -83,7 +83,7 @@ export const lockOperations = (ctx: ThreadContext): LockOperations => {
 				if (result === 0) held.setFlock(fh, operation === LOCK.UN ? 0 : operation);
 				// flock(2) drops the shared lock when an upgrade fails. Otherwise two processes that both upgrade would
 				// deadlock.
-				else if (result === -EAGAIN && held.getFlock(fh) === LOCK.SH && flock(fd, LOCK.UN) === 0)
+				else if (result === EAGAIN && held.getFlock(fh) === LOCK.SH && flock(fd, LOCK.UN) === 0)
 					held.setFlock(fh, 0);
 				else if (before !== 0 && operation !== LOCK.UN && wasRolledBack(result)) held.markLost(fh);
 				const replaces = result === 0 && before !== 0 && operation !== LOCK.UN;
@@ -99,13 +99,13 @@ export const lockOperations = (ctx: ThreadContext): LockOperations => {
 	 */
 	const openOwnerDescriptor = (nodeid: number, via: number, generation: number): number => {
 		const fd = resolver.open(nodeid, generation, O.RDWR);
-		return fd === -ESTALE ? reopener.withHandle(via, generation, handle => dup(handle.fd)) : fd;
+		return fd === ESTALE ? reopener.withHandle(via, generation, handle => dup(handle.fd)) : fd;
 	};
 
 	/** Creates and pins the handle for an owner's locks. */
-	const openLock = (nodeid: number, {owner, fh: via}: LockRequest, generation: number): Handle | number => {
+	const openLock = (nodeid: number, {owner, fh: via}: LockRequest, generation: number): Handle | Errno => {
 		const fd = openOwnerDescriptor(nodeid, via, generation);
-		if (fd < 0) return fd;
+		if (isErrno(fd)) return fd;
 		const handle = handles.openLock(
 			{kind: 'lock', nodeid, fd, generation, flags: O.RDWR, owner},
 			// Releasing the file handle must also close this one, even if it never got a lock.
@@ -113,21 +113,21 @@ export const lockOperations = (ctx: ThreadContext): LockOperations => {
 		);
 		if (handle?.fd !== fd) {
 			close(fd);
-			return handle ?? -ENOLCK;
+			return handle ?? ENOLCK;
 		}
-		if (reopener.getDescriptor(via, generation) !== -EBADF) return handle;
+		if (reopener.getDescriptor(via, generation) !== EBADF) return handle;
 		// The client was killed while this thread opened the file, and its RELEASE missed the new handle.
 		handles.close(handle.fh);
-		return reopener.unpinAfter(handle, () => -EBADF);
+		return reopener.unpinAfter(handle, () => EBADF);
 	};
 
-	const setPosixLock = (caller: Caller, nodeid: number, lock: LockRequest): number =>
+	const setPosixLock = (caller: Caller, nodeid: number, lock: LockRequest): 0 | 1 | Errno =>
 		guard.read(generation => {
 			let owned = handles.pinLockHandle(nodeid, lock.owner);
 			if (owned === undefined) {
 				if (lock.type === F.UNLCK) return 0;
 				const opened = openLock(nodeid, lock, generation);
-				if (typeof opened === 'number') return opened;
+				if (isErrno(opened)) return opened;
 				owned = opened;
 			}
 			const lockHandle = owned;
@@ -141,14 +141,14 @@ export const lockOperations = (ctx: ThreadContext): LockOperations => {
 						const isLost =
 							lock.type !== F.UNLCK && ranges.some(range => overlaps(range, lock)) && wasRolledBack(result);
 						if (isLost) reopener.markLost(lockHandle);
-						return [result === -EACCES ? -EAGAIN : result, ranges.length > 0];
+						return [result === EACCES ? EAGAIN : result, ranges.length > 0];
 					}
 					// An unrecorded lock would be lost at the next switch, so unlock if there is no space to record it.
 					const after = applyLock(ranges, lock);
 					if (handles.setPayload(fh, encodeLocks({via: lock.fh, ranges: after})))
 						return [ranges.some(range => overlaps(range, lock)) ? 1 : result, after.length > 0];
 					ofdSetLock(fd, F.UNLCK, lock.start, lock.end);
-					return [-ENOLCK, ranges.length > 0];
+					return [ENOLCK, ranges.length > 0];
 				}),
 			);
 		});
@@ -172,11 +172,11 @@ export const lockOperations = (ctx: ThreadContext): LockOperations => {
 			guard.read(generation => {
 				// Test through the owner's own descriptor: its own locks must not conflict.
 				const handle = handles.pinLockHandle(nodeid, lock.owner) ?? handles.pin(lock.fh);
-				if (handle === undefined) return -EBADF;
+				if (handle === undefined) return EBADF;
 				return reopener.unpinAfter(handle, () =>
-					reopener.withHandle(handle.fh, generation, ({fd}): LockRequest | number => {
+					reopener.withHandle(handle.fh, generation, ({fd}): LockRequest | Errno => {
 						const found = ofdGetLock(fd, lock.type, lock.start, lock.end);
-						if (typeof found === 'number') return found;
+						if (isErrno(found)) return found;
 						const pid = found.pid > 0 || found.type === F.UNLCK ? found.pid : findHolderPid(nodeid, found);
 						return {...lock, ...found, pid: Math.max(0, pid)};
 					}),

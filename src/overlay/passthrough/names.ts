@@ -1,6 +1,6 @@
 /** LOOKUP, and the operations other than CREATE that create, rename and remove names on the backing. */
 import {type Caller, type Entry, type FilesystemOps} from '../../fuse/filesystem.ts';
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno, isErrno} from '../../posix/errno.ts';
 import {close, O, openat} from '../../posix/files.ts';
 import {AT, cstring, EMPTY_PATH} from '../../posix/libc.ts';
 import {flock, LOCK} from '../../posix/locks.ts';
@@ -30,11 +30,11 @@ const DIRECTORY_ONLY = O.PATH | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC;
 const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 	const {guard, resolver, inodes} = ctx;
 
-	const inDirectory = (generation: number, parent: number, name: Buffer, callerTid: number): Entry | number =>
-		resolver.inDirectory(parent, generation, (directory): Entry | number => {
+	const inDirectory = (generation: number, parent: number, name: Buffer, callerTid: number): Entry | Errno =>
+		resolver.inDirectory(parent, generation, (directory): Entry | Errno => {
 			if (ctx.root.stale) ctx.directoryChanged(parent, directory, generation);
 			const entry = ctx.resolveLookup(directory, parent, name, callerTid);
-			return entry === -ERRNO.ENOENT ? ctx.recordNegativeEntry(parent, name) : entry;
+			return entry === Errno.ENOENT ? ctx.recordNegativeEntry(parent, name) : entry;
 		});
 
 	/**
@@ -45,16 +45,16 @@ const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 		if (dentry === undefined) return false;
 		const found = resolver.inDirectory(dentry.parent, generation, parentFd => {
 			const statResult = resolver.statNameFresh(parentFd, dentry.parent, dentry.name, ctx.statx);
-			const directory = statResult < 0 ? statResult : openat(parentFd, dentry.name, DIRECTORY_ONLY);
-			if (directory < 0) return directory;
+			const directory = isErrno(statResult) ? statResult : openat(parentFd, dentry.name, DIRECTORY_ONLY);
+			if (isErrno(directory)) return directory;
 			const result = resolver.confirmEnoent(revalidateDentry(directory, name), directory, name);
 			close(directory);
 			return result;
 		});
 		// The parent is gone too. The name is absent if its directory is.
-		return found === -ERRNO.ESTALE
+		return found === Errno.ESTALE
 			? isAbsentEverywhere(generation, dentry.parent, dentry.name)
-			: found === -ERRNO.ENOENT;
+			: found === Errno.ENOENT;
 	};
 
 	return ({pid}, parent, name) => {
@@ -65,7 +65,7 @@ const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 			// After ESTALE the kernel repeats the path walk, except for the lookup before mkdir(2) or symlink(2), which
 			// would fail. So report the name as absent. The create request then gets ESTALE, after which the kernel does
 			// repeat the walk.
-			return entry === -ERRNO.ESTALE && isAbsentEverywhere(generation, parent, name)
+			return entry === Errno.ESTALE && isAbsentEverywhere(generation, parent, name)
 				? ctx.negativeEntry()
 				: entry;
 		});
@@ -81,13 +81,13 @@ const WAIT_MS = 6000;
 const FIRST_PAUSE_MS = 1;
 const LONGEST_PAUSE_MS = 16;
 
-/** Polls for the lock, because a blocking flock(2) cannot be cancelled. Returns 0 or a negative errno. */
-const acquireRenameLock = (fd: number): number => {
+/** Polls for the lock, because a blocking flock(2) cannot be cancelled. */
+const acquireRenameLock = (fd: number): 0 | Errno => {
 	const deadlineMs = performance.now() + WAIT_MS;
 	for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS)) {
 		const result = flock(fd, LOCK.EX | LOCK.NB);
-		if (result !== -ERRNO.EAGAIN) return result;
-		if (performance.now() >= deadlineMs) return -ERRNO.ETIMEDOUT;
+		if (result !== Errno.EAGAIN) return result;
+		if (performance.now() >= deadlineMs) return Errno.ETIMEDOUT;
 		pause(pauseMs * (0.5 + Math.random() / 2));
 	}
 };
@@ -114,7 +114,7 @@ class DirectoryRenames {
 	 * @returns The result of `rename`; -ETIMEDOUT if the lock stayed busy for 6 s; another negative errno from open(2)
 	 *   or flock(2).
 	 */
-	withLock<T>(generation: number, rename: () => T): T | number {
+	withLock<T>(generation: number, rename: () => T): T | Errno {
 		// On a local filesystem the kernel serializes directory renames.
 		if (!this.#root.isFuse) return rename();
 		const fd = this.#resolver.inDirectory(ROOT_NODEID, generation, root =>
@@ -122,11 +122,11 @@ class DirectoryRenames {
 				openat(root, LOCK_PATH, O.RDWR | O.CLOEXEC | O.NOFOLLOW | flags, LOCK_MODE),
 			),
 		);
-		if (fd < 0) return fd;
+		if (isErrno(fd)) return fd;
 		try {
 			const locked = acquireRenameLock(fd);
-			if (locked < 0) return locked;
-			const result = this.#guard.isAnswered() ? -ERRNO.EINTR : rename();
+			if (isErrno(locked)) return locked;
+			const result = this.#guard.isAnswered() ? Errno.EINTR : rename();
 			// Unlock explicitly: after close(2) the kernel releases the lock asynchronously.
 			flock(fd, LOCK.UN);
 			return result;
@@ -140,7 +140,7 @@ class DirectoryRenames {
 	 * @param same Whether both names refer to the same directory, in which case rename(2) does nothing.
 	 * @returns 0, -ENOTEMPTY, or another negative errno from rmdir(2).
 	 */
-	removeTarget(directory: number, name: Buffer, same: boolean): number {
+	removeTarget(directory: number, name: Buffer, same: boolean): 0 | Errno {
 		return same || !this.#root.isFuse ? 0 : unlinkat(directory, name, AT.REMOVEDIR);
 	}
 }
@@ -198,26 +198,26 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 	const lookUp = createLookup(ctx);
 
 	/** Builds the entry for a new file. The private mount has cached its attributes from the create reply. */
-	const made = (directory: number, parent: number, name: Buffer): Entry | number => {
+	const made = (directory: number, parent: number, name: Buffer): Entry | Errno => {
 		const result = resolver.statNameCached(directory, name, ctx.statx);
-		return result < 0 ? result : ctx.entry(parent, name);
+		return isErrno(result) ? result : ctx.entry(parent, name);
 	};
 
 	const createName = (
 		caller: Caller,
 		parent: number,
 		name: Buffer,
-		create: (directory: number) => number,
-	): Entry | number => {
+		create: (directory: number) => 0 | Errno,
+	): Entry | Errno => {
 		const checked = checkName(parent, name);
-		if (checked < 0) return checked;
+		if (isErrno(checked)) return checked;
 		const done = {made: false, tried: guard.isResent()};
-		const run = (generation: number): Entry | number =>
-			resolver.inDirectory(parent, generation, (directory): Entry | number => {
-				if (ctx.existsBelowQuorum(directory, parent, name)) return -ERRNO.ENOTCONN;
+		const run = (generation: number): Entry | Errno =>
+			resolver.inDirectory(parent, generation, (directory): Entry | Errno => {
+				if (ctx.existsBelowQuorum(directory, parent, name)) return Errno.ENOTCONN;
 				done.tried = true;
 				const result = asCaller(caller, directory, () => create(directory));
-				if (result < 0) return result;
+				if (isErrno(result)) return result;
 				done.made = true;
 				ctx.directoryChanged(parent, directory, generation);
 				return made(directory, parent, name);
@@ -228,7 +228,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 				if (!done.tried) return NOT_DONE;
 				// Another node may have created the existing file, and only one of several callers may succeed.
 				const found = resolver.statNameFresh(directory, parent, name, ctx.statx);
-				return found === 0 ? UNKNOWN : found === -ERRNO.ENOENT ? NOT_DONE : found;
+				return found === 0 ? UNKNOWN : found === Errno.ENOENT ? NOT_DONE : found;
 			});
 		const result = guard.mutate(run, inspect);
 		// The file was created, but the following stat failed because a server died. A retry succeeds shortly.
@@ -243,8 +243,8 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 	 * Describes the file in `ctx.statx`, for updating the inode table and recognizing the file later.
 	 * @param found Result of the stat that filled `ctx.statx`. An `isLost` error is returned unchanged.
 	 */
-	const describeFile = (found: number): FileAtName | number => {
-		if (isLost(found)) return found;
+	const describeFile = (found: 0 | Errno): FileAtName | Errno => {
+		if (isErrno(found) && isLost(found)) return found;
 		if (found < 0) return {ino: 0n, nodeid: 0, isDirectory: false, last: false};
 		const isDirectory = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFDIR;
 		return {
@@ -262,13 +262,13 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 	};
 
 	/** @param onlyIno Remove the name only if it is one of several links to this inode number. */
-	const remove = (parent: number, name: Buffer, flags: number, onlyIno?: bigint): number => {
+	const remove = (parent: number, name: Buffer, flags: number, onlyIno?: bigint): 0 | Errno => {
 		const checked = checkName(parent, name);
-		if (checked < 0) return checked;
+		if (isErrno(checked)) return checked;
 		ctx.removed = null;
 		let isFromCrash = guard.isResent();
 		let tried: FileAtName | undefined = isFromCrash ? recordedFile(parent, name) : undefined;
-		return guard.mutate<number>(
+		return guard.mutate<0 | Errno>(
 			generation =>
 				resolver.inDirectory(parent, generation, directory => {
 					const found =
@@ -276,15 +276,15 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 							? resolver.statName(directory, parent, name, ctx.statx)
 							: resolver.statNameFresh(directory, parent, name, ctx.statx);
 					const victim = describeFile(found);
-					if (typeof victim === 'number') return victim;
+					if (isErrno(victim)) return victim;
 					// Another node may have removed the other link concurrently.
-					if (onlyIno !== undefined && (victim.ino !== onlyIno || victim.last)) return -ERRNO.ENOENT;
+					if (onlyIno !== undefined && (victim.ino !== onlyIno || victim.last)) return Errno.ENOENT;
 					tried = victim;
 					isFromCrash = false;
 					ctx.removed = victim.last ? decodeStatx(ctx.statx) : null;
 					openDeferredHandles(victim, generation);
 					const result = unlinkat(directory, name, flags);
-					if (result === -ERRNO.ENOENT) tried = undefined;
+					if (result === Errno.ENOENT) tried = undefined;
 					if (result < 0) return resolver.confirmEnoent(result, directory, name);
 					if (victim.nodeid !== 0) inodes.recordUnlink(victim.nodeid, parent, name, victim.last);
 					ctx.directoryChanged(parent, directory, generation);
@@ -294,7 +294,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 				resolver.inDirectory(parent, generation, directory => {
 					if (tried === undefined) return NOT_DONE;
 					const now = describeFile(resolver.statNameFresh(directory, parent, name, ctx.statx));
-					if (typeof now === 'number') return now;
+					if (isErrno(now)) return now;
 					// The crashed process had removed the file and recorded that.
 					if (isFromCrash && tried.ino === 0n && now.ino === 0n) return 0;
 					// If the file is gone, another node may have removed it. Scripts claim work with unlink(2), so only one
@@ -304,7 +304,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 		);
 	};
 
-	const renameBetween = (from: Dentry, to: Dentry, flags: number): number => {
+	const renameBetween = (from: Dentry, to: Dentry, flags: number): 0 | Errno => {
 		let isFromCrash = guard.isResent();
 		let tried: RenameFiles | undefined = isFromCrash
 			? {source: recordedFile(from.parent, from.name), target: recordedFile(to.parent, to.name)}
@@ -315,15 +315,15 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 		 * Servers that lack the file return ENOENT even if another server has renamed it. Treat that as a lost reply
 		 * (ADR-0076).
 		 */
-		const mapSuspectEnoent = (result: number, {source}: RenameFiles): number => {
+		const mapSuspectEnoent = (result: 0 | Errno, {source}: RenameFiles): 0 | Errno => {
 			if (
 				!resolver.enoentMayBeSpurious ||
 				source.ino === 0n ||
-				(result !== -ERRNO.ENOENT && result !== -ERRNO.ESTALE)
+				(result !== Errno.ENOENT && result !== Errno.ESTALE)
 			)
 				return result;
 			sawSuspectEnoent = true;
-			return -ERRNO.ENOTCONN;
+			return Errno.ENOTCONN;
 		};
 		/** Whether a crashed process had completed and recorded the rename. Undefined if unknown. */
 		const wasRecorded = ({source, target}: RenameFiles): boolean | undefined => {
@@ -333,7 +333,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 			const isAtTarget = target.ino !== 0n && target.ino === tried.target.ino;
 			return source.ino === 0n && isAtTarget ? true : undefined;
 		};
-		const inBoth = <T>(generation: number, use: (fd: number, newFd: number) => T): T | number =>
+		const inBoth = <T>(generation: number, use: (fd: number, newFd: number) => T): T | Errno =>
 			resolver.inDirectory(from.parent, generation, fd =>
 				resolver.inDirectory(to.parent, generation, newFd => use(fd, newFd)),
 			);
@@ -341,25 +341,25 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 		 * Cached attributes are sufficient for updating the inode table, since the kernel has usually just looked up both
 		 * names.
 		 */
-		const statDentry = (directory: number, {parent, name}: Dentry, fresh: boolean): FileAtName | number =>
+		const statDentry = (directory: number, {parent, name}: Dentry, fresh: boolean): FileAtName | Errno =>
 			describeFile(
 				fresh
 					? resolver.statNameFresh(directory, parent, name, ctx.statx)
 					: resolver.statNameCached(directory, name, ctx.statx, true),
 			);
 		/** @param fresh Query the servers. Needed after a lost reply and wherever a decision depends on the result. */
-		const statBoth = (fd: number, newFd: number, fresh: boolean): RenameFiles | number => {
+		const statBoth = (fd: number, newFd: number, fresh: boolean): RenameFiles | Errno => {
 			const source = statDentry(fd, from, fresh);
-			const target = typeof source === 'number' ? source : statDentry(newFd, to, fresh);
-			if (typeof source === 'number') return source;
-			return typeof target === 'number' ? target : {source, target};
+			const target = isErrno(source) ? source : statDentry(newFd, to, fresh);
+			if (isErrno(source)) return source;
+			return isErrno(target) ? target : {source, target};
 		};
 		const recordRename = (
 			{source, target}: RenameFiles,
 			generation: number,
 			fd: number,
 			newFd: number,
-		): number => {
+		): 0 => {
 			// rename(2) does nothing for two links to one file.
 			if (source.nodeid === 0 || source.nodeid !== target.nodeid) {
 				if (target.nodeid !== 0) {
@@ -372,28 +372,28 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 			ctx.directoryChanged(to.parent, newFd, generation);
 			return 0;
 		};
-		return guard.mutate<number>(
+		return guard.mutate<0 | Errno>(
 			generation =>
 				inBoth(generation, (fd, newFd) => {
-					const rename = (before: RenameFiles | number): number => {
-						if (typeof before === 'number') return before;
+					const rename = (before: RenameFiles | Errno): 0 | Errno => {
+						if (isErrno(before)) return before;
 						// Since the earlier attempt was inspected, a heal has completed it or another node has done the same
 						// rename.
 						if (tried !== undefined && before.source.ino === 0n && hasMoved(tried, before)) {
 							sawSuspectEnoent = true;
-							return -ERRNO.ENOTCONN;
+							return Errno.ENOTCONN;
 						}
 						tried = before;
 						isFromCrash = false;
 						first ??= before;
 						if ((flags & RENAME.EXCHANGE) === 0 && isHalfDone(first, before)) {
 							const result = mapSuspectEnoent(unlinkat(fd, from.name, 0), before);
-							return result < 0 ? result : recordRename(first, generation, fd, newFd);
+							return isErrno(result) ? result : recordRename(first, generation, fd, newFd);
 						}
 						const {source, target} = before;
 						if (source.isDirectory && target.isDirectory && flags === 0) {
 							const made = directoryRenames.removeTarget(newFd, to.name, source.ino === target.ino);
-							if (made < 0) return made;
+							if (isErrno(made)) return made;
 						}
 						if ((flags & RENAME.EXCHANGE) === 0) openDeferredHandles(target, generation);
 						const result = mapSuspectEnoent(renameat2(fd, from.name, newFd, to.name, flags), before);
@@ -403,18 +403,18 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 						if (isFile && source.last && (result === 0 || isLost(result)))
 							ctx.recentRenames.recordRename(source.ino, from, to);
 						else if (isFile && result === 0) ctx.recentRenames.recordLink(source.ino, to);
-						return result < 0 ? result : recordRename(before, generation, fd, newFd);
+						return isErrno(result) ? result : recordRename(before, generation, fd, newFd);
 					};
 					const files = statBoth(fd, newFd, first !== undefined);
-					return typeof files !== 'number' && files.source.isDirectory
+					return !isErrno(files) && files.source.isDirectory
 						? directoryRenames.withLock(generation, () => rename(statBoth(fd, newFd, true)))
 						: rename(files);
 				}),
 			generation => {
-				const outcome = inBoth(generation, (fd, newFd): MutationOutcome<number> => {
+				const outcome = inBoth(generation, (fd, newFd): MutationOutcome<0 | Errno> => {
 					if (tried === undefined) return NOT_DONE;
 					const now = statBoth(fd, newFd, true);
-					if (typeof now === 'number') return now;
+					if (isErrno(now)) return now;
 					const recorded = wasRecorded(now);
 					if (recorded !== false) return recorded === true ? 0 : UNKNOWN;
 					if (now.source.ino === tried.source.ino) return NOT_DONE;
@@ -423,7 +423,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 					return hasMoved(tried, now) ? recordRename(tried, generation, fd, newFd) : UNKNOWN;
 				});
 				// One of the directories is gone. The retry returns ESTALE too, and the kernel repeats the path walks.
-				return sawSuspectEnoent && outcome === -ERRNO.ESTALE ? NOT_DONE : outcome;
+				return sawSuspectEnoent && outcome === Errno.ESTALE ? NOT_DONE : outcome;
 			},
 		);
 	};
@@ -431,14 +431,14 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 	return {
 		lookup(caller, parent, name) {
 			const entry = lookUp(caller, parent, name);
-			if (typeof entry === 'number' || entry.nodeid === 0 || !ctx.isResurrected(parent, name)) return entry;
+			if (isErrno(entry) || entry.nodeid === 0 || !ctx.isResurrected(parent, name)) return entry;
 			inodes.forget(entry.nodeid, 1);
 			remove(parent, name, 0, entry.statx.readBigUInt64LE(STATX.ino));
 			const again = lookUp(caller, parent, name);
-			if (typeof again === 'number' || again.nodeid === 0 || !ctx.isResurrected(parent, name)) return again;
+			if (isErrno(again) || again.nodeid === 0 || !ctx.isResurrected(parent, name)) return again;
 			// The removal failed or a heal undid it. A write to this name would change the renamed file.
 			inodes.forget(again.nodeid, 1);
-			return -ERRNO.ENOTCONN;
+			return Errno.ENOTCONN;
 		},
 
 		symlink: (caller, parent, name, target) =>
@@ -456,23 +456,23 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 
 		rename(_caller, parent, name, newParent, newName, flags) {
 			const checked = Math.min(checkName(parent, name), checkName(newParent, newName));
-			if (checked < 0) return checked;
+			if (isErrno(checked)) return checked;
 			return renameBetween({parent, name}, {parent: newParent, name: newName}, flags);
 		},
 
 		link(_caller, nodeid, newParent, newName) {
 			const checked = checkName(newParent, newName);
-			if (checked < 0) return checked;
-			const inBoth = <T>(generation: number, use: (fd: number, directory: number) => T): T | number =>
+			if (isErrno(checked)) return checked;
+			const inBoth = <T>(generation: number, use: (fd: number, directory: number) => T): T | Errno =>
 				resolver.inDirectory(newParent, generation, directory =>
 					resolver.withFile(nodeid, generation, fd => use(fd, directory), true),
 				);
-			const recordLink = (fd: number, directory: number, generation: number): Entry | number => {
+			const recordLink = (fd: number, directory: number, generation: number): Entry | Errno => {
 				// A file created with O_TMPFILE gets its first name.
 				if (inodes.getDentry(nodeid) === undefined) inodes.recordMove(nodeid, newParent, newName);
 				ctx.directoryChanged(newParent, directory, generation);
 				const result = statDescriptor(fd, ctx.statx);
-				if (result < 0) return result;
+				if (isErrno(result)) return result;
 				const ino = ctx.statx.readBigUInt64LE(STATX.ino);
 				// After a link, both names are legitimate.
 				for (const dentry of [inodes.getDentry(nodeid), {parent: newParent, name: newName}])
@@ -480,21 +480,21 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 				return ctx.entry(newParent, newName);
 			};
 			let tried = guard.isResent();
-			return guard.mutate<Entry | number>(
+			return guard.mutate<Entry | Errno>(
 				generation =>
 					inBoth(generation, (fd, directory) => {
-						if (ctx.existsBelowQuorum(directory, newParent, newName)) return -ERRNO.ENOTCONN;
+						if (ctx.existsBelowQuorum(directory, newParent, newName)) return Errno.ENOTCONN;
 						tried = true;
 						const result = linkat(fd, EMPTY_PATH, directory, newName, AT.EMPTY_PATH);
-						return result < 0 ? result : recordLink(fd, directory, generation);
+						return isErrno(result) ? result : recordLink(fd, directory, generation);
 					}),
 				generation =>
 					inBoth(generation, (fd, directory) => {
 						// Without an earlier attempt, an existing link was created by another node.
 						if (!tried) return NOT_DONE;
 						const statResult = resolver.statNameFresh(directory, newParent, newName, ctx.statx);
-						if (statResult < 0) return statResult === -ERRNO.ENOENT ? NOT_DONE : statResult;
-						return ctx.findNodeid() === nodeid ? recordLink(fd, directory, generation) : -ERRNO.EEXIST;
+						if (isErrno(statResult)) return statResult === Errno.ENOENT ? NOT_DONE : statResult;
+						return ctx.findNodeid() === nodeid ? recordLink(fd, directory, generation) : Errno.EEXIST;
 					}),
 			);
 		},

@@ -6,7 +6,7 @@ import {type DirtyQueue, type NameReport} from '../../mirror/dirty-queue.ts';
 import {type Caller, type FilesystemOps, type SetAttr} from '../../fuse/filesystem.ts';
 import {type FileState, type Operation} from '../../journal/format.ts';
 import {isScriptLockRecord} from '../../journal/log.ts';
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno, isErrno} from '../../posix/errno.ts';
 import {O} from '../../posix/files.ts';
 import {F} from '../../posix/locks.ts';
 import {RENAME} from '../../posix/names.ts';
@@ -84,7 +84,7 @@ const nameEvents = (ops: FilesystemOps, changes: ChangeNotifier): Partial<Filesy
 	},
 });
 
-const {EEXIST, EISDIR, ENOENT, ENOTDIR, EOPNOTSUPP, ESTALE} = ERRNO;
+const {EEXIST, EISDIR, ENOENT, ENOTDIR, EOPNOTSUPP, ESTALE} = Errno;
 
 const contentEvents = (ops: FilesystemOps, changes: ChangeNotifier): Partial<FilesystemOps> => ({
 	open(caller, nodeid, flags, killSuidgid) {
@@ -101,7 +101,7 @@ const contentEvents = (ops: FilesystemOps, changes: ChangeNotifier): Partial<Fil
 	copyFileRange(caller, from, to, length) {
 		const result = ops.copyFileRange(caller, from, to, length);
 		// The kernel falls back to read and write.
-		return result === -EOPNOTSUPP ? result : changes.reportWrite(caller, to.nodeid, to.fh, result);
+		return result === EOPNOTSUPP ? result : changes.reportWrite(caller, to.nodeid, to.fh, result);
 	},
 	flush(caller, nodeid, fh, owner) {
 		const result = ops.flush(caller, nodeid, fh, owner);
@@ -131,7 +131,7 @@ const attributes = (ops: FilesystemOps, changes: ChangeNotifier): Partial<Filesy
  * The kernel looks up a name before creating, removing or renaming it. If the servers then return one of these errors,
  * another node has made a change since, and this node's caches are stale (ADR-0071).
  */
-const STALE_CACHE_ERRORS = new Set<unknown>([-ENOENT, -EEXIST, -ENOTDIR, -EISDIR, -ESTALE]);
+const STALE_CACHE_ERRORS = new Set<unknown>([ENOENT, EEXIST, ENOTDIR, EISDIR, ESTALE]);
 
 /** Translates the results of operations into calls to the listeners. */
 class ChangeNotifier {
@@ -189,8 +189,8 @@ class ChangeNotifier {
 		operation: 'unlink' | 'rmdir',
 		parent: number,
 		name: Buffer,
-		remove: () => number,
-	): number {
+		remove: () => 0 | Errno,
+	): 0 | Errno {
 		const path = this.pathAt(parent, name);
 		const result = this.invalidateIfStale(remove());
 		this.record(caller, operation, result, {path, before: this.#listeners.getRemovedState()});
@@ -211,7 +211,7 @@ class ChangeNotifier {
 
 	/** After EIO the change may have happened, so cached dentries may be wrong. */
 	invalidateIfUnknown(result: number): void {
-		if (result === -ERRNO.EIO) this.#listeners.freshness.invalidateAfterLock();
+		if (result === Errno.EIO) this.#listeners.freshness.invalidateAfterLock();
 	}
 
 	/** A failed operation may have had a partial effect, which the mirror's next full scan picks up. */
@@ -232,7 +232,7 @@ class ChangeNotifier {
 	}
 
 	/** Successful writes are counted and recorded when the file is closed, failed ones at once. */
-	reportWrite(caller: Caller, nodeid: number, fh: number, result: number): number {
+	reportWrite<T extends number>(caller: Caller, nodeid: number, fh: number, result: T): T {
 		if (result >= 0) this.#listeners.recorder.countWrite(caller, nodeid, fh, result);
 		else this.record(caller, 'write', result, {path: this.pathOf(nodeid)});
 		this.markFileDirty(result, nodeid);
@@ -271,10 +271,10 @@ class ChangeNotifier {
 	}
 }
 
-const isSuccess = (result: unknown): boolean => typeof result !== 'number' || result >= 0;
+const isSuccess = (result: unknown): boolean => !isErrno(result);
 
 /** Returns the negative errno, or 0 on success. */
-const toErrno = (result: unknown): number => (typeof result === 'number' && result < 0 ? result : 0);
+const toErrno = (result: unknown): 0 | Errno => (isErrno(result) ? result : 0);
 
 /** Chooses the journal operation for a SETATTR. If it sets several attributes, the first match wins. */
 const classifySetattr = ({size, uid, gid, mode, atime, mtime}: SetAttr): Operation => {

@@ -11,7 +11,7 @@ import {
 	type Entry,
 	type FilesystemOps,
 } from '../../fuse/filesystem.ts';
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno, isErrno} from '../../posix/errno.ts';
 import {STATX, STATX_SIZE} from '../../posix/statx.ts';
 import {
 	decodeReplayCommand,
@@ -101,10 +101,8 @@ export interface ReplayStageParts {
 }
 
 /** Whether a reply says that the file does not exist. */
-const isAbsent = (reply: Entry | AttrReply | number): boolean =>
-	typeof reply === 'number'
-		? reply === -ERRNO.ENOENT || reply === -ERRNO.ESTALE
-		: 'nodeid' in reply && reply.nodeid === 0;
+const isAbsent = (reply: Entry | AttrReply | Errno): boolean =>
+	isErrno(reply) ? reply === Errno.ENOENT || reply === Errno.ESTALE : 'nodeid' in reply && reply.nodeid === 0;
 
 class ReplayResponder {
 	readonly #ops: FilesystemOps;
@@ -122,12 +120,12 @@ class ReplayResponder {
 		return Atomics.load(this.#shared, PID) === pid;
 	}
 
-	lookup(caller: Caller, parent: number, name: Buffer): Entry | number {
+	lookup(caller: Caller, parent: number, name: Buffer): Entry | Errno {
 		const command = parent === ROOT_NODEID ? decodeReplayCommand(name) : undefined;
 		if (command !== undefined) return this.#acceptCommand(command);
 		if (isVirtualInode(parent)) return this.#ops.lookup(caller, parent, name);
 		const kind = REPLAY_MODES[this.#shared[KIND]!];
-		if (kind === 'appear') return -ERRNO.ENOENT;
+		if (kind === 'appear') return Errno.ENOENT;
 		if (kind === 'vanish') return this.#lookUpRemoved(caller);
 		if (kind !== 'move') return this.#lookUpReal(caller, parent, name, kind);
 		if (hashDentryName(this.#parts.inoOf(parent), name) >>> 0 === this.#shared[FROM]! >>> 0)
@@ -135,7 +133,7 @@ class ReplayResponder {
 		// The file that the rename replaced. Returning it makes the kernel notify its watchers of the deletion.
 		const replaced = this.#parts.inodes.findLatestByName(parent, name, this.#shared[SOURCE]);
 		return replaced === 0 || this.#isDirectory(replaced)
-			? -ERRNO.ENOENT
+			? Errno.ENOENT
 			: this.#entryOrPlaceholder(caller, replaced);
 	}
 
@@ -143,11 +141,11 @@ class ReplayResponder {
 	 * Does a real lookup. A name that no longer exists keeps its last known type, so that events from before its removal
 	 * can be replayed.
 	 */
-	#lookUpReal(caller: Caller, parent: number, name: Buffer, kind: ReplayMode | undefined): Entry | number {
+	#lookUpReal(caller: Caller, parent: number, name: Buffer, kind: ReplayMode | undefined): Entry | Errno {
 		const found = this.#ops.lookup(caller, parent, name);
 		if (kind === 'place') {
-			this.#shared[SOURCE] = typeof found === 'number' ? 0 : found.nodeid;
-			return typeof found === 'number' ? found : {...found, entryTimeoutMs: 0};
+			this.#shared[SOURCE] = isErrno(found) ? 0 : found.nodeid;
+			return isErrno(found) ? found : {...found, entryTimeoutMs: 0};
 		}
 		if (!isAbsent(found)) return found;
 		const directory = this.#parts.inodes.findLatestByName(parent, name);
@@ -156,7 +154,7 @@ class ReplayResponder {
 			: this.createPlaceholder(S_IFREG);
 	}
 
-	attributes(caller: Caller, nodeid: number): AttrReply | number {
+	attributes(caller: Caller, nodeid: number): AttrReply | Errno {
 		if (isPlaceholder(nodeid))
 			return this.#syntheticAttributes(PLACEHOLDER_TYPES[nodeid & 3]!, BigInt(nodeid));
 		const found = this.#ops.getattr(caller, nodeid, undefined);
@@ -175,7 +173,7 @@ class ReplayResponder {
 	 * Stores a command that the replay process has encoded in a looked-up name.
 	 * @returns -EALREADY as the acknowledgement; the kernel caches no dentry for an error.
 	 */
-	#acceptCommand({kind, isDirectory, ino, from}: ReplayCommand): number {
+	#acceptCommand({kind, isDirectory, ino, from}: ReplayCommand): Errno {
 		const shared = this.#shared;
 		const number = BigInt(`0x${ino}`);
 		shared[KIND] = REPLAY_MODES.indexOf(kind);
@@ -185,22 +183,22 @@ class ReplayResponder {
 		shared[FROM] = from | 0;
 		// An event must never precede the content. Like a new lock holder, a notified watcher must read current data.
 		if (kind === 'fresh') this.#parts.freshness.invalidateAfterLock();
-		return -ERRNO.EALREADY;
+		return Errno.EALREADY;
 	}
 
-	#lookUpRemoved(caller: Caller): Entry | number {
+	#lookUpRemoved(caller: Caller): Entry | Errno {
 		const shared = this.#shared;
 		const ino = (BigInt(shared[INO_HIGH]! >>> 0) << 32n) | BigInt(shared[INO_LOW]! >>> 0);
 		return this.#entryOrPlaceholder(caller, ino === 0n ? 0 : this.#parts.inodes.findByIno(ino));
 	}
 
 	/** Returns the real inode if the kernel has it, so that its watchers are notified, and otherwise a placeholder. */
-	#entryOrPlaceholder(caller: Caller, nodeid: number): Entry | number {
+	#entryOrPlaceholder(caller: Caller, nodeid: number): Entry | Errno {
 		const {inodes} = this.#parts;
 		if (nodeid === 0 || !inodes.addReference(nodeid))
 			return this.createPlaceholder(this.#shared[IS_DIRECTORY] === 0 ? S_IFREG : S_IFDIR);
 		const attributes = this.attributes(caller, nodeid);
-		if (typeof attributes === 'number') {
+		if (isErrno(attributes)) {
 			this.#ops.forget(nodeid, 1);
 			return attributes;
 		}
@@ -247,8 +245,8 @@ class ReplayResponder {
  */
 const rejectPlaceholders =
 	<A extends readonly unknown[], T>(operation: (caller: Caller, nodeid: number, ...rest: A) => T) =>
-	(caller: Caller, nodeid: number, ...rest: A): T | number =>
-		isPlaceholder(nodeid) ? -ERRNO.ESTALE : operation(caller, nodeid, ...rest);
+	(caller: Caller, nodeid: number, ...rest: A): T | Errno =>
+		isPlaceholder(nodeid) ? Errno.ESTALE : operation(caller, nodeid, ...rest);
 
 /** Stage that intercepts the requests of the replay process and all requests on placeholder inodes. */
 export const withReplay = (ops: FilesystemOps, parts: ReplayStageParts): FilesystemOps => {

@@ -7,7 +7,7 @@ import {
 	type LockRequest,
 	type OpenReply,
 } from '../../fuse/filesystem.ts';
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno, isErrno} from '../../posix/errno.ts';
 import {close, O} from '../../posix/files.ts';
 import {F, flock, LOCK, ofdSetLock} from '../../posix/locks.ts';
 import {DT} from '../../posix/names.ts';
@@ -24,7 +24,7 @@ import {resolvePath} from '../tables/inode-table.ts';
 import {applyLock, decodeLocks, encodeLocks, type LockRange} from '../locks/lock-ranges.ts';
 import {opensForWriting} from '../mutating.ts';
 
-const {EAGAIN, EBADF, EBADFD, EINVAL, EIO, ENFILE, ENODATA, ENOENT, ENOLCK, ENXIO, ERANGE, ESTALE} = ERRNO;
+const {EAGAIN, EBADF, EBADFD, EINVAL, EIO, ENFILE, ENODATA, ENOENT, ENOLCK, ENXIO, ERANGE, ESTALE} = Errno;
 const SEEK_DATA = 3;
 const SEEK_HOLE = 4;
 const BLOCK_BYTES = 4096;
@@ -63,24 +63,24 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 	 * As on a mount, searches the directory for a renamed file. A match counts only if its ctime is later than the
 	 * kernel's entry, as after a rename. An older match predates the name and may be a half-written temporary file.
 	 */
-	const openIn = (directory: MirrorFile, nodeid: number, {name}: Dentry): MirrorFile | number => {
+	const openIn = (directory: MirrorFile, nodeid: number, {name}: Dentry): MirrorFile | Errno => {
 		const ino = ctx.inoOf(nodeid);
 		const named = view.open(directory, name);
-		if (typeof named === 'number' ? named !== -ENOENT : getIno(named.statx) === ino) return named;
-		if (typeof named !== 'number') close(named.fd);
+		if (isErrno(named) ? named !== ENOENT : getIno(named.statx) === ino) return named;
+		if (!isErrno(named)) close(named.fd);
 		const renamed = view.find(
 			directory,
 			statx => getIno(statx) === ino && ctimeMs(statx) > ctx.lastEntryAtMs(nodeid),
 		);
-		return renamed ?? -ESTALE;
+		return renamed ?? ESTALE;
 	};
 
-	const openInode = (nodeid: number, depth = 0): MirrorFile | number => {
+	const openInode = (nodeid: number, depth = 0): MirrorFile | Errno => {
 		if (nodeid === ROOT_NODEID) return view.root();
 		const dentry = ctx.inodes.getDentry(nodeid);
-		if (dentry === undefined || depth === DEPTH_MAX) return -ESTALE;
+		if (dentry === undefined || depth === DEPTH_MAX) return ESTALE;
 		const directory = openInode(dentry.parent, depth + 1);
-		if (typeof directory === 'number') return directory;
+		if (isErrno(directory)) return directory;
 		const file = openIn(directory, nodeid, dentry);
 		close(directory.fd);
 		return file;
@@ -92,9 +92,9 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 	 * @returns -ESTALE if the mirror lacks the file (the kernel then repeats the path walk); -EIO if there is no mirror
 	 *   or the file is corrupt.
 	 */
-	const withInode = <T>(nodeid: number, use: (file: MirrorFile) => T): T | number => {
+	const withInode = <T>(nodeid: number, use: (file: MirrorFile) => T): T | Errno => {
 		const file = openInode(nodeid);
-		if (typeof file === 'number') return file;
+		if (isErrno(file)) return file;
 		try {
 			ctx.statx.fill(0).set(file.statx);
 			return use(file);
@@ -103,7 +103,7 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 		}
 	};
 
-	const openHandle = (nodeid: number, kind: 'file' | 'directory', flags: number): OpenReply | number => {
+	const openHandle = (nodeid: number, kind: 'file' | 'directory', flags: number): OpenReply | Errno => {
 		const fh = handles.open({
 			kind,
 			nodeid,
@@ -111,10 +111,10 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 			generation: mirrorGeneration(mirrorSerial(root.generation)),
 			flags,
 		});
-		return fh === 0 ? -ENFILE : {fh, openFlags: 0};
+		return fh === 0 ? ENFILE : {fh, openFlags: 0};
 	};
 
-	const buildEntry = (statx: Buffer, parent: number, name: Buffer): Entry | number => {
+	const buildEntry = (statx: Buffer, parent: number, name: Buffer): Entry | Errno => {
 		ctx.statx.fill(0).set(statx);
 		return ctx.entry(parent, name);
 	};
@@ -123,24 +123,30 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 	 * Handles the lookup of a name that the mirror lacks. A client that has just created a file and now renames it must
 	 * not get ENOENT. It waits for the mount and then gets EROFS, as the rename would.
 	 */
-	const handleMissingName = (parent: number, name: Buffer): number => {
+	const handleMissingName = (parent: number, name: Buffer): Errno => {
 		const path = resolvePath(ctx.inodes, {nodeid: parent, name});
-		if (path === null || !ctx.dirtyQueue.isCreatePending(path)) return -ENOENT;
+		if (path === null || !ctx.dirtyQueue.isCreatePending(path)) return ENOENT;
 		ctx.guard.awaitSwitch();
-		return -ERRNO.EROFS;
+		return Errno.EROFS;
 	};
 
 	/** Adds the entries from the given offset to the reply. */
-	const list = (directory: MirrorFile, nodeid: number, from: bigint, sink: DirSink, plus: boolean): number =>
+	const list = (
+		directory: MirrorFile,
+		nodeid: number,
+		from: bigint,
+		sink: DirSink,
+		plus: boolean,
+	): 0 | Errno =>
 		view.list(directory, from, (name, next) => {
 			const key = hashName(name);
 			if (names.has(key)) return true;
 			const isDots = DOTS.some(dots => dots.equals(name));
 			const record = isDots ? directory : view.recordAt(directory, name);
 			// A corrupt file is still listed, but its lookup fails.
-			const statx = typeof record === 'number' ? undefined : record.statx;
+			const statx = isErrno(record) ? undefined : record.statx;
 			const entry = plus && !isDots && statx !== undefined ? buildEntry(statx, nodeid, name) : undefined;
-			const listed = typeof entry === 'number' ? undefined : entry;
+			const listed = isErrno(entry) ? undefined : entry;
 			const [ino, type] =
 				statx === undefined ? [UNKNOWN_INO, DT.UNKNOWN] : [getIno(statx), getFileType(statx) >> 12];
 			if (!sink.add(name, ino, type, next, listed)) {
@@ -152,14 +158,14 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 		});
 
 	/** Returns 0 for a read-only handle and -EIO otherwise, because earlier writes cannot be synced. */
-	const sync = (fh: number): number => {
+	const sync = (fh: number): 0 | Errno => {
 		const handle = handles.pin(fh);
-		if (handle === undefined) return -EBADF;
-		return reopener.unpinAfter(handle, () => ((handle.flags & O.ACCMODE) === O.RDONLY ? 0 : -EIO));
+		if (handle === undefined) return EBADF;
+		return reopener.unpinAfter(handle, () => ((handle.flags & O.ACCMODE) === O.RDONLY ? 0 : EIO));
 	};
 
 	/** Releases locks on the mount where they were acquired. Returns -EBADFD if they were lost. */
-	const unlock = (handle: Handle, lock: LockRequest): number => {
+	const unlock = (handle: Handle, lock: LockRequest): 0 | Errno => {
 		const {fh, fd} = handle;
 		const isLost = held.isLost(fh);
 		const used = reopener.relatedHandles(handle);
@@ -175,28 +181,28 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 			else handles.setPayload(fh, encodeLocks({via, ranges: remaining}));
 		}
 		if (remaining.length === 0) for (const each of used) held.markReleased(each);
-		return isLost ? -EBADFD : 0;
+		return isLost ? EBADFD : 0;
 	};
 
 	return {
 		lookup: (_caller, parent, name) =>
 			withInode(parent, directory => {
 				const record = view.recordAt(directory, name);
-				if (record === -ENOENT) return handleMissingName(parent, name);
-				if (typeof record === 'number') return record;
+				if (record === ENOENT) return handleMissingName(parent, name);
+				if (isErrno(record)) return record;
 				ctx.statx.fill(0).set(record.statx);
 				// A writer may wait at the gate and later open the inode returned here, so hide resurrected names.
-				return ctx.isResurrected(parent, name) ? -ENOENT : ctx.entry(parent, name);
+				return ctx.isResurrected(parent, name) ? ENOENT : ctx.entry(parent, name);
 			}),
 
 		getattr: (_caller, nodeid) => withInode(nodeid, () => ctx.attrReply(nodeid)),
 
 		readlink: (_caller, nodeid, into) =>
-			withInode(nodeid, file => (getFileType(file.statx) === S_IFLNK ? view.read(file, 0n, into) : -EINVAL)),
+			withInode(nodeid, file => (getFileType(file.statx) === S_IFLNK ? view.read(file, 0n, into) : EINVAL)),
 
 		statfs() {
 			const usage = view.readMetadata();
-			if (usage === undefined) return -EIO;
+			if (usage === undefined) return EIO;
 			return {
 				blocks: BigInt(Math.ceil(usage.bytes / BLOCK_BYTES)),
 				bfree: 0n,
@@ -214,15 +220,15 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 		read: (_caller, nodeid, _fh, offset, _flags, into) =>
 			withInode(nodeid, file => {
 				ctx.pageCache.forget(nodeid);
-				return getFileType(file.statx) === S_IFREG ? view.read(file, offset, into) : -EINVAL;
+				return getFileType(file.statx) === S_IFREG ? view.read(file, offset, into) : EINVAL;
 			}),
 
 		lseek: (_caller, nodeid, _fh, offset, whence) =>
-			withInode(nodeid, ({statx}): bigint | number => {
+			withInode(nodeid, ({statx}): bigint | Errno => {
 				const length = BigInt(getSize(statx));
-				if (offset >= length) return -ENXIO;
+				if (offset >= length) return ENXIO;
 				if (whence === SEEK_DATA) return offset;
-				return whence === SEEK_HOLE ? length : -EINVAL;
+				return whence === SEEK_HOLE ? length : EINVAL;
 			}),
 
 		fsync: (_caller, _nodeid, fh) => sync(fh),
@@ -232,12 +238,12 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 
 		readdir(_caller, nodeid, fh, offset, sink, plus) {
 			const handle = handles.pin(fh);
-			if (handle === undefined) return -EBADF;
+			if (handle === undefined) return EBADF;
 			return reopener.unpinAfter(handle, () =>
 				withInode(nodeid, directory => {
 					ctx.pageCache.forget(nodeid);
 					const from = names.resume(fh, root.generation, offset);
-					if (from === undefined) return -ESTALE;
+					if (from === undefined) return ESTALE;
 					const result = list(directory, nodeid, from, sink, plus);
 					names.save(fh);
 					// Return the entries so far. The kernel requests the rest and gets the error then.
@@ -248,29 +254,29 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 
 		getxattr: (_caller, nodeid, name, into) =>
 			withInode(nodeid, ({xattrs}) => {
-				if (xattrs === undefined) return -EIO;
+				if (xattrs === undefined) return EIO;
 				const found = xattrs.find(xattr => xattr.name.equals(name));
-				if (found === undefined) return -ENODATA;
-				if (into.length > 0 && found.value.length > into.length) return -ERANGE;
+				if (found === undefined) return ENODATA;
+				if (into.length > 0 && found.value.length > into.length) return ERANGE;
 				found.value.copy(into);
 				return found.value.length;
 			}),
 
 		listxattr: (_caller, nodeid, into) =>
 			withInode(nodeid, ({xattrs}) => {
-				if (xattrs === undefined) return -EIO;
+				if (xattrs === undefined) return EIO;
 				const all = Buffer.concat(xattrs.flatMap(({name}) => [name, Buffer.alloc(1)]));
-				if (into.length > 0 && all.length > into.length) return -ERANGE;
+				if (into.length > 0 && all.length > into.length) return ERANGE;
 				all.copy(into);
 				return all.length;
 			}),
 
-		getlk: () => -ENOLCK,
+		getlk: () => ENOLCK,
 
 		// No new locks are granted, because other nodes would not see them.
 		setlk(_caller, nodeid, lock) {
 			// Like a write, a lock request waits until it is clear whether the mount comes back.
-			if (lock.type !== F.UNLCK) return ctx.guard.awaitSwitch() ? -ENOLCK : -EAGAIN;
+			if (lock.type !== F.UNLCK) return ctx.guard.awaitSwitch() ? ENOLCK : EAGAIN;
 			const handle = lock.flock ? handles.pin(lock.fh) : handles.pinLockHandle(nodeid, lock.owner);
 			if (handle === undefined) return 0;
 			return reopener.unpinAfter(handle, () =>
@@ -299,20 +305,20 @@ export const withMirror = (
 	const choose = <A extends readonly unknown[], T>(
 		fromMount: (...args: A) => T,
 		fromMirror: (...args: A) => T,
-	): ((...args: A) => T | number) => {
+	): ((...args: A) => T | Errno) => {
 		return (...args) => {
 			for (let tries = 0; tries < TRIES; tries++) {
 				const serving = root.generation;
 				if (mirrorSerial(serving) !== 0) {
 					const result = fromMirror(...args);
 					// The mirror failed, but the mount has come back meanwhile.
-					if (typeof result === 'number' && result < 0 && root.generation !== serving) continue;
+					if (isErrno(result) && root.generation !== serving) continue;
 					return result;
 				}
 				const result = fromMount(...args);
 				if (result !== USE_MIRROR) return result;
 			}
-			return -ERRNO.EIO;
+			return Errno.EIO;
 		};
 	};
 	return {

@@ -2,6 +2,7 @@
  * The current generation and the cached attributes of its root, shared by all threads so that the root is served from
  * memory (P5).
  */
+import type {Errno} from '../../posix/errno.ts';
 import {STATX, STATX_SIZE} from '../../posix/statx.ts';
 import {msSince, steadyMs} from '../../util/steady-clock.ts';
 import {S_IFDIR} from './identity.ts';
@@ -22,8 +23,9 @@ export const mirrorGeneration = (serial: number): number => MIRROR_BIT | serial;
 export const mirrorSerial = (generation: number): number =>
 	(generation & MIRROR_BIT) === 0 ? 0 : generation & ~MIRROR_BIT;
 
-/** Result of an operation on the mount if the mirror has become current. Internal to the overlay; not an errno. */
-export const USE_MIRROR = -4000;
+/** Result of an operation on the mount if the mirror has become current. Never sent to the kernel. */
+// Cast: it is propagated like an errno, up to `withMirror`.
+export const USE_MIRROR = -4000 as Errno;
 
 const LOCK = 0;
 const GENERATION = 1;

@@ -2,7 +2,7 @@
  * The staged writes of one handle: the content as the writer sees it, and a log of changes to apply to the file later.
  */
 import {type SetAttr} from '../../fuse/filesystem.ts';
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno, isErrno} from '../../posix/errno.ts';
 import {close, ftruncate, lseek, createMemoryFile, pread, pwrite} from '../../posix/files.ts';
 
 // Layout of a slot in the staging table, in 32-bit words.
@@ -155,26 +155,22 @@ export class StagedFile {
 	/**
 	 * Starts staging.
 	 * @param base The file's current content.
-	 * @returns 0 or a negative errno.
 	 */
-	begin(base: Buffer): number {
+	begin(base: Buffer): 0 | Errno {
 		for (const field of [CONTENT, LOG]) {
 			const fd = createMemoryFile('hekafs-staged');
-			if (fd < 0) return fd;
+			if (isErrno(fd)) return fd;
 			this.#shared[this.#at + field] = fd + 1;
 		}
 		return this.#fill(base);
 	}
 
-	/**
-	 * Reapplies the staged changes on top of the file's new content, `base`.
-	 * @returns 0 or a negative errno.
-	 */
-	rebase(base: Buffer): number {
+	/** Reapplies the staged changes on top of the file's new content, `base`. */
+	rebase(base: Buffer): 0 | Errno {
 		const cut = ftruncate(this.#load(CONTENT) - 1, 0);
-		let result = cut < 0 ? cut : this.#fill(base);
+		let result: number = isErrno(cut) ? cut : this.#fill(base);
 		for (const change of this.changes()) if (result >= 0) result = this.#apply(change);
-		return Math.min(result, 0);
+		return isErrno(result) ? result : 0;
 	}
 
 	/**
@@ -185,10 +181,10 @@ export class StagedFile {
 	write(writer: WriterIds, data: Buffer, offset: bigint, append: boolean, killSetIds: boolean): number {
 		const kind = append ? 'append' : 'write';
 		const end = append ? this.size + data.length : Number(offset) + data.length;
-		if (end > CONTENT_MAX_BYTES) return -ERRNO.EFBIG;
+		if (end > CONTENT_MAX_BYTES) return Errno.EFBIG;
 		const logged = this.#appendToLog({kind, offset, data});
-		const result = logged < 0 ? logged : this.#apply({kind, offset, data});
-		if (result < 0) return result;
+		const result = isErrno(logged) ? logged : this.#apply({kind, offset, data});
+		if (isErrno(result)) return result;
 		this.#markChanged(writer);
 		if (killSetIds) this.#set(FLAG.killSetIds);
 		return data.length;
@@ -198,8 +194,8 @@ export class StagedFile {
 	 * Stages a change of size.
 	 * @returns 0; -EFBIG if the content or the log would exceed its limit; another negative errno.
 	 */
-	truncate(writer: WriterIds, size: bigint): number {
-		if (size > BigInt(CONTENT_MAX_BYTES)) return -ERRNO.EFBIG;
+	truncate(writer: WriterIds, size: bigint): 0 | Errno {
+		if (size > BigInt(CONTENT_MAX_BYTES)) return Errno.EFBIG;
 		const change = {kind: 'truncate', offset: size, data: Buffer.alloc(0)} as const;
 		if (size === 0n) {
 			// Earlier changes don't matter any more.
@@ -207,8 +203,8 @@ export class StagedFile {
 			this.#set(FLAG.replaced);
 		}
 		const logged = this.#appendToLog(change);
-		const result = logged < 0 ? logged : this.#apply(change);
-		if (result < 0) return result;
+		const result = isErrno(logged) ? logged : this.#apply(change);
+		if (isErrno(result)) return result;
 		this.#markChanged(writer);
 		return 0;
 	}
@@ -376,9 +372,9 @@ export class StagedFile {
 		Atomics.add(this.#shared, this.#at + VERSION, 1);
 	}
 
-	#fill(base: Buffer): number {
+	#fill(base: Buffer): 0 | Errno {
 		const written = base.length === 0 ? 0 : pwrite(this.#load(CONTENT) - 1, base, 0);
-		return written < 0 ? written : written === base.length ? 0 : -ERRNO.ENOSPC;
+		return isErrno(written) ? written : written === base.length ? 0 : Errno.ENOSPC;
 	}
 
 	#apply({kind, offset, data}: Omit<StagedWrite, 'end'>): number {
@@ -390,7 +386,7 @@ export class StagedFile {
 	#appendToLog({kind, offset, data}: Omit<StagedWrite, 'end'>): number {
 		const at = this.#load(LOG_SIZE);
 		const end = at + ENTRY_BYTES + data.length;
-		if (end > LOG_MAX_BYTES) return -ERRNO.EFBIG;
+		if (end > LOG_MAX_BYTES) return Errno.EFBIG;
 		const entry = Buffer.alloc(ENTRY_BYTES + data.length);
 		entry.writeUInt32LE({truncate: TRUNCATE, write: WRITE, append: APPEND}[kind], 0);
 		entry.writeUInt32LE(data.length, 4);

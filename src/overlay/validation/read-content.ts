@@ -1,6 +1,6 @@
 /** Reads whole backing files for validators: by handle, by inode, or all files below a name that is being renamed. */
 import {readdirSync} from 'node:fs';
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno, errnoOf, isErrno} from '../../posix/errno.ts';
 import {close, O, openat, pread} from '../../posix/files.ts';
 import {cstring} from '../../posix/libc.ts';
 import {STATX, STATX_SIZE} from '../../posix/statx.ts';
@@ -31,18 +31,18 @@ export interface FoundFile {
  * @param fresh Query the servers for the size, which another node may just have changed.
  * @returns The content; -EFBIG if it is too large to validate; another negative errno.
  */
-const readWhole = (fd: number, fresh: boolean): Buffer | number => {
+const readWhole = (fd: number, fresh: boolean): Buffer | Errno => {
 	const statx = Buffer.alloc(STATX_SIZE);
 	const result = statDescriptor(fd, statx, fresh);
-	if (result < 0) return result;
+	if (isErrno(result)) return result;
 	const size = statx.readBigUInt64LE(STATX.size);
-	if (size > BigInt(CONTENT_MAX_BYTES)) return -ERRNO.EFBIG;
+	if (size > BigInt(CONTENT_MAX_BYTES)) return Errno.EFBIG;
 	// One extra byte, in case the file is growing. This much is validated now, and the rest on the writer's close(2).
 	const bytes = Buffer.alloc(Number(size) + 1);
 	let length = 0;
 	for (;;) {
 		const count = pread(fd, bytes.subarray(length), length);
-		if (count < 0) return count;
+		if (isErrno(count)) return count;
 		if (count === 0) return bytes.subarray(0, length);
 		length += count;
 		if (length === bytes.length) return bytes;
@@ -50,9 +50,9 @@ const readWhole = (fd: number, fresh: boolean): Buffer | number => {
 };
 
 /** Reopens the file of a descriptor, which may be an O_PATH one, and reads it. */
-const reopenAndRead = (fd: number, fresh = false): Buffer | number => {
+const reopenAndRead = (fd: number, fresh = false): Buffer | Errno => {
 	const readFd = reopen(fd, O.RDONLY);
-	if (readFd < 0) return readFd;
+	if (isErrno(readFd)) return readFd;
 	const content = readWhole(readFd, fresh);
 	close(readFd);
 	return content;
@@ -81,15 +81,15 @@ export class ContentReader {
 		this.#reopener = reopener;
 	}
 
-	/** Returns the content of a handle's backing file, or a negative errno. */
-	readHandle(fh: number): Buffer | number {
+	/** Returns the content of a handle's backing file. */
+	readHandle(fh: number): Buffer | Errno {
 		return this.#guard.readForChange(generation =>
 			this.#reopener.withHandle(fh, generation, ({fd}) => reopenAndRead(fd, true)),
 		);
 	}
 
-	/** Returns the content of an inode, or a negative errno. */
-	readInode(nodeid: number): Buffer | number {
+	/** Returns the content of an inode. */
+	readInode(nodeid: number): Buffer | Errno {
 		return this.#guard.readForChange(generation =>
 			this.#resolver.withFile(nodeid, generation, reopenAndRead),
 		);
@@ -100,13 +100,13 @@ export class ContentReader {
 	 * @param wanted Selects files by their `FoundFile.suffix`.
 	 * @returns The files; -ENOENT if the name does not exist; -EXDEV if the tree is too large; another negative errno.
 	 */
-	readTree(parent: number, name: Buffer, wanted: (suffix: Buffer) => boolean): FoundFile[] | number {
+	readTree(parent: number, name: Buffer, wanted: (suffix: Buffer) => boolean): FoundFile[] | Errno {
 		return this.#guard.readForChange(generation =>
 			this.#resolver.inDirectory(parent, generation, directory => {
 				const found: FoundFile[] = [];
 				const walk = new TreeReader(this.#resolver, wanted, found);
 				const result = walk.enter(directory, name, Buffer.alloc(0), 0);
-				return result < 0 ? result : found;
+				return isErrno(result) ? result : found;
 			}),
 		);
 	}
@@ -125,40 +125,39 @@ class TreeReader {
 		this.#found = found;
 	}
 
-	enter(directory: number, name: Buffer, suffix: Buffer, depth: number): number {
-		if (++this.#entries > MOVED_MAX || depth > DEPTH_MAX) return -ERRNO.EXDEV;
+	enter(directory: number, name: Buffer, suffix: Buffer, depth: number): 0 | Errno {
+		if (++this.#entries > MOVED_MAX || depth > DEPTH_MAX) return Errno.EXDEV;
 		const fd = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
 		// After a spurious ENOENT the file would be moved without validation.
-		if (fd < 0) return this.#resolver.confirmEnoent(fd, directory, name);
+		if (isErrno(fd)) return this.#resolver.confirmEnoent(fd, directory, name);
 		const result = this.#visit(fd, suffix, depth);
 		close(fd);
 		return result;
 	}
 
-	#visit(fd: number, suffix: Buffer, depth: number): number {
+	#visit(fd: number, suffix: Buffer, depth: number): 0 | Errno {
 		const result = statDescriptor(fd, this.#statx);
-		if (result < 0) return result;
+		if (isErrno(result)) return result;
 		const type = this.#statx.readUInt16LE(STATX.mode) & S_IFMT;
 		if (type === S_IFREG && this.#wanted(suffix)) {
 			const content = reopenAndRead(fd);
-			if (typeof content === 'number') return content;
+			if (isErrno(content)) return content;
 			this.#found.push({suffix, content});
 		}
 		return type === S_IFDIR ? this.#children(fd, suffix, depth) : 0;
 	}
 
-	#children(fd: number, suffix: Buffer, depth: number): number {
+	#children(fd: number, suffix: Buffer, depth: number): 0 | Errno {
 		let names: Buffer[];
 		try {
 			names = readdirSync(`/proc/self/fd/${fd}`, {encoding: 'buffer'});
 		} catch (error) {
-			// Node.js errors carry the negative errno.
-			return (error as {readonly errno?: number}).errno ?? -ERRNO.EIO;
+			return errnoOf(error);
 		}
 		for (const name of names) {
 			const result = this.enter(fd, cstring(name), Buffer.concat([suffix, SLASH, name]), depth + 1);
 			// Removed since the listing: there is nothing to move.
-			if (result < 0 && result !== -ERRNO.ENOENT) return result;
+			if (result < 0 && result !== Errno.ENOENT) return result;
 		}
 		return 0;
 	}

@@ -1,7 +1,7 @@
 /** Stages writes to validated files, has the result validated, and then applies it to the file. */
 import {createHash} from 'node:crypto';
 import {type Caller, type FilesystemOps} from '../../fuse/filesystem.ts';
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno, isErrno} from '../../posix/errno.ts';
 import {O} from '../../posix/files.ts';
 import {STATX} from '../../posix/statx.ts';
 import {type ValidatorClient} from './validator-client.ts';
@@ -60,10 +60,10 @@ export class StagedWrites {
 	 * @param created Whether this open created the file.
 	 * @returns 0, or -ESTALE if the file has been discarded, which makes the kernel repeat the lookup.
 	 */
-	start(nodeid: number, fh: number, created: boolean): number {
+	start(nodeid: number, fh: number, created: boolean): 0 | Errno {
 		const {staging, inodes} = this.#parts;
 		return this.#withDirectoryLock(nodeid, () => {
-			if (inodes.isDiscarded(nodeid)) return -ERRNO.ESTALE;
+			if (inodes.isDiscarded(nodeid)) return Errno.ESTALE;
 			staging.start(fh, created);
 			return 0;
 		});
@@ -77,16 +77,16 @@ export class StagedWrites {
 	/**
 	 * Modifies the staged content.
 	 * @param empty If nothing is staged yet, start from an empty file instead of the current content.
-	 * @returns The result of `change`, or a negative errno.
+	 * @returns The result of `change`.
 	 */
-	change(fh: number, change: (staged: StagedFile) => number, empty = false): number {
+	change<T extends number>(fh: number, change: (staged: StagedFile) => T, empty = false): T | Errno {
 		return this.#parts.staging.withSlotLock(fh, () => {
 			const staged = this.#parts.staging.get(fh);
-			if (staged === undefined) return -ERRNO.EBADF;
+			if (staged === undefined) return Errno.EBADF;
 			if (!staged.hasContent) {
 				const base = empty ? Buffer.alloc(0) : this.#parts.reader.readHandle(fh);
-				const started = typeof base === 'number' ? base : staged.begin(base);
-				if (started < 0) {
+				const started = isErrno(base) ? base : staged.begin(base);
+				if (isErrno(started)) {
 					staged.discard();
 					return started;
 				}
@@ -94,17 +94,17 @@ export class StagedWrites {
 			const result = change(staged);
 			if (result < 0 || !staged.isTruncateOnly) return result;
 			const digest = this.#digest(fh);
-			if (typeof digest === 'number') return digest;
+			if (isErrno(digest)) return digest;
 			staged.truncatedDigest = digest;
 			return result;
 		});
 	}
 
-	/** Returns a 64-bit digest of the file's content (0 for any oversized file), or a negative errno. */
-	#digest(fh: number): bigint | number {
+	/** Returns a 64-bit digest of the file's content (0 for any oversized file). */
+	#digest(fh: number): bigint | Errno {
 		const content = this.#parts.reader.readHandle(fh);
-		if (content === -ERRNO.EFBIG) return 0n;
-		if (typeof content === 'number') return content;
+		if (content === Errno.EFBIG) return 0n;
+		if (isErrno(content)) return content;
 		return createHash('sha256').update(content).digest().readBigInt64LE();
 	}
 
@@ -115,18 +115,18 @@ export class StagedWrites {
 	 * @returns 0 if committed or nothing was staged; -EINVAL if rejected, in which case the content stays staged;
 	 *   another negative errno.
 	 */
-	commit(caller: Caller, nodeid: number, fh: number, mayWriteMore = false): number {
+	commit(caller: Caller, nodeid: number, fh: number, mayWriteMore = false): 0 | Errno {
 		const {staging} = this.#parts;
 		if (staging.get(fh)?.dirty !== true) return 0;
 		return staging.withSlotLock(fh, () => {
 			const staged = staging.get(fh);
 			if (staged?.dirty !== true) return 0;
-			if (staged.refused) return -ERRNO.EINVAL;
-			if (staged.skipInterrupted()) return -ERRNO.EIO;
+			if (staged.refused) return Errno.EINVAL;
+			if (staged.skipInterrupted()) return Errno.EIO;
 			const validated = this.#validate(staged, nodeid, fh);
 			if (validated < 0 || (mayWriteMore && staged.isTruncateOnly)) return validated;
 			const digest = staged.isTruncateOnly ? this.#digest(fh) : undefined;
-			if (typeof digest === 'number') return digest;
+			if (isErrno(digest)) return digest;
 			if (digest === undefined || digest === staged.truncatedDigest)
 				return this.#apply(staged, caller, nodeid, fh);
 			// Another client has saved the file since. Had the truncation happened at open, that content would have survived
@@ -171,24 +171,24 @@ export class StagedWrites {
 		return staging.withDirectoryLock(inodes.getDentry(nodeid)?.parent ?? nodeid, section);
 	}
 
-	#validate(staged: StagedFile, nodeid: number, fh: number): number {
+	#validate(staged: StagedFile, nodeid: number, fh: number): 0 | Errno {
 		// Another client may have changed the file since: the combined result is validated.
 		const base = staged.replaced ? undefined : this.#parts.reader.readHandle(fh);
-		const rebased = typeof base === 'number' ? base : base === undefined ? 0 : staged.rebase(base);
-		if (rebased < 0) return rebased;
+		const rebased = isErrno(base) ? base : base === undefined ? 0 : staged.rebase(base);
+		if (isErrno(rebased)) return rebased;
 		// The file may have been renamed or removed since.
 		const path = this.getValidatedPath({nodeid});
 		if (path === undefined) return 0;
 		const {uid, pid} = staged.writer;
 		const result = this.#parts.validator.check({path, content: staged.content(), uid, pid, fh});
-		if (result === -ERRNO.EINVAL) {
+		if (result === Errno.EINVAL) {
 			staged.refuse();
 			this.#parts.validator.refused(nodeid, fh);
 		}
 		return result;
 	}
 
-	#apply(...location: readonly [staged: StagedFile, caller: Caller, nodeid: number, fh: number]): number {
+	#apply(...location: readonly [staged: StagedFile, caller: Caller, nodeid: number, fh: number]): 0 | Errno {
 		const {guard} = this.#parts;
 		guard.isCompleting = true;
 		try {
@@ -201,17 +201,17 @@ export class StagedWrites {
 	/**
 	 * Writes the staged content to the file. Returns 0 or a negative errno; the next call resumes where this one failed.
 	 */
-	#writeAll(staged: StagedFile, caller: Caller, nodeid: number, fh: number): number {
+	#writeAll(staged: StagedFile, caller: Caller, nodeid: number, fh: number): 0 | Errno {
 		const {ops, validator} = this.#parts;
 		const {writer, times} = staged;
 		const writerCaller: Caller = {unique: caller.unique, suppGroup: undefined, ...writer};
 		const result = staged.replaced
 			? this.#replace(staged, writerCaller, nodeid, fh)
 			: this.#applyLog(staged, writerCaller, nodeid, fh);
-		if (result < 0) return result;
+		if (isErrno(result)) return result;
 		if (times.atime !== undefined || times.mtime !== undefined) {
 			const set = ops.setattr(writerCaller, nodeid, {...EMPTY_SETATTR, ...times, fh});
-			if (typeof set === 'number') return set;
+			if (isErrno(set)) return set;
 		}
 		staged.accept();
 		validator.committed(nodeid, fh);
@@ -219,11 +219,11 @@ export class StagedWrites {
 	}
 
 	/** Writes before truncating, so that readers never see a prefix of content that has grown. */
-	#replace(staged: StagedFile, writerCaller: Caller, nodeid: number, fh: number): number {
+	#replace(staged: StagedFile, writerCaller: Caller, nodeid: number, fh: number): 0 | Errno {
 		const {ops} = this.#parts;
 		const content = staged.content();
 		const before = ops.getattr(writerCaller, nodeid, fh);
-		if (typeof before === 'number') return before;
+		if (isErrno(before)) return before;
 		const size = before.statx.readBigUInt64LE(STATX.size);
 		const written = this.#write(writerCaller, nodeid, fh, {
 			data: content,
@@ -235,7 +235,7 @@ export class StagedWrites {
 		return this.#truncate(writerCaller, nodeid, fh, BigInt(content.length), staged.killsSetIds);
 	}
 
-	#applyLog(staged: StagedFile, writerCaller: Caller, nodeid: number, fh: number): number {
+	#applyLog(staged: StagedFile, writerCaller: Caller, nodeid: number, fh: number): 0 | Errno {
 		const kill = staged.killsSetIds;
 		for (const change of staged.changes()) {
 			const {kind, offset, data} = change;
@@ -250,14 +250,14 @@ export class StagedWrites {
 				if (applied === 0 || (kind === 'append' && isLost(applied))) staged.markApplied(change);
 				return applied;
 			});
-			if (result < 0) return result;
+			if (isErrno(result)) return result;
 		}
 		return 0;
 	}
 
-	#truncate(writerCaller: Caller, nodeid: number, fh: number, size: bigint, killSuidgid: boolean): number {
+	#truncate(writerCaller: Caller, nodeid: number, fh: number, size: bigint, killSuidgid: boolean): 0 | Errno {
 		const result = this.#parts.ops.setattr(writerCaller, nodeid, {...EMPTY_SETATTR, fh, size, killSuidgid});
-		return typeof result === 'number' ? result : 0;
+		return isErrno(result) ? result : 0;
 	}
 
 	#write(
@@ -265,12 +265,12 @@ export class StagedWrites {
 		nodeid: number,
 		fh: number,
 		{data, offset, flags, kill}: {data: Buffer; offset: bigint; flags: number; kill: boolean},
-	): number {
+	): 0 | Errno {
 		for (let at = 0; at < data.length;) {
 			const rest = data.subarray(at);
 			const written = this.#parts.ops.write(writerCaller, nodeid, fh, offset + BigInt(at), flags, rest, kill);
 			// A partial append must not be repeated, so `#applyLog` must treat this as a lost reply.
-			if (written < 0) return at > 0 && (flags & O.APPEND) !== 0 ? -ERRNO.EIO : written;
+			if (isErrno(written)) return at > 0 && (flags & O.APPEND) !== 0 ? Errno.EIO : written;
 			at += written;
 		}
 		return 0;
@@ -286,7 +286,7 @@ export class StagedWrites {
 		const dentry = inodes.getDentry(nodeid);
 		if (dentry === undefined) return undefined;
 		const found = ops.lookup(caller, dentry.parent, dentry.name);
-		if (typeof found === 'number') return undefined;
+		if (isErrno(found)) return undefined;
 		const empty = found.nodeid === nodeid && found.statx.readBigUInt64LE(STATX.size) === 0n;
 		ops.forget(found.nodeid, 1);
 		if (!empty) return undefined;

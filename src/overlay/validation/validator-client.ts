@@ -3,7 +3,7 @@
  * result, and reports the outcome.
  */
 import {type Notifier} from '../../fuse/notifier.ts';
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno} from '../../posix/errno.ts';
 
 /** A file's new content, to be validated. */
 export interface ValidationRequest {
@@ -83,9 +83,9 @@ export class ValidatorClient {
 	 * Blocks until the validators have checked the content.
 	 * @returns 0 if accepted, -EINVAL if rejected, or -ETIMEDOUT.
 	 */
-	check(request: ValidationRequest): number {
+	check(request: ValidationRequest): 0 | Errno {
 		const result = this.#request(replyBuffer => ({kind: 'check', replyBuffer, request}), REPLY_TIMEOUT_MS);
-		return result === ACCEPTED ? 0 : result === REFUSED ? -ERRNO.EINVAL : -ERRNO.ETIMEDOUT;
+		return result === ACCEPTED ? 0 : result === REFUSED ? Errno.EINVAL : Errno.ETIMEDOUT;
 	}
 
 	/** Reports a commit. Once this returns, readers see all of the new content, even if the main thread is slow. */

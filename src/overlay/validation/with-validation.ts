@@ -4,7 +4,7 @@
  */
 import {type Caller, type FilesystemOps, type SetAttr} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno, isErrno} from '../../posix/errno.ts';
 import {O} from '../../posix/files.ts';
 import {F} from '../../posix/locks.ts';
 import {RENAME} from '../../posix/names.ts';
@@ -42,20 +42,20 @@ const nameHandlers = (
 	/**
 	 * Validates a renamed file, or the files below a renamed directory.
 	 * @param endMs Deadline, from performance.now().
-	 * @returns 0 or a negative errno. -EXDEV if a directory takes too long, so that mv(1) copies it file by file.
+	 * @returns -EXDEV if a directory takes too long, so that mv(1) copies it file by file.
 	 */
-	const validateRename = (caller: Caller, from: Dentry, to: Dentry, endMs: number): number => {
+	const validateRename = (caller: Caller, from: Dentry, to: Dentry, endMs: number): 0 | Errno => {
 		const target = stagedWrites.pathOf({nodeid: to.parent, name: to.name});
 		if (target === null) return 0;
 		const pathAt = (suffix: Buffer): Buffer => Buffer.concat([target, suffix]);
 		const found = reader.readTree(from.parent, from.name, suffix => stagedWrites.matches(pathAt(suffix)));
 		// If the source does not exist, the rename itself fails.
-		if (typeof found === 'number') return found === -ERRNO.ENOENT ? 0 : found;
+		if (isErrno(found)) return found === Errno.ENOENT ? 0 : found;
 		for (const {suffix, content} of found) {
-			if (suffix.length > 0 && performance.now() > endMs) return -ERRNO.EXDEV;
+			if (suffix.length > 0 && performance.now() > endMs) return Errno.EXDEV;
 			const request = {path: pathAt(suffix), content, uid: caller.uid, pid: caller.pid, fh: undefined};
 			const result = validator.check(request);
-			if (result < 0) return result;
+			if (isErrno(result)) return result;
 		}
 		return 0;
 	};
@@ -64,7 +64,7 @@ const nameHandlers = (
 	const stageWritersAt = ({parent, name}: Dentry, to: Dentry, caller: Caller): void => {
 		if (stagedWrites.getValidatedPath({nodeid: to.parent, name: to.name}) === undefined) return;
 		const entry = ops.lookup(caller, parent, name);
-		if (typeof entry === 'number' || entry.nodeid === 0) return;
+		if (isErrno(entry) || entry.nodeid === 0) return;
 		stageWriters(entry.nodeid);
 		ops.forget(entry.nodeid, 1);
 	};
@@ -77,11 +77,11 @@ const nameHandlers = (
 				const endMs = performance.now() + RENAME_CHECK_TIMEOUT_MS;
 				stageWritersAt(from, to, caller);
 				const checked = validateRename(caller, from, to, endMs);
-				if (checked < 0) return checked;
+				if (isErrno(checked)) return checked;
 				if ((flags & RENAME.EXCHANGE) !== 0) {
 					stageWritersAt(to, from, caller);
 					const other = validateRename(caller, to, from, endMs);
-					if (other < 0) return other;
+					if (isErrno(other)) return other;
 				}
 			}
 			const run = (): ReturnType<FilesystemOps['rename']> =>
@@ -100,9 +100,9 @@ const nameHandlers = (
 			if (path === undefined) return ops.link(caller, nodeid, newParent, newName);
 			stageWriters(nodeid);
 			const content = reader.readInode(nodeid);
-			if (typeof content === 'number') return content;
+			if (isErrno(content)) return content;
 			const checked = validator.check({path, content, uid: caller.uid, pid: caller.pid, fh: undefined});
-			return checked < 0 ? checked : ops.link(caller, nodeid, newParent, newName);
+			return isErrno(checked) ? checked : ops.link(caller, nodeid, newParent, newName);
 		},
 
 		mknod(caller, parent, name, mode, rdev, umask) {
@@ -112,7 +112,7 @@ const nameHandlers = (
 			if (path !== undefined) {
 				const content = Buffer.alloc(0);
 				const checked = validator.check({path, content, uid: caller.uid, pid: caller.pid, fh: undefined});
-				if (checked < 0) return checked;
+				if (isErrno(checked)) return checked;
 			}
 			return ops.mknod(caller, parent, name, mode, rdev, umask);
 		},
@@ -132,18 +132,18 @@ export interface ValidationParts {
 /** FALLOC_FL_KEEP_SIZE only reserves space, which staged content does not need. */
 const KEEP_SIZE = 1;
 
-const isFailure = (result: unknown): boolean => typeof result === 'number' && result < 0;
+const isFailure = (result: unknown): boolean => isErrno(result);
 
 const openHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<FilesystemOps> => {
 	const {staging, stagedWrites, guard} = parts;
 
-	/** Starts staging, with a truncation if `empty` is set. Returns 0 or a negative errno. */
+	/** Starts staging, with a truncation if `empty` is set. */
 	const startStaging = (
 		caller: Caller,
 		nodeid: number,
 		fh: number,
 		{created, empty}: {readonly created: boolean; readonly empty: boolean},
-	): number => {
+	): 0 | Errno => {
 		const started = stagedWrites.start(nodeid, fh, created);
 		if (started < 0 || !empty) return started;
 		return stagedWrites.change(fh, staged => staged.truncate(caller, 0n), true);
@@ -153,9 +153,9 @@ const openHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<Files
 		open(caller, nodeid, flags, kill) {
 			if (!opensForWriting(flags)) return ops.open(caller, nodeid, flags, kill);
 			if (stagedWrites.getValidatedPath({nodeid}) === undefined)
-				return stagedWrites.isDiscarded(nodeid) ? -ERRNO.ESTALE : ops.open(caller, nodeid, flags, kill);
+				return stagedWrites.isDiscarded(nodeid) ? Errno.ESTALE : ops.open(caller, nodeid, flags, kill);
 			const opened = ops.open(caller, nodeid, flags & ~O.TRUNC, false);
-			if (typeof opened === 'number') return opened;
+			if (isErrno(opened)) return opened;
 			const started = startStaging(caller, nodeid, opened.fh, {
 				created: false,
 				empty: (flags & O.TRUNC) !== 0,
@@ -173,10 +173,10 @@ const openHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<Files
 			const untruncatedFlags = flags & ~O.TRUNC;
 			const exclusive = ops.create(caller, parent, name, untruncatedFlags | O.EXCL, mode, umask);
 			// The file exists, and a crashed hekafsd may have created it.
-			const isUnknown = exclusive === -ERRNO.EIO && guard.isResent();
-			const existed = (exclusive === -ERRNO.EEXIST || isUnknown) && (flags & O.EXCL) === 0;
+			const isUnknown = exclusive === Errno.EIO && guard.isResent();
+			const existed = (exclusive === Errno.EEXIST || isUnknown) && (flags & O.EXCL) === 0;
 			const result = existed ? ops.create(caller, parent, name, untruncatedFlags, mode, umask) : exclusive;
-			if (typeof result === 'number') return result;
+			if (isErrno(result)) return result;
 			const {fh} = result.open;
 			const created = !existed || (isUnknown && result.entry.statx.readBigUInt64LE(STATX.size) === 0n);
 			const empty = created || (flags & O.TRUNC) !== 0;
@@ -196,8 +196,11 @@ const dataHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<Files
 		return staged?.hasContent === true ? staged : undefined;
 	};
 	/** A staged change must pass the gate too, although it does not reach the backing yet (P3). */
-	const change = (fh: number, run: (staged: StagedFile) => number, isRepeatable = true): number =>
-		guard.mutate<number>(() => stagedWrites.change(fh, run), isRepeatable ? idempotent : undefined);
+	const change = <T extends number>(
+		fh: number,
+		run: (staged: StagedFile) => T,
+		isRepeatable = true,
+	): T | Errno => guard.mutate(() => stagedWrites.change(fh, run), isRepeatable ? idempotent : undefined);
 
 	return {
 		read(caller, nodeid, fh, offset, flags, into) {
@@ -213,7 +216,7 @@ const dataHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<Files
 		fallocate(caller, nodeid, fh, mode, offset, length) {
 			if (staging.get(fh) === undefined) return ops.fallocate(caller, nodeid, fh, mode, offset, length);
 			if (mode === KEEP_SIZE) return 0;
-			if (mode !== 0) return -ERRNO.EOPNOTSUPP;
+			if (mode !== 0) return Errno.EOPNOTSUPP;
 			return change(fh, staged =>
 				BigInt(staged.size) >= offset + length ? 0 : staged.truncate(caller, offset + length),
 			);
@@ -225,7 +228,7 @@ const dataHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<Files
 		// The kernel falls back to read and write.
 		copyFileRange: (caller, from, to, length) =>
 			staging.get(to.fh) !== undefined || getStaged(from.fh) !== undefined
-				? -ERRNO.EOPNOTSUPP
+				? Errno.EOPNOTSUPP
 				: ops.copyFileRange(caller, from, to, length),
 	};
 };
@@ -237,11 +240,11 @@ const closeHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<File
 			const committed = stagedWrites.commit(caller, nodeid, fh, true);
 			// Flush even if the commit failed, because it releases locks.
 			const result = ops.flush(caller, nodeid, fh, owner);
-			return committed < 0 ? committed : result;
+			return isErrno(committed) ? committed : result;
 		},
 		fsync(caller, nodeid, fh, dataOnly) {
 			const committed = stagedWrites.commit(caller, nodeid, fh);
-			return committed < 0 ? committed : ops.fsync(caller, nodeid, fh, dataOnly);
+			return isErrno(committed) ? committed : ops.fsync(caller, nodeid, fh, dataOnly);
 		},
 		release(caller, nodeid, fh, flockOwner) {
 			if (staging.get(fh) !== undefined) stagedWrites.end(caller, nodeid, fh);
@@ -264,7 +267,7 @@ const attributeHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<
 
 	/** Substitutes the staged size. Only the writer may see it, so the reply must not be cached. */
 	const withStagedSize = (fh: number, reply: ReturnType<FilesystemOps['getattr']>): typeof reply => {
-		if (typeof reply === 'number') return reply;
+		if (isErrno(reply)) return reply;
 		const size = staging.withSlotLock(fh, () => {
 			const staged = staging.get(fh);
 			return staged?.hasContent === true ? staged.size : undefined;
@@ -280,22 +283,22 @@ const attributeHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<
 	 */
 	const uncachedIfStaged = <T extends {readonly attrTimeoutMs: number}>(
 		nodeid: number,
-		reply: T | number,
-	): T | number => {
-		if (typeof reply === 'number' || !staging.any) return reply;
+		reply: T | Errno,
+	): T | Errno => {
+		if (isErrno(reply) || !staging.any) return reply;
 		const isStaged = handles.findWriters(nodeid).some(fh => staging.get(fh)?.dirty === true);
 		return isStaged ? {...reply, attrTimeoutMs: 0} : reply;
 	};
 
-	/** Validates truncate(2) immediately, since no close(2) follows. Returns 0 or a negative errno. */
-	const validateTruncate = (caller: Caller, nodeid: number, size: bigint): number => {
+	/** Validates truncate(2) immediately, since no close(2) follows. */
+	const validateTruncate = (caller: Caller, nodeid: number, size: bigint): 0 | Errno => {
 		const path = guard.memoryOnly || guard.refusing ? undefined : stagedWrites.getValidatedPath({nodeid});
 		if (path === undefined) return 0;
 		// A file that is too large for validators can be emptied.
 		const before = size === 0n ? Buffer.alloc(0) : reader.readInode(nodeid);
-		if (typeof before === 'number') return before;
+		if (isErrno(before)) return before;
 		const length = Number(size);
-		if (length > before.length + GROWTH_MAX_BYTES) return -ERRNO.EFBIG;
+		if (length > before.length + GROWTH_MAX_BYTES) return Errno.EFBIG;
 		const content = Buffer.alloc(length);
 		before.copy(content);
 		return validator.check({path, content, uid: caller.uid, pid: caller.pid, fh: undefined});
@@ -316,14 +319,14 @@ const attributeHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<
 	return {
 		lookup(caller, parent, name) {
 			const entry = ops.lookup(caller, parent, name);
-			return typeof entry === 'number' ? entry : uncachedIfStaged(entry.nodeid, entry);
+			return isErrno(entry) ? entry : uncachedIfStaged(entry.nodeid, entry);
 		},
 
 		readdir(caller, nodeid, fh, offset, sink, plus) {
 			if (!plus || !staging.any) return ops.readdir(caller, nodeid, fh, offset, sink, plus);
 			const add: typeof sink.add = (name, ino, dtype, nextOffset, entry) => {
 				const adjusted = entry && uncachedIfStaged(entry.nodeid, entry);
-				return sink.add(name, ino, dtype, nextOffset, typeof adjusted === 'number' ? undefined : adjusted);
+				return sink.add(name, ino, dtype, nextOffset, isErrno(adjusted) ? undefined : adjusted);
 			};
 			const addRecord: typeof sink.addRecord = (...record) => sink.addRecord(...record);
 			return ops.readdir(caller, nodeid, fh, offset, {add, addRecord}, plus);
@@ -341,10 +344,10 @@ const attributeHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<
 					() => stagedWrites.change(fh, staged => staged.truncate(caller, size), size === 0n),
 					idempotent,
 				);
-				return result < 0 ? result : withStagedSize(fh, ops.getattr(caller, nodeid, fh));
+				return isErrno(result) ? result : withStagedSize(fh, ops.getattr(caller, nodeid, fh));
 			}
 			const checked = size === undefined ? 0 : validateTruncate(caller, nodeid, size);
-			if (checked < 0) return checked;
+			if (isErrno(checked)) return checked;
 			const result = ops.setattr(caller, nodeid, change);
 			if (!isFailure(result)) recordMetadata(nodeid, change);
 			return uncachedIfStaged(nodeid, result);

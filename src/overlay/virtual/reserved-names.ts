@@ -1,5 +1,5 @@
 /** Names in the root directory that clients cannot create, rename or remove. */
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno} from '../../posix/errno.ts';
 import {NAME_MAX, ROOT_NODEID} from '../tables/inode-layout.ts';
 import {VIRTUAL_DIRECTORY_NAME} from './sentinels.ts';
 
@@ -26,7 +26,7 @@ export const isReservedName = (parent: number, name: Buffer): boolean =>
  * Checks a name that a client wants to create, rename or remove. Returns 0, -EPERM if it is reserved, or
  * -ENAMETOOLONG.
  */
-export const checkName = (parent: number, name: Buffer): number => {
-	if (isReservedName(parent, name)) return -ERRNO.EPERM;
-	return name.length > NAME_MAX ? -ERRNO.ENAMETOOLONG : 0;
+export const checkName = (parent: number, name: Buffer): 0 | Errno => {
+	if (isReservedName(parent, name)) return Errno.EPERM;
+	return name.length > NAME_MAX ? Errno.ENAMETOOLONG : 0;
 };

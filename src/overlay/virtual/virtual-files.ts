@@ -11,7 +11,7 @@ import {
 	type StatfsReply,
 } from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
-import {ERRNO} from '../../posix/errno.ts';
+import {Errno} from '../../posix/errno.ts';
 import {O} from '../../posix/files.ts';
 import {DT} from '../../posix/names.ts';
 import {STATX, STATX_SIZE} from '../../posix/statx.ts';
@@ -34,7 +34,7 @@ import {
 	virtualIno,
 } from './sentinels.ts';
 
-const {EACCES, EBADF, EINVAL, EISDIR, ENFILE, ENODATA, ENOENT, EOPNOTSUPP, EPERM} = ERRNO;
+const {EACCES, EBADF, EINVAL, EISDIR, ENFILE, ENODATA, ENOENT, EOPNOTSUPP, EPERM} = Errno;
 
 /**
  * Ten years. The kernel should cache the directory's dentry and attributes permanently, because a new lookup needs the
@@ -73,29 +73,29 @@ export const withVirtual = (backing: FilesystemOps, virtual: VirtualFiles): File
 const nameHandlers = (backing: FilesystemOps, virtual: VirtualFiles): Partial<FilesystemOps> => ({
 	lookup(caller, parent, name) {
 		if (isVirtualName(parent, name)) return virtual.directoryEntry();
-		if (isGlusterMetaName(parent, name)) return -ENOENT;
+		if (isGlusterMetaName(parent, name)) return ENOENT;
 		return isVirtualInode(parent) ? virtual.lookup(parent, name) : backing.lookup(caller, parent, name);
 	},
 	symlink: (caller, parent, ...rest) =>
-		isVirtualInode(parent) ? -EPERM : backing.symlink(caller, parent, ...rest),
+		isVirtualInode(parent) ? EPERM : backing.symlink(caller, parent, ...rest),
 	mknod: (caller, parent, ...rest) =>
-		isVirtualInode(parent) ? -EPERM : backing.mknod(caller, parent, ...rest),
+		isVirtualInode(parent) ? EPERM : backing.mknod(caller, parent, ...rest),
 	mkdir: (caller, parent, ...rest) =>
-		isVirtualInode(parent) ? -EPERM : backing.mkdir(caller, parent, ...rest),
-	unlink: (caller, parent, name) => (isVirtualInode(parent) ? -EPERM : backing.unlink(caller, parent, name)),
-	rmdir: (caller, parent, name) => (isVirtualInode(parent) ? -EPERM : backing.rmdir(caller, parent, name)),
+		isVirtualInode(parent) ? EPERM : backing.mkdir(caller, parent, ...rest),
+	unlink: (caller, parent, name) => (isVirtualInode(parent) ? EPERM : backing.unlink(caller, parent, name)),
+	rmdir: (caller, parent, name) => (isVirtualInode(parent) ? EPERM : backing.rmdir(caller, parent, name)),
 	rename: (caller, parent, name, newParent, ...rest) =>
 		isVirtualInode(parent) || isVirtualInode(newParent)
-			? -EPERM
+			? EPERM
 			: backing.rename(caller, parent, name, newParent, ...rest),
 	link: (caller, nodeid, newParent, newName) =>
 		isVirtualInode(nodeid) || isVirtualInode(newParent)
-			? -EPERM
+			? EPERM
 			: backing.link(caller, nodeid, newParent, newName),
 	create: (caller, parent, ...rest) =>
-		isVirtualInode(parent) ? -EPERM : backing.create(caller, parent, ...rest),
+		isVirtualInode(parent) ? EPERM : backing.create(caller, parent, ...rest),
 	tmpfile: (caller, parent, ...rest) =>
-		isVirtualInode(parent) ? -EPERM : backing.tmpfile(caller, parent, ...rest),
+		isVirtualInode(parent) ? EPERM : backing.tmpfile(caller, parent, ...rest),
 });
 
 const fileHandlers = (backing: FilesystemOps, virtual: VirtualFiles): Partial<FilesystemOps> => ({
@@ -104,7 +104,7 @@ const fileHandlers = (backing: FilesystemOps, virtual: VirtualFiles): Partial<Fi
 	setattr: (caller, nodeid, change) =>
 		isVirtualInode(nodeid) ? virtual.setattr(nodeid, change) : backing.setattr(caller, nodeid, change),
 	readlink: (caller, nodeid, into) =>
-		isVirtualInode(nodeid) ? -EINVAL : backing.readlink(caller, nodeid, into),
+		isVirtualInode(nodeid) ? EINVAL : backing.readlink(caller, nodeid, into),
 	open: (caller, nodeid, flags, ...rest) =>
 		isVirtualInode(nodeid) ? virtual.open(nodeid, flags) : backing.open(caller, nodeid, flags, ...rest),
 	read: (caller, nodeid, fh, offset, flags, into) =>
@@ -140,25 +140,25 @@ const fileHandlers = (backing: FilesystemOps, virtual: VirtualFiles): Partial<Fi
 
 const unsupportedHandlers = (backing: FilesystemOps): Partial<FilesystemOps> => ({
 	setxattr: (caller, nodeid, ...rest) =>
-		isVirtualInode(nodeid) ? -EOPNOTSUPP : backing.setxattr(caller, nodeid, ...rest),
+		isVirtualInode(nodeid) ? EOPNOTSUPP : backing.setxattr(caller, nodeid, ...rest),
 	getxattr: (caller, nodeid, ...rest) =>
-		isVirtualInode(nodeid) ? -ENODATA : backing.getxattr(caller, nodeid, ...rest),
+		isVirtualInode(nodeid) ? ENODATA : backing.getxattr(caller, nodeid, ...rest),
 	listxattr: (caller, nodeid, into) => (isVirtualInode(nodeid) ? 0 : backing.listxattr(caller, nodeid, into)),
 	removexattr: (caller, nodeid, name) =>
-		isVirtualInode(nodeid) ? -EOPNOTSUPP : backing.removexattr(caller, nodeid, name),
+		isVirtualInode(nodeid) ? EOPNOTSUPP : backing.removexattr(caller, nodeid, name),
 	fallocate: (caller, nodeid, ...rest) =>
-		isVirtualInode(nodeid) ? -EOPNOTSUPP : backing.fallocate(caller, nodeid, ...rest),
+		isVirtualInode(nodeid) ? EOPNOTSUPP : backing.fallocate(caller, nodeid, ...rest),
 	lseek: (caller, nodeid, ...rest) =>
-		isVirtualInode(nodeid) ? -EINVAL : backing.lseek(caller, nodeid, ...rest),
+		isVirtualInode(nodeid) ? EINVAL : backing.lseek(caller, nodeid, ...rest),
 	// The kernel falls back to read and write.
 	copyFileRange: (caller, from, to, length) =>
 		isVirtualInode(from.nodeid) || isVirtualInode(to.nodeid)
-			? -EOPNOTSUPP
+			? EOPNOTSUPP
 			: backing.copyFileRange(caller, from, to, length),
 	getlk: (caller, nodeid, lock) =>
-		isVirtualInode(nodeid) ? -EOPNOTSUPP : backing.getlk(caller, nodeid, lock),
+		isVirtualInode(nodeid) ? EOPNOTSUPP : backing.getlk(caller, nodeid, lock),
 	setlk: (caller, nodeid, lock) =>
-		isVirtualInode(nodeid) ? -EOPNOTSUPP : backing.setlk(caller, nodeid, lock),
+		isVirtualInode(nodeid) ? EOPNOTSUPP : backing.setlk(caller, nodeid, lock),
 });
 
 /** Dependencies of `VirtualFiles`. */
@@ -194,37 +194,37 @@ export class VirtualFiles {
 	}
 
 	/** Looks up a sentinel. The entry is not cacheable, so a change of the gate shows immediately. */
-	lookup(parent: number, name: Buffer): Entry | number {
+	lookup(parent: number, name: Buffer): Entry | Errno {
 		const nodeid = parent === VIRTUAL_DIRECTORY_NODEID ? findSentinelNodeid(name) : undefined;
-		if (nodeid === undefined || !this.#exists(nodeid)) return -ENOENT;
+		if (nodeid === undefined || !this.#exists(nodeid)) return ENOENT;
 		return {...this.#attributes(nodeid), ...this.#entryFields(nodeid, 0)};
 	}
 
 	/** Returns -ENOENT for a sentinel that does not currently exist. */
-	getattr(nodeid: number): AttrReply | number {
-		if (!this.#exists(nodeid)) return -ENOENT;
+	getattr(nodeid: number): AttrReply | Errno {
+		if (!this.#exists(nodeid)) return ENOENT;
 		const attrTimeoutMs = nodeid === VIRTUAL_DIRECTORY_NODEID ? FOREVER_MS : 0;
 		return {...this.#attributes(nodeid), attrTimeoutMs};
 	}
 
 	/** Permits only the truncation with which `echo verify >control` begins. Anything else yields -EPERM. */
-	setattr(nodeid: number, change: SetAttr): AttrReply | number {
+	setattr(nodeid: number, change: SetAttr): AttrReply | Errno {
 		const {mode, uid, gid, atime, mtime, size} = change;
 		const others = [mode, uid, gid, atime, mtime].some(value => value !== undefined);
-		if (nodeid !== CONTROL_NODEID || others || size === undefined) return -EPERM;
+		if (nodeid !== CONTROL_NODEID || others || size === undefined) return EPERM;
 		return this.getattr(nodeid);
 	}
 
 	/** Takes a snapshot of the sentinel's content. `control` is write-only and all others are read-only (-EACCES). */
-	open(nodeid: number, flags: number): OpenReply | number {
-		if (nodeid === VIRTUAL_DIRECTORY_NODEID) return -EISDIR;
-		if (!this.#exists(nodeid)) return -ENOENT;
+	open(nodeid: number, flags: number): OpenReply | Errno {
+		if (nodeid === VIRTUAL_DIRECTORY_NODEID) return EISDIR;
+		if (!this.#exists(nodeid)) return ENOENT;
 		const writing = (flags & O.ACCMODE) !== O.RDONLY;
 		// Root passes the kernel's permission check, so the access mode is enforced here.
-		if (writing !== (nodeid === CONTROL_NODEID)) return -EACCES;
+		if (writing !== (nodeid === CONTROL_NODEID)) return EACCES;
 		const {text} = this.#statusBuffer.read(sentinelIndex(nodeid));
 		const fh = this.#handles.openText(nodeid, flags, text);
-		return fh === 0 ? -ENFILE : {fh, openFlags: FOPEN.DIRECT_IO};
+		return fh === 0 ? ENFILE : {fh, openFlags: FOPEN.DIRECT_IO};
 	}
 
 	/** Reads from the handle's snapshot and returns the number of bytes. */
@@ -233,7 +233,7 @@ export class VirtualFiles {
 		// Without a snapshot, the text may change between two reads.
 		if (count === undefined)
 			return this.#statusBuffer.read(sentinelIndex(nodeid)).text.subarray(Number(offset)).copy(into);
-		return count < 0 ? -EBADF : count;
+		return count < 0 ? EBADF : count;
 	}
 
 	/**
@@ -241,26 +241,26 @@ export class VirtualFiles {
 	 * unknown command.
 	 */
 	write(caller: Caller, nodeid: number, data: Buffer): number {
-		if (nodeid !== CONTROL_NODEID) return -EPERM;
-		if (caller.uid !== 0) return -EPERM;
+		if (nodeid !== CONTROL_NODEID) return EPERM;
+		if (caller.uid !== 0) return EPERM;
 		const command = data.length <= CONTROL_MAX_BYTES ? data.toString('latin1').trim() : '';
-		if (!isControlCommand(command)) return -EINVAL;
+		if (!isControlCommand(command)) return EINVAL;
 		this.#onControl(command);
 		return data.length;
 	}
 
 	/** Opens the virtual directory. Returns -ENFILE if the handle table is full. */
-	opendir(nodeid: number): OpenReply | number {
-		if (nodeid !== VIRTUAL_DIRECTORY_NODEID) return -ERRNO.ENOTDIR;
+	opendir(nodeid: number): OpenReply | Errno {
+		if (nodeid !== VIRTUAL_DIRECTORY_NODEID) return Errno.ENOTDIR;
 		const fh = this.#handles.openText(nodeid, 0, Buffer.alloc(0));
-		return fh === 0 ? -ENFILE : {fh, openFlags: 0};
+		return fh === 0 ? ENFILE : {fh, openFlags: 0};
 	}
 
 	/**
 	 * Lists the existing sentinels. Cookies index the list of all sentinels, so they stay valid when some appear or
 	 * disappear.
 	 */
-	readdir(offset: bigint, sink: DirSink): number {
+	readdir(offset: bigint, sink: DirSink): 0 {
 		let next = offset;
 		if (next === 0n && sink.add(Buffer.from('.'), virtualIno(VIRTUAL_DIRECTORY_NODEID), DT.DIR, 1n))
 			next = 1n;

@@ -2,7 +2,7 @@ import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
 import {openOrCreate} from '../../../src/backing/open-or-create.ts';
 
@@ -40,26 +40,26 @@ test('does not create a listed file after a spurious ENOENT', t => {
 		let lookups = 0;
 		return openOrCreate(directory.file, flags => {
 			flagsUsed.add(flags);
-			return ++lookups <= times ? -ERRNO.ENOENT : FD;
+			return ++lookups <= times ? Errno.ENOENT : FD;
 		});
 	};
 	t.is(openWithEnoent(1), FD);
-	t.is(openWithEnoent(Number.POSITIVE_INFINITY), -ERRNO.ENOTCONN, 'not ENOENT');
+	t.is(openWithEnoent(Number.POSITIVE_INFINITY), Errno.ENOTCONN, 'not ENOENT');
 	t.deepEqual([...flagsUsed], [0]);
 });
 
 test('creates a missing file, or opens it after losing the race', t => {
 	using directory = new Directory();
 	t.is(
-		openOrCreate(directory.file, flags => (flags === 0 ? -ERRNO.ENOENT : FD)),
+		openOrCreate(directory.file, flags => (flags === 0 ? Errno.ENOENT : FD)),
 		FD,
 	);
 	let wasMade = false;
 	const lost = openOrCreate(directory.file, flags => {
-		if (flags === 0) return wasMade ? FD : -ERRNO.ENOENT;
+		if (flags === 0) return wasMade ? FD : Errno.ENOENT;
 		t.is(flags, O.CREAT | O.EXCL);
 		wasMade = true;
-		return -ERRNO.EEXIST;
+		return Errno.EEXIST;
 	});
 	t.is(lost, FD, 'the file that the other writer created');
 });
@@ -67,22 +67,22 @@ test('creates a missing file, or opens it after losing the race', t => {
 test('passes errors through and gives up after a few attempts', t => {
 	using directory = new Directory();
 	t.is(
-		openOrCreate(directory.file, () => -ERRNO.EACCES),
-		-ERRNO.EACCES,
+		openOrCreate(directory.file, () => Errno.EACCES),
+		Errno.EACCES,
 	);
 	t.is(
-		openOrCreate(directory.file, flags => (flags === 0 ? -ERRNO.ENOENT : -ERRNO.EEXIST)),
-		-ERRNO.EEXIST,
+		openOrCreate(directory.file, flags => (flags === 0 ? Errno.ENOENT : Errno.EEXIST)),
+		Errno.EEXIST,
 	);
 	t.is(
-		openOrCreate(join(directory.file, 'below'), () => -ERRNO.ENOENT),
-		-ERRNO.ENOENT,
+		openOrCreate(join(directory.file, 'below'), () => Errno.ENOENT),
+		Errno.ENOENT,
 		'no such directory',
 	);
 	directory.makeFile();
 	t.is(
-		openOrCreate(join(directory.file, 'below'), () => -ERRNO.ENOENT),
-		-ERRNO.ENOTDIR,
+		openOrCreate(join(directory.file, 'below'), () => Errno.ENOENT),
+		Errno.ENOTDIR,
 		'a file instead of the directory',
 	);
 });

@@ -6,7 +6,8 @@ import type {FilesystemOps, SetAttr} from '../../../src/fuse/filesystem.ts';
 import {IN_HEADER_SIZE, OPCODE, OUT_HEADER_SIZE} from '../../../src/fuse/wire/abi.ts';
 import {ReplyBuffer} from '../../../src/fuse/wire/reply.ts';
 import {RequestBuffer} from '../../../src/fuse/wire/request.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {USE_MIRROR} from '../../../src/overlay/tables/current-root.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {goldenBytes} from '../../support/golden-bytes.ts';
 import {goldenEntry, recordingOps, type Recorded} from '../../support/recording-ops.ts';
 
@@ -172,22 +173,22 @@ test('READDIR and READDIRPLUS encode as many entries as fit', t => {
 		readdir: (_c, _n, _f, _o, sink) => {
 			sink.add(Buffer.from('..'), 1n, 4, 1n);
 			sink.add(Buffer.from('name'), 77n, 8, 2n, goldenEntry());
-			return -ERRNO.EIO;
+			return Errno.EIO;
 		},
 	});
 	t.deepEqual(plus.send(requestWithSize(OPCODE.READDIRPLUS, 4096)), goldenBytes('reply-readdirplus'));
 	t.deepEqual(plus.dispatcher.directory.referencedNodeids, [42]);
 	plus.dispatcher.undo(100);
 	t.deepEqual(plus.calls.at(-1), {name: 'undo', args: [{nodeid: 42}]});
-	const tiny = setUp({readdir: () => -ERRNO.EIO});
-	t.is(tiny.send(requestWithSize(OPCODE.READDIR, 8))?.readInt32LE(4), -ERRNO.EIO);
+	const tiny = setUp({readdir: () => Errno.EIO});
+	t.is(tiny.send(requestWithSize(OPCODE.READDIR, 8))?.readInt32LE(4), Errno.EIO);
 });
 
 test('encodes STATFS, GETLK and error replies', t => {
 	const {send} = setUp();
 	t.deepEqual(send(message(OPCODE.STATFS)), goldenBytes('reply-statfs'));
 	t.deepEqual(send(message(OPCODE.GETLK, Buffer.alloc(48))), goldenBytes('reply-lock'));
-	const absent = setUp({lookup: () => -ERRNO.ENOENT});
+	const absent = setUp({lookup: () => Errno.ENOENT});
 	t.deepEqual(absent.send(goldenBytes('request-lookup')), goldenBytes('reply-error'));
 });
 
@@ -220,7 +221,7 @@ test('undo rolls back exactly what the reply granted', t => {
 	t.deepEqual(undone(OPCODE.GETATTR, Buffer.alloc(16)), []);
 	const lock = Buffer.alloc(48);
 	lock.writeUInt32LE(1, 32);
-	const locked = (opcode: number, result: number): number => {
+	const locked = (opcode: number, result: 0 | 1): number => {
 		const {send, dispatcher, calls} = setUp({setlk: () => result});
 		t.is(send(message(opcode, lock))?.readInt32LE(4), 0);
 		dispatcher.undo(0);
@@ -233,14 +234,14 @@ test('undo rolls back exactly what the reply granted', t => {
 });
 
 test('returns ENOSYS only for unimplemented opcodes', t => {
-	const {send} = setUp({setxattr: () => -ERRNO.ENOSYS});
-	t.is(send(goldenBytes('request-setxattr'))?.readInt32LE(4), -ERRNO.EOPNOTSUPP);
-	t.is(send(message(OPCODE.STATX, Buffer.alloc(24)))?.readInt32LE(4), -ERRNO.ENOSYS);
-	t.is(send(message(OPCODE.IOCTL, Buffer.alloc(32)))?.readInt32LE(4), -ERRNO.ENOTTY);
+	const {send} = setUp({setxattr: () => Errno.ENOSYS});
+	t.is(send(goldenBytes('request-setxattr'))?.readInt32LE(4), Errno.EOPNOTSUPP);
+	t.is(send(message(OPCODE.STATX, Buffer.alloc(24)))?.readInt32LE(4), Errno.ENOSYS);
+	t.is(send(message(OPCODE.IOCTL, Buffer.alloc(32)))?.readInt32LE(4), Errno.ENOTTY);
 });
 
 test('throws on an invalid errno, which would hang the client', t => {
-	const {send} = setUp({fsync: () => -4000});
+	const {send} = setUp({fsync: () => USE_MIRROR});
 	t.throws(() => send(message(OPCODE.FSYNC, Buffer.alloc(16))), {message: '-4000 is not a valid errno'});
 });
 

@@ -4,7 +4,7 @@ import {ControlBlock, createControlBuffer, type InFlightRequest} from '../../../
 import {handleInterrupt, hasFatalSignal} from '../../../src/fuse/interrupts.ts';
 import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 
 const SLOT = 0;
 const UNIQUE = 7;
@@ -41,7 +41,7 @@ test('interrupts a lock wait immediately, whether queued, parked or being retrie
 	control.beginRequest(SLOT, UNIQUE, 0, OPCODE.SETLKW, 0);
 	t.true(interrupted());
 	t.false(control.finishRequest(SLOT), 'the worker must not reply again');
-	t.deepEqual(replies, [-ERRNO.EINTR, -ERRNO.EINTR, -ERRNO.EINTR]);
+	t.deepEqual(replies, [Errno.EINTR, Errno.EINTR, Errno.EINTR]);
 });
 
 test('finds a lock wait that is parked again while its interrupt is handled', t => {
@@ -56,7 +56,7 @@ test('finds a lock wait that is parked again while its interrupt is handled', t 
 	t.false(interrupted(), 'the interrupt stays pending');
 	t.deepEqual(replies, []);
 	t.true(interrupted());
-	t.deepEqual(replies, [-ERRNO.EINTR]);
+	t.deepEqual(replies, [Errno.EINTR]);
 });
 
 test('drops an interrupt for an unknown request after one second', t => {

@@ -2,7 +2,7 @@ import test from 'ava';
 import {ControlBlock, createControlBuffer} from '../../../src/fuse/control.ts';
 import {createLockWaitBuffers, LockWaits} from '../../../src/fuse/lock-waits.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 
 const ROOT = 0;
 const ALICE = 1000;
@@ -66,7 +66,7 @@ test('a full table evicts from the user with the most waits', t => {
 	t.is(wait(BOB), 1);
 	t.is(wait(ALICE), 0);
 	t.is(wait(ROOT), 1);
-	t.deepEqual(evicted, [{uid: ALICE, error: -ERRNO.ENOLCK}]);
+	t.deepEqual(evicted, [{uid: ALICE, error: Errno.ENOLCK}]);
 	t.is(serve(0).length, capacity, 'every other request is still parked');
 });
 

@@ -4,7 +4,7 @@ import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
 import {recoverRequests, drainQueue} from '../../../src/fuse/recovered-session.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {RequestBuffer} from '../../../src/fuse/wire/request.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 
 const NEWEST = 1_000_000n;
 const LOCK_WAIT = NEWEST - 100n;
@@ -27,7 +27,7 @@ const recover = (hasResend: boolean) => {
 	};
 	const recovered = recoverRequests(handover, message => {
 		sent.push(Buffer.from(message));
-		return hasResend ? message.length : -ERRNO.EINVAL;
+		return hasResend ? message.length : Errno.EINVAL;
 	});
 	return {recovered, sent, handover};
 };
@@ -46,7 +46,7 @@ test('without RESEND, fails every possibly outstanding request with EIO, except 
 	t.deepEqual([release.opcode, release.nodeid, release.fh], [OPCODE.RELEASE, 7, 9]);
 	const replies = sent.slice(1);
 	const numbers = replies.map(reply => reply.readBigUInt64LE(8));
-	t.true(replies.every(reply => reply.readInt32LE(4) === -ERRNO.EIO && reply.length === 16));
+	t.true(replies.every(reply => reply.readInt32LE(4) === Errno.EIO && reply.length === 16));
 	for (const number of [OLD, LOCK_WAIT - 2n, LOCK_WAIT + 2n, NEWEST, NEWEST + 2n])
 		t.true(numbers.includes(number), `${number}`);
 	t.false(numbers.includes(LOCK_WAIT));

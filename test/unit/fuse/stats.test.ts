@@ -7,17 +7,17 @@ import {
 	RequestStatsWriter,
 } from '../../../src/fuse/stats.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 
 test('sums the counts of several threads by opcode and result', t => {
 	const buffer = createStatsBuffer(2);
 	const [first, second, main] = [0, 1, 2].map(slot => new RequestStatsWriter(buffer, slot));
 	first!.count(OPCODE.LOOKUP, 128);
 	first!.count(OPCODE.LOOKUP, 0x7fff_ffff);
-	second!.count(OPCODE.LOOKUP, -ERRNO.ENOENT);
-	second!.count(OPCODE.WRITE, -ERRNO.EROFS);
-	second!.count(OPCODE.WRITE, -ERRNO.ENOSPC);
-	main!.count(OPCODE.WRITE, -ERRNO.ETIMEDOUT);
+	second!.count(OPCODE.LOOKUP, Errno.ENOENT);
+	second!.count(OPCODE.WRITE, Errno.EROFS);
+	second!.count(OPCODE.WRITE, Errno.ENOSPC);
+	main!.count(OPCODE.WRITE, Errno.ETIMEDOUT);
 	const countsByResult = (opcode: number): Record<string, number> => {
 		const {results} = sumStats(buffer).find(sum => sum.opcode === opcode)!;
 		const counted = RESULTS.map((result, i) => [result, results[i]!] as const).filter(([, n]) => n !== 0);

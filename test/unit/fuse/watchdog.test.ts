@@ -6,7 +6,7 @@ import {handleInterrupt} from '../../../src/fuse/interrupts.ts';
 import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
 import {Watchdog} from '../../../src/fuse/watchdog.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 
 const SLOTS = 4;
 
@@ -61,7 +61,7 @@ test('fails an overdue request with ETIMEDOUT once, and stops its worker from re
 	t.false(control.hasReply(3));
 	watchdog.tick(1001);
 	watchdog.tick(1026);
-	t.deepEqual(replies, [[11, 22, -ERRNO.ETIMEDOUT]]);
+	t.deepEqual(replies, [[11, 22, Errno.ETIMEDOUT]]);
 	t.true(control.hasReply(3));
 	t.false(control.finishRequest(3), 'the worker must not reply');
 	control.beginRequest(3, 12, 22, OPCODE.READ, 1026);
@@ -94,7 +94,7 @@ test('expires overdue queued requests, except RELEASE', t => {
 	watchdog.tick(500);
 	push(3);
 	watchdog.tick(1001);
-	t.deepEqual(replies, [[1, 0, -ERRNO.ETIMEDOUT]]);
+	t.deepEqual(replies, [[1, 0, Errno.ETIMEDOUT]]);
 	t.deepEqual(timedOut, [OPCODE.READ]);
 	const into = Buffer.alloc(64);
 	queue.pop(into);
@@ -122,7 +122,7 @@ test('interrupts lock waits immediately and other requests after a second, and d
 		[1, 2],
 	);
 	watchdog.tick(1000);
-	t.deepEqual(replies.at(-1), [3, 0, -ERRNO.EINTR]);
+	t.deepEqual(replies.at(-1), [3, 0, Errno.EINTR]);
 	watchdog.tick(2100);
 	let remaining = 0;
 	control.forEachInterrupt(() => (remaining++, false));
@@ -287,11 +287,11 @@ test('a lock wait gets EINTR when interrupted, and ETIMEDOUT only if SETLKW has 
 		parked.push(Buffer.from('lock'), 4, OPCODE.SETLKW, unique, 0, control.now());
 	t.true(park(1) && park(2));
 	t.true(handleInterrupt(interruptible, 1, 0, 0));
-	t.deepEqual(replies, [[1, 0, -ERRNO.EINTR]]);
+	t.deepEqual(replies, [[1, 0, Errno.EINTR]]);
 	watchdog.tick(1_000_000);
 	t.is(parked.count, 1);
 	control.setDeadlineMs(OPCODE.SETLKW, 500);
 	watchdog.tick(2_000_000);
-	t.deepEqual(replies.at(-1), [2, 0, -ERRNO.ETIMEDOUT]);
+	t.deepEqual(replies.at(-1), [2, 0, Errno.ETIMEDOUT]);
 	t.is(parked.count, 0);
 });

@@ -11,7 +11,7 @@ import {
 	RefusalCounter,
 } from '../../../src/http/metrics.ts';
 import {type Reason} from '../../../src/membership/reason.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {NODE_A, NODE_B, REPORT} from '../../support/http-node.ts';
 
 const reasonWithCode = (code: Reason['code']): Reason => ({code, text: 'x', remedy: 'y'});
@@ -46,8 +46,8 @@ const read = (path: string): string => readFileSync(new URL(`../../../../${path}
 const buffer = createStatsBuffer(2);
 const tally = new RequestStatsWriter(buffer, 0);
 tally.count(OPCODE.LOOKUP, 128);
-tally.count(OPCODE.LOOKUP, -ERRNO.ENOENT);
-tally.count(OPCODE.MKDIR, -ERRNO.EROFS);
+tally.count(OPCODE.LOOKUP, Errno.ENOENT);
+tally.count(OPCODE.MKDIR, Errno.EROFS);
 tally.count(OPCODE.RENAME2, 0);
 tally.recordDuration(OPCODE.LOOKUP, 0.3);
 tally.recordDuration(OPCODE.LOOKUP, 20_000);

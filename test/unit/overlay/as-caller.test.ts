@@ -8,7 +8,7 @@ import test from 'ava';
 import {type Caller} from '../../../src/fuse/filesystem.ts';
 import {asCaller} from '../../../src/overlay/as-caller.ts';
 import {setThreadGroups} from '../../../src/posix/credentials.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {cstring} from '../../../src/posix/libc.ts';
 import {mkdirat} from '../../../src/posix/names.ts';
 
@@ -38,7 +38,7 @@ asRoot('creates a directory through a supplementary group that the kernel did no
 	t.deepEqual([uid, gid], [USER, USER]);
 	member.kill();
 	await once(member, 'exit');
-	t.is(mkdir('late'), -ERRNO.EACCES, 'the caller has exited');
+	t.is(mkdir('late'), Errno.EACCES, 'the caller has exited');
 	fs.writeFileSync(join(directory, 'root'), '');
 	t.is(fs.statSync(join(directory, 'root')).uid, 0, 'the thread is root again');
 });

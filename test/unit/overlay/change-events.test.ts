@@ -1,7 +1,7 @@
 /** Which operations invalidate the caches, and what they report to the journal and the mirror. */
 import test from 'ava';
 import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
 import {createFreshnessCells, Freshness} from '../../../src/overlay/caches/freshness.ts';
 import {type ChangeListeners, withChangeEvents} from '../../../src/overlay/stages/change-events.ts';
@@ -62,7 +62,7 @@ test('a create invalidates negative lookups; only O_EXCL and mkdir also count as
 });
 
 test('invalidates the caches when an error contradicts them', t => {
-	const {ENOENT, EEXIST, ENOTDIR, EISDIR, ESTALE, ENOTEMPTY, EACCES} = ERRNO;
+	const {ENOENT, EEXIST, ENOTDIR, EISDIR, ESTALE, ENOTEMPTY, EACCES} = Errno;
 	const calls: readonly ((ops: FilesystemOps) => unknown)[] = [
 		ops => ops.create(CALLER, 1, NAME, O.WRONLY, 0o644, 0o22),
 		ops => ops.create(CALLER, 1, NAME, O.WRONLY | O.EXCL, 0o644, 0o22),
@@ -74,13 +74,13 @@ test('invalidates the caches when an error contradicts them', t => {
 	];
 	for (const [i, call] of calls.entries()) {
 		for (const errno of [ENOENT, EEXIST, ENOTDIR, EISDIR, ESTALE]) {
-			const {freshness, ops} = setUp(-errno);
-			t.is(call(ops), -errno);
+			const {freshness, ops} = setUp(errno);
+			t.is(call(ops), errno);
 			t.false(freshness.isCurrent, `${i}: ${errno}`);
 		}
 		// A client that polls for a directory gets these errors repeatedly.
 		for (const errno of [ENOTEMPTY, EACCES]) {
-			const {freshness, ops} = setUp(-errno);
+			const {freshness, ops} = setUp(errno);
 			call(ops);
 			t.true(freshness.isCurrent, `${i}: ${errno}`);
 		}
@@ -107,7 +107,7 @@ test('reports changes to the journal and the mirror, and failures only to the jo
 		const good = setUp();
 		change(good.ops);
 		t.deepEqual(good.events, expected);
-		const bad = setUp(-ERRNO.EIO);
+		const bad = setUp(Errno.EIO);
 		change(bad.ops);
 		t.deepEqual(bad.events, [failed]);
 	}
@@ -117,7 +117,7 @@ test('reports changes to the journal and the mirror, and failures only to the jo
 });
 
 test('invalidates the caches after a rename with an unknown outcome', t => {
-	const {freshness, ops} = setUp(-ERRNO.EIO);
+	const {freshness, ops} = setUp(Errno.EIO);
 	ops.rename(CALLER, 1, NAME, 1, Buffer.from('other'), 0);
 	t.false(freshness.isCurrent);
 });

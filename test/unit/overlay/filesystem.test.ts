@@ -12,7 +12,7 @@ import {Freshness} from '../../../src/overlay/caches/freshness.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {findSentinelNodeid} from '../../../src/overlay/virtual/sentinels.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {cstring} from '../../../src/posix/libc.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
 
@@ -50,12 +50,12 @@ test('rejects copy_file_range from a virtual file immediately, even during a swi
 	const from = {nodeid: REASON, fh: 1, offset: 0n};
 	const to = {nodeid: FILE, fh: 2, offset: 0n};
 	t.true(ops.isLocal(OPCODE.COPY_FILE_RANGE, REASON, 1, undefined));
-	t.is(ops.copyFileRange(CALLER, from, to, 10n), -ERRNO.EOPNOTSUPP);
+	t.is(ops.copyFileRange(CALLER, from, to, 10n), Errno.EOPNOTSUPP);
 });
 
 test('refuses to rename the virtual directory without consulting validators', t => {
 	const ops = setUp('open');
 	const [name, other] = [cstring('.hekafs'), cstring('other')];
 	t.true(ops.isLocal(OPCODE.RENAME2, ROOT_NODEID, 0, name));
-	t.is(ops.rename(CALLER, ROOT_NODEID, name, ROOT_NODEID, other, 0), -ERRNO.EPERM);
+	t.is(ops.rename(CALLER, ROOT_NODEID, name, ROOT_NODEID, other, 0), Errno.EPERM);
 });

@@ -9,7 +9,7 @@ import {
 	CurrentRoot,
 } from '../../../src/overlay/tables/current-root.ts';
 import {Guard, NOT_DONE, pause, idempotent, UNKNOWN} from '../../../src/overlay/guard.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
 
 const setUp = (waitMs = 30, isAnswered = (): boolean => false) => {
@@ -60,24 +60,24 @@ test('refuses mutations unless the gate is open for the current generation', t =
 		t.fail('ran');
 		return 0;
 	};
-	t.is(guard.mutate(never), -ERRNO.EROFS);
+	t.is(guard.mutate(never), Errno.EROFS);
 	set('open', 2);
-	t.is(guard.mutate(never), -ERRNO.EROFS, 'no backing');
+	t.is(guard.mutate(never), Errno.EROFS, 'no backing');
 	attach(1);
-	t.is(guard.mutate(never), -ERRNO.EROFS, 'another generation');
+	t.is(guard.mutate(never), Errno.EROFS, 'another generation');
 	attach(2);
 	t.is(
 		guard.mutate(() => 5),
 		5,
 	);
 	guard.memoryOnly = true;
-	t.is(guard.mutate(never), -ERRNO.EROFS, 'memory-only request');
-	t.is(guard.read(never), -ERRNO.ENOTCONN);
+	t.is(guard.mutate(never), Errno.EROFS, 'memory-only request');
+	t.is(guard.read(never), Errno.ENOTCONN);
 	guard.memoryOnly = false;
 	pass(GATE_LEASE_MS + 1);
-	t.is(guard.mutate(never), -ERRNO.EROFS, 'lease expired');
+	t.is(guard.mutate(never), Errno.EROFS, 'lease expired');
 	root.detach();
-	t.is(guard.read(never), -ERRNO.ENOTCONN);
+	t.is(guard.read(never), Errno.ENOTCONN);
 });
 
 test('waits for the gate when the overlay is a mount ahead of it', t => {
@@ -114,7 +114,7 @@ test('waits a limited time for the first mount after startup', t => {
 	gate.enter = enter;
 	attach(0);
 	set('switching', 0);
-	t.is(guard.read(returnGeneration), -ERRNO.ENOTCONN, 'the wait is bounded');
+	t.is(guard.read(returnGeneration), Errno.ENOTCONN, 'the wait is bounded');
 });
 
 test('retries only idempotent operations that a switch interrupted', t => {
@@ -127,7 +127,7 @@ test('retries only idempotent operations that a switch interrupted', t => {
 		set('switching', 1);
 		// Simulate an immediate switch by the control loop.
 		attach(2);
-		return -ERRNO.ENOTCONN;
+		return Errno.ENOTCONN;
 	};
 	t.is(
 		guard.read(generation => (generation === 1 ? lost() : generation)),
@@ -136,12 +136,12 @@ test('retries only idempotent operations that a switch interrupted', t => {
 	t.is(calls, 1);
 	attach(1);
 	set('open', 1);
-	t.is(guard.mutate(lost), -ERRNO.ENOTCONN, 'no outcome check, so no retry');
+	t.is(guard.mutate(lost), Errno.ENOTCONN, 'no outcome check, so no retry');
 	attach(1);
 	set('open', 1);
 	t.is(
 		guard.mutate(lost, idempotent),
-		-ERRNO.ENOTCONN,
+		Errno.ENOTCONN,
 		'the switch times out; not EROFS, because the mutation may have happened',
 	);
 	t.is(calls, 3);
@@ -149,8 +149,8 @@ test('retries only idempotent operations that a switch interrupted', t => {
 	attach(1);
 	set('open', 1);
 	t.is(
-		guard.read(() => -ERRNO.ENOENT),
-		-ERRNO.ENOENT,
+		guard.read(() => Errno.ENOENT),
+		Errno.ENOENT,
 	);
 });
 
@@ -164,34 +164,34 @@ test('checks the outcome of an interrupted mutation and retries only if it did n
 		let calls = 0;
 		return {run: () => results[calls++] ?? 7, calls: () => calls};
 	};
-	const again = scriptResults(-ERRNO.ENOTCONN, -ERRNO.ENOTCONN);
+	const again = scriptResults(Errno.ENOTCONN, Errno.ENOTCONN);
 	t.is(guard.mutate(again.run, idempotent), 7);
 	t.is(again.calls(), 3);
 	t.is(disconnects(), 2, 'each disconnect is reported');
-	const applied = scriptResults(-ERRNO.ENOTCONN);
+	const applied = scriptResults(Errno.ENOTCONN);
 	t.is(
 		guard.mutate(applied.run, () => 0),
 		0,
 		'the mutation took effect',
 	);
 	t.is(applied.calls(), 1);
-	const unknown = scriptResults(-ERRNO.ENOTCONN);
+	const unknown = scriptResults(Errno.ENOTCONN);
 	t.is(
 		guard.mutate(unknown.run, () => UNKNOWN),
-		-ERRNO.EIO,
+		Errno.EIO,
 	);
 	t.is(unknown.calls(), 1);
 	let checks = 0;
-	const checkFails = scriptResults(-ERRNO.ENOTCONN);
+	const checkFails = scriptResults(Errno.ENOTCONN);
 	t.is(
-		guard.mutate(checkFails.run, () => (++checks < 3 ? -ERRNO.ENOTCONN : NOT_DONE)),
+		guard.mutate(checkFails.run, () => (++checks < 3 ? Errno.ENOTCONN : NOT_DONE)),
 		7,
 		'an interrupted outcome check is retried',
 	);
 	t.deepEqual([checks, checkFails.calls()], [3, 2]);
-	for (const errno of [ERRNO.ESTALE, ERRNO.EIO, ERRNO.ENOSPC]) {
-		const definite = scriptResults(-errno);
-		t.is(guard.mutate(definite.run, idempotent), -errno, 'the error is final without a switch');
+	for (const errno of [Errno.ESTALE, Errno.EIO, Errno.ENOSPC]) {
+		const definite = scriptResults(errno);
+		t.is(guard.mutate(definite.run, idempotent), errno, 'the error is final without a switch');
 		t.is(definite.calls(), 1);
 	}
 	t.is(gate.inFlight, 0);
@@ -203,16 +203,16 @@ test('retries an interrupted read until the gate refuses', t => {
 	set('open', 1);
 	let calls = 0;
 	t.is(
-		guard.read(() => (++calls < 3 ? -ERRNO.ENOTCONN : 7)),
+		guard.read(() => (++calls < 3 ? Errno.ENOTCONN : 7)),
 		7,
 	);
 	t.is(calls, 3);
 	calls = 0;
 	const noticed = (): number => {
 		if (++calls === 2) set('refusing', 1);
-		return -ERRNO.ENOTCONN;
+		return Errno.ENOTCONN;
 	};
-	t.is(guard.read(noticed), -ERRNO.ENOTCONN);
+	t.is(guard.read(noticed), Errno.ENOTCONN);
 	t.is(calls, 2, 'no retry once the gate refuses');
 });
 
@@ -227,7 +227,7 @@ test('completes on the third mount after two mounts die in a row', t => {
 		// Longer than the retry timeout for one mount.
 		if (generation === 2) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, livesMs);
 		next(generation + 1);
-		return -ERRNO.ENOTCONN;
+		return Errno.ENOTCONN;
 	};
 	next(1);
 	t.is(guard.read(dying(0)), 7);
@@ -241,26 +241,26 @@ test('retries EIO from split brain until it is repaired', t => {
 	attach(1);
 	set('open', 1, true);
 	let calls = 0;
-	const repaired = (): number => (++calls % 3 === 0 ? 7 : -ERRNO.EIO);
+	const repaired = (): number => (++calls % 3 === 0 ? 7 : Errno.EIO);
 	t.is(guard.read(repaired), 7);
 	t.is(guard.mutate(repaired, idempotent), 7);
 	t.is(calls, 6);
 	t.is(
 		guard.mutate(repaired, () => UNKNOWN),
-		-ERRNO.EIO,
+		Errno.EIO,
 		'another client may have made the same change',
 	);
 	t.is(calls, 7);
 	const endsMs = performance.now() + 3100;
 	t.is(
-		guard.read(() => (performance.now() < endsMs ? -ERRNO.EIO : 7)),
+		guard.read(() => (performance.now() < endsMs ? Errno.EIO : 7)),
 		7,
 		'a repair may outlast the retry timeout for one mount',
 	);
 	root.recordEio = () => 60_000;
 	calls = 0;
-	t.is(guard.read(repaired), -ERRNO.EIO, 'no repair happens');
-	t.is(guard.mutate(repaired, idempotent), -ERRNO.EIO);
+	t.is(guard.read(repaired), Errno.EIO, 'no repair happens');
+	t.is(guard.mutate(repaired, idempotent), Errno.EIO);
 	t.is(calls, 2);
 	t.is(gate.inFlight, 0);
 });
@@ -276,11 +276,11 @@ test('gives up on servers that stay unreachable', t => {
 	const {set, attach, guard, gate} = setUp();
 	attach(1);
 	set('open', 1);
-	const unreachable = (): number => -ERRNO.ENOTCONN;
-	t.is(guard.mutate(unreachable, idempotent), -ERRNO.ENOTCONN);
+	const unreachable = (): number => Errno.ENOTCONN;
+	t.is(guard.mutate(unreachable, idempotent), Errno.ENOTCONN);
 	// Renew the lease, as the control loop would.
 	set('open', 1);
-	t.is(guard.read(unreachable), -ERRNO.ENOTCONN);
+	t.is(guard.read(unreachable), Errno.ENOTCONN);
 	t.is(gate.inFlight, 0);
 });
 
@@ -289,12 +289,12 @@ test('retries reading back a completed change while the mount fails', t => {
 	attach(1);
 	set('open', 1);
 	let calls = 0;
-	const succeedsOnThirdCall = (): number => (++calls < 3 ? -ERRNO.ENOTCONN : 7);
+	const succeedsOnThirdCall = (): number => (++calls < 3 ? Errno.ENOTCONN : 7);
 	t.is(guard.readWithRetry(succeedsOnThirdCall), 7);
 	t.is(calls, 3);
 	t.is(
-		guard.readWithRetry(() => (calls++, -ERRNO.ENOENT)),
-		-ERRNO.ENOENT,
+		guard.readWithRetry(() => (calls++, Errno.ENOENT)),
+		Errno.ENOENT,
 	);
 	t.is(calls, 4, 'a definite error is not retried');
 });
@@ -308,7 +308,7 @@ test('never reads the input of a mutation from the mirror', t => {
 	};
 	switchToMirror();
 	set('refusing', 3);
-	t.is(guard.readForChange(returnGeneration), -ERRNO.EROFS);
+	t.is(guard.readForChange(returnGeneration), Errno.EROFS);
 	set('switching', 3);
 	const enter = gate.enter.bind(gate);
 	gate.enter = waitMs => {
@@ -326,7 +326,7 @@ test('reading back a change waits for the mount and returns EIO if the mirror st
 	root.switchToMirror(mirrorGeneration(5), Buffer.alloc(STATX_SIZE));
 	t.is(
 		guard.readWithRetry(() => 7),
-		-ERRNO.EIO,
+		Errno.EIO,
 	);
 	let reads = 0;
 	Object.defineProperty(root, 'generation', {get: () => (++reads < 3 ? mirrorGeneration(5) : 3)});
@@ -348,7 +348,7 @@ test('switches back from the mirror after a successful change', t => {
 		root.switchToMirror(mirrorGeneration(6), Buffer.alloc(STATX_SIZE, 2));
 		return result;
 	};
-	t.is(guard.mutate(switchAndReturn(-ERRNO.ENOTCONN)), -ERRNO.ENOTCONN);
+	t.is(guard.mutate(switchAndReturn(Errno.ENOTCONN)), Errno.ENOTCONN);
 	t.is(root.generation, mirrorGeneration(6));
 	t.true(root.isFuse, 'locks and appends depend on the mount');
 	t.is(root.mountRestoredMsAgo, undefined);
@@ -361,7 +361,7 @@ test('switches back from the mirror after a successful change', t => {
 	root.read(now);
 	t.deepEqual(now, mounted);
 	// A successful flush switches back too, because its data has reached the servers.
-	t.is(guard.sync(switchAndReturn(-ERRNO.ENOSPC)), -ERRNO.ENOSPC);
+	t.is(guard.sync(switchAndReturn(Errno.ENOSPC)), Errno.ENOSPC);
 	root.attach(3, mounted, true);
 	t.is(guard.read(switchAndReturn(0)), 0);
 	t.is(root.generation, mirrorGeneration(6), 'a read may have been served from cache');
@@ -381,8 +381,8 @@ test('after a late success without quorum, a read waits for the mirror', t => {
 	attach(3);
 	set('refusing', 3);
 	t.is(
-		guard.read(() => -ERRNO.ENOTCONN),
-		-ERRNO.ENOTCONN,
+		guard.read(() => Errno.ENOTCONN),
+		Errno.ENOTCONN,
 		'there is no mirror to wait for',
 	);
 	t.is(disconnects(), 1);
@@ -390,7 +390,7 @@ test('after a late success without quorum, a read waits for the mirror', t => {
 	const failing = (): number => {
 		// Simulate the control loop reacting to the second report.
 		if (disconnects() === 3) switchToMirror();
-		return -ERRNO.ENOTCONN;
+		return Errno.ENOTCONN;
 	};
 	t.is(guard.read(failing), USE_MIRROR);
 });
@@ -407,7 +407,7 @@ test('redirects a read that fails during a switch to the mirror', t => {
 			set('refusing', 3);
 			return view();
 		};
-		return -ERRNO.ENOTCONN;
+		return Errno.ENOTCONN;
 	};
 	t.is(guard.read(failing), USE_MIRROR);
 });
@@ -437,12 +437,12 @@ test('does not run a mutation after its client has received an error', t => {
 	const result = guard.mutate(() => {
 		ran++;
 		answered = true;
-		return -ERRNO.ENOTCONN;
+		return Errno.ENOTCONN;
 	}, idempotent);
-	t.deepEqual([result, ran, gate.inFlight], [-ERRNO.ENOTCONN, 1, 0]);
+	t.deepEqual([result, ran, gate.inFlight], [Errno.ENOTCONN, 1, 0]);
 	t.is(
 		guard.mutate(() => t.fail()),
-		-ERRNO.EINTR,
+		Errno.EINTR,
 	);
 });
 
@@ -452,10 +452,10 @@ test('never returns ESTALE after a lost reply, since the kernel would repeat the
 	set('open');
 	t.is(
 		guard.mutate(
-			() => -ERRNO.ENOTCONN,
-			() => -ERRNO.ESTALE,
+			() => Errno.ENOTCONN,
+			() => Errno.ESTALE,
 		),
-		-ERRNO.EIO,
+		Errno.EIO,
 	);
 });
 
@@ -466,7 +466,7 @@ test('hides EXDEV from a replaced mount, but not from another filesystem', t => 
 		(generation: number): number => {
 			attach(generation + 1);
 			set(state, generation + 1);
-			return -ERRNO.EXDEV;
+			return Errno.EXDEV;
 		};
 	attach(1);
 	set('open');
@@ -476,17 +476,17 @@ test('hides EXDEV from a replaced mount, but not from another filesystem', t => 
 		'the outcome is checked in the next generation',
 	);
 	t.is(
-		guard.mutate(() => -ERRNO.EXDEV, idempotent),
-		-ERRNO.EXDEV,
+		guard.mutate(() => Errno.EXDEV, idempotent),
+		Errno.EXDEV,
 	);
 	t.is(
-		guard.read(() => -ERRNO.EXDEV),
-		-ERRNO.EXDEV,
+		guard.read(() => Errno.EXDEV),
+		Errno.EXDEV,
 	);
-	t.is(guard.mutate(replacedBy('refusing'), idempotent), -ERRNO.ENOTCONN);
+	t.is(guard.mutate(replacedBy('refusing'), idempotent), Errno.ENOTCONN);
 	const alwaysReplaced = (generation: number): number => {
 		pause(100);
 		return replacedBy('open')(generation);
 	};
-	t.is(guard.read(alwaysReplaced), -ERRNO.ENOTCONN, 'the retry deadline expires');
+	t.is(guard.read(alwaysReplaced), Errno.ENOTCONN, 'the retry deadline expires');
 });

@@ -8,7 +8,7 @@ import {type ThreadContext} from '../../../src/overlay/context.ts';
 import {NOT_DONE, UNKNOWN} from '../../../src/overlay/guard.ts';
 import {statAt} from '../../../src/overlay/inode-resolver.ts';
 import {nameOperations} from '../../../src/overlay/passthrough/names.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {cstring} from '../../../src/posix/libc.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
 
@@ -134,11 +134,11 @@ test("a retry after ENOENT does not claim another node's rename or link", t => {
 		});
 	t.is(renameAfter(to), UNKNOWN, 'one server may have done it while the others returned ENOENT');
 	fs.renameSync(to, from);
-	t.is(renameAfter(join(directory, 'elsewhere')), -ERRNO.ENOENT);
+	t.is(renameAfter(join(directory, 'elsewhere')), Errno.ENOENT);
 	fs.renameSync(join(directory, 'elsewhere'), from);
 	const between = (): void => fs.linkSync(from, to);
 	t.is(
 		runWithLostReply(directory, ops => ops.link(CALLER, 0, 1, cstring('a')), {between}),
-		-ERRNO.EEXIST,
+		Errno.EEXIST,
 	);
 });

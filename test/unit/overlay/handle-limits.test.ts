@@ -2,10 +2,10 @@
 import test from 'ava';
 import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
 import {withHandleLimits} from '../../../src/overlay/filesystem.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {F} from '../../../src/posix/locks.ts';
 
-const PASSED = -ERRNO.EIO;
+const PASSED = Errno.EIO;
 
 /** Returns the results of an open, a POSIX lock and an unlock. */
 const tryOperations = (uid: number, isFull: boolean): readonly unknown[] => {
@@ -18,7 +18,7 @@ const tryOperations = (uid: number, isFull: boolean): readonly unknown[] => {
 };
 
 test('lets a user only unlock when the table is full', t => {
-	t.deepEqual(tryOperations(1000, true), [-ERRNO.ENFILE, -ERRNO.ENOLCK, PASSED]);
+	t.deepEqual(tryOperations(1000, true), [Errno.ENFILE, Errno.ENOLCK, PASSED]);
 });
 
 test('admits root always, and users while there is space', t => {

@@ -13,12 +13,12 @@ import {
 	isReplayingRename,
 	withReplay,
 } from '../../../src/overlay/stages/inotify-replay.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
 import {cstring} from '../../../src/posix/libc.ts';
 import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
 
-const {EALREADY, ENOENT, ESTALE} = ERRNO;
+const {EALREADY, ENOENT, ESTALE} = Errno;
 const caller = (pid: number): Caller => ({unique: 1n, uid: 0, gid: 0, pid, suppGroup: undefined});
 const [REPLAYER, WATCHER] = [caller(10), caller(20)];
 const INO = 7;
@@ -29,7 +29,7 @@ const setUp = () => {
 	const file = inodes.reference(identity, ROOT_NODEID, Buffer.from('f'));
 	const cachedAttributes = new CachedAttributes(createToldCells());
 	/** The file is deleted. No other operation may be called for an inode that is not in the table. */
-	const gone: Partial<FilesystemOps> = {lookup: () => -ENOENT, getattr: () => -ESTALE};
+	const gone: Partial<FilesystemOps> = {lookup: () => ENOENT, getattr: () => ESTALE};
 	const buffer = createReplayBuffer();
 	registerReplayProcess(buffer, REPLAYER.pid);
 	const ops = withReplay(gone as FilesystemOps, {
@@ -42,7 +42,7 @@ const setUp = () => {
 	/** Sends a command as the replay process, then looks up the file. */
 	const find = (kind: ReplayMode, ino = NO_INO): Entry => {
 		const command = encodeReplayCommand({kind, isDirectory: false, ino, from: 0});
-		if (ops.lookup(REPLAYER, ROOT_NODEID, cstring(command)) !== -EALREADY)
+		if (ops.lookup(REPLAYER, ROOT_NODEID, cstring(command)) !== EALREADY)
 			throw new Error('command not acknowledged');
 		return ops.lookup(REPLAYER, ROOT_NODEID, cstring('f')) as Entry;
 	};
@@ -71,8 +71,8 @@ test('a placeholder opens as an empty file', t => {
 	if (typeof opened === 'number') return t.fail(`open: ${opened}`);
 	const {fh} = opened;
 	t.is(ops.read(WATCHER, nodeid, fh, 0n, 0, Buffer.alloc(10)), 0);
-	t.is(ops.write(WATCHER, nodeid, fh, 0n, 0, Buffer.alloc(10), false), -ESTALE);
-	t.is(ops.getxattr(WATCHER, nodeid, cstring('user.a'), Buffer.alloc(0)), -ESTALE);
+	t.is(ops.write(WATCHER, nodeid, fh, 0n, 0, Buffer.alloc(10), false), ESTALE);
+	t.is(ops.getxattr(WATCHER, nodeid, cstring('user.a'), Buffer.alloc(0)), ESTALE);
 	t.is(ops.flush(WATCHER, nodeid, fh, 0n), 0);
 	t.notThrows(() => ops.release(WATCHER, nodeid, fh, undefined));
 	return undefined;

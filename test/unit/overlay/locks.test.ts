@@ -19,7 +19,7 @@ import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 import {LockReclaimer, type LockReclaimerParts} from '../../../src/overlay/generations/lock-reclaim.ts';
 import {releaseLocks, type LockSet, moveLocks, acquireLocks} from '../../../src/overlay/locks/take-locks.ts';
 import {close, O, openat} from '../../../src/posix/files.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
 import {F, LOCK} from '../../../src/posix/locks.ts';
 
@@ -249,13 +249,13 @@ test('a reclaim is incomplete while a lock gets a transient error', t => {
 		return reclaimer.reclaim(true);
 	};
 	t.deepEqual([1, 0].map(reclaim), [true, false]);
-	t.deepEqual([-ERRNO.ENOTCONN, -ERRNO.EIO].map(reclaim), [false, false]);
+	t.deepEqual([Errno.ENOTCONN, Errno.EIO].map(reclaim), [false, false]);
 	t.deepEqual(
-		[-ERRNO.EBADF, -ERRNO.EBADFD, -ERRNO.ESTALE].map(reclaim),
+		[Errno.EBADF, Errno.EBADFD, Errno.ESTALE].map(reclaim),
 		[true, true, true],
 		'released, lost, removed',
 	);
-	t.true(reclaim(-ERRNO.EBADFD));
+	t.true(reclaim(Errno.EBADFD));
 	t.is(reacquired, 1, 'a lost lock is reacquired once per connection epoch');
 });
 
@@ -272,14 +272,14 @@ test('retries a locked file that a server has not reopened yet', t => {
 		reply = result;
 		return reopener.reopenAll([1], 2, {check: false});
 	};
-	t.false(isBound(-ERRNO.EBADFD));
+	t.false(isBound(Errno.EBADFD));
 	t.is(
 		reopener.withHandleUnchecked(1, 2, () => 0),
-		-ERRNO.ENOTCONN,
+		Errno.ENOTCONN,
 		'EBADFD would signal a lost lock',
 	);
-	t.false(isBound(-ERRNO.EIO));
-	t.true(isBound(-ERRNO.ESTALE), 'the file was removed');
+	t.false(isBound(Errno.EIO));
+	t.true(isBound(Errno.ESTALE), 'the file was removed');
 	t.true(isBound(6));
 });
 

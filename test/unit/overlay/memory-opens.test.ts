@@ -13,7 +13,7 @@ import {createToldCells, MemoryOpens, CachedAttributes} from '../../../src/overl
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 import {attributeOperations} from '../../../src/overlay/passthrough/attributes.ts';
 import {type ThreadContext} from '../../../src/overlay/context.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
 import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
 
@@ -140,7 +140,7 @@ test('the kernel may not cache the last attributes of a file that another node h
 	const {file, open, opens, read, scratch} = setUp();
 	read();
 	const ctx = {
-		guard: {read: () => -ERRNO.ESTALE},
+		guard: {read: () => Errno.ESTALE},
 		inodes: {getType: () => S_IFREG},
 		memoryOpens: opens,
 		statx: scratch,

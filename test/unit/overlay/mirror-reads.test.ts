@@ -5,7 +5,7 @@ import {type ThreadContext} from '../../../src/overlay/context.ts';
 import {mirrorOperations} from '../../../src/overlay/stages/mirror-reads.ts';
 import {mirrorGeneration} from '../../../src/overlay/tables/current-root.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
 import {countDescriptors} from '../../support/descriptors.ts';
 import {ScratchMirror} from '../../support/scratch-mirror.ts';
@@ -35,12 +35,12 @@ test('does not serve a file that the mirror has only under its temporary name', 
 		mirror.open(caller, nodeid, 0, false),
 		mirror.read(caller, nodeid, 5, 0n, 0, Buffer.alloc(2)),
 	];
-	t.deepEqual(results(NEW), [-ERRNO.ESTALE, -ERRNO.ESTALE, -ERRNO.ESTALE]);
+	t.deepEqual(results(NEW), [Errno.ESTALE, Errno.ESTALE, Errno.ESTALE]);
 	t.deepEqual(results(OLD), [0, {fh: 5, openFlags: 0}, 1]);
 	lastEntryAtMs = 0;
 	t.deepEqual(results(NEW), results(OLD), "a file renamed after the kernel's lookup is readable");
 	const found = ['conf', 'conf.new'].map(name => mirror.lookup(caller, ROOT_NODEID, Buffer.from(name)));
-	t.deepEqual(found, [0, -ERRNO.ENOENT], 'a resurrected name is hidden');
+	t.deepEqual(found, [0, Errno.ENOENT], 'a resurrected name is hidden');
 	t.is(
 		countDescriptors(scratchMirror.directory),
 		0,

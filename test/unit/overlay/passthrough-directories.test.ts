@@ -14,7 +14,7 @@ import {HeldLocks} from '../../../src/overlay/tables/held-locks.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {directoryOperations} from '../../../src/overlay/passthrough/directories.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {O, openat} from '../../../src/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
 import {DIRENT64, readNameLength} from '../../../src/posix/names.ts';
@@ -117,7 +117,7 @@ test('resumes a listing from an earlier offset, and fails for an unknown offset'
 	const rest = list(first.next, 100);
 	t.deepEqual(typeof rest === 'number' ? rest : [...first.names, ...rest.names].sort(), ALL_NAMES);
 	root.generation = 1;
-	t.is(list(4711n, 5), -ERRNO.ESTALE);
+	t.is(list(4711n, 5), Errno.ESTALE);
 });
 
 test("a restarted listing ignores another thread's read-ahead", async t => {

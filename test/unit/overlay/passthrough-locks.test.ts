@@ -18,7 +18,7 @@ import {attributeOperations} from '../../../src/overlay/passthrough/attributes.t
 import {fileOperations} from '../../../src/overlay/passthrough/files.ts';
 import {lockOperations} from '../../../src/overlay/passthrough/locks.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {close, O, openat} from '../../../src/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
 import {F, LOCK, ofdGetLock} from '../../../src/posix/locks.ts';
@@ -88,7 +88,7 @@ test('grants no lock through a handle that is released concurrently', t => {
 	const {handles, meanwhile, open, lock, locks, files, isFree} = setUp(t);
 	const first = open();
 	meanwhile.push(() => files.release(caller, NODEID, first, undefined));
-	t.is(locks.setlk(caller, NODEID, lock(first, 0n)), -ERRNO.EBADF);
+	t.is(locks.setlk(caller, NODEID, lock(first, 0n)), Errno.EBADF);
 	t.is(handles.used, 0);
 
 	const second = open();
@@ -100,7 +100,7 @@ test('grants no lock through a handle that is released concurrently', t => {
 		return found;
 	};
 	files.release(caller, NODEID, second, undefined);
-	t.is(late, -ERRNO.EBADF, 'the release has already searched for locks');
+	t.is(late, Errno.EBADF, 'the release has already searched for locks');
 	t.is(handles.used, 0);
 	t.true(isFree(0n));
 });
@@ -123,8 +123,8 @@ test('lists granted locks with their process and user until they are released', 
 	held.setOpener(fh, 5);
 	t.is(locks.setlk(user, NODEID, {...lock(fh, 0n), flock: true, pid: 6}), 0);
 	t.is(locks.setlk(user, NODEID, {...lock(fh, 0n, F.RDLCK), pid: 7}), 0);
-	t.is(locks.setlk(user, NODEID, {...lock(refused, 0n), flock: true}), -ERRNO.EAGAIN);
-	t.is(locks.setlk(user, NODEID, {...lock(refused, 0n), owner: 10n}), -ERRNO.EAGAIN);
+	t.is(locks.setlk(user, NODEID, {...lock(refused, 0n), flock: true}), Errno.EAGAIN);
+	t.is(locks.setlk(user, NODEID, {...lock(refused, 0n), owner: 10n}), Errno.EAGAIN);
 	const common = {path: Buffer.from(`inode-${NODEID}`), state: 'held', uid: user.uid};
 	t.deepEqual(list(), [
 		{...common, kind: 'flock', mode: 'exclusive', pids: [5, 6]},
@@ -161,9 +161,9 @@ test('undoing an abandoned request does not release a lock that was acquired aga
 test('without the mount, a new lock waits as long as a write', t => {
 	const {gate, open, lock, copy: mirror} = setUp(t);
 	const fh = open();
-	t.is(mirror.setlk(caller, NODEID, lock(fh, 0n)), -ERRNO.ENOLCK);
+	t.is(mirror.setlk(caller, NODEID, lock(fh, 0n)), Errno.ENOLCK);
 	gate.isOver = false;
-	t.is(mirror.setlk(caller, NODEID, lock(fh, 0n)), -ERRNO.EAGAIN);
+	t.is(mirror.setlk(caller, NODEID, lock(fh, 0n)), Errno.EAGAIN);
 });
 
 test("an unlock while the mirror is current clears that lock and keeps the owner's others", t => {
@@ -182,7 +182,7 @@ test("an unlock while the mirror is current clears that lock and keeps the owner
 	t.deepEqual([isFree(0n), isFree(20n)], [true, false]);
 	t.is(held.lockEpoch(fh), 5);
 	held.markLost(handles.pinLockHandle(NODEID, 9n)!.fh);
-	t.is(mirror.setlk(caller, NODEID, lock(fh, 20n, F.UNLCK)), -ERRNO.EBADFD);
+	t.is(mirror.setlk(caller, NODEID, lock(fh, 20n, F.UNLCK)), Errno.EBADFD);
 	t.is(held.lockEpoch(fh), 0);
 });
 
@@ -190,12 +190,12 @@ test("open and stat map GlusterFS's transient EBADFD to ENOTCONN", t => {
 	const run = (operation: (generation: number) => unknown) => operation(GENERATION);
 	const ctx = {
 		guard: {read: run, mutate: run},
-		resolver: {openFile: () => -ERRNO.EBADFD, attributes: () => -ERRNO.EBADFD},
+		resolver: {openFile: () => Errno.EBADFD, attributes: () => Errno.EBADFD},
 		reopener: {backingFlags: (flags: number) => flags},
 		memoryOpens: {open: () => undefined},
 		inodes: {getType: () => 0},
 	} as unknown as ThreadContext; // These operations use no other part of the overlay before they fail.
 	for (const flags of [O.RDONLY, O.WRONLY])
-		t.is(fileOperations(ctx).open(caller, NODEID, flags, false), -ERRNO.ENOTCONN);
-	t.is(attributeOperations(ctx).getattr(caller, NODEID, undefined), -ERRNO.ENOTCONN);
+		t.is(fileOperations(ctx).open(caller, NODEID, flags, false), Errno.ENOTCONN);
+	t.is(attributeOperations(ctx).getattr(caller, NODEID, undefined), Errno.ENOTCONN);
 });

@@ -2,7 +2,7 @@
 import test from 'ava';
 import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
 import {withRenameFlags} from '../../../src/overlay/filesystem.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {RENAME} from '../../../src/posix/names.ts';
 
 const caller = {uid: 0, gid: 0, pid: 1} as Caller;
@@ -23,7 +23,7 @@ const rename = (isFuse: boolean) => {
 };
 
 test('rejects rename flags on GlusterFS', t => {
-	t.deepEqual(rename(true), {answers: [0, -ERRNO.EINVAL], asked: [0]});
+	t.deepEqual(rename(true), {answers: [0, Errno.EINVAL], asked: [0]});
 });
 
 test('forwards rename flags to a local filesystem', t => {

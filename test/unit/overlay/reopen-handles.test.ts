@@ -13,7 +13,7 @@ import {createInodeBuffer, ROOT_NODEID} from '../../../src/overlay/tables/inode-
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
 import {InodeResolver, statAt} from '../../../src/overlay/inode-resolver.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {O, openat, write} from '../../../src/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
@@ -75,6 +75,6 @@ test('does not reopen a different file that has taken the name', t => {
 	const {path, writeIn} = setUp(t);
 	fs.writeFileSync(`${path}.new`, 'new');
 	fs.renameSync(`${path}.new`, path);
-	t.is(writeIn(2, 'b'), -ERRNO.ESTALE);
+	t.is(writeIn(2, 'b'), Errno.ESTALE);
 	t.is(fs.readFileSync(path, 'utf8'), 'new');
 });

@@ -12,7 +12,7 @@ import {Freshness} from '../../../src/overlay/caches/freshness.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
 import {statDescriptor} from '../../../src/overlay/inode-resolver.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
 import {cstring} from '../../../src/posix/libc.ts';
 import {RENAME} from '../../../src/posix/names.ts';
@@ -91,14 +91,14 @@ test('a resent rename takes effect once, whether or not it was done or recorded'
 test('returns EIO instead of EROFS for a change that may have happened', t => {
 	const {gate, ops, rename} = setUp(t, {new: 'new', old: 'old'});
 	gate.set({...gate.view(), state: 'refusing'});
-	t.is(rename('new', 'old'), -ERRNO.EIO);
+	t.is(rename('new', 'old'), Errno.EIO);
 	t.true(ops.isLocal(OPCODE.RENAME, ROOT_NODEID, 0, cstring('new')));
-	t.is(rename('new', 'old'), -ERRNO.EIO, 'answered from memory');
+	t.is(rename('new', 'old'), Errno.EIO, 'answered from memory');
 });
 
 test('does not repeat RENAME_EXCHANGE', t => {
 	const {rename, read} = setUp(t, {one: '1', two: '2'});
-	t.is(rename('one', 'two', RENAME.EXCHANGE), -ERRNO.EIO);
+	t.is(rename('one', 'two', RENAME.EXCHANGE), Errno.EIO);
 	t.deepEqual([read('one'), read('two')], ['1', '2']);
 });
 
@@ -108,7 +108,7 @@ test('unlinks a name only if it still refers to the same file', t => {
 	t.is(unlink('a'), 0);
 	t.is(unlink('a'), 0, 'done and recorded');
 	fs.renameSync(join(directory, 'c'), join(directory, 'b'));
-	t.is(unlink('b'), -ERRNO.EIO, 'another node has replaced it');
+	t.is(unlink('b'), Errno.EIO, 'another node has replaced it');
 	t.deepEqual(names(), ['b']);
 	t.true(tables.inodes.getDentry(getNodeid('b')) !== undefined);
 });
@@ -117,12 +117,12 @@ test('only one exclusive create of a name succeeds', t => {
 	const {ops, names} = setUp(t, {});
 	const mkdir = (): Entry | number => ops.mkdir(CALLER, ROOT_NODEID, cstring('lock'), 0o755, 0);
 	t.is(typeof mkdir(), 'object');
-	t.is(mkdir(), -ERRNO.EIO);
+	t.is(mkdir(), Errno.EIO);
 	t.deepEqual(names(), ['lock']);
 	const create = (flags: number): unknown =>
 		ops.create(CALLER, ROOT_NODEID, cstring('file'), O.WRONLY | O.CREAT | flags, 0o644, 0);
 	t.is(typeof create(O.EXCL), 'object');
-	t.is(create(O.EXCL), -ERRNO.EIO);
+	t.is(create(O.EXCL), Errno.EIO);
 	t.is(typeof create(0), 'object');
 });
 
@@ -135,16 +135,16 @@ test('appends a line once, even if others have appended since', t => {
 	t.is(append('two\n', 4n), 4);
 	t.is(append('two\n', 4n), 4, 'the line is already there');
 	fs.appendFileSync(join(directory, 'log'), 'other\n');
-	t.is(append('two\n', 4n), -ERRNO.EIO, 'another node may have appended the same');
+	t.is(append('two\n', 4n), Errno.EIO, 'another node may have appended the same');
 	t.is(append('three\n', 8n), 6, 'only others have appended');
-	t.is(append('three\nfour\n', 14n), -ERRNO.EIO, 'a partial append is there');
+	t.is(append('three\nfour\n', 14n), Errno.EIO, 'a partial append is there');
 	t.is(read('log'), 'one\ntwo\nother\nthree\n');
-	t.is(append('four\n', 100n), -ERRNO.EIO, 'the file was truncated');
+	t.is(append('four\n', 100n), Errno.EIO, 'the file was truncated');
 	fs.appendFileSync(join(directory, 'log'), 'same\n');
-	t.is(append('same\n', 20n), -ERRNO.EIO, 'the bytes are there, but not through this descriptor');
+	t.is(append('same\n', 20n), Errno.EIO, 'the bytes are there, but not through this descriptor');
 });
 
 test('does not repeat a mutation without an outcome check', t => {
 	const {ops, nodeOf: getNodeid} = setUp(t, {a: ''});
-	t.is(ops.removexattr(CALLER, getNodeid('a'), cstring('user.name')), -ERRNO.EIO);
+	t.is(ops.removexattr(CALLER, getNodeid('a'), cstring('user.name')), Errno.EIO);
 });

@@ -3,6 +3,7 @@ import test from 'ava';
 import {ValidatorPatterns, createPatternBuffer} from '../../../src/overlay/tables/validator-patterns.ts';
 import {CONTENT_MAX_BYTES, type StagedFile} from '../../../src/overlay/tables/staged-file.ts';
 import {createStagingBuffer, StagingTable} from '../../../src/overlay/tables/staging-table.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {countDescriptors} from '../../support/descriptors.ts';
 
 const WRITER = {uid: 5, gid: 6, pid: 7};
@@ -91,7 +92,7 @@ test('returns EFBIG for oversized content and leaks no descriptor', t => {
 	const before = descriptors();
 	const {table, staged} = startStaging('');
 	t.is(write(staged, 'x', CONTENT_MAX_BYTES), -27);
-	t.is(staged.truncate(WRITER, BigInt(CONTENT_MAX_BYTES) + 1n), -27);
+	t.is(staged.truncate(WRITER, BigInt(CONTENT_MAX_BYTES) + 1n), Errno.EFBIG);
 	t.is(write(staged, 'x', CONTENT_MAX_BYTES - 1), 1);
 	t.is(descriptors(), before + 2);
 	table.stop(FH);

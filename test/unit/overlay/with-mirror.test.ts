@@ -9,13 +9,15 @@ import {
 } from '../../../src/overlay/tables/current-root.ts';
 import {type MirrorOperations, withMirror} from '../../../src/overlay/stages/mirror-reads.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
 import {F} from '../../../src/posix/locks.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
 
 const NODEID = 70;
 const MOUNT = 3;
+/** The result of every operation on the mirror. */
+const FROM_MIRROR = Errno.EDOM;
 const caller = {uid: 0, gid: 0, pid: 1} as Caller;
 
 /** Creates operations that record where they were called. */
@@ -35,7 +37,7 @@ const build = (mountResult: (root: CurrentRoot) => number) => {
 	root.attach(MOUNT, Buffer.alloc(STATX_SIZE), false);
 	const mount = createRecordingOps(calls, 'mount', () => mountResult(root));
 	// Cast: the proxy provides every operation, which a literal of that type could not.
-	const mirror = createRecordingOps(calls, 'mirror', () => 7) as unknown as MirrorOperations;
+	const mirror = createRecordingOps(calls, 'mirror', () => FROM_MIRROR) as unknown as MirrorOperations;
 	return {said: calls, root, ops: withMirror(mount, mirror, root)};
 };
 
@@ -45,8 +47,8 @@ test('sends reads to the mount or the mirror, whichever is current', t => {
 	const {said: calls, root, ops} = build(() => 5);
 	t.is(ops.read(caller, NODEID, 1, 0n, 0, Buffer.alloc(1)), 5);
 	serveMirror(root);
-	t.is(ops.read(caller, NODEID, 1, 0n, 0, Buffer.alloc(1)), 7);
-	t.is(ops.lookup(caller, NODEID, Buffer.from('x')), 7);
+	t.is(ops.read(caller, NODEID, 1, 0n, 0, Buffer.alloc(1)), FROM_MIRROR);
+	t.is(ops.lookup(caller, NODEID, Buffer.from('x')), FROM_MIRROR);
 	root.attach(MOUNT, Buffer.alloc(STATX_SIZE), false);
 	t.is(ops.read(caller, NODEID, 1, 0n, 0, Buffer.alloc(1)), 5);
 	t.deepEqual(calls, ['mount read', 'mirror read', 'mirror lookup', 'mount read']);
@@ -57,18 +59,18 @@ test('retries a read on the mirror if it becomes current meanwhile', t => {
 		serveMirror(root);
 		return USE_MIRROR;
 	});
-	t.is(ops.getattr(caller, NODEID, 0), 7);
+	t.is(ops.getattr(caller, NODEID, 0), FROM_MIRROR);
 	t.deepEqual(calls, ['mount getattr', 'mirror getattr']);
 });
 
 test('keeps mutations, write opens, the root and FLUSH on the mount', t => {
-	const {said: calls, root, ops} = build(() => -30);
+	const {said: calls, root, ops} = build(() => Errno.EROFS);
 	serveMirror(root);
-	t.is(ops.unlink(caller, NODEID, Buffer.from('x')), -30);
-	t.is(ops.open(caller, NODEID, O.WRONLY, false), -30);
-	t.is(ops.open(caller, NODEID, O.RDONLY, false), 7);
+	t.is(ops.unlink(caller, NODEID, Buffer.from('x')), Errno.EROFS);
+	t.is(ops.open(caller, NODEID, O.WRONLY, false), Errno.EROFS);
+	t.is(ops.open(caller, NODEID, O.RDONLY, false), FROM_MIRROR);
 	ops.getattr(caller, ROOT_NODEID, 0);
-	t.is(ops.flush(caller, NODEID, 1, 9n), -30);
+	t.is(ops.flush(caller, NODEID, 1, 9n), Errno.EROFS);
 	t.deepEqual(calls, ['mount unlink', 'mount open', 'mirror open', 'mount getattr', 'mount flush']);
 });
 
@@ -79,9 +81,9 @@ test('FLUSH succeeds while the mirror is current', t => {
 });
 
 test('releases a lock through the mirror while the servers are down', t => {
-	const {said: calls, ops} = build(() => -ERRNO.ENOTCONN);
+	const {said: calls, ops} = build(() => Errno.ENOTCONN);
 	const lock = {fh: 1, owner: 9n, start: 0n, end: 9n, pid: 1, flock: false, request: 1};
-	t.is(ops.setlk(caller, NODEID, {...lock, type: F.WRLCK}), -ERRNO.ENOTCONN);
-	t.is(ops.setlk(caller, NODEID, {...lock, type: F.UNLCK}), 7);
+	t.is(ops.setlk(caller, NODEID, {...lock, type: F.WRLCK}), Errno.ENOTCONN);
+	t.is(ops.setlk(caller, NODEID, {...lock, type: F.UNLCK}), FROM_MIRROR);
 	t.deepEqual(calls, ['mount setlk', 'mount setlk', 'mirror setlk']);
 });

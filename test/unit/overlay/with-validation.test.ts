@@ -32,7 +32,7 @@ import {
 	StagingTable,
 } from '../../../src/overlay/tables/staging-table.ts';
 import {withValidation} from '../../../src/overlay/validation/with-validation.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno, isErrno} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
 import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
 import {recordingOps} from '../../support/recording-ops.ts';
@@ -87,7 +87,7 @@ class SingleFileBacking {
 		);
 		const read = (): Buffer | number => {
 			const content = this.content ?? Buffer.alloc(0);
-			return content.length > CONTENT_MAX_BYTES ? -ERRNO.EFBIG : content;
+			return content.length > CONTENT_MAX_BYTES ? Errno.EFBIG : content;
 		};
 		// Casts: only these methods are used here, and the rest needs a mount.
 		const reader = {
@@ -119,17 +119,17 @@ class SingleFileBacking {
 	}
 
 	/** Acts like `echo TEXT > a.json` up to the write. Returns the open file or a negative errno. */
-	make(text: string): {readonly nodeid: number; readonly fh: number} | number {
+	make(text: string): {readonly nodeid: number; readonly fh: number} | Errno {
 		const made = this.ops.create(caller, ROOT_NODEID, NAME, O.WRONLY, 0o644, 0);
-		if (typeof made === 'number') return made;
+		if (isErrno(made)) return made;
 		const file = {nodeid: made.entry.nodeid, fh: made.open.fh};
 		this.write(file, text);
 		return file;
 	}
 
-	open(nodeid: number, flags: number = O.TRUNC): {readonly nodeid: number; readonly fh: number} | number {
+	open(nodeid: number, flags: number = O.TRUNC): {readonly nodeid: number; readonly fh: number} | Errno {
 		const opened = this.ops.open(caller, nodeid, O.WRONLY | flags, false);
-		return typeof opened === 'number' ? opened : {nodeid, fh: opened.fh};
+		return isErrno(opened) ? opened : {nodeid, fh: opened.fh};
 	}
 
 	write({nodeid, fh}: {readonly nodeid: number; readonly fh: number}, text: string, flags = 0): void {
@@ -185,11 +185,11 @@ class SingleFileBacking {
 			this.content = content;
 		};
 		return {
-			lookup: () => (this.content === undefined ? -ERRNO.ENOENT : entry()),
+			lookup: () => (this.content === undefined ? Errno.ENOENT : entry()),
 			forget: (nodeid, count) => void this.#inodes.forget(nodeid, count),
 			create: (_caller, _parent, _name, flags) => {
 				if (this.content !== undefined && (flags & O.EXCL) !== 0)
-					return this.isResent ? -ERRNO.EIO : -ERRNO.EEXIST;
+					return this.isResent ? Errno.EIO : Errno.EEXIST;
 				if (this.content === undefined) {
 					this.#createdCount++;
 					put(Buffer.alloc(0));
@@ -231,8 +231,8 @@ class SingleFileBacking {
 }
 
 /** Unwraps the result of an operation that must succeed. */
-const opened = <T>(result: T | number): T => {
-	if (typeof result === 'number') throw new Error(`errno ${-result}`);
+const opened = <T>(result: T | Errno): T => {
+	if (isErrno(result)) throw new Error(`errno ${-result}`);
 	return result;
 };
 
@@ -260,7 +260,7 @@ test('the last of several writers removes the file if nothing was accepted', t =
 		[third, undefined],
 	] as const) {
 		files.write(file, 'bad');
-		t.is(files.close(file), -ERRNO.EINVAL);
+		t.is(files.close(file), Errno.EINVAL);
 		files.release(file);
 		t.is(files.text, expected);
 	}
@@ -271,14 +271,14 @@ test('returns ESTALE for an open of a discarded file through a cached dentry', t
 	const first = opened(files.make('bad'));
 	files.release(first);
 	t.is(files.text, undefined);
-	t.is(files.open(first.nodeid), -ERRNO.ESTALE);
+	t.is(files.open(first.nodeid), Errno.ESTALE);
 	const next = opened(files.make('good'));
 	t.is(files.close(next), 0);
 	t.is(files.text, 'good');
 });
 
 test('does not repeat an append whose reply was lost', t => {
-	for (const lost of [ERRNO.EIO, ERRNO.ENOTCONN]) {
+	for (const lost of [Errno.EIO, Errno.ENOTCONN]) {
 		const files = new SingleFileBacking();
 		const first = opened(files.make('one\n'));
 		t.is(files.close(first), 0);
@@ -286,8 +286,8 @@ test('does not repeat an append whose reply was lost', t => {
 		const second = opened(files.open(first.nodeid, O.APPEND));
 		files.write(second, 'two\n', O.APPEND);
 		files.write(second, 'three\n', O.APPEND);
-		files.lostReplyError = -lost;
-		t.is(files.close(second), -lost);
+		files.lostReplyError = lost;
+		t.is(files.close(second), lost);
 		files.release(second);
 		t.is(files.text, 'one\ntwo\nthree\n');
 	}
@@ -308,7 +308,7 @@ test('does not repeat an append that was in flight during a crash', t => {
 	t.throws(() => files.close(second), {message: 'killed'});
 	files.onWritten = () => undefined;
 	restoreStaging(files.stagingBuffer, expected);
-	t.is(files.close(second), -ERRNO.EIO);
+	t.is(files.close(second), Errno.EIO);
 	files.release(second);
 	t.is(files.text, 'one\ntwo\n');
 });
@@ -318,7 +318,7 @@ test('opens a file that a crashed hekafsd created, and removes it if its content
 	files.backing.create!(caller, ROOT_NODEID, NAME, O.RDONLY, 0o644, 0);
 	files.isResent = true;
 	const file = opened(files.make('bad'));
-	t.is(files.close(file), -ERRNO.EINVAL);
+	t.is(files.close(file), Errno.EINVAL);
 	files.release(file);
 	t.is(files.content, undefined);
 });
@@ -382,7 +382,7 @@ test('returns EXDEV when validating a renamed directory takes too long', t => {
 		return files.ops.rename(caller, ROOT_NODEID, Buffer.from('old'), ROOT_NODEID, Buffer.from('new'), 0);
 	};
 	t.is(move(['/a', '/b']), 0);
-	t.is(move(['/a', '/b', '/c', '/d']), -ERRNO.EXDEV);
+	t.is(move(['/a', '/b', '/c', '/d']), Errno.EXDEV);
 	t.deepEqual(files.checked, ['/a', '/b']);
 	t.is(move(['']), 0);
 });

@@ -11,7 +11,7 @@ import {logLineToJson} from '../../../src/journal/log.ts';
 import {parseReport, toPublicReport} from '../../../src/membership/report.ts';
 import {createRingBuffer, JournalRing} from '../../../src/overlay/tables/journal-ring.ts';
 import {Plugins} from '../../../src/plugins/daemon-plugins.ts';
-import {ERRNO, errnoName} from '../../../src/posix/errno.ts';
+import {Errno, errnoName} from '../../../src/posix/errno.ts';
 import {NODE_A, REPORT} from '../../support/http-node.ts';
 import {MemoryJournal, makeJournalRecord, makeFileState} from '../../support/memory-journal.ts';
 
@@ -109,7 +109,7 @@ test('does not journal a rejection that the writer corrected before closing', as
 
 test('the validator only extends the record format of version 0.2', t => {
 	const packr = new Packr({useRecords: false});
-	const failed = makeJournalRecord(1, {errno: ERRNO.EINVAL});
+	const failed = makeJournalRecord(1, {errno: -Errno.EINVAL});
 	const oldFields = packr.unpack(encodeRecord(failed)) as unknown[];
 	t.is(oldFields.length, 13);
 	t.deepEqual(packr.unpack(encodeRecord({...failed, validator: 'check'})), [...oldFields, 'check']);
@@ -120,7 +120,7 @@ test('a rejected write neither creates a version nor changes the time of one', a
 	const files = new MemoryJournal();
 	const history = new HistoryArchiver(NODE_A, () => files);
 	const path = Buffer.from('a/b');
-	const rejected = makeJournalRecord(1, {timeMs: 9000, errno: ERRNO.EINVAL, validator: 'check'});
+	const rejected = makeJournalRecord(1, {timeMs: 9000, errno: -Errno.EINVAL, validator: 'check'});
 	files.files.set('a/b', Buffer.from('good'));
 	history.enqueue([rejected]);
 	history.recordRemoteChanges([rejected]);

@@ -29,7 +29,7 @@ import {
 	symlinkat,
 	unlinkat,
 } from '../../../src/posix/names.ts';
-import {ERRNO, errnoName} from '../../../src/posix/errno.ts';
+import {Errno, errnoName, errnoOf, isErrno} from '../../../src/posix/errno.ts';
 import {
 	close,
 	copyFileRange,
@@ -69,19 +69,29 @@ const create = (name: string, flags: number = O.RDWR): number =>
 	openat(root, cstring(name), flags | O.CREAT | O.CLOEXEC, 0o644);
 
 test('returns errors as negative errnos', t => {
-	t.is(openat(root, cstring('absent'), O.RDONLY), -ERRNO.ENOENT);
-	t.is(close(-1), -ERRNO.EBADF);
-	t.is(mkdirat(root, cstring('..'), 0o755), -ERRNO.EEXIST);
-	t.is(lseek(-1, 0, 0), BigInt(-ERRNO.EBADF));
-	t.is(umount2(path.join(directory, 'absent')), process.getuid?.() === 0 ? -ERRNO.ENOENT : -ERRNO.EPERM);
-	t.is(errnoName(-ERRNO.ENOENT), 'ENOENT');
+	t.is(openat(root, cstring('absent'), O.RDONLY), Errno.ENOENT);
+	t.is(close(-1), Errno.EBADF);
+	t.is(mkdirat(root, cstring('..'), 0o755), Errno.EEXIST);
+	t.is(lseek(-1, 0, 0), BigInt(Errno.EBADF));
+	t.is(umount2(path.join(directory, 'absent')), process.getuid?.() === 0 ? Errno.ENOENT : Errno.EPERM);
+	t.is(errnoName(Errno.ENOENT), 'ENOENT');
 	t.is(errnoName(4711), 'errno 4711');
 });
 
+test('isErrno accepts only negative numbers', t => {
+	t.true(isErrno(Errno.ENOENT));
+	for (const result of [0, 3, -2n, '-2', {}, undefined]) t.false(isErrno(result));
+});
+
+test('errnoOf returns the errno of a system error, and EIO for other errors', t => {
+	t.is(errnoOf(t.throws(() => fs.statSync('/proc/none'))), Errno.ENOENT);
+	t.is(errnoOf(new Error('other')), Errno.EIO);
+});
+
 test("the errno table matches this machine's", t => {
-	const table: Record<string, number> = ERRNO;
+	const table: Record<string, number> = Errno;
 	for (const [name, number] of Object.entries(os.constants.errno))
-		if (name in table) t.is(table[name], number, name);
+		if (name in table) t.is(table[name], -number, name);
 });
 
 test('reads and writes at offsets, also through a view in the middle of a buffer', t => {
@@ -104,7 +114,7 @@ test('reads and writes at offsets, also through a view in the middle of a buffer
 	t.is(lseek(fd, 1n << 40n, 0), 1n << 40n);
 	const copy = create('copy');
 	const copied = copyFileRange(fd, 0n, copy, 2n, 3);
-	t.true(copied === 3 || copied === -ERRNO.EXDEV || copied === -ERRNO.EOPNOTSUPP);
+	t.true(copied === 3 || copied === Errno.EXDEV || copied === Errno.EOPNOTSUPP);
 	if (copied === 3) t.is(fs.readFileSync(path.join(directory, 'copy'), 'latin1'), '\0\0sta');
 	t.is(close(copy), 0);
 	t.is(close(fd), 0);
@@ -130,11 +140,11 @@ test('creates links and special files, and renames with flags', t => {
 	const sym = openat(root, cstring('sym'), O.PATH | O.NOFOLLOW);
 	t.is(readlinkat(sym, EMPTY_PATH, into), 8);
 	close(sym);
-	t.is(revalidateDentry(root, cstring('a2')), -ERRNO.ENOENT);
+	t.is(revalidateDentry(root, cstring('a2')), Errno.ENOENT);
 	t.is(linkat(root, cstring('a'), root, cstring('a2')), 0);
 	t.is(revalidateDentry(root, cstring('a2')), 0);
 	t.is(fs.statSync(path.join(directory, 'a')).nlink, 2);
-	t.is(renameat2(root, cstring('a'), root, cstring('b'), RENAME.NOREPLACE), -ERRNO.EEXIST);
+	t.is(renameat2(root, cstring('a'), root, cstring('b'), RENAME.NOREPLACE), Errno.EEXIST);
 	t.is(renameat2(root, cstring('a'), root, cstring('c')), 0);
 	t.is(mknodat(root, cstring('fifo'), fs.constants.S_IFIFO | 0o600, 0), 0);
 	t.true(fs.lstatSync(path.join(directory, 'fifo')).isFIFO());
@@ -147,11 +157,11 @@ test('openWithin refuses symbolic links, mount points and escapes through ..', t
 	const fd = openWithin(root, cstring('in/side'), O.PATH);
 	t.true(fd >= 0);
 	close(fd);
-	t.is(openWithin(root, cstring('in/link/.'), O.PATH), -ERRNO.ELOOP);
-	t.is(openWithin(root, cstring('in/link'), O.RDONLY | O.NOFOLLOW), -ERRNO.ELOOP);
-	t.is(openWithin(root, cstring('in/../../x'), O.PATH), -ERRNO.EXDEV);
+	t.is(openWithin(root, cstring('in/link/.'), O.PATH), Errno.ELOOP);
+	t.is(openWithin(root, cstring('in/link'), O.RDONLY | O.NOFOLLOW), Errno.ELOOP);
+	t.is(openWithin(root, cstring('in/../../x'), O.PATH), Errno.EXDEV);
 	const top = openat(AT_FDCWD, cstring('/'), O.PATH);
-	t.is(openWithin(top, cstring('proc'), O.PATH), -ERRNO.EXDEV);
+	t.is(openWithin(top, cstring('proc'), O.PATH), Errno.EXDEV);
 	close(top);
 });
 
@@ -189,7 +199,7 @@ test('fstatfs agrees with Node.js', t => {
 test('sets, lists and removes user xattrs where supported', t => {
 	const fd = create('xattr');
 	const set = fsetxattr(fd, cstring('user.k'), Buffer.from([0, 1, 255]));
-	if (set === -ERRNO.EOPNOTSUPP) {
+	if (set === Errno.EOPNOTSUPP) {
 		t.log('no user xattrs in the temporary directory');
 		t.pass();
 		return;
@@ -200,12 +210,12 @@ test('sets, lists and removes user xattrs where supported', t => {
 	t.is(fgetxattr(fd, cstring('user.k'), into), 3);
 	t.deepEqual([...into.subarray(0, 3)], [0, 1, 255]);
 	t.is(lgetxattr(file, cstring('user.k'), Buffer.alloc(0)), 3);
-	t.is(lgetxattr(file, cstring('user.k'), Buffer.alloc(2)), -ERRNO.ERANGE);
+	t.is(lgetxattr(file, cstring('user.k'), Buffer.alloc(2)), Errno.ERANGE);
 	t.is(setxattr(file, cstring('user.empty'), Buffer.alloc(0)), 0);
 	const length = flistxattr(fd, into);
 	t.true(into.toString('latin1', 0, length).includes('user.k\0'));
 	t.is(fremovexattr(fd, cstring('user.k')), 0);
-	t.is(fgetxattr(fd, cstring('user.k'), into), -ERRNO.ENODATA);
+	t.is(fgetxattr(fd, cstring('user.k'), into), Errno.ENODATA);
 	close(fd);
 });
 
@@ -213,10 +223,10 @@ test('flock and OFD locks conflict between two opens of one file', t => {
 	const one = create('locks');
 	const two = create('locks');
 	t.is(flock(one, LOCK.EX | LOCK.NB), 0);
-	t.is(flock(two, LOCK.EX | LOCK.NB), -ERRNO.EAGAIN);
+	t.is(flock(two, LOCK.EX | LOCK.NB), Errno.EAGAIN);
 	t.is(flock(one, LOCK.UN), 0);
 	t.is(ofdSetLock(one, F.WRLCK, 10n, 19n), 0);
-	t.is(ofdSetLock(two, F.WRLCK, 0n, OFFSET_MAX), -ERRNO.EAGAIN);
+	t.is(ofdSetLock(two, F.WRLCK, 0n, OFFSET_MAX), Errno.EAGAIN);
 	t.is(ofdSetLock(two, F.WRLCK, 20n, OFFSET_MAX), 0);
 	t.deepEqual(ofdGetLock(two, F.RDLCK, 0n, 15n), {type: F.WRLCK, start: 10n, end: 19n, pid: -1});
 	const free = ofdGetLock(two, F.RDLCK, 0n, 5n);
@@ -249,6 +259,6 @@ test('reads the thread ID, the filesystem uid and inode flags', t => {
 	t.is(setfsuid(0xffffffff), process.getuid?.() ?? -1);
 	const fd = create('flags');
 	const flags = getInodeFlags(fd);
-	t.true(flags >= 0 || flags === -ERRNO.ENOTTY || flags === -ERRNO.EOPNOTSUPP, errnoName(flags));
+	t.true(flags >= 0 || flags === Errno.ENOTTY || flags === Errno.EOPNOTSUPP, errnoName(flags));
 	close(fd);
 });
