@@ -11,6 +11,7 @@ import {HekafsError} from '../../src/errors.ts';
 import {type ClientMount, mountGeneration} from '../../src/gluster/client-mount.ts';
 import {startShd} from '../../src/gluster/self-heal.ts';
 import {close} from '../../src/posix/files.ts';
+import {assumeBytePath} from '../../src/util/byte-path.ts';
 import {ScratchMirror} from '../../test/support/scratch-mirror.ts';
 import {run, start} from '../support/child.ts';
 import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster-lab.ts';
@@ -186,7 +187,9 @@ nativeTest(
 			t.deepEqual(outcomes, Object.fromEntries(CALLS.map(call => [call, 'ENOTCONN'])));
 			for (const call of CREATING_CALLS) t.deepEqual(readdirSync(onThird(call)), [], call);
 
-			const scan = await copy.scan({root, isHealed: () => false}, async each => each.scanPaths(['stat/f']));
+			const scan = await copy.scan({root, isHealed: () => false}, async each =>
+				each.scanPaths([assumeBytePath('stat/f')]),
+			);
 			t.is(copy.read('stat/f'), 'kept\n');
 			t.is(scan.unreadable, 1);
 		};

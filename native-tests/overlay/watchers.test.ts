@@ -1,6 +1,7 @@
 /** Replaying remote changes on the mount raises inotify events and changes nothing. */
 import {spawn} from 'node:child_process';
 import {type ReplayEvent} from '../../src/inotify/events.ts';
+import {assumeBytePath, type BytePath} from '../../src/util/byte-path.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -58,7 +59,7 @@ nativeTest(
 					);
 					inotify.take();
 				};
-				const path = 'd/a';
+				const path = assumeBytePath('d/a');
 				await checkReplay('echo more >>a', [{kind: 'written', path}], ['MODIFY d/a', 'CLOSE_WRITE d/a']);
 				await checkReplay(
 					': >a',
@@ -71,25 +72,25 @@ nativeTest(
 				await checkReplay('chmod 600 a', [{kind: 'attributes', path}], ['ATTRIB d/a']);
 				await checkReplay(
 					'echo n >new',
-					[{kind: 'appear', path: 'd/new', isDirectory: false}],
+					[{kind: 'appear', path: assumeBytePath('d/new'), isDirectory: false}],
 					['CREATE d/new'],
 				);
 				await checkReplay(
 					'mkdir dir',
-					[{kind: 'appear', path: 'd/dir', isDirectory: true}],
+					[{kind: 'appear', path: assumeBytePath('d/dir'), isDirectory: true}],
 					['CREATE,ISDIR d/dir'],
 				);
 				await send({do: 'refuse'});
 				await checkReplay(
 					'rm old',
-					[{kind: 'vanish', path: 'd/old', isDirectory: false, ino: null}],
+					[{kind: 'vanish', path: assumeBytePath('d/old'), isDirectory: false, ino: null}],
 					['DELETE d/old'],
 				);
 				await send({do: 'open'});
 				const replace: readonly ReplayEvent[] = [
-					{kind: 'appear', path: 'd/tmp', isDirectory: false},
-					{kind: 'written', path: 'd/tmp'},
-					{kind: 'move', path: 'd/tmp', to: 'd/b', isDirectory: false},
+					{kind: 'appear', path: assumeBytePath('d/tmp'), isDirectory: false},
+					{kind: 'written', path: assumeBytePath('d/tmp')},
+					{kind: 'move', path: assumeBytePath('d/tmp'), to: assumeBytePath('d/b'), isDirectory: false},
 				];
 				await checkReplay('echo newer >tmp; mv tmp b', replace, [
 					'CREATE d/tmp',
@@ -104,14 +105,14 @@ nativeTest(
 				await checkReplay(
 					'mv sub moved; rmdir moved',
 					[
-						{kind: 'move', path: 'd/sub', to: 'd/moved', isDirectory: true},
-						{kind: 'vanish', path: 'd/moved', isDirectory: true, ino: null},
+						{kind: 'move', path: assumeBytePath('d/sub'), to: assumeBytePath('d/moved'), isDirectory: true},
+						{kind: 'vanish', path: assumeBytePath('d/moved'), isDirectory: true, ino: null},
 					],
 					['MOVED_FROM,ISDIR d/sub', 'MOVED_TO,ISDIR d/moved', 'DELETE,ISDIR d/moved'],
 				);
 				await checkReplay(
 					'mkdir e; mv new e; rm -r e',
-					[{kind: 'move', path: 'd/new', to: 'd/e/new', isDirectory: false}],
+					[{kind: 'move', path: assumeBytePath('d/new'), to: assumeBytePath('d/e/new'), isDirectory: false}],
 					['DELETE d/new'],
 				);
 				t.is(await send({do: 'repeat', acts: [{kind: 'written', path: 'nowhere/at/all'}]}), null);
@@ -125,10 +126,10 @@ nativeTest(
 );
 
 /** Returns one replay event of each kind for a path. */
-const buildReplayEvents = (path: string): readonly ReplayEvent[] => [
+const buildReplayEvents = (path: BytePath): readonly ReplayEvent[] => [
 	...(['written', 'modified', 'attributes'] as const).map(kind => ({kind, path})),
 	...[true, false].flatMap((isDirectory): readonly ReplayEvent[] => [
-		{kind: 'move', path, to: `${path}.2`, isDirectory},
+		{kind: 'move', path, to: assumeBytePath(`${path}.2`), isDirectory},
 		{kind: 'vanish', path, isDirectory, ino: null},
 		{kind: 'appear', path, isDirectory},
 	]),
@@ -153,7 +154,7 @@ nativeTest(
 					...['sub', 'link'].flatMap(on => ['a', 'x', 'dir', 'new'].map(name => `d/${on}/${name}`)),
 				];
 				for (const path of paths) {
-					t.is(await send({do: 'repeat', acts: buildReplayEvents(path)}), null);
+					t.is(await send({do: 'repeat', acts: buildReplayEvents(assumeBytePath(path))}), null);
 					t.is(await state(), before, path);
 				}
 			} finally {

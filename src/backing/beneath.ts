@@ -5,6 +5,7 @@
 import {errnoName, systemError} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
+import {toBytePath} from '../util/byte-path.ts';
 
 /** The path separator. Paths are bytes, because names need not be UTF-8. */
 export const SLASH = 0x2f;
@@ -23,7 +24,7 @@ export const splitPath = (path: Uint8Array): Uint8Array[] => {
 		if (i > start) parts.push(path.subarray(start, i));
 		start = i + 1;
 	}
-	const text = parts.map(part => Buffer.from(part).toString('latin1'));
+	const text: string[] = parts.map(toBytePath);
 	if (text.includes('..') || text.includes('.') || parts.length > DEPTH_MAX || path.includes(0))
 		throw systemError('EINVAL', 'not a path below the root');
 	return parts;

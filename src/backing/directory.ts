@@ -14,6 +14,7 @@ import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
 import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
 import {decodeStatx, type StatxSummary, STATX_SIZE} from '../posix/statx.ts';
+import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {splitPath, getParentPath} from './beneath.ts';
 import {
 	groupByDirectory,
@@ -352,16 +353,15 @@ export class BackingDirectory {
 
 	/**
 	 * Returns the state of each file, or null where it is missing or unreadable. Follows no symbolic links.
-	 * @param paths Latin-1 strings with one character per byte.
 	 */
-	async states(paths: readonly string[]): Promise<ReadonlyArray<StatxSummary | null>> {
+	async states(paths: readonly BytePath[]): Promise<ReadonlyArray<StatxSummary | null>> {
 		const found: Array<StatxSummary | null> = paths.map(() => null);
 		// Files that change together tend to share directories, so open each directory only once.
 		for (const [directory, indexes] of groupByDirectory(paths))
 			await ignoreFileError(
-				this.#beneath(Buffer.from(directory, 'latin1'), DIRECTORY, async fd => {
+				this.#beneath(pathToBytes(directory), DIRECTORY, async fd => {
 					for (const i of indexes) {
-						const name = splitPath(Buffer.from(paths[i]!, 'latin1')).at(-1);
+						const name = splitPath(pathToBytes(paths[i]!)).at(-1);
 						found[i] = await ignoreFileError(this.#statEntry(fd, name ?? DOT));
 					}
 				}),

@@ -6,6 +6,7 @@ import {promisify} from 'node:util';
 import {Errno, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
 import {close as closeAtOnce, dup, O} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
+import {type BytePath, getParentPath} from '../util/byte-path.ts';
 import {CREATE_ATTEMPTS} from './open-or-create.ts';
 import * as pooled from '../posix/pooled.ts';
 import {splitPath, SLASH} from './beneath.ts';
@@ -269,11 +270,11 @@ export const removeTree = async (path: Buffer): Promise<void> => {
 export const isMissing = (errno: number): boolean =>
 	errno === Errno.ENOENT || errno === Errno.ENOTDIR || errno === Errno.ELOOP || errno === Errno.ESTALE;
 
-/** Groups Latin-1 paths by directory. Returns the indexes into `paths` for each directory. */
-export const groupByDirectory = (paths: readonly string[]): ReadonlyMap<string, readonly number[]> => {
-	const found = new Map<string, number[]>();
+/** Groups paths by directory. Returns the indexes into `paths` for each directory. */
+export const groupByDirectory = (paths: readonly BytePath[]): ReadonlyMap<BytePath, readonly number[]> => {
+	const found = new Map<BytePath, number[]>();
 	for (const [i, path] of paths.entries()) {
-		const directory = path.slice(0, Math.max(0, path.lastIndexOf('/')));
+		const directory = getParentPath(path);
 		const indexes = found.get(directory);
 		if (indexes === undefined) found.set(directory, [i]);
 		else indexes.push(i);

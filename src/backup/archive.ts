@@ -8,6 +8,7 @@ import {Readable, Transform, Writable} from 'node:stream';
 import {pipeline} from 'node:stream/promises';
 import {createGunzip, createGzip} from 'node:zlib';
 import {HekafsError} from '../errors.ts';
+import type {BytePath} from '../util/byte-path.ts';
 import {METADATA_DIRECTORY} from './scan.ts';
 
 export type Compression = 'zstd' | 'gzip' | 'none';
@@ -145,8 +146,8 @@ const awaitPipeline = async (flow: Promise<void>): Promise<unknown> =>
 
 interface WriteOptions {
 	readonly root: string;
-	/** Relative to `root`, with bytes encoded as latin1. The empty string is the root. */
-	readonly paths: readonly string[];
+	/** Relative to `root`. */
+	readonly paths: readonly BytePath[];
 	readonly compression: Compression;
 	/** The output file, which the caller closes. */
 	readonly fd: number;

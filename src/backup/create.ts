@@ -3,6 +3,7 @@ import {closeSync, fsyncSync, linkSync, lstatSync, openSync, renameSync, rmSync,
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
+import {assumeBytePath, type BytePath} from '../util/byte-path.ts';
 import {type Compression, detectCompression, writeArchive} from './archive.ts';
 import {diffScans, type ScannedFile, dropAncestors, type TreeScan, scanTree} from './scan.ts';
 
@@ -25,9 +26,9 @@ export interface BackupResult {
 	/** Whether no file changed while the archive was written. */
 	readonly consistent: boolean;
 	/** The paths that changed meanwhile, without their parent directories. */
-	readonly changed: readonly string[];
+	readonly changed: readonly BytePath[];
 	/** FIFOs, sockets and devices, which are never archived. */
-	readonly leftOut: readonly string[];
+	readonly leftOut: readonly BytePath[];
 }
 
 export interface CreateBackupOptions {
@@ -122,7 +123,7 @@ const attemptBackup = async (
 	compression: Compression,
 	partialFile: string,
 	file: string,
-): Promise<{readonly scan: TreeScan; readonly changed: readonly string[]; readonly asOfMs: number}> => {
+): Promise<{readonly scan: TreeScan; readonly changed: readonly BytePath[]; readonly asOfMs: number}> => {
 	progress('scanning files');
 	const scan = await scanTree(root, {signal});
 	await delay(SETTLE_MS, undefined, {signal});
@@ -145,7 +146,9 @@ const attemptBackup = async (
 	}
 	await delay(SETTLE_MS, undefined, {signal});
 	progress('checking for concurrent changes');
-	const changed = dropAncestors(diffScans(scan, await scanTree(root, {signal}))).map(name => name || '/');
+	const changed = dropAncestors(diffScans(scan, await scanTree(root, {signal}))).map(
+		name => name || assumeBytePath('/'),
+	);
 	if (warnings !== '' && changed.length === 0)
 		throw new HekafsError('HEKAFS_PROGRAM_FAILED', `tar failed: ${warnings}`, {
 			remedy: 'Check with `hfs_config status` that the filesystem is readable.',

@@ -1,11 +1,12 @@
 /** Compares an extracted archive with the current tree, and plans the actions of a restore. Pure. */
+import {type BytePath, listAncestors} from '../util/byte-path.ts';
 import {type ScannedFile, type FileKind} from './scan.ts';
 
 export interface DigestedFile extends ScannedFile {
 	/** Covers the extended attributes and the content or symlink target. */
 	readonly digest: string;
 }
-export type DigestedTree = ReadonlyMap<string, DigestedFile>;
+export type DigestedTree = ReadonlyMap<BytePath, DigestedFile>;
 
 /**
  * `make`: create a missing entry. `replace`: overwrite a different one. `adjust`: set a directory's attributes.
@@ -15,10 +16,10 @@ type RestoreActionKind = 'make' | 'replace' | 'adjust' | 'remove';
 
 export interface RestoreAction {
 	readonly what: RestoreActionKind;
-	readonly path: string;
+	readonly path: BytePath;
 	readonly kind: FileKind;
 	/** The path to which this entry is hard-linked in the archive, if any. */
-	readonly linkOf: string | undefined;
+	readonly linkOf: BytePath | undefined;
 }
 
 export interface RestorePlan {
@@ -27,9 +28,9 @@ export interface RestorePlan {
 	/** The number of entries that need no change. */
 	readonly same: number;
 	/** Paths that are not in the archive and will not be removed. */
-	readonly extra: readonly string[];
+	readonly extra: readonly BytePath[];
 	/** Directories at paths where the archive has a non-directory. Empty with `remove`, which deletes them. */
-	readonly inTheWay: readonly string[];
+	readonly inTheWay: readonly BytePath[];
 }
 
 /** @param isRoot Ignore the mtime, which also changes with the internal `.hekafs` directory. */
@@ -41,18 +42,13 @@ const sameAttributes = (a: DigestedFile, b: DigestedFile, isRoot = false): boole
 	(isRoot || (a.mtime.sec === b.mtime.sec && a.mtime.nsec === b.mtime.nsec)) &&
 	a.digest === b.digest;
 
-const listAncestors = (path: string): string[] => {
-	const parts = path.split('/');
-	return parts.slice(1).map((_, i) => parts.slice(0, i + 1).join('/'));
-};
-
 /** Plans the actions for all non-directories, preserving hard links, and counts the unchanged ones. */
 const planFiles = (
 	archive: DigestedTree,
 	tree: DigestedTree,
 ): {readonly changes: readonly RestoreAction[]; readonly same: number} => {
 	/** By inode number in the archive: the first path of that inode, and whether it is rewritten. */
-	const first = new Map<bigint, {readonly path: string; readonly isRewritten: boolean}>();
+	const first = new Map<bigint, {readonly path: BytePath; readonly isRewritten: boolean}>();
 	/** Maps an inode of the current tree to the inode of the archive that it matches. */
 	const claimed = new Map<bigint, bigint>();
 	const changes: RestoreAction[] = [];
@@ -90,14 +86,14 @@ export const planRestore = (archive: DigestedTree, tree: DigestedTree, remove: b
 	const inTheWay = [...archive].flatMap(([path, {kind}]) =>
 		kind !== 'directory' && tree.get(path)?.kind === 'directory' ? [path] : [],
 	);
-	const change = (what: RestoreActionKind, path: string, kind: FileKind): RestoreAction => ({
+	const change = (what: RestoreActionKind, path: BytePath, kind: FileKind): RestoreAction => ({
 		what,
 		path,
 		kind,
 		linkOf: undefined,
 	});
 	// Deepest first.
-	const removals = (paths: readonly string[]): RestoreAction[] =>
+	const removals = (paths: readonly BytePath[]): RestoreAction[] =>
 		[...paths].reverse().map(path => change('remove', path, tree.get(path)!.kind));
 	const blocked = missing.filter(path => listAncestors(path).some(parent => inTheWay.includes(parent)));
 	const directories = [...archive].filter(([, entry]) => entry.kind === 'directory');

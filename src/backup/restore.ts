@@ -15,6 +15,7 @@ import {close, O, openat} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import {statx, STATX_SIZE} from '../posix/statx.ts';
 import {fremovexattr, fsetxattr, readUserXattrs} from '../posix/xattr.ts';
+import {type BytePath, getBaseName, getParentPath, pathToBytes} from '../util/byte-path.ts';
 import {type Compression, listArchive, findUnsafeMembers, unpackArchive} from './archive.ts';
 import {
 	type RestoreAction,
@@ -102,10 +103,10 @@ const computeDigest = (full: Buffer, {kind}: ScannedFile): string => {
 const addDigests = (
 	root: string,
 	scan: TreeScan,
-	needsDigest: (path: string) => boolean,
+	needsDigest: (path: BytePath) => boolean,
 	signal: AbortSignal,
 ): DigestedTree => {
-	const tree = new Map<string, DigestedFile>();
+	const tree = new Map<BytePath, DigestedFile>();
 	for (const [path, entry] of scan) {
 		signal.throwIfAborted();
 		const full = fullPath(root, path);
@@ -124,15 +125,12 @@ const addDigests = (
 const TEMPORARY_PREFIX = '.hekafs-restore.';
 
 /** Derives a temporary name from the path, so that a rerun reuses the file that an interrupted restore left behind. */
-const temporaryName = (path: string): string =>
-	`${TEMPORARY_PREFIX}${createHash('sha256').update(path, 'latin1').digest('hex').slice(0, 16)}`;
-
-const parentPath = (path: string): string => path.slice(0, Math.max(0, path.lastIndexOf('/')));
+const temporaryName = (path: BytePath): string =>
+	`${TEMPORARY_PREFIX}${createHash('sha256').update(pathToBytes(path)).digest('hex').slice(0, 16)}`;
 
 /** Extends a plan to remove the temporary files of interrupted restores, even if other extra files are preserved. */
 const planTemporaryCleanup = ({changes, extra, ...plan}: RestorePlan): RestorePlan => {
-	const isTemporary = (path: string): boolean =>
-		path.slice(path.lastIndexOf('/') + 1).startsWith(TEMPORARY_PREFIX);
+	const isTemporary = (path: BytePath): boolean => getBaseName(path).startsWith(TEMPORARY_PREFIX);
 	const removals = extra
 		.filter(isTemporary)
 		.map(path => ({what: 'remove', path, kind: 'file', linkOf: undefined}) as const);
@@ -224,16 +222,16 @@ const SKIPPABLE_ERRORS = ['EEXIST', 'ENOTEMPTY', 'EINVAL', 'EFBIG'];
 class RestoreExecutor {
 	readonly #options: ApplyOptions;
 	readonly #statxBuffer = Buffer.alloc(STATX_SIZE);
-	readonly #skipped = new Set<string>();
+	readonly #skipped = new Set<BytePath>();
 	/** Inode numbers of the created directories, by path. */
-	readonly #created = new Map<string, bigint>();
+	readonly #created = new Map<BytePath, bigint>();
 
 	constructor(options: ApplyOptions) {
 		this.#options = options;
 	}
 
 	/** The paths that were not restored. */
-	get skipped(): readonly string[] {
+	get skipped(): readonly BytePath[] {
 		return [...this.#skipped];
 	}
 
@@ -248,7 +246,7 @@ class RestoreExecutor {
 		} catch (error) {
 			// The parent directory was removed too.
 			if (what === 'remove' && hasErrorCode(error, 'ENOENT')) return;
-			const isParentSkipped = hasErrorCode(error, 'ENOTDIR') && this.#skipped.has(parentPath(path));
+			const isParentSkipped = hasErrorCode(error, 'ENOTDIR') && this.#skipped.has(getParentPath(path));
 			if (!isParentSkipped && !hasErrorCode(error, ...SKIPPABLE_ERRORS)) throw error;
 			this.#skipped.add(path);
 		}
@@ -271,7 +269,7 @@ class RestoreExecutor {
 	}
 
 	/** Whether the path is absent, or has the same inode, size and mtime as at the time of planning. */
-	#isUnchanged(path: string): boolean {
+	#isUnchanged(path: BytePath): boolean {
 		const before = this.#options.tree.get(path);
 		using target = this.#resolve(path);
 		const flags = AT.SYMLINK_NOFOLLOW | AT.STATX_FORCE_SYNC;
@@ -288,7 +286,7 @@ class RestoreExecutor {
 	}
 
 	/** Ignores ENOENT: a user or an interrupted restore may have removed the entry since the scan. */
-	#remove(path: string, kind: RestoreAction['kind']): void {
+	#remove(path: BytePath, kind: RestoreAction['kind']): void {
 		try {
 			using target = this.#resolve(path);
 			if (kind === 'directory') fs.rmdirSync(target.full);
@@ -302,7 +300,7 @@ class RestoreExecutor {
 	 * Restores a directory's attributes. Call it last and deepest first, since changing a directory's entries updates
 	 * its mtime.
 	 */
-	finishDirectory(path: string): void {
+	finishDirectory(path: BytePath): void {
 		const ino = this.#created.get(path) ?? this.#options.tree.get(path)?.ino;
 		if (ino === undefined || this.#skipped.has(path)) return;
 		using target = this.#resolve(path);
@@ -315,15 +313,15 @@ class RestoreExecutor {
 		}
 	}
 
-	#resolve(path: string): ResolvedPath {
-		return new ResolvedPath(this.#options.root, Buffer.from(path, 'latin1'));
+	#resolve(path: BytePath): ResolvedPath {
+		return new ResolvedPath(this.#options.root, pathToBytes(path));
 	}
 
 	/** @param isNew Fail if the name exists: a file that was created after the scan is in no backup. */
 	#installFile(
 		target: ResolvedPath,
-		path: string,
-		{linkOf, isNew}: {readonly linkOf: string | undefined; readonly isNew: boolean},
+		path: BytePath,
+		{linkOf, isNew}: {readonly linkOf: BytePath | undefined; readonly isNew: boolean},
 	): void {
 		const {from, archive} = this.#options;
 		const entry = archive.get(path)!;
@@ -361,21 +359,22 @@ class RestoreExecutor {
 	}
 }
 
-const restoreError = (path: string, done: number, error: unknown): HekafsError => {
+const restoreError = (path: BytePath, done: number, error: unknown): HekafsError => {
+	const quoted = JSON.stringify(pathToBytes(path).toString());
 	const code = error instanceof Error && 'code' in error ? error.code : undefined;
 	const remedy =
 		'Then run the restore again to finish it. The previous contents are in the backup that was taken before the restore.';
 	if (code === 'ENOSPC')
 		return new HekafsError(
 			'HEKAFS_NO_SPACE',
-			`no space for ${JSON.stringify(path)} after ${done} ${done === 1 ? 'change' : 'changes'}`,
+			`no space for ${quoted} after ${done} ${done === 1 ? 'change' : 'changes'}`,
 			{
 				remedy: `Free some space on the config servers. ${remedy}`,
 			},
 		);
 	return new HekafsError(
 		'HEKAFS_REFUSED',
-		`cannot restore ${JSON.stringify(path)} after ${done} ${done === 1 ? 'change' : 'changes'}`,
+		`cannot restore ${quoted} after ${done} ${done === 1 ? 'change' : 'changes'}`,
 		{
 			cause: error,
 			remedy: `Check with \`hfs_config status\` that writes are allowed. ${remedy}`,
@@ -387,14 +386,16 @@ const restoreError = (path: string, done: number, error: unknown): HekafsError =
 const applyRestore = async (
 	changes: readonly RestoreAction[],
 	options: ApplyOptions,
-): Promise<readonly string[]> => {
+): Promise<readonly BytePath[]> => {
 	const {archive, signal, progress} = options;
 	const apply = new RestoreExecutor(options);
 	const touched = new Set(
-		changes.flatMap(({path, kind}) => (kind === 'directory' ? [path, parentPath(path)] : [parentPath(path)])),
+		changes.flatMap(({path, kind}) =>
+			kind === 'directory' ? [path, getParentPath(path)] : [getParentPath(path)],
+		),
 	);
 	const directories = [...archive.keys()].filter(path => touched.has(path));
-	const steps: ReadonlyArray<readonly [path: string, step: () => void]> = [
+	const steps: ReadonlyArray<readonly [path: BytePath, step: () => void]> = [
 		...changes.map(change => [change.path, () => apply.change(change)] as const),
 		...directories
 			.filter(path => archive.get(path)!.kind === 'directory')
@@ -496,7 +497,7 @@ export class ExtractedArchive implements Disposable {
 	 * @throws HekafsError HEKAFS_REFUSED or HEKAFS_NO_SPACE. Completed actions are not rolled back; the restore can be
 	 *   run again.
 	 */
-	async apply(): Promise<readonly string[]> {
+	async apply(): Promise<readonly BytePath[]> {
 		const {root, signal, progress} = this.#options;
 		return applyRestore(this.plan.changes, {
 			from: path.join(this.#directory, TREE),

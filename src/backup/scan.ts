@@ -1,6 +1,5 @@
 /**
- * Scans the names and attributes of a directory tree, for backup and restore. Paths are byte strings, encoded as
- * latin1.
+ * Scans the names and attributes of a directory tree, for backup and restore.
  */
 import {readdir} from 'node:fs/promises';
 import {setImmediate as turn} from 'node:timers/promises';
@@ -9,6 +8,7 @@ import {Errno, errnoName} from '../posix/errno.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
 import {getIno, normalizeStatx, isSameVersion, getSize, TYPE, getFileType} from '../mirror/record.ts';
+import {type BytePath, joinPath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 
 /** The top-level directory of internal metadata, which is never backed up or restored. */
 export const METADATA_DIRECTORY = '.hekafs';
@@ -30,11 +30,11 @@ export interface ScannedFile {
 }
 
 /** Entries by relative path, with the root as the empty string. Each directory precedes its contents. */
-export type TreeScan = ReadonlyMap<string, ScannedFile>;
+export type TreeScan = ReadonlyMap<BytePath, ScannedFile>;
 
-/** Joins a UTF-8 root and a latin1-encoded relative path. */
-export const fullPath = (root: string, path: string): Buffer =>
-	Buffer.concat([Buffer.from(root), Buffer.from(path === '' ? '' : `/${path}`, 'latin1')]);
+/** Joins a root and a relative path. */
+export const fullPath = (root: string, path: BytePath): Buffer =>
+	Buffer.concat([Buffer.from(root), Buffer.from(path === '' ? '' : '/'), pathToBytes(path)]);
 
 const KINDS = new Map<number, FileKind>([
 	[TYPE.directory, 'directory'],
@@ -71,9 +71,9 @@ const isGone = (error: unknown): boolean =>
  * @throws HekafsError HEKAFS_REFUSED if an entry cannot be read; the signal's reason.
  */
 export const scanTree = async (root: string, {signal}: {readonly signal: AbortSignal}): Promise<TreeScan> => {
-	const entries = new Map<string, ScannedFile>();
+	const entries = new Map<BytePath, ScannedFile>();
 	const statxBuffer = Buffer.alloc(STATX_SIZE);
-	const visit = async (path: string): Promise<void> => {
+	const visit = async (path: BytePath): Promise<void> => {
 		if (entries.size % YIELD_EVERY === 0) await turn();
 		signal.throwIfAborted();
 		const full = fullPath(root, path);
@@ -83,29 +83,29 @@ export const scanTree = async (root: string, {signal}: {readonly signal: AbortSi
 		const entry = toScannedFile(statxBuffer);
 		entries.set(path, entry);
 		if (entry.kind !== 'directory') return;
-		let names: string[];
+		let names: BytePath[];
 		try {
-			names = (await readdir(full, {encoding: 'buffer'})).map(name => name.toString('latin1')).sort();
+			names = (await readdir(full, {encoding: 'buffer'})).map(toBytePath).sort();
 		} catch (error) {
 			if (isGone(error)) return;
 			throw unreadableError(full, (error as Error).message);
 		}
 		for (const name of names)
-			if (path !== '' || name !== METADATA_DIRECTORY) await visit(path === '' ? name : `${path}/${name}`);
+			if (path !== '' || name !== METADATA_DIRECTORY) await visit(joinPath(path, name));
 	};
 	await visit('');
 	return entries;
 };
 
 /** Lists the paths that were added, removed or changed between two scans. Pure. */
-export const diffScans = (a: TreeScan, b: TreeScan): readonly string[] =>
+export const diffScans = (a: TreeScan, b: TreeScan): readonly BytePath[] =>
 	[...new Set([...a.keys(), ...b.keys()])].filter(path => {
 		const [one, other] = [a.get(path), b.get(path)];
 		return one === undefined || other === undefined || !isSameVersion(one.stamp, other.stamp);
 	});
 
 /** Drops each path that has a descendant in the list, since a directory changes whenever its entries do. Pure. */
-export const dropAncestors = (paths: readonly string[]): readonly string[] => {
+export const dropAncestors = (paths: readonly BytePath[]): readonly BytePath[] => {
 	const ancestors = new Set(
 		paths.flatMap(path => {
 			const parts = path.split('/');

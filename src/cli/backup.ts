@@ -6,6 +6,7 @@ import {escapePath} from '../journal/log.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {createBackup, type BackupResult} from '../backup/create.ts';
 import {parsePath, parseSeconds} from '../settings/config-values.ts';
+import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {type RegisterCommand, type CommandContext} from './context.ts';
 import {formatCount, formatSize} from './format.ts';
 import {createProgressDisplay} from './terminal.ts';
@@ -13,8 +14,8 @@ import {fetchStatus, fetchStableStatus} from './status.ts';
 
 const DEFAULT_WAIT_S = 30;
 
-/** Formats a path for display, given as a latin1 string with one character per byte. */
-export const formatLatin1Path = (path: string): string => escapePath(Buffer.from(path, 'latin1'));
+/** Formats a path for display. */
+export const formatBytePath = (path: BytePath): string => escapePath(pathToBytes(path));
 
 /** Whether reads came from the filesystem or from the local mirror. */
 interface BackupSource {
@@ -30,8 +31,8 @@ const detectSource = ({mirror, mountpoint: root}: StatusReport): BackupSource & 
 	return {source: 'copy', mirrorTime: mirror.checkedAt, consistent: mirror.quiet, root};
 };
 
-const formatPathList = (paths: readonly string[]): string =>
-	`${paths.slice(0, 5).map(formatLatin1Path).join(', ')}${paths.length > 5 ? ` and ${paths.length - 5} more` : ''}`;
+const formatPathList = (paths: readonly BytePath[]): string =>
+	`${paths.slice(0, 5).map(formatBytePath).join(', ')}${paths.length > 5 ? ` and ${paths.length - 5} more` : ''}`;
 
 const warnings = (taken: BackupResult, {mirrorTime}: BackupSource): readonly string[] => [
 	...(mirrorTime === null
@@ -119,7 +120,7 @@ Examples: back up before a change; back up every night
 					anyMoment: options.anyMoment ?? false,
 				});
 				const {changed, leftOut} = taken;
-				const names = {changed: changed.map(formatLatin1Path), leftOut: leftOut.map(formatLatin1Path)};
+				const names = {changed: changed.map(formatBytePath), leftOut: leftOut.map(formatBytePath)};
 				for (const line of warningLines) context.terminal.err(`hfs_config: ${line}\n`);
 				if (context.json()) context.terminal.out(toJsonText({...taken, ...names, source}));
 				else {

@@ -14,6 +14,7 @@ import {adjustDirectory, readInodeNumber} from '../backup/restore.ts';
 import {fullPath, scanTree} from '../backup/scan.ts';
 import {escapePath} from '../journal/log.ts';
 import {parseItem, type QuarantineItem} from '../repair/quarantine-item.ts';
+import {toBytePath} from '../util/byte-path.ts';
 import {toRootRelativePath} from '../util/paths.ts';
 import {runOperation, type RegisterCommand, type CommandContext} from './context.ts';
 import {requireInHistory as requireKeptIn} from './history.ts';
@@ -179,13 +180,13 @@ export const restoreQuarantined = async (
 		to === undefined &&
 		lstatSync(target.full, {throwIfNoEntry: false})?.isDirectory() === true;
 	const ino = isMetadataOnly ? readInodeNumber(target.full) : 0n;
-	const checkHistory = replace && (async () => replace(fullPath(root, targetPath.toString('latin1'))));
+	const checkHistory = replace && (async () => replace(fullPath(root, toBytePath(targetPath))));
 	if (!isMetadataOnly) await checkTarget(target, displayPath, item, checkHistory);
 	// Stage in the root directory, where other users cannot swap the staging directory.
 	const stagingDirectory = mkdtempSync(path.join(root, '.quarantine-'));
 	try {
 		await unpackArchive(archive, 'gzip', stagingDirectory, signal);
-		const name = originalPath.toString('latin1');
+		const name = toBytePath(originalPath);
 		const version = fullPath(stagingDirectory, name);
 		if (isMetadataOnly)
 			adjustDirectory(target.full, ino, version, (await scanTree(stagingDirectory, {signal})).get(name)!);

@@ -27,7 +27,8 @@ import {toJsonText} from '../http/responses.ts';
 import {escapePath} from '../journal/log.ts';
 import {decodeJson} from '../membership/decode.ts';
 import {parsePath} from '../settings/config-values.ts';
-import {runBackup, formatLatin1Path} from './backup.ts';
+import type {BytePath} from '../util/byte-path.ts';
+import {runBackup, formatBytePath} from './backup.ts';
 import {type RegisterCommand, type CommandContext, runOperation} from './context.ts';
 import {
 	fetchVersion,
@@ -422,9 +423,9 @@ const restoreVersion = async (
 };
 
 const formatChange = ({what, path: name, kind, linkOf}: RestoreAction): string => {
-	const shown = name === '' ? '.' : formatLatin1Path(name);
+	const shown = name === '' ? '.' : formatBytePath(name);
 	const action = (what === 'make' ? 'create' : what).padEnd(7);
-	if (linkOf !== undefined) return `${action} ${shown}, as a hard link to ${formatLatin1Path(linkOf)}\n`;
+	if (linkOf !== undefined) return `${action} ${shown}, as a hard link to ${formatBytePath(linkOf)}\n`;
 	return `${action} ${shown}${kind === 'directory' ? '/' : ''}\n`;
 };
 
@@ -486,14 +487,14 @@ const printChangesJson = (
 		toJsonText({
 			changes: plan.changes.map(change => ({
 				what: change.what,
-				path: formatLatin1Path(change.path),
+				path: formatBytePath(change.path),
 				kind: change.kind,
-				linkOf: change.linkOf === undefined ? null : formatLatin1Path(change.linkOf),
+				linkOf: change.linkOf === undefined ? null : formatBytePath(change.linkOf),
 			})),
 			same: plan.same,
-			extra: plan.extra.map(formatLatin1Path),
+			extra: plan.extra.map(formatBytePath),
 			kept,
-			left: left.map(formatLatin1Path),
+			left: left.map(formatBytePath),
 		}),
 	);
 };
@@ -502,9 +503,9 @@ interface ArchiveRestoreResult {
 	/** Path of the safety backup; null if none was needed. */
 	readonly kept: string | null;
 	/**
-	 * Paths (latin1 strings of bytes) that were skipped because they changed concurrently or a validator rejected them.
+	 * Paths that were skipped because they changed concurrently or a validator rejected them.
 	 */
-	readonly left: readonly string[];
+	readonly left: readonly BytePath[];
 }
 
 /** Prints the changes, asks for confirmation, backs up the current tree, and applies the changes. */
@@ -537,7 +538,7 @@ const applyArchive = async (
 	const left = await unpacked.apply();
 	for (const each of left)
 		out(
-			`Skipped ${formatLatin1Path(each)}: it changed during the restore, or a validator rejected it (see .hekafs/rejected).\n`,
+			`Skipped ${formatBytePath(each)}: it changed during the restore, or a validator rejected it (see .hekafs/rejected).\n`,
 		);
 	out(`Restored from ${file}\n`);
 	return {kept, left};
@@ -565,7 +566,7 @@ const restoreArchive = async (
 		if (blocked !== undefined)
 			throw new HekafsError(
 				'HEKAFS_REFUSED',
-				`${formatLatin1Path(blocked)} is a directory, but has another type in the archive`,
+				`${formatBytePath(blocked)} is a directory, but has another type in the archive`,
 				{remedy: 'Move it away, or use --delete to remove it. Nothing was changed.'},
 			);
 		const done = await applyArchive(context, unpacked, file, options);

@@ -9,13 +9,14 @@ import {join} from 'node:path';
 import {errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
 import {lsetxattr} from '../posix/xattr.ts';
+import {assumeBytePath, type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {replaceFile} from '../util/replace-file.ts';
 import {entryPath, resolveGfid, readIndex, INDICES} from './brick-tree.ts';
 import {DIRTY_XATTR, readDirtyXattr} from './dirty-flags.ts';
 
 interface SavedFile {
-	/** For a directory: the changed names, in Latin-1. AFR heals only these (`granular-entry-heal`). */
-	readonly names?: readonly string[];
+	/** For a directory: the changed names. AFR heals only these (`granular-entry-heal`). */
+	readonly names?: readonly BytePath[];
 	/** For other files: `trusted.afr.dirty` in hex, the only trace of an interrupted write. */
 	readonly dirty?: string | undefined;
 }
@@ -55,8 +56,9 @@ export const saveIndex = async (brick: string, clientName: string): Promise<void
 		for await (const file of readIndex(brick, index))
 			saved[file.gfid] = file.isDirectory
 				? {
-						names:
-							(await readdir(changedNamesPath(brick, file.gfid), 'latin1').catch(ignoreCode('ENOENT'))) ?? [],
+						names: (
+							(await readdir(changedNamesPath(brick, file.gfid), 'latin1').catch(ignoreCode('ENOENT'))) ?? []
+						).map(assumeBytePath),
 					}
 				: {dirty: readDirtyXattr(file.path)?.toString('hex')};
 	if (Object.keys(saved).length > 0) replaceFile(path, JSON.stringify(saved));
@@ -91,7 +93,7 @@ export const restoreIndex = async (brick: string, clientName: string): Promise<v
 		await addEntry(join(index, gfid));
 		const changed = Buffer.from(changedNamesPath(brick, gfid));
 		if (names.length > 0) await mkdir(changed, {recursive: true});
-		for (const name of names) await addEntry(entryPath(changed, Buffer.from(name, 'latin1')));
+		for (const name of names) await addEntry(entryPath(changed, pathToBytes(name)));
 		const result =
 			dirty === undefined ? 0 : lsetxattr(cstring(file.path), DIRTY_XATTR, Buffer.from(dirty, 'hex'));
 		if (result < 0) throw systemError(errnoName(result), `setxattr of ${file.path}`);

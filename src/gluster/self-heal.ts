@@ -3,6 +3,7 @@ import {access, rm} from 'node:fs/promises';
 import {join} from 'node:path';
 import {HekafsError} from '../errors.ts';
 import {programMissingError, run} from '../subprocess/command.ts';
+import {assumeBytePath, type BytePath} from '../util/byte-path.ts';
 import {
 	logRemedy,
 	getPidFile,
@@ -198,18 +199,18 @@ export const countHeals = async (o: HealCountOptions): Promise<HealCounts> => {
  * are omitted. A name that contains a newline is split into two lines and therefore missed.
  * @param text glfsheal's output, decoded as Latin-1.
  */
-export const parseHealList = (text: string): readonly string[] => {
+export const parseHealList = (text: string): readonly BytePath[] => {
 	const paths = text
 		.split('\n')
 		.flatMap(
 			line => /^\/(.*?) ?(?:- (?:Is in split-brain|Possibly undergoing heal))?$/.exec(line)?.[1] ?? [],
 		);
-	return [...new Set(paths)];
+	return [...new Set(paths)].map(assumeBytePath);
 };
 
 /**
  * Lists the paths that are pending heal on any brick of a set, in the format of `parseHealList`.
  * @throws As `countHeals`.
  */
-export const listHeals = async (o: HealCountOptions): Promise<readonly string[]> =>
+export const listHeals = async (o: HealCountOptions): Promise<readonly BytePath[]> =>
 	parseHealList(await runGlfsheal(o, undefined, stdout => /^Brick /m.test(stdout)));

@@ -1,4 +1,5 @@
 /** The state shared by the controller, the coordinator of a change, and the handlers of peer requests. */
+import type {BytePath} from '../util/byte-path.ts';
 import {type RepeatSchedule} from '../util/repeat.ts';
 import {HekafsError} from '../errors.ts';
 import {type SetChange} from '../membership/change.ts';
@@ -92,9 +93,9 @@ export class ControllerState {
 	rolledBackBrick: string | undefined;
 	/**
 	 * Paths that resolve to different files on different servers although no server is blamed, because all lost power
-	 * during a change. Relative to the root, with bytes as latin1.
+	 * during a change. Relative to the root.
 	 */
-	readonly conflictingPaths = new Set<string>();
+	readonly conflictingPaths = new Set<BytePath>();
 	/** Problems that a probe does not show, keyed by source so that each source replaces only its own. */
 	readonly problems = new Map<
 		'brick' | 'mirror' | 'discovery' | 'mount' | 'port' | 'self-heal' | 'split-brain',

@@ -22,9 +22,10 @@ import {
 	mergeLines,
 	escapePath,
 } from '../journal/log.ts';
-import {RenameIndex, toPathKey} from '../journal/rename-tracking.ts';
+import {RenameIndex} from '../journal/rename-tracking.ts';
 import {type Member} from '../membership/report.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
+import {toBytePath} from '../util/byte-path.ts';
 import {toRootRelativePath} from '../util/paths.ts';
 import {type Plugins} from '../plugins/daemon-plugins.ts';
 import {errnoName} from '../posix/errno.ts';
@@ -205,7 +206,7 @@ const describeMissingPaths = async (
 ): Promise<void> => {
 	const renames = new RenameIndex(await journal.log({locks: true}));
 	for (const path of paths) {
-		const name = toPathKey(Buffer.from(toRootRelativePath(path, mountpoint)));
+		const name = toBytePath(Buffer.from(toRootRelativePath(path, mountpoint)));
 		const state = renames.findFinalState(name);
 		const directory = state && {mode: state.mode & 0o7777, uid: state.uid, gid: state.gid};
 		line(JSON.stringify({path, renamed: renames.wasRenamed(name), directory}));

@@ -1,8 +1,8 @@
 /**
- * Converts other nodes' journal records into events to replay, and coalesces them. Paths are latin1 strings with one
- * character per byte.
+ * Converts other nodes' journal records into events to replay, and coalesces them.
  */
 import {type JournalRecord} from '../journal/format.ts';
+import {type BytePath, toBytePath} from '../util/byte-path.ts';
 
 /**
  * A change to replay. `appear`, `vanish` and `move` change directory entries. The others raise these inotify events:
@@ -12,25 +12,18 @@ import {type JournalRecord} from '../journal/format.ts';
  * - `attributes`: ATTRIB.
  */
 export type ReplayEvent =
-	| {readonly kind: 'appear'; readonly path: string; readonly isDirectory: boolean}
-	| {readonly kind: 'modified' | 'closed' | 'written' | 'attributes'; readonly path: string}
+	| {readonly kind: 'appear'; readonly path: BytePath; readonly isDirectory: boolean}
+	| {readonly kind: 'modified' | 'closed' | 'written' | 'attributes'; readonly path: BytePath}
 	| {
 			readonly kind: 'vanish';
-			readonly path: string;
+			readonly path: BytePath;
 			readonly isDirectory: boolean;
 			readonly ino: string | null;
 	  }
-	| {readonly kind: 'move'; readonly path: string; readonly to: string; readonly isDirectory: boolean};
+	| {readonly kind: 'move'; readonly path: BytePath; readonly to: BytePath; readonly isDirectory: boolean};
 
 const S_IFMT = 0o170000;
 const S_IFDIR = 0o040000;
-
-const toLatin1 = (path: Uint8Array): string => Buffer.from(path).toString('latin1');
-
-/** Returns the parent directory of a path; `''` for the root. */
-export const getParentPath = (path: string): string => path.slice(0, Math.max(0, path.lastIndexOf('/')));
-/** Returns the last component of a path. */
-export const getBaseName = (path: string): string => path.slice(path.lastIndexOf('/') + 1);
 
 /** Converts a journal record into events. A failed operation has none. */
 export const recordToEvents = ({
@@ -41,8 +34,8 @@ export const recordToEvents = ({
 	after,
 }: JournalRecord): readonly ReplayEvent[] => {
 	if (errno !== 0 || bytes === null) return [];
-	const path = toLatin1(bytes);
-	const to = toBytes === null ? path : toLatin1(toBytes);
+	const path = toBytePath(bytes);
+	const to = toBytes === null ? path : toBytePath(toBytes);
 	const isDirectory = after !== null && (after.mode & S_IFMT) === S_IFDIR;
 	switch (operation) {
 		case 'create':
@@ -86,13 +79,13 @@ export const isEntryEvent = ({kind}: ReplayEvent): boolean =>
 	kind === 'appear' || kind === 'vanish' || kind === 'move';
 
 /** Returns the paths that an event affects: two for a rename, otherwise one. */
-export const getEventPaths = (event: ReplayEvent): readonly string[] =>
+export const getEventPaths = (event: ReplayEvent): readonly BytePath[] =>
 	event.kind === 'move' ? [event.path, event.to] : [event.path];
 
 /** Drops repeated events for the same file, since a watcher reads the current content anyway. Preserves the order. */
 const dropRepeats = (events: readonly ReplayEvent[]): readonly ReplayEvent[] => {
 	/** By path: the kinds of events seen since the file got that name. */
-	const kindsByPath = new Map<string, Set<ReplayEvent['kind']>>();
+	const kindsByPath = new Map<BytePath, Set<ReplayEvent['kind']>>();
 	return events.filter(event => {
 		if (isEntryEvent(event)) {
 			for (const name of getEventPaths(event)) kindsByPath.delete(name);
@@ -121,8 +114,8 @@ interface NameOutcome {
  * Reduces events to the net effect on each name. Transient names are omitted, and a reused name reports its last file.
  */
 const reduceToNetEffect = (events: readonly ReplayEvent[]): readonly ReplayEvent[] => {
-	const names = new Map<string, NameOutcome>();
-	const recordOutcome = (name: string, next: NameOutcome): void => {
+	const names = new Map<BytePath, NameOutcome>();
+	const recordOutcome = (name: BytePath, next: NameOutcome): void => {
 		const known = names.get(name);
 		const {last, renamedBy} = next;
 		const existedBefore = known?.existedBefore ?? next.existedBefore;

@@ -5,6 +5,7 @@
 import {createHash} from 'node:crypto';
 import {type FileState, type JournalRecord} from '../journal/format.ts';
 import {type JournalFiles} from '../journal/ports.ts';
+import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {type ReplayEvent, recordToEvents, isEntryEvent, getEventPaths} from './events.ts';
 
 /** A write this soon after an event for the same file may be a reaction to that event. */
@@ -32,7 +33,7 @@ const isSameState = (a: FileState | null, b: FileState | null): boolean =>
 const WRITE_KINDS: ReadonlySet<ReplayEvent['kind']> = new Set(['modified', 'closed', 'written']);
 
 /** Returns the paths whose content an event changes, and whether each still exists afterwards. */
-const listContentChanges = (event: ReplayEvent): readonly (readonly [path: string, isThere: boolean])[] => {
+const listContentChanges = (event: ReplayEvent): readonly (readonly [path: BytePath, isThere: boolean])[] => {
 	const removed = [event.path, false] as const;
 	if (event.kind === 'move') return [removed, [event.to, true]];
 	if (event.kind === 'vanish') return [removed];
@@ -46,27 +47,27 @@ const evictOldest = (map: Map<string, unknown>): void => {
 /** Breaks feedback loops between watchers on different nodes. */
 export class FeedbackLoopFilter {
 	readonly #files: () => JournalFiles | undefined;
-	readonly #isWatched: (path: string) => boolean;
+	readonly #isWatched: (path: BytePath) => boolean;
 	/** By path: when a content change was last reported to local watchers. */
-	readonly #reportedAtMs = new Map<string, number>();
+	readonly #reportedAtMs = new Map<BytePath, number>();
 	/**
 	 * By path: the fingerprint of the content that local clients know. Tracked only for files written in reaction to an
 	 * event.
 	 */
-	readonly #fingerprints = new Map<string, string>();
+	readonly #fingerprints = new Map<BytePath, string>();
 	/** By path: the last content reported while the fingerprint was OVERWRITTEN, and how many times in a row. */
 	readonly #repeats = new Map<
-		string,
+		BytePath,
 		{readonly content: string | undefined; readonly times: number; readonly atMs: number}
 	>();
 	/**
 	 * By path: suppressed events that replaced a file with an identical one. A watcher of that file is still attached to
 	 * the old inode, and would miss all further changes.
 	 */
-	readonly #replaced = new Map<string, readonly ReplayEvent[]>();
+	readonly #replaced = new Map<BytePath, readonly ReplayEvent[]>();
 
 	/** @param isWatched Whether a path has a watcher. */
-	constructor(files: () => JournalFiles | undefined, isWatched: (path: string) => boolean) {
+	constructor(files: () => JournalFiles | undefined, isWatched: (path: BytePath) => boolean) {
 		this.#files = files;
 		this.#isWatched = isWatched;
 	}
@@ -97,7 +98,7 @@ export class FeedbackLoopFilter {
 	 * @param events Other nodes' events in order. The result is assumed to be delivered.
 	 */
 	async filterEvents(events: readonly ReplayEvent[], nowMs: number): Promise<readonly ReplayEvent[]> {
-		const suppressed = new Set<string>();
+		const suppressed = new Set<BytePath>();
 		for (const [path, exists] of new Map(events.flatMap(listContentChanges))) {
 			if (!exists) {
 				this.#fingerprints.delete(path);
@@ -142,7 +143,7 @@ export class FeedbackLoopFilter {
 			});
 	}
 
-	#exceedsRepeatLimit(path: string, content: string | undefined, nowMs: number): boolean {
+	#exceedsRepeatLimit(path: BytePath, content: string | undefined, nowMs: number): boolean {
 		const before = this.#repeats.get(path);
 		const isRepeat =
 			content !== undefined && before?.content === content && nowMs - before.atMs <= REACTION_WINDOW_MS;
@@ -162,12 +163,12 @@ export class FeedbackLoopFilter {
 	 * @param expected The state that the file must still have.
 	 * @returns undefined if the file cannot be read, or changed meanwhile.
 	 */
-	async #fingerprint(path: string, expected?: FileState | null): Promise<string | undefined> {
+	async #fingerprint(path: BytePath, expected?: FileState | null): Promise<string | undefined> {
 		const files = this.#files();
 		try {
 			const [before = null] = (await files?.states([path])) ?? [];
 			if (expected !== undefined && !isSameState(before, expected)) return undefined;
-			const content = await files?.read(Buffer.from(path, 'latin1').toString(), CONTENT_MAX_BYTES);
+			const content = await files?.read(pathToBytes(path).toString(), CONTENT_MAX_BYTES);
 			const [after = null] = (await files?.states([path])) ?? [];
 			if (before === null || content == null || !isSameState(before, after)) return undefined;
 			const {mode, uid, gid} = before;

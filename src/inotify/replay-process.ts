@@ -11,8 +11,9 @@ import {close, O, openat, openWithin} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
 import {revalidateDentry, mkdirat, renameat2, symlinkat, unlinkat} from '../posix/names.ts';
 import {statx, STATX, STATX_BASIC_STATS, STATX_SIZE} from '../posix/statx.ts';
+import {type BytePath, getBaseName, getParentPath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {type ReplayMode, hashDentryName, encodeReplayCommand, NO_INO} from './protocol.ts';
-import {type ReplayEvent, isEntryEvent, getBaseName, getEventPaths, getParentPath} from './events.ts';
+import {type ReplayEvent, isEntryEvent, getEventPaths} from './events.ts';
 
 /** A batch of events from hekafsd. */
 export interface ReplayBatch {
@@ -43,8 +44,8 @@ interface DirectoryEntry {
 /** Replays one batch of events on the mount. */
 class BatchReplayer {
 	readonly #root: number;
-	readonly #mounts: readonly string[];
-	readonly #directories = new Map<string, number>();
+	readonly #mounts: readonly BytePath[];
+	readonly #directories = new Map<BytePath, number>();
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 	#lastCommand = '';
 
@@ -52,7 +53,7 @@ class BatchReplayer {
 	 * @param root A descriptor of the mount's root, which pins this mount even if another is mounted at the same path.
 	 * @param mounts The mount points inside the mount, relative to its root.
 	 */
-	constructor(root: number, mounts: readonly string[]) {
+	constructor(root: number, mounts: readonly BytePath[]) {
 		this.#root = root;
 		this.#mounts = mounts;
 	}
@@ -161,27 +162,27 @@ class BatchReplayer {
 		close(fd);
 	}
 
-	#hasMount(path: string): boolean {
+	#hasMount(path: BytePath): boolean {
 		return this.#mounts.some(mount => mount === path || mount.startsWith(`${path}/`));
 	}
 
-	#resolveEntry(path: string): DirectoryEntry | undefined {
+	#resolveEntry(path: BytePath): DirectoryEntry | undefined {
 		const parent = getParentPath(path);
 		const directory = parent === '' ? this.#root : (this.#directories.get(parent) ?? this.#open(parent));
-		return directory < 0 ? undefined : {directory, name: cstring(Buffer.from(getBaseName(path), 'latin1'))};
+		return directory < 0 ? undefined : {directory, name: cstring(pathToBytes(getBaseName(path)))};
 	}
 
-	#open(path: string): number {
-		const fd = openWithin(this.#root, cstring(Buffer.from(path, 'latin1')), DIRECTORY);
+	#open(path: BytePath): number {
+		const fd = openWithin(this.#root, cstring(pathToBytes(path)), DIRECTORY);
 		if (fd >= 0) this.#directories.set(path, fd);
 		return fd;
 	}
 }
 
 /** Lists the mount points inside the mount, relative to its root. */
-const listSubmounts = (mountpoint: string): readonly string[] =>
+const listSubmounts = (mountpoint: string): readonly BytePath[] =>
 	mountsBelow(readMountTable(), mountpoint)
-		.map(({mountPoint}) => mountPoint.toString('latin1', Buffer.byteLength(mountpoint) + 1))
+		.map(({mountPoint}) => toBytePath(mountPoint.subarray(Buffer.byteLength(mountpoint) + 1)))
 		.filter(path => path !== '');
 
 /** Replays a batch. Returns the reason if it could not be completed. */

@@ -5,15 +5,16 @@
 import {findMount} from '../gluster/mount-point.ts';
 import {type JournalRecord} from '../journal/format.ts';
 import {isRetryable, type JournalFiles} from '../journal/ports.ts';
-import {repeat, computeInterval} from '../util/repeat.ts';
 import {
-	type ReplayEvent,
-	recordToEvents,
+	type BytePath,
 	getBaseName,
-	getEventPaths,
 	getParentPath,
-	coalesceEvents,
-} from './events.ts';
+	joinPath,
+	pathToBytes,
+	toBytePath,
+} from '../util/byte-path.ts';
+import {repeat, computeInterval} from '../util/repeat.ts';
+import {type ReplayEvent, recordToEvents, getEventPaths, coalesceEvents} from './events.ts';
 import {FeedbackLoopFilter} from './loop-filter.ts';
 import {ReplayProcess} from './child.ts';
 import {scanWatches, NO_WATCHES, type WatchSet} from './watch-list.ts';
@@ -32,7 +33,7 @@ interface WatchedFile {
 	readonly isDirectory: boolean;
 }
 
-const createVanishEvent = (path: string, watched: WatchedFile | undefined): ReplayEvent => ({
+const createVanishEvent = (path: BytePath, watched: WatchedFile | undefined): ReplayEvent => ({
 	kind: 'vanish',
 	path,
 	isDirectory: watched?.isDirectory ?? false,
@@ -49,17 +50,16 @@ const createVanishEvent = (path: string, watched: WatchedFile | undefined): Repl
  */
 export const inferMissedEvents = async (
 	files: Pick<JournalFiles, 'entries'>,
-	directory: string,
-	known: ReadonlyMap<string, WatchedFile | undefined>,
+	directory: BytePath,
+	known: ReadonlyMap<BytePath, WatchedFile | undefined>,
 	sinceMs: number,
 ): Promise<readonly ReplayEvent[]> => {
-	const entries = await files.entries(Buffer.from(directory, 'latin1'));
+	const entries = await files.entries(pathToBytes(directory));
 	if (entries === null) return [];
-	const toPath = (name: string): string => (directory === '' ? name : `${directory}/${name}`);
-	const present = new Set<string>();
+	const present = new Set<BytePath>();
 	const events = entries.flatMap(({name: bytes, ino, isDirectory, changedMs}): readonly ReplayEvent[] => {
-		const name = Buffer.from(bytes).toString('latin1');
-		const path = toPath(name);
+		const name = toBytePath(bytes);
+		const path = joinPath(directory, name);
 		present.add(name);
 		if (path === METADATA_DIRECTORY || changedMs < sinceMs - CLOCK_SKEW_MS) return [];
 		const watched = known.get(name);
@@ -74,7 +74,7 @@ export const inferMissedEvents = async (
 		];
 	});
 	const gone = [...known].filter(([name]) => !present.has(name));
-	return [...gone.map(([name, watched]) => createVanishEvent(toPath(name), watched)), ...events];
+	return [...gone.map(([name, watched]) => createVanishEvent(joinPath(directory, name), watched)), ...events];
 };
 
 /**
@@ -155,22 +155,20 @@ interface PendingEvent {
 	readonly sinceMs: number;
 }
 
-const toLatin1 = (path: Uint8Array): string => Buffer.from(path).toString('latin1');
-
 /** Finds the local watchers, and replays the remote changes that concern them. */
 export class InotifyReplay {
 	readonly #options: InotifyReplayOptions;
 	readonly #loopFilter: FeedbackLoopFilter;
 	#pending: PendingEvent[] = [];
 	/** By path, oldest first: when a file was created or truncated, until its write is recorded. */
-	readonly #unclosed = new Map<string, number>();
+	readonly #unclosed = new Map<BytePath, number>();
 	/** By path: when a new directory was reported. */
-	readonly #newDirectories = new Map<string, number>();
+	readonly #newDirectories = new Map<BytePath, number>();
 	/** The start of a gap in the journal records; undefined if there is none. */
 	#missingSinceMs: number | undefined;
 	#watches: WatchSet = NO_WATCHES;
 	/** The node IDs of the watched inodes, by path. */
-	#paths: ReadonlyMap<string, number> = new Map();
+	#paths: ReadonlyMap<BytePath, number> = new Map();
 	/** When the last scan for watchers began, and how long it took. */
 	#lastScanMs = -Infinity;
 	#scanDurationMs = 0;
@@ -276,7 +274,7 @@ export class InotifyReplay {
 		this.#paths = new Map(
 			[...this.#watches.nodeids].flatMap(nodeid => {
 				const path = overlay.getPath(nodeid);
-				return path === null ? [] : [[toLatin1(path), nodeid]];
+				return path === null ? [] : [[toBytePath(path), nodeid]];
 			}),
 		);
 		const nowMs = performance.now();
@@ -316,7 +314,7 @@ export class InotifyReplay {
 		let inferred: readonly ReplayEvent[] = [];
 		for (const directory of new Set([...paths, ...paths.filter(path => path !== '').map(getParentPath)])) {
 			const nodeid = this.#paths.get(directory);
-			const names = nodeid === undefined ? [] : overlay.listKnownNames(nodeid).map(toLatin1);
+			const names = nodeid === undefined ? [] : overlay.listKnownNames(nodeid).map(toBytePath);
 			const watched = paths.filter(path => path !== '' && getParentPath(path) === directory);
 			const known = new Map([
 				...names.map(name => [name, undefined] as const),
@@ -380,7 +378,7 @@ export class InotifyReplay {
 	}
 
 	/** Whether a path or its parent directory is watched. */
-	isWatchedAt(path: string): boolean {
+	isWatchedAt(path: BytePath): boolean {
 		return this.#watches.everything || this.#paths.has(path) || this.#paths.has(getParentPath(path));
 	}
 

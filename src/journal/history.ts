@@ -5,7 +5,7 @@
 import {createHash} from 'node:crypto';
 import {Packr} from 'msgpackr';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
-import {toPathKey} from './rename-tracking.ts';
+import {assumeBytePath, type BytePath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {encodeFrame, type FileState, type JournalRecord, readFrames, REMOVAL_OPERATIONS} from './format.ts';
 import {confirmMissing} from '../backing/backing.ts';
 import {type ArchivedFile} from '../backing/directory.ts';
@@ -45,7 +45,7 @@ export interface ArchivedVersion {
 	readonly timeMs: number;
 }
 
-const toVersionKey = ({path}: Pick<ArchivedVersion, 'path'>): string => path.toString('latin1');
+const toVersionKey = ({path}: Pick<ArchivedVersion, 'path'>): BytePath => toBytePath(path);
 
 /** Whether two versions differ only in time. */
 const differsOnlyInTime = (a: ArchivedVersion, b: ArchivedVersion): boolean =>
@@ -54,7 +54,7 @@ const differsOnlyInTime = (a: ArchivedVersion, b: ArchivedVersion): boolean =>
 /** The versions that one node retains. Adding one takes constant time, since busy nodes add several per second. */
 export class VersionIndex {
 	readonly #all: ArchivedVersion[] = [];
-	readonly #files = new Map<string, {last: ArchivedVersion; count: number}>();
+	readonly #files = new Map<BytePath, {last: ArchivedVersion; count: number}>();
 	readonly #contents = new Set<string>();
 	#bytes = 0;
 	#exceedsLimits = false;
@@ -99,7 +99,7 @@ export class VersionIndex {
  * @param versions Oldest first, as is the result.
  */
 export const selectRetained = (versions: readonly ArchivedVersion[]): readonly ArchivedVersion[] => {
-	const perFile = new Map<string, {readonly next: ArchivedVersion; readonly count: number}>();
+	const perFile = new Map<BytePath, {readonly next: ArchivedVersion; readonly count: number}>();
 	const contents = new Set<string>();
 	let total = 0;
 	let indexBytes = 0;
@@ -205,7 +205,7 @@ interface FlushLimits {
 interface Batch {
 	readonly added: ArchivedVersion[];
 	/** Entries to dequeue once the index is written. */
-	readonly done: Array<readonly [string, PendingVersion]>;
+	readonly done: Array<readonly [BytePath, PendingVersion]>;
 }
 
 /**
@@ -233,9 +233,9 @@ const newVersion = (
 export class HistoryArchiver {
 	readonly #node: NodeUuid;
 	readonly #files: () => JournalFiles | undefined;
-	readonly #pending = new Map<string, PendingVersion>();
+	readonly #pending = new Map<BytePath, PendingVersion>();
 	/** When other nodes last changed each file, by their clocks; least recently changed first. */
-	readonly #remoteChangeMs = new Map<string, number>();
+	readonly #remoteChangeMs = new Map<BytePath, number>();
 	/** The versions in the index; undefined until it is loaded. */
 	#versions: VersionIndex | undefined;
 	#indexBytes = 0;
@@ -258,7 +258,7 @@ export class HistoryArchiver {
 			const isDirectory = (after.mode & S_IFMT) === S_IFDIR;
 			if (isDirectory ? record.to === null : (after.mode & S_IFMT) !== S_IFREG) continue;
 			if (!isDirectory && after.size > HISTORY_FILE_MAX_BYTES) continue;
-			const key = toPathKey(path);
+			const key = toBytePath(path);
 			this.#pending.set(key, {
 				isDirectory,
 				record,
@@ -272,7 +272,7 @@ export class HistoryArchiver {
 		for (const {path, to, timeMs, validator} of records) {
 			const changedPath = to ?? path;
 			if (changedPath === null || validator !== undefined) continue;
-			const key = toPathKey(changedPath);
+			const key = toBytePath(changedPath);
 			const atMs = Math.max(timeMs, this.#remoteChangeMs.get(key) ?? 0);
 			this.#remoteChangeMs.delete(key);
 			this.#remoteChangeMs.set(key, atMs);
@@ -302,7 +302,7 @@ export class HistoryArchiver {
 
 	async #archive(batch: Batch, limits: FlushLimits | undefined): Promise<void> {
 		const endMs = performance.now() + (limits?.limitMs ?? Number.POSITIVE_INFINITY);
-		const queue: Array<readonly [string, PendingVersion]> = [...this.#pending].filter(
+		const queue: Array<readonly [BytePath, PendingVersion]> = [...this.#pending].filter(
 			([, pending]) => limits === undefined || isDue(pending, limits.nowMs),
 		);
 		const remaining: typeof queue = [];
@@ -315,7 +315,7 @@ export class HistoryArchiver {
 				continue;
 			}
 			try {
-				queue.push(...(await this.#expandDirectory(files, Buffer.from(key, 'latin1'), pending)));
+				queue.push(...(await this.#expandDirectory(files, pathToBytes(key), pending)));
 			} catch (error) {
 				if (isRetryable(error)) throw error;
 				// The directory contains a file in split brain. Retry it later without blocking the other entries.
@@ -337,11 +337,11 @@ export class HistoryArchiver {
 	async #archiveBatch(
 		files: JournalFiles,
 		{added, done}: Batch,
-		remaining: Array<readonly [string, PendingVersion]>,
+		remaining: Array<readonly [BytePath, PendingVersion]>,
 		limitMs: number,
 	): Promise<void> {
 		const versions = await this.#loadIndex(files);
-		const paths = remaining.slice(0, FILES_AT_ONCE).map(([key]) => Buffer.from(key, 'latin1'));
+		const paths = remaining.slice(0, FILES_AT_ONCE).map(([key]) => pathToBytes(key));
 		// Sample these before reading the content: a change learned of during the read may be newer than the content.
 		const remoteChangeMs = remaining
 			.slice(0, FILES_AT_ONCE)
@@ -387,10 +387,10 @@ export class HistoryArchiver {
 		files: JournalFiles,
 		path: Buffer,
 		{record, sinceMs}: PendingVersion,
-	): Promise<ReadonlyArray<readonly [string, PendingVersion]>> {
-		const added: Array<readonly [string, PendingVersion]> = [];
+	): Promise<ReadonlyArray<readonly [BytePath, PendingVersion]>> {
+		const added: Array<readonly [BytePath, PendingVersion]> = [];
 		for (const {name, isDirectory} of (await files.entries(path)) ?? []) {
-			const key = `${path.toString('latin1')}/${Buffer.from(name).toString('latin1')}`;
+			const key = assumeBytePath(`${toBytePath(path)}/${toBytePath(name)}`);
 			// A file changed since the rename has its own record.
 			if (this.#pending.has(key) || this.#pending.size >= PENDING_MAX) continue;
 			const pending = {isDirectory, record, sinceMs};
@@ -472,12 +472,12 @@ export const listLatestVersionsBelow = async (
 ): Promise<ReadonlyArray<ArchivedVersion & {readonly isRemoved: boolean}>> => {
 	const start = path.length === 0 ? Buffer.alloc(0) : Buffer.concat([path, Buffer.from('/')]);
 	const found = await findVersions(files, each => each.subarray(0, start.length).equals(start));
-	const newest = new Map(found.map(version => [version.path.toString('latin1'), version]));
+	const newest = new Map(found.map(version => [toBytePath(version.path), version]));
 	const versions = [...newest.values()].toSorted((a, b) => Buffer.compare(a.path, b.path));
 	const states: Array<FileState | null> = [];
 	for (let i = 0; i < versions.length; i += STATES_AT_ONCE)
 		states.push(
-			...(await files.states(versions.slice(i, i + STATES_AT_ONCE).map(each => toPathKey(each.path)))),
+			...(await files.states(versions.slice(i, i + STATES_AT_ONCE).map(each => toBytePath(each.path)))),
 		);
 	return versions.map((version, i) => ({...version, isRemoved: states[i] == null}));
 };

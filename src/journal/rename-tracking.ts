@@ -1,4 +1,5 @@
 /** Tracks removals and renames through the records of all nodes. Uses bounded memory and no I/O. */
+import {assumeBytePath, type BytePath, listAncestors, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {
 	type SegmentItem,
 	type FileState,
@@ -12,10 +13,10 @@ import {isScriptLockRecord, type LogLine} from './log.ts';
 interface NameEvent {
 	/** Position in chronological order. */
 	readonly index: number;
-	readonly name: string;
+	readonly name: BytePath;
 	readonly kind: 'came' | 'moved' | 'removed';
 	/** The new name of a moved file. */
-	readonly to: string;
+	readonly to: BytePath;
 	readonly record: JournalRecord;
 }
 
@@ -30,16 +31,6 @@ export const NAME_ADDING_OPERATIONS: ReadonlySet<Operation> = new Set<Operation>
 	'exchange',
 ]);
 
-/** Converts a path to a Latin-1 string, one character per byte, for use as a key. */
-export const toPathKey = ({buffer, byteOffset, length}: Uint8Array): string =>
-	Buffer.from(buffer, byteOffset, length).toString('latin1');
-/** The inverse of `toPathKey`. */
-const fromPathKey = (name: string): Uint8Array => Buffer.from(name, 'latin1');
-
-/** Returns the ancestors of a path, outermost first, without the root. */
-export const listAncestors = (name: string): readonly string[] =>
-	[...name.matchAll(/\//g)].map(({index}) => name.slice(0, index));
-
 const S_IFMT = 0o170000;
 const S_IFDIR = 0o040000;
 
@@ -47,15 +38,15 @@ const S_IFDIR = 0o040000;
  * Returns the names to which a record may have moved a directory. Any path below them may then refer again to a file
  * that had left it. Only renames count, since a new directory is empty.
  */
-export const getDirectoryTargets = ({operation, path, to, after}: JournalRecord): readonly string[] => {
+export const getDirectoryTargets = ({operation, path, to, after}: JournalRecord): readonly BytePath[] => {
 	if (path === null || to === null || (operation !== 'rename' && operation !== 'exchange')) return [];
-	if (operation === 'exchange') return [toPathKey(path), toPathKey(to)];
-	return after === null || (after.mode & S_IFMT) === S_IFDIR ? [toPathKey(to)] : [];
+	if (operation === 'exchange') return [toBytePath(path), toBytePath(to)];
+	return after === null || (after.mode & S_IFMT) === S_IFDIR ? [toBytePath(to)] : [];
 };
 
 /** An index of renames and removals, used to find out what became of a missing path. */
 export class RenameIndex {
-	readonly #events = new Map<string, NameEvent[]>();
+	readonly #events = new Map<BytePath, NameEvent[]>();
 
 	/** @param lines The audit trail of all nodes, oldest first. */
 	constructor(lines: readonly LogLine[]) {
@@ -63,9 +54,9 @@ export class RenameIndex {
 			if (line.kind !== 'record' || line.record.errno !== 0 || line.record.path === null) continue;
 			const {record} = line;
 			const {operation} = record;
-			const from = toPathKey(line.record.path);
-			const to = record.to === null ? from : toPathKey(record.to);
-			const addEvent = (name: string, kind: NameEvent['kind'], target = name): void => {
+			const from = toBytePath(line.record.path);
+			const to = record.to === null ? from : toBytePath(record.to);
+			const addEvent = (name: BytePath, kind: NameEvent['kind'], target = name): void => {
 				const events = this.#events.get(name) ?? [];
 				events.push({index, name, kind, to: target, record});
 				this.#events.set(name, events);
@@ -81,21 +72,21 @@ export class RenameIndex {
 	}
 
 	/** Whether the file at this path was renamed. A move into a script's lock directory counts as a removal instead. */
-	wasRenamed(name: string): boolean {
+	wasRenamed(name: BytePath): boolean {
 		const last = this.#events.get(name)?.at(-1);
 		return last?.kind === 'moved' && !isScriptLockRecord({path: last.record.to, to: null});
 	}
 
 	/** Returns a directory's state at its removal, following renames; undefined if no record has it. */
-	findFinalState(directory: string): FileState | undefined {
+	findFinalState(directory: BytePath): FileState | undefined {
 		const last = this.#selectEvents(directory, events => events.at(-1)).at(-1);
 		return last && this.#stateAfter(directory, last);
 	}
 
-	#stateAfter(directory: string, {index, name, kind: what, to, record}: NameEvent): FileState | undefined {
+	#stateAfter(directory: BytePath, {index, name, kind: what, to, record}: NameEvent): FileState | undefined {
 		if (what === 'removed') return record.operation === 'rmdir' ? (record.after ?? undefined) : undefined;
 		if (what === 'came') return undefined;
-		const moved = to + directory.slice(name.length);
+		const moved = assumeBytePath(to + directory.slice(name.length));
 		const [next] = this.#selectEvents(moved, events =>
 			events.find(each => each.index > index && each.kind !== 'came'),
 		);
@@ -107,7 +98,7 @@ export class RenameIndex {
 	 * irrelevant, because the path must have been removed first.
 	 */
 	#selectEvents(
-		name: string,
+		name: BytePath,
 		choose: (events: readonly NameEvent[]) => NameEvent | undefined,
 	): readonly NameEvent[] {
 		const own = choose(this.#events.get(name) ?? []);
@@ -123,8 +114,8 @@ const CREATING_OPERATIONS = new Set<Operation>(['create', 'mknod', 'symlink']);
 /** A file gained a name, lost one, or both. */
 interface NameChange {
 	readonly timeMs: number;
-	readonly from: string | undefined;
-	readonly to: string | undefined;
+	readonly from: BytePath | undefined;
+	readonly to: BytePath | undefined;
 	/** Whether this change created the file. */
 	readonly isCreation: boolean;
 }
@@ -132,17 +123,17 @@ interface NameChange {
 const toNameChange = ({operation, path, to, timeMs}: JournalRecord): NameChange | undefined => {
 	if (path === null) return undefined;
 	if (CREATING_OPERATIONS.has(operation))
-		return {timeMs, from: undefined, to: toPathKey(path), isCreation: true};
+		return {timeMs, from: undefined, to: toBytePath(path), isCreation: true};
 	if (to === null) return undefined;
-	if (operation === 'rename') return {timeMs, from: toPathKey(path), to: toPathKey(to), isCreation: false};
-	return operation === 'link' ? {timeMs, from: undefined, to: toPathKey(to), isCreation: false} : undefined;
+	if (operation === 'rename') return {timeMs, from: toBytePath(path), to: toBytePath(to), isCreation: false};
+	return operation === 'link' ? {timeMs, from: undefined, to: toBytePath(to), isCreation: false} : undefined;
 };
 
 /** Finds the names that files had before their last rename. */
 export class FormerNames {
 	readonly #steps: ReadonlyMap<string, NameChange[]>;
 	/** Names to which directories were renamed, and when. */
-	readonly #directories: Array<{readonly name: string; readonly timeMs: number}> = [];
+	readonly #directories: Array<{readonly name: BytePath; readonly timeMs: number}> = [];
 
 	/** @param inos Inode numbers of the files to track, 16 hexadecimal digits each. */
 	constructor(inos: Iterable<string>) {
@@ -166,7 +157,7 @@ export class FormerNames {
 	 * @param name The file's current name.
 	 * @returns undefined if the records do not show it, or if the file may have both names.
 	 */
-	find(ino: string, name: string): string | undefined {
+	find(ino: string, name: BytePath): BytePath | undefined {
 		const former = this.#deriveFormerName(ino, name);
 		const sinceMs = Math.min(...(this.#steps.get(ino) ?? []).map(({timeMs}) => timeMs));
 		// Renaming an ancestor changes the file's path without a record for the file.
@@ -176,9 +167,9 @@ export class FormerNames {
 		return isMoved ? undefined : former;
 	}
 
-	#deriveFormerName(ino: string, name: string): string | undefined {
-		const names = new Set<string>();
-		let former: string | undefined;
+	#deriveFormerName(ino: string, name: BytePath): BytePath | undefined {
+		const names = new Set<BytePath>();
+		let former: BytePath | undefined;
 		let hasFullHistory = false;
 		for (const {from, to, isCreation} of (this.#steps.get(ino) ?? []).toSorted(
 			(a, b) => a.timeMs - b.timeMs,
@@ -211,7 +202,7 @@ export interface Removal {
  */
 export class RemovalTracker {
 	/** By inode number, since journals are read in any order. Names are stored as strings; see `RenameTracker`. */
-	readonly #removals = new Map<string, {readonly name: string; readonly timeMs: number}>();
+	readonly #removals = new Map<string, {readonly name: BytePath; readonly timeMs: number}>();
 
 	/** Applies records. Only the removal of a file's last link counts, and a later change or new link cancels it. */
 	apply(records: readonly JournalRecord[]): void {
@@ -225,7 +216,7 @@ export class RemovalTracker {
 			}
 			// Scripts take and release thousands of locks, and clean up leftovers themselves.
 			if (isScriptLockRecord(record)) continue;
-			this.#removals.set(after.ino, {name: toPathKey(path), timeMs});
+			this.#removals.set(after.ino, {name: toBytePath(path), timeMs});
 			if (this.#removals.size > REMOVALS_MAX) this.#removals.delete(this.#removals.keys().next().value!);
 		}
 	}
@@ -234,7 +225,7 @@ export class RemovalTracker {
 	get all(): readonly Removal[] {
 		return [...this.#removals]
 			.toSorted(([, a], [, b]) => (a.name < b.name ? 1 : -1))
-			.map(([ino, {name, timeMs}]) => ({path: fromPathKey(name), ino, timeMs}));
+			.map(([ino, {name, timeMs}]) => ({path: pathToBytes(name), ino, timeMs}));
 	}
 
 	/** Stops tracking removals on which all servers agree. */
@@ -267,23 +258,23 @@ export interface Rename {
  */
 export class RenameTracker {
 	/** The last rename from each name. Strings are used because a view into a record would pin its whole buffer. */
-	readonly #renames = new Map<string, {readonly to: string; readonly timeMs: number}>();
+	readonly #renames = new Map<BytePath, {readonly to: BytePath; readonly timeMs: number}>();
 
 	/** Applies records. A rename is dropped once its source name is in use again. */
 	apply(records: readonly JournalRecord[]): void {
 		for (const record of records) {
 			const {operation, errno, path, to, timeMs} = record;
 			if (errno !== 0 || path === null || isScriptLockRecord(record)) continue;
-			if (NAME_ADDING_OPERATIONS.has(operation)) this.#markReused(toPathKey(to ?? path), timeMs);
+			if (NAME_ADDING_OPERATIONS.has(operation)) this.#markReused(toBytePath(to ?? path), timeMs);
 			for (const directory of getDirectoryTargets(record)) {
 				const above = `${directory}/`;
 				for (const name of this.#renames.keys()) if (name.startsWith(above)) this.#markReused(name, timeMs);
 			}
 			if (operation !== 'rename' || to === null) continue;
-			const from = toPathKey(path);
+			const from = toBytePath(path);
 			if ((this.#renames.get(from)?.timeMs ?? 0) > timeMs) continue;
 			this.#renames.delete(from);
-			this.#renames.set(from, {to: toPathKey(to), timeMs});
+			this.#renames.set(from, {to: toBytePath(to), timeMs});
 			if (this.#renames.size > RENAMES_MAX) this.#renames.delete(this.#renames.keys().next().value!);
 		}
 	}
@@ -291,22 +282,22 @@ export class RenameTracker {
 	/** All tracked renames. */
 	get all(): readonly Rename[] {
 		return [...this.#renames].map(([from, {to, timeMs}]) => ({
-			from: fromPathKey(from),
-			to: fromPathKey(to),
+			from: pathToBytes(from),
+			to: pathToBytes(to),
 			timeMs,
 		}));
 	}
 
 	/** Stops tracking renames on which all servers agree. */
 	forget(renames: readonly Rename[]): void {
-		for (const {from} of renames) this.#renames.delete(toPathKey(from));
+		for (const {from} of renames) this.#renames.delete(toBytePath(from));
 	}
 
 	/**
 	 * Drops the rename from a name that is in use again. Journals are read one by one, so this record may be older than
 	 * the rename, which is then retained.
 	 */
-	#markReused(name: string, timeMs: number): void {
+	#markReused(name: BytePath, timeMs: number): void {
 		if ((this.#renames.get(name)?.timeMs ?? Infinity) <= timeMs) this.#renames.delete(name);
 	}
 }

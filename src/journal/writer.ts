@@ -1,6 +1,6 @@
 /** Writes this node's journal: drains the records queued by requests and appends them in batches. */
 import {type NodeUuid} from '../membership/ids.ts';
-import {toPathKey} from './rename-tracking.ts';
+import {type BytePath, toBytePath} from '../util/byte-path.ts';
 import {
 	decodeEntry,
 	encodeFrames,
@@ -194,9 +194,9 @@ export class JournalWriter {
 }
 
 /** Returns the path key at which a change leaves a file, or null if it leaves none. */
-const getChangedPath = ({operation, errno, path, to}: JournalRecord): string | null => {
+const getChangedPath = ({operation, errno, path, to}: JournalRecord): BytePath | null => {
 	const changed = errno !== 0 || REMOVAL_OPERATIONS.has(operation) ? null : (to ?? path);
-	return changed && toPathKey(changed);
+	return changed && toBytePath(changed);
 };
 
 /**
@@ -206,12 +206,12 @@ const getChangedPath = ({operation, errno, path, to}: JournalRecord): string | n
  */
 const findSurvivingPaths = (
 	batch: readonly JournalRecord[],
-	changed: ReadonlyArray<string | null>,
-): readonly string[] => {
-	const names = new Set<string>();
+	changed: ReadonlyArray<BytePath | null>,
+): readonly BytePath[] => {
+	const names = new Set<BytePath>();
 	for (const [i, {errno, operation, path}] of batch.entries()) {
 		if (errno === 0 && path !== null && (REMOVAL_OPERATIONS.has(operation) || operation === 'rename'))
-			names.delete(toPathKey(path));
+			names.delete(toBytePath(path));
 		const name = changed[i];
 		if (name != null) names.add(name);
 	}

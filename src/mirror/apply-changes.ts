@@ -1,13 +1,13 @@
 /** Applies reported changes to the mirror, avoiding a full scan where possible. */
+import {type BytePath, listAncestors} from '../util/byte-path.ts';
 import {type ChangedFile} from './dirty-queue.ts';
 import {getIno, countLinks} from './record.ts';
 import {type InodePathCache, type Scan} from './scan.ts';
 
 /** Returns a path and all its ancestors. */
-const listPathAndAncestors = (path: string): string[] =>
-	path.split('/').map((_, depth, names) => names.slice(0, depth + 1).join('/'));
+const listPathAndAncestors = (path: BytePath): BytePath[] => [...listAncestors(path), path];
 
-const collectPaths = (changes: readonly ChangedFile[]): string[] =>
+const collectPaths = (changes: readonly ChangedFile[]): BytePath[] =>
 	changes.map(({path}) => path).filter(path => path !== null);
 
 /**
@@ -63,7 +63,7 @@ export const applyChanges = async (
 	// Make the full scan record their paths.
 	for (const ino of unlocated) known.set(ino, []);
 	// After another node renames a directory, this node uses the old path for a while.
-	const isStalePath = (path: string): boolean =>
+	const isStalePath = (path: BytePath): boolean =>
 		hasLocalChanges &&
 		scan.unreached.has(path) &&
 		!listPathAndAncestors(path).some(each => each !== path && named.has(each));

@@ -2,6 +2,7 @@
  * A ring buffer in shared memory that queues changed paths for the mirror's follower. Local changes come from the
  * serving threads, remote changes from the journals.
  */
+import {type BytePath, toBytePath} from '../util/byte-path.ts';
 
 /** Header slot: the number of changes ever queued. The follower waits on it. */
 const HEAD = 0;
@@ -19,8 +20,8 @@ const PATH = 16;
 const NO_PATH = 0xffff;
 
 export interface ChangedFile {
-	/** Relative to the root, in Latin-1; null if unknown. A change with neither path nor file requires a full scan. */
-	readonly path: string | null;
+	/** Relative to the root; null if unknown. A change with neither path nor file requires a full scan. */
+	readonly path: BytePath | null;
 	/** Inode number of the changed file, last seen at `path`; 0n for whichever file is at `path`. */
 	readonly file: bigint;
 	/** Whether the name was involved in a rename. For a directory, changes below it were reported under other paths. */
@@ -87,7 +88,7 @@ export class DirtyQueue {
 	 * count.
 	 */
 	isCreatePending(path: Buffer): boolean {
-		const key = path.toString('latin1');
+		const key = toBytePath(path);
 		const {head} = this;
 		const count = Math.min((head - Atomics.load(this.#slots, APPLIED)) >>> 0, ENTRIES);
 		const {changes = []} = this.readFrom((head - count) | 0) ?? {};
@@ -125,7 +126,7 @@ export class DirtyQueue {
 			if (delta < 1) return {changes, next: position};
 			const length = this.#bytes.readUInt16LE(at + LENGTH);
 			const change = {
-				path: length === NO_PATH ? null : this.#bytes.toString('latin1', at + PATH, at + PATH + length),
+				path: length === NO_PATH ? null : toBytePath(this.#bytes.subarray(at + PATH, at + PATH + length)),
 				file: this.#longs[(at + FILE) / 8]!,
 				isRenamed: this.#bytes[at + RENAMED] === 1,
 				isMade: this.#bytes[at + MADE] === 1,

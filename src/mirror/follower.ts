@@ -7,6 +7,7 @@ import {LRUCache} from 'lru-cache';
 import {errnoName} from '../posix/errno.ts';
 import {close} from '../posix/files.ts';
 import {type MountedRoot} from '../posix/mount.ts';
+import type {BytePath} from '../util/byte-path.ts';
 import {DirtyQueue} from './dirty-queue.ts';
 import {type ClusterScale, ScanSchedule} from './scan-schedule.ts';
 import {type MirrorMetadata, readMirrorMetadata} from './record.ts';
@@ -64,7 +65,7 @@ export class MirrorFollower {
 	readonly #store: MirrorStore;
 	readonly #ring: DirtyQueue;
 	readonly #schedule: ScanSchedule;
-	readonly #pathCache = new LRUCache<bigint, readonly string[]>({max: PATH_CACHE_MAX});
+	readonly #pathCache = new LRUCache<bigint, readonly BytePath[]>({max: PATH_CACHE_MAX});
 	#mount: FollowedMount | undefined;
 	#metadata: MirrorMetadata | undefined;
 	/** The metadata last persisted. */

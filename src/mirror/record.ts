@@ -7,13 +7,14 @@ import {crc32} from 'node:zlib';
 import {cstring} from '../posix/libc.ts';
 import {STATX} from '../posix/statx.ts';
 import {getxattr, type Xattr} from '../posix/xattr.ts';
+import {assumeBytePath} from '../util/byte-path.ts';
 
 /** Only root may use `trusted.`, but tmpfs supports no other namespace before Linux 6.6. */
 const NAMESPACE = process.getuid?.() === 0 ? 'trusted' : 'user';
 export const RECORD_XATTR = cstring(`${NAMESPACE}.hekafs.file`);
 export const METADATA_XATTR = cstring(`${NAMESPACE}.hekafs.copy`);
 /** The name of the tree's root within the mirror's directory. */
-export const TREE = 'tree';
+export const TREE = assumeBytePath('tree');
 
 /** The used part of a `struct statx`; the rest is padding. */
 const STATX_BYTES = 144;

@@ -1,10 +1,18 @@
 /**
- * Compares the mount with the mirror and applies the differences file by file. Names and paths are Latin-1 strings.
+ * Compares the mount with the mirror and applies the differences file by file.
  */
 import {groupByDirectory, fsync, openBeneath, orThrow} from '../backing/files.ts';
 import {Errno, errnoName, hasErrorCode, isErrno} from '../posix/errno.ts';
 import {close, O} from '../posix/files.ts';
 import * as pooled from '../posix/pooled.ts';
+import {
+	assumeBytePath,
+	type BytePath,
+	getBaseName,
+	getParentPath,
+	joinPath,
+	splitNames,
+} from '../util/byte-path.ts';
 import {
 	type MirrorMetadata,
 	type FileRecord,
@@ -54,9 +62,9 @@ export class ScanAbortedError extends Error {
 
 /** The paths at which scans found each inode. Entries may be stale or evicted. */
 export interface InodePathCache {
-	get(ino: bigint): readonly string[] | undefined;
-	set(ino: bigint, paths: readonly string[]): unknown;
-	values(): Iterable<readonly string[]>;
+	get(ino: bigint): readonly BytePath[] | undefined;
+	set(ino: bigint, paths: readonly BytePath[]): unknown;
+	values(): Iterable<readonly BytePath[]>;
 }
 
 export interface ScanOptions {
@@ -82,22 +90,21 @@ export interface ScanOptions {
 interface DirectoryPair {
 	readonly source: number;
 	readonly mirror: number;
-	readonly path: string;
+	readonly path: BytePath;
 	/**
 	 * Whether the mirror's directory is not in its final place yet. Readers then see this scan's changes to it
 	 * atomically.
 	 */
 	readonly isStaged: boolean;
 	/** The listing of the mount's directory, read when an ENOENT first needs confirming. */
-	listed?: Promise<ReadonlySet<string>>;
+	listed?: Promise<ReadonlySet<BytePath>>;
 }
 
-const HIDDEN = '.hekafs';
+const HIDDEN = assumeBytePath('.hekafs');
+const DOT = assumeBytePath('.');
 /** A new directory with more names than this is flushed with one syncfs(2) instead of one fsync(2) per name. */
 const FSYNC_EACH_MAX = 64;
 
-const join = (path: string, name: string): string => (path === '' ? name : `${path}/${name}`);
-const getBaseName = (path: string): string => path.slice(path.lastIndexOf('/') + 1);
 const isDirectory = (statx: Buffer): boolean => getFileType(statx) === TYPE.directory;
 const isRecordOfDirectory = (record: FileRecord | undefined, ino: bigint): boolean =>
 	record !== undefined && isDirectory(record.statx) && getIno(record.statx) === ino;
@@ -115,12 +122,12 @@ export class Scan {
 	/** The number of files that changed during every read. The mirror has a snapshot of each. */
 	unstable = 0;
 	/** Paths that were skipped because their parent does not exist in the mount. */
-	readonly unreached = new Set<string>();
+	readonly unreached = new Set<BytePath>();
 	/** The number of names visited, and the total size of their contents. */
 	files = 0;
 	bytes = 0;
 	/** Paths to remove at the end; undefined while they are being removed. */
-	#pendingRemovals: string[] | undefined = [];
+	#pendingRemovals: BytePath[] | undefined = [];
 	/** The directories being read. A concurrent rename can lead the scan into one of them again. */
 	readonly #entered = new Set<bigint>();
 	/** The number of names so far in the outermost new directory; undefined outside of one. */
@@ -177,16 +184,16 @@ export class Scan {
 	 * @returns The attributes of each path that exists.
 	 */
 	async scanPaths(
-		paths: readonly string[],
-		deep: ReadonlySet<string> = new Set(),
-	): Promise<Map<string, Buffer>> {
+		paths: readonly BytePath[],
+		deep: ReadonlySet<BytePath> = new Set(),
+	): Promise<Map<BytePath, Buffer>> {
 		const found = await this.#scanPaths(paths, deep);
 		await this.#applyRemovals();
 		return found;
 	}
 
-	async #scanPaths(paths: readonly string[], deep: ReadonlySet<string>): Promise<Map<string, Buffer>> {
-		const found = new Map<string, Buffer>();
+	async #scanPaths(paths: readonly BytePath[], deep: ReadonlySet<BytePath>): Promise<Map<BytePath, Buffer>> {
+		const found = new Map<BytePath, Buffer>();
 		for (const [parent, indexes] of groupByDirectory(paths)) {
 			const directory = await this.#walkTo(parent);
 			if (directory === undefined) {
@@ -226,13 +233,13 @@ export class Scan {
 	}
 
 	async #inRoot(use: (source: number) => Promise<Buffer | Errno>): Promise<void> {
-		const result = await this.#withListing(this.#options.root, '.', use);
+		const result = await this.#withListing(this.#options.root, DOT, use);
 		if (isErrno(result)) throw new ScanAbortedError('lost', `the root directory: ${errnoName(result)}`);
 	}
 
 	async #withListing<T>(
 		directory: number,
-		name: string,
+		name: BytePath,
 		use: (source: number) => Promise<T>,
 	): Promise<T | Errno> {
 		const fd = await openAt(directory, name, O.RDONLY | O.DIRECTORY);
@@ -245,15 +252,15 @@ export class Scan {
 	}
 
 	/** Opens a directory, first mirroring any missing ancestors. Returns undefined if the path is not a directory. */
-	async #walkTo(path: string): Promise<DirectoryPair | undefined> {
+	async #walkTo(path: BytePath): Promise<DirectoryPair | undefined> {
 		const mirror = orThrow(this.#options.store.openInTree(''), 'open');
-		const source = await openAt(this.#options.root, '.', O.PATH);
+		const source = await openAt(this.#options.root, DOT, O.PATH);
 		if (source < 0) {
 			close(mirror);
 			throw new ScanAbortedError('lost', `the root directory: ${errnoName(source)}`);
 		}
 		let directory: DirectoryPair | undefined = {source, mirror, path: '', isStaged: false};
-		for (const name of path === '' ? [] : path.split('/')) {
+		for (const name of splitNames(path)) {
 			const parentDirectory: DirectoryPair = directory;
 			try {
 				directory = await this.#enter(parentDirectory, name);
@@ -274,14 +281,14 @@ export class Scan {
 	/**
 	 * Opens a subdirectory. Returns undefined unless the mount and the mirror have the same directory under the name.
 	 */
-	async #enter(parentDirectory: DirectoryPair, name: string): Promise<DirectoryPair | undefined> {
+	async #enter(parentDirectory: DirectoryPair, name: BytePath): Promise<DirectoryPair | undefined> {
 		// O_PATH saves the request to the servers that opening for reading would cost.
 		const source = await openAt(parentDirectory.source, name, O.PATH | O.DIRECTORY);
 		if (source < 0) return undefined;
 		const statx = await statAt(source, '');
 		const mirror = openSubdirectory(parentDirectory.mirror, name);
 		if (mirror >= 0 && !isErrno(statx) && isRecordOfDirectory(readRecordAt(mirror, ''), getIno(statx)))
-			return {source, mirror, path: join(parentDirectory.path, name), isStaged: false};
+			return {source, mirror, path: joinPath(parentDirectory.path, name), isStaged: false};
 		close(source);
 		if (mirror >= 0) close(mirror);
 		return undefined;
@@ -343,7 +350,7 @@ export class Scan {
 	 */
 	async #compareEntry(
 		directory: DirectoryPair,
-		name: string,
+		name: BytePath,
 		isDeep: boolean,
 		listed?: Buffer | Errno,
 	): Promise<Buffer | undefined> {
@@ -360,7 +367,7 @@ export class Scan {
 			}
 			const result = isErrno(statx) ? statx : await this.#syncEntry(directory, name, statx, isDeep);
 			if (!isErrno(result)) {
-				this.#cachePath(result, join(directory.path, name));
+				this.#cachePath(result, joinPath(directory.path, name));
 				return result;
 			}
 			// The file is gone, but rename(2) may have atomically replaced it with another.
@@ -373,7 +380,7 @@ export class Scan {
 	}
 
 	/** Whether an ENOENT may be spurious: the listing has the name, or fails although the directory exists. */
-	async #isSpuriousEnoent(directory: DirectoryPair, name: string): Promise<boolean> {
+	async #isSpuriousEnoent(directory: DirectoryPair, name: BytePath): Promise<boolean> {
 		if (this.#options.isHealed()) return false;
 		directory.listed ??= listNames(directory.source).then(names => new Set(names));
 		return directory.listed.then(
@@ -382,18 +389,18 @@ export class Scan {
 		);
 	}
 
-	async #removeEntry({mirror, path, isStaged}: DirectoryPair, name: string): Promise<void> {
+	async #removeEntry({mirror, path, isStaged}: DirectoryPair, name: BytePath): Promise<void> {
 		if (isErrno(await statAt(mirror, name))) return;
 		this.changes++;
 		if (this.#pendingRemovals !== undefined && !isStaged) {
-			this.#pendingRemovals.push(join(path, name));
+			this.#pendingRemovals.push(joinPath(path, name));
 			return;
 		}
 		this.#checkCanContinue();
 		await this.#options.store.remove(mirror, path, name);
 	}
 
-	#cachePath(statx: Buffer, path: string): void {
+	#cachePath(statx: Buffer, path: BytePath): void {
 		const {known} = this.#options;
 		const ino = getIno(statx);
 		const paths = known.get(ino);
@@ -406,7 +413,7 @@ export class Scan {
 	/** Mirrors one entry. Returns its attributes, or a negative errno from the mount. */
 	async #syncEntry(
 		directory: DirectoryPair,
-		name: string,
+		name: BytePath,
 		statx: Buffer,
 		isDeep: boolean,
 	): Promise<Buffer | Errno> {
@@ -418,7 +425,7 @@ export class Scan {
 			// Stat the open directory, since the name may refer to another one by now.
 			const opened = await statAt(source, '');
 			if (isErrno(opened)) return opened;
-			const path = join(directory.path, name);
+			const path = joinPath(directory.path, name);
 			const put = async (staged: StagedEntry): Promise<void> => this.#put(staged, directory, name);
 			const mirror = openSubdirectory(directory.mirror, name);
 			try {
@@ -437,7 +444,7 @@ export class Scan {
 		});
 	}
 
-	async #put(staged: StagedEntry, {mirror, path}: DirectoryPair, name: string): Promise<void> {
+	async #put(staged: StagedEntry, {mirror, path}: DirectoryPair, name: BytePath): Promise<void> {
 		this.#checkCanContinue();
 		try {
 			await this.#options.store.put(staged, mirror, path, name);
@@ -450,7 +457,7 @@ export class Scan {
 	/** Fills a new directory outside the tree, and then lets `put` rename it into place. */
 	async #createDirectory(
 		source: number,
-		path: string,
+		path: BytePath,
 		put: (staged: StagedEntry) => Promise<void>,
 	): Promise<Buffer | Errno> {
 		const isOutermost = this.#newNames === undefined;
@@ -483,7 +490,7 @@ export class Scan {
 	async #moveDirectory(
 		source: number,
 		ino: bigint,
-		path: string,
+		path: BytePath,
 		put: (staged: StagedEntry) => Promise<void>,
 	): Promise<Buffer | Errno | undefined> {
 		const {known, root, store} = this.#options;
@@ -494,7 +501,7 @@ export class Scan {
 			close(oldPathFd);
 			return undefined;
 		}
-		const parent = from.slice(0, Math.max(0, from.lastIndexOf('/')));
+		const parent = getParentPath(from);
 		const parentDirectory = store.openInTree(parent);
 		if (parentDirectory < 0) return undefined;
 		const mirror = openSubdirectory(parentDirectory, getBaseName(from));
@@ -517,7 +524,7 @@ export class Scan {
 	 */
 	async #syncFile(
 		directory: DirectoryPair,
-		name: string,
+		name: BytePath,
 		statx: Buffer,
 		record: FileRecord | undefined,
 	): Promise<Buffer | Errno> {
@@ -554,7 +561,7 @@ export class Scan {
 		if (moreBytes <= 0 || store.bytes + moreBytes <= this.#allowedBytes) return;
 		const bytes = isTooLarge
 			? Infinity
-			: Math.max(moreBytes, await measureTree(root, '.', limitBytes, HIDDEN));
+			: Math.max(moreBytes, await measureTree(root, DOT, limitBytes, HIDDEN));
 		if (bytes > limitBytes)
 			throw new ScanAbortedError('too large', `more than ${limitBytes / 2 ** 20} MiB of content`);
 		this.#allowedBytes = store.bytes + bytes;

@@ -1,6 +1,5 @@
 /**
- * Reads the mount on behalf of the follower. Every call runs in libuv's pool and can hang with the mount. Errors are
- * negative errnos; names are Latin-1 strings.
+ * Reads the mount on behalf of the follower. Every call runs in libuv's pool and can hang with the mount.
  */
 import {crc32} from 'node:zlib';
 import {Errno, isErrno} from '../posix/errno.ts';
@@ -11,6 +10,7 @@ import {DIRENT64, readNameLength} from '../posix/names.ts';
 import * as pooled from '../posix/pooled.ts';
 import {STATX, STATX_SIZE} from '../posix/statx.ts';
 import {isUserVisibleXattr, type Xattr} from '../posix/xattr.ts';
+import {assumeBytePath, type BytePath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {type FileRecord, normalizeStatx, isSameVersion, getSize, TYPE, getFileType} from './record.ts';
 
 /** A file that changes during this many reads is unstable. If it fits into a page, it is read with one atomic call. */
@@ -21,15 +21,15 @@ const LIST_BYTES = 65536;
 /** PATH_MAX, linux/limits.h. */
 const TARGET_BYTES = 4096;
 
-/** Converts a Latin-1 name to a NUL-terminated string. */
-export const toCString = (name: string): CString => cstring(Buffer.from(name, 'latin1'));
+/** Converts a name to a NUL-terminated string. */
+export const toCString = (name: BytePath): CString => cstring(pathToBytes(name));
 
 /**
  * Returns a path to a name in an open directory.
  * @param name Empty for the descriptor's own file, which requires a call that follows symbolic links.
  */
-export const pathIn = (fd: number, name: string): CString =>
-	toCString(name === '' ? `/proc/self/fd/${fd}` : `/proc/self/fd/${fd}/${name}`);
+export const pathIn = (fd: number, name: BytePath): CString =>
+	toCString(assumeBytePath(name === '' ? `/proc/self/fd/${fd}` : `/proc/self/fd/${fd}/${name}`));
 
 /** Whether a negative errno means that one name has vanished, as opposed to a failure of the mount. */
 export const isGone = (errno: number): boolean => errno === Errno.ENOENT || errno === Errno.ESTALE;
@@ -40,7 +40,7 @@ export const isGone = (errno: number): boolean => errno === Errno.ENOENT || errn
  * @param isFresh Bypass the kernel's attribute cache.
  * @returns A `struct statx` as from `normalizeStatx`.
  */
-export const statAt = async (fd: number, name: string, isFresh = false): Promise<Buffer | Errno> => {
+export const statAt = async (fd: number, name: BytePath, isFresh = false): Promise<Buffer | Errno> => {
 	const into = Buffer.allocUnsafe(STATX_SIZE);
 	const flags = AT.EMPTY_PATH | AT.SYMLINK_NOFOLLOW | AT.NO_AUTOMOUNT | (isFresh ? AT.STATX_FORCE_SYNC : 0);
 	const result = await pooled.statx(fd, toCString(name), flags, into);
@@ -48,7 +48,7 @@ export const statAt = async (fd: number, name: string, isFresh = false): Promise
 };
 
 /** Opens a name with O_NOFOLLOW and O_CLOEXEC. Returns a descriptor or a negative errno. */
-export const openAt = async (directory: number, name: string, flags: number): Promise<number> =>
+export const openAt = async (directory: number, name: BytePath, flags: number): Promise<number> =>
 	pooled.openat(directory, toCString(name), flags | O.NOFOLLOW | O.CLOEXEC, 0);
 
 /** Opens a mount's root with O_PATH and checks its FUSE connection. Returns a descriptor or a negative errno. */
@@ -66,16 +66,18 @@ export const openRoot = async ({path, connection}: MountedRoot): Promise<number>
  * The private mount caches the attributes from a listing for only 0.1 s, so each chunk is statted before it is
  * yielded.
  */
-export async function* readDirectory(fd: number): AsyncGenerator<readonly [string, Buffer | Errno] | Errno> {
+export async function* readDirectory(
+	fd: number,
+): AsyncGenerator<readonly [BytePath, Buffer | Errno] | Errno> {
 	const records = Buffer.allocUnsafe(LIST_BYTES);
 	for (;;) {
 		const size = await pooled.getdents64(fd, records);
 		if (isErrno(size)) yield size;
 		if (size <= 0) return;
-		const entries: Array<readonly [string, Buffer | Errno]> = [];
+		const entries: Array<readonly [BytePath, Buffer | Errno]> = [];
 		for (let at = 0; at < size; at += records.readUInt16LE(at + DIRENT64.recordLength)) {
 			const start = at + DIRENT64.name;
-			const name = records.toString('latin1', start, start + readNameLength(records, at));
+			const name = toBytePath(records.subarray(start, start + readNameLength(records, at)));
 			if (name !== '.' && name !== '..') entries.push([name, await statAt(fd, name)]);
 		}
 		yield* entries;
@@ -86,14 +88,19 @@ export async function* readDirectory(fd: number): AsyncGenerator<readonly [strin
  * Reads the xattrs that are visible to users, or returns a negative errno.
  * @param name Empty for the descriptor's own file.
  */
-export const readXattrsAt = async (fd: number, name: string): Promise<readonly Xattr[] | Errno> => {
+export const readXattrsAt = async (fd: number, name: BytePath): Promise<readonly Xattr[] | Errno> => {
 	const path = pathIn(fd, name);
 	const [list, get] =
 		name === '' ? [pooled.listxattr, pooled.getxattr] : [pooled.llistxattr, pooled.lgetxattr];
 	const names = await pooled.readXattrBytes(async into => list(path, into, into.length));
 	if (isErrno(names)) return names === Errno.EOPNOTSUPP ? [] : names;
 	const found: Xattr[] = [];
-	for (const each of names.toString('latin1').split('\0').map(toCString).filter(isUserVisibleXattr)) {
+	for (const each of names
+		.toString('latin1')
+		.split('\0')
+		.map(assumeBytePath)
+		.map(toCString)
+		.filter(isUserVisibleXattr)) {
 		const value = await pooled.readXattrBytes(async into => get(path, each, into, into.length));
 		if (!isErrno(value)) found.push({name: each, value});
 		else if (value !== Errno.ENODATA) return value;
@@ -180,7 +187,7 @@ const readPage = async (
  */
 export const readEntry = async (
 	directory: number,
-	name: string,
+	name: BytePath,
 	statx: Buffer,
 	sink: ContentSink,
 ): Promise<SourceFileRecord | Errno> => {
@@ -212,9 +219,9 @@ export const readEntry = async (
 /** Sums the readable content below a directory, in bytes. Stops counting above `limit`. */
 export const measureTree = async (
 	directory: number,
-	name: string,
+	name: BytePath,
 	limit: number,
-	excludedName?: string,
+	excludedName?: BytePath,
 ): Promise<number> => {
 	const fd = await openAt(directory, name, O.RDONLY | O.DIRECTORY);
 	if (fd < 0) return 0;

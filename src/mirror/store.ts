@@ -2,7 +2,7 @@
  * The mirror on disk (ADR-0025). `tree/` holds the filesystem's names and contents as directories and regular files
  * that only root can access. New entries are staged next to it, synced, and renamed into place, so after a power
  * failure each name has either its old or its new file.
- * Failures are thrown as system errors; names and paths are Latin-1 strings.
+ * Failures are thrown as system errors.
  */
 import {randomBytes} from 'node:crypto';
 import * as fs from 'node:fs';
@@ -14,6 +14,7 @@ import {Errno, hasErrorCode, isErrno} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT_FDCWD} from '../posix/libc.ts';
 import {fsetxattr, getxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
+import {assumeBytePath, type BytePath, splitNames, toBytePath} from '../util/byte-path.ts';
 import {
 	type MirrorMetadata,
 	decodeFileRecord,
@@ -45,17 +46,17 @@ const scratch = Buffer.allocUnsafeSlow(XATTR_SIZE_MAX);
  * @param name Empty for the descriptor's own file.
  * @returns undefined if the name does not exist or its record is corrupt.
  */
-export const readRecordAt = (fd: number, name: string): FileRecord | undefined =>
+export const readRecordAt = (fd: number, name: BytePath): FileRecord | undefined =>
 	decodeFileRecord(scratch.subarray(0, Math.max(0, getxattr(pathIn(fd, name), RECORD_XATTR, scratch))));
 
 /** Opens a directory of the mirror. Returns a descriptor or a negative errno. */
-export const openSubdirectory = (directory: number, name: string): number =>
+export const openSubdirectory = (directory: number, name: BytePath): number =>
 	openat(directory, toCString(name), O.RDONLY | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC);
 
 /** Whether a mirrored file's content matches the checksum in its record. */
 export const isContentIntact = async (
 	directory: number,
-	name: string,
+	name: BytePath,
 	{statx, crc}: FileRecord,
 ): Promise<boolean> => {
 	const fd = await openAt(directory, name, O.RDONLY);
@@ -75,8 +76,8 @@ export const isContentIntact = async (
 };
 
 /** Lists the names in an open directory. */
-export const listNames = async (directory: number): Promise<string[]> =>
-	readdir(pathIn(directory, ''), 'latin1');
+export const listNames = async (directory: number): Promise<BytePath[]> =>
+	(await readdir(pathIn(directory, ''), 'latin1')).map(assumeBytePath);
 
 /** Stores a record on a file or directory. Omits the users' xattrs if they do not fit. */
 export const setRecord = (fd: number, record: FileRecord): void => {
@@ -122,7 +123,7 @@ export class MirrorStore {
 	readonly #prefix = `new-${randomBytes(4).toString('hex')}-`;
 	#nameCounter = 0;
 	/** Directories of the tree with changes that may not be on disk yet. */
-	readonly #unsynced = new Set<string>();
+	readonly #unsynced = new Set<BytePath>();
 	/** The number of names and content bytes in the tree and in staged directories. */
 	files = 0;
 	bytes = 0;
@@ -148,9 +149,9 @@ export class MirrorStore {
 	}
 
 	/** Opens a directory by its path in the tree. Returns a descriptor or a negative errno. */
-	openInTree(path: string): number {
+	openInTree(path: BytePath): number {
 		let fd = openSubdirectory(AT_FDCWD, this.#siblingPath(TREE));
-		for (const name of path === '' ? [] : path.split('/')) {
+		for (const name of splitNames(path)) {
 			if (fd < 0) break;
 			const above = fd;
 			fd = openSubdirectory(above, name);
@@ -172,7 +173,7 @@ export class MirrorStore {
 			return await use(staged);
 		} finally {
 			close(staged.fd);
-			if (kind === 'directory') await this.#discard(path.toString('latin1'));
+			if (kind === 'directory') await this.#discard(toBytePath(path));
 			else if (!staged.isPlaced) await orNull(unlink(path));
 		}
 	}
@@ -182,7 +183,7 @@ export class MirrorStore {
 	 * existing entry.
 	 * @param path The open directory's path in the tree.
 	 */
-	async put(staged: StagedEntry, directory: number, path: string, name: string): Promise<void> {
+	async put(staged: StagedEntry, directory: number, path: BytePath, name: BytePath): Promise<void> {
 		const target = pathIn(directory, name);
 		const [old, own] = [fs.lstatSync(target, {throwIfNoEntry: false}), fs.fstatSync(staged.fd)];
 		// rename(2) only replaces a file with a file. The name is briefly missing, but the mirror is not being served
@@ -207,7 +208,7 @@ export class MirrorStore {
 	 * Recursively removes a name from an open directory.
 	 * @param path The open directory's path in the tree.
 	 */
-	async remove(directory: number, path: string, name: string): Promise<void> {
+	async remove(directory: number, path: BytePath, name: BytePath): Promise<void> {
 		const aside = this.#newName();
 		try {
 			fs.renameSync(pathIn(directory, name), toCString(aside));
@@ -220,7 +221,7 @@ export class MirrorStore {
 	}
 
 	/** Marks a directory of the tree as needing a sync. */
-	markUnsynced(path: string): void {
+	markUnsynced(path: BytePath): void {
 		this.#unsynced.add(path);
 		this.#onChanged();
 	}
@@ -237,7 +238,7 @@ export class MirrorStore {
 		});
 	}
 
-	async #syncDirectory(path: string, before: (fd: number) => void): Promise<void> {
+	async #syncDirectory(path: BytePath, before: (fd: number) => void): Promise<void> {
 		const fd = this.openInTree(path);
 		// The directory was moved or removed since.
 		if (fd < 0) return;
@@ -249,11 +250,12 @@ export class MirrorStore {
 		}
 	}
 
-	#siblingPath(name: string): string {
-		return `${Buffer.from(this.#directory).toString('latin1')}/${name}`;
+	/** @param name ASCII, or read as `latin1`. */
+	#siblingPath(name: string): BytePath {
+		return assumeBytePath(`${toBytePath(Buffer.from(this.#directory))}/${name}`);
 	}
 
-	#newName(): string {
+	#newName(): BytePath {
 		return this.#siblingPath(`${this.#prefix}${++this.#nameCounter}`);
 	}
 
@@ -262,12 +264,12 @@ export class MirrorStore {
 		this.bytes += bytes;
 	}
 
-	async #discard(path: string): Promise<void> {
+	async #discard(path: BytePath): Promise<void> {
 		await this.#removeAll(AT_FDCWD, path, size => this.#count(-1, -size));
 	}
 
 	/** Uses descriptors, because a path in the tree can exceed PATH_MAX. */
-	async #removeAll(directory: number, name: string, onRemoved?: (size: number) => void): Promise<void> {
+	async #removeAll(directory: number, name: BytePath, onRemoved?: (size: number) => void): Promise<void> {
 		const statx = await statAt(directory, name);
 		if (isErrno(statx)) return;
 		const isDirectory = getFileType(statx) === TYPE.directory;

@@ -2,10 +2,11 @@
  * Decides when a hook runs. Changes within the hook's delay are batched into one run, changes during a run go to the
  * next run, and failed runs are retried. Performs no I/O of its own.
  */
+import {type BytePath, joinPath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {compileGlobs, deriveDirectoryPatterns} from '../util/globs.ts';
 
-/** Maps a path (relative to the root, bytes as latin1) to a stamp that changes whenever the file does. */
-export type FileStamps = ReadonlyMap<string, string>;
+/** Maps a path (relative to the root) to a stamp that changes whenever the file does. */
+export type FileStamps = ReadonlyMap<BytePath, string>;
 
 interface StampedName {
 	readonly name: Uint8Array;
@@ -21,8 +22,8 @@ const SCAN_MAX_FILES = 65_536;
 /** The directory of internal metadata, in the root. */
 const METADATA_DIRECTORY = '.hekafs';
 
-/** Decodes a latin1 path as UTF-8, the form that patterns are matched against. */
-const decodePath = (path: string): string => Buffer.from(path, 'latin1').toString();
+/** Decodes a path as UTF-8, the form that patterns are matched against. */
+const decodePath = (path: BytePath): string => pathToBytes(path).toString();
 
 /**
  * Collects the stamps of all files that match the patterns.
@@ -32,11 +33,10 @@ const decodePath = (path: string): string => Buffer.from(path, 'latin1').toStrin
 export const scanStamps = async (patterns: readonly string[], list: ListDirectory): Promise<FileStamps> => {
 	const matches = compileGlobs(patterns);
 	const mayContainMatches = compileGlobs(deriveDirectoryPatterns(patterns));
-	const stamps = new Map<string, string>();
-	const scanDirectory = async (directory: string): Promise<void> => {
-		for (const {name, isDirectory, stamp} of (await list(Buffer.from(directory, 'latin1'))) ?? []) {
-			const entryName = Buffer.from(name).toString('latin1');
-			const path = directory === '' ? entryName : `${directory}/${entryName}`;
+	const stamps = new Map<BytePath, string>();
+	const scanDirectory = async (directory: BytePath): Promise<void> => {
+		for (const {name, isDirectory, stamp} of (await list(pathToBytes(directory))) ?? []) {
+			const path = joinPath(directory, toBytePath(name));
 			if (path === METADATA_DIRECTORY) continue;
 			const text = decodePath(path);
 			if (matches(text)) stamps.set(path, stamp);
@@ -50,7 +50,7 @@ export const scanStamps = async (patterns: readonly string[], list: ListDirector
 };
 
 /** Returns the paths that were added, removed or changed between two scans. */
-export const diffStamps = (before: FileStamps, now: FileStamps): readonly string[] => [
+export const diffStamps = (before: FileStamps, now: FileStamps): readonly BytePath[] => [
 	...[...before.keys()].filter(path => !now.has(path)),
 	...[...now].flatMap(([path, stamp]) => (before.get(path) === stamp ? [] : [path])),
 ];
@@ -154,7 +154,7 @@ export class HookSchedule {
 	 * Starts a run if one is due.
 	 * @returns The sorted paths that changed since the last successful run; undefined if no run starts.
 	 */
-	beginRun(nowMs: number): readonly string[] | undefined {
+	beginRun(nowMs: number): readonly BytePath[] | undefined {
 		if (!this.isDue(nowMs)) return undefined;
 		if (this.#next === undefined && nowMs < this.#stableSinceMs + this.#settleMs) {
 			this.#next = {stamps: this.#lastScan, settledAtMs: this.#stableSinceMs + this.#settleMs};

@@ -5,6 +5,7 @@
 import {mkdirSync, readFileSync, rmSync} from 'node:fs';
 import {open, rename, stat} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
+import type {BytePath} from '../util/byte-path.ts';
 import {compileGlobs} from '../util/globs.ts';
 import {spawnSandboxed} from '../subprocess/sandbox.ts';
 import {
@@ -69,7 +70,7 @@ const parseState = (text: string): FileStamps => {
 	if (typeof value !== 'object' || value === null) return new Map();
 	const {format, files} = value as {format?: unknown; files?: unknown};
 	if (format !== 1 || typeof files !== 'object' || files === null) return new Map();
-	return new Map(Object.entries(files).filter((pair): pair is [string, string] => isString(pair[1])));
+	return new Map(Object.entries(files).filter((pair): pair is [BytePath, string] => isString(pair[1])));
 };
 
 /** Persists the stamps of each hook's last successful run across restarts, in one JSON file per hook. */
@@ -140,11 +141,10 @@ const splitOutput = (output: string): readonly string[] =>
 
 /**
  * Runs a hook once, with the changed paths on standard input, each terminated by NUL.
- * @param paths Bytes as latin1.
  */
 const runHook = (
 	file: string,
-	paths: readonly string[],
+	paths: readonly BytePath[],
 	{root, limitMs}: {root: string; limitMs: number},
 ): HookRun => {
 	const startMs = performance.now();
@@ -287,7 +287,7 @@ class Hook {
 			.catch((error: unknown) => log(`hook ${this.name}: cannot delete its state: ${String(error)}`));
 	}
 
-	async #execute(paths: readonly string[]): Promise<void> {
+	async #execute(paths: readonly BytePath[]): Promise<void> {
 		const at = new Date().toISOString();
 		const {changed, log} = this.#options;
 		changed();
@@ -302,7 +302,7 @@ class Hook {
 		changed();
 	}
 
-	async #verifyAndRun(paths: readonly string[]): Promise<HookResult> {
+	async #verifyAndRun(paths: readonly BytePath[]): Promise<HookResult> {
 		const {limitMs} = this.#settings;
 		const notStarted = (problem: string): HookResult => ({exitCode: null, tookMs: 0, problem, output: []});
 		const trusted = await verifyBeforeStart(this.#file.file, limitMs);

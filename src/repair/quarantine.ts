@@ -22,6 +22,7 @@ import {HekafsError} from '../errors.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {INTERNAL_METADATA} from '../heal/metadata.ts';
 import {encodeJson} from '../membership/decode.ts';
+import type {BytePath} from '../util/byte-path.ts';
 import {
 	isItemId,
 	ITEM_MAX_BYTES,
@@ -57,13 +58,13 @@ export class QuarantineStaging {
 
 	/**
 	 * Archives files below `root` with their owners, modes, times and xattrs, and syncs the archive to disk.
-	 * @param paths Every member of the archive, in Latin-1.
+	 * @param paths Every member of the archive.
 	 * @returns The new item's ID.
 	 * @throws HekafsError HEKAFS_NO_SPACE; HEKAFS_PROGRAM_MISSING; HEKAFS_PROGRAM_FAILED if the archive is incomplete.
 	 */
 	async stage(
 		root: string,
-		paths: readonly string[],
+		paths: readonly BytePath[],
 		details: Omit<QuarantineItem, 'format' | 'id' | 'time' | 'bytes'>,
 		signal: AbortSignal,
 	): Promise<string> {

@@ -12,6 +12,7 @@ import {sleep} from '../heal/ports.ts';
 import {escapePath} from '../journal/log.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
+import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {repeat} from '../util/repeat.ts';
 import {Quarantine, QuarantineStaging} from './quarantine.ts';
 import {GlusterRepair} from './single-bricks.ts';
@@ -115,8 +116,8 @@ export class RepairSchedule {
 	}
 
 	/** Formats a path for display, below the mount point. */
-	readonly #formatPath = (file: string): string =>
-		path.join(this.#options.mountpoint, escapePath(Buffer.from(file, 'latin1')));
+	readonly #formatPath = (file: BytePath): string =>
+		path.join(this.#options.mountpoint, escapePath(pathToBytes(file)));
 
 	/** Starts the background loop. */
 	start(): void {

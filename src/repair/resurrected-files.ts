@@ -6,13 +6,13 @@ import {type ControllerState} from '../heal/controller-state.ts';
 import {readJournals} from '../journal/follower.ts';
 import {
 	getSharedIno,
-	toPathKey,
 	type Removal,
 	RemovalTracker,
 	type Rename,
 	RenameTracker,
 	filterResurrected,
 } from '../journal/rename-tracking.ts';
+import {toBytePath} from '../util/byte-path.ts';
 import {toNameKey, Tombstones} from './tombstones.ts';
 import {escapePath} from '../journal/log.ts';
 import {type JournalFiles} from '../journal/ports.ts';
@@ -111,7 +111,7 @@ export class ResurrectedFileCleaner {
 		files: JournalFiles,
 		{removals, renames}: Batch,
 	): Promise<readonly ResurrectedName[]> {
-		const found = await files.states(removals.map(({path}) => toPathKey(path)));
+		const found = await files.states(removals.map(({path}) => toBytePath(path)));
 		const resurrected = filterResurrected(removals, found).map((removal): ResurrectedName => ({
 			...removal,
 			key: removal.ino,
@@ -123,12 +123,12 @@ export class ResurrectedFileCleaner {
 		files: JournalFiles,
 		renames: readonly Rename[],
 	): Promise<readonly ResurrectedName[]> {
-		const states = await files.states(renames.map(({from}) => toPathKey(from)));
+		const states = await files.states(renames.map(({from}) => toBytePath(from)));
 		// Usually none of the former names exists, and no further requests are needed.
 		const existing = renames.flatMap(({from, to, timeMs}, i) =>
 			states[i] == null ? [] : [{from, to, timeMs, former: states[i]}],
 		);
-		const current = await files.states(existing.map(({to}) => toPathKey(to)));
+		const current = await files.states(existing.map(({to}) => toBytePath(to)));
 		return existing.flatMap(({from, timeMs, former}, i): readonly ResurrectedName[] => {
 			const ino = getSharedIno(former, current[i] ?? null);
 			return ino === undefined ? [] : [{path: from, ino, key: toNameKey(from), timeMs}];

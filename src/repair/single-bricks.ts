@@ -17,6 +17,7 @@ import {formatVector, type VersionVector} from '../journal/vector.ts';
 import {ReplicaVersions, type ReplicaMatchMode} from '../journal/versions.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
+import {assumeBytePath, type BytePath, joinPath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {
 	listInodes,
 	readReplica,
@@ -63,7 +64,6 @@ interface Brick {
 	readonly backing: Backing;
 }
 
-const toBytes = (latin1: string): Buffer => Buffer.from(latin1, 'latin1');
 const getChangelogXattr = (server: NodeUuid): string => `trusted.afr.${clientName(server)}`;
 
 /** Waits for a newly started client to connect to its brick. */
@@ -137,12 +137,12 @@ class MountedBricks implements SingleBricks {
 		return true;
 	}
 
-	async readReplicas(file: string): Promise<readonly Replica[]> {
+	async readReplicas(file: BytePath): Promise<readonly Replica[]> {
 		const {servers} = this.#options.set;
 		const names = servers.map(({uuid}) => getChangelogXattr(uuid));
 		const found: Replica[] = [];
 		for (const {server, backing} of this.#bricks) {
-			const state = await runInBacking(backing, async root => readReplica(root, toBytes(file), names), {
+			const state = await runInBacking(backing, async root => readReplica(root, pathToBytes(file), names), {
 				timeoutMs: LONG_TIMEOUT_MS,
 			});
 			if (state === null) continue;
@@ -156,20 +156,20 @@ class MountedBricks implements SingleBricks {
 		return found;
 	}
 
-	async findGfidMismatches(directory: string): Promise<readonly string[]> {
-		const first = new Map<string, string>();
-		const differing = new Set<string>();
+	async findGfidMismatches(directory: BytePath): Promise<readonly BytePath[]> {
+		const first = new Map<BytePath, string>();
+		const differing = new Set<BytePath>();
 		for (const {backing} of this.#bricks) {
-			const files = await runInBacking(backing, async root => listInodes(root, toBytes(directory)), {
+			const files = await runInBacking(backing, async root => listInodes(root, pathToBytes(directory)), {
 				timeoutMs: LONG_TIMEOUT_MS,
 			});
 			for (const {name, ino} of files ?? []) {
-				const text = name.toString('latin1');
+				const text = toBytePath(name);
 				if ((first.get(text) ?? ino) !== ino) differing.add(text);
 				else first.set(text, ino);
 			}
 		}
-		return [...differing].map(name => (directory === '' ? name : `${directory}/${name}`));
+		return [...differing].map(name => joinPath(directory, name));
 	}
 
 	/** Reads the journals on every brick, since any one brick may be out of date. */
@@ -181,7 +181,7 @@ class MountedBricks implements SingleBricks {
 		);
 		const versions = new ReplicaVersions(wanted);
 		const names = new FormerNames(found.map(({replica}) => replica.ino));
-		const formerName = ({ino}: Replica, file: string) => names.find(ino, file);
+		const formerName = ({ino}: Replica, file: BytePath) => names.find(ino, file);
 		if (wanted.size === 0) return {versions: new Map(), formerName};
 		for (const {backing} of this.#bricks) {
 			const reading = readJournals(bindJournalFiles(backing), (node, entries) => {
@@ -212,8 +212,8 @@ class MountedBricks implements SingleBricks {
 			brick.mount.directory,
 			members,
 			{
-				path: escapePath(toBytes(file)),
-				pathBytes: toBytes(file).toString('base64'),
+				path: escapePath(pathToBytes(file)),
+				pathBytes: pathToBytes(file).toString('base64'),
 				kind,
 				lost: server(replica.server),
 				kept: server(winner.server),
@@ -230,8 +230,8 @@ class MountedBricks implements SingleBricks {
 		);
 	}
 
-	async setChangelog(file: string, ino: string, {on, blamed, part, count}: ChangelogStep): Promise<void> {
-		const target = {path: toBytes(file), ino};
+	async setChangelog(file: BytePath, ino: string, {on, blamed, part, count}: ChangelogStep): Promise<void> {
+		const target = {path: pathToBytes(file), ino};
 		await runInBacking(
 			this.#getBrick(on).backing,
 			async root =>
@@ -240,16 +240,16 @@ class MountedBricks implements SingleBricks {
 		);
 	}
 
-	async remove(file: string, replica: Replica): Promise<void> {
+	async remove(file: BytePath, replica: Replica): Promise<void> {
 		const {backing} = this.#getBrick(replica.server);
-		const target = {path: toBytes(file), ino: replica.ino};
+		const target = {path: pathToBytes(file), ino: replica.ino};
 		await runInBacking(backing, async root => removeReplica(root, target), {timeoutMs: LONG_TIMEOUT_MS});
 	}
 
-	async replace(file: string, replica: Replica, by: string): Promise<void> {
+	async replace(file: BytePath, replica: Replica, by: BytePath): Promise<void> {
 		const {backing} = this.#getBrick(replica.server);
-		const target = {path: toBytes(file), ino: replica.ino};
-		await runInBacking(backing, async root => replaceReplica(root, target, toBytes(by)), {
+		const target = {path: pathToBytes(file), ino: replica.ino};
+		await runInBacking(backing, async root => replaceReplica(root, target, pathToBytes(by)), {
 			timeoutMs: CALL_TIMEOUT_MS,
 		});
 	}
@@ -265,13 +265,13 @@ class MountedBricks implements SingleBricks {
 	}
 
 	/** Lists a directory and everything below it, parents first. */
-	async #listTree(brick: Brick, directory: string): Promise<readonly string[]> {
+	async #listTree(brick: Brick, directory: BytePath): Promise<readonly BytePath[]> {
 		const members = [directory];
 		const directories = [directory];
 		for (let at = directories.pop(); at !== undefined; at = directories.pop()) {
-			const entries = await listEntries(brick.backing, toBytes(at), {timeoutMs: LONG_TIMEOUT_MS});
+			const entries = await listEntries(brick.backing, pathToBytes(at), {timeoutMs: LONG_TIMEOUT_MS});
 			for (const {name, isDirectory: isSubdirectory} of entries ?? []) {
-				const member = `${at}/${Buffer.from(name).toString('latin1')}`;
+				const member = assumeBytePath(`${at}/${toBytePath(name)}`);
 				members.push(member);
 				if (isSubdirectory) directories.push(member);
 			}
@@ -319,21 +319,23 @@ export class GlusterRepair implements RepairPort {
 		this.#options = options;
 	}
 
-	async listUnhealed(set: ServerSet): Promise<readonly string[]> {
+	async listUnhealed(set: ServerSet): Promise<readonly BytePath[]> {
 		const {addressOf, runDirectory, tls} = this.#options;
 		const only: ReadonlySet<NodeUuid> = await this.#options.reachable(set);
 		if (only.size < 2) return [];
 		return listHeals({volfile: countingVolfile({set, addressOf, only, tls}), tmpDirectory: runDirectory});
 	}
 
-	async lookUp(mount: GenerationMount, paths: readonly string[]): Promise<readonly string[]> {
+	async lookUp(mount: GenerationMount, paths: readonly BytePath[]): Promise<readonly BytePath[]> {
 		if (mount.connection === undefined) return [];
 		const backing = mount.backingFor('repair');
-		const split: string[] = [];
+		const split: BytePath[] = [];
 		for (const file of paths.filter(each => each !== '')) {
 			const {dir, base} = path.parse(file);
 			const found = await backing
-				.call('lookUp', [toBytes(dir), [toBytes(base)]], {timeoutMs: CALL_TIMEOUT_MS})
+				.call('lookUp', [pathToBytes(assumeBytePath(dir)), [pathToBytes(assumeBytePath(base))]], {
+					timeoutMs: CALL_TIMEOUT_MS,
+				})
 				.catch((error: unknown) => {
 					// A parent directory is unreadable, and is itself listed as pending.
 					if (backing.unresponsive) throw error;

@@ -11,6 +11,7 @@ import {describeError} from '../errors.ts';
 import {isFullyConnected} from '../heal/probe.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {type GenerationMount} from '../heal/ports.ts';
+import type {BytePath} from '../util/byte-path.ts';
 import {
 	blameEachOther,
 	type ChangelogStep,
@@ -32,8 +33,8 @@ import {
 
 /** A losing replica, with the details to record in the quarantine. */
 export interface LosingReplica {
-	/** Relative to the root, in Latin-1. */
-	readonly path: string;
+	/** Relative to the root. */
+	readonly path: BytePath;
 	readonly resolution: Resolution;
 	readonly replica: Replica;
 	readonly version: VersionVector | undefined;
@@ -43,11 +44,11 @@ export interface LosingReplica {
 export interface ReplicaHistories {
 	readonly versions: ReadonlyMap<Replica, VersionVector>;
 	/** Returns the name that a file had before it was renamed to this path. */
-	formerName(replica: Replica, path: string): string | undefined;
+	formerName(replica: Replica, path: BytePath): BytePath | undefined;
 }
 
 /**
- * The bricks of a set, each mounted on its own. Paths are relative to the root, in Latin-1. Every call has a deadline.
+ * The bricks of a set, each mounted on its own. Paths are relative to the root. Every call has a deadline.
  */
 export interface SingleBricks extends AsyncDisposable {
 	/** The reachable servers, in set order. */
@@ -58,9 +59,9 @@ export interface SingleBricks extends AsyncDisposable {
 	 */
 	lock(): Promise<boolean>;
 	/** Reads the replicas of a file, in set order. Servers that lack the file are omitted. */
-	readReplicas(path: string): Promise<readonly Replica[]>;
+	readReplicas(path: BytePath): Promise<readonly Replica[]>;
 	/** Lists the paths in a directory that refer to different files on different servers. */
-	findGfidMismatches(path: string): Promise<readonly string[]>;
+	findGfidMismatches(path: BytePath): Promise<readonly BytePath[]>;
 	/** Derives the versions and former names of replicas from the journals of all nodes. */
 	readHistories(
 		found: ReadonlyArray<{readonly replica: Replica; readonly by: ReplicaMatchMode}>,
@@ -68,28 +69,28 @@ export interface SingleBricks extends AsyncDisposable {
 	/** Quarantines a replica. It is on disk when this resolves. */
 	quarantine(loser: LosingReplica): Promise<void>;
 	/** Sets one changelog counter, unless the path refers to another inode by now. */
-	setChangelog(path: string, ino: string, step: ChangelogStep): Promise<void>;
+	setChangelog(path: BytePath, ino: string, step: ChangelogStep): Promise<void>;
 	/** Removes a replica from its brick, unless it has been replaced. */
-	remove(path: string, replica: Replica): Promise<void>;
+	remove(path: BytePath, replica: Replica): Promise<void>;
 	/** Renames the file `by` over a replica on that replica's brick. */
-	replace(path: string, replica: Replica, by: string): Promise<void>;
+	replace(path: BytePath, replica: Replica, by: BytePath): Promise<void>;
 }
 
 export interface RepairPort {
 	/** Lists the paths pending heal on the reachable servers. Names that contain a newline are missed. */
-	listUnhealed(set: ServerSet): Promise<readonly string[]>;
+	listUnhealed(set: ServerSet): Promise<readonly BytePath[]>;
 	/** Mounts the brick of each reachable server. */
 	open(set: ServerSet): Promise<SingleBricks>;
 	/**
 	 * Looks up paths through a mount of all servers, which makes AFR create a file on the servers that lack it.
 	 * @returns The paths that refer to different files on different servers.
 	 */
-	lookUp(mount: GenerationMount, paths: readonly string[]): Promise<readonly string[]>;
+	lookUp(mount: GenerationMount, paths: readonly BytePath[]): Promise<readonly BytePath[]>;
 }
 
 /** A conflict and its resolution. */
 export interface ConflictPlan {
-	readonly path: string;
+	readonly path: BytePath;
 	readonly conflict: Conflict;
 	/** The replicas on all servers that have the file. */
 	readonly replicas: readonly Replica[];
@@ -99,7 +100,7 @@ export interface ConflictPlan {
 
 /** A symbolic link that GlusterFS fails to create on some server, and the steps that unblock it. */
 interface BlockedLink {
-	readonly path: string;
+	readonly path: BytePath;
 	readonly ino: string;
 	readonly steps: readonly ChangelogStep[];
 }
@@ -123,7 +124,7 @@ export interface RepairOptions {
 	readonly port: RepairPort;
 	readonly policy: SplitBrainPolicy;
 	/** Formats a path for display. */
-	readonly formatPath: (path: string) => string;
+	readonly formatPath: (path: BytePath) => string;
 }
 
 const MATCH_MODES: Readonly<Record<ConflictKind, ReplicaMatchMode>> = {
@@ -138,7 +139,7 @@ const FINDINGS_MAX = 1000;
 const DESCRIBED_MAX = 10;
 
 const isEntryConflict = ({kind}: Conflict): boolean => kind === 'type' || kind === 'gfid';
-const isGlusterInternal = (path: string): boolean => path.startsWith('.glusterfs');
+const isGlusterInternal = (path: BytePath): boolean => path.startsWith('.glusterfs');
 
 /** Counts the conflicts by kind. Omits file names, because reasons are public. */
 const summarizeConflicts = (findings: readonly ConflictPlan[]): string => {
@@ -156,12 +157,12 @@ const summarizeConflicts = (findings: readonly ConflictPlan[]): string => {
  */
 const findConflicts = async (
 	bricks: SingleBricks,
-	paths: readonly string[],
-	names: ReadonlySet<string>,
+	paths: readonly BytePath[],
+	names: ReadonlySet<BytePath>,
 ): Promise<{found: ReadonlyArray<Omit<ConflictPlan, 'resolution'>>; links: readonly BlockedLink[]}> => {
 	const found: Array<Omit<ConflictPlan, 'resolution'>> = [];
 	const links: BlockedLink[] = [];
-	const inspect = async (path: string, isName: boolean): Promise<void> => {
+	const inspect = async (path: BytePath, isName: boolean): Promise<void> => {
 		// A losing directory is removed with all its contents.
 		const isBelowConflict = found.some(
 			each => isEntryConflict(each.conflict) && path.startsWith(`${each.path}/`),
@@ -249,7 +250,7 @@ export class SplitBrainRepair {
 	}
 
 	/** Logs each server's replica of the first few stalled paths, unless the message would repeat the last one. */
-	async #logStalled(bricks: SingleBricks, set: ServerSet, paths: readonly string[]): Promise<void> {
+	async #logStalled(bricks: SingleBricks, set: ServerSet, paths: readonly BytePath[]): Promise<void> {
 		const {node, formatPath} = this.#options;
 		const lines: string[] = [];
 		for (const path of paths.slice(0, DESCRIBED_MAX))
@@ -268,7 +269,7 @@ export class SplitBrainRepair {
 	async #healByLookup(
 		bricks: SingleBricks,
 		set: ServerSet,
-		paths: readonly string[],
+		paths: readonly BytePath[],
 		preferred: NodeUuid | undefined,
 	): Promise<RepairPlan> {
 		const {current, probe: look} = this.#options.node;
@@ -292,8 +293,8 @@ export class SplitBrainRepair {
 	async #decide(
 		bricks: SingleBricks,
 		set: ServerSet,
-		paths: readonly string[],
-		names: ReadonlySet<string>,
+		paths: readonly BytePath[],
+		names: ReadonlySet<BytePath>,
 		preferred: NodeUuid | undefined,
 	): Promise<RepairPlan> {
 		const {found, links} = await findConflicts(bricks, paths, names);
@@ -351,8 +352,8 @@ export class SplitBrainRepair {
 	 */
 	async #finishRename(
 		bricks: SingleBricks,
-		former: string,
-		path: string,
+		former: BytePath,
+		path: BytePath,
 		winner: Replica,
 		others: readonly Replica[],
 	): Promise<void> {

@@ -6,6 +6,7 @@ import {describeError} from '../errors.ts';
 import {type DirtyFlags} from '../gluster/dirty-flags.ts';
 import {isFullyConnected} from '../heal/probe.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
+import {type BytePath, joinPath, toBytePath} from '../util/byte-path.ts';
 import {repeat} from '../util/repeat.ts';
 
 /** Each check reads one directory of the brick. */
@@ -81,14 +82,13 @@ export class DirtyFlagCleaner {
 		const {current, conflictingPaths: contradictory} = this.#node;
 		if (current?.connection === undefined) return;
 		const backing = current.backingFor('repair');
-		const found = new Set<string>();
+		const found = new Set<BytePath>();
 		for await (const {gfid, directory, names} of this.#flags.listSuspects(brick)) {
-			const prefix = directory.length === 0 ? '' : `${directory.toString('latin1')}/`;
 			let isConsistent = true;
 			for (let i = 0; i < names.length; i += NAMES_MAX) {
 				const batch = names.slice(i, i + NAMES_MAX);
 				const split = await backing.call('lookUp', [directory, batch], {timeoutMs: LOOKUP_TIMEOUT_MS});
-				for (const name of split ?? []) found.add(prefix + Buffer.from(name).toString('latin1'));
+				for (const name of split ?? []) found.add(joinPath(toBytePath(directory), toBytePath(name)));
 				isConsistent &&= (split ?? []).length === 0;
 			}
 			if (isConsistent) await this.#flags.markConsistent(brick, gfid);

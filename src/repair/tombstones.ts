@@ -4,11 +4,12 @@
  */
 import {type NodeUuid} from '../membership/ids.ts';
 import {type SegmentItem, type JournalRecord, REMOVAL_OPERATIONS, SEGMENTS_MAX} from '../journal/format.ts';
-import {NAME_ADDING_OPERATIONS, getDirectoryTargets, toPathKey} from '../journal/rename-tracking.ts';
+import {NAME_ADDING_OPERATIONS, getDirectoryTargets} from '../journal/rename-tracking.ts';
 import {type VersionVector} from '../journal/vector.ts';
+import {toBytePath} from '../util/byte-path.ts';
 
 /** Returns the key for a path. The leading slash distinguishes it from an inode number. */
-export const toNameKey = (path: Uint8Array): string => `/${toPathKey(path)}`;
+export const toNameKey = (path: Uint8Array): string => `/${toBytePath(path)}`;
 
 /** A journal event for a file or a name. */
 interface TombstoneEvent {

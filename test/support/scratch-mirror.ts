@@ -13,6 +13,7 @@ import {type MirrorFile, MirrorReader} from '../../src/mirror/reader.ts';
 import {errnoName} from '../../src/posix/errno.ts';
 import {close} from '../../src/posix/files.ts';
 import {STATX} from '../../src/posix/statx.ts';
+import type {BytePath} from '../../src/util/byte-path.ts';
 
 export const FILESYSTEM = '0f9d2a4c-0000-4000-8000-000000000001';
 const DEADLINE_MS = 60_000;
@@ -35,7 +36,7 @@ export class ScratchMirror {
 	readonly store: MirrorStore;
 	readonly #buffer = createDirtyQueueBuffer();
 	readonly ring = new DirtyQueue(this.#buffer);
-	readonly #known = new Map<bigint, readonly string[]>();
+	readonly #known = new Map<bigint, readonly BytePath[]>();
 	readonly #t: ExecutionContext;
 
 	constructor(t: ExecutionContext) {

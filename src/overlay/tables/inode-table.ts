@@ -1,4 +1,5 @@
 /** The inode table, shared by all threads. Maps FUSE node IDs to backing inodes and their last known names. */
+import {type BytePath, pathToBytes, toBytePath} from '../../util/byte-path.ts';
 import {msSince} from '../../util/steady-clock.ts';
 import {type FileIdentity, S_IFDIR, sameIdentity} from './identity.ts';
 import {
@@ -47,8 +48,8 @@ export interface InodeRecord {
 	/** The kernel's lookup count. */
 	readonly lookups: number;
 	readonly parent: number;
-	/** The name in latin1 (one character per byte), or null if the file has none. */
-	readonly name: string | null;
+	/** Null if the file has none. */
+	readonly name: BytePath | null;
 	/** Whether the file is still linked in the backing. */
 	readonly isFound: boolean;
 }
@@ -299,10 +300,7 @@ export class InodeTable {
 					type: shared[at + TYPE]!,
 					lookups: (shared[at + LOOKUPS_HIGH]! >>> 0) * 2 ** 32 + (shared[at + LOOKUPS_LOW]! >>> 0),
 					parent: shared[at + PARENT]!,
-					name:
-						name === 0
-							? null
-							: Buffer.from(this.#names.view(name, shared[at + NAME_LENGTH]!)).toString('latin1'),
+					name: name === 0 ? null : toBytePath(this.#names.view(name, shared[at + NAME_LENGTH]!)),
 					isFound: (shared[at + FLAGS]! & FLAG_HASHED) !== 0,
 				});
 			}
@@ -324,7 +322,7 @@ export class InodeTable {
 			if (isFound) this.#hash(nodeid);
 		}
 		for (const {nodeid, parent, name} of save)
-			if (name !== null) this.#setDentry(nodeid, parent, Buffer.from(name, 'latin1'));
+			if (name !== null) this.#setDentry(nodeid, parent, pathToBytes(name));
 	}
 
 	/**

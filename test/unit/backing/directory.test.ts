@@ -19,6 +19,7 @@ import {setTimeout as delay} from 'node:timers/promises';
 import test from 'ava';
 import {type Backing, listEntries, openBacking} from '../../../src/backing/backing.ts';
 import {BackingDirectory} from '../../../src/backing/directory.ts';
+import {assumeBytePath} from '../../../src/util/byte-path.ts';
 
 const T = {timeoutMs: 30_000};
 /** Longer than `STABLE_AFTER_MS` in src/backing/read-cache.ts. */
@@ -50,7 +51,7 @@ test('states: handles several directories, odd names and missing files, and foll
 		'link',
 		'',
 	];
-	const found = await backing.call('states', [paths], T);
+	const found = await backing.call('states', [paths.map(assumeBytePath)], T);
 	t.deepEqual(
 		found.slice(0, -2).map(state => state?.size),
 		[...sizes.values(), ...Array.from({length: 6}, () => undefined)],
@@ -59,7 +60,7 @@ test('states: handles several directories, odd names and missing files, and foll
 		found.slice(-2).map(state => (state!.mode & 0o170000).toString(8)),
 		['120000', '40000'],
 	);
-	await t.throwsAsync(backing.call('states', [['a/../top']], T), {
+	await t.throwsAsync(backing.call('states', [[assumeBytePath('a/../top')]], T), {
 		code: 'HEKAFS_STATE_INVALID',
 	});
 });

@@ -4,6 +4,8 @@ import {detectCompression, findUnsafeMembers} from '../../../src/backup/archive.
 import {type DigestedFile, planRestore, type DigestedTree} from '../../../src/backup/restore-plan.ts';
 import {diffScans, dropAncestors, type FileKind} from '../../../src/backup/scan.ts';
 import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
+import {assumeBytePath} from '../../../src/util/byte-path.ts';
+import {pathMap} from '../../support/path-map.ts';
 
 test('derives the compression from the extension, and rejects file@version', t => {
 	t.is(detectCompression('/x/a.tar.zst'), 'zstd');
@@ -74,7 +76,7 @@ const entry = (ino: number, overrides: Partial<DigestedFile> = {}): DigestedFile
 const directory = (ino: number, overrides: Partial<DigestedFile> = {}): DigestedFile =>
 	entry(ino, {kind: 'directory', digest: 'd', ...overrides});
 const tree = (entries: Readonly<Record<string, DigestedFile>>): DigestedTree =>
-	new Map(Object.entries({'': directory(1), ...entries}));
+	pathMap(Object.entries({'': directory(1), ...entries}));
 
 const lines = (archive: DigestedTree, current: DigestedTree, remove = false): readonly string[] =>
 	planRestore(archive, current, remove).changes.map(
@@ -152,12 +154,12 @@ test('detects added and removed entries and changed ctimes between two scans', t
 		stamp.writeUInt32LE(ctime, STATX.ctimeNsec);
 		return entry(1, {stamp});
 	};
-	const before = new Map([
+	const before = pathMap([
 		['same', stamped(1)],
 		['changed', stamped(1)],
 		['gone', stamped(1)],
 	]);
-	const after = new Map([
+	const after = pathMap([
 		['same', stamped(1)],
 		['changed', stamped(2)],
 		['new', stamped(1)],
@@ -167,7 +169,11 @@ test('detects added and removed entries and changed ctimes between two scans', t
 });
 
 test('omits the ancestors of changed paths', t => {
-	t.deepEqual(dropAncestors(['', 'a', 'a/b', 'a/b/c', 'a.d', 'e']), ['a/b/c', 'a.d', 'e']);
+	t.deepEqual(dropAncestors(['', 'a', 'a/b', 'a/b/c', 'a.d', 'e'].map(assumeBytePath)), [
+		'a/b/c',
+		'a.d',
+		'e',
+	]);
 	t.deepEqual(dropAncestors(['']), ['']);
 	t.deepEqual(dropAncestors([]), []);
 });

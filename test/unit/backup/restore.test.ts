@@ -18,6 +18,7 @@ import path from 'node:path';
 import test from 'ava';
 import {writeArchive} from '../../../src/backup/archive.ts';
 import {ExtractedArchive} from '../../../src/backup/restore.ts';
+import {assumeBytePath, toBytePath} from '../../../src/util/byte-path.ts';
 
 const {signal} = new AbortController();
 
@@ -33,7 +34,7 @@ test('does not follow a symlink that replaces a directory after the scan', async
 	const fd = openSync(file!, 'wx');
 	await writeArchive({
 		root: root!,
-		paths: ['', 'sub', 'sub/x', 'y'],
+		paths: ['', 'sub', 'sub/x', 'y'].map(assumeBytePath),
 		compression: 'none',
 		fd,
 		signal,
@@ -66,6 +67,31 @@ test('does not follow a symlink that replaces a directory after the scan', async
 	t.deepEqual(readdirSync(root!), ['sub', 'y']);
 });
 
+test('names a path that is not ASCII correctly in an error', async t => {
+	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-restore-test-'));
+	t.teardown(() => rmSync(directory, {recursive: true, force: true}));
+	const [root, file] = [path.join(directory, 'root'), path.join(directory, 'a.tar')];
+	const sub = path.join(root, 'sub');
+	mkdirSync(sub, {recursive: true});
+	writeFileSync(path.join(sub, 'grün'), 'archived');
+	const fd = openSync(file, 'wx');
+	const paths = ['', 'sub', 'sub/grün'].map(each => toBytePath(Buffer.from(each)));
+	await writeArchive({root, paths, compression: 'none', fd, signal, onBytes: () => undefined});
+	closeSync(fd);
+	rmSync(path.join(sub, 'grün'));
+	using unpacked = await ExtractedArchive.read({
+		file,
+		compression: 'none',
+		root,
+		remove: false,
+		signal,
+		progress: () => undefined,
+	});
+	rmSync(sub, {recursive: true});
+	symlinkSync(directory, sub);
+	await t.throwsAsync(unpacked.apply(), {message: /^cannot restore "sub\/grün"/});
+});
+
 test('tolerates a removed directory, and does not replace a changed file with a directory', async t => {
 	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-restore-test-'));
 	t.teardown(() => rmSync(directory, {recursive: true, force: true}));
@@ -73,7 +99,14 @@ test('tolerates a removed directory, and does not replace a changed file with a 
 	const sub = path.join(root, 'sub');
 	mkdirSync(sub, {recursive: true});
 	const fd = openSync(file, 'wx');
-	await writeArchive({root, paths: ['', 'sub'], compression: 'none', fd, signal, onBytes: () => undefined});
+	await writeArchive({
+		root,
+		paths: ['', 'sub'].map(assumeBytePath),
+		compression: 'none',
+		fd,
+		signal,
+		onBytes: () => undefined,
+	});
 	closeSync(fd);
 	rmSync(sub, {recursive: true});
 	writeFileSync(sub, 'a file');
@@ -102,7 +135,14 @@ test('preserves files written after the scan, and tolerates removed ones', async
 	const x = path.join(root, 'x');
 	writeFileSync(x, 'archived');
 	const fd = openSync(file, 'wx');
-	await writeArchive({root, paths: ['', 'x'], compression: 'none', fd, signal, onBytes: () => undefined});
+	await writeArchive({
+		root,
+		paths: ['', 'x'].map(assumeBytePath),
+		compression: 'none',
+		fd,
+		signal,
+		onBytes: () => undefined,
+	});
 	closeSync(fd);
 	rmSync(x);
 	const extra = path.join(root, 'extra');

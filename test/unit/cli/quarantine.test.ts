@@ -20,6 +20,7 @@ import {writeArchive} from '../../../src/backup/archive.ts';
 import {fullPath} from '../../../src/backup/scan.ts';
 import {restoreQuarantined} from '../../../src/cli/quarantine.ts';
 import {type QuarantineItem} from '../../../src/repair/quarantine-item.ts';
+import {assumeBytePath} from '../../../src/util/byte-path.ts';
 
 const {signal} = new AbortController();
 
@@ -38,14 +39,14 @@ const setUp = async (
 	t.teardown(() => rmSync(directory, {recursive: true, force: true}));
 	const [brick, root, outside] = ['brick', 'root', 'outside'].map(each => path.join(directory, each));
 	for (const each of [brick!, root!, outside!, path.join(brick!, 'd')]) mkdirSync(each);
-	const lost = fullPath(brick!, name);
+	const lost = fullPath(brick!, assumeBytePath(name));
 	if (about.type === 'file') writeFileSync(lost, 'lost');
 	else chmodSync(lost, 0o2750);
 	const archive = path.join(directory, 'a.tar.gz');
 	const fd = openSync(archive, 'wx');
 	await writeArchive({
 		root: brick!,
-		paths: [name],
+		paths: [assumeBytePath(name)],
 		compression: 'gzip',
 		fd,
 		signal,
@@ -63,11 +64,11 @@ test('restores a name that is not UTF-8', async t => {
 	await t.throwsAsync(restore(), {code: 'HEKAFS_REFUSED'}, 'its directory is missing');
 	mkdirSync(path.join(root, 'd'));
 	t.is(await restore(), path.join(root, 'd/gr\\xfcn'));
-	t.is(readFileSync(fullPath(root, 'd/gr\xfcn'), 'utf8'), 'lost');
+	t.is(readFileSync(fullPath(root, assumeBytePath('d/gr\xfcn')), 'utf8'), 'lost');
 	await t.throwsAsync(restore(), {code: 'HEKAFS_REFUSED'}, 'the target exists');
 	const checked: Buffer[] = [];
 	await restore(undefined, async file => Promise.resolve(checked.push(file)));
-	t.deepEqual(checked, [fullPath(root, 'd/gr\xfcn')], 'the raw name, not the escaped one');
+	t.deepEqual(checked, [fullPath(root, assumeBytePath('d/gr\xfcn'))], 'the raw name, not the escaped one');
 	await restore('d/other');
 	t.is(readFileSync(path.join(root, 'd/other'), 'utf8'), 'lost');
 	t.deepEqual(readdirSync(root), ['d']);

@@ -1,13 +1,8 @@
 /** Tests the conversion of journal records into events, and their coalescing. */
 import test from 'ava';
-import {
-	type ReplayEvent,
-	recordToEvents,
-	getBaseName,
-	getParentPath,
-	coalesceEvents,
-} from '../../../src/inotify/events.ts';
+import {type ReplayEvent, recordToEvents, coalesceEvents} from '../../../src/inotify/events.ts';
 import {type JournalRecord} from '../../../src/journal/format.ts';
+import {assumeBytePath} from '../../../src/util/byte-path.ts';
 import {makeJournalRecord, makeFileState} from '../../support/memory-journal.ts';
 
 const events = (operation: JournalRecord['operation'], path: string, over: Partial<JournalRecord> = {}) =>
@@ -44,18 +39,22 @@ test('maps each operation to the events that it raises locally', t => {
 	t.deepEqual(recordToEvents(makeJournalRecord(1, {path: null})), []);
 });
 
-test('splits a path into parent and base name', t => {
-	t.deepEqual(['a', 'a/b', 'a/b/c'].map(getParentPath), ['', 'a', 'a/b']);
-	t.deepEqual(['a', 'a/b', 'a/b/c'].map(getBaseName), ['a', 'b', 'c']);
+const written = (path: string): ReplayEvent => ({kind: 'written', path: assumeBytePath(path)});
+const appear = (path: string): ReplayEvent => ({
+	kind: 'appear',
+	path: assumeBytePath(path),
+	isDirectory: false,
 });
-
-const written = (path: string): ReplayEvent => ({kind: 'written', path});
-const appear = (path: string): ReplayEvent => ({kind: 'appear', path, isDirectory: false});
-const vanish = (path: string): ReplayEvent => ({kind: 'vanish', path, isDirectory: false, ino: null});
+const vanish = (path: string): ReplayEvent => ({
+	kind: 'vanish',
+	path: assumeBytePath(path),
+	isDirectory: false,
+	ino: null,
+});
 const move = (path: string, target: string): ReplayEvent => ({
 	kind: 'move',
-	path,
-	to: target,
+	path: assumeBytePath(path),
+	to: assumeBytePath(target),
 	isDirectory: false,
 });
 
@@ -95,7 +94,12 @@ test('reduces a large batch to its net effect', t => {
 
 test('a large batch still reports the removal of a replaced file to its watcher', t => {
 	const others = Array.from({length: 300}, (_, n) => written(`t${n}`));
-	const removed: ReplayEvent = {kind: 'vanish', path: 'f', isDirectory: false, ino: '00000000000000ff'};
+	const removed: ReplayEvent = {
+		kind: 'vanish',
+		path: assumeBytePath('f'),
+		isDirectory: false,
+		ino: '00000000000000ff',
+	};
 	const coalesceTail = (...events: readonly ReplayEvent[]): readonly ReplayEvent[] =>
 		coalesceEvents([...others, ...events]).slice(others.length);
 	const recreated = [appear('f'), written('f')];

@@ -2,11 +2,12 @@
  * Tests that watchers which rewrite a file on several nodes do not loop, and that real changes are still delivered.
  */
 import test from 'ava';
-import {type ReplayEvent, getParentPath} from '../../../src/inotify/events.ts';
+import {type ReplayEvent} from '../../../src/inotify/events.ts';
 import {FeedbackLoopFilter} from '../../../src/inotify/loop-filter.ts';
+import {assumeBytePath, getParentPath} from '../../../src/util/byte-path.ts';
 import {MemoryJournal, makeJournalRecord, makeFileState} from '../../support/memory-journal.ts';
 
-const PATH = 'd/f';
+const PATH = assumeBytePath('d/f');
 const WRITTEN: readonly ReplayEvent[] = [{kind: 'written', path: PATH}];
 
 const setUp = () => {
@@ -20,7 +21,8 @@ const setUp = () => {
 		return makeJournalRecord(nsec, {operation: 'write', path: Buffer.from(PATH), after});
 	};
 	const watched = new Set([PATH, 'd']);
-	const isWatched = (path: string): boolean => watched.has(path) || watched.has(getParentPath(path));
+	const isWatched = (path: string): boolean =>
+		watched.has(path) || watched.has(getParentPath(assumeBytePath(path)));
 	return {files, write, watched, filter: new FeedbackLoopFilter(() => files, isWatched)};
 };
 
@@ -65,10 +67,10 @@ test('suppresses an identical replacement under both its temporary and its final
 	await filter.recordLocalWrites([write('A')], 500);
 	write('A');
 	const replaced: readonly ReplayEvent[] = [
-		{kind: 'appear', path: 'd/tmp', isDirectory: false},
-		{kind: 'written', path: 'd/tmp'},
-		{kind: 'move', path: 'd/tmp', to: PATH, isDirectory: false},
-		{kind: 'written', path: 'd/other'},
+		{kind: 'appear', path: assumeBytePath('d/tmp'), isDirectory: false},
+		{kind: 'written', path: assumeBytePath('d/tmp')},
+		{kind: 'move', path: assumeBytePath('d/tmp'), to: PATH, isDirectory: false},
+		{kind: 'written', path: assumeBytePath('d/other')},
 	];
 	t.deepEqual(await filter.filterEvents(replaced, 1000), replaced.slice(3));
 	t.deepEqual(
@@ -78,7 +80,12 @@ test('suppresses an identical replacement under both its temporary and its final
 	);
 });
 
-const replacedBy = (path: string): ReplayEvent => ({kind: 'move', path, to: PATH, isDirectory: false});
+const replacedBy = (path: string): ReplayEvent => ({
+	kind: 'move',
+	path: assumeBytePath(path),
+	to: PATH,
+	isDirectory: false,
+});
 
 test('suppresses the rename of an identical replacement if only the file is watched', async t => {
 	const {write, watched, filter} = setUp();
@@ -135,7 +142,7 @@ test('delivers the same content again after an intervening change', async t => {
 
 	for (const event of [
 		{kind: 'vanish', path: PATH, isDirectory: false, ino: null},
-		{kind: 'move', path: PATH, to: 'd/g', isDirectory: false},
+		{kind: 'move', path: PATH, to: assumeBytePath('d/g'), isDirectory: false},
 	] as const) {
 		await react(200_000);
 		t.deepEqual(await filter.filterEvents([event], 201_000), [event]);

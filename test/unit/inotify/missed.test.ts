@@ -2,6 +2,8 @@
 import test from 'ava';
 import {type BackingDirent} from '../../../src/backing/directory.ts';
 import {inferMissedEvents} from '../../../src/inotify/replay.ts';
+import {assumeBytePath} from '../../../src/util/byte-path.ts';
+import {pathMap} from '../../support/path-map.ts';
 
 const SINCE_MS = 1_700_000_000_000;
 
@@ -24,7 +26,7 @@ test('infers created, removed and changed files from a listing', async t => {
 		entry('sub', SINCE_MS + 1, true),
 		entry('.hekafs', SINCE_MS + 1, true),
 	]);
-	const known = new Map(['old', 'changed', 'gone'].map(name => [name, undefined]));
+	const known = pathMap(['old', 'changed', 'gone'].map(name => [name, undefined]));
 	t.deepEqual(await inferMissedEvents(files, '', known, SINCE_MS), [
 		{kind: 'vanish', path: 'gone', isDirectory: false, ino: null},
 		{kind: 'written', path: 'changed'},
@@ -33,17 +35,24 @@ test('infers created, removed and changed files from a listing', async t => {
 		{kind: 'appear', path: 'sub', isDirectory: true},
 		{kind: 'attributes', path: 'sub'},
 	]);
-	t.deepEqual(await inferMissedEvents(filesWith([entry('new', SINCE_MS)]), 'd', new Map(), SINCE_MS), [
-		{kind: 'appear', path: 'd/new', isDirectory: false},
-		{kind: 'written', path: 'd/new'},
-	]);
-	t.deepEqual(await inferMissedEvents(filesWith(null), 'd', known, SINCE_MS), [], 'no directory');
+	t.deepEqual(
+		await inferMissedEvents(filesWith([entry('new', SINCE_MS)]), assumeBytePath('d'), new Map(), SINCE_MS),
+		[
+			{kind: 'appear', path: 'd/new', isDirectory: false},
+			{kind: 'written', path: 'd/new'},
+		],
+	);
+	t.deepEqual(
+		await inferMissedEvents(filesWith(null), assumeBytePath('d'), known, SINCE_MS),
+		[],
+		'no directory',
+	);
 });
 
 test('reports the removal of a watched file even if its name was reused', async t => {
 	const watched = (ino: string, isDirectory = false) => ({ino, isDirectory});
 	const files = filesWith([entry('same', SINCE_MS), entry('replaced', SINCE_MS)]);
-	const known = new Map([
+	const known = pathMap([
 		['same', watched('ino of same')],
 		['replaced', watched('former')],
 		['gone', watched('directory', true)],

@@ -8,13 +8,13 @@ import {
 } from '../../../src/journal/format.ts';
 import {
 	RenameIndex,
-	listAncestors,
 	getSharedIno,
 	FormerNames,
 	RemovalTracker,
 	RenameTracker,
 	filterResurrected,
 } from '../../../src/journal/rename-tracking.ts';
+import {assumeBytePath} from '../../../src/util/byte-path.ts';
 import {makeJournalRecord, makeFileState} from '../../support/memory-journal.ts';
 import {uuidOf} from '../../support/sets.ts';
 
@@ -37,7 +37,7 @@ const after = (...steps: readonly Step[]): RenameIndex =>
 	);
 
 const getFinalMode = (index: RenameIndex, path: string): string | undefined => {
-	const state = index.findFinalState(path);
+	const state = index.findFinalState(assumeBytePath(path));
 	return state && (state.mode & 0o7777).toString(8);
 };
 
@@ -87,7 +87,9 @@ test('never substitutes an older state for an unrecorded one', t => {
 		after: makeFileState(),
 	});
 	t.is(
-		new RenameIndex([{kind: 'record', node: uuidOf(1), timeMs: 1, record: failed}]).findFinalState('d'),
+		new RenameIndex([{kind: 'record', node: uuidOf(1), timeMs: 1, record: failed}]).findFinalState(
+			assumeBytePath('d'),
+		),
 		undefined,
 	);
 });
@@ -103,14 +105,9 @@ test('distinguishes a rename from a move into the lock directory of a script', t
 	);
 	const names = ['d/f.new', 'd/f', 'd/again', 'd/volume', 'd/never'];
 	t.deepEqual(
-		names.filter(name => gone.wasRenamed(name)),
+		names.filter(name => gone.wasRenamed(assumeBytePath(name))),
 		['d/f.new'],
 	);
-});
-
-test('lists the ancestors of a path without the root', t => {
-	t.deepEqual(listAncestors('a/b/c'), ['a', 'a/b']);
-	t.deepEqual(listAncestors('a'), []);
 });
 
 const INO = 'a'.repeat(16);
@@ -140,7 +137,7 @@ const formerName = (name: string, lines: readonly Line[]): string | undefined =>
 	// The journals of different nodes are read one after another.
 	names.read(entries.filter((_, i) => i % 2 === 1));
 	names.read(entries.filter((_, i) => i % 2 === 0));
-	return names.find(INO, name);
+	return names.find(INO, assumeBytePath(name));
 };
 
 test('former names: finds the source of a rename, unless the file has both names', t => {

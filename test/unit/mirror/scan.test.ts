@@ -7,6 +7,7 @@ import {join} from 'node:path';
 import {type Scan} from '../../../src/mirror/scan.ts';
 import {READ_ATTEMPTS} from '../../../src/mirror/source.ts';
 import {type StagedEntry} from '../../../src/mirror/store.ts';
+import {assumeBytePath} from '../../../src/util/byte-path.ts';
 import {ScratchMirror, until} from '../../support/scratch-mirror.ts';
 
 /** Calls `watch` for each staged file, which a scan creates between stat(2) and open(2). */
@@ -77,7 +78,7 @@ for (const [what, times, expected] of [
 		watchStagedFiles(mirror, () => {
 			if (replaced < times) replace(`newest ${++replaced}`);
 		});
-		const scan = await mirror.scan({}, async each => each.scanPaths(['link']));
+		const scan = await mirror.scan({}, async each => each.scanPaths([assumeBytePath('link')]));
 		t.is(mirror.read('link'), expected);
 		t.is(scan.unreadable, times === 1 ? 0 : 1);
 	});
@@ -149,7 +150,8 @@ test('leaves a new directory complete or absent, and a renamed file under some n
 		fs.renameSync(mirror.at('from/file'), mirror.at('to/file'));
 		for (const path of ['new/a', 'new/sub/b']) mirror.write(path, 'x');
 		let remaining = steps;
-		const scanPaths = async (scan: Scan) => scan.scanPaths(['from/file', 'to/file', 'new']);
+		const scanPaths = async (scan: Scan) =>
+			scan.scanPaths(['from/file', 'to/file', 'new'].map(assumeBytePath));
 		isStopped = await mirror.scan({canContinue: () => remaining-- > 0}, scanPaths).then(
 			() => false,
 			(error: unknown) => t.like(error, {reason: 'stopped'}),
@@ -206,7 +208,8 @@ test('leaves a replaced directory either old or new, wherever it is stopped', as
 		fs.renameSync(mirror.at('conf.new'), mirror.at('conf'));
 		let remaining = steps;
 		const paths = ['conf.old', 'conf', 'conf.new'];
-		const scanPaths = async (scan: Scan) => scan.scanPaths(paths, new Set(paths));
+		const scanPaths = async (scan: Scan) =>
+			scan.scanPaths(paths.map(assumeBytePath), new Set(paths.map(assumeBytePath)));
 		isStopped = await mirror.scan({canContinue: () => remaining-- > 0}, scanPaths).then(
 			() => false,
 			(error: unknown) => t.like(error, {reason: 'stopped'}),
@@ -220,9 +223,9 @@ test('retains a moved ancestor of a reported path until its own change is applie
 	mirror.write('old/key', 'content');
 	await mirror.scan();
 	fs.renameSync(mirror.at('old'), mirror.at('new'));
-	await mirror.scan({}, async scan => scan.scanPaths(['old/key']));
+	await mirror.scan({}, async scan => scan.scanPaths([assumeBytePath('old/key')]));
 	t.is(mirror.read('old/key'), 'content');
-	await mirror.scan({}, async scan => scan.scanPaths(['new', 'old']));
+	await mirror.scan({}, async scan => scan.scanPaths(['new', 'old'].map(assumeBytePath)));
 	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
 });
 

@@ -1,5 +1,6 @@
 /** The hook schedule on a simulated clock (delays, batching, retries), and the scan of matching files. */
 import test from 'ava';
+import {assumeBytePath, type BytePath} from '../../../src/util/byte-path.ts';
 import {deriveDirectoryPatterns} from '../../../src/util/globs.ts';
 import {
 	diffStamps,
@@ -10,8 +11,9 @@ import {
 	type FileStamps,
 	MAX_HOOK_ATTEMPTS,
 } from '../../../src/plugins/hook-schedule.ts';
+import {pathMap} from '../../support/path-map.ts';
 
-const files = (of: Readonly<Record<string, string>>): FileStamps => new Map(Object.entries(of));
+const files = (of: Readonly<Record<string, string>>): FileStamps => pathMap(Object.entries(of));
 const A1 = files({a: '1'});
 const A2 = files({a: '2'});
 const A2B = files({a: '2', b: '1'});
@@ -162,7 +164,7 @@ const createRandom = (seed: number): ((below: number) => number) => {
 test('converges on the final tree without overlapping runs, for random event orders', t => {
 	for (let seed = 1; seed <= 300; seed++) {
 		const random = createRandom(seed);
-		let tree = new Map<string, string>();
+		let tree = new Map<BytePath, string>();
 		const schedule = new HookSchedule(random(3) * 100, random(3) * 100, tree);
 		let now = 0;
 		let running: FileStamps | undefined;
@@ -170,10 +172,10 @@ test('converges on the final tree without overlapping runs, for random event ord
 		const step = (isDraining: boolean): void => {
 			now += random(200);
 			const action = random(4);
-			if (action === 0 && !isDraining) tree = new Map(tree).set(`f${random(3)}`, String(now));
+			if (action === 0 && !isDraining) tree = new Map(tree).set(assumeBytePath(`f${random(3)}`), String(now));
 			else if (action === 1 && !isDraining) {
 				tree = new Map(tree);
-				tree.delete(`f${random(3)}`);
+				tree.delete(assumeBytePath(`f${random(3)}`));
 			} else if (action === 2 && running !== undefined) {
 				const succeeded = isDraining || random(2) === 0;
 				if (succeeded) processed = running;
@@ -187,7 +189,7 @@ test('converges on the final tree without overlapping runs, for random event ord
 			}
 		};
 		for (let i = 0; i < 60; i++) step(false);
-		tree = new Map(tree).set('last', String(now));
+		tree = new Map(tree).set(assumeBytePath('last'), String(now));
 		for (let i = 0; i < 60; i++) step(true);
 		t.deepEqual([...processed].toSorted(), [...tree].toSorted(), `seed ${seed}`);
 	}
@@ -226,7 +228,7 @@ test('scan lists only directories that can contain matches', async t => {
 	const stamps = await scanStamps(['haproxy/*.cfg', 'tenants/*/quota'], tree(TREE, listed));
 	t.deepEqual([...stamps.keys()].toSorted(), ['haproxy/a.cfg', 'tenants/one/quota', 'tenants/two/quota']);
 	t.deepEqual(listed.toSorted(), ['', 'haproxy', 'tenants', 'tenants/one', 'tenants/two']);
-	t.is(stamps.get('haproxy/a.cfg'), 'stamp of a.cfg');
+	t.is(stamps.get(assumeBytePath('haproxy/a.cfg')), 'stamp of a.cfg');
 });
 
 test('scan descends to any depth but skips .hekafs', async t => {
@@ -264,12 +266,12 @@ test('scan fails if too many files match', async t => {
 });
 
 test('diff reports changed, added and removed files', t => {
-	const before = new Map([
+	const before = pathMap([
 		['same', '1'],
 		['changed', '1'],
 		['gone', '1'],
 	]);
-	const now = new Map([
+	const now = pathMap([
 		['same', '1'],
 		['changed', '2'],
 		['new', '1'],

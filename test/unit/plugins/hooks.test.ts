@@ -7,6 +7,7 @@ import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
 import {scanPluginFolder, parseHeaderSettings, type PluginFile} from '../../../src/plugins/folder.ts';
 import {HookStateStore, Hooks, parseHookSettings} from '../../../src/plugins/hooks.ts';
+import {pathMap} from '../../support/path-map.ts';
 
 const file = (head: string): PluginFile => ({
 	name: 'h',
@@ -93,7 +94,7 @@ test('loads, replaces and unloads hooks, keeps the last valid version, and refus
 		['ready', 'ready'],
 	);
 	const stateStore = new HookStateStore(join(outer, 'memory'));
-	await stateStore.write('a', new Map([['z', '1']]));
+	await stateStore.write('a', pathMap([['z', '1']]));
 	rmSync(join(inner, 'a'));
 	t.true(await hooks.reload(0));
 	for (let tries = 0; stateStore.read('a').size > 0 && tries < 1000; tries++) await delay(5);
@@ -115,7 +116,7 @@ test('persists hook state, and treats a missing or corrupt file as empty', async
 	const directory = join(outer, 'memory');
 	const stateStore = new HookStateStore(directory);
 	t.is(stateStore.read('a').size, 0);
-	const stamps = new Map([
+	const stamps = pathMap([
 		['caf\u00C3\u00A9', '1 2'],
 		['__proto__', '3'],
 	]);

@@ -17,6 +17,7 @@ import {scanPluginFolder} from '../../../src/plugins/folder.ts';
 import {HookStateStore, Hooks} from '../../../src/plugins/hooks.ts';
 import {CommandRunner, ModuleRunner} from '../../../src/plugins/runners.ts';
 import {resolveTrustedPath} from '../../../src/plugins/trusted-path.ts';
+import {pathMap} from '../../support/path-map.ts';
 
 const OTHER_USER = 4242;
 // Changing the owner of a file needs root, which `sudo ./run-tests` provides.
@@ -143,7 +144,7 @@ const runHookOnce = async (at: (path: string) => string, afterScan: () => void):
 	afterScan();
 	await new Promise<void>(resolve => {
 		onChange = () => hooks.all[0]!.status.last !== null && resolve();
-		for (const nowMs of [0, 10_000]) hooks.recordScan(new Map([['a', '1']]), nowMs);
+		for (const nowMs of [0, 10_000]) hooks.recordScan(pathMap([['a', '1']]), nowMs);
 	});
 	return lines.join('\n');
 };

@@ -5,6 +5,7 @@ import {type Quarantine} from '../../../src/repair/quarantine.ts';
 import {BrickLog} from '../../../src/gluster/brick-log.ts';
 import {RepairSchedule} from '../../../src/repair/repair-schedule.ts';
 import {type SingleBricks} from '../../../src/repair/split-brain-repair.ts';
+import {assumeBytePath} from '../../../src/util/byte-path.ts';
 import {FakeClock} from '../../support/fake-clock.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
 
@@ -40,7 +41,7 @@ const lockedFor = (refusals: number) => {
 		// The cast: a repair only requests a new heal count.
 		loop: {countSoon: () => undefined} as unknown as Controller,
 		port: {
-			listUnhealed: async () => Promise.resolve(['a.conf']),
+			listUnhealed: async () => Promise.resolve([assumeBytePath('a.conf')]),
 			open: async () => Promise.resolve(bricks),
 			lookUp: async () => Promise.resolve([]),
 		},

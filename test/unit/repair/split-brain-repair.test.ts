@@ -9,6 +9,7 @@ import {type ControllerState} from '../../../src/heal/controller-state.ts';
 import {type Replica} from '../../../src/repair/split-brain.ts';
 import {type Reason} from '../../../src/membership/reason.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
+import {assumeBytePath} from '../../../src/util/byte-path.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
 
 const set = setOf(3, [1, 2]);
@@ -38,7 +39,11 @@ const createFakeBricks = (
 		lock: async () => Promise.resolve(true),
 		readReplicas: async path => Promise.resolve(files[path] ?? []),
 		findGfidMismatches: async path =>
-			Promise.resolve(Object.keys(files).filter(name => name !== path && name.startsWith(path))),
+			Promise.resolve(
+				Object.keys(files)
+					.map(assumeBytePath)
+					.filter(name => name !== path && name.startsWith(path)),
+			),
 		readHistories: async () => Promise.resolve({versions: new Map(), formerName: () => undefined}),
 		async quarantine({path, replica: {server}}) {
 			operations.push(`keep ${path} of ${set.servers.findIndex(({uuid}) => uuid === server) + 1}`);
@@ -60,7 +65,7 @@ const createFakeBricks = (
 		...over,
 	};
 	const port: RepairPort = {
-		listUnhealed: async () => Promise.resolve(Object.keys(files).slice(0, 1)),
+		listUnhealed: async () => Promise.resolve(Object.keys(files).map(assumeBytePath).slice(0, 1)),
 		open: async () => Promise.resolve(bricks),
 		lookUp: async (_, paths) => Promise.resolve(paths.filter(path => unreadable.includes(path))),
 	};
@@ -125,7 +130,7 @@ test('completes a rename that a server missed, and removes the resurrected old n
 		'a.new': [copy(1, {ino: renamed}), copy(2, {ino: renamed})],
 	};
 	const formerName = ({ino}: Replica, path: string) =>
-		ino === renamed && path === 'a.conf' ? 'a.new' : undefined;
+		ino === renamed && path === 'a.conf' ? assumeBytePath('a.new') : undefined;
 	const told = async () => Promise.resolve({versions: new Map(), formerName});
 	const {repair, done: operations, log} = createFakeBricks(files, {readHistories: told});
 	await repair.run(set);

@@ -1,0 +1,44 @@
+/**
+ * Paths as strings of bytes. Linux file names need not be UTF-8, and a Buffer cannot be a map key or a JSON value, so
+ * such paths are strings with one character per byte (Latin-1).
+ */
+
+declare const bytePathBrand: unique symbol;
+
+/**
+ * A path or file name with one character per byte. The root of a tree is the empty string. Text is not assignable to
+ * it. To display it or match it as text, decode `pathToBytes(path)`.
+ */
+export type BytePath = '' | (string & {readonly [bytePathBrand]: true});
+
+/** Marks a string that already has one character per byte: input read as `latin1`, or a part of a `BytePath`. */
+export const assumeBytePath = (latin1: string): BytePath =>
+	// The brand exists only for the compiler.
+	latin1 as BytePath;
+
+/** Converts the bytes of a path to a string, without loss. */
+export const toBytePath = ({buffer, byteOffset, length}: Uint8Array): BytePath =>
+	assumeBytePath(Buffer.from(buffer, byteOffset, length).toString('latin1'));
+
+/** The inverse of `toBytePath`. */
+export const pathToBytes = (path: BytePath): Buffer => Buffer.from(path, 'latin1');
+
+/** Appends a name to a directory's path. Does not normalize. */
+export const joinPath = (directory: BytePath, name: BytePath): BytePath =>
+	directory === '' ? name : assumeBytePath(`${directory}/${name}`);
+
+/** Returns the components of a relative path; none for the root. */
+export const splitNames = (path: BytePath): BytePath[] =>
+	path === '' ? [] : path.split('/').map(assumeBytePath);
+
+/** Returns the path without its last component. The root is its own parent. */
+export const getParentPath = (path: BytePath): BytePath =>
+	assumeBytePath(path.slice(0, Math.max(0, path.lastIndexOf('/'))));
+
+/** Returns the last component of a path. */
+export const getBaseName = (path: BytePath): BytePath =>
+	assumeBytePath(path.slice(path.lastIndexOf('/') + 1));
+
+/** Returns the ancestors of a relative path, outermost first, without the root. */
+export const listAncestors = (path: BytePath): BytePath[] =>
+	[...path.matchAll(/\//g)].map(({index}) => assumeBytePath(path.slice(0, index)));
