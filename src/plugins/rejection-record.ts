@@ -27,6 +27,12 @@ export const recordRejectedWrite = (
 	ring: Pick<JournalRing, 'nextCounter' | 'push'>,
 	write: RejectedWrite,
 ): void => {
-	const outcome = {operation: 'write', errno: -Errno.EINVAL, to: null, writes: 1, after: null} as const;
+	const outcome = {
+		operation: 'write',
+		errno: Math.abs(Errno.EINVAL),
+		to: null,
+		writes: 1,
+		after: null,
+	} as const;
 	ring.push(encodeRecord({...write, ...outcome, counter: ring.nextCounter(), timeMs: Date.now()}));
 };

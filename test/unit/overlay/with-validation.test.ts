@@ -232,7 +232,7 @@ class SingleFileBacking {
 
 /** Unwraps the result of an operation that must succeed. */
 const opened = <T>(result: T | Errno): T => {
-	if (isErrno(result)) throw new Error(`errno ${-result}`);
+	if (isErrno(result)) throw new Error(`errno ${result}`);
 	return result;
 };
 

@@ -109,7 +109,7 @@ test('does not journal a rejection that the writer corrected before closing', as
 
 test('the validator only extends the record format of version 0.2', t => {
 	const packr = new Packr({useRecords: false});
-	const failed = makeJournalRecord(1, {errno: -Errno.EINVAL});
+	const failed = makeJournalRecord(1, {errno: Math.abs(Errno.EINVAL)});
 	const oldFields = packr.unpack(encodeRecord(failed)) as unknown[];
 	t.is(oldFields.length, 13);
 	t.deepEqual(packr.unpack(encodeRecord({...failed, validator: 'check'})), [...oldFields, 'check']);
@@ -120,7 +120,7 @@ test('a rejected write neither creates a version nor changes the time of one', a
 	const files = new MemoryJournal();
 	const history = new HistoryArchiver(NODE_A, () => files);
 	const path = Buffer.from('a/b');
-	const rejected = makeJournalRecord(1, {timeMs: 9000, errno: -Errno.EINVAL, validator: 'check'});
+	const rejected = makeJournalRecord(1, {timeMs: 9000, errno: Math.abs(Errno.EINVAL), validator: 'check'});
 	files.files.set('a/b', Buffer.from('good'));
 	history.enqueue([rejected]);
 	history.recordRemoteChanges([rejected]);
