@@ -8,13 +8,14 @@ import {type BigIntStats} from 'node:fs';
 import * as fs from 'node:fs/promises';
 import {posix as paths} from 'node:path';
 import {LRUCache} from 'lru-cache';
-import {ERRNO, hasErrorCode, systemError} from '../posix/errno.ts';
+import {Errno, hasErrorCode, systemError} from '../posix/errno.ts';
 import {close as closeAtOnce, O} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
 import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
 import {decodeStatx, type StatxSummary, STATX_SIZE, S_IFDIR, S_IFMT, S_IFREG} from '../posix/statx.ts';
 import {procFdPath} from '../posix/blocking.ts';
+import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {splitPath, getParentPath} from './beneath.ts';
 import {
 	groupByDirectory,
@@ -109,7 +110,7 @@ const DIRECTORY_CACHE_MAX = 16;
 /** Beyond this many cached names the object directory is listed again, since most have been pruned by then. */
 const CONTENTS_MAX = 32_768;
 /** AFR's errors for a name that refers to different files on different bricks. */
-const UNREADABLE = new Set([-ERRNO.EIO, -ERRNO.ENOTCONN]);
+const UNREADABLE = new Set<0 | Errno>([Errno.EIO, Errno.ENOTCONN]);
 
 const getFileKind = (stat: BigIntStats): FileStat['kind'] =>
 	stat.isFile() ? 'file' : stat.isDirectory() ? 'directory' : stat.isSymbolicLink() ? 'symlink' : 'other';
@@ -349,16 +350,15 @@ export class BackingDirectory {
 
 	/**
 	 * Returns the state of each file, or null where it is missing or unreadable. Follows no symbolic links.
-	 * @param paths Latin-1 strings with one character per byte.
 	 */
-	async states(paths: readonly string[]): Promise<ReadonlyArray<StatxSummary | null>> {
+	async states(paths: readonly BytePath[]): Promise<ReadonlyArray<StatxSummary | null>> {
 		const found: Array<StatxSummary | null> = paths.map(() => null);
 		// Files that change together tend to share directories, so open each directory only once.
 		for (const [directory, indexes] of groupByDirectory(paths))
 			await ignoreFileError(
-				this.#beneath(Buffer.from(directory, 'latin1'), DIRECTORY, async fd => {
+				this.#beneath(pathToBytes(directory), DIRECTORY, async fd => {
 					for (const i of indexes) {
-						const name = splitPath(Buffer.from(paths[i]!, 'latin1')).at(-1);
+						const name = splitPath(pathToBytes(paths[i]!)).at(-1);
 						found[i] = await ignoreFileError(this.#statEntry(fd, name ?? DOT));
 					}
 				}),
@@ -548,7 +548,7 @@ export class BackingDirectory {
 			value,
 			value.length,
 		);
-		return size === -ERRNO.ENODATA ? null : value.subarray(0, orThrow(size, `getxattr ${name} of ${path}`));
+		return size === Errno.ENODATA ? null : value.subarray(0, orThrow(size, `getxattr ${name} of ${path}`));
 	}
 
 	/** Sets an extended attribute with lsetxattr(2). */
@@ -648,7 +648,7 @@ export class BackingDirectory {
 		const result = await pooled.lockWholeFile(fd);
 		if (result >= 0) this.#locks.set(path, fd);
 		else await close(fd);
-		const isHeldElsewhere = result === -ERRNO.EAGAIN || result === -ERRNO.EACCES;
+		const isHeldElsewhere = result === Errno.EAGAIN || result === Errno.EACCES;
 		return !isHeldElsewhere && orThrow(result, `lock ${path}`) >= 0;
 	}
 

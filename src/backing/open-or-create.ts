@@ -5,7 +5,7 @@
  * up-to-date server (GLUSTER.md G27).
  */
 import {basename, dirname} from 'node:path';
-import {ERRNO} from '../posix/errno.ts';
+import {Errno, isErrno} from '../posix/errno.ts';
 import {O} from '../posix/files.ts';
 import {readNames} from '../posix/blocking.ts';
 
@@ -13,9 +13,9 @@ import {readNames} from '../posix/blocking.ts';
 export const CREATE_ATTEMPTS = 8;
 
 /** Returns whether a directory lists a name, or a negative errno. A missing directory lists nothing. */
-export const isListed = (directory: string | Buffer, name: Buffer): boolean | number => {
+export const isListed = (directory: string | Buffer, name: Buffer): boolean | Errno => {
 	const names = readNames(directory);
-	if (typeof names === 'number') return names === -ERRNO.ENOENT ? false : names;
+	if (isErrno(names)) return names === Errno.ENOENT ? false : names;
 	return names.some(each => each.equals(name));
 };
 
@@ -26,15 +26,15 @@ export const isListed = (directory: string | Buffer, name: Buffer): boolean | nu
  * @returns The last result of `open`, or -ENOTCONN if the file exists on too few servers.
  */
 export const openOrCreate = (path: string, open: (flags: number) => number): number => {
-	let result = -ERRNO.ENOENT;
+	let result: number = Errno.ENOENT;
 	for (let attempt = 1; attempt <= CREATE_ATTEMPTS; attempt++) {
 		const found = open(0);
-		if (found !== -ERRNO.ENOENT) return found;
+		if (found !== Errno.ENOENT) return found;
 		const listed = isListed(dirname(path), Buffer.from(basename(path)));
-		if (typeof listed === 'number') return listed;
+		if (isErrno(listed)) return listed;
 		// ENOTCONN is what GlusterFS usually returns for such a file.
-		result = listed ? -ERRNO.ENOTCONN : open(O.CREAT | O.EXCL);
-		if (!listed && result !== -ERRNO.EEXIST) return result;
+		result = listed ? Errno.ENOTCONN : open(O.CREAT | O.EXCL);
+		if (!listed && result !== Errno.EEXIST) return result;
 	}
 	return result;
 };

@@ -1,6 +1,6 @@
 /** Blocking file access relative to open descriptors. Failures are negative errnos. */
 import {readdirSync} from 'node:fs';
-import {ERRNO} from './errno.ts';
+import {type Errno, errnoOf} from './errno.ts';
 import {close, O, openat} from './files.ts';
 import {AT_FDCWD, cstring, type CString} from './libc.ts';
 
@@ -35,11 +35,10 @@ export const descend = (start: number, names: readonly Uint8Array[], flags: numb
 	}, start);
 
 /** Returns the names in a directory, without `.` and `..`, or a negative errno. */
-export const readNames = (directory: string | Buffer): Buffer[] | number => {
+export const readNames = (directory: string | Buffer): Buffer[] | Errno => {
 	try {
 		return readdirSync(directory, {encoding: 'buffer'});
 	} catch (error) {
-		// node:fs throws errors that carry the negative errno.
-		return (error as NodeJS.ErrnoException).errno ?? -ERRNO.EIO;
+		return errnoOf(error);
 	}
 };

@@ -12,6 +12,7 @@ import {type ControllerState} from '../heal/controller-state.ts';
 import {escapePath} from '../journal/log.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
+import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {repeat, type RepeatSchedule} from '../util/repeat.ts';
 import {sleep} from '../util/wait.ts';
 import {Quarantine, QuarantineStaging} from './quarantine.ts';
@@ -117,8 +118,8 @@ export class RepairSchedule {
 	}
 
 	/** Formats a path for display, below the mount point. */
-	readonly #formatPath = (file: string): string =>
-		path.join(this.#options.mountpoint, escapePath(Buffer.from(file, 'latin1')));
+	readonly #formatPath = (file: BytePath): string =>
+		path.join(this.#options.mountpoint, escapePath(pathToBytes(file)));
 
 	/** Starts the background loop. */
 	start(): void {

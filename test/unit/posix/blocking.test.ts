@@ -6,7 +6,7 @@ import test, {type ExecutionContext} from 'ava';
 import {procFdPath, descend, readNames} from '../../../src/posix/blocking.ts';
 import {close, O, openat} from '../../../src/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
-import {ERRNO} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {getdents64, parseDirents} from '../../../src/posix/names.ts';
 
 /** Creates a directory that contains `a/b/` and `link`, a symbolic link to `a`. */
@@ -40,16 +40,16 @@ test('descend follows no symbolic link, and leaves only its result open', t => {
 		t.is(fs.readlinkSync(procFdPath(fd)), path.join(top, ...names));
 		close(fd);
 	}
-	t.is(open('link', 'b'), -ERRNO.ENOTDIR);
-	t.is(open('missing', 'b'), -ERRNO.ENOENT);
-	t.is(descend(-ERRNO.EACCES, [cstring('a')], O.PATH), -ERRNO.EACCES);
+	t.is(open('link', 'b'), Errno.ENOTDIR);
+	t.is(open('missing', 'b'), Errno.ENOENT);
+	t.is(descend(Errno.EACCES, [cstring('a')], O.PATH), Errno.EACCES);
 	t.is(fs.readdirSync('/proc/self/fd').length, before);
 });
 
 test('readNames returns the names or a negative errno', t => {
 	const top = makeTree(t);
 	t.deepEqual(readNames(`${top}/a`), [Buffer.from('b')]);
-	t.is(readNames(`${top}/missing`), -ERRNO.ENOENT);
+	t.is(readNames(`${top}/missing`), Errno.ENOENT);
 });
 
 test('parseDirents yields every name, each followed by a NUL', t => {
