@@ -278,7 +278,7 @@ const persistVerified = (node: ControllerState, set: ServerSet): void => {
  * Returns the node state after `set` was verified. The brick is retained even if the set does not include this node: a
  * joining node has its brick early, and a retired one must still archive it.
  */
-export const toVerifiedState = (before: NodeState | undefined, set: ServerSet): NodeState => ({
+const toVerifiedState = (before: NodeState | undefined, set: ServerSet): NodeState => ({
 	format: 2,
 	filesystemId: set.filesystemId,
 	set,

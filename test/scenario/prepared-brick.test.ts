@@ -35,8 +35,8 @@ test("clears a brick's blame for the joining server before the brick can be rest
 	const both = Promise.all([prepareForChange(daemon.node, JOIN), startBrick(daemon.node, JOIN.to)]);
 	t.like((await cluster.clock.settled(both, 5000))[0], {kind: 'yes'});
 	t.deepEqual(
-		calls.filter(call => /brick|forget/.test(call)),
-		['stop brick', 'forget', 'start brick'],
+		calls.filter(call => /brick|drop blame/.test(call)),
+		['stop brick', 'drop blame', 'start brick'],
 	);
 });
 

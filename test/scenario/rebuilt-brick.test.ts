@@ -30,7 +30,7 @@ test('a rebuilding server rejoins after a failed attempt and a restart', async t
 	const {cluster} = run;
 	cluster.deliveryOf = (_from, _to, request) =>
 		request.kind === 'change' && request.change.kind === 'join' ? 'lost' : 'delivered';
-	t.regex(await runToEnd(run, cluster.daemon(3).changes.rebuild(NO_PROGRESS)), /does not answer/);
+	t.regex(await runToEnd(run, cluster.daemon(3).changes.rebuild(NO_PROGRESS)), /is unreachable/);
 	await run.awaitRecovery();
 	t.deepEqual(run.servers(), [1, 2]);
 	t.is(await nextAction(run, 3), 'rebuild-brick');

@@ -1,9 +1,15 @@
 /** Invariants of a simulated cluster: P1 and P3, which must always hold, and the conditions for convergence. */
 import {type NodeUuid} from '../../src/membership/ids.ts';
-import {type MarkerRead, parseMarker, parseSetRecord, type RecordRead} from '../../src/membership/marker.ts';
+import {
+	type MarkerRead,
+	parseMarker,
+	parseSetRecord,
+	type RecordRead,
+	type SetRecord,
+} from '../../src/membership/marker.ts';
 import {hasServer, isSameSet, type ServerSet, computeSetId} from '../../src/membership/server-set.ts';
 import {verifyMount} from '../../src/membership/verdict.ts';
-import {NotConnected, type ReplicaClient} from './memory-bricks.ts';
+import {type BrickDisk, NotConnected, type ReplicaClient} from './memory-bricks.ts';
 import {type SimulatedDaemon} from './simulated-daemon.ts';
 import {type SimulatedCluster} from './simulated-cluster.ts';
 
@@ -41,7 +47,7 @@ const findDisagreement = (client: ReplicaClient, set: ServerSet): string | undef
 		const verdict = verifyMount({
 			generation: 1 as never,
 			mounted: set,
-			up: new Set(client.connectedBricks().map(l => l.uuid)),
+			up: new Set(client.connectedBricks().map(brick => brick.uuid)),
 			record: parseRecordCached(readText(client, RECORD)),
 			markers: (client.list(MARKERS) ?? []).map(name =>
 				parseMarkerCached(name, readText(client, `${MARKERS}/${name}`) ?? ''),
@@ -52,6 +58,13 @@ const findDisagreement = (client: ReplicaClient, set: ServerSet): string | undef
 		if (error instanceof NotConnected) return undefined;
 		throw error;
 	}
+};
+
+/** Returns the set record on a brick, if it has a valid one. */
+export const readRecord = (disk: BrickDisk): SetRecord | undefined => {
+	const entry = disk.entries.get(RECORD);
+	const read = parseRecordCached(entry?.kind === 'file' ? entry.data : undefined);
+	return read.kind === 'record' ? read.record : undefined;
 };
 
 /** Returns the daemons that would currently accept a write. */
@@ -110,6 +123,7 @@ export const findDivergence = (
 		const label = `node ${machine.number}`;
 		if (overlay === undefined || !isSameSet(overlay.set, set)) return `${label} has a different set mounted`;
 		if (gate.state !== 'open') return `the gate of ${label} is ${gate.state}`;
+		if (!overlay.client.hasQuorum()) return `the mount of ${label} has no quorum`;
 		const state = machine.state;
 		if (state === undefined || !isSameSet(state.set, set) || state.pending !== null)
 			return `${label} has a different set in its state file`;

@@ -1,7 +1,6 @@
 /** The server set changes that the crash scenarios cover, and helpers that inject a crash at a given call. */
 import {type SimulatedDaemon} from './simulated-daemon.ts';
 import {type SimulatedRequest, SimulatedRun} from './simulated-run.ts';
-import {type Defects} from './simulated-machine.ts';
 
 export interface CrashScenario {
 	readonly title: string;
@@ -56,12 +55,8 @@ export const CRASH_SCENARIOS: readonly CrashScenario[] = [
 ];
 
 /** Creates a cluster in the state before the change: healthy, except for the dead nodes. */
-export const prepareScenario = async (
-	change: CrashScenario,
-	seed: number,
-	defects: Defects = {},
-): Promise<SimulatedRun> => {
-	const run = new SimulatedRun({nodes: change.nodes, servers: change.servers, seed, defects});
+export const prepareScenario = async (change: CrashScenario, seed: number): Promise<SimulatedRun> => {
+	const run = new SimulatedRun({nodes: change.nodes, servers: change.servers, seed});
 	if (change.servers.length > 0) await run.awaitConvergence();
 	for (const number of change.dead ?? []) run.cluster.powerOff(number);
 	if ((change.dead ?? []).length > 0) await run.advance(5000);

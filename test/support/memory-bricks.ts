@@ -54,8 +54,6 @@ export interface ReplicaOptions {
 	/** Returns a server's brick if it is running and reachable. */
 	readonly brickOf: (server: NodeUuid) => BrickProcess | undefined;
 	readonly now: () => number;
-	/** False only for a planted bug. */
-	readonly needsQuorum: boolean;
 }
 
 /** Time that an existing client needs to reconnect to a restarted brick. */
@@ -83,19 +81,20 @@ export class ReplicaClient {
 	/** Returns the connected bricks, in the order of the set. */
 	connectedBricks(): readonly ConnectedBrick[] {
 		const {set, name, brickOf, now} = this.#options;
-		return set.servers.flatMap(({uuid}) => {
+		// A loop, because `flatMap` took a tenth of the time of a simulation.
+		const connected: ConnectedBrick[] = [];
+		for (const {uuid} of set.servers) {
 			const brick = brickOf(uuid);
-			if (brick?.name !== name) return [];
-			const connected = brick.startedAtMs <= this.#sinceMs || now() - brick.startedAtMs >= RECONNECT_MS;
-			return connected ? [{uuid, brick}] : [];
-		});
+			if (brick?.name !== name) continue;
+			if (brick.startedAtMs <= this.#sinceMs || now() - brick.startedAtMs >= RECONNECT_MS)
+				connected.push({uuid, brick});
+		}
+		return connected;
 	}
 
 	/** AFR's `quorum-type auto`: more than half of the bricks, or exactly half including the first. */
-	hasQuorum(): boolean {
-		const {set, needsQuorum} = this.#options;
-		const connectedBricks = this.connectedBricks();
-		if (!needsQuorum) return connectedBricks.length > 0;
+	hasQuorum(connectedBricks = this.connectedBricks()): boolean {
+		const {set} = this.#options;
 		const total = set.servers.length;
 		return (
 			connectedBricks.length * 2 > total ||
@@ -116,7 +115,9 @@ export class ReplicaClient {
 		for (const {brick} of connectedBricks) {
 			for (const path of brick.disk.entries.keys()) {
 				if (!path.startsWith(prefix) || path.includes('/', prefix.length)) continue;
-				if (this.read(path) !== undefined) names.add(path.slice(prefix.length));
+				const name = path.slice(prefix.length);
+				if (!names.has(name) && this.#source(path, connectedBricks).brick.disk.entries.has(path))
+					names.add(name);
 			}
 		}
 		return [...names];
@@ -138,6 +139,9 @@ export class ReplicaClient {
 			server => !connectedBricks.some(l => l.uuid === server.uuid),
 		);
 		for (const {brick} of connectedBricks) {
+			// The lookup of the path creates its parent directories on a new brick that is not healed yet.
+			for (let end = path.indexOf('/'); end > 0 && entry !== undefined; end = path.indexOf('/', end + 1))
+				brick.disk.put(path.slice(0, end), {kind: 'dir'});
 			brick.disk.put(path, entry);
 			for (const {uuid} of missing) brick.disk.addBlame(uuid, path);
 		}
@@ -170,8 +174,9 @@ export class ReplicaClient {
 	}
 
 	#quorum(): readonly ConnectedBrick[] {
-		if (!this.hasQuorum()) throw new NotConnected('ENOTCONN: too few servers');
-		return this.connectedBricks();
+		const connectedBricks = this.connectedBricks();
+		if (!this.hasQuorum(connectedBricks)) throw new NotConnected('ENOTCONN: too few servers');
+		return connectedBricks;
 	}
 
 	#source(path: string, connectedBricks: readonly ConnectedBrick[]): ConnectedBrick {

@@ -11,18 +11,18 @@ import {serverOf, setOf, uuidOf} from './sets.ts';
 import {
 	statusResponse,
 	SimulatedDaemon,
-	type DaemonWorld,
+	type DaemonEnvironment,
 	type SimulatedMessage,
 } from './simulated-daemon.ts';
-import {type Defects, SimulatedMachine} from './simulated-machine.ts';
+import {SimulatedMachine} from './simulated-machine.ts';
 
 /** What the network does with one request. */
-export type Delivery = 'delivered' | 'lost' | 'answer lost' | {readonly delayMs: number};
+export type Delivery =
+	'delivered' | 'lost' | 'response lost' | {readonly delayMs: number} | {readonly duplicateAfterMs: number};
 
 export interface ClusterOptions {
 	readonly nodes: number;
 	readonly seed: number;
-	readonly defects?: Defects;
 	/** Nodes that are config servers from the start. */
 	readonly servers?: readonly number[];
 }
@@ -32,6 +32,9 @@ const NETWORK_LATENCY_MS = 3;
 const REFUSED_MS = 500;
 const REQUEST_TIMEOUT_MS = 40_000;
 
+/** Identifies the link between two nodes, in either direction. */
+const linkId = (a: number, b: number): number => Math.min(a, b) * 1000 + Math.max(a, b);
+
 /** Simulated machines and their network, with fault injection. */
 export class SimulatedCluster {
 	readonly clock = new FakeClock();
@@ -39,9 +42,7 @@ export class SimulatedCluster {
 	readonly machines: readonly SimulatedMachine[];
 	readonly daemons = new Map<NodeUuid, SimulatedDaemon>();
 	readonly log: string[] = [];
-	readonly #partitions = new Set<string>();
-	readonly #defects: Defects;
-	readonly #setIds = new WeakMap<ServerSet, string>();
+	readonly #partitions = new Set<number>();
 	/** Incremented on every change that may affect an invariant. */
 	version = 0;
 	/** Decides whether a daemon crashes at a call, and how. */
@@ -54,10 +55,13 @@ export class SimulatedCluster {
 		'delivered';
 	/** Called with each line that a daemon logs. */
 	onLog: (daemon: SimulatedDaemon, text: string) => void = () => undefined;
+	/** Called with each daemon that is started after the cluster was created. */
+	onStart: (daemon: SimulatedDaemon) => void = () => undefined;
+	/** Returns the name that the bricks of a set export and its clients request. */
+	exportName = (set: ServerSet): string => `conf-${computeSetId(set)}`;
 
-	constructor({nodes, seed, defects = {}, servers = []}: ClusterOptions) {
+	constructor({nodes, seed, servers = []}: ClusterOptions) {
 		this.random = new SeededRandom(seed);
-		this.#defects = defects;
 		this.machines = Array.from(
 			{length: nodes},
 			(_, i) =>
@@ -65,9 +69,8 @@ export class SimulatedCluster {
 					now: this.clock.now,
 					after: this.clock.after,
 					client: (set, local, under) => this.#client(set, local, under),
-					exportName: set => this.#exportName(set),
+					exportName: set => this.exportName(set),
 					changed: () => this.version++,
-					defects,
 				}),
 		);
 		if (servers.length > 0) seedCluster(this.machines, setOf(EPOCH, servers));
@@ -94,7 +97,10 @@ export class SimulatedCluster {
 		machine.on = true;
 		if (this.daemons.get(machine.uuid)?.alive === true) return;
 		this.version++;
-		this.daemons.set(machine.uuid, new SimulatedDaemon(machine, this.#world()));
+		this.trace(`node ${machine.number}: hekafsd starts`);
+		const daemon = new SimulatedDaemon(machine, this.#environment());
+		this.daemons.set(machine.uuid, daemon);
+		this.onStart(daemon);
 	}
 
 	/** Kills a node's hekafsd. Its brick keeps running. */
@@ -118,8 +124,8 @@ export class SimulatedCluster {
 
 	/** Partitions two nodes from each other. */
 	partition(a: number, b: number): void {
-		this.trace(`cut ${a}-${b}`);
-		this.#partitions.add(`${Math.min(a, b)}-${Math.max(a, b)}`);
+		this.trace(`partition ${a}-${b}`);
+		this.#partitions.add(linkId(a, b));
 		this.version++;
 		// A brick releases the locks of a disconnected client.
 		for (const [holder, host] of [
@@ -145,35 +151,24 @@ export class SimulatedCluster {
 	}
 
 	reaches(a: SimulatedMachine, b: SimulatedMachine): boolean {
-		const [low, high] = a.number < b.number ? [a.number, b.number] : [b.number, a.number];
-		return a === b || !this.#partitions.has(`${low}-${high}`);
+		return a === b || !this.#partitions.has(linkId(a.number, b.number));
 	}
 
 	#byUuid(uuid: NodeUuid): SimulatedMachine | undefined {
 		return this.machines.find(machine => machine.uuid === uuid);
 	}
 
-	#exportName(set: ServerSet): string {
-		if (this.#defects.noFence === true) return 'conf';
-		const known = this.#setIds.get(set);
-		if (known !== undefined) return known;
-		const name = `conf-${computeSetId(set)}`;
-		this.#setIds.set(set, name);
-		return name;
-	}
-
 	#client(set: ServerSet, local: NodeUuid, under = set): ReplicaClient {
 		const from = this.#byUuid(local)!;
 		return new ReplicaClient({
 			set,
-			name: this.#exportName(under),
+			name: this.exportName(under),
 			local,
 			brickOf: server => {
 				const machine = this.#byUuid(server);
 				return machine !== undefined && this.reaches(from, machine) ? machine.brick : undefined;
 			},
 			now: this.clock.now,
-			needsQuorum: this.#defects.noQuorum !== true,
 		});
 	}
 
@@ -182,7 +177,7 @@ export class SimulatedCluster {
 			for (const [path, holder] of brick?.locks ?? []) if (holders.has(holder)) brick!.locks.delete(path);
 	}
 
-	#world(): DaemonWorld {
+	#environment(): DaemonEnvironment {
 		return {
 			now: this.clock.now,
 			after: this.clock.after,
@@ -200,7 +195,7 @@ export class SimulatedCluster {
 			shouldCrash: (daemon, what, phase) => {
 				const how = this.crashAt(daemon, what, phase);
 				if (how === undefined) return false;
-				this.trace(`node ${daemon.machine.number}: dies (${how}) ${phase} ${what}`);
+				this.trace(`node ${daemon.machine.number}: crashes (${how}) ${phase} ${what}`);
 				if (how === 'power') daemon.machine.powerOff();
 				return true;
 			},
@@ -246,25 +241,32 @@ export class SimulatedCluster {
 				`${request.kind} from node ${from.machine.number} to ${to.slice(7, 8)}: ${JSON.stringify(delivery)}`,
 			);
 		const unreachable = (): HekafsError =>
-			new HekafsError('HEKAFS_PEER_UNREACHABLE', `node ${to} does not answer`);
+			new HekafsError('HEKAFS_PEER_UNREACHABLE', `node ${to} is unreachable`);
 		return new Promise((resolve, reject) => {
 			if (delivery === 'lost') {
 				this.clock.after(REFUSED_MS, () => reject(unreachable()));
 				return;
 			}
 			this.clock.after(REQUEST_TIMEOUT_MS, () => reject(unreachable()));
-			this.clock.after(typeof delivery === 'object' ? delivery.delayMs : NETWORK_LATENCY_MS, () => {
+			if (typeof delivery === 'object' && 'duplicateAfterMs' in delivery)
+				this.clock.after(delivery.duplicateAfterMs, () => {
+					this.#reachableDaemon(from, to)
+						?.handle(request)
+						.catch(() => undefined);
+				});
+			const isDelayed = typeof delivery === 'object' && 'delayMs' in delivery;
+			this.clock.after(isDelayed ? delivery.delayMs : NETWORK_LATENCY_MS, () => {
 				const peer = this.#reachableDaemon(from, to);
 				if (peer === undefined) {
 					this.clock.after(REFUSED_MS, () => reject(unreachable()));
 					return;
 				}
 				const respond = (settle: () => void): void => {
-					if (delivery === 'answer lost' || !this.reaches(from.machine, peer.machine)) return;
+					if (delivery === 'response lost' || !this.reaches(from.machine, peer.machine)) return;
 					this.clock.after(NETWORK_LATENCY_MS, settle);
 				};
 				peer.handle(request).then(
-					answer => respond(() => resolve(answer)),
+					response => respond(() => resolve(response)),
 					(error: unknown) => respond(() => reject(error instanceof Error ? error : new Error('rejected'))),
 				);
 			});

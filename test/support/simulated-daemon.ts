@@ -26,7 +26,7 @@ import {type SimulatedMachine} from './simulated-machine.ts';
 import {serverOf} from './sets.ts';
 
 /** The daemon's environment outside its machine. */
-export interface DaemonWorld {
+export interface DaemonEnvironment {
 	readonly now: () => number;
 	readonly after: (ms: number, action: () => void) => () => void;
 	/** Duration of a modifying call. */
@@ -73,7 +73,7 @@ export interface SimulatedMount extends GenerationMount {
 /** A simulated hekafsd process. */
 export class SimulatedDaemon {
 	readonly machine: SimulatedMachine;
-	readonly #world: DaemonWorld;
+	readonly #env: DaemonEnvironment;
 	readonly node: ControllerState;
 	readonly loop: Controller;
 	readonly changes: ChangeCoordinator;
@@ -85,11 +85,13 @@ export class SimulatedDaemon {
 	readonly mounts = new Set<SimulatedMount>();
 	#generation = 0;
 	#latest: PeerObservation | undefined;
+	/** The cluster view, cached until the next round of discovery or change of the set. */
+	#view: {readonly set: ServerSet | undefined; readonly view: ClusterView} | undefined;
 
-	constructor(machine: SimulatedMachine, world: DaemonWorld) {
+	constructor(machine: SimulatedMachine, env: DaemonEnvironment) {
 		this.machine = machine;
-		this.#world = world;
-		this.gate = new Gate(undefined, world.now);
+		this.#env = env;
+		this.gate = new Gate(undefined, env.now);
 		this.node = new ControllerState(machine.uuid, {
 			gate: this.gate,
 			stateStore: machine.stateStore((what, effect) => this.#runSync(what, effect)),
@@ -106,7 +108,7 @@ export class SimulatedDaemon {
 				reclaimLocks: async () => Promise.resolve(true),
 				detach: () => (this.overlay = undefined),
 				prepareGeneration: async () => Promise.resolve(),
-				expect: () => world.changed(),
+				expect: () => env.changed(),
 				serveMirror: () => undefined,
 				serveMount: () => undefined,
 				mountRespondedMsAgo: () => undefined,
@@ -122,8 +124,8 @@ export class SimulatedDaemon {
 					return (reply as {entries: number}).entries;
 				},
 			},
-			log: text => world.log(this, text),
-			now: world.now,
+			log: text => env.log(this, text),
+			now: env.now,
 			after: (ms, action) => this.after(ms, action),
 			afterAbout: (ms, action) => this.after(ms, action),
 		});
@@ -134,7 +136,7 @@ export class SimulatedDaemon {
 		);
 		this.loop = new Controller({
 			node: this.node,
-			clusterView: () => this.#knowledge(),
+			clusterView: () => this.#clusterView(),
 			onDecision: () => undefined,
 		});
 		this.changes = new ChangeCoordinator({
@@ -150,7 +152,7 @@ export class SimulatedDaemon {
 
 	/** Sets a timer that does not fire after a crash. @returns A function that cancels it. */
 	after(ms: number, action: () => void): () => void {
-		return this.#world.after(ms, () => {
+		return this.#env.after(ms, () => {
 			if (this.alive) action();
 		});
 	}
@@ -158,8 +160,8 @@ export class SimulatedDaemon {
 	/** Models SIGKILL: the brick and the self-heal daemon keep running, but mounts and locks are lost. */
 	crash(): void {
 		this.alive = false;
-		this.#world.releaseLocks(new Set([...this.mounts].map(mount => mount.holder)));
-		this.#world.changed();
+		this.#env.releaseLocks(new Set([...this.mounts].map(mount => mount.holder)));
+		this.#env.changed();
 	}
 
 	report(): StatusReport {
@@ -193,7 +195,7 @@ export class SimulatedDaemon {
 	}
 
 	#crashesAt(what: string, phase: 'before' | 'after'): boolean {
-		if (this.alive && this.#world.shouldCrash(this, what, phase)) this.crash();
+		if (this.alive && this.#env.shouldCrash(this, what, phase)) this.crash();
 		return !this.alive;
 	}
 
@@ -207,7 +209,7 @@ export class SimulatedDaemon {
 	readonly #runAsync: EffectRunner = async (what, effect) => {
 		if (!this.alive) return never();
 		return new Promise((resolve, reject) => {
-			this.after(this.#world.latencyMs(), () => {
+			this.after(this.#env.latencyMs(), () => {
 				if (this.#crashesAt(what, 'before')) return;
 				try {
 					const result = effect();
@@ -223,7 +225,7 @@ export class SimulatedDaemon {
 		const what = `post ${messageName(message)}`;
 		if (!this.alive || this.#crashesAt(what, 'before')) return never();
 		try {
-			return await this.#world.post(this, peer, message);
+			return await this.#env.post(this, peer, message);
 		} finally {
 			if (this.#crashesAt(what, 'after')) await never();
 		}
@@ -236,9 +238,9 @@ export class SimulatedDaemon {
 	}
 
 	#makeMount(set: ServerSet): SimulatedMount {
-		const world = this.#world;
+		const env = this.#env;
 		const {uuid} = this.machine;
-		const client = world.client(set, uuid);
+		const client = env.client(set, uuid);
 		const generation = ++this.#generation as Generation;
 		let ended = false;
 		const usable = <T>(effect: () => T): T => {
@@ -250,7 +252,7 @@ export class SimulatedDaemon {
 		const runWrite: EffectRunner = async (what, effect) =>
 			this.#runAsync(what, () => {
 				const result = usable(effect);
-				world.changed();
+				env.changed();
 				return result;
 			});
 		const holder = {};
@@ -271,18 +273,18 @@ export class SimulatedDaemon {
 				// Without quorum, the state of the servers cannot be read either.
 				return usable(() => {
 					if (!client.hasQuorum()) throw new NotConnected('ENOTCONN: too few servers');
-					return new Set(client.connectedBricks().map(l => l.uuid));
+					return new Set(client.connectedBricks().map(brick => brick.uuid));
 				});
 			},
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
-			reachable: async () => world.reachable(set, uuid),
+			reachable: async () => env.reachable(set, uuid),
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 			alive: async () => !ended,
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 			end: async () => {
 				ended = true;
 				this.mounts.delete(mount);
-				world.releaseLocks(new Set([holder]));
+				env.releaseLocks(new Set([holder]));
 			},
 		};
 		return mount;
@@ -298,12 +300,13 @@ export class SimulatedDaemon {
 	#switchTo(generation: number): void {
 		this.overlay = [...this.mounts].find(mount => mount.generation === generation);
 		if (this.overlay === undefined) throw new HekafsError('HEKAFS_MOUNT_LOST', `no generation ${generation}`);
-		this.#world.changed();
+		this.#env.changed();
 	}
 
 	async #discover(): Promise<PeerObservation> {
 		await this.#pause(DISCOVERY_DURATION_MS);
-		this.#latest = this.#world.discover(this);
+		this.#latest = this.#env.discover(this);
+		this.#view = undefined;
 		return this.#latest;
 	}
 
@@ -313,7 +316,14 @@ export class SimulatedDaemon {
 		this.after(DISCOVERY_INTERVAL_MS, () => void this.#discoveryLoop());
 	}
 
-	#knowledge(): ClusterView {
+	#clusterView(): ClusterView {
+		const set = this.node.state?.set;
+		if (this.#view === undefined || this.#view.set !== set)
+			this.#view = {set, view: this.#buildClusterView()};
+		return this.#view.view;
+	}
+
+	#buildClusterView(): ClusterView {
 		const answers: ReadonlyMap<NodeUuid, PeerAnswer> = this.#latest?.answers ?? new Map();
 		return {
 			polled: this.#latest !== undefined,

@@ -16,21 +16,7 @@ import {
 } from './memory-bricks.ts';
 import {type EffectRunner} from './memory-store.ts';
 
-/** Planted bugs. With no field set, the simulation behaves correctly. */
-export interface Defects {
-	/** All sets use the same export name. */
-	readonly noFence?: boolean;
-	/** Clients do not need a majority of the set. */
-	readonly noQuorum?: boolean;
-	/** Drops information when the state file is written. */
-	readonly forgets?: (state: NodeState) => NodeState;
-	/** Delays the marking of a joining brick. */
-	readonly markDelayMs?: number;
-	/** A joining brick starts with the content of an earlier brick. */
-	readonly reusesBricks?: boolean;
-}
-
-export interface MachineWorld {
+export interface MachineEnvironment {
 	readonly now: () => number;
 	readonly after: (ms: number, action: () => void) => void;
 	/** Creates a client on this machine. */
@@ -38,7 +24,6 @@ export interface MachineWorld {
 	readonly exportName: (set: ServerSet) => string;
 	/** Signals a change that may affect an invariant. */
 	readonly changed: () => void;
-	readonly defects: Defects;
 }
 
 const BRICK_PORT = 24_100;
@@ -50,7 +35,7 @@ const HEALS_PER_PASS = 5;
 export class SimulatedMachine {
 	readonly uuid: NodeUuid;
 	readonly number: number;
-	readonly #world: MachineWorld;
+	readonly #env: MachineEnvironment;
 	on = true;
 	brick: BrickProcess | undefined;
 	selfHeal: {readonly set: ServerSet; readonly under: ServerSet} | undefined;
@@ -60,41 +45,45 @@ export class SimulatedMachine {
 	/** Models a firewall between this machine and the other bricks. */
 	isFirewalled = false;
 	stateFile: string | undefined;
+	/** Caches the parsed state by the text of the state file. */
+	readonly parsedStates = new Map<string, NodeState>();
 	#retiredCount = 0;
 
-	constructor(uuid: NodeUuid, number: number, world: MachineWorld) {
+	constructor(uuid: NodeUuid, number: number, env: MachineEnvironment) {
 		this.uuid = uuid;
 		this.number = number;
-		this.#world = world;
+		this.#env = env;
 		const tick = (): void => {
 			this.#heal();
-			world.after(HEAL_MS, tick);
+			env.after(HEAL_MS, tick);
 		};
-		world.after(HEAL_MS, tick);
+		env.after(HEAL_MS, tick);
 	}
 
 	powerOff(): void {
 		this.on = false;
 		this.brick = undefined;
 		this.selfHeal = undefined;
-		this.#world.changed();
+		this.#env.changed();
 	}
 
 	get state(): NodeState | undefined {
 		if (this.stateFile === undefined) return undefined;
+		const cached = this.parsedStates.get(this.stateFile);
+		if (cached !== undefined) return cached;
 		const read = parseNodeState(Buffer.from(this.stateFile));
 		if (read.kind !== 'state') throw new Error(`node ${this.number}: the state file is invalid`);
+		this.parsedStates.set(this.stateFile, read.state);
 		return read.state;
 	}
 
 	/** Creates the machine's state store. @param runWrite Executes a write, or throws if the process crashes. */
 	stateStore(runWrite: (what: string, effect: () => void) => void): StateStore {
-		const {defects} = this.#world;
 		return {
 			read: () => this.state,
 			write: state =>
 				runWrite('state.json', () => {
-					this.stateFile = formatNodeState(defects.forgets?.(state) ?? state);
+					this.stateFile = formatNodeState(state);
 				}),
 			remove: () => runWrite('state.json', () => (this.stateFile = undefined)),
 		};
@@ -102,7 +91,7 @@ export class SimulatedMachine {
 
 	/** Creates the port for the machine's brick and self-heal daemon. */
 	bricks(runWrite: EffectRunner): BrickPort {
-		const {client, changed, after, defects} = this.#world;
+		const {client, changed} = this.#env;
 		return {
 			port: BRICK_PORT,
 			prepare: async set => runWrite('prepare', () => this.#prepare(set)),
@@ -114,15 +103,14 @@ export class SimulatedMachine {
 				}),
 			isRunning: async (set, directory) =>
 				// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
-				(async () =>
-					this.brick?.name === this.#world.exportName(set) && this.brick.directory === directory)(),
-			archive: async directory => runWrite('set aside', () => this.#setAside(directory)),
+				(async () => this.brick?.name === this.#env.exportName(set) && this.brick.directory === directory)(),
+			archive: async directory => runWrite('archive', () => this.#archive(directory)),
 			startSelfHeal: async (set, under = set) =>
 				runWrite('start self-heal', () => void (this.selfHeal = {set, under})),
 			stopSelfHeal: async () => runWrite('stop self-heal', () => void (this.selfHeal = undefined)),
 			isSelfHealRunning: async () => Promise.resolve(this.selfHeal !== undefined),
 			dropBlame: async (directory, joining) =>
-				runWrite('forget', () => {
+				runWrite('drop blame', () => {
 					const {blame, saved} = this.directories.get(directory)!;
 					saved.delete(joining);
 					blame.delete(joining);
@@ -133,18 +121,7 @@ export class SimulatedMachine {
 					if (!saved.has(leaving)) saved.set(leaving, [...(blame.get(leaving) ?? [])]);
 				}),
 			markNewBrick: async (set, joining) =>
-				runWrite('mark', () => {
-					const mark = (): void => markNew(client(set, this.uuid), set, joining);
-					if (defects.markDelayMs === undefined) mark();
-					else
-						after(defects.markDelayMs, () => {
-							try {
-								mark();
-							} catch {
-								// Some bricks have become unreachable in the meantime.
-							}
-						});
-				}),
+				runWrite('mark', () => markNew(client(set, this.uuid), set, joining)),
 			canReach: async () => Promise.resolve(!this.isFirewalled),
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 			isMarked: async (directory, joining) => isMarked(this.directories.get(directory)!, joining),
@@ -160,44 +137,41 @@ export class SimulatedMachine {
 	}
 
 	#prepare(set: ServerSet): string {
-		const directory = `/bricks/${this.#world.exportName(set)}`;
-		this.#setAside(directory);
-		const old = this.#world.defects.reusesBricks === true ? [...this.directories.values()].at(-1) : undefined;
-		const disk = new BrickDisk();
-		for (const [path, entry] of old?.entries ?? []) disk.put(path, entry);
-		this.directories.set(directory, disk);
+		const directory = `/bricks/${this.#env.exportName(set)}`;
+		this.#archive(directory);
+		this.directories.set(directory, new BrickDisk());
 		return directory;
 	}
 
 	#start(set: ServerSet, directory: string): void {
 		const disk = this.directories.get(directory);
 		if (disk === undefined) throw new Error(`there is no brick directory ${directory}`);
-		const name = this.#world.exportName(set);
+		const name = this.#env.exportName(set);
 		if (this.brick?.name === name && this.brick.directory === directory) return;
 		for (const {uuid} of set.servers) {
 			for (const path of disk.saved.get(uuid) ?? []) disk.addBlame(uuid, path);
 			disk.saved.delete(uuid);
 		}
-		this.brick = {name, directory, disk, startedAtMs: this.#world.now(), locks: new Map()};
-		this.#world.changed();
+		this.brick = {name, directory, disk, startedAtMs: this.#env.now(), locks: new Map()};
+		this.#env.changed();
 	}
 
-	#setAside(directory: string): string | undefined {
+	#archive(directory: string): string | undefined {
 		const disk = this.directories.get(directory);
 		if (this.isDiskReadOnly) throw new Error('EROFS: read-only file system');
 		if (disk === undefined) return undefined;
 		if (this.brick?.directory === directory) throw new Error(`BUG: ${directory} is moved while it is served`);
-		const aside = `/retired/${++this.#retiredCount}`;
+		const archived = `/retired/${++this.#retiredCount}`;
 		this.directories.delete(directory);
-		this.directories.set(aside, disk);
-		return aside;
+		this.directories.set(archived, disk);
+		return archived;
 	}
 
 	#heal(): void {
 		const {brick, selfHeal} = this;
-		if (!this.on || selfHeal === undefined || brick?.name !== this.#world.exportName(selfHeal.under)) return;
+		if (!this.on || selfHeal === undefined || brick?.name !== this.#env.exportName(selfHeal.under)) return;
 		const {set, under} = selfHeal;
-		const client = this.#world.client(set, this.uuid, under);
-		if (runHealPass(client, set, brick.disk, HEALS_PER_PASS) > 0) this.#world.changed();
+		const client = this.#env.client(set, this.uuid, under);
+		if (runHealPass(client, set, brick.disk, HEALS_PER_PASS) > 0) this.#env.changed();
 	}
 }

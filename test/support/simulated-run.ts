@@ -43,6 +43,7 @@ export class SimulatedRun {
 		if (this.#checked === this.cluster.version) return;
 		this.#checked = this.cluster.version;
 		checkInvariants(this.cluster);
+		this.writers.checkWritable();
 	}
 
 	/** Starts a request. The promise never settles if the daemon crashes. */
@@ -92,7 +93,7 @@ export class SimulatedRun {
 	}
 
 	/** Removes all faults and restarts every node that is not permanently lost. */
-	#removeFaults(lostNodes: readonly number[]): void {
+	removeFaults(lostNodes: readonly number[]): void {
 		const {cluster} = this;
 		cluster.crashAt = () => undefined;
 		cluster.deliveryOf = () => 'delivered';
@@ -104,7 +105,7 @@ export class SimulatedRun {
 	/** Removes all faults, and requires that no change is pending after a minute. */
 	async awaitRecovery(...lostNodes: readonly number[]): Promise<void> {
 		const {cluster} = this;
-		this.#removeFaults(lostNodes);
+		this.removeFaults(lostNodes);
 		await this.advance(5000);
 		const isPending = (): boolean =>
 			cluster.machines.some(machine => !lostNodes.includes(machine.number) && machine.state?.pending != null);
@@ -116,7 +117,7 @@ export class SimulatedRun {
 	/** Removes all faults, and requires that the cluster converges on its own and has kept all acknowledged writes. */
 	async awaitConvergence(...lostNodes: readonly number[]): Promise<void> {
 		const {cluster} = this;
-		this.#removeFaults(lostNodes);
+		this.removeFaults(lostNodes);
 		const divergence: {reason: string | undefined} = {reason: 'not checked yet'};
 		let checkedAtMs = 0;
 		await this.advance(CONVERGENCE_LIMIT_MS + HEAL_LIMIT_MS, () => {

@@ -1,11 +1,11 @@
 /** Writers on every node of a simulated cluster. Acknowledged writes must survive (P2) and be visible on all nodes. */
 import {type Entry, NotConnected} from './memory-bricks.ts';
-import {InvariantViolation} from './cluster-checks.ts';
+import {InvariantViolation, readRecord, writableDaemons} from './cluster-checks.ts';
 import {type SimulatedDaemon} from './simulated-daemon.ts';
 import {type SimulatedCluster} from './simulated-cluster.ts';
 
 const WRITE_EVERY_MS = 400;
-const FILES = 4;
+const PATHS = ['w0', 'w1', 'w2', 'w3'];
 /** Duration of a write that hangs in the backing mount. Other writes take a few milliseconds. */
 const HANGING_MS = 5000;
 
@@ -18,6 +18,8 @@ export class Writers {
 	written = 0;
 	refused = 0;
 	#count = 0;
+	/** The highest epoch that any brick has recorded. */
+	#recordedEpoch = 0;
 
 	constructor(cluster: SimulatedCluster) {
 		this.#cluster = cluster;
@@ -43,11 +45,15 @@ export class Writers {
 		clock.after(random.chance(0.03) ? HANGING_MS : 1 + random.below(5), () => {
 			daemon.gate.exit();
 			if (!daemon.alive || mount.ended) return;
-			const path = `w${random.below(FILES)}`;
+			const path = random.pick(PATHS);
 			try {
-				this.checkRead(daemon, path);
+				this.#checkRead(daemon, path);
 				const text = random.chance(0.2) ? undefined : `${daemon.machine.number}:${++this.#count}`;
 				mount.client.write(path, text === undefined ? undefined : {kind: 'file', data: text});
+				if (mount.set.epoch < this.#recordedEpoch)
+					throw new InvariantViolation(
+						`P1: node ${daemon.machine.number} wrote in epoch ${mount.set.epoch} after epoch ${this.#recordedEpoch} was recorded`,
+					);
 				this.acknowledged.set(path, text);
 				this.written++;
 			} catch (error) {
@@ -58,7 +64,7 @@ export class Writers {
 	}
 
 	/** Checks that a read returns the last acknowledged content. @throws InvariantViolation */
-	checkRead(daemon: SimulatedDaemon, path: string): void {
+	#checkRead(daemon: SimulatedDaemon, path: string): void {
 		const mount = daemon.overlay!;
 		const entry: Entry | undefined = mount.client.read(path);
 		const text = entry?.kind === 'file' ? entry.data : undefined;
@@ -69,9 +75,36 @@ export class Writers {
 			);
 	}
 
+	/** Checks P2 on every node that would accept a write. Call after each change. @throws InvariantViolation */
+	checkWritable(): void {
+		this.#trackRecords();
+		for (const daemon of writableDaemons(this.#cluster))
+			for (const path of PATHS)
+				try {
+					this.#checkRead(daemon, path);
+				} catch (error) {
+					if (!(error instanceof NotConnected)) throw error;
+				}
+	}
+
+	/** Tracks the recorded epoch. A forced retirement discards the writes that only the retired server has. */
+	#trackRecords(): void {
+		for (const {brick} of this.#cluster.machines) {
+			if (brick === undefined) continue;
+			const record = readRecord(brick.disk);
+			if (record === undefined || record.set.epoch <= this.#recordedEpoch) continue;
+			this.#recordedEpoch = record.set.epoch;
+			if (record.givenUp === undefined) continue;
+			for (const path of PATHS) {
+				const entry = brick.disk.entries.get(path);
+				this.acknowledged.set(path, entry?.kind === 'file' ? entry.data : undefined);
+			}
+		}
+	}
+
 	/** Checks every file on every running daemon. @throws InvariantViolation */
 	checkAll(): void {
 		const running = [...this.#cluster.daemons.values()].filter(daemon => daemon.alive);
-		for (const daemon of running) for (const path of this.acknowledged.keys()) this.checkRead(daemon, path);
+		for (const daemon of running) for (const path of this.acknowledged.keys()) this.#checkRead(daemon, path);
 	}
 }

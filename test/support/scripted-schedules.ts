@@ -1,0 +1,120 @@
+/** Schedules that are too rare among the random ones. Each depends on one protection of the protocol. */
+import {type Schedule, type ScheduleRun} from './simulated-schedule.ts';
+
+/** Time for all nodes to notice a fault, and to write each file several times. */
+const NOTICE_MS = 5000;
+/** Time for the servers to recover a change whose coordinator is gone. */
+const RECOVER_MS = 20_000;
+
+const script = (nodes: number, servers: readonly number[], play: Schedule['play']): Schedule => ({
+	nodes,
+	servers,
+	seed: 1,
+	play,
+});
+
+const powerOff = async (run: ScheduleRun, ...nodes: readonly number[]): Promise<void> => {
+	for (const node of nodes) run.cluster.powerOff(node);
+	await run.advance(NOTICE_MS);
+};
+
+/** Node 2 retires node 1, the first of two servers, with `--force`. */
+const FORCED_RETIREMENT = {kind: 'retire', node: 2, subject: 1, force: true} as const;
+
+/** Server 1 is a quorum of the old set by itself, and the other nodes are a quorum of the new set. */
+const isolateFirstServerAt = (step: 'decide' | 'writeRecord', restarts: boolean): Schedule =>
+	script(3, [1, 2], async run => {
+		run.submit({kind: 'serve', node: 3});
+		await run.advanceToStep(step);
+		run.partition([1], [2, 3]);
+		if (restarts) run.cluster.crash(1);
+		run.start(1);
+		await run.advance(RECOVER_MS);
+	});
+
+export const PARTITION_BEFORE_VOTE = isolateFirstServerAt('decide', false);
+export const PARTITION_AFTER_VOTE = isolateFirstServerAt('writeRecord', false);
+export const RESTART_AFTER_VOTE = isolateFirstServerAt('writeRecord', true);
+
+/** Between the heal count and the fence, node 3 writes only to the leaving server, whose self-heal daemon has died. */
+export const UNHEALED_RETIREMENT = script(3, [1, 2], async run => {
+	run.submit({kind: 'retire', node: 1, subject: 1});
+	await run.advanceToStep('writeChange');
+	run.cluster.machine(1).selfHeal = undefined;
+	run.partition([3], [2]);
+	run.cluster.deliveryOf = (_from, _to, {kind}) => (kind === 'announce' ? {delayMs: 3000} : 'delivered');
+	await run.advanceToStep('unlock');
+});
+
+/** The retirement of dead server 3 heals server 2 behind the fence and is then rolled back. Server 3 returns. */
+export const ROLLED_BACK_RETIREMENT = script(4, [1, 2, 3], async run => {
+	await powerOff(run, 2);
+	run.start(2);
+	run.cluster.powerOff(3);
+	await run.advance(NOTICE_MS);
+	run.submit({kind: 'retire', node: 4, subject: 3});
+	await run.advanceToStep('mountMaintenance');
+	run.cluster.crash(4);
+	run.start(3);
+	await run.advance(RECOVER_MS);
+});
+
+/** Each of two servers retires the other while that one is off, and no other node sees the first retirement. */
+export const MUTUAL_RETIREMENT = script(3, [1, 2], async run => {
+	await powerOff(run, 2, 3);
+	await run.require({kind: 'retire', node: 1, subject: 2});
+	run.cluster.powerOff(1);
+	run.start(2, 3);
+	await run.advance(NOTICE_MS);
+	run.submit(FORCED_RETIREMENT);
+});
+
+/** While server 2 is off, node 3 becomes the only server. Server 2 returns and cannot reach node 3. */
+export const STALE_FORCED_RETIREMENT = script(3, [1, 2], async run => {
+	await powerOff(run, 2);
+	await run.require({kind: 'retire', node: 1, subject: 2});
+	await run.require({kind: 'serve', node: 3});
+	await run.require({kind: 'retire', node: 1, subject: 1});
+	run.cluster.powerOff(1);
+	run.partition([2], [3]);
+	run.start(2);
+	await run.advance(NOTICE_MS);
+	await run.request(FORCED_RETIREMENT);
+});
+
+/**
+ * Node 3 crashes while joining, and server 1 is then retired with `--force`. Server 1 returns and learns of the new
+ * set from node 4. Node 3 reaches only server 1, and sends it the rollback of the join.
+ */
+export const LATE_ROLLBACK = script(4, [1, 2], async run => {
+	run.submit({kind: 'serve', node: 3});
+	await run.advanceToStep('mountMaintenance');
+	run.cluster.crash(3);
+	await run.advance(RECOVER_MS);
+	await powerOff(run, 1);
+	run.start(3);
+	run.submit(FORCED_RETIREMENT);
+	await run.advanceToStep('closeGate');
+	run.partition([3], [2, 4]);
+	await run.advance(NOTICE_MS);
+	run.partition([1], [2]);
+	run.start(1);
+	await run.advance(RECOVER_MS);
+});
+
+/** Server 2 misses the removal of a marker, and server 1 is lost before that is healed. */
+export const STALE_MARKER = script(3, [1, 2, 3], async run => {
+	run.submit({kind: 'retire', node: 3, subject: 3});
+	await run.advanceToStep('removeMarker');
+	run.cluster.killBrick(2);
+	await run.advanceToStep('unlock');
+	await powerOff(run, 1);
+	run.submit(FORCED_RETIREMENT);
+});
+
+/** A leaving server crashes after archiving its brick but before it updates its state file, and restarts at once. */
+export const CRASH_AFTER_ARCHIVE = script(3, [1, 2, 3], async run => {
+	run.cluster.crashAt = (_daemon, call, phase) =>
+		call === 'archive' && phase === 'after' ? 'process' : undefined;
+	await run.request({kind: 'retire', node: 1, subject: 1});
+});
