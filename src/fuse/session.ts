@@ -429,7 +429,7 @@ class FuseSession implements Session {
 		const umount = async (flags: number): Promise<0 | Errno> => {
 			if (findConnectionNumber(mountpoint) !== this.connection) return Errno.EINVAL;
 			const done = pooled.umount2(cstring(mountpoint), flags | UMOUNT_NOFOLLOW);
-			return withTimeout(done,STEP_MS,() => Errno.ETIMEDOUT, unrefClock);
+			return withTimeout(done, STEP_MS, () => Errno.ETIMEDOUT, unrefClock);
 		};
 		let result = lazy ? Errno.EBUSY : await umount(0);
 		if (result === Errno.EBUSY) {

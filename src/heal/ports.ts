@@ -18,9 +18,7 @@ export interface ControllerClock extends Clock {
 	readonly afterCoalesced: Clock['after'];
 }
 
-export const systemClock: ControllerClock = {...realClock,
-	afterCoalesced: setCoalescedTimeout
-};
+export const systemClock: ControllerClock = {...realClock, afterCoalesced: setCoalescedTimeout};
 
 /** One private mount of the backing filesystem. */
 export interface GenerationMount {

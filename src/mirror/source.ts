@@ -11,7 +11,7 @@ import * as pooled from '../posix/pooled.ts';
 import {STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG} from '../posix/statx.ts';
 import {isUserVisibleXattr, type Xattr} from '../posix/xattr.ts';
 import {procFdPath} from '../posix/blocking.ts';
-import {type BytePath, pathToBytes, toBytePath} from '../util/byte-path.ts';
+import {assumeBytePath, type BytePath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {type FileRecord, normalizeStatx, isSameVersion, getSize, getFileType} from './record.ts';
 
 /** A file that changes during this many reads is unstable. If it fits into a page, it is read with one atomic call. */
@@ -229,9 +229,8 @@ export const measureTree = async (
 	for await (const entry of readDirectory(fd)) {
 		if (isErrno(entry) || bytes > limit) break;
 		const [each, statx] = entry;
-		if (isErrno( statx) || each === excludedName) continue;
-		bytes +=
-			getFileType(statx) === S_IFDIR ? await measureTree(fd, each, limit - bytes) : getSize(statx);
+		if (isErrno(statx) || each === excludedName) continue;
+		bytes += getFileType(statx) === S_IFDIR ? await measureTree(fd, each, limit - bytes) : getSize(statx);
 	}
 	await pooled.close(fd);
 	return bytes;

@@ -151,8 +151,8 @@ export class MirrorStore {
 
 	/** Opens a directory by its path in the tree. Returns a descriptor or a negative errno. */
 	openInTree(path: BytePath): number {
-		const names = splitNames( path).map(toCString);
-		return descend ( openSubdirectory(AT_FDCWD, this.#siblingPath(TREE)), names, O.RDONLY);
+		const names = splitNames(path).map(toCString);
+		return descend(openSubdirectory(AT_FDCWD, this.#siblingPath(TREE)), names, O.RDONLY);
 	}
 
 	/**
@@ -266,7 +266,7 @@ export class MirrorStore {
 	/** Uses descriptors, because a path in the tree can exceed PATH_MAX. */
 	async #removeAll(directory: number, name: BytePath, onRemoved?: (size: number) => void): Promise<void> {
 		const statx = await statAt(directory, name);
-		if (isErrno( statx)) return;
+		if (isErrno(statx)) return;
 		const isDirectory = getFileType(statx) === S_IFDIR;
 		if (isDirectory) {
 			const fd = orThrow(openSubdirectory(directory, name), 'open');

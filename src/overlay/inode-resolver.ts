@@ -221,7 +221,7 @@ export class InodeResolver {
 	 *   for such a file.
 	 */
 	confirmEnoent(result: 0 | Errno, directory: number, name: Buffer): 0 | Errno {
-		if (result !==ENOENT || !this.enoentMayBeSpurious) return result;
+		if (result !== ENOENT || !this.enoentMayBeSpurious) return result;
 		const listed = isListed(procFdPath(directory), name);
 		// ESTALE: the directory itself is gone.
 		return listed === false || listed === ESTALE ? result : ENOTCONN;
@@ -307,7 +307,7 @@ export class InodeResolver {
 	}
 
 	/** Returns `fd` if it refers to the inode's file. Otherwise closes it, and returns -ESTALE or the errno of statx(2). */
-	#verifyOrClose( fd: number, nodeid: number, into: Buffer = this.#statx): number {
+	#verifyOrClose(fd: number, nodeid: number, into: Buffer = this.#statx): number {
 		const result = statDescriptor(fd, into);
 		if (result === 0 && this.#isSameFile(nodeid, into)) return fd;
 		close(fd);

@@ -320,8 +320,9 @@ class Hook {
 	/** Writes are serialized. If one fails, the hook may run once more after a restart. */
 	#save(): void {
 		const {stateStore, log} = this.#options;
-		this.#saveLock(async () => stateStore.write(this.name, this.#schedule.lastSuccess))
-			.catch((error: unknown) => log(`hook ${this.name}: cannot save its state: ${String(error)}`),);
+		this.#saveLock(async () => stateStore.write(this.name, this.#schedule.lastSuccess)).catch(
+			(error: unknown) => log(`hook ${this.name}: cannot save its state: ${String(error)}`),
+		);
 	}
 
 	#recordResult(paths: number, at: string, {exitCode, tookMs, problem, output}: HookResult): void {

@@ -38,7 +38,7 @@ const build = (mountResult: (root: CurrentRoot) => number) => {
 	const mount = createRecordingOps(calls, 'mount', () => mountResult(root));
 	// Cast: the proxy provides every operation, which a literal of that type could not.
 	const mirror = createRecordingOps(calls, 'mirror', () => FROM_MIRROR) as unknown as MirrorOperations;
-	return { calls, root, ops: withMirror(mount, mirror, root)};
+	return {calls, root, ops: withMirror(mount, mirror, root)};
 };
 
 const serveMirror = (root: CurrentRoot) => root.attach(mirrorGeneration(4), Buffer.alloc(STATX_SIZE), false);
@@ -64,7 +64,7 @@ test('retries a read on the mirror if it becomes current meanwhile', t => {
 });
 
 test('keeps mutations, write opens, the root and FLUSH on the mount', t => {
-	const { calls, root, ops} = build(() => Errno.EROFS);
+	const {calls, root, ops} = build(() => Errno.EROFS);
 	serveMirror(root);
 	t.is(ops.unlink(caller, NODEID, Buffer.from('x')), Errno.EROFS);
 	t.is(ops.open(caller, NODEID, O.WRONLY, false), Errno.EROFS);
@@ -81,7 +81,7 @@ test('FLUSH succeeds while the mirror is current', t => {
 });
 
 test('releases a lock through the mirror while the servers are down', t => {
-	const { calls, ops} = build(() => Errno.ENOTCONN);
+	const {calls, ops} = build(() => Errno.ENOTCONN);
 	const lock = {fh: 1, owner: 9n, start: 0n, end: 9n, pid: 1, flock: false, request: 1};
 	t.is(ops.setlk(caller, NODEID, {...lock, type: F.WRLCK}), Errno.ENOTCONN);
 	t.is(ops.setlk(caller, NODEID, {...lock, type: F.UNLCK}), FROM_MIRROR);
