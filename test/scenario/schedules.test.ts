@@ -35,21 +35,6 @@ const EXPECTED_EVENTS = {
 /** With fewer schedules, an event may be absent by chance. */
 const MIN_COUNT_FOR_ALL_EVENTS = 500;
 
-/**
- * Whether a run failed because of a known bug: a leaving server that has crashed after archiving its brick cannot
- * complete the change, because `completeChange` tries to start that brick. Its retries keep the other servers from
- * recovering the change. Remove this exception together with `test.serial.failing` below.
- */
-const isKnownFailure = ({cluster}: ScheduleRun, error: unknown): boolean =>
-	describeError(error).startsWith('no convergence') &&
-	cluster.machines.some(
-		({uuid, state, directories}) =>
-			state?.pending?.change.kind === 'retire' &&
-			state.pending.change.subject === uuid &&
-			state.brick !== null &&
-			!directories.has(state.brick.directory),
-	);
-
 /** Returns the message of the invariant that a bug violates in a schedule, if any. */
 const findViolation = async (schedule: Schedule, bug: PlantedBug): Promise<string | undefined> => {
 	try {
@@ -72,11 +57,8 @@ test.serial('no schedule violates P1, P2 or P3, and each converges', async t => 
 		try {
 			await run.execute();
 		} catch (error) {
-			if (!isKnownFailure(run, error)) {
-				t.log(cluster.log.slice(-60).join('\n'));
-				t.fail(`seed ${seed}: ${describeError(error)}`);
-			}
-			t.log(`seed ${seed}: known failure after a brick was archived`);
+			t.log(cluster.log.slice(-60).join('\n'));
+			t.fail(`seed ${seed}: ${describeError(error)}`);
 		}
 		writes += writers.written;
 		for (const [event, pattern] of Object.entries(EXPECTED_EVENTS))
@@ -87,7 +69,7 @@ test.serial('no schedule violates P1, P2 or P3, and each converges', async t => 
 	if (COUNT >= MIN_COUNT_FOR_ALL_EVENTS) for (const [event, count] of counts) t.true(count > 0, event);
 });
 
-test.serial.failing('converges if a leaving server crashes right after archiving its brick', async t => {
+test.serial('converges if a leaving server crashes right after archiving its brick', async t => {
 	await t.notThrowsAsync(new ScheduleRun(scripted.CRASH_AFTER_ARCHIVE).execute());
 });
 

@@ -95,7 +95,8 @@ const completeChange = async (node: ControllerState, change: SetChange): Promise
 	others.delete(node.self);
 	const now = new Date().toISOString();
 	const brick = node.state?.brick?.directory;
-	await startServing(node, change.to);
+	// The remaining steps do not need the brick of a leaving server, which may have archived it before a crash.
+	if (hasServer(change.to, node.self)) await startServing(node, change.to);
 	try {
 		for (const step of planCompletion(change, {by: node.self, now, members: [...others], brick}))
 			await runStep(context, step);
