@@ -291,7 +291,7 @@ const checkInbound = (member: MemberObservation, observed: Observations): Doctor
 						createFinding(
 							'name-unresolved',
 							`${called ?? ''} on ${member.name}`,
-							`${formatMemberName(member)} cannot resolve this node's name${called === undefined ? '' : `, ${called}`}: ${problem}`,
+							`${formatMemberName(member)} cannot resolve this node's name${called === null ? '' : `, ${called}`}: ${problem}`,
 							remoteRemedy(
 								member.name,
 								`echo '${getLocalAddress(observed)} ${called ?? 'NAME'}' >> /etc/hosts`,
@@ -407,7 +407,7 @@ const checkClocks = (members: readonly MemberObservation[], {self}: Observations
 					`the clocks of this node and of ${readings.map(({member}) => formatMemberName(member)).join(', ')} are up to ${Math.round(apartMs / 1000)} s apart`,
 					localRemedy(
 						null,
-						'Compare \`date -u\` on each node with a reliable clock and correct the wrong one. Then enable chrony or systemd-timesyncd.',
+						'Compare `date -u` on each node with a reliable clock and correct the wrong one. Then enable chrony or systemd-timesyncd.',
 					),
 				),
 			),

@@ -17,14 +17,14 @@ const FILE_BYTES = 64 * 1024;
 const LOG_TIMEOUT_MS = 15_000;
 const DMESG_LINES = 300;
 
-export interface BundleEntry {
+interface BundleEntry {
 	/** The path in the archive, relative to its top-level directory. */
 	readonly name: string;
 	readonly text: string;
 }
 
 /** An item that is not in the bundle, and the reason. */
-export interface ExcludedItem {
+interface ExcludedItem {
 	readonly what: string;
 	readonly why: string;
 }
@@ -35,7 +35,7 @@ export interface SupportBundle {
 }
 
 /** Data that is never included. */
-export const ALWAYS_EXCLUDED: readonly ExcludedItem[] = [
+const ALWAYS_EXCLUDED: readonly ExcludedItem[] = [
 	{
 		what: 'stored files, including the mirror, history and retired bricks',
 		why: 'they contain the configuration data',
@@ -66,7 +66,7 @@ interface BundleCollector {
 }
 
 /** Determines which paths are safe to show for this node's directories. */
-export const buildMaskOptions = ({config, state}: BundleSource): MaskOptions => {
+const buildMaskOptions = ({config, state}: BundleSource): MaskOptions => {
 	const {mountpoint, run, log, brickDir, glusterdDir, state: stateDir} = config;
 	const {backend} = config;
 	return {

@@ -86,9 +86,10 @@ test('log names the validator that rejected a write', async t => {
 		validator: 'json.mjs',
 	};
 	await using node = await startNode({
-		control: recordingControl([], async (_name, {line}) =>
-			Promise.resolve(line(JSON.stringify({kind: 'record', ...writer, ...rejected}))),
-		),
+		control: recordingControl([], async (_name, {line}) => {
+			line(JSON.stringify({kind: 'record', ...writer, ...rejected}));
+			await Promise.resolve();
+		}),
 	});
 	t.regex((await run(node, ['log'])).stdout, /4242.*a\.json.*rejected by json\.mjs/);
 });
