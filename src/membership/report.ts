@@ -130,14 +130,15 @@ export interface StatusReport {
 /**
  * Redacts the report for unauthenticated readers of port 8080 and `.hekafs/status`. Plugin patterns and messages can
  * reveal paths and file contents, so they are emptied. The fields remain because other nodes parse them.
+ * @param withDigests Retain the validators' digests, which confirm a guess at a validator's content. For members only.
  */
-export const toPublicReport = (report: StatusReport): StatusReport => {
+export const toPublicReport = (report: StatusReport, {withDigests = false} = {}): StatusReport => {
 	if (report.plugins === null) return report;
 	const {validators, hooks, problems} = report.plugins;
 	return {
 		...report,
 		plugins: {
-			validators: validators.map(each => ({...each, patterns: []})),
+			validators: validators.map(each => ({...each, patterns: [], digest: withDigests ? each.digest : undefined})),
 			hooks: hooks.map(({lastError, ...each}) => ({
 				...each,
 				patterns: [],

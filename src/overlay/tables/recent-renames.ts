@@ -7,8 +7,9 @@ import {steadyS} from '../../util/steady-clock.ts';
 import {type Dentry} from './inode-layout.ts';
 
 const SLASH = 0x2f;
-/** A later rename may overwrite the slot of an earlier one. */
 const SLOTS = 1024;
+/** Slots per hash bucket. A rename evicts the oldest entry of a full bucket. */
+const WAYS = 4;
 /**
  * Slot layout: inode number (low, high), hashes of the old name and the directory, and the rename time from `steadyS`.
  * A free slot is all zero.
@@ -30,7 +31,7 @@ const hashName = (name: Uint8Array): number =>
 	name.reduce((hash, byte) => Math.imul(hash ^ byte, 0x01000193), 0x811c9dc5) | 0;
 
 interface NameSlot {
-	/** Word offset of the slot. */
+	/** Word offset of the slot that has the name, or else of the slot to replace. */
 	readonly at: number;
 	readonly words: readonly number[];
 }
@@ -97,7 +98,13 @@ export class RecentRenames {
 		const digest = hashName(name);
 		// Identify the directory by inode number, which survives a rename and differs for a replacement.
 		const directory = splitIno(this.#inoOf(parent)).reduce((one, other) => one ^ other);
-		const at = ((low ^ digest ^ directory) & (SLOTS - 1)) * WORDS;
-		return {at, words: [low, high, digest, directory]};
+		const words = [low, high, digest, directory];
+		const first = ((low ^ digest ^ directory) & (SLOTS / WAYS - 1)) * WAYS;
+		const slots = Array.from({length: WAYS}, (_, way) => ({at: (first + way) * WORDS, words}));
+		const renamedAt = ({at}: NameSlot): number => Atomics.load(this.#shared, at + RENAMED_AT);
+		return (
+			slots.find(slot => this.#matches(slot)) ??
+			slots.reduce((oldest, slot) => (renamedAt(slot) < renamedAt(oldest) ? slot : oldest))
+		);
 	}
 }

@@ -57,3 +57,14 @@ test('ignores renames from long before a server failed', t => {
 	t.true(recentRenames.has(7n, from, 1060), 'the failure was detected late');
 	t.false(recentRenames.has(7n, from, 1061));
 });
+
+test('retains renames whose hashes collide, and evicts the oldest when a bucket is full', t => {
+	const {recentRenames} = setUp();
+	const [from, to] = [at(1, 'f.new'), at(1, 'f')];
+	const inodes = [1n, 2n, 3n, 4n, 5n].map(i => 7n + (i << 16n));
+	for (const [i, ino] of inodes.entries()) recentRenames.recordRename(ino, from, to, 100 + i);
+	t.deepEqual(
+		inodes.map(ino => recentRenames.has(ino, from, 0)),
+		[false, true, true, true, true],
+	);
+});

@@ -149,11 +149,11 @@ test('dry runs are not logged, journaled or counted, and cause no backoff', asyn
 	t.true(await write('good'));
 });
 
-test("other nodes receive the digest of each validator's file", async t => {
+test("members receive the digest of each validator's file, and the public does not", async t => {
 	const {plugins} = await loadPlugins(t);
-	const parsed = parseReport(
-		Buffer.from(JSON.stringify(toPublicReport({...REPORT, plugins: plugins.report()}))),
-	);
+	const report = {...REPORT, plugins: plugins.report()};
+	const parsed = parseReport(Buffer.from(JSON.stringify(toPublicReport(report, {withDigests: true}))));
 	const digest = createHash('sha256').update(VALIDATOR).digest('hex').slice(0, 16);
 	t.like(parsed, {report: {plugins: {validators: [{name: 'check', digest}]}}});
+	t.false(JSON.stringify(toPublicReport(report)).includes(digest));
 });
