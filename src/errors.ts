@@ -12,7 +12,7 @@ export const EXIT = {
 	 * still needs fixing.
 	 */
 	degraded: 3,
-	/** `hfs_config status`: the gate is closed, writes are refused. */
+	/** `hfs_config status`: the write gate is closed, writes are refused. */
 	refusing: 4,
 	/** `hfs_config`: hekafsd is not running on this node. */
 	down: 5,

@@ -41,7 +41,7 @@ const attempt = ({ledger}: Client, action: Action, key: string, number: number, 
 	}
 };
 
-/** Reads a register. Only a read during which the gate stays open is known to come from the servers. */
+/** Reads a register. Only a read during which the write gate stays open is known to come from the servers. */
 const readRegister = ({root, ledger}: Client, owner: string): void => {
 	const isOpen = (): boolean => fs.existsSync(path.join(root, '.hekafs', 'writable'));
 	const before = isOpen();

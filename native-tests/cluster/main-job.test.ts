@@ -16,7 +16,7 @@ nativeTest(
 		await using cluster = await Cluster.up(3);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 
-		// Sentinels exist before a backing is mounted, and the configuration never appears to be empty.
+		// Sentinels exist before a backing filesystem is mounted, and the configuration never appears to be empty.
 		t.false(await h1.exists(`${SENTINELS}/healthy`));
 		await waitFor(async () => /^no-filesystem\t/m.test(await h1.readFile(`${SENTINELS}/reason`)), {
 			what: 'the reason states that there is no filesystem',

@@ -25,7 +25,7 @@ nativeTest(
 		const script = `cd ${ROOT}/d; exec 6<f 7>>f; echo open; until test -e /run/go; do sleep 0.1; done; echo two >&7; cat <&6`;
 		const user = await h3.spawn(['sh', '-c', script]);
 		await user.waitForOutput(/^open$/m);
-		// At this point the bricks export the new set's name, so the old mount cannot be opened.
+		// At this point the bricks export the new server set's name, so the old mount cannot be opened.
 		await h2.shell('mkdir /run/pause; echo before:mountMaintenance >/run/pause/at');
 		const served = runHfsConfig(h2, 'serve');
 		await waitFor(async () => h2.exists('/run/pause/paused'), {what: 'the change is paused'});

@@ -1,6 +1,6 @@
 /**
  * Every kind of split brain is detected and resolved automatically by version, and the losing replica can be restored
- * (P7).
+ * (invariant P7).
  */
 import {type QuarantineItem} from '../../src/repair/quarantine-item.ts';
 import {type ExecutionContext} from 'ava';
@@ -100,7 +100,7 @@ const readDuringRepair = async (t: ExecutionContext, cluster: Cluster, lost: Hos
 	for (const each of cluster.lab.hosts) t.is(await each.readFile(`${ROOT}/d/gfid`), 'newer\n');
 };
 
-/** Waits until a host shows the winning versions. The root's attributes stay cached for a while (P5). */
+/** Waits until a host shows the winning versions. The root's attributes stay cached for a while (invariant P5). */
 const waitForWinners = async (host: Host): Promise<void> => {
 	const tree = `cd ${ROOT} && cat d/data d/gfid d/type/inner d/unknown && stat -c %a . d/meta && ls d`;
 	const expected = 'new\nnew\nnew\nbase\nmore\n751\n640\ndata\ngfid\nmeta\ntype\nunknown\n';

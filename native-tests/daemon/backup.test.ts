@@ -101,7 +101,7 @@ nativeTest(
 		const [program, ...args] = daemon.hfsCommand('restore', many, '--yes');
 		const child = spawn(program!, args, {stdio: 'ignore'});
 		const closed = new Promise(resolve => child.once('close', resolve));
-		// Polls the backing from this process, because the restore could finish while a shell starts.
+		// Polls the backing filesystem from this process, because the restore could finish while a shell starts.
 		await waitFor(() => readdirSync(daemon.backing).some(name => name.includes('many')), {
 			intervalMs: 5,
 			what: 'the restore is in progress',

@@ -13,7 +13,10 @@ import {waitFor} from '../support/wait-for.ts';
 const NEEDS = ['root', 'fuse'] as const;
 const FIELDS = '^(Uid|Gid|Groups|CapPrm|CapEff|CapAmb|NoNewPrivs):';
 
-/** Installs a module and a command that refuse every file with their credentials as the message. The module reads them at import. */
+/**
+ * Installs two validators, a module and a command. Each rejects every file and reports its own process credentials in
+ * the rejection message. The module reads its credentials at import time.
+ */
 const installReporters = (folder: PluginFolder): void => {
 	folder.validator(
 		'module.mjs',

@@ -45,7 +45,7 @@ const startWithValidator = async (daemon: LocalDaemon): Promise<void> => {
 const read = async (daemon: LocalDaemon, name: string): Promise<string> =>
 	(await daemon.exec(['cat', path.join(daemon.mountpoint, name)])).stdout;
 
-/** Reads a file directly from the backing, as another node would see it. */
+/** Reads a file directly from the backing filesystem, as another node would see it. */
 const readBacking = (daemon: LocalDaemon, name: string): string =>
 	readFileSync(path.join(daemon.backing, name), 'utf8');
 

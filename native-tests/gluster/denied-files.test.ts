@@ -162,7 +162,7 @@ nativeTest(
 			using _client = {[Symbol.dispose]: () => void client.child.kill('SIGKILL')};
 			await Promise.race([once(client.child.stdout!, 'data'), client.result]);
 
-			// The creating calls find their names free and wait at the gate. Meanwhile another node creates the files.
+			// The creating calls find their names free and wait at the write gate. Meanwhile another node creates the files.
 			await overlay.send({do: 'switch'});
 			const {requests} = await overlay.stats();
 			client.child.kill('SIGUSR1');

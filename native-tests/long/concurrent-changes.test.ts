@@ -31,7 +31,7 @@ const runConcurrently = async (
 	);
 };
 
-/** Asserts that all nodes use the same set, consisting of these servers, and that their bricks are identical. */
+/** Asserts that all nodes use the same server set, consisting of these servers, and that their bricks are identical. */
 const checkConverged = async (
 	t: ExecutionContext,
 	cluster: Cluster,

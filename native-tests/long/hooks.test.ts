@@ -303,7 +303,7 @@ nativeTest(
 			({succeeded}) => succeeded === 1,
 		);
 		t.deepEqual(fixture.runs().slice(1), ['haproxy/below.cfg haproxy/old.cfg']);
-		// A direct change to the backing while hekafsd runs is in no journal.
+		// A direct change to the backing filesystem while hekafsd runs is in no journal.
 		writeFileSync(path.join(daemon.backing, 'haproxy/behind.cfg'), '1\n');
 		await fixture.waitForStatus('the hook runs for an unjournaled change', ({succeeded}) => succeeded === 2);
 		t.is(fixture.runs().at(-1), 'haproxy/behind.cfg');

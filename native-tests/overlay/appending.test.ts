@@ -1,4 +1,4 @@
-/** Appends to an open file while the backing mount is switched repeatedly (P6). */
+/** Appends to an open file while the backing mount is switched repeatedly (invariant P6). */
 import test from 'ava';
 import {type ProbeReport} from '../support/probe.ts';
 import {probePath} from '../support/programs.ts';

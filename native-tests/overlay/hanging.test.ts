@@ -1,6 +1,6 @@
 /**
- * A hung backing must not delay sentinels (P5). The backing is a second overlay whose process is stopped, like a hung
- * GlusterFS client.
+ * A hung backing filesystem must not delay sentinels (invariant P5). The backing filesystem is a second overlay whose
+ * process is stopped, like a hung GlusterFS client.
  */
 import test from 'ava';
 import {start} from '../support/child.ts';

@@ -3,7 +3,10 @@ import test from 'ava';
 import {registerBackingTeardown, testOverGluster} from '../support/backings.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
 
-/** Title and script of each case. The script's exit status is the result. `$M` is the mount, `$B` the backing. */
+/**
+ * Title and script of each case. The script's exit status is the result. `$M` is the mount, `$B` the backing
+ * filesystem.
+ */
 const CASES: readonly (readonly [string, string])[] = [
 	[
 		'write, read, append, truncate',

@@ -83,7 +83,7 @@ testOverGluster('mkdir succeeds while the other node polls for the directory', a
 	);
 });
 
-// GlusterFS only: a local backing has a single node, so there are no remote changes.
+// GlusterFS only: a local backing filesystem has a single node, so there are no remote changes.
 testOverGluster('reads after taking a lock see the latest remote changes', async (t, paths) => {
 	await withTwoNodes(t, paths, async (one, two) => checkFreshReadsAfterLock(t, one, two, 15));
 });

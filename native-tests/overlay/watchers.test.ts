@@ -7,7 +7,7 @@ import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {EVENT_FORMAT, InotifyEvents} from '../support/inotify-events.ts';
 
-/** Lists everything in the backing that a real change would alter. */
+/** Lists everything in the backing filesystem that a real change would alter. */
 const STATE = 'cd $B; find . -printf "%p %y %m %i %s %T@ %C@\\n" | sort; find . -type f -exec md5sum {} +';
 
 nativeTest(
@@ -38,7 +38,9 @@ nativeTest(
 				await ok('touch $M/d/old');
 				await inotify.waitForEvents(['CLOSE_WRITE d/old']);
 
-				/** Runs `script` in the backing as another node would, replays it, and asserts the resulting events. */
+				/**
+				 * Runs `script` in the backing filesystem as another node would, replays it, and asserts the resulting events.
+				 */
 				const checkReplay = async (
 					script: string,
 					acts: readonly ReplayEvent[],

@@ -1,4 +1,7 @@
-/** Runs overlay tests over both kinds of backing, a local directory and GlusterFS, each as seen from two nodes. */
+/**
+ * Runs overlay tests over both kinds of backing filesystem, a local directory and GlusterFS, each as seen from two
+ * nodes.
+ */
 import {randomUUID} from 'node:crypto';
 import {chmodSync} from 'node:fs';
 import {mkdtemp, rm} from 'node:fs/promises';
@@ -18,7 +21,7 @@ import {nativeTest} from './requirements.ts';
 const BRICKS = 3;
 const LOOPBACK = '127.0.0.1';
 
-/** The paths of one empty directory on two nodes. With a local backing they are equal. */
+/** The paths of one empty directory on two nodes. With a local backing filesystem they are equal. */
 export interface BackingPaths {
 	readonly kind: 'local' | 'GlusterFS';
 	readonly one: string;

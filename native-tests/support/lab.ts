@@ -13,7 +13,7 @@ import {waitFor} from './wait-for.ts';
 const KNOWN_HOSTS = 100;
 
 export interface LabOptions {
-	/** Starts a real or fake (`stand-in`) glusterd on each host and forms one pool. Default: false. */
+	/** Whether to start a real or fake (`stand-in`) glusterd on each host and form one pool. Default: false. */
 	readonly glusterd?: boolean | 'stand-in';
 	/** Called for each host before anything runs there. */
 	readonly prepare?: (host: Host) => Promise<void>;

@@ -52,7 +52,7 @@ const entry = (nodeid: number): Entry => ({
 	entryTimeoutMs: nodeid === INODES.counter ? HOUR_MS : 0,
 });
 
-/** Blocks like a system call on an unresponsive backing, until the test releases it. */
+/** Blocks like a system call on an unresponsive backing filesystem, until the test releases it. */
 const hang = (): void => {
 	Atomics.add(slots, SLOT.hung, 1);
 	while (Atomics.load(slots, SLOT.hanging) === 1) Atomics.wait(slots, SLOT.hanging, 1);

@@ -50,7 +50,7 @@ export interface OverlayUnderTest {
 export interface StartOptions {
 	readonly attrTimeoutMs?: number;
 	readonly writeWaitMs?: number;
-	/** Leaves the gate closed and no backing attached. */
+	/** Whether to start with the write gate closed and no backing filesystem attached. */
 	readonly detached?: boolean;
 	readonly deadlines?: Deadlines;
 	/** An existing backing directory, which is not removed afterwards. Default: a temporary local directory. */

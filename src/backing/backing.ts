@@ -26,7 +26,7 @@ export interface Backing extends AsyncDisposable {
 	/** Whether a call is past its deadline and still running. Meanwhile, new calls fail at once with HEKAFS_TIMEOUT. */
 	readonly unresponsive: boolean;
 	/**
-	 * Calls one method of `BackingDirectory`. Calls run one at a time, so a backing occupies at most one thread of
+	 * Calls one method of `BackingDirectory`. Calls run one at a time, so a `Backing` occupies at most one thread of
 	 * libuv's pool.
 	 * A call that times out in the queue never runs; one that has started may still take effect later. Locks are the
 	 * exception, since an untracked lock would never be released: an `unlock` that times out still runs, and a lock
@@ -80,7 +80,7 @@ export const listEntries = async (
 
 /**
  * Runs a custom operation as one queued call, with the deadline and error handling of `Backing.call`.
- * @param operation Receives an O_PATH descriptor of the root, which it must not close. It must not call the backing.
+ * @param operation Receives an O_PATH descriptor of the root, which it must not close. It must not call the `Backing`.
  */
 export const runInBacking = async <T>(
 	backing: Pick<Backing, 'call'>,
@@ -96,7 +96,7 @@ export type BackingCalls = Pick<BackingDirectory, CallName> & {
 };
 
 /**
- * Wraps a backing in an object that has one method per call.
+ * Wraps a `Backing` in an object that has one method per call.
  * @param getTimeoutMs Returns the deadline for a call.
  */
 export const bindBackingCalls = (backing: Backing, getTimeoutMs: (name: CallName) => number): BackingCalls =>
@@ -339,7 +339,7 @@ class QueuedBacking implements Backing {
 }
 
 /**
- * Holds one backing per user of a mount, so that a user whose call hangs cannot occupy a second thread of libuv's
+ * Holds one `Backing` per user of a mount, so that a user whose call hangs cannot occupy a second thread of libuv's
  * pool.
  */
 export class BackingPool implements AsyncDisposable {
@@ -350,7 +350,7 @@ export class BackingPool implements AsyncDisposable {
 		this.#options = options;
 	}
 
-	/** Returns the backing for a subsystem, such as `journal`, and creates it on first use. */
+	/** Returns the `Backing` for a subsystem, such as `journal`, and creates it on first use. */
 	forUser(user: string): Backing {
 		const backing = this.#byUser.get(user) ?? new QueuedBacking(this.#options);
 		this.#byUser.set(user, backing);
@@ -363,5 +363,5 @@ export class BackingPool implements AsyncDisposable {
 	}
 }
 
-/** Creates a backing. The directory is not opened until the first call. */
+/** Creates a `Backing`. The directory is not opened until the first call. */
 export const openBacking = (options: BackingOptions): Backing => new QueuedBacking(options);

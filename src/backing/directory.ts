@@ -142,7 +142,7 @@ export class BackingDirectory {
 		this.#device = device;
 	}
 
-	/** Opens the root once and never reopens it: a later mount at the same path needs a new backing. */
+	/** Opens the root once and never reopens it: a later mount at the same path needs a new `Backing`. */
 	async #openRoot(): Promise<number> {
 		if (this.#rootFd !== undefined) return this.#rootFd;
 		const fd = await orNull(open(this.#root, O.PATH | O.DIRECTORY));
@@ -174,7 +174,7 @@ export class BackingDirectory {
 		return full;
 	}
 
-	/** Runs `withBeneath` on the root of this backing. */
+	/** Runs `withBeneath` on the root of this `Backing`. */
 	async #beneath<T>(path: Uint8Array, flags: number, use: (fd: number) => Promise<T>): Promise<T | null> {
 		return withBeneath(await this.#openRoot(), path, flags, use);
 	}
@@ -639,8 +639,8 @@ export class BackingDirectory {
 
 	/**
 	 * Takes a cluster-wide exclusive lock on a file, and creates the file if needed. The lock is held until `unlock`, or
-	 * until this backing is closed or the process exits.
-	 * @returns false if the lock is held elsewhere; true if it was acquired or this backing already holds it.
+	 * until this `Backing` is closed or the process exits.
+	 * @returns false if the lock is held elsewhere; true if it was acquired or this `Backing` already holds it.
 	 */
 	async tryLock(path: string): Promise<boolean> {
 		if (this.#locks.has(path)) return true;
@@ -652,7 +652,7 @@ export class BackingDirectory {
 		return !isHeldElsewhere && orThrow(result, `lock ${path}`) >= 0;
 	}
 
-	/** Releases a lock taken by `tryLock`. Returns false if this backing does not hold it. */
+	/** Releases a lock taken by `tryLock`. Returns false if this `Backing` does not hold it. */
 	async unlock(path: string): Promise<boolean> {
 		const fd = this.#locks.get(path);
 		if (fd === undefined) return false;

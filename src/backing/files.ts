@@ -1,4 +1,4 @@
-/** File helpers for the calls of a backing. Expected errors are returned as values. */
+/** File helpers for the calls of a `Backing`. Expected errors are returned as values. */
 import * as fs from 'node:fs';
 import {link, lstat, mkdir, readdir, rename, rmdir, unlink} from 'node:fs/promises';
 import {basename, dirname} from 'node:path';

@@ -355,7 +355,10 @@ const FORBIDDEN_TYPES: Readonly<Record<string, string>> = {
 	s: 'a socket',
 };
 
-/** The overlay refuses to create a top-level `.meta`, so a restore would fail halfway. Matches the rest of a `MEMBER_LINE`. */
+/**
+ * The overlay refuses to create a top-level `.meta`, so a restore would fail halfway. Matches the end of a
+ * `MEMBER_LINE`.
+ */
 const GLUSTER_META_MEMBER = /^(?:\.\/)?\.meta(?:$|\/| -> | link to )/;
 
 const isSafeName = (name: string): boolean => {

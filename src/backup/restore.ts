@@ -180,7 +180,8 @@ const copyAttributes = (fd: number, from: Buffer, {uid, gid, mode, mtime}: Scann
 
 /**
  * Sets a directory's extended attributes from the path `from`, and its owner, mode and mtime from `entry`.
- * @param ino The expected inode number. Without it, a user could swap in another user's directory and have it chowned.
+ * @param ino The expected inode number. Without this check, a user could swap in another user's directory, which the
+ *   restore would then chown.
  * @throws Error ESTALE if the directory was replaced; other system errors.
  */
 export const adjustDirectory = (full: Buffer, ino: bigint, from: Buffer, entry: ScannedFile): void => {

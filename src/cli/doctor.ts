@@ -1,6 +1,6 @@
 /** `hfs_config doctor`: runs all checks and prints one line per check, with a remedy below each finding. */
 import {diagnose, type Diagnosis} from '../doctor/diagnose.ts';
-import {type CheckName, CHECKS, type Finding} from '../doctor/finding.ts';
+import {type CheckName, DOCTOR_CHECKS, type Finding} from '../doctor/finding.ts';
 import {type Observations, type LocalNodeObservation} from '../doctor/observations.ts';
 import {EXIT, type ExitCode, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/responses.ts';
@@ -60,7 +60,7 @@ const formatCheck = (check: CheckName, diagnosis: Diagnosis, paint: Paint, width
 	// The check was skipped, or its findings are only consequences of another finding.
 	if (outcome === 'incomplete' && details.length === 0)
 		details.push(`${FINDING_INDENT}No result: depends on another check that did not pass.`);
-	return [`${paint(colour, mark)} ${CHECKS[check]}`, ...details];
+	return [`${paint(colour, mark)} ${DOCTOR_CHECKS[check]}`, ...details];
 };
 
 const formatSummary = (diagnosis: Diagnosis): string => {
@@ -114,7 +114,7 @@ const toDiagnosisJson = (
 	time: Date,
 ): DiagnosisJson => {
 	const {result, findings, unchecked, passed} = diagnosis;
-	const reported = (Object.keys(CHECKS) as CheckName[]).filter(
+	const reported = (Object.keys(DOCTOR_CHECKS) as CheckName[]).filter(
 		name => passed.includes(name) || [...findings, ...unchecked].some(({check}) => check === name),
 	);
 	return {

@@ -415,7 +415,7 @@ const restoreVersion = async (
 						remedy: 'Check the file, then run the command again.',
 					},
 				);
-			log(`Restored ${file} to its version of ${version.time}`);
+			log(`Restored ${file} to the version from ${version.time}`);
 		},
 		log,
 	});

@@ -66,7 +66,7 @@ export interface DaemonHandover {
 	readonly overlay: OverlayHandover;
 	/** The time of the handover, in ms since the Unix epoch. */
 	readonly atMs: number;
-	/** The last heal count, if there was one. */
+	/** The last count of pending heals, if there was one. */
 	readonly heals: HealSummary | undefined;
 	/** The path patterns of the loaded validators. */
 	readonly patterns: readonly string[];
@@ -430,7 +430,7 @@ const FIRST_DECISION_TIMEOUT_MS = 5000;
 
 /**
  * Waits for the first gate decision before requests are served. Requests can wait in the kernel indefinitely, but once
- * read, a write waits only a limited time for the gate, which may be too short on a busy machine.
+ * read, a write waits only a limited time for the write gate, which may be too short on a busy machine.
  */
 const waitForFirstDecision = async ({ports}: ControllerState): Promise<void> => {
 	await pollUntil(() => ports.gate.state !== 'switching', {

@@ -45,7 +45,10 @@ export interface DiscoveryLoopOptions {
 	readonly changing: () => NodeUuid | 'unknown' | undefined;
 }
 
-/** Polling interval during a problem or a server set change. A node that missed a change follows within this time. */
+/**
+ * Polling interval while the filesystem is unhealthy or the server set is changing. A node that missed a change follows
+ * within this time.
+ */
 const POLL_MS = 2000;
 /** Steady-state polling interval. A node that misses a server set change is fenced by the bricks and then polls at once. */
 const STEADY_POLL_MS = 5000;

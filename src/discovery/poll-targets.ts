@@ -5,10 +5,13 @@
 import {type NodeUuid} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 
-/** Non-servers polled per round during a problem. With three servers, this covers a cluster of eight. */
+/**
+ * Number of client nodes polled per round outside the steady state. With three config servers, one round reaches every
+ * peer in a cluster of eight nodes.
+ */
 const OTHERS_PER_ROUND = 4;
 /**
- * In the steady state a server polls the same non-server at most once in this many rounds, or a sole client would be
+ * In the steady state a server polls the same client node at most once in this many rounds, or a sole client would be
  * kept busy.
  */
 const ROUNDS_BETWEEN = 3;
@@ -49,7 +52,7 @@ export const selectPollTargets = (round: PollRound): ReadonlySet<NodeUuid> => {
 	const chosen = new Set(
 		steady && !serving && servers.length > 0 ? [servers[number % servers.length]!] : servers,
 	);
-	// Poll non-servers round robin, to find what no server reports, such as a second filesystem or the first one.
+	// Poll client nodes round robin, to find what no server reports, such as a second filesystem or the first one.
 	const nonServers = others.filter(node => !servers.includes(node));
 	const count = servers.length > 0 && (steady || changing !== undefined) ? 1 : OTHERS_PER_ROUND;
 	const cycleLength = steady && serving ? Math.max(nonServers.length, ROUNDS_BETWEEN) : nonServers.length;

@@ -6,7 +6,7 @@ import {checkLocalPorts} from './examine-ports.ts';
 import {checkKeys} from './examine-trust.ts';
 import {
 	type CheckName,
-	CHECKS,
+	DOCTOR_CHECKS,
 	type Finding,
 	FINDING_CODES,
 	type FindingCode,
@@ -151,7 +151,7 @@ export const diagnose = (observed: Observations): Diagnosis => {
 		(a, b) => FINDING_CODES.indexOf(a.code) - FINDING_CODES.indexOf(b.code),
 	);
 	const unchecked = deduplicateUnchecked(all.unchecked);
-	const applicable = (Object.keys(CHECKS) as CheckName[]).filter(
+	const applicable = (Object.keys(DOCTOR_CHECKS) as CheckName[]).filter(
 		check => observed.self.backend === 'gluster' || LOCAL_BACKEND_CHECKS.has(check),
 	);
 	const passed = applicable.filter(

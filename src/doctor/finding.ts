@@ -2,7 +2,7 @@
 import {type ReasonCode} from '../membership/reason.ts';
 
 /** The checks and their labels, ordered so that causes come before their consequences. */
-export const CHECKS = {
+export const DOCTOR_CHECKS = {
 	settings: 'Settings and state file',
 	keys: 'Key and keyring',
 	fuse: 'FUSE device and timeouts',
@@ -19,7 +19,7 @@ export const CHECKS = {
 	mounts: 'Stale mounts',
 	agreement: 'Server set, markers and heals',
 } as const;
-export type CheckName = keyof typeof CHECKS;
+export type CheckName = keyof typeof DOCTOR_CHECKS;
 
 /** A problem breaks something now or at the next start. A warning should be fixed before it becomes a problem. */
 type Severity = 'problem' | 'warning';

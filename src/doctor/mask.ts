@@ -61,7 +61,7 @@ const isSafePath = (path: string, {safeDirectories, dataDirectories}: MaskOption
  */
 const NAME_START =
 	/(?<![\w./:-])\/[^\s"'`,;()[\]{}<>]*|(?<=>)\/|\b(?:basename|bname|entry|name|file|loc|path)\s*[=:]\s*(?=[^\s{[])/gi;
-/** A name may contain spaces, so the rest of its line is dropped except for these fields. */
+/** A name may contain spaces, so all text from the name to the end of the line is dropped except for these fields. */
 const SAFE_FIELDS = /\{(?:errno|error|gfid|client|subvol|op_errno|ret)=[\w :<>-]{0,80}\}/g;
 
 /**

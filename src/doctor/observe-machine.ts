@@ -7,7 +7,7 @@ import {GLUSTER_MOUNT_TYPE, type Mount, mountsBelow, readMountTable} from '../gl
 import {findByName} from '../gluster/process.ts';
 import {OVERLAY_TYPE} from '../overlay/mountpoint.ts';
 import {hasErrorCode} from '../posix/errno.ts';
-import {DEFAULT_PATH, SBIN} from '../subprocess/command.ts';
+import {DEFAULT_PATH, SBIN_DIRECTORIES} from '../subprocess/command.ts';
 import {type DaemonConfig} from '../settings/config.ts';
 import {runDiagnosticCommand} from './attempt.ts';
 import {
@@ -43,7 +43,7 @@ const isExecutable = async (path: string): Promise<boolean> =>
 
 /** @param path The PATH of hekafsd, which also searches the sbin directories. */
 const listSearchDirectories = async (path: string): Promise<readonly string[]> => {
-	const named = [...path.split(':'), ...SBIN].filter(directory => directory.startsWith('/'));
+	const named = [...path.split(':'), ...SBIN_DIRECTORIES].filter(directory => directory.startsWith('/'));
 	// On most machines /sbin is a symlink to /usr/sbin.
 	return [...new Set(await Promise.all(named.map(async name => realpath(name).catch(() => name))))];
 };

@@ -45,7 +45,7 @@ const ALWAYS_EXCLUDED: readonly ExcludedItem[] = [
 	{what: 'the environment and command lines of processes', why: 'they may contain passwords'},
 	{what: 'comments and unknown lines of the configuration file', why: 'they may contain secrets'},
 	{
-		what: 'file names in logs, and the rest of those lines',
+		what: 'file names in logs, and the text after a file name on the same line',
 		why: 'they may identify tenants',
 	},
 	{what: 'patterns and output of validators and hooks', why: 'they may contain file names and contents'},

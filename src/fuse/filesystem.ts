@@ -56,7 +56,7 @@ export interface SetAttr {
 	readonly size: bigint | undefined;
 	readonly atime: {readonly sec: bigint; readonly nsec: number} | 'now' | undefined;
 	readonly mtime: {readonly sec: bigint; readonly nsec: number} | 'now' | undefined;
-	/** FATTR_KILL_SUIDGID. */
+	/** Whether to clear the set-user-ID and set-group-ID bits (FATTR_KILL_SUIDGID). */
 	readonly killSuidgid: boolean;
 }
 

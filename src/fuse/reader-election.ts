@@ -147,7 +147,7 @@ export class ReaderElection {
 		return false;
 	}
 
-	/** Gives up the reader role, if this worker has it, and wakes the standby to take over. */
+	/** If this worker is the reader, gives up that role and wakes the standby to take over. */
 	resign(): void {
 		const shared = this.#shared;
 		if (Atomics.compareExchange(shared, READER, this.#id, 0) !== this.#id) return;

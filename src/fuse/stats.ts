@@ -6,7 +6,7 @@ import {OPCODE_LIMIT} from './wire/abi.ts';
 import {Errno} from '../posix/errno.ts';
 
 /** The classes of results. `error` is any errno without a class of its own. */
-export const RESULTS = [
+export const RESULT_CLASS_NAMES = [
 	'ok',
 	'error',
 	'absent',
@@ -16,7 +16,7 @@ export const RESULTS = [
 	'timeout',
 	'io',
 ] as const;
-type Result = (typeof RESULTS)[number];
+type Result = (typeof RESULT_CLASS_NAMES)[number];
 
 /** Upper bounds of the duration buckets. One more bucket takes all longer durations. */
 export const BOUNDS_MS = [0.1, 0.5, 2, 10, 50, 250, 1000, 10_000] as const;
@@ -31,10 +31,10 @@ const RESULT_CLASSES: readonly (readonly [number, Result])[] = [
 	[Errno.ETIMEDOUT, 'timeout'],
 	[Errno.EIO, 'io'],
 ];
-for (const [errno, result] of RESULT_CLASSES) RESULT_BY_ERRNO[-errno] = RESULTS.indexOf(result);
+for (const [errno, result] of RESULT_CLASSES) RESULT_BY_ERRNO[-errno] = RESULT_CLASS_NAMES.indexOf(result);
 
 const BUCKETS = BOUNDS_MS.length + 1;
-const DURATIONS = RESULTS.length;
+const DURATIONS = RESULT_CLASS_NAMES.length;
 const SUM = DURATIONS + BUCKETS;
 const ROW_SIZE = SUM + 1;
 const SHARD_SIZE = OPCODE_LIMIT * ROW_SIZE;
@@ -77,7 +77,7 @@ export class RequestStatsWriter {
 /** The statistics of one opcode, summed over all threads. */
 export interface OpcodeStats {
 	readonly opcode: number;
-	/** In the order of RESULTS. */
+	/** In the order of RESULT_CLASS_NAMES. */
 	readonly results: readonly number[];
 	/** Counts in the order of BOUNDS_MS, then the overflow bucket. Not cumulative. */
 	readonly durations: readonly number[];

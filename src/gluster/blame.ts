@@ -76,7 +76,7 @@ export interface MarkOptions {
 	readonly volfile: string;
 	/** Client translator of the new brick: `cfs-<uuid>`. */
 	readonly newClientName: string;
-	/** Number of servers in the new set. */
+	/** Number of servers in the new server set. */
 	readonly childCount: number;
 	/** For mount points, pid files and volfiles. Must be below the run directory, so that `cleanStale` finds them. */
 	readonly tmpDirectory: string;
@@ -102,7 +102,7 @@ const markFailed = (reason: string, cause?: unknown): HekafsError =>
 		remedy: 'All servers of the new set must be up and reachable. Nothing was changed; try again.',
 	});
 
-/** Mounts the new set, runs `work` on a backing, and unmounts even if a call hangs. */
+/** Mounts the new set, runs `work` on a `Backing`, and unmounts even if a call hangs. */
 const withMount = async <T>(o: MarkOptions, work: (backing: Backing) => Promise<T>): Promise<T> => {
 	const mount: ClientMount = await mountGeneration({
 		volfile: o.volfile,

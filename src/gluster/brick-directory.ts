@@ -127,7 +127,7 @@ const chooseRetiredDirectory = async (
 		: join(bricks, 'retired');
 
 /**
- * Moves a stopped brick to `<retired>/<date>-<name>` instead of deleting it (P7).
+ * Moves a stopped brick to `<retired>/<date>-<name>` instead of deleting it (invariant P7).
  * @param preferredDirectory Used if it is on the brick's filesystem; otherwise `retired` next to the brick is used.
  * @returns The new path, or undefined if the brick directory does not exist.
  * @throws HekafsError HEKAFS_BRICK_FAILED if the rename fails.
@@ -169,7 +169,7 @@ export const setBrickAside = async (
 /** Errors from filesystems that do not support inode flags. */
 const UNSUPPORTED = new Set([Errno.ENOTTY, Errno.EOPNOTSUPP, Errno.EINVAL]);
 
-/** Sets FS_SYNC_FL on a file. Returns whether the file now has the flag or cannot have it. */
+/** Sets FS_SYNC_FL on a file. Returns whether the file now has the flag or does not support the flag. */
 const setSynchronous = async (file: string | Buffer, {checkOnly = false} = {}): Promise<boolean> => {
 	const handle = await open(file, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
 	try {
@@ -197,7 +197,7 @@ export const makeSynchronous = async (brick: string): Promise<void> => {
 	for await (const {path: directory, entries} of walkDirectories(brick))
 		for (const entry of entries)
 			if (entry.isFile() || entry.isDirectory()) await setSynchronous(entryPath(directory, entry.name));
-	// Set the root last, so that its flag implies that all files have it.
+	// Set the root last, so that a flag on the root implies that all files are flagged.
 	await setSynchronous(brick);
 };
 

@@ -37,7 +37,7 @@ export const walkDirectories = async function* (
 };
 
 /** The directory of GlusterFS' indices, relative to the brick. */
-export const INDICES = join(GLUSTERFS_DIRECTORY, 'indices');
+export const INDICES_DIRECTORY = join(GLUSTERFS_DIRECTORY, 'indices');
 
 /** Index entries are named by gfid. They are hard links to a base file, `xattrop-<uuid>`, which is not an entry. */
 const GFID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
@@ -81,7 +81,7 @@ export type IndexName = 'xattrop' | 'dirty';
  * @throws The system error if the brick has no index.
  */
 export const readIndex = async function* (directory: string, name: IndexName): AsyncGenerator<IndexedFile> {
-	for (const [i, gfid] of (await readdir(join(directory, INDICES, name))).entries()) {
+	for (const [i, gfid] of (await readdir(join(directory, INDICES_DIRECTORY, name))).entries()) {
 		if (i % YIELD_EVERY === YIELD_EVERY - 1) await yieldToEventLoop();
 		const file = GFID.test(gfid) ? await resolveGfid(directory, gfid) : undefined;
 		if (file !== undefined) yield file;
@@ -94,6 +94,7 @@ export const readIndex = async function* (directory: string, name: IndexName): A
  */
 export const isIndexEmpty = async (directory: string): Promise<boolean> => {
 	for (const name of ['xattrop', 'dirty'] satisfies IndexName[])
-		if ((await readdir(join(directory, INDICES, name))).some(entry => GFID.test(entry))) return false;
+		if ((await readdir(join(directory, INDICES_DIRECTORY, name))).some(entry => GFID.test(entry)))
+			return false;
 	return true;
 };

@@ -97,7 +97,7 @@ export interface ClientMountOptions {
 }
 
 interface UnmountOptions {
-	/** Leave the process running while files are open in the mount. It exits when the last one is closed. */
+	/** Whether to leave the process running while files are open in the mount. It exits when the last one is closed. */
 	readonly lazy?: boolean;
 	/** How long to wait for the process to exit before aborting the connection. */
 	readonly exitTimeoutMs?: number;

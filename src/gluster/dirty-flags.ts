@@ -15,7 +15,7 @@ import {
 	type IndexedFile,
 	readIndex,
 	type IndexName,
-	INDICES,
+	INDICES_DIRECTORY,
 	GLUSTERFS_DIRECTORY,
 } from './brick-tree.ts';
 
@@ -93,7 +93,7 @@ const sampleStaleCount = async (path: string): Promise<number> => {
  * HekaFS' own index, next to GlusterFS' indices. It lists suspect directories, in which a change may have reached only
  * some servers. An entry is on disk before the dirty flag is cleared, so it survives a crash or power failure.
  */
-const SUSPECT_INDEX = join(INDICES, 'hekafs-half');
+const SUSPECT_INDEX = join(INDICES_DIRECTORY, 'hekafs-half');
 const GFID_ATTRIBUTE = cstring('trusted.gfid');
 const GFID_BYTES = 16;
 

@@ -1,6 +1,6 @@
 /**
  * Reads the mount table and manages the mount points of private mounts. A mount point is private, empty and immutable,
- * so nothing can be written to it while it is unmounted (P9).
+ * so nothing can be written to it while it is unmounted (invariant P9).
  */
 import {closeSync, openSync, readFileSync} from 'node:fs';
 import {mkdir, readdir, rmdir} from 'node:fs/promises';

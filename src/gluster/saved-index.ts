@@ -12,7 +12,7 @@ import {lsetxattr} from '../posix/xattr.ts';
 import {assumeBytePath, type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {entryPath} from '../backing/beneath.ts';
 import {replaceFile} from '../util/replace-file.ts';
-import {resolveGfid, readIndex, INDICES} from './brick-tree.ts';
+import {resolveGfid, readIndex, INDICES_DIRECTORY} from './brick-tree.ts';
 import {DIRTY_XATTR, readDirtyXattr} from './dirty-flags.ts';
 
 interface SavedFile {
@@ -26,8 +26,9 @@ interface SavedFile {
 type SavedIndex = Record<string, SavedFile>;
 
 const savedPath = (brick: string, clientName: string): string =>
-	join(brick, INDICES, `hekafs-saved-${clientName}`);
-const changedNamesPath = (brick: string, gfid: string): string => join(brick, INDICES, 'entry-changes', gfid);
+	join(brick, INDICES_DIRECTORY, `hekafs-saved-${clientName}`);
+const changedNamesPath = (brick: string, gfid: string): string =>
+	join(brick, INDICES_DIRECTORY, 'entry-changes', gfid);
 
 /** Returns a `catch` handler that turns an error with this code into undefined. */
 const ignoreCode =
@@ -80,7 +81,7 @@ const LINKS_MAX = 10_000;
 export const restoreIndex = async (brick: string, clientName: string): Promise<void> => {
 	const saved = await readSaved(savedPath(brick, clientName));
 	if (saved === undefined) return;
-	const index = join(brick, INDICES, 'xattrop');
+	const index = join(brick, INDICES_DIRECTORY, 'xattrop');
 	let base = '';
 	let links = 0;
 	// The brick uses the link count of an entry to decide whether anything is pending (`index_fetch_link_count`).

@@ -54,7 +54,7 @@ export interface ControllerPorts extends ControllerClock {
 
 /** How long writers wait for a server set change that a peer announced, if no further request follows. */
 const SWITCHING_LIMIT_MS = 30_000;
-/** How long closing the gate waits for mutations in flight. The fence stops those that hang longer. */
+/** How long closing the write gate waits for mutations in flight. The fence stops those that hang longer. */
 const DRAIN_LIMIT_MS = 3000;
 const DRAIN_POLL_MS = 5;
 /** Just over 10 s, so that a health check every ten seconds counts as use and sees current state. */
@@ -103,7 +103,7 @@ export class ControllerState {
 		Reason
 	>();
 	/**
-	 * Makes the controller update the gate at once. Called after a switchover, and when it becomes known that no mount
+	 * Makes the controller update the gate at once. Called after a switchover, and when the node detects that no mount
 	 * will be available for a while. Set by the controller.
 	 */
 	onMountChange: () => void = () => undefined;
@@ -203,7 +203,8 @@ export class ControllerState {
 	}
 
 	/**
-	 * Closes the gate for a server set change, then drains the mutations in flight for up to `DRAIN_LIMIT_MS` (I2).
+	 * Closes the gate for a server set change, then drains the mutations in flight for up to `DRAIN_LIMIT_MS` (invariant
+	 * I2).
 	 * @param why Describes the change in the `changing` reason.
 	 * @param limitMs How long the gate stays `switching` if the change never ends.
 	 */
@@ -222,7 +223,7 @@ export class ControllerState {
 	}
 
 	/**
-	 * Votes as a server of the old set. The vote is persisted before this returns (P1).
+	 * Votes as a server of the old set. The vote is persisted before this returns (invariant P1).
 	 * @throws HekafsError as `setState`.
 	 */
 	vote(change: SetChange, request: VoteRequest): VoteResponse {

@@ -1,6 +1,7 @@
 /**
- * The control loop. Each tick probes the mount, decides, sets the gate, and then runs one reconcile action (I2).
- * Nothing else opens the gate (I1); heal/controller-state.ts also closes it for a change of the server set.
+ * The control loop. Each tick probes the mount, decides, sets the write gate, and then runs one reconcile action
+ * (invariant I2). Nothing else opens the gate (invariant I1); heal/controller-state.ts also closes it for a change of
+ * the server set.
  */
 import createDebug from 'debug';
 import {type NodeUuid} from '../membership/ids.ts';
@@ -38,7 +39,7 @@ const TICK_MS = 500;
 const STEADY_TICK_MS = 1000;
 /** Backoff after a failed reconcile action. */
 const RETRY_MS = 2000;
-/** Timeout and polling interval for commands that need a current heal count. */
+/** Timeout and polling interval for commands that need a current count of pending heals. */
 const COUNT_LIMIT_MS = 30_000;
 const COUNT_POLL_MS = 200;
 /** A timer may fire this much too early by the clock of `Ports.now`. */
@@ -70,8 +71,9 @@ export class Controller {
 	#probedAtMs = -Infinity;
 	#brickMissed = false;
 	/**
-	 * True on a lock-free node that switched over by itself and has not been used since. Its own heal count would only
-	 * repeat the servers' count and slow their healing, so it waits for their reports instead (ADR-0077).
+	 * Whether this node holds no locks, switched over by itself and has not been used since. Its own count of pending
+	 * heals would only repeat the servers' count and slow their healing, so it waits for their reports instead
+	 * (ADR-0077).
 	 */
 	#awaitsServerCount = false;
 	/** `ClusterView.areServersHealthy` as of the last round of discovery. */
@@ -97,7 +99,7 @@ export class Controller {
 		return this.#decision;
 	}
 
-	/** The latest heal count; undefined while unknown. */
+	/** The latest count of pending heals; undefined while unknown. */
 	get heals(): HealSummary | undefined {
 		return this.#heals.heals;
 	}
@@ -108,7 +110,8 @@ export class Controller {
 	}
 
 	/**
-	 * Whether the node is healthy, or is idle and waiting for its deferred switchover or for the servers' heal count.
+	 * Whether the node is healthy, or is idle and waiting for its deferred switchover or for the servers' count of
+	 * pending heals.
 	 */
 	get isSteady(): boolean {
 		const {node} = this.#options;
@@ -121,7 +124,7 @@ export class Controller {
 
 	/**
 	 * Continues with an existing mount: a local directory, or the mount of the previous hekafsd. Call before `start`.
-	 * @param heals The previous process's last heal count, if any.
+	 * @param heals The previous process's last count of pending heals, if any.
 	 */
 	takeOver(heals: HealSummary | undefined): void {
 		const {node} = this.#options;
@@ -136,7 +139,7 @@ export class Controller {
 	/** Runs the first tick and keeps ticking until `stop`. */
 	start(): void {
 		const {node} = this.#options;
-		// The first tick may wait long for a mount, but reads must not (P4).
+		// The first tick may wait long for a mount, but reads must not (invariant P4).
 		this.#readSource.begin();
 		this.#cancelMirrorFallback = node.ports.after(START_GRACE_MS + TIMER_EARLY_MS, () => {
 			if (!this.#stopping && node.current === undefined) this.#updateGate();
@@ -158,7 +161,7 @@ export class Controller {
 		if (pending != null && clusterView().activeChanges.includes(computeSetId(pending.change.to)))
 			node.coordinatorSeenAtMs = node.ports.now();
 		if (node.acting === undefined) node.switching.recordDiscovery(clusterView().activeChanges);
-		// A mount of an older set is fenced, and only a probe closes the gate (I2).
+		// A mount of an older set is fenced, and only a probe closes the gate (invariant I2).
 		if (areServersHealthy && node.highestKnownEpoch <= (node.current?.set?.epoch ?? 0)) this.#startTick();
 		else this.requestTick();
 	}
@@ -186,7 +189,7 @@ export class Controller {
 		return this.#decision;
 	}
 
-	/** Discards the heal count and counts again. */
+	/** Discards the count of pending heals and counts again. */
 	recount(): void {
 		this.#heals.invalidate();
 		this.requestTick();
@@ -198,7 +201,7 @@ export class Controller {
 	}
 
 	/**
-	 * Ticks until the heal count is known, cannot be obtained, or `COUNT_LIMIT_MS` has passed.
+	 * Ticks until the number of pending heals is known, cannot be obtained, or `COUNT_LIMIT_MS` has passed.
 	 * @returns The last gate decision.
 	 */
 	async waitForHealCount(): Promise<ControllerDecision> {
@@ -303,7 +306,7 @@ export class Controller {
 			this.#probedAtMs = node.ports.now();
 			const probe = await probeMount(mount, node.scaleProbeInterval(MARKER_CACHE_MS));
 			debug('generation %d: %s', mount.generation, probe.kind);
-			// Discard the result if another generation came into use meanwhile (I6).
+			// Discard the result if another generation came into use meanwhile (invariant I6).
 			if (node.current === mount) {
 				node.probe = probe;
 				if (probe.kind === 'seen' || probe.kind === 'local') node.respondedAtMs = node.ports.now();
@@ -341,7 +344,9 @@ export class Controller {
 		return probeMs > tickMs && node.ports.now() - this.#probedAtMs < probeMs - tickMs / 2;
 	}
 
-	/** Decides and sets the gate. Runs before any reconcile action, because closing the gate has priority (I2). */
+	/**
+	 * Decides and sets the gate. Runs before any reconcile action, because closing the gate has priority (invariant I2).
+	 */
 	#updateGate(): void {
 		const {node, onDecision, clusterView} = this.#options;
 		// Recording it as a mount problem sends reads to the mirror at once.
@@ -406,7 +411,7 @@ export class Controller {
 		this.#tickAgain = true;
 	}
 
-	/** Updates the heal count if that is due, relying on the servers' reports where possible. */
+	/** Updates the count of pending heals if that is due, relying on the servers' reports where possible. */
 	async #countHeals(): Promise<void> {
 		const {current, ports, state} = this.#options.node;
 		const set = current?.set;

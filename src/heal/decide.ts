@@ -1,4 +1,4 @@
-/** Derives the gate's state, and the reasons for it, from the observed state. Pure. */
+/** Derives the write gate's state, and the reasons for it, from the observed state. Pure. */
 import {type GateState} from '../membership/gate.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
@@ -58,7 +58,7 @@ export interface ControllerDecision {
  */
 export const UNRESPONSIVE_GRACE_MS = 12_000;
 
-/** Decides the gate's state. Handles every combination of inputs, and closes the gate when in doubt (P3). */
+/** Decides the gate's state. Handles every combination of inputs, and closes the gate when in doubt (invariant P3). */
 export const decideGate = (observed: ObservedState): ControllerDecision => {
 	if (observed.stopping) return closeGate('refusing', 'unknown', [reasonFor.stopping()]);
 	if (observed.blocking.length > 0)

@@ -323,7 +323,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 	): Promise<HealSummary> {
 		const reachable = await this.reachable(set);
 		// A single replica has nothing to heal. Its index may list writes of clients that died, but a second server can
-		// still be healed from it.
+		// still use this replica as its heal source.
 		if (set.servers.length === 1) return {pending: 0, splitBrain: 0, unreachable: 1 - reachable.size};
 		const only = new Set([...reachable].filter(uuid => wanted?.has(uuid) ?? true));
 		if (only.size === 0)

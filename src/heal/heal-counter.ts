@@ -43,7 +43,7 @@ export const NO_HEALS: HealSummary = {pending: 0, splitBrain: 0, unreachable: 0}
 export const isClean = ({pending, splitBrain, unreachable}: HealSummary): boolean =>
 	pending === 0 && splitBrain === 0 && unreachable === 0;
 
-/** Schedules heal counts and debounces their results. */
+/** Schedules the counting of pending heals and debounces the results. */
 export class HealCounter {
 	/** The last count that began after the last invalidation. */
 	#last: HealSummary | undefined;

@@ -41,7 +41,7 @@ export const prepareForChange = async (node: ControllerState, change: SetChange)
 
 /**
  * Stops the brick if it exports a different server set than the state file says, so that it serves no client of that set
- * (P1).
+ * (invariant P1).
  */
 export const fenceBrick = async (node: ControllerState): Promise<void> =>
 	node.withBrickLock(async () => stopIfMismatched(node));
@@ -183,9 +183,9 @@ export const toBrickReason = (error: unknown): Reason =>
 		: reasonFor.brickDown(describeErrorInline(error));
 
 /**
- * Stops the brick and archives its directory (P7). If the move fails, for example on a read-only disk, the directory
- * stays in place, because this must not keep the node from using the filesystem. It is never served again: the caller
- * removes it from the state file, and each new brick gets a new directory.
+ * Stops the brick and archives its directory (invariant P7). If the move fails, for example on a read-only disk, the
+ * directory stays in place, because this must not keep the node from using the filesystem. It is never served again:
+ * the caller removes it from the state file, and each new brick gets a new directory.
  * @returns The directory's location; undefined if it does not exist.
  */
 export const archiveBrick = async (node: ControllerState, directory: string): Promise<string | undefined> =>

@@ -6,7 +6,10 @@ import {type Generation} from '../membership/ids.ts';
 import {type GenerationMount} from './ports.ts';
 import {createMetadataStore} from './metadata.ts';
 
-/** A mount without servers, and so without a server set to verify. Its calls are fast, so all consumers share one backing. */
+/**
+ * A mount without servers, and so without a server set to verify. Its calls are fast, so all consumers share one
+ * `Backing`.
+ */
 export class LocalMount implements GenerationMount {
 	readonly generation = 1 as Generation;
 	readonly set = undefined;

@@ -53,7 +53,7 @@ export const INTERNAL_METADATA = {
 	quarantine: '.hekafs/quarantine',
 } as const;
 
-/** For small reads and listings, which block the controller (I8). */
+/** For small reads and listings, which block the controller (invariant I8). */
 const PROBE_TIMEOUT_MS = 2000;
 /** For durable changes: several round trips and fsyncs on every server. */
 const CHANGE_TIMEOUT_MS = 10_000;
@@ -64,7 +64,7 @@ const READ_CALLS: ReadonlySet<string> = new Set<keyof MetadataStore>([
 	'readCached',
 ]);
 
-/** Wraps a backing so that reads get the probe deadline and writes a longer one. */
+/** Wraps a `Backing` so that reads get the probe deadline and writes a longer one. */
 export const createMetadataStore = (backing: Backing): MetadataStore =>
 	bindBackingCalls(backing, name => (READ_CALLS.has(name) ? PROBE_TIMEOUT_MS : CHANGE_TIMEOUT_MS));
 

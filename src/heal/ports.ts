@@ -33,7 +33,7 @@ export interface GenerationMount {
 	/** A separate queue for probes, so that they never wait behind a write. */
 	readonly probeStore: MetadataStore;
 	readonly store: MetadataStore;
-	/** Returns a separate backing per consumer, so that none waits behind another. Valid until `end`. */
+	/** Returns a separate `Backing` per consumer, so that none waits behind another. Valid until `end`. */
 	backingFor(user: 'journal' | 'plugins' | 'quarantine' | 'repair'): Backing;
 	/** Lists the servers whose bricks the client is connected to. Rejects if the mount does not respond. */
 	up(): Promise<ReadonlySet<NodeUuid>>;

@@ -1,4 +1,4 @@
-/** Chooses the source of reads: the current mount or, while that is unavailable, this node's mirror (P4). */
+/** Chooses the source of reads: the current mount or, while that is unavailable, this node's mirror (invariant P4). */
 import {type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {hasQuorum} from '../membership/server-set.ts';
@@ -82,7 +82,8 @@ export class ReadSourceSelector {
 	}
 
 	/**
-	 * Chooses the source. Call before setting the gate: when it opens, reads and writes must use the same generation.
+	 * Chooses the source. Call before setting the write gate: when it opens, reads and writes must use the same
+	 * generation.
 	 */
 	choose(): void {
 		const {current, probe, ports, problems, switching, respondedAtMs} = this.#node;

@@ -129,12 +129,12 @@ export const reconnect = async (node: ControllerState, set: ServerSet): Promise<
 	}
 };
 
-/** Probes the current mount until it works again or `cancel` is aborted. On success, opens the gate at once. */
+/** Probes the current mount until it works again or `cancel` is aborted. On success, opens the write gate at once. */
 const waitUntilRecovered = async (node: ControllerState, cancel: AbortSignal): Promise<void> => {
 	const {current} = node;
 	while (current !== undefined) {
 		const probe = await probeMount(current);
-		// Discard the result of an older generation (I6).
+		// Discard the result of an older generation (invariant I6).
 		if (cancel.aborted || node.current !== current) return;
 		if (probe.kind === 'seen' && verifyMount(probe.view).kind === 'agreed') {
 			node.probe = probe;
@@ -228,7 +228,7 @@ const reportMissingQuorum = (node: ControllerState, probe: ProbeResult): void =>
 /**
  * Hands a verified generation to the overlay, opens the gate, and ends the old generation.
  * @param mount Ended if the overlay rejects it.
- * @param probe The probe that verified this mount (I1).
+ * @param probe The probe that verified this mount (invariant I1).
  * @throws Any error from the overlay or from `persistState`.
  */
 export const activateMount = async (

@@ -82,18 +82,18 @@ export interface PlanView {
 }
 
 export interface ServeRequest {
-	/** Bootstrap a new filesystem even though some members are unreachable. */
+	/** Whether to bootstrap a new filesystem even though some members are unreachable. */
 	readonly bootstrap: boolean;
-	/** Replace this config server's brick with a new one. */
+	/** Whether to replace this config server's brick with a new one. */
 	readonly rebuild: boolean;
-	/** Respond only when the change is complete. */
+	/** Whether to respond only when the change is complete. */
 	readonly wait: boolean;
 }
 
 export interface RetireRequest {
 	/** Undefined: this node. */
 	readonly node: NodeUuid | undefined;
-	/** The operator guarantees that the machine is permanently down. */
+	/** Whether the operator guarantees that the machine is permanently down. */
 	readonly force: boolean;
 }
 
@@ -111,9 +111,9 @@ export interface LogRequest {
 	readonly sinceMs: number | undefined;
 	/** Return only this many of the last lines; undefined for all. */
 	readonly lines: number | undefined;
-	/** Include the lock files of the hfs_* scripts. */
+	/** Whether to include the lock files of the hfs_* scripts. */
 	readonly locks: boolean;
-	/** Keep streaming new records until the client disconnects. */
+	/** Whether to keep streaming new records until the client disconnects. */
 	readonly follow: boolean;
 }
 
@@ -172,7 +172,7 @@ export interface ControlOperations {
 	init(request: InitRequest, context: ControlContext): Promise<ControlResult>;
 	/** Starts self-heal, resolves split brain, and counts pending heals. */
 	heal(request: HealRequest, context: ControlContext): Promise<ControlResult>;
-	/** Reports the health after a fresh probe and heal count. */
+	/** Reports the health after probing the mount and counting pending heals again. */
 	verify(context: ControlContext): Promise<ControlResult>;
 	/** Streams the audit trail, one JSON object per line (docs/INTERFACE.md). */
 	log(request: LogRequest, context: ControlContext): Promise<ControlResult>;

@@ -3,7 +3,7 @@
  * metrics.
  */
 import {collectDefaultMetrics, type Gauge, Registry} from 'prom-client';
-import {BOUNDS_MS, RESULTS, type OpcodeStats} from '../fuse/stats.ts';
+import {BOUNDS_MS, RESULT_CLASS_NAMES, type OpcodeStats} from '../fuse/stats.ts';
 import {OPCODE, OPCODE_LIMIT, type OpcodeName} from '../fuse/wire/abi.ts';
 import {type ControllerDecision} from '../heal/decide.ts';
 import {type JournalStats} from '../journal/journal.ts';
@@ -89,7 +89,7 @@ for (const [name, kind] of Object.entries(KIND_BY_NAME)) KIND_BY_OPCODE[OPCODE[n
 
 interface KindStats {
 	readonly kind: OperationKind;
-	/** In the order of RESULTS. */
+	/** In the order of RESULT_CLASS_NAMES. */
 	readonly results: readonly number[];
 	/** Counts per bucket of BOUNDS_MS, plus one for longer durations; not cumulative. */
 	readonly durations: readonly number[];
@@ -107,7 +107,7 @@ const groupByKind = (opcodeStats: readonly OpcodeStats[]): readonly KindStats[] 
 			kind,
 			results: sumColumns(
 				rows.map(row => row.results),
-				RESULTS.length,
+				RESULT_CLASS_NAMES.length,
 			),
 			durations: sumColumns(
 				rows.map(row => row.durations),
@@ -119,9 +119,9 @@ const groupByKind = (opcodeStats: readonly OpcodeStats[]): readonly KindStats[] 
 
 /** Counts the requests that failed with EROFS. */
 export const countRefused = (opcodeStats: readonly OpcodeStats[]): number =>
-	opcodeStats.reduce((sum, {results}) => sum + results[RESULTS.indexOf('refused')]!, 0);
+	opcodeStats.reduce((sum, {results}) => sum + results[RESULT_CLASS_NAMES.indexOf('refused')]!, 0);
 
-/** `other`: the backing filesystem returned EROFS while the gate was open. */
+/** `other`: the backing filesystem returned EROFS while the write gate was open. */
 type RefusalReason = ReasonCode | 'other';
 
 type GateDecision = Pick<ControllerDecision, 'gate' | 'reasons'>;
@@ -139,9 +139,9 @@ export class RefusalCounter {
 	#lastDecision: GateDecision = {gate: 'refusing', reasons: []};
 
 	/**
-	 * Attributes the refusals since the last call.
-	 * @param total Number of refusals since startup.
-	 * @param decision The decision that applies from now on.
+	 * Adds the operations refused since the last call to the counter for the reason that closed the write gate.
+	 * @param total Number of operations refused with EROFS since startup.
+	 * @param decision The control loop's decision that applies from now on.
 	 */
 	update(total: number, decision: GateDecision): void {
 		// A gate that has just closed refuses operations before the loop's tick ends.
@@ -342,7 +342,7 @@ const PLUGIN_METRICS: readonly MetricDefinition[] = [
 const OVERLAY_METRICS: readonly MetricDefinition[] = [
 	counter('hekafs_operations_total', 'Completed file operations by kind and result', m =>
 		groupByKind(m.opcodeStats).flatMap(({kind, results}) =>
-			results.map((value, i) => ({value, labels: {kind, result: RESULTS[i]!}})),
+			results.map((value, i) => ({value, labels: {kind, result: RESULT_CLASS_NAMES[i]!}})),
 		),
 	),
 	{

@@ -32,7 +32,7 @@ export interface PeerRequestBody {
 	readonly reason: string;
 	/** The sender, authenticated by its key. */
 	readonly from?: NodeUuid | undefined;
-	/** For `locks`: the reply must cover all nodes. */
+	/** Whether the reply to `locks` must cover all nodes. */
 	readonly forAll?: boolean | undefined;
 	/** For `announce`: how long an idle node may defer switching over. */
 	readonly turnMs?: number | undefined;
@@ -51,7 +51,7 @@ export type PeerReply = Readonly<Record<string, unknown>>;
 export interface PeerRequests {
 	/** Prepares for an upcoming change of the server set, without disturbing users. */
 	announce(request: PeerRequestBody, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
-	/** Sets the gate to `switching` and drains writes, immediately before a server set change. */
+	/** Sets the write gate to `switching` and drains writes, immediately before a server set change. */
 	switching(request: PeerRequestBody, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
 	/**
 	 * Executes one step of a server set change on a server of the old set. Replies after the vote is persisted and the step is

@@ -31,7 +31,7 @@ interface ReportSource {
 	readonly mirror: () => StatusReport['mirror'];
 	readonly plugins: () => StatusReport['plugins'];
 	readonly clocks: () => StatusReport['clocks'];
-	/** When the gate last changed its state. */
+	/** When the write gate last changed its state. */
 	readonly gateSince: Date;
 }
 

@@ -103,7 +103,7 @@ const RESTART_DELAY_MS = 1000;
 const ASSUME_CLOSED_MS = 2000;
 
 export interface BackingFileInfo {
-	/** Inode number in the backing, 16 hexadecimal digits. */
+	/** Inode number in the backing filesystem, 16 hexadecimal digits. */
 	readonly ino: string;
 	readonly isDirectory: boolean;
 }

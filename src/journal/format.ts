@@ -98,7 +98,7 @@ export const readFrames = (bytes: Buffer): Frames => {
 };
 
 /** Kinds of changes. */
-export const OPERATIONS = [
+export const JOURNAL_OPERATIONS = [
 	'create',
 	'mkdir',
 	'mknod',
@@ -116,7 +116,7 @@ export const OPERATIONS = [
 	'setxattr',
 	'removexattr',
 ] as const;
-export type Operation = (typeof OPERATIONS)[number];
+export type Operation = (typeof JOURNAL_OPERATIONS)[number];
 /** Operations that remove the path. */
 export const REMOVAL_OPERATIONS: ReadonlySet<Operation> = new Set(['unlink', 'rmdir']);
 
@@ -224,7 +224,7 @@ const isCount = (value: unknown): value is number =>
 	typeof value === 'number' && Number.isSafeInteger(value) && value >= 0;
 const areCounts = (...values: unknown[]): boolean => values.every(isCount);
 const isPath = (value: unknown): value is Uint8Array | null => value === null || value instanceof Uint8Array;
-const isOperation = (value: unknown): value is Operation => OPERATIONS.some(known => known === value);
+const isOperation = (value: unknown): value is Operation => JOURNAL_OPERATIONS.some(known => known === value);
 
 const readState = (value: unknown): FileState | null | undefined => {
 	if (value === null) return null;

@@ -27,7 +27,7 @@ import {unrefClock, withTimeout} from '../util/wait.ts';
 /** Deadline for each call. Users never wait this long for the journal, but a hung call must be detected. */
 const TIMEOUT_MS = 10_000;
 
-/** Wraps a backing for use by the journal, with the journal's deadline on each call. */
+/** Wraps a `Backing` for use by the journal, with the journal's deadline on each call. */
 export const bindJournalFiles = (backing: Backing): JournalFiles =>
 	bindBackingCalls(backing, () => TIMEOUT_MS);
 
@@ -157,7 +157,7 @@ export class Journal {
 		await withTimeout(flushed, FLUSH_TIMEOUT_MS, () => undefined, unrefClock);
 	}
 
-	/** Stops the loops and flushes. Call this after the overlay has stopped and before the backing is unmounted. */
+	/** Stops the loops and flushes. Call this after the overlay has stopped and before the `Backing` is unmounted. */
 	async stop(): Promise<void> {
 		for (const stopLoop of this.#stopLoops) stopLoop();
 		this.#stopping = true;
@@ -253,8 +253,8 @@ export class Journal {
 	}
 
 	/**
-	 * Records are written only through the mount for which the gate is open (P1). During shutdown, records of changes
-	 * that were already acknowledged are still written.
+	 * Records are written only through the mount for which the write gate is open (invariant P1). During shutdown,
+	 * records of changes that were already acknowledged are still written.
 	 */
 	#mayWrite(): boolean {
 		const {current, ports} = this.#options.node;

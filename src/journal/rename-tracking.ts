@@ -77,7 +77,7 @@ export class RenameIndex {
 		return last?.kind === 'moved' && !isScriptLockRecord({path: last.record.to, to: null});
 	}
 
-	/** Returns a directory's state at its removal, following renames; undefined if no record has it. */
+	/** Returns a directory's state at its removal, following renames; undefined if no record contains that state. */
 	findFinalState(directory: BytePath): FileState | undefined {
 		const last = this.#selectEvents(directory, events => events.at(-1)).at(-1);
 		return last && this.#stateAfter(directory, last);

@@ -2,7 +2,8 @@
  * The gate: the value that controls whether mutations are admitted. It lives in shared memory, where the overlay's
  * worker threads read it. Only the main thread writes it: heal/controller.ts opens and closes it, and
  * heal/controller-state.ts closes it for a change of the server set. The initial state is `refusing`. If the
- * controller stops renewing the lease, an open gate reads as `switching`: mutations wait and are then refused (P3).
+ * controller stops renewing the lease, an open gate reads as `switching`: mutations wait and are then refused
+ * (invariant P3).
  */
 import {steadyMs, steadyS} from '../util/steady-clock.ts';
 import {type Generation} from './ids.ts';
@@ -15,9 +16,12 @@ export interface GateView {
 	readonly state: GateState;
 	readonly generation: Generation;
 	readonly epoch: number;
-	/** Writes are admitted, but the filesystem is not healthy. */
+	/** Whether writes are admitted although the filesystem is not healthy. */
 	readonly degraded: boolean;
-	/** A server is down or may lack changes, so GlusterFS may return spurious ENOENT or resurrect files. */
+	/**
+	 * Whether a server is down or may lack changes, in which case GlusterFS may return spurious ENOENT or resurrect
+	 * files.
+	 */
 	readonly unhealed: boolean;
 }
 
@@ -99,9 +103,10 @@ export class GateReader {
 
 	/**
 	 * Requests admission for a mutation, blocking the thread while the gate is `switching`. The mutation is counted as
-	 * in flight *before* the state is read, so the main thread cannot miss it when it closes the gate and drains (P1).
+	 * in flight *before* the state is read, so the main thread cannot miss it when it closes the gate and drains
+	 * (invariant P1).
 	 * @param waitMs How long to wait, counted from the start of the `switching` state. The kernel serializes the
-	 *   mutations of a directory, so separate timeouts would add up (P5).
+	 *   mutations of a directory, so separate timeouts would add up (invariant P5).
 	 * @returns The generation in which the mutation is admitted, after which the caller must call `exit`; 0 if refused.
 	 */
 	enter(waitMs: number): number {

@@ -1,5 +1,6 @@
 /**
- * Reasons explain why the gate is closed or the filesystem is not healthy: a stable code, a description and a remedy.
+ * Reasons explain why the write gate is closed or the filesystem is not healthy: a stable code, a description and a
+ * remedy.
  */
 
 /** Each code has an entry in `docs/OPERATING.md`. Scripts depend on them, so do not rename or reuse one. */

@@ -53,9 +53,9 @@ export const describeConnection = ({connected, answers, joined}: Member): string
 		: 'disconnected';
 
 /**
- * Returns the qualifier that follows the heal count while a server is down; empty if all are up. The heals for that
- * server can be counted only after it returns, and until then GlusterFS does not heal among the other servers either
- * (findings/gluster-heals-wait-for-all-bricks.sh).
+ * Returns the qualifier that follows the number of pending heals while a server is down; empty if all are up. The heals
+ * for that server can be counted only after it returns, and until then GlusterFS does not heal among the other servers
+ * either (findings/gluster-heals-wait-for-all-bricks.sh).
  */
 export const describeHealScope = ({servers, heals}: Pick<StatusReport, 'servers' | 'heals'>): string => {
 	if (servers.every(({up}) => up)) return '';

@@ -26,7 +26,7 @@ export interface Member {
 	readonly uuid: NodeUuid;
 	/** The first is the name that glusterd uses; the others are aliases. */
 	readonly addresses: readonly string[];
-	/** According to glusterd. */
+	/** Whether glusterd reports the peer as connected. */
 	readonly connected: boolean;
 	/** Whether its hekafsd responded to the last poll; undefined before the first poll. */
 	readonly answers?: boolean | undefined;
@@ -234,7 +234,7 @@ const pluginsSchema: z.ZodType<PluginsReport> = z.object({
 			}),
 		)
 		.max(MAX_PLUGINS),
-	// Peers of older versions don't have it.
+	// Peers of older versions omit this field.
 	hooks: z.array(hookSchema).max(MAX_PLUGINS).default([]),
 	problems: z
 		.array(z.object({name: text(MAX_HOSTNAME_LENGTH), problem: text(MAX_REASON_LENGTH)}))
@@ -268,7 +268,7 @@ const reportSchema: z.ZodType<StatusReport> = z
 			.max(MAX_SERVERS),
 		members: z.array(memberSchema).max(MAX_MEMBERS),
 		heals: z.object({pending: count, splitBrain: count}).nullable(),
-		// Peers of version 0.1.0 don't have it.
+		// Peers of version 0.1.0 omit this field.
 		mirror: mirrorSchema.nullish().transform(value => value ?? null),
 		plugins: pluginsSchema.nullish().transform(value => value ?? null),
 		clocks: serverStampsSchema.optional(),

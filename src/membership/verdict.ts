@@ -27,7 +27,7 @@ export interface MountView {
 }
 
 /**
- * Checks a probe's result against the mounted set (P1, P3).
+ * Checks a probe's result against the mounted set (invariants P1 and P3).
  * @returns `agreed` if the record equals the mounted set, the markers match its servers exactly, and a quorum
  *   is up. `unknown` if there is no quorum, so that the data may be stale, or no valid data. Otherwise `disagreed`,
  *   with one reason per difference.

@@ -166,8 +166,8 @@ const selectVoters = (
 
 /**
  * Evaluates Paxos phase 1. With a quorum of promises, proposes the decision accepted in the highest ballot, or `abort`
- * if there is none, since `go` cannot have been decided then. A `never` response counts as a promise: that voter has
- * accepted nothing and never will.
+ * if there is none, since a decided `go` would appear in at least one promise. A `never` response counts as a promise:
+ * that voter has accepted nothing and never will.
  */
 export const evaluatePromises = (
 	change: SetChange,

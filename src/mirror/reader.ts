@@ -8,7 +8,7 @@ import {
 	getIno,
 	RECORD_XATTR,
 	getSize,
-	TREE,
+	MIRROR_TREE_NAME,
 } from './record.ts';
 import {Errno, isErrno} from '../posix/errno.ts';
 import {close, lseek, O, openat, pread} from '../posix/files.ts';
@@ -51,7 +51,9 @@ export class MirrorReader {
 	/** Opens the root directory. Returns -EIO if the mirror is missing or corrupt. */
 	root(): MirrorFile | Errno {
 		const root =
-			this.#directory === undefined ? EIO : this.#open(AT_FDCWD, cstring(`${this.#directory}/${TREE}`));
+			this.#directory === undefined
+				? EIO
+				: this.#open(AT_FDCWD, cstring(`${this.#directory}/${MIRROR_TREE_NAME}`));
 		return root === ENOENT ? EIO : root;
 	}
 

@@ -14,7 +14,7 @@ const NAMESPACE = process.getuid?.() === 0 ? 'trusted' : 'user';
 export const RECORD_XATTR = cstring(`${NAMESPACE}.hekafs.file`);
 export const METADATA_XATTR = cstring(`${NAMESPACE}.hekafs.copy`);
 /** The name of the tree's root within the mirror's directory. */
-export const TREE = assumeBytePath('tree');
+export const MIRROR_TREE_NAME = assumeBytePath('tree');
 
 /** The used part of a `struct statx`; the rest is padding. */
 const STATX_BYTES = 144;
@@ -134,7 +134,7 @@ export const encodeMetadata = (metadata: MirrorMetadata): Buffer =>
 /** Reads the metadata of the mirror in a directory. Returns undefined if it is missing or corrupt. */
 export const readMirrorMetadata = (directory: string): MirrorMetadata | undefined => {
 	const into = Buffer.alloc(2 * METADATA_BYTES);
-	const size = getxattr(cstring(`${directory}/${TREE}`), METADATA_XATTR, into);
+	const size = getxattr(cstring(`${directory}/${MIRROR_TREE_NAME}`), METADATA_XATTR, into);
 	const text = stripChecksum(into.subarray(0, Math.max(0, size)))?.toString();
 	return text === undefined ? undefined : (JSON.parse(text) as MirrorMetadata);
 };

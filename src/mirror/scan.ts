@@ -21,7 +21,7 @@ import {
 	countLinks,
 	isSameVersion,
 	getSize,
-	TREE,
+	MIRROR_TREE_NAME,
 	getFileType,
 } from './record.ts';
 import {
@@ -31,7 +31,7 @@ import {
 	readDirectory,
 	isGone,
 	openAt,
-	pathIn,
+	buildFdPath,
 	readEntry,
 	READ_ATTEMPTS,
 	readXattrsAt,
@@ -169,7 +169,7 @@ export class Scan {
 					setRecord(staged.fd, record);
 					await fsync(staged.fd);
 					this.#checkCanContinue();
-					await store.put(staged, top, '', TREE);
+					await store.put(staged, top, '', MIRROR_TREE_NAME);
 					await fsync(top);
 				}),
 			);
@@ -484,8 +484,8 @@ export class Scan {
 	/**
 	 * Moves a renamed directory within the mirror, which saves reading its files again. It is updated first, so that
 	 * readers never see it incomplete under its new name.
-	 * @returns undefined if the mirror does not have it at its cached path, or if that path exists in the mount. The
-	 *   move would then leave the old name missing until it is scanned, or permanently if the mount is lost first.
+	 * @returns undefined if the directory is not at its cached path in the mirror, or if that path exists in the mount.
+	 *   The move would then leave the old name missing until it is scanned, or permanently if the mount is lost first.
 	 */
 	async #moveDirectory(
 		source: number,
@@ -510,7 +510,7 @@ export class Scan {
 			const statx = await this.#compare({source, mirror, path, isStaged: true});
 			if (isErrno(statx)) return statx;
 			store.markUnsynced(parent);
-			await put(new StagedEntry(mirror, pathIn(parentDirectory, getBaseName(from))));
+			await put(new StagedEntry(mirror, buildFdPath(parentDirectory, getBaseName(from))));
 			return statx;
 		} finally {
 			close(parentDirectory);

@@ -29,7 +29,7 @@ export const toCString = (name: BytePath): CString => cstring(pathToBytes(name))
  * Returns a path to a name in an open directory.
  * @param name Empty for the descriptor's own file, which requires a call that follows symbolic links.
  */
-export const pathIn = (fd: number, name: BytePath): CString =>
+export const buildFdPath = (fd: number, name: BytePath): CString =>
 	procFdPath(fd, name === '' ? undefined : pathToBytes(name));
 
 /** Whether a negative errno means that one name has vanished, as opposed to a failure of the mount. */
@@ -89,7 +89,7 @@ export async function* readDirectory(
  * @param name Empty for the descriptor's own file.
  */
 export const readXattrsAt = async (fd: number, name: BytePath): Promise<readonly Xattr[] | Errno> => {
-	const path = pathIn(fd, name);
+	const path = buildFdPath(fd, name);
 	const [list, get] =
 		name === '' ? [pooled.listxattr, pooled.getxattr] : [pooled.llistxattr, pooled.lgetxattr];
 	const names = await pooled.readXattrBytes(async into => list(path, into, into.length));

@@ -27,10 +27,10 @@ import {
 	type FileRecord,
 	RECORD_XATTR,
 	getSize,
-	TREE,
+	MIRROR_TREE_NAME,
 	getFileType,
 } from './record.ts';
-import {statAt, toCString, openAt, pathIn} from './source.ts';
+import {statAt, toCString, openAt, buildFdPath} from './source.ts';
 
 const write = promisify(fs.write);
 const ftruncate = promisify(fs.ftruncate);
@@ -48,7 +48,7 @@ const scratch = Buffer.allocUnsafeSlow(XATTR_SIZE_MAX);
  * @returns undefined if the name does not exist or its record is corrupt.
  */
 export const readRecordAt = (fd: number, name: BytePath): FileRecord | undefined =>
-	decodeFileRecord(scratch.subarray(0, Math.max(0, getxattr(pathIn(fd, name), RECORD_XATTR, scratch))));
+	decodeFileRecord(scratch.subarray(0, Math.max(0, getxattr(buildFdPath(fd, name), RECORD_XATTR, scratch))));
 
 /** Opens a directory of the mirror. Returns a descriptor or a negative errno. */
 export const openSubdirectory = (directory: number, name: BytePath): number =>
@@ -78,7 +78,7 @@ export const isContentIntact = async (
 
 /** Lists the names in an open directory. */
 export const listNames = async (directory: number): Promise<BytePath[]> =>
-	(await readdir(pathIn(directory, ''), 'latin1')).map(assumeBytePath);
+	(await readdir(buildFdPath(directory, ''), 'latin1')).map(assumeBytePath);
 
 /** Stores a record on a file or directory. Omits the users' xattrs if they do not fit. */
 export const setRecord = (fd: number, record: FileRecord): void => {
@@ -140,7 +140,7 @@ export class MirrorStore {
 		await mkdir(this.#directory, {recursive: true, mode: 0o700});
 		if ((fs.statSync(this.#directory).mode & 0o077) !== 0) fs.chmodSync(this.#directory, 0o700);
 		for (const name of await readdir(this.#directory, 'latin1'))
-			if (name !== TREE && !name.startsWith(this.#prefix))
+			if (name !== MIRROR_TREE_NAME && !name.startsWith(this.#prefix))
 				await this.#removeAll(AT_FDCWD, this.#siblingPath(name));
 	}
 
@@ -152,7 +152,7 @@ export class MirrorStore {
 	/** Opens a directory by its path in the tree. Returns a descriptor or a negative errno. */
 	openInTree(path: BytePath): number {
 		const names = splitNames(path).map(toCString);
-		return descend(openSubdirectory(AT_FDCWD, this.#siblingPath(TREE)), names, O.RDONLY);
+		return descend(openSubdirectory(AT_FDCWD, this.#siblingPath(MIRROR_TREE_NAME)), names, O.RDONLY);
 	}
 
 	/**
@@ -179,7 +179,7 @@ export class MirrorStore {
 	 * @param path The open directory's path in the tree.
 	 */
 	async put(staged: StagedEntry, directory: number, path: BytePath, name: BytePath): Promise<void> {
-		const target = pathIn(directory, name);
+		const target = buildFdPath(directory, name);
 		const [old, own] = [fs.lstatSync(target, {throwIfNoEntry: false}), fs.fstatSync(staged.fd)];
 		// rename(2) only replaces a file with a file. The name is briefly missing, but the mirror is not being served
 		// then.
@@ -206,7 +206,7 @@ export class MirrorStore {
 	async remove(directory: number, path: BytePath, name: BytePath): Promise<void> {
 		const aside = this.#newName();
 		try {
-			fs.renameSync(pathIn(directory, name), toCString(aside));
+			fs.renameSync(buildFdPath(directory, name), toCString(aside));
 		} catch (error) {
 			if (hasErrorCode(error, 'ENOENT')) return;
 			throw error;
@@ -276,7 +276,9 @@ export class MirrorStore {
 				close(fd);
 			}
 		}
-		await (isDirectory ? rmdir : unlink)(directory === AT_FDCWD ? toCString(name) : pathIn(directory, name));
+		await (isDirectory ? rmdir : unlink)(
+			directory === AT_FDCWD ? toCString(name) : buildFdPath(directory, name),
+		);
 		onRemoved?.(isDirectory ? 0 : getSize(statx));
 	}
 }

@@ -52,7 +52,7 @@ export interface ThreadContextParts {
 	readonly negativeLookups: SharedArrayBuffer;
 	/** Whether the thread is replaying a remote rename, which is about to remove the old dentry. */
 	readonly isReplayingRename: (threadId: number) => boolean;
-	/** Maps a node ID to the inode number in the backing. */
+	/** Maps a node ID to the inode number in the backing filesystem. */
 	readonly inoOf: (nodeid: number) => bigint;
 }
 
@@ -231,7 +231,7 @@ export class ThreadContext {
 
 	/**
 	 * Answers a LOOKUP from the cache of recent negative lookups.
-	 * @returns A negative entry, or undefined if the backing must be queried.
+	 * @returns A negative entry, or undefined if the backing filesystem must be queried.
 	 */
 	findNegativeEntry(parent: number, name: Buffer): Entry | undefined {
 		const inodeGeneration = this.inodes.getInodeGeneration(parent);
@@ -240,7 +240,7 @@ export class ThreadContext {
 		return isAbsent ? this.negativeEntry(true) : undefined;
 	}
 
-	/** Records an ENOENT from the backing and builds the negative entry for it. */
+	/** Records an ENOENT from the backing filesystem and builds the negative entry for it. */
 	recordNegativeEntry(parent: number, name: Buffer): Entry {
 		return this.negativeEntry(
 			this.#negativeLookups.add({parent, reuse: this.inodes.getInodeGeneration(parent), name}),
@@ -315,7 +315,7 @@ export class ThreadContext {
 		return Date.now() - this.inodes.entryAgeMs(nodeid);
 	}
 
-	/** Returns the node ID of the file in `statx`, or 0 if the inode table does not have it. */
+	/** Returns the node ID of the file in `statx`, or 0 if the file is not in the inode table. */
 	findNodeid(): number {
 		return this.inodes.find(readIdentity(this.statx, this.#identity));
 	}

@@ -48,7 +48,7 @@ export interface FilesystemOptions {
 	/** Invalidates the kernel's cached attributes of an inode. Never blocks. */
 	readonly invalidateAttributes: (nodeid: number) => void;
 	readonly times: CacheTimes;
-	/** How long a mutation waits while the gate is `switching`. */
+	/** How long a mutation waits while the write gate is `switching`. */
 	readonly writeWaitMs: number;
 	/** Whether another thread has already replied to this thread's current request. */
 	readonly isAnswered: () => boolean;
@@ -100,7 +100,8 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 };
 
 /**
- * Requests that release backing resources. They must reach the backing even while all others are answered from memory.
+ * Requests that release backing resources. They must reach the backing filesystem even while all others are answered
+ * from memory.
  */
 const RELEASE_OPCODES = new Set<number>([OPCODE.RELEASE, OPCODE.RELEASEDIR, OPCODE.FLUSH]);
 const FORGET_OPCODES = new Set<number>([OPCODE.FORGET, OPCODE.BATCH_FORGET]);

@@ -1,6 +1,6 @@
 /**
- * Admission control and retries for backing operations. Admits mutations only while the gate is open, and determines
- * the outcome of those whose reply was lost.
+ * Admission control and retries for backing operations. Admits mutations only while the write gate is open, and
+ * determines the outcome of those whose reply was lost.
  */
 import {type GateReader} from '../membership/gate.ts';
 import {Errno, isErrno} from '../posix/errno.ts';
@@ -64,13 +64,13 @@ const isDisconnect = (result: unknown): boolean => result === ENOTCONN || result
 export const NOT_DONE = Symbol('not done');
 
 /** Outcome: the mutation may or may not have taken effect. The client gets EIO. */
-export const UNKNOWN = Symbol('unknown');
+export const OUTCOME_UNKNOWN = Symbol('unknown');
 
 /**
  * Outcome of a mutation whose reply was lost: one of the two symbols, the reconstructed reply, or an `isLost` error if
  * the mount failed again.
  */
-export type MutationOutcome<T> = T | Errno | typeof NOT_DONE | typeof UNKNOWN;
+export type MutationOutcome<T> = T | Errno | typeof NOT_DONE | typeof OUTCOME_UNKNOWN;
 
 /** Determines in the given generation whether a mutation took effect. */
 export type OutcomeCheck<T> = (generation: number) => MutationOutcome<T>;
@@ -114,7 +114,7 @@ export class Guard {
 	readonly waitMs: number;
 	/**
 	 * Set by `isLocal` for a request that must be answered from memory. Nothing is then admitted, even if the gate has
-	 * opened or a backing has been attached since. This keeps the last free thread from blocking.
+	 * opened or a backing filesystem has been attached since. This keeps the last free thread from blocking.
 	 */
 	memoryOnly = false;
 
@@ -142,7 +142,7 @@ export class Guard {
 		return this.#gate.state === 'refusing';
 	}
 
-	/** Whether there is no backing and no switch in progress, so that requests fail immediately. */
+	/** Whether there is no backing filesystem and no switch in progress, so that requests fail immediately. */
 	get nothingMounted(): boolean {
 		return this.#root.generation === 0 && this.#gate.state !== 'switching';
 	}
@@ -171,7 +171,8 @@ export class Guard {
 	}
 
 	/**
-	 * Runs a mutation in the generation for which the gate is open. That generation must also be the current one (P1).
+	 * Runs a mutation in the generation for which the gate is open. That generation must also be the current one
+	 * (invariant P1).
 	 * @param inspect Determines the outcome when the reply is lost with the mount or a server. Without it there is no
 	 *   retry.
 	 * @returns The result of `run`; -EROFS if not admitted; -EIO if the outcome is unknown; -EINTR if the client no
@@ -189,7 +190,7 @@ export class Guard {
 			let result: T | Errno;
 			try {
 				const outcome: MutationOutcome<T> = lost === undefined ? NOT_DONE : inspect!(generation);
-				if (outcome === UNKNOWN) return EIO;
+				if (outcome === OUTCOME_UNKNOWN) return EIO;
 				if (outcome === NOT_DONE && !this.isCompleting && this.isAnswered()) return lost ?? EINTR;
 				// After ESTALE the kernel repeats the system call. The repeat could be refused although this attempt took
 				// effect.
@@ -251,8 +252,8 @@ export class Guard {
 	/**
 	 * Runs a read in the current generation. Waits for the first generation and for a switch in progress, and retries
 	 * until a server failure has been detected.
-	 * @returns The result of `run`; -ENOTCONN if there is no backing; USE_MIRROR if the mirror is current. Only
-	 *   operations that `withMirror` redirects may return USE_MIRROR.
+	 * @returns The result of `run`; -ENOTCONN if there is no backing filesystem; USE_MIRROR if the mirror is current.
+	 *   Only operations that `withMirror` redirects may return USE_MIRROR.
 	 */
 	read<T>(run: (generation: number) => T): T | Errno {
 		let retryDeadline: RetryDeadline | undefined;

@@ -1,4 +1,7 @@
-/** Resolves FUSE node IDs to descriptors in the backing, and verifies that each still refers to the same file. */
+/**
+ * Resolves FUSE node IDs to descriptors in the backing filesystem, and verifies that each still refers to the same
+ * file.
+ */
 import {isListed} from '../backing/open-or-create.ts';
 import {type GateReader} from '../membership/gate.ts';
 import {Errno, isErrno} from '../posix/errno.ts';
@@ -56,7 +59,7 @@ export const statAt = (directory: number, name: CString, into: Buffer, allowStal
 export const statDescriptor = (fd: number, into: Buffer, fresh = false): 0 | Errno =>
 	statx(fd, EMPTY_PATH, AT.EMPTY_PATH | (fresh ? AT.STATX_FORCE_SYNC : 0), into, MASK);
 
-/** Like `statDescriptor`, but uses only the kernel's cache and never queries the backing. */
+/** Like `statDescriptor`, but uses only the kernel's cache and never queries the backing filesystem. */
 export const statCached = (fd: number, into: Buffer): 0 | Errno =>
 	statx(fd, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_DONT_SYNC, into, MASK);
 
@@ -86,7 +89,7 @@ type Staleness = Pick<
 >;
 
 /** Result for a file that still exists under another name. Distinct from ESTALE, which also covers deleted files. */
-export const MOVED = Errno.EREMCHG;
+export const ERRNO_FILE_MOVED = Errno.EREMCHG;
 const BY_HANDLE = 1;
 
 /**
@@ -103,7 +106,7 @@ export class InodeResolver {
 	readonly #identity = newIdentity();
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 
-	/** @param revalidation Omit to always trust the backing's replies. */
+	/** @param revalidation Omit to always trust the backing filesystem's replies. */
 	constructor(
 		inodes: InodeTable,
 		handles: HandleTable,
@@ -163,7 +166,7 @@ export class InodeResolver {
 	 * Reads an inode's attributes into `into`, a `struct statx`.
 	 * @param onLookup Called after a lookup by name, with the parent's node ID and descriptor and the start time from
 	 *   performance.now().
-	 * @param mustHaveName Return MOVED instead of using an open handle if the file now has another name.
+	 * @param mustHaveName Return ERRNO_FILE_MOVED instead of using an open handle if the file now has another name.
 	 * @returns 0; BY_HANDLE if the file has lost its name but is still open; or a negative errno.
 	 */
 	attributes(
@@ -185,7 +188,7 @@ export class InodeResolver {
 		});
 		if (!isErrno(result)) return result;
 		return this.#withOpenFile(nodeid, generation, result, fd =>
-			mustHaveName ? statDescriptor(fd, into, true) || MOVED : this.statFd(fd, into) || BY_HANDLE,
+			mustHaveName ? statDescriptor(fd, into, true) || ERRNO_FILE_MOVED : this.statFd(fd, into) || BY_HANDLE,
 		);
 	}
 
@@ -258,7 +261,7 @@ export class InodeResolver {
 			if (name === undefined) return ESTALE;
 			const found = this.#openPath(directory, name, nodeid);
 			if (isErrno(found)) return found === ENOENT ? ESTALE : found;
-			// Keep the old name while the kernel may have it cached, so that a request by that name gets ESTALE.
+			// Keep the old name while its dentry may be in the kernel's cache, so that a request by that name gets ESTALE.
 			if (this.#inodes.entryAgeMs(nodeid) >= DENTRY_MAX_MS + DENTRY_MARGIN_MS)
 				this.#inodes.recordMove(nodeid, dentry.parent, name);
 			const opened = reopen(found, flags);
@@ -288,7 +291,7 @@ export class InodeResolver {
 		});
 		if (!isErrno(opened)) return opened;
 		// After a lock, or before a write, the kernel must look up the name again. The file that previously had the name
-		// is only for processes that already have it open.
+		// is only for processes that already have the file open.
 		const mustFollowName = this.#freshness.dentriesMayBeStale || (flags & O.ACCMODE) !== O.RDONLY;
 		if (mustFollowName && this.#inodes.getDentry(nodeid) !== undefined) return opened;
 		return this.#withOpenFile(nodeid, generation, opened, openFd => {

@@ -1,4 +1,4 @@
-/** Prepares the overlay's mount point: free of stale mounts, empty, and read-only while unmounted (P9). */
+/** Prepares the overlay's mount point: free of stale mounts, empty, and read-only while unmounted (invariant P9). */
 import path from 'node:path';
 import {run} from '../subprocess/command.ts';
 import {findMount, prepareMountPoint, forceUnmount} from '../gluster/mount-point.ts';

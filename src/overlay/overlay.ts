@@ -38,7 +38,7 @@ export interface OverlayOptions {
 	readonly handover?: OverlayHandover | undefined;
 	readonly mountpoint: string;
 	readonly gateBuffer: SharedArrayBuffer;
-	/** How long a mutation waits while the gate is `switching`. */
+	/** How long a mutation waits while the write gate is `switching`. */
 	readonly writeWaitMs: number;
 	/** Requests that take longer fail with ETIMEDOUT. Does not apply to waiting for a lock. */
 	readonly deadlineMs: number;
@@ -47,9 +47,9 @@ export interface OverlayOptions {
 	readonly workers?: number;
 	/** Directory of this node's mirror (src/mirror/). Without it, reads never fall back to a mirror. */
 	readonly mirrorDirectory?: string;
-	/** How long the kernel may cache attributes of the backing's files. Default 800. */
+	/** How long the kernel may cache attributes of the backing filesystem's files. Default 800. */
 	readonly attrTimeoutMs?: number;
-	/** How long the kernel may cache dentries of the backing's files. Default 800. */
+	/** How long the kernel may cache dentries of the backing filesystem's files. Default 800. */
 	readonly entryTimeoutMs?: number;
 	/** Last journal counter of the previous run. Default 0. */
 	readonly journalFrom?: number;
@@ -71,7 +71,7 @@ const resolveCacheTimes = ({
 }: OverlayOptions): CacheTimes => ({attrTimeoutMs, entryTimeoutMs});
 
 interface OverlayStats extends SessionStats {
-	/** 0 if there is no backing. */
+	/** 0 if there is no backing filesystem. */
 	readonly generation: number;
 	/** Inodes that the kernel references, plus their ancestors. */
 	readonly nodes: number;
@@ -183,7 +183,7 @@ export interface Overlay extends ReplayOverlay, AsyncDisposable {
 	readonly mountRespondedMsAgo: number | undefined;
 	/** Buffer of the queue through which worker threads report changes to the mirror. */
 	readonly changed: SharedArrayBuffer;
-	/** Removes the backing: reads fail with ENOTCONN, mutations with EROFS. */
+	/** Removes the backing filesystem: reads fail with ENOTCONN, mutations with EROFS. */
 	detach(): void;
 	/**
 	 * Sets the content of the sentinels by name. Omitted sentinels become empty. The gate decides which sentinels exist.

@@ -48,7 +48,8 @@ export class JournalRecorder {
 	}
 
 	/**
-	 * Records a completed request. Requests that the gate refused (EROFS) never reached the filesystem and are skipped.
+	 * Records a completed request. Requests that the write gate refused (EROFS) never reached the filesystem and are
+	 * skipped.
 	 * @param result Non-negative on success, otherwise a negative errno.
 	 * @param paths Must be resolved before a name is removed or renamed, and after a name is created.
 	 * @param paths.before Attributes of the file when its last link was removed.

@@ -21,7 +21,7 @@ export const FINAL_ERRORS = new Set<number>([EBADF, EBADFD, ENFILE, ESTALE]);
 
 const MAX_SEARCHES = 3;
 
-/** The client's flags that matter to the backing's descriptor; O_TRUNC and O_EXCL took effect at open. */
+/** The client's flags that matter to the backing filesystem's descriptor; O_TRUNC and O_EXCL took effect at open. */
 const FORWARDED_FLAGS = O.ACCMODE | O.APPEND | O.SYNC | O.DSYNC;
 
 /**
@@ -67,11 +67,10 @@ export class HandleReopener {
 	}
 
 	/**
-	 * Translates a client's open(2) flags for the backing. Drops O_NONBLOCK, and O_DIRECT because the overlay's buffers
-	 * are not aligned.
-	 * Appends to a FUSE backing use O_DIRECT, because the page cache would split a write at page boundaries and a writer
-	 * on another node could interleave. This requires a mount that accepts unaligned buffers, as the private mount does
-	 * (filter-O_DIRECT).
+	 * Translates a client's open(2) flags for the backing filesystem. Drops O_NONBLOCK, and O_DIRECT because the
+	 * overlay's buffers are not aligned. Appends to a FUSE backing filesystem use O_DIRECT, because the page cache would
+	 * split a write at page boundaries and a writer on another node could interleave. This requires a mount that accepts
+	 * unaligned buffers, as the private mount does (filter-O_DIRECT).
 	 */
 	backingFlags(flags: number): number {
 		const direct = (flags & O.APPEND) !== 0 && this.#root.isFuse ? O.DIRECT : 0;
@@ -231,7 +230,7 @@ export class HandleReopener {
 
 	/**
 	 * Acquires the handle's locks on its new descriptor, or marks them as lost: an error is better than two holders
-	 * (P1).
+	 * (invariant P1).
 	 */
 	#moveLocks(handle: Handle, fd: number, generation: number): number {
 		const {fh} = handle;

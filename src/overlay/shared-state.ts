@@ -63,7 +63,7 @@ export interface OverlayBuffers {
 }
 
 /**
- * Allocates all shared buffers except the gate's.
+ * Allocates all shared buffers except the write gate's.
  * @param handlesMax Capacity of the handle table. The process needs one descriptor per handle.
  */
 export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): OverlayBuffers => ({

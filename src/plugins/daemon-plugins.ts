@@ -60,7 +60,7 @@ class DaemonHooks {
 	readonly #hooks: Hooks;
 	#stopTimer: (() => void) | undefined;
 	#matches: (path: string) => boolean = () => false;
-	/** Set when a journal record may affect a hook. */
+	/** Whether a journal record has arrived that may affect a hook. */
 	#needsScan = false;
 	#nextScanMs = 0;
 	#problem: string | undefined;
@@ -135,7 +135,7 @@ class DaemonHooks {
 		return this.#matches(Buffer.from(path).toString());
 	}
 
-	/** Whether the gate is open for this mount. Any other mount may show stale files (P1). */
+	/** Whether the write gate is open for this mount. Any other mount may show stale files (invariant P1). */
 	#isMountVerified(mount: GenerationMount | undefined): boolean {
 		const {current, ports} = this.#options.node;
 		const {state, generation} = ports.gate.view();
@@ -226,7 +226,7 @@ export class Plugins implements Validation {
 
 	/**
 	 * Makes writes to matching files wait for `load`. Used when taking over a live mount: validators may be stored in
-	 * that mount or read from it, so they can only be loaded once it is served.
+	 * that mount or read files there, so they can only be loaded once the mount is served.
 	 * @param patterns The validator patterns of the previous hekafsd.
 	 */
 	deferLoad(patterns: readonly string[]): void {

@@ -4,7 +4,7 @@ import {basename, dirname} from 'node:path';
 import {pathToFileURL} from 'node:url';
 import {dieWithParent, setDumpable} from '../posix/prctl.ts';
 import {type RunnerReply, type RunnerJob, type RunnerSetup} from './runners.ts';
-import {formatAccessProblem, suffixInTree} from './validator-access.ts';
+import {formatAccessProblem, getTreeSuffix} from './validator-access.ts';
 import {type UserIds} from './validator-user.ts';
 
 type Validate = (file: {
@@ -96,7 +96,7 @@ const openTree = (treeBase: string | undefined): ((root: string) => string) => {
 	if (treeBase === undefined) return root => root;
 	const base = descriptorPath(openDirectory(treeBase));
 	return root => {
-		const suffix = suffixInTree(treeBase, root);
+		const suffix = getTreeSuffix(treeBase, root);
 		return suffix === undefined ? root : `${base}${suffix}`;
 	};
 };

@@ -6,7 +6,7 @@ import {spawnSandboxed, type SandboxedProcess, type SandboxExit} from '../subpro
 import {withTimeout} from '../util/wait.ts';
 import {parseCommandPatterns, type PluginFile} from './folder.ts';
 import {type TrustedPath, verifyBeforeStart} from './trusted-path.ts';
-import {formatAccessProblem, suffixInTree} from './validator-access.ts';
+import {formatAccessProblem, getTreeSuffix} from './validator-access.ts';
 import {type UnprivilegedUser} from './validator-user.ts';
 
 /** Content to validate. */
@@ -16,7 +16,7 @@ export interface ValidatorJob {
 	readonly content: Uint8Array;
 	/** A directory in which the tree can be read; empty while nothing is mounted. */
 	readonly root: string;
-	/** A dry run affects neither the validator's statistics nor its backoff. */
+	/** Whether this is a dry run, which affects neither the validator's statistics nor its backoff. */
 	readonly isDryRun?: boolean;
 }
 
@@ -105,7 +105,7 @@ const unprivilegedArgv = (
 	root: string,
 	script: string,
 ): string[] => {
-	const suffix = suffixInTree(treeBase, root);
+	const suffix = getTreeSuffix(treeBase, root);
 	return [
 		...['/bin/sh', '-c', OPEN_DIRECTORIES, 'sh', isReachableByAll ? '' : dirname(path)],
 		...(suffix === undefined ? ['', ''] : [treeBase!, suffix]),

@@ -5,7 +5,7 @@ import {dirname} from 'node:path';
  * Rewrites a job's `root` so that it leads through a descriptor of `treeBase`.
  * @returns The part of the path after `/proc/PID/fd/N`; undefined if `root` is not in `treeBase`, as when nothing is mounted.
  */
-export const suffixInTree = (treeBase: string | undefined, root: string): string | undefined => {
+export const getTreeSuffix = (treeBase: string | undefined, root: string): string | undefined => {
 	// The dot makes programs that do not follow links, such as find(1), enter the directory.
 	if (root === treeBase) return '/.';
 	return treeBase !== undefined && root.startsWith(`${treeBase}/`) ? root.slice(treeBase.length) : undefined;

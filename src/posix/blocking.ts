@@ -1,6 +1,6 @@
 /** Blocking file access relative to open descriptors. Failures are negative errnos. */
 import {readdirSync} from 'node:fs';
-import {type Errno, errnoOf} from './errno.ts';
+import {type Errno, getErrno} from './errno.ts';
 import {close, O, openat} from './files.ts';
 import {AT_FDCWD, cstring, type CString} from './libc.ts';
 
@@ -39,6 +39,6 @@ export const readNames = (directory: string | Buffer): Buffer[] | Errno => {
 	try {
 		return readdirSync(directory, {encoding: 'buffer'});
 	} catch (error) {
-		return errnoOf(error);
+		return getErrno(error);
 	}
 };

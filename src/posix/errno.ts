@@ -153,7 +153,7 @@ export const isErrno = (result: unknown): result is Errno => typeof result === '
 const NAMES = new Map<number, string>(Object.entries(NUMBERS).map(([name, number]) => [number, name]));
 
 /** Returns the errno of an error from node:fs; -EIO if it has none. */
-export const errnoOf = (error: unknown): Errno =>
+export const getErrno = (error: unknown): Errno =>
 	// libuv's error numbers are the negative errnos.
 	(error as {readonly errno?: Errno}).errno ?? Errno.EIO;
 

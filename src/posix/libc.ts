@@ -47,7 +47,7 @@ const sysMemmove = library.func('uintptr_t memmove(void *to, const void *from, s
 ) => number | bigint;
 
 /** Returns the address of a view's bytes. It is stable only for a SharedArrayBuffer, and only while that is alive. */
-export const addressOf = (bytes: Uint8Array): number => Number(sysMemmove(bytes, bytes, 0));
+export const getBufferAddress = (bytes: Uint8Array): number => Number(sysMemmove(bytes, bytes, 0));
 
 /**
  * Converts libc's -1 into the negative errno, and passes other results through. Call it immediately after the libc

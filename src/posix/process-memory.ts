@@ -15,7 +15,7 @@ const LARGE_BYTES = 128 * 1024;
  * Limits malloc to two arenas, and keeps large blocks, such as sparsely used tables, out of them. By default each
  * thread has its own arena, whose free memory no other thread can use. Call this before other threads start.
  */
-export const keepMallocSmall = (): void => {
+export const limitMallocOverhead = (): void => {
 	sysMallopt(M_ARENA_MAX, 2);
 	sysMallopt(M_MMAP_THRESHOLD, LARGE_BYTES);
 };

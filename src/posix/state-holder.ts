@@ -6,7 +6,7 @@
 import {closeSync, openSync, readSync} from 'node:fs';
 import {Errno} from './errno.ts';
 import {close} from './files.ts';
-import {addressOf, bind, checked, cstring, type CString, nativeMemory, syscallNumber} from './libc.ts';
+import {getBufferAddress, bind, checked, cstring, type CString, nativeMemory, syscallNumber} from './libc.ts';
 import {readStartTicks} from './process-status.ts';
 
 /** linux/sched.h and asm-generic/signal.h */
@@ -100,7 +100,7 @@ export interface MemoryRegion {
 
 /** Returns the address and size of a shared buffer, so that another process can read it after a crash. */
 export const locateBuffer = (buffer: SharedArrayBuffer): MemoryRegion => ({
-	address: addressOf(new Uint8Array(buffer)),
+	address: getBufferAddress(new Uint8Array(buffer)),
 	bytes: buffer.byteLength,
 });
 

@@ -184,7 +184,7 @@ export class Quarantine {
 		const shouldPrune = performance.now() >= this.#pruneAtMs;
 		if (staged.length === 0 && !shouldPrune) return;
 		const {state, generation} = this.#node.ports.gate.view();
-		// Write only through the mount for which the gate is open (P1).
+		// Write only through the mount for which the write gate is open (invariant P1).
 		if (state !== 'open' || generation !== this.#node.current?.generation) return;
 		const backing = this.#backing();
 		for (const item of staged) {

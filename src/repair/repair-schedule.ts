@@ -243,8 +243,8 @@ export class RepairSchedule {
 	}
 
 	/**
-	 * Triggers a heal count if the local brick blames another server. An idle cluster counts heals rarely, and this
-	 * check is cheap.
+	 * Requests a count of pending heals if the local brick blames another server. An idle cluster rarely runs that count,
+	 * and this check of the brick's index is cheap.
 	 */
 	async #checkIndex(set: ServerSet): Promise<void> {
 		const {node, loop} = this.#options;

@@ -25,7 +25,7 @@ const BATCH_SIZE = 100;
 /** After this long all servers have the removal, even if the removing node's clock is wrong. */
 const REPLICATED_AFTER_MS = 60_000;
 
-/** A name that refers to a file that was removed or renamed away from it. */
+/** A name that still refers to a file although the file was removed or renamed. */
 interface ResurrectedName {
 	readonly path: Uint8Array;
 	readonly ino: string;

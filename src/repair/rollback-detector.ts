@@ -1,6 +1,6 @@
 /**
- * Detects a brick that was rolled back (src/membership/rollback-stamp.ts), stops it, and has it rebuilt from the other
- * servers. Each server writes a rollback stamp to its brick and records the stamps of the others.
+ * Detects a brick that was rolled back (src/membership/rollback-stamp.ts), stops the brick, and requests a rebuild from
+ * the other servers. Each server writes a rollback stamp to its brick and records the stamps of the others.
  */
 import {describeError} from '../errors.ts';
 import {

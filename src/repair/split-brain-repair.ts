@@ -1,6 +1,7 @@
 /**
  * Finds and resolves split brain: inspects each server's replica, picks a winner (`split-brain.ts`), quarantines the
- * losers (P7), and marks the winner as the heal source. GlusterFS then heals the other replicas from it.
+ * losers (invariant P7), and marks the winner as the heal source. GlusterFS then heals the other replicas from the
+ * winner.
  */
 import {type ReplicaMatchMode} from '../journal/versions.ts';
 import {type VersionVector} from '../journal/vector.ts';

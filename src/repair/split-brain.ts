@@ -190,7 +190,7 @@ const choose = (
 				largest,
 				'the versions cannot be ordered, equally many servers have each, and that server comes first in the set',
 			]
-		: [largest, 'the versions cannot be ordered and most servers have it'];
+		: [largest, 'the versions cannot be ordered and the kept version is on the most servers'];
 };
 
 /**

@@ -79,7 +79,7 @@ export interface DaemonConfig {
 	readonly glusterdDir: string;
 	/** The name by which other nodes reach this one; undefined to use glusterd's. */
 	readonly address: string | undefined;
-	/** How long a mutation waits while the gate is `switching`. */
+	/** How long a mutation waits while the write gate is `switching`. */
 	readonly writeWaitMs: number;
 	/** Every file operation is answered within this time. */
 	readonly deadlineMs: number;

@@ -28,7 +28,7 @@ const KILL_AFTER_MS = 500;
 /** A process in uninterruptible sleep survives SIGKILL. It is abandoned this long after its deadline. */
 export const ABANDON_AFTER_MS = 1500;
 /** A root login by `su` has no sbin directories in PATH, and glusterfs is in one. */
-export const SBIN = ['/usr/local/sbin', '/usr/sbin', '/sbin'];
+export const SBIN_DIRECTORIES = ['/usr/local/sbin', '/usr/sbin', '/sbin'];
 /** mount(8) starts its helpers, and therefore hekafsd, without a PATH. */
 export const DEFAULT_PATH = '/usr/local/bin:/usr/bin:/bin';
 
@@ -110,7 +110,7 @@ export const runAsChild: CommandExecutor = async (
 		encoding,
 		maxBuffer: MAX_OUTPUT_BYTES,
 		stripFinalNewline: false,
-		env: {LC_ALL: 'C', PATH: [process.env['PATH'] || DEFAULT_PATH, ...SBIN].join(':')},
+		env: {LC_ALL: 'C', PATH: [process.env['PATH'] || DEFAULT_PATH, ...SBIN_DIRECTORIES].join(':')},
 	});
 	const result = await withTimeout(subprocess, timeoutMs + ABANDON_AFTER_MS, () => undefined);
 	debug(

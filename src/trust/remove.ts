@@ -126,7 +126,8 @@ export const isDetached = (
 
 /**
  * On a config server, revokes the keys of members that were detached. A config server keeps its key until it is retired.
- * @param peers This node's last result of `gluster peer status`; the servers are asked only if a member is missing from it.
+ * @param peers This node's last result of `gluster peer status`; the servers are asked only if a member is missing
+ *   from that result.
  * @throws HekafsError HEKAFS_NO_SPACE as `revoke`
  */
 export const revokeDetached = async (context: TrustContext, peers: readonly Member[]): Promise<void> => {

@@ -1,4 +1,7 @@
-/** Simulation: a node tries a reported set whose servers never respond, while its current mount works. */
+/**
+ * Simulation: a node with a working mount tries to mount a server set that a peer reported, but whose servers never
+ * respond.
+ */
 import test from 'ava';
 import {SimulatedCluster} from '../support/simulated-cluster.ts';
 import {setOf} from '../support/sets.ts';

@@ -43,7 +43,7 @@ const rename = (tree: Tree, from: string, to: string): void => {
 	tree.write(from, undefined);
 };
 
-/** Builds the same error as a real backing. */
+/** Builds the same error as a real `Backing`. */
 const notEmpty = (path: string): HekafsError =>
 	new HekafsError('HEKAFS_STATE_UNREADABLE', `remove ${path} failed`, {
 		cause: Object.assign(new Error('directory not empty'), {code: 'ENOTEMPTY'}),
@@ -178,7 +178,7 @@ export const buildSetTree = (set: ServerSet): MemoryTree => {
 	return tree;
 };
 
-/** Stands in for the backing of an in-memory mount. Only the journal, plugins and repairs need a real one. */
+/** Stands in for the `Backing` of an in-memory mount. Only the journal, plugins and repairs need a real one. */
 export const noBacking = (): never => {
 	throw new Error('a mount in memory has no backing');
 };

@@ -63,7 +63,7 @@ const executeEdited = async (
 	});
 };
 
-/** Replaces the new set throughout a plan. */
+/** Replaces the new server set throughout a plan. */
 const withTarget = (plan: ChangePlan, to: ServerSet): ChangePlan => {
 	const change = {...plan.change!, to};
 	const steps = plan.steps.map((step): ChangeStep => {

@@ -6,7 +6,7 @@ import {setTimeout as delay} from 'node:timers/promises';
 import {type ExecutionContext} from 'ava';
 import {DirtyQueue, createDirtyQueueBuffer} from '../../src/mirror/dirty-queue.ts';
 import {MirrorFollower, type MirrorFollowerOptions} from '../../src/mirror/follower.ts';
-import {getIno, getSize, TREE, getFileType} from '../../src/mirror/record.ts';
+import {getIno, getSize, MIRROR_TREE_NAME, getFileType} from '../../src/mirror/record.ts';
 import {Scan, type ScanOptions} from '../../src/mirror/scan.ts';
 import {MirrorStore} from '../../src/mirror/store.ts';
 import {type MirrorFile, MirrorReader} from '../../src/mirror/reader.ts';
@@ -58,7 +58,7 @@ export class ScratchMirror {
 
 	/** Returns the absolute path in the mirror's directory. */
 	onDisk(path: string): string {
-		return join(this.directory, TREE, path);
+		return join(this.directory, MIRROR_TREE_NAME, path);
 	}
 
 	inoAt(path: string): bigint {

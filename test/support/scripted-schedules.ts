@@ -21,7 +21,7 @@ const powerOff = async (run: ScheduleRun, ...nodes: readonly number[]): Promise<
 /** Node 2 retires node 1, the first of two servers, with `--force`. */
 const FORCED_RETIREMENT = {kind: 'retire', node: 2, subject: 1, force: true} as const;
 
-/** Server 1 is a quorum of the old set by itself, and the other nodes are a quorum of the new set. */
+/** Server 1 is a quorum of the old server set by itself, and the other nodes are a quorum of the new set. */
 const isolateFirstServerAt = (step: 'decide' | 'writeRecord', restarts: boolean): Schedule =>
 	script(3, [1, 2], async run => {
 		run.submit({kind: 'serve', node: 3});
@@ -36,7 +36,10 @@ export const PARTITION_BEFORE_VOTE = isolateFirstServerAt('decide', false);
 export const PARTITION_AFTER_VOTE = isolateFirstServerAt('writeRecord', false);
 export const RESTART_AFTER_VOTE = isolateFirstServerAt('writeRecord', true);
 
-/** Between the heal count and the fence, node 3 writes only to the leaving server, whose self-heal daemon has died. */
+/**
+ * Between the check for pending heals and the fence, node 3 writes only to the leaving server, whose self-heal daemon
+ * has died.
+ */
 export const UNHEALED_RETIREMENT = script(3, [1, 2], async run => {
 	run.submit({kind: 'retire', node: 1, subject: 1});
 	await run.advanceToStep('writeChange');

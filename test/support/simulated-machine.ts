@@ -40,9 +40,12 @@ export class SimulatedMachine {
 	brick: BrickProcess | undefined;
 	selfHeal: {readonly set: ServerSet; readonly under: ServerSet} | undefined;
 	readonly directories = new Map<string, BrickDisk>();
-	/** Models a failed brick disk, on which nothing can be created or renamed. The state file is on another disk. */
+	/**
+	 * Whether the brick's disk has failed, so that nothing can be created or renamed there. The state file is on another
+	 * disk.
+	 */
 	isDiskReadOnly = false;
-	/** Models a firewall between this machine and the other bricks. */
+	/** Whether a firewall separates this machine from the other bricks. */
 	isFirewalled = false;
 	stateFile: string | undefined;
 	/** Caches the parsed state by the text of the state file. */

@@ -1,4 +1,7 @@
-/** Writers on every node of a simulated cluster. Acknowledged writes must survive (P2) and be visible on all nodes. */
+/**
+ * Writers on every node of a simulated cluster. Acknowledged writes must survive (invariant P2) and be visible on all
+ * nodes.
+ */
 import {type Entry, NotConnected} from './memory-bricks.ts';
 import {InvariantViolation, readRecord, writableDaemons} from './cluster-checks.ts';
 import {type SimulatedDaemon} from './simulated-daemon.ts';
@@ -34,7 +37,7 @@ export class Writers {
 		});
 	}
 
-	/** Like the overlay, passes the gate first and then uses the mount that was current at that time. */
+	/** Like the overlay, passes the write gate first and then uses the mount that was current at that time. */
 	#begin(daemon: SimulatedDaemon): void {
 		const {clock, random} = this.#cluster;
 		const mount = daemon.overlay;

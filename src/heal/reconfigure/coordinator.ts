@@ -313,7 +313,7 @@ const REMOUNTING_ACTIONS: ReadonlySet<ReconcileAction['kind']> = new Set([
 	'settle-founding',
 ]);
 
-/** Whether the gate and the mount will stay as they are without outside events. Pure. */
+/** Whether the write gate and the mount will stay as they are without outside events. Pure. */
 export const isStable = ({gate, next, polled}: StabilityInput): boolean =>
 	gate !== 'switching' && !REMOUNTING_ACTIONS.has(next) && (gate === 'open' || polled);
 

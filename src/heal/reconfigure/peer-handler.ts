@@ -46,7 +46,7 @@ const requireSameFilesystem = (node: ControllerState, set: ServerSet): void => {
 /**
  * Whether this node may serve its server set again after a rollback, which requires that it knows of no newer set. The node
  * that reports the rollback may itself have been down and forcibly retired, and clients of the old set could then
- * write again (P1).
+ * write again (invariant P1).
  */
 const mayServe = ({polled, highestKnownEpoch, state}: ControllerState): boolean =>
 	polled && highestKnownEpoch <= (state?.set.epoch ?? 0);
@@ -77,7 +77,7 @@ export class PeerHandler {
 		return {};
 	}
 
-	/** Closes the gate and drains the mutations in flight. */
+	/** Closes the write gate and drains the mutations in flight. */
 	async switching({set, reason, from}: Request): Promise<Record<string, never>> {
 		requireSameFilesystem(this.#node, set);
 		this.#node.lastCoordinator = from;

@@ -32,8 +32,8 @@ export interface RetireGoal {
 }
 
 /**
- * Plans a retirement. Refuses for the last server, a non-server, or a remote node that is alive, and unless all other
- * servers are up. Retiring the dead first server of two requires `force`.
+ * Plans a retirement. Refuses for the last server, a node that is not a config server, or a remote node that is alive,
+ * and unless all other servers are up. Retiring the dead first server of two requires `force`.
  */
 export const planRetire = (observation: ClusterObservation, request: RetireGoal): PlanResult => {
 	const {subject} = request;
@@ -136,7 +136,7 @@ const refuseIfNewerEpoch = (observation: ClusterObservation, from: ServerSet): P
 
 /**
  * Refuses while a member is unreachable. That member may serve a newer set, created while this node was down. If this
- * node continued alone with its old brick, two sets would take writes (P1).
+ * node continued alone with its old brick, two sets would take writes (invariant P1).
  */
 const refuseIfMembersUnreachable = (
 	observation: ClusterObservation,

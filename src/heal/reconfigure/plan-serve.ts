@@ -28,7 +28,7 @@ import {
 interface BootstrapRequest {
 	/** A new random UUID. Ignored if an interrupted bootstrap already chose one. */
 	readonly newFilesystemId: FilesystemId;
-	/** `--bootstrap`: the operator asserts that no peer has a filesystem that this node should join. */
+	/** Whether the operator asserts, with `--bootstrap`, that no peer has a filesystem that this node should join. */
 	readonly bootstrap: boolean;
 }
 

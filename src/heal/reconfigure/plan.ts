@@ -37,7 +37,7 @@ export type ChangeStep =
 	| {readonly kind: 'tellMembersSwitching'; readonly members: readonly NodeUuid[]}
 	/** Creates an empty brick directory on this node. An old one is archived, never reused. */
 	| {readonly kind: 'prepareBrick'}
-	/** The fence (P1): each server records the change and stops its brick, before any brick is restarted. */
+	/** The fence (invariant P1): each server records the change and stops its brick, before any brick is restarted. */
 	| {readonly kind: 'prepareServers'; readonly servers: readonly NodeUuid[]}
 	/**
 	 * Starts the bricks under the new set's name. `fresh` includes this node's new brick, which no node mounts until it
@@ -45,7 +45,8 @@ export type ChangeStep =
 	 */
 	| {readonly kind: 'startBricks'; readonly servers: readonly NodeUuid[]; readonly fresh: boolean}
 	/**
-	 * Checks behind the fence that none of these servers, including the leaving one, lacks data that another has (P2).
+	 * Checks behind the fence that none of these servers, including the leaving one, lacks data that another has
+	 * (invariant P2).
 	 */
 	| {readonly kind: 'requireHealed'; readonly servers: readonly NodeUuid[]}
 	/**
@@ -67,7 +68,7 @@ export type ChangeStep =
 	 * `includesAll` is true if `members` are all other nodes of the cluster.
 	 */
 	| {readonly kind: 'adopt'; readonly members: readonly NodeUuid[]; readonly areAll?: boolean}
-	/** Archives this node's brick with its content (P7). */
+	/** Archives this node's brick with its content (invariant P7). */
 	| {readonly kind: 'setBrickAside'; readonly directory: string};
 
 /** The planners' input: this node's state, the peers' reports, and the latest probe. */
@@ -102,7 +103,7 @@ export interface ChangePlan {
 	/** The change on which the old set votes; undefined for a bootstrap. */
 	readonly change: SetChange | undefined;
 	readonly steps: readonly ChangeStep[];
-	/** With `serve --bootstrap`: bootstrap regardless of what untrusted peers claim. */
+	/** Whether to bootstrap regardless of what untrusted peers claim (`serve --bootstrap`). */
 	readonly ignoresPeers?: boolean;
 	/** Shown to the operator; they do not stop the change. */
 	readonly warnings: readonly string[];

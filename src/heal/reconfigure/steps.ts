@@ -170,7 +170,7 @@ const requireHealthy: Executor<'requireHealthy'> = async (context, step) => {
 const HEAL_POLL_MS = 1000;
 /** How long a change waits for heals that were pending when it began. */
 const PENDING_LIMIT_MS = 20_000;
-/** Retry deadline for a heal count that fails. */
+/** Retry deadline for counting pending heals. */
 const COUNT_RETRY_LIMIT_MS = 10_000;
 /** If at most this many entries are still pending after `FEW_BEFORE_CHANGE_MS`, they count as writes in progress. */
 const FEW_HEALS = 8;
@@ -262,7 +262,10 @@ const waitForNotifications = async (
 	await withTimeout(Promise.allSettled(requests), NOTIFY_LIMIT_MS, () => undefined, node.ports);
 };
 
-/** Each server records the change and stops its brick. After the last of them, no client of the old set has a quorum (P1). */
+/**
+ * Each server records the change and stops its brick. After the last of them, no client of the old set has a quorum
+ * (invariant P1).
+ */
 const prepareServers: Executor<'prepareServers'> = async (context, step) => {
 	const {node} = context;
 	const change = requireChange(context);
@@ -344,10 +347,10 @@ const HEALED_LIMIT_MS = 15_000;
 const HEALED_POLL_MS = 200;
 
 /**
- * Heals what was written between the heal count and the fence. Such a write may be missing on a remaining server, and
- * would be lost with the server that has it, which may be the leaving one (P2). No client can write now, so the list of pending heals
- * is complete. Interrupted writes blame no server: they were not acknowledged, and AFR resolves them later, when all
- * servers are up (observed in GlusterFS 10.3).
+ * Heals what was written between the check for pending heals and the fence. Such a write may be missing on a remaining
+ * server, and would be lost with the only server that stores the write, which may be the leaving one (invariant P2). No
+ * client can write now, so the list of pending heals is complete. Interrupted writes blame no server: they were not
+ * acknowledged, and AFR resolves them later, when all servers are up (observed in GlusterFS 10.3).
  */
 const requireHealed: Executor<'requireHealed'> = async (context, step) => {
 	const {node} = context;
@@ -483,7 +486,7 @@ const isConnectedEnough = (set: ServerSet, up: ReadonlySet<NodeUuid>, need: 'all
 /** The coordinator's ballot, for which `prepare` was the promise. */
 const FIRST_BALLOT = 0;
 
-/** Once a quorum has accepted `go`, the new set is final (P1). */
+/** Once a quorum has accepted the decision `go`, the new server set is final (invariant P1). */
 const decide: Executor<'decide'> = async (context, step) => {
 	const {node} = context;
 	const change = requireChange(context);

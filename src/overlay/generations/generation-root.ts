@@ -11,13 +11,13 @@ import {unrefClock, withTimeout} from '../../util/wait.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {
 	REQUEST_COUNTERS,
-	ENDED,
+	ROOT_ENDED,
 	type LockCondition,
 	type RootMessage,
 	type RootTask,
 	type RootThreadData,
 	STOP_WORDS,
-	SUPERSEDED,
+	ROOT_SUPERSEDED,
 } from './root-protocol.ts';
 import {type OverlayBuffers} from '../shared-state.ts';
 
@@ -117,7 +117,7 @@ export class GenerationRoot {
 		thread.assign({generation, mounted});
 		const message = await reply.catch((error: unknown) => {
 			// If open(2) returns after the timeout, this makes the thread close the root again.
-			Atomics.store(new Int32Array(stop), 0, ENDED);
+			Atomics.store(new Int32Array(stop), 0, ROOT_ENDED);
 			throw error;
 		});
 		if (message.kind === 'opened') {
@@ -167,14 +167,14 @@ export class GenerationRoot {
 
 	/** Marks the generation as replaced. The thread closes its descriptors as they fall out of use, then exits. */
 	supersede(): void {
-		this.#signal(SUPERSEDED);
+		this.#signal(ROOT_SUPERSEDED);
 	}
 
 	/** Call after unmounting. The thread closes all descriptors and exits. Resolves after `timeoutMs` at the latest. */
 	async end(timeoutMs: number): Promise<void> {
 		const ended = new Promise<void>(resolve => this.#worker.once('exit', () => resolve()));
 		if (this.#worker.threadId === -1) return;
-		this.#signal(ENDED);
+		this.#signal(ROOT_ENDED);
 		await withTimeout(ended, timeoutMs, () => undefined, unrefClock);
 	}
 

@@ -1,6 +1,6 @@
 /**
  * Reclaims a generation's locks on bricks that dropped them after a restart or disconnect. A lock stays exclusive
- * while enough other bricks have it. Otherwise it is lost, and its holder gets errors (ADR-0070).
+ * while enough other bricks still hold that lock. Otherwise the lock is lost, and its holder gets errors (ADR-0070).
  */
 import {Errno} from '../../posix/errno.ts';
 import {STATX_SIZE} from '../../posix/statx.ts';

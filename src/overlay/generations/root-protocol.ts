@@ -3,16 +3,16 @@ import {type MountedRoot} from '../../posix/mount.ts';
 import {type OverlayBuffers} from '../shared-state.ts';
 
 /** Values of the first word of `RootThreadData.stop`. */
-export const RUN = 0;
+export const ROOT_RUN = 0;
 /** Another generation is current: close descriptors as they fall out of use. */
-export const SUPERSEDED = 1;
+export const ROOT_SUPERSEDED = 1;
 /** The overlay is unmounted: close everything. */
-export const ENDED = 2;
+export const ROOT_ENDED = 2;
 
 /** The `workerData` of a root thread. */
 export interface RootThreadData {
 	readonly state: OverlayBuffers;
-	/** RUN, SUPERSEDED or ENDED, followed by the request counters at `REQUEST_COUNTERS`. */
+	/** ROOT_RUN, ROOT_SUPERSEDED or ROOT_ENDED, followed by the request counters at `REQUEST_COUNTERS`. */
 	readonly stop: SharedArrayBuffer;
 }
 
@@ -21,7 +21,7 @@ export type RootTask = {readonly generation: number; readonly mounted: MountedRo
 
 /**
  * A condition that a root thread establishes for all locks.
- * - `checked`: either no other node can have had the lock, or its holder gets errors.
+ * - `checked`: either the lock has stayed exclusive throughout, or its holder gets errors.
  * - `known`: all bricks have the lock; it was reacquired wherever a brick had dropped it.
  */
 export type LockCondition = 'checked' | 'known';

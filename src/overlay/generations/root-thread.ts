@@ -19,13 +19,13 @@ import {InodeResolver, statDescriptor} from '../inode-resolver.ts';
 import {resolvePath} from '../tables/inode-table.ts';
 import {
 	REQUEST_COUNTERS,
-	ENDED,
+	ROOT_ENDED,
 	type LockCondition,
 	type RootMessage,
 	type RootTask,
 	type RootThreadData,
-	RUN,
-	SUPERSEDED,
+	ROOT_RUN,
+	ROOT_SUPERSEDED,
 } from './root-protocol.ts';
 import {openTables} from '../shared-state.ts';
 
@@ -130,7 +130,7 @@ const runMainLoop = (fd: number): void => {
 	};
 	for (
 		let requestCount = root.requests;
-		Atomics.load(stop, 0) === RUN;
+		Atomics.load(stop, 0) === ROOT_RUN;
 		requestCount = root.awaitRequest(requestCount, nextDelayMs())
 	) {
 		if (root.generation !== generation) continue;
@@ -151,13 +151,13 @@ const closeAll = (descriptors: readonly number[]): void => {
 const sweepDirectories = (): void => closeAll(directories.sweep(key => key.generation === generation));
 
 const cleanUp = (): void => {
-	while (Atomics.load(stop, 0) !== ENDED) {
+	while (Atomics.load(stop, 0) !== ROOT_ENDED) {
 		sweepDirectories();
 		closeAll(handles.takeRetired(generation, RETIRED_GRACE_MS));
 		if (!handles.hasGeneration(generation)) break;
-		Atomics.wait(stop, 0, SUPERSEDED, SWEEP_EVERY_MS);
+		Atomics.wait(stop, 0, ROOT_SUPERSEDED, SWEEP_EVERY_MS);
 	}
-	if (Atomics.load(stop, 0) === ENDED) closeAll(handles.takeAll(generation));
+	if (Atomics.load(stop, 0) === ROOT_ENDED) closeAll(handles.takeAll(generation));
 	sweepDirectories();
 };
 

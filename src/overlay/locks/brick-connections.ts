@@ -81,13 +81,13 @@ export const hasLockQuorum = (holding: number, bricks: number): boolean =>
 
 /** The state of the bricks with respect to one lock. */
 export interface LockQuorum {
-	/** No other client can have had the lock. */
+	/** Whether enough bricks have held the lock throughout that no other client could acquire it. */
 	readonly hasLockQuorum: boolean;
-	/** More than half of the bricks hold the lock. */
+	/** Whether more than half of the bricks hold the lock. */
 	readonly isMajority: boolean;
-	/** All connected bricks are up and have reopened their files. */
+	/** Whether all connected bricks are up and have reopened their files. */
 	readonly allReady: boolean;
-	/** Every brick is up, so all will hold the locks once they are reacquired. */
+	/** Whether every brick is up, so that all will hold the locks once they are reacquired. */
 	readonly allUp: boolean;
 }
 

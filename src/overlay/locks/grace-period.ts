@@ -11,7 +11,7 @@ import {ROOT_NODEID} from '../tables/inode-layout.ts';
 import {type InodeResolver} from '../inode-resolver.ts';
 import {msSince} from '../../util/steady-clock.ts';
 
-/** Path relative to the backing's root. Must match the one in src/heal/metadata.ts. */
+/** Path relative to the backing filesystem's root. Must match the one in src/heal/metadata.ts. */
 const GRACE_FILE = cstring('.hekafs/keep-locks');
 /**
  * The coordinator removes the file when all nodes have switched. After this time any node removes it, assuming that

@@ -1,4 +1,4 @@
-/** GETATTR, SETATTR, READLINK, STATFS and extended attributes on the backing. */
+/** GETATTR, SETATTR, READLINK, STATFS and extended attributes on the backing filesystem. */
 import {type Caller, type FilesystemOps, type SetAttr, type StatfsReply} from '../../fuse/filesystem.ts';
 import {
 	fchmodat,
@@ -28,7 +28,7 @@ import {mapReconnectError} from '../reopen-handles.ts';
 import {isLost, idempotent} from '../guard.ts';
 import {S_IFDIR, S_IFLNK} from '../tables/identity.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
-import {MOVED, statDescriptor, statCached} from '../inode-resolver.ts';
+import {ERRNO_FILE_MOVED, statDescriptor, statCached} from '../inode-resolver.ts';
 import {procFdPath, reopen} from '../../posix/blocking.ts';
 import {dropSetIds} from '../set-ids.ts';
 
@@ -38,7 +38,7 @@ const ON = Buffer.from('1');
 
 /**
  * Blocks until all earlier changes are on the servers' disks (ADR-0069). If a server fails meanwhile, AFR blames it
- * for this file. Does nothing on a local backing, where fsync(2) is sufficient.
+ * for this file. Does nothing on a local backing filesystem, where fsync(2) is sufficient.
  * @param fd A regular file or directory. Other file types do not support the attribute.
  * @returns 0 or an `isLost` error.
  */
@@ -125,7 +125,7 @@ export const attributeOperations = (
 			nodeid,
 			generation,
 			fd => {
-				// When the owner changes, the backing drops the set-id bits itself.
+				// When the owner changes, the backing filesystem drops the set-id bits itself.
 				const dropResult = change.killSuidgid && change.size !== undefined ? dropSetIds(fd, caller) : 0;
 				if (isErrno(dropResult)) return dropResult;
 				// Linux can't change the mode of a symbolic link; fchmodat through /proc would fail as well.
@@ -164,13 +164,15 @@ export const attributeOperations = (
 
 	return {
 		getattr(_caller, nodeid, fh) {
-			// Every access to a sentinel checks the root's permissions first, so the root is answered from memory (P5).
+			// Every access to a sentinel checks the root's permissions first, so the root is answered from memory (invariant
+			// P5).
 			if (nodeid === ROOT_NODEID) {
 				ctx.root.refresh();
 				ctx.root.read(ctx.statx);
 				return ctx.attrReply(nodeid);
 			}
-			// After a lock, a path must not resolve to a directory that has been renamed, even if it is still open (P10).
+			// After a lock, a path must not resolve to a directory that has been renamed, even if it is still open (invariant
+			// P10).
 			const mustHaveName = inodes.getType(nodeid) === S_IFDIR && ctx.hasDentryFromBeforeLock(nodeid);
 			const result = guard.read(generation =>
 				fh === undefined
@@ -178,7 +180,7 @@ export const attributeOperations = (
 					: reopener.withHandle(fh, generation, ({fd}) => resolver.statFd(fd, ctx.statx)),
 			);
 			// ESTALE makes the kernel repeat the path walk.
-			if (result === MOVED) return Errno.ESTALE;
+			if (result === ERRNO_FILE_MOVED) return Errno.ESTALE;
 			const isRemovedButOpen =
 				result === Errno.ESTALE &&
 				(isOpenDirectory(nodeid) || (fh !== undefined && ctx.memoryOpens.lastSeen(nodeid, fh, ctx.statx)));

@@ -1,11 +1,11 @@
-/** READ, WRITE, FALLOCATE, LSEEK, COPY_FILE_RANGE on open files of the backing. */
+/** READ, WRITE, FALLOCATE, LSEEK, COPY_FILE_RANGE on open files of the backing filesystem. */
 import {type Caller, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {Errno, isErrno} from '../../posix/errno.ts';
 import {futimens} from '../../posix/attributes.ts';
 import {close, copyFileRange, fallocate, lseek, O, pread, pwrite, write} from '../../posix/files.ts';
 import {STATX} from '../../posix/statx.ts';
 import {type ThreadContext} from '../context.ts';
-import {type MutationOutcome, NOT_DONE, idempotent, UNKNOWN} from '../guard.ts';
+import {type MutationOutcome, NOT_DONE, idempotent, OUTCOME_UNKNOWN} from '../guard.ts';
 import {isFromAhead} from '../caches/kept-pages.ts';
 import {statDescriptor} from '../inode-resolver.ts';
 import {reopen} from '../../posix/blocking.ts';
@@ -34,7 +34,8 @@ export const dataOperations = ({
 		guard.read(generation => reopener.withHandle(fh, generation, ({fd}) => pread(fd, into, offset))),
 
 	write(caller, nodeid, fh, offset, flags, data, killSuidgid) {
-		// Until the file has been unchanged for 10 s, each open queries the backing and the kernel drops the cached pages.
+		// Until the file has been unchanged for 10 s, each open queries the backing filesystem and the kernel drops the
+		// cached pages.
 		pageCache.forget(nodeid);
 		let isFromCrash = guard.isResent();
 		const run = (generation: number): number =>
@@ -48,7 +49,8 @@ export const dataOperations = ({
 					append === (opened & O.APPEND)
 						? writeAsOpened(fd, append, data, offset)
 						: writeWithFlags(fd, reopener.backingFlags(append), data, offset);
-				// The backing is a FUSE filesystem that honours O_DIRECT and needs aligned buffers. Append without O_DIRECT.
+				// The backing filesystem is a FUSE filesystem that honours O_DIRECT and needs aligned buffers. Append without
+				// O_DIRECT.
 				const result =
 					written === Errno.EINVAL && append !== 0 ? writeWithFlags(fd, append, data, offset) : written;
 				if (result >= 0 && pageCache.isAhead(nodeid)) bumpMtime(fd, statx, beganMs);
@@ -66,7 +68,7 @@ export const dataOperations = ({
 				// Requests of a crashed process have either completed or never will. After a lost reply, one may still be in
 				// flight.
 				const isDone = isFromCrash ? wasAppended(fd, offset, size, data) : undefined;
-				return isDone === undefined ? UNKNOWN : isDone ? data.length : NOT_DONE;
+				return isDone === undefined ? OUTCOME_UNKNOWN : isDone ? data.length : NOT_DONE;
 			});
 		return guard.mutate(run, (flags & O.APPEND) === 0 ? idempotent : inspectAppend);
 	},

@@ -1,4 +1,4 @@
-/** OPENDIR, READDIR, READDIRPLUS, RELEASEDIR on the backing. */
+/** OPENDIR, READDIR, READDIRPLUS, RELEASEDIR on the backing filesystem. */
 import {type DirSink, type Entry, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
 import {DIRENT64, getdents64, readNameLength} from '../../posix/names.ts';
@@ -169,7 +169,7 @@ export const directoryOperations = (ctx: ThreadContext): DirectoryOperations => 
 	 */
 	const emitChunk = (chunk: Chunk, directory: OpenDirectory, sink: DirSink, attributes: number): boolean => {
 		const {data, words} = chunk;
-		// The root hides the backing's `.hekafs` and `.meta`.
+		// The root hides the backing filesystem's `.hekafs` and `.meta`.
 		const isRoot = directory.nodeid === ROOT_NODEID;
 		let last = -1;
 		let full = false;

@@ -1,4 +1,4 @@
-/** OPEN, CREATE, TMPFILE, FLUSH, RELEASE and FSYNC on the backing. */
+/** OPEN, CREATE, TMPFILE, FLUSH, RELEASE and FSYNC on the backing filesystem. */
 import {type Caller, type Entry, type FilesystemOps, type OpenReply} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
 import {Errno, isErrno} from '../../posix/errno.ts';
@@ -10,7 +10,7 @@ import {asCaller} from '../as-caller.ts';
 import {type ThreadContext} from '../context.ts';
 import {checkName} from '../virtual/reserved-names.ts';
 import {mapReconnectError} from '../reopen-handles.ts';
-import {NOT_DONE, idempotent, UNKNOWN} from '../guard.ts';
+import {NOT_DONE, idempotent, OUTCOME_UNKNOWN} from '../guard.ts';
 import {newIdentity, readIdentity, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type Handle} from '../tables/handle-layout.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
@@ -91,7 +91,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 						? NOT_DONE
 						: resolver.inDirectory(parent, generation, directory => {
 								const found = resolver.statNameFresh(directory, parent, name, ctx.statx);
-								return found === 0 ? UNKNOWN : found === Errno.ENOENT ? NOT_DONE : found;
+								return found === 0 ? OUTCOME_UNKNOWN : found === Errno.ENOENT ? NOT_DONE : found;
 							}),
 			);
 		},
@@ -211,8 +211,8 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 			close(fd);
 			return Errno.ENFILE;
 		}
-		// An append must reach the backing in one piece. The page cache could split it and let a writer on another node
-		// interleave. O_DIRECT bypasses the cache by definition.
+		// An append must reach the backing filesystem in one piece. The page cache could split it and let a writer on
+		// another node interleave. O_DIRECT bypasses the cache by definition.
 		const openFlags =
 			(flags & (O.APPEND | O.DIRECT)) !== 0 ? FOPEN.DIRECT_IO : keepCache ? FOPEN.KEEP_CACHE : 0;
 		return {fh, openFlags};

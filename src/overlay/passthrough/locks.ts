@@ -1,4 +1,4 @@
-/** Forwards flock and POSIX locks to the backing, so that they apply across nodes. */
+/** Forwards flock and POSIX locks to the backing filesystem, so that they apply across nodes. */
 import {type Caller, type FilesystemOps, type LockRequest} from '../../fuse/filesystem.ts';
 import {close, dup, O} from '../../posix/files.ts';
 import {Errno, isErrno} from '../../posix/errno.ts';
@@ -154,8 +154,8 @@ export const lockOperations = (ctx: ThreadContext): LockOperations => {
 		});
 
 	/**
-	 * Finds the PID that holds a conflicting lock, which the backing cannot report because it sees only hekafsd's
-	 * descriptors. Returns 0 if the holder is on another node.
+	 * Finds the PID that holds a conflicting lock, which the backing filesystem cannot report because it sees only
+	 * hekafsd's descriptors. Returns 0 if the holder is on another node.
 	 */
 	const findHolderPid = (nodeid: number, wanted: ByteLock): number => {
 		let pid = 0;

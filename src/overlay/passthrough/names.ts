@@ -1,4 +1,4 @@
-/** LOOKUP, and the operations other than CREATE that create, rename and remove names on the backing. */
+/** LOOKUP, and the operations other than CREATE that create, rename and remove names on the backing filesystem. */
 import {type Caller, type Entry, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {Errno, isErrno} from '../../posix/errno.ts';
 import {close, O, openat} from '../../posix/files.ts';
@@ -20,7 +20,7 @@ import {asCaller} from '../as-caller.ts';
 import {type ThreadContext} from '../context.ts';
 import {checkName} from '../virtual/reserved-names.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
-import {type Guard, isLost, type MutationOutcome, NOT_DONE, pause, UNKNOWN} from '../guard.ts';
+import {type Guard, isLost, type MutationOutcome, NOT_DONE, pause, OUTCOME_UNKNOWN} from '../guard.ts';
 import {S_IFDIR, S_IFMT} from '../tables/identity.ts';
 import {type Dentry, ROOT_NODEID} from '../tables/inode-layout.ts';
 import {type InodeResolver, statDescriptor} from '../inode-resolver.ts';
@@ -72,7 +72,7 @@ const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 	};
 };
 
-/** Empty lock file in the internal metadata directory, relative to the backing's root. */
+/** Empty lock file in the internal metadata directory, relative to the backing filesystem's root. */
 const LOCK_FILE = '.hekafs/renames';
 const LOCK_PATH = cstring(LOCK_FILE);
 const LOCK_MODE = 0o600;
@@ -228,7 +228,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 				if (!done.tried) return NOT_DONE;
 				// Another node may have created the existing file, and only one of several callers may succeed.
 				const found = resolver.statNameFresh(directory, parent, name, ctx.statx);
-				return found === 0 ? UNKNOWN : found === Errno.ENOENT ? NOT_DONE : found;
+				return found === 0 ? OUTCOME_UNKNOWN : found === Errno.ENOENT ? NOT_DONE : found;
 			});
 		const result = guard.mutate(run, inspect);
 		// The file was created, but the following stat failed because a server died. A retry succeeds shortly.
@@ -299,7 +299,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 					if (isFromCrash && tried.ino === 0n && now.ino === 0n) return 0;
 					// If the file is gone, another node may have removed it. Scripts claim work with unlink(2), so only one
 					// caller may succeed.
-					return now.ino !== 0n && now.ino === tried.ino ? NOT_DONE : UNKNOWN;
+					return now.ino !== 0n && now.ino === tried.ino ? NOT_DONE : OUTCOME_UNKNOWN;
 				}),
 		);
 	};
@@ -416,11 +416,11 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 					const now = statBoth(fd, newFd, true);
 					if (isErrno(now)) return now;
 					const recorded = wasRecorded(now);
-					if (recorded !== false) return recorded === true ? 0 : UNKNOWN;
+					if (recorded !== false) return recorded === true ? 0 : OUTCOME_UNKNOWN;
 					if (now.source.ino === tried.source.ino) return NOT_DONE;
 					// The ENOENT may have been genuine: another node won the same rename or moved the file elsewhere.
-					if (sawSuspectEnoent) return hasMoved(tried, now) ? UNKNOWN : NOT_DONE;
-					return hasMoved(tried, now) ? recordRename(tried, generation, fd, newFd) : UNKNOWN;
+					if (sawSuspectEnoent) return hasMoved(tried, now) ? OUTCOME_UNKNOWN : NOT_DONE;
+					return hasMoved(tried, now) ? recordRename(tried, generation, fd, newFd) : OUTCOME_UNKNOWN;
 				});
 				// One of the directories is gone. The retry returns ESTALE too, and the kernel repeats the path walks.
 				return sawSuspectEnoent && outcome === Errno.ESTALE ? NOT_DONE : outcome;

@@ -255,7 +255,7 @@ class ChangeNotifier {
 
 	/**
 	 * The mirror must have what this client is about to read, and may not have caught up with a recent remote change
-	 * (P5).
+	 * (invariant P5).
 	 */
 	reportOpen(result: unknown, nodeid: number, isTruncated: boolean): void {
 		if (isTruncated || !this.#listeners.isStable(nodeid)) this.markFileDirty(result, nodeid);

@@ -94,7 +94,7 @@ export interface ReplayStageParts {
 	/** From `createReplayBuffer`. */
 	readonly shared: SharedArrayBuffer;
 	readonly inodes: InodeTable;
-	/** Maps a node ID to the inode number in the backing. */
+	/** Maps a node ID to the inode number in the backing filesystem. */
 	readonly inoOf: (nodeid: number) => bigint;
 	readonly freshness: Pick<Freshness, 'invalidateAfterLock'>;
 	readonly cachedAttributes: Pick<CachedAttributes, 'get'>;
@@ -192,7 +192,10 @@ class ReplayResponder {
 		return this.#entryOrPlaceholder(caller, ino === 0n ? 0 : this.#parts.inodes.findByIno(ino));
 	}
 
-	/** Returns the real inode if the kernel has it, so that its watchers are notified, and otherwise a placeholder. */
+	/**
+	 * Returns the real inode if the kernel has cached that inode, so that its watchers are notified, and otherwise a
+	 * placeholder.
+	 */
 	#entryOrPlaceholder(caller: Caller, nodeid: number): Entry | Errno {
 		const {inodes} = this.#parts;
 		if (nodeid === 0 || !inodes.addReference(nodeid))
@@ -217,8 +220,8 @@ class ReplayResponder {
 	}
 
 	/**
-	 * Returns the last known attributes of a removed file. A process that has it open keeps reading from the page cache
-	 * (ADR-0017), which the kernel would drop if the size or timestamps changed.
+	 * Returns the last known attributes of a removed file. A process that has the file open keeps reading from the page
+	 * cache (ADR-0017), which the kernel would drop if the size or timestamps changed.
 	 */
 	#lastAttributes(nodeid: number): Attributes & {readonly attrTimeoutMs: number} {
 		const {inodes, cachedAttributes, inoOf} = this.#parts;

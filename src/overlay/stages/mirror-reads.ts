@@ -191,7 +191,7 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 				if (record === ENOENT) return handleMissingName(parent, name);
 				if (isErrno(record)) return record;
 				ctx.statx.fill(0).set(record.statx);
-				// A writer may wait at the gate and later open the inode returned here, so hide resurrected names.
+				// A writer may wait at the write gate and later open the inode returned here, so hide resurrected names.
 				return ctx.isResurrected(parent, name) ? ENOENT : ctx.entry(parent, name);
 			}),
 
@@ -324,7 +324,7 @@ export const withMirror = (
 	return {
 		...mount,
 		lookup: choose(mount.lookup, mirror.lookup),
-		// The root's attributes always come from memory (P5).
+		// The root's attributes always come from memory (invariant P5).
 		getattr: choose(mount.getattr, (caller, nodeid, fh) =>
 			nodeid === ROOT_NODEID ? mount.getattr(caller, nodeid, fh) : mirror.getattr(caller, nodeid, fh),
 		),

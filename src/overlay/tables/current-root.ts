@@ -1,6 +1,6 @@
 /**
  * The current generation and the cached attributes of its root, shared by all threads so that the root is served from
- * memory (P5).
+ * memory (invariant P5).
  */
 import type {Errno} from '../../posix/errno.ts';
 import {STATX, STATX_SIZE} from '../../posix/statx.ts';
@@ -19,7 +19,7 @@ const MIRROR_BIT = 1 << 30;
  */
 export const mirrorGeneration = (serial: number): number => MIRROR_BIT | serial;
 
-/** Returns the serial of a mirror generation, or 0 for a mount or no backing. */
+/** Returns the serial of a mirror generation, or 0 for a mount or if there is no backing filesystem. */
 export const mirrorSerial = (generation: number): number =>
 	(generation & MIRROR_BIT) === 0 ? 0 : generation & ~MIRROR_BIT;
 
@@ -88,7 +88,7 @@ export class CurrentRoot {
 		this.#lock = new SharedLock(this.#shared, LOCK);
 	}
 
-	/** The current generation, or 0 if there is no backing. */
+	/** The current generation, or 0 if there is no backing filesystem. */
 	get generation(): number {
 		return Atomics.load(this.#shared, GENERATION);
 	}
@@ -105,7 +105,7 @@ export class CurrentRoot {
 
 	/**
 	 * Returns the PID of the generation's GlusterFS client, even while the mirror replaces the mount.
-	 * @returns 0 if the backing has no client; undefined if another generation's mount is in use.
+	 * @returns 0 if the backing filesystem has no client; undefined if another generation's mount is in use.
 	 */
 	getClientPid(generation: number): number | undefined {
 		const shared = this.#shared;
@@ -223,7 +223,7 @@ export class CurrentRoot {
 		return msSince(Atomics.load(this.#shared, EIO_SINCE), nowMs);
 	}
 
-	/** Removes the backing. The root then appears as an empty read-only directory owned by root. */
+	/** Removes the backing filesystem. The root then appears as an empty read-only directory owned by root. */
 	detach(): void {
 		const none = Buffer.alloc(STATX_SIZE);
 		none.writeUInt16LE(S_IFDIR | 0o555, STATX.mode);
@@ -256,7 +256,7 @@ export class CurrentRoot {
 		});
 	}
 
-	/** Inode number of the root in the backing. */
+	/** Inode number of the root in the backing filesystem. */
 	get ino(): bigint {
 		return this.#lock.run(() => this.#device.getBigUint64(STATX.ino, true));
 	}

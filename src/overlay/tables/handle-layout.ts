@@ -20,7 +20,7 @@ const KIND_NAMES = [
 	'retired',
 ] as const satisfies readonly HandleKind[];
 
-/** Size of a handle in 32-bit words. The offsets of its fields follow. */
+/** Size of a handle in 32-bit words. The constants below are the word offsets of its fields. */
 export const WORDS = 20;
 export const STATE = 0;
 export const SEQUENCE = 1;
@@ -57,7 +57,7 @@ export const STATE_OPEN = 1;
 /** Released; the thread that unpins it last closes the descriptor. */
 export const STATE_CLOSING = 2;
 
-/** Slot 0 is not a handle and holds these header fields. */
+/** Slot 0 is not a handle and holds the header fields at these word offsets. */
 export const LOCK = 0;
 export const FREE_HEAD = 1;
 export const HIGH_WATER = 2;

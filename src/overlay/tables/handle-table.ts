@@ -79,7 +79,10 @@ export class HandleTable {
 		return this.used >= this.#capacity - Math.min(ROOT_HANDLES, this.#capacity >> 2);
 	}
 
-	/** The same limit for `fcntl` locks, which take one handle per owner and file. They may use half of the reserve. */
+	/**
+	 * Whether the table is too full for `fcntl` locks, which take one handle per owner and file. They may use half of the
+	 * reserve.
+	 */
 	get isFullForLocks(): boolean {
 		return this.used >= this.#capacity - (Math.min(ROOT_HANDLES, this.#capacity >> 2) >> 1);
 	}

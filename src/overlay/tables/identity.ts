@@ -1,4 +1,4 @@
-/** The identity of a file in the backing, taken from its attributes. */
+/** The identity of a file in the backing filesystem, taken from its attributes. */
 import {STATX} from '../../posix/statx.ts';
 
 /** STATX_BTIME, linux/stat.h: the birth time is valid. */
@@ -11,7 +11,7 @@ export const S_IFREG = 0o100000;
 export const S_IFLNK = 0o120000;
 
 /**
- * Inode number (as two 32-bit halves), file type, and a hash of the birth time if the backing has one. Local
+ * Inode number (as two 32-bit halves), file type, and a hash of the birth time if the backing filesystem has one. Local
  * filesystems reuse inode numbers immediately. GlusterFS derives them from the gfid, does not reuse them, and has no
  * birth times.
  */

@@ -8,7 +8,7 @@ export const FIRST_NODEID = 64;
 /** NAME_MAX of Linux. */
 export const NAME_MAX = 255;
 
-/** Size of an inode in 32-bit words. The offsets of its fields follow. */
+/** Size of an inode in 32-bit words. The constants below are the word offsets of its fields. */
 export const WORDS = 16;
 export const FLAGS = 0;
 /** Incremented each time the slot is reused. Sent to the kernel as the inode generation. */
@@ -42,7 +42,7 @@ export const FLAG_AHEAD = 8;
 export const CALLER_SHIFT = 8;
 export const CALLER_MASK = 0xffff << CALLER_SHIFT;
 
-/** Slot 0 is not an inode and holds these header fields. */
+/** Slot 0 is not an inode and holds the header fields at these word offsets. */
 export const LOCK = 0;
 export const FREE_HEAD = 1;
 export const HIGH_WATER = 2;
@@ -94,8 +94,8 @@ export const createInodeBuffer = (capacity: number): SharedArrayBuffer => {
 };
 
 /**
- * Creates a function that maps a node ID to its unsigned inode number in the backing. It returns 0 for the root, whose
- * number is not stored.
+ * Creates a function that maps a node ID to its unsigned inode number in the backing filesystem. It returns 0 for the
+ * root, whose number is not stored.
  * @param buffer From `createInodeBuffer`.
  */
 export const createInoLookup = (buffer: SharedArrayBuffer): ((nodeid: number) => bigint) => {

@@ -50,7 +50,7 @@ export interface InodeRecord {
 	readonly parent: number;
 	/** Null if the file has none. */
 	readonly name: BytePath | null;
-	/** Whether the file is still linked in the backing. */
+	/** Whether the file is still linked in the backing filesystem. */
 	readonly isFound: boolean;
 }
 
@@ -131,7 +131,7 @@ export class InodeTable {
 		return this.#lock.run(() => this.#find(identity));
 	}
 
-	/** Returns the node ID for an inode number of the backing, or 0. */
+	/** Returns the node ID for an inode number of the backing filesystem, or 0. */
 	findByIno(ino: bigint): number {
 		return this.#lock.run(() =>
 			this.#findByIno(Number(BigInt.asIntN(32, ino)), Number(BigInt.asIntN(32, ino >> 32n))),
@@ -243,7 +243,7 @@ export class InodeTable {
 
 	/**
 	 * Records that a name of the file was removed.
-	 * @param last Whether it was the last link, after which the backing may reuse the inode number.
+	 * @param last Whether it was the last link, after which the backing filesystem may reuse the inode number.
 	 */
 	recordUnlink(nodeid: number, parent: number, name: Uint8Array, last: boolean): void {
 		this.#lock.run(() => {

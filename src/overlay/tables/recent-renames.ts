@@ -45,7 +45,7 @@ export class RecentRenames {
 	readonly #shared: Int32Array;
 	readonly #inoOf: (nodeid: number) => bigint;
 
-	/** @param inoOf Maps a node ID to the inode number in the backing. */
+	/** @param inoOf Maps a node ID to the inode number in the backing filesystem. */
 	constructor(shared: SharedArrayBuffer, inoOf: (nodeid: number) => bigint) {
 		this.#shared = new Int32Array(shared);
 		this.#inoOf = inoOf;

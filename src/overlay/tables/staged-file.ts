@@ -5,7 +5,7 @@ import {type SetAttr} from '../../fuse/filesystem.ts';
 import {Errno, isErrno} from '../../posix/errno.ts';
 import {close, ftruncate, lseek, createMemoryFile, pread, pwrite} from '../../posix/files.ts';
 
-// Layout of a slot in the staging table, in 32-bit words.
+// Layout of a slot in the staging table: its size in 32-bit words, then the word offset of each field.
 
 export const WORDS = 24;
 export const STATE = 0;
@@ -15,9 +15,11 @@ export const LOCK = 2;
 export const DIRECTORY_LOCK = 3;
 /** The fields from here on are cleared when the slot is allocated. */
 export const FLAGS = 4;
-/** Descriptor + 1 of the memfd with the staged content, or 0 before the first write. */
+/**
+ * Word offset of the field that holds descriptor + 1 of the memfd with the staged content, or 0 before the first write.
+ */
 export const CONTENT = 5;
-/** Descriptor + 1 of the memfd with the log of changes. */
+/** Word offset of the field that holds descriptor + 1 of the memfd with the log of changes. */
 export const LOG = 6;
 /** Size of the log in bytes, and the offset up to which it has been applied. */
 const LOG_SIZE = 7;
@@ -45,7 +47,7 @@ const TRUNCATED_DIGEST = 22;
 export const STATE_NONE = 0;
 export const STATE_ARMED = 1;
 
-export const FLAG = {
+export const STAGED_FLAG = {
 	/** The open created the file. */
 	created: 1,
 	/** The file was truncated to 0, so the staged content replaces it entirely. */
@@ -120,7 +122,7 @@ export class StagedFile {
 	}
 	/** Whether all of the content was written through this handle, after a truncation to 0. */
 	get replaced(): boolean {
-		return this.#has(FLAG.replaced);
+		return this.#has(STAGED_FLAG.replaced);
 	}
 	/** Whether the only change so far is a truncation to 0, as by a shell's `>file`. */
 	get isTruncateOnly(): boolean {
@@ -131,7 +133,7 @@ export class StagedFile {
 	 * has been accepted since.
 	 */
 	get created(): boolean {
-		return this.#has(FLAG.created);
+		return this.#has(STAGED_FLAG.created);
 	}
 	/** Digest of the file's content when `isTruncateOnly` became true. */
 	get truncatedDigest(): bigint {
@@ -142,7 +144,7 @@ export class StagedFile {
 	}
 	/** Whether applying the changes must clear the set-ID bits. */
 	get killsSetIds(): boolean {
-		return this.#has(FLAG.killSetIds);
+		return this.#has(STAGED_FLAG.killSetIds);
 	}
 	get writer(): WriterIds {
 		return {uid: this.#load(UID) >>> 0, gid: this.#load(GID) >>> 0, pid: this.#load(PID)};
@@ -186,7 +188,7 @@ export class StagedFile {
 		const result = isErrno(logged) ? logged : this.#apply({kind, offset, data});
 		if (isErrno(result)) return result;
 		this.#markChanged(writer);
-		if (killSetIds) this.#set(FLAG.killSetIds);
+		if (killSetIds) this.#set(STAGED_FLAG.killSetIds);
 		return data.length;
 	}
 
@@ -200,7 +202,7 @@ export class StagedFile {
 		if (size === 0n) {
 			// Earlier changes don't matter any more.
 			this.#emptyLog();
-			this.#set(FLAG.replaced);
+			this.#set(STAGED_FLAG.replaced);
 		}
 		const logged = this.#appendToLog(change);
 		const result = isErrno(logged) ? logged : this.#apply(change);
@@ -281,7 +283,7 @@ export class StagedFile {
 	}
 
 	/**
-	 * Skips an append that was in flight when hekafsd crashed, because the file may already have it.
+	 * Skips an append that was in flight when hekafsd crashed, because the file may already contain the appended data.
 	 * @returns Whether there was one.
 	 */
 	skipInterrupted(): boolean {
@@ -297,16 +299,16 @@ export class StagedFile {
 		const time = (flag: number, sec: number, nsec: number): Time | undefined =>
 			this.#has(flag) ? {sec: read64(this.#shared, this.#at + sec), nsec: this.#load(nsec)} : undefined;
 		return {
-			atime: time(FLAG.atime, ATIME_SEC, ATIME_NSEC),
-			mtime: time(FLAG.mtime, MTIME_SEC, MTIME_NSEC),
+			atime: time(STAGED_FLAG.atime, ATIME_SEC, ATIME_NSEC),
+			mtime: time(STAGED_FLAG.mtime, MTIME_SEC, MTIME_NSEC),
 		};
 	}
 
 	/** Records explicitly set times for `times`. */
 	recordTimes({atime, mtime}: Pick<SetAttr, 'atime' | 'mtime'>): void {
 		for (const [time, flag, sec, nsec] of [
-			[atime, FLAG.atime, ATIME_SEC, ATIME_NSEC],
-			[mtime, FLAG.mtime, MTIME_SEC, MTIME_NSEC],
+			[atime, STAGED_FLAG.atime, ATIME_SEC, ATIME_NSEC],
+			[mtime, STAGED_FLAG.mtime, MTIME_SEC, MTIME_NSEC],
 		] as const) {
 			if (time === undefined) continue;
 			this.#clear(flag);
@@ -319,12 +321,12 @@ export class StagedFile {
 
 	/** Call when the mode is set after the last write, so that its set-ID bits are preserved. */
 	recordMode(): void {
-		this.#clear(FLAG.killSetIds);
+		this.#clear(STAGED_FLAG.killSetIds);
 	}
 
 	/** Call when the handle that created the file closes before this one, without accepted content. Needs no lock. */
 	inherit(): void {
-		this.#set(FLAG.created);
+		this.#set(STAGED_FLAG.created);
 	}
 
 	/** Marks the staged content as rejected. */
@@ -335,7 +337,13 @@ export class StagedFile {
 	/** Call when all changes have been applied. The next write starts from the file's content again. */
 	accept(): void {
 		this.#shared[this.#at + CLEAN] = this.#load(VERSION);
-		this.#clear(FLAG.created | FLAG.replaced | FLAG.killSetIds | FLAG.atime | FLAG.mtime);
+		this.#clear(
+			STAGED_FLAG.created |
+				STAGED_FLAG.replaced |
+				STAGED_FLAG.killSetIds |
+				STAGED_FLAG.atime |
+				STAGED_FLAG.mtime,
+		);
 		this.discard();
 	}
 
@@ -368,7 +376,7 @@ export class StagedFile {
 		this.#shared[this.#at + UID] = uid | 0;
 		this.#shared[this.#at + GID] = gid | 0;
 		this.#shared[this.#at + PID] = pid;
-		this.#clear(FLAG.atime | FLAG.mtime);
+		this.#clear(STAGED_FLAG.atime | STAGED_FLAG.mtime);
 		Atomics.add(this.#shared, this.#at + VERSION, 1);
 	}
 

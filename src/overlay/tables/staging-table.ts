@@ -5,7 +5,7 @@ import {
 	CONTENT,
 	DIRECTORY_LOCK,
 	FH,
-	FLAG,
+	STAGED_FLAG,
 	FLAGS,
 	LOCK,
 	LOG,
@@ -45,7 +45,7 @@ export class StagingTable {
 		const at = (fh & SLOT_MASK) * WORDS;
 		this.#shared.fill(0, at + FLAGS, at + WORDS);
 		this.#shared[at + FH] = fh;
-		this.#shared[at + FLAGS] = created ? FLAG.created : 0;
+		this.#shared[at + FLAGS] = created ? STAGED_FLAG.created : 0;
 		Atomics.store(this.#shared, at + STATE, STATE_ARMED);
 		Atomics.add(this.#shared, USED, 1);
 		return new StagedFile(this.#shared, at);

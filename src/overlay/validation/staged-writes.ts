@@ -152,8 +152,9 @@ export class StagedWrites {
 	}
 
 	/**
-	 * Removes a file that was created for rejected content, unless other handles have it open for writing. Their writes
-	 * are staged, so the file stays empty until they close. The last one removes it if its content is rejected too.
+	 * Removes a file that was created for rejected content, unless other handles have the file open for writing. Their
+	 * writes are staged, so the file stays empty until they close. The last one removes it if its content is rejected
+	 * too.
 	 * @returns See `#removeEmpty`.
 	 */
 	#discard(caller: Caller, nodeid: number, fh: number): Dentry | undefined {
@@ -245,8 +246,8 @@ export class StagedWrites {
 					kind === 'truncate'
 						? this.#truncate(writerCaller, nodeid, fh, offset, kill)
 						: this.#write(writerCaller, nodeid, fh, {data, offset, flags, kill});
-				// If the reply to an append was lost, the file may have it, and a retry would duplicate it. The writer gets
-				// the error.
+				// If the reply to an append was lost, the data may already be in the file, and a retry would duplicate the
+				// data. The writer gets the error.
 				if (applied === 0 || (kind === 'append' && isLost(applied))) staged.markApplied(change);
 				return applied;
 			});

@@ -1,6 +1,6 @@
 /**
- * The validation stage. Writes to validated files are staged, and reach the backing and other nodes only once
- * accepted: on close(2), fsync(2) or unlock (ADR-0035).
+ * The validation stage. Writes to validated files are staged, and reach the backing filesystem and other nodes only
+ * once accepted: on close(2), fsync(2) or unlock (ADR-0035).
  */
 import {type Caller, type FilesystemOps, type SetAttr} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
@@ -31,7 +31,7 @@ const nameHandlers = (
 	ops: FilesystemOps,
 	{stagedWrites, reader, validator, guard, handles, staging}: ValidationParts,
 ): Pick<FilesystemOps, 'rename' | 'link' | 'mknod'> => {
-	/** Whether any paths are validated, and the gate will not refuse the request anyway. */
+	/** Whether any paths are validated, and the write gate will not refuse the request anyway. */
 	const shouldValidate = (): boolean => stagedWrites.any && !guard.memoryOnly && !guard.refusing;
 
 	/** Stages the writes through handles that were opened before the file had this name. */
@@ -195,7 +195,7 @@ const dataHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<Files
 		const staged = staging.get(fh);
 		return staged?.hasContent === true ? staged : undefined;
 	};
-	/** A staged change must pass the gate too, although it does not reach the backing yet (P3). */
+	/** A staged change must pass the gate too, although it does not reach the backing filesystem yet (invariant P3). */
 	const change = <T extends number>(
 		fh: number,
 		run: (staged: StagedFile) => T,
@@ -279,7 +279,7 @@ const attributeHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<
 
 	/**
 	 * Disables attribute caching while content is staged. The kernel has one size for all clients, and with the
-	 * backing's size the writer's next SEEK_END would land inside its own data.
+	 * backing filesystem's size the writer's next SEEK_END would land inside its own data.
 	 */
 	const uncachedIfStaged = <T extends {readonly attrTimeoutMs: number}>(
 		nodeid: number,
@@ -359,7 +359,8 @@ const attributeHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<
 const GROWTH_MAX_BYTES = 4 << 20;
 
 /**
- * Stage that puts validators in front of the backing. With no validators, the overhead is one atomic load per request.
+ * Stage that puts validators in front of the backing filesystem. With no validators, the overhead is one atomic load
+ * per request.
  */
 export const withValidation = (ops: FilesystemOps, parts: ValidationParts): FilesystemOps => ({
 	...ops,

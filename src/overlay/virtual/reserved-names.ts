@@ -5,7 +5,9 @@ import {VIRTUAL_DIRECTORY_NAME} from './sentinels.ts';
 
 const VIRTUAL_NAME = Buffer.from(VIRTUAL_DIRECTORY_NAME);
 
-/** Whether this is the virtual directory, which hides the backing's entry of the same name even from root. */
+/**
+ * Whether this is the virtual directory, which hides the backing filesystem's entry of the same name even from root.
+ */
 export const isVirtualName = (parent: number, name: Buffer): boolean =>
 	parent === ROOT_NODEID && name.equals(VIRTUAL_NAME);
 
@@ -18,7 +20,7 @@ const GLUSTER_META_NAME = Buffer.from('.meta');
 export const isGlusterMetaName = (parent: number, name: Buffer): boolean =>
 	parent === ROOT_NODEID && name.equals(GLUSTER_META_NAME);
 
-/** Whether the backing's entry of this name is hidden from all clients. */
+/** Whether the backing filesystem's entry of this name is hidden from all clients. */
 export const isReservedName = (parent: number, name: Buffer): boolean =>
 	isVirtualName(parent, name) || isGlusterMetaName(parent, name);
 

@@ -1,7 +1,7 @@
 /** Defines the virtual files in `/etc/hekafs/.hekafs/`. */
 import {type GateView} from '../../membership/gate.ts';
 
-/** The virtual directory in the root. It hides the backing's directory of that name. */
+/** The virtual directory in the root. It hides the backing filesystem's directory of that name. */
 export const VIRTUAL_DIRECTORY_NAME = '.hekafs';
 export const VIRTUAL_DIRECTORY_NODEID = 2;
 const FIRST_SENTINEL_NODEID = 3;

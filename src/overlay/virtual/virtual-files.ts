@@ -1,4 +1,7 @@
-/** The operations on `/etc/hekafs/.hekafs/` and its files. They are answered from memory and never wait for the backing (P5). */
+/**
+ * The operations on `/etc/hekafs/.hekafs/` and its files. They are answered from memory and never wait for the backing
+ * filesystem (invariant P5).
+ */
 import {
 	type Attributes,
 	type AttrReply,
@@ -193,7 +196,7 @@ export class VirtualFiles {
 		};
 	}
 
-	/** Looks up a sentinel. The entry is not cacheable, so a change of the gate shows immediately. */
+	/** Looks up a sentinel. The entry is not cacheable, so a change of the write gate shows immediately. */
 	lookup(parent: number, name: Buffer): Entry | Errno {
 		const nodeid = parent === VIRTUAL_DIRECTORY_NODEID ? findSentinelNodeid(name) : undefined;
 		if (nodeid === undefined || !this.#exists(nodeid)) return ENOENT;

@@ -1,6 +1,6 @@
 /**
  * Pins the virtual directory's dentry in the kernel's cache with an open descriptor. An uncached lookup needs the
- * root's inode lock, which a hung CREATE or MKDIR may hold (P5).
+ * root's inode lock, which a hung CREATE or MKDIR may hold (invariant P5).
  */
 import {join} from 'node:path';
 import {findConnectionNumber} from '../../fuse/device.ts';

@@ -1,6 +1,6 @@
 import {execFileSync} from 'node:child_process';
 import test from 'ava';
-import {FINDING_CATALOGUE, CHECKS, FINDING_CODES, shellQuote} from '../../../src/doctor/finding.ts';
+import {FINDING_CATALOGUE, DOCTOR_CHECKS, FINDING_CODES, shellQuote} from '../../../src/doctor/finding.ts';
 import {startGlusterdCommand, startHekafsdCommand} from '../../../src/doctor/commands.ts';
 import {diagnose} from '../../../src/doctor/diagnose.ts';
 import {type Epoch} from '../../../src/membership/ids.ts';
@@ -35,7 +35,7 @@ const marker = {
 test('passes every check on a healthy cluster', t => {
 	const {findings, unchecked, passed, result} = diagnose(HEALTHY);
 	t.deepEqual([findings, unchecked], [[], []]);
-	t.deepEqual(passed, Object.keys(CHECKS));
+	t.deepEqual(passed, Object.keys(DOCTOR_CHECKS));
 	t.is(result, 'healthy');
 });
 
@@ -411,7 +411,7 @@ test('skips the GlusterFS checks with a local backend', t => {
 test('orders causes before consequences, and quotes shell arguments losslessly', t => {
 	t.is(new Set(FINDING_CODES).size, FINDING_CODES.length);
 	for (const code of FINDING_CODES)
-		t.true(FINDING_CATALOGUE[code].why.length > 10 && FINDING_CATALOGUE[code].check in CHECKS, code);
+		t.true(FINDING_CATALOGUE[code].why.length > 10 && FINDING_CATALOGUE[code].check in DOCTOR_CHECKS, code);
 	const mixed = findingCodes({
 		fuse: asObserved('missing'),
 		staleMounts: asObserved([{path: '/m', pid: null}]),

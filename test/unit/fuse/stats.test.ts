@@ -3,7 +3,7 @@ import {
 	sumStats,
 	BOUNDS_MS,
 	createStatsBuffer,
-	RESULTS,
+	RESULT_CLASS_NAMES,
 	RequestStatsWriter,
 } from '../../../src/fuse/stats.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
@@ -20,7 +20,9 @@ test('sums the counts of several threads by opcode and result', t => {
 	main!.count(OPCODE.WRITE, Errno.ETIMEDOUT);
 	const countsByResult = (opcode: number): Record<string, number> => {
 		const {results} = sumStats(buffer).find(sum => sum.opcode === opcode)!;
-		const counted = RESULTS.map((result, i) => [result, results[i]!] as const).filter(([, n]) => n !== 0);
+		const counted = RESULT_CLASS_NAMES.map((result, i) => [result, results[i]!] as const).filter(
+			([, n]) => n !== 0,
+		);
 		return Object.fromEntries<number>(counted);
 	};
 	t.deepEqual(countsByResult(OPCODE.LOOKUP), {ok: 2, absent: 1});

@@ -17,7 +17,7 @@ const SET = setOf(3, [1, 2, 3]);
 /**
  * Races a new generation against the current mount after quorum has returned.
  * @param times In milliseconds: when the current mount regains quorum (`old`), how long a new mount needs (`fresh`),
- *   and when a newer set becomes known (`newerSet`).
+ *   and when the node learns of a newer server set (`newerSet`).
  */
 const race = async (
 	t: ExecutionContext,

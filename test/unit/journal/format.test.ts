@@ -9,7 +9,7 @@ import {
 	encodeRecord,
 	encodeSeen,
 	FRAME_MAX_BYTES,
-	OPERATIONS,
+	JOURNAL_OPERATIONS,
 	selectExpiredSegments,
 	readFrames,
 	segmentName,
@@ -66,7 +66,7 @@ test('round-trips records', t => {
 			fc.record({
 				counter: big,
 				timeMs: big,
-				operation: fc.constantFrom(...OPERATIONS),
+				operation: fc.constantFrom(...JOURNAL_OPERATIONS),
 				path: fc.option(paths),
 				to: fc.option(paths),
 				uid: fc.nat(0xffff_ffff),

@@ -1,6 +1,6 @@
 /**
- * Requests that `isLocal` accepts must never wait for the gate or the backing, or no thread would be left to read
- * requests.
+ * Requests that `isLocal` accepts must never wait for the write gate or the backing filesystem, or no thread would be
+ * left to read requests.
  */
 import test from 'ava';
 import {type Caller} from '../../../src/fuse/filesystem.ts';

@@ -8,7 +8,7 @@ import {
 	createRootBuffer,
 	CurrentRoot,
 } from '../../../src/overlay/tables/current-root.ts';
-import {Guard, NOT_DONE, pause, idempotent, UNKNOWN} from '../../../src/overlay/guard.ts';
+import {Guard, NOT_DONE, pause, idempotent, OUTCOME_UNKNOWN} from '../../../src/overlay/guard.ts';
 import {Errno} from '../../../src/posix/errno.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
 
@@ -177,7 +177,7 @@ test('checks the outcome of an interrupted mutation and retries only if it did n
 	t.is(applied.calls(), 1);
 	const unknown = scriptResults(Errno.ENOTCONN);
 	t.is(
-		guard.mutate(unknown.run, () => UNKNOWN),
+		guard.mutate(unknown.run, () => OUTCOME_UNKNOWN),
 		Errno.EIO,
 	);
 	t.is(unknown.calls(), 1);
@@ -246,7 +246,7 @@ test('retries EIO from split brain until it is repaired', t => {
 	t.is(guard.mutate(repaired, idempotent), 7);
 	t.is(calls, 6);
 	t.is(
-		guard.mutate(repaired, () => UNKNOWN),
+		guard.mutate(repaired, () => OUTCOME_UNKNOWN),
 		Errno.EIO,
 		'another client may have made the same change',
 	);

@@ -5,7 +5,7 @@ import {join} from 'node:path';
 import test from 'ava';
 import {type Caller} from '../../../src/fuse/filesystem.ts';
 import {type ThreadContext} from '../../../src/overlay/context.ts';
-import {NOT_DONE, UNKNOWN} from '../../../src/overlay/guard.ts';
+import {NOT_DONE, OUTCOME_UNKNOWN} from '../../../src/overlay/guard.ts';
 import {statAt} from '../../../src/overlay/inode-resolver.ts';
 import {nameOperations} from '../../../src/overlay/passthrough/names.ts';
 import {Errno} from '../../../src/posix/errno.ts';
@@ -132,7 +132,7 @@ test("a retry after ENOENT does not claim another node's rename or link", t => {
 				if (name.toString() === 'a') fs.renameSync(from, other);
 			},
 		});
-	t.is(renameAfter(to), UNKNOWN, 'one server may have done it while the others returned ENOENT');
+	t.is(renameAfter(to), OUTCOME_UNKNOWN, 'one server may have done it while the others returned ENOENT');
 	fs.renameSync(to, from);
 	t.is(renameAfter(join(directory, 'elsewhere')), Errno.ENOENT);
 	fs.renameSync(join(directory, 'elsewhere'), from);

@@ -1,4 +1,4 @@
-/** When a file is opened without asking the backing, and what becomes of such handles. */
+/** When a file is opened without querying the backing filesystem, and what becomes of such handles. */
 import test from 'ava';
 import {type CurrentRoot} from '../../../src/overlay/tables/current-root.ts';
 import {createFreshnessCells, Freshness} from '../../../src/overlay/caches/freshness.ts';

@@ -50,7 +50,7 @@ const TRUNCATE_TO_ZERO: SetAttr = {
 	killSuidgid: false,
 };
 
-/** A fake backing with a single validated name. Content that is empty or contains `bad` is rejected. */
+/** A fake backing filesystem with a single validated name. Content that is empty or contains `bad` is rejected. */
 class SingleFileBacking {
 	content: Buffer | undefined;
 	readonly checked: string[] = [];

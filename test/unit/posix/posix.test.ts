@@ -29,7 +29,7 @@ import {
 	symlinkat,
 	unlinkat,
 } from '../../../src/posix/names.ts';
-import {Errno, errnoName, errnoOf, isErrno} from '../../../src/posix/errno.ts';
+import {Errno, errnoName, getErrno, isErrno} from '../../../src/posix/errno.ts';
 import {
 	close,
 	copyFileRange,
@@ -83,9 +83,9 @@ test('isErrno accepts only negative numbers', t => {
 	for (const result of [0, 3, -2n, '-2', {}, undefined]) t.false(isErrno(result));
 });
 
-test('errnoOf returns the errno of a system error, and EIO for other errors', t => {
-	t.is(errnoOf(t.throws(() => fs.statSync('/proc/none'))), Errno.ENOENT);
-	t.is(errnoOf(new Error('other')), Errno.EIO);
+test('getErrno returns the errno of a system error, and EIO for other errors', t => {
+	t.is(getErrno(t.throws(() => fs.statSync('/proc/none'))), Errno.ENOENT);
+	t.is(getErrno(new Error('other')), Errno.EIO);
 });
 
 test("the errno table matches this machine's", t => {

@@ -38,7 +38,7 @@ const lockedFor = (refusals: number) => {
 			conflictingPaths: new Set(),
 			ports: {now: clock.now, after: clock.after, log: () => undefined},
 		} as unknown as ControllerState,
-		// The cast: a repair only requests a new heal count.
+		// The cast: a repair only requests a new count of pending heals.
 		loop: {countSoon: () => undefined} as unknown as Controller,
 		port: {
 			listUnhealed: async () => Promise.resolve([assumeBytePath('a.conf')]),

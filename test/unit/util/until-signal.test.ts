@@ -4,7 +4,7 @@ import test from 'ava';
 
 const module = (path: string): string => new URL(`../../../src/${path}.js`, import.meta.url).href;
 
-/** Runs a subprocess, as hekafsd does to count heals, and waits for the signal meanwhile. */
+/** Runs a subprocess, as hekafsd does to count pending heals, and waits for the signal meanwhile. */
 const PROGRAM = `
 import {run} from '${module('subprocess/command')}';
 import {waitForStopSignal} from '${module('util/until-signal')}';
