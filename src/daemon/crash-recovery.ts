@@ -1,7 +1,7 @@
 /**
  * Lets the next hekafsd take over the open files of one that was killed. While hekafsd serves a mount, a state holder
  * (src/posix/state-holder.ts) keeps its memory and descriptors alive, and clients block until the takeover. On disk
- * the state holder is called `anchor`, and in `ps` it is `hekafsd-state` (ADR-0080).
+ * the state holder is called `anchor`, and in `ps` it is `hekafsd-anchor` (ADR-0080).
  */
 import {createHash} from 'node:crypto';
 import {closeSync, openSync, readFileSync, rmSync, writeFileSync, writeSync} from 'node:fs';
@@ -33,7 +33,8 @@ import {inheritInstanceLock, type InstanceLocks, listInstanceLocks} from './inst
 import {setProcessName} from './process-name.ts';
 import {findIncompatibleChange, FORMAT, formatTakeoverFailure, OTHER_VERSION} from './reexec.ts';
 
-const HOLDER_PROCESS_NAME = 'hekafsd-state';
+/** Must not change: an upgraded hekafsd finds the holder of the previous version by this name, in order to kill it. */
+const HOLDER_PROCESS_NAME = 'hekafsd-anchor';
 /**
  * A hekafsd that dies sooner than this after a takeover may have crashed on a request that the next one would also
  * receive.

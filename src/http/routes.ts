@@ -279,7 +279,9 @@ const peerRoutes = ({peers, trust, locks, report}: RouteHandlers): readonly Rout
 		handle,
 	});
 	return [
-		route(PEER_PATHS.status, (_body, {from}) => toPeerReport(toPublicReport(report(), {withDigests: true}), from)),
+		route(PEER_PATHS.status, (_body, {from}) =>
+			toPeerReport(toPublicReport(report(), {withDigests: true}), from),
+		),
 		...(['announce', 'switching', 'adopt', 'locks'] as const).map(name =>
 			route(PEER_PATHS[name], async (body, {from, signal}) =>
 				peers[name]({...parsePeerRequest(body), from}, {signal}),

@@ -138,7 +138,11 @@ export const toPublicReport = (report: StatusReport, {withDigests = false} = {})
 	return {
 		...report,
 		plugins: {
-			validators: validators.map(each => ({...each, patterns: [], digest: withDigests ? each.digest : undefined})),
+			validators: validators.map(each => ({
+				...each,
+				patterns: [],
+				digest: withDigests ? each.digest : undefined,
+			})),
 			hooks: hooks.map(({lastError, ...each}) => ({
 				...each,
 				patterns: [],

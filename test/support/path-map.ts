@@ -1,3 +1,4 @@
+/** Test helper for maps that are keyed by `BytePath`. */
 import {assumeBytePath, type BytePath} from '../../src/util/byte-path.ts';
 
 /** Builds a map whose keys are paths, given with one character per byte. */
