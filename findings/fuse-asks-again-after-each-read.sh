@@ -1,14 +1,14 @@
 #!/bin/bash
-# Linux asks a FUSE filesystem for a file's attributes again after each read(2), however long it may keep them: it takes the time of the
-# last access for outdated. `noatime` changes nothing about that, and stat(2) asks for that time like every program that does not care.
-# On a network filesystem each `cat file; stat file` waits for the servers once more. statx(2) with a mask that leaves STATX_ATIME out
-# is answered from the cache, and has the other attributes all the same.
+# Linux requests a FUSE file's attributes again after each read(2), regardless of the attribute timeout, because a read
+# invalidates the cached atime. `noatime` does not prevent this, and stat(2) always requests atime, even if the caller
+# does not need it. On a network filesystem, each `cat file; stat file` therefore costs an extra round trip to the servers.
+# statx(2) with a mask that omits STATX_ATIME is served from the cache and still returns the other attributes.
 #
-# Version:  bindfs 1.14.7 with libfuse 2.9.9 (Debian 12), on the Linux of this machine (seen on 6.18).
-# Expected: with attr_timeout=600 and noatime the second stat of a file costs nothing, read or not.
+# Version:  bindfs 1.14.7 with libfuse 2.9.9 (Debian 12), on the host's kernel (seen on Linux 6.18).
+# Expected: with attr_timeout=600 and noatime, the second stat of a file is served from the cache, even after a read.
 # Seen:     one GETATTR for stat after a read, none without a read, none for statx without STATX_ATIME.
 #
-# Needs root (namespaces, FUSE). Exit status 0: still so.
+# Requires root (namespaces, FUSE). Exits with 0 if the behaviour still reproduces.
 set -euo pipefail
 
 if [ "${1-}" != inside ]; then
@@ -20,7 +20,7 @@ if [ "${1-}" != inside ]; then
 	timeout 120 apt-get -qq -o APT::Sandbox::User=root download bindfs=1.14.7-1 libfuse2=2.9.9-6+b1
 	for package in *.deb; do dpkg -x "$package" "$work/root"; done
 	cd "$OLDPWD"
-	# All processes and mounts end with these namespaces.
+	# All processes and mounts are destroyed with these namespaces.
 	timeout -s KILL 60 unshare --mount --net --pid --fork --kill-child --mount-proc bash "$0" inside "$work" || exit
 	exit
 fi

@@ -1,13 +1,14 @@
 #!/bin/bash
-# Processes that look for a new name of a FUSE filesystem at the same time share one LOOKUP. Once its entry time-out is over, each of them
-# sends its own. So a cached name that has just expired costs more than one that was never seen. The filesystem gets the later ones after it
-# has answered the first, and can't tell them from the lookups that precede mkdir(2) or O_EXCL, which pass the cache on purpose.
+# Processes that concurrently look up an uncached name on a FUSE filesystem share one LOOKUP. Once the entry timeout has
+# expired, each process sends its own, so a dentry that has just expired costs more than a name that was never cached.
+# The filesystem receives the later requests after it has replied to the first. It cannot distinguish them from the
+# lookups that precede mkdir(2) or O_EXCL, which bypass the cache deliberately.
 #
-# Version:  bindfs 1.14.7 with libfuse 2.9.9 (Debian 12), on the Linux of this machine (seen on 6.18).
-# Expected: one LOOKUP for eight processes, both times.
-# Seen:     1 LOOKUP for a name that the kernel does not know, 8 for the same name after its time-out.
+# Version:  bindfs 1.14.7 with libfuse 2.9.9 (Debian 12), on the host's kernel (seen on Linux 6.18).
+# Expected: one LOOKUP for eight processes in both cases.
+# Seen:     1 LOOKUP for an uncached name, 8 for the same name after its entry timeout.
 #
-# Needs root (namespaces, FUSE). Exit status 0: still so.
+# Requires root (namespaces, FUSE). Exits with 0 if the behaviour still reproduces.
 set -euo pipefail
 
 if [ "${1-}" != inside ]; then
@@ -19,7 +20,7 @@ if [ "${1-}" != inside ]; then
 	timeout 120 apt-get -qq -o APT::Sandbox::User=root download bindfs=1.14.7-1 libfuse2=2.9.9-6+b1
 	for package in *.deb; do dpkg -x "$package" "$work/root"; done
 	cd "$OLDPWD"
-	# All processes and mounts end with these namespaces.
+	# All processes and mounts are destroyed with these namespaces.
 	timeout -s KILL 60 unshare --mount --net --pid --fork --kill-child --mount-proc bash "$0" inside "$work" || exit
 	exit
 fi
@@ -36,10 +37,10 @@ for _ in {1..100}; do
 	sleep 0.1
 done
 mountpoint -q mount || { cat log && exit 1; }
-# The root's attributes are cached from here on.
+# Cache the attributes of the root directory.
 stat mount >/dev/null
 
-# Prints how many LOOKUPs eight processes send. The filesystem stands still until all of them wait in the kernel.
+# Prints how many LOOKUPs eight processes send. The filesystem is paused until all of them block in the kernel.
 lookups() {
 	local before readers=()
 	before=$(grep -c 'opcode: LOOKUP' log || true)

@@ -1,16 +1,16 @@
 #!/bin/bash
-# A program opens a log on GlusterFS with O_APPEND and O_DIRECT, and one write fails. Linux then cuts the file to the length that it had when
-# this machine last asked. What other machines have appended since is gone, though they were told that it is written.
-# Linux does that for any FUSE filesystem: a direct write behind the end that fails might have made the file longer, and fuse_direct_IO()
-# takes that back. It does not ask for the present length, and an append is always behind the end.
-# Without O_DIRECT, or when the filesystem itself says FOPEN_DIRECT_IO (glusterfs --direct-io-mode=on), nothing is cut.
+# When a write fails on a GlusterFS log file opened with O_APPEND and O_DIRECT, Linux truncates the file to the size that
+# this machine last fetched. Data that other machines have appended since is lost, although their writes were acknowledged.
+# Linux does this on any FUSE filesystem: a failed direct write past EOF may have extended the file, so fuse_direct_IO()
+# rolls the extension back. It does not fetch the current size first, and an append always writes past EOF.
+# The file is not truncated without O_DIRECT, or if the filesystem itself sets FOPEN_DIRECT_IO (glusterfs --direct-io-mode=on).
 #
 # Version:  Linux 6.1 and later, GlusterFS 10.3 (Debian 12).
-# Expected: the line that was written stays.
-# Seen:     it is gone.
+# Expected: the successfully appended line is preserved.
+# Seen:     the line is lost.
 #
-# GlusterFS' own translator for tests, debug/error-gen, makes the write fail; a full disk does the same.
-# Needs root (namespaces, FUSE). Exit status 0: still so.
+# GlusterFS's test translator, debug/error-gen, makes the write fail; a full disk has the same effect.
+# Requires root (namespaces, FUSE). Exits with 0 if the behaviour still reproduces.
 set -euo pipefail
 
 if [ "${1-}" != inside ]; then
@@ -23,13 +23,13 @@ if [ "${1-}" != inside ]; then
 		{glusterfs-client,glusterfs-common,libgfrpc0,libgfxdr0,libglusterfs0}=10.3-5
 	for package in *.deb; do dpkg -x "$package" "$work/root"; done
 	cd "$OLDPWD"
-	# All processes and mounts end with these namespaces; the network has loopback only.
+	# All processes and mounts are destroyed with these namespaces; the only network interface is loopback.
 	timeout -s KILL 120 unshare --mount --net --pid --fork --kill-child --mount-proc bash "$0" inside "$work" || exit
 	exit
 fi
 
 cd "$2"
-# GlusterFS looks for its translators below /usr.
+# GlusterFS loads its translators from under /usr.
 mount -t overlay -o "lowerdir=$PWD/root/usr:/usr" overlay /usr
 LD_LIBRARY_PATH=$(echo "$PWD"/root/lib/*-linux-gnu)
 export LD_LIBRARY_PATH
@@ -79,7 +79,7 @@ glusterfs -f other.vol -l "$PWD/other.log" other
 glusterfs -f failing.vol -l "$PWD/failing.log" failing
 glusterfs -f failing.vol --direct-io-mode=on -l "$PWD/direct.log" direct
 
-# Until a command succeeds, for half a minute at most.
+# Retries a command until it succeeds, for at most 30 s.
 await() {
 	local end=$((SECONDS + 30))
 	until "$@" 2>/dev/null; do
@@ -92,7 +92,7 @@ await() {
 }
 has_open() { ls -l "/proc/$1/fd" | grep -q "$2\$"; }
 
-# append_through MOUNT: a program there has the log open while another machine appends to it; then its own append fails.
+# append_through MOUNT: a writer on MOUNT holds the log open while another client appends; then the writer's append fails.
 append_through() {
 	local writer
 	echo first >other/log

@@ -1,14 +1,15 @@
 #!/bin/bash
-# GlusterFS' journal of changes, features/changelog, has no record of a renamed file unless the client runs cluster/distribute.
-# It has records of what else happens to names: created, linked and removed files, and renamed directories.
-# This hurts whoever follows the journal of a brick, as geo-replication and glusterfind do, with a volfile of their own:
-# the copy keeps the old name for ever, and nothing says so. (glusterd puts cluster/distribute into each volfile that it writes.)
+# GlusterFS's change journal, features/changelog, does not record file renames unless the client runs cluster/distribute.
+# It does record the other entry operations: file creation, link, unlink and directory renames.
+# This affects consumers of a brick's changelog, such as geo-replication and glusterfind, when used with a custom volfile:
+# the copy keeps the old name permanently, and no error is reported. (glusterd includes cluster/distribute in every volfile
+# that it generates.)
 #
 # Version:  GlusterFS 10.3 (Debian 12).
 # Expected: a record of each rename.
-# Seen:     none of a file's, when the client has no cluster/distribute. That one has to ask for the record with each rename.
+# Seen:     no record of a file rename if the client lacks cluster/distribute, which must request the record with each rename.
 #
-# Needs root (namespaces, FUSE). Exit status 0: still so.
+# Requires root (namespaces, FUSE). Exits with 0 if the behaviour still reproduces.
 set -euo pipefail
 
 if [ "${1-}" != inside ]; then
@@ -21,13 +22,13 @@ if [ "${1-}" != inside ]; then
 		{glusterfs-client,glusterfs-common,libgfrpc0,libgfxdr0,libglusterfs0}=10.3-5
 	for package in *.deb; do dpkg -x "$package" "$work/root"; done
 	cd "$OLDPWD"
-	# All processes and mounts end with these namespaces; the network has loopback only.
+	# All processes and mounts are destroyed with these namespaces; the only network interface is loopback.
 	timeout -s KILL 60 unshare --mount --net --pid --fork --kill-child --mount-proc bash "$0" inside "$work" || exit
 	exit
 fi
 
 cd "$2"
-# GlusterFS looks for its translators below /usr.
+# GlusterFS loads its translators from under /usr.
 mount -t overlay -o "lowerdir=$PWD/root/usr:/usr" overlay /usr
 LD_LIBRARY_PATH=$(echo "$PWD"/root/lib/*-linux-gnu)
 export LD_LIBRARY_PATH
@@ -90,7 +91,7 @@ for client in plain distributed; do
 	rm $client/$client-file-linked
 done
 
-# Fields end with NUL. A record of a name (E) has the operation's number and PARENT/NAME: 4 mkdir, 5 unlink, 8 rename, 9 link, 23 create.
+# Fields are NUL-terminated. An entry record (E) has the opcode and PARENT/NAME: 4 mkdir, 5 unlink, 8 rename, 9 link, 23 create.
 records=$(cat brick/.glusterfs/changelogs/CHANGELOG* | tr '\0' ' ' | sed -E 's/ ([DEM][0-9a-f]{8}-)/\n\1/g')
 has_rename_to() { grep -q "^E[^ ]* 8 .*/$1 *\$" <<<"$records"; }
 

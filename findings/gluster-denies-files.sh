@@ -1,16 +1,17 @@
 #!/bin/bash
-# GlusterFS says ENOENT for a file that exists when two clients look it up at the same time, while one server is away and another one,
-# which is back, has not been healed. (One client alone is told ENOTCONN: too few servers have the file.)
-# This hurts whoever makes what is missing. The server that lacks the name gets a second file or directory under it:
-# - after open(2) with O_CREAT the heal removes that file while it is open: what is written from then on is lost on that server,
-#   and nothing is left to be healed.
-# - mkdir(2) fails with EEXIST, rightly; but from then on the name answers EIO on all clients, for ever. So it is with O_EXCL.
+# GlusterFS returns ENOENT for an existing file when two clients look it up concurrently while one server is down and
+# another is back up but not yet healed. (A single client gets ENOTCONN, because too few servers have the file.)
+# This affects programs that create a file if it is missing. The server that lacks the name gets a second file or directory
+# with that name:
+# - After open(2) with O_CREAT, self-heal removes that file while it is open. Later writes are lost on that server,
+#   and no heal is pending.
+# - mkdir(2) correctly fails with EEXIST, but the name then returns EIO on all clients, permanently. The same applies to O_EXCL.
 #
 # Version:  GlusterFS 10.3 (Debian 12).
-# Expected: ENOTCONN for both clients, and nothing is made.
-# Seen:     both of the above.
+# Expected: ENOTCONN for both clients, and nothing is created.
+# Seen:     both failures described above.
 #
-# Needs root (namespaces, FUSE). Exit status 0: still so.
+# Requires root (namespaces, FUSE). Exits with 0 if the behaviour still reproduces.
 set -euo pipefail
 
 if [ "${1-}" != inside ]; then
@@ -23,13 +24,13 @@ if [ "${1-}" != inside ]; then
 		{glusterfs-client,glusterfs-common,libgfrpc0,libgfxdr0,libglusterfs0}=10.3-5
 	for package in *.deb; do dpkg -x "$package" "$work/root"; done
 	cd "$OLDPWD"
-	# All processes and mounts end with these namespaces; the network has loopback only.
+	# All processes and mounts are destroyed with these namespaces; the only network interface is loopback.
 	timeout -s KILL 300 unshare --mount --net --pid --fork --kill-child --mount-proc bash "$0" inside "$work" || exit
 	exit
 fi
 
 cd "$2"
-# GlusterFS looks for its translators below /usr.
+# GlusterFS loads its translators from under /usr.
 mount -t overlay -o "lowerdir=$PWD/root/usr:/usr" overlay /usr
 LD_LIBRARY_PATH=$(echo "$PWD"/root/lib/*-linux-gnu)
 export LD_LIBRARY_PATH
@@ -84,7 +85,7 @@ replicated() { # replicated OPTION…
 replicated >client.vol
 replicated 'iam-self-heal-daemon yes' {data,metadata,entry}'-self-heal on' 'self-heal-daemon on' 'heal-timeout 5' >healer.vol
 
-# Until a command succeeds, for a minute at most.
+# Retries a command until it succeeds, for at most 60 s.
 await() {
 	local end=$((SECONDS + 60))
 	until "$@" 2>/dev/null; do
@@ -101,7 +102,7 @@ stop_brick() {
 	await is_gone "$(cat "brick$1.pid")"
 }
 is_gone() { ! kill -0 "$1"; }
-# Which servers a mount is connected to: 011 for the last two.
+# Checks which servers a mount is connected to; 011 means the last two.
 is_connected() { [ "$(sed -n 's/^child_up.* = //p' "$1/.meta/graphs/active/replicate/private" | tr -d '\n')" = "$2" ]; }
 
 for n in 1 2 3; do start_brick $n; done
@@ -116,7 +117,7 @@ start_brick 3
 await is_connected mount 011
 await is_connected other 011
 
-# The other client looks all the time, and changes nothing.
+# The other client looks up the names continuously and modifies nothing.
 while true; do [ -e other/files/name ] || [ -e other/directories/name ] || true; done &
 looker=$!
 opens() { exec 5>>mount/files/name; }
@@ -133,7 +134,7 @@ has() { [ "$(tr -d '\n' <"brick$1/files/name")" = "$2" ]; }
 changelogs() { getfattr --dump --encoding=hex --match=trusted.afr brick?/files/name; }
 is_healed() { ! changelogs | grep -q '=0x0*[1-9a-f]'; }
 await has 3 1
-# The first digits may be healed on all servers, together with that which was away: the open file reaches it only now.
+# The first digits may be healed on all servers, including the one that was down: the open file reaches that server only now.
 written=1
 while has 3 $written && [ ${#written} -lt 6 ]; do
 	digit=$((${#written} + 1))

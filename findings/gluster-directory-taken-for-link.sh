@@ -1,14 +1,14 @@
 #!/bin/bash
-# A GlusterFS brick can take a new directory for a symbolic link, when a client looks the directory up by its gfid while another one makes
-# it. A self-heal daemon does such lookups while it fills a brick. mkdir(2) succeeds, and the directory is right on the disk. But root gets
-# EPERM for every name in it, from every client, until the brick is restarted.
+# A GlusterFS brick can mistake a new directory for a symbolic link if one client looks it up by gfid while another creates
+# it. The self-heal daemon performs such lookups while it populates a brick. mkdir(2) succeeds and the directory is correct
+# on disk, but root gets EPERM for every name in it, from every client, until the brick is restarted.
 #
 # Version:  GlusterFS 10.3 (Debian 12).
-# Expected: a file can be made in each new directory.
-# Seen:     on a slow disk, EPERM within some hundred directories, and "parent type not directory (3)" in the brick's log;
+# Expected: a file can be created in each new directory.
+# Seen:     on a slow disk, EPERM within a few hundred directories, and "parent type not directory (3)" in the brick's log;
 #           no error after a restart.
 #
-# Needs root (namespaces, FUSE, ptrace) and python3. Exit status 0: still so.
+# Requires root (namespaces, FUSE, ptrace) and python3. Exits with 0 if the behaviour still reproduces.
 set -euo pipefail
 
 if [ "${1-}" != inside ]; then
@@ -21,13 +21,13 @@ if [ "${1-}" != inside ]; then
 		{glusterfs-client,glusterfs-common,libgfrpc0,libgfxdr0,libglusterfs0}=10.3-5
 	for package in *.deb; do dpkg -x "$package" "$work/root"; done
 	cd "$OLDPWD"
-	# All processes and mounts end with these namespaces; the network has loopback only.
+	# All processes and mounts are destroyed with these namespaces; the only network interface is loopback.
 	timeout -s KILL 400 unshare --mount --net --pid --fork --kill-child --mount-proc bash "$0" inside "$work" || exit
 	exit
 fi
 
 cd "$2"
-# GlusterFS looks for its translators below /usr.
+# GlusterFS loads its translators from under /usr.
 mount -t overlay -o "lowerdir=$PWD/root/usr:/usr" overlay /usr
 LD_LIBRARY_PATH=$(echo "$PWD"/root/lib/*-linux-gnu)
 export LD_LIBRARY_PATH
@@ -77,7 +77,7 @@ mkdir -p brick/.glusterfs one other
 volume client protocol/client '' 'transport-type tcp' 'remote-host 127.0.0.1' 'remote-port 24100' 'remote-subvolume brick' >client.vol
 
 start_brick() { glusterfsd -f brick.vol -p "$PWD/brick.pid" -l "$PWD/brick.log"; }
-# What a client that has seen nothing yet gets when it makes a file in the directory.
+# Prints the result of creating a file in the directory from a new client with empty caches.
 new_client() { # new_client MOUNT DIRECTORY
 	mkdir "$1"
 	glusterfs -f client.vol -l "$PWD/$1.log" "$1"
@@ -86,7 +86,7 @@ new_client() { # new_client MOUNT DIRECTORY
 
 start_brick
 for mount in one other; do glusterfs -f client.vol -l "$PWD/$mount.log" --aux-gfid-mount $mount; done
-# A slow disk: stat takes 5 ms longer, symlink 50 ms. On a quick one the moment is microseconds long.
+# Simulate a slow disk: delay stat by 5 ms and symlink by 50 ms. On a fast disk the race window lasts microseconds.
 strace -qf -o /dev/null -e trace=%%stat,/symlink -e inject=%%stat:delay_exit=5000 -e inject=/symlink:delay_exit=50000 \
 	-p "$(cat brick.pid)" &
 found=$(python3 try.py)

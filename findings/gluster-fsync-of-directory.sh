@@ -1,13 +1,13 @@
 #!/bin/bash
-# A GlusterFS brick answers fsync(2) of a directory with success, and does nothing for it: no system call reaches its disk.
-# This hurts every program that saves a file the careful way (write another file, fsync it, rename it, fsync the directory):
-# when the server loses its power within seconds, the new name is lost, although fsync said that it is safe.
+# A GlusterFS brick reports success for fsync(2) of a directory without making any system call to flush it to disk.
+# This affects every program that replaces a file atomically (write a temporary file, fsync it, rename it, fsync the
+# directory): if the server loses power within seconds, the new name is lost, although fsync reported it as durable.
 #
-# Version:  GlusterFS 10.3 (Debian 12). Its issue 3983; mended in the source in 2024, but not in any release up to 11.2.
+# Version:  GlusterFS 10.3 (Debian 12). GlusterFS issue 3983; fixed upstream in 2024, but not in any release up to 11.2.
 # Expected: the brick calls fsync or fdatasync for the directory, as it does for a file.
-# Seen:     it does so for the file only.
+# Seen:     the brick does so only for the file.
 #
-# Needs root (namespaces, FUSE). Exit status 0: still so.
+# Requires root (namespaces, FUSE). Exits with 0 if the behaviour still reproduces.
 set -euo pipefail
 
 if [ "${1-}" != inside ]; then
@@ -20,13 +20,13 @@ if [ "${1-}" != inside ]; then
 		{glusterfs-client,glusterfs-common,libgfrpc0,libgfxdr0,libglusterfs0}=10.3-5
 	for package in *.deb; do dpkg -x "$package" "$work/root"; done
 	cd "$OLDPWD"
-	# All processes and mounts end with these namespaces; the network has loopback only.
+	# All processes and mounts are destroyed with these namespaces; the only network interface is loopback.
 	timeout -s KILL 60 unshare --mount --net --pid --fork --kill-child --mount-proc bash "$0" inside "$work" || exit
 	exit
 fi
 
 cd "$2"
-# GlusterFS looks for its translators below /usr.
+# GlusterFS loads its translators from under /usr.
 mount -t overlay -o "lowerdir=$PWD/root/usr:/usr" overlay /usr
 LD_LIBRARY_PATH=$(echo "$PWD"/root/lib/*-linux-gnu)
 export LD_LIBRARY_PATH
@@ -34,7 +34,7 @@ mount -t tmpfs tmpfs /run
 ip link set lo up
 mkdir brick mount
 
-# debug/trace logs that the request for the directory arrives right above the disk, and its answer.
+# debug/trace, directly above the storage layer, logs the request for the directory and its reply.
 cat >brick.vol <<END
 volume posix
     type storage/posix
@@ -77,7 +77,7 @@ done
 glusterfs -f client.vol -l "$PWD/client.log" mount
 mountpoint -q mount
 
-# What the brick calls while a command runs. strace writes a call down before the brick can go on and answer.
+# Prints the brick's system calls during a command. strace logs each call before the brick can continue and reply.
 calls_during() {
 	local before
 	before=$(wc -l <calls)

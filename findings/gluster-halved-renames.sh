@@ -1,15 +1,16 @@
 #!/bin/bash
-# GlusterFS gives up a file for good when all servers lose their power just after it was replaced by a rename, and one of them has the
-# rename on its disk already. Two of three servers agree on the former file, and still every client is told "Input/output error".
-# While no server is away, GlusterFS marks nothing on the directory during a rename. So afterwards no server is blamed, nothing counts as
-# to be healed, and the self-heal daemon does nothing.
+# A file on GlusterFS becomes permanently unreadable if all servers lose power just after a rename has replaced it, and one
+# server has already persisted the rename. Two of three servers agree on the old file, yet every client gets
+# "Input/output error". While all servers are up, GlusterFS sets no marker on the directory during a rename. Afterwards,
+# therefore, no server is blamed, no heal is pending, and the self-heal daemon does nothing.
 #
 # Version:  GlusterFS 10.3 (Debian 12).
-# Expected: the file that two of three servers have, or at least a heal that is pending.
+# Expected: clients read the file that two of three servers have, or at least a heal is pending.
 # Seen:     neither.
 #
-# The power cut: two servers go on from a copy of their directory that was made just before the rename. ext4 writes names every 5 s.
-# Needs root (namespaces, FUSE). Exit status 0: still so.
+# To simulate the power failure, two servers restart from a copy of their brick directory taken just before the rename.
+# ext4 commits directory entries every 5 s.
+# Requires root (namespaces, FUSE). Exits with 0 if the behaviour still reproduces.
 set -euo pipefail
 
 if [ "${1-}" != inside ]; then
@@ -22,13 +23,13 @@ if [ "${1-}" != inside ]; then
 		{glusterfs-client,glusterfs-common,libgfrpc0,libgfxdr0,libglusterfs0}=10.3-5
 	for package in *.deb; do dpkg -x "$package" "$work/root"; done
 	cd "$OLDPWD"
-	# All processes and mounts end with these namespaces; the network has loopback only.
+	# All processes and mounts are destroyed with these namespaces; the only network interface is loopback.
 	timeout -s KILL 300 unshare --mount --net --pid --fork --kill-child --mount-proc bash "$0" inside "$work" || exit
 	exit
 fi
 
 cd "$2"
-# GlusterFS looks for its translators below /usr.
+# GlusterFS loads its translators from under /usr.
 mount -t overlay -o "lowerdir=$PWD/root/usr:/usr" overlay /usr
 LD_LIBRARY_PATH=$(echo "$PWD"/root/lib/*-linux-gnu)
 export LD_LIBRARY_PATH
@@ -83,7 +84,7 @@ replicated() { # replicated OPTION…
 replicated >client.vol
 replicated 'iam-self-heal-daemon yes' {data,metadata,entry}'-self-heal on' 'self-heal-daemon on' 'heal-timeout 5' >healer.vol
 
-# Until a command succeeds, for a minute at most.
+# Retries a command until it succeeds, for at most 60 s.
 await() {
 	local end=$((SECONDS + 60))
 	until "$@" 2>/dev/null; do
@@ -100,7 +101,7 @@ stop_brick() {
 	await is_gone "$(cat "brick$1.pid")"
 }
 is_gone() { ! kill -0 "$1"; }
-# Which servers a mount is connected to: 011 for the last two.
+# Checks which servers a mount is connected to; 011 means the last two.
 is_connected() { [ "$(sed -n 's/^child_up.* = //p' "$1/.meta/graphs/active/replicate/private" | tr -d '\n')" = "$2" ]; }
 
 for n in 1 2 3; do start_brick $n; done
@@ -122,7 +123,7 @@ for n in 1 2 3; do start_brick $n; done
 glusterfs -f client.vol -l "$PWD/after.log" after
 await is_connected after 111
 glusterfs -f healer.vol -l "$PWD/healer.log" --process-name glustershd --client-pid=-6
-# The healer looks every 5 s: it has had two turns then.
+# The self-heal daemon crawls every 5 s, so this allows two crawls.
 sleep 12
 after=$(cat after/file 2>&1 || true)
 marks=$(getfattr --dump --encoding=hex --match=trusted.afr brick? brick?/file 2>/dev/null | grep '=0x0*[1-9a-f]' || true)

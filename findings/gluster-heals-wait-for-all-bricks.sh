@@ -1,13 +1,14 @@
 #!/bin/bash
-# Of three bricks, one has missed a write and is back; then another one goes down. The two that are up are a quorum and take writes, and
-# one of them has the new content. Yet the self-heal daemon leaves the old content on the other: it heals a file only when it can lock it on
-# every brick. So the file has one good copy within reach for as long as the third brick is down. Only the debug log says why.
+# One of three bricks misses a write and comes back up; then another brick goes down. The two remaining bricks have quorum
+# and accept writes, and one of them has the new content. However, the self-heal daemon does not update the stale replica,
+# because it heals a file only if it can lock the file on every brick. Only one good replica is therefore available for as
+# long as the third brick is down. The reason appears only in the debug log.
 #
 # Version:  GlusterFS 10.3 (Debian 12).
-# Expected: the two bricks that are up become equal.
+# Expected: the two bricks that are up converge.
 # Seen:     "after three attempts with two bricks: new old", then "with all bricks: new new".
 #
-# Needs root (namespaces, FUSE). Exit status 0: still so.
+# Requires root (namespaces, FUSE). Exits with 0 if the behaviour still reproduces.
 set -euo pipefail
 
 if [ "${1-}" != inside ]; then
@@ -20,13 +21,13 @@ if [ "${1-}" != inside ]; then
 		{glusterfs-client,glusterfs-common,libgfrpc0,libgfxdr0,libglusterfs0}=10.3-5
 	for package in *.deb; do dpkg -x "$package" "$work/root"; done
 	cd "$OLDPWD"
-	# All processes and mounts end with these namespaces; the network has loopback only.
+	# All processes and mounts are destroyed with these namespaces; the only network interface is loopback.
 	timeout -s KILL 300 unshare --mount --net --pid --fork --kill-child --mount-proc bash "$0" inside "$work" || exit
 	exit
 fi
 
 cd "$2"
-# GlusterFS looks for its translators below /usr.
+# GlusterFS loads its translators from under /usr.
 mount -t overlay -o "lowerdir=$PWD/root/usr:/usr" overlay /usr
 LD_LIBRARY_PATH=$(echo "$PWD"/root/lib/*-linux-gnu)
 export LD_LIBRARY_PATH
@@ -81,7 +82,7 @@ replicated() { # replicated OPTION…
 replicated >client.vol
 replicated 'iam-self-heal-daemon yes' {data,metadata,entry}'-self-heal on' 'self-heal-daemon on' 'heal-timeout 5' >healer.vol
 
-# Until a command succeeds, for a minute at most.
+# Retries a command until it succeeds, for at most 60 s.
 await() {
 	local end=$((SECONDS + 60))
 	until "$@" 2>/dev/null; do
@@ -98,7 +99,7 @@ stop_brick() {
 	await is_gone "$(cat "brick$1.pid")"
 }
 is_gone() { ! kill -0 "$1"; }
-# Which servers a mount is connected to: 011 for the last two.
+# Checks which servers a mount is connected to; 011 means the last two.
 is_connected() { [ "$(sed -n 's/^child_up.* = //p' "$1/.meta/graphs/active/replicate/private" | tr -d '\n')" = "$2" ]; }
 
 for n in 1 2 3; do start_brick $n; done

@@ -1,12 +1,13 @@
 #!/bin/bash
-# A GlusterFS mount lists files less than half as fast once it has seen 65,536 of them, the default of --lru-limit. The option's help
-# speaks only of the number of inodes that are kept. This hurts ls -lR, du and backups of trees that are just a little larger.
+# A GlusterFS mount lists files less than half as fast once it has looked up 65,536 of them, the default of --lru-limit.
+# The option's help text mentions only the number of cached inodes. This affects ls -lR, du and backups of trees that are
+# only slightly larger than the limit.
 #
 # Version:  GlusterFS 10.3 (Debian 12).
-# Expected: the last 10,000 of 80,000 files take about as long to list as with a mount that has no limit.
-# Seen:     8.9 s against 3.9 s.
+# Expected: listing the last 10,000 of 80,000 files takes about as long as on a mount without a limit.
+# Seen:     8.9 s with the limit, 3.9 s without.
 #
-# Needs root (namespaces, FUSE) and some minutes. Exit status 0: still so.
+# Requires root (namespaces, FUSE) and takes a few minutes. Exits with 0 if the behaviour still reproduces.
 set -euo pipefail
 
 if [ "${1-}" != inside ]; then
@@ -19,13 +20,13 @@ if [ "${1-}" != inside ]; then
 		{glusterfs-client,glusterfs-common,libgfrpc0,libgfxdr0,libglusterfs0}=10.3-5
 	for package in *.deb; do dpkg -x "$package" "$work/root"; done
 	cd "$OLDPWD"
-	# All processes and mounts end with these namespaces; the network has loopback only.
+	# All processes and mounts are destroyed with these namespaces; the only network interface is loopback.
 	timeout -s KILL 900 unshare --mount --net --pid --fork --kill-child --mount-proc bash "$0" inside "$work" || exit
 	exit
 fi
 
 cd "$2"
-# GlusterFS looks for its translators below /usr.
+# GlusterFS loads its translators from under /usr.
 mount -t overlay -o "lowerdir=$PWD/root/usr:/usr" overlay /usr
 LD_LIBRARY_PATH=$(echo "$PWD"/root/lib/*-linux-gnu)
 export LD_LIBRARY_PATH
@@ -72,7 +73,7 @@ glusterfs -f client.vol -l "$PWD/limited.log" limited
 glusterfs -f client.vol -l "$PWD/unlimited.log" --lru-limit=0 unlimited
 for mount in limited unlimited; do ls -lR "$mount"/{100..799} >/dev/null; done
 
-# The two mounts take turns, so that a busy machine slows both alike.
+# Alternate between the two mounts, so that background load affects both equally.
 declare -A microseconds=([limited]=0 [unlimited]=0)
 for directory in {800..899}; do
 	for mount in limited unlimited; do

@@ -1,13 +1,13 @@
 #!/bin/bash
-# On a replicated GlusterFS whose servers are all up, mkdir(2) of a new name can fail when another client merely waits for that name with
-# stat(2). Nobody else makes anything. A script that takes a lock by mkdir then believes that somebody has it.
-# With features/sdfs on the bricks, which GlusterFS ships and leaves off, the same goes well.
+# On a replicated GlusterFS volume with all servers up, mkdir(2) of a new name can fail while another client merely polls
+# that name with stat(2). No other process creates anything. A script that uses mkdir as a lock then wrongly concludes that
+# the lock is held. The error does not occur with features/sdfs on the bricks, which GlusterFS ships but disables by default.
 #
 # Version:  GlusterFS 10.3 (Debian 12).
 # Expected: each mkdir succeeds.
-# Seen:     EEXIST or ENOTCONN within some hundred directories; no error with features/sdfs.
+# Seen:     EEXIST or ENOTCONN within a few hundred directories; no error with features/sdfs.
 #
-# Needs root (namespaces, FUSE) and python3. Exit status 0: still so.
+# Requires root (namespaces, FUSE) and python3. Exits with 0 if the behaviour still reproduces.
 set -euo pipefail
 
 if [ "${1-}" != inside ]; then
@@ -20,13 +20,13 @@ if [ "${1-}" != inside ]; then
 		{glusterfs-client,glusterfs-common,libgfrpc0,libgfxdr0,libglusterfs0}=10.3-5
 	for package in *.deb; do dpkg -x "$package" "$work/root"; done
 	cd "$OLDPWD"
-	# All processes and mounts end with these namespaces; the network has loopback only.
+	# All processes and mounts are destroyed with these namespaces; the only network interface is loopback.
 	timeout -s KILL 300 unshare --mount --net --pid --fork --kill-child --mount-proc bash "$0" inside "$work" || exit
 	exit
 fi
 
 cd "$2"
-# GlusterFS looks for its translators below /usr.
+# GlusterFS loads its translators from under /usr.
 mount -t overlay -o "lowerdir=$PWD/root/usr:/usr" overlay /usr
 LD_LIBRARY_PATH=$(echo "$PWD"/root/lib/*-linux-gnu)
 export LD_LIBRARY_PATH
@@ -65,7 +65,7 @@ volume() { # volume NAME TYPE SUBVOLUMES OPTION…
 	echo end-volume
 }
 
-# A filesystem of three bricks with two mounts, in a directory of its own.
+# Runs the test on a three-brick volume with two mounts, in a separate directory.
 try() { # try NAME PORTS PASS-THROUGH
 	local n mount
 	mkdir -p "$1"/brick{1,2,3}/.glusterfs/indices "$1"/{one,other}
