@@ -418,6 +418,7 @@ export class Metrics {
 				name,
 				get: () => ({name, type, help, values: this.#snapshot === undefined ? [] : samples(this.#snapshot)}),
 			};
+			// Cast: `registerMetric` is typed for prom-client's metric classes, but rendering needs only `name` and `get`.
 			registry.registerMetric(metric as unknown as Gauge);
 		}
 		return registry;

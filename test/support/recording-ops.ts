@@ -101,5 +101,6 @@ export const recordingOps = (
 			calls.push({name, args});
 			return implementation(...args);
 		};
+	// Cast: the loop defines every operation in `DEFAULT_RESULTS`, which the compiler cannot infer.
 	return {ops: ops as unknown as FilesystemOps, calls};
 };

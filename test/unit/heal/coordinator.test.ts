@@ -29,11 +29,12 @@ const stabilizeAfter = (ticks: number) => {
 			return () => undefined;
 		},
 	};
-	// The casts avoid building a cluster; the wait uses only these members.
+	// The cast avoids building a cluster; the wait uses only these members.
 	const controller = {
 		tickNow: async () => Promise.resolve({gate: ++ticked > ticks ? 'open' : 'refusing'}),
 		planAction: async () => Promise.resolve({kind: ticked > ticks ? 'none' : 'adopt'}),
 	} satisfies Mock<Controller> as unknown as Controller;
+	// The cast avoids building a complete node; the wait reads only these fields.
 	const node = {ports, polled: true} satisfies Mock<ControllerState> as unknown as ControllerState;
 	const messages: string[] = [];
 	const decided = waitUntilStable({node, controller, discover: async () => Promise.resolve()}, text =>

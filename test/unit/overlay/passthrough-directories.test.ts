@@ -48,8 +48,9 @@ const setUp = async (t: ExecutionContext) => {
 		pageCache: {forget: () => undefined},
 		statx: Buffer.alloc(STATX_SIZE),
 	};
-	// Casts: listings use no other part of the overlay.
+	// Cast: reopening a directory handle needs no other part.
 	const reopener = new HandleReopener(parts as unknown as HandleReopenerParts);
+	// Cast: listings use no other part of the overlay.
 	const ctx = {...parts, reopener} as unknown as ThreadContext;
 	const scratchMirror = new ScratchMirror(t);
 	for (const name of NAMES) scratchMirror.write(name, '');

@@ -56,8 +56,9 @@ const setUp = (t: ExecutionContext) => {
 		awaitSwitch: () => gate.isOver,
 	};
 	const parts = {handles, held, resolver, connections, root, guard};
-	// Casts: locks use no other part of the overlay.
+	// Cast: the reopener needs no other part in these tests.
 	const reopener = new HandleReopener(parts as unknown as HandleReopenerParts);
+	// Cast: locks use no other part of the overlay.
 	const ctx = {...parts, reopener} as unknown as ThreadContext;
 	const open = (): number => {
 		const fd = openFile();

@@ -89,12 +89,13 @@ class SingleFileBacking {
 			const content = this.content ?? Buffer.alloc(0);
 			return content.length > CONTENT_MAX_BYTES ? Errno.EFBIG : content;
 		};
-		// Casts: only these methods are used here, and the rest needs a mount.
+		// Cast: only these methods are used here, and the rest needs a mount.
 		const reader = {
 			readHandle: read,
 			readInode: read,
 			readTree: () => this.below,
 		} as unknown as ContentReader;
+		// Cast: a partial fake that runs each mutation directly, because this test has no mount.
 		const guard = {
 			memoryOnly: false,
 			refusing: false,

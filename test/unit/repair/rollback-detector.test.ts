@@ -14,6 +14,7 @@ test('records and reports only its own stamp and the stamps of current servers',
 	// The cast: the test provides only the parts of a node that `applyReports` reads.
 	const node = {state, self: uuidOf(40)} as unknown as ControllerState;
 	const store = {readRollbackStamps: () => undefined, writeRollbackStamps: () => undefined};
+	// The cast: the test provides only the options that `applyReports` and `getStamps` read.
 	const detector = new RollbackDetector({node, store} as unknown as RollbackDetectorOptions);
 	detector.applyReports([read.report]);
 	t.deepEqual(
