@@ -40,7 +40,7 @@ const withMode = (locks: LockSet, operation: number, type: number): LockSet => (
  * between.
  * @param checkProtected `LockGracePeriod.checkProtected`, called once the locks are acquired.
  * @param wasHeldThroughout Whether the old mount never lost the locks. Called last, when a broken connection has been detected.
- * @returns 1 if no other node can have held the locks meanwhile; 0 if one may have ( they are still acquired if free);
+ * @returns 1 if no other node can have held the locks meanwhile; 0 if one may have (they are still acquired if free);
  * a negative errno if that cannot be determined now.
  */
 export const moveLocks = (
