@@ -30,10 +30,11 @@ interface OperationCounts {
  *   directory, by name or by gfid (STAT), since each of these changes counts as a lock (ADR-0017).
  * - FSTAT: the size of a file that may have changed, at open and, within 0.3 s of a lock, again when the kernel
  *   requests it.
+ * - FLUSH: of a written file, once for the client's close(2) and once when the overlay closes its own descriptor.
  */
 const ALLOWED: Readonly<Record<string, Readonly<Record<string, number>>>> = {
-	create: {LOOKUP: 3, CREATE: 1, WRITE: 1, FLUSH: 1},
-	replace: {LOOKUP: 6, CREATE: 1, WRITE: 1, FLUSH: 1, RENAME: 1},
+	create: {LOOKUP: 3, CREATE: 1, WRITE: 1, FLUSH: 2},
+	replace: {LOOKUP: 6, CREATE: 1, WRITE: 1, FLUSH: 2, RENAME: 1},
 	directories: {LOOKUP: 3, STAT: 2, MKDIR: 1, RMDIR: 1},
 	read: {OPEN: 1, FSTAT: 2, READ: 1, FLUSH: 1},
 	label: {},
