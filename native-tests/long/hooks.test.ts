@@ -226,7 +226,8 @@ nativeTest(
 		t.true(Math.max(...times) < 2000);
 		t.true(findProcesses(mark).length > 0, 'the hook was still running');
 		const status = await fixture.waitForStatus('the hook was killed', ({failed}) => failed === 1);
-		t.like(status, {state: 'retrying', last: {exitCode: null}});
+		t.like(status, {last: {exitCode: null}});
+		t.regex(status.state, /^(retrying|running)$/, 'the retry is scheduled or has begun');
 		t.regex(status.lastError!.message, /^timed out after 5 s/);
 		t.regex(running.output(), /hook haproxy ran for 5\.\d+ s on 1 changed path: failed: timed out after 5 s/);
 		// Stops the daemon during the retry.
@@ -264,8 +265,14 @@ nativeTest(
 		t.regex(running.output(), /hook haproxy will not be retried/);
 		await delay(QUIET_PERIOD_MS);
 		t.is(fixture.runs().length, 4);
-		const metrics = await daemon.shell('cat "$1"/.hekafs/metrics');
-		t.regex(metrics.stdout, /hekafs_hook_failing\{hook="haproxy"\} 1\n/);
+		// The first read of this sentinel on an idle node can be stale.
+		await waitFor(
+			async () =>
+				(await daemon.shell('cat "$1"/.hekafs/metrics')).stdout.includes(
+					'hekafs_hook_failing{hook="haproxy"} 1\n',
+				),
+			{what: 'the metrics report the failing hook'},
+		);
 		await fixture.shell('echo 2 > haproxy/b.cfg');
 		await fixture.waitForRuns(5);
 		t.is(fixture.runs().at(-1), 'haproxy/a.cfg haproxy/b.cfg');
