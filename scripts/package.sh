@@ -21,6 +21,8 @@ mkdir -p "$app/bin" "$app/dist"
 # libraries.
 gather_app() {
 	cp -R "$root/dist/bin" "$app/dist/bin"
+	# These modules are only imported. With a shebang, lintian would require a dependency on nodejs.
+	sed -i '1{/^#!/d}' "$app"/dist/bin/*.mjs
 	cp "$root/package.json" "$root/package-lock.json" "$app"
 	(
 		cd "$app"
