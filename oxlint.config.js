@@ -14,6 +14,7 @@ const LAYERS = [
 	'discovery',
 	'heal',
 	'overlay',
+	'lease',
 	'inotify',
 	'backup',
 	'gluster',
@@ -47,13 +48,14 @@ const OVERLAY_LAYERS = [
 	'reopen-handles.ts',
 	'locks',
 	'set-ids.ts',
+	'lease-client.ts',
 	'inode-resolver.ts',
-	'caches',
 	'guard.ts',
 	'tables',
 	'deadlines.ts',
 	'mutating.ts',
 	'as-caller.ts',
+	'main-thread-call.ts',
 ];
 
 /** Package → the folders or files of src/ that may import it. All may import `debug`. */

@@ -10,7 +10,7 @@ import {posix as paths} from 'node:path';
 import {LRUCache} from 'lru-cache';
 import {Errno, hasErrorCode, systemError} from '../posix/errno.ts';
 import {close as closeAtOnce, O} from '../posix/files.ts';
-import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../posix/libc.ts';
+import {AT, cstring, EMPTY_PATH} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
 import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
 import {decodeStatx, type StatxSummary, STATX_SIZE, S_IFDIR, S_IFMT, S_IFREG} from '../posix/statx.ts';
@@ -166,14 +166,6 @@ export class BackingDirectory {
 		return `/proc/self/fd/${await this.#openRoot()}/${clean}`;
 	}
 
-	/** Like `#resolve`, but revalidates the name first: a dentry of a private mount can be 0.1 s stale. */
-	async #resolveFresh(path: string): Promise<string> {
-		const full = await this.#resolve(path);
-		// An error is ignored here: the caller's next system call on this path reports it.
-		await pooled.revalidateDentry(AT_FDCWD, full);
-		return full;
-	}
-
 	/** Runs `withBeneath` on the root of this `Backing`. */
 	async #beneath<T>(path: Uint8Array, flags: number, use: (fd: number) => Promise<T>): Promise<T | null> {
 		return withBeneath(await this.#openRoot(), path, flags, use);
@@ -207,7 +199,7 @@ export class BackingDirectory {
 	 * @throws EFBIG if it is longer than `maxBytes`; EINVAL if it is not a regular file.
 	 */
 	async read(path: string, maxBytes: number): Promise<Buffer | null> {
-		const full = await this.#resolveFresh(path);
+		const full = await this.#resolve(path);
 		return orNull(withDescriptor(open(full, READING), async fd => readToEnd(fd, maxBytes, path)));
 	}
 
@@ -233,7 +225,7 @@ export class BackingDirectory {
 
 	/** Runs lstat(2). Returns null if the name does not exist. */
 	async stat(path: string): Promise<FileStat | null> {
-		const stat = await lstatOrNull(await this.#resolveFresh(path));
+		const stat = await lstatOrNull(await this.#resolve(path));
 		if (stat === null) return null;
 		return {
 			kind: getFileKind(stat),
@@ -303,11 +295,11 @@ export class BackingDirectory {
 		return found;
 	}
 
-	/** Returns the revalidated `struct statx` of a name; undefined if it is missing or the lookup fails. */
+	/** Returns the current `struct statx` of a name; undefined if it is missing or the lookup fails. */
 	async #statFresh(path: string): Promise<Buffer | undefined> {
 		const {dir, base} = paths.parse(path);
 		const directory = await this.#openCachedDirectory(dir);
-		const exists = directory !== undefined && (await this.#revalidate(directory, base === '' ? '.' : base));
+		const exists = directory !== undefined && (await this.#lookUp(directory, base));
 		if (exists) return this.#attributes;
 		this.#directoryCache.delete(dir);
 		return undefined;
@@ -323,13 +315,11 @@ export class BackingDirectory {
 		return state;
 	}
 
-	/**
-	 * Revalidates a name with the servers, bypassing the kernel's dentry cache.
-	 * @returns Whether `#attributes` now holds its attributes.
-	 */
-	async #revalidate(directory: number, name: Uint8Array | string): Promise<boolean> {
-		if ((await pooled.revalidateDentry(directory, name)) < 0) return false;
-		return (await pooled.statx(directory, cstring(name), AT.SYMLINK_NOFOLLOW, this.#attributes)) === 0;
+	/** Looks up a name. Returns whether `#attributes` now holds its attributes. */
+	async #lookUp(directory: number, name: Uint8Array | string): Promise<boolean> {
+		// The empty name stands for the directory itself. There is no LOOKUP for it, so its cached attributes are bypassed.
+		const flags = name === '' ? AT.EMPTY_PATH | AT.STATX_FORCE_SYNC : AT.SYMLINK_NOFOLLOW;
+		return (await pooled.statx(directory, cstring(name), flags, this.#attributes)) === 0;
 	}
 
 	/**
@@ -501,7 +491,7 @@ export class BackingDirectory {
 	async removeIfSame(path: Uint8Array, ino: string): Promise<boolean> {
 		const name = splitPath(path).at(-1) ?? DOT;
 		const hasExpectedIno = async (directory: number, entryName: Uint8Array): Promise<boolean> =>
-			(await this.#revalidate(directory, entryName)) && decodeStatx(this.#attributes).ino === ino;
+			(await this.#lookUp(directory, entryName)) && decodeStatx(this.#attributes).ino === ino;
 		const removed = await this.#beneath(getParentPath(path), DIRECTORY, async directory => {
 			if (!(await hasExpectedIno(directory, name))) return false;
 			const original = procFdPath(directory, name);
@@ -638,14 +628,14 @@ export class BackingDirectory {
 	}
 
 	/**
-	 * Takes a cluster-wide exclusive lock on a file, and creates the file if needed. The lock is held until `unlock`, or
+	 * Takes a cluster-wide lock on a file, and creates the file if needed. The lock is held until `unlock`, or
 	 * until this `Backing` is closed or the process exits.
 	 * @returns false if the lock is held elsewhere; true if it was acquired or this `Backing` already holds it.
 	 */
-	async tryLock(path: string): Promise<boolean> {
+	async tryLock(path: string, mode: 'exclusive' | 'shared' = 'exclusive'): Promise<boolean> {
 		if (this.#locks.has(path)) return true;
 		const fd = await openExistingOrNew(await this.#resolve(path), O.RDWR | O.NOFOLLOW, 0o600);
-		const result = await pooled.lockWholeFile(fd);
+		const result = await pooled.lockWholeFile(fd, mode);
 		if (result >= 0) this.#locks.set(path, fd);
 		else await close(fd);
 		const isHeldElsewhere = result === Errno.EAGAIN || result === Errno.EACCES;
@@ -670,7 +660,8 @@ export class BackingDirectory {
 		return this.#beneath(directory, DIRECTORY, async fd => {
 			const unreadable: Uint8Array[] = [];
 			for (const name of names)
-				if (UNREADABLE.has(await pooled.revalidateDentry(fd, name))) unreadable.push(name);
+				if (UNREADABLE.has(await pooled.statx(fd, cstring(name), AT.SYMLINK_NOFOLLOW, this.#attributes)))
+					unreadable.push(name);
 			return unreadable;
 		});
 	}

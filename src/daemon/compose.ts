@@ -9,6 +9,8 @@ import {describeError, HekafsError} from '../errors.ts';
 import {cleanStale} from '../gluster/daemon.ts';
 import {ClusterReadiness} from '../heal/readiness.ts';
 import {ChangeCoordinator} from '../heal/reconfigure/coordinator.ts';
+import {Leases} from '../lease/leases.ts';
+import {Errno} from '../posix/errno.ts';
 import {Mirror} from '../mirror/mirror.ts';
 import {generationDirectory, generationName, GlusterPorts} from '../heal/gluster-ports.ts';
 import {isClean} from '../heal/heal-counter.ts';
@@ -103,6 +105,7 @@ interface OverlaySlot {
 	mounted: Overlay | undefined;
 	/** Only with the GlusterFS backend. */
 	mirror: Mirror | undefined;
+	leases: Leases | undefined;
 }
 
 /** Adapts the overlay for the control loop, which exists before the overlay is mounted. */
@@ -179,16 +182,11 @@ const createPlugins = (
 ): Plugins =>
 	new Plugins({...config, node, root: () => node.current?.path, overlay: () => slot.mounted, changed, log});
 
-const createInotifyReplay = (
-	config: DaemonConfig,
-	journal: () => Journal,
-	slot: OverlaySlot,
-): InotifyReplay =>
+const createInotifyReplay = (journal: () => Journal, slot: OverlaySlot): InotifyReplay =>
 	new InotifyReplay({
 		overlay: () => slot.mounted,
 		pollJournals: async () => journal().pollFast(),
 		files: () => journal().files,
-		cacheTimeoutMs: Math.max(config.attrTimeoutMs, config.entryTimeoutMs),
 		log,
 	});
 
@@ -261,6 +259,9 @@ const buildComponents = (
 		...systemClock,
 	});
 	const members = () => discovery.members();
+	const invalidateLeases = async (): Promise<void> => slot.leases?.invalidate();
+	// After a failure the invalidation is repeated in the background.
+	const publishRepair = async (): Promise<void> => invalidateLeases().catch(() => undefined);
 	const allReady = new ClusterReadiness(node, members);
 	const peers = new PeerHandler(node, () => loop.requestTick(), allReady);
 	const loop: Controller = new Controller({
@@ -274,7 +275,9 @@ const buildComponents = (
 		},
 		repair: async set => {
 			if (loop.heals === undefined || !isClean(loop.heals)) await allReady.require(set);
-			return resurrectedFiles.remove(set);
+			const removed = await resurrectedFiles.remove(set);
+			if (removed > 0) await publishRepair();
+			return removed;
 		},
 	});
 	const counter = new JournalCounter(config.state);
@@ -298,7 +301,7 @@ const buildComponents = (
 			inotifyReplay.reportGap(sinceMs);
 		},
 	});
-	const inotifyReplay: InotifyReplay = createInotifyReplay(config, () => journal, slot);
+	const inotifyReplay: InotifyReplay = createInotifyReplay(() => journal, slot);
 	const resurrectedFiles = new ResurrectedFileCleaner({node, journal});
 	const plugins: Plugins = createPlugins(config, node, slot, () => reporter.publish());
 	const {mountpoint} = config;
@@ -329,7 +332,7 @@ const buildComponents = (
 	});
 	const rollbackDetector: RollbackDetector = new RollbackDetector({node, loop, changes, store: stateStore});
 	const volfile = (set: ServerSet) => gluster.volfile(set);
-	const all = {node, loop, journal, repairs: makeRepairSchedule(config, node, loop, gluster)};
+	const all = {node, loop, journal, repairs: makeRepairSchedule(config, node, loop, gluster, publishRepair)};
 	const control = new DaemonControl({
 		...all,
 		changes,
@@ -339,6 +342,7 @@ const buildComponents = (
 		mountpoint,
 		reloader,
 		memberLog: createMemberLog(keys),
+		invalidateLeases,
 		plugins,
 	});
 	const trust = new TrustService({
@@ -379,6 +383,7 @@ const getMirrorDirectory = (config: DaemonConfig): string => path.join(config.st
 const mount = async (
 	config: DaemonConfig,
 	{node, loop, control, counter, plugins}: Components,
+	slot: OverlaySlot,
 	handover: OverlayHandover | undefined,
 ): Promise<Overlay> =>
 	mountOverlay({
@@ -393,6 +398,10 @@ const mount = async (
 		attrTimeoutMs: config.attrTimeoutMs,
 		entryTimeoutMs: config.entryTimeoutMs,
 		mirrorDirectory: getMirrorDirectory(config),
+		onLeaseRequest:
+			config.backend.kind === 'gluster'
+				? async request => slot.leases?.handle(request) ?? Errno.ENOTCONN
+				: undefined,
 		validation: plugins,
 		onControl: command => void runControlCommand(command, control, log),
 		// Only while the loop is steady: once it knows of the partition, it probes frequently by itself.
@@ -400,6 +409,19 @@ const mount = async (
 			if (loop.isSteady) loop.requestTick();
 		},
 		onProblem: log,
+	});
+
+const createLeases = ({node, journal}: Components, overlay: Overlay, mirror: Mirror): Leases =>
+	new Leases({
+		node: node.self,
+		table: overlay.leases,
+		gate: node.ports.gate,
+		mount: () => node.current,
+		mirror,
+		hasUnrecordedWrites: () => overlay.recordOverdueWrites(),
+		flushJournal: async () => journal.writePending(),
+		readJournals: async () => journal.readToEnd(),
+		log,
 	});
 
 /** The PID files of the GlusterFS processes that serve other nodes. */
@@ -531,7 +553,7 @@ export const startDaemon = async (
 	const self = await determineNodeUuid(config, stateStore);
 	const keys = await KeyStore.open(self, config, log);
 	if (handover === undefined) await prepareOverlayMountpoint(config.mountpoint);
-	const slot: OverlaySlot = {mounted: undefined, mirror: undefined};
+	const slot: OverlaySlot = {mounted: undefined, mirror: undefined, leases: undefined};
 	debug('node %s, %o', self, config);
 	const lockCheck = openLockCheckStore(config.run, handover !== undefined);
 	const components = buildComponents(config, self, {stateStore, keys, slot, reloader, lockCheck});
@@ -589,7 +611,7 @@ export const startDaemon = async (
 		// Writers wait for the first probe.
 		node.ports.gate.set({...node.ports.gate.view(), state: 'switching'});
 	}
-	const overlay = await mount(config, components, handover?.overlay);
+	const overlay = await mount(config, components, slot, handover?.overlay);
 	slot.mounted = overlay;
 	if (config.backend.kind === 'gluster') {
 		const options = {
@@ -599,6 +621,7 @@ export const startDaemon = async (
 			onProblem: log,
 		};
 		slot.mirror = new Mirror(options, overlay, () => node);
+		slot.leases = createLeases(components, overlay, slot.mirror);
 	}
 	stack.add(async () => overlay.unmount());
 	stack.add(async () => components.inotifyReplay.stop());
@@ -638,6 +661,7 @@ export const startDaemon = async (
 			}
 			return async () => {
 				await Promise.all([components.journal.stop(), server?.[Symbol.asyncDispose]()]);
+				await slot.leases?.stop();
 			};
 		},
 		stop: async () => {
@@ -663,6 +687,7 @@ export const startDaemon = async (
 				'the overlay': () => overlay.unmount(),
 				'the validators': () => components.plugins.stop(),
 				'the journal': () => components.journal.stop(),
+				'the announcement': () => slot.leases?.stop(),
 				'the private mount': () => node.current?.end(),
 				'the self-heal daemon': () => gluster.stopSelfHeal(),
 				'the brick': () => gluster.stop(),

@@ -87,10 +87,8 @@ export interface ClientMountOptions {
 	/** Base name of the pid file and volfile; unique per mount. */
 	readonly name: string;
 	readonly logFile: string;
-	/** How long the kernel caches attributes. Default 0.2 s. */
-	readonly attributeTimeoutS?: number;
-	/** How long the kernel caches dentries and the attributes returned with them. Default 0.1 s. */
-	readonly entryTimeoutS?: number;
+	/** How long the kernel caches names and attributes, for a mount that no overlay uses. */
+	readonly cacheTimeoutS?: number;
 	/** Negative values identify GlusterFS' internal clients (-12: add-brick). */
 	readonly clientPid?: number;
 	readonly timeoutMs?: number;
@@ -121,10 +119,11 @@ export interface ClientMount extends AsyncDisposable {
 
 const DEFAULT_TIMEOUT_MS = 10_000;
 const DEFAULT_EXIT_TIMEOUT_MS = 3000;
-/** The overlay's kernel cache adds 0.8 s, so another node's change is visible after at most one second. */
-const DEFAULT_ATTRIBUTE_S = 0.2;
-/** Long enough for the calls of one operation, or for a listing with attributes (ADR-0017). */
-const DEFAULT_ENTRY_S = 0.1;
+/**
+ * The kernel never caches names (ADR-0017), so each call by name fetches new attributes. They are cached only to save
+ * a request for the permission check on each directory, and for the `stat` that follows a lookup.
+ */
+const ATTRIBUTE_TIMEOUT_S = 0.2;
 /**
  * Size of the client's inode table. Beyond GlusterFS' default of 65,536, every listed file evicts another, which makes
  * listings three to four times slower per file. The kernel still evicts inodes under memory pressure (observed on
@@ -137,8 +136,8 @@ const POLL_MS = 10;
 export const clientArguments = (o: ClientMountOptions): string[] => [
 	'--process-name',
 	'fuse',
-	`--attribute-timeout=${o.attributeTimeoutS ?? DEFAULT_ATTRIBUTE_S}`,
-	`--entry-timeout=${o.entryTimeoutS ?? DEFAULT_ENTRY_S}`,
+	`--attribute-timeout=${o.cacheTimeoutS ?? ATTRIBUTE_TIMEOUT_S}`,
+	`--entry-timeout=${o.cacheTimeoutS ?? 0}`,
 	// Without this, a cached page is served indefinitely, whatever other nodes write (observed in GlusterFS 10.3).
 	'--fopen-keep-cache=no',
 	'--auto-invalidation=yes',

@@ -259,6 +259,8 @@ export interface ControlOptions {
 	readonly repairs: RepairSchedule;
 	readonly plugins: Pick<Plugins, 'dryRun'>;
 	readonly reloader: Reloader;
+	/** Makes changes that bypassed the overlay visible on all nodes; see `Leases.invalidate`. */
+	readonly invalidateLeases: () => Promise<void>;
 }
 
 /** Reloads hekafsd by re-executing it. */
@@ -351,7 +353,8 @@ export class DaemonControl implements ControlOperations {
 			});
 		// This serializes init on this node; a lock in the filesystem serializes it across nodes.
 		const count = await node.runExclusive(INIT_WAIT_MS, async () =>
-			initialise(store, entries, `${node.self}-${process.pid}`),
+			// An init that fails may have published some entries too.
+			initialise(store, entries, `${node.self}-${process.pid}`).finally(this.#options.invalidateLeases),
 		);
 		return {
 			text: `initialized the config filesystem: ${entries.length} ${entries.length === 1 ? 'entry' : 'entries'}, ${count} at the top level`,

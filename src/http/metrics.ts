@@ -7,6 +7,7 @@ import {BOUNDS_MS, RESULT_CLASS_NAMES, type OpcodeStats} from '../fuse/stats.ts'
 import {OPCODE, OPCODE_LIMIT, type OpcodeName} from '../fuse/wire/abi.ts';
 import {type ControllerDecision} from '../heal/decide.ts';
 import {type JournalStats} from '../journal/journal.ts';
+import {type LeaseTable, READ_SOURCES} from '../lease/table.ts';
 import {REASON_CODES, type ReasonCode} from '../membership/reason.ts';
 import {type StatusReport} from '../membership/report.ts';
 
@@ -176,6 +177,8 @@ export interface MetricsSnapshot {
 	readonly opcodeStats: readonly OpcodeStats[];
 	readonly refusals: ReadonlyMap<RefusalReason, number>;
 	readonly journal: JournalStats;
+	/** Undefined while the overlay is not mounted. */
+	readonly leases: Pick<LeaseTable, 'getReadCount'> | undefined;
 }
 
 interface Sample {
@@ -298,6 +301,11 @@ const MIRROR_AND_JOURNAL_METRICS: readonly MetricDefinition[] = [
 	gauge('hekafs_mirror_bytes', 'Bytes of content in the mirror', m => sample(m.report.mirror?.bytes ?? 0)),
 	gauge('hekafs_mirror_unreadable', 'Files that the last mirror scan could not read', m =>
 		sample(m.report.mirror?.unreadable ?? 0),
+	),
+	counter(
+		'hekafs_reads_total',
+		'Read requests by source: the mirror, or the servers with or without a lease',
+		m => READ_SOURCES.map(source => ({value: m.leases?.getReadCount(source) ?? 0, labels: {source}})),
 	),
 	gauge('hekafs_journal_counter', 'Highest known journal counter of each node', m =>
 		[...m.journal.counters].map(([node, value]) => ({value, labels: {node}})),

@@ -207,6 +207,7 @@ export class Reporter {
 			opcodeStats,
 			refusals: this.#refusals.counts,
 			journal: this.#journal.figures,
+			leases: overlay?.leases,
 		};
 	}
 }

@@ -8,14 +8,13 @@ import {crc32} from 'node:zlib';
 /**
  * How the overlay answers the replay process's lookups from now on.
  * - `see`: normally.
- * - `fresh`: normally, after invalidating all of this node's caches.
  * - `appear`: the name does not exist.
  * - `vanish`: the name resolves to the removed file.
- * - `place`: normally, but the kernel must revalidate the result.
+ * - `place`: normally, and the result is remembered for `move`.
  * - `move`: the old name resolves to the file that `place` found; the new name to the replaced file, or it does not
  *   exist.
  */
-export const REPLAY_MODES = ['see', 'fresh', 'appear', 'vanish', 'place', 'move'] as const;
+export const REPLAY_MODES = ['see', 'appear', 'vanish', 'place', 'move'] as const;
 export type ReplayMode = (typeof REPLAY_MODES)[number];
 
 export interface ReplayCommand {

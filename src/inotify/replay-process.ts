@@ -9,7 +9,7 @@ import {futimens, type TimeChange, utimensat} from '../posix/attributes.ts';
 import {Errno, errnoName} from '../posix/errno.ts';
 import {close, O, openat, openWithin} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
-import {revalidateDentry, mkdirat, renameat2, symlinkat, unlinkat} from '../posix/names.ts';
+import {mkdirat, renameat2, symlinkat, unlinkat} from '../posix/names.ts';
 import {statx, STATX, STATX_BASIC_STATS, STATX_SIZE} from '../posix/statx.ts';
 import {type BytePath, getBaseName, getParentPath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {type ReplayMode, hashDentryName, encodeReplayCommand, NO_INO} from './protocol.ts';
@@ -85,7 +85,7 @@ class BatchReplayer {
 		// The kernel may have the directory that now has this name cached. A lookup restores the path for processes
 		// working in it.
 		if (!this.sendCommand('place')) return false;
-		for (const entry of [at, to]) if (entry !== undefined) revalidateDentry(entry.directory, entry.name);
+		for (const entry of [at, to]) if (entry !== undefined) this.#lookUp(entry);
 		// The cached paths may now refer to different directories.
 		this.closeDirectories();
 		return true;
@@ -123,6 +123,11 @@ class BatchReplayer {
 		}
 	}
 
+	/** The kernel caches no names of the overlay, so this always sends a LOOKUP. */
+	#lookUp({directory, name}: DirectoryEntry): void {
+		statx(directory, name, AT.SYMLINK_NOFOLLOW | AT.STATX_DONT_SYNC, this.#statx, STATX_BASIC_STATS);
+	}
+
 	#appear({directory, name}: DirectoryEntry, event: ReplayEvent): boolean {
 		if (!this.sendCommand('appear')) return false;
 		if ('isDirectory' in event && event.isDirectory) mkdirat(directory, name, 0o700);
@@ -132,18 +137,16 @@ class BatchReplayer {
 
 	#vanish({directory, name}: DirectoryEntry, isDirectory: boolean, ino: string | null): boolean {
 		if (!this.sendCommand('vanish', {isDirectory, ino: ino ?? NO_INO})) return false;
-		revalidateDentry(directory, name);
 		unlinkat(directory, name, isDirectory ? AT.REMOVEDIR : 0);
 		return true;
 	}
 
 	#move(from: DirectoryEntry, to: DirectoryEntry, isDirectory: boolean): boolean {
 		if (!this.sendCommand('place')) return false;
-		revalidateDentry(to.directory, to.name);
+		this.#lookUp(to);
 		statx(from.directory, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_DONT_SYNC, this.#statx, STATX_BASIC_STATS);
 		const hash = hashDentryName(this.#statx.readBigUInt64LE(STATX.ino), from.name);
 		if (!this.sendCommand('move', {isDirectory, from: hash})) return false;
-		revalidateDentry(from.directory, from.name);
 		renameat2(from.directory, from.name, to.directory, to.name);
 		return true;
 	}
@@ -190,7 +193,7 @@ const replayBatch = (mountpoint: string, events: readonly ReplayEvent[]): string
 	const root = openat(AT_FDCWD, cstring(mountpoint), DIRECTORY);
 	if (root < 0) return `cannot open ${mountpoint}: ${errnoName(root)}`;
 	const replayer = new BatchReplayer(root, listSubmounts(mountpoint));
-	const isAcknowledged = replayer.sendCommand('fresh') && events.every(event => replayer.replay(event));
+	const isAcknowledged = events.every(event => replayer.replay(event));
 	replayer.closeDirectories();
 	close(root);
 	return isAcknowledged ? undefined : `the overlay does not recognize replay process ${process.pid}`;

@@ -87,6 +87,11 @@ const UNWATCHED_SCHEDULE: RepeatSchedule = {...WATCHED_SCHEDULE, intervalMs: 100
 const SCAN_SCHEDULE: RepeatSchedule = {intervalMs: 750, maxDutyCycle: 1 / 100, maxIntervalMs: 10_000};
 /** The scan schedule while pending events may concern a watcher that was added since the last scan. */
 const FAST_SCAN_SCHEDULE: RepeatSchedule = {intervalMs: 100, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
+/**
+ * For this long after a request, a client may add a watch without the overlay seeing another. The root needs no lookup,
+ * and its attributes are cached for 0.8 s.
+ */
+const ADD_WATCH_MS = 1000;
 /** How long events inside a new directory are buffered, so that a recursive watcher can add its watch. */
 const NEW_DIRECTORY_MS = 1000;
 /**
@@ -142,11 +147,6 @@ export interface InotifyReplayOptions {
 	readonly pollJournals: () => Promise<boolean>;
 	/** Returns read access to the tree; undefined while it is unavailable. */
 	readonly files: () => JournalFiles | undefined;
-	/**
-	 * The kernel's cache timeout. For this long after a request, a client can add a watch without the overlay seeing a
-	 * request.
-	 */
-	readonly cacheTimeoutMs: number;
 	readonly log: (text: string) => void;
 }
 
@@ -256,7 +256,7 @@ export class InotifyReplay {
 
 	/** Whether a watch may have been added since the last scan. */
 	get #mayHaveNewWatches(): boolean {
-		return this.#lastUsedMs + this.#options.cacheTimeoutMs >= this.#lastScanMs;
+		return this.#lastUsedMs + ADD_WATCH_MS >= this.#lastScanMs;
 	}
 
 	#isScanDue(nowMs: number): boolean {

@@ -1,4 +1,5 @@
 /** Tails the journals of all nodes and delivers each entry once. */
+import {HekafsError} from '../errors.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {
 	decodeEntry,
@@ -102,13 +103,27 @@ export class JournalFollower {
 		this.#isCaughtUp = true;
 	}
 
+	/**
+	 * Reads all journals to their end, without relying on any timestamp.
+	 * @throws HekafsError HEKAFS_MOUNT_LOST if nothing is mounted; the errors of `Backing.call`.
+	 */
+	async readToEnd(): Promise<void> {
+		const files = this.#options.files();
+		if (files === undefined)
+			throw new HekafsError('HEKAFS_MOUNT_LOST', 'cannot read the journals: nothing is mounted');
+		await this.#list(async path => files.list(path));
+		await this.#readAll(files);
+		this.#isCaughtUp = true;
+	}
+
 	async #poll(files: JournalFiles, isFastPoll: boolean): Promise<void> {
 		const shouldList = this.#idleTicks > 0 || this.#ticks++ % LIST_EVERY_TICKS === 0;
-		if (shouldList) await this.#list(files);
+		const list = async (path: string) => files.listCached(path);
+		if (shouldList) await this.#list(list);
 		const hasAdvanced = await this.#readAll(files);
 		// A node has written, but not to a known segment. A fast poll lists again instead of waiting for the next tick.
 		if (hasAdvanced || shouldList || !isFastPoll) return;
-		await this.#list(files);
+		await this.#list(list);
 		await this.#readAll(files);
 	}
 
@@ -125,13 +140,13 @@ export class JournalFollower {
 		return hasAdvanced;
 	}
 
-	async #list(files: JournalFiles): Promise<void> {
-		for (const name of (await files.listCached(JOURNAL_DIRECTORY)) ?? []) {
+	async #list(list: JournalFiles['list']): Promise<void> {
+		for (const name of (await list(JOURNAL_DIRECTORY)) ?? []) {
 			const node = parseNodeUuid(name);
 			if (node === undefined || this.#done.has(node)) continue;
 			const position = this.#positions.get(node) ?? {names: [], offset: 0, last: ''};
 			this.#positions.set(node, position);
-			const names = filterSegments((await files.listCached(getJournalDirectory(node))) ?? []);
+			const names = filterSegments((await list(getJournalDirectory(node))) ?? []);
 			position.names = [...position.names, ...names.filter(each => each > position.last)];
 			position.last = names.at(-1) ?? position.last;
 		}

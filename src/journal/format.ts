@@ -133,6 +133,18 @@ export interface FileState {
 	readonly gid: number;
 }
 
+/**
+ * The inode numbers that a change concerns, as in `FileState`. They stay right when another node has renamed an open
+ * file or a working directory, which makes the recorded paths outdated. Null stands for none.
+ */
+export type ChangedInodes = readonly [
+	/** The file whose content, attributes or link count changed. */
+	file: string | null,
+	/** The directories of `path` and `to`, if a name was added or removed. */
+	directory: string | null,
+	toDirectory: string | null,
+];
+
 /** A user request that changed the filesystem, or attempted to. */
 export interface JournalRecord {
 	readonly counter: number;
@@ -160,6 +172,8 @@ export interface JournalRecord {
 	readonly after: FileState | null;
 	/** Present only if a validator rejected the content of a `write`: the validator's file name. `errno` is EINVAL. */
 	readonly validator?: string;
+	/** Absent in records of version 0.2. */
+	readonly inodes?: ChangedInodes;
 }
 
 /** The first frame of a segment. */
@@ -187,6 +201,7 @@ const SEEN = 2;
 const RECORD = 3;
 /** Position of `validator` in a record. Version 0.2 neither writes nor reads it. */
 const VALIDATOR_INDEX = 13;
+const INODES_INDEX = 14;
 
 // No shared msgpack structures, so that each record can be decoded on its own.
 const packr = new Packr({useRecords: false, moreTypes: false});
@@ -216,7 +231,8 @@ export const encodeRecord = (r: JournalRecord): Buffer => {
 		r.writes,
 		r.bytes,
 		after && [after.ino, after.size, after.mtimeSec, after.mtimeNsec, after.mode, after.uid, after.gid],
-		...(r.validator === undefined ? [] : [r.validator]),
+		...(r.validator === undefined && r.inodes === undefined ? [] : [r.validator ?? null]),
+		...(r.inodes === undefined ? [] : [r.inodes]),
 	]);
 };
 
@@ -226,11 +242,15 @@ const areCounts = (...values: unknown[]): boolean => values.every(isCount);
 const isPath = (value: unknown): value is Uint8Array | null => value === null || value instanceof Uint8Array;
 const isOperation = (value: unknown): value is Operation => JOURNAL_OPERATIONS.some(known => known === value);
 
+const isIno = (value: unknown): value is string => typeof value === 'string' && /^[0-9a-f]{16}$/.test(value);
+const isChangedInodes = (value: unknown): boolean =>
+	Array.isArray(value) && value.length === 3 && value.every(each => each === null || isIno(each));
+
 const readState = (value: unknown): FileState | null | undefined => {
 	if (value === null) return null;
 	if (!Array.isArray(value)) return undefined;
 	const [ino, size, mtimeSec, mtimeNsec, mode, uid, gid] = value as unknown[];
-	if (typeof ino !== 'string' || !/^[0-9a-f]{16}$/.test(ino)) return undefined;
+	if (!isIno(ino)) return undefined;
 	if (!Number.isSafeInteger(mtimeSec) || !areCounts(size, mtimeNsec, mode, uid, gid)) return undefined;
 	return {ino, size, mtimeSec, mtimeNsec, mode, uid, gid} as FileState;
 };
@@ -265,6 +285,7 @@ const readRecord = (values: readonly unknown[]): SegmentItem => {
 	const record = {counter, timeMs, operation, path, to, uid, pid, command, errno, writes, bytes, after};
 	if (typeof values[VALIDATOR_INDEX] === 'string')
 		Object.assign(record, {validator: values[VALIDATOR_INDEX]});
+	if (isChangedInodes(values[INODES_INDEX])) Object.assign(record, {inodes: values[INODES_INDEX]});
 	return {kind: 'record', record: record as JournalRecord};
 };
 

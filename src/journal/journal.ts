@@ -68,7 +68,7 @@ export interface JournalStats {
 	readonly counters: ReadonlyMap<string, number>;
 	/** Records of this node that are not written yet. */
 	readonly waiting: number;
-	/** Records lost because the ring buffer was full. */
+	/** Records lost because a buffer was full. */
 	readonly dropped: number;
 }
 
@@ -86,6 +86,8 @@ export class Journal {
 	#stopping = false;
 	/** Whether the last attempt to archive succeeded. */
 	#archiveOk = true;
+	/** The number of dropped records at the last `writePending`. */
+	#droppedBefore = 0;
 	readonly #followLock = pLimit(1);
 	readonly #startedAtMs = performance.now();
 
@@ -126,7 +128,7 @@ export class Journal {
 		return {
 			counters: this.#vector,
 			waiting: this.#writer.waiting,
-			dropped: this.#options.overlay()?.records.dropped ?? 0,
+			dropped: this.#writer.dropped + (this.#options.overlay()?.records.dropped ?? 0),
 		};
 	}
 
@@ -155,6 +157,18 @@ export class Journal {
 	async flush(): Promise<void> {
 		const flushed = this.#writer.flush().then(async () => this.#archiveHistory());
 		await withTimeout(flushed, FLUSH_TIMEOUT_MS, () => undefined, unrefClock);
+	}
+
+	/**
+	 * Writes all pending records. Never rejects.
+	 * @returns Whether every record since the last call is in the journal.
+	 */
+	async writePending(): Promise<boolean> {
+		await this.#writer.flush();
+		const {waiting, dropped} = this.figures;
+		const isComplete = waiting === 0 && dropped === this.#droppedBefore;
+		this.#droppedBefore = dropped;
+		return isComplete;
 	}
 
 	/** Stops the loops and flushes. Call this after the overlay has stopped and before the `Backing` is unmounted. */
@@ -216,6 +230,14 @@ export class Journal {
 	/** Reads all journals to their current end. Never rejects. */
 	async catchUp(): Promise<void> {
 		await this.#follow();
+	}
+
+	/**
+	 * Like `catchUp`, but proves that every record written before this call has been delivered.
+	 * @throws As `JournalFollower.readToEnd`.
+	 */
+	async readToEnd(): Promise<void> {
+		await this.#followLock(async () => this.#follower.readToEnd());
 	}
 
 	/**

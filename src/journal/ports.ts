@@ -36,6 +36,7 @@ export type JournalFiles = Pick<
 	| 'append'
 	| 'entries'
 	| 'keep'
+	| 'list'
 	| 'listCached'
 	| 'mkdir'
 	| 'read'

@@ -72,6 +72,8 @@ export class JournalWriter {
 	 */
 	#batchMax = BATCH_MAX;
 	readonly #flushLock = pLimit(1);
+	/** The number of records dropped because too many were waiting. */
+	dropped = 0;
 
 	constructor(options: JournalWriterOptions) {
 		this.#options = options;
@@ -112,7 +114,9 @@ export class JournalWriter {
 	#drain(): void {
 		for (const payload of this.#options.drain()) {
 			const entry = decodeEntry(payload);
-			if (entry.kind === 'record' && this.#pending.length < PENDING_MAX) this.#pending.push(entry.record);
+			if (entry.kind !== 'record') continue;
+			if (this.#pending.length < PENDING_MAX) this.#pending.push(entry.record);
+			else this.dropped++;
 		}
 		// Threads can queue their records in a different order than they took their counters.
 		this.#pending.sort((a, b) => a.counter - b.counter);

@@ -40,7 +40,8 @@ const SWITCHING_SINCE = 7;
 const UNHEALED = 8;
 /** When all servers were last up and healed, by `steadyS`. */
 const HEALED_AT = 9;
-const SLOT_COUNT = 10;
+const HEAL_EPOCH = 10;
+const SLOT_COUNT = 11;
 
 /** An open gate reads as `switching` after this long without renewal. The controller renews it every 0.5 to 3 s. */
 export const GATE_LEASE_MS = 5000;
@@ -94,6 +95,11 @@ export class GateReader {
 	 */
 	get isHealed(): boolean {
 		return this.state === 'open' && Atomics.load(this.slots, UNHEALED) === 0;
+	}
+
+	/** Changes whenever `isHealed` becomes true. Heals may have changed the tree between two values. */
+	get healEpoch(): number {
+		return Atomics.load(this.slots, HEAL_EPOCH);
 	}
 
 	/** When all servers were last seen up with no pending heals, by `steadyS`; 0 if never. */
@@ -153,6 +159,7 @@ export class Gate extends GateReader {
 	 */
 	set(view: GateView): boolean {
 		const before = this.view();
+		if (view.state === 'open' && !view.unhealed && !this.isHealed) Atomics.add(this.slots, HEAL_EPOCH, 1);
 		// Leave `open` first and enter it last, so that no reader sees `open` with the wrong generation.
 		if (view.state === 'switching' && Atomics.load(this.slots, STATE) !== STATES.indexOf('switching'))
 			Atomics.store(this.slots, SWITCHING_SINCE, this.#clock());

@@ -8,16 +8,22 @@ import {type BytePath, toBytePath} from '../util/byte-path.ts';
 const HEAD = 0;
 /** Header slot: the position up to which all changes are in the mirror. */
 const APPLIED = 1;
+/** Header slot: counts the modifications of the mirror. */
+const REVISION = 2;
 const HEADER_SLOTS = 4;
 const ENTRIES = 2048;
-/** An entry holds a sequence number, the path length, two flags, the inode number and the path. */
+/** An entry holds a sequence number, the path length, two flags, two inode numbers and the path. */
 const ENTRY_BYTES = 384;
 const LENGTH = 4;
 const RENAMED = 6;
-const MADE = 7;
+const SEEN = 7;
 const FILE = 8;
-const PATH = 16;
+const DIRECTORY = 16;
+const PATH = 24;
 const NO_PATH = 0xffff;
+
+/** What a client on this node knows of a name: nothing, that it has a file, or that it has none. */
+const SEEN_STATES = [undefined, 'present', 'absent'] as const;
 
 export interface ChangedFile {
 	/** Relative to the root; null if unknown. A change with neither path nor file requires a full scan. */
@@ -26,11 +32,21 @@ export interface ChangedFile {
 	readonly file: bigint;
 	/** Whether the name was involved in a rename. For a directory, changes below it were reported under other paths. */
 	readonly isRenamed: boolean;
-	/** Whether a local user created the name, renamed a file to it, or linked its file. */
-	readonly isMade: boolean;
+	/** Inode number of the directory in which the name changed; 0n if unknown. */
+	readonly directory: bigint;
+	/** Set if a client on this node has made or seen the change, and so must not be shown an older state. */
+	readonly seen: (typeof SEEN_STATES)[number];
 }
 
-export type NameReport = Partial<Pick<ChangedFile, 'isRenamed' | 'isMade'>>;
+export type NameReport = Partial<Pick<ChangedFile, 'isRenamed' | 'directory' | 'seen'>>;
+
+/** The changes with `seen` set, between two positions of the queue. */
+interface SeenChanges {
+	readonly applied: number;
+	readonly next: number | undefined;
+	readonly names: ReadonlyMap<BytePath | null, ChangedFile['seen']>;
+	readonly files: ReadonlySet<bigint>;
+}
 
 /** Allocates the shared memory for a `DirtyQueue`. */
 export const createDirtyQueueBuffer = (): SharedArrayBuffer =>
@@ -42,6 +58,7 @@ export class DirtyQueue {
 	readonly #bytes: Buffer;
 	/** For inode numbers, because writeBigUInt64LE takes a third of a microsecond. */
 	readonly #longs: BigUint64Array;
+	#seen: SeenChanges | undefined;
 
 	constructor(buffer: SharedArrayBuffer) {
 		this.#slots = new Int32Array(buffer);
@@ -53,21 +70,22 @@ export class DirtyQueue {
 	 * Reports that a name was created, changed or removed. Never blocks.
 	 * @param path Relative to the root; null requests a full scan.
 	 */
-	noteName(path: Uint8Array | null, {isRenamed = false, isMade = false}: NameReport = {}): void {
-		this.#note(0n, path, isRenamed, isMade);
+	noteName(path: Uint8Array | null, report: NameReport = {}): void {
+		this.#note(0n, path, report);
 	}
 
 	/**
 	 * Reports that a file was changed. Never blocks.
 	 * @param path Where it was last seen; null if it has lost that name or may soon lose it.
 	 */
-	noteFile(file: bigint, path: Uint8Array | null): void {
-		this.#note(file, path, false, false);
+	noteFile(file: bigint, path: Uint8Array | null, isSeen = false): void {
+		this.#note(file, path, {seen: isSeen ? 'present' : undefined});
 	}
 
-	#note(file: bigint, path: Uint8Array | null, isRenamed: boolean, isMade: boolean): void {
+	#note(file: bigint, path: Uint8Array | null, {isRenamed = false, directory = 0n, seen}: NameReport): void {
 		if (path !== null && path.length > ENTRY_BYTES - PATH) {
 			this.noteName(null);
+			if (file !== 0n) this.#note(file, null, {seen});
 			return;
 		}
 		const position = Atomics.add(this.#slots, HEAD, 1);
@@ -77,22 +95,45 @@ export class DirtyQueue {
 		this.#longs[(at + FILE) / 8] = file;
 		this.#bytes.writeUInt16LE(path?.length ?? NO_PATH, at + LENGTH);
 		this.#bytes[at + RENAMED] = Number(isRenamed);
-		this.#bytes[at + MADE] = Number(isMade);
+		this.#bytes[at + SEEN] = SEEN_STATES.indexOf(seen);
+		this.#longs[(at + DIRECTORY) / 8] = directory;
 		if (path !== null) this.#bytes.set(path, at + PATH);
 		Atomics.store(this.#slots, at / 4, (position + 1) | 0);
 		Atomics.notify(this.#slots, HEAD);
 	}
 
 	/**
-	 * Whether a local user created this name and the follower has not mirrored it yet. Only entries still in the ring
+	 * Returns what clients on this node know of a name that the mirror has yet to apply. Only entries still in the ring
 	 * count.
 	 */
-	isCreatePending(path: Buffer): boolean {
-		const key = toBytePath(path);
-		const {head} = this;
-		const count = Math.min((head - Atomics.load(this.#slots, APPLIED)) >>> 0, ENTRIES);
-		const {changes = []} = this.readFrom((head - count) | 0) ?? {};
-		return changes.findLast(each => each.file === 0n && each.path === key)?.isMade === true;
+	getSeenName(path: BytePath): ChangedFile['seen'] {
+		return this.#readSeen().names.get(path);
+	}
+
+	/** Like `getSeenName`: whether they know of a change to this inode. */
+	hasSeenFile(ino: bigint): boolean {
+		return this.#readSeen().files.has(ino);
+	}
+
+	#readSeen(): SeenChanges {
+		const [head, applied] = [this.head, Atomics.load(this.#slots, APPLIED)];
+		if (this.#seen?.next === head && this.#seen.applied === applied) return this.#seen;
+		// Leaves room for the entries that are added during the read.
+		const count = Math.min((head - applied) >>> 0, ENTRIES - ENTRIES / 8);
+		const {changes = [], next} = this.readFrom((head - count) | 0) ?? {};
+		const all = changes.filter(({seen}) => seen !== undefined);
+		const names = new Map(all.filter(({file}) => file === 0n).map(({path, seen}) => [path, seen]));
+		return (this.#seen = {next, applied, names, files: new Set(all.map(({file}) => file))});
+	}
+
+	/** Changes whenever the mirror has been modified, which invalidates the records that readers have cached. */
+	get revision(): number {
+		return Atomics.load(this.#slots, REVISION);
+	}
+
+	/** Called by the follower after each modification of the mirror. */
+	markModified(): void {
+		Atomics.add(this.#slots, REVISION, 1);
 	}
 
 	/** Records that all changes before this position are in the mirror. Called by the follower. */
@@ -129,7 +170,8 @@ export class DirtyQueue {
 				path: length === NO_PATH ? null : toBytePath(this.#bytes.subarray(at + PATH, at + PATH + length)),
 				file: this.#longs[(at + FILE) / 8]!,
 				isRenamed: this.#bytes[at + RENAMED] === 1,
-				isMade: this.#bytes[at + MADE] === 1,
+				directory: this.#longs[(at + DIRECTORY) / 8]!,
+				seen: SEEN_STATES[this.#bytes[at + SEEN]!],
 			};
 			// A later entry has overwritten this one, possibly during the read.
 			if (this.#sequenceDelta(position, at) !== 1) return undefined;

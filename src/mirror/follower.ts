@@ -3,12 +3,11 @@
  * the rest. Runs on the main thread; a call that hangs in a lost mount only occupies a thread of libuv's pool.
  */
 import {setTimeout as delay} from 'node:timers/promises';
-import {LRUCache} from 'lru-cache';
 import {errnoName} from '../posix/errno.ts';
 import {close} from '../posix/files.ts';
 import {type MountedRoot} from '../posix/mount.ts';
-import type {BytePath} from '../util/byte-path.ts';
-import {DirtyQueue} from './dirty-queue.ts';
+import {DirtyQueue, type NameReport} from './dirty-queue.ts';
+import {PathIndex} from './path-index.ts';
 import {type ClusterScale, ScanSchedule} from './scan-schedule.ts';
 import {type MirrorMetadata, readMirrorMetadata} from './record.ts';
 import {Scan, ScanAbortedError, type ScanOptions} from './scan.ts';
@@ -27,11 +26,6 @@ const PASSES_MAX = 3;
 const PERSIST_SCAN_TIME_EVERY_MS = 600_000;
 /** Longer than a change of the server set takes. */
 const RESUME_WITHIN_MS = 30_000;
-/**
- * Size of the path cache for directories and for files with several links or none. A miss costs extra reads from the
- * mount.
- */
-const PATH_CACHE_MAX = 8192;
 
 export interface MirrorFollowerOptions {
 	/** The mirror's directory; created with mode 0700. */
@@ -44,6 +38,12 @@ export interface MirrorFollowerOptions {
 	readonly isHealed: ScanOptions['isHealed'];
 	/** Called with a log message if the mirror cannot be written. */
 	readonly onProblem: (problem: string) => void;
+}
+
+/** A change on another node: to the inode `file` if that is given, and otherwise to the name `path`. */
+export interface RemoteChange extends Omit<NameReport, 'seen'> {
+	readonly path: Uint8Array | null;
+	readonly file?: bigint;
 }
 
 /** The mount that is followed. */
@@ -65,7 +65,12 @@ export class MirrorFollower {
 	readonly #store: MirrorStore;
 	readonly #ring: DirtyQueue;
 	readonly #schedule: ScanSchedule;
-	readonly #pathCache = new LRUCache<bigint, readonly BytePath[]>({max: PATH_CACHE_MAX});
+	readonly #index = new PathIndex();
+	/** See `ScanOptions.suspects`. */
+	readonly #suspects = new Set<bigint>();
+	/** Counts the calls of `distrust`, and those that a complete pass has followed. */
+	#distrusted = 0;
+	#rescanned = 0;
 	#mount: FollowedMount | undefined;
 	#metadata: MirrorMetadata | undefined;
 	/** The metadata last persisted. */
@@ -81,7 +86,7 @@ export class MirrorFollower {
 	 */
 	#isBehind = true;
 	#misses = 0;
-	/** Whether a change reported since the start of the last pass was not found at its path. */
+	/** Whether a change reported since the start of the last pass had no location. */
 	#hasUnlocated = false;
 	/** Whether the tree exceeded the limit when last measured. Only a full scan clears this. */
 	#isTooLarge = false;
@@ -96,15 +101,13 @@ export class MirrorFollower {
 	/** The number of files that the last full scan could not read. */
 	unreadable = 0;
 	cluster: ClusterScale = {nodes: 0, slowdown: 1};
-	/**
-	 * The mirror is frozen while the overlay serves it, because the kernel would truncate new content to the cached
-	 * size.
-	 */
+	/** Whether the mirror has replaced the mount. It is frozen then, because a failing mount's answers prove nothing. */
 	isServed = false;
 
 	constructor(options: MirrorFollowerOptions) {
 		this.#options = options;
 		this.#store = new MirrorStore(options.directory, () => {
+			this.#ring.markModified();
 			// Do not wait for the end of the scan, which can take minutes or hang with the mount.
 			if (this.#mount !== undefined) this.#update(this.#mount, {updatedMs: Date.now(), quiet: false});
 		});
@@ -135,14 +138,33 @@ export class MirrorFollower {
 		);
 	}
 
-	/** Queues changes made on other nodes. Each element holds the arguments of `DirtyQueue.noteName`. */
-	queueRemoteChanges(changes: ReadonlyArray<Readonly<Parameters<DirtyQueue['noteName']>>>): void {
+	/** Queues changes made on other nodes. */
+	queueRemoteChanges(changes: readonly RemoteChange[]): void {
 		const before = this.#ring.head;
 		if (before !== this.#remoteUpTo) this.#localUpTo = before;
-		for (const change of changes) this.#ring.noteName(...change);
+		for (const {path, file, ...report} of changes)
+			if (file === undefined) this.#ring.noteName(path, report);
+			else this.#ring.noteFile(file, path);
 		this.#remoteUpTo = this.#ring.head;
 		// The serving threads queued a local change in between.
 		if (this.#remoteUpTo !== ((before + changes.length) | 0)) this.#localUpTo = this.#remoteUpTo;
+	}
+
+	/** Makes `catchUp` wait for a complete pass that starts after this call. */
+	distrust(): void {
+		this.#distrusted++;
+	}
+
+	/** Schedules a full scan if one is needed. Returns a function that tells whether all changes queued so far are applied. */
+	catchUp(): () => boolean {
+		const {head} = this.#ring;
+		const needsScan = (): boolean =>
+			this.#isBehind || this.unreadable > 0 || this.#rescanned !== this.#distrusted;
+		if (needsScan()) {
+			this.#schedule.scanWhenAffordable();
+			this.#wake();
+		}
+		return () => !needsScan() && ((this.#consumed - head) | 0) >= 0;
 	}
 
 	/**
@@ -266,7 +288,8 @@ export class MirrorFollower {
 			store: this.#store,
 			limitBytes,
 			isHealed,
-			known: this.#pathCache,
+			known: this.#index,
+			suspects: this.#suspects,
 			canContinue,
 			...more,
 		});
@@ -318,9 +341,11 @@ export class MirrorFollower {
 		// The mirror may have been deleted externally.
 		if (readMirrorMetadata(this.#options.directory) === undefined) this.#metadata = undefined;
 		for (let passes = 1, isConsistent = false; !isConsistent && passes <= PASSES_MAX; passes++) {
-			const [from, misses] = [this.#ring.head, this.#misses];
+			const [from, misses, distrusted] = [this.#ring.head, this.#misses, this.#distrusted];
 			this.#hasUnlocated = false;
+			this.#suspectQueued();
 			isConsistent = await this.#pass(mount);
+			this.#rescanned = distrusted;
 			// Clear this only now: a single file can fit although the whole tree is too large.
 			this.problem = undefined;
 			this.#isTooLarge = false;
@@ -330,6 +355,12 @@ export class MirrorFollower {
 		}
 		this.#schedule.recordScan(this.cluster, startMs);
 		this.#scheduleSearch();
+	}
+
+	/** A pass stands in for the queued changes, so it must not skip their files. */
+	#suspectQueued(): void {
+		for (const {file} of this.#ring.readFrom(this.#consumed)?.changes ?? [])
+			if (file !== 0n) this.#suspects.add(file);
 	}
 
 	/** Schedules a full scan to find a change whose path is unknown, unless that scan is bound to fail. */
@@ -348,6 +379,8 @@ export class MirrorFollower {
 			if (this.#ring.head !== this.#consumed && !this.#schedule.isCoolingDown)
 				await this.#applyReported(mount);
 		};
+		const suspects = [...this.#suspects];
+		this.#index.beginPass();
 		const scan = await this.#scan(
 			mount,
 			async each => {
@@ -357,6 +390,10 @@ export class MirrorFollower {
 			{between, verifies: !this.#isVerified},
 		);
 		const {files, bytes, changes, unreadable} = scan;
+		if (unreadable === 0) {
+			this.#index.endPass();
+			for (const ino of suspects) this.#suspects.delete(ino);
+		}
 		// A killed process may have persisted counts that do not match the files.
 		if (before === undefined || (this.#metadata === before && unreadable === 0))
 			Object.assign(this.#store, {files, bytes});
@@ -372,8 +409,6 @@ export class MirrorFollower {
 		const startMs = performance.now();
 		const reported = this.getMetadata(mount.filesystem) && this.#ring.readFrom(this.#consumed);
 		const next = reported?.next ?? this.#ring.head;
-		const getLaterChanges = () => this.#ring.readFrom(next)?.changes ?? [];
-		const hasLocalChanges = !this.isComplete;
 		// During a full scan the tree may fit again.
 		const isTooLarge = this.#isTooLarge && !this.#schedule.isScanDue;
 		let [isFound, isRead] = [false, false];
@@ -381,14 +416,8 @@ export class MirrorFollower {
 			await this.#scan(
 				mount,
 				async scan => {
-					isFound = await applyChanges(
-						scan,
-						this.#pathCache,
-						reported.changes,
-						getLaterChanges,
-						hasLocalChanges,
-					);
-					isRead = isFound && scan.unreadable + scan.unstable === 0;
+					isFound = await applyChanges(scan, this.#index, this.#suspects, reported.changes);
+					isRead = isFound && scan.unreadable === 0;
 				},
 				{isTooLarge},
 			);

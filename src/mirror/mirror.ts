@@ -4,7 +4,7 @@ import {type NodeState} from '../membership/node-state.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 import {type MountedRoot} from '../posix/mount.ts';
-import {MirrorFollower, type MirrorFollowerOptions} from './follower.ts';
+import {MirrorFollower, type MirrorFollowerOptions, type RemoteChange} from './follower.ts';
 import {type MirrorMetadata} from './record.ts';
 
 /** Allows for node clocks that are 30 s apart. */
@@ -45,7 +45,26 @@ export type MirrorOptions = Pick<
 	'directory' | 'limitBytes' | 'isHealed' | 'onProblem'
 >;
 
-/** This node's verified, read-only mirror of the filesystem, which serves reads without quorum (ADR-0025). */
+const parseIno = (ino: string | null | undefined): bigint => BigInt(`0x${ino ?? 0}`);
+
+/** A request that failed counts too, because it may have had an effect. */
+const toChanges = ({operation, path, to, errno, inodes}: JournalRecord): readonly RemoteChange[] => {
+	const [file, directory, toDirectory] = inodes ?? [];
+	const isRenamed = operation === 'rename' || operation === 'exchange';
+	const changes: RemoteChange[] = file == null ? [] : [{path, file: parseIno(file)}];
+	for (const [name, parent] of [
+		[path, directory],
+		[to, toDirectory],
+	] as const) {
+		// A successful change of a name whose path is unknown requires a full scan.
+		const isChanged =
+			parent == null ? name !== null && (file == null || name === to) : name !== null || errno === 0;
+		if (isChanged) changes.push({path: name, directory: parseIno(parent), isRenamed});
+	}
+	return changes;
+};
+
+/** This node's verified, read-only mirror of the filesystem. It serves reads under a lease, and without quorum. */
 export class Mirror {
 	readonly #follower: MirrorFollower;
 	readonly #overlay: MirrorOverlay;
@@ -86,19 +105,22 @@ export class Mirror {
 	 */
 	applyRemoteRecords(records: readonly JournalRecord[], areNew: boolean): void {
 		const sinceMs = areNew ? 0 : Date.now() - RECENT_MS;
-		const changes = records
-			.filter(({errno, timeMs}) => errno === 0 && timeMs > sinceMs)
-			.flatMap(({path, to, operation}) =>
-				[path, to]
-					.filter(each => each !== null)
-					.map(each => [each, {isRenamed: operation === 'rename' || operation === 'exchange'}] as const),
-			);
-		this.#follower.queueRemoteChanges(changes);
+		this.#follower.queueRemoteChanges(records.filter(({timeMs}) => timeMs > sinceMs).flatMap(toChanges));
+	}
+
+	/** See `MirrorFollower.distrust`. */
+	distrust(): void {
+		this.#follower.distrust();
+	}
+
+	/** See `MirrorFollower.catchUp`. */
+	catchUp(): () => boolean {
+		return this.#follower.catchUp();
 	}
 
 	/** Requests a full scan, because another node's journal has a gap. */
 	requestFullScan(): void {
-		this.#follower.queueRemoteChanges([[null]]);
+		this.#follower.queueRemoteChanges([{path: null}]);
 	}
 
 	/**

@@ -16,7 +16,16 @@ import {AT_FDCWD, cstring, type CString} from '../posix/libc.ts';
 import {DIRENT64, getdents64, parseDirents} from '../posix/names.ts';
 import {STATX_SIZE} from '../posix/statx.ts';
 import {fgetxattr, lgetxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
-import {procFdPath} from '../posix/blocking.ts';
+import {descend, procFdPath} from '../posix/blocking.ts';
+import {
+	type BytePath,
+	getBaseName,
+	getParentPath,
+	joinPath,
+	pathToBytes,
+	splitNames,
+	toBytePath,
+} from '../util/byte-path.ts';
 
 const {EIO, ENAMETOOLONG, ENOENT} = Errno;
 const SEEK_SET = 0;
@@ -25,6 +34,8 @@ const LIST_BYTES = 4096;
 /** Limits the search for a renamed file, since a client is waiting. */
 const SEARCHED_MAX = 6000;
 const VERIFIED_MAX = 256;
+/** About 400 bytes each, per thread. */
+const RECORDS_MAX = 4096;
 
 /** An open file or directory of the mirror. The caller must close `fd`. */
 export interface MirrorFile extends FileRecord {
@@ -34,13 +45,21 @@ export interface MirrorFile extends FileRecord {
 /** Read access to the mirror. Each thread needs its own instance. */
 export class MirrorReader {
 	readonly #directory: string | undefined;
+	readonly #getRevision: () => number;
 	readonly #scratch = Buffer.allocUnsafeSlow(XATTR_SIZE_MAX);
 	/** Checksums of the files that were verified when read from offset 0, by inode number. */
 	readonly #verified = new Map<bigint, number>();
+	/** The results of `lookUp` in the revision `#revision`. */
+	readonly #records = new Map<BytePath, FileRecord | Errno>();
+	#revision: number | undefined;
 
-	/** @param directory The mirror's directory; undefined if there is no mirror. */
-	constructor(directory: string | undefined) {
+	/**
+	 * @param directory The mirror's directory; undefined if there is no mirror.
+	 * @param getRevision Returns a number that changes after each modification of the mirror. By default nothing is cached.
+	 */
+	constructor(directory: string | undefined, getRevision: () => number = () => Number.NaN) {
 		this.#directory = directory;
+		this.#getRevision = getRevision;
 	}
 
 	/** Reads the mirror's metadata; undefined if there is no mirror or it is corrupt. */
@@ -48,47 +67,54 @@ export class MirrorReader {
 		return this.#directory === undefined ? undefined : readMirrorMetadata(this.#directory);
 	}
 
-	/** Opens the root directory. Returns -EIO if the mirror is missing or corrupt. */
-	root(): MirrorFile | Errno {
-		const root =
-			this.#directory === undefined
-				? EIO
-				: this.#open(AT_FDCWD, cstring(`${this.#directory}/${MIRROR_TREE_NAME}`));
-		return root === ENOENT ? EIO : root;
-	}
-
 	/** Returns the root's `struct statx`, or undefined if there is no mirror. */
 	rootAttributes(): Buffer | undefined {
-		const root = this.root();
-		if (isErrno(root)) return undefined;
-		close(root.fd);
-		return Buffer.concat([root.statx], STATX_SIZE);
-	}
-
-	/** Opens a name in a directory. Returns -ENOENT if it is missing, and -EIO for any other failure. */
-	open(directory: MirrorFile, name: Buffer): MirrorFile | Errno {
-		return this.#open(directory.fd, cstring(name));
-	}
-
-	/** Reads a name's record without opening the file. Returns -ENOENT, -ENAMETOOLONG or -EIO on failure. */
-	recordAt({fd}: MirrorFile, name: Buffer): FileRecord | Errno {
-		const size = lgetxattr(procFdPath(fd, name), RECORD_XATTR, this.#scratch);
-		if (size === ENOENT) return ENOENT;
-		return size === ENAMETOOLONG ? ENAMETOOLONG : this.#decodeScratch(size);
+		const root = this.lookUp('');
+		return isErrno(root) ? undefined : Buffer.concat([root.statx], STATX_SIZE);
 	}
 
 	/**
-	 * Opens the first file in a directory whose attributes match. Returns undefined if none of the first SEARCHED_MAX
-	 * does.
+	 * Returns the record of a path without opening the file.
+	 * @returns -ENOENT if the path is missing; -ENAMETOOLONG for an overlong name; -EIO if there is no mirror.
 	 */
-	find(directory: MirrorFile, isWanted: (statx: Buffer) => boolean): MirrorFile | Errno | undefined {
-		let found: MirrorFile | Errno | undefined;
+	lookUp(path: BytePath): FileRecord | Errno {
+		const revision = this.#getRevision();
+		if (revision !== this.#revision || this.#records.size === RECORDS_MAX) this.#records.clear();
+		this.#revision = revision;
+		let record = this.#records.get(path);
+		if (record === undefined) {
+			const size = this.#atPath(path, fullPath => lgetxattr(fullPath, RECORD_XATTR, this.#scratch));
+			record = [ENOENT, ENAMETOOLONG].find(errno => errno === size) ?? this.#decodeScratch(size);
+			if (record !== EIO) this.#records.set(path, record);
+		}
+		return record;
+	}
+
+	/** Opens a path. Returns -ENOENT if it is missing, and -EIO for any other failure. */
+	open(path: BytePath): MirrorFile | Errno {
+		const fd = this.#atPath(path, fullPath =>
+			openat(AT_FDCWD, fullPath, O.RDONLY | O.NOFOLLOW | O.NONBLOCK | O.CLOEXEC),
+		);
+		if (isErrno(fd)) return fd === ENOENT ? fd : EIO;
+		const record = this.#decodeScratch(fgetxattr(fd, RECORD_XATTR, this.#scratch));
+		if (!isErrno(record)) return {statx: record.statx, crc: record.crc, xattrs: record.xattrs, fd};
+		close(fd);
+		return record;
+	}
+
+	/** Returns the path of an inode in a directory, or undefined if it is not among the first SEARCHED_MAX names. */
+	find(path: BytePath, ino: bigint): BytePath | undefined {
+		const directory = this.open(path);
+		if (isErrno(directory)) return undefined;
+		let found: BytePath | undefined;
 		let searched = 0;
 		this.list(directory, 0n, name => {
-			const record = this.recordAt(directory, name);
-			if (!isErrno(record) && isWanted(record.statx)) found = this.open(directory, name);
+			const candidate = joinPath(path, toBytePath(name));
+			const record = /^\.\.?$/.test(getBaseName(candidate)) ? ENOENT : this.lookUp(candidate);
+			if (!isErrno(record) && getIno(record.statx) === ino) found = candidate;
 			return found === undefined && ++searched < SEARCHED_MAX;
 		});
+		close(directory.fd);
 		return found;
 	}
 
@@ -124,6 +150,12 @@ export class MirrorReader {
 		return pread(file.fd, into, offset);
 	}
 
+	/** Reads and verifies the whole content. Returns -EIO on a checksum mismatch or a read error. */
+	readAll({fd, statx, crc}: MirrorFile): Buffer | Errno {
+		const content = Buffer.allocUnsafe(getSize(statx));
+		return pread(fd, content, 0) === content.length && crc32(content) === crc ? content : EIO;
+	}
+
 	#isIntact({fd, statx, crc}: MirrorFile): boolean {
 		for (let length = 0, checksum = 0; ;) {
 			const got = pread(fd, this.#scratch, length);
@@ -133,13 +165,20 @@ export class MirrorReader {
 		}
 	}
 
-	#open(directory: number, name: CString): MirrorFile | Errno {
-		const fd = openat(directory, name, O.RDONLY | O.NOFOLLOW | O.NONBLOCK | O.CLOEXEC);
-		if (isErrno(fd)) return fd === ENOENT ? fd : EIO;
-		const record = this.#decodeScratch(fgetxattr(fd, RECORD_XATTR, this.#scratch));
-		if (!isErrno(record)) return {...record, fd};
-		close(fd);
-		return record;
+	/** Makes a system call on a path in the tree, which holds no symbolic links. A missing root yields -EIO. */
+	#atPath(path: BytePath, call: (fullPath: CString) => number): number {
+		if (this.#directory === undefined) return EIO;
+		const root = `${this.#directory}/${MIRROR_TREE_NAME}/`;
+		let result = call(cstring(Buffer.concat([Buffer.from(root), pathToBytes(path)])));
+		if (result === ENAMETOOLONG) {
+			// The path may exceed PATH_MAX.
+			const start = openat(AT_FDCWD, cstring(root), O.PATH | O.CLOEXEC);
+			const parent = descend(start, splitNames(getParentPath(path)).map(pathToBytes), O.PATH);
+			result = isErrno(parent) ? parent : call(procFdPath(parent, pathToBytes(getBaseName(path))));
+			if (parent >= 0) close(parent);
+		}
+		if (result !== ENOENT && result !== Errno.ENOTDIR) return result;
+		return path === '' ? EIO : ENOENT;
 	}
 
 	/** @param size Result of the getxattr call that read a record into the scratch buffer. */

@@ -49,6 +49,8 @@ export class ScanSchedule {
 	/** The cooldown after a full scan delays only the next full scan, never a user's change. */
 	#scanCooldownUntilMs = 0;
 	#nextScanMs = 0;
+	/** When a full scan would no longer exceed this node's share of the servers' time. */
+	#affordableMs = 0;
 
 	/** @param scanEveryMs Minimum interval between routine full scans. */
 	constructor(scanEveryMs: number) {
@@ -112,6 +114,12 @@ export class ScanSchedule {
 		const share = Math.max(SCAN_SHARE, nodes ** 2 / CLUSTER_PARTS);
 		const intervalMs = Math.min(SCAN_INTERVAL_MAX_MS, Math.max(this.#scanEveryMs, passMs * share) * slowdown);
 		this.#nextScanMs = performance.now() + intervalMs;
+		this.#affordableMs = performance.now() + passMs * share;
+	}
+
+	/** Brings the next full scan forward as far as this node's share of the servers' time allows. */
+	scanWhenAffordable(): void {
+		this.#nextScanMs = Math.min(this.#nextScanMs, this.#affordableMs);
 	}
 
 	/**
@@ -124,6 +132,7 @@ export class ScanSchedule {
 			this.#nextScanMs,
 			now + this.#scanEveryMs + (now - startMs) * TOO_LARGE_SHARE,
 		);
+		this.#affordableMs = this.#nextScanMs;
 	}
 
 	/** Schedules a retry after a failure. */
@@ -131,6 +140,7 @@ export class ScanSchedule {
 		const now = performance.now();
 		this.#nextScanMs = this.isScanDue ? now + RETRY_MS : Math.min(this.#nextScanMs, now + RETRY_MS);
 		this.#cooldownUntilMs = now + RETRY_REPORTED_MS;
+		this.#affordableMs = Math.max(this.#affordableMs, now + RETRY_MS);
 	}
 
 	/** Makes a full scan due as soon as the current cooldown ends. */

@@ -14,11 +14,11 @@ import {
 	splitNames,
 } from '../util/byte-path.ts';
 import {S_IFDIR} from '../posix/statx.ts';
+import {type PathIndex} from './path-index.ts';
 import {
 	type MirrorMetadata,
 	type FileRecord,
 	getIno,
-	countLinks,
 	isSameVersion,
 	getSize,
 	MIRROR_TREE_NAME,
@@ -60,20 +60,18 @@ export class ScanAbortedError extends Error {
 	}
 }
 
-/** The paths at which scans found each inode. Entries may be stale or evicted. */
-export interface InodePathCache {
-	get(ino: bigint): readonly BytePath[] | undefined;
-	set(ino: bigint, paths: readonly BytePath[]): unknown;
-	values(): Iterable<readonly BytePath[]>;
-}
-
 export interface ScanOptions {
 	/** An O_PATH descriptor of the mount's root. */
 	readonly root: number;
 	readonly store: MirrorStore;
 	readonly limitBytes: number;
-	/** Receives the paths of directories, of hard-linked files, and of files that already have an entry. */
-	readonly known: InodePathCache;
+	/** Receives the path of each entry visited. */
+	readonly known: PathIndex;
+	/**
+	 * Inode numbers of files that are read even if their attributes are unchanged. GlusterFS does not move a timestamp
+	 * backwards, so a change by a node whose clock is behind can leave all attributes as they were.
+	 */
+	readonly suspects?: ReadonlySet<bigint>;
 	/** Whether the mirror may be changed. Checked for each name, and immediately before each change. */
 	readonly canContinue: () => boolean;
 	/** Whether all servers are up and healed. Otherwise a lookup can return a spurious ENOENT (GLUSTER.md G27). */
@@ -119,10 +117,6 @@ export class Scan {
 	changes = 0;
 	/** The number of unreadable names. The mirror retains their previous state. */
 	unreadable = 0;
-	/** The number of files that changed during every read. The mirror has a snapshot of each. */
-	unstable = 0;
-	/** Paths that were skipped because their parent does not exist in the mount. */
-	readonly unreached = new Set<BytePath>();
 	/** The number of names visited, and the total size of their contents. */
 	files = 0;
 	bytes = 0;
@@ -196,10 +190,7 @@ export class Scan {
 		const found = new Map<BytePath, Buffer>();
 		for (const [parent, indexes] of groupByDirectory(paths)) {
 			const directory = await this.#walkTo(parent);
-			if (directory === undefined) {
-				for (const i of indexes) this.unreached.add(paths[i]!);
-				continue;
-			}
+			if (directory === undefined) continue;
 			try {
 				const own = await this.#syncAttributes(directory);
 				if (isErrno(own)) await this.#handleError(parent, own);
@@ -309,7 +300,7 @@ export class Scan {
 		const statx = await statAt(source, '');
 		if (isErrno(statx)) return statx;
 		const record = readRecordAt(mirror, '');
-		if (record !== undefined && isSameVersion(record.statx, statx)) return statx;
+		if (this.#isCurrent(record, statx)) return statx;
 		const xattrs = await readXattrsAt(source, '');
 		if (isErrno(xattrs)) return xattrs;
 		this.#checkCanContinue();
@@ -367,7 +358,7 @@ export class Scan {
 			}
 			const result = isErrno(statx) ? statx : await this.#syncEntry(directory, name, statx, isDeep);
 			if (!isErrno(result)) {
-				this.#cachePath(result, joinPath(directory.path, name));
+				this.#options.known.add(result, joinPath(directory.path, name));
 				return result;
 			}
 			// The file is gone, but rename(2) may have atomically replaced it with another.
@@ -400,14 +391,12 @@ export class Scan {
 		await this.#options.store.remove(mirror, path, name);
 	}
 
-	#cachePath(statx: Buffer, path: BytePath): void {
-		const {known} = this.#options;
-		const ino = getIno(statx);
-		const paths = known.get(ino);
-		if (paths?.includes(path) === true) return;
-		const links = Math.max(1, countLinks(statx));
-		if (paths !== undefined || links > 1 || isDirectory(statx))
-			known.set(ino, [...(paths ?? []), path].slice(-links));
+	#isCurrent(record: FileRecord | undefined, statx: Buffer): boolean {
+		return (
+			record !== undefined &&
+			isSameVersion(record.statx, statx) &&
+			this.#options.suspects?.has(getIno(statx)) !== true
+		);
 	}
 
 	/** Mirrors one entry. Returns its attributes, or a negative errno from the mount. */
@@ -419,8 +408,7 @@ export class Scan {
 	): Promise<Buffer | Errno> {
 		const record = readRecordAt(directory.mirror, name);
 		if (!isDirectory(statx)) return this.#syncFile(directory, name, statx, record);
-		if (!isDeep && isRecordOfDirectory(record, getIno(statx)) && isSameVersion(record!.statx, statx))
-			return statx;
+		if (!isDeep && this.#isCurrent(record, statx)) return statx;
 		return this.#withListing(directory.source, name, async source => {
 			// Stat the open directory, since the name may refer to another one by now.
 			const opened = await statAt(source, '');
@@ -494,7 +482,7 @@ export class Scan {
 		put: (staged: StagedEntry) => Promise<void>,
 	): Promise<Buffer | Errno | undefined> {
 		const {known, root, store} = this.#options;
-		const [from] = known.get(ino) ?? [];
+		const [from] = known.get(ino);
 		if (from === undefined || `${path}/`.startsWith(`${from}/`)) return undefined;
 		const oldPathFd = await openBeneath(root, toCString(from), O.PATH | O.NOFOLLOW);
 		if (oldPathFd >= 0) {
@@ -528,10 +516,9 @@ export class Scan {
 		statx: Buffer,
 		record: FileRecord | undefined,
 	): Promise<Buffer | Errno> {
-		const isSame = record !== undefined && isSameVersion(record.statx, statx);
 		if (
-			isSame &&
-			(this.#options.verifies !== true || (await isContentIntact(directory.mirror, name, record)))
+			this.#isCurrent(record, statx) &&
+			(this.#options.verifies !== true || (await isContentIntact(directory.mirror, name, record!)))
 		) {
 			this.files++;
 			this.bytes += getSize(statx);
@@ -545,7 +532,6 @@ export class Scan {
 				write: async (bytes, offset) => staged.write(bytes, offset),
 			});
 			if (isErrno(read)) return read;
-			if (read.isUnstable === true) this.unstable++;
 			setRecord(staged.fd, read);
 			await this.#sync(staged);
 			await this.#put(staged, directory, name);

@@ -64,8 +64,6 @@ export const openRoot = async ({path, connection}: MountedRoot): Promise<number>
 /**
  * Yields the names and attributes in a directory that is open for reading, without `.` and `..`. On failure, the last
  * item is a negative errno.
- * The private mount caches the attributes from a listing for only 0.1 s, so each chunk is statted before it is
- * yielded.
  */
 export async function* readDirectory(
 	fd: number,
@@ -75,12 +73,10 @@ export async function* readDirectory(
 		const size = await pooled.getdents64(fd, records);
 		if (isErrno(size)) yield size;
 		if (size <= 0) return;
-		const entries: Array<readonly [BytePath, Buffer | Errno]> = [];
 		for (const [bytes] of parseDirents(records, size)) {
 			const name = toBytePath(bytes);
-			if (name !== '.' && name !== '..') entries.push([name, await statAt(fd, name)]);
+			if (name !== '.' && name !== '..') yield [name, await statAt(fd, name)];
 		}
-		yield* entries;
 	}
 }
 
@@ -116,11 +112,6 @@ export interface ContentSink {
 	write(bytes: Buffer, offset: number): Promise<void>;
 }
 
-export interface SourceFileRecord extends FileRecord {
-	/** Set if the file changed during every read. The record is outdated, so the next scan reads the file again. */
-	readonly isUnstable?: true;
-}
-
 /** Copies a file's content to the sink. Returns its length and checksum. */
 const readContent = async (
 	fd: number,
@@ -141,7 +132,7 @@ const readContent = async (
 };
 
 /** Reads an open regular file repeatedly until its attributes are the same before and after. */
-const readUntilStable = async (fd: number, sink: ContentSink): Promise<SourceFileRecord | Errno> => {
+const readUntilStable = async (fd: number, sink: ContentSink): Promise<FileRecord | Errno> => {
 	let before = await statAt(fd, '', true);
 	for (let attempt = 1; !isErrno(before); attempt++) {
 		// The file was replaced since the lookup.
@@ -161,12 +152,15 @@ const readUntilStable = async (fd: number, sink: ContentSink): Promise<SourceFil
 	return before;
 };
 
-/** Reads a file of up to one page atomically. Returns -EBUSY for a larger one, which is left to the next scan. */
+/**
+ * Reads a file of up to one page atomically. The record has the earlier attributes, so the next scan reads it again.
+ * Returns -EBUSY for a larger file.
+ */
 const readPage = async (
 	fd: number,
 	sink: ContentSink,
 	{statx, xattrs}: Omit<FileRecord, 'crc'>,
-): Promise<SourceFileRecord | Errno> => {
+): Promise<FileRecord | Errno> => {
 	const buffer = Buffer.allocUnsafe(PAGE_BYTES + 1);
 	const got = await pooled.pread(fd, buffer, buffer.length, 0);
 	if (got < 0 || got > PAGE_BYTES) return isErrno(got) ? got : Errno.EBUSY;
@@ -177,7 +171,7 @@ const readPage = async (
 	const page = buffer.subarray(0, got);
 	await sink.write(page, 0);
 	statx.writeBigUInt64LE(BigInt(got), STATX.size);
-	return {statx, crc: crc32(page), xattrs, isUnstable: true};
+	return {statx, crc: crc32(page), xattrs};
 };
 
 /**
@@ -190,7 +184,7 @@ export const readEntry = async (
 	name: BytePath,
 	statx: Buffer,
 	sink: ContentSink,
-): Promise<SourceFileRecord | Errno> => {
+): Promise<FileRecord | Errno> => {
 	if (getFileType(statx) === S_IFREG) {
 		const fd = await openAt(directory, name, O.RDONLY | O.NONBLOCK);
 		if (isErrno(fd)) return fd === Errno.ELOOP ? Errno.ESTALE : fd;

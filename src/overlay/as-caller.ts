@@ -4,7 +4,6 @@ import {type Caller} from '../fuse/filesystem.ts';
 import {setfsgid, setfsuid, setThreadGroups} from '../posix/credentials.ts';
 import {Errno} from '../posix/errno.ts';
 import {AT, cstring, EMPTY_PATH} from '../posix/libc.ts';
-import {revalidateDentry} from '../posix/names.ts';
 import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
 
 /** Name for a dummy lookup. It need not exist. */
@@ -50,7 +49,7 @@ export const asCaller = (caller: Caller, directory: number, create: () => number
 	if (groups.length === 0) return result;
 	// GlusterFS rereads a thread's groups only after a request from that thread as another user (get_groups,
 	// fuse-helpers.c).
-	revalidateDentry(directory, ANY_NAME);
+	statx(directory, ANY_NAME, AT.SYMLINK_NOFOLLOW, attributes);
 	statx(directory, EMPTY_PATH, AT.EMPTY_PATH, attributes);
 	const group = attributes.readUInt32LE(STATX.gid);
 	// `setThreadGroups` truncates a long list, so the directory's group goes first.

@@ -10,17 +10,18 @@ import {BrickConnections} from './locks/brick-connections.ts';
 import {StagedWrites} from './validation/staged-writes.ts';
 import {type CacheTimes, ThreadContext} from './context.ts';
 import {isVirtualName} from './virtual/reserved-names.ts';
-import {mirrorOperations, withMirror} from './stages/mirror-reads.ts';
+import {withAnnouncements} from './stages/announce-changes.ts';
+import {mirrorOperations} from './stages/mirror-reads.ts';
+import {withReadSource} from './stages/read-source.ts';
+import {withSeenChanges} from './stages/seen-changes.ts';
+import {type LeaseChannel, LeaseClient} from './lease-client.ts';
 import {MirrorReader} from '../mirror/reader.ts';
 import {type CurrentRoot} from './tables/current-root.ts';
-import {type Freshness} from './caches/freshness.ts';
 import {Guard} from './guard.ts';
 import {ROOT_NODEID} from './tables/inode-layout.ts';
-import {MemoryOpens} from './caches/memory-opens.ts';
 import {alwaysMutates} from './mutating.ts';
 import {LockGracePeriod} from './locks/grace-period.ts';
 import {InodeResolver} from './inode-resolver.ts';
-import {RevalidatedNames} from './caches/noted-names.ts';
 import {attributeOperations, xattrOperations} from './passthrough/attributes.ts';
 import {dataOperations} from './passthrough/data.ts';
 import {directoryOperations} from './passthrough/directories.ts';
@@ -34,13 +35,14 @@ import {type OverlayTables} from './shared-state.ts';
 import {ContentReader} from './validation/read-content.ts';
 import {VirtualFiles, withVirtual} from './virtual/virtual-files.ts';
 import {type ChangeListeners, withChangeEvents} from './stages/change-events.ts';
-import {isReplayingRename, withReplay} from './stages/inotify-replay.ts';
+import {withReplay} from './stages/inotify-replay.ts';
 import {withValidation} from './validation/with-validation.ts';
 
 /** Options of `createFilesystem`. */
 export interface FilesystemOptions {
 	readonly tables: OverlayTables;
-	readonly freshness: Freshness;
+	/** As in `LeaseClientParts`. */
+	readonly leaseChannel: LeaseChannel | undefined;
 	/** For `BrickConnections`. */
 	readonly connections: SharedArrayBuffer;
 	/** From `createReplayBuffer`. */
@@ -68,14 +70,15 @@ type Stage = (next: FilesystemOps) => FilesystemOps;
 
 /** Builds the FUSE operations of one worker thread. A request passes through the stages in the order listed. */
 export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
-	const {tables, freshness, onControl} = options;
-	const {inodes, handles, root, statusBuffer, cachedAttributes} = tables;
+	const {tables, onControl} = options;
+	const {inodes, handles, root, statusBuffer, dirtyQueue} = tables;
 	const parts = createThreadParts(options);
 	const {ctx, inoOf} = parts;
-	const {guard} = ctx;
+	const {guard, lease} = ctx;
+	const mirror = new MirrorReader(options.mirrorDirectory, () => dirtyQueue.revision);
 	// The FUSE layer calls this before the first stage.
 	const isLocal: FilesystemOps['isLocal'] = (opcode, nodeid, _fh, name) => {
-		freshness.begin();
+		lease.begin();
 		guard.memoryOnly = isInMemory(guard, opcode, nodeid, name);
 		return guard.memoryOnly;
 	};
@@ -83,16 +86,20 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		// Reserve the last handles and locks for root.
 		next => withHandleLimits(next, handles),
 		// Intercept the inotify replay process, whose changes must not reach any file.
-		next => withReplay(next, {shared: options.replay, inodes, inoOf, freshness, cachedAttributes}),
+		next => withReplay(next, {shared: options.replay, inodes, inoOf}),
 		// `.hekafs/` is answered from memory.
 		next => withVirtual(next, new VirtualFiles({statusBuffer, handles, guard, onControl})),
 		// GlusterFS does not support renameat2(2) flags.
 		next => withRenameFlags(next, root),
 		// Hold back new content until the validators accept it.
 		next => withOptionalValidation(next, options, ctx),
-		// Without quorum, serve reads from this node's mirror.
-		next => withMirror(next, mirrorOperations(ctx, new MirrorReader(options.mirrorDirectory)), root),
-		// Notify the caches, the journal and the mirror of each change before replying.
+		// Serve reads from this node's mirror if it is current, and without quorum.
+		next => withReadSource(next, mirrorOperations(ctx, mirror), ctx, tables.leases),
+		// Do not let the mirror fall behind what clients have read from the servers.
+		next => withSeenChanges(next, mirror, ctx),
+		// End other nodes' leases before each change.
+		next => withAnnouncements(next, lease),
+		// Report each change to the journal and the mirror before replying.
 		next => withChangeEvents(next, createListeners(options, parts)),
 	];
 	// Finally, each mutation passes the gate (guard.ts) and becomes a system call on the private mount (passthrough/).
@@ -162,22 +169,14 @@ const withOptionalValidation = (
 	return withValidation(ops, {staging, stagedWrites, reader, validator, guard, handles});
 };
 
-const createListeners = (
-	{tables, freshness}: FilesystemOptions,
-	{ctx, revalidatedNames, inoOf}: ThreadParts,
-): ChangeListeners => {
-	const {inodes, pageCache, ring, writes, dirtyQueue, gate} = tables;
+const createListeners = ({tables}: FilesystemOptions, {ctx, inoOf}: ThreadParts): ChangeListeners => {
+	const {inodes, ring, writes, dirtyQueue, gate} = tables;
 	return {
-		freshness,
-		onExclusiveCreate: (parent, name) =>
-			revalidatedNames.made({parent, reuse: inodes.getInodeGeneration(parent), name}),
 		recorder: new JournalRecorder(ring, inodes, writes),
 		dirtyQueue,
 		inoOf,
-		getRemovedState: () => ctx.removed,
+		effects: ctx,
 		isUnhealed: () => !gate.isHealed,
-		// Only this node changes a local directory.
-		isStable: nodeid => !freshness.isShared || pageCache.has(nodeid),
 	};
 };
 
@@ -212,7 +211,6 @@ const passthrough = ({tables}: FilesystemOptions, ctx: ThreadContext): Omit<File
 /** The objects that the stages of one thread share. */
 interface ThreadParts {
 	readonly ctx: ThreadContext;
-	readonly revalidatedNames: RevalidatedNames;
 	/** Like `ctx.inoOf`, but also maps the root, to its inode number in the current generation. */
 	readonly inoOf: (nodeid: number) => bigint;
 }
@@ -221,13 +219,12 @@ interface ThreadParts {
 const LOSS_LOG_TIMEOUT_MS = 500;
 
 const createThreadParts = (options: FilesystemOptions): ThreadParts => {
-	const {inodes, pageCache, handles, held, directories, root, gate, cachedAttributes, lateOpens} =
-		options.tables;
-	const {writeWaitMs: waitMs, isAnswered, isResent, onDisconnect} = options;
-	const guard = new Guard({gate, root, waitMs, isAnswered, isResent, onDisconnect});
-	const {freshness, times} = options;
-	const revalidatedNames = new RevalidatedNames(options.tables.revalidatedNames, freshness);
-	const resolver = new InodeResolver(inodes, handles, directories, freshness, {revalidatedNames, gate});
+	const {inodes, handles, held, directories, root, gate, leases} = options.tables;
+	const {writeWaitMs: waitMs, isAnswered, isResent, onDisconnect, times} = options;
+	const resolver = new InodeResolver(inodes, handles, directories, {root, gate});
+	const lease = new LeaseClient({channel: options.leaseChannel, table: leases, gate, root, resolver});
+	const announce = (generation: number): 0 | Errno => lease.announce(generation);
+	const guard = new Guard({gate, root, waitMs, isAnswered, isResent, onDisconnect, announce});
 	const connections = new BrickConnections(options.connections, root, resolver);
 	const reopener = new HandleReopener({
 		handles,
@@ -242,25 +239,8 @@ const createThreadParts = (options: FilesystemOptions): ThreadParts => {
 			held.awaitLossReported(fh, LOSS_LOG_TIMEOUT_MS);
 		},
 	});
-	const {attrTimeoutMs} = times;
-	const memoryOpens = new MemoryOpens({
-		inodes,
-		handles,
-		kept: pageCache,
-		told: cachedAttributes,
-		lateOpens,
-		freshness,
-		root,
-		attrTimeoutMs,
-	});
-	const parts = {resolver, reopener, connections, guard, freshness, memoryOpens, times};
-	const ctx = new ThreadContext({
-		...options.tables,
-		...parts,
-		dirtyQueue: options.tables.dirtyQueue,
-		isReplayingRename: thread => isReplayingRename(options.replay, thread),
-	});
+	const ctx = new ThreadContext({...options.tables, resolver, reopener, connections, guard, lease, times});
 	const inoOf = (nodeid: number): bigint =>
 		nodeid === ROOT_NODEID ? root.ino : options.tables.inoOf(nodeid);
-	return {ctx, revalidatedNames, inoOf};
+	return {ctx, inoOf};
 };

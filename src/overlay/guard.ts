@@ -103,6 +103,8 @@ export interface GuardOptions {
 	 * Called when the mount has lost a server or its client process, which the control loop may not have noticed yet.
 	 */
 	readonly onDisconnect?: () => void;
+	/** Called before each attempt at a change; see `LeaseClient.announce`. */
+	readonly announce?: (generation: number) => 0 | Errno;
 }
 
 /** Runs the backing operations of one worker thread in the right generation, with gate checks and retries. */
@@ -110,6 +112,7 @@ export class Guard {
 	readonly #gate: GateReader;
 	readonly #root: CurrentRoot;
 	readonly #onDisconnect: () => void;
+	readonly #announce: (generation: number) => 0 | Errno;
 	/** As in `GuardOptions`. */
 	readonly waitMs: number;
 	/**
@@ -128,13 +131,14 @@ export class Guard {
 	/** As in `GuardOptions`, but false for staged changes, whose log records which ones were applied. */
 	readonly isResent: () => boolean;
 
-	constructor({gate, root, waitMs, isAnswered, isResent, onDisconnect}: GuardOptions) {
+	constructor({gate, root, waitMs, isAnswered, isResent, onDisconnect, announce}: GuardOptions) {
 		this.#gate = gate;
 		this.#root = root;
 		this.waitMs = waitMs;
 		this.isAnswered = isAnswered ?? (() => false);
 		this.isResent = () => !this.isCompleting && isResent?.() === true;
 		this.#onDisconnect = onDisconnect ?? (() => undefined);
+		this.#announce = announce ?? (() => 0);
 	}
 
 	/** Whether a mutation would be refused at once. */
@@ -179,6 +183,19 @@ export class Guard {
 	 *   longer waits.
 	 */
 	mutate<T>(run: (generation: number) => T, inspect?: OutcomeCheck<T>): T | Errno {
+		return this.#run(run, inspect, this.#announce);
+	}
+
+	/** Like `mutate`, for a request that needs the gate but changes nothing on the servers, and so is not announced. */
+	admit<T>(run: (generation: number) => T, inspect?: OutcomeCheck<T>): T | Errno {
+		return this.#run(run, inspect, () => 0);
+	}
+
+	#run<T>(
+		run: (generation: number) => T,
+		inspect: OutcomeCheck<T> | undefined,
+		announce: (generation: number) => 0 | Errno,
+	): T | Errno {
 		if (this.memoryOnly) return this.#refusal;
 		// The reply to the first attempt was lost with the crashed process.
 		let lost: T | Errno | undefined = this.isResent() ? EIO : undefined;
@@ -187,23 +204,29 @@ export class Guard {
 		for (;;) {
 			const generation = this.#enter();
 			if (generation === 0) return lost ?? EROFS;
-			let result: T | Errno;
+			let result: T | Errno = ENOTCONN;
+			let isAttempted = false;
 			try {
-				const outcome: MutationOutcome<T> = lost === undefined ? NOT_DONE : inspect!(generation);
-				if (outcome === OUTCOME_UNKNOWN) return EIO;
-				if (outcome === NOT_DONE && !this.isCompleting && this.isAnswered()) return lost ?? EINTR;
-				// After ESTALE the kernel repeats the system call. The repeat could be refused although this attempt took
-				// effect.
-				if (outcome === ESTALE && lost !== ESTALE) result = EIO;
-				else result = this.#mapStaleExdev(generation, outcome === NOT_DONE ? run(generation) : outcome);
+				if (announce(generation) === 0) {
+					const outcome: MutationOutcome<T> = lost === undefined ? NOT_DONE : inspect!(generation);
+					if (outcome === OUTCOME_UNKNOWN) return EIO;
+					if (outcome === NOT_DONE && !this.isCompleting && this.isAnswered()) return lost ?? EINTR;
+					// After ESTALE the kernel repeats the system call. The repeat could be refused although this attempt took
+					// effect.
+					if (outcome === ESTALE && lost !== ESTALE) result = EIO;
+					else result = this.#mapStaleExdev(generation, outcome === NOT_DONE ? run(generation) : outcome);
+					isAttempted = true;
+				}
 			} finally {
 				this.#gate.exit();
 			}
 			if (!isFailure(result)) this.#root.restoreMount(generation);
-			if (inspect === undefined || !this.#isRetryable(result)) return result;
+			if (isAttempted && (inspect === undefined || !isLost(result))) return result;
+			if (isAttempted) lost = result;
 			retryDeadline ??= new RetryDeadline(this.waitMs);
-			if (!retryDeadline.allowsRetry(generation, result === EIO)) return result;
-			lost = result;
+			// A change that was never attempted has certainly had no effect.
+			if (!this.#isRetryable(result) || !retryDeadline.allowsRetry(generation, result === EIO))
+				return lost ?? EROFS;
 			if (this.#gate.state === 'open') backOff(result);
 		}
 	}
@@ -253,7 +276,7 @@ export class Guard {
 	 * Runs a read in the current generation. Waits for the first generation and for a switch in progress, and retries
 	 * until a server failure has been detected.
 	 * @returns The result of `run`; -ENOTCONN if there is no backing filesystem; USE_MIRROR if the mirror is current.
-	 *   Only operations that `withMirror` redirects may return USE_MIRROR.
+	 *   Only operations that `withReadSource` redirects may return USE_MIRROR.
 	 */
 	read<T>(run: (generation: number) => T): T | Errno {
 		let retryDeadline: RetryDeadline | undefined;

@@ -3,19 +3,18 @@
  * file.
  */
 import {isListed} from '../backing/open-or-create.ts';
+import {METADATA_DIRECTORY} from '../lease/protocol.ts';
 import {type GateReader} from '../membership/gate.ts';
 import {Errno, isErrno} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
-import {AT, type CString, EMPTY_PATH} from '../posix/libc.ts';
-import {getdents64, revalidateDentry, parseDirents} from '../posix/names.ts';
+import {AT, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
+import {DIRENT64, getdents64, parseDirents} from '../posix/names.ts';
 import {statx, STATX_BASIC_STATS, STATX_SIZE} from '../posix/statx.ts';
-import {DENTRY_MARGIN_MS, DENTRY_MAX_MS} from './caches/dentry-ages.ts';
-import {type RevalidatedNames} from './caches/noted-names.ts';
 import {type DirectoryCache, type DirectoryKey, type PinnedDirectory} from './tables/directory-fds.ts';
-import {type Freshness} from './caches/freshness.ts';
+import {type CurrentRoot} from './tables/current-root.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {newIdentity, readIdentity, S_IFDIR} from './tables/identity.ts';
-import {type Dentry, ROOT_NODEID} from './tables/inode-layout.ts';
+import {type Dentry, METADATA_NODEID, ROOT_NODEID} from './tables/inode-layout.ts';
 import {reopen, procFdPath} from '../posix/blocking.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 
@@ -37,17 +36,19 @@ const CHUNK_BYTES = 65536;
 const SEARCH_CHUNKS = 4;
 const SEARCH_MS = 1000;
 
+const METADATA = cstring(METADATA_DIRECTORY);
 const PATH_ONLY = O.PATH | O.NOFOLLOW | O.CLOEXEC;
 
 /**
- * Calls statx(2) on a name without following symbolic links. A private mount may return attributes up to 0.1 s old.
- * @param allowStale Accept the attributes cached with the dentry, even if the file has been written since.
+ * Calls statx(2) on a name without following symbolic links. A private mount looks the name up on all servers.
+ * @param fresh Fetch the attributes with a second request. The kernel ignores those of a lookup that overlaps with an
+ *   earlier lookup of the same file, so otherwise they can be as old as that one.
  */
-export const statAt = (directory: number, name: CString, into: Buffer, allowStale = false): 0 | Errno =>
+export const statAt = (directory: number, name: CString, into: Buffer, fresh = false): 0 | Errno =>
 	statx(
 		directory,
 		name,
-		AT.SYMLINK_NOFOLLOW | AT.NO_AUTOMOUNT | (allowStale ? AT.STATX_DONT_SYNC : 0),
+		AT.SYMLINK_NOFOLLOW | AT.NO_AUTOMOUNT | (fresh ? AT.STATX_FORCE_SYNC : 0),
 		into,
 		MASK,
 	);
@@ -63,8 +64,8 @@ export const statDescriptor = (fd: number, into: Buffer, fresh = false): 0 | Err
 export const statCached = (fd: number, into: Buffer): 0 | Errno =>
 	statx(fd, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_DONT_SYNC, into, MASK);
 
-/** Returns the first name in the directory that matches. Stops after SEARCH_CHUNKS chunks or SEARCH_MS. */
-const findName = (directory: number, matches: (name: CString) => boolean): CString | undefined => {
+/** Returns the name of an inode number in a directory. Stops after SEARCH_CHUNKS chunks or SEARCH_MS. */
+const findName = (directory: number, ino: bigint): CString | undefined => {
 	const fd = reopen(directory, O.RDONLY | O.DIRECTORY);
 	if (fd < 0) return undefined;
 	const records = Buffer.alloc(CHUNK_BYTES);
@@ -73,24 +74,19 @@ const findName = (directory: number, matches: (name: CString) => boolean): CStri
 	for (let chunk = 0; chunk < SEARCH_CHUNKS && found === undefined && performance.now() < endMs; chunk++) {
 		const size = getdents64(fd, records);
 		if (size <= 0) break;
-		for (const [name] of parseDirents(records, size)) {
-			if (found !== undefined || performance.now() >= endMs) break;
-			if (matches(name)) found = name;
-		}
+		found = [...parseDirents(records, size)].find(
+			([, at]) => records.readBigUInt64LE(at + DIRENT64.ino) === ino,
+		)?.[0];
 	}
 	close(fd);
 	return found;
 };
 
-/** Reports whether cached dentries and attributes may predate the last lock. */
-type Staleness = Pick<
-	Freshness,
-	'isShared' | 'mustRevalidateAttributes' | 'mustRevalidateNames' | 'dentriesMayBeStale' | 'locks'
->;
-
-/** Result for a file that still exists under another name. Distinct from ESTALE, which also covers deleted files. */
-export const ERRNO_FILE_MOVED = Errno.EREMCHG;
-const BY_HANDLE = 1;
+/** Tells whether the backing filesystem is a GlusterFS mount with a server that is down or unhealed. */
+export interface HealState {
+	readonly root: Pick<CurrentRoot, 'isFuse'>;
+	readonly gate: Pick<GateReader, 'isHealed'>;
+}
 
 /**
  * Opens and stats inodes by their last known name, falling back to open handles. All methods report failure as a
@@ -100,26 +96,16 @@ export class InodeResolver {
 	readonly #inodes: InodeTable;
 	readonly #handles: HandleTable;
 	readonly #directories: DirectoryCache;
-	readonly #freshness: Staleness;
-	readonly #revalidatedNames: RevalidatedNames | undefined;
-	readonly #gate: GateReader | undefined;
+	readonly #heals: HealState | undefined;
 	readonly #identity = newIdentity();
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 
-	/** @param revalidation Omit to always trust the backing filesystem's replies. */
-	constructor(
-		inodes: InodeTable,
-		handles: HandleTable,
-		directories: DirectoryCache,
-		freshness: Staleness,
-		revalidation?: {readonly revalidatedNames: RevalidatedNames; readonly gate: GateReader},
-	) {
+	/** @param heals Omit to always trust an ENOENT. */
+	constructor(inodes: InodeTable, handles: HandleTable, directories: DirectoryCache, heals?: HealState) {
 		this.#inodes = inodes;
 		this.#handles = handles;
 		this.#directories = directories;
-		this.#freshness = freshness;
-		this.#revalidatedNames = revalidation?.revalidatedNames;
-		this.#gate = revalidation?.gate;
+		this.#heals = heals;
 	}
 
 	/**
@@ -128,7 +114,24 @@ export class InodeResolver {
 	 */
 	inDirectory<T>(nodeid: number, generation: number, use: (fd: number) => T): T | Errno {
 		const pinned = this.#pinDirectory(nodeid, generation);
-		if (isErrno(pinned)) return this.#withOpenFile(nodeid, generation, pinned, use);
+		return isErrno(pinned)
+			? this.#withOpenFile(nodeid, generation, pinned, use)
+			: this.#usePinned(pinned, use);
+	}
+
+	/** Like `inDirectory`, for the internal metadata directory, which has no inode in the table. */
+	inMetadataDirectory<T>(generation: number, use: (fd: number) => T): T | Errno {
+		const key = {nodeid: METADATA_NODEID, inodeGeneration: 0, generation};
+		const pinned =
+			this.#directories.pin(key) ??
+			this.inDirectory(ROOT_NODEID, generation, root => {
+				const fd = openat(root, METADATA, PATH_ONLY | O.DIRECTORY);
+				return isErrno(fd) ? fd : this.#directories.add(key, fd);
+			});
+		return isErrno(pinned) ? pinned : this.#usePinned(pinned, use);
+	}
+
+	#usePinned<T>(pinned: PinnedDirectory, use: (fd: number) => T): T {
 		try {
 			return use(pinned.fd);
 		} finally {
@@ -145,9 +148,7 @@ export class InodeResolver {
 	 */
 	withFile<T>(nodeid: number, generation: number, use: (fd: number) => T, byName = false): T | Errno {
 		if (this.#inodes.getType(nodeid) === S_IFDIR) return this.inDirectory(nodeid, generation, use);
-		const found = this.#atDentry(nodeid, generation, (directory, {parent, name}) => {
-			const revalidated = this.#revalidate(directory, parent, name);
-			if (isErrno(revalidated)) return revalidated;
+		const found = this.#atDentry(nodeid, generation, (directory, {name}) => {
 			const fd = this.#openPath(directory, name, nodeid);
 			return isErrno(fd) ? fd : {fd};
 		});
@@ -162,51 +163,16 @@ export class InodeResolver {
 		}
 	}
 
-	/**
-	 * Reads an inode's attributes into `into`, a `struct statx`.
-	 * @param onLookup Called after a lookup by name, with the parent's node ID and descriptor and the start time from
-	 *   performance.now().
-	 * @param mustHaveName Return ERRNO_FILE_MOVED instead of using an open handle if the file now has another name.
-	 * @returns 0; BY_HANDLE if the file has lost its name but is still open; or a negative errno.
-	 */
-	attributes(
-		nodeid: number,
-		generation: number,
-		into: Buffer,
-		onLookup: (parent: number, directory: number, sinceMs: number) => void,
-		mustHaveName = false,
-	): number {
-		// The directory was removed on this node, but may still be open or be a working directory.
-		if (this.#inodes.getType(nodeid) === S_IFDIR && this.#inodes.getDentry(nodeid) === undefined)
-			return this.inDirectory(nodeid, generation, fd => this.statFd(fd, into));
-		const result = this.#atDentry(nodeid, generation, (directory, {parent, name}) => {
-			const sinceMs = performance.now();
-			const statResult = this.statName(directory, parent, name, into);
-			if (isErrno(statResult)) return statResult;
-			onLookup(parent, directory, sinceMs);
-			return this.#isSameFile(nodeid, into) ? statResult : ESTALE;
-		});
-		if (!isErrno(result)) return result;
-		return this.#withOpenFile(nodeid, generation, result, fd =>
-			mustHaveName ? statDescriptor(fd, into, true) || ERRNO_FILE_MOVED : this.statFd(fd, into) || BY_HANDLE,
-		);
+	/** Reads an inode's current attributes into `into`, a `struct statx`. Returns -ESTALE as `withFile` does. */
+	attributes(nodeid: number, generation: number, into: Buffer): 0 | Errno {
+		const result = this.withFile(nodeid, generation, fd => statDescriptor(fd, into, true));
+		// GlusterFS has both errors for a file that another node has removed.
+		return result === ENOENT ? ESTALE : result;
 	}
 
 	/** Like `statAt`, but checks an ENOENT with `confirmEnoent`. */
-	statNameCached(directory: number, name: Buffer, into: Buffer, allowStale = false): 0 | Errno {
-		return this.confirmEnoent(statAt(directory, name, into, allowStale), directory, name);
-	}
-
-	/** Like `statNameCached`, but the result is no older than the last lock on this node. */
-	statName(directory: number, parent: number, name: Buffer, into: Buffer): 0 | Errno {
-		const revalidated = this.#revalidateIfStale(directory, parent, name);
-		return isErrno(revalidated) ? revalidated : this.statNameCached(directory, name, into);
-	}
-
-	/** Like `statNameCached`, but always revalidates the dentry with the servers first. */
-	statNameFresh(directory: number, parent: number, name: Buffer, into: Buffer): 0 | Errno {
-		const revalidated = this.#revalidate(directory, parent, name);
-		return isErrno(revalidated) ? revalidated : this.statNameCached(directory, name, into);
+	statName(directory: number, name: Buffer, into: Buffer): 0 | Errno {
+		return this.confirmEnoent(statAt(directory, name, into), directory, name);
 	}
 
 	/**
@@ -214,7 +180,7 @@ export class InodeResolver {
 	 * (GLUSTER.md G27).
 	 */
 	get enoentMayBeSpurious(): boolean {
-		return this.#freshness.isShared && this.#gate?.isHealed === false;
+		return this.#heals !== undefined && this.#heals.root.isFuse && !this.#heals.gate.isHealed;
 	}
 
 	/**
@@ -228,11 +194,6 @@ export class InodeResolver {
 		const listed = isListed(procFdPath(directory), name);
 		// ESTALE: the directory itself is gone.
 		return listed === false || listed === ESTALE ? result : ENOTCONN;
-	}
-
-	/** Like `statDescriptor`, but the result is no older than the last lock on this node. */
-	statFd(fd: number, into: Buffer): 0 | Errno {
-		return statDescriptor(fd, into, this.#freshness.mustRevalidateAttributes);
 	}
 
 	/**
@@ -253,17 +214,11 @@ export class InodeResolver {
 		const dentry = fd === ESTALE ? this.#inodes.getDentry(nodeid) : undefined;
 		if (dentry === undefined) return fd;
 		return this.inDirectory(dentry.parent, generation, directory => {
-			// The private mount caches the attributes along with the listing.
-			const name = findName(
-				directory,
-				each => statAt(directory, each, this.#statx, true) === 0 && this.#isSameFile(nodeid, this.#statx),
-			);
+			const name = findName(directory, this.#inodes.getIno(nodeid));
 			if (name === undefined) return ESTALE;
 			const found = this.#openPath(directory, name, nodeid);
 			if (isErrno(found)) return found === ENOENT ? ESTALE : found;
-			// Keep the old name while its dentry may be in the kernel's cache, so that a request by that name gets ESTALE.
-			if (this.#inodes.entryAgeMs(nodeid) >= DENTRY_MAX_MS + DENTRY_MARGIN_MS)
-				this.#inodes.recordMove(nodeid, dentry.parent, name);
+			this.#inodes.recordMove(nodeid, dentry.parent, name);
 			const opened = reopen(found, flags);
 			close(found);
 			return opened;
@@ -271,72 +226,38 @@ export class InodeResolver {
 	}
 
 	/**
-	 * Opens a regular file by name, verifies its identity and reads its attributes into `into`. Saves one openat(2) and
-	 * one statx(2) compared with `open`.
+	 * Opens a regular file by name and verifies its identity. Saves one openat(2) compared with `open`.
 	 * @param flags Must not include O_TRUNC, which would truncate a different file that has taken the name.
 	 * @returns A descriptor that the caller must close, or a negative errno.
 	 */
-	openFile(nodeid: number, generation: number, flags: number, into: Buffer): number {
-		const opened = this.#atDentry(nodeid, generation, (directory, {parent, name}) => {
-			// An append must not go to a file that another node has just renamed in order to process it.
-			const revalidated =
-				(flags & O.APPEND) === 0
-					? this.#revalidateIfStale(directory, parent, name)
-					: this.#revalidate(directory, parent, name);
-			if (isErrno(revalidated)) return revalidated;
+	openFile(nodeid: number, generation: number, flags: number): number {
+		const opened = this.#atDentry(nodeid, generation, (directory, {name}) => {
 			// The name may now be a FIFO or symbolic link. Do not block on it or follow it.
 			const fd = openat(directory, name, flags | O.NOFOLLOW | O.NONBLOCK | O.NOCTTY | O.CLOEXEC);
-			if (isErrno(fd)) return fd === ELOOP || fd === ENXIO || fd === EISDIR ? ESTALE : fd;
-			return this.#verifyOrClose(fd, nodeid, into);
+			if (isErrno(fd))
+				return fd === ELOOP || fd === ENXIO || fd === EISDIR
+					? ESTALE
+					: this.confirmEnoent(fd, directory, name);
+			return this.#verifyOrClose(fd, nodeid);
 		});
 		if (!isErrno(opened)) return opened;
-		// After a lock, or before a write, the kernel must look up the name again. The file that previously had the name
-		// is only for processes that already have the file open.
-		const mustFollowName = this.#freshness.dentriesMayBeStale || (flags & O.ACCMODE) !== O.RDONLY;
-		if (mustFollowName && this.#inodes.getDentry(nodeid) !== undefined) return opened;
-		return this.#withOpenFile(nodeid, generation, opened, openFd => {
-			const fd = reopen(openFd, flags);
-			const result = isErrno(fd) ? fd : statDescriptor(fd, into);
-			if (result >= 0) return fd;
-			if (fd >= 0) close(fd);
-			return result;
-		});
+		// Before a write, the kernel must look up the name again: another node may have renamed the file to preserve it.
+		if ((flags & O.ACCMODE) !== O.RDONLY && this.#inodes.getDentry(nodeid) !== undefined) return opened;
+		return this.#withOpenFile(nodeid, generation, opened, fd => reopen(fd, flags));
 	}
 
 	/** Returns an O_PATH descriptor, -ESTALE if the name refers to a different file, or another negative errno. */
 	#openPath(directory: number, name: Buffer, nodeid: number): number {
 		const fd = openat(directory, name, PATH_ONLY);
-		return isErrno(fd) ? fd : this.#verifyOrClose(fd, nodeid);
+		return isErrno(fd) ? this.confirmEnoent(fd, directory, name) : this.#verifyOrClose(fd, nodeid);
 	}
 
 	/** Returns `fd` if it refers to the inode's file. Otherwise closes it, and returns -ESTALE or the errno of statx(2). */
-	#verifyOrClose(fd: number, nodeid: number, into: Buffer = this.#statx): number {
-		const result = statDescriptor(fd, into);
-		if (result === 0 && this.#isSameFile(nodeid, into)) return fd;
+	#verifyOrClose(fd: number, nodeid: number): number {
+		const result = statCached(fd, this.#statx);
+		if (result === 0 && this.#inodes.isSameFile(nodeid, readIdentity(this.#statx, this.#identity))) return fd;
 		close(fd);
 		return isErrno(result) ? result : ESTALE;
-	}
-
-	/** Forces the private mount to look up the name again. The dentries of a local filesystem are always current. */
-	#revalidate(directory: number, parent: number, name: Buffer): 0 | Errno {
-		if (!this.#freshness.isShared) return 0;
-		const {locks} = this.#freshness;
-		const result = this.confirmEnoent(revalidateDentry(directory, name), directory, name);
-		if (result === 0)
-			this.#revalidatedNames?.add({parent, reuse: this.#inodes.getInodeGeneration(parent), name}, locks);
-		return result;
-	}
-
-	/** Revalidates only if the private mount may have cached the name before the last lock. */
-	#revalidateIfStale(directory: number, parent: number, name: Buffer): 0 | Errno {
-		if (!this.#freshness.mustRevalidateNames) return 0;
-		const isKnown =
-			this.#revalidatedNames?.has({parent, reuse: this.#inodes.getInodeGeneration(parent), name}) === true;
-		return isKnown ? 0 : this.#revalidate(directory, parent, name);
-	}
-
-	#isSameFile(nodeid: number, attributes: Buffer): boolean {
-		return this.#inodes.isSameFile(nodeid, readIdentity(attributes, this.#identity));
 	}
 
 	/** Runs `use` at the inode's last known dentry, and retries if the inode is renamed concurrently. */

@@ -9,6 +9,11 @@ import {HekafsError} from '../errors.ts';
 import {resolveMountpoint} from '../fuse/device.ts';
 import {mountSession, type Session, type SessionStats} from '../fuse/session.ts';
 import {type JournalRecord} from '../journal/format.ts';
+import {type LeaseRequest} from '../lease/leases.ts';
+import {type LeaseTable} from '../lease/table.ts';
+import {type Errno} from '../posix/errno.ts';
+import {sendResult} from './main-thread-call.ts';
+import {JournalRecorder} from './recorder.ts';
 import {type MountedRoot} from '../posix/mount.ts';
 import {isValidationMessage, type Validation, ValidationDispatcher} from './validation/validator-client.ts';
 import {type CacheTimes} from './context.ts';
@@ -47,10 +52,12 @@ export interface OverlayOptions {
 	readonly workers?: number;
 	/** Directory of this node's mirror (src/mirror/). Without it, reads never fall back to a mirror. */
 	readonly mirrorDirectory?: string;
-	/** How long the kernel may cache attributes of the backing filesystem's files. Default 800. */
-	readonly attrTimeoutMs?: number;
-	/** How long the kernel may cache dentries of the backing filesystem's files. Default 800. */
-	readonly entryTimeoutMs?: number;
+	/** How long the kernel may cache attributes of a local backing filesystem's files. Default 800. */
+	readonly attrTimeoutMs?: number | undefined;
+	/** How long the kernel may cache dentries of a local backing filesystem's files. Default 800. */
+	readonly entryTimeoutMs?: number | undefined;
+	/** Serves the workers' lease requests, as `Leases.handle`. Without it, nothing of a FUSE backing filesystem is cached. */
+	readonly onLeaseRequest?: ((request: LeaseRequest) => Promise<0 | Errno>) | undefined;
 	/** Last journal counter of the previous run. Default 0. */
 	readonly journalFrom?: number;
 	/** Validates new file content; see `Overlay.validate`. Omit to disable validation. */
@@ -206,6 +213,10 @@ export interface Overlay extends ReplayOverlay, AsyncDisposable {
 	validate(patterns: readonly string[]): void;
 	/** Journal records produced by the worker threads. */
 	readonly records: JournalRing;
+	/** This node's lease and announcement. */
+	readonly leases: LeaseTable;
+	/** Queues the overdue records of writes to open files. Returns whether more recent writes are still unrecorded. */
+	recordOverdueWrites(): boolean;
 	stats(): OverlayStats;
 	/** The locks that this node's clients hold or wait for. Reads only memory, so it works while the mount hangs. */
 	listLocks(): readonly LocalLock[];
@@ -244,7 +255,7 @@ const isWorkerMessage = (message: unknown): message is WorkerMessage =>
 	typeof message === 'object' &&
 	message !== null &&
 	'kind' in message &&
-	(message.kind === 'control' || message.kind === 'disconnected');
+	(message.kind === 'control' || message.kind === 'lease' || message.kind === 'disconnected');
 
 interface OverlayParts {
 	readonly mountpoint: string;
@@ -264,6 +275,8 @@ class MountedOverlay implements Overlay {
 	readonly layout: OverlayLayout;
 	readonly records: JournalRing;
 	readonly changed: SharedArrayBuffer;
+	readonly leases: LeaseTable;
+	readonly #recorder: JournalRecorder;
 	readonly #session: Session;
 	readonly #state: OverlayBuffers;
 	readonly #tables: OverlayTables;
@@ -299,6 +312,8 @@ class MountedOverlay implements Overlay {
 		this.#tables = parts.tables;
 		this.#root = parts.tables.root;
 		this.records = parts.tables.ring;
+		this.leases = parts.tables.leases;
+		this.#recorder = new JournalRecorder(parts.tables.ring, parts.tables.inodes, parts.tables.writes);
 		this.changed = parts.state.dirtyQueue;
 		this.#deadlineMs = parts.deadlineMs;
 		this.#mirrorDirectory = parts.mirrorDirectory;
@@ -413,6 +428,10 @@ class MountedOverlay implements Overlay {
 		this.#spareThread.expect(isExpected);
 	}
 
+	recordOverdueWrites(): boolean {
+		return this.#recorder.recordOverdueWrites(this.#tables.handles.listWriters());
+	}
+
 	stats(): OverlayStats {
 		return {
 			...this.#session.stats(),
@@ -491,6 +510,7 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		onProblem,
 		onControl,
 		onDisconnect,
+		onLeaseRequest,
 		mirrorDirectory,
 	} = options;
 	// Resolve the path before mounting, because afterwards it leads into the overlay.
@@ -502,6 +522,7 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		writeWaitMs,
 		mirrorDirectory,
 		validation: options.validation !== undefined,
+		hasLeases: onLeaseRequest !== undefined,
 		times,
 	};
 	const dispatcher = options.validation && new ValidationDispatcher(options.validation);
@@ -512,14 +533,18 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		subtype: 'hekafs',
 		workerModule: MODULE,
 		workerData,
-		readdirplus: times.attrTimeoutMs > 0 || times.entryTimeoutMs > 0,
+		readdirplus: onLeaseRequest === undefined && times.entryTimeoutMs > 0,
 		deadlineMs,
 		deadlinesMs: deadlinesByOpcode(deadlines),
 		onMessage: message => {
 			if (isValidationMessage(message)) dispatcher?.dispatch(message);
 			else if (isWorkerMessage(message))
 				if (message.kind === 'control') onControl(message.command);
-				else onDisconnect?.();
+				else if (message.kind === 'disconnected') onDisconnect?.();
+				else
+					void onLeaseRequest?.(message.request).then(
+						result => message.result && sendResult(message.result, result),
+					);
 		},
 		...(workers !== undefined && {workers}),
 		...(onProblem !== undefined && {onProblem}),

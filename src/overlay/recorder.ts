@@ -1,7 +1,13 @@
 /** Creates journal records on a worker thread: the caller, operation, path and result of each change. */
 import {readFileSync} from 'node:fs';
 import {type Caller} from '../fuse/filesystem.ts';
-import {encodeRecord, type FileState, type JournalRecord, type Operation} from '../journal/format.ts';
+import {
+	encodeRecord,
+	type ChangedInodes,
+	type FileState,
+	type JournalRecord,
+	type Operation,
+} from '../journal/format.ts';
 import {Errno} from '../posix/errno.ts';
 import {type InodeTable, resolvePath, type InodeLocation} from './tables/inode-table.ts';
 import {type JournalRing} from './tables/journal-ring.ts';
@@ -15,6 +21,25 @@ const COMMANDS_MAX = 256;
  * request deadline.
  */
 const FLUSH_TIMEOUT_MS = 1500;
+
+/** What a change concerns. Paths must be resolved before a name is removed or renamed. */
+export interface ChangeTarget {
+	readonly path: Buffer | null;
+	readonly to?: Buffer | null;
+	/** Attributes of the file when its last link was removed. */
+	readonly before?: FileState | null;
+	/** As in `ChangedInodes`; 0n stands for none. */
+	readonly file?: bigint;
+	readonly directory?: bigint;
+	readonly toDirectory?: bigint;
+}
+
+const formatIno = (ino = 0n): string | null => (ino === 0n ? null : ino.toString(16).padStart(16, '0'));
+const listInodes = ({file, directory, toDirectory}: ChangeTarget): ChangedInodes => [
+	formatIno(file),
+	formatIno(directory),
+	formatIno(toDirectory),
+];
 
 /** Pushes the journal records of one worker thread into the shared ring. */
 export class JournalRecorder {
@@ -44,25 +69,36 @@ export class JournalRecorder {
 	/** Records the pending writes of a handle. Call on each close(2). */
 	recordWrites(nodeid: number, fh: number): void {
 		const writes = this.#writes.take(fh);
-		if (writes !== undefined) this.record(writes, 'write', 0, {path: this.pathOf({nodeid})}, writes);
+		if (writes !== undefined)
+			this.record(
+				writes,
+				'write',
+				0,
+				{path: this.pathOf({nodeid}), file: this.#inodes.getIno(nodeid)},
+				writes,
+			);
+	}
+
+	/**
+	 * Records the writes that have waited too long for a close(2) or another write.
+	 * @param handles The handles that are open for writing.
+	 * @returns Whether more recent writes are still unrecorded.
+	 */
+	recordOverdueWrites(handles: ReadonlyArray<{readonly nodeid: number; readonly fh: number}>): boolean {
+		for (const {nodeid, fh} of handles) if (this.#writes.isOverdue(fh)) this.recordWrites(nodeid, fh);
+		return handles.some(({fh}) => this.#writes.has(fh));
 	}
 
 	/**
 	 * Records a completed request. Requests that the write gate refused (EROFS) never reached the filesystem and are
 	 * skipped.
 	 * @param result Non-negative on success, otherwise a negative errno.
-	 * @param paths Must be resolved before a name is removed or renamed, and after a name is created.
-	 * @param paths.before Attributes of the file when its last link was removed.
 	 */
 	record(
 		caller: Pick<Caller, 'uid' | 'pid'>,
 		operation: Operation,
 		result: number,
-		paths: {
-			readonly path: Buffer | null;
-			readonly to?: Buffer | null;
-			readonly before?: FileState | null;
-		},
+		paths: ChangeTarget,
 		writes: {readonly count: number; readonly bytes: number} = {count: 0, bytes: 0},
 	): void {
 		if (result === Errno.EROFS) return;
@@ -79,6 +115,7 @@ export class JournalRecorder {
 			writes: writes.count,
 			bytes: writes.bytes,
 			after: paths.before ?? null,
+			inodes: listInodes(paths),
 		};
 		this.#ring.push(encodeRecord(record));
 	}

@@ -4,11 +4,10 @@ import {ControlBlock} from '../fuse/control.ts';
 import {serve, type WorkerContext} from '../fuse/serve.ts';
 import {setThreadGroups} from '../posix/credentials.ts';
 import {encodeInvalInode} from '../fuse/wire/notify.ts';
-import {Errno} from '../posix/errno.ts';
 import {write} from '../posix/files.ts';
 import {type ValidationMessage} from './validation/validator-client.ts';
 import {createFilesystem} from './filesystem.ts';
-import {Freshness} from './caches/freshness.ts';
+import {callMainThread} from './main-thread-call.ts';
 import {openTables} from './shared-state.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
 
@@ -20,11 +19,6 @@ const control = new ControlBlock(fuse.control);
 const tables = openTables(user.state);
 // Invalidates attributes only, not pages: this never blocks.
 const invalidateAttributes = (nodeid: number): number => write(fuse.fd, encodeInvalInode(nodeid, -1n, 0n));
-const freshness = new Freshness(user.state.freshness, {
-	isShared: () => tables.root.isFuse,
-	nodes: () => tables.inodes.nodeids(),
-	drop: nodeid => invalidateAttributes(nodeid) !== Errno.ENOENT || !tables.inodes.isReferenced(nodeid),
-});
 const post = (message: WorkerMessage): void => parentPort?.postMessage(message);
 let disconnectReportedMs = -Infinity;
 // Callers must not get the daemon's own supplementary groups.
@@ -32,7 +26,12 @@ setThreadGroups([]);
 serve(
 	createFilesystem({
 		tables,
-		freshness,
+		leaseChannel: user.hasLeases
+			? {
+					post: request => post({kind: 'lease', request}),
+					call: request => callMainThread(result => post({kind: 'lease', request, result})),
+				}
+			: undefined,
 		connections: user.state.connections,
 		replay: user.state.echo,
 		invalidateAttributes,

@@ -1,34 +1,29 @@
 /** Allocates the memory that all overlay threads share, and opens the tables in it. */
+import {createLeaseBuffer, LeaseTable} from '../lease/table.ts';
 import {GateReader} from '../membership/gate.ts';
 import {DirtyQueue, createDirtyQueueBuffer} from '../mirror/dirty-queue.ts';
 import {StatusBuffer, createStatusBuffer} from './tables/status-buffer.ts';
 import {createConnectionBuffer} from './locks/brick-connections.ts';
 import {createRootBuffer, CurrentRoot} from './tables/current-root.ts';
 import {createDirectoryBuffer, DirectoryCache} from './tables/directory-fds.ts';
-import {createFreshnessCells} from './caches/freshness.ts';
 import {createReplayBuffer} from './stages/inotify-replay.ts';
 import {createHandleBuffer} from './tables/handle-layout.ts';
 import {HandleTable} from './tables/handle-table.ts';
 import {HeldLocks} from './tables/held-locks.ts';
-import {createInodeBuffer, createInoLookup} from './tables/inode-layout.ts';
+import {createInodeBuffer} from './tables/inode-layout.ts';
 import {InodeTable} from './tables/inode-table.ts';
 import {ValidatorPatterns, createPatternBuffer} from './tables/validator-patterns.ts';
 import {createRingBuffer, JournalRing} from './tables/journal-ring.ts';
-import {KeptPages} from './caches/kept-pages.ts';
-import {createListingCells, Listings} from './caches/listings.ts';
 import {SENTINELS} from './virtual/sentinels.ts';
 import {createSlabBuffer} from './tables/slab.ts';
-import {createNotedNames} from './caches/noted-names.ts';
 import {createStagingBuffer, StagingTable} from './tables/staging-table.ts';
-import {LateOpens} from './caches/late-opens.ts';
 import {createRecentRenamesBuffer, RecentRenames} from './tables/recent-renames.ts';
-import {createToldCells, CachedAttributes} from './caches/memory-opens.ts';
 import {createWriteCountBuffer, WriteCounts} from './tables/write-counts.ts';
 
 /** Maximum number of inodes that the kernel may reference; more yield ENFILE. Untouched memory costs nothing. */
 const INODES_MAX = 1 << 20;
 const NAMES_MAX_BYTES = 128 << 20;
-/** Space for the content of open virtual files. */
+/** Space for the payloads of handles, such as the content of open virtual files. */
 const TEXTS_MAX_BYTES = 16 << 20;
 /** Space for about 40,000 pending journal records. */
 const RING_BYTES = 4 << 20;
@@ -47,12 +42,8 @@ export interface OverlayBuffers {
 	readonly writes: SharedArrayBuffer;
 	/** Local changes that the mirror has yet to apply. */
 	readonly dirtyQueue: SharedArrayBuffer;
-	readonly freshness: SharedArrayBuffer;
-	readonly listings: SharedArrayBuffer;
-	readonly cachedAttributes: SharedArrayBuffer;
+	readonly lease: SharedArrayBuffer;
 	readonly recentRenames: SharedArrayBuffer;
-	readonly negativeLookups: SharedArrayBuffer;
-	readonly revalidatedNames: SharedArrayBuffer;
 	/** Path patterns of the validators, and the content that awaits validation. */
 	readonly rules: SharedArrayBuffer;
 	readonly staging: SharedArrayBuffer;
@@ -78,12 +69,8 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 	ring: createRingBuffer(RING_BYTES),
 	writes: createWriteCountBuffer(),
 	dirtyQueue: createDirtyQueueBuffer(),
-	freshness: createFreshnessCells(),
-	listings: createListingCells(),
-	cachedAttributes: createToldCells(),
+	lease: createLeaseBuffer(),
 	recentRenames: createRecentRenamesBuffer(),
-	negativeLookups: createNotedNames(),
-	revalidatedNames: createNotedNames(),
 	rules: createPatternBuffer(),
 	staging: createStagingBuffer(),
 	connections: createConnectionBuffer(),
@@ -94,9 +81,6 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 export interface OverlayTables {
 	readonly gate: GateReader;
 	readonly inodes: InodeTable;
-	readonly pageCache: KeptPages;
-	/** For `DentryAges`. */
-	readonly inodeBuffer: SharedArrayBuffer;
 	readonly handles: HandleTable;
 	readonly held: HeldLocks;
 	readonly directories: DirectoryCache;
@@ -106,14 +90,8 @@ export interface OverlayTables {
 	readonly ring: JournalRing;
 	readonly writes: WriteCounts;
 	readonly dirtyQueue: DirtyQueue;
-	readonly listings: Listings;
-	readonly cachedAttributes: CachedAttributes;
-	readonly lateOpens: LateOpens;
+	readonly leases: LeaseTable;
 	readonly recentRenames: RecentRenames;
-	/** For `NegativeLookups`. */
-	readonly negativeLookups: SharedArrayBuffer;
-	/** For `RevalidatedNames`. */
-	readonly revalidatedNames: SharedArrayBuffer;
 	readonly patterns: ValidatorPatterns;
 	readonly staging: StagingTable;
 }
@@ -121,12 +99,10 @@ export interface OverlayTables {
 /** Creates the calling thread's views of the shared memory. */
 export const openTables = (state: OverlayBuffers): OverlayTables => {
 	const inodes = new InodeTable(state);
-	const inoOf = createInoLookup(state.nodes);
+	const inoOf = inodes.getIno;
 	return {
 		gate: new GateReader(state.gate),
 		inodes,
-		pageCache: new KeptPages(state.nodes),
-		inodeBuffer: state.nodes,
 		handles: new HandleTable(state),
 		held: new HeldLocks(state),
 		directories: new DirectoryCache(state.directories),
@@ -136,12 +112,8 @@ export const openTables = (state: OverlayBuffers): OverlayTables => {
 		ring: new JournalRing(state.ring),
 		writes: new WriteCounts(state.writes),
 		dirtyQueue: new DirtyQueue(state.dirtyQueue),
-		listings: new Listings(state.listings),
-		cachedAttributes: new CachedAttributes(state.cachedAttributes),
-		lateOpens: new LateOpens(state),
+		leases: new LeaseTable(state.lease),
 		recentRenames: new RecentRenames(state.recentRenames, inoOf),
-		negativeLookups: state.negativeLookups,
-		revalidatedNames: state.revalidatedNames,
 		patterns: new ValidatorPatterns(state.rules),
 		staging: new StagingTable(state.staging),
 	};

@@ -1,4 +1,5 @@
 /** Data and messages between the main thread and the FUSE worker threads. */
+import {type LeaseRequest} from '../lease/leases.ts';
 import {type CacheTimes} from './context.ts';
 import {type ControlFileCommand} from './virtual/sentinels.ts';
 import {type OverlayBuffers} from './shared-state.ts';
@@ -11,11 +12,15 @@ export interface OverlayWorkerData {
 	readonly mirrorDirectory: string | undefined;
 	/** Whether the main thread runs validators. */
 	readonly validation: boolean;
+	/** Whether the main thread serves lease requests. */
+	readonly hasLeases: boolean;
 }
 
 /** A message from a worker to the main thread. */
 export type WorkerMessage =
 	/** Root has written a command to `.hekafs/control`. */
 	| {readonly kind: 'control'; readonly command: ControlFileCommand}
+	/** `result` is for `sendResult`, if the worker is waiting. */
+	| {readonly kind: 'lease'; readonly request: LeaseRequest; readonly result?: SharedArrayBuffer}
 	/** A request found that the mount has lost a server or has died. */
 	| {readonly kind: 'disconnected'};

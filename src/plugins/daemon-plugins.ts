@@ -39,17 +39,11 @@ interface DaemonHooksOptions {
 	/** hekafsd's --state. */
 	readonly state: string;
 	readonly mountpoint: string;
-	/** Timeouts of the kernel's attribute and dentry caches. */
-	readonly attrTimeoutMs: number;
-	readonly entryTimeoutMs: number;
 	readonly node: ControllerState;
 	/** Called when the plugin report has changed. */
 	readonly changed: () => void;
 	readonly log: (text: string) => void;
 }
-
-/** The private mount caches attributes for this long, in addition to the overlay's timeout (ADR-0017). */
-const PRIVATE_MOUNT_CACHE_MS = 200;
 
 /** These operations can move a directory, and so affect paths that the record does not name. */
 const RENAME_OPERATIONS = new Set<JournalRecord['operation']>(['rename', 'exchange']);
@@ -68,9 +62,9 @@ class DaemonHooks {
 
 	constructor(options: DaemonHooksOptions) {
 		this.#options = options;
-		const {plugins, state, mountpoint: root, attrTimeoutMs, entryTimeoutMs, changed, log} = options;
+		const {plugins, state, mountpoint: root, changed, log} = options;
 		const stateStore = new HookStateStore(join(state, 'hooks'));
-		const settleMs = Math.max(attrTimeoutMs, entryTimeoutMs) + PRIVATE_MOUNT_CACHE_MS;
+		const settleMs = 0;
 		this.#hooks = new Hooks({
 			directory: join(plugins, HOOKS_FOLDER),
 			stateStore,

@@ -38,6 +38,19 @@ const putTime = (time: TimeChange, at: number): void => {
 	timesBuffer.writeBigInt64LE(BigInt(nsec), at + 8);
 };
 
+/** Returns the current time with random digits below the millisecond, so that two calls give different values. */
+export const makeUniqueTime = (): TimeChange => {
+	const nowMs = Date.now();
+	return {sec: BigInt(Math.floor(nowMs / 1000)), nsec: Math.floor(((nowMs % 1000) + Math.random()) * 1e6)};
+};
+
+/** Allocates the two `struct timespec` for utimensat(2). */
+export const encodeTimes = (atime: TimeChange, mtime: TimeChange): Buffer => {
+	putTime(atime, 0);
+	putTime(mtime, 16);
+	return Buffer.from(timesBuffer);
+};
+
 /** Changes the mode of an open file. See fchmod(2). */
 export const fchmod = (fd: number, mode: number): 0 | Errno => checkedStatus(sysFchmod(fd, mode));
 

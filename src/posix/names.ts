@@ -3,16 +3,7 @@
  * negative errno.
  */
 import {Errno} from './errno.ts';
-import {
-	AT_FDCWD,
-	bind,
-	checked,
-	checkedStatus,
-	cstring,
-	type CString,
-	type Int64,
-	syscallNumber,
-} from './libc.ts';
+import {bind, checked, checkedStatus, type CString, type Int64, syscallNumber} from './libc.ts';
 
 const sysReadlinkat = bind<(dirfd: number, path: CString, into: Buffer, size: number) => Int64>(
 	'int64_t readlinkat(int dirfd, const void *path, void *into, size_t size)',
@@ -68,27 +59,6 @@ export const symlinkat = (target: CString, dirfd: number, path: CString): 0 | Er
  */
 export const linkat = (fromDir: number, from: CString, toDir: number, to: CString, flags = 0): 0 | Errno =>
 	checkedStatus(sysLinkat(fromDir, from, toDir, to, flags));
-
-/** A path that exists on every Linux system, and is on a different filesystem than any link target. */
-export const FOREIGN_PATH = cstring('/proc/self');
-
-/**
- * Converts the result of linkat(2) from FOREIGN_PATH into the result of its lookup: 0, -ENOENT or another negative errno.
- */
-export const toLookupResult = (linkResult: 0 | Errno): 0 | Errno => {
-	if (linkResult === Errno.EEXIST) return 0;
-	return linkResult === Errno.EXDEV || linkResult === Errno.EROFS ? Errno.ENOENT : linkResult;
-};
-
-/**
- * Forces the kernel to look up a name again, bypassing its dentry cache. linkat(2) starts with such a lookup because
- * the new name must not exist, and then always fails because the source is on another filesystem. Afterwards the
- * cached dentry and attributes are current.
- * @param path A name in the directory, on any filesystem except procfs.
- * @returns 0, -ENOENT if the name does not exist, or another negative errno.
- */
-export const revalidateDentry = (dirfd: number, path: CString): 0 | Errno =>
-	toLookupResult(linkat(AT_FDCWD, FOREIGN_PATH, dirfd, path));
 
 /** Removes a name, or a directory if `flags` is AT.REMOVEDIR. See unlinkat(2). */
 export const unlinkat = (dirfd: number, path: CString, flags = 0): 0 | Errno =>

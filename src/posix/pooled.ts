@@ -2,10 +2,10 @@
  * Asynchronous bindings for system calls that may hang and that node:fs lacks. Each resolves with the same result as
  * its synchronous counterpart. They run in libuv's pool, so a hung call costs a thread but no V8 heap (ADR-0086).
  */
+import {encodeTimes, type TimeChange} from './attributes.ts';
 import {Errno, isErrno} from './errno.ts';
-import {AT_FDCWD, bindPooled, cstring, type CString, syscallNumber} from './libc.ts';
-import {F_OFD_SETLK, wholeFileLock} from './locks.ts';
-import {FOREIGN_PATH, toLookupResult} from './names.ts';
+import {bindPooled, type CString, syscallNumber} from './libc.ts';
+import {F, F_OFD_SETLK, wholeFileLock} from './locks.ts';
 import {STATX_BASIC_STATS} from './statx.ts';
 import {XATTR_SIZE_MAX} from './xattr.ts';
 
@@ -46,8 +46,8 @@ export const llistxattr = bindPooled<[path: CString, into: Buffer, size: number]
 const sysStatx = bindPooled<[number, CString, number, number, Buffer], 0 | Errno>(
 	'int statx(int dirfd, const void *path, int flags, unsigned int mask, void *into)',
 );
-const sysLinkat = bindPooled<[number, CString, number, CString, number], 0 | Errno>(
-	'int linkat(int fromDir, const void *from, int toDir, const void *to, int flags)',
+const sysUtimensat = bindPooled<[number, CString, Buffer, number], 0 | Errno>(
+	'int utimensat(int dirfd, const void *path, const void *times, int flags)',
 );
 const sysGetdents64 = bindPooled<[number, number, Buffer, number]>(
 	'int64_t syscall(int64_t number, int64_t fd, void *into, int64_t size)',
@@ -80,13 +80,19 @@ export const readXattrBytes = async (call: (into: Buffer) => Promise<number>): P
 	return isErrno(size) ? size : into.subarray(0, size);
 };
 
-/** The asynchronous counterpart of `revalidateDentry` in names.ts. */
-export const revalidateDentry = async (dirfd: number, path: Uint8Array | string): Promise<0 | Errno> =>
-	toLookupResult(await sysLinkat(AT_FDCWD, FOREIGN_PATH, dirfd, cstring(path), 0));
+/** Sets the timestamps of a path. See utimensat(2). */
+export const utimensat = async (
+	dirfd: number,
+	path: CString,
+	atime: TimeChange,
+	mtime: TimeChange,
+): Promise<0 | Errno> => sysUtimensat(dirfd, path, encodeTimes(atime, mtime), 0);
 
 /**
- * Takes an exclusive OFD lock on the whole file without waiting. Resolves with 0, -EAGAIN on a conflict, or another
- * negative errno.
+ * Takes an OFD lock on the whole file without waiting. Resolves with 0, -EAGAIN on a conflict, or another negative
+ * errno.
  */
-export const lockWholeFile = async (fd: number): Promise<0 | Errno> =>
-	sysFcntl(fd, F_OFD_SETLK, wholeFileLock());
+export const lockWholeFile = async (
+	fd: number,
+	mode: 'exclusive' | 'shared' = 'exclusive',
+): Promise<0 | Errno> => sysFcntl(fd, F_OFD_SETLK, wholeFileLock(mode === 'shared' ? F.RDLCK : F.WRLCK));

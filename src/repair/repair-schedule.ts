@@ -89,6 +89,8 @@ export interface RepairScheduleOptions {
 	readonly policy: SplitBrainPolicy;
 	readonly quarantine: Quarantine;
 	readonly mountpoint: string;
+	/** Called after a repair, which bypasses the overlay and its journal. Never rejects. */
+	readonly onRepaired: () => Promise<void>;
 }
 
 /** A repair that would be made now, for `hfs_config plan`. */
@@ -276,6 +278,7 @@ export class RepairSchedule {
 		this.#pausedUntilMs =
 			performance.now() + (findings.length > 0 && !repaired ? ADMIN_PAUSE_MS : HEAL_PAUSE_MS);
 		if (found > 0) this.#options.loop.countSoon();
+		if (repaired || links + partialCreates > 0) await this.#options.onRepaired();
 		return result?.findings;
 	}
 
@@ -314,6 +317,7 @@ export const makeRepairSchedule = (
 	node: ControllerState,
 	loop: Controller,
 	gluster: GlusterPorts,
+	onRepaired: RepairScheduleOptions['onRepaired'],
 ): RepairSchedule => {
 	const staging = new QuarantineStaging(path.join(config.state, 'quarantine'));
 	const limits = {maxAgeMs: config.quarantineDays * DAY_MS, maxBytes: config.quarantineLimitBytes};
@@ -327,6 +331,7 @@ export const makeRepairSchedule = (
 	});
 	return new RepairSchedule({
 		mountpoint: config.mountpoint,
+		onRepaired,
 		node,
 		loop,
 		port,

@@ -6,11 +6,14 @@
  */
 const THREAD_START_MS = Number(process.hrtime.bigint()) / 1e6 - performance.now();
 
+/** Returns the milliseconds since boot, with fractions. */
+export const monotonicMs = (): number => THREAD_START_MS + performance.now();
+
 /** Returns the time in milliseconds as a 32-bit number that wraps. Use `msSince` for differences. */
-export const steadyMs = (): number => (THREAD_START_MS + performance.now()) | 0;
+export const steadyMs = (): number => monotonicMs() | 0;
 
 /** Returns the seconds since boot as a 32-bit number, which lasts for 68 years. */
-export const steadyS = (): number => ((THREAD_START_MS + performance.now()) / 1000) | 0;
+export const steadyS = (): number => (monotonicMs() / 1000) | 0;
 
 /** A timestamp from another thread may be up to this far ahead of `nowMs`. */
 const MAX_AHEAD_MS = 60_000;

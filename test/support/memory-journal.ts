@@ -17,6 +17,10 @@ export class MemoryJournal implements JournalFiles {
 	/** If set, the next append writes this many bytes and then fails. */
 	failAfter: number | undefined;
 
+	async list(path: string): Promise<readonly string[] | null> {
+		return this.listCached(path);
+	}
+
 	async listCached(path: string): Promise<readonly string[] | null> {
 		const names = [...this.files.keys(), ...this.directories]
 			.filter(each => each.startsWith(`${path}/`))

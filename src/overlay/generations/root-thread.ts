@@ -4,12 +4,13 @@
  */
 import {once} from 'node:events';
 import {parentPort, workerData} from 'node:worker_threads';
+import {LEASE_MARGIN_MS} from '../../lease/protocol.ts';
 import {fstatfs, FUSE_SUPER_MAGIC, STATFS, STATFS_SIZE} from '../../posix/attributes.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
+import {isErrno} from '../../posix/errno.ts';
 import {close} from '../../posix/files.ts';
 import {type MountedRoot, openMountedRoot} from '../../posix/mount.ts';
 import {STATX_SIZE} from '../../posix/statx.ts';
-import {steadyMs} from '../../util/steady-clock.ts';
+import {monotonicMs, steadyMs} from '../../util/steady-clock.ts';
 import {HandleReopener} from '../reopen-handles.ts';
 import {BrickConnections} from '../locks/brick-connections.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
@@ -41,23 +42,16 @@ const RETRY_MS = 50;
  * one interval.
  */
 const LOCKS_EVERY_MS = 250;
+/** A handle that is opened just after one check waits for two intervals, which must fit into the lease's margin. */
+const DEFER_OPEN_MS = LEASE_MARGIN_MS / 2;
 
 const {state, stop: stopBuffer} = workerData as RootThreadData;
 const stop = new Int32Array(stopBuffer);
-const {root, directories, handles, held, inodes, lateOpens} = openTables(state);
+const {root, directories, handles, held, inodes} = openTables(state);
 const attributes = Buffer.alloc(STATX_SIZE);
 const filesystem = Buffer.alloc(STATFS_SIZE);
 
-/** This thread only reopens files that were already open, so cached dentries are sufficient. */
-const TRUST_CACHE = {
-	isShared: false,
-	mustRevalidateAttributes: false,
-	mustRevalidateNames: false,
-	dentriesMayBeStale: false,
-	locks: 0,
-};
-
-const resolver = new InodeResolver(inodes, handles, directories, TRUST_CACHE);
+const resolver = new InodeResolver(inodes, handles, directories);
 const connections = new BrickConnections(state.connections, root, resolver);
 const gracePeriod = new LockGracePeriod(root, resolver);
 const reopener = new HandleReopener({handles, held, resolver, root, connections, gracePeriod});
@@ -110,13 +104,17 @@ const maintainLocks = (): void => {
 	if (shouldReclaim) post({kind: 'locks known', all: areLocksKnown});
 };
 
+/** The handles without a descriptor that were found at `foundAtMs`. */
+let deferred = {handles: new Array<number>(), foundAtMs: 0};
+
 /**
- * Opens the backing file for handles that were opened from cache and are still open, before another node can remove
- * the file.
+ * Opens the backing files of handles that were opened from the mirror and are still open, before the lease ends and
+ * another node can remove or move them. Most handles are closed sooner, and never cost the servers a request.
  */
 const openDeferredHandles = (): void => {
-	for (const fh of lateOpens.due())
-		if (reopener.withHandle(fh, generation, () => 0) === Errno.ESTALE) lateOpens.gone(fh);
+	if (deferred.handles.length > 0 && monotonicMs() < deferred.foundAtMs + DEFER_OPEN_MS) return;
+	for (const fh of deferred.handles) reopener.withHandle(fh, generation, () => 0);
+	deferred = {handles: handles.takeDeferred(), foundAtMs: monotonicMs()};
 };
 
 const runMainLoop = (fd: number): void => {
@@ -124,8 +122,8 @@ const runMainLoop = (fd: number): void => {
 	let locksMoved = false;
 	let grantsLocks = false;
 	const nextDelayMs = (): number => {
-		if (lateOpens.watched || !areLocksKnown || (currentSinceMs !== undefined && !(locksMoved && grantsLocks)))
-			return RETRY_MS;
+		if (deferred.handles.length > 0 && root.generation === generation) return DEFER_OPEN_MS;
+		if (!areLocksKnown || (currentSinceMs !== undefined && !(locksMoved && grantsLocks))) return RETRY_MS;
 		return held.mayHaveLocks ? LOCKS_EVERY_MS : Infinity;
 	};
 	for (
@@ -139,7 +137,7 @@ const runMainLoop = (fd: number): void => {
 		grantsLocks ||= gracePeriod.tryEnd(generation, currentSinceMs);
 		if (root.stale && statDescriptor(fd, attributes) === 0) root.store(generation, attributes);
 		root.completeRefresh();
-		if (lateOpens.watched) openDeferredHandles();
+		openDeferredHandles();
 		maintainLocks();
 	}
 };

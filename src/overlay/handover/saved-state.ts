@@ -160,7 +160,7 @@ export const restoreHandles = (buffers: HandleBuffers, records: readonly HandleR
 		shared[bucket] = slot;
 		shared[USED] = shared[USED]! + 1;
 	}
-	// Make the root thread check for locks and for handles that were opened from cache.
+	// Make the root thread check for locks and for handles that were opened from the mirror.
 	shared[HAS_DEFERRED_OPENS] = 1;
 	shared[HAS_LOCKS] = 1;
 };

@@ -9,7 +9,7 @@ import {ClientSockets} from '../../gluster/client-sockets.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
 import {type InodeResolver} from '../inode-resolver.ts';
-import {SharedLock} from '../tables/shared-lock.ts';
+import {SharedLock} from '../../util/shared-lock.ts';
 import {msSince, steadyMs} from '../../util/steady-clock.ts';
 
 const LOCK = 0;

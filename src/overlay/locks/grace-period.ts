@@ -5,10 +5,11 @@
  */
 import {Errno} from '../../posix/errno.ts';
 import {cstring} from '../../posix/libc.ts';
-import {revalidateDentry, unlinkat} from '../../posix/names.ts';
+import {unlinkat} from '../../posix/names.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
-import {type InodeResolver} from '../inode-resolver.ts';
+import {type InodeResolver, statAt} from '../inode-resolver.ts';
+import {STATX_SIZE} from '../../posix/statx.ts';
 import {msSince} from '../../util/steady-clock.ts';
 
 /** Path relative to the backing filesystem's root. Must match the one in src/heal/metadata.ts. */
@@ -61,6 +62,8 @@ export class LockGracePeriod {
 
 	/** Returns 0 if the file exists, -ENOENT if it does not, or another negative errno. */
 	#lookUpFile(generation: number): 0 | Errno {
-		return this.#resolver.inDirectory(ROOT_NODEID, generation, root => revalidateDentry(root, GRACE_FILE));
+		return this.#resolver.inDirectory(ROOT_NODEID, generation, root =>
+			statAt(root, GRACE_FILE, Buffer.alloc(STATX_SIZE)),
+		);
 	}
 }

@@ -22,7 +22,7 @@ import {
 	HIGH_WATER,
 	WORDS,
 } from '../tables/handle-layout.ts';
-import {SharedLock} from '../tables/shared-lock.ts';
+import {SharedLock} from '../../util/shared-lock.ts';
 import {Slab} from '../tables/slab.ts';
 import {type HeldLocks} from '../tables/held-locks.ts';
 import {decodeLocks} from './lock-ranges.ts';

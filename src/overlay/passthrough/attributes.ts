@@ -23,12 +23,11 @@ import {
 	XATTR_SIZE_MAX,
 } from '../../posix/xattr.ts';
 import {type ThreadContext} from '../context.ts';
-import {type Freshness} from '../caches/freshness.ts';
 import {mapReconnectError} from '../reopen-handles.ts';
 import {isLost, idempotent} from '../guard.ts';
 import {S_IFDIR, S_IFLNK} from '../tables/identity.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
-import {ERRNO_FILE_MOVED, statDescriptor, statCached} from '../inode-resolver.ts';
+import {statDescriptor, statCached} from '../inode-resolver.ts';
 import {procFdPath, reopen} from '../../posix/blocking.ts';
 import {dropSetIds} from '../set-ids.ts';
 
@@ -42,8 +41,8 @@ const ON = Buffer.from('1');
  * @param fd A regular file or directory. Other file types do not support the attribute.
  * @returns 0 or an `isLost` error.
  */
-const syncToDisk = ({isShared}: Pick<Freshness, 'isShared'>, fd: number): 0 | Errno => {
-	if (!isShared) return 0;
+const syncToDisk = ({isFuse}: ThreadContext['root'], fd: number): 0 | Errno => {
+	if (!isFuse) return 0;
 	const result = setxattr(procFdPath(fd), SYNC_TRIGGER_XATTR, ON);
 	// Ignore ESTALE: an unlinked file does not survive a power failure anyway.
 	return isLost(result) && result !== Errno.ESTALE ? result : 0;
@@ -89,14 +88,10 @@ export const attributeOperations = (
 ): Pick<FilesystemOps, 'getattr' | 'setattr' | 'readlink' | 'statfs'> => {
 	const {guard, resolver, reopener, inodes, handles} = ctx;
 
-	const onLookup = (...args: Parameters<ThreadContext['recordLookup']>): void => {
-		ctx.recordLookup(...args);
-	};
-
 	/**
 	 * Checks whether a removed directory is still open on this node, and reads its cached attributes into `ctx.statx`.
 	 * The kernel needs them for its permission check. ESTALE would reach the process, whereas with attributes its next
-	 * lookup fails with ENOENT, as on a local filesystem (ADR-0017).
+	 * lookup fails with ENOENT, as on a local filesystem.
 	 */
 	const isOpenDirectory = (nodeid: number): boolean => {
 		const handle =
@@ -136,7 +131,7 @@ export const attributeOperations = (
 				// invalidates them.
 				const statResult = statDescriptor(fd, ctx.statx);
 				if (statResult === 0 && nodeid === ROOT_NODEID) ctx.root.store(generation, ctx.statx);
-				const synced = syncToDisk(ctx.freshness, fd);
+				const synced = syncToDisk(ctx.root, fd);
 				return isErrno(synced) ? synced : statResult;
 			},
 			change.fh === undefined,
@@ -169,30 +164,20 @@ export const attributeOperations = (
 			if (nodeid === ROOT_NODEID) {
 				ctx.root.refresh();
 				ctx.root.read(ctx.statx);
-				return ctx.attrReply(nodeid);
+				return {statx: ctx.statx, attrTimeoutMs: ctx.times.attrTimeoutMs};
 			}
-			// After a lock, a path must not resolve to a directory that has been renamed, even if it is still open (invariant
-			// P10).
-			const mustHaveName = inodes.getType(nodeid) === S_IFDIR && ctx.hasDentryFromBeforeLock(nodeid);
 			const result = guard.read(generation =>
 				fh === undefined
-					? mapReconnectError(resolver.attributes(nodeid, generation, ctx.statx, onLookup, mustHaveName))
-					: reopener.withHandle(fh, generation, ({fd}) => resolver.statFd(fd, ctx.statx)),
+					? mapReconnectError(resolver.attributes(nodeid, generation, ctx.statx))
+					: reopener.withHandle(fh, generation, ({fd}) => statDescriptor(fd, ctx.statx, true)),
 			);
-			// ESTALE makes the kernel repeat the path walk.
-			if (result === ERRNO_FILE_MOVED) return Errno.ESTALE;
-			const isRemovedButOpen =
-				result === Errno.ESTALE &&
-				(isOpenDirectory(nodeid) || (fh !== undefined && ctx.memoryOpens.lastSeen(nodeid, fh, ctx.statx)));
-			// Must not be cached: the kernel would attribute them to the file that now has the name.
-			if (isRemovedButOpen) return {statx: ctx.statx, attrTimeoutMs: 0};
-			return isErrno(result) ? result : ctx.attrReply(nodeid, fh === undefined && result === 0);
+			if (result === Errno.ESTALE && isOpenDirectory(nodeid)) return {statx: ctx.statx, attrTimeoutMs: 0};
+			return isErrno(result) ? result : ctx.attrReply();
 		},
 
 		setattr(caller, nodeid, change) {
-			if (change.size !== undefined) ctx.pageCache.forget(nodeid);
 			const result = guard.mutate(generation => setattr(caller, nodeid, change, generation), idempotent);
-			return isErrno(result) ? result : ctx.attrReply(nodeid, change.fh === undefined);
+			return isErrno(result) ? result : ctx.attrReply();
 		},
 
 		readlink: (_caller, nodeid, into) =>
@@ -219,6 +204,12 @@ const isNeverStored = (name: Buffer): boolean => NEVER_STORED.some(each => name.
  */
 const isSupported = (name: Buffer): boolean => isUserVisibleXattr(name) && !isNeverStored(name);
 
+/** Returns the error of getxattr(2) for a name that cannot exist, and otherwise 0. */
+export const checkXattrName = (name: Buffer): 0 | Errno => {
+	if (isSupported(name)) return 0;
+	return isNeverStored(name) ? ENODATA : EOPNOTSUPP;
+};
+
 /**
  * Removes unsupported attributes from a listxattr(2) result, in place.
  * @returns The new length in bytes.
@@ -238,10 +229,10 @@ export const filterXattrNames = (list: Buffer): number => {
 };
 
 /** Creates the handlers for extended attributes. */
-export const xattrOperations = ({guard, resolver, freshness}: ThreadContext): XattrOperations => {
+export const xattrOperations = ({guard, resolver, root}: ThreadContext): XattrOperations => {
 	const list = Buffer.alloc(XATTR_SIZE_MAX);
 	const syncAfter = (fd: number, result: number): 0 | Errno =>
-		isErrno(result) ? result : syncToDisk(freshness, fd);
+		isErrno(result) ? result : syncToDisk(root, fd);
 
 	return {
 		setxattr(_caller, nodeid, name, value, flags) {
@@ -260,9 +251,11 @@ export const xattrOperations = ({guard, resolver, freshness}: ThreadContext): Xa
 		},
 
 		getxattr(_caller, nodeid, name, into) {
-			if (!isSupported(name)) return isNeverStored(name) ? ENODATA : EOPNOTSUPP;
-			return guard.read(generation =>
-				resolver.withFile(nodeid, generation, fd => getxattr(procFdPath(fd), name, into)),
+			return (
+				checkXattrName(name) ||
+				guard.read(generation =>
+					resolver.withFile(nodeid, generation, fd => getxattr(procFdPath(fd), name, into)),
+				)
 			);
 		},
 

@@ -1,12 +1,11 @@
 /** READ, WRITE, FALLOCATE, LSEEK, COPY_FILE_RANGE on open files of the backing filesystem. */
 import {type Caller, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {Errno, isErrno} from '../../posix/errno.ts';
-import {futimens} from '../../posix/attributes.ts';
+import {futimens, makeUniqueTime} from '../../posix/attributes.ts';
 import {close, copyFileRange, fallocate, lseek, O, pread, pwrite, write} from '../../posix/files.ts';
 import {STATX} from '../../posix/statx.ts';
 import {type ThreadContext} from '../context.ts';
 import {type MutationOutcome, NOT_DONE, idempotent, OUTCOME_UNKNOWN} from '../guard.ts';
-import {isFromAhead} from '../caches/kept-pages.ts';
 import {statDescriptor} from '../inode-resolver.ts';
 import {reopen} from '../../posix/blocking.ts';
 import {dropSetIds} from '../set-ids.ts';
@@ -22,21 +21,11 @@ const COPY_MAX_BYTES = 4n << 20n;
 type DataOperations = Pick<FilesystemOps, 'read' | 'write' | 'fallocate' | 'lseek' | 'copyFileRange'>;
 
 /** Creates the handlers that read and write file content. */
-export const dataOperations = ({
-	guard,
-	reopener,
-	root,
-	statx,
-	pageCache,
-	lateOpens,
-}: ThreadContext): DataOperations => ({
+export const dataOperations = ({guard, reopener, root, statx}: ThreadContext): DataOperations => ({
 	read: (_caller, _nodeid, fh, offset, _flags, into) =>
 		guard.read(generation => reopener.withHandle(fh, generation, ({fd}) => pread(fd, into, offset))),
 
-	write(caller, nodeid, fh, offset, flags, data, killSuidgid) {
-		// Until the file has been unchanged for 10 s, each open queries the backing filesystem and the kernel drops the
-		// cached pages.
-		pageCache.forget(nodeid);
+	write(caller, _nodeid, fh, offset, flags, data, killSuidgid) {
 		let isFromCrash = guard.isResent();
 		const run = (generation: number): number =>
 			reopener.withHandle(fh, generation, ({fd, flags: opened}) => {
@@ -44,7 +33,7 @@ export const dataOperations = ({
 				const dropped = killSuidgid ? dropSetIds(fd, caller) : 0;
 				if (isErrno(dropped)) return dropped;
 				const append = flags & O.APPEND;
-				const beganMs = Date.now();
+				const isAhead = append === 0 && root.isFuse && hasFutureMtime(fd, statx);
 				const written =
 					append === (opened & O.APPEND)
 						? writeAsOpened(fd, append, data, offset)
@@ -53,7 +42,7 @@ export const dataOperations = ({
 				// O_DIRECT.
 				const result =
 					written === Errno.EINVAL && append !== 0 ? writeWithFlags(fd, append, data, offset) : written;
-				if (result >= 0 && pageCache.isAhead(nodeid)) bumpMtime(fd, statx, beganMs);
+				if (result >= 0 && isAhead) resetMtime(fd);
 				return result;
 			});
 		// The backing descriptor has O_APPEND, so writers on different nodes do not overwrite each other, but a retry
@@ -73,8 +62,7 @@ export const dataOperations = ({
 		return guard.mutate(run, (flags & O.APPEND) === 0 ? idempotent : inspectAppend);
 	},
 
-	fallocate(caller, nodeid, fh, mode, offset, length) {
-		pageCache.forget(nodeid);
+	fallocate(caller, _nodeid, fh, mode, offset, length) {
 		return guard.mutate(
 			generation =>
 				reopener.withHandle(fh, generation, ({fd}) => {
@@ -91,10 +79,6 @@ export const dataOperations = ({
 		guard.read(generation => reopener.withHandle(fh, generation, ({fd}) => lseek(fd, offset, whence))),
 
 	copyFileRange(caller, from, to, length) {
-		pageCache.forget(to.nodeid);
-		// The source was opened from cache and may have grown since. Make the kernel copy its cached view, up to the
-		// length that it knows.
-		if (lateOpens.of(from.nodeid).includes(from.fh)) return Errno.EOPNOTSUPP;
 		const size = length < COPY_MAX_BYTES ? length : COPY_MAX_BYTES;
 		return guard.mutate(
 			generation =>
@@ -102,9 +86,9 @@ export const dataOperations = ({
 					reopener.withHandle(to.fh, generation, target => {
 						const dropped = dropSetIdsUnlessRoot(target.fd, caller);
 						if (isErrno(dropped)) return dropped;
-						const beganMs = Date.now();
+						const isAhead = root.isFuse && hasFutureMtime(target.fd, statx);
 						const copied = copyFileRange(source.fd, from.offset, target.fd, to.offset, size);
-						if (copied > 0 && pageCache.isAhead(to.nodeid)) bumpMtime(target.fd, statx, beganMs);
+						if (copied > 0 && isAhead) resetMtime(target.fd);
 						return copied;
 					}),
 				),
@@ -134,16 +118,16 @@ const writeWithFlags = (fd: number, flags: number, data: Buffer, offset: bigint)
 };
 
 /**
- * If a write left the mtime unchanged because it lies in the future, advances it by 1 ns so that other nodes notice
- * the change.
- * @param beganMs Start of the write, from Date.now(). The local clock may have passed the mtime since.
+ * GlusterFS stamps a write with the client's clock, but never moves the mtime backwards (GLUSTER.md G31). Other nodes'
+ * kernels drop the pages of an open file only if its size or mtime changes, so such a write needs `resetMtime`.
  */
-const bumpMtime = (fd: number, statx: Buffer, beganMs: number): void => {
-	if (statDescriptor(fd, statx) < 0 || !isFromAhead(statx, beganMs - 1)) return;
-	const sec = statx.readBigInt64LE(STATX.mtimeSec);
-	const nsec = statx.readUInt32LE(STATX.mtimeNsec) + 1;
-	futimens(fd, 'omit', nsec < 1e9 ? {sec, nsec} : {sec: sec + 1n, nsec: 0});
-};
+const hasFutureMtime = (fd: number, statx: Buffer): boolean =>
+	statDescriptor(fd, statx, true) === 0 &&
+	Number(statx.readBigInt64LE(STATX.mtimeSec)) * 1000 + statx.readUInt32LE(STATX.mtimeNsec) / 1e6 >=
+		Date.now() + 1;
+
+/** Sets the mtime to an explicit value, which GlusterFS accepts even if it is earlier. */
+const resetMtime = (fd: number): void => void futimens(fd, 'omit', makeUniqueTime());
 
 /** Upper bound on what other nodes append between two size checks. */
 const APPENDED_MAX_BYTES = 1 << 20;

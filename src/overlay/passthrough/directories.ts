@@ -1,6 +1,5 @@
 /** OPENDIR, READDIR, READDIRPLUS, RELEASEDIR on the backing filesystem. */
 import {type DirSink, type Entry, type FilesystemOps} from '../../fuse/filesystem.ts';
-import {FOPEN} from '../../fuse/wire/abi.ts';
 import {DIRENT64, getdents64, readNameLength} from '../../posix/names.ts';
 import {Errno, isErrno} from '../../posix/errno.ts';
 import {close, lseek, O} from '../../posix/files.ts';
@@ -8,7 +7,6 @@ import {type ThreadContext} from '../context.ts';
 import {isReservedName} from '../virtual/reserved-names.ts';
 import {ListedNames, hashName} from './listed-names.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
-import {isSettled} from '../caches/kept-pages.ts';
 
 type DirectoryOperations = Pick<FilesystemOps, 'opendir' | 'readdir' | 'releasedir'>;
 
@@ -17,8 +15,6 @@ const CHUNK_BYTES = 65536;
 const CHUNKS = 4;
 /** An older chunk is read again, so that a slow reader sees changes in the directory. */
 const CHUNK_MAX_AGE_MS = 1000;
-/** How long to rely on the attributes that the private mount caches with a listing. It keeps them for 0.1 s. */
-const ATTRIBUTES_MAX_AGE_MS = 80;
 /**
  * Number of entries that get attributes at the start of a listing, where the kernel always requests them
  * (READDIRPLUS_AUTO). If a process uses them, the kernel requests the rest. A process that needs only names does not
@@ -33,7 +29,7 @@ interface Chunk {
 	fh: number;
 	/** The handle's descriptor, which changes with the generation. */
 	fd: number;
-	/** As `Listings.passOf`. */
+	/** As `ListedNames.pass`. */
 	pass: number;
 	/** Expected cookie of the next sequential READDIR, and the offset of that entry in `data`. */
 	cookie: bigint;
@@ -57,8 +53,6 @@ const newChunk = (): Chunk => {
 interface OpenDirectory {
 	readonly fd: number;
 	readonly nodeid: number;
-	/** Thread ID of the caller. */
-	readonly callerTid: number;
 }
 
 const isDots = (name: Buffer): boolean =>
@@ -70,7 +64,7 @@ class ChunkCache {
 	#next = 0;
 
 	/** Returns a chunk positioned at the cookie (size 0 at the end of the directory). */
-	at({fh, fd, pass}: Pass, cookie: bigint, maxAgeMs: number): Chunk | Errno {
+	at({fh, fd, pass}: Pass, cookie: bigint): Chunk | Errno {
 		const now = performance.now();
 		// Cookie 0 starts a new listing or follows rewinddir(3), and must see the current directory.
 		if (cookie !== 0n)
@@ -80,7 +74,7 @@ class ChunkCache {
 					chunk.fd === fd &&
 					chunk.pass === pass &&
 					chunk.cookie === cookie &&
-					now - chunk.readAtMs < maxAgeMs
+					now - chunk.readAtMs < CHUNK_MAX_AGE_MS
 				)
 					// An empty chunk marks the end of the directory, which the kernel requests once more after the last names.
 					if (chunk.at < chunk.size || chunk.size === 0) return chunk;
@@ -111,28 +105,14 @@ class ChunkCache {
 
 /** Creates the handlers that open and list directories. */
 export const directoryOperations = (ctx: ThreadContext): DirectoryOperations => {
-	const {guard, resolver, handles, reopener, listings, freshness} = ctx;
+	const {guard, resolver, handles, reopener} = ctx;
 	const chunks = new ChunkCache();
 	const names = new ListedNames(handles);
 
-	/**
-	 * Looks up an entry and takes a lookup reference. Returns undefined for `.` and `..`, a removed name, and a file
-	 * with a stale dentry.
-	 */
-	const lookUpEntry = ({fd, nodeid, callerTid}: OpenDirectory, name: Buffer): Entry | undefined => {
-		if (isDots(name) || resolver.statName(fd, nodeid, name, ctx.statx) < 0) return undefined;
-		if (ctx.hasStaleDentry(nodeid, name)) return undefined;
-		const entry = ctx.entry(nodeid, name, callerTid);
+	/** Looks up an entry and takes a lookup reference. Returns undefined for `.` and `..`, and for a removed name. */
+	const lookUpEntry = ({fd, nodeid}: OpenDirectory, name: Buffer): Entry | undefined => {
+		const entry = isDots(name) ? undefined : ctx.lookUpEntry(fd, nodeid, name);
 		return isErrno(entry) ? undefined : entry;
-	};
-
-	/** Lets the kernel cache the listing if the directory's time stamps are reliable: it drops a cached listing when the mtime changes. */
-	const cacheFlags = (nodeid: number, fd: number): number => {
-		const enough = listings.opened(nodeid, ctx.times.attrTimeoutMs) || !freshness.isShared;
-		if (ctx.times.attrTimeoutMs === 0 || resolver.statFd(fd, ctx.statx) < 0) return 0;
-		if (!isSettled(ctx.statx, Date.now())) return 0;
-		const same = ctx.pageCache.mayKeep(nodeid, ctx.statx);
-		return FOPEN.CACHE_DIR | (same && enough ? FOPEN.KEEP_CACHE : 0);
 	};
 
 	const cookieAt = ({data}: Chunk, at: number): bigint => data.readBigInt64LE(at + DIRENT64.offset);
@@ -158,12 +138,8 @@ export const directoryOperations = (ctx: ThreadContext): DirectoryOperations => 
 		return false;
 	};
 
-	/** Whether the private mount may have dropped the attributes that it cached with the chunk. */
-	const isExpired = ({readAtMs}: Chunk): boolean =>
-		freshness.isShared && performance.now() - readAtMs >= ATTRIBUTES_MAX_AGE_MS;
-
 	/**
-	 * Adds a chunk's remaining entries to the reply, stopping early if their cached attributes expire.
+	 * Adds a chunk's remaining entries to the reply.
 	 * @param attributes Number of entries that get attributes.
 	 * @returns False if the reply is full.
 	 */
@@ -188,21 +164,9 @@ export const directoryOperations = (ctx: ThreadContext): DirectoryOperations => 
 			}
 			last = chunk.at;
 			chunk.at += data[last + DIRENT64.recordLength]! | (data[last + DIRENT64.recordLength + 1]! << 8);
-			// Each further stat would query the servers. Rereading the directory fetches the remaining attributes in one
-			// request.
-			if (remaining > 0 && isExpired(chunk)) break;
 		}
 		if (last >= 0) chunk.cookie = cookieAt(chunk, last);
 		return !full;
-	};
-
-	/**
-	 * Decides how many entries get attributes. The kernel requests them at the start of every listing. They are cheap if
-	 * the private mount cached them with the names, but after a lock on this node each one queries the servers.
-	 */
-	const attributeLimit = (offset: bigint): number => {
-		const cheap = freshness.isShared && !freshness.mustRevalidateNames;
-		return offset === 0n && !cheap ? INITIAL_ATTRIBUTES : Infinity;
 	};
 
 	return {
@@ -211,27 +175,24 @@ export const directoryOperations = (ctx: ThreadContext): DirectoryOperations => 
 				const fd = resolver.open(nodeid, generation, O.RDONLY | O.DIRECTORY);
 				if (isErrno(fd)) return fd;
 				const fh = handles.open({kind: 'directory', nodeid, fd, generation, flags});
-				if (fh !== 0) return {fh, openFlags: cacheFlags(nodeid, fd)};
+				if (fh !== 0) return {fh, openFlags: 0};
 				close(fd);
 				return Errno.ENFILE;
 			}),
 
-		readdir: ({pid}, nodeid, fh, offset, sink, plus) =>
+		readdir: (_caller, nodeid, fh, offset, sink, plus) =>
 			guard.read(generation =>
 				reopener.withHandle(fh, generation, ({fd}) => {
-					listings.listed(nodeid, offset === 0n, plus);
-					const attributes = plus ? attributeLimit(offset) : 0;
-					const maxAgeMs = plus && freshness.isShared ? ATTRIBUTES_MAX_AGE_MS : CHUNK_MAX_AGE_MS;
+					// Attributes are useless with a dentry that the kernel may not cache.
+					const attributes = !plus || !ctx.isLocalBacking ? 0 : offset === 0n ? INITIAL_ATTRIBUTES : Infinity;
 					const from = names.resume(fh, generation, offset);
 					// An error is better than a listing that silently lacks names.
 					if (from === undefined) return Errno.ESTALE;
-					// The kernel must not cache a listing that mixes offsets from two mounts.
-					if (names.hasMoved) ctx.pageCache.forget(nodeid);
-					const pass = {fh, fd, pass: listings.passOf(fh, offset === 0n)};
+					const pass = {fh, fd, pass: names.pass};
 					for (let cookie = from; ;) {
-						const chunk = chunks.at(pass, cookie, maxAgeMs);
+						const chunk = chunks.at(pass, cookie);
 						const hasMore = !isErrno(chunk) && chunk.size > 0;
-						if (hasMore && emitChunk(chunk, {fd, nodeid, callerTid: pid}, sink, attributes)) {
+						if (hasMore && emitChunk(chunk, {fd, nodeid}, sink, attributes)) {
 							({cookie} = chunk);
 							continue;
 						}

@@ -45,26 +45,12 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 					if (killSuidgid) dropSetIds(fd, caller);
 					return openHandle(nodeid, fd, flags, generation);
 				}
-				const fd = resolver.openFile(nodeid, generation, openFlags, ctx.statx);
-				if (isErrno(fd)) return fd;
-				const keepCache = ctx.pageCache.mayKeep(nodeid, ctx.statx);
-				const readsPages = (flags & O.ACCMODE) !== O.WRONLY && (flags & (O.APPEND | O.DIRECT)) === 0;
-				if (!keepCache && readsPages && ctx.freshness.isShared) {
-					// Refresh the private mount's file size before the kernel requests it.
-					const refreshed = statDescriptor(fd, ctx.statx, true);
-					if (isErrno(refreshed)) {
-						close(fd);
-						return refreshed;
-					}
-					ctx.freshness.invalidateLength(nodeid);
-				}
-				ctx.memoryOpens.seen(nodeid, ctx.statx);
-				return openHandle(nodeid, fd, flags, generation, keepCache);
+				const fd = resolver.openFile(nodeid, generation, openFlags);
+				return isErrno(fd) ? fd : openHandle(nodeid, fd, flags, generation);
 			};
-			// `run` stats the new descriptor, which can fail with EBADFD during a reconnect.
 			const open = (generation: number): OpenReply | Errno => mapReconnectError(run(generation));
-			if (opensForWriting(flags)) return guard.mutate(open, idempotent);
-			return guard.read(generation => ctx.memoryOpens.open(nodeid, flags, ctx.statx) ?? open(generation));
+			if ((flags & O.TRUNC) !== 0) return guard.mutate(open, idempotent);
+			return opensForWriting(flags) ? guard.admit(open, idempotent) : guard.read(open);
 		},
 
 		create(caller, parent, name, flags, mode) {
@@ -75,7 +61,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 			return guard.mutate<CreateReply | Errno>(
 				generation =>
 					resolver.inDirectory(parent, generation, (directory): CreateReply | Errno => {
-						if (!isCreated && ctx.existsBelowQuorum(directory, parent, name)) return Errno.ENOTCONN;
+						if (!isCreated && ctx.existsBelowQuorum(directory, name)) return Errno.ENOTCONN;
 						wasAttempted = true;
 						const fd = isCreated
 							? openExisting(caller, directory, {parent, name}, reopener.backingFlags(flags))
@@ -90,7 +76,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 					isCreated || !wasAttempted || (flags & O.EXCL) === 0
 						? NOT_DONE
 						: resolver.inDirectory(parent, generation, directory => {
-								const found = resolver.statNameFresh(directory, parent, name, ctx.statx);
+								const found = resolver.statName(directory, name, ctx.statx);
 								return found === 0 ? OUTCOME_UNKNOWN : found === Errno.ENOENT ? NOT_DONE : found;
 							}),
 			);
@@ -163,10 +149,8 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 		if (isErrno(found)) return resolver.confirmEnoent(found, directory, name);
 		const result = statDescriptor(found, ctx.statx);
 		const isFile = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFREG;
-		// ESTALE makes the kernel repeat the lookup, which handles other file types, waits for a stale dentry to expire,
-		// and removes a resurrected name.
-		const mayOpen =
-			result === 0 && isFile && !ctx.hasStaleDentry(parent, name) && !ctx.isResurrected(parent, name);
+		// ESTALE makes the kernel repeat the lookup, which handles other file types.
+		const mayOpen = result === 0 && isFile && !ctx.isResurrected(parent, name);
 		const fd = isErrno(result)
 			? result
 			: mayOpen
@@ -197,15 +181,8 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 
 	/**
 	 * Creates a handle for the descriptor. Closes the descriptor and returns -ENFILE if the handle table is full.
-	 * @param keepCache Whether the kernel may keep its cached pages of the file.
 	 */
-	const openHandle = (
-		nodeid: number,
-		fd: number,
-		flags: number,
-		generation: number,
-		keepCache = false,
-	): OpenReply | Errno => {
+	const openHandle = (nodeid: number, fd: number, flags: number, generation: number): OpenReply | Errno => {
 		const fh = handles.open({kind: 'file', nodeid, fd, generation, flags: flags & ~O.TRUNC});
 		if (fh === 0) {
 			close(fd);
@@ -213,8 +190,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 		}
 		// An append must reach the backing filesystem in one piece. The page cache could split it and let a writer on
 		// another node interleave. O_DIRECT bypasses the cache by definition.
-		const openFlags =
-			(flags & (O.APPEND | O.DIRECT)) !== 0 ? FOPEN.DIRECT_IO : keepCache ? FOPEN.KEEP_CACHE : 0;
+		const openFlags = (flags & (O.APPEND | O.DIRECT)) !== 0 ? FOPEN.DIRECT_IO : 0;
 		return {fh, openFlags};
 	};
 

@@ -5,13 +5,13 @@
 import {type HandleTable} from '../tables/handle-table.ts';
 
 /** Only this many names of a listing are tracked (128 KiB). */
-const NAMES_MAX = 8191;
+const NAMES_MAX = 8190;
 
 /**
- * Layout stored with the handle: the generation, the number of names from earlier generations, then an offset and a
- * key per name.
+ * Layout stored with the handle: the generation, the number of names from earlier generations, the pass, then an
+ * offset and a key per name.
  */
-const HEADER = 2;
+const HEADER = 3;
 const PAIR = 2;
 
 /** Computes a 53-bit hash of the name that starts at `from` and ends at a NUL or the end of `bytes`. */
@@ -52,7 +52,7 @@ export class ListedNames {
 		const entries = this.#entries;
 		const saved = offset === 0n ? [] : this.#handles.getPayload(fh);
 		this.#bytes.set(saved);
-		if (saved.length === 0) entries.set([generation, 0]);
+		if (saved.length === 0) entries.set([generation, 0, Math.random()]);
 		const hasMoved = entries[0] !== generation;
 		const position = Number(BigInt.asUintN(53, offset));
 		let end = saved.length / Float64Array.BYTES_PER_ELEMENT;
@@ -70,9 +70,15 @@ export class ListedNames {
 		return restarts ? 0n : offset;
 	}
 
-	/** Whether the listing began in another generation. */
-	get hasMoved(): boolean {
-		return this.#earlierKeys.size > 0;
+	/** Returns the generation in which a pinned handle was last listed. */
+	getGeneration(fh: number): number | undefined {
+		const saved = this.#handles.getPayload(fh, Float64Array.BYTES_PER_ELEMENT);
+		return saved.length === 0 ? undefined : saved.readDoubleLE();
+	}
+
+	/** Changes when the listing starts again, as after rewinddir(3). What any thread has read ahead is then outdated. */
+	get pass(): number {
+		return this.#entries[2]!;
 	}
 
 	/** Whether the name was returned in an earlier generation. */

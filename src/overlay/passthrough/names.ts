@@ -4,16 +4,7 @@ import {Errno, isErrno} from '../../posix/errno.ts';
 import {close, O, openat} from '../../posix/files.ts';
 import {AT, cstring, EMPTY_PATH} from '../../posix/libc.ts';
 import {flock, LOCK} from '../../posix/locks.ts';
-import {
-	linkat,
-	revalidateDentry,
-	mkdirat,
-	mknodat,
-	RENAME,
-	renameat2,
-	symlinkat,
-	unlinkat,
-} from '../../posix/names.ts';
+import {linkat, mkdirat, mknodat, RENAME, renameat2, symlinkat, unlinkat} from '../../posix/names.ts';
 import {openOrCreate} from '../../backing/open-or-create.ts';
 import {decodeStatx, STATX} from '../../posix/statx.ts';
 import {asCaller} from '../as-caller.ts';
@@ -30,11 +21,11 @@ const DIRECTORY_ONLY = O.PATH | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC;
 const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 	const {guard, resolver, inodes} = ctx;
 
-	const inDirectory = (generation: number, parent: number, name: Buffer, callerTid: number): Entry | Errno =>
+	const inDirectory = (generation: number, parent: number, name: Buffer): Entry | Errno =>
 		resolver.inDirectory(parent, generation, (directory): Entry | Errno => {
 			if (ctx.root.stale) ctx.directoryChanged(parent, directory, generation);
-			const entry = ctx.resolveLookup(directory, parent, name, callerTid);
-			return entry === Errno.ENOENT ? ctx.recordNegativeEntry(parent, name) : entry;
+			const entry = ctx.lookUpEntry(directory, parent, name);
+			return entry === Errno.ENOENT ? ctx.negativeEntry() : entry;
 		});
 
 	/**
@@ -44,10 +35,9 @@ const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 		const dentry = inodes.getDentry(parent);
 		if (dentry === undefined) return false;
 		const found = resolver.inDirectory(dentry.parent, generation, parentFd => {
-			const statResult = resolver.statNameFresh(parentFd, dentry.parent, dentry.name, ctx.statx);
-			const directory = isErrno(statResult) ? statResult : openat(parentFd, dentry.name, DIRECTORY_ONLY);
-			if (isErrno(directory)) return directory;
-			const result = resolver.confirmEnoent(revalidateDentry(directory, name), directory, name);
+			const directory = openat(parentFd, dentry.name, DIRECTORY_ONLY);
+			if (isErrno(directory)) return resolver.confirmEnoent(directory, parentFd, dentry.name);
+			const result = resolver.statName(directory, name, ctx.statx);
 			close(directory);
 			return result;
 		});
@@ -57,11 +47,9 @@ const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 			: found === Errno.ENOENT;
 	};
 
-	return ({pid}, parent, name) => {
-		const absent = ctx.findNegativeEntry(parent, name);
-		if (absent !== undefined) return absent;
-		return guard.read(generation => {
-			const entry = inDirectory(generation, parent, name, pid);
+	return (_caller, parent, name) =>
+		guard.read(generation => {
+			const entry = inDirectory(generation, parent, name);
 			// After ESTALE the kernel repeats the path walk, except for the lookup before mkdir(2) or symlink(2), which
 			// would fail. So report the name as absent. The create request then gets ESTALE, after which the kernel does
 			// repeat the walk.
@@ -69,7 +57,6 @@ const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 				? ctx.negativeEntry()
 				: entry;
 		});
-	};
 };
 
 /** Empty lock file in the internal metadata directory, relative to the backing filesystem's root. */
@@ -195,13 +182,6 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 		return {ino: nodeid === 0 ? 0n : ctx.inoOf(nodeid), nodeid, isDirectory, last: isDirectory};
 	};
 	const directoryRenames = new DirectoryRenames(resolver, ctx.root, guard);
-	const lookUp = createLookup(ctx);
-
-	/** Builds the entry for a new file. The private mount has cached its attributes from the create reply. */
-	const made = (directory: number, parent: number, name: Buffer): Entry | Errno => {
-		const result = resolver.statNameCached(directory, name, ctx.statx);
-		return isErrno(result) ? result : ctx.entry(parent, name);
-	};
 
 	const createName = (
 		caller: Caller,
@@ -214,20 +194,20 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 		const done = {made: false, tried: guard.isResent()};
 		const run = (generation: number): Entry | Errno =>
 			resolver.inDirectory(parent, generation, (directory): Entry | Errno => {
-				if (ctx.existsBelowQuorum(directory, parent, name)) return Errno.ENOTCONN;
+				if (ctx.existsBelowQuorum(directory, name)) return Errno.ENOTCONN;
 				done.tried = true;
 				const result = asCaller(caller, directory, () => create(directory));
 				if (isErrno(result)) return result;
 				done.made = true;
 				ctx.directoryChanged(parent, directory, generation);
-				return made(directory, parent, name);
+				return ctx.lookUpEntry(directory, parent, name);
 			});
 		const inspect = (generation: number): MutationOutcome<Entry> =>
 			resolver.inDirectory(parent, generation, directory => {
 				if (done.made) return ctx.lookUpEntry(directory, parent, name);
 				if (!done.tried) return NOT_DONE;
 				// Another node may have created the existing file, and only one of several callers may succeed.
-				const found = resolver.statNameFresh(directory, parent, name, ctx.statx);
+				const found = resolver.statName(directory, name, ctx.statx);
 				return found === 0 ? OUTCOME_UNKNOWN : found === Errno.ENOENT ? NOT_DONE : found;
 			});
 		const result = guard.mutate(run, inspect);
@@ -255,14 +235,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 		};
 	};
 
-	/** Opens the backing file for handles that were opened from cache, which is impossible once it is unlinked. */
-	const openDeferredHandles = ({nodeid}: FileAtName, generation: number): void => {
-		if (nodeid !== 0)
-			for (const fh of ctx.lateOpens.of(nodeid)) ctx.reopener.withHandle(fh, generation, () => 0);
-	};
-
-	/** @param onlyIno Remove the name only if it is one of several links to this inode number. */
-	const remove = (parent: number, name: Buffer, flags: number, onlyIno?: bigint): 0 | Errno => {
+	const remove = (parent: number, name: Buffer, flags: number): 0 | Errno => {
 		const checked = checkName(parent, name);
 		if (isErrno(checked)) return checked;
 		ctx.removed = null;
@@ -271,18 +244,12 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 		return guard.mutate<0 | Errno>(
 			generation =>
 				resolver.inDirectory(parent, generation, directory => {
-					const found =
-						onlyIno === undefined
-							? resolver.statName(directory, parent, name, ctx.statx)
-							: resolver.statNameFresh(directory, parent, name, ctx.statx);
-					const victim = describeFile(found);
+					const victim = describeFile(resolver.statName(directory, name, ctx.statx));
 					if (isErrno(victim)) return victim;
-					// Another node may have removed the other link concurrently.
-					if (onlyIno !== undefined && (victim.ino !== onlyIno || victim.last)) return Errno.ENOENT;
 					tried = victim;
 					isFromCrash = false;
 					ctx.removed = victim.last ? decodeStatx(ctx.statx) : null;
-					openDeferredHandles(victim, generation);
+					ctx.unlinkedIno = victim.last ? 0n : victim.ino;
 					const result = unlinkat(directory, name, flags);
 					if (result === Errno.ENOENT) tried = undefined;
 					if (result < 0) return resolver.confirmEnoent(result, directory, name);
@@ -293,7 +260,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 			generation =>
 				resolver.inDirectory(parent, generation, directory => {
 					if (tried === undefined) return NOT_DONE;
-					const now = describeFile(resolver.statNameFresh(directory, parent, name, ctx.statx));
+					const now = describeFile(resolver.statName(directory, name, ctx.statx));
 					if (isErrno(now)) return now;
 					// The crashed process had removed the file and recorded that.
 					if (isFromCrash && tried.ino === 0n && now.ino === 0n) return 0;
@@ -337,20 +304,9 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 			resolver.inDirectory(from.parent, generation, fd =>
 				resolver.inDirectory(to.parent, generation, newFd => use(fd, newFd)),
 			);
-		/**
-		 * Cached attributes are sufficient for updating the inode table, since the kernel has usually just looked up both
-		 * names.
-		 */
-		const statDentry = (directory: number, {parent, name}: Dentry, fresh: boolean): FileAtName | Errno =>
-			describeFile(
-				fresh
-					? resolver.statNameFresh(directory, parent, name, ctx.statx)
-					: resolver.statNameCached(directory, name, ctx.statx, true),
-			);
-		/** @param fresh Query the servers. Needed after a lost reply and wherever a decision depends on the result. */
-		const statBoth = (fd: number, newFd: number, fresh: boolean): RenameFiles | Errno => {
-			const source = statDentry(fd, from, fresh);
-			const target = isErrno(source) ? source : statDentry(newFd, to, fresh);
+		const statBoth = (fd: number, newFd: number): RenameFiles | Errno => {
+			const source = describeFile(resolver.statName(fd, from.name, ctx.statx));
+			const target = isErrno(source) ? source : describeFile(resolver.statName(newFd, to.name, ctx.statx));
 			if (isErrno(source)) return source;
 			return isErrno(target) ? target : {source, target};
 		};
@@ -391,11 +347,11 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 							return isErrno(result) ? result : recordRename(first, generation, fd, newFd);
 						}
 						const {source, target} = before;
+						ctx.unlinkedIno = target.last ? 0n : target.ino;
 						if (source.isDirectory && target.isDirectory && flags === 0) {
 							const made = directoryRenames.removeTarget(newFd, to.name, source.ino === target.ino);
 							if (isErrno(made)) return made;
 						}
-						if ((flags & RENAME.EXCHANGE) === 0) openDeferredHandles(target, generation);
 						const result = mapSuspectEnoent(renameat2(fd, from.name, newFd, to.name, flags), before);
 						// After a lost reply, some server may have done the rename. A file with several links may legitimately
 						// have both names.
@@ -405,15 +361,15 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 						else if (isFile && result === 0) ctx.recentRenames.recordLink(source.ino, to);
 						return isErrno(result) ? result : recordRename(before, generation, fd, newFd);
 					};
-					const files = statBoth(fd, newFd, first !== undefined);
+					const files = statBoth(fd, newFd);
 					return !isErrno(files) && files.source.isDirectory
-						? directoryRenames.withLock(generation, () => rename(statBoth(fd, newFd, true)))
+						? directoryRenames.withLock(generation, () => rename(statBoth(fd, newFd)))
 						: rename(files);
 				}),
 			generation => {
 				const outcome = inBoth(generation, (fd, newFd): MutationOutcome<0 | Errno> => {
 					if (tried === undefined) return NOT_DONE;
-					const now = statBoth(fd, newFd, true);
+					const now = statBoth(fd, newFd);
 					if (isErrno(now)) return now;
 					const recorded = wasRecorded(now);
 					if (recorded !== false) return recorded === true ? 0 : OUTCOME_UNKNOWN;
@@ -429,17 +385,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 	};
 
 	return {
-		lookup(caller, parent, name) {
-			const entry = lookUp(caller, parent, name);
-			if (isErrno(entry) || entry.nodeid === 0 || !ctx.isResurrected(parent, name)) return entry;
-			inodes.forget(entry.nodeid, 1);
-			remove(parent, name, 0, entry.statx.readBigUInt64LE(STATX.ino));
-			const again = lookUp(caller, parent, name);
-			if (isErrno(again) || again.nodeid === 0 || !ctx.isResurrected(parent, name)) return again;
-			// The removal failed or a heal undid it. A write to this name would change the renamed file.
-			inodes.forget(again.nodeid, 1);
-			return Errno.ENOTCONN;
-		},
+		lookup: createLookup(ctx),
 
 		symlink: (caller, parent, name, target) =>
 			createName(caller, parent, name, directory => symlinkat(target, directory, name)),
@@ -483,7 +429,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 			return guard.mutate<Entry | Errno>(
 				generation =>
 					inBoth(generation, (fd, directory) => {
-						if (ctx.existsBelowQuorum(directory, newParent, newName)) return Errno.ENOTCONN;
+						if (ctx.existsBelowQuorum(directory, newName)) return Errno.ENOTCONN;
 						tried = true;
 						const result = linkat(fd, EMPTY_PATH, directory, newName, AT.EMPTY_PATH);
 						return isErrno(result) ? result : recordLink(fd, directory, generation);
@@ -492,7 +438,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 					inBoth(generation, (fd, directory) => {
 						// Without an earlier attempt, an existing link was created by another node.
 						if (!tried) return NOT_DONE;
-						const statResult = resolver.statNameFresh(directory, newParent, newName, ctx.statx);
+						const statResult = resolver.statName(directory, newName, ctx.statx);
 						if (isErrno(statResult)) return statResult === Errno.ENOENT ? NOT_DONE : statResult;
 						return ctx.findNodeid() === nodeid ? recordLink(fd, directory, generation) : Errno.EEXIST;
 					}),

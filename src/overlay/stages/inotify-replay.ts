@@ -20,14 +20,12 @@ import {
 	hashDentryName,
 	type ReplayCommand,
 } from '../../inotify/protocol.ts';
-import {type Freshness} from '../caches/freshness.ts';
 import {HANDLES_MAX} from '../tables/handle-layout.ts';
 import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
 import {type InodeTable} from '../tables/inode-table.ts';
 import {opensForWriting} from '../mutating.ts';
 import {isVirtualInode} from '../virtual/sentinels.ts';
-import {type CachedAttributes} from '../caches/memory-opens.ts';
 
 const PID = 0;
 const KIND = 1;
@@ -80,15 +78,6 @@ export const getReplayPid = (buffer: SharedArrayBuffer): number | undefined => {
 	return pid === NO_PID ? undefined : pid;
 };
 
-/**
- * Whether the thread is the replay process looking up the new name of a renamed file. It then holds the directory's
- * lock and must not wait.
- */
-export const isReplayingRename = (buffer: SharedArrayBuffer, threadId: number): boolean => {
-	const shared = new Int32Array(buffer);
-	return Atomics.load(shared, PID) === threadId && REPLAY_MODES[shared[KIND]!] === 'place';
-};
-
 /** Dependencies of `withReplay`. */
 export interface ReplayStageParts {
 	/** From `createReplayBuffer`. */
@@ -96,8 +85,6 @@ export interface ReplayStageParts {
 	readonly inodes: InodeTable;
 	/** Maps a node ID to the inode number in the backing filesystem. */
 	readonly inoOf: (nodeid: number) => bigint;
-	readonly freshness: Pick<Freshness, 'invalidateAfterLock'>;
-	readonly cachedAttributes: Pick<CachedAttributes, 'get'>;
 }
 
 /** Whether a reply says that the file does not exist. */
@@ -145,7 +132,7 @@ class ReplayResponder {
 		const found = this.#ops.lookup(caller, parent, name);
 		if (kind === 'place') {
 			this.#shared[SOURCE] = isErrno(found) ? 0 : found.nodeid;
-			return isErrno(found) ? found : {...found, entryTimeoutMs: 0};
+			return found;
 		}
 		if (!isAbsent(found)) return found;
 		const directory = this.#parts.inodes.findLatestByName(parent, name);
@@ -158,7 +145,8 @@ class ReplayResponder {
 		if (isPlaceholder(nodeid))
 			return this.#syntheticAttributes(PLACEHOLDER_TYPES[nodeid & 3]!, BigInt(nodeid));
 		const found = this.#ops.getattr(caller, nodeid, undefined);
-		return isAbsent(found) ? this.#lastAttributes(nodeid) : found;
+		if (!isAbsent(found)) return found;
+		return this.#syntheticAttributes(this.#parts.inodes.getType(nodeid), this.#parts.inoOf(nodeid));
 	}
 
 	/** Creates an entry for a new placeholder. It is not cached, so other clients look up the name again. */
@@ -181,8 +169,6 @@ class ReplayResponder {
 		shared[INO_LOW] = Number(BigInt.asIntN(32, number));
 		shared[INO_HIGH] = Number(BigInt.asIntN(32, number >> 32n));
 		shared[FROM] = from | 0;
-		// An event must never precede the content. Like a new lock holder, a notified watcher must read current data.
-		if (kind === 'fresh') this.#parts.freshness.invalidateAfterLock();
 		return Errno.EALREADY;
 	}
 
@@ -217,20 +203,6 @@ class ReplayResponder {
 
 	#isDirectory(nodeid: number): boolean {
 		return nodeid !== 0 && this.#parts.inodes.getType(nodeid) === S_IFDIR;
-	}
-
-	/**
-	 * Returns the last known attributes of a removed file. A process that has the file open keeps reading from the page
-	 * cache (ADR-0017), which the kernel would drop if the size or timestamps changed.
-	 */
-	#lastAttributes(nodeid: number): Attributes & {readonly attrTimeoutMs: number} {
-		const {inodes, cachedAttributes, inoOf} = this.#parts;
-		const statx = this.#statx;
-		if (cachedAttributes.get(nodeid, inodes.getInodeGeneration(nodeid), statx) === undefined)
-			return this.#syntheticAttributes(inodes.getType(nodeid), inoOf(nodeid));
-		// The kernel decrements this for the removed name, and reports the file's deletion when it reaches 0.
-		statx.writeUInt32LE(1, STATX.nlink);
-		return {statx, attrTimeoutMs: 0};
 	}
 
 	#syntheticAttributes(type: number, ino: bigint): Attributes & {readonly attrTimeoutMs: number} {

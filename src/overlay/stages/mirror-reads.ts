@@ -1,30 +1,33 @@
-/** Serves lookups, reads and listings from the mirror. Mutations never get here, because the guard refuses them. */
-import {getIno, getSize, getFileType} from '../../mirror/record.ts';
+/**
+ * Serves lookups, reads and listings from the mirror: under a lease, and without quorum. Mutations never get here,
+ * because they go to the mount or the guard refuses them.
+ */
 import {
+	type AttrReply,
 	type DirSink,
-	type Entry,
 	type FilesystemOps,
 	type LockRequest,
 	type OpenReply,
 } from '../../fuse/filesystem.ts';
+import {type MirrorFile, type MirrorReader} from '../../mirror/reader.ts';
+import {type FileRecord, getFileType, getIno, getSize} from '../../mirror/record.ts';
 import {Errno, isErrno} from '../../posix/errno.ts';
 import {close, O} from '../../posix/files.ts';
 import {F, flock, LOCK, ofdSetLock} from '../../posix/locks.ts';
 import {DT} from '../../posix/names.ts';
-import {ctimeMs} from '../caches/kept-pages.ts';
+import {type BytePath, joinPath, toBytePath} from '../../util/byte-path.ts';
 import {type ThreadContext} from '../context.ts';
-import {type MirrorFile, type MirrorReader} from '../../mirror/reader.ts';
-import {USE_MIRROR, mirrorGeneration, mirrorSerial, type CurrentRoot} from '../tables/current-root.ts';
-import {ListedNames, hashName} from '../passthrough/listed-names.ts';
-import {isLost} from '../guard.ts';
-import {type Handle} from '../tables/handle-layout.ts';
-import {S_IFLNK, S_IFREG} from '../tables/identity.ts';
-import {type Dentry, NAME_MAX, ROOT_NODEID} from '../tables/inode-layout.ts';
-import {resolvePath} from '../tables/inode-table.ts';
 import {applyLock, decodeLocks, encodeLocks, type LockRange} from '../locks/lock-ranges.ts';
-import {opensForWriting} from '../mutating.ts';
+import {checkXattrName} from '../passthrough/attributes.ts';
+import {ListedNames, hashName} from '../passthrough/listed-names.ts';
+import {LEASED_MIRROR, mirrorSerial} from '../tables/current-root.ts';
+import {type Handle} from '../tables/handle-layout.ts';
+import {S_IFDIR, S_IFLNK, S_IFREG} from '../tables/identity.ts';
+import {NAME_MAX, ROOT_NODEID} from '../tables/inode-layout.ts';
+import {loadSnapshot, readSnapshot, saveSnapshot, type Snapshot, SNAPSHOT_MAX_BYTES} from './snapshots.ts';
 
-const {EAGAIN, EBADF, EBADFD, EINVAL, EIO, ENFILE, ENODATA, ENOENT, ENOLCK, ENXIO, ERANGE, ESTALE} = Errno;
+const {EAGAIN, EBADF, EBADFD, EINVAL, EIO, ENFILE, ENODATA, ENOENT, ENOLCK, ENXIO, ERANGE, EROFS, ESTALE} =
+	Errno;
 const SEEK_DATA = 3;
 const SEEK_HOLE = 4;
 const BLOCK_BYTES = 4096;
@@ -52,117 +55,170 @@ export type MirrorOperations = Pick<
 	| 'listxattr'
 	| 'getlk'
 	| 'setlk'
->;
+> & {
+	/** Returns the generation from which an open directory is being listed. */
+	getListingSource(fh: number): number | undefined;
+	/** For a file that is gone: its attributes when a handle without a descriptor opened it, if there is such a handle. */
+	statSnapshot(nodeid: number): AttrReply | undefined;
+	/** For a file that is gone: reads the content that the handle has preserved, if any. */
+	readSnapshot(fh: number, offset: bigint, into: Buffer): number | undefined;
+};
+
+/** An entry of the mirror. */
+interface Located {
+	readonly path: BytePath;
+	readonly record: FileRecord;
+}
+
+/** Finds inodes and names in the mirror. Errors are those of `MirrorReader`, unless noted. */
+class MirrorLocator {
+	readonly #ctx: ThreadContext;
+	readonly #view: MirrorReader;
+
+	constructor(ctx: ThreadContext, view: MirrorReader) {
+		this.#ctx = ctx;
+		this.#view = view;
+	}
+
+	/** Whether the mirror has replaced the mount. Otherwise it serves under a lease, and is current. */
+	get isOffline(): boolean {
+		return mirrorSerial(this.#ctx.root.generation) !== 0;
+	}
+
+	/**
+	 * Finds an inode. As on a mount, searches its directory if it has been renamed.
+	 * @returns -ESTALE if the mirror lacks the file (the kernel then repeats the path walk); -EROFS as `findName`.
+	 */
+	findInode(nodeid: number, depth = 0): Located | Errno {
+		if (nodeid === ROOT_NODEID) return this.#at('');
+		const dentry = this.#ctx.inodes.getDentry(nodeid);
+		if (dentry === undefined || depth === DEPTH_MAX) return ESTALE;
+		const directory = this.findInode(dentry.parent, depth + 1);
+		if (isErrno(directory)) return directory;
+		const ino = this.#ctx.inoOf(nodeid);
+		const path = joinPath(directory.path, toBytePath(dentry.name));
+		let found = this.#at(path);
+		if (isErrno(found) ? found === ENOENT : getIno(found.record.statx) !== ino) {
+			// The mirror has yet to apply the rename, so a match is the earlier, possibly half-written temporary file.
+			if (this.isOffline && this.#ctx.dirtyQueue.getSeenName(path) === 'present') return EROFS;
+			const renamed = this.#view.find(directory.path, ino);
+			found = renamed === undefined ? ESTALE : this.#at(renamed);
+		}
+		return this.#refuseIfOutdated(found);
+	}
+
+	/**
+	 * Looks up a name in a directory.
+	 * @returns -EROFS without quorum if a client on this node has made or seen a change to the file that the mirror
+	 *   lacks. A script that renames the file that it has just written gets the same error from the rename.
+	 */
+	findName(parent: number, name: Buffer): Located | Errno {
+		const directory = this.findInode(parent);
+		if (isErrno(directory)) return directory;
+		const path = joinPath(directory.path, toBytePath(name));
+		const seen = this.isOffline ? this.#ctx.dirtyQueue.getSeenName(path) : undefined;
+		if (seen !== undefined) return seen === 'absent' ? ENOENT : EROFS;
+		return this.#refuseIfOutdated(this.#at(path));
+	}
+
+	#refuseIfOutdated(found: Located | Errno): Located | Errno {
+		if (isErrno(found) || !this.isOffline) return found;
+		const {statx} = found.record;
+		return getFileType(statx) !== S_IFDIR && this.#ctx.dirtyQueue.hasSeenFile(getIno(statx)) ? EROFS : found;
+	}
+
+	#at(path: BytePath): Located | Errno {
+		const record = this.#view.lookUp(path);
+		return isErrno(record) ? record : {path, record};
+	}
+}
 
 /** Creates the read-only handlers that are backed by the mirror. */
 export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): MirrorOperations => {
-	const {handles, held, reopener, root} = ctx;
+	const {handles, held, reopener, root, dirtyQueue} = ctx;
 	const names = new ListedNames(handles);
+	const locator = new MirrorLocator(ctx, view);
+	const getGeneration = (): number => (locator.isOffline ? root.generation : LEASED_MIRROR);
 
-	/**
-	 * As on a mount, searches the directory for a renamed file. A match counts only if its ctime is later than the
-	 * kernel's entry, as after a rename. An older match predates the name and may be a half-written temporary file.
-	 */
-	const openIn = (directory: MirrorFile, nodeid: number, {name}: Dentry): MirrorFile | Errno => {
-		const ino = ctx.inoOf(nodeid);
-		const named = view.open(directory, name);
-		if (isErrno(named) ? named !== ENOENT : getIno(named.statx) === ino) return named;
-		if (!isErrno(named)) close(named.fd);
-		const renamed = view.find(
-			directory,
-			statx => getIno(statx) === ino && ctimeMs(statx) > ctx.lastEntryAtMs(nodeid),
-		);
-		return renamed ?? ESTALE;
+	/** Runs `use` with the result of a search. After -EROFS, waits for the mount as a write would. */
+	const ifFound = <T>(found: Located | Errno, use: (found: Located) => T): T | Errno => {
+		if (found === EROFS) ctx.guard.awaitSwitch();
+		if (isErrno(found)) return found;
+		ctx.statx.fill(0).set(found.record.statx);
+		return use(found);
 	};
 
-	const openInode = (nodeid: number, depth = 0): MirrorFile | Errno => {
-		if (nodeid === ROOT_NODEID) return view.root();
-		const dentry = ctx.inodes.getDentry(nodeid);
-		if (dentry === undefined || depth === DEPTH_MAX) return ESTALE;
-		const directory = openInode(dentry.parent, depth + 1);
-		if (isErrno(directory)) return directory;
-		const file = openIn(directory, nodeid, dentry);
-		close(directory.fd);
-		return file;
-	};
+	/** Runs `use` with the inode's entry, and with its attributes in `ctx.statx`. */
+	const withInode = <T>(nodeid: number, use: (found: Located) => T): T | Errno =>
+		ifFound(locator.findInode(nodeid), use);
 
-	/**
-	 * Runs `use` with the inode's file in the mirror and its attributes in `ctx.statx`. The descriptor is not stored in
-	 * a handle, because a handle's descriptor stays on the mount with its locks.
-	 * @returns -ESTALE if the mirror lacks the file (the kernel then repeats the path walk); -EIO if there is no mirror
-	 *   or the file is corrupt.
-	 */
-	const withInode = <T>(nodeid: number, use: (file: MirrorFile) => T): T | Errno => {
-		const file = openInode(nodeid);
-		if (isErrno(file)) return file;
+	/** Runs `use` with the open entry. The descriptor is not stored in a handle, whose descriptor belongs to a mount. */
+	const withFile = <T>({path, record}: Located, use: (file: MirrorFile) => T): T | Errno => {
+		const file = view.open(path);
+		if (isErrno(file)) return file === ENOENT ? ESTALE : file;
 		try {
-			ctx.statx.fill(0).set(file.statx);
-			return use(file);
+			return getIno(file.statx) === getIno(record.statx) ? use(file) : ESTALE;
 		} finally {
 			close(file.fd);
 		}
 	};
 
+	const readContent = (nodeid: number, type: number, offset: bigint, into: Buffer): number =>
+		withInode(nodeid, found =>
+			getFileType(found.record.statx) === type
+				? withFile(found, file => view.read(file, offset, into))
+				: EINVAL,
+		);
+
+	const withHandle = <T>(fh: number, use: (handle: Handle) => T): T | undefined => {
+		const handle = handles.pin(fh);
+		return handle && reopener.unpinAfter(handle, () => use(handle));
+	};
+
+	/** The root thread gives the handle a descriptor if it stays open. */
 	const openHandle = (nodeid: number, kind: 'file' | 'directory', flags: number): OpenReply | Errno => {
-		const fh = handles.open({
-			kind,
-			nodeid,
-			fd: -1,
-			generation: mirrorGeneration(mirrorSerial(root.generation)),
-			flags,
-		});
-		return fh === 0 ? ENFILE : {fh, openFlags: 0};
+		const fh = handles.open({kind, nodeid, fd: -1, generation: getGeneration(), flags});
+		if (fh === 0) return ENFILE;
+		if (handles.markDeferred()) root.wake();
+		return {fh, openFlags: 0};
 	};
 
-	const buildEntry = (statx: Buffer, parent: number, name: Buffer): Entry | Errno => {
-		ctx.statx.fill(0).set(statx);
-		return ctx.entry(parent, name);
-	};
+	/** Returns -EFBIG if the file is too large for a snapshot. */
+	const takeSnapshot = (found: Located, revision: number): Snapshot | Errno =>
+		getSize(found.record.statx) > SNAPSHOT_MAX_BYTES
+			? Errno.EFBIG
+			: withFile(found, file => {
+					const content = view.readAll(file);
+					return isErrno(content) ? content : {revision, statx: file.statx, content};
+				});
 
-	/**
-	 * Handles the lookup of a name that the mirror lacks. A client that has just created a file and now renames it must
-	 * not get ENOENT. It waits for the mount and then gets EROFS, as the rename would.
-	 */
-	const handleMissingName = (parent: number, name: Buffer): Errno => {
-		const path = resolvePath(ctx.inodes, {nodeid: parent, name});
-		if (path === null || !ctx.dirtyQueue.isCreatePending(path)) return ENOENT;
-		ctx.guard.awaitSwitch();
-		return Errno.EROFS;
-	};
+	/** Only the servers can tell a lock holder whether its lock was lost. */
+	const needsServers = (fh: number | undefined): boolean =>
+		fh !== undefined &&
+		!locator.isOffline &&
+		held.mayHaveLocks &&
+		withHandle(fh, () => held.lockEpoch(fh)) !== 0;
 
 	/** Adds the entries from the given offset to the reply. */
-	const list = (
-		directory: MirrorFile,
-		nodeid: number,
-		from: bigint,
-		sink: DirSink,
-		plus: boolean,
-	): 0 | Errno =>
+	const list = (directory: MirrorFile, path: BytePath, from: bigint, sink: DirSink): 0 | Errno =>
 		view.list(directory, from, (name, next) => {
 			const key = hashName(name);
 			if (names.has(key)) return true;
-			const isDots = DOTS.some(dots => dots.equals(name));
-			const record = isDots ? directory : view.recordAt(directory, name);
+			const record = DOTS.some(dots => dots.equals(name))
+				? directory
+				: view.lookUp(joinPath(path, toBytePath(name)));
 			// A corrupt file is still listed, but its lookup fails.
-			const statx = isErrno(record) ? undefined : record.statx;
-			const entry = plus && !isDots && statx !== undefined ? buildEntry(statx, nodeid, name) : undefined;
-			const listed = isErrno(entry) ? undefined : entry;
-			const [ino, type] =
-				statx === undefined ? [UNKNOWN_INO, DT.UNKNOWN] : [getIno(statx), getFileType(statx) >> 12];
-			if (!sink.add(name, ino, type, next, listed)) {
-				if (listed !== undefined) ctx.inodes.forget(listed.nodeid, 1);
-				return false;
-			}
+			const [ino, type] = isErrno(record)
+				? [UNKNOWN_INO, DT.UNKNOWN]
+				: [getIno(record.statx), getFileType(record.statx) >> 12];
+			if (!sink.add(name, ino, type, next)) return false;
 			names.add(Number(BigInt.asUintN(53, next)), key);
 			return true;
 		});
 
 	/** Returns 0 for a read-only handle and -EIO otherwise, because earlier writes cannot be synced. */
-	const sync = (fh: number): 0 | Errno => {
-		const handle = handles.pin(fh);
-		if (handle === undefined) return EBADF;
-		return reopener.unpinAfter(handle, () => ((handle.flags & O.ACCMODE) === O.RDONLY ? 0 : EIO));
-	};
+	const sync = (fh: number): 0 | Errno =>
+		withHandle(fh, ({flags}) => ((flags & O.ACCMODE) === O.RDONLY ? 0 : EIO)) ?? EBADF;
 
 	/** Releases locks on the mount where they were acquired. Returns -EBADFD if they were lost. */
 	const unlock = (handle: Handle, lock: LockRequest): 0 | Errno => {
@@ -186,19 +242,21 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 
 	return {
 		lookup: (_caller, parent, name) =>
-			withInode(parent, directory => {
-				const record = view.recordAt(directory, name);
-				if (record === ENOENT) return handleMissingName(parent, name);
-				if (isErrno(record)) return record;
-				ctx.statx.fill(0).set(record.statx);
-				// A writer may wait at the write gate and later open the inode returned here, so hide resurrected names.
-				return ctx.isResurrected(parent, name) ? ENOENT : ctx.entry(parent, name);
-			}),
+			ifFound(locator.findName(parent, name), () => ctx.mirrorEntry(parent, name)),
 
-		getattr: (_caller, nodeid) => withInode(nodeid, () => ctx.attrReply(nodeid)),
+		getattr: (_caller, nodeid, fh) => (needsServers(fh) ? ESTALE : withInode(nodeid, () => ctx.attrReply())),
 
-		readlink: (_caller, nodeid, into) =>
-			withInode(nodeid, file => (getFileType(file.statx) === S_IFLNK ? view.read(file, 0n, into) : EINVAL)),
+		statSnapshot(nodeid) {
+			const snapshot = handles
+				.findDeferred(nodeid)
+				.map(fh => withHandle(fh, () => loadSnapshot(handles, fh)))
+				.find(each => each !== undefined);
+			if (snapshot === undefined) return undefined;
+			ctx.statx.fill(0).set(snapshot.statx);
+			return {statx: ctx.statx, attrTimeoutMs: 0};
+		},
+
+		readlink: (_caller, nodeid, into) => readContent(nodeid, S_IFLNK, 0n, into),
 
 		statfs() {
 			const usage = view.readMetadata();
@@ -215,16 +273,40 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 			};
 		},
 
-		open: (_caller, nodeid, flags) => withInode(nodeid, () => openHandle(nodeid, 'file', flags)),
+		open(_caller, nodeid, flags) {
+			const {revision} = dirtyQueue;
+			return withInode(nodeid, found => {
+				const snapshot = takeSnapshot(found, revision);
+				if (isErrno(snapshot) && !locator.isOffline) return snapshot;
+				const reply = openHandle(nodeid, 'file', flags);
+				if (
+					isErrno(reply) ||
+					isErrno(snapshot) ||
+					saveSnapshot(handles, reply.fh, snapshot) ||
+					locator.isOffline
+				)
+					return reply;
+				handles.close(reply.fh);
+				return Errno.ENOMEM;
+			});
+		},
 
-		read: (_caller, nodeid, _fh, offset, _flags, into) =>
-			withInode(nodeid, file => {
-				ctx.pageCache.forget(nodeid);
-				return getFileType(file.statx) === S_IFREG ? view.read(file, offset, into) : EINVAL;
-			}),
+		read(_caller, nodeid, fh, offset, _flags, into) {
+			if (needsServers(fh)) return ESTALE;
+			const snapshot = locator.isOffline ? undefined : withHandle(fh, () => loadSnapshot(handles, fh));
+			return snapshot?.revision === dirtyQueue.revision
+				? readSnapshot(snapshot, offset, into)
+				: readContent(nodeid, S_IFREG, offset, into);
+		},
+
+		readSnapshot(fh, offset, into) {
+			// A handle with a descriptor may have seen later content.
+			const snapshot = withHandle(fh, ({fd}) => (fd < 0 ? loadSnapshot(handles, fh) : undefined));
+			return snapshot && readSnapshot(snapshot, offset, into);
+		},
 
 		lseek: (_caller, nodeid, _fh, offset, whence) =>
-			withInode(nodeid, ({statx}): bigint | Errno => {
+			withInode(nodeid, ({record: {statx}}): bigint | Errno => {
 				const length = BigInt(getSize(statx));
 				if (offset >= length) return ENXIO;
 				if (whence === SEEK_DATA) return offset;
@@ -236,24 +318,25 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 
 		opendir: (_caller, nodeid, flags) => withInode(nodeid, () => openHandle(nodeid, 'directory', flags)),
 
-		readdir(_caller, nodeid, fh, offset, sink, plus) {
-			const handle = handles.pin(fh);
-			if (handle === undefined) return EBADF;
-			return reopener.unpinAfter(handle, () =>
-				withInode(nodeid, directory => {
-					ctx.pageCache.forget(nodeid);
-					const from = names.resume(fh, root.generation, offset);
-					if (from === undefined) return ESTALE;
-					const result = list(directory, nodeid, from, sink, plus);
-					names.save(fh);
-					// Return the entries so far. The kernel requests the rest and gets the error then.
-					return names.hasEmitted ? 0 : result;
-				}),
-			);
-		},
+		readdir: (_caller, nodeid, fh, offset, sink) =>
+			withHandle(fh, () =>
+				withInode(nodeid, found =>
+					withFile(found, directory => {
+						const from = names.resume(fh, getGeneration(), offset);
+						if (from === undefined) return ESTALE;
+						const result = list(directory, found.path, from, sink);
+						names.save(fh);
+						// Return the entries so far. The kernel requests the rest and gets the error then.
+						return names.hasEmitted ? 0 : result;
+					}),
+				),
+			) ?? EBADF,
+
+		getListingSource: fh => withHandle(fh, () => names.getGeneration(fh)),
 
 		getxattr: (_caller, nodeid, name, into) =>
-			withInode(nodeid, ({xattrs}) => {
+			checkXattrName(name) ||
+			withInode(nodeid, ({record: {xattrs}}) => {
 				if (xattrs === undefined) return EIO;
 				const found = xattrs.find(xattr => xattr.name.equals(name));
 				if (found === undefined) return ENODATA;
@@ -263,7 +346,7 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 			}),
 
 		listxattr: (_caller, nodeid, into) =>
-			withInode(nodeid, ({xattrs}) => {
+			withInode(nodeid, ({record: {xattrs}}) => {
 				if (xattrs === undefined) return EIO;
 				const all = Buffer.concat(xattrs.flatMap(({name}) => [name, Buffer.alloc(1)]));
 				if (into.length > 0 && all.length > into.length) return ERANGE;
@@ -285,74 +368,5 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 				),
 			);
 		},
-	};
-};
-
-/* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */
-
-/** Number of switches that one request follows. Each takes seconds. */
-const TRIES = 4;
-
-/**
- * Stage that sends reads to the mirror while it is current, and retries a read on the other side if a switch
- * interrupts it.
- */
-export const withMirror = (
-	mount: FilesystemOps,
-	mirror: MirrorOperations,
-	root: CurrentRoot,
-): FilesystemOps => {
-	const choose = <A extends readonly unknown[], T>(
-		fromMount: (...args: A) => T,
-		fromMirror: (...args: A) => T,
-	): ((...args: A) => T | Errno) => {
-		return (...args) => {
-			for (let tries = 0; tries < TRIES; tries++) {
-				const serving = root.generation;
-				if (mirrorSerial(serving) !== 0) {
-					const result = fromMirror(...args);
-					// The mirror failed, but the mount has come back meanwhile.
-					if (isErrno(result) && root.generation !== serving) continue;
-					return result;
-				}
-				const result = fromMount(...args);
-				if (result !== USE_MIRROR) return result;
-			}
-			return Errno.EIO;
-		};
-	};
-	return {
-		...mount,
-		lookup: choose(mount.lookup, mirror.lookup),
-		// The root's attributes always come from memory (invariant P5).
-		getattr: choose(mount.getattr, (caller, nodeid, fh) =>
-			nodeid === ROOT_NODEID ? mount.getattr(caller, nodeid, fh) : mirror.getattr(caller, nodeid, fh),
-		),
-		readlink: choose(mount.readlink, mirror.readlink),
-		statfs: choose(mount.statfs, mirror.statfs),
-		open: choose(mount.open, (caller, nodeid, flags, kill) =>
-			opensForWriting(flags)
-				? mount.open(caller, nodeid, flags, kill)
-				: mirror.open(caller, nodeid, flags, kill),
-		),
-		read: choose(mount.read, mirror.read),
-		lseek: choose(mount.lseek, mirror.lseek),
-		// Always goes to the mount, to release locks. Earlier writes have already reached the servers or failed.
-		flush(...args) {
-			const result = mount.flush(...args);
-			return result === USE_MIRROR ? 0 : result;
-		},
-		fsync: choose(mount.fsync, mirror.fsync),
-		fsyncdir: choose(mount.fsyncdir, mirror.fsyncdir),
-		opendir: choose(mount.opendir, mirror.opendir),
-		readdir: choose(mount.readdir, mirror.readdir),
-		getxattr: choose(mount.getxattr, mirror.getxattr),
-		listxattr: choose(mount.listxattr, mirror.listxattr),
-		getlk: choose(mount.getlk, mirror.getlk),
-		setlk: choose((caller, nodeid, lock) => {
-			const result = mount.setlk(caller, nodeid, lock);
-			// A lock that is released while the servers are down must not be reclaimed when they return.
-			return lock.type === F.UNLCK && isLost(result) ? mirror.setlk(caller, nodeid, lock) : result;
-		}, mirror.setlk),
 	};
 };

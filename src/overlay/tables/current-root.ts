@@ -6,7 +6,7 @@ import type {Errno} from '../../posix/errno.ts';
 import {STATX, STATX_SIZE} from '../../posix/statx.ts';
 import {msSince, steadyMs} from '../../util/steady-clock.ts';
 import {S_IFDIR} from './identity.ts';
-import {SharedLock} from './shared-lock.ts';
+import {SharedLock} from '../../util/shared-lock.ts';
 
 // This bit marks generations that stand for the mirror (src/mirror/) instead of a mount. No descriptor belongs to
 // them.
@@ -19,12 +19,15 @@ const MIRROR_BIT = 1 << 30;
  */
 export const mirrorGeneration = (serial: number): number => MIRROR_BIT | serial;
 
+/** Stands for the mirror in handles and listings while it serves under a lease. Never the current generation. */
+export const LEASED_MIRROR = MIRROR_BIT;
+
 /** Returns the serial of a mirror generation, or 0 for a mount or if there is no backing filesystem. */
 export const mirrorSerial = (generation: number): number =>
 	(generation & MIRROR_BIT) === 0 ? 0 : generation & ~MIRROR_BIT;
 
 /** Result of an operation on the mount if the mirror has become current. Never sent to the kernel. */
-// Cast: it is propagated like an errno, up to `withMirror`.
+// Cast: it is propagated like an errno, up to `withReadSource`.
 export const USE_MIRROR = -4000 as Errno;
 
 const LOCK = 0;

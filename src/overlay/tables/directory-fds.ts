@@ -3,7 +3,7 @@
  * and is pinned while in use.
  */
 import {close} from '../../posix/files.ts';
-import {SharedLock} from './shared-lock.ts';
+import {SharedLock} from '../../util/shared-lock.ts';
 
 const SETS = 256;
 const WAYS = 4;

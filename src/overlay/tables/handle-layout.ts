@@ -34,7 +34,7 @@ const OWNER_LOW = 8;
 const OWNER_HIGH = 9;
 export const FLOCK = 10;
 export const BLOCK = 11;
-/** Payload length in bytes. For a retired handle or one without a descriptor: its creation time, from `steadyMs`. */
+/** Payload length in bytes. For a retired handle: its creation time, from `steadyMs`. */
 export const LENGTH = 12;
 /** Next handle in the inode's hash chain or in the free list. */
 export const NEXT = 13;
@@ -62,7 +62,7 @@ export const LOCK = 0;
 export const FREE_HEAD = 1;
 export const HIGH_WATER = 2;
 export const USED = 3;
-/** 1 if there may be handles that were opened from cache (late-opens.ts). */
+/** 1 if there may be handles that were opened from the mirror and have no descriptor yet. */
 export const HAS_DEFERRED_OPENS = 4;
 /** 1 if there may be locks (held-locks.ts). */
 export const HAS_LOCKS = 5;
@@ -120,7 +120,7 @@ export interface Handle {
 	readonly fh: number;
 	readonly kind: HandleKind;
 	readonly nodeid: number;
-	/** -1 for a virtual file and for a file that was opened from cache or from the mirror. */
+	/** -1 for a virtual file and for a file that was opened from the mirror. */
 	readonly fd: number;
 	/** The mount that the descriptor belongs to. */
 	readonly generation: number;

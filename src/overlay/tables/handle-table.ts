@@ -11,6 +11,7 @@ import {
 	GENERATION,
 	type Handle,
 	HANDLE_KINDS,
+	HAS_DEFERRED_OPENS,
 	type HandleBuffers,
 	hasOwner,
 	KIND,
@@ -34,7 +35,7 @@ import {
 	WORDS,
 	writeHandle,
 } from './handle-layout.ts';
-import {SharedLock} from './shared-lock.ts';
+import {SharedLock} from '../../util/shared-lock.ts';
 import {Slab} from './slab.ts';
 
 /** Handles reserved for root. */
@@ -74,6 +75,40 @@ export class HandleTable {
 		);
 	}
 
+	/** Returns all handles that are open for writing. */
+	listWriters(): Handle[] {
+		return this.#lock.run(() =>
+			this.#slots()
+				.map(at => readHandle(this.#shared, at))
+				.filter(({kind, flags}) => kind === 'file' && (flags & O.ACCMODE) !== O.RDONLY),
+		);
+	}
+
+	/** Call after opening a handle without a descriptor. Returns whether the root thread must be woken to open its file. */
+	markDeferred(): boolean {
+		return Atomics.exchange(this.#shared, HAS_DEFERRED_OPENS, 1) === 0;
+	}
+
+	/** Returns all file and directory handles without a descriptor, or none unless `markDeferred` was called since. */
+	takeDeferred(): number[] {
+		if (Atomics.exchange(this.#shared, HAS_DEFERRED_OPENS, 0) === 0) return [];
+		return this.#lock.run(() => this.#filterDeferred(this.#slots()));
+	}
+
+	/** Returns the handles of a file that have no descriptor. */
+	findDeferred(nodeid: number): number[] {
+		return this.#lock.run(() =>
+			this.#filterDeferred(findOpenHandles(this.#shared, this.#buckets, nodeid, 'file')),
+		);
+	}
+
+	#filterDeferred(slots: readonly number[]): number[] {
+		const shared = this.#shared;
+		return slots
+			.filter(at => shared[at + STATE] === STATE_OPEN && shared[at + DESCRIPTOR]! < 0)
+			.map(at => readHandle(shared, at).fh);
+	}
+
 	/** Whether only the slots reserved for root remain. Without a reserve, users could lock root out. */
 	get isFullForUsers(): boolean {
 		return this.used >= this.#capacity - Math.min(ROOT_HANDLES, this.#capacity >> 2);
@@ -92,7 +127,7 @@ export class HandleTable {
 	 * @returns The file handle, or 0 if the table is full. The caller then still owns the descriptor.
 	 */
 	open(handle: NewHandle): number {
-		return this.#lock.run(() => this.#open(handle, 0, handle.fd < 0 ? steadyMs() : 0));
+		return this.#lock.run(() => this.#open(handle, 0, 0));
 	}
 
 	/**
@@ -159,7 +194,7 @@ export class HandleTable {
 			const at = (handle.fh & SLOT_MASK) * WORDS;
 			if (shared[at + GENERATION] === generation) return false;
 			const old = {...handle, kind: 'retired', fd: shared[at + DESCRIPTOR]!} as const;
-			// A handle that was opened from the mirror or from cache has no descriptor yet.
+			// A handle that was opened from the mirror has no descriptor yet.
 			if (old.fd >= 0 && this.#open({...old, generation: shared[at + GENERATION]!}, 0, steadyMs()) === 0)
 				return false;
 			shared[at + DESCRIPTOR] = fd;
@@ -181,12 +216,14 @@ export class HandleTable {
 		});
 	}
 
-	/** Returns a copy of a pinned handle's payload. */
-	getPayload(fh: number): Buffer {
+	/** Returns a copy of a pinned handle's payload, or of its first `maxBytes`. */
+	getPayload(fh: number, maxBytes = Infinity): Buffer {
 		const at = (fh & SLOT_MASK) * WORDS;
 		return this.#lock.run(() => {
 			const block = this.#shared[at + BLOCK]!;
-			return Buffer.from(block === 0 ? [] : this.#texts.view(block, this.#shared[at + LENGTH]!));
+			return Buffer.from(
+				block === 0 ? [] : this.#texts.view(block, Math.min(maxBytes, this.#shared[at + LENGTH]!)),
+			);
 		});
 	}
 

@@ -3,13 +3,15 @@ import {S_IFDIR} from './identity.ts';
 
 /** FUSE_ROOT_ID; the root has no name, is never freed and takes no references. */
 export const ROOT_NODEID = 1;
+/** Stands for the backing filesystem's internal metadata directory in the cache of directory descriptors. */
+export const METADATA_NODEID = 63;
 /** Lower node IDs are reserved for the root and the virtual files. */
 export const FIRST_NODEID = 64;
 /** NAME_MAX of Linux. */
 export const NAME_MAX = 255;
 
 /** Size of an inode in 32-bit words. The constants below are the word offsets of its fields. */
-export const WORDS = 16;
+export const WORDS = 14;
 export const FLAGS = 0;
 /** Incremented each time the slot is reused. Sent to the kernel as the inode generation. */
 export const INODE_GENERATION = 1;
@@ -25,22 +27,13 @@ export const LOOKUPS_HIGH = 10;
 export const CHILDREN = 11;
 /** Next in the hash chain, or in the free list. */
 export const NEXT = 12;
-
-/** 64-bit hash of the timestamps and size for which the kernel's cached pages are valid, or 0 (kept-pages.ts). */
-export const STAMP_LOW = 13;
-export const STAMP_HIGH = 14;
-/** When the kernel last received an entry for the inode (dentry-ages.ts). */
-export const ENTRY_SENT_AT = 15;
+/** When the kernel last received an entry for the inode, from `steadyMs`. */
+export const ENTRY_SENT_AT = 13;
 
 export const FLAG_USED = 1;
 export const FLAG_HASHED = 2;
 /** hekafsd itself removes the file, so the kernel may still have its dentry cached. */
 export const FLAG_DISCARDED = 4;
-/** The mtime was ahead of this node's clock when it was sent to the kernel (kept-pages.ts). */
-export const FLAG_AHEAD = 8;
-/** Bits of FLAGS that identify the thread that found the dentry expired, or 0 (dentry-ages.ts). */
-export const CALLER_SHIFT = 8;
-export const CALLER_MASK = 0xffff << CALLER_SHIFT;
 
 /** Slot 0 is not an inode and holds the header fields at these word offsets. */
 export const LOCK = 0;
@@ -82,7 +75,7 @@ export const WORDS_WITH_BUCKET = WORDS + 1 / INODES_PER_BUCKET;
 
 /**
  * Allocates an inode table.
- * @param capacity Maximum number of inodes, a power of two. Each takes 64 bytes once used.
+ * @param capacity Maximum number of inodes, a power of two. Each takes 56 bytes once used.
  */
 export const createInodeBuffer = (capacity: number): SharedArrayBuffer => {
 	const buffer = new SharedArrayBuffer(capacity * WORDS_WITH_BUCKET * Int32Array.BYTES_PER_ELEMENT);

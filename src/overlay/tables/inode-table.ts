@@ -1,11 +1,12 @@
 /** The inode table, shared by all threads. Maps FUSE node IDs to backing inodes and their last known names. */
 import {type BytePath, pathToBytes, toBytePath} from '../../util/byte-path.ts';
-import {msSince} from '../../util/steady-clock.ts';
+import {msSince, steadyMs} from '../../util/steady-clock.ts';
 import {type FileIdentity, S_IFDIR, sameIdentity} from './identity.ts';
 import {
 	addLookups,
 	BIRTH,
 	CHILDREN,
+	createInoLookup,
 	type Dentry,
 	FIRST_NODEID,
 	FLAG_DISCARDED,
@@ -33,7 +34,7 @@ import {
 	WORDS,
 	WORDS_WITH_BUCKET,
 } from './inode-layout.ts';
-import {SharedLock} from './shared-lock.ts';
+import {SharedLock} from '../../util/shared-lock.ts';
 import {Slab} from './slab.ts';
 
 /** Serialized form of an inode, for the next hekafsd. */
@@ -63,6 +64,7 @@ export class InodeTable {
 
 	constructor(buffers: InodeBuffers) {
 		this.#shared = new Int32Array(buffers.nodes);
+		this.getIno = createInoLookup(buffers.nodes);
 		this.#names = new Slab(buffers.names);
 		this.#lock = new SharedLock(this.#shared, LOCK);
 		this.#capacity = this.#shared.length / WORDS_WITH_BUCKET;
@@ -83,6 +85,9 @@ export class InodeTable {
 		return Atomics.load(this.#shared, nodeid * WORDS + INODE_GENERATION);
 	}
 
+	/** As the function from `createInoLookup`. */
+	readonly getIno: (nodeid: number) => bigint;
+
 	/** Returns the S_IFMT bits of the inode's mode. */
 	getType(nodeid: number): number {
 		return this.#shared[nodeid * WORDS + TYPE]!;
@@ -101,6 +106,7 @@ export class InodeTable {
 				return 0;
 			}
 			addLookups(this.#shared, nodeid, 1);
+			this.#shared[nodeid * WORDS + ENTRY_SENT_AT] = steadyMs();
 			return nodeid;
 		});
 	}
@@ -136,17 +142,6 @@ export class InodeTable {
 		return this.#lock.run(() =>
 			this.#findByIno(Number(BigInt.asIntN(32, ino)), Number(BigInt.asIntN(32, ino >> 32n))),
 		);
-	}
-
-	/** Returns the time since the kernel last received an entry for the inode, in ms (dentry-ages.ts). */
-	entryAgeMs(nodeid: number): number {
-		return msSince(this.#shared[nodeid * WORDS + ENTRY_SENT_AT]!);
-	}
-
-	/** Whether the kernel has a lookup reference on the inode or is about to receive one. */
-	isReferenced(nodeid: number): boolean {
-		const at = nodeid * WORDS;
-		return this.#lock.run(() => (this.#shared[at + LOOKUPS_LOW]! | this.#shared[at + LOOKUPS_HIGH]!) !== 0);
 	}
 
 	/** Takes one more lookup reference. Returns false if the inode has been freed. */

@@ -57,6 +57,18 @@ export class WriteCounts {
 		return false;
 	}
 
+	/** Whether a handle has unrecorded writes. */
+	has(fh: number): boolean {
+		return Atomics.load(this.#words, (fh & SLOT_MASK) * WORDS + COUNT) !== 0;
+	}
+
+	/** Whether a record is due although the handle is still open. */
+	isOverdue(fh: number): boolean {
+		return (
+			this.has(fh) && msSince(Atomics.load(this.#words, (fh & SLOT_MASK) * WORDS + SINCE)) >= OPEN_HANDLE_MS
+		);
+	}
+
 	#begin(at: number, {uid, pid}: WritingProcess): void {
 		Atomics.store(this.#words, at + UID, uid | 0);
 		Atomics.store(this.#words, at + PID, pid);

@@ -200,7 +200,7 @@ const dataHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<Files
 		fh: number,
 		run: (staged: StagedFile) => T,
 		isRepeatable = true,
-	): T | Errno => guard.mutate(() => stagedWrites.change(fh, run), isRepeatable ? idempotent : undefined);
+	): T | Errno => guard.admit(() => stagedWrites.change(fh, run), isRepeatable ? idempotent : undefined);
 
 	return {
 		read(caller, nodeid, fh, offset, flags, into) {
@@ -340,7 +340,7 @@ const attributeHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<
 		setattr(caller, nodeid, change) {
 			const {size, fh} = change;
 			if (size !== undefined && fh !== undefined && staging.get(fh) !== undefined) {
-				const result = guard.mutate<number>(
+				const result = guard.admit<number>(
 					() => stagedWrites.change(fh, staged => staged.truncate(caller, size), size === 0n),
 					idempotent,
 				);

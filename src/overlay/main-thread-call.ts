@@ -1,0 +1,27 @@
+/** Synchronous calls from a worker thread to the main thread, with the result in shared memory. */
+import {Errno} from '../posix/errno.ts';
+
+/** Results are 0 or negative. */
+const WAITING = 1;
+/** The main thread gives each of its own calls a deadline. This limit only applies if that thread is stalled. */
+const TIMEOUT_MS = 20_000;
+
+/**
+ * Sends a message and blocks until the main thread passes its buffer to `sendResult`.
+ * @returns The result, or -ENOTCONN after a timeout.
+ */
+export const callMainThread = (send: (result: SharedArrayBuffer) => void): 0 | Errno => {
+	const shared = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT)).fill(WAITING);
+	send(shared.buffer);
+	Atomics.wait(shared, 0, WAITING, TIMEOUT_MS);
+	const result = Atomics.load(shared, 0);
+	// The cast is safe: only `sendResult` stores another value.
+	return result === WAITING ? Errno.ENOTCONN : (result as 0 | Errno);
+};
+
+/** Completes a `callMainThread`. */
+export const sendResult = (buffer: SharedArrayBuffer, result: 0 | Errno): void => {
+	const shared = new Int32Array(buffer);
+	Atomics.store(shared, 0, result);
+	Atomics.notify(shared, 0);
+};

@@ -1,0 +1,122 @@
+/**
+ * Chooses where each read goes (ADR-0017): to the mirror under a lease if it is proved current, to the mirror without
+ * quorum, and otherwise to the servers.
+ */
+/* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */
+import {type FilesystemOps} from '../../fuse/filesystem.ts';
+import {type LeaseTable} from '../../lease/table.ts';
+import {Errno, isErrno} from '../../posix/errno.ts';
+import {F} from '../../posix/locks.ts';
+import {type ThreadContext} from '../context.ts';
+import {isLost} from '../guard.ts';
+import {opensForWriting} from '../mutating.ts';
+import {LEASED_MIRROR, mirrorSerial, USE_MIRROR} from '../tables/current-root.ts';
+import {ROOT_NODEID} from '../tables/inode-layout.ts';
+import {type MirrorOperations} from './mirror-reads.ts';
+
+/** Number of switches that one request follows. Each takes seconds. */
+const TRIES = 4;
+
+/** Errors that describe the file. After any other error of the mirror, the servers are asked. */
+const FINAL_ERRORS = new Set<unknown>([Errno.ENOENT, Errno.ENODATA, Errno.ERANGE, Errno.ENAMETOOLONG]);
+
+type Operation<A extends readonly unknown[], T> = (...args: A) => T | Errno;
+
+/** Stage that sends each read to the mount or to the mirror. */
+export const withReadSource = (
+	mount: FilesystemOps,
+	mirror: MirrorOperations,
+	{root, lease, guard}: Pick<ThreadContext, 'root' | 'lease' | 'guard'>,
+	counts: Pick<LeaseTable, 'countRead'>,
+): FilesystemOps => {
+	/** Uses the mirror while it has replaced the mount, and retries on the other side if a switch interrupts the read. */
+	const byQuorum =
+		<A extends readonly unknown[], T>(
+			fromMount: Operation<A, T>,
+			fromMirror: Operation<A, T>,
+		): Operation<A, T> =>
+		(...args) => {
+			for (let tries = 0; tries < TRIES; tries++) {
+				const serving = root.generation;
+				if (mirrorSerial(serving) !== 0) {
+					const result = fromMirror(...args);
+					// The mirror failed, but the mount has come back meanwhile.
+					if (isErrno(result) && root.generation !== serving) continue;
+					return result;
+				}
+				const result = fromMount(...args);
+				if (result !== USE_MIRROR) return result;
+			}
+			return Errno.EIO;
+		};
+
+	/** Like `byQuorum`, but prefers the mirror whenever a lease shows that it is current. */
+	const byLease = <A extends readonly unknown[], T>(
+		fromMount: Operation<A, T>,
+		fromMirror: Operation<A, T>,
+	): Operation<A, T> => {
+		const otherwise = byQuorum(fromMount, fromMirror);
+		return (...args) => {
+			if (guard.memoryOnly) return otherwise(...args);
+			const source = lease.acquire();
+			if (source === 'mirror') {
+				const result = fromMirror(...args);
+				if (!isErrno(result) || FINAL_ERRORS.has(result)) {
+					counts.countRead(source);
+					return result;
+				}
+			}
+			if (mirrorSerial(root.generation) === 0) counts.countRead(source === 'mirror' ? 'lease' : source);
+			return otherwise(...args);
+		};
+	};
+
+	const getattr = byLease(mount.getattr, mirror.getattr);
+	const read = byLease(mount.read, mirror.read);
+	const openForReading = byLease(mount.open, mirror.open);
+	const startListing = byLease(mount.readdir, mirror.readdir);
+	const continueListing = byQuorum(mount.readdir, mirror.readdir);
+	return {
+		...mount,
+		lookup: byLease(mount.lookup, mirror.lookup),
+		getattr(caller, nodeid, fh) {
+			// The root's attributes always come from memory (invariant P5).
+			if (nodeid === ROOT_NODEID) return mount.getattr(caller, nodeid, fh);
+			const result = getattr(caller, nodeid, fh);
+			return result === Errno.ESTALE ? (mirror.statSnapshot(nodeid) ?? result) : result;
+		},
+		readlink: byLease(mount.readlink, mirror.readlink),
+		statfs: byQuorum(mount.statfs, mirror.statfs),
+		open: (caller, nodeid, flags, kill) =>
+			(opensForWriting(flags) ? mount.open : openForReading)(caller, nodeid, flags, kill),
+		read(caller, nodeid, fh, offset, flags, into) {
+			const result = read(caller, nodeid, fh, offset, flags, into);
+			return result === Errno.ESTALE ? (mirror.readSnapshot(fh, offset, into) ?? result) : result;
+		},
+		lseek: byQuorum(mount.lseek, mirror.lseek),
+		// Always goes to the mount, to release locks. Earlier writes have already reached the servers or failed.
+		flush(...args) {
+			const result = mount.flush(...args);
+			return result === USE_MIRROR ? 0 : result;
+		},
+		fsync: byQuorum(mount.fsync, mirror.fsync),
+		fsyncdir: byQuorum(mount.fsyncdir, mirror.fsyncdir),
+		opendir: byLease(mount.opendir, mirror.opendir),
+		readdir(caller, nodeid, fh, offset, sink, plus) {
+			if (offset === 0n) return startListing(caller, nodeid, fh, offset, sink, plus);
+			// A listing need not show the changes made after its start (readdir(3)), so it stays with its source.
+			const isDone =
+				mirror.getListingSource(fh) === LEASED_MIRROR &&
+				mirror.readdir(caller, nodeid, fh, offset, sink, plus) === 0;
+			return isDone ? 0 : continueListing(caller, nodeid, fh, offset, sink, plus);
+		},
+		getxattr: byLease(mount.getxattr, mirror.getxattr),
+		listxattr: byLease(mount.listxattr, mirror.listxattr),
+		getlk: byQuorum(mount.getlk, mirror.getlk),
+		setlk: byQuorum((caller, nodeid, lock) => {
+			const result = mount.setlk(caller, nodeid, lock);
+			// A lock that is released while the servers are down must not be reclaimed when they return.
+			return lock.type === F.UNLCK && isLost(result) ? mirror.setlk(caller, nodeid, lock) : result;
+		}, mirror.setlk),
+	};
+};
