@@ -1,7 +1,9 @@
 /** Unit tests of the history checker (`npm run test:history`): it must reject histories with planted violations. */
 import test from 'ava';
 import {type Operation, readHistory, type Tree} from './history.ts';
+import {checkRegisterReads, type Restart} from './register-reads.ts';
 import {findViolations} from './violations.ts';
+import {CYCLE_MS} from './workload.ts';
 
 const LEDGERS: Readonly<Record<string, string>> = {
 	h1: `? set h1 1
@@ -40,24 +42,39 @@ const TREE: Tree = {
 	files: {'h1-2': '2'},
 };
 
+/** Gives all operations of a ledger the same times, which makes them concurrent. */
+const addTimes = (ledger: string): string =>
+	ledger.replaceAll(/^(\? \S+ \S+ \d+)$/gm, '$1 0').replaceAll(/^([=!] \S+ \S+ \d+)(?= E|$)/gm, '$1 0 0');
+
 const checkLedgers = (ledgers: Readonly<Record<string, string>>, tree: Tree): readonly string[] =>
-	findViolations(new Map(Object.entries(ledgers).map(([node, text]) => [node, readHistory(text)])), tree);
+	findViolations(
+		new Map(Object.entries(ledgers).map(([node, text]) => [node, readHistory(addTimes(text))])),
+		tree,
+		[],
+	);
+
+/** Returns a ledger with reads of h1's register at an interval, followed by ENOENT without quorum. */
+const buildReadsThenEnoent = (count: number, intervalUs: number): string =>
+	Array.from({length: count}, (_, i) => `= read h1 3 ${i * intervalUs} ${i * intervalUs}\n`).join('') +
+	'! offline-read h1 0 ENOENT\n';
 
 test('accepts a valid history, whether or not unacknowledged operations took effect', t => {
 	t.deepEqual(checkLedgers(LEDGERS, TREE), []);
 	t.deepEqual(checkLedgers(LEDGERS, {...TREE, registers: {h1: '4'}, logs: {h1: '1\n', h2: ''}}), []);
-	t.deepEqual(checkLedgers({...LEDGERS, h3: '= read h1 3\n= copy h1 1\n= read h1 3\n'}, TREE), []);
+	t.deepEqual(checkLedgers({...LEDGERS, h3: buildReadsThenEnoent(10, 1)}, TREE), []);
 });
 
 test('ignores the truncated last line of a ledger', t => {
 	const last = (text: string): Operation | undefined => readHistory(text).at(-1);
 	t.is(last(LEDGERS['h2']!)?.result, 'unknown');
-	t.deepEqual(last('? set h1 12\n= set h1 1'), {
+	t.deepEqual(last('? set h1 12 5\n= set h1 12 5 6'), {
 		action: 'set',
 		key: 'h1',
 		number: 12,
 		errno: 'none',
 		result: 'unknown',
+		invokedUs: 5,
+		returnedUs: Infinity,
 	});
 });
 
@@ -71,7 +88,7 @@ const PLANTED: ReadonlyArray<readonly [string, Partial<Tree>, Readonly<Record<st
 	['a refused write took effect', {registers: {h1: '2'}}, {}, /register of h1 holds 2 \(refused\)/],
 	[
 		'a renamed file still has its old name',
-		{registers: {h1: '3', h2: '1', 'h2.new': '1'}},
+		{registers: {h1: '3', h2: '1', 'h2.1.new': '1'}},
 		{h2: '? set h2 1\n= set h2 1\n'},
 		/register of h2 .* former name/,
 	],
@@ -88,26 +105,8 @@ const PLANTED: ReadonlyArray<readonly [string, Partial<Tree>, Readonly<Record<st
 		{h2: '? claim 7 7\n= claim 7 7\n'},
 		/h1 and h2 made the exclusive name 7/,
 	],
-	[
-		'reads go back in time',
-		{},
-		{h2: '= read h1 3\n= read h1 1\n'},
-		/h2 read 1 from the register of h1 after 3/,
-	],
-	[
-		'a mirror read does not excuse a later stale read',
-		{},
-		{h2: '= read h1 3\n= copy h1 1\n= read h1 1\n'},
-		/h2 read 1 .* after 3/,
-	],
 	['a refused write is read', {}, {h2: '= read h1 2\n'}, /h2 read 2 .* refused/],
 	['a value that was never written is read', {}, {h2: '= read h1 8\n'}, /h2 read 8 .* never written/],
-	[
-		'a node does not read its own write',
-		{},
-		{h1: `${LEDGERS['h1']!}! set h1 4 EROFS\n= read h1 1\n`},
-		/h1 read 1 .* after 3/,
-	],
 	[
 		'a spurious ENOENT for a directory',
 		{},
@@ -117,7 +116,7 @@ const PLANTED: ReadonlyArray<readonly [string, Partial<Tree>, Readonly<Record<st
 	[
 		'a spurious ENOENT for a register',
 		{},
-		{h3: `${'= read h1 3\n'.repeat(10)}! read h1 0 ENOENT\n`},
+		{h3: buildReadsThenEnoent(10, CYCLE_MS * 1000)},
 		/h3 found no register of h1/,
 	],
 ];
@@ -128,5 +127,103 @@ for (const [title, tree, ledgers, expected] of PLANTED) {
 			messages.some(message => expected.test(message)),
 			messages.join('\n'),
 		);
+	});
+}
+
+/** The writes of h1's register, with their invocation and return times. The outcome of the third is unknown. */
+const WRITES = ['= set h1 1 10 20', '= set h1 2 30 40', '! set h1 3 50 60 EIO', '= set h1 4 70 80'];
+const RESTART: Restart = {node: 'h2', fromUs: 100, toUs: 110};
+
+/** Title, ledger lines prefixed with their node, and the only expected violation. h2 restarts as in `RESTART`. */
+const READ_CASES: ReadonlyArray<readonly [string, readonly string[], RegExp?]> = [
+	['the old and then the new value during a write', ['h2 = read h1 1 31 32', 'h3 = read h1 2 33 34']],
+	['an old value from a read that began before the acknowledgement', ['h2 = read h1 1 39 90']],
+	['an old value from a read that began at the time of the acknowledgement', ['h2 = read h1 1 40 41']],
+	[
+		'an old value after the acknowledgement',
+		['h2 = read h1 1 41 42'],
+		/^not linearizable: h2 read 1 .* h1 wrote 2/,
+	],
+	['the new and the old value from overlapping reads', ['h2 = read h1 2 31 34', 'h3 = read h1 1 33 35']],
+	[
+		'the new and then the old value during a write',
+		['h2 = read h1 2 31 32', 'h3 = read h1 1 33 34'],
+		/^not linearizable: h3 read 1 .* h2 read 2/,
+	],
+	['a value whose write began during the read', ['h2 = read h1 2 21 31']],
+	['a value from the future', ['h2 = read h1 2 21 29'], /h2 read 2 .* only later/],
+	['an unacknowledged value from the future', ['h2 = offline-read h1 3 41 42'], /h2 read 3 .* only later/],
+	['ENOENT during the first write', ['h2 ! read h1 0 15 25 ENOENT']],
+	[
+		'ENOENT with quorum after the first write',
+		['h2 ! read h1 0 21 22 ENOENT'],
+		/^not linearizable: h2 read ENOENT/,
+	],
+	['an unacknowledged value that disappears', ['h2 = read h1 3 61 62', 'h2 = read h1 2 63 64']],
+	['an unacknowledged value that appears late', ['h2 = read h1 4 81 82', 'h2 = read h1 3 83 84']],
+	[
+		'a value from before the last acknowledged one, after an unacknowledged one',
+		['h2 = offline-read h1 3 61 62', 'h2 = offline-read h1 1 63 64'],
+		/^not monotonic: h2 read 1 .* h2 read 3/,
+	],
+	['an old value without quorum', ['h3 = read h1 4 81 82', 'h2 = offline-read h1 1 83 84']],
+	[
+		'an old value during a write that another node saw without quorum',
+		['h2 = offline-read h1 2 31 32', 'h3 = read h1 1 33 34'],
+	],
+	['an error without quorum', ['h2 = read h1 4 81 82', 'h2 ! offline-read h1 0 83 84 EROFS']],
+	[
+		'going back in time after losing quorum',
+		['h2 = read h1 4 81 82', 'h2 = offline-read h1 2 83 84'],
+		/^not monotonic: h2 read 2 .* h2 read 4/,
+	],
+	[
+		'going back in time after regaining quorum',
+		['h2 = offline-read h1 2 31 32', 'h2 = read h1 1 33 34'],
+		/^not monotonic: h2 read 1/,
+	],
+	[
+		'ENOENT without quorum after a value',
+		['h2 = read h1 1 21 22', 'h2 ! offline-read h1 0 23 24 ENOENT'],
+		/^not monotonic: h2 read ENOENT/,
+	],
+	[
+		"a value older than the node's own write, without quorum",
+		['h1 = offline-read h1 2 81 82'],
+		/^not monotonic: h1 read 2 .* h1 wrote 4/,
+	],
+	['going back in time across a restart', ['h2 = read h1 4 81 82', 'h2 = offline-read h1 2 111 112']],
+	[
+		'going back in time in a read that a restart interrupted',
+		['h2 = read h1 4 81 82', 'h2 = offline-read h1 2 99 112'],
+	],
+	[
+		'going back in time after a read that overlapped a restart',
+		['h2 = read h1 4 99 101', 'h2 = offline-read h1 2 111 112'],
+	],
+	[
+		'going back in time after a restart',
+		['h2 = read h1 4 111 112', 'h2 = offline-read h1 2 113 114'],
+		/^not monotonic: h2 read 2/,
+	],
+	[
+		"going back in time across another node's restart",
+		['h3 = read h1 4 81 82', 'h3 = offline-read h1 2 111 112'],
+		/^not monotonic: h3 read 2/,
+	],
+	['an old value with quorum after a restart', ['h2 = read h1 2 111 112'], /^not linearizable: h2 read 2/],
+];
+for (const [title, lines, expected] of READ_CASES) {
+	test(`${expected === undefined ? 'accepts' : 'rejects'} ${title}`, t => {
+		const all = [...WRITES.map(line => `h1 ${line}`), ...lines];
+		const histories = new Map(
+			['h1', 'h2', 'h3'].map(node => [
+				node,
+				all.filter(line => line.startsWith(node)).flatMap(line => readHistory(`${line.slice(3)}\n`)),
+			]),
+		);
+		const messages = checkRegisterReads(histories, [RESTART]);
+		t.is(messages.length, expected === undefined ? 0 : 1, messages.join('\n'));
+		if (expected !== undefined) t.regex(messages[0]!, expected);
 	});
 }

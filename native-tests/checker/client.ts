@@ -1,21 +1,27 @@
 /**
  * The history checker's client. It uses the filesystem as a node's scripts do and logs each operation to a ledger
  * (history.ts).
- * - `node client.js run ROOT NODE NODES LEDGER STOPFILE` runs until STOPFILE exists. NODES is comma-separated.
+ * - `node client.js write ROOT NODE NODES` makes changes until it is stopped (workload.ts). NODES is comma-separated.
+ * - `node client.js read ROOT NODE NODES` reads the registers until it is stopped.
  * - `node client.js dump ROOT` prints the tree as JSON.
  */
 import fs from 'node:fs';
 import path from 'node:path';
 import {type Action, DIRECTORIES, buildTempName, readHistory, type Tree} from './history.ts';
+import {CYCLE_MS, FILES, findCycle, readClockUs} from './workload.ts';
 
-/**
- * Four nodes share one machine, and each change costs 70 ms of CPU time. Without the pause, starting a daemon takes
- * half a minute.
- */
-const PAUSE_MS = 1500;
 const LIMIT_MS = 3_600_000;
-/** Interval at which all nodes compete for a new exclusive name. */
-const CLAIM_MS = 500;
+/** A burst of reads starts this long before a cycle, so that the reader holds a lease when the first writer starts. */
+const BURST_LEAD_MS = 50;
+/** A burst ends this long after the start of a cycle. Only then do the writers other than the first one start. */
+const BURST_END_MS = 150;
+/** Pause between the reads of a burst. It must be much shorter than a lease. */
+const BURST_PAUSE_MS = 3;
+/** Pause between other reads. Four nodes share two CPUs, and a read without a lease takes several round trips. */
+const READ_PAUSE_MS = 250;
+/** Interval at which a pausing writer checks the control files. */
+const POLL_MS = 100;
+const RETRY_PAUSE_MS = 500;
 /** Every second file is removed after this many rounds. */
 const REMOVE_AFTER_ROUNDS = 5;
 
@@ -30,40 +36,99 @@ interface Client {
 const formatErrorCode = (error: unknown): string =>
 	((error as NodeJS.ErrnoException).code ?? 'EUNKNOWN').replace('Unknown system error -', 'errno-');
 
-const attempt = ({ledger}: Client, action: Action, key: string, number: number, run: () => void): void => {
-	const name = `${action} ${key} ${number}`;
-	fs.writeSync(ledger, `? ${name}\n`);
+const sleepSlot = new Int32Array(new SharedArrayBuffer(4));
+const sleep = (ms: number): void => void Atomics.wait(sleepSlot, 0, 0, ms);
+const readClockMs = (): number => readClockUs() / 1000;
+const isStopped = (): boolean => fs.existsSync(FILES.stop) || performance.now() > LIMIT_MS;
+const findFirstWriter = ({nodes}: Client, cycle: number): string => nodes[cycle % nodes.length]!;
+
+/** Runs and logs a change, and returns whether it succeeded. */
+const attempt = ({ledger}: Client, action: Action, key: string, number: number, run: () => void): boolean => {
+	const call = `${action} ${key} ${number} ${readClockUs()}`;
+	fs.writeSync(ledger, `? ${call}\n`);
 	try {
 		run();
-		fs.writeSync(ledger, `= ${name}\n`);
 	} catch (error) {
-		fs.writeSync(ledger, `! ${name} ${formatErrorCode(error)}\n`);
+		fs.writeSync(ledger, `! ${call} ${readClockUs()} ${formatErrorCode(error)}\n`);
+		return false;
 	}
+	fs.writeSync(ledger, `= ${call} ${readClockUs()}\n`);
+	return true;
 };
 
-/** Reads a register. Only a read during which the write gate stays open is known to come from the servers. */
-const readRegister = ({root, ledger}: Client, owner: string): void => {
-	const isOpen = (): boolean => fs.existsSync(path.join(root, '.hekafs', 'writable'));
-	const before = isOpen();
+interface Read {
+	/** Equal for reads that differ only in their times. */
+	readonly outcome: string;
+	readonly line: string;
+}
+
+const readRegister = ({root}: Client, owner: string): Read => {
+	const hasQuorum = (): boolean => fs.existsSync(path.join(root, '.hekafs', 'writable'));
+	const hadQuorum = hasQuorum();
+	let value = 0;
+	let errno = '';
+	const invokedUs = readClockUs();
 	try {
-		const number = Number(fs.readFileSync(path.join(root, 'registers', owner), 'utf8'));
-		fs.writeSync(ledger, `= ${before && isOpen() ? 'read' : 'copy'} ${owner} ${number}\n`);
+		value = Number(fs.readFileSync(path.join(root, 'registers', owner), 'utf8'));
 	} catch (error) {
-		fs.writeSync(ledger, `! read ${owner} 0 ${formatErrorCode(error)}\n`);
+		errno = ` ${formatErrorCode(error)}`;
+	}
+	const returnedUs = readClockUs();
+	const action: Action = hadQuorum && hasQuorum() ? 'read' : 'offline-read';
+	const call = `${errno === '' ? '=' : '!'} ${action} ${owner} ${value}`;
+	return {outcome: call + errno, line: `${call} ${invokedUs} ${returnedUs}${errno}\n`};
+};
+
+/**
+ * Reads registers in quick succession while `shouldContinue` returns true. Of a register's consecutive reads with one
+ * outcome, only the first and the last are logged: the first returns earliest and the last begins latest, so the others
+ * add nothing to the check.
+ */
+const readInBurst = (client: Client, owners: readonly string[], shouldContinue: () => boolean): void => {
+	const last = new Map<string, Read & {readonly isLogged: boolean}>();
+	for (let i = 0; shouldContinue(); i++) {
+		const owner = owners[i % owners.length]!;
+		const previous = last.get(owner);
+		const read = readRegister(client, owner);
+		const isNew = read.outcome !== previous?.outcome;
+		if (isNew) fs.writeSync(client.ledger, (previous?.isLogged === false ? previous.line : '') + read.line);
+		last.set(owner, {...read, isLogged: isNew});
+		sleep(BURST_PAUSE_MS);
+	}
+	for (const {line, isLogged} of last.values()) if (!isLogged) fs.writeSync(client.ledger, line);
+};
+
+const runReader = (client: Client): void => {
+	const {node, nodes, ledger} = client;
+	for (let i = 0; !isStopped(); i++) {
+		readInBurst(client, nodes, () => fs.existsSync(FILES.readContinuously) && !isStopped());
+		const cycle = findCycle(readClockUs() - BURST_END_MS * 1000) + 1;
+		const untilBurstMs = cycle * CYCLE_MS - BURST_LEAD_MS - readClockMs();
+		const firstWriter = findFirstWriter(client, cycle);
+		if (untilBurstMs > READ_PAUSE_MS * 2 || firstWriter === node) {
+			sleep(READ_PAUSE_MS);
+			fs.writeSync(ledger, readRegister(client, nodes[i % nodes.length]!).line);
+		} else {
+			sleep(untilBurstMs);
+			readInBurst(client, [firstWriter], () => readClockMs() < cycle * CYCLE_MS + BURST_END_MS);
+		}
 	}
 };
 
-/** Runs one round of operations. `n` continues from the last round of the previous client. */
-const runRound = (client: Client, n: number): void => {
-	const {root, node, nodes} = client;
+const stage = (client: Client, n: number): boolean =>
+	attempt(client, 'stage', client.node, n, () =>
+		fs.writeFileSync(path.join(client.root, 'registers', buildTempName(client.node, n)), String(n)),
+	);
+
+/** Runs one round of changes. `n` continues from the last round of the previous client. */
+const runRound = (client: Client, n: number, isStaged: boolean): void => {
+	const {root, node} = client;
 	const at = (directory: (typeof DIRECTORIES)[number], name: string): string =>
 		path.join(root, directory, name);
-	attempt(client, 'set', node, n, () => {
-		const tempPath = at('registers', buildTempName(node));
-		fs.writeFileSync(tempPath, String(n));
-		fs.renameSync(tempPath, at('registers', node));
-	});
-	for (const other of nodes) readRegister(client, other);
+	if (isStaged)
+		attempt(client, 'set', node, n, () =>
+			fs.renameSync(at('registers', buildTempName(node, n)), at('registers', node)),
+		);
 	attempt(client, 'append', node, n, () => fs.appendFileSync(at('logs', node), `${n}\n`));
 	attempt(client, 'make', node, n, () =>
 		fs.writeFileSync(at('files', `${node}-${n}`), String(n), {flag: 'wx'}),
@@ -82,16 +147,27 @@ const claim = (client: Client, number: number): void => {
 	});
 };
 
-const run = (client: Client, first: number, stopFile: string): void => {
-	const sleepSlot = new Int32Array(new SharedArrayBuffer(4));
-	const end = performance.now() + LIMIT_MS;
+/** Sleeps until this node's round in the next cycle is due, or until a control file ends the pause. */
+const waitForRound = (client: Client): void => {
+	const cycle = findCycle(readClockUs()) + 1;
+	const dueMs = cycle * CYCLE_MS + (findFirstWriter(client, cycle) === client.node ? 0 : BURST_END_MS);
+	while (readClockMs() < dueMs && !fs.existsSync(FILES.writeContinuously) && !isStopped())
+		sleep(Math.min(POLL_MS, dueMs - readClockMs()));
+};
+
+const runWriter = (client: Client, first: number): void => {
 	let claimed = 0;
-	for (let n = first; !fs.existsSync(stopFile) && performance.now() < end; n++) {
-		runRound(client, n);
-		const now = Math.floor(Date.now() / CLAIM_MS);
-		if (now !== claimed) claim(client, now);
-		claimed = now;
-		Atomics.wait(sleepSlot, 0, 0, PAUSE_MS);
+	for (let n = first; !isStopped(); n++) {
+		// The value is staged before the pause, so that the rename is the first change after it. Creating the file would
+		// take about as long as a lease, and would hide a writer that does not wait for the leases to end.
+		const isStaged = stage(client, n);
+		// Refused changes return at once, so continuous writing would otherwise spin and flood the ledger.
+		if (!isStaged) sleep(RETRY_PAUSE_MS);
+		waitForRound(client);
+		runRound(client, n, isStaged);
+		const cycle = findCycle(readClockUs());
+		if (cycle !== claimed) claim(client, cycle);
+		claimed = cycle;
 	}
 };
 
@@ -109,17 +185,15 @@ const readTree = (root: string): Tree => {
 	return Object.fromEntries(DIRECTORIES.map(directory => [directory, contents(directory)])) as Tree;
 };
 
-const [mode, root = '', node = '', nodes = '', ledger = '', stopFile = ''] = process.argv.slice(2);
+const [mode, root = '', node = '', nodes = ''] = process.argv.slice(2);
 if (mode === 'dump') process.stdout.write(JSON.stringify(readTree(root)));
-if (mode === 'run') {
-	const text = fs.existsSync(ledger) ? fs.readFileSync(ledger, 'utf8') : '';
-	const before = readHistory(text);
-	const last = before.reduce(
-		(highest, {action, number}) => (action === 'set' ? Math.max(highest, number) : highest),
-		0,
-	);
-	const file = fs.openSync(ledger, 'a');
+else {
+	const ledgerPath = mode === 'write' ? FILES.writerLedger : FILES.readerLedger;
+	const client = {root, node, nodes: nodes.split(','), ledger: fs.openSync(ledgerPath, 'a')};
+	const text = fs.readFileSync(ledgerPath, 'utf8');
 	// A power-off may have truncated the last line.
-	fs.ftruncateSync(file, text.lastIndexOf('\n') + 1);
-	run({root, node, nodes: nodes.split(','), ledger: file}, last + 1, stopFile);
+	fs.ftruncateSync(client.ledger, text.lastIndexOf('\n') + 1);
+	if (mode === 'write')
+		runWriter(client, (readHistory(text).findLast(({action}) => action === 'stage')?.number ?? 0) + 1);
+	else runReader(client);
 }

@@ -3,6 +3,7 @@ import {cp, mkdir, writeFile} from 'node:fs/promises';
 import {join} from 'node:path';
 import {type Cluster} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
+import {FILES} from './workload.ts';
 
 const OPTIONS = {timeoutMs: 60_000} as const;
 const DUMP_BRICKS_SCRIPT =
@@ -10,7 +11,7 @@ const DUMP_BRICKS_SCRIPT =
 
 const saveHostEvidence = async (cluster: Cluster, host: Host, directory: string): Promise<void> => {
 	await mkdir(directory, {recursive: true});
-	for (const source of ['var/log/hekafs', 'srv/ledger'])
+	for (const source of ['var/log/hekafs', FILES.writerLedger, FILES.readerLedger])
 		await cp(join(host.directory, source), join(directory, source), {recursive: true});
 	const texts = {
 		'hekafsd.log': cluster.readDaemonOutput(host),

@@ -3,17 +3,21 @@
 export const DIRECTORIES = ['registers', 'claims', 'logs', 'files'] as const;
 
 /**
- * - `set`: writes an increasing number to the node's register, with a temporary file and a rename
- * - `read`: reads the register of the node named by the key
- * - `copy`: like `read`, but while writes were refused, so the value may come from the mirror
+ * - `stage`: writes the next value of the node's register to a temporary file
+ * - `set`: renames that file to the node's register; the values increase
+ * - `read`: reads the register of the node named by the key, with `.hekafs/writable` present before and after
+ * - `offline-read`: any other read of a register
  * - `claim`: exclusively creates a name that all nodes compete for
  * - `append`: appends a line to the node's log
  * - `make`, `remove`: create and remove one of the node's own files
  */
-export type Action = 'set' | 'read' | 'copy' | 'claim' | 'append' | 'make' | 'remove';
+export type Action = 'stage' | 'set' | 'read' | 'offline-read' | 'claim' | 'append' | 'make' | 'remove';
 
-/** Returns the temporary name under which a node's register is written before the rename. */
-export const buildTempName = (node: string): string => `${node}.new`;
+/**
+ * Returns the temporary name of a register's value. Each value has its own, because a rename with an unknown outcome
+ * could otherwise publish a later value.
+ */
+export const buildTempName = (node: string, value: number): string => `${node}.${value}.new`;
 
 export interface Operation {
 	readonly action: Action;
@@ -25,28 +29,40 @@ export interface Operation {
 	readonly result: 'done' | 'refused' | 'unknown';
 	/** `none` if the operation succeeded, or if the client died before it returned. */
 	readonly errno: string;
+	/** Time just before the call, on the clock that all hosts share (workload.ts). */
+	readonly invokedUs: number;
+	/** Time just after the call; Infinity if the client died before it returned. */
+	readonly returnedUs: number;
 }
+
+/** Operations by node name. A node's changes are in program order, and so are its reads. */
+export type Histories = ReadonlyMap<string, readonly Operation[]>;
+
+/** Whether an operation reads a register, with or without quorum. */
+export const isRead = ({action}: Operation): boolean => action === 'read' || action === 'offline-read';
 
 /** Errnos that guarantee that the operation had no effect. */
 const DEFINITE_ERRNOS = new Set(['EROFS', 'EEXIST']);
 
 /**
  * Parses a ledger into its operations, in order.
- * @param ledger One line before each operation (`? set h1 7`) and one after it (`= set h1 7` or `! set h1 7 EROFS`).
- *   Reads have only the second. The last line may be truncated.
+ * @param ledger One line before each operation (`? set h1 7 INVOKED`) and one after it (`= set h1 7 INVOKED RETURNED`
+ *   or `! set h1 7 INVOKED RETURNED EROFS`). Reads have only the second. The last line may be truncated.
  */
 export const readHistory = (ledger: string): readonly Operation[] => {
 	const operations: Operation[] = [];
 	let pending: Operation | undefined;
 	for (const line of ledger.split('\n').slice(0, -1)) {
-		const [mark, action, key, number, errno = 'none'] = line.split(' ') as [
-			string,
-			Action,
-			string,
-			string,
-			string?,
-		];
-		const operation = {action, key, number: Number(number), errno};
+		const [mark, action, key = '', number, invoked, returned = 'Infinity', errno = 'none'] = line.split(' ');
+		const operation = {
+			// Only client.ts writes ledgers, and it writes an Action here.
+			action: action as Action,
+			key,
+			number: Number(number),
+			errno,
+			invokedUs: Number(invoked),
+			returnedUs: Number(returned),
+		};
 		if (mark === '?') {
 			if (pending !== undefined) operations.push(pending);
 			pending = {...operation, result: 'unknown'};

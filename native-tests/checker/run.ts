@@ -12,12 +12,16 @@ import {mountExt4Disk} from '../support/loop-disk.ts';
 import {checkerClientPath} from '../support/programs.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {saveEvidence} from './evidence.ts';
-import {FAULTS} from './faults.ts';
-import {DIRECTORIES, type Operation, readHistory, type Tree} from './history.ts';
+import {FAULTS, fetchReadCounts} from './faults.ts';
+import {DIRECTORIES, type Histories, readHistory, type Tree} from './history.ts';
+import {type Restart} from './register-reads.ts';
 import {findViolations} from './violations.ts';
+import {CYCLE_MS, FILES, readClockUs} from './workload.ts';
 
 const NODES = 4;
 const SERVERS = 3;
+/** The clients first run without faults, because leases are granted only while all servers are up and healed. */
+const FAULT_FREE_MS = 2 * NODES * CYCLE_MS;
 const HOLD_MS = [1000, 7000] as const;
 const FAULT_INTERVAL_MS = [500, 6000] as const;
 /** Range of the interval between two changes of the server set. */
@@ -37,8 +41,6 @@ const SELF_HEAL_WARNINGS_SCRIPT = `grep -E '] [WE] ' /var/log/hekafs/self-heal.l
 /** Matches the hekafsd log lines that explain why clients got ENOTCONN. */
 const MOUNT_LOST = /^.*(?:cannot take over|aborting the mount|cannot reuse the private mount).*$/gm;
 const COMMAND_LIMIT_MS = 120_000;
-const STOP_FILE = '/run/stop-checking';
-const LEDGER = '/srv/ledger';
 
 export interface CheckOptions {
 	readonly seed: number;
@@ -52,9 +54,10 @@ export interface CheckOptions {
 }
 
 export interface CheckResult {
-	/** By node name. */
-	readonly histories: ReadonlyMap<string, readonly Operation[]>;
-	/** How often each fault was injected. */
+	readonly histories: Histories;
+	/** Read requests by source, summed over the last hekafsd of each node. */
+	readonly readCounts: ReadonlyMap<string, number>;
+	/** How often each fault was injected. Skipped faults are counted under their own names. */
 	readonly faults: ReadonlyMap<string, number>;
 	readonly changes: number;
 	/** Time from the end of the last fault until all nodes were healthy. */
@@ -72,25 +75,36 @@ class CheckerRun {
 	readonly #cluster: Cluster;
 	readonly #options: CheckOptions;
 	readonly #endMs: number;
-	readonly #clients = new Map<string, HostProcess>();
+	readonly #clients = new Map<string, readonly HostProcess[]>();
 	readonly faults = new Map<string, number>();
-	/** No new fault is injected until this resolves. */
-	#faultPause: Promise<unknown> = Promise.resolve();
+	readonly restarts: Restart[] = [];
+	/** No new fault is injected while this has members. They never reject. */
+	readonly #faultPauses = new Set<Promise<unknown>>();
 
 	constructor(cluster: Cluster, options: CheckOptions) {
 		this.#cluster = cluster;
 		this.#options = options;
-		this.#endMs = performance.now() + options.durationMs;
+		this.#endMs = performance.now() + FAULT_FREE_MS + options.durationMs;
 	}
 
 	get #hosts(): readonly Host[] {
 		return this.#cluster.lab.hosts;
 	}
 
-	async startClient(host: Host): Promise<void> {
+	async startClients(host: Host): Promise<void> {
 		const nodes = this.#hosts.map(({name}) => name).join();
-		const argv = ['node', checkerClientPath, 'run', ROOT, host.name, nodes, LEDGER, STOP_FILE];
-		this.#clients.set(host.name, await host.spawn(argv));
+		const start = async (mode: string): Promise<HostProcess> =>
+			host.spawn(['node', checkerClientPath, mode, ROOT, host.name, nodes]);
+		this.#clients.set(host.name, await Promise.all([start('write'), start('read')]));
+	}
+
+	async #withFaultsPaused<T>(action: () => Promise<T>): Promise<T> {
+		const result = action();
+		const pause = result.catch(() => undefined);
+		this.#faultPauses.add(pause);
+		await pause;
+		this.#faultPauses.delete(pause);
+		return result;
 	}
 
 	/** Injects faults into these hosts, one at a time. Two concurrent calls occasionally cause a loss of quorum. */
@@ -99,21 +113,28 @@ class CheckerRun {
 		const between = ([from, to]: readonly [number, number]): number => from + random() * (to - from);
 		const names = this.#options.faults ?? Object.keys(FAULTS);
 		for (;;) {
-			await this.#faultPause;
+			while (this.#faultPauses.size > 0) await Promise.all(this.#faultPauses);
 			if (performance.now() >= this.#endMs) return;
 			const [name, host] = [
 				names[Math.floor(random() * names.length)]!,
 				hosts[Math.floor(random() * hosts.length)]!,
 			];
 			const holdMs = between(HOLD_MS);
-			this.#options.onEvent(`${host.name}: ${name}, ${(holdMs / 1000).toFixed(1)} s`);
-			this.faults.set(name, (this.faults.get(name) ?? 0) + 1);
+			this.#options.onEvent(`${host.name}: ${name}, ${(holdMs / 1000).toFixed(1)} s, at ${readClockUs()} µs`);
+			let label = name;
 			await FAULTS[name]!({
 				cluster: this.#cluster,
 				host,
 				holdMs,
-				onPowerRestored: async () => this.startClient(host),
+				onPowerRestored: async () => this.startClients(host),
+				onRestarted: fromUs => void this.restarts.push({node: host.name, fromUs, toUs: readClockUs()}),
+				onSkipped: () => {
+					label = `${name} (skipped)`;
+					this.#options.onEvent(`${host.name}: ${label}`);
+				},
+				withFaultsPaused: async action => this.#withFaultsPaused(action),
 			});
+			this.faults.set(label, (this.faults.get(label) ?? 0) + 1);
 			await delay(between(FAULT_INTERVAL_MS));
 		}
 	}
@@ -143,23 +164,26 @@ class CheckerRun {
 	 */
 	async #runWhenHealthy<T>(host: Host, headStartMs: number, action: () => Promise<T>): Promise<T> {
 		let started: Promise<T> | undefined;
-		this.#faultPause = (async () => {
+		await this.#withFaultsPaused(async () => {
 			await waitForSentinel(host, 'healthy', true, HEALTHY_WAIT_MS).catch(() => undefined);
 			started = action();
 			await Promise.race([started, delay(headStartMs, undefined, {ref: false})]);
-		})();
-		await this.#faultPause;
+		});
 		return started!;
 	}
 
 	/** Stops the clients and returns their histories. */
-	async histories(): Promise<ReadonlyMap<string, readonly Operation[]>> {
+	async histories(): Promise<Histories> {
 		return new Map(
 			await Promise.all(
 				this.#hosts.map(async host => {
-					await host.writeFile(STOP_FILE, '');
-					await this.#clients.get(host.name)!.exited;
-					return [host.name, readHistory(await host.readFile(LEDGER))] as const;
+					await host.writeFile(FILES.stop, '');
+					for (const client of this.#clients.get(host.name)!)
+						if ((await client.exited) !== 0)
+							throw new Error(`a client on ${host.name} failed:\n${client.output()}`);
+					const changes = readHistory(await host.readFile(FILES.writerLedger));
+					const reads = readHistory(await host.readFile(FILES.readerLedger));
+					return [host.name, [...changes, ...reads]] as const;
 				}),
 			),
 		);
@@ -198,7 +222,8 @@ const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<Ch
 		});
 	const firstEpoch = await fetchEpoch(hosts[0]!);
 	const run = new CheckerRun(cluster, options);
-	for (const host of hosts) await run.startClient(host);
+	for (const host of hosts) await run.startClients(host);
+	await delay(FAULT_FREE_MS);
 	const {seed} = options;
 	await Promise.all([
 		run.injectFaults(hosts.slice(0, 2), seed),
@@ -213,15 +238,19 @@ const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<Ch
 	for (const host of hosts) await waitUntilHealthy(cluster, host);
 	const recoveryMs = Math.round(performance.now() - faultsEndedMs);
 	const histories = await run.histories();
+	const readCounts = new Map<string, number>();
+	for (const host of hosts)
+		for (const [source, count] of await fetchReadCounts(host))
+			readCounts.set(source, (readCounts.get(source) ?? 0) + count);
 	const trees = await Promise.all(hosts.map(readTreeFrom));
-	const violations = [...findViolations(histories, trees[0]!)];
+	const violations = [...findViolations(histories, trees[0]!, run.restarts)];
 	for (const [i, tree] of trees.entries())
 		if (!isDeepStrictEqual(tree, trees[0]))
 			violations.push(`${hosts[i]!.name} sees a different tree than h1`);
 	const changes = (await fetchEpoch(hosts[0]!)) - firstEpoch;
 	const servers = await fetchServerNames(hosts[0]!);
 	await cluster.waitForIdenticalBricks(hosts.filter(({name}) => servers.includes(name)));
-	return {histories, faults: run.faults, changes, recoveryMs, violations};
+	return {histories, readCounts, faults: run.faults, changes, recoveryMs, violations};
 };
 
 /**

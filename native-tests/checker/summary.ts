@@ -1,4 +1,5 @@
 /** Formats the result of a history checker run. Pure. */
+import {isRead} from './history.ts';
 import {type CheckResult} from './run.ts';
 
 const formatCounts = (counts: ReadonlyMap<string, number>): string =>
@@ -10,14 +11,30 @@ const countBy = (names: Iterable<string>): ReadonlyMap<string, number> => {
 	return counts;
 };
 
-/** Returns two lines: the operation counts, and the fault counts with the outcome. */
-export const formatSummary = ({histories, faults, changes, recoveryMs, violations}: CheckResult): string => {
+/** Returns three lines: the operation counts, the read counts, and the fault counts with the outcome. */
+export const formatSummary = ({
+	histories,
+	readCounts,
+	faults,
+	changes,
+	recoveryMs,
+	violations,
+}: CheckResult): string => {
 	const operations = [...histories.values()].flat();
 	const done = operations.filter(({result}) => result === 'done').length;
 	const failed = operations.filter(({result, errno}) => result !== 'done' && errno !== 'none');
 	const errnos = countBy(failed.map(({errno, action}) => `${errno} (${action})`));
+	const reads = operations.filter(operation => isRead(operation) && operation.result === 'done');
+	const withQuorum = reads.filter(({action}) => action === 'read').length;
+	const unknownValues = new Set(
+		operations
+			.filter(({action, result}) => action === 'set' && result === 'unknown')
+			.map(({key, number}) => `${key} ${number}`),
+	);
+	const ofUnknown = reads.filter(({key, number}) => unknownValues.has(`${key} ${number}`)).length;
 	return [
 		`${operations.length} operations on ${histories.size} nodes, ${done} done; errors: ${formatCounts(errnos) || 'none'}`,
+		`${withQuorum} reads with quorum and ${reads.length - withQuorum} without, ${ofUnknown} of them of an unacknowledged value; read requests since each node's last start: ${formatCounts(readCounts) || 'none'}`,
 		`${formatCounts(faults) || 'no fault'}; the server set changed ${changes} times; healthy ${(recoveryMs / 1000).toFixed(1)} s after the last fault; ${violations.length} violations`,
 	].join('\n');
 };

@@ -1,7 +1,7 @@
 /** Checks that the clients' histories and the final tree are consistent with a single filesystem. Pure. */
-import {type Action, buildTempName, type Operation, type Tree} from './history.ts';
-
-export type Histories = ReadonlyMap<string, readonly Operation[]>;
+import {type Action, buildTempName, type Histories, isRead, type Operation, type Tree} from './history.ts';
+import {checkRegisterReads, type Restart} from './register-reads.ts';
+import {findCycle} from './workload.ts';
 
 const filterByAction = (operations: readonly Operation[], action: Action): readonly Operation[] =>
 	operations.filter(operation => operation.action === action);
@@ -13,33 +13,6 @@ const mapResults = (
 	action: Action,
 ): ReadonlyMap<number, Operation['result']> =>
 	new Map(filterByAction(histories.get(node) ?? [], action).map(({number, result}) => [number, result]));
-
-/**
- * A node must not read a value that was never written, was refused, or is older than one it has seen. Only mirror
- * reads may be stale.
- */
-const checkReads = (histories: Histories): string[] =>
-	[...histories].flatMap(([node, operations]) => {
-		const newest = new Map<string, number>();
-		const results = new Map([...histories.keys()].map(key => [key, mapResults(histories, key, 'set')]));
-		const messages: string[] = [];
-		for (const {action, key, number, result} of operations) {
-			const isRead = action === 'read' || action === 'copy';
-			if ((action !== 'set' && !isRead) || result !== 'done') continue;
-			const before = newest.get(key) ?? 0;
-			const written = results.get(key)?.get(number);
-			if (isRead) {
-				const description = `${node} read ${number} from the register of ${key}${action === 'copy' ? ' while writes were refused' : ''}`;
-				if (written === undefined) messages.push(`${description}, which was never written`);
-				else if (written === 'refused') messages.push(`${description}, which was refused`);
-				// An unacknowledged write may take effect at any later time.
-				else if (number < before && written === 'done' && action === 'read')
-					messages.push(`${description} after ${before}`);
-			}
-			newest.set(key, Math.max(before, number));
-		}
-		return messages;
-	});
 
 const checkRegisters = (histories: Histories, tree: Tree): string[] =>
 	[...histories.keys()].flatMap(node => {
@@ -59,10 +32,11 @@ const checkRegisters = (histories: Histories, tree: Tree): string[] =>
 /** After a successful rename, the old name must be gone. */
 const checkStaleNames = (histories: Histories, tree: Tree): string[] =>
 	[...histories].flatMap(([node, operations]) =>
-		filterByAction(operations, 'set').at(-1)?.result === 'done' &&
-		tree.registers[buildTempName(node)] !== undefined
-			? [`the register of ${node} was renamed but still has its former name`]
-			: [],
+		filterByAction(operations, 'set')
+			.filter(({number, result}) => result === 'done' && buildTempName(node, number) in tree.registers)
+			.map(
+				({number}) => `value ${number} of the register of ${node} was renamed but still has its former name`,
+			),
 	);
 
 /** An exclusive name must be created by at most one node, and must then exist. */
@@ -121,32 +95,37 @@ const checkFiles = (histories: Histories, tree: Tree): string[] =>
 		});
 	});
 
-/** After this many reads, seconds apart, a register must be in the node's mirror. */
-const READS_UNTIL_MIRRORED = 10;
+/** After a node has read a register with quorum in this many cycles, the register must be in its mirror on disk. */
+const CYCLES_UNTIL_MIRRORED = 10;
 
 /** A path that always exists must never return ENOENT, because a script would take that for an empty configuration. */
 const checkSpuriousEnoent = (histories: Histories): string[] =>
 	[...histories].flatMap(([node, operations]) => {
-		const reads = new Map<string, number>();
-		return operations.flatMap(({action, key, number, result, errno}) => {
-			const before = reads.get(key) ?? 0;
-			if (result === 'done' && action === 'read') reads.set(key, before + 1);
+		const cyclesByKey = new Map<string, Set<number>>();
+		return operations.flatMap(operation => {
+			const {action, key, number, result, errno, invokedUs} = operation;
+			const cycles = cyclesByKey.get(key) ?? new Set();
+			if (result === 'done' && action === 'read') cyclesByKey.set(key, cycles.add(findCycle(invokedUs)));
 			if (errno !== 'ENOENT' || action === 'remove') return [];
-			if (action !== 'read')
+			if (!isRead(operation))
 				return [`${node} got ENOENT for ${action} ${number}, in a directory that exists`];
-			return before < READS_UNTIL_MIRRORED
+			return cycles.size < CYCLES_UNTIL_MIRRORED
 				? []
-				: [`${node} found no register of ${key} after ${before} reads`];
+				: [`${node} found no register of ${key} after reading it in ${cycles.size} cycles`];
 		});
 	});
 
 /**
  * Returns a description of each violation; empty if there is none.
- * @param histories Each node's operations, in program order.
  * @param tree The final content of the filesystem.
+ * @param restarts Every kill and power cut of a hekafsd.
  */
-export const findViolations = (histories: Histories, tree: Tree): readonly string[] => [
-	...checkReads(histories),
+export const findViolations = (
+	histories: Histories,
+	tree: Tree,
+	restarts: readonly Restart[],
+): readonly string[] => [
+	...checkRegisterReads(histories, restarts),
 	...checkSpuriousEnoent(histories),
 	...checkRegisters(histories, tree),
 	...checkStaleNames(histories, tree),

@@ -1,0 +1,31 @@
+/**
+ * The clock, schedule and files that the history checker shares with its clients.
+ *
+ * All nodes follow one cycle. Each cycle begins with a single rename on one node, the first writer, while the other
+ * nodes read that register in a burst. Then every node runs one round of changes. No node writes for the rest of the
+ * cycle, so that announcements are withdrawn, leases are granted and the mirrors serve.
+ */
+
+/** A round on each of four nodes takes one to two seconds on two CPUs. */
+export const CYCLE_MS = 4000;
+
+/** Paths on a host. They are under `/srv`, which survives a power cut and is visible below `Host.directory`. */
+export const FILES = {
+	writerLedger: '/srv/writer-ledger',
+	readerLedger: '/srv/reader-ledger',
+	/** The clients exit once this exists. */
+	stop: '/srv/stop-checking',
+	/** While this exists, the writer does not pause, so its node stays announced. */
+	writeContinuously: '/srv/write-continuously',
+	/** While this exists, the reader pauses for much less than a lease, so its node keeps renewing the lease. */
+	readContinuously: '/srv/read-continuously',
+} as const;
+
+/**
+ * Returns CLOCK_MONOTONIC in microseconds. Values from different lab hosts are comparable, also across a simulated
+ * power cut, because the hosts share one kernel and have no time namespace (support/namespaces.ts).
+ */
+export const readClockUs = (): number => Number(process.hrtime.bigint() / 1000n);
+
+/** Returns the number of the cycle that contains a time. */
+export const findCycle = (timeUs: number): number => Math.floor(timeUs / 1000 / CYCLE_MS);
