@@ -128,6 +128,8 @@ export interface ClusterOptions {
 	readonly env?: Readonly<Record<string, string>>;
 	/** As in `LabOptions`; default true. */
 	readonly glusterd?: LabOptions['glusterd'];
+	/** As in `LabOptions`. */
+	readonly build?: LabOptions['build'];
 	/** Called before each start of a host's hekafsd. */
 	readonly beforeStart?: (host: Host) => Promise<void>;
 }
@@ -160,7 +162,8 @@ export class Cluster implements AsyncDisposable {
 
 	/** Starts hosts h1 to hN in one glusterd pool, each with a hekafsd. No filesystem exists yet. */
 	static async up(count: number, options: ClusterOptions = {}): Promise<Cluster> {
-		return Cluster.#startDaemons(await Lab.up(count, {glusterd: options.glusterd ?? true}), options);
+		const {glusterd = true, build} = options;
+		return Cluster.#startDaemons(await Lab.up(count, {glusterd, build}), options);
 	}
 
 	/** Starts a hekafsd on each host. */
@@ -190,7 +193,7 @@ export class Cluster implements AsyncDisposable {
 			BOOTSTRAP_CACHE === undefined ||
 			count !== 3 ||
 			servers !== 3 ||
-			(options.beforeStart ?? options.glusterd) !== undefined
+			(options.beforeStart ?? options.glusterd ?? options.build) !== undefined
 		)
 			return Cluster.#bootstrapCluster(count, servers, options);
 		if (!existsSync(BOOTSTRAP_CACHE)) await Cluster.#saveBootstrapCache(BOOTSTRAP_CACHE);

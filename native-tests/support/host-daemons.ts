@@ -22,6 +22,8 @@ export interface HekafsdOptions {
 	readonly env?: Readonly<Record<string, string>>;
 	/** Must match `flags`. Default: `/etc/hekafs`. */
 	readonly mountpoint?: string;
+	/** Path of hekafsd.js. Default: this build's. */
+	readonly program?: string;
 }
 
 /**
@@ -53,9 +55,9 @@ export const startGlusterd = async (host: DaemonHost): Promise<void> => {
  */
 export const startHekafsd = async (
 	host: DaemonHost,
-	{flags = [], env, mountpoint = DEFAULT_MOUNTPOINT}: HekafsdOptions = {},
+	{flags = [], env, mountpoint = DEFAULT_MOUNTPOINT, program = hekafsdPath}: HekafsdOptions = {},
 ): Promise<HostProcess> => {
-	const daemon = await host.spawn(['node', hekafsdPath, '--foreground', ...flags], env);
+	const daemon = await host.spawn(['node', program, '--foreground', ...flags], env);
 	try {
 		// The mount table alone is not enough: it may still list the mount of a killed daemon.
 		await waitFor(() => daemon.output().includes('hekafsd: mounted') || !daemon.running(), {

@@ -7,7 +7,7 @@ import {type LabNetwork, type NetworkEndpoint} from './lab-network.ts';
 import {type MachineProcess} from './machine-processes.ts';
 import {startNamespaces, type Namespaces} from './namespaces.ts';
 import {runCommand, runOrThrow, type CommandOptions, type CommandResult} from './run-command.ts';
-import {hfsConfigPath, repositoryPath} from './programs.ts';
+import {repositoryPath} from './programs.ts';
 
 /** Private directories of a host that survive a power-off. */
 const PERSISTENT_DIRECTORIES = [
@@ -74,6 +74,8 @@ export interface HostSpec {
 	readonly directory: string;
 	/** Content of `/etc/hosts`. */
 	readonly hosts: string;
+	/** The built clone whose hekafsd and hfs_config the host runs. */
+	readonly build: string;
 }
 
 /** A simulated machine. Methods that run commands throw while it is powered off. */
@@ -82,11 +84,13 @@ export class Host implements NetworkEndpoint {
 	readonly index: number;
 	readonly address: string;
 	readonly directory: string;
+	readonly #bin: string;
 	readonly #network: LabNetwork;
 	#namespaces: Namespaces | null = null;
 
 	constructor(spec: HostSpec, network: LabNetwork) {
 		({name: this.name, index: this.index, address: this.address, directory: this.directory} = spec);
+		this.#bin = join(spec.build, 'dist/bin');
 		this.#network = network;
 	}
 
@@ -225,11 +229,11 @@ export class Host implements NetworkEndpoint {
 
 	/** Starts hekafsd in the foreground and waits until the overlay is mounted. */
 	startHekafsd(options?: HekafsdOptions): Promise<HostProcess> {
-		return startHekafsd(this, options);
+		return startHekafsd(this, {program: join(this.#bin, 'hekafsd.js'), ...options});
 	}
 
 	/** Runs `hfs_config` with these arguments. */
 	hfs(args: readonly string[], options?: CommandOptions): Promise<CommandResult> {
-		return this.exec(['node', hfsConfigPath, ...args], options);
+		return this.exec(['node', join(this.#bin, 'hfs-config.js'), ...args], options);
 	}
 }

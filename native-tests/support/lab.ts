@@ -7,6 +7,7 @@ import {join} from 'node:path';
 import {installFakeGlusterd} from './fake-glusterd.ts';
 import {Host} from './lab-host.ts';
 import {startNetwork, type LabNetwork} from './lab-network.ts';
+import {repositoryPath} from './programs.ts';
 import {waitFor} from './wait-for.ts';
 
 /** Number of names in each host's `/etc/hosts`, so that hosts can be added later. */
@@ -17,6 +18,8 @@ export interface LabOptions {
 	readonly glusterd?: boolean | 'stand-in';
 	/** Called for each host before anything runs there. */
 	readonly prepare?: (host: Host) => Promise<void>;
+	/** Absolute path of the built clone whose hekafsd and hfs_config the hosts run. Default: this clone. */
+	readonly build?: string | undefined;
 }
 
 /** Returns the number of peers that the host's glusterd is connected to. */
@@ -53,18 +56,23 @@ export class Lab implements AsyncDisposable {
 	readonly directory: string;
 	readonly hosts: Host[] = [];
 	readonly #network: LabNetwork;
+	readonly #build: string;
 	/** First three bytes of the hosts' addresses. The subnet exists only in the lab's namespaces. */
 	readonly #subnet = `10.77.${randomInt(1, 255)}`;
 
-	private constructor(directory: string, network: LabNetwork) {
+	private constructor(directory: string, network: LabNetwork, build: string) {
 		this.directory = directory;
 		this.#network = network;
+		this.#build = build;
 	}
 
 	/** Starts `count` hosts named h1, h2 and so on. Cleans up if that fails. */
-	static async up(count: number, {glusterd = false, prepare}: LabOptions = {}): Promise<Lab> {
+	static async up(
+		count: number,
+		{glusterd = false, prepare, build = repositoryPath}: LabOptions = {},
+	): Promise<Lab> {
 		const directory = await mkdtemp(join(tmpdir(), 'hekafs-lab-'));
-		const lab = new Lab(directory, await startNetwork(join(directory, 'bridge.log')));
+		const lab = new Lab(directory, await startNetwork(join(directory, 'bridge.log')), build);
 		try {
 			for (let index = 1; index <= count; index += 1) await lab.addHost();
 			for (const host of lab.hosts) await prepare?.(host);
@@ -97,6 +105,7 @@ export class Lab implements AsyncDisposable {
 			address: `${this.#subnet}.${index}`,
 			directory: join(this.directory, `h${index}`),
 			hosts: `127.0.0.1 localhost\n${names.join('')}`,
+			build: this.#build,
 		};
 		const host = await Host.create(spec, this.#network);
 		this.hosts.push(host);

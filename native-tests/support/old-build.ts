@@ -1,8 +1,9 @@
-/** Builds the last commit of version 0.2 from the clone's history. */
+/** Builds an earlier commit from the clone's history. */
 import {spawnSync} from 'node:child_process';
 import {repositoryPath} from './programs.ts';
 import {runOrThrow} from './run-command.ts';
 
+/** The last commit of version 0.2. */
 export const OLD_COMMIT = '51b34f489cc415569558bbb80af086d0644f0eac';
 
 /** Under sudo the clone belongs to another user, and git refuses to read it by default (git-config(1), safe.directory). */
@@ -12,12 +13,12 @@ export const hasOldCommit = (): boolean =>
 	spawnSync('git', [...GIT_OPTIONS, 'cat-file', '-e', `${OLD_COMMIT}^{commit}`]).status === 0;
 
 /**
- * Builds `OLD_COMMIT`.
+ * Builds a commit, by default `OLD_COMMIT`.
  * @param directory An empty directory. Afterwards it has `package.json` and `dist/bin`, and shares the clone's
  *   `node_modules`.
  */
-export const buildOldCommit = async (directory: string): Promise<void> => {
-	await runOrThrow([], ['git', ...GIT_OPTIONS, 'archive', '--output', `${directory}/source.tar`, OLD_COMMIT]);
+export const buildOldCommit = async (directory: string, commit = OLD_COMMIT): Promise<void> => {
+	await runOrThrow([], ['git', ...GIT_OPTIONS, 'archive', '--output', `${directory}/source.tar`, commit]);
 	const build =
 		'cd "$1" && tar -xf source.tar && ln -s "$2/node_modules" . && node_modules/.bin/tsc --noCheck && scripts/bundle.sh';
 	await runOrThrow([], ['sh', '-c', build, 'sh', directory, repositoryPath]);
