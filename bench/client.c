@@ -3,9 +3,11 @@
  * written in C so that its own cost is a fraction of a microsecond per operation; that overhead shows in the row for the
  * plain backing directory.
  *
- *   client DIR prepare                              creates the files that the operations use
+ *   client DIR prepare [COUNT]                      creates the files that the operations use; with COUNT (at least 100),
+ *                                                   that many in files/ and none for the listings
  *   client DIR OPERATION CLIENTS MS MIB [PID ...]   runs OPERATION in CLIENTS processes for MS milliseconds or, if it is
- *                                                   sequential, for MIB mebibytes; PID: the processes that serve DIR
+ *                                                   sequential, for MIB mebibytes; PID: the processes that serve DIR;
+ *                                                   with MS 0 the operation runs once
  */
 #define _GNU_SOURCE
 #include <dirent.h>
@@ -218,13 +220,13 @@ static const struct operation {
 	{"seq-read", read_block, read_begin, read_end, 1},
 };
 
-static void prepare(void) {
+static void prepare(int files, int listed) {
 	mkdir("files", 0755);
 	mkdir("list", 0755);
 	mkdir("work", 0755);
 	for (int i = 0; i < 8; i++) mkdir(path("work/%ld", i), 0755);
-	for (int i = 0; i < FILES; i++) put(path("files/f%ld", i), O_CREAT | O_TRUNC, pattern, READ_SIZE);
-	for (int i = 0; i < LISTED; i++) put(path("list/entry-number-%04ld", i), O_CREAT, "", 0);
+	for (int i = 0; i < files; i++) put(path("files/f%ld", i), O_CREAT | O_TRUNC, pattern, READ_SIZE);
+	for (int i = 0; i < listed; i++) put(path("list/entry-number-%04ld", i), O_CREAT, "", 0);
 }
 
 static int bucket_of(uint64_t ns) {
@@ -244,7 +246,7 @@ static void work(const struct operation *op, int milliseconds, long blocks, unsi
 	__sync_fetch_and_add(&shared->ready, 1);
 	while (!shared->go) usleep(100);
 	uint64_t start = now(), before = start, end = start + (uint64_t)milliseconds * 1000000u;
-	for (serial = 0; op->sequential ? serial < blocks : before < end; serial++) {
+	for (serial = 0; op->sequential ? serial < blocks : serial == 0 || before < end; serial++) {
 		op->run();
 		uint64_t after = now();
 		result->buckets[bucket_of(after - before)]++;
@@ -294,7 +296,8 @@ int main(int count, char **arguments) {
 	if (count < 3 || chdir(arguments[1]) != 0) fail("directory", count > 1 ? arguments[1] : "");
 	for (int i = 0; i < BLOCK; i++) pattern[i] = (unsigned char)(i % 251);
 	if (strcmp(arguments[2], "prepare") == 0) {
-		prepare();
+		if (count > 3) prepare(atoi(arguments[3]), 0);
+		else prepare(FILES, LISTED);
 		return 0;
 	}
 	const struct operation *op = NULL;

@@ -13,21 +13,13 @@ const FUSE_NATIVE = fileURLToPath(new URL('fuse-native-passthrough.js', import.m
 const MOUNT_DEADLINE_MS = 15_000;
 
 /** Kernel cache timeout for attributes and dentries. */
-export type CacheSeconds = 0 | 1;
+type CacheSeconds = 0 | 1;
 
 const isMounted = (mountpoint: string): boolean =>
 	readFileSync('/proc/self/mountinfo', 'utf8').includes(` ${mountpoint} `);
 
-/**
- * Starts a program that serves a mount in the foreground until SIGTERM.
- * @param alsoServing PIDs of further processes whose CPU time counts.
- */
-const startMountRow = async (
-	name: string,
-	mountpoint: string,
-	argv: readonly string[],
-	alsoServing: readonly number[] = [],
-): Promise<Row> => {
+/** Starts a program that serves a mount in the foreground until SIGTERM. */
+const startMountRow = async (name: string, mountpoint: string, argv: readonly string[]): Promise<Row> => {
 	const child: ChildProcess = spawn(argv[0]!, argv.slice(1), {stdio: ['ignore', 'ignore', 'inherit']});
 	const ended = new Promise<void>(resolve => child.once('close', () => resolve()));
 	child.once('error', () => undefined);
@@ -38,7 +30,7 @@ const startMountRow = async (
 	return {
 		name,
 		directory: mountpoint,
-		pids: [child.pid!, ...alsoServing],
+		pids: [child.pid!],
 		async [Symbol.asyncDispose]() {
 			await run('umount', ['-l', mountpoint]);
 			child.kill('SIGTERM');
@@ -53,16 +45,15 @@ const startMountRow = async (
  * Starts bindfs, the baseline for the cost of a plain FUSE passthrough written in C.
  * @throws Error if bindfs is not installed.
  */
-export const startBindfsRow = (
+const startBindfsRow = (
 	name: string,
 	backing: string,
 	mountpoint: string,
 	seconds: CacheSeconds,
-	alsoServing: readonly number[] = [],
 ): Promise<Row> => {
 	if (!hasProgram('bindfs')) throw new Error('bindfs is missing: apt-get install bindfs');
 	const options = `attr_timeout=${seconds},entry_timeout=${seconds}`;
-	return startMountRow(name, mountpoint, ['bindfs', '-f', '-o', options, backing, mountpoint], alsoServing);
+	return startMountRow(name, mountpoint, ['bindfs', '-f', '-o', options, backing, mountpoint]);
 };
 
 const startFuseNativeRow = (
@@ -74,14 +65,14 @@ const startFuseNativeRow = (
 	startMountRow(name, mountpoint, [process.execPath, FUSE_NATIVE, backing, mountpoint, String(seconds)]);
 
 /** Returns the path of hekafsd.js in a built clone. */
-export const resolveDaemonPath = (clone: string): string => join(resolve(clone), 'dist/bin/hekafsd.js');
+const resolveDaemonPath = (clone: string): string => join(resolve(clone), 'dist/bin/hekafsd.js');
 
 /** Starts a complete hekafsd over an existing directory. `program` selects the hekafsd.js of another build. */
-export const startHekafsdRow = async (
+const startHekafsdRow = async (
 	name: string,
 	backing: string,
 	seconds: CacheSeconds,
-	{alsoServing = [], program}: {readonly alsoServing?: readonly number[]; readonly program?: string} = {},
+	program?: string,
 ): Promise<Row> => {
 	const daemon = new LocalDaemon();
 	const flags = {
@@ -98,7 +89,7 @@ export const startHekafsdRow = async (
 	return {
 		name,
 		directory: daemon.mountpoint,
-		pids: [running.child.pid!, ...alsoServing],
+		pids: [running.child.pid!],
 		[Symbol.asyncDispose]: () => daemon[Symbol.asyncDispose](),
 	};
 };
@@ -153,7 +144,7 @@ export const startLocalRows = async (directory: string, before?: string): Promis
 			if (before !== undefined) {
 				const {backing} = createDirectories(`before-${seconds}`);
 				const program = resolveDaemonPath(before);
-				rows.add(await startHekafsdRow(`overlay before, ${seconds} s`, backing, seconds, {program}));
+				rows.add(await startHekafsdRow(`overlay before, ${seconds} s`, backing, seconds, program));
 			}
 		}
 		return rows;

@@ -17,7 +17,14 @@ import {
 } from '../native-tests/support/cluster.ts';
 import {replaceGeneratedSection} from '../native-tests/support/generated-part.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
-import {sumForProgram, listHostProcesses, readCpuMs, readRssMib, sumWithLauncher} from './process-stats.ts';
+import {
+	type Cost,
+	IDLE_MS,
+	listHostProcesses,
+	measureCosts,
+	readCpuMs,
+	sumWithLauncher,
+} from './process-stats.ts';
 import {line, median, table} from './summary.ts';
 
 const USAGE = `Usage: npm run bench:nodes -- [--nodes N,N…] [--seconds N] [--rounds N] [--write]
@@ -40,8 +47,6 @@ const MIRROR_MS_PER_NODE = 1000;
 const CHANGE_LIMIT_MS = 300_000;
 const COMMANDS = ['retire', 'serve'] as const;
 type Command = (typeof COMMANDS)[number];
-/** After this time without a request a node counts as idle (src/heal/controller-state.ts). */
-const IDLE_MS = 15_000;
 /** From this size on glusterd is faked, because it would cost more than everything that is measured. */
 const LARGE_CLUSTER = 16;
 /**
@@ -49,53 +54,6 @@ const LARGE_CLUSTER = 16;
  * a third of the machine and slow down any change on it, so only the comparison shows the effect of cluster size.
  */
 const CONTROL_CLUSTER_SIZE = 4;
-
-/** One host's CPU time in milliseconds per second, and its memory in MiB. */
-interface Cost {
-	readonly daemon: number;
-	readonly mount: number;
-	readonly brick: number;
-	readonly mib: number;
-}
-
-/** Returns the machine's total and idle CPU time since boot, in ticks. */
-const readMachineTimes = (): {readonly all: number; readonly idle: number} => {
-	const ticks = /^cpu +(.*)$/m
-		.exec(readFileSync('/proc/stat', 'latin1'))![1]!
-		.split(' ')
-		.slice(0, 8)
-		.map(Number);
-	return {all: ticks.reduce((sum, each) => sum + each, 0), idle: ticks[3]! + ticks[4]!};
-};
-
-/** Returns the cost of each host, and the busy fraction of the machine from 0 to 1. */
-const measure = async (
-	hosts: readonly Host[],
-	seconds: number,
-): Promise<{readonly costs: readonly Cost[]; readonly busy: number}> => {
-	const processes = hosts.map(listHostProcesses);
-	const readCpuTimes = (): ReadonlyArray<readonly number[]> =>
-		processes.map(each => [
-			sumWithLauncher(each, readCpuMs),
-			...['private mount', 'brick'].map(program => sumForProgram(each, program, readCpuMs)),
-		]);
-	const before = readCpuTimes();
-	const machine = readMachineTimes();
-	const startMs = performance.now();
-	await delay(seconds * 1000);
-	const elapsedS = (performance.now() - startMs) / 1000;
-	const {all, idle} = readMachineTimes();
-	const costs = readCpuTimes().map((times, host) => {
-		const [daemon, mount, brick] = times.map((ms, i) => (ms - before[host]![i]!) / elapsedS);
-		return {
-			daemon: daemon!,
-			mount: mount!,
-			brick: brick!,
-			mib: sumWithLauncher(processes[host]!, readRssMib),
-		};
-	});
-	return {costs, busy: 1 - (idle - machine.idle) / (all - machine.all)};
-};
 
 /**
  * Looks up a missing file, waits for a signal, then polls and prints the Unix time at which the file appeared. Without
@@ -209,7 +167,7 @@ const inSeconds = (ms: number): string => (ms / 1000).toFixed(ms < 2000 ? 2 : 1)
 
 const formatIdleRow = (
 	count: number,
-	{costs, busy}: Awaited<ReturnType<typeof measure>>,
+	{costs, busy}: Awaited<ReturnType<typeof measureCosts>>,
 	seenMs: number,
 ): string[] => {
 	const [servers, others] = [costs.slice(0, SERVERS), costs.slice(SERVERS)];
@@ -300,7 +258,7 @@ else {
 		const {hosts} = cluster.lab;
 		await bootstrapCluster(cluster);
 		await delay(SETTLE_MS + count * MIRROR_MS_PER_NODE);
-		const idleCosts = await measure(hosts, Number(values.seconds));
+		const idleCosts = await measureCosts(hosts, Number(values.seconds));
 		idleRows.push(formatIdleRow(count, idleCosts, await measureVisibility(hosts)));
 		process.stderr.write(`${line(idleRows.at(-1)!)}\n`);
 		const changes = await measureChanges(cluster, Number(values.rounds));

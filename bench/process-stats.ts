@@ -1,5 +1,6 @@
 /** Reads the memory and CPU time of processes from /proc. */
 import {readdirSync, readFileSync, readlinkSync} from 'node:fs';
+import {setTimeout as delay} from 'node:timers/promises';
 import {type Host} from '../native-tests/support/lab-host.ts';
 
 /**
@@ -77,3 +78,53 @@ export const sumWithLauncher = (processes: readonly Process[], metric: (pid: num
 		if (!processes.some(each => each.program === program)) throw new Error(`no ${program} process was found`);
 		return total + sumForProgram(processes, program, metric);
 	}, 0);
+
+/** After this time without a request a node counts as idle (src/heal/controller-state.ts). */
+export const IDLE_MS = 15_000;
+
+/** One host's CPU time in milliseconds per second, and its memory in MiB. */
+export interface Cost {
+	readonly daemon: number;
+	readonly mount: number;
+	readonly brick: number;
+	readonly mib: number;
+}
+
+/** Returns the machine's total and idle CPU time since boot, in ticks. */
+const readMachineTimes = (): {readonly all: number; readonly idle: number} => {
+	const ticks = /^cpu +(.*)$/m
+		.exec(readFileSync('/proc/stat', 'latin1'))![1]!
+		.split(' ')
+		.slice(0, 8)
+		.map(Number);
+	return {all: ticks.reduce((sum, each) => sum + each, 0), idle: ticks[3]! + ticks[4]!};
+};
+
+/** Returns the cost of each host, and the busy fraction of the machine from 0 to 1. */
+export const measureCosts = async (
+	hosts: readonly Host[],
+	seconds: number,
+): Promise<{readonly costs: readonly Cost[]; readonly busy: number}> => {
+	const processes = hosts.map(listHostProcesses);
+	const readCpuTimes = (): ReadonlyArray<readonly number[]> =>
+		processes.map(each => [
+			sumWithLauncher(each, readCpuMs),
+			...['private mount', 'brick'].map(program => sumForProgram(each, program, readCpuMs)),
+		]);
+	const before = readCpuTimes();
+	const machine = readMachineTimes();
+	const startMs = performance.now();
+	await delay(seconds * 1000);
+	const elapsedS = (performance.now() - startMs) / 1000;
+	const {all, idle} = readMachineTimes();
+	const costs = readCpuTimes().map((times, host) => {
+		const [daemon, mount, brick] = times.map((ms, i) => (ms - before[host]![i]!) / elapsedS);
+		return {
+			daemon: daemon!,
+			mount: mount!,
+			brick: brick!,
+			mib: sumWithLauncher(processes[host]!, readRssMib),
+		};
+	});
+	return {costs, busy: 1 - (idle - machine.idle) / (all - machine.all)};
+};

@@ -26,3 +26,9 @@ export class Rows implements AsyncDisposable {
 		for (const part of [...this.#dependencies, ...this.rows].reverse()) await part[Symbol.asyncDispose]();
 	}
 }
+
+/** Returns the order of the contenders in a round, so that each goes first equally often. */
+export const rotate = <T>(items: readonly T[], round: number): T[] => [
+	...items.slice(round % items.length),
+	...items.slice(0, round % items.length),
+];

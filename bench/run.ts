@@ -5,21 +5,18 @@
 import {mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {cpus, release, tmpdir} from 'node:os';
 import {join} from 'node:path';
-import {setTimeout as delay} from 'node:timers/promises';
 import {fileURLToPath} from 'node:url';
 import {parseArgs} from 'node:util';
 import {run} from '../native-tests/support/child.ts';
 import {replaceGeneratedSection} from '../native-tests/support/generated-part.ts';
 import {hasProgram} from '../native-tests/support/installed.ts';
-import {evaluateGlusterTargets, evaluateLocalTargets, evaluateMemoryTarget} from './targets.ts';
+import {evaluateLocalTargets, evaluateMemoryTarget} from './targets.ts';
 import {Client} from './client.ts';
-import {startGlusterRows} from './gluster-rows.ts';
 import {startLocalRows} from './local-rows.ts';
-import {CLIENTS, OPERATIONS, QUIESCE_MS} from './operations.ts';
+import {CLIENTS, OPERATIONS} from './operations.ts';
 import {readRssMib} from './process-stats.ts';
-import {type Rows} from './row.ts';
+import {rotate, type Rows} from './row.ts';
 import {startVolfileRows} from './volfile-rows.ts';
-import {addLatency} from './volfile-variants.ts';
 import {
 	type Target,
 	formatTargetsTable,
@@ -44,19 +41,6 @@ interface Group {
 	readonly mib: number;
 }
 
-const GLUSTER_PAIRS = [
-	['overlay', 'GlusterFS A'],
-	['overlay', 'GlusterFS B'],
-	['bindfs over A', 'GlusterFS A'],
-] as const;
-const GLUSTER_BEFORE_PAIRS = [
-	['overlay', 'overlay before'],
-	['overlay', 'GlusterFS A'],
-	['overlay before', 'GlusterFS A'],
-] as const;
-/** Simulated network latency, large enough to outweigh the CPU time on this machine, which all servers share. */
-const ADDED_LATENCY_MS = 3;
-
 const GROUPS: Readonly<Record<string, Group>> = {
 	local: {
 		title: 'Over a local directory (tmpfs)',
@@ -73,24 +57,6 @@ const GROUPS: Readonly<Record<string, Group>> = {
 		targets: evaluateLocalTargets,
 		timeFactor: 1,
 		mib: 256,
-	},
-	gluster: {
-		title: 'Over GlusterFS, three servers on this machine',
-		start: (_directory, before) => startGlusterRows(before),
-		pairs: GLUSTER_PAIRS,
-		beforePairs: GLUSTER_BEFORE_PAIRS,
-		targets: evaluateGlusterTargets,
-		timeFactor: 2,
-		mib: 32,
-	},
-	distant: {
-		title: `Over GlusterFS, three servers with ${ADDED_LATENCY_MS} ms of added latency`,
-		start: (_directory, before) => startGlusterRows(before, volfile => addLatency(volfile, ADDED_LATENCY_MS)),
-		pairs: GLUSTER_PAIRS,
-		beforePairs: GLUSTER_BEFORE_PAIRS,
-		targets: evaluateGlusterTargets,
-		timeFactor: 4,
-		mib: 8,
 	},
 	volfiles: {
 		title: 'Translators and options of the volfiles',
@@ -112,7 +78,7 @@ const GROUPS: Readonly<Record<string, Group>> = {
 	},
 };
 /** The other groups run only when selected with --group. */
-const DEFAULT_GROUPS = ['local', 'gluster'];
+const DEFAULT_GROUPS = ['local'];
 
 const {values: options} = parseArgs({
 	options: {
@@ -143,33 +109,23 @@ const log = (text: string): void => {
 	process.stderr.write(`${text}\n`);
 };
 
-/**
- * Interleaves the rows for each operation and rotates their order in each round. The read-only operations run first.
- */
+/** Interleaves the rows for each operation and rotates their order in each round. */
 const measure = async (client: Client, {rows}: Rows, group: Group): Promise<Sample[]> => {
 	const samples: Sample[] = [];
 	const mib = Number(options.mib ?? (options.quick ? group.mib / 8 : group.mib));
 	const size = {milliseconds: milliseconds * group.timeFactor, mib};
 	for (const row of rows) await client.prepare(row.directory);
-	const selected = OPERATIONS.filter(o => options.only?.includes(o.name) ?? true);
-	for (const quiescent of [true, false]) {
-		const operations = selected.filter(o => (o.quiescent === true) === quiescent);
-		if (quiescent && operations.length > 0) await delay(QUIESCE_MS);
-		// Round 0 is a warm-up, because real daemons are long-running.
-		for (let round = 0; round <= rounds && operations.length > 0; round++) {
-			const rotated = [...rows.slice(round % rows.length), ...rows.slice(0, round % rows.length)];
-			for (const clients of CLIENTS)
-				for (const o of operations) {
-					for (const row of rotated) {
-						if (o.warmUpMs !== undefined && row.name.startsWith('overlay'))
-							await client.measure(row, o, 1, {...size, milliseconds: o.warmUpMs});
-						const {perSecond, p50Us, cpuUs} = await client.measure(row, o, clients, size);
-						const [{name: operation}, {name}] = [o, row];
-						if (round > 0) samples.push({round, row: name, operation, clients, perSecond, p50Us, cpuUs});
-					}
+	const operations = OPERATIONS.filter(o => options.only?.includes(o.name) ?? true);
+	// Round 0 is a warm-up, because real daemons are long-running.
+	for (let round = 0; round <= rounds; round++) {
+		for (const clients of CLIENTS)
+			for (const o of operations)
+				for (const row of rotate(rows, round)) {
+					const {perSecond, p50Us, cpuUs} = await client.measure(row, o, clients, size);
+					if (round > 0)
+						samples.push({round, row: row.name, operation: o.name, clients, perSecond, p50Us, cpuUs});
 				}
-			log(`${group.title}, ${quiescent ? 'unchanged tree' : 'changing tree'}: round ${round} of ${rounds}`);
-		}
+		log(`${group.title}: round ${round} of ${rounds}`);
 	}
 	return samples;
 };

@@ -34,7 +34,8 @@ export interface Spread {
 	readonly max: number;
 }
 
-const computeSpread = (values: readonly number[]): Spread => ({
+/** Returns the median, minimum and maximum. */
+export const computeSpread = (values: readonly number[]): Spread => ({
 	median: median(values),
 	min: Math.min(...values),
 	max: Math.max(...values),
@@ -68,9 +69,6 @@ export const ratio = (
 		}),
 	);
 
-/** The operations without their variants, so that each counts once in a mean. */
-const DISTINCT_OPERATIONS = OPERATIONS.filter(o => o.clientOperation === undefined);
-
 /** Filters out the operations that `--only` has excluded. */
 const filterMeasured = (samples: readonly Sample[], operations: readonly Operation[]): readonly Operation[] =>
 	operations.filter(o => samples.some(s => s.operation === o.name));
@@ -79,13 +77,15 @@ const filterMeasured = (samples: readonly Sample[], operations: readonly Operati
 export const overallRatio = (samples: readonly Sample[], rows: readonly [string, string]): number =>
 	geometricMean(
 		CLIENTS.flatMap(clients =>
-			filterMeasured(samples, DISTINCT_OPERATIONS).map(o => ratio(samples, rows, o.name, clients).median),
+			filterMeasured(samples, OPERATIONS).map(o => ratio(samples, rows, o.name, clients).median),
 		),
 	);
 
-const formatNumber = (value: number): string =>
+/** Formats a number with about three significant digits. */
+export const formatNumber = (value: number): string =>
 	value >= 100 ? Math.round(value).toLocaleString('en-US') : value.toPrecision(value < 1 ? 2 : 3);
-const formatSpread = ({median: middle, min, max}: Spread): string =>
+/** Formats a spread as `median [min–max]`. */
+export const formatSpread = ({median: middle, min, max}: Spread): string =>
 	`${formatNumber(middle)} [${formatNumber(min)}–${formatNumber(max)}]`;
 
 /** Formats one line of a Markdown table. */
@@ -151,7 +151,7 @@ export interface Target {
 	readonly atMost?: true;
 }
 
-export const isMet = ({goal, measured, atMost}: Target): boolean =>
+export const isMet = ({goal, measured, atMost}: Omit<Target, 'description'>): boolean =>
 	atMost === true ? measured <= goal : measured >= goal;
 
 export const formatTargetsTable = (targets: readonly Target[]): string =>

@@ -1,5 +1,4 @@
 /** Compares the samples of a run with the project's performance targets. Pure. */
-import {OPERATIONS} from './operations.ts';
 import {type Target, overallRatio, ratio, type Sample} from './summary.ts';
 
 /** Returns the memory target for one hekafsd, given its resident memory in MiB after the run. */
@@ -42,48 +41,5 @@ export const evaluateLocalTargets = (samples: readonly Sample[]): Target[] => {
 			measured: overallRatio(samples, ['overlay, 0 s', 'fuse-native, 0 s']),
 		},
 		...listings,
-	];
-};
-
-/** Returns the targets for the overlay over GlusterFS. */
-export const evaluateGlusterTargets = (samples: readonly Sample[]): Target[] => {
-	const rate = (operation: string, other: string): number =>
-		ratio(samples, ['overlay', other], operation, 1).median;
-	const latency = (operation: string): number =>
-		ratio(samples, ['overlay', 'GlusterFS A'], operation, 1, 'p50Us').median;
-	return [
-		...OPERATIONS.filter(o => o.mutates === true).map((o): Target => ({
-			description: `${o.title}: latency against bare A`,
-			goal: 1.15,
-			measured: latency(o.name),
-			atMost: true,
-		})),
-		{
-			description: 'open, read, close: rate against bare A',
-			goal: 10,
-			measured: rate('open-read', 'GlusterFS A'),
-		},
-		{
-			description: 'open, read, close: rate against bare B',
-			goal: 2,
-			measured: rate('open-read', 'GlusterFS B'),
-		},
-		{
-			description: 'readdir of 1,000: rate against bare A',
-			goal: 10,
-			measured: rate('readdir', 'GlusterFS A'),
-		},
-		{
-			description: 'stat of an absent name: rate against bare A',
-			goal: 10,
-			measured: rate('stat-absent', 'GlusterFS A'),
-		},
-		{description: 'stat: latency against bare A', goal: 1, measured: latency('stat-cached'), atMost: true},
-		{
-			description: 'stat, uncached: latency against bare A',
-			goal: 1,
-			measured: latency('stat-forced'),
-			atMost: true,
-		},
 	];
 };

@@ -1,7 +1,7 @@
 /** Benchmark rows that differ in one translator or volfile option, to measure its effect. */
 import {mkdir} from 'node:fs/promises';
 import {join} from 'node:path';
-import {BARE, BenchServers, FIRST_PORT} from './gluster-rows.ts';
+import {BenchServers, FIRST_PORT} from './servers.ts';
 import {createDirectoryRow} from './local-rows.ts';
 import {Rows} from './row.ts';
 import {addOptions, addTranslators, stackTranslators} from './volfile-variants.ts';
@@ -61,7 +61,7 @@ export const startVolfileRows = async (only?: readonly string[]): Promise<Rows> 
 	const rows = new Rows();
 	let mounts = 0;
 	const add = async (servers: BenchServers, name: string, change: Change): Promise<void> => {
-		const mount = await servers.mount(`m${++mounts}`, change, BARE);
+		const mount = await servers.mount(`m${++mounts}`, change);
 		const directory = join(mount.directory, `d${mounts}`);
 		await mkdir(directory);
 		rows.add(createDirectoryRow(name, directory, [mount.pid]));

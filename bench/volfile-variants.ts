@@ -1,11 +1,7 @@
 /** Edits volfile text, to measure the effect of a translator or an option. */
 
 /** A translator to insert directly below the topmost one (`debug/io-stats`). */
-export type TranslatorSpec = readonly [
-	name: string,
-	type: string,
-	options?: Readonly<Record<string, string>>,
-];
+type TranslatorSpec = readonly [name: string, type: string, options?: Readonly<Record<string, string>>];
 
 /**
  * Inserts translators directly below a volfile's `debug/io-stats`, where requests enter.
@@ -26,13 +22,6 @@ export const addTranslators = (volfile: string, added: readonly TranslatorSpec[]
 		volfile.slice(0, stats.index) + texts.join('') + moved + volfile.slice(stats.index + stats[0].length)
 	);
 };
-
-/** Makes a brick delay each request, to simulate network latency. The delays run in separate threads. */
-export const addLatency = (brickVolfile: string, milliseconds: number): string =>
-	addTranslators(brickVolfile, [
-		['later', 'debug/delay-gen', {'delay-percentage': '100', 'delay-duration': String(milliseconds * 1000)}],
-		['waiting', 'performance/io-threads', {'thread-count': '64'}],
-	]);
 
 /** Adds options to every translator of a type. */
 export const addOptions = (
@@ -62,11 +51,3 @@ export const stackTranslators = (volfile: string, names: readonly string[]): str
 		})
 		.join('\n');
 };
-
-/** GlusterFS' client-side caches, stacked as glusterd would stack them. */
-export const GLUSTER_CACHES: readonly TranslatorSpec[] = [
-	['write-behind', 'performance/write-behind'],
-	['open-behind', 'performance/open-behind'],
-	['quick-read', 'performance/quick-read'],
-	['md-cache', 'performance/md-cache'],
-];

@@ -1,5 +1,5 @@
 import test from 'ava';
-import {evaluateGlusterTargets, evaluateLocalTargets} from '../../../bench/targets.ts';
+import {evaluateLocalTargets} from '../../../bench/targets.ts';
 import {CLIENTS, OPERATIONS} from '../../../bench/operations.ts';
 import {
 	formatTargetsTable,
@@ -13,7 +13,7 @@ import {
 	ratiosTable,
 	type Sample,
 } from '../../../bench/summary.ts';
-import {addOptions, addTranslators, addLatency, stackTranslators} from '../../../bench/volfile-variants.ts';
+import {addOptions, addTranslators, stackTranslators} from '../../../bench/volfile-variants.ts';
 
 /** Builds samples with one rate per row. Each round is twice as fast as the previous one. */
 const buildSamples = (rates: Readonly<Record<string, number>>): Sample[] =>
@@ -64,11 +64,6 @@ test('evaluates performance targets against the samples', t => {
 	const bars = evaluateLocalTargets(buildSamples(rows));
 	t.deepEqual(bars.map(isMet).slice(0, 3), [true, false, true]);
 	t.is(formatTargetsTable(bars).match(/\*\*not met\*\*/g)?.length, bars.filter(bar => !isMet(bar)).length);
-	const gluster = evaluateGlusterTargets(buildSamples({overlay: 10, 'GlusterFS A': 1, 'GlusterFS B': 6}));
-	t.deepEqual(
-		gluster.filter(bar => !isMet(bar)).map(bar => bar.description),
-		['open, read, close: rate against bare B'],
-	);
 });
 
 const VOLFILE = `volume utime
@@ -91,12 +86,6 @@ test('inserts translators directly below the top one', t => {
 	t.regex(text, /volume b\n {4}type performance\/b\n {4}option x on\n {4}subvolumes a\n/);
 	t.regex(text, /volume top\n.*\n {4}subvolumes b\n/);
 	t.throws(() => addTranslators('volume other\nend-volume\n', []));
-});
-
-test('inserts the delay above all other translators of a brick', t => {
-	const text = addLatency(VOLFILE, 3);
-	t.regex(text, /volume later\n.*\n.*\n {4}option delay-duration 3000\n {4}subvolumes utime\n/);
-	t.regex(text, /volume waiting\n[^]*? {4}subvolumes later\n[^]*volume top\n.*\n {4}subvolumes waiting\n/);
 });
 
 test('reorders translators and leaves those above them in place', t => {

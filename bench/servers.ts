@@ -1,11 +1,11 @@
-/** The benchmark rows over three local GlusterFS servers: bare mounts, bindfs, and hekafsd over its own mount. */
-import {mkdir, mkdtemp, realpath, rm} from 'node:fs/promises';
+/** Three local GlusterFS servers and bare mounts of them. */
+import {mkdtemp, realpath, rm} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {startBrick} from '../src/gluster/brick.ts';
 import {prepareBrick} from '../src/gluster/brick-directory.ts';
 import {cleanStale} from '../src/gluster/daemon.ts';
-import {type ClientMount, mountGeneration, type ClientMountOptions} from '../src/gluster/client-mount.ts';
+import {type ClientMount, mountGeneration} from '../src/gluster/client-mount.ts';
 import {type Epoch, type FilesystemId, type NodeUuid} from '../src/membership/ids.ts';
 import {makeServerSet, type Server, type ServerSet} from '../src/membership/server-set.ts';
 import {brickVolfile, clientVolfile} from '../src/gluster/volfile.ts';
@@ -13,9 +13,6 @@ import {type TlsFiles} from '../src/keys/key-store.ts';
 import {writeSharedKey} from '../test/support/keys.ts';
 import {run} from '../native-tests/support/child.ts';
 import {hasProgram} from '../native-tests/support/installed.ts';
-import {startBindfsRow, startHekafsdRow, createDirectoryRow, resolveDaemonPath} from './local-rows.ts';
-import {Rows} from './row.ts';
-import {addTranslators, GLUSTER_CACHES} from './volfile-variants.ts';
 
 const SERVERS = 3;
 /** Avoids the default ports of GlusterFS and HekaFS, and the ports that the native tests use. */
@@ -23,7 +20,7 @@ export const FIRST_PORT = 34_300;
 const FILESYSTEM_ID = 'f0000000-0000-4000-8000-00000000be4c' as FilesystemId;
 
 /** The cache timeouts of `mount -t glusterfs`. */
-export const BARE = {attributeTimeoutS: 1, entryTimeoutS: 1};
+const BARE = {attributeTimeoutS: 1, entryTimeoutS: 1};
 
 const makeServer = (n: number, port: number): Server => ({
 	uuid: `${n.toString(16).padStart(8, '0')}-0000-4000-8000-000000000000` as NodeUuid,
@@ -86,22 +83,17 @@ export class BenchServers implements AsyncDisposable {
 	}
 
 	/**
-	 * Mounts the bricks.
+	 * Mounts the bricks with the default cache timeouts of GlusterFS.
 	 * @param change Transforms the client volfile.
-	 * @param timeouts Kernel cache timeouts. Default: the same as for hekafsd's private mount.
 	 */
-	async mount(
-		name: string,
-		change = (text: string): string => text,
-		timeouts: Pick<ClientMountOptions, 'attributeTimeoutS' | 'entryTimeoutS'> = {},
-	): Promise<ClientMount> {
+	async mount(name: string, change: (text: string) => string): Promise<ClientMount> {
 		const mount = await mountGeneration({
 			volfile: change(clientVolfile({set: this.set, tls: this.#tls})),
 			directory: join(this.directory, 'run', 'gen', name),
 			runDirectory: join(this.directory, 'run'),
 			name,
 			logFile: join(this.directory, `${name}.log`),
-			...timeouts,
+			...BARE,
 		});
 		this.#mounts.push(mount);
 		return mount;
@@ -113,48 +105,3 @@ export class BenchServers implements AsyncDisposable {
 		await rm(this.directory, {recursive: true, force: true});
 	}
 }
-
-/**
- * Starts the rows over GlusterFS.
- * @param before Path of a clone with an earlier build, which gets an extra row.
- * @param change Transforms each brick's volfile.
- * @throws Error if a prerequisite is missing.
- */
-export const startGlusterRows = async (before?: string, change?: (text: string) => string): Promise<Rows> => {
-	const rows = new Rows();
-	try {
-		const servers = await BenchServers.start({change});
-		rows.addDependency(servers);
-		const createSubdirectory = async (mount: ClientMount, name: string): Promise<string> => {
-			const directory = join(mount.directory, name);
-			await mkdir(directory);
-			return directory;
-		};
-		const a = await servers.mount('a', undefined, BARE);
-		rows.add(createDirectoryRow('GlusterFS A', await createSubdirectory(a, 'a'), [a.pid]));
-		const b = await servers.mount('b', text => addTranslators(text, GLUSTER_CACHES), BARE);
-		rows.add(createDirectoryRow('GlusterFS B', await createSubdirectory(b, 'b'), [b.pid]));
-		const mountpoint = join(servers.directory, 'bindfs');
-		await mkdir(mountpoint);
-		rows.add(
-			await startBindfsRow('bindfs over A', await createSubdirectory(a, 'bindfs'), mountpoint, 1, [a.pid]),
-		);
-		const privateMount = await servers.mount('overlay');
-		rows.add(
-			await startHekafsdRow('overlay', await createSubdirectory(privateMount, 'overlay'), 1, {
-				alsoServing: [privateMount.pid],
-			}),
-		);
-		if (before !== undefined) {
-			const other = await servers.mount('before');
-			const options = {alsoServing: [other.pid], program: resolveDaemonPath(before)};
-			rows.add(
-				await startHekafsdRow('overlay before', await createSubdirectory(other, 'before'), 1, options),
-			);
-		}
-		return rows;
-	} catch (error) {
-		await rows[Symbol.asyncDispose]();
-		throw error;
-	}
-};
