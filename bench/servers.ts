@@ -20,7 +20,7 @@ export const FIRST_PORT = 34_300;
 const FILESYSTEM_ID = 'f0000000-0000-4000-8000-00000000be4c' as FilesystemId;
 
 /** The cache timeouts of `mount -t glusterfs`. */
-const BARE = {attributeTimeoutS: 1, entryTimeoutS: 1};
+const BARE = {cacheTimeoutS: 1};
 
 const makeServer = (n: number, port: number): Server => ({
 	uuid: `${n.toString(16).padStart(8, '0')}-0000-4000-8000-000000000000` as NodeUuid,
