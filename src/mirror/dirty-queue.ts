@@ -40,10 +40,10 @@ export interface ChangedFile {
 
 export type NameReport = Partial<Pick<ChangedFile, 'isRenamed' | 'directory' | 'seen'>>;
 
-/** The changes with `seen` set, between two positions of the queue. */
+/** The unapplied changes with `seen` set. */
 interface SeenChanges {
-	readonly applied: number;
-	readonly next: number | undefined;
+	/** The state of the queue for which they were read. */
+	readonly key: string;
 	readonly names: ReadonlyMap<BytePath | null, ChangedFile['seen']>;
 	readonly files: ReadonlySet<bigint>;
 }
@@ -116,14 +116,26 @@ export class DirtyQueue {
 	}
 
 	#readSeen(): SeenChanges {
-		const [head, applied] = [this.head, Atomics.load(this.#slots, APPLIED)];
-		if (this.#seen?.next === head && this.#seen.applied === applied) return this.#seen;
-		// Leaves room for the entries that are added during the read.
-		const count = Math.min((head - applied) >>> 0, ENTRIES - ENTRIES / 8);
-		const {changes = [], next} = this.readFrom((head - count) | 0) ?? {};
-		const all = changes.filter(({seen}) => seen !== undefined);
+		const key = `${this.head} ${Atomics.load(this.#slots, APPLIED)} ${this.revision}`;
+		if (this.#seen?.key === key) return this.#seen;
+		const all = this.#readUnapplied().changes.filter(({seen}) => seen !== undefined);
 		const names = new Map(all.filter(({file}) => file === 0n).map(({path, seen}) => [path, seen]));
-		return (this.#seen = {next, applied, names, files: new Set(all.map(({file}) => file))});
+		return (this.#seen = {key, names, files: new Set(all.map(({file}) => file))});
+	}
+
+	#readUnapplied(): {readonly from: number; readonly changes: readonly ChangedFile[]} {
+		const {head} = this;
+		// Leaves room for the entries that are added during the read.
+		const from = (head - Math.min((head - Atomics.load(this.#slots, APPLIED)) >>> 0, ENTRIES - ENTRIES / 8)) | 0;
+		return {from, changes: this.readFrom(from)?.changes ?? []};
+	}
+
+	/** Clears `seen` in the entries that are in the mirror although `markApplied` has not passed them. */
+	clearSeen(isMirrored: (change: ChangedFile, position: number) => boolean): void {
+		const {from, changes} = this.#readUnapplied();
+		for (const [i, change] of changes.entries())
+			if (isMirrored(change, (from + i) | 0)) this.#bytes[this.#entryOffset(from + i) + SEEN] = 0;
+		this.markModified();
 	}
 
 	/** Changes whenever the mirror has been modified, which invalidates the records that readers have cached. */

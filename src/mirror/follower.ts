@@ -3,9 +3,11 @@
  * the rest. Runs on the main thread; a call that hangs in a lost mount only occupies a thread of libuv's pool.
  */
 import {setTimeout as delay} from 'node:timers/promises';
+import {LRUCache} from 'lru-cache';
 import {errnoName} from '../posix/errno.ts';
 import {close} from '../posix/files.ts';
 import {type MountedRoot} from '../posix/mount.ts';
+import type {BytePath} from '../util/byte-path.ts';
 import {DirtyQueue, type NameReport} from './dirty-queue.ts';
 import {PathIndex} from './path-index.ts';
 import {type ClusterScale, ScanSchedule} from './scan-schedule.ts';
@@ -26,6 +28,8 @@ const PASSES_MAX = 3;
 const PERSIST_SCAN_TIME_EVERY_MS = 600_000;
 /** Longer than a change of the server set takes. */
 const RESUME_WITHIN_MS = 30_000;
+/** A name and an inode number for each entry that the queue can hold. */
+const MIRRORED_AT_MAX = 4096;
 
 export interface MirrorFollowerOptions {
 	/** The mirror's directory; created with mode 0700. */
@@ -68,6 +72,8 @@ export class MirrorFollower {
 	readonly #index = new PathIndex();
 	/** See `ScanOptions.suspects`. */
 	readonly #suspects = new Set<bigint>();
+	/** By path and by inode number: the queue position up to which the mirror has its changes, while others are missing. */
+	readonly #mirroredAt = new LRUCache<BytePath | bigint, number>({max: MIRRORED_AT_MAX});
 	/** Counts the calls of `distrust`, and those that a complete pass has followed. */
 	#distrusted = 0;
 	#rescanned = 0;
@@ -148,6 +154,14 @@ export class MirrorFollower {
 		this.#remoteUpTo = this.#ring.head;
 		// The serving threads queued a local change in between.
 		if (this.#remoteUpTo !== ((before + changes.length) | 0)) this.#localUpTo = this.#remoteUpTo;
+	}
+
+	/** Call before the mirror replaces the mount, so that it refuses only the files that it really lacks. */
+	releaseMirroredChanges(): void {
+		this.#ring.clearSeen(({file, path}, position) => {
+			const upTo = this.#mirroredAt.get(file === 0n && path !== null ? path : file);
+			return upTo !== undefined && ((upTo - position) | 0) > 0;
+		});
 	}
 
 	/** Makes `catchUp` wait for a complete pass that starts after this call. */
@@ -265,7 +279,9 @@ export class MirrorFollower {
 		if (this.#isBehind) return;
 		this.#applied = upTo;
 		// A scan also completes if some names were unreadable, and one of those may be new.
-		if (this.unreadable === 0) this.#ring.markApplied(upTo);
+		if (this.unreadable > 0) return;
+		this.#ring.markApplied(upTo);
+		if (upTo === this.#ring.head) this.#mirroredAt.clear();
 	}
 
 	/**
@@ -290,6 +306,10 @@ export class MirrorFollower {
 			isHealed,
 			known: this.#index,
 			suspects: this.#suspects,
+			onCompare: path => {
+				const {head} = this.#ring;
+				return ino => void this.#mirroredAt.set(path, head).set(ino, head);
+			},
 			canContinue,
 			...more,
 		});

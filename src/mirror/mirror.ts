@@ -89,7 +89,9 @@ export class Mirror {
 
 	/** Serves reads from the mirror, if there is one, and freezes it. */
 	serve(): void {
-		if (this.#getMetadata() !== undefined) this.#follower.isServed = this.#overlay.serveMirror();
+		if (this.#getMetadata() === undefined) return;
+		if (!this.#follower.isServed) this.#follower.releaseMirroredChanges();
+		this.#follower.isServed = this.#overlay.serveMirror();
 	}
 
 	/** Serves reads from the mount again and unfreezes the mirror. Idempotent. */

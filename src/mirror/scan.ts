@@ -78,6 +78,8 @@ export interface ScanOptions {
 	readonly isHealed: () => boolean;
 	/** Called between names, so that other scans can run. */
 	readonly between?: () => Promise<void>;
+	/** Called before `scanPaths` compares a name. The result is called with its inode number once the mirror has it. */
+	readonly onCompare?: (path: BytePath) => (ino: bigint) => void;
 	/** Whether to verify the checksums of unchanged files in the mirror. */
 	readonly verifies?: boolean;
 	/** Whether the tree is known to exceed the limit. It is then not measured again when a file does not fit. */
@@ -195,9 +197,12 @@ export class Scan {
 				const own = await this.#syncAttributes(directory);
 				if (isErrno(own)) await this.#handleError(parent, own);
 				for (const path of indexes.map(i => paths[i]!)) {
+					const onMirrored = this.#options.onCompare?.(path);
 					const statx =
 						path === '' ? own : await this.#compareEntry(directory, getBaseName(path), deep.has(path));
-					if (typeof statx === 'object') found.set(path, statx);
+					if (typeof statx !== 'object') continue;
+					found.set(path, statx);
+					onMirrored?.(getIno(statx));
 				}
 			} finally {
 				close(directory.source);
