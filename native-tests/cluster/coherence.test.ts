@@ -1,156 +1,357 @@
-/** Cache coherence: a node sees another node's writes within the one second that a bare GlusterFS mount guarantees. */
+/** A call sees the effect of all calls that have returned before it, on any node, without a pause (ADR-0017). */
 import {setTimeout as delay} from 'node:timers/promises';
 import {type ExecutionContext} from 'ava';
-import {runHfsConfig, ROOT, SENTINELS, waitForSentinel} from '../support/cluster.ts';
+import {Agent, type Call} from '../support/agent.ts';
+import {
+	type Cluster,
+	fetchStatus,
+	runHfsConfig,
+	ROOT,
+	SENTINELS,
+	waitForSentinel,
+} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
+import {checkConcurrentMkdir, checkRemoteNameChanges, type RaceNode} from '../support/races.ts';
+import {fetchReadCounts, listAnnouncements, readUntilMirrorServes} from '../support/read-sources.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {type CommandResult} from '../support/run-command.ts';
 import {sharedCluster} from '../support/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
-const twoNodes = sharedCluster(2, 1);
+const MIRROR_TREE = '/var/lib/hekafs/copy/tree';
+const MANUAL_MOUNT = '/mnt/m';
+/** h3 is not a server, so the other nodes still get leases when it is gone. */
+const threeNodes = sharedCluster(3, 2);
 
-/** Polls a command until its result matches, and asserts a time limit that allows for slow polls on a busy machine. */
-const waitUntilVisible = async (
+interface Fixture {
+	readonly cluster: Cluster;
+	readonly hosts: readonly [Host, Host, Host];
+	/** One for each host, with paths relative to the test's directory. */
+	readonly agents: readonly [Agent, Agent, Agent];
+}
+
+/** Creates a directory for one test, runs a shell script in it on h1, and starts the agents. */
+const setUp = async (t: ExecutionContext, name: string, script: string): Promise<Fixture> => {
+	const cluster = await threeNodes(t);
+	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	await h1.shell(`set -e; umask 022; mkdir "$1"; cd "$1"; ${script}`, [`${ROOT}/${name}`]);
+	const startAgent = async (host: Host): Promise<Agent> => {
+		const agent = new Agent(host.namespaces.enter, `${ROOT}/${name}`);
+		t.teardown(async () => agent[Symbol.asyncDispose]());
+		await agent.run('list', '');
+		return agent;
+	};
+	const agents = await Promise.all([startAgent(h1), startAgent(h2), startAgent(h3)]);
+	return {cluster, hosts: [h1, h2, h3], agents};
+};
+
+/** Reads files until the host's mirror serves them, and asserts their content each time. */
+const checkUntilMirrorServes = async (
 	t: ExecutionContext,
 	host: Host,
-	command: readonly string[],
-	matches: (result: CommandResult) => boolean,
-	what: string,
+	agent: Agent,
+	files: Readonly<Record<string, string>>,
 ): Promise<void> => {
-	const pollMs = (await host.exec(command)).elapsedMs;
-	const startMs = performance.now();
-	await waitFor(async () => matches(await host.exec(command)), {
-		intervalMs: 20,
-		what: `${host.name} sees ${what}`,
+	await readUntilMirrorServes(host, async () => {
+		for (const [path, text] of Object.entries(files))
+			t.is(await agent.run('read', path), text, `${path} on ${host.name}`);
 	});
-	const timing = `${what}: ${Math.round(performance.now() - startMs)} ms; one poll takes ${Math.round(pollMs)} ms`;
-	t.log(timing);
-	t.true(performance.now() - startMs < 5000 + 10 * pollMs, timing);
 };
+
+nativeTest(NEEDS, 'a write or removal after a remote directory swap affects the new directory', async t => {
+	const {hosts, agents} = await setUp(t, 'swap', 'mkdir d e; printf old >d/f; printf old >e/f');
+	const [a1, a2] = agents;
+	const swap = async (directory: string): Promise<void> => {
+		await checkUntilMirrorServes(t, hosts[0], a1, {[`${directory}/f`]: 'old'});
+		await a2.run('rename', directory, `${directory}.bak`);
+		await a2.run('mkdir', directory);
+		await a2.run('write', `${directory}/f`, 'new');
+	};
+	await swap('d');
+	await a1.run('write', 'd/f', 'mine');
+	await swap('e');
+	await a1.run('unlink', 'e/f');
+	for (const agent of agents) {
+		t.is(await agent.run('read', 'd/f'), 'mine');
+		t.deepEqual(await agent.call('read', 'e/f'), {errno: 'ENOENT'});
+		for (const path of ['d.bak/f', 'e.bak/f']) t.is(await agent.run('read', path), 'old', path);
+	}
+
+	const records = await waitFor(
+		async () => {
+			const lines = (await runHfsConfig(hosts[0], 'log', '--json')).trim().split('\n');
+			// Cast: the format of `hfs_config log --json` (docs/INTERFACE.md).
+			const all = lines.map(line => JSON.parse(line) as {operation?: string; path?: string; bytes?: number});
+			const own = all.filter(({path}) => path?.startsWith('swap/'));
+			return own.some(({operation}) => operation === 'unlink') && own;
+		},
+		{what: 'the log has the removal'},
+	);
+	t.deepEqual(
+		records
+			.filter(({operation, bytes}) => operation === 'unlink' || bytes === 'mine'.length)
+			.map(({path}) => path),
+		['swap/d/f', 'swap/e/f'],
+	);
+});
+
+nativeTest(NEEDS, 'the next call sees a remote change of content, attributes or names', async t => {
+	const {hosts, agents} = await setUp(t, 'next', 'printf one >f; printf private >g; chmod 600 g');
+	const [a1, a2] = agents;
+	await checkUntilMirrorServes(t, hosts[0], a1, {f: 'one'});
+	const checkChange = async (change: Call, read: Call, expected: unknown): Promise<void> => {
+		const what = `${read.join(' ')} after ${change.join(' ')}`;
+		t.notDeepEqual(await a1.call(...read), expected, what);
+		await a2.run(...change);
+		t.deepEqual(await a1.call(...read), expected, what);
+	};
+	await checkChange(['rename', 'g', 'f'], ['stat', 'f'], {value: {mode: '-rw-------', size: 7, nlink: 1}});
+	await checkChange(['overwrite', 'f', 'PRIVATE'], ['read', 'f'], {value: 'PRIVATE'});
+	await checkChange(['append', 'f', '!'], ['read', 'f'], {value: 'PRIVATE!'});
+	await checkChange(['create', 'new', 'here'], ['read', 'new'], {value: 'here'});
+	await checkChange(['unlink', 'new'], ['list', ''], {value: ['f']});
+	await checkChange(['rename', 'f', 'moved'], ['read', 'f'], {errno: 'ENOENT'});
+
+	// If both names were cached for one inode, the kernel would report success without a request.
+	await a1.run('link', 'moved', 'linked');
+	await a2.run('unlink', 'moved');
+	t.deepEqual(await a1.call('rename', 'moved', 'linked'), {errno: 'ENOENT'});
+	await a2.run('rename', 'linked', 'last');
+	t.deepEqual(await a1.call('rename', 'linked', 'last'), {errno: 'ENOENT'});
+	t.deepEqual(await a1.run('list', ''), ['last']);
+});
+
+nativeTest(NEEDS, 'a change returns only after the leases of other nodes have ended', async t => {
+	const rounds = 16;
+	/** Longer than a lease, and than the usual proof that the mirror is current. */
+	const pauseMs = 60;
+	const {hosts, agents} = await setUp(
+		t,
+		'wait',
+		`printf 100 >f; for i in $(seq 101 ${100 + rounds}); do printf $i >$i; done`,
+	);
+	const [h1, , h3] = hosts;
+	const [writer, , reader] = agents;
+	await checkUntilMirrorServes(t, h3, reader, {f: '100'});
+	const before = await fetchReadCounts(h3);
+	for (let version = 101; version <= 100 + rounds; version++) {
+		const checkOld = async (): Promise<void> => {
+			t.is(await reader.run('read', 'f'), String(version - 1));
+		};
+		// A slow change would outlast the lease even if the writer did not wait, so each is a single request.
+		const change: Call =
+			version % 2 === 0 ? ['rename', String(version), 'f'] : ['pwrite', 'f', 0, String(version)];
+		await writer.run('open', 'f', 'f', 'rw');
+		await waitFor(async () => (await listAnnouncements(h1)).length === 0, {
+			what: 'the writer has withdrawn',
+			intervalMs: 10,
+		});
+		// The last of these reads starts a new lease just before the change.
+		for (let i = 0; i < 3; i++) {
+			await delay(pauseMs);
+			await checkOld();
+		}
+		const progress = {isChanged: false};
+		const changing = writer.run(...change).finally(() => (progress.isChanged = true));
+		// A file that is replaced during the open may give ESTALE, so these results are not checked.
+		while (!progress.isChanged) await reader.call('read', 'f');
+		await changing;
+		t.is(await reader.run('read', 'f'), String(version), change[0]);
+		await writer.run('close', 'f');
+	}
+	t.true((await fetchReadCounts(h3)).mirror > before.mirror, 'the mirror served between the changes');
+});
+
+nativeTest(NEEDS, 'a descriptor opened from the mirror follows its file and supports locks', async t => {
+	const names = ['log', 'replaced', 'removed', 'locked'];
+	const {hosts, agents} = await setUp(t, 'open', `for f in ${names.join(' ')} new; do printf $f >$f; done`);
+	const [a1, a2] = agents;
+	await readUntilMirrorServes(hosts[0], async () => {
+		for (const name of names) await a1.run('open', name, name, 'r');
+	});
+
+	// As `tail -f` reads.
+	t.is(await a1.run('readToEnd', 'log'), 'log');
+	for (const line of ['one\n', 'two\n']) {
+		await a2.run('append', 'log', line);
+		t.is(await a1.run('readToEnd', 'log'), line);
+	}
+	await a2.run('overwrite', 'log', 'LOG');
+	t.is(await a1.run('pread', 'log', 0), 'LOGone\ntwo\n');
+
+	// Nothing was read through these descriptors yet, so the page cache cannot supply the content.
+	await a2.run('rename', 'new', 'replaced');
+	await a2.run('unlink', 'removed');
+	t.is(await a1.run('pread', 'replaced', 0), 'replaced');
+	t.is(await a1.run('pread', 'removed', 0), 'removed');
+	await checkUntilMirrorServes(t, hosts[0], a1, {replaced: 'new'});
+	t.is(await a1.run('pread', 'replaced', 0), 'replaced', 'after the mirror has replaced the file');
+	t.is(await a1.run('pread', 'removed', 0), 'removed', 'after the mirror has removed the file');
+
+	await a1.run('flock', 'locked');
+	await a2.run('open', 'locked', 'locked', 'r');
+	t.deepEqual(await a2.call('flock', 'locked'), {errno: 'EAGAIN'});
+	await a1.run('close', 'locked');
+	// The kernel sends RELEASE after close(2) has returned.
+	await waitFor(async () => 'value' in (await a2.call('flock', 'locked')), {what: 'h2 gets the lock'});
+});
 
 nativeTest(
 	NEEDS,
-	'in-place writes, replacements, creates and unlinks reach a node that has the file cached',
+	'a write through a remotely renamed file or working directory reaches the mirrors',
 	async t => {
-		const cluster = await twoNodes(t);
-		const [h1, h2] = [cluster.host(1), cluster.host(2)];
-		const waitForContent = async (path: string, text: string | undefined, what: string): Promise<void> =>
-			waitUntilVisible(
-				t,
-				h1,
-				['cat', path],
-				({exitCode, stdout}) => (text === undefined ? exitCode !== 0 : stdout === text),
-				what,
-			);
-		const grown = `${ROOT}/grown`;
-		for (let i = 1; i <= 5; i++) {
-			await h2.writeFile(grown, 'short\n');
-			await h1.run(['stat', grown]);
-			await h2.writeFile(grown, `longer ${i}\n`);
-			t.regex(
-				await h1.readFile(grown),
-				/^((short|longer \d)\n)?$/,
-				'never the new content with the old length',
-			);
-		}
-		const file = `${ROOT}/shared`;
-		await h1.writeFile(file, 'one\n');
-		t.is(await h1.readFile(file), 'one\n');
-		// Same size and same inode, so only the timestamp reveals the change.
-		for (const text of ['two\n', 'six\n']) {
-			await h2.writeFile(file, text);
-			await waitForContent(file, text, `${text.trim()} written in place`);
-		}
-		await h2.shell(`echo ten > ${file}.new && mv ${file}.new ${file}`);
-		await waitForContent(file, 'ten\n', 'a replacement');
-		await h2.shell(`echo more >> ${file}`);
-		await waitForContent(file, 'ten\nmore\n', 'an append');
-		t.not((await h1.exec(['cat', `${ROOT}/new-name`])).exitCode, 0);
-		await h2.shell(`echo here > ${ROOT}/new-name`);
-		await waitForContent(`${ROOT}/new-name`, 'here\n', 'a new name');
-		await h2.run(['rm', file]);
-		await waitForContent(file, undefined, 'a removed name');
+		const {hosts, agents} = await setUp(t, 'renamed', 'mkdir d other; printf old >d/f; printf old >g');
+		const [a1, a2, a3] = agents;
+		await a1.run('open', 'g', 'g', 'rw');
+		await a1.run('chdir', 'd');
+		await a2.run('rename', 'd', 'e');
+		await a2.run('rename', 'g', 'other/h');
+		// The former names now belong to other files, so a journal record with a former name looks plausible.
+		await a2.run('mkdir', 'd');
+		for (const path of ['d/f', 'g']) await a2.run('create', path, 'two');
+		const files = {'d/f': 'two', g: 'two', 'e/f': 'old', 'other/h': 'old'};
+		await checkUntilMirrorServes(t, hosts[2], a3, files);
+
+		await a1.run('pwrite', 'g', 0, 'new');
+		await a1.run('close', 'g');
+		const answer = await a1.call('overwrite', 'f', 'new');
+		// A renamed working directory may give ESTALE (docs/LIMITS.md). The write must then have no effect.
+		if ('errno' in answer) t.is(answer.errno, 'ESTALE');
+		t.log(`write in the renamed working directory: ${JSON.stringify(answer)}`);
+		await checkUntilMirrorServes(t, hosts[2], a3, {
+			...files,
+			'e/f': 'errno' in answer ? 'old' : 'new',
+			'other/h': 'new',
+		});
 	},
 );
 
-/** The kernel caches pages and listings across opens only for files that have been unchanged for this long. */
-const CACHEABLE_AFTER_MS = 11_000;
+nativeTest(
+	NEEDS,
+	'operations on names that another node has changed behave as on a local filesystem',
+	async t => {
+		const cluster = await threeNodes(t);
+		const directory = `${ROOT}/changing`;
+		await cluster.host(1).run(['mkdir', directory]);
+		const nodes = cluster.lab.hosts.map(({namespaces}) => ({prefix: namespaces.enter, directory}));
+		await checkConcurrentMkdir(t, nodes, 30);
+		// Addresses a host's tree from the machine, so that one process can use two hosts at once.
+		const fromOutside = ({namespaces}: Host): RaceNode => ({
+			prefix: [],
+			directory: `/proc/${namespaces.initPid}/root${directory}`,
+		});
+		await checkRemoteNameChanges(t, fromOutside(cluster.host(1)), fromOutside(cluster.host(2)));
+	},
+);
 
-/**
- * A file opened from memory (ADR-0017) stays readable after another node removes it, even if the kernel has dropped
- * its pages.
- */
-const checkReadAfterRemoteUnlink = async (t: ExecutionContext, h1: Host, h2: Host): Promise<void> => {
-	const file = `${ROOT}/e/held`;
-	for (let i = 0; i < 3; i++) t.is(await h1.readFile(file), 'held\n');
-	const reading = h1.exec([
-		'sh',
-		'-c',
-		`exec 3<${file}; until test -e /run/removed; do sleep 0.05; done; dd iflag=nocache count=0 <&3 2>&1; cat <&3 2>&1`,
-	]);
-	const isOpen = `find /proc/[0-9]*/fd -lname '/run/hekafs/*/held' | grep -q .`;
-	await waitFor(async () => (await h1.exec(['sh', '-c', isOpen])).exitCode === 0, {
-		what: 'hekafsd of h1 has the file open on its private mount',
+/** Mounts the volume at `MANUAL_MOUNT` until the test ends. This mount bypasses the overlay. */
+const mountManually = async (t: ExecutionContext, host: Host): Promise<void> => {
+	await host.writeFile('/run/by-hand.vol', await runHfsConfig(host, 'volfile'));
+	await host.shell('mkdir -p "$1" && glusterfs -f /run/by-hand.vol -l /run/by-hand.log "$1"', [MANUAL_MOUNT]);
+	t.teardown(async () => {
+		await host.run(['umount', '-l', MANUAL_MOUNT]);
 	});
-	await h2.run(['rm', file]);
-	await waitUntilVisible(
-		t,
-		h1,
-		['test', '-e', file],
-		({exitCode}) => exitCode !== 0,
-		'that the name is gone',
-	);
-	await h1.writeFile('/run/removed', '');
-	t.regex((await reading).stdout, /held\n$/);
+	await waitFor(async () => (await host.exec(['cat', `${MANUAL_MOUNT}/.hekafs/set`])).exitCode === 0, {
+		what: 'the manual mount works',
+	});
 };
 
-nativeTest(NEEDS, 'a remote change invalidates long-cached content, attributes and listings', async t => {
-	const cluster = await twoNodes(t);
-	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	await h2.shell(
-		`mkdir ${ROOT}/d ${ROOT}/e && echo one > ${ROOT}/d/f && touch ${ROOT}/d/gone && echo held > ${ROOT}/e/held`,
-	);
-	await delay(CACHEABLE_AFTER_MS);
-	const checks: readonly [string, string, RegExp, RegExp][] = [
-		['read', `cat ${ROOT}/d/f`, /one/, /two/],
-		['listing', `ls ${ROOT}/d`, /gone/, /^f\nnew\n$/],
-		['stat', `stat -c %a ${ROOT}/d/f`, /644/, /600/],
-		['absent name', `ls ${ROOT}/d/new`, /^$/, /new/],
-		['removed name', `ls ${ROOT}/d/gone`, /gone/, /^$/],
-	];
-	// The second pass is served from the cache.
-	for (let i = 0; i < 2; i++)
-		for (const [what, command, before] of checks)
-			t.regex((await h1.exec(['sh', '-c', command])).stdout, before, what);
-	await checkReadAfterRemoteUnlink(t, h1, h2);
-	await h2.shell(`cd ${ROOT}/d && printf 'two\\n' 1<> f && chmod 600 f && rm gone && touch new`);
-	for (const [what, command, , after] of checks)
-		await waitUntilVisible(t, h1, ['sh', '-c', command], ({stdout}) => after.test(stdout), `the ${what}`);
-	// Once the change is visible, the old state must not reappear.
-	for (const end = performance.now() + 2000; performance.now() < end;)
-		for (const [what, command, , after] of checks)
-			t.regex((await h1.exec(['sh', '-c', command])).stdout, after, what);
+nativeTest(NEEDS, 'a change through a manual mount appears eventually', async t => {
+	const {hosts, agents} = await setUp(t, 'manual', 'printf old >f');
+	const [h1, h2] = hosts;
+	const [a1] = agents;
+	await mountManually(t, h2);
+	await checkUntilMirrorServes(t, h1, a1, {f: 'old'});
+	await h2.shell(`printf new 1<>${MANUAL_MOUNT}/manual/f`);
+	await waitFor(async () => (await a1.run('read', 'f')) === 'new', {what: 'h1 reads the change'});
+	await checkUntilMirrorServes(t, h1, a1, {f: 'new'});
 });
 
 nativeTest(NEEDS, 'the control plane of every node notices an in-place change of the set record', async t => {
-	const cluster = await twoNodes(t);
+	const cluster = await threeNodes(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	await h2.writeFile('/run/by-hand.vol', await runHfsConfig(h2, 'volfile'));
-	await h2.shell('mkdir -p /mnt/m && glusterfs -f /run/by-hand.vol -l /run/by-hand.log /mnt/m');
-	const record = '/mnt/m/.hekafs/set';
-	await waitFor(async () => (await h2.exec(['cat', record])).exitCode === 0, {
-		what: 'the manual mount works',
-	});
+	await mountManually(t, h2);
+	const record = `${MANUAL_MOUNT}/.hekafs/set`;
 	const original = await h2.readFile(record);
 	// Same size, so only the timestamp reveals the change.
 	const corrupted = original.replace('1', '9');
 	t.not(corrupted, original);
 	await h2.writeFile(record, corrupted);
-	for (const host of [h1, h2]) await waitForSentinel(host, 'writable', false);
+	for (const host of cluster.lab.hosts) await waitForSentinel(host, 'writable', false);
 	t.regex(await h1.readFile(`${SENTINELS}/reason`), /markers-unreadable/);
 	await h2.writeFile(record, original);
-	for (const host of [h1, h2]) await waitForSentinel(host, 'writable', true);
-	await h2.run(['umount', '-l', '/mnt/m']);
+	for (const host of cluster.lab.hosts) await waitForSentinel(host, 'writable', true);
 });
+
+nativeTest(
+	NEEDS,
+	'without quorum, a node does not read an older version than it has read before',
+	async t => {
+		const names = ['replaced', 'overwritten', 'removed'];
+		const {hosts, agents} = await setUp(
+			t,
+			'back',
+			`for f in ${names.join(' ')} same; do printf first >$f; done`,
+		);
+		const [h1, , h3] = hosts;
+		const [a1, , a3] = agents;
+		await checkUntilMirrorServes(t, h3, a3, {replaced: 'first'});
+		// Blocks the mirror, as if quorum were lost before it could apply the changes.
+		const blocked = ['', ...names].map(name => `${MIRROR_TREE}/back/${name}`);
+		await h3.run(['chattr', '+i', ...blocked]);
+		try {
+			await a1.run('create', 'new', 'later');
+			await a1.run('rename', 'new', 'replaced');
+			await a1.run('overwrite', 'overwritten', 'later');
+			await a1.run('unlink', 'removed');
+			await waitFor(async () => (await listAnnouncements(h1)).length === 0, {
+				what: 'the writer has withdrawn',
+			});
+			const latest = [{value: 'later'}, {value: 'later'}, {errno: 'ENOENT'}];
+			for (const [i, name] of names.entries()) t.deepEqual(await a3.call('read', name), latest[i], name);
+
+			await h3.partition();
+			await waitForSentinel(h3, 'writable', false);
+			await waitFor(async () => (await fetchStatus(h3)).mirror?.serving === true, {
+				what: 'h3 reads from its mirror',
+			});
+			for (const [i, name] of names.entries()) {
+				const answer = await a3.call('read', name);
+				if (!('errno' in answer && answer.errno === 'EROFS')) t.deepEqual(answer, latest[i], name);
+			}
+			t.is(await a3.run('read', 'same'), 'first');
+		} finally {
+			await h3.run(['chattr', '-i', ...blocked]);
+			await h3.healNet();
+		}
+	},
+);
+
+// This test is last because it leaves h3 powered off.
+nativeTest(
+	NEEDS,
+	'after a writer is killed while announced, the mirrors serve its unjournaled write',
+	async t => {
+		const {cluster, hosts, agents} = await setUp(t, 'killed', 'printf old >f');
+		const [h1, h2, h3] = hosts;
+		const [a1, a2, a3] = agents;
+		const checkSurvivors = async (text: string): Promise<unknown> =>
+			Promise.all([
+				checkUntilMirrorServes(t, h1, a1, {f: text}),
+				checkUntilMirrorServes(t, h2, a2, {f: text}),
+			]);
+		await checkSurvivors('old');
+		const clients = h3.processes().filter(({argv}) => /(^|\/)glusterfs$/.test(argv[0] ?? ''));
+		// The journal records a write when its descriptor is closed.
+		await a3.run('open', 'f', 'f', 'rw');
+		await a3.run('pwrite', 'f', 0, 'new');
+		cluster.daemon(h3).signal('SIGKILL');
+		// Closes the connections, so that the bricks release the writer's locks without waiting for a TCP timeout.
+		for (const {pid} of clients) h3.kill(pid);
+		await h3.powerOff();
+		t.is((await listAnnouncements(h1)).length, 1, 'the killed writer is still announced');
+
+		await checkSurvivors('new');
+		t.deepEqual(await listAnnouncements(h1), []);
+	},
+);

@@ -126,6 +126,8 @@ const diffLines = (one: string, other: string): string => {
 export interface ClusterOptions {
 	/** Extra environment variables for each hekafsd. */
 	readonly env?: Readonly<Record<string, string>>;
+	/** Further environment variables for the hekafsd of single hosts, by host name. */
+	readonly hostEnv?: Readonly<Record<string, Readonly<Record<string, string>>>>;
 	/** As in `LabOptions`; default true. */
 	readonly glusterd?: LabOptions['glusterd'];
 	/** Called before each start of a host's hekafsd. */
@@ -249,7 +251,8 @@ export class Cluster implements AsyncDisposable {
 	/** Starts hekafsd on a host with debug logging and waits until it has mounted. */
 	async start(host: Host): Promise<void> {
 		await this.#options.beforeStart?.(host);
-		const daemon = await host.startHekafsd({env: {DEBUG: 'hekafs:*', ...this.#options.env}});
+		const {env, hostEnv} = this.#options;
+		const daemon = await host.startHekafsd({env: {DEBUG: 'hekafs:*', ...env, ...hostEnv?.[host.name]}});
 		this.#daemons.set(host.name, [...(this.#daemons.get(host.name) ?? []), daemon]);
 	}
 

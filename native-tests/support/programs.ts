@@ -22,6 +22,10 @@ export const checkerClientPath = fileURLToPath(new URL('../checker/client.js', i
 /** See native-tests/support/locks.py. */
 export const locksPath = `${repositoryPath}/native-tests/support/locks.py`;
 export const userPath = `${repositoryPath}/native-tests/support/user.py`;
+/** See native-tests/support/agent.py. */
+export const agentPath = `${repositoryPath}/native-tests/support/agent.py`;
+/** See native-tests/support/wrong-clock.c. */
+export const wrongClockSourcePath = `${repositoryPath}/native-tests/support/wrong-clock.c`;
 
 const READ_ALL = '+dac_read_search';
 /**

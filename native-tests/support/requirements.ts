@@ -67,6 +67,7 @@ const CHECKS = {
 		check: hasOldCommit,
 	},
 	attr: {missing: 'getfattr, setfattr (package attr)', check: () => hasProgram('getfattr')},
+	gcc: {missing: 'gcc (packages gcc, libc6-dev)', check: () => hasProgram('gcc')},
 	zstd: {missing: 'zstd', check: () => hasProgram('zstd')},
 	rsync: {missing: 'rsync', check: () => hasProgram('rsync')},
 	namespaces: {missing: 'permission to create namespaces (unshare)', check: canUnshare},
