@@ -1,5 +1,5 @@
 /** The life of a cluster on three real nodes. This is the native test of the default tier of `run-tests`. */
-import {Cluster, runHfsConfig, ROOT, SENTINELS, waitForSentinel} from '../support/cluster.ts';
+import {Cluster, runHfsConfig, ROOT, SENTINELS, waitForCompleteMirror, waitForSentinel} from '../support/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -27,9 +27,7 @@ nativeTest(
 		await h3.powerOff();
 		await waitForSentinel(h1, 'degraded', true);
 		await h1.writeFile(file, 'two servers\n');
-		await waitFor(async () => (await h1.readFile('/var/lib/hekafs/copy/tree/greeting')) === 'two servers\n', {
-			what: 'the mirror has the latest write',
-		});
+		await waitForCompleteMirror(h1);
 
 		await h2.powerOff();
 		await waitFor(async () => /^no-quorum\t/m.test(await h1.readFile(`${SENTINELS}/reason`)), {

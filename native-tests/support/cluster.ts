@@ -27,6 +27,7 @@ export interface Status {
 	} | null;
 	readonly mirror: {
 		readonly serving: boolean;
+		readonly complete?: boolean | undefined;
 		readonly checkedAt: string | null;
 		readonly updatedAt: string | null;
 		readonly files: number;
@@ -46,6 +47,16 @@ export const fetchStatus = async ({namespaces}: Host): Promise<Status> => {
 	const parsed = parseReport(Buffer.from(await queryControl('/v1/status', {socketPath})));
 	if (parsed.kind !== 'report') throw new Error(`the status report is not valid: ${parsed.problem}`);
 	return parsed.report;
+};
+
+/**
+ * Waits until the host's mirror has all changes that were made or read there. Without quorum, it would refuse the others.
+ * @throws Error on timeout.
+ */
+export const waitForCompleteMirror = async (host: Host): Promise<void> => {
+	await waitFor(async () => (await fetchStatus(host)).mirror?.complete === true, {
+		what: `the mirror of ${host.name} is complete`,
+	});
 };
 
 /**
