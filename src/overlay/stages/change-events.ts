@@ -85,10 +85,10 @@ const fileEvents = (ops: FilesystemOps, changes: ChangeNotifier): Partial<Filesy
 });
 
 /** A directory's node ID and a name in it. */
-type Entry = readonly [parent: number, name: Buffer];
+type EntryKey = readonly [parent: number, name: Buffer];
 
 /** A name as the journal and the mirror identify it. */
-interface Name {
+interface ResolvedName {
 	readonly path: Buffer | null;
 	readonly directory: bigint;
 }
@@ -104,7 +104,7 @@ class ChangeNotifier {
 		this.#listeners = listeners;
 	}
 
-	reportCreate<T>(caller: Caller, operation: Operation, entry: Entry, create: () => T): T {
+	reportCreate<T>(caller: Caller, operation: Operation, entry: EntryKey, create: () => T): T {
 		const name = this.#resolve(entry);
 		const result = create();
 		this.#record(caller, operation, result, name);
@@ -116,7 +116,7 @@ class ChangeNotifier {
 	 * The journal stores the attributes of a removed file, which cannot be read later. If GlusterFS resurrects the file,
 	 * the inode number identifies it, and a directory gets its mode back.
 	 */
-	reportRemove(caller: Caller, operation: Operation, entry: Entry, remove: () => 0 | Errno): 0 | Errno {
+	reportRemove(caller: Caller, operation: Operation, entry: EntryKey, remove: () => 0 | Errno): 0 | Errno {
 		const name = this.#resolve(entry);
 		const {result, file} = this.#unlinking(remove);
 		this.#record(caller, operation, result, {...name, file, before: this.#listeners.effects.removed});
@@ -128,8 +128,8 @@ class ChangeNotifier {
 	reportRename(
 		caller: Caller,
 		operation: Operation,
-		from: Entry,
-		to: Entry,
+		from: EntryKey,
+		to: EntryKey,
 		rename: () => 0 | Errno,
 	): 0 | Errno {
 		const [source, target] = [this.#resolve(from), this.#resolve(to)];
@@ -142,7 +142,7 @@ class ChangeNotifier {
 		return result;
 	}
 
-	reportLink<T>(caller: Caller, nodeid: number, to: Entry, link: () => T): T {
+	reportLink<T>(caller: Caller, nodeid: number, to: EntryKey, link: () => T): T {
 		const [source, target] = [this.#identify(nodeid), this.#resolve(to)];
 		const result = link();
 		this.#record(caller, 'link', result, {...source, to: target.path, toDirectory: target.directory});
@@ -180,7 +180,7 @@ class ChangeNotifier {
 		return {result, file};
 	}
 
-	#resolve([nodeid, name]: Entry): Name {
+	#resolve([nodeid, name]: EntryKey): ResolvedName {
 		return {path: this.#listeners.recorder.pathOf({nodeid, name}), directory: this.#listeners.inoOf(nodeid)};
 	}
 
@@ -192,7 +192,7 @@ class ChangeNotifier {
 		this.#listeners.recorder.record(caller, operation, isErrno(result) ? result : 0, target);
 	}
 
-	#noteName(result: unknown, {path, directory}: Name, {isRenamed = false, seen}: NameReport): void {
+	#noteName(result: unknown, {path, directory}: ResolvedName, {isRenamed = false, seen}: NameReport): void {
 		if (isErrno(result) && (result === Errno.EROFS || path === null)) return;
 		this.#listeners.dirtyQueue.noteName(path, {
 			isRenamed,

@@ -20,7 +20,7 @@ const TRIES = 4;
 /** Errors that describe the file. After any other error of the mirror, the servers are asked. */
 const FINAL_ERRORS = new Set<unknown>([Errno.ENOENT, Errno.ENODATA, Errno.ERANGE, Errno.ENAMETOOLONG]);
 
-type Operation<A extends readonly unknown[], T> = (...args: A) => T | Errno;
+type ReadHandler<A extends readonly unknown[], T> = (...args: A) => T | Errno;
 
 /** Stage that sends each read to the mount or to the mirror. */
 export const withReadSource = (
@@ -32,9 +32,9 @@ export const withReadSource = (
 	/** Uses the mirror while it has replaced the mount, and retries on the other side if a switch interrupts the read. */
 	const byQuorum =
 		<A extends readonly unknown[], T>(
-			fromMount: Operation<A, T>,
-			fromMirror: Operation<A, T>,
-		): Operation<A, T> =>
+			fromMount: ReadHandler<A, T>,
+			fromMirror: ReadHandler<A, T>,
+		): ReadHandler<A, T> =>
 		(...args) => {
 			for (let tries = 0; tries < TRIES; tries++) {
 				const serving = root.generation;
@@ -52,9 +52,9 @@ export const withReadSource = (
 
 	/** Like `byQuorum`, but prefers the mirror whenever a lease shows that it is current. */
 	const byLease = <A extends readonly unknown[], T>(
-		fromMount: Operation<A, T>,
-		fromMirror: Operation<A, T>,
-	): Operation<A, T> => {
+		fromMount: ReadHandler<A, T>,
+		fromMirror: ReadHandler<A, T>,
+	): ReadHandler<A, T> => {
 		const otherwise = byQuorum(fromMount, fromMirror);
 		return (...args) => {
 			if (guard.memoryOnly) return otherwise(...args);
