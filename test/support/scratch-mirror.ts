@@ -6,6 +6,7 @@ import {setTimeout as delay} from 'node:timers/promises';
 import {type ExecutionContext} from 'ava';
 import {DirtyQueue, createDirtyQueueBuffer} from '../../src/mirror/dirty-queue.ts';
 import {MirrorFollower, type MirrorFollowerOptions} from '../../src/mirror/follower.ts';
+import {PathIndex} from '../../src/mirror/path-index.ts';
 import {getIno, getSize, MIRROR_TREE_NAME, getFileType} from '../../src/mirror/record.ts';
 import {Scan, type ScanOptions} from '../../src/mirror/scan.ts';
 import {MirrorStore} from '../../src/mirror/store.ts';
@@ -13,7 +14,7 @@ import {type MirrorFile, MirrorReader} from '../../src/mirror/reader.ts';
 import {errnoName} from '../../src/posix/errno.ts';
 import {close} from '../../src/posix/files.ts';
 import {STATX, S_IFDIR} from '../../src/posix/statx.ts';
-import type {BytePath} from '../../src/util/byte-path.ts';
+import {toBytePath} from '../../src/util/byte-path.ts';
 
 export const FILESYSTEM = '0f9d2a4c-0000-4000-8000-000000000001';
 const DEADLINE_MS = 60_000;
@@ -36,7 +37,7 @@ export class ScratchMirror {
 	readonly store: MirrorStore;
 	readonly #buffer = createDirtyQueueBuffer();
 	readonly ring = new DirtyQueue(this.#buffer);
-	readonly #known = new Map<bigint, readonly BytePath[]>();
+	readonly index = new PathIndex();
 	readonly #t: ExecutionContext;
 
 	constructor(t: ExecutionContext) {
@@ -95,7 +96,7 @@ export class ScratchMirror {
 			root,
 			store,
 			limitBytes: 1 << 30,
-			known: this.#known,
+			known: this.index,
 			canContinue: () => true,
 			isHealed: () => true,
 			...options,
@@ -112,13 +113,7 @@ export class ScratchMirror {
 
 	/** Runs `use` on a file of the mirror. @returns Its result, or the errno name if the file cannot be opened. */
 	withFile<T>(path: string, use: (file: MirrorFile) => T): T | string {
-		let file = this.view.root();
-		for (const name of path.split('/').filter(Boolean)) {
-			if (typeof file === 'number') break;
-			const directory = file;
-			file = this.view.open(directory, Buffer.from(name));
-			close(directory.fd);
-		}
+		const file = this.view.open(toBytePath(Buffer.from(path)));
 		if (typeof file === 'number') return errnoName(file);
 		try {
 			return use(file);

@@ -15,11 +15,11 @@ const OPTIONS: ClientMountOptions = {
 	logFile: '/var/log/hekafs/gen-1.log',
 };
 
-test('puts the mount point last and uses the default cache timeouts', t => {
+test('puts the mount point last and caches no names', t => {
 	const args = clientArguments(OPTIONS);
 	t.is(args.at(-1), '/run/hekafs/gen/1');
 	t.true(args.includes('--attribute-timeout=0.2'));
-	t.true(args.includes('--entry-timeout=0.1'));
+	t.true(args.includes('--entry-timeout=0'));
 	t.false(args.some(arg => arg.startsWith('--client-pid')));
 });
 
@@ -29,8 +29,8 @@ test('sizes the inode table for the largest benchmarked tree', t => {
 });
 
 test('passes options through to the client', t => {
-	const args = clientArguments({...OPTIONS, attributeTimeoutS: 0, entryTimeoutS: 0.5, clientPid: -12});
-	t.true(args.includes('--attribute-timeout=0'));
+	const args = clientArguments({...OPTIONS, cacheTimeoutS: 0.5, clientPid: -12});
+	t.true(args.includes('--attribute-timeout=0.5'));
 	t.true(args.includes('--entry-timeout=0.5'));
 	t.true(args.includes('--client-pid=-12'));
 });

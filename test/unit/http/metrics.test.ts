@@ -61,6 +61,7 @@ const SNAPSHOT: MetricsSnapshot = {
 		],
 		reasons: [{code: 'server-down', text: 'down', remedy: 'start'}],
 	},
+	leases: {getReadCount: source => source.length},
 	fuse: {
 		workers: 4,
 		inFlight: 1,
@@ -206,4 +207,10 @@ test('the example dashboard uses only existing metrics', t => {
 	t.deepEqual([unknownNames(expressions), unknownLabels(expressions)], [[], []]);
 	t.deepEqual(unknownNames(['rate(hekafs_servers_dwon[1m])']), ['hekafs_servers_dwon']);
 	t.deepEqual(unknownLabels(['x{kind="wrote"}']), ['kind="wrote"']);
+});
+
+test('counts reads by source', async t => {
+	const text = await new Metrics().render(SNAPSHOT);
+	t.regex(text, /^hekafs_reads_total\{source="mirror"\} 6$/m);
+	t.regex(text, /^hekafs_reads_total\{source="uncached"\} 8$/m);
 });

@@ -41,7 +41,6 @@ test('reads no journals and starts no process without watchers', async t => {
 			counts.files++;
 			return undefined;
 		},
-		cacheTimeoutMs: 800,
 		log: text => t.fail(text),
 	});
 	replay.start();
@@ -116,7 +115,6 @@ test('delivers missed events once despite a transient and a permanent listing er
 			return Promise.resolve(ticks >= TICKS);
 		},
 		files: () => files,
-		cacheTimeoutMs: 800,
 		log: text => t.fail(text),
 	});
 	replay.start(Date.now());

@@ -1,25 +1,28 @@
 /** The queue through which the serving threads report changes to the follower. */
 import test from 'ava';
 import {DirtyQueue, createDirtyQueueBuffer} from '../../../src/mirror/dirty-queue.ts';
+import {toBytePath} from '../../../src/util/byte-path.ts';
 
 const HEAD = 0;
 const ENTRIES = 2048;
+const PLAIN = {isRenamed: false, directory: 0n, seen: undefined};
 
 test('returns each entry once and in order, and turns an overlong path into a full scan', t => {
 	const ring = new DirtyQueue(createDirtyQueueBuffer());
-	ring.noteName(Buffer.from('d/a'), {isRenamed: true, isMade: true});
+	ring.noteName(Buffer.from('d/a'), {isRenamed: true, directory: 5n, seen: 'absent'});
 	ring.noteFile((1n << 64n) - 1n, null);
 	ring.noteFile(7n, Buffer.from('b'));
 	const taken = ring.readFrom(0)!;
 	t.deepEqual(taken.changes, [
-		{file: 0n, path: 'd/a', isRenamed: true, isMade: true},
-		{file: (1n << 64n) - 1n, path: null, isRenamed: false, isMade: false},
-		{file: 7n, path: 'b', isRenamed: false, isMade: false},
+		{file: 0n, path: 'd/a', isRenamed: true, directory: 5n, seen: 'absent'},
+		{file: (1n << 64n) - 1n, path: null, ...PLAIN},
+		{file: 7n, path: 'b', ...PLAIN},
 	]);
-	for (const length of [368, 369]) ring.noteFile(7n, Buffer.alloc(length, 'x'));
+	for (const length of [360, 361]) ring.noteFile(7n, Buffer.alloc(length, 'x'));
 	t.deepEqual(ring.readFrom(taken.next)!.changes, [
-		{file: 7n, path: 'x'.repeat(368), isRenamed: false, isMade: false},
-		{file: 0n, path: null, isRenamed: false, isMade: false},
+		{file: 7n, path: 'x'.repeat(360), ...PLAIN},
+		{file: 0n, path: null, ...PLAIN},
+		{file: 7n, path: null, ...PLAIN},
 	]);
 	t.deepEqual(ring.readFrom(ring.head)!.changes, []);
 });
@@ -88,19 +91,23 @@ test('returns only complete entries while another thread writes', async t => {
 	t.log(`${taken} of ${COUNT} entries were read without an overflow`);
 });
 
-test('reports a created name as pending until it is mirrored or removed', t => {
+test('reports what clients have seen until it is mirrored', t => {
 	const ring = new DirtyQueue(createDirtyQueueBuffer());
-	const names = ['copied', 'written', 'removed', 'other'].map(name => Buffer.from(name));
-	const [copied, written, removed] = names as [Buffer, Buffer, Buffer];
-	ring.noteName(copied, {isMade: true});
+	const names = ['mirrored', 'written', 'removed', 'remote'].map(name => Buffer.from(name));
+	ring.noteName(names[0]!, {seen: 'present'});
 	ring.markApplied(ring.head);
-	t.false(ring.isCreatePending(copied));
+	t.is(ring.getSeenName(toBytePath(names[0]!)), undefined);
 	for (let i = 0; i < ENTRIES; i++) ring.noteFile(1n, null);
-	for (const name of [written, removed]) ring.noteName(name, {isMade: true});
-	ring.noteFile(7n, written);
-	ring.noteName(removed);
+	for (const name of names.slice(1, 3)) ring.noteName(name, {seen: 'present'});
+	ring.noteFile(7n, names[1]!, true);
+	ring.noteName(names[2]!, {seen: 'absent'});
+	for (const name of names) ring.noteName(name);
 	t.deepEqual(
-		names.filter(name => ring.isCreatePending(name)),
-		[written],
+		names.map(name => ring.getSeenName(toBytePath(name))),
+		[undefined, 'present', 'absent', undefined],
+	);
+	t.deepEqual(
+		[1n, 7n].map(ino => ring.hasSeenFile(ino)),
+		[false, true],
 	);
 });

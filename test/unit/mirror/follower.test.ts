@@ -4,6 +4,7 @@ import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
 import {type MirrorFollowerOptions, canSkipRescan} from '../../../src/mirror/follower.ts';
+import {assumeBytePath} from '../../../src/util/byte-path.ts';
 import {countDescriptors} from '../../support/descriptors.ts';
 import {FILESYSTEM, ScratchMirror, until} from '../../support/scratch-mirror.ts';
 
@@ -38,10 +39,10 @@ const startFollower = async (t: ExecutionContext, options: Partial<MirrorFollowe
 test('applies reported and unreported changes, and reloads the mirror after a restart without the source', async t => {
 	const {mirror, follower, metadata, waitUntilComplete} = await startFollower(t, FREQUENT_SCANS);
 	mirror.write('d/new', 'reported');
-	mirror.ring.noteName(Buffer.from('d/new'), {isMade: true});
+	mirror.ring.noteName(Buffer.from('d/new'), {seen: 'present'});
 	t.false(follower.isComplete);
 	await waitUntilComplete();
-	t.false(mirror.ring.isCreatePending(Buffer.from('d/new')));
+	t.is(mirror.ring.getSeenName(assumeBytePath('d/new')), undefined);
 	t.is(mirror.read('d/new'), 'reported');
 	mirror.write('other', 'unreported');
 	fs.rmSync(mirror.at('d/f'));
@@ -67,12 +68,14 @@ test('applies remote changes without a full scan, even if their directory is rep
 	const {checkedMs} = metadata();
 	mirror.write('new/sub/f', 'two');
 	fs.rmSync(mirror.at('d/f'));
-	follower.queueRemoteChanges(['new/sub/f', 'd/f', 'new/sub', 'new'].map(path => [Buffer.from(path)]));
+	follower.queueRemoteChanges(
+		['new/sub/f', 'd/f', 'new/sub', 'new'].map(path => ({path: Buffer.from(path)})),
+	);
 	t.true(follower.isComplete, "this node's users have changed nothing");
 	await until('the removal', () => mirror.read('d/f') === 'ENOENT');
 	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
 	report('d/own');
-	follower.queueRemoteChanges([[Buffer.from('d')]]);
+	follower.queueRemoteChanges([{path: Buffer.from('d')}]);
 	t.false(follower.isComplete);
 	await waitUntilComplete();
 	t.is(metadata().checkedMs, checkedMs, 'no full scan was needed');
@@ -225,13 +228,16 @@ test('mirrors a file created or moved by another node when this node changes it'
 	fs.rmSync(mirror.at('d/lock'));
 	report('d/lock');
 	await waitUntilComplete();
-	t.is(metadata().checkedMs, checkedMs, 'no full scan was needed so far');
 	// The file is no longer at the path that this node knows.
 	fs.renameSync(mirror.at('d/f'), mirror.at('g'));
 	mirror.write('g', 'moved');
 	mirror.ring.noteFile(mirror.inoAt('g'), Buffer.from('d/f'));
 	await waitUntilComplete();
+	// The other node's journal reports the rename later.
+	for (const path of ['g', 'd/f']) report(path, true);
+	await waitUntilComplete();
 	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
+	t.is(metadata().checkedMs, checkedMs, 'no full scan was needed');
 });
 
 test('logs a write error once and retries', async t => {
@@ -292,16 +298,17 @@ test('finds a file created in a directory that another node has moved', async t 
 	report('d/new');
 	mirror.ring.noteFile(mirror.inoAt('e/new'), Buffer.from('d/new'));
 	await waitUntilComplete();
+	// The other node's journal reports the rename later.
+	for (const path of ['e', 'd']) report(path, true);
+	await waitUntilComplete();
 	t.is(mirror.read('e/new'), 'reported');
-	// No full scan is needed if this node removed the directory, or if the change is remote: that journal reports the
-	// rest.
-	await until('a consistent mirror', () => metadata().quiet);
+	// No full scan is needed for a change in a directory that is gone.
 	const {checkedMs} = metadata();
 	fs.rmSync(mirror.at('e'), {recursive: true});
 	for (const path of ['e/f', 'e/new', 'e']) report(path);
 	await waitUntilComplete();
 	mirror.write('last', 'x');
-	follower.queueRemoteChanges([[Buffer.from('gone/f')], [Buffer.from('last')]]);
+	follower.queueRemoteChanges([{path: Buffer.from('gone/f')}, {path: Buffer.from('last')}]);
 	await until("the other node's changes", () => mirror.read('last') === 'x');
 	report('last');
 	await waitUntilComplete();
@@ -314,7 +321,7 @@ test('does not mark the mirror consistent if stopped during a scan', async t => 
 	t.like(mirror.view.readMetadata(), {quiet: true});
 	for (let i = 0; i < 200; i++) mirror.write(`d/${i}`, 'x');
 	follower.follow({path: mirror.tree}, FILESYSTEM);
-	follower.queueRemoteChanges([[null]]);
+	follower.queueRemoteChanges([{path: null}]);
 	await until('some of the files', () => fs.readdirSync(mirror.onDisk('d')).length > 1);
 	await follower.stop();
 	t.like(mirror.view.readMetadata(), {quiet: false});

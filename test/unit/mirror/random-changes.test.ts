@@ -27,6 +27,12 @@ const makeRandomChanger = (mirror: ScratchMirror, random: SeededRandom, held: nu
 		const path = fs.readlinkSync(`/proc/self/fd/${fd}`).slice(mirror.tree.length + 1);
 		mirror.ring.noteFile(ino, nlink === 0n || path.endsWith(' (deleted)') ? null : Buffer.from(path));
 	};
+	/** Runs a change that may remove the link at `path`, and reports the file if it has other links. */
+	const unlinking = (path: string, run: () => void): void => {
+		const stat = fs.lstatSync(mirror.at(path), {bigint: true, throwIfNoEntry: false});
+		run();
+		if (stat !== undefined && !stat.isDirectory() && stat.nlink > 1n) mirror.ring.noteFile(stat.ino, null);
+	};
 	const changes: Record<string, (path: string, to: string) => void> = {
 		mkdir(path) {
 			fs.mkdirSync(mirror.at(path));
@@ -50,16 +56,15 @@ const makeRandomChanger = (mirror: ScratchMirror, random: SeededRandom, held: nu
 		link(path, to) {
 			fs.linkSync(mirror.at(path), mirror.at(to));
 			report(to);
-			report(path);
-			mirror.ring.noteFile(mirror.inoAt(to), null);
 		},
 		rename(path, to) {
-			fs.renameSync(mirror.at(path), mirror.at(to));
+			unlinking(to, () => fs.renameSync(mirror.at(path), mirror.at(to)));
 			report(to, true);
 			report(path, true);
 		},
 		remove(path) {
-			(fs.lstatSync(mirror.at(path)).isDirectory() ? fs.rmdirSync : fs.unlinkSync)(mirror.at(path));
+			const remove = fs.lstatSync(mirror.at(path)).isDirectory() ? fs.rmdirSync : fs.unlinkSync;
+			unlinking(path, () => remove(mirror.at(path)));
 			report(path);
 		},
 	};

@@ -32,12 +32,12 @@ test('snapshots a small file that changes during every read, and updates it in t
 			return write(bytes, offset);
 		};
 	});
-	t.like(await mirror.scan(), {unstable: 1, unreadable: 1});
+	t.like(await mirror.scan(), {unreadable: 1});
 	t.regex(mirror.read('hot'), /^n+$/);
 	// A read of more than one page is not atomic.
 	t.is(mirror.read('large'), 'ENOENT');
 	isHot = false;
-	t.like(await mirror.scan(), {unstable: 0, unreadable: 0});
+	t.like(await mirror.scan(), {unreadable: 0});
 	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
 });
 
@@ -243,6 +243,6 @@ test('never pairs the new content of an unstable file with its old mode', async 
 			return write(bytes, offset);
 		};
 	});
-	t.like(await mirror.scan(), {unstable: 0, unreadable: 1});
+	t.like(await mirror.scan(), {unreadable: 1});
 	t.is(mirror.read('key'), 'ENOENT');
 });

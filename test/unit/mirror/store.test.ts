@@ -68,7 +68,7 @@ test('rebuilds a directory with a corrupt record, and the whole mirror with corr
 	mirror.write('d/f', 'content');
 	await mirror.scan();
 	flipBit(mirror.onDisk('d'), RECORD_XATTR);
-	t.is(mirror.read('d/f'), 'EIO');
+	t.is(mirror.read('d'), 'EIO');
 	await mirror.scan();
 	t.is(mirror.read('d/f'), 'content');
 	flipBit(mirror.onDisk(''), METADATA_XATTR);

@@ -8,7 +8,6 @@ import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {Gate, type GateState} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {createFilesystem} from '../../../src/overlay/filesystem.ts';
-import {Freshness} from '../../../src/overlay/caches/freshness.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {findSentinelNodeid} from '../../../src/overlay/virtual/sentinels.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
@@ -30,7 +29,7 @@ const setUp = (state: GateState) => {
 	const noop = (): undefined => undefined;
 	return createFilesystem({
 		tables,
-		freshness: new Freshness(shared.freshness, {isShared: () => false, nodes: () => [], drop: () => true}),
+		leaseChannel: undefined,
 		connections: shared.connections,
 		replay: shared.echo,
 		invalidateAttributes: noop,

@@ -52,11 +52,9 @@ const runWithLostReply = (
 		guard,
 		resolver: {
 			inDirectory: (_parent: number, _generation: number, use: (fd: number) => unknown) => use(fd),
-			statNameFresh: (directory: number, _parent: number, name: Buffer, into: Buffer) =>
-				statAt(directory, name, into),
-			statNameCached(directory: number, name: Buffer, into: Buffer) {
+			statName(directory: number, name: Buffer, into: Buffer) {
 				const result = statAt(directory, name, into);
-				onStat?.(name);
+				if (isFirst) onStat?.(name);
 				return result;
 			},
 			withFile: (_nodeid: number, _generation: number, use: (fd: number) => unknown) => use(file),
@@ -64,8 +62,6 @@ const runWithLostReply = (
 			confirmEnoent: (result: number) => result,
 		},
 		inodes: {recordMove: () => undefined, recordUnlink: () => undefined},
-		freshness: {isShared: false},
-		lateOpens: {of: () => []},
 		statx: Buffer.alloc(STATX_SIZE),
 		findNodeid: () => 0,
 		existsBelowQuorum: () => isFirst,

@@ -6,17 +6,15 @@ import {S_IFREG} from '../../../src/overlay/tables/identity.ts';
 import {createInodeBuffer, ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
-import {createToldCells, CachedAttributes} from '../../../src/overlay/caches/memory-opens.ts';
 import {
 	registerReplayProcess,
 	createReplayBuffer,
-	isReplayingRename,
 	withReplay,
 } from '../../../src/overlay/stages/inotify-replay.ts';
 import {Errno} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
 import {cstring} from '../../../src/posix/libc.ts';
-import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
+import {STATX} from '../../../src/posix/statx.ts';
 
 const {EALREADY, ENOENT, ESTALE} = Errno;
 const caller = (pid: number): Caller => ({unique: 1n, uid: 0, gid: 0, pid, suppGroup: undefined});
@@ -27,7 +25,6 @@ const setUp = () => {
 	const inodes = new InodeTable({nodes: createInodeBuffer(256), names: createSlabBuffer(4096)});
 	const identity = {inoLow: INO, inoHigh: 0, birth: 0, type: S_IFREG};
 	const file = inodes.reference(identity, ROOT_NODEID, Buffer.from('f'));
-	const cachedAttributes = new CachedAttributes(createToldCells());
 	/** The file is deleted. No other operation may be called for an inode that is not in the table. */
 	const gone: Partial<FilesystemOps> = {lookup: () => ENOENT, getattr: () => ESTALE};
 	const buffer = createReplayBuffer();
@@ -36,8 +33,6 @@ const setUp = () => {
 		shared: buffer,
 		inodes,
 		inoOf: () => BigInt(INO),
-		freshness: {invalidateAfterLock: () => undefined},
-		cachedAttributes,
 	});
 	/** Sends a command as the replay process, then looks up the file. */
 	const find = (kind: ReplayMode, ino = NO_INO): Entry => {
@@ -46,23 +41,8 @@ const setUp = () => {
 			throw new Error('command not acknowledged');
 		return ops.lookup(REPLAYER, ROOT_NODEID, cstring('f')) as Entry;
 	};
-	return {buffer, file, find, inodes, ops, cachedAttributes};
+	return {file, find, ops};
 };
-
-test('preserves the size and timestamps of a removed file for processes that have it open', t => {
-	const {file, find, inodes, cachedAttributes} = setUp();
-	const statx = Buffer.alloc(STATX_SIZE);
-	statx.writeBigUInt64LE(5000n, STATX.size);
-	statx.writeBigInt64LE(1234n, STATX.mtimeSec);
-	statx.writeUInt32LE(2, STATX.nlink);
-	cachedAttributes.put(file, inodes.getInodeGeneration(file), statx, 0);
-	const found = find('vanish', INO.toString(16).padStart(16, '0'));
-	t.is(found.nodeid, file);
-	t.is(found.statx.readBigUInt64LE(STATX.size), 5000n);
-	t.is(found.statx.readBigInt64LE(STATX.mtimeSec), 1234n);
-	t.is(found.statx.readUInt32LE(STATX.nlink), 1, 'the kernel will report the deletion');
-	t.is(find('see').statx.readBigUInt64LE(STATX.size), 0n, 'a placeholder is empty');
-});
 
 test('a placeholder opens as an empty file', t => {
 	const {find, ops} = setUp();
@@ -78,11 +58,9 @@ test('a placeholder opens as an empty file', t => {
 	return undefined;
 });
 
-test('only the lookup for a replayed rename skips the wait for the stale dentry', t => {
-	const {buffer, find} = setUp();
-	find('see');
-	t.false(isReplayingRename(buffer, REPLAYER.pid));
-	find('place');
-	t.true(isReplayingRename(buffer, REPLAYER.pid));
-	t.false(isReplayingRename(buffer, WATCHER.pid));
+test('resolves a removed name to its inode, so that the kernel notifies the watchers of the file', t => {
+	const {file, find} = setUp();
+	const found = find('vanish', INO.toString(16).padStart(16, '0'));
+	t.is(found.nodeid, file);
+	t.is(found.statx.readUInt32LE(STATX.nlink), 1, 'the kernel will report the deletion');
 });

@@ -1,49 +1,156 @@
-/** A file replaced by rename(2) is read from the mirror as either the old or the new file, never half written. */
-import test from 'ava';
-import {type Caller} from '../../../src/fuse/filesystem.ts';
-import {type ThreadContext} from '../../../src/overlay/context.ts';
-import {mirrorOperations} from '../../../src/overlay/stages/mirror-reads.ts';
+/** Reads from the mirror never go back in time, and a file opened from it keeps its content. */
+import * as fs from 'node:fs';
+import test, {type ExecutionContext} from 'ava';
+import {type Caller, type Entry, type FilesystemOps, type OpenReply} from '../../../src/fuse/filesystem.ts';
+import {computeTreeVersion, decodeWritersState} from '../../../src/lease/protocol.ts';
+import {Gate} from '../../../src/membership/gate.ts';
+import {type Generation} from '../../../src/membership/ids.ts';
+import {createFilesystem} from '../../../src/overlay/filesystem.ts';
+import {statAt, statDescriptor} from '../../../src/overlay/inode-resolver.ts';
+import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
+import {SNAPSHOT_MAX_BYTES} from '../../../src/overlay/stages/snapshots.ts';
 import {mirrorGeneration} from '../../../src/overlay/tables/current-root.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
-import {Errno} from '../../../src/posix/errno.ts';
+import {Errno, errnoName, isErrno} from '../../../src/posix/errno.ts';
+import {O} from '../../../src/posix/files.ts';
+import {cstring} from '../../../src/posix/libc.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
 import {countDescriptors} from '../../support/descriptors.ts';
 import {ScratchMirror} from '../../support/scratch-mirror.ts';
 
-test('does not serve a file that the mirror has only under its temporary name', async t => {
-	const [OLD, NEW] = [70, 71];
-	const scratchMirror = new ScratchMirror(t);
-	for (const name of ['conf', 'conf.new']) scratchMirror.write(name, 'x');
-	await scratchMirror.scan();
-	let lastEntryAtMs = Infinity;
-	const ctx = {
-		root: {generation: mirrorGeneration(1)},
-		inodes: {getDentry: () => ({parent: ROOT_NODEID, name: Buffer.from('conf')})},
-		inoOf: (nodeid: number) => scratchMirror.inoAt(nodeid === OLD ? 'conf' : 'conf.new'),
-		handles: {open: () => 5},
-		pageCache: {forget: () => undefined},
-		attrReply: () => 0,
-		isResurrected: (_parent: number, name: Buffer) => name.toString() === 'conf.new',
-		entry: () => 0,
-		lastEntryAtMs: () => lastEntryAtMs,
-		statx: Buffer.alloc(STATX_SIZE),
-	} as unknown as ThreadContext; // These operations use no other part of the overlay.
-	const mirror = mirrorOperations(ctx, scratchMirror.view);
-	const caller = {} as Caller;
-	const results = (nodeid: number): unknown[] => [
-		mirror.getattr(caller, nodeid, 0),
-		mirror.open(caller, nodeid, 0, false),
-		mirror.read(caller, nodeid, 5, 0n, 0, Buffer.alloc(2)),
-	];
-	t.deepEqual(results(NEW), [Errno.ESTALE, Errno.ESTALE, Errno.ESTALE]);
-	t.deepEqual(results(OLD), [0, {fh: 5, openFlags: 0}, 1]);
-	lastEntryAtMs = 0;
-	t.deepEqual(results(NEW), results(OLD), "a file renamed after the kernel's lookup is readable");
-	const found = ['conf', 'conf.new'].map(name => mirror.lookup(caller, ROOT_NODEID, Buffer.from(name)));
-	t.deepEqual(found, [0, Errno.ENOENT], 'a resurrected name is hidden');
-	t.is(
-		countDescriptors(scratchMirror.directory),
-		0,
-		'no descriptor stays open, because worker threads come and go',
-	);
+const CALLER: Caller = {unique: 1n, uid: 0, gid: 0, pid: 1, suppGroup: undefined};
+// Cast: the test has only one mount.
+const VIEW = {generation: 1 as Generation, epoch: 1, degraded: false, unhealed: false};
+const WRITERS = '.hekafs/writers';
+
+/** Creates the overlay's operations on a directory with a mirror of `files`. The mirror is not proved current. */
+const setUp = async (t: ExecutionContext, files: Readonly<Record<string, string>>) => {
+	const mirror = new ScratchMirror(t);
+	fs.mkdirSync(mirror.at(WRITERS), {recursive: true});
+	for (const [name, text] of Object.entries(files)) mirror.write(name, text);
+	await mirror.scan();
+	const gate = new Gate();
+	const shared = createSharedState(gate.buffer, 64);
+	const tables = openTables(shared);
+	const {root, directories, leases, dirtyQueue} = tables;
+	const fd = fs.openSync(mirror.tree, 'r');
+	const statx = Buffer.alloc(STATX_SIZE);
+	statDescriptor(fd, statx);
+	root.attach(1, statx, false);
+	directories.unpin(directories.add({nodeid: ROOT_NODEID, inodeGeneration: 0, generation: 1}, fd));
+	gate.set({...VIEW, state: 'open'});
+	// Each request makes its own check, so that no result depends on the time.
+	leases.getLease = () => undefined;
+	const noop = (): undefined => undefined;
+	const ops = createFilesystem({
+		tables,
+		leaseChannel: {post: noop, call: () => 0},
+		connections: shared.connections,
+		replay: shared.echo,
+		invalidateAttributes: noop,
+		times: {attrTimeoutMs: 0, entryTimeoutMs: 0},
+		writeWaitMs: 100,
+		isAnswered: () => false,
+		isResent: () => false,
+		mirrorDirectory: mirror.directory,
+		onControl: noop,
+		onDisconnect: noop,
+		onValidation: undefined,
+	});
+	return {
+		mirror,
+		ops,
+		leases,
+		loseQuorum(): void {
+			root.attach(mirrorGeneration(1), statx, false);
+			gate.set({...VIEW, state: 'refusing'});
+		},
+		async update(): Promise<void> {
+			await mirror.scan();
+			dirtyQueue.markModified();
+			dirtyQueue.markApplied(dirtyQueue.head);
+		},
+		prove(): void {
+			gate.set({...VIEW, state: 'open'});
+			const writers = Buffer.alloc(STATX_SIZE);
+			statAt(fd, cstring(WRITERS), writers);
+			leases.setMirrorVersion(computeTreeVersion(decodeWritersState(writers), gate.healEpoch));
+		},
+		announceOtherNode: (): void => fs.mkdirSync(mirror.at(`${WRITERS}/other`)),
+	};
+};
+
+/** Opens a file in the root. Returns a function that reads it, and yields the content or the errno name. */
+const open = (ops: FilesystemOps, name: string): (() => string) => {
+	const entry = ops.lookup(CALLER, ROOT_NODEID, cstring(name));
+	if (isErrno(entry) || entry.nodeid === 0) return () => errnoName(isErrno(entry) ? entry : Errno.ENOENT);
+	const opened = ops.open(CALLER, entry.nodeid, O.RDONLY, false);
+	if (isErrno(opened)) return () => errnoName(opened);
+	return () => {
+		const into = Buffer.alloc(16);
+		const count = ops.read(CALLER, entry.nodeid, opened.fh, 0n, 0, into);
+		return count < 0 ? errnoName(count) : into.toString('latin1', 0, count);
+	};
+};
+
+const readAll = (ops: FilesystemOps, names: readonly string[]): string[] =>
+	names.map(name => open(ops, name)());
+
+test('without quorum, refuses the files whose newer state a client has read, until they are mirrored', async t => {
+	const files = {changed: 'old', replaced: 'old', removed: 'old', same: 'old', unseen: 'old'};
+	const {mirror, ops, loseQuorum, update} = await setUp(t, files);
+	for (const name of ['changed', 'created', 'temporary', 'unseen']) mirror.write(name, 'newer');
+	fs.renameSync(mirror.at('temporary'), mirror.at('replaced'));
+	fs.rmSync(mirror.at('removed'));
+	const names = ['changed', 'created', 'replaced', 'removed', 'same'];
+	const current = ['newer', 'newer', 'newer', 'ENOENT', 'old'];
+	t.deepEqual(readAll(ops, names), current);
+	loseQuorum();
+	t.deepEqual(readAll(ops, [...names, 'unseen']), ['EROFS', 'EROFS', 'EROFS', 'ENOENT', 'old', 'old']);
+	await update();
+	t.deepEqual(readAll(ops, names), current);
+	t.is(countDescriptors(mirror.directory), 0, 'no descriptor stays open, because worker threads come and go');
+});
+
+test('without quorum, does not serve a file that the mirror has only under its temporary name', async t => {
+	const {ops, loseQuorum} = await setUp(t, {conf: 'old', 'conf.new': 'half'});
+	// Cast: the file exists.
+	const {nodeid} = ops.lookup(CALLER, ROOT_NODEID, cstring('conf.new')) as Entry;
+	t.is(ops.rename(CALLER, ROOT_NODEID, cstring('conf.new'), ROOT_NODEID, cstring('conf'), 0), 0);
+	loseQuorum();
+	t.deepEqual(readAll(ops, ['conf', 'conf.new']), ['EROFS', 'ENOENT']);
+	t.is(ops.open(CALLER, nodeid, O.RDONLY, false), Errno.EROFS);
+});
+
+test('a file opened from the mirror shows later writes, and keeps its content if it is replaced', async t => {
+	const {mirror, ops, leases, prove, announceOtherNode, update} = await setUp(t, {log: 'one', conf: 'old'});
+	prove();
+	const handles = [open(ops, 'log'), open(ops, 'conf')];
+	const read = (): string[] => handles.map(each => each());
+	t.deepEqual(read(), ['one', 'old']);
+	t.is(leases.getReadCount('lease') + leases.getReadCount('uncached'), 0);
+	announceOtherNode();
+	fs.appendFileSync(mirror.at('log'), ' two');
+	mirror.write('temporary', 'newer');
+	fs.renameSync(mirror.at('temporary'), mirror.at('conf'));
+	t.deepEqual(read(), ['one two', 'old'], 'from the servers');
+	fs.rmdirSync(mirror.at(`${WRITERS}/other`));
+	await update();
+	prove();
+	t.deepEqual(read(), ['one two', 'old'], 'from the mirror');
+	t.is(open(ops, 'conf')(), 'newer');
+});
+
+test('opens a file on the servers if it is too large for a snapshot', async t => {
+	const {mirror, ops, prove} = await setUp(t, {
+		large: 'x'.repeat(SNAPSHOT_MAX_BYTES + 1),
+		fits: 'x'.repeat(SNAPSHOT_MAX_BYTES),
+	});
+	prove();
+	for (const name of ['large', 'fits']) {
+		// Casts: the files exist.
+		const {nodeid} = ops.lookup(CALLER, ROOT_NODEID, cstring(name)) as Entry;
+		t.true((ops.open(CALLER, nodeid, O.RDONLY, false) as OpenReply).fh > 0);
+		t.is(countDescriptors(mirror.at(name)), Number(name === 'large'), name);
+	}
 });

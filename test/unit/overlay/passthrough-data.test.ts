@@ -24,8 +24,7 @@ test('copies a large file in parts small enough to meet the deadline', t => {
 		reopener: {
 			withHandle: (fd: number, _generation: number, use: (handle: {fd: number}) => number) => use({fd}),
 		},
-		pageCache: {forget: () => undefined, isAhead: () => false},
-		lateOpens: {of: () => []},
+		root: {isFuse: false},
 	} as unknown as ThreadContext;
 	const {copyFileRange} = dataOperations(ctx);
 	let largest = 0;

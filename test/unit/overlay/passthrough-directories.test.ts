@@ -4,7 +4,6 @@ import path from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {type Caller, type DirSink} from '../../../src/fuse/filesystem.ts';
 import {type HandleReopenerParts, HandleReopener} from '../../../src/overlay/reopen-handles.ts';
-import {createListingCells, Listings} from '../../../src/overlay/caches/listings.ts';
 import {type ThreadContext} from '../../../src/overlay/context.ts';
 import {mirrorGeneration, mirrorSerial} from '../../../src/overlay/tables/current-root.ts';
 import {mirrorOperations} from '../../../src/overlay/stages/mirror-reads.ts';
@@ -43,9 +42,6 @@ const setUp = async (t: ExecutionContext) => {
 		...{handles, held, root},
 		resolver: {openOrSearch: (_nodeid: number, generation: number) => openIn(generation)},
 		guard: {read: (run: (generation: number) => unknown) => run(root.generation)},
-		listings: new Listings(createListingCells()),
-		freshness: {isShared: false},
-		pageCache: {forget: () => undefined},
 		statx: Buffer.alloc(STATX_SIZE),
 	};
 	// Cast: reopening a directory handle needs no other part.

@@ -190,10 +190,9 @@ test("an unlock while the mirror is current clears that lock and keeps the owner
 test("open and stat map GlusterFS's transient EBADFD to ENOTCONN", t => {
 	const run = (operation: (generation: number) => unknown) => operation(GENERATION);
 	const ctx = {
-		guard: {read: run, mutate: run},
+		guard: {read: run, admit: run},
 		resolver: {openFile: () => Errno.EBADFD, attributes: () => Errno.EBADFD},
 		reopener: {backingFlags: (flags: number) => flags},
-		memoryOpens: {open: () => undefined},
 		inodes: {getType: () => 0},
 	} as unknown as ThreadContext; // These operations use no other part of the overlay before they fail.
 	for (const flags of [O.RDONLY, O.WRONLY])

@@ -31,14 +31,7 @@ const setUp = (t: ExecutionContext) => {
 			{nodeid: ROOT_NODEID, inodeGeneration: 0, generation},
 			openat(AT_FDCWD, cstring(directory), O.PATH | O.DIRECTORY | O.CLOEXEC),
 		);
-	const staleness = {
-		isShared: false,
-		mustRevalidateAttributes: false,
-		mustRevalidateNames: false,
-		dentriesMayBeStale: false,
-		locks: 0,
-	};
-	const resolver = new InodeResolver(inodes, handles, directories, staleness);
+	const resolver = new InodeResolver(inodes, handles, directories);
 	// Cast: a handle without locks needs no other part.
 	const reopener = new HandleReopener({
 		handles,

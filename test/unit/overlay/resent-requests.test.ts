@@ -8,7 +8,6 @@ import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {Gate} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {createFilesystem} from '../../../src/overlay/filesystem.ts';
-import {Freshness} from '../../../src/overlay/caches/freshness.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
 import {statDescriptor} from '../../../src/overlay/inode-resolver.ts';
@@ -46,7 +45,7 @@ const setUp = (t: ExecutionContext, files: Readonly<Record<string, string>>) => 
 	const noop = (): undefined => undefined;
 	const ops = createFilesystem({
 		tables,
-		freshness: new Freshness(shared.freshness, {isShared: () => false, nodes: () => [], drop: () => true}),
+		leaseChannel: undefined,
 		connections: shared.connections,
 		replay: shared.echo,
 		invalidateAttributes: noop,

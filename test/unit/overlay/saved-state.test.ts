@@ -96,8 +96,9 @@ test('restores handles with their numbers, descriptors, locks and texts', t => {
 	t.like(after.pin(file), {fh: file, kind: 'file', nodeid: 71, fd, generation: 3, flags: 2, flock: LOCK.EX});
 	t.deepEqual([tables.held.lockEpoch(file), tables.held.lockedBy(file)], [4, 77]);
 	t.like(after.pin(directory), {kind: 'directory', nodeid: 73});
-	t.deepEqual(tables.lateOpens.of(72), [late]);
-	t.true(tables.lateOpens.watched && tables.held.mayHaveLocks);
+	t.deepEqual(after.findDeferred(72), [late]);
+	t.deepEqual(after.takeDeferred(), [late]);
+	t.true(tables.held.mayHaveLocks);
 	const into = Buffer.alloc(20);
 	t.is(into.toString('latin1', 0, after.readText(text, 3, into)), 'tent');
 	t.is(after.pinLockHandle(71, owner)?.fh, lock.fh);

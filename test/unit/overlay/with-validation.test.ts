@@ -100,7 +100,7 @@ class SingleFileBacking {
 			memoryOnly: false,
 			refusing: false,
 			isResent: () => this.isResent,
-			mutate: (run: () => unknown) => run(),
+			admit: (run: () => unknown) => run(),
 		} as unknown as Guard;
 		const stagedWrites = new StagedWrites({
 			ops,

@@ -35,8 +35,6 @@ const loadPlugins = async (t: ExecutionContext) => {
 		state: directory,
 		run: directory,
 		mountpoint: '/etc/hekafs',
-		attrTimeoutMs: 0,
-		entryTimeoutMs: 0,
 		// The cast is safe: only `start` and running hooks use the node.
 		node: undefined as never,
 		changed: () => undefined,

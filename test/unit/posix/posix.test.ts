@@ -20,7 +20,6 @@ import {
 	DT,
 	getdents64,
 	linkat,
-	revalidateDentry,
 	mkdirat,
 	mknodat,
 	readlinkat,
@@ -140,9 +139,7 @@ test('creates links and special files, and renames with flags', t => {
 	const sym = openat(root, cstring('sym'), O.PATH | O.NOFOLLOW);
 	t.is(readlinkat(sym, EMPTY_PATH, into), 8);
 	close(sym);
-	t.is(revalidateDentry(root, cstring('a2')), Errno.ENOENT);
 	t.is(linkat(root, cstring('a'), root, cstring('a2')), 0);
-	t.is(revalidateDentry(root, cstring('a2')), 0);
 	t.is(fs.statSync(path.join(directory, 'a')).nlink, 2);
 	t.is(renameat2(root, cstring('a'), root, cstring('b'), RENAME.NOREPLACE), Errno.EEXIST);
 	t.is(renameat2(root, cstring('a'), root, cstring('c')), 0);

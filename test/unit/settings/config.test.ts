@@ -26,8 +26,8 @@ test('uses the documented defaults without flags', t => {
 		deadlines: {readsMs: undefined, writesMs: undefined, lockWaitsMs: 0},
 		writeWaitMs: 8000,
 		deadlineMs: 10_000,
-		attrTimeoutMs: 800,
-		entryTimeoutMs: 800,
+		attrTimeoutMs: undefined,
+		entryTimeoutMs: undefined,
 		daemonize: false,
 		workers: 8,
 		mirrorLimitBytes: 256 << 20,
@@ -175,4 +175,11 @@ test('detects nested directories through symlinks in their parents', async t => 
 			]),
 		{code: 'HEKAFS_USAGE', message: /is inside --state/},
 	);
+});
+
+test('accepts kernel cache timeouts only with a local backend', t => {
+	for (const flag of ['--attr-timeout', '--entry-timeout']) {
+		t.throws(() => parseDaemonConfig([flag, '0']), {message: /apply only to a local backend/});
+		t.notThrows(() => parseDaemonConfig([flag, '0', '--backend', 'local:/d']));
+	}
 });

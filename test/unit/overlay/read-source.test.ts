@@ -7,7 +7,10 @@ import {
 	createRootBuffer,
 	CurrentRoot,
 } from '../../../src/overlay/tables/current-root.ts';
-import {type MirrorOperations, withMirror} from '../../../src/overlay/stages/mirror-reads.ts';
+import {type ReadSource} from '../../../src/lease/table.ts';
+import {type ThreadContext} from '../../../src/overlay/context.ts';
+import {type MirrorOperations} from '../../../src/overlay/stages/mirror-reads.ts';
+import {withReadSource} from '../../../src/overlay/stages/read-source.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {Errno} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
@@ -31,14 +34,26 @@ const createRecordingOps = (calls: string[], side: string, result: () => number)
 		getOwnPropertyDescriptor: () => ({enumerable: true, configurable: true}),
 	});
 
-const build = (mountResult: (root: CurrentRoot) => number) => {
+const build = (
+	mountResult: (root: CurrentRoot) => number,
+	source: ReadSource = 'uncached',
+	mirrorResult: number = FROM_MIRROR,
+) => {
 	const calls: string[] = [];
+	const counted: ReadSource[] = [];
 	const root = new CurrentRoot(createRootBuffer());
 	root.attach(MOUNT, Buffer.alloc(STATX_SIZE), false);
 	const mount = createRecordingOps(calls, 'mount', () => mountResult(root));
 	// Cast: the proxy provides every operation, which a literal of that type could not.
-	const mirror = createRecordingOps(calls, 'mirror', () => FROM_MIRROR) as unknown as MirrorOperations;
-	return {calls, root, ops: withMirror(mount, mirror, root)};
+	const mirror = createRecordingOps(calls, 'mirror', () => mirrorResult) as unknown as MirrorOperations;
+	// Cast: the stage uses no other part of the overlay.
+	const ctx = {root, lease: {acquire: () => source}, guard: {memoryOnly: false}} as unknown as ThreadContext;
+	return {
+		calls,
+		root,
+		ops: withReadSource(mount, mirror, ctx, {countRead: each => void counted.push(each)}),
+		counted,
+	};
 };
 
 const serveMirror = (root: CurrentRoot) => root.attach(mirrorGeneration(4), Buffer.alloc(STATX_SIZE), false);
@@ -86,4 +101,18 @@ test('releases a lock through the mirror while the servers are down', t => {
 	t.is(ops.setlk(caller, NODEID, {...lock, type: F.WRLCK}), Errno.ENOTCONN);
 	t.is(ops.setlk(caller, NODEID, {...lock, type: F.UNLCK}), FROM_MIRROR);
 	t.deepEqual(calls, ['mount setlk', 'mount setlk', 'mirror setlk']);
+});
+
+test('reads from the mirror only if it is proved current, and from the servers if it fails', t => {
+	for (const [source, fromMirror, expected, counts] of [
+		['uncached', 0, Errno.EACCES, 'uncached'],
+		['lease', 0, Errno.EACCES, 'lease'],
+		['mirror', 0, 0, 'mirror'],
+		['mirror', Errno.ENOENT, Errno.ENOENT, 'mirror'],
+		['mirror', Errno.EIO, Errno.EACCES, 'lease'],
+	] as const) {
+		const {ops, counted} = build(() => Errno.EACCES, source, fromMirror);
+		t.is<unknown, unknown>(ops.lookup(caller, NODEID, Buffer.from('x')), expected);
+		t.deepEqual(counted, [counts]);
+	}
 });
