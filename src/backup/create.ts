@@ -8,8 +8,8 @@ import {type Compression, detectCompression, writeArchive} from './archive.ts';
 import {diffScans, type ScannedFile, dropAncestors, type TreeScan, scanTree} from './scan.ts';
 
 /**
- * Delay between each scan and the archiving. It exceeds both the private mount's attribute timeout (0.2 s, ADR-0017)
- * and the timestamp resolution.
+ * Delay between the first scan and the archiving. It exceeds the timestamp resolution, so that a change during the
+ * archiving cannot leave the timestamps that the first scan saw.
  */
 const SETTLE_MS = 300;
 /** Estimated overhead per member: the tar header and the padding of the last block. */
@@ -144,7 +144,6 @@ const attemptBackup = async (
 	} finally {
 		closeSync(fd);
 	}
-	await delay(SETTLE_MS, undefined, {signal});
 	progress('checking for concurrent changes');
 	const changed = dropAncestors(diffScans(scan, await scanTree(root, {signal}))).map(
 		name => name || assumeBytePath('/'),

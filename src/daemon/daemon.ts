@@ -162,7 +162,6 @@ const loadHooks = async ({plugins, state, mountpoint}: DaemonConfig): Promise<Ho
 		directory: path.join(plugins, HOOKS_FOLDER),
 		stateStore,
 		root: mountpoint,
-		settleMs: 0,
 		changed: noop,
 		log: noop,
 	});

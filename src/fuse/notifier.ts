@@ -4,7 +4,7 @@ import {write} from '../posix/files.ts';
 import * as pooled from '../posix/pooled.ts';
 
 /**
- * Notifications are dropped while this many are queued behind a hung directory. The dentry timeouts still expire the
+ * Notifications are dropped while this many are queued behind a hung directory. The kernel's timeouts still expire the
  * cached state.
  */
 const MAX_PENDING = 4096;

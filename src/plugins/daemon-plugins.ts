@@ -64,12 +64,10 @@ class DaemonHooks {
 		this.#options = options;
 		const {plugins, state, mountpoint: root, changed, log} = options;
 		const stateStore = new HookStateStore(join(state, 'hooks'));
-		const settleMs = 0;
 		this.#hooks = new Hooks({
 			directory: join(plugins, HOOKS_FOLDER),
 			stateStore,
 			root,
-			settleMs,
 			changed,
 			log,
 		});

@@ -74,17 +74,12 @@ export const hookBackoffMs = (failures: number): number =>
 /** The state machine of one hook. All times are milliseconds on a monotonic clock. */
 export class HookSchedule {
 	delayMs: number;
-	readonly #settleMs: number;
 	/** Stamps at the last successful run. */
 	#lastSuccess: FileStamps;
 	/** Stamps at the start of the last run, until that run succeeds. */
 	#lastAttempt: FileStamps | undefined;
 	/** Stamps of the last scan. */
 	#lastScan: FileStamps;
-	/** When a scan first returned these stamps. */
-	#stableSinceMs = Number.NEGATIVE_INFINITY;
-	/** Stamps for a run that is due but waits for caches to expire. Later changes go to the following run. */
-	#next: {readonly stamps: FileStamps; readonly settledAtMs: number} | undefined;
 	#changed = false;
 	#running = false;
 	#failures = 0;
@@ -92,14 +87,9 @@ export class HookSchedule {
 	#changedDueMs = Number.POSITIVE_INFINITY;
 	#retryDueMs = Number.POSITIVE_INFINITY;
 
-	/**
-	 * @param settleMs Minimum time between the scan that detects a change and the run. Until then, processes on this
-	 *   node may still read cached content, and a further change may leave the stamps as they are.
-	 * @param lastSuccess Stamps at the last successful run, possibly before a restart.
-	 */
-	constructor(delayMs: number, settleMs: number, lastSuccess: FileStamps) {
+	/** @param lastSuccess Stamps at the last successful run, possibly before a restart. */
+	constructor(delayMs: number, lastSuccess: FileStamps) {
 		this.delayMs = delayMs;
-		this.#settleMs = settleMs;
 		this.#lastSuccess = lastSuccess;
 		this.#lastScan = lastSuccess;
 	}
@@ -122,19 +112,17 @@ export class HookSchedule {
 
 	/** Whether a run is due. The caller should scan and then call `beginRun`. */
 	isDue(nowMs: number): boolean {
-		const dueMs = this.#next?.settledAtMs ?? Math.min(this.#changedDueMs, this.#retryDueMs);
+		const dueMs = Math.min(this.#changedDueMs, this.#retryDueMs);
 		return !this.#running && nowMs >= dueMs;
 	}
 
 	/** Records the result of a scan. */
 	recordScan(stamps: FileStamps, nowMs: number): void {
-		if (diffStamps(this.#lastScan, stamps).length > 0) this.#stableSinceMs = nowMs;
 		this.#lastScan = stamps;
 		const changed = diffStamps(this.#lastAttempt ?? this.#lastSuccess, stamps).length > 0;
 		if (changed !== this.#changed)
 			this.#changedDueMs = changed ? nowMs + this.delayMs : Number.POSITIVE_INFINITY;
 		this.#changed = changed;
-		if (!changed) this.#next = undefined;
 	}
 
 	/**
@@ -144,7 +132,6 @@ export class HookSchedule {
 	reconfigure(filter: (stamps: FileStamps) => FileStamps, nowMs: number): void {
 		this.#lastSuccess = filter(this.#lastSuccess);
 		this.#lastScan = filter(this.#lastScan);
-		this.#next = undefined;
 		if (this.#lastAttempt !== undefined) this.#lastAttempt = filter(this.#lastAttempt);
 		if (this.#failures > 0) this.#retryDueMs = nowMs;
 		this.#failures = 0;
@@ -156,20 +143,15 @@ export class HookSchedule {
 	 */
 	beginRun(nowMs: number): readonly BytePath[] | undefined {
 		if (!this.isDue(nowMs)) return undefined;
-		if (this.#next === undefined && nowMs < this.#stableSinceMs + this.#settleMs) {
-			this.#next = {stamps: this.#lastScan, settledAtMs: this.#stableSinceMs + this.#settleMs};
-			return undefined;
-		}
-		const stamps = this.#next?.stamps ?? this.#lastScan;
-		this.#next = undefined;
+		const stamps = this.#lastScan;
 		const paths = new Set(diffStamps(this.#lastSuccess, stamps));
 		// Include files that a failed run saw as changed and that have since been reverted.
 		if (this.#lastAttempt !== undefined)
 			for (const path of diffStamps(this.#lastAttempt, stamps)) paths.add(path);
 		this.#lastAttempt = stamps;
 		this.#running = true;
-		this.#changed = diffStamps(stamps, this.#lastScan).length > 0;
-		this.#changedDueMs = this.#changed ? nowMs + this.delayMs : Number.POSITIVE_INFINITY;
+		this.#changed = false;
+		this.#changedDueMs = Number.POSITIVE_INFINITY;
 		this.#retryDueMs = Number.POSITIVE_INFINITY;
 		return [...paths].toSorted();
 	}

@@ -173,8 +173,6 @@ interface HookOptions {
 	readonly stateStore: HookStateStore;
 	/** The mount point, passed to hooks as HEKAFS_ROOT. */
 	readonly root: string;
-	/** Time after which a detected change is visible to every process on this node. */
-	readonly settleMs: number;
 	/** Called when the hook report has changed. */
 	readonly changed: () => void;
 	readonly log: (text: string) => void;
@@ -216,7 +214,7 @@ class Hook {
 		this.#matches = compileGlobs(settings.patterns);
 		this.#options = options;
 		const lastSuccess = filterStamps(options.stateStore.read(file.name), this.#matches);
-		this.#schedule = new HookSchedule(settings.delayMs, options.settleMs, lastSuccess);
+		this.#schedule = new HookSchedule(settings.delayMs, lastSuccess);
 	}
 
 	get stamp(): string {

@@ -19,16 +19,16 @@ const A2 = files({a: '2'});
 const A2B = files({a: '2', b: '1'});
 
 test('runs only if files differ from the last successful run', t => {
-	const schedule = new HookSchedule(1000, 0, A1);
+	const schedule = new HookSchedule(1000, A1);
 	schedule.recordScan(A1, 0);
 	t.is(schedule.beginRun(1e9), undefined);
-	const fresh = new HookSchedule(1000, 0, new Map());
+	const fresh = new HookSchedule(1000, new Map());
 	fresh.recordScan(A1, 0);
 	t.deepEqual(fresh.beginRun(1000), ['a']);
 });
 
 test('batches changes within the delay, measured from the first change', t => {
-	const schedule = new HookSchedule(1000, 0, A1);
+	const schedule = new HookSchedule(1000, A1);
 	schedule.recordScan(A2, 0);
 	t.is(schedule.state, 'waiting');
 	t.is(schedule.beginRun(500), undefined);
@@ -43,7 +43,7 @@ test('batches changes within the delay, measured from the first change', t => {
 });
 
 test('batches all changes during a run into one further run', t => {
-	const schedule = new HookSchedule(0, 0, A1);
+	const schedule = new HookSchedule(0, A1);
 	schedule.recordScan(A2, 0);
 	t.deepEqual(schedule.beginRun(0), ['a']);
 	for (let i = 0; i < 100; i++) schedule.recordScan(files({a: '2', b: String(i)}), i);
@@ -55,7 +55,7 @@ test('batches all changes during a run into one further run', t => {
 });
 
 test('runs for a deleted file, but not for a change that was reverted within the delay', t => {
-	const schedule = new HookSchedule(1000, 0, A2B);
+	const schedule = new HookSchedule(1000, A2B);
 	schedule.recordScan(files({b: '1'}), 0);
 	schedule.recordScan(A2B, 500);
 	t.is(schedule.beginRun(1e9), undefined);
@@ -64,7 +64,7 @@ test('runs for a deleted file, but not for a change that was reverted within the
 });
 
 test('retries with backoff, then waits for the next change', t => {
-	const schedule = new HookSchedule(1000, 0, A1);
+	const schedule = new HookSchedule(1000, A1);
 	schedule.recordScan(A2, 0);
 	let now = 1000;
 	for (let failures = 1; failures <= MAX_HOOK_ATTEMPTS; failures++) {
@@ -87,7 +87,7 @@ test('retries with backoff, then waits for the next change', t => {
 });
 
 test('keeps a change made during a failing run, and does not wait for the backoff', t => {
-	const schedule = new HookSchedule(100, 0, A1);
+	const schedule = new HookSchedule(100, A1);
 	schedule.recordScan(A2, 0);
 	schedule.beginRun(100);
 	schedule.recordScan(A2B, 150);
@@ -98,7 +98,7 @@ test('keeps a change made during a failing run, and does not wait for the backof
 });
 
 test('runs for a revert that follows a failed run', t => {
-	const schedule = new HookSchedule(0, 0, A1);
+	const schedule = new HookSchedule(0, A1);
 	schedule.recordScan(A2, 0);
 	schedule.beginRun(0);
 	schedule.endRun(false, 1);
@@ -109,7 +109,7 @@ test('runs for a revert that follows a failed run', t => {
 });
 
 test('retries immediately after the hook changes, and ignores files that no longer match', t => {
-	const schedule = new HookSchedule(1000, 0, A2B);
+	const schedule = new HookSchedule(1000, A2B);
 	schedule.reconfigure(stamps => new Map([...stamps].filter(([path]) => path === 'a')), 0);
 	schedule.recordScan(A2, 0);
 	t.is(schedule.beginRun(1e9), undefined);
@@ -120,35 +120,6 @@ test('retries immediately after the hook changes, and ignores files that no long
 	schedule.reconfigure(stamps => stamps, 1001);
 	t.deepEqual(schedule.beginRun(1001), ['a']);
 	schedule.endRun(true, 1002);
-	t.is(schedule.beginRun(1e9), undefined);
-});
-
-test('runs only for changes older than the cache timeout, and defers newer ones', t => {
-	const schedule = new HookSchedule(1000, 1000, A1);
-	schedule.recordScan(A2, 0);
-	schedule.recordScan(A2, 1000);
-	t.deepEqual(schedule.beginRun(1000), ['a'], 'scanned a second ago');
-	schedule.endRun(true, 1000);
-	schedule.recordScan(A1, 2000);
-	schedule.recordScan(A2B, 2900);
-	schedule.recordScan(A2B, 3000);
-	t.true(schedule.isDue(3000));
-	t.is(schedule.beginRun(3000), undefined);
-	t.false(schedule.isDue(3899));
-	schedule.recordScan(files({a: '2', b: '1', c: '1'}), 3500);
-	t.deepEqual(schedule.beginRun(3900), ['b'], 'excludes the change from half a second ago');
-	schedule.recordScan(files({a: '2', b: '1', c: '1'}), 4001);
-	schedule.endRun(true, 4100);
-	t.deepEqual(schedule.lastSuccess, A2B);
-	t.is(schedule.beginRun(4899), undefined);
-	t.deepEqual(schedule.beginRun(4900), ['c']);
-});
-
-test('does not run for a file that is deleted before the cache timeout', t => {
-	const schedule = new HookSchedule(0, 1000, A1);
-	schedule.recordScan(A2B, 0);
-	t.is(schedule.beginRun(0), undefined);
-	schedule.recordScan(A1, 500);
 	t.is(schedule.beginRun(1e9), undefined);
 });
 
@@ -165,7 +136,7 @@ test('converges on the final tree without overlapping runs, for random event ord
 	for (let seed = 1; seed <= 300; seed++) {
 		const random = createRandom(seed);
 		let tree = new Map<BytePath, string>();
-		const schedule = new HookSchedule(random(3) * 100, random(3) * 100, tree);
+		const schedule = new HookSchedule(random(3) * 100, tree);
 		let now = 0;
 		let running: FileStamps | undefined;
 		let processed: FileStamps = tree;

@@ -63,7 +63,6 @@ test('loads, replaces and unloads hooks, keeps the last valid version, and refus
 		directory: inner,
 		stateStore: new HookStateStore(join(outer, 'memory')),
 		root: '/',
-		settleMs: 0,
 		changed: () => undefined,
 		log: text => logged.push(text),
 	});

@@ -136,7 +136,6 @@ const runHookOnce = async (at: (path: string) => string, afterScan: () => void):
 		directory: at('plugins/hooks.d'),
 		stateStore: new HookStateStore(at('memory')),
 		root: '/',
-		settleMs: 0,
 		changed: () => onChange(),
 		log: line => lines.push(line),
 	});
