@@ -17,7 +17,7 @@ import {
 	filterSegments,
 } from '../../../src/journal/format.ts';
 import {compareVectors, formatVector, joinVectors, parseVector} from '../../../src/journal/vector.ts';
-import {makeFileState} from '../../support/memory-journal.ts';
+import {makeFileState, makeJournalRecord} from '../../support/memory-journal.ts';
 import {uuidOf} from '../../support/sets.ts';
 
 test('reads all complete frames wherever the data is truncated', t => {
@@ -160,4 +160,12 @@ test('names segments in record order and expires the oldest', t => {
 	const many = Array.from({length: SEGMENTS_MAX + 2}, (_, i) => segmentName(i, []));
 	t.deepEqual(selectExpiredSegments(many), many.slice(0, 3));
 	t.deepEqual(selectExpiredSegments(many.slice(0, SEGMENTS_MAX - 1)), []);
+});
+
+test('round-trips inode numbers with and without a validator, and ignores malformed ones', t => {
+	const inodes = ['00000000000000a1', null, 'ffffffffffffffff'] as const;
+	for (const record of [makeJournalRecord(1, {inodes}), makeJournalRecord(1, {inodes, validator: 'v'})])
+		t.deepEqual(decodeEntry(encodeRecord(record)), {kind: 'record', record});
+	const malformed = encodeRecord(makeJournalRecord(1, {inodes: ['xyz', null, null]}));
+	t.deepEqual(decodeEntry(malformed), {kind: 'record', record: makeJournalRecord(1)});
 });

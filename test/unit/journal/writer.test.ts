@@ -409,3 +409,29 @@ test('escapes misleading bytes in JSON lines', t => {
 	t.like(logLineToJson({kind: 'missing', node: NODE, timeMs: 0, from: 1, to: 2}, names), {from: 1, to: 2});
 	t.is(logLineToJson({kind: 'cut-off', node: NODE, timeMs: 0}, names)['kind'], 'cut-off');
 });
+
+test('counts the records that it drops while the journal cannot be written', async t => {
+	const {writer, push} = createWriter(undefined);
+	const COUNT = 20_003;
+	for (let counter = 1; counter <= COUNT; counter++) push(makeJournalRecord(counter));
+	await writer.flush();
+	t.deepEqual([writer.waiting, writer.dropped], [COUNT - 3, 3]);
+});
+
+test('reading to the end finds a new journal, and fails if nothing is mounted', async t => {
+	const state: {files: MemoryJournal | undefined} = {files: new MemoryJournal()};
+	const entries: SegmentItem[] = [];
+	const follower = new JournalFollower({
+		files: () => state.files,
+		onlyOnce: () => false,
+		onEntries: (_node, read) => void entries.push(...read),
+	});
+	await follower.tick();
+	const {writer, push} = createWriter(state.files);
+	push(makeJournalRecord(1));
+	await writer.flush();
+	await follower.readToEnd();
+	t.deepEqual(countersIn(entries), [1]);
+	state.files = undefined;
+	await t.throwsAsync(follower.readToEnd(), {code: 'HEKAFS_MOUNT_LOST'});
+});

@@ -342,3 +342,15 @@ test('mirrors a write under the remaining name after one of two links is removed
 	await waitUntilComplete();
 	t.is(mirror.read('g'), 'second');
 });
+
+test('has caught up only once the queued changes are applied, and after `distrust` only after a new scan', async t => {
+	const {mirror, follower, report} = await startFollower(t);
+	mirror.write('d/f', 'reported');
+	report('d/f');
+	await until('the reported change', follower.catchUp());
+	t.is(mirror.read('d/f'), 'reported');
+	mirror.write('d/f', 'not reported');
+	follower.distrust();
+	await until('a full scan', follower.catchUp());
+	t.is(mirror.read('d/f'), 'not reported');
+});

@@ -7,7 +7,7 @@ import {DirtyQueue, createDirtyQueueBuffer} from '../../../src/mirror/dirty-queu
 import {Mirror} from '../../../src/mirror/mirror.ts';
 import {type JournalRecord} from '../../../src/journal/format.ts';
 
-test('queues new records of any age, and requests a full scan after a gap', t => {
+test('queues new records of any age with their inode numbers, and requests a full scan after a gap', t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-kept-'));
 	const changed = createDirtyQueueBuffer();
 	const options = {directory, limitBytes: 1 << 20, isHealed: () => true, onProblem: t.fail};
@@ -23,10 +23,24 @@ test('queues new records of any age, and requests a full scan after a gap', t =>
 	mirror.applyRemoteRecords([makeRecord('past', 600_000), makeRecord('recent', 1000)], false);
 	mirror.applyRemoteRecords([makeRecord('while partitioned', 600_000)], true);
 	mirror.requestFullScan();
+	const inodes = ['00000000000000a1', '00000000000000b2', '00000000000000c3'] as const;
+	mirror.applyRemoteRecords(
+		[{...makeRecord('from', 0), operation: 'rename', to: Buffer.from('to'), errno: 5, inodes}],
+		true,
+	);
 	const {changes} = new DirtyQueue(changed).readFrom(0)!;
 	rmSync(directory, {recursive: true});
 	t.deepEqual(
-		changes.map(({path}) => path),
+		changes.slice(0, 3).map(({path}) => path),
 		['recent', 'while partitioned', null],
+	);
+	t.deepEqual(
+		changes.slice(3).map(({path, file, directory, isRenamed}) => [path, file, directory, isRenamed]),
+		[
+			['from', 0xa1n, 0n, false],
+			['from', 0n, 0xb2n, true],
+			['to', 0n, 0xc3n, true],
+		],
+		'a failed request may have had an effect',
 	);
 });

@@ -490,3 +490,22 @@ test('hides EXDEV from a replaced mount, but not from another filesystem', t => 
 	};
 	t.is(guard.read(alwaysReplaced), Errno.ENOTCONN, 'the retry deadline expires');
 });
+
+test('attempts a mutation only once it is announced, and refuses it with EROFS if that fails', t => {
+	const {gate, root, set, attach} = setUp();
+	attach(1);
+	set('open');
+	const steps: string[] = [];
+	let announce = (): 0 | Errno => (steps.push('announce') === 1 ? Errno.ENOTCONN : 0);
+	const guard = new Guard({gate, root, waitMs: 30, announce: () => announce()});
+	const run = (): number => steps.push('run') && 0;
+	t.is(guard.mutate(run), 0);
+	t.is(guard.admit(run), 0);
+	t.deepEqual(steps.splice(0), ['announce', 'announce', 'run', 'run']);
+	announce = () => {
+		set('refusing');
+		return Errno.ENOTCONN;
+	};
+	t.is(guard.mutate(run, idempotent), Errno.EROFS);
+	t.deepEqual([steps, gate.inFlight], [[], 0]);
+});

@@ -1,0 +1,139 @@
+/** The order and timing of a writer's announcement, renewal and withdrawal. */
+import test from 'ava';
+import {Announcer, IDLE_MS} from '../../../src/lease/announcer.ts';
+import {ANNOUNCEMENT_VALID_MS, LEASE_MS} from '../../../src/lease/protocol.ts';
+import {createLeaseBuffer, LeaseTable} from '../../../src/lease/table.ts';
+import {sleep} from '../../../src/util/wait.ts';
+import {FakeClock} from '../../support/fake-clock.ts';
+import {MemoryWriters} from '../../support/memory-writers.ts';
+
+/** Enough for a withdrawal and a few retries. */
+const LONG_MS = 10 * IDLE_MS;
+const fail = async (): Promise<never> => Promise.reject(new Error('failed'));
+
+const setUp = () => {
+	const [clock, directory] = [new FakeClock(), new MemoryWriters()];
+	const table = new LeaseTable(createLeaseBuffer(), clock.now);
+	const state = {isWritable: true, hasUnrecordedWrites: false, isJournalComplete: true};
+	const announcer = new Announcer({
+		node: 'n',
+		table,
+		clock,
+		writing: async write => (state.isWritable ? write(directory) : fail()),
+		hasUnrecordedWrites: () => state.hasUnrecordedWrites,
+		async flushJournal() {
+			await sleep(clock, 5);
+			directory.log.push('flush');
+			return state.isJournalComplete;
+		},
+	});
+	const announce = async (through = directory): Promise<void> =>
+		clock.settled(announcer.announce(through), LONG_MS);
+	return {clock, directory, table, state, announcer, announce};
+};
+
+test('waits a full lease after the mkdir has completed, once for concurrent writers', async t => {
+	const {clock, directory, table, announcer} = setUp();
+	directory.once.set('add', async () => sleep(clock, 100));
+	const announced = Promise.all([announcer.announce(directory), announcer.announce(directory)]);
+	await clock.advance(100 + LEASE_MS - 1);
+	t.is(table.announcement, 0);
+	await clock.settled(announced, 1);
+	t.not(table.announcement, 0);
+	await announcer.announce(directory);
+	t.deepEqual(directory.log, ['add', 'lock']);
+	t.deepEqual(
+		[...directory.names, 'other'].map(name => announcer.owns(name)),
+		[true, false],
+	);
+});
+
+for (const [isJournalComplete, version] of [
+	[true, 'version'],
+	[false, 'scan'],
+] as const)
+	test(`withdraws in the order flush, ${version}, rmdir if the journal is ${isJournalComplete ? '' : 'in'}complete`, async t => {
+		const {clock, directory, table, state, announce} = setUp();
+		state.isJournalComplete = isJournalComplete;
+		await announce();
+		await clock.advance(IDLE_MS - 1);
+		t.not(table.announcement, 0);
+		await clock.until(() => table.announcement === 0, LONG_MS, 'the end of the period');
+		t.deepEqual(directory.log, ['add', 'lock'], 'no change can start once the flush has begun');
+		await clock.advance(LONG_MS);
+		t.deepEqual(directory.log.slice(2), ['flush', version, 'remove', 'unlock']);
+	});
+
+test('a change during the withdrawal gets a new announcement, which stays', async t => {
+	const {clock, directory, table, announce} = setUp();
+	await announce();
+	await clock.until(() => table.announcement === 0, LONG_MS, 'the end of the period');
+	await announce();
+	t.deepEqual(directory.log.slice(2), ['add', 'lock', 'flush', 'version', 'remove']);
+	t.is(directory.names.size, 1);
+});
+
+test('stays announced while a request is in flight', async t => {
+	const {clock, directory, table, announce} = setUp();
+	await announce();
+	// `hold` is synchronous, so the request is made to span each check.
+	const end = table.endAnnouncementIfIdle.bind(table);
+	table.endAnnouncementIfIdle = idleMs => table.hold(() => end(idleMs));
+	await clock.advance(LONG_MS);
+	t.deepEqual(directory.log, ['add', 'lock']);
+});
+
+test('renews while writes are unrecorded, and starts a new period only after an expiry', async t => {
+	const {clock, directory, table, state, announce} = setUp();
+	state.hasUnrecordedWrites = true;
+	await announce();
+	const [period, [name]] = [table.announcement, directory.names];
+	await clock.advance(ANNOUNCEMENT_VALID_MS * 1.2);
+	t.is(table.announcement, period);
+	t.deepEqual(directory.log.slice(2, 5), ['add', 'lock', 'remove']);
+	t.deepEqual([directory.names.size, directory.names.has(name!)], [1, false]);
+	state.isWritable = false;
+	await clock.advance(ANNOUNCEMENT_VALID_MS);
+	t.is(table.announcement, 0);
+	state.isWritable = true;
+	await clock.advance(LONG_MS);
+	t.false([0, period].includes(table.announcement));
+	state.hasUnrecordedWrites = false;
+	await clock.advance(LONG_MS);
+	t.is(directory.names.size, 0);
+});
+
+test('removes an announcement whose mkdir reported a failure, even if the first rmdir fails', async t => {
+	const {clock, directory, table, announce} = setUp();
+	directory.once.set('add', fail).set('remove', fail);
+	await t.throwsAsync(announce(), {message: 'failed'});
+	t.deepEqual([table.announcement, directory.names.size], [0, 1]);
+	await clock.advance(LONG_MS);
+	t.is(directory.names.size, 0);
+});
+
+test('an invalidation sets the scan stamp and then waits a full lease', async t => {
+	const {clock, directory, announcer} = setUp();
+	directory.once.set('scan', async () => sleep(clock, 100));
+	const startMs = clock.now();
+	await clock.settled(announcer.invalidate(), LONG_MS);
+	t.is(clock.now() - startMs, 100 + LEASE_MS);
+	t.deepEqual(directory.log, ['scan']);
+});
+
+test('repeats a failed invalidation until it succeeds', async t => {
+	const {clock, directory, state, announcer} = setUp();
+	state.isWritable = false;
+	await t.throwsAsync(announcer.invalidate());
+	await clock.advance(LONG_MS);
+	state.isWritable = true;
+	await clock.advance(LONG_MS);
+	t.is(directory.log.filter(step => step === 'scan').length, 1);
+});
+
+test('withdraws at once when stopped', async t => {
+	const {clock, directory, announcer, announce} = setUp();
+	await announce();
+	await clock.settled(announcer.stop(), 5);
+	t.deepEqual(directory.log.slice(2), ['flush', 'version', 'remove', 'unlock']);
+});
