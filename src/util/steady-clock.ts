@@ -2,9 +2,12 @@
 
 /**
  * performance.now() starts at 0 in each thread. Adding this offset is four times faster than reading CLOCK_MONOTONIC
- * as a bigint.
+ * as a bigint. A delay between the two readings makes the offset too small, and the thread would then use a lease
+ * beyond its end, so the best of several samples is taken.
  */
-const THREAD_START_MS = Number(process.hrtime.bigint()) / 1e6 - performance.now();
+const THREAD_START_MS = Math.max(
+	...Array.from({length: 5}, () => Number(process.hrtime.bigint()) / 1e6 - performance.now()),
+);
 
 /** Returns the milliseconds since boot, with fractions. */
 export const monotonicMs = (): number => THREAD_START_MS + performance.now();
