@@ -83,6 +83,8 @@ export class Announcer {
 	 */
 	async stop(): Promise<void> {
 		this.#isStopped = true;
+		// A file that is still open gets no record any more.
+		if (this.#options.hasUnrecordedWrites()) this.#unjournaled++;
 		if (this.#hasWork && this.#options.table.endAnnouncementIfIdle(0)) await this.#withdraw();
 	}
 
@@ -115,7 +117,8 @@ export class Announcer {
 		await directory.lock().catch((error: unknown) => debug('cannot lock: %o', error));
 		if (isExtended) return;
 		await this.#waitUntil(leasesEndMs);
-		table.beginAnnouncement(untilMs);
+		// If an attempt in a newer mount has replaced this one, the name may have been withdrawn already.
+		if (this.#creating?.directory === directory) table.beginAnnouncement(untilMs);
 	}
 
 	/** Loops because a timer can fire slightly early. */
@@ -149,6 +152,8 @@ export class Announcer {
 		if (!hasUnrecordedWrites() && this.#isIdle()) await this.#withdraw();
 		else if (table.announcedForMs < ANNOUNCEMENT_VALID_MS / 2)
 			await writing(async directory => {
+				// An announcement that began during this tick would be shared, and then removed as a previous one.
+				if (this.#creating !== undefined) return;
 				const previous = [...this.#names];
 				await this.#create(directory);
 				await this.#remove(directory, previous);

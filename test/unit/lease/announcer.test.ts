@@ -137,3 +137,31 @@ test('withdraws at once when stopped', async t => {
 	await clock.settled(announcer.stop(), 5);
 	t.deepEqual(directory.log.slice(2), ['flush', 'version', 'remove', 'unlock']);
 });
+
+test('sets the scan stamp when stopped with unrecorded writes', async t => {
+	const {clock, directory, state, announcer, announce} = setUp();
+	await announce();
+	state.hasUnrecordedWrites = true;
+	await clock.settled(announcer.stop(), 5);
+	t.deepEqual(directory.log.slice(2), ['flush', 'scan', 'remove', 'unlock']);
+});
+
+test('does not remove an announcement that began during a repeated invalidation', async t => {
+	const {clock, directory, table, announcer} = setUp();
+	directory.once.set('scan', fail);
+	await t.throwsAsync(announcer.invalidate());
+	directory.once.set('scan', async () => Promise.resolve(void announcer.announce(directory)));
+	await clock.advance(IDLE_MS);
+	t.not(table.announcement, 0);
+	t.is(directory.names.size, 1);
+});
+
+test('an announcement that hung in a replaced mount begins no period after its withdrawal', async t => {
+	const {clock, directory, table, announcer, announce} = setUp();
+	const replaced = new MemoryWriters(directory.names);
+	replaced.once.set('lock', async () => sleep(clock, LONG_MS).then(fail));
+	const hung = announcer.announce(replaced);
+	await announce();
+	await clock.settled(hung, LONG_MS);
+	t.deepEqual([table.announcement, directory.names.size], [0, 0]);
+});
