@@ -18,9 +18,9 @@ const setUp = async () => {
 
 test("removes another node's announcement only after its validity, and sets the scan stamp first", async t => {
 	const {directory, removeAfter} = await setUp();
-	t.true(ANNOUNCEMENT_STALE_MS > ANNOUNCEMENT_VALID_MS);
+	t.deepEqual(await removeAfter(ANNOUNCEMENT_VALID_MS), []);
 	directory.names.add('recent');
-	t.deepEqual(await removeAfter(ANNOUNCEMENT_STALE_MS - 1), []);
+	t.deepEqual(await removeAfter(ANNOUNCEMENT_STALE_MS - ANNOUNCEMENT_VALID_MS - 1), []);
 	t.deepEqual(await removeAfter(1), ['dead']);
 	t.deepEqual(directory.log, ['scan', 'remove']);
 	t.deepEqual([...directory.names], ['own', 'recent']);

@@ -61,16 +61,16 @@ const setUp = async (t: ExecutionContext, files: Readonly<Record<string, string>
 		mirror,
 		ops,
 		leases,
-		loseQuorum(): void {
+		loseQuorum: (): void => {
 			root.attach(mirrorGeneration(1), statx, false);
 			gate.set({...VIEW, state: 'refusing'});
 		},
-		async update(): Promise<void> {
+		update: async (): Promise<void> => {
 			await mirror.scan();
 			dirtyQueue.markModified();
 			dirtyQueue.markApplied(dirtyQueue.head);
 		},
-		prove(): void {
+		prove: (): void => {
 			gate.set({...VIEW, state: 'open'});
 			const writers = Buffer.alloc(STATX_SIZE);
 			statAt(fd, cstring(WRITERS), writers);
