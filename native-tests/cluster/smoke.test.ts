@@ -1,5 +1,12 @@
 /** The life of a cluster on three real nodes. This is the native test of the default tier of `run-tests`. */
-import {Cluster, runHfsConfig, ROOT, SENTINELS, waitForCompleteMirror, waitForSentinel} from '../support/cluster.ts';
+import {
+	Cluster,
+	runHfsConfig,
+	ROOT,
+	SENTINELS,
+	waitForCompleteMirror,
+	waitForSentinel,
+} from '../support/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -126,7 +126,8 @@ export class DirtyQueue {
 	#readUnapplied(): {readonly from: number; readonly changes: readonly ChangedFile[]} {
 		const {head} = this;
 		// Leaves room for the entries that are added during the read.
-		const from = (head - Math.min((head - Atomics.load(this.#slots, APPLIED)) >>> 0, ENTRIES - ENTRIES / 8)) | 0;
+		const from =
+			(head - Math.min((head - Atomics.load(this.#slots, APPLIED)) >>> 0, ENTRIES - ENTRIES / 8)) | 0;
 		return {from, changes: this.readFrom(from)?.changes ?? []};
 	}
 

@@ -178,7 +178,7 @@ export class MirrorReader {
 			if (parent >= 0) close(parent);
 		}
 		if (result !== ENOENT && result !== Errno.ENOTDIR) return result;
-		return path === '' ? EIO : ENOENT;
+		return isErrno(lgetxattr(cstring(root), RECORD_XATTR, this.#scratch)) ? EIO : ENOENT;
 	}
 
 	/** @param size Result of the getxattr call that read a record into the scratch buffer. */

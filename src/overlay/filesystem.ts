@@ -98,7 +98,7 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		// Do not let the mirror fall behind what clients have read from the servers.
 		next => withSeenChanges(next, mirror, ctx),
 		// End other nodes' leases before each change.
-		next => withAnnouncements(next, lease),
+		next => withAnnouncements(next, lease, tables.writes),
 		// Report each change to the journal and the mirror before replying.
 		next => withChangeEvents(next, createListeners(options, parts)),
 	];

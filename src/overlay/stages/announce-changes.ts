@@ -4,9 +4,14 @@ import {type Entry, type FilesystemOps, type OpenReply} from '../../fuse/filesys
 import {type Errno, isErrno} from '../../posix/errno.ts';
 import {type LeaseClient} from '../lease-client.ts';
 import {opensForWriting} from '../mutating.ts';
+import {type WriteCounts} from '../tables/write-counts.ts';
 
 /** Stage that runs each mutation in `LeaseClient.change`. The guard requests the announcement itself, once admitted. */
-export const withAnnouncements = (ops: FilesystemOps, lease: LeaseClient): FilesystemOps => {
+export const withAnnouncements = (
+	ops: FilesystemOps,
+	lease: LeaseClient,
+	writes: Pick<WriteCounts, 'has'>,
+): FilesystemOps => {
 	const change =
 		<A extends readonly unknown[], T>(
 			operation: (...args: A) => T | Errno,
@@ -21,6 +26,7 @@ export const withAnnouncements = (ops: FilesystemOps, lease: LeaseClient): Files
 	const undoCreate = ({entry, open}: {readonly entry: Entry; readonly open: OpenReply}): void =>
 		ops.undo({nodeid: entry.nodeid, fh: open.fh});
 	const openForWriting = change(ops.open, ({fh}: OpenReply) => ops.undo({fh}));
+	const closing = <T>(fh: number, run: () => T): T => (writes.has(fh) ? lease.hold(run) : run());
 	return {
 		...ops,
 		setattr: change(ops.setattr),
@@ -39,7 +45,7 @@ export const withAnnouncements = (ops: FilesystemOps, lease: LeaseClient): Files
 		copyFileRange: change(ops.copyFileRange),
 		setxattr: change(ops.setxattr),
 		removexattr: change(ops.removexattr),
-		flush: (...args) => lease.hold(() => ops.flush(...args)),
-		release: (...args) => lease.hold(() => ops.release(...args)),
+		flush: (...args) => closing(args[2], () => ops.flush(...args)),
+		release: (...args) => closing(args[2], () => ops.release(...args)),
 	};
 };

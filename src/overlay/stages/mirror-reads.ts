@@ -86,7 +86,7 @@ class MirrorLocator {
 	}
 
 	/**
-	 * Finds an inode. As on a mount, searches its directory if it has been renamed.
+	 * Finds an inode. Without quorum, searches its directory if it has been renamed, as a mount would.
 	 * @returns -ESTALE if the mirror lacks the file (the kernel then repeats the path walk); -EROFS as `findName`.
 	 */
 	findInode(nodeid: number, depth = 0): Located | Errno {
@@ -99,8 +99,9 @@ class MirrorLocator {
 		const path = joinPath(directory.path, toBytePath(dentry.name));
 		let found = this.#at(path);
 		if (isErrno(found) ? found === ENOENT : getIno(found.record.statx) !== ino) {
+			if (!this.isOffline) return ESTALE;
 			// The mirror has yet to apply the rename, so a match is the earlier, possibly half-written temporary file.
-			if (this.isOffline && this.#ctx.dirtyQueue.getSeenName(path) === 'present') return EROFS;
+			if (this.#ctx.dirtyQueue.getSeenName(path) === 'present') return EROFS;
 			const renamed = this.#view.find(directory.path, ino);
 			found = renamed === undefined ? ESTALE : this.#at(renamed);
 		}
