@@ -382,7 +382,7 @@ def misled(directory, other, rounds):
         os.close(held)
         return found == 'new'
 
-    # Files that have not changed for ten seconds are opened from memory (ADR-0017).
+    # These cases use files that have not changed for ten seconds.
     settled = {'it was opened from memory': opened_late, 'the former file is open': open_file}
     for name in settled:
         os.mkdir(f'{other}/{name}')

@@ -339,7 +339,7 @@ const checkPeerStatus = (
 	);
 };
 
-/** Maximum clock skew that the kernel cache logic tolerates (ADR-0017). */
+/** Clock skew above which file times and the log mislead, and the split-brain policy `newest` can choose wrongly. */
 const MAX_CLOCK_SKEW_MS = 10_000;
 
 /** Whether this node is in the partition that has quorum. Only there is it safe to advise retiring a server. */

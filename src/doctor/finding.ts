@@ -118,7 +118,7 @@ export const FINDING_CATALOGUE = {
 	'clock-differs': entry(
 		'clocks',
 		'problem',
-		'other nodes may miss changes made on a node whose clock is wrong',
+		'file times and the log are wrong, and hooks may miss changes made on a node whose clock is wrong',
 	),
 	'glusterfs-differs': entry(
 		'versions',

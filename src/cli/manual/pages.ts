@@ -231,11 +231,17 @@ export const overviewPage: Page = {
 			],
 		],
 		[
-			'LOCKS',
+			'CONSISTENCY',
 			[
 				text(
-					'A script that reads, modifies and writes a file should take a lock. Locks are cluster-wide, and the holder reads the latest content of all files:',
+					'On every node that has quorum, a call sees the effect of all calls that have returned before it, on any node. No lock or pause is needed. Without quorum, reads come from the local mirror and can be outdated.',
 				),
+			],
+		],
+		[
+			'LOCKS',
+			[
+				text('A script that reads, modifies and writes a file should take a lock. Locks are cluster-wide:'),
 				code(...LOCKED_UPDATE),
 				text(
 					'The lock is released when the script exits or its node fails. The first line creates the lock file with mode 0600, because any user who can read a file can lock it and block the script. Lock a regular file, and never remove or replace it. Never lock a directory: the kernel handles that lock locally, so two nodes can both hold it. `hfs_config locks` shows which process holds a lock, on any node.',
@@ -260,10 +266,13 @@ export const overviewPage: Page = {
 			'ERRORS',
 			[
 				terms(
-					['EROFS', 'writes are refused; `reason` gives the cause and the remedy.'],
+					[
+						'EROFS',
+						'writes are refused; `reason` gives the cause and the remedy. Without quorum, reading a file that had just changed can fail too.',
+					],
 					['ENOTCONN', 'the backing filesystem is not mounted, or there is no quorum.'],
 					['ETIMEDOUT', 'the operation timed out; a change may or may not have taken effect.'],
-					['ESTALE', 'the open file no longer exists after a switch to a new private mount.'],
+					['ESTALE', 'another node has moved or removed the open file or working directory.'],
 				),
 			],
 		],
