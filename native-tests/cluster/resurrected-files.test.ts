@@ -6,9 +6,8 @@ import {Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts
 import {type Host} from '../support/lab-host.ts';
 import {killAndRestart} from '../support/replacing.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {EVENT_FORMAT, InotifyEvents} from '../support/inotify-events.ts';
 
-const NEEDS = [...LAB, 'gluster', 'inotify'] as const;
+const NEEDS = [...LAB, 'gluster'] as const;
 
 /** Marks a directory dirty, as a client does that dies unnoticed during an entry operation (GLUSTER.md G12). */
 const markDirty = async (host: Host, directory: string): Promise<unknown> =>
@@ -42,13 +41,9 @@ nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', asy
 	await h1.shell(`cd ${ROOT}/d && ln f f.bak && echo 2 >f.new`);
 	t.is(await h2.readFile(`${ROOT}/d/f`), '1\n', 'a write to a stale name must not reach the renamed file');
 	await h1.shell(`cd ${ROOT}/d && mv f.new f`);
-	// Another node restores the old name and adds a link; both must stay. The inotify event shows that h1 has received
-	// those changes.
-	await using watcher = await h1.spawn(['inotifywait', '-m', '-q', '--format', EVENT_FORMAT, `${ROOT}/d`]);
-	const events = new InotifyEvents(() => watcher.output(), ROOT);
+	// Another node restores the old name and adds a link; both must stay.
 	await h1.shell(`cd ${ROOT}/d && echo 3 >a && mv a b`);
 	await h2.shell(`cd ${ROOT}/d && mv b a && ln a a.bak`);
-	await events.waitForEvents(['CREATE d/a.bak']);
 	t.is(await h1.readFile(`${ROOT}/d/a`), '3\n');
 	// hekafsd is killed with the record only in memory, because the bricks reject writes to its journal.
 	const lockJournals = async (flag: string): Promise<void> => {
@@ -83,4 +78,50 @@ nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', asy
 	const logs = servers.map(host => cluster.readDaemonOutput(host)).join('');
 	t.regex(logs, /heal: removed a file .*: d\/removed\n/);
 	t.regex(logs, /heal: removed a file .*: d\/g\.new\n/);
+});
+
+nativeTest(NEEDS, 'retains a former name that another node has linked again', async t => {
+	await using cluster = await Cluster.startServing(3, 3);
+	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	await h3.powerOff();
+	for (const host of [h1, h2]) await waitForSentinel(host, 'degraded', true);
+	await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && echo 1 >a && mv a b`);
+	await h2.shell(`cd ${ROOT}/d && ln b a`);
+	await h1.shell(`cd ${ROOT}/d && stat a && echo 2 >>a`);
+	const read = async (host: Host): Promise<string> => host.shell(`cd ${ROOT}/d && stat -c %h a b && cat b`);
+	for (const host of [h1, h2]) t.is(await read(host), '2\n2\n1\n2\n', host.name);
+	await h3.powerOn();
+	await h3.startGlusterd();
+	await cluster.start(h3);
+	for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
+	for (const host of [h1, h2, h3]) t.is(await read(host), '2\n2\n1\n2\n', `${host.name} after the heal`);
+});
+
+nativeTest(NEEDS, 'a write removes the former name of a rename that left no record', async t => {
+	await using cluster = await Cluster.startServing(2, 1);
+	// Only servers repair after heals, so on h2 nothing but the write can remove a name.
+	const [server, writer] = [cluster.host(1), cluster.host(2)];
+	const writes = {f: 'echo 2 >f.new', g: 'echo 2 >>g.new'};
+	await writer.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && echo 1 >manual`);
+	for (const name of Object.keys(writes))
+		await writer.shell(
+			`cd ${ROOT}/d && echo 0 >${name}.new && mv ${name}.new ${name} && echo 1 >${name}.new`,
+		);
+	// link(2) returns once all records so far are written.
+	await writer.shell(`cd ${ROOT}/d && touch x && ln x y`);
+	await killAndRestart(cluster, writer);
+	for (const host of [server, writer]) await waitForSentinel(host, 'healthy', true);
+	// The second renames reached some replicas, and the merge left both names. No rename explains the third link.
+	await server.shell(`cd /run/hekafs/*/[0-9]*/d && ln -f f.new f && ln -f g.new g && ln manual manual.link`);
+	for (const [name, write] of Object.entries(writes)) {
+		await writer.shell(`cd ${ROOT}/d && ${write}`);
+		t.is(await server.shell(`cd ${ROOT}/d && cat ${name} ${name}.new`), '1\n2\n', write);
+		await writer.shell(`cd ${ROOT}/d && mv ${name}.new ${name}`);
+	}
+	await writer.shell(`cd ${ROOT}/d && echo 2 >manual`);
+	t.is(
+		await server.shell(`cd ${ROOT}/d && echo * && cat f g manual.link`),
+		'f g manual manual.link x y\n2\n2\n2\n',
+	);
+	t.regex(cluster.readDaemonOutput(writer), /heal: removed a file .*: d\/f\.new\n/);
 });

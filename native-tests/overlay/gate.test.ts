@@ -2,7 +2,6 @@
 import test from 'ava';
 import {withOverlay} from '../support/overlay-under-test.ts';
 import {nativeTest} from '../support/requirements.ts';
-import {waitFor} from '../support/wait-for.ts';
 
 /** Every kind of mutation. `$M/f` is a file, `$M/d` a directory, and `fd` is open for writing on `$M/f`. */
 const MUTATIONS: readonly (readonly [string, string])[] = [
@@ -99,39 +98,6 @@ test.serial('mutations wait while the gate is switching, and reads do not', asyn
 			t.is(await ok('ls $M | wc -l'), '9');
 		},
 		{writeWaitMs: 9000},
-	);
-});
-
-test.serial('during a heal, a resurrected former name never resolves to the renamed file', async t => {
-	await withOverlay(
-		t,
-		async ({send, ok, sh, stats}) => {
-			/** Writes to a name at a switching gate. Runs `meanwhile` after the writer has sent `count` requests. */
-			const writeAtClosedGate = async (name: string, count: number, meanwhile = 'true'): Promise<void> => {
-				await send({do: 'switch'});
-				await ok('stat $M/d');
-				const {requests} = await stats();
-				const written = ok(`echo next >$M/d/${name}`);
-				await waitFor(async () => (await stats()).requests >= requests + count, {what: 'the writer waits'});
-				await ok(meanwhile);
-				await send({do: 'degrade'});
-				await written;
-			};
-			await ok('mkdir $M/d; cd $M/d; for f in kept early late; do echo live >$f.new; mv $f.new $f; done');
-			await send({do: 'degrade'});
-			// The stale name cannot be removed.
-			await ok('ln $B/d/kept $B/d/kept.new; chattr +i $B/d');
-			const refused = await sh('echo next >$M/d/kept.new; chattr -i $B/d');
-			t.regex(refused.stderr, /not connected/);
-
-			// The name is already resurrected, and the gate is closed at the LOOKUP.
-			await ok('ln $B/d/early $B/d/early.new');
-			await writeAtClosedGate('early.new', 1);
-			// The name is resurrected between LOOKUP and CREATE, which waits at the gate.
-			await writeAtClosedGate('late.new', 2, 'ln $B/d/late $B/d/late.new');
-			t.is(await ok('cd $B/d; cat kept early late early.new late.new'), 'live\nlive\nlive\nnext\nnext');
-		},
-		{attrTimeoutMs: 600_000, writeWaitMs: 600_000},
 	);
 });
 

@@ -44,12 +44,13 @@ import {RollbackDetector} from '../repair/rollback-detector.ts';
 import {DirtyFlagCleaner} from '../repair/stale-dirty-flags.ts';
 import {FullDiskGuard} from '../repair/full-disk.ts';
 import {makeRepairSchedule, type RepairSchedule} from '../repair/repair-schedule.ts';
+import {FormerNameRemover} from '../repair/former-names.ts';
 import {ResurrectedFileCleaner} from '../repair/resurrected-files.ts';
 import {type DaemonConfig} from '../settings/config.ts';
 import {createMemberLog} from '../trust/audit.ts';
 import {notJoinedReason} from '../trust/context.ts';
 import {TrustService} from '../trust/trust.ts';
-import {pollUntil} from '../util/wait.ts';
+import {pollUntil, realClock} from '../util/wait.ts';
 import {chooseOwnAddress, determineNodeUuid, UuidWatcher} from './identity.ts';
 import {takeInstanceLock} from './instance-lock.ts';
 import {createLockListing} from './lock-listing.ts';
@@ -157,6 +158,7 @@ interface Components {
 	readonly page: PageSource;
 	readonly plugins: Plugins;
 	readonly inotifyReplay: InotifyReplay;
+	readonly formerNames: FormerNameRemover;
 	readonly repairs: RepairSchedule;
 	readonly dirtyFlagCleaner: DirtyFlagCleaner;
 	readonly fullDisk: FullDiskGuard;
@@ -288,12 +290,10 @@ const buildComponents = (
 		onRecords: (from, records, areNew) => {
 			if (from !== self) slot.mirror?.applyRemoteRecords(records, areNew);
 			if (from === self) inotifyReplay.addLocalRecords(records);
-			else if (areNew) {
-				inotifyReplay.addRemoteRecords(records);
-				slot.mounted?.recordRemoteChanges(records);
-			}
+			else if (areNew) inotifyReplay.addRemoteRecords(records);
 			plugins.onRecords(records);
 			resurrectedFiles.trackRecords(records);
+			formerNames.trackRecords(records);
 			reporter.publish();
 		},
 		onMissing: sinceMs => {
@@ -302,7 +302,8 @@ const buildComponents = (
 		},
 	});
 	const inotifyReplay: InotifyReplay = createInotifyReplay(() => journal, slot);
-	const resurrectedFiles = new ResurrectedFileCleaner({node, journal});
+	const formerNames = new FormerNameRemover({journal, clock: realClock, log, publish: invalidateLeases});
+	const resurrectedFiles = new ResurrectedFileCleaner({node, journal, formerNames});
 	const plugins: Plugins = createPlugins(config, node, slot, () => reporter.publish());
 	const {mountpoint} = config;
 	const mirror = () => slot.mirror?.report() ?? null;
@@ -372,6 +373,7 @@ const buildComponents = (
 		page,
 		plugins,
 		inotifyReplay,
+		formerNames,
 		trust,
 		client,
 	};
@@ -382,7 +384,7 @@ const getMirrorDirectory = (config: DaemonConfig): string => path.join(config.st
 
 const mount = async (
 	config: DaemonConfig,
-	{node, loop, control, counter, plugins}: Components,
+	{node, loop, control, counter, plugins, formerNames}: Components,
 	slot: OverlaySlot,
 	handover: OverlayHandover | undefined,
 ): Promise<Overlay> =>
@@ -402,6 +404,7 @@ const mount = async (
 			config.backend.kind === 'gluster'
 				? async request => slot.leases?.handle(request) ?? Errno.ENOTCONN
 				: undefined,
+		onLinkedWrite: config.backend.kind === 'gluster' ? async file => formerNames.checkWrite(file) : undefined,
 		validation: plugins,
 		onControl: command => void runControlCommand(command, control, log),
 		// Only while the loop is steady: once it knows of the partition, it probes frequently by itself.

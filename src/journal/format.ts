@@ -14,6 +14,11 @@ export const getJournalDirectory = (node: NodeUuid): string => `${JOURNAL_DIRECT
 export const SEGMENT_MAX_BYTES = 256 * 1024;
 /** Number of segments retained per node. Every start of hekafsd begins a new one. */
 export const SEGMENTS_MAX = 64;
+/**
+ * How long a request may wait for its record to be written. A write to reachable servers is faster, and the sum with
+ * --write-wait stays below the request deadline.
+ */
+export const RECORD_WAIT_MS = 1500;
 
 const SEGMENT_NAME = /^\d{16}-\d{4}\.journal$/;
 

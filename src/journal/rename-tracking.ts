@@ -1,4 +1,5 @@
 /** Tracks removals and renames through the records of all nodes. Uses bounded memory and no I/O. */
+import {Errno} from '../posix/errno.ts';
 import {assumeBytePath, type BytePath, listAncestors, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {
 	type SegmentItem,
@@ -21,7 +22,7 @@ interface NameEvent {
 }
 
 /** Operations that add a name: the record's `to`, or its `path` if it has no `to`. */
-export const NAME_ADDING_OPERATIONS: ReadonlySet<Operation> = new Set<Operation>([
+const NAME_ADDING_OPERATIONS: ReadonlySet<Operation> = new Set<Operation>([
 	'create',
 	'mkdir',
 	'mknod',
@@ -246,59 +247,58 @@ export const filterResurrected = (
 /** Maximum number of renames tracked; the oldest are evicted. */
 const RENAMES_MAX = 8192;
 
+/** Errors after which some servers may have made the change. */
+const UNCERTAIN_ERRORS = new Set<number>(
+	[Errno.EIO, Errno.ENOTCONN, Errno.ECONNABORTED, Errno.ETIMEDOUT].map(Math.abs),
+);
+
+/** Whether a recorded request succeeded, or failed with an unknown outcome. */
+export const mayHaveTakenEffect = ({errno}: JournalRecord): boolean =>
+	errno === 0 || UNCERTAIN_ERRORS.has(errno);
+
+/** Strings are used because a view into a record would pin its whole buffer. */
 export interface Rename {
-	readonly from: Uint8Array;
-	readonly to: Uint8Array;
+	readonly from: BytePath;
+	readonly to: BytePath;
 	readonly timeMs: number;
 }
 
+/** Bounds the lookups for a file that is replaced from a new temporary name each time. */
+const SOURCES_MAX = 4;
+
 /**
- * Tracks renamed files. If one has both names, GlusterFS has resurrected the former name (GLUSTER.md G20). Records can
- * arrive out of order, so confirm with `Tombstones` before acting.
+ * Tracks the last rename from each name. A file with both names is only a suspect (GLUSTER.md G20), so confirm with
+ * `FormerNameProof` before acting.
  */
 export class RenameTracker {
-	/** The last rename from each name. Strings are used because a view into a record would pin its whole buffer. */
-	readonly #renames = new Map<BytePath, {readonly to: BytePath; readonly timeMs: number}>();
+	readonly #renames = new Map<BytePath, Rename>();
 
-	/** Applies records. A rename is dropped once its source name is in use again. */
+	/** Applies records. A rename is retained when its source name is used again, since the next record may be lost. */
 	apply(records: readonly JournalRecord[]): void {
 		for (const record of records) {
-			const {operation, errno, path, to, timeMs} = record;
-			if (errno !== 0 || path === null || isScriptLockRecord(record)) continue;
-			if (NAME_ADDING_OPERATIONS.has(operation)) this.#markReused(toBytePath(to ?? path), timeMs);
-			for (const directory of getDirectoryTargets(record)) {
-				const above = `${directory}/`;
-				for (const name of this.#renames.keys()) if (name.startsWith(above)) this.#markReused(name, timeMs);
-			}
-			if (operation !== 'rename' || to === null) continue;
+			const {operation, path, to, timeMs} = record;
+			if (operation !== 'rename' || path === null || to === null) continue;
+			if (!mayHaveTakenEffect(record) || isScriptLockRecord(record)) continue;
 			const from = toBytePath(path);
 			if ((this.#renames.get(from)?.timeMs ?? 0) > timeMs) continue;
 			this.#renames.delete(from);
-			this.#renames.set(from, {to: toBytePath(to), timeMs});
+			this.#renames.set(from, {from, to: toBytePath(to), timeMs});
 			if (this.#renames.size > RENAMES_MAX) this.#renames.delete(this.#renames.keys().next().value!);
 		}
 	}
 
-	/** All tracked renames. */
+	/** All tracked renames, oldest first. */
 	get all(): readonly Rename[] {
-		return [...this.#renames].map(([from, {to, timeMs}]) => ({
-			from: pathToBytes(from),
-			to: pathToBytes(to),
-			timeMs,
-		}));
+		return [...this.#renames.values()].toSorted((a, b) => a.timeMs - b.timeMs);
 	}
 
-	/** Stops tracking renames on which all servers agree. */
-	forget(renames: readonly Rename[]): void {
-		for (const {from} of renames) this.#renames.delete(toBytePath(from));
-	}
-
-	/**
-	 * Drops the rename from a name that is in use again. Journals are read one by one, so this record may be older than
-	 * the rename, which is then retained.
-	 */
-	#markReused(name: BytePath, timeMs: number): void {
-		if ((this.#renames.get(name)?.timeMs ?? Infinity) <= timeMs) this.#renames.delete(name);
+	/** Returns the last rename from a name, and the latest ones to it. */
+	findByName(name: BytePath): readonly Rename[] {
+		const from = this.#renames.get(name);
+		const to = [...this.#renames.values()]
+			.filter(each => each.to === name)
+			.toSorted((a, b) => a.timeMs - b.timeMs);
+		return [...(from === undefined ? [] : [from]), ...to.slice(-SOURCES_MAX)];
 	}
 }
 

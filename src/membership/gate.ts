@@ -5,7 +5,7 @@
  * controller stops renewing the lease, an open gate reads as `switching`: mutations wait and are then refused
  * (invariant P3).
  */
-import {steadyMs, steadyS} from '../util/steady-clock.ts';
+import {steadyMs} from '../util/steady-clock.ts';
 import {type Generation} from './ids.ts';
 
 /** `refusing`: mutations fail with EROFS at once. `switching`: mutations wait a bounded time for `open`. */
@@ -38,10 +38,8 @@ const LEASE_UNTIL = 6;
 /** When `switching` began, on the same clock. */
 const SWITCHING_SINCE = 7;
 const UNHEALED = 8;
-/** When all servers were last up and healed, by `steadyS`. */
-const HEALED_AT = 9;
-const HEAL_EPOCH = 10;
-const SLOT_COUNT = 11;
+const HEAL_EPOCH = 9;
+const SLOT_COUNT = 10;
 
 /** An open gate reads as `switching` after this long without renewal. The controller renews it every 0.5 to 3 s. */
 export const GATE_LEASE_MS = 5000;
@@ -100,11 +98,6 @@ export class GateReader {
 	/** Changes whenever `isHealed` becomes true. Heals may have changed the tree between two values. */
 	get healEpoch(): number {
 		return Atomics.load(this.slots, HEAL_EPOCH);
-	}
-
-	/** When all servers were last seen up with no pending heals, by `steadyS`; 0 if never. */
-	get lastHealedAtS(): number {
-		return Atomics.load(this.slots, HEALED_AT);
 	}
 
 	/**
@@ -168,7 +161,6 @@ export class Gate extends GateReader {
 		Atomics.store(this.slots, EPOCH, view.epoch);
 		Atomics.store(this.slots, DEGRADED, view.degraded ? 1 : 0);
 		Atomics.store(this.slots, UNHEALED, view.unhealed ? 1 : 0);
-		if (view.state === 'open' && !view.unhealed) Atomics.store(this.slots, HEALED_AT, steadyS());
 		this.renew();
 		if (view.state === 'open') Atomics.store(this.slots, STATE, STATES.indexOf('open'));
 		const changed =

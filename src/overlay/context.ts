@@ -11,10 +11,9 @@ import {type HandleTable} from './tables/handle-table.ts';
 import {type HeldLocks} from './tables/held-locks.ts';
 import {newIdentity, readIdentity} from './tables/identity.ts';
 import {ROOT_NODEID} from './tables/inode-layout.ts';
-import {type InodeTable} from './tables/inode-table.ts';
+import {type InodeLocation, type InodeTable, resolvePath} from './tables/inode-table.ts';
 import {type LeaseClient} from './lease-client.ts';
-import {type RecentRenames} from './tables/recent-renames.ts';
-import {type InodeResolver, statDescriptor} from './inode-resolver.ts';
+import {type InodeResolver, statCached, statDescriptor} from './inode-resolver.ts';
 
 /** How long the kernel may cache attributes and dentries of a local backing filesystem, which only this node changes. */
 export interface CacheTimes {
@@ -33,7 +32,8 @@ export interface ThreadContextParts {
 	readonly root: CurrentRoot;
 	readonly guard: Guard;
 	readonly lease: LeaseClient;
-	readonly recentRenames: RecentRenames;
+	/** Calls `FormerNameRemover.checkWrite` on the main thread. Undefined if this node is no member of a cluster. */
+	readonly checkLinkedWrite: ((path: Buffer) => 0 | Errno) | undefined;
 	readonly dirtyQueue: DirtyQueue;
 	readonly times: CacheTimes;
 	/** Maps a node ID to the inode number in the backing filesystem. */
@@ -53,7 +53,6 @@ export class ThreadContext {
 	readonly root: CurrentRoot;
 	readonly guard: Guard;
 	readonly lease: LeaseClient;
-	readonly recentRenames: RecentRenames;
 	readonly dirtyQueue: DirtyQueue;
 	readonly times: CacheTimes;
 	readonly inoOf: (nodeid: number) => bigint;
@@ -65,6 +64,7 @@ export class ThreadContext {
 	removed: StatxSummary | null = null;
 	/** Inode number of the file that has just lost a name but has other links; 0n if there is none. */
 	unlinkedIno = 0n;
+	readonly #checkLinkedWrite: ThreadContextParts['checkLinkedWrite'];
 	readonly #rootStatx = Buffer.alloc(STATX_SIZE);
 	readonly #identity = newIdentity();
 
@@ -78,7 +78,7 @@ export class ThreadContext {
 		this.root = parts.root;
 		this.guard = parts.guard;
 		this.lease = parts.lease;
-		this.recentRenames = parts.recentRenames;
+		this.#checkLinkedWrite = parts.checkLinkedWrite;
 		this.dirtyQueue = parts.dirtyQueue;
 		this.times = parts.times;
 		this.inoOf = parts.inoOf;
@@ -150,14 +150,18 @@ export class ThreadContext {
 		return this.isLocalBacking ? this.times.entryTimeoutMs : 0;
 	}
 
-	/** Whether a heal has resurrected this old name of the renamed file in `statx` (GLUSTER.md G20). */
-	isResurrected(parent: number, name: Buffer): boolean {
-		if (this.statx.readUInt32LE(STATX.nlink) <= 1 || this.guard.isHealed) return false;
-		return this.recentRenames.has(
-			this.statx.readBigUInt64LE(STATX.ino),
-			{parent, name},
-			this.guard.lastHealedAtS,
-		);
+	/**
+	 * Call before writing to a file that was reached by name. A heal may have resurrected its former name, through which
+	 * the client means to write a new file (GLUSTER.md G20). Overwrites `statx`.
+	 * @param fd A descriptor that was just opened by name, so that its cached link count is current.
+	 * @returns As `FormerNameRemover.checkWrite`.
+	 */
+	checkFormerNames(fd: number, location: InodeLocation): 0 | Errno {
+		if (this.#checkLinkedWrite === undefined) return 0;
+		const result = statCached(fd, this.statx);
+		if (isErrno(result) || this.statx.readUInt32LE(STATX.nlink) <= 1) return result;
+		const path = resolvePath(this.inodes, location);
+		return path === null ? 0 : this.#checkLinkedWrite(path);
 	}
 
 	/**

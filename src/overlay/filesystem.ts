@@ -43,6 +43,8 @@ export interface FilesystemOptions {
 	readonly tables: OverlayTables;
 	/** As in `LeaseClientParts`. */
 	readonly leaseChannel: LeaseChannel | undefined;
+	/** As in `ThreadContextParts`. */
+	readonly checkLinkedWrite: ((path: Buffer) => 0 | Errno) | undefined;
 	/** For `BrickConnections`. */
 	readonly connections: SharedArrayBuffer;
 	/** From `createReplayBuffer`. */
@@ -169,7 +171,10 @@ const withOptionalValidation = (
 	return withValidation(ops, {staging, stagedWrites, reader, validator, guard, handles});
 };
 
-const createListeners = ({tables}: FilesystemOptions, {ctx, inoOf}: ThreadParts): ChangeListeners => {
+const createListeners = (
+	{tables, checkLinkedWrite}: FilesystemOptions,
+	{ctx, inoOf}: ThreadParts,
+): ChangeListeners => {
 	const {inodes, ring, writes, dirtyQueue, gate} = tables;
 	return {
 		recorder: new JournalRecorder(ring, inodes, writes),
@@ -177,6 +182,7 @@ const createListeners = ({tables}: FilesystemOptions, {ctx, inoOf}: ThreadParts)
 		inoOf,
 		effects: ctx,
 		isUnhealed: () => !gate.isHealed,
+		flushesLinks: checkLinkedWrite !== undefined,
 	};
 };
 
@@ -220,7 +226,7 @@ const LOSS_LOG_TIMEOUT_MS = 500;
 
 const createThreadParts = (options: FilesystemOptions): ThreadParts => {
 	const {inodes, handles, held, directories, root, gate, leases} = options.tables;
-	const {writeWaitMs: waitMs, isAnswered, isResent, onDisconnect, times} = options;
+	const {writeWaitMs: waitMs, isAnswered, isResent, onDisconnect, times, checkLinkedWrite} = options;
 	const resolver = new InodeResolver(inodes, handles, directories, {root, gate});
 	const lease = new LeaseClient({channel: options.leaseChannel, table: leases, gate, root, resolver});
 	const announce = (generation: number): 0 | Errno => lease.announce(generation);
@@ -239,7 +245,16 @@ const createThreadParts = (options: FilesystemOptions): ThreadParts => {
 			held.awaitLossReported(fh, LOSS_LOG_TIMEOUT_MS);
 		},
 	});
-	const ctx = new ThreadContext({...options.tables, resolver, reopener, connections, guard, lease, times});
+	const ctx = new ThreadContext({
+		...options.tables,
+		resolver,
+		reopener,
+		connections,
+		guard,
+		lease,
+		times,
+		checkLinkedWrite,
+	});
 	const inoOf = (nodeid: number): bigint =>
 		nodeid === ROOT_NODEID ? root.ino : options.tables.inoOf(nodeid);
 	return {ctx, inoOf};

@@ -156,16 +156,6 @@ export class Guard {
 		return this.#gate.view();
 	}
 
-	/** As in `GateReader`. */
-	get isHealed(): boolean {
-		return this.#gate.isHealed;
-	}
-
-	/** As in `GateReader`. */
-	get lastHealedAtS(): number {
-		return this.#gate.lastHealedAtS;
-	}
-
 	/**
 	 * Error for a mutation that is not admitted. EROFS promises that nothing changed, which is not certain for a resent
 	 * request.

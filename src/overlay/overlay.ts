@@ -8,7 +8,6 @@ import createDebug from 'debug';
 import {HekafsError} from '../errors.ts';
 import {resolveMountpoint} from '../fuse/device.ts';
 import {mountSession, type Session, type SessionStats} from '../fuse/session.ts';
-import {type JournalRecord} from '../journal/format.ts';
 import {type LeaseRequest} from '../lease/leases.ts';
 import {type LeaseTable} from '../lease/table.ts';
 import {type Errno} from '../posix/errno.ts';
@@ -58,6 +57,8 @@ export interface OverlayOptions {
 	readonly entryTimeoutMs?: number | undefined;
 	/** Serves the workers' lease requests, as `Leases.handle`. Without it, nothing of a FUSE backing filesystem is cached. */
 	readonly onLeaseRequest?: ((request: LeaseRequest) => Promise<0 | Errno>) | undefined;
+	/** Decides on a write to a file with several links, as `FormerNameRemover.checkWrite`. */
+	readonly onLinkedWrite?: ((path: Uint8Array) => Promise<0 | Errno>) | undefined;
 	/** Last journal counter of the previous run. Default 0. */
 	readonly journalFrom?: number;
 	/** Validates new file content; see `Overlay.validate`. Omit to disable validation. */
@@ -197,10 +198,6 @@ export interface Overlay extends ReplayOverlay, AsyncDisposable {
 	 */
 	publish(texts: Readonly<Record<string, string>>): void;
 	/**
-	 * Call with the journal records of other nodes, so that a name they assign is not mistaken for a resurrected one.
-	 */
-	recordRemoteChanges(records: readonly JournalRecord[]): void;
-	/**
 	 * Starts the next generation's root thread ahead of a change of the server set. Resolves when the thread is ready.
 	 */
 	prepareGeneration(): Promise<void>;
@@ -255,7 +252,10 @@ const isWorkerMessage = (message: unknown): message is WorkerMessage =>
 	typeof message === 'object' &&
 	message !== null &&
 	'kind' in message &&
-	(message.kind === 'control' || message.kind === 'lease' || message.kind === 'disconnected');
+	(message.kind === 'control' ||
+		message.kind === 'lease' ||
+		message.kind === 'linked-write' ||
+		message.kind === 'disconnected');
 
 interface OverlayParts {
 	readonly mountpoint: string;
@@ -407,15 +407,6 @@ class MountedOverlay implements Overlay {
 		return this.#tables.inodes.listNames(nodeid);
 	}
 
-	recordRemoteChanges(records: readonly JournalRecord[]): void {
-		for (const {operation, path, to, errno, after} of records) {
-			if (to === null || errno !== 0 || after === null) continue;
-			// After a link, both names are legitimate.
-			for (const name of operation === 'rename' ? [to] : [to, path])
-				if (name !== null) this.#tables.recentRenames.recordRemoteLink(BigInt(`0x${after.ino}`), name);
-		}
-	}
-
 	registerReplayProcess(pid: number): () => void {
 		return registerReplayProcess(this.#state.echo, pid);
 	}
@@ -523,6 +514,7 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		mirrorDirectory,
 		validation: options.validation !== undefined,
 		hasLeases: onLeaseRequest !== undefined,
+		checksLinkedWrites: options.onLinkedWrite !== undefined,
 		times,
 	};
 	const dispatcher = options.validation && new ValidationDispatcher(options.validation);
@@ -541,6 +533,8 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 			else if (isWorkerMessage(message))
 				if (message.kind === 'control') onControl(message.command);
 				else if (message.kind === 'disconnected') onDisconnect?.();
+				else if (message.kind === 'linked-write')
+					void options.onLinkedWrite?.(message.path).then(result => sendResult(message.result, result));
 				else
 					void onLeaseRequest?.(message.request).then(
 						result => message.result && sendResult(message.result, result),

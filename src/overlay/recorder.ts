@@ -7,6 +7,7 @@ import {
 	type FileState,
 	type JournalRecord,
 	type Operation,
+	RECORD_WAIT_MS,
 } from '../journal/format.ts';
 import {Errno} from '../posix/errno.ts';
 import {type InodeTable, resolvePath, type InodeLocation} from './tables/inode-table.ts';
@@ -16,11 +17,6 @@ import {type WriteCounts} from './tables/write-counts.ts';
 /** Lifetime of a cached process name. It is short because the kernel reuses PIDs. */
 const COMMAND_MAX_AGE_MS = 2000;
 const COMMANDS_MAX = 256;
-/**
- * Timeout for a journal flush. A write to reachable servers is faster, and the sum with --write-wait stays below the
- * request deadline.
- */
-const FLUSH_TIMEOUT_MS = 1500;
 
 /** What a change concerns. Paths must be resolved before a name is removed or renamed. */
 export interface ChangeTarget {
@@ -126,7 +122,7 @@ export class JournalRecorder {
 	 * failure of this node (GLUSTER.md G19).
 	 */
 	flush(): void {
-		this.#ring.untilWritten(FLUSH_TIMEOUT_MS);
+		this.#ring.untilWritten(RECORD_WAIT_MS);
 	}
 
 	#getCommand(pid: number): string {

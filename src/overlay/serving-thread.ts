@@ -32,6 +32,9 @@ serve(
 					call: request => callMainThread(result => post({kind: 'lease', request, result})),
 				}
 			: undefined,
+		checkLinkedWrite: user.checksLinkedWrites
+			? path => callMainThread(result => post({kind: 'linked-write', path: Uint8Array.from(path), result}))
+			: undefined,
 		connections: user.state.connections,
 		replay: user.state.echo,
 		invalidateAttributes,

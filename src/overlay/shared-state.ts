@@ -17,7 +17,6 @@ import {createRingBuffer, JournalRing} from './tables/journal-ring.ts';
 import {SENTINELS} from './virtual/sentinels.ts';
 import {createSlabBuffer} from './tables/slab.ts';
 import {createStagingBuffer, StagingTable} from './tables/staging-table.ts';
-import {createRecentRenamesBuffer, RecentRenames} from './tables/recent-renames.ts';
 import {createWriteCountBuffer, WriteCounts} from './tables/write-counts.ts';
 
 /** Maximum number of inodes that the kernel may reference; more yield ENFILE. Untouched memory costs nothing. */
@@ -43,7 +42,6 @@ export interface OverlayBuffers {
 	/** Local changes that the mirror has yet to apply. */
 	readonly dirtyQueue: SharedArrayBuffer;
 	readonly lease: SharedArrayBuffer;
-	readonly recentRenames: SharedArrayBuffer;
 	/** Path patterns of the validators, and the content that awaits validation. */
 	readonly rules: SharedArrayBuffer;
 	readonly staging: SharedArrayBuffer;
@@ -70,7 +68,6 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 	writes: createWriteCountBuffer(),
 	dirtyQueue: createDirtyQueueBuffer(),
 	lease: createLeaseBuffer(),
-	recentRenames: createRecentRenamesBuffer(),
 	rules: createPatternBuffer(),
 	staging: createStagingBuffer(),
 	connections: createConnectionBuffer(),
@@ -91,7 +88,6 @@ export interface OverlayTables {
 	readonly writes: WriteCounts;
 	readonly dirtyQueue: DirtyQueue;
 	readonly leases: LeaseTable;
-	readonly recentRenames: RecentRenames;
 	readonly patterns: ValidatorPatterns;
 	readonly staging: StagingTable;
 }
@@ -113,7 +109,6 @@ export const openTables = (state: OverlayBuffers): OverlayTables => {
 		writes: new WriteCounts(state.writes),
 		dirtyQueue: new DirtyQueue(state.dirtyQueue),
 		leases: new LeaseTable(state.lease),
-		recentRenames: new RecentRenames(state.recentRenames, inoOf),
 		patterns: new ValidatorPatterns(state.rules),
 		staging: new StagingTable(state.staging),
 	};

@@ -14,6 +14,8 @@ export interface OverlayWorkerData {
 	readonly validation: boolean;
 	/** Whether the main thread serves lease requests. */
 	readonly hasLeases: boolean;
+	/** Whether the main thread checks writes to files with several links. */
+	readonly checksLinkedWrites: boolean;
 }
 
 /** A message from a worker to the main thread. */
@@ -22,5 +24,7 @@ export type WorkerMessage =
 	| {readonly kind: 'control'; readonly command: ControlFileCommand}
 	/** `result` is for `sendResult`, if the worker is waiting. */
 	| {readonly kind: 'lease'; readonly request: LeaseRequest; readonly result?: SharedArrayBuffer}
+	/** A client is about to write to a file with several links. The worker waits for `sendResult`. */
+	| {readonly kind: 'linked-write'; readonly path: Uint8Array; readonly result: SharedArrayBuffer}
 	/** A request found that the mount has lost a server or has died. */
 	| {readonly kind: 'disconnected'};

@@ -4,16 +4,10 @@
 import {describeError} from '../errors.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {readJournals} from '../journal/follower.ts';
-import {
-	getSharedIno,
-	type Removal,
-	RemovalTracker,
-	type Rename,
-	RenameTracker,
-	filterResurrected,
-} from '../journal/rename-tracking.ts';
+import {type Removal, RemovalTracker, type Rename, filterResurrected} from '../journal/rename-tracking.ts';
 import {toBytePath} from '../util/byte-path.ts';
-import {toNameKey, Tombstones} from './tombstones.ts';
+import {type FormerNameRemover, type Suspect} from './former-names.ts';
+import {Tombstones} from './tombstones.ts';
 import {escapePath} from '../journal/log.ts';
 import {type JournalFiles} from '../journal/ports.ts';
 import {type JournalRecord} from '../journal/format.ts';
@@ -24,16 +18,6 @@ import {type Journal} from '../journal/journal.ts';
 const BATCH_SIZE = 100;
 /** After this long all servers have the removal, even if the removing node's clock is wrong. */
 const REPLICATED_AFTER_MS = 60_000;
-
-/** A name that still refers to a file although the file was removed or renamed. */
-interface ResurrectedName {
-	readonly path: Uint8Array;
-	readonly ino: string;
-	/** The key for `Tombstones`. */
-	readonly key: string;
-	/** When the file was removed or renamed. */
-	readonly timeMs: number;
-}
 
 /** The names that are checked in one batch. */
 interface Batch {
@@ -50,23 +34,24 @@ const splitIntoBatches = (removals: readonly Removal[], renames: readonly Rename
 export interface ResurrectedFilesOptions {
 	readonly node: ControllerState;
 	readonly journal: Pick<Journal, 'catchUp' | 'files' | 'writing'>;
+	readonly formerNames: FormerNameRemover;
 }
 
 /** Tracks recent removals and renames, and repeats those that a heal has undone. */
 export class ResurrectedFileCleaner {
 	readonly #options: ResurrectedFilesOptions;
 	readonly #removals = new RemovalTracker();
-	readonly #renames = new RenameTracker();
+	/** Renames that were checked after all servers had them. */
+	readonly #settled = new WeakSet<Rename>();
 	readonly #startedMs = Date.now();
 
 	constructor(options: ResurrectedFilesOptions) {
 		this.#options = options;
 	}
 
-	/** Tracks the removals and renames in records from any node. */
+	/** Tracks the removals in records from any node. */
 	trackRecords(records: readonly JournalRecord[]): void {
 		this.#removals.apply(records);
-		this.#renames.apply(records);
 	}
 
 	/**
@@ -74,20 +59,34 @@ export class ResurrectedFileCleaner {
 	 * @returns The number of names removed.
 	 */
 	async remove(set: ServerSet): Promise<number> {
-		const {node, journal} = this.#options;
+		const {node, journal, formerNames} = this.#options;
 		let count = 0;
 		try {
 			await journal.catchUp();
 			// Every config server does this, so that it does not depend on any one of them.
-			const [removals, renames] = [this.#removals.all, this.#renames.all];
-			const resurrected: ResurrectedName[] = [];
+			const removals = this.#removals.all;
+			// The latest renames are always checked, because a client may have repeated one without a record.
+			const renames = formerNames.renames.all.filter(
+				(each, i, all) => !this.#settled.has(each) || i >= all.length - BATCH_SIZE,
+			);
+			const resurrected: Removal[] = [];
+			const suspects: Suspect[] = [];
 			for (const batch of hasServer(set, node.self) ? splitIntoBatches(removals, renames) : []) {
-				const found = await journal.writing(async files => this.#findResurrected(files, batch));
-				if (found === undefined) return count;
-				resurrected.push(...found);
+				const isChecked = await journal.writing(async files => {
+					const found = await files.states(batch.removals.map(({path}) => toBytePath(path)));
+					resurrected.push(...filterResurrected(batch.removals, found));
+					suspects.push(...(await formerNames.findSuspects(files, batch.renames)));
+					return true;
+				});
+				if (isChecked === undefined) return count;
 			}
 			const {files} = journal;
 			if (files === undefined) return count;
+			for (const suspect of await formerNames.prove(files, suspects)) {
+				const isRemoved = await formerNames.remove(suspect);
+				if (isRemoved === undefined) return count;
+				count += Number(isRemoved);
+			}
 			for (const {path, ino} of await this.#confirmRemoved(files, resurrected)) {
 				const isRemoved = await journal.writing(async files => files.removeIfSame(path, ino));
 				if (isRemoved === undefined) return count;
@@ -100,61 +99,27 @@ export class ResurrectedFileCleaner {
 			const isReplicated = ({timeMs}: {readonly timeMs: number}): boolean =>
 				timeMs < Date.now() - REPLICATED_AFTER_MS;
 			this.#removals.forget(removals.filter(isReplicated));
-			this.#renames.forget(renames.filter(isReplicated));
+			for (const rename of renames.filter(isReplicated)) this.#settled.add(rename);
 		} catch (error) {
 			node.ports.log(`heal: cannot check for resurrected files: ${describeError(error)}`);
 		}
 		return count;
 	}
 
-	async #findResurrected(
-		files: JournalFiles,
-		{removals, renames}: Batch,
-	): Promise<readonly ResurrectedName[]> {
-		const found = await files.states(removals.map(({path}) => toBytePath(path)));
-		const resurrected = filterResurrected(removals, found).map((removal): ResurrectedName => ({
-			...removal,
-			key: removal.ino,
-		}));
-		return [...resurrected, ...(await this.#findFormerNames(files, renames))];
-	}
-
-	async #findFormerNames(
-		files: JournalFiles,
-		renames: readonly Rename[],
-	): Promise<readonly ResurrectedName[]> {
-		const states = await files.states(renames.map(({from}) => toBytePath(from)));
-		// Usually none of the former names exists, and no further requests are needed.
-		const existing = renames.flatMap(({from, to, timeMs}, i) =>
-			states[i] == null ? [] : [{from, to, timeMs, former: states[i]}],
-		);
-		const current = await files.states(existing.map(({to}) => toBytePath(to)));
-		return existing.flatMap(({from, timeMs, former}, i): readonly ResurrectedName[] => {
-			const ino = getSharedIno(former, current[i] ?? null);
-			return ino === undefined ? [] : [{path: from, ino, key: toNameKey(from), timeMs}];
-		});
-	}
-
 	/**
-	 * Filters out files that users have since changed or linked to that name again. The trackers read one journal after
+	 * Filters out files that users have since changed. The tracker reads one journal after
 	 * another and may have misordered changes, so all journals are read again. This is rarely needed.
 	 */
-	async #confirmRemoved(
-		files: JournalFiles,
-		resurrected: readonly ResurrectedName[],
-	): Promise<readonly ResurrectedName[]> {
+	async #confirmRemoved(files: JournalFiles, resurrected: readonly Removal[]): Promise<readonly Removal[]> {
 		if (resurrected.length === 0) return [];
 		const tombstones = new Tombstones(
-			resurrected.map(({key}) => key),
+			resurrected.map(({ino}) => ino),
 			this.#startedMs,
 		);
 		await readJournals(files, (node, entries) => tombstones.read(node, entries));
 		// Reading takes a while, during which a file may have changed.
 		await this.#options.journal.catchUp();
-		const known = new Set([
-			...this.#removals.all.map(({ino}) => ino),
-			...this.#renames.all.map(({from}) => toNameKey(from)),
-		]);
-		return resurrected.filter(({key, timeMs}) => known.has(key) && tombstones.isGone(key, timeMs));
+		const known = new Set(this.#removals.all.map(({ino}) => ino));
+		return resurrected.filter(({ino, timeMs}) => known.has(ino) && tombstones.isGone(ino, timeMs));
 	}
 }

@@ -12,9 +12,6 @@ export const monotonicMs = (): number => THREAD_START_MS + performance.now();
 /** Returns the time in milliseconds as a 32-bit number that wraps. Use `msSince` for differences. */
 export const steadyMs = (): number => monotonicMs() | 0;
 
-/** Returns the seconds since boot as a 32-bit number, which lasts for 68 years. */
-export const steadyS = (): number => (monotonicMs() / 1000) | 0;
-
 /** A timestamp from another thread may be up to this far ahead of `nowMs`. */
 const MAX_AHEAD_MS = 60_000;
 

@@ -105,7 +105,13 @@ export const attributeOperations = (
 
 	const resizeInode = (nodeid: number, change: SetAttr, size: bigint, generation: number): 0 | Errno => {
 		const {fh} = change;
-		if (fh === undefined) return resolver.withFile(nodeid, generation, fd => setSize(fd, size, false), true);
+		if (fh === undefined)
+			return resolver.withFile(
+				nodeid,
+				generation,
+				fd => ctx.checkFormerNames(fd, {nodeid}) || setSize(fd, size, false),
+				true,
+			);
 		return reopener.withHandle(fh, generation, handle =>
 			setSize(handle.fd, size, (handle.flags & O.ACCMODE) !== O.RDONLY),
 		);

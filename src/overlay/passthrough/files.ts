@@ -39,14 +39,20 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 			const run = (generation: number): OpenReply | Errno => {
 				const openFlags = reopener.backingFlags(flags);
 				if ((flags & O.TRUNC) !== 0) {
-					const fd = resolver.open(nodeid, generation, openFlags | O.TRUNC);
+					const truncate = (found: number): number =>
+						ctx.checkFormerNames(found, {nodeid}) || reopen(found, openFlags | O.TRUNC);
+					const fd = resolver.withFile(nodeid, generation, truncate, true);
 					if (isErrno(fd)) return fd;
 					// The file is truncated already: a failure to drop the set-id bits must not fail the open.
 					if (killSuidgid) dropSetIds(fd, caller);
 					return openHandle(nodeid, fd, flags, generation);
 				}
 				const fd = resolver.openFile(nodeid, generation, openFlags);
-				return isErrno(fd) ? fd : openHandle(nodeid, fd, flags, generation);
+				if (isErrno(fd)) return fd;
+				const checked = opensForWriting(flags) ? ctx.checkFormerNames(fd, {nodeid}) : 0;
+				if (checked === 0) return openHandle(nodeid, fd, flags, generation);
+				close(fd);
+				return checked;
 			};
 			const open = (generation: number): OpenReply | Errno => mapReconnectError(run(generation));
 			if ((flags & O.TRUNC) !== 0) return guard.mutate(open, idempotent);
@@ -150,12 +156,11 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 		const result = statDescriptor(found, ctx.statx);
 		const isFile = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFREG;
 		// ESTALE makes the kernel repeat the lookup, which handles other file types.
-		const mayOpen = result === 0 && isFile && !ctx.isResurrected(parent, name);
-		const fd = isErrno(result)
-			? result
-			: mayOpen
-				? asCaller(caller, directory, () => reopen(found, flags))
-				: Errno.ESTALE;
+		const checked = result || (isFile ? 0 : Errno.ESTALE);
+		const fd =
+			checked ||
+			(opensForWriting(flags) ? ctx.checkFormerNames(found, {nodeid: parent, name}) : 0) ||
+			asCaller(caller, directory, () => reopen(found, flags));
 		close(found);
 		return fd === Errno.EACCES ? Errno.ESTALE : fd;
 	};

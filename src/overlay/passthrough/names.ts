@@ -353,12 +353,6 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 							if (isErrno(made)) return made;
 						}
 						const result = mapSuspectEnoent(renameat2(fd, from.name, newFd, to.name, flags), before);
-						// After a lost reply, some server may have done the rename. A file with several links may legitimately
-						// have both names.
-						const isFile = !source.isDirectory && (flags & RENAME.EXCHANGE) === 0;
-						if (isFile && source.last && (result === 0 || isLost(result)))
-							ctx.recentRenames.recordRename(source.ino, from, to);
-						else if (isFile && result === 0) ctx.recentRenames.recordLink(source.ino, to);
 						return isErrno(result) ? result : recordRename(before, generation, fd, newFd);
 					};
 					const files = statBoth(fd, newFd);
@@ -418,12 +412,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 				if (inodes.getDentry(nodeid) === undefined) inodes.recordMove(nodeid, newParent, newName);
 				ctx.directoryChanged(newParent, directory, generation);
 				const result = statDescriptor(fd, ctx.statx);
-				if (isErrno(result)) return result;
-				const ino = ctx.statx.readBigUInt64LE(STATX.ino);
-				// After a link, both names are legitimate.
-				for (const dentry of [inodes.getDentry(nodeid), {parent: newParent, name: newName}])
-					if (dentry !== undefined) ctx.recentRenames.recordLink(ino, dentry);
-				return ctx.entry(newParent, newName);
+				return isErrno(result) ? result : ctx.entry(newParent, newName);
 			};
 			let tried = guard.isResent();
 			return guard.mutate<Entry | Errno>(

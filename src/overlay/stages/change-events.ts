@@ -18,6 +18,8 @@ export interface ChangeListeners {
 	readonly effects: {removed: FileState | null; unlinkedIno: bigint};
 	/** Whether a server may be down or in need of healing. */
 	readonly isUnhealed: () => boolean;
+	/** Whether a link waits for its record, which distinguishes it from a resurrected name (GLUSTER.md G20). */
+	readonly flushesLinks: boolean;
 }
 
 /** Stage that reports each change to the listeners. An O_TMPFILE file is reported when it is linked. */
@@ -148,6 +150,7 @@ class ChangeNotifier {
 		this.#record(caller, 'link', result, {...source, to: target.path, toDirectory: target.directory});
 		// The mirror finds the other links, whose link count has changed, through the new one.
 		this.#noteName(result, target, {seen: 'present'});
+		if (!isErrno(result) && this.#listeners.flushesLinks) this.#listeners.recorder.flush();
 		return result;
 	}
 

@@ -249,7 +249,7 @@ const rename = (timeMs: number, from: string, to: string, over: Partial<JournalR
 const listRenames = (renames: RenameTracker): string[] =>
 	renames.all.map(({from, to}) => `${Buffer.from(from).toString()} → ${Buffer.from(to).toString()}`);
 
-test('renames: tracks the last rename from each name until the name is reused', t => {
+test('renames: tracks the last rename from each name, even if the name is reused', t => {
 	const renames = new RenameTracker();
 	renames.apply([
 		rename(1, 'f.new', 'f'),
@@ -261,27 +261,10 @@ test('renames: tracks the last rename from each name until the name is reused', 
 		at(7, {operation: 'link', path: Buffer.from('b'), to: Buffer.from('a')}),
 		rename(8, 'd', 'c'),
 	]);
-	t.deepEqual(listRenames(renames), ['f.new → f', 'd → c']);
-	renames.apply([at(9, {operation: 'create', path: Buffer.from('f.new')}), rename(10, 'f.new', 'g')]);
-	t.deepEqual(listRenames(renames), ['d → c', 'f.new → g']);
-	// Late records from another node.
-	renames.apply([at(3, {operation: 'create', path: Buffer.from('d')}), rename(3, 'f.new', 'f')]);
-	t.deepEqual(listRenames(renames), ['d → c', 'f.new → g']);
-	renames.forget(renames.all.slice(0, 1));
-	t.deepEqual(listRenames(renames), ['f.new → g']);
-});
-
-test('renames: treats the names below a moved directory as reused', t => {
-	const directory = {after: makeFileState({mode: 0o40755})};
-	const renames = new RenameTracker();
-	renames.apply([
-		rename(1, 'site/a', 'site.new/a'),
-		rename(2, 'sites/a', 'b'),
-		rename(3, 'x/a', 'c'),
-		rename(4, 'site.new', 'site', directory),
-		at(5, {operation: 'exchange', path: Buffer.from('x'), to: Buffer.from('y')}),
-	]);
-	t.deepEqual(listRenames(renames), ['sites/a → b', 'site.new → site']);
+	t.deepEqual(listRenames(renames), ['f.new → f', 'a → b', 'c → d', 'd → c']);
+	// The second record arrives late from another node.
+	renames.apply([rename(10, 'f.new', 'g'), rename(3, 'f.new', 'f')]);
+	t.deepEqual(listRenames(renames), ['a → b', 'c → d', 'd → c', 'f.new → g']);
 });
 
 test('renames: tracks only the last 8192', t => {

@@ -1,7 +1,6 @@
 import {Worker} from 'node:worker_threads';
 import test from 'ava';
 import {createGateBuffer, Gate, GATE_LEASE_MS, GateReader} from '../../../src/membership/gate.ts';
-import {steadyS} from '../../../src/util/steady-clock.ts';
 import {generationOf} from '../../support/sets.ts';
 
 const open = {state: 'open', generation: generationOf(3), epoch: 2, degraded: true, unhealed: true} as const;
@@ -44,19 +43,6 @@ test('makes mutations wait again after the wait was restarted', t => {
 	t.true(waitedMs() < 10);
 	gate.restartWait();
 	t.true(waitedMs() >= 10);
-});
-
-test('records when the filesystem was last healed', t => {
-	const {gate, reader} = gateAt({now: 0});
-	gate.set(open);
-	t.is(reader.lastHealedAtS, 0, 'heals are pending');
-	gate.set({...open, state: 'refusing', unhealed: false});
-	t.is(reader.lastHealedAtS, 0, 'unknown at a closed gate');
-	const beganS = steadyS();
-	gate.set({...open, unhealed: false});
-	t.true(reader.lastHealedAtS >= beganS && beganS > 0);
-	gate.set(open);
-	t.true(reader.lastHealedAtS >= beganS);
 });
 
 test('reports healed only while open', t => {

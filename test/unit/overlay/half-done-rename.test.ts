@@ -15,24 +15,22 @@ import {STATX_SIZE} from '../../../src/posix/statx.ts';
 const CALLER: Caller = {unique: 0n, uid: 0, gid: 0, pid: 0, suppGroup: undefined};
 
 /** Renames `new` to `a`. `between` runs after the first attempt, whose reply is lost. */
-const renameTwice = (directory: string, between: () => void, left: string[] = []): unknown =>
+const renameTwice = (directory: string, between: () => void): unknown =>
 	runWithLostReply(directory, ops => ops.rename(CALLER, 1, cstring('new'), 1, cstring('a'), 0), {
 		between,
-		left,
 	});
 
 interface RetryHooks {
 	readonly between?: () => void;
 	/** Called after each stat of the first attempt. */
 	readonly onStat?: (name: Buffer) => void;
-	readonly left?: string[];
 }
 
 /** Makes a change whose first reply is lost, and returns the final result. */
 const runWithLostReply = (
 	directory: string,
 	change: (ops: ReturnType<typeof nameOperations>) => unknown,
-	{between, onStat, left = []}: RetryHooks,
+	{between, onStat}: RetryHooks,
 ): unknown => {
 	const fd = fs.openSync(directory, fs.constants.O_DIRECTORY);
 	const file = fs.openSync(join(directory, 'new'), 'r');
@@ -69,7 +67,6 @@ const runWithLostReply = (
 		statx: Buffer.alloc(STATX_SIZE),
 		findNodeid: () => 0,
 		existsBelowQuorum: () => isFirst,
-		recentRenames: {recordRename: () => left.push('moved'), recordLink: () => left.push('given')},
 		directoryChanged: () => undefined,
 	} as unknown as ThreadContext;
 	try {
@@ -107,18 +104,6 @@ test('a retried rename removes the old name even if the file has both names', t 
 		0,
 	);
 	t.deepEqual(fs.readdirSync(directory), ['a', 'new'], 'rename(2) keeps two links to one file');
-});
-
-test('a file with several links can regain an old name', t => {
-	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-rename-'));
-	t.teardown(() => fs.rmSync(directory, {recursive: true}));
-	const left: string[] = [];
-	fs.writeFileSync(join(directory, 'new'), '');
-	renameTwice(directory, () => undefined, left);
-	fs.renameSync(join(directory, 'a'), join(directory, 'new'));
-	fs.linkSync(join(directory, 'new'), join(directory, 'other'));
-	renameTwice(directory, () => undefined, left);
-	t.deepEqual(left, ['moved', 'given']);
 });
 
 test("a retry after ENOENT does not claim another node's rename or link", t => {

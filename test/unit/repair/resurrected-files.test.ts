@@ -7,6 +7,9 @@ import {
 	getJournalDirectory,
 	type JournalRecord,
 } from '../../../src/journal/format.ts';
+import {type Journal} from '../../../src/journal/journal.ts';
+import {FormerNameRemover} from '../../../src/repair/former-names.ts';
+import {realClock} from '../../../src/util/wait.ts';
 import {ResurrectedFileCleaner} from '../../../src/repair/resurrected-files.ts';
 import {MemoryJournal, makeJournalRecord, makeFileState} from '../../support/memory-journal.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
@@ -31,23 +34,32 @@ const runCleaner = async (
 	const files = new MemoryJournal();
 	for (const name of names) files.states_.set(name, makeFileState());
 	await files.mkdir('.hekafs/journal');
+	const journal: Pick<Journal, 'catchUp' | 'files' | 'writing'> = {
+		files,
+		catchUp: async () => {
+			cleaner.trackRecords(news.shift() ?? []);
+			return Promise.resolve();
+		},
+		writing: async write => write(files),
+	};
+	const formerNames = new FormerNameRemover({
+		journal,
+		clock: {now: () => 0, after: (_ms, action) => realClock.after(0, action)},
+		log: () => undefined,
+		publish: async () => Promise.resolve(),
+	});
 	const cleaner: ResurrectedFileCleaner = new ResurrectedFileCleaner({
 		// The cast: the cleaner needs only the node's UUID and log.
 		node: {self: uuidOf(1), ports: {log: () => undefined}} as unknown as ControllerState,
-		journal: {
-			files,
-			catchUp: async () => {
-				cleaner.trackRecords(news.shift() ?? []);
-				return Promise.resolve();
-			},
-			writing: async write => write(files),
-		},
+		journal,
+		formerNames,
 	});
 	for (const [i, records] of journals.entries()) {
 		const directory = getJournalDirectory(uuidOf(i + 1));
 		await files.mkdir(directory);
 		await files.append(`${directory}/0000000000000001-0000.journal`, encodeFrames(records.map(encodeRecord)));
 		cleaner.trackRecords(records);
+		formerNames.trackRecords(records);
 	}
 	const count = await cleaner.remove(setOf(1, [1]));
 	const remaining = [...files.states_.keys()];
@@ -56,9 +68,17 @@ const runCleaner = async (
 
 test('removes a former name unless a user has linked it again', async t => {
 	const renamed = [at(2, named('rename', 'a', 'b'))];
-	t.deepEqual(await runCleaner(['a', 'b'], [[at(1, named('link', 'x', 'a'))], renamed]), ['b']);
+	t.deepEqual(await runCleaner(['a', 'b'], [[at(1, named('link', 'x', 'a')), ...renamed]]), ['b']);
 	t.deepEqual(await runCleaner(['a', 'b'], [[at(7, named('link', 'b', 'a'))], renamed]), ['a', 'b']);
 	t.deepEqual(await runCleaner(['a', 'b'], [renamed, [at(7, named('link', 'b', 'a'))]]), ['a', 'b']);
+});
+
+test('removes a former name whose rename has no record, even after writes through it', async t => {
+	const path = Buffer.from('a');
+	const earlier = at(1, {...named('rename', 'a', 'b'), after: makeFileState({ino: '00000000000000dd'})});
+	const later = [at(2, {operation: 'create', path}), at(3, {operation: 'write', path})];
+	t.deepEqual(await runCleaner(['a', 'b'], [[earlier, ...later]]), ['b']);
+	t.deepEqual(await runCleaner(['a', 'b'], [later]), ['a', 'b'], 'a link through a manual mount');
 });
 
 test('retains a name reused through a directory rename: mv site/a site.new/, mv site.new site, cp -al site backup', async t => {

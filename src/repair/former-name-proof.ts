@@ -1,0 +1,101 @@
+/**
+ * Decides from the journals whether one of a file's two names is left over from a rename (GLUSTER.md G20). No I/O.
+ *
+ * The kernel only sends a rename if its two names are not links to one file. Creating a file cannot make them so later:
+ * that takes a link, another rename, or the rename of a directory above them. If the journals have no such record after
+ * the rename, no client has joined the names. This also holds if the file is newer than the recorded rename, which
+ * covers a repeated `mv f.new f` whose own record was lost.
+ */
+import {type JournalRecord, type SegmentItem, SEGMENTS_MAX} from '../journal/format.ts';
+import {getDirectoryTargets, mayHaveTakenEffect} from '../journal/rename-tracking.ts';
+import {type VersionVector} from '../journal/vector.ts';
+import {type NodeUuid} from '../membership/ids.ts';
+import {type BytePath, getBaseName, toBytePath} from '../util/byte-path.ts';
+
+/** A name, and the inode number of its directory. */
+export interface LinkName {
+	readonly path: BytePath;
+	readonly directory: string | undefined;
+}
+
+/** A file that has both names of a recorded rename. */
+export interface DoubleName {
+	readonly ino: string;
+	readonly from: LinkName;
+	readonly to: LinkName;
+}
+
+/** Where a record stands in the history of the cluster. */
+interface Position {
+	readonly node: NodeUuid;
+	readonly counter: number;
+	readonly timeMs: number;
+	readonly seen: VersionVector | undefined;
+}
+
+/** A record is written some time after its change, so its `seen` vector can include slightly later changes. */
+const ORDER_MARGIN_MS = 60_000;
+
+/** Between nodes, the version vector and the clocks must agree. */
+const isCertainlyBefore = (one: Position, other: Position): boolean =>
+	one.node === other.node
+		? one.counter <= other.counter
+		: (other.seen?.get(one.node) ?? 0) >= one.counter && one.timeMs + ORDER_MARGIN_MS < other.timeMs;
+
+const isAt = (path: Uint8Array | null, name: LinkName): boolean =>
+	path !== null && toBytePath(path) === name.path;
+
+/** Whether a record may have given this name to the existing file `ino`. */
+const mayHaveAssigned = (record: JournalRecord, name: LinkName, ino: string): boolean => {
+	const {operation, path, to, after, inodes} = record;
+	if (operation !== 'link' && operation !== 'rename' && operation !== 'exchange') return false;
+	if (getDirectoryTargets(record).some(directory => name.path.startsWith(`${directory}/`))) return true;
+	if (operation === 'exchange' && isAt(path, name)) return true;
+	// If a different file had the name afterwards, only a later record can explain the present one.
+	if (isAt(to, name)) return after === null || after.ino === ino;
+	// The recorded path is outdated if another node had renamed the client's working directory.
+	const isSameDirectory = name.directory !== undefined && inodes?.[2] === name.directory;
+	return isSameDirectory && (to === null || getBaseName(toBytePath(to)) === getBaseName(name.path));
+};
+
+/** Collects the records that concern the two names. The order in which journals are read does not matter. */
+export class FormerNameProof {
+	readonly #names: DoubleName;
+	readonly #renames: Position[] = [];
+	readonly #assignments: Position[] = [];
+	readonly #seen = new Map<NodeUuid, VersionVector>();
+	readonly #segments = new Map<NodeUuid, number>();
+	readonly #oldest = new Map<NodeUuid, Position>();
+
+	constructor(names: DoubleName) {
+		this.#names = names;
+	}
+
+	/** Consumes a node's journal entries, in order, in any number of parts. */
+	read(node: NodeUuid, entries: readonly SegmentItem[]): void {
+		const {ino, from, to} = this.#names;
+		for (const entry of entries) {
+			if (entry.kind === 'seen') this.#seen.set(node, entry.seen);
+			if (entry.kind === 'header') this.#segments.set(node, (this.#segments.get(node) ?? 0) + 1);
+			if (entry.kind !== 'record') continue;
+			const {record} = entry;
+			const position = {node, counter: record.counter, timeMs: record.timeMs, seen: this.#seen.get(node)};
+			if (!this.#oldest.has(node)) this.#oldest.set(node, position);
+			if (!mayHaveTakenEffect(record)) continue;
+			if (record.operation === 'rename' && isAt(record.path, from) && isAt(record.to, to))
+				this.#renames.push(position);
+			else if (mayHaveAssigned(record, from, ino) || mayHaveAssigned(record, to, ino))
+				this.#assignments.push(position);
+		}
+	}
+
+	/** Whether the records read so far show that `from` is a former name. */
+	get holds(): boolean {
+		// A pruned record may have been a link. A writer prunes before it starts the next segment.
+		const pruned = [...this.#oldest.values()].filter(
+			({node}) => (this.#segments.get(node) ?? 0) >= SEGMENTS_MAX - 1,
+		);
+		const others = [...this.#assignments, ...pruned];
+		return this.#renames.some(rename => others.every(other => isCertainlyBefore(other, rename)));
+	}
+}
