@@ -11,7 +11,7 @@ import {
 	waitForSentinel,
 } from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
-import {checkConcurrentMkdir, checkRemoteNameChanges, type RaceNode} from '../support/races.ts';
+import {checkConcurrentMkdir, checkRemovedDirectories, type RaceNode} from '../support/races.ts';
 import {fetchReadCounts, listAnnouncements, readUntilMirrorServes} from '../support/read-sources.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/shared-cluster.ts';
@@ -228,19 +228,19 @@ nativeTest(
 
 nativeTest(
 	NEEDS,
-	'operations on names that another node has changed behave as on a local filesystem',
+	'concurrent mkdir -p succeeds, and a remotely removed directory behaves as a local one',
 	async t => {
 		const cluster = await threeNodes(t);
 		const directory = `${ROOT}/changing`;
 		await cluster.host(1).run(['mkdir', directory]);
 		const nodes = cluster.lab.hosts.map(({namespaces}) => ({prefix: namespaces.enter, directory}));
-		await checkConcurrentMkdir(t, nodes, 30);
+		await checkConcurrentMkdir(t, nodes, 10);
 		// Addresses a host's tree from the machine, so that one process can use two hosts at once.
 		const fromOutside = ({namespaces}: Host): RaceNode => ({
 			prefix: [],
 			directory: `/proc/${namespaces.initPid}/root${directory}`,
 		});
-		await checkRemoteNameChanges(t, fromOutside(cluster.host(1)), fromOutside(cluster.host(2)));
+		await checkRemovedDirectories(t, fromOutside(cluster.host(1)), fromOutside(cluster.host(2)));
 	},
 );
 

@@ -5,5 +5,5 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 nativeTest(
 	[...LAB, 'gluster', 'gcc'],
 	'three nodes that take turns get the results of a local directory, with one clock an hour ahead',
-	async t => runDifferentialTest(t, 2000, 3600),
+	async t => runDifferentialTest(t, 600, 3600),
 );

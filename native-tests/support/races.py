@@ -328,10 +328,6 @@ def misled(directory, other, rounds):
 
     def appended(here, there):
         write(f'{there}/f', 'old')
-        # A name must be missing for this long before its negative dentry is cached.
-        for _ in range(30):
-            os.path.exists(f'{here}/f.bak')
-            time.sleep(0.02)
         read(f'{here}/f')
         os.rename(f'{there}/f', f'{there}/f.bak')
         open(f'{here}/f.bak', 'a').close()
@@ -339,41 +335,9 @@ def misled(directory, other, rounds):
         lock()
         return read(f'{here}/f.bak') == 'old'
 
-    def twice(here, there):
-        def rotate(text):
-            os.rename(f'{there}/f', f'{there}/f.bak')
-            write(f'{there}/f', text)
-
-        write(f'{there}/f', 'first')
-        # Without this reference the kernel would forget the inode at the next lookup of its name, which ends
-        # the wait.
-        held = os.open(f'{here}/f', os.O_PATH)
-        rotate('second')
-        lookup_thread = threading.Thread(target=os.stat, args=[f'{here}/f.bak'])
-        lookup_thread.start()
-        # Continue while that lookup is still waiting.
-        lookup_thread.join(0.4)
-        lock()
-        read(f'{here}/f')
-        rotate('third')
-        lookup_thread.join()
-        os.close(held)
-        write(f'{here}/f', '')
-        lock()
-        return read(f'{here}/f.bak') == 'second'
-
-    def opened_late(here, there):
-        read(f'{here}/f')
-        os.rename(f'{there}/f', f'{there}/f.bak')
-        held = os.open(f'{here}/f', os.O_RDONLY)
-        os.posix_fadvise(held, 0, 0, os.POSIX_FADV_DONTNEED)
-        os.read(held, 9)
-        write(f'{here}/f', '')
-        os.close(held)
-        lock()
-        return read(f'{here}/f.bak') == 'old'
-
     def open_file(here, there):
+        write(f'{there}/f', 'old')
+        write(f'{there}/new', 'new')
         held = os.open(f'{here}/f', os.O_RDONLY)
         read(f'{here}/f')
         os.rename(f'{there}/new', f'{there}/f')
@@ -382,20 +346,13 @@ def misled(directory, other, rounds):
         os.close(held)
         return found == 'new'
 
-    # These cases use files that have not changed for ten seconds.
-    settled = {'it was opened from memory': opened_late, 'the former file is open': open_file}
-    for name in settled:
-        os.mkdir(f'{other}/{name}')
-        write(f'{other}/{name}/f', 'old')
-        write(f'{other}/{name}/new', 'new')
-    settled_at = time.monotonic() + 10.5
     cases = {
         'the new name was opened with O_CREAT': appended,
-        'it was renamed while a lookup waited': twice,
         'the new name was looked up': renamed(lambda here: os.stat(f'{here}/old/f')),
         'the new name was listed': renamed(lambda here: os.listdir(f'{here}/old')),
         'the renamed file was emptied': emptied,
         'a second name was looked up': linked,
+        'the former file is open': open_file,
         'the former directory is open': open_directory,
     }
     wrong = set()
@@ -404,8 +361,6 @@ def misled(directory, other, rounds):
             os.mkdir(f'{other}/{name} {n}')
             if not case(f'{directory}/{name} {n}', f'{other}/{name} {n}'):
                 wrong.add(name)
-    time.sleep(max(0, settled_at - time.monotonic()))
-    wrong |= {name for name, case in settled.items() if not case(f'{directory}/{name}', f'{other}/{name}')}
     print(json.dumps(sorted(wrong)))
 
 

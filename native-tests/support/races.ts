@@ -10,7 +10,7 @@ import {runOrThrow} from './run-command.ts';
 const program = (name: string): string =>
 	fileURLToPath(new URL(`../../../native-tests/support/${name}`, import.meta.url));
 const PROGRAM = program('races.py');
-const CONTRADICTIONS = program('contradictions.py');
+const REMOVED_DIRECTORIES = program('removed-directories.py');
 
 /** A node on which clients run, and the path of the shared directory there. */
 export interface RaceNode {
@@ -198,15 +198,15 @@ export const checkRenamedFileSurvives = async (
 	t.deepEqual(await runThroughBothNodes('backup', one, two, rounds), {emptied: 0});
 };
 
-/** Operations on a cached name that the other node has changed return the same results as on a local filesystem. */
-export const checkRemoteNameChanges = async (
+/** Operations in an open directory that the other node has removed return the same results as on a local filesystem. */
+export const checkRemovedDirectories = async (
 	t: ExecutionContext,
 	one: RaceNode,
 	two: RaceNode,
 ): Promise<void> => {
 	const plain = await mkdtemp(join(tmpdir(), 'hekafs-plain-'));
 	try {
-		const command = ['python3', CONTRADICTIONS, one.directory, two.directory, plain];
+		const command = ['python3', REMOVED_DIRECTORIES, one.directory, two.directory, plain];
 		const output = await runOrThrow([], command, {timeoutMs: TIMEOUT_MS});
 		const {cases, wrong} = JSON.parse(output) as {readonly cases: number; readonly wrong: unknown};
 		t.log(`${cases} cases`);

@@ -166,6 +166,13 @@ export class BackingDirectory {
 		return `/proc/self/fd/${await this.#openRoot()}/${clean}`;
 	}
 
+	/** Like `#resolve`, but saves the lookups of the parent directories, each of which is a request to all servers. */
+	async #resolveCached(path: string): Promise<string> {
+		const {dir, base} = paths.parse(path);
+		const directory = await this.#openCachedDirectory(dir);
+		return directory === undefined ? this.#resolve(path) : `/proc/self/fd/${directory}/${base}`;
+	}
+
 	/** Runs `withBeneath` on the root of this `Backing`. */
 	async #beneath<T>(path: Uint8Array, flags: number, use: (fd: number) => Promise<T>): Promise<T | null> {
 		return withBeneath(await this.#openRoot(), path, flags, use);
@@ -207,11 +214,11 @@ export class BackingDirectory {
 	 * Reads up to `maxBytes` at `offset`. Returns an empty buffer at the end of the file, and null if it does not exist.
 	 */
 	async readAt(path: string, offset: number, maxBytes: number): Promise<Buffer | null> {
-		const full = await this.#resolve(path);
 		// A reader that follows a growing file is usually at its end, and then the open can be skipped.
 		const attributes = await this.#statFresh(path);
 		const end = attributes === undefined ? Infinity : decodeStatx(attributes).size;
 		if (end <= offset) return Buffer.alloc(0);
+		const full = await this.#resolveCached(path);
 		return orNull(
 			withDescriptor(open(full, READING), async fd => {
 				const into = Buffer.allocUnsafe(Math.min(maxBytes, end - offset));
@@ -573,6 +580,7 @@ export class BackingDirectory {
 			try {
 				results.push(await this.#archiveFile(path, directory, maxBytes));
 			} catch (error) {
+				this.#directoryCache.delete(directory);
 				// Return the results so far. The caller gets this error when it requests the remaining paths.
 				if (results.length > 0) break;
 				throw error;
@@ -586,7 +594,7 @@ export class BackingDirectory {
 		if (found === null) return null;
 		const {content, ...state} = found;
 		const hash = createHash('sha256').update(content).digest('hex');
-		const full = await this.#resolve(`${directory}/${hash}`);
+		const full = await this.#resolveCached(`${directory}/${hash}`);
 		// Write in place, since a temporary name would double the changes on all servers. An interrupted write leaves a
 		// shorter file, which is rewritten here, and readers verify the content against the hash.
 		if ((await orNull(fs.stat(full)))?.size !== content.length)

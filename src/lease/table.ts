@@ -32,10 +32,15 @@ const HOLDS = 5;
 const CHANGED_AT = 6;
 const ANNOUNCED_UNTIL = 7;
 const ANNOUNCEMENT_SERIAL = 8;
-const READ_COUNTS = 9;
+const NEXT_CHECK_AT = 9;
+const READ_COUNTS = 10;
 const SLOTS = READ_COUNTS + READ_SOURCES.length;
 
 const USABLE_MS = LEASE_MS - LEASE_MARGIN_MS;
+/** Checks that do not lead to the mirror take at most this fraction of the time, or they would add to an overload. */
+const CHECK_DUTY_CYCLE = 1 / 16;
+const CHECK_INTERVAL_MAX_MS = 250;
+const NO_LEASE: Lease = {source: 'uncached', endMs: 0};
 
 /** Allocates the shared memory for `LeaseTable`. */
 export const createLeaseBuffer = (): SharedArrayBuffer =>
@@ -59,7 +64,9 @@ export class LeaseTable {
 	getLease(): Lease | undefined {
 		return this.#lock.run(() => {
 			const startMs = this.#numbers[CHECKED_AT]!;
-			if (startMs === 0 || this.#now() >= startMs + USABLE_MS) return undefined;
+			const nowMs = this.#now();
+			if (startMs === 0 || nowMs >= this.#numbers[NEXT_CHECK_AT]!) return undefined;
+			if (nowMs >= startMs + USABLE_MS) return NO_LEASE;
 			const isGranted = this.#numbers[IS_GRANTED] === 1;
 			return this.#toLease({startMs, isGranted, version: this.#versions[VERSION]!});
 		});
@@ -72,17 +79,20 @@ export class LeaseTable {
 	 */
 	recordCheck(check: LeaseCheck): Lease {
 		return this.#lock.run(() => {
+			const lease = this.#toLease(check);
 			if (check.startMs > this.#numbers[CHECKED_AT]!) {
+				const pauseMs = Math.min(CHECK_INTERVAL_MAX_MS, (this.#now() - check.startMs) / CHECK_DUTY_CYCLE);
+				this.#numbers[NEXT_CHECK_AT] = check.startMs + Math.max(USABLE_MS, lease.source === 'mirror' ? 0 : pauseMs);
 				this.#numbers[CHECKED_AT] = check.startMs;
 				this.#numbers[IS_GRANTED] = Number(check.isGranted);
 				this.#versions[VERSION] = check.version;
 			}
-			return this.#toLease(check);
+			return lease;
 		});
 	}
 
 	#toLease({startMs, isGranted, version}: LeaseCheck): Lease {
-		if (!isGranted) return {source: 'uncached', endMs: 0};
+		if (!isGranted) return NO_LEASE;
 		const isMirrorCurrent = version !== 0n && version === this.#versions[MIRROR_VERSION];
 		return {source: isMirrorCurrent ? 'mirror' : 'lease', endMs: startMs + USABLE_MS};
 	}

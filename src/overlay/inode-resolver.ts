@@ -165,7 +165,9 @@ export class InodeResolver {
 
 	/** Reads an inode's current attributes into `into`, a `struct statx`. Returns -ESTALE as `withFile` does. */
 	attributes(nodeid: number, generation: number, into: Buffer): 0 | Errno {
-		const result = this.withFile(nodeid, generation, fd => statDescriptor(fd, into, true));
+		const stat = (fd: number): 0 | Errno => statDescriptor(fd, into, true);
+		// An open file needs no lookup.
+		const result = this.#withOpenFile(nodeid, generation, ESTALE, stat) && this.withFile(nodeid, generation, stat);
 		// GlusterFS has both errors for a file that another node has removed.
 		return result === ENOENT ? ESTALE : result;
 	}

@@ -14,6 +14,7 @@ import {Errno, isErrno} from '../../posix/errno.ts';
 import {close, ftruncate, O} from '../../posix/files.ts';
 import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../../posix/libc.ts';
 import {readlinkat} from '../../posix/names.ts';
+import {STATX} from '../../posix/statx.ts';
 import {
 	getxattr,
 	isUserVisibleXattr,
@@ -86,20 +87,17 @@ const setMetadata = (fd: number, change: SetAttr): 0 | Errno => {
 export const attributeOperations = (
 	ctx: ThreadContext,
 ): Pick<FilesystemOps, 'getattr' | 'setattr' | 'readlink' | 'statfs'> => {
-	const {guard, resolver, reopener, inodes, handles} = ctx;
+	const {guard, resolver, reopener, inodes} = ctx;
 
 	/**
-	 * Checks whether a removed directory is still open on this node, and reads its cached attributes into `ctx.statx`.
-	 * The kernel needs them for its permission check. ESTALE would reach the process, whereas with attributes its next
-	 * lookup fails with ENOENT, as on a local filesystem.
+	 * Reads the last attributes of a removed directory into `ctx.statx`, if a descriptor of it is left. It may be open or
+	 * be a working directory, and the kernel needs them for its permission check. ESTALE would reach the process, whereas
+	 * with attributes its next lookup fails with ENOENT, as on a local filesystem.
 	 */
-	const isOpenDirectory = (nodeid: number): boolean => {
-		const handle =
-			inodes.getType(nodeid) === S_IFDIR ? handles.pinOpenHandle(nodeid, 'directory') : undefined;
-		if (handle === undefined) return false;
-		const result = statCached(handle.fd, ctx.statx);
-		const toClose = handles.unpin(handle.fh);
-		if (toClose >= 0) close(toClose);
+	const statRemovedDirectory = (nodeid: number): boolean => {
+		if (inodes.getType(nodeid) !== S_IFDIR) return false;
+		const result = guard.read(generation => resolver.inDirectory(nodeid, generation, fd => statCached(fd, ctx.statx)));
+		ctx.statx.writeUInt32LE(0, STATX.nlink);
 		return result === 0;
 	};
 
@@ -177,7 +175,7 @@ export const attributeOperations = (
 					? mapReconnectError(resolver.attributes(nodeid, generation, ctx.statx))
 					: reopener.withHandle(fh, generation, ({fd}) => statDescriptor(fd, ctx.statx, true)),
 			);
-			if (result === Errno.ESTALE && isOpenDirectory(nodeid)) return {statx: ctx.statx, attrTimeoutMs: 0};
+			if (result === Errno.ESTALE && statRemovedDirectory(nodeid)) return {statx: ctx.statx, attrTimeoutMs: 0};
 			return isErrno(result) ? result : ctx.attrReply();
 		},
 

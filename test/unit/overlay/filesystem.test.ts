@@ -29,6 +29,7 @@ const setUp = (state: GateState) => {
 	const noop = (): undefined => undefined;
 	return createFilesystem({
 		tables,
+		checkLinkedWrite: undefined,
 		leaseChannel: undefined,
 		connections: shared.connections,
 		replay: shared.echo,

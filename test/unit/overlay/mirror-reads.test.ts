@@ -44,6 +44,7 @@ const setUp = async (t: ExecutionContext, files: Readonly<Record<string, string>
 	const noop = (): undefined => undefined;
 	const ops = createFilesystem({
 		tables,
+		checkLinkedWrite: undefined,
 		leaseChannel: {post: noop, call: () => 0},
 		connections: shared.connections,
 		replay: shared.echo,

@@ -45,6 +45,7 @@ const setUp = (t: ExecutionContext, files: Readonly<Record<string, string>>) => 
 	const noop = (): undefined => undefined;
 	const ops = createFilesystem({
 		tables,
+		checkLinkedWrite: undefined,
 		leaseChannel: undefined,
 		connections: shared.connections,
 		replay: shared.echo,
