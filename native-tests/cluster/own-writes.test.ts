@@ -99,10 +99,16 @@ nativeTest([...LAB, 'gluster'], 'a node reads its own earlier writes and reads w
 	crash(h2);
 	await waitForMirrorReads(h1);
 	await h1.shell('until grep -q errno /run/acks; do sleep 0.05; done');
-	const read = Number(await h1.shell(`cat ${ROOT}/n`));
+	const read = Number(await h1.readFile(`${MIRROR_TREE}/n`));
 	const acks = (await h1.shell('grep -v errno /run/acks')).trim().split('\n');
 	const acknowledged = acks.map(line => line.split(' ').map(Number) as [number, number]);
 	const missing = acknowledged.filter(([number]) => number > read);
+	if (missing.length > 0)
+		t.regex(
+			(await h1.exec(['cat', `${ROOT}/n`])).stderr,
+			/Read-only file system/,
+			'older content is refused',
+		);
 	const lagMs = missing.length === 0 ? 0 : lostAt - missing[0]![1];
 	t.log(
 		`${acks.length} sequential writes; the mirror lacks ${missing.length}, from the last ${lagMs.toFixed(0)} ms before the loss`,

@@ -12,10 +12,10 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
-/** The losing replicas have the latest mtime, so the `newest` policy would pick them if versions did not decide. */
+/** The replaced files have the latest mtime, so the `newest` policy would pick them if versions did not decide. */
 const ENVIRONMENT = {HEKAFS_SPLIT_BRAIN: 'newest'};
 const BEFORE = `cd ${ROOT} && chmod 755 . && mkdir d && echo 'old and longer' >d/data && echo same >d/meta && chmod 600 d/meta &&
-	echo old >d/gfid && echo new >d/gfid.new && echo old >d/type && echo base >d/unknown && touch -d '+1 day' d/data d/gfid d/type`;
+	echo old >d/gfid && echo new >d/gfid.new && echo old >d/type && echo base >d/unknown && touch -d '+1 day' d/gfid d/type`;
 const AFTER = `cd ${ROOT} && echo new >d/data && chmod 640 d/meta && mv d/gfid.new d/gfid &&
 	rm d/type && mkdir d/type && echo new >d/type/inner && echo more >>d/unknown && chmod 751 .`;
 /** AFR changelog values: three counters, for data, metadata and entries. */

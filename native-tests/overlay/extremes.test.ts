@@ -11,7 +11,7 @@ const ENTRIES = {local: 100_000, GlusterFS: 1000};
  * Lists a directory while another process adds and removes names. Stable names must appear once, and no name that
  * never existed.
  */
-const LIST_WHILE_CHANGING = `import os, sys, subprocess, time
+const LIST_WHILE_CHANGING = `import os, sys, subprocess
 mnt, back, count = sys.argv[1], sys.argv[2], int(sys.argv[3])
 changer = subprocess.Popen([sys.executable, "-c", """
 import os, sys
@@ -23,10 +23,13 @@ while os.path.exists(sys.argv[1] + '/go'):
 print(n)
 """, back], stdout=subprocess.PIPE, text=True)
 stay = {f'n{i}' for i in range(count)}
-end, turn = time.monotonic() + 2, 0
-while turn < 3 or time.monotonic() < end:
+turn = 0
+# Continues until a listing has shown enough changes, however slow the machine is.
+newest = 0
+while turn < 3 or newest <= 20:
     turn += 1
     names = [entry.name for entry in os.scandir(mnt)]
+    newest = max([newest] + [int(name[3:]) for name in names if name.startswith('new')])
     assert len(names) == len(set(names)), 'a name came twice'
     assert stay <= set(names), (turn, len(stay - set(names)))
     assert all(name.startswith('new') for name in set(names) - stay - {'go'})

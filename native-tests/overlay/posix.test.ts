@@ -26,6 +26,9 @@ const mergeExpected = (backingResults: unknown, ext4: unknown, actual: unknown):
 			)
 		: backingResults;
 
+/** Only ends a run that hangs. Over GlusterFS the cases make thousands of requests. */
+const CASES_TIMEOUT_MS = 240_000;
+
 registerBackingTeardown();
 
 testOverEachBacking('files behave as on the backing filesystem', async (t, {kind, one}) => {
@@ -34,7 +37,7 @@ testOverEachBacking('files behave as on the backing filesystem', async (t, {kind
 		async ({ok}) => {
 			const runCases = async (directory: string): Promise<PosixResults> =>
 				JSON.parse(
-					await ok(`mkdir ${directory}; python3 ${POSIX_CASES_PROGRAM} ${directory}`),
+					await ok(`mkdir ${directory}; python3 ${POSIX_CASES_PROGRAM} ${directory}`, CASES_TIMEOUT_MS),
 				) as PosixResults;
 			// All paths have the same length, because some cases reach the limit of 4,095 bytes.
 			await ok('mkdir $M/../bck $M/../loc; mount --bind $B $M/../bck');

@@ -82,7 +82,8 @@ export class LeaseTable {
 			const lease = this.#toLease(check);
 			if (check.startMs > this.#numbers[CHECKED_AT]!) {
 				const pauseMs = Math.min(CHECK_INTERVAL_MAX_MS, (this.#now() - check.startMs) / CHECK_DUTY_CYCLE);
-				this.#numbers[NEXT_CHECK_AT] = check.startMs + Math.max(USABLE_MS, lease.source === 'mirror' ? 0 : pauseMs);
+				this.#numbers[NEXT_CHECK_AT] =
+					check.startMs + Math.max(USABLE_MS, lease.source === 'mirror' ? 0 : pauseMs);
 				this.#numbers[CHECKED_AT] = check.startMs;
 				this.#numbers[IS_GRANTED] = Number(check.isGranted);
 				this.#versions[VERSION] = check.version;

@@ -46,7 +46,9 @@ export const bindWritersDirectory = (backing: Backing): WritersDirectory => {
 	const files = bindBackingCalls(backing, () => LIMIT.timeoutMs);
 	const atPath = async <T>(path: string, use: (fullPath: string) => Promise<T>): Promise<T> =>
 		runInBacking(backing, async root => use(`/proc/self/fd/${root}/${path}`), LIMIT);
-	const create = async (): Promise<void> => void (await files.mkdir(DIRECTORY, DIRECTORY_MODE));
+	const create = async (): Promise<void> => {
+		await files.mkdir(DIRECTORY, DIRECTORY_MODE);
+	};
 	const list = async (): Promise<readonly string[]> => (await files.list(DIRECTORY)) ?? [];
 	return {
 		create,
@@ -72,7 +74,9 @@ export const bindWritersDirectory = (backing: Backing): WritersDirectory => {
 			await create();
 			await atPath(`${DIRECTORY}/${name}`, add);
 		},
-		remove: async name => void (await atPath(`${DIRECTORY}/${name}`, async path => orNull(rmdir(path)))),
+		async remove(name) {
+			await atPath(`${DIRECTORY}/${name}`, async path => orNull(rmdir(path)));
+		},
 		async setNewVersion(needsScan) {
 			const [atime, mtime] = [needsScan ? makeUniqueTime() : 'omit', makeUniqueTime()] as const;
 			const isSet = await runInBacking(
@@ -86,8 +90,12 @@ export const bindWritersDirectory = (backing: Backing): WritersDirectory => {
 			// Without the directory, no node has a lease.
 			if (!isSet) await confirmMissing(files, DIRECTORY);
 		},
-		lock: async () => void (await files.tryLock(LOCK_FILE, 'shared')),
-		unlock: async () => void (await files.unlock(LOCK_FILE)),
+		async lock() {
+			await files.tryLock(LOCK_FILE, 'shared');
+		},
+		async unlock() {
+			await files.unlock(LOCK_FILE);
+		},
 		isLocked: async () =>
 			atPath(LOCK_FILE, async path => {
 				const result = await orNull(withDescriptor(open(path, O.RDWR), pooled.lockWholeFile));

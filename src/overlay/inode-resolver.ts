@@ -167,7 +167,8 @@ export class InodeResolver {
 	attributes(nodeid: number, generation: number, into: Buffer): 0 | Errno {
 		const stat = (fd: number): 0 | Errno => statDescriptor(fd, into, true);
 		// An open file needs no lookup.
-		const result = this.#withOpenFile(nodeid, generation, ESTALE, stat) && this.withFile(nodeid, generation, stat);
+		const result =
+			this.#withOpenFile(nodeid, generation, ESTALE, stat) && this.withFile(nodeid, generation, stat);
 		// GlusterFS has both errors for a file that another node has removed.
 		return result === ENOENT ? ESTALE : result;
 	}

@@ -96,7 +96,9 @@ export const attributeOperations = (
 	 */
 	const statRemovedDirectory = (nodeid: number): boolean => {
 		if (inodes.getType(nodeid) !== S_IFDIR) return false;
-		const result = guard.read(generation => resolver.inDirectory(nodeid, generation, fd => statCached(fd, ctx.statx)));
+		const result = guard.read(generation =>
+			resolver.inDirectory(nodeid, generation, fd => statCached(fd, ctx.statx)),
+		);
 		ctx.statx.writeUInt32LE(0, STATX.nlink);
 		return result === 0;
 	};
@@ -175,7 +177,8 @@ export const attributeOperations = (
 					? mapReconnectError(resolver.attributes(nodeid, generation, ctx.statx))
 					: reopener.withHandle(fh, generation, ({fd}) => statDescriptor(fd, ctx.statx, true)),
 			);
-			if (result === Errno.ESTALE && statRemovedDirectory(nodeid)) return {statx: ctx.statx, attrTimeoutMs: 0};
+			if (result === Errno.ESTALE && statRemovedDirectory(nodeid))
+				return {statx: ctx.statx, attrTimeoutMs: 0};
 			return isErrno(result) ? result : ctx.attrReply();
 		},
 
