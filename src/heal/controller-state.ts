@@ -164,8 +164,7 @@ export class ControllerState {
 
 	/**
 	 * Like `scaleInterval`, for work that loads the bricks: all idle nodes together cause no more load than `IDLE_NODES`
-	 * would. This extra scaling is off while a server is down, because a node must then learn of new names quickly
-	 * (GLUSTER.md G20).
+	 * would. This extra scaling applies only while the node is healthy, so that it notices a recovery quickly.
 	 */
 	scaleProbeInterval(intervalMs: number): number {
 		const factor = this.isIdle && this.#isHealthy ? Math.ceil(this.clusterSize / IDLE_NODES) : 1;

@@ -7,7 +7,7 @@ import {type LeaseTable} from './table.ts';
 const WAIT = {intervalMs: 10, timeoutMs: 1000};
 
 /** The subset of the mirror that the proof uses; see src/mirror/mirror.ts. */
-export interface ProvableMirror {
+interface ProvableMirror {
 	/** Makes `catchUp` wait for a complete full scan that starts after this call. */
 	distrust(): void;
 	/** Schedules the work that is due, and returns a function that tells whether all changes queued so far are applied. */

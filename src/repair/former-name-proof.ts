@@ -13,7 +13,7 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {type BytePath, getBaseName, toBytePath} from '../util/byte-path.ts';
 
 /** A name, and the inode number of its directory. */
-export interface LinkName {
+interface LinkName {
 	readonly path: BytePath;
 	readonly directory: string | undefined;
 }
