@@ -252,7 +252,7 @@ export class Guard {
 	#isRetryable(result: unknown): boolean {
 		if (!isLost(result)) return false;
 		if (isDisconnect(result)) this.#onDisconnect();
-		const {state} = this.#gate;
+		const {state} = this.#gate.view();
 		if (state !== 'open') return state === 'switching';
 		return isDisconnect(result) || this.#awaitsRepair(result);
 	}

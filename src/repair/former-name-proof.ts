@@ -26,7 +26,7 @@ export interface DoubleName {
 }
 
 /** Where a record stands in the history of the cluster. */
-interface Position {
+interface RecordPosition {
 	readonly node: NodeUuid;
 	readonly counter: number;
 	readonly timeMs: number;
@@ -37,7 +37,7 @@ interface Position {
 const ORDER_MARGIN_MS = 60_000;
 
 /** Between nodes, the version vector and the clocks must agree. */
-const isCertainlyBefore = (one: Position, other: Position): boolean =>
+const isCertainlyBefore = (one: RecordPosition, other: RecordPosition): boolean =>
 	one.node === other.node
 		? one.counter <= other.counter
 		: (other.seen?.get(one.node) ?? 0) >= one.counter && one.timeMs + ORDER_MARGIN_MS < other.timeMs;
@@ -61,11 +61,11 @@ const mayHaveAssigned = (record: JournalRecord, name: LinkName, ino: string): bo
 /** Collects the records that concern the two names. The order in which journals are read does not matter. */
 export class FormerNameProof {
 	readonly #names: DoubleName;
-	readonly #renames: Position[] = [];
-	readonly #assignments: Position[] = [];
+	readonly #renames: RecordPosition[] = [];
+	readonly #assignments: RecordPosition[] = [];
 	readonly #seen = new Map<NodeUuid, VersionVector>();
 	readonly #segments = new Map<NodeUuid, number>();
-	readonly #oldest = new Map<NodeUuid, Position>();
+	readonly #oldest = new Map<NodeUuid, RecordPosition>();
 
 	constructor(names: DoubleName) {
 		this.#names = names;

@@ -15,11 +15,29 @@ test('shares a lease between threads, and measures it from the start of its chec
 	const {clock, table, other} = setUp();
 	t.is(table.getLease(), undefined);
 	const startMs = clock.now();
-	await clock.advance(USABLE_MS - 1);
+	await clock.advance(1);
 	table.recordCheck({startMs, isGranted: true, version: 5n});
+	await clock.advance(USABLE_MS - 2);
 	t.deepEqual(other.getLease(), {source: 'lease', endMs: startMs + USABLE_MS});
 	await clock.advance(1);
 	t.is(other.getLease(), undefined);
+});
+
+test('pauses after a slow check without extending its lease, unless it led to the mirror', async t => {
+	const {clock, table} = setUp();
+	const checkSlowly = async (): Promise<void> => {
+		const startMs = clock.now();
+		await clock.advance(USABLE_MS / 2);
+		table.recordCheck({startMs, isGranted: true, version: 5n});
+		await clock.advance(USABLE_MS / 2);
+	};
+	await checkSlowly();
+	t.deepEqual(table.getLease(), {source: 'uncached', endMs: 0});
+	await clock.advance(10 * USABLE_MS);
+	t.is(table.getLease(), undefined);
+	table.setMirrorVersion(5n);
+	await checkSlowly();
+	t.is(table.getLease(), undefined);
 });
 
 test('a slow check serves its own request but does not replace a later check', t => {

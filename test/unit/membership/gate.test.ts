@@ -55,6 +55,19 @@ test('reports healed only while open', t => {
 	t.true(reader.isHealed);
 });
 
+test('starts a new heal epoch each time it becomes healed, including after a stall', t => {
+	const clock = {now: 0};
+	const {gate, reader} = gateAt(clock);
+	const epochs = [false, false, true, false].map(unhealed => {
+		gate.set({...open, unhealed});
+		return reader.healEpoch;
+	});
+	t.deepEqual(epochs, [1, 1, 1, 2]);
+	clock.now += GATE_LEASE_MS;
+	gate.set({...open, unhealed: false});
+	t.is(reader.healEpoch, 3);
+});
+
 test('closes when its lease expires', t => {
 	const clock = {now: 2 ** 31 - 100};
 	const {gate, reader} = gateAt(clock);
