@@ -33,13 +33,13 @@ class RetryDeadline {
 	 * @param isRepairing Whether the mount works and a repair is in progress. Repairs are slow, so only the total limit
 	 *   applies.
 	 */
-	allowsRetry(generation: number, isRepairing: () => boolean): boolean {
+	allowsRetry(generation: number, isRepairing = false): boolean {
 		const nowMs = performance.now();
-		if (generation !== this.#generation) {
+		if (generation !== this.#generation || isRepairing) {
 			this.#generation = generation;
 			this.#mountDeadlineMs = nowMs + RETRY_TIMEOUT_MS;
 		}
-		return nowMs < this.#endsAtMs && (nowMs < this.#mountDeadlineMs || isRepairing());
+		return nowMs < Math.min(this.#mountDeadlineMs, this.#endsAtMs);
 	}
 }
 
@@ -215,10 +215,7 @@ export class Guard {
 			if (isAttempted) lost = result;
 			retryDeadline ??= new RetryDeadline(this.waitMs);
 			// A change that was never attempted has certainly had no effect.
-			if (
-				!this.#isRetryable(result) ||
-				!retryDeadline.allowsRetry(generation, () => this.#awaitsRepair(result))
-			)
+			if (!this.#isRetryable(result) || !retryDeadline.allowsRetry(generation, result === EIO))
 				return lost ?? EROFS;
 			if (this.#gate.state === 'open') backOff(result);
 		}
@@ -252,23 +249,9 @@ export class Guard {
 	#isRetryable(result: unknown): boolean {
 		if (!isLost(result)) return false;
 		if (isDisconnect(result)) this.#onDisconnect();
-		const {state} = this.#gate.view();
-		if (state !== 'open') return state === 'switching';
-		return isDisconnect(result) || this.#awaitsRepair(result);
-	}
-
-	/**
-	 * Whether the mount works, and the error may come from a split brain that the servers are repairing. GlusterFS
-	 * reports one with EIO or with ENOTCONN.
-	 */
-	#awaitsRepair(result: unknown): boolean {
 		const {state, degraded} = this.#gate.view();
-		return (
-			(result === EIO || result === ENOTCONN) &&
-			state === 'open' &&
-			degraded &&
-			this.#root.recordEio() < REPAIR_MS
-		);
+		if (state !== 'open') return state === 'switching';
+		return isDisconnect(result) || (result === EIO && degraded && this.#root.recordEio() < REPAIR_MS);
 	}
 
 	/**
@@ -303,7 +286,7 @@ export class Guard {
 			// Check `moved` last: the mirror becomes current before the gate starts refusing.
 			if (!this.#isRetryable(result) && !this.#isMirrorReturning(result) && !moved()) return result;
 			retryDeadline ??= new RetryDeadline(this.waitMs);
-			if (!retryDeadline.allowsRetry(generation, () => this.#awaitsRepair(result))) return result;
+			if (!retryDeadline.allowsRetry(generation, result === EIO)) return result;
 			if (moved()) continue;
 			if (this.#gate.state !== 'switching') backOff(result);
 			else if (!this.awaitSwitch() && !moved()) return result;
