@@ -18,7 +18,7 @@ const BURST_END_MS = 150;
 /** Pause between the reads of a burst. It must be much shorter than a lease. */
 const BURST_PAUSE_MS = 3;
 /** Pause between other reads. Four nodes share two CPUs, and a read without a lease takes several round trips. */
-const READ_PAUSE_MS = 250;
+const READ_PAUSE_MS = 400;
 /** Interval at which a pausing writer checks the control files. */
 const POLL_MS = 100;
 const RETRY_PAUSE_MS = 500;

@@ -21,7 +21,7 @@ import {CYCLE_MS, FILES, readClockUs} from './workload.ts';
 const NODES = 4;
 const SERVERS = 3;
 /** The clients first run without faults, because leases are granted only while all servers are up and healed. */
-const FAULT_FREE_MS = 2 * NODES * CYCLE_MS;
+const FAULT_FREE_MS = NODES * CYCLE_MS;
 const HOLD_MS = [1000, 7000] as const;
 const FAULT_INTERVAL_MS = [500, 6000] as const;
 /** Range of the interval between two changes of the server set. */

@@ -6,8 +6,8 @@
  * cycle, so that announcements are withdrawn, leases are granted and the mirrors serve.
  */
 
-/** A round on each of four nodes takes one to two seconds on two CPUs. */
-export const CYCLE_MS = 4000;
+/** A round on each of four nodes takes up to four seconds on two slow CPUs, including the journals and mirrors. */
+export const CYCLE_MS = 8000;
 
 /** Paths on a host. They are under `/srv`, which survives a power cut and is visible below `Host.directory`. */
 export const FILES = {
