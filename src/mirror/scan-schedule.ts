@@ -49,7 +49,7 @@ export class ScanSchedule {
 	/** The cooldown after a full scan delays only the next full scan, never a user's change. */
 	#scanCooldownUntilMs = 0;
 	#nextScanMs = 0;
-	/** When a full scan would no longer exceed this node's share of the servers' time. */
+	/** The earliest time for a scan that readers wait for. If all nodes keep to it, one scans at a time on average. */
 	#affordableMs = 0;
 
 	/** @param scanEveryMs Minimum interval between routine full scans. */
@@ -114,10 +114,10 @@ export class ScanSchedule {
 		const share = Math.max(SCAN_SHARE, nodes ** 2 / CLUSTER_PARTS);
 		const intervalMs = Math.min(SCAN_INTERVAL_MAX_MS, Math.max(this.#scanEveryMs, passMs * share) * slowdown);
 		this.#nextScanMs = performance.now() + intervalMs;
-		this.#affordableMs = performance.now() + passMs * share;
+		this.#affordableMs = performance.now() + passMs * Math.max(1, nodes - 1);
 	}
 
-	/** Brings the next full scan forward as far as this node's share of the servers' time allows. */
+	/** Brings the next full scan forward, because clients read from the servers until it has run. */
 	scanWhenAffordable(): void {
 		this.#nextScanMs = Math.min(this.#nextScanMs, this.#affordableMs);
 	}
