@@ -13,7 +13,9 @@ import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 /** The replaced files have the latest mtime, so the `newest` policy would pick them if versions did not decide. */
-const ENVIRONMENT = {HEKAFS_SPLIT_BRAIN: 'newest'};
+const POLICY = {HEKAFS_SPLIT_BRAIN: 'newest'};
+/** On a busy machine, a repair takes longer than readers wait by default. */
+const ENVIRONMENT = {...POLICY, HEKAFS_WRITE_WAIT: '40', HEKAFS_DEADLINE: '60'};
 const BEFORE = `cd ${ROOT} && chmod 755 . && mkdir d && echo 'old and longer' >d/data && echo same >d/meta && chmod 600 d/meta &&
 	echo old >d/gfid && echo new >d/gfid.new && echo old >d/type && echo base >d/unknown && touch -d '+1 day' d/gfid d/type`;
 const AFTER = `cd ${ROOT} && echo new >d/data && chmod 640 d/meta && mv d/gfid.new d/gfid &&

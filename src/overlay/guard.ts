@@ -22,6 +22,7 @@ class RetryDeadline {
 	readonly #endsAtMs: number;
 	#generation = 0;
 	#mountDeadlineMs = 0;
+	#isRepairing = false;
 
 	/** @param waitMs How long a request waits while the gate is `switching`. */
 	constructor(waitMs: number) {
@@ -31,11 +32,12 @@ class RetryDeadline {
 	/**
 	 * Decides whether to retry an operation whose reply was lost in this generation.
 	 * @param isRepairing Whether the mount works and a repair is in progress. Repairs are slow, so only the total limit
-	 *   applies.
+	 *   applies from then on: in the middle of a repair, the file can give ENOTCONN instead of EIO.
 	 */
 	allowsRetry(generation: number, isRepairing = false): boolean {
 		const nowMs = performance.now();
-		if (generation !== this.#generation || isRepairing) {
+		this.#isRepairing ||= isRepairing;
+		if (generation !== this.#generation || this.#isRepairing) {
 			this.#generation = generation;
 			this.#mountDeadlineMs = nowMs + RETRY_TIMEOUT_MS;
 		}

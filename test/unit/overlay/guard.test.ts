@@ -237,7 +237,7 @@ test('completes on the third mount after two mounts die in a row', t => {
 });
 
 test('retries EIO from split brain until it is repaired', t => {
-	const {set, attach, guard, gate, root} = setUp(3500);
+	const {set, attach, guard, gate, root} = setUp(30_000);
 	attach(1);
 	set('open', 1, true);
 	let calls = 0;
@@ -257,6 +257,15 @@ test('retries EIO from split brain until it is repaired', t => {
 		7,
 		'a repair may outlast the retry timeout for one mount',
 	);
+	set('open', 1, true);
+	const repairedMs = performance.now() + 3200;
+	calls = 0;
+	t.is(
+		guard.read(() => (++calls === 1 ? Errno.EIO : performance.now() < repairedMs ? Errno.ENOTCONN : 7)),
+		7,
+		'the file gives ENOTCONN in the middle of the repair',
+	);
+	set('open', 1, true);
 	root.recordEio = () => 60_000;
 	calls = 0;
 	t.is(guard.read(repaired), Errno.EIO, 'no repair happens');
