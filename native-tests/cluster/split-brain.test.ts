@@ -79,8 +79,13 @@ const listQuarantine = async (host: Host): Promise<readonly QuarantineItem[]> =>
 	JSON.parse(await runHfsConfig(host, 'quarantine', 'list', '--json')) as QuarantineItem[];
 
 const STOP_FILE = '/run/stop-reading';
-/** Reads a file in a loop and prints each error. */
-const READER = `until [ -e ${STOP_FILE} ]; do cat ${ROOT}/d/gfid >/dev/null || date +%T.%N; sleep 0.02; done`;
+/** Reads a file in a loop and once after the stop, and prints each distinct content or error. */
+const READER = `{
+	until [ -e ${STOP_FILE} ]; do cat ${ROOT}/d/gfid; sleep 0.02; done
+	cat ${ROOT}/d/gfid
+} 2>&1 | sort -u`;
+/** The error that a reader gets if the heal after the repair outlasts the overlay's retries (docs/LIMITS.md). */
+const NOT_YET_HEALED = `cat: ${ROOT}/d/gfid: Transport endpoint is not connected\n`;
 const REPLACE = `cd ${ROOT} && echo newer >d/new && mv d/new d/gfid`;
 
 /** While one directory is in split brain the mount keeps working, so reads do not fall back to the mirror. */
@@ -98,7 +103,11 @@ const readDuringRepair = async (t: ExecutionContext, cluster: Cluster, lost: Hos
 	for (const each of cluster.lab.hosts) await waitForSentinel(each, 'healthy', true);
 	await host!.writeFile(STOP_FILE, '');
 	t.is(await reader.exited, 0);
-	t.is(reader.output(), '', 'readers wait for the repair');
+	t.is(
+		reader.output().replace(NOT_YET_HEALED, ''),
+		'newer\n',
+		'readers see no EIO, ENOENT or losing version',
+	);
 	for (const each of cluster.lab.hosts) t.is(await each.readFile(`${ROOT}/d/gfid`), 'newer\n');
 };
 
