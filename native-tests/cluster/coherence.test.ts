@@ -121,7 +121,8 @@ nativeTest(NEEDS, 'the next call sees a remote change of content, attributes or 
 	t.deepEqual(await a1.run('list', ''), ['last']);
 });
 
-nativeTest(NEEDS, 'a change returns only after the leases of other nodes have ended', async t => {
+// On a slow machine the change itself outlasts a lease, so only the unit tests of Announcer prove that it waits.
+nativeTest(NEEDS, 'a node that held a lease reads a remote change as soon as it has returned', async t => {
 	const rounds = 16;
 	/** Longer than a lease, and than the usual proof that the mirror is current. */
 	const pauseMs = 60;
