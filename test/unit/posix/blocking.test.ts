@@ -8,6 +8,7 @@ import {close, O, openat} from '../../../src/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
 import {Errno} from '../../../src/posix/errno.ts';
 import {getdents64, parseDirents} from '../../../src/posix/names.ts';
+import {countDescriptors} from '../../support/descriptors.ts';
 
 /** Creates a directory that contains `a/b/` and `link`, a symbolic link to `a`. */
 const makeTree = (t: ExecutionContext): string => {
@@ -34,7 +35,6 @@ test('procFdPath reaches a renamed directory and its entries, whatever their enc
 test('descend follows no symbolic link, and leaves only its result open', t => {
 	const top = makeTree(t);
 	const open = (...names: string[]): number => descend(openDirectory(top), names.map(cstring), O.PATH);
-	const before = fs.readdirSync('/proc/self/fd').length;
 	for (const names of [[], ['a', 'b']]) {
 		const fd = open(...names);
 		t.is(fs.readlinkSync(procFdPath(fd)), path.join(top, ...names));
@@ -43,7 +43,7 @@ test('descend follows no symbolic link, and leaves only its result open', t => {
 	t.is(open('link', 'b'), Errno.ENOTDIR);
 	t.is(open('missing', 'b'), Errno.ENOENT);
 	t.is(descend(Errno.EACCES, [cstring('a')], O.PATH), Errno.EACCES);
-	t.is(fs.readdirSync('/proc/self/fd').length, before);
+	t.is(countDescriptors(top), 0);
 });
 
 test('readNames returns the names or a negative errno', t => {
