@@ -64,6 +64,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }}: {{ $value }} files are in split brain'
           description: 'See docs/OPERATING.md, "Split brain"'
+      - alert: HekafsDiskLow
+        expr: hekafs_brick_space_low == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'the disk of the brick on {{ $labels.instance }} is low on space or inodes'
+          description: 'See docs/OPERATING.md, "A full disk"'
       - alert: HekafsReadingMirror
         expr: hekafs_mirror_age_seconds > 300 and hekafs_mirror_serving == 1
         labels: {severity: warning}

@@ -8,7 +8,7 @@ import {type BigIntStats} from 'node:fs';
 import * as fs from 'node:fs/promises';
 import {posix as paths} from 'node:path';
 import {LRUCache} from 'lru-cache';
-import {Errno, hasErrorCode, systemError} from '../posix/errno.ts';
+import {Errno, systemError} from '../posix/errno.ts';
 import {close as closeAtOnce, O} from '../posix/files.ts';
 import {AT, cstring, EMPTY_PATH} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
@@ -37,7 +37,6 @@ import {
 	readToEnd,
 	removeTree,
 	succeeds,
-	succeedsUnless,
 	ignoreFileError,
 	withBeneath,
 	withDescriptor,
@@ -45,6 +44,7 @@ import {
 	overwriteFile,
 } from './files.ts';
 import {readCtimeMs, ReadCache, makeChangeStamp} from './read-cache.ts';
+import {recoverSetAside, removeViaRename} from './set-aside.ts';
 
 interface FileStat {
 	readonly kind: 'file' | 'directory' | 'symlink' | 'other';
@@ -490,36 +490,28 @@ export class BackingDirectory {
 	}
 
 	/**
-	 * Removes a file or empty directory only if its inode number is `ino`. A file is first renamed to a name that users
-	 * cannot reach and checked again there. If another file has just replaced it, that file gets its name back.
+	 * Removes a file or empty directory only if its inode number is `ino`. A file that replaces it meanwhile is
+	 * preserved; after a crash, that needs `recoverRemovals`.
 	 * @param ino 16 hexadecimal digits.
 	 * @returns Whether the file was removed.
 	 */
 	async removeIfSame(path: Uint8Array, ino: string): Promise<boolean> {
 		const name = splitPath(path).at(-1) ?? DOT;
-		const hasExpectedIno = async (directory: number, entryName: Uint8Array): Promise<boolean> =>
-			(await this.#lookUp(directory, entryName)) && decodeStatx(this.#attributes).ino === ino;
 		const removed = await this.#beneath(getParentPath(path), DIRECTORY, async directory => {
-			if (!(await hasExpectedIno(directory, name))) return false;
+			if (!(await this.#lookUp(directory, name)) || decodeStatx(this.#attributes).ino !== ino) return false;
 			const original = procFdPath(directory, name);
 			if ((decodeStatx(this.#attributes).mode & S_IFMT) === S_IFDIR) return succeeds(fs.rmdir(original));
-			const root = await this.#openRoot();
-			const asideName = Buffer.from(`.hekafs/returned-${ino}`);
-			const aside = procFdPath(root, asideName);
-			await fs.rename(original, aside);
-			const same = await hasExpectedIno(root, asideName);
-			try {
-				// EEXIST: a third file has the name by now, so the file moved aside counts as replaced and is removed.
-				if (!same) await succeedsUnless(['EEXIST'], fs.link(aside, original));
-			} catch (error) {
-				// link(2) fails if a directory has just taken the name.
-				if (hasErrorCode(error, 'EPERM') && (await succeeds(fs.rename(aside, original)))) return false;
-				throw error;
-			}
-			await succeeds(fs.unlink(aside));
-			return same;
+			return removeViaRename(await this.#openRoot(), path, original, ino);
 		});
 		return removed ?? false;
+	}
+
+	/**
+	 * Completes interrupted calls of `removeIfSame`.
+	 * @returns The paths of the users' files that were restored.
+	 */
+	async recoverRemovals(): Promise<readonly Uint8Array[]> {
+		return recoverSetAside(await this.#openRoot());
 	}
 
 	/**
@@ -655,6 +647,9 @@ export class BackingDirectory {
 		const fd = this.#locks.get(path);
 		if (fd === undefined) return false;
 		this.#locks.delete(path);
+		// close(2) alone would release the lock only with the last reference to the open file, which a child process or
+		// the GlusterFS client may still hold. If this fails, the connection is lost and the lock with it.
+		await pooled.unlockWholeFile(fd);
 		await close(fd);
 		return true;
 	}

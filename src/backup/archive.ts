@@ -153,15 +153,16 @@ interface WriteOptions {
 	/** The output file, which the caller closes. */
 	readonly fd: number;
 	readonly signal: AbortSignal;
-	readonly onBytes: (bytes: number) => void;
+	/** Receives the size of the uncompressed archive so far, and its latest bytes. */
+	readonly onBytes: (bytes: number, chunk: Buffer) => void;
 }
 
-const createByteCounter = (onBytes: (bytes: number) => void): Transform => {
+const createByteCounter = (onBytes: WriteOptions['onBytes']): Transform => {
 	let bytes = 0;
 	return new Transform({
 		transform(chunk: Buffer, _encoding, done) {
 			bytes += chunk.length;
-			onBytes(bytes);
+			onBytes(bytes, chunk);
 			done(null, chunk);
 		},
 	});

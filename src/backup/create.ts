@@ -3,8 +3,12 @@ import {closeSync, fsyncSync, linkSync, lstatSync, openSync, renameSync, rmSync,
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
+import {MirrorReader} from '../mirror/reader.ts';
+import {isSameVersion} from '../mirror/record.ts';
+import {isErrno} from '../posix/errno.ts';
 import {assumeBytePath, type BytePath} from '../util/byte-path.ts';
 import {type Compression, detectCompression, writeArchive} from './archive.ts';
+import {MemberChecksums} from './member-checksums.ts';
 import {diffScans, type ScannedFile, dropAncestors, type TreeScan, scanTree} from './scan.ts';
 
 /**
@@ -39,6 +43,8 @@ export interface CreateBackupOptions {
 	readonly waitMs: number;
 	/** Whether to accept the last attempt after `waitMs`, even if it is inconsistent. */
 	readonly anyMoment: boolean;
+	/** The directory of this node's mirror, whose checksums the archived files must match. Default: no check. */
+	readonly mirrorDirectory?: string | undefined;
 	readonly signal: AbortSignal;
 	readonly progress: (text: string, done?: number, total?: number) => void;
 }
@@ -115,11 +121,39 @@ const sumFileSizes = (scan: TreeScan): number =>
 	[...scan.values()].reduce((sum, {kind, size}) => sum + (kind === 'file' ? size : 0), 0);
 
 /**
+ * Compares the archived files with the checksums that the mirror has for the same versions.
+ * @param changed Paths whose archived version is unknown.
+ * @throws HekafsError HEKAFS_REFUSED if a checksum differs.
+ */
+const verifyChecksums = (
+	mirror: MirrorReader,
+	scan: TreeScan,
+	{checksums}: MemberChecksums,
+	changed: ReadonlySet<BytePath>,
+): void => {
+	const damaged = [...checksums].filter(([name, crc]) => {
+		const [record, scanned] = [mirror.lookUp(name), scan.get(name)];
+		if (isErrno(record) || scanned === undefined || changed.has(name)) return false;
+		return isSameVersion(record.statx, scanned.stamp) && record.crc !== crc;
+	});
+	if (damaged.length === 0) return;
+	const more = damaged.length === 1 ? '' : ` and ${damaged.length - 1} more`;
+	throw new HekafsError(
+		'HEKAFS_REFUSED',
+		`no backup was written: the content of ${JSON.stringify(damaged[0]![0])}${more} contradicts the checksum in this node's mirror`,
+		{
+			remedy:
+				'A replica is damaged. Run `hfs_config scrub` once all config servers are up. If that finds no difference, write the files again; `hfs_config history PATH` lists their versions. --no-verify accepts the damage.',
+		},
+	);
+};
+
+/**
  * Makes one attempt: scans the tree, archives it, and scans it again.
  * @returns The first scan, and the paths that differ in the second.
  */
 const attemptBackup = async (
-	{root, signal, progress}: CreateBackupOptions,
+	{root, signal, progress, mirrorDirectory}: CreateBackupOptions,
 	compression: Compression,
 	partialFile: string,
 	file: string,
@@ -131,6 +165,8 @@ const attemptBackup = async (
 	const paths = [...scan].filter(([, entry]) => isArchivable(entry)).map(([name]) => name);
 	const total = sumFileSizes(scan) + paths.length * MEMBER_BYTES;
 	const fd = openPartialFile(partialFile, file);
+	const members = new MemberChecksums();
+	const reportProgress = createProgressReporter(progress, total);
 	let warnings: string;
 	try {
 		warnings = await writeArchive({
@@ -139,15 +175,18 @@ const attemptBackup = async (
 			compression,
 			fd,
 			signal,
-			onBytes: createProgressReporter(progress, total),
+			onBytes: (bytes, chunk) => {
+				members.update(chunk);
+				reportProgress(bytes);
+			},
 		});
 	} finally {
 		closeSync(fd);
 	}
 	progress('checking for concurrent changes');
-	const changed = dropAncestors(diffScans(scan, await scanTree(root, {signal}))).map(
-		name => name || assumeBytePath('/'),
-	);
+	const differing = diffScans(scan, await scanTree(root, {signal}));
+	verifyChecksums(new MirrorReader(mirrorDirectory), scan, members, new Set(differing));
+	const changed = dropAncestors(differing).map(name => name || assumeBytePath('/'));
 	if (warnings !== '' && changed.length === 0)
 		throw new HekafsError('HEKAFS_PROGRAM_FAILED', `tar failed: ${warnings}`, {
 			remedy: 'Check with `hfs_config status` that the filesystem is readable.',
@@ -168,7 +207,7 @@ const syncFile = (file: string): void => {
  * Creates a backup. The archive is consistent if the scans before and after writing it are equal; otherwise it is
  * written again.
  * @throws HekafsError HEKAFS_BUSY if files keep changing for `waitMs`; HEKAFS_USAGE or HEKAFS_REFUSED for a bad
- *   target; the errors of `writeArchive`.
+ *   target; HEKAFS_REFUSED if a file contradicts its checksum; the errors of `writeArchive`.
  */
 export const createBackup = async (options: CreateBackupOptions): Promise<BackupResult> => {
 	const {file, root, waitMs, anyMoment, signal} = options;

@@ -1,6 +1,7 @@
 /** `hfs_config backup`: writes a consistent snapshot of the whole tree to an archive. */
 import {rmSync} from 'node:fs';
 import {EXIT, HekafsError} from '../errors.ts';
+import {queryControl} from '../http/control-client.ts';
 import {toJsonText} from '../http/responses.ts';
 import {escapePath} from '../journal/log.ts';
 import {type StatusReport} from '../membership/report.ts';
@@ -9,6 +10,7 @@ import {parsePath, parseSeconds} from '../settings/config-values.ts';
 import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {type RegisterCommand, type CommandContext} from './context.ts';
 import {formatCount, formatSize} from './format.ts';
+import {requestScrub} from './scrub.ts';
 import {createProgressDisplay} from './terminal.ts';
 import {fetchStatus, fetchStableStatus} from './status.ts';
 
@@ -44,25 +46,59 @@ const warnings = (result: BackupResult, {mirrorTime}: BackupSource): readonly st
 ];
 
 /**
+ * Scrubs the replicas, because a backup reads only one of them.
+ * @returns The directory of this node's mirror; undefined if there is nothing to check against it.
+ * @throws HekafsError HEKAFS_REFUSED if replicas are known to differ.
+ */
+const prepareVerification = async (context: CommandContext): Promise<string | undefined> => {
+	const {terminal, signal} = context;
+	const {report} = await fetchStableStatus(context);
+	// Reads from the mirror are always checked.
+	if (report.backend === 'local' || report.mirror?.serving === true) return undefined;
+	const warn = (text: string): void => terminal.err(`hfs_config: ${text}\n`);
+	const result = await requestScrub(context, {}, warn, {isQuiet: true}).catch((error: unknown) => {
+		signal.throwIfAborted();
+		// A backup is most needed when servers are failing.
+		warn(`the replicas were not compared: ${(error as Error).message}`);
+		return report.scrub;
+	});
+	if (result !== undefined && result.unrepaired > 0)
+		throw new HekafsError(
+			'HEKAFS_REFUSED',
+			`no backup was written: the replicas of ${formatCount(result.unrepaired, 'file')} differ`,
+			{remedy: 'Repair them with `hfs_config scrub`, or accept possible damage with --no-verify.'},
+		);
+	return queryControl('/v1/mirror', {socketPath: context.socketPath(), signal});
+};
+
+/**
  * Creates a backup, from the local mirror if there is no quorum.
- * @param options `waitMs` is how long to retry while files keep changing; `anyMoment` accepts an inconsistent result.
+ * @param options `waitMs` is how long to retry while files keep changing; `anyMoment` accepts an inconsistent result;
+ *   `verify` refuses to archive damaged content.
  * @throws HekafsError HEKAFS_BUSY if no consistent snapshot is available and `anyMoment` is false; any error of
  *   writing the archive.
  */
 export const runBackup = async (
 	context: CommandContext,
-	options: {readonly file: string; readonly waitMs: number; readonly anyMoment: boolean},
+	options: {
+		readonly file: string;
+		readonly waitMs: number;
+		readonly anyMoment: boolean;
+		readonly verify: boolean;
+	},
 ): Promise<{
 	readonly result: BackupResult;
 	readonly warnings: readonly string[];
 	readonly source: BackupSource['source'];
 }> => {
+	const mirrorDirectory = options.verify ? await prepareVerification(context) : undefined;
 	const progress = createProgressDisplay(context.terminal);
 	try {
 		const before = detectSource((await fetchStableStatus(context)).report);
 		const archive = await createBackup({
 			...options,
 			root: before.root,
+			mirrorDirectory,
 			signal: context.signal,
 			progress: (text, done, total) => progress.step(text, done, total),
 		});
@@ -97,6 +133,7 @@ export const registerBackup: RegisterCommand = (program, context) => {
 			parseSeconds(0, 3600),
 		)
 		.option('--any-moment', 'accept an inconsistent backup, with a warning')
+		.option('--no-verify', 'do not compare the replicas and checksums; the backup may contain damaged files')
 		.addHelpText(
 			'after',
 			`
@@ -109,29 +146,32 @@ Examples: back up before a change; back up every night
   hfs_config backup /srv/backup/hekafs-$(date +%F).tar.zst --wait 600`,
 		)
 		.action(
-			context.wrapAction(async (file: string, options: {wait?: number; anyMoment?: boolean}) => {
-				const {
-					result,
-					warnings: warningLines,
-					source,
-				} = await runBackup(context, {
-					file: parsePath(file),
-					waitMs: (options.wait ?? DEFAULT_WAIT_S) * 1000,
-					anyMoment: options.anyMoment ?? false,
-				});
-				const {changed, leftOut} = result;
-				const names = {changed: changed.map(formatBytePath), leftOut: leftOut.map(formatBytePath)};
-				for (const line of warningLines) context.terminal.err(`hfs_config: ${line}\n`);
-				if (context.json()) context.terminal.out(toJsonText({...result, ...names, source}));
-				else {
-					context.terminal.out(
-						`${result.file}: ${formatCount(result.entries, 'entry', 'entries')}, ${formatSize(result.bytes)}, as of ${result.asOf}\n`,
-					);
-					context.terminal.err(
-						'hfs_config: the archive contains all secrets of the filesystem; keep it and its copies at mode 0600\n',
-					);
-				}
-				return EXIT.ok;
-			}),
+			context.wrapAction(
+				async (file: string, options: {wait?: number; anyMoment?: boolean; verify: boolean}) => {
+					const {
+						result,
+						warnings: warningLines,
+						source,
+					} = await runBackup(context, {
+						file: parsePath(file),
+						waitMs: (options.wait ?? DEFAULT_WAIT_S) * 1000,
+						anyMoment: options.anyMoment ?? false,
+						verify: options.verify,
+					});
+					const {changed, leftOut} = result;
+					const names = {changed: changed.map(formatBytePath), leftOut: leftOut.map(formatBytePath)};
+					for (const line of warningLines) context.terminal.err(`hfs_config: ${line}\n`);
+					if (context.json()) context.terminal.out(toJsonText({...result, ...names, source}));
+					else {
+						context.terminal.out(
+							`${result.file}: ${formatCount(result.entries, 'entry', 'entries')}, ${formatSize(result.bytes)}, as of ${result.asOf}\n`,
+						);
+						context.terminal.err(
+							'hfs_config: the archive contains all secrets of the filesystem; keep it and its copies at mode 0600\n',
+						);
+					}
+					return EXIT.ok;
+				},
+			),
 		);
 };

@@ -58,6 +58,7 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 	},
 	'Repair and maintain:': {
 		heal: 'Heal all replicas and resolve split brain',
+		scrub: 'Compare the replicas and repair damaged ones',
 		quarantine: 'Manage file versions set aside by split-brain repair',
 		verify: 'Check the mounted server set now',
 		remount: 'Replace the private GlusterFS mount',

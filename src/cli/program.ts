@@ -29,6 +29,7 @@ import {registerJoin, registerMembers, registerRemove, registerRotateKey, regist
 import {registerPlugins} from './plugins.ts';
 import {registerQuarantine} from './quarantine.ts';
 import {registerRestore} from './restore.ts';
+import {registerScrub} from './scrub.ts';
 import {registerPlan, registerVolfile} from './show.ts';
 import {registerStatus} from './status.ts';
 import {addSupportBundle} from './support-bundle.ts';
@@ -62,6 +63,7 @@ const COMMANDS: readonly RegisterCommand[] = [
 	registerInit,
 	registerPlan,
 	registerHeal,
+	registerScrub,
 	registerVerify,
 	registerRemount,
 	registerReload,

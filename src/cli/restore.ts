@@ -531,7 +531,8 @@ const applyArchive = async (
 	if (changes.some(({what}) => what !== 'make')) {
 		kept = safetyBackupPath(file, options.keep ?? path.dirname(file));
 		// The safety backup need not be consistent, because the restore skips files that change concurrently.
-		const {warnings} = await runBackup(context, {file: kept, waitMs: 0, anyMoment: true});
+		// It is not verified, because damaged files must not prevent the restore that replaces them.
+		const {warnings} = await runBackup(context, {file: kept, waitMs: 0, anyMoment: true, verify: false});
 		for (const line of warnings) context.terminal.err(`hfs_config: ${kept}: ${line}\n`);
 		out(`Saved the current tree to ${kept}\n`);
 	}

@@ -2,8 +2,10 @@
 import {buildNodeRows, summarizeStatus} from '../http/page/summary.ts';
 import {type PeerContact} from '../membership/peer-answer.ts';
 import {type StatusReport} from '../membership/report.ts';
+import {detailReasons} from '../membership/report-text.ts';
+import {describeSpace} from '../membership/space.ts';
+import {formatAge} from '../util/format-age.ts';
 import {type Cell, renderRows, wrap} from '../util/text-table.ts';
-import {formatAge} from './format.ts';
 import {type Colour, type Paint} from './terminal.ts';
 
 type SummaryLine = readonly [label: string, text: string, colour?: Colour | undefined];
@@ -21,6 +23,17 @@ const healthLine = ({health, gate}: StatusReport): SummaryLine => {
 	return ['Health', health === 'degraded' ? 'degraded (writes allowed)' : health, colour];
 };
 
+const spaceLines = ({space}: StatusReport): readonly SummaryLine[] =>
+	space === undefined || space.level === 'ok'
+		? []
+		: [
+				[
+					'Disk',
+					`${space.level === 'low' ? 'low on space' : 'nearly full'}: ${describeSpace(space)}`,
+					'yellow',
+				],
+			];
+
 const formatSummary = (report: StatusReport, paint: Paint): string[] => {
 	const lines = [
 		healthLine(report),
@@ -29,6 +42,7 @@ const formatSummary = (report: StatusReport, paint: Paint): string[] => {
 			text,
 			isCritical === true ? 'red' : undefined,
 		]),
+		...spaceLines(report),
 	];
 	return renderRows(
 		lines.map(([label, text, colour]) => [
@@ -64,7 +78,7 @@ const formatNodes = (report: StatusReport, contacts: readonly PeerContact[], pai
  * @param width Column at which to wrap.
  */
 export const formatReasons = (report: StatusReport, paint: Paint, width: number): string[] =>
-	report.reasons.flatMap(({code, text, remedy}) => {
+	detailReasons(report, 'root').flatMap(({code, text, remedy}) => {
 		const [first = '', ...rest] = wrap(`${code}: ${text}`, width, '  ', '');
 		const label = paint(report.health === 'refusing' ? 'red' : 'yellow', code);
 		return [label + first.slice(code.length), ...rest, ...wrap(remedy, width, '  ')];

@@ -46,11 +46,13 @@ import {FullDiskGuard} from '../repair/full-disk.ts';
 import {makeRepairSchedule, type RepairSchedule} from '../repair/repair-schedule.ts';
 import {FormerNameRemover} from '../repair/former-names.ts';
 import {ResurrectedFileCleaner} from '../repair/resurrected-files.ts';
+import {Scrubber} from '../scrub/scrubber.ts';
 import {type DaemonConfig} from '../settings/config.ts';
 import {createMemberLog} from '../trust/audit.ts';
 import {notJoinedReason} from '../trust/context.ts';
 import {TrustService} from '../trust/trust.ts';
 import {pollUntil, realClock} from '../util/wait.ts';
+import {createDiskFaultHandlers} from './disk-faults.ts';
 import {chooseOwnAddress, determineNodeUuid, UuidWatcher} from './identity.ts';
 import {takeInstanceLock} from './instance-lock.ts';
 import {createLockListing} from './lock-listing.ts';
@@ -145,7 +147,7 @@ const runControlCommand = async (
 	}
 };
 
-interface Components {
+interface Components extends ReturnType<typeof createDiskFaultHandlers> {
 	readonly discovery: DiscoveryLoop;
 	readonly gluster: GlusterPorts;
 	readonly node: ControllerState;
@@ -163,6 +165,7 @@ interface Components {
 	readonly dirtyFlagCleaner: DirtyFlagCleaner;
 	readonly fullDisk: FullDiskGuard;
 	readonly rollbackDetector: RollbackDetector;
+	readonly scrubber: Scrubber;
 	readonly trust: TrustService;
 	readonly client: PeerClient;
 }
@@ -271,6 +274,7 @@ const buildComponents = (
 		clusterView: () => discovery.clusterView(),
 		onDecision: decision => {
 			discovery.pollIfNeeded();
+			diskFaults.withdrawal.recordProbe();
 			slot.mirror?.tick(decision.verdict === 'agreed', members().length + 1);
 			reporter.onDecision(decision);
 			page.recordHealCount(loop.heals?.pending ?? 0);
@@ -281,6 +285,15 @@ const buildComponents = (
 			if (removed > 0) await publishRepair();
 			return removed;
 		},
+	});
+	const diskFaults = createDiskFaultHandlers(config, {
+		node,
+		loop,
+		discovery,
+		gluster,
+		client,
+		stateStore,
+		slot,
 	});
 	const counter = new JournalCounter(config.state);
 	const journal: Journal = new Journal({
@@ -318,6 +331,7 @@ const buildComponents = (
 			members,
 			mirror,
 			clocks,
+			scrub: () => scrubber.state.record?.result,
 			plugins: () => plugins.report(),
 		},
 		() => slot.mounted,
@@ -330,12 +344,28 @@ const buildComponents = (
 		controller: loop,
 		discover: async () => discovery.pollAll(),
 		resolveOwnAddress: async findings => config.address ?? chooseOwnAddress(self, findings),
+		requireIdentical: async requester => scrubber.requireIdentical(requester),
 	});
-	const rollbackDetector: RollbackDetector = new RollbackDetector({node, loop, changes, store: stateStore});
+	const rollbackDetector: RollbackDetector = new RollbackDetector({
+		node,
+		loop,
+		changes,
+		store: stateStore,
+		fetchReport: async peer => client.fetchReport(peer),
+	});
 	const volfile = (set: ServerSet) => gluster.volfile(set);
 	const all = {node, loop, journal, repairs: makeRepairSchedule(config, node, loop, gluster, publishRepair)};
+	const scrubber: Scrubber = new Scrubber({
+		...all,
+		members,
+		post: async (...request) => client.send(...request),
+		onRepaired: publishRepair,
+		settings: config,
+		mirrorDirectory: getMirrorDirectory(config),
+	});
 	const control = new DaemonControl({
 		...all,
+		scrubber,
 		changes,
 		members,
 		backend,
@@ -364,6 +394,7 @@ const buildComponents = (
 	return {
 		...all,
 		...guards,
+		...diskFaults,
 		discovery,
 		gluster,
 		peers,
@@ -374,6 +405,7 @@ const buildComponents = (
 		plugins,
 		inotifyReplay,
 		formerNames,
+		scrubber,
 		trust,
 		client,
 	};
@@ -488,8 +520,10 @@ const startComponents = async (
 		repairs,
 		dirtyFlagCleaner,
 		fullDisk,
+		disks,
 		rollbackDetector,
 		inotifyReplay,
+		scrubber,
 		trust,
 	}: Components,
 	overlay: Overlay,
@@ -513,14 +547,17 @@ const startComponents = async (
 		if (node.current !== undefined) await waitForFirstDecision(node);
 		overlay.resume();
 		discovery.start(peers => {
-			rollbackDetector.applyReports(discovery.reports());
+			void rollbackDetector.applyReports(discovery.reports());
+			scrubber.state.applyReports(discovery.reports());
 			loop.onDiscovery();
 			trust.handleDiscovery(peers);
 		});
 		repairs.start();
 		dirtyFlagCleaner.start();
 		fullDisk.start();
+		disks.start();
 		rollbackDetector.start();
+		scrubber.start();
 		if (config.watchers) inotifyReplay.start(handover?.atMs, previousReplay);
 		return;
 	}
@@ -562,6 +599,7 @@ export const startDaemon = async (
 	const components = buildComponents(config, self, {stateStore, keys, slot, reloader, lockCheck});
 	const {discovery, gluster, node, loop, reporter} = components;
 	stack.add(() => components.counter.undo());
+	await components.scrubber.state.load();
 	const listen = async (): Promise<HttpServer> => {
 		const started = await startHttpServer({
 			tcp: config.listen,
@@ -580,6 +618,9 @@ export const startDaemon = async (
 			peers: withReachHandler(components.peers, discovery),
 			control: components.control,
 			trust: components.trust,
+			withdrawal: components.withdrawal,
+			scrub: async request => components.scrubber.handleRequest(request),
+			mirrorDirectory: getMirrorDirectory(config),
 			locks: createLockListing(config, components, slot, async (...request) =>
 				components.client.send(...request),
 			),
@@ -676,9 +717,11 @@ export const startDaemon = async (
 				'status reporting': () => reporter.stop(),
 				discovery: () => discovery.stop(),
 				'the keyring': () => components.trust.stop(),
+				scrubs: () => components.scrubber.stop(),
 				repairs: () => components.repairs.stop(),
 				'the dirty flag cleaner': () => components.dirtyFlagCleaner.stop(),
 				'the disk space monitor': () => components.fullDisk.stop(),
+				'the disk monitors': () => components.disks.stop(),
 				'rollback detection': () => components.rollbackDetector.stop(),
 				'the control loop': () => loop.stop(),
 				'the mirror': () => slot.mirror?.stop(),

@@ -5,7 +5,9 @@
 import {spawn} from 'node:child_process';
 import {accessSync, constants, mkdirSync, openSync} from 'node:fs';
 import path from 'node:path';
+import {format} from 'node:util';
 import {CommanderError} from 'commander';
+import createDebug from 'debug';
 import {DISABLE_FUSE_TIMEOUTS, describeFuseTimeouts} from '../doctor/examine-machine.ts';
 import {describeError, EXIT, HekafsError} from '../errors.ts';
 import {readRequestLimits} from '../fuse/request-limits.ts';
@@ -23,7 +25,7 @@ import {type DaemonConfig, readSettings, formatSettings} from '../settings/confi
 import {waitForStopSignal} from '../util/until-signal.ts';
 import {CrashRecovery} from './crash-recovery.ts';
 import {startDaemon} from './compose.ts';
-import {createStderrLogger} from './log-line.ts';
+import {createStderrLogger, flushLog, writeToStderr} from './log-line.ts';
 import {setProcessName} from './process-name.ts';
 import {mayHandOver, DaemonReloader} from './reload.ts';
 import {STOP_DEADLINE_MS} from './shutdown.ts';
@@ -218,6 +220,7 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 	setProcessName('hekafsd');
 	// Drop lines that cannot be logged, as on a full disk. By default Node.js would exit.
 	for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
+	createDebug.log = (...args: unknown[]) => writeToStderr(`${format(...args)}\n`);
 	// Handle signals before mounting: being killed during startup would leave a dead mount.
 	const signalled = waitForStopSignal();
 	// Load the handover before starting any subprocess, which would inherit its descriptors.
@@ -232,9 +235,7 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 	void signalled.then(() => reloader.stop());
 	setCommandExecutor(launcher.run);
 	setSandboxSpawner(launcher.spawnSandboxed);
-	const manager = connectServiceManager(process.env, problem =>
-		process.stderr.write(`hekafsd: ${problem}\n`),
-	);
+	const manager = connectServiceManager(process.env, problem => writeToStderr(`hekafsd: ${problem}\n`));
 	// After a reload, keep-alives must resume at once: the watchdog has been running since the previous daemon's last
 	// one.
 	if (reloadHandover !== undefined) manager.startKeepAlive();
@@ -254,7 +255,7 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 	reloader.setDaemon(daemon);
 	let reason = await Promise.race([signalled, daemon.closed]);
 	while (reason === 'renamed') {
-		process.stderr.write('hekafsd: glusterd has assigned this node a UUID; restarting to use it\n');
+		writeToStderr('hekafsd: glusterd has assigned this node a UUID; restarting to use it\n');
 		crashRecovery.stop();
 		await daemon.stop();
 		daemon = await startDaemon(config, reloader, onMounted);
@@ -263,14 +264,16 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 	}
 	clearInterval(trimTimer);
 	const killTimer = setTimeout(() => process.kill(process.pid, 'SIGKILL'), STOP_DEADLINE_MS);
-	if (reason === 'SIGTERM' && (await mayHandOver(config.run, launcher.run)) && (await reloader.handOver()))
+	if (reason === 'SIGTERM' && (await mayHandOver(config.run, launcher.run)) && (await reloader.handOver())) {
+		await flushLog();
 		exitImmediately(EXIT.ok);
+	}
 	crashRecovery.stop();
 	manager.stopping();
 	await daemon.stop();
 	clearTimeout(killTimer);
 	if (reason === 'SIGTERM' || reason === 'SIGINT') return EXIT.ok;
-	process.stderr.write(
+	writeToStderr(
 		`hekafsd: stopped because the mount on ${config.mountpoint} ${reason === 'failed' ? 'failed' : `was ${reason} externally`}\n`,
 	);
 	return EXIT.failure;
@@ -306,7 +309,7 @@ main().then(
 		// The help or the version was printed.
 		if (error instanceof CommanderError && error.exitCode === 0) return;
 		const text = `hekafsd: ${describeError(error)}\n`;
-		process.stderr.write(text);
+		writeToStderr(text);
 		notifyParent({kind: 'failed', text});
 		process.exitCode = error instanceof HekafsError ? error.exitCode : EXIT.failure;
 		setTimeout(() => process.exit(), 200).unref();

@@ -15,7 +15,7 @@ import {type Launcher} from '../subprocess/launcher.ts';
 import {retry} from '../util/wait.ts';
 import {type CrashRecovery} from './crash-recovery.ts';
 import {type Daemon, type DaemonHandover} from './compose.ts';
-import {createStderrLogger} from './log-line.ts';
+import {createStderrLogger, flushLog} from './log-line.ts';
 import {reexec, findIncompatibleChange, saveHandover, getCommandLine} from './reexec.ts';
 
 /** Longer than a start takes on a busy machine. */
@@ -145,10 +145,12 @@ export class DaemonReloader implements Reloader {
 	async #replace(stopRemaining: () => Promise<void>): Promise<void> {
 		await stopRemaining();
 		await this.#options.launcher.prepareForExec(this.#hasStateHolder);
+		await flushLog();
 		// A signal arrived meanwhile. The mount is no longer served, and the shutdown unmounts it.
 		if (this.#isStopping) return;
 		process.umask(this.#options.launcher.umask);
 		createStderrLogger(process.env)(`cannot re-execute hekafsd: ${reexec()}`);
+		await flushLog();
 		process.kill(process.pid, 'SIGKILL');
 	}
 

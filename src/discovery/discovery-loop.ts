@@ -213,11 +213,18 @@ export class DiscoveryLoop {
 				this.#options.servers().filter(({uuid}) => uuid !== this.#options.self),
 				this.#answers,
 			),
+			fullServers: reports.filter(({space}) => space?.level === 'full').map(({node}) => node.uuid),
 			bricksDown: new Map(
 				reports.flatMap(({node, reasons}) =>
 					reasons.filter(({code}) => code === 'brick-down').map(reason => [node.uuid, reason] as const),
 				),
 			),
+			failingDisks: this.#options.servers().flatMap(server => {
+				const reasons = reports.find(({node}) => node.uuid === server.uuid)?.reasons ?? [];
+				const disk = reasons.find(({code}) => code === 'disk-failing');
+				const isDown = reasons.some(({code}) => code === 'brick-down');
+				return disk === undefined || isDown ? [] : [reasonFor.serverDiskFailing(server, disk)];
+			}),
 		};
 	}
 

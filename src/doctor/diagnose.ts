@@ -1,4 +1,5 @@
 /** Turns observations into a diagnosis. Pure; never throws. */
+import {parseNodeUuid} from '../membership/ids.ts';
 import {checkAgreement} from './examine-agreement.ts';
 import {checkMachine, combineResults} from './examine-machine.ts';
 import {checkMembers} from './examine-members.ts';
@@ -14,8 +15,13 @@ import {
 } from './finding.ts';
 import {type Observations} from './observations.ts';
 
+/** Faults of a path, with which any port check or request can time out. */
+const BAD_LINK: readonly FindingCode[] = ['packet-loss', 'mtu-mismatch'];
+
 /** Findings that make a node unreachable, and therefore also explain why its brick is down. */
 const NODE_UNREACHABLE: readonly FindingCode[] = [
+	...BAD_LINK,
+	'link-down',
 	'address-wrong',
 	'hekafsd-unresponsive',
 	'peer-untrusted',
@@ -28,16 +34,20 @@ const NODE_UNREACHABLE: readonly FindingCode[] = [
 	'route-blocked',
 	'brick-unreachable',
 	'brick-down',
+	'disk-failing',
 ];
 
 /** For each finding, the root causes that suppress it, regardless of their subject. */
 const SUPPRESSED_BY: Partial<Record<FindingCode, readonly FindingCode[]>> = {
-	'node-isolated': ['route-blocked'],
+	'node-isolated': ['route-blocked', ...BAD_LINK],
+	'port-blocked': ['packet-loss'],
+	// Any other cause of an unreachable node is more specific.
+	'link-down': [...NODE_UNREACHABLE, 'name-unresolved'],
 	// A local network fault must not lead to advice to retire another node.
-	'node-unresponsive': ['node-isolated'],
+	'node-unresponsive': ['node-isolated', 'packet-loss'],
 	// In these cases the other nodes report this node as down. Servers that are really down are found by the port
 	// checks.
-	'server-down': ['node-isolated', 'hekafsd-down', 'not-a-member'],
+	'server-down': ['node-isolated', 'hekafsd-down', 'not-a-member', ...BAD_LINK],
 	'no-quorum': [...NODE_UNREACHABLE, 'not-a-member'],
 	'epoch-differs': ['not-a-member'],
 	'not-joined': ['not-a-member'],
@@ -59,7 +69,7 @@ const SUPPRESSED_BY: Partial<Record<FindingCode, readonly FindingCode[]>> = {
 		'mount-unresponsive',
 		'not-a-member',
 	],
-	'mirror-incomplete': ['disk-full', 'inodes-full'],
+	'mirror-incomplete': ['disk-failing', 'disk-full', 'inodes-full'],
 	'brick-down': ['disk-full', 'inodes-full', 'glusterfs-shadowed', 'program-missing'],
 	'glusterfs-differs': ['glusterfs-shadowed', 'glusterfs-untested'],
 	'no-members': ['glusterd-down', 'not-joined', 'not-a-member'],
@@ -75,8 +85,8 @@ const SUPPRESSED_BY: Partial<Record<FindingCode, readonly FindingCode[]>> = {
 	],
 };
 
-/** Extracts the UUID from a subject of the form `UUID` or `UUID:port`. */
-const parseSubjectNode = (subject: string): string => subject.split(':', 1)[0]!;
+/** Extracts the UUIDs from a subject of the form `UUID`, `UUID:port` or `UUID:UUID`. */
+const parseSubjectNodes = (subject: string): readonly string[] => subject.split(':');
 
 /**
  * Drops findings that are only consequences of another finding, such as the brick and pending heals of an unreachable
@@ -87,12 +97,19 @@ const selectRootCauses = (findings: readonly Finding[]): readonly Finding[] => {
 	const causes = findings.filter(({code, severity}) => code !== 'peer-untrusted' || severity === 'problem');
 	const codes = new Set(causes.map(({code}) => code));
 	const unreachable = new Set(
-		causes.filter(({code}) => NODE_UNREACHABLE.includes(code)).map(({subject}) => parseSubjectNode(subject)),
+		causes
+			.filter(({code}) => NODE_UNREACHABLE.includes(code))
+			.flatMap(({subject}) => parseSubjectNodes(subject)),
 	);
 	return findings.filter(({code, subject}) => {
 		if (code === 'server-down' && (unreachable.has(subject) || codes.has('name-unresolved'))) return false;
+		// The subject of the local hekafsd is the host name, and no link explains why it does not respond.
+		if (code === 'hekafsd-unresponsive' && parseNodeUuid(subject) !== undefined)
+			return !BAD_LINK.some(cause => codes.has(cause));
 		if (code === 'brick-unreachable')
-			return !findings.some(item => item.code === 'brick-down' && item.subject === subject);
+			return !findings.some(
+				item => ['brick-down', 'disk-failing'].includes(item.code) && item.subject === subject,
+			);
 		return SUPPRESSED_BY[code]?.some(cause => cause !== code && codes.has(cause)) !== true;
 	});
 };

@@ -7,6 +7,7 @@ import {type Marker} from '../membership/marker.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {type ServerSet, computeSetId} from '../membership/server-set.ts';
+import {describeSpace} from '../membership/space.ts';
 import {
 	directMountCommand,
 	RESET_STATE_COMMAND,
@@ -14,6 +15,7 @@ import {
 	diskUsageCommand,
 	REMOTE_START_HEKAFSD,
 } from './commands.ts';
+import {linkDownFinding, seesServer} from './examine-links.ts';
 import {withFindings, combineResults, notChecked} from './examine-machine.ts';
 import {compareValidators} from './examine-validators.ts';
 import {
@@ -68,6 +70,10 @@ const BRICK_LOST = /its brick is lost/;
 /** The brick waits for space on the disk of this directory. */
 const BRICK_FULL = /the disk of (\/.*) is full$/;
 
+/** The brick is withdrawn because of its disk, or because of its link. */
+const WITHDRAWN_FOR_DISK = /is withdrawn: the disk of /;
+const WITHDRAWN_FOR_LINK = /is withdrawn: it keeps dropping out/;
+
 /** The port that the text of `port-in-use` or `brick-down` names. */
 const PORT_IN_USE = /\bport (\d+) is in use by /i;
 
@@ -79,6 +85,7 @@ const NODE_LOCAL_REASONS: ReadonlySet<FindingReasonCode> = new Set([
 	'mount-failed',
 	'mount-unresponsive',
 	'brick-down',
+	'disk-failing',
 	'mirror-incomplete',
 	'epoch-differs',
 	'filesystem-differs',
@@ -96,7 +103,7 @@ const getSubject = ({reason: {code, text}, report}: ReportedReason): string => {
 	if (NODE_LOCAL_REASONS.has(code)) return report.node.uuid;
 	if (code === 'port-in-use') return `${report.node.uuid}:${PORT_IN_USE.exec(text)?.[1] ?? ''}`;
 	if (code.startsWith('marker-')) return MARKER.exec(text)?.[1] ?? '';
-	if (code === 'server-down') return extractServerUuid(text);
+	if (code === 'server-down' || code === 'disk-full') return extractServerUuid(text);
 	// Nodes of both filesystems report this.
 	if (code === 'two-filesystems') return 'cluster';
 	return report.filesystemId ?? '';
@@ -123,6 +130,11 @@ const brickRemedy = (text: string, target: LocalNodeObservation): Omit<Remedy, '
 		return {
 			command: diskUsageCommand(directory),
 			text: 'Free some disk space; hekafsd then restarts the brick. The command lists the largest files.',
+		};
+	if (WITHDRAWN_FOR_LINK.test(text))
+		return {
+			command: 'ip -s link',
+			text: 'Check the MTU and the dropped packets. The brick returns when the link is sound.',
 		};
 	if (BRICK_LOST.test(text))
 		return {
@@ -168,6 +180,11 @@ const chooseRemedy = (
 			);
 		case 'brick-down':
 			return {on, ...brickRemedy(reason.text, target)};
+		case 'disk-failing':
+			return remedy(
+				'dmesg | tail -n 30',
+				'Look for I/O errors, and for a snapshot that has frozen the filesystem. A withdrawn brick returns when the disk is sound.',
+			);
 		case 'heals-pending':
 			return remedy(hfsConfigCommand(target, 'heal'), 'Make sure that self-heal is running, then wait.');
 		case 'mount-failed':
@@ -188,12 +205,18 @@ const chooseRemedy = (
 				`${hfsConfigCommand(target, 'volfile')} > ~/hekafs.vol; $(glusterfs --print-libexecdir)/glfsheal hekafs split-brain-info volfile-path ~/hekafs.vol`,
 				'List the affected files, then choose a version as described in docs/OPERATING.md, "Split brain".',
 			);
+		case 'replicas-differ':
+			return remedy(hfsConfigCommand(target, 'scrub'), reason.remedy);
 		case 'two-filesystems':
 			return switchFilesystemRemedy(reported, reason.remedy);
 		case 'port-in-use':
 			return on === null
 				? remedy(null, reason.remedy)
 				: remedy('hfs_config doctor', 'Run doctor there to identify the process.');
+		case 'no-space':
+			return {on: null, command: null, text: reason.remedy};
+		case 'disk-full':
+			return {on: SERVER.exec(reason.text)?.[1] ?? null, command: null, text: reason.remedy};
 		case 'not-joined':
 		case 'peer-untrusted':
 		case 'mirror-incomplete':
@@ -218,9 +241,34 @@ const toFinding = (
 	);
 };
 
+/** Replaces `brick-down` with the code of its cause, if that has one. */
+const toSpecificCode = ({code, text}: Reason): Reason['code'] => {
+	if (code !== 'brick-down') return code;
+	if (PORT_IN_USE.test(text)) return 'port-in-use';
+	return WITHDRAWN_FOR_DISK.test(text) ? 'disk-failing' : code;
+};
+
+/**
+ * Builds the finding for a member that reports a third node as down, if this node reaches that server's brick and its
+ * hekafsd.
+ */
+const explainServerDown = (
+	{reason, report, on}: ReportedReason,
+	{report: own, members}: Observations,
+): Finding | undefined => {
+	if (reason.code !== 'server-down' || on === null || own.kind === 'unseen' || members.kind === 'unseen')
+		return undefined;
+	const server = members.value.find(({uuid}) => uuid === extractServerUuid(reason.text));
+	return server?.brick?.result === 'open' &&
+		server.report.kind === 'seen' &&
+		seesServer(own.value, server.uuid)
+		? linkDownFinding({uuid: report.node.uuid, name: on}, server, 'this node', on)
+		: undefined;
+};
+
 const collectReasons = (report: StatusReport, on: string | null): readonly ReportedReason[] =>
 	report.reasons.flatMap(reason => {
-		const code = reason.code === 'brick-down' && PORT_IN_USE.test(reason.text) ? 'port-in-use' : reason.code;
+		const code = toSpecificCode(reason);
 		// examine-trust.ts detects these two, even while hekafsd is down.
 		if (code === 'not-joined' || code === 'peer-untrusted') return [];
 		return isFindingCode(code) ? [{reason: {...reason, code}, report, on}] : [];
@@ -269,6 +317,23 @@ const compareKeyrings = (
 			}),
 		);
 
+/** Warns of a server whose disk is approaching the reserve. That is not a reason, since the node is still healthy. */
+const checkSpace = ([on, {node, space}]: ReportWithOrigin): readonly Finding[] =>
+	space?.level === 'low'
+		? [
+				createFinding(
+					'disk-low',
+					node.uuid,
+					`the brick's disk on ${on ?? 'this node'} has only ${describeSpace(space)}`,
+					{
+						on,
+						command: null,
+						text: 'Free space or inodes on that disk, or enlarge it.',
+					},
+				),
+			]
+		: [];
+
 /** Checks the status reports of this node and of the other members. */
 export const checkAgreement = (observed: Observations): DoctorCheckResult => {
 	const {report, members, self} = observed;
@@ -284,8 +349,9 @@ export const checkAgreement = (observed: Observations): DoctorCheckResult => {
 	];
 	const reportedFindings = reported
 		.flatMap(([on, nodeReport]) => collectReasons(nodeReport, on))
-		.map(item => toFinding(item, self, reported));
+		.map(item => explainServerDown(item, observed) ?? toFinding(item, self, reported));
 	const all = [
+		...reported.flatMap(checkSpace),
 		...reportedFindings.filter(item => !isDetectedLocally(item, observed)),
 		...(report.kind === 'seen'
 			? [...compareServerSets(report.value, others), ...compareKeyrings(report.value, others)]

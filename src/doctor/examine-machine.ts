@@ -323,6 +323,22 @@ const checkXattrSupport = ({xattr: observed}: Observations): DoctorCheckResult =
 				),
 	);
 
+/** Only config servers are checked: the mirror does not need to survive a power failure. */
+const checkDurability = ({xattr, state}: Observations): DoctorCheckResult =>
+	xattr.kind === 'seen' && xattr.value.type === 'btrfs' && state.kind === 'seen' && state.value?.brick != null
+		? withFindings(
+				createFinding(
+					'brick-not-durable',
+					xattr.value.path,
+					`${xattr.value.path} is on btrfs, where new files do not inherit the synchronous flag`,
+					localRemedy(
+						null,
+						'Set --brick-dir to a directory on ext4 or XFS, restart hekafsd, and run `hfs_config serve --rebuild`.',
+					),
+				),
+			)
+		: PASSED;
+
 const checkStaleMounts = ({staleMounts: observed, hekafsd: daemon}: Observations): DoctorCheckResult => {
 	// The next hekafsd takes these mounts over, so the stopped daemon is the only finding.
 	if (daemon.kind === 'seen' && daemon.value.kind !== 'running')
@@ -422,7 +438,13 @@ export const checkMachine = (observed: Observations): DoctorCheckResult => {
 			: []),
 		checkHekafsd(observed),
 		...(gluster
-			? [checkNames(observed), checkRoutes(observed), checkXattrSupport(observed), checkStaleMounts(observed)]
+			? [
+					checkNames(observed),
+					checkRoutes(observed),
+					checkXattrSupport(observed),
+					checkDurability(observed),
+					checkStaleMounts(observed),
+				]
 			: []),
 	]);
 };

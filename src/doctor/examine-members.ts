@@ -15,6 +15,7 @@ import {
 	REMOTE_START_HEKAFSD,
 } from './commands.ts';
 import {findWrongAddresses, wrongAddressFinding} from './examine-addresses.ts';
+import {checkLinks, explainByWitness} from './examine-links.ts';
 import {
 	withFindings,
 	isTestedGlusterfs,
@@ -195,15 +196,16 @@ const checkOutbound = (
 			: `\`hfs_config retire ${uuid}\``;
 	if (isUnresponsive(member))
 		return withFindings(
-			createFinding(
-				'node-unresponsive',
-				uuid,
-				`${formatMemberName(member)} does not respond on any port`,
-				localRemedy(
-					null,
-					`Check its power and network, for example with \`ping ${name}\`.${mayRetire ? ` Only if it is permanently lost, run ${removalAdvice}.` : ''}`,
+			explainByWitness(member, observed) ??
+				createFinding(
+					'node-unresponsive',
+					uuid,
+					`${formatMemberName(member)} does not respond on any port`,
+					localRemedy(
+						null,
+						`Check its power and network, for example with \`ping ${name}\`.${mayRetire ? ` Only if it is permanently lost, run ${removalAdvice}.` : ''}`,
+					),
 				),
-			),
 		);
 	const findings = all
 		.filter(({result}) => result === 'silent')
@@ -551,6 +553,7 @@ const checkPeers = (members: readonly MemberObservation[], observed: Observation
 			...untrusted.map(member => untrustedPeerFinding(member, observed)),
 		),
 		checkIsolation(others, observed),
+		checkLinks(addressed, observed),
 		...others.map(member => checkOutbound(member, observed, mayRetire)),
 		checkPeerStatus(isInCluster ? others : present, observed),
 		isTrusted || members.length === 0 ? compareWithMembers(comparable, observed) : NEEDS_MEMBERSHIP,

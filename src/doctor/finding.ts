@@ -57,6 +57,12 @@ export const FINDING_CATALOGUE = {
 	'fuse-missing': entry('fuse', 'problem', 'neither hekafsd nor GlusterFS can mount a filesystem'),
 	'fuse-time-limit': entry('fuse', 'warning', 'slow operations fail instead of completing'),
 	'disk-full': entry('disk', 'problem', 'this server stops when its brick or state file cannot be written'),
+	'disk-failing': entry(
+		'disk',
+		'problem',
+		'the node cannot update its mirror, and a brick on that disk is withdrawn or delays all writes',
+	),
+	'disk-low': entry('disk', 'warning', 'writes fail once too few config servers have space'),
 	'inodes-full': entry('disk', 'problem', 'no files can be created, even if space is available'),
 	'program-missing': entry('programs', 'problem', 'hekafsd depends on this GlusterFS program'),
 	'glusterfs-shadowed': entry(
@@ -96,6 +102,13 @@ export const FINDING_CATALOGUE = {
 		'a node that answers with the wrong certificate is rejected, so the expected node counts as down',
 	),
 	'route-blocked': entry('routes', 'problem', 'this node cannot send anything to that node'),
+	'packet-loss': entry('routes', 'problem', 'connections stall and break, which delays writes on all nodes'),
+	'mtu-mismatch': entry(
+		'routes',
+		'problem',
+		'a connection stalls as soon as it sends a packet that is too large',
+	),
+	'link-down': entry('routes', 'problem', 'writes of either node miss the brick of the other'),
 	'node-isolated': entry(
 		'routes',
 		'problem',
@@ -136,6 +149,11 @@ export const FINDING_CATALOGUE = {
 		'problem',
 		'GlusterFS stores its metadata in these attributes, so no brick can be created there',
 	),
+	'brick-not-durable': entry(
+		'xattr',
+		'warning',
+		'a power failure can lose acknowledged changes and leave replicas different',
+	),
 	'mount-leftover': entry(
 		'mounts',
 		'warning',
@@ -165,6 +183,7 @@ export const FINDING_CATALOGUE = {
 		'problem',
 		'writes are refused, and reads are served from the local mirror',
 	),
+	'no-space': entry('agreement', 'problem', 'creating or writing a file fails on every node'),
 	'mount-failed': entry('agreement', 'problem', 'this node can neither read nor write the filesystem'),
 	'mount-unresponsive': entry(
 		'agreement',
@@ -174,6 +193,7 @@ export const FINDING_CATALOGUE = {
 	'brick-down': entry('agreement', 'problem', 'redundancy is reduced until the brick is running again'),
 	'server-down': entry('agreement', 'warning', 'redundancy is reduced until the server is back'),
 	'split-brain': entry('agreement', 'problem', 'the affected files cannot be read'),
+	'replicas-differ': entry('agreement', 'problem', 'nodes may read different contents of the affected files'),
 	'heals-pending': entry(
 		'agreement',
 		'warning',
@@ -193,6 +213,8 @@ type NonFindingReason =
 	| 'starting'
 	| 'changing'
 	| 'stopping'
+	| 'health-unconfirmed'
+	| 'server-disk-failing'
 	| 'retired'
 	| 'reading-mirror'
 	| 'peer-unreachable'

@@ -1,4 +1,5 @@
 /** Types of the raw data that the doctor collects about this node and the others. */
+import {type LinkMeasurement} from '../discovery/measure-link.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type MemberKey} from '../membership/keyring.ts';
 import {type NodeState} from '../membership/node-state.ts';
@@ -130,6 +131,8 @@ export interface MemberObservation {
 	/** Null if the member is not a config server. */
 	readonly brick: PortCheck | null;
 	readonly glusterd: PortCheck;
+	/** Undefined if the member's name does not resolve. */
+	readonly link?: LinkMeasurement | undefined;
 	readonly report: Observed<StatusReport>;
 	readonly clock: Observed<ClockObservation>;
 	/** The results of the member's connection attempts to this node. */

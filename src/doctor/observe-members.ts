@@ -16,7 +16,8 @@ import {MAX_REPORT_BYTES, type Member, type StatusReport} from '../membership/re
 import {type ServerSet} from '../membership/server-set.ts';
 import {type MemberObservation, type Observed, type ServiceObservation} from './observations.ts';
 import {runDiagnosticCommand, summarizeError} from './attempt.ts';
-import {probePorts} from './observe-network.ts';
+import {measureLink} from '../discovery/measure-link.ts';
+import {probePorts, resolveName} from './observe-network.ts';
 import {findUniquePid} from './observe-daemon.ts';
 
 /** glusterd's fixed port. */
@@ -197,6 +198,10 @@ const observeMember = async (
 			answer?.kind === 'report' && credentials !== undefined
 				? await requestReachability(uuid, answer.address, credentials, query)
 				: {kind: 'unseen', problem},
+		// Last, so that its connections disturb no other measurement.
+		link: await resolveName(first).then(async ({addresses: [ip]}) =>
+			ip === undefined ? undefined : measureLink(ip, port),
+		),
 	};
 };
 

@@ -14,6 +14,7 @@ import {type Member} from '../membership/report.ts';
 import {findListeners} from '../posix/tcp-sockets.ts';
 import {runDiagnosticCommand, summarizeError} from './attempt.ts';
 import {type OccupiedPort, type BlockingRoute, type OutboundRoute} from './observations.ts';
+import {findMtu} from '../discovery/measure-link.ts';
 import {readGlusterfsVersion} from './observe-machine.ts';
 
 /** Long enough for two retransmissions of a lost SYN. */
@@ -221,10 +222,11 @@ const handleReachRequest = async (
 		throw new HekafsError('HEKAFS_REFUSED', `${from} is not a known member on this node`, {
 			remedy: 'List the peers with `gluster pool list`.',
 		});
-	const [results, glusterfs, firewall, resolved] = await Promise.all([
+	const [results, glusterfs, firewall, mtu, resolved] = await Promise.all([
 		probePorts(addresses.slice(0, MAX_ADDRESSES), ports),
 		readGlusterfsVersion(),
 		detectFirewall(),
+		resolveName(addresses[0]!).then(async ({addresses: [ip]}) => (ip === undefined ? null : findMtu(ip))),
 		Promise.all(
 			known
 				.members()
@@ -240,6 +242,7 @@ const handleReachRequest = async (
 		ports: results,
 		glusterfs,
 		firewall,
+		mtu: mtu?.bytes,
 		addresses: resolved.flatMap(({uuid, address}) => (address === undefined ? [] : [{uuid, address}])),
 	};
 };

@@ -1,12 +1,12 @@
 /** Counts, clears and sets a brick's pending counters (`trusted.afr.*`), with which AFR blames a server that needs healing. */
 import {join} from 'node:path';
-import {setImmediate as yieldToEventLoop, setTimeout as delay} from 'node:timers/promises';
+import {setTimeout as delay} from 'node:timers/promises';
 import {type Backing, openBacking} from '../backing/backing.ts';
 import {entryPath} from '../backing/beneath.ts';
 import {getErrorCode, HekafsError} from '../errors.ts';
 import {Errno, errnoName, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
-import {lgetxattr, lremovexattr} from '../posix/xattr.ts';
+import {lgetxattr, lremovexattr} from '../posix/pooled.ts';
 import {readIndex, walkDirectories} from './brick-tree.ts';
 import {type ClientMount, mountGeneration, parseReplicateState, REPLICATE_META} from './client-mount.ts';
 
@@ -16,9 +16,9 @@ const MAX_VALUE_BYTES = 256;
  * Whether a file has a non-zero counter in this attribute. False if the attribute or the file does not exist.
  * @throws Any other system error, since ignoring it could hide a pending heal.
  */
-const hasBlame = (path: string, attribute: Buffer): boolean => {
+const hasBlame = async (path: string, attribute: Buffer): Promise<boolean> => {
 	const value = Buffer.alloc(MAX_VALUE_BYTES);
-	const size = lgetxattr(cstring(path), attribute, value);
+	const size = await lgetxattr(cstring(path), attribute, value, value.length);
 	if (size === Errno.ENODATA || size === Errno.ENOENT) return false;
 	if (size < 0) throw systemError(errnoName(size), `getxattr of ${path}`);
 	return value.subarray(0, size).some(byte => byte !== 0);
@@ -35,12 +35,9 @@ export const countBlame = async (directory: string, clientNames: readonly string
 	const attributes = clientNames.map(name => cstring(`trusted.afr.${name}`));
 	let count = 0;
 	for await (const {path} of readIndex(directory, 'xattrop'))
-		if (attributes.some(name => hasBlame(path, name))) count++;
+		if ((await Promise.all(attributes.map(async name => hasBlame(path, name)))).includes(true)) count++;
 	return count;
 };
-
-/** Yield to the event loop after this many entries. */
-const YIELD_EVERY = 500;
 
 /**
  * Clears all pending counters for a server that rejoins with an empty brick. The brick must be stopped.
@@ -55,19 +52,15 @@ const YIELD_EVERY = 500;
 export const clearBlame = async (directory: string, clientName: string): Promise<number> => {
 	const attribute = cstring(`trusted.afr.${clientName}`);
 	let cleared = 0;
-	let visited = 0;
-	const clear = (path: Buffer): void => {
-		const result = lremovexattr(cstring(path), attribute);
+	const clear = async (path: Buffer): Promise<void> => {
+		const result = await lremovexattr(cstring(path), attribute);
 		if (result >= 0) cleared++;
 		else if (result !== Errno.ENODATA)
 			throw systemError(errnoName(result), `removexattr of ${path.toString()}`);
 	};
-	clear(Buffer.from(directory));
+	await clear(Buffer.from(directory));
 	for await (const {path, entries} of walkDirectories(directory, {strict: true}))
-		for (const {name} of entries) {
-			clear(entryPath(path, name));
-			if (++visited % YIELD_EVERY === 0) await yieldToEventLoop();
-		}
+		for (const {name} of entries) await clear(entryPath(path, name));
 	return cleared;
 };
 
@@ -155,9 +148,14 @@ export const isMarkValue = (value: Buffer | null): boolean =>
 	value?.length === 12 && [0, 4, 8].every(at => value.readUInt32BE(at) !== 0);
 
 /** Whether the local brick in `directory` carries the add-brick mark for the new brick. */
-export const isMarked = (directory: string, newClientName: string): boolean => {
+export const isMarked = async (directory: string, newClientName: string): Promise<boolean> => {
 	const value = Buffer.alloc(MAX_XATTR_BYTES);
-	const size = lgetxattr(cstring(directory), cstring(`trusted.afr.${newClientName}`), value);
+	const size = await lgetxattr(
+		cstring(directory),
+		cstring(`trusted.afr.${newClientName}`),
+		value,
+		value.length,
+	);
 	return isMarkValue(size < 0 ? null : value.subarray(0, size));
 };
 

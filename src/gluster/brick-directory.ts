@@ -3,13 +3,13 @@
  * use.
  */
 import {constants} from 'node:fs';
-import {chmod, mkdir, open, readdir, rename, rm, stat} from 'node:fs/promises';
+import {chmod, mkdir, open, readdir, rename, rm, stat, statfs} from 'node:fs/promises';
 import {basename, dirname, join} from 'node:path';
 import {HekafsError} from '../errors.ts';
 import {Errno, errnoName, hasErrorCode, isErrno, systemError} from '../posix/errno.ts';
 import {FS_SYNCHRONOUS, getInodeFlags, setInodeFlags} from '../posix/attributes.ts';
 import {cstring} from '../posix/libc.ts';
-import {lgetxattr, lsetxattr} from '../posix/xattr.ts';
+import {lgetxattr, lsetxattr} from '../posix/pooled.ts';
 import {entryPath} from '../backing/beneath.ts';
 import {walkDirectories, GLUSTERFS_DIRECTORY} from './brick-tree.ts';
 import {mapNoSpace, noSpaceError} from './daemon.ts';
@@ -30,8 +30,14 @@ const syncDirectory = async (path: string): Promise<void> => {
 	}
 };
 
-const setVolumeId = (directory: string, filesystemId: string, displayPath: string): void => {
-	const result = lsetxattr(cstring(directory), VOLUME_ID, uuidToBytes(filesystemId));
+const setVolumeId = async (directory: string, filesystemId: string, displayPath: string): Promise<void> => {
+	const result = await lsetxattr(
+		cstring(directory),
+		VOLUME_ID,
+		uuidToBytes(filesystemId),
+		VOLUME_ID_BYTES,
+		0,
+	);
 	if (result >= 0) return;
 	const cause = new Error(`setxattr trusted.glusterfs.volume-id: ${errnoName(result)}`);
 	if (result === Errno.ENOSPC || result === Errno.EDQUOT) throw noSpaceError(displayPath, cause);
@@ -66,7 +72,7 @@ export const prepareBrick = async (directory: string, filesystemId: string): Pro
 		await chmod(join(temporary, '.glusterfs'), 0o600);
 		// This becomes the root of the filesystem, which every user may list. Its parent directory is private.
 		await chmod(temporary, 0o755);
-		setVolumeId(temporary, filesystemId, directory);
+		await setVolumeId(temporary, filesystemId, directory);
 		await makeSynchronous(temporary);
 		await syncDirectory(temporary);
 		await rename(temporary, directory);
@@ -94,9 +100,9 @@ type BrickCheck =
  * Checks whether a directory is a brick of this filesystem.
  * @throws HekafsError HEKAFS_STATE_UNREADABLE if its `volume-id` cannot be read.
  */
-export const checkBrick = (directory: string, filesystemId: string): BrickCheck => {
+export const checkBrick = async (directory: string, filesystemId: string): Promise<BrickCheck> => {
 	const value = Buffer.alloc(VOLUME_ID_BYTES);
-	const size = lgetxattr(cstring(directory), VOLUME_ID, value);
+	const size = await lgetxattr(cstring(directory), VOLUME_ID, value, value.length);
 	if (size === Errno.ENOENT) return {kind: 'missing'};
 	if (size === Errno.ENODATA || size === Errno.EOPNOTSUPP || size === Errno.ENOTDIR)
 		return {kind: 'not-a-brick'};
@@ -201,6 +207,15 @@ export const makeSynchronous = async (brick: string): Promise<void> => {
 	await setSynchronous(brick);
 };
 
+/** linux/magic.h */
+const BTRFS_SUPER_MAGIC = 0x9123_683e;
+
+/**
+ * Whether a brick is on btrfs, where `makeSynchronous` succeeds but has no effect on new files. Never rejects.
+ */
+export const isOnBtrfs = async (brick: string): Promise<boolean> =>
+	(await statfs(brick).catch(() => undefined))?.type === BTRFS_SUPER_MAGIC;
+
 /** The output directory of features/changelog, relative to the brick. */
 export const CHANGELOG_DIRECTORY = join(GLUSTERFS_DIRECTORY, 'changelogs');
 /** The translator moves old changelogs into one directory per year. */
@@ -232,9 +247,9 @@ const getStampDirectory = (brick: string): string => join(brick, GLUSTERFS_DIREC
  * Reads a brick's rollback stamp (src/membership/rollback-stamp.ts).
  * @returns The stamp; null if the brick has none; undefined if the brick is missing or unreadable.
  */
-export const readRollbackStamp = (brick: string): string | null | undefined => {
+export const readRollbackStamp = async (brick: string): Promise<string | null | undefined> => {
 	const value = Buffer.alloc(STAMP_MAX_BYTES);
-	const size = lgetxattr(cstring(getStampDirectory(brick)), STAMP_XATTR, value);
+	const size = await lgetxattr(cstring(getStampDirectory(brick)), STAMP_XATTR, value, value.length);
 	if (size === Errno.ENODATA) return null;
 	return size < 0 ? undefined : value.toString('latin1', 0, size);
 };
@@ -246,7 +261,8 @@ export const readRollbackStamp = (brick: string): string | null | undefined => {
  */
 export const writeRollbackStamp = async (brick: string, text: string): Promise<void> => {
 	const directory = getStampDirectory(brick);
-	const result = lsetxattr(cstring(directory), STAMP_XATTR, Buffer.from(text));
+	const value = Buffer.from(text);
+	const result = await lsetxattr(cstring(directory), STAMP_XATTR, value, value.length, 0);
 	if (result < 0) throw systemError(errnoName(result), `setxattr of ${directory}`);
 	await syncDirectory(directory);
 };

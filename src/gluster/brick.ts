@@ -1,9 +1,15 @@
 /** Starts and stops the brick process (glusterfsd), and explains why it failed to start. */
-import {constants, existsSync} from 'node:fs';
+import {constants} from 'node:fs';
 import {access, mkdir} from 'node:fs/promises';
+import {succeeds} from '../backing/files.ts';
 import {HekafsError} from '../errors.ts';
 import {hasErrorCode} from '../posix/errno.ts';
-import {describeListener} from '../posix/tcp-sockets.ts';
+import {
+	describeListener,
+	listSocketDescriptors,
+	listTcpSockets,
+	shutDownSocket,
+} from '../posix/tcp-sockets.ts';
 import {
 	isFull,
 	noSpaceError,
@@ -118,7 +124,7 @@ export const startBrick = async (o: BrickOptions): Promise<VerifiedProcess> => {
 	// Stop the brick before replacing its volfile, so that the file always describes the running brick.
 	await stopDaemon(files);
 	// If the directory is missing, let glusterfsd fail and report it.
-	if (existsSync(o.directory)) {
+	if (await succeeds(access(o.directory))) {
 		await requireWritable(o.directory);
 		await o.whileStopped?.();
 	}
@@ -154,3 +160,20 @@ export const isBrickRunning = async (runDirectory: string): Promise<boolean> =>
  */
 export const stopBrick = async (runDirectory: string, options?: StopOptions): Promise<boolean> =>
 	stopDaemon({runDirectory, name: NAME}, options);
+
+/**
+ * Closes the brick's TCP sockets and kills it. Killing is not enough: a thread that is blocked on the disk keeps the
+ * sockets open, and clients would wait for their ping timeout.
+ * @throws HekafsError HEKAFS_TIMEOUT if it does not exit.
+ */
+export const killBrick = async (runDirectory: string): Promise<void> => {
+	const brick = await findBrick(runDirectory);
+	if (brick === undefined) return;
+	const own = listSocketDescriptors(brick.pid);
+	const sockets = listTcpSockets().filter(({inode}) => own?.has(inode));
+	// The listener goes first, so that no client reconnects. If a shutdown fails, the ping timeout still applies.
+	for (const isListener of [true, false])
+		for (const {state, inode} of sockets)
+			if ((state === 'listening') === isListener) shutDownSocket(brick.pid, inode);
+	await stopBrick(runDirectory, {termMs: 0});
+};

@@ -7,7 +7,7 @@ import {dirname, join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {Errno, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
-import {lgetxattr, lsetxattr} from '../posix/xattr.ts';
+import {lgetxattr, lsetxattr} from '../posix/pooled.ts';
 import {entryPath} from '../backing/beneath.ts';
 import {
 	walkDirectories,
@@ -39,9 +39,9 @@ const isGone = (result: number): boolean => result === Errno.ENODATA || result =
  * @returns The 12-byte value; undefined if the attribute or the file does not exist.
  * @throws Any other system error.
  */
-export const readDirtyXattr = (path: string | Buffer): Buffer | undefined => {
+export const readDirtyXattr = async (path: string | Buffer): Promise<Buffer | undefined> => {
 	const value = Buffer.alloc(DIRTY_BYTES);
-	const size = lgetxattr(cstring(path), DIRTY_XATTR, value);
+	const size = await lgetxattr(cstring(path), DIRTY_XATTR, value, value.length);
 	if (size < 0 && !isGone(size)) throw systemError(errnoName(size), `getxattr of ${String(path)}`);
 	return size === DIRTY_BYTES ? value : undefined;
 };
@@ -50,18 +50,18 @@ export const readDirtyXattr = (path: string | Buffer): Buffer | undefined => {
  * Returns a directory's count of entry transactions in progress. It is negative if a client that was presumed dead
  * finished its transaction after all.
  */
-const readDirtyCount = (path: string | Buffer): number =>
-	readDirtyXattr(path)?.readInt32BE(ENTRY_COUNTER_OFFSET) ?? 0;
+const readDirtyCount = async (path: string | Buffer): Promise<number> =>
+	(await readDirtyXattr(path))?.readInt32BE(ENTRY_COUNTER_OFFSET) ?? 0;
 
 /**
  * Lowers the dirty count. If GlusterFS updates it concurrently, one update is lost; a later check corrects the
  * resulting error of one.
  */
-const lowerDirtyCount = (path: string | Buffer, count: number): void => {
-	const value = readDirtyXattr(path);
+const lowerDirtyCount = async (path: string | Buffer, count: number): Promise<void> => {
+	const value = await readDirtyXattr(path);
 	if (value === undefined) return;
 	value.writeInt32BE((value.readInt32BE(ENTRY_COUNTER_OFFSET) - count) | 0, ENTRY_COUNTER_OFFSET);
-	const result = lsetxattr(cstring(path), DIRTY_XATTR, value);
+	const result = await lsetxattr(cstring(path), DIRTY_XATTR, value, value.length, 0);
 	if (result < 0 && !isGone(result)) throw systemError(errnoName(result), `setxattr of ${String(path)}`);
 };
 
@@ -73,7 +73,7 @@ const findDirtyDirectories = async function* (
 	for (const name of indices)
 		try {
 			for await (const file of readIndex(brick, name))
-				if (file.isDirectory && readDirtyCount(file.path) !== 0) yield file;
+				if (file.isDirectory && (await readDirtyCount(file.path)) !== 0) yield file;
 		} catch (error) {
 			// A new brick has no index yet.
 			if (!hasErrorCode(error, 'ENOENT')) throw error;
@@ -81,10 +81,10 @@ const findDirtyDirectories = async function* (
 };
 
 const sampleStaleCount = async (path: string): Promise<number> => {
-	let minimum = readDirtyCount(path);
+	let minimum = await readDirtyCount(path);
 	for (let i = 1; i < SAMPLES && minimum !== 0; i++) {
 		await delay(BETWEEN_SAMPLES_MS);
-		minimum = Math.min(minimum, readDirtyCount(path));
+		minimum = Math.min(minimum, await readDirtyCount(path));
 	}
 	return minimum;
 };
@@ -97,11 +97,12 @@ const SUSPECT_INDEX = join(INDICES_DIRECTORY, 'hekafs-half');
 const GFID_ATTRIBUTE = cstring('trusted.gfid');
 const GFID_BYTES = 16;
 
-/** Returns a directory's gfid, or undefined if the directory no longer exists. */
-const readDirectoryGfid = (directory: string | Buffer): string | undefined => {
-	const value = Buffer.alloc(GFID_BYTES);
-	if (lgetxattr(cstring(directory), GFID_ATTRIBUTE, value) !== GFID_BYTES) return undefined;
-	return value.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
+/** Returns a file's gfid; null if it has none; undefined if the file no longer exists. */
+const readGfid = async (file: string | Buffer): Promise<string | null | undefined> => {
+	const gfid = Buffer.alloc(GFID_BYTES);
+	const size = await lgetxattr(cstring(file), GFID_ATTRIBUTE, gfid, gfid.length);
+	if (size === GFID_BYTES) return gfid.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
+	return size === Errno.ENODATA ? null : undefined;
 };
 
 const listSuspectGfids = async (brick: string): Promise<readonly string[]> =>
@@ -145,7 +146,7 @@ export class DirtyFlags {
 	async clearAll(brick: string): Promise<void> {
 		// Walk all directories: on a full disk, GlusterFS can set a flag without indexing the directory.
 		for await (const {path} of walkDirectories(brick)) {
-			const count = readDirtyCount(path);
+			const count = await readDirtyCount(path);
 			if (count !== 0) await this.#clear(brick, path, count);
 		}
 	}
@@ -162,8 +163,8 @@ export class DirtyFlags {
 		if (changes.length === 1) return;
 		const lastMs = changes.reduce((last, {ctimeMs}) => Math.max(last, ctimeMs), 0);
 		for (const {path, ctimeMs} of changes) {
-			const gfid = lastMs - ctimeMs <= RECENT_MS ? readDirectoryGfid(path) : undefined;
-			if (gfid !== undefined) await addSuspect(brick, gfid);
+			const gfid = lastMs - ctimeMs <= RECENT_MS ? await readGfid(path) : undefined;
+			if (gfid != null) await addSuspect(brick, gfid);
 		}
 	}
 
@@ -220,26 +221,17 @@ export class DirtyFlags {
 	}
 
 	async #clear(brick: string, directory: string | Buffer, count: number): Promise<void> {
-		const gfid = readDirectoryGfid(directory);
-		if (gfid !== undefined) await addSuspect(brick, gfid);
-		lowerDirtyCount(directory, count);
+		const gfid = await readGfid(directory);
+		if (gfid != null) await addSuspect(brick, gfid);
+		await lowerDirtyCount(directory, count);
 	}
 }
 
 /** While the brick is running, a younger file may still be being created. */
 export const RUNNING_MIN_AGE_MS = 10_000;
 
-/** Returns a file's gfid; null if it has none; undefined if the file no longer exists. */
-const readGfid = (file: Buffer): Buffer | null | undefined => {
-	const gfid = Buffer.alloc(GFID_BYTES);
-	const size = lgetxattr(cstring(file), GFID_ATTRIBUTE, gfid);
-	if (size === GFID_BYTES) return gfid;
-	return size === Errno.ENODATA ? null : undefined;
-};
-
-const createHandle = async (brick: string, file: Buffer, gfid: Buffer): Promise<boolean> => {
-	const name = gfid.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
-	const handle = join(brick, GLUSTERFS_DIRECTORY, name.slice(0, 2), name.slice(2, 4), name);
+const createHandle = async (brick: string, file: Buffer, gfid: string): Promise<boolean> => {
+	const handle = getHandlePath(brick, gfid);
 	await mkdir(dirname(handle), {recursive: true, mode: 0o700});
 	return link(file, handle).then(
 		() => true,
@@ -256,7 +248,7 @@ const repairPartialCreate = async (brick: string, file: Buffer, minAgeMs: number
 	if (found === undefined || Date.now() - found.ctimeMs < minAgeMs) return false;
 	// A file with a handle has at least two links. A directory's handle is a symbolic link.
 	if (!found.isDirectory() && found.nlink > 1) return false;
-	const gfid = readGfid(file);
+	const gfid = await readGfid(file);
 	if (gfid === undefined) return false;
 	if (gfid !== null) return !found.isDirectory() && createHandle(brick, file, gfid);
 	if (found.isFile() && found.size > 0) return false;

@@ -130,6 +130,10 @@ export const readMountTable = (): Mount[] => parseMountTable(readFileSync('/proc
 /** Returns the mount visible at this path, if any. */
 export const findMount = (directory: string): Mount | undefined => mountAt(readMountTable(), directory);
 
+/** Returns the mount that holds a path, without accessing the path. Symbolic links are not resolved. */
+export const findMountOf = (path: string): Mount | undefined =>
+	findMountChain(readMountTable(), Buffer.from(path)).at(-1);
+
 /** Returns the GlusterFS mounts at or below a directory, in an order in which they can be unmounted. */
 export const findGlusterMounts = (directory: string): Mount[] =>
 	mountsBelow(readMountTable(), directory).filter(mount => mount.type === GLUSTER_MOUNT_TYPE);

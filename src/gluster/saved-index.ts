@@ -8,10 +8,10 @@ import {link, mkdir, readdir, readFile, rm, writeFile} from 'node:fs/promises';
 import {join} from 'node:path';
 import {errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
-import {lsetxattr} from '../posix/xattr.ts';
+import {lsetxattr} from '../posix/pooled.ts';
 import {assumeBytePath, type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {entryPath} from '../backing/beneath.ts';
-import {replaceFile} from '../util/replace-file.ts';
+import {replaceFileAsync} from '../util/replace-file.ts';
 import {resolveGfid, readIndex, INDICES_DIRECTORY} from './brick-tree.ts';
 import {DIRTY_XATTR, readDirtyXattr} from './dirty-flags.ts';
 
@@ -62,8 +62,8 @@ export const saveIndex = async (brick: string, clientName: string): Promise<void
 							(await readdir(changedNamesPath(brick, file.gfid), 'latin1').catch(ignoreCode('ENOENT'))) ?? []
 						).map(assumeBytePath),
 					}
-				: {dirty: readDirtyXattr(file.path)?.toString('hex')};
-	if (Object.keys(saved).length > 0) replaceFile(path, JSON.stringify(saved));
+				: {dirty: (await readDirtyXattr(file.path))?.toString('hex')};
+	if (Object.keys(saved).length > 0) await replaceFileAsync(path, JSON.stringify(saved));
 };
 
 /** Discards the saved index for a server that rejoins, since its new brick is healed in full. */
@@ -96,8 +96,9 @@ export const restoreIndex = async (brick: string, clientName: string): Promise<v
 		const changed = Buffer.from(changedNamesPath(brick, gfid));
 		if (names.length > 0) await mkdir(changed, {recursive: true});
 		for (const name of names) await addEntry(entryPath(changed, pathToBytes(name)));
-		const result =
-			dirty === undefined ? 0 : lsetxattr(cstring(file.path), DIRTY_XATTR, Buffer.from(dirty, 'hex'));
+		if (dirty === undefined) continue;
+		const value = Buffer.from(dirty, 'hex');
+		const result = await lsetxattr(cstring(file.path), DIRTY_XATTR, value, value.length, 0);
 		if (result < 0) throw systemError(errnoName(result), `setxattr of ${file.path}`);
 	}
 	await dropSavedIndex(brick, clientName);

@@ -3,7 +3,7 @@ import {access, rm} from 'node:fs/promises';
 import {join} from 'node:path';
 import {HekafsError} from '../errors.ts';
 import {programMissingError, run} from '../subprocess/command.ts';
-import {assumeBytePath, type BytePath} from '../util/byte-path.ts';
+import {assumeBytePath, type BytePath, joinPath} from '../util/byte-path.ts';
 import {
 	logRemedy,
 	getPidFile,
@@ -13,6 +13,7 @@ import {
 	summarizeFailure,
 	writePrivateFile,
 } from './daemon.ts';
+import {findPathOfGfid} from './gfid-path.ts';
 import {findProcess, type StopOptions, type VerifiedProcess} from './process.ts';
 
 interface ShdOptions {
@@ -194,23 +195,49 @@ export const countHeals = async (o: HealCountOptions): Promise<HealCounts> => {
 	return parseHealSummary(text)!;
 };
 
+/** A pending entry as glfsheal prints it. */
+export interface PendingEntry {
+	/** Set if the brick has no path in memory, as after a restart: the file itself, or a directory above it. */
+	readonly gfid?: string;
+	/** Relative to `gfid` if that is set, and otherwise to the root. */
+	readonly path: BytePath;
+}
+
+const ENTRY =
+	/^(?:\/|<gfid:([0-9a-f-]{36})>\/?)(.*?) ?(?:- (?:Is in split-brain|Possibly undergoing heal))?$/;
+
 /**
- * Extracts the distinct paths from glfsheal's list, without the leading slash. Files that have no name (`<gfid:...>`)
- * are omitted. A name that contains a newline is split into two lines and therefore missed.
+ * Extracts the distinct entries from glfsheal's list. A name that contains a newline is split into two lines and
+ * therefore missed.
  * @param text glfsheal's output, decoded as Latin-1.
  */
-export const parseHealList = (text: string): readonly BytePath[] => {
-	const paths = text
-		.split('\n')
-		.flatMap(
-			line => /^\/(.*?) ?(?:- (?:Is in split-brain|Possibly undergoing heal))?$/.exec(line)?.[1] ?? [],
-		);
-	return [...new Set(paths)].map(assumeBytePath);
+export const parseHealList = (text: string): readonly PendingEntry[] => {
+	const entries = new Map<string, PendingEntry>();
+	for (const line of text.split('\n')) {
+		const [, gfid, path] = ENTRY.exec(line) ?? [];
+		if (path !== undefined)
+			entries.set(`${gfid ?? ''}/${path}`, {...(gfid !== undefined && {gfid}), path: assumeBytePath(path)});
+	}
+	return [...entries.values()];
 };
 
 /**
- * Lists the paths that are pending heal on any brick of a server set, in the format of `parseHealList`.
+ * Lists the paths that are pending heal on any brick of a server set, relative to the root.
+ * @param brick The local brick directory, in which entries without a path are looked up. Those that it lacks are
+ *   omitted; the servers that have them find them.
  * @throws As `countHeals`.
  */
-export const listHeals = async (o: HealCountOptions): Promise<readonly BytePath[]> =>
-	parseHealList(await runGlfsheal(o, undefined, stdout => /^Brick /m.test(stdout)));
+export const listHeals = async (
+	o: HealCountOptions,
+	brick: string | undefined,
+): Promise<readonly BytePath[]> => {
+	const paths = new Set<BytePath>();
+	for (const {gfid, path} of parseHealList(
+		await runGlfsheal(o, undefined, stdout => /^Brick /m.test(stdout)),
+	)) {
+		const start =
+			gfid === undefined ? '' : brick === undefined ? undefined : await findPathOfGfid(brick, gfid);
+		if (start !== undefined) paths.add(path === '' ? start : joinPath(start, path));
+	}
+	return [...paths];
+};

@@ -149,6 +149,8 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 				'volume-id': set.filesystemId,
 				'health-check-interval': HEALTH_CHECK_INTERVAL_S,
 				'fips-mode-rchecksum': 'on',
+				// The overlay enforces the reserve instead (GLUSTER.md G32).
+				reserve: 0,
 			},
 			subvolumes: [],
 		},

@@ -34,6 +34,10 @@ export interface ClusterView {
 	readonly areServersHealthy?: boolean;
 	/** The `brick-down` reason of each server that reports one. */
 	readonly bricksDown: ReadonlyMap<NodeUuid, Reason>;
+	/** One reason for each other server that reports a failing disk although its brick is in service. */
+	readonly failingDisks?: readonly Reason[];
+	/** The other servers that report their disks as within the reserve. */
+	readonly fullServers?: readonly NodeUuid[];
 }
 
 /** Extracts the server sets from status reports. */

@@ -9,6 +9,7 @@ import {type NodeUuid, type SetId} from '../membership/ids.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type ServerSet, computeSetId} from '../membership/server-set.ts';
+import {type BrickSpace} from '../membership/space.ts';
 import {type VoteResponse, type VoteRequest, vote} from '../membership/vote.ts';
 import {pollUntil, withTimeout} from '../util/wait.ts';
 import {
@@ -90,6 +91,10 @@ export class ControllerState {
 	lastFailure: string | undefined;
 	/** Whether the brick's disk is full, which keeps the brick stopped. */
 	diskFull = false;
+	/** The brick directory that is out of service because of its disk or link (src/repair/withdrawal.ts). */
+	withdrawnBrick: string | undefined;
+	/** The last measurement of the brick's disk; undefined without a brick. */
+	space: BrickSpace | undefined;
 	/** The brick directory that was rolled back (membership/rollback-stamp.ts). It is never served again. */
 	rolledBackBrick: string | undefined;
 	/**
@@ -99,7 +104,7 @@ export class ControllerState {
 	readonly conflictingPaths = new Set<BytePath>();
 	/** Problems that a probe does not show, keyed by source so that each source replaces only its own. */
 	readonly problems = new Map<
-		'brick' | 'mirror' | 'discovery' | 'mount' | 'port' | 'self-heal' | 'split-brain',
+		'brick' | 'disk' | 'mirror' | 'discovery' | 'mount' | 'port' | 'scrub' | 'self-heal' | 'split-brain',
 		Reason
 	>();
 	/**
@@ -117,6 +122,7 @@ export class ControllerState {
 	#lockCheck: LockCheck | undefined;
 	readonly #lock = pLimit(1);
 	readonly #brickLock = pLimit(1);
+	readonly #stateLock = pLimit(1);
 	#waiting = 0;
 
 	/** @throws HekafsError HEKAFS_STATE_UNREADABLE or HEKAFS_STATE_INVALID if the state file cannot be loaded. */
@@ -181,24 +187,39 @@ export class ControllerState {
 		return this.probe?.kind === 'silent' ? this.ports.now() - this.respondedAtMs : 0;
 	}
 
-	/** Whether the brick must stay stopped: it is archived or rolled back, or its disk is full. */
+	/** Whether the brick must stay stopped: it is archived, rolled back or withdrawn, or its disk is full. */
 	get mustKeepBrickStopped(): boolean {
 		const directory = this.state?.brick?.directory;
 		return (
 			this.diskFull ||
-			(directory !== undefined && [this.archivedBrick, this.rolledBackBrick].includes(directory))
+			(directory !== undefined &&
+				[this.archivedBrick, this.rolledBackBrick, this.withdrawnBrick].includes(directory))
 		);
 	}
 
 	/**
-	 * Persists the node state, then updates it in memory.
-	 * @param state Undefined removes the state file: this node belongs to no filesystem.
+	 * Persists a change of the node state, then applies it in memory. Calls run one after another, so none works on
+	 * an outdated state.
+	 * @param update Returns the new state; its argument to write nothing; undefined to remove the state file, after
+	 *   which this node belongs to no filesystem.
+	 * @param tolerates Called if the new state cannot be persisted. True applies the state in memory only.
 	 * @throws HekafsError HEKAFS_STATE_UNREADABLE or HEKAFS_NO_SPACE.
 	 */
-	setState(state: NodeState | undefined): void {
-		if (state === undefined) this.ports.stateStore.remove();
-		else this.ports.stateStore.write({...state, node: this.self});
-		this.state = state;
+	async updateState(
+		update: (state: NodeState | undefined) => NodeState | undefined,
+		tolerates: (state: NodeState, error: unknown) => boolean = () => false,
+	): Promise<void> {
+		await this.#stateLock(async () => {
+			const state = update(this.state);
+			if (state === this.state) return;
+			const {stateStore} = this.ports;
+			try {
+				await (state === undefined ? stateStore.remove() : stateStore.write({...state, node: this.self}));
+			} catch (error) {
+				if (state === undefined || !tolerates(state, error)) throw error;
+			}
+			this.state = state;
+		});
 	}
 
 	/**
@@ -223,15 +244,19 @@ export class ControllerState {
 
 	/**
 	 * Votes as a server of the old set. The vote is persisted before this returns (invariant P1).
-	 * @throws HekafsError as `setState`.
+	 * @throws HekafsError as `updateState`.
 	 */
-	vote(change: SetChange, request: VoteRequest): VoteResponse {
-		const {state} = this;
-		if (state === undefined) return {kind: 'behind'};
-		const {set, closed, pending} = state;
-		const {voter, response} = vote({set, closed, pending}, change, request);
-		if (voter.pending !== pending || voter.closed !== closed || voter.set !== set)
-			this.setState({...state, ...voter});
+	async vote(change: SetChange, request: VoteRequest): Promise<VoteResponse> {
+		let response: VoteResponse = {kind: 'behind'};
+		await this.updateState(state => {
+			if (state === undefined) return state;
+			const {set, closed, pending} = state;
+			const result = vote({set, closed, pending}, change, request);
+			const {voter} = result;
+			({response} = result);
+			const isChanged = voter.pending !== pending || voter.closed !== closed || voter.set !== set;
+			return isChanged ? {...state, ...voter} : state;
+		});
 		return response;
 	}
 

@@ -230,8 +230,9 @@ export class Controller {
 	async planAction(): Promise<ReconcileAction> {
 		const {node, clusterView} = this.#options;
 		if (clusterView().notJoined !== undefined) return {kind: 'none'};
-		const {state} = node;
+		const {state, probe} = node;
 		const exported = desiredExport(state, node.self);
+		const mayHeal = exported !== undefined && node.withdrawnBrick === undefined;
 		return chooseAction({
 			self: node.self,
 			state,
@@ -239,7 +240,11 @@ export class Controller {
 			brickFailed: node.problems.has('brick'),
 			brickStuck: this.#brickWatch.isStuck,
 			brickRolledBack: state?.brick != null && state.brick.directory === node.rolledBackBrick,
-			selfHealRunning: exported === undefined || (await node.ports.bricks.isSelfHealRunning()),
+			selfHealRunning: !mayHeal || (await node.ports.bricks.isSelfHealRunning()),
+			isOtherServerDown:
+				mayHeal &&
+				probe?.kind === 'seen' &&
+				exported.servers.some(({uuid}) => uuid !== node.self && !probe.view.up.has(uuid)),
 			orphaned: isOrphaned(node),
 			newestKnown: chooseSetToFollow(clusterView(), state?.filesystemId),
 			mounted: node.current?.set,
@@ -367,6 +372,7 @@ export class Controller {
 			epoch: node.current?.set?.epoch ?? 0,
 			degraded: this.#decision.degraded,
 			unhealed: this.#decision.unhealed,
+			noSpace: this.#decision.noSpace,
 		});
 		if (changed || isHeld) {
 			node.expectMount(this.#decision.gate === 'switching');
@@ -482,9 +488,14 @@ export class Controller {
 					? [reasonFor.brickLost('this node has no record of the brick directory')]
 					: []),
 				...node.problems.values(),
+				...(clusterView().failingDisks ?? []),
 			],
 			hints: clusterView().hints,
 			bricksDown: clusterView().bricksDown,
+			fullServers: new Set([
+				...(clusterView().fullServers ?? []),
+				...(node.space?.level === 'full' ? [node.self] : []),
+			]),
 			notMounted,
 			mounting: this.#readSource.usesMount && (node.state !== undefined || notMounted.code === 'starting'),
 			heals: this.#heals.heals,

@@ -31,6 +31,8 @@ export interface ObservedState {
 	readonly hints: readonly Reason[];
 	/** The `brick-down` reason of each server that reports one. */
 	readonly bricksDown: ReadonlyMap<NodeUuid, Reason>;
+	/** The servers whose disks are within the reserve, by their own reports. Default: none. */
+	readonly fullServers?: ReadonlySet<NodeUuid> | undefined;
 	/** Why nothing is mounted. */
 	readonly notMounted: Reason;
 	/** Whether this node has just started and is still mounting. File operations wait for that. */
@@ -44,8 +46,10 @@ export interface ControllerDecision {
 	readonly degraded: boolean;
 	/** See `GateView.unhealed`. */
 	readonly unhealed: boolean;
+	/** See `GateView.noSpace`. */
+	readonly noSpace?: boolean;
 	readonly verdict: Verdict['kind'];
-	/** `refusing` whenever the gate is not open, including `switching`. */
+	/** `refusing` whenever the gate is not open, including `switching`, and with `noSpace`. */
 	readonly health: 'healthy' | 'degraded' | 'refusing';
 	readonly reasons: readonly Reason[];
 	/** The full result of verifying the mounted set, if there is one. */
@@ -126,7 +130,14 @@ const decideFromView = (
 	);
 	const untrusted = observed.hints.filter(({code}) => code === 'peer-untrusted');
 	const reasons = [...down, ...(down.length > 0 ? untrusted : heals), ...observed.problems];
-	return openGate(observed, reasons, fullVerdict, down.length > 0 || healReasons(observed.heals).length > 0);
+	const unhealed = down.length > 0 || healReasons(observed.heals).length > 0;
+	const full = mounted.servers.filter(({uuid}) => up.has(uuid) && observed.fullServers?.has(uuid) === true);
+	const withSpace = new Set([...up].filter(uuid => observed.fullServers?.has(uuid) !== true));
+	if (full.length === 0 || hasQuorum(mounted, withSpace))
+		return openGate(observed, [...reasons, ...full.map(reasonFor.diskFull)], fullVerdict, unhealed);
+	// The gate stays open for removals.
+	const decision = openGate(observed, [reasonFor.noSpace(full), ...reasons], fullVerdict, unhealed);
+	return {...decision, noSpace: true, health: 'refusing'};
 };
 
 /**

@@ -6,7 +6,7 @@ import {readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {BackingPool} from '../backing/backing.ts';
 import {countBlame, clearBlame, isMarked, markNewBrick} from '../gluster/blame.ts';
-import {type BrickOptions, startBrick, stopBrick} from '../gluster/brick.ts';
+import {type BrickOptions, killBrick, startBrick, stopBrick} from '../gluster/brick.ts';
 import {
 	checkBrick,
 	makeSynchronous,
@@ -225,7 +225,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 			...this.#brickOptions(set, directory),
 			whileStopped: async () => {
 				// glusterfsd rejects any other directory with a clear error, and HekaFS must not modify its content.
-				if (checkBrick(directory, set.filesystemId).kind !== 'ok') return;
+				if ((await checkBrick(directory, set.filesystemId)).kind !== 'ok') return;
 				// Must precede clearing the dirty flags, which would make those directories the most recently changed ones.
 				await runOncePerBoot(path.join(this.#options.runDirectory, 'looked-through'), async () =>
 					this.dirtyFlags.markRecentAsSuspect(directory),
@@ -241,6 +241,15 @@ export class GlusterPorts implements MountPort, BrickPort {
 
 	async stop(): Promise<void> {
 		await stopBrick(this.#options.runDirectory);
+	}
+
+	/**
+	 * Ends the brick and the self-heal daemon at once, even if they are blocked on the disk.
+	 * @throws HekafsError HEKAFS_TIMEOUT if one does not exit.
+	 */
+	async kill(): Promise<void> {
+		const {runDirectory} = this.#options;
+		await Promise.all([killBrick(runDirectory), stopShd(runDirectory, {termMs: 0})]);
 	}
 
 	async isRunning(set: ServerSet, directory: string): Promise<boolean> {
@@ -299,7 +308,6 @@ export class GlusterPorts implements MountPort, BrickPort {
 		});
 	}
 
-	// oxlint-disable-next-line typescript/require-await -- the port's interface is asynchronous
 	async isMarked(directory: string, joining: NodeUuid): Promise<boolean> {
 		return isMarked(directory, clientName(joining));
 	}

@@ -21,7 +21,7 @@ import {type ControllerState} from './controller-state.ts';
 export const prepareForChange = async (node: ControllerState, change: SetChange): Promise<VoteResponse> => {
 	const recorded = node.state?.pending?.change.to;
 	const isRepeated = recorded !== undefined && isSameSet(recorded, change.to);
-	const response = node.vote(change, {kind: 'prepare'});
+	const response = await node.vote(change, {kind: 'prepare'});
 	if (response.kind !== 'yes') return response;
 	await node.withBrickLock(async () => {
 		await stopIfMismatched(node);
@@ -141,6 +141,10 @@ export const startBrick = async (node: ControllerState, set: ServerSet): Promise
 		if (directory === undefined || directory === node.archivedBrick || directory === node.rolledBackBrick)
 			return false;
 		if (!shouldExport(node, set)) return false;
+		if (directory === node.withdrawnBrick)
+			throw new HekafsError('HEKAFS_BRICK_FAILED', 'the brick is withdrawn because of its disk or its link', {
+				remedy: 'Run `hfs_config status` on that server for the cause.',
+			});
 		await node.ports.bricks.start(set, directory);
 		node.problems.delete('brick');
 		return true;
@@ -152,7 +156,8 @@ export const startBrick = async (node: ControllerState, set: ServerSet): Promise
  */
 export const startSelfHeal = async (node: ControllerState, set: ServerSet): Promise<void> =>
 	node.withBrickLock(async () => {
-		if (shouldExport(node, set)) await node.ports.bricks.startSelfHeal(set);
+		if (shouldExport(node, set) && node.withdrawnBrick === undefined)
+			await node.ports.bricks.startSelfHeal(set);
 	});
 
 /** Whether the state file says that the brick should export `set`. */

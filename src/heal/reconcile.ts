@@ -35,6 +35,7 @@ export type ReconcileAction =
 	/** For a brick that is running but unresponsive. */
 	| {readonly kind: 'restart-brick'; readonly set: ServerSet}
 	| {readonly kind: 'start-self-heal'; readonly set: ServerSet}
+	| {readonly kind: 'stop-self-heal'}
 	| {readonly kind: 'become-retired'; readonly set: ServerSet; readonly directory: string}
 	| {readonly kind: 'settle'; readonly change: SetChange}
 	| {readonly kind: 'settle-founding'; readonly set: ServerSet}
@@ -59,6 +60,8 @@ export interface ReconcileInput {
 	readonly brickRolledBack: boolean;
 	/** Whether the self-heal daemon is running. */
 	readonly selfHealRunning: boolean;
+	/** Whether the current mount has quorum, but lacks a server other than this one. */
+	readonly isOtherServerDown: boolean;
 	/** Whether the pending change has lost its coordinator. */
 	readonly orphaned: boolean;
 	/** The newest set that a peer reports for this node's filesystem, or for any filesystem if this node has none. */
@@ -78,6 +81,18 @@ export const REPLACE_UNRESPONSIVE_MS = 15_000;
 /** During a pending change the brick exports the new server set's name. An orphaned change is recovered. */
 const choosePendingAction = ({orphaned, brickRunning}: ReconcileInput, change: SetChange): ReconcileAction =>
 	orphaned ? {kind: 'settle', change} : brickRunning ? {kind: 'none'} : {kind: 'start-brick', set: change.to};
+
+/**
+ * While a server is down, the self-heal daemon heals nothing (GLUSTER.md G28), but still locks and inspects the whole
+ * growing backlog in each sweep, which can saturate the remaining servers.
+ */
+const chooseSelfHealAction = (
+	{selfHealRunning, isOtherServerDown}: ReconcileInput,
+	set: ServerSet,
+): ReconcileAction => {
+	if (isOtherServerDown) return {kind: selfHealRunning ? 'stop-self-heal' : 'none'};
+	return selfHealRunning ? {kind: 'none'} : {kind: 'start-self-heal', set};
+};
 
 /** Chooses the most urgent reconcile action. Pure. */
 export const chooseAction = (input: ReconcileInput): ReconcileAction => {
@@ -115,8 +130,7 @@ export const chooseAction = (input: ReconcileInput): ReconcileAction => {
 	if (input.quorumBack) return {kind: 'reconnect', set: target};
 	if ((directory !== undefined && input.brickRolledBack) || shouldRejoin(state, input.self))
 		return input.decision.verdict === 'agreed' ? {kind: 'rebuild-brick', directory} : {kind: 'none'};
-	if (directory !== undefined && !input.selfHealRunning) return {kind: 'start-self-heal', set: target};
-	return {kind: 'none'};
+	return directory === undefined ? {kind: 'none'} : chooseSelfHealAction(input, target);
 };
 
 /** Describes an action for `hfs_config plan` and the log. */
@@ -130,6 +144,8 @@ export const describeAction = (action: ReconcileAction): string => {
 			return "restart this node's brick, which is running but unresponsive";
 		case 'start-self-heal':
 			return "start this node's self-heal daemon";
+		case 'stop-self-heal':
+			return "stop this node's self-heal daemon, which cannot heal while a server is down";
 		case 'become-retired':
 			return `stop serving and archive ${action.directory}: this node is not a server of epoch ${action.set.epoch}`;
 		case 'settle':
@@ -164,7 +180,9 @@ const becomeRetired = async (node: ControllerState, set: ServerSet, directory: s
 			);
 		}
 		const location = await archiveBrick(node, directory);
-		persistState(node, toRetiredState(node.state, set, location ?? directory, new Date().toISOString()));
+		await persistState(node, state =>
+			toRetiredState(state, set, location ?? directory, new Date().toISOString()),
+		);
 		log(`this node was retired; ${describeArchive(location)}`);
 	} catch (error) {
 		await mount.end();
@@ -197,6 +215,9 @@ export const runAction = async (
 			case 'start-self-heal':
 				await startSelfHeal(node, action.set);
 				break;
+			case 'stop-self-heal':
+				await node.withBrickLock(async () => node.ports.bricks.stopSelfHeal());
+				break;
 			case 'become-retired':
 				await becomeRetired(node, action.set, action.directory);
 				break;
@@ -224,9 +245,14 @@ export const runAction = async (
 		if (failure !== node.lastFailure) node.ports.log(`failed: ${text}`);
 		node.lastFailure = failure;
 		const isBrickProblem =
-			['start-brick', 'restart-brick', 'start-self-heal', 'become-retired', 'settle-founding'].includes(
-				action.kind,
-			) || /^HEKAFS_BRICK_/.test(getErrorCode(error) ?? '');
+			[
+				'start-brick',
+				'restart-brick',
+				'start-self-heal',
+				'stop-self-heal',
+				'become-retired',
+				'settle-founding',
+			].includes(action.kind) || /^HEKAFS_BRICK_/.test(getErrorCode(error) ?? '');
 		if (isBrickProblem) node.problems.set('brick', toBrickReason(error));
 		else node.problems.set('mount', reasonFor.mountFailed(text));
 	}

@@ -69,7 +69,7 @@ const startBrickIfPossible = async (node: ControllerState, set: ServerSet): Prom
  * @throws HekafsError as `switchOver`.
  */
 export const switchOverToRecorded = async (node: ControllerState, set: ServerSet): Promise<void> => {
-	if (node.state !== undefined && hasServer(set, node.self)) persistVerified(node, set);
+	if (node.state !== undefined && hasServer(set, node.self)) await persistVerified(node, set);
 	await switchOver(node, set);
 };
 
@@ -247,9 +247,9 @@ export const activateMount = async (
 	node.current = mount;
 	// Do this before anything that can throw, because no other reference to the old mount remains.
 	if (old !== undefined) void old.end();
-	persistVerified(node, set);
 	node.probe = probe;
 	node.respondedAtMs = node.ports.now();
+	await persistVerified(node, set);
 	node.problems.delete('mount');
 	node.switching.end();
 	// Opens the gate.
@@ -264,16 +264,13 @@ export const tryStartServing = async (node: ControllerState, set: ServerSet): Pr
 	});
 };
 
-const persistVerified = (node: ControllerState, set: ServerSet): void => {
-	const {state, self} = node;
-	const next = toVerifiedState(state, set);
-	// A node rejoins only if it left to rebuild its brick, not if another node retired it.
-	const hasLeft = state !== undefined && hasServer(state.set, self) && !hasServer(set, self);
-	persistState(
-		node,
-		hasLeft && state.rejoinsAfter !== computeSetId(set) ? {...next, rejoinsAfter: undefined} : next,
-	);
-};
+const persistVerified = async (node: ControllerState, set: ServerSet): Promise<void> =>
+	persistState(node, state => {
+		const next = toVerifiedState(state, set);
+		// A node rejoins only if it left to rebuild its brick, not if another node retired it.
+		const hasLeft = state !== undefined && hasServer(state.set, node.self) && !hasServer(set, node.self);
+		return hasLeft && state.rejoinsAfter !== computeSetId(set) ? {...next, rejoinsAfter: undefined} : next;
+	});
 
 /**
  * Returns the node state after `set` was verified. The brick is retained even if the server set does not include this node: a
@@ -293,18 +290,18 @@ const toVerifiedState = (before: NodeState | undefined, set: ServerSet): NodeSta
 });
 
 /**
- * Persists a verified state. A node without a brick tolerates a full or read-only disk, because it has no vote to lose
- * and learns the state again after a restart.
+ * Persists a verified state. A node without a brick tolerates a full, read-only or stalled disk, because it has no vote
+ * to lose and learns the state again after a restart.
  * @throws HekafsError if the state of a config server cannot be written.
  */
-export const persistState = (node: ControllerState, state: NodeState): void => {
-	try {
-		node.setState(state);
-	} catch (error) {
-		if (state.brick !== null) throw error;
+export const persistState = async (
+	node: ControllerState,
+	update: (state: NodeState | undefined) => NodeState,
+): Promise<void> =>
+	node.updateState(update, ({brick, set}, error) => {
+		if (brick !== null) return false;
 		node.ports.log(
-			`cannot persist epoch ${state.set.epoch}, so it is held in memory only: ${describeErrorInline(error)}`,
+			`cannot persist epoch ${set.epoch}, so it is held in memory only: ${describeErrorInline(error)}`,
 		);
-		node.state = state;
-	}
-};
+		return true;
+	});

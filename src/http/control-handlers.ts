@@ -27,10 +27,12 @@ import {type Member} from '../membership/report.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
 import {toBytePath} from '../util/byte-path.ts';
 import {toRootRelativePath} from '../util/paths.ts';
+import {isOnBtrfs} from '../gluster/brick-directory.ts';
 import {type Plugins} from '../plugins/daemon-plugins.ts';
 import {errnoName} from '../posix/errno.ts';
 import {type Quarantine} from '../repair/quarantine.ts';
 import {type RepairSchedule} from '../repair/repair-schedule.ts';
+import {type Scrubber} from '../scrub/scrubber.ts';
 import {
 	type ControlOperations,
 	type ControlContext,
@@ -46,6 +48,9 @@ import {
 	type ValidateRequest,
 	type VersionRequest,
 } from './control.ts';
+
+const BTRFS_WARNING =
+	'Warning: the brick is on btrfs, so a power failure can lose acknowledged changes. Use ext4 or XFS for --brick-dir.';
 
 /** The audit log's lines about members, which come from the keyring. */
 export interface MemberLog {
@@ -257,6 +262,7 @@ export interface ControlOptions {
 	readonly memberLog: MemberLog;
 	readonly mountpoint: string;
 	readonly repairs: RepairSchedule;
+	readonly scrubber: Pick<Scrubber, 'scrub'>;
 	readonly plugins: Pick<Plugins, 'dryRun'>;
 	readonly reloader: Reloader;
 	/** Makes changes that bypassed the overlay visible on all nodes; see `Leases.invalidate`. */
@@ -304,7 +310,12 @@ export class DaemonControl implements ControlOperations {
 			? changes.rebuild({...context, wait})
 			: changes.serve({...context, bootstrap, wait}));
 		const isAlone = (this.#options.node.state?.set.servers.length ?? 1) === 1;
-		return {text: wait || isAlone ? text : `${text}\n${HEAL_IN_PROGRESS_NOTE}`};
+		const brick = this.#options.node.state?.brick?.directory;
+		const notes = [
+			...(wait || isAlone ? [] : [HEAL_IN_PROGRESS_NOTE]),
+			...(brick !== undefined && (await isOnBtrfs(brick)) ? [BTRFS_WARNING] : []),
+		];
+		return {text: [text, ...notes].join('\n')};
 	}
 
 	async retire(
@@ -374,6 +385,27 @@ export class DaemonControl implements ControlOperations {
 		if (keep !== undefined || (loop.heals?.splitBrain ?? 0) > 0) await repairs.repairNow(keep);
 		loop.recount();
 		return this.#healthResult(await loop.waitForHealCount());
+	}
+
+	async scrub({keep}: HealRequest, {progress, line, signal}: ControlContext): Promise<ControlResult> {
+		this.#requireGluster('scrub');
+		const {node, loop, scrubber} = this.#options;
+		await this.#waitUntilStable(progress);
+		const set = node.current?.set;
+		if (keep !== undefined && set !== undefined && !hasServer(set, keep))
+			throw new HekafsError('HEKAFS_REFUSED', '--keep must name a config server', {
+				remedy: 'To list them, run: hfs_config status',
+			});
+		const result = await scrubber.scrub({
+			keep,
+			progress,
+			signal,
+			line: difference => line(JSON.stringify({difference})),
+		});
+		// The contents of a restored directory are healed after the directory itself.
+		if (result.repaired > 0) await loop.waitForHealCount();
+		line(JSON.stringify({result}));
+		return {text: ''};
 	}
 
 	async verify({progress}: Pick<ControlContext, 'progress'>): Promise<ControlResult> {

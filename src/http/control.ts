@@ -172,6 +172,8 @@ export interface ControlOperations {
 	init(request: InitRequest, context: ControlContext): Promise<ControlResult>;
 	/** Starts self-heal, resolves split brain, and counts pending heals. */
 	heal(request: HealRequest, context: ControlContext): Promise<ControlResult>;
+	/** Compares and repairs the replicas. Sends `{"difference": TEXT}` for each, then `{"result": ScrubResult}`. */
+	scrub(request: HealRequest, context: ControlContext): Promise<ControlResult>;
 	/** Reports the health after probing the mount and counting pending heals again. */
 	verify(context: ControlContext): Promise<ControlResult>;
 	/** Streams the audit trail, one JSON object per line (docs/INTERFACE.md). */
@@ -277,7 +279,7 @@ const optionalUuid = (fields: Fields, name: string): NodeUuid | undefined => {
 	return uuid;
 };
 
-/** Parses the body of `/v1/heal`. */
+/** Parses the body of `/v1/heal` or `/v1/scrub`. */
 export const parseHealRequest = (body: unknown): HealRequest => ({
 	keep: optionalUuid(requireObject(body), 'keep'),
 });

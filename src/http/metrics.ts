@@ -10,6 +10,7 @@ import {type JournalStats} from '../journal/journal.ts';
 import {type LeaseTable, READ_SOURCES} from '../lease/table.ts';
 import {REASON_CODES, type ReasonCode} from '../membership/reason.ts';
 import {type StatusReport} from '../membership/report.ts';
+import {getScrubAgeMs} from '../membership/scrub-result.ts';
 
 /** Values of the `kind` label. Each groups several FUSE opcodes. */
 const KINDS = [
@@ -251,7 +252,7 @@ const CLUSTER_METRICS: readonly MetricDefinition[] = [
 		m => stateSamples('verdict', ['agreed', 'disagreed', 'unknown'], state => state === m.report.verdict),
 	),
 	gauge('hekafs_gate_open', 'Whether writes are allowed (1) or not (0)', m =>
-		sample(Number(m.report.gate.state === 'open')),
+		sample(Number(m.report.gate.state === 'open' && m.report.health !== 'refusing')),
 	),
 	gauge('hekafs_gate_state', 'State of the gate: 1 for the current state', m =>
 		stateSamples('state', ['open', 'switching', 'refusing'], state => state === m.report.gate.state),
@@ -275,6 +276,14 @@ const CLUSTER_METRICS: readonly MetricDefinition[] = [
 		'hekafs_brick_running',
 		'Whether the local brick is running; absent if this node is not a config server',
 		m => optionalSample(m.report.brick === null ? null : Number(m.report.brick.running)),
+	),
+	gauge('hekafs_brick_free_bytes', "Free space on the local brick's disk; absent without a brick", m =>
+		optionalSample(m.report.space?.freeBytes ?? null),
+	),
+	gauge(
+		'hekafs_brick_space_low',
+		"Whether the local brick's disk is low on space or inodes; absent without a brick",
+		m => optionalSample(m.report.space === undefined ? null : Number(m.report.space.level !== 'ok')),
 	),
 	gauge('hekafs_heals_pending', 'Entries waiting to be healed, -1 if unknown', m =>
 		sample(m.report.heals?.pending ?? -1),
@@ -313,6 +322,25 @@ const MIRROR_AND_JOURNAL_METRICS: readonly MetricDefinition[] = [
 	gauge('hekafs_journal_waiting', 'Local journal records not yet written', m => sample(m.journal.waiting)),
 	counter('hekafs_journal_dropped_total', 'Journal records dropped because the buffer was full', m =>
 		sample(m.journal.dropped),
+	),
+];
+
+const SCRUB_METRICS: readonly MetricDefinition[] = [
+	gauge('hekafs_scrub_age_seconds', 'Time since the last scrub ended; absent if there was none', ({report}) =>
+		optionalSample(report.scrub && Math.round(getScrubAgeMs(report.scrub, report.time) / 1000)),
+	),
+	gauge('hekafs_scrub_duration_seconds', 'Duration of the last scrub', ({report}) =>
+		optionalSample(report.scrub && report.scrub.tookMs / 1000),
+	),
+	gauge('hekafs_scrub_entries', 'Files and directories in the last scrub, by result', ({report: {scrub}}) =>
+		scrub === undefined
+			? []
+			: [
+					{value: scrub.entries, labels: {result: 'compared'}},
+					{value: scrub.skipped, labels: {result: 'skipped'}},
+					{value: scrub.repaired, labels: {result: 'repaired'}},
+					{value: scrub.unrepaired, labels: {result: 'unrepaired'}},
+				],
 	),
 ];
 
@@ -386,6 +414,7 @@ const OVERLAY_METRICS: readonly MetricDefinition[] = [
 /** All metrics, in the order of docs/INTERFACE.md. */
 export const METRIC_DEFINITIONS: readonly MetricDefinition[] = [
 	...CLUSTER_METRICS,
+	...SCRUB_METRICS,
 	...MIRROR_AND_JOURNAL_METRICS,
 	...OVERLAY_METRICS,
 	...PLUGIN_METRICS,

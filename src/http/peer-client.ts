@@ -8,6 +8,7 @@ import {connectTls, type TlsConnection} from '../keys/tls-client.ts';
 import {formatHostPort} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Fingerprint, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
+import {parseReport, type StatusReport} from '../membership/report.ts';
 import {hasErrorCode} from '../posix/errno.ts';
 import {retry} from '../util/wait.ts';
 import {parseErrorBody} from './responses.ts';
@@ -68,6 +69,11 @@ export class PeerClient {
 		return this.sendPinned(peer, this.#keyringCheck(peer), path, body, timeoutMs);
 	}
 
+	/** As `send`, but does not retry a refused connection. For requests that are repeated anyway. */
+	async sendOnce(peer: NodeUuid, path: string, body: object, timeoutMs: number): Promise<PeerReply> {
+		return this.#withConnection(peer, this.#keyringCheck(peer), timeoutMs, createPost(path, body));
+	}
+
 	/** As `send`, but `check` decides on the server's key instead of the keyring. */
 	async sendPinned(
 		peer: NodeUuid,
@@ -76,9 +82,21 @@ export class PeerClient {
 		body: object,
 		timeoutMs: number,
 	): Promise<PeerReply> {
-		const post = async (connection: TlsConnection, endpoint: string): Promise<PeerReply> =>
-			parseReply(await connection.post(path, body, MAX_KEYRING_BYTES), endpoint);
-		return retryWhileRefused(async () => this.#withConnection(peer, check, timeoutMs, post));
+		return retryWhileRefused(async () =>
+			this.#withConnection(peer, check, timeoutMs, createPost(path, body)),
+		);
+	}
+
+	/** Fetches a member's current status report. */
+	async fetchReport(peer: NodeUuid): Promise<StatusReport> {
+		const read = parseReport(
+			Buffer.from(JSON.stringify(await this.send(peer, PEER_PATHS.status, {}, VOTE_TIMEOUT_MS))),
+		);
+		if (read.kind === 'report') return read.report;
+		throw new HekafsError(
+			'HEKAFS_PEER_INVALID',
+			`node ${peer} sent an invalid status report: ${read.problem}`,
+		);
 	}
 
 	/** Exchanges all keyring records with a member. */
@@ -176,6 +194,11 @@ export const createPeerPort = (client: Pick<PeerClient, 'send'>, self: NodeUuid)
 		},
 	};
 };
+
+const createPost =
+	(path: string, body: object) =>
+	async (connection: TlsConnection, endpoint: string): Promise<PeerReply> =>
+		parseReply(await connection.post(path, body, MAX_KEYRING_BYTES), endpoint);
 
 /** Retries a request while the peer refuses connections, as it does briefly during a reload. */
 const retryWhileRefused = async (post: () => Promise<PeerReply>): Promise<PeerReply> =>

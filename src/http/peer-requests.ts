@@ -24,6 +24,13 @@ import {
 } from '../membership/schema.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 import {type VoteResponse} from '../membership/vote.ts';
+import {
+	type WithdrawalReply,
+	withdrawalReplySchema,
+	type WithdrawalRequest,
+	withdrawalRequestSchema,
+} from '../membership/withdrawal.ts';
+import {type ScrubRequest, scrubRequestSchema} from '../scrub/protocol.ts';
 
 export interface PeerRequestBody {
 	/** The server set that the request is about. */
@@ -84,7 +91,7 @@ export interface JoinReply {
 /** The requests about keys. The first two are open to clients whose key is not listed. */
 export interface TrustRequests {
 	/** Merges signed records, and returns those that the client's key may read. */
-	keyring(request: SyncRequest, client: Fingerprint): SyncReply;
+	keyring(request: SyncRequest, client: Fingerprint): SyncReply | Promise<SyncReply>;
 	/**
 	 * Verifies the token and adds the client's key to the keyring. @param certificate The client's certificate, DER in
 	 * base64.
@@ -115,6 +122,7 @@ export const PEER_PATHS = {
 	pool: '/v1/peer/pool',
 	retire: '/v1/peer/retire',
 	connections: '/v1/peer/connections',
+	withdrawal: '/v1/peer/withdrawal',
 } as const;
 
 const MAX_REASON_CHARS = 500;
@@ -171,6 +179,9 @@ export const parsePeerRequest = (body: Uint8Array): PeerRequestBody => parseBody
 /** Parses a `change` request. */
 export const parseChangeRequest = (body: Uint8Array): ChangeRequest => parseBody(body, changeSchema);
 
+/** Parses a `scrub` request. */
+export const parseScrubRequest = (body: Uint8Array): ScrubRequest => parseBody(body, scrubRequestSchema);
+
 /** Parses a `reach` request. */
 export const parseReachRequest = (body: Uint8Array): Omit<ReachRequest, 'from'> =>
 	parseBody(body, reachRequestSchema);
@@ -187,6 +198,10 @@ export const parseJoinRequest = (body: Uint8Array): JoinRequest => parseBody(bod
 /** Parses a `connections` request. @returns The port. */
 export const parseConnectionsRequest = (body: Uint8Array): number =>
 	parseBody(body, z.object({port: portSchema})).port;
+
+/** Parses a `withdrawal` request. */
+export const parseWithdrawalRequest = (body: Uint8Array): WithdrawalRequest =>
+	parseBody(body, withdrawalRequestSchema);
 
 const blamesSchema: z.ZodType<BlameCount> = z.object({kind: z.literal('blames'), entries: counterSchema});
 
@@ -207,3 +222,7 @@ export const parseBlameCount = (reply: PeerReply): number => parseReply(reply, b
 /** Parses the reply to a `join` request. */
 export const parseJoinReply = (reply: PeerReply): JoinReply =>
 	parseReply(reply, z.object({records: keyRecordsSchema}));
+
+/** Parses the reply to a `withdrawal` request. */
+export const parseWithdrawalReply = (reply: PeerReply): WithdrawalReply =>
+	parseReply(reply, withdrawalReplySchema);

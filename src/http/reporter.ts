@@ -31,6 +31,7 @@ interface ReportSource {
 	readonly mirror: () => StatusReport['mirror'];
 	readonly plugins: () => StatusReport['plugins'];
 	readonly clocks: () => StatusReport['clocks'];
+	readonly scrub?: () => StatusReport['scrub'];
 	/** When the write gate last changed its state. */
 	readonly gateSince: Date;
 }
@@ -46,6 +47,7 @@ export const buildStatusReport = ({
 	mirror,
 	plugins,
 	clocks,
+	scrub,
 	gateSince,
 }: ReportSource): StatusReport => {
 	const {decision, heals} = loop;
@@ -74,6 +76,7 @@ export const buildStatusReport = ({
 			brick === null || set === null
 				? null
 				: {running: !node.problems.has('brick'), port: brick.port, epoch: set.epoch},
+		space: node.space,
 		gate: {
 			state: decision.gate,
 			generation: node.current?.generation ?? (0 as Generation),
@@ -88,6 +91,7 @@ export const buildStatusReport = ({
 		mirror: mirror(),
 		plugins: plugins(),
 		clocks: clocks(),
+		scrub: scrub?.(),
 		mountpoint,
 	};
 };

@@ -4,6 +4,7 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {computeFingerprint, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
 import {type PeerContact} from '../membership/peer-answer.ts';
 import {toPublicReport, toPeerReport, type StatusReport} from '../membership/report.ts';
+import {SCRUB_PATH, type ScrubRequest} from '../scrub/protocol.ts';
 import {
 	type ControlOperations,
 	type ControlContext,
@@ -32,10 +33,13 @@ import {
 	parseKeyringRequest,
 	parsePeerRequest,
 	parseReachRequest,
+	parseWithdrawalRequest,
+	parseScrubRequest,
 	PEER_PATHS,
 	type PeerRequests,
 	type TrustRequests,
 } from './peer-requests.ts';
+import {type BrickWithdrawal} from '../repair/withdrawal.ts';
 import {toJsonText} from './responses.ts';
 import {LOCK_HOLDERS_PATH, type LockListing} from './lock-holders.ts';
 import {renderPage} from './page/document.ts';
@@ -118,6 +122,10 @@ export interface RouteHandlers {
 	readonly contacts?: () => readonly PeerContact[];
 	readonly trust: MemberOperations & TrustRequests;
 	readonly locks: LockListing;
+	readonly withdrawal: Pick<BrickWithdrawal, 'handle'>;
+	readonly scrub: (request: ScrubRequest) => Promise<object>;
+	/** Absolute. `hfs_config backup` reads the checksums there. */
+	readonly mirrorDirectory: string;
 }
 
 const JSON_TYPE = 'application/json; charset=utf-8';
@@ -198,7 +206,8 @@ const operation = (
 });
 
 /** Only root can open the control socket. */
-const controlRoutes = ({control, locks, contacts}: RouteHandlers): readonly Route[] => [
+const controlRoutes = ({control, locks, contacts, mirrorDirectory}: RouteHandlers): readonly Route[] => [
+	{kind: 'text', path: '/v1/mirror', transports: SOCKET, contentType: TEXT_TYPE, text: () => mirrorDirectory},
 	{
 		kind: 'text',
 		path: '/v1/contacts',
@@ -214,6 +223,7 @@ const controlRoutes = ({control, locks, contacts}: RouteHandlers): readonly Rout
 		INIT_MAX_BODY_BYTES,
 	),
 	operation('/v1/heal', async (body, context) => await control.heal(parseHealRequest(body), context)),
+	operation('/v1/scrub', async (body, context) => await control.scrub(parseHealRequest(body), context)),
 	operation('/v1/verify', async (_body, context) => await control.verify(context)),
 	operation('/v1/log', async (body, context) => await control.log(parseLogRequest(body), context)),
 	operation(
@@ -271,7 +281,7 @@ const memberRoutes = ({trust}: RouteHandlers): readonly Route[] => [
 	},
 ];
 
-const peerRoutes = ({peers, trust, locks, report}: RouteHandlers): readonly Route[] => {
+const peerRoutes = ({peers, trust, locks, scrub, withdrawal, report}: RouteHandlers): readonly Route[] => {
 	const route = (path: string, handle: Extract<Route, {kind: 'peer'}>['handle']): Route => ({
 		kind: 'peer',
 		path,
@@ -293,7 +303,11 @@ const peerRoutes = ({peers, trust, locks, report}: RouteHandlers): readonly Rout
 		route(PEER_PATHS.reach, async (body, {from, signal}) =>
 			peers.reach({...parseReachRequest(body), from}, {signal}),
 		),
+		route(PEER_PATHS.withdrawal, async (body, {from}) =>
+			withdrawal.handle(from, parseWithdrawalRequest(body)),
+		),
 		route(LOCK_HOLDERS_PATH, async body => locks.handlePeerRequest(body)),
+		route(SCRUB_PATH, async body => scrub(parseScrubRequest(body))),
 		route(PEER_PATHS.retire, async (_body, {from, signal}) => trust.retire(from, signal).then(() => ({}))),
 		route(PEER_PATHS.pool, async () => ({peers: await trust.pool()})),
 		route(PEER_PATHS.connections, body => ({connections: trust.connections(parseConnectionsRequest(body))})),
@@ -302,7 +316,7 @@ const peerRoutes = ({peers, trust, locks, report}: RouteHandlers): readonly Rout
 			path: PEER_PATHS.keyring,
 			transports: TLS,
 			maxBodyBytes: {members: MAX_KEYRING_BYTES, others: MAX_CHAIN_BYTES},
-			handle: (body, certificate) =>
+			handle: async (body, certificate) =>
 				trust.keyring(parseKeyringRequest(body), computeFingerprint(certificate)),
 		},
 		{

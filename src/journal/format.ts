@@ -171,7 +171,7 @@ export interface JournalRecord {
 	readonly writes: number;
 	readonly bytes: number;
 	/**
-	 * The file after the change, or before it if its last link was removed. Null if it was not looked up, was already
+	 * The file after the change, or just before it if it was renamed or its last link was removed. Null if it was not looked up, was already
 	 * gone, or has other links.
 	 */
 	readonly after: FileState | null;
@@ -179,6 +179,8 @@ export interface JournalRecord {
 	readonly validator?: string;
 	/** Absent in records of version 0.2. */
 	readonly inodes?: ChangedInodes;
+	/** The inode number of the file that a `rename` has replaced, if any. Requires `inodes`. */
+	readonly replaced?: string;
 }
 
 /** The first frame of a segment. */
@@ -238,6 +240,7 @@ export const encodeRecord = (r: JournalRecord): Buffer => {
 		after && [after.ino, after.size, after.mtimeSec, after.mtimeNsec, after.mode, after.uid, after.gid],
 		...(r.validator === undefined && r.inodes === undefined ? [] : [r.validator ?? null]),
 		...(r.inodes === undefined ? [] : [r.inodes]),
+		...(r.inodes === undefined || r.replaced === undefined ? [] : [r.replaced]),
 	]);
 };
 
@@ -291,6 +294,7 @@ const readRecord = (values: readonly unknown[]): SegmentItem => {
 	if (typeof values[VALIDATOR_INDEX] === 'string')
 		Object.assign(record, {validator: values[VALIDATOR_INDEX]});
 	if (isChangedInodes(values[INODES_INDEX])) Object.assign(record, {inodes: values[INODES_INDEX]});
+	if (isIno(values[INODES_INDEX + 1])) Object.assign(record, {replaced: values[INODES_INDEX + 1]});
 	return {kind: 'record', record: record as JournalRecord};
 };
 

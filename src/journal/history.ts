@@ -464,6 +464,15 @@ export const listVersions = async (
 	return found.filter(({hash}, i) => found[i + 1]?.hash !== hash);
 };
 
+/** Returns the newest version of each of these files that has one. */
+export const findLatestVersions = async (
+	files: JournalFiles,
+	paths: ReadonlySet<BytePath>,
+): Promise<ReadonlyMap<BytePath, ArchivedVersion>> =>
+	new Map(
+		(await findVersions(files, path => paths.has(toBytePath(path)))).map(each => [toVersionKey(each), each]),
+	);
+
 /** Lists the newest version of each file below a directory, sorted by path. The directory need not exist any more. */
 export const listLatestVersionsBelow = async (
 	files: JournalFiles,

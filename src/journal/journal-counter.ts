@@ -3,7 +3,7 @@ import {readFileSync} from 'node:fs';
 import path from 'node:path';
 import * as z from 'zod';
 import {decodeJson, encodeJson} from '../membership/decode.ts';
-import {replaceOrOverwriteFile} from '../util/replace-file.ts';
+import {replaceFileAsync, replaceOrOverwriteFile} from '../util/replace-file.ts';
 
 const FILE = 'journal.json';
 const MAX_BYTES = 4096;
@@ -33,6 +33,7 @@ export class JournalCounter {
 	/** Whether the previous run shut down cleanly; true for the first run. */
 	readonly cleanly: boolean;
 	#reserved: number;
+	#isReserving = false;
 
 	/**
 	 * @param directory hekafsd's `--state` directory.
@@ -49,16 +50,17 @@ export class JournalCounter {
 		write(this.#file, {format: 1, next: this.#reserved, clean: false});
 	}
 
-	/** Extends the reservation when half of it is used. Call this regularly with the last counter used. */
-	reserveAhead(counter: number): void {
-		if (counter < this.#reserved - RESERVE / 2) return;
+	/** Extends the reservation when half of it is used. Call this regularly with the last counter used. Never rejects. */
+	async reserveAhead(counter: number): Promise<void> {
+		if (counter < this.#reserved - RESERVE / 2 || this.#isReserving) return;
+		this.#isReserving = true;
 		try {
-			write(this.#file, {format: 1, next: counter + RESERVE, clean: false});
+			await replaceFileAsync(this.#file, encodeJson({format: 1, next: counter + RESERVE, clean: false}));
+			this.#reserved = counter + RESERVE;
 		} catch {
-			// The disk has become read-only. The next call retries, and a new run never starts below the current time.
-			return;
+			// The disk is full or read-only. The next call retries, and a new run never starts below the current time.
 		}
-		this.#reserved = counter + RESERVE;
+		this.#isReserving = false;
 	}
 
 	/** Restores the previous state if this run did not start after all. */

@@ -10,6 +10,7 @@ import {type SegmentItem, type JournalRecord} from './format.ts';
 import {GapDetector} from './gaps.ts';
 import {
 	readArchivedContent,
+	findLatestVersions,
 	listLatestVersionsBelow,
 	HistoryArchiver,
 	listVersions,
@@ -21,6 +22,7 @@ import {filterLines, matchesQuery, toLogLines, type LogLine, type LogQuery, merg
 import {type JournalFiles, type JournalNode, type JournalOverlay, whenReadable} from './ports.ts';
 import {formatVector} from './vector.ts';
 import {type NodeUuid} from '../membership/ids.ts';
+import {type BytePath} from '../util/byte-path.ts';
 import {repeat, type RepeatSchedule} from '../util/repeat.ts';
 import {unrefClock, withTimeout} from '../util/wait.ts';
 
@@ -205,6 +207,11 @@ export class Journal {
 		return this.#whenReadable(async files => listVersions(files, path));
 	}
 
+	/** Returns the newest archived version of each of these files that has one. Throws like `listVersions`. */
+	async findLatestVersions(paths: readonly BytePath[]): ReturnType<typeof findLatestVersions> {
+		return this.#whenReadable(async files => findLatestVersions(files, new Set(paths)));
+	}
+
 	/** Lists the newest version of each file below a directory, which need not exist. Throws like `listVersions`. */
 	async listLatestBelow(path: Uint8Array): ReturnType<typeof listLatestVersionsBelow> {
 		return this.#whenReadable(async files => listLatestVersionsBelow(files, path));
@@ -288,7 +295,7 @@ export class Journal {
 
 	async #write(): Promise<void> {
 		const records = this.#options.overlay()?.records;
-		if (records !== undefined) this.#options.counter.reserveAhead(records.counter);
+		if (records !== undefined) void this.#options.counter.reserveAhead(records.counter);
 		const request = records?.asked;
 		await this.#asMutation(async () => this.#writer.flush());
 		if (request !== undefined && this.#writer.waiting === 0) records!.written(request);

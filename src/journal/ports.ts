@@ -41,6 +41,7 @@ export type JournalFiles = Pick<
 	| 'mkdir'
 	| 'read'
 	| 'readAt'
+	| 'recoverRemovals'
 	| 'remove'
 	| 'removeIfSame'
 	| 'statCached'

@@ -263,6 +263,19 @@ export interface Rename {
 	readonly timeMs: number;
 }
 
+/** A file that lost a name because a client removed or replaced it. */
+interface LostName {
+	readonly ino: string;
+	readonly name: BytePath;
+}
+
+/** Returns the file from which a successful `unlink` or `rename` took a name, if the record identifies it. */
+export const getLostName = (record: JournalRecord): LostName | undefined => {
+	const {operation, errno, path, to, after, inodes, replaced} = record;
+	const [name, ino] = operation === 'unlink' ? [path, inodes?.[0] ?? after?.ino] : [to, replaced];
+	return errno !== 0 || name === null || ino === undefined ? undefined : {ino, name: toBytePath(name)};
+};
+
 /** Bounds the lookups for a file that is replaced from a new temporary name each time. */
 const SOURCES_MAX = 4;
 
@@ -272,19 +285,29 @@ const SOURCES_MAX = 4;
  */
 export class RenameTracker {
 	readonly #renames = new Map<BytePath, Rename>();
+	/** The name that each file has lost last, by inode number. */
+	readonly #lostNames = new Map<string, BytePath>();
 
 	/** Applies records. A rename is retained when its source name is used again, since the next record may be lost. */
 	apply(records: readonly JournalRecord[]): void {
 		for (const record of records) {
 			const {operation, path, to, timeMs} = record;
-			if (operation !== 'rename' || path === null || to === null) continue;
 			if (!mayHaveTakenEffect(record) || isScriptLockRecord(record)) continue;
+			const lost = getLostName(record);
+			if (lost !== undefined) this.#lostNames.set(lost.ino, lost.name);
+			if (this.#lostNames.size > RENAMES_MAX) this.#lostNames.delete(this.#lostNames.keys().next().value!);
+			if (operation !== 'rename' || path === null || to === null) continue;
 			const from = toBytePath(path);
 			if ((this.#renames.get(from)?.timeMs ?? 0) > timeMs) continue;
 			this.#renames.delete(from);
 			this.#renames.set(from, {from, to: toBytePath(to), timeMs});
 			if (this.#renames.size > RENAMES_MAX) this.#renames.delete(this.#renames.keys().next().value!);
 		}
+	}
+
+	/** Whether a client has removed or replaced the file `ino` at this name. */
+	hasLostName(ino: string, name: BytePath): boolean {
+		return this.#lostNames.get(ino) === name;
 	}
 
 	/** All tracked renames, oldest first. */

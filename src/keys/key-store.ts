@@ -2,6 +2,7 @@
 import {X509Certificate} from 'node:crypto';
 import {mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
+import pLimit from 'p-limit';
 import * as z from 'zod';
 import {HekafsError, describeErrorInline} from '../errors.ts';
 import {decodeJson, encodeJson} from '../membership/decode.ts';
@@ -16,7 +17,7 @@ import {
 } from '../membership/keyring.ts';
 import {formatSchema} from '../membership/schema.ts';
 import {hasErrorCode} from '../posix/errno.ts';
-import {replaceFile} from '../util/replace-file.ts';
+import {replaceFileAsync} from '../util/replace-file.ts';
 import {generateNodeKey, type NodeKey, readNodeKey} from './node-key.ts';
 
 /** What a node needs to talk to other nodes. `key` and `keyring` change over time, so read them at each use. */
@@ -103,6 +104,7 @@ export class KeyStore implements Credentials {
 	readonly #directories: KeyDirectories;
 	readonly #log: (text: string) => void;
 	readonly #listeners = new Set<KeyringListener>();
+	readonly #writeLock = pLimit(1);
 	#key: NodeKey;
 	#keyring: Keyring;
 	#persisted: Keyring;
@@ -137,7 +139,7 @@ export class KeyStore implements Credentials {
 		let key = readNodeKey(file);
 		if (key === undefined) {
 			key = await generateNodeKey(path.join(directories.run, 'keygen'));
-			replaceFile(file, key.pem);
+			await replaceFileAsync(file, key.pem);
 		}
 		return new KeyStore(self, directories, key, log);
 	}
@@ -173,24 +175,30 @@ export class KeyStore implements Credentials {
 	 * Persists the key and uses it for all new connections.
 	 * @throws HekafsError HEKAFS_NO_SPACE; the old key then stays in use.
 	 */
-	useKey(key: NodeKey): void {
-		replaceFile(this.files.identity, key.pem);
+	async useKey(key: NodeKey): Promise<void> {
+		await this.#writeLock(replaceFileAsync, this.files.identity, key.pem);
 		this.#key = key;
 		this.#writeCertificateLists(this.#keyring);
 	}
 
 	/**
-	 * Persists a keyring and then applies it.
-	 * @throws HekafsError HEKAFS_NO_SPACE, or the system error. The keyring is not applied in that case.
+	 * Persists a change of the keyring and then applies it. Calls run one after another.
+	 * @param update Returns the new keyring.
+	 * @throws HekafsError HEKAFS_NO_SPACE, the system error, or the error of `update`. The keyring is not changed then.
 	 */
-	commit(keyring: Keyring): void {
-		this.#persist(keyring);
-		this.#apply(keyring);
+	async commit(update: (keyring: Keyring) => Keyring): Promise<void> {
+		await this.#writeLock(async () => {
+			const before = this.#keyring;
+			const keyring = update(before);
+			await this.#persist(keyring);
+			// Records that were merged during the write are persisted by their own flush, which is queued.
+			this.#apply(this.#keyring === before ? keyring : keyring.merge(this.#keyring.records));
+		});
 	}
 
 	/**
-	 * Merges records from another node. They take effect even if they cannot be persisted; `flush` then writes them
-	 * later.
+	 * Merges records from another node. They take effect at once, even if the disk is full or stalled, and are
+	 * persisted in the background.
 	 */
 	merge(records: readonly KeyRecord[]): void {
 		const merged = this.#keyring.merge(records);
@@ -200,23 +208,24 @@ export class KeyStore implements Credentials {
 		} catch (error) {
 			this.#log(`could not apply the keyring: ${describeErrorInline(error)}`);
 		}
-		this.flush();
+		void this.flush();
 	}
 
-	/** Persists the keyring if the file is out of date, as after a full disk. Logs a failure once, and never throws. */
-	flush(): void {
-		if (this.#persisted === this.#keyring) return;
-		try {
-			this.#persist(this.#keyring);
-		} catch (error) {
-			if (this.#failed !== this.#keyring)
-				this.#log(`could not store the keyring: ${describeErrorInline(error)}`);
-			this.#failed = this.#keyring;
-		}
+	/** Persists the keyring if the file is out of date, as after a full disk. Logs a failure once, and never rejects. */
+	async flush(): Promise<void> {
+		await this.#writeLock(async () => {
+			const keyring = this.#keyring;
+			if (this.#persisted === keyring) return;
+			await this.#persist(keyring).catch((error: unknown) => {
+				if (this.#failed !== keyring) this.#log(`could not store the keyring: ${describeErrorInline(error)}`);
+				this.#failed = keyring;
+			});
+		});
 	}
 
-	#persist(keyring: Keyring): void {
-		replaceFile(keyringFilePath(this.#directories.state), encodeJson({format: 1, records: keyring.records}));
+	async #persist(keyring: Keyring): Promise<void> {
+		const text = encodeJson({format: 1, records: keyring.records});
+		await replaceFileAsync(keyringFilePath(this.#directories.state), text);
 		this.#persisted = keyring;
 	}
 

@@ -23,6 +23,8 @@ export interface GateView {
 	 * files.
 	 */
 	readonly unhealed: boolean;
+	/** Whether an open gate admits no new data, because no quorum of the servers has space. Default: false. */
+	readonly noSpace?: boolean | undefined;
 }
 
 const STATE = 0;
@@ -39,7 +41,8 @@ const LEASE_UNTIL = 6;
 const SWITCHING_SINCE = 7;
 const UNHEALED = 8;
 const HEAL_EPOCH = 9;
-const SLOT_COUNT = 10;
+const NO_SPACE = 10;
+const SLOT_COUNT = 11;
 
 /** An open gate reads as `switching` after this long without renewal. The controller renews it every 0.5 to 3 s. */
 export const GATE_LEASE_MS = 5000;
@@ -66,6 +69,7 @@ export class GateReader {
 			epoch: Atomics.load(this.slots, EPOCH),
 			degraded: Atomics.load(this.slots, DEGRADED) === 1,
 			unhealed: Atomics.load(this.slots, UNHEALED) === 1,
+			noSpace: Atomics.load(this.slots, NO_SPACE) === 1,
 		};
 	}
 
@@ -93,6 +97,11 @@ export class GateReader {
 	 */
 	get isHealed(): boolean {
 		return this.state === 'open' && Atomics.load(this.slots, UNHEALED) === 0;
+	}
+
+	/** Whether the gate is open, but admits no new data. */
+	get hasNoSpace(): boolean {
+		return Atomics.load(this.slots, NO_SPACE) === 1 && this.state === 'open';
 	}
 
 	/** Changes whenever `isHealed` becomes true. Heals may have changed the tree between two values. */
@@ -148,7 +157,7 @@ export class Gate extends GateReader {
 
 	/**
 	 * Stores a new state, renews the lease, and wakes waiting readers.
-	 * @returns Whether the state, generation, epoch or `degraded` changed.
+	 * @returns Whether the state, generation, epoch, `degraded` or `noSpace` changed.
 	 */
 	set(view: GateView): boolean {
 		const before = this.view();
@@ -161,13 +170,15 @@ export class Gate extends GateReader {
 		Atomics.store(this.slots, EPOCH, view.epoch);
 		Atomics.store(this.slots, DEGRADED, view.degraded ? 1 : 0);
 		Atomics.store(this.slots, UNHEALED, view.unhealed ? 1 : 0);
+		Atomics.store(this.slots, NO_SPACE, view.noSpace === true ? 1 : 0);
 		this.renew();
 		if (view.state === 'open') Atomics.store(this.slots, STATE, STATES.indexOf('open'));
 		const changed =
 			before.state !== view.state ||
 			before.generation !== view.generation ||
 			before.epoch !== view.epoch ||
-			before.degraded !== view.degraded;
+			before.degraded !== view.degraded ||
+			before.noSpace !== (view.noSpace === true);
 		if (changed) {
 			Atomics.add(this.slots, CHANGES, 1);
 			Atomics.notify(this.slots, CHANGES);

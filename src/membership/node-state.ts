@@ -49,7 +49,7 @@ export interface NodeState {
 	/** Set during a brick rebuild: the server set without this node. The node rejoins once that set is in use. */
 	readonly rejoinsAfter?: SetId | undefined;
 	/**
-	 * The node that wrote the file, and so owns the brick. Added by `ControllerState.setState`; absent up to version
+	 * The node that wrote the file, and so owns the brick. Added by `ControllerState.updateState`; absent up to version
 	 * 0.2.0.
 	 */
 	readonly node?: NodeUuid | undefined;

@@ -41,6 +41,8 @@ export interface ReachResponse {
 	/** The responder's GlusterFS version; null if it cannot be determined. */
 	readonly glusterfs: string | null;
 	readonly firewall: Firewall;
+	/** The responder's MTU towards the requesting node, in bytes; absent if unknown. */
+	readonly mtu?: number | undefined;
 	/** The IP addresses to which the responder resolves the members' names. */
 	readonly addresses: ReadonlyArray<{readonly uuid: NodeUuid; readonly address: string}>;
 }
@@ -77,6 +79,7 @@ const responseSchema: z.ZodType<ReachResponse> = z.object({
 		.transform(text => sanitizeText(text, 32))
 		.nullable(),
 	firewall: firewallSchema,
+	mtu: z.number().int().min(0).optional(),
 	addresses: z.array(z.object({uuid: nodeUuidSchema, address: addressSchema})).max(MAX_MEMBERS),
 });
 

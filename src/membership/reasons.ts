@@ -7,6 +7,7 @@ import {type Epoch, type FilesystemId, type NodeUuid} from './ids.ts';
 import {type KeyRevocation} from './keyring.ts';
 import {type Marker} from './marker.ts';
 import {MAX_REASON_LENGTH, type Reason, type ReasonCode} from './reason.ts';
+import {type ScrubResult} from './scrub-result.ts';
 import {majoritySize, type Server, type ServerSet} from './server-set.ts';
 
 /** Formats a server as its address followed by its UUID in parentheses. */
@@ -29,6 +30,9 @@ export const LEAVE_FILESYSTEM_STEPS = `${STOP_AND_RESET}, and start hekafsd agai
 export const TWO_FILESYSTEMS_REMEDY = `Choose the filesystem to keep. On every node of the other one, including clients, ${STOP_AND_RESET}, and leave hekafsd stopped. When all of them are stopped, start them again (${START_COMMANDS}).`;
 const joinRemedy = (member: string): string =>
 	`Run \`hfs_config token\` on ${member}, then \`hfs_config join TOKEN\` on this node.`;
+
+const DISK_REMEDY =
+	'Check the disk: `dmesg | tail` shows I/O errors, and a snapshot may have frozen the filesystem.';
 
 const HEAL_REMEDY =
 	'Wait: the servers heal automatically. To start a heal now, run `echo heal > /etc/hekafs/.hekafs/control`.';
@@ -202,6 +206,25 @@ export const reasonFor = {
 			`this node is a config server, but its brick is offline: it was rolled back${stamp.at === 0 ? '' : ` to ${new Date(stamp.at).toISOString()}`}, and had changes until ${new Date(known.at).toISOString()} (was a snapshot or backup restored?)`,
 			'Wait: hekafsd rebuilds the brick from the other servers. If this persists, see "A machine that was rolled back" in OPERATING.md.',
 		),
+	/**
+	 * @param cause The fault of the disk or of the link.
+	 * @param backoffMs How long the fault must be absent before the brick returns.
+	 */
+	brickWithdrawn: (cause: string, isLink: boolean, backoffMs: number) =>
+		reason(
+			'brick-down',
+			`this node is a config server, but its brick is withdrawn: ${cause}`,
+			`${isLink ? 'Check the network: `ip -s link` shows the MTU and dropped packets.' : DISK_REMEDY} The brick returns automatically ${backoffMs / 1000} s after the fault has ended.`,
+		),
+	/** @param fault Names the directory, the device and the fault. */
+	diskFailing: (fault: string) => reason('disk-failing', fault, DISK_REMEDY),
+	/** @param reported The server's own `disk-failing` reason. */
+	serverDiskFailing: (server: Server, reported: Reason) =>
+		reason(
+			'server-disk-failing',
+			`config server ${formatServer(server)} reports: ${reported.text}`,
+			`On ${server.address}: ${reported.remedy}`,
+		),
 	brickLost: (problem: string) =>
 		reason(
 			'brick-down',
@@ -221,6 +244,19 @@ export const reasonFor = {
 					`config server ${formatServer(server)} is down`,
 					`Start hekafsd on ${server.address} (${START_COMMANDS}). If ${server.address} is permanently lost, run \`hfs_config retire ${server.uuid}\`.`,
 				),
+	diskFull: (server: Server) =>
+		reason(
+			'disk-full',
+			`the disk of config server ${formatServer(server)} is nearly full`,
+			`Free space or inodes on the disk of the brick on ${server.address}; \`hfs_config doctor\` there shows what uses them. The brick stops if the disk fills up completely.`,
+		),
+	/** @param full The servers that are up, but whose disks are within the reserve. */
+	noSpace: (full: readonly Server[]) =>
+		reason(
+			'no-space',
+			`too few config servers have disk space, so files can only be read, renamed and removed; nearly full: ${full.map(formatServer).join(', ')}`,
+			`Remove large files from the config filesystem with \`rm\`, or free space or inodes on ${full.map(({address}) => address).join(', ')}. Writes resume within seconds.`,
+		),
 	healsPending: (pending: number) => reason('heals-pending', describePendingHeals(pending), HEAL_REMEDY),
 	healsUnknown: () =>
 		reason(
@@ -246,6 +282,18 @@ export const reasonFor = {
 				? 'Choose a version: `hfs_config heal --keep NODE` keeps the versions of that server. `hfs_config plan` lists the conflicts, and `hfs_config quarantine list` the losing versions.'
 				: 'Wait: this is being resolved automatically. `hfs_config quarantine list` shows the losing versions.',
 		),
+	/** @param damaged The names of the servers with losing replicas. */
+	replicasDiffer: (
+		{unrepaired, undecided}: Pick<ScrubResult, 'unrepaired' | 'undecided'>,
+		damaged: readonly string[],
+	) =>
+		reason(
+			'replicas-differ',
+			`a scrub found ${unrepaired === 1 ? '1 file' : `${unrepaired} files`} with different replicas${damaged.length === 0 ? '' : `; damaged on ${damaged.join(', ')}`}${undecided === 0 ? '' : `; no majority or checksum decides ${undecided} of them`}`,
+			undecided > 0
+				? 'Run `hfs_config scrub` to list the files, and compare them in the bricks. Then run `hfs_config scrub --keep NODE` with the server that has the right versions.'
+				: 'Wait: the replicas are being repaired. If this persists, run `hfs_config scrub`, check the disk of the damaged server, and run `hfs_config serve --rebuild` there.',
+		),
 	/** Gives a timestamp instead of an age, so that the text does not change constantly. */
 	readingMirror: (checkedAt: Date) =>
 		reason(
@@ -257,7 +305,7 @@ export const reasonFor = {
 		reason(
 			'mirror-incomplete',
 			`this node's mirror, which serves reads without quorum, is out of date: ${problem}`,
-			'If the disk is full, free space on it. If the tree is too large, remove files or raise --mirror-limit. See "mirror" in `hfs_config status --json` for details.',
+			'If the disk is full, free space on it. If the tree is too large, remove files or raise --mirror-limit. As root, `hfs_config status` on this node names the largest files.',
 		),
 	peerUnreachable: (node: string, problem: string) =>
 		reason(
@@ -283,6 +331,12 @@ export const reasonFor = {
 			'members-unknown',
 			`cannot list the members of the cluster: ${problem}`,
 			'Run `systemctl start glusterd`, then check `gluster peer status`.',
+		),
+	healthUnconfirmed: () =>
+		reason(
+			'health-unconfirmed',
+			"the control loop of hekafsd has not confirmed this node's health, so writes wait",
+			'Wait a few seconds. If this persists, check whether the machine is overloaded or waiting for a disk (`vmstat 1 5`), then restart hekafsd.',
 		),
 	stopping: () => reason('stopping', 'hekafsd is stopping', `Start hekafsd again (${START_COMMANDS}).`),
 } as const satisfies Readonly<Record<string, (...args: never[]) => Reason>>;

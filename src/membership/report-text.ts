@@ -1,5 +1,5 @@
 /** Renders the sentinel files from the status report, one item per line for shell scripts. Pure. */
-import {formatReason} from './reason.ts';
+import {formatReason, type Reason} from './reason.ts';
 import {type Member, toPublicReport, type StatusReport} from './report.ts';
 
 const joinLines = (rows: readonly string[]): string => rows.map(row => `${row}\n`).join('');
@@ -8,14 +8,34 @@ const joinLines = (rows: readonly string[]): string => rows.map(row => `${row}\n
 const sanitizeField = (text: string): string => text.replaceAll(/[\t\n\r]/g, ' ');
 
 /**
+ * Returns the reasons, with the largest files added to `mirror-incomplete`. The reasons in the report itself name no
+ * files, because they are logged and sent to any HTTP client.
+ * @param audience For `users`, only files in directories that everyone may list are named.
+ */
+export const detailReasons = (
+	{reasons, mirror}: StatusReport,
+	audience: 'root' | 'users',
+): readonly Reason[] => {
+	const files = (mirror?.largest ?? []).map(
+		({path, bytes, isListable}) =>
+			`${isListable || audience === 'root' ? path : 'a file in a restricted directory'} (${(bytes / 2 ** 20).toFixed(1)} MiB)`,
+	);
+	return reasons.map(reason =>
+		reason.code === 'mirror-incomplete' && files.length > 0
+			? {...reason, text: `${reason.text}; largest: ${files.join(', ')}`}
+			: reason,
+	);
+};
+
+/**
  * Renders the sentinel files, keyed by file name. docs/INTERFACE.md describes the columns. `version`, `metrics` and
  * `control` do not come from the report.
  */
 export const renderSentinels = (report: StatusReport): Readonly<Record<string, string>> => ({
 	healthy: '',
 	writable: '',
-	degraded: joinLines(report.reasons.map(formatReason)),
-	reason: report.health === 'healthy' ? '' : joinLines(report.reasons.map(formatReason)),
+	degraded: joinLines(detailReasons(report, 'users').map(formatReason)),
+	reason: report.health === 'healthy' ? '' : joinLines(detailReasons(report, 'users').map(formatReason)),
 	status: `${JSON.stringify(toPublicReport(report), null, 2)}\n`,
 	members: joinLines(
 		report.members.map(m =>

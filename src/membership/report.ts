@@ -19,7 +19,9 @@ import {
 	timeSchema,
 	UNKNOWN_FORMAT,
 } from './schema.ts';
+import {type ScrubResult, scrubResultSchema} from './scrub-result.ts';
 import {type ServerSet} from './server-set.ts';
+import {type BrickSpace, SPACE_LEVELS} from './space.ts';
 
 /** A member of the cluster as `gluster peer status` shows it. */
 export interface Member {
@@ -56,6 +58,12 @@ interface MirrorReport {
 	readonly lookMs: number;
 	/** Why the mirror is not being updated. */
 	readonly problem: string | null;
+	/**
+	 * The largest files while the tree exceeds the limit; absent from the public report. `isListable`: every local user
+	 * may see the path.
+	 */
+	readonly largest?:
+		ReadonlyArray<{readonly path: string; readonly bytes: number; readonly isListable: boolean}> | undefined;
 }
 
 export interface PluginsReport {
@@ -110,6 +118,8 @@ export interface StatusReport {
 	/** Whether this node is in the set, and so should run a brick. */
 	readonly serving: boolean;
 	readonly brick: {readonly running: boolean; readonly port: number; readonly epoch: Epoch | null} | null;
+	/** The free space on the brick's disk; absent without a brick. */
+	readonly space?: BrickSpace | undefined;
 	readonly gate: {readonly state: GateState; readonly generation: Generation; readonly since: string};
 	readonly verdict: 'agreed' | 'disagreed' | 'unknown';
 	readonly health: 'healthy' | 'degraded' | 'refusing';
@@ -124,15 +134,22 @@ export interface StatusReport {
 	readonly plugins: PluginsReport | null;
 	/** The rollback stamps of the servers' bricks, as this config server remembers them. */
 	readonly clocks?: readonly ServerStamp[] | undefined;
+	/** The last scrub that this node knows of. */
+	readonly scrub?: ScrubResult | undefined;
 	readonly mountpoint: string;
 }
+
+/** Removes the only names of users' files that a report contains outside `plugins`. */
+export const withoutLargestFiles = (report: StatusReport): StatusReport =>
+	report.mirror?.largest === undefined ? report : {...report, mirror: {...report.mirror, largest: undefined}};
 
 /**
  * Redacts the report for unauthenticated readers of port 8080 and `.hekafs/status`. Plugin patterns and messages can
  * reveal paths and file contents, so they are emptied. The fields remain because other nodes parse them.
  * @param withDigests Retain the validators' digests, which confirm a guess at a validator's content. For members only.
  */
-export const toPublicReport = (report: StatusReport, {withDigests = false} = {}): StatusReport => {
+export const toPublicReport = (full: StatusReport, {withDigests = false} = {}): StatusReport => {
+	const report = withoutLargestFiles(full);
 	if (report.plugins === null) return report;
 	const {validators, hooks, problems} = report.plugins;
 	return {
@@ -213,6 +230,15 @@ const mirrorSchema = z.object({
 	unreadable: count,
 	lookMs: count,
 	problem: text(MAX_REASON_LENGTH).nullable(),
+	largest: z
+		.array(
+			z.object({
+				path: z.string().transform(path => sanitizeText(path, MAX_REASON_LENGTH)),
+				bytes: z.number(),
+				isListable: z.boolean(),
+			}),
+		)
+		.optional(),
 });
 
 const hookSchema = z.object({
@@ -260,6 +286,7 @@ const reportSchema: z.ZodType<StatusReport> = z
 		acting: setIdSchema.optional(),
 		serving: z.boolean(),
 		brick: z.object({running: z.boolean(), port: portSchema, epoch: epochSchema.nullable()}).nullable(),
+		space: z.object({level: z.enum(SPACE_LEVELS), freeBytes: count, freeInodes: count.nullable()}).optional(),
 		gate: z.object({
 			state: z.enum(['refusing', 'switching', 'open']),
 			generation: count.transform(n => n as Generation),
@@ -277,6 +304,7 @@ const reportSchema: z.ZodType<StatusReport> = z
 		mirror: mirrorSchema.nullish().transform(value => value ?? null),
 		plugins: pluginsSchema.nullish().transform(value => value ?? null),
 		clocks: serverStampsSchema.optional(),
+		scrub: scrubResultSchema.optional(),
 		mountpoint: pathSchema,
 	})
 	.refine(

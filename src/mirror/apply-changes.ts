@@ -27,7 +27,7 @@ export const applyChanges = async (
 	suspects: Set<bigint>,
 	changes: readonly ChangedFile[],
 ): Promise<boolean> => {
-	const files = new Set(changes.map(({file}) => file).filter(file => file !== 0n));
+	const files = new Set(changes.flatMap(({file, isRead}) => (file === 0n || isRead ? [] : [file])));
 	for (const file of files) suspects.add(file);
 	const listAll = (some: readonly ChangedFile[]): Set<BytePath> =>
 		new Set(some.flatMap(change => listPaths(change, index)));

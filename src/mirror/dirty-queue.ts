@@ -2,7 +2,7 @@
  * A ring buffer in shared memory that queues changed paths for the mirror's follower. Local changes come from the
  * serving threads, remote changes from the journals.
  */
-import {type BytePath, toBytePath} from '../util/byte-path.ts';
+import {type BytePath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 
 /** Header slot: the number of changes ever queued. The follower waits on it. */
 const HEAD = 0;
@@ -15,12 +15,15 @@ const ENTRIES = 2048;
 /** An entry holds a sequence number, the path length, two flags, two inode numbers and the path. */
 const ENTRY_BYTES = 384;
 const LENGTH = 4;
-const RENAMED = 6;
+const CAUSE = 6;
 const SEEN = 7;
 const FILE = 8;
 const DIRECTORY = 16;
 const PATH = 24;
 const NO_PATH = 0xffff;
+/** Values of the byte at CAUSE; 0 for any other change. */
+const RENAMED = 1;
+const READ = 2;
 
 /** What a client on this node knows of a name: nothing, that it has a file, or that it has none. */
 const SEEN_STATES = [undefined, 'present', 'absent'] as const;
@@ -32,13 +35,18 @@ export interface ChangedFile {
 	readonly file: bigint;
 	/** Whether the name was involved in a rename. For a directory, changes below it were reported under other paths. */
 	readonly isRenamed: boolean;
+	/** Set if only a read suggests the change. The file is then copied only if its attributes have changed too. */
+	readonly isRead?: true;
 	/** Inode number of the directory in which the name changed; 0n if unknown. */
 	readonly directory: bigint;
 	/** Set if a client on this node has made or seen the change, and so must not be shown an older state. */
 	readonly seen: (typeof SEEN_STATES)[number];
 }
 
-export type NameReport = Partial<Pick<ChangedFile, 'isRenamed' | 'directory' | 'seen'>>;
+export type NameReport = Partial<Pick<ChangedFile, 'isRenamed' | 'isRead' | 'directory' | 'seen'>>;
+
+/** A change with `seen` set, serialized for the next hekafsd. `file` is in decimal. */
+export type SeenRecord = readonly [path: BytePath | null, file: string, seen: 'present' | 'absent'];
 
 /** The unapplied changes with `seen` set. */
 interface SeenChanges {
@@ -82,10 +90,22 @@ export class DirtyQueue {
 		this.#note(file, path, {seen: isSeen ? 'present' : undefined});
 	}
 
-	#note(file: bigint, path: Uint8Array | null, {isRenamed = false, directory = 0n, seen}: NameReport): void {
+	/**
+	 * Reports that a client has read other content than the mirror has. If the attributes are the same, the client has
+	 * read a damaged replica, which must not replace the mirror's content and checksum. Never blocks.
+	 */
+	noteRead(file: bigint, path: Uint8Array): void {
+		this.#note(file, path, {seen: 'present', isRead: true});
+	}
+
+	#note(
+		file: bigint,
+		path: Uint8Array | null,
+		{isRenamed = false, isRead, directory = 0n, seen}: NameReport,
+	): void {
 		if (path !== null && path.length > ENTRY_BYTES - PATH) {
 			this.noteName(null);
-			if (file !== 0n) this.#note(file, null, {seen});
+			if (file !== 0n) this.#note(file, null, {seen, ...(isRead && {isRead})});
 			return;
 		}
 		const position = Atomics.add(this.#slots, HEAD, 1);
@@ -94,7 +114,7 @@ export class DirtyQueue {
 		Atomics.store(this.#slots, at / 4, position);
 		this.#longs[(at + FILE) / 8] = file;
 		this.#bytes.writeUInt16LE(path?.length ?? NO_PATH, at + LENGTH);
-		this.#bytes[at + RENAMED] = Number(isRenamed);
+		this.#bytes[at + CAUSE] = isRenamed ? RENAMED : isRead ? READ : 0;
 		this.#bytes[at + SEEN] = SEEN_STATES.indexOf(seen);
 		this.#longs[(at + DIRECTORY) / 8] = directory;
 		if (path !== null) this.#bytes.set(path, at + PATH);
@@ -129,6 +149,19 @@ export class DirtyQueue {
 		const from =
 			(head - Math.min((head - Atomics.load(this.#slots, APPLIED)) >>> 0, ENTRIES - ENTRIES / 8)) | 0;
 		return {from, changes: this.readFrom(from)?.changes ?? []};
+	}
+
+	/** Serializes the unapplied changes that clients on this node know of, oldest first. */
+	saveSeen(): readonly SeenRecord[] {
+		return this.#readUnapplied().changes.flatMap(({path, file, seen}) =>
+			seen === undefined ? [] : [[path, String(file), seen] as const],
+		);
+	}
+
+	/** Queues the output of `saveSeen`. The changes count as unapplied until a full scan has completed. */
+	restoreSeen(records: readonly SeenRecord[]): void {
+		for (const [path, file, seen] of records)
+			this.#note(BigInt(file), path === null ? null : pathToBytes(path), {seen});
 	}
 
 	/** Clears `seen` in the entries that are in the mirror although `markApplied` has not passed them. */
@@ -182,7 +215,8 @@ export class DirtyQueue {
 			const change = {
 				path: length === NO_PATH ? null : toBytePath(this.#bytes.subarray(at + PATH, at + PATH + length)),
 				file: this.#longs[(at + FILE) / 8]!,
-				isRenamed: this.#bytes[at + RENAMED] === 1,
+				isRenamed: this.#bytes[at + CAUSE] === RENAMED,
+				...(this.#bytes[at + CAUSE] === READ && {isRead: true as const}),
 				directory: this.#longs[(at + DIRECTORY) / 8]!,
 				seen: SEEN_STATES[this.#bytes[at + SEEN]!],
 			};

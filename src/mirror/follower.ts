@@ -7,13 +7,15 @@ import {LRUCache} from 'lru-cache';
 import {errnoName} from '../posix/errno.ts';
 import {close} from '../posix/files.ts';
 import {type MountedRoot} from '../posix/mount.ts';
+import {STATX_SIZE} from '../posix/statx.ts';
 import type {BytePath} from '../util/byte-path.ts';
 import {DirtyQueue, type NameReport} from './dirty-queue.ts';
 import {PathIndex} from './path-index.ts';
 import {type ClusterScale, ScanSchedule} from './scan-schedule.ts';
-import {type MirrorMetadata, readMirrorMetadata} from './record.ts';
+import {MirrorReader} from './reader.ts';
+import {fetchMirrorMetadata, type MirrorMetadata, readMirrorMetadata} from './record.ts';
 import {Scan, ScanAbortedError, type ScanOptions} from './scan.ts';
-import {openRoot} from './source.ts';
+import {openRoot, type SizedFile} from './source.ts';
 import {MirrorStore} from './store.ts';
 import {applyChanges} from './apply-changes.ts';
 
@@ -96,6 +98,10 @@ export class MirrorFollower {
 	#hasUnlocated = false;
 	/** Whether the tree exceeded the limit when last measured. Only a full scan clears this. */
 	#isTooLarge = false;
+	/** The queue position before the last call of `#measure`. */
+	#measuredAt = 0;
+	/** The largest files of the last measurement. */
+	#largest: readonly SizedFile[] = [];
 	/** Queue positions after the last local change and after the last remote change. */
 	#localUpTo = 0;
 	#remoteUpTo = 0;
@@ -107,6 +113,8 @@ export class MirrorFollower {
 	/** The number of files that the last full scan could not read. */
 	unreadable = 0;
 	cluster: ClusterScale = {nodes: 0, slowdown: 1};
+	/** The `struct statx` of the mirror's root, held in memory so that serving the mirror never waits for the disk. */
+	rootAttributes: Buffer | undefined;
 	/** Whether the mirror has replaced the mount. It is frozen then, because a failing mount's answers prove nothing. */
 	isServed = false;
 
@@ -121,6 +129,7 @@ export class MirrorFollower {
 		this.#schedule = new ScanSchedule(options.scanEveryMs);
 		this.#consumed = this.#ring.head;
 		this.#metadata = this.#persisted = readMirrorMetadata(options.directory);
+		this.rootAttributes = new MirrorReader(options.directory).rootAttributes();
 		this.#store.files = this.#metadata?.files ?? 0;
 		this.#store.bytes = this.#metadata?.bytes ?? 0;
 	}
@@ -133,6 +142,16 @@ export class MirrorFollower {
 	/** Duration of the last pass over the whole tree, in ms. */
 	get scanMs(): number {
 		return Math.round(this.#schedule.scanMs);
+	}
+
+	/** The largest files, largest first, while the tree exceeds the limit; otherwise empty. */
+	get largest(): readonly SizedFile[] {
+		return this.#isTooLarge ? this.#largest : [];
+	}
+
+	/** When to check whether a change has made the tree fit again; Infinity if there is no need. */
+	get #nextMeasurementMs(): number {
+		return this.#isTooLarge && this.#measuredAt !== this.#consumed ? this.#schedule.measurableMs : Infinity;
 	}
 
 	/** Whether the mirror includes all changes made on this node. */
@@ -208,8 +227,9 @@ export class MirrorFollower {
 	async #run(mount: FollowedMount): Promise<void> {
 		const schedule = this.#schedule;
 		while (this.#mount === mount) {
+			if (performance.now() >= this.#nextMeasurementMs) await this.#measure(mount);
 			if (!schedule.isScanDue && this.#ring.head === this.#consumed) {
-				await this.#waitForChange(schedule.nextScanMs - performance.now());
+				await this.#waitForChange(Math.min(schedule.nextScanMs, this.#nextMeasurementMs) - performance.now());
 				continue;
 			}
 			if (!schedule.isScanDue)
@@ -222,6 +242,18 @@ export class MirrorFollower {
 				if (this.#mount === mount) this.#handleFailure(error, start);
 			}
 		}
+	}
+
+	/** Makes a full scan due if the tree fits again. A scan that fails costs far more than a measurement. */
+	async #measure(mount: FollowedMount): Promise<void> {
+		const consumed = this.#consumed;
+		const bytes = await this.#scan(mount, async scan => scan.measure()).catch(() => undefined);
+		if (bytes === undefined) {
+			this.#schedule.recordMeasurement(this.cluster, 0);
+			return;
+		}
+		this.#measuredAt = consumed;
+		if (bytes <= this.#options.limitBytes) this.#schedule.scanNow();
 	}
 
 	async #waitForChange(limitMs: number): Promise<void> {
@@ -296,6 +328,8 @@ export class MirrorFollower {
 		const canContinue = (): boolean => this.#mount === mount && !this.isServed;
 		if (!canContinue())
 			throw new ScanAbortedError('stopped', 'the mirror is being served or follows another mount');
+		// A change by the scan of the previous mount may still be waiting for the disk.
+		await this.#store.waitForChanges();
 		const root = await openRoot(mount.root);
 		if (root < 0) throw new ScanAbortedError('lost', `${mount.root.path}: ${errnoName(root)}`);
 		const {limitBytes, isHealed} = this.#options;
@@ -309,6 +343,11 @@ export class MirrorFollower {
 			onCompare: path => {
 				const {head} = this.#ring;
 				return ino => void this.#mirroredAt.set(path, head).set(ino, head);
+			},
+			onRootMirrored: statx => (this.rootAttributes = Buffer.concat([statx], STATX_SIZE)),
+			onMeasured: ({largest}, tookMs) => {
+				this.#largest = largest;
+				this.#schedule.recordMeasurement(this.cluster, tookMs);
 			},
 			canContinue,
 			...more,
@@ -359,7 +398,7 @@ export class MirrorFollower {
 		const startMs = performance.now();
 		await this.#store.prepare();
 		// The mirror may have been deleted externally.
-		if (readMirrorMetadata(this.#options.directory) === undefined) this.#metadata = undefined;
+		if ((await fetchMirrorMetadata(this.#options.directory)) === undefined) this.#metadata = undefined;
 		for (let passes = 1, isConsistent = false; !isConsistent && passes <= PASSES_MAX; passes++) {
 			const [from, misses, distrusted] = [this.#ring.head, this.#misses, this.#distrusted];
 			this.#hasUnlocated = false;
@@ -379,8 +418,8 @@ export class MirrorFollower {
 
 	/** A pass stands in for the queued changes, so it must not skip their files. */
 	#suspectQueued(): void {
-		for (const {file} of this.#ring.readFrom(this.#consumed)?.changes ?? [])
-			if (file !== 0n) this.#suspects.add(file);
+		for (const {file, isRead} of this.#ring.readFrom(this.#consumed)?.changes ?? [])
+			if (file !== 0n && !isRead) this.#suspects.add(file);
 	}
 
 	/** Schedules a full scan to find a change whose path is unknown, unless that scan is bound to fail. */

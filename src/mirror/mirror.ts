@@ -1,9 +1,11 @@
 /** The mirror's facade: follows the current mount, and serves reads when the control loop requests it. */
 import {type JournalRecord} from '../journal/format.ts';
+import {escapePath} from '../journal/log.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 import {type MountedRoot} from '../posix/mount.ts';
+import {pathToBytes} from '../util/byte-path.ts';
 import {MirrorFollower, type MirrorFollowerOptions, type RemoteChange} from './follower.ts';
 import {type MirrorMetadata} from './record.ts';
 
@@ -28,7 +30,7 @@ export interface MirrorState {
 /** The subset of the overlay that the mirror uses; see src/overlay/overlay.ts. */
 interface MirrorOverlay {
 	readonly changed: SharedArrayBuffer;
-	serveMirror(): boolean;
+	serveMirror(rootAttributes: Buffer): void;
 	serveMount(): void;
 }
 
@@ -70,6 +72,8 @@ export class Mirror {
 	readonly #overlay: MirrorOverlay;
 	readonly #node: () => ClusterNode;
 	#followed = 0;
+	/** Whether the mirror's disk has a fault. Reads then go to the servers as long as those have quorum. */
+	isDiskFailing = false;
 
 	constructor(options: MirrorOptions, overlay: MirrorOverlay, node: () => ClusterNode) {
 		this.#follower = new MirrorFollower({...options, scanEveryMs: SCAN_EVERY_MS, ring: overlay.changed});
@@ -89,9 +93,11 @@ export class Mirror {
 
 	/** Serves reads from the mirror, if there is one, and freezes it. */
 	serve(): void {
-		if (this.#getMetadata() === undefined) return;
+		const {rootAttributes} = this.#follower;
+		if (this.#getMetadata() === undefined || rootAttributes === undefined) return;
 		if (!this.#follower.isServed) this.#follower.releaseMirroredChanges();
-		this.#follower.isServed = this.#overlay.serveMirror();
+		this.#overlay.serveMirror(rootAttributes);
+		this.#follower.isServed = true;
 	}
 
 	/** Serves reads from the mount again and unfreezes the mirror. Idempotent. */
@@ -117,7 +123,8 @@ export class Mirror {
 
 	/** See `MirrorFollower.catchUp`. */
 	catchUp(): () => boolean {
-		return this.#follower.catchUp();
+		const isCurrent = this.#follower.catchUp();
+		return () => !this.isDiskFailing && isCurrent();
 	}
 
 	/** Requests a full scan, because another node's journal has a gap. */
@@ -155,6 +162,7 @@ export class Mirror {
 			unreadable,
 			lookMs,
 			problem: problem ?? null,
+			largest: this.#follower.largest.map(file => ({...file, path: escapePath(pathToBytes(file.path))})),
 		};
 	}
 

@@ -5,6 +5,7 @@
  */
 import {crc32} from 'node:zlib';
 import {cstring} from '../posix/libc.ts';
+import * as pooled from '../posix/pooled.ts';
 import {STATX, S_IFMT, S_IFDIR} from '../posix/statx.ts';
 import {getxattr, type Xattr} from '../posix/xattr.ts';
 import {assumeBytePath} from '../util/byte-path.ts';
@@ -131,10 +132,20 @@ const METADATA_BYTES = 256;
 export const encodeMetadata = (metadata: MirrorMetadata): Buffer =>
 	addChecksum(Buffer.from(JSON.stringify(metadata).padEnd(METADATA_BYTES)));
 
+const decodeMetadata = (into: Buffer, size: number): MirrorMetadata | undefined => {
+	const text = stripChecksum(into.subarray(0, Math.max(0, size)))?.toString();
+	return text === undefined ? undefined : (JSON.parse(text) as MirrorMetadata);
+};
+
 /** Reads the metadata of the mirror in a directory. Returns undefined if it is missing or corrupt. */
 export const readMirrorMetadata = (directory: string): MirrorMetadata | undefined => {
 	const into = Buffer.alloc(2 * METADATA_BYTES);
-	const size = getxattr(cstring(`${directory}/${MIRROR_TREE_NAME}`), METADATA_XATTR, into);
-	const text = stripChecksum(into.subarray(0, Math.max(0, size)))?.toString();
-	return text === undefined ? undefined : (JSON.parse(text) as MirrorMetadata);
+	return decodeMetadata(into, getxattr(cstring(`${directory}/${MIRROR_TREE_NAME}`), METADATA_XATTR, into));
+};
+
+/** Like `readMirrorMetadata`, without blocking the thread. */
+export const fetchMirrorMetadata = async (directory: string): Promise<MirrorMetadata | undefined> => {
+	const into = Buffer.alloc(2 * METADATA_BYTES);
+	const tree = cstring(`${directory}/${MIRROR_TREE_NAME}`);
+	return decodeMetadata(into, await pooled.getxattr(tree, METADATA_XATTR, into, into.length));
 };

@@ -51,6 +51,8 @@ export class ScanSchedule {
 	#nextScanMs = 0;
 	/** The earliest time for a scan that readers wait for. If all nodes keep to it, one scans at a time on average. */
 	#affordableMs = 0;
+	/** The earliest time for measuring the tree again. */
+	#measurableMs = 0;
 
 	/** @param scanEveryMs Minimum interval between routine full scans. */
 	constructor(scanEveryMs: number) {
@@ -133,6 +135,16 @@ export class ScanSchedule {
 			now + this.#scanEveryMs + (now - startMs) * TOO_LARGE_SHARE,
 		);
 		this.#affordableMs = this.#nextScanMs;
+	}
+
+	/** When a tree that exceeds the limit may be measured again. */
+	get measurableMs(): number {
+		return this.#measurableMs;
+	}
+
+	/** Records how long measuring the tree took. */
+	recordMeasurement({nodes}: ClusterScale, tookMs: number): void {
+		this.#measurableMs = performance.now() + Math.max(RETRY_MS, tookMs * Math.max(SCAN_SHARE, nodes));
 	}
 
 	/** Schedules a retry after a failure. */

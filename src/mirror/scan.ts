@@ -1,8 +1,10 @@
 /**
  * Compares the mount with the mirror and applies the differences file by file.
  */
+import {statfs} from 'node:fs/promises';
 import {groupByDirectory, fsync, openBeneath, orThrow} from '../backing/files.ts';
-import {Errno, errnoName, hasErrorCode, isErrno} from '../posix/errno.ts';
+import {classifySpace, RESERVE_BYTES} from '../membership/space.ts';
+import {Errno, errnoName, hasErrorCode, isErrno, systemError} from '../posix/errno.ts';
 import {close, O} from '../posix/files.ts';
 import * as pooled from '../posix/pooled.ts';
 import {
@@ -35,6 +37,7 @@ import {
 	readEntry,
 	READ_ATTEMPTS,
 	readXattrsAt,
+	type TreeSize,
 } from './source.ts';
 import {
 	type MirrorStore,
@@ -80,10 +83,14 @@ export interface ScanOptions {
 	readonly between?: () => Promise<void>;
 	/** Called before `scanPaths` compares a name. The result is called with its inode number once the mirror has it. */
 	readonly onCompare?: (path: BytePath) => (ino: bigint) => void;
+	/** Called with the root directory's attributes whenever the scan writes them to the mirror. */
+	readonly onRootMirrored?: (statx: Buffer) => void;
 	/** Whether to verify the checksums of unchanged files in the mirror. */
 	readonly verifies?: boolean;
 	/** Whether the tree is known to exceed the limit. It is then not measured again when a file does not fit. */
 	readonly isTooLarge?: boolean;
+	/** Called with each measurement of the tree, and its duration. */
+	readonly onMeasured?: (size: TreeSize, tookMs: number) => void;
 }
 
 /** Descriptors of a directory in the mount and of its counterpart in the mirror. */
@@ -104,6 +111,20 @@ const HIDDEN = assumeBytePath('.hekafs');
 const DOT = assumeBytePath('.');
 /** A new directory with more names than this is flushed with one syncfs(2) instead of one fsync(2) per name. */
 const FSYNC_EACH_MAX = 64;
+
+/** Smaller files are mirrored without checking the free space. */
+const LARGE_FILE_BYTES = 1 << 20;
+const MIN_FREE_BYTES = RESERVE_BYTES / 4;
+
+/**
+ * Keeps a large file from filling the disk of the descriptor, which would stop a brick on the same disk.
+ * @throws The system error ENOSPC.
+ */
+const checkFreeSpace = async (fd: number, bytes: number): Promise<void> => {
+	if (bytes < LARGE_FILE_BYTES) return;
+	const {freeBytes} = classifySpace(await statfs(`/proc/self/fd/${fd}`));
+	if (freeBytes - bytes < MIN_FREE_BYTES) throw systemError('ENOSPC', 'the file would fill the disk');
+};
 
 const isDirectory = (statx: Buffer): boolean => getFileType(statx) === S_IFDIR;
 const isRecordOfDirectory = (record: FileRecord | undefined, ino: bigint): boolean =>
@@ -138,7 +159,7 @@ export class Scan {
 	/** Compares the whole tree. */
 	async scanAll(): Promise<void> {
 		await this.#inRoot(async source => {
-			const mirror = orThrow(this.#options.store.openInTree(''), 'open');
+			const mirror = orThrow(await this.#options.store.openInTree(''), 'open');
 			try {
 				return await this.#compare({source, mirror, path: '', isStaged: false});
 			} finally {
@@ -159,10 +180,10 @@ export class Scan {
 			await this.#inRoot(async source =>
 				this.#createDirectory(source, '', async staged => {
 					// Write the metadata first, so that it takes precedence over users' xattrs if space runs out.
-					const record = readRecordAt(staged.fd, '')!;
-					setRecord(staged.fd, {...record, xattrs: undefined});
-					writeMetadata(staged.fd, {...metadata, files: this.files, bytes: this.bytes});
-					setRecord(staged.fd, record);
+					const record = (await readRecordAt(staged.fd, ''))!;
+					await setRecord(staged.fd, {...record, xattrs: undefined});
+					await writeMetadata(staged.fd, {...metadata, files: this.files, bytes: this.bytes});
+					await setRecord(staged.fd, record);
 					await fsync(staged.fd);
 					this.#checkCanContinue();
 					await store.put(staged, top, '', MIRROR_TREE_NAME);
@@ -249,7 +270,7 @@ export class Scan {
 
 	/** Opens a directory, first mirroring any missing ancestors. Returns undefined if the path is not a directory. */
 	async #walkTo(path: BytePath): Promise<DirectoryPair | undefined> {
-		const mirror = orThrow(this.#options.store.openInTree(''), 'open');
+		const mirror = orThrow(await this.#options.store.openInTree(''), 'open');
 		const source = await openAt(this.#options.root, DOT, O.PATH);
 		if (source < 0) {
 			close(mirror);
@@ -282,8 +303,8 @@ export class Scan {
 		const source = await openAt(parentDirectory.source, name, O.PATH | O.DIRECTORY);
 		if (source < 0) return undefined;
 		const statx = await statAt(source, '');
-		const mirror = openSubdirectory(parentDirectory.mirror, name);
-		if (mirror >= 0 && !isErrno(statx) && isRecordOfDirectory(readRecordAt(mirror, ''), getIno(statx)))
+		const mirror = await openSubdirectory(parentDirectory.mirror, name);
+		if (mirror >= 0 && !isErrno(statx) && isRecordOfDirectory(await readRecordAt(mirror, ''), getIno(statx)))
 			return {source, mirror, path: joinPath(parentDirectory.path, name), isStaged: false};
 		close(source);
 		if (mirror >= 0) close(mirror);
@@ -304,13 +325,13 @@ export class Scan {
 	async #syncAttributes({source, mirror, path}: DirectoryPair): Promise<Buffer | Errno> {
 		const statx = await statAt(source, '');
 		if (isErrno(statx)) return statx;
-		const record = readRecordAt(mirror, '');
+		const record = await readRecordAt(mirror, '');
 		if (this.#isCurrent(record, statx)) return statx;
 		const xattrs = await readXattrsAt(source, '');
 		if (isErrno(xattrs)) return xattrs;
 		this.#checkCanContinue();
-		setRecord(mirror, {statx, crc: 0, xattrs});
-		this.#options.store.markUnsynced(path);
+		await this.#options.store.updateRecord(mirror, path, {statx, crc: 0, xattrs});
+		if (path === '') this.#options.onRootMirrored?.(statx);
 		this.changes++;
 		return statx;
 	}
@@ -411,7 +432,7 @@ export class Scan {
 		statx: Buffer,
 		isDeep: boolean,
 	): Promise<Buffer | Errno> {
-		const record = readRecordAt(directory.mirror, name);
+		const record = await readRecordAt(directory.mirror, name);
 		if (!isDirectory(statx)) return this.#syncFile(directory, name, statx, record);
 		if (!isDeep && this.#isCurrent(record, statx)) return statx;
 		return this.#withListing(directory.source, name, async source => {
@@ -420,9 +441,9 @@ export class Scan {
 			if (isErrno(opened)) return opened;
 			const path = joinPath(directory.path, name);
 			const put = async (staged: StagedEntry): Promise<void> => this.#put(staged, directory, name);
-			const mirror = openSubdirectory(directory.mirror, name);
+			const mirror = await openSubdirectory(directory.mirror, name);
 			try {
-				if (mirror >= 0 && isRecordOfDirectory(readRecordAt(mirror, ''), getIno(opened))) {
+				if (mirror >= 0 && isRecordOfDirectory(await readRecordAt(mirror, ''), getIno(opened))) {
 					const pair: DirectoryPair = {source, mirror, path, isStaged: directory.isStaged};
 					return await (isDeep ? this.#compare(pair) : this.#syncAttributes(pair));
 				}
@@ -495,11 +516,11 @@ export class Scan {
 			return undefined;
 		}
 		const parent = getParentPath(from);
-		const parentDirectory = store.openInTree(parent);
+		const parentDirectory = await store.openInTree(parent);
 		if (parentDirectory < 0) return undefined;
-		const mirror = openSubdirectory(parentDirectory, getBaseName(from));
+		const mirror = await openSubdirectory(parentDirectory, getBaseName(from));
 		try {
-			if (mirror < 0 || !isRecordOfDirectory(readRecordAt(mirror, ''), ino)) return undefined;
+			if (mirror < 0 || !isRecordOfDirectory(await readRecordAt(mirror, ''), ino)) return undefined;
 			const statx = await this.#compare({source, mirror, path, isStaged: true});
 			if (isErrno(statx)) return statx;
 			store.markUnsynced(parent);
@@ -533,11 +554,14 @@ export class Scan {
 		const replacedBytes = record === undefined || isDirectory(record.statx) ? 0 : getSize(record.statx);
 		return this.#options.store.withStagedEntry('file', async staged => {
 			const read = await readEntry(directory.source, name, statx, {
-				expect: async bytes => this.#checkLimit(bytes - replacedBytes),
+				expect: async bytes => {
+					await this.#checkLimit(bytes - replacedBytes);
+					await checkFreeSpace(staged.fd, bytes);
+				},
 				write: async (bytes, offset) => staged.write(bytes, offset),
 			});
 			if (isErrno(read)) return read;
-			setRecord(staged.fd, read);
+			await setRecord(staged.fd, read);
 			await this.#sync(staged);
 			await this.#put(staged, directory, name);
 			this.files++;
@@ -548,13 +572,20 @@ export class Scan {
 
 	/** Enforces the size limit. The mirror may exceed it while removals are pending, so the mount's size decides. */
 	async #checkLimit(moreBytes: number): Promise<void> {
-		const {store, root, limitBytes, isTooLarge = false} = this.#options;
+		const {store, isTooLarge = false} = this.#options;
 		if (moreBytes <= 0 || store.bytes + moreBytes <= this.#allowedBytes) return;
-		const bytes = isTooLarge
-			? Infinity
-			: Math.max(moreBytes, await measureTree(root, DOT, limitBytes, HIDDEN));
+		const bytes = isTooLarge ? Infinity : Math.max(moreBytes, await this.measure());
+		const {limitBytes} = this.#options;
 		if (bytes > limitBytes)
 			throw new ScanAbortedError('too large', `more than ${limitBytes / 2 ** 20} MiB of content`);
 		this.#allowedBytes = store.bytes + bytes;
+	}
+
+	/** Returns the size of the readable content in the mount, in bytes. */
+	async measure(): Promise<number> {
+		const startMs = performance.now();
+		const size = await measureTree(this.#options.root, HIDDEN);
+		this.#options.onMeasured?.(size, performance.now() - startMs);
+		return size.bytes;
 	}
 }

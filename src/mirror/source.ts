@@ -11,7 +11,7 @@ import * as pooled from '../posix/pooled.ts';
 import {STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG} from '../posix/statx.ts';
 import {isUserVisibleXattr, type Xattr} from '../posix/xattr.ts';
 import {procFdPath} from '../posix/blocking.ts';
-import {assumeBytePath, type BytePath, pathToBytes, toBytePath} from '../util/byte-path.ts';
+import {assumeBytePath, type BytePath, joinPath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {type FileRecord, normalizeStatx, isSameVersion, getSize, getFileType} from './record.ts';
 
 /** A file that changes during this many reads is unstable. If it fits into a page, it is read with one atomic call. */
@@ -210,22 +210,58 @@ export const readEntry = async (
 	return {statx, crc: crc32(target), xattrs};
 };
 
-/** Sums the readable content below a directory, in bytes. Stops counting above `limit`. */
-export const measureTree = async (
-	directory: number,
-	name: BytePath,
-	limit: number,
-	excludedName?: BytePath,
-): Promise<number> => {
-	const fd = await openAt(directory, name, O.RDONLY | O.DIRECTORY);
-	if (fd < 0) return 0;
-	let bytes = 0;
-	for await (const entry of readDirectory(fd)) {
-		if (isErrno(entry) || bytes > limit) break;
-		const [each, statx] = entry;
-		if (isErrno(statx) || each === excludedName) continue;
-		bytes += getFileType(statx) === S_IFDIR ? await measureTree(fd, each, limit - bytes) : getSize(statx);
-	}
-	await pooled.close(fd);
-	return bytes;
+/** A file and the size of its content. */
+export interface SizedFile {
+	/** Relative to the root. */
+	readonly path: BytePath;
+	readonly bytes: number;
+	/** Whether every user may list all directories above the file, so that its name is no secret. */
+	readonly isListable: boolean;
+}
+
+/** The size of a tree's readable content. */
+export interface TreeSize {
+	bytes: number;
+	/** The `LARGEST_MAX` largest files, largest first. */
+	largest: readonly SizedFile[];
+}
+
+const LARGEST_MAX = 3;
+/** Read and search permission for owner, group and others. */
+const LISTABLE_MODE = 0o555;
+
+/**
+ * Sums the readable content of a tree.
+ * @param root A descriptor of the tree's root.
+ * @param excludedName A name in the root that is skipped.
+ */
+export const measureTree = async (root: number, excludedName: BytePath): Promise<TreeSize> => {
+	const size: TreeSize = {bytes: 0, largest: []};
+	const visit = async (
+		parent: number,
+		name: BytePath,
+		path: BytePath,
+		isParentListable: boolean,
+	): Promise<void> => {
+		const fd = await openAt(parent, name, O.RDONLY | O.DIRECTORY);
+		if (fd < 0) return;
+		const own = await statAt(fd, '');
+		const isListable =
+			isParentListable && !isErrno(own) && (own.readUInt16LE(STATX.mode) & LISTABLE_MODE) === LISTABLE_MODE;
+		for await (const entry of readDirectory(fd)) {
+			if (isErrno(entry)) break;
+			const [each, statx] = entry;
+			if (isErrno(statx) || (path === '' && each === excludedName)) continue;
+			if (getFileType(statx) === S_IFDIR) {
+				await visit(fd, each, joinPath(path, each), isListable);
+				continue;
+			}
+			const file = {path: joinPath(path, each), bytes: getSize(statx), isListable};
+			size.bytes += file.bytes;
+			size.largest = [...size.largest, file].toSorted((a, b) => b.bytes - a.bytes).slice(0, LARGEST_MAX);
+		}
+		await pooled.close(fd);
+	};
+	await visit(root, assumeBytePath('.'), '', true);
+	return size;
 };

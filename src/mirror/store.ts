@@ -2,20 +2,21 @@
  * The mirror on disk (ADR-0025). `tree/` holds the filesystem's names and contents as directories and regular files
  * that only root can access. New entries are staged next to it, synced, and renamed into place, so after a power
  * failure each name has either its old or its new file.
- * Failures are thrown as system errors.
+ * Failures are thrown as system errors. Every call runs in libuv's pool, because the disk can stall.
  */
 import {randomBytes} from 'node:crypto';
 import * as fs from 'node:fs';
-import {mkdir, readdir, rmdir, unlink} from 'node:fs/promises';
+import {chmod, lstat, mkdir, readdir, rename, rmdir, stat, unlink} from 'node:fs/promises';
 import {promisify} from 'node:util';
 import {crc32} from 'node:zlib';
-import {fsync, open, orNull, orThrow, readInto} from '../backing/files.ts';
+import pLimit from 'p-limit';
+import {fstat, fsync, open, orNull, orThrow, readInto} from '../backing/files.ts';
 import {Errno, hasErrorCode, isErrno} from '../posix/errno.ts';
-import {close, O, openat} from '../posix/files.ts';
+import {close, O} from '../posix/files.ts';
 import {AT_FDCWD} from '../posix/libc.ts';
-import {fsetxattr, getxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
+import {RENAME} from '../posix/names.ts';
+import * as pooled from '../posix/pooled.ts';
 import {S_IFDIR} from '../posix/statx.ts';
-import {descend} from '../posix/blocking.ts';
 import {assumeBytePath, type BytePath, splitNames, toBytePath} from '../util/byte-path.ts';
 import {
 	type MirrorMetadata,
@@ -23,7 +24,7 @@ import {
 	encodeMetadata,
 	encodeFileRecord,
 	METADATA_XATTR,
-	readMirrorMetadata,
+	fetchMirrorMetadata,
 	type FileRecord,
 	RECORD_XATTR,
 	getSize,
@@ -40,19 +41,22 @@ const CHUNK_BYTES = 1 << 18;
 const RECORD_FITS_BYTES = 2048;
 const TOO_LONG = new Set<0 | Errno>([Errno.ENOSPC, Errno.E2BIG, Errno.ERANGE]);
 
-const scratch = Buffer.allocUnsafeSlow(XATTR_SIZE_MAX);
-
 /**
- * Reads a file's record. Synchronous, because a scan reads every record and the thread pool costs more than the call.
+ * Reads a file's record.
  * @param name Empty for the descriptor's own file.
  * @returns undefined if the name does not exist or its record is corrupt.
  */
-export const readRecordAt = (fd: number, name: BytePath): FileRecord | undefined =>
-	decodeFileRecord(scratch.subarray(0, Math.max(0, getxattr(buildFdPath(fd, name), RECORD_XATTR, scratch))));
+export const readRecordAt = async (fd: number, name: BytePath): Promise<FileRecord | undefined> => {
+	const path = buildFdPath(fd, name);
+	const bytes = await pooled.readXattrBytes(async into =>
+		pooled.getxattr(path, RECORD_XATTR, into, into.length),
+	);
+	return isErrno(bytes) ? undefined : decodeFileRecord(bytes);
+};
 
 /** Opens a directory of the mirror. Returns a descriptor or a negative errno. */
-export const openSubdirectory = (directory: number, name: BytePath): number =>
-	openat(directory, toCString(name), O.RDONLY | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC);
+export const openSubdirectory = async (directory: number, name: BytePath): Promise<number> =>
+	openAt(directory, name, O.RDONLY | O.DIRECTORY);
 
 /** Whether a mirrored file's content matches the checksum in its record. */
 export const isContentIntact = async (
@@ -81,10 +85,11 @@ export const listNames = async (directory: number): Promise<BytePath[]> =>
 	(await readdir(buildFdPath(directory, ''), 'latin1')).map(assumeBytePath);
 
 /** Stores a record on a file or directory. Omits the users' xattrs if they do not fit. */
-export const setRecord = (fd: number, record: FileRecord): void => {
+export const setRecord = async (fd: number, record: FileRecord): Promise<void> => {
 	const bytes = encodeFileRecord(record);
-	const result = fsetxattr(fd, RECORD_XATTR, bytes);
-	if (TOO_LONG.has(result) && bytes.length > RECORD_FITS_BYTES) setRecord(fd, {...record, xattrs: undefined});
+	const result = await pooled.fsetxattr(fd, RECORD_XATTR, bytes, bytes.length, 0);
+	if (TOO_LONG.has(result) && bytes.length > RECORD_FITS_BYTES)
+		await setRecord(fd, {...record, xattrs: undefined});
 	else orThrow(result, 'setxattr');
 };
 
@@ -112,8 +117,8 @@ export class StagedEntry {
 }
 
 /**
- * Modifies the mirror on disk. Each change to the tree completes within one turn of the event loop, so the follower
- * can check just before it that the mirror is not being served, and serving cannot start in the middle of it.
+ * Modifies the mirror on disk. Changes to the tree are atomic and are applied in the order of the calls, so one that
+ * is still waiting for the disk can neither disturb a reader nor undo a later one.
  */
 export class MirrorStore {
 	readonly #directory: string;
@@ -123,6 +128,7 @@ export class MirrorStore {
 	 */
 	readonly #prefix = `new-${randomBytes(4).toString('hex')}-`;
 	#nameCounter = 0;
+	readonly #changeLock = pLimit(1);
 	/** Directories of the tree with changes that may not be on disk yet. */
 	readonly #unsynced = new Set<BytePath>();
 	/** The number of names and content bytes in the tree and in staged directories. */
@@ -138,7 +144,7 @@ export class MirrorStore {
 	/** Creates the mirror's directory with mode 0700, and removes leftovers of earlier processes. */
 	async prepare(): Promise<void> {
 		await mkdir(this.#directory, {recursive: true, mode: 0o700});
-		if ((fs.statSync(this.#directory).mode & 0o077) !== 0) fs.chmodSync(this.#directory, 0o700);
+		if (((await stat(this.#directory)).mode & 0o077) !== 0) await chmod(this.#directory, 0o700);
 		for (const name of await readdir(this.#directory, 'latin1'))
 			if (name !== MIRROR_TREE_NAME && !name.startsWith(this.#prefix))
 				await this.#removeAll(AT_FDCWD, this.#siblingPath(name));
@@ -150,9 +156,31 @@ export class MirrorStore {
 	}
 
 	/** Opens a directory by its path in the tree. Returns a descriptor or a negative errno. */
-	openInTree(path: BytePath): number {
-		const names = splitNames(path).map(toCString);
-		return descend(openSubdirectory(AT_FDCWD, this.#siblingPath(MIRROR_TREE_NAME)), names, O.RDONLY);
+	async openInTree(path: BytePath): Promise<number> {
+		let fd = await openSubdirectory(AT_FDCWD, this.#siblingPath(MIRROR_TREE_NAME));
+		for (const name of splitNames(path)) {
+			if (fd < 0) break;
+			const parent = fd;
+			fd = await openSubdirectory(parent, name);
+			close(parent);
+		}
+		return fd;
+	}
+
+	/** Resolves when the changes requested so far have been applied or have failed. */
+	async waitForChanges(): Promise<void> {
+		await this.#changeLock(() => undefined);
+	}
+
+	/**
+	 * Replaces the record of an open directory.
+	 * @param path The directory's path in the tree.
+	 */
+	async updateRecord(directory: number, path: BytePath, record: FileRecord): Promise<void> {
+		await this.#changeLock(async () => {
+			await setRecord(directory, record);
+			this.markUnsynced(path);
+		});
 	}
 
 	/**
@@ -167,7 +195,7 @@ export class MirrorStore {
 		try {
 			return await use(staged);
 		} finally {
-			close(staged.fd);
+			await pooled.close(staged.fd);
 			if (kind === 'directory') await this.#discard(toBytePath(path));
 			else if (!staged.isPlaced) await orNull(unlink(path));
 		}
@@ -180,23 +208,37 @@ export class MirrorStore {
 	 */
 	async put(staged: StagedEntry, directory: number, path: BytePath, name: BytePath): Promise<void> {
 		const target = buildFdPath(directory, name);
-		const [old, own] = [fs.lstatSync(target, {throwIfNoEntry: false}), fs.fstatSync(staged.fd)];
-		// rename(2) only replaces a file with a file. The name is briefly missing, but the mirror is not being served
-		// then.
-		const mustMoveAside = old !== undefined && (old.isDirectory() || own.isDirectory());
+		const replaced = await this.#changeLock(async () => {
+			const [old, own] = await Promise.all([orNull(lstat(target)), fstat(staged.fd)]);
+			// rename(2) only replaces a file with a file.
+			const mustExchange = old !== null && (old.isDirectory() || own.isDirectory());
+			const aside = mustExchange ? await this.#exchange(staged.path, target) : undefined;
+			if (!mustExchange) await rename(staged.path, target);
+			staged.isPlaced = true;
+			if (own.isFile()) this.#count(1, own.size);
+			if (!mustExchange && old !== null) this.#count(-1, -old.size);
+			this.markUnsynced(path);
+			return aside;
+		});
+		if (replaced !== undefined) await this.#discard(replaced);
+	}
+
+	/** Replaces `target` with `source`, whatever their types. Returns the new path of the replaced entry. */
+	async #exchange(source: Buffer, target: Buffer): Promise<BytePath> {
 		const aside = this.#newName();
-		if (mustMoveAside) fs.renameSync(target, toCString(aside));
-		try {
-			fs.renameSync(staged.path, target);
-		} catch (error) {
-			if (mustMoveAside) fs.renameSync(toCString(aside), target);
+		// The source may be in the tree, where the replaced entry must not appear.
+		await rename(source, toCString(aside));
+		const result = await pooled.renameat2(AT_FDCWD, toCString(aside), AT_FDCWD, target, RENAME.EXCHANGE);
+		if (result === 0) return aside;
+		await rename(toCString(aside), source);
+		// Some filesystems, such as ZFS before 2.2, lack RENAME_EXCHANGE. The name is briefly missing there.
+		if (result !== Errno.EINVAL) orThrow(result, 'rename');
+		await rename(target, toCString(aside));
+		await rename(source, target).catch(async (error: unknown) => {
+			await rename(toCString(aside), target);
 			throw error;
-		}
-		staged.isPlaced = true;
-		this.markUnsynced(path);
-		if (own.isFile()) this.#count(1, own.size);
-		if (mustMoveAside) await this.#discard(aside);
-		else if (old !== undefined) this.#count(-1, -old.size);
+		});
+		return aside;
 	}
 
 	/**
@@ -206,12 +248,14 @@ export class MirrorStore {
 	async remove(directory: number, path: BytePath, name: BytePath): Promise<void> {
 		const aside = this.#newName();
 		try {
-			fs.renameSync(buildFdPath(directory, name), toCString(aside));
+			await this.#changeLock(async () => {
+				await rename(buildFdPath(directory, name), toCString(aside));
+				this.markUnsynced(path);
+			});
 		} catch (error) {
 			if (hasErrorCode(error, 'ENOENT')) return;
 			throw error;
 		}
-		this.markUnsynced(path);
 		await this.#discard(aside);
 	}
 
@@ -225,20 +269,20 @@ export class MirrorStore {
 	async sync(metadata: MirrorMetadata): Promise<void> {
 		const paths = [...this.#unsynced];
 		this.#unsynced.clear();
-		for (const path of paths) await this.#syncDirectory(path, () => undefined);
-		await this.#syncDirectory('', root => {
+		for (const path of paths) await this.#syncDirectory(path);
+		await this.#syncDirectory('', async root => {
 			// The tree may have been replaced by another filesystem's tree.
-			if (readMirrorMetadata(this.#directory)?.filesystem === metadata.filesystem)
-				writeMetadata(root, metadata);
+			if ((await fetchMirrorMetadata(this.#directory))?.filesystem === metadata.filesystem)
+				await writeMetadata(root, metadata);
 		});
 	}
 
-	async #syncDirectory(path: BytePath, before: (fd: number) => void): Promise<void> {
-		const fd = this.openInTree(path);
+	async #syncDirectory(path: BytePath, before?: (fd: number) => Promise<void>): Promise<void> {
+		const fd = await this.openInTree(path);
 		// The directory was moved or removed since.
 		if (fd < 0) return;
 		try {
-			before(fd);
+			await before?.(fd);
 			await fsync(fd);
 		} finally {
 			close(fd);
@@ -269,7 +313,7 @@ export class MirrorStore {
 		if (isErrno(statx)) return;
 		const isDirectory = getFileType(statx) === S_IFDIR;
 		if (isDirectory) {
-			const fd = orThrow(openSubdirectory(directory, name), 'open');
+			const fd = orThrow(await openSubdirectory(directory, name), 'open');
 			try {
 				for (const each of await listNames(fd)) await this.#removeAll(fd, each, onRemoved);
 			} finally {
@@ -287,5 +331,7 @@ export class MirrorStore {
  * Stores the mirror's metadata.
  * @param root Descriptor of the tree's root, or of the staged directory that will become it.
  */
-export const writeMetadata = (root: number, metadata: MirrorMetadata): void =>
-	void orThrow(fsetxattr(root, METADATA_XATTR, encodeMetadata(metadata)), 'setxattr');
+export const writeMetadata = async (root: number, metadata: MirrorMetadata): Promise<void> => {
+	const bytes = encodeMetadata(metadata);
+	orThrow(await pooled.fsetxattr(root, METADATA_XATTR, bytes, bytes.length, 0), 'setxattr');
+};

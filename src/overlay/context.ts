@@ -1,6 +1,6 @@
 /** State and reply builders shared by the FUSE operations of one worker thread. */
 import {type DirtyQueue} from '../mirror/dirty-queue.ts';
-import {type AttrReply, type Entry} from '../fuse/filesystem.ts';
+import {type AttrReply, type Caller, type Entry} from '../fuse/filesystem.ts';
 import {Errno, isErrno} from '../posix/errno.ts';
 import {type StatxSummary, STATX, STATX_SIZE} from '../posix/statx.ts';
 import {type HandleReopener} from './reopen-handles.ts';
@@ -13,6 +13,7 @@ import {newIdentity, readIdentity} from './tables/identity.ts';
 import {ROOT_NODEID} from './tables/inode-layout.ts';
 import {type InodeLocation, type InodeTable, resolvePath} from './tables/inode-table.ts';
 import {type LeaseClient} from './lease-client.ts';
+import {mayBeRenaming} from './moved-directories.ts';
 import {type InodeResolver, statCached, statDescriptor} from './inode-resolver.ts';
 
 /** How long the kernel may cache attributes and dentries of a local backing filesystem, which only this node changes. */
@@ -62,8 +63,12 @@ export class ThreadContext {
 	 * Attributes of the last removed file, for the journal. Null if nothing was removed or the file has another link.
 	 */
 	removed: StatxSummary | null = null;
+	/** Attributes of the file that the last rename has moved, for the journal; null if the rename failed. */
+	moved: StatxSummary | null = null;
 	/** Inode number of the file that has just lost a name but has other links; 0n if there is none. */
 	unlinkedIno = 0n;
+	/** Inode number of the file that had the new name of the last rename; 0n if there was none. */
+	replacedIno = 0n;
 	readonly #checkLinkedWrite: ThreadContextParts['checkLinkedWrite'];
 	readonly #rootStatx = Buffer.alloc(STATX_SIZE);
 	readonly #identity = newIdentity();
@@ -108,15 +113,22 @@ export class ThreadContext {
 
 	/**
 	 * Builds an entry reply for the backing file in `statx` and takes a lookup reference for the kernel.
+	 * @param caller Given for a LOOKUP.
 	 * @returns -EXDEV if the file is on another filesystem; -ENFILE if the inode table is full.
 	 */
-	entry(parent: number, name: Buffer): Entry | Errno {
-		return this.root.isForeign(this.statx) ? Errno.EXDEV : this.mirrorEntry(parent, name);
+	entry(parent: number, name: Buffer, caller?: Caller): Entry | Errno {
+		return this.root.isForeign(this.statx) ? Errno.EXDEV : this.mirrorEntry(parent, name, caller);
 	}
 
 	/** Like `entry`, for attributes from the mirror, which have no device number. */
-	mirrorEntry(parent: number, name: Buffer): Entry | Errno {
-		return this.buildEntry(this.inodes.reference(readIdentity(this.statx, this.#identity), parent, name));
+	mirrorEntry(parent: number, name: Buffer, caller?: Caller): Entry | Errno {
+		const {inodes} = this;
+		const identity = readIdentity(this.statx, this.#identity);
+		if (caller !== undefined) {
+			const moved = inodes.findMovedDirectory(identity, parent);
+			if (moved !== 0 && mayBeRenaming(caller.pid)) inodes.supersede(moved, parent, name);
+		}
+		return this.buildEntry(inodes.reference(identity, parent, name));
 	}
 
 	/**
@@ -168,9 +180,9 @@ export class ThreadContext {
 	 * Looks up a name and builds its entry reply.
 	 * @returns The entry, or a negative errno from statx(2) or `entry`.
 	 */
-	lookUpEntry(directory: number, parent: number, name: Buffer): Entry | Errno {
+	lookUpEntry(directory: number, parent: number, name: Buffer, caller?: Caller): Entry | Errno {
 		const result = this.resolver.statName(directory, name, this.statx);
-		return isErrno(result) ? result : this.entry(parent, name);
+		return isErrno(result) ? result : this.entry(parent, name, caller);
 	}
 
 	/** Returns the node ID of the file in `statx`, or 0 if the file is not in the inode table. */

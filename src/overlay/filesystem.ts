@@ -13,11 +13,12 @@ import {isVirtualName} from './virtual/reserved-names.ts';
 import {withAnnouncements} from './stages/announce-changes.ts';
 import {mirrorOperations} from './stages/mirror-reads.ts';
 import {withReadSource} from './stages/read-source.ts';
+import {withSpaceReserve} from './stages/space-reserve.ts';
 import {withSeenChanges} from './stages/seen-changes.ts';
 import {type LeaseChannel, LeaseClient} from './lease-client.ts';
 import {MirrorReader} from '../mirror/reader.ts';
 import {type CurrentRoot} from './tables/current-root.ts';
-import {Guard} from './guard.ts';
+import {Guard, pause} from './guard.ts';
 import {ROOT_NODEID} from './tables/inode-layout.ts';
 import {alwaysMutates} from './mutating.ts';
 import {LockGracePeriod} from './locks/grace-period.ts';
@@ -73,7 +74,7 @@ type Stage = (next: FilesystemOps) => FilesystemOps;
 /** Builds the FUSE operations of one worker thread. A request passes through the stages in the order listed. */
 export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 	const {tables, onControl} = options;
-	const {inodes, handles, root, statusBuffer, dirtyQueue} = tables;
+	const {inodes, handles, root, statusBuffer, dirtyQueue, gate} = tables;
 	const parts = createThreadParts(options);
 	const {ctx, inoOf} = parts;
 	const {guard, lease} = ctx;
@@ -93,6 +94,8 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		next => withVirtual(next, new VirtualFiles({statusBuffer, handles, guard, onControl})),
 		// GlusterFS does not support renameat2(2) flags.
 		next => withRenameFlags(next, root),
+		// Refuse new data while the servers' disks are full.
+		next => withSpaceReserve(next, {gate, isCluster: () => root.isFuse, isResent: guard.isResent, pause}),
 		// Hold back new content until the validators accept it.
 		next => withOptionalValidation(next, options, ctx),
 		// Serve reads from this node's mirror if it is current, and without quorum.

@@ -45,7 +45,7 @@ class RetryDeadline {
 	}
 }
 
-const {EINTR, EROFS, ENOTCONN, ESTALE, EIO, ECONNABORTED, EXDEV} = Errno;
+const {EINTR, EROFS, ENOTCONN, ESTALE, EIO, ECONNABORTED, EXDEV, ENODATA} = Errno;
 
 /** Errors from a dying mount. EXDEV occurs because its files are on a different device than the current root. */
 const LOST = new Set<unknown>([ENOTCONN, ESTALE, EIO, ECONNABORTED, EXDEV]);
@@ -114,6 +114,7 @@ export class Guard {
 	readonly #gate: GateReader;
 	readonly #root: CurrentRoot;
 	readonly #onDisconnect: () => void;
+	#isForXattr = false;
 	readonly #announce: (generation: number) => 0 | Errno;
 	/** As in `GuardOptions`. */
 	readonly waitMs: number;
@@ -206,7 +207,7 @@ export class Guard {
 					// After ESTALE the kernel repeats the system call. The repeat could be refused although this attempt took
 					// effect.
 					if (outcome === ESTALE && lost !== ESTALE) result = EIO;
-					else result = this.#mapStaleExdev(generation, outcome === NOT_DONE ? run(generation) : outcome);
+					else result = this.#mapError(generation, outcome === NOT_DONE ? run(generation) : outcome);
 					isAttempted = true;
 				}
 			} finally {
@@ -239,11 +240,24 @@ export class Guard {
 		}
 	}
 
+	/** Runs a request for an extended attribute, for which ENODATA is a valid result. */
+	forXattr<T>(run: () => T): T {
+		this.#isForXattr = true;
+		try {
+			return run();
+		} finally {
+			this.#isForXattr = false;
+		}
+	}
+
 	/**
-	 * Maps EXDEV to ENOTCONN if the mount was replaced during the request, because its files are then on a different
-	 * device than the new root. A client must not see that EXDEV: mv(1) would copy the file instead of renaming it.
+	 * Maps two misleading errors to ENOTCONN:
+	 * - EXDEV if the mount was replaced during the request, because its files are then on a different device than the
+	 *   new root. mv(1) would copy the file instead of renaming it.
+	 * - ENODATA, which GlusterFS passes on from a brick whose disk fails before that brick is withdrawn.
 	 */
-	#mapStaleExdev<T>(generation: number, result: T): T | Errno {
+	#mapError<T>(generation: number, result: T): T | Errno {
+		if (result === ENODATA && !this.#isForXattr) return ENOTCONN;
 		return result === EXDEV && this.#root.generation !== generation ? ENOTCONN : result;
 	}
 
@@ -282,7 +296,7 @@ export class Guard {
 				continue;
 			}
 			if (mirrorSerial(generation) !== 0) return USE_MIRROR;
-			const result = this.#mapStaleExdev(generation, run(generation));
+			const result = this.#mapError(generation, run(generation));
 			if (!isLost(result)) return result;
 			const moved = (): boolean => this.#root.generation !== generation;
 			// Check `moved` last: the mirror becomes current before the gate starts refusing.

@@ -16,7 +16,6 @@ import {JournalRecorder} from './recorder.ts';
 import {type MountedRoot} from '../posix/mount.ts';
 import {isValidationMessage, type Validation, ValidationDispatcher} from './validation/validator-client.ts';
 import {type CacheTimes} from './context.ts';
-import {MirrorReader} from '../mirror/reader.ts';
 import {mirrorGeneration, mirrorSerial, type CurrentRoot} from './tables/current-root.ts';
 import {type Deadlines, deadlinesByOpcode} from './deadlines.ts';
 import {DIRECTORIES_MAX} from './tables/directory-fds.ts';
@@ -179,9 +178,9 @@ export interface Overlay extends ReplayOverlay, AsyncDisposable {
 	/**
 	 * Switches reads to this node's mirror immediately. The current generation stays mounted for `serveMount`. The gate
 	 * must not be open.
-	 * @returns False, without any change, if there is no mirror.
+	 * @param rootAttributes The `struct statx` of the mirror's root.
 	 */
-	serveMirror(): boolean;
+	serveMirror(rootAttributes: Buffer): void;
 	/** Serves reads from the current generation again. */
 	serveMount(): void;
 	/**
@@ -264,7 +263,6 @@ interface OverlayParts {
 	readonly state: OverlayBuffers;
 	readonly tables: OverlayTables;
 	readonly deadlineMs: number;
-	readonly mirrorDirectory: string | undefined;
 	readonly onProblem: OverlayOptions['onProblem'] | undefined;
 }
 
@@ -284,7 +282,6 @@ class MountedOverlay implements Overlay {
 	readonly #pin: Promise<VirtualPin>;
 	readonly #deadlineMs: number;
 	readonly #onProblem: (problem: string) => void;
-	readonly #mirrorDirectory: string | undefined;
 	readonly #roots = new Set<GenerationRoot>();
 	readonly #usedGenerations = new Set<number>();
 	#current: GenerationRoot | undefined;
@@ -316,7 +313,6 @@ class MountedOverlay implements Overlay {
 		this.#recorder = new JournalRecorder(parts.tables.ring, parts.tables.inodes, parts.tables.writes);
 		this.changed = parts.state.dirtyQueue;
 		this.#deadlineMs = parts.deadlineMs;
-		this.#mirrorDirectory = parts.mirrorDirectory;
 		this.#invalidator = new AttributeInvalidator(
 			() => this.#tables.inodes.nodeids(),
 			nodeid => session.notifier.invalAttributes(nodeid),
@@ -350,14 +346,11 @@ class MountedOverlay implements Overlay {
 		return (await this.#current?.ensureLocks(condition, this.#deadlineMs)) ?? true;
 	}
 
-	serveMirror(): boolean {
-		if (mirrorSerial(this.#root.generation) !== 0) return true;
-		const attributes = new MirrorReader(this.#mirrorDirectory).rootAttributes();
-		if (attributes === undefined) return false;
+	serveMirror(rootAttributes: Buffer): void {
+		if (mirrorSerial(this.#root.generation) !== 0) return;
 		debug('serving reads from the mirror');
-		this.#root.switchToMirror(mirrorGeneration(++this.#mirrorSerial), attributes);
+		this.#root.switchToMirror(mirrorGeneration(++this.#mirrorSerial), rootAttributes);
 		this.#invalidator.start();
-		return true;
 	}
 
 	serveMount(): void {
@@ -554,7 +547,6 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		state,
 		tables,
 		deadlineMs,
-		mirrorDirectory,
 		onProblem,
 	});
 };

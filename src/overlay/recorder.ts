@@ -22,12 +22,14 @@ const COMMANDS_MAX = 256;
 export interface ChangeTarget {
 	readonly path: Buffer | null;
 	readonly to?: Buffer | null;
-	/** Attributes of the file when its last link was removed. */
+	/** Attributes of the file when it was renamed, or when its last link was removed. */
 	readonly before?: FileState | null;
 	/** As in `ChangedInodes`; 0n stands for none. */
 	readonly file?: bigint;
 	readonly directory?: bigint;
 	readonly toDirectory?: bigint;
+	/** The file that a rename has replaced; 0n stands for none. */
+	readonly replaced?: bigint;
 }
 
 const formatIno = (ino = 0n): string | null => (ino === 0n ? null : ino.toString(16).padStart(16, '0'));
@@ -98,6 +100,7 @@ export class JournalRecorder {
 		writes: {readonly count: number; readonly bytes: number} = {count: 0, bytes: 0},
 	): void {
 		if (result === Errno.EROFS) return;
+		const replaced = formatIno(paths.replaced);
 		const record: JournalRecord = {
 			counter: this.#ring.nextCounter(),
 			timeMs: Date.now(),
@@ -112,6 +115,7 @@ export class JournalRecorder {
 			bytes: writes.bytes,
 			after: paths.before ?? null,
 			inodes: listInodes(paths),
+			...(replaced === null ? {} : {replaced}),
 		};
 		this.#ring.push(encodeRecord(record));
 	}

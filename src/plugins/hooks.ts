@@ -2,8 +2,8 @@
  * Loads and runs the hooks of a folder, reloads them when their files change, and persists what each hook has
  * processed.
  */
-import {mkdirSync, readFileSync, rmSync} from 'node:fs';
-import {open, rename, stat} from 'node:fs/promises';
+import {readFileSync, rmSync} from 'node:fs';
+import {mkdir, open, rename, stat} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
 import pLimit from 'p-limit';
 import type {BytePath} from '../util/byte-path.ts';
@@ -93,7 +93,7 @@ export class HookStateStore {
 
 	/** Replaces a hook's stamps atomically. If this rejects, the old stamps remain. */
 	async write(name: string, stamps: FileStamps): Promise<void> {
-		mkdirSync(this.#directory, {recursive: true, mode: 0o700});
+		await mkdir(this.#directory, {recursive: true, mode: 0o700});
 		const temporary = `${this.#stateFile(name)}.new`;
 		const handle = await open(temporary, 'w', 0o600);
 		try {

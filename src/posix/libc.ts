@@ -97,15 +97,34 @@ export const bindPooled = <A extends readonly unknown[], R extends number = numb
 export const checked64 = (result: Int64): bigint =>
 	result === -1 ? BigInt(checked(result)) : BigInt(result);
 
-/** Numbers of the system calls that have no suitable libc wrapper, by architecture. */
+/** Numbers of system calls, by architecture: those without a suitable libc wrapper, and those to recognize in /proc. */
 const SYSCALLS = {
-	x64: {getdents64: 217, setgroups: 116, gettid: 186, openat2: 437, pidfdOpen: 434, pidfdGetfd: 438},
-	arm64: {getdents64: 61, setgroups: 159, gettid: 178, openat2: 437, pidfdOpen: 434, pidfdGetfd: 438},
+	x64: {
+		getdents64: 217,
+		setgroups: 116,
+		gettid: 186,
+		openat2: 437,
+		pidfdOpen: 434,
+		pidfdGetfd: 438,
+		rename: 82,
+		renameat: 264,
+		renameat2: 316,
+	},
+	arm64: {
+		getdents64: 61,
+		setgroups: 159,
+		gettid: 178,
+		openat2: 437,
+		pidfdOpen: 434,
+		pidfdGetfd: 438,
+		renameat: 38,
+		renameat2: 276,
+	},
 } as const;
 
 /** Returns the number of a system call; undefined on an unsupported architecture. */
 export const syscallNumber = (name: keyof (typeof SYSCALLS)['x64']): number | undefined => {
-	const table = (SYSCALLS as Partial<Record<string, Record<typeof name, number>>>)[process.arch];
+	const table = (SYSCALLS as Partial<Record<string, Partial<Record<typeof name, number>>>>)[process.arch];
 	return table?.[name];
 };
 

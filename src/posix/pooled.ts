@@ -39,6 +39,17 @@ export const lsetxattr = bindPooled<
 	[path: CString, name: CString, value: Uint8Array, size: number, flags: number],
 	0 | Errno
 >('int lsetxattr(const void *path, const void *name, const void *value, size_t size, int flags)');
+export const fsetxattr = bindPooled<
+	[fd: number, name: CString, value: Uint8Array, size: number, flags: number],
+	0 | Errno
+>('int fsetxattr(int fd, const void *name, const void *value, size_t size, int flags)');
+export const renameat2 = bindPooled<
+	[fromDir: number, from: CString, toDir: number, to: CString, flags: number],
+	0 | Errno
+>('int renameat2(int fromDir, const void *from, int toDir, const void *to, unsigned int flags)');
+export const lremovexattr = bindPooled<[path: CString, name: CString], 0 | Errno>(
+	'int lremovexattr(const void *path, const void *name)',
+);
 export const llistxattr = bindPooled<[path: CString, into: Buffer, size: number]>(
 	'int64_t llistxattr(const void *path, void *into, size_t size)',
 );
@@ -96,3 +107,7 @@ export const lockWholeFile = async (
 	fd: number,
 	mode: 'exclusive' | 'shared' = 'exclusive',
 ): Promise<0 | Errno> => sysFcntl(fd, F_OFD_SETLK, wholeFileLock(mode === 'shared' ? F.RDLCK : F.WRLCK));
+
+/** Releases the OFD locks of a descriptor. Resolves with 0 or a negative errno. */
+export const unlockWholeFile = async (fd: number): Promise<0 | Errno> =>
+	sysFcntl(fd, F_OFD_SETLK, wholeFileLock(F.UNLCK));

@@ -24,9 +24,6 @@ const sysLSet = bind<(path: CString, name: CString, value: Buffer, size: number,
 const sysLGet = bind<(path: CString, name: CString, into: Buffer, size: number) => Int64>(
 	'int64_t lgetxattr(const void *path, const void *name, void *into, size_t size)',
 );
-const sysLRemove = bind<(path: CString, name: CString) => number>(
-	'int lremovexattr(const void *path, const void *name)',
-);
 const sysFSet = bind<(fd: number, name: CString, value: Buffer, size: number, flags: number) => number>(
 	'int fsetxattr(int fd, const void *name, const void *value, size_t size, int flags)',
 );
@@ -59,9 +56,6 @@ export const lsetxattr = (path: CString, name: CString, value: Buffer, flags = 0
 /** Like `getxattr`, on a symbolic link itself. */
 export const lgetxattr = (path: CString, name: CString, into: Buffer): number =>
 	checked(sysLGet(path, name, into, into.length));
-/** Like `removexattr`, on a symbolic link itself. */
-export const lremovexattr = (path: CString, name: CString): 0 | Errno =>
-	checkedStatus(sysLRemove(path, name));
 
 // By descriptor. O.PATH descriptors fail with EBADF.
 

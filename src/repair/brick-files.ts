@@ -185,3 +185,16 @@ export const replaceReplica = async (
 		if (await hasIno(entry, ino)) await withEntry(root, source, async from => rename(from, entry));
 	});
 };
+
+/**
+ * Sets a file's ctime through a mount of all servers, and changes nothing else. GlusterFS' features/utime sets it for
+ * removexattr(2) but not for setxattr(2), and chown(2) would clear the set-ID bits.
+ */
+export const touchFile = async (root: number, path: Uint8Array): Promise<void> => {
+	const name = cstring('trusted.hekafs.touch');
+	const result = await withEntry(root, path, async entry => {
+		const set = await pooled.lsetxattr(cstring(entry), name, name, name.length, 0);
+		return set === 0 ? pooled.lremovexattr(cstring(entry), name) : set;
+	});
+	if (result !== null && result !== Errno.ENOENT) orThrow(result, 'set the ctime');
+};

@@ -5,9 +5,13 @@
  * that takes a link, another rename, or the rename of a directory above them. If the journals have no such record after
  * the rename, no client has joined the names. This also holds if the file is newer than the recorded rename, which
  * covers a repeated `mv f.new f` whose own record was lost.
+ *
+ * A client may since have removed or replaced the file at its new name. The former name is then the only one, and its
+ * removal deletes the file. That requires a successful rename of this very file out of this very directory, and no later
+ * change of the file: a client may have linked it, or reused the former name for new content.
  */
-import {type JournalRecord, type SegmentItem, SEGMENTS_MAX} from '../journal/format.ts';
-import {getDirectoryTargets, mayHaveTakenEffect} from '../journal/rename-tracking.ts';
+import {type FileState, type JournalRecord, type SegmentItem, SEGMENTS_MAX} from '../journal/format.ts';
+import {getDirectoryTargets, getLostName, mayHaveTakenEffect} from '../journal/rename-tracking.ts';
 import {type VersionVector} from '../journal/vector.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type BytePath, getBaseName, toBytePath} from '../util/byte-path.ts';
@@ -18,11 +22,13 @@ interface LinkName {
 	readonly directory: string | undefined;
 }
 
-/** A file that has both names of a recorded rename. */
+/** A file that has, or has had, both names of a recorded rename. */
 export interface DoubleName {
 	readonly ino: string;
 	readonly from: LinkName;
 	readonly to: LinkName;
+	/** The file's present state, if it no longer has the name `to`. */
+	readonly deleted?: FileState | undefined;
 }
 
 /** Where a record stands in the history of the cluster. */
@@ -58,6 +64,21 @@ const mayHaveAssigned = (record: JournalRecord, name: LinkName, ino: string): bo
 	return isSameDirectory && (to === null || getBaseName(toBytePath(to)) === getBaseName(name.path));
 };
 
+/** Whether a record may have changed or linked the file `ino`, which has this name. */
+const mayHaveChanged = ({path, inodes}: JournalRecord, name: LinkName, ino: string): boolean =>
+	inodes?.[0] == null ? isAt(path, name) : inodes[0] === ino;
+
+/** Whether a rename certainly took this name from the file `ino`. The recorded path alone may be outdated. */
+const hasMoved = ({errno, after, inodes}: JournalRecord, name: LinkName, ino: string): boolean =>
+	errno === 0 && after?.ino === ino && name.directory !== undefined && inodes?.[1] === name.directory;
+
+/** Whether two states have the same inode number, size and modification time. */
+export const isSameState = (one: FileState, other: FileState | null | undefined): boolean =>
+	one.ino === other?.ino &&
+	one.size === other.size &&
+	one.mtimeSec === other.mtimeSec &&
+	one.mtimeNsec === other.mtimeNsec;
+
 /** Collects the records that concern the two names. The order in which journals are read does not matter. */
 export class FormerNameProof {
 	readonly #names: DoubleName;
@@ -66,6 +87,9 @@ export class FormerNameProof {
 	readonly #seen = new Map<NodeUuid, VersionVector>();
 	readonly #segments = new Map<NodeUuid, number>();
 	readonly #oldest = new Map<NodeUuid, RecordPosition>();
+	#hasLostNewName = false;
+	/** Writes through an open descriptor are recorded up to 5 s late, but change the file's state at once. */
+	#isStateRecorded = false;
 
 	constructor(names: DoubleName) {
 		this.#names = names;
@@ -73,7 +97,8 @@ export class FormerNameProof {
 
 	/** Consumes a node's journal entries, in order, in any number of parts. */
 	read(node: NodeUuid, entries: readonly SegmentItem[]): void {
-		const {ino, from, to} = this.#names;
+		const {ino, from, to, deleted} = this.#names;
+		const isDeleted = deleted !== undefined;
 		for (const entry of entries) {
 			if (entry.kind === 'seen') this.#seen.set(node, entry.seen);
 			if (entry.kind === 'header') this.#segments.set(node, (this.#segments.get(node) ?? 0) + 1);
@@ -82,15 +107,23 @@ export class FormerNameProof {
 			const position = {node, counter: record.counter, timeMs: record.timeMs, seen: this.#seen.get(node)};
 			if (!this.#oldest.has(node)) this.#oldest.set(node, position);
 			if (!mayHaveTakenEffect(record)) continue;
-			if (record.operation === 'rename' && isAt(record.path, from) && isAt(record.to, to))
-				this.#renames.push(position);
-			else if (mayHaveAssigned(record, from, ino) || mayHaveAssigned(record, to, ino))
+			const lost = getLostName(record);
+			const losesNewName = lost?.ino === ino && lost.name === to.path;
+			this.#hasLostNewName ||= losesNewName;
+			this.#isStateRecorded ||= isDeleted && isSameState(deleted, record.after);
+			if (record.operation === 'rename' && isAt(record.path, from) && isAt(record.to, to)) {
+				if (!isDeleted || hasMoved(record, from, ino)) this.#renames.push(position);
+			} else if (
+				mayHaveAssigned(record, from, ino) ||
+				(isDeleted ? !losesNewName && mayHaveChanged(record, from, ino) : mayHaveAssigned(record, to, ino))
+			)
 				this.#assignments.push(position);
 		}
 	}
 
 	/** Whether the records read so far show that `from` is a former name. */
 	get holds(): boolean {
+		if (this.#names.deleted !== undefined && !(this.#hasLostNewName && this.#isStateRecorded)) return false;
 		// A pruned record may have been a link. A writer prunes before it starts the next segment.
 		const pruned = [...this.#oldest.values()].filter(
 			({node}) => (this.#segments.get(node) ?? 0) >= SEGMENTS_MAX - 1,

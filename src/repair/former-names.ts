@@ -12,7 +12,7 @@ import {getSharedIno, type Rename, RenameTracker} from '../journal/rename-tracki
 import {Errno} from '../posix/errno.ts';
 import {getParentPath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {type Clock, sleep} from '../util/wait.ts';
-import {type DoubleName, FormerNameProof} from './former-name-proof.ts';
+import {type DoubleName, FormerNameProof, isSameState} from './former-name-proof.ts';
 
 /** A link that was visible this long ago has its record in the journal, unless writing it timed out. */
 const LINK_RECORDED_MS = RECORD_WAIT_MS + 500;
@@ -26,7 +26,7 @@ export interface FormerNameOptions {
 	readonly publish: () => Promise<void>;
 }
 
-/** A rename whose two names refer to one file. */
+/** A rename whose two names refer to one file, or did so until a client deleted the file at the new name. */
 export interface Suspect extends DoubleName {
 	readonly rename: Rename;
 }
@@ -73,7 +73,7 @@ export class FormerNameRemover {
 		}
 	}
 
-	/** Returns the renames whose names both refer to one file, except for known legitimate links. */
+	/** Returns the suspects among the renames, except for known legitimate links. */
 	async findSuspects(files: JournalFiles, renames: readonly Rename[]): Promise<readonly Suspect[]> {
 		const states = await files.states(renames.map(({from}) => from));
 		const suspects: Suspect[] = [];
@@ -85,11 +85,13 @@ export class FormerNameRemover {
 				to,
 				...[from, to].map(getParentPath),
 			]);
-			const ino = getSharedIno(former, current ?? null);
+			const isDeleted = current?.ino !== former.ino && this.renames.hasLostName(former.ino, to);
+			const ino = getSharedIno(former, isDeleted ? former : (current ?? null));
 			if (ino === undefined) continue;
 			suspects.push({
 				rename,
 				ino,
+				deleted: isDeleted ? former : undefined,
 				from: {path: from, directory: fromDirectory?.ino},
 				to: {path: to, directory: toDirectory?.ino},
 			});
@@ -122,14 +124,16 @@ export class FormerNameRemover {
 	}
 
 	/**
-	 * Removes a proved former name, provided that the file still has the other one. The caller publishes the change.
+	 * Removes a proved former name, provided that the file still has the other one, or is deleted and unchanged. The caller publishes
+	 * the change.
 	 * @returns Whether this call removed the name; undefined if writes are not allowed now.
 	 */
-	async remove({ino, from, to}: DoubleName): Promise<boolean | undefined> {
+	async remove({ino, from, to, deleted}: DoubleName): Promise<boolean | undefined> {
 		const path = pathToBytes(from.path);
 		const isRemoved = await this.#options.journal.writing(async files => {
-			const [current] = await files.states([to.path]);
-			return current?.ino === ino && files.removeIfSame(path, ino);
+			const [current] = await files.states([deleted === undefined ? to.path : from.path]);
+			const isUnchanged = deleted === undefined ? current?.ino === ino : isSameState(deleted, current);
+			return isUnchanged && files.removeIfSame(path, ino);
 		});
 		if (isRemoved === true)
 			this.#options.log(`heal: removed a file that GlusterFS had resurrected: ${escapePath(path)}`);

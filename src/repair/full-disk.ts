@@ -1,11 +1,14 @@
 /**
- * Stops the local brick while its disk is full; the control loop restarts it once there is space.
+ * Measures the space on the brick's disk for the status report (ADR-0089).
+ *
+ * Also stops the local brick while its disk is full; the control loop restarts it once there is space.
  * On a full disk, a GlusterFS 10.3 brick miscounts transactions (`trusted.afr.dirty` drops below zero). GlusterFS then
  * merges a returning server instead of healing it, which resurrects deleted files (GLUSTER.md G16).
  */
-import {statfsSync} from 'node:fs';
+import {statfs} from 'node:fs/promises';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {reasonFor} from '../membership/reasons.ts';
+import {classifySpace, describeSpace} from '../membership/space.ts';
 import {repeat, type RepeatSchedule} from '../util/repeat.ts';
 
 const SCHEDULE: RepeatSchedule = {intervalMs: 200, maxDutyCycle: 1 / 5, maxIntervalMs: 2000};
@@ -17,21 +20,9 @@ const FULL_BYTES = 1 << 20;
 /** The brick may run again from this much free space. */
 const RESUME_BYTES = 8 << 20;
 
-/**
- * ext4 reserves this many blocks even from root, or 2 % of a small disk (`ext4_calculate_resv_clusters`). XFS is
- * similar.
- */
-const RESERVED_BLOCKS = 4096;
-const RESERVED_SHARE = 0.02;
+const LOG_TEXT = {ok: 'has enough space again', low: 'is low on space', full: 'is nearly full'} as const;
 
-/** Returns the bytes still available to root; 0 if there are no free inodes. */
-const getFreeBytes = (directory: string): number => {
-	const {blocks, bfree, bsize, files, ffree} = statfsSync(directory);
-	const reserved = Math.min(RESERVED_BLOCKS, blocks * RESERVED_SHARE);
-	return files > 0 && ffree === 0 ? 0 : Math.max(0, bfree - reserved) * bsize;
-};
-
-/** Polls the free space on the brick's disk and maintains the node's `diskFull` flag. */
+/** Polls the free space on the brick's disk and maintains the node's `space` and `diskFull`. */
 export class FullDiskGuard {
 	readonly #node: ControllerState;
 	#stopLoop: () => void = () => undefined;
@@ -57,21 +48,24 @@ export class FullDiskGuard {
 	async #tick(): Promise<void> {
 		const node = this.#node;
 		const directory = node.state?.brick?.directory;
-		// A single server is never healed by others, so it keeps running and users get ENOSPC.
-		if (directory === undefined || node.state?.set.servers.length === 1) {
+		if (directory === undefined) {
+			node.space = undefined;
 			node.diskFull = false;
 			this.#hasAmpleSpace = true;
 			return;
 		}
-		let free: number;
-		try {
-			free = getFreeBytes(directory);
-		} catch {
-			// A lost brick is reported when it is started.
-			return;
-		}
-		this.#hasAmpleSpace = free >= AMPLE_BYTES;
-		if (free >= (node.diskFull ? RESUME_BYTES : FULL_BYTES)) {
+		const disk = await statfs(directory).catch(() => undefined);
+		// A lost brick is reported when it is started.
+		if (disk === undefined || node.state?.brick?.directory !== directory) return;
+		const space = classifySpace(disk, node.space);
+		if (space.level !== (node.space?.level ?? 'ok'))
+			node.ports.log(`the brick's disk ${LOG_TEXT[space.level]}: ${describeSpace(space)}`);
+		node.space = space;
+		const free = space.freeInodes === 0 ? 0 : space.freeBytes;
+		// A single server is never healed by others, so it keeps running and users get ENOSPC.
+		const isAlone = node.state.set.servers.length === 1;
+		this.#hasAmpleSpace = isAlone || free >= AMPLE_BYTES;
+		if (isAlone || free >= (node.diskFull ? RESUME_BYTES : FULL_BYTES)) {
 			node.diskFull = false;
 			return;
 		}

@@ -3,20 +3,11 @@
  * itself may need the repair. It is then moved into the internal metadata, where every node can read it.
  */
 import {randomBytes} from 'node:crypto';
-import {
-	closeSync,
-	existsSync,
-	fsyncSync,
-	mkdirSync,
-	openSync,
-	readdirSync,
-	readFileSync,
-	rmSync,
-	statSync,
-	writeFileSync,
-} from 'node:fs';
+import {existsSync} from 'node:fs';
+import {mkdir, open, readdir, readFile, rm, stat, writeFile} from 'node:fs/promises';
 import path from 'node:path';
 import {type Backing} from '../backing/backing.ts';
+import {orNull} from '../backing/files.ts';
 import {writeArchive} from '../backup/archive.ts';
 import {HekafsError} from '../errors.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
@@ -36,13 +27,9 @@ import {
 const ARCHIVE_SUFFIX = '.tar.gz';
 const ITEM_SUFFIX = '.json';
 
-const syncDirectory = (directory: string): void => {
-	const fd = openSync(directory, 'r');
-	try {
-		fsyncSync(fd);
-	} finally {
-		closeSync(fd);
-	}
+const syncDirectory = async (directory: string): Promise<void> => {
+	await using handle = await open(directory, 'r');
+	await handle.sync();
 };
 
 /** tar skips sockets, which are useless without the process that listens on them. */
@@ -68,40 +55,40 @@ export class QuarantineStaging {
 		details: Omit<QuarantineItem, 'format' | 'id' | 'time' | 'bytes'>,
 		signal: AbortSignal,
 	): Promise<string> {
-		mkdirSync(this.directory, {recursive: true, mode: 0o700});
+		await mkdir(this.directory, {recursive: true, mode: 0o700});
 		const now = new Date();
 		const id = itemId(now, randomBytes(2).toString('hex'));
 		const archive = this.getArchivePath(id);
-		const fd = openSync(archive, 'wx', 0o600);
+		const handle = await open(archive, 'wx', 0o600);
 		try {
 			const warnings = await writeArchive({
 				root,
 				paths,
 				compression: 'gzip',
-				fd,
+				fd: handle.fd,
 				signal,
 				onBytes: () => undefined,
 			});
 			const missing = warnings.split('; ').filter(message => message !== '' && !isHarmless(message));
 			if (missing.length > 0)
 				throw new HekafsError('HEKAFS_PROGRAM_FAILED', `cannot quarantine a version: ${missing.join('; ')}`);
-			fsyncSync(fd);
+			await handle.sync();
 		} catch (error) {
-			rmSync(archive, {force: true});
+			await rm(archive, {force: true});
 			throw error;
 		} finally {
-			closeSync(fd);
+			await handle.close();
 		}
 		const item: QuarantineItem = {
 			...details,
 			format: 1,
 			id,
 			time: now.toISOString(),
-			bytes: statSync(archive).size,
+			bytes: (await stat(archive)).size,
 		};
 		const file = path.join(this.directory, `${id}${ITEM_SUFFIX}`);
-		writeFileSync(file, encodeJson(item), {flag: 'wx', mode: 0o600, flush: true});
-		syncDirectory(this.directory);
+		await writeFile(file, encodeJson(item), {flag: 'wx', mode: 0o600, flush: true});
+		await syncDirectory(this.directory);
 		return id;
 	}
 
@@ -111,24 +98,25 @@ export class QuarantineStaging {
 	}
 
 	/** Lists the staged items, oldest first. */
-	items(): readonly QuarantineItem[] {
+	async items(): Promise<readonly QuarantineItem[]> {
 		// Polled every second, and the directory rarely exists. This check is cheaper than an exception.
 		if (!existsSync(this.directory)) return [];
-		let names: readonly string[];
-		try {
-			names = readdirSync(this.directory).sort();
-		} catch {
-			return [];
+		const names = await readdir(this.directory).catch(() => []);
+		const items: QuarantineItem[] = [];
+		for (const name of names.sort()) {
+			if (!name.endsWith(ITEM_SUFFIX) || !isItemId(name.slice(0, -ITEM_SUFFIX.length))) continue;
+			// The item may have been published or purged meanwhile.
+			const bytes = await orNull(readFile(path.join(this.directory, name)));
+			const item = bytes === null ? undefined : parseItem(bytes);
+			if (item !== undefined) items.push(item);
 		}
-		return names
-			.filter(name => name.endsWith(ITEM_SUFFIX) && isItemId(name.slice(0, -ITEM_SUFFIX.length)))
-			.flatMap(name => parseItem(readFileSync(path.join(this.directory, name))) ?? []);
+		return items;
 	}
 
 	/** Removes a staged item, if it exists. */
-	remove(id: string): void {
-		rmSync(path.join(this.directory, `${id}${ITEM_SUFFIX}`), {force: true});
-		rmSync(this.getArchivePath(id), {force: true});
+	async remove(id: string): Promise<void> {
+		await rm(path.join(this.directory, `${id}${ITEM_SUFFIX}`), {force: true});
+		await rm(this.getArchivePath(id), {force: true});
 	}
 }
 
@@ -180,7 +168,7 @@ export class Quarantine {
 	 * the filesystem fails; the next tick continues.
 	 */
 	async tick(): Promise<void> {
-		const staged = this.#staging.items();
+		const staged = await this.#staging.items();
 		const shouldPrune = performance.now() >= this.#pruneAtMs;
 		if (staged.length === 0 && !shouldPrune) return;
 		const {state, generation} = this.#node.ports.gate.view();
@@ -189,7 +177,7 @@ export class Quarantine {
 		const backing = this.#backing();
 		for (const item of staged) {
 			await this.#publish(backing, item);
-			this.#staging.remove(item.id);
+			await this.#staging.remove(item.id);
 		}
 		// Only the first server prunes, so that one node's settings apply.
 		if (!shouldPrune || this.#node.current.set?.servers[0]?.uuid !== this.#node.self) return;
@@ -204,7 +192,7 @@ export class Quarantine {
 	 * @throws HekafsError HEKAFS_MOUNT_LOST if the filesystem is not mounted.
 	 */
 	async list(): Promise<readonly QuarantineItem[]> {
-		const items = new Map(this.#staging.items().map(item => [item.id, item]));
+		const items = new Map((await this.#staging.items()).map(item => [item.id, item]));
 		for (const item of await listPublishedItems(this.#backing())) items.set(item.id, item);
 		return [...items.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
 	}
@@ -219,8 +207,9 @@ export class Quarantine {
 			throw new HekafsError('HEKAFS_REFUSED', `there is no '${id}' in the quarantine`, {
 				remedy: 'To list the quarantined versions, run: hfs_config quarantine list',
 			});
-		if (this.#staging.items().some(each => each.id === id)) {
-			onChunk(readFileSync(this.#staging.getArchivePath(id)));
+		const staged = await orNull(readFile(this.#staging.getArchivePath(id)));
+		if (staged !== null) {
+			onChunk(staged);
 			return item;
 		}
 		for (let offset = 0; offset < item.bytes;) {
@@ -241,7 +230,7 @@ export class Quarantine {
 		const known = new Set((await this.list()).map(({id}) => id));
 		const chosen = ids.filter(id => isItemId(id) && known.has(id));
 		for (const id of chosen) {
-			this.#staging.remove(id);
+			await this.#staging.remove(id);
 			await removeItem(this.#backing(), id);
 		}
 		return chosen.length;
@@ -261,7 +250,7 @@ export class Quarantine {
 			await backing.call('mkdir', [path, 0o700], limit);
 		const archive = getArchivePath(item.id);
 		await backing.call('remove', [archive], limit);
-		const content = readFileSync(this.#staging.getArchivePath(item.id));
+		const content = await readFile(this.#staging.getArchivePath(item.id));
 		for (let at = 0; at < content.length; at += CHUNK_BYTES)
 			await backing.call('append', [archive, content.subarray(at, at + CHUNK_BYTES), 0o600], limit);
 		await backing.call('sync', [archive], limit);

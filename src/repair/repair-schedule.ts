@@ -22,6 +22,7 @@ import {
 	NO_REPAIRS,
 	describeRepairFailure,
 	type RepairPort,
+	type SingleBricks,
 	SplitBrainRepair,
 } from './split-brain-repair.ts';
 import {describeConflict, describeResolution, makeServerNamer, type SplitBrainPolicy} from './split-brain.ts';
@@ -180,6 +181,32 @@ export class RepairSchedule {
 		}
 	}
 
+	/**
+	 * Runs `use` with each brick mounted on its own, while no other node repairs or changes the server set.
+	 * @throws HekafsError HEKAFS_BUSY if another node holds the lock for 30 s; the errors of `RepairPort.open` and `use`.
+	 */
+	async withLockedBricks<T>(set: ServerSet, use: (bricks: SingleBricks) => Promise<T>): Promise<T> {
+		const {node, port} = this.#options;
+		const deadline = node.ports.now() + CHOICE_LIMIT_MS;
+		for (;;) {
+			const outcome = await this.#withLock(async () => {
+				// Unmounting releases a partial lock, which would block the other node.
+				await using bricks = await port.open(set);
+				return (await bricks.lock()) ? {value: await use(bricks)} : undefined;
+			});
+			if (outcome !== undefined) return outcome.value;
+			if (node.ports.now() >= deadline)
+				throw new HekafsError(
+					'HEKAFS_BUSY',
+					'another node is repairing replicas or changing the server set',
+					{
+						remedy: 'Try again in a few seconds.',
+					},
+				);
+			await sleep(node.ports, CHOICE_POLL_MS);
+		}
+	}
+
 	#getRepairableSet(): ServerSet | undefined {
 		const {node} = this.#options;
 		const set = node.current?.set;
@@ -325,6 +352,7 @@ export const makeRepairSchedule = (
 		runDirectory: config.run,
 		logDirectory: config.log,
 		staging,
+		getBrickDirectory: () => node.state?.brick?.directory,
 		addressOf: gluster.addressOf,
 		reachable: gluster.reachable,
 		tls: gluster.tls,

@@ -56,11 +56,11 @@ export class ResurrectedFileCleaner {
 
 	/**
 	 * Removes resurrected names. Call this when all servers are up and healed. Errors are logged, not thrown.
-	 * @returns The number of names removed.
+	 * @returns The number of names removed or restored.
 	 */
 	async remove(set: ServerSet): Promise<number> {
 		const {node, journal, formerNames} = this.#options;
-		let count = 0;
+		let count = hasServer(set, node.self) ? await this.#recoverRemovals() : 0;
 		try {
 			await journal.catchUp();
 			// Every config server does this, so that it does not depend on any one of them.
@@ -104,6 +104,22 @@ export class ResurrectedFileCleaner {
 			node.ports.log(`heal: cannot check for resurrected files: ${describeError(error)}`);
 		}
 		return count;
+	}
+
+	/** Restores the users' files that an interrupted removal on any node has left hidden. Returns their number. */
+	async #recoverRemovals(): Promise<number> {
+		const {node, journal} = this.#options;
+		try {
+			const restored = (await journal.writing(async files => files.recoverRemovals())) ?? [];
+			for (const path of restored)
+				node.ports.log(
+					`heal: restored a file that an interrupted repair had hidden: ${escapePath(Buffer.from(path))}`,
+				);
+			return restored.length;
+		} catch (error) {
+			node.ports.log(`heal: cannot complete an interrupted repair: ${describeError(error)}`);
+			return 0;
+		}
 	}
 
 	/**

@@ -37,8 +37,8 @@ const INITIAL_BACKOFF_MS = 60_000;
 const MAX_BACKOFF_MS = 600_000;
 
 /** Returns undefined if the brick is missing or its stamp is unreadable. */
-const readStamp = (brick: string): RollbackStamp | undefined => {
-	const text = readRollbackStamp(brick);
+const readStamp = async (brick: string): Promise<RollbackStamp | undefined> => {
+	const text = await readRollbackStamp(brick);
 	return text === null ? NO_STAMP : parseRollbackStamp(text ?? '');
 };
 
@@ -47,14 +47,14 @@ export interface RollbackDetectorOptions {
 	readonly loop: Pick<Controller, 'decision' | 'planAction'>;
 	readonly changes: Pick<ChangeCoordinator, 'rebuild'>;
 	readonly store: Pick<NodeStateStore, 'readRollbackStamps' | 'writeRollbackStamps'>;
+	/** Requests a server's status report, bypassing all caches. */
+	readonly fetchReport: (server: NodeUuid) => Promise<StatusReport>;
 }
 
 /** Advances this server's rollback stamp, and compares it with the stamp that other servers have recorded for it. */
 export class RollbackDetector {
 	readonly #options: RollbackDetectorOptions;
 	readonly #stamps = new Map<NodeUuid, ServerStamp>();
-	/** Servers that have reported their recorded stamps since this process started. */
-	readonly #reportedBy = new Set<NodeUuid>();
 	#filesystemId: string | undefined;
 	#lastJournalPositions: string | undefined;
 	#persistedAtMs = -PERSIST_EVERY_MS;
@@ -74,9 +74,9 @@ export class RollbackDetector {
 	}
 
 	/** Stops the loop and persists the recorded stamps. */
-	stop(): void {
+	async stop(): Promise<void> {
 		this.#stopLoop();
-		this.#persist(0);
+		await this.#persist(0);
 	}
 
 	/** Returns the stamps for this node's status report; undefined if it is not a config server. */
@@ -86,20 +86,20 @@ export class RollbackDetector {
 
 	/**
 	 * Merges the stamps from other nodes' reports, and stops a rolled-back brick. Call this before the reports can start
-	 * the brick.
+	 * the brick; the check takes the brick lock at once, so there is no need to wait for it. Never rejects.
 	 */
-	applyReports(reports: readonly StatusReport[]): void {
+	async applyReports(reports: readonly StatusReport[]): Promise<void> {
 		this.#trackFilesystem();
 		const set = this.#options.node.state?.set;
 		for (const {node, filesystemId, clocks} of reports) {
 			// A stamp can stop a brick, so trust this node's own server set and not the sender's claim to be a server.
 			if (set === undefined || !hasServer(set, node.uuid)) continue;
 			if (clocks === undefined || filesystemId !== this.#filesystemId) continue;
-			this.#reportedBy.add(node.uuid);
 			for (const clock of clocks) this.#recordStamp(clock);
 		}
 		this.#dropFormerServers();
-		this.#checkForRollback();
+		const {node} = this.#options;
+		if (this.#stamps.has(node.self)) await node.withBrickLock(async () => this.#checkForRollback());
 	}
 
 	/**
@@ -120,7 +120,6 @@ export class RollbackDetector {
 		if (filesystemId === this.#filesystemId) return;
 		this.#filesystemId = filesystemId;
 		this.#stamps.clear();
-		this.#reportedBy.clear();
 		const stored = store.readRollbackStamps();
 		if (stored !== undefined && stored.filesystemId === filesystemId)
 			stored.servers.forEach(each => this.#recordStamp(each));
@@ -130,27 +129,28 @@ export class RollbackDetector {
 		if (isEarlier(this.#stamps.get(clock.server) ?? NO_STAMP, clock)) this.#stamps.set(clock.server, clock);
 	}
 
-	#checkForRollback(): void {
+	/** Requires the brick lock. */
+	async #checkForRollback(): Promise<void> {
 		const {node} = this.#options;
 		const {state, self} = node;
 		const directory = state?.brick?.directory;
 		const recorded = this.#stamps.get(self);
 		// A single server's brick cannot be rebuilt from others.
 		if (directory === undefined || recorded === undefined || state?.set.servers.length === 1) return;
-		const clock = readStamp(directory);
+		const clock = await readStamp(directory);
 		if (clock === undefined || !isEarlier(clock, recorded)) return;
 		const reason = reasonFor.brickRolledBack(clock, recorded);
 		if (node.rolledBackBrick !== directory) node.ports.log(reason.text);
 		node.rolledBackBrick = directory;
 		node.problems.set('brick', reason);
-		void node.withBrickLock(async () => node.ports.bricks.stop()).catch(() => undefined);
+		await node.ports.bricks.stop().catch(() => undefined);
 	}
 
 	async #runOnce(): Promise<void> {
 		try {
 			await this.#advanceStamp();
 			await this.#rebuild();
-			this.#persist(PERSIST_EVERY_MS);
+			await this.#persist(PERSIST_EVERY_MS);
 			this.#problem = '';
 		} catch (error) {
 			const problem = `cannot update the rollback stamp or rebuild the brick: ${describeError(error)}`;
@@ -160,22 +160,30 @@ export class RollbackDetector {
 	}
 
 	/**
-	 * Advances the stamp, but only after every running server has reported its recorded stamps. Until then the brick may
-	 * be rolled back, and a new stamp would hide that.
+	 * Advances the stamp if the filesystem has changed. A new stamp would hide a rollback, and a snapshot of a virtual
+	 * machine also rolls back this process. So the stamp is chosen first, and written only if reports requested after
+	 * that show no rollback. A process that resumes between these steps writes a stamp from before the snapshot.
+	 * @throws The system error if the stamp cannot be written.
 	 */
 	async #advanceStamp(): Promise<void> {
-		const {node, loop} = this.#options;
+		const {node, loop, fetchReport} = this.#options;
 		const {self, probe, state} = node;
 		const directory = state?.brick?.directory;
 		if (directory === undefined || directory === node.rolledBackBrick || probe?.kind !== 'seen') return;
 		const {up} = probe.view;
 		if (loop.decision.verdict !== 'agreed' || !up.has(self)) return;
-		if (![...up].every(uuid => uuid === self || this.#reportedBy.has(uuid))) return;
 		const journalPositions = await readJournalPositions(directory, JOURNAL_DIRECTORY);
-		const clock = readStamp(directory);
+		const clock = await readStamp(directory);
 		if (clock === undefined || (journalPositions === this.#lastJournalPositions && clock !== NO_STAMP))
 			return;
 		const now = advanceStamp(clock, Date.now());
+		const others = [...up].filter(uuid => uuid !== self);
+		const reports = await Promise.all(others.map(fetchReport)).catch(() => undefined);
+		const hasStamps = (report: StatusReport): boolean =>
+			report.clocks !== undefined && report.filesystemId === state?.filesystemId;
+		if (reports?.every(hasStamps) !== true) return;
+		await this.applyReports(reports);
+		if (directory === node.rolledBackBrick) return;
 		await writeRollbackStamp(directory, formatRollbackStamp(now));
 		await removeOldChangelogs(directory);
 		this.#lastJournalPositions = journalPositions;
@@ -198,13 +206,13 @@ export class RollbackDetector {
 	}
 
 	/** Persists the recorded stamps, unless that was done less than `intervalMs` ago. */
-	#persist(intervalMs: number): void {
+	async #persist(intervalMs: number): Promise<void> {
 		const {node, store} = this.#options;
 		const {state} = node;
 		const nowMs = node.ports.now();
 		if (state?.brick == null || state.filesystemId !== this.#filesystemId) return;
 		if (nowMs - this.#persistedAtMs < intervalMs) return;
 		this.#persistedAtMs = nowMs;
-		store.writeRollbackStamps({filesystemId: state.filesystemId, servers: [...this.#stamps.values()]});
+		await store.writeRollbackStamps({filesystemId: state.filesystemId, servers: [...this.#stamps.values()]});
 	}
 }

@@ -132,11 +132,11 @@ class MountedBricks implements SingleBricks {
 		return true;
 	}
 
-	async readReplicas(file: BytePath): Promise<readonly Replica[]> {
+	async readReplicas(file: BytePath, only = this.servers): Promise<readonly Replica[]> {
 		const {servers} = this.#options.set;
 		const names = servers.map(({uuid}) => getChangelogXattr(uuid));
 		const found: Replica[] = [];
-		for (const {server, backing} of this.#bricks) {
+		for (const {server, backing} of this.#bricks.filter(brick => only.includes(brick.server.uuid))) {
 			const state = await runInBacking(backing, async root => readReplica(root, pathToBytes(file), names), {
 				timeoutMs: LONG_TIMEOUT_MS,
 			});
@@ -299,6 +299,8 @@ export interface GlusterRepairOptions {
 	readonly runDirectory: string;
 	readonly logDirectory: string;
 	readonly staging: QuarantineStaging;
+	/** Returns this node's brick directory, if it has one. */
+	readonly getBrickDirectory: () => string | undefined;
 	/** Returns the address at which this node reaches a server. */
 	readonly addressOf: (server: Server) => string;
 	/** Returns the servers whose bricks currently accept connections. */
@@ -318,7 +320,8 @@ export class GlusterRepair implements RepairPort {
 		const {addressOf, runDirectory, tls} = this.#options;
 		const only: ReadonlySet<NodeUuid> = await this.#options.reachable(set);
 		if (only.size < 2) return [];
-		return listHeals({volfile: countingVolfile({set, addressOf, only, tls}), tmpDirectory: runDirectory});
+		const volfile = countingVolfile({set, addressOf, only, tls});
+		return listHeals({volfile, tmpDirectory: runDirectory}, this.#options.getBrickDirectory());
 	}
 
 	async lookUp(mount: GenerationMount, paths: readonly BytePath[]): Promise<readonly BytePath[]> {

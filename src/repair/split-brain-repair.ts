@@ -36,7 +36,7 @@ import {
 export interface LosingReplica {
 	/** Relative to the root. */
 	readonly path: BytePath;
-	readonly resolution: Resolution;
+	readonly resolution: Pick<Resolution, 'kind' | 'why'> & {readonly winner: Pick<Replica, 'server'>};
 	readonly replica: Replica;
 	readonly version: VersionVector | undefined;
 	readonly winnerVersion: VersionVector | undefined;
@@ -59,8 +59,11 @@ export interface SingleBricks extends AsyncDisposable {
 	 * @returns false if another node holds the lock.
 	 */
 	lock(): Promise<boolean>;
-	/** Reads the replicas of a file, in set order. Servers that lack the file are omitted. */
-	readReplicas(path: BytePath): Promise<readonly Replica[]>;
+	/**
+	 * Reads the replicas of a file, in set order. Servers that lack the file are omitted.
+	 * @param only The servers to read from; by default all.
+	 */
+	readReplicas(path: BytePath, only?: readonly NodeUuid[]): Promise<readonly Replica[]>;
 	/** Lists the paths in a directory that refer to different files on different servers. */
 	findGfidMismatches(path: BytePath): Promise<readonly BytePath[]>;
 	/** Derives the versions and former names of replicas from the journals of all nodes. */

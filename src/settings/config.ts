@@ -95,6 +95,8 @@ export interface DaemonConfig {
 	readonly mirrorLimitBytes: number;
 	/** Chooses the winner of a split brain if the version vectors do not. */
 	readonly splitBrain: SplitBrainPolicy;
+	/** The interval between automatic scrubs; 0 disables them. */
+	readonly scrubIntervalMs: number;
 	/** Retention of quarantined versions, by age and by total size. */
 	readonly quarantineDays: number;
 	readonly quarantineLimitBytes: number;
@@ -182,6 +184,7 @@ const buildConfig = (flags: Flags, configFile: string): DaemonConfig => {
 		workers: flags.workers,
 		mirrorLimitBytes: flags.mirrorLimit * MIB,
 		splitBrain: flags.splitBrain,
+		scrubIntervalMs: flags.scrubInterval * 1000,
 		quarantineDays: flags.quarantineDays,
 		quarantineLimitBytes: flags.quarantineLimit * MIB,
 		pageChanges: flags.pageChanges,

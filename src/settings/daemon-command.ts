@@ -49,6 +49,7 @@ export interface Flags {
 	workers: number;
 	mirrorLimit: number;
 	splitBrain: SplitBrainPolicy;
+	scrubInterval: number;
 	quarantineDays: number;
 	quarantineLimit: number;
 	pageChanges: PageChanges;
@@ -159,6 +160,12 @@ const addDataOptions = (command: Command): Command =>
 			'which of two conflicting versions wins: most (held by most servers), newest, or ask (resolve manually)',
 			parseChoice(SPLIT_BRAIN_POLICIES),
 			'most',
+		)
+		.option(
+			'--scrub-interval <s>',
+			"seconds between comparisons of the servers' replicas; 0 disables all automatic scrubs",
+			parseCount(0, 31_536_000),
+			3600,
 		)
 		.option(
 			'--quarantine-days <n>',

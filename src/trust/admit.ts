@@ -114,12 +114,13 @@ export const admit = async (
 		);
 	await requireInPool(context, request);
 	await requireKeyAtAddress(context, request.node, fingerprint);
-	// The keyring may have received a removal during the requests above.
-	verify();
-	if (keys.keyring.find(fingerprint) === undefined) {
+	await keys.commit(keyring => {
+		// The keyring may have received a removal during the requests above.
+		verify();
+		if (keyring.find(fingerprint) !== undefined) return keyring;
 		const added = {node: request.node, name: request.name, certificate};
-		keys.commit(revokeNodeKeys(keys, request.node, 'replaced').add(added, keys.key, new Date()));
-	}
+		return revokeNodeKeys(keys, request.node, 'replaced').add(added, keys.key, new Date());
+	});
 	await node.ports.atStep?.('admit:committed');
 	await distributeKeyring(context, request.node);
 	return {records: keys.keyring.records};

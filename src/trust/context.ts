@@ -65,9 +65,9 @@ export const requireKeyring = async (context: TrustContext): Promise<void> => {
 			},
 		);
 	const {key} = keys;
-	keys.commit(
-		keys.keyring.add({node: self, name: localNodeName(self), certificate: key.certificate}, key, new Date()),
-	);
+	const member = {node: self, name: localNodeName(self), certificate: key.certificate};
+	// A concurrent command may have created the keyring.
+	await keys.commit(keyring => (keyring.isEmpty ? keyring.add(member, key, new Date()) : keyring));
 	await discovery.refresh();
 };
 

@@ -46,7 +46,7 @@ const abandonUnused = async (context: TrustContext, claims: TokenClaims): Promis
 		// Check again now that writes are blocked.
 		await requireUnused(context, claims);
 		const archived = await archiveBrick(node, brick!.directory);
-		node.setState(undefined);
+		await node.updateState(() => undefined);
 		node.probe = undefined;
 		node.ports.log(`abandoned the unused filesystem ${set.filesystemId}; ${describeArchive(archived)}`);
 	} finally {
@@ -86,7 +86,7 @@ const requestAdmission = async (
 		return await send();
 	} catch (error) {
 		if (getErrorCode(error) !== 'HEKAFS_KEY_REVOKED') throw error;
-		keys.useKey(await keys.generateKey());
+		await keys.useKey(await keys.generateKey());
 		return await send();
 	}
 };
@@ -140,7 +140,7 @@ export const join = async (
 		// Before the keyring: members that saw a second filesystem on this node would refuse writes.
 		if (hasOtherFilesystem()) await abandonUnused(context, claims);
 		await node.ports.atStep?.('join:prepared');
-		keys.commit(received.merge(keys.keyring.records));
+		await keys.commit(keyring => received.merge(keyring.records));
 	};
 	// A node without a filesystem of its own need not wait for the control loop, which may be busy trying to mount.
 	await (hasOtherFilesystem() ? node.runExclusive(LOCK_WAIT_MS, install) : install());

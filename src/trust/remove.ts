@@ -100,6 +100,7 @@ export const removeMember = async (
 		});
 	await node.ports.atStep?.('remove:retired');
 	revoke(keys, subject, 'removed');
+	await keys.flush();
 	await node.ports.atStep?.('remove:committed');
 	const confirmed = await distributeKeyring(context);
 	const missed = otherMembers(context).filter(uuid => !confirmed.has(uuid));

@@ -18,9 +18,12 @@ import {
  * @returns Whether a key was revoked.
  * @throws HekafsError HEKAFS_NO_SPACE
  */
-export const revokeUnusedKeys = ({node, keys}: Pick<TrustContext, 'node' | 'keys'>): boolean => {
+export const revokeUnusedKeys = async ({
+	node,
+	keys,
+}: Pick<TrustContext, 'node' | 'keys'>): Promise<boolean> => {
 	if (!keys.isMember || keys.keyring.findValidKeys(node.self).length === 1) return false;
-	keys.commit(revokeNodeKeys(keys, node.self, 'replaced', keys.key.fingerprint));
+	await keys.commit(() => revokeNodeKeys(keys, node.self, 'replaced', keys.key.fingerprint));
 	return true;
 };
 
@@ -37,12 +40,8 @@ export const rotateKey = async (
 	const {self, ports} = node;
 	await requireKeyring(context);
 	const next = await keys.generateKey();
-	keys.commit(
-		keys.keyring.add(
-			{node: self, name: localNodeName(self), certificate: next.certificate},
-			keys.key,
-			new Date(),
-		),
+	await keys.commit(keyring =>
+		keyring.add({node: self, name: localNodeName(self), certificate: next.certificate}, keys.key, new Date()),
 	);
 	try {
 		await ports.atStep?.('rotate:added');
@@ -62,10 +61,10 @@ export const rotateKey = async (
 			);
 		}
 		await ports.atStep?.('rotate:distributed');
-		keys.useKey(next);
+		await keys.useKey(next);
 		await ports.atStep?.('rotate:switched');
 	} finally {
-		revokeUnusedKeys(context);
+		await revokeUnusedKeys(context);
 		await ports.atStep?.('rotate:revoked');
 		await distributeKeyring(context);
 	}

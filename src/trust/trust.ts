@@ -62,8 +62,9 @@ export class TrustService implements MemberOperations, TrustRequests {
 		});
 		this.#inBackground('recover the keyring', async () => {
 			// A removed node whose state file was moved away starts over.
-			if (node.state === undefined && !keys.isMember && !keys.keyring.isEmpty) keys.commit(EMPTY_KEYRING);
-			if (revokeUnusedKeys(this.#options)) await distributeKeyring(this.#options);
+			if (node.state === undefined && !keys.isMember && !keys.keyring.isEmpty)
+				await keys.commit(() => EMPTY_KEYRING);
+			if (await revokeUnusedKeys(this.#options)) await distributeKeyring(this.#options);
 		});
 		this.#disconnect();
 	}
@@ -78,7 +79,7 @@ export class TrustService implements MemberOperations, TrustRequests {
 	 * @param peers Null while glusterd does not answer.
 	 */
 	handleDiscovery(peers: readonly Member[] | null): void {
-		this.#options.keys.flush();
+		this.#inBackground('store the keyring', async () => this.#options.keys.flush());
 		this.#disconnect();
 		if (peers !== null)
 			this.#inBackground('revoke detached nodes', async () => revokeDetached(this.#options, peers));
@@ -136,9 +137,13 @@ export class TrustService implements MemberOperations, TrustRequests {
 		return [...uuids].map(toRow).toSorted((a, b) => a.name.localeCompare(b.name, 'en', {numeric: true}));
 	}
 
-	/** Handles a peer's keyring sync request. */
-	keyring(request: SyncRequest, client: Fingerprint): SyncReply {
-		return handleSyncRequest(this.#options.keys, client, request, this.#options.node.state !== undefined);
+	/** Handles a peer's keyring sync request. New records are on the disk, if it permits, before the reply confirms them. */
+	async keyring(request: SyncRequest, client: Fingerprint): Promise<SyncReply> {
+		const {keys, node} = this.#options;
+		const before = keys.keyring;
+		const reply = handleSyncRequest(keys, client, request, node.state !== undefined);
+		if (keys.keyring !== before) await keys.flush();
+		return reply;
 	}
 
 	/** Handles a node's request to join. `certificate` is its TLS client certificate as base64 DER. */

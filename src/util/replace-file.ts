@@ -9,6 +9,7 @@ import {
 	writeFileSync,
 	writeSync,
 } from 'node:fs';
+import {open, rename, rm, writeFile} from 'node:fs/promises';
 import path from 'node:path';
 import {HekafsError} from '../errors.ts';
 
@@ -49,6 +50,21 @@ export const replaceFile = (file: string, text: string): void => {
 	}
 	renameSync(temporary, file);
 	withFile(path.dirname(file), 'r', fsyncSync);
+};
+
+/** Like `replaceFile`, without blocking the thread. Calls for the same file must not overlap. */
+export const replaceFileAsync = async (file: string, text: string): Promise<void> => {
+	// Not the name that `replaceFile` uses, which may run at shutdown while this call waits for the disk.
+	const temporary = `${file}.next`;
+	try {
+		await writeFile(temporary, text, {mode: 0o600, flush: true});
+	} catch (error) {
+		await rm(temporary, {force: true});
+		throw isNoSpace(error) ? noSpaceError(file, error) : error;
+	}
+	await rename(temporary, file);
+	const directory = await open(path.dirname(file), 'r');
+	await directory.sync().finally(async () => directory.close());
 };
 
 /**

@@ -28,12 +28,14 @@ test("clears a brick's blame for the joining server before the brick can be rest
 	const cluster = await startCluster();
 	const daemon = cluster.daemon(1);
 	const calls: string[] = [];
+	let restarted: Promise<boolean> | undefined;
 	cluster.crashAt = (caller, call, phase) => {
 		if (caller === daemon && phase === 'after') calls.push(call);
+		if (caller === daemon && call === 'stop brick') restarted ??= startBrick(daemon.node, JOIN.to);
 		return undefined;
 	};
-	const both = Promise.all([prepareForChange(daemon.node, JOIN), startBrick(daemon.node, JOIN.to)]);
-	t.like((await cluster.clock.settled(both, 5000))[0], {kind: 'yes'});
+	t.like(await cluster.clock.settled(prepareForChange(daemon.node, JOIN), 5000), {kind: 'yes'});
+	t.true(await cluster.clock.settled(restarted!, 5000));
 	t.deepEqual(
 		calls.filter(call => /brick|drop blame/.test(call)),
 		['stop brick', 'drop blame', 'start brick'],

@@ -77,6 +77,7 @@ export const recordingControl = (
 		retire: async (request, context) => await record('retire', request, context),
 		init: async (request, context) => await record('init', request, context),
 		heal: async (request, context) => ({...(await record('heal', request, context)), health: 'degraded'}),
+		scrub: async (request, context) => await record('scrub', request, context),
 		verify: async context => ({...(await record('verify', undefined, context)), health: 'refusing'}),
 		quarantine: async (request, context) => await record('quarantine', request, context),
 		remount: async context => await record('remount', undefined, context),
@@ -213,6 +214,9 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		}),
 		peers: recordingPeers(calls),
 		control: recordingControl(calls),
+		withdrawal: {handle: async () => Promise.resolve({consents: false, lacksQuorum: false})},
+		scrub: async () => Promise.resolve({}),
+		mirrorDirectory: join(directory, 'copy'),
 		locks: {
 			handlePeerRequest: async () => Promise.resolve({}),
 			handleControlRequest: async () => Promise.resolve({text: ''}),

@@ -115,6 +115,10 @@ export class MemoryJournal implements JournalFiles {
 		return Promise.resolve(paths.map(path => this.states_.get(path) ?? null));
 	}
 
+	async recoverRemovals(): Promise<readonly Uint8Array[]> {
+		return Promise.resolve([]);
+	}
+
 	async removeIfSame(path: Uint8Array, ino: string): Promise<boolean> {
 		const name = Buffer.from(path).toString();
 		return Promise.resolve(this.states_.get(name)?.ino === ino && this.states_.delete(name));

@@ -75,9 +75,9 @@ const withTarget = (plan: ChangePlan, to: ServerSet): ChangePlan => {
 
 /** Bypasses the state file's schema, which would reject an edited change before it can violate an invariant. */
 const skipStateValidation = ({node, machine}: SimulatedDaemon): void =>
-	wrap(node.ports.stateStore, 'write', write => state => {
+	wrap(node.ports.stateStore, 'write', write => async state => {
 		machine.parsedStates.set(formatNodeState(state), state);
-		write(state);
+		await write(state);
 	});
 
 export const PLANTED_BUGS = {
@@ -85,7 +85,7 @@ export const PLANTED_BUGS = {
 		cluster.exportName = () => 'conf';
 	},
 	'a restart loses the pending change'({node}) {
-		if (node.state?.pending != null) node.setState({...node.state, pending: null});
+		if (node.state?.pending != null) node.state = {...node.state, pending: null};
 	},
 	'the new brick is marked only after the switchover'({node: {ports}}) {
 		let mark: (() => Promise<void>) | undefined;

@@ -53,8 +53,6 @@ export type SimulatedMessage =
 const messageName = (message: SimulatedMessage): string =>
 	message.kind === 'change' ? message.question.kind : message.kind;
 
-export class Crash extends Error {}
-
 /** Never settles, like a call in a process that has died. */
 const never = async <T>(): Promise<T> => new Promise<T>(() => undefined);
 
@@ -94,7 +92,7 @@ export class SimulatedDaemon {
 		this.gate = new Gate(undefined, env.now);
 		this.node = new ControllerState(machine.uuid, {
 			gate: this.gate,
-			stateStore: machine.stateStore((what, effect) => this.#runSync(what, effect)),
+			stateStore: machine.stateStore(this.#runAsync),
 			mounts: {
 				mount: async set => this.#mount(set),
 			},
@@ -197,13 +195,6 @@ export class SimulatedDaemon {
 	#crashesAt(what: string, phase: 'before' | 'after'): boolean {
 		if (this.alive && this.#env.shouldCrash(this, what, phase)) this.crash();
 		return !this.alive;
-	}
-
-	/** Runs a synchronous call, such as a write of the state file. */
-	#runSync(what: string, effect: () => void): void {
-		if (this.#crashesAt(what, 'before')) throw new Crash(what);
-		effect();
-		if (this.#crashesAt(what, 'after')) throw new Crash(what);
 	}
 
 	readonly #runAsync: EffectRunner = async (what, effect) => {

@@ -80,15 +80,15 @@ export class SimulatedMachine {
 		return read.state;
 	}
 
-	/** Creates the machine's state store. @param runWrite Executes a write, or throws if the process crashes. */
-	stateStore(runWrite: (what: string, effect: () => void) => void): StateStore {
+	/** Creates the machine's state store. */
+	stateStore(runWrite: EffectRunner): StateStore {
 		return {
 			read: () => this.state,
-			write: state =>
+			write: async state =>
 				runWrite('state.json', () => {
 					this.stateFile = formatNodeState(state);
 				}),
-			remove: () => runWrite('state.json', () => (this.stateFile = undefined)),
+			remove: async () => runWrite('state.json', () => void (this.stateFile = undefined)),
 		};
 	}
 

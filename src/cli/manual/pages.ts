@@ -131,7 +131,8 @@ const daemonPage = (model: CommandModel): Page => ({
 
 /** Describes each virtual file. The type makes a missing entry a compile error. */
 const SENTINEL_TEXTS: Record<(typeof SENTINELS)[number]['name'], string> = {
-	healthy: 'exists while writes are allowed, all servers are up and no heals are pending.',
+	healthy:
+		'exists while writes are allowed, all servers are up, no heals are pending and no replicas are known to differ.',
 	writable: 'exists while writes are allowed.',
 	degraded: 'exists while writes are allowed but redundancy is reduced; same content as `reason`.',
 	reason:
@@ -270,6 +271,7 @@ export const overviewPage: Page = {
 						'EROFS',
 						'writes are refused; `reason` gives the cause and the remedy. Without quorum, reading a file that had just changed can fail too.',
 					],
+					['ENOSPC', 'too few config servers have disk space; files can still be removed and renamed.'],
 					['ENOTCONN', 'the backing filesystem is not mounted, or there is no quorum.'],
 					['ETIMEDOUT', 'the operation timed out; a change may or may not have taken effect.'],
 					['ESTALE', 'another node has moved or removed the open file or working directory.'],

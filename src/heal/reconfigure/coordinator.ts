@@ -55,9 +55,13 @@ export interface CoordinatorOptions {
 	readonly discover: () => Promise<PeerObservation>;
 	/** The address by which other nodes reach this one. */
 	readonly resolveOwnAddress: (peers: PeerObservation) => Promise<string>;
+	/** Scrubs the current servers' bricks. Rejects unless they are identical afterwards. Default: no scrub. */
+	readonly requireIdentical?: (requester: Requester) => Promise<void>;
 }
 
 export type ChangeProgress = (text: string, done?: number, total?: number, step?: string) => void;
+
+type Planner = (observation: ClusterObservation) => PlanResult | Promise<PlanResult>;
 
 /** The client that requests a server set change, such as `hfs_config`. */
 interface Requester {
@@ -121,6 +125,8 @@ export class ChangeCoordinator {
 		const {progress} = requester;
 		const isServer = node.state?.brick != null || lacksBrick(node.state, node.self);
 		if (!isServer || this.#rejoining !== undefined) return;
+		// This brick's vote is lost once it has left. A failure is no obstacle, since the rebuild may be its remedy.
+		await this.#options.requireIdentical?.(requester).catch(() => undefined);
 		const leave = async (): Promise<ChangePlan> =>
 			this.#retire({...requester, subject: node.self, force: false}, true);
 		await leave().catch(async (error: unknown) => {
@@ -134,7 +140,22 @@ export class ChangeCoordinator {
 
 	async #serve(requester: Requester, bootstrap: boolean): Promise<ChangePlan> {
 		const newFilesystemId = randomUUID() as string as FilesystemId;
-		return this.#change(requester, observation => planServe(observation, {newFilesystemId, bootstrap}));
+		const {node, requireIdentical} = this.#options;
+		let scrubFailure: Error | undefined;
+		// Outside the exclusive lock, because it can take minutes.
+		const scrubSources = async (): Promise<void> => {
+			scrubFailure = undefined;
+			if (requireIdentical === undefined || node.state?.brick !== null) return;
+			await requireIdentical(requester).catch((error: unknown) => (scrubFailure = error as Error));
+			await this.stabilize(requester.progress);
+		};
+		const planner = (observation: ClusterObservation): PlanResult => {
+			const plan = planServe(observation, {newFilesystemId, bootstrap});
+			// The planner's own refusals have better remedies, and a bootstrap has no sources.
+			if (plan.kind === 'plan' && plan.from !== undefined && scrubFailure !== undefined) throw scrubFailure;
+			return plan;
+		};
+		return this.#change(requester, planner, scrubSources);
 	}
 
 	/**
@@ -151,16 +172,17 @@ export class ChangeCoordinator {
 
 	async #retire(request: RetireGoal & Requester, rejoins: boolean): Promise<ChangePlan> {
 		const {node} = this.#options;
-		return this.#change(request, observation => {
+		return this.#change(request, async observation => {
 			const plan = planRetire(observation, request);
 			if (request.subject !== node.self || node.state === undefined) return plan;
 			const rejoinsAfter = rejoins && plan.kind === 'plan' ? computeSetId(plan.to) : undefined;
 			// Persist the intent before the first step, since hekafsd may die at any step. A plain retirement writes
 			// nothing, because the disk may be dead.
 			if (plan.kind === 'plan') {
-				if (rejoinsAfter !== node.state.rejoinsAfter) node.setState({...node.state, rejoinsAfter});
+				if (rejoinsAfter !== node.state.rejoinsAfter)
+					await node.updateState(state => state && {...state, rejoinsAfter});
 			} else if (!rejoins && shouldRejoin(node.state, node.self)) {
-				node.setState({...node.state, rejoinsAfter: undefined});
+				await node.updateState(state => state && {...state, rejoinsAfter: undefined});
 				request.progress('cancelled the pending rejoin of this node');
 			}
 			return plan;
@@ -169,11 +191,13 @@ export class ChangeCoordinator {
 
 	async #change(
 		requester: Requester,
-		planner: (observation: ClusterObservation) => PlanResult,
+		planner: Planner,
+		beforeAttempt?: () => Promise<void>,
 	): Promise<ChangePlan> {
 		const {node, controller} = this.#options;
 		return retryWhileBusy(node, requester, async () => {
 			await this.stabilize(requester.progress);
+			await beforeAttempt?.();
 			const plan = await node.runExclusive(LOCK_WAIT_MS, async () => this.#attempt(requester, planner));
 			// Otherwise `status` would show `degraded` right after a successful change.
 			controller.recount();
@@ -188,16 +212,13 @@ export class ChangeCoordinator {
 	}
 
 	/** Observes, plans and executes once. Requires the exclusive lock. */
-	async #attempt(
-		{progress, signal}: Requester,
-		planner: (observation: ClusterObservation) => PlanResult,
-	): Promise<ChangePlan> {
+	async #attempt({progress, signal}: Requester, planner: Planner): Promise<ChangePlan> {
 		const observed = await this.observe();
 		if (signal?.aborted === true)
 			throw new HekafsError('HEKAFS_REFUSED', 'the server set change was cancelled before it began', {
 				cause: signal.reason,
 			});
-		const result = planner(observed);
+		const result = await planner(observed);
 		if (result.kind === 'refused')
 			throw new HekafsError(result.code, result.message, {remedy: result.remedy});
 		for (const warning of result.warnings) progress(`note: ${warning}`);

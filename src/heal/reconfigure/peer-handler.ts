@@ -134,7 +134,7 @@ export class PeerHandler {
 			case 'accept':
 				return this.#vote(change, question);
 			case 'abandon': {
-				const response = node.vote(change, question);
+				const response = await node.vote(change, question);
 				node.problems.delete('mount');
 				node.switching.markAbandoned();
 				if (mayServe(node)) await startServing(node, change.from);
@@ -187,7 +187,7 @@ export class PeerHandler {
 	 * requester.
 	 */
 	async #vote(change: SetChange, request: VoteRequest): Promise<VoteResponse> {
-		const response = this.#node.vote(change, request);
+		const response = await this.#node.vote(change, request);
 		if (response.kind === 'yes') await fenceBrick(this.#node);
 		return response;
 	}

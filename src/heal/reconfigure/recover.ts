@@ -108,13 +108,13 @@ const completeChange = async (node: ControllerState, change: SetChange): Promise
 
 /** Rolls the attempt back locally: a server exports the old set again, and a joining node archives its new brick. */
 const rollBack = async (node: ControllerState, change: SetChange): Promise<void> => {
-	node.vote(change, {kind: 'abandon'});
+	await node.vote(change, {kind: 'abandon'});
 	const {state} = node;
 	if (state !== undefined && isSameSet(state.set, change.from)) {
 		if (hasServer(change.from, node.self)) await startServing(node, change.from);
 		else if (state.brick !== null && state.pending === null) {
 			const location = await archiveBrick(node, state.brick.directory);
-			node.setState({...state, brick: null});
+			await node.updateState(latest => latest && {...latest, brick: null});
 			node.ports.log(describeArchive(location));
 		}
 	}
@@ -168,6 +168,6 @@ export const rollBackBootstrap = async (
 	const directory = node.state?.brick?.directory ?? brickDirectory;
 	if (directory !== undefined)
 		node.ports.log(`rolled back the bootstrap; ${describeArchive(await archiveBrick(node, directory))}`);
-	if (node.state !== undefined) node.setState(undefined);
+	await node.updateState(() => undefined);
 	return false;
 };

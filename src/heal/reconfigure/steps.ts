@@ -328,17 +328,17 @@ const startBricks: Executor<'startBricks'> = async (context, step) => {
 const startNewBrick = async (context: ChangeContext): Promise<void> => {
 	const {node, to, from, change, brickDirectory: directory} = context;
 	if (directory === undefined) throw new Error('BUG: the brick is started before it was prepared');
-	node.setState({
+	await node.updateState(state => ({
 		format: 2,
 		filesystemId: to.filesystemId,
 		set: from ?? to,
-		closed: node.state?.closed ?? 0,
+		closed: state?.closed ?? 0,
 		pending: change === undefined ? null : {change, promised: 0, accepted: null},
 		brick: {directory, port: node.ports.bricks.port, setId: computeSetId(to)},
 		founding: from === undefined,
-		retired: node.state?.retired ?? null,
-		rejoinsAfter: node.state?.rejoinsAfter,
-	});
+		retired: state?.retired ?? null,
+		rejoinsAfter: state?.rejoinsAfter,
+	}));
 	await startBrickForChange(node, to);
 };
 
@@ -516,7 +516,7 @@ export const requestVotes = async (
 ): Promise<VoteResponses> => {
 	const requestVote = async (server: NodeUuid): Promise<VoteResponse> => {
 		if (server !== node.self) return node.ports.peers.request(server, change, request);
-		const response = node.vote(change, request);
+		const response = await node.vote(change, request);
 		if (request.kind !== 'promise') await fenceBrick(node);
 		return response;
 	};
@@ -612,7 +612,9 @@ const requireCurrentStore = (context: ChangeContext): MetadataStore => {
 const archiveOwnBrick: Executor<'setBrickAside'> = async (context, step) => {
 	const {node, to} = context;
 	const location = await archiveBrick(node, step.directory);
-	persistState(node, toRetiredState(node.state, to, location ?? step.directory, new Date().toISOString()));
+	await persistState(node, state =>
+		toRetiredState(state, to, location ?? step.directory, new Date().toISOString()),
+	);
 	context.progress(describeArchive(location));
 };
 

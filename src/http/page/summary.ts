@@ -1,10 +1,12 @@
 /** Condenses a status report into the summary lines and node rows of the status page and of `hfs_config status`. */
 import {isIP} from 'node:net';
 import {type Member, type StatusReport} from '../../membership/report.ts';
+import {describeScrubResult, getScrubAgeMs} from '../../membership/scrub-result.ts';
 import {hasQuorum} from '../../membership/server-set.ts';
+import {formatAge} from '../../util/format-age.ts';
 
 export interface StatusLine {
-	readonly label: 'Quorum' | 'Mount' | 'Heals';
+	readonly label: 'Quorum' | 'Mount' | 'Heals' | 'Scrub';
 	readonly text: string;
 	/** Whether to highlight the line as a problem. */
 	readonly isCritical?: boolean;
@@ -55,11 +57,23 @@ const describeHeals = ({heals, servers}: StatusReport): StatusLine => {
 	return {label: 'Heals', text: servers.every(({up}) => up) ? text : text + note, isCritical: splitBrain > 0};
 };
 
-/** Returns the Quorum, Mount and Heals lines; only Mount for a local backend. */
+/** A single server has nothing to compare its brick with. */
+const describeScrub = ({scrub, time}: StatusReport): readonly StatusLine[] =>
+	scrub === undefined || scrub.entries === 0
+		? []
+		: [
+				{
+					label: 'Scrub',
+					text: `${formatAge(getScrubAgeMs(scrub, time))}, ${describeScrubResult(scrub)}`,
+					isCritical: scrub.unrepaired > 0,
+				},
+			];
+
+/** Returns the Quorum, Mount, Heals and Scrub lines; only Mount for a local backend. */
 export const summarizeStatus = (report: StatusReport): readonly StatusLine[] =>
 	report.backend === 'local'
 		? [describeMount(report)]
-		: [describeQuorum(report), describeMount(report), describeHeals(report)];
+		: [describeQuorum(report), describeMount(report), describeHeals(report), ...describeScrub(report)];
 
 /** Prefers a host name, but retains a leading IP address because the reasons use it. */
 const displayName = (uuid: string, addresses: readonly string[]): string => {

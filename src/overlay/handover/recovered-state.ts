@@ -6,6 +6,7 @@ import {
 	type SessionLayout,
 } from '../../fuse/recovered-session.ts';
 import {GateReader} from '../../membership/gate.ts';
+import {DirtyQueue} from '../../mirror/dirty-queue.ts';
 import {type MemoryRegion, locateBuffer, type CrashedProcess} from '../../posix/state-holder.ts';
 import {ValidatorPatterns} from '../tables/validator-patterns.ts';
 import {CurrentRoot} from '../tables/current-root.ts';
@@ -31,6 +32,7 @@ const TABLES = [
 	'staging',
 	'echo',
 	'ring',
+	'dirtyQueue',
 ] as const satisfies ReadonlyArray<keyof OverlayBuffers>;
 type TableLayout = Readonly<Record<(typeof TABLES)[number], MemoryRegion>>;
 
@@ -113,6 +115,7 @@ export const recoverOverlay = (
 			handles,
 			staged: staged.map(record => remapStagedDescriptors(record, fd => crashed.duplicateDescriptor(fd))),
 			unwritten: ring.drain().map(record => record.toString('base64')),
+			seen: new DirtyQueue(readTable(crashed, tables.dirtyQueue)).saveSeen(),
 			...saveMountState({connections, echo: readTable(crashed, tables.echo)}, root),
 		},
 		generation: root.mountGeneration,

@@ -3,6 +3,7 @@
  * session and the tables behind open files. All other tables are caches (ADR-0080).
  */
 import {type SessionHandover} from '../../fuse/recovered-session.ts';
+import {type SeenRecord} from '../../mirror/dirty-queue.ts';
 import {errnoName} from '../../posix/errno.ts';
 import {STATX_SIZE} from '../../posix/statx.ts';
 import {type ConnectionsRecord, restoreConnections, saveConnections} from '../locks/brick-connections.ts';
@@ -178,19 +179,21 @@ export interface OverlayHandover {
 	readonly echo?: number | undefined;
 	/** Journal records that a crashed process had not written, in base64. A process that reloads writes its own. */
 	readonly unwritten?: readonly string[];
+	/** The changes that clients know of and the mirror lacks. Without them, reads could go back in time (invariant P4). */
+	readonly seen?: readonly SeenRecord[];
 }
 
 /** Serializes the tables. No request may be served meanwhile. */
 export const saveTables = (
 	state: OverlayBuffers,
-	{inodes, ring, writes, root}: OverlayTables,
+	{inodes, ring, writes, root, dirtyQueue}: OverlayTables,
 ): Omit<OverlayHandover, 'session'> => {
 	const handles = saveHandles(state);
 	// Journal the pending writes now, because the next process starts counting from zero.
 	const recorder = new JournalRecorder(ring, inodes, writes);
 	for (const {fh, nodeid} of handles) recorder.recordWrites(nodeid, fh);
 	const staged = saveStaging(state.staging, handles);
-	return {nodes: inodes.save(), handles, staged, ...saveMountState(state, root)};
+	return {nodes: inodes.save(), handles, staged, seen: dirtyQueue.saveSeen(), ...saveMountState(state, root)};
 };
 
 /** Serializes the brick connections, the root's attributes and the PID of the replay process. */
@@ -210,8 +213,8 @@ export const saveMountState = (
 /** Restores the tables. Call before the first request is served. */
 export const restoreTables = (
 	state: OverlayBuffers,
-	{inodes, ring, root}: OverlayTables,
-	{nodes, handles, staged, connections, root: attributes, unwritten = []}: OverlayHandover,
+	{inodes, ring, root, dirtyQueue}: OverlayTables,
+	{nodes, handles, staged, connections, root: attributes, unwritten = [], seen = []}: OverlayHandover,
 ): void => {
 	// No generation is current yet, so requests that need one wait.
 	root.attach(0, Buffer.from(attributes, 'base64'), false);
@@ -219,6 +222,7 @@ export const restoreTables = (
 	restoreHandles(state, handles);
 	restoreStaging(state.staging, staged);
 	restoreConnections(state.connections, connections);
+	dirtyQueue.restoreSeen(seen);
 	for (const record of unwritten) ring.push(Buffer.from(record, 'base64'));
 };
 

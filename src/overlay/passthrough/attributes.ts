@@ -244,24 +244,28 @@ export const xattrOperations = ({guard, resolver, root}: ThreadContext): XattrOp
 	return {
 		setxattr(_caller, nodeid, name, value, flags) {
 			if (!isSupported(name)) return EOPNOTSUPP;
-			return guard.mutate(
-				generation =>
-					resolver.withFile(
-						nodeid,
-						generation,
-						fd => syncAfter(fd, setxattr(procFdPath(fd), name, value, flags)),
-						true,
-					),
-				// Not idempotent with XATTR_CREATE or XATTR_REPLACE.
-				flags === 0 ? idempotent : undefined,
+			return guard.forXattr(() =>
+				guard.mutate(
+					generation =>
+						resolver.withFile(
+							nodeid,
+							generation,
+							fd => syncAfter(fd, setxattr(procFdPath(fd), name, value, flags)),
+							true,
+						),
+					// Not idempotent with XATTR_CREATE or XATTR_REPLACE.
+					flags === 0 ? idempotent : undefined,
+				),
 			);
 		},
 
 		getxattr(_caller, nodeid, name, into) {
 			return (
 				checkXattrName(name) ||
-				guard.read(generation =>
-					resolver.withFile(nodeid, generation, fd => getxattr(procFdPath(fd), name, into)),
+				guard.forXattr(() =>
+					guard.read(generation =>
+						resolver.withFile(nodeid, generation, fd => getxattr(procFdPath(fd), name, into)),
+					),
 				)
 			);
 		},
@@ -280,8 +284,10 @@ export const xattrOperations = ({guard, resolver, root}: ThreadContext): XattrOp
 
 		removexattr(_caller, nodeid, name) {
 			if (!isSupported(name)) return EOPNOTSUPP;
-			return guard.mutate(generation =>
-				resolver.withFile(nodeid, generation, fd => syncAfter(fd, removexattr(procFdPath(fd), name)), true),
+			return guard.forXattr(() =>
+				guard.mutate(generation =>
+					resolver.withFile(nodeid, generation, fd => syncAfter(fd, removexattr(procFdPath(fd), name)), true),
+				),
 			);
 		},
 	};

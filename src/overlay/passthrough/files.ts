@@ -1,4 +1,5 @@
 /** OPEN, CREATE, TMPFILE, FLUSH, RELEASE and FSYNC on the backing filesystem. */
+import {release} from 'node:os';
 import {type Caller, type Entry, type FilesystemOps, type OpenReply} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
 import {Errno, isErrno} from '../../posix/errno.ts';
@@ -29,6 +30,20 @@ type CreateReply = Exclude<ReturnType<FilesystemOps['create']>, number>;
 /** Attempts of a CREATE that races with another node creating and removing the name. */
 const TRIES = 8;
 const THIS_DIRECTORY = cstring('.');
+
+/**
+ * Whether the kernel splits a cached write(2) at every page of the caller's buffer that is not mapped yet, so that each
+ * page costs a synchronous write on the servers. Observed on Linux 7.2 and 7.3, but not on 6.12.
+ */
+const SPLITS_CACHED_WRITES = release().localeCompare('7.2', 'en', {numeric: true}) >= 0;
+
+/** Whether a file that is opened with these open(2) flags bypasses the page cache. */
+const bypassesCache = (flags: number): boolean =>
+	// An append must reach the backing filesystem in one piece. The page cache could split it and let a writer on
+	// another node interleave. O_DIRECT bypasses the cache by definition.
+	(flags & (O.APPEND | O.DIRECT)) !== 0 ||
+	// A write-only descriptor can be neither read nor mapped, so it has no use for the cache.
+	(SPLITS_CACHED_WRITES && (flags & O.ACCMODE) === O.WRONLY);
 
 /** Creates the handlers that open, sync and close files. */
 export const fileOperations = (ctx: ThreadContext): FileOperations => {
@@ -193,10 +208,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 			close(fd);
 			return Errno.ENFILE;
 		}
-		// An append must reach the backing filesystem in one piece. The page cache could split it and let a writer on
-		// another node interleave. O_DIRECT bypasses the cache by definition.
-		const openFlags = (flags & (O.APPEND | O.DIRECT)) !== 0 ? FOPEN.DIRECT_IO : 0;
-		return {fh, openFlags};
+		return {fh, openFlags: bypassesCache(flags) ? FOPEN.DIRECT_IO : 0};
 	};
 
 	/** POSIX: closing any descriptor of a file releases all locks that the process has on it. */

@@ -6,7 +6,7 @@ import {AT, cstring, EMPTY_PATH} from '../../posix/libc.ts';
 import {flock, LOCK} from '../../posix/locks.ts';
 import {linkat, mkdirat, mknodat, RENAME, renameat2, symlinkat, unlinkat} from '../../posix/names.ts';
 import {openOrCreate} from '../../backing/open-or-create.ts';
-import {decodeStatx, STATX} from '../../posix/statx.ts';
+import {decodeStatx, STATX, type StatxSummary} from '../../posix/statx.ts';
 import {asCaller} from '../as-caller.ts';
 import {type ThreadContext} from '../context.ts';
 import {checkName} from '../virtual/reserved-names.ts';
@@ -21,10 +21,10 @@ const DIRECTORY_ONLY = O.PATH | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC;
 const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 	const {guard, resolver, inodes} = ctx;
 
-	const inDirectory = (generation: number, parent: number, name: Buffer): Entry | Errno =>
+	const inDirectory = (caller: Caller, generation: number, parent: number, name: Buffer): Entry | Errno =>
 		resolver.inDirectory(parent, generation, (directory): Entry | Errno => {
 			if (ctx.root.stale) ctx.directoryChanged(parent, directory, generation);
-			const entry = ctx.lookUpEntry(directory, parent, name);
+			const entry = ctx.lookUpEntry(directory, parent, name, caller);
 			return entry === Errno.ENOENT ? ctx.negativeEntry() : entry;
 		});
 
@@ -47,9 +47,9 @@ const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 			: found === Errno.ENOENT;
 	};
 
-	return (_caller, parent, name) =>
+	return (caller, parent, name) =>
 		guard.read(generation => {
-			const entry = inDirectory(generation, parent, name);
+			const entry = inDirectory(caller, generation, parent, name);
 			// After ESTALE the kernel repeats the path walk, except for the lookup before mkdir(2) or symlink(2), which
 			// would fail. So report the name as absent. The create request then gets ESTALE, after which the kernel does
 			// repeat the walk.
@@ -152,6 +152,8 @@ interface FileAtName {
 interface RenameFiles {
 	readonly source: FileAtName;
 	readonly target: FileAtName;
+	/** Absent if the source does not exist, or is known only from a crashed process. */
+	readonly sourceAttributes?: StatxSummary | undefined;
 }
 
 /**
@@ -306,16 +308,18 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 			);
 		const statBoth = (fd: number, newFd: number): RenameFiles | Errno => {
 			const source = describeFile(resolver.statName(fd, from.name, ctx.statx));
-			const target = isErrno(source) ? source : describeFile(resolver.statName(newFd, to.name, ctx.statx));
 			if (isErrno(source)) return source;
-			return isErrno(target) ? target : {source, target};
+			const sourceAttributes = source.ino === 0n ? undefined : decodeStatx(ctx.statx);
+			const target = describeFile(resolver.statName(newFd, to.name, ctx.statx));
+			return isErrno(target) ? target : {source, target, sourceAttributes};
 		};
 		const recordRename = (
-			{source, target}: RenameFiles,
+			{source, target, sourceAttributes}: RenameFiles,
 			generation: number,
 			fd: number,
 			newFd: number,
 		): 0 => {
+			ctx.moved = sourceAttributes ?? null;
 			// rename(2) does nothing for two links to one file.
 			if (source.nodeid === 0 || source.nodeid !== target.nodeid) {
 				if (target.nodeid !== 0) {
@@ -348,6 +352,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 						}
 						const {source, target} = before;
 						ctx.unlinkedIno = target.last ? 0n : target.ino;
+						ctx.replacedIno = target.ino;
 						if (source.isDirectory && target.isDirectory && flags === 0) {
 							const made = directoryRenames.removeTarget(newFd, to.name, source.ino === target.ino);
 							if (isErrno(made)) return made;

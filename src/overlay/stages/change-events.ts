@@ -15,7 +15,12 @@ export interface ChangeListeners {
 	/** Inode number on the servers. */
 	readonly inoOf: (nodeid: number) => bigint;
 	/** What the last removal or rename did to the file that lost its name; see `ThreadContext`. */
-	readonly effects: {removed: FileState | null; unlinkedIno: bigint};
+	readonly effects: {
+		removed: FileState | null;
+		moved: FileState | null;
+		unlinkedIno: bigint;
+		replacedIno: bigint;
+	};
 	/** Whether a server may be down or in need of healing. */
 	readonly isUnhealed: () => boolean;
 	/** Whether a link waits for its record, which distinguishes it from a resurrected name (GLUSTER.md G20). */
@@ -136,7 +141,9 @@ class ChangeNotifier {
 	): 0 | Errno {
 		const [source, target] = [this.#resolve(from), this.#resolve(to)];
 		const {result, file} = this.#unlinking(rename);
-		const paths = {...source, to: target.path, toDirectory: target.directory, file};
+		const {moved: before, replacedIno} = this.#listeners.effects;
+		const replaced = operation === 'rename' ? replacedIno : 0n;
+		const paths = {...source, to: target.path, toDirectory: target.directory, file, replaced, before};
 		this.#record(caller, operation, result, paths);
 		this.#noteName(result, target, {isRenamed: true, seen: 'present'});
 		this.#noteName(result, source, {isRenamed: true, seen: operation === 'rename' ? 'absent' : 'present'});
@@ -177,6 +184,8 @@ class ChangeNotifier {
 	#unlinking(run: () => 0 | Errno): {readonly result: 0 | Errno; readonly file: bigint} {
 		const {effects, dirtyQueue} = this.#listeners;
 		effects.unlinkedIno = 0n;
+		effects.replacedIno = 0n;
+		effects.moved = null;
 		const result = run();
 		const file = effects.unlinkedIno;
 		if (file !== 0n) dirtyQueue.noteFile(file, null);

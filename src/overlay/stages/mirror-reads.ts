@@ -242,8 +242,8 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 	};
 
 	return {
-		lookup: (_caller, parent, name) =>
-			ifFound(locator.findName(parent, name), () => ctx.mirrorEntry(parent, name)),
+		lookup: (caller, parent, name) =>
+			ifFound(locator.findName(parent, name), () => ctx.mirrorEntry(parent, name, caller)),
 
 		getattr: (_caller, nodeid, fh) => (needsServers(fh) ? ESTALE : withInode(nodeid, () => ctx.attrReply())),
 

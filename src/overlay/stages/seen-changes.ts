@@ -68,7 +68,7 @@ export const withSeenChanges = (
 		if (!isAtEnd && content.length !== getSize(statx)) return;
 		const actual = crc32(content);
 		if (actual !== crc && isFirstNote(found.path, String(actual)))
-			dirtyQueue.noteFile(inoOf(nodeid), found.path, true);
+			dirtyQueue.noteRead(inoOf(nodeid), found.path);
 	};
 
 	return {

@@ -137,6 +137,24 @@ export class InodeTable {
 		return this.#lock.run(() => this.#find(identity));
 	}
 
+	/** Returns the node ID of a directory whose last known parent is another one, or 0. */
+	findMovedDirectory(identity: FileIdentity, parent: number): number {
+		if (identity.type !== S_IFDIR) return 0;
+		return this.#lock.run(() => {
+			const nodeid = this.#find(identity);
+			return nodeid !== 0 && this.#shared[nodeid * WORDS + PARENT] !== parent ? nodeid : 0;
+		});
+	}
+
+	/** Records a directory's new name, and makes the next `reference` create another inode. This one stays usable. */
+	supersede(nodeid: number, parent: number, name: Uint8Array): void {
+		this.#lock.run(() => {
+			if ((this.#shared[nodeid * WORDS + FLAGS]! & FLAG_USED) === 0) return;
+			this.#setDentry(nodeid, parent, name);
+			this.#unhash(nodeid);
+		});
+	}
+
 	/** Returns the node ID for an inode number of the backing filesystem, or 0. */
 	findByIno(ino: bigint): number {
 		return this.#lock.run(() =>

@@ -24,6 +24,7 @@ export interface SentinelRow {
 }
 
 const READABLE = 0o444;
+const isWritable = (gate: GateView): boolean => gate.state === 'open' && gate.noSpace !== true;
 const always = (): boolean => true;
 
 /**
@@ -32,8 +33,8 @@ const always = (): boolean => true;
  */
 export const SENTINELS = [
 	{name: 'healthy', mode: READABLE, exists: gate => gate.state === 'open' && !gate.degraded},
-	{name: 'writable', mode: READABLE, exists: gate => gate.state === 'open'},
-	{name: 'degraded', mode: READABLE, exists: gate => gate.state === 'open' && gate.degraded},
+	{name: 'writable', mode: READABLE, exists: isWritable},
+	{name: 'degraded', mode: READABLE, exists: gate => isWritable(gate) && gate.degraded},
 	{name: 'reason', mode: READABLE, exists: always},
 	{name: 'status', mode: READABLE, exists: always},
 	{name: 'members', mode: READABLE, exists: always},

@@ -14,6 +14,8 @@ import {
 	type StatfsReply,
 } from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
+import {formatReason} from '../../membership/reason.ts';
+import {reasonFor} from '../../membership/reasons.ts';
 import {Errno} from '../../posix/errno.ts';
 import {O} from '../../posix/files.ts';
 import {DT} from '../../posix/names.ts';
@@ -46,6 +48,8 @@ const {EACCES, EBADF, EINVAL, EISDIR, ENFILE, ENODATA, ENOENT, EOPNOTSUPP, EPERM
 const FOREVER_MS = 315_360_000_000;
 
 const CONTROL_NODEID = findSentinelNodeid(Buffer.from('control'));
+const REASON_NODEID = findSentinelNodeid(Buffer.from('reason'));
+const UNCONFIRMED_REASON = Buffer.from(`${formatReason(reasonFor.healthUnconfirmed())}\n`);
 /** Longer than any command with its newline. */
 const CONTROL_MAX_BYTES = 64;
 
@@ -225,7 +229,7 @@ export class VirtualFiles {
 		const writing = (flags & O.ACCMODE) !== O.RDONLY;
 		// Root passes the kernel's permission check, so the access mode is enforced here.
 		if (writing !== (nodeid === CONTROL_NODEID)) return EACCES;
-		const {text} = this.#statusBuffer.read(sentinelIndex(nodeid));
+		const text = this.#readText(nodeid);
 		const fh = this.#handles.openText(nodeid, flags, text);
 		return fh === 0 ? ENFILE : {fh, openFlags: FOPEN.DIRECT_IO};
 	}
@@ -234,8 +238,7 @@ export class VirtualFiles {
 	read(nodeid: number, fh: number, offset: bigint, into: Buffer): number {
 		const count = this.#handles.readText(fh, Number(offset), into);
 		// Without a snapshot, the text may change between two reads.
-		if (count === undefined)
-			return this.#statusBuffer.read(sentinelIndex(nodeid)).text.subarray(Number(offset)).copy(into);
+		if (count === undefined) return this.#readText(nodeid).subarray(Number(offset)).copy(into);
 		return count < 0 ? EBADF : count;
 	}
 
@@ -283,6 +286,16 @@ export class VirtualFiles {
 		this.#handles.close(fh);
 	}
 
+	#readText(nodeid: number): Buffer {
+		const {text} = this.#statusBuffer.read(sentinelIndex(nodeid));
+		return this.#isUnexplained(nodeid, text.length) ? UNCONFIRMED_REASON : text;
+	}
+
+	/** Whether this is `reason`, and it is empty at a closed gate: the main thread is blocked, or has yet to publish. */
+	#isUnexplained(nodeid: number, length: number): boolean {
+		return nodeid === REASON_NODEID && length === 0 && this.#guard.view().state !== 'open';
+	}
+
 	#exists(nodeid: number): boolean {
 		if (nodeid === VIRTUAL_DIRECTORY_NODEID) return true;
 		return sentinelRow(nodeid)?.exists(this.#guard.view()) ?? false;
@@ -300,7 +313,8 @@ export class VirtualFiles {
 		const row = sentinelRow(nodeid);
 		const index = sentinelIndex(nodeid);
 		const text = row === undefined ? undefined : this.#statusBuffer.describe(index);
-		const length = nodeid === CONTROL_NODEID ? 0 : (text?.length ?? 0);
+		const published = nodeid === CONTROL_NODEID ? 0 : (text?.length ?? 0);
+		const length = this.#isUnexplained(nodeid, published) ? UNCONFIRMED_REASON.length : published;
 		const changedMs = text !== undefined && text.changedMs !== 0 ? text.changedMs : this.#startedMs;
 		const out = this.#statx;
 		out.writeUInt32LE(4096, STATX.blksize);

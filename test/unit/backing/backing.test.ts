@@ -14,7 +14,7 @@ import {
 	utimes,
 	writeFile,
 } from 'node:fs/promises';
-import {execFileSync} from 'node:child_process';
+import {execFileSync, spawn} from 'node:child_process';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
@@ -230,6 +230,20 @@ test('excludes another backing from a lock until it is released', async t => {
 	t.false(await backing.call('tryLock', ['l'], T));
 	await other[Symbol.asyncDispose]();
 	t.true(await backing.call('tryLock', ['l'], T));
+});
+
+test('releases a lock whose descriptor a child process has inherited', async t => {
+	const {root, backing} = await setUp(t);
+	await using other = openBacking({root});
+	t.true(await backing.call('tryLock', ['l'], T));
+	const fds = await readdir('/proc/self/fd');
+	const targets = await Promise.all(fds.map(async fd => readlink(`/proc/self/fd/${fd}`).catch(() => '')));
+	const child = spawn('cat', {
+		stdio: ['pipe', 'ignore', 'ignore', Number(fds[targets.indexOf(join(root, 'l'))])],
+	});
+	t.teardown(() => void child.stdin?.end());
+	await backing.call('unlock', ['l'], T);
+	t.true(await other.call('tryLock', ['l'], T));
 });
 
 /** Large enough that reading takes much longer than a millisecond. */

@@ -29,13 +29,13 @@ test('a state with a brick belongs to a server of its set, and one without to an
 	t.true(ownsState(uuidOf(3), undefined));
 });
 
-test('the recorded node owns a joining or retired brick even if it is not in the set', t => {
+test('the recorded node owns a joining or retired brick even if it is not in the set', async t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-identity-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
 	const stateStore = new NodeStateStore(directory);
 	// The cast is safe because no other port is used.
 	const node = new ControllerState(uuidOf(3), {stateStore, now: () => 0} as unknown as ControllerPorts);
-	node.setState(state);
+	await node.updateState(() => state);
 	t.true(ownsState(uuidOf(3), stateStore.read()));
 	t.false(ownsState(uuidOf(1), stateStore.read()), 'a different server of the set');
 });

@@ -245,7 +245,8 @@ test('reports an unreachable node once, without its consequences', t => {
 		brick: failedPort('silent', 2),
 		glusterd: failedPort('silent', 3),
 	};
-	t.deepEqual(findingCodes({...lost, members: asObserved([silent, GAMMA])}), ['node-unresponsive']);
+	const client = {...GAMMA, report: asObserved(doctorReport({serving: false}))};
+	t.deepEqual(findingCodes({...lost, members: asObserved([silent, client])}), ['node-unresponsive']);
 	const down = {...BETA, ...away, http: failedPort('refused', 8080), brick: failedPort('refused', 24_100)};
 	const servers = SET.servers.map(({uuid, address}) => ({uuid, address, up: uuid === NODE_A}));
 	const alone = {report: asObserved(doctorReport({servers}, ...reasons))};

@@ -179,7 +179,7 @@ test('blames the local network on a partitioned node, and never advises retiring
 		t.regex(onlyFinding({report, members, outboundRoute: asObserved(null)}).text, /no route to them/);
 		t.notRegex(onlyFinding({report, members, outboundRoute: asUnobserved('x')}).text, /;/);
 	}
-	const gamma = {...GAMMA, report: asObserved(doctorReport({set}))};
+	const gamma = {...GAMMA, report: asObserved(doctorReport({set, servers: []}))};
 	const one = onlyFinding({report, members: asObserved([without(BETA, 'silent'), gamma])});
 	t.is(one.code, 'node-unresponsive');
 	t.regex(one.remedy.text, /hfs_config retire/, 'two of three servers may decide that');

@@ -71,10 +71,17 @@ Status: Connected
 Number of entries: 5
 
 Brick h2:conf-a
+<gfid:0b6a1c1e-0000-4000-8000-000000000000>/below - Is in split-brain
 /data - Is in split-brain
 /caf\u00c3\u00a9 
 Status: Transport endpoint is not connected
 Number of entries: -
 `;
-	t.deepEqual(parseHealList(text), ['', 'data', 'a name', 'gfid', 'caf\u00c3\u00a9']);
+	const gfid = '0b6a1c1e-0000-4000-8000-000000000000';
+	t.deepEqual(parseHealList(text), [
+		...['', 'data', 'a name', 'gfid'].map(path => ({path})),
+		{gfid, path: ''},
+		{gfid, path: 'below'},
+		{path: 'caf\u00c3\u00a9'},
+	]);
 });

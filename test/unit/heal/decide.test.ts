@@ -192,3 +192,16 @@ test('names an untrusted peer only while a server is down', t => {
 	t.deepEqual(codes([1, 2]), ['server-down', 'peer-untrusted']);
 	t.deepEqual(codes([1, 2, 3]), []);
 });
+
+test('refuses new data only if the servers with space are no quorum', t => {
+	const decide = (up: number[], full: number[]): string => {
+		const {gate, health, noSpace, reasons} = decideGate(
+			observed({probe: probeWith(up), fullServers: new Set(full.map(n => uuidOf(n)))}),
+		);
+		return [gate, health, noSpace === true, ...reasons.map(({code}) => code)].join(' ');
+	};
+	t.is(decide([1, 2, 3], [3]), 'open degraded false disk-full');
+	t.is(decide([1, 2, 3], [2, 3]), 'open refusing true no-space');
+	t.is(decide([1, 3], [3]), 'open refusing true no-space server-down');
+	t.is(decide([1, 2], [3]), 'open degraded false server-down');
+});

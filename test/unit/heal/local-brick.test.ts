@@ -107,8 +107,9 @@ test('saves no index for a change that was rolled back meanwhile', async t => {
 	const run = await withDeadServer();
 	const {node} = run.cluster.daemon(2);
 	const preparing = prepareForChange(node, change);
-	node.vote(change, {kind: 'abandon'});
+	const abandoning = node.vote(change, {kind: 'abandon'});
 	await run.advance(1000);
+	await abandoning;
 	t.like(await preparing, {kind: 'yes'});
 	t.is(run.cluster.machine(2).brick!.disk.saved.size, 0);
 });

@@ -40,6 +40,7 @@ const makeInput = (over: Partial<ReconcileInput>): ReconcileInput => ({
 	brickStuck: false,
 	brickRolledBack: false,
 	selfHealRunning: true,
+	isOtherServerDown: false,
 	orphaned: false,
 	newestKnown: SET,
 	mounted: SET,
@@ -58,6 +59,11 @@ test('does nothing in the desired state', t => {
 
 test('starts a stopped brick before mounting', t => {
 	t.is(kind({brickRunning: false, mounted: undefined}), 'start-brick');
+});
+
+test('runs no self-heal daemon while another server is down', t => {
+	t.is(kind({isOtherServerDown: true}), 'stop-self-heal');
+	t.is(kind({isOtherServerDown: true, selfHealRunning: false}), 'none');
 });
 
 test('restarts a dead self-heal daemon if nothing is more urgent', t => {

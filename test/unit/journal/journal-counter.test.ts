@@ -7,12 +7,12 @@ import {parseSince, parseUser, formatLogLine} from '../../../src/cli/log.ts';
 import {toRootRelativePath} from '../../../src/util/paths.ts';
 import {uuidOf} from '../../support/sets.ts';
 
-test('never reuses a counter, however a run ends', t => {
+test('never reuses a counter, however a run ends', async t => {
 	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-counter-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
 	const first = new JournalCounter(directory, 1000);
 	t.deepEqual([first.start, first.cleanly], [1000, true]);
-	first.reserveAhead(1000 + 60_000);
+	await first.reserveAhead(1000 + 60_000);
 	const crashed = new JournalCounter(directory, 0);
 	t.true(crashed.start > 61_000);
 	t.false(crashed.cleanly);

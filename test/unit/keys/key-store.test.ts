@@ -61,10 +61,10 @@ test('reports a damaged key or keyring, and replaces neither', async t => {
 test('writes the valid certificates to one combined list and one list per node', async t => {
 	const {state, store} = await setUp(t);
 	const {members, memberFile} = store.files;
-	store.commit(buildKeyring([SELF, store.key], [PEER, peerKey]));
+	await store.commit(() => buildKeyring([SELF, store.key], [PEER, peerKey]));
 	t.is(readFileSync(members, 'latin1'), pemOf(store.key) + pemOf(peerKey));
 	t.is(readFileSync(memberFile(PEER), 'latin1'), pemOf(peerKey));
-	store.commit(store.keyring.revoke(peerKey.fingerprint, 'removed', store.key, NOW));
+	await store.commit(keyring => keyring.revoke(peerKey.fingerprint, 'removed', store.key, NOW));
 	t.is(readFileSync(members, 'latin1'), pemOf(store.key));
 	t.false(existsSync(memberFile(PEER)));
 	t.is(readCredentials(state)?.keyring.digest, store.keyring.digest);
@@ -72,15 +72,32 @@ test('writes the valid certificates to one combined list and one list per node',
 
 test('applies a merged revocation although it cannot be persisted, and persists it later', async t => {
 	const {state, store, logged} = await setUp(t);
-	store.commit(buildKeyring([SELF, store.key], [PEER, peerKey]));
+	await store.commit(() => buildKeyring([SELF, store.key], [PEER, peerKey]));
 	const revoked = store.keyring.revoke(peerKey.fingerprint, 'removed', store.key, NOW);
-	mkdirSync(join(state, 'keyring.json.new'));
-	t.throws(() => store.commit(revoked));
+	mkdirSync(join(state, 'keyring.json.next'));
+	await t.throwsAsync(store.commit(() => revoked));
 	t.is(store.keyring.findOwner(peerKey.fingerprint), PEER);
 	store.merge(revoked.records);
 	t.is(readFileSync(store.files.members, 'latin1'), pemOf(store.key));
+	await store.flush();
 	t.regex(logged.join(), /could not store the keyring/);
-	rmSync(join(state, 'keyring.json.new'), {recursive: true});
-	store.flush();
+	rmSync(join(state, 'keyring.json.next'), {recursive: true});
+	await store.flush();
 	t.is(readCredentials(state)?.keyring.digest, revoked.digest);
+});
+
+test('retains the records that are merged while a commit waits for the disk', async t => {
+	const {state, store} = await setUp(t);
+	await store.commit(() => buildKeyring([SELF, store.key], [PEER, peerKey]));
+	const revoked = store.keyring.revoke(peerKey.fingerprint, 'removed', store.key, NOW);
+	const next = await store.generateKey();
+	await store.commit(keyring => {
+		queueMicrotask(() => store.merge(revoked.records));
+		return keyring.add({node: SELF, name: 'self', certificate: next.certificate}, store.key, NOW);
+	});
+	await store.flush();
+	for (const {keyring} of [store, readCredentials(state)!]) {
+		t.is(keyring.findOwner(next.fingerprint), SELF);
+		t.is(keyring.findOwner(peerKey.fingerprint), undefined);
+	}
 });

@@ -21,7 +21,7 @@ test('admits mutations with its generation when open, and counts those in flight
 	const {gate, reader} = gateAt({now: 0});
 	t.true(gate.set(open));
 	t.false(gate.set(open));
-	t.deepEqual(reader.view(), open);
+	t.deepEqual(reader.view(), {...open, noSpace: false});
 	t.is(reader.enter(0), 3);
 	t.is(gate.inFlight, 1);
 	reader.exit();
@@ -139,4 +139,14 @@ test('admits a waiting mutation in the new generation when the gate opens', asyn
 	t.is(await next(), 4);
 	t.is(gate.inFlight, 1);
 	await worker.terminate();
+});
+
+test('reports a lack of space only while it is open', t => {
+	const {gate, reader} = gateAt({now: 0});
+	gate.set(open);
+	t.false(reader.hasNoSpace);
+	t.true(gate.set({...open, noSpace: true}));
+	t.true(reader.hasNoSpace);
+	gate.set({...open, state: 'refusing', noSpace: true});
+	t.false(reader.hasNoSpace);
 });

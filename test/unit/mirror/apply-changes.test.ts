@@ -113,3 +113,16 @@ test('the index forgets an inode only after a complete pass without it', async t
 	index.endPass();
 	t.deepEqual([index.get(file).join(), index.get(directory).join()], ['', 'd']);
 });
+
+test('content that a client has read replaces the mirrored one only if the attributes have changed', async t => {
+	const {mirror, apply, diverge} = await setUp(t);
+	const noteRead = (): void => mirror.ring.noteRead(mirror.inoAt('d/f'), Buffer.from('d/f'));
+	diverge();
+	noteRead();
+	await apply();
+	t.is(fs.readFileSync(mirror.onDisk('d/f'), 'utf8'), 'old');
+	mirror.write('d/f', 'second');
+	noteRead();
+	await apply();
+	t.is(mirror.read('d/f'), 'second');
+});

@@ -165,24 +165,39 @@ test('leaves the mirror unchanged while the tree exceeds the limit', async t => 
 	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
 });
 
-test('still replaces small files above the limit, and does not let oversized writes postpone scans', async t => {
-	const {mirror, follower, report} = await startFollower(t, {...FREQUENT_SCANS, limitBytes: 1000});
-	mirror.write('large', 'x'.repeat(2000));
-	report('large');
+test.serial(
+	'still replaces small files above the limit, and does not let oversized writes postpone scans',
+	async t => {
+		const {mirror, follower, report} = await startFollower(t, {...FREQUENT_SCANS, limitBytes: 1000});
+		mirror.write('large', 'x'.repeat(2000));
+		report('large');
+		await until('the problem', () => follower.problem !== undefined);
+		mirror.write('d/f', 'ne');
+		const timer = setInterval(report, 5, 'd/f');
+		t.teardown(() => clearInterval(timer));
+		await until('the small file', () => mirror.read('d/f') === 'ne');
+		// The full scan also aborts at `large`, but mirrors the root's attributes first.
+		const again = setInterval(report, 5, 'd/large');
+		t.teardown(() => clearInterval(again));
+		fs.renameSync(mirror.at('large'), mirror.at('d/large'));
+		for (const mode of [0o711, 0o700, 0o755]) {
+			fs.chmodSync(mirror.tree, mode);
+			await until('a full scan', () => mirror.describeMirror()[0] === mirror.describeSource()[0]);
+		}
+		t.false(follower.isComplete);
+	},
+);
+
+test('names the largest files, and recovers from their removal without a routine scan', async t => {
+	const {mirror, follower, report} = await startFollower(t, {scanEveryMs: 3_600_000, limitBytes: 1000});
+	mirror.write('d/large', 'x'.repeat(2000));
+	report('d/large');
 	await until('the problem', () => follower.problem !== undefined);
-	mirror.write('d/f', 'ne');
-	const timer = setInterval(report, 5, 'd/f');
-	t.teardown(() => clearInterval(timer));
-	await until('the small file', () => mirror.read('d/f') === 'ne');
-	// The full scan also aborts at `large`, but mirrors the root's attributes first.
-	const again = setInterval(report, 5, 'd/large');
-	t.teardown(() => clearInterval(again));
-	fs.renameSync(mirror.at('large'), mirror.at('d/large'));
-	for (const mode of [0o711, 0o700, 0o755]) {
-		fs.chmodSync(mirror.tree, mode);
-		await until('a full scan', () => mirror.describeMirror()[0] === mirror.describeSource()[0]);
-	}
-	t.false(follower.isComplete);
+	t.like(follower.largest[0], {path: 'd/large', bytes: 2000});
+	fs.rmSync(mirror.at('d/large'));
+	report('d/large');
+	await until('room again', () => follower.problem === undefined);
+	t.deepEqual(follower.largest, []);
 });
 
 test('does not mirror the directory underneath a lost mount', async t => {
@@ -264,7 +279,7 @@ test('rebuilds a deleted mirror', async t => {
 	t.is(follower.problem, undefined);
 });
 
-test('runs full scans despite continuous changes', async t => {
+test.serial('runs full scans despite continuous changes', async t => {
 	const {mirror, report} = await startFollower(t, FREQUENT_SCANS);
 	let made = 0;
 	const timer = setInterval(() => {

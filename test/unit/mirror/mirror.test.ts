@@ -11,7 +11,7 @@ test('queues new records of any age with their inode numbers, and requests a ful
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-kept-'));
 	const changed = createDirtyQueueBuffer();
 	const options = {directory, limitBytes: 1 << 20, isHealed: () => true, onProblem: t.fail};
-	const overlay = {changed, serveMirror: () => false, serveMount: () => undefined};
+	const overlay = {changed, serveMirror: () => undefined, serveMount: () => undefined};
 	const mirror = new Mirror(options, overlay, () => ({
 		state: undefined,
 		current: undefined,

@@ -3,6 +3,7 @@ import test from 'ava';
 import {execFileSync} from 'node:child_process';
 import * as fs from 'node:fs';
 import {join} from 'node:path';
+import {setImmediate} from 'node:timers/promises';
 import {METADATA_XATTR, RECORD_XATTR, getFileType} from '../../../src/mirror/record.ts';
 import {MirrorStore, StagedEntry, readRecordAt, setRecord} from '../../../src/mirror/store.ts';
 import {cstring} from '../../../src/posix/libc.ts';
@@ -31,6 +32,28 @@ test('stores only directories and regular files, accessible to their owner alone
 		mirror.withFile('link', ({statx}) => getFileType(statx)),
 		S_IFLNK,
 	);
+});
+
+test('a name never vanishes while a file and a directory replace each other', async t => {
+	const mirror = new ScratchMirror(t);
+	mirror.write('name', 'file');
+	await mirror.scan();
+	const name = join(mirror.directory, 'tree/name');
+	for (const path of ['name/f', 'name']) {
+		fs.rmSync(mirror.at('name'), {recursive: true});
+		mirror.write(path, 'new');
+		const progress = {isDone: false};
+		const scanning = mirror.scan().finally(() => (progress.isDone = true));
+		// The store awaits each system call, so this runs between any two of them.
+		let wasMissing = false;
+		while (!progress.isDone) {
+			wasMissing ||= !fs.existsSync(name);
+			await setImmediate();
+		}
+		await scanning;
+		t.false(wasMissing);
+		t.deepEqual(mirror.describeMirror(), mirror.describeSource());
+	}
 });
 
 test('removes stale staged entries and the index of version 0.2.0, but not the tree', async t => {
@@ -106,7 +129,10 @@ test('mirrors user xattrs, and omits all of them if they do not fit', async t =>
 	const fd = fs.openSync(mirror.onDisk('f'), 'r');
 	t.teardown(() => fs.closeSync(fd));
 	// More than any filesystem can store.
-	setRecord(fd, {...readRecordAt(fd, '')!, xattrs: [{name, value: Buffer.alloc(XATTR_SIZE_MAX)}]});
+	await setRecord(fd, {
+		...(await readRecordAt(fd, ''))!,
+		xattrs: [{name, value: Buffer.alloc(XATTR_SIZE_MAX)}],
+	});
 	t.is(xattrs(), undefined);
 	t.is(mirror.read('f'), 'content');
 });

@@ -117,6 +117,22 @@ test('waits a limited time for the first mount after startup', t => {
 	t.is(guard.read(returnGeneration), Errno.ENOTCONN, 'the wait is bounded');
 });
 
+test('retries ENODATA from a failing brick, except for extended attributes', t => {
+	const {set, attach, guard} = setUp();
+	attach(1);
+	set('open', 1);
+	const failOnce = (): (() => number) => {
+		let calls = 0;
+		return () => (calls++ === 0 ? Errno.ENODATA : 7);
+	};
+	t.is(
+		guard.forXattr(() => guard.read(failOnce())),
+		Errno.ENODATA,
+	);
+	t.is(guard.read(failOnce()), 7);
+	t.is(guard.mutate(failOnce(), idempotent), 7);
+});
+
 test('retries only idempotent operations that a switch interrupted', t => {
 	const {set, attach, guard, gate} = setUp();
 	attach(1);

@@ -8,6 +8,7 @@ import {
 	type JournalRecord,
 } from '../../../src/journal/format.ts';
 import {type Journal} from '../../../src/journal/journal.ts';
+import {Errno} from '../../../src/posix/errno.ts';
 import {FormerNameRemover} from '../../../src/repair/former-names.ts';
 import {realClock} from '../../../src/util/wait.ts';
 import {ResurrectedFileCleaner} from '../../../src/repair/resurrected-files.ts';
@@ -16,6 +17,7 @@ import {setOf, uuidOf} from '../../support/sets.ts';
 
 const at = (timeMs: number, over: Partial<JournalRecord>): JournalRecord =>
 	makeJournalRecord(timeMs, {timeMs, after: makeFileState(), ...over});
+const DIRECTORY = makeFileState({ino: '0000000000000001', mode: 0o40755});
 const named = (operation: 'rename' | 'link', path: string, to: string) =>
 	({operation, path: Buffer.from(path), to: Buffer.from(to)}) as const;
 
@@ -32,6 +34,7 @@ const runCleaner = async (
 ): Promise<string[]> => {
 	const news = [[], meanwhile];
 	const files = new MemoryJournal();
+	files.states_.set('', DIRECTORY);
 	for (const name of names) files.states_.set(name, makeFileState());
 	await files.mkdir('.hekafs/journal');
 	const journal: Pick<Journal, 'catchUp' | 'files' | 'writing'> = {
@@ -62,7 +65,7 @@ const runCleaner = async (
 		formerNames.trackRecords(records);
 	}
 	const count = await cleaner.remove(setOf(1, [1]));
-	const remaining = [...files.states_.keys()];
+	const remaining = [...files.states_.keys()].filter(name => name !== '');
 	return count === names.length - remaining.length ? remaining : ['a wrong count'];
 };
 
@@ -93,6 +96,42 @@ test('retains a name reused through a directory rename: mv site/a site.new/, mv 
 	t.deepEqual(await runCleaner(['site/a', 'site.new/a'], [journal, []]), ['site/a', 'site.new/a']);
 });
 
+const {ino: INO} = makeFileState();
+const OTHER = makeFileState({ino: '00000000000000dd'});
+const RENAMED = at(2, {...named('rename', 'a', 'b'), inodes: [null, DIRECTORY.ino, DIRECTORY.ino]});
+const REPLACED = at(3, {
+	...named('rename', 'c', 'b'),
+	after: OTHER,
+	inodes: [null, null, null],
+	replaced: INO,
+});
+
+test('removes a former name after the file was replaced or removed at its new name', async t => {
+	t.deepEqual(await runCleaner(['a'], [[RENAMED, REPLACED]]), []);
+	t.deepEqual(await runCleaner(['a'], [[REPLACED], [RENAMED]]), []);
+	t.deepEqual(await runCleaner(['a'], [[RENAMED, at(3, {operation: 'unlink', path: Buffer.from('b')})]]), []);
+});
+
+test('retains the only name of a file unless the journals prove that the file was deleted', async t => {
+	const rewritten = at(4, {path: Buffer.from('a'), inodes: [INO, null, null]});
+	const linked = at(4, {...named('link', 'a', 'b'), inodes: [INO, null, null]});
+	for (const [title, journal] of Object.entries({
+		'the new name is lost': [RENAMED],
+		'another file was replaced': [RENAMED, {...REPLACED, replaced: OTHER.ino}],
+		'the replacement failed': [RENAMED, {...REPLACED, errno: Math.abs(Errno.ENOTCONN)}],
+		'the rename may have failed': [{...RENAMED, errno: Math.abs(Errno.ENOTCONN)}, REPLACED],
+		'the rename was in another directory': [
+			{...RENAMED, inodes: [null, OTHER.ino, OTHER.ino] as const},
+			REPLACED,
+		],
+		'the rename moved another file': [at(1, {}), {...RENAMED, after: OTHER}, REPLACED],
+		'a write has no record yet': [{...RENAMED, after: makeFileState({size: 1})}, REPLACED],
+		'the former name has new content': [RENAMED, REPLACED, rewritten],
+		'the replaced name was a link': [RENAMED, linked, {...REPLACED, counter: 5}],
+	}))
+		t.deepEqual(await runCleaner(['a'], [journal]), ['a'], title);
+});
+
 test('removes a resurrected file unless a user has changed it since', async t => {
 	const path = Buffer.from('a');
 	const removed = [at(2, {operation: 'unlink', path})];
@@ -100,4 +139,23 @@ test('removes a resurrected file unless a user has changed it since', async t =>
 	t.deepEqual(await runCleaner(['a'], [[at(7, {path})], removed]), ['a']);
 	t.deepEqual(await runCleaner(['a'], [removed, [at(7, {path})]]), ['a']);
 	t.deepEqual(await runCleaner(['a'], [removed], [at(7, {path})]), ['a']);
+});
+
+test('completes interrupted removals on a config server, and counts the restored files', async t => {
+	const files = new MemoryJournal();
+	files.recoverRemovals = async () => Promise.resolve([Buffer.from('a')]);
+	const journal: Pick<Journal, 'catchUp' | 'files' | 'writing'> = {
+		files,
+		catchUp: async () => Promise.resolve(),
+		writing: async write => write(files),
+	};
+	const log = (): void => undefined;
+	const cleaner = new ResurrectedFileCleaner({
+		// The cast: the test provides only the members that the code under test uses.
+		node: {self: uuidOf(1), ports: {log}} as unknown as ControllerState,
+		journal,
+		formerNames: new FormerNameRemover({journal, clock: realClock, log, publish: journal.catchUp}),
+	});
+	t.is(await cleaner.remove(setOf(1, [1])), 1);
+	t.is(await cleaner.remove(setOf(1, [2])), 0);
 });

@@ -55,6 +55,7 @@ test('accepts every setting in the file and reports its origin', async t => {
 		'write-wait': '1',
 		'mirror-limit': '7',
 		'split-brain': 'newest',
+		'scrub-interval': '7',
 		'quarantine-days': '7',
 		'quarantine-limit': '7',
 		'page-changes': 'none',

@@ -32,6 +32,7 @@ test('uses the documented defaults without flags', t => {
 		workers: 8,
 		mirrorLimitBytes: 256 << 20,
 		splitBrain: 'most',
+		scrubIntervalMs: 3_600_000,
 		quarantineDays: 90,
 		quarantineLimitBytes: 256 << 20,
 		pageChanges: 'plain',
@@ -49,7 +50,7 @@ test('parses every flag', t => {
 		'--mountpoint /m --backend local:/b --state /s --run /r --log /l --listen [::1]:81 --peer-port 82 --brick-port 83 ' +
 		'--brick-dir /d --glusterd-dir /g --address node-1.example --write-wait 0.5 --deadline 2 --attr-timeout 0 ' +
 		'--read-deadline 1 --write-deadline 3.5 --lock-deadline 60 --entry-timeout 3 --daemonize --workers 6 --mirror-limit 3 ' +
-		'--split-brain ask --quarantine-days 7 --quarantine-limit 5 --page-changes names --watchers off --plugins /p --validator-timeout 0.5 --validator-failure accept --validator-user checker';
+		'--split-brain ask --scrub-interval 0 --quarantine-days 7 --quarantine-limit 5 --page-changes names --watchers off --plugins /p --validator-timeout 0.5 --validator-failure accept --validator-user checker';
 	t.deepEqual(parseDaemonConfig(flags.split(' ')), {
 		mountpoint: '/m',
 		backend: {kind: 'local', directory: '/b'},
@@ -71,6 +72,7 @@ test('parses every flag', t => {
 		workers: 6,
 		mirrorLimitBytes: 3 << 20,
 		splitBrain: 'ask',
+		scrubIntervalMs: 0,
 		quarantineDays: 7,
 		quarantineLimitBytes: 5 << 20,
 		pageChanges: 'names',

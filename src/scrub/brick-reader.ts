@@ -1,0 +1,344 @@
+/**
+ * Reads a brick directly from its disk, and marks it as a heal source. Every call blocks, so only scrub-process.ts may
+ * use this. No symbolic link is followed. Failures are thrown as system errors.
+ */
+import {createHash, hash, randomUUID} from 'node:crypto';
+import {linkSync, lstatSync, writeFileSync} from 'node:fs';
+import {join} from 'node:path';
+import {crc32} from 'node:zlib';
+import {getHandlePath, GLUSTERFS_DIRECTORY, INDICES_DIRECTORY} from '../gluster/brick-tree.ts';
+import {MirrorReader} from '../mirror/reader.ts';
+import {getIno} from '../mirror/record.ts';
+import {descend, procFdPath, readNames} from '../posix/blocking.ts';
+import {Errno, errnoName, hasErrorCode, isErrno, systemError} from '../posix/errno.ts';
+import {close, O, openat, read} from '../posix/files.ts';
+import {AT, AT_FDCWD, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
+import {readlinkat} from '../posix/names.ts';
+import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG, statx, STATX, STATX_SIZE} from '../posix/statx.ts';
+import {fgetxattr, flistxattr, getxattr, listxattr, setxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
+import {
+	assumeBytePath,
+	type BytePath,
+	getBaseName,
+	getParentPath,
+	joinPath,
+	pathToBytes,
+	splitNames,
+	toBytePath,
+} from '../util/byte-path.ts';
+import {BUCKETS, DIGEST_RANGE, getBucket} from './compare.ts';
+import type {BrickTask, Inspection, ScanReply} from './protocol.ts';
+
+type TaskOf<K extends BrickTask['kind']> = Extract<BrickTask, {kind: K}>;
+
+const GFID_XATTR = cstring('trusted.gfid');
+const GFID_BYTES = 16;
+/** `posix_mdata_disk_t`: a version byte, 8 bytes of flags, then ctime, mtime and atime as two big-endian u64 each. */
+const TIMES_XATTR = cstring('trusted.glusterfs.mdata');
+const CTIME_OFFSET = 9;
+/** Three 32-bit counters: data, metadata and entries. */
+const CHANGELOG_BYTES = 12;
+const COUNTER_OFFSETS = {data: 0, metadata: 4} as const;
+/** Excludes the labels that each server's kernel sets for itself. */
+const COMPARED_XATTR = /^(?:user\.|security\.(?!selinux$|ima$|evm$|SMACK64))/;
+/** Announcements are transient, and src/lease/ removes the stale ones. */
+const ANNOUNCEMENTS = '.hekafs/writers';
+/** Limits the size of a reply. */
+const LISTED_MAX_BYTES = 1 << 20;
+const DOT = assumeBytePath('.');
+
+const attributes = Buffer.alloc(STATX_SIZE);
+const scratch = Buffer.allocUnsafeSlow(XATTR_SIZE_MAX);
+const chunk = Buffer.allocUnsafeSlow(1 << 20);
+
+/** An open entry of the brick. */
+interface OpenEntry {
+	readonly fd: number;
+	/** Set for an O_PATH descriptor, whose xattrs are only accessible by path. */
+	readonly procPath: CString | undefined;
+	readonly mode: number;
+	readonly uid: number;
+	readonly gid: number;
+	readonly device: bigint;
+}
+
+const orThrow = (result: number, what: string): number => {
+	if (result < 0) throw systemError(errnoName(result), what);
+	return result;
+};
+
+const isGone = (result: number): boolean =>
+	result === Errno.ENOENT || result === Errno.ENOTDIR || result === Errno.ELOOP;
+
+/** Calls `use` with an open entry of a directory. Returns undefined if the name does not exist. */
+const withEntry = <T>(directory: number, name: BytePath, use: (entry: OpenEntry) => T): T | undefined => {
+	const cName = Buffer.from(`${name}\0`, 'latin1');
+	const found = statx(directory, cName, AT.SYMLINK_NOFOLLOW, attributes);
+	if (isGone(found)) return undefined;
+	orThrow(found, 'statx');
+	const mode = attributes.readUInt16LE(STATX.mode);
+	// Opening a device or a FIFO has side effects.
+	const isOpened = (mode & S_IFMT) === S_IFREG || (mode & S_IFMT) === S_IFDIR;
+	const flags = isOpened ? O.RDONLY | O.NONBLOCK | O.NOATIME | O.NOCTTY : O.PATH;
+	const fd = openat(directory, cName, flags | O.NOFOLLOW);
+	if (isGone(fd)) return undefined;
+	orThrow(fd, 'open');
+	try {
+		return use({
+			fd,
+			procPath: isOpened ? undefined : procFdPath(fd),
+			mode,
+			uid: attributes.readUInt32LE(STATX.uid),
+			gid: attributes.readUInt32LE(STATX.gid),
+			device: isOpened ? 0n : attributes.readBigUInt64LE(STATX.rdevMajor),
+		});
+	} finally {
+		close(fd);
+	}
+};
+
+/** Returns an xattr's value, which is valid until the next call; undefined if the xattr is not set. */
+const readXattr = (
+	{fd, procPath}: Pick<OpenEntry, 'fd' | 'procPath'>,
+	name: CString,
+	maxBytes = XATTR_SIZE_MAX,
+): Buffer | undefined => {
+	// The kernel allocates and clears a buffer of the requested size.
+	const into = scratch.subarray(0, maxBytes);
+	const size = procPath === undefined ? fgetxattr(fd, name, into) : getxattr(procPath, name, into);
+	return size === Errno.ENODATA || size === Errno.ERANGE
+		? undefined
+		: scratch.subarray(0, orThrow(size, 'getxattr'));
+};
+
+const readGfid = (entry: Pick<OpenEntry, 'fd' | 'procPath'>): string | null => {
+	const value = readXattr(entry, GFID_XATTR, GFID_BYTES);
+	return value?.length === GFID_BYTES ? value.toString('hex') : null;
+};
+
+const formatGfid = (gfid: string): string => gfid.replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
+
+const shortList = scratch.subarray(0, 1024);
+
+/** Returns a digest of the xattrs that users set; empty if there are none. */
+const hashXattrs = (entry: OpenEntry): string => {
+	const list = (into: Buffer): number =>
+		entry.procPath === undefined ? flistxattr(entry.fd, into) : listxattr(entry.procPath, into);
+	const first = list(shortList);
+	const text = scratch.toString(
+		'latin1',
+		0,
+		orThrow(first === Errno.ERANGE ? list(scratch) : first, 'listxattr'),
+	);
+	if (!text.includes('user.') && !text.includes('security.')) return '';
+	const pairs = text
+		.split('\0')
+		.filter(name => COMPARED_XATTR.test(name))
+		.sort()
+		.map(name => `${name}\0${readXattr(entry, Buffer.from(`${name}\0`, 'latin1'))?.toString('hex') ?? ''}`);
+	return pairs.length === 0 ? '' : hash('sha256', pairs.join('\0'));
+};
+
+/**
+ * Returns `BrickEntry.content`.
+ * @param onBytes Receives the content in pieces.
+ */
+const hashContent = ({fd, mode, device}: OpenEntry, onBytes?: (bytes: Buffer) => void): string | null => {
+	const isLink = (mode & S_IFMT) === S_IFLNK;
+	if (!isLink && (mode & S_IFMT) !== S_IFREG) return String(device);
+	let digest: ReturnType<typeof createHash> | undefined;
+	for (;;) {
+		const size = isLink ? readlinkat(fd, EMPTY_PATH, chunk) : read(fd, chunk);
+		if (size < 0) return null;
+		const bytes = chunk.subarray(0, size);
+		onBytes?.(bytes);
+		// A short read of a regular file is its end, unless an error follows. Such a replica differs either way.
+		if (size < chunk.length) return digest?.update(bytes).digest('hex') ?? hash('sha256', bytes);
+		(digest ??= createHash('sha256')).update(bytes);
+	}
+};
+
+const digestEntry = (path: BytePath, entry: OpenEntry): number => {
+	const {mode, uid, gid} = entry;
+	const text = `${readGfid(entry)} ${mode} ${uid} ${gid} ${hashContent(entry)} ${hashXattrs(entry)} ${path}`;
+	return Number.parseInt(hash('sha256', text).slice(0, 12), 16);
+};
+
+/** Calls `use` with the open parent directory of a path. Returns undefined if that does not exist. */
+const withParent = <T>(
+	brick: string,
+	path: BytePath,
+	use: (parent: number, name: BytePath) => T,
+): T | undefined => {
+	const root = orThrow(openat(AT_FDCWD, cstring(brick), O.RDONLY | O.DIRECTORY), `open ${brick}`);
+	const parent = descend(root, splitNames(getParentPath(path)).map(pathToBytes), O.RDONLY);
+	if (isGone(parent)) return undefined;
+	orThrow(parent, 'open');
+	try {
+		return use(parent, path === '' ? DOT : getBaseName(path));
+	} finally {
+		close(parent);
+	}
+};
+
+/** Lists the names that are compared in a directory, in byte order. */
+const listNames = ({fd}: OpenEntry, path: BytePath): readonly BytePath[] => {
+	if (path === ANNOUNCEMENTS) return [];
+	const names = readNames(`/proc/self/fd/${fd}`);
+	if (isErrno(names)) {
+		if (isGone(names)) return [];
+		throw systemError(errnoName(names), 'readdir');
+	}
+	const sorted = names.map(toBytePath).sort();
+	const isInternal = (name: BytePath): boolean =>
+		name === GLUSTERFS_DIRECTORY || name.startsWith(`${GLUSTERFS_DIRECTORY}-anonymous-inode-`);
+	return path === '' ? sorted.filter(name => !isInternal(name)) : sorted;
+};
+
+/**
+ * Reads a part of the tree: directories before their entries, and names in byte order.
+ * @param limitMs No further entry is started after this time.
+ */
+export const scanBrick = (brick: string, {after, buckets}: TaskOf<'scan'>, limitMs: number): ScanReply => {
+	const wanted = buckets && new Set(buckets);
+	const digests = wanted === null ? Array.from({length: BUCKETS}, () => 0) : [];
+	const reply: ScanReply = {entries: 0, digests, listed: [], next: null};
+	const endMs = performance.now() + limitMs;
+	let listedBytes = 0;
+	/** @param resume The rest of `after` below this entry, if an earlier request has read the entry itself. */
+	const visit = (directory: number, name: BytePath, path: BytePath, resume?: readonly BytePath[]): void =>
+		withEntry(directory, name, entry => {
+			if (resume === undefined) {
+				const bucket = getBucket(path);
+				if (wanted === null) digests[bucket] = (digests[bucket]! + digestEntry(path, entry)) % DIGEST_RANGE;
+				else if (wanted.has(bucket)) {
+					reply.listed.push([path, digestEntry(path, entry)]);
+					listedBytes += path.length;
+				}
+				reply.entries++;
+				if (performance.now() >= endMs || listedBytes > LISTED_MAX_BYTES) reply.next = path;
+			}
+			if ((entry.mode & S_IFMT) !== S_IFDIR) return;
+			const [first, ...rest] = resume ?? [];
+			for (const child of listNames(entry, path)) {
+				if (reply.next !== null) return;
+				if (first === undefined || child >= first)
+					visit(entry.fd, child, joinPath(path, child), child === first ? rest : undefined);
+			}
+		});
+	withParent(brick, '', root => visit(root, DOT, '', after === null ? undefined : splitNames(after)));
+	return reply;
+};
+
+const readStamp = ({fd}: OpenEntry): string => {
+	orThrow(statx(fd, EMPTY_PATH, AT.EMPTY_PATH, attributes), 'statx');
+	return `${getIno(attributes)} ${attributes.readBigInt64LE(STATX.ctimeSec)}.${attributes.readUInt32LE(STATX.ctimeNsec)}`;
+};
+
+/** Whether a file is the one that GlusterFS reaches by this gfid. An editor run on the brick breaks that link. */
+const hasHandle = (brick: string, gfid: string, entry: OpenEntry): boolean => {
+	if ((entry.mode & S_IFMT) === S_IFDIR) return true;
+	const handle = lstatSync(getHandlePath(brick, formatGfid(gfid)), {bigint: true, throwIfNoEntry: false});
+	return handle === undefined || readStamp(entry).startsWith(`${handle.ino} `);
+};
+
+const describeEntry = (brick: string, entry: OpenEntry): Inspection['entry'] => {
+	// Before the content, so that a write during the read shows in the next inspection.
+	const stamp = readStamp(entry);
+	const gfid = readGfid(entry);
+	const times = readXattr(entry, TIMES_XATTR);
+	const changedMs =
+		times === undefined || times.length < CTIME_OFFSET + 16
+			? 0
+			: toMs(times.readBigInt64BE(CTIME_OFFSET), Number(times.readBigUInt64BE(CTIME_OFFSET + 8)));
+	let crc = 0;
+	const content = hashContent(entry, bytes => (crc = bytes.length === 0 ? crc : crc32(bytes, crc)));
+	return {
+		gfid: gfid !== null && hasHandle(brick, gfid, entry) ? gfid : null,
+		mode: entry.mode,
+		uid: entry.uid,
+		gid: entry.gid,
+		content,
+		crc,
+		xattrs: hashXattrs(entry),
+		changedMs,
+		stamp,
+	};
+};
+
+const toMs = (seconds: bigint, nanoseconds: number): number =>
+	Number(seconds) * 1000 + Math.floor(nanoseconds / 1e6);
+
+const readMirrored = (mirror: MirrorReader, path: BytePath): Inspection['mirrored'] => {
+	const record = mirror.lookUp(path);
+	if (isErrno(record)) return null;
+	return {
+		ino: getIno(record.statx).toString(16).padStart(16, '0'),
+		crc: record.crc,
+		changedMs: toMs(record.statx.readBigInt64LE(STATX.ctimeSec), record.statx.readUInt32LE(STATX.ctimeNsec)),
+	};
+};
+
+/** Where a server's data is. */
+export interface BrickLocation {
+	readonly brick: string;
+	/** The directory of the server's mirror. */
+	readonly mirror: string;
+	/** The client translator names of the current servers. Pending counters for former servers are never cleared. */
+	readonly clients: readonly string[];
+}
+
+/** Reads the full state of each path. */
+export const inspectPaths = (
+	{brick, mirror, clients}: BrickLocation,
+	paths: readonly BytePath[],
+): Inspection[] => {
+	const reader = new MirrorReader(mirror);
+	return paths.map(path => {
+		const flags = {isBlaming: false, isDirty: false};
+		const readFlags = (entry: Pick<OpenEntry, 'fd' | 'procPath'>): void => {
+			const isSet = (name: string): boolean =>
+				readXattr(entry, cstring(`trusted.afr.${name}`), CHANGELOG_BYTES)?.some(byte => byte !== 0) === true;
+			flags.isBlaming ||= clients.some(isSet);
+			flags.isDirty ||= isSet('dirty');
+		};
+		const found = withParent(brick, path, (fd, name) => {
+			readFlags({fd, procPath: undefined});
+			const entry = withEntry(fd, name, opened => {
+				readFlags(opened);
+				return describeEntry(brick, opened);
+			});
+			return {parent: readGfid({fd, procPath: undefined}), entry: entry ?? null};
+		});
+		return {parent: null, entry: null, ...found, ...flags, mirrored: readMirrored(reader, path)};
+	});
+};
+
+/**
+ * Sets pending counters as if the losers had missed a change, and adds the files to the heal index, which only AFR's
+ * own transactions would do. The self-heal daemon then copies this brick's replicas.
+ */
+export const blameLosers = (brick: string, {files}: TaskOf<'blame'>): void => {
+	const index = join(brick, INDICES_DIRECTORY, 'xattrop');
+	// Index entries are links to a base file. GlusterFS removes it after the last one.
+	const base = join(index, `xattrop-${randomUUID()}`);
+	const blame = (entry: OpenEntry, {stamp, losers}: (typeof files)[number]): void => {
+		const gfid = readGfid(entry);
+		if (gfid === null || readStamp(entry) !== stamp) return;
+		for (const {client, part} of losers) {
+			const name = cstring(`trusted.afr.${client}`);
+			const value = Buffer.alloc(CHANGELOG_BYTES);
+			readXattr(entry, name, CHANGELOG_BYTES)?.copy(value);
+			value.writeUInt32BE(Math.max(1, value.readUInt32BE(COUNTER_OFFSETS[part])), COUNTER_OFFSETS[part]);
+			orThrow(setxattr(procFdPath(entry.fd), name, value), 'setxattr');
+		}
+		writeFileSync(base, '');
+		try {
+			linkSync(base, join(index, formatGfid(gfid)));
+		} catch (error) {
+			if (!hasErrorCode(error, 'EEXIST')) throw error;
+		}
+	};
+	for (const file of files)
+		withParent(brick, file.path, (parent, name) => withEntry(parent, name, entry => blame(entry, file)));
+};
