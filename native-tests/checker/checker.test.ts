@@ -64,6 +64,15 @@ test('accepts a valid history, whether or not unacknowledged operations took eff
 	t.deepEqual(checkLedgers({...LEDGERS, h3: buildReadsThenEnoent(10, 1)}, TREE), []);
 });
 
+test('accepts ENOENT during a restart only if the mount was replaced', t => {
+	const histories = new Map([['h3', readHistory('! append h3 1 20 21 ENOENT\n')]]);
+	const isReported = (toUs: number, hasRemounted: boolean): boolean =>
+		findViolations(histories, TREE, [{node: 'h3', fromUs: 10, toUs, hasRemounted}]).some(text =>
+			text.includes('got ENOENT'),
+		);
+	t.deepEqual([isReported(30, true), isReported(30, false), isReported(15, true)], [false, true, true]);
+});
+
 test('ignores the truncated last line of a ledger', t => {
 	const last = (text: string): Operation | undefined => readHistory(text).at(-1);
 	t.is(last(LEDGERS['h2']!)?.result, 'unknown');

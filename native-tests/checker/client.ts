@@ -63,6 +63,7 @@ interface Read {
 }
 
 const readRegister = ({root}: Client, owner: string): Read => {
+	// `writable` is also absent while a quorum of the disks is nearly full. Such reads are then not checked.
 	const hasQuorum = (): boolean => fs.existsSync(path.join(root, '.hekafs', 'writable'));
 	const hadQuorum = hasQuorum();
 	let value = 0;

@@ -4,19 +4,30 @@ import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {STABLE_AFTER_MS} from '../../src/daemon/crash-recovery.ts';
 import {queryControl} from '../../src/http/control-client.ts';
-import {type Cluster} from '../support/cluster.ts';
+import {type Cluster, waitForSentinel} from '../support/cluster.ts';
+import {freezeDisk, makeDiskFail, makeDiskReadOnly, slowDownDisk} from '../support/disk-faults.ts';
 import {type Host} from '../support/lab-host.ts';
+import {flapLink, loseSomePackets} from '../support/link-faults.ts';
 import {cutPower, fillDisk, freeDiskSpace} from '../support/loop-disk.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {damageReplica} from './damaged-replica.ts';
 import {readHistory} from './history.ts';
 import {CYCLE_MS, FILES, readClockUs} from './workload.ts';
 
 /** A writer withdraws its announcement about 200 ms after its last change, so it is still announced at this age. */
 const ANNOUNCED_US = 100_000;
-/** Other nodes remove an announcement after 15 s. Half of the writer faults are extended to outlast that. */
+/**
+ * Other nodes try to remove an announcement after 15 s. Half of the stops are extended to outlast that. A kill is not:
+ * on a busy machine, the next hekafsd would miss the 30 s within which it must take over the mount.
+ */
 const LONG_HOLD = {fromMs: 4000, extraMs: 12_000} as const;
 /** How long a fault waits for an announcement or a lease. There is neither while another fault prevents it. */
 const PRECONDITION_WAIT_MS = 30_000;
+/** How long a fault that needs a healthy cluster waits for the previous faults to end and to be healed. */
+const HEALTHY_WAIT_MS = 120_000;
+/** Added to the duration of disk and link faults, so that some last long enough for the server to withdraw. */
+const DISK_EXTRA_MS = 3000;
+const LINK_EXTRA_MS = 20_000;
 /** How long a reader keeps reading continuously after SIGCONT. */
 const READ_AFTER_RESUME_MS = 1000;
 
@@ -38,6 +49,8 @@ export interface FaultContext {
 	readonly onRestarted: (fromUs: number) => void;
 	/** Records that the fault was not injected, because its precondition did not come true. */
 	readonly onSkipped: () => void;
+	/** Records a violation that the fault itself has observed. */
+	readonly onViolation: (text: string) => void;
 	/** Runs an action during which no other fault starts. */
 	readonly withFaultsPaused: <T>(action: () => Promise<T>) => Promise<T>;
 }
@@ -85,6 +98,11 @@ const stopDaemon = async ({cluster, host, holdMs}: FaultContext): Promise<void> 
 	cluster.daemon(host).signal('SIGCONT');
 };
 
+const stopDaemonLonger = async (context: FaultContext): Promise<void> => {
+	const {holdMs} = context;
+	await stopDaemon({...context, holdMs: holdMs + (holdMs > LONG_HOLD.fromMs ? LONG_HOLD.extraMs : 0)});
+};
+
 /** Creates one of the clients' control files on a host. Disposal removes it. */
 const createControlFile = (host: Host, file: string): Disposable => {
 	writeFileSync(join(host.directory, file), '');
@@ -109,11 +127,9 @@ const isAnnounced = (host: Host): boolean => {
 const whileAnnounced =
 	(fault: (context: FaultContext) => Promise<void>) =>
 	async (context: FaultContext): Promise<void> => {
-		const {host, holdMs, onSkipped} = context;
+		const {host, onSkipped} = context;
 		using _writing = createControlFile(host, FILES.writeContinuously);
-		const extraMs = holdMs > LONG_HOLD.fromMs ? LONG_HOLD.extraMs : 0;
-		if (await waitForPrecondition(() => isAnnounced(host)))
-			await fault({...context, holdMs: holdMs + extraMs});
+		if (await waitForPrecondition(() => isAnnounced(host))) await fault(context);
 		else onSkipped();
 	};
 
@@ -144,14 +160,53 @@ const createLeaseCondition = (host: Host): (() => Promise<boolean>) => {
 /** Makes the host read continuously, and stops its hekafsd once the reads are served under a lease. */
 const stopLeaseHolder = async (context: FaultContext): Promise<void> => {
 	const {host, holdMs, onSkipped, withFaultsPaused} = context;
-	using _reading = createControlFile(host, FILES.readContinuously);
 	// No lease is granted while a server is down or heals are pending.
-	if (await withFaultsPaused(async () => waitForPrecondition(createLeaseCondition(host)))) {
+	const reading = await withFaultsPaused(async () => {
+		await waitForSentinel(host, 'healthy', true, HEALTHY_WAIT_MS).catch(() => undefined);
+		const file = createControlFile(host, FILES.readContinuously);
+		return {file, hasLease: await waitForPrecondition(createLeaseCondition(host))};
+	});
+	using _reading = reading.file;
+	if (reading.hasLease) {
 		// The extra cycle lets the other nodes replace their registers, so a lease that survived would give stale reads.
 		await stopDaemon({...context, holdMs: holdMs + CYCLE_MS});
 		await delay(READ_AFTER_RESUME_MS);
 	} else onSkipped();
 };
+
+const cyclePower = async ({
+	cluster,
+	host,
+	holdMs,
+	onPowerRestored,
+	onRestarted,
+}: FaultContext): Promise<void> => {
+	const fromUs = readClockUs();
+	await cutPower([host]);
+	await delay(holdMs);
+	await host.powerOn();
+	await host.startGlusterd();
+	await cluster.start(host);
+	onRestarted(fromUs);
+	await onPowerRestored();
+};
+
+/** Holds a fault that disposal ends. */
+const whileInjected =
+	(inject: (host: Host) => AsyncDisposable | Promise<AsyncDisposable>, extraMs: number) =>
+	async ({host, holdMs}: FaultContext): Promise<void> => {
+		await using _fault = await inject(host);
+		await delay(holdMs + extraMs);
+	};
+
+/** Holds a fault that only a fresh mount of the disk ends. */
+const untilRebooted =
+	(inject: (host: Host) => Promise<void>) =>
+	async (context: FaultContext): Promise<void> => {
+		await inject(context.host);
+		await delay(context.holdMs + DISK_EXTRA_MS);
+		await cyclePower({...context, holdMs: 0});
+	};
 
 /**
  * Faults by their name in the report. Each function returns once the cause is removed and the cluster can recover by
@@ -165,8 +220,9 @@ export const FAULTS: Readonly<Record<string, (context: FaultContext) => Promise<
 	'SIGSTOP of the mount': stop('mount'),
 	'kill -9 of hekafsd': killDaemon,
 	'kill -9 of an announced writer': whileAnnounced(killDaemon),
-	'SIGSTOP of an announced writer': whileAnnounced(stopDaemon),
+	'SIGSTOP of an announced writer': whileAnnounced(stopDaemonLonger),
 	'SIGSTOP of a lease holder': stopLeaseHolder,
+	'damaged replica': damageReplica,
 	'full disk': async ({host, holdMs}) => {
 		await fillDisk(host);
 		await delay(holdMs);
@@ -177,14 +233,11 @@ export const FAULTS: Readonly<Record<string, (context: FaultContext) => Promise<
 		await delay(holdMs);
 		await host.healNet();
 	},
-	'power cut': async ({cluster, host, holdMs, onPowerRestored, onRestarted}) => {
-		const fromUs = readClockUs();
-		await cutPower([host]);
-		await delay(holdMs);
-		await host.powerOn();
-		await host.startGlusterd();
-		await cluster.start(host);
-		onRestarted(fromUs);
-		await onPowerRestored();
-	},
+	'power cut': cyclePower,
+	'stalled disk': whileInjected(freezeDisk, DISK_EXTRA_MS),
+	'slow disk': whileInjected(slowDownDisk, DISK_EXTRA_MS),
+	'read-only disk': untilRebooted(makeDiskReadOnly),
+	'failing disk': untilRebooted(makeDiskFail),
+	'packet loss': whileInjected(loseSomePackets, LINK_EXTRA_MS),
+	'flapping link': whileInjected(flapLink, LINK_EXTRA_MS),
 };

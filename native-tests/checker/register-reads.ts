@@ -16,6 +16,8 @@ export interface Restart {
 	readonly node: string;
 	readonly fromUs: number;
 	readonly toUs: number;
+	/** The replacement could not take the mount over, so the mount point was an empty directory for a moment. */
+	readonly hasRemounted?: boolean;
 }
 
 /** An acknowledged write of a register, or a read that returned a value. */

@@ -4,6 +4,7 @@
  */
 import {setTimeout as delay} from 'node:timers/promises';
 import {isDeepStrictEqual} from 'node:util';
+import pLimit from 'p-limit';
 import {createRandom} from '../crash/cases.ts';
 import {Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {type HostProcess} from '../support/host-process.ts';
@@ -78,8 +79,12 @@ class CheckerRun {
 	readonly #clients = new Map<string, readonly HostProcess[]>();
 	readonly faults = new Map<string, number>();
 	readonly restarts: Restart[] = [];
+	readonly violations: string[] = [];
 	/** No new fault is injected while this has members. They never reject. */
 	readonly #faultPauses = new Set<Promise<unknown>>();
+	/** A change of the server set would otherwise start at the very moment at which a fault needs a healthy cluster. */
+	readonly #pauseLock = pLimit(1);
+	#undrawn: string[] = [];
 
 	constructor(cluster: Cluster, options: CheckOptions) {
 		this.#cluster = cluster;
@@ -99,7 +104,7 @@ class CheckerRun {
 	}
 
 	async #withFaultsPaused<T>(action: () => Promise<T>): Promise<T> {
-		const result = action();
+		const result = this.#pauseLock(action);
 		const pause = result.catch(() => undefined);
 		this.#faultPauses.add(pause);
 		await pause;
@@ -107,18 +112,21 @@ class CheckerRun {
 		return result;
 	}
 
+	/** Draws without replacement, so that a long run injects every fault about equally often. */
+	#drawFault(random: () => number): string {
+		if (this.#undrawn.length === 0) this.#undrawn = [...(this.#options.faults ?? Object.keys(FAULTS))];
+		return this.#undrawn.splice(Math.floor(random() * this.#undrawn.length), 1)[0]!;
+	}
+
 	/** Injects faults into these hosts, one at a time. Two concurrent calls occasionally cause a loss of quorum. */
 	async injectFaults(hosts: readonly Host[], seed: number): Promise<void> {
 		const random = createRandom(seed);
 		const between = ([from, to]: readonly [number, number]): number => from + random() * (to - from);
-		const names = this.#options.faults ?? Object.keys(FAULTS);
 		for (;;) {
 			while (this.#faultPauses.size > 0) await Promise.all(this.#faultPauses);
 			if (performance.now() >= this.#endMs) return;
-			const [name, host] = [
-				names[Math.floor(random() * names.length)]!,
-				hosts[Math.floor(random() * hosts.length)]!,
-			];
+			const name = this.#drawFault(random);
+			const host = hosts[Math.floor(random() * hosts.length)]!;
 			const holdMs = between(HOLD_MS);
 			this.#options.onEvent(`${host.name}: ${name}, ${(holdMs / 1000).toFixed(1)} s, at ${readClockUs()} µs`);
 			let label = name;
@@ -127,11 +135,15 @@ class CheckerRun {
 				host,
 				holdMs,
 				onPowerRestored: async () => this.startClients(host),
-				onRestarted: fromUs => void this.restarts.push({node: host.name, fromUs, toUs: readClockUs()}),
+				onRestarted: fromUs => {
+					const hasRemounted = this.#cluster.daemon(host).output().includes('cannot take over');
+					this.restarts.push({node: host.name, fromUs, toUs: readClockUs(), hasRemounted});
+				},
 				onSkipped: () => {
 					label = `${name} (skipped)`;
 					this.#options.onEvent(`${host.name}: ${label}`);
 				},
+				onViolation: text => void this.violations.push(text),
 				withFaultsPaused: async action => this.#withFaultsPaused(action),
 			});
 			this.faults.set(label, (this.faults.get(label) ?? 0) + 1);
@@ -243,7 +255,7 @@ const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<Ch
 		for (const [source, count] of await fetchReadCounts(host))
 			readCounts.set(source, (readCounts.get(source) ?? 0) + count);
 	const trees = await Promise.all(hosts.map(readTreeFrom));
-	const violations = [...findViolations(histories, trees[0]!, run.restarts)];
+	const violations = [...run.violations, ...findViolations(histories, trees[0]!, run.restarts)];
 	for (const [i, tree] of trees.entries())
 		if (!isDeepStrictEqual(tree, trees[0]))
 			violations.push(`${hosts[i]!.name} sees a different tree than h1`);

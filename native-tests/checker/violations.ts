@@ -98,15 +98,20 @@ const checkFiles = (histories: Histories, tree: Tree): string[] =>
 /** After a node has read a register with quorum in this many cycles, the register must be in its mirror on disk. */
 const CYCLES_UNTIL_MIRRORED = 10;
 
-/** A path that always exists must never return ENOENT, because a script would take that for an empty configuration. */
-const checkSpuriousEnoent = (histories: Histories): string[] =>
+/**
+ * A path that always exists must never return ENOENT while the overlay is mounted, because a script would take that for
+ * an empty configuration.
+ */
+const checkSpuriousEnoent = (histories: Histories, restarts: readonly Restart[]): string[] =>
 	[...histories].flatMap(([node, operations]) => {
+		const remounts = restarts.filter(restart => restart.node === node && restart.hasRemounted === true);
 		const cyclesByKey = new Map<string, Set<number>>();
 		return operations.flatMap(operation => {
 			const {action, key, number, result, errno, invokedUs} = operation;
 			const cycles = cyclesByKey.get(key) ?? new Set();
 			if (result === 'done' && action === 'read') cyclesByKey.set(key, cycles.add(findCycle(invokedUs)));
 			if (errno !== 'ENOENT' || action === 'remove') return [];
+			if (remounts.some(({fromUs, toUs}) => fromUs <= invokedUs && invokedUs <= toUs)) return [];
 			if (!isRead(operation))
 				return [`${node} got ENOENT for ${action} ${number}, in a directory that exists`];
 			return cycles.size < CYCLES_UNTIL_MIRRORED
@@ -126,7 +131,7 @@ export const findViolations = (
 	restarts: readonly Restart[],
 ): readonly string[] => [
 	...checkRegisterReads(histories, restarts),
-	...checkSpuriousEnoent(histories),
+	...checkSpuriousEnoent(histories, restarts),
 	...checkRegisters(histories, tree),
 	...checkStaleNames(histories, tree),
 	...checkClaims(histories, tree),

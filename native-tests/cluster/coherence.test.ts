@@ -121,6 +121,27 @@ nativeTest(NEEDS, 'the next call sees a remote change of content, attributes or 
 	t.deepEqual(await a1.run('list', ''), ['last']);
 });
 
+nativeTest(
+	NEEDS,
+	'a directory that another node has moved can be renamed into a third directory',
+	async t => {
+		const {hosts, agents} = await setUp(t, 'moved', 'mkdir -p a/x/below b c; printf one >a/x/below/f');
+		const [a1, a2] = agents;
+		// The first lookup of each new name is the one that rename(2) makes, from the servers and then from the mirror.
+		for (const isMirrored of [false, true]) {
+			t.is(await a1.run('read', 'a/x/below/f'), 'one');
+			await a2.run('rename', 'a/x', 'b/x');
+			if (isMirrored) await readUntilMirrorServes(hosts[0], async () => a1.run('list', 'c'));
+			await a1.run('rename', 'b/x', 'c/x');
+			t.is(await a1.run('read', 'c/x/below/f'), 'one');
+			await a2.run('rename', 'c/x/below', 'b/below');
+			await a1.run('rename', 'b/below', 'c/x/below');
+			await a1.run('rename', 'c/x', 'a/x');
+		}
+		t.is(await a2.run('read', 'a/x/below/f'), 'one');
+	},
+);
+
 // On a slow machine the change itself outlasts a lease, so only the unit tests of Announcer prove that it waits.
 nativeTest(NEEDS, 'a node that held a lease reads a remote change as soon as it has returned', async t => {
 	const rounds = 16;
@@ -286,10 +307,10 @@ nativeTest(NEEDS, 'the control plane of every node notices an in-place change of
 
 nativeTest(
 	NEEDS,
-	'without quorum, a node does not read an older version than it has read before',
+	'without quorum, a node does not read an older version than before, even after a reload and a crash',
 	async t => {
 		const names = ['replaced', 'overwritten', 'removed'];
-		const {hosts, agents} = await setUp(
+		const {cluster, hosts, agents} = await setUp(
 			t,
 			'back',
 			`for f in ${names.join(' ')} same; do printf first >$f; done`,
@@ -310,6 +331,13 @@ nativeTest(
 			});
 			const latest = [{value: 'later'}, {value: 'later'}, {errno: 'ENOENT'}];
 			for (const [i, name] of names.entries()) t.deepEqual(await a3.call('read', name), latest[i], name);
+
+			await runHfsConfig(h3, 'reload');
+			await waitForSentinel(h3, 'writable', true);
+			const killed = cluster.daemon(h3);
+			killed.signal('SIGKILL');
+			await killed.exited;
+			await cluster.start(h3);
 
 			await h3.partition();
 			await waitForSentinel(h3, 'writable', false);

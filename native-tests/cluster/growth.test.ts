@@ -27,7 +27,7 @@ const readDecisionLog = (cluster: Cluster, host: Host): string =>
 		.daemon(host)
 		.output()
 		.split('\n')
-		.filter(line => / hekafsd: (gate|step|generation|another)/.test(line))
+		.filter(line => / hekafsd: (gate|step|generation|another|the change|heal|scrub|split)/.test(line))
 		.join('\n');
 
 nativeTest(
@@ -40,6 +40,7 @@ nativeTest(
 		await runHfsConfig(h1, 'init');
 		for (const host of [h1, h2, h3, h4]) await waitForSentinel(host, 'writable', true);
 		const writers = Promise.all([h1, h2, h3].map(runWriter));
+		for (const host of [h1, h2, h3]) await host.writeFile('/run/rest-writing', '');
 		let longestChangeMs = WRITE_WAIT_MS;
 		const timed = async (what: string, action: () => Promise<unknown>): Promise<void> => {
 			const startMs = performance.now();
@@ -49,14 +50,24 @@ nativeTest(
 			t.log(`${what}: ${tookMs} ms`);
 		};
 		let epoch = 1;
+		const countChanges = (host: Host): number => cluster.readDaemonOutput(host).split('step 1 of').length;
 		const change = async (host: Host, command: string): Promise<void> => {
 			const line = `in use, epoch ${++epoch}`;
 			const hasSwitched = (each: Host): boolean => cluster.readDaemonOutput(each).includes(line);
+			const before = countChanges(host);
 			const done = runHfsConfig(host, command);
-			await withWritersUnthrottled([h1, h2, h3], async () =>
-				Promise.race([done, waitFor(() => [h1, h2, h3].every(hasSwitched), {what: line})]),
-			);
-			await done;
+			try {
+				// The scrub that precedes a change would take a minute next to writers at full speed.
+				await Promise.race([done, waitFor(() => countChanges(host) > before, {what: 'the change begins'})]);
+				await withWritersUnthrottled([h1, h2, h3], async () =>
+					Promise.race([done, waitFor(() => [h1, h2, h3].every(hasSwitched), {what: line})]),
+				);
+				await done;
+			} catch (error) {
+				for (const each of [h1, h2, h3, h4])
+					t.log(`${each.name}:`, readDecisionLog(cluster, each).split('\n').slice(-40).join('\n'));
+				throw error;
+			}
 		};
 		for (const host of [h2, h3, h4]) await timed(`${host.name} joins`, async () => change(host, 'serve'));
 		await timed('h4 leaves', async () => change(h4, 'retire'));

@@ -2,11 +2,10 @@
 import {type ExecutionContext} from 'ava';
 import {type Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
-import {WRITER_LIMIT_MS, writerPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {runWriters, waitForProgress} from '../support/run-writers.ts';
 import {sharedCluster} from '../support/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {type WriterReport} from '../support/writer.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const threeServers = sharedCluster(3);
@@ -20,13 +19,6 @@ const IN_FLIGHT_MAX = 1;
 /** The kernel drops the connection after three seconds (GLUSTER.md G4). GlusterFS alone needs four to eight, or more. */
 const PARTITION_PAUSE_MAX_MS = 6000;
 const MOUNT_KILLS = 3;
-const STOP_FILE = '/run/stop-writing';
-
-const waitForWriter = async (host: Host): Promise<void> => {
-	await waitFor(async () => (await host.exec(['test', '-s', `${ROOT}/now-${host.name}`])).exitCode === 0, {
-		what: `${host.name} writes`,
-	});
-};
 
 /** Runs writers on `hosts` while `fault` is injected and undone, then waits for healthy nodes and identical bricks. */
 const runWritersDuring = async (
@@ -36,16 +28,7 @@ const runWritersDuring = async (
 	fault: () => Promise<void>,
 	pauseMaxMs = Infinity,
 ): Promise<void> => {
-	for (const host of hosts) await host.shell(`rm -f ${STOP_FILE} ${ROOT}/*-${host.name}`);
-	const writers = hosts.map(async host =>
-		host.exec(['node', writerPath, ROOT, host.name, STOP_FILE], {timeoutMs: WRITER_LIMIT_MS}),
-	);
-	for (const host of hosts) await waitForWriter(host);
-	await fault();
-	for (const host of hosts) await host.writeFile(STOP_FILE, '');
-	for (const [i, result] of (await Promise.all(writers)).entries()) {
-		t.is(result.exitCode, 0, result.stderr);
-		const report = JSON.parse(result.stdout) as WriterReport;
+	for (const [i, report] of (await runWriters(hosts, fault)).entries()) {
 		t.log(`${hosts[i]!.name}: ${report.rounds} rounds, longest ${report.longestMs} ms`);
 		t.log(report.failures.join(', '));
 		const others = report.failures.filter(failure => !IN_FLIGHT_FAILURE.test(failure));
@@ -76,19 +59,22 @@ nativeTest(
 			await waitForSentinel(cluster.host(1), 'healthy', true);
 		});
 		const selfHeal = (): number | undefined => victim.processes('--process-name glustershd')[0]?.pid;
-		const killed = selfHeal()!;
+		const killed = await waitFor(selfHeal, {what: 'the self-heal daemon runs'});
 		victim.kill(killed);
 		await waitFor(async () => Promise.resolve(![undefined, killed].includes(selfHeal())), {
 			what: 'a new self-heal daemon runs',
 		});
-		// Kills the private mount that a writer uses, so the kernel aborts its requests in flight.
-		await runWritersDuring(t, cluster, hosts, async () => {
+		// Kills the private mount that a writer uses, so the kernel aborts its requests in flight. A third writer
+		// would slow the remount on two CPUs to nearly `--write-wait`.
+		await runWritersDuring(t, cluster, [cluster.host(1), victim], async () => {
 			for (let i = 0; i < MOUNT_KILLS; i++) {
 				const {generation} = (await fetchStatus(victim)).gate;
 				victim.kill(victim.processes('--process-name fuse')[0]!.pid);
 				await waitFor(async () => (await fetchStatus(victim)).gate.generation > generation, {
 					what: 'a new private mount is in use',
 				});
+				// Otherwise one write could wait through all the remounts, and exceed `--write-wait`.
+				await waitForProgress([victim]);
 			}
 		});
 	},

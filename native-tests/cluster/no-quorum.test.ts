@@ -7,8 +7,6 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
-/** Time for a local write to reach the mirror on a busy machine. */
-const LAG_MS = 10_000;
 /** Every file is scanned at least once within this time. */
 const SCAN_INTERVAL_MS = 11_000;
 
@@ -50,16 +48,17 @@ const restartAlone = async (
 	fetchMirrorStatus: () => Promise<Status['mirror']>,
 ): Promise<void> => {
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	// The first mirror update may have started before the last write. The second certainly started after it.
-	for (const update of [1, 2]) {
-		const changedAt = Date.now();
-		await h1.shell(`chmod 600 ${ROOT}/secret`);
-		await waitFor(async () => Date.parse((await fetchMirrorStatus())?.updatedAt ?? '') > changedAt, {
-			deadlineMs: LAG_MS,
-			what: `the mirror was updated (${update})`,
-		});
-		t.log(`a local change reached the mirror within ${Date.now() - changedAt} ms, including polling`);
-	}
+	const changedAt = Date.now();
+	await h1.shell(`chmod 600 ${ROOT}/secret`);
+	// A restarted node refuses the files that its clients changed or read and that the mirror has yet to apply.
+	await waitFor(
+		async () => {
+			const mirror = await fetchMirrorStatus();
+			return mirror?.complete === true && Date.parse(mirror.updatedAt ?? '') > changedAt;
+		},
+		{what: 'the mirror has every change of this node'},
+	);
+	t.log(`a local change reached the mirror within ${Date.now() - changedAt} ms, including polling`);
 	for (const host of [h2, h1]) {
 		cluster.daemon(host).signal('SIGKILL');
 		for (const brick of host.processes('--process-name brick')) host.kill(brick.pid);
@@ -70,7 +69,7 @@ const restartAlone = async (
 		what: 'the mirror serves reads after a restart',
 	});
 	t.log(`reads work ${Math.round(performance.now() - before)} ms after hekafsd was started on the only node`);
-	t.is((await h1.shell(`cd ${ROOT}; cat secret link; stat -c %a d/f`)).trim(), 'three\nx\n640');
+	t.is((await h1.shell(`cd ${ROOT}; cat secret link 2>&1; stat -c %a d/f`)).trim(), 'three\nx\n640');
 	t.not((await h1.exec(['sh', '-c', `echo four >${ROOT}/secret`])).exitCode, 0);
 };
 

@@ -41,6 +41,10 @@ nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', asy
 	await h1.shell(`cd ${ROOT}/d && ln f f.bak && echo 2 >f.new`);
 	t.is(await h2.readFile(`${ROOT}/d/f`), '1\n', 'a write to a stale name must not reach the renamed file');
 	await h1.shell(`cd ${ROOT}/d && mv f.new f`);
+	// The file is replaced at its new name, so that the stale name is its only one.
+	await h1.shell(`cd ${ROOT}/d && echo 1 >h.1 && mv h.1 h`);
+	await addStaleName([h1, h2], 'h', 'h.1');
+	await h2.shell(`cd ${ROOT}/d && echo 2 >h.2 && mv h.2 h`);
 	// Another node restores the old name and adds a link; both must stay.
 	await h1.shell(`cd ${ROOT}/d && echo 3 >a && mv a b`);
 	await h2.shell(`cd ${ROOT}/d && mv b a && ln a a.bak`);
@@ -70,10 +74,11 @@ nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', asy
 	for (const host of servers) {
 		t.is(
 			await host.shell(`cd ${ROOT}/d && echo * && cat a f f.bak g kept`),
-			'a a.bak f f.bak g kept\n3\n2\n1\n1\nnew\n',
+			'a a.bak f f.bak g h kept\n3\n2\n1\n1\nnew\n',
 			host.name,
 		);
-		t.is(await host.shell('ls -A /var/lib/hekafs/bricks/*/.hekafs | grep returned || true'), '');
+		// A `.path` file alone hides nothing, and may stay for ten minutes (src/backing/set-aside.ts).
+		t.notRegex(await host.shell('ls -A /var/lib/hekafs/bricks/*/.hekafs'), /^returned-[\da-f-]+$/m);
 	}
 	const logs = servers.map(host => cluster.readDaemonOutput(host)).join('');
 	t.regex(logs, /heal: removed a file .*: d\/removed\n/);

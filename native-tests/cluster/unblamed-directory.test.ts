@@ -1,6 +1,8 @@
 /** The self-heal daemon never completes heals of files whose parent directory blames no brick (GLUSTER.md G15). */
 import {Cluster, fetchStatus, waitForSentinel} from '../support/cluster.ts';
+import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {waitFor} from '../support/wait-for.ts';
 
 /**
  * Files here are never looked up again, like old versions in the history. User files are looked up by every node's
@@ -8,6 +10,13 @@ import {LAB, nativeTest} from '../support/requirements.ts';
  */
 const IN_MOUNT = '/run/hekafs/gen/*/.hekafs';
 const IN_BRICK = '/var/lib/hekafs/bricks/*/.hekafs';
+
+const restartBrick = async (host: Host): Promise<void> => {
+	const findPid = (): number | undefined => host.processes('--process-name brick')[0]?.pid;
+	const before = findPid()!;
+	host.kill(before);
+	await waitFor(() => (findPid() ?? before) !== before, {what: `the brick of ${host.name} has restarted`});
+};
 
 nativeTest(
 	[...LAB, 'gluster'],
@@ -19,12 +28,20 @@ nativeTest(
 		await h1.shell(`cd ${IN_MOUNT} && mkdir d && echo old >d/replaced`);
 		await h3.partition();
 		await waitForSentinel(h1, 'degraded', true);
-		await h1.shell(`cd ${IN_MOUNT}/d && echo 1 >missing && rm replaced && echo new >replaced`);
+		await waitFor(() => h1.processes('glustershd').length === 0, {what: 'the self-heal daemon has stopped'});
+		await h1.shell(
+			`cd ${IN_MOUNT}/d && echo 1 >missing && rm replaced && echo new >replaced && mkdir directory`,
+		);
 		// Simulates a directory heal that skipped these names.
 		for (const host of [h1, h2]) await host.shell(`setfattr -x trusted.afr.cfs-${uuid} ${IN_BRICK}/d`);
+		// A restarted brick has no paths in memory, so glfsheal lists gfids.
+		for (const host of [h1, h2]) await restartBrick(host);
 		await h3.healNet();
 		await cluster.waitUntilHealed();
-		t.is(await h3.shell(`cd ${IN_BRICK}/d && cat missing replaced`), '1\nnew\n');
+		t.is(
+			await h3.shell(`cd ${IN_BRICK}/d && cat missing replaced && ls -d directory`),
+			'1\nnew\ndirectory\n',
+		);
 		t.regex(
 			[h1, h2, h3].map(host => cluster.readDaemonOutput(host)).join(''),
 			/still pending: \S+\/d\/missing: h1 has inode \w+, blames h3 for data.*; h3 lacks it\n/,

@@ -18,6 +18,7 @@ interface LogLine {
 	readonly counter?: number;
 	readonly bytes?: number;
 	readonly result?: string;
+	readonly after?: {readonly size: number};
 }
 
 const parseLogLines = (stdout: string): LogLine[] =>
@@ -71,6 +72,20 @@ nativeTest(
 		);
 	},
 );
+
+nativeTest(NEEDS, "a rename's record describes the moved file, even if that is replaced at once", async t => {
+	await using daemon = new LocalDaemon();
+	await daemon.start();
+	const renames = `import os; [os.rename(name, 'f') for name in 'abc']`;
+	const made = await daemon.shell(
+		`cd "$1" && printf 1 >a && printf 22 >b && printf 333 >c && python3 -c "${renames}"`,
+	);
+	t.is(made.exitCode, 0, made.stderr);
+	t.deepEqual(
+		(await readLog(daemon)).filter(({operation}) => operation === 'rename').map(({after}) => after?.size),
+		[1, 2, 3],
+	);
+});
 
 nativeTest(NEEDS, 'counters keep growing after a restart, and a gap after kill -9 is shown', async t => {
 	await using daemon = new LocalDaemon();

@@ -61,12 +61,12 @@ nativeTest(
 		});
 		t.is(absent.code, 'HEKAFS_BRICK_FAILED', 'the new server is not up yet');
 		await lab.start(3);
-		const marked = () => [1, 2].map(n => isMarked(lab.brick(n).directory, 'cfs-3'));
-		t.deepEqual(marked(), [false, false]);
+		const marked = async () => Promise.all([1, 2].map(async n => isMarked(lab.brick(n).directory, 'cfs-3')));
+		t.deepEqual(await marked(), [false, false]);
 		await markNewBrick(markOptions(lab));
-		t.deepEqual(marked(), [true, true]);
+		t.deepEqual(await marked(), [true, true]);
 		await markNewBrick(markOptions(lab));
-		t.deepEqual(marked(), [true, true], 'marking is idempotent');
+		t.deepEqual(await marked(), [true, true], 'marking is idempotent');
 		const mount = await lab.mount(3);
 		const volfile = clientVolfile(lab.bricks(3), EXPORTED, FILESYSTEM_ID);
 		const counts = async () => countHeals({volfile, tmpDirectory: lab.runDirectory(1)});

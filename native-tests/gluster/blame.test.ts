@@ -113,13 +113,13 @@ nativeTest(['root'], 'restores a saved index once, including entry changes and d
 	// The request may be repeated.
 	await saveIndex(brick.root, 'cfs-b');
 	await restoreIndex(brick.root, 'cfs-a');
-	t.notDeepEqual(readDirtyXattr(file), BLAME, 'not restored for a set without that server');
+	t.notDeepEqual(await readDirtyXattr(file), BLAME, 'not restored for a set without that server');
 	await restoreIndex(brick.root, 'cfs-b');
-	t.deepEqual(readDirtyXattr(file), BLAME);
+	t.deepEqual(await readDirtyXattr(file), BLAME);
 	t.deepEqual(readdirSync(names, 'latin1'), ['\xff\n']);
 	for (const n of [1, 2]) t.true(statSync(join(indices, 'xattrop', makeGfid(n))).nlink > 1);
 
 	heal();
 	await restoreIndex(brick.root, 'cfs-b');
-	t.notDeepEqual(readDirtyXattr(file), BLAME);
+	t.notDeepEqual(await readDirtyXattr(file), BLAME);
 });

@@ -64,7 +64,7 @@ nativeTest(NEEDS, 'writes and reads through a private mount of one brick, and cl
 nativeTest(NEEDS, 'refuses a brick of another filesystem and a directory that is not a brick', async t => {
 	await using lab = await GlusterLab.create();
 	await prepareBrick(lab.brick(1).directory, 'aaaaaaaa-2222-4333-8444-555555555555');
-	t.deepEqual(checkBrick(lab.brick(1).directory, FILESYSTEM_ID), {
+	t.deepEqual(await checkBrick(lab.brick(1).directory, FILESYSTEM_ID), {
 		kind: 'foreign',
 		volumeId: 'aaaaaaaa-2222-4333-8444-555555555555',
 	});
@@ -72,10 +72,10 @@ nativeTest(NEEDS, 'refuses a brick of another filesystem and a directory that is
 	t.is(foreign.code, 'HEKAFS_BRICK_FAILED');
 	t.regex(foreign.message, /another filesystem/);
 	await mkdir(join(lab.brick(2).directory, '.glusterfs', 'indices'), {recursive: true});
-	t.deepEqual(checkBrick(lab.brick(2).directory, FILESYSTEM_ID), {kind: 'not-a-brick'});
+	t.deepEqual(await checkBrick(lab.brick(2).directory, FILESYSTEM_ID), {kind: 'not-a-brick'});
 	const none = await t.throwsAsync(lab.start(2), {instanceOf: HekafsError});
 	t.regex(none.message, /is not a brick/);
-	t.deepEqual(checkBrick(lab.brick(3).directory, FILESYSTEM_ID), {kind: 'missing'});
+	t.deepEqual(await checkBrick(lab.brick(3).directory, FILESYSTEM_ID), {kind: 'missing'});
 	const missing = await t.throwsAsync(lab.start(3), {instanceOf: HekafsError});
 	t.regex(missing.message, /does not exist/);
 	t.deepEqual(await lab.leftovers(), []);
@@ -85,7 +85,7 @@ nativeTest(NEEDS, 'prepares a complete brick and never reuses a non-empty direct
 	await using lab = await GlusterLab.create();
 	await lab.prepare(1);
 	const {directory} = lab.brick(1);
-	t.deepEqual(checkBrick(directory, FILESYSTEM_ID), {kind: 'ok'});
+	t.deepEqual(await checkBrick(directory, FILESYSTEM_ID), {kind: 'ok'});
 	t.is((await stat(join(directory, '.glusterfs'))).mode & 0o777, 0o600);
 	const again = await t.throwsAsync(lab.prepare(1), {instanceOf: HekafsError});
 	t.is(again.code, 'HEKAFS_REFUSED');

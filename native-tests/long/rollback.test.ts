@@ -67,3 +67,42 @@ nativeTest(
 		await runHfsConfig(h1, 'verify');
 	},
 );
+
+nativeTest(
+	NEEDS,
+	'a server that resumes from a snapshot does not hide the rollback with a new stamp',
+	async t => {
+		await using cluster = await Cluster.startServing(3);
+		const [h1, h2, h3] = cluster.lab.hosts as [Host, Host, Host];
+		const {uuid} = (await fetchStatus(h3)).node;
+		const advanceStampOfH2 = async (): Promise<void> => {
+			const before = await fetchRollbackStamp(h2, h2);
+			await h2.shell(`date +%N >${ROOT}/file`);
+			await waitFor(async () => (await fetchRollbackStamp(h2, h2)) > before, {
+				intervalMs: 500,
+				what: 'h2 advances its stamp',
+			});
+		};
+		await waitFor(async () => (await fetchRollbackStamp(h3, h1)) > 0, {what: 'h1 knows a stamp of h3'});
+		// A resumed hekafsd has reports from before the snapshot, and has yet to get new ones.
+		const rule = ['ipproto', 'tcp', 'dport', '8080', 'prohibit'];
+		await h3.run(['ip', 'rule', 'add', ...rule]);
+		// h1 remembers a stamp that h3 wrote after the snapshot, and that is in neither its brick nor its memory.
+		await stop(cluster, h1);
+		const own = await h3.shell(
+			'getfattr --only-values -n trusted.hekafs.clock /var/lib/hekafs/bricks/*/.glusterfs',
+		);
+		const [epoch, at] = own.split(' ').map(Number) as [number, number];
+		const stored = JSON.parse(await h1.readFile(`${STATE}/brick-clocks.json`)) as object;
+		await h1.writeFile(
+			`${STATE}/brick-clocks.json`,
+			JSON.stringify({...stored, servers: [{server: uuid, epoch, at: at + 1}]}),
+		);
+		await cluster.start(h1);
+		// All servers use the same interval, so h3 has its turn between the first and the last of these.
+		for (let i = 0; i < 3; i++) await advanceStampOfH2();
+		t.is(await fetchRollbackStamp(h3, h3), at);
+		await h3.run(['ip', 'rule', 'del', ...rule]);
+		await cluster.daemon(h3).waitForOutput(/rolled back to 20/);
+	},
+);

@@ -130,7 +130,10 @@ test.serial("sentinels follow the gate's state, even for root and before a backi
 			t.is(await listSentinels(), 'writable\ndegraded');
 			await send({do: 'switch'});
 			t.is(await listSentinels(), '');
+			// Nothing has been published, as if the main thread were blocked.
+			t.is(await ok('test -s $M/.hekafs/reason && cut -f1 $M/.hekafs/reason'), 'health-unconfirmed');
 			await send({do: 'open'});
+			t.is(await ok('cat $M/.hekafs/reason'), '');
 			t.is(await listSentinels(), 'healthy\nwritable');
 			await send({do: 'detach'});
 			await send({do: 'refuse'});

@@ -43,14 +43,21 @@ export class Chromium implements AsyncDisposable {
 	 *   one.
 	 */
 	static async start(enter: readonly string[] = []): Promise<Chromium> {
-		const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-chromium-'));
+		const directory = mkdtempSync(path.join(tmpdir(), 'chromium-'));
 		const launcher = path.join(directory, 'start');
 		writeFileSync(launcher, `#!/bin/sh\nexec ${[...enter, CHROMIUM].join(' ')} "$@"\n`, {mode: 0o700});
 		try {
 			const context = await chromium.launchPersistentContext(path.join(directory, 'profile'), {
 				executablePath: launcher,
 				args: FLAGS,
-				env: {...process.env, HOME: directory, XDG_CONFIG_HOME: directory, XDG_CACHE_HOME: directory},
+				// Chromium does not always remove its temporary files.
+				env: {
+					...process.env,
+					HOME: directory,
+					TMPDIR: directory,
+					XDG_CONFIG_HOME: directory,
+					XDG_CACHE_HOME: directory,
+				},
 				timeout: DEFAULT_TIMEOUT_MS,
 			});
 			return new Chromium(directory, context);

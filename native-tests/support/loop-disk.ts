@@ -10,10 +10,10 @@ const DIRECTORY = '/var/lib/hekafs';
 const IMAGE = '/srv/disk';
 const FILLER_FILE = `${DIRECTORY}/filling`;
 
-type DiskFilesystem = 'ext4' | 'xfs';
+type DiskFilesystem = 'ext4' | 'xfs' | 'btrfs';
 
 // ext4 commits unsynced data after 5 s by default. The long interval keeps a test from passing by luck.
-const MOUNT_OPTIONS: Record<DiskFilesystem, string> = {ext4: 'loop,commit=300', xfs: 'loop'};
+const MOUNT_OPTIONS: Record<DiskFilesystem, string> = {ext4: 'loop,commit=300', xfs: 'loop', btrfs: 'loop'};
 
 /**
  * Mounts the host's disk, creating it on first use. Call before each start of hekafsd; does nothing if it is mounted.
@@ -104,7 +104,12 @@ export const fillDisk = async (host: Host): Promise<void> => {
 	await host.exec(['sh', '-c', line]);
 };
 
-/** Undoes `fillDisk`. */
+/** Fills the host's disk until about `mib` MiB are free, including the blocks reserved for root. */
+export const leaveFreeSpace = async (host: Host, mib: number): Promise<void> => {
+	await host.shell(`fallocate -l $(($(stat -f -c '%f * %S' ${DIRECTORY}) - ${mib << 20})) ${FILLER_FILE}`);
+};
+
+/** Undoes `fillDisk` and `leaveFreeSpace`. */
 export const freeDiskSpace = async (host: Host): Promise<void> => {
 	await host.run(['rm', FILLER_FILE]);
 	// Without the sync, the file would reappear after a power cut.

@@ -84,6 +84,10 @@ const CHECKS = {
 		missing: 'mkfs.xfs (package xfsprogs), XFS in the kernel',
 		check: () => hasProgram('mkfs.xfs') && hasFilesystem('xfs'),
 	},
+	btrfs: {
+		missing: 'mkfs.btrfs (package btrfs-progs), btrfs in the kernel',
+		check: () => hasProgram('mkfs.btrfs') && hasFilesystem('btrfs'),
+	},
 	autofs: {missing: 'autofs in the kernel', check: () => hasFilesystem('autofs')},
 	ctdb: {
 		missing: 'the helper of the package ctdb',

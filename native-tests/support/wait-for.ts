@@ -41,8 +41,10 @@ export const waitFor = async <T>(
 			lastError = error;
 		}
 		if (performance.now() >= end) {
+			// ava does not print an error's cause.
+			const detail = lastError instanceof Error ? `; last error: ${lastError.message}` : '';
 			throw new Error(
-				`timed out after ${deadlineMs} ms waiting until: ${what}`,
+				`timed out after ${deadlineMs} ms waiting until: ${what}${detail}`,
 				lastError === undefined ? {} : {cause: lastError},
 			);
 		}

@@ -1,0 +1,202 @@
+/** A server whose disk is stalled, slow, read-only or failing withdraws its brick, and the cluster keeps writing. */
+import {type ExecutionContext} from 'ava';
+import {
+	type Cluster,
+	fetchStatus,
+	ROOT,
+	runHfsConfig,
+	SENTINELS,
+	waitForSentinel,
+} from '../support/cluster.ts';
+import {
+	freezeDisk,
+	makeDiskFail,
+	makeDiskReadOnly,
+	rebootHost,
+	slowDownDisk,
+} from '../support/disk-faults.ts';
+import {runDoctor} from '../support/doctor.ts';
+import {type Host} from '../support/lab-host.ts';
+import {mountExt4Disk} from '../support/loop-disk.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {runWriters, waitForProgress} from '../support/run-writers.ts';
+import {sharedCluster} from '../support/shared-cluster.ts';
+import {waitFor} from '../support/wait-for.ts';
+import {type WriterReport} from '../support/writer.ts';
+
+const NEEDS = [...LAB, 'gluster'] as const;
+/** h4 is not a server. */
+const fourNodes = sharedCluster(4, 3, {beforeStart: mountExt4Disk});
+const PAUSE_MAX_MS = 10_000;
+/** As in lost-server.test.ts: the outcome of one exclusive operation may be unknown when a brick disconnects. */
+const IN_FLIGHT_FAILURE = /^(append|mkdir) EIO /;
+
+const waitForReason = async (hosts: readonly Host[], pattern: RegExp): Promise<void> => {
+	for (const host of hosts)
+		await waitFor(async () => pattern.test(await host.readFile(`${SENTINELS}/reason`)), {
+			what: `the reason on ${host.name} matches ${String(pattern)}`,
+			intervalMs: 250,
+		});
+};
+
+/** Waits until every node names h3, its device and the fault. */
+const waitForWithdrawal = async (cluster: Cluster, fault: string): Promise<void> => {
+	const cause = `its brick is withdrawn: the disk of /var/lib/hekafs/bricks/\\S+ \\(/dev/loop\\d+\\) ${fault}`;
+	const h3 = cluster.host(3);
+	await waitForReason([h3], new RegExp(cause));
+	const others = cluster.lab.hosts.filter(host => host !== h3);
+	await waitForReason(others, new RegExp(`config server h3 .*${cause}`));
+};
+
+const checkWriters = (t: ExecutionContext, reports: readonly WriterReport[]): void => {
+	for (const {failures, longestOperationMs, medianMs, lost, duplicates} of reports) {
+		t.log(`longest pause ${longestOperationMs} ms; errors: ${failures.join(', ') || 'none'}`);
+		t.deepEqual(
+			failures.filter((failure, i) => i > 0 || !IN_FLIGHT_FAILURE.test(failure)),
+			[],
+		);
+		// The second term allows for a busy machine.
+		t.true(longestOperationMs <= PAUSE_MAX_MS + 20 * medianMs, `a pause of ${longestOperationMs} ms`);
+		t.deepEqual({lost, duplicates}, {lost: [], duplicates: 0});
+	}
+};
+
+const checkReadsAndWrites = async (t: ExecutionContext, cluster: Cluster, host: Host): Promise<void> => {
+	await cluster.host(1).writeFile(`${ROOT}/from-h1`, t.title);
+	t.is(await host.readFile(`${ROOT}/from-h1`), t.title);
+	await waitForSentinel(host, 'writable', true);
+	await host.writeFile(`${ROOT}/to-h1`, t.title);
+	t.is(await cluster.host(1).readFile(`${ROOT}/to-h1`), t.title);
+};
+
+const waitUntilRecovered = async (t: ExecutionContext, cluster: Cluster): Promise<void> => {
+	const startMs = performance.now();
+	for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true, 180_000);
+	t.log(`healthy after ${Math.round(performance.now() - startMs)} ms`);
+	await cluster.waitForIdenticalBricks(cluster.lab.hosts.slice(0, 3));
+};
+
+nativeTest(
+	NEEDS,
+	'a server with a stalled disk withdraws, keeps working as a client, and returns',
+	async t => {
+		const cluster = await fourNodes(t);
+		const [h1, h3] = [cluster.host(1), cluster.host(3)];
+		const reports = await runWriters([h1], async () => {
+			await using _frozen = await freezeDisk(h3);
+			await waitForWithdrawal(cluster, 'has not completed a write');
+			await waitForProgress([h1]);
+			await checkReadsAndWrites(t, cluster, h3);
+			t.is((await fetchStatus(h3)).health, 'degraded');
+			const {findings} = await runDoctor(h1);
+			t.deepEqual(
+				findings.filter(({severity}) => severity === 'problem').map(({code, remedy}) => [code, remedy.on]),
+				[['disk-failing', 'h3']],
+			);
+		});
+		checkWriters(t, reports);
+		await waitUntilRecovered(t, cluster);
+	},
+);
+
+nativeTest(NEEDS, 'a client with a stalled disk reads and writes through the servers', async t => {
+	const cluster = await fourNodes(t);
+	const h4 = cluster.host(4);
+	{
+		await using _frozen = await freezeDisk(h4);
+		// The change makes the mirror write to the disk.
+		await checkReadsAndWrites(t, cluster, h4);
+		await waitForReason([h4], /^disk-failing\tthe disk of \/var\/lib\/hekafs \(/m);
+		await checkReadsAndWrites(t, cluster, h4);
+		t.is((await fetchStatus(h4)).gate.state, 'open');
+		await waitForSentinel(cluster.host(1), 'healthy', true);
+	}
+	await waitUntilRecovered(t, cluster);
+});
+
+nativeTest(NEEDS, 'no server withdraws when all disks stall, and the cluster recovers by itself', async t => {
+	const cluster = await fourNodes(t);
+	const servers = cluster.lab.hosts.slice(0, 3);
+	const listBricks = (): unknown =>
+		servers.map(host => host.processes('--process-name brick').map(({pid}) => pid));
+	const bricks = listBricks();
+	{
+		await using _first = await freezeDisk(servers[0]!);
+		await using _second = await freezeDisk(servers[1]!);
+		await using _third = await freezeDisk(servers[2]!);
+		await cluster.host(4).spawn(['touch', `${ROOT}/blocked`]);
+		await waitForReason([servers[0]!], /^disk-failing/m);
+		for (const name of ['h2', 'h3'])
+			await waitForReason(
+				[servers[0]!, cluster.host(4)],
+				new RegExp(`config server ${name} .*: the disk of`),
+			);
+		t.deepEqual(listBricks(), bricks);
+	}
+	await waitUntilRecovered(t, cluster);
+	await checkReadsAndWrites(t, cluster, cluster.host(4));
+});
+
+nativeTest(NEEDS, 'a server with a very slow disk withdraws, and returns', async t => {
+	const cluster = await fourNodes(t);
+	const reports = await runWriters([cluster.host(1)], async () => {
+		await using _slow = slowDownDisk(cluster.host(3));
+		await waitForWithdrawal(cluster, 'takes more than');
+		await waitForProgress([cluster.host(1)]);
+	});
+	checkWriters(t, reports);
+	await waitUntilRecovered(t, cluster);
+});
+
+for (const [fault, inject] of [
+	['is read-only', makeDiskReadOnly],
+	['returns I/O errors', makeDiskFail],
+] as const)
+	nativeTest(NEEDS, `a server whose disk ${fault} withdraws, and keeps working as a client`, async t => {
+		const cluster = await fourNodes(t);
+		const [h1, h3] = [cluster.host(1), cluster.host(3)];
+		const reports = await runWriters([h1], async () => {
+			await inject(h3);
+			await waitForWithdrawal(cluster, fault);
+			// This reads a file that the writer replaces by rename.
+			await waitForProgress([h1]);
+			await checkReadsAndWrites(t, cluster, h3);
+		});
+		checkWriters(t, reports);
+		await rebootHost(cluster, h3);
+		await waitUntilRecovered(t, cluster);
+	});
+
+nativeTest(NEEDS, 'a server with a stalled disk stays in service if the quorum needs it', async t => {
+	const cluster = await fourNodes(t);
+	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	await h2.partition();
+	await waitForReason([h1], /config server h2 .* is down/);
+	const [brick] = h3.processes('--process-name brick');
+	{
+		await using _frozen = await freezeDisk(h3);
+		await waitForReason([h1], /^server-disk-failing\tconfig server h3 /m);
+		t.deepEqual(h3.processes('--process-name brick'), [brick]);
+	}
+	await checkReadsAndWrites(t, cluster, h3);
+	await h2.healNet();
+	await waitUntilRecovered(t, cluster);
+});
+
+// Last, because it changes the server set of the shared cluster.
+nativeTest(
+	NEEDS,
+	'a client with a stalled disk follows changes of the keyring and the server set',
+	async t => {
+		const cluster = await fourNodes(t);
+		const h4 = cluster.host(4);
+		await using _frozen = await freezeDisk(h4);
+		await runHfsConfig(cluster.host(2), 'rotate-key');
+		t.is((await fetchStatus(h4)).gate.state, 'open');
+		await runHfsConfig(cluster.host(3), 'retire');
+		await checkReadsAndWrites(t, cluster, h4);
+		await waitFor(async () => (await fetchStatus(h4)).set?.servers.length === 2, {
+			what: 'h4 has the new set',
+		});
+	},
+);

@@ -1,0 +1,108 @@
+/** The config servers' disks approach and enter the reserve (ADR-0089), and the tree exceeds the mirror's limit. */
+import {fetchStatus, ROOT, runHfsConfig, SENTINELS, waitForSentinel} from '../support/cluster.ts';
+import {runDoctor} from '../support/doctor.ts';
+import {type Host} from '../support/lab-host.ts';
+import {freeDiskSpace, leaveFreeSpace, mountExt4Disk} from '../support/loop-disk.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {sharedCluster} from '../support/shared-cluster.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+const NEEDS = [...LAB, 'gluster'] as const;
+/** h4 is a client, which learns of full disks only from the servers' reports. */
+const getCluster = sharedCluster(4, 3, {beforeStart: mountExt4Disk, env: {HEKAFS_MIRROR_LIMIT: '8'}});
+
+const readReason = async (host: Host): Promise<string> => host.readFile(`${SENTINELS}/reason`);
+const waitForReason = async (host: Host, pattern: RegExp): Promise<void> => {
+	await waitFor(async () => pattern.test(await readReason(host)), {what: `${host.name} reports ${pattern}`});
+};
+
+nativeTest(NEEDS, 'warns of a disk that is low on space, and stays healthy', async t => {
+	const cluster = await getCluster(t);
+	const [h1, h3] = [cluster.host(1), cluster.host(3)];
+	await leaveFreeSpace(h3, 110);
+	await waitFor(() => cluster.readDaemonOutput(h3).includes("the brick's disk is low on space"), {
+		what: 'h3 logs the warning',
+	});
+	t.regex(await runHfsConfig(h3, 'status'), /^Health: +healthy$.*^Disk: +low on space: \d+ MiB/ms);
+	const {findings} = await runDoctor(h1);
+	t.deepEqual(
+		findings.filter(({check}) => check === 'disk').map(({code, remedy}) => [code, remedy.on]),
+		[['disk-low', 'h3']],
+	);
+	await freeDiskSpace(h3);
+});
+
+nativeTest(NEEDS, 'accepts writes with one nearly full server, and only removals with two', async t => {
+	const cluster = await getCluster(t);
+	const [h1, h2, h3, h4] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)];
+	await h1.shell(`cd ${ROOT} && echo old >f && mkdir d && touch d/a d/b`);
+	await leaveFreeSpace(h3, 30);
+	await waitForReason(h4, /^disk-full\t.* h3 /);
+	await h4.shell(`test -e ${SENTINELS}/writable && echo kept >${ROOT}/f`);
+	t.is(await h3.shell('cat /var/lib/hekafs/bricks/*/f'), 'kept\n', 'the full server remains a replica');
+
+	await leaveFreeSpace(h2, 30);
+	for (const host of [h1, h2, h4]) {
+		await waitForReason(host, /^no-space\t.*nearly full: h2 .*, h3 /);
+		t.notRegex(await host.shell(`ls ${SENTINELS}`), /^(healthy|writable|degraded)$/m);
+		for (const line of ['echo new >f', 'echo new >>f', 'touch new', 'mkdir new']) {
+			const {stderr} = await host.exec(['sh', '-c', `cd ${ROOT} && ${line}`]);
+			t.regex(stderr, /No space left on device/, `${host.name}: ${line}`);
+		}
+		t.is(await host.readFile(`${ROOT}/f`), 'kept\n');
+	}
+	t.is((await fetchStatus(h4)).health, 'refusing');
+	await h4.shell(`cd ${ROOT} && mv d/a d/c && rm -r d`);
+	t.not((await h1.exec(['test', '-e', `${ROOT}/d`])).exitCode, 0);
+
+	await freeDiskSpace(h2);
+	await waitForSentinel(h4, 'writable', true);
+	await h4.shell(`echo new >${ROOT}/f`);
+	await freeDiskSpace(h3);
+});
+
+nativeTest(
+	NEEDS,
+	'stops a bulk writer before it fills the disks, so that its file can be removed',
+	async t => {
+		const cluster = await getCluster(t);
+		const [servers, h4] = [cluster.lab.hosts.slice(0, 3), cluster.host(4)];
+		for (const host of servers) await leaveFreeSpace(host, 95);
+		const {stderr} = await h4.exec(['dd', 'if=/dev/zero', `of=${ROOT}/bulk`, 'bs=1M', 'count=200']);
+		t.log(stderr);
+		t.regex(stderr, /No space left on device/);
+		for (const host of servers) t.notRegex(cluster.readDaemonOutput(host), /stopping the brick/);
+		await h4.run(['rm', `${ROOT}/bulk`]);
+		await waitForSentinel(h4, 'writable', true);
+		for (const host of servers) await freeDiskSpace(host);
+	},
+);
+
+nativeTest(NEEDS, 'names the files that exceed the mirror limit, but no secret path', async t => {
+	const cluster = await getCluster(t);
+	const [h1, h4] = [cluster.host(1), cluster.host(4)];
+	await h1.shell(
+		`cd ${ROOT} && mkdir -m 700 private && truncate -s 7M private/secret && truncate -s 9M large`,
+	);
+	await waitForReason(
+		h4,
+		/^mirror-incomplete\t.*largest: large \(9.0 MiB\), a file in a restricted directory \(7/m,
+	);
+	t.regex((await h4.hfs(['status'])).stdout, /private\/secret/);
+	t.notRegex(await h4.shell(`cat ${SENTINELS}/reason ${SENTINELS}/status`), /secret/);
+	await h1.run(['rm', `${ROOT}/large`]);
+	const startMs = performance.now();
+	await waitForSentinel(h4, 'healthy', true);
+	t.log(`healthy ${Math.round(performance.now() - startMs)} ms after the removal`);
+	await h1.run(['rm', '-r', `${ROOT}/private`]);
+});
+
+nativeTest(NEEDS, 'does not mirror a large file that would almost fill the disk', async t => {
+	const cluster = await getCluster(t);
+	const [h1, h4] = [cluster.host(1), cluster.host(4)];
+	await leaveFreeSpace(h4, 24);
+	await h1.run(['truncate', '-s', '4M', `${ROOT}/large`]);
+	await waitForReason(h4, /^mirror-incomplete\t.*ENOSPC/);
+	await freeDiskSpace(h4);
+	await t.notThrowsAsync(waitForSentinel(h4, 'healthy', true));
+});

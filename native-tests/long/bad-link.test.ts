@@ -1,0 +1,80 @@
+/** A server that keeps dropping out stays out until its link is sound, unless the quorum needs it (ADR-0090). */
+import {setTimeout as delay} from 'node:timers/promises';
+import {ROOT, SENTINELS, waitForSentinel} from '../support/cluster.ts';
+import {type Host} from '../support/lab-host.ts';
+import {flapLink, loseLargePackets, loseSomePackets} from '../support/link-faults.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {readRounds, runWriters} from '../support/run-writers.ts';
+import {sharedCluster} from '../support/shared-cluster.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+const NEEDS = [...LAB, 'gluster', 'nft'] as const;
+const threeServers = sharedCluster(3);
+/** Longer than the first backoff, so that a brick which returned without a test of the link would be seen. */
+const MEASURE_MS = 25_000;
+const DEADLINE_MS = 180_000;
+
+const waitForWithdrawal = async (host: Host): Promise<void> => {
+	await waitFor(
+		async () => /withdrawn: it keeps dropping out/.test(await host.readFile(`${SENTINELS}/reason`)),
+		{
+			what: `${host.name} withdraws its brick`,
+			intervalMs: 500,
+			deadlineMs: DEADLINE_MS,
+		},
+	);
+};
+
+/** Returns the rounds that the host's writer completes in `MEASURE_MS`. */
+const measureRounds = async (host: Host): Promise<number> => {
+	const before = await readRounds(host);
+	await delay(MEASURE_MS);
+	return (await readRounds(host)) - before;
+};
+
+for (const [fault, inject] of [
+	['a flapping link', flapLink],
+	['30 % packet loss', loseSomePackets],
+	['an MTU mismatch', loseLargePackets],
+] as const)
+	nativeTest(NEEDS, `a server with ${fault} stays out, and returns when the link is sound`, async t => {
+		t.timeout(600_000);
+		const cluster = await threeServers(t);
+		const [h1, h3] = [cluster.host(1), cluster.host(3)];
+		const [report] = await runWriters([h1], async () => {
+			const normal = await measureRounds(h1);
+			const startMs = performance.now();
+			await using _fault = await inject(h3);
+			// The writer's own requests may all fit into small packets.
+			await h1.writeFile(`${ROOT}/large`, 'x'.repeat(20_000));
+			await waitForWithdrawal(h3);
+			t.log(`withdrawn after ${Math.round(performance.now() - startMs)} ms`);
+			const starts = (): number => cluster.readDaemonOutput(h3).split("start this node's brick").length;
+			const before = starts();
+			t.log(`write rate: ${Math.round((100 * (await measureRounds(h1))) / normal)} % of normal`);
+			t.is(starts(), before, 'the brick stayed out');
+			t.deepEqual(h3.processes('--process-name brick'), []);
+		});
+		t.log(`longest pause ${report!.longestOperationMs} ms; errors: ${report!.failures.join(', ') || 'none'}`);
+		t.deepEqual(report!.lost, []);
+		const endMs = performance.now();
+		for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true, DEADLINE_MS);
+		t.log(`healthy after ${Math.round(performance.now() - endMs)} ms`);
+		await cluster.waitForIdenticalBricks(cluster.lab.hosts);
+	});
+
+nativeTest(NEEDS, 'a withdrawn server returns despite its link when the others lose quorum', async t => {
+	t.timeout(600_000);
+	const cluster = await threeServers(t);
+	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	await using _fault = flapLink(h3);
+	await waitForWithdrawal(h3);
+	await h2.partition();
+	await waitForSentinel(h1, 'writable', false);
+	await waitFor(async () => (await h1.exec(['touch', `${ROOT}/needed`])).exitCode === 0, {
+		what: 'h1 writes with the help of h3',
+		deadlineMs: DEADLINE_MS,
+	});
+	t.regex(cluster.readDaemonOutput(h3), /returning the brick to service: the other servers have no quorum/);
+	await h2.healNet();
+});
