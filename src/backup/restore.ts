@@ -4,8 +4,7 @@
  */
 import {createHash} from 'node:crypto';
 import * as fs from 'node:fs';
-import {existsSync, lstatSync, mkdtempSync, readdirSync, rmSync} from 'node:fs';
-import path from 'node:path';
+import {lstatSync} from 'node:fs';
 import {setImmediate as turn} from 'node:timers/promises';
 import {ResolvedPath} from '../backing/beneath.ts';
 import {HekafsError} from '../errors.ts';
@@ -25,40 +24,7 @@ import {
 	type DigestedTree,
 } from './restore-plan.ts';
 import {type ScannedFile, toScannedFile, fullPath, type TreeScan, scanTree} from './scan.ts';
-
-/** `hekafs-restore-<process>-<random>` */
-const UNPACK_PREFIX = 'hekafs-restore-';
-const UNPACK_NAME = /^hekafs-restore-(\d+)-[^/]{6}$/;
-
-/**
- * Whether a directory was left by a restore whose process has exited. If the PID was reused, a later restore removes
- * it.
- */
-const isStaleUnpackDirectory = (parent: string, name: string): boolean => {
-	const pid = UNPACK_NAME.exec(name)?.[1];
-	if (pid === undefined || existsSync(`/proc/${pid}`)) return false;
-	const stats = lstatSync(path.join(parent, name), {throwIfNoEntry: false});
-	return stats?.isDirectory() === true && stats.uid === process.geteuid?.();
-};
-
-/**
- * Extraction goes into this subdirectory, because tar gives it the mode of the archived root. Its parent stays
- * private.
- */
-const TREE = 'tree';
-
-/**
- * Creates a private (0700) directory that contains an empty TREE. First removes the directories of killed restores,
- * which hold the cluster's secrets.
- * @throws The system error.
- */
-const makeUnpackDirectory = (parent: string): string => {
-	for (const name of readdirSync(parent))
-		if (isStaleUnpackDirectory(parent, name)) rmSync(path.join(parent, name), {recursive: true, force: true});
-	const directory = mkdtempSync(path.join(parent, `${UNPACK_PREFIX}${process.pid}-`));
-	fs.mkdirSync(path.join(directory, TREE));
-	return directory;
-};
+import {UnpackDirectory} from './unpack-directory.ts';
 
 const CHUNK = 1 << 20;
 
@@ -425,14 +391,14 @@ const mayBeSame = (a: ScannedFile | undefined, b: ScannedFile | undefined): bool
 /** An archive extracted into a temporary directory, with its restore plan. Disposal deletes the directory. */
 export class ExtractedArchive implements Disposable {
 	readonly plan: RestorePlan;
-	readonly #directory: string;
+	readonly #directory: UnpackDirectory;
 	readonly #archive: DigestedTree;
 	readonly #tree: TreeScan;
 	readonly #options: RestoreOptions;
 
 	private constructor(
 		options: RestoreOptions,
-		directory: string,
+		directory: UnpackDirectory,
 		{archive, tree}: {readonly archive: DigestedTree; readonly tree: TreeScan},
 		plan: RestorePlan,
 	) {
@@ -461,9 +427,9 @@ export class ExtractedArchive implements Disposable {
 				},
 			);
 		// Unlike /tmp, /var/tmp is normally on a disk and supports extended attributes.
-		const directory = makeUnpackDirectory(process.env['TMPDIR'] ?? '/var/tmp');
+		const directory = new UnpackDirectory(process.env['TMPDIR'] ?? '/var/tmp');
 		try {
-			const from = path.join(directory, TREE);
+			const from = directory.tree;
 			await unpackArchive(file, compression, from, signal);
 			progress('comparing with the current files');
 			const archived = await scanTree(from, {signal});
@@ -478,7 +444,7 @@ export class ExtractedArchive implements Disposable {
 				planTemporaryCleanup(planRestore(archive, current, remove)),
 			);
 		} catch (error) {
-			rmSync(directory, {recursive: true, force: true});
+			directory[Symbol.dispose]();
 			throw error;
 		}
 	}
@@ -492,7 +458,7 @@ export class ExtractedArchive implements Disposable {
 	async apply(): Promise<readonly BytePath[]> {
 		const {root, signal, progress} = this.#options;
 		return applyRestore(this.plan.changes, {
-			from: path.join(this.#directory, TREE),
+			from: this.#directory.tree,
 			root,
 			archive: this.#archive,
 			tree: this.#tree,
@@ -502,6 +468,6 @@ export class ExtractedArchive implements Disposable {
 	}
 
 	[Symbol.dispose](): void {
-		rmSync(this.#directory, {recursive: true, force: true});
+		this.#directory[Symbol.dispose]();
 	}
 }
