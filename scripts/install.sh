@@ -5,7 +5,7 @@
 readonly NEEDED_PACKAGES=(glusterfs-server fuse3 attr iproute2 openssl zstd)
 # For the tests of the systemd units, status page, manual pages and doctor (nftables), the tools that tests run on the
 # mount, and a compiler for the benchmark client.
-readonly TEST_PACKAGES=(btrfs-progs chromium curl e2fsprogs gcc git inotify-tools libc6-dev man-db nftables procps rsync sqlite3 systemd tcpdump xfsprogs)
+readonly TEST_PACKAGES=(age btrfs-progs chromium curl e2fsprogs gcc git inotify-tools libc6-dev man-db nftables procps rsync sqlite3 systemd tcpdump xfsprogs)
 readonly NODE_MINIMUM=20.19
 # The pinned Node.js 24, as npm ships it.
 readonly node_24=$root/packaging/node-24/bin/node

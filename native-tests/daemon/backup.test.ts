@@ -171,7 +171,55 @@ nativeTest(NEEDS, 'damaged and hostile archives are refused before anything is c
 	);
 });
 
-nativeTest(NEEDS, 'a backup during writes is refused, or reports the changed files', async t => {
+nativeTest(
+	[...NEEDS, 'age'],
+	'each recipient can restore an encrypted backup, and no plain text is stored',
+	async t => {
+		await using daemon = await startPopulatedDaemon(t);
+		const at = (name: string): string => path.join(daemon.directory, name);
+		const createKey = async (name: string): Promise<string> => {
+			await daemon.exec(['age-keygen', '-o', at(name)]);
+			return (await daemon.exec(['age-keygen', '-y', at(name)])).stdout.trim();
+		};
+		const [first, second] = [
+			await createKey('first'),
+			await createKey('second'),
+			await createKey('stranger'),
+		];
+		writeFileSync(at('recipients'), `${second}\n`);
+		const [file, before] = [at('all.tar.zst.age'), await describeTree(daemon)];
+		const backup = await daemon.hfs('backup', file, '--encrypt', first, '--encrypt', at('recipients'));
+		t.is(backup.exitCode, 0, backup.stderr);
+		writeFileSync(at('cut.tar.zst.age'), readFileSync(file).subarray(0, -100));
+		for (const [args, exitCode, pattern] of [
+			[['backup', at('plain.tar.zst'), '--encrypt', first], 2, /must end in \.age/],
+			[['backup', at('plain.tar.age')], 2, /--encrypt is missing/],
+			[['backup', at('plain.tar.zst.age'), '--encrypt', 'age1wrong'], 1, /age failed: .*age1wrong/],
+			[['restore', file], 2, /--identity is missing/],
+			[['restore', file, '--identity', at('stranger')], 10, /cannot decrypt .*no identity matched/],
+			[['restore', at('cut.tar.zst.age'), '--identity', at('first')], 10, /cannot decrypt/],
+		] as const) {
+			const refused = await daemon.hfs(...args);
+			t.regex(refused.stderr, pattern);
+			t.is(refused.exitCode, exitCode, refused.stderr);
+		}
+		t.deepEqual(
+			readdirSync(daemon.directory).filter(name => name.startsWith('plain')),
+			[],
+		);
+		for (const identity of [at('first'), at('second')]) {
+			await daemon.shell('echo changed >"$1"/tenants/key');
+			const restored = await daemon.hfs('restore', file, '--identity', identity, '--yes', '--json');
+			t.is(restored.exitCode, 0, restored.stderr);
+			t.is(await describeTree(daemon), before);
+			const {kept} = JSON.parse(restored.stdout) as {kept: string};
+			const extract = 'age -d -i "$1" "$2" | tar --zstd -xO ./tenants/key';
+			t.is((await daemon.exec(['sh', '-c', extract, 'sh', identity, kept])).stdout, 'changed\n');
+		}
+	},
+);
+
+nativeTest(NEEDS, 'a backup during writes is refused, or marked as inconsistent', async t => {
 	await using daemon = await startPopulatedDaemon(t);
 	const writer = spawn('sh', [
 		'-c',
@@ -183,10 +231,10 @@ nativeTest(NEEDS, 'a backup during writes is refused, or reports the changed fil
 		const file = path.join(daemon.directory, 'busy.tar.zst');
 		const refused = await daemon.hfs('backup', file, '--wait', '1');
 		t.is(refused.exitCode, 6, refused.stdout);
-		t.regex(refused.stderr, /files kept changing.*"busy"/);
+		t.regex(refused.stderr, /files kept changing/);
 		const backup = await daemon.hfs('backup', file, '--wait', '0', '--any-moment', '--json');
 		t.is(backup.exitCode, 0, backup.stderr);
-		t.like(JSON.parse(backup.stdout), {consistent: false, changed: ['busy']});
+		t.like(JSON.parse(backup.stdout), {consistent: false});
 		t.regex(backup.stderr, /not a consistent snapshot/);
 	} finally {
 		writer.kill('SIGKILL');
@@ -230,9 +278,9 @@ nativeTest(
 			[asNobody, path.join(daemon.directory, 'b.tar.gz'), 7, /no permission/],
 			[
 				['env', 'PATH=/nonexistent'],
-				path.join(daemon.directory, 'b.tar.gz'),
+				path.join(daemon.directory, 'b.tar.zst'),
 				7,
-				/the program tar is not installed\n.*apt-get install tar/,
+				/the program zstd is not installed\n.*apt-get install zstd/,
 			],
 			[[], path.join(daemon.directory, 'nowhere', 'b.tar.gz'), 6, /cannot write/],
 			[[], path.join(daemon.mountpoint, 'b.tar.gz'), 6, /is inside the filesystem/],

@@ -138,7 +138,7 @@ const rescue = async (t: ExecutionContext, h2: Admin, h3: Admin): Promise<void> 
 };
 
 nativeTest(
-	[...LAB, 'gluster', 'zstd'],
+	[...LAB, 'gluster', 'zstd', 'age'],
 	'the commands for operation, plugins, rescue and migration work as documented',
 	async t => {
 		await using admins = await startAdminLab(3);

@@ -21,7 +21,10 @@ nativeTest(
 		t.is(shown.exitCode, 0, shown.stdout);
 		t.regex(shown.stdout, /\[[#-]+\] 1 of \d+ /, 'a bar over the steps');
 		// On a busy machine, the brick may be full before the first count, and then no bar is drawn.
-		t.regex(shown.stdout, /(\[[#-]+\] \d+ done, \d+ pending, \d+\/s |\n|\[2K)filling the new/);
+		t.regex(
+			shown.stdout,
+			/(\[[#-]+\] \d+ done, \d+ pending, \d+\/s(, \d+ \w+ left)? |\n|\[2K)filling the new/,
+		);
 		// serve returns only after the new brick has been healed.
 		await cluster.waitForIdenticalBricks([h1, h2], 5000);
 

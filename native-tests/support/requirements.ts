@@ -69,6 +69,7 @@ const CHECKS = {
 	attr: {missing: 'getfattr, setfattr (package attr)', check: () => hasProgram('getfattr')},
 	gcc: {missing: 'gcc (packages gcc, libc6-dev)', check: () => hasProgram('gcc')},
 	zstd: {missing: 'zstd', check: () => hasProgram('zstd')},
+	age: {missing: 'age', check: () => hasProgram('age')},
 	rsync: {missing: 'rsync', check: () => hasProgram('rsync')},
 	namespaces: {missing: 'permission to create namespaces (unshare)', check: canUnshare},
 	overlayfs: {missing: 'overlayfs in the kernel', check: () => hasFilesystem('overlay')},

@@ -1,5 +1,5 @@
 /**
- * Scans the names and attributes of a directory tree, for backup and restore.
+ * Scans the names and attributes of a directory tree, for a restore.
  */
 import {readdir} from 'node:fs/promises';
 import {setImmediate as turn} from 'node:timers/promises';
@@ -7,7 +7,7 @@ import {HekafsError} from '../errors.ts';
 import {Errno, errnoName, hasErrorCode} from '../posix/errno.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import {statx, STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG} from '../posix/statx.ts';
-import {getIno, normalizeStatx, isSameVersion, getSize, getFileType} from '../mirror/record.ts';
+import {getIno, getSize, getFileType} from '../mirror/record.ts';
 import {type BytePath, joinPath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 
 /** The top-level directory of internal metadata, which is never backed up or restored. */
@@ -25,8 +25,6 @@ export interface ScannedFile {
 	readonly size: number;
 	readonly ino: bigint;
 	readonly mtime: {readonly sec: bigint; readonly nsec: number};
-	/** The raw `struct statx`, used to detect changes. */
-	readonly stamp: Buffer;
 }
 
 /** Entries by relative path, with the root as the empty string. Each directory precedes its contents. */
@@ -43,19 +41,15 @@ const KINDS = new Map<number, FileKind>([
 ]);
 
 /** Decodes a `struct statx`. The result does not refer to the buffer, which can be reused. */
-export const toScannedFile = (statxBuffer: Buffer): ScannedFile => {
-	const stamp = normalizeStatx(statxBuffer);
-	return {
-		kind: KINDS.get(getFileType(stamp)) ?? 'other',
-		mode: stamp.readUInt16LE(STATX.mode) & 0o7777,
-		uid: stamp.readUInt32LE(STATX.uid),
-		gid: stamp.readUInt32LE(STATX.gid),
-		size: getSize(stamp),
-		ino: getIno(stamp),
-		mtime: {sec: stamp.readBigInt64LE(STATX.mtimeSec), nsec: stamp.readUInt32LE(STATX.mtimeNsec)},
-		stamp,
-	};
-};
+export const toScannedFile = (attributes: Buffer): ScannedFile => ({
+	kind: KINDS.get(getFileType(attributes)) ?? 'other',
+	mode: attributes.readUInt16LE(STATX.mode) & 0o7777,
+	uid: attributes.readUInt32LE(STATX.uid),
+	gid: attributes.readUInt32LE(STATX.gid),
+	size: getSize(attributes),
+	ino: getIno(attributes),
+	mtime: {sec: attributes.readBigInt64LE(STATX.mtimeSec), nsec: attributes.readUInt32LE(STATX.mtimeNsec)},
+});
 
 const unreadableError = (path: Buffer, detail: string): HekafsError =>
 	new HekafsError('HEKAFS_REFUSED', `cannot read ${path.toString()}: ${detail}`, {
@@ -94,22 +88,4 @@ export const scanTree = async (root: string, {signal}: {readonly signal: AbortSi
 	};
 	await visit('');
 	return entries;
-};
-
-/** Lists the paths that were added, removed or changed between two scans. Pure. */
-export const diffScans = (a: TreeScan, b: TreeScan): readonly BytePath[] =>
-	[...new Set([...a.keys(), ...b.keys()])].filter(path => {
-		const [one, other] = [a.get(path), b.get(path)];
-		return one === undefined || other === undefined || !isSameVersion(one.stamp, other.stamp);
-	});
-
-/** Drops each path that has a descendant in the list, since a directory changes whenever its entries do. Pure. */
-export const dropAncestors = (paths: readonly BytePath[]): readonly BytePath[] => {
-	const ancestors = new Set(
-		paths.flatMap(path => {
-			const parts = path.split('/');
-			return path === '' ? [] : parts.map((_, depth) => parts.slice(0, depth).join('/'));
-		}),
-	);
-	return paths.filter(path => !ancestors.has(path));
 };

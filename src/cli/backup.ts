@@ -1,63 +1,57 @@
 /** `hfs_config backup`: writes a consistent snapshot of the whole tree to an archive. */
-import {rmSync} from 'node:fs';
-import {EXIT, HekafsError} from '../errors.ts';
-import {queryControl} from '../http/control-client.ts';
+import {type Recipients} from '../backup/archive.ts';
+import {type BackupTarget, checkTarget, createBackup, type WrittenBackup} from '../backup/create.ts';
+import {readMirror, readMount} from '../backup/read-tree.ts';
+import {EXIT, getErrorCode, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/responses.ts';
 import {escapePath} from '../journal/log.ts';
+import {type Snapshot} from '../lease/snapshots.ts';
 import {type StatusReport} from '../membership/report.ts';
-import {createBackup, type BackupResult} from '../backup/create.ts';
 import {parsePath, parseSeconds} from '../settings/config-values.ts';
 import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {type RegisterCommand, type CommandContext} from './context.ts';
 import {formatCount, formatSize} from './format.ts';
 import {requestScrub} from './scrub.ts';
-import {createProgressDisplay} from './terminal.ts';
-import {fetchStatus, fetchStableStatus} from './status.ts';
+import {type OpenSnapshot, openSnapshot} from './snapshot.ts';
+import {fetchStableStatus} from './status.ts';
+import {createProgressDisplay, limitProgress} from './terminal.ts';
 
 const DEFAULT_WAIT_S = 30;
 
 /** Formats a path for display. */
 export const formatBytePath = (path: BytePath): string => escapePath(pathToBytes(path));
 
-/** Whether reads came from the filesystem or from the local mirror. */
-interface BackupSource {
-	readonly source: 'filesystem' | 'mirror';
-	/** When the mirror was last compared with the filesystem, ISO 8601; null if the filesystem was read. */
-	readonly mirrorTime: string | null;
-	/** False if the mirror is not a consistent snapshot. */
-	readonly consistent: boolean;
-}
-
-const detectSource = ({mirror, mountpoint: root}: StatusReport): BackupSource & {readonly root: string} => {
-	if (mirror?.serving !== true) return {source: 'filesystem', mirrorTime: null, consistent: true, root};
-	return {source: 'mirror', mirrorTime: mirror.checkedAt, consistent: mirror.quiet, root};
-};
-
 const formatPathList = (paths: readonly BytePath[]): string =>
 	`${paths.slice(0, 5).map(formatBytePath).join(', ')}${paths.length > 5 ? ` and ${paths.length - 5} more` : ''}`;
 
-const warnings = (result: BackupResult, {mirrorTime}: BackupSource): readonly string[] => [
-	...(mirrorTime === null
-		? []
-		: [`the filesystem is unavailable, so the backup was taken from this node's mirror of ${mirrorTime}`]),
-	...(result.consistent ? [] : ['the backup is not a consistent snapshot']),
-	...(result.changed.length === 0 ? [] : [`changed during the backup: ${formatPathList(result.changed)}`]),
-	...(result.leftOut.length === 0 ? [] : [`skipped special files: ${formatPathList(result.leftOut)}`]),
-];
+interface BackupOptions extends BackupTarget {
+	/** How long to wait for a moment without writers. */
+	readonly waitMs: number;
+	/** Whether to accept an inconsistent backup after that. */
+	readonly anyMoment: boolean;
+	/** Whether to refuse content that may be damaged. */
+	readonly verify: boolean;
+	/** Receives each warning, without a newline. */
+	readonly warn: (text: string) => void;
+}
+
+interface BackupResult extends WrittenBackup, Pick<Snapshot, 'asOf' | 'source'> {
+	/** Whether the archive shows the tree at one moment. */
+	readonly consistent: boolean;
+}
 
 /**
- * Scrubs the replicas, because a backup reads only one of them.
- * @returns The directory of this node's mirror; undefined if there is nothing to check against it.
+ * Scrubs the replicas, because the mirror and the mount read only one of them.
  * @throws HekafsError HEKAFS_REFUSED if replicas are known to differ.
  */
-const prepareVerification = async (context: CommandContext): Promise<string | undefined> => {
-	const {terminal, signal} = context;
-	const {report} = await fetchStableStatus(context);
-	// Reads from the mirror are always checked.
-	if (report.backend === 'local' || report.mirror?.serving === true) return undefined;
-	const warn = (text: string): void => terminal.err(`hfs_config: ${text}\n`);
+const requireIdenticalReplicas = async (
+	context: CommandContext,
+	report: StatusReport,
+	warn: BackupOptions['warn'],
+): Promise<void> => {
+	if (report.backend === 'local' || report.mirror?.serving === true) return;
 	const result = await requestScrub(context, {}, warn, {isQuiet: true}).catch((error: unknown) => {
-		signal.throwIfAborted();
+		context.signal.throwIfAborted();
 		// A backup is most needed when servers are failing.
 		warn(`the replicas were not compared: ${(error as Error).message}`);
 		return report.scrub;
@@ -68,110 +62,191 @@ const prepareVerification = async (context: CommandContext): Promise<string | un
 			`no backup was written: the replicas of ${formatCount(result.unrepaired, 'file')} differ`,
 			{remedy: 'Repair them with `hfs_config scrub`, or accept possible damage with --no-verify.'},
 		);
-	return queryControl('/v1/mirror', {socketPath: context.socketPath(), signal});
+};
+
+const inconsistentError = ({isOffline, source, fallbackReason}: Snapshot): HekafsError => {
+	if (isOffline)
+		return new HekafsError(
+			'HEKAFS_BUSY',
+			"only this node's mirror is readable, and it is not a consistent snapshot",
+			{
+				remedy: 'Wait until hfs_config status shows a quorum, or use --any-moment.',
+			},
+		);
+	if (source === 'mirror')
+		return new HekafsError('HEKAFS_BUSY', 'hekafsd released the snapshot before the archive was written', {
+			remedy:
+				'A snapshot ends after five minutes, or with a reload. Try again, with a local disk as the target.',
+		});
+	const context =
+		fallbackReason === undefined ? '' : `, and this node's mirror cannot be used: ${fallbackReason}`;
+	return new HekafsError('HEKAFS_BUSY', `no consistent backup: files kept changing${context}`, {
+		remedy:
+			'Find the writer with `hfs_config log --follow` and pause it, or wait longer with --wait. --any-moment accepts an inconsistent backup, in which changed files may be torn.',
+	});
+};
+
+/** Thrown when the mirror cannot supply an entry that the servers still have. */
+class MirrorUnusableError extends Error {}
+
+const formatFallback = (reason: string): string =>
+	`reading through the mount point, because this node's mirror cannot be used: ${reason}`;
+
+/**
+ * Archives one snapshot.
+ * @param options `anyMoment` applies at once.
+ * @throws HekafsError HEKAFS_BUSY if the snapshot is not consistent; the errors of `createBackup` and of the readers.
+ */
+const archiveSnapshot = async (
+	{terminal, signal}: CommandContext,
+	snapshot: OpenSnapshot,
+	root: string,
+	options: BackupOptions,
+): Promise<BackupResult> => {
+	const {source, mirrorDirectory, asOf, entries, fallbackReason} = snapshot;
+	const {anyMoment, warn} = options;
+	let consistent = snapshot.isConsistent;
+	if (!consistent && !anyMoment) throw inconsistentError(snapshot);
+	if (fallbackReason !== undefined) warn(formatFallback(fallbackReason));
+	const onMirrorProblem = (problem: string): void => {
+		if (!snapshot.isOffline) throw new MirrorUnusableError(problem);
+		if (!anyMoment) throw inconsistentError(snapshot);
+		consistent = false;
+		warn(`omitted from the backup: ${problem}`);
+	};
+	const changed = new Set<BytePath>();
+	const display = createProgressDisplay(terminal);
+	const progress = limitProgress(display);
+	try {
+		const written = await createBackup({
+			...options,
+			tree:
+				source === 'mirror'
+					? readMirror(mirrorDirectory, onMirrorProblem)
+					: readMount(root, options.verify ? mirrorDirectory : undefined, path => changed.add(path)),
+			confirm: async () => {
+				consistent &&= changed.size === 0 && (await snapshot.isUnchanged());
+				if (!consistent && !anyMoment) throw inconsistentError(snapshot);
+			},
+			signal,
+			progress: done => progress('archiving files', done, entries),
+		});
+		if (changed.size > 0)
+			warn(`changed while being read, and possibly torn or missing: ${formatPathList([...changed])}`);
+		return {...written, asOf, consistent, source};
+	} finally {
+		display.clear();
+	}
 };
 
 /**
- * Creates a backup, from the local mirror if there is no quorum.
- * @param options `waitMs` is how long to retry while files keep changing; `anyMoment` accepts an inconsistent result;
- *   `verify` refuses to archive damaged content.
- * @throws HekafsError HEKAFS_BUSY if no consistent snapshot is available and `anyMoment` is false; any error of
- *   writing the archive.
+ * Creates a backup from this node's mirror, or through the mount point if the mirror is unusable.
+ * @throws HekafsError HEKAFS_BUSY if no consistent snapshot is available and `anyMoment` is false; HEKAFS_REFUSED for
+ *   damaged content; the errors of `createBackup`.
  */
-export const runBackup = async (
-	context: CommandContext,
-	options: {
-		readonly file: string;
-		readonly waitMs: number;
-		readonly anyMoment: boolean;
-		readonly verify: boolean;
-	},
-): Promise<{
-	readonly result: BackupResult;
-	readonly warnings: readonly string[];
-	readonly source: BackupSource['source'];
-}> => {
-	const mirrorDirectory = options.verify ? await prepareVerification(context) : undefined;
-	const progress = createProgressDisplay(context.terminal);
-	try {
-		const before = detectSource((await fetchStableStatus(context)).report);
-		const archive = await createBackup({
-			...options,
-			root: before.root,
-			mirrorDirectory,
-			signal: context.signal,
-			progress: (text, done, total) => progress.step(text, done, total),
+export const runBackup = async (context: CommandContext, options: BackupOptions): Promise<BackupResult> => {
+	const {warn} = options;
+	const {report} = await fetchStableStatus(context);
+	checkTarget(options, report.mountpoint);
+	if (options.verify) await requireIdenticalReplicas(context, report, warn);
+	const untilMs = performance.now() + options.waitMs;
+	for (let useMirror = true; ;) {
+		using snapshot = await openSnapshot(context, {
+			waitMs: Math.max(0, Math.ceil(untilMs - performance.now())),
+			useMirror,
 		});
-		const after = detectSource((await fetchStatus(context)).report);
-		// A backup of the mirror is only as consistent as the mirror.
-		const consistent = archive.consistent && before.consistent && after.consistent;
-		if (!consistent && !options.anyMoment) {
-			rmSync(archive.file, {force: true});
-			throw new HekafsError(
-				'HEKAFS_BUSY',
-				"only this node's mirror is readable, and it is not a consistent snapshot",
-				{remedy: 'Wait until hfs_config status shows a quorum, or use --any-moment.'},
-			);
+		const isLast = snapshot.isOffline || performance.now() >= untilMs;
+		try {
+			const anyMoment = options.anyMoment && isLast;
+			const result = await archiveSnapshot(context, snapshot, report.mountpoint, {...options, anyMoment});
+			if (snapshot.isOffline)
+				warn(
+					`the filesystem is unavailable, so the backup was taken from this node's mirror of ${result.asOf}`,
+				);
+			if (!result.consistent) warn('the backup is not a consistent snapshot');
+			if (result.leftOut.length > 0) warn(`skipped special files: ${formatPathList(result.leftOut)}`);
+			return result;
+		} catch (error) {
+			if (error instanceof MirrorUnusableError) {
+				warn(formatFallback(error.message));
+				useMirror = false;
+			} else if (isLast || getErrorCode(error) !== 'HEKAFS_BUSY') throw error;
 		}
-		const source = before.source === 'mirror' ? before : after;
-		const result = {...archive, consistent, asOf: source.mirrorTime ?? archive.asOf};
-		return {result, warnings: warnings(result, source), source: source.source};
-	} finally {
-		progress.clear();
 	}
 };
+
+/** Sorts the values of `--encrypt` into public keys and files of them. */
+const toRecipients = (values: readonly string[]): Recipients => {
+	const isKey = (value: string): boolean => /^(age1[a-z0-9]+$|ssh-\S+ )/.test(value);
+	return {recipient: values.filter(isKey), 'recipients-file': values.filter(value => !isKey(value))};
+};
+
+interface BackupFlags {
+	readonly encrypt?: readonly string[];
+	readonly wait?: number;
+	readonly anyMoment?: boolean;
+	readonly verify: boolean;
+}
 
 /** Registers `hfs_config backup`. */
 export const registerBackup: RegisterCommand = (program, context) => {
 	program
 		.command('backup')
 		.description('Write a consistent snapshot of the whole tree to an archive for `hfs_config restore`')
-		.argument('<file>', 'a new .tar.zst, .tar.gz or .tar file outside the mount point')
+		.argument(
+			'<file>',
+			'a new .tar.zst, .tar.gz or .tar file outside the mount point; add .age with --encrypt',
+		)
+		.option(
+			'--encrypt <recipient>',
+			'encrypt to an age or SSH public key, or to a file of them; may be repeated',
+			(value: string, before: readonly string[] | undefined) => [...(before ?? []), value],
+		)
 		.option(
 			'--wait <s>',
-			`seconds to retry while files keep changing (default: ${DEFAULT_WAIT_S})`,
+			`seconds to wait for a pause between writes (default: ${DEFAULT_WAIT_S})`,
 			parseSeconds(0, 3600),
 		)
-		.option('--any-moment', 'accept an inconsistent backup, with a warning')
+		.option('--any-moment', 'accept an inconsistent backup if writers do not pause, with a warning')
 		.option('--no-verify', 'do not compare the replicas and checksums; the backup may contain damaged files')
 		.addHelpText(
 			'after',
 			`
-The tree is scanned before and after it is read, and the backup fails if files
-keep changing. The archive contains all secrets of the filesystem and has mode
-0600. Protect every copy of it in the same way.
+The backup is read from this node's mirror, and delays no writer. It needs one
+moment in which no node is writing. While a server is down, or if the mirror is
+unusable, it is read through the mount point, and no node may write meanwhile.
 
-Examples: back up before a change; back up every night
+The archive contains all secrets of the filesystem and has mode 0600. Encrypt it
+before it leaves the machine.
+
+Examples: back up before a change; back up every night, encrypted
   hfs_config backup /root/before.tar.zst
-  hfs_config backup /srv/backup/hekafs-$(date +%F).tar.zst --wait 600`,
+  hfs_config backup /srv/backup/hekafs-$(date +%F).tar.zst.age --encrypt /root/backup.pub`,
 		)
 		.action(
-			context.wrapAction(
-				async (file: string, options: {wait?: number; anyMoment?: boolean; verify: boolean}) => {
-					const {
-						result,
-						warnings: warningLines,
-						source,
-					} = await runBackup(context, {
-						file: parsePath(file),
-						waitMs: (options.wait ?? DEFAULT_WAIT_S) * 1000,
-						anyMoment: options.anyMoment ?? false,
-						verify: options.verify,
-					});
-					const {changed, leftOut} = result;
-					const names = {changed: changed.map(formatBytePath), leftOut: leftOut.map(formatBytePath)};
-					for (const line of warningLines) context.terminal.err(`hfs_config: ${line}\n`);
-					if (context.json()) context.terminal.out(toJsonText({...result, ...names, source}));
-					else {
-						context.terminal.out(
-							`${result.file}: ${formatCount(result.entries, 'entry', 'entries')}, ${formatSize(result.bytes)}, as of ${result.asOf}\n`,
+			context.wrapAction(async (file: string, {encrypt, wait, anyMoment, verify}: BackupFlags) => {
+				const {terminal} = context;
+				const warn = (text: string): void => terminal.err(`hfs_config: ${text}\n`);
+				const result = await runBackup(context, {
+					file: parsePath(file),
+					recipients: encrypt && toRecipients(encrypt),
+					waitMs: (wait ?? DEFAULT_WAIT_S) * 1000,
+					anyMoment: anyMoment ?? false,
+					verify,
+					warn,
+				});
+				if (context.json())
+					terminal.out(toJsonText({...result, leftOut: result.leftOut.map(formatBytePath)}));
+				else {
+					terminal.out(
+						`${result.file}: ${formatCount(result.entries, 'entry', 'entries')}, ${formatSize(result.bytes)}, as of ${result.asOf}\n`,
+					);
+					if (encrypt === undefined)
+						warn(
+							'the archive contains all secrets of the filesystem; keep its copies at mode 0600, or use --encrypt',
 						);
-						context.terminal.err(
-							'hfs_config: the archive contains all secrets of the filesystem; keep it and its copies at mode 0600\n',
-						);
-					}
-					return EXIT.ok;
-				},
-			),
+				}
+				return EXIT.ok;
+			}),
 		);
 };

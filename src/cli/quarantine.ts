@@ -10,7 +10,7 @@ import {decodeJson} from '../membership/decode.ts';
 import {ResolvedPath} from '../backing/beneath.ts';
 import {hasErrorCode} from '../posix/errno.ts';
 import {listArchive, unpackArchive} from '../backup/archive.ts';
-import {adjustDirectory, readInodeNumber} from '../backup/restore.ts';
+import {adjustDirectory, readInodeNumber} from '../backup/apply-restore.ts';
 import {fullPath, scanTree} from '../backup/scan.ts';
 import {escapePath} from '../journal/log.ts';
 import {parseItem, type QuarantineItem} from '../repair/quarantine-item.ts';
@@ -185,7 +185,7 @@ export const restoreQuarantined = async (
 	// Stage in the root directory, where other users cannot swap the staging directory.
 	const stagingDirectory = mkdtempSync(path.join(root, '.quarantine-'));
 	try {
-		await unpackArchive(archive, 'gzip', stagingDirectory, signal);
+		await unpackArchive({file: archive, compression: 'gzip', signal}, stagingDirectory);
 		const name = toBytePath(originalPath);
 		const version = fullPath(stagingDirectory, name);
 		if (isMetadataOnly)
@@ -229,7 +229,7 @@ const registerShow = (group: Command, context: CommandContext): void => {
 		.action(
 			context.wrapAction(async (id: string) => {
 				await withArchive(context, id, async (item, archive) => {
-					const members = await listArchive(archive, 'gzip', context.signal);
+					const members = await listArchive({file: archive, compression: 'gzip', signal: context.signal});
 					context.terminal.out(
 						context.json() ? toJsonText({...item, members}) : formatQuarantineItem(item, members),
 					);

@@ -19,9 +19,10 @@ import path from 'node:path';
 import * as z from 'zod';
 import {ResolvedPath} from '../backing/beneath.ts';
 import {hasErrorCode} from '../posix/errno.ts';
-import {detectCompression} from '../backup/archive.ts';
+import {detectCompression, ENCRYPTED_EXTENSION} from '../backup/archive.ts';
 import {type RestoreAction} from '../backup/restore-plan.ts';
-import {readInodeNumber, requireSameInode, ExtractedArchive} from '../backup/restore.ts';
+import {readInodeNumber, requireSameInode} from '../backup/apply-restore.ts';
+import {ExtractedArchive} from '../backup/restore.ts';
 import {EXIT, type ExitCode, HekafsError, type HekafsErrorCode} from '../errors.ts';
 import {toJsonText} from '../http/responses.ts';
 import {escapePath} from '../journal/log.ts';
@@ -39,7 +40,7 @@ import {
 } from './history.ts';
 import {fetchStableStatus} from './status.ts';
 import {formatCount} from './format.ts';
-import {createProgressDisplay} from './terminal.ts';
+import {createProgressDisplay, limitProgress} from './terminal.ts';
 
 const MAX_LINE_BYTES = 64 * 1024;
 const ROOT_ONLY_MODE = 0o700;
@@ -381,6 +382,7 @@ interface RestoreFlags {
 	readonly yes?: boolean;
 	readonly delete?: boolean;
 	readonly keep?: string;
+	readonly identity?: string;
 }
 
 const restoreVersion = async (
@@ -461,10 +463,13 @@ const confirm = async ({terminal, signal}: CommandContext, command: string): Pro
 		});
 };
 
+/** Long enough for the mirror to catch up with the change that is about to be undone. */
+const SAFETY_BACKUP_WAIT_MS = 3000;
+
 /** Returns the path for the safety backup of the current tree. */
 const safetyBackupPath = (file: string, directory: string): string => {
 	const time = new Date().toISOString().replaceAll(/[:.]/g, '-');
-	const extension = /(\.tar(\.zst|\.gz)?|\.tgz)$/.exec(file)![0];
+	const extension = /(\.tar(\.zst|\.gz)?|\.tgz)(\.age)?$/.exec(file)![0];
 	return path.join(directory, `before-restore-${time}${extension}`);
 };
 
@@ -524,16 +529,24 @@ const applyArchive = async (
 		const extraFlags = [
 			options.delete === true ? ' --delete' : '',
 			options.keep === undefined ? '' : ` --keep ${options.keep}`,
+			options.identity === undefined ? '' : ` --identity ${options.identity}`,
 		];
 		await confirm(context, `hfs_config restore ${file}${extraFlags.join('')}`);
 	}
 	let kept: string | null = null;
 	if (changes.some(({what}) => what !== 'make')) {
-		kept = safetyBackupPath(file, options.keep ?? path.dirname(file));
-		// The safety backup need not be consistent, because the restore skips files that change concurrently.
-		// It is not verified, because damaged files must not prevent the restore that replaces them.
-		const {warnings} = await runBackup(context, {file: kept, waitMs: 0, anyMoment: true, verify: false});
-		for (const line of warnings) context.terminal.err(`hfs_config: ${kept}: ${line}\n`);
+		const saved = (kept = safetyBackupPath(file, options.keep ?? path.dirname(file)));
+		await runBackup(context, {
+			file: saved,
+			// The directory of an encrypted archive must not receive the secrets in plain text.
+			recipients: options.identity === undefined ? undefined : {identity: [options.identity]},
+			waitMs: SAFETY_BACKUP_WAIT_MS,
+			// The restore skips files that change concurrently.
+			anyMoment: true,
+			// Damaged files must not prevent the restore that replaces them.
+			verify: false,
+			warn: text => context.terminal.err(`hfs_config: ${saved}: ${text}\n`),
+		});
 		out(`Saved the current tree to ${kept}\n`);
 	}
 	const left = await unpacked.apply();
@@ -551,16 +564,27 @@ const restoreArchive = async (
 	options: RestoreFlags,
 ): Promise<ExitCode> => {
 	const file = parsePath(given);
+	if (file.endsWith(ENCRYPTED_EXTENSION) !== (options.identity !== undefined))
+		throw new HekafsError(
+			'HEKAFS_USAGE',
+			options.identity === undefined
+				? `${file} is encrypted, but --identity is missing`
+				: `--identity applies only to archives that end in ${ENCRYPTED_EXTENSION}`,
+			{
+				remedy: 'For example: hfs_config restore FILE.tar.zst.age --identity KEY_FILE',
+			},
+		);
 	const progress = createProgressDisplay(context.terminal);
 	try {
 		const root = await requireWritableRoot(context, options.dryRun ?? false);
 		using unpacked = await ExtractedArchive.read({
 			file,
 			compression: detectCompression(file)!,
+			identity: options.identity,
 			root,
 			remove: options.delete ?? false,
 			signal: context.signal,
-			progress: (text, done, total) => progress.step(text, done, total),
+			progress: limitProgress(progress),
 		});
 		progress.clear();
 		const blocked = unpacked.plan.inTheWay[0];
@@ -595,6 +619,7 @@ export const registerRestore: RegisterCommand = (program, context) => {
 			'with an archive: where to save the current tree first (default: next to the archive)',
 			parsePath,
 		)
+		.option('--identity <file>', 'with an encrypted archive (.age): the age or SSH private key', parsePath)
 		.addHelpText(
 			'after',
 			`
@@ -620,7 +645,7 @@ Examples: revert a file; undelete a directory; preview and restore a backup
 		.action(
 			context.wrapAction(async (given: string, options: RestoreFlags) => {
 				if (detectCompression(given) !== undefined) return restoreArchive(context, given, options);
-				const flag = (['delete', 'keep'] as const).find(name => options[name] !== undefined);
+				const flag = (['delete', 'keep', 'identity'] as const).find(name => options[name] !== undefined);
 				if (flag !== undefined)
 					throw new HekafsError('HEKAFS_USAGE', `--${flag} applies only to archives`, {
 						remedy: 'Archives are FILE.tar.zst, FILE.tar.gz or FILE.tar. See: hfs_config restore --help',

@@ -117,6 +117,9 @@ export const formatProgressCount = (
 
 const BAR_WIDTH = 24;
 
+const formatEstimate = (seconds: number): string =>
+	seconds < 100 ? `${Math.ceil(seconds)} s` : `${Math.round(seconds / 60)} min`;
+
 /** Draws a bar with cli-progress, and removes it before printing a message. */
 const createBarDisplay = (terminal: Terminal): ProgressDisplay => {
 	const meter = new RateMeter();
@@ -127,7 +130,9 @@ const createBarDisplay = (terminal: Terminal): ProgressDisplay => {
 		bar = undefined;
 	};
 	const draw = (line: string, done: number, total: number, rate?: number): void => {
-		const count = formatProgressCount(done, total, rate);
+		const estimate =
+			rate === undefined || rate <= 0 ? '' : `, ${formatEstimate(Math.max(0, total - done) / rate)} left`;
+		const count = formatProgressCount(done, total, rate) + estimate;
 		const room = Math.max(20, terminal.width - BAR_WIDTH - count.length - 6);
 		const payload = {line: line.slice(0, room), count};
 		lastMessage = undefined;
@@ -185,3 +190,19 @@ const createLineDisplay = (terminal: Terminal): ProgressDisplay => {
 /** Creates a progress display on standard error: a bar on a terminal, plain lines otherwise. */
 export const createProgressDisplay = (terminal: Terminal): ProgressDisplay =>
 	terminal.errIsTerminal ? createBarDisplay(terminal) : createLineDisplay(terminal);
+
+const PROGRESS_INTERVAL_MS = 500;
+
+/** Wraps `display.step` for work with many small steps: counts are shown at most twice per second. */
+export const limitProgress = (
+	display: ProgressDisplay,
+): ((text: string, done?: number, total?: number) => void) => {
+	let nextMs = 0;
+	return (text, done, total) => {
+		if (done !== undefined) {
+			if (performance.now() < nextMs) return;
+			nextMs = performance.now() + PROGRESS_INTERVAL_MS;
+		}
+		display.step(text, done, total);
+	};
+};

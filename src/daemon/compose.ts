@@ -10,6 +10,8 @@ import {cleanStale} from '../gluster/daemon.ts';
 import {ClusterReadiness} from '../heal/readiness.ts';
 import {ChangeCoordinator} from '../heal/reconfigure/coordinator.ts';
 import {Leases} from '../lease/leases.ts';
+import {Snapshots} from '../lease/snapshots.ts';
+import {DirtyQueue} from '../mirror/dirty-queue.ts';
 import {Errno} from '../posix/errno.ts';
 import {Mirror} from '../mirror/mirror.ts';
 import {generationDirectory, generationName, GlusterPorts} from '../heal/gluster-ports.ts';
@@ -459,6 +461,17 @@ const createLeases = ({node, journal}: Components, overlay: Overlay, mirror: Mir
 		log,
 	});
 
+const createSnapshots = (config: DaemonConfig, slot: OverlaySlot): Snapshots =>
+	new Snapshots({
+		mirror: () => slot.mirror,
+		mirrorDirectory: getMirrorDirectory(config),
+		readVersion: async () => {
+			if (config.backend.kind === 'gluster' || slot.mounted === undefined) return slot.leases?.readVersion();
+			// A local directory has no other writers and no announcements, so this node's count of changes is its version.
+			return {id: BigInt(new DirtyQueue(slot.mounted.changed).head)};
+		},
+	});
+
 /** The PID files of the GlusterFS processes that serve other nodes. */
 const serverPidFiles = ({run}: DaemonConfig): readonly string[] =>
 	['brick', 'shd'].map(name => path.join(run, `${name}.pid`));
@@ -620,7 +633,7 @@ export const startDaemon = async (
 			trust: components.trust,
 			withdrawal: components.withdrawal,
 			scrub: async request => components.scrubber.handleRequest(request),
-			mirrorDirectory: getMirrorDirectory(config),
+			snapshots: createSnapshots(config, slot),
 			locks: createLockListing(config, components, slot, async (...request) =>
 				components.client.send(...request),
 			),

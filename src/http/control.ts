@@ -3,6 +3,7 @@
  */
 import path from 'node:path';
 import {HekafsError} from '../errors.ts';
+import {type SnapshotRequest} from '../lease/snapshots.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 
 interface InitEntryBase {
@@ -418,3 +419,15 @@ export const parseInitRequest = (body: unknown): InitRequest => {
 	}
 	return {tree: entries};
 };
+
+/** Parses the body of `/v1/snapshot`. */
+export const parseSnapshotRequest = (body: unknown): SnapshotRequest => {
+	const fields = requireObject(body);
+	return {
+		waitMs: optionalCount(fields, 'waitMs') ?? 0,
+		useMirror: optionalBoolean(fields, 'useMirror', true),
+	};
+};
+
+/** Parses the body of `/v1/snapshot-check`. */
+export const parseSnapshotId = (body: unknown): string => requireString(requireObject(body), 'id');

@@ -1,5 +1,6 @@
 /** The route table of hekafsd: each path, its handler, and the transports on which it is available. */
 import {MAX_CHAIN_BYTES} from '../keys/keyring-sync.ts';
+import {type Snapshots} from '../lease/snapshots.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {computeFingerprint, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
 import {type PeerContact} from '../membership/peer-answer.ts';
@@ -20,6 +21,8 @@ import {
 	parseRemoveRequest,
 	parseRetireRequest,
 	parseServeRequest,
+	parseSnapshotId,
+	parseSnapshotRequest,
 	parseTokenArgument,
 	parseTokenRequest,
 	parseValidateRequest,
@@ -124,8 +127,7 @@ export interface RouteHandlers {
 	readonly locks: LockListing;
 	readonly withdrawal: Pick<BrickWithdrawal, 'handle'>;
 	readonly scrub: (request: ScrubRequest) => Promise<object>;
-	/** Absolute. `hfs_config backup` reads the checksums there. */
-	readonly mirrorDirectory: string;
+	readonly snapshots: Pick<Snapshots, 'serve' | 'isUnchanged'>;
 }
 
 const JSON_TYPE = 'application/json; charset=utf-8';
@@ -206,8 +208,14 @@ const operation = (
 });
 
 /** Only root can open the control socket. */
-const controlRoutes = ({control, locks, contacts, mirrorDirectory}: RouteHandlers): readonly Route[] => [
-	{kind: 'text', path: '/v1/mirror', transports: SOCKET, contentType: TEXT_TYPE, text: () => mirrorDirectory},
+const controlRoutes = ({control, locks, contacts, snapshots}: RouteHandlers): readonly Route[] => [
+	operation('/v1/snapshot', async (body, {line, signal}) => {
+		await snapshots.serve(parseSnapshotRequest(body), snapshot => line(JSON.stringify(snapshot)), signal);
+		return {text: ''};
+	}),
+	operation('/v1/snapshot-check', async body => ({
+		text: String(await snapshots.isUnchanged(parseSnapshotId(body))),
+	})),
 	{
 		kind: 'text',
 		path: '/v1/contacts',

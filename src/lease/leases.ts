@@ -10,6 +10,8 @@ import {monotonicMs} from '../util/steady-clock.ts';
 import {type Clock, realClock, retry, unrefClock, withTimeout} from '../util/wait.ts';
 import {Announcer, type AnnouncerOptions} from './announcer.ts';
 import {MirrorProof, type MirrorProofOptions} from './mirror-proof.ts';
+import {computeTreeVersion} from './protocol.ts';
+import {type TreeVersion} from './snapshots.ts';
 import {StaleAnnouncements} from './stale-announcements.ts';
 import {type LeaseTable} from './table.ts';
 import {bindWritersDirectory, type WritersDirectory} from './writers-directory.ts';
@@ -74,7 +76,7 @@ export class Leases {
 		try {
 			if (request.kind === 'announce') await this.#announcer.announce(this.#getDirectory(request.generation));
 			else if (request.kind === 'invalidate') await this.invalidate();
-			else await this.#helpReaders(request.kind);
+			else if (this.#options.gate.isHealed) await this.#helpReaders(request.kind);
 			return 0;
 		} catch (error) {
 			debug('%s: %o', request.kind, error);
@@ -90,6 +92,30 @@ export class Leases {
 		await retry(async () => this.#announcer.invalidate(), isRetryable, INVALIDATE_RETRY);
 	}
 
+	/**
+	 * Reads the version of the tree from the servers, for a backup. As for a lease, the mirror can be proved only while
+	 * all servers are healed; otherwise a spurious ENOENT could hide a journal (GLUSTER.md G27).
+	 * @returns undefined while a writer is announced.
+	 * @throws HekafsError as `Backing.call`.
+	 */
+	async readVersion(): Promise<TreeVersion | undefined> {
+		const {gate, mount} = this.#options;
+		const {healEpoch, isHealed} = gate;
+		const found = await this.#getDirectory(mount()?.generation).readState();
+		// The directory is missing until the first write or lease.
+		const state = found ?? {count: 0, version: 0n, scanStamp: 0n};
+		if (state.count > 0) {
+			await this.#helpReaders('blocked').catch((error: unknown) =>
+				debug('cannot remove announcements: %o', error),
+			);
+			return undefined;
+		}
+		return {
+			id: computeTreeVersion(state, healEpoch),
+			prove: isHealed ? async () => this.#proof.prove(state, healEpoch) : undefined,
+		};
+	}
+
 	/** Withdraws the announcement. Call after the overlay has stopped and before the private mount ends. Never rejects. */
 	async stop(): Promise<void> {
 		this.#isStopping = true;
@@ -100,7 +126,7 @@ export class Leases {
 	/** Requests that arrive meanwhile are dropped. The next read that needs the work repeats its request. */
 	async #helpReaders(kind: 'prove' | 'blocked'): Promise<void> {
 		const startMs = clock.now();
-		if (startMs < this.#dueMs[kind] || !this.#options.gate.isHealed) return;
+		if (startMs < this.#dueMs[kind]) return;
 		this.#dueMs[kind] = Infinity;
 		try {
 			await (kind === 'prove' ? this.#prove() : this.#removeStale());

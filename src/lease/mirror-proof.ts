@@ -37,16 +37,18 @@ export class MirrorProof {
 	 * Brings the mirror up to a state in which no writer was announced. Every writer had flushed its journal by then,
 	 * or else the scan stamp had changed. A later change is harmless, because it also ends that version.
 	 * @param healEpoch From `GateReader`, read before `state`.
+	 * @returns Whether the mirror has reached that state. If not, it continues in the background.
 	 * @throws The errors of `readJournals`.
 	 */
-	async prove(state: WritersState, healEpoch: number): Promise<void> {
+	async prove(state: WritersState, healEpoch: number): Promise<boolean> {
 		const {table, mirror, readJournals, clock} = this.#options;
 		// Before the scan is requested, so that the scan covers the records that are skipped at startup.
 		await readJournals();
 		const basis = `${state.scanStamp} ${healEpoch}`;
 		if (basis !== this.#basis) mirror.distrust();
 		this.#basis = basis;
-		if (await pollUntil(mirror.catchUp(), {...WAIT, clock}))
-			table.setMirrorVersion(computeTreeVersion(state, healEpoch));
+		const isCurrent = await pollUntil(mirror.catchUp(), {...WAIT, clock});
+		if (isCurrent) table.setMirrorVersion(computeTreeVersion(state, healEpoch));
+		return isCurrent;
 	}
 }

@@ -63,7 +63,7 @@ export const bindWritersDirectory = (backing: Backing): WritersDirectory => {
 				},
 				LIMIT,
 			);
-			if (!exists) return undefined;
+			if (!exists) return confirmMissing(files, DIRECTORY).then(() => undefined);
 			const state = decodeWritersState(statx);
 			return {...state, count: state.count ?? (await list()).length};
 		},

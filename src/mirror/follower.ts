@@ -217,6 +217,11 @@ export class MirrorFollower {
 		void this.#run(this.#mount);
 	}
 
+	/** See `MirrorStore.whileFrozen`. */
+	async whileFrozen<T>(use: () => Promise<T>): Promise<T> {
+		return this.#store.whileFrozen(use);
+	}
+
 	/** Stops following and syncs the mirror. A call that hangs in the mount is abandoned. */
 	async stop(): Promise<void> {
 		this.#mount = undefined;

@@ -74,6 +74,8 @@ export class Mirror {
 	#followed = 0;
 	/** Whether the mirror's disk has a fault. Reads then go to the servers as long as those have quorum. */
 	isDiskFailing = false;
+	/** How often the mirror has replaced the mount. */
+	timesServed = 0;
 
 	constructor(options: MirrorOptions, overlay: MirrorOverlay, node: () => ClusterNode) {
 		this.#follower = new MirrorFollower({...options, scanEveryMs: SCAN_EVERY_MS, ring: overlay.changed});
@@ -98,6 +100,7 @@ export class Mirror {
 		if (!this.#follower.isServed) this.#follower.releaseMirroredChanges();
 		this.#overlay.serveMirror(rootAttributes);
 		this.#follower.isServed = true;
+		this.timesServed++;
 	}
 
 	/** Serves reads from the mount again and unfreezes the mirror. Idempotent. */
@@ -125,6 +128,11 @@ export class Mirror {
 	catchUp(): () => boolean {
 		const isCurrent = this.#follower.catchUp();
 		return () => !this.isDiskFailing && isCurrent();
+	}
+
+	/** See `MirrorStore.whileFrozen`. */
+	async whileFrozen<T>(use: () => Promise<T>): Promise<T> {
+		return this.#follower.whileFrozen(use);
 	}
 
 	/** Requests a full scan, because another node's journal has a gap. */

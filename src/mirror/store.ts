@@ -172,6 +172,11 @@ export class MirrorStore {
 		await this.#changeLock(() => undefined);
 	}
 
+	/** Runs `use` while the tree does not change. Changes that are requested meanwhile wait, as for a slow disk. */
+	async whileFrozen<T>(use: () => Promise<T>): Promise<T> {
+		return this.#changeLock(use);
+	}
+
 	/**
 	 * Replaces the record of an open directory.
 	 * @param path The directory's path in the tree.

@@ -32,9 +32,6 @@ const syncDirectory = async (directory: string): Promise<void> => {
 	await handle.sync();
 };
 
-/** tar skips sockets, which are useless without the process that listens on them. */
-const isHarmless = (message: string): boolean => /: socket ignored$/.test(message);
-
 /** Stages losing versions on this server's own disk. */
 export class QuarantineStaging {
 	readonly directory: string;
@@ -61,17 +58,7 @@ export class QuarantineStaging {
 		const archive = this.getArchivePath(id);
 		const handle = await open(archive, 'wx', 0o600);
 		try {
-			const warnings = await writeArchive({
-				root,
-				paths,
-				compression: 'gzip',
-				fd: handle.fd,
-				signal,
-				onBytes: () => undefined,
-			});
-			const missing = warnings.split('; ').filter(message => message !== '' && !isHarmless(message));
-			if (missing.length > 0)
-				throw new HekafsError('HEKAFS_PROGRAM_FAILED', `cannot quarantine a version: ${missing.join('; ')}`);
+			await writeArchive({root, paths, compression: 'gzip', fd: handle.fd, signal});
 			await handle.sync();
 		} catch (error) {
 			await rm(archive, {force: true});

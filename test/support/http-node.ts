@@ -11,6 +11,7 @@ import {PeerClient} from '../../src/http/peer-client.ts';
 import {type ControlOperations, type ControlContext} from '../../src/http/control.ts';
 import {type PeerRequests} from '../../src/http/peer-requests.ts';
 import {type HttpServer, type HttpServerOptions, startHttpServer} from '../../src/http/server.ts';
+import {Snapshots} from '../../src/lease/snapshots.ts';
 import {type Credentials} from '../../src/keys/key-store.ts';
 import {handleSyncRequest} from '../../src/keys/keyring-sync.ts';
 import {type NodeKey} from '../../src/keys/node-key.ts';
@@ -216,7 +217,11 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		control: recordingControl(calls),
 		withdrawal: {handle: async () => Promise.resolve({consents: false, lacksQuorum: false})},
 		scrub: async () => Promise.resolve({}),
-		mirrorDirectory: join(directory, 'copy'),
+		snapshots: new Snapshots({
+			mirror: () => undefined,
+			mirrorDirectory: join(directory, 'copy'),
+			readVersion: async () => Promise.resolve({id: 1n}),
+		}),
 		locks: {
 			handlePeerRequest: async () => Promise.resolve({}),
 			handleControlRequest: async () => Promise.resolve({text: ''}),

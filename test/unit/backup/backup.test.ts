@@ -2,9 +2,7 @@
 import test from 'ava';
 import {detectCompression, findUnsafeMembers} from '../../../src/backup/archive.ts';
 import {type DigestedFile, planRestore, type DigestedTree} from '../../../src/backup/restore-plan.ts';
-import {diffScans, dropAncestors, type FileKind} from '../../../src/backup/scan.ts';
-import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
-import {assumeBytePath} from '../../../src/util/byte-path.ts';
+import {type FileKind} from '../../../src/backup/scan.ts';
 import {pathMap} from '../../support/path-map.ts';
 
 test('derives the compression from the extension, and rejects file@version', t => {
@@ -12,7 +10,8 @@ test('derives the compression from the extension, and rejects file@version', t =
 	t.is(detectCompression('a.tar.gz'), 'gzip');
 	t.is(detectCompression('a.tgz'), 'gzip');
 	t.is(detectCompression('a.tar'), 'none');
-	for (const other of ['a.conf@3f2a', 'a.zip', 'tar', 'a.tar.zst@3f2a91'])
+	t.is(detectCompression('a.tar.zst.age'), 'zstd');
+	for (const other of ['a.conf@3f2a', 'a.zip', 'a.age', 'tar', 'a.tar.zst@3f2a91'])
 		t.is(detectCompression(other), undefined);
 });
 
@@ -69,7 +68,6 @@ const entry = (ino: number, overrides: Partial<DigestedFile> = {}): DigestedFile
 	size: 1,
 	ino: BigInt(ino),
 	mtime: {sec: 1n, nsec: 5},
-	stamp: Buffer.alloc(0),
 	digest: 'x',
 	...overrides,
 });
@@ -146,34 +144,4 @@ test('reproduces exactly the hard links of the archive', t => {
 	]);
 	// Three links to one inode, of which only two are linked in the archive.
 	t.deepEqual(lines(archive, tree({a: entry(7), b: entry(7), c: entry(7)})), ['replace c']);
-});
-
-test('detects added and removed entries and changed ctimes between two scans', t => {
-	const stamped = (ctime: number): DigestedFile => {
-		const stamp = Buffer.alloc(STATX_SIZE);
-		stamp.writeUInt32LE(ctime, STATX.ctimeNsec);
-		return entry(1, {stamp});
-	};
-	const before = pathMap([
-		['same', stamped(1)],
-		['changed', stamped(1)],
-		['gone', stamped(1)],
-	]);
-	const after = pathMap([
-		['same', stamped(1)],
-		['changed', stamped(2)],
-		['new', stamped(1)],
-	]);
-	t.deepEqual(diffScans(before, after), ['changed', 'gone', 'new']);
-	t.deepEqual(diffScans(before, before), []);
-});
-
-test('omits the ancestors of changed paths', t => {
-	t.deepEqual(dropAncestors(['', 'a', 'a/b', 'a/b/c', 'a.d', 'e'].map(assumeBytePath)), [
-		'a/b/c',
-		'a.d',
-		'e',
-	]);
-	t.deepEqual(dropAncestors(['']), ['']);
-	t.deepEqual(dropAncestors([]), []);
 });

@@ -1,4 +1,5 @@
 /** Restoring an archive while users change the tree. */
+import {createHash} from 'node:crypto';
 import {
 	closeSync,
 	linkSync,
@@ -38,7 +39,6 @@ test('does not follow a symlink that replaces a directory after the scan', async
 		compression: 'none',
 		fd,
 		signal,
-		onBytes: () => undefined,
 	});
 	closeSync(fd);
 	const read = async (): Promise<ExtractedArchive> =>
@@ -76,7 +76,7 @@ test('names a path that is not ASCII correctly in an error', async t => {
 	writeFileSync(path.join(sub, 'grün'), 'archived');
 	const fd = openSync(file, 'wx');
 	const paths = ['', 'sub', 'sub/grün'].map(each => toBytePath(Buffer.from(each)));
-	await writeArchive({root, paths, compression: 'none', fd, signal, onBytes: () => undefined});
+	await writeArchive({root, paths, compression: 'none', fd, signal});
 	closeSync(fd);
 	rmSync(path.join(sub, 'grün'));
 	using unpacked = await ExtractedArchive.read({
@@ -105,7 +105,6 @@ test('tolerates a removed directory, and does not replace a changed file with a 
 		compression: 'none',
 		fd,
 		signal,
-		onBytes: () => undefined,
 	});
 	closeSync(fd);
 	rmSync(sub, {recursive: true});
@@ -141,7 +140,6 @@ test('preserves files written after the scan, and tolerates removed ones', async
 		compression: 'none',
 		fd,
 		signal,
-		onBytes: () => undefined,
 	});
 	closeSync(fd);
 	rmSync(x);
@@ -197,6 +195,29 @@ test('preserves files written after the scan, and tolerates removed ones', async
 	rmSync(x);
 	using unpacked = await read();
 	rmSync(extra);
+	t.deepEqual(await unpacked.apply(), []);
+	t.deepEqual(readdirSync(root), ['x']);
+});
+
+test('restores a file although the archive also has its temporary file', async t => {
+	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-restore-test-'));
+	t.teardown(() => rmSync(directory, {recursive: true, force: true}));
+	const [root, file] = ['root', 'a.tar'].map(each => path.join(directory, each)) as [string, string];
+	const names = [`.hekafs-restore.${createHash('sha256').update('x').digest('hex').slice(0, 16)}`, 'x'];
+	mkdirSync(root);
+	for (const name of names) writeFileSync(path.join(root, name), name);
+	const fd = openSync(file, 'wx');
+	await writeArchive({root, paths: ['', ...names].map(assumeBytePath), compression: 'none', fd, signal});
+	closeSync(fd);
+	for (const name of names) rmSync(path.join(root, name));
+	using unpacked = await ExtractedArchive.read({
+		file,
+		compression: 'none',
+		root,
+		remove: false,
+		signal,
+		progress: () => undefined,
+	});
 	t.deepEqual(await unpacked.apply(), []);
 	t.deepEqual(readdirSync(root), ['x']);
 });

@@ -23,11 +23,10 @@ test('builds an archive that tar(1) can list and extract', t => {
 			['512', 'd/b'],
 			['0', 'd/c'],
 			['3', entries[3]!.name],
-		].map(([size, name]) => ['-rw-------', 'root/root', size!, '2023-11-14', '22:13:20', name!]),
+		].map(([size, name]) => ['-rw-------', '0/0', size!, '2023-11-14', '22:13:20', name!]),
 	);
 	for (const {name, data} of entries)
 		t.deepEqual(execFileSync('tar', ['-xOf', '-', name], {input: archive}), data);
-	t.throws(() => buildTar([{name: 'x'.repeat(101), data: Buffer.alloc(0)}], 0), {instanceOf: RangeError});
 });
 
 test('extracts the input chains from the output of nft', t => {

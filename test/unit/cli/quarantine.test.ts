@@ -50,7 +50,6 @@ const setUp = async (
 		compression: 'gzip',
 		fd,
 		signal,
-		onBytes: () => undefined,
 	});
 	closeSync(fd);
 	const item = {...about, pathBytes: Buffer.from(name, 'latin1').toString('base64')} as QuarantineItem;

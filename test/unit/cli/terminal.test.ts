@@ -50,7 +50,7 @@ test('prints one line per step in a pipe and drops repeats', t => {
 	);
 });
 
-test('draws a bar with counts and rate on a terminal', async t => {
+test('draws a bar with counts, rate and estimate on a terminal', async t => {
 	const {terminal, text} = createRecordingTerminal(true);
 	const progress = createProgressDisplay(terminal);
 	progress.step('filling', 0, 12);
@@ -58,7 +58,7 @@ test('draws a bar with counts and rate on a terminal', async t => {
 	await new Promise(resolve => setTimeout(resolve, 150));
 	progress.step('filling', 9, 12);
 	progress.clear();
-	t.regex(text(), /\[#+-+\] 9 done, 3 pending, \d+\/s filling/);
+	t.regex(text(), /\[#+-+\] 9 done, 3 pending, \d+\/s, \d+ s left filling/);
 });
 
 test('restarts the rate when the text changes', t => {

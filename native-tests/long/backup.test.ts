@@ -1,0 +1,139 @@
+/** A backup shows the tree at one moment, while other nodes keep changing it (ADR-0033). */
+import {ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
+import {stopHekafsd} from '../support/host-daemons.ts';
+import {type Host} from '../support/lab-host.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {MIRROR, waitForMirrored} from '../support/scrub.ts';
+import {sharedCluster} from '../support/shared-cluster.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+const NEEDS = [...LAB, 'gluster'] as const;
+const threeServers = sharedCluster(3);
+const STOP_FILE = '/run/stop-writing';
+
+/** Writes each round's number to `a` and then to `z`, which a backup reads first and last. */
+const WRITER = `for n in $(seq 3000); do
+	for name in a z; do echo $n >${ROOT}/new && mv ${ROOT}/new ${ROOT}/$name; done
+	echo round $n; [ ! -e ${STOP_FILE} ] || exit 0; sleep "$1"
+done`;
+
+/** Stalls the archive until the writer has completed more rounds, as a slow target would. */
+const SLOW_ZSTD = `#!/bin/sh
+start=$(cat ${ROOT}/z)
+for i in $(seq 600); do [ "$(cat ${ROOT}/z)" -le $((start + 2)) ] || break; sleep 0.1; done
+exec /usr/bin/zstd "$@"`;
+
+const startWriter = async (host: Host, pauseS: number): Promise<AsyncDisposable> => {
+	await host.run(['rm', '-f', STOP_FILE]);
+	const writer = await host.spawn(['sh', '-c', WRITER, 'sh', String(pauseS)]);
+	await writer.waitForOutput(/round 1/);
+	return {
+		[Symbol.asyncDispose]: async () => {
+			await host.writeFile(STOP_FILE, '');
+			await writer.exited;
+		},
+	};
+};
+
+const readArchived = async (host: Host, file: string, name: string): Promise<number> =>
+	Number(await host.run(['tar', '-xOf', file, `./${name}`]));
+
+nativeTest(
+	NEEDS,
+	'a tree that changes every second is archived as of one moment, without delaying the writer',
+	async t => {
+		const cluster = await threeServers(t);
+		const [h1, h2] = [cluster.host(1), cluster.host(2)];
+		// More than the pipes hold, so that `z` is read only after the stall.
+		await h1.shell(`for n in $(seq 8); do head -c 500000 /dev/urandom >${ROOT}/m$n; done`);
+		await h2.shell('mkdir /run/slow && printf %s "$1" >/run/slow/zstd && chmod +x /run/slow/zstd', [
+			SLOW_ZSTD,
+		]);
+		await using _writer = await startWriter(h1, 1);
+		for (const file of ['/srv/1.tar.zst', '/srv/2.tar.zst', '/srv/3.tar.zst']) {
+			const before = Number(await h2.readFile(`${ROOT}/z`));
+			const output = await h2.shell('PATH=/run/slow:$PATH hfs_config backup "$1" --json', [file]);
+			t.like(JSON.parse(output), {source: 'mirror', consistent: true});
+			const [first, last] = [await readArchived(h2, file, 'a'), await readArchived(h2, file, 'z')];
+			t.true(first === last || first === last + 1, `a is ${first}, z is ${last}`);
+			t.true(last >= before, 'the backup has every earlier change');
+			t.true(Number(await h2.readFile(`${ROOT}/z`)) > last + 1, 'the writer continued meanwhile');
+		}
+	},
+);
+
+nativeTest(NEEDS, 'a damaged file in the mirror is read from the servers', async t => {
+	const h2 = (await threeServers(t)).host(2);
+	await h2.writeFile(`${ROOT}/file`, 'right\n');
+	await waitForMirrored(h2, 'file', 'right');
+	await runHfsConfig(h2, 'backup', '/srv/intact.tar');
+	await h2.shell(`echo wrong 1<>${MIRROR}/file`);
+	const {stdout, stderr} = await h2.hfs(['backup', '/srv/damaged.tar', '--json']);
+	t.regex(stderr, /mirror cannot be used: "file" is damaged/);
+	t.like(JSON.parse(stdout), {source: 'filesystem', consistent: true});
+	t.is(await h2.run(['tar', '-xOf', '/srv/damaged.tar', './file']), 'right\n');
+	await h2.run(['rm', `${ROOT}/file`]);
+});
+
+nativeTest(NEEDS, 'a writer that never pauses requires --any-moment', async t => {
+	const cluster = await threeServers(t);
+	const [h1, h2] = [cluster.host(1), cluster.host(2)];
+	await h1.run(['rm', '-f', STOP_FILE]);
+	const append = `exec 3>>${ROOT}/log; head -c 9000 /dev/zero >&3; echo started
+		for n in $(seq 100000); do [ ! -e ${STOP_FILE} ] || exit 0; echo $n >&3; done`;
+	const writer = await h1.spawn(['sh', '-c', append]);
+	await writer.waitForOutput(/started/);
+	const args = ['backup', '/srv/busy.tar', '--wait', '0', '--no-verify', '--json'];
+	const refused = await h2.hfs(args);
+	t.is(refused.exitCode, 6);
+	t.regex(refused.stdout + refused.stderr, /files kept changing/);
+	t.like(JSON.parse((await h2.hfs([...args, '--any-moment'])).stdout), {
+		source: 'filesystem',
+		consistent: false,
+	});
+	t.true((await h2.run(['tar', '-xOf', '/srv/busy.tar', './log'])).length > 9000);
+	await h1.writeFile(STOP_FILE, '');
+	await writer.exited;
+});
+
+nativeTest(
+	NEEDS,
+	'a backup works after a writer has lost power, and rescues the files without quorum',
+	async t => {
+		const cluster = await threeServers(t);
+		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		await h3.run(['rm', '-f', STOP_FILE]);
+		const writer = await h3.spawn(['sh', '-c', WRITER, 'sh', '0']);
+		await writer.waitForOutput(/round 3/);
+		await h3.powerOff();
+		await waitForSentinel(h1, 'degraded', true);
+		t.like(
+			JSON.parse(
+				(await h1.hfs(['backup', '/srv/degraded.tar', '--wait', '120', '--json'], {timeoutMs: 180_000}))
+					.stdout,
+			),
+			{
+				source: 'filesystem',
+				consistent: true,
+			},
+		);
+		const last = Number(await h1.readFile(`${ROOT}/z`));
+		t.is(await readArchived(h1, '/srv/degraded.tar', 'z'), last);
+		await h2.powerOff();
+		await waitFor(
+			async () => (await h1.readFile(`${ROOT}/.hekafs/reason`)).includes("from this node's mirror"),
+			{
+				what: 'h1 serves its mirror',
+			},
+		);
+		await runHfsConfig(h1, 'backup', '/srv/offline.tar', '--any-moment');
+		await stopHekafsd(cluster.daemon(h1));
+		await h1.shell(
+			'rm -r /var/lib/hekafs/bricks && mv /var/lib/hekafs/state.json /var/lib/hekafs/state.json.old',
+		);
+		await cluster.start(h1);
+		await runHfsConfig(h1, 'serve', '--bootstrap');
+		await runHfsConfig(h1, 'restore', '/srv/offline.tar', '--yes');
+		t.is(Number(await h1.readFile(`${ROOT}/z`)), last);
+	},
+);

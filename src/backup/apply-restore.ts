@@ -1,0 +1,359 @@
+/** Executes the plan of a restore. Each file is written under a temporary name, and then gets its name atomically. */
+import {createHash} from 'node:crypto';
+import * as fs from 'node:fs';
+import {link, open, rename, rm, unlink} from 'node:fs/promises';
+import {setImmediate as nextTick} from 'node:timers/promises';
+import {ResolvedPath} from '../backing/beneath.ts';
+import {HekafsError} from '../errors.ts';
+import {futimens, utimensat} from '../posix/attributes.ts';
+import {procFdPath} from '../posix/blocking.ts';
+import {Errno, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
+import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
+import * as pooled from '../posix/pooled.ts';
+import {statx, STATX_SIZE} from '../posix/statx.ts';
+import {fremovexattr, fsetxattr, readUserXattrs, type Xattr} from '../posix/xattr.ts';
+import {
+	assumeBytePath,
+	type BytePath,
+	getBaseName,
+	getParentPath,
+	joinPath,
+	pathToBytes,
+} from '../util/byte-path.ts';
+import {type DigestedFile, type DigestedTree, type RestoreAction, type RestorePlan} from './restore-plan.ts';
+import {fullPath, type ScannedFile, toScannedFile, type TreeScan} from './scan.ts';
+
+const TEMPORARY_PREFIX = '.hekafs-restore.';
+
+/** Whether a path is that of a temporary file of an interrupted restore. */
+export const isTemporary = (path: BytePath): boolean => getBaseName(path).startsWith(TEMPORARY_PREFIX);
+
+/** Derives a temporary name from the path, so that a rerun reuses the file that an interrupted restore left behind. */
+const temporaryName = (path: BytePath): string =>
+	`${TEMPORARY_PREFIX}${createHash('sha256').update(pathToBytes(path)).digest('hex').slice(0, 16)}`;
+
+/** Extends a plan to remove the temporary files of interrupted restores, even if other extra files are preserved. */
+export const planTemporaryCleanup = ({changes, extra, ...plan}: RestorePlan): RestorePlan => {
+	const removals = extra
+		.filter(isTemporary)
+		.map(path => ({what: 'remove', path, kind: 'file', linkOf: undefined}) as const);
+	return {...plan, changes: [...removals, ...changes], extra: extra.filter(path => !isTemporary(path))};
+};
+
+const checkResult = (syscall: string, result: number): void => {
+	if (result < 0) throw new Error(`${syscall}: ${errnoName(result)}`);
+};
+
+/**
+ * Checks that a descriptor refers to the expected inode.
+ * @throws Error ESTALE if it does not.
+ */
+export const requireSameInode = (fd: number, ino: bigint): void => {
+	if (BigInt.asUintN(64, fs.fstatSync(fd, {bigint: true}).ino) !== ino)
+		throw systemError('ESTALE', 'the directory was replaced concurrently');
+};
+
+/** Returns the inode number of a path, without following a final symlink. */
+export const readInodeNumber = (full: Buffer): bigint =>
+	BigInt.asUintN(64, fs.lstatSync(full, {bigint: true}).ino);
+
+const readXattrsOf = (file: Buffer): readonly Xattr[] => {
+	const fd = fs.openSync(file, fs.constants.O_RDONLY | fs.constants.O_NOFOLLOW);
+	try {
+		return readUserXattrs(fd);
+	} finally {
+		fs.closeSync(fd);
+	}
+};
+
+/** Sets the extended attributes of an open file or directory, and removes all others. */
+const replaceXattrs = (fd: number, wanted: readonly Xattr[]): void => {
+	for (const {name} of readUserXattrs(fd))
+		if (!wanted.some(xattr => xattr.name.equals(name)))
+			checkResult('removexattr', fremovexattr(fd, cstring(name)));
+	for (const {name, value} of wanted) checkResult('setxattr', fsetxattr(fd, cstring(name), value));
+};
+
+const READ_BY_OTHERS = 0o004;
+
+/** Creates a copy of an extracted file. Omits the calls that would change nothing, since each goes to all servers. */
+const copyFile = async (
+	source: Buffer,
+	target: Buffer,
+	{uid, gid, mode, mtime}: ScannedFile,
+): Promise<void> => {
+	// Until it has its owner, the file is private unless everyone may read it anyway.
+	await using file = await open(target, 'wx', (mode & READ_BY_OTHERS) === 0 ? 0o600 : 0o644);
+	const created = await file.stat();
+	for await (const chunk of fs.createReadStream(source)) await file.writeFile(chunk as Buffer);
+	if (created.uid !== uid || created.gid !== gid) await file.chown(uid, gid);
+	const xattrs = readXattrsOf(source);
+	if (xattrs.length > 0) replaceXattrs(file.fd, xattrs);
+	// chown(2) clears the set-user-ID and set-group-ID bits, so the mode is set afterwards.
+	if ((created.mode & 0o7777) !== mode) await file.chmod(mode);
+	checkResult('utimensat', await pooled.utimensat(AT_FDCWD, procFdPath(file.fd), mtime, mtime));
+	await file.sync();
+};
+
+/**
+ * Sets a directory's extended attributes from the path `from`, and its owner, mode and mtime from `entry`.
+ * @param ino The expected inode number. Without this check, a user could swap in another user's directory, which the
+ *   restore would then chown.
+ * @throws Error ESTALE if the directory was replaced; other system errors.
+ */
+export const adjustDirectory = (full: Buffer, ino: bigint, from: Buffer, entry: ScannedFile): void => {
+	const fd = fs.openSync(full, fs.constants.O_RDONLY | fs.constants.O_DIRECTORY | fs.constants.O_NOFOLLOW);
+	try {
+		requireSameInode(fd, ino);
+		fs.fchownSync(fd, entry.uid, entry.gid);
+		replaceXattrs(fd, readXattrsOf(from));
+		fs.fchmodSync(fd, entry.mode);
+		checkResult('utimensat', futimens(fd, entry.mtime, entry.mtime));
+	} finally {
+		fs.closeSync(fd);
+	}
+};
+
+interface ApplyOptions {
+	/** The directory that contains the extracted archive. */
+	readonly from: string;
+	readonly root: string;
+	readonly archive: DigestedTree;
+	/** The tree at the time of planning. */
+	readonly tree: TreeScan;
+	readonly signal: AbortSignal;
+	readonly progress: (text: string, done: number, total: number) => void;
+}
+
+/**
+ * Errors that skip one file instead of aborting the restore. EEXIST and ENOTEMPTY mean a change after planning, which
+ * no backup contains. EINVAL and EFBIG mean a rejection by a validator.
+ */
+const SKIPPABLE_ERRORS = ['EEXIST', 'ENOTEMPTY', 'EINVAL', 'EFBIG'];
+
+/** Executes restore actions, skipping entries that were changed after planning. */
+class RestoreExecutor {
+	readonly #options: ApplyOptions;
+	readonly #statxBuffer = Buffer.alloc(STATX_SIZE);
+	readonly #skipped = new Set<BytePath>();
+	/** Inode numbers of the created directories, by path. */
+	readonly #created = new Map<BytePath, bigint>();
+
+	constructor(options: ApplyOptions) {
+		this.#options = options;
+	}
+
+	/** The paths that were not restored. */
+	get skipped(): readonly BytePath[] {
+		return [...this.#skipped];
+	}
+
+	/** Executes one action, or records its path as skipped. */
+	async change(change: RestoreAction): Promise<void> {
+		const {path, kind, what, linkOf} = change;
+		const hasLinkTarget = linkOf === undefined || !this.#skipped.has(linkOf);
+		const isAdded = what === 'make' || what === 'adjust' || (what === 'remove' && kind === 'directory');
+		try {
+			if (hasLinkTarget && (isAdded || this.#isUnchanged(path))) await this.#change(change);
+			else this.#skipped.add(path);
+		} catch (error) {
+			// The parent directory was removed too.
+			if (what === 'remove' && hasErrorCode(error, 'ENOENT')) return;
+			const isParentSkipped = hasErrorCode(error, 'ENOTDIR') && this.#skipped.has(getParentPath(path));
+			if (!isParentSkipped && !hasErrorCode(error, ...SKIPPABLE_ERRORS)) throw error;
+			this.#skipped.add(path);
+		}
+	}
+
+	async #change({what, path, kind, linkOf}: RestoreAction): Promise<void> {
+		if (what === 'remove') {
+			this.#remove(path, kind);
+			return;
+		}
+		using target = this.#resolve(path);
+		const {full} = target;
+		if (kind === 'directory') {
+			if (what === 'replace') fs.unlinkSync(full);
+			// A new directory is accessible only to root until its attributes are set at the end.
+			if (what === 'adjust') return;
+			fs.mkdirSync(full, {mode: 0o700});
+			this.#created.set(path, readInodeNumber(full));
+		} else await this.#installFile(target, path, {linkOf, isNew: what === 'make'});
+	}
+
+	/** Whether the path is absent, or has the same inode, size and mtime as at the time of planning. */
+	#isUnchanged(path: BytePath): boolean {
+		const before = this.#options.tree.get(path);
+		using target = this.#resolve(path);
+		const flags = AT.SYMLINK_NOFOLLOW | AT.STATX_FORCE_SYNC;
+		const result = statx(AT_FDCWD, cstring(target.full), flags, this.#statxBuffer);
+		if (result === Errno.ENOENT) return true;
+		checkResult('statx', result);
+		const {ino, size, mtime} = toScannedFile(this.#statxBuffer);
+		return (
+			ino === before?.ino &&
+			size === before.size &&
+			mtime.sec === before.mtime.sec &&
+			mtime.nsec === before.mtime.nsec
+		);
+	}
+
+	/** Ignores ENOENT: a user or an interrupted restore may have removed the entry since the scan. */
+	#remove(path: BytePath, kind: RestoreAction['kind']): void {
+		try {
+			using target = this.#resolve(path);
+			if (kind === 'directory') fs.rmdirSync(target.full);
+			else fs.unlinkSync(target.full);
+		} catch (error) {
+			if (!hasErrorCode(error, 'ENOENT')) throw error;
+		}
+	}
+
+	/**
+	 * Restores a directory's attributes. Call it last and deepest first, since changing a directory's entries updates
+	 * its mtime.
+	 */
+	finishDirectory(path: BytePath): void {
+		const ino = this.#created.get(path) ?? this.#options.tree.get(path)?.ino;
+		if (ino === undefined || this.#skipped.has(path)) return;
+		using target = this.#resolve(path);
+		try {
+			adjustDirectory(target.full, ino, fullPath(this.#options.from, path), this.#options.archive.get(path)!);
+		} catch (error) {
+			// ESTALE means that the directory was replaced.
+			if (!hasErrorCode(error, 'ESTALE')) throw error;
+			this.#skipped.add(path);
+		}
+	}
+
+	#resolve(path: BytePath): ResolvedPath {
+		return new ResolvedPath(this.#options.root, pathToBytes(path));
+	}
+
+	/** @param isNew Fail if the name exists: a file that was created after the scan is in no backup. */
+	async #installFile(
+		target: ResolvedPath,
+		path: BytePath,
+		{linkOf, isNew}: {readonly linkOf: BytePath | undefined; readonly isNew: boolean},
+	): Promise<void> {
+		const {from, archive, tree} = this.#options;
+		const name = temporaryName(path);
+		const temporary = target.siblingPath(name);
+		if (tree.has(joinPath(getParentPath(path), assumeBytePath(name)))) await rm(temporary, {force: true});
+		try {
+			if (linkOf === undefined) await this.#createCopy(fullPath(from, path), temporary, archive.get(path)!);
+			else {
+				using other = this.#resolve(linkOf);
+				await link(other.full, temporary);
+			}
+			// GlusterFS has no RENAME_NOREPLACE.
+			await (isNew ? link : rename)(temporary, target.full);
+		} catch (error) {
+			await rm(temporary, {force: true});
+			throw error;
+		}
+		if (isNew) await unlink(temporary);
+		// rename(2) does nothing if both names are links to the same inode, which leaves the temporary name.
+		else if (linkOf !== undefined) await rm(temporary, {force: true});
+	}
+
+	async #createCopy(source: Buffer, temporary: Buffer, entry: DigestedFile): Promise<void> {
+		if (entry.kind !== 'symlink') return copyFile(source, temporary, entry);
+		const {uid, gid, mtime} = entry;
+		fs.symlinkSync(fs.readlinkSync(source, {encoding: 'buffer'}), temporary);
+		fs.lchownSync(temporary, uid, gid);
+		checkResult('utimensat', utimensat(AT_FDCWD, cstring(temporary), mtime, mtime, AT.SYMLINK_NOFOLLOW));
+	}
+}
+
+const restoreError = (path: BytePath, done: number, error: unknown): HekafsError => {
+	const quoted = JSON.stringify(pathToBytes(path).toString());
+	const remedy =
+		'Then run the restore again to finish it. The previous contents are in the backup that was taken before the restore.';
+	if (hasErrorCode(error, 'ENOSPC'))
+		return new HekafsError(
+			'HEKAFS_NO_SPACE',
+			`no space for ${quoted} after ${done} ${done === 1 ? 'change' : 'changes'}`,
+			{
+				remedy: `Free some space on the config servers. ${remedy}`,
+			},
+		);
+	return new HekafsError(
+		'HEKAFS_REFUSED',
+		`cannot restore ${quoted} after ${done} ${done === 1 ? 'change' : 'changes'}`,
+		{
+			cause: error,
+			remedy: `Check with \`hfs_config status\` that writes are allowed. ${remedy}`,
+		},
+	);
+};
+
+/** The size of libuv's pool, in which the calls run. */
+const FILES_AT_ONCE = 4;
+
+interface Step {
+	readonly path: BytePath;
+	/** Whether the step can run at the same time as adjacent concurrent steps. */
+	readonly isConcurrent: boolean;
+	readonly run: () => Promise<void> | void;
+}
+
+/** Runs the steps in order. After a failure, waits for those in progress and starts no more. */
+const runSteps = async (steps: readonly Step[], {signal, progress}: ApplyOptions): Promise<void> => {
+	const running = new Set<Promise<void>>();
+	const failures: HekafsError[] = [];
+	let done = 0;
+	const execute = async ({path, run}: Step): Promise<void> => {
+		try {
+			await run();
+			progress('restoring', ++done, steps.length);
+		} catch (error) {
+			failures.push(restoreError(path, done, error));
+		}
+	};
+	for (const step of steps) {
+		while (running.size >= (step.isConcurrent ? FILES_AT_ONCE : 1)) await Promise.race(running);
+		// Many steps never wait, so signals would not be handled.
+		await nextTick();
+		if (signal.aborted || failures.length > 0) break;
+		const started: Promise<void> = execute(step).finally(() => running.delete(started));
+		running.add(started);
+		if (!step.isConcurrent) await started;
+	}
+	await Promise.all(running);
+	signal.throwIfAborted();
+	if (failures[0] !== undefined) throw failures[0];
+};
+
+/**
+ * Executes the actions, then restores the attributes of all affected directories.
+ * @returns The paths that were skipped.
+ * @throws HekafsError HEKAFS_REFUSED or HEKAFS_NO_SPACE; the signal's reason.
+ */
+export const applyRestore = async (
+	changes: readonly RestoreAction[],
+	options: ApplyOptions,
+): Promise<readonly BytePath[]> => {
+	const {archive} = options;
+	const apply = new RestoreExecutor(options);
+	const touched = new Set(
+		changes.flatMap(({path, kind}) =>
+			kind === 'directory' ? [path, getParentPath(path)] : [getParentPath(path)],
+		),
+	);
+	const directories = [...archive.keys()].filter(path => touched.has(path));
+	const steps: readonly Step[] = [
+		...changes.map(change => ({
+			path: change.path,
+			// Directories, hard links and removals depend on the actions before them.
+			isConcurrent: change.kind !== 'directory' && change.what !== 'remove' && change.linkOf === undefined,
+			run: async () => apply.change(change),
+		})),
+		...directories
+			.filter(path => archive.get(path)!.kind === 'directory')
+			.reverse()
+			.map(path => ({path, isConcurrent: false, run: () => apply.finishDirectory(path)})),
+	];
+	await runSteps(steps, options);
+	return apply.skipped;
+};
