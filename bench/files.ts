@@ -3,46 +3,31 @@ import {readFileSync, writeFileSync} from 'node:fs';
 import {setTimeout as delay} from 'node:timers/promises';
 import {fileURLToPath} from 'node:url';
 import {parseArgs} from 'node:util';
-import {
-	Cluster,
-	ROOT,
-	SENTINELS,
-	type Status,
-	fetchStatus,
-	waitForSentinel,
-} from '../native-tests/support/cluster.ts';
+import {Cluster, ROOT, waitForSentinel} from '../native-tests/support/cluster.ts';
 import {replaceGeneratedSection} from '../native-tests/support/generated-part.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
-import {waitFor} from '../native-tests/support/wait-for.ts';
 import {sumForProgram, listHostProcesses, readCpuMs, readRssMib} from './process-stats.ts';
 import {line, median, table} from './summary.ts';
+import {compareWithBaseline, createFiles, findPrivateMount, LIMIT, waitForMirror} from './whole-tree.ts';
 
-const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [--memory] [--backups] [--write]
+const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [--memory] [--baseline X] [--write]
 
   --files N,N…    file counts (2 KiB each, 100 per directory); each gets a new cluster (default: 100,2000)
   --join-up-to N  above this count, skip adding a second config server, the slowest step (default: 20000)
   --memory        instead, compare hekafsd's memory in all clusters with the first, sampled simultaneously
-  --backups       instead, run backups in the last two clusters simultaneously, to cancel out varying machine speed
-  --write         write the table to docs/BENCHMARKS.md; ignored with --memory and --backups
+  --baseline X    instead, time backup and restore in turns with a built clone or a commit. The last file count is
+                  backed up, and the first is restored
+  --rounds N      samples per build with --baseline (default: 3)
+  --write         write the table to docs/BENCHMARKS.md; ignored with --memory and --baseline
 `;
 const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.url));
 const BEGIN = '<!-- npm run bench:files writes from here -->';
 const END = '<!-- to here -->';
-const LIMIT = {timeoutMs: 3_600_000};
 const POLL_MS = 500;
 /** Threads that are only needed at startup have exited by then. */
 const SETTLE_MS = 15_000;
 const CHANGES = 20;
 const ARCHIVE = '/srv/backup.tar.gz';
-
-const FILL = `import os, sys
-from concurrent.futures import ThreadPoolExecutor
-root, count = sys.argv[1], int(sys.argv[2])
-def fill(first):
-    os.makedirs(f'{root}/many/{first}')
-    for n in range(first, min(first + 100, count)):
-        with open(f'{root}/many/{first}/{n}.conf', 'wb') as file: file.write(os.urandom(2048))
-with ThreadPoolExecutor(4) as pool: list(pool.map(fill, range(0, count, 100)))`;
 
 const CHANGE = `for n in $(seq ${CHANGES}); do echo $n >${ROOT}/many/0/new && mv ${ROOT}/many/0/new ${ROOT}/many/0/0.conf; sleep 1; done`;
 
@@ -73,15 +58,8 @@ const measureCpuDuringChanges = async (host: Host): Promise<string> => {
 	return (((sumForDaemon(host, readCpuMs) - before) * 1000) / (performance.now() - startMs)).toFixed(0);
 };
 
-const waitUntilMirrored = async (node: Host, files: number): Promise<void> => {
-	const isMirrored = async (): Promise<boolean> =>
-		(JSON.parse(await node.readFile(`${SENTINELS}/status`)) as Status).mirror!.files > files;
-	await waitFor(isMirrored, {
-		deadlineMs: LIMIT.timeoutMs,
-		intervalMs: POLL_MS,
-		what: 'the initial mirror is complete',
-	});
-};
+const waitUntilMirrored = async (node: Host, files: number): Promise<void> =>
+	waitForMirror(node, entries => entries > files);
 
 const listAll = async (node: Host): Promise<unknown> =>
 	node.run(['sh', '-c', `ls -lR ${ROOT}/many >/dev/null`], LIMIT);
@@ -111,7 +89,7 @@ const measure = async (files: number, shouldJoin: boolean): Promise<readonly str
 		cells.push(cell);
 	};
 	await stop(cluster, node);
-	addCell(await timed(async () => server.run(['python3', '-c', FILL, ROOT, String(files)], LIMIT)));
+	addCell(await timed(async () => createFiles(server, ROOT, files)));
 	await cluster.start(node);
 	addCell(await timed(async () => waitUntilMirrored(node, files)));
 	await stop(cluster, node);
@@ -140,16 +118,6 @@ const filesTable = async (sizes: readonly number[], joinUpTo: number): Promise<s
 	return table(HEADER, rows);
 };
 
-const BACKUPS_HEADER = [
-	'files',
-	'backups',
-	'`hfs_config backup`, mean',
-	'for each file',
-	'processor time for each file: `hekafsd`',
-	'private mount',
-	'brick',
-];
-
 interface PopulatedCluster {
 	readonly cluster: Cluster;
 	readonly files: number;
@@ -160,73 +128,9 @@ interface PopulatedCluster {
 /** The smallest limit disables the mirror, which would also read the files. */
 const NO_MIRROR = {HEKAFS_MIRROR_LIMIT: '1'};
 
-/** Creates the files directly in the private mount, which is faster than through the overlay. */
 const populatePrivateMount = async ({cluster, files}: PopulatedCluster): Promise<void> => {
-	const server = cluster.host(1);
-	const mount = `/run/hekafs/gen/${(await fetchStatus(server)).gate.generation}`;
-	await server.run(['python3', '-c', FILL, mount, String(files)], LIMIT);
+	await createFiles(cluster.host(1), await findPrivateMount(cluster.host(1)), files);
 	process.stderr.write(`created ${files} files\n`);
-};
-
-/** Drops the brick's page cache, so that repeated backups are as cold as the first. */
-const EVICT = `import glob, os
-for path in glob.iglob('/var/lib/hekafs/bricks/*/many/*/*'):
-    file = os.open(path, os.O_RDONLY)
-    os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
-    os.close(file)`;
-
-/**
- * Runs one backup on the second node with cold caches. Returns the elapsed ms, then the CPU ms of each program in the
- * table.
- */
-const coldBackup = async (cluster: Cluster): Promise<readonly number[]> => {
-	const node = cluster.host(2);
-	await stop(cluster, node);
-	await cluster.host(1).run(['python3', '-c', EVICT], LIMIT);
-	await cluster.start(node);
-	await waitForSentinel(node, 'writable', true);
-	const clocks = (): readonly number[] => [
-		performance.now(),
-		sumForDaemon(node, readCpuMs),
-		sumForProgram(listHostProcesses(node), 'private mount', readCpuMs),
-		sumForProgram(listHostProcesses(cluster.host(1)), 'brick', readCpuMs),
-	];
-	const before = clocks();
-	await hfs(node, 'backup', ARCHIVE);
-	const spent = clocks().map((ms, i) => ms - before[i]!);
-	await node.run(['rm', ARCHIVE]);
-	return spent;
-};
-
-const backupsRow = (files: number, backups: ReadonlyArray<readonly number[]>): readonly string[] => {
-	const means = backups[0]!.map((_, i) => backups.reduce((sum, each) => sum + each[i]!, 0) / backups.length);
-	const forEach = means.map(ms => `${(ms / files).toFixed(2)} ms`);
-	return [
-		files.toLocaleString('en'),
-		String(backups.length),
-		`${(means[0]! / 1000).toFixed(1)} s`,
-		...forEach,
-	];
-};
-
-/** Repeats backups in each cluster until all have finished one. A backup still running at that point is discarded. */
-const backupsTable = async (all: readonly PopulatedCluster[]): Promise<string> => {
-	const compared = all.slice(-2);
-	const backups = compared.map((): Array<readonly number[]> => []);
-	const shouldContinue = (): boolean => backups.some(each => each.length === 0);
-	const repeat = async ({cluster, files, env}: PopulatedCluster, i: number): Promise<void> => {
-		Object.assign(env, NO_MIRROR);
-		while (shouldContinue()) {
-			const spent = await coldBackup(cluster);
-			process.stderr.write(`${line(backupsRow(files, [spent]))}\n`);
-			if (shouldContinue()) backups[i]!.push(spent);
-		}
-	};
-	await Promise.all(compared.map(repeat));
-	return table(
-		BACKUPS_HEADER,
-		compared.map(({files}, i) => backupsRow(files, backups[i]!)),
-	);
 };
 
 /** hekafsd releases memory every two minutes (src/daemon/daemon.ts), so the idle phase lasts that long. */
@@ -301,7 +205,8 @@ const {values} = parseArgs({
 	options: {
 		files: {type: 'string', default: '100,2000'},
 		'join-up-to': {type: 'string', default: '20000'},
-		backups: {type: 'boolean', default: false},
+		baseline: {type: 'string'},
+		rounds: {type: 'string', default: '3'},
 		memory: {type: 'boolean', default: false},
 		write: {type: 'boolean', default: false},
 		help: {type: 'boolean', default: false},
@@ -318,8 +223,7 @@ const compareClusters = async (counts: readonly number[]): Promise<void> => {
 			all.push({cluster: await Cluster.startServing(2, 1, {env}), files, env});
 		}
 		await Promise.all(all.map(populatePrivateMount));
-		if (values.memory) printTable(await memoryTable(all));
-		if (values.backups) printTable(await backupsTable(all));
+		printTable(await memoryTable(all));
 	} finally {
 		for (const {cluster} of all) await cluster[Symbol.asyncDispose]();
 	}
@@ -327,7 +231,16 @@ const compareClusters = async (counts: readonly number[]): Promise<void> => {
 
 const fileCounts = values.files.split(',').map(Number);
 if (values.help) process.stdout.write(USAGE);
-else if (values.memory || values.backups) await compareClusters(fileCounts);
+else if (values.memory) await compareClusters(fileCounts);
+else if (values.baseline !== undefined)
+	printTable(
+		await compareWithBaseline({
+			baseline: values.baseline,
+			restoreFiles: fileCounts[0]!,
+			backupFiles: fileCounts.at(-1)!,
+			rounds: Number(values.rounds),
+		}),
+	);
 else {
 	const text = await filesTable(fileCounts, Number(values['join-up-to']));
 	printTable(text);

@@ -2,15 +2,15 @@
  * `npm run bench:leases`: compares this build with a baseline build. Each runs on its own three servers, and the two
  * alternate in every round.
  */
-import {existsSync, mkdirSync, mkdtempSync, rmSync} from 'node:fs';
+import {mkdtempSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
-import {join, resolve} from 'node:path';
+import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {parseArgs} from 'node:util';
 import {ROOT} from '../native-tests/support/cluster.ts';
 import {mountDirectly, readNodeKey} from '../native-tests/support/direct-mount.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
-import {buildOldCommit} from '../native-tests/support/old-build.ts';
+import {resolveBaseline} from './baseline.ts';
 import {Client} from './client.ts';
 import {
 	changeUnrelatedFile,
@@ -23,7 +23,7 @@ import {
 } from './lease-cluster.ts';
 import {addRoundTripTime} from './network-delay.ts';
 import {type Cost, IDLE_MS, measureCosts} from './process-stats.ts';
-import {rotate} from './row.ts';
+import {interleave} from './row.ts';
 import {computeSpread, formatNumber, formatSpread, isMet, line, median, table} from './summary.ts';
 
 /** Longer than any cache timeout, lease or announcement of either build, and than the cache of the metrics. */
@@ -91,26 +91,6 @@ const formatLine = (title: string, [baseline, current]: Pair, target?: Goal): st
 		absolute: [`≤ ${goal}`, isMet({goal, measured: median(current), atMost: true})] as const,
 	}[kind];
 	return [...cells, text, met ? 'met' : '**not met**'];
-};
-
-/**
- * Takes `count` samples of each contender, in rotating order.
- * @param prepare Runs before each turn of all contenders.
- * @returns The samples, in the order of `contenders`.
- */
-const interleave = async <C, S>(
-	contenders: readonly C[],
-	count: number,
-	sample: (contender: C) => Promise<S>,
-	prepare?: () => Promise<unknown>,
-): Promise<S[][]> => {
-	const samples = contenders.map((): S[] => []);
-	for (let round = 0; round < count; round++) {
-		await prepare?.();
-		for (const [i, contender] of rotate([...contenders.entries()], round))
-			samples[i]!.push(await sample(contender));
-	}
-	return samples;
 };
 
 const pause = async (): Promise<void> => delay(PAUSE_MS);
@@ -334,16 +314,6 @@ Rows: ${Object.keys(ROWS).join(', ')}
 `;
 
 const log = (text: string): void => void process.stderr.write(`${text}\n`);
-
-/** Returns the path of the baseline's built clone. A commit is built below `scratch`. */
-const resolveBaseline = async (baseline: string, scratch: string): Promise<string> => {
-	if (existsSync(join(baseline, 'dist/bin/hekafsd.js'))) return resolve(baseline);
-	log(`${baseline} is not a built clone; building it as a commit`);
-	const directory = join(scratch, 'baseline');
-	mkdirSync(directory);
-	await buildOldCommit(directory, baseline);
-	return directory;
-};
 
 const compare = async (baseline: string, scratch: string): Promise<string[][]> => {
 	const client = new Client(scratch);

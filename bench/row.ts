@@ -32,3 +32,23 @@ export const rotate = <T>(items: readonly T[], round: number): T[] => [
 	...items.slice(round % items.length),
 	...items.slice(0, round % items.length),
 ];
+
+/**
+ * Takes `count` samples of each contender, in rotating order.
+ * @param prepare Runs before each turn of all contenders.
+ * @returns The samples, in the order of `contenders`.
+ */
+export const interleave = async <C, S>(
+	contenders: readonly C[],
+	count: number,
+	sample: (contender: C) => Promise<S>,
+	prepare?: () => Promise<unknown>,
+): Promise<S[][]> => {
+	const samples = contenders.map((): S[] => []);
+	for (let round = 0; round < count; round++) {
+		await prepare?.();
+		for (const [i, contender] of rotate([...contenders.entries()], round))
+			samples[i]!.push(await sample(contender));
+	}
+	return samples;
+};
