@@ -1,5 +1,14 @@
 /** The private temporary directory into which a restore extracts its archive. */
-import {closeSync, constants, fstatSync, mkdirSync, mkdtempSync, openSync, readdirSync, rmSync} from 'node:fs';
+import {
+	closeSync,
+	constants,
+	fstatSync,
+	mkdirSync,
+	mkdtempSync,
+	openSync,
+	readdirSync,
+	rmSync,
+} from 'node:fs';
 import path from 'node:path';
 import {hasErrorCode} from '../posix/errno.ts';
 import {flock, LOCK} from '../posix/locks.ts';
@@ -22,7 +31,8 @@ const removeIfAbandoned = (directory: string): void => {
 	}
 	try {
 		// An empty directory may be new and not locked yet.
-		const isCandidate = fstatSync(fd).uid === process.geteuid?.() && readdirSync(`/proc/self/fd/${fd}`).length > 0;
+		const isCandidate =
+			fstatSync(fd).uid === process.geteuid?.() && readdirSync(`/proc/self/fd/${fd}`).length > 0;
 		if (isCandidate && flock(fd, LOCK.EX | LOCK.NB) === 0) rmSync(directory, {recursive: true, force: true});
 	} finally {
 		closeSync(fd);
