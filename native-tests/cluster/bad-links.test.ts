@@ -17,9 +17,7 @@ const listFindings = async (host: Host): Promise<string> =>
 
 /** Runs an action while a host silently drops the incoming packets that match an nftables expression. */
 const withDropRule = async (host: Host, match: string, action: () => Promise<void>): Promise<void> => {
-	// npx prepends node_modules/.bin to PATH, and one module there also has a program called nft.
-	const nft = async (script: string): Promise<string> =>
-		host.shell('PATH=/usr/sbin:/sbin nft "$1"', [script]);
+	const nft = async (script: string): Promise<string> => host.run(['nft', script]);
 	await nft(
 		`add table inet fault; add chain inet fault input { type filter hook input priority 0; }; add rule inet fault input iifname eth0 ${match} drop`,
 	);

@@ -9,13 +9,7 @@ import {waitFor} from '../support/wait-for.ts';
 const NEEDS = [...LAB, 'gluster', 'nft'] as const;
 /** Holds wrappers for both programs. It comes first in PATH, like a directory of locally installed programs. */
 const BIN = '/srv/bin';
-// npx prepends node_modules/.bin to PATH, and one module there also has a program called nft.
-const PATH = [
-	BIN,
-	...(process.env['PATH'] ?? '').split(':').filter(path => !path.includes('node_modules')),
-	'/usr/sbin',
-	'/sbin',
-].join(':');
+const PATH = [BIN, process.env['PATH']].join(':');
 const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 
 interface Finding {

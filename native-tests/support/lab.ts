@@ -13,6 +13,13 @@ import {waitFor} from './wait-for.ts';
 /** Number of names in each host's `/etc/hosts`, so that hosts can be added later. */
 const KNOWN_HOSTS = 100;
 
+// npm and npx prepend node_modules/.bin to PATH. One module there has a program called nft, which accepts the
+// arguments of nftables' nft and does nothing, so a test would run without its fault.
+process.env['PATH'] = (process.env['PATH'] ?? '')
+	.split(':')
+	.filter(directory => !directory.endsWith('/node_modules/.bin'))
+	.join(':');
+
 export interface LabOptions {
 	/** Whether to start a real or fake (`stand-in`) glusterd on each host and form one pool. Default: false. */
 	readonly glusterd?: boolean | 'stand-in';

@@ -10,6 +10,8 @@ const dropIncoming = async (host: Host, match: string): Promise<AsyncDisposable>
 		chain input { type filter hook input priority 0; iifname "eth0" ${match} drop; }
 	}`;
 	await host.run(['nft', '-f', '-'], {input});
+	if (!(await host.run(['nft', 'list ruleset'])).includes(' drop'))
+		throw new Error('nft has not added the rule');
 	return {
 		[Symbol.asyncDispose]: async () => {
 			await host.run(['nft', 'delete table inet fault']);
