@@ -8,7 +8,7 @@ import {replaceGeneratedSection} from '../native-tests/support/generated-part.ts
 import {type Host} from '../native-tests/support/lab-host.ts';
 import {sumForProgram, listHostProcesses, readCpuMs, readRssMib} from './process-stats.ts';
 import {line, median, table} from './summary.ts';
-import {compareWithBaseline, createFiles, findPrivateMount, LIMIT, waitForMirror} from './whole-tree.ts';
+import {compareWithBaseline, createFiles, findPrivateMount, hfs, LIMIT, waitForMirror} from './whole-tree.ts';
 
 const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [--memory] [--baseline X] [--write]
 
@@ -40,11 +40,6 @@ const timed = async (action: () => Promise<unknown>): Promise<string> => {
 
 const sumForDaemon = (host: Host, metric: (pid: number) => number): number =>
 	sumForProgram(listHostProcesses(host), 'hekafsd', metric);
-
-const hfs = async (host: Host, ...args: readonly string[]): Promise<void> => {
-	const {exitCode, stderr} = await host.hfs(args, LIMIT);
-	if (exitCode !== 0) throw new Error(`hfs_config ${args.join(' ')}: ${stderr}`);
-};
 
 const stop = async (cluster: Cluster, host: Host): Promise<void> => {
 	cluster.daemon(host).signal('SIGTERM');

@@ -13,6 +13,14 @@ import {computeSpread, formatNumber, formatSpread, median, table} from './summar
 /** For commands that touch every file. */
 export const LIMIT = {timeoutMs: 3_600_000};
 
+const ARCHIVE = '/srv/backup.tar.zst';
+
+/** Runs `hfs_config`, which must succeed within `LIMIT`. */
+export const hfs = async (host: Host, ...args: readonly string[]): Promise<void> => {
+	const {exitCode, stderr} = await host.hfs(args, LIMIT);
+	if (exitCode !== 0) throw new Error(`hfs_config ${args.join(' ')}: ${stderr}`);
+};
+
 const FILL = `import os, sys
 from concurrent.futures import ThreadPoolExecutor
 root, count = sys.argv[1], int(sys.argv[2])
@@ -49,7 +57,7 @@ export const findPrivateMount = async (host: Host): Promise<string> =>
 const startServer = async (build: string): Promise<Cluster> => {
 	const cluster = await Cluster.up(1, {build, env: {DEBUG: ''}});
 	try {
-		await cluster.host(1).shell('hfs_config serve');
+		await hfs(cluster.host(1), 'serve');
 		await waitForSentinel(cluster.host(1), 'healthy', true);
 		return cluster;
 	} catch (error) {
@@ -58,12 +66,12 @@ const startServer = async (build: string): Promise<Cluster> => {
 	}
 };
 
-/** Returns the duration of a shell command in seconds. */
-const time = async (host: Host, command: string): Promise<number> => {
+/** Returns the duration of an action in seconds. */
+const time = async (label: string, action: () => Promise<unknown>): Promise<number> => {
 	const startMs = performance.now();
-	await host.shell(command, [], LIMIT);
+	await action();
 	const seconds = (performance.now() - startMs) / 1000;
-	process.stderr.write(`${command}: ${seconds.toFixed(1)} s\n`);
+	process.stderr.write(`${label}: ${seconds.toFixed(1)} s\n`);
 	return seconds;
 };
 
@@ -94,10 +102,14 @@ const measureRestore = async (
 		await host.run(['tar', '-C', `/srv/${serial}`, '-cf', `/srv/${serial}.tar`, `./${name}`]);
 		return `/srv/${serial}`;
 	};
-	const restore = (host: Host) => async (): Promise<number> =>
-		time(host, `hfs_config restore ${await prepare(host)}.tar --yes`);
-	const copy = async (): Promise<number> =>
-		time(hosts[1], `cp -a ${await prepare(hosts[1])}/* ${await findPrivateMount(hosts[1])}`);
+	const restore = (host: Host) => async (): Promise<number> => {
+		const source = await prepare(host);
+		return time('restore', async () => hfs(host, 'restore', `${source}.tar`, '--yes'));
+	};
+	const copy = async (): Promise<number> => {
+		const command = `cp -a ${await prepare(hosts[1])}/* ${await findPrivateMount(hosts[1])}`;
+		return time('cp -a', async () => hosts[1].shell(command, [], LIMIT));
+	};
 	const [baseline, own, bare] = await interleave([...hosts.map(restore), copy], rounds, async sample =>
 		sample(),
 	);
@@ -115,9 +127,10 @@ const measureBackup = async (hosts: readonly Host[], files: number, rounds: numb
 			await waitForMirror(host, entries => entries > files + Math.ceil(files / 100));
 		}),
 	);
-	const [baseline, own] = await interleave(hosts, rounds, async host =>
-		time(host, 'hfs_config backup /srv/backup.tar.zst && rm /srv/backup.tar.zst'),
-	);
+	const [baseline, own] = await interleave(hosts, rounds, async host => {
+		await host.run(['rm', '-f', ARCHIVE]);
+		return time('backup', async () => hfs(host, 'backup', ARCHIVE));
+	});
 	return formatRow(`\`backup\` of ${files.toLocaleString('en')} files`, baseline!, own!, 15);
 };
 

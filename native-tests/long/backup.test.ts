@@ -52,7 +52,8 @@ nativeTest(
 		await using _writer = await startWriter(h1, 1);
 		for (const file of ['/srv/1.tar.zst', '/srv/2.tar.zst', '/srv/3.tar.zst']) {
 			const before = Number(await h2.readFile(`${ROOT}/z`));
-			const output = await h2.shell('PATH=/run/slow:$PATH hfs_config backup "$1" --json', [file]);
+			const env = {PATH: `/run/slow:${process.env['PATH']}`};
+			const {stdout: output} = await h2.hfs(['backup', file, '--json'], {env});
 			t.like(JSON.parse(output), {source: 'mirror', consistent: true});
 			const [first, last] = [await readArchived(h2, file, 'a'), await readArchived(h2, file, 'z')];
 			t.true(first === last || first === last + 1, `a is ${first}, z is ${last}`);
