@@ -70,7 +70,7 @@ const HOMES = {
 	leven: ['settings/config-sources.ts'],
 	'lru-cache': ['backing', 'mirror', 'discovery', 'http'],
 	msgpackr: ['journal'],
-	'p-limit': ['heal', 'journal', 'keys', 'mirror', 'plugins', 'repair', 'scrub'],
+	'p-limit': ['backup', 'heal', 'journal', 'keys', 'mirror', 'plugins', 'repair', 'scrub'],
 	'prom-client': ['http/metrics.ts'],
 	zod: [
 		'membership',

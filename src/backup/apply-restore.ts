@@ -3,7 +3,9 @@ import {createHash} from 'node:crypto';
 import * as fs from 'node:fs';
 import {link, open, rename, rm, unlink} from 'node:fs/promises';
 import {setImmediate as nextTick} from 'node:timers/promises';
+import pLimit from 'p-limit';
 import {ResolvedPath} from '../backing/beneath.ts';
+import {groupByDirectory, lstatOrNull} from '../backing/files.ts';
 import {HekafsError} from '../errors.ts';
 import {futimens, utimensat} from '../posix/attributes.ts';
 import {procFdPath} from '../posix/blocking.ts';
@@ -239,6 +241,8 @@ class RestoreExecutor {
 		const {from, archive, tree} = this.#options;
 		const name = temporaryName(path);
 		const temporary = target.siblingPath(name);
+		// GlusterFS has no RENAME_NOREPLACE. link(2) is as safe but slow, and a new directory is still private to root.
+		const usesLink = isNew && !this.#created.has(getParentPath(path));
 		if (tree.has(joinPath(getParentPath(path), assumeBytePath(name)))) await rm(temporary, {force: true});
 		try {
 			if (linkOf === undefined) await this.#createCopy(fullPath(from, path), temporary, archive.get(path)!);
@@ -246,13 +250,14 @@ class RestoreExecutor {
 				using other = this.#resolve(linkOf);
 				await link(other.full, temporary);
 			}
-			// GlusterFS has no RENAME_NOREPLACE.
-			await (isNew ? link : rename)(temporary, target.full);
+			if (isNew && !usesLink && (await lstatOrNull(target.full)) !== null)
+				throw systemError('EEXIST', 'the file was created concurrently');
+			await (usesLink ? link : rename)(temporary, target.full);
 		} catch (error) {
 			await rm(temporary, {force: true});
 			throw error;
 		}
-		if (isNew) await unlink(temporary);
+		if (usesLink) await unlink(temporary);
 		// rename(2) does nothing if both names are links to the same inode, which leaves the temporary name.
 		else if (linkOf !== undefined) await rm(temporary, {force: true});
 	}
@@ -289,41 +294,45 @@ const restoreError = (path: BytePath, done: number, error: unknown): HekafsError
 };
 
 /** The size of libuv's pool, in which the calls run. */
-const FILES_AT_ONCE = 4;
+const SEQUENCES_AT_ONCE = 4;
 
 interface Step {
 	readonly path: BytePath;
-	/** Whether the step can run at the same time as adjacent concurrent steps. */
-	readonly isConcurrent: boolean;
 	readonly run: () => Promise<void> | void;
 }
 
-/** Runs the steps in order. After a failure, waits for those in progress and starts no more. */
-const runSteps = async (steps: readonly Step[], {signal, progress}: ApplyOptions): Promise<void> => {
-	const running = new Set<Promise<void>>();
+/**
+ * Runs the stages in order. A stage consists of sequences of steps, of which several run at once. After a failure,
+ * waits for the steps in progress and starts no more.
+ */
+const runStages = async (
+	stages: ReadonlyArray<ReadonlyArray<readonly Step[]>>,
+	{signal, progress}: ApplyOptions,
+): Promise<void> => {
+	const total = stages.flat(2).length;
 	const failures: HekafsError[] = [];
 	let done = 0;
-	const execute = async ({path, run}: Step): Promise<void> => {
-		try {
-			await run();
-			progress('restoring', ++done, steps.length);
-		} catch (error) {
-			failures.push(restoreError(path, done, error));
+	const runSequence = async (steps: readonly Step[]): Promise<void> => {
+		for (const {path, run} of steps) {
+			// Many steps never wait, so signals would not be handled.
+			await nextTick();
+			if (signal.aborted || failures.length > 0) return;
+			try {
+				await run();
+				progress('restoring', ++done, total);
+			} catch (error) {
+				failures.push(restoreError(path, done, error));
+			}
 		}
 	};
-	for (const step of steps) {
-		while (running.size >= (step.isConcurrent ? FILES_AT_ONCE : 1)) await Promise.race(running);
-		// Many steps never wait, so signals would not be handled.
-		await nextTick();
-		if (signal.aborted || failures.length > 0) break;
-		const started: Promise<void> = execute(step).finally(() => running.delete(started));
-		running.add(started);
-		if (!step.isConcurrent) await started;
-	}
-	await Promise.all(running);
+	for (const sequences of stages) await pLimit(SEQUENCES_AT_ONCE).map(sequences, runSequence);
 	signal.throwIfAborted();
 	if (failures[0] !== undefined) throw failures[0];
 };
+
+/** Whether an action needs only its directory. Hard links, removals and directories depend on the order. */
+const isIndependent = ({kind, what, linkOf}: RestoreAction): boolean =>
+	kind !== 'directory' && what !== 'remove' && linkOf === undefined;
 
 /**
  * Executes the actions, then restores the attributes of all affected directories.
@@ -342,18 +351,31 @@ export const applyRestore = async (
 		),
 	);
 	const directories = [...archive.keys()].filter(path => touched.has(path));
-	const steps: readonly Step[] = [
-		...changes.map(change => ({
-			path: change.path,
-			// Directories, hard links and removals depend on the actions before them.
-			isConcurrent: change.kind !== 'directory' && change.what !== 'remove' && change.linkOf === undefined,
-			run: async () => apply.change(change),
-		})),
+	const toStep = (change: RestoreAction): Step => ({
+		path: change.path,
+		run: async () => apply.change(change),
+	});
+	const first = Math.max(0, changes.findIndex(isIndependent));
+	const files = changes.filter(isIndependent);
+	// The kernel and GlusterFS serialize the changes of a directory, so only different directories gain from concurrency.
+	const byDirectory = [...groupByDirectory(files.map(({path}) => path)).values()];
+	const last = [
+		...changes
+			.slice(first)
+			.filter(change => !isIndependent(change))
+			.map(toStep),
 		...directories
 			.filter(path => archive.get(path)!.kind === 'directory')
 			.reverse()
-			.map(path => ({path, isConcurrent: false, run: () => apply.finishDirectory(path)})),
+			.map(path => ({path, run: () => apply.finishDirectory(path)})),
 	];
-	await runSteps(steps, options);
+	await runStages(
+		[
+			[changes.slice(0, first).map(toStep)],
+			byDirectory.map(indexes => indexes.map(i => toStep(files[i]!))),
+			[last],
+		],
+		options,
+	);
 	return apply.skipped;
 };

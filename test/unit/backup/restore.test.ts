@@ -221,3 +221,35 @@ test('restores a file although the archive also has its temporary file', async t
 	t.deepEqual(await unpacked.apply(), []);
 	t.deepEqual(readdirSync(root), ['x']);
 });
+
+test('preserves a file that appears in a directory which the restore has just created', async t => {
+	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-restore-test-'));
+	t.teardown(() => rmSync(directory, {recursive: true, force: true}));
+	const [root, file] = ['root', 'a.tar'].map(each => path.join(directory, each)) as [string, string];
+	const x = path.join(root, 'sub/x');
+	mkdirSync(path.dirname(x), {recursive: true});
+	writeFileSync(x, 'archived');
+	const fd = openSync(file, 'wx');
+	await writeArchive({
+		root,
+		paths: ['', 'sub', 'sub/x'].map(assumeBytePath),
+		compression: 'none',
+		fd,
+		signal,
+	});
+	closeSync(fd);
+	rmSync(path.dirname(x), {recursive: true});
+	const progress = (_text: string, done?: number): void =>
+		done === 1 ? writeFileSync(x, 'theirs') : undefined;
+	using unpacked = await ExtractedArchive.read({
+		file,
+		compression: 'none',
+		root,
+		remove: false,
+		signal,
+		progress,
+	});
+	t.deepEqual(await unpacked.apply(), ['sub/x']);
+	t.is(readFileSync(x, 'utf8'), 'theirs');
+	t.deepEqual(readdirSync(path.dirname(x)), ['x']);
+});
