@@ -3,6 +3,7 @@ import {HekafsError} from '../errors.ts';
 import {runControl} from '../http/control-client.ts';
 import {type Snapshot, type SnapshotRequest} from '../lease/snapshots.ts';
 import {type CommandContext} from './context.ts';
+import {createProgressDisplay} from './terminal.ts';
 
 /** Disposal releases the snapshot. */
 export interface OpenSnapshot extends Snapshot, Disposable {
@@ -19,9 +20,10 @@ export const openSnapshot = async (
 	request: SnapshotRequest,
 ): Promise<OpenSnapshot> => {
 	const socketPath = context.socketPath();
+	const display = createProgressDisplay(context.terminal);
 	const release = new AbortController();
 	const snapshot = await new Promise<Snapshot>((resolve, reject) => {
-		runControl('/v1/snapshot', request, () => undefined, {
+		runControl('/v1/snapshot', request, text => display.step(text, undefined, undefined), {
 			socketPath,
 			signal: AbortSignal.any([context.signal, release.signal]),
 			// Cast: hekafsd sends one line, and only root can serve this socket.

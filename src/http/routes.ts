@@ -209,8 +209,9 @@ const operation = (
 
 /** Only root can open the control socket. */
 const controlRoutes = ({control, locks, contacts, snapshots}: RouteHandlers): readonly Route[] => [
-	operation('/v1/snapshot', async (body, {line, signal}) => {
-		await snapshots.serve(parseSnapshotRequest(body), snapshot => line(JSON.stringify(snapshot)), signal);
+	operation('/v1/snapshot', async (body, context) => {
+		const send = (snapshot: object): void => context.line(JSON.stringify(snapshot));
+		await snapshots.serve(parseSnapshotRequest(body), {...context, send});
 		return {text: ''};
 	}),
 	operation('/v1/snapshot-check', async body => ({

@@ -102,7 +102,17 @@ export class Leases {
 		const {gate, mount} = this.#options;
 		const {healEpoch, isHealed} = gate;
 		const found = await this.#getDirectory(mount()?.generation).readState();
-		// The directory is missing until the first write or lease.
+		// The first read would create the directory, and so change the version. That fails while writes are refused.
+		if (found === undefined && gate.state === 'open') {
+			const create = this.#writing(async directory => directory.create());
+			if (
+				await create.then(
+					() => true,
+					() => false,
+				)
+			)
+				return this.readVersion();
+		}
 		const state = found ?? {count: 0, version: 0n, scanStamp: 0n};
 		if (state.count > 0) {
 			await this.#helpReaders('blocked').catch((error: unknown) =>

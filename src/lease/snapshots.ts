@@ -11,6 +11,9 @@ const POLL_MS = 50;
 /** A frozen mirror gets older, so a client that is stopped or stuck must not hold it for longer than this. */
 export const FREEZE_MAX_MS = 300_000;
 
+/** How long the mirror may take to reach a version. Reading the mount instead is slower than any scan that succeeds. */
+const CATCH_UP_MAX_MS = 300_000;
+
 /** A state of the tree in which no writer is announced. */
 export interface TreeVersion {
 	/** If two reads return the same value, the tree did not change between them. */
@@ -20,7 +23,7 @@ export interface TreeVersion {
 }
 
 export interface SnapshotRequest {
-	/** How long to wait for a pause of the writers, and for the mirror to catch up. */
+	/** How long to wait for a pause of the writers. */
 	readonly waitMs: number;
 	/** False if the client has found the mirror unusable. */
 	readonly useMirror: boolean;
@@ -46,7 +49,10 @@ export interface Snapshot {
 	readonly entries: number | undefined;
 }
 
-type SnapshotMirror = Pick<Mirror, 'report' | 'isDiskFailing' | 'timesServed' | 'whileFrozen'>;
+type SnapshotMirror = Pick<
+	Mirror,
+	'report' | 'isDiskFailing' | 'timesServed' | 'scanNowIfNeeded' | 'whileFrozen'
+>;
 
 /** Describes why the mirror cannot be proved current, however long the client waits. */
 const findObstacle = (mirror: SnapshotMirror, {prove}: TreeVersion): string | undefined => {
@@ -65,6 +71,14 @@ export interface SnapshotsOptions {
 	readonly clock?: Clock;
 }
 
+/** The connection to `hfs_config`. */
+interface SnapshotClient {
+	readonly send: (snapshot: Snapshot) => void;
+	readonly progress: (text: string) => void;
+	/** Aborts when the client disconnects. */
+	readonly signal: AbortSignal;
+}
+
 /** Sends a snapshot to the client, and resolves when the client no longer needs it. */
 type Offer = (
 	snapshot: Omit<Snapshot, 'id' | 'mirrorDirectory'>,
@@ -81,16 +95,13 @@ export class Snapshots {
 	}
 
 	/**
-	 * Takes a snapshot and holds it until `signal` aborts. If the mirror is unusable or not current within `waitMs`, the
+	 * Takes a snapshot and holds it until the client disconnects. If the mirror is unusable or not current within `waitMs`, the
 	 * client reads the mount point instead.
 	 * @throws The error of `readVersion`, if the servers are unreachable after `waitMs`.
 	 */
-	async serve(
-		{waitMs, useMirror}: SnapshotRequest,
-		send: (snapshot: Snapshot) => void,
-		signal: AbortSignal,
-	): Promise<void> {
+	async serve({waitMs, useMirror}: SnapshotRequest, client: SnapshotClient): Promise<void> {
 		const {mirrorDirectory, readVersion, clock = unrefClock} = this.#options;
+		const {send, signal} = client;
 		const released = new Promise(resolve => signal.addEventListener('abort', resolve, {once: true}));
 		const offer: Offer = async (snapshot, isUnchanged) => {
 			if (signal.aborted) return;
@@ -104,7 +115,7 @@ export class Snapshots {
 		};
 		const attempt = async (): Promise<boolean> =>
 			signal.aborted ||
-			this.#attempt(useMirror, offer).catch((error: unknown) => {
+			this.#attempt(useMirror, offer, client).catch((error: unknown) => {
 				debug('no snapshot yet: %o', error);
 				return false;
 			});
@@ -122,7 +133,7 @@ export class Snapshots {
 	}
 
 	/** @returns Whether a snapshot was offered. */
-	async #attempt(useMirror: boolean, offer: Offer): Promise<boolean> {
+	async #attempt(useMirror: boolean, offer: Offer, client: SnapshotClient): Promise<boolean> {
 		const mirror = useMirror ? this.#options.mirror() : undefined;
 		if (mirror?.report()?.serving === true) {
 			await mirror.whileFrozen(async () => this.#offerOfflineMirror(offer));
@@ -135,7 +146,7 @@ export class Snapshots {
 			await this.#offerMount(version, offer, obstacle);
 			return true;
 		}
-		if (!(await version.prove!())) return false;
+		if (!(await this.#catchUp(mirror, version, client))) return false;
 		return mirror.whileFrozen(async () => {
 			const asOf = new Date().toISOString();
 			// The mirror may also have a part of a later change, unless the version is still the same.
@@ -146,6 +157,22 @@ export class Snapshots {
 			);
 			return true;
 		});
+	}
+
+	/** Waits for the mirror to reach a version, for as long as the tree has that version. */
+	async #catchUp(
+		mirror: SnapshotMirror,
+		version: TreeVersion,
+		{progress, signal}: SnapshotClient,
+	): Promise<boolean> {
+		const {now} = this.#options.clock ?? unrefClock;
+		for (const untilMs = now() + CATCH_UP_MAX_MS; !(await version.prove!());) {
+			if (signal.aborted || now() >= untilMs || findObstacle(mirror, version) !== undefined) return false;
+			progress("updating this node's mirror");
+			mirror.scanNowIfNeeded();
+			if (!(await this.#hasVersion(version))) return false;
+		}
+		return true;
 	}
 
 	async #offerOfflineMirror(offer: Offer): Promise<void> {

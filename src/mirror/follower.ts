@@ -188,16 +188,25 @@ export class MirrorFollower {
 		this.#distrusted++;
 	}
 
+	get #needsScan(): boolean {
+		return this.#isBehind || this.unreadable > 0 || this.#rescanned !== this.#distrusted;
+	}
+
+	/** Starts the full scan that `catchUp` waits for, if any, regardless of the rate limit. */
+	scanNowIfNeeded(): void {
+		if (!this.#needsScan) return;
+		this.#schedule.scanNow();
+		this.#wake();
+	}
+
 	/** Schedules a full scan if one is needed. Returns a function that tells whether all changes queued so far are applied. */
 	catchUp(): () => boolean {
 		const {head} = this.#ring;
-		const needsScan = (): boolean =>
-			this.#isBehind || this.unreadable > 0 || this.#rescanned !== this.#distrusted;
-		if (needsScan()) {
+		if (this.#needsScan) {
 			this.#schedule.scanWhenAffordable();
 			this.#wake();
 		}
-		return () => !needsScan() && ((this.#consumed - head) | 0) >= 0;
+		return () => !this.#needsScan && ((this.#consumed - head) | 0) >= 0;
 	}
 
 	/**

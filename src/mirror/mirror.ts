@@ -130,6 +130,11 @@ export class Mirror {
 		return () => !this.isDiskFailing && isCurrent();
 	}
 
+	/** See `MirrorFollower.scanNowIfNeeded`. */
+	scanNowIfNeeded(): void {
+		this.#follower.scanNowIfNeeded();
+	}
+
 	/** See `MirrorStore.whileFrozen`. */
 	async whileFrozen<T>(use: () => Promise<T>): Promise<T> {
 		return this.#follower.whileFrozen(use);

@@ -30,12 +30,14 @@ const setUp = (report: Partial<typeof REPORT> = {}) => {
 		version: 1n as bigint | undefined,
 		isFrozen: false,
 		isHealed: true,
+		scanStartMs: undefined as number | undefined,
 		proved: [] as bigint[],
 		onProof: (): boolean => true,
 	};
 	const mirror = {
 		isDiskFailing: false,
 		timesServed: 0,
+		scanNowIfNeeded: () => void (state.scanStartMs ??= clock.now()),
 		report: () => ({...REPORT, ...report}),
 		async whileFrozen<T>(use: () => Promise<T>) {
 			state.isFrozen = true;
@@ -51,7 +53,11 @@ const setUp = (report: Partial<typeof REPORT> = {}) => {
 			const id = state.version;
 			if (id === undefined) return undefined;
 			if (!state.isHealed) return {id};
-			return {id, prove: async () => Promise.resolve(state.proved.push(id) > 0 && state.onProof())};
+			const prove = async (): Promise<boolean> => {
+				state.proved.push(id);
+				return state.onProof() || sleep(clock, 1000).then(() => false);
+			};
+			return {id, prove};
 		},
 	});
 	const settle = async <T>(work: Promise<T>): Promise<T> => clock.settled(work, 2 * FREEZE_MAX_MS);
@@ -63,7 +69,11 @@ const setUp = (report: Partial<typeof REPORT> = {}) => {
 		take: async (useMirror = true) =>
 			settle(
 				new Promise<Snapshot>(
-					send => void snapshots.serve({waitMs: WAIT_MS, useMirror}, send, client.signal),
+					send =>
+						void snapshots.serve(
+							{waitMs: WAIT_MS, useMirror},
+							{send, progress: () => undefined, signal: client.signal},
+						),
 				),
 			),
 		isUnchanged: async ({id}: Snapshot) => settle(snapshots.isUnchanged(id)),
@@ -92,6 +102,12 @@ test('proves the mirror again if a writer came between the proof and the freeze'
 	};
 	t.like(await take(), {source: 'mirror'});
 	t.deepEqual(state.proved, [1n, 2n]);
+});
+
+test('starts the scan that the mirror needs, and waits for it even beyond the time for writers', async t => {
+	const {state, clock, take} = setUp();
+	state.onProof = () => clock.now() > (state.scanStartMs ?? Infinity) + 10 * WAIT_MS;
+	t.like(await take(), {source: 'mirror', isConsistent: true});
 });
 
 test('releases the mirror of a client that is stuck, and reports its snapshot as broken', async t => {
