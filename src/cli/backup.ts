@@ -5,7 +5,7 @@ import {readMirror, readMount} from '../backup/read-tree.ts';
 import {EXIT, getErrorCode, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/responses.ts';
 import {escapePath} from '../journal/log.ts';
-import {type Snapshot} from '../lease/snapshots.ts';
+import {type TreeSnapshot} from '../lease/snapshots.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {parsePath, parseSeconds} from '../settings/config-values.ts';
 import {type BytePath, pathToBytes} from '../util/byte-path.ts';
@@ -35,7 +35,7 @@ interface BackupOptions extends BackupTarget {
 	readonly warn: (text: string) => void;
 }
 
-interface BackupResult extends WrittenBackup, Pick<Snapshot, 'asOf' | 'source'> {
+interface BackupResult extends WrittenBackup, Pick<TreeSnapshot, 'asOf' | 'source'> {
 	/** Whether the archive shows the tree at one moment. */
 	readonly consistent: boolean;
 }
@@ -64,7 +64,7 @@ const requireIdenticalReplicas = async (
 		);
 };
 
-const inconsistentError = ({isOffline, source, fallbackReason}: Snapshot): HekafsError => {
+const inconsistentError = ({isOffline, source, fallbackReason}: TreeSnapshot): HekafsError => {
 	if (isOffline)
 		return new HekafsError(
 			'HEKAFS_BUSY',

@@ -1,12 +1,12 @@
 /** Obtains a snapshot of the tree from hekafsd, which holds it for as long as the request stays open. */
 import {HekafsError} from '../errors.ts';
 import {runControl} from '../http/control-client.ts';
-import {type Snapshot, type SnapshotRequest} from '../lease/snapshots.ts';
+import {type TreeSnapshot, type SnapshotRequest} from '../lease/snapshots.ts';
 import {type CommandContext} from './context.ts';
 import {createProgressDisplay} from './terminal.ts';
 
 /** Disposal releases the snapshot. */
-export interface OpenSnapshot extends Snapshot, Disposable {
+export interface OpenSnapshot extends TreeSnapshot, Disposable {
 	/** See `Snapshots.isUnchanged`. */
 	readonly isUnchanged: () => Promise<boolean>;
 }
@@ -22,12 +22,12 @@ export const openSnapshot = async (
 	const socketPath = context.socketPath();
 	const display = createProgressDisplay(context.terminal);
 	const release = new AbortController();
-	const snapshot = await new Promise<Snapshot>((resolve, reject) => {
+	const snapshot = await new Promise<TreeSnapshot>((resolve, reject) => {
 		runControl('/v1/snapshot', request, text => display.step(text, undefined, undefined), {
 			socketPath,
 			signal: AbortSignal.any([context.signal, release.signal]),
 			// Cast: hekafsd sends one line, and only root can serve this socket.
-			onLine: text => resolve(JSON.parse(text) as Snapshot),
+			onLine: text => resolve(JSON.parse(text) as TreeSnapshot),
 		}).then(() => reject(new HekafsError('HEKAFS_NOT_RUNNING', 'hekafsd is stopping')), reject);
 	});
 	return {

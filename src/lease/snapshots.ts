@@ -30,7 +30,7 @@ export interface SnapshotRequest {
 }
 
 /** Where the client reads the tree. */
-export interface Snapshot {
+export interface TreeSnapshot {
 	/** For `Snapshots.isUnchanged`. */
 	readonly id: string;
 	/** `mirror`: the frozen mirror. `filesystem`: the mount point, which writers can still change. */
@@ -73,7 +73,7 @@ export interface SnapshotsOptions {
 
 /** The connection to `hfs_config`. */
 interface SnapshotClient {
-	readonly send: (snapshot: Snapshot) => void;
+	readonly send: (snapshot: TreeSnapshot) => void;
 	readonly progress: (text: string) => void;
 	/** Aborts when the client disconnects. */
 	readonly signal: AbortSignal;
@@ -81,7 +81,7 @@ interface SnapshotClient {
 
 /** Sends a snapshot to the client, and resolves when the client no longer needs it. */
 type Offer = (
-	snapshot: Omit<Snapshot, 'id' | 'mirrorDirectory'>,
+	snapshot: Omit<TreeSnapshot, 'id' | 'mirrorDirectory'>,
 	isUnchanged: () => Promise<boolean>,
 ) => Promise<void>;
 

@@ -1,6 +1,6 @@
 /** Which source a backup gets, and when that source counts as consistent. */
 import test from 'ava';
-import {FREEZE_MAX_MS, type Snapshot, Snapshots} from '../../../src/lease/snapshots.ts';
+import {FREEZE_MAX_MS, type TreeSnapshot, Snapshots} from '../../../src/lease/snapshots.ts';
 import {type StatusReport} from '../../../src/membership/report.ts';
 import {sleep} from '../../../src/util/wait.ts';
 import {FakeClock} from '../../support/fake-clock.ts';
@@ -68,7 +68,7 @@ const setUp = (report: Partial<typeof REPORT> = {}) => {
 		client,
 		take: async (useMirror = true) =>
 			settle(
-				new Promise<Snapshot>(
+				new Promise<TreeSnapshot>(
 					send =>
 						void snapshots.serve(
 							{waitMs: WAIT_MS, useMirror},
@@ -76,7 +76,7 @@ const setUp = (report: Partial<typeof REPORT> = {}) => {
 						),
 				),
 			),
-		isUnchanged: async ({id}: Snapshot) => settle(snapshots.isUnchanged(id)),
+		isUnchanged: async ({id}: TreeSnapshot) => settle(snapshots.isUnchanged(id)),
 		pass: async (ms: number) => settle(sleep(clock, ms)),
 	};
 };
