@@ -1,4 +1,4 @@
-/** A brick on btrfs is not synchronous (ADR-0069), and the admin is told so. */
+/** A brick on btrfs is not synchronous (ADR-0069), and `serve` and the doctor warn of that. */
 import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
 import {runDoctor} from '../support/doctor.ts';
 import {mountDisk} from '../support/loop-disk.ts';
