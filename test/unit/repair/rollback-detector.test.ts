@@ -16,7 +16,6 @@ test('records and reports only its own stamp and the stamps of current servers',
 		state,
 		self: uuidOf(40),
 		withBrickLock: async (action: () => Promise<void>) => action(),
-		// The cast: the test provides only the members that the code under test uses.
 	} as unknown as ControllerState;
 	const store = {readRollbackStamps: () => undefined, writeRollbackStamps: () => undefined};
 	// The cast: the test provides only the options that `applyReports` and `getStamps` read.
