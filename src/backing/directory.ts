@@ -74,6 +74,13 @@ export interface ArchivedFile extends StatxSummary {
 	readonly changedMs: number;
 }
 
+/** A file for `createFiles`. */
+interface NewFile {
+	readonly path: string;
+	readonly content: string | Uint8Array;
+	readonly mode: number;
+}
+
 /** A directory entry. */
 export interface BackingDirent {
 	readonly name: Uint8Array;
@@ -430,6 +437,22 @@ export class BackingDirectory {
 		}
 		await this.#syncParent(path);
 		return true;
+	}
+
+	/**
+	 * Creates files durably and concurrently, each in one thread of libuv's pool. Unlike `writeAtomic`, a reader or a
+	 * crash can find a file incomplete.
+	 * @throws EEXIST if a name exists; the first other error. The other files may have been created.
+	 */
+	async createFiles(files: readonly NewFile[]): Promise<void> {
+		// Opened before the concurrent calls, which would each open it.
+		await this.#openRoot();
+		const results = await Promise.allSettled(
+			files.map(async ({path, content, mode}) => writeNew(await this.#resolve(path), content, mode)),
+		);
+		for (const result of results) if (result.status === 'rejected') throw result.reason;
+		for (const path of new Map(files.map(({path}) => [paths.dirname(path), path])).values())
+			await this.#syncParent(path);
 	}
 
 	/** Appends to a file and returns its new size; see `AppendFileCache.append`. */

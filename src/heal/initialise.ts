@@ -16,16 +16,44 @@ const topLevelName = (path: string): string => path.split('/', 1)[0]!;
 const listUserEntries = async (store: MetadataStore): Promise<readonly string[]> =>
 	((await store.listCached('')) ?? []).filter(name => name !== INTERNAL_METADATA.directory);
 
-const stageTree = async (store: MetadataStore, base: string, tree: readonly InitialFile[]): Promise<void> => {
+/** Receives the number of entries written so far, after every `PROGRESS_STEP` of them. */
+type InitProgress = (done: number) => void;
+
+const PROGRESS_STEP = 100;
+/** One call must meet its deadline even if the servers' disks are slow. */
+const FILES_AT_ONCE = 8;
+
+/** Nothing reads the staging directory before the intent file exists, so its files need no temporary names. */
+const stageTree = async (
+	store: MetadataStore,
+	base: string,
+	tree: readonly InitialFile[],
+	progress: InitProgress,
+): Promise<void> => {
 	await store.mkdir(INTERNAL_METADATA.staging, 0o700);
 	await store.mkdir(base, 0o700);
-	for (const entry of tree) {
-		const path = `${base}/${entry.path}`;
-		if (entry.kind === 'dir') await store.mkdir(path, entry.mode);
-		else if (entry.kind === 'symlink') await store.symlink(entry.target, path);
-		else await store.writeAtomic(path, entry.content, entry.mode);
-		if ((entry.uid ?? 0) !== 0 || (entry.gid ?? 0) !== 0)
-			await store.chown(path, entry.uid ?? 0, entry.gid ?? 0);
+	const staged = tree.map(entry => ({...entry, path: `${base}/${entry.path}`}));
+	let done = 0;
+	const finish = async (entries: readonly InitialFile[]): Promise<void> => {
+		for (const {path, uid = 0, gid = 0} of entries) {
+			if (uid !== 0 || gid !== 0) await store.chown(path, uid, gid);
+			if (++done % PROGRESS_STEP === 0) progress(done);
+		}
+	};
+	for (const entry of staged) {
+		if (entry.kind === 'file') continue;
+		await (entry.kind === 'dir'
+			? store.mkdir(entry.path, entry.mode)
+			: store.symlink(entry.target, entry.path));
+		await finish([entry]);
+	}
+	const files = staged.filter(entry => entry.kind === 'file');
+	const batches = Math.ceil(files.length / FILES_AT_ONCE);
+	for (let batch = 0; batch < batches; batch++) {
+		// The kernel creates one file at a time in each directory, so a batch takes files from all over the tree.
+		const some = files.filter((_, i) => i % batches === batch);
+		await store.createFiles(some);
+		await finish(some);
 	}
 };
 
@@ -88,6 +116,7 @@ export const initialise = async (
 	store: MetadataStore,
 	tree: readonly InitialFile[],
 	id: string,
+	progress: InitProgress = () => undefined,
 ): Promise<number> => {
 	// Bootstrap creates this directory, but a local backend has no bootstrap.
 	await store.mkdir(INTERNAL_METADATA.directory, 0o700);
@@ -110,7 +139,7 @@ export const initialise = async (
 			);
 		}
 		const base = `${INTERNAL_METADATA.staging}/init-${id}`;
-		await stageTree(store, base, tree);
+		await stageTree(store, base, tree, progress);
 		await store.writeAtomic(INTERNAL_METADATA.init, `${base}\n`, 0o600);
 		await publish(store, base).catch(async (error: unknown) => {
 			// Nothing was published, so the next attempt can start from scratch.

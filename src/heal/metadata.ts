@@ -21,6 +21,7 @@ import {type ServerSet} from '../membership/server-set.ts';
 export type MetadataStore = Pick<
 	BackingCalls,
 	| 'chown'
+	| 'createFiles'
 	| 'readFilesCached'
 	| 'listCached'
 	| 'mkdir'

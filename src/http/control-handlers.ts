@@ -353,7 +353,6 @@ export class DaemonControl implements ControlOperations {
 				},
 			);
 		}
-		progress('writing the initial tree');
 		const entries =
 			tree ??
 			buildInitialTree({
@@ -362,10 +361,14 @@ export class DaemonControl implements ControlOperations {
 				// The member list does not include this node.
 				members: [...members(), {uuid: node.self, addresses: [os.hostname()]}],
 			});
+		progress('writing the initial tree');
+		const onWritten = (done: number): void => progress('writing the initial tree', done, entries.length);
 		// This serializes init on this node; a lock in the filesystem serializes it across nodes.
 		const count = await node.runExclusive(INIT_WAIT_MS, async () =>
 			// An init that fails may have published some entries too.
-			initialise(store, entries, `${node.self}-${process.pid}`).finally(this.#options.invalidateLeases),
+			initialise(store, entries, `${node.self}-${process.pid}`, onWritten).finally(
+				this.#options.invalidateLeases,
+			),
 		);
 		return {
 			text: `initialized the config filesystem: ${entries.length} ${entries.length === 1 ? 'entry' : 'entries'}, ${count} at the top level`,

@@ -84,6 +84,10 @@ export const memoryStore = (
 		}),
 	writeAtomic: async (path, data) =>
 		runWrite(`write ${path}`, () => write(tree, path, {kind: 'file', data: text(data)})),
+	createFiles: async files => {
+		for (const {path, content} of files)
+			await runWrite(`write ${path}`, () => write(tree, path, {kind: 'file', data: text(content)}));
+	},
 	writeExclusive: async (path, data) =>
 		runWrite(`create ${path}`, () => {
 			if (tree.read(path) !== undefined) return false;
