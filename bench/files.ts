@@ -15,8 +15,8 @@ const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [
   --files N,N…    file counts (2 KiB each, 100 per directory); each gets a new cluster (default: 100,2000)
   --join-up-to N  above this count, skip adding a second config server, the slowest step (default: 20000)
   --memory        instead, compare hekafsd's memory in all clusters with the first, sampled simultaneously
-  --baseline X    instead, time backup and restore in turns with a built clone or a commit. The last file count is
-                  backed up, and the first is restored
+  --baseline X    instead, time the whole-tree operations in turns with a built clone or a commit, and those of
+                  etcd. init and restore write the first file count; the other operations use the last
   --rounds N      samples per build with --baseline (default: 3)
   --write         write the table to docs/BENCHMARKS.md; ignored with --memory and --baseline
 `;
@@ -231,8 +231,9 @@ else if (values.baseline !== undefined)
 	printTable(
 		await compareWithBaseline({
 			baseline: values.baseline,
-			restoreFiles: fileCounts[0]!,
-			backupFiles: fileCounts.at(-1)!,
+			writtenFiles: fileCounts[0]!,
+			treeFiles: fileCounts.at(-1)!,
+			measuresServe: fileCounts.at(-1)! <= Number(values['join-up-to']),
 			rounds: Number(values.rounds),
 		}),
 	);

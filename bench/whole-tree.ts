@@ -1,12 +1,14 @@
-/** `npm run bench:files -- --baseline X`: times backup and restore of this build and of a baseline, in turns. */
+/** `npm run bench:files -- --baseline X`: times the whole-tree operations of this build and of a baseline, in turns. */
 import {mkdtempSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
-import {Cluster, SENTINELS, waitForSentinel} from '../native-tests/support/cluster.ts';
+import {Cluster, joinAll, SENTINELS, waitForSentinel} from '../native-tests/support/cluster.ts';
+import {stopHekafsd} from '../native-tests/support/host-daemons.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
 import {repositoryPath} from '../native-tests/support/programs.ts';
 import {waitFor} from '../native-tests/support/wait-for.ts';
 import {resolveBaseline} from './baseline.ts';
+import {hasEtcd, measureEtcd} from './etcd.ts';
 import {interleave} from './row.ts';
 import {computeSpread, formatNumber, formatSpread, median, table} from './summary.ts';
 
@@ -45,7 +47,7 @@ export const waitForMirror = async (host: Host, isReached: (entries: number) => 
 	};
 	await waitFor(async () => isReached(await countEntries()), {
 		deadlineMs: LIMIT.timeoutMs,
-		intervalMs: 500,
+		intervalMs: 100,
 		what: `the mirror of ${host.name} is up to date`,
 	});
 };
@@ -54,17 +56,27 @@ export const waitForMirror = async (host: Host, isReached: (entries: number) => 
 export const findPrivateMount = async (host: Host): Promise<string> =>
 	(await host.shell('awk \'$3 == "fuse.glusterfs" {last = $2} END {print last}\' /proc/mounts')).trim();
 
-const startServer = async (build: string): Promise<Cluster> => {
-	const cluster = await Cluster.up(1, {build, env: {DEBUG: ''}});
+/** Starts a config server, h1, and a node that has joined it and is stopped, h2. */
+const startCluster = async (build: string): Promise<Cluster> => {
+	const cluster = await Cluster.up(2, {build, env: {DEBUG: ''}});
+	const [server, node] = [cluster.host(1), cluster.host(2)];
 	try {
-		await hfs(cluster.host(1), 'serve');
-		await waitForSentinel(cluster.host(1), 'healthy', true);
+		await hfs(server, 'serve');
+		// In version 0.2 every peer is a member.
+		if ((await server.hfs(['--help'])).stdout.includes('token')) await joinAll(server, [node]);
+		for (const host of [server, node]) await waitForSentinel(host, 'healthy', true);
+		await stopHekafsd(cluster.daemon(node));
 		return cluster;
 	} catch (error) {
 		await cluster[Symbol.asyncDispose]();
 		throw error;
 	}
 };
+
+/** The baseline's cluster, and that of this build. */
+type Clusters = readonly [Cluster, Cluster];
+
+const listServers = ([baseline, own]: Clusters): readonly [Host, Host] => [baseline.host(1), own.host(1)];
 
 /** Returns the duration of an action in seconds. */
 const time = async (label: string, action: () => Promise<unknown>): Promise<number> => {
@@ -88,6 +100,30 @@ const formatRow = (
 	String(goal),
 	median(other) / median(own) >= goal ? 'met' : '**not met**',
 ];
+
+/** Each sample empties the filesystem again. */
+const measureInit = async (
+	hosts: readonly [Host, Host],
+	files: number,
+	rounds: number,
+): Promise<string[][]> => {
+	for (const host of hosts) await createFiles(host, '/srv/initial', files);
+	const sample = (label: string, host: Host, fill: (mount: string) => Promise<unknown>) => async () => {
+		const mount = await findPrivateMount(host);
+		const seconds = await time(label, async () => fill(mount));
+		await host.run(['rm', '-r', `${mount}/many`], LIMIT);
+		return seconds;
+	};
+	const samples = [
+		...hosts.map(host => sample('init', host, async () => hfs(host, 'init', '--from', '/srv/initial'))),
+		sample('cp -a', hosts[1], async mount => hosts[1].run(['cp', '-a', '/srv/initial/many', mount], LIMIT)),
+	];
+	const [baseline, own, bare] = await interleave(samples, rounds, async each => each());
+	return [
+		formatRow(`\`init --from\` with ${files.toLocaleString('en')} files`, baseline!, own!, 2),
+		formatRow('the same, against `cp -a` into the private mount', bare!, own!, 1),
+	];
+};
 
 /** Each sample adds a directory of its own, since removing one takes as long as creating it. */
 const measureRestore = async (
@@ -120,13 +156,12 @@ const measureRestore = async (
 	];
 };
 
+const countEntries = (files: number): number => 2 + files + Math.ceil(files / 100);
+
+const waitForAllFiles = async (host: Host, files: number): Promise<void> =>
+	waitForMirror(host, entries => entries >= countEntries(files));
+
 const measureBackup = async (hosts: readonly Host[], files: number, rounds: number): Promise<string[]> => {
-	await Promise.all(
-		hosts.map(async host => {
-			await createFiles(host, await findPrivateMount(host), files);
-			await waitForMirror(host, entries => entries > files + Math.ceil(files / 100));
-		}),
-	);
 	const [baseline, own] = await interleave(hosts, rounds, async host => {
 		await host.run(['rm', '-f', ARCHIVE]);
 		return time('backup', async () => hfs(host, 'backup', ARCHIVE));
@@ -134,34 +169,90 @@ const measureBackup = async (hosts: readonly Host[], files: number, rounds: numb
 	return formatRow(`\`backup\` of ${files.toLocaleString('en')} files`, baseline!, own!, 15);
 };
 
+/** Counts from the start of hekafsd. The node is stopped afterwards, so that its scans do not disturb the next sample. */
+const measureFirstMirror = async (clusters: Clusters, files: number, rounds: number): Promise<string[]> => {
+	const [baseline, own] = await interleave(clusters, rounds, async cluster => {
+		const node = cluster.host(2);
+		await node.run(['rm', '-rf', '/var/lib/hekafs/copy'], LIMIT);
+		const seconds = await time('first mirror', async () => {
+			await cluster.start(node);
+			await waitForAllFiles(node, files);
+		});
+		await stopHekafsd(cluster.daemon(node));
+		return seconds;
+	});
+	return formatRow(`first mirror of ${files.toLocaleString('en')} files`, baseline!, own!, 8);
+};
+
+/** Takes one sample per build, because each takes minutes. */
+const measureServe = async (clusters: Clusters, files: number): Promise<string[]> => {
+	const [baseline, own] = await interleave(clusters, 1, async cluster => {
+		const node = cluster.host(2);
+		await cluster.start(node);
+		await waitForSentinel(node, 'healthy', true);
+		const seconds = await time('serve', async () => {
+			await hfs(node, 'serve');
+			await waitForSentinel(node, 'healthy', true, LIMIT.timeoutMs);
+		});
+		await stopHekafsd(cluster.daemon(node));
+		return seconds;
+	});
+	return formatRow(`\`serve\` until healthy, with ${files.toLocaleString('en')} files`, baseline!, own!, 10);
+};
+
+const describeEtcd = async (scratch: string, keys: number, rounds: number): Promise<string> => {
+	if (!hasEtcd()) return 'etcd was not measured. Install it with: apt-get install etcd-server etcd-client';
+	const {snapshot, readAll, newMember} = await measureEtcd(scratch, keys, rounds);
+	const cells = [snapshot, readAll, newMember].map(samples => formatSpread(computeSpread(samples)));
+	return table(
+		['seconds, median [min–max]', 'snapshot', 'reading all keys', 'new member'],
+		[[`etcd, ${keys.toLocaleString('en')} keys on three members`, ...cells]],
+	);
+};
+
 export interface ComparisonOptions {
 	/** A built clone, or a commit. */
 	readonly baseline: string;
-	readonly backupFiles: number;
-	readonly restoreFiles: number;
+	/** The size of the tree that is backed up, mirrored and served. */
+	readonly treeFiles: number;
+	/** The number of files that `init` and `restore` write. */
+	readonly writtenFiles: number;
 	readonly rounds: number;
+	readonly measuresServe: boolean;
 }
 
-/** Runs each build on one config server of its own, and returns a Markdown table of the times. */
+/** Runs each build in a cluster of its own, and returns Markdown tables of the times. */
 export const compareWithBaseline = async (options: ComparisonOptions): Promise<string> => {
+	const {treeFiles, writtenFiles, rounds} = options;
 	const scratch = mkdtempSync(join(tmpdir(), 'hekafs-bench-'));
 	try {
 		const build = await resolveBaseline(options.baseline, scratch);
-		const onNewServers = async <T>(measure: (hosts: readonly [Host, Host]) => Promise<T>): Promise<T> => {
-			await using baseline = await startServer(build);
-			await using own = await startServer(repositoryPath);
-			return await measure([baseline.host(1), own.host(1)]);
+		const inNewClusters = async (
+			measure: (clusters: Clusters) => Promise<string[][]>,
+		): Promise<string[][]> => {
+			await using baseline = await startCluster(build);
+			await using own = await startCluster(repositoryPath);
+			return await measure([baseline, own]);
 		};
-		const restore = await onNewServers(async hosts =>
-			measureRestore(hosts, options.restoreFiles, options.rounds),
-		);
-		const backup = await onNewServers(async hosts =>
-			measureBackup(hosts, options.backupFiles, options.rounds),
-		);
-		return table(
-			['seconds, median [min–max]', 'baseline', 'this build', 'speedup', 'target', ''],
-			[backup, ...restore],
-		);
+		const writes = await inNewClusters(async clusters => [
+			...(await measureInit(listServers(clusters), writtenFiles, rounds)),
+			...(await measureRestore(listServers(clusters), writtenFiles, rounds)),
+		]);
+		const reads = await inNewClusters(async clusters => {
+			await Promise.all(
+				listServers(clusters).map(async host => {
+					await createFiles(host, await findPrivateMount(host), treeFiles);
+					await waitForAllFiles(host, treeFiles);
+				}),
+			);
+			return [
+				await measureBackup(listServers(clusters), treeFiles, rounds),
+				await measureFirstMirror(clusters, treeFiles, rounds),
+				...(options.measuresServe ? [await measureServe(clusters, treeFiles)] : []),
+			];
+		});
+		const header = ['seconds, median [min–max]', 'baseline', 'this build', 'speedup', 'target', ''];
+		return `${table(header, [...reads, ...writes])}\n\n${await describeEtcd(scratch, treeFiles, rounds)}`;
 	} finally {
 		rmSync(scratch, {recursive: true, force: true});
 	}
