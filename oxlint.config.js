@@ -17,6 +17,7 @@ const LAYERS = [
 	'overlay',
 	'lease',
 	'inotify',
+	'seed',
 	'backup',
 	'gluster',
 	'mirror',
@@ -70,7 +71,7 @@ const HOMES = {
 	leven: ['settings/config-sources.ts'],
 	'lru-cache': ['backing', 'mirror', 'discovery', 'http'],
 	msgpackr: ['journal'],
-	'p-limit': ['backup', 'heal', 'journal', 'keys', 'mirror', 'plugins', 'repair', 'scrub'],
+	'p-limit': ['backup', 'heal', 'journal', 'keys', 'mirror', 'plugins', 'repair', 'scrub', 'seed'],
 	'prom-client': ['http/metrics.ts'],
 	zod: [
 		'membership',
@@ -84,6 +85,7 @@ const HOMES = {
 		'keys',
 		'trust',
 		'scrub',
+		'seed',
 	],
 };
 

@@ -9,7 +9,7 @@ cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."
 # unique.
 entries=(
 	daemon/hekafsd cli/hfs-config doctor/try-xattr
-	subprocess/launcher-process plugins/runner-process inotify/replay-process scrub/scrub-process
+	subprocess/launcher-process plugins/runner-process inotify/replay-process scrub/scrub-process seed/seed-process
 	overlay/serving-thread overlay/generations/root-thread
 )
 entries=("${entries[@]/%/.js}")

@@ -20,7 +20,14 @@ export interface TarMember {
 	readonly xattrs?: readonly Xattr[];
 }
 
-const TYPE_FLAGS = {file: '0', hardlink: '1', symlink: '2', directory: '5', extended: 'x'} as const;
+const TYPE_FLAGS = {
+	file: '0',
+	hardlink: '1',
+	symlink: '2',
+	directory: '5',
+	fifo: '6',
+	extended: 'x',
+} as const;
 const BLOCK = 512;
 const NAME_BYTES = 100;
 const NS_PER_S = 1_000_000_000n;

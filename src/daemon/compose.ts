@@ -59,6 +59,7 @@ import {chooseOwnAddress, determineNodeUuid, UuidWatcher} from './identity.ts';
 import {takeInstanceLock} from './instance-lock.ts';
 import {createLockListing} from './lock-listing.ts';
 import {createStderrLogger} from './log-line.ts';
+import {createBrickReceiver, createSeedDownload, createSeedHandlers} from './seeds.ts';
 import {Cleanup, stopComponents} from './shutdown.ts';
 
 /**
@@ -257,6 +258,7 @@ const buildComponents = (
 		stateStore,
 		mounts: gluster,
 		bricks: gluster,
+		seed: createBrickReceiver(config, client, gluster, log),
 		overlay: createOverlayControl(slot),
 		peers: peerPortOf(client, self),
 		log,
@@ -634,6 +636,7 @@ export const startDaemon = async (
 			withdrawal: components.withdrawal,
 			scrub: async request => components.scrubber.handleRequest(request),
 			snapshots: createSnapshots(config, slot),
+			seeds: createSeedHandlers(config, node, () => slot.mirror),
 			locks: createLockListing(config, components, slot, async (...request) =>
 				components.client.send(...request),
 			),
@@ -676,6 +679,7 @@ export const startDaemon = async (
 			limitBytes: config.mirrorLimitBytes,
 			isHealed: () => node.ports.gate.isHealed,
 			onProblem: log,
+			downloadSeed: createSeedDownload(node, () => discovery.reports(), components.client, log),
 		};
 		slot.mirror = new Mirror(options, overlay, () => node);
 		slot.leases = createLeases(components, overlay, slot.mirror);

@@ -3,7 +3,7 @@
  * use.
  */
 import {constants} from 'node:fs';
-import {chmod, mkdir, open, readdir, rename, rm, stat, statfs} from 'node:fs/promises';
+import {chmod, mkdir, open, readdir, rename, rm, rmdir, stat, statfs} from 'node:fs/promises';
 import {basename, dirname, join} from 'node:path';
 import {HekafsError} from '../errors.ts';
 import {Errno, errnoName, hasErrorCode, isErrno, systemError} from '../posix/errno.ts';
@@ -11,7 +11,7 @@ import {FS_SYNCHRONOUS, getInodeFlags, setInodeFlags} from '../posix/attributes.
 import {cstring} from '../posix/libc.ts';
 import {lgetxattr, lsetxattr} from '../posix/pooled.ts';
 import {entryPath} from '../backing/beneath.ts';
-import {walkDirectories, GLUSTERFS_DIRECTORY} from './brick-tree.ts';
+import {walkDirectories, GLUSTERFS_DIRECTORY, INDICES_DIRECTORY} from './brick-tree.ts';
 import {mapNoSpace, noSpaceError} from './daemon.ts';
 
 const VOLUME_ID = cstring('trusted.glusterfs.volume-id');
@@ -87,6 +87,16 @@ export const prepareBrick = async (directory: string, filesystemId: string): Pro
 			});
 		throw mapNoSpace(directory, error);
 	}
+};
+
+/**
+ * Replaces a directory from `prepareBrick`, which no brick has used, with a complete brick on the same filesystem.
+ * @throws The system error.
+ */
+export const replaceEmptyBrick = async (directory: string, complete: string): Promise<void> => {
+	for (const part of [INDICES_DIRECTORY, GLUSTERFS_DIRECTORY]) await rmdir(join(directory, part));
+	await rename(complete, directory);
+	await syncDirectory(dirname(directory));
 };
 
 type BrickCheck =
@@ -175,20 +185,25 @@ export const setBrickAside = async (
 /** Errors from filesystems that do not support inode flags. */
 const UNSUPPORTED = new Set([Errno.ENOTTY, Errno.EOPNOTSUPP, Errno.EINVAL]);
 
-/** Sets FS_SYNC_FL on a file. Returns whether the file now has the flag or does not support the flag. */
-const setSynchronous = async (file: string | Buffer, {checkOnly = false} = {}): Promise<boolean> => {
-	const handle = await open(file, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
-	try {
-		const flags = getInodeFlags(handle.fd);
-		if (flags < 0 || (flags & FS_SYNCHRONOUS) !== 0) return true;
-		if (checkOnly) return false;
-		const result = setInodeFlags(handle.fd, flags | FS_SYNCHRONOUS);
-		if (isErrno(result) && !UNSUPPORTED.has(result))
-			throw systemError(errnoName(result), `chattr +S ${String(file)}`);
-		return true;
-	} finally {
-		await handle.close();
-	}
+/** Whether an open file lacks FS_SYNC_FL although its filesystem has inode flags. */
+const lacksSynchronousFlag = (fd: number): boolean => {
+	const flags = getInodeFlags(fd);
+	return flags >= 0 && (flags & FS_SYNCHRONOUS) === 0;
+};
+
+/**
+ * Sets FS_SYNC_FL on an open file or directory, if its filesystem supports that.
+ * @throws The system error.
+ */
+export const addSynchronousFlag = (fd: number): void => {
+	if (!lacksSynchronousFlag(fd)) return;
+	const result = setInodeFlags(fd, getInodeFlags(fd) | FS_SYNCHRONOUS);
+	if (isErrno(result) && !UNSUPPORTED.has(result)) throw systemError(errnoName(result), 'chattr +S');
+};
+
+const withFile = async <T>(file: string | Buffer, use: (fd: number) => T): Promise<T> => {
+	await using handle = await open(file, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
+	return use(handle.fd);
 };
 
 /**
@@ -199,12 +214,13 @@ const setSynchronous = async (file: string | Buffer, {checkOnly = false} = {}): 
  * @param brick The brick directory. No process may be using it.
  */
 export const makeSynchronous = async (brick: string): Promise<void> => {
-	if (await setSynchronous(brick, {checkOnly: true})) return;
+	if (!(await withFile(brick, lacksSynchronousFlag))) return;
 	for await (const {path: directory, entries} of walkDirectories(brick))
 		for (const entry of entries)
-			if (entry.isFile() || entry.isDirectory()) await setSynchronous(entryPath(directory, entry.name));
+			if (entry.isFile() || entry.isDirectory())
+				await withFile(entryPath(directory, entry.name), addSynchronousFlag);
 	// Set the root last, so that a flag on the root implies that all files are flagged.
-	await setSynchronous(brick);
+	await withFile(brick, addSynchronousFlag);
 };
 
 /** linux/magic.h */

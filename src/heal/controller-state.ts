@@ -19,6 +19,7 @@ import {
 	type MountPort,
 	type OverlayControl,
 	type PeerPort,
+	type SeedPort,
 } from './ports.ts';
 import {type LockCheckStore, type LockCheck} from './reconfigure/lock-check.ts';
 import {type ProbeResult} from './probe.ts';
@@ -38,6 +39,8 @@ export interface ControllerPorts extends ControllerClock {
 	readonly stateStore: StateStore;
 	readonly mounts: MountPort;
 	readonly bricks: BrickPort;
+	/** Default: self-heal fills a new brick. */
+	readonly seed?: SeedPort;
 	readonly overlay: OverlayControl;
 	readonly peers: PeerPort;
 	/** Undefined if no later hekafsd can take over from this one. */

@@ -11,6 +11,7 @@ import {
 	checkBrick,
 	makeSynchronous,
 	prepareBrick,
+	replaceEmptyBrick,
 	setBrickAside,
 	writeRollbackStamp,
 } from '../gluster/brick-directory.ts';
@@ -213,11 +214,27 @@ export class GlusterPorts implements MountPort, BrickPort {
 	}
 
 	async prepare(set: ServerSet): Promise<string> {
-		const directory = path.join(this.#options.brickDirectory, computeSetId(set));
+		const directory = this.#getBrickPath(set);
 		await this.archive(directory);
 		await prepareBrick(directory, set.filesystemId);
 		await writeRollbackStamp(directory, formatRollbackStamp({epoch: set.epoch, at: Date.now()}));
 		return directory;
+	}
+
+	/** Replaces the directory that `prepare` has created for `set` with a verified copy of another server's brick. */
+	async installCopy(copy: string, set: ServerSet): Promise<void> {
+		await writeRollbackStamp(copy, formatRollbackStamp({epoch: set.epoch, at: Date.now()}));
+		// All directories of the copy have changed recently, but no power failure has interrupted that.
+		await runOncePerBoot(this.#bootCheckFile, async () => Promise.resolve());
+		await replaceEmptyBrick(this.#getBrickPath(set), copy);
+	}
+
+	#getBrickPath(set: ServerSet): string {
+		return path.join(this.#options.brickDirectory, computeSetId(set));
+	}
+
+	get #bootCheckFile(): string {
+		return path.join(this.#options.runDirectory, 'looked-through');
 	}
 
 	async start(set: ServerSet, directory: string): Promise<void> {
@@ -227,9 +244,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 				// glusterfsd rejects any other directory with a clear error, and HekaFS must not modify its content.
 				if ((await checkBrick(directory, set.filesystemId)).kind !== 'ok') return;
 				// Must precede clearing the dirty flags, which would make those directories the most recently changed ones.
-				await runOncePerBoot(path.join(this.#options.runDirectory, 'looked-through'), async () =>
-					this.dirtyFlags.markRecentAsSuspect(directory),
-				);
+				await runOncePerBoot(this.#bootCheckFile, async () => this.dirtyFlags.markRecentAsSuspect(directory));
 				for (const {uuid} of set.servers) await restoreIndex(directory, clientName(uuid));
 				await this.dirtyFlags.clearAll(directory);
 				await makeSynchronous(directory);

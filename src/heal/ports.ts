@@ -108,6 +108,27 @@ export interface BrickPort {
 	countHeals(set: ServerSet, only?: ReadonlySet<NodeUuid>, under?: ServerSet): Promise<HealSummary>;
 }
 
+/** Fills a joining server's brick with a copy of another brick (ADR-0094). Without a copy, self-heal fills it. */
+export interface SeedPort {
+	/**
+	 * Copies the brick of a server of `set` while clients write, or updates an earlier copy. Never rejects: failures are
+	 * reported as progress.
+	 */
+	copy(
+		set: ServerSet,
+		progress: (text: string, done?: number, total?: number) => void,
+		signal?: AbortSignal,
+	): Promise<void>;
+	/**
+	 * Applies the last changes to the copy, and puts it in place of the directory from `BrickPort.prepare`. The old
+	 * servers must be fenced for `set`, and healed.
+	 * @returns False if the directory is still empty, because there is no copy or it could not be completed in time.
+	 */
+	finish(set: ServerSet): Promise<boolean>;
+	/** Removes a copy that was not put in place. Never rejects. */
+	discard(): Promise<void>;
+}
+
 export interface HealSummary {
 	readonly pending: number;
 	readonly splitBrain: number;
@@ -193,8 +214,8 @@ export type ChangeCommand =
 	| {readonly kind: 'start'}
 	/** Heal the servers of the old set under the new set's name. `isDead` excludes the leaving server. */
 	| {readonly kind: 'heal'; readonly isDead?: boolean | undefined}
-	/** Confirm that the brick has the mark of the joining server, or fail. */
-	| {readonly kind: 'marked'}
+	/** Confirm that the joining server's brick is reachable and, unless it is a complete copy, marked; or fail. */
+	| {readonly kind: 'marked'; readonly isSeeded?: boolean | undefined}
 	| BlameCommand;
 
 /** A request about a server set change, as the server receives it. */

@@ -1,7 +1,8 @@
 /** Sends requests to other nodes' hekafsd over mutual TLS. Nothing is sent until the server has presented the expected key. */
+import {createWriteStream} from 'node:fs';
 import {HekafsError} from '../errors.ts';
 import {type BlameCommand, type PeerPort, type PeerRequest, type ChangeCommand} from '../heal/ports.ts';
-import {type HttpResponse, TooLargeError} from '../util/http-exchange.ts';
+import {type HttpResponse, type SinkOpener, TooLargeError} from '../util/http-exchange.ts';
 import {type Credentials} from '../keys/key-store.ts';
 import {syncKeyring, type SyncReply} from '../keys/keyring-sync.ts';
 import {connectTls, type TlsConnection} from '../keys/tls-client.ts';
@@ -12,7 +13,13 @@ import {parseReport, type StatusReport} from '../membership/report.ts';
 import {hasErrorCode} from '../posix/errno.ts';
 import {retry} from '../util/wait.ts';
 import {parseErrorBody} from './responses.ts';
-import {parseChangeReply, parseBlameCount, PEER_PATHS, type PeerReply} from './peer-requests.ts';
+import {
+	parseChangeReply,
+	parseBlameCount,
+	PEER_MAX_BODY_BYTES,
+	PEER_PATHS,
+	type PeerReply,
+} from './peer-requests.ts';
 
 /** Longer than a brick restart, or a mount and its verification, takes on a loaded machine. */
 const REQUEST_TIMEOUT_MS = 40_000;
@@ -30,6 +37,9 @@ const VOTE_TIMEOUT_MS = 8000;
 /** A server that polls all nodes may have to wait for the current round to end, and then for a hung node. */
 const FOR_ALL_TIMEOUT_MS = 2.5 * VOTE_TIMEOUT_MS;
 
+/** A download may pause for this long, including while the sender prepares the file. */
+const DOWNLOAD_STALL_MS = 60_000;
+
 const PATHS = {
 	announce: PEER_PATHS.announce,
 	switching: PEER_PATHS.switching,
@@ -43,6 +53,16 @@ export interface PeerClientOptions {
 	readonly listAddresses: (peer: NodeUuid) => readonly string[];
 	/** The port of hekafsd on all nodes. */
 	readonly port: number;
+}
+
+interface DownloadOptions {
+	/** Created with mode 0600, or truncated. */
+	readonly file: string;
+	readonly signal: AbortSignal;
+	/** Receives the bytes received and expected. */
+	readonly onProgress?: ((done: number, total: number) => void) | undefined;
+	/** The download fails after this long without progress. */
+	readonly stallMs?: number;
 }
 
 /** Returns the error for a server that presents an unacceptable key, or undefined to accept it. */
@@ -85,6 +105,41 @@ export class PeerClient {
 		return retryWhileRefused(async () =>
 			this.#withConnection(peer, check, timeoutMs, createPost(path, body)),
 		);
+	}
+
+	/**
+	 * POSTs `body` as JSON to a member, and stores the response in a file. There is no limit on the total time.
+	 * @throws HekafsError HEKAFS_NO_SPACE; the signal's reason. The file may then be incomplete.
+	 */
+	async download(
+		peer: NodeUuid,
+		path: string,
+		body: object,
+		{file, signal, onProgress, stallMs = DOWNLOAD_STALL_MS}: DownloadOptions,
+	): Promise<void> {
+		await this.#withConnection(
+			peer,
+			this.#keyringCheck(peer),
+			stallMs,
+			async (connection, endpoint, extend) => {
+				const openSink: SinkOpener = received => {
+					let done = 0;
+					received.on('data', ({length}: Buffer) => {
+						extend();
+						onProgress?.((done += length), Number(received.headers['content-length']));
+					});
+					return createWriteStream(file, {mode: 0o600});
+				};
+				try {
+					const response = await connection.post(path, body, PEER_MAX_BODY_BYTES, openSink);
+					if (response.status !== 200) parseReply(response, endpoint);
+				} catch (error) {
+					if (!hasErrorCode(error, 'ENOSPC', 'EDQUOT')) throw error;
+					throw new HekafsError('HEKAFS_NO_SPACE', `no space for ${file}`);
+				}
+			},
+			signal,
+		).finally(() => signal.throwIfAborted());
 	}
 
 	/** Fetches a member's current status report. */
@@ -130,11 +185,13 @@ export class PeerClient {
 					);
 	}
 
+	/** @param use Can call `extend` to restart the timeout. */
 	async #withConnection<T>(
 		peer: NodeUuid,
 		check: KeyCheck,
 		timeoutMs: number,
-		use: (connection: TlsConnection, endpoint: string) => Promise<T>,
+		use: (connection: TlsConnection, endpoint: string, extend: () => void) => Promise<T>,
+		signal?: AbortSignal,
 	): Promise<T> {
 		const {credentials, listAddresses, port} = this.#options;
 		let lastError = new HekafsError('HEKAFS_PEER_UNREACHABLE', `no address of node ${peer} is known`, {
@@ -142,11 +199,13 @@ export class PeerClient {
 		});
 		for (const address of listAddresses(peer)) {
 			const endpoint = formatHostPort(address, port);
-			const deadline = AbortSignal.timeout(Math.max(1, Math.ceil(timeoutMs)));
+			const expiry = new AbortController();
+			const timer = setTimeout(() => expiry.abort(), timeoutMs).unref();
+			const deadline = signal === undefined ? expiry.signal : AbortSignal.any([expiry.signal, signal]);
 			try {
 				using connection = await connectTls({address, port}, credentials.key, deadline);
 				const refusal = check(connection.fingerprint, endpoint);
-				if (refusal === undefined) return await use(connection, endpoint);
+				if (refusal === undefined) return await use(connection, endpoint, () => timer.refresh());
 				lastError = refusal;
 			} catch (error) {
 				if (error instanceof HekafsError) throw error;

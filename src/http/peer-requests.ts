@@ -30,6 +30,8 @@ import {
 	type WithdrawalRequest,
 	withdrawalRequestSchema,
 } from '../membership/withdrawal.ts';
+import {type SeedRequest} from '../mirror/seed.ts';
+import {type BrickSeedRequest, brickSeedRequestSchema} from '../seed/protocol.ts';
 import {type ScrubRequest, scrubRequestSchema} from '../scrub/protocol.ts';
 
 export interface PeerRequestBody {
@@ -123,6 +125,8 @@ export const PEER_PATHS = {
 	retire: '/v1/peer/retire',
 	connections: '/v1/peer/connections',
 	withdrawal: '/v1/peer/withdrawal',
+	mirror: '/v1/peer/mirror',
+	brick: '/v1/peer/brick',
 } as const;
 
 const MAX_REASON_CHARS = 500;
@@ -138,7 +142,8 @@ const requestSchema: z.ZodType<PeerRequestBody> = z.object({
 
 const decisionSchema = z.enum(['go', 'abort']);
 const questionSchema: z.ZodType<ChangeCommand> = z.discriminatedUnion('kind', [
-	z.object({kind: z.enum(['prepare', 'abandon', 'start', 'marked'])}),
+	z.object({kind: z.enum(['prepare', 'abandon', 'start'])}),
+	z.object({kind: z.literal('marked'), isSeeded: z.boolean().optional()}),
 	z.object({kind: z.literal('heal'), isDead: z.boolean().optional()}),
 	z.object({kind: z.literal('blames'), among: z.array(nodeUuidSchema).max(MAX_SERVERS)}),
 	z.object({kind: z.literal('promise'), ballot: counterSchema}),
@@ -202,6 +207,14 @@ export const parseConnectionsRequest = (body: Uint8Array): number =>
 /** Parses a `withdrawal` request. */
 export const parseWithdrawalRequest = (body: Uint8Array): WithdrawalRequest =>
 	parseBody(body, withdrawalRequestSchema);
+
+/** Parses a `mirror` request. */
+export const parseSeedRequest = (body: Uint8Array): SeedRequest =>
+	parseBody(body, z.object({filesystem: z.string(), limitBytes: z.number().nonnegative()}));
+
+/** Parses a `brick` request. */
+export const parseBrickSeedRequest = (body: Uint8Array): BrickSeedRequest =>
+	parseBody(body, brickSeedRequestSchema);
 
 const blamesSchema: z.ZodType<BlameCount> = z.object({kind: z.literal('blames'), entries: counterSchema});
 

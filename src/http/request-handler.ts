@@ -2,7 +2,9 @@
  * Dispatches one HTTP request: finds its route, checks transport, method, size and client certificate, and runs the
  * handler.
  */
+import {open} from 'node:fs/promises';
 import {type IncomingMessage, type ServerResponse} from 'node:http';
+import {pipeline} from 'node:stream/promises';
 import {TLSSocket} from 'node:tls';
 import createDebug from 'debug';
 import {abortWith} from '../util/abort-with.ts';
@@ -11,6 +13,7 @@ import {PAGE_HEADERS} from './page/document.ts';
 import {type EventStreams} from './page/events.ts';
 import {type Credentials} from '../keys/key-store.ts';
 import {getPeerCertificate} from '../keys/tls-client.ts';
+import {type NodeUuid} from '../membership/ids.ts';
 import {computeFingerprint} from '../membership/keyring.ts';
 import {withTimeout} from '../util/wait.ts';
 import {toErrorBody, HttpError, sendResponse, sendError} from './responses.ts';
@@ -113,9 +116,20 @@ const findRoute = (
 	return route;
 };
 
+/** The declared length lets the client detect a truncated file. */
+const sendFile = async (response: ServerResponse, file: string): Promise<void> => {
+	await using handle = await open(file);
+	response.writeHead(200, {
+		'content-type': 'application/octet-stream',
+		'content-length': (await handle.stat()).size,
+		'cache-control': 'no-store',
+	});
+	await pipeline(handle.createReadStream(), response);
+};
+
 /** The key is checked against the keyring for every request, so a revocation also applies to connections that are already open. */
 const handlePeerRequest = async (
-	route: RouteOf<'peer' | 'enrollment'>,
+	route: RouteOf<'peer' | 'download' | 'enrollment'>,
 	{request, response, signal}: Exchange,
 	{credentials, onMember}: RequestHandlerOptions,
 ): Promise<void> => {
@@ -123,15 +137,23 @@ const handlePeerRequest = async (
 	if (certificate === undefined) throw unauthenticatedError('the client presented no certificate');
 	const from = credentials.keyring.findOwner(computeFingerprint(certificate));
 	if (from !== undefined) onMember(request);
+	const requireMember = (): NodeUuid => {
+		if (from !== undefined) return from;
+		throw unauthenticatedError("the client's key is not in the keyring, or was revoked");
+	};
+	if (route.kind === 'download') {
+		requireMember();
+		const body = await readBody(request, PEER_MAX_BODY_BYTES);
+		await route.handle(body, async file => sendFile(response, file), signal);
+		return;
+	}
 	const handle = async (): Promise<object> => {
 		if (route.kind === 'enrollment') {
 			const maxBytes = route.maxBodyBytes?.[from === undefined ? 'others' : 'members'];
 			return route.handle(await readBody(request, maxBytes ?? PEER_MAX_BODY_BYTES), certificate);
 		}
-		if (from === undefined)
-			throw unauthenticatedError("the client's key is not in the keyring, or was revoked");
-		const body = await readBody(request, PEER_MAX_BODY_BYTES);
-		return route.handle(body, {from, signal});
+		const context = {from: requireMember(), signal};
+		return route.handle(await readBody(request, PEER_MAX_BODY_BYTES), context);
 	};
 	const reply = await withTimeout(handle(), PEER_DEADLINE_MS, () => {
 		throw new HekafsError('HEKAFS_TIMEOUT', `${route.path} took longer than ${PEER_DEADLINE_MS / 1000} s`);
@@ -212,6 +234,7 @@ const dispatch = async (
 			sendResponse(response, 200, route.contentType, await route.query({signal}));
 			break;
 		case 'peer':
+		case 'download':
 		case 'enrollment':
 			await handlePeerRequest(route, exchange, options);
 			break;

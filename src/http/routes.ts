@@ -5,7 +5,9 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {computeFingerprint, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
 import {type PeerContact} from '../membership/peer-answer.ts';
 import {toPublicReport, toPeerReport, type StatusReport} from '../membership/report.ts';
+import {type Mirror} from '../mirror/mirror.ts';
 import {SCRUB_PATH, type ScrubRequest} from '../scrub/protocol.ts';
+import {type BrickSender} from '../seed/sender.ts';
 import {
 	type ControlOperations,
 	type ControlContext,
@@ -30,6 +32,7 @@ import {
 	VALIDATE_MAX_BODY_BYTES,
 } from './control.ts';
 import {
+	parseBrickSeedRequest,
 	parseChangeRequest,
 	parseConnectionsRequest,
 	parseJoinRequest,
@@ -38,6 +41,7 @@ import {
 	parseReachRequest,
 	parseWithdrawalRequest,
 	parseScrubRequest,
+	parseSeedRequest,
 	PEER_PATHS,
 	type PeerRequests,
 	type TrustRequests,
@@ -88,6 +92,15 @@ export type Route =
 				context: {readonly signal: AbortSignal; readonly from: NodeUuid},
 			) => Promise<object> | object;
 	  })
+	/** A POST from a member, authenticated by its key. The handler responds with a file by calling `send` once. */
+	| (RouteBase & {
+			readonly kind: 'download';
+			readonly handle: (
+				body: Uint8Array,
+				send: (file: string) => Promise<void>,
+				signal: AbortSignal,
+			) => Promise<void>;
+	  })
 	/** A POST from any client with a certificate. The body carries its own proof: a token, or signed records. */
 	| (RouteBase & {
 			readonly kind: 'enrollment';
@@ -105,7 +118,7 @@ export type Route =
 
 /** Returns the HTTP methods that a route accepts. */
 export const allowedMethods = (route: Route): readonly string[] => {
-	if (route.kind === 'peer' || route.kind === 'enrollment' || route.kind === 'operation') return ['POST'];
+	if (['peer', 'download', 'enrollment', 'operation'].includes(route.kind)) return ['POST'];
 	return route.kind === 'events' ? ['GET'] : ['GET', 'HEAD'];
 };
 
@@ -127,6 +140,7 @@ export interface RouteHandlers {
 	readonly locks: LockListing;
 	readonly withdrawal: Pick<BrickWithdrawal, 'handle'>;
 	readonly scrub: (request: ScrubRequest) => Promise<object>;
+	readonly seeds: {readonly mirror: Mirror['exportSeed']; readonly brick: BrickSender['handle']};
 	readonly snapshots: Pick<Snapshots, 'serve' | 'isUnchanged'>;
 }
 
@@ -337,10 +351,26 @@ const peerRoutes = ({peers, trust, locks, scrub, withdrawal, report}: RouteHandl
 	];
 };
 
+const seedRoutes = ({seeds}: RouteHandlers): readonly Route[] => [
+	{
+		kind: 'download',
+		path: PEER_PATHS.mirror,
+		transports: TLS,
+		handle: async (body, send, signal) => seeds.mirror(parseSeedRequest(body), send, signal),
+	},
+	{
+		kind: 'download',
+		path: PEER_PATHS.brick,
+		transports: TLS,
+		handle: async (body, send, signal) => seeds.brick(parseBrickSeedRequest(body), send, signal),
+	},
+];
+
 /** Builds the route table. Each path appears once. */
 export const buildRouteTable = (handlers: RouteHandlers): readonly Route[] => [
 	...statusRoutes(handlers),
 	...peerRoutes(handlers),
+	...seedRoutes(handlers),
 	...controlRoutes(handlers),
 	...memberRoutes(handlers),
 ];

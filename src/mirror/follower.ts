@@ -4,6 +4,8 @@
  */
 import {setTimeout as delay} from 'node:timers/promises';
 import {LRUCache} from 'lru-cache';
+import pLimit from 'p-limit';
+import {describeError, HekafsError} from '../errors.ts';
 import {errnoName} from '../posix/errno.ts';
 import {close} from '../posix/files.ts';
 import {type MountedRoot} from '../posix/mount.ts';
@@ -15,6 +17,7 @@ import {type ClusterScale, ScanSchedule} from './scan-schedule.ts';
 import {MirrorReader} from './reader.ts';
 import {fetchMirrorMetadata, type MirrorMetadata, readMirrorMetadata} from './record.ts';
 import {Scan, ScanAbortedError, type ScanOptions} from './scan.ts';
+import {exportMirror, importMirror, type SeedDownload, type SeedRequest} from './seed.ts';
 import {openRoot, type SizedFile} from './source.ts';
 import {MirrorStore} from './store.ts';
 import {applyChanges} from './apply-changes.ts';
@@ -44,6 +47,8 @@ export interface MirrorFollowerOptions {
 	readonly isHealed: ScanOptions['isHealed'];
 	/** Called with a log message if the mirror cannot be written. */
 	readonly onProblem: (problem: string) => void;
+	/** Tried once per mount if there is no mirror yet. Default: the first mirror is read from the mount. */
+	readonly downloadSeed?: SeedDownload;
 }
 
 /** A change on another node: to the inode `file` if that is given, and otherwise to the name `path`. */
@@ -56,6 +61,9 @@ export interface RemoteChange extends Omit<NameReport, 'seen'> {
 interface FollowedMount {
 	readonly root: MountedRoot;
 	readonly filesystem: string;
+	/** Aborted when the mount is no longer followed. */
+	readonly ended: AbortController;
+	hasTriedSeed: boolean;
 }
 
 /**
@@ -79,6 +87,8 @@ export class MirrorFollower {
 	/** Counts the calls of `distrust`, and those that a complete pass has followed. */
 	#distrusted = 0;
 	#rescanned = 0;
+	/** Each export needs disk space for an archive. */
+	readonly #exportLock = pLimit(1);
 	#mount: FollowedMount | undefined;
 	#metadata: MirrorMetadata | undefined;
 	/** The metadata last persisted. */
@@ -221,7 +231,13 @@ export class MirrorFollower {
 		this.#isBehind ||= this.#applied === undefined;
 		if (this.#isBehind) this.#schedule.scanNow();
 		else this.#schedule.postponeScan();
-		this.#mount = {root: {path: root.path, connection: root.connection}, filesystem};
+		this.#mount?.ended.abort();
+		this.#mount = {
+			root: {path: root.path, connection: root.connection},
+			filesystem,
+			ended: new AbortController(),
+			hasTriedSeed: false,
+		};
 		this.#wake();
 		void this.#run(this.#mount);
 	}
@@ -231,8 +247,32 @@ export class MirrorFollower {
 		return this.#store.whileFrozen(use);
 	}
 
+	/**
+	 * Passes an archive of the mirror to `send`, for a node that has no mirror.
+	 * @throws HekafsError HEKAFS_REFUSED unless the mirror is current, and within the receiver's limit; the errors of
+	 *   `exportMirror`.
+	 */
+	async exportSeed(
+		{filesystem, limitBytes}: SeedRequest,
+		send: (file: string) => Promise<void>,
+		signal: AbortSignal,
+	): Promise<void> {
+		await this.#exportLock(async () => {
+			signal.throwIfAborted();
+			const isOutdated = this.isServed || this.#isBehind || this.unreadable > 0 || this.problem !== undefined;
+			if (this.getMetadata(filesystem) === undefined || isOutdated)
+				throw new HekafsError('HEKAFS_REFUSED', 'the mirror is not up to date');
+			if (this.#store.bytes > limitBytes)
+				throw new HekafsError('HEKAFS_REFUSED', "the mirror exceeds the receiver's --mirror-limit");
+			// The archive includes the persisted counts of files and bytes.
+			await this.#sync();
+			await exportMirror(this.#store, this.#options.directory, send, signal);
+		});
+	}
+
 	/** Stops following and syncs the mirror. A call that hangs in the mount is abandoned. */
 	async stop(): Promise<void> {
+		this.#mount?.ended.abort();
 		this.#mount = undefined;
 		this.#wake();
 		if (this.#syncTimer !== undefined) await this.#sync();
@@ -413,6 +453,7 @@ export class MirrorFollower {
 		await this.#store.prepare();
 		// The mirror may have been deleted externally.
 		if ((await fetchMirrorMetadata(this.#options.directory)) === undefined) this.#metadata = undefined;
+		if (this.getMetadata(mount.filesystem) === undefined && !mount.hasTriedSeed) await this.#seed(mount);
 		for (let passes = 1, isConsistent = false; !isConsistent && passes <= PASSES_MAX; passes++) {
 			const [from, misses, distrusted] = [this.#ring.head, this.#misses, this.#distrusted];
 			this.#hasUnlocated = false;
@@ -428,6 +469,26 @@ export class MirrorFollower {
 		}
 		this.#schedule.recordScan(this.cluster, startMs);
 		this.#scheduleSearch();
+	}
+
+	/** Gets the first mirror from another node if possible. The pass that follows verifies every file. */
+	async #seed(mount: FollowedMount): Promise<void> {
+		const {downloadSeed, limitBytes, onProblem} = this.#options;
+		const {signal} = mount.ended;
+		mount.hasTriedSeed = true;
+		if (downloadSeed === undefined) return;
+		try {
+			const request = {filesystem: mount.filesystem, limitBytes};
+			const metadata = await importMirror(this.#store, request, downloadSeed, signal);
+			if (metadata === undefined) return;
+			const root = await this.#store.readRootRecord();
+			this.rootAttributes = root && Buffer.concat([root.statx], STATX_SIZE);
+			Object.assign(this.#store, {files: metadata.files, bytes: metadata.bytes});
+			this.#metadata = this.#persisted = metadata;
+			this.#isVerified = false;
+		} catch (error) {
+			if (!signal.aborted) onProblem(`reading the first mirror file by file: ${describeError(error)}`);
+		}
 	}
 
 	/** A pass stands in for the queued changes, so it must not skip their files. */

@@ -44,7 +44,7 @@ interface ClusterNode {
 
 export type MirrorOptions = Pick<
 	MirrorFollowerOptions,
-	'directory' | 'limitBytes' | 'isHealed' | 'onProblem'
+	'directory' | 'limitBytes' | 'isHealed' | 'onProblem' | 'downloadSeed'
 >;
 
 const parseIno = (ino: string | null | undefined): bigint => BigInt(`0x${ino ?? 0}`);
@@ -138,6 +138,11 @@ export class Mirror {
 	/** See `MirrorStore.whileFrozen`. */
 	async whileFrozen<T>(use: () => Promise<T>): Promise<T> {
 		return this.#follower.whileFrozen(use);
+	}
+
+	/** See `MirrorFollower.exportSeed`. */
+	async exportSeed(...request: Parameters<MirrorFollower['exportSeed']>): Promise<void> {
+		await this.#follower.exportSeed(...request);
 	}
 
 	/** Requests a full scan, because another node's journal has a gap. */

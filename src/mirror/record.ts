@@ -12,6 +12,8 @@ import {assumeBytePath} from '../util/byte-path.ts';
 
 /** Only root may use `trusted.`, but tmpfs supports no other namespace before Linux 6.6. */
 const NAMESPACE = process.getuid?.() === 0 ? 'trusted' : 'user';
+/** Matches both of the following, as a shell pattern. */
+export const XATTR_PATTERN = `${NAMESPACE}.hekafs.*`;
 export const RECORD_XATTR = cstring(`${NAMESPACE}.hekafs.file`);
 export const METADATA_XATTR = cstring(`${NAMESPACE}.hekafs.copy`);
 /** The name of the tree's root within the mirror's directory. */
@@ -143,9 +145,12 @@ export const readMirrorMetadata = (directory: string): MirrorMetadata | undefine
 	return decodeMetadata(into, getxattr(cstring(`${directory}/${MIRROR_TREE_NAME}`), METADATA_XATTR, into));
 };
 
-/** Like `readMirrorMetadata`, without blocking the thread. */
-export const fetchMirrorMetadata = async (directory: string): Promise<MirrorMetadata | undefined> => {
+/** Reads the metadata on the root of a tree, without blocking the thread. Undefined if it is missing or corrupt. */
+export const fetchTreeMetadata = async (tree: string): Promise<MirrorMetadata | undefined> => {
 	const into = Buffer.alloc(2 * METADATA_BYTES);
-	const tree = cstring(`${directory}/${MIRROR_TREE_NAME}`);
-	return decodeMetadata(into, await pooled.getxattr(tree, METADATA_XATTR, into, into.length));
+	return decodeMetadata(into, await pooled.getxattr(cstring(tree), METADATA_XATTR, into, into.length));
 };
+
+/** Like `readMirrorMetadata`, without blocking the thread. */
+export const fetchMirrorMetadata = async (directory: string): Promise<MirrorMetadata | undefined> =>
+	fetchTreeMetadata(`${directory}/${MIRROR_TREE_NAME}`);

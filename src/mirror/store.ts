@@ -167,6 +167,12 @@ export class MirrorStore {
 		return fd;
 	}
 
+	/** Reads the record of the tree's root; undefined if it is missing or corrupt. */
+	async readRootRecord(): Promise<FileRecord | undefined> {
+		const fd = orThrow(await this.openInTree(''), 'open');
+		return readRecordAt(fd, '').finally(() => close(fd));
+	}
+
 	/** Resolves when the changes requested so far have been applied or have failed. */
 	async waitForChanges(): Promise<void> {
 		await this.#changeLock(() => undefined);

@@ -40,6 +40,7 @@ export const S_IFMT = 0o170000;
 export const S_IFDIR = 0o040000;
 export const S_IFREG = 0o100000;
 export const S_IFLNK = 0o120000;
+export const S_IFIFO = 0o010000;
 
 /** STATX_BASIC_STATS: everything that stat(2) gives. */
 export const STATX_BASIC_STATS = 0x7ff;

@@ -1,5 +1,15 @@
 /** Sends one HTTP request and reads the whole response, with limits on size and time. */
-import {request as httpRequest, type IncomingHttpHeaders, type RequestOptions} from 'node:http';
+import {
+	request as httpRequest,
+	type IncomingHttpHeaders,
+	type IncomingMessage,
+	type RequestOptions,
+} from 'node:http';
+import {type Writable} from 'node:stream';
+import {pipeline} from 'node:stream/promises';
+
+/** @param response For observing the progress. */
+export type SinkOpener = (response: IncomingMessage) => Writable;
 
 export interface HttpRequestOptions {
 	readonly target: Omit<RequestOptions, 'headers'> & {readonly headers?: Readonly<Record<string, string>>};
@@ -8,6 +18,8 @@ export interface HttpRequestOptions {
 	readonly signal: AbortSignal;
 	/** Streams the body of a 200 response instead of buffering it. An exception aborts the request. */
 	readonly onData?: (chunk: Buffer) => void;
+	/** Opens a stream that receives the body of a 200 response, with backpressure and without a size limit. */
+	readonly openSink?: SinkOpener;
 	/** Called when the response headers arrive. */
 	readonly onAnswer?: () => void;
 }
@@ -44,6 +56,11 @@ export const sendHttpRequest = async (options: HttpRequestOptions): Promise<Http
 		request.on('response', response => {
 			const status = response.statusCode ?? 0;
 			options.onAnswer?.();
+			if (options.openSink !== undefined && status === 200) {
+				const written = {status, headers: response.headers, body: Buffer.alloc(0)};
+				pipeline(response, options.openSink(response)).then(() => resolve(written), reject);
+				return;
+			}
 			const chunks: Buffer[] = [];
 			let length = 0;
 			response.on('data', (chunk: Buffer) => {

@@ -81,6 +81,7 @@ const FOUND_BY: Record<keyof typeof PLANTED_BUGS, Schedule | number> = {
 	'all sets use the same export name': 3,
 	'a restart loses the pending change': scripted.RESTART_AFTER_VOTE,
 	'the new brick is marked only after the switchover': 1,
+	'a brick counts as complete although its copy failed': 1,
 	'the set record is written to one brick instead of a quorum': 2,
 	'a joining server reuses its stale brick': 8,
 	'pending heals are not checked behind the fence': scripted.UNHEALED_RETIREMENT,

@@ -7,6 +7,7 @@ import {type AddressInfo, connect} from 'node:net';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {type ExecutionContext} from 'ava';
+import {HekafsError} from '../../src/errors.ts';
 import {PeerClient} from '../../src/http/peer-client.ts';
 import {type ControlOperations, type ControlContext} from '../../src/http/control.ts';
 import {type PeerRequests} from '../../src/http/peer-requests.ts';
@@ -193,6 +194,9 @@ export interface HttpNode extends AsyncDisposable {
 	readonly calls: Call[];
 }
 
+const refuseSeed = async (): Promise<never> =>
+	Promise.reject(new HekafsError('HEKAFS_REFUSED', 'nothing to send'));
+
 /** Starts the HTTP server of NODE_A. `changes` overrides the default handlers and options. */
 export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promise<HttpNode> => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-http-'));
@@ -217,6 +221,7 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		control: recordingControl(calls),
 		withdrawal: {handle: async () => Promise.resolve({consents: false, lacksQuorum: false})},
 		scrub: async () => Promise.resolve({}),
+		seeds: {mirror: refuseSeed, brick: refuseSeed},
 		snapshots: new Snapshots({
 			mirror: () => undefined,
 			mirrorDirectory: join(directory, 'copy'),

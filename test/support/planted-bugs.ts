@@ -100,6 +100,9 @@ export const PLANTED_BUGS = {
 		};
 		Object.assign(ports, {atStep});
 	},
+	'a brick counts as complete although its copy failed'({node: {ports}}) {
+		wrap(ports.seed!, 'finish', finish => async set => finish(set).then(() => true));
+	},
 	'the set record is written to one brick instead of a quorum'(daemon) {
 		wrapWrites(daemon, (client, write) => (path, entry) => {
 			if (path === INTERNAL_METADATA.record) client.connectedBricks()[0]?.brick.disk.put(path, entry);
@@ -139,6 +142,8 @@ export const PLANTED_BUGS = {
 		);
 	},
 	'a joining server comes first in the set'(daemon) {
+		// Only an empty brick does harm there.
+		daemon.node.ports.seed!.finish = async () => Promise.resolve(false);
 		skipStateValidation(daemon);
 		daemon.changes.serve = async () =>
 			executeEdited(daemon, planJoin, plan =>

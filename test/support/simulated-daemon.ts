@@ -97,6 +97,7 @@ export class SimulatedDaemon {
 				mount: async set => this.#mount(set),
 			},
 			bricks: machine.bricks(this.#runAsync),
+			seed: machine.seed(this.#runAsync),
 			overlay: {
 				switchTo: async generation => this.#runAsync('switch', () => this.#switchTo(generation)),
 				hasLocks: () => false,

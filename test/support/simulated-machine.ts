@@ -2,7 +2,7 @@
 import {formatNodeState, type NodeState, parseNodeState} from '../../src/membership/node-state.ts';
 import {type NodeUuid} from '../../src/membership/ids.ts';
 import {type ServerSet} from '../../src/membership/server-set.ts';
-import {type BrickPort, type HealSummary} from '../../src/heal/ports.ts';
+import {type BrickPort, type HealSummary, type SeedPort} from '../../src/heal/ports.ts';
 import {type StateStore} from '../../src/heal/node-state-store.ts';
 import {
 	countBlamedPaths,
@@ -136,6 +136,22 @@ export class SimulatedMachine {
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 			countHeals: async (set, only, under): Promise<HealSummary> =>
 				countBlame(client(set, this.uuid, under), set, only),
+		};
+	}
+
+	/** Creates the port that copies a brick. It fails on odd-numbered machines, so that both ways to fill a brick occur. */
+	seed(runWrite: EffectRunner): SeedPort {
+		const finish = (set: ServerSet): boolean => {
+			const [source] = this.#env.client(set, this.uuid).connectedBricks();
+			if (this.number % 2 === 1 || source === undefined) return false;
+			const copy = this.directories.get(`/bricks/${this.#env.exportName(set)}`)!;
+			for (const [path, entry] of source.brick.disk.entries) copy.put(path, entry);
+			return true;
+		};
+		return {
+			copy: async () => Promise.resolve(),
+			finish: async set => runWrite('finish seed', () => finish(set)),
+			discard: async () => Promise.resolve(),
 		};
 	}
 

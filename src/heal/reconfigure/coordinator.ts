@@ -143,10 +143,13 @@ export class ChangeCoordinator {
 		const {node, requireIdentical} = this.#options;
 		let scrubFailure: Error | undefined;
 		// Outside the exclusive lock, because it can take minutes.
-		const scrubSources = async (): Promise<void> => {
+		const prepareSources = async (): Promise<void> => {
 			scrubFailure = undefined;
 			if (requireIdentical === undefined || node.state?.brick !== null) return;
-			await requireIdentical(requester).catch((error: unknown) => (scrubFailure = error as Error));
+			await requireIdentical(requester).then(
+				async () => this.#copyBrick(requester),
+				(error: unknown) => (scrubFailure = error as Error),
+			);
 			await this.stabilize(requester.progress);
 		};
 		const planner = (observation: ClusterObservation): PlanResult => {
@@ -155,7 +158,12 @@ export class ChangeCoordinator {
 			if (plan.kind === 'plan' && plan.from !== undefined && scrubFailure !== undefined) throw scrubFailure;
 			return plan;
 		};
-		return this.#change(requester, planner, scrubSources);
+		return this.#change(requester, planner, prepareSources).finally(async () => node.ports.seed?.discard());
+	}
+
+	async #copyBrick({progress, signal}: Requester): Promise<void> {
+		const {state, ports} = this.#options.node;
+		if (state !== undefined) await ports.seed?.copy(state.set, progress, signal);
 	}
 
 	/**

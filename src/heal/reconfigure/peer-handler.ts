@@ -129,7 +129,7 @@ export class PeerHandler {
 					entries: await node.ports.bricks.countBlame(this.#requireBrickDirectory(change), question.among),
 				};
 			case 'marked':
-				return this.#confirmMark(change);
+				return this.#confirmMark(change, question.isSeeded === true);
 			case 'promise':
 			case 'accept':
 				return this.#vote(change, question);
@@ -154,8 +154,8 @@ export class PeerHandler {
 		return {kind: 'yes', accepted: node.state?.pending?.accepted ?? null};
 	}
 
-	/** Confirms that the local brick blames the joining server and that this node can reach it for healing. */
-	async #confirmMark(change: SetChange): Promise<VoteResponse> {
+	/** Confirms that this node can reach the joining server and, unless that is seeded, that the local brick blames it. */
+	async #confirmMark(change: SetChange, isSeeded: boolean): Promise<VoteResponse> {
 		const node = this.#node;
 		const joining = change.to.servers.find(server => server.uuid === change.subject);
 		if (joining !== undefined && !(await node.ports.bricks.canReach(joining)))
@@ -167,7 +167,8 @@ export class PeerHandler {
 						'Open that port on the new server for all members, then try again. docs/INSTALL.md lists the ports.',
 				},
 			);
-		if (!(await node.ports.bricks.isMarked(this.#requireBrickDirectory(change), change.subject)))
+		const directory = this.#requireBrickDirectory(change);
+		if (!isSeeded && !(await node.ports.bricks.isMarked(directory, change.subject)))
 			throw new HekafsError('HEKAFS_BRICK_FAILED', `the new brick is not marked on server ${node.self}`, {
 				remedy: 'The change was rolled back. Try again.',
 			});

@@ -49,8 +49,10 @@ export type ChangeStep =
 	 * (invariant P2).
 	 */
 	| {readonly kind: 'requireHealed'; readonly servers: readonly NodeUuid[]}
+	/** Completes the copy of a brick that was made before the change, and makes it this node's new brick (ADR-0094). */
+	| {readonly kind: 'finishSeed'}
 	/**
-	 * Marks the new brick for healing, and has each server confirm the mark. This must precede any ordinary mount of the
+	 * Unless it is a complete copy, marks the new brick for healing, and has each server confirm the mark. This must precede any ordinary mount of the
 	 * new set, which would show an empty root (docs/GLUSTER.md).
 	 */
 	| {readonly kind: 'markNewBrick'; readonly servers: readonly NodeUuid[]}
@@ -173,11 +175,13 @@ export const describeStep = (step: ChangeStep, formatNode: NodeFormatter = uuid 
 		case 'startBricks':
 			return step.servers.length === 0
 				? "start this node's new brick"
-				: `start the ${step.servers.length === 1 ? 'brick' : 'bricks'} on ${listNodes(step.servers, formatNode)}${step.fresh ? " and this node's new brick" : ''} for the new set, which fences clients of the old set`;
+				: `start the ${step.servers.length === 1 ? 'brick' : 'bricks'} on ${listNodes(step.servers, formatNode)} for the new set, which fences clients of the old set`;
 		case 'requireHealed':
 			return `check that no heals are pending on ${listNodes(step.servers, formatNode)}`;
+		case 'finishSeed':
+			return 'copy the last changes to the new brick, and verify them';
 		case 'markNewBrick':
-			return `mark the new brick for healing from ${listNodes(step.servers, formatNode)}`;
+			return `unless the copy is complete, mark the new brick for healing from ${listNodes(step.servers, formatNode)}`;
 		case 'mountMaintenance':
 			return 'mount the new server set for maintenance';
 		case 'decide':

@@ -63,6 +63,8 @@ export interface ChangeContext {
 	lockedIn: MetadataStore | undefined;
 	/** The new brick directory of this node. */
 	brickDirectory: string | undefined;
+	/** Whether that directory is a verified copy of an old server's brick, and so needs no heal. */
+	isSeeded?: boolean;
 	/** The nodes that defer their switchover and need no further requests. */
 	readonly deferring: Set<NodeUuid>;
 	/** Whether a server may have recorded the change. From then on it cannot be dropped without a vote. */
@@ -97,6 +99,8 @@ export const runStep = async (context: ChangeContext, step: ChangeStep): Promise
 			return startBricks(context, step);
 		case 'requireHealed':
 			return requireHealed(context, step);
+		case 'finishSeed':
+			return finishSeed(context, step);
 		case 'markNewBrick':
 			return markNewBrick(context, step);
 		case 'mountMaintenance':
@@ -442,13 +446,18 @@ const stopHealing = async (context: ChangeContext, servers: readonly NodeUuid[])
 	);
 };
 
-/** Marks the new brick on the bricks that will fill it. Each server confirms the mark on its own brick. */
+/** No client can write and no heal is pending, so the source has every acknowledged write and does not change. */
+const finishSeed: Executor<'finishSeed'> = async context => {
+	context.isSeeded = (await context.node.ports.seed?.finish(context.to)) ?? false;
+};
+
+/** Marks an empty new brick on the bricks that will fill it. Each server confirms the mark on its own brick. */
 const markNewBrick: Executor<'markNewBrick'> = async (context, step) => {
-	const {node, to} = context;
-	await node.ports.bricks.markNewBrick(to, node.self);
+	const {node, to, isSeeded} = context;
+	if (isSeeded !== true) await node.ports.bricks.markNewBrick(to, node.self);
 	await Promise.all(
 		step.servers.map(async server =>
-			node.ports.peers.request(server, requireChange(context), {kind: 'marked'}),
+			node.ports.peers.request(server, requireChange(context), {kind: 'marked', isSeeded}),
 		),
 	);
 };

@@ -140,6 +140,8 @@ test('join: plans the steps for a third server', t => {
 		'prepareServers',
 		'startBricks',
 		'requireHealed',
+		'finishSeed',
+		'startBricks',
 		'markNewBrick',
 		'mountMaintenance',
 		'decide',
@@ -152,8 +154,27 @@ test('join: plans the steps for a third server', t => {
 	if (result.kind !== 'plan') return;
 	t.deepEqual([result.from, result.to], [setOf(4, [1, 2]), setOf(5, [1, 2, 3], FS, firstAttempt(3))]);
 	t.deepEqual(result.warnings, []);
-	const [, , change, , announce, , pause, prepare, start, healed, mark, , decide, , marker, , adopt] =
-		result.steps;
+	const [
+		,
+		,
+		change,
+		,
+		announce,
+		,
+		pause,
+		prepare,
+		start,
+		healed,
+		,
+		startNew,
+		mark,
+		,
+		decide,
+		,
+		marker,
+		,
+		adopt,
+	] = result.steps;
 	t.like(result.change, {forced: false, by: uuidOf(3)});
 	t.like(change, {change: {kind: 'join', subject: uuidOf(3), by: uuidOf(3), startedAt: NOW}});
 	const members = [uuidOf(1), uuidOf(2), uuidOf(4)];
@@ -162,7 +183,8 @@ test('join: plans the steps for a third server', t => {
 	t.deepEqual(adopt, {kind: 'adopt', members, areAll: true});
 	const servers = [uuidOf(1), uuidOf(2)];
 	t.deepEqual(prepare, {kind: 'prepareServers', servers});
-	t.deepEqual(start, {kind: 'startBricks', servers, fresh: true});
+	t.deepEqual(start, {kind: 'startBricks', servers, fresh: false});
+	t.deepEqual(startNew, {kind: 'startBricks', servers: [], fresh: true});
 	t.deepEqual(mark, {kind: 'markNewBrick', servers});
 	t.deepEqual(healed, {kind: 'requireHealed', servers});
 	t.deepEqual(decide, {kind: 'decide', servers});
@@ -196,7 +218,7 @@ test('join: does not wait for an unreachable client', t => {
 	t.is(result.kind, 'plan');
 	if (result.kind !== 'plan') return;
 	t.like(result.steps[6], {members: [uuidOf(1), uuidOf(2)]});
-	t.like(result.steps[16], {kind: 'adopt', areAll: false});
+	t.like(result.steps[18], {kind: 'adopt', areAll: false});
 });
 
 const joining = makeObservation(3, setOf(2, [1, 2]));
@@ -494,12 +516,12 @@ test('describes every kind of step differently', t => {
 				step.kind,
 				describeStep(step, uuid => `<${uuid.slice(0, 8)}>`),
 			);
-	t.is(sentences.size, 21, 'every kind of step is in one of the plans');
+	t.is(sentences.size, 22, 'every kind of step is in one of the plans');
 	t.is(new Set(sentences.values()).size, sentences.size);
 	for (const sentence of sentences.values()) t.regex(sentence, /^[a-z][^\n]+[^.]$/);
 	t.is(
-		describeStep({kind: 'startBricks', servers: [uuidOf(1)], fresh: true}),
-		`start the brick on ${uuidOf(1)} and this node's new brick for the new set, which fences clients of the old set`,
+		describeStep({kind: 'startBricks', servers: [uuidOf(1)], fresh: false}),
+		`start the brick on ${uuidOf(1)} for the new set, which fences clients of the old set`,
 	);
 	t.regex(describeStep({kind: 'removeMarker', uuid: uuidOf(1)}), new RegExp(uuidOf(1)));
 });

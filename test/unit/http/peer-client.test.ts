@@ -1,6 +1,9 @@
 /** How PeerClient handles peers that are down, slow, malformed or present the wrong key. */
-import {createServer} from 'node:http';
+import {mkdtemp, readFile, rm} from 'node:fs/promises';
+import {createServer, type ServerResponse} from 'node:http';
 import {createServer as createTcpServer, type AddressInfo, type Socket} from 'node:net';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {PEER_PATHS} from '../../../src/http/peer-requests.ts';
 import {createPeerClient, listenAsNodeA, NODE_A, NODE_B, SET, startNode} from '../../support/http-node.ts';
@@ -104,4 +107,33 @@ test("passes on a peer's error with code, message and remedy, without control ch
 	const error = await t.throwsAsync(post(node.port), {instanceOf: HekafsError, code: 'HEKAFS_BUSY'});
 	t.is(error.message, `127.0.0.1:${node.port}: a change is  [31munder way`);
 	t.is(error.remedy, 'Wait.');
+});
+
+const download = async (t: ExecutionContext, port: number, stallMs = 30_000): Promise<Buffer> => {
+	const directory = await mkdtemp(join(tmpdir(), 'hekafs-download-'));
+	t.teardown(async () => rm(directory, {recursive: true}));
+	const options = {file: join(directory, 'file'), signal: new AbortController().signal, stallMs};
+	const client = await createPeerClient(port);
+	await client.download(NODE_A, PEER_PATHS.mirror, {filesystem: 'f', limitBytes: 1}, options);
+	return readFile(options.file);
+};
+
+test("downloads a file, or reports the sender's error", async t => {
+	const sendSelf = async (_request: object, send: (file: string) => Promise<void>) =>
+		send(import.meta.filename);
+	await using node = await startNode({seeds: {mirror: sendSelf, brick: sendSelf}});
+	t.deepEqual(await download(t, node.port), await readFile(import.meta.filename));
+	await using refusing = await startNode();
+	await t.throwsAsync(download(t, refusing.port), {code: 'HEKAFS_REFUSED', message: /nothing to send/});
+});
+
+test('fails a download that is cut short or stalls', async t => {
+	const sendPart = async (then: (response: ServerResponse) => void) =>
+		listenAsNodeA(t, (_request, response) => {
+			response.writeHead(200, {'content-length': 10}).write('part', () => then(response));
+		});
+	await t.throwsAsync(download(t, await sendPart(response => response.destroy())), {
+		message: /is unreachable/,
+	});
+	await t.throwsAsync(download(t, await sendPart(() => undefined), 300), {message: /did not respond/});
 });

@@ -1,0 +1,69 @@
+/** A joining server gets a copy of another brick while clients write (ADR-0094). */
+import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
+import {type Host} from '../support/lab-host.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+
+const FILL = `cd ${ROOT} && mkdir -p many/d/e && cd many && for n in $(seq 300); do echo $n >d/$n; done
+chown 7:8 d/1; chmod 4750 d/2; ln d/3 linked; ln -s /etc symlink; mkfifo fifo; setfattr -n user.a -v b d/4 d/e
+head -c 3000000 /dev/urandom >large`;
+
+/** Makes the changes that a copy of a live brick gets wrong: shortened, replaced and removed files, and moved directories. */
+const WRITE = `set -e; cd ${ROOT}/many; n=0
+while [ ! -e /run/stop ]; do
+	n=$((n + 1)); f=$((n % 100 + 100))
+	echo >d/$f; echo $n >new; mv new d/$((f + 100)); mkdir d/e/$n; echo $n >d/e/$n/f; rm -rf d/e/$((n - 3))
+	mv d/e moved; mv moved d/e; echo $n >>log
+done
+seq $n | cmp - log`;
+
+const describeTree = async (host: Host): Promise<string> =>
+	host.shell(
+		`cd ${ROOT}/many && find . -printf '%p %y %m %U %G %T@ %i %l\\n' | sort && find . -type f -exec md5sum {} + | sort && getfattr -d d/4 d/e`,
+	);
+
+const join = async (cluster: Cluster, host: Host): Promise<string> => {
+	await runHfsConfig(host, 'serve');
+	await waitForSentinel(host, 'healthy', true);
+	return cluster.daemon(host).output();
+};
+
+const wasMarked = async (host: Host): Promise<boolean> =>
+	(await host.exec(['test', '-e', '/var/log/hekafs/mark.log'])).exitCode === 0;
+
+nativeTest([...LAB, 'gluster'], 'a seeded brick alone has the whole tree, and is synchronous', async t => {
+	await using cluster = await Cluster.startServing(3, 2, {
+		env: {HEKAFS_WRITE_WAIT: '60', HEKAFS_WRITE_DEADLINE: '90'},
+	});
+	const [h1, h2, h3] = [1, 2, 3].map(n => cluster.host(n)) as [Host, Host, Host];
+	await h1.shell(FILL);
+	const writing = h2.shell(WRITE, [], {timeoutMs: 600_000});
+	const log = await join(cluster, h3);
+	await h2.writeFile('/run/stop', '');
+	await writing;
+	t.log(log.split('\n').filter(line => line.includes('the brick of')));
+	t.false(await wasMarked(h3));
+	await cluster.waitUntilHealed();
+	t.notRegex(await runHfsConfig(h1, 'scrub'), /repaired/);
+	t.is(
+		await h3.shell(
+			`cd /var/lib/hekafs/bricks && find . -mindepth 1 \\( -type f -o -type d \\) -exec lsattr -d {} + | grep -v '^..S' || true`,
+		),
+		'',
+	);
+
+	const expected = await describeTree(h1);
+	for (const server of [h1, h2]) await runHfsConfig(server, 'retire');
+	await runHfsConfig(h3, 'remount');
+	t.is(await describeTree(h3), expected);
+	await h3.shell(`cd ${ROOT}/many && rm -r d linked && mkdir d && echo new >d/1`);
+});
+
+nativeTest([...LAB, 'gluster'], 'self-heal fills the brick if it cannot be copied', async t => {
+	await using cluster = await Cluster.startServing(2, 1);
+	const [h1, h2] = [cluster.host(1), cluster.host(2)];
+	await h1.run(['python3', '-c', `import socket; socket.socket(socket.AF_UNIX).bind('${ROOT}/socket')`]);
+	t.regex(await join(cluster, h2), /cannot copy the brick of .*a socket/);
+	t.true(await wasMarked(h2));
+	await cluster.waitUntilHealed();
+	t.is(await h2.shell('ls -A /var/lib/hekafs/bricks | wc -l'), '1\n');
+});

@@ -1,0 +1,87 @@
+/** Wires the transfers that give a new node its first mirror, and a new server its brick. */
+import path from 'node:path';
+import {describeError, HekafsError} from '../errors.ts';
+import {type ControllerState} from '../heal/controller-state.ts';
+import {type GlusterPorts} from '../heal/gluster-ports.ts';
+import {type PeerClient} from '../http/peer-client.ts';
+import {PEER_PATHS} from '../http/peer-requests.ts';
+import {type RouteHandlers} from '../http/routes.ts';
+import {type StatusReport} from '../membership/report.ts';
+import {hasServer} from '../membership/server-set.ts';
+import {type Mirror} from '../mirror/mirror.ts';
+import {type SeedDownload} from '../mirror/seed.ts';
+import {BrickReceiver} from '../seed/receiver.ts';
+import {BrickSender} from '../seed/sender.ts';
+import {type DaemonConfig} from '../settings/config.ts';
+
+/** A smaller tree is read from the mount in less than a second, and needs no second pass. */
+const SEED_MIN_FILES = 100;
+
+/**
+ * Creates the function that downloads a mirror from the first server that can send one. The servers are tried in
+ * random order, which spreads the load when many nodes join.
+ * @param listReports Returns the peers' latest status reports.
+ */
+export const createSeedDownload =
+	(
+		node: Pick<ControllerState, 'self' | 'state'>,
+		listReports: () => readonly StatusReport[],
+		client: Pick<PeerClient, 'download'>,
+		log: (text: string) => void,
+	): SeedDownload =>
+	async (request, file, signal) => {
+		const set = node.state?.set;
+		// A scrub counts each server's mirror as an independent witness (ADR-0088).
+		if (set === undefined || hasServer(set, node.self)) return false;
+		const sources = listReports().filter(
+			report => hasServer(set, report.node.uuid) && (report.mirror?.files ?? 0) >= SEED_MIN_FILES,
+		);
+		while (sources.length > 0) {
+			const {uuid, hostname} = sources.splice(Math.floor(Math.random() * sources.length), 1)[0]!.node;
+			try {
+				await client.download(uuid, PEER_PATHS.mirror, request, {file, signal});
+				log(`received the mirror from ${hostname}`);
+				return true;
+			} catch (error) {
+				signal.throwIfAborted();
+				log(`cannot get the mirror from ${hostname}: ${describeError(error)}`);
+			}
+		}
+		return false;
+	};
+
+/** Creates the receiver of a brick, and has it remove the copy of an interrupted `serve`. */
+export const createBrickReceiver = (
+	{brickDir}: DaemonConfig,
+	client: PeerClient,
+	gluster: GlusterPorts,
+	log: (text: string) => void,
+): BrickReceiver => {
+	const receiver = new BrickReceiver({
+		brickDirectory: brickDir,
+		download: async (server, request, options) => client.download(server, PEER_PATHS.brick, request, options),
+		install: async (copy, set) => gluster.installCopy(copy, set),
+		log,
+	});
+	void receiver.discard();
+	return receiver;
+};
+
+/** Creates the handlers that send this node's mirror and brick. */
+export const createSeedHandlers = (
+	config: DaemonConfig,
+	node: ControllerState,
+	getMirror: () => Mirror | undefined,
+): RouteHandlers['seeds'] => {
+	const sender = new BrickSender(path.join(config.state, 'seed'), () => node.state);
+	// A leftover only takes space.
+	sender.clear().catch(() => undefined);
+	return {
+		brick: async (...request) => sender.handle(...request),
+		mirror: async (...request) => {
+			const mirror = getMirror();
+			if (mirror === undefined) throw new HekafsError('HEKAFS_REFUSED', 'this node has no mirror');
+			await mirror.exportSeed(...request);
+		},
+	};
+};

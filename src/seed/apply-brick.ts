@@ -1,0 +1,126 @@
+/** Applies one pass to the copy of a brick, and verifies each entry that it has written. Every call blocks. */
+import {spawnSync} from 'node:child_process';
+import * as fs from 'node:fs';
+import {orThrow} from '../backing/files.ts';
+import {fullPath} from '../backup/scan.ts';
+import {addSynchronousFlag} from '../gluster/brick-directory.ts';
+import {GLUSTERFS_DIRECTORY, INDICES_DIRECTORY} from '../gluster/brick-tree.ts';
+import {classifySpace, RESERVE_BYTES} from '../membership/space.ts';
+import {getFileType} from '../mirror/record.ts';
+import {procFdPath} from '../posix/blocking.ts';
+import {systemError} from '../posix/errno.ts';
+import {O} from '../posix/files.ts';
+import * as pooled from '../posix/pooled.ts';
+import {S_IFDIR, S_IFREG} from '../posix/statx.ts';
+import {removexattr} from '../posix/xattr.ts';
+import {assumeBytePath, type BytePath, pathToBytes} from '../util/byte-path.ts';
+import {digestEntry, listCopiedXattrs, statDescriptor} from './brick-entry.ts';
+import {type SeedSummary, type SeedTask, type SentEntry, SUMMARY_LENGTH_BYTES} from './protocol.ts';
+
+const EXTRACT = [
+	'--extract',
+	'--file=-',
+	'--preserve-permissions',
+	'--same-owner',
+	'--numeric-owner',
+	'--xattrs',
+	'--xattrs-include=*',
+	'--no-acls',
+	'--no-selinux',
+	'--warning=no-timestamp',
+];
+/** Beyond this many entries, one syncfs(2) replaces the fsync(2) of each. It also waits for other programs' data. */
+const FSYNC_EACH_MAX = 1000;
+/** The most that an entry takes on the disk beyond its size in the archive. */
+const BLOCK_BYTES = 4096;
+
+const withOpened = <T>(path: Buffer | string, flags: number, use: (fd: number) => T): T => {
+	const fd = fs.openSync(path, flags);
+	try {
+		return use(fd);
+	} finally {
+		fs.closeSync(fd);
+	}
+};
+
+const withEntry = <T>(brick: string, path: BytePath, use: (fd: number) => T): T =>
+	withOpened(fullPath(brick, path), O.PATH | O.NOFOLLOW, use);
+
+/** Reads the summary and cuts it off, which leaves the tar archive. */
+const takeSummary = (archive: number): SeedSummary => {
+	const readBefore = (end: number, length: number): Buffer => {
+		const bytes = Buffer.alloc(Math.min(length, end));
+		fs.readSync(archive, bytes, 0, bytes.length, end - bytes.length);
+		return bytes;
+	};
+	const end = fs.fstatSync(archive).size - SUMMARY_LENGTH_BYTES;
+	const json = readBefore(end, readBefore(end + SUMMARY_LENGTH_BYTES, SUMMARY_LENGTH_BYTES).readUInt32BE());
+	fs.ftruncateSync(archive, end - json.length);
+	// The sender is an authenticated config server.
+	return JSON.parse(json.toString()) as SeedSummary;
+};
+
+/** tar adds extended attributes to an existing directory, but removes none. */
+const clearDirectoryXattrs = (brick: string, path: BytePath): void => {
+	if (fs.lstatSync(fullPath(brick, path), {throwIfNoEntry: false})?.isDirectory() !== true) return;
+	withEntry(brick, path, fd => {
+		for (const name of listCopiedXattrs(fd)) orThrow(removexattr(procFdPath(fd), name), 'removexattr');
+	});
+};
+
+const extract = (archive: number, brick: string): void => {
+	const {status, stderr, error} = spawnSync('tar', [...EXTRACT, '-C', brick], {
+		stdio: [archive, 'ignore', 'pipe'],
+		encoding: 'utf8',
+	});
+	if (status !== 0) throw new Error(`tar failed: ${error?.message ?? stderr.split('\n', 1)[0]}`);
+};
+
+const isAsSent = (brick: string, entry: SentEntry): boolean => {
+	const readIno = (path: BytePath): bigint => fs.lstatSync(fullPath(brick, path), {bigint: true}).ino;
+	if ('linkOf' in entry) return readIno(entry.path) === readIno(entry.linkOf);
+	return withEntry(brick, entry.path, fd => digestEntry(fd, statDescriptor(fd))) === entry.digest;
+};
+
+/** Makes an entry synchronous (ADR-0069). Extracting into synchronous directories takes five times as long. */
+const makeDurable = (brick: string, path: BytePath, shouldSync: boolean): void =>
+	withEntry(brick, path, entry => {
+		if (![S_IFREG, S_IFDIR].includes(getFileType(statDescriptor(entry)))) return;
+		withOpened(procFdPath(entry), O.RDONLY, fd => {
+			addSynchronousFlag(fd);
+			if (shouldSync) fs.fsyncSync(fd);
+		});
+	});
+
+/**
+ * Applies a reply (protocol.ts). Afterwards the copy is on disk.
+ * @returns The number of entries received.
+ * @throws Error if the reply is damaged or an entry differs from its digest; ENOSPC before the copy takes the disk's
+ *   reserve; other system errors. The copy must then be discarded.
+ */
+export const applyBrick = async ({brick, archive}: SeedTask & {kind: 'apply'}): Promise<number> => {
+	fs.mkdirSync(`${brick}/${INDICES_DIRECTORY}`, {recursive: true, mode: 0o700});
+	const sent = withOpened(archive, O.RDWR, fd => {
+		const summary = takeSummary(fd);
+		const neededBytes = fs.fstatSync(fd).size + summary.sent.length * BLOCK_BYTES;
+		if (classifySpace(fs.statfsSync(brick)).freeBytes - neededBytes < RESERVE_BYTES)
+			throw systemError('ENOSPC', 'no space for a copy of the brick');
+		for (const path of summary.removed) fs.rmSync(fullPath(brick, path), {recursive: true, force: true});
+		for (const {path} of summary.sent) clearDirectoryXattrs(brick, path);
+		extract(fd, brick);
+		return summary.sent;
+	});
+	const different = sent.find(entry => !isAsSent(brick, entry));
+	if (different !== undefined)
+		throw new Error(
+			`the copy of ${JSON.stringify(pathToBytes(different.path).toString())} differs from the original`,
+		);
+	const syncsEach = sent.length <= FSYNC_EACH_MAX;
+	const written = sent.filter(entry => 'digest' in entry).map(({path}) => path);
+	for (const path of [...written, ...[GLUSTERFS_DIRECTORY, INDICES_DIRECTORY].map(assumeBytePath)])
+		makeDurable(brick, path, syncsEach);
+	if (syncsEach) return sent.length;
+	const root = fs.openSync(brick, 'r');
+	orThrow(await pooled.syncfs(root).finally(() => fs.closeSync(root)), 'syncfs');
+	return sent.length;
+};

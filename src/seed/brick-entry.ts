@@ -1,0 +1,92 @@
+/** Reads one entry of a brick with everything that GlusterFS stores in it. Every call blocks. */
+import {createHash} from 'node:crypto';
+import {closeSync, openSync, readSync} from 'node:fs';
+import {toScannedFile} from '../backup/scan.ts';
+import {type TarMember} from '../backup/tar.ts';
+import {orThrow} from '../backing/files.ts';
+import {getFileType} from '../mirror/record.ts';
+import {procFdPath} from '../posix/blocking.ts';
+import {Errno} from '../posix/errno.ts';
+import {O} from '../posix/files.ts';
+import {AT, cstring} from '../posix/libc.ts';
+import {readlinkat} from '../posix/names.ts';
+import {S_IFIFO, statx, STATX_SIZE} from '../posix/statx.ts';
+import {getxattr, listxattr, type Xattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
+
+const SELF = cstring('');
+const CHUNK_BYTES = 1 << 18;
+const scratch = Buffer.alloc(XATTR_SIZE_MAX);
+
+/** Returns the `struct statx` of a descriptor. @throws The system error. */
+export const statDescriptor = (fd: number): Buffer => {
+	const attributes = Buffer.allocUnsafe(STATX_SIZE);
+	orThrow(statx(fd, SELF, AT.EMPTY_PATH | AT.SYMLINK_NOFOLLOW, attributes), 'statx');
+	return attributes;
+};
+
+/** Lists the extended attributes that are copied, sorted. An SELinux label belongs to the machine, not to the file. */
+export const listCopiedXattrs = (fd: number): readonly Buffer[] =>
+	scratch
+		.toString('latin1', 0, orThrow(listxattr(procFdPath(fd), scratch), 'listxattr'))
+		.split('\0')
+		.filter(name => name !== '' && name !== 'security.selinux')
+		.sort()
+		.map(name => cstring(Buffer.from(name, 'latin1')));
+
+const readXattrs = (fd: number): readonly Xattr[] =>
+	listCopiedXattrs(fd).flatMap(name => {
+		const size = getxattr(procFdPath(fd), name, scratch);
+		return size === Errno.ENODATA
+			? []
+			: {name, value: Buffer.from(scratch.subarray(0, orThrow(size, 'getxattr')))};
+	});
+
+/** Pads a file that has shrunk meanwhile with zeros. */
+const readContent = (fd: number, size: number, use: (chunk: Buffer) => void): void => {
+	const opened = openSync(procFdPath(fd), O.RDONLY);
+	try {
+		for (let offset = 0; offset < size;) {
+			const buffer = Buffer.alloc(Math.min(size - offset, CHUNK_BYTES));
+			const chunk = buffer.subarray(0, readSync(opened, buffer, 0, buffer.length, offset) || buffer.length);
+			offset += chunk.length;
+			use(chunk);
+		}
+	} finally {
+		closeSync(opened);
+	}
+};
+
+/** Receives an entry while it is read: first its attributes, then exactly `size` bytes of content. */
+export interface EntrySink {
+	readonly onAttributes: (member: Omit<TarMember, 'name'>) => void;
+	readonly onContent: (chunk: Buffer) => void;
+}
+
+/**
+ * Reads an entry.
+ * @param fd An O_PATH descriptor.
+ * @param attributes Its `struct statx`.
+ * @returns The SHA-256 of its type, mode, owner, extended attributes, and content or link target.
+ * @throws Error for a socket or a device; the system error.
+ */
+export const digestEntry = (fd: number, attributes: Buffer, sink?: EntrySink): string => {
+	const {kind, mode, uid, gid, mtime, ...file} = toScannedFile(attributes);
+	if (kind === 'other' && getFileType(attributes) !== S_IFIFO)
+		throw new Error('the filesystem contains a socket or a device');
+	const type = kind === 'other' ? 'fifo' : kind;
+	const size = type === 'file' ? file.size : 0;
+	const target =
+		type === 'symlink'
+			? scratch.toString('latin1', 0, orThrow(readlinkat(fd, SELF, scratch), 'readlink'))
+			: '';
+	const xattrs = readXattrs(fd);
+	sink?.onAttributes({type, mode, uid, gid, size, mtime, target, xattrs});
+	const pairs = xattrs.map(({name, value}) => [name.toString('latin1'), value.toString('latin1')]);
+	const hash = createHash('sha256').update(JSON.stringify([type, mode, uid, gid, size, target, pairs]));
+	if (size > 0)
+		readContent(fd, size, chunk => {
+			hash.update(chunk);
+			sink?.onContent(chunk);
+		});
+	return hash.digest('base64');
+};
