@@ -52,13 +52,14 @@ export const createSeedDownload =
 
 /** Creates the receiver of a brick, and has it remove the copy of an interrupted `serve`. */
 export const createBrickReceiver = (
-	{brickDir}: DaemonConfig,
+	{brickDir, writeWaitMs}: DaemonConfig,
 	client: PeerClient,
 	gluster: GlusterPorts,
 	log: (text: string) => void,
 ): BrickReceiver => {
 	const receiver = new BrickReceiver({
 		brickDirectory: brickDir,
+		writeWaitMs,
 		download: async (server, request, options) => client.download(server, PEER_PATHS.brick, request, options),
 		install: async (copy, set) => gluster.installCopy(copy, set),
 		log,
@@ -75,7 +76,7 @@ export const createSeedHandlers = (
 ): RouteHandlers['seeds'] => {
 	const sender = new BrickSender(path.join(config.state, 'seed'), () => node.state);
 	// A leftover only takes space.
-	sender.clear().catch(() => undefined);
+	sender.removeExpired(0).catch(() => undefined);
 	return {
 		brick: async (...request) => sender.handle(...request),
 		mirror: async (...request) => {

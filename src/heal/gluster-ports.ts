@@ -98,6 +98,8 @@ export class GlusterPorts implements MountPort, BrickPort {
 	readonly dirtyFlags = new DirtyFlags();
 	readonly #options: GlusterPortsOptions;
 	#generation = 0;
+	/** The directory from `installCopy`, until a brick starts there. */
+	#unstartedCopy: string | undefined;
 	/** Caches the brick's volfile, which the controller compares with the running brick's volfile every second. */
 	#volfile: {readonly key: string; readonly text: string} | undefined;
 
@@ -227,6 +229,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 		// All directories of the copy have changed recently, but no power failure has interrupted that.
 		await runOncePerBoot(this.#bootCheckFile, async () => Promise.resolve());
 		await replaceEmptyBrick(this.#getBrickPath(set), copy);
+		this.#unstartedCopy = this.#getBrickPath(set);
 	}
 
 	#getBrickPath(set: ServerSet): string {
@@ -238,9 +241,13 @@ export class GlusterPorts implements MountPort, BrickPort {
 	}
 
 	async start(set: ServerSet, directory: string): Promise<void> {
+		const isNewCopy = this.#unstartedCopy === directory;
+		this.#unstartedCopy = undefined;
 		await startBrick({
 			...this.#brickOptions(set, directory),
 			whileStopped: async () => {
+				// Its source has just had these repairs, which would keep writers waiting.
+				if (isNewCopy) return;
 				// glusterfsd rejects any other directory with a clear error, and HekaFS must not modify its content.
 				if ((await checkBrick(directory, set.filesystemId)).kind !== 'ok') return;
 				// Must precede clearing the dirty flags, which would make those directories the most recently changed ones.

@@ -11,6 +11,7 @@ import {close} from '../posix/files.ts';
 import {type MountedRoot} from '../posix/mount.ts';
 import {STATX_SIZE} from '../posix/statx.ts';
 import type {BytePath} from '../util/byte-path.ts';
+import {pollUntil} from '../util/wait.ts';
 import {DirtyQueue, type NameReport} from './dirty-queue.ts';
 import {PathIndex} from './path-index.ts';
 import {type ClusterScale, ScanSchedule} from './scan-schedule.ts';
@@ -33,6 +34,8 @@ const PASSES_MAX = 3;
 const PERSIST_SCAN_TIME_EVERY_MS = 600_000;
 /** Longer than a change of the server set takes. */
 const RESUME_WITHIN_MS = 30_000;
+/** How long an export waits for the changes that are queued when it is requested. */
+const DRAIN_BEFORE_EXPORT = {intervalMs: 20, timeoutMs: 10_000};
 /** A name and an inode number for each entry that the queue can hold. */
 const MIRRORED_AT_MAX = 4096;
 
@@ -258,8 +261,12 @@ export class MirrorFollower {
 		signal: AbortSignal,
 	): Promise<void> {
 		await this.#exportLock(async () => {
+			// The receiver's scan cannot detect a missing change that left the attributes as they were.
+			const {head} = this.#ring;
+			const isDrained = await pollUntil(() => ((this.#consumed - head) | 0) >= 0, DRAIN_BEFORE_EXPORT);
 			signal.throwIfAborted();
-			const isOutdated = this.isServed || this.#isBehind || this.unreadable > 0 || this.problem !== undefined;
+			const isOutdated =
+				!isDrained || this.isServed || this.#isBehind || this.unreadable > 0 || this.problem !== undefined;
 			if (this.getMetadata(filesystem) === undefined || isOutdated)
 				throw new HekafsError('HEKAFS_REFUSED', 'the mirror is not up to date');
 			if (this.#store.bytes > limitBytes)

@@ -60,6 +60,10 @@ const takeSummary = (archive: number): SeedSummary => {
 	return JSON.parse(json.toString()) as SeedSummary;
 };
 
+/** Not fs.rmSync, which in some versions of Node.js leaves a dangling symbolic link in place. */
+const removeEntry = (path: Buffer): void =>
+	(fs.lstatSync(path).isDirectory() ? fs.rmdirSync : fs.unlinkSync)(path);
+
 /** tar adds extended attributes to an existing directory, but removes none. */
 const clearDirectoryXattrs = (brick: string, path: BytePath): void => {
 	if (fs.lstatSync(fullPath(brick, path), {throwIfNoEntry: false})?.isDirectory() !== true) return;
@@ -68,8 +72,9 @@ const clearDirectoryXattrs = (brick: string, path: BytePath): void => {
 	});
 };
 
+/** tar must not outlive this process, which is killed when a pass is aborted. */
 const extract = (archive: number, brick: string): void => {
-	const {status, stderr, error} = spawnSync('tar', [...EXTRACT, '-C', brick], {
+	const {status, stderr, error} = spawnSync('setpriv', ['--pdeathsig=KILL', 'tar', ...EXTRACT, '-C', brick], {
 		stdio: [archive, 'ignore', 'pipe'],
 		encoding: 'utf8',
 	});
@@ -105,7 +110,7 @@ export const applyBrick = async ({brick, archive}: SeedTask & {kind: 'apply'}): 
 		const neededBytes = fs.fstatSync(fd).size + summary.sent.length * BLOCK_BYTES;
 		if (classifySpace(fs.statfsSync(brick)).freeBytes - neededBytes < RESERVE_BYTES)
 			throw systemError('ENOSPC', 'no space for a copy of the brick');
-		for (const path of summary.removed) fs.rmSync(fullPath(brick, path), {recursive: true, force: true});
+		for (const path of summary.removed.toReversed()) removeEntry(fullPath(brick, path));
 		for (const {path} of summary.sent) clearDirectoryXattrs(brick, path);
 		extract(fd, brick);
 		return summary.sent;

@@ -30,7 +30,7 @@ type Versions = Map<BytePath, string>;
 /** The coarsest ctime is that of ext4 with small inodes, 1 s. A change within that time can leave the ctime as it is. */
 const RECENT_S = 2;
 /** Appended to the version of a recently changed entry, so that the next pass sends it again. */
-const UNSETTLED = '?';
+const RECENT = '?';
 const DIRECTORY = 'd';
 
 const BATCH_BYTES = 1 << 20;
@@ -93,7 +93,7 @@ class ExportPass {
 	readonly sent: SentEntry[] = [];
 	readonly #previous: Versions;
 	readonly #archive: ArchiveFile;
-	readonly #settledBeforeS = BigInt(Math.floor(Date.now() / 1000) - RECENT_S);
+	readonly #recentFromS = BigInt(Math.floor(Date.now() / 1000) - RECENT_S);
 	/** By version: the first path of each file, and whether this pass replaces the receiver's inode. */
 	readonly #firstPaths = new Map<string, {readonly path: BytePath; readonly isSent: boolean}>();
 	readonly #attributes = Buffer.alloc(STATX_SIZE);
@@ -143,8 +143,8 @@ class ExportPass {
 	#send(fd: number, path: BytePath): void {
 		const attributes = statDescriptor(fd);
 		const version = formatVersion(attributes);
-		const isSettled = attributes.readBigInt64LE(STATX.ctimeSec) < this.#settledBeforeS;
-		this.versions.set(path, isSettled ? version : version + UNSETTLED);
+		const isRecent = attributes.readBigInt64LE(STATX.ctimeSec) >= this.#recentFromS;
+		this.versions.set(path, isRecent ? version + RECENT : version);
 		const name = `./${path}`;
 		const linkOf = this.#firstPaths.get(version)?.path;
 		if (linkOf !== undefined) {

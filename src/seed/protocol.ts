@@ -24,7 +24,7 @@ export type SentEntry =
 
 /** Describes the archive of one pass. Paths are relative to the brick. */
 export interface SeedSummary {
-	/** To be removed before the archive is extracted. */
+	/** To be removed before the archive is extracted. A directory is followed by all its entries. */
 	readonly removed: readonly BytePath[];
 	readonly sent: readonly SentEntry[];
 }

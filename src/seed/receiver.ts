@@ -15,8 +15,8 @@ import {runSeedTask} from './run-task.ts';
 const FEW_ENTRIES = 500;
 /** Bounds the passes while writers change more than that. */
 const PASSES_MAX = 5;
-/** Writers wait during the final pass, and also while the bricks restart. */
-const FINAL_PASS_LIMIT_MS = 4000;
+/** The part of `--write-wait` that is left for the steps after the final pass. */
+const LATER_STEPS_MS = 2500;
 const REMOVE_TIMEOUT_MS = 600_000;
 
 type CopyProgress = (text: string, done?: number, total?: number) => void;
@@ -37,8 +37,8 @@ export interface BrickReceiverOptions {
 	/** Replaces the empty brick directory for `set` with the complete copy. */
 	readonly install: (copy: string, set: ServerSet) => Promise<void>;
 	readonly log: (text: string) => void;
-	/** Default: FINAL_PASS_LIMIT_MS. */
-	readonly finalPassLimitMs?: number;
+	/** How long a writer waits for a change of the server set before it gets an error. */
+	readonly writeWaitMs: number;
 }
 
 /** A copy in progress. */
@@ -89,17 +89,21 @@ export class BrickReceiver {
 		});
 	}
 
-	async finish(set: ServerSet): Promise<boolean> {
+	async finish(set: ServerSet, pausedMs: number): Promise<boolean> {
 		// Writers must not wait for the copy of another `serve` command.
 		const session = this.#lock.activeCount === 0 ? this.#session : undefined;
 		if (session === undefined) return false;
 		this.#session = undefined;
 		return this.#lock(async () => {
-			const signal = AbortSignal.timeout(this.#options.finalPassLimitMs ?? FINAL_PASS_LIMIT_MS);
+			const signal = AbortSignal.timeout(
+				Math.max(0, Math.round(this.#options.writeWaitMs - pausedMs - LATER_STEPS_MS)),
+			);
 			try {
 				await this.#runPass(session, {signal}, computeSetId(set));
 			} catch (error) {
-				const problem = signal.aborted ? 'it would pause writers for too long' : describeErrorInline(error);
+				const problem = signal.aborted
+					? 'it would pause writers for longer than --write-wait'
+					: describeErrorInline(error);
 				this.#options.log(`cannot finish the copy of the brick of ${session.source.address}: ${problem}`);
 				return false;
 			}

@@ -1,18 +1,20 @@
 /** Sends this server's brick to a joining server, one pass per request (ADR-0094). */
 import {mkdir, readdir, rm} from 'node:fs/promises';
 import {join} from 'node:path';
-import pLimit from 'p-limit';
+import {lstatOrNull, orNull} from '../backing/files.ts';
 import {HekafsError} from '../errors.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {computeSetId} from '../membership/server-set.ts';
 import {type BrickSeedRequest} from './protocol.ts';
 import {runSeedTask} from './run-task.ts';
 
-/** Serves one copy at a time. A new copy ends the previous one, whose receiver then starts again. */
+/** The state of a session whose receiver has not requested a pass for this long is removed. */
+const SESSION_EXPIRY_MS = 3_600_000;
+
+/** Serves any number of receivers. Each session has its own files in the spool directory. */
 export class BrickSender {
 	readonly #spool: string;
 	readonly #getState: () => NodeState | undefined;
-	readonly #lock = pLimit(1);
 
 	/** @param spool A directory for archives and for the state between passes. It is created when needed. */
 	constructor(spool: string, getState: () => NodeState | undefined) {
@@ -30,32 +32,32 @@ export class BrickSender {
 		send: (file: string) => Promise<void>,
 		signal: AbortSignal,
 	): Promise<void> {
-		await this.#lock(async () => {
-			const state = this.#getState();
-			if (state?.brick == null) throw new HekafsError('HEKAFS_REFUSED', 'this node has no brick');
-			if (
-				fencedFor !== undefined &&
-				(state.pending === null || computeSetId(state.pending.change.to) !== fencedFor)
-			)
-				throw new HekafsError('HEKAFS_REFUSED', 'this server is not fenced for that change');
-			const getVersionsName = (number: number): string => `${session}.${number}`;
-			await mkdir(this.#spool, {recursive: true, mode: 0o700});
-			const archive = join(this.#spool, 'archive');
-			const previous = pass === 0 ? undefined : join(this.#spool, getVersionsName(pass - 1));
-			const next = fencedFor === undefined ? join(this.#spool, getVersionsName(pass)) : undefined;
-			try {
-				await runSeedTask({kind: 'export', brick: state.brick.directory, archive, previous, next}, signal);
-				await send(archive);
-			} finally {
-				for (const name of await readdir(this.#spool))
-					if (next === undefined || name !== getVersionsName(pass))
-						await rm(join(this.#spool, name), {force: true});
-			}
-		});
+		const state = this.#getState();
+		if (state?.brick == null) throw new HekafsError('HEKAFS_REFUSED', 'this node has no brick');
+		const pending = state.pending === null ? undefined : computeSetId(state.pending.change.to);
+		if (fencedFor !== undefined && fencedFor !== pending)
+			throw new HekafsError('HEKAFS_REFUSED', 'this server is not fenced for that change');
+		await mkdir(this.#spool, {recursive: true, mode: 0o700});
+		await this.removeExpired();
+		const getPath = (suffix: number | string): string => join(this.#spool, `${session}.${suffix}`);
+		const [archive, previous] = [getPath('tar'), pass === 0 ? undefined : getPath(pass - 1)];
+		const next = fencedFor === undefined ? getPath(pass) : undefined;
+		try {
+			await runSeedTask({kind: 'export', brick: state.brick.directory, archive, previous, next}, signal);
+			await send(archive);
+		} finally {
+			for (const file of [archive, previous ?? []].flat()) await rm(file, {force: true});
+		}
 	}
 
-	/** Removes what an interrupted copy has left. */
-	async clear(): Promise<void> {
-		await this.#lock(async () => rm(this.#spool, {recursive: true, force: true}));
+	/**
+	 * Removes the files of abandoned sessions.
+	 * @param maxAgeMs Use 0 at startup, when no session can be in use.
+	 */
+	async removeExpired(maxAgeMs = SESSION_EXPIRY_MS): Promise<void> {
+		for (const name of (await orNull(readdir(this.#spool))) ?? []) {
+			const file = join(this.#spool, name);
+			if (Date.now() - Number((await lstatOrNull(file))?.mtimeMs) >= maxAgeMs) await rm(file, {force: true});
+		}
 	}
 }

@@ -8,7 +8,7 @@ import {
 import {type Writable} from 'node:stream';
 import {pipeline} from 'node:stream/promises';
 
-/** @param response For observing the progress. */
+/** Opens the stream to which a body is written. It may also listen to `response`, to observe the progress. */
 export type SinkOpener = (response: IncomingMessage) => Writable;
 
 export interface HttpRequestOptions {

@@ -101,7 +101,13 @@ export const PLANTED_BUGS = {
 		Object.assign(ports, {atStep});
 	},
 	'a brick counts as complete although its copy failed'({node: {ports}}) {
-		wrap(ports.seed!, 'finish', finish => async set => finish(set).then(() => true));
+		wrap(
+			ports.seed!,
+			'finish',
+			finish =>
+				async (...args) =>
+					finish(...args).then(() => true),
+		);
 	},
 	'the set record is written to one brick instead of a quorum'(daemon) {
 		wrapWrites(daemon, (client, write) => (path, entry) => {

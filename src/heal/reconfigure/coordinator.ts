@@ -290,12 +290,14 @@ export const retryWhileBusy = async <T>(
 	{progress, signal}: Requester,
 	attempt: () => Promise<T>,
 ): Promise<T> => {
-	const deadline = ports.now() + BUSY_LIMIT_MS;
+	let deadline: number | undefined;
 	const isGone = (): boolean => signal?.aborted === true;
 	for (let lastReported = ''; ;) {
 		try {
 			return await attempt();
 		} catch (error) {
+			// From the first failure, because the first attempt of a join includes copying a brick.
+			deadline ??= ports.now() + BUSY_LIMIT_MS;
 			if (getErrorCode(error) !== 'HEKAFS_BUSY' || isGone() || ports.now() >= deadline) throw error;
 			const why = describeError(error);
 			if (why !== lastReported) progress(`waiting: ${why}`);

@@ -154,7 +154,7 @@ export class PeerHandler {
 		return {kind: 'yes', accepted: node.state?.pending?.accepted ?? null};
 	}
 
-	/** Confirms that this node can reach the joining server and, unless that is seeded, that the local brick blames it. */
+	/** Confirms that this node can reach the joining server and, unless the new brick is seeded, that the local brick blames it. */
 	async #confirmMark(change: SetChange, isSeeded: boolean): Promise<VoteResponse> {
 		const node = this.#node;
 		const joining = change.to.servers.find(server => server.uuid === change.subject);

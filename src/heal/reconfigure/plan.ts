@@ -52,7 +52,7 @@ export type ChangeStep =
 	/** Completes the copy of a brick that was made before the change, and makes it this node's new brick (ADR-0094). */
 	| {readonly kind: 'finishSeed'}
 	/**
-	 * Unless it is a complete copy, marks the new brick for healing, and has each server confirm the mark. This must precede any ordinary mount of the
+	 * Marks the new brick for healing if it is empty, and has each server confirm the mark. This must precede any ordinary mount of the
 	 * new set, which would show an empty root (docs/GLUSTER.md).
 	 */
 	| {readonly kind: 'markNewBrick'; readonly servers: readonly NodeUuid[]}
@@ -181,7 +181,7 @@ export const describeStep = (step: ChangeStep, formatNode: NodeFormatter = uuid 
 		case 'finishSeed':
 			return 'copy the last changes to the new brick, and verify them';
 		case 'markNewBrick':
-			return `unless the copy is complete, mark the new brick for healing from ${listNodes(step.servers, formatNode)}`;
+			return `mark the new brick for healing from ${listNodes(step.servers, formatNode)} if it is empty`;
 		case 'mountMaintenance':
 			return 'mount the new server set for maintenance';
 		case 'decide':

@@ -64,7 +64,9 @@ export interface ChangeContext {
 	/** The new brick directory of this node. */
 	brickDirectory: string | undefined;
 	/** Whether that directory is a verified copy of an old server's brick, and so needs no heal. */
-	isSeeded?: boolean;
+	isSeeded?: boolean | undefined;
+	/** When `closeGate` began, by the clock of the ports. */
+	pausedAtMs?: number;
 	/** The nodes that defer their switchover and need no further requests. */
 	readonly deferring: Set<NodeUuid>;
 	/** Whether a server may have recorded the change. From then on it cannot be dropped without a vote. */
@@ -243,6 +245,7 @@ const announce: Executor<'announce'> = async (context, step) => {
 const CHANGE_LIMIT_MS = 120_000;
 
 const closeGate: Executor<'closeGate'> = async context => {
+	context.pausedAtMs = context.node.ports.now();
 	await context.node.closeForSwitch(context.to, context.why, CHANGE_LIMIT_MS);
 };
 
@@ -448,7 +451,10 @@ const stopHealing = async (context: ChangeContext, servers: readonly NodeUuid[])
 
 /** No client can write and no heal is pending, so the source has every acknowledged write and does not change. */
 const finishSeed: Executor<'finishSeed'> = async context => {
-	context.isSeeded = (await context.node.ports.seed?.finish(context.to)) ?? false;
+	const {node, to, progress} = context;
+	context.isSeeded = await node.ports.seed?.finish(to, node.ports.now() - context.pausedAtMs!);
+	if (context.isSeeded === false)
+		progress('note: self-heal will fill the new brick, because it could not be copied');
 };
 
 /** Marks an empty new brick on the bricks that will fill it. Each server confirms the mark on its own brick. */

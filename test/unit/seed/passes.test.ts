@@ -111,6 +111,7 @@ const CHANGES: Record<string, string> = {
 	'a symbolic link that becomes a directory': 'rm link; mkdir link; echo x >link/file',
 	'two exchanged directories': 'mv a t; mv c a; mv t c',
 	'a replaced file whose handle remains': 'echo new >t; mv t four',
+	'a removed dangling link': 'rm -r .glusterfs/00/00/a a',
 	'a new hard link': 'ln a/one c/also',
 };
 

@@ -1,4 +1,5 @@
 /** A receiver and a sender of a brick, connected without a network. */
+import {randomUUID} from 'node:crypto';
 import * as fs from 'node:fs';
 import {copyFile, rename} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
@@ -11,7 +12,9 @@ import {setOf, uuidOf} from '../../support/sets.ts';
 
 const [FROM, TO] = [setOf(1, [1, 2]), setOf(2, [1, 2, 3])];
 
-const setUp = (t: ExecutionContext, finalPassLimitMs = 60_000) => {
+const WRITE_WAIT_MS = 60_000;
+
+const setUp = (t: ExecutionContext) => {
 	const scratch = fs.mkdtempSync(join(tmpdir(), 'hekafs-seed-'));
 	t.teardown(() => fs.rmSync(scratch, {recursive: true}));
 	const at = (path: string): string => join(scratch, path);
@@ -30,7 +33,7 @@ const setUp = (t: ExecutionContext, finalPassLimitMs = 60_000) => {
 		},
 		install: async copy => rename(copy, at('bricks/new')),
 		log: text => world.messages.push(text),
-		finalPassLimitMs,
+		writeWaitMs: WRITE_WAIT_MS,
 	});
 	const copy = async (): Promise<void> => receiver.copy(FROM, () => undefined);
 	return {at, world, sender, receiver, copy};
@@ -42,7 +45,7 @@ test('installs the copy with the changes up to the fence, and leaves nothing els
 	await copy();
 	fs.writeFileSync(at('source/f'), 'late');
 	world.isFenced = true;
-	t.true(await receiver.finish(TO));
+	t.true(await receiver.finish(TO, 0));
 	await receiver.discard();
 	t.is(fs.readFileSync(at('bricks/new/f'), 'utf8'), 'late');
 	t.deepEqual([fs.readdirSync(at('bricks')), fs.readdirSync(at('spool'))], [['new'], []]);
@@ -51,28 +54,28 @@ test('installs the copy with the changes up to the fence, and leaves nothing els
 test('installs nothing if the sender is not fenced', async t => {
 	const {at, world, receiver, copy} = setUp(t);
 	await copy();
-	t.false(await receiver.finish(TO));
+	t.false(await receiver.finish(TO, 0));
 	t.regex(world.messages.at(-1)!, /not fenced/);
 	await receiver.discard();
 	t.deepEqual(fs.readdirSync(at('bricks')), []);
 });
 
-test('installs nothing if the final pass exceeds its limit', async t => {
-	const {world, receiver, copy} = setUp(t, 1);
+test('installs nothing if the final pass would outlast the wait of the writers', async t => {
+	const {world, receiver, copy} = setUp(t);
 	await copy();
 	world.isFenced = true;
-	t.false(await receiver.finish(TO));
-	t.regex(world.messages.at(-1)!, /pause writers for too long/);
+	t.false(await receiver.finish(TO, WRITE_WAIT_MS - 1000));
+	t.regex(world.messages.at(-1)!, /longer than --write-wait/);
 });
 
 test('starts again if the sender has lost its state, without files of the first copy', async t => {
 	const {at, world, sender, receiver, copy} = setUp(t);
 	await copy();
-	await sender.clear();
+	await sender.removeExpired(0);
 	fs.renameSync(at('source/f'), at('source/g'));
 	await copy();
 	world.isFenced = true;
-	t.true(await receiver.finish(TO));
+	t.true(await receiver.finish(TO, 0));
 	t.deepEqual(fs.readdirSync(at('bricks/new')), ['.glusterfs', 'g']);
 });
 
@@ -81,5 +84,17 @@ test('leaves the brick to self-heal if no server can send it', async t => {
 	world.down = new Set([uuidOf(1), uuidOf(2)]);
 	await copy();
 	t.deepEqual(fs.readdirSync(at('bricks')), []);
-	t.false(await receiver.finish(TO));
+	t.false(await receiver.finish(TO, 0));
+});
+
+test('serves two receivers at once', async t => {
+	const {world, sender, receiver, copy} = setUp(t);
+	await copy();
+	await sender.handle(
+		{session: randomUUID(), pass: 0},
+		async () => Promise.resolve(),
+		new AbortController().signal,
+	);
+	world.isFenced = true;
+	t.true(await receiver.finish(TO, 0));
 });
