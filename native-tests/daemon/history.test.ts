@@ -19,36 +19,26 @@ const listVersions = async (daemon: LocalDaemon, name: string): Promise<Version[
 		.filter(Boolean)
 		.map(line => JSON.parse(line) as Version);
 
-/** Writes the file and waits until the history has `count` versions, so that consecutive writes are not merged. */
-const write = async (daemon: LocalDaemon, content: string, count: number): Promise<void> => {
-	await daemon.shell(`printf '${content}\\n' > "$1"/a`);
-	await waitFor(async () => (await listVersions(daemon, 'a')).length === count, {
-		what: `${count} versions`,
-	});
-};
-
 nativeTest(NEEDS, 'restores an overwritten and removed file with its owner, mode and content', async t => {
 	await using daemon = new LocalDaemon();
-	await daemon.start();
-	await daemon.shell('touch "$1"/a; chown 1234:5 "$1"/a; chmod 640 "$1"/a');
-	await waitFor(async () => (await listVersions(daemon, 'a')).length > 0, {
-		what: 'a version',
-	});
-	const initialCount = (await listVersions(daemon, 'a')).length;
-	await write(daemon, 'one', initialCount + 1);
-	await write(daemon, 'two', initialCount + 2);
+	await daemon.start({'--history-file-limit': '1'});
+	await daemon.shell('cd "$1"; touch a; chown 1234:5 a; chmod 640 a; echo one >a; echo two >a');
 	const versions = await listVersions(daemon, 'a');
+	t.deepEqual(
+		versions.map(({size}) => size),
+		[0, 4, 4],
+	);
 	const first = versions.at(-2)!.version.slice(0, 8);
 	t.is((await daemon.hfs('show', `a@${first}`)).stdout, 'one\n');
 	const diff = await daemon.hfs('diff', `${daemon.mountpoint}/a@${first}`);
 	t.true(diff.stdout.endsWith('-one\n+two\n'), diff.stdout + diff.stderr);
 	const dryRun = await daemon.hfs('restore', `a@${first}`, '--dry-run');
-	t.regex(dryRun.stdout, /^replace .*\/a, as of /);
+	t.regex(dryRun.stdout, /^replace a\n/);
 	t.is((await daemon.shell('cat "$1"/a')).stdout, 'two\n');
 	// Too large for the history.
 	await daemon.shell('seq 200000 >"$1"/a');
 	t.true((await daemon.hfs('diff', `a@${first}`)).stdout.endsWith('\n+200000\n'));
-	t.is((await daemon.hfs('restore', `a@${first}`)).exitCode, 6, 'the current content would be lost');
+	t.is((await daemon.hfs('restore', `a@${first}`)).exitCode, 3, 'the current content would be lost');
 	t.is((await daemon.shell('tail -n 1 "$1"/a')).stdout, '200000\n');
 	await daemon.shell('rm "$1"/a');
 	const restored = await daemon.hfs('restore', `a@${first}`);
@@ -93,49 +83,7 @@ nativeTest(NEEDS, 'restores a directory that was renamed into place and later re
 	const [version] = await listVersions(daemon, 'tenants/acme/credential');
 	const restored = await daemon.hfs('restore', `tenants/acme/credential@${version!.version}`);
 	t.is(restored.exitCode, 0, restored.stderr);
-	t.regex(restored.stdout, /Created directory \S*tenants\/acme /);
-	await daemon.shell('rm -r "$1"/tenants/acme');
-	t.is((await daemon.hfs('restore', 'tenants/acme')).exitCode, 2, 'no confirmation is possible');
-	const back = await daemon.hfs('restore', 'tenants/acme', '--yes');
-	t.is(back.exitCode, 0, back.stderr);
-	t.regex((await daemon.shell('ls "$1"/tenants/acme')).stdout, /^credential$/m);
-	t.is((await daemon.hfs('restore', 'tenants/acme', '--yes')).exitCode, 6, 'nothing is missing any more');
+	t.regex(restored.stdout, /^create  tenants\/acme\/$/m);
 	t.is((await daemon.shell('cat "$1"/tenants/acme/credential')).stdout, 'secret\n');
-});
-
-nativeTest(NEEDS, 'restores a removed directory with its permissions, omitting renamed files', async t => {
-	await using daemon = new LocalDaemon();
-	await daemon.start();
-	const made = await daemon.shell(
-		`cd "$1" && mkdir -p d/private/deep && chmod 750 d && chmod 700 d/private && chown 1000:1001 d/private d/private/deep &&
-		echo key > d/private/deep/key && chmod 644 d/private/deep/key && echo 1 > d/counter.new &&
-		echo 2 > 'd/mnt-my\\x2ddata.mount'`,
-	);
-	t.is(made.exitCode, 0, made.stderr);
-	await waitFor(async () => (await listVersions(daemon, 'd/counter.new')).length === 1, {
-		what: 'all files are in the history',
-	});
-	await daemon.shell('mv "$1"/d/counter.new "$1"/d/counter');
-	await waitFor(async () => (await listVersions(daemon, 'd/counter')).length === 1, {
-		what: 'the counter is in the history',
-	});
-	const listTree = `cd "$1" && find d -printf '%p %m %U:%G\\n' | sort`;
-	const before = (await daemon.shell(listTree)).stdout;
-	t.regex(before, /^d\/private 700 1000:1001$/m);
-	// The second variant removes it atomically, as the hfs_* scripts do.
-	for (const remove of ['rm -r "$1"/d', 'mkdir -p "$1"/.old && mv "$1"/d "$1"/.old/d && rm -r "$1"/.old']) {
-		await daemon.shell(remove);
-		const back = await daemon.hfs('restore', 'd', '--yes');
-		t.is(back.exitCode, 0, back.stdout + back.stderr);
-		t.regex(back.stdout, /^Skipped 1 renamed file\.$/m);
-		t.is((await daemon.shell(listTree)).stdout, before, remove);
-	}
-	await daemon.shell('rm -r "$1"/d');
-	// Reading the log flushes pending journal records.
-	await daemon.hfs('log');
-	await daemon.exec(['sh', '-c', `rm ${daemon.backing}/.hekafs/journal/*/*`]);
-	const unknown = await daemon.hfs('restore', 'd', '--yes');
-	t.is(unknown.exitCode, 3, unknown.stderr);
-	t.regex(unknown.stdout, /d\/private for root only: its former owner and mode are unknown/);
-	t.regex((await daemon.shell(listTree)).stdout, /^d 700 0:0\n.*^d\/private 700 0:0$/ms);
+	t.is((await daemon.hfs('restore', 'tenants/acme', '--yes')).exitCode, 2, '--at is missing');
 });

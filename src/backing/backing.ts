@@ -170,7 +170,6 @@ const VERBS: Readonly<Partial<Record<CallName, string>>> = {
 	createFiles: 'create files',
 	entriesFrom: 'list a directory',
 	readFilesCached: 'read',
-	keep: 'archive files',
 	list: 'list',
 	listCached: 'list',
 	mkdir: 'create',

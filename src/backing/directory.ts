@@ -3,17 +3,17 @@
  * Paths are relative to one descriptor of the root, so a lost mount never exposes the directory underneath. Failures
  * are thrown as Node system errors.
  */
-import {createHash, randomBytes} from 'node:crypto';
+import {randomBytes} from 'node:crypto';
 import {type BigIntStats} from 'node:fs';
 import * as fs from 'node:fs/promises';
 import {posix as paths} from 'node:path';
 import {LRUCache} from 'lru-cache';
 import {Errno, systemError} from '../posix/errno.ts';
 import {close as closeAtOnce, O} from '../posix/files.ts';
-import {AT, cstring, EMPTY_PATH} from '../posix/libc.ts';
+import {AT, cstring} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
 import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
-import {decodeStatx, type StatxSummary, STATX_SIZE, S_IFDIR, S_IFMT, S_IFREG} from '../posix/statx.ts';
+import {decodeStatx, type StatxSummary, STATX_SIZE, S_IFDIR, S_IFMT} from '../posix/statx.ts';
 import {procFdPath} from '../posix/blocking.ts';
 import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {splitPath, getParentPath} from './beneath.ts';
@@ -41,7 +41,6 @@ import {
 	withBeneath,
 	withDescriptor,
 	writeNew,
-	overwriteFile,
 } from './files.ts';
 import {readCtimeMs, ReadCache, makeChangeStamp} from './read-cache.ts';
 import {recoverSetAside, removeViaRename} from './set-aside.ts';
@@ -64,14 +63,6 @@ interface Space {
 	readonly availableBytes: number;
 	readonly files: number;
 	readonly freeFiles: number;
-}
-
-/** A file whose content was archived by `keep`. */
-export interface ArchivedFile extends StatxSummary {
-	/** SHA-256 of the content, 64 hexadecimal digits. */
-	readonly hash: string;
-	/** The ctime, which users cannot set, in ms since the epoch. */
-	readonly changedMs: number;
 }
 
 /** A file for `createFiles`. */
@@ -114,8 +105,6 @@ const DOT = Buffer.from('.');
 const DIRECTORY_CACHE_TTL_MS = 30_000;
 /** Bounds the cached descriptors; one per followed journal would be too many. */
 const DIRECTORY_CACHE_MAX = 16;
-/** Beyond this many cached names the object directory is listed again, since most have been pruned by then. */
-const CONTENTS_MAX = 32_768;
 /** AFR's errors for a name that refers to different files on different bricks. */
 const UNREADABLE = new Set<0 | Errno>([Errno.EIO, Errno.ENOTCONN]);
 
@@ -128,8 +117,6 @@ export class BackingDirectory {
 	readonly #device: bigint | undefined;
 	#rootFd: number | undefined;
 	readonly #locks = new Map<string, number>();
-	/** The names in the object directory of `keep`, including those created since it was listed. */
-	#contents: {readonly directory: string; readonly names: Set<string>} | undefined;
 	readonly #appendFiles = new AppendFileCache();
 	readonly #readCache = new ReadCache();
 	readonly #attributes = Buffer.alloc(STATX_SIZE);
@@ -573,81 +560,6 @@ export class BackingDirectory {
 			0,
 		);
 		orThrow(result, `setxattr ${name} of ${path}`);
-	}
-
-	/**
-	 * Archives the contents of regular files in `directory`, named by their SHA-256. Existing contents are not written
-	 * again.
-	 * @param limitMs Time budget. The first file is always processed.
-	 * @returns One result for each path processed in time. It is null if the file is missing, unreadable, larger than
-	 *   `maxBytes`, or changed while it was read.
-	 */
-	async keep(
-		paths: readonly Uint8Array[],
-		directory: string,
-		maxBytes: number,
-		limitMs: number,
-	): Promise<ReadonlyArray<ArchivedFile | null>> {
-		const endMs = performance.now() + limitMs;
-		const results: Array<ArchivedFile | null> = [];
-		for (const path of paths) {
-			if (results.length > 0 && performance.now() >= endMs) break;
-			try {
-				results.push(await this.#archiveFile(path, directory, maxBytes));
-			} catch (error) {
-				this.#directoryCache.delete(directory);
-				// Return the results so far. The caller gets this error when it requests the remaining paths.
-				if (results.length > 0) break;
-				throw error;
-			}
-		}
-		return results;
-	}
-
-	async #archiveFile(path: Uint8Array, directory: string, maxBytes: number): Promise<ArchivedFile | null> {
-		const found = await ignoreFileError(this.#readIfStable(path, maxBytes));
-		if (found === null) return null;
-		const {content, ...state} = found;
-		const hash = createHash('sha256').update(content).digest('hex');
-		const full = await this.#resolveCached(`${directory}/${hash}`);
-		// Write in place, since a temporary name would double the changes on all servers. An interrupted write leaves a
-		// shorter file, which is rewritten here, and readers verify the content against the hash.
-		if ((await orNull(fs.stat(full)))?.size !== content.length)
-			await overwriteFile(full, content, 0o600, await this.#isNewContent(directory, hash));
-		return {...state, hash};
-	}
-
-	/** Lists the object directory only once: it may hold 15,000 names, and only this node creates files in it. */
-	async #isNewContent(directory: string, name: string): Promise<boolean> {
-		if (this.#contents?.directory !== directory || this.#contents.names.size > CONTENTS_MAX)
-			this.#contents = {directory, names: new Set(await fs.readdir(await this.#resolve(directory)))};
-		const {names} = this.#contents;
-		const isNew = !names.has(name);
-		// Add the name before creating the file, so that a retry after a partial failure checks whether it exists.
-		names.add(name);
-		return isNew;
-	}
-
-	async #readIfStable(
-		path: Uint8Array,
-		maxBytes: number,
-	): Promise<(Omit<ArchivedFile, 'hash'> & {content: Buffer}) | null> {
-		return this.#beneath(path, READING, async fd => {
-			const refreshAttributes = async (): Promise<boolean> =>
-				(await pooled.statx(fd, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_FORCE_SYNC, this.#attributes)) === 0;
-			if (!(await refreshAttributes())) return null;
-			const state = decodeStatx(this.#attributes);
-			const stamp = makeChangeStamp(this.#attributes, state);
-			if ((state.mode & S_IFMT) !== S_IFREG || state.size > maxBytes) return null;
-			const content = await readToEnd(fd, maxBytes, 'the file');
-			// A version with the wrong timestamp is worse than none. The concurrent change triggers its own archiving.
-			if (
-				!(await refreshAttributes()) ||
-				makeChangeStamp(this.#attributes, decodeStatx(this.#attributes)) !== stamp
-			)
-				return null;
-			return {...state, size: content.length, changedMs: readCtimeMs(this.#attributes), content};
-		});
 	}
 
 	/**

@@ -198,22 +198,6 @@ export const readToEnd = async (fd: number, maxBytes: number, path: string): Pro
 	}
 };
 
-/**
- * Creates or overwrites a file. Neither atomic nor synced.
- * @param isNew Set if the file is known not to exist, which saves listing the directory.
- */
-export const overwriteFile = async (
-	path: string,
-	data: Uint8Array,
-	mode: number,
-	isNew = false,
-): Promise<void> => {
-	const opened = isNew
-		? open(path, O.WRONLY | O.CREAT | O.EXCL | O.NOFOLLOW, mode)
-		: openExistingOrNew(path, O.WRONLY | O.TRUNC | O.NOFOLLOW, mode);
-	await withDescriptor(opened, async fd => writeAll(fd, data));
-};
-
 /** Creates a file that must not exist, writes it and syncs it. */
 export const writeNew = async (path: string, data: string | Uint8Array, mode: number): Promise<void> =>
 	withDescriptor(open(path, O.WRONLY | O.CREAT | O.EXCL | O.NOFOLLOW, mode), async fd => {
@@ -279,7 +263,7 @@ export const groupByDirectory = (paths: readonly BytePath[]): ReadonlyMap<BytePa
 	return found;
 };
 
-/** Enough for a journal and an index. */
+/** Enough for a segment of the history and its data file. */
 const OPEN_MAX = 2;
 
 /** Appends to files and keeps them open, because opening a file over GlusterFS costs as much as writing to it. */

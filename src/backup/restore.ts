@@ -56,7 +56,7 @@ const computeDigest = (full: Buffer, {kind}: ScannedFile): string => {
  * @param needsDigest Selects the paths to read. The others get an empty digest.
  * @throws HekafsError HEKAFS_REFUSED if a file cannot be read.
  */
-const addDigests = (
+export const addDigests = (
 	root: string,
 	scan: TreeScan,
 	needsDigest: (path: BytePath) => boolean,
@@ -85,7 +85,8 @@ interface RestoreOptions extends ArchiveSource {
 	readonly progress: (text: string, done?: number, total?: number) => void;
 }
 
-const mayBeSame = (a: ScannedFile | undefined, b: ScannedFile | undefined): boolean =>
+/** Whether two entries can only be told apart by their digests. */
+export const mayBeSame = (a: ScannedFile | undefined, b: ScannedFile | undefined): boolean =>
 	a !== undefined && a.kind === b?.kind && (a.kind === 'directory' || a.size === b.size);
 
 /** An archive extracted into a temporary directory, with its restore plan. Disposal deletes the directory. */

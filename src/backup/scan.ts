@@ -8,7 +8,7 @@ import {Errno, errnoName, hasErrorCode} from '../posix/errno.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import {statx, STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG} from '../posix/statx.ts';
 import {getIno, getSize, getFileType} from '../mirror/record.ts';
-import {type BytePath, joinPath, pathToBytes, toBytePath} from '../util/byte-path.ts';
+import {type BytePath, joinPath, pathToBytes, splitNames, toBytePath} from '../util/byte-path.ts';
 
 /** The top-level directory of internal metadata, which is never backed up or restored. */
 export const METADATA_DIRECTORY = '.hekafs';
@@ -61,9 +61,10 @@ const isGone = (error: unknown): boolean => hasErrorCode(error, 'ENOENT', 'ENOTD
 /**
  * Reads the attributes of everything below `root`, bypassing the kernel's attribute cache. Files that vanish during
  * the scan are omitted.
+ * @param options `top` limits the scan to one path, its ancestors and its contents.
  * @throws HekafsError HEKAFS_REFUSED if an entry cannot be read; the signal's reason.
  */
-export const scanTree = async (root: string, {signal}: {readonly signal: AbortSignal}): Promise<TreeScan> => {
+export const scanTree = async (root: string, {signal, top = ''}: {readonly signal: AbortSignal; readonly top?: BytePath}): Promise<TreeScan> => {
 	const entries = new Map<BytePath, ScannedFile>();
 	const statxBuffer = Buffer.alloc(STATX_SIZE);
 	const visit = async (path: BytePath): Promise<void> => {
@@ -76,9 +77,10 @@ export const scanTree = async (root: string, {signal}: {readonly signal: AbortSi
 		const entry = toScannedFile(statxBuffer);
 		entries.set(path, entry);
 		if (entry.kind !== 'directory') return;
+		const next = splitNames(top)[splitNames(path).length];
 		let names: BytePath[];
 		try {
-			names = (await readdir(full, {encoding: 'buffer'})).map(toBytePath).sort();
+			names = next !== undefined ? [next] : (await readdir(full, {encoding: 'buffer'})).map(toBytePath).sort();
 		} catch (error) {
 			if (isGone(error)) return;
 			throw unreadableError(full, (error as Error).message);

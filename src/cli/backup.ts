@@ -2,7 +2,7 @@
 import {type Recipients} from '../backup/archive.ts';
 import {type BackupTarget, checkTarget, createBackup, type WrittenBackup} from '../backup/create.ts';
 import {readMirror, readMount} from '../backup/read-tree.ts';
-import {EXIT, getErrorCode, HekafsError} from '../errors.ts';
+import {EXIT, type ExitCode, getErrorCode, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/responses.ts';
 import {escapePath} from '../journal/log.ts';
 import {type TreeSnapshot} from '../lease/snapshots.ts';
@@ -11,6 +11,9 @@ import {parsePath, parseSeconds} from '../settings/config-values.ts';
 import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {type RegisterCommand, type CommandContext} from './context.ts';
 import {formatCount, formatSize} from './format.ts';
+import {createNodeNamer} from './find-node.ts';
+import {describeGaps, describeInexactPath, fetchPastFiles, formatInexact} from './past-files.ts';
+import {AT_HELP, resolveAt} from './past-time.ts';
 import {requestScrub} from './scrub.ts';
 import {type OpenSnapshot, openSnapshot} from './snapshot.ts';
 import {fetchStableStatus} from './status.ts';
@@ -181,7 +184,47 @@ const toRecipients = (values: readonly string[]): Recipients => {
 	return {recipient: values.filter(isKey), 'recipients-file': values.filter(value => !isKey(value))};
 };
 
+const SECRETS_WARNING =
+	'the archive contains all secrets of the filesystem; keep its copies at mode 0600, or use --encrypt';
+
+const formatResult = ({file, entries, bytes}: WrittenBackup, asOf: string): string =>
+	`${file}: ${formatCount(entries, 'entry', 'entries')}, ${formatSize(bytes)}, as of ${asOf}\n`;
+
+/**
+ * Archives the tree as it was at a past time.
+ * @returns EXIT.degraded if the history cannot tell that state exactly. No archive is written then without `inexact`.
+ */
+const backUpPast = async (
+	context: CommandContext,
+	target: BackupTarget,
+	{at, allowsInexact}: {readonly at: string; readonly allowsInexact: boolean},
+): Promise<ExitCode> => {
+	const {terminal, signal} = context;
+	const time = await resolveAt(context, at);
+	const {report} = await fetchStableStatus(context);
+	checkTarget(target, report.mountpoint);
+	using files = await fetchPastFiles(context, {path: '.', at: time});
+	const inexact = [...describeGaps(files.gaps, createNodeNamer(report)), ...files.inexact.map(describeInexactPath)];
+	const asOf = new Date(files.timeMs).toISOString();
+	if (!context.json()) terminal.out(formatInexact(inexact));
+	const tree = readMount(files.directory, undefined, () => undefined);
+	const written =
+		inexact.length > 0 && !allowsInexact
+			? undefined
+			: await createBackup({...target, tree, confirm: async () => Promise.resolve(), signal, progress: () => undefined});
+	if (context.json()) terminal.out(toJsonText({file: null, ...written, asOf, source: 'history', inexact}));
+	else if (written === undefined)
+		terminal.out('No backup was written, because it would not be exact. Choose another time, or go on with --inexact.\n');
+	else {
+		terminal.out(formatResult(written, asOf));
+		if (target.recipients === undefined) terminal.err(`hfs_config: ${SECRETS_WARNING}\n`);
+	}
+	return inexact.length === 0 ? EXIT.ok : EXIT.degraded;
+};
+
 interface BackupFlags {
+	readonly at?: string;
+	readonly inexact?: boolean;
 	readonly encrypt?: readonly string[];
 	readonly wait?: number;
 	readonly anyMoment?: boolean;
@@ -197,6 +240,8 @@ export const registerBackup: RegisterCommand = (program, context) => {
 			'<file>',
 			'a new .tar.zst, .tar.gz or .tar file outside the mount point; add .age with --encrypt',
 		)
+		.option('--at <time>', `archive a past state from the history: ${AT_HELP}`)
+		.option('--inexact', 'with --at: go on although the history lacks something')
 		.option(
 			'--encrypt <recipient>',
 			'encrypt to an age or SSH public key, or to a file of them; may be repeated',
@@ -224,12 +269,13 @@ Examples: back up before a change; back up every night, encrypted
   hfs_config backup /srv/backup/hekafs-$(date +%F).tar.zst.age --encrypt /root/backup.pub`,
 		)
 		.action(
-			context.wrapAction(async (file: string, {encrypt, wait, anyMoment, verify}: BackupFlags) => {
+			context.wrapAction(async (file: string, {at, inexact = false, encrypt, wait, anyMoment, verify}: BackupFlags) => {
+				const target = {file: parsePath(file), recipients: encrypt && toRecipients(encrypt)};
+				if (at !== undefined) return backUpPast(context, target, {at, allowsInexact: inexact});
 				const {terminal} = context;
 				const warn = (text: string): void => terminal.err(`hfs_config: ${text}\n`);
 				const result = await runBackup(context, {
-					file: parsePath(file),
-					recipients: encrypt && toRecipients(encrypt),
+					...target,
 					waitMs: (wait ?? DEFAULT_WAIT_S) * 1000,
 					anyMoment: anyMoment ?? false,
 					verify,
@@ -238,13 +284,8 @@ Examples: back up before a change; back up every night, encrypted
 				if (context.json())
 					terminal.out(toJsonText({...result, leftOut: result.leftOut.map(formatBytePath)}));
 				else {
-					terminal.out(
-						`${result.file}: ${formatCount(result.entries, 'entry', 'entries')}, ${formatSize(result.bytes)}, as of ${result.asOf}\n`,
-					);
-					if (encrypt === undefined)
-						warn(
-							'the archive contains all secrets of the filesystem; keep its copies at mode 0600, or use --encrypt',
-						);
+					terminal.out(formatResult(result, result.asOf));
+					if (encrypt === undefined) warn(SECRETS_WARNING);
 				}
 				return EXIT.ok;
 			}),

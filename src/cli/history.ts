@@ -5,15 +5,14 @@ import {lstatSync, readFileSync, type Stats} from 'node:fs';
 import path from 'node:path';
 import * as z from 'zod';
 import {EXIT, HekafsError} from '../errors.ts';
+import {type VersionRequest} from '../http/control.ts';
 import {toJsonText} from '../http/responses.ts';
 import {escapePath} from '../journal/log.ts';
 import {hasErrorCode} from '../posix/errno.ts';
 import {decodeJson} from '../membership/decode.ts';
-import {type StatusReport} from '../membership/report.ts';
 import {toRootRelativePath} from '../util/paths.ts';
 import {renderRows} from '../util/text-table.ts';
 import {formatUser, lookUpAccountName} from './accounts.ts';
-import {indexChanges, type LoggedChange, MAX_RECORD_LAG_MS, parseChange} from './authors.ts';
 import {runOperation, type RegisterCommand, type CommandContext} from './context.ts';
 import {createNodeNamer} from './find-node.ts';
 import {formatCount, formatSize} from './format.ts';
@@ -35,7 +34,8 @@ const versionSchema = z.object({
 	path: z.string().default(''),
 	pathBytes: z.base64().default(''),
 	removed: z.boolean().default(false),
-	content: z.base64().default(''),
+	/** Absent for a version that a scan has found. */
+	author: z.object({node: z.string(), uid: z.int()}).optional(),
 });
 export type FileVersion = z.infer<typeof versionSchema>;
 
@@ -87,7 +87,7 @@ export const parseVersionSpec = (text: string): {readonly path: string; readonly
 
 /** What `hfs_config history` shows in addition to the stored versions. */
 interface HistoryAnnotations {
-	/** `user@node` for each version; undefined where the journal no longer has the change. */
+	/** `user@node` for each version; undefined where it is unknown. */
 	readonly authors?: ReadonlyArray<string | undefined>;
 	/** For a single file: whether the newest version is its current content. */
 	readonly isNewestCurrent?: boolean;
@@ -167,7 +167,7 @@ export const requireInHistory = async (context: CommandContext, file: Buffer): P
 		`the current content of ${escapePath(file)} is not in the history and would be lost`,
 		{
 			remedy:
-				'Move it away, then run the command again. The history records files of up to 512 KiB, 2 seconds after a change.',
+				'Move it away, then run the command again. For the limits of the history, run: hfs_config status',
 		},
 	);
 };
@@ -196,61 +196,32 @@ const resolveRelativeVersion = async (
 };
 
 /**
+ * Resolves `PATH@HASH-PREFIX`, or `PATH@-N` for the Nth version before the current one, to a path and a hash prefix.
+ * @throws HekafsError HEKAFS_USAGE for a malformed spec; HEKAFS_REFUSED if there is no such earlier version.
+ */
+export const resolveVersionSpec = async (context: CommandContext, spec: string): Promise<VersionRequest> => {
+	const {path: given, version} = parseVersionSpec(spec);
+	if (!/^-[1-9]\d*$/.test(version)) return {path: given, version};
+	const {mountpoint} = (await fetchStatus(context)).report;
+	return {path: given, version: await resolveRelativeVersion(context, mountpoint, given, -Number(version))};
+};
+
+/**
  * Fetches a version with its content.
- * @param spec `PATH@HASH-PREFIX`, or `PATH@-N` for the Nth version before the current one.
  * @returns `file` is the absolute path.
- * @throws HekafsError HEKAFS_USAGE for a malformed spec; HEKAFS_REFUSED if there is no such version.
+ * @throws HekafsError as `resolveVersionSpec`; HEKAFS_REFUSED if there is no such version.
  */
 export const fetchVersion = async (
 	context: CommandContext,
 	spec: string,
 ): Promise<{readonly version: FileVersion; readonly content: Buffer; readonly file: string}> => {
 	const {mountpoint} = (await fetchStatus(context)).report;
-	const {path: given, version: wanted} = parseVersionSpec(spec);
-	const hash = /^-[1-9]\d*$/.test(wanted)
-		? await resolveRelativeVersion(context, mountpoint, given, -Number(wanted))
-		: wanted;
-	let version: FileVersion | undefined;
-	await runOperation(
-		context,
-		'/v1/version',
-		{path: given, version: hash},
-		line => (version = parseVersion(line)),
-	);
-	if (version === undefined) throw new HekafsError('HEKAFS_PEER_INVALID', 'hekafsd returned no version');
-	const file = path.join(mountpoint, version.path);
-	return {version, content: Buffer.from(version.content, 'base64'), file};
-};
-
-/** @param target The file or directory, relative to the root of the filesystem. */
-const fetchAuthors = async (
-	context: CommandContext,
-	report: StatusReport,
-	target: string,
-	versions: readonly FileVersion[],
-): Promise<ReadonlyArray<string | undefined>> => {
-	const oldestMs = versions.reduce((oldest, {time}) => Math.min(oldest, Date.parse(time)), Date.now());
-	const request = {
-		follow: false,
-		locks: true,
-		// The top-level directory also covers the renames of ancestors.
-		path: target.split('/')[0] || '.',
-		sinceMs: Math.max(0, oldestMs - MAX_RECORD_LAG_MS),
-	};
-	const changes: LoggedChange[] = [];
-	await runOperation(context, '/v1/log', request, line => {
-		const change = parseChange(line);
-		if (change !== undefined) changes.push(change);
-	}).catch(() => {
-		// The versions are still useful if the journals cannot be read.
-		context.signal.throwIfAborted();
-	});
-	const findChange = indexChanges(changes);
-	const nodeName = createNodeNamer(report);
-	return versions.map(({path: file, time}) => {
-		const change = findChange(file === '' ? escapePath(Buffer.from(target)) : file, time);
-		return change && `${formatUser(change.uid)}@${nodeName(change.node)}`;
-	});
+	const lines: string[] = [];
+	await runOperation(context, '/v1/version', await resolveVersionSpec(context, spec), line => lines.push(line));
+	const version = parseVersion(lines.pop() ?? '');
+	// Cast: only root can serve this socket.
+	const pieces = lines.map(line => Buffer.from((JSON.parse(line) as {piece: string}).piece, 'base64'));
+	return {version, content: Buffer.concat(pieces), file: path.join(mountpoint, version.path)};
 };
 
 const annotateVersions = async (
@@ -261,8 +232,9 @@ const annotateVersions = async (
 	if (versions.length === 0) return {};
 	const {report} = await fetchStatus(context);
 	const target = toRootRelativePath(given, report.mountpoint);
+	const nameNode = createNodeNamer(report);
 	return {
-		authors: await fetchAuthors(context, report, target, versions),
+		authors: versions.map(({author}) => author && `${formatUser(author.uid)}@${nameNode(author.node)}`),
 		isNewestCurrent: matchesAnyVersion(path.join(report.mountpoint, target), versions.slice(-1)),
 	};
 };
@@ -309,7 +281,7 @@ export const registerShow: RegisterCommand = (program, context) => {
 		.action(
 			context.wrapAction(async (spec: string) => {
 				const {content, version} = await fetchVersion(context, await resolvePathArgument(context, spec));
-				context.terminal.out(context.json() ? toJsonText(version) : content);
+				context.terminal.out(context.json() ? toJsonText({...version, content: content.toString('base64')}) : content);
 				return EXIT.ok;
 			}),
 		);

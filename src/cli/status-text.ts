@@ -6,6 +6,7 @@ import {detailReasons} from '../membership/report-text.ts';
 import {describeSpace} from '../membership/space.ts';
 import {formatAge} from '../util/format-age.ts';
 import {type Cell, renderRows, wrap} from '../util/text-table.ts';
+import {formatCount, formatSize} from './format.ts';
 import {type Colour, type Paint} from './terminal.ts';
 
 type SummaryLine = readonly [label: string, text: string, colour?: Colour | undefined];
@@ -34,6 +35,14 @@ const spaceLines = ({space}: StatusReport): readonly SummaryLine[] =>
 				],
 			];
 
+const historyLines = ({history}: StatusReport): readonly SummaryLine[] => {
+	if (history === undefined) return [];
+	const {since, bytes, days, limitBytes, fileLimitBytes} = history;
+	const extent = since === null ? 'not begun' : `since ${formatTime(since)}, ${formatSize(bytes ?? 0)}`;
+	const limits = `${formatCount(days, 'day')}, ${formatSize(limitBytes)}, ${formatSize(fileLimitBytes)} per file`;
+	return [['History', `${extent} (limits: ${limits})`]];
+};
+
 const formatSummary = (report: StatusReport, paint: Paint): string[] => {
 	const lines = [
 		healthLine(report),
@@ -42,6 +51,7 @@ const formatSummary = (report: StatusReport, paint: Paint): string[] => {
 			text,
 			isCritical === true ? 'red' : undefined,
 		]),
+		...historyLines(report),
 		...spaceLines(report),
 	];
 	return renderRows(

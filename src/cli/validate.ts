@@ -6,7 +6,7 @@ import {EXIT, type ExitCode, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/responses.ts';
 import {VALIDATE_MAX_BYTES} from '../http/control.ts';
 import {sanitizeText, decodeJson} from '../membership/decode.ts';
-import {type RegisterCommand, runOperation} from './context.ts';
+import {type CommandContext, type RegisterCommand, runOperation} from './context.ts';
 import {resolvePathArgument} from './history.ts';
 import {fetchStatus} from './status.ts';
 import {type Paint, createPainter} from './terminal.ts';
@@ -84,6 +84,17 @@ const parseReply = (line: string): ValidateReply => {
 	);
 };
 
+/**
+ * Runs this node's validators on a content without saving it.
+ * @param path Selects the validators: absolute, or relative to the root of the filesystem.
+ * @throws HekafsError as `runOperation`.
+ */
+export const runValidators = async (context: CommandContext, path: string, content: Buffer): Promise<ValidateReply> => {
+	let line = '';
+	await runOperation(context, '/v1/validate', {path, content: content.toString('base64')}, text => (line = text));
+	return parseReply(line);
+};
+
 const formatReply = ({path, validators}: ValidateReply, paint: Paint): string => {
 	if (validators.length === 0)
 		return `${path}: no validator matches this path. Use --as PATH to validate the file under another path.\n`;
@@ -121,10 +132,7 @@ export const addValidate: RegisterCommand = (program, context) => {
 					options.as === undefined
 						? defaultTarget(file, mountpoint)
 						: await resolvePathArgument(context, options.as);
-				const content = (await readContent(file)).toString('base64');
-				let line = '';
-				await runOperation(context, '/v1/validate', {path, content}, text => (line = text));
-				const reply = parseReply(line);
+				const reply = await runValidators(context, path, await readContent(file));
 				const result = overallResult(reply);
 				out(context.json() ? toJsonText({result, ...reply}) : formatReply(reply, createPainter(outColours)));
 				if ((plugins?.problems.length ?? 0) > 0)

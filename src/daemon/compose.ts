@@ -16,6 +16,8 @@ import {Errno} from '../posix/errno.ts';
 import {Mirror} from '../mirror/mirror.ts';
 import {generationDirectory, generationName, GlusterPorts} from '../heal/gluster-ports.ts';
 import {isClean} from '../heal/heal-counter.ts';
+import {ClusterClock} from '../history/clock.ts';
+import {History} from '../history/history.ts';
 import {Journal} from '../journal/journal.ts';
 import {openLockCheckStore, type LockCheckStore} from '../heal/reconfigure/lock-check.ts';
 import {Controller} from '../heal/controller.ts';
@@ -25,6 +27,7 @@ import {ControllerState} from '../heal/controller-state.ts';
 import {PeerHandler} from '../heal/reconfigure/peer-handler.ts';
 import {type HealSummary, type OverlayControl, systemClock} from '../heal/ports.ts';
 import {DaemonControl, type Reloader} from '../http/control-handlers.ts';
+import {findLatestVersions} from '../http/history-queries.ts';
 import {PageSource} from '../http/page/source.ts';
 import {PeerClient, createPeerPort as peerPortOf} from '../http/peer-client.ts';
 import {Reporter} from '../http/reporter.ts';
@@ -34,7 +37,7 @@ import {KeyStore} from '../keys/key-store.ts';
 import {Gate} from '../membership/gate.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
-import {type Server, type ServerSet} from '../membership/server-set.ts';
+import {hasServer, type Server, type ServerSet} from '../membership/server-set.ts';
 import {type OverlayLayout} from '../overlay/handover/recovered-state.ts';
 import {type OverlayHandover} from '../overlay/handover/saved-state.ts';
 import {prepareOverlayMountpoint} from '../overlay/mountpoint.ts';
@@ -160,6 +163,7 @@ interface Components extends ReturnType<typeof createDiskFaultHandlers> {
 	readonly control: DaemonControl;
 	readonly counter: JournalCounter;
 	readonly journal: Journal;
+	readonly history: History;
 	readonly page: PageSource;
 	readonly plugins: Plugins;
 	readonly inotifyReplay: InotifyReplay;
@@ -196,6 +200,25 @@ const createInotifyReplay = (journal: () => Journal, slot: OverlaySlot): Inotify
 		pollJournals: async () => journal().pollFast(),
 		files: () => journal().files,
 		log,
+	});
+
+const createHistory = (
+	config: DaemonConfig,
+	{node, discovery, counter}: Pick<Components, 'node' | 'discovery' | 'counter'>,
+	slot: OverlaySlot,
+): History =>
+	new History({
+		node,
+		limits: config.history,
+		clock: new ClusterClock({
+			listSamples: () => discovery.listServerClocks(),
+			poll: async () => discovery.pollAll(),
+		}),
+		stateDirectory: config.state,
+		cleanly: counter.cleanly,
+		isServer: () => node.state === undefined || hasServer(node.state.set, node.self),
+		untilDelivered: async () => slot.mounted?.untilHistoryDelivered(),
+		listAnnounced: config.backend.kind === 'gluster' ? async () => slot.leases?.listAnnounced() ?? [] : undefined,
 	});
 
 const createGlusterPorts = (
@@ -270,7 +293,10 @@ const buildComponents = (
 	const members = () => discovery.members();
 	const invalidateLeases = async (): Promise<void> => slot.leases?.invalidate();
 	// After a failure the invalidation is repeated in the background.
-	const publishRepair = async (): Promise<void> => invalidateLeases().catch(() => undefined);
+	const publishRepair = async (): Promise<void> => {
+		history.requestScan();
+		await invalidateLeases().catch(() => undefined);
+	};
 	const allReady = new ClusterReadiness(node, members);
 	const peers = new PeerHandler(node, () => loop.requestTick(), allReady);
 	const loop: Controller = new Controller({
@@ -300,6 +326,7 @@ const buildComponents = (
 		slot,
 	});
 	const counter = new JournalCounter(config.state);
+	const history = createHistory(config, {node, discovery, counter}, slot);
 	const journal: Journal = new Journal({
 		node,
 		counter,
@@ -336,6 +363,7 @@ const buildComponents = (
 			mirror,
 			clocks,
 			scrub: () => scrubber.state.record?.result,
+			history: () => history.report(),
 			plugins: () => plugins.report(),
 		},
 		() => slot.mounted,
@@ -358,12 +386,13 @@ const buildComponents = (
 		fetchReport: async peer => client.fetchReport(peer),
 	});
 	const volfile = (set: ServerSet) => gluster.volfile(set);
-	const all = {node, loop, journal, repairs: makeRepairSchedule(config, node, loop, gluster, publishRepair)};
+	const all = {node, loop, journal, history, repairs: makeRepairSchedule(config, node, loop, gluster, publishRepair)};
 	const scrubber: Scrubber = new Scrubber({
 		...all,
 		members,
 		post: async (...request) => client.send(...request),
 		onRepaired: publishRepair,
+		readHistory: async paths => findLatestVersions(history, paths),
 		settings: config,
 		mirrorDirectory: getMirrorDirectory(config),
 	});
@@ -420,7 +449,7 @@ const getMirrorDirectory = (config: DaemonConfig): string => path.join(config.st
 
 const mount = async (
 	config: DaemonConfig,
-	{node, loop, control, counter, plugins, formerNames}: Components,
+	{node, loop, control, counter, plugins, formerNames, history}: Components,
 	slot: OverlaySlot,
 	handover: OverlayHandover | undefined,
 ): Promise<Overlay> =>
@@ -441,6 +470,7 @@ const mount = async (
 				? async request => slot.leases?.handle(request) ?? Errno.ENOTCONN
 				: undefined,
 		onLinkedWrite: config.backend.kind === 'gluster' ? async file => formerNames.checkWrite(file) : undefined,
+		history: {fileLimitBytes: config.history.fileLimitBytes, record: recorded => history.record(recorded)},
 		validation: plugins,
 		onControl: command => void runControlCommand(command, control, log),
 		// Only while the loop is steady: once it knows of the partition, it probes frequently by itself.
@@ -450,7 +480,7 @@ const mount = async (
 		onProblem: log,
 	});
 
-const createLeases = ({node, journal}: Components, overlay: Overlay, mirror: Mirror): Leases =>
+const createLeases = ({node, journal, history}: Components, overlay: Overlay, mirror: Mirror): Leases =>
 	new Leases({
 		node: node.self,
 		table: overlay.leases,
@@ -459,6 +489,8 @@ const createLeases = ({node, journal}: Components, overlay: Overlay, mirror: Mir
 		mirror,
 		hasUnrecordedWrites: () => overlay.recordOverdueWrites(),
 		flushJournal: async () => journal.writePending(),
+		history,
+		onAbandoned: async periods => history.recordAbandoned(periods),
 		readJournals: async () => journal.readToEnd(),
 		log,
 	});
@@ -540,6 +572,7 @@ const startComponents = async (
 		inotifyReplay,
 		scrubber,
 		trust,
+		history,
 	}: Components,
 	overlay: Overlay,
 	handover: DaemonHandover | undefined,
@@ -564,6 +597,7 @@ const startComponents = async (
 		discovery.start(peers => {
 			void rollbackDetector.applyReports(discovery.reports());
 			scrubber.state.applyReports(discovery.reports());
+			history.clock.update();
 			loop.onDiscovery();
 			trust.handleDiscovery(peers);
 		});
@@ -692,6 +726,7 @@ export const startDaemon = async (
 	if (handover !== undefined) await components.plugins.load();
 	components.plugins.start();
 	components.journal.start();
+	components.history.start();
 	reporter.start();
 	stack.release();
 	const identity = new UuidWatcher(config, self, () => node.state);
@@ -702,7 +737,7 @@ export const startDaemon = async (
 			const canSuspend = (): boolean =>
 				node.current === current && node.ports.gate.state === 'open' && !node.busy && !node.changing;
 			if (current === undefined || !canSuspend()) throw busyError();
-			await components.journal.flush();
+			await Promise.all([components.journal.flush(), components.history.flush()]);
 			const overlayHandover = await overlay.suspend(SUSPEND_TIMEOUT_MS);
 			if (overlayHandover === undefined) throw busyError();
 			try {
@@ -721,7 +756,7 @@ export const startDaemon = async (
 				throw error;
 			}
 			return async () => {
-				await Promise.all([components.journal.stop(), server?.[Symbol.asyncDispose]()]);
+				await Promise.all([components.journal.stop(), components.history.stop(), server?.[Symbol.asyncDispose]()]);
 				await slot.leases?.stop();
 			};
 		},
@@ -750,6 +785,7 @@ export const startDaemon = async (
 				'the overlay': () => overlay.unmount(),
 				'the validators': () => components.plugins.stop(),
 				'the journal': () => components.journal.stop(),
+				'the history': () => components.history.stop(),
 				'the announcement': () => slot.leases?.stop(),
 				'the private mount': () => node.current?.end(),
 				'the self-heal daemon': () => gluster.stopSelfHeal(),

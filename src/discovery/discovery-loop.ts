@@ -11,7 +11,7 @@ import {selectPollTargets} from './poll-targets.ts';
 import {run} from '../subprocess/command.ts';
 import {areHealthy, type ClusterView, collectReportedSets} from '../heal/cluster-view.ts';
 import {type FilesystemId, type NodeUuid} from '../membership/ids.ts';
-import {claimsCluster, type PeerAnswer, type PeerContact} from '../membership/peer-answer.ts';
+import {claimsCluster, type ClockSample, type PeerAnswer, type PeerContact} from '../membership/peer-answer.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type Member, type StatusReport} from '../membership/report.ts';
@@ -134,6 +134,19 @@ export class DiscoveryLoop {
 	listContacts(): readonly PeerContact[] {
 		const nowMs = performance.now();
 		return [...this.#lastContacts].map(([uuid, {version, atMs}]) => ({uuid, version, ageMs: nowMs - atMs}));
+	}
+
+	/** Returns the clocks of the config servers that responded to their latest poll; undefined before the first round. */
+	listServerClocks(): ReadonlyMap<NodeUuid, ClockSample | 'local'> | undefined {
+		const {self, servers, glusterd} = this.#options;
+		if (glusterd && this.#latest === undefined) return undefined;
+		const clocks = new Map<NodeUuid, ClockSample | 'local'>();
+		for (const {uuid} of servers()) {
+			const answer = this.#answers.get(uuid);
+			const clock = uuid === self ? 'local' : answer?.kind === 'report' ? answer.clock : undefined;
+			if (clock !== undefined) clocks.set(uuid, clock);
+		}
+		return clocks;
 	}
 
 	/** Stops polling and aborts the requests in flight. */

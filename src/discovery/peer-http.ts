@@ -7,6 +7,7 @@ import {formatHostPort} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {MAX_REPORT_BYTES, parseReport, type StatusReport} from '../membership/report.ts';
+import {monotonicMs} from '../util/steady-clock.ts';
 
 export const PEER_STATUS_PATH = '/v1/peer/status';
 
@@ -87,6 +88,7 @@ export const pollAddress = async (
 		const owner = credentials.keyring.findOwner(connection.fingerprint);
 		if (owner === undefined) return undefined;
 		if (owner !== uuid) return invalid(`expected node ${uuid}, but the key belongs to node ${owner}`, owner);
+		const sentMs = monotonicMs();
 		const report = await requestReport(connection, maxBytes).catch((error: unknown) => {
 			responded = !timedOut;
 			throw error;
@@ -94,7 +96,10 @@ export const pollAddress = async (
 		if (report === undefined) return undefined;
 		if (report.node.uuid !== uuid)
 			return invalid(`expected node ${uuid}, but the report is from node ${report.node.uuid}`);
-		return {kind: 'report', report, address, elapsedMs: Math.round(performance.now() - started)};
+		// The peer has read its clock during the request, and has rounded it down.
+		const [atMs, peerMs] = [monotonicMs(), Date.parse(report.time)];
+		const clock = {minMs: peerMs - atMs, maxMs: peerMs + 1 - sentMs, atMs};
+		return {kind: 'report', report, address, elapsedMs: Math.round(performance.now() - started), clock};
 	};
 	try {
 		let answer = await attempt();

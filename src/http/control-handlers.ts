@@ -13,7 +13,7 @@ import {type Journal} from '../journal/journal.ts';
 import {type Controller} from '../heal/controller.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {startServing} from '../heal/local-brick.ts';
-import {type ArchivedVersion} from '../journal/history.ts';
+import {type History} from '../history/history.ts';
 import {
 	matchesQuery,
 	logLineToJson,
@@ -22,10 +22,8 @@ import {
 	mergeLines,
 	escapePath,
 } from '../journal/log.ts';
-import {RenameIndex} from '../journal/rename-tracking.ts';
 import {type Member} from '../membership/report.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
-import {toBytePath} from '../util/byte-path.ts';
 import {toRootRelativePath} from '../util/paths.ts';
 import {isOnBtrfs} from '../gluster/brick-directory.ts';
 import {type Plugins} from '../plugins/daemon-plugins.ts';
@@ -37,17 +35,18 @@ import {
 	type ControlOperations,
 	type ControlContext,
 	type ControlResult,
-	type MissingPathsRequest,
 	type HealRequest,
 	type HistoryRequest,
 	type InitRequest,
 	type LogRequest,
+	type PastTreeRequest,
 	type PlanView,
 	type QuarantineRequest,
 	type ServeRequest,
 	type ValidateRequest,
 	type VersionRequest,
 } from './control.ts';
+import {HistoryQueries} from './history-queries.ts';
 
 const BTRFS_WARNING =
 	'Warning: the brick is on btrfs, so a power failure can lose acknowledged changes. Use ext4 or XFS for --brick-dir.';
@@ -118,106 +117,6 @@ const streamLog = async (
 	}
 };
 
-/** A shorter hash prefix could match many versions. */
-const MIN_DIGITS = 4;
-
-const noHistoryError = (path: string): HekafsError =>
-	new HekafsError('HEKAFS_REFUSED', `there is no history of ${escapePath(Buffer.from(path))}`, {
-		remedy:
-			'History covers recent versions of files up to 512 KiB that were changed through the mount point. To see all changes, run: hfs_config log',
-	});
-
-const versionToJson = (version: ArchivedVersion): Readonly<Record<string, unknown>> => ({
-	version: version.hash,
-	time: new Date(version.timeMs).toISOString(),
-	counter: version.counter,
-	size: version.size,
-	mode: version.mode,
-	uid: version.uid,
-	gid: version.gid,
-});
-
-/**
- * Streams one JSON object per version, oldest first. For a directory, streams the newest version of each file below
- * it, with a printable `path` and the base64 `pathBytes`.
- */
-const streamHistory = async (
-	{journal, mountpoint}: LogSource,
-	request: HistoryRequest,
-	{line}: ControlContext,
-): Promise<void> => {
-	const path = toRootRelativePath(request.path, mountpoint);
-	const versions = await journal.listVersions(Buffer.from(path));
-	const below = await journal.listLatestBelow(Buffer.from(path));
-	const last = versions.at(-1);
-	// The path may have been a file at one time and a directory at another. The more recent change decides.
-	if (last !== undefined && below.every(({timeMs}) => timeMs <= last.timeMs)) {
-		for (const version of versions) line(JSON.stringify(versionToJson(version)));
-		return;
-	}
-	if (below.length === 0) throw noHistoryError(path);
-	for (const version of below) {
-		const {path: filePath, isRemoved} = version;
-		const names = {path: escapePath(filePath), pathBytes: filePath.toString('base64')};
-		line(JSON.stringify({...versionToJson(version), ...names, removed: isRemoved || undefined}));
-	}
-};
-
-/**
- * Selects the newest version whose hash starts with a prefix of at least four digits.
- * @throws HekafsError HEKAFS_REFUSED if the prefix matches no version or is ambiguous.
- */
-export const selectVersion = (versions: readonly ArchivedVersion[], prefix: string): ArchivedVersion => {
-	const matching = versions.filter(({hash}) => prefix.length >= MIN_DIGITS && hash.startsWith(prefix));
-	const chosen = matching.at(-1);
-	const remedy = 'List the versions with: hfs_config history PATH';
-	if (chosen === undefined)
-		throw new HekafsError('HEKAFS_REFUSED', `version '${prefix}' is not in the history`, {remedy});
-	if (matching.some(({hash}) => hash !== chosen.hash))
-		throw new HekafsError('HEKAFS_REFUSED', `version '${prefix}' is ambiguous`, {remedy});
-	return chosen;
-};
-
-/** Sends one JSON object: the version, its `path` relative to the root, and its `content` in base64. */
-const sendVersion = async (
-	source: LogSource,
-	request: VersionRequest,
-	{line}: ControlContext,
-): Promise<void> => {
-	const path = toRootRelativePath(request.path, source.mountpoint);
-	const versions = await source.journal.listVersions(Buffer.from(path));
-	if (versions.length === 0) throw noHistoryError(path);
-	const version = selectVersion(versions, request.version.toLowerCase());
-	const content = await source.journal.content(version);
-	if (content === null)
-		throw new HekafsError(
-			'HEKAFS_STATE_INVALID',
-			`the content of version ${version.hash} is no longer stored`,
-			{
-				remedy: 'Choose another version: hfs_config history PATH',
-			},
-		);
-	line(JSON.stringify({...versionToJson(version), path, content: content.toString('base64')}));
-};
-
-/**
- * Sends one JSON object per missing path: whether the file was renamed and, for a directory, its last owner and mode.
- * Limited to what the journals still hold.
- */
-const describeMissingPaths = async (
-	{journal, mountpoint}: LogSource,
-	{paths}: MissingPathsRequest,
-	{line}: ControlContext,
-): Promise<void> => {
-	const renames = new RenameIndex(await journal.log({locks: true}));
-	for (const path of paths) {
-		const name = toBytePath(Buffer.from(toRootRelativePath(path, mountpoint)));
-		const state = renames.findFinalState(name);
-		const directory = state && {mode: state.mode & 0o7777, uid: state.uid, gid: state.gid};
-		line(JSON.stringify({path, renamed: renames.wasRenamed(name), directory}));
-	}
-};
-
 /** Archive bytes per line; base64 adds a third. */
 const CHUNK_BYTES = 192 * 1024;
 
@@ -259,6 +158,7 @@ export interface ControlOptions {
 	/** Renders this node's client volfile for a server set. */
 	readonly volfile: (set: ServerSet) => string;
 	readonly journal: Journal;
+	readonly history: History;
 	readonly memberLog: MemberLog;
 	readonly mountpoint: string;
 	readonly repairs: RepairSchedule;
@@ -337,7 +237,9 @@ export class DaemonControl implements ControlOperations {
 	}
 
 	async init({tree}: InitRequest, context: ControlContext): Promise<ControlResult> {
-		return retryWhileBusy(this.#options.node, context, async () => this.#init(tree, context.progress));
+		const init = async (): Promise<ControlResult> =>
+			retryWhileBusy(this.#options.node, context, async () => this.#init(tree, context.progress));
+		return this.#options.history.recordBypass(init);
 	}
 
 	async #init(tree: InitRequest['tree'], progress: ControlContext['progress']): Promise<ControlResult> {
@@ -451,19 +353,19 @@ export class DaemonControl implements ControlOperations {
 
 	async history(request: HistoryRequest, context: ControlContext): Promise<ControlResult> {
 		await this.#waitForSwitch(context);
-		await streamHistory(this.#options, request, context);
+		await new HistoryQueries(this.#options).sendVersions(request.path, context);
 		return {text: ''};
 	}
 
 	async version(request: VersionRequest, context: ControlContext): Promise<ControlResult> {
 		await this.#waitForSwitch(context);
-		await sendVersion(this.#options, request, context);
+		await new HistoryQueries(this.#options).sendVersion(request, context);
 		return {text: ''};
 	}
 
-	async missingPaths(request: MissingPathsRequest, context: ControlContext): Promise<ControlResult> {
+	async pastTree(request: PastTreeRequest, context: ControlContext): Promise<ControlResult> {
 		await this.#waitForSwitch(context);
-		await describeMissingPaths(this.#options, request, context);
+		await new HistoryQueries(this.#options).sendPastTree(request, context);
 		return {text: ''};
 	}
 

@@ -128,9 +128,17 @@ export interface VersionRequest extends HistoryRequest {
 	readonly version: string;
 }
 
-/** Paths that no longer exist, each as in `HistoryRequest`. */
-export interface MissingPathsRequest {
-	readonly paths: readonly string[];
+/** A time in the past. */
+export type PastTime =
+	/** In cluster time, in ms since the epoch. */
+	| {readonly timeMs: number}
+	| {readonly ageMs: number}
+	/** Just before the request that this node has logged with this time. */
+	| {readonly timeMs: number; readonly node: NodeUuid};
+
+export interface PastTreeRequest extends HistoryRequest {
+	/** A time, or one version of a file as in `VersionRequest`. */
+	readonly at: PastTime | {readonly version: string};
 }
 
 /** Content for a dry run of the validators. */
@@ -181,10 +189,10 @@ export interface ControlOperations {
 	log(request: LogRequest, context: ControlContext): Promise<ControlResult>;
 	/** Streams the stored versions of a file, one JSON object per line. */
 	history(request: HistoryRequest, context: ControlContext): Promise<ControlResult>;
-	/** Sends one version with its content, as a JSON object. */
+	/** Sends the content of a version as lines `{"piece": BASE64}`, and then the version. */
 	version(request: VersionRequest, context: ControlContext): Promise<ControlResult>;
-	/** Sends what the journal knows about each missing path, one JSON object per line. */
-	missingPaths(request: MissingPathsRequest, context: ControlContext): Promise<ControlResult>;
+	/** Streams a path as it was in the past, one `PastTreeLine` per line. */
+	pastTree(request: PastTreeRequest, context: ControlContext): Promise<ControlResult>;
 	/** Streams JSON lines: versions, or the chunks of an archive as `{"piece": BASE64}`. */
 	quarantine(request: QuarantineRequest, context: ControlContext): Promise<ControlResult>;
 	/** Runs the matching validators without saving anything, and sends their results as one JSON object (docs/INTERFACE.md). */
@@ -343,10 +351,21 @@ const requireStrings = (fields: Fields, name: string): readonly string[] => {
 	throw invalidRequestError(`field '${name}' is not a list of strings`);
 };
 
-/** Parses the body of `/v1/gone`. */
-export const parseMissingPathsRequest = (body: unknown): MissingPathsRequest => ({
-	paths: requireStrings(requireObject(body), 'paths'),
-});
+const parsePastTime = (fields: Fields): PastTreeRequest['at'] => {
+	const version = optionalString(fields, 'version');
+	if (version !== undefined) return {version};
+	const ageMs = optionalCount(fields, 'ageMs');
+	if (ageMs !== undefined) return {ageMs};
+	const [timeMs, node] = [optionalCount(fields, 'timeMs'), optionalUuid(fields, 'node')];
+	if (timeMs === undefined) throw invalidRequestError("field 'at' has no time");
+	return node === undefined ? {timeMs} : {timeMs, node};
+};
+
+/** Parses the body of `/v1/past-tree`. */
+export const parsePastTreeRequest = (body: unknown): PastTreeRequest => {
+	const fields = requireObject(body);
+	return {path: requireString(fields, 'path'), at: parsePastTime(requireObject(fields['at']))};
+};
 
 /** Parses the body of `/v1/validate`, whose `content` is base64 and may be empty. */
 export const parseValidateRequest = (body: unknown): ValidateRequest => {

@@ -32,6 +32,7 @@ interface ReportSource {
 	readonly plugins: () => StatusReport['plugins'];
 	readonly clocks: () => StatusReport['clocks'];
 	readonly scrub?: () => StatusReport['scrub'];
+	readonly history?: () => StatusReport['history'];
 	/** When the write gate last changed its state. */
 	readonly gateSince: Date;
 }
@@ -48,6 +49,7 @@ export const buildStatusReport = ({
 	plugins,
 	clocks,
 	scrub,
+	history,
 	gateSince,
 }: ReportSource): StatusReport => {
 	const {decision, heals} = loop;
@@ -92,6 +94,7 @@ export const buildStatusReport = ({
 		plugins: plugins(),
 		clocks: clocks(),
 		scrub: scrub?.(),
+		history: history?.(),
 		mountpoint,
 	};
 };

@@ -14,11 +14,11 @@ import {
 	type ControlResult,
 	INIT_MAX_BODY_BYTES,
 	type MemberOperations,
-	parseMissingPathsRequest,
 	parseHealRequest,
 	parseHistoryRequest,
 	parseInitRequest,
 	parseLogRequest,
+	parsePastTreeRequest,
 	parseQuarantineRequest,
 	parseRemoveRequest,
 	parseRetireRequest,
@@ -150,8 +150,6 @@ const PUBLIC: readonly HttpTransport[] = ['tcp', 'socket'];
 const TLS: readonly HttpTransport[] = ['tls'];
 const SOCKET: readonly HttpTransport[] = ['socket'];
 const CONTROL_BODY_BYTES = 64 * 1024;
-/** Large enough for the paths of a whole tree. */
-const MISSING_PATHS_MAX_BODY_BYTES = 16 * 1024 * 1024;
 
 const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8';
 
@@ -258,9 +256,8 @@ const controlRoutes = ({control, locks, contacts, snapshots}: RouteHandlers): re
 		async (body, context) => await control.version(parseVersionRequest(body), context),
 	),
 	operation(
-		'/v1/gone',
-		async (body, context) => await control.missingPaths(parseMissingPathsRequest(body), context),
-		MISSING_PATHS_MAX_BODY_BYTES,
+		'/v1/past-tree',
+		async (body, context) => await control.pastTree(parsePastTreeRequest(body), context),
 	),
 	operation(
 		'/v1/quarantine',

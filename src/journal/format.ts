@@ -54,13 +54,13 @@ export const FRAME_MAX_BYTES = 64 * 1024;
 
 /**
  * Encodes payloads as consecutive frames.
- * @throws RangeError if a payload is empty or longer than FRAME_MAX_BYTES.
+ * @throws RangeError if a payload is empty or longer than `maxBytes`.
  */
-export const encodeFrames = (payloads: readonly Uint8Array[]): Buffer => {
+export const encodeFrames = (payloads: readonly Uint8Array[], maxBytes = FRAME_MAX_BYTES): Buffer => {
 	const frames = Buffer.allocUnsafe(payloads.reduce((sum, {length}) => sum + HEADER_BYTES + length, 0));
 	let at = 0;
 	for (const payload of payloads) {
-		if (payload.length === 0 || payload.length > FRAME_MAX_BYTES)
+		if (payload.length === 0 || payload.length > maxBytes)
 			throw new RangeError(`invalid frame length: ${payload.length} bytes`);
 		frames.writeUInt32LE(payload.length, at);
 		frames.writeUInt32LE(crc32(payload), at + 4);
@@ -85,7 +85,7 @@ interface Frames {
 }
 
 /** Parses the complete frames at the start of `bytes`. The payloads are views into it. Never throws. */
-export const readFrames = (bytes: Buffer): Frames => {
+export const readFrames = (bytes: Buffer, maxBytes = FRAME_MAX_BYTES): Frames => {
 	const payloads: Buffer[] = [];
 	let used = 0;
 	for (;;) {
@@ -93,7 +93,7 @@ export const readFrames = (bytes: Buffer): Frames => {
 		if (remaining === 0) return {payloads, used, rest: 'end'};
 		if (remaining < HEADER_BYTES) return {payloads, used, rest: 'short'};
 		const length = bytes.readUInt32LE(used);
-		if (length === 0 || length > FRAME_MAX_BYTES) return {payloads, used, rest: 'broken'};
+		if (length === 0 || length > maxBytes) return {payloads, used, rest: 'broken'};
 		if (remaining < HEADER_BYTES + length) return {payloads, used, rest: 'short'};
 		const payload = bytes.subarray(used + HEADER_BYTES, used + HEADER_BYTES + length);
 		if (crc32(payload) !== bytes.readUInt32LE(used + 4)) return {payloads, used, rest: 'broken'};

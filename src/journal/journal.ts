@@ -1,28 +1,16 @@
-/**
- * The journal's facade: writes this node's records, follows other nodes' records, archives file versions and serves
- * `log`.
- */
+/** The journal's facade: writes this node's records, follows other nodes' records, and serves `log`. */
 import pLimit from 'p-limit';
 import {type Backing, bindBackingCalls} from '../backing/backing.ts';
 import {describeError} from '../errors.ts';
 import {JournalFollower, readJournals} from './follower.ts';
 import {type SegmentItem, type JournalRecord} from './format.ts';
 import {GapDetector} from './gaps.ts';
-import {
-	readArchivedContent,
-	findLatestVersions,
-	listLatestVersionsBelow,
-	HistoryArchiver,
-	listVersions,
-	type ArchivedVersion,
-} from './history.ts';
 import {type JournalCounter} from './journal-counter.ts';
 import {JournalWriter} from './writer.ts';
 import {filterLines, matchesQuery, toLogLines, type LogLine, type LogQuery, mergeLines} from './log.ts';
 import {type JournalFiles, type JournalNode, type JournalOverlay, whenReadable} from './ports.ts';
 import {formatVector} from './vector.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {type BytePath} from '../util/byte-path.ts';
 import {repeat, type RepeatSchedule} from '../util/repeat.ts';
 import {unrefClock, withTimeout} from '../util/wait.ts';
 
@@ -40,12 +28,6 @@ export const bindJournalFiles = (backing: Backing): JournalFiles =>
 const WRITE_SCHEDULE: RepeatSchedule = {intervalMs: 100, maxDutyCycle: 1 / 12, maxIntervalMs: 1000};
 /** How often the journals of other nodes are polled. */
 const FOLLOW_SCHEDULE: RepeatSchedule = {intervalMs: 1000, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
-/**
- * How often, and for how long, changed files are archived. Not throttled on busy servers, because content that is
- * overwritten before it is read is lost to the history.
- */
-const ARCHIVE_SCHEDULE: RepeatSchedule = {intervalMs: 1000};
-const ARCHIVE_BUDGET_MS = 100;
 /** How long shutdown waits for the last records. */
 const FLUSH_TIMEOUT_MS = 3000;
 /** How long readers wait for the filesystem after startup; it is usually mounted by then. */
@@ -74,10 +56,9 @@ export interface JournalStats {
 	readonly dropped: number;
 }
 
-/** Runs the journal's writer, follower and history archiver, and answers queries about them. */
+/** Runs the journal's writer and follower, and answers queries about them. */
 export class Journal {
 	readonly #options: JournalOptions;
-	readonly #history: HistoryArchiver;
 	/** The highest counter seen from each node. */
 	readonly #vector = new Map<NodeUuid, number>();
 	readonly #writer: JournalWriter;
@@ -86,8 +67,6 @@ export class Journal {
 	readonly #listeners = new Set<(line: LogLine) => void>();
 	#stopLoops: ReadonlyArray<() => void> = [];
 	#stopping = false;
-	/** Whether the last attempt to archive succeeded. */
-	#archiveOk = true;
 	/** The number of dropped records at the last `writePending`. */
 	#droppedBefore = 0;
 	readonly #followLock = pLimit(1);
@@ -105,13 +84,9 @@ export class Journal {
 			release: () => overlay()?.records.release(),
 			files: () => (this.#mayWrite() ? this.#files() : undefined),
 			seen: () => this.#remoteVector(),
-			onRecords: records => {
-				this.#apply(node.self, records);
-				this.#history.enqueue(records);
-			},
+			onRecords: records => this.#apply(node.self, records),
 			onProblem: problem => node.ports.log(`cannot write the journal: ${describeError(problem)}`),
 		});
-		this.#history = new HistoryArchiver(node.self, () => (this.#mayWrite() ? this.#files() : undefined));
 		this.#follower = new JournalFollower({
 			// A node that defers a switch has a fenced mount.
 			files: () => (node.switching.isDeferred ? undefined : this.#files()),
@@ -149,16 +124,12 @@ export class Journal {
 				() => ({...FOLLOW_SCHEDULE, intervalMs: node.scaleProbeInterval(FOLLOW_SCHEDULE.intervalMs)}),
 				async () => this.#follow(),
 			),
-			repeat(node.scaleSchedule(ARCHIVE_SCHEDULE), async () =>
-				this.#asMutation(async () => this.#archiveHistory({nowMs: Date.now(), limitMs: ARCHIVE_BUDGET_MS})),
-			),
 		];
 	}
 
-	/** Writes all pending records and archives all queued files. Gives up after 3 s. */
+	/** Writes all pending records. Gives up after 3 s. */
 	async flush(): Promise<void> {
-		const flushed = this.#writer.flush().then(async () => this.#archiveHistory());
-		await withTimeout(flushed, FLUSH_TIMEOUT_MS, () => undefined, unrefClock);
+		await withTimeout(this.#writer.flush(), FLUSH_TIMEOUT_MS, () => undefined, unrefClock);
 	}
 
 	/**
@@ -195,31 +166,6 @@ export class Journal {
 		});
 		const lines = [...entries].map(([node, read]) => filterLines(toLogLines(node, read), query));
 		return mergeLines(lines);
-	}
-
-	/**
-	 * Lists the retained versions of a file, oldest first.
-	 * @throws HekafsError HEKAFS_MOUNT_LOST if the filesystem cannot be read.
-	 */
-	async listVersions(path: Uint8Array): Promise<readonly ArchivedVersion[]> {
-		await this.#writer.flush();
-		await this.#archiveHistory();
-		return this.#whenReadable(async files => listVersions(files, path));
-	}
-
-	/** Returns the newest archived version of each of these files that has one. Throws like `listVersions`. */
-	async findLatestVersions(paths: readonly BytePath[]): ReturnType<typeof findLatestVersions> {
-		return this.#whenReadable(async files => findLatestVersions(files, new Set(paths)));
-	}
-
-	/** Lists the newest version of each file below a directory, which need not exist. Throws like `listVersions`. */
-	async listLatestBelow(path: Uint8Array): ReturnType<typeof listLatestVersionsBelow> {
-		return this.#whenReadable(async files => listLatestVersionsBelow(files, path));
-	}
-
-	/** Reads the content of a version, or returns null if it was pruned. Throws like `listVersions`. */
-	async content({hash}: ArchivedVersion): Promise<Buffer | null> {
-		return this.#whenReadable(async files => readArchivedContent(files, hash));
 	}
 
 	/**
@@ -324,18 +270,6 @@ export class Journal {
 		}
 	}
 
-	/** Archives queued files. Failures are logged once and retried on a later tick. */
-	async #archiveHistory(limits?: Parameters<HistoryArchiver['flush']>[0]): Promise<void> {
-		try {
-			await this.#history.flush(limits);
-			this.#archiveOk = true;
-		} catch (error) {
-			if (this.#archiveOk)
-				this.#options.node.ports.log(`cannot archive file versions: ${describeError(error)}`);
-			this.#archiveOk = false;
-		}
-	}
-
 	async #follow(isFastPoll = false): Promise<void> {
 		// The control loop handles mount errors; the next tick resumes from the same position.
 		return this.#followLock(async () => this.#follower.tick(isFastPoll).catch(() => undefined));
@@ -353,7 +287,6 @@ export class Journal {
 			// The records of this run were already applied when they were written.
 			.filter(record => !own || record.counter <= before);
 		const missingSinceMs = own ? undefined : this.#gaps.findGap(node, entries);
-		if (!own) this.#history.recordRemoteChanges(records);
 		if (missingSinceMs !== undefined && this.#follower.isCaughtUp) this.#options.onMissing?.(missingSinceMs);
 		this.#apply(node, records);
 	}

@@ -4,7 +4,6 @@ import {type Backing, type BackingCalls} from '../backing/backing.ts';
 import {getErrorCode, HekafsError, type HekafsErrorCode} from '../errors.ts';
 import {type Gate} from '../membership/gate.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {type RepeatSchedule} from '../util/repeat.ts';
 
 /** The subset of the controller state that the journal uses; see src/heal/controller-state.ts. */
 export interface JournalNode {
@@ -13,7 +12,6 @@ export interface JournalNode {
 	readonly current: {readonly generation: number; backingFor(user: 'journal'): Backing} | undefined;
 	readonly switching: {readonly isDeferred: boolean};
 	scaleProbeInterval(intervalMs: number): number;
-	scaleSchedule(schedule: RepeatSchedule): () => RepeatSchedule;
 }
 
 /** Described in src/overlay/tables/: the ring of records that requests leave. */
@@ -30,12 +28,11 @@ export interface JournalOverlay {
 	};
 }
 
-/** The calls that the journal and the history make in a mount. */
+/** The calls that the journal makes in a mount. */
 export type JournalFiles = Pick<
 	BackingCalls,
 	| 'append'
 	| 'entries'
-	| 'keep'
 	| 'list'
 	| 'listCached'
 	| 'mkdir'
@@ -66,9 +63,9 @@ export const isRetryable = (error: unknown): boolean => RETRYABLE.has(getErrorCo
  * @param untilMs Retry deadline, by performance.now().
  * @throws HekafsError HEKAFS_MOUNT_LOST after the deadline; any non-retryable error from `read`.
  */
-export const whenReadable = async <T>(
-	files: () => JournalFiles | undefined,
-	read: (files: JournalFiles) => Promise<T>,
+export const whenReadable = async <Files, T>(
+	files: () => Files | undefined,
+	read: (files: Files) => Promise<T>,
 	untilMs: number,
 ): Promise<T> => {
 	for (;;) {

@@ -1,6 +1,6 @@
 /** Tracks removals and renames through the records of all nodes. Uses bounded memory and no I/O. */
 import {Errno} from '../posix/errno.ts';
-import {assumeBytePath, type BytePath, listAncestors, pathToBytes, toBytePath} from '../util/byte-path.ts';
+import {type BytePath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {
 	type SegmentItem,
 	type FileState,
@@ -8,29 +8,7 @@ import {
 	type Operation,
 	REMOVAL_OPERATIONS,
 } from './format.ts';
-import {isScriptLockRecord, type LogLine} from './log.ts';
-
-/** A name was added to a file, renamed or removed. */
-interface NameEvent {
-	/** Position in chronological order. */
-	readonly index: number;
-	readonly name: BytePath;
-	readonly kind: 'came' | 'moved' | 'removed';
-	/** The new name of a moved file. */
-	readonly to: BytePath;
-	readonly record: JournalRecord;
-}
-
-/** Operations that add a name: the record's `to`, or its `path` if it has no `to`. */
-const NAME_ADDING_OPERATIONS: ReadonlySet<Operation> = new Set<Operation>([
-	'create',
-	'mkdir',
-	'mknod',
-	'symlink',
-	'link',
-	'rename',
-	'exchange',
-]);
+import {isScriptLockRecord} from './log.ts';
 
 const S_IFMT = 0o170000;
 const S_IFDIR = 0o040000;
@@ -44,71 +22,6 @@ export const getDirectoryTargets = ({operation, path, to, after}: JournalRecord)
 	if (operation === 'exchange') return [toBytePath(path), toBytePath(to)];
 	return after === null || (after.mode & S_IFMT) === S_IFDIR ? [toBytePath(to)] : [];
 };
-
-/** An index of renames and removals, used to find out what became of a missing path. */
-export class RenameIndex {
-	readonly #events = new Map<BytePath, NameEvent[]>();
-
-	/** @param lines The audit trail of all nodes, oldest first. */
-	constructor(lines: readonly LogLine[]) {
-		for (const [index, line] of lines.entries()) {
-			if (line.kind !== 'record' || line.record.errno !== 0 || line.record.path === null) continue;
-			const {record} = line;
-			const {operation} = record;
-			const from = toBytePath(line.record.path);
-			const to = record.to === null ? from : toBytePath(record.to);
-			const addEvent = (name: BytePath, kind: NameEvent['kind'], target = name): void => {
-				const events = this.#events.get(name) ?? [];
-				events.push({index, name, kind, to: target, record});
-				this.#events.set(name, events);
-			};
-			if (REMOVAL_OPERATIONS.has(operation)) addEvent(from, 'removed');
-			if (operation === 'rename' || operation === 'exchange') addEvent(from, 'moved', to);
-			if (operation === 'exchange') {
-				addEvent(to, 'moved', from);
-				addEvent(from, 'came');
-			}
-			if (NAME_ADDING_OPERATIONS.has(operation)) addEvent(to, 'came');
-		}
-	}
-
-	/** Whether the file at this path was renamed. A move into a script's lock directory counts as a removal instead. */
-	wasRenamed(name: BytePath): boolean {
-		const last = this.#events.get(name)?.at(-1);
-		return last?.kind === 'moved' && !isScriptLockRecord({path: last.record.to, to: null});
-	}
-
-	/** Returns a directory's state at its removal, following renames; undefined if no record contains that state. */
-	findFinalState(directory: BytePath): FileState | undefined {
-		const last = this.#selectEvents(directory, events => events.at(-1)).at(-1);
-		return last && this.#stateAfter(directory, last);
-	}
-
-	#stateAfter(directory: BytePath, {index, name, kind: what, to, record}: NameEvent): FileState | undefined {
-		if (what === 'removed') return record.operation === 'rmdir' ? (record.after ?? undefined) : undefined;
-		if (what === 'came') return undefined;
-		const moved = assumeBytePath(to + directory.slice(name.length));
-		const [next] = this.#selectEvents(moved, events =>
-			events.find(each => each.index > index && each.kind !== 'came'),
-		);
-		return next && this.#stateAfter(moved, next);
-	}
-
-	/**
-	 * Selects one event for the path and one rename for each ancestor, in chronological order. Removals of ancestors are
-	 * irrelevant, because the path must have been removed first.
-	 */
-	#selectEvents(
-		name: BytePath,
-		choose: (events: readonly NameEvent[]) => NameEvent | undefined,
-	): readonly NameEvent[] {
-		const own = choose(this.#events.get(name) ?? []);
-		const above = listAncestors(name).map(each =>
-			choose((this.#events.get(each) ?? []).filter(({kind: what}) => what === 'moved')),
-		);
-		return [own, ...above].filter(event => event !== undefined).toSorted((a, b) => a.index - b.index);
-	}
-}
 
 const CREATING_OPERATIONS = new Set<Operation>(['create', 'mknod', 'symlink']);
 

@@ -1,8 +1,7 @@
 /** Announces this node as a writer before it changes the tree, and withdraws the announcement afterwards. */
-import {randomBytes} from 'node:crypto';
 import createDebug from 'debug';
 import {type Clock, sleep} from '../util/wait.ts';
-import {ANNOUNCEMENT_VALID_MS, LEASE_MS} from './protocol.ts';
+import {ANNOUNCEMENT_VALID_MS, formatAnnouncement, LEASE_MS} from './protocol.ts';
 import {type LeaseTable} from './table.ts';
 import {type WritersDirectory} from './writers-directory.ts';
 
@@ -30,6 +29,13 @@ export interface AnnouncerOptions {
 	readonly hasUnrecordedWrites: () => boolean;
 	/** Writes the queued records. Resolves with false if any record since the last call is not in the journal. */
 	readonly flushJournal: () => Promise<boolean>;
+	/** An announcement that is never removed shows the history that it may lack changes, and from which time. */
+	readonly history: {
+		/** Gives the cluster time in ms since the epoch. */
+		readonly clock: {now(): number};
+		/** Writes the queued events. Never rejects, and returns well within ANNOUNCEMENT_VALID_MS / 2. */
+		flush(): Promise<void>;
+	};
 }
 
 /** Maintains this node's announcement. Runs on the main thread. */
@@ -105,9 +111,8 @@ export class Announcer {
 	}
 
 	async #add(directory: WritersDirectory): Promise<void> {
-		const {node, table, clock} = this.#options;
-		// A name is never used twice, so a heal cannot find two different directories under it.
-		const name = `${node}-${randomBytes(6).toString('hex')}`;
+		const {node, table, clock, history} = this.#options;
+		const name = formatAnnouncement(node, history.clock.now());
 		const untilMs = clock.now() + ANNOUNCEMENT_VALID_MS;
 		this.#names.add(name);
 		await directory.add(name);
@@ -156,6 +161,7 @@ export class Announcer {
 				if (this.#creating !== undefined) return;
 				const previous = [...this.#names];
 				await this.#create(directory);
+				await this.#options.history.flush();
 				await this.#remove(directory, previous);
 			});
 	}
@@ -168,7 +174,8 @@ export class Announcer {
 	async #withdraw(): Promise<void> {
 		const names = [...this.#names];
 		await this.#options.writing(async directory => {
-			if (!(await this.#options.flushJournal())) this.#unjournaled++;
+			const [isComplete] = await Promise.all([this.#options.flushJournal(), this.#options.history.flush()]);
+			if (!isComplete) this.#unjournaled++;
 			await this.#setNewVersion(directory);
 			await this.#remove(directory, names);
 			if (this.#names.size === 0) await directory.unlock();

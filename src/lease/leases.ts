@@ -2,6 +2,7 @@
 import createDebug from 'debug';
 import {type Backing} from '../backing/backing.ts';
 import {HekafsError} from '../errors.ts';
+import {type AnnouncedPeriod} from '../history/history.ts';
 import {isRetryable} from '../journal/ports.ts';
 import {type Gate} from '../membership/gate.ts';
 import {Errno} from '../posix/errno.ts';
@@ -10,7 +11,7 @@ import {monotonicMs} from '../util/steady-clock.ts';
 import {type Clock, realClock, retry, unrefClock, withTimeout} from '../util/wait.ts';
 import {Announcer, type AnnouncerOptions} from './announcer.ts';
 import {MirrorProof, type MirrorProofOptions} from './mirror-proof.ts';
-import {computeTreeVersion} from './protocol.ts';
+import {computeTreeVersion, parseAnnouncements} from './protocol.ts';
 import {type TreeVersion} from './snapshots.ts';
 import {StaleAnnouncements} from './stale-announcements.ts';
 import {type LeaseTable} from './table.ts';
@@ -32,12 +33,14 @@ export type LeaseRequest =
 /** Dependencies of `Leases`. */
 export interface LeasesOptions
 	extends
-		Pick<AnnouncerOptions, 'node' | 'hasUnrecordedWrites' | 'flushJournal'>,
+		Pick<AnnouncerOptions, 'node' | 'hasUnrecordedWrites' | 'flushJournal' | 'history'>,
 		Pick<MirrorProofOptions, 'mirror' | 'readJournals'> {
 	readonly table: LeaseTable;
 	readonly gate: Gate;
 	/** Returns the private mount in use, if any. */
 	readonly mount: () => {readonly generation: number; backingFor(user: 'lease'): Backing} | undefined;
+	/** Called before the announcements of writers that are gone are removed. Never rejects. */
+	readonly onAbandoned: (periods: readonly AnnouncedPeriod[]) => Promise<void>;
 	readonly log: (text: string) => void;
 }
 
@@ -126,6 +129,14 @@ export class Leases {
 		};
 	}
 
+	/**
+	 * Lists the announcements of all nodes.
+	 * @throws HekafsError as `Backing.call`.
+	 */
+	async listAnnounced(): Promise<readonly AnnouncedPeriod[]> {
+		return parseAnnouncements(await this.#getDirectory(this.#options.mount()?.generation).list());
+	}
+
 	/** Withdraws the announcement. Call after the overlay has stopped and before the private mount ends. Never rejects. */
 	async stop(): Promise<void> {
 		this.#isStopping = true;
@@ -158,7 +169,7 @@ export class Leases {
 
 	async #removeStale(): Promise<void> {
 		await this.#writing(async directory => {
-			for (const name of await this.#stale.remove(directory))
+			for (const name of await this.#stale.remove(directory, async names => this.#options.onAbandoned(parseAnnouncements(names))))
 				this.#options.log(`removed the announcement ${name} of a writer that is gone`);
 		});
 	}

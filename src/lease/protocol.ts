@@ -2,6 +2,8 @@
  * The constants of the lease protocol, and the state that it stores in the volume (ADR-0017). A node may use cached
  * state only while it holds a lease: the guarantee that no other node changes anything for the next LEASE_MS.
  */
+import {randomBytes} from 'node:crypto';
+import {type AnnouncedPeriod} from '../history/history.ts';
 import {STATX} from '../posix/statx.ts';
 
 /** The internal metadata directory, relative to the root of the volume. */
@@ -24,6 +26,20 @@ export const LEASE_MARGIN_MS = 10;
 export const ANNOUNCEMENT_VALID_MS = 10_000;
 /** How long another node must have seen an announcement before it may remove it. */
 export const ANNOUNCEMENT_STALE_MS = 15_000;
+
+/**
+ * Names a new announcement. A name is never used twice, so a heal cannot find two different directories under it.
+ * @param nowMs The cluster time.
+ */
+export const formatAnnouncement = (node: string, nowMs: number): string =>
+	`${node}-${Math.floor(nowMs)}-${randomBytes(6).toString('hex')}`;
+
+/** Returns the periods in which the writers may have relied on these announcements. Skips foreign names. */
+export const parseAnnouncements = (names: readonly string[]): readonly AnnouncedPeriod[] =>
+	names.flatMap(name => {
+		const [, node, time] = /^(.+)-(\d{13,})-[0-9a-f]{12}$/.exec(name) ?? [];
+		return node === undefined ? [] : [{node, fromMs: Number(time), untilMs: Number(time) + ANNOUNCEMENT_VALID_MS}];
+	});
 
 /** What the attributes of the writers' directory reveal. */
 export interface WritersState {

@@ -17,10 +17,11 @@ export class StaleAnnouncements {
 	/**
 	 * Removes the announcements that their writer no longer relies on. While any writer is connected, nothing is
 	 * removed: a stopped process could still send the change that it had announced.
+	 * @param beforeRemoval Receives the names that are about to be removed.
 	 * @returns The names removed.
 	 * @throws As `WritersDirectory`.
 	 */
-	async remove(directory: WritersDirectory): Promise<readonly string[]> {
+	async remove(directory: WritersDirectory, beforeRemoval?: (names: readonly string[]) => Promise<void>): Promise<readonly string[]> {
 		const names = (await directory.list()).filter(name => !this.#isOwn(name));
 		const nowMs = this.#now();
 		const firstSeenMs = new Map(names.map(name => [name, this.#firstSeenMs.get(name) ?? nowMs]));
@@ -29,6 +30,7 @@ export class StaleAnnouncements {
 		if (stale.length === 0 || (await directory.isLocked())) return [];
 		// The writer's last changes may be missing from its journal.
 		await directory.setNewVersion(true);
+		await beforeRemoval?.(stale);
 		for (const name of stale) await directory.remove(name);
 		return stale;
 	}

@@ -8,6 +8,13 @@ import {type StatusReport} from './report.ts';
  */
 export type ClusterClaim = 'nothing' | 'filesystem' | 'keyring';
 
+/** Bounds of a peer's wall clock minus this node's `monotonicMs`, measured at `atMs` of the latter. */
+export interface ClockSample {
+	readonly minMs: number;
+	readonly maxMs: number;
+	readonly atMs: number;
+}
+
 export type PeerAnswer =
 	| {
 			readonly kind: 'report';
@@ -15,6 +22,7 @@ export type PeerAnswer =
 			/** The address at which the member answered. */
 			readonly address: string;
 			readonly elapsedMs: number;
+			readonly clock?: ClockSample;
 	  }
 	/** No address responded in time: the node may be down, partitioned, or not running hekafsd. */
 	| {readonly kind: 'silent'; readonly problem: string}

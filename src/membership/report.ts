@@ -97,6 +97,17 @@ export interface PluginsReport {
 	readonly problems: ReadonlyArray<{readonly name: string; readonly problem: string}>;
 }
 
+/** The limits of the history on this node, and its extent at the last check by any node. */
+export interface HistoryReport {
+	readonly days: number;
+	readonly limitBytes: number;
+	readonly fileLimitBytes: number;
+	/** The earliest time that can be restored, in ISO 8601; null before the first check. */
+	readonly since: string | null;
+	/** The size of the past versions; null before the first check. */
+	readonly bytes: number | null;
+}
+
 export interface StatusReport {
 	/** Version 0.2 wrote and accepts only format 1, so it does not act on the reports of later versions. */
 	readonly format: 2;
@@ -136,6 +147,7 @@ export interface StatusReport {
 	readonly clocks?: readonly ServerStamp[] | undefined;
 	/** The last scrub that this node knows of. */
 	readonly scrub?: ScrubResult | undefined;
+	readonly history?: HistoryReport | undefined;
 	readonly mountpoint: string;
 }
 
@@ -305,6 +317,9 @@ const reportSchema: z.ZodType<StatusReport> = z
 		plugins: pluginsSchema.nullish().transform(value => value ?? null),
 		clocks: serverStampsSchema.optional(),
 		scrub: scrubResultSchema.optional(),
+		history: z
+			.object({days: count, limitBytes: count, fileLimitBytes: count, since: timeSchema.nullable(), bytes: count.nullable()})
+			.optional(),
 		mountpoint: pathSchema,
 	})
 	.refine(

@@ -69,6 +69,8 @@ export class ThreadContext {
 	unlinkedIno = 0n;
 	/** Inode number of the file that had the new name of the last rename; 0n if there was none. */
 	replacedIno = 0n;
+	/** False if the last CREATE has opened a file that another node had just created. */
+	isNewFile = true;
 	readonly #checkLinkedWrite: ThreadContextParts['checkLinkedWrite'];
 	readonly #rootStatx = Buffer.alloc(STATX_SIZE);
 	readonly #identity = newIdentity();

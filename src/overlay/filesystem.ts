@@ -36,6 +36,7 @@ import {type OverlayTables} from './shared-state.ts';
 import {ContentReader} from './validation/read-content.ts';
 import {VirtualFiles, withVirtual} from './virtual/virtual-files.ts';
 import {type ChangeListeners, withChangeEvents} from './stages/change-events.ts';
+import {type HistoryStageParts, withHistory} from './stages/record-history.ts';
 import {withReplay} from './stages/inotify-replay.ts';
 import {withValidation} from './validation/with-validation.ts';
 
@@ -66,6 +67,8 @@ export interface FilesystemOptions {
 	readonly onControl: (command: ControlFileCommand) => void;
 	/** Receives validation requests. Undefined disables validation. */
 	readonly onValidation: ((message: ValidationMessage) => void) | undefined;
+	/** Undefined disables the history. */
+	readonly history: Pick<HistoryStageParts, 'fileLimitBytes' | 'send'> | undefined;
 }
 
 /** A stage handles some requests and forwards the rest to the next stage. */
@@ -73,12 +76,13 @@ type Stage = (next: FilesystemOps) => FilesystemOps;
 
 /** Builds the FUSE operations of one worker thread. A request passes through the stages in the order listed. */
 export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
-	const {tables, onControl} = options;
+	const {tables, onControl, history} = options;
 	const {inodes, handles, root, statusBuffer, dirtyQueue, gate} = tables;
 	const parts = createThreadParts(options);
 	const {ctx, inoOf} = parts;
 	const {guard, lease} = ctx;
 	const mirror = new MirrorReader(options.mirrorDirectory, () => dirtyQueue.revision);
+	const recorder = new JournalRecorder(tables.ring, inodes, tables.writes);
 	// The FUSE layer calls this before the first stage.
 	const isLocal: FilesystemOps['isLocal'] = (opcode, nodeid, _fh, name) => {
 		lease.begin();
@@ -104,8 +108,10 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		next => withSeenChanges(next, mirror, ctx),
 		// End other nodes' leases before each change.
 		next => withAnnouncements(next, lease, tables.writes),
+		// Record the result of each change, so that any past state can be restored.
+		next => (history ? withHistory(next, {...history, ctx, recorder, dirty: tables.dirtyHandles}) : next),
 		// Report each change to the journal and the mirror before replying.
-		next => withChangeEvents(next, createListeners(options, parts)),
+		next => withChangeEvents(next, createListeners(options, parts, recorder)),
 	];
 	// Finally, each mutation passes the gate (guard.ts) and becomes a system call on the private mount (passthrough/).
 	return stages.reduceRight((next, stage) => stage(next), {...passthrough(options, ctx), isLocal});
@@ -177,10 +183,11 @@ const withOptionalValidation = (
 const createListeners = (
 	{tables, checkLinkedWrite}: FilesystemOptions,
 	{ctx, inoOf}: ThreadParts,
+	recorder: JournalRecorder,
 ): ChangeListeners => {
-	const {inodes, ring, writes, dirtyQueue, gate} = tables;
+	const {dirtyQueue, gate} = tables;
 	return {
-		recorder: new JournalRecorder(ring, inodes, writes),
+		recorder,
 		dirtyQueue,
 		inoOf,
 		effects: ctx,

@@ -8,9 +8,11 @@ import createDebug from 'debug';
 import {HekafsError} from '../errors.ts';
 import {resolveMountpoint} from '../fuse/device.ts';
 import {mountSession, type Session, type SessionStats} from '../fuse/session.ts';
+import {type RecordedChanges} from '../history/events.ts';
 import {type LeaseRequest} from '../lease/leases.ts';
 import {type LeaseTable} from '../lease/table.ts';
 import {type Errno} from '../posix/errno.ts';
+import {pollUntil} from '../util/wait.ts';
 import {sendResult} from './main-thread-call.ts';
 import {JournalRecorder} from './recorder.ts';
 import {type MountedRoot} from '../posix/mount.ts';
@@ -58,6 +60,8 @@ export interface OverlayOptions {
 	readonly onLeaseRequest?: ((request: LeaseRequest) => Promise<0 | Errno>) | undefined;
 	/** Decides on a write to a file with several links, as `FormerNameRemover.checkWrite`. */
 	readonly onLinkedWrite?: ((path: Uint8Array) => Promise<0 | Errno>) | undefined;
+	/** Receives the changes of each request, as `History.record`. Omit to record no history. */
+	readonly history?: {readonly fileLimitBytes: number; readonly record: (recorded: RecordedChanges) => void};
 	/** Last journal counter of the previous run. Default 0. */
 	readonly journalFrom?: number;
 	/** Validates new file content; see `Overlay.validate`. Omit to disable validation. */
@@ -213,6 +217,8 @@ export interface Overlay extends ReplayOverlay, AsyncDisposable {
 	readonly leases: LeaseTable;
 	/** Queues the overdue records of writes to open files. Returns whether more recent writes are still unrecorded. */
 	recordOverdueWrites(): boolean;
+	/** Resolves when `OverlayOptions.history` has received the changes of all completed requests. */
+	untilHistoryDelivered(): Promise<void>;
 	stats(): OverlayStats;
 	/** The locks that this node's clients hold or wait for. Reads only memory, so it works while the mount hangs. */
 	listLocks(): readonly LocalLock[];
@@ -236,6 +242,7 @@ export interface Overlay extends ReplayOverlay, AsyncDisposable {
 const debug = createDebug('hekafs:overlay');
 
 const END_TIMEOUT_MS = 1000;
+const DELIVERY_WAIT = {intervalMs: 1, timeoutMs: 1000};
 /**
  * How long a switch waits for the locks to move. Without a limit, a locked file that cannot be opened (as in split
  * brain) would stall all writers until `--write-wait` expires. The root thread keeps trying, and each handle checks
@@ -253,6 +260,7 @@ const isWorkerMessage = (message: unknown): message is WorkerMessage =>
 	'kind' in message &&
 	(message.kind === 'control' ||
 		message.kind === 'lease' ||
+		message.kind === 'history' ||
 		message.kind === 'linked-write' ||
 		message.kind === 'disconnected');
 
@@ -263,6 +271,8 @@ interface OverlayParts {
 	readonly state: OverlayBuffers;
 	readonly tables: OverlayTables;
 	readonly deadlineMs: number;
+	/** Returns the number of messages for the history that have arrived. */
+	readonly countDelivered: () => number;
 	readonly onProblem: OverlayOptions['onProblem'] | undefined;
 }
 
@@ -281,6 +291,7 @@ class MountedOverlay implements Overlay {
 	readonly #root: CurrentRoot;
 	readonly #pin: Promise<VirtualPin>;
 	readonly #deadlineMs: number;
+	readonly #countDelivered: () => number;
 	readonly #onProblem: (problem: string) => void;
 	readonly #roots = new Set<GenerationRoot>();
 	readonly #usedGenerations = new Set<number>();
@@ -313,6 +324,7 @@ class MountedOverlay implements Overlay {
 		this.#recorder = new JournalRecorder(parts.tables.ring, parts.tables.inodes, parts.tables.writes);
 		this.changed = parts.state.dirtyQueue;
 		this.#deadlineMs = parts.deadlineMs;
+		this.#countDelivered = parts.countDelivered;
 		this.#invalidator = new AttributeInvalidator(
 			() => this.#tables.inodes.nodeids(),
 			nodeid => session.notifier.invalAttributes(nodeid),
@@ -416,6 +428,11 @@ class MountedOverlay implements Overlay {
 		return this.#recorder.recordOverdueWrites(this.#tables.handles.listWriters());
 	}
 
+	async untilHistoryDelivered(): Promise<void> {
+		// Each thread has its own channel, so only a moment at which no message is under way proves anything.
+		await pollUntil(() => (this.#countDelivered() | 0) === this.#tables.dirtyHandles.messages, DELIVERY_WAIT);
+	}
+
 	stats(): OverlayStats {
 		return {
 			...this.#session.stats(),
@@ -508,8 +525,10 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		validation: options.validation !== undefined,
 		hasLeases: onLeaseRequest !== undefined,
 		checksLinkedWrites: options.onLinkedWrite !== undefined,
+		historyFileLimitBytes: options.history?.fileLimitBytes,
 		times,
 	};
+	let delivered = 0;
 	const dispatcher = options.validation && new ValidationDispatcher(options.validation);
 	const session = await mountSession({
 		left: handover?.session,
@@ -526,7 +545,10 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 			else if (isWorkerMessage(message))
 				if (message.kind === 'control') onControl(message.command);
 				else if (message.kind === 'disconnected') onDisconnect?.();
-				else if (message.kind === 'linked-write')
+				else if (message.kind === 'history') {
+					delivered++;
+					options.history?.record(message.recorded);
+				} else if (message.kind === 'linked-write')
 					void options.onLinkedWrite?.(message.path).then(result => sendResult(message.result, result));
 				else
 					void onLeaseRequest?.(message.request).then(
@@ -547,6 +569,7 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		state,
 		tables,
 		deadlineMs,
+		countDelivered: () => delivered,
 		onProblem,
 	});
 };

@@ -45,6 +45,7 @@ export class JournalRecorder {
 	readonly #inodes: InodeTable;
 	readonly #writes: WriteCounts;
 	readonly #commands = new Map<number, {readonly name: string; readonly atMs: number}>();
+	#lastCounter: number | undefined;
 
 	constructor(ring: JournalRing, inodes: InodeTable, writes: WriteCounts) {
 		this.#ring = ring;
@@ -118,6 +119,14 @@ export class JournalRecorder {
 			...(replaced === null ? {} : {replaced}),
 		};
 		this.#ring.push(encodeRecord(record));
+		this.#lastCounter = record.counter;
+	}
+
+	/** Returns the counter of this thread's last record, unless an earlier call has returned it. */
+	takeCounter(): number | undefined {
+		const counter = this.#lastCounter;
+		this.#lastCounter = undefined;
+		return counter;
 	}
 
 	/**

@@ -70,11 +70,14 @@ export class HandleReopener {
 	 * Translates a client's open(2) flags for the backing filesystem. Drops O_NONBLOCK, and O_DIRECT because the
 	 * overlay's buffers are not aligned. Appends to a FUSE backing filesystem use O_DIRECT, because the page cache would
 	 * split a write at page boundaries and a writer on another node could interleave. This requires a mount that accepts
-	 * unaligned buffers, as the private mount does (filter-O_DIRECT).
+	 * unaligned buffers, as the private mount does (filter-O_DIRECT). A write-only file is also opened for reading there,
+	 * so that the history needs no second open(2) on the servers.
 	 */
 	backingFlags(flags: number): number {
-		const direct = (flags & O.APPEND) !== 0 && this.#root.isFuse ? O.DIRECT : 0;
-		return (flags & FORWARDED_FLAGS) | direct;
+		const forwarded = flags & FORWARDED_FLAGS;
+		if (!this.#root.isFuse) return forwarded;
+		const readable = (flags & O.ACCMODE) === O.WRONLY ? (forwarded & ~O.ACCMODE) | O.RDWR : forwarded;
+		return readable | ((flags & O.APPEND) === 0 ? 0 : O.DIRECT);
 	}
 
 	/**

@@ -46,6 +46,10 @@ serve(
 		onValidation: user.validation
 			? (message: ValidationMessage) => parentPort?.postMessage(message)
 			: undefined,
+		history:
+			user.historyFileLimitBytes === undefined
+				? undefined
+				: {fileLimitBytes: user.historyFileLimitBytes, send: recorded => post({kind: 'history', recorded})},
 		onControl: command => post({kind: 'control', command}),
 		onDisconnect: () => {
 			const nowMs = performance.now();

@@ -6,6 +6,7 @@ import {StatusBuffer, createStatusBuffer} from './tables/status-buffer.ts';
 import {createConnectionBuffer} from './locks/brick-connections.ts';
 import {createRootBuffer, CurrentRoot} from './tables/current-root.ts';
 import {createDirectoryBuffer, DirectoryCache} from './tables/directory-fds.ts';
+import {createDirtyHandleBuffer, DirtyHandles} from './tables/dirty-handles.ts';
 import {createReplayBuffer} from './stages/inotify-replay.ts';
 import {createHandleBuffer} from './tables/handle-layout.ts';
 import {HandleTable} from './tables/handle-table.ts';
@@ -39,6 +40,7 @@ export interface OverlayBuffers {
 	readonly statusBuffer: SharedArrayBuffer;
 	readonly ring: SharedArrayBuffer;
 	readonly writes: SharedArrayBuffer;
+	readonly dirtyHandles: SharedArrayBuffer;
 	/** Local changes that the mirror has yet to apply. */
 	readonly dirtyQueue: SharedArrayBuffer;
 	readonly lease: SharedArrayBuffer;
@@ -66,6 +68,7 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 	statusBuffer: createStatusBuffer(SENTINELS.length),
 	ring: createRingBuffer(RING_BYTES),
 	writes: createWriteCountBuffer(),
+	dirtyHandles: createDirtyHandleBuffer(),
 	dirtyQueue: createDirtyQueueBuffer(),
 	lease: createLeaseBuffer(),
 	rules: createPatternBuffer(),
@@ -86,6 +89,7 @@ export interface OverlayTables {
 	readonly inoOf: (nodeid: number) => bigint;
 	readonly ring: JournalRing;
 	readonly writes: WriteCounts;
+	readonly dirtyHandles: DirtyHandles;
 	readonly dirtyQueue: DirtyQueue;
 	readonly leases: LeaseTable;
 	readonly patterns: ValidatorPatterns;
@@ -107,6 +111,7 @@ export const openTables = (state: OverlayBuffers): OverlayTables => {
 		inoOf,
 		ring: new JournalRing(state.ring),
 		writes: new WriteCounts(state.writes),
+		dirtyHandles: new DirtyHandles(state.dirtyHandles),
 		dirtyQueue: new DirtyQueue(state.dirtyQueue),
 		leases: new LeaseTable(state.lease),
 		patterns: new ValidatorPatterns(state.rules),

@@ -1,4 +1,5 @@
 /** Data and messages between the main thread and the FUSE worker threads. */
+import {type RecordedChanges} from '../history/events.ts';
 import {type LeaseRequest} from '../lease/leases.ts';
 import {type CacheTimes} from './context.ts';
 import {type ControlFileCommand} from './virtual/sentinels.ts';
@@ -16,6 +17,8 @@ export interface OverlayWorkerData {
 	readonly hasLeases: boolean;
 	/** Whether the main thread checks writes to files with several links. */
 	readonly checksLinkedWrites: boolean;
+	/** As in `HistoryLimits`. Undefined if the main thread records no history. */
+	readonly historyFileLimitBytes: number | undefined;
 }
 
 /** A message from a worker to the main thread. */
@@ -26,5 +29,6 @@ export type WorkerMessage =
 	| {readonly kind: 'lease'; readonly request: LeaseRequest; readonly result?: SharedArrayBuffer}
 	/** A client is about to write to a file with several links. The worker waits for `sendResult`. */
 	| {readonly kind: 'linked-write'; readonly path: Uint8Array; readonly result: SharedArrayBuffer}
+	| {readonly kind: 'history'; readonly recorded: RecordedChanges}
 	/** A request found that the mount has lost a server or has died. */
 	| {readonly kind: 'disconnected'};

@@ -1,5 +1,4 @@
 /** One scrub: rounds of comparing, publishing the result and repairing, until nothing more can be repaired. */
-import {type ArchivedVersion} from '../journal/history.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type ScrubResult} from '../membership/scrub-result.ts';
 import {type ServerSet} from '../membership/server-set.ts';
@@ -11,7 +10,7 @@ import {type BrickAccess, type Comparison, findDifferences, inspectAll} from './
 import {DIFFERENCES_MAX, type ScrubRecord} from './protocol.ts';
 import {type RemoteBricks} from './remote-bricks.ts';
 import {type Repair} from './repair-replicas.ts';
-import {decide, describeDifference} from './verdict.ts';
+import {type ArchivedVersion, decide, describeDifference} from './verdict.ts';
 
 /** The self-heal daemons sweep their indices every 5 s. */
 const HEAL_WAIT = {intervalMs: 1000, timeoutMs: 60_000};

@@ -7,7 +7,6 @@ import {clientName} from '../gluster/volfile.ts';
 import {type Controller} from '../heal/controller.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {isFullyConnected} from '../heal/probe.ts';
-import {type Journal} from '../journal/journal.ts';
 import {escapePath} from '../journal/log.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Member} from '../membership/report.ts';
@@ -21,7 +20,7 @@ import type {BrickLocation} from './brick-reader.ts';
 import {SCRUB_PATH, type ScrubRecord, type ScrubRequest} from './protocol.ts';
 import {RemoteBricks, REQUEST_TIMEOUT_MS, type SendScrubRequest, TASK_TIMEOUT_MS} from './remote-bricks.ts';
 import {type Repair, repairReplicas} from './repair-replicas.ts';
-import {runScrub} from './scrub-run.ts';
+import {type ScrubPorts, runScrub} from './scrub-run.ts';
 import {ScrubState} from './scrub-state.ts';
 
 const PROGRAM = fileURLToPath(new URL(`scrub-process${extname(import.meta.url)}`, import.meta.url));
@@ -34,7 +33,7 @@ export interface ScrubberOptions {
 	readonly node: ControllerState;
 	readonly loop: Pick<Controller, 'tickNow' | 'recount' | 'decision'>;
 	readonly repairs: Pick<RepairSchedule, 'withLockedBricks'>;
-	readonly journal: Pick<Journal, 'findLatestVersions'>;
+	readonly readHistory: ScrubPorts['readHistory'];
 	readonly members: () => readonly Member[];
 	/** POSTs JSON to a path on another node, and resolves with the parsed reply. */
 	readonly post: (peer: NodeUuid, path: string, body: object, timeoutMs: number) => Promise<unknown>;
@@ -208,7 +207,7 @@ export class Scrubber {
 	}
 
 	async #scrub({keep, progress = () => undefined, line, signal}: ScrubRequester): Promise<ScrubResult> {
-		const {node, journal} = this.#options;
+		const {node, readHistory} = this.#options;
 		const set = node.current?.set;
 		if (set === undefined)
 			throw new HekafsError('HEKAFS_REFUSED', 'cannot scrub: the config filesystem is not mounted', {
@@ -229,7 +228,7 @@ export class Scrubber {
 			bricks,
 			clock: node.ports,
 			keep,
-			readHistory: async paths => journal.findLatestVersions(paths),
+			readHistory,
 			repair: async repairs => {
 				isRepairing = true;
 				return this.#repair(set, bricks, repairs, report);

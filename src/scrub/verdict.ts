@@ -1,5 +1,4 @@
 /** Chooses the winning version among replicas that differ although no server is blamed (ADR-0088). Pure. */
-import {type ArchivedVersion} from '../journal/history.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Aspect, getVersionKey} from './compare.ts';
 import {type Inspection} from './protocol.ts';
@@ -17,9 +16,21 @@ export interface ScrubVerdict {
 	readonly why: string;
 }
 
+/** A version of a file in the history. */
+export interface ArchivedVersion {
+	/** SHA-256 of the content in hexadecimal. */
+	readonly hash: string;
+	/** Permission bits. */
+	readonly mode: number;
+	readonly uid: number;
+	readonly gid: number;
+	/** The file is known to have had this version at this time, in ms since the epoch. */
+	readonly timeMs: number;
+}
+
 export interface Evidence {
 	/** The newest version of the path in the history. */
-	readonly archived?: Pick<ArchivedVersion, 'hash' | 'mode' | 'uid' | 'gid' | 'timeMs'> | undefined;
+	readonly archived?: ArchivedVersion | undefined;
 	/** The server whose replicas the admin prefers if nothing else decides. */
 	readonly keep?: NodeUuid | undefined;
 }

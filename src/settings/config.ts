@@ -3,6 +3,7 @@ import {realpathSync} from 'node:fs';
 import {basename, dirname, join} from 'node:path';
 import {CommanderError} from 'commander';
 import {HekafsError} from '../errors.ts';
+import {type HistoryLimits} from '../history/events.ts';
 import {type PageChanges} from '../http/page/source.ts';
 import {MAX_SOCKET_PATH_BYTES} from '../http/unix-socket.ts';
 import {type Deadlines} from '../overlay/deadlines.ts';
@@ -97,6 +98,7 @@ export interface DaemonConfig {
 	readonly splitBrain: SplitBrainPolicy;
 	/** The interval between automatic scrubs; 0 disables them. */
 	readonly scrubIntervalMs: number;
+	readonly history: HistoryLimits;
 	/** Retention of quarantined versions, by age and by total size. */
 	readonly quarantineDays: number;
 	readonly quarantineLimitBytes: number;
@@ -185,6 +187,7 @@ const buildConfig = (flags: Flags, configFile: string): DaemonConfig => {
 		mirrorLimitBytes: flags.mirrorLimit * MIB,
 		splitBrain: flags.splitBrain,
 		scrubIntervalMs: flags.scrubInterval * 1000,
+		history: {days: flags.historyDays, limitBytes: flags.historyLimit * MIB, fileLimitBytes: flags.historyFileLimit * MIB},
 		quarantineDays: flags.quarantineDays,
 		quarantineLimitBytes: flags.quarantineLimit * MIB,
 		pageChanges: flags.pageChanges,

@@ -1,6 +1,5 @@
 /** In-memory journal files with fault injection, and builders for records. */
-import {createHash} from 'node:crypto';
-import {type BackingDirent, type ArchivedFile} from '../../src/backing/directory.ts';
+import {type BackingDirent} from '../../src/backing/directory.ts';
 import {type JournalFiles} from '../../src/journal/ports.ts';
 import {type FileState, type JournalRecord} from '../../src/journal/format.ts';
 
@@ -67,27 +66,6 @@ export class MemoryJournal implements JournalFiles {
 		if (content !== null && content.length > maxBytes)
 			throw new Error(`longer than ${maxBytes} bytes: ${path}`);
 		return Promise.resolve(content);
-	}
-
-	async keep(
-		paths: readonly Uint8Array[],
-		directory: string,
-		maxBytes: number,
-	): Promise<ReadonlyArray<ArchivedFile | null>> {
-		return Promise.resolve(paths.map(path => this.#keepOne(String(Buffer.from(path)), directory, maxBytes)));
-	}
-
-	#keepOne(name: string, directory: string, maxBytes: number): ArchivedFile | null {
-		const content = this.files.get(name);
-		if (content === undefined || content.length > maxBytes) return null;
-		const hash = createHash('sha256').update(content).digest('hex');
-		this.files.set(`${directory}/${hash}`, content);
-		return {
-			...(this.states_.get(name) ?? makeFileState()),
-			size: content.length,
-			hash,
-			changedMs: this.changedMs.get(name) ?? 0,
-		};
 	}
 
 	async entries(path: Uint8Array): Promise<readonly BackingDirent[] | null> {

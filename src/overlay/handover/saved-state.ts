@@ -213,13 +213,15 @@ export const saveMountState = (
 /** Restores the tables. Call before the first request is served. */
 export const restoreTables = (
 	state: OverlayBuffers,
-	{inodes, ring, root, dirtyQueue}: OverlayTables,
+	{inodes, ring, root, dirtyQueue, dirtyHandles, handles: table}: OverlayTables,
 	{nodes, handles, staged, connections, root: attributes, unwritten = [], seen = []}: OverlayHandover,
 ): void => {
 	// No generation is current yet, so requests that need one wait.
 	root.attach(0, Buffer.from(attributes, 'base64'), false);
 	inodes.restore(nodes);
 	restoreHandles(state, handles);
+	// It is not known which of them have written, so the history records each at its next close(2).
+	for (const {fh} of table.listWriters()) dirtyHandles.mark(fh, 0);
 	restoreStaging(state.staging, staged);
 	restoreConnections(state.connections, connections);
 	dirtyQueue.restoreSeen(seen);

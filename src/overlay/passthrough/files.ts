@@ -153,6 +153,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 			const fd = asCaller(caller, directory, () =>
 				openat(directory, dentry.name, openFlags | O.CREAT | O.EXCL | O.NOFOLLOW | O.CLOEXEC, mode & 0o7777),
 			);
+			ctx.isNewFile = fd !== Errno.EEXIST;
 			if (fd !== Errno.EEXIST || (flags & O.EXCL) !== 0) return fd;
 			const found = openExisting(caller, directory, dentry, openFlags | (flags & O.TRUNC));
 			if (found !== Errno.ENOENT) return found;

@@ -1,5 +1,4 @@
 /** The calls of a backing directory. */
-import {createHash} from 'node:crypto';
 import {
 	link,
 	mkdir,
@@ -199,49 +198,6 @@ test('append: follows a replaced or removed file, and keeps few descriptors open
 		t.is(await append('a', ' six'), 13);
 	}
 	t.deepEqual(await isOpen(), []);
-});
-
-test('keep: archives at least one file within its budget, and throws only for the first path', async t => {
-	const root = await mkdtemp('/dev/shm/hekafs-backing-');
-	t.teardown(async () => rm(root, {recursive: true, force: true}));
-	await using backing = openBacking({root});
-	await mkdir(join(root, 'objects'));
-	for (const name of ['a', 'b']) await writeFile(join(root, name), name);
-	const keep = async (
-		names: readonly string[],
-		limitMs: number,
-	): Promise<ReadonlyArray<number | undefined>> =>
-		(await backing.call('keep', [names.map(name => Buffer.from(name)), 'objects', 1000, limitMs], T)).map(
-			kept => kept?.size,
-		);
-	t.deepEqual(await keep(['a', 'missing', 'b'], 5000), [1, undefined, 1]);
-	t.is((await readdir(join(root, 'objects'))).length, 2);
-	t.deepEqual(await keep(['a', 'b'], 0), [1]);
-	t.deepEqual(await keep(['a', '../b', 'b'], 5000), [1]);
-	await t.throwsAsync(keep(['../b', 'b'], 5000), {message: /^cannot archive files in/});
-});
-
-test('keep: lists the object directory only once', async t => {
-	const root = await mkdtemp('/dev/shm/hekafs-backing-');
-	t.teardown(async () => rm(root, {recursive: true, force: true}));
-	await using backing = openBacking({root});
-	await mkdir(join(root, 'objects'));
-	const keep = async (content: string): Promise<unknown> => {
-		await writeFile(join(root, 'f'), content);
-		return backing.call('keep', [[Buffer.from('f')], 'objects', 1000, 5000], T);
-	};
-	await keep('one');
-	// A file created by another writer is not in the cached listing, so the exclusive create fails.
-	await writeFile(join(root, 'objects', createHash('sha256').update('two').digest('hex')), '');
-	await t.throwsAsync(keep('two'), {message: /^cannot archive files in/});
-	await t.notThrowsAsync(keep('two'));
-});
-
-test('keep: skips a file that fails with EIO, as in split brain', async t => {
-	// Nothing is mapped at the beginning of a process's memory.
-	await using backing = openBacking({root: '/proc/self'});
-	t.deepEqual(await backing.call('keep', [[Buffer.from('mem')], 'objects', 1000, 1000], T), [null]);
-	await t.throwsAsync(backing.call('read', ['mem', 1000], T));
 });
 
 test('removeIfSame: removes only the given inode, and a directory only if it is empty', async t => {

@@ -9,7 +9,6 @@ import {PassThrough} from 'node:stream';
 import {promisify} from 'node:util';
 import test, {type ExecutionContext} from 'ava';
 import {Command} from 'commander';
-import {indexChanges, type LoggedChange} from '../../../src/cli/authors.ts';
 import {formatSize} from '../../../src/cli/format.ts';
 import {formatAge} from '../../../src/util/format-age.ts';
 import {groupCommands} from '../../../src/cli/help.ts';
@@ -242,28 +241,6 @@ test('history shows the author of each version and marks the current one', async
 	writeFileSync(file, 'THREE\n');
 	t.is((await lastColumns()).at(-1), 'root@alpha @-1');
 	t.is((await run(node, 'history f --json')).out, VERSIONS.map(each => `${JSON.stringify(each)}\n`).join(''));
-});
-
-test('attributes a version to the last change before it, including the rename of an ancestor', t => {
-	const at = (second: number): string => new Date(second * 1000).toISOString();
-	const change = (second: number, fields: Partial<LoggedChange>): LoggedChange => ({
-		...WRITE,
-		node: NODE_A,
-		uid: second,
-		time: at(second),
-		...fields,
-	});
-	const findChange = indexChanges([
-		change(1, {path: 'd/f'}),
-		change(2, {operation: 'rename', path: 'd/.f', to: 'd/f'}),
-		change(3, {operation: 'chmod', path: 'd'}),
-		change(4, {operation: 'unlink', path: 'd/f'}),
-		change(6, {operation: 'rename', path: 'new', to: 'd'}),
-	]);
-	t.deepEqual(
-		[0, 1, 5, 6, 60].map(second => findChange('d/f', at(second))?.uid),
-		[undefined, 1, 2, 6, undefined],
-	);
 });
 
 test('PATH@-N counts back from the current content', async t => {

@@ -7,7 +7,6 @@ import {
 	type Operation,
 } from '../../../src/journal/format.ts';
 import {
-	RenameIndex,
 	getSharedIno,
 	FormerNames,
 	RemovalTracker,
@@ -16,99 +15,6 @@ import {
 } from '../../../src/journal/rename-tracking.ts';
 import {assumeBytePath} from '../../../src/util/byte-path.ts';
 import {makeJournalRecord, makeFileState} from '../../support/memory-journal.ts';
-import {uuidOf} from '../../support/sets.ts';
-
-/** `[operation, path]`, followed by the target of a rename or the mode of a removed directory. */
-type Step = readonly [JournalRecord['operation'], string, (string | number)?];
-
-const after = (...steps: readonly Step[]): RenameIndex =>
-	new RenameIndex(
-		steps.map(([operation, path, more], i) => ({
-			kind: 'record',
-			node: uuidOf(1),
-			timeMs: i,
-			record: makeJournalRecord(i, {
-				operation,
-				path: Buffer.from(path),
-				to: typeof more === 'string' ? Buffer.from(more) : null,
-				after: typeof more === 'number' ? makeFileState({mode: 0o040000 | more}) : null,
-			}),
-		})),
-	);
-
-const getFinalMode = (index: RenameIndex, path: string): string | undefined => {
-	const state = index.findFinalState(assumeBytePath(path));
-	return state && (state.mode & 0o7777).toString(8);
-};
-
-test('reports the state of a directory at its last removal', t => {
-	const removed = after(
-		['rmdir', 'd/sub', 0o755],
-		['rmdir', 'd', 0o755],
-		['mkdir', 'd'],
-		['mkdir', 'd/sub'],
-		['rmdir', 'd/sub', 0o700],
-		['rmdir', 'd', 0o711],
-	);
-	t.is(getFinalMode(removed, 'd'), '711');
-	t.is(getFinalMode(removed, 'd/sub'), '700');
-	t.is(getFinalMode(removed, 'other'), undefined);
-});
-
-test('follows renames to the removal, as done by the hfs_* scripts', t => {
-	const removed = after(
-		['rmdir', 'locks/held/1/old/acme/volumes', 0o755],
-		['rename', 'tenants/acme', 'locks/held/1/old/acme'],
-		['rename', 'locks/held/1', 'locks/gone'],
-		['rmdir', 'locks/gone/old/acme/volumes', 0o750],
-		['rmdir', 'locks/gone/old/acme', 0o2700],
-		['mkdir', 'locks/gone/old/acme'],
-		['rmdir', 'locks/gone/old/acme', 0o777],
-	);
-	t.is(getFinalMode(removed, 'tenants/acme'), '2700');
-	t.is(getFinalMode(removed, 'tenants/acme/volumes'), '750');
-	const exchanged = after(['exchange', 'd', 'new'], ['rmdir', 'new', 0o700], ['rmdir', 'd', 0o755]);
-	t.is(getFinalMode(exchanged, 'new'), '700');
-	t.is(getFinalMode(exchanged, 'd'), '755');
-});
-
-test('never substitutes an older state for an unrecorded one', t => {
-	t.is(
-		getFinalMode(after(['rmdir', 'd', 0o755], ['mkdir', 'd']), 'd'),
-		undefined,
-		'the last removal is missing',
-	);
-	t.is(getFinalMode(after(['rmdir', 'd', 0o755], ['rmdir', 'd']), 'd'), undefined, 'by an older hekafsd');
-	t.is(getFinalMode(after(['rmdir', 'd', 0o755], ['mkdir', 'd'], ['rename', 'd', 'e']), 'd'), undefined);
-	const failed = makeJournalRecord(1, {
-		operation: 'rmdir',
-		path: Buffer.from('d'),
-		errno: 39,
-		after: makeFileState(),
-	});
-	t.is(
-		new RenameIndex([{kind: 'record', node: uuidOf(1), timeMs: 1, record: failed}]).findFinalState(
-			assumeBytePath('d'),
-		),
-		undefined,
-	);
-});
-
-test('distinguishes a rename from a move into the lock directory of a script', t => {
-	const gone = after(
-		['create', 'd/f.new'],
-		['rename', 'd/f.new', 'd/f'],
-		['unlink', 'd/f'],
-		['rename', 'd/again', 'd/old'],
-		['create', 'd/again'],
-		['rename', 'd/volume', '.hfs-locks/held/1/old/volume'],
-	);
-	const names = ['d/f.new', 'd/f', 'd/again', 'd/volume', 'd/never'];
-	t.deepEqual(
-		names.filter(name => gone.wasRenamed(assumeBytePath(name))),
-		['d/f.new'],
-	);
-});
 
 const INO = 'a'.repeat(16);
 const state: FileState = {ino: INO, size: 0, mtimeSec: 0, mtimeNsec: 0, mode: 0o100644, uid: 0, gid: 0};

@@ -14,13 +14,14 @@ const fail = async (): Promise<never> => Promise.reject(new Error('failed'));
 const setUp = () => {
 	const [clock, directory] = [new FakeClock(), new MemoryWriters()];
 	const table = new LeaseTable(createLeaseBuffer(), clock.now);
-	const state = {isWritable: true, hasUnrecordedWrites: false, isJournalComplete: true};
+	const state = {isWritable: true, hasUnrecordedWrites: false, isJournalComplete: true, flushHistory: async (): Promise<void> => Promise.resolve()};
 	const announcer = new Announcer({
 		node: 'n',
 		table,
 		clock,
 		writing: async write => (state.isWritable ? write(directory) : fail()),
 		hasUnrecordedWrites: () => state.hasUnrecordedWrites,
+		history: {clock: {now: () => 1_700_000_000_000}, flush: async () => state.flushHistory()},
 		async flushJournal() {
 			await sleep(clock, 5);
 			directory.log.push('flush');

@@ -6,14 +6,13 @@ import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {Packr} from 'msgpackr';
 import {decodeEntry, encodeRecord, type JournalRecord} from '../../../src/journal/format.ts';
-import {HistoryArchiver, listVersions} from '../../../src/journal/history.ts';
 import {logLineToJson} from '../../../src/journal/log.ts';
 import {parseReport, toPublicReport} from '../../../src/membership/report.ts';
 import {createRingBuffer, JournalRing} from '../../../src/overlay/tables/journal-ring.ts';
 import {Plugins} from '../../../src/plugins/daemon-plugins.ts';
 import {Errno, errnoName} from '../../../src/posix/errno.ts';
 import {NODE_A, REPORT} from '../../support/http-node.ts';
-import {MemoryJournal, makeJournalRecord, makeFileState} from '../../support/memory-journal.ts';
+import {makeJournalRecord} from '../../support/memory-journal.ts';
 
 const VALIDATOR = `#!/bin/sh
 # hekafs-paths: *.conf
@@ -112,21 +111,6 @@ test('the validator only extends the record format of version 0.2', t => {
 	t.is(oldFields.length, 13);
 	t.deepEqual(packr.unpack(encodeRecord({...failed, validator: 'check'})), [...oldFields, 'check']);
 	t.deepEqual(decodeRecord(encodeRecord(failed)), failed);
-});
-
-test('a rejected write neither creates a version nor changes the time of one', async t => {
-	const files = new MemoryJournal();
-	const history = new HistoryArchiver(NODE_A, () => files);
-	const path = Buffer.from('a/b');
-	const rejected = makeJournalRecord(1, {timeMs: 9000, errno: Math.abs(Errno.EINVAL), validator: 'check'});
-	files.files.set('a/b', Buffer.from('good'));
-	history.enqueue([rejected]);
-	history.recordRemoteChanges([rejected]);
-	await history.flush();
-	t.deepEqual(await listVersions(files, path), []);
-	history.enqueue([makeJournalRecord(2, {timeMs: 5000, after: makeFileState()})]);
-	await history.flush();
-	t.like(await listVersions(files, path), [{timeMs: 5000}]);
 });
 
 test('a dry run reports the result of each matching validator', async t => {

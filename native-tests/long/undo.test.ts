@@ -1,0 +1,118 @@
+/** `restore --at` on three servers, of which two have wrong clocks: an accident, random changes, and a crash. */
+import test, {type ExecutionContext} from 'ava';
+import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
+import {type Host} from '../support/lab-host.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {CHANGE_RANDOMLY, LIST_TREE} from '../support/tree-listing.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+const NEEDS = [...LAB, 'gluster'] as const;
+const HOUR_MS = 3_600_000;
+
+test.beforeEach(t => t.timeout(900_000));
+
+/** Linux has no namespace for the wall clock, so this shifts it inside hekafsd. */
+const shiftClock = (byMs: number): Record<string, string> => {
+	const code = `const Real = Date; globalThis.Date = class extends Real {
+		constructor(...args) { super(...(args.length === 0 ? [Real.now() + ${byMs}] : args)); }
+		static now() { return Real.now() + ${byMs}; } };`;
+	return {NODE_OPTIONS: `--import=data:text/javascript;base64,${Buffer.from(code).toString('base64')}`};
+};
+
+const sh = async (host: Host, script: string, ...args: string[]): Promise<string> =>
+	host.run(['sh', '-ec', script, 'sh', ROOT, ...args], {timeoutMs: 120_000});
+
+const record = async (host: Host) => {
+	await sh(host, 'true');
+	return {at: new Date().toISOString(), tree: await sh(host, LIST_TREE)};
+};
+
+const restore = async (host: Host, at: string): Promise<string> =>
+	runHfsConfig(host, 'restore', ROOT, '--at', at, '--yes');
+
+const undoAccident = async (t: ExecutionContext, [h1, h2, h3]: readonly Host[]): Promise<void> => {
+	await sh(
+		h1!,
+		`cd "$1"; mkdir tenants/old tenants/acme tenants/acme/empty; echo key >keys/revoked; echo 1 >tenants/acme/uid
+		chown -R 1000:1001 tenants/acme; ln -s acme tenants/default; echo small >grown`,
+	);
+	await sh(h2!, 'cd "$1"; rm -r tenants/old keys/revoked; seq 200000 >>grown');
+	const tree = await sh(h3!, LIST_TREE);
+	await sh(h3!, 'rm -rf "$1"/*');
+	const log = await runHfsConfig(h1!, 'log', '--node', 'h3');
+	const line = log.split('\n').find(each => each.includes(' rm['))!;
+	t.regex(await runHfsConfig(h1!, 'diff', `${ROOT}/tenants`, '--at', line), /^tenants\/default: symlink .* -> absent$/m);
+	const undo = /To undo this, run: hfs_config (.*)/.exec(await restore(h1!, line))![1]!.split(' ');
+	const restored = await record(h2!);
+	t.is(restored.tree, tree);
+	await runHfsConfig(h2!, ...undo, '--yes');
+	t.is(await sh(h1!, 'ls "$1"'), '');
+	await restore(h3!, restored.at);
+	t.is(await sh(h1!, LIST_TREE), tree);
+};
+
+const restoreRandomStates = async (t: ExecutionContext, hosts: readonly Host[]): Promise<void> => {
+	const seed = process.env['HEKAFS_SEED'] ?? String(Date.now());
+	t.log(`HEKAFS_SEED=${seed}`);
+	const states = [];
+	for (let round = 0; round < Number(process.env['HEKAFS_UNDO_ROUNDS'] ?? 8); round++) {
+		// The nodes take turns on the same names, and then work at the same time in directories of their own.
+		for (let turn = 0; turn < 4 + (round % 3); turn++)
+			await sh(hosts[(round + turn) % 3]!, CHANGE_RANDOMLY, `${seed}-${round}-${turn}`, '12');
+		await Promise.all(
+			hosts.map(async (host, i) =>
+				sh(host, `mkdir -p "$1"/own${i}; set -- "$1"/own${i} "$2" 15; ${CHANGE_RANDOMLY}`, `${seed}-${round}-own${i}`),
+			),
+		);
+		states.push(await record(hosts[round % 3]!));
+	}
+	const order = [...states.filter((_, i) => i % 2 === 0), ...states.filter((_, i) => i % 2 === 1).reverse()];
+	for (const [i, {at, tree}] of order.entries()) {
+		await restore(hosts[i % 3]!, at);
+		t.is(await sh(hosts[(i + 1) % 3]!, LIST_TREE), tree, at);
+	}
+};
+
+nativeTest(NEEDS, 'restores the tree exactly after rm -rf, and at random moments of three writers', async t => {
+	const hostEnv = {h2: shiftClock(HOUR_MS), h3: shiftClock(-HOUR_MS)};
+	await using cluster = await Cluster.startServing(3, 3, {hostEnv});
+	const {hosts} = cluster.lab;
+	const {time} = JSON.parse(await runHfsConfig(cluster.host(2), 'status', '--json')) as {time: string};
+	t.true(Date.parse(time) > Date.now() + HOUR_MS / 2, 'the clock is shifted');
+	await undoAccident(t, hosts);
+	await restoreRandomStates(t, hosts);
+	t.is(await sh(cluster.host(1), 'find /var/lib/hekafs/bricks/*/.hekafs/history -perm /077'), '');
+});
+
+nativeTest(NEEDS, 'reports the changes that a crashed node has not recorded, and recovers', async t => {
+	await using cluster = await Cluster.startServing(2, 1);
+	const [server, client] = [cluster.host(1), cluster.host(2)];
+	await sh(client, 'echo 1 >"$1"/masked');
+	const before = await record(server);
+	await runHfsConfig(server, 'diff', ROOT, '--at', before.at);
+	// The daemon has no time to write its events.
+	await sh(client, 'echo 2 >"$1"/masked; echo 2 >"$1"/found; kill -KILL $(cat /var/lib/hekafs/hekafsd.pid)');
+	const lost = await record(server);
+	await sh(server, 'echo 3 >"$1"/masked');
+	const refused = await server.hfs(['restore', ROOT, '--at', lost.at, '--yes']);
+	t.is(refused.exitCode, 3, refused.stdout + refused.stderr);
+	t.regex(refused.stdout, /^inexact \(any path\): h2 stopped/m);
+	t.is(await sh(server, 'cat "$1"/masked'), '3\n');
+	await cluster.start(client);
+	await waitForSentinel(client, 'healthy', true);
+	const after = await waitFor(
+		async () => {
+			const state = await record(server);
+			return (await server.hfs(['diff', ROOT, '--at', state.at])).exitCode === 0 && state;
+		},
+		{what: 'a scan has repaired the history'},
+	);
+	await waitFor(async () => (await sh(server, 'cat "$1"/masked >/dev/null; ls /var/lib/hekafs/bricks/*/.hekafs/writers')) === '', {
+		what: 'the announcement is removed',
+	});
+	t.is((await server.hfs(['diff', ROOT, '--at', lost.at])).exitCode, 3, 'the gap outlasts the announcement');
+	for (const {at, tree} of [before, after]) {
+		await restore(client, at);
+		t.is(await sh(server, LIST_TREE), tree);
+	}
+});

@@ -1,0 +1,129 @@
+/** Replaces the segments and the previous checkpoint by a new checkpoint, which frees the space of pruned versions. */
+import {randomBytes} from 'node:crypto';
+import {
+	type ContentChange,
+	encodeBatch,
+	hashContent,
+	type HistoryChange,
+	type HistoryEvent,
+	type MissingContent,
+} from './events.ts';
+import {
+	appendChunks,
+	CHECKPOINT_NAME,
+	CHUNK_BYTES,
+	ContentLoader,
+	DataFileWriter,
+	formatSequence,
+	type HistoryFiles,
+	type LoadedHistory,
+	SEGMENT_NAME,
+	toDataName,
+	toHistoryPath,
+} from './store.ts';
+import {type InodeVersion, type TimelineEntry, type Timelines} from './timelines.ts';
+
+const EVENTS_PER_FRAME = 1000;
+
+const toEvent = ({timeMs, node, uid, counter}: TimelineEntry, change: HistoryChange): HistoryEvent => ({
+	timeMs,
+	node,
+	uid,
+	counter,
+	change,
+});
+
+/** Lists the events that reproduce everything except the inodes' timelines. */
+const listOtherEvents = ({names, prunedNames, gaps, scans}: Timelines): HistoryEvent[] => [
+	...gaps.map(change => ({timeMs: change.untilMs, node: '', change})),
+	...scans.map(({fromMs, untilMs}) => ({timeMs: untilMs, node: '', change: {kind: 'scan', startMs: fromMs} as const})),
+	...[...prunedNames].map(([directory, {fromMs, untilMs}]) => ({
+		timeMs: untilMs,
+		node: '',
+		change: {kind: 'pruned-names', directory, fromMs} as const,
+	})),
+	...[...names].flatMap(([directory, entries]) =>
+		[...entries].flatMap(([name, timeline]) =>
+			timeline.map((entry, i) => {
+				// No inode has the empty ID, so the replay finds the same discontinuity.
+				const before = entry.isFound ? '' : (timeline[i - 1]?.inode ?? null);
+				return toEvent(entry, {kind: 'name', directory, name, before, after: entry.inode});
+			}),
+		),
+	),
+];
+
+/** Copies a content into the new data file. It becomes self-contained if its base was pruned. */
+const copyContent = async (
+	content: InodeVersion['content'],
+	previous: InodeVersion['content'] | undefined,
+	loader: ContentLoader,
+	output: DataFileWriter,
+): Promise<ContentChange | MissingContent> => {
+	if (typeof content === 'string') return content;
+	const {base, emptiedBy, isTransient} = content;
+	const keep = base === previous ? content.keep : 0;
+	const data = await (keep === content.keep ? loader.readData(content) : loader.read(content));
+	if (data === undefined) return 'unrecorded';
+	const hash = keep === content.keep ? content.hash : hashContent(data);
+	return {keep, data: output.add(data), hash, emptiedBy, isTransient};
+};
+
+/**
+ * Lists the files that the new checkpoint replaces. A node's newest segment may still grow, unless it is old.
+ * @param sealedMs No node appends to a segment whose last event is older than this.
+ */
+const listObsolete = ({names, segments}: LoadedHistory, sealedMs: number): readonly string[] => {
+	const newest = new Map([...segments.keys()].map(name => [SEGMENT_NAME.exec(name)![1]!, name]));
+	const obsolete = [...segments].flatMap(([name, {lastMs}]) => {
+		const isNewest = newest.get(SEGMENT_NAME.exec(name)![1]!) === name;
+		return !isNewest || (lastMs !== undefined && lastMs < sealedMs) ? [toDataName(name), name] : [];
+	});
+	return [...obsolete, ...names.filter(name => name.startsWith('checkpoint.'))];
+};
+
+/**
+ * Writes a checkpoint, and removes the files that it replaces. Call it with the history's lock. It can be interrupted
+ * at any point.
+ * @param timelines What to retain of `loaded`.
+ * @param sealedMs As for `listObsolete`.
+ * @throws As `loadHistory`.
+ */
+export const writeCheckpoint = async (
+	files: HistoryFiles,
+	loaded: LoadedHistory,
+	timelines: Timelines,
+	sealedMs: number,
+): Promise<void> => {
+	const previous = CHECKPOINT_NAME.exec(loaded.names.findLast(name => CHECKPOINT_NAME.test(name)) ?? '');
+	const prefix = `checkpoint.${formatSequence(Number(previous?.[1] ?? 0) + 1)}`;
+	const unique = `${prefix}-${randomBytes(6).toString('hex')}`;
+	const [dataFile, temporary] = [`${unique}.data`, `${unique}.tmp`];
+	const [loader, output] = [new ContentLoader(files), new DataFileWriter(dataFile)];
+	try {
+		const events = listOtherEvents(timelines);
+		for (const [inode, timeline] of timelines.inodes)
+			for (const [i, version] of timeline.entries()) {
+				const {attributes, target, xattrs, writers, isFound} = version;
+				const before = timeline[i - 1]?.content;
+				const content =
+					version.content === before ? undefined : await copyContent(version.content, before, loader, output);
+				events.push(toEvent(version, {kind: 'inode', inode, attributes, content, target, xattrs, writers, isFound}));
+				if (output.pendingBytes >= CHUNK_BYTES) await output.flush(files);
+			}
+		await output.flush(files);
+		const covered = [...loaded.segments];
+		const frames = [encodeBatch({events: [], header: {covered, beginMs: timelines.beginMs ?? null}})];
+		for (let at = 0; at < events.length; at += EVENTS_PER_FRAME)
+			frames.push(encodeBatch({events: events.slice(at, at + EVENTS_PER_FRAME)}));
+		await appendChunks(files, temporary, Buffer.concat(frames), 0);
+	} catch (error) {
+		// Repeated attempts on a full disk must not pile up.
+		for (const name of [dataFile, temporary]) await files.remove(toHistoryPath(name)).catch(() => undefined);
+		throw error;
+	}
+	// If the lock was lost and another node has written this checkpoint, that one counts.
+	const isPublished = await files.renameNoReplace(toHistoryPath(temporary), toHistoryPath(`${prefix}.log`));
+	for (const name of isPublished ? listObsolete(loaded, sealedMs) : [dataFile, temporary])
+		await files.remove(toHistoryPath(name));
+};

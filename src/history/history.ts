@@ -1,0 +1,489 @@
+/** The history's facade: records this node's changes, keeps the history complete and bounded, and loads it (ADR-0091). */
+import pLimit from 'p-limit';
+import * as z from 'zod';
+import {type Backing, type BackingCalls, bindBackingCalls} from '../backing/backing.ts';
+import {describeError, getErrorCode, HekafsError} from '../errors.ts';
+import {isRetryable, whenReadable} from '../journal/ports.ts';
+import {decodeJson, encodeJson} from '../membership/decode.ts';
+import {type Gate} from '../membership/gate.ts';
+import {type HistoryReport} from '../membership/report.ts';
+import {type BytePath} from '../util/byte-path.ts';
+import {computeInterval, repeat, type RepeatSchedule} from '../util/repeat.ts';
+import {monotonicMs} from '../util/steady-clock.ts';
+import {pollUntil, retry, unrefClock, withTimeout} from '../util/wait.ts';
+import {writeCheckpoint} from './checkpoint.ts';
+import {type ClusterClock} from './clock.ts';
+import {type HistoryGap, type HistoryLimits, type RecordedChanges} from './events.ts';
+import {removeLegacyVersions} from './legacy.ts';
+import {measurePast, prune} from './retention.ts';
+import {findUnvisited, TreeScanner} from './scan.ts';
+import {
+	ContentLoader,
+	createHistoryDirectory,
+	HISTORY_FILE_MODE,
+	type HistoryFiles,
+	type LoadedHistory,
+	loadHistory,
+	toHistoryPath,
+} from './store.ts';
+import {findGapEnd, type Timelines} from './timelines.ts';
+import {UnwrittenMark} from './unwritten-mark.ts';
+import {BATCH_BYTES, HistoryWriter} from './writer.ts';
+
+/** A period in which a node may change the tree. It ends in the volume only after the node has written its events. */
+export interface AnnouncedPeriod {
+	readonly node: string;
+	/** In cluster time. */
+	readonly fromMs: number;
+	readonly untilMs: number;
+}
+
+/** The subset of the controller state that the history uses; see src/heal/controller-state.ts. */
+interface HistoryNode {
+	readonly self: string;
+	readonly ports: {readonly gate: Gate; readonly log: (text: string) => void};
+	readonly current: {readonly generation: number; backingFor(user: HistoryUser): Backing} | undefined;
+	readonly switching: {readonly isDeferred: boolean};
+	scaleSchedule(schedule: RepeatSchedule): () => RepeatSchedule;
+}
+
+/** Reads have their own queue, so that a scan does not delay the events for which a withdrawal waits. */
+type HistoryUser = 'history' | 'history-reader';
+
+/** Dependencies of `History`. */
+export interface HistoryOptions {
+	readonly node: HistoryNode;
+	readonly limits: HistoryLimits;
+	readonly clock: ClusterClock;
+	readonly stateDirectory: string;
+	/** Whether the previous run of hekafsd shut down cleanly. */
+	readonly cleanly: boolean;
+	/** Whether this node does the hourly check. */
+	readonly isServer: () => boolean;
+	/** Resolves when the changes of all completed requests have been passed to `record`. Never rejects. */
+	readonly untilDelivered: () => Promise<void>;
+	/** Lists the announcements in the volume. Undefined with a local backend, which has none. */
+	readonly listAnnounced: (() => Promise<readonly AnnouncedPeriod[]>) | undefined;
+}
+
+/** What a query works on. */
+export interface HistoryView extends LoadedHistory {
+	readonly files: HistoryFiles;
+	readonly loader: ContentLoader;
+}
+
+const CALL_TIMEOUT_MS = 10_000;
+/** How long an event waits for further ones, unless the node withdraws its announcement first. */
+const FLUSH_DELAY_MS = 1000;
+/** How long a withdrawal, a reload or a shutdown waits for the events. */
+const FLUSH_TIMEOUT_MS = 2000;
+const STARTUP_WAIT_MS = 10_000;
+const TICK_SCHEDULE: RepeatSchedule = {intervalMs: 1000};
+/** Checks take at most a tenth of the time. */
+const CHECK_SCHEDULE: RepeatSchedule = {intervalMs: 2000, maxDutyCycle: 1 / 10, maxIntervalMs: 600_000};
+const FAILED_CHECK_DELAY_MS = 30_000;
+const SUMMARY_INTERVAL_MS = 300_000;
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
+/** A node checks the limit each time that it has written this part of it. Pruning frees twice as much. */
+const CHECK_FRACTION = 1 / 8;
+/** More segments than this are merged, because a query opens each. */
+const SEGMENTS_MAX = 128;
+const SCAN_ROUNDS = 4;
+
+const LOCK_PATH = toHistoryPath('lock');
+const SUMMARY_PATH = toHistoryPath('summary.json');
+const SUMMARY_MAX_BYTES = 4096;
+const summarySchema = z.object({
+	format: z.literal(1),
+	checkedMs: z.number(),
+	/** When the first scan ended. */
+	startedMs: z.number(),
+	beginMs: z.number(),
+	bytes: z.int().nonnegative(),
+});
+type HistorySummary = z.infer<typeof summarySchema>;
+
+const toGap = ({node, fromMs, untilMs}: AnnouncedPeriod): HistoryGap => ({
+	kind: 'gap',
+	cause: 'crash',
+	subject: node,
+	fromMs,
+	untilMs,
+});
+
+/** Lists the gaps that no scan has repaired yet. */
+const listOpenGaps = (timelines: Timelines): readonly HistoryGap[] =>
+	timelines.gaps.filter(gap => findGapEnd(timelines, gap) === Infinity);
+
+/** Records every change of the tree, so that any past state can be reconstructed. */
+export class History {
+	readonly clock: ClusterClock;
+	readonly #options: HistoryOptions;
+	readonly #writer: HistoryWriter;
+	readonly #mark: UnwrittenMark;
+	readonly #scanLock = pLimit(1);
+	readonly #startedAtMs = performance.now();
+	/** The handles that have unrecorded writes. */
+	readonly #writing = new Set<number>();
+	/** When the oldest event that may be unwritten was recorded, as `monotonicMs`. */
+	#unwrittenSinceMs: number | undefined;
+	#cancelFlush: (() => void) | undefined;
+	#summary: HistorySummary | undefined;
+	/** When the summary is read next, and when the next check may start, as `monotonicMs`. */
+	readonly #dueMs = {summary: 0, check: 0};
+	#needs = {check: false, scan: false};
+	#checkedBytes = 0;
+	#lastProblem: string | undefined;
+	#stopLoop: () => void = () => undefined;
+	#isStopping = false;
+
+	constructor(options: HistoryOptions) {
+		this.#options = options;
+		this.clock = options.clock;
+		this.#mark = new UnwrittenMark(options.stateDirectory);
+		this.#writer = new HistoryWriter({
+			node: options.node.self,
+			clock: options.clock,
+			segmentBytes: Math.min(BATCH_BYTES, options.limits.limitBytes * CHECK_FRACTION),
+			writing: async write => this.#asMutation('history', write),
+			onIncomplete: () => this.requestScan(),
+		});
+	}
+
+	/** The cluster time in ms since the epoch. */
+	async now(): Promise<number> {
+		return (await this.#options.clock.synchronize()) + monotonicMs();
+	}
+
+	/** The limits, and the usage at the last check by any node. */
+	report(): HistoryReport {
+		const summary = this.#summary;
+		const since = summary === undefined ? null : new Date(Math.ceil(summary.beginMs)).toISOString();
+		return {...this.#options.limits, since, bytes: summary?.bytes ?? null};
+	}
+
+	/** Starts the background checks, and records what the previous run may have lost. */
+	start(): void {
+		const {node, cleanly, clock} = this.#options;
+		const {inheritedMs} = this.#mark;
+		if (!cleanly || inheritedMs !== undefined) {
+			const ageMs = inheritedMs === undefined ? 0 : Math.max(0, clock.now() - inheritedMs);
+			this.#writer.addGap('crash', monotonicMs() - ageMs);
+			this.#scheduleFlush(monotonicMs());
+		}
+		this.#stopLoop = repeat(node.scaleSchedule(TICK_SCHEDULE), async () => this.#tick());
+	}
+
+	/** Stops the checks and flushes. Call after the overlay has stopped and before the private mount ends. */
+	async stop(): Promise<void> {
+		this.#stopLoop();
+		this.#isStopping = true;
+		await this.#options.untilDelivered();
+		if (this.#writing.size > 0) this.#writer.addGap('crash', monotonicMs());
+		await this.flush();
+		this.#cancelFlush?.();
+	}
+
+	/** Queues the changes of a request. An empty list stands for a request that failed and may have had an effect. */
+	record(recorded: RecordedChanges): void {
+		if (recorded.changes.length === 0) this.#writer.addGap('failure', recorded.atMs);
+		else this.#writer.add(recorded);
+		for (const change of recorded.changes) {
+			if (change.kind !== 'inode') continue;
+			if (change.opens !== undefined) this.#writing.add(change.opens);
+			if (change.closes !== undefined) this.#writing.delete(change.closes);
+		}
+		this.#scheduleFlush(recorded.atMs);
+	}
+
+	/** Records that the writers of these announcements are gone, before the announcements are removed. Never rejects. */
+	async recordAbandoned(periods: readonly AnnouncedPeriod[]): Promise<void> {
+		if (periods.length === 0) return;
+		const atMs = monotonicMs();
+		this.record({atMs, changes: periods.map(toGap)});
+		this.#unwrittenSinceMs = atMs + Math.min(...periods.map(({fromMs}) => fromMs)) - this.#options.clock.now();
+		await this.flush();
+	}
+
+	/** Writes the events of all completed requests. If that fails or takes 2 s, a crash is detected later. Never rejects. */
+	async flush(): Promise<void> {
+		const isWritten = await withTimeout(this.#tryFlush(), FLUSH_TIMEOUT_MS, () => false, unrefClock);
+		if (!isWritten) this.#setMark();
+	}
+
+	/** Schedules a scan of the whole tree. Call after a change that bypassed the overlay. */
+	requestScan(): void {
+		this.#needs = {check: true, scan: true};
+	}
+
+	/**
+	 * Runs a change that bypasses the overlay, and records its result with a scan. If the tree is empty, a scan before the
+	 * change also proves that it has been empty until then.
+	 * @throws The errors of `change`. A failed scan is repeated in the background.
+	 */
+	async recordBypass<T>(change: () => Promise<T>): Promise<T> {
+		const scan = async (): Promise<unknown> => this.scan('', FLUSH_TIMEOUT_MS).catch(() => this.requestScan());
+		const names = await this.#getFiles('history-reader')?.list('').catch(() => null);
+		if (this.isWritable && names?.every(name => name === '.hekafs') === true) await scan();
+		const result = await change().catch((error: unknown) => {
+			this.requestScan();
+			throw error;
+		});
+		await scan();
+		return result;
+	}
+
+	/**
+	 * Runs a query on the present history. Repeats it if the history is pruned meanwhile.
+	 * @param waitMs How long to wait for the events of nodes that are writing. If a node has not written them by then,
+	 *   the view has a gap.
+	 * @throws HekafsError HEKAFS_MOUNT_LOST if the filesystem cannot be read; the errors of `query`.
+	 */
+	async read<T>(waitMs: number, query: (view: HistoryView) => Promise<T>): Promise<T> {
+		const attempt = async (files: HistoryFiles): Promise<T> => query(await this.#load(files, waitMs));
+		const isPruned = (error: unknown): boolean => getErrorCode(error) === 'HEKAFS_BUSY';
+		return whenReadable(
+			() => this.#getFiles('history-reader'),
+			async files => retry(async () => attempt(files), isPruned, {intervalMs: 200, timeoutMs: 5000}),
+			this.#startedAtMs + STARTUP_WAIT_MS,
+		);
+	}
+
+	/**
+	 * Makes sure that the history has the present state of a path and of everything below it. Scans the whole tree if
+	 * the history has an open gap.
+	 * @param waitMs As for `read`.
+	 * @returns The paths that could not be read.
+	 * @throws HekafsError HEKAFS_MOUNT_LOST if writes are not allowed; the errors of `read`.
+	 */
+	async scan(path: BytePath, waitMs: number): Promise<readonly BytePath[]> {
+		return this.#scanLock(async () =>
+			this.read(waitMs, async view => {
+				const {timelines} = view;
+				const isWhole = timelines.beginMs === undefined || listOpenGaps(timelines).length > 0;
+				return this.#scan(view, isWhole ? '' : path, waitMs);
+			}),
+		);
+	}
+
+	/** Whether events can be written now. */
+	get isWritable(): boolean {
+		const {current, ports} = this.#options.node;
+		const {state, generation} = ports.gate.view();
+		// At shutdown the gate is closed, and GlusterFS' own quorum and the fence still apply.
+		return current !== undefined && (this.#isStopping || (state === 'open' && generation === current.generation));
+	}
+
+	#getBacking(user: HistoryUser): Backing | undefined {
+		const {current, switching} = this.#options.node;
+		// A node that defers a switch has a fenced mount.
+		return switching.isDeferred ? undefined : current?.backingFor(user);
+	}
+
+	#getFiles(user: HistoryUser): BackingCalls | undefined {
+		const backing = this.#getBacking(user);
+		return backing && bindBackingCalls(backing, () => CALL_TIMEOUT_MS);
+	}
+
+	/** Counts as an in-flight mutation, so that a change of the server set drains it before the fence. */
+	async #asMutation<T>(user: HistoryUser, write: (files: BackingCalls) => Promise<T>): Promise<T> {
+		const files = this.#getFiles(user);
+		if (files === undefined || !this.isWritable)
+			throw new HekafsError('HEKAFS_MOUNT_LOST', 'cannot write the history while writes are refused');
+		const {gate} = this.#options.node.ports;
+		const admitted = gate.enter(0) !== 0;
+		try {
+			return await write(files);
+		} finally {
+			if (admitted) gate.exit();
+		}
+	}
+
+	/** Returns file access in which each change is a mutation of its own, so that a long task delays no switch. */
+	#guardWrites(files: HistoryFiles): HistoryFiles {
+		return {
+			list: files.list,
+			listCached: files.listCached,
+			read: files.read,
+			readAt: files.readAt,
+			append: async (...args) => this.#asMutation('history-reader', async each => each.append(...args)),
+			mkdir: async (...args) => this.#asMutation('history-reader', async each => each.mkdir(...args)),
+			remove: async (...args) => this.#asMutation('history-reader', async each => each.remove(...args)),
+			renameNoReplace: async (...args) => this.#asMutation('history-reader', async each => each.renameNoReplace(...args)),
+			writeAtomic: async (...args) => this.#asMutation('history-reader', async each => each.writeAtomic(...args)),
+		};
+	}
+
+	#scheduleFlush(sinceMs: number): void {
+		this.#unwrittenSinceMs ??= sinceMs;
+		if (this.#options.listAnnounced === undefined) this.#setMark();
+		if (this.#cancelFlush !== undefined || this.#isStopping) return;
+		this.#cancelFlush = unrefClock.after(FLUSH_DELAY_MS, () => {
+			void this.#tryFlush().then(() => {
+				this.#cancelFlush = undefined;
+				if (this.#writer.pendingBytes > 0) this.#scheduleFlush(monotonicMs());
+			});
+		});
+	}
+
+	#setMark(): void {
+		if (this.#unwrittenSinceMs === undefined) return;
+		this.#mark.set(this.#unwrittenSinceMs + this.#options.clock.update());
+	}
+
+	async #tryFlush(): Promise<boolean> {
+		try {
+			await this.#options.untilDelivered();
+			await this.#writer.flush();
+		} catch (error) {
+			if (this.isWritable) this.#logProblem('cannot write the history', error);
+			return false;
+		}
+		if (this.#writer.pendingBytes === 0) {
+			this.#unwrittenSinceMs = undefined;
+			this.#mark.clear();
+		}
+		return true;
+	}
+
+	/** Logs a problem unless it repeats the previous one, or the control loop reports it. */
+	#logProblem(what: string, error: unknown): void {
+		const problem = `${what}: ${getErrorCode(error)}`;
+		if (problem === this.#lastProblem || isRetryable(error)) return;
+		this.#lastProblem = problem;
+		this.#options.node.ports.log(`${what}: ${describeError(error)}`);
+	}
+
+	async #load(files: HistoryFiles, waitMs: number): Promise<HistoryView> {
+		const {listAnnounced = async () => Promise.resolve([]), clock, node} = this.#options;
+		let pending = await listAnnounced();
+		const isOver = ({untilMs}: AnnouncedPeriod): boolean => untilMs < clock.now();
+		await pollUntil(
+			async () => {
+				if (pending.every(isOver)) return true;
+				const current = await listAnnounced();
+				pending = pending.filter(a => current.some(b => a.node === b.node && a.fromMs === b.fromMs));
+				return pending.every(isOver);
+			},
+			{intervalMs: 50, timeoutMs: waitMs},
+		);
+		const gaps = pending.map(toGap);
+		await this.#tryFlush();
+		if (this.#unwrittenSinceMs !== undefined && !this.isWritable)
+			gaps.push(toGap({node: node.self, fromMs: this.#unwrittenSinceMs + clock.update(), untilMs: clock.now()}));
+		const loaded = await loadHistory(
+			files,
+			gaps.map(change => ({timeMs: change.fromMs, node: change.subject, change})),
+		);
+		return {...loaded, files, loader: new ContentLoader(files)};
+	}
+
+	async #scan(view: HistoryView, path: BytePath, waitMs: number): Promise<readonly BytePath[]> {
+		const {limits} = this.#options;
+		const startMs = await this.now();
+		const backing = this.#getBacking('history-reader');
+		if (backing === undefined) throw new HekafsError('HEKAFS_MOUNT_LOST', 'nothing is mounted');
+		const scanner = new TreeScanner({
+			...view,
+			backing,
+			fileLimitBytes: limits.fileLimitBytes,
+			observe: async read => {
+				await this.#writer.observe(read);
+				if (this.#writer.pendingBytes >= BATCH_BYTES) await this.#writer.flush();
+			},
+		});
+		let missed: readonly BytePath[] = [path];
+		let finishedMs = 0;
+		for (let round = 0; round < SCAN_ROUNDS && missed.length > 0; round++) {
+			for (const each of missed) await scanner.scan(each);
+			finishedMs = monotonicMs();
+			await this.#writer.flush();
+			if (path !== '') return [...scanner.unreadable];
+			missed = findUnvisited((await this.#load(view.files, waitMs)).timelines, scanner, startMs);
+		}
+		if (missed.length === 0 && scanner.unreadable.size === 0) {
+			this.record({atMs: finishedMs, changes: [{kind: 'scan', startMs}]});
+			await this.#writer.flush();
+		}
+		return [...scanner.unreadable];
+	}
+
+	async #tick(): Promise<void> {
+		const {limits, isServer, node} = this.#options;
+		const files = this.#getFiles('history-reader');
+		// A scan or a checkpoint would use up the reserve of a nearly full disk.
+		if (files === undefined || !this.isWritable || node.ports.gate.hasNoSpace) return;
+		const startMs = monotonicMs();
+		if (startMs < this.#dueMs.check) return;
+		try {
+			if (startMs >= this.#dueMs.summary) {
+				await this.#readSummary(files);
+				const ageMs = Math.abs((await this.now()) - (this.#summary?.checkedMs ?? 0));
+				this.#needs.check ||= isServer() && ageMs > HOUR_MS;
+				this.#dueMs.summary = this.#summary === undefined ? 0 : startMs + SUMMARY_INTERVAL_MS;
+			}
+			this.#needs.check ||= this.#writer.writtenBytes - this.#checkedBytes >= limits.limitBytes * CHECK_FRACTION;
+			if (!this.#needs.check) return;
+			await this.#checkWithLock(files);
+			this.#dueMs.check = monotonicMs() + computeInterval(CHECK_SCHEDULE, monotonicMs() - startMs);
+		} catch (error) {
+			this.#logProblem('cannot check the history', error);
+			this.#dueMs.check = monotonicMs() + (isRetryable(error) ? CHECK_SCHEDULE.intervalMs : FAILED_CHECK_DELAY_MS);
+		}
+	}
+
+	async #readSummary(files: HistoryFiles): Promise<void> {
+		const bytes = await files.read(SUMMARY_PATH, SUMMARY_MAX_BYTES);
+		const decoded = bytes && decodeJson(bytes, summarySchema, SUMMARY_MAX_BYTES);
+		this.#summary = decoded?.ok === true ? decoded.value : undefined;
+	}
+
+	async #checkWithLock(files: BackingCalls): Promise<void> {
+		const guarded = this.#guardWrites(files);
+		if (this.#summary === undefined) await createHistoryDirectory(guarded);
+		if (!(await files.tryLock(LOCK_PATH))) return;
+		const needs = this.#needs;
+		this.#needs = {check: false, scan: false};
+		try {
+			await this.#scanLock(async () => this.#check(guarded, needs.scan));
+		} catch (error) {
+			this.#needs = {check: true, scan: needs.scan || this.#needs.scan};
+			throw error;
+		} finally {
+			await files.unlock(LOCK_PATH);
+		}
+	}
+
+	/** Scans the tree if the history is incomplete, prunes the history if it exceeds a limit, and writes the summary. */
+	async #check(files: HistoryFiles, wantsScan: boolean): Promise<void> {
+		const {limits, clock} = this.#options;
+		this.#checkedBytes = this.#writer.writtenBytes;
+		await this.#readSummary(files);
+		const view = await this.#load(files, 0);
+		// The announcements of nodes that are writing now are gaps in the view, but not in the history.
+		const isDue = ({untilMs}: HistoryGap): boolean => untilMs <= clock.now();
+		if (wantsScan || view.timelines.beginMs === undefined || listOpenGaps(view.timelines).some(isDue)) {
+			const [unreadable] = await this.#scan(view, '', FLUSH_TIMEOUT_MS);
+			if (unreadable !== undefined)
+				throw new HekafsError('HEKAFS_STATE_UNREADABLE', 'some files cannot be read, as in a split brain');
+		}
+		const loaded = await loadHistory(files);
+		let {timelines} = loaded;
+		this.#needs.check ||= timelines.beginMs === undefined || listOpenGaps(timelines).length > 0;
+		if (timelines.beginMs === undefined) return;
+		const nowMs = await this.now();
+		const startedMs = this.#summary?.startedMs ?? timelines.beginMs;
+		const horizonMs = nowMs - limits.days * DAY_MS;
+		let past = measurePast(timelines);
+		if (past.bytes > limits.limitBytes || past.oldestMs < horizonMs - DAY_MS || loaded.segments.size > SEGMENTS_MAX) {
+			const isOver = past.bytes > limits.limitBytes;
+			timelines = prune(timelines, horizonMs, limits.limitBytes * (isOver ? 1 - 2 * CHECK_FRACTION : 1));
+			await writeCheckpoint(files, loaded, timelines, nowMs - DAY_MS);
+			past = measurePast(timelines);
+		}
+		if (startedMs < horizonMs) await removeLegacyVersions(files, loaded.names);
+		this.#summary = {format: 1, checkedMs: nowMs, startedMs, beginMs: timelines.beginMs!, bytes: past.bytes};
+		await files.writeAtomic(SUMMARY_PATH, encodeJson(this.#summary), HISTORY_FILE_MODE);
+	}
+}

@@ -1,0 +1,236 @@
+/** Decides which past versions are pruned, by age and by size. Pure. */
+import {type BytePath} from '../util/byte-path.ts';
+import {type InodeId, PRUNED_ENTRY, ROOT_INODE} from './events.ts';
+import {
+	findGapEnd,
+	getOrInsert,
+	type InodeVersion,
+	type NameVersion,
+	type TimelineEntry,
+	type Timelines,
+	type TimeSpan,
+} from './timelines.ts';
+
+/** What an event counts towards the limit besides its data. It bounds the memory that loading the history takes. */
+export const EVENT_COST_BYTES = 1024;
+
+/**
+ * Removed names that lived less long than one of these share one account per directory. Otherwise a writer that uses a
+ * new name each time would get a share for each.
+ */
+const SHORT_LIVES_MS = [1000, 60_000];
+
+/** A state that has ended, and can therefore be pruned. */
+interface PastState {
+	readonly entry: TimelineEntry;
+	readonly endMs: number;
+	readonly bytes: number;
+}
+
+/** A period in which an inode had a name. */
+interface InodeLink extends TimeSpan {
+	readonly directory: InodeId;
+	readonly name: BytePath;
+}
+
+/** Assigns each past state to the account of its path. */
+class Accounts {
+	readonly states = new Map<string, PastState[]>();
+	readonly #timelines: Timelines;
+	readonly #links = new Map<InodeId, InodeLink[]>();
+	readonly #ends = new Map<InodeId, number>([[ROOT_INODE, Infinity]]);
+	readonly #directoryAccounts = new Map<InodeId, string>([[ROOT_INODE, '']]);
+	readonly #lives = new Map<readonly NameVersion[], number>();
+
+	constructor(timelines: Timelines) {
+		this.#timelines = timelines;
+		for (const [directory, entries] of timelines.names)
+			for (const [name, timeline] of entries)
+				for (const [i, {inode, timeMs: fromMs}] of timeline.entries()) {
+					if (inode === null) continue;
+					const untilMs = timeline[i + 1]?.timeMs ?? Infinity;
+					getOrInsert(this.#links, inode, () => []).push({directory, name, fromMs, untilMs});
+					this.#lives.set(timeline, (this.#lives.get(timeline) ?? 0) + untilMs - fromMs);
+				}
+		for (const links of this.#links.values()) links.sort((a, b) => a.fromMs - b.fromMs);
+		this.#markPresent(ROOT_INODE);
+		for (const [directory, entries] of timelines.names)
+			for (const [name, timeline] of entries) this.#addName(directory, name, timeline);
+		for (const [inode, timeline] of timelines.inodes) this.#addInode(inode, timeline);
+	}
+
+	/** Whether a name shares the account of its directory's short-lived names. */
+	isShortLived(timeline: readonly NameVersion[]): boolean {
+		return (this.#lives.get(timeline) ?? 0) < SHORT_LIVES_MS.at(-1)!;
+	}
+
+	/** Returns when an inode was last reachable from the root; Infinity if it still is. */
+	findEnd(inode: InodeId): number {
+		const known = this.#ends.get(inode);
+		if (known !== undefined) return known;
+		const links = this.#links.get(inode) ?? [];
+		// Two directories may each have been inside the other. This provisional value ends the recursion.
+		this.#ends.set(inode, Number.MAX_VALUE);
+		const endMs = links.reduce((latest, link) => Math.max(latest, this.#findLinkEnd(link)), 0);
+		this.#ends.set(inode, endMs);
+		return endMs;
+	}
+
+	#findLinkEnd({directory, untilMs}: InodeLink): number {
+		return Math.min(untilMs, this.findEnd(directory));
+	}
+
+	#markPresent(directory: InodeId): void {
+		for (const timeline of this.#timelines.names.get(directory)?.values() ?? []) {
+			const inode = timeline.at(-1)?.inode ?? null;
+			if (inode === null || this.#ends.has(inode)) continue;
+			this.#ends.set(inode, Infinity);
+			this.#markPresent(inode);
+		}
+	}
+
+	#getAccount({directory, name}: Pick<InodeLink, 'directory' | 'name'>): string {
+		if (!this.#directoryAccounts.has(directory)) {
+			this.#directoryAccounts.set(directory, '');
+			const link = this.#links.get(directory)?.at(-1);
+			if (link !== undefined) this.#directoryAccounts.set(directory, this.#getAccount(link));
+		}
+		const parent = this.#directoryAccounts.get(directory)!;
+		// No name contains NUL, so it marks a shared account.
+		if (parent.includes('\0')) return parent;
+		const lifeMs = this.#lives.get(this.#timelines.names.get(directory)!.get(name)!) ?? 0;
+		const shortLife = SHORT_LIVES_MS.find(limitMs => lifeMs < limitMs);
+		return `${parent}/${shortLife === undefined ? name : `\0${shortLife}`}`;
+	}
+
+	#add(account: string, state: PastState): void {
+		if (state.endMs !== Infinity) getOrInsert(this.states, account, () => []).push(state);
+	}
+
+	#addName(directory: InodeId, name: BytePath, timeline: readonly NameVersion[]): void {
+		const account = this.#getAccount({directory, name});
+		for (const [i, entry] of timeline.entries()) {
+			// The removal that ends a timeline is pruned together with the state before it.
+			const nextMs = timeline[i + 1]?.timeMs ?? (entry.inode === null ? entry.timeMs : Infinity);
+			this.#add(account, {entry, endMs: Math.min(nextMs, this.findEnd(directory)), bytes: EVENT_COST_BYTES});
+		}
+	}
+
+	/** A local filesystem reuses inode numbers, so each version belongs to the name that the inode had at the time. */
+	#addInode(inode: InodeId, timeline: readonly InodeVersion[]): void {
+		const links = this.#links.get(inode) ?? [];
+		let [count, namedUntilMs] = [0, inode === ROOT_INODE ? Infinity : 0];
+		for (const [i, entry] of timeline.entries()) {
+			const nextMs = timeline[i + 1]?.timeMs ?? Infinity;
+			for (; count < links.length && links[count]!.fromMs < nextMs; count++)
+				namedUntilMs = Math.max(namedUntilMs, this.#findLinkEnd(links[count]!));
+			const link = links[Math.max(0, count - 1)];
+			const {content, xattrs} = entry;
+			// A content is freed with the last version that has it.
+			const hasOwnData = typeof content !== 'string' && content !== timeline[i + 1]?.content;
+			const xattrBytes = xattrs.reduce((sum, [name, value]) => sum + name.length + value.length, 0);
+			this.#add(link === undefined ? '' : this.#getAccount(link), {
+				entry,
+				endMs: Math.min(nextMs, Math.max(namedUntilMs, entry.timeMs)),
+				bytes: EVENT_COST_BYTES + xattrBytes + (hasOwnData ? content.data.length : 0),
+			});
+		}
+	}
+}
+
+const sumBytes = (states: readonly PastState[]): number => states.reduce((sum, {bytes}) => sum + bytes, 0);
+
+/**
+ * Selects the states to prune so that the others fit into `limitBytes`. Accounts are served from the smallest to the
+ * largest, and each gets at most an equal share of what remains (max-min fairness).
+ */
+const selectOverLimit = (accounts: ReadonlyArray<readonly PastState[]>, limitBytes: number): PastState[] => {
+	const sized = accounts.map(states => ({states, bytes: sumBytes(states)})).sort((a, b) => a.bytes - b.bytes);
+	let remainingBytes = limitBytes;
+	return sized.flatMap(({states}, i) => {
+		const shareBytes = remainingBytes / (sized.length - i);
+		const newestFirst = states.toSorted((a, b) => b.endMs - a.endMs);
+		let bytes = 0;
+		const firstOver = newestFirst.find(state => (bytes += state.bytes) > shareBytes);
+		const pruned = newestFirst.filter(({endMs}) => firstOver !== undefined && endMs <= firstOver.endMs);
+		remainingBytes -= sumBytes(states) - sumBytes(pruned);
+		return pruned;
+	});
+};
+
+/** Replaces each run of pruned entries by one marker. */
+const replaceRuns = <T extends TimelineEntry>(
+	timeline: readonly T[],
+	pruned: ReadonlySet<TimelineEntry>,
+	toMarker: (first: T) => T,
+): T[] =>
+	timeline.flatMap((entry, i) => {
+		if (!pruned.has(entry)) return [entry];
+		return i > 0 && pruned.has(timeline[i - 1]!) ? [] : [{...toMarker(entry), counter: undefined}];
+	});
+
+const pruneNames = (
+	timelines: Timelines,
+	accounts: Accounts,
+	pruned: ReadonlySet<TimelineEntry>,
+	beginMs: number,
+): Pick<Timelines, 'names' | 'prunedNames'> => {
+	const names = new Map<InodeId, Map<BytePath, NameVersion[]>>();
+	const prunedNames = new Map([...timelines.prunedNames].filter(([, {untilMs}]) => untilMs > beginMs));
+	for (const [directory, entries] of timelines.names)
+		for (const [name, timeline] of entries) {
+			const last = timeline.at(-1);
+			if (last === undefined) continue;
+			const endMs = Math.min(last.inode === null ? last.timeMs : Infinity, accounts.findEnd(directory));
+			if (pruned.has(last) && endMs <= beginMs) continue;
+			if (pruned.has(last) && accounts.isShortLived(timeline)) {
+				const {fromMs = Infinity, untilMs = 0} = prunedNames.get(directory) ?? {};
+				const span = {fromMs: Math.min(fromMs, timeline[0]!.timeMs), untilMs: Math.max(untilMs, endMs)};
+				prunedNames.set(directory, span);
+				continue;
+			}
+			const earlier = replaceRuns(timeline.slice(0, -1), pruned, first => ({...first, inode: PRUNED_ENTRY}));
+			getOrInsert(names, directory, () => new Map<BytePath, NameVersion[]>()).set(name, [...earlier, last]);
+		}
+	// A directory without a name in the history needs no marker.
+	const named = new Set<InodeId | null>([ROOT_INODE]);
+	for (const entries of names.values())
+		for (const timeline of entries.values()) for (const {inode} of timeline) named.add(inode);
+	return {names, prunedNames: new Map([...prunedNames].filter(([directory]) => named.has(directory)))};
+};
+
+/** The size of the states that have ended, and the end of the oldest; Infinity if there is none. */
+export const measurePast = (timelines: Timelines): {readonly bytes: number; readonly oldestMs: number} => {
+	const states = [...new Accounts(timelines).states.values()].flat();
+	const oldestMs = states.reduce(
+		(oldest, {endMs}) => Math.min(oldest, Math.max(endMs, timelines.beginMs ?? 0)),
+		Infinity,
+	);
+	return {bytes: sumBytes(states), oldestMs};
+};
+
+/**
+ * Prunes the states that ended before `horizonMs`, and then the oldest ones of the paths with the largest histories.
+ * The present state is always retained, and does not count towards `limitBytes`. A restore reports each pruned state
+ * that it would need.
+ */
+export const prune = (timelines: Timelines, horizonMs: number, limitBytes: number): Timelines => {
+	const accounts = new Accounts(timelines);
+	const all = [...accounts.states.values()];
+	const recent = all.map(states => states.filter(({endMs}) => endMs >= horizonMs));
+	const expired = all.flat().filter(({endMs}) => endMs < horizonMs);
+	const pruned = new Set([...expired, ...selectOverLimit(recent, limitBytes)].map(({entry}) => entry));
+	const inodes = new Map<InodeId, InodeVersion[]>();
+	for (const [inode, timeline] of timelines.inodes) {
+		if (timeline.every(entry => pruned.has(entry))) continue;
+		const toMarker = (first: InodeVersion): InodeVersion => ({...first, content: 'pruned', writers: [], xattrs: []});
+		inodes.set(inode, replaceRuns(timeline, pruned, toMarker));
+	}
+	return {
+		...pruneNames(timelines, accounts, pruned, horizonMs),
+		inodes,
+		gaps: timelines.gaps.filter(gap => findGapEnd(timelines, gap) >= horizonMs),
+		scans: timelines.scans.filter(({untilMs}) => untilMs >= horizonMs),
+		beginMs: timelines.beginMs === undefined ? undefined : Math.max(timelines.beginMs, horizonMs),
+	};
+};
