@@ -17,7 +17,9 @@ import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 /** An automatic scrub could repair the damage first. native-tests/long/scrub.test.ts covers those. */
-const getSharedCluster = sharedCluster(3, 3, {env: {HEKAFS_SCRUB_INTERVAL: '0'}});
+const getSharedCluster = sharedCluster(3, 3, {
+	env: {HEKAFS_SCRUB_INTERVAL: '0', HEKAFS_HISTORY_FILE_LIMIT: '1'},
+});
 
 const getCluster = async (t: ExecutionContext): Promise<[Cluster, Host, Host, Host]> => {
 	const cluster = await getSharedCluster(t);
@@ -39,6 +41,9 @@ nativeTest(NEEDS, 'repairs contents, attributes, names and mirrors from the majo
 	const [cluster, h1, h2, h3] = await getCluster(t);
 	await h1.shell(`mkdir ${ROOT}/a && cd ${ROOT}/a && mkdir tree &&
 		for f in flipped short mode xattr deleted tree/inner mirrored; do echo right >$f; done`);
+	await h1.shell(
+		'cd /run/hekafs/gen/*/.hekafs && mkdir -p unused/objects && echo right >unused/objects/file',
+	);
 	await runHfsConfig(h1, 'history', 'a/mirrored');
 	await waitForMirrored(h2, 'a/mirrored', 'right');
 	// AFR chooses the brick that a mirror reads from, so all are damaged until the mirror of h2 has copied the file.
@@ -49,7 +54,7 @@ nativeTest(NEEDS, 'repairs contents, attributes, names and mirrors from the majo
 	await inBrick(h1, 'corrupt a/flipped && chmod 666 a/mode && rm -r a/deleted a/tree');
 	await inBrick(h3, 'truncate -s 2 a/short && setfattr -n user.x -v 1 a/xattr');
 	// No mirror scans the internal metadata, so no lookup repairs or spreads these names before the scrub sees them.
-	await inBrick(h2, 'rm -r .hekafs/history/*/objects');
+	await inBrick(h2, 'rm -r .hekafs/unused/objects');
 	await inBrick(h1, 'mkdir .hekafs/stray && echo stray >.hekafs/stray/file');
 
 	const result = await runScrub(h3);
@@ -133,8 +138,8 @@ nativeTest(
 // The last test, because it changes the server set.
 nativeTest(NEEDS, 'with two servers, checksums or the admin decide before a third is filled', async t => {
 	const [cluster, h1, h2, h3] = await getCluster(t);
-	// The history omits files above 512 KiB.
-	await h1.shell(`mkdir ${ROOT}/c && cd ${ROOT}/c && echo right >history && yes right | head -c 600000 >mirrors &&
+	// The history omits files above its limit.
+	await h1.shell(`mkdir ${ROOT}/c && cd ${ROOT}/c && echo right >history && yes right | head -c 1100000 >mirrors &&
 		cp mirrors admin`);
 	await runHfsConfig(h1, 'history', 'c/history');
 	await runHfsConfig(h3, 'retire');

@@ -83,7 +83,7 @@ nativeTest(NEEDS, 'restores a directory that was renamed into place and later re
 	const [version] = await listVersions(daemon, 'tenants/acme/credential');
 	const restored = await daemon.hfs('restore', `tenants/acme/credential@${version!.version}`);
 	t.is(restored.exitCode, 0, restored.stderr);
-	t.regex(restored.stdout, /^create  tenants\/acme\/$/m);
+	t.regex(restored.stdout, /^create +tenants\/acme\/$/m);
 	t.is((await daemon.shell('cat "$1"/tenants/acme/credential')).stdout, 'secret\n');
 	t.is((await daemon.hfs('restore', 'tenants/acme', '--yes')).exitCode, 2, '--at is missing');
 });

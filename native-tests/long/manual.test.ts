@@ -42,12 +42,18 @@ const runReadOnlySections = async (t: ExecutionContext, h1: Admin): Promise<void
 		'--delete              #': '--delete --yes #',
 	});
 	t.regex(await runDocumentSection(t, h1, OPERATING, 'Repair by hand'), /markers/);
+	const listTree = 'cd /etc/hekafs && find . -path ./.hekafs -prune -o -printf "%p %y %m %U\\n" | sort';
+	const [tree, at] = [await bash(t, h1, listTree), new Date().toISOString()];
+	await bash(t, h1, 'rm -r /etc/hekafs/tenants');
+	await runDocumentSection(t, h1, OPERATING, 'Undoing changes', {
+		"'10 minutes ago'            # confirm": `${at} --yes # confirm`,
+		"'10 minutes ago'": at,
+	});
+	t.is(await bash(t, h1, listTree), tree);
 	const history = await bash(t, h1, 'hfs_config history tenants/acme/uid --json | head -n 1');
 	const {version} = JSON.parse(history) as {version: string};
 	// diff exits with 1 if there is a difference, like diff(1).
 	await runDocumentSection(t, h1, OPERATING, 'Restoring a file', {
-		'hfs_config restore tenants/XYZZY  ':
-			'rm /etc/hekafs/tenants/XYZZY/uid && hfs_config restore tenants/XYZZY --yes  ',
 		'tenants/XYZZY/uid_range': 'tenants/acme/uid',
 		'tenants/XYZZY': 'tenants/acme',
 		'3f2a ': `${version.slice(0, 8)} || true `,

@@ -8,8 +8,11 @@ import {waitFor} from '../support/wait-for.ts';
 const NEEDS = ['root', 'fuse'] as const;
 
 const readReport = async (daemon: LocalDaemon) =>
-	(JSON.parse((await daemon.hfs('status', '--json')).stdout) as {history: {since: string | null; bytes: number}})
-		.history;
+	(
+		JSON.parse((await daemon.hfs('status', '--json')).stdout) as {
+			history: {since: string | null; bytes: number};
+		}
+	).history;
 
 /** Starts a daemon, waits until its history has begun, and returns helpers that fail the test on an error. */
 const start = async (t: ExecutionContext, daemon: LocalDaemon, flags: Record<string, string> = {}) => {
@@ -17,7 +20,9 @@ const start = async (t: ExecutionContext, daemon: LocalDaemon, flags: Record<str
 	const running = await daemon.start(flags);
 	await waitFor(async () => (await readReport(daemon)).since !== null, {what: 'the history has begun'});
 	const sh = async (script: string, ...args: string[]): Promise<string> => {
-		const result = await daemon.exec(['sh', '-ec', script, 'sh', daemon.mountpoint, ...args], {timeoutMs: 120_000});
+		const result = await daemon.exec(['sh', '-ec', script, 'sh', daemon.mountpoint, ...args], {
+			timeoutMs: 120_000,
+		});
 		t.is(result.exitCode, 0, script + result.stderr);
 		return result.stdout;
 	};
@@ -64,7 +69,10 @@ nativeTest(NEEDS, 'previews and restores one directory from a line of the log', 
 	await sh('cd "$1"; mkdir -p p/d; for f in p/d/a p/d/b other; do echo port=1 >$f; done; chmod 750 p');
 	await sh('cd "$1"; sed -i s/1/2/ p/d/a p/d/b other');
 	const line = (await hfs(0, 'log')).split('\n').find(each => each.includes(' sed['))!;
-	t.regex(await hfs(0, 'diff', 'p/d', '--at', line), /^p\/d\/a: file 0644 0:0\n.*\n-port=1\n\+port=2\np\/d\/b/s);
+	t.regex(
+		await hfs(0, 'diff', 'p/d', '--at', line),
+		/^p\/d\/a: file 0644 0:0\n.*\n-port=1\n\+port=2\np\/d\/b/s,
+	);
 	t.regex(await hfs(2, 'restore', 'p/d', '--at', line), /--yes/);
 	await hfs(0, 'restore', 'p/d', '--at', line, '--dry-run');
 	t.is(await sh('cd "$1"; cat p/d/a; rm -r p'), 'port=2\n');
@@ -81,7 +89,9 @@ nativeTest(NEEDS, 'previews and restores one directory from a line of the log', 
 nativeTest(NEEDS, 'names everything that is not exact before it changes anything', async t => {
 	await using daemon = new LocalDaemon();
 	const {sh, hfs, record} = await start(t, daemon, {'--history-file-limit': '1'});
-	await sh('cd "$1"; seq 200000 | tee large >same-large; echo 1 | tee ok bypassed open >grown; mkfifo fifo same-fifo');
+	await sh(
+		'cd "$1"; seq 200000 | tee large >same-large; echo 1 | tee ok bypassed open >grown; mkfifo fifo same-fifo',
+	);
 	const opened = await sh(`cd "$1"; exec 3>>open; python3 -c 'import os, time
 os.write(3, b"2"); time.sleep(0.01); print(f"@{time.time():.3f}"); time.sleep(0.01)'`);
 	await sh('cd "$1"; echo >>large; echo 2 >ok; seq 200000 >grown; rm fifo; echo 2 >../backing/bypassed');
@@ -96,13 +106,18 @@ os.write(3, b"2"); time.sleep(0.01); print(f"@{time.time():.3f}"); time.sleep(0.
 	await hfs(3, 'backup', `${daemon.directory}/past.tar`, '--at', opened.trim());
 	await sh('test ! -e "$1"/../past.tar');
 	await hfs(3, 'restore', '.', '--at', opened.trim(), '--yes', '--inexact');
-	t.is(await sh('cd "$1"; cat ok open grown; wc -l <large; ls -d same-*'), '1\n1\n1\n200001\nsame-fifo\nsame-large\n');
+	t.is(
+		await sh('cd "$1"; cat ok open grown; wc -l <large; ls -d same-*'),
+		'1\n1\n1\n200001\nsame-fifo\nsame-large\n',
+	);
 });
 
 nativeTest(NEEDS, 'a runaway writer evicts only its own versions', async t => {
 	await using daemon = new LocalDaemon();
 	const {sh, hfs, record} = await start(t, daemon, {'--history-limit': '2'});
-	await sh('cd "$1"; mkdir d; echo 0 >d/busy; for i in 1 2 3; do seq $i 2000 >d/calm; done; seq 900 >>d/calm');
+	await sh(
+		'cd "$1"; mkdir d; echo 0 >d/busy; for i in 1 2 3; do seq $i 2000 >d/calm; done; seq 900 >>d/calm',
+	);
 	const before = await record();
 	await sh('cd "$1"; for i in $(seq 20); do echo $i >>d/calm; done');
 	await sh(`cd "$1"/d; python3 -c 'import os
@@ -133,6 +148,26 @@ nativeTest(NEEDS, 'begins with the files that exist, and continues after a reloa
 	await daemon.start();
 	await sh('rm -r "$1"/*');
 	for (const {at, tree} of [old, reloaded]) {
+		await hfs(0, 'restore', '.', '--at', at, '--yes');
+		t.is(await sh(LIST_TREE), tree);
+	}
+});
+
+nativeTest(NEEDS, 'continues a history that was copied to another filesystem', async t => {
+	await using daemon = new LocalDaemon();
+	const {sh, hfs, record} = await start(t, daemon);
+	await sh(CHANGE_RANDOMLY, 'copied', '100');
+	const old = await record();
+	await sh('rm -r "$1"/*; mkdir "$1"/d; echo 1 >"$1"/d/f');
+	const lost = await record();
+	await daemon.stop();
+	await daemon.exec(['sh', '-c', 'cd "$1" && mv backing old && cp -a old backing', 'sh', daemon.directory]);
+	await daemon.start();
+	await waitFor(async () => (await readReport(daemon)).since !== null, {what: 'the summary is read'});
+	await sh('echo 2 >"$1"/d/f');
+	t.regex(await hfs(3, 'diff', '.', '--at', lost.at), /the filesystem was recovered/);
+	const next = await record();
+	for (const {at, tree} of [old, next]) {
 		await hfs(0, 'restore', '.', '--at', at, '--yes');
 		t.is(await sh(LIST_TREE), tree);
 	}

@@ -41,7 +41,10 @@ const undoAccident = async (t: ExecutionContext, [h1, h2, h3]: readonly Host[]):
 	await sh(h3!, 'rm -rf "$1"/*');
 	const log = await runHfsConfig(h1!, 'log', '--node', 'h3');
 	const line = log.split('\n').find(each => each.includes(' rm['))!;
-	t.regex(await runHfsConfig(h1!, 'diff', `${ROOT}/tenants`, '--at', line), /^tenants\/default: symlink .* -> absent$/m);
+	t.regex(
+		await runHfsConfig(h1!, 'diff', `${ROOT}/tenants`, '--at', line),
+		/^tenants\/default: symlink .* -> absent$/m,
+	);
 	const undo = /To undo this, run: hfs_config (.*)/.exec(await restore(h1!, line))![1]!.split(' ');
 	const restored = await record(h2!);
 	t.is(restored.tree, tree);
@@ -61,7 +64,11 @@ const restoreRandomStates = async (t: ExecutionContext, hosts: readonly Host[]):
 			await sh(hosts[(round + turn) % 3]!, CHANGE_RANDOMLY, `${seed}-${round}-${turn}`, '12');
 		await Promise.all(
 			hosts.map(async (host, i) =>
-				sh(host, `mkdir -p "$1"/own${i}; set -- "$1"/own${i} "$2" 15; ${CHANGE_RANDOMLY}`, `${seed}-${round}-own${i}`),
+				sh(
+					host,
+					`mkdir -p "$1"/own${i}; set -- "$1"/own${i} "$2" 15; ${CHANGE_RANDOMLY}`,
+					`${seed}-${round}-own${i}`,
+				),
 			),
 		);
 		states.push(await record(hosts[round % 3]!));
@@ -73,16 +80,20 @@ const restoreRandomStates = async (t: ExecutionContext, hosts: readonly Host[]):
 	}
 };
 
-nativeTest(NEEDS, 'restores the tree exactly after rm -rf, and at random moments of three writers', async t => {
-	const hostEnv = {h2: shiftClock(HOUR_MS), h3: shiftClock(-HOUR_MS)};
-	await using cluster = await Cluster.startServing(3, 3, {hostEnv});
-	const {hosts} = cluster.lab;
-	const {time} = JSON.parse(await runHfsConfig(cluster.host(2), 'status', '--json')) as {time: string};
-	t.true(Date.parse(time) > Date.now() + HOUR_MS / 2, 'the clock is shifted');
-	await undoAccident(t, hosts);
-	await restoreRandomStates(t, hosts);
-	t.is(await sh(cluster.host(1), 'find /var/lib/hekafs/bricks/*/.hekafs/history -perm /077'), '');
-});
+nativeTest(
+	NEEDS,
+	'restores the tree exactly after rm -rf, and at random moments of three writers',
+	async t => {
+		const hostEnv = {h2: shiftClock(HOUR_MS), h3: shiftClock(-HOUR_MS)};
+		await using cluster = await Cluster.startServing(3, 3, {hostEnv});
+		const {hosts} = cluster.lab;
+		const {time} = JSON.parse(await runHfsConfig(cluster.host(2), 'status', '--json')) as {time: string};
+		t.true(Date.parse(time) > Date.now() + HOUR_MS / 2, 'the clock is shifted');
+		await undoAccident(t, hosts);
+		await restoreRandomStates(t, hosts);
+		t.is(await sh(cluster.host(1), 'find /var/lib/hekafs/bricks/*/.hekafs/history -perm /077'), '');
+	},
+);
 
 nativeTest(NEEDS, 'reports the changes that a crashed node has not recorded, and recovers', async t => {
 	await using cluster = await Cluster.startServing(2, 1);
@@ -107,9 +118,13 @@ nativeTest(NEEDS, 'reports the changes that a crashed node has not recorded, and
 		},
 		{what: 'a scan has repaired the history'},
 	);
-	await waitFor(async () => (await sh(server, 'cat "$1"/masked >/dev/null; ls /var/lib/hekafs/bricks/*/.hekafs/writers')) === '', {
-		what: 'the announcement is removed',
-	});
+	await waitFor(
+		async () =>
+			(await sh(server, 'cat "$1"/masked >/dev/null; ls /var/lib/hekafs/bricks/*/.hekafs/writers')) === '',
+		{
+			what: 'the announcement is removed',
+		},
+	);
 	t.is((await server.hfs(['diff', ROOT, '--at', lost.at])).exitCode, 3, 'the gap outlasts the announcement');
 	for (const {at, tree} of [before, after]) {
 		await restore(client, at);

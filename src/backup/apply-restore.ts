@@ -50,7 +50,7 @@ const checkResult = (syscall: string, result: number): void => {
  * Checks that a descriptor refers to the expected inode.
  * @throws Error ESTALE if it does not.
  */
-export const requireSameInode = (fd: number, ino: bigint): void => {
+const requireSameInode = (fd: number, ino: bigint): void => {
 	if (BigInt.asUintN(64, fs.fstatSync(fd, {bigint: true}).ino) !== ino)
 		throw systemError('ESTALE', 'the directory was replaced concurrently');
 };

@@ -64,7 +64,10 @@ const isGone = (error: unknown): boolean => hasErrorCode(error, 'ENOENT', 'ENOTD
  * @param options `top` limits the scan to one path, its ancestors and its contents.
  * @throws HekafsError HEKAFS_REFUSED if an entry cannot be read; the signal's reason.
  */
-export const scanTree = async (root: string, {signal, top = ''}: {readonly signal: AbortSignal; readonly top?: BytePath}): Promise<TreeScan> => {
+export const scanTree = async (
+	root: string,
+	{signal, top = ''}: {readonly signal: AbortSignal; readonly top?: BytePath},
+): Promise<TreeScan> => {
 	const entries = new Map<BytePath, ScannedFile>();
 	const statxBuffer = Buffer.alloc(STATX_SIZE);
 	const visit = async (path: BytePath): Promise<void> => {
@@ -80,7 +83,8 @@ export const scanTree = async (root: string, {signal, top = ''}: {readonly signa
 		const next = splitNames(top)[splitNames(path).length];
 		let names: BytePath[];
 		try {
-			names = next !== undefined ? [next] : (await readdir(full, {encoding: 'buffer'})).map(toBytePath).sort();
+			names =
+				next !== undefined ? [next] : (await readdir(full, {encoding: 'buffer'})).map(toBytePath).sort();
 		} catch (error) {
 			if (isGone(error)) return;
 			throw unreadableError(full, (error as Error).message);

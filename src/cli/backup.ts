@@ -204,17 +204,28 @@ const backUpPast = async (
 	const {report} = await fetchStableStatus(context);
 	checkTarget(target, report.mountpoint);
 	using files = await fetchPastFiles(context, {path: '.', at: time});
-	const inexact = [...describeGaps(files.gaps, createNodeNamer(report)), ...files.inexact.map(describeInexactPath)];
+	const inexact = [
+		...describeGaps(files.gaps, createNodeNamer(report)),
+		...files.inexact.map(describeInexactPath),
+	];
 	const asOf = new Date(files.timeMs).toISOString();
 	if (!context.json()) terminal.out(formatInexact(inexact));
 	const tree = readMount(files.directory, undefined, () => undefined);
 	const written =
 		inexact.length > 0 && !allowsInexact
 			? undefined
-			: await createBackup({...target, tree, confirm: async () => Promise.resolve(), signal, progress: () => undefined});
+			: await createBackup({
+					...target,
+					tree,
+					confirm: async () => Promise.resolve(),
+					signal,
+					progress: () => undefined,
+				});
 	if (context.json()) terminal.out(toJsonText({file: null, ...written, asOf, source: 'history', inexact}));
 	else if (written === undefined)
-		terminal.out('No backup was written, because it would not be exact. Choose another time, or go on with --inexact.\n');
+		terminal.out(
+			'No backup was written, because it would not be exact. Choose another time, or go on with --inexact.\n',
+		);
 	else {
 		terminal.out(formatResult(written, asOf));
 		if (target.recipients === undefined) terminal.err(`hfs_config: ${SECRETS_WARNING}\n`);
@@ -269,25 +280,27 @@ Examples: back up before a change; back up every night, encrypted
   hfs_config backup /srv/backup/hekafs-$(date +%F).tar.zst.age --encrypt /root/backup.pub`,
 		)
 		.action(
-			context.wrapAction(async (file: string, {at, inexact = false, encrypt, wait, anyMoment, verify}: BackupFlags) => {
-				const target = {file: parsePath(file), recipients: encrypt && toRecipients(encrypt)};
-				if (at !== undefined) return backUpPast(context, target, {at, allowsInexact: inexact});
-				const {terminal} = context;
-				const warn = (text: string): void => terminal.err(`hfs_config: ${text}\n`);
-				const result = await runBackup(context, {
-					...target,
-					waitMs: (wait ?? DEFAULT_WAIT_S) * 1000,
-					anyMoment: anyMoment ?? false,
-					verify,
-					warn,
-				});
-				if (context.json())
-					terminal.out(toJsonText({...result, leftOut: result.leftOut.map(formatBytePath)}));
-				else {
-					terminal.out(formatResult(result, result.asOf));
-					if (encrypt === undefined) warn(SECRETS_WARNING);
-				}
-				return EXIT.ok;
-			}),
+			context.wrapAction(
+				async (file: string, {at, inexact = false, encrypt, wait, anyMoment, verify}: BackupFlags) => {
+					const target = {file: parsePath(file), recipients: encrypt && toRecipients(encrypt)};
+					if (at !== undefined) return backUpPast(context, target, {at, allowsInexact: inexact});
+					const {terminal} = context;
+					const warn = (text: string): void => terminal.err(`hfs_config: ${text}\n`);
+					const result = await runBackup(context, {
+						...target,
+						waitMs: (wait ?? DEFAULT_WAIT_S) * 1000,
+						anyMoment: anyMoment ?? false,
+						verify,
+						warn,
+					});
+					if (context.json())
+						terminal.out(toJsonText({...result, leftOut: result.leftOut.map(formatBytePath)}));
+					else {
+						terminal.out(formatResult(result, result.asOf));
+						if (encrypt === undefined) warn(SECRETS_WARNING);
+					}
+					return EXIT.ok;
+				},
+			),
 		);
 };

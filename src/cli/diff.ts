@@ -82,7 +82,9 @@ const colourDiff = (diff: Buffer, paint: Paint): Buffer => {
 };
 
 const describeEntry = (entry: DigestedFile | undefined): string =>
-	entry === undefined ? 'absent' : `${entry.kind} ${entry.mode.toString(8).padStart(4, '0')} ${entry.uid}:${entry.gid}`;
+	entry === undefined
+		? 'absent'
+		: `${entry.kind} ${entry.mode.toString(8).padStart(4, '0')} ${entry.uid}:${entry.gid}`;
 
 /** Returns the content of a file or the target of a link; nothing for any other entry. */
 const readEntry = (root: string, file: BytePath, entry: DigestedFile | undefined): Buffer => {
@@ -111,7 +113,8 @@ const diffPast = async (context: CommandContext, given: string, at: string): Pro
 		return isSame ? [title] : [title, colourDiff(runDiff(from, to), paint)];
 	});
 	const text = Buffer.concat(parts);
-	if (context.json()) out(toJsonText({at: time, changes: changes.map(actionToJson), inexact, text: String(text)}));
+	if (context.json())
+		out(toJsonText({at: time, changes: changes.map(actionToJson), inexact, text: String(text)}));
 	else out(Buffer.concat([text, Buffer.from(formatInexact(inexact))]));
 	return inexact.length === 0 ? EXIT.ok : EXIT.degraded;
 };
@@ -121,7 +124,10 @@ export const registerDiff: RegisterCommand = (program, context) => {
 	program
 		.command('diff')
 		.description('Show what has changed since a time, or compare versions of a file')
-		.argument('<path>', 'the old side, as PATH@VERSION; a plain PATH without --at means PATH@-1, the previous version')
+		.argument(
+			'<path>',
+			'the old side, as PATH@VERSION; a plain PATH without --at means PATH@-1, the previous version',
+		)
 		.argument('[other]', 'the new side, as PATH@VERSION or PATH (default: the current file)')
 		.option('--at <time>', `compare a file or directory with its state at ${AT_HELP}`)
 		.addHelpText(
@@ -138,7 +144,8 @@ Examples: all recent changes; the last change; since a version; two versions
 		)
 		.action(
 			context.wrapAction(async (first: string, second: string | undefined, {at}: {readonly at?: string}) => {
-				if (at !== undefined && second !== undefined) throw new HekafsError('HEKAFS_USAGE', '--at takes only one path');
+				if (at !== undefined && second !== undefined)
+					throw new HekafsError('HEKAFS_USAGE', '--at takes only one path');
 				if (at !== undefined) return diffPast(context, first, at);
 				const oldSpec = await resolvePathArgument(context, first);
 				const from = await loadVersion(context, VERSION_SUFFIX.test(oldSpec) ? oldSpec : `${oldSpec}@-1`);

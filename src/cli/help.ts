@@ -12,7 +12,7 @@ export const EXIT_CODE_DESCRIPTIONS: ReadonlyArray<readonly [code: number, meani
 		failure: 'Unspecified failure',
 		usage: 'Invalid arguments',
 		degraded:
-			'Degraded: writes are allowed, but redundancy is reduced. Also: doctor has warnings, or restore or locks is incomplete',
+			'Degraded: writes are allowed, but redundancy is reduced. Also: doctor has warnings, restore, diff or backup is not exact, or locks is incomplete',
 		refusing: 'Writes are refused, or doctor found problems',
 		down: 'hekafsd is not running on this node',
 		refused: 'The request was refused to protect data',
@@ -48,9 +48,9 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 		log: 'Show who changed what, and when',
 		history: 'List the versions of a file',
 		show: 'Print a version of a file',
-		diff: 'Compare versions of a file',
+		diff: 'Show what has changed since a time or version',
 		backup: 'Write the whole tree to an archive',
-		restore: 'Restore a version, deleted files or a backup',
+		restore: 'Restore a past time, a version or a backup',
 	},
 	'Validators and hooks:': {
 		plugins: "Show this node's validators and hooks",

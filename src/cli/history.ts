@@ -77,7 +77,7 @@ export const resolvePathArgument = async (context: CommandContext, given: string
  * Splits `PATH@VERSION` at the last @, since a path may contain one too.
  * @throws HekafsError HEKAFS_USAGE if the path or the version is missing.
  */
-export const parseVersionSpec = (text: string): {readonly path: string; readonly version: string} => {
+const parseVersionSpec = (text: string): {readonly path: string; readonly version: string} => {
 	const at = text.lastIndexOf('@');
 	if (at > 0 && at < text.length - 1) return {path: text.slice(0, at), version: text.slice(at + 1)};
 	throw new HekafsError('HEKAFS_USAGE', `'${text}' has no version`, {
@@ -94,7 +94,7 @@ interface HistoryAnnotations {
 }
 
 /** Formats one row per version. The last column is the path in a directory's history, and `current`, `@-1` and so on in a file's. */
-export const formatHistory = (
+const formatHistory = (
 	versions: readonly FileVersion[],
 	{authors = [], isNewestCurrent = false}: HistoryAnnotations = {},
 ): string => {
@@ -122,7 +122,7 @@ export const formatHistory = (
  * Fetches all versions of a file, oldest first, or the newest version of each file below a directory.
  * @throws HekafsError HEKAFS_REFUSED if the path has no history.
  */
-export const fetchVersions = async (
+const fetchVersions = async (
 	context: CommandContext,
 	file: string,
 ): Promise<readonly FileVersion[]> => {
@@ -217,7 +217,9 @@ export const fetchVersion = async (
 ): Promise<{readonly version: FileVersion; readonly content: Buffer; readonly file: string}> => {
 	const {mountpoint} = (await fetchStatus(context)).report;
 	const lines: string[] = [];
-	await runOperation(context, '/v1/version', await resolveVersionSpec(context, spec), line => lines.push(line));
+	await runOperation(context, '/v1/version', await resolveVersionSpec(context, spec), line =>
+		lines.push(line),
+	);
 	const version = parseVersion(lines.pop() ?? '');
 	// Cast: only root can serve this socket.
 	const pieces = lines.map(line => Buffer.from((JSON.parse(line) as {piece: string}).piece, 'base64'));
@@ -281,7 +283,9 @@ export const registerShow: RegisterCommand = (program, context) => {
 		.action(
 			context.wrapAction(async (spec: string) => {
 				const {content, version} = await fetchVersion(context, await resolvePathArgument(context, spec));
-				context.terminal.out(context.json() ? toJsonText({...version, content: content.toString('base64')}) : content);
+				context.terminal.out(
+					context.json() ? toJsonText({...version, content: content.toString('base64')}) : content,
+				);
 				return EXIT.ok;
 			}),
 		);

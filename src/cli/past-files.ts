@@ -45,7 +45,10 @@ export const describeInexactPath = ({path, cause}: InexactPath): Inexactness => 
 });
 
 /** Explains the gaps, each cause and node once. */
-export const describeGaps = (gaps: readonly HistoryGap[], nameNode: (uuid: string) => string): Inexactness[] => {
+export const describeGaps = (
+	gaps: readonly HistoryGap[],
+	nameNode: (uuid: string) => string,
+): Inexactness[] => {
 	const first = new Map(gaps.toReversed().map(gap => [`${gap.cause} ${gap.subject}`, gap]));
 	return [...first.values()].map(({cause, subject, fromMs}) => {
 		const [node, since] = [nameNode(subject), new Date(fromMs).toISOString()];
@@ -53,6 +56,7 @@ export const describeGaps = (gaps: readonly HistoryGap[], nameNode: (uuid: strin
 			crash: `${node} stopped or lost its connection, and may not have recorded its changes after ${since}`,
 			failure: `a request on ${node} failed at ${since}, and may have had an effect`,
 			overload: `${node} could not record all its changes after ${since}`,
+			copied: `the filesystem was recovered, and may have lost changes after ${since}`,
 			clock: `the clock was stepped, so the order of the changes after ${since} is uncertain`,
 		}[cause];
 		return {path: null, why};
@@ -109,7 +113,10 @@ class TreeBuilder {
 			// chown(2) clears the set-user-ID and set-group-ID bits, so the mode is set afterwards.
 			fs.lchownSync(full, uid, gid);
 			for (const [name, value] of entry.xattrs)
-				orThrow(lsetxattr(cstring(full), cstring(Buffer.from(name, 'latin1')), Buffer.from(value, 'latin1')), 'setxattr');
+				orThrow(
+					lsetxattr(cstring(full), cstring(Buffer.from(name, 'latin1')), Buffer.from(value, 'latin1')),
+					'setxattr',
+				);
 			if (!hasType(entry, S_IFLNK)) fs.chmodSync(full, mode & 0o7777);
 			const mtime = {sec: BigInt(mtimeSec), nsec: mtimeNsec};
 			orThrow(utimensat(AT_FDCWD, cstring(full), mtime, mtime, AT.SYMLINK_NOFOLLOW), 'utimensat');
@@ -138,7 +145,10 @@ export interface PastFiles extends PastTreeSummary, Disposable {
  * @throws HekafsError HEKAFS_REFUSED if the history does not reach that time; HEKAFS_NO_SPACE if the files cannot be
  *   stored in TMPDIR; the errors of `runOperation`.
  */
-export const fetchPastFiles = async (context: CommandContext, request: PastTreeRequest): Promise<PastFiles> => {
+export const fetchPastFiles = async (
+	context: CommandContext,
+	request: PastTreeRequest,
+): Promise<PastFiles> => {
 	// Unlike /tmp, /var/tmp is normally on a disk and supports extended attributes.
 	const temporary = new UnpackDirectory(process.env['TMPDIR'] ?? '/var/tmp');
 	const builder = new TreeBuilder(temporary.tree);
@@ -167,7 +177,8 @@ export const fetchPastFiles = async (context: CommandContext, request: PastTreeR
 		if (failure !== undefined || summary === undefined)
 			throw new HekafsError('HEKAFS_NO_SPACE', `cannot store the past files in ${temporary.tree}`, {
 				cause: failure,
-				remedy: 'Nothing was changed. Set TMPDIR to a directory with enough space and with extended attributes.',
+				remedy:
+					'Nothing was changed. Set TMPDIR to a directory with enough space and with extended attributes.',
 			});
 	} catch (error) {
 		temporary[Symbol.dispose]();

@@ -1,13 +1,24 @@
 /** Compares a past state with the current files, for `hfs_config restore --at` and `diff --at`. */
 import {planTemporaryCleanup} from '../backup/apply-restore.ts';
-import {type DigestedFile, type DigestedTree, planRestore, type RestoreAction} from '../backup/restore-plan.ts';
+import {
+	type DigestedFile,
+	type DigestedTree,
+	planRestore,
+	type RestoreAction,
+} from '../backup/restore-plan.ts';
 import {addDigests, mayBeSame} from '../backup/restore.ts';
 import {scanTree, type TreeScan} from '../backup/scan.ts';
 import {HekafsError} from '../errors.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {type BytePath, listAncestors} from '../util/byte-path.ts';
 import {createNodeNamer} from './find-node.ts';
-import {describeGaps, describeInexactPath, displayPath, type Inexactness, type PastFiles} from './past-files.ts';
+import {
+	describeGaps,
+	describeInexactPath,
+	displayPath,
+	type Inexactness,
+	type PastFiles,
+} from './past-files.ts';
 
 /** Holds the locks of the hfs_* scripts. A restore must neither break a lock nor bring one back. */
 const LOCKS_PREFIX = '.hfs-locks/';
@@ -22,7 +33,8 @@ export interface PastPlan {
 }
 
 /** Returns the ancestors of a path, including the root. */
-const listParents = (path: BytePath): readonly BytePath[] => (path === '' ? [] : ['', ...listAncestors(path)]);
+const listParents = (path: BytePath): readonly BytePath[] =>
+	path === '' ? [] : ['', ...listAncestors(path)];
 
 /** The history does not follow the mtime of a directory, and a file is not replaced for its mtime alone. */
 const adoptMtime = (past: DigestedFile, current: DigestedFile | undefined): DigestedFile =>
@@ -56,7 +68,12 @@ export const planPastRestore = async (
 	};
 	const select = (scan: TreeScan): TreeScan => new Map([...scan].filter(([path]) => isSelected(path)));
 	const [pastScan, currentScan] = [select(allPast), select(allCurrent)];
-	const current = addDigests(root, currentScan, path => mayBeSame(pastScan.get(path), currentScan.get(path)), signal);
+	const current = addDigests(
+		root,
+		currentScan,
+		path => mayBeSame(pastScan.get(path), currentScan.get(path)),
+		signal,
+	);
 	const past = new Map(
 		[...addDigests(directory, pastScan, () => true, signal)].map(([path, entry]) => [
 			path,
@@ -64,12 +81,17 @@ export const planPastRestore = async (
 		]),
 	);
 	const concerns = (path: BytePath): boolean =>
-		parents.includes(path) ? omitted.has(path) || past.has(path) : !path.startsWith(LOCKS_PREFIX) || top.startsWith(LOCKS_PREFIX);
+		parents.includes(path)
+			? omitted.has(path) || past.has(path)
+			: !path.startsWith(LOCKS_PREFIX) || top.startsWith(LOCKS_PREFIX);
 	const inexact = [
 		...describeGaps(files.gaps, createNodeNamer(report)),
 		...files.inexact
 			// A doubt about the name of an ancestor is a doubt about the path.
-			.filter(({path, cause, isUnchanged}) => !isUnchanged && (concerns(path) || (cause === 'uncertain' && parents.includes(path))))
+			.filter(
+				({path, cause, isUnchanged}) =>
+					!isUnchanged && (concerns(path) || (cause === 'uncertain' && parents.includes(path))),
+			)
 			.map(describeInexactPath),
 	];
 	return {changes: planTemporaryCleanup(planRestore(past, current, true)).changes, past, current, inexact};
@@ -78,7 +100,8 @@ export const planPastRestore = async (
 /** Formats an action as one line. */
 export const formatAction = ({what, path, kind, linkOf}: RestoreAction): string => {
 	const action = (what === 'make' ? 'create' : what).padEnd(7);
-	if (linkOf !== undefined) return `${action} ${displayPath(path)}, as a hard link to ${displayPath(linkOf)}\n`;
+	if (linkOf !== undefined)
+		return `${action} ${displayPath(path)}, as a hard link to ${displayPath(linkOf)}\n`;
 	return `${action} ${displayPath(path)}${kind === 'directory' ? '/' : ''}\n`;
 };
 

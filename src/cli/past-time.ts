@@ -25,7 +25,7 @@ const LOG_LINE = /^(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z) +(\S+)/;
 const parseTimestamp = (text: string): number => {
 	const [, date, time = '00:00', zone = ''] = TIMESTAMP.exec(text) ?? [];
 	// Date.parse turns February 30 into March 2.
-	if (date === undefined || new Date(date).toJSON()?.slice(0, 10) !== date) return NaN;
+	if (date === undefined || new Date(date).getUTCDate() !== Number(date.slice(-2))) return NaN;
 	return Date.parse(`${date}T${time}${zone === 'UTC' ? 'Z' : zone}`);
 };
 
@@ -58,6 +58,7 @@ export const parseAt = (
 export const resolveAt = async (context: CommandContext, given: string): Promise<PastTime> => {
 	const at = parseAt(given);
 	if ('ageMs' in at || at.nodeName === undefined) return at;
-	const node = parseNodeUuid(at.nodeName) ?? (await findNode(at.nodeName, (await fetchStatus(context)).report));
+	const node =
+		parseNodeUuid(at.nodeName) ?? (await findNode(at.nodeName, (await fetchStatus(context)).report));
 	return {timeMs: at.timeMs, node};
 };

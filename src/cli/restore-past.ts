@@ -50,8 +50,13 @@ const listRejected = async (
 	const rejected: Inexactness[] = [];
 	for (const {what, kind, path: file} of changes) {
 		const name = pathToBytes(file);
-		if (what === 'remove' || kind !== 'file' || !isUtf8(name) || past.get(file)!.size > VALIDATE_MAX_BYTES) continue;
-		const {validators} = await runValidators(context, name.toString(), readFileSync(fullPath(directory, file)));
+		if (what === 'remove' || kind !== 'file' || !isUtf8(name) || past.get(file)!.size > VALIDATE_MAX_BYTES)
+			continue;
+		const {validators} = await runValidators(
+			context,
+			name.toString(),
+			readFileSync(fullPath(directory, file)),
+		);
 		const refusing = validators.find(({result}) => result !== 'accepted');
 		if (refusing !== undefined)
 			rejected.push({path: displayPath(file), why: `the validator ${refusing.name} rejects that version`});
@@ -68,7 +73,9 @@ const apply = async (
 ): Promise<readonly BytePath[]> => {
 	// The directories that change get the present time, as after any other change.
 	const mtime = {sec: BigInt(Math.floor(Date.now() / 1000)), nsec: (Date.now() % 1000) * 1e6};
-	const archive = new Map([...past].map(([each, entry]) => [each, entry.kind === 'directory' ? {...entry, mtime} : entry]));
+	const archive = new Map(
+		[...past].map(([each, entry]) => [each, entry.kind === 'directory' ? {...entry, mtime} : entry]),
+	);
 	const display = createProgressDisplay(terminal);
 	try {
 		const progress = limitProgress(display);
@@ -111,7 +118,9 @@ export const restorePast = async (
 	};
 	out(changes.map(formatAction).join('') + formatInexact(inexact));
 	if (inexact.length > 0 && !allowsInexact) {
-		out(`${target} cannot be restored exactly. Nothing was changed. Choose another time, or go on with --inexact.\n`);
+		out(
+			`${target} cannot be restored exactly. Nothing was changed. Choose another time, or go on with --inexact.\n`,
+		);
 		return finish(null);
 	}
 	if (changes.length === 0) out(`Nothing to change in ${target} to restore it to ${at}.\n`);
@@ -123,12 +132,17 @@ export const restorePast = async (
 	const undo = `hfs_config restore ${quoteWord(target)} --at ${undoAt}`;
 	const left = await apply(context, report.mountpoint, files, plan).catch((error: unknown) => {
 		const remedy = `Check hfs_config status. To finish the restore, run it with --at ${at}. To undo it, run: ${undo}`;
-		if (error instanceof HekafsError) throw new HekafsError(error.code, error.message, {cause: error.cause, remedy});
+		if (error instanceof HekafsError)
+			throw new HekafsError(error.code, error.message, {cause: error.cause, remedy});
 		context.terminal.err(`hfs_config: ${remedy}\n`);
 		throw error;
 	});
 	for (const each of left)
-		out(`Skipped ${displayPath(each)}: it changed during the restore, or a validator rejected it (see .hekafs/rejected).\n`);
-	out(`Restored ${target} to ${at}${inexact.length + left.length === 0 ? '' : ', but not exactly'}.\nTo undo this, run: ${undo}\n`);
+		out(
+			`Skipped ${displayPath(each)}: it changed during the restore, or a validator rejected it (see .hekafs/rejected).\n`,
+		);
+	out(
+		`Restored ${target} to ${at}${inexact.length + left.length === 0 ? '' : ', but not exactly'}.\nTo undo this, run: ${undo}\n`,
+	);
 	return finish(undoAt, left);
 };

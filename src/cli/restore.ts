@@ -194,7 +194,11 @@ const restoreArchive = async (
 	}
 };
 
-const restoreFromHistory = async (context: CommandContext, given: string, options: RestoreFlags): Promise<ExitCode> => {
+const restoreFromHistory = async (
+	context: CommandContext,
+	given: string,
+	options: RestoreFlags,
+): Promise<ExitCode> => {
 	const {at, dryRun = false, inexact = false, yes = false} = options;
 	if (at === undefined && !/@([0-9a-f]+|-\d+)$/.test(given))
 		throw new HekafsError('HEKAFS_USAGE', `--at is missing: to which time should ${given} be restored?`, {

@@ -89,9 +89,18 @@ const parseReply = (line: string): ValidateReply => {
  * @param path Selects the validators: absolute, or relative to the root of the filesystem.
  * @throws HekafsError as `runOperation`.
  */
-export const runValidators = async (context: CommandContext, path: string, content: Buffer): Promise<ValidateReply> => {
+export const runValidators = async (
+	context: CommandContext,
+	path: string,
+	content: Buffer,
+): Promise<ValidateReply> => {
 	let line = '';
-	await runOperation(context, '/v1/validate', {path, content: content.toString('base64')}, text => (line = text));
+	await runOperation(
+		context,
+		'/v1/validate',
+		{path, content: content.toString('base64')},
+		text => (line = text),
+	);
 	return parseReply(line);
 };
 

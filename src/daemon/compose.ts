@@ -218,7 +218,8 @@ const createHistory = (
 		cleanly: counter.cleanly,
 		isServer: () => node.state === undefined || hasServer(node.state.set, node.self),
 		untilDelivered: async () => slot.mounted?.untilHistoryDelivered(),
-		listAnnounced: config.backend.kind === 'gluster' ? async () => slot.leases?.listAnnounced() ?? [] : undefined,
+		listAnnounced:
+			config.backend.kind === 'gluster' ? async () => slot.leases?.listAnnounced() ?? [] : undefined,
 	});
 
 const createGlusterPorts = (
@@ -386,7 +387,13 @@ const buildComponents = (
 		fetchReport: async peer => client.fetchReport(peer),
 	});
 	const volfile = (set: ServerSet) => gluster.volfile(set);
-	const all = {node, loop, journal, history, repairs: makeRepairSchedule(config, node, loop, gluster, publishRepair)};
+	const all = {
+		node,
+		loop,
+		journal,
+		history,
+		repairs: makeRepairSchedule(config, node, loop, gluster, publishRepair),
+	};
 	const scrubber: Scrubber = new Scrubber({
 		...all,
 		members,
@@ -756,7 +763,11 @@ export const startDaemon = async (
 				throw error;
 			}
 			return async () => {
-				await Promise.all([components.journal.stop(), components.history.stop(), server?.[Symbol.asyncDispose]()]);
+				await Promise.all([
+					components.journal.stop(),
+					components.history.stop(),
+					server?.[Symbol.asyncDispose](),
+				]);
 				await slot.leases?.stop();
 			};
 		},

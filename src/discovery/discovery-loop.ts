@@ -11,7 +11,12 @@ import {selectPollTargets} from './poll-targets.ts';
 import {run} from '../subprocess/command.ts';
 import {areHealthy, type ClusterView, collectReportedSets} from '../heal/cluster-view.ts';
 import {type FilesystemId, type NodeUuid} from '../membership/ids.ts';
-import {claimsCluster, type ClockSample, type PeerAnswer, type PeerContact} from '../membership/peer-answer.ts';
+import {
+	claimsCluster,
+	type ClockSample,
+	type PeerAnswer,
+	type PeerContact,
+} from '../membership/peer-answer.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type Member, type StatusReport} from '../membership/report.ts';

@@ -34,7 +34,9 @@ export interface GenerationMount {
 	readonly probeStore: MetadataStore;
 	readonly store: MetadataStore;
 	/** Returns a separate `Backing` per consumer, so that none waits behind another. Valid until `end`. */
-	backingFor(user: 'history' | 'history-reader' | 'journal' | 'lease' | 'plugins' | 'quarantine' | 'repair'): Backing;
+	backingFor(
+		user: 'history' | 'history-reader' | 'journal' | 'lease' | 'plugins' | 'quarantine' | 'repair',
+	): Backing;
 	/** Lists the servers whose bricks the client is connected to. Rejects if the mount does not respond. */
 	up(): Promise<ReadonlySet<NodeUuid>>;
 	/** Lists the servers whose bricks accept a connection. Never rejects. */

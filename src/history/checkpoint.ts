@@ -36,7 +36,11 @@ const toEvent = ({timeMs, node, uid, counter}: TimelineEntry, change: HistoryCha
 /** Lists the events that reproduce everything except the inodes' timelines. */
 const listOtherEvents = ({names, prunedNames, gaps, scans}: Timelines): HistoryEvent[] => [
 	...gaps.map(change => ({timeMs: change.untilMs, node: '', change})),
-	...scans.map(({fromMs, untilMs}) => ({timeMs: untilMs, node: '', change: {kind: 'scan', startMs: fromMs} as const})),
+	...scans.map(({fromMs, untilMs}) => ({
+		timeMs: untilMs,
+		node: '',
+		change: {kind: 'scan', startMs: fromMs} as const,
+	})),
 	...[...prunedNames].map(([directory, {fromMs, untilMs}]) => ({
 		timeMs: untilMs,
 		node: '',
@@ -108,7 +112,9 @@ export const writeCheckpoint = async (
 				const before = timeline[i - 1]?.content;
 				const content =
 					version.content === before ? undefined : await copyContent(version.content, before, loader, output);
-				events.push(toEvent(version, {kind: 'inode', inode, attributes, content, target, xattrs, writers, isFound}));
+				events.push(
+					toEvent(version, {kind: 'inode', inode, attributes, content, target, xattrs, writers, isFound}),
+				);
 				if (output.pendingBytes >= CHUNK_BYTES) await output.flush(files);
 			}
 		await output.flush(files);

@@ -68,10 +68,15 @@ export interface ContentChange {
 export type MissingContent = 'too-large' | 'unrecorded' | 'pruned';
 
 /** Returns the SHA-256 of a content in hexadecimal. */
-export const hashContent = (content: Uint8Array): string => createHash('sha256').update(content).digest('hex');
+export const hashContent = (content: Uint8Array): string =>
+	createHash('sha256').update(content).digest('hex');
 
 /** Describes a content that consists of the first `keep` bytes of the previous one, followed by `data`. */
-export const describeContent = (data: Uint8Array, keep = 0): ContentChange => ({keep, data, hash: hashContent(data)});
+export const describeContent = (data: Uint8Array, keep = 0): ContentChange => ({
+	keep,
+	data,
+	hash: hashContent(data),
+});
 
 /** The content of an empty file, and of everything that is not a regular file. */
 export const EMPTY_CONTENT = describeContent(new Uint8Array(0));
@@ -116,8 +121,9 @@ export interface InodeChange {
 /**
  * Why changes may be missing. `crash`: the node stopped before it wrote them. `failure`: a request failed, and may have
  * had an effect. `overload`: too many were waiting. `clock`: the time was stepped, so their order is unknown.
+ * `copied`: the history was copied from another volume.
  */
-export type GapCause = 'crash' | 'failure' | 'overload' | 'clock';
+export type GapCause = 'crash' | 'failure' | 'overload' | 'clock' | 'copied';
 
 /** Any change in a period may be missing. The first complete scan that starts after the period repairs the history. */
 export interface HistoryGap {
@@ -129,10 +135,12 @@ export interface HistoryGap {
 	readonly untilMs: number;
 }
 
-/** A scan of the whole tree, which ended at the time of the event. */
+/** A scan of the whole tree. */
 interface CompletedScan {
 	readonly kind: 'scan';
 	readonly startMs: number;
+	/** Default: the time of the event. */
+	readonly endMs?: number | undefined;
 }
 
 /** Short-lived entries of a directory were pruned, from `fromMs` to the time of the event. */
@@ -175,7 +183,7 @@ export interface SegmentPosition {
 }
 
 /** What a checkpoint replaces. */
-export interface CheckpointHeader {
+interface CheckpointHeader {
 	/** How much of each segment the checkpoint includes. */
 	readonly covered: ReadonlyArray<readonly [segment: string, position: SegmentPosition]>;
 	/** The earliest time that can be restored. Null before the first scan. */

@@ -12,6 +12,8 @@ export interface PathVersion {
 	readonly timeMs: number;
 	/** The change that gave the path this version. Undefined for a version of HekaFS 0.2. */
 	readonly origin: TimelineEntry | undefined;
+	/** The counter of that change's journal record, if it has one. */
+	readonly counter: number | undefined;
 	readonly attributes: Omit<InodeAttributes, 'ctimeMs'>;
 	readonly xattrs: XattrList;
 	readonly content: StoredContent;
@@ -48,13 +50,22 @@ export const listPathVersions = ({names, inodes}: Timelines, top: BytePath): Pat
 			for (const {entry, start} of clip(inodes.get(inode) ?? [], period)) {
 				const {attributes, content, xattrs} = entry;
 				if (hasType(entry, S_IFREG) && isClosed(entry) && typeof content !== 'string')
-					versions.push({path, timeMs: start.timeMs, origin: start, attributes: attributes!, xattrs, content});
+					versions.push({
+						path,
+						timeMs: start.timeMs,
+						origin: start,
+						counter: start.counter,
+						attributes: attributes!,
+						xattrs,
+						content,
+					});
 			}
 		const entries = names.get(inode);
 		if (entries === undefined || path.length > PATH_MAX) return;
 		for (const name of next === undefined ? entries.keys() : [next])
 			for (const {entry, start, untilMs} of clip(entries.get(name) ?? [], period))
-				if (entry.inode !== null) visit({path: joinPath(path, name), inode: entry.inode, start, untilMs}, rest);
+				if (entry.inode !== null)
+					visit({path: joinPath(path, name), inode: entry.inode, start, untilMs}, rest);
 	};
 	visit({path: '', inode: ROOT_INODE, start: undefined, untilMs: Infinity}, splitNames(top));
 	return versions.sort((a, b) => a.timeMs - b.timeMs);

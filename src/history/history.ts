@@ -13,7 +13,7 @@ import {monotonicMs} from '../util/steady-clock.ts';
 import {pollUntil, retry, unrefClock, withTimeout} from '../util/wait.ts';
 import {writeCheckpoint} from './checkpoint.ts';
 import {type ClusterClock} from './clock.ts';
-import {type HistoryGap, type HistoryLimits, type RecordedChanges} from './events.ts';
+import {HISTORY_DIRECTORY, type HistoryGap, type HistoryLimits, type RecordedChanges} from './events.ts';
 import {removeLegacyVersions} from './legacy.ts';
 import {measurePast, prune} from './retention.ts';
 import {findUnvisited, TreeScanner} from './scan.ts';
@@ -26,7 +26,7 @@ import {
 	loadHistory,
 	toHistoryPath,
 } from './store.ts';
-import {findGapEnd, type Timelines} from './timelines.ts';
+import {findGapEnd, findLastChange, type Timelines} from './timelines.ts';
 import {UnwrittenMark} from './unwritten-mark.ts';
 import {BATCH_BYTES, HistoryWriter} from './writer.ts';
 
@@ -77,6 +77,8 @@ const CALL_TIMEOUT_MS = 10_000;
 const FLUSH_DELAY_MS = 1000;
 /** How long a withdrawal, a reload or a shutdown waits for the events. */
 const FLUSH_TIMEOUT_MS = 2000;
+/** How long `recordBypass` waits for its scan, which then continues in the background. */
+const BYPASS_WAIT_MS = 3000;
 const STARTUP_WAIT_MS = 10_000;
 const TICK_SCHEDULE: RepeatSchedule = {intervalMs: 1000};
 /** Checks take at most a tenth of the time. */
@@ -100,6 +102,8 @@ const summarySchema = z.object({
 	/** When the first scan ended. */
 	startedMs: z.number(),
 	beginMs: z.number(),
+	/** The inode number of the history's directory, which changes when the history is copied to a new volume. */
+	directory: z.string(),
 	bytes: z.int().nonnegative(),
 });
 type HistorySummary = z.infer<typeof summarySchema>;
@@ -134,6 +138,8 @@ export class History {
 	readonly #dueMs = {summary: 0, check: 0};
 	#needs = {check: false, scan: false};
 	#checkedBytes = 0;
+	/** The mount through which the summary was read. */
+	#generation: number | undefined;
 	#lastProblem: string | undefined;
 	#stopLoop: () => void = () => undefined;
 	#isStopping = false;
@@ -172,7 +178,10 @@ export class History {
 			this.#writer.addGap('crash', monotonicMs() - ageMs);
 			this.#scheduleFlush(monotonicMs());
 		}
-		this.#stopLoop = repeat(node.scaleSchedule(TICK_SCHEDULE), async () => this.#tick());
+		void this.#tick().then(() => {
+			if (!this.#isStopping)
+				this.#stopLoop = repeat(node.scaleSchedule(TICK_SCHEDULE), async () => this.#tick());
+		});
 	}
 
 	/** Stops the checks and flushes. Call after the overlay has stopped and before the private mount ends. */
@@ -202,7 +211,8 @@ export class History {
 		if (periods.length === 0) return;
 		const atMs = monotonicMs();
 		this.record({atMs, changes: periods.map(toGap)});
-		this.#unwrittenSinceMs = atMs + Math.min(...periods.map(({fromMs}) => fromMs)) - this.#options.clock.now();
+		this.#unwrittenSinceMs =
+			atMs + Math.min(...periods.map(({fromMs}) => fromMs)) - this.#options.clock.now();
 		await this.flush();
 	}
 
@@ -223,14 +233,17 @@ export class History {
 	 * @throws The errors of `change`. A failed scan is repeated in the background.
 	 */
 	async recordBypass<T>(change: () => Promise<T>): Promise<T> {
-		const scan = async (): Promise<unknown> => this.scan('', FLUSH_TIMEOUT_MS).catch(() => this.requestScan());
-		const names = await this.#getFiles('history-reader')?.list('').catch(() => null);
+		const scan = async (): Promise<unknown> =>
+			this.scan('', FLUSH_TIMEOUT_MS).catch(() => this.requestScan());
+		const names = await this.#getFiles('history-reader')
+			?.list('')
+			.catch(() => null);
 		if (this.isWritable && names?.every(name => name === '.hekafs') === true) await scan();
 		const result = await change().catch((error: unknown) => {
 			this.requestScan();
 			throw error;
 		});
-		await scan();
+		await withTimeout(scan(), BYPASS_WAIT_MS, () => undefined);
 		return result;
 	}
 
@@ -272,7 +285,9 @@ export class History {
 		const {current, ports} = this.#options.node;
 		const {state, generation} = ports.gate.view();
 		// At shutdown the gate is closed, and GlusterFS' own quorum and the fence still apply.
-		return current !== undefined && (this.#isStopping || (state === 'open' && generation === current.generation));
+		return (
+			current !== undefined && (this.#isStopping || (state === 'open' && generation === current.generation))
+		);
 	}
 
 	#getBacking(user: HistoryUser): Backing | undefined {
@@ -304,14 +319,18 @@ export class History {
 	#guardWrites(files: HistoryFiles): HistoryFiles {
 		return {
 			list: files.list,
+			entries: files.entries,
+			stat: files.stat,
 			listCached: files.listCached,
 			read: files.read,
 			readAt: files.readAt,
 			append: async (...args) => this.#asMutation('history-reader', async each => each.append(...args)),
 			mkdir: async (...args) => this.#asMutation('history-reader', async each => each.mkdir(...args)),
 			remove: async (...args) => this.#asMutation('history-reader', async each => each.remove(...args)),
-			renameNoReplace: async (...args) => this.#asMutation('history-reader', async each => each.renameNoReplace(...args)),
-			writeAtomic: async (...args) => this.#asMutation('history-reader', async each => each.writeAtomic(...args)),
+			renameNoReplace: async (...args) =>
+				this.#asMutation('history-reader', async each => each.renameNoReplace(...args)),
+			writeAtomic: async (...args) =>
+				this.#asMutation('history-reader', async each => each.writeAtomic(...args)),
 		};
 	}
 
@@ -371,7 +390,9 @@ export class History {
 		const gaps = pending.map(toGap);
 		await this.#tryFlush();
 		if (this.#unwrittenSinceMs !== undefined && !this.isWritable)
-			gaps.push(toGap({node: node.self, fromMs: this.#unwrittenSinceMs + clock.update(), untilMs: clock.now()}));
+			gaps.push(
+				toGap({node: node.self, fromMs: this.#unwrittenSinceMs + clock.update(), untilMs: clock.now()}),
+			);
 		const loaded = await loadHistory(
 			files,
 			gaps.map(change => ({timeMs: change.fromMs, node: change.subject, change})),
@@ -417,26 +438,50 @@ export class History {
 		const startMs = monotonicMs();
 		if (startMs < this.#dueMs.check) return;
 		try {
-			if (startMs >= this.#dueMs.summary) {
-				await this.#readSummary(files);
+			if (startMs >= this.#dueMs.summary || node.current?.generation !== this.#generation) {
+				const generation = node.current?.generation;
+				const {isCopy} = await this.#readSummary(files);
+				this.#generation = generation;
 				const ageMs = Math.abs((await this.now()) - (this.#summary?.checkedMs ?? 0));
-				this.#needs.check ||= isServer() && ageMs > HOUR_MS;
+				this.#needs.check ||= isCopy || (isServer() && ageMs > HOUR_MS);
 				this.#dueMs.summary = this.#summary === undefined ? 0 : startMs + SUMMARY_INTERVAL_MS;
 			}
-			this.#needs.check ||= this.#writer.writtenBytes - this.#checkedBytes >= limits.limitBytes * CHECK_FRACTION;
+			this.#needs.check ||=
+				this.#writer.writtenBytes - this.#checkedBytes >= limits.limitBytes * CHECK_FRACTION;
 			if (!this.#needs.check) return;
 			await this.#checkWithLock(files);
 			this.#dueMs.check = monotonicMs() + computeInterval(CHECK_SCHEDULE, monotonicMs() - startMs);
 		} catch (error) {
 			this.#logProblem('cannot check the history', error);
-			this.#dueMs.check = monotonicMs() + (isRetryable(error) ? CHECK_SCHEDULE.intervalMs : FAILED_CHECK_DELAY_MS);
+			this.#dueMs.check =
+				monotonicMs() + (isRetryable(error) ? CHECK_SCHEDULE.intervalMs : FAILED_CHECK_DELAY_MS);
 		}
 	}
 
-	async #readSummary(files: HistoryFiles): Promise<void> {
+	async #readSummary(files: HistoryFiles): Promise<{readonly directory: string; readonly isCopy: boolean}> {
+		const directory = String((await files.stat(HISTORY_DIRECTORY))?.ino);
 		const bytes = await files.read(SUMMARY_PATH, SUMMARY_MAX_BYTES);
 		const decoded = bytes && decodeJson(bytes, summarySchema, SUMMARY_MAX_BYTES);
 		this.#summary = decoded?.ok === true ? decoded.value : undefined;
+		return {directory, isCopy: this.#summary !== undefined && this.#summary.directory !== directory};
+	}
+
+	/**
+	 * Ends the part of the history that was copied from another volume. All inodes are new, and without this the next scan
+	 * would cast doubt on everything since the previous one.
+	 */
+	async #recordCopy(files: HistoryFiles): Promise<void> {
+		const entries = await files.entries(Buffer.from(HISTORY_DIRECTORY));
+		const copiedMs = Math.min(...(entries ?? []).map(({changedMs}) => changedMs));
+		const fromMs = findLastChange((await loadHistory(files)).timelines, copiedMs) + 1;
+		const gap = {
+			kind: 'gap',
+			cause: 'copied',
+			subject: this.#options.node.self,
+			fromMs,
+			untilMs: await this.now(),
+		} as const;
+		this.record({atMs: monotonicMs(), changes: [{kind: 'scan', startMs: fromMs, endMs: fromMs}, gap]});
 	}
 
 	async #checkWithLock(files: BackingCalls): Promise<void> {
@@ -459,7 +504,8 @@ export class History {
 	async #check(files: HistoryFiles, wantsScan: boolean): Promise<void> {
 		const {limits, clock} = this.#options;
 		this.#checkedBytes = this.#writer.writtenBytes;
-		await this.#readSummary(files);
+		const {directory, isCopy} = await this.#readSummary(files);
+		if (isCopy) await this.#recordCopy(files);
 		const view = await this.#load(files, 0);
 		// The announcements of nodes that are writing now are gaps in the view, but not in the history.
 		const isDue = ({untilMs}: HistoryGap): boolean => untilMs <= clock.now();
@@ -476,14 +522,25 @@ export class History {
 		const startedMs = this.#summary?.startedMs ?? timelines.beginMs;
 		const horizonMs = nowMs - limits.days * DAY_MS;
 		let past = measurePast(timelines);
-		if (past.bytes > limits.limitBytes || past.oldestMs < horizonMs - DAY_MS || loaded.segments.size > SEGMENTS_MAX) {
+		if (
+			past.bytes > limits.limitBytes ||
+			past.oldestMs < horizonMs - DAY_MS ||
+			loaded.segments.size > SEGMENTS_MAX
+		) {
 			const isOver = past.bytes > limits.limitBytes;
 			timelines = prune(timelines, horizonMs, limits.limitBytes * (isOver ? 1 - 2 * CHECK_FRACTION : 1));
 			await writeCheckpoint(files, loaded, timelines, nowMs - DAY_MS);
 			past = measurePast(timelines);
 		}
 		if (startedMs < horizonMs) await removeLegacyVersions(files, loaded.names);
-		this.#summary = {format: 1, checkedMs: nowMs, startedMs, beginMs: timelines.beginMs!, bytes: past.bytes};
+		this.#summary = {
+			format: 1,
+			directory,
+			checkedMs: nowMs,
+			startedMs,
+			beginMs: timelines.beginMs!,
+			bytes: past.bytes,
+		};
 		await files.writeAtomic(SUMMARY_PATH, encodeJson(this.#summary), HISTORY_FILE_MODE);
 	}
 }

@@ -18,7 +18,7 @@ const entrySchema = z.tuple(
 
 const decodeVersion = (node: string, payload: Buffer): readonly PathVersion[] => {
 	try {
-		const [, , timeMs, path, hash, size, mode, uid, gid] = entrySchema.parse(packr.unpack(payload));
+		const [, counter, timeMs, path, hash, size, mode, uid, gid] = entrySchema.parse(packr.unpack(payload));
 		const data = {file: `${node}/objects/${hash}`, offset: 0, length: size};
 		const mtimeSec = Math.floor(timeMs / 1000);
 		return [
@@ -26,6 +26,7 @@ const decodeVersion = (node: string, payload: Buffer): readonly PathVersion[] =>
 				path: toBytePath(path),
 				timeMs,
 				origin: undefined,
+				counter,
 				attributes: {mode: S_IFREG | mode, uid, gid, size, mtimeSec, mtimeNsec: 0},
 				xattrs: [],
 				content: {base: undefined, keep: 0, data, hash, emptiedBy: undefined, isTransient: false},

@@ -52,8 +52,10 @@ export interface PastTree {
 }
 
 /** Whether a version has the given file type. */
-export const hasType = ({attributes}: {readonly attributes: {readonly mode: number} | undefined}, type: number): boolean =>
-	attributes !== undefined && (attributes.mode & S_IFMT) === type;
+export const hasType = (
+	{attributes}: {readonly attributes: {readonly mode: number} | undefined},
+	type: number,
+): boolean => attributes !== undefined && (attributes.mode & S_IFMT) === type;
 
 /** Whether no write was in progress in a version. */
 export const isClosed = ({writers, content}: InodeVersion): boolean =>
@@ -70,7 +72,11 @@ const findObstacle = (version: InodeVersion | undefined): InexactCause | undefin
 /** Returns the inode that a path has now, according to the history. */
 export const findCurrentInode = ({names}: Timelines, path: BytePath): InodeId | undefined =>
 	splitNames(path).reduce<InodeId | undefined>(
-		(directory, name) => names.get(directory ?? '')?.get(name)?.at(-1)?.inode ?? undefined,
+		(directory, name) =>
+			names
+				.get(directory ?? '')
+				?.get(name)
+				?.at(-1)?.inode ?? undefined,
 		ROOT_INODE,
 	);
 
@@ -110,6 +116,8 @@ class PastTreeBuilder {
 			const isUnchanged = isLast && findCurrentInode(this.#timelines, path) === inode;
 			this.#report(path, obstacle, {isOmitted, isUnchanged});
 		} else if (this.#isUncertain(timeline, index)) this.#report(path, 'uncertain');
+		// The first scan had not reached this ancestor yet, but a change below it was recorded.
+		if (actual === undefined && remaining.length > 0) this.#addContents(path, inode, remaining);
 		if (isOmitted) return;
 		const {attributes, content, target, xattrs} = version ?? actual!;
 		const stored = hasType({attributes}, S_IFREG) && typeof content !== 'string' ? content : undefined;
@@ -121,7 +129,8 @@ class PastTreeBuilder {
 		this.#directories.add(directory);
 		const entries = this.#timelines.names.get(directory);
 		const pruned = this.#timelines.prunedNames.get(directory);
-		const mayLackNames = pruned !== undefined && pruned.fromMs < this.#timeMs && this.#timeMs <= pruned.untilMs;
+		const mayLackNames =
+			pruned !== undefined && pruned.fromMs < this.#timeMs && this.#timeMs <= pruned.untilMs;
 		if (mayLackNames && next === undefined) this.#report(path, 'pruned-names');
 		for (const name of next === undefined ? [...(entries?.keys() ?? [])].sort() : [next]) {
 			const timeline = entries?.get(name) ?? [];
@@ -170,7 +179,8 @@ export const findTimeOfRecord = (
 	const isMatch = (entry: TimelineEntry): boolean => entry.node === node && entry.counter === counter;
 	const times: number[] = [];
 	for (const entries of names.values())
-		for (const timeline of entries.values()) times.push(...timeline.filter(isMatch).map(({timeMs}) => timeMs));
+		for (const timeline of entries.values())
+			times.push(...timeline.filter(isMatch).map(({timeMs}) => timeMs));
 	for (const timeline of inodes.values()) {
 		let index = timeline.findIndex(isMatch);
 		if (index < 0) continue;

@@ -223,7 +223,12 @@ export const prune = (timelines: Timelines, horizonMs: number, limitBytes: numbe
 	const inodes = new Map<InodeId, InodeVersion[]>();
 	for (const [inode, timeline] of timelines.inodes) {
 		if (timeline.every(entry => pruned.has(entry))) continue;
-		const toMarker = (first: InodeVersion): InodeVersion => ({...first, content: 'pruned', writers: [], xattrs: []});
+		const toMarker = (first: InodeVersion): InodeVersion => ({
+			...first,
+			content: 'pruned',
+			writers: [],
+			xattrs: [],
+		});
 		inodes.set(inode, replaceRuns(timeline, pruned, toMarker));
 	}
 	return {

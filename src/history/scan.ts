@@ -53,7 +53,10 @@ export interface TreeScannerOptions {
 const readContent = async (fd: number, size: number): Promise<Buffer> => {
 	const content = Buffer.alloc(size);
 	for (let at = 0; at < size;) {
-		const got = orThrow(await pooled.pread(fd, content.subarray(at), Math.min(size - at, CHUNK_BYTES), at), 'read');
+		const got = orThrow(
+			await pooled.pread(fd, content.subarray(at), Math.min(size - at, CHUNK_BYTES), at),
+			'read',
+		);
 		if (got === 0) return content.subarray(0, at);
 		at += got;
 	}
@@ -93,7 +96,11 @@ export class TreeScanner {
 	}
 
 	async #at<T>(path: BytePath, flags: number, use: (fd: number) => Promise<T>): Promise<T | null> {
-		return runInBacking(this.#options.backing, async root => withBeneath(root, pathToBytes(path), flags, use), LIMIT);
+		return runInBacking(
+			this.#options.backing,
+			async root => withBeneath(root, pathToBytes(path), flags, use),
+			LIMIT,
+		);
 	}
 
 	/** Like `#at`, but returns null if the path has come to refer to another inode. */
@@ -120,7 +127,12 @@ export class TreeScanner {
 	}
 
 	/** @param remaining The names that lead from `path` to the requested path. */
-	async #visitInode(path: BytePath, inode: InodeId, statx: Buffer, remaining: readonly BytePath[]): Promise<void> {
+	async #visitInode(
+		path: BytePath,
+		inode: InodeId,
+		statx: Buffer,
+		remaining: readonly BytePath[],
+	): Promise<void> {
 		if (remaining.length === 0 && this.visited.has(inode)) return;
 		const attributes = readAttributes(statx);
 		if (!(await this.#compareInode(path, inode, attributes))) return;
@@ -177,8 +189,9 @@ export class TreeScanner {
 					: hash === content.hash;
 			const isSame = hasSameContent && hasSameMetadata(known, found);
 			const isNewlyReadable = hash === undefined && known.content !== content;
-			const isNeeded = !isSame || isNewlyReadable || known.writers.length > 0;
-			return isNeeded ? {...found, isFound: !isSame, writers: []} : undefined;
+			// The writers have crashed, or else the inode would have been skipped.
+			if (known.writers.length > 0) return {...found, isFound: !isSame, writers: []};
+			return !isSame || isNewlyReadable ? {...found, isFound: !isSame} : undefined;
 		});
 		return exists;
 	}
@@ -187,7 +200,10 @@ export class TreeScanner {
 	#canSkip(known: InodeVersion, attributes: InodeAttributes): boolean {
 		const {gaps} = this.#options.timelines;
 		const hasCrashed = (writer: string): boolean =>
-			gaps.some(({cause, subject, untilMs}) => cause === 'crash' && writer.startsWith(subject) && untilMs > known.timeMs);
+			gaps.some(
+				({cause, subject, untilMs}) =>
+					cause === 'crash' && writer.startsWith(subject) && untilMs > known.timeMs,
+			);
 		if (known.writers.length > 0) return !known.writers.every(hasCrashed);
 		return (
 			known.isWhole &&
@@ -213,7 +229,8 @@ export class TreeScanner {
 			const xattrs = canOpen ? await readXattrsAt(fd, '') : [];
 			if (isErrno(xattrs)) return orThrow(xattrs, 'getxattr') as never;
 			const isTooLarge = attributes.size > this.#options.fileLimitBytes;
-			const readFile = async () => (isTooLarge ? 'too-large' : describeContent(await readContent(fd, attributes.size)));
+			const readFile = async () =>
+				isTooLarge ? 'too-large' : describeContent(await readContent(fd, attributes.size));
 			return {
 				kind: 'inode',
 				inode,

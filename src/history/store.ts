@@ -21,7 +21,17 @@ import {
 /** The calls that the history makes in a mount. */
 export type HistoryFiles = Pick<
 	BackingCalls,
-	'append' | 'list' | 'listCached' | 'mkdir' | 'read' | 'readAt' | 'remove' | 'renameNoReplace' | 'writeAtomic'
+	| 'append'
+	| 'entries'
+	| 'stat'
+	| 'list'
+	| 'listCached'
+	| 'mkdir'
+	| 'read'
+	| 'readAt'
+	| 'remove'
+	| 'renameNoReplace'
+	| 'writeAtomic'
 >;
 
 /** How long a node appends to one segment. */
@@ -91,7 +101,9 @@ export const loadHistory = async (
 ): Promise<LoadedHistory> => {
 	const names = await listHistoryFiles(files);
 	const checkpoint = names.findLast(name => CHECKPOINT_NAME.test(name));
-	const base = decodeBatches(checkpoint === undefined ? Buffer.alloc(0) : await readFrom(files, checkpoint, 0));
+	const base = decodeBatches(
+		checkpoint === undefined ? Buffer.alloc(0) : await readFrom(files, checkpoint, 0),
+	);
 	const header = base.batches[0]?.header;
 	if (checkpoint !== undefined && (!base.isIntact || header === undefined))
 		throw new HekafsError('HEKAFS_STATE_INVALID', `${toHistoryPath(checkpoint)} is damaged`, {
@@ -114,7 +126,11 @@ export const loadHistory = async (
 		// The node wrote to the segment for at most SEGMENT_MAX_MS after its last readable event.
 		const fromMs = lastMs ?? lists.at(-1)?.at(-1)?.timeMs ?? 0;
 		const untilMs = fromMs + SEGMENT_MAX_MS;
-		damage.push({timeMs: fromMs, node, change: {kind: 'gap', cause: 'crash', subject: node, fromMs, untilMs}});
+		damage.push({
+			timeMs: fromMs,
+			node,
+			change: {kind: 'gap', cause: 'crash', subject: node, fromMs, untilMs},
+		});
 	}
 	// The listing is not atomic, and may have missed both a new checkpoint and the segments that it replaces.
 	const newest = (await listHistoryFiles(files)).findLast(name => CHECKPOINT_NAME.test(name));
@@ -184,7 +200,8 @@ export class ContentLoader {
 		for (let start = offset - (offset % CHUNK_BYTES); start < offset + length; start += CHUNK_BYTES) {
 			const key = `${file} ${start}`;
 			const cached = this.#chunks.get(key);
-			const isCached = cached !== undefined && cached.length >= Math.min(CHUNK_BYTES, offset + length - start);
+			const isCached =
+				cached !== undefined && cached.length >= Math.min(CHUNK_BYTES, offset + length - start);
 			const chunk = isCached ? cached : await this.#files.readAt(toHistoryPath(file), start, CHUNK_BYTES);
 			if (chunk === null) throw vanishedError(file);
 			this.#chunks.set(key, chunk);

@@ -91,6 +91,13 @@ export const findIndexBefore = (timeline: readonly TimelineEntry[], timeMs: numb
 export const findGapEnd = ({scans}: Pick<Timelines, 'scans'>, {untilMs}: HistoryGap): number =>
 	scans.find(({fromMs}) => fromMs >= untilMs)?.untilMs ?? Infinity;
 
+/** Returns the time of the last change before a time; 0 if there is none. */
+export const findLastChange = ({names, inodes}: Timelines, timeMs: number): number =>
+	[...inodes.values(), ...[...names.values()].flatMap(entries => [...entries.values()])].reduce<number>(
+		(latest, timeline) => Math.max(latest, timeline[findIndexBefore(timeline, timeMs)]?.timeMs ?? 0),
+		0,
+	);
+
 /** Returns the value of a key, after inserting a new one if there is none. */
 export const getOrInsert = <K, V>(map: Map<K, V>, key: K, create: () => V): V => {
 	if (!map.has(key)) map.set(key, create());
@@ -232,9 +239,10 @@ export const buildTimelines = (events: readonly HistoryEvent[], beginMs?: number
 			getOrInsert(entries, change.name, () => []).push(event as NameEvent);
 		} else if (change.kind === 'inode') getOrInsert(inodes, change.inode, () => []).push(event as InodeEvent);
 		else if (change.kind === 'gap') gaps.push(change);
-		else if (change.kind === 'scan') scans.push({fromMs: change.startMs, untilMs: timeMs});
+		else if (change.kind === 'scan') scans.push({fromMs: change.startMs, untilMs: change.endMs ?? timeMs});
 		else prunedNames.set(change.directory, {fromMs: change.fromMs, untilMs: timeMs});
 	}
+	scans.sort((a, b) => a.untilMs - b.untilMs);
 	return {
 		names: mapValues(names, entries => mapValues(entries, replayName)),
 		inodes: mapValues(inodes, replayInode),

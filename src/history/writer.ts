@@ -35,7 +35,7 @@ const STEP_NOTICE_MS = 60_000;
 /** Dependencies of `HistoryWriter`. */
 export interface HistoryWriterOptions {
 	readonly node: string;
-	readonly clock: Pick<ClusterClock, 'now' | 'synchronize'>;
+	readonly clock: Pick<ClusterClock, 'synchronize'>;
 	/** A new segment is started beyond this size. */
 	readonly segmentBytes: number;
 	/**

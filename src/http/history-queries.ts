@@ -68,28 +68,32 @@ const toAsciiJson = (value: PastTreeLine): string =>
 
 const display = (path: BytePath): string => escapePath(pathToBytes(path)) || '.';
 /** Rounds up, so that `--at` with the result includes the change. */
-const formatTime = (timeMs: number): string => new Date(Math.floor(timeMs) + 1).toISOString();
+const formatTime = (timeMs: number): string => new Date(Math.ceil(timeMs)).toISOString();
 
 const noHistoryError = (path: BytePath): HekafsError =>
 	new HekafsError('HEKAFS_REFUSED', `there is no history of ${display(path)}`, {
 		remedy: 'For the limits of the history, run: hfs_config status. To see all changes, run: hfs_config log',
 	});
 
-const versionToJson = ({hash, timeMs, origin, attributes, content}: HashedVersion) => ({
+const versionToJson = ({hash, timeMs, origin, counter, attributes, content}: HashedVersion) => ({
 	version: hash,
 	time: formatTime(timeMs),
+	counter,
 	size: content.keep + content.data.length,
 	mode: attributes.mode & 0o7777,
 	uid: attributes.uid,
 	gid: attributes.gid,
-	...(origin?.uid !== undefined && {counter: origin.counter, author: {node: origin.node, uid: origin.uid}}),
+	...(origin?.uid !== undefined && {author: {node: origin.node, uid: origin.uid}}),
 });
 
 /**
  * Selects the newest version whose hash starts with a prefix of at least four digits.
  * @throws HekafsError HEKAFS_REFUSED if the prefix matches no version or is ambiguous.
  */
-export const selectVersion = <T extends {readonly hash: string}>(versions: readonly T[], prefix: string): T => {
+export const selectVersion = <T extends {readonly hash: string}>(
+	versions: readonly T[],
+	prefix: string,
+): T => {
 	const matching = versions.filter(({hash}) => prefix.length >= MIN_DIGITS && hash.startsWith(prefix));
 	const chosen = matching.at(-1);
 	const remedy = 'List the versions with: hfs_config history PATH';
@@ -109,7 +113,10 @@ const listAllVersions = async ({files, names, timelines}: HistoryView, top: Byte
 };
 
 /** Omits the versions whose content is damaged. */
-const addHashes = async ({loader}: HistoryView, versions: Iterable<PathVersion>): Promise<HashedVersion[]> => {
+const addHashes = async (
+	{loader}: HistoryView,
+	versions: Iterable<PathVersion>,
+): Promise<HashedVersion[]> => {
 	const hashed: HashedVersion[] = [];
 	for (const version of versions) {
 		const hash = await loader.hash(version.content);
@@ -124,23 +131,41 @@ const listFileVersions = async (view: HistoryView, all: readonly PathVersion[], 
 		view,
 		all.filter(version => version.path === path),
 	);
-	return versions.filter(({hash}, i) => versions[i + 1]?.hash !== hash);
+	// The first scan finds the last version of HekaFS 0.2 again.
+	const changes = versions.filter(
+		({hash, origin}, i) => origin === undefined || origin.uid !== undefined || versions[i - 1]?.hash !== hash,
+	);
+	return changes.filter(({hash}, i) => changes[i + 1]?.hash !== hash);
 };
 
-/** Returns the newest version of each of these files that has one. Throws as `History.read`. */
+/**
+ * Returns the newest version that a request has given each of these files. A scan may have read a damaged replica, so
+ * its findings are no evidence for a scrub. Throws as `History.read`.
+ */
 export const findLatestVersions = async (
 	history: Pick<History, 'read'>,
 	paths: readonly BytePath[],
 ): Promise<ReadonlyMap<BytePath, ArchivedVersion>> =>
 	history.read(0, async view => {
-		const latest = paths.flatMap(path => listPathVersions(view.timelines, path).findLast(each => each.path === path) ?? []);
-		return new Map((await addHashes(view, latest)).map(({path, hash, timeMs, attributes: {mode, uid, gid}}) => [path, {hash, mode: mode & 0o7777, uid, gid, timeMs: Math.ceil(timeMs)}]));
+		const latest = paths.flatMap(
+			path =>
+				listPathVersions(view.timelines, path).findLast(
+					each => each.path === path && each.origin?.uid !== undefined,
+				) ?? [],
+		);
+		return new Map(
+			(await addHashes(view, latest)).map(({path, hash, timeMs, attributes: {mode, uid, gid}}) => [
+				path,
+				{hash, mode: mode & 0o7777, uid, gid, timeMs: Math.ceil(timeMs)},
+			]),
+		);
 	});
 
 /** Builds a tree that consists of one version and its directories. */
 const buildVersionTree = ({timelines}: HistoryView, version: HashedVersion): PastTree => {
 	const {path, timeMs, attributes, xattrs, content} = version;
-	const isAncestor = (entry: {readonly path: BytePath}): boolean => entry.path === '' || path.startsWith(`${entry.path}/`);
+	const isAncestor = (entry: {readonly path: BytePath}): boolean =>
+		entry.path === '' || path.startsWith(`${entry.path}/`);
 	const directories = buildPastTree(timelines, path, timeMs + 1).entries.filter(
 		entry => isAncestor(entry) && hasType(entry, S_IFDIR),
 	);
@@ -216,7 +241,8 @@ export class HistoryQueries {
 		progress('reading the history');
 		const lines = await history.read(EXACT_WAIT_MS, async view => {
 			const version = 'version' in at ? await this.#findVersion(view, path, at.version) : undefined;
-			const timeMs = 'version' in at ? Math.floor(version!.timeMs) + 1 : await this.#resolveTime(view, at, requestMs);
+			const timeMs =
+				'version' in at ? Math.ceil(version!.timeMs) : await this.#resolveTime(view, at, requestMs);
 			const tree = version ? buildVersionTree(view, version) : buildPastTree(view.timelines, path, timeMs);
 			const inexact = [...tree.inexact];
 			const entryLines: PastTreeLine[] = [];
@@ -229,13 +255,21 @@ export class HistoryQueries {
 			}
 			const unsaved = [
 				...buildPastTree(view.timelines, path, Infinity).inexact,
-				...unreadable.map(each => ({path: each, cause: 'unrecorded', isOmitted: true, isUnchanged: true}) as const),
+				...unreadable.map(
+					each => ({path: each, cause: 'unrecorded', isOmitted: true, isUnchanged: true}) as const,
+				),
 			];
 			return [
 				...entryLines,
 				...inexact.map(each => ({kind: 'inexact', ...each}) as const),
 				...unsaved.map(each => ({kind: 'unsaved', ...each}) as const),
-				{kind: 'summary', path, timeMs, gaps: tree.gaps.slice(0, GAPS_MAX), nowMs: await history.now()} as const,
+				{
+					kind: 'summary',
+					path,
+					timeMs,
+					gaps: tree.gaps.slice(0, GAPS_MAX),
+					nowMs: await history.now(),
+				} as const,
 			];
 		});
 		for (const each of lines) line(toAsciiJson(each));
@@ -254,26 +288,38 @@ export class HistoryQueries {
 	async #resolveTime({timelines}: HistoryView, at: PastTime, nowMs: number): Promise<number> {
 		const {beginMs} = timelines;
 		if (beginMs === undefined)
-			throw new HekafsError('HEKAFS_REFUSED', 'the history has not begun, because no scan of the tree has succeeded', {
-				remedy: 'It begins once writes are allowed and all files are readable. Run: hfs_config status',
-			});
+			throw new HekafsError(
+				'HEKAFS_REFUSED',
+				'the history has not begun, because no scan of the tree has succeeded',
+				{
+					remedy: 'It begins once writes are allowed and all files are readable. Run: hfs_config status',
+				},
+			);
 		let timeMs = 'ageMs' in at ? nowMs - at.ageMs : at.timeMs;
 		if ('node' in at) {
-			const records = (await this.#sources.journal.log({node: at.node, sinceMs: at.timeMs, locks: true})).flatMap(
-				each => (each.kind === 'record' && each.timeMs === at.timeMs ? [each.record] : []),
+			const records = (
+				await this.#sources.journal.log({node: at.node, sinceMs: at.timeMs, locks: true})
+			).flatMap(each => (each.kind === 'record' && each.timeMs === at.timeMs ? [each.record] : []));
+			timeMs = Math.min(
+				...records.map(({counter}) => findTimeOfRecord(timelines, at.node, counter) ?? Infinity),
 			);
-			timeMs = Math.min(...records.map(({counter}) => findTimeOfRecord(timelines, at.node, counter) ?? Infinity));
 			if (timeMs === Infinity)
-				throw new HekafsError('HEKAFS_REFUSED', 'the history has no change that belongs to this entry of the log', {
-					remedy: 'The request may have failed, or its version was pruned. Give another entry, or only its time.',
-				});
+				throw new HekafsError(
+					'HEKAFS_REFUSED',
+					'the history has no change that belongs to this entry of the log',
+					{
+						remedy:
+							'The request may have failed, or its version was pruned. Give another entry, or only its time.',
+					},
+				);
 		} else if (timeMs > nowMs + 1)
 			throw new HekafsError('HEKAFS_REFUSED', `${new Date(timeMs).toISOString()} is in the future`, {
 				remedy: `The time of the config servers is ${formatTime(nowMs)}. Check the time zone, or give an age such as '10 minutes ago'.`,
 			});
 		if (timeMs > beginMs) return timeMs;
 		throw new HekafsError('HEKAFS_REFUSED', `the history begins at ${formatTime(beginMs)}`, {
-			remedy: 'Give a later time, or restore a backup. For older versions of a file, try: hfs_config history PATH',
+			remedy:
+				'Give a later time, or restore a backup. For older versions of a file, try: hfs_config history PATH',
 		});
 	}
 }

@@ -169,7 +169,9 @@ export class Leases {
 
 	async #removeStale(): Promise<void> {
 		await this.#writing(async directory => {
-			for (const name of await this.#stale.remove(directory, async names => this.#options.onAbandoned(parseAnnouncements(names))))
+			for (const name of await this.#stale.remove(directory, async names =>
+				this.#options.onAbandoned(parseAnnouncements(names)),
+			))
 				this.#options.log(`removed the announcement ${name} of a writer that is gone`);
 		});
 	}

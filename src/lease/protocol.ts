@@ -38,7 +38,9 @@ export const formatAnnouncement = (node: string, nowMs: number): string =>
 export const parseAnnouncements = (names: readonly string[]): readonly AnnouncedPeriod[] =>
 	names.flatMap(name => {
 		const [, node, time] = /^(.+)-(\d{13,})-[0-9a-f]{12}$/.exec(name) ?? [];
-		return node === undefined ? [] : [{node, fromMs: Number(time), untilMs: Number(time) + ANNOUNCEMENT_VALID_MS}];
+		return node === undefined
+			? []
+			: [{node, fromMs: Number(time), untilMs: Number(time) + ANNOUNCEMENT_VALID_MS}];
 	});
 
 /** What the attributes of the writers' directory reveal. */

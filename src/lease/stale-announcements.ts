@@ -21,7 +21,10 @@ export class StaleAnnouncements {
 	 * @returns The names removed.
 	 * @throws As `WritersDirectory`.
 	 */
-	async remove(directory: WritersDirectory, beforeRemoval?: (names: readonly string[]) => Promise<void>): Promise<readonly string[]> {
+	async remove(
+		directory: WritersDirectory,
+		beforeRemoval?: (names: readonly string[]) => Promise<void>,
+	): Promise<readonly string[]> {
 		const names = (await directory.list()).filter(name => !this.#isOwn(name));
 		const nowMs = this.#now();
 		const firstSeenMs = new Map(names.map(name => [name, this.#firstSeenMs.get(name) ?? nowMs]));

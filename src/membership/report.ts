@@ -318,7 +318,13 @@ const reportSchema: z.ZodType<StatusReport> = z
 		clocks: serverStampsSchema.optional(),
 		scrub: scrubResultSchema.optional(),
 		history: z
-			.object({days: count, limitBytes: count, fileLimitBytes: count, since: timeSchema.nullable(), bytes: count.nullable()})
+			.object({
+				days: count,
+				limitBytes: count,
+				fileLimitBytes: count,
+				since: timeSchema.nullable(),
+				bytes: count.nullable(),
+			})
 			.optional(),
 		mountpoint: pathSchema,
 	})

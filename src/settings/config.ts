@@ -187,7 +187,11 @@ const buildConfig = (flags: Flags, configFile: string): DaemonConfig => {
 		mirrorLimitBytes: flags.mirrorLimit * MIB,
 		splitBrain: flags.splitBrain,
 		scrubIntervalMs: flags.scrubInterval * 1000,
-		history: {days: flags.historyDays, limitBytes: flags.historyLimit * MIB, fileLimitBytes: flags.historyFileLimit * MIB},
+		history: {
+			days: flags.historyDays,
+			limitBytes: flags.historyLimit * MIB,
+			fileLimitBytes: flags.historyFileLimit * MIB,
+		},
 		quarantineDays: flags.quarantineDays,
 		quarantineLimitBytes: flags.quarantineLimit * MIB,
 		pageChanges: flags.pageChanges,

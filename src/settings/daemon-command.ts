@@ -171,8 +171,18 @@ const addDataOptions = (command: Command): Command =>
 			3600,
 		)
 		.option('--history-days <n>', 'days to retain past versions in the history', parseCount(1, 36_500), 30)
-		.option('--history-limit <mib>', 'size limit of the past versions in the history, in MiB', parseCount(1, 1024), 128)
-		.option('--history-file-limit <mib>', 'size in MiB above which the history omits the content of a file', parseCount(1, 64), 16)
+		.option(
+			'--history-limit <mib>',
+			'size limit of the past versions in the history, in MiB',
+			parseCount(1, 1024),
+			128,
+		)
+		.option(
+			'--history-file-limit <mib>',
+			'size in MiB above which the history omits the content of a file',
+			parseCount(1, 64),
+			16,
+		)
 		.option(
 			'--quarantine-days <n>',
 			'days to retain the losing versions of a split brain',

@@ -217,12 +217,12 @@ export const overviewPage: Page = {
 			'RESTORING FILES',
 			[
 				text(
-					'HekaFS retains earlier versions of small files. These commands list them, revert a change, and restore the deleted files below a directory:',
+					'HekaFS records every change. These commands list the versions of a file, revert it, and put a directory back as it was:',
 				),
 				code(
 					'hfs_config history /etc/hekafs/tenants/acme/uid',
 					'hfs_config restore /etc/hekafs/tenants/acme/uid@3f2a',
-					'hfs_config restore /etc/hekafs/tenants/acme',
+					"hfs_config restore /etc/hekafs/tenants/acme --at '10 minutes ago'",
 				),
 				text('These commands back up and restore the whole tree:'),
 				code(

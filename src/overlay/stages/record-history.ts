@@ -45,7 +45,12 @@ const APPEND_MIN_OFFSET = 1024;
 /** Stage that records each change in the history. */
 export const withHistory = (ops: FilesystemOps, parts: HistoryStageParts): FilesystemOps => {
 	const history = new HistoryReporter(parts);
-	return {...ops, ...nameOperations(ops, history, parts.ctx), ...fileOperations(ops, history)};
+	// The FUSE layer calls this at the start of each request.
+	const isLocal: FilesystemOps['isLocal'] = (opcode, nodeid, fh, name) => {
+		history.startMs = monotonicMs();
+		return ops.isLocal(opcode, nodeid, fh, name);
+	};
+	return {...ops, ...nameOperations(ops, history, parts.ctx), ...fileOperations(ops, history), isLocal};
 };
 
 const nameOperations = (
@@ -64,19 +69,24 @@ const nameOperations = (
 			history.describeName(parent, name, null, history.identify(entry.nodeid)),
 		]);
 	return {
-		mkdir: (caller, parent, name, ...rest) => create(caller, parent, name, ops.mkdir(caller, parent, name, ...rest)),
-		mknod: (caller, parent, name, ...rest) => create(caller, parent, name, ops.mknod(caller, parent, name, ...rest)),
+		mkdir: (caller, parent, name, ...rest) =>
+			create(caller, parent, name, ops.mkdir(caller, parent, name, ...rest)),
+		mknod: (caller, parent, name, ...rest) =>
+			create(caller, parent, name, ops.mknod(caller, parent, name, ...rest)),
 		symlink: (caller, parent, name, target) =>
 			create(caller, parent, name, ops.symlink(caller, parent, name, target), target),
 		create: (caller, parent, name, flags, ...rest) =>
 			history.report(caller, ops.create(caller, parent, name, flags, ...rest), ({entry, open}) => {
 				const created = history.describeNew(entry, open.fh);
 				// Another node has created the file first, and records it.
-				if (!ctx.isNewFile) return (flags & O.TRUNC) === 0 ? undefined : [history.describeEmptied(entry.nodeid, open.fh)];
+				if (!ctx.isNewFile)
+					return (flags & O.TRUNC) === 0 ? undefined : [history.describeEmptied(entry.nodeid, open.fh)];
 				return [created, history.describeName(parent, name, null, created.inode)];
 			}),
 		tmpfile: (caller, ...rest) =>
-			history.report(caller, ops.tmpfile(caller, ...rest), ({entry, open}) => [history.describeNew(entry, open.fh)]),
+			history.report(caller, ops.tmpfile(caller, ...rest), ({entry, open}) => [
+				history.describeNew(entry, open.fh),
+			]),
 		link: (caller, nodeid, parent, name) =>
 			history.report(caller, ops.link(caller, nodeid, parent, name), () => [
 				history.describeName(parent, name, null, history.identify(nodeid)),
@@ -155,6 +165,8 @@ const readTail = (fd: number, offset: number, size: number): Buffer | Errno => {
 
 /** Describes the changes of one worker thread, and sends them to the main thread. */
 class HistoryReporter {
+	/** When the current request began, as `monotonicMs`. */
+	startMs = 0;
 	readonly #parts: HistoryStageParts;
 	/** The reply's attributes are in `ThreadContext.statx`, so this stage needs its own. */
 	readonly #statx = Buffer.alloc(STATX_SIZE);
@@ -179,7 +191,8 @@ class HistoryReporter {
 	): T | Errno {
 		const atMs = monotonicMs();
 		const failure = UNCERTAIN_ERRORS.has(result) ? [] : undefined;
-		this.#send(caller, atMs, isErrno(result) ? failure : describe(result));
+		const changes = isErrno(result) ? failure : describe(result);
+		this.#send(caller, changes?.length === 0 ? this.startMs : atMs, changes);
 		return result;
 	}
 
@@ -190,7 +203,11 @@ class HistoryReporter {
 		if (result === Errno.EROFS || result === Errno.EOPNOTSUPP) return result;
 		dirty.mark(fh, offset);
 		const isFirst = dirty.claimReport(fh);
-		this.#send(caller, monotonicMs(), isFirst ? [{kind: 'inode', inode: this.identify(nodeid), opens: fh}] : undefined);
+		this.#send(
+			caller,
+			monotonicMs(),
+			isFirst ? [{kind: 'inode', inode: this.identify(nodeid), opens: fh}] : undefined,
+		);
 		return result;
 	}
 
@@ -217,7 +234,15 @@ class HistoryReporter {
 	/** @param fh The handle that was opened together with the creation. */
 	describeNew({nodeid, statx}: Entry, fh?: number): InodeChange {
 		const [attributes, content] = [readAttributes(statx), {...EMPTY_CONTENT, emptiedBy: fh}];
-		return {kind: 'inode', inode: this.identify(nodeid), attributes, content, xattrs: [], writers: [], isCreation: true};
+		return {
+			kind: 'inode',
+			inode: this.identify(nodeid),
+			attributes,
+			content,
+			xattrs: [],
+			writers: [],
+			isCreation: true,
+		};
 	}
 
 	/** Describes an open(2) with O_TRUNC, without a request to the servers. */
@@ -227,14 +252,22 @@ class HistoryReporter {
 			reopener.withHandleUnchecked(fh, generation, ({fd}) => statCached(fd, this.#statx)),
 		);
 		const attributes = isErrno(result) ? undefined : {...readAttributes(this.#statx), size: 0};
-		return {kind: 'inode', inode: this.identify(nodeid), attributes, content: {...EMPTY_CONTENT, emptiedBy: fh}};
+		return {
+			kind: 'inode',
+			inode: this.identify(nodeid),
+			attributes,
+			content: {...EMPTY_CONTENT, emptiedBy: fh},
+		};
 	}
 
 	describeSetattr(nodeid: number, {size}: SetAttr, statx: Buffer): InodeChange {
 		const {resolver} = this.#parts.ctx;
 		const change = {kind: 'inode', inode: this.identify(nodeid), attributes: readAttributes(statx)} as const;
 		if (size === undefined) return change;
-		return {...change, ...this.#snapshot(generation => resolver.withFile(nodeid, generation, fd => this.#read(fd, 0)))};
+		return {
+			...change,
+			...this.#snapshot(generation => resolver.withFile(nodeid, generation, fd => this.#read(fd, 0))),
+		};
 	}
 
 	#snapshot(read: (generation: number) => FileSnapshot | Errno): FileSnapshot {

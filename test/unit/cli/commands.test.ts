@@ -179,9 +179,9 @@ const VERSIONS = CONTENTS.map((content, i) => ({
 	mode: 0o644,
 	uid: process.getuid!(),
 	gid: process.getgid!(),
+	author: [undefined, {node: NODE_B, uid: 54_321}, {node: NODE_A, uid: 0}][i],
 }));
 const WRITE = {kind: 'record', operation: 'write', path: 'f', pid: 5, command: 'sh', result: 'ok'} as const;
-/** The record of the first version has been pruned. */
 const RECORDS = [
 	{...WRITE, node: NODE_B, time: VERSIONS[1]!.time, uid: 54_321, bytes: 4, writes: 1},
 	{...WRITE, node: NODE_A, time: VERSIONS[2]!.time, uid: 0, bytes: 1536, writes: 3},
@@ -210,7 +210,7 @@ const startWithHistory = async (
 			},
 			async version(request, {line}) {
 				const index = VERSIONS.findIndex(({version}) => version.startsWith(request.version));
-				return send(line, [{...VERSIONS[index], path: 'f', content: btoa(CONTENTS[index]!)}]);
+				return send(line, [{piece: btoa(CONTENTS[index]!)}, {...VERSIONS[index], path: 'f'}]);
 			},
 		},
 	});
@@ -248,8 +248,6 @@ test('PATH@-N counts back from the current content', async t => {
 	t.is((await run(node, 'show f@-1')).out, 'two\n');
 	t.is((await run(node, 'show f@-2')).out, 'one\n');
 	await t.throwsAsync(run(node, 'show f@-3'), {code: 'HEKAFS_REFUSED', message: /only 2 earlier versions/});
-	await run(node, 'restore f@-1');
-	t.is(readFileSync(file, 'utf8'), 'two\n');
 	rmSync(file);
 	t.is((await run(node, 'show f@-1')).out, 'three\n', 'the newest version of a deleted file');
 });

@@ -14,7 +14,12 @@ const fail = async (): Promise<never> => Promise.reject(new Error('failed'));
 const setUp = () => {
 	const [clock, directory] = [new FakeClock(), new MemoryWriters()];
 	const table = new LeaseTable(createLeaseBuffer(), clock.now);
-	const state = {isWritable: true, hasUnrecordedWrites: false, isJournalComplete: true, flushHistory: async (): Promise<void> => Promise.resolve()};
+	const state = {
+		isWritable: true,
+		hasUnrecordedWrites: false,
+		isJournalComplete: true,
+		flushHistory: async (): Promise<void> => Promise.resolve(),
+	};
 	const announcer = new Announcer({
 		node: 'n',
 		table,
@@ -165,4 +170,21 @@ test('an announcement that hung in a replaced mount begins no period after its w
 	await announce();
 	await clock.settled(hung, LONG_MS);
 	t.deepEqual([table.announcement, directory.names.size], [0, 0]);
+});
+
+test('removes an announcement only after the history has been written, also when it renews it', async t => {
+	const {clock, directory, state, announce} = setUp();
+	state.flushHistory = async () => {
+		await sleep(clock, 20);
+		directory.log.push('history');
+	};
+	state.hasUnrecordedWrites = true;
+	await announce();
+	await clock.advance(ANNOUNCEMENT_VALID_MS * 0.6);
+	state.hasUnrecordedWrites = false;
+	await clock.advance(ANNOUNCEMENT_VALID_MS / 4);
+	t.deepEqual(
+		directory.log.filter(each => each === 'history' || each === 'remove'),
+		['history', 'remove', 'history', 'remove'],
+	);
 });

@@ -30,7 +30,7 @@ const setUp = (state: GateState) => {
 	return createFilesystem({
 		tables,
 		checkLinkedWrite: undefined,
- history: undefined,
+		history: undefined,
 		leaseChannel: undefined,
 		connections: shared.connections,
 		replay: shared.echo,

@@ -45,7 +45,7 @@ const setUp = async (t: ExecutionContext, files: Readonly<Record<string, string>
 	const ops = createFilesystem({
 		tables,
 		checkLinkedWrite: undefined,
- history: undefined,
+		history: undefined,
 		leaseChannel: {post: noop, call: () => 0},
 		connections: shared.connections,
 		replay: shared.echo,

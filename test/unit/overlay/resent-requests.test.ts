@@ -46,7 +46,7 @@ const setUp = (t: ExecutionContext, files: Readonly<Record<string, string>>) => 
 	const ops = createFilesystem({
 		tables,
 		checkLinkedWrite: undefined,
- history: undefined,
+		history: undefined,
 		leaseChannel: undefined,
 		connections: shared.connections,
 		replay: shared.echo,

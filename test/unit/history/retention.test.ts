@@ -1,0 +1,161 @@
+/** Pruning by age and size, and the checkpoint that stores its result. */
+import {mkdirSync, mkdtempSync, readdirSync, rmSync, truncateSync, writeFileSync} from 'node:fs';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import test, {type ExecutionContext} from 'ava';
+import {Packr} from 'msgpackr';
+import {bindBackingCalls, openBacking} from '../../../src/backing/backing.ts';
+import {writeCheckpoint} from '../../../src/history/checkpoint.ts';
+import {hashContent, HISTORY_DIRECTORY, type HistoryChange, ROOT_INODE} from '../../../src/history/events.ts';
+import {listLegacyVersions, removeLegacyVersions} from '../../../src/history/legacy.ts';
+import {buildPastTree} from '../../../src/history/past-tree.ts';
+import {measurePast, prune} from '../../../src/history/retention.ts';
+import {ContentLoader, loadHistory} from '../../../src/history/store.ts';
+import {buildTimelines} from '../../../src/history/timelines.ts';
+import {HistoryWriter} from '../../../src/history/writer.ts';
+import {encodeFrames} from '../../../src/journal/format.ts';
+import {at, BEGINNING, directory, entry, file, listTree} from '../../support/history-events.ts';
+import {uuidOf} from '../../support/sets.ts';
+
+const LIMIT = 100_000;
+const range = (count: number): number[] => Array.from({length: count}, (_, i) => i);
+/** A file with three versions, which is removed a day later. */
+const CALM = [
+	...at(10, 'a', file('C', 'one'), entry('calm', null, 'C')),
+	...at(11, 'a', file('C', 'two')),
+	...at(12, 'a', file('C', 'three')),
+	...at(86_400_000, 'a', entry('calm', 'C', null)),
+];
+const START_MS = 90_000_000;
+
+const RUNAWAYS: Record<string, (i: number) => readonly HistoryChange[]> = {
+	'rewrites one file': i => [file('R', `${i}`), ...(i === 0 ? [entry('busy', null, 'R')] : [])],
+	'replaces one file': i => [
+		file(`R${i}`, `${i}`),
+		entry(`tmp${i}`, null, `R${i}`),
+		entry(`tmp${i}`, `R${i}`, null),
+		entry('busy', i === 0 ? null : `R${i - 1}`, `R${i}`),
+	],
+	'uses a new directory each time': i => [
+		...(i === 0 ? [] : [entry('f', `R${i - 1}`, null, `D${i - 1}`), entry(`d${i - 1}`, `D${i - 1}`, null)]),
+		directory(`D${i}`),
+		entry(`d${i}`, null, `D${i}`),
+		file(`R${i}`, `${i}`),
+		entry('f', null, `R${i}`, `D${i}`),
+	],
+};
+
+for (const [name, change] of Object.entries(RUNAWAYS))
+	test(`a writer that ${name} loses only its own old versions, and none silently`, t => {
+		const runaway = range(1000).flatMap(i => at(START_MS + i * 10, 'b', ...change(i)));
+		const full = buildTimelines([...BEGINNING, ...CALM, ...runaway]);
+		const pruned = prune(full, 0, LIMIT);
+		t.true(measurePast(pruned).bytes < LIMIT * 1.1);
+		for (const timeMs of [10.5, 11.5, 12.5, START_MS + 9985, Infinity])
+			t.deepEqual(listTree(pruned, timeMs), listTree(full, timeMs));
+		for (const timeMs of range(1000).map(i => START_MS + i * 10 + 5)) {
+			const tree = listTree(pruned, timeMs);
+			if (!tree.some(line => line.startsWith('!'))) t.deepEqual(tree, listTree(full, timeMs));
+		}
+		t.regex(listTree(pruned, START_MS + 5).join(), /^!.* pruned/);
+	});
+
+test('prunes by age only the states that have ended', t => {
+	const full = buildTimelines([
+		...BEGINNING,
+		...CALM,
+		...at(20, 'a', file('K', 'kept'), entry('k', null, 'K')),
+	]);
+	const early = prune(full, 100, LIMIT);
+	t.is(early.beginMs, 100);
+	t.deepEqual(listTree(early, 101), ['calm=three', 'k=kept']);
+	const late = prune(full, START_MS, LIMIT);
+	t.deepEqual([...late.inodes.keys()], [ROOT_INODE, 'K']);
+	t.is(measurePast(late).bytes, 0);
+});
+
+const openStore = (t: ExecutionContext) => {
+	const root = mkdtempSync(join(tmpdir(), 'hekafs-history-'));
+	const backing = openBacking({root});
+	t.teardown(async () => {
+		await backing[Symbol.asyncDispose]();
+		rmSync(root, {recursive: true});
+	});
+	const files = bindBackingCalls(backing, () => 10_000);
+	const state = {failsAfterWrite: false};
+	const writer = new HistoryWriter({
+		node: uuidOf(1),
+		clock: {synchronize: async () => Promise.resolve(0)},
+		segmentBytes: 20_000,
+		async writing(write) {
+			await write(files);
+			if (state.failsAfterWrite) throw new Error('timed out');
+		},
+		onIncomplete: () => undefined,
+	});
+	const write = async (atMs: number, ...changes: HistoryChange[]): Promise<void> => {
+		writer.add({atMs, changes});
+		await writer.flush();
+	};
+	const read = async (timeMs: number): Promise<string | undefined> => {
+		const {content} = buildPastTree((await loadHistory(files)).timelines, '', timeMs).entries[1] ?? {};
+		return content && (await new ContentLoader(files).read(content))?.toString();
+	};
+	return {path: join(root, HISTORY_DIRECTORY), files, state, writer, write, read};
+};
+
+test('a checkpoint frees pruned contents, preserves appended ones, and is continued by the segment', async t => {
+	const {path, files, write, read} = openStore(t);
+	const lines = range(40).map(i => `${i}`.padEnd(2000, '.'));
+	await write(1, directory(ROOT_INODE), entry('log', null, 'F'));
+	for (const [i, line] of lines.entries()) await write(10 + i, file('F', line, i * 2000));
+	for (const round of range(2)) {
+		const loaded = await loadHistory(files);
+		await writeCheckpoint(files, loaded, prune(loaded.timelines, 0, 20_000), 0);
+		await write(100 + round, file('F', '!', 80_000 + round));
+	}
+	t.is(readdirSync(path).length, 4, 'one checkpoint and one segment');
+	t.is(await read(20.5), undefined);
+	t.is(await read(47.5), lines.slice(0, 38).join(''));
+	t.is(await read(200), `${lines.join('')}!!`);
+});
+
+test('a write that is repeated after a lost reply changes nothing', async t => {
+	const {files, state, writer, write} = openStore(t);
+	state.failsAfterWrite = true;
+	await t.throwsAsync(write(1, directory(ROOT_INODE), file('F', 'one'), entry('f', null, 'F')));
+	state.failsAfterWrite = false;
+	await writer.flush();
+	const {timelines} = await loadHistory(files);
+	t.deepEqual(listTree(timelines, 1.5), ['f=one']);
+	t.is(timelines.inodes.get('F')?.length, 1);
+});
+
+test('detects a damaged content and a damaged segment', async t => {
+	const {path, files, write, read} = openStore(t);
+	await write(1, directory(ROOT_INODE), file('F', 'x'.repeat(5000)), entry('f', null, 'F'));
+	const [data, log] = readdirSync(path).map(name => join(path, name));
+	truncateSync(data!, 4000);
+	t.is(await read(2), undefined);
+	writeFileSync(log!, Buffer.alloc(16), {flag: 'a'});
+	t.is(listTree((await loadHistory(files)).timelines, 2).at(-1), '!crash');
+});
+
+test('reads and removes the versions of HekaFS 0.2', async t => {
+	const {path, files} = openStore(t);
+	const [node, content] = [uuidOf(2), Buffer.from('old\n')];
+	const hash = hashContent(content);
+	mkdirSync(join(path, node, 'objects'), {recursive: true});
+	writeFileSync(join(path, node, 'objects', hash), content);
+	const packr = new Packr({useRecords: false});
+	const entries = [[1, 7, 1_700_000_000_000, Buffer.from('d/f'), hash, 4, 0o640, 5, 6], ['unknown']];
+	writeFileSync(join(path, node, 'index'), encodeFrames(entries.map(each => packr.pack(each))));
+	const {names} = await loadHistory(files);
+	const versions = await listLegacyVersions(files, names);
+	t.like(versions, [
+		{path: 'd/f', counter: 7, timeMs: 1_700_000_000_000, attributes: {mode: 0o100640, uid: 5}},
+	]);
+	t.deepEqual(await new ContentLoader(files).read(versions[0]!.content), content);
+	await removeLegacyVersions(files, names);
+	t.deepEqual(readdirSync(path), []);
+});
