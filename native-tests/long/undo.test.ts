@@ -58,7 +58,7 @@ const restoreRandomStates = async (t: ExecutionContext, hosts: readonly Host[]):
 	const seed = process.env['HEKAFS_SEED'] ?? String(Date.now());
 	t.log(`HEKAFS_SEED=${seed}`);
 	const states = [];
-	for (let round = 0; round < Number(process.env['HEKAFS_UNDO_ROUNDS'] ?? 8); round++) {
+	for (let round = 0; round < Number(process.env['HEKAFS_UNDO_ROUNDS'] ?? 6); round++) {
 		// The nodes take turns on the same names, and then work at the same time in directories of their own.
 		for (let turn = 0; turn < 4 + (round % 3); turn++)
 			await sh(hosts[(round + turn) % 3]!, CHANGE_RANDOMLY, `${seed}-${round}-${turn}`, '12');

@@ -90,10 +90,7 @@ const versionToJson = ({hash, timeMs, origin, counter, attributes, content}: Has
  * Selects the newest version whose hash starts with a prefix of at least four digits.
  * @throws HekafsError HEKAFS_REFUSED if the prefix matches no version or is ambiguous.
  */
-export const selectVersion = <T extends {readonly hash: string}>(
-	versions: readonly T[],
-	prefix: string,
-): T => {
+const selectVersion = <T extends {readonly hash: string}>(versions: readonly T[], prefix: string): T => {
 	const matching = versions.filter(({hash}) => prefix.length >= MIN_DIGITS && hash.startsWith(prefix));
 	const chosen = matching.at(-1);
 	const remedy = 'List the versions with: hfs_config history PATH';

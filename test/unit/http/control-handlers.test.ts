@@ -1,4 +1,4 @@
-/** The daemon's handlers for retire, history and log. */
+/** The daemon's handlers for retire, log and validate. */
 import test from 'ava';
 import {type ControlOptions, DaemonControl} from '../../../src/http/control-handlers.ts';
 import {type LogLine} from '../../../src/journal/log.ts';
@@ -22,51 +22,6 @@ test('logs a forced retirement only if it succeeds', async t => {
 	retire = async () => Promise.resolve('done');
 	t.is((await control.retire(request, context)).text, 'done');
 	t.regex(logged.join(), new RegExp(`^forced by the operator, .*${uuidOf(3)}`));
-});
-
-interface StoredVersion {
-	readonly name: string;
-	readonly timeMs: number;
-}
-
-/** Runs `history` with the given versions of the path itself and of files below it. @returns The listed paths. */
-const listHistory = async (
-	own: readonly StoredVersion[],
-	below: readonly StoredVersion[],
-): Promise<readonly string[]> => {
-	const versionOf = ({name, timeMs}: StoredVersion): Readonly<Record<string, unknown>> => ({
-		path: Buffer.from(name),
-		hash: 'ab'.repeat(32),
-		size: 1,
-		mode: 0o600,
-		uid: 0,
-		gid: 0,
-		counter: 1,
-		timeMs,
-		isRemoved: false,
-	});
-	const lines: string[] = [];
-	// The cast is safe: the request uses only these parts.
-	const control = new DaemonControl({
-		node: {switching: {}},
-		mountpoint: '/etc/hekafs',
-		journal: {
-			listVersions: async () => Promise.resolve(own.map(versionOf)),
-			listLatestBelow: async () => Promise.resolve(below.map(versionOf)),
-		},
-	} as unknown as ControlOptions);
-	const context = {signal: new AbortController().signal, progress: () => undefined};
-	await control.history({path: 'hosts'}, {...context, line: text => lines.push(text)});
-	return lines.map(line => (JSON.parse(line) as {readonly path?: string}).path ?? 'itself');
-};
-
-test('history of a path that was both a file and a directory follows the more recent change', async t => {
-	const [file, inside] = [
-		{name: 'hosts', timeMs: 5},
-		{name: 'hosts/x', timeMs: 7},
-	] as const;
-	t.deepEqual(await listHistory([file], [inside]), ['hosts/x']);
-	t.deepEqual(await listHistory([{...file, timeMs: 9}], [inside]), ['itself']);
 });
 
 test('log --follow sends each record once and ends with an error when the daemon stops', async t => {
@@ -116,26 +71,6 @@ test('log --follow sends each record once and ends with an error when the daemon
 		lines.map(line => (JSON.parse(line) as {readonly counter: number}).counter),
 		[1, 1, 2],
 	);
-});
-
-test('history of a directory sends each path both escaped and as raw bytes', async t => {
-	const lines: string[] = [];
-	const path = Buffer.from('d/mnt-my\\x2ddata.mount');
-	const version = {path, hash: 'ab'.repeat(32), size: 1, mode: 0o600, uid: 0, gid: 0, counter: 1, timeMs: 0};
-	// The cast is safe: the request uses only these parts.
-	const control = new DaemonControl({
-		node: {switching: {}},
-		mountpoint: '/etc/hekafs',
-		journal: {
-			listVersions: async () => Promise.resolve([]),
-			listLatestBelow: async () => Promise.resolve([{...version, isRemoved: true}]),
-		},
-	} as unknown as ControlOptions);
-	const context = {signal: new AbortController().signal, progress: () => undefined};
-	await control.history({path: 'd'}, {...context, line: text => lines.push(text)});
-	const [entry] = lines.map(line => JSON.parse(line) as Readonly<Record<string, string>>);
-	t.is(entry!['path'], 'd/mnt-my\\\\x2ddata.mount');
-	t.is(Buffer.from(entry!['pathBytes']!, 'base64').toString(), path.toString());
 });
 
 test('validate resolves the path against the mount point and refuses other paths', async t => {

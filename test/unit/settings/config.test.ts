@@ -33,6 +33,7 @@ test('uses the documented defaults without flags', t => {
 		mirrorLimitBytes: 256 << 20,
 		splitBrain: 'most',
 		scrubIntervalMs: 3_600_000,
+		history: {days: 30, limitBytes: 128 << 20, fileLimitBytes: 16 << 20},
 		quarantineDays: 90,
 		quarantineLimitBytes: 256 << 20,
 		pageChanges: 'plain',
@@ -50,6 +51,7 @@ test('parses every flag', t => {
 		'--mountpoint /m --backend local:/b --state /s --run /r --log /l --listen [::1]:81 --peer-port 82 --brick-port 83 ' +
 		'--brick-dir /d --glusterd-dir /g --address node-1.example --write-wait 0.5 --deadline 2 --attr-timeout 0 ' +
 		'--read-deadline 1 --write-deadline 3.5 --lock-deadline 60 --entry-timeout 3 --daemonize --workers 6 --mirror-limit 3 ' +
+		'--history-days 2 --history-limit 9 --history-file-limit 4 ' +
 		'--split-brain ask --scrub-interval 0 --quarantine-days 7 --quarantine-limit 5 --page-changes names --watchers off --plugins /p --validator-timeout 0.5 --validator-failure accept --validator-user checker';
 	t.deepEqual(parseDaemonConfig(flags.split(' ')), {
 		mountpoint: '/m',
@@ -73,6 +75,7 @@ test('parses every flag', t => {
 		mirrorLimitBytes: 3 << 20,
 		splitBrain: 'ask',
 		scrubIntervalMs: 0,
+		history: {days: 2, limitBytes: 9 << 20, fileLimitBytes: 4 << 20},
 		quarantineDays: 7,
 		quarantineLimitBytes: 5 << 20,
 		pageChanges: 'names',
