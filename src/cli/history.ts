@@ -122,10 +122,7 @@ const formatHistory = (
  * Fetches all versions of a file, oldest first, or the newest version of each file below a directory.
  * @throws HekafsError HEKAFS_REFUSED if the path has no history.
  */
-const fetchVersions = async (
-	context: CommandContext,
-	file: string,
-): Promise<readonly FileVersion[]> => {
+const fetchVersions = async (context: CommandContext, file: string): Promise<readonly FileVersion[]> => {
 	const versions: FileVersion[] = [];
 	await runOperation(context, '/v1/history', {path: file}, line => versions.push(parseVersion(line)));
 	return versions;

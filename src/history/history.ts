@@ -487,7 +487,8 @@ export class History {
 	async #checkWithLock(files: BackingCalls): Promise<void> {
 		const guarded = this.#guardWrites(files);
 		if (this.#summary === undefined) await createHistoryDirectory(guarded);
-		if (!(await files.tryLock(LOCK_PATH))) return;
+		// The first call creates the lock file.
+		if (!(await this.#asMutation('history-reader', async () => files.tryLock(LOCK_PATH)))) return;
 		const needs = this.#needs;
 		this.#needs = {check: false, scan: false};
 		try {
@@ -502,18 +503,24 @@ export class History {
 
 	/** Scans the tree if the history is incomplete, prunes the history if it exceeds a limit, and writes the summary. */
 	async #check(files: HistoryFiles, wantsScan: boolean): Promise<void> {
-		const {limits, clock} = this.#options;
+		const {clock} = this.#options;
 		this.#checkedBytes = this.#writer.writtenBytes;
 		const {directory, isCopy} = await this.#readSummary(files);
 		if (isCopy) await this.#recordCopy(files);
 		const view = await this.#load(files, 0);
 		// The announcements of nodes that are writing now are gaps in the view, but not in the history.
 		const isDue = ({untilMs}: HistoryGap): boolean => untilMs <= clock.now();
-		if (wantsScan || view.timelines.beginMs === undefined || listOpenGaps(view.timelines).some(isDue)) {
-			const [unreadable] = await this.#scan(view, '', FLUSH_TIMEOUT_MS);
-			if (unreadable !== undefined)
-				throw new HekafsError('HEKAFS_STATE_UNREADABLE', 'some files cannot be read, as in a split brain');
-		}
+		const needsScan =
+			wantsScan || view.timelines.beginMs === undefined || listOpenGaps(view.timelines).some(isDue);
+		const unreadable = needsScan ? await this.#scan(view, '', FLUSH_TIMEOUT_MS) : [];
+		await this.#enforceLimits(files, directory);
+		if (unreadable.length > 0)
+			throw new HekafsError('HEKAFS_STATE_UNREADABLE', 'some files cannot be read, as in a split brain');
+	}
+
+	/** @param directory As in the summary. */
+	async #enforceLimits(files: HistoryFiles, directory: string): Promise<void> {
+		const {limits} = this.#options;
 		const loaded = await loadHistory(files);
 		let {timelines} = loaded;
 		this.#needs.check ||= timelines.beginMs === undefined || listOpenGaps(timelines).length > 0;

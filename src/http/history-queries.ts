@@ -1,4 +1,5 @@
 /** Answers the requests of `hfs_config history`, `show`, `diff`, `restore` and `backup --at` from the history. */
+import {setImmediate as nextTick} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
 import {type InodeAttributes, type XattrList} from '../history/events.ts';
 import {listPathVersions, type PathVersion} from '../history/file-versions.ts';
@@ -269,7 +270,11 @@ export class HistoryQueries {
 				} as const,
 			];
 		});
-		for (const each of lines) line(toAsciiJson(each));
+		for (const each of lines) {
+			line(toAsciiJson(each));
+			// Encoding a large tree at once would stall the control loop.
+			if (each.kind === 'content') await nextTick();
+		}
 	}
 
 	#resolve(given: string): BytePath {
