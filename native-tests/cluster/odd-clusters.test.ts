@@ -34,7 +34,7 @@ nativeTest(
 		await cluster.start(h2);
 		await joinAll(h1, [h2]);
 
-		// As in a rescue: h1 is believed lost, and h2 bootstraps a new filesystem. Both still have the keyring.
+		// h1 is believed lost, and h2 bootstraps a new filesystem. Both still have the keyring.
 		for (const host of [h2, h1]) await stopHekafsd(cluster.daemon(host));
 		await h2.run(['rm', '/var/lib/hekafs/state.json']);
 		await cluster.start(h2);
@@ -53,13 +53,13 @@ nativeTest(
 		t.is(await h1.readFile(`${ROOT}/one`), 'of h1\n', 'it can still be read');
 
 		// The remedy from the operating guide retains h1's filesystem.
-		cluster.daemon(h2).signal('SIGTERM');
-		await cluster.daemon(h2).exited;
-		await runDocumentSection(t, await createAdmin(h2), 'docs/OPERATING.md', 'Two filesystems');
-		await cluster.start(h2);
+		await runDocumentSection(t, await createAdmin(h1), 'docs/OPERATING.md', 'Two filesystems', {
+			'--keep': '--keep --yes',
+		});
 		for (const host of [h1, h2]) await waitForSentinel(host, 'writable', true);
 		await h1.writeFile(`${ROOT}/one`, 'again\n');
 		t.is(await h2.readFile(`${ROOT}/one`), 'again\n');
+		t.is(await h2.shell('cat /var/lib/hekafs/retired/*/one'), 'of h2\n');
 	},
 );
 
@@ -99,13 +99,11 @@ nativeTest(NEEDS, 'join discards an unused filesystem, but refuses to discard a 
 	}
 	await runHfsConfig(unused, 'serve');
 
-	// The procedure from the operating guide moves the node to the other cluster and retains its brick.
-	await stopHekafsd(cluster.daemon(used));
-	await runDocumentSection(t, await createAdmin(used), 'docs/OPERATING.md', 'Two filesystems');
-	await cluster.start(used);
-	await runHfsConfig(used, 'join', token);
+	// The command from the refusal moves the node to the other cluster and retains its brick.
+	t.regex(refused.stderr, /`hfs_config join --abandon TOKEN`/);
+	await runHfsConfig(used, 'join', '--abandon', token);
 	t.is(await used.readFile(`${ROOT}/one`), 'of h1\n');
-	t.is(await used.shell('cat /var/lib/hekafs/bricks/*/one'), 'of h3\n');
+	t.is(await used.shell('cat /var/lib/hekafs/retired/*/one'), 'of h3\n');
 });
 
 nativeTest(NEEDS, 'reports a missing program together with its package', async t => {

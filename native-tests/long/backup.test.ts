@@ -99,7 +99,7 @@ nativeTest(NEEDS, 'a writer that never pauses requires --any-moment', async t =>
 
 nativeTest(
 	NEEDS,
-	'a backup works after a writer has lost power, and rescues the files without quorum',
+	'a backup works after a writer has lost power, and without quorum, and recovers a node without state',
 	async t => {
 		const cluster = await threeServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
@@ -129,12 +129,9 @@ nativeTest(
 		);
 		await runHfsConfig(h1, 'backup', '/srv/offline.tar', '--any-moment');
 		await stopHekafsd(cluster.daemon(h1));
-		await h1.shell(
-			'rm -r /var/lib/hekafs/bricks && mv /var/lib/hekafs/state.json /var/lib/hekafs/state.json.old',
-		);
+		await h1.shell('cd /var/lib/hekafs && rm -r bricks copy state.json');
 		await cluster.start(h1);
-		await runHfsConfig(h1, 'serve', '--bootstrap');
-		await runHfsConfig(h1, 'restore', '/srv/offline.tar', '--yes');
+		await runHfsConfig(h1, 'recover', '--from', '/srv/offline.tar', '--yes');
 		t.is(Number(await h1.readFile(`${ROOT}/z`)), last);
 	},
 );

@@ -1,4 +1,4 @@
-/** Runs the guides verbatim on the tour's three nodes: operation, loss of servers, rescue and migration. */
+/** Runs the guides verbatim on the tour's three nodes: operation, loss of servers, recovery and migration. */
 import {type ExecutionContext} from 'ava';
 import {startAdminLab, type Admin} from '../support/admin.ts';
 import {SENTINELS} from '../support/cluster.ts';
@@ -104,8 +104,8 @@ const loseKeys = async (t: ExecutionContext, h1: Admin, h3: Admin): Promise<void
 	await recoverFrom('mv ~/node.pem ~/keyring.json .');
 };
 
-/** Servers retire, die and return, until h2 is the only one. */
-const changeServers = async (t: ExecutionContext, h1: Admin, h2: Admin, h3: Admin): Promise<void> => {
+/** Servers retire, die and return, until h1 is lost as the first of two. */
+const changeServers = async (t: ExecutionContext, h1: Admin, h3: Admin): Promise<void> => {
 	await runDocumentSection(t, h3, OPERATING, 'Removing a server');
 	t.regex(await runDocumentSection(t, h1, OPERATING, 'Removing a node', {NODE: 'h3'}), /^h3 +- +removed/m);
 	await waitInShell(t, h3, `grep -q not-joined ${SENTINELS}/reason`);
@@ -119,22 +119,15 @@ const changeServers = async (t: ExecutionContext, h1: Admin, h2: Admin, h3: Admi
 	t.regex(await runDocumentSection(t, h3, OPERATING, 'Logs'), /gate/);
 	await waitInShell(t, h3, `test -e ${SENTINELS}/healthy`);
 	await bash(t, h1, STOP);
-	await runDocumentSection(t, h2, OPERATING, 'Two servers', {'NODE --force': 'h1 --force --yes'});
-	await waitInShell(t, h2, `test -e ${SENTINELS}/writable`);
 };
 
-/** Rescues the files from the only surviving brick into a new filesystem, then migrates an old directory into it. */
-const rescue = async (t: ExecutionContext, h2: Admin, h3: Admin): Promise<void> => {
+/** Recovers without h1, the first of two servers, then migrates an old directory into the filesystem. */
+const recoverAndMigrate = async (t: ExecutionContext, h2: Admin, h3: Admin): Promise<void> => {
+	for (const admin of [h2, h3]) await waitInShell(t, admin, `grep -q no-quorum ${SENTINELS}/reason`);
 	const before = await bash(t, h2, 'cat /etc/hekafs/tenants/acme/uid');
-	for (const admin of [h2, h3]) await bash(t, admin, STOP);
-	await runDocumentSection(t, h2, OPERATING, 'Rescuing files from a brick', {
-		'hfs_config serve --bootstrap': 'hekafsd --daemonize; hfs_config serve --bootstrap',
-	});
-	t.is(await bash(t, h2, 'cat /etc/hekafs/tenants/acme/uid'), before);
-	// The other nodes stay members, and need no token.
-	await bash(t, h3, 'mv /var/lib/hekafs/state.json{,.old} && hekafsd --daemonize');
+	await runDocumentSection(t, h2, OPERATING, 'Recovering a cluster', {'recover ': 'recover --yes '});
 	await waitInShell(t, h3, `test -e ${SENTINELS}/writable`);
-	t.is(await bash(t, h3, 'cat /etc/hekafs/tenants/acme/uid'), before);
+	for (const admin of [h2, h3]) t.is(await bash(t, admin, 'cat /etc/hekafs/tenants/acme/uid'), before);
 	await bash(t, h2, 'hfs_config remove h1');
 	await bash(t, h2, 'rm -r /etc/hekafs/*; mkdir /srv/old-config; echo kept > /srv/old-config/a.conf');
 	await runDocumentSection(t, h2, MIGRATING, '1. Collect the files');
@@ -145,7 +138,7 @@ const rescue = async (t: ExecutionContext, h2: Admin, h3: Admin): Promise<void> 
 
 nativeTest(
 	[...LAB, 'gluster', 'zstd', 'age'],
-	'the commands for operation, plugins, rescue and migration work as documented',
+	'the commands for operation, plugins, recovery and migration work as documented',
 	async t => {
 		await using admins = await startAdminLab(3);
 		const [h1, h2, h3] = [admins.on('h1'), admins.on('h2'), admins.on('h3')];
@@ -153,8 +146,8 @@ nativeTest(
 			await compareAll(t, admins, 'docs/TOUR.md');
 			await runReadOnlySections(t, h1);
 			await loseKeys(t, h1, h3);
-			await changeServers(t, h1, h2, h3);
-			await rescue(t, h2, h3);
+			await changeServers(t, h1, h3);
+			await recoverAndMigrate(t, h2, h3);
 		} catch (error) {
 			for (const admin of [h1, h2, h3])
 				t.log(admin.host.name, (await admin.bash('tail -n 60 /var/log/hekafs/hekafsd.log')).stdout);

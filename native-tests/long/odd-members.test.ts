@@ -9,6 +9,7 @@ import {Cluster, runHfsConfig, ROOT, SENTINELS, fetchStatus, waitForSentinel} fr
 import {runDoctor} from '../support/doctor.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
+import {runConfirmed} from '../support/recovery.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -181,7 +182,7 @@ nativeTest(
 		await using cluster = await Cluster.startServing(3, 1);
 		const {hosts} = cluster.lab;
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		// As in a rescue on h3, while the other two are believed lost.
+		// h3 starts over while the other two are believed lost.
 		for (const host of hosts.toReversed()) await stopHekafsd(cluster.daemon(host));
 		await h3.run(['rm', '/var/lib/hekafs/state.json']);
 		await cluster.start(h3);
@@ -195,8 +196,8 @@ nativeTest(
 		t.not((await h3.exec(['touch', `${ROOT}/by-h3`])).exitCode, 0);
 
 		const found = (await runDoctor(h1)).findings.find(({code}) => code === 'two-filesystems');
-		t.is(found?.remedy.on, 'h3');
-		await runPasted(t, await createAdmin(h3), found!.remedy.command!);
+		t.is(found?.remedy.on, null);
+		await runConfirmed(t, await createAdmin(h1), found!.remedy.command!);
 		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
 		t.is(await h3.readFile(`${ROOT}/by-h1`), 'fine\n');
 	},

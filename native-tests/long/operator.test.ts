@@ -1,9 +1,10 @@
 /**
- * The operator's view: the progress bar of a join, the server that quorum depends on, and the confirmation of a forced
- * retirement.
+ * The operator's view: the progress bar of a join, the server that quorum depends on, and the confirmation of a
+ * recovery.
  */
 import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {hfsConfigPath} from '../support/programs.ts';
+import {waitForReasonLine} from '../support/recovery.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -11,7 +12,7 @@ const NEEDS = [...LAB, 'gluster'] as const;
 
 nativeTest(
 	NEEDS,
-	'serve shows progress, status names the tie-breaker, and retiring it needs a typed confirmation',
+	'serve shows progress, status names the tie-breaker, and recovering without it needs a typed confirmation',
 	async t => {
 		await using cluster = await Cluster.startServing(3, 1);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
@@ -44,24 +45,19 @@ nativeTest(
 
 		await firstHost.powerOff();
 		await waitForSentinel(otherHost, 'writable', false);
-		const unforced = await waitFor(
-			async () => {
-				const result = await otherHost.hfs(['retire', first.uuid]);
-				return /only partitioned/.test(result.stderr) ? result : undefined;
-			},
-			{intervalMs: 500, what: 'retire without --force is refused'},
-		);
-		t.is(unforced.exitCode, 6);
-		const unconfirmed = await otherHost.hfs(['retire', first.address, '--force']);
+		for (const host of [otherHost, h3]) await waitForReasonLine(host, 'no-quorum');
+		const retired = await otherHost.hfs(['retire', first.uuid]);
+		t.is(retired.exitCode, 6);
+		t.regex(retired.stderr, /hfs_config recover/);
+		const unconfirmed = await otherHost.hfs(['recover']);
 		t.is(unconfirmed.exitCode, 2);
-		t.regex(unconfirmed.stderr, /--force --yes/);
-		const force = `script -qec 'node ${hfsConfigPath} retire ${first.address} --force' /dev/null`;
-		const wrong = await otherHost.exec(['sh', '-c', force], {input: 'yes\n'});
+		t.regex(unconfirmed.stderr, /hfs_config recover --yes/);
+		const recover = `script -qec 'node ${hfsConfigPath} recover' /dev/null`;
+		const wrong = await otherHost.exec(['sh', '-c', recover], {input: 'yes\n'});
 		t.is(wrong.exitCode, 6, wrong.stdout);
 		t.regex(wrong.stdout, /not confirmed/);
-		const done = await otherHost.exec(['sh', '-c', force], {input: `${first.address}\n`});
+		const done = await otherHost.exec(['sh', '-c', recover], {input: 'recover\n'});
 		t.is(done.exitCode, 0, done.stdout);
-		t.regex(cluster.daemon(otherHost).output(), new RegExp(`forced by the operator, .*${first.uuid}`));
 		await waitForSentinel(otherHost, 'healthy', true);
 		await waitForSentinel(h3, 'writable', true);
 		await otherHost.writeFile(`${ROOT}/many/101`, 'after\n');

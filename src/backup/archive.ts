@@ -64,7 +64,8 @@ const LIST = [
 	'--numeric-owner',
 	'--full-time',
 ];
-const EXTRACT = [
+/** The options with which tar restores all attributes. */
+export const EXTRACT = [
 	'--extract',
 	'--preserve-permissions',
 	'--same-owner',

@@ -50,7 +50,7 @@ export interface CreateBackupOptions extends BackupTarget {
 /** Small members are passed on in batches, because each chunk of a stream costs a system call. */
 const BATCH_BYTES = 1 << 18;
 /** A restore needs each path to fit into PATH_MAX together with its temporary directory. */
-const PATH_BYTES_MAX = 3840;
+export const PATH_BYTES_MAX = 3840;
 
 /**
  * Encodes one entry, and counts it.
@@ -92,7 +92,7 @@ async function* encodeEntry(
 
 /** Encodes a tree as a tar stream, and counts what it contains. */
 async function* encodeTree(
-	{tree, progress}: CreateBackupOptions,
+	{tree, progress}: Pick<CreateBackupOptions, 'tree' | 'progress'>,
 	contents: ArchiveContents,
 ): AsyncGenerator<Buffer> {
 	const firstNames = new Map<bigint, string>();
@@ -110,6 +110,10 @@ async function* encodeTree(
 	}
 	yield Buffer.concat([...batch, END_OF_ARCHIVE]);
 }
+
+/** Encodes a tree as an uncompressed tar stream, in chunks of a few hundred kilobytes or of one file. */
+export const encodeTarStream = (tree: CreateBackupOptions['tree']): AsyncGenerator<Buffer> =>
+	encodeTree({tree, progress: () => undefined}, {entries: 0, bytes: 0, leftOut: []});
 
 const EXTENSION_REMEDY = 'Use a name that ends in .tar.zst, .tar.gz or .tar.';
 

@@ -108,8 +108,14 @@ const isRace = (errno: Errno): boolean => isGone(errno) || errno === Errno.ENOTD
 class MountReader {
 	readonly #mirror: MirrorReader;
 	readonly #onChanged: (path: BytePath) => void;
+	readonly #includes: (path: BytePath) => boolean;
 
-	constructor(mirror: MirrorReader, onChanged: (path: BytePath) => void) {
+	constructor(
+		mirror: MirrorReader,
+		onChanged: (path: BytePath) => void,
+		includes: (path: BytePath) => boolean,
+	) {
+		this.#includes = includes;
 		this.#mirror = mirror;
 		this.#onChanged = onChanged;
 	}
@@ -164,7 +170,7 @@ class MountReader {
 			else if (isGone(entry)) this.#onChanged(path);
 			else throw unreadableError(path, entry);
 		}
-		return [...names].filter(name => path !== '' || name !== METADATA_DIRECTORY).sort();
+		return [...names].filter(name => this.#includes(joinPath(path, name))).sort();
 	}
 
 	/** Yields as many bytes as `statx` announces. A file that has shrunk or vanished is padded with zeros, as by tar(1). */
@@ -191,14 +197,16 @@ class MountReader {
  * Reads the tree at a mount point.
  * @param mirrorDirectory The mirror whose checksums the files must not contradict; undefined for no check.
  * @param onChanged Called for each entry that changed while it was read. Such an entry may be torn or omitted.
+ * @param includes Selects the entries below the root. Default: all but the internal metadata.
  * @throws HekafsError HEKAFS_REFUSED if an entry is unreadable or contradicts its checksum.
  */
 export const readMount = (
 	root: string,
 	mirrorDirectory: string | undefined,
 	onChanged: (path: BytePath) => void,
+	includes = (path: BytePath): boolean => path !== METADATA_DIRECTORY,
 ): AsyncGenerator<TreeEntry> =>
-	new MountReader(new MirrorReader(mirrorDirectory), onChanged).read({
+	new MountReader(new MirrorReader(mirrorDirectory), onChanged, includes).read({
 		parent: AT_FDCWD,
 		// The trailing dot lets the mount point itself be a symbolic link.
 		name: toBytePath(Buffer.from(`${root}/.`)),

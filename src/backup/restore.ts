@@ -89,6 +89,30 @@ interface RestoreOptions extends ArchiveSource {
 export const mayBeSame = (a: ScannedFile | undefined, b: ScannedFile | undefined): boolean =>
 	a !== undefined && a.kind === b?.kind && (a.kind === 'directory' || a.size === b.size);
 
+/**
+ * Validates an archive and extracts it into a temporary directory, which the caller disposes.
+ * @throws HekafsError HEKAFS_STATE_INVALID if the archive is damaged; HEKAFS_REFUSED if it contains unsafe members;
+ *   HEKAFS_NO_SPACE.
+ */
+export const extractSafely = async (source: ArchiveSource): Promise<UnpackDirectory> => {
+	const problems = findUnsafeMembers(await listArchive(source));
+	if (problems.length > 0)
+		throw new HekafsError(
+			'HEKAFS_REFUSED',
+			`${source.file} contains an entry that cannot be restored: ${problems[0]!}`,
+			{remedy: 'Nothing was changed. Use an archive that was created by `hfs_config backup FILE`.'},
+		);
+	// Unlike /tmp, /var/tmp is normally on a disk and supports extended attributes.
+	const directory = new UnpackDirectory(process.env['TMPDIR'] ?? '/var/tmp');
+	try {
+		await unpackArchive(source, directory.tree);
+		return directory;
+	} catch (error) {
+		directory[Symbol.dispose]();
+		throw error;
+	}
+};
+
 /** An archive extracted into a temporary directory, with its restore plan. Disposal deletes the directory. */
 export class ExtractedArchive implements Disposable {
 	readonly plan: RestorePlan;
@@ -116,22 +140,11 @@ export class ExtractedArchive implements Disposable {
 	 *   HEKAFS_NO_SPACE.
 	 */
 	static async read(options: RestoreOptions): Promise<ExtractedArchive> {
-		const {file, root, remove, signal, progress} = options;
+		const {root, remove, signal, progress} = options;
 		progress('checking the archive');
-		const problems = findUnsafeMembers(await listArchive(options));
-		if (problems.length > 0)
-			throw new HekafsError(
-				'HEKAFS_REFUSED',
-				`${file} contains an entry that cannot be restored: ${problems[0]!}`,
-				{
-					remedy: 'Nothing was changed. Use an archive that was created by `hfs_config backup FILE`.',
-				},
-			);
-		// Unlike /tmp, /var/tmp is normally on a disk and supports extended attributes.
-		const directory = new UnpackDirectory(process.env['TMPDIR'] ?? '/var/tmp');
+		const directory = await extractSafely(options);
 		try {
 			const from = directory.tree;
-			await unpackArchive(options, from);
 			progress('comparing with the current files');
 			// A backup may contain the temporary files of an interrupted restore, whose names this restore needs.
 			const archived = new Map([...(await scanTree(from, {signal}))].filter(([path]) => !isTemporary(path)));

@@ -29,6 +29,7 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 		serve: 'Make this node a config server',
 		init: 'Populate an empty filesystem',
 		retire: 'Remove a node from the config servers',
+		recover: 'Rebuild the filesystem after losing quorum permanently',
 	},
 	'Manage cluster members:': {
 		token: 'Print a token that lets other nodes join',

@@ -53,17 +53,18 @@ export const registerJoin: RegisterCommand = (program, context) => {
 		.command('join')
 		.description('Join the cluster that issued a token, and mount its filesystem')
 		.argument('<token>', 'the output of `hfs_config token` on a member, or - to read it from standard input')
+		.option('--abandon', "give up this node's own filesystem; its brick and mirror are archived")
 		.addHelpText(
 			'after',
 			'\nExample: on h2, after `gluster peer probe h2` on h1\n  ssh h1 hfs_config token | hfs_config join -',
 		)
 		.action(
-			context.wrapAction(async (argument: string) => {
+			context.wrapAction(async (argument: string, {abandon}: {abandon?: true}) => {
 				// Every user can read the command line of a running process.
 				process.title = 'hfs_config join';
 				const token = (argument === '-' ? await readText(process.stdin) : argument).trim();
 				parseToken(token);
-				await runOperation(context, '/v1/join', {token});
+				await runOperation(context, '/v1/join', {token, abandon});
 				return EXIT.ok;
 			}),
 		);

@@ -1,7 +1,7 @@
 /** `hfs_config serve`, `retire`, `verify`, `remount`, `reload` and `heal`: operations that run in the daemon. */
 import {setTimeout as sleep} from 'node:timers/promises';
 import {type Command} from 'commander';
-import {EXIT, type ExitCode, HekafsError} from '../errors.ts';
+import {EXIT, type ExitCode} from '../errors.ts';
 import {toJsonText} from '../http/responses.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {type RegisterCommand, type CommandContext, healthExitCode, runOperation} from './context.ts';
@@ -173,64 +173,22 @@ export const registerHeal: RegisterCommand = (program, context) => {
 		);
 };
 
-interface RetireOptions {
-	readonly force?: boolean;
-	readonly yes?: boolean;
-}
-
-/** Describes the data that a forced retirement can lose. */
-const formatDataLossWarning = (node: string): string =>
-	[
-		`Force-retire ${node} only if it is powered off permanently. You will lose:`,
-		`- writes on ${node} that have not reached the remaining servers;`,
-		`- any later writes on ${node}, if it is still running. They stay on its disk and are never merged.`,
-		'',
-	].join('\n');
-
-/**
- * Asks the user to confirm by typing the node's name.
- * @throws HekafsError HEKAFS_USAGE without a terminal; HEKAFS_REFUSED if the input differs.
- */
-const confirmForce = async (context: CommandContext, node: string): Promise<void> => {
-	const {terminal, signal} = context;
-	terminal.err(formatDataLossWarning(node));
-	const typed = await terminal.ask(`Type ${node} to continue: `, signal);
-	if (typed === undefined)
-		throw new HekafsError('HEKAFS_USAGE', '--force requires confirmation, but stdin is not a terminal', {
-			remedy: `Make sure that the machine is off, then run: hfs_config retire ${node} --force --yes`,
-		});
-	if (typed.trim() !== node)
-		throw new HekafsError('HEKAFS_REFUSED', `not confirmed: expected '${node}', got '${typed.trim()}'`, {
-			remedy: 'Nothing was changed.',
-		});
-};
-
 /** Registers `hfs_config retire`. */
 export const registerRetire: RegisterCommand = (program, context) => {
 	program
 		.command('retire')
 		.description('Remove this node, or a permanently lost one, from the config servers')
 		.argument('[node]', 'host name, address, UUID or UUID prefix (default: this node)')
-		.option(
-			'--force',
-			'retire the node even though HekaFS cannot verify that it is off; asks for confirmation',
-		)
-		.option('--yes', 'skip the confirmation of --force')
 		.option('-v, --verbose', 'show every step')
 		.addHelpText(
 			'after',
 			'\nExample: retire a server whose disk has failed\n  hfs_config retire node3.example.com',
 		)
 		.action(
-			context.wrapAction(async (node: string | undefined, {force = false, yes = false}: RetireOptions) => {
-				if (yes && !force)
-					throw new HekafsError('HEKAFS_USAGE', '--yes requires --force', {
-						remedy: 'See: hfs_config retire --help',
-					});
+			context.wrapAction(async (node: string | undefined) => {
 				const request =
 					node === undefined ? {} : {node: await findNode(node, (await fetchStatus(context)).report)};
-				if (force && !yes && node !== undefined) await confirmForce(context, node);
-				await runOperation(context, '/v1/retire', {...request, force});
+				await runOperation(context, '/v1/retire', request);
 				return EXIT.ok;
 			}),
 		);

@@ -28,6 +28,7 @@ import {registerLog} from './log.ts';
 import {registerJoin, registerMembers, registerRemove, registerRotateKey, registerToken} from './members.ts';
 import {registerPlugins} from './plugins.ts';
 import {registerQuarantine} from './quarantine.ts';
+import {registerRecover} from './recover.ts';
 import {registerRestore} from './restore.ts';
 import {registerScrub} from './scrub.ts';
 import {registerPlan, registerVolfile} from './show.ts';
@@ -55,6 +56,7 @@ const COMMANDS: readonly RegisterCommand[] = [
 	addDoctor,
 	registerServe,
 	registerRetire,
+	registerRecover,
 	registerToken,
 	registerJoin,
 	registerMembers,

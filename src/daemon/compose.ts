@@ -37,7 +37,7 @@ import {KeyStore} from '../keys/key-store.ts';
 import {Gate} from '../membership/gate.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
-import {hasServer, type Server, type ServerSet} from '../membership/server-set.ts';
+import {hasServer, formatLineageId, type Server, type ServerSet} from '../membership/server-set.ts';
 import {type OverlayLayout} from '../overlay/handover/recovered-state.ts';
 import {type OverlayHandover} from '../overlay/handover/saved-state.ts';
 import {prepareOverlayMountpoint} from '../overlay/mountpoint.ts';
@@ -45,6 +45,7 @@ import {mountOverlay, type Overlay} from '../overlay/overlay.ts';
 import {identifyProcess, isRunning} from '../posix/process-status.ts';
 import {createPauseHook} from '../util/pause-point.ts';
 import {Plugins} from '../plugins/daemon-plugins.ts';
+import {Recovery} from '../recovery/recovery.ts';
 import {RollbackDetector} from '../repair/rollback-detector.ts';
 import {DirtyFlagCleaner} from '../repair/stale-dirty-flags.ts';
 import {FullDiskGuard} from '../repair/full-disk.ts';
@@ -175,6 +176,7 @@ interface Components extends ReturnType<typeof createDiskFaultHandlers> {
 	readonly scrubber: Scrubber;
 	readonly trust: TrustService;
 	readonly client: PeerClient;
+	readonly changes: ChangeCoordinator;
 }
 
 const createPageSource = (
@@ -235,7 +237,7 @@ const createGlusterPorts = (
 		runDirectory: config.run,
 		logDirectory: config.log,
 		brickDirectory: config.brickDir,
-		retiredDirectory: path.join(config.state, 'retired'),
+		retiredDirectory: getRetiredDirectory(config),
 		brickPort: config.brickPort,
 		addressOf: peer => discovery.listAddresses(peer)[0],
 		keys,
@@ -304,6 +306,7 @@ const buildComponents = (
 		node,
 		clusterView: () => discovery.clusterView(),
 		onDecision: decision => {
+			if (node.current?.set !== undefined) journal.followLineage(formatLineageId(node.current.set));
 			discovery.pollIfNeeded();
 			diskFaults.withdrawal.recordProbe();
 			slot.mirror?.tick(decision.verdict === 'agreed', members().length + 1);
@@ -448,11 +451,30 @@ const buildComponents = (
 		scrubber,
 		trust,
 		client,
+		changes,
 	};
 };
 
 /** The directory of this node's mirror. */
 const getMirrorDirectory = (config: DaemonConfig): string => path.join(config.state, 'copy');
+
+/** The directory of archived bricks and mirrors. */
+const getRetiredDirectory = (config: DaemonConfig): string => path.join(config.state, 'retired');
+
+const createRecovery = (config: DaemonConfig, {node, loop, changes, gluster, client}: Components): Recovery =>
+	new Recovery({
+		node,
+		loop,
+		backend: config.backend.kind,
+		observe: async () => changes.observe(),
+		findReachableBricks: gluster.reachable,
+		post: async (...request) => client.send(...request),
+		directories: {
+			mirror: getMirrorDirectory(config),
+			bricks: config.brickDir,
+			work: path.join(config.state, 'recovery'),
+		},
+	});
 
 const mount = async (
 	config: DaemonConfig,
@@ -676,6 +698,7 @@ export const startDaemon = async (
 			trust: components.trust,
 			withdrawal: components.withdrawal,
 			scrub: async request => components.scrubber.handleRequest(request),
+			recovery: createRecovery(config, components),
 			snapshots: createSnapshots(config, slot),
 			seeds: createSeedHandlers(config, node, () => slot.mirror),
 			locks: createLockListing(config, components, slot, async (...request) =>
@@ -717,6 +740,7 @@ export const startDaemon = async (
 	if (config.backend.kind === 'gluster') {
 		const options = {
 			directory: getMirrorDirectory(config),
+			archiveDirectory: getRetiredDirectory(config),
 			limitBytes: config.mirrorLimitBytes,
 			isHealed: () => node.ports.gate.isHealed,
 			onProblem: log,

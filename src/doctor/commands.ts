@@ -41,15 +41,6 @@ const remoteStartCommand = (unit: string, fallback: string): string =>
 export const REMOTE_START_HEKAFSD = remoteStartCommand('hekafsd', 'hekafsd --daemonize');
 export const REMOTE_START_GLUSTERD = remoteStartCommand('glusterd', 'glusterd');
 
-/**
- * Discards a node's state file, so that the node asks its peers for a filesystem. Works with and without a systemd
- * unit.
- */
-export const RESET_STATE_COMMAND = [
-	'pid=$(cat /run/hekafs/hekafsd.pid); systemctl stop hekafsd 2>/dev/null; kill "$pid" 2>/dev/null; tail --pid="$pid" -f /dev/null',
-	`mv /var/lib/hekafs/state.json /var/lib/hekafs/state.json.old && ${REMOTE_START_HEKAFSD}`,
-].join('\n');
-
 /** Builds a shell expression for the mount point of the filesystem that contains a path. */
 export const mountPointExpression = (path: string): string =>
 	`"$(df --output=target -- ${shellQuote(path)} | tail -n 1)"`;

@@ -37,6 +37,14 @@ const NODE_UNREACHABLE: readonly FindingCode[] = [
 	'disk-failing',
 ];
 
+/** Findings about servers that may never return. They do not hide the loss of quorum, whose remedy is the way out. */
+const MAYBE_LOST: readonly FindingCode[] = [
+	'node-isolated',
+	'node-replaced',
+	'node-unresponsive',
+	'peer-down',
+];
+
 /** For each finding, the root causes that suppress it, regardless of their subject. */
 const SUPPRESSED_BY: Partial<Record<FindingCode, readonly FindingCode[]>> = {
 	'node-isolated': ['route-blocked', ...BAD_LINK],
@@ -48,7 +56,7 @@ const SUPPRESSED_BY: Partial<Record<FindingCode, readonly FindingCode[]>> = {
 	// In these cases the other nodes report this node as down. Servers that are really down are found by the port
 	// checks.
 	'server-down': ['node-isolated', 'hekafsd-down', 'not-a-member', ...BAD_LINK],
-	'no-quorum': [...NODE_UNREACHABLE, 'not-a-member'],
+	'no-quorum': [...NODE_UNREACHABLE.filter(code => !MAYBE_LOST.includes(code)), 'not-a-member'],
 	'epoch-differs': ['not-a-member'],
 	'not-joined': ['not-a-member'],
 	'heals-pending': [...NODE_UNREACHABLE, 'server-down', 'name-unresolved', 'disk-full', 'inodes-full'],

@@ -8,13 +8,7 @@ import {type Reason} from '../membership/reason.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {type ServerSet, computeSetId} from '../membership/server-set.ts';
 import {describeSpace} from '../membership/space.ts';
-import {
-	directMountCommand,
-	RESET_STATE_COMMAND,
-	hfsConfigCommand,
-	diskUsageCommand,
-	REMOTE_START_HEKAFSD,
-} from './commands.ts';
+import {directMountCommand, hfsConfigCommand, diskUsageCommand, REMOTE_START_HEKAFSD} from './commands.ts';
 import {linkDownFinding, seesServer} from './examine-links.ts';
 import {withFindings, combineResults, notChecked} from './examine-machine.ts';
 import {compareValidators} from './examine-validators.ts';
@@ -34,10 +28,14 @@ import {type Observations, type LocalNodeObservation} from './observations.ts';
 type ReportWithOrigin = readonly [on: string | null, report: StatusReport];
 
 /**
- * Builds the remedy for two filesystems in one cluster: the smaller group of nodes switches to the other filesystem.
+ * Builds the remedy for two filesystems in one cluster: the filesystem of the larger group of nodes is kept.
  * @param fallback Advice for the case that neither group is clearly smaller.
  */
-const switchFilesystemRemedy = (reported: readonly ReportWithOrigin[], fallback: string): Remedy => {
+const switchFilesystemRemedy = (
+	reported: readonly ReportWithOrigin[],
+	self: LocalNodeObservation,
+	fallback: string,
+): Remedy => {
 	const ids = reported.flatMap(([, {filesystemId}]) => (filesystemId === null ? [] : [filesystemId]));
 	const nodes = [...new Set(ids)]
 		.map(id => reported.filter(([, {filesystemId}]) => filesystemId === id).map(([on]) => on))
@@ -50,13 +48,11 @@ const switchFilesystemRemedy = (reported: readonly ReportWithOrigin[], fallback:
 		minority.length === majority.length
 	)
 		return {on: null, command: null, text: fallback};
-	const [first = null, ...others] = minority;
-	const also =
-		others.length === 0 ? '' : ` Do the same on ${others.map(on => on ?? 'this node').join(', ')}.`;
+	const [on = null] = majority;
 	return {
-		on: first,
-		command: RESET_STATE_COMMAND,
-		text: `Back up any files that you need from the node, then switch it to the filesystem that ${majority.length} nodes use. Its brick is preserved.${also}`,
+		on,
+		command: hfsConfigCommand(on === null ? self : {...self, runIsDefault: true}, 'recover --keep'),
+		text: `Keep the filesystem that ${majority.length} nodes use. The bricks and mirrors of ${minority.map(name => name ?? 'this node').join(', ')} are archived.`,
 	};
 };
 
@@ -193,8 +189,13 @@ const chooseRemedy = (
 			return remedy(hfsConfigCommand(target, 'remount'), 'Remount the recorded server set.');
 		case 'markers-unreadable':
 			return remedy(hfsConfigCommand(target, 'verify'), `Verify the markers again. ${reason.remedy}`);
-		case 'server-down':
 		case 'no-quorum':
+			return remedy(
+				hfsConfigCommand(target, 'recover'),
+				'Start the config servers that are down, or fix the network. Only if they are permanently lost, recover from the surviving data; the command shows its plan and asks first.',
+			);
+		case 'server-down':
+		case 'server-needed':
 			return {
 				on: SERVER.exec(reason.text)?.[1] ?? null,
 				command: REMOTE_START_HEKAFSD,
@@ -208,7 +209,7 @@ const chooseRemedy = (
 		case 'replicas-differ':
 			return remedy(hfsConfigCommand(target, 'scrub'), reason.remedy);
 		case 'two-filesystems':
-			return switchFilesystemRemedy(reported, reason.remedy);
+			return switchFilesystemRemedy(reported, self, reason.remedy);
 		case 'port-in-use':
 			return on === null
 				? remedy(null, reason.remedy)

@@ -355,11 +355,10 @@ const hasReachableQuorum = (members: readonly MemberObservation[], observed: Obs
 	return set != null && hasQuorum(set, up);
 };
 
-/** If at least half of all nodes are unresponsive, the likely cause is this node's own network. */
-const checkIsolation = (
-	members: readonly MemberObservation[],
-	{outboundRoute}: Observations,
-): DoctorCheckResult => {
+/** If at least half of all nodes are unresponsive, the likely cause is this node's own network, unless it has quorum. */
+const checkIsolation = (members: readonly MemberObservation[], observed: Observations): DoctorCheckResult => {
+	const {outboundRoute} = observed;
+	if (hasReachableQuorum(members, observed)) return withFindings();
 	const unresponsive = members.filter(isUnresponsive);
 	if (unresponsive.length < 2 || unresponsive.length * 2 < members.length + 1) return withFindings();
 	const count = unresponsive.length === members.length ? 'none' : members.length - unresponsive.length;
@@ -376,7 +375,7 @@ const checkIsolation = (
 			`this node reaches ${count} of the ${members.length} other nodes (no response from ${unresponsive.map(({name}) => name).join(', ')})${route}`,
 			localRemedy(
 				`ip -br address; ping -c 3 -W 2 ${shellQuote(unresponsive[0]!.name)}`,
-				"Check this node's network first: cable, interface state, address and switch. Then check the other nodes. Do not change the server set from this node.",
+				"Check this node's network first: cable, interface state, address and switch. Then check the other nodes. Do not recover or change the server set from this node until you know that they are off.",
 			),
 		),
 	);

@@ -178,6 +178,7 @@ export const FINDING_CATALOGUE = {
 	'marker-invalid': entry('agreement', 'problem', WRITES_REFUSED),
 	'markers-unreadable': entry('agreement', 'problem', WRITES_REFUSED),
 	'epoch-differs': entry('agreement', 'problem', 'a node that has mounted an older set refuses writes'),
+	'server-needed': entry('agreement', 'problem', 'the affected files are unusable until that server returns'),
 	'no-quorum': entry(
 		'agreement',
 		'problem',

@@ -84,7 +84,7 @@ const buildMaskOptions = ({config, state}: BundleSource): MaskOptions => {
 			mountpoint,
 			...(state?.brick == null ? [] : [state.brick.directory]),
 			...(backend.kind === 'local' ? [backend.directory] : []),
-			...['copy', 'retired'].map(name => join(stateDir, name)),
+			...['copy', 'recovery', 'retired'].map(name => join(stateDir, name)),
 			brickDir,
 			join(run, 'gen'),
 			join(run, 'mark'),

@@ -11,6 +11,7 @@ import {FS_SYNCHRONOUS, getInodeFlags, setInodeFlags} from '../posix/attributes.
 import {cstring} from '../posix/libc.ts';
 import {lgetxattr, lsetxattr} from '../posix/pooled.ts';
 import {entryPath} from '../backing/beneath.ts';
+import {formatTimestamp} from '../util/format-timestamp.ts';
 import {walkDirectories, GLUSTERFS_DIRECTORY, INDICES_DIRECTORY} from './brick-tree.ts';
 import {mapNoSpace, noSpaceError} from './daemon.ts';
 
@@ -21,7 +22,8 @@ const uuidToBytes = (uuid: string): Buffer => Buffer.from(uuid.replaceAll('-', '
 const uuidFromBytes = (bytes: Buffer): string =>
 	bytes.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})(.{12})$/, '$1-$2-$3-$4-$5');
 
-const syncDirectory = async (path: string): Promise<void> => {
+/** Makes the entries of a directory durable. */
+export const syncDirectory = async (path: string): Promise<void> => {
 	const handle = await open(path, 'r');
 	try {
 		await handle.sync();
@@ -124,9 +126,6 @@ export const checkBrick = async (directory: string, filesystemId: string): Promi
 	const volumeId = uuidFromBytes(value.subarray(0, size));
 	return volumeId === filesystemId ? {kind: 'ok'} : {kind: 'foreign', volumeId};
 };
-
-/** `20240501T100000Z`: sorts by time and needs no quoting. */
-const formatTimestamp = (now: Date): string => now.toISOString().replaceAll(/[-:]|\.\d+/g, '');
 
 /**
  * Chooses the directory for retired bricks. It must be on the brick's filesystem, because a brick is renamed, never

@@ -1,5 +1,5 @@
 /** The cluster view: what the peers report, as far as the controller needs it. Pure. */
-import {type FilesystemId, type NodeUuid, type SetId} from '../membership/ids.ts';
+import {type FilesystemId, getLineage, type NodeUuid, type SetId} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type StatusReport} from '../membership/report.ts';
@@ -41,7 +41,9 @@ export interface ClusterView {
 }
 
 /** Extracts the server sets from status reports. */
-export const collectReportedSets = (reports: readonly StatusReport[]): readonly ReportedSet[] =>
+export const collectReportedSets = (
+	reports: ReadonlyArray<Pick<StatusReport, 'node' | 'set' | 'health'>>,
+): readonly ReportedSet[] =>
 	reports.flatMap(({node, set, health}) =>
 		set === null ? [] : [{node: node.uuid, set, healthy: health === 'healthy'}],
 	);
@@ -88,6 +90,16 @@ export const findNewestSet = (
 			(newest, set) => (newest !== undefined && newest.epoch >= set.epoch ? newest : set),
 			undefined,
 		);
+};
+
+/** Returns the reported set that has replaced `mounted` through `hfs_config recover`, if there is one. */
+export const findRecoveredSet = (
+	sets: readonly ReportedSet[],
+	mounted: ServerSet | undefined,
+): ServerSet | undefined => {
+	if (mounted === undefined) return undefined;
+	const newest = findNewestSet(sets, mounted.filesystemId);
+	return newest !== undefined && getLineage(newest.epoch) > getLineage(mounted.epoch) ? newest : undefined;
 };
 
 /** A peer reports a different filesystem. This node may write only if its own filesystem is certain to prevail. */

@@ -138,6 +138,12 @@ export class ControllerState {
 		this.coordinatorSeenAtMs = ports.now();
 	}
 
+	/** Whether a peer has reported a later epoch of this set's filesystem. */
+	isOutdated(set: ServerSet | undefined): boolean {
+		if (set === undefined) return false;
+		return set.filesystemId === (this.state ?? set).filesystemId && this.highestKnownEpoch > set.epoch;
+	}
+
 	/** Whether a server set change is under way, as far as this node knows. */
 	get changing(): boolean {
 		return this.acting !== undefined || this.state?.pending != null || this.switching.inProgress;
@@ -221,6 +227,9 @@ export class ControllerState {
 			} catch (error) {
 				if (state === undefined || !tolerates(state, error)) throw error;
 			}
+			// The epochs of different filesystems are unrelated.
+			if (this.state !== undefined && this.state.filesystemId !== state?.filesystemId)
+				this.highestKnownEpoch = 0;
 			this.state = state;
 		});
 	}

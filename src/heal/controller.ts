@@ -19,6 +19,7 @@ import {
 	isReportedHealthy,
 	type ClusterView,
 	findNewestSet,
+	findRecoveredSet,
 	findFilesystemConflict,
 	chooseSetToFollow,
 } from './cluster-view.ts';
@@ -473,6 +474,12 @@ export class Controller {
 		const conflict = findFilesystemConflict(clusterView(), node.state?.filesystemId);
 		const {notJoined} = clusterView();
 		const notMounted = this.#explainNotMounted();
+		// No brick fences the lost servers of a recovery, so two of them can have a quorum among themselves.
+		const recovered = findRecoveredSet(clusterView().sets, node.current?.set);
+		const blocking = [
+			...(recovered === undefined ? [] : [reasonFor.recoveredElsewhere(recovered)]),
+			...(conflict?.hasMajority === false ? [conflict.reason] : []),
+		];
 		return {
 			probe: node.current === undefined ? undefined : node.probe,
 			unresponsiveForMs: node.unresponsiveForMs,
@@ -480,8 +487,7 @@ export class Controller {
 			ownServer: localServerUuid(node),
 			switching: node.switching.why,
 			stopping: this.#stopping,
-			blocking:
-				notJoined === undefined ? (conflict?.hasMajority === false ? [conflict.reason] : []) : [notJoined],
+			blocking: notJoined === undefined ? blocking : [notJoined],
 			problems: [
 				...(conflict?.hasMajority === true ? [conflict.reason] : []),
 				...(lacksBrick(node.state, node.self)

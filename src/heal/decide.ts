@@ -5,7 +5,7 @@ import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
 import {hasQuorum, type ServerSet} from '../membership/server-set.ts';
 import {verifyMount, type Verdict} from '../membership/verdict.ts';
-import {type ProbeResult, isTransientFailure} from './probe.ts';
+import {explainFailure, type ProbeResult, isTransientFailure} from './probe.ts';
 import {type HealSummary} from './ports.ts';
 
 export interface ObservedState {
@@ -21,8 +21,8 @@ export interface ObservedState {
 	readonly switching: string | undefined;
 	readonly stopping: boolean;
 	/**
-	 * Reasons that close the gate regardless of the probe: two filesystems in one cluster, or a node that has not
-	 * joined.
+	 * Reasons that close the gate regardless of the probe: two filesystems in one cluster, a recovery that this node
+	 * has yet to follow, or a node that has not joined.
 	 */
 	readonly blocking: readonly Reason[];
 	/** Problems that a probe does not show, such as with the local brick or self-heal daemon. */
@@ -90,16 +90,17 @@ export const decideGate = (observed: ObservedState): ControllerDecision => {
 		}
 		case 'failed': {
 			const {set, reachable, problem} = probe;
-			const cause = hasQuorum(set, reachable)
-				? reasonFor.markersUnreadable(problem)
-				: reasonFor.noQuorum(set, reachable);
+			const isTransient = isTransientFailure(probe, observed.failedForMs, observed.ownServer);
+			// A mount also fails briefly when a brick returns, and when a change of the server set fences it.
+			const isExpected = (isTransient || observed.switching !== undefined) && hasQuorum(set, reachable);
+			const cause = isExpected ? reasonFor.markersUnreadable(problem) : explainFailure(probe);
 			const reasons = [
 				cause,
 				...explainBricksDown(observed, set, reachable),
 				...observed.problems,
 				...observed.hints,
 			];
-			return isTransientFailure(probe, observed.failedForMs, observed.ownServer)
+			return isTransient
 				? closeGate('switching', 'unknown', reasons)
 				: closeOrHoldGate(observed, 'unknown', reasons);
 		}

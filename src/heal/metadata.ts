@@ -143,26 +143,6 @@ export const removeMarker = async (store: MetadataStore, uuid: NodeUuid): Promis
 	await store.remove(`${INTERNAL_METADATA.markers}/${uuid}`);
 };
 
-/** Removes and writes markers until they match `set`. A new marker gets the server set's epoch as its `since`. */
-export const matchMarkers = async (store: MetadataStore, set: ServerSet): Promise<void> => {
-	const names = new Set(await store.listCached(INTERNAL_METADATA.markers));
-	for (const name of names)
-		if (!set.servers.some(server => server.uuid === name))
-			await store.remove(`${INTERNAL_METADATA.markers}/${name}`);
-	const {markers} = await readStoredSet(store);
-	for (const server of set.servers) {
-		const isValid = markers.some(
-			({name, ...read}) =>
-				name === server.uuid &&
-				read.kind === 'marker' &&
-				read.marker.uuid === name &&
-				read.marker.filesystemId === set.filesystemId,
-		);
-		if (isValid) continue;
-		await writeMarker(store, {format: 1, filesystemId: set.filesystemId, ...server, since: set.epoch});
-	}
-};
-
 /** Reads the change intent: undefined if there is none, `invalid` if it cannot be parsed. */
 export const readChange = async (store: MetadataStore): Promise<ChangeIntent | 'invalid' | undefined> => {
 	const bytes = await store.readCached(INTERNAL_METADATA.change, MAX_BYTES);

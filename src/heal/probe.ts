@@ -3,6 +3,8 @@
  */
 import {describeError, getErrorCode} from '../errors.ts';
 import {type NodeUuid} from '../membership/ids.ts';
+import {type Reason} from '../membership/reason.ts';
+import {reasonFor} from '../membership/reasons.ts';
 import {hasQuorum, hasServer, type ServerSet} from '../membership/server-set.ts';
 import {type MountView} from '../membership/verdict.ts';
 import {type ControllerClock, type GenerationMount} from './ports.ts';
@@ -50,6 +52,14 @@ export const isTransientFailure = (
 ): boolean => {
 	if (probe?.kind !== 'failed' || failedForMs >= FAILURE_GRACE_MS) return false;
 	return hasQuorum(probe.set, own === undefined ? probe.reachable : new Set([...probe.reachable, own]));
+};
+
+/** Explains a failure that has lasted: which servers to start or, if all are up, what cannot be read. */
+export const explainFailure = ({set, reachable, problem}: Extract<ProbeResult, {kind: 'failed'}>): Reason => {
+	if (!hasQuorum(set, reachable)) return reasonFor.noQuorum(set, reachable);
+	return reachable.size < set.servers.length
+		? reasonFor.serverNeeded(set, reachable, problem)
+		: reasonFor.markersUnreadable(problem);
 };
 
 /**

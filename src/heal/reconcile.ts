@@ -9,6 +9,7 @@ import {reasonFor} from '../membership/reasons.ts';
 import {hasQuorumWithout, hasServer, type ServerSet} from '../membership/server-set.ts';
 import {type ControllerDecision} from './decide.ts';
 import {
+	MissingServersError,
 	switchOver,
 	switchOverToRecorded,
 	reconnect,
@@ -102,9 +103,7 @@ export const chooseAction = (input: ReconcileInput): ReconcileAction => {
 	if (target === undefined) return {kind: 'none'};
 	const directory = state?.brick?.directory;
 	const change = state?.pending?.change;
-	// A server set that a peer reports may come from the forcibly retired server, so a forced change is completed first.
-	if (change !== undefined && (target === known || (change.forced && change.to.epoch > target.epoch)))
-		return choosePendingAction(input, change);
+	if (change !== undefined && target === known) return choosePendingAction(input, change);
 	if (directory !== undefined && !hasServer(target, input.self))
 		return {kind: 'become-retired', set: target, directory};
 	if (target !== known) return {kind: 'adopt', set: target, why: `a peer reports epoch ${target.epoch}`};
@@ -165,8 +164,15 @@ export const describeAction = (action: ReconcileAction): string => {
 	}
 };
 
-/** Archives the brick, but only after the volume itself confirms the peer's report that this node was retired. */
-const becomeRetired = async (node: ControllerState, set: ServerSet, directory: string): Promise<void> => {
+/**
+ * Archives the brick and switches over to `set`, but only after the volume itself has confirmed that set.
+ * @throws HekafsError HEKAFS_MOUNT_FAILED, in which case the brick is untouched.
+ */
+export const becomeRetired = async (
+	node: ControllerState,
+	set: ServerSet,
+	directory: string,
+): Promise<void> => {
 	const {mounts, log} = node.ports;
 	const mount = await mounts.mount(set);
 	let probe: ProbeResult;
@@ -254,6 +260,10 @@ export const runAction = async (
 				'settle-founding',
 			].includes(action.kind) || /^HEKAFS_BRICK_/.test(getErrorCode(error) ?? '');
 		if (isBrickProblem) node.problems.set('brick', toBrickReason(error));
-		else node.problems.set('mount', reasonFor.mountFailed(text));
+		else
+			node.problems.set(
+				'mount',
+				error instanceof MissingServersError ? error.reason : reasonFor.mountFailed(text),
+			);
 	}
 };

@@ -4,7 +4,7 @@
  */
 import {HekafsError, describeErrorInline} from '../errors.ts';
 import {type NodeState} from '../membership/node-state.ts';
-import {reasonFor} from '../membership/reasons.ts';
+import {type Reason} from '../membership/reason.ts';
 import {
 	hasQuorumWithout,
 	hasServer,
@@ -14,7 +14,14 @@ import {
 } from '../membership/server-set.ts';
 import {verifyMount, type Verdict} from '../membership/verdict.ts';
 import {sleep, withTimeout} from '../util/wait.ts';
-import {type ProbeResult, probeMount, isTransientFailure, QuorumWatch, isFullyConnected} from './probe.ts';
+import {
+	explainFailure,
+	type ProbeResult,
+	probeMount,
+	isTransientFailure,
+	QuorumWatch,
+	isFullyConnected,
+} from './probe.ts';
 import {type ControllerState} from './controller-state.ts';
 import {type GenerationMount} from './ports.ts';
 import {toBrickReason, localServerUuid, startBrick, startServing} from './local-brick.ts';
@@ -93,6 +100,12 @@ export const toRetiredState = (
 	retired: {epoch: set.epoch, at, directory},
 	// A node rejoins only if it left to rebuild its brick, not if another node retired it.
 	rejoinsAfter: before?.rejoinsAfter === computeSetId(set) ? before.rejoinsAfter : undefined,
+});
+
+/** Returns the state of the only server of a recovered filesystem, whose new brick is in `directory`. */
+export const toRecoveredState = (set: ServerSet, directory: string): NodeState => ({
+	...toVerifiedState(undefined, set),
+	brick: {directory, port: set.servers[0]!.port, setId: computeSetId(set)},
 });
 
 const PROBE_INTERVAL_MS = 100;
@@ -191,17 +204,19 @@ export const waitUntilVerified = async (
 	mount: GenerationMount,
 	shouldStop: (probe: ProbeResult) => boolean = () => false,
 ): Promise<ProbeVerdict> => {
-	const deadline = node.ports.now() + VERIFY_LIMIT_MS;
+	const startMs = node.ports.now();
+	const deadline = startMs + VERIFY_LIMIT_MS;
 	for (;;) {
 		const probe = await probeMount(mount);
 		if (probe.kind === 'local') throw new Error('BUG: a local directory has no set to verify');
 		const verdict: Verdict = probe.kind === 'seen' ? verifyMount(probe.view) : {kind: 'unknown', reasons: []};
 		if (verdict.kind !== 'unknown' || shouldStop(probe)) return {probe, verdict};
-		reportMissingQuorum(node, probe);
-		const outdated = node.highestKnownEpoch > (mount.set?.epoch ?? 0);
+		const missing = reportMissingServers(node, probe, node.ports.now() - startMs);
+		const outdated = node.isOutdated(mount.set);
 		// Only the bootstrapping node writes the first record, so if its brick responds without one, none will appear.
 		const isBootstrapIncomplete = node.state?.founding === true && isFullyConnected(probe, node.state.set);
 		if (outdated || isBootstrapIncomplete || node.ports.now() > deadline || !(await mount.alive())) {
+			if (missing !== undefined) throw new MissingServersError(missing);
 			const problem = probe.kind === 'failed' ? probe.problem : 'the mount is unresponsive';
 			throw new HekafsError(
 				'HEKAFS_MOUNT_FAILED',
@@ -212,17 +227,33 @@ export const waitUntilVerified = async (
 	}
 };
 
-/** Reports a missing quorum at once, long before the mount attempt times out. */
-const reportMissingQuorum = (node: ControllerState, probe: ProbeResult): void => {
+/** A mount has failed because servers are down. */
+export class MissingServersError extends HekafsError {
+	readonly reason: Reason;
+
+	constructor(reason: Reason) {
+		super('HEKAFS_MOUNT_FAILED', `cannot use the config filesystem: ${reason.text}`);
+		this.reason = reason;
+	}
+}
+
+/**
+ * Reports the servers that the first mount lacks, long before the attempt times out.
+ * @returns The reason, if one was reported.
+ */
+const reportMissingServers = (
+	node: ControllerState,
+	probe: ProbeResult,
+	failedForMs: number,
+): Reason | undefined => {
+	if (node.current !== undefined || probe.kind !== 'failed') return undefined;
 	// A brick that has just started may not accept connections yet.
-	if (
-		node.current !== undefined ||
-		probe.kind !== 'failed' ||
-		isTransientFailure(probe, 0, localServerUuid(node))
-	)
-		return;
-	node.problems.set('mount', reasonFor.noQuorum(probe.set, probe.reachable));
+	if (isTransientFailure(probe, failedForMs, localServerUuid(node))) return undefined;
+	if (probe.reachable.size === probe.set.servers.length) return undefined;
+	const reason = explainFailure(probe);
+	node.problems.set('mount', reason);
 	node.onMountChange();
+	return reason;
 };
 
 /**

@@ -42,6 +42,7 @@ import {
 	type PastTreeRequest,
 	type PlanView,
 	type QuarantineRequest,
+	type RetireRequest,
 	type ServeRequest,
 	type ValidateRequest,
 	type VersionRequest,
@@ -218,22 +219,9 @@ export class DaemonControl implements ControlOperations {
 		return {text: [text, ...notes].join('\n')};
 	}
 
-	async retire(
-		{node, force}: {node: ControllerState['self'] | undefined; force: boolean},
-		context: ControlContext,
-	): Promise<ControlResult> {
+	async retire({node}: RetireRequest, context: ControlContext): Promise<ControlResult> {
 		this.#requireGluster('retire');
-		const text = await this.#options.changes.retire({
-			...context,
-			subject: node ?? this.#options.node.self,
-			force,
-		});
-		// Logged afterwards, because the retirement may be refused.
-		if (force)
-			this.#options.node.ports.log(
-				`forced by the operator, who declared ${node ?? 'this node'} permanently lost: data that only it held is discarded`,
-			);
-		return {text};
+		return {text: await this.#options.changes.retire({...context, subject: node ?? this.#options.node.self})};
 	}
 
 	async init({tree}: InitRequest, context: ControlContext): Promise<ControlResult> {

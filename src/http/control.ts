@@ -94,8 +94,6 @@ export interface ServeRequest {
 export interface RetireRequest {
 	/** Undefined: this node. */
 	readonly node: NodeUuid | undefined;
-	/** Whether the operator guarantees that the machine is permanently down. */
-	readonly force: boolean;
 }
 
 export interface InitRequest {
@@ -220,11 +218,17 @@ export interface MemberRow {
 	readonly fingerprints: readonly string[];
 }
 
+export interface JoinCommand {
+	readonly token: string;
+	/** Whether to give up another filesystem that this node uses, even if it has data. */
+	readonly abandon: boolean;
+}
+
 /** The operations on the cluster's keyring; src/trust/ documents their errors. */
 export interface MemberOperations {
 	/** Sends one line, `{"token": …, "expiresAt": ISO 8601}`. */
 	token(request: {readonly ttlMs: number}, context: ControlContext): Promise<ControlResult>;
-	join(request: {readonly token: string}, context: ControlContext): Promise<ControlResult>;
+	join(request: JoinCommand, context: ControlContext): Promise<ControlResult>;
 	remove(request: {readonly node: NodeUuid}, context: ControlContext): Promise<ControlResult>;
 	rotateKey(context: ControlContext): Promise<ControlResult>;
 	members(): Promise<readonly MemberRow[]>;
@@ -277,7 +281,7 @@ export const parseServeRequest = (body: unknown): ServeRequest => {
 /** Parses the body of `/v1/retire`. */
 export const parseRetireRequest = (body: unknown): RetireRequest => {
 	const fields = requireObject(body);
-	return {node: optionalUuid(fields, 'node'), force: optionalBoolean(fields, 'force', false)};
+	return {node: optionalUuid(fields, 'node')};
 };
 
 const optionalUuid = (fields: Fields, name: string): NodeUuid | undefined => {
@@ -323,9 +327,10 @@ export const parseTokenRequest = (body: unknown): {readonly ttlMs: number} => {
 };
 
 /** Parses the body of `/v1/join`. */
-export const parseTokenArgument = (body: unknown): {readonly token: string} => ({
-	token: requireString(requireObject(body), 'token'),
-});
+export const parseTokenArgument = (body: unknown): JoinCommand => {
+	const fields = requireObject(body);
+	return {token: requireString(fields, 'token'), abandon: optionalBoolean(fields, 'abandon', false)};
+};
 
 /** Parses the body of `/v1/remove`. */
 export const parseRemoveRequest = (body: unknown): {readonly node: NodeUuid} => {

@@ -6,6 +6,8 @@ import {computeFingerprint, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
 import {type PeerContact} from '../membership/peer-answer.ts';
 import {toPublicReport, toPeerReport, type StatusReport} from '../membership/report.ts';
 import {type Mirror} from '../mirror/mirror.ts';
+import {RECOVERY_PATH} from '../recovery/protocol.ts';
+import {type Recovery} from '../recovery/recovery.ts';
 import {SCRUB_PATH, type ScrubRequest} from '../scrub/protocol.ts';
 import {type BrickSender} from '../seed/sender.ts';
 import {
@@ -141,6 +143,7 @@ export interface RouteHandlers {
 	readonly withdrawal: Pick<BrickWithdrawal, 'handle'>;
 	readonly scrub: (request: ScrubRequest) => Promise<object>;
 	readonly seeds: {readonly mirror: Mirror['exportSeed']; readonly brick: BrickSender['handle']};
+	readonly recovery: Pick<Recovery, 'handleCommand' | 'handlePeerRequest'>;
 	readonly snapshots: Pick<Snapshots, 'serve' | 'isUnchanged'>;
 }
 
@@ -220,7 +223,7 @@ const operation = (
 });
 
 /** Only root can open the control socket. */
-const controlRoutes = ({control, locks, contacts, snapshots}: RouteHandlers): readonly Route[] => [
+const controlRoutes = ({control, locks, contacts, snapshots, recovery}: RouteHandlers): readonly Route[] => [
 	operation('/v1/snapshot', async (body, context) => {
 		const send = (snapshot: object): void => context.line(JSON.stringify(snapshot));
 		await snapshots.serve(parseSnapshotRequest(body), {...context, send});
@@ -238,6 +241,7 @@ const controlRoutes = ({control, locks, contacts, snapshots}: RouteHandlers): re
 	},
 	operation('/v1/serve', async (body, context) => await control.serve(parseServeRequest(body), context)),
 	operation('/v1/retire', async (body, context) => await control.retire(parseRetireRequest(body), context)),
+	operation('/v1/recover', async (body, context) => ({text: await recovery.handleCommand(body, context)})),
 	operation(
 		'/v1/init',
 		async (body, context) => await control.init(parseInitRequest(body), context),
@@ -301,7 +305,15 @@ const memberRoutes = ({trust}: RouteHandlers): readonly Route[] => [
 	},
 ];
 
-const peerRoutes = ({peers, trust, locks, scrub, withdrawal, report}: RouteHandlers): readonly Route[] => {
+const peerRoutes = ({
+	peers,
+	trust,
+	locks,
+	scrub,
+	withdrawal,
+	recovery,
+	report,
+}: RouteHandlers): readonly Route[] => {
 	const route = (path: string, handle: Extract<Route, {kind: 'peer'}>['handle']): Route => ({
 		kind: 'peer',
 		path,
@@ -328,6 +340,7 @@ const peerRoutes = ({peers, trust, locks, scrub, withdrawal, report}: RouteHandl
 		),
 		route(LOCK_HOLDERS_PATH, async body => locks.handlePeerRequest(body)),
 		route(SCRUB_PATH, async body => scrub(parseScrubRequest(body))),
+		route(RECOVERY_PATH, async body => recovery.handlePeerRequest(body)),
 		route(PEER_PATHS.retire, async (_body, {from, signal}) => trust.retire(from, signal).then(() => ({}))),
 		route(PEER_PATHS.pool, async () => ({peers: await trust.pool()})),
 		route(PEER_PATHS.connections, body => ({connections: trust.connections(parseConnectionsRequest(body))})),

@@ -59,6 +59,8 @@ export interface JournalStats {
 /** Runs the journal's writer and follower, and answers queries about them. */
 export class Journal {
 	readonly #options: JournalOptions;
+	/** The last argument of `followLineage`. */
+	#lineageId: string | undefined;
 	/** The highest counter seen from each node. */
 	readonly #vector = new Map<NodeUuid, number>();
 	readonly #writer: JournalWriter;
@@ -93,6 +95,16 @@ export class Journal {
 			onlyOnce: each => each === node.self,
 			onEntries: (from, entries) => this.#read(from, entries),
 		});
+	}
+
+	/**
+	 * Discards what is cached about this node's files in the volume when the lineage changes. A recovered volume may lack
+	 * them or have shorter ones, and other nodes would not read what is appended below their old position.
+	 * @param lineageId The result of `formatLineageId` for the mounted set.
+	 */
+	followLineage(lineageId: string): void {
+		if (lineageId !== (this.#lineageId ?? lineageId)) this.#writer.closeSegment();
+		this.#lineageId = lineageId;
 	}
 
 	/** The version vector of the whole filesystem as seen by this node, formatted as one line. */

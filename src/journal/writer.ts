@@ -85,6 +85,11 @@ export class JournalWriter {
 		return this.#pending.length;
 	}
 
+	/** Makes the next record start a new segment. */
+	closeSegment(): void {
+		this.#segment = undefined;
+	}
+
 	/** Writes all pending records. Concurrent calls are serialized. Never rejects. */
 	async flush(): Promise<void> {
 		return this.#flushLock(async () => this.#flush());

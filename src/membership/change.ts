@@ -1,7 +1,7 @@
 /** Format and parser of the change intent, which is written to the volume before the server set changes. Pure. */
 import * as z from 'zod';
 import {decodeJson, encodeJson} from './decode.ts';
-import {forcedEpoch, nextEpoch, type NodeUuid} from './ids.ts';
+import {nextEpoch, type NodeUuid} from './ids.ts';
 import {formatSchema, nodeUuidSchema, toPlainServerSet, serverSetSchema, timeSchema} from './schema.ts';
 import {hasServer, type ServerSet} from './server-set.ts';
 
@@ -18,8 +18,6 @@ export interface ChangeIntent {
 	readonly by: NodeUuid;
 	/** ISO 8601; informational. */
 	readonly startedAt: string;
-	/** Whether a server is retired with `--force`: the operator asserts that it is off, in place of a quorum. */
-	readonly forced: boolean;
 }
 
 /** A change from one server set to the next, on which the servers of the old set decide. */
@@ -33,10 +31,10 @@ export type ChangeRead =
 const MAX_CHANGE_BYTES = 64 * 1024;
 
 /** A valid change adds or removes one server of one filesystem and advances the epoch. */
-const isConsistent = ({kind, from, to, subject, forced}: ChangeIntent): boolean => {
+const isConsistent = ({kind, from, to, subject}: ChangeIntent): boolean => {
 	if (kind === 'found') return from === null && to.epoch === 1 && hasServer(to, subject);
 	if (from === null || from.filesystemId !== to.filesystemId) return false;
-	if (to.epoch !== (forced ? forcedEpoch(from.epoch) : nextEpoch(from.epoch))) return false;
+	if (to.epoch !== nextEpoch(from.epoch)) return false;
 	const [larger, smaller] = kind === 'join' ? [to, from] : [from, to];
 	return (
 		hasServer(larger, subject) &&
@@ -57,7 +55,6 @@ const changeSchema: z.ZodType<ChangeIntent> = z
 		subject: nodeUuidSchema,
 		by: nodeUuidSchema,
 		startedAt: timeSchema,
-		forced: z.boolean().default(false),
 	})
 	.refine(isConsistent, 'the two server sets do not differ by exactly one change');
 
@@ -75,16 +72,7 @@ export const setChangeSchema: z.ZodType<SetChange> = changeSchema.transform((cha
 });
 
 /** Returns a change as a plain object, with its keys in on-disk order. */
-export const toPlainChange = ({
-	format,
-	kind,
-	from,
-	to,
-	subject,
-	by,
-	startedAt,
-	forced,
-}: ChangeIntent): object => ({
+export const toPlainChange = ({format, kind, from, to, subject, by, startedAt}: ChangeIntent): object => ({
 	format,
 	kind,
 	from: from && toPlainServerSet(from),
@@ -92,7 +80,6 @@ export const toPlainChange = ({
 	subject,
 	by,
 	startedAt,
-	...(forced ? {forced} : {}),
 });
 
 /** Serializes `.hekafs/change`. */

@@ -15,6 +15,7 @@ const STATES = ['refusing', 'switching', 'open'] as const satisfies readonly Gat
 export interface GateView {
 	readonly state: GateState;
 	readonly generation: Generation;
+	/** Stored as 32 bits, which is enough to detect a change. */
 	readonly epoch: number;
 	/** Whether writes are admitted although the filesystem is not healthy. */
 	readonly degraded: boolean;
@@ -176,7 +177,7 @@ export class Gate extends GateReader {
 		const changed =
 			before.state !== view.state ||
 			before.generation !== view.generation ||
-			before.epoch !== view.epoch ||
+			before.epoch !== (view.epoch | 0) ||
 			before.degraded !== view.degraded ||
 			before.noSpace !== (view.noSpace === true);
 		if (changed) {

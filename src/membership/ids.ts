@@ -7,7 +7,7 @@ type Branded<T, Name extends string> = T & {readonly [brand]: Name};
 export type NodeUuid = Branded<string, 'NodeUuid'>;
 /** Identifies a config filesystem. Generated at bootstrap; also the `volume-id` of its bricks. */
 export type FilesystemId = Branded<string, 'FilesystemId'>;
-/** The number of a server set: 1 at bootstrap, incremented by each change. See also `forcedEpoch`. */
+/** The number of a server set: 1 at bootstrap, incremented by each change. See also `recoveryEpoch`. */
 export type Epoch = Branded<number, 'Epoch'>;
 /** A brick exports the name `conf-<SetId>`: 16 hex digits derived from filesystem, epoch, attempt and servers. */
 export type SetId = Branded<string, 'SetId'>;
@@ -29,9 +29,17 @@ export const parseEpoch = (value: unknown): Epoch | undefined =>
 	typeof value === 'number' && Number.isSafeInteger(value) && value >= 1 ? (value as Epoch) : undefined;
 /** Returns the epoch after a regular change. */
 export const nextEpoch = (epoch: Epoch): Epoch => (epoch + 1) as Epoch;
-/** A forced epoch skips ahead, so that it is newer than changes that the remaining server may have missed. */
-const FORCED_EPOCH_STEP = 100;
-/** Returns the epoch after a forced retirement: the next multiple of 100 (ADR-0019). */
-export const forcedEpoch = (epoch: Epoch): Epoch =>
-	((Math.floor(epoch / FORCED_EPOCH_STEP) + 1) * FORCED_EPOCH_STEP) as Epoch;
+const EPOCHS_PER_LINEAGE = 1000;
+/**
+ * Returns the lineage of an epoch: 0 after a bootstrap, and higher after each `hfs_config recover`. Inode numbers and
+ * journal positions are valid only within one lineage (ADR-0092).
+ */
+export const getLineage = (epoch: number): number => Math.floor(epoch / EPOCHS_PER_LINEAGE);
+/**
+ * Returns the first epoch of a recovery. Its lineage is the Unix time in seconds, so it exceeds the epochs that lost
+ * servers may have reached, including those of an earlier recovery that no survivor has seen.
+ * @param highest The highest epoch that a survivor knows, or 0. It is exceeded even if the clock is wrong.
+ */
+export const recoveryEpoch = (highest: number, nowMs: number): Epoch =>
+	(Math.max(getLineage(highest) + 1, Math.floor(nowMs / 1000)) * EPOCHS_PER_LINEAGE) as Epoch;
 export const FIRST_EPOCH = 1 as Epoch;

@@ -33,8 +33,6 @@ export interface SetRecord {
 	readonly changedBy: NodeUuid;
 	/** ISO 8601; informational. */
 	readonly changedAt: string;
-	/** The server that was retired with `--force`. Changes that only this server had are lost. */
-	readonly givenUp?: NodeUuid | undefined;
 }
 
 /** A parsed marker file. `name` is the file name. */
@@ -65,7 +63,6 @@ const recordSchema: z.ZodType<SetRecord> = z.object({
 	set: serverSetSchema,
 	changedBy: nodeUuidSchema,
 	changedAt: timeSchema,
-	givenUp: nodeUuidSchema.optional(),
 });
 
 /**
@@ -107,5 +104,4 @@ export const formatSetRecord = (record: SetRecord): string =>
 		set: toPlainServerSet(record.set),
 		changedBy: record.changedBy,
 		changedAt: record.changedAt,
-		...(record.givenUp === undefined ? {} : {givenUp: record.givenUp}),
 	});

@@ -107,7 +107,7 @@ const inferChange = (from: ServerSet, to: ServerSet): SetChange | undefined => {
 	if (subject === undefined) return undefined;
 	const kind = to.servers.length > from.servers.length ? 'join' : 'retire';
 	const startedAt = new Date(0).toISOString();
-	return {format: 1, kind, from, to, subject, by: subject, startedAt, forced: false};
+	return {format: 1, kind, from, to, subject, by: subject, startedAt};
 };
 
 const format1Schema = z

@@ -19,6 +19,7 @@ export const REASON_CODES = [
 	'filesystem-differs',
 	'two-filesystems',
 	'no-quorum',
+	'server-needed',
 	'no-space',
 	'changing',
 	'retired',

@@ -22,12 +22,9 @@ const MOUNT_DIRECTLY =
 	'Mount the volume directly with `hfs_config volfile > ~/hekafs.vol && glusterfs -f ~/hekafs.vol /mnt`. Then, in /mnt, run';
 /** Names both commands, because it is not known how hekafsd was installed on another node. */
 const START_COMMANDS = '`systemctl start hekafsd`, or `hekafsd --daemonize` without systemd';
-const STOP_AND_RESET =
-	'stop hekafsd (`systemctl stop hekafsd`, or `kill $(cat /run/hekafs/hekafsd.pid)`), run `mv /var/lib/hekafs/state.json /var/lib/hekafs/state.json.old`';
-/** How a node leaves its filesystem. Without a state file it follows the filesystem of its peers. Its brick is not touched. */
-export const LEAVE_FILESYSTEM_STEPS = `${STOP_AND_RESET}, and start hekafsd again (${START_COMMANDS})`;
-/** The remedy for two filesystems in one cluster. A node that restarts too early would rejoin the discarded filesystem. */
-export const TWO_FILESYSTEMS_REMEDY = `Choose the filesystem to keep. On every node of the other one, including clients, ${STOP_AND_RESET}, and leave hekafsd stopped. When all of them are stopped, start them again (${START_COMMANDS}).`;
+/** The remedy for two filesystems among the members of one cluster. */
+export const TWO_FILESYSTEMS_REMEDY =
+	'Run `hfs_config recover --keep` on a node of the filesystem to keep. The nodes of the other one then archive their bricks and mirrors, and switch over.';
 const joinRemedy = (member: string): string =>
 	`Run \`hfs_config token\` on ${member}, then \`hfs_config join TOKEN\` on this node.`;
 
@@ -145,7 +142,7 @@ export const reasonFor = {
 		reason(
 			'filesystem-differs',
 			`${what} belongs to filesystem ${found}, but this node belongs to ${expected}`,
-			`Run \`hfs_config status --json\` on each node to see its filesystemId. To move a node to the other filesystem, ${LEAVE_FILESYSTEM_STEPS}.`,
+			`Run \`hfs_config status --json\` on each node to see its filesystemId. If they differ: ${TWO_FILESYSTEMS_REMEDY}`,
 		),
 	twoFilesystems: (ours: FilesystemId, other: ServerSet) =>
 		reason(
@@ -162,16 +159,30 @@ export const reasonFor = {
 		const needed = isTie
 			? `${majoritySize(set)} needed, or ${upCount} including ${set.servers[0]!.address}`
 			: `${majoritySize(set)} needed`;
-		const ifLost =
-			total === 2
-				? `If ${down[0]?.address ?? 'a server'} is permanently lost, run \`hfs_config retire ${down[0]?.uuid ?? 'NODE'} --force\` on the other server.`
-				: 'If the data cannot be brought back online, see "Rescuing files from a brick" in OPERATING.md.';
 		return reason(
 			'no-quorum',
 			`no quorum: ${upCount} of ${total} config ${total === 1 ? 'server' : 'servers'} ${upCount === 1 || total === 1 ? 'is' : 'are'} up (${needed}); down: ${down.map(formatServer).join(', ')}`,
-			`Start hekafsd on ${down.map(({address}) => address).join(', ')} (${START_COMMANDS}), or fix the network. ${ifLost}`,
+			`Start hekafsd on ${down.map(({address}) => address).join(', ')} (${START_COMMANDS}), or fix the network. If ${down.length === 1 ? 'it is' : 'they are'} permanently lost, run \`hfs_config recover\`.`,
 		);
 	},
+	/**
+	 * A quorum is up but unusable, because the servers were down in turn and each has missed changes.
+	 * @param problem What cannot be read.
+	 */
+	serverNeeded: (set: ServerSet, up: ReadonlySet<NodeUuid>, problem: string) => {
+		const down = set.servers.filter(s => !up.has(s.uuid));
+		return reason(
+			'server-needed',
+			`the running config servers cannot serve the filesystem without ${down.map(formatServer).join(', ')}, which may have the only replica of a change: ${problem}`,
+			`Start hekafsd on ${down.map(({address}) => address).join(', ')} (${START_COMMANDS}). If ${down.length === 1 ? 'it is' : 'they are'} permanently lost, run \`hfs_config recover\`.`,
+		);
+	},
+	recoveredElsewhere: (set: ServerSet) =>
+		reason(
+			'epoch-differs',
+			`the filesystem was recovered without this node's config servers, and is now served by ${formatServers(set)}`,
+			`Wait: this node archives its brick and mirror, and switches over. If this persists, start hekafsd on ${set.servers.map(({address}) => address).join(', ')} (${START_COMMANDS}), or fix the network.`,
+		),
 	changing: (what?: string) =>
 		reason(
 			'changing',

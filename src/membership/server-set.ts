@@ -1,6 +1,6 @@
 /** The server set: the nodes that run bricks in one epoch. Pure. */
 import {createHash} from 'node:crypto';
-import {type Epoch, type FilesystemId, type NodeUuid, type SetId} from './ids.ts';
+import {type Epoch, type FilesystemId, getLineage, type NodeUuid, type SetId} from './ids.ts';
 
 export interface Server {
 	readonly uuid: NodeUuid;
@@ -64,6 +64,10 @@ export const computeSetId = (set: ServerSet): SetId => {
 	idCache.set(set, id);
 	return id;
 };
+
+/** Identifies a filesystem and its lineage, as `FILESYSTEM` or, after a recovery, `FILESYSTEM.LINEAGE`. */
+export const formatLineageId = ({filesystemId, epoch}: Pick<ServerSet, 'filesystemId' | 'epoch'>): string =>
+	getLineage(epoch) === 0 ? filesystemId : `${filesystemId}.${getLineage(epoch)}`;
 
 /** Whether the node is a server of the set. */
 export const hasServer = (set: ServerSet, uuid: NodeUuid): boolean => set.servers.some(s => s.uuid === uuid);

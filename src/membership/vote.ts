@@ -95,16 +95,10 @@ const catchUp = (voter: VoterState, from: ServerSet): VoterState =>
 		? {set: from, closed: 0, pending: null}
 		: voter;
 
-/**
- * A quorum's abort proves that no earlier attempt was decided, since those voters no longer took part in any. A forced
- * attempt is different, because only the remaining server aborted it: the lost server, as the first of two, may have
- * decided an earlier attempt alone and may return with it.
- */
-const abandonChange = ({set, closed, pending}: VoterState, {to, forced}: SetChange): VoterState => {
-	const isOver = forced
-		? pending !== null && isSameSet(pending.change.to, to)
-		: pending !== null && pending.change.to.attempt <= to.attempt;
-	return {set, closed: forced ? closed : to.attempt, pending: isOver ? null : pending};
+/** A quorum's abort proves that no earlier attempt was decided, since those voters no longer took part in any. */
+const abandonChange = ({set, pending}: VoterState, {to}: SetChange): VoterState => {
+	const isOver = pending !== null && pending.change.to.attempt <= to.attempt;
+	return {set, closed: to.attempt, pending: isOver ? null : pending};
 };
 
 /** Returns the new pending state and the response of a server that takes part in the change. */
@@ -132,9 +126,9 @@ const applyRequest = (
 	}
 };
 
-/** Whether these servers can decide: an AFR quorum of the old set or, for a forced change, all remaining servers. */
-export const canDecide = ({from, to, forced}: SetChange, servers: ReadonlySet<NodeUuid>): boolean =>
-	forced ? to.servers.every(s => servers.has(s.uuid)) : hasQuorum(from, servers);
+/** Whether these servers can decide: an AFR quorum of the old set. */
+export const canDecide = ({from}: SetChange, servers: ReadonlySet<NodeUuid>): boolean =>
+	hasQuorum(from, servers);
 
 export type VoteResponses = ReadonlyMap<NodeUuid, VoteResponse>;
 

@@ -42,6 +42,8 @@ const MIRRORED_AT_MAX = 4096;
 export interface MirrorFollowerOptions {
 	/** The mirror's directory; created with mode 0700. */
 	readonly directory: string;
+	/** Receives the mirror of another filesystem or lineage. Must be on the same disk. Default: none, so it is deleted. */
+	readonly archiveDirectory?: string;
 	readonly limitBytes: number;
 	/** Minimum interval between the full scans that find unreported changes. */
 	readonly scanEveryMs: number;
@@ -377,6 +379,12 @@ export class MirrorFollower {
 		if (upTo === this.#ring.head) this.#mirroredAt.clear();
 	}
 
+	/** @throws ScanAbortedError unless the mirror may be updated from this mount. */
+	#requireFollowing(mount: FollowedMount): void {
+		if (this.#mount !== mount || this.isServed)
+			throw new ScanAbortedError('stopped', 'the mirror is being served or follows another mount');
+	}
+
 	/**
 	 * Runs a scan of the mount. Its changes are recorded even if it fails.
 	 * @throws As `Scan`, including when the followed mount has changed meanwhile.
@@ -387,8 +395,7 @@ export class MirrorFollower {
 		more: Pick<ScanOptions, 'between' | 'verifies' | 'isTooLarge'> = {},
 	): Promise<T> {
 		const canContinue = (): boolean => this.#mount === mount && !this.isServed;
-		if (!canContinue())
-			throw new ScanAbortedError('stopped', 'the mirror is being served or follows another mount');
+		this.#requireFollowing(mount);
 		// A change by the scan of the previous mount may still be waiting for the disk.
 		await this.#store.waitForChanges();
 		const root = await openRoot(mount.root);
@@ -458,8 +465,13 @@ export class MirrorFollower {
 	async #fullScan(mount: FollowedMount): Promise<void> {
 		const startMs = performance.now();
 		await this.#store.prepare();
+		const {directory, archiveDirectory} = this.#options;
+		const found = await fetchMirrorMetadata(directory);
+		// It may be the last copy of its files (invariant P7).
+		if (found !== undefined && found.filesystem !== mount.filesystem && archiveDirectory !== undefined)
+			await this.#store.archive(archiveDirectory, () => this.#requireFollowing(mount));
 		// The mirror may have been deleted externally.
-		if ((await fetchMirrorMetadata(this.#options.directory)) === undefined) this.#metadata = undefined;
+		if ((await fetchMirrorMetadata(directory)) === undefined) this.#metadata = undefined;
 		if (this.getMetadata(mount.filesystem) === undefined && !mount.hasTriedSeed) await this.#seed(mount);
 		for (let passes = 1, isConsistent = false; !isConsistent && passes <= PASSES_MAX; passes++) {
 			const [from, misses, distrusted] = [this.#ring.head, this.#misses, this.#distrusted];

@@ -3,7 +3,7 @@ import {type JournalRecord} from '../journal/format.ts';
 import {escapePath} from '../journal/log.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {type StatusReport} from '../membership/report.ts';
-import {type ServerSet} from '../membership/server-set.ts';
+import {formatLineageId, type ServerSet} from '../membership/server-set.ts';
 import {type MountedRoot} from '../posix/mount.ts';
 import {pathToBytes} from '../util/byte-path.ts';
 import {MirrorFollower, type MirrorFollowerOptions, type RemoteChange} from './follower.ts';
@@ -44,7 +44,7 @@ interface ClusterNode {
 
 export type MirrorOptions = Pick<
 	MirrorFollowerOptions,
-	'directory' | 'limitBytes' | 'isHealed' | 'onProblem' | 'downloadSeed'
+	'directory' | 'archiveDirectory' | 'limitBytes' | 'isHealed' | 'onProblem' | 'downloadSeed'
 >;
 
 const parseIno = (ino: string | null | undefined): bigint => BigInt(`0x${ino ?? 0}`);
@@ -160,7 +160,7 @@ export class Mirror {
 		if (!agreed || current?.set === undefined || state === undefined) return;
 		if (current.generation === this.#followed) return;
 		this.#followed = current.generation;
-		this.#follower.follow(current, state.filesystemId);
+		this.#follower.follow(current, formatLineageId(current.set));
 	}
 
 	/** Returns the mirror's section of the status report. */
@@ -190,7 +190,7 @@ export class Mirror {
 	}
 
 	#getMetadata(): MirrorMetadata | undefined {
-		const filesystem = this.#node().state?.filesystemId;
-		return filesystem === undefined ? undefined : this.#follower.getMetadata(filesystem);
+		const set = this.#node().state?.set;
+		return set && this.#follower.getMetadata(formatLineageId(set));
 	}
 }

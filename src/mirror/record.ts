@@ -115,7 +115,7 @@ export const decodeFileRecord = (stored: Buffer): FileRecord | undefined => {
 };
 
 export interface MirrorMetadata {
-	/** The filesystem ID. Inode numbers are only meaningful within one filesystem. */
+	/** The result of `formatLineageId`. Inode numbers are only meaningful within one lineage of a filesystem. */
 	readonly filesystem: string;
 	/** When the last full scan started, and when the mirror last changed; in ms since the epoch. */
 	readonly checkedMs: number;

@@ -18,6 +18,7 @@ import {RENAME} from '../posix/names.ts';
 import * as pooled from '../posix/pooled.ts';
 import {S_IFDIR} from '../posix/statx.ts';
 import {assumeBytePath, type BytePath, splitNames, toBytePath} from '../util/byte-path.ts';
+import {formatTimestamp} from '../util/format-timestamp.ts';
 import {
 	type MirrorMetadata,
 	decodeFileRecord,
@@ -148,6 +149,21 @@ export class MirrorStore {
 		for (const name of await readdir(this.#directory, 'latin1'))
 			if (name !== MIRROR_TREE_NAME && !name.startsWith(this.#prefix))
 				await this.#removeAll(AT_FDCWD, this.#siblingPath(name));
+	}
+
+	/**
+	 * Moves the tree to `<parent>/<time>-mirror/tree`, so that the new directory can be read like a mirror's.
+	 * @param check Runs just before the move, and cancels it by throwing.
+	 */
+	async archive(parent: string, check: () => void): Promise<void> {
+		await this.#changeLock(async () => {
+			check();
+			const target = `${parent}/${formatTimestamp(new Date())}-mirror`;
+			await mkdir(target, {recursive: true, mode: 0o700});
+			await rename(`${this.#directory}/${MIRROR_TREE_NAME}`, `${target}/${MIRROR_TREE_NAME}`);
+			[this.files, this.bytes] = [0, 0];
+			this.#onChanged();
+		});
 	}
 
 	/** Opens the directory that contains the tree. */

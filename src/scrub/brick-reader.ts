@@ -6,6 +6,7 @@ import {createHash, hash, randomUUID} from 'node:crypto';
 import {linkSync, lstatSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {crc32} from 'node:zlib';
+import {TIMES_XATTR} from '../gluster/brick-times.ts';
 import {getHandlePath, GLUSTERFS_DIRECTORY, INDICES_DIRECTORY} from '../gluster/brick-tree.ts';
 import {MirrorReader} from '../mirror/reader.ts';
 import {getIno} from '../mirror/record.ts';
@@ -33,8 +34,7 @@ type TaskOf<K extends BrickTask['kind']> = Extract<BrickTask, {kind: K}>;
 
 const GFID_XATTR = cstring('trusted.gfid');
 const GFID_BYTES = 16;
-/** `posix_mdata_disk_t`: a version byte, 8 bytes of flags, then ctime, mtime and atime as two big-endian u64 each. */
-const TIMES_XATTR = cstring('trusted.glusterfs.mdata');
+/** The position of the ctime in `TIMES_XATTR`. */
 const CTIME_OFFSET = 9;
 /** Three 32-bit counters: data, metadata and entries. */
 const CHANGELOG_BYTES = 12;

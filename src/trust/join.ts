@@ -4,12 +4,11 @@ import {retryWhileBusy} from '../heal/reconfigure/coordinator.ts';
 import {holdsInitialTreeOnly} from '../heal/initialise.ts';
 import {type Controller} from '../heal/controller.ts';
 import {archiveBrick, describeArchive} from '../heal/local-brick.ts';
-import {type ControlContext} from '../http/control.ts';
+import {type ControlContext, type JoinCommand} from '../http/control.ts';
 import {parseJoinReply, PEER_PATHS} from '../http/peer-requests.ts';
 import {FIRST_EPOCH} from '../membership/ids.ts';
 import {NEW_TOKEN_REMEDY, parseToken, type TokenClaims} from '../membership/join-token.ts';
 import {Keyring} from '../membership/keyring.ts';
-import {LEAVE_FILESYSTEM_STEPS} from '../membership/reasons.ts';
 import {sleep} from '../util/wait.ts';
 import {displayName, otherMembers, localNodeName, type TrustContext} from './context.ts';
 
@@ -29,26 +28,26 @@ const requireUnused = async (context: TrustContext, claims: TokenClaims): Promis
 		'HEKAFS_REFUSED',
 		`the token is for another cluster: it names filesystem ${claims.filesystemId}, but this node uses ${state?.filesystemId ?? 'a different one'}`,
 		{
-			remedy: `To move this node to that cluster, save its files with \`hfs_config backup\`, then ${LEAVE_FILESYSTEM_STEPS}; then run \`hfs_config join\` again.`,
+			remedy:
+				'To move this node to that cluster, save its files with `hfs_config backup FILE`, then run `hfs_config join --abandon TOKEN`. Its brick and mirror are archived.',
 		},
 	);
 };
 
 /**
- * Abandons a filesystem that was bootstrapped here and never used, as after `./hekafs-up` on a second machine. Its
- * brick is archived.
+ * Abandons this node's filesystem and archives its brick.
+ * @param check Runs once writes are blocked, and cancels by throwing.
  */
-const abandonUnused = async (context: TrustContext, claims: TokenClaims): Promise<void> => {
+const abandonFilesystem = async (context: TrustContext, check: () => Promise<void>): Promise<void> => {
 	const {node} = context;
 	const {set, brick} = node.state!;
 	await node.closeForSwitch(set, 'this node joins another cluster');
 	try {
-		// Check again now that writes are blocked.
-		await requireUnused(context, claims);
-		const archived = await archiveBrick(node, brick!.directory);
+		await check();
+		const archived = brick === null ? '' : `; ${describeArchive(await archiveBrick(node, brick.directory))}`;
 		await node.updateState(() => undefined);
 		node.probe = undefined;
-		node.ports.log(`abandoned the unused filesystem ${set.filesystemId}; ${describeArchive(archived)}`);
+		node.ports.log(`abandoned the filesystem ${set.filesystemId}${archived}`);
 	} finally {
 		node.switching.end();
 	}
@@ -123,7 +122,7 @@ const waitUntilMounted = async (
 export const join = async (
 	context: TrustContext,
 	loop: Pick<Controller, 'decision'>,
-	token: string,
+	{token, abandon}: JoinCommand,
 	caller: Pick<ControlContext, 'progress' | 'signal'>,
 ): Promise<string> => {
 	const {node, keys, discovery} = context;
@@ -132,13 +131,16 @@ export const join = async (
 		node.state !== undefined && node.state.filesystemId !== claims.filesystemId;
 	if (claims.issuer === node.self && !hasOtherFilesystem() && keys.isMember)
 		return 'This node issued the token, and is already a member.';
-	if (hasOtherFilesystem()) await requireUnused(context, claims);
+	// A filesystem that was never used, as after `./hekafs-up` on a second machine, is abandoned without the option.
+	const requireDispensable = async (): Promise<void> =>
+		abandon ? undefined : requireUnused(context, claims);
+	if (hasOtherFilesystem()) await requireDispensable();
 	caller.progress('Requesting admission');
 	const received = await retryWhileBusy(node, caller, async () => requestAdmission(context, token, claims));
 	await node.ports.atStep?.('join:admitted');
 	const install = async (): Promise<void> => {
 		// Before the keyring: members that saw a second filesystem on this node would refuse writes.
-		if (hasOtherFilesystem()) await abandonUnused(context, claims);
+		if (hasOtherFilesystem()) await abandonFilesystem(context, requireDispensable);
 		await node.ports.atStep?.('join:prepared');
 		await keys.commit(keyring => received.merge(keyring.records));
 	};

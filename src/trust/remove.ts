@@ -45,7 +45,7 @@ const retireServer = async (
 	caller: Pick<ControlContext, 'progress' | 'signal'>,
 ): Promise<void> => {
 	if (!isAlive) {
-		await changes.retire({...caller, subject, force: false});
+		await changes.retire({...caller, subject});
 		return;
 	}
 	const failure = await peers.send(subject, PEER_PATHS.retire, {}, RETIRE_TIMEOUT_MS).then(
@@ -136,6 +136,8 @@ export const revokeDetached = async (context: TrustContext, peers: readonly Memb
 	const candidates = (): readonly NodeUuid[] => {
 		const {state, self} = node;
 		if (state === undefined || !keys.isMember || !hasServer(state.set, self)) return [];
+		// The pools of servers that return after a recovery lack the nodes that have joined since.
+		if (node.isOutdated(state.set)) return [];
 		return otherMembers(context).filter(
 			uuid => !peers.some(peer => peer.uuid === uuid) && !isOrBecomesServer(state, uuid),
 		);

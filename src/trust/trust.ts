@@ -5,6 +5,7 @@ import {type Controller} from '../heal/controller.ts';
 import {
 	type ControlContext,
 	type ControlResult,
+	type JoinCommand,
 	type MemberOperations,
 	type MemberRow,
 } from '../http/control.ts';
@@ -93,8 +94,10 @@ export class TrustService implements MemberOperations, TrustRequests {
 	}
 
 	/** Joins the cluster that issued the token. Throws HEKAFS_BUSY during another join or rotation. */
-	async join({token}: {readonly token: string}, caller: ControlContext): Promise<ControlResult> {
-		return {text: await this.#changeKey(async () => join(this.#options, this.#options.loop, token, caller))};
+	async join(command: JoinCommand, caller: ControlContext): Promise<ControlResult> {
+		return {
+			text: await this.#changeKey(async () => join(this.#options, this.#options.loop, command, caller)),
+		};
 	}
 
 	/** Removes a member. See `removeMember`. */
@@ -160,7 +163,7 @@ export class TrustService implements MemberOperations, TrustRequests {
 	async retire(from: NodeUuid, signal: AbortSignal): Promise<void> {
 		const {node, changes} = this.#options;
 		node.ports.log(`retiring, because ${displayName(this.#options, from)} is removing this node`);
-		await changes.retire({subject: node.self, force: false, signal, progress: () => undefined});
+		await changes.retire({subject: node.self, signal, progress: () => undefined});
 	}
 
 	/** Lists this node's connections to a brick port. See `claimConnections`. */

@@ -14,7 +14,6 @@ const JOIN: SetChange = {
 	subject: uuidOf(3),
 	by: uuidOf(3),
 	startedAt: NOW,
-	forced: false,
 };
 
 /** Creates a healthy cluster in which nodes 1 and 2 are config servers. */

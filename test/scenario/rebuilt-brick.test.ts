@@ -80,10 +80,7 @@ test('retiring a rebuilding server cancels its rejoin', async t => {
 	await run.awaitRecovery();
 	t.is(await nextAction(run, 3), 'rebuild-brick');
 	const {changes, node} = cluster.daemon(3);
-	t.regex(
-		await runToEnd(run, changes.retire({...NO_PROGRESS, subject: node.self, force: false})),
-		/config server/,
-	);
+	t.regex(await runToEnd(run, changes.retire({...NO_PROGRESS, subject: node.self})), /config server/);
 	t.is(await nextAction(run, 3), 'none');
 });
 

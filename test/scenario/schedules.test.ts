@@ -19,7 +19,6 @@ Error.stackTraceLimit = 0;
 const EXPECTED_EVENTS = {
 	joins: /done: this node is now one of/,
 	retirements: /done: .* is no longer a config server/,
-	forcedRetirements: /, matchMarkers: /,
 	retirementsOfDeadServers: /check that all servers except/,
 	completedByRecovery: /outcome of the change .*: go/,
 	rolledBack: /outcome of the change .*: abort/,
@@ -73,26 +72,28 @@ test.serial('converges if a leaving server crashes right after archiving its bri
 	await t.notThrowsAsync(new ScheduleRun(scripted.CRASH_AFTER_ARCHIVE).execute());
 });
 
+test.serial('servers that return after a recovery follow it, even from a later epoch', async t => {
+	for (const schedule of [scripted.RETURN_AFTER_RECOVERY, scripted.RECOVERY_FROM_OLD_EPOCH])
+		await t.notThrowsAsync(new ScheduleRun(schedule).execute());
+});
+
 /**
  * How each planted bug is found: by a scripted schedule, or by the random schedules from a recorded seed onwards. The
  * recorded seed finds the bug; the following ones take over if a change in src/heal/ shifts the timing.
  */
 const FOUND_BY: Record<keyof typeof PLANTED_BUGS, Schedule | number> = {
-	'all sets use the same export name': 3,
+	'all sets use the same export name': 34,
 	'a restart loses the pending change': scripted.RESTART_AFTER_VOTE,
-	'the new brick is marked only after the switchover': 1,
+	'the new brick is marked only after the switchover': 3,
 	'a brick counts as complete although its copy failed': 1,
 	'the set record is written to one brick instead of a quorum': 2,
-	'a joining server reuses its stale brick': 8,
+	'a joining server reuses its stale brick': 11,
 	'pending heals are not checked behind the fence': scripted.UNHEALED_RETIREMENT,
 	'the heal index is not saved before a dead server is retired': scripted.ROLLED_BACK_RETIREMENT,
 	'one vote decides a change': scripted.PARTITION_BEFORE_VOTE,
 	'a server rolls back an interrupted change without a vote': scripted.PARTITION_AFTER_VOTE,
-	'a joining server comes first in the set': 1,
-	'a forced retirement advances the epoch only by one': scripted.MUTUAL_RETIREMENT,
-	'a forced retirement ignores unreachable members': scripted.STALE_FORCED_RETIREMENT,
+	'a joining server comes first in the set': 54,
 	'a rollback restarts the brick although a newer set may exist': scripted.LATE_ROLLBACK,
-	"a forced retirement only removes the retired server's marker": scripted.STALE_MARKER,
 };
 const SEEDS_PER_BUG = 100;
 

@@ -23,16 +23,11 @@ const retire = (servers: readonly number[], subject: number): CrashScenario => (
 	servers,
 	request: {kind: 'retire', node: subject, subject},
 });
-const retireDead = (
-	servers: readonly number[],
-	subject: number,
-	node: number,
-	force = false,
-): CrashScenario => ({
+const retireDead = (servers: readonly number[], subject: number, node: number): CrashScenario => ({
 	title: `node ${node} retires dead node ${subject} of {${servers.join()}}`,
 	nodes: Math.max(3, node, ...servers),
 	servers,
-	request: {kind: 'retire', node, subject, force},
+	request: {kind: 'retire', node, subject},
 	dead: [subject],
 });
 
@@ -51,7 +46,6 @@ export const CRASH_SCENARIOS: readonly CrashScenario[] = [
 	retireDead([1, 2, 3], 3, 1),
 	retireDead([1, 2, 3], 1, 4),
 	retireDead([1, 2], 2, 1),
-	retireDead([1, 2], 1, 2, true),
 ];
 
 /** Creates a cluster in the state before the change: healthy, except for the dead nodes. */

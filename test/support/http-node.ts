@@ -222,6 +222,10 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		withdrawal: {handle: async () => Promise.resolve({consents: false, lacksQuorum: false})},
 		scrub: async () => Promise.resolve({}),
 		seeds: {mirror: refuseSeed, brick: refuseSeed},
+		recovery: {
+			handleCommand: async () => Promise.resolve(''),
+			handlePeerRequest: async () => Promise.resolve({}),
+		},
 		snapshots: new Snapshots({
 			mirror: () => undefined,
 			mirrorDirectory: join(directory, 'copy'),

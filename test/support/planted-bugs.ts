@@ -2,7 +2,6 @@
 import {startServing} from '../../src/heal/local-brick.ts';
 import {INTERNAL_METADATA} from '../../src/heal/metadata.ts';
 import {executePlan} from '../../src/heal/reconfigure/execute.ts';
-import {planRetire} from '../../src/heal/reconfigure/plan-retire.ts';
 import {planJoin} from '../../src/heal/reconfigure/plan-serve.ts';
 import {
 	type ChangePlan,
@@ -10,7 +9,6 @@ import {
 	type ClusterObservation,
 	type PlanResult,
 } from '../../src/heal/reconfigure/plan.ts';
-import {nextEpoch} from '../../src/membership/ids.ts';
 import {formatNodeState} from '../../src/membership/node-state.ts';
 import {type ServerSet} from '../../src/membership/server-set.ts';
 import {type ReplicaClient} from './memory-bricks.ts';
@@ -66,10 +64,9 @@ const executeEdited = async (
 /** Replaces the new server set throughout a plan. */
 const withTarget = (plan: ChangePlan, to: ServerSet): ChangePlan => {
 	const change = {...plan.change!, to};
-	const steps = plan.steps.map((step): ChangeStep => {
-		if (step.kind === 'writeRecord') return {...step, record: {...step.record, set: to}};
-		return step.kind === 'matchMarkers' ? {...step, set: to} : step;
-	});
+	const steps = plan.steps.map((step): ChangeStep =>
+		step.kind === 'writeRecord' ? {...step, record: {...step.record, set: to}} : step,
+	);
 	return {...plan, to, change, steps};
 };
 
@@ -156,37 +153,11 @@ export const PLANTED_BUGS = {
 				withTarget(plan, {...plan.to, servers: [plan.to.servers.at(-1)!, ...plan.from!.servers]}),
 			);
 	},
-	'a forced retirement advances the epoch only by one'(daemon) {
-		skipStateValidation(daemon);
-		const edit = (plan: ChangePlan): ChangePlan =>
-			withTarget(plan, {...plan.to, epoch: nextEpoch(plan.from!.epoch)});
-		daemon.changes.retire = async request =>
-			executeEdited(daemon, observation => planRetire(observation, request), edit);
-	},
-	'a forced retirement ignores unreachable members'({changes}) {
-		wrap(changes, 'observe', observe => async () => {
-			const observation = await observe();
-			const members = observation.members!.filter(
-				({uuid}) => observation.answers.get(uuid)?.kind === 'report',
-			);
-			return {...observation, members};
-		});
-	},
 	'a rollback restarts the brick although a newer set may exist'({node, peers}) {
 		wrap(peers, 'change', handle => async request => {
 			const response = await handle(request);
 			if (request.question.kind === 'abandon') await startServing(node, request.change.from);
 			return response;
-		});
-	},
-	"a forced retirement only removes the retired server's marker"(daemon) {
-		wrapWrites(daemon, (_client, write) => (path, entry) => {
-			const change = daemon.node.state?.pending?.change;
-			const isOtherMarker =
-				path.startsWith(`${INTERNAL_METADATA.markers}/`) &&
-				change?.forced === true &&
-				!path.endsWith(change.subject);
-			if (!isOtherMarker) write(path, entry);
 		});
 	},
 } satisfies Record<string, PlantedBug>;

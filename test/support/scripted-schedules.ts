@@ -18,9 +18,6 @@ const powerOff = async (run: ScheduleRun, ...nodes: readonly number[]): Promise<
 	await run.advance(NOTICE_MS);
 };
 
-/** Node 2 retires node 1, the first of two servers, with `--force`. */
-const FORCED_RETIREMENT = {kind: 'retire', node: 2, subject: 1, force: true} as const;
-
 /** Server 1 is a quorum of the old server set by itself, and the other nodes are a quorum of the new set. */
 const isolateFirstServerAt = (step: 'decide' | 'writeRecord', restarts: boolean): Schedule =>
 	script(3, [1, 2], async run => {
@@ -62,31 +59,27 @@ export const ROLLED_BACK_RETIREMENT = script(4, [1, 2, 3], async run => {
 	await run.advance(RECOVER_MS);
 });
 
-/** Each of two servers retires the other while that one is off, and no other node sees the first retirement. */
-export const MUTUAL_RETIREMENT = script(3, [1, 2], async run => {
-	await powerOff(run, 2, 3);
-	await run.require({kind: 'retire', node: 1, subject: 2});
-	run.cluster.powerOff(1);
-	run.start(2, 3);
-	await run.advance(NOTICE_MS);
-	run.submit(FORCED_RETIREMENT);
-});
-
-/** While server 2 is off, node 3 becomes the only server. Server 2 returns and cannot reach node 3. */
-export const STALE_FORCED_RETIREMENT = script(3, [1, 2], async run => {
-	await powerOff(run, 2);
+/** While server 2 is off, server 1 changes the set twice. Server 2 is then recovered without having seen that. */
+export const RECOVERY_FROM_OLD_EPOCH = script(4, [1, 2], async run => {
+	await powerOff(run, 2, 4);
 	await run.require({kind: 'retire', node: 1, subject: 2});
 	await run.require({kind: 'serve', node: 3});
-	await run.require({kind: 'retire', node: 1, subject: 1});
-	run.cluster.powerOff(1);
-	run.partition([2], [3]);
-	run.start(2);
+	await powerOff(run, 1, 3);
+	run.recoverOn(2);
+	run.start(4);
 	await run.advance(NOTICE_MS);
-	await run.request(FORCED_RETIREMENT);
+});
+
+/** Two of three servers are lost, and return together after a recovery. */
+export const RETURN_AFTER_RECOVERY = script(4, [1, 2, 3], async run => {
+	await powerOff(run, 1, 2, 3);
+	run.recoverOn(3);
+	await run.advance(RECOVER_MS);
+	run.start(1, 2);
 });
 
 /**
- * Node 3 crashes while joining, and server 1 is then retired with `--force`. Server 1 returns and learns of the new
+ * Node 3 crashes while joining, and server 2 is then recovered without server 1. Server 1 returns and learns of the new
  * set from node 4. Node 3 reaches only server 1, and sends it the rollback of the join.
  */
 export const LATE_ROLLBACK = script(4, [1, 2], async run => {
@@ -94,25 +87,14 @@ export const LATE_ROLLBACK = script(4, [1, 2], async run => {
 	await run.advanceToStep('mountMaintenance');
 	run.cluster.crash(3);
 	await run.advance(RECOVER_MS);
-	await powerOff(run, 1);
-	run.start(3);
-	run.submit(FORCED_RETIREMENT);
-	await run.advanceToStep('closeGate');
+	await powerOff(run, 1, 2);
 	run.partition([3], [2, 4]);
+	run.start(3);
+	run.recoverOn(2);
 	await run.advance(NOTICE_MS);
 	run.partition([1], [2]);
 	run.start(1);
 	await run.advance(RECOVER_MS);
-});
-
-/** Server 2 misses the removal of a marker, and server 1 is lost before that is healed. */
-export const STALE_MARKER = script(3, [1, 2, 3], async run => {
-	run.submit({kind: 'retire', node: 3, subject: 3});
-	await run.advanceToStep('removeMarker');
-	run.cluster.killBrick(2);
-	await run.advanceToStep('unlock');
-	await powerOff(run, 1);
-	run.submit(FORCED_RETIREMENT);
 });
 
 /** A leaving server crashes after archiving its brick but before it updates its state file, and restarts at once. */

@@ -7,7 +7,7 @@ import {uuidOf} from './sets.ts';
 
 export type SimulatedRequest =
 	| {readonly kind: 'serve'; readonly node: number; readonly bootstrap?: boolean}
-	| {readonly kind: 'retire'; readonly node: number; readonly subject: number; readonly force?: boolean};
+	| {readonly kind: 'retire'; readonly node: number; readonly subject: number};
 
 export type RequestOutcome = {readonly done: string} | {readonly failed: string};
 
@@ -55,7 +55,7 @@ export class SimulatedRun {
 		const operation =
 			request.kind === 'serve'
 				? changes.serve({bootstrap: request.bootstrap ?? false, wait: false, progress})
-				: changes.retire({subject: uuidOf(request.subject), force: request.force ?? false, progress});
+				: changes.retire({subject: uuidOf(request.subject), progress});
 		try {
 			const done = await operation;
 			cluster.trace(`done: ${done}`);

@@ -1,8 +1,15 @@
 /** Schedules of operator requests and faults for a simulated cluster, and the generator of random ones. */
 import {type ChangeStep} from '../../src/heal/reconfigure/plan.ts';
-import {hasServer} from '../../src/membership/server-set.ts';
+import {INTERNAL_METADATA} from '../../src/heal/metadata.ts';
+import {toRecoveredState} from '../../src/heal/switch-mount.ts';
+import {recoveryEpoch} from '../../src/membership/ids.ts';
+import {formatMarker, formatSetRecord} from '../../src/membership/marker.ts';
+import {formatNodeState} from '../../src/membership/node-state.ts';
+import {hasServer, makeServerSet} from '../../src/membership/server-set.ts';
 import {InvariantViolation} from './cluster-checks.ts';
 import {SeededRandom} from './fake-clock.ts';
+import {BrickDisk} from './memory-bricks.ts';
+import {NOW, serverOf} from './sets.ts';
 import {type PlantedBug} from './planted-bugs.ts';
 import {type ClusterOptions} from './simulated-cluster.ts';
 import {type SimulatedRequest, SimulatedRun} from './simulated-run.ts';
@@ -19,8 +26,6 @@ const REQUESTS_LIMIT_MS = 240_000;
 
 /** One execution of a schedule. P1 to P3 are checked after every timer. */
 export class ScheduleRun extends SimulatedRun {
-	/** The server that was declared permanently off with `--force`. */
-	lostNode: number | undefined;
 	/** One entry per request: whether it is still running. */
 	readonly #requests: (() => boolean)[] = [];
 	readonly #schedule: Schedule;
@@ -40,12 +45,9 @@ export class ScheduleRun extends SimulatedRun {
 	async execute(): Promise<void> {
 		await this.awaitConvergence();
 		await this.#schedule.play(this);
-		// The lost server returns too, but only after its forced retirement has ended.
-		this.removeFaults(this.lostNode === undefined ? [] : [this.lostNode]);
-		const isBusy = (): boolean =>
-			this.hasRequests || this.cluster.machines.some(({state}) => state?.pending?.change.forced === true);
-		if (isBusy()) await this.advance(REQUESTS_LIMIT_MS, () => !isBusy());
-		if (isBusy()) throw new InvariantViolation('no convergence: a request or a forced change does not end');
+		this.removeFaults([]);
+		if (this.hasRequests) await this.advance(REQUESTS_LIMIT_MS, () => !this.hasRequests);
+		if (this.hasRequests) throw new InvariantViolation('no convergence: a request does not end');
 		await this.awaitConvergence();
 	}
 
@@ -55,7 +57,6 @@ export class ScheduleRun extends SimulatedRun {
 
 	/** Starts a request without waiting for it. */
 	submit(request: SimulatedRequest): void {
-		if (request.kind === 'retire' && request.force === true) this.lostNode = request.subject;
 		const daemon = this.cluster.daemon(request.node);
 		let hasEnded = false;
 		void this.begin(request).then(() => (hasEnded = true));
@@ -67,6 +68,28 @@ export class ScheduleRun extends SimulatedRun {
 		let hasBegun = false;
 		this.cluster.onLog = (_daemon, text) => (hasBegun ||= text.includes(`, ${step}: `));
 		await this.advance(STEP_LIMIT_MS, () => hasBegun || !this.hasRequests);
+	}
+
+	/** Gives a stopped server the brick and state that `hfs_config recover` commits, and starts it. */
+	recoverOn(node: number): void {
+		const machine = this.cluster.machine(node);
+		const {set: last, brick} = machine.state!;
+		const server = serverOf(node);
+		const set = makeServerSet(last.filesystemId, recoveryEpoch(last.epoch, this.cluster.clock.now()), [
+			server,
+		]);
+		const disk = new BrickDisk();
+		for (const [path, entry] of machine.directories.get(brick!.directory)!.entries)
+			if (!path.startsWith(`${INTERNAL_METADATA.markers}/`) && path !== INTERNAL_METADATA.change)
+				disk.put(path, entry);
+		const record = formatSetRecord({format: 1, set, changedBy: server.uuid, changedAt: NOW});
+		const marker = formatMarker({format: 1, filesystemId: set.filesystemId, ...server, since: set.epoch});
+		disk.put(INTERNAL_METADATA.record, {kind: 'file', data: record});
+		disk.put(`${INTERNAL_METADATA.markers}/${server.uuid}`, {kind: 'file', data: marker});
+		const directory = `/bricks/recovered-${set.epoch}`;
+		machine.directories.set(directory, disk);
+		machine.stateFile = formatNodeState(toRecoveredState(set, directory));
+		this.start(node);
 	}
 
 	start(...nodes: readonly number[]): void {
@@ -130,10 +153,10 @@ const injectFault = (run: ScheduleRun, random: SeededRandom): void => {
 
 const removeSomeFaults = (run: ScheduleRun, random: SeededRandom): void => {
 	if (random.chance(0.6)) run.cluster.healPartitions();
-	run.start(...listNodes(run).filter(node => node !== run.lostNode && random.chance(0.6)));
+	run.start(...listNodes(run).filter(() => random.chance(0.6)));
 };
 
-/** Submits a request that suits a random node's view of the set. `--force` is used only for a machine that is off. */
+/** Submits a request that suits a random node's view of the set. */
 const submitRequest = (run: ScheduleRun, random: SeededRandom): void => {
 	const {cluster} = run;
 	const running = listNodes(run).filter(node => cluster.isUp(node));
@@ -142,11 +165,7 @@ const submitRequest = (run: ScheduleRun, random: SeededRandom): void => {
 	const {set} = cluster.machine(node).state!;
 	const servers = set.servers.map(server => cluster.machines.find(({uuid}) => uuid === server.uuid)!);
 	const dead = servers.find(({on}) => !on)?.number;
-	const [first, second] = servers.map(({number}) => number);
-	if (dead !== undefined && dead === first && servers.length === 2) {
-		if (cluster.isUp(second!) && (run.lostNode ?? dead) === dead)
-			run.submit({kind: 'retire', node: second!, subject: dead, force: true});
-	} else if (dead !== undefined) run.submit({kind: 'retire', node, subject: dead});
+	if (dead !== undefined) run.submit({kind: 'retire', node, subject: dead});
 	else if (hasServer(set, cluster.machine(node).uuid)) run.submit({kind: 'retire', node, subject: node});
 	else run.submit({kind: 'serve', node});
 };
@@ -174,7 +193,7 @@ export const randomSchedule = (seed: number): Schedule => {
 	const random = new SeededRandom(~seed);
 	const nodes = 3 + random.below(3);
 	const servers = Array.from({length: nodes}, (_, i) => i + 1).filter(n => n === 1 || random.chance(0.6));
-	// Two servers exercise the quorum tie-breaker and forced retirement.
+	// Two servers exercise the quorum tie-breaker.
 	if (random.chance(0.25)) servers.splice(2);
 	if (random.chance(0.5)) servers.reverse();
 	return {

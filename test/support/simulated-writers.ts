@@ -2,6 +2,7 @@
  * Writers on every node of a simulated cluster. Acknowledged writes must survive (invariant P2) and be visible on all
  * nodes.
  */
+import {getLineage} from '../../src/membership/ids.ts';
 import {type Entry, NotConnected} from './memory-bricks.ts';
 import {InvariantViolation, readRecord, writableDaemons} from './cluster-checks.ts';
 import {type SimulatedDaemon} from './simulated-daemon.ts';
@@ -90,14 +91,15 @@ export class Writers {
 				}
 	}
 
-	/** Tracks the recorded epoch. A forced retirement discards the writes that only the retired server has. */
+	/** Tracks the recorded epoch. A recovery discards the writes that only the lost servers have. */
 	#trackRecords(): void {
 		for (const {brick} of this.#cluster.machines) {
 			if (brick === undefined) continue;
 			const record = readRecord(brick.disk);
 			if (record === undefined || record.set.epoch <= this.#recordedEpoch) continue;
+			const isRecovery = getLineage(record.set.epoch) > getLineage(this.#recordedEpoch);
 			this.#recordedEpoch = record.set.epoch;
-			if (record.givenUp === undefined) continue;
+			if (!isRecovery) continue;
 			for (const path of PATHS) {
 				const entry = brick.disk.entries.get(path);
 				this.acknowledged.set(path, entry?.kind === 'file' ? entry.data : undefined);

@@ -127,8 +127,7 @@ export class ChangeCoordinator {
 		if (!isServer || this.#rejoining !== undefined) return;
 		// This brick's vote is lost once it has left. A failure is no obstacle, since the rebuild may be its remedy.
 		await this.#options.requireIdentical?.(requester).catch(() => undefined);
-		const leave = async (): Promise<ChangePlan> =>
-			this.#retire({...requester, subject: node.self, force: false}, true);
+		const leave = async (): Promise<ChangePlan> => this.#retire({...requester, subject: node.self}, true);
 		await leave().catch(async (error: unknown) => {
 			await this.stabilize(progress);
 			if (!node.problems.has('brick')) throw error;

@@ -45,7 +45,7 @@ const requireSameFilesystem = (node: ControllerState, set: ServerSet): void => {
 
 /**
  * Whether this node may serve its server set again after a rollback, which requires that it knows of no newer set. The node
- * that reports the rollback may itself have been down and forcibly retired, and clients of the old set could then
+ * that reports the rollback may itself have been down during a recovery, and clients of the old set could then
  * write again (invariant P1).
  */
 const mayServe = ({polled, highestKnownEpoch, state}: ControllerState): boolean =>

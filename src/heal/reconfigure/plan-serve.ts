@@ -61,7 +61,6 @@ export const planJoin = (observation: ClusterObservation): PlanResult => {
 		subject: self.uuid,
 		by: self.uuid,
 		startedAt: now,
-		forced: false,
 	};
 	const members = listRespondingPeers(observation);
 	const servers = from.servers.map(s => s.uuid);

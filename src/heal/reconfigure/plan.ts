@@ -63,8 +63,6 @@ export type ChangeStep =
 	| {readonly kind: 'writeRecord'; readonly record: SetRecord}
 	| {readonly kind: 'writeMarker'; readonly marker: Marker}
 	| {readonly kind: 'removeMarker'; readonly uuid: NodeUuid}
-	/** Makes the markers match the set, because the remaining server may have missed earlier changes to them. */
-	| {readonly kind: 'matchMarkers'; readonly set: ServerSet}
 	/**
 	 * Verifies the new mount and hands it to the overlay, while the members are notified to switch over too.
 	 * `includesAll` is true if `members` are all other nodes of the cluster.
@@ -195,11 +193,6 @@ export const describeStep = (step: ChangeStep, formatNode: NodeFormatter = uuid 
 			return `write the marker of ${formatNode(step.marker.uuid)}`;
 		case 'removeMarker':
 			return `remove the marker of ${formatNode(step.uuid)}`;
-		case 'matchMarkers':
-			return `update the markers to match ${listNodes(
-				step.set.servers.map(s => s.uuid),
-				formatNode,
-			)}`;
 		case 'adopt':
 			return `verify the new mount and switch over${step.members.length === 0 ? '' : `, together with ${listNodes(step.members, formatNode)}`}`;
 		case 'setBrickAside':
@@ -225,21 +218,9 @@ export const listRespondingPeers = (observation: ClusterObservation): readonly N
 		.filter(([uuid, answer]) => answer.kind === 'report' && uuid !== observation.self.uuid)
 		.map(([uuid]) => uuid);
 
-/** Names the members that returned no report, apart from `except`. Peers that have not joined are ignored. */
-export const listUnreachableMembers = (
-	observation: ClusterObservation,
-	except: readonly NodeUuid[] = [],
-): readonly string[] =>
-	(observation.members ?? [])
-		.filter(
-			({uuid, joined}) =>
-				joined !== false && !except.includes(uuid) && observation.answers.get(uuid)?.kind !== 'report',
-		)
-		.map(({uuid}) => describeNode(observation, uuid));
-
-/** Whether every member returned a report. */
-export const areAllReachable = (observation: ClusterObservation): boolean =>
-	observation.members !== null && listUnreachableMembers(observation).length === 0;
+/** Whether every member returned a report. Peers that have not joined are ignored. */
+export const areAllReachable = ({members, answers}: ClusterObservation): boolean =>
+	members?.every(({uuid, joined}) => joined === false || answers.get(uuid)?.kind === 'report') ?? false;
 
 /** Returns the current set if it is verified, otherwise a refusal. */
 export const getVerifiedSet = (observation: ClusterObservation): ServerSet | PlanRefusal => {
@@ -350,17 +331,16 @@ export interface ChangeCompletion {
 	readonly brick: string | undefined;
 }
 
-const buildRecord = ({kind, to, subject, forced}: SetChange, {by, now}: ChangeCompletion): SetRecord => ({
+const buildRecord = ({to}: SetChange, {by, now}: ChangeCompletion): SetRecord => ({
 	format: 1,
 	set: to,
 	changedBy: by,
 	changedAt: now,
-	...(kind === 'retire' && forced ? {givenUp: subject} : {}),
 });
 
 /** Lists the steps that write the record and markers and switch all nodes over. Each step is idempotent. */
 export const planAfterDecision = (change: SetChange, completion: ChangeCompletion): readonly ChangeStep[] => {
-	const {kind, to, subject, forced} = change;
+	const {kind, to, subject} = change;
 	const joined = to.servers.find(server => server.uuid === subject);
 	const {by, brick, members, areAll = false} = completion;
 	return [
@@ -370,9 +350,7 @@ export const planAfterDecision = (change: SetChange, completion: ChangeCompletio
 					kind: 'writeMarker',
 					marker: {format: 1, filesystemId: to.filesystemId, ...joined, since: to.epoch},
 				}
-			: forced
-				? {kind: 'matchMarkers', set: to}
-				: {kind: 'removeMarker', uuid: subject},
+			: {kind: 'removeMarker', uuid: subject},
 		{kind: 'removeChange'},
 		// Must precede the switchover, which clears the pending change: after a crash, the brick to archive must still be
 		// known.

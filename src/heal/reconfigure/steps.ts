@@ -35,7 +35,6 @@ import {
 } from '../local-brick.ts';
 import {
 	INTERNAL_METADATA,
-	matchMarkers,
 	readChange,
 	readStoredSet,
 	removeChange,
@@ -113,8 +112,6 @@ export const runStep = async (context: ChangeContext, step: ChangeStep): Promise
 			return writeRecordOnce(context, step);
 		case 'writeMarker':
 			return writeMarker(requireMaintenanceMount(context).store, step.marker);
-		case 'matchMarkers':
-			return matchMarkers(requireMaintenanceMount(context).store, step.set);
 		case 'removeMarker':
 			return removeMarker(requireMaintenanceMount(context).store, step.uuid);
 		case 'removeChange':

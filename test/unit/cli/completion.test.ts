@@ -55,7 +55,7 @@ test('completes node names from the hekafsd that --run selects', async t => {
 	const run = ['--run', dirname(node.socketPath), 'retire'];
 	t.deepEqual(await complete(...run, 'al'), ['alpha']);
 	t.deepEqual((await complete(...run, '2222')).sort(), [NODE_B, NODE_C].sort());
-	t.deepEqual(await complete(...run, '--fo'), ['--force']);
+	t.deepEqual(await complete(...run, '--ve'), ['--verbose']);
 	t.deepEqual(await complete('--run', dirname(node.socketPath), 'remove', 'be'), ['beta']);
 	const everything = await complete(...run, '');
 	for (const name of [NODE_A, 'beta', 'gamma', '10.0.0.2']) t.true(everything.includes(name), name);
@@ -70,5 +70,5 @@ test('the zsh script offers the same commands and options', t => {
 	t.regex(script, /^#compdef hfs_config$/m);
 	// Without this line, the first TAB after login does nothing in zsh 5.9.
 	t.regex(script, /^if \[\[ \$\{funcstack\[1\]\} == _hfs_config \]\]; then _hfs_config "\$@"/m);
-	t.regex(script, /'retire'\) offers=\(--force --yes --verbose --json --help\) nodes=yes ;;/);
+	t.regex(script, /'retire'\) offers=\(--verbose --json --help\) nodes=yes ;;/);
 });

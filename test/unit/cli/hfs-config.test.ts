@@ -77,16 +77,6 @@ test('heal --wait shows progress and does not wait for a server that is down', a
 	}
 });
 
-test('retire --force sends no request without confirmation', async t => {
-	await using node = await startNode();
-	const {code, out, err} = await run(...runFlag(node), 'retire', 'beta', '--force');
-	t.is(code, EXIT.usage);
-	t.is(out, '');
-	t.regex(err, /You will lose:\n- writes on beta [^]*--force --yes/);
-	t.is((await run(...runFlag(node), 'retire', 'beta', '--yes')).code, EXIT.usage);
-	t.deepEqual(node.calls, []);
-});
-
 test('exits with 5 and a remedy if hekafsd is not running', async t => {
 	const {code, out, err} = await run('--run', '/nonexistent', 'status');
 	t.is(code, EXIT.down);
@@ -103,7 +93,7 @@ test('operations send their options and print the result', async t => {
 	t.deepEqual(await run(...runFlag(node), 'serve'), {code: 0, out: 'serve done\n', err: ''});
 	await run(...runFlag(node), 'serve', '--bootstrap', '--no-wait');
 	await run(...runFlag(node), 'retire');
-	await run(...runFlag(node), 'retire', 'beta', '--force', '--yes');
+	await run(...runFlag(node), 'retire', 'beta');
 	await run('remount', ...runFlag(node));
 	t.is((await run('reload', ...runFlag(node))).out, 'reload done\nReloaded hekafsd 0.1.0.\n');
 	await run(...runFlag(node), 'init');
@@ -113,8 +103,8 @@ test('operations send their options and print the result', async t => {
 	t.deepEqual(node.calls, [
 		{name: 'serve', request: {bootstrap: false, rebuild: false, wait: true}},
 		{name: 'serve', request: {bootstrap: true, rebuild: false, wait: false}},
-		{name: 'retire', request: {node: undefined, force: false}},
-		{name: 'retire', request: {node: NODE_B, force: true}},
+		{name: 'retire', request: {node: undefined}},
+		{name: 'retire', request: {node: NODE_B}},
 		{name: 'remount', request: undefined},
 		{name: 'reload', request: undefined},
 		{name: 'init', request: {tree: undefined}},

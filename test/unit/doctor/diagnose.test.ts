@@ -230,7 +230,7 @@ test('adds an unresolved name to /etc/hosts only if its address is known', t => 
 	);
 });
 
-test('reports an unreachable node once, without its consequences', t => {
+test('reports an unreachable node once, and of its consequences only the loss of quorum', t => {
 	const away = {report: asUnobserved('x'), clock: asUnobserved('x'), reach: asUnobserved('x')};
 	const reasons = [
 		reasonFor.noQuorum(SET, new Set([NODE_A])),
@@ -246,11 +246,14 @@ test('reports an unreachable node once, without its consequences', t => {
 		glusterd: failedPort('silent', 3),
 	};
 	const client = {...GAMMA, report: asObserved(doctorReport({serving: false}))};
-	t.deepEqual(findingCodes({...lost, members: asObserved([silent, client])}), ['node-unresponsive']);
+	t.deepEqual(findingCodes({...lost, members: asObserved([silent, client])}), [
+		'node-unresponsive',
+		'no-quorum',
+	]);
 	const down = {...BETA, ...away, http: failedPort('refused', 8080), brick: failedPort('refused', 24_100)};
 	const servers = SET.servers.map(({uuid, address}) => ({uuid, address, up: uuid === NODE_A}));
 	const alone = {report: asObserved(doctorReport({servers}, ...reasons))};
-	t.deepEqual(findingCodes({...alone, members: asObserved([down, GAMMA])}), ['peer-down']);
+	t.deepEqual(findingCodes({...alone, members: asObserved([down, GAMMA])}), ['peer-down', 'no-quorum']);
 	const failed = {
 		...BETA,
 		...away,

@@ -1,5 +1,4 @@
 /** Findings about other nodes: blocked ports, firewall commands, replaced machines and network partitions. */
-import {execFileSync} from 'node:child_process';
 import test from 'ava';
 import {openPortCommand, printJoinCommand} from '../../../src/doctor/commands.ts';
 import {diagnose} from '../../../src/doctor/diagnose.ts';
@@ -163,8 +162,18 @@ test('blames the local network on a partitioned node, and never advises retiring
 		...SET.servers,
 		{uuid: NODE_C, address: 'gamma', port: 24_100},
 	]);
-	const report = asObserved(
-		doctorReport({set}, reasonFor.noQuorum(set, new Set([NODE_A])), reasonFor.serverDown(set.servers[1]!)),
+	const report = asObserved(doctorReport({set}, reasonFor.serverDown(set.servers[1]!)));
+	const lost = asObserved([without(BETA, 'silent'), without(GAMMA, 'silent')]);
+	const refusing = asObserved(doctorReport({set}, reasonFor.noQuorum(set, new Set([NODE_A]))));
+	t.like(diagnose({...HEALTHY, report: refusing, members: lost}).findings, [
+		{code: 'node-isolated'},
+		{code: 'no-quorum', remedy: {on: null, command: 'hfs_config recover'}},
+	]);
+	const recovered = asObserved(doctorReport({set: {...set, servers: set.servers.slice(0, 1)}}));
+	t.deepEqual(
+		diagnose({...HEALTHY, report: recovered, members: lost}).findings.map(({code}) => code),
+		['node-unresponsive', 'node-unresponsive'],
+		'a node with quorum is not isolated',
 	);
 	for (const result of ['silent', 'failed'] as const) {
 		const members = asObserved([without(BETA, result), without(GAMMA, result)]);
@@ -242,21 +251,22 @@ test('moves the minority to the filesystem of the majority, on whichever node do
 		report: own(FILESYSTEM),
 		members: asObserved([of(BETA, FILESYSTEM), of(GAMMA, other)]),
 	});
-	t.is(newcomer.remedy.on, 'gamma');
-	t.regex(newcomer.remedy.command!, /mv \/var\/lib\/hekafs\/state\.json /);
-	t.notThrows(() => execFileSync('bash', ['-n'], {input: newcomer.remedy.command!}));
+	t.like(newcomer.remedy, {on: null, command: 'hfs_config recover --keep'});
 	const here = onlyFinding({
 		report: own(other),
 		members: asObserved([of(BETA, FILESYSTEM), of(GAMMA, FILESYSTEM)]),
 	});
-	t.is(here.remedy.on, null);
+	t.is(here.remedy.on, 'beta');
 	const delta = {...BETA, uuid: 'dddddddd-0000-4000-8000-000000000000' as NodeUuid, name: 'delta'};
 	const members = [of(BETA, FILESYSTEM), of(GAMMA, FILESYSTEM), of(delta, FILESYSTEM)];
 	const more = [...members, of({...delta, name: 'eta'}, other)];
-	t.regex(onlyFinding({report: own(other), members: asObserved(more)}).remedy.text, /the same on eta/);
+	t.regex(
+		onlyFinding({report: own(other), members: asObserved(more)}).remedy.text,
+		/of this node, eta are archived/,
+	);
 	const even = onlyFinding({report: own(FILESYSTEM), members: asObserved([of(BETA, other)])});
 	t.deepEqual([even.remedy.on, even.remedy.command], [null, null]);
-	t.regex(even.remedy.text, /mv \/var\/lib\/hekafs\/state\.json /);
+	t.regex(even.remedy.text, /hfs_config recover --keep/);
 });
 
 test('warns of a member whose keyring differs', t => {

@@ -205,3 +205,15 @@ test('refuses new data only if the servers with space are no quorum', t => {
 	t.is(decide([1, 3], [3]), 'open refusing true no-space server-down');
 	t.is(decide([1, 2], [3]), 'open degraded false server-down');
 });
+
+test('names the server to start if a quorum without it stays unusable', t => {
+	const failed = (...up: number[]): ProbeResult => ({
+		kind: 'failed',
+		problem: 'ENOTCONN',
+		set: SET,
+		reachable: new Set(up.map(uuidOf)),
+	});
+	t.deepEqual(codes({probe: failed(1, 2)}), ['server-needed']);
+	t.deepEqual(codes({probe: failed(1, 2), failedForMs: 0}), ['markers-unreadable']);
+	t.deepEqual(codes({probe: failed(1, 2, 3)}), ['markers-unreadable']);
+});

@@ -175,7 +175,7 @@ test('join: plans the steps for a third server', t => {
 		,
 		adopt,
 	] = result.steps;
-	t.like(result.change, {forced: false, by: uuidOf(3)});
+	t.like(result.change, {by: uuidOf(3)});
 	t.like(change, {change: {kind: 'join', subject: uuidOf(3), by: uuidOf(3), startedAt: NOW}});
 	const members = [uuidOf(1), uuidOf(2), uuidOf(4)];
 	t.deepEqual(announce, {kind: 'announce', members});
@@ -258,7 +258,7 @@ const refusedJoins: ReadonlyArray<readonly [string, ClusterObservation, RegExp]>
 	[
 		'a second filesystem',
 		withResponses(joining, [4, makePeerResponse(4, setOf(1, [4], filesystemOf(2)))]),
-		/node h4 .*Choose the filesystem to keep.*mv \S+state\.json /,
+		/node h4 .*hfs_config recover --keep/,
 	],
 	[
 		'already sixteen servers',
@@ -292,8 +292,8 @@ test('serve: chooses between bootstrap and join', t => {
 // — retire —
 
 const three = setOf(3, [1, 2, 3]);
-const retire = (observation: ClusterObservation, n: number, force = false): PlanResult =>
-	planRetire(observation, {subject: uuidOf(n), force});
+const retire = (observation: ClusterObservation, n: number): PlanResult =>
+	planRetire(observation, {subject: uuidOf(n)});
 
 test('retire: plans the steps for the local server', t => {
 	const result = retire(makeObservation(2, three), 2);
@@ -427,77 +427,11 @@ const refusedRetirements: ReadonlyArray<readonly [string, ClusterObservation, nu
 		'two filesystems',
 		withResponses(thirdLost, [4, makePeerResponse(4, setOf(1, [4], filesystemOf(2)))]),
 		3,
-		/Choose the filesystem to keep/,
+		/hfs_config recover --keep/,
 	],
 ];
 for (const [name, observation, n, expected] of refusedRetirements)
-	test(`retire refused: ${name}`, t => t.regex(refusal(retire(observation, n, true)), expected));
-
-const firstOfTwoLost = {...withoutServer(makeObservation(2, two), two, 1), verdict: unknown};
-
-test('retire: requires --force for the dead first server of two', t => {
-	t.regex(refusal(retire(firstOfTwoLost, 1)), /only partitioned.*retire 00000001-.* --force/);
-	const result = retire(firstOfTwoLost, 1, true);
-	t.deepEqual(steps(result), [
-		'closeGate',
-		'prepareServers',
-		'startBricks',
-		'mountMaintenance',
-		'decide',
-		'writeRecord',
-		'matchMarkers',
-		'removeChange',
-		'adopt',
-		'unlock',
-	]);
-	if (result.kind !== 'plan') return;
-	t.deepEqual(result.to, setOf(100, [2], FS, firstAttempt(2)));
-	t.deepEqual(result.steps[6], {kind: 'matchMarkers', set: result.to});
-	t.deepEqual(result.steps[1], {kind: 'prepareServers', servers: [uuidOf(2)]});
-	t.like(result.change, {forced: true});
-	t.like(result.steps[5], {record: {givenUp: uuidOf(1)}});
-	t.true(result.warnings.some(w => /h1 .*never be started/.test(w)));
-});
-
-test('retire: accepts the dead first server of two even if nothing is mounted', t => {
-	t.is(retire({...firstOfTwoLost, verdict: undefined}, 1, true).kind, 'plan');
-});
-
-test('retire: refuses --force where it would be unsafe', t => {
-	t.regex(refusal(retire({...firstOfTwoLost, up: uuids(1, 2)}, 1, true)), /alive/);
-	t.regex(
-		refusal(retire(withResponses(firstOfTwoLost, [1, makePeerResponse(1, setOf(2, [1, 2]))]), 1, true)),
-		/alive/,
-	);
-	const newer = withResponses(firstOfTwoLost, [3, makePeerResponse(3, setOf(3, [1]), {servers: []})]);
-	t.regex(refusal(retire(newer, 1, true)), /knows epoch 3, but this node only epoch 2.*h1 /s);
-	t.regex(
-		refusal(retire(withResponses(firstOfTwoLost, [3, makePeerResponse(3, two)]), 1, true)),
-		/BUSY.*h3 .*has a connection/,
-	);
-	// An unreachable member may know a newer set.
-	t.regex(
-		refusal(retire(withResponses(firstOfTwoLost, [1, UNRESPONSIVE], [3, UNRESPONSIVE]), 1, true)),
-		/unreachable members.*: h3 /,
-	);
-	const strangers = firstOfTwoLost.members!.map(member => ({...member, joined: member.uuid !== uuidOf(3)}));
-	const withStranger = {
-		...withResponses(firstOfTwoLost, [1, UNRESPONSIVE], [3, UNRESPONSIVE]),
-		members: strangers,
-	};
-	t.is(retire(withStranger, 1, true).kind, 'plan', 'a peer that has not joined knows no set');
-	t.regex(
-		refusal(retire({...firstOfTwoLost, members: null}, 1, true)),
-		/cannot list the members of the cluster/,
-	);
-	const member = {...withoutServer(makeObservation(4, two), two, 1), verdict: unknown, up: uuids()};
-	t.regex(refusal(retire(member, 1, true)), /Run it on h2 /);
-	t.regex(
-		refusal(retire({...firstOfTwoLost, state: {...firstOfTwoLost.state!, brick: null}}, 1, true)),
-		/STATE_INVALID/,
-	);
-	t.regex(refusal(retire(firstOfTwoLost, 2, true)), /until it is verified/);
-});
+	test(`retire refused: ${name}`, t => t.regex(refusal(retire(observation, n)), expected));
 
 // — descriptions —
 
@@ -507,7 +441,6 @@ test('describes every kind of step differently', t => {
 		planJoin(joining),
 		retire(makeObservation(2, three), 2),
 		retire(thirdLost, 3),
-		retire(firstOfTwoLost, 1, true),
 	];
 	const sentences = new Map<string, string>();
 	for (const plan of plans)
@@ -516,7 +449,7 @@ test('describes every kind of step differently', t => {
 				step.kind,
 				describeStep(step, uuid => `<${uuid.slice(0, 8)}>`),
 			);
-	t.is(sentences.size, 22, 'every kind of step is in one of the plans');
+	t.is(sentences.size, 21, 'every kind of step is in one of the plans');
 	t.is(new Set(sentences.values()).size, sentences.size);
 	for (const sentence of sentences.values()) t.regex(sentence, /^[a-z][^\n]+[^.]$/);
 	t.is(

@@ -166,7 +166,6 @@ const CHANGE = {
 	subject: uuidOf(4),
 	by: uuidOf(4),
 	startedAt: '2026-01-01T00:00:00.000Z',
-	forced: false,
 } as const;
 const pending = makeState({pending: {change: CHANGE, promised: 0, accepted: null}});
 
@@ -180,12 +179,8 @@ test('only runs the brick under the new name during a pending change, until that
 	t.is(kind({state: pending, orphaned: true, newestKnown: CHANGE.to}), 'adopt');
 });
 
-test('completes a forced change before following an older set', t => {
-	const change = {...CHANGE, kind: 'retire', to: setOf(100, 2, 3), subject: uuidOf(1), forced: true} as const;
-	const state = makeState({pending: {change, promised: 0, accepted: null}});
-	t.is(kind({state, orphaned: true, newestKnown: setOf(4, 1)}), 'settle');
-	t.is(kind({state, orphaned: true, newestKnown: setOf(100, 2, 3)}), 'become-retired');
-	t.is(kind({state: pending, orphaned: true, newestKnown: setOf(4, 2)}), 'become-retired');
+test('drops a pending change for the set of a recovery', t => {
+	t.is(kind({state: pending, orphaned: true, newestKnown: setOf(1000, 2)}), 'become-retired');
 });
 
 test('does not retire a joining node because the old set excludes it', t => {

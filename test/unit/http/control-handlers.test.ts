@@ -1,28 +1,10 @@
-/** The daemon's handlers for retire, log and validate. */
+/** The daemon's handlers for log and validate. */
 import test from 'ava';
 import {type ControlOptions, DaemonControl} from '../../../src/http/control-handlers.ts';
 import {type LogLine} from '../../../src/journal/log.ts';
 import {type NodeUuid} from '../../../src/membership/ids.ts';
 import {makeJournalRecord} from '../../support/memory-journal.ts';
 import {uuidOf} from '../../support/sets.ts';
-
-test('logs a forced retirement only if it succeeds', async t => {
-	const logged: string[] = [];
-	let retire = async (): Promise<string> => Promise.reject(new Error('h3 is alive'));
-	// The cast is safe: the request uses only these parts.
-	const control = new DaemonControl({
-		backend: 'gluster',
-		node: {self: uuidOf(1), ports: {log: (text: string) => logged.push(text)}},
-		changes: {retire: async () => retire()},
-	} as unknown as ControlOptions);
-	const context = {signal: new AbortController().signal, progress: () => undefined, line: () => undefined};
-	const request = {node: uuidOf(3), force: true};
-	await t.throwsAsync(control.retire(request, context), {message: 'h3 is alive'});
-	t.deepEqual(logged, []);
-	retire = async () => Promise.resolve('done');
-	t.is((await control.retire(request, context)).text, 'done');
-	t.regex(logged.join(), new RegExp(`^forced by the operator, .*${uuidOf(3)}`));
-});
 
 test('log --follow sends each record once and ends with an error when the daemon stops', async t => {
 	const recordAt = (node: NodeUuid, counter: number): LogLine => ({

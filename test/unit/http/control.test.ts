@@ -25,7 +25,7 @@ test('each operation reaches its handler with its arguments', async t => {
 	t.deepEqual(await runControl('/v1/serve', {bootstrap: true, wait: false}, ignoreProgress, options), {
 		text: 'serve done',
 	});
-	await runControl('/v1/retire', {node: NODE_B, force: true}, ignoreProgress, options);
+	await runControl('/v1/retire', {node: NODE_B}, ignoreProgress, options);
 	await runControl('/v1/retire', {}, ignoreProgress, options);
 	await runControl('/v1/init', {}, ignoreProgress, options);
 	t.is((await runControl('/v1/heal', {}, ignoreProgress, options)).health, 'degraded');
@@ -36,8 +36,8 @@ test('each operation reaches its handler with its arguments', async t => {
 	await runControl('/v1/remount', {}, ignoreProgress, options);
 	t.deepEqual(node.calls, [
 		{name: 'serve', request: {bootstrap: true, rebuild: false, wait: false}},
-		{name: 'retire', request: {node: NODE_B, force: true}},
-		{name: 'retire', request: {node: undefined, force: false}},
+		{name: 'retire', request: {node: NODE_B}},
+		{name: 'retire', request: {node: undefined}},
 		{name: 'init', request: {tree: undefined}},
 		{name: 'heal', request: {keep: undefined}},
 		{name: 'heal', request: {keep: NODE_B}},

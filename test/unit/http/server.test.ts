@@ -205,7 +205,6 @@ test('parses a change request and its reply', async t => {
 		subject: NODE_B,
 		by: NODE_B,
 		startedAt: '2026-01-02T03:04:05.000Z',
-		forced: false,
 	};
 	const post = async (question: unknown) =>
 		send(node, PEER_PATHS.change, {change, question, reason: 'a test'});

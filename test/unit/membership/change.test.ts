@@ -15,7 +15,6 @@ const join: ChangeIntent = {
 	subject: uuidOf(3),
 	by: uuidOf(3),
 	startedAt: NOW,
-	forced: false,
 };
 const retire: ChangeIntent = {
 	...join,
@@ -24,11 +23,10 @@ const retire: ChangeIntent = {
 	to: setOf(3, [1, 3]),
 	subject: uuidOf(2),
 };
-const forced: ChangeIntent = {...retire, to: setOf(100, [1, 3]), forced: true};
 const bootstrap: ChangeIntent = {...join, kind: 'found', from: null, to: setOf(1, [1]), subject: uuidOf(1)};
 
-for (const change of [join, retire, forced, bootstrap]) {
-	test(`round-trips a change of kind ${change.kind}${change.forced ? ' with force' : ''}`, t => {
+for (const change of [join, retire, bootstrap]) {
+	test(`round-trips a change of kind ${change.kind}`, t => {
 		t.deepEqual(parseChange(encodeBytes(formatChange(change))), {kind: 'change', change});
 	});
 }
@@ -46,8 +44,6 @@ const inconsistent: ReadonlyArray<readonly [string, ChangeIntent]> = [
 	['a join that also removes a server', {...join, to: setOf(2, [1, 3, 4])}],
 	['a new server that is not last', {...join, to: setOf(2, [3, 1, 2])}],
 	['reordered servers', {...join, to: setOf(2, [2, 1, 3])}],
-	['a forced change to the next epoch', {...retire, forced: true}],
-	['a forced epoch without force', {...forced, forced: false}],
 	['another filesystem', {...join, to: setOf(2, [1, 2, 3], filesystemOf(2))}],
 	['a retirement that adds', {...join, kind: 'retire'}],
 	['a bootstrap with an old set', {...bootstrap, from: setOf(1, [1])}],

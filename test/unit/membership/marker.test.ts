@@ -35,8 +35,8 @@ test('round-trips a record with its server order and forcibly retired server', t
 		kind: 'record',
 		record: {...record, set: setOf(3, [2, 1, 3])},
 	});
-	const forced = {...makeSetRecord(setOf(4, [2], undefined, 9)), givenUp: uuidOf(1)};
-	t.deepEqual(parseSetRecord(encodeBytes(formatSetRecord(forced))), {kind: 'record', record: forced});
+	const later = makeSetRecord(setOf(4, [2], undefined, 9));
+	t.deepEqual(parseSetRecord(encodeBytes(formatSetRecord(later))), {kind: 'record', record: later});
 });
 
 test('treats a missing record as absent and an empty one as invalid', t => {

@@ -25,7 +25,6 @@ const state: NodeState = {
 			subject: uuidOf(3),
 			by: uuidOf(3),
 			startedAt: NOW,
-			forced: false,
 		},
 		promised: 33,
 		accepted: {ballot: 33, word: 'go'},
@@ -70,7 +69,7 @@ test('upgrades format 1 with defaults, turning its next set into a pending chang
 		const parsed = parseNodeState(encodeBytes({...first, next}));
 		if (parsed.kind !== 'state') return t.fail();
 		t.like(parsed.state.pending, {promised: 0, accepted: null});
-		t.like(parsed.state.pending?.change, {kind, subject, by: subject, forced: false});
+		t.like(parsed.state.pending?.change, {kind, subject, by: subject});
 		t.deepEqual([parsed.state.pending?.change.from, parsed.state.pending?.change.to], [set, next]);
 	}
 	t.deepEqual(parseNodeState(encodeBytes({...first, next: set})), {kind: 'state', state: read});

@@ -35,6 +35,7 @@ const samples: {readonly [Code in ReasonCode]: Reason} = {
 	'epoch-differs': reasonFor.epochDiffers('.hekafs/set', setOf(3, [1, 2, 3]), set),
 	'filesystem-differs': reasonFor.filesystemDiffers('.hekafs/set', filesystemOf(2), FS),
 	'two-filesystems': reasonFor.twoFilesystems(FS, {...set, filesystemId: filesystemOf(2)}),
+	'server-needed': reasonFor.serverNeeded(setOf(3, [1, 2, 3]), uuids(1, 2), 'Input/output error'),
 	'no-quorum': reasonFor.noQuorum(set, uuids(2)),
 	changing: reasonFor.changing('h3 joins'),
 	retired: reasonFor.retired(set),
@@ -77,7 +78,13 @@ test('names the subject of a reason', t => {
 	t.true(samples['marker-foreign'].text.includes(uuidOf(3)));
 	t.true(samples['marker-invalid'].text.includes('.hekafs/markers/a\\nb'));
 	t.regex(samples['no-quorum'].text, /1 of 2 .* down: h1 /);
-	t.regex(reasonFor.noQuorum(set, uuids(1, 2)).remedy, /retire NODE/);
+	t.regex(samples['no-quorum'].remedy, /If it is permanently lost, run `hfs_config recover`/);
+	t.regex(samples['server-needed'].remedy, /^Start hekafsd on h3 /);
+	t.regex(
+		reasonFor.serverNeeded(setOf(1, [1, 2, 3, 4, 5]), uuids(1, 2, 3), 'x').remedy,
+		/on h4, h5 .* they are/,
+	);
+	t.regex(reasonFor.recoveredElsewhere(setOf(1000, [3])).text, /now served by h3 /);
 	t.regex(reasonFor.epochDiffers('marker x', 3 as Epoch, set).text, /epoch 3, but epoch 2/);
 	// An age would be wrong by the time the reason is read.
 	t.regex(samples['reading-mirror'].text, /mirror, as of 1970-01-01T00:00:00.000Z$/);
@@ -105,10 +112,7 @@ test('gives a remedy that writes a valid marker', t => {
 
 test('never advises a change of the server set that would be refused', t => {
 	t.regex(samples['marker-missing'].remedy, /^Restore the marker.*retire` afterwards/);
-	t.regex(
-		samples['two-filesystems'].remedy,
-		/including clients, stop hekafsd .*state\.json .*When all of them are stopped, start/,
-	);
+	t.regex(samples['two-filesystems'].remedy, /^Run `hfs_config recover --keep`/);
 	t.notRegex(samples['two-filesystems'].remedy, /retire/);
 });
 

@@ -2,7 +2,8 @@ import fc from 'fast-check';
 import test from 'ava';
 import {
 	isUuid,
-	forcedEpoch,
+	getLineage,
+	recoveryEpoch,
 	nextEpoch,
 	parseEpoch,
 	parseFilesystemId,
@@ -73,8 +74,13 @@ test('parses identifiers and advances epochs', t => {
 	t.is(parseEpoch('1'), undefined);
 	t.is(parseEpoch(0), undefined);
 	t.is<number, number>(nextEpoch(parseEpoch(1)!), 2);
-	t.deepEqual<number[], number[]>(
-		[1, 99, 100, 250].map(n => forcedEpoch(parseEpoch(n)!)),
-		[100, 100, 200, 300],
-	);
+});
+
+test('a recovery starts a later lineage than any known one and any earlier recovery, even with a wrong clock', t => {
+	const nowMs = Date.UTC(2027, 0, 1);
+	const first = recoveryEpoch(7, nowMs);
+	t.true(getLineage(first) > getLineage(7));
+	t.is(getLineage(nextEpoch(first)), getLineage(first));
+	t.true(getLineage(recoveryEpoch(7, nowMs + 1000)) > getLineage(first + 50));
+	t.true(getLineage(recoveryEpoch(first + 50, 0)) > getLineage(first));
 });

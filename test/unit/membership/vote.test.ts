@@ -18,7 +18,7 @@ import {
 import {FS, NOW, setOf, uuidOf, uuids} from '../../support/sets.ts';
 
 const S = setOf(3, [1, 2, 3]);
-const changeTo = (numbers: readonly number[], attempt: number, forced = false, from = S): SetChange => ({
+const changeTo = (numbers: readonly number[], attempt: number, from = S): SetChange => ({
 	format: 1,
 	kind: numbers.length > from.servers.length ? 'join' : 'retire',
 	from,
@@ -26,7 +26,6 @@ const changeTo = (numbers: readonly number[], attempt: number, forced = false, f
 	subject: uuidOf(4),
 	by: uuidOf(4),
 	startedAt: NOW,
-	forced,
 });
 const A = changeTo([1, 2, 3, 4], 10);
 const B = changeTo([1, 2, 3, 5], 20);
@@ -79,13 +78,6 @@ test('permanently closes an abandoned attempt and all earlier ones', t => {
 	t.is(send(inB, A, {kind: 'abandon'})[0].pending?.change, B);
 });
 
-test('abandons only the forced attempt, since the lost server may have decided an earlier one', t => {
-	const forced = {...B, forced: true};
-	t.is(send(prepared, forced, {kind: 'abandon'})[0].pending?.change, A);
-	const [inForced] = send(fresh, forced, {kind: 'prepare'});
-	t.deepEqual(send(inForced, forced, {kind: 'abandon'})[0], {set: S, closed: 0, pending: null});
-});
-
 test('takes part in one attempt at a time: never in an earlier one, and in a later one only afterwards', t => {
 	t.deepEqual(send(prepared, B, {kind: 'prepare'}), [prepared, {kind: 'busy'}]);
 	const [inB] = send(fresh, B, {kind: 'prepare'});
@@ -93,7 +85,7 @@ test('takes part in one attempt at a time: never in an earlier one, and in a lat
 });
 
 test('responds with behind or moved for a change from another set', t => {
-	const next = changeTo([1, 2, 3], 5, false, A.to);
+	const next = changeTo([1, 2, 3], 5, A.to);
 	t.deepEqual(send(fresh, next, {kind: 'prepare'})[1], {kind: 'behind'});
 	t.deepEqual(send({set: A.to, closed: 0, pending: null}, B, {kind: 'prepare'})[1], {
 		kind: 'moved',
@@ -153,11 +145,10 @@ test('decides once a quorum has accepted', t => {
 	});
 });
 
-test('needs an AFR quorum of the old set or, if forced, all remaining servers', t => {
+test('needs an AFR quorum of the old set', t => {
 	const two = setOf(2, [1, 2]);
-	t.true(canDecide(changeTo([1, 2, 3], 1, false, two), uuids(1)));
-	t.false(canDecide(changeTo([1, 2, 3], 1, false, two), uuids(2)));
-	t.true(canDecide(changeTo([2], 1, true, two), uuids(2)));
+	t.true(canDecide(changeTo([1, 2, 3], 1, two), uuids(1)));
+	t.false(canDecide(changeTo([1, 2, 3], 1, two), uuids(2)));
 });
 
 test('generates increasing ballots and attempts that differ between nodes', t => {
@@ -182,7 +173,7 @@ interface Round {
 test('reaches at most one decision per attempt, in any order of messages', t => {
 	const servers = [1, 2, 3, 4];
 	const from = setOf(3, servers);
-	const change = changeTo([1, 2, 3, 4, 5], 10, false, from);
+	const change = changeTo([1, 2, 3, 4, 5], 10, from);
 	const deliver = fc.record({coordinator: fc.nat(3), server: fc.nat(3), lost: fc.boolean()});
 	let decided = 0;
 	fc.assert(

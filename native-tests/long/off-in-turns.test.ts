@@ -1,0 +1,72 @@
+/** Servers are down in turn, so that the two that run have each missed changes. */
+import {createAdmin} from '../support/admin.ts';
+import {Cluster, ROOT, waitForSentinel} from '../support/cluster.ts';
+import {runDoctor} from '../support/doctor.ts';
+import {stopHekafsd} from '../support/host-daemons.ts';
+import {listMirroredTree, listTree, makeVariedTree, waitForReasonLine} from '../support/recovery.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {runDocumentSection} from '../support/run-documented.ts';
+
+const NEEDS = [...LAB, 'gluster'] as const;
+
+const MISSED = ['missed-by-h1', 'missed-by-h2'];
+
+/** Stops h3 after h1 and h2 have each missed a new file. @returns The listing of the tree without these files. */
+const stopInTurns = async (cluster: Cluster): Promise<string> => {
+	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	await makeVariedTree(h3);
+	const listing = await listMirroredTree([h1, h2, h3]);
+	await stopHekafsd(cluster.daemon(h1));
+	await waitForSentinel(h3, 'degraded', true);
+	await h3.writeFile(`${ROOT}/missed-by-h1`, '');
+	await stopHekafsd(cluster.daemon(h2));
+	await waitForReasonLine(h3, 'no-quorum');
+	await cluster.start(h1);
+	for (const host of [h1, h3]) await waitForSentinel(host, 'writable', true);
+	await h3.writeFile(`${ROOT}/missed-by-h2`, '');
+	await stopHekafsd(cluster.daemon(h3));
+	await cluster.start(h2);
+	return listing;
+};
+
+nativeTest(
+	NEEDS,
+	'reason and doctor name the server to start, on a mounted node and on one that has just started',
+	async t => {
+		await using cluster = await Cluster.startServing(3);
+		const original = await stopInTurns(cluster);
+		for (const host of [cluster.host(1), cluster.host(2)])
+			t.regex(await waitForReasonLine(host, 'server-needed'), /\tStart hekafsd on h3 /);
+		const {remedy} = (await runDoctor(cluster.host(1))).findings.find(({code}) => code === 'server-needed')!;
+		t.is(remedy.on, 'h3');
+		t.is((await (await createAdmin(cluster.host(3))).bash(remedy.command!)).exitCode, 0);
+		for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
+		await cluster.host(1).run(['rm', ...MISSED.map(name => `${ROOT}/${name}`)]);
+		for (const host of cluster.lab.hosts) t.is(await listTree(host), original, host.name);
+	},
+);
+
+nativeTest(
+	NEEDS,
+	'if that server is lost, a recovery names and archives the file that it gives up',
+	async t => {
+		await using cluster = await Cluster.startServing(3);
+		const [h1, h2] = [cluster.host(1), cluster.host(2)];
+		const original = await stopInTurns(cluster);
+		await waitForReasonLine(h1, 'server-needed');
+		const printed = await runDocumentSection(
+			t,
+			await createAdmin(h2),
+			'docs/OPERATING.md',
+			'Recovering a cluster',
+			{
+				'recover ': 'recover --yes ',
+			},
+		);
+		for (const host of [h1, h2]) await waitForSentinel(host, 'healthy', true);
+		t.regex(printed, /only in other sources.*: missed-by-h1$/m);
+		await h2.shell('ls /var/lib/hekafs/retired/*/missed-by-h1');
+		await h1.run(['rm', `${ROOT}/missed-by-h2`]);
+		for (const host of [h1, h2]) t.is(await listTree(host), original, host.name);
+	},
+);

@@ -1,0 +1,70 @@
+/** Interrupts `hfs_config recover` at each of its steps, and runs it again. */
+import {PAUSE_DIRECTORY} from '../crash/crash-lab.ts';
+import {Cluster, fetchStatus, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
+import {stopHekafsd} from '../support/host-daemons.ts';
+import {
+	bootTogether,
+	listMirroredTree,
+	listTree,
+	makeVariedTree,
+	waitForReasonLine,
+} from '../support/recovery.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+/** The pause points of src/recovery/. The state file is written between the two lists. */
+const BEFORE_COMMIT = ['fetch', 'brick', 'history', 'files', 'check', 'commit'];
+const AFTER_COMMIT = ['archive', 'switch'];
+
+for (const fault of ['kill', 'power cut'] as const)
+	nativeTest([...LAB, 'gluster'], `a ${fault} at any step of a recovery loses nothing`, async t => {
+		await using cluster = await Cluster.startServing(2, 2, {env: {HEKAFS_PAUSE_DIR: PAUSE_DIRECTORY}});
+		const [h1, h2] = [cluster.host(1), cluster.host(2)];
+		await makeVariedTree(h1);
+		const history = await runHfsConfig(h1, 'history', 'tenants/acme/uid', '--json');
+		const original = await listMirroredTree([h2]);
+
+		const interruptAt = async (step: string): Promise<void> => {
+			t.log(step);
+			await waitForReasonLine(h2, 'no-quorum');
+			await h2.shell(
+				`mkdir -p ${PAUSE_DIRECTORY} && cd ${PAUSE_DIRECTORY} && rm -f * && echo recover:${step} > at`,
+			);
+			const command = h2.hfs(['recover', '--yes'], {timeoutMs: 180_000});
+			const isPaused = async (): Promise<boolean> => h2.exists(`${PAUSE_DIRECTORY}/paused`);
+			await waitFor(isPaused, {what: `the recovery reaches ${step}`, deadlineMs: 150_000});
+			if (fault === 'power cut') {
+				await h2.powerOff();
+				await bootTogether(cluster, [h2]);
+			} else {
+				cluster.daemon(h2).signal('SIGKILL');
+				await cluster.daemon(h2).exited;
+				await cluster.start(h2);
+			}
+			t.not((await command).exitCode, 0);
+		};
+
+		const {epoch} = (await fetchStatus(h2)).set!;
+		await stopHekafsd(cluster.daemon(h1));
+		for (const step of BEFORE_COMMIT) {
+			await interruptAt(step);
+			t.is((await fetchStatus(h2)).set?.epoch, epoch);
+			await waitForReasonLine(h2, 'reading-mirror');
+			t.is(await listTree(h2), original, step);
+		}
+		for (const step of AFTER_COMMIT) {
+			await interruptAt(step);
+			await waitForSentinel(h2, 'healthy', true);
+			t.is(await listTree(h2), original, step);
+			t.is(await runHfsConfig(h2, 'history', 'tenants/acme/uid', '--json'), history);
+			t.regex((await h2.hfs(['recover', '--yes'])).stderr, /nothing to recover/);
+			if (step === AFTER_COMMIT.at(-1)) break;
+			// Makes h1 the first of two servers again, and stops it.
+			await cluster.start(h1);
+			await waitForSentinel(h1, 'healthy', true);
+			await runHfsConfig(h1, 'serve');
+			await runHfsConfig(h2, 'serve', '--rebuild');
+			await listMirroredTree([h2]);
+			await stopHekafsd(cluster.daemon(h1));
+		}
+	});

@@ -1,0 +1,117 @@
+/** Which source a recovery takes, and when it is refused. */
+import test from 'ava';
+import {reasonFor} from '../../../src/membership/reasons.ts';
+import {type ServerSet} from '../../../src/membership/server-set.ts';
+import {encodeManifest} from '../../../src/recovery/manifest.ts';
+import {
+	chooseSources,
+	findLastSet,
+	requireLostQuorum,
+	type SurveyedSource,
+	type Survivor,
+} from '../../../src/recovery/plan.ts';
+import {type SourceKind} from '../../../src/recovery/protocol.ts';
+import {assumeBytePath} from '../../../src/util/byte-path.ts';
+import {filesystemOf, FS, setOf, uuidOf, uuids} from '../../support/sets.ts';
+
+const source = (
+	n: number,
+	kind: SourceKind,
+	ctimes: Record<string, number>,
+	lineageId: string = FS,
+): SurveyedSource => ({
+	node: uuidOf(n),
+	name: `h${n}`,
+	kind,
+	lineageId,
+	manifest: encodeManifest(new Map(Object.entries(ctimes).map(([path, ms]) => [assumeBytePath(path), ms]))),
+	bytes: 0,
+	omitted: 0,
+});
+const rank = (...found: readonly SurveyedSource[]): string =>
+	chooseSources(found, {})
+		.sources.map(({name, kind, missed}) => `${name} ${kind} ${missed}`)
+		.join(', ');
+
+const TREE = {'': 1, d: 3, 'd/a': 2, 'd/b': 3};
+
+test('prefers a brick to an equal mirror, and a newer mirror to a brick', t => {
+	t.is(rank(source(1, 'mirror', TREE), source(2, 'brick', TREE)), 'h2 brick 0, h1 mirror 0');
+	t.is(rank(source(2, 'brick', TREE), source(1, 'mirror', {...TREE, 'd/a': 4})), 'h1 mirror 0, h2 brick 1');
+});
+
+test('counts a removal as a change, also of a whole directory', t => {
+	t.is(
+		rank(source(1, 'brick', TREE), source(2, 'mirror', {'': 1, d: 4, 'd/a': 2})),
+		'h2 mirror 0, h1 brick 1',
+	);
+	t.is(rank(source(1, 'brick', TREE), source(2, 'mirror', {'': 4})), 'h2 mirror 0, h1 brick 1');
+});
+
+test('prefers a complete source to a partial one that has the latest change', t => {
+	const partial = source(1, 'brick', {'': 1, c: 9});
+	t.is(rank(partial, source(2, 'mirror', {...TREE, c: 1})), 'h2 mirror 1, h1 brick 3');
+});
+
+test('is not misled by a time in the future', t => {
+	const tree = {...TREE, future: 1e15};
+	t.is(rank(source(1, 'brick', tree), source(2, 'mirror', {...tree, 'd/a': 4})), 'h2 mirror 0, h1 brick 1');
+});
+
+test('prefers the latest lineage, and takes no history from another one', t => {
+	const found = [source(1, 'brick', {...TREE, 'd/a': 9}), source(2, 'mirror', TREE, `${FS}.17`)];
+	t.like(chooseSources(found, {}), {chosen: {name: 'h2'}, history: null});
+});
+
+test('takes the history from a brick if the files come from a mirror or an archive', t => {
+	const found = [source(1, 'brick', TREE), source(2, 'mirror', TREE)];
+	t.like(chooseSources(found, {use: {node: uuidOf(2), kind: 'mirror'}}), {
+		chosen: {name: 'h2'},
+		history: {name: 'h1'},
+	});
+	t.like(chooseSources(found, {directory: '/x'}), {chosen: null, history: {name: 'h1'}});
+	t.throws(() => chooseSources(found, {use: {node: uuidOf(2), kind: 'brick'}}), {message: /not available/});
+	t.throws(() => chooseSources([], {}), {message: /no reachable node/});
+});
+
+const SET = setOf(3, [1, 2, 3]);
+const survivor = (n: number, more: Partial<Survivor> = {}): Survivor => ({
+	node: {uuid: uuidOf(n), hostname: `h${n}`},
+	set: SET,
+	health: 'refusing',
+	verdict: 'unknown',
+	reasons: [],
+	...more,
+});
+const check =
+	(survivors: readonly Survivor[], bricks: readonly number[] = [], set: ServerSet = SET) =>
+	(): void =>
+		requireLostQuorum(survivors, set, uuids(...bricks));
+
+test('refuses while a quorum is up, is starting, or is seen by another node', t => {
+	const refused = {message: /nothing to recover/};
+	t.notThrows(check([survivor(3), survivor(4)], [3]));
+	t.throws(check([survivor(3)], [2, 3]), refused);
+	t.throws(check([survivor(2), survivor(3)]), refused);
+	t.throws(check([survivor(3), survivor(4, {verdict: 'agreed'})]), refused);
+});
+
+test('accepts servers whose bricks are lost, unusable or obsolete', t => {
+	t.notThrows(check([survivor(2, {reasons: [reasonFor.brickLost('x')]}), survivor(3)], [3]));
+	t.notThrows(check([survivor(2, {reasons: [reasonFor.serverNeeded(SET, uuids(2, 3), 'x')]})], [2, 3]));
+	t.notThrows(check([survivor(1, {verdict: 'agreed'})], [], setOf(1000, [4])));
+});
+
+test('refuses during a recovery on another node, and with two filesystems', t => {
+	// The cast: only the presence of the ID matters.
+	t.throws(check([survivor(4, {acting: 'x' as Survivor['acting']})]), {message: /^h4 is recovering/});
+	t.throws(() => findLastSet([survivor(1), survivor(2, {set: setOf(1, [2], filesystemOf(2))})]), {
+		message: /different filesystems/,
+	});
+	t.is(findLastSet([survivor(1), survivor(2, {set: setOf(4, [1, 2])})])?.epoch as number, 4);
+});
+
+test('names the paths that only other sources have', t => {
+	const found = [source(1, 'brick', {'': 5, one: 5}), source(2, 'brick', {'': 4, other: 4})];
+	t.like(chooseSources(found, {}).chosen, {name: 'h1', absent: {count: 1, examples: ['other']}});
+});
