@@ -37,6 +37,9 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 		members: 'List the nodes and their keys',
 		remove: 'Remove a node and revoke its key',
 		'rotate-key': "Replace this node's key",
+		'set-address': 'Record new names or addresses of nodes',
+		'reset-identity': 'Give a cloned machine its own identity',
+		'repair-glusterd': "Restore glusterd's UUID and peers",
 	},
 	'Inspect the cluster:': {
 		status: 'Show health, quorum and nodes',

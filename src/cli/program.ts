@@ -25,6 +25,7 @@ import {registerHistory, registerShow} from './history.ts';
 import {registerInit} from './init.ts';
 import {registerLocks} from './locks.ts';
 import {registerLog} from './log.ts';
+import {registerRepairGlusterd, registerResetIdentity, registerSetAddress} from './machine.ts';
 import {registerJoin, registerMembers, registerRemove, registerRotateKey, registerToken} from './members.ts';
 import {registerPlugins} from './plugins.ts';
 import {registerQuarantine} from './quarantine.ts';
@@ -62,6 +63,9 @@ const COMMANDS: readonly RegisterCommand[] = [
 	registerMembers,
 	registerRemove,
 	registerRotateKey,
+	registerSetAddress,
+	registerResetIdentity,
+	registerRepairGlusterd,
 	registerInit,
 	registerPlan,
 	registerHeal,

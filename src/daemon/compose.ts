@@ -34,6 +34,9 @@ import {Reporter} from '../http/reporter.ts';
 import {type HttpServer, startHttpServer} from '../http/server.ts';
 import {JournalCounter} from '../journal/journal-counter.ts';
 import {KeyStore} from '../keys/key-store.ts';
+import {findBoundUuid} from '../machine/bound-uuid.ts';
+import {archiveIdentity, isIdentityResetRequested} from '../machine/reset-identity.ts';
+import {MachineService} from '../machine/service.ts';
 import {Gate} from '../membership/gate.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
@@ -175,6 +178,7 @@ interface Components extends ReturnType<typeof createDiskFaultHandlers> {
 	readonly rollbackDetector: RollbackDetector;
 	readonly scrubber: Scrubber;
 	readonly trust: TrustService;
+	readonly machine: MachineService;
 	readonly client: PeerClient;
 	readonly changes: ChangeCoordinator;
 }
@@ -264,6 +268,7 @@ const buildComponents = (
 		credentials: keys,
 		notJoined: () => (backend === 'gluster' ? notJoinedReason({node, keys}) : undefined),
 		glusterd: backend === 'gluster',
+		glusterdProblem: () => machine.checkGlusterd(),
 		peerPort: config.peerPort,
 		glusterdDirectory: config.glusterdDir,
 		filesystemId: () => node.state?.filesystemId,
@@ -293,6 +298,14 @@ const buildComponents = (
 		atStep: createPauseHook(process.env['HEKAFS_PAUSE_DIR'], log),
 		...systemClock,
 	});
+	const machine: MachineService = new MachineService({
+		node,
+		keys,
+		discovery,
+		peers: client,
+		config,
+		onSuspensionChange: () => loop.requestTick(),
+	});
 	const members = () => discovery.members();
 	const invalidateLeases = async (): Promise<void> => slot.leases?.invalidate();
 	// After a failure the invalidation is repeated in the background.
@@ -304,7 +317,7 @@ const buildComponents = (
 	const peers = new PeerHandler(node, () => loop.requestTick(), allReady);
 	const loop: Controller = new Controller({
 		node,
-		clusterView: () => discovery.clusterView(),
+		clusterView: () => machine.extendView(discovery.clusterView()),
 		onDecision: decision => {
 			if (node.current?.set !== undefined) journal.followLineage(formatLineageId(node.current.set));
 			discovery.pollIfNeeded();
@@ -427,6 +440,7 @@ const buildComponents = (
 		loop,
 		changes,
 		backend,
+		suspension: () => machine.suspension,
 		run: config.run,
 	});
 	const guards: Pick<Components, 'rollbackDetector' | 'dirtyFlagCleaner' | 'fullDisk'> = {
@@ -450,6 +464,7 @@ const buildComponents = (
 		formerNames,
 		scrubber,
 		trust,
+		machine,
 		client,
 		changes,
 	};
@@ -555,6 +570,13 @@ const claimDirectories = async (
 	const keepMount = handover && generationDirectory(config.run, handover.generation);
 	debug('process %d, up for %d ms', process.pid, Math.round(performance.now()));
 	debug('cleaned up after a killed daemon: %o', await cleanStale(config.run, {keep, keepMount}));
+	// After a handover, the identity watcher restarts the daemon, which unmounts first.
+	if (handover === undefined && isIdentityResetRequested(config.state)) {
+		await cleanStale(config.run);
+		log(
+			`this machine gets a new identity; the old one is in ${await archiveIdentity(config.state, stateStore)}`,
+		);
+	}
 	return stateStore;
 };
 
@@ -602,6 +624,7 @@ const startComponents = async (
 		scrubber,
 		trust,
 		history,
+		machine,
 	}: Components,
 	overlay: Overlay,
 	handover: DaemonHandover | undefined,
@@ -623,7 +646,8 @@ const startComponents = async (
 		// Without a mount, the first decision has to wait for discovery.
 		if (node.current !== undefined) await waitForFirstDecision(node);
 		overlay.resume();
-		discovery.start(peers => {
+		discovery.start(async peers => {
+			await machine.handleDiscovery(peers);
 			void rollbackDetector.applyReports(discovery.reports());
 			scrubber.state.applyReports(discovery.reports());
 			history.clock.update();
@@ -696,6 +720,7 @@ export const startDaemon = async (
 			peers: withReachHandler(components.peers, discovery),
 			control: components.control,
 			trust: components.trust,
+			machine: components.machine,
 			withdrawal: components.withdrawal,
 			scrub: async request => components.scrubber.handleRequest(request),
 			recovery: createRecovery(config, components),
@@ -760,7 +785,11 @@ export const startDaemon = async (
 	components.history.start();
 	reporter.start();
 	stack.release();
-	const identity = new UuidWatcher(config, self, () => node.state);
+	const identity = new UuidWatcher(
+		config,
+		self,
+		() => node.state?.brick != null || findBoundUuid(node.state, keys) !== undefined,
+	);
 	return {
 		closed: Promise.race([overlay.closed, identity.changed]),
 		suspend: async save => {

@@ -255,7 +255,7 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 	reloader.setDaemon(daemon);
 	let reason = await Promise.race([signalled, daemon.closed]);
 	while (reason === 'renamed') {
-		writeToStderr('hekafsd: glusterd has assigned this node a UUID; restarting to use it\n');
+		writeToStderr('hekafsd: this node has a new UUID; restarting to use it\n');
 		crashRecovery.stop();
 		await daemon.stop();
 		daemon = await startDaemon(config, reloader, onMounted);

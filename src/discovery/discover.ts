@@ -2,6 +2,7 @@
 import createDebug from 'debug';
 import {type Credentials} from '../keys/key-store.ts';
 import {type NodeUuid} from '../membership/ids.ts';
+import {type Keyring} from '../membership/keyring.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {type Member} from '../membership/report.ts';
 import {
@@ -38,6 +39,8 @@ export interface DiscoverOptions {
 	readonly extraTargets?: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>> | undefined;
 	/** Selects the nodes to poll. Default: all. */
 	readonly selectTargets?: ((others: readonly NodeUuid[]) => ReadonlySet<NodeUuid>) | undefined;
+	/** Why glusterd's peers must be ignored; undefined if they apply. */
+	readonly glusterdProblem?: string | undefined;
 	/** Replaces `pollPeer` in tests. */
 	readonly poll?: ((peer: PollTarget, options: PeerPollOptions) => Promise<PeerAnswer>) | undefined;
 }
@@ -59,10 +62,11 @@ const parseCache = new WeakMap<ProgramOutput, ReturnType<typeof parsePeerStatus>
 
 /** Lists the other nodes with `gluster peer status`. Never rejects; a failure is returned in `problem`. */
 export const findMembers = async (
-	{run, self}: Pick<DiscoverOptions, 'run' | 'self'>,
+	{run, self, glusterdProblem}: Pick<DiscoverOptions, 'run' | 'self' | 'glusterdProblem'>,
 	signal: AbortSignal,
 ): Promise<Omit<DiscoveryResult, 'answers' | 'others'>> => {
 	const unknown = (problem: string) => ({members: null, problem, unidentified: []});
+	if (glusterdProblem !== undefined) return unknown(glusterdProblem);
 	try {
 		const output = await run('gluster', PEER_STATUS_ARGUMENTS, {timeoutMs: PEER_STATUS_TIMEOUT_MS, signal});
 		const status = parseCache.get(output) ?? parsePeerStatus(output);
@@ -75,16 +79,27 @@ export const findMembers = async (
 	}
 };
 
+/** Replaces a node's addresses by the one that `hfs_config set-address` has assigned, since the former may now be another node's. */
+export const withAssignedAddress = <T extends Pick<Member, 'uuid' | 'addresses'>>(
+	node: T,
+	keyring: Keyring | undefined,
+): T => {
+	const assigned = keyring?.findAddress(node.uuid);
+	return assigned === undefined ? node : {...node, addresses: [assigned]};
+};
+
 /** Merges the addresses of each node, with glusterd's names first. */
 const collectTargets = (
 	members: readonly Member[],
-	{extraTargets = [], self, port}: DiscoverOptions,
+	{extraTargets = [], self, port, credentials}: DiscoverOptions,
 ): readonly PollTarget[] => {
 	const addresses = new Map<NodeUuid, readonly string[]>();
 	for (const node of [...members, ...extraTargets])
 		if (node.uuid !== self)
 			addresses.set(node.uuid, [...new Set([...(addresses.get(node.uuid) ?? []), ...node.addresses])]);
-	return [...addresses].map(([uuid, list]) => ({uuid, addresses: list, port}));
+	return [...addresses].map(([uuid, list]) =>
+		withAssignedAddress({uuid, addresses: list, port}, credentials.keyring),
+	);
 };
 
 /** Finds the other nodes and polls them in parallel, each with its own deadline. Never rejects. */

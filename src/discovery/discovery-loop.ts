@@ -5,7 +5,7 @@ import {randomInt} from 'node:crypto';
 import {statSync} from 'node:fs';
 import {stat} from 'node:fs/promises';
 import path from 'node:path';
-import {discover, type DiscoveryResult, findMembers} from './discover.ts';
+import {discover, type DiscoveryResult, findMembers, withAssignedAddress} from './discover.ts';
 import {PEER_STATUS_ARGUMENTS} from './peer-status.ts';
 import {selectPollTargets} from './poll-targets.ts';
 import {run} from '../subprocess/command.ts';
@@ -32,6 +32,8 @@ export interface DiscoveryLoopOptions {
 	readonly notJoined: () => Reason | undefined;
 	/** False for a local backend, which has no cluster. */
 	readonly glusterd: boolean;
+	/** Why glusterd's peers are not this node's peers; undefined if they are. */
+	readonly glusterdProblem: () => Reason | undefined;
 	/** Usually /var/lib/glusterd. */
 	readonly glusterdDirectory: string;
 	/** Port of the other nodes' hekafsd. */
@@ -93,7 +95,7 @@ export class DiscoveryLoop {
 	#clusterView: ClusterView | undefined;
 	/** Sampled at the start of the last round: a node that has just joined must poll its peers before it acts. */
 	#notJoined: Reason | undefined;
-	#onRound: (peers: readonly Member[] | null) => void = () => undefined;
+	#onRound: (peers: readonly Member[] | null) => Promise<void> = async () => Promise.resolve();
 	/** Cancels the next round. */
 	#cancelTimer: () => void = () => undefined;
 	/** Starts a round at once; undefined while a round is running or due soon. */
@@ -108,16 +110,18 @@ export class DiscoveryLoop {
 
 	/**
 	 * Starts polling. Does nothing with a local backend.
-	 * @param onRound Called after each round with glusterd's peers, or with null if glusterd did not respond.
+	 * @param onRound Called after each round with glusterd's peers, or with null if glusterd did not respond. Must not
+	 *   reject. The next round waits for it.
 	 */
-	start(onRound: (peers: readonly Member[] | null) => void): void {
+	start(onRound: (peers: readonly Member[] | null) => Promise<void>): void {
 		if (!this.#options.glusterd) return;
 		this.#onRound = onRound;
 		const round = async (): Promise<void> => {
 			this.#startRound = undefined;
 			const {members} = await this.#poll(others => this.#selectTargets(others));
 			if (this.#abort.signal.aborted) return;
-			onRound(members);
+			await onRound(members);
+			if (this.#isStopped) return;
 			const steady = this.#isSteady;
 			this.#cancelTimer = setCoalescedTimeout(
 				steady ? this.#options.scaleInterval(STEADY_POLL_MS) : POLL_MS,
@@ -169,7 +173,7 @@ export class DiscoveryLoop {
 
 	/** Runs `pollAll` and notifies the controller. */
 	async refresh(): Promise<void> {
-		this.#onRound((await this.pollAll()).members);
+		await this.#onRound((await this.pollAll()).members);
 	}
 
 	/**
@@ -177,14 +181,21 @@ export class DiscoveryLoop {
 	 * @throws HekafsError HEKAFS_PROGRAM_FAILED if glusterd does not answer.
 	 */
 	async listPeers(): Promise<readonly NodeUuid[]> {
+		const lost = this.#options.glusterdProblem();
+		if (lost !== undefined) throw new HekafsError('HEKAFS_PROGRAM_FAILED', lost.text, {remedy: lost.remedy});
 		const {members, problem} = await findMembers({run, self: this.#options.self}, this.#abort.signal);
 		if (members !== null) return members.map(({uuid}) => uuid);
 		const {text, remedy} = reasonFor.membersUnknown(problem ?? '');
 		throw new HekafsError('HEKAFS_PROGRAM_FAILED', text, {remedy});
 	}
 
-	/** The members that glusterd listed last. The list is retained while glusterd is down. */
+	/** The members that glusterd listed last, at their current addresses. The list is retained while glusterd is down. */
 	members(): readonly Member[] {
+		return this.#members.map(member => withAssignedAddress(member, this.#options.credentials.keyring));
+	}
+
+	/** Like `members`, but with the addresses that glusterd has. */
+	listedMembers(): readonly Member[] {
 		return this.#members;
 	}
 
@@ -198,12 +209,14 @@ export class DiscoveryLoop {
 
 	/**
 	 * Lists a node's addresses, best first: where it last responded, then glusterd's names, then the one in the server
-	 * set.
+	 * set. An address from `hfs_config set-address` replaces them all.
 	 */
 	listAddresses(node: NodeUuid): readonly string[] {
+		const assigned = this.#options.credentials.keyring.findAddress(node);
+		if (assigned !== undefined) return [assigned];
 		const answer = this.#answers.get(node);
 		const lastUsed = answer?.kind === 'report' ? [answer.address] : [];
-		const named = this.members().find(member => member.uuid === node)?.addresses ?? [];
+		const named = this.#members.find(member => member.uuid === node)?.addresses ?? [];
 		const recorded = this.#options.servers().flatMap(({uuid, address}) => (uuid === node ? [address] : []));
 		return [...new Set([...lastUsed, ...named, ...recorded])];
 	}
@@ -231,6 +244,13 @@ export class DiscoveryLoop {
 				this.#options.servers().filter(({uuid}) => uuid !== this.#options.self),
 				this.#answers,
 			),
+			serverAddresses: new Map(
+				this.#options
+					.servers()
+					.flatMap(({uuid}) =>
+						this.#answers.get(uuid)?.kind === 'report' ? [[uuid, this.#displayName(uuid)] as const] : [],
+					),
+			),
 			fullServers: reports.filter(({space}) => space?.level === 'full').map(({node}) => node.uuid),
 			bricksDown: new Map(
 				reports.flatMap(({node, reasons}) =>
@@ -248,7 +268,9 @@ export class DiscoveryLoop {
 
 	#collectHints({members, problem}: DiscoveryResult): readonly Reason[] {
 		const unknown =
-			members === null ? [reasonFor.membersUnknown(problem ?? 'glusterd is not responding')] : [];
+			members === null && this.#options.glusterdProblem() === undefined
+				? [reasonFor.membersUnknown(problem ?? 'glusterd is not responding')]
+				: [];
 		const isServer = (node: NodeUuid): boolean => this.#options.servers().some(({uuid}) => uuid === node);
 		const unreachable = [...this.#answers].flatMap(([node, answer]) => {
 			if (answer.kind === 'report') return [];
@@ -267,6 +289,10 @@ export class DiscoveryLoop {
 
 	#hasJoined(node: NodeUuid): boolean {
 		return this.#options.credentials.keyring.findValidKeys(node).length > 0;
+	}
+
+	get #isStopped(): boolean {
+		return this.#abort.signal.aborted;
 	}
 
 	get #isSteady(): boolean {
@@ -307,13 +333,18 @@ export class DiscoveryLoop {
 	): Promise<DiscoveryResult> {
 		const {self, peerPort, servers, credentials} = this.#options;
 		const notJoined = this.#options.notJoined();
+		const glusterdProblem = this.#options.glusterdProblem()?.text;
 		const result = await discover(
 			{
 				self,
 				credentials,
 				port: peerPort,
 				selectTargets,
-				extraTargets: servers().map(({uuid, address}) => ({uuid, addresses: [address]})),
+				glusterdProblem,
+				extraTargets: [
+					...(glusterdProblem === undefined ? [] : this.#members),
+					...servers().map(({uuid, address}) => ({uuid, addresses: [address]})),
+				],
 				run: async (program, args, options) =>
 					args === PEER_STATUS_ARGUMENTS ? this.#runPeerStatus(options) : run(program, args, options),
 			},

@@ -1,6 +1,7 @@
 /** Turns observations into a diagnosis. Pure; never throws. */
 import {parseNodeUuid} from '../membership/ids.ts';
 import {checkAgreement} from './examine-agreement.ts';
+import {checkIdentity, dropIdentityConsequences} from './examine-identity.ts';
 import {checkMachine, combineResults} from './examine-machine.ts';
 import {checkMembers} from './examine-members.ts';
 import {checkLocalPorts} from './examine-ports.ts';
@@ -168,11 +169,12 @@ export const diagnose = (observed: Observations): Diagnosis => {
 	const all = combineResults([
 		checkMachine(observed),
 		checkKeys(observed),
+		checkIdentity(observed),
 		checkLocalPorts(observed),
 		checkMembers(observed),
 		checkAgreement(observed),
 	]);
-	const findings = mergeDuplicates(selectRootCauses(all.findings)).toSorted(
+	const findings = mergeDuplicates(selectRootCauses(dropIdentityConsequences(all.findings))).toSorted(
 		(a, b) => FINDING_CODES.indexOf(a.code) - FINDING_CODES.indexOf(b.code),
 	);
 	const unchecked = deduplicateUnchecked(all.unchecked);

@@ -9,6 +9,7 @@ import {type StatusReport} from '../membership/report.ts';
 import {type ServerSet, computeSetId} from '../membership/server-set.ts';
 import {describeSpace} from '../membership/space.ts';
 import {directMountCommand, hfsConfigCommand, diskUsageCommand, REMOTE_START_HEKAFSD} from './commands.ts';
+import {isIdentityCode} from './examine-identity.ts';
 import {linkDownFinding, seesServer} from './examine-links.ts';
 import {withFindings, combineResults, notChecked} from './examine-machine.ts';
 import {compareValidators} from './examine-validators.ts';
@@ -218,6 +219,10 @@ const chooseRemedy = (
 			return {on: null, command: null, text: reason.remedy};
 		case 'disk-full':
 			return {on: SERVER.exec(reason.text)?.[1] ?? null, command: null, text: reason.remedy};
+		case 'duplicate-node':
+		case 'node-cloned':
+		case 'address-changed':
+		case 'glusterd-reset':
 		case 'not-joined':
 		case 'peer-untrusted':
 		case 'mirror-incomplete':
@@ -271,7 +276,7 @@ const collectReasons = (report: StatusReport, on: string | null): readonly Repor
 	report.reasons.flatMap(reason => {
 		const code = toSpecificCode(reason);
 		// examine-trust.ts detects these two, even while hekafsd is down.
-		if (code === 'not-joined' || code === 'peer-untrusted') return [];
+		if (code === 'not-joined' || code === 'peer-untrusted' || isIdentityCode(code)) return [];
 		return isFindingCode(code) ? [{reason: {...reason, code}, report, on}] : [];
 	});
 

@@ -41,6 +41,8 @@ const WRITES_REFUSED = 'every affected node refuses writes';
 export const FINDING_CATALOGUE = {
 	'config-invalid': entry('settings', 'problem', 'hekafsd cannot start with invalid settings'),
 	'state-invalid': entry('settings', 'problem', 'hekafsd cannot start without a valid state file'),
+	'duplicate-node': entry('keys', 'problem', 'this machine runs no brick and refuses writes'),
+	'node-cloned': entry('keys', 'problem', 'the clone holds the key of a member, and gets no updates'),
 	'key-exposed': entry(
 		'keys',
 		'problem',
@@ -80,6 +82,16 @@ export const FINDING_CATALOGUE = {
 		'problem',
 		'the list of peers is unavailable, so no server can join or leave',
 	),
+	'glusterd-reset': entry(
+		'glusterd',
+		'problem',
+		'the filesystem works, but the node learns of no new members and cannot admit any',
+	),
+	'glusterd-outdated': entry(
+		'glusterd',
+		'warning',
+		'the filesystem works, but glusterd cannot reach these peers, so no node can be added',
+	),
 	'not-a-member': entry(
 		'glusterd',
 		'problem',
@@ -94,6 +106,11 @@ export const FINDING_CATALOGUE = {
 		'hekafsd',
 		'problem',
 		'the mount and the brick of this node are not monitored or repaired',
+	),
+	'address-changed': entry(
+		'names',
+		'problem',
+		'the other nodes do not reach that node, and a config server counts as down',
 	),
 	'name-unresolved': entry('names', 'problem', 'nodes cannot connect to each other by this name'),
 	'address-wrong': entry(
@@ -219,6 +236,7 @@ type NonFindingReason =
 	| 'retired'
 	| 'reading-mirror'
 	| 'peer-unreachable'
+	| 'not-reached'
 	| 'members-unknown';
 export type FindingReasonCode = Exclude<ReasonCode, NonFindingReason>;
 

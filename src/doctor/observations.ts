@@ -171,6 +171,8 @@ export interface Observations {
 	readonly keys: Observed<KeysObservation>;
 	readonly hasOpenssl: Observed<boolean>;
 	readonly glusterd: Observed<ServiceObservation>;
+	/** glusterd's addresses of the peers to which `hfs_config set-address` has assigned others. Default: none. */
+	readonly outdatedPeers?: readonly string[];
 	readonly programs: Observed<readonly ProgramObservation[]>;
 	readonly disks: readonly Observed<DiskObservation>[];
 	readonly xattr: Observed<XattrObservation>;

@@ -1,9 +1,12 @@
 /** Runs all of the doctor's probes, mostly in parallel, and collects the results. */
 import {networkInterfaces, hostname} from 'node:os';
 import {join} from 'node:path';
+import {withAssignedAddress} from '../discovery/discover.ts';
 import {readRequestLimits} from '../fuse/request-limits.ts';
 import {readNodeUuid} from '../gluster/glusterd-info.ts';
+import {findBoundUuid} from '../machine/bound-uuid.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
+import {type Keyring} from '../membership/keyring.ts';
 import {MAX_STATE_BYTES, type NodeState, parseNodeState} from '../membership/node-state.ts';
 import {type Member} from '../membership/report.ts';
 import {type ServerSet} from '../membership/server-set.ts';
@@ -135,6 +138,18 @@ const listKnownMembers = async (
 	return readPeerFiles(glusterdDir);
 };
 
+/**
+ * Lists glusterd's addresses that `hfs_config set-address` has superseded. glusterd connects to the first address in a
+ * peer's file, whereas `gluster peer status` shows the one that another glusterd last sent (observed in GlusterFS 10.3).
+ */
+const listOutdatedPeers = async (
+	{glusterdDir}: DaemonConfig,
+	keyring: Keyring | undefined,
+): Promise<readonly string[]> =>
+	(await readPeerFiles(glusterdDir).catch(() => [])).flatMap(({uuid, addresses: [address = uuid]}) =>
+		(keyring?.findAddress(uuid) ?? address) === address ? [] : [address],
+	);
+
 export interface CollectOptions {
 	readonly run: string;
 	readonly runIsDefault: boolean;
@@ -152,7 +167,7 @@ export const collectObservations = async ({
 	const {config, problems, pid, path} = await observeSettings(run);
 	const isGluster = config.backend.kind === 'gluster';
 	const state = await runProbe('state file', PROBE_TIMEOUT_MS, async () => readState(config.state));
-	const [uuid, fuse, daemon, membership, disks, programs, xattr, firewall, units, listening] =
+	const [glusterdUuid, fuse, daemon, membership, disks, programs, xattr, firewall, units, listening] =
 		await Promise.all([
 			readLocalUuid(config),
 			runProbe('/dev/fuse', PROBE_TIMEOUT_MS, observeFuse),
@@ -168,11 +183,12 @@ export const collectObservations = async ({
 	const keys = await runProbe('key and keyring', PROBE_TIMEOUT_MS, async () => loadKeys(config.state));
 	const credentials =
 		keys.kind === 'seen' && keys.value.kind === 'loaded' ? keys.value.credentials : undefined;
+	const uuid = findBoundUuid(state.kind === 'seen' ? state.value : null, credentials) ?? glusterdUuid;
 	const set = getLocalServerSet({report: daemon.report, state});
 	const others = await runProbe('members', PROBE_TIMEOUT_MS, async () => {
 		const all = listOtherNodes(await listKnownMembers(membership, daemon, config), set, uuid);
 		if (all.length === 0 && membership.members === undefined) throw membersUnknownError();
-		return all;
+		return all.map(member => withAssignedAddress(member, credentials?.keyring));
 	});
 	const list = others.kind === 'seen' ? others.value : [];
 	const ownBrick = state.kind === 'seen' ? state.value?.brick : undefined;
@@ -233,6 +249,7 @@ export const collectObservations = async ({
 		addresses: credentials ? identifyHolders(probes, credentials, uuid) : [],
 		hasOpenssl: await runProbe('openssl', PROBE_TIMEOUT_MS, async () => hasOpenssl(path)),
 		glusterd: membership.glusterd,
+		outdatedPeers: await listOutdatedPeers(config, credentials?.keyring),
 		programs,
 		disks,
 		xattr,

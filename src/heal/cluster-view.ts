@@ -26,7 +26,7 @@ export interface ClusterView {
 	readonly activeChanges: readonly SetId[];
 	/** Observations that may explain a problem but are not problems themselves, such as unreachable peers. */
 	readonly hints: readonly Reason[];
-	/** Why this node may not use its filesystem: it has no keyring, or its key was revoked. */
+	/** Why this node may not use its filesystem: it has no keyring, its key was revoked, or it is suspended (src/machine/). */
 	readonly notJoined?: Reason | undefined;
 	/** The address of an untrusted peer that claims to belong to a cluster. Used only for advice. */
 	readonly nearbyCluster?: string | undefined;
@@ -38,6 +38,12 @@ export interface ClusterView {
 	readonly failingDisks?: readonly Reason[];
 	/** The other servers that report their disks as within the reserve. */
 	readonly fullServers?: readonly NodeUuid[];
+	/** The address at which each other server's hekafsd responded to its latest poll. */
+	readonly serverAddresses?: ReadonlyMap<NodeUuid, string>;
+	/** Problems with the address, the identity or the glusterd of this machine, which do not suspend it. */
+	readonly machineProblems?: readonly Reason[];
+	/** The `address-changed` reason of each server that has contacted this node, but is not at its address. */
+	readonly movedServers?: ReadonlyMap<NodeUuid, Reason>;
 }
 
 /** Extracts the server sets from status reports. */

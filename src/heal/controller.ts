@@ -71,6 +71,8 @@ export class Controller {
 	/** When the last probe began; -Infinity forces a probe in the next tick. */
 	#probedAtMs = -Infinity;
 	#brickMissed = false;
+	/** `ClusterView.notJoined` as it was last recorded in the node's problems. */
+	#reportedNotJoined: Reason | undefined;
 	/**
 	 * Whether this node holds no locks, switched over by itself and has not been used since. Its own count of pending
 	 * heals would only repeat the servers' count and slow their healing, so it waits for their reports instead
@@ -253,6 +255,12 @@ export class Controller {
 			mountAlive: node.probe?.kind === 'seen' || ((await node.current?.alive()) ?? false),
 			unresponsiveForMs: node.unresponsiveForMs,
 			quorumBack: this.#quorumWatch.isBack,
+			hasOutdatedAddress:
+				probe?.kind === 'seen' &&
+				[...(clusterView().serverAddresses ?? [])].some(
+					([uuid, address]) =>
+						!probe.view.up.has(uuid) && (node.current?.addresses?.get(uuid) ?? address) !== address,
+				),
 			decision: this.#decision,
 		});
 	}
@@ -358,7 +366,8 @@ export class Controller {
 		// Recording it as a mount problem sends reads to the mirror at once.
 		const {notJoined} = clusterView();
 		if (notJoined !== undefined) node.problems.set('mount', notJoined);
-		else if (node.problems.get('mount')?.code === 'not-joined') node.problems.delete('mount');
+		else if (node.problems.get('mount') === this.#reportedNotJoined) node.problems.delete('mount');
+		this.#reportedNotJoined = notJoined;
 		this.#readSource.choose();
 		this.#decision = decideGate(this.#observeState());
 		const {gate} = node.ports;
@@ -495,7 +504,9 @@ export class Controller {
 					: []),
 				...node.problems.values(),
 				...(clusterView().failingDisks ?? []),
+				...(clusterView().machineProblems ?? []),
 			],
+			movedServers: clusterView().movedServers,
 			hints: clusterView().hints,
 			bricksDown: clusterView().bricksDown,
 			fullServers: new Set([

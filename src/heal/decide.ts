@@ -33,6 +33,8 @@ export interface ObservedState {
 	readonly bricksDown: ReadonlyMap<NodeUuid, Reason>;
 	/** The servers whose disks are within the reserve, by their own reports. Default: none. */
 	readonly fullServers?: ReadonlySet<NodeUuid> | undefined;
+	/** The `address-changed` reason of each server that is down because it has moved. Default: none. */
+	readonly movedServers?: ReadonlyMap<NodeUuid, Reason> | undefined;
 	/** Why nothing is mounted. */
 	readonly notMounted: Reason;
 	/** Whether this node has just started and is still mounting. File operations wait for that. */
@@ -95,6 +97,7 @@ export const decideGate = (observed: ObservedState): ControllerDecision => {
 			const isExpected = (isTransient || observed.switching !== undefined) && hasQuorum(set, reachable);
 			const cause = isExpected ? reasonFor.markersUnreadable(problem) : explainFailure(probe);
 			const reasons = [
+				...(observed.movedServers?.values() ?? []),
 				cause,
 				...explainBricksDown(observed, set, reachable),
 				...observed.problems,
@@ -123,7 +126,11 @@ const decideFromView = (
 	}
 	const down = mounted.servers
 		.filter(server => !up.has(server.uuid))
-		.map(server => reasonFor.serverDown(server, observed.bricksDown.get(server.uuid)));
+		.map(
+			server =>
+				observed.movedServers?.get(server.uuid) ??
+				reasonFor.serverDown(server, observed.bricksDown.get(server.uuid)),
+		);
 	// The split-brain resolver reports its own reason, with the number of files.
 	const hasSplitBrainReason = observed.problems.some(({code}) => code === 'split-brain');
 	const heals = healReasons(observed.heals).filter(

@@ -147,7 +147,9 @@ export class GlusterPorts implements MountPort, BrickPort {
 
 	async mount(set: ServerSet): Promise<GenerationMount> {
 		const generation = ++this.#generation as Generation;
-		return this.#wrapMount(set, generation, await mountGeneration(this.#mountOptions(set, generation)));
+		const addresses = this.#listAddresses(set);
+		const mount = await mountGeneration(this.#mountOptions(set, generation));
+		return {...this.#wrapMount(set, generation, mount), addresses};
 	}
 
 	/**
@@ -156,7 +158,11 @@ export class GlusterPorts implements MountPort, BrickPort {
 	async find(set: ServerSet, generation: Generation, isExact: boolean): Promise<GenerationMount | undefined> {
 		this.#generation = Math.max(this.#generation, generation);
 		const mount = await findGeneration(this.#mountOptions(set, generation), isExact);
-		return mount && this.#wrapMount(set, generation, mount);
+		return mount && {...this.#wrapMount(set, generation, mount), addresses: this.#listAddresses(set)};
+	}
+
+	#listAddresses({servers}: ServerSet): ReadonlyMap<NodeUuid, string> {
+		return new Map(servers.map(server => [server.uuid, this.addressOf(server)]));
 	}
 
 	#mountOptions(set: ServerSet, generation: Generation): ClientMountOptions {

@@ -30,6 +30,8 @@ export interface GenerationMount {
 	readonly connection?: number;
 	/** Process ID of the GlusterFS client that serves the mount. */
 	readonly clientPid?: number;
+	/** The address at which the client connects to each server. */
+	readonly addresses?: ReadonlyMap<NodeUuid, string>;
 	/** A separate queue for probes, so that they never wait behind a write. */
 	readonly probeStore: MetadataStore;
 	readonly store: MetadataStore;

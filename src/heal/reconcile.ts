@@ -73,6 +73,8 @@ export interface ReconcileInput {
 	readonly unresponsiveForMs: number;
 	/** Whether the current mount lacks quorum although a quorum of bricks accepts connections again. */
 	readonly quorumBack: boolean;
+	/** Whether the current mount lacks a server that responds at another address than the mount uses. */
+	readonly hasOutdatedAddress?: boolean;
 	readonly decision: ControllerDecision;
 }
 
@@ -127,6 +129,8 @@ export const chooseAction = (input: ReconcileInput): ReconcileAction => {
 	if (mounted.epoch < target.epoch)
 		return {kind: 'adopt', set: target, why: `epoch ${mounted.epoch} is outdated`};
 	if (input.quorumBack) return {kind: 'reconnect', set: target};
+	if (input.hasOutdatedAddress === true)
+		return {kind: 'adopt', set: target, why: 'a server has a new address'};
 	if ((directory !== undefined && input.brickRolledBack) || shouldRejoin(state, input.self))
 		return input.decision.verdict === 'agreed' ? {kind: 'rebuild-brick', directory} : {kind: 'none'};
 	return directory === undefined ? {kind: 'none'} : chooseSelfHealAction(input, target);
@@ -241,6 +245,8 @@ export const runAction = async (
 				break;
 			case 'reconnect':
 				await reconnect(node, action.set);
+				// The servers may have new addresses. A daemon with the right volfile keeps running.
+				if (await node.ports.bricks.isSelfHealRunning()) await startSelfHeal(node, action.set);
 				break;
 		}
 		if (isRepeated) node.ports.log(`${description}: done`);

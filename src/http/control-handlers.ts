@@ -221,6 +221,7 @@ export class DaemonControl implements ControlOperations {
 
 	async retire({node}: RetireRequest, context: ControlContext): Promise<ControlResult> {
 		this.#requireGluster('retire');
+		this.#requireNotSuspended();
 		return {text: await this.#options.changes.retire({...context, subject: node ?? this.#options.node.self})};
 	}
 
@@ -308,6 +309,7 @@ export class DaemonControl implements ControlOperations {
 
 	async remount({progress}: ControlContext): Promise<ControlResult> {
 		this.#requireGluster('remount');
+		this.#requireNotSuspended();
 		const {node, loop, changes} = this.#options;
 		// Do not wait for a hung mount: replacing it is the purpose of a remount.
 		if (node.probe?.kind !== 'silent') await this.#waitUntilStable(progress);
@@ -417,6 +419,13 @@ export class DaemonControl implements ControlOperations {
 
 	#healthResult({health, reasons}: ControllerDecision): ControlResult {
 		return {text: [health, ...reasons.map(r => `${r.code}: ${r.text}`)].join('\n'), health};
+	}
+
+	/** A machine that may be a clone has a valid key, so the other nodes would not stop it. */
+	#requireNotSuspended(): void {
+		const {notJoined} = this.#options.loop;
+		if (notJoined !== undefined && notJoined.code !== 'not-joined')
+			throw new HekafsError('HEKAFS_REFUSED', notJoined.text, {remedy: notJoined.remedy});
 	}
 
 	#requireGluster(command: string): void {

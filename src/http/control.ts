@@ -4,6 +4,7 @@
 import path from 'node:path';
 import {HekafsError} from '../errors.ts';
 import {type SnapshotRequest} from '../lease/snapshots.ts';
+import {isAddress} from '../membership/address.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 
 interface InitEntryBase {
@@ -330,6 +331,13 @@ export const parseTokenRequest = (body: unknown): {readonly ttlMs: number} => {
 export const parseTokenArgument = (body: unknown): JoinCommand => {
 	const fields = requireObject(body);
 	return {token: requireString(fields, 'token'), abandon: optionalBoolean(fields, 'abandon', false)};
+};
+
+/** Parses the body of `/v1/set-address`. */
+export const parseSetAddressRequest = (body: unknown): readonly string[] => {
+	const addresses = requireStrings(requireObject(body), 'addresses');
+	if (addresses.length > 0 && addresses.every(isAddress)) return addresses;
+	throw invalidRequestError("field 'addresses' is not a list of host names or IP addresses");
 };
 
 /** Parses the body of `/v1/remove`. */

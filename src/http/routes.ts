@@ -25,6 +25,7 @@ import {
 	parseRemoveRequest,
 	parseRetireRequest,
 	parseServeRequest,
+	parseSetAddressRequest,
 	parseSnapshotId,
 	parseSnapshotRequest,
 	parseTokenArgument,
@@ -124,6 +125,15 @@ export const allowedMethods = (route: Route): readonly string[] => {
 	return route.kind === 'events' ? ['GET'] : ['GET', 'HEAD'];
 };
 
+/** The requests about machines that were cloned, moved or reset. src/machine/ documents them, and parses the peers' bodies. */
+export interface MachineRequests {
+	locate(body: Uint8Array, from: NodeUuid): Promise<object>;
+	identify(body: Uint8Array): object;
+	describePool(): object;
+	reconstructPool(): Promise<object>;
+	setAddress(addresses: readonly string[]): Promise<ControlResult>;
+}
+
 export interface RouteHandlers {
 	readonly report: () => StatusReport;
 	/** Prometheus text. */
@@ -139,6 +149,7 @@ export interface RouteHandlers {
 	readonly control: ControlOperations;
 	readonly contacts?: () => readonly PeerContact[];
 	readonly trust: MemberOperations & TrustRequests;
+	readonly machine: MachineRequests;
 	readonly locks: LockListing;
 	readonly withdrawal: Pick<BrickWithdrawal, 'handle'>;
 	readonly scrub: (request: ScrubRequest) => Promise<object>;
@@ -305,6 +316,25 @@ const memberRoutes = ({trust}: RouteHandlers): readonly Route[] => [
 	},
 ];
 
+const machineRoutes = ({machine}: RouteHandlers): readonly Route[] => [
+	{
+		kind: 'peer',
+		path: PEER_PATHS.locate,
+		transports: TLS,
+		handle: async (body, {from}) => machine.locate(body, from),
+	},
+	{kind: 'peer', path: PEER_PATHS.identify, transports: TLS, handle: body => machine.identify(body)},
+	{kind: 'peer', path: PEER_PATHS.poolFiles, transports: TLS, handle: () => machine.describePool()},
+	operation('/v1/set-address', async body => machine.setAddress(parseSetAddressRequest(body))),
+	{
+		kind: 'query',
+		path: '/v1/pool',
+		transports: SOCKET,
+		contentType: JSON_TYPE,
+		query: async () => toJsonText(await machine.reconstructPool()),
+	},
+];
+
 const peerRoutes = ({
 	peers,
 	trust,
@@ -383,4 +413,5 @@ export const buildRouteTable = (handlers: RouteHandlers): readonly Route[] => [
 	...seedRoutes(handlers),
 	...controlRoutes(handlers),
 	...memberRoutes(handlers),
+	...machineRoutes(handlers),
 ];

@@ -20,9 +20,10 @@ export interface MemberLine {
 	readonly kind: 'member';
 	readonly node: NodeUuid;
 	readonly timeMs: number;
-	readonly operation: 'join' | 'remove' | 'detach' | 'rotate-key' | 'revoke-key';
-	/** The node whose key was added or revoked. */
+	readonly operation: 'join' | 'remove' | 'detach' | 'rotate-key' | 'revoke-key' | 'set-address';
+	/** The node whose key was added or revoked, or whose address was set. */
 	readonly member: NodeUuid;
+	/** For `set-address`, the new address. */
 	readonly name: string;
 	readonly fingerprint: string;
 }

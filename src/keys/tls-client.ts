@@ -14,6 +14,8 @@ export interface Endpoint {
 export interface TlsConnection extends Disposable {
 	/** The key that the server proved to hold. It has not been compared with the keyring. */
 	readonly fingerprint: Fingerprint;
+	/** The server's IP address. */
+	readonly ip: string;
 	/**
 	 * Sends one POST request with a JSON body; the connection cannot be used again.
 	 * @param maxBytes Limit for the response body.
@@ -54,6 +56,7 @@ export const connectTls = async (
 	await new Promise((resolve, reject) => socket.once('secureConnect', resolve).on('error', reject));
 	return {
 		fingerprint: computeFingerprint(getPeerCertificate(socket) ?? ''),
+		ip: socket.remoteAddress ?? address,
 		post: async (path, body, maxBytes, openSink) =>
 			sendHttpRequest({
 				target: {host: address, port, path, method: 'POST', createConnection: () => socket},

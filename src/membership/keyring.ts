@@ -5,7 +5,7 @@
  */
 import {createHash, type KeyObject, sign, verify, X509Certificate} from 'node:crypto';
 import * as z from 'zod';
-import {addressSchema, nodeUuidSchema, timeSchema} from './schema.ts';
+import {addressSchema, counterSchema, nodeUuidSchema, timeSchema} from './schema.ts';
 import {type NodeUuid} from './ids.ts';
 
 /** SHA-256 of a certificate's DER encoding, as 64 lower-case hex digits. */
@@ -35,7 +35,20 @@ export interface KeyRevocation {
 	readonly upholds: readonly string[];
 }
 
-export type KeyRecord = (KeyAddition | KeyRevocation) & {
+/** Sets the address at which all nodes reach a member, in place of the addresses that glusterd lists. */
+interface AddressAssignment {
+	readonly kind: 'address';
+	readonly node: NodeUuid;
+	readonly address: string;
+	/** The assignment with the highest serial applies. Clocks are not trusted to order records. */
+	readonly serial: number;
+	/** How often the node had been removed. A later removal voids the assignment, since the node may return elsewhere. */
+	readonly removals: number;
+}
+
+type RecordContent = KeyAddition | KeyRevocation | AddressAssignment;
+
+export type KeyRecord = RecordContent & {
 	/** ISO 8601, by the signer's clock; for the audit log only. */
 	readonly at: string;
 	readonly signer: Fingerprint;
@@ -90,6 +103,14 @@ export const keyRecordsSchema: z.ZodType<readonly KeyRecord[]> = failFastArray(
 			upholds: failFastArray(hash),
 			...signatureFields,
 		}),
+		z.object({
+			kind: z.literal('address'),
+			node: nodeUuidSchema,
+			address: addressSchema,
+			serial: counterSchema,
+			removals: counterSchema,
+			...signatureFields,
+		}),
 	]),
 );
 
@@ -102,15 +123,22 @@ const sha256 = (data: string | Uint8Array): string => createHash('sha256').updat
 export const computeFingerprint = (certificate: string): Fingerprint =>
 	sha256(Buffer.from(certificate, 'base64'));
 
+const listFields = (record: KeyRecord): readonly unknown[] => {
+	switch (record.kind) {
+		case 'add':
+			return [record.node, record.name, record.certificate];
+		case 'revoke':
+			return [record.key, record.node, record.cause, record.upholds];
+		case 'address':
+			return [record.node, record.address, record.serial, record.removals];
+	}
+};
+
 const canonicalize = (record: KeyRecord): string =>
-	JSON.stringify([
-		record.kind,
-		record.at,
-		record.signer,
-		...(record.kind === 'add'
-			? [record.node, record.name, record.certificate]
-			: [record.key, record.node, record.cause, record.upholds]),
-	]);
+	JSON.stringify([record.kind, record.at, record.signer, ...listFields(record)]);
+
+const isRemoved = ({revocation}: MemberKey): boolean =>
+	revocation !== undefined && revocation.cause !== 'replaced';
 
 const computeRecordId = (record: KeyRecord): string => sha256(canonicalize(record));
 
@@ -141,6 +169,7 @@ export class Keyring {
 	/** Equal on two nodes exactly when they hold the same records, in any order. */
 	readonly digest: string;
 	readonly #keys = new Map<Fingerprint, MemberKey>();
+	readonly #addresses = new Map<NodeUuid, AddressAssignment>();
 
 	/**
 	 * @param records Trusted records, such as those in this node's own file. Records from other nodes must go through
@@ -162,6 +191,13 @@ export class Keyring {
 			const key = this.#keys.get(record.key);
 			if (key !== undefined) this.#keys.set(record.key, {...key, revocation: key.revocation ?? record});
 		}
+		for (const record of records) {
+			if (record.kind !== 'address') continue;
+			const {serial, address} = this.#addresses.get(record.node) ?? {serial: -1, address: ''};
+			// Concurrent assignments have equal serials, and replicas hold them in different orders.
+			if (record.serial > serial || (record.serial === serial && record.address > address))
+				this.#addresses.set(record.node, record);
+		}
 	}
 
 	get isEmpty(): boolean {
@@ -179,8 +215,7 @@ export class Keyring {
 
 	/** The number of keys that were revoked by a removal or a detach. */
 	get removals(): number {
-		return this.keys.filter(({revocation}) => revocation !== undefined && revocation.cause !== 'replaced')
-			.length;
+		return this.keys.filter(isRemoved).length;
 	}
 
 	/** Looks up a key, whether valid or revoked. */
@@ -197,6 +232,24 @@ export class Keyring {
 	/** Returns a node's valid keys: normally one, two during a rotation, none if the node is not a member. */
 	findValidKeys(node: NodeUuid): readonly MemberKey[] {
 		return this.validKeys.filter(key => key.node === node);
+	}
+
+	/** Returns the address that `hfs_config set-address` has assigned to a member; undefined if glusterd's addresses apply. */
+	findAddress(node: NodeUuid): string | undefined {
+		const assigned = this.#addresses.get(node);
+		return assigned !== undefined && assigned.removals === this.#countRemovals(node)
+			? assigned.address
+			: undefined;
+	}
+
+	/** Signs and appends an assignment that supersedes the node's earlier ones. */
+	setAddress(node: NodeUuid, address: string, signer: RecordSigner, now: Date): Keyring {
+		const serial = (this.#addresses.get(node)?.serial ?? 0) + 1;
+		return this.#append(
+			{kind: 'address', node, address, serial, removals: this.#countRemovals(node)},
+			signer,
+			now,
+		);
 	}
 
 	/** Signs and appends an addition. On the empty keyring this creates a new keyring; `signer` must then be the added key. */
@@ -256,7 +309,11 @@ export class Keyring {
 		return this.records.slice(0, this.records.indexOf(key.revocation) + 1);
 	}
 
-	#append(content: KeyAddition | KeyRevocation, signer: RecordSigner, now: Date): Keyring {
+	#countRemovals(node: NodeUuid): number {
+		return this.keys.filter(key => key.node === node && isRemoved(key)).length;
+	}
+
+	#append(content: RecordContent, signer: RecordSigner, now: Date): Keyring {
 		const record: KeyRecord = {...content, at: now.toISOString(), signer: signer.fingerprint, signature: ''};
 		const signature = sign('sha256', signedBytes(this.id, record), signer.privateKey).toString('base64');
 		return new Keyring([...this.records, {...record, signature}]);
@@ -300,13 +357,14 @@ class MergeState {
 	}
 
 	#hasKnownKeys(record: KeyRecord): boolean {
-		const isTargetKnown = record.kind === 'add' || this.#additions.get(record.key)?.node === record.node;
+		const isTargetKnown = record.kind !== 'revoke' || this.#additions.get(record.key)?.node === record.node;
 		return isTargetKnown && this.#additions.has(record.signer);
 	}
 
 	#push(record: KeyRecord): void {
 		this.records.push(record);
 		this.#ids.add(computeRecordId(record));
+		if (record.kind === 'address') return;
 		const key = record.kind === 'add' ? computeFingerprint(record.certificate) : record.key;
 		if (record.kind === 'revoke') this.#revocations.set(key, [...(this.#revocations.get(key) ?? []), record]);
 		else if (!this.#additions.has(key)) this.#additions.set(key, record);

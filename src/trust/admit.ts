@@ -108,8 +108,7 @@ export const admit = async (
 			'HEKAFS_UNAUTHENTICATED',
 			'the joining node has an unacceptable UUID or certificate',
 			{
-				remedy:
-					'If it is a clone of the member, give its glusterd a new UUID and empty /var/lib/hekafs there.',
+				remedy: 'If it is a clone of the member, run `hfs_config reset-identity --force` there.',
 			},
 		);
 	await requireInPool(context, request);

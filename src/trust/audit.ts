@@ -6,6 +6,20 @@ import {computeFingerprint, type Keyring, type KeyRecord} from '../membership/ke
 
 const toAuditLine = (keyring: Keyring, record: KeyRecord): readonly MemberLine[] => {
 	const signer = keyring.find(record.signer);
+	if (record.kind === 'address') {
+		const key = keyring.keys.findLast(({node}) => node === record.node);
+		if (signer === undefined || key === undefined) return [];
+		const line = {kind: 'member', node: signer.node, timeMs: Date.parse(record.at)} as const;
+		return [
+			{
+				...line,
+				operation: 'set-address',
+				member: key.node,
+				name: record.address,
+				fingerprint: key.fingerprint,
+			},
+		];
+	}
 	const key = keyring.find(record.kind === 'add' ? computeFingerprint(record.certificate) : record.key);
 	if (signer === undefined || key === undefined) return [];
 	const isRotation = signer.node === key.node && signer !== key;

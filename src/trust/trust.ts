@@ -13,6 +13,7 @@ import {type JoinReply, type JoinRequest, type TrustRequests} from '../http/peer
 import {handleSyncRequest, type SyncReply, type SyncRequest} from '../keys/keyring-sync.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {EMPTY_KEYRING, type Fingerprint} from '../membership/keyring.ts';
+import {type Reason} from '../membership/reason.ts';
 import {type Member} from '../membership/report.ts';
 import {hasServer} from '../membership/server-set.ts';
 import {admit, createToken} from './admit.ts';
@@ -33,6 +34,8 @@ export interface TrustOptions extends TrustContext {
 	readonly loop: Controller;
 	readonly changes: ChangeCoordinator;
 	readonly backend: 'gluster' | 'local';
+	/** Why this machine may be a clone. It must then not use the key, which may be that of a running node. */
+	readonly suspension: () => Reason | undefined;
 	/** hekafsd's `--run`. */
 	readonly run: string;
 }
@@ -82,13 +85,13 @@ export class TrustService implements MemberOperations, TrustRequests {
 	handleDiscovery(peers: readonly Member[] | null): void {
 		this.#inBackground('store the keyring', async () => this.#options.keys.flush());
 		this.#disconnect();
-		if (peers !== null)
+		if (peers !== null && this.#options.suspension() === undefined)
 			this.#inBackground('revoke detached nodes', async () => revokeDetached(this.#options, peers));
 	}
 
 	/** Issues a join token and sends it to the client as a line of JSON. See `createToken`. */
 	async token({ttlMs}: {readonly ttlMs: number}, {line}: ControlContext): Promise<ControlResult> {
-		this.#requireGluster();
+		this.#requireOwnKey();
 		line(JSON.stringify(await createToken(this.#options, ttlMs)));
 		return {text: ''};
 	}
@@ -102,7 +105,7 @@ export class TrustService implements MemberOperations, TrustRequests {
 
 	/** Removes a member. See `removeMember`. */
 	async remove({node}: {readonly node: NodeUuid}, caller: ControlContext): Promise<ControlResult> {
-		this.#requireGluster();
+		this.#requireOwnKey();
 		return removeMember(this.#options, this.#options.changes, node, caller);
 	}
 
@@ -195,7 +198,7 @@ export class TrustService implements MemberOperations, TrustRequests {
 
 	/** A rotation revokes all other keys of this node, which would include the new key of a concurrent rotation or join. */
 	async #changeKey<T>(operation: () => Promise<T>): Promise<T> {
-		this.#requireGluster();
+		this.#requireOwnKey();
 		if (this.#isChangingKey)
 			throw new HekafsError('HEKAFS_BUSY', 'a join or key rotation is already running on this node', {
 				remedy: 'Wait until it has finished, then try again.',
@@ -206,6 +209,13 @@ export class TrustService implements MemberOperations, TrustRequests {
 		} finally {
 			this.#isChangingKey = false;
 		}
+	}
+
+	#requireOwnKey(): void {
+		this.#requireGluster();
+		const suspension = this.#options.suspension();
+		if (suspension !== undefined)
+			throw new HekafsError('HEKAFS_REFUSED', suspension.text, {remedy: suspension.remedy});
 	}
 
 	#requireGluster(): void {

@@ -219,6 +219,13 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		}),
 		peers: recordingPeers(calls),
 		control: recordingControl(calls),
+		machine: {
+			locate: async () => Promise.resolve({}),
+			identify: () => ({}),
+			describePool: () => ({}),
+			reconstructPool: async () => Promise.resolve({}),
+			setAddress: async addresses => Promise.resolve({text: addresses.join()}),
+		},
 		withdrawal: {handle: async () => Promise.resolve({consents: false, lacksQuorum: false})},
 		scrub: async () => Promise.resolve({}),
 		seeds: {mirror: refuseSeed, brick: refuseSeed},

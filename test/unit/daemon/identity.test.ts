@@ -1,11 +1,12 @@
-/** Tests how a node determines its UUID, and whether a state file belongs to it. */
+/** Tests how a node determines its UUID, and when it restarts with another. */
 import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
-import test from 'ava';
-import {UuidWatcher, ownsState} from '../../../src/daemon/identity.ts';
+import test, {type ExecutionContext} from 'ava';
+import {determineNodeUuid, UuidWatcher} from '../../../src/daemon/identity.ts';
 import {NodeStateStore} from '../../../src/heal/node-state-store.ts';
 import {ControllerState, type ControllerPorts} from '../../../src/heal/controller-state.ts';
+import {requestIdentityReset} from '../../../src/machine/reset-identity.ts';
 import {type NodeState} from '../../../src/membership/node-state.ts';
 import {computeSetId} from '../../../src/membership/server-set.ts';
 import {setOf, uuidOf} from '../../support/sample-set.ts';
@@ -22,35 +23,45 @@ const state: NodeState = {
 	retired: null,
 };
 
-test('a state with a brick belongs to a server of its set, and one without to any node', t => {
-	t.true(ownsState(uuidOf(1), state));
-	t.false(ownsState(uuidOf(3), state));
-	t.true(ownsState(uuidOf(3), {...state, brick: null}));
-	t.true(ownsState(uuidOf(3), undefined));
-});
-
-test('the recorded node owns a joining or retired brick even if it is not in the set', async t => {
+/** Creates a directory that is both the state directory and glusterd's, with the UUID of the given node. */
+const createSources = (t: ExecutionContext, glusterd: number) => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-identity-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
-	const stateStore = new NodeStateStore(directory);
+	writeFileSync(join(directory, 'glusterd.info'), `UUID=${uuidOf(glusterd)}\n`);
+	return {backend: {kind: 'gluster'}, glusterdDir: directory, state: directory} as const;
+};
+
+test('a brick of version 0.2.0 belongs to a server of its set, and a state without a brick to any node', async t => {
+	const determine = async (glusterd: number, stored: NodeState): Promise<string> => {
+		const sources = createSources(t, glusterd);
+		const store = new NodeStateStore(sources.state);
+		await store.write(stored);
+		return determineNodeUuid(sources, store);
+	};
+	t.is(await determine(1, state), uuidOf(1));
+	await t.throwsAsync(determine(3, state), {message: /holds a brick of another node/});
+	t.is(await determine(3, {...state, brick: null}), uuidOf(3));
+});
+
+test('the owner of a brick retains its UUID when glusterd has another', async t => {
+	const sources = createSources(t, 1);
+	const stateStore = new NodeStateStore(sources.state);
 	// The cast is safe because no other port is used.
 	const node = new ControllerState(uuidOf(3), {stateStore, now: () => 0} as unknown as ControllerPorts);
 	await node.updateState(() => state);
-	t.true(ownsState(uuidOf(3), stateStore.read()));
-	t.false(ownsState(uuidOf(1), stateStore.read()), 'a different server of the set');
+	t.is(await determineNodeUuid(sources, stateStore), uuidOf(3));
 });
 
-test("switches to glusterd's new UUID only if the node has no brick", async t => {
-	const directory = mkdtempSync(join(tmpdir(), 'hekafs-identity-'));
-	t.teardown(() => rmSync(directory, {recursive: true}));
-	const sources = {backend: {kind: 'gluster'}, glusterdDir: directory} as const;
-	writeFileSync(join(directory, 'glusterd.info'), `UUID=${uuidOf(2)}\n`);
-	const same = new UuidWatcher(sources, uuidOf(2), () => undefined);
-	const serving = new UuidWatcher(sources, uuidOf(1), () => state);
-	const other = new UuidWatcher(sources, uuidOf(1), () => ({...state, brick: null}));
+test("a node restarts for glusterd's new UUID only if it is not bound, and for a reset in any case", async t => {
+	const [sources, resetSources] = [createSources(t, 2), createSources(t, 1)];
+	requestIdentityReset(resetSources.state);
+	const same = new UuidWatcher(sources, uuidOf(2), () => false);
+	const bound = new UuidWatcher(sources, uuidOf(1), () => true);
+	const other = new UuidWatcher(sources, uuidOf(1), () => false);
+	const reset = new UuidWatcher(resetSources, uuidOf(1), () => true);
 	let notifications = 0;
-	for (const watch of [same, serving]) void watch.changed.then(() => notifications++);
-	t.is(await other.changed, 'renamed');
+	for (const watch of [same, bound]) void watch.changed.then(() => notifications++);
+	t.deepEqual(await Promise.all([other.changed, reset.changed]), ['renamed', 'renamed']);
 	t.is(notifications, 0);
-	for (const watch of [same, serving, other]) watch.stop();
+	for (const watch of [same, bound, other, reset]) watch.stop();
 });

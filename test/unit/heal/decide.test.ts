@@ -3,6 +3,7 @@ import {decideGate, type ObservedState, UNRESPONSIVE_GRACE_MS} from '../../../sr
 import {FAILURE_GRACE_MS, type ProbeResult} from '../../../src/heal/probe.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {type MarkerRead} from '../../../src/membership/marker.ts';
+import {machineReasonFor} from '../../../src/machine/reasons.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
 import {type ServerSet} from '../../../src/membership/server-set.ts';
 import {FILESYSTEM, OTHER_FILESYSTEM, setOf, uuidOf} from '../../support/sample-set.ts';
@@ -183,6 +184,14 @@ test("quotes a server's own reason for its stopped brick, with and without quoru
 		t.is(reasons[0]!.code, 'no-quorum');
 		t.regex(reasons[1]!.text, quoted);
 	}
+});
+
+test('names the new address of a server first, with and without quorum', t => {
+	const claim = {nonce: '', hostname: 'h2', ip: '10.0.0.9'};
+	const movedServers = new Map([[uuidOf(2), machineReasonFor.serverMoved(uuidOf(2), claim, 'h2')]]);
+	t.deepEqual(codes({probe: probeWith([1, 3]), movedServers}), ['address-changed']);
+	const failed = {kind: 'failed', set: SET, reachable: new Set([uuidOf(1)]), problem: 'x'} as const;
+	t.deepEqual(codes({probe: failed, movedServers}), ['address-changed', 'no-quorum']);
 });
 
 test('names an untrusted peer only while a server is down', t => {

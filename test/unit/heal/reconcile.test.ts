@@ -147,6 +147,11 @@ test('reconnects a mount once a quorum is reachable again', t => {
 	t.regex(describeAction({kind: 'reconnect', set: SET}), /epoch 3: a quorum is reachable again/);
 });
 
+test('mounts again when a server that is down responds at another address', t => {
+	t.is(kind({hasOutdatedAddress: false}), 'none');
+	t.is(kind({hasOutdatedAddress: true}), 'adopt');
+});
+
 test('mounts the recorded set only if it is newer', t => {
 	const disagreed = (recorded: typeof SET): ControllerDecision => ({
 		...AGREED,

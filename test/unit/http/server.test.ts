@@ -160,9 +160,10 @@ test('control paths do not exist on TCP', async t => {
 		'join',
 		'remove',
 		'rotate-key',
+		'set-address',
 	])
 		t.is((await fetch(url(node, `/v1/${path}`), {method: 'POST', body: '{}'})).status, 404, path);
-	for (const path of ['plan', 'volfile', 'members'])
+	for (const path of ['plan', 'volfile', 'members', 'pool'])
 		t.is((await fetch(url(node, `/v1/${path}`))).status, 404, path);
 	await t.throwsAsync(send(node, '/v1/token'), {message: /path not found/}, 'nor for a member');
 	t.deepEqual(node.calls, []);

@@ -143,3 +143,27 @@ test('replicas converge after concurrent joins and a removal, in any order of me
 	);
 	t.is(new Keyring(base.records.toReversed()).digest, base.digest);
 });
+
+test('the latest address of a node applies on every replica, until the node is removed', t => {
+	const moved = base.setAddress(N3, 'z', k1, NOW).setAddress(N3, 'b', k2, NOW);
+	const replica = base.merge(keyRecordsSchema.parse(JSON.parse(JSON.stringify(moved.records))));
+	t.deepEqual([replica.findAddress(N3), replica.findAddress(N2)], ['b', undefined]);
+	const [one, other] = [moved.setAddress(N3, 'c', k1, NOW), moved.setAddress(N3, 'd', k2, NOW)];
+	t.deepEqual(
+		[one.merge(other.records).findAddress(N3), other.merge(one.records).findAddress(N3)],
+		['d', 'd'],
+	);
+	t.is(moved.revoke(k3.fingerprint, 'replaced', k1, NOW).findAddress(N3), 'b');
+	const rejoined = withKey(moved.revoke(k3.fingerprint, 'removed', k1, NOW), N3, k4, k1);
+	t.is(rejoined.findAddress(N3), undefined);
+	t.is(rejoined.setAddress(N3, 'e', k1, NOW).findAddress(N3), 'e');
+});
+
+test('ignores an address that no member has signed, or that was altered', t => {
+	t.is(base.merge(base.setAddress(N3, 'a', k5, NOW).records), base);
+	const {records} = base.setAddress(N3, 'a', k1, NOW);
+	t.is(
+		base.merge(records.map(record => (record.kind === 'address' ? {...record, address: 'b'} : record))),
+		base,
+	);
+});

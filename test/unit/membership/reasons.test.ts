@@ -1,4 +1,5 @@
 import test from 'ava';
+import {machineReasonFor} from '../../../src/machine/reasons.ts';
 import {type Epoch} from '../../../src/membership/ids.ts';
 import {parseMarker} from '../../../src/membership/marker.ts';
 import {NO_STAMP} from '../../../src/membership/rollback-stamp.ts';
@@ -22,6 +23,7 @@ import {
 } from '../../support/sets.ts';
 
 const set = setOf(2, [1, 2]);
+const claim = {nonce: '', hostname: 'h3', ip: '10.0.0.4'};
 const samples: {readonly [Code in ReasonCode]: Reason} = {
 	starting: reasonFor.starting(),
 	'no-filesystem': reasonFor.noFilesystem(),
@@ -51,6 +53,11 @@ const samples: {readonly [Code in ReasonCode]: Reason} = {
 	'peer-unreachable': reasonFor.peerUnreachable('h3', 'refused'),
 	'members-unknown': reasonFor.membersUnknown('glusterd is not running'),
 	'not-joined': reasonFor.notJoined('h1'),
+	'duplicate-node': machineReasonFor.duplicate('h3'),
+	'node-cloned': machineReasonFor.cloned(claim),
+	'address-changed': machineReasonFor.addressChanged(claim, 'h3', 'no route'),
+	'not-reached': machineReasonFor.notReached('h3', 'no route'),
+	'glusterd-reset': machineReasonFor.glusterdReset(uuidOf(1), 'it has no peers'),
 	'peer-untrusted': reasonFor.peerUntrusted('h3', 'it does not use TLS'),
 	'disk-failing': reasonFor.diskFailing('the disk of /var/lib/hekafs (/dev/sdb1) is read-only'),
 	'server-disk-failing': reasonFor.serverDiskFailing(

@@ -1,0 +1,76 @@
+/** A copy of a config server's disks starts at another address. */
+import {join} from 'node:path';
+import {
+	describeBricks,
+	expectOnlyFinding,
+	followSection,
+	listTree,
+	runAsAdmin,
+	waitForAdvice,
+	waitForMirror,
+	waitForPool,
+	writeSampleTree,
+} from '../support/changed-machines.ts';
+import {Cluster, fetchStatus, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
+import {stopHekafsd} from '../support/host-daemons.ts';
+import {type Host} from '../support/lab-host.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {runOrThrow} from '../support/run-command.ts';
+
+nativeTest(
+	[...LAB, 'gluster'],
+	'a clone does nothing, with or without its original, until it gets a new identity',
+	async t => {
+		await using cluster = await Cluster.startServing(3);
+		const servers = [...cluster.lab.hosts];
+		const [h1, , h3] = servers as [Host, Host, Host];
+		await writeSampleTree(h3);
+		await waitForMirror(h3);
+		const [tree, bricks] = [await listTree(h1), await describeBricks(servers)];
+		const {uuid} = (await fetchStatus(h3)).node;
+
+		await stopHekafsd(cluster.daemon(h3));
+		const h4 = await cluster.lab.addHost();
+		for (const name of ['glusterd', 'hekafs'])
+			await runOrThrow(
+				[],
+				['cp', '-a', `${join(h3.directory, 'var/lib', name)}/.`, join(h4.directory, 'var/lib', name)],
+			);
+		await h4.run(['hostname', 'h3']);
+		await h4.startGlusterd();
+		await cluster.start(h4);
+		const assertIdle = async (): Promise<void> => {
+			t.deepEqual([...h4.processes('glusterfsd'), ...h4.processes('gen-')], []);
+			t.not((await h4.exec(['touch', `${ROOT}/by-clone`])).exitCode, 0);
+			for (const command of ['retire', 'serve', 'remount', 'rotate-key', 'token', 'repair-glusterd'])
+				t.is((await h4.hfs([command])).exitCode, 6, command);
+			t.is(await listTree(h4), tree);
+		};
+		await waitForAdvice(h4, 'address-changed', /reset-identity --force/);
+		await assertIdle();
+
+		await cluster.start(h3);
+		const advice = await waitForAdvice(h4, 'duplicate-node');
+		t.is((await waitForAdvice(h3, 'node-cloned', new RegExp(`on ${h4.address},`))).command, advice.command);
+		await waitForSentinel(h3, 'writable', true);
+		await assertIdle();
+		t.is((await h1.hfs(['set-address', h4.address])).exitCode, 6);
+		t.regex((await h3.hfs(['reset-identity'])).stderr, /this machine is the original/);
+		await waitForSentinel(h1, 'healthy', true);
+		t.like((await expectOnlyFinding(t, h4, 'duplicate-node')).remedy, {on: null, command: advice.command});
+		t.like((await expectOnlyFinding(t, h1, 'node-cloned')).remedy, {on: h4.address, command: advice.command});
+
+		await h4.run(['hostname', 'h4']);
+		t.is(advice.command, 'hfs_config reset-identity');
+		await followSection(t, cluster, ['docs/OPERATING.md', 'A cloned machine']);
+		for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
+		await waitForPool(cluster.lab.hosts);
+		t.not((await fetchStatus(h4)).node.uuid, uuid);
+		t.deepEqual(await describeBricks(servers), bricks);
+		for (const host of cluster.lab.hosts) t.is(await listTree(host), tree);
+		// The brick and the mirror.
+		const archived = 'cd /var/lib/hekafs/retired && cat */sample/file identity-*/copy/tree/sample/file';
+		t.is(await runAsAdmin(t, h4, archived), 'one\none\n');
+		await runHfsConfig(h1, 'scrub');
+	},
+);

@@ -1,0 +1,94 @@
+/** An admin empties /var/lib/glusterd, a common cure for trouble with glusterd. */
+import {
+	describeBricks,
+	expectOnlyFinding,
+	followSection,
+	listTree,
+	runAsAdmin,
+	waitForAdvice,
+	waitForPool,
+	writeSampleTree,
+} from '../support/changed-machines.ts';
+import {Cluster, fetchStatus, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
+import {runDoctor} from '../support/doctor.ts';
+import {stopHekafsd} from '../support/host-daemons.ts';
+import {type Host} from '../support/lab-host.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+
+const NEEDS = [...LAB, 'gluster'] as const;
+
+/** @param retained A name in the directory that is not removed. */
+const emptyGlusterd = async (host: Host, retained = 'nothing'): Promise<void> => {
+	await host.shell(
+		'pid=$(cat /run/glusterd.pid); kill -9 $pid; tail --pid=$pid -f /dev/null; find /var/lib/glusterd -mindepth 1 ! -name "$1" -delete',
+		[retained],
+	);
+	await host.startGlusterd();
+};
+
+nativeTest(
+	NEEDS,
+	'a server keeps working, and the remedy restores its UUID, peers and data volumes',
+	async t => {
+		await using cluster = await Cluster.startServing(3);
+		const {hosts} = cluster.lab;
+		const [h1, h2, h3] = hosts as [Host, Host, Host];
+		await writeSampleTree(h1);
+		await h1.run(['gluster', '--mode=script', 'volume', 'create', 'data', 'h1:/srv/data', 'force']);
+		const bricks = await describeBricks(hosts);
+		const {uuid} = (await fetchStatus(h3)).node;
+
+		await stopHekafsd(cluster.daemon(h3));
+		await emptyGlusterd(h3);
+		await h3.run(['gluster', 'system::', 'uuid', 'get']);
+		await cluster.start(h3);
+		const {command} = await waitForAdvice(h3, 'glusterd-reset', new RegExp(`restores the UUID ${uuid}`));
+		await h3.writeFile(`${ROOT}/meanwhile`, 'written\n');
+		const tree = await listTree(h1);
+		t.is(await listTree(h3), tree);
+		for (const [host, on] of [
+			[h3, null],
+			[h1, 'h3'],
+		] as const) {
+			const {remedy} = await expectOnlyFinding(t, host, 'glusterd-reset');
+			t.like(remedy, {on, command});
+			t.true(remedy.text.includes(uuid));
+		}
+		await followSection(t, cluster, ['docs/OPERATING.md', 'An emptied glusterd directory']);
+		await waitForPool(hosts);
+		t.is(await h3.run(['gluster', 'volume', 'list']), 'data\n');
+
+		// GlusterFS' own advice for a rejected peer retains the UUID.
+		await emptyGlusterd(h2, 'glusterd.info');
+		await runAsAdmin(t, h2, (await waitForAdvice(h2, 'glusterd-reset', /it has no peers/)).command);
+		await waitForPool(hosts);
+
+		await cluster.waitUntilHealed();
+		t.deepEqual((await runDoctor(h3)).findings, []);
+		t.deepEqual(await describeBricks(hosts), bricks);
+		for (const host of hosts) t.is(await listTree(host), tree);
+	},
+);
+
+nativeTest(NEEDS, 'no member is revoked when the directory is emptied on all running nodes', async t => {
+	await using cluster = await Cluster.startServing(2, 1);
+	const {hosts} = cluster.lab;
+	const [h1, h2] = hosts as [Host, Host];
+	await writeSampleTree(h1);
+	const tree = await listTree(h1);
+	const members = await runHfsConfig(h1, 'members');
+
+	for (const host of hosts) await emptyGlusterd(host);
+	for (const host of hosts) await waitForAdvice(host, 'glusterd-reset');
+	await stopHekafsd(cluster.daemon(h2));
+	await cluster.start(h2);
+	for (const host of hosts) {
+		const {command} = await waitForAdvice(host, 'glusterd-reset');
+		t.is(await listTree(host), tree);
+		await runAsAdmin(t, host, command);
+	}
+	await waitForPool(hosts);
+	for (const host of hosts) await waitForSentinel(host, 'healthy', true);
+	t.is(await runHfsConfig(h1, 'members'), members);
+	for (const host of hosts) t.is(await listTree(host), tree);
+});

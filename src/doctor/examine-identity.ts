@@ -1,0 +1,105 @@
+/** Finds machines that were cloned, moved or renamed, or whose glusterd has lost its state or has old addresses. Pure. */
+import {type Reason, type ReasonCode} from '../membership/reason.ts';
+import {type StatusReport} from '../membership/report.ts';
+import {hfsConfigCommand} from './commands.ts';
+import {withFindings} from './examine-machine.ts';
+import {createFinding, type DoctorCheckResult, type Finding, localRemedy} from './finding.ts';
+import {type Observations} from './observations.ts';
+
+const IDENTITY_CODES = [
+	'duplicate-node',
+	'node-cloned',
+	'address-changed',
+	'glusterd-reset',
+] as const satisfies readonly ReasonCode[];
+type IdentityCode = (typeof IDENTITY_CODES)[number];
+
+/** Whether this file reports a reason, instead of examine-agreement.ts. */
+export const isIdentityCode = (code: string): code is IdentityCode =>
+	(IDENTITY_CODES as readonly string[]).includes(code);
+
+/** The first command of a remedy in src/machine/reasons.ts, and the machine that the remedy names for it. */
+const REMEDY_COMMAND = /^Run `hfs_config ([\w .:-]+)`(?: on (?!this machine)([\w.:-]+),)?/;
+/** The moved server that another node's reason is about. */
+const MOVED_SERVER = /^config server \S+ \(([\da-f-]{36})\)/;
+
+/** @param on The reporting node; null for this node. */
+const toFinding = (
+	code: IdentityCode,
+	{text, remedy}: Reason,
+	{node}: StatusReport,
+	on: string | null,
+	{self}: Observations,
+): Finding => {
+	const [, command, named] = REMEDY_COMMAND.exec(remedy) ?? [];
+	// `set-address` works on any member.
+	const where = named ?? (code === 'address-changed' ? null : on);
+	const server = MOVED_SERVER.exec(text)?.[1];
+	return createFinding(
+		code,
+		server ?? node.uuid,
+		on === null || server !== undefined ? text : `on ${on}: ${text}`,
+		{
+			on: where,
+			command:
+				command === undefined || command.endsWith(' ADDRESS')
+					? null
+					: hfsConfigCommand(where === null ? self : {...self, runIsDefault: true}, command),
+			text: remedy,
+		},
+	);
+};
+
+const checkGlusterdAddresses = ({outdatedPeers = [], self}: Observations): readonly Finding[] =>
+	outdatedPeers.length === 0
+		? []
+		: [
+				createFinding(
+					'glusterd-outdated',
+					self.uuid ?? self.hostname,
+					`glusterd on this node still has the old ${outdatedPeers.length === 1 ? 'address' : 'addresses'} ${outdatedPeers.join(', ')}`,
+					localRemedy(
+						hfsConfigCommand(self, 'repair-glusterd'),
+						'Update the addresses. This restarts glusterd, and with it the bricks of any data volumes on this node.',
+					),
+				),
+			];
+
+/** Checks the reports of this node and of the other members, and glusterd's addresses. */
+export const checkIdentity = (observed: Observations): DoctorCheckResult => {
+	const {report, members} = observed;
+	const reported = [
+		{on: null, report},
+		...(members.kind === 'seen'
+			? members.value.map(member => ({on: member.name, report: member.report}))
+			: []),
+	];
+	const findings = reported.flatMap(({on, report: each}) =>
+		each.kind === 'unseen'
+			? []
+			: each.value.reasons.flatMap(reason =>
+					isIdentityCode(reason.code) ? [toFinding(reason.code, reason, each.value, on, observed)] : [],
+				),
+	);
+	return withFindings(...findings, ...checkGlusterdAddresses(observed));
+};
+
+/** The checks whose findings rely on the nodes' addresses and identities. */
+const DEPENDENT_CHECKS: ReadonlySet<Finding['check']> = new Set(['names', 'routes', 'ports', 'agreement']);
+
+/**
+ * Drops the findings that a cloned, moved or reset machine causes. Their remedies, such as probing the machine or
+ * retiring a server, would do harm.
+ */
+export const dropIdentityConsequences = (findings: readonly Finding[]): readonly Finding[] => {
+	const codes = new Set(findings.map(({code}) => code));
+	const isDuplicate = codes.has('duplicate-node');
+	const isMisplaced = isDuplicate || codes.has('address-changed');
+	return findings.filter(({code, check}) => {
+		if (code === 'node-cloned' || code === 'glusterd-reset' || code === 'glusterd-outdated')
+			return !(code === 'node-cloned' ? isDuplicate : isMisplaced);
+		if (code === 'not-a-member' || code === 'node-replaced')
+			return !isMisplaced && !codes.has('glusterd-reset');
+		return isIdentityCode(code) || !(isMisplaced && DEPENDENT_CHECKS.has(check));
+	});
+};

@@ -1,0 +1,95 @@
+/** Rewrites glusterd's identity and peer files. glusterd reads them only at its start, and has no command to change them. */
+import {existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync} from 'node:fs';
+import path from 'node:path';
+import {HekafsError} from '../errors.ts';
+import {findByName} from '../gluster/process.ts';
+import {type NodeUuid} from '../membership/ids.ts';
+import {hasExited, identifyProcess, readFileOrEmpty} from '../posix/process-status.ts';
+import {run} from '../subprocess/command.ts';
+import {replaceFile} from '../util/replace-file.ts';
+import {pollUntil} from '../util/wait.ts';
+import {type PoolDescription} from './protocol.ts';
+
+const COMMAND_TIMEOUT_MS = 120_000;
+const EXIT_SCHEDULE = {intervalMs: 50, timeoutMs: 30_000};
+/** GD_FRIEND_STATE_BEFRIENDED in glusterd-sm.h, which `gluster peer status` shows as "Peer in Cluster". */
+const BEFRIENDED = 3;
+
+/** Reads the pool's operating version from glusterd.info; null if the file or the line is missing. */
+export const readOperatingVersion = (glusterdDirectory: string): number | null => {
+	const text = readFileOrEmpty(path.join(glusterdDirectory, 'glusterd.info'));
+	const [, version] = /^operating-version=([1-9]\d{0,8})$/m.exec(text) ?? [];
+	return version === undefined ? null : Number(version);
+};
+
+/**
+ * Replaces glusterd's UUID and peers. glusterd must be stopped.
+ * @param discard Further entries of the directory to move aside, such as `vols`.
+ * @returns The new subdirectory that holds the previous files.
+ * @throws HekafsError HEKAFS_NO_SPACE, or the system error.
+ */
+export const writeGlusterdState = (
+	directory: string,
+	uuid: NodeUuid,
+	{operatingVersion, peers}: PoolDescription,
+	discard: readonly string[] = [],
+): string => {
+	const version = operatingVersion ?? readOperatingVersion(directory);
+	mkdirSync(directory, {recursive: true});
+	// Inside the directory, which may be a mount point.
+	const saved = mkdtempSync(path.join(directory, 'hekafs-saved-'));
+	for (const name of readdirSync(directory))
+		if (['glusterd.info', 'peers', ...discard].includes(name))
+			renameSync(path.join(directory, name), path.join(saved, name));
+	mkdirSync(path.join(directory, 'peers'));
+	for (const peer of peers) {
+		const names = peer.addresses.map((address, i) => `hostname${i + 1}=${address}\n`).join('');
+		replaceFile(path.join(directory, 'peers', peer.uuid), `uuid=${peer.uuid}\nstate=${BEFRIENDED}\n${names}`);
+	}
+	// Last, so that hekafsd reports `glusterd-reset` after an interruption.
+	replaceFile(
+		path.join(directory, 'glusterd.info'),
+		`UUID=${uuid}\n${version === null ? '' : `operating-version=${version}\n`}`,
+	);
+	return saved;
+};
+
+const runOrThrow = async (program: string, ...args: readonly string[]): Promise<void> => {
+	const {exitCode, stderr} = await run(program, args, {timeoutMs: COMMAND_TIMEOUT_MS});
+	if (exitCode !== 0)
+		throw new HekafsError(
+			'HEKAFS_PROGRAM_FAILED',
+			`${[program, ...args].join(' ')} failed: ${stderr.trim()}`,
+			{
+				remedy: 'See /var/log/glusterfs/glusterd.log, then run this command again.',
+			},
+		);
+};
+
+/** The directory exists only if systemd is running (sd_booted(3)). */
+const hasSystemdUnit = async (): Promise<boolean> =>
+	existsSync('/run/systemd/system') &&
+	(await run('systemctl', ['cat', 'glusterd'], {timeoutMs: COMMAND_TIMEOUT_MS})).exitCode === 0;
+
+/**
+ * Stops glusterd if it is running, calls `change`, and starts glusterd even if `change` throws.
+ * @throws HekafsError HEKAFS_PROGRAM_FAILED or HEKAFS_TIMEOUT; the error of `change`.
+ */
+export const withGlusterdStopped = async <T>(change: () => T): Promise<T> => {
+	const isUnit = await hasSystemdUnit();
+	if (isUnit) await runOrThrow('systemctl', 'stop', 'glusterd');
+	for (const glusterd of (await findByName('glusterd')).map(identifyProcess)) {
+		process.kill(glusterd.pid, 'SIGTERM');
+		if (!(await pollUntil(() => hasExited(glusterd), EXIT_SCHEDULE)))
+			throw new HekafsError('HEKAFS_TIMEOUT', `glusterd (process ${glusterd.pid}) does not exit`, {
+				remedy: 'Kill it, then run this command again. Nothing was changed.',
+			});
+	}
+	try {
+		return change();
+	} finally {
+		await (isUnit
+			? runOrThrow('systemctl', 'start', 'glusterd')
+			: runOrThrow('glusterd', '-p', '/run/glusterd.pid'));
+	}
+};

@@ -1,0 +1,69 @@
+/**
+ * The reasons for a machine that was cloned, moved or renamed, or whose glusterd has lost its state.
+ * src/doctor/examine-identity.ts takes a remedy's first command, unless it has a placeholder.
+ */
+import {isIP} from 'node:net';
+import {isAddress} from '../membership/address.ts';
+import {type NodeUuid} from '../membership/ids.ts';
+import {type Reason} from '../membership/reason.ts';
+import {type MachineClaim} from './protocol.ts';
+
+const IF_CLONED = 'If the machine is a clone, run `hfs_config reset-identity --force` on it instead.';
+
+/** Chooses the address to propose for a machine that the cluster knows as `known`: a new host name, or its IP address. */
+const proposeAddress = ({hostname, ip}: MachineClaim, known: string): string =>
+	isRenamed(hostname, known) ? hostname : (ip ?? 'ADDRESS');
+
+/** Whether `known` is a host name other than the machine's own. Domains are ignored. */
+export const isRenamed = (hostname: string, known: string): boolean => {
+	const [own, theirs] = [hostname, known].map(name => name.split('.')[0]!.toLowerCase());
+	return isIP(known) === 0 && isAddress(hostname) && own !== theirs;
+};
+
+const setAddressRemedy = (claim: MachineClaim, known: string): string =>
+	`Run \`hfs_config set-address ${proposeAddress(claim, known)}\`${isIP(known) === 0 ? `, or make ${known} resolve to ${claim.ip ?? 'the machine'} on all nodes` : ''}. ${IF_CLONED}`;
+
+/** Reason constructors. `known` is the address that the other nodes use for the node. */
+export const machineReasonFor = {
+	duplicate: (original: string): Reason => ({
+		code: 'duplicate-node',
+		text: `this machine is a clone of the node at ${original}: it has the same key and UUID, so it runs no brick and refuses writes`,
+		remedy:
+			'Run `hfs_config reset-identity` on this machine, which archives its brick. Do not probe the machine before that.',
+	}),
+	/** Reported by the original. */
+	cloned: ({hostname, ip}: MachineClaim): Reason => ({
+		code: 'node-cloned',
+		text: `the machine at ${ip ?? hostname} (host name ${hostname}) is a clone of this node: it has the same key and UUID`,
+		remedy: `Run \`hfs_config reset-identity\` on ${ip ?? hostname}, or switch that machine off. Do not probe it before that.`,
+	}),
+	addressChanged: (claim: MachineClaim, known: string, problem: string): Reason => ({
+		code: 'address-changed',
+		text: `the other nodes do not reach this node at ${known} (${problem}); it is now ${claim.hostname} at ${claim.ip ?? 'an unknown address'}`,
+		remedy: setAddressRemedy(claim, known),
+	}),
+	/** Reported by the members that the moved server has contacted. */
+	serverMoved: (node: NodeUuid, claim: MachineClaim, known: string): Reason => ({
+		code: 'address-changed',
+		text: `config server ${known} (${node}) does not answer at that address; a machine with its key is now ${claim.hostname} at ${claim.ip ?? 'an unknown address'}`,
+		remedy: setAddressRemedy(claim, known),
+	}),
+	/** @param ip The new address; undefined if the machine has gained none. */
+	addressUnconfirmed: (movedFrom: string, ip: string | undefined): Reason => ({
+		code: 'address-changed',
+		text: `this node ${ip === undefined ? `does not have its address ${movedFrom}` : `has moved from ${movedFrom} to ${ip}`}, and no other node responds`,
+		remedy: `If the other nodes have new addresses too, run \`hfs_config set-address ${ip ?? 'ADDRESS'} OTHER_ADDRESS...\` with all new addresses. Otherwise fix the network, or start hekafsd on the other nodes. ${IF_CLONED}`,
+	}),
+	notReached: (known: string, problem: string): Reason => ({
+		code: 'not-reached',
+		text: `no other node reaches this config server at ${known}: ${problem}`,
+		remedy:
+			'Run `hfs_config doctor` to check names, routes and the firewall. If the node has a new name or address, run `hfs_config set-address ADDRESS`.',
+	}),
+	/** @param problem What is wrong with glusterd, as a clause. */
+	glusterdReset: (self: NodeUuid, problem: string): Reason => ({
+		code: 'glusterd-reset',
+		text: `glusterd has lost its state: ${problem}`,
+		remedy: `Run \`hfs_config repair-glusterd\`, which restores the UUID ${self} and the peers, and restarts glusterd. Do not probe or detach this node.`,
+	}),
+} as const;
