@@ -57,6 +57,16 @@ export const identifyEndpoint = async (
 	}
 };
 
+/** Classifies the machine that answered a claim. `hasMoved` covers a clone whose own first check is still running. */
+export const classifyReply = ({
+	isClaimant,
+	isDuplicate,
+	hasMoved,
+}: IdentifyReply): 'claimant' | 'other' | 'clone' => {
+	if (isClaimant) return 'claimant';
+	return isDuplicate || hasMoved ? 'clone' : 'other';
+};
+
 /** Presents a claim at an endpoint, and reports which machine holds the node's key there. Never rejects. */
 export const presentClaim = async (
 	endpoint: Endpoint,
@@ -65,8 +75,8 @@ export const presentClaim = async (
 ): Promise<Sighting> => {
 	const {address} = endpoint;
 	try {
-		const {isClaimant, ip} = await identifyEndpoint(endpoint, credentials, expected);
-		return {found: isClaimant ? 'claimant' : 'other', address, ip};
+		const reply = await identifyEndpoint(endpoint, credentials, expected);
+		return {found: classifyReply(reply), address, ip: reply.ip};
 	} catch (error) {
 		const isUnresolved = hasErrorCode(error, 'ENOTFOUND', 'EAI_AGAIN');
 		return {found: 'nothing', address, problem: innermostMessage(error), isUnresolved};

@@ -40,7 +40,10 @@ const findSighting = (sightings: ReadonlyArray<Sighting | undefined>, found: Fou
 export const judgeLocation = (evidence: LocationEvidence): LocationVerdict => {
 	const {claim, move, atOldAddress, sightings, role, isBrickReached, previous} = evidence;
 	const own = findSighting(sightings, 'claimant');
-	const other = findSighting([...sightings, atOldAddress], 'other');
+	const all = [...sightings, atOldAddress];
+	const clone = findSighting(all, 'clone');
+	// A clone that has taken over the node's name must not suspend the original.
+	const other = findSighting(all, 'other') ?? (move === undefined ? undefined : clone);
 	// If members reach both machines, the one that still has the recorded address is the original.
 	if (other !== undefined && (move !== undefined || own === undefined))
 		return {kind: 'duplicate', reason: machineReasonFor.duplicate(other.address)};
@@ -48,6 +51,8 @@ export const judgeLocation = (evidence: LocationEvidence): LocationVerdict => {
 	const missed = sightings.find(each => each.found === 'nothing');
 	// A restart of the original must not activate its clone.
 	if (previous.kind === 'duplicate') return previous;
+	if (clone !== undefined)
+		return {kind: 'degraded', reason: machineReasonFor.addressTaken(claim, clone.address, clone.ip)};
 	if (missed === undefined) {
 		if (move === undefined) return {kind: 'unknown'};
 		const reason = machineReasonFor.addressUnconfirmed(move.from, move.to);

@@ -217,7 +217,7 @@ export class Locator {
 		// A claim from a local address was made by the previous hekafsd.
 		if (claim !== undefined && !isClaimant && !listLocalAddresses().includes(claim.ip ?? ''))
 			this.#clone = this.#expiring(machineReasonFor.cloned(claim));
-		return {isClaimant, isDuplicate: this.isDuplicate};
+		return {isClaimant, isDuplicate: this.isDuplicate, hasMoved: this.isInDoubt};
 	}
 
 	get #hasOtherMembers(): boolean {

@@ -30,16 +30,23 @@ export const locateRequestSchema = z.object({
 });
 export type LocateRequest = z.infer<typeof locateRequestSchema>;
 
-/** What answers with a node's key at an address: the claimant, another machine, or nothing. */
+/**
+ * What answers with a node's key at an address: the claimant, another machine, or nothing. The other machine is a
+ * `clone` if it reports that it is a duplicate, or that it has moved and is not confirmed yet.
+ */
 export const sightingSchema = z.discriminatedUnion('found', [
-	z.object({found: z.enum(['claimant', 'other']), address: addressSchema, ip: addressSchema}),
+	z.object({found: z.enum(['claimant', 'other', 'clone']), address: addressSchema, ip: addressSchema}),
 	z.object({found: z.literal('nothing'), address: addressSchema, problem: text, isUnresolved: z.boolean()}),
 ]);
 export type Sighting = z.infer<typeof sightingSchema>;
 
-/** Without a claim, the request only asks for `isDuplicate`. */
+/** Without a claim, the request only asks for the machine's state. */
 export const identifyRequestSchema = z.object({claim: claimSchema.optional()});
-export const identifyReplySchema = z.object({isClaimant: z.boolean(), isDuplicate: z.boolean()});
+export const identifyReplySchema = z.object({
+	isClaimant: z.boolean(),
+	isDuplicate: z.boolean(),
+	hasMoved: z.boolean(),
+});
 export type IdentifyReply = z.infer<typeof identifyReplySchema>;
 
 /** What glusterd needs to be a member of its pool. */

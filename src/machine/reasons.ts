@@ -42,6 +42,12 @@ export const machineReasonFor = {
 		text: `the other nodes do not reach this node at ${known} (${problem}); it is now ${claim.hostname} at ${claim.ip ?? 'an unknown address'}`,
 		remedy: setAddressRemedy(claim, known),
 	}),
+	/** Reported by the original while its name resolves to a clone. */
+	addressTaken: ({ip}: MachineClaim, known: string, cloneIp: string): Reason => ({
+		code: 'address-changed',
+		text: `the other nodes reach a clone of this node at ${known} (${cloneIp}); this node is at ${ip ?? 'an unknown address'}`,
+		remedy: `Run \`hfs_config set-address ${ip ?? 'ADDRESS'}\`${isIP(known) === 0 ? `, or make ${known} resolve to ${ip ?? 'this machine'} on all nodes` : ''}. Then run \`hfs_config reset-identity\` on ${cloneIp}.`,
+	}),
 	/** Reported by the members that the moved server has contacted. */
 	serverMoved: (node: NodeUuid, claim: MachineClaim, known: string): Reason => ({
 		code: 'address-changed',

@@ -46,7 +46,7 @@ const requireReachable = async ({locator}: SetAddressContext, candidate: string)
 		movedFrom: null,
 		candidate,
 	})) {
-		if (sighting.found === 'other') throw cloneRefusal(candidate);
+		if (sighting.found === 'other' || sighting.found === 'clone') throw cloneRefusal(candidate);
 		if (sighting.found === 'nothing')
 			throw refusal(
 				`another member does not reach this node at ${candidate}: ${sighting.problem}`,

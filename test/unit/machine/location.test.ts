@@ -1,4 +1,5 @@
 import test from 'ava';
+import {classifyReply} from '../../../src/machine/identify.ts';
 import {judgeLocation, type LocationEvidence} from '../../../src/machine/location.ts';
 import {type Sighting} from '../../../src/machine/protocol.ts';
 
@@ -39,6 +40,23 @@ test('of two machines that are both reached, only the one that has moved is the 
 
 test('a machine that was replaced by its copy is the duplicate', t => {
 	t.is(summarize({sightings: [OTHER, NOTHING]}), 'duplicate duplicate-node');
+});
+
+test("a clone that has taken over the node's name does not suspend the original", t => {
+	for (const state of [
+		{isDuplicate: true, hasMoved: false},
+		{isDuplicate: false, hasMoved: true},
+	]) {
+		const clone: Sighting = {
+			found: classifyReply({isClaimant: false, ...state}),
+			address: 'h3',
+			ip: '10.0.0.9',
+		};
+		for (const role of ['server', 'sole', 'client'] as const)
+			t.is(summarize({role, sightings: [clone]}), 'degraded address-changed');
+		t.is(summarize({move, sightings: [clone]}), 'duplicate duplicate-node');
+	}
+	t.is(classifyReply({isClaimant: false, isDuplicate: false, hasMoved: false}), 'other');
 });
 
 test('a duplicate stays one while its original is off, until a member reaches it', t => {
