@@ -92,3 +92,19 @@ nativeTest(NEEDS, 'no member is revoked when the directory is emptied on all run
 	t.is(await runHfsConfig(h1, 'members'), members);
 	for (const host of hosts) t.is(await listTree(host), tree);
 });
+
+nativeTest(NEEDS, 'a sole server that retains only its UUID revokes no client', async t => {
+	await using cluster = await Cluster.startServing(2, 1);
+	const {hosts} = cluster.lab;
+	const [h1, h2] = hosts as [Host, Host];
+	const members = await runHfsConfig(h1, 'members');
+
+	await emptyGlusterd(h1, 'glusterd.info');
+	const {command} = await waitForAdvice(h1, 'glusterd-reset', /it has no peers/);
+	await h2.writeFile(`${ROOT}/meanwhile`, 'written\n');
+	await runAsAdmin(t, h1, command);
+	await waitForPool(hosts);
+	for (const host of hosts) await waitForSentinel(host, 'healthy', true);
+	t.is(await runHfsConfig(h1, 'members'), members);
+	t.is(await listTree(h2), await listTree(h1));
+});

@@ -37,6 +37,8 @@ export interface DiscoverOptions {
 	readonly port: number;
 	/** Nodes to poll even if glusterd does not list them: the known config servers. */
 	readonly extraTargets?: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>> | undefined;
+	/** Nodes to poll only if glusterd lists no peers. */
+	readonly fallbackTargets?: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>> | undefined;
 	/** Selects the nodes to poll. Default: all. */
 	readonly selectTargets?: ((others: readonly NodeUuid[]) => ReadonlySet<NodeUuid>) | undefined;
 	/** Why glusterd's peers must be ignored; undefined if they apply. */
@@ -90,7 +92,7 @@ export const withAssignedAddress = <T extends Pick<Member, 'uuid' | 'addresses'>
 
 /** Merges the addresses of each node, with glusterd's names first. */
 const collectTargets = (
-	members: readonly Member[],
+	members: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>>,
 	{extraTargets = [], self, port, credentials}: DiscoverOptions,
 ): readonly PollTarget[] => {
 	const addresses = new Map<NodeUuid, readonly string[]>();
@@ -109,7 +111,8 @@ export const discover = async (
 ): Promise<DiscoveryResult> => {
 	const {poll = pollPeer, selectTargets, credentials} = options;
 	const membership = await findMembers(options, signal);
-	const known = collectTargets(membership.members ?? [], options);
+	const listed = membership.members?.length === 0 ? options.fallbackTargets : membership.members;
+	const known = collectTargets(listed ?? [], options);
 	const others = known.map(({uuid}) => uuid);
 	const chosen = selectTargets?.(others);
 	const polled = known.filter(({uuid}) => chosen?.has(uuid) !== false);

@@ -93,6 +93,8 @@ export class DiscoveryLoop {
 	#members: readonly Member[] = [];
 	/** Cached per round, because the controller reads it several times per tick. */
 	#clusterView: ClusterView | undefined;
+	/** glusterd's last list of peers that was not empty. */
+	#lastPeers: readonly Member[] = [];
 	/** Sampled at the start of the last round: a node that has just joined must poll its peers before it acts. */
 	#notJoined: Reason | undefined;
 	#onRound: (peers: readonly Member[] | null) => Promise<void> = async () => Promise.resolve();
@@ -321,6 +323,19 @@ export class DiscoveryLoop {
 		});
 	}
 
+	/**
+	 * A sole server whose glusterd lists no peers has no other server to poll. Only the members can then say whether they
+	 * were detached, or whether glusterd has lost its state.
+	 */
+	#listFallbackTargets(): ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>> {
+		const {self, servers, credentials} = this.#options;
+		if (servers().length !== 1 || servers()[0]!.uuid !== self) return [];
+		return credentials.keyring.validKeys.map(({node, name}) => ({
+			uuid: node,
+			addresses: this.#lastPeers.find(({uuid}) => uuid === node)?.addresses ?? [name],
+		}));
+	}
+
 	/** Whether a report names another filesystem than this node's. */
 	#contradicts({filesystemId}: StatusReport): boolean {
 		const own = this.#options.filesystemId();
@@ -341,6 +356,7 @@ export class DiscoveryLoop {
 				port: peerPort,
 				selectTargets,
 				glusterdProblem,
+				fallbackTargets: this.#listFallbackTargets(),
 				extraTargets: [
 					...(glusterdProblem === undefined ? [] : this.#members),
 					...servers().map(({uuid, address}) => ({uuid, addresses: [address]})),
@@ -381,6 +397,7 @@ export class DiscoveryLoop {
 			const answer = this.#answers.get(member.uuid);
 			return answer === undefined ? member : {...member, answers: answer.kind === 'report'};
 		});
+		if (this.#members.length > 0) this.#lastPeers = this.#members;
 		this.#clusterView = undefined;
 		return discovery;
 	}

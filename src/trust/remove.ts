@@ -126,6 +126,25 @@ export const isDetached = (
 ): boolean => [...pools.values()].filter(pool => !pool.has(uuid)).length * 2 > set.servers.length;
 
 /**
+ * Drops the empty peer lists that may come from an emptied glusterd directory. Only a sole server has no peers after a
+ * real detach, and its last peer then no longer lists the server either.
+ */
+const dropLostPools = async (
+	{node, discovery}: TrustContext,
+	set: ServerSet,
+	pools: ReadonlyMap<NodeUuid, ReadonlySet<NodeUuid>>,
+): Promise<ReadonlyMap<NodeUuid, ReadonlySet<NodeUuid>>> => {
+	// Each pool includes its own server.
+	const withPeers = new Map([...pools].filter(([, pool]) => pool.size > 1));
+	if (withPeers.size === pools.size || set.servers.length > 1) return withPeers;
+	const {answers} = await discovery.pollAll();
+	const isListed = [...answers.values()].some(
+		answer => answer.kind === 'report' && answer.report.members.some(({uuid}) => uuid === node.self),
+	);
+	return isListed ? withPeers : pools;
+};
+
+/**
  * On a config server, revokes the keys of members that were detached. A config server keeps its key until it is retired.
  * @param peers This node's last result of `gluster peer status`; the servers are asked only if a member is missing
  *   from that result.
@@ -145,7 +164,7 @@ export const revokeDetached = async (context: TrustContext, peers: readonly Memb
 	const missing = candidates();
 	if (missing.length === 0) return;
 	const {set} = node.state!;
-	const pools = await fetchServerPools(context, set);
+	const pools = await dropLostPools(context, set, await fetchServerPools(context, set));
 	const detached = candidates().filter(uuid => missing.includes(uuid) && isDetached(uuid, set, pools));
 	for (const uuid of detached) revoke(keys, uuid, 'detached');
 	if (detached.length > 0) await distributeKeyring(context);

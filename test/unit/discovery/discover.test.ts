@@ -147,3 +147,12 @@ test('reports the innermost message of a failed request', t => {
 	const both = new AggregateError([new Error('v6'), new Error('v4')]);
 	t.is(innermostMessage(new TypeError('fetch failed', {cause: both})), 'v4');
 });
+
+test('polls the fallback targets only if glusterd lists no peers', async t => {
+	const fallbackTargets = [{uuid: uuidOf(4), addresses: ['h4']}];
+	const run = async (stdout: string) =>
+		discover({...makeOptions(stdout, () => UNRESPONSIVE), fallbackTargets}, {signal});
+	const {members, others} = await run(xml());
+	t.deepEqual({members, others}, {members: [], others: [uuidOf(4)]});
+	t.deepEqual((await run(xml(2))).others, [uuidOf(2)]);
+});
