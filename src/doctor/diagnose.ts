@@ -174,9 +174,9 @@ export const diagnose = (observed: Observations): Diagnosis => {
 		checkMembers(observed),
 		checkAgreement(observed),
 	]);
-	const findings = mergeDuplicates(selectRootCauses(dropIdentityConsequences(all.findings))).toSorted(
-		(a, b) => FINDING_CODES.indexOf(a.code) - FINDING_CODES.indexOf(b.code),
-	);
+	const findings = mergeDuplicates(
+		selectRootCauses(dropIdentityConsequences(all.findings, observed)),
+	).toSorted((a, b) => FINDING_CODES.indexOf(a.code) - FINDING_CODES.indexOf(b.code));
 	const unchecked = deduplicateUnchecked(all.unchecked);
 	const applicable = (Object.keys(DOCTOR_CHECKS) as CheckName[]).filter(
 		check => observed.self.backend === 'gluster' || LOCAL_BACKEND_CHECKS.has(check),

@@ -3,7 +3,14 @@ import {type Reason, type ReasonCode} from '../membership/reason.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {hfsConfigCommand} from './commands.ts';
 import {withFindings} from './examine-machine.ts';
-import {createFinding, type DoctorCheckResult, type Finding, localRemedy} from './finding.ts';
+import {getLocalServerSet} from './examine-trust.ts';
+import {
+	createFinding,
+	type DoctorCheckResult,
+	type Finding,
+	type FindingCode,
+	localRemedy,
+} from './finding.ts';
 import {type Observations} from './observations.ts';
 
 const IDENTITY_CODES = [
@@ -84,22 +91,74 @@ export const checkIdentity = (observed: Observations): DoctorCheckResult => {
 	return withFindings(...findings, ...checkGlusterdAddresses(observed));
 };
 
-/** The checks whose findings rely on the nodes' addresses and identities. */
-const DEPENDENT_CHECKS: ReadonlySet<Finding['check']> = new Set(['names', 'routes', 'ports', 'agreement']);
+/** Findings about one node, or a path to it, that a wrong address or identity of that node explains. */
+const NODE_CONSEQUENCES: ReadonlySet<FindingCode> = new Set([
+	'name-unresolved',
+	'address-wrong',
+	'route-blocked',
+	'packet-loss',
+	'mtu-mismatch',
+	'link-down',
+	'node-replaced',
+	'node-unresponsive',
+	'peer-down',
+	'peer-untrusted',
+	'port-blocked',
+	'port-in-use',
+	'brick-unreachable',
+	'brick-down',
+	'server-down',
+	'not-a-member',
+	'epoch-differs',
+	'mirror-incomplete',
+	// `repair-glusterd` needs the new address first.
+	'glusterd-reset',
+	'glusterd-outdated',
+]);
+
+/** Findings that unreachable config servers explain. */
+const SERVER_CONSEQUENCES: ReadonlySet<FindingCode> = new Set([
+	'node-isolated',
+	'no-quorum',
+	'heals-pending',
+	'mount-failed',
+	'mount-unresponsive',
+	'markers-unreadable',
+]);
 
 /**
  * Drops the findings that a cloned, moved or reset machine causes. Their remedies, such as probing the machine or
  * retiring a server, would do harm.
  */
-export const dropIdentityConsequences = (findings: readonly Finding[]): readonly Finding[] => {
+export const dropIdentityConsequences = (
+	findings: readonly Finding[],
+	observed: Observations,
+): readonly Finding[] => {
+	const {self, names, members} = observed;
 	const codes = new Set(findings.map(({code}) => code));
-	const isDuplicate = codes.has('duplicate-node');
-	const isMisplaced = isDuplicate || codes.has('address-changed');
-	return findings.filter(({code, check}) => {
-		if (code === 'node-cloned' || code === 'glusterd-reset' || code === 'glusterd-outdated')
-			return !(code === 'node-cloned' ? isDuplicate : isMisplaced);
-		if (code === 'not-a-member' || code === 'node-replaced')
-			return !isMisplaced && !codes.has('glusterd-reset');
-		return isIdentityCode(code) || !(isMisplaced && DEPENDENT_CHECKS.has(check));
+	const misplaced = new Set(
+		findings.flatMap(({code, subject}) =>
+			code === 'duplicate-node' || code === 'address-changed' ? [subject] : [],
+		),
+	);
+	const isSelfMisplaced = misplaced.has(self.uuid ?? '');
+	// The other nodes may have moved too.
+	const isPartitioned =
+		isSelfMisplaced &&
+		(members.kind === 'unseen' || members.value.every(({report}) => report.kind === 'unseen'));
+	const isServerMisplaced =
+		getLocalServerSet(observed)?.servers.some(({uuid}) => misplaced.has(uuid)) ?? misplaced.size > 0;
+	const isAboutMisplaced = ({code, subject}: Finding): boolean => {
+		if (code !== 'name-unresolved') return subject.split(':').some(part => misplaced.has(part));
+		// A name that this node has not looked up for a member is its own.
+		const node = names.find(({name}) => name === subject)?.node ?? self.uuid;
+		return misplaced.has(node ?? '');
+	};
+	return findings.filter(finding => {
+		const {code} = finding;
+		if (code === 'node-cloned') return !codes.has('duplicate-node');
+		if ((code === 'not-a-member' || code === 'node-replaced') && codes.has('glusterd-reset')) return false;
+		if (SERVER_CONSEQUENCES.has(code)) return !isPartitioned && !isServerMisplaced;
+		return !NODE_CONSEQUENCES.has(code) || !(isPartitioned || isAboutMisplaced(finding));
 	});
 };

@@ -3,6 +3,7 @@ import {machineReasonFor} from '../../../src/machine/reasons.ts';
 import {type Reason} from '../../../src/membership/reason.ts';
 import {
 	asObserved,
+	asUnobserved,
 	BETA,
 	doctorReport,
 	failedPort,
@@ -37,6 +38,37 @@ test('does not advise retiring a server that has moved', t => {
 		subject: BETA.uuid,
 		remedy: {on: null, command: 'hfs_config set-address 10.0.0.9'},
 	});
+});
+
+test('a moved client hides no finding that its address does not explain', t => {
+	const moved = machineReasonFor.addressChanged(claim, 'gamma', 'no route');
+	const members = asObserved([
+		BETA,
+		{...GAMMA, report: asObserved(doctorReport({node: {uuid: GAMMA.uuid, hostname: 'gamma'}}, moved))},
+	]);
+	for (const code of ['split-brain', 'no-space', 'no-quorum'] as const)
+		t.deepEqual(findingCodes({members, ...withReasons({code, text: code, remedy: ''})}), [
+			'address-changed',
+			code,
+		]);
+});
+
+test("a node's own move explains an unresponsive member only if no member responds", t => {
+	const silence = (member: typeof BETA) => ({
+		...member,
+		http: failedPort('silent', 8080),
+		glusterd: failedPort('silent', 24_007),
+		brick: null,
+		report: asUnobserved('no response'),
+	});
+	const moved = withReasons(machineReasonFor.addressUnconfirmed('10.0.0.1', '10.0.0.9'));
+	t.deepEqual(findingCodes({...moved, members: asObserved([BETA, silence(GAMMA)])}), [
+		'address-changed',
+		'node-unresponsive',
+	]);
+	t.deepEqual(findingCodes({...moved, members: asObserved([silence(BETA), silence(GAMMA)])}), [
+		'address-changed',
+	]);
 });
 
 test('prints no command that has a placeholder', t => {
