@@ -86,6 +86,7 @@ nativeTest(NEEDS, 'no member is revoked when the directory is emptied on all run
 		const {command} = await waitForAdvice(host, 'glusterd-reset');
 		t.is(await listTree(host), tree);
 		await runAsAdmin(t, host, command);
+		t.regex(await host.readFile('/var/lib/glusterd/glusterd.info'), /^operating-version=\d{6}$/m);
 	}
 	await waitForPool(hosts);
 	for (const host of hosts) await waitForSentinel(host, 'healthy', true);

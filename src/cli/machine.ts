@@ -5,7 +5,7 @@ import {observeSettings} from '../doctor/observe-daemon.ts';
 import {EXIT, getErrorCode, HekafsError} from '../errors.ts';
 import {queryControl} from '../http/control-client.ts';
 import {toJsonText} from '../http/responses.ts';
-import {withGlusterdStopped, writeGlusterdState} from '../machine/glusterd-state.ts';
+import {chooseOperatingVersion, withGlusterdStopped, writeGlusterdState} from '../machine/glusterd-state.ts';
 import {poolDescriptionSchema} from '../machine/protocol.ts';
 import {requestIdentityReset} from '../machine/reset-identity.ts';
 import {isAddress} from '../membership/address.ts';
@@ -112,9 +112,9 @@ export const registerResetIdentity: RegisterCommand = (program, context) => {
 				const report = await fetchReportIfRunning(context);
 				if (force !== true) requireDuplicate(report);
 				const uuid = randomUUID() as string as NodeUuid;
+				const pool = {operatingVersion: await chooseOperatingVersion(glusterdDir, null), peers: []};
 				const saved = await withGlusterdStopped(() => {
 					// The data volumes name the original's bricks, and glusterd refuses to start with unknown ones.
-					const pool = {operatingVersion: null, peers: []};
 					const directory = writeGlusterdState(glusterdDir, uuid, pool, ['vols', 'snaps']);
 					requestIdentityReset(state);
 					return directory;
@@ -143,7 +143,10 @@ export const registerRepairGlusterd: RegisterCommand = (program, context) => {
 				const pool = poolDescriptionSchema
 					.extend({uuid: nodeUuidSchema})
 					.parse(JSON.parse(await queryControl('/v1/pool', {socketPath: socketPath(), signal})));
-				const saved = await withGlusterdStopped(() => writeGlusterdState(glusterdDir, pool.uuid, pool));
+				const operatingVersion = await chooseOperatingVersion(glusterdDir, pool.operatingVersion);
+				const saved = await withGlusterdStopped(() =>
+					writeGlusterdState(glusterdDir, pool.uuid, {...pool, operatingVersion}),
+				);
 				const peers = pool.peers.map(({addresses}) => addresses[0]).toSorted();
 				printResult(context, [
 					`Restarted glusterd with the UUID ${pool.uuid} and ${peers.length === 0 ? 'no peers' : `the ${peers.length === 1 ? 'peer' : 'peers'} ${peers.join(', ')}`}.`,

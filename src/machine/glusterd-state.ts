@@ -23,6 +23,28 @@ export const readOperatingVersion = (glusterdDirectory: string): number | null =
 };
 
 /**
+ * Chooses the operating version for glusterd.info. With a UUID but no version, glusterd assumes an upgrade and uses the
+ * minimum (`glusterd_restore_op_version`).
+ * @param ofPool The version that a peer reports; null if none does.
+ * @returns `ofPool`, else the version in the local file, else that of the installed major release, such as 100000 for 10.3.
+ * @throws HekafsError HEKAFS_PROGRAM_FAILED, or as `run`.
+ */
+export const chooseOperatingVersion = async (
+	directory: string,
+	ofPool: number | null,
+	runProgram: typeof run = run,
+): Promise<number> => {
+	const known = ofPool ?? readOperatingVersion(directory);
+	if (known !== null) return known;
+	const {stdout} = await runProgram('glusterd', ['--version'], {timeoutMs: COMMAND_TIMEOUT_MS});
+	const [, major] = /^glusterfs (\d+)\./m.exec(stdout) ?? [];
+	if (major !== undefined) return Number(major) * 10_000;
+	throw new HekafsError('HEKAFS_PROGRAM_FAILED', "cannot determine glusterd's operating version", {
+		remedy: 'Check that `glusterd --version` works, then run this command again. Nothing was changed.',
+	});
+};
+
+/**
  * Replaces glusterd's UUID and peers. glusterd must be stopped.
  * @param discard Further entries of the directory to move aside, such as `vols`.
  * @returns The new subdirectory that holds the previous files.
@@ -31,10 +53,9 @@ export const readOperatingVersion = (glusterdDirectory: string): number | null =
 export const writeGlusterdState = (
 	directory: string,
 	uuid: NodeUuid,
-	{operatingVersion, peers}: PoolDescription,
+	{operatingVersion, peers}: PoolDescription & {readonly operatingVersion: number},
 	discard: readonly string[] = [],
 ): string => {
-	const version = operatingVersion ?? readOperatingVersion(directory);
 	mkdirSync(directory, {recursive: true});
 	// Inside the directory, which may be a mount point.
 	const saved = mkdtempSync(path.join(directory, 'hekafs-saved-'));
@@ -47,10 +68,7 @@ export const writeGlusterdState = (
 		replaceFile(path.join(directory, 'peers', peer.uuid), `uuid=${peer.uuid}\nstate=${BEFRIENDED}\n${names}`);
 	}
 	// Last, so that hekafsd reports `glusterd-reset` after an interruption.
-	replaceFile(
-		path.join(directory, 'glusterd.info'),
-		`UUID=${uuid}\n${version === null ? '' : `operating-version=${version}\n`}`,
-	);
+	replaceFile(path.join(directory, 'glusterd.info'), `UUID=${uuid}\noperating-version=${operatingVersion}\n`);
 	return saved;
 };
 

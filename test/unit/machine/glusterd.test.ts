@@ -2,8 +2,8 @@
 import {mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
-import test from 'ava';
-import {writeGlusterdState} from '../../../src/machine/glusterd-state.ts';
+import test, {type ExecutionContext} from 'ava';
+import {chooseOperatingVersion, writeGlusterdState} from '../../../src/machine/glusterd-state.ts';
 import {checkGlusterdUuid, mergePeers} from '../../../src/machine/pool.ts';
 import {buildKeyring, newKey, NOW} from '../../support/keys.ts';
 import {uuidOf} from '../../support/sets.ts';
@@ -45,10 +45,26 @@ test("an old address stays as an alias, unless it is now another node's", t => {
 	]);
 });
 
-test('writes the UUID and the peers, and saves the previous files', t => {
+const createDirectory = (t: ExecutionContext): string => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-glusterd-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
-	const read = (...names: string[]): string => readFileSync(join(...names), 'utf8');
+	return directory;
+};
+const read = (...names: string[]): string => readFileSync(join(...names), 'utf8');
+
+test("takes the operating version from the pool, the local file or glusterd's release, or refuses", async t => {
+	const directory = createDirectory(t);
+	const choose = async (ofPool: number | null, stdout: string): Promise<number> =>
+		chooseOperatingVersion(directory, ofPool, async () => Promise.resolve({exitCode: 0, stdout, stderr: ''}));
+	t.is(await choose(null, 'glusterfs 11.1\n'), 110_000);
+	await t.throwsAsync(choose(null, ''), {code: 'HEKAFS_PROGRAM_FAILED'});
+	writeFileSync(join(directory, 'glusterd.info'), `UUID=${N3}\noperating-version=100000\n`);
+	t.is(await choose(null, 'glusterfs 11.1\n'), 100_000);
+	t.is(await choose(90_000, 'glusterfs 11.1\n'), 90_000);
+});
+
+test('writes the UUID and the peers, and saves the previous files', t => {
+	const directory = createDirectory(t);
 	for (const name of ['peers', 'vols']) mkdirSync(join(directory, name));
 	writeFileSync(join(directory, 'peers', N4), 'old');
 	writeFileSync(join(directory, 'glusterd.info'), `UUID=${N3}\noperating-version=100000\n`);
@@ -60,7 +76,7 @@ test('writes the UUID and the peers, and saves the previous files', t => {
 	t.is(read(directory, 'peers', N2), `uuid=${N2}\nstate=3\nhostname1=a\nhostname2=b\n`);
 	t.is(read(saved, 'peers', N4), 'old');
 
-	const discarded = writeGlusterdState(directory, N4, {operatingVersion: null, peers: []}, ['vols']);
+	const discarded = writeGlusterdState(directory, N4, {operatingVersion: 90_000, peers: []}, ['vols']);
 	t.is(read(directory, 'glusterd.info'), `UUID=${N4}\noperating-version=90000\n`);
 	t.deepEqual(readdirSync(discarded).toSorted(), ['glusterd.info', 'peers', 'vols']);
 });
