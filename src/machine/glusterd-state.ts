@@ -1,9 +1,10 @@
 /** Rewrites glusterd's identity and peer files. glusterd reads them only at its start, and has no command to change them. */
-import {existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync} from 'node:fs';
+import {existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync} from 'node:fs';
 import path from 'node:path';
 import {HekafsError} from '../errors.ts';
 import {findByName} from '../gluster/process.ts';
-import {type NodeUuid} from '../membership/ids.ts';
+import {isAddress} from '../membership/address.ts';
+import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {hasExited, identifyProcess, readFileOrEmpty} from '../posix/process-status.ts';
 import {run} from '../subprocess/command.ts';
 import {replaceFile} from '../util/replace-file.ts';
@@ -44,11 +45,34 @@ export const chooseOperatingVersion = async (
 	});
 };
 
+/** Reads the peers from glusterd's files, which works while glusterd is down. Skips files without a UUID or an address. */
+export const readPeerFiles = (glusterdDirectory: string): PoolDescription['peers'] => {
+	const directory = path.join(glusterdDirectory, 'peers');
+	return (existsSync(directory) ? readdirSync(directory) : []).flatMap(name => {
+		const text = readFileOrEmpty(path.join(directory, name));
+		const uuid = parseNodeUuid(/^uuid=(.*)$/m.exec(text)?.[1] ?? '');
+		const addresses = [...text.matchAll(/^hostname\d*=(.*)$/gm)].map(match => match[1]!).filter(isAddress);
+		// A probe that has not completed leaves a file with the nil UUID, which is named after the host.
+		return uuid === name && addresses.length > 0 ? [{uuid, addresses}] : [];
+	});
+};
+
+/** Renames the files in order. If one rename fails, reverts the earlier ones. */
+const renameAll = (renames: ReadonlyArray<readonly [from: string, to: string]>): void => {
+	for (const [i, [from, to]] of renames.entries())
+		try {
+			renameSync(from, to);
+		} catch (error) {
+			for (const [original, moved] of renames.slice(0, i).toReversed()) renameSync(moved, original);
+			throw error;
+		}
+};
+
 /**
  * Replaces glusterd's UUID and peers. glusterd must be stopped.
  * @param discard Further entries of the directory to move aside, such as `vols`.
  * @returns The new subdirectory that holds the previous files.
- * @throws HekafsError HEKAFS_NO_SPACE, or the system error.
+ * @throws HekafsError HEKAFS_NO_SPACE, or the system error. The previous files are then in place.
  */
 export const writeGlusterdState = (
 	directory: string,
@@ -58,18 +82,28 @@ export const writeGlusterdState = (
 ): string => {
 	mkdirSync(directory, {recursive: true});
 	// Inside the directory, which may be a mount point.
-	const saved = mkdtempSync(path.join(directory, 'hekafs-saved-'));
-	for (const name of readdirSync(directory))
-		if (['glusterd.info', 'peers', ...discard].includes(name))
-			renameSync(path.join(directory, name), path.join(saved, name));
-	mkdirSync(path.join(directory, 'peers'));
-	for (const peer of peers) {
-		const names = peer.addresses.map((address, i) => `hostname${i + 1}=${address}\n`).join('');
-		replaceFile(path.join(directory, 'peers', peer.uuid), `uuid=${peer.uuid}\nstate=${BEFRIENDED}\n${names}`);
+	const staged = mkdtempSync(path.join(directory, 'hekafs-new-'));
+	try {
+		mkdirSync(path.join(staged, 'peers'));
+		for (const peer of peers) {
+			const names = peer.addresses.map((address, i) => `hostname${i + 1}=${address}\n`).join('');
+			replaceFile(path.join(staged, 'peers', peer.uuid), `uuid=${peer.uuid}\nstate=${BEFRIENDED}\n${names}`);
+		}
+		replaceFile(path.join(staged, 'glusterd.info'), `UUID=${uuid}\noperating-version=${operatingVersion}\n`);
+		const saved = mkdtempSync(path.join(directory, 'hekafs-saved-'));
+		// glusterd.info leaves first and arrives last, so that hekafsd reports `glusterd-reset` after an interruption.
+		renameAll([
+			...['glusterd.info', 'peers', ...discard]
+				.filter(name => existsSync(path.join(directory, name)))
+				.map(name => [path.join(directory, name), path.join(saved, name)] as const),
+			...['peers', 'glusterd.info'].map(
+				name => [path.join(staged, name), path.join(directory, name)] as const,
+			),
+		]);
+		return saved;
+	} finally {
+		rmSync(staged, {recursive: true, force: true});
 	}
-	// Last, so that hekafsd reports `glusterd-reset` after an interruption.
-	replaceFile(path.join(directory, 'glusterd.info'), `UUID=${uuid}\noperating-version=${operatingVersion}\n`);
-	return saved;
 };
 
 const runOrThrow = async (program: string, ...args: readonly string[]): Promise<void> => {

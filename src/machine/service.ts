@@ -13,7 +13,7 @@ import {type Reason} from '../membership/reason.ts';
 import {type Member} from '../membership/report.ts';
 import {readFileOrEmpty} from '../posix/process-status.ts';
 import {notJoinedReason, otherMembers, type TrustContext} from '../trust/context.ts';
-import {readOperatingVersion} from './glusterd-state.ts';
+import {readOperatingVersion, readPeerFiles} from './glusterd-state.ts';
 import {Locator} from './locator.ts';
 import {checkGlusterdUuid, mergePeers} from './pool.ts';
 import {
@@ -129,11 +129,11 @@ export class MachineService implements MachineRequests {
 	}
 
 	/**
-	 * Reconstructs the pool for `hfs_config repair-glusterd`, from this node and the members that respond.
+	 * Reconstructs the pool for `hfs_config repair-glusterd`, from this node, its glusterd's files and the members that respond.
 	 * @throws HekafsError HEKAFS_REFUSED on a suspended node, whose glusterd might then impersonate another machine.
 	 */
 	async reconstructPool(): Promise<PoolDescription & {readonly uuid: NodeUuid}> {
-		const {node, keys, discovery, peers} = this.#options;
+		const {node, keys, discovery, peers, config} = this.#options;
 		await discovery.refresh();
 		this.#requireActive();
 		const reports = discovery.reports().toSorted((a, b) => Number(b.serving) - Number(a.serving));
@@ -153,7 +153,11 @@ export class MachineService implements MachineRequests {
 		return {
 			uuid: node.self,
 			operatingVersion: pools.find(pool => pool.operatingVersion !== null)?.operatingVersion ?? null,
-			peers: mergePeers(node.self, keys.keyring, [...pools.flatMap(pool => pool.peers), ...others]),
+			peers: mergePeers(node.self, keys.keyring, [
+				...pools.flatMap(pool => pool.peers),
+				...readPeerFiles(config.glusterdDir),
+				...others,
+			]),
 		};
 	}
 

@@ -3,7 +3,11 @@ import {mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
-import {chooseOperatingVersion, writeGlusterdState} from '../../../src/machine/glusterd-state.ts';
+import {
+	chooseOperatingVersion,
+	readPeerFiles,
+	writeGlusterdState,
+} from '../../../src/machine/glusterd-state.ts';
 import {checkGlusterdUuid, mergePeers} from '../../../src/machine/pool.ts';
 import {buildKeyring, newKey, NOW} from '../../support/keys.ts';
 import {uuidOf} from '../../support/sets.ts';
@@ -79,4 +83,34 @@ test('writes the UUID and the peers, and saves the previous files', t => {
 	const discarded = writeGlusterdState(directory, N4, {operatingVersion: 90_000, peers: []}, ['vols']);
 	t.is(read(directory, 'glusterd.info'), `UUID=${N4}\noperating-version=90000\n`);
 	t.deepEqual(readdirSync(discarded).toSorted(), ['glusterd.info', 'peers', 'vols']);
+});
+
+test('leaves the previous files in place after an error', t => {
+	const directory = createDirectory(t);
+	for (const name of ['peers', 'vols']) mkdirSync(join(directory, name));
+	for (const name of ['glusterd.info', 'peers/a', 'vols/b']) writeFileSync(join(directory, name), 'old');
+	const unwritable = [{uuid: 'missing/file' as typeof N2, addresses: ['a']}];
+	// The first case fails at a write, and the second at a rename.
+	for (const [peers, discard] of [
+		[unwritable, ['vols']],
+		[[], ['vols', 'vols']],
+	] as const) {
+		t.throws(
+			() => writeGlusterdState(directory, N1, {operatingVersion: 90_000, peers: [...peers]}, discard),
+			{code: 'ENOENT'},
+		);
+		for (const name of ['glusterd.info', 'peers/a', 'vols/b']) t.is(read(directory, name), 'old');
+	}
+});
+
+test('reads the peers and their aliases from the files, except for an incomplete probe', t => {
+	const directory = createDirectory(t);
+	t.deepEqual(readPeerFiles(directory), []);
+	const peers = [{uuid: N4, addresses: ['a', '10.0.0.4']}];
+	writeGlusterdState(directory, N1, {operatingVersion: 90_000, peers});
+	writeFileSync(
+		join(directory, 'peers', 'b'),
+		'uuid=00000000-0000-0000-0000-000000000000\nstate=0\nhostname1=b\n',
+	);
+	t.deepEqual(readPeerFiles(directory), peers);
 });
