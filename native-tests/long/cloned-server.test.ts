@@ -46,7 +46,7 @@ nativeTest(
 				t.is((await h4.hfs([command])).exitCode, 6, command);
 			t.is(await listTree(h4), tree);
 		};
-		await waitForAdvice(h4, 'address-changed', /reset-identity --force/);
+		await waitForAdvice(h4, 'address-changed', /old address .*, start it.*reset-identity --force/);
 		await assertIdle();
 
 		await cluster.start(h3);

@@ -59,7 +59,7 @@ export const judgeLocation = (evidence: LocationEvidence): LocationVerdict => {
 		// A new DHCP lease must not stop a server that needs no other node.
 		return {kind: role === 'server' ? 'suspended' : 'degraded', reason};
 	}
-	const reason = machineReasonFor.addressChanged(claim, missed.address, missed.problem);
+	const reason = machineReasonFor.addressChanged(claim, missed.address, missed.problem, move?.from);
 	if (move !== undefined) return {kind: role === 'client' ? 'degraded' : 'suspended', reason};
 	if (role === 'client') return {kind: 'unknown'};
 	if (missed.isUnresolved && isRenamed(claim.hostname, missed.address)) return {kind: 'degraded', reason};

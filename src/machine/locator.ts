@@ -207,7 +207,10 @@ export class Locator {
 		if (missed?.found !== 'nothing') throw new Error(`no address of node ${from} is known`);
 		const hasMoved = movedFrom !== null || (missed.isUnresolved && isRenamed(claim.hostname, missed.address));
 		if (hasMoved && candidate === undefined && node.state !== undefined && hasServer(node.state.set, from))
-			this.#movedServers.set(from, this.#expiring(machineReasonFor.serverMoved(from, claim, missed.address)));
+			this.#movedServers.set(
+				from,
+				this.#expiring(machineReasonFor.serverMoved(from, claim, missed.address, movedFrom ?? undefined)),
+			);
 		return missed;
 	}
 

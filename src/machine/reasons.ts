@@ -1,6 +1,6 @@
 /**
  * The reasons for a machine that was cloned, moved or renamed, or whose glusterd has lost its state.
- * src/doctor/examine-identity.ts takes a remedy's first command, unless it has a placeholder.
+ * src/doctor/examine-identity.ts takes the command that starts a remedy, unless it has a placeholder.
  */
 import {isIP} from 'node:net';
 import {isAddress} from '../membership/address.ts';
@@ -20,10 +20,18 @@ export const isRenamed = (hostname: string, known: string): boolean => {
 	return isIP(known) === 0 && isAddress(hostname) && own !== theirs;
 };
 
-const setAddressRemedy = (claim: MachineClaim, known: string): string =>
-	`Run \`hfs_config set-address ${proposeAddress(claim, known)}\`${isIP(known) === 0 ? `, or make ${known} resolve to ${claim.ip ?? 'the machine'} on all nodes` : ''}. ${IF_CLONED}`;
+/**
+ * A machine that has moved may be a clone whose original is restarting. Its remedy starts with that condition, and so
+ * has no command for the doctor to print.
+ */
+const setAddressRemedy = (claim: MachineClaim, known: string, movedFrom: string | undefined): string => {
+	const action = `\`hfs_config set-address ${proposeAddress(claim, known)}\`${isIP(known) === 0 ? `, or make ${known} resolve to ${claim.ip ?? 'the machine'} on all nodes` : ''}`;
+	return movedFrom === undefined
+		? `Run ${action}. ${IF_CLONED}`
+		: `If a machine still exists at the old address ${movedFrom}, start it: the one at ${claim.ip ?? 'the new address'} is then a clone. Only if the old machine no longer exists, run ${action}. On a clone, run \`hfs_config reset-identity --force\` instead.`;
+};
 
-/** Reason constructors. `known` is the address that the other nodes use for the node. */
+/** Reason constructors. `known` is the address that the other nodes use for the node, and `movedFrom` the IP address that it has lost. */
 export const machineReasonFor = {
 	duplicate: (original: string): Reason => ({
 		code: 'duplicate-node',
@@ -37,10 +45,10 @@ export const machineReasonFor = {
 		text: `the machine at ${ip ?? hostname} (host name ${hostname}) is a clone of this node: it has the same key and UUID`,
 		remedy: `Run \`hfs_config reset-identity\` on ${ip ?? hostname}, or switch that machine off. Do not probe it before that.`,
 	}),
-	addressChanged: (claim: MachineClaim, known: string, problem: string): Reason => ({
+	addressChanged: (claim: MachineClaim, known: string, problem: string, movedFrom?: string): Reason => ({
 		code: 'address-changed',
 		text: `the other nodes do not reach this node at ${known} (${problem}); it is now ${claim.hostname} at ${claim.ip ?? 'an unknown address'}`,
-		remedy: setAddressRemedy(claim, known),
+		remedy: setAddressRemedy(claim, known, movedFrom),
 	}),
 	/** Reported by the original while its name resolves to a clone. */
 	addressTaken: ({ip}: MachineClaim, known: string, cloneIp: string): Reason => ({
@@ -49,10 +57,10 @@ export const machineReasonFor = {
 		remedy: `Run \`hfs_config set-address ${ip ?? 'ADDRESS'}\`${isIP(known) === 0 ? `, or make ${known} resolve to ${ip ?? 'this machine'} on all nodes` : ''}. Then run \`hfs_config reset-identity\` on ${cloneIp}.`,
 	}),
 	/** Reported by the members that the moved server has contacted. */
-	serverMoved: (node: NodeUuid, claim: MachineClaim, known: string): Reason => ({
+	serverMoved: (node: NodeUuid, claim: MachineClaim, known: string, movedFrom?: string): Reason => ({
 		code: 'address-changed',
 		text: `config server ${known} (${node}) does not answer at that address; a machine with its key is now ${claim.hostname} at ${claim.ip ?? 'an unknown address'}`,
-		remedy: setAddressRemedy(claim, known),
+		remedy: setAddressRemedy(claim, known, movedFrom),
 	}),
 	/** @param ip The new address; undefined if the machine has gained none. */
 	addressUnconfirmed: (movedFrom: string, ip: string | undefined): Reason => ({

@@ -71,6 +71,20 @@ test("a node's own move explains an unresponsive member only if no member respon
 	]);
 });
 
+test('offers no command that would replace a restarting server by its clone', t => {
+	for (const reason of [
+		machineReasonFor.serverMoved(BETA.uuid, claim, 'beta', '10.0.0.2'),
+		machineReasonFor.addressChanged(claim, 'beta', 'no route', '10.0.0.2'),
+	]) {
+		const {command, text} = onlyFinding(withReasons(reason)).remedy;
+		t.is(command, null);
+		t.regex(
+			text,
+			/^If a machine still exists at the old address 10\.0\.0\.2, start it.* Only if .*set-address 10\.0\.0\.9/,
+		);
+	}
+});
+
 test('prints no command that has a placeholder', t => {
 	for (const reason of [
 		machineReasonFor.addressUnconfirmed('10.0.0.1', '10.0.0.9'),
