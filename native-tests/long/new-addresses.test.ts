@@ -29,6 +29,8 @@ nativeTest(NEEDS, 'one server moves, is renamed and moves again, and is never re
 	await using cluster = await Cluster.startServing(3);
 	const {hosts} = cluster.lab;
 	const [h1, h2, h3] = hosts as [Host, Host, Host];
+	// The lab has no DNS server, so an unknown name would otherwise look like a DNS outage.
+	for (const host of hosts) await host.run(['sed', '-i', 's/^hosts:.*/hosts: files/', '/etc/nsswitch.conf']);
 	await writeSampleTree(h1);
 	const bricks = await describeBricks(hosts);
 	const subnet = h3.address.replace(/\d+$/, '');

@@ -78,7 +78,8 @@ export const presentClaim = async (
 		const reply = await identifyEndpoint(endpoint, credentials, expected);
 		return {found: classifyReply(reply), address, ip: reply.ip};
 	} catch (error) {
-		const isUnresolved = hasErrorCode(error, 'ENOTFOUND', 'EAI_AGAIN');
+		// Not EAI_AGAIN, which means that the DNS server is unavailable.
+		const isUnresolved = hasErrorCode(error, 'ENOTFOUND');
 		return {found: 'nothing', address, problem: innermostMessage(error), isUnresolved};
 	}
 };

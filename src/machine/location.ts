@@ -62,7 +62,7 @@ export const judgeLocation = (evidence: LocationEvidence): LocationVerdict => {
 	const reason = machineReasonFor.addressChanged(claim, missed.address, missed.problem, move?.from);
 	if (move !== undefined) return {kind: role === 'client' ? 'degraded' : 'suspended', reason};
 	if (role === 'client') return {kind: 'unknown'};
-	if (missed.isUnresolved && isRenamed(claim.hostname, missed.address)) return {kind: 'degraded', reason};
+	if (missed.isUnresolved && isRenamed(claim, missed.address)) return {kind: 'degraded', reason};
 	return isBrickReached
 		? {kind: 'unknown'}
 		: {kind: 'degraded', reason: machineReasonFor.notReached(missed.address, missed.problem)};

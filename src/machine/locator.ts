@@ -153,11 +153,12 @@ export class Locator {
 		const {node, stateDirectory} = this.#options;
 		const interfaces = listLocalAddresses();
 		// Members may reach a machine at several addresses, and one is enough.
-		if (this.#record !== undefined && interfaces.includes(this.#record.address)) return;
+		const hasAddress = this.#record !== undefined && interfaces.includes(this.#record.address);
+		if (hasAddress && this.#record?.hostname === hostname()) return;
 		// Behind NAT, the address that the member used is not local.
-		const address = interfaces.includes(ip) ? ip : this.#guessAddress();
+		const address = !hasAddress && interfaces.includes(ip) ? ip : this.#guessAddress();
 		if (address === null) return;
-		this.#record = {address, interfaces};
+		this.#record = {address, interfaces, hostname: hostname()};
 		this.#hasHadAddress = true;
 		writeMachineRecord(stateDirectory, this.#record).catch((error: unknown) =>
 			node.ports.log(`cannot record this node's address: ${describeErrorInline(error)}`),
@@ -168,7 +169,7 @@ export class Locator {
 	createClaim(): MachineClaim {
 		const nonce = randomUUID();
 		this.#nonces = [nonce, ...this.#nonces].slice(0, RETAINED_NONCES);
-		return {nonce, hostname: hostname(), ip: this.#guessAddress()};
+		return {nonce, hostname: hostname(), recordedHostname: this.#record?.hostname, ip: this.#guessAddress()};
 	}
 
 	/**
@@ -205,7 +206,7 @@ export class Locator {
 		}
 		const missed = await attempts[0];
 		if (missed?.found !== 'nothing') throw new Error(`no address of node ${from} is known`);
-		const hasMoved = movedFrom !== null || (missed.isUnresolved && isRenamed(claim.hostname, missed.address));
+		const hasMoved = movedFrom !== null || (missed.isUnresolved && isRenamed(claim, missed.address));
 		if (hasMoved && candidate === undefined && node.state !== undefined && hasServer(node.state.set, from))
 			this.#movedServers.set(
 				from,

@@ -15,6 +15,8 @@ const claimSchema = z.object({
 	/** Random, and new for each check, so that even a copy of a running machine does not recognize it. */
 	nonce: z.uuid(),
 	hostname: text,
+	/** The host name in the claimant's machine.json; absent without that file. */
+	recordedHostname: text.optional(),
 	/** The claimant's most likely IP address; null if it has none. */
 	ip: addressSchema.nullable(),
 });

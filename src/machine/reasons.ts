@@ -11,13 +11,18 @@ import {type MachineClaim} from './protocol.ts';
 const IF_CLONED = 'If the machine is a clone, run `hfs_config reset-identity --force` on it instead.';
 
 /** Chooses the address to propose for a machine that the cluster knows as `known`: a new host name, or its IP address. */
-const proposeAddress = ({hostname, ip}: MachineClaim, known: string): string =>
-	isRenamed(hostname, known) ? hostname : (ip ?? 'ADDRESS');
+const proposeAddress = (claim: MachineClaim, known: string): string =>
+	isRenamed(claim, known) ? claim.hostname : (claim.ip ?? 'ADDRESS');
 
-/** Whether `known` is a host name other than the machine's own. Domains are ignored. */
-export const isRenamed = (hostname: string, known: string): boolean => {
-	const [own, theirs] = [hostname, known].map(name => name.split('.')[0]!.toLowerCase());
-	return isIP(known) === 0 && isAddress(hostname) && own !== theirs;
+/**
+ * Whether the machine's host name has changed since it was last reached, and `known` is another name. `known` alone
+ * proves nothing: a node may be probed under any name. Domains are ignored.
+ */
+export const isRenamed = ({hostname, recordedHostname = hostname}: MachineClaim, known: string): boolean => {
+	const [own, recorded, theirs] = [hostname, recordedHostname, known].map(name =>
+		name.split('.')[0]!.toLowerCase(),
+	);
+	return isIP(known) === 0 && isAddress(hostname) && own !== recorded && own !== theirs;
 };
 
 /**

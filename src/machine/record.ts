@@ -13,6 +13,8 @@ export interface MachineRecord {
 	readonly address: string;
 	/** All local IP addresses at that time. They distinguish a new address from that of an unrelated interface. */
 	readonly interfaces: readonly string[];
+	/** The host name at that time. */
+	readonly hostname: string;
 }
 
 export const MACHINE_FILE = 'machine.json';
@@ -22,6 +24,7 @@ const recordSchema = z.object({
 	format: formatSchema,
 	address: addressSchema,
 	interfaces: z.array(addressSchema),
+	hostname: z.string(),
 });
 
 /**
@@ -31,7 +34,9 @@ const recordSchema = z.object({
 export const readMachineRecord = (state: string): MachineRecord | undefined => {
 	try {
 		const decoded = decodeJson(readFileSync(path.join(state, MACHINE_FILE)), recordSchema, MAX_BYTES);
-		return decoded.ok ? {address: decoded.value.address, interfaces: decoded.value.interfaces} : undefined;
+		if (!decoded.ok) return undefined;
+		const {address, interfaces, hostname} = decoded.value;
+		return {address, interfaces, hostname};
 	} catch {
 		return undefined;
 	}

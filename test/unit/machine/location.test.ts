@@ -80,9 +80,17 @@ test('a machine that has not moved is never suspended for being unreachable', t 
 	t.is(summarize({sightings: [UNRESOLVED]}), 'degraded not-reached');
 });
 
+test('an unresolvable name means a rename only if the host name has changed', t => {
+	const sightings = [{...UNRESOLVED, address: 'h3-storage'}];
+	const claim = {nonce: '', hostname: 'h3', ip: '10.0.0.3'};
+	t.is(summarize({sightings, claim}), 'degraded not-reached');
+	t.is(summarize({sightings, claim: {...claim, recordedHostname: 'h3'}}), 'degraded not-reached');
+	t.is(summarize({sightings, claim: {...claim, recordedHostname: 'old'}}), 'degraded address-changed');
+});
+
 test('proposes the new host name, and otherwise the new IP address', t => {
 	const propose = (hostname: string, address: string): string | undefined => {
-		const claim = {nonce: '', hostname, ip: '10.0.0.4'};
+		const claim = {nonce: '', hostname, recordedHostname: 'h3', ip: '10.0.0.4'};
 		const verdict = judge({claim, move, sightings: [{...UNRESOLVED, address}]});
 		return 'reason' in verdict ? /set-address (\S+)`/.exec(verdict.reason.remedy)?.[1] : undefined;
 	};
