@@ -1,11 +1,15 @@
 /** `hfs_config set-address`: records new addresses of members in the keyring. */
+import {lookup} from 'node:dns/promises';
+import {isIPv4} from 'node:net';
 import {innermostMessage} from '../discovery/peer-http.ts';
 import {HekafsError} from '../errors.ts';
 import {type ControlResult} from '../http/control.ts';
 import {type NodeUuid} from '../membership/ids.ts';
+import {hasServer} from '../membership/server-set.ts';
 import {displayName, distributeKeyring, otherMembers, type TrustContext} from '../trust/context.ts';
 import {type Identification, identifyEndpoint} from './identify.ts';
 import {type Locator} from './locator.ts';
+import {type Sighting} from './protocol.ts';
 
 export interface SetAddressContext extends TrustContext {
 	readonly locator: Pick<Locator, 'askMembers' | 'createClaim' | 'recordAddress'>;
@@ -40,12 +44,12 @@ const findOwner = async (
 };
 
 /** This node's own name may resolve only here, for example through 127.0.1.1 in /etc/hosts. */
-const requireReachable = async ({locator}: SetAddressContext, candidate: string): Promise<void> => {
-	for (const sighting of await locator.askMembers({
-		claim: locator.createClaim(),
-		movedFrom: null,
-		candidate,
-	})) {
+const requireReachable = async (
+	{locator}: SetAddressContext,
+	candidate: string,
+): Promise<readonly Sighting[]> => {
+	const sightings = await locator.askMembers({claim: locator.createClaim(), movedFrom: null, candidate});
+	for (const sighting of sightings) {
 		if (sighting.found === 'other' || sighting.found === 'clone') throw cloneRefusal(candidate);
 		if (sighting.found === 'nothing')
 			throw refusal(
@@ -53,6 +57,25 @@ const requireReachable = async ({locator}: SetAddressContext, candidate: string)
 				'Give a name or address that works on all nodes.',
 			);
 	}
+	return sightings;
+};
+
+/**
+ * Checks that other nodes can mount a brick at an address. GlusterFS traffic needs IPv4.
+ * @param sightings Where other members reached the address. This node's own name may resolve to loopback here.
+ * @throws HekafsError HEKAFS_REFUSED
+ */
+export const requireBrickAddress = async (address: string, sightings: readonly Sighting[]): Promise<void> => {
+	const resolved = await lookup(address, {family: 4, all: true}).catch(() => []);
+	const ips = [
+		...resolved.map(each => each.address),
+		...sightings.flatMap(each => (each.found === 'claimant' ? [each.ip] : [])),
+	];
+	if (!ips.some(ip => isIPv4(ip) && !/^(127|0)\./.test(ip)))
+		throw refusal(
+			`a config server needs an IPv4 address other than loopback, and ${address} does not resolve to one`,
+			"Give the server's IPv4 address, or a name that resolves to it on all nodes.",
+		);
 };
 
 /**
@@ -77,7 +100,10 @@ export const setAddresses = async (
 		assigned.set(owner, address);
 	}
 	const own = assigned.get(node.self);
-	if (own !== undefined) await requireReachable(context, own);
+	const sightings = own === undefined ? [] : await requireReachable(context, own);
+	for (const [member, address] of assigned)
+		if (node.state !== undefined && hasServer(node.state.set, member))
+			await requireBrickAddress(address, member === node.self ? sightings : []);
 	await keys.commit(keyring =>
 		[...assigned]
 			.filter(([member, address]) => keyring.findAddress(member) !== address)
