@@ -47,6 +47,7 @@ nativeTest(
 			t.is(await listTree(h4), tree);
 		};
 		await waitForAdvice(h4, 'address-changed', /old address .*, start it.*reset-identity --force/);
+		t.regex((await h4.hfs(['reset-identity', '--force'])).stderr, /data volumes.*--force --yes/s);
 		await assertIdle();
 
 		await cluster.start(h3);

@@ -1,5 +1,6 @@
 /** `hfs_config set-address`, `reset-identity` and `repair-glusterd`: the commands for a machine that has changed. */
 import {randomUUID} from 'node:crypto';
+import {hostname} from 'node:os';
 import path from 'node:path';
 import {observeSettings} from '../doctor/observe-daemon.ts';
 import {EXIT, getErrorCode, HekafsError} from '../errors.ts';
@@ -86,6 +87,34 @@ const requireDuplicate = (report: StatusReport | undefined): void => {
 	);
 };
 
+/**
+ * Names what `reset-identity --force` archives, and asks the user to confirm by typing the host name.
+ * @throws HekafsError HEKAFS_USAGE without a terminal; HEKAFS_REFUSED if the input differs.
+ */
+export const confirmReset = async (
+	{terminal, signal}: Pick<CommandContext, 'terminal' | 'signal'>,
+	{state, glusterdDir}: Pick<DaemonConfig, 'state' | 'glusterdDir'>,
+): Promise<void> => {
+	const name = hostname();
+	terminal.err(
+		[
+			`This removes ${name} from its cluster and from glusterd's pool. It archives:`,
+			`- the brick, the mirror and the key, in ${path.join(state, 'retired')}. On a sole server, that is the only brick.`,
+			`- glusterd's UUID, its peers and the definitions of all data volumes and snapshots, in ${glusterdDir}/hekafs-saved-*.`,
+			'',
+		].join('\n'),
+	);
+	const typed = await terminal.ask(`Type ${name} to continue: `, signal);
+	if (typed === undefined)
+		throw new HekafsError('HEKAFS_USAGE', '--force requires confirmation, but stdin is not a terminal', {
+			remedy: 'Make sure that this machine is the clone, then run: hfs_config reset-identity --force --yes',
+		});
+	if (typed.trim() !== name)
+		throw new HekafsError('HEKAFS_REFUSED', `not confirmed: expected '${name}', got '${typed.trim()}'`, {
+			remedy: 'Nothing was changed.',
+		});
+};
+
 /** @throws HekafsError HEKAFS_TIMEOUT */
 const waitForUuid = async (context: CommandContext, uuid: NodeUuid): Promise<void> => {
 	const hasRestarted = async (): Promise<boolean> => {
@@ -104,13 +133,22 @@ export const registerResetIdentity: RegisterCommand = (program, context) => {
 	program
 		.command('reset-identity')
 		.description('Give a cloned machine a new key and UUID, and archive its brick; restarts glusterd')
-		.option('--force', 'reset the machine even though hekafsd has not found its original')
+		.option(
+			'--force',
+			'reset the machine even though hekafsd has not found its original; asks for confirmation',
+		)
+		.option('--yes', 'skip the confirmation of --force')
 		.addHelpText('after', '\nExample: on a clone of a node, before it is probed\n  hfs_config reset-identity')
 		.action(
-			context.wrapAction(async ({force}: {force?: true}) => {
+			context.wrapAction(async ({force, yes}: {force?: true; yes?: true}) => {
+				if (yes === true && force !== true)
+					throw new HekafsError('HEKAFS_USAGE', '--yes requires --force', {
+						remedy: 'See: hfs_config reset-identity --help',
+					});
 				const {state, glusterdDir} = await loadClusterConfig(context);
 				const report = await fetchReportIfRunning(context);
 				if (force !== true) requireDuplicate(report);
+				else if (yes !== true) await confirmReset(context, {state, glusterdDir});
 				const uuid = randomUUID() as string as NodeUuid;
 				const pool = {operatingVersion: await chooseOperatingVersion(glusterdDir, null), peers: []};
 				const saved = await withGlusterdStopped(() => {
