@@ -1,7 +1,8 @@
 /** Announces this node as a writer before it changes the tree, and withdraws the announcement afterwards. */
 import createDebug from 'debug';
+import {HekafsError} from '../errors.ts';
 import {type Clock, sleep} from '../util/wait.ts';
-import {ANNOUNCEMENT_VALID_MS, formatAnnouncement, LEASE_MS} from './protocol.ts';
+import {ANNOUNCEMENT_STALE_MS, ANNOUNCEMENT_VALID_MS, formatAnnouncement, LEASE_MS} from './protocol.ts';
 import {type LeaseTable} from './table.ts';
 import {type WritersDirectory} from './writers-directory.ts';
 
@@ -33,8 +34,8 @@ export interface AnnouncerOptions {
 	readonly history: {
 		/** Gives the cluster time in ms since the epoch. */
 		readonly clock: {now(): number};
-		/** Writes the queued events. Never rejects, and returns well within ANNOUNCEMENT_VALID_MS / 2. */
-		flush(): Promise<void>;
+		/** Writes the queued events, or returns false. Never rejects, and returns well within ANNOUNCEMENT_VALID_MS / 2. */
+		flush(): Promise<boolean>;
 	};
 }
 
@@ -47,6 +48,8 @@ export class Announcer {
 	/** Counts the changes that the journal will not show, and those for which the scan stamp has been set. */
 	#unjournaled = 0;
 	#stamped = 0;
+	/** When the history first failed to flush since its last success. */
+	#historyFailedMs: number | undefined;
 	#isMaintaining = false;
 	#isStopped = false;
 
@@ -161,9 +164,22 @@ export class Announcer {
 				if (this.#creating !== undefined) return;
 				const previous = [...this.#names];
 				await this.#create(directory);
-				await this.#options.history.flush();
-				await this.#remove(directory, previous);
+				if (await this.#flushHistory()) await this.#remove(directory, previous);
 			});
+	}
+
+	/**
+	 * @returns Whether earlier announcements may be removed. They show other nodes that events are missing, but they
+	 *   also prevent leases and backups, so a history that stays unwritable delays the removal only for a while.
+	 */
+	async #flushHistory(): Promise<boolean> {
+		const {history, clock} = this.#options;
+		if (await history.flush()) {
+			this.#historyFailedMs = undefined;
+			return true;
+		}
+		this.#historyFailedMs ??= clock.now();
+		return clock.now() - this.#historyFailedMs >= ANNOUNCEMENT_STALE_MS;
 	}
 
 	#isIdle(): boolean {
@@ -174,9 +190,10 @@ export class Announcer {
 	async #withdraw(): Promise<void> {
 		const names = [...this.#names];
 		await this.#options.writing(async directory => {
-			const [isComplete] = await Promise.all([this.#options.flushJournal(), this.#options.history.flush()]);
+			const [isComplete, mayRemove] = await Promise.all([this.#options.flushJournal(), this.#flushHistory()]);
 			if (!isComplete) this.#unjournaled++;
 			await this.#setNewVersion(directory);
+			if (!mayRemove) throw new HekafsError('HEKAFS_BUSY', 'the history is not written yet');
 			await this.#remove(directory, names);
 			if (this.#names.size === 0) await directory.unlock();
 		});

@@ -1,7 +1,7 @@
 /** The order and timing of a writer's announcement, renewal and withdrawal. */
 import test from 'ava';
 import {Announcer, IDLE_MS} from '../../../src/lease/announcer.ts';
-import {ANNOUNCEMENT_VALID_MS, LEASE_MS} from '../../../src/lease/protocol.ts';
+import {ANNOUNCEMENT_STALE_MS, ANNOUNCEMENT_VALID_MS, LEASE_MS} from '../../../src/lease/protocol.ts';
 import {createLeaseBuffer, LeaseTable} from '../../../src/lease/table.ts';
 import {sleep} from '../../../src/util/wait.ts';
 import {FakeClock} from '../../support/fake-clock.ts';
@@ -18,7 +18,7 @@ const setUp = () => {
 		isWritable: true,
 		hasUnrecordedWrites: false,
 		isJournalComplete: true,
-		flushHistory: async (): Promise<void> => Promise.resolve(),
+		flushHistory: async (): Promise<boolean> => Promise.resolve(true),
 	};
 	const announcer = new Announcer({
 		node: 'n',
@@ -177,6 +177,7 @@ test('removes an announcement only after the history has been written, also when
 	state.flushHistory = async () => {
 		await sleep(clock, 20);
 		directory.log.push('history');
+		return true;
 	};
 	state.hasUnrecordedWrites = true;
 	await announce();
@@ -188,3 +189,21 @@ test('removes an announcement only after the history has been written, also when
 		['history', 'remove', 'history', 'remove'],
 	);
 });
+
+for (const [outcome, isWritten, waitMs] of [
+	['is written', true, LONG_MS],
+	['has failed for a long time', false, ANNOUNCEMENT_STALE_MS],
+] as const)
+	test(`retains the announcements after a failed flush until the history ${outcome}`, async t => {
+		const {clock, directory, state, announce} = setUp();
+		state.flushHistory = async () => Promise.resolve(false);
+		state.hasUnrecordedWrites = true;
+		await announce();
+		await clock.advance(ANNOUNCEMENT_VALID_MS * 0.6);
+		state.hasUnrecordedWrites = false;
+		await clock.advance(LONG_MS);
+		t.is(directory.names.size, 2);
+		state.flushHistory = async () => Promise.resolve(isWritten);
+		await clock.advance(waitMs);
+		t.is(directory.names.size, 0);
+	});
