@@ -18,6 +18,7 @@ import {generationDirectory, generationName, GlusterPorts} from '../heal/gluster
 import {isClean} from '../heal/heal-counter.ts';
 import {ClusterClock} from '../history/clock.ts';
 import {History} from '../history/history.ts';
+import {readFreeBytes} from '../history/space.ts';
 import {Journal} from '../journal/journal.ts';
 import {openLockCheckStore, type LockCheckStore} from '../heal/reconfigure/lock-check.ts';
 import {Controller} from '../heal/controller.ts';
@@ -223,6 +224,8 @@ const createHistory = (
 		stateDirectory: config.state,
 		cleanly: counter.cleanly,
 		isServer: () => node.state === undefined || hasServer(node.state.set, node.self),
+		getLineageId: () => (node.current?.set === undefined ? undefined : formatLineageId(node.current.set)),
+		readFreeBytes: config.backend.kind === 'gluster' ? readFreeBytes : undefined,
 		untilDelivered: async () => slot.mounted?.untilHistoryDelivered(),
 		listAnnounced:
 			config.backend.kind === 'gluster' ? async () => slot.leases?.listAnnounced() ?? [] : undefined,

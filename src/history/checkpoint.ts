@@ -6,6 +6,7 @@ import {
 	hashContent,
 	type HistoryChange,
 	type HistoryEvent,
+	type InodeChange,
 	type MissingContent,
 } from './events.ts';
 import {
@@ -36,10 +37,10 @@ const toEvent = ({timeMs, node, uid, counter}: TimelineEntry, change: HistoryCha
 /** Lists the events that reproduce everything except the inodes' timelines. */
 const listOtherEvents = ({names, prunedNames, gaps, scans}: Timelines): HistoryEvent[] => [
 	...gaps.map(change => ({timeMs: change.untilMs, node: '', change})),
-	...scans.map(({fromMs, untilMs}) => ({
+	...scans.map(({fromMs, untilMs, unreadable}) => ({
 		timeMs: untilMs,
 		node: '',
-		change: {kind: 'scan', startMs: fromMs} as const,
+		change: {kind: 'scan', startMs: fromMs, unreadable} as const,
 	})),
 	...[...prunedNames].map(([directory, {fromMs, untilMs}]) => ({
 		timeMs: untilMs,
@@ -56,6 +57,49 @@ const listOtherEvents = ({names, prunedNames, gaps, scans}: Timelines): HistoryE
 		),
 	),
 ];
+
+const describeWriters = ({node, writers}: InodeVersion, before: readonly string[]): Partial<InodeChange> => {
+	const changed = [...writers, ...before].filter(each => writers.includes(each) !== before.includes(each));
+	const [writer] = changed;
+	if (writer === undefined) return {};
+	if (changed.length > 1 || !writer.startsWith(`${node}:`)) return {writers};
+	const handle = Number(writer.slice(node.length + 1));
+	return writers.includes(writer) ? {opens: handle} : {closes: handle};
+};
+
+const describeXattrs = (
+	{target, xattrs}: InodeVersion,
+	previous: InodeVersion | undefined,
+): Partial<InodeChange> => {
+	if (target !== previous?.target) return {target, xattrs};
+	if (previous === undefined ? xattrs.length === 0 : xattrs === previous.xattrs) return {};
+	const [before, after] = [new Map(previous?.xattrs), new Map(xattrs)];
+	const changed = [...new Set([...before.keys(), ...after.keys()])].filter(
+		name => before.get(name) !== after.get(name),
+	);
+	return changed.length === 1 ? {xattr: [changed[0]!, after.get(changed[0]!) ?? null]} : {target, xattrs};
+};
+
+/**
+ * Describes only what a version has changed, apart from its content. Another node may still write an earlier event,
+ * which absolute values would override.
+ */
+const describeDifference = (
+	version: InodeVersion,
+	previous: InodeVersion | undefined,
+): Partial<InodeChange> => ({
+	attributes: version.attributes === previous?.attributes ? undefined : version.attributes,
+	...describeXattrs(version, previous),
+	...describeWriters(version, previous?.writers ?? []),
+	isFound: version.isFound,
+});
+
+/** Returns the size of the contents in a checkpoint, in bytes. The checkpoint is somewhat larger. */
+export const estimateCheckpointBytes = ({inodes}: Timelines): number =>
+	[...new Set([...inodes.values()].flat().map(({content}) => content))].reduce(
+		(sum, content) => sum + (typeof content === 'string' ? 0 : content.data.length),
+		0,
+	);
 
 /** Copies a content into the new data file. It becomes self-contained if its base was pruned. */
 const copyContent = async (
@@ -108,12 +152,11 @@ export const writeCheckpoint = async (
 		const events = listOtherEvents(timelines);
 		for (const [inode, timeline] of timelines.inodes)
 			for (const [i, version] of timeline.entries()) {
-				const {attributes, target, xattrs, writers, isFound} = version;
 				const before = timeline[i - 1]?.content;
 				const content =
 					version.content === before ? undefined : await copyContent(version.content, before, loader, output);
 				events.push(
-					toEvent(version, {kind: 'inode', inode, attributes, content, target, xattrs, writers, isFound}),
+					toEvent(version, {...describeDifference(version, timeline[i - 1]), kind: 'inode', inode, content}),
 				);
 				if (output.pendingBytes >= CHUNK_BYTES) await output.flush(files);
 			}

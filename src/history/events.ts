@@ -141,6 +141,8 @@ interface CompletedScan {
 	readonly startMs: number;
 	/** Default: the time of the event. */
 	readonly endMs?: number | undefined;
+	/** The paths that the scan could not read, sorted. Absent if there were none. */
+	readonly unreadable?: readonly BytePath[] | undefined;
 }
 
 /** Short-lived entries of a directory were pruned, from `fromMs` to the time of the event. */

@@ -11,13 +11,15 @@ import {type BytePath} from '../util/byte-path.ts';
 import {computeInterval, repeat, type RepeatSchedule} from '../util/repeat.ts';
 import {monotonicMs} from '../util/steady-clock.ts';
 import {pollUntil, retry, unrefClock, withTimeout} from '../util/wait.ts';
-import {writeCheckpoint} from './checkpoint.ts';
+import {estimateCheckpointBytes, writeCheckpoint} from './checkpoint.ts';
 import {type ClusterClock} from './clock.ts';
 import {HISTORY_DIRECTORY, type HistoryGap, type HistoryLimits, type RecordedChanges} from './events.ts';
 import {removeLegacyVersions} from './legacy.ts';
 import {measurePast, prune} from './retention.ts';
 import {findUnvisited, TreeScanner} from './scan.ts';
+import {HISTORY_MIN_FREE_BYTES, historyNoSpaceError} from './space.ts';
 import {
+	CHUNK_BYTES,
 	ContentLoader,
 	createHistoryDirectory,
 	HISTORY_FILE_MODE,
@@ -28,7 +30,7 @@ import {
 } from './store.ts';
 import {findGapEnd, findLastChange, type Timelines} from './timelines.ts';
 import {UnwrittenMark} from './unwritten-mark.ts';
-import {BATCH_BYTES, HistoryWriter} from './writer.ts';
+import {BATCH_BYTES, HistoryWriter, measureChange} from './writer.ts';
 
 /** A period in which a node may change the tree. It ends in the volume only after the node has written its events. */
 export interface AnnouncedPeriod {
@@ -60,6 +62,10 @@ export interface HistoryOptions {
 	readonly cleanly: boolean;
 	/** Whether this node does the hourly check. */
 	readonly isServer: () => boolean;
+	/** As in `HistoryWriterOptions`. */
+	readonly getLineageId: () => string | undefined;
+	/** Measures the bricks' free space. Undefined with a local backend, which has no reserve. */
+	readonly readFreeBytes: ((backing: Backing, timeoutMs: number) => Promise<number>) | undefined;
 	/** Resolves when the changes of all completed requests have been passed to `record`. Never rejects. */
 	readonly untilDelivered: () => Promise<void>;
 	/** Lists the announcements in the volume. Undefined with a local backend, which has none. */
@@ -120,6 +126,20 @@ const toGap = ({node, fromMs, untilMs}: AnnouncedPeriod): HistoryGap => ({
 const listOpenGaps = (timelines: Timelines): readonly HistoryGap[] =>
 	timelines.gaps.filter(gap => findGapEnd(timelines, gap) === Infinity);
 
+/** Whether the history needs a scan of the whole tree, apart from its gaps. */
+const lacksCompleteScan = ({beginMs, scans}: Timelines): boolean =>
+	beginMs === undefined || scans.at(-1)?.unreadable !== undefined;
+
+/** Whether a scan that is repeated because of unreadable paths would only repeat a recent event. */
+const isRepeatedScan = (timelines: Timelines, unreadable: readonly BytePath[], startMs: number): boolean => {
+	const last = timelines.scans.at(-1);
+	return (
+		last?.unreadable?.join('\0') === unreadable.join('\0') &&
+		startMs - last.untilMs < HOUR_MS &&
+		listOpenGaps(timelines).length === 0
+	);
+};
+
 /** Records every change of the tree, so that any past state can be reconstructed. */
 export class History {
 	readonly clock: ClusterClock;
@@ -140,6 +160,8 @@ export class History {
 	#checkedBytes = 0;
 	/** The mount through which the summary was read. */
 	#generation: number | undefined;
+	/** The volume to which `#dueMs` applies. */
+	#lineageId: string | undefined;
 	#lastProblem: string | undefined;
 	#stopLoop: () => void = () => undefined;
 	#isStopping = false;
@@ -153,6 +175,8 @@ export class History {
 			clock: options.clock,
 			segmentBytes: Math.min(BATCH_BYTES, options.limits.limitBytes * CHECK_FRACTION),
 			writing: async write => this.#asMutation('history', write),
+			getLineageId: options.getLineageId,
+			hasSpace: async bytes => this.#hasSpace('history', bytes),
 			onIncomplete: () => this.requestScan(),
 		});
 	}
@@ -216,10 +240,14 @@ export class History {
 		await this.flush();
 	}
 
-	/** Writes the events of all completed requests. If that fails or takes 2 s, a crash is detected later. Never rejects. */
-	async flush(): Promise<void> {
+	/**
+	 * Writes the events of all completed requests. Never rejects.
+	 * @returns False if that fails or takes 2 s. The next run then detects a crash.
+	 */
+	async flush(): Promise<boolean> {
 		const isWritten = await withTimeout(this.#tryFlush(), FLUSH_TIMEOUT_MS, () => false, unrefClock);
 		if (!isWritten) this.#setMark();
+		return isWritten;
 	}
 
 	/** Schedules a scan of the whole tree. Call after a change that bypassed the overlay. */
@@ -268,13 +296,14 @@ export class History {
 	 * the history has an open gap.
 	 * @param waitMs As for `read`.
 	 * @returns The paths that could not be read.
-	 * @throws HekafsError HEKAFS_MOUNT_LOST if writes are not allowed; the errors of `read`.
+	 * @throws HekafsError HEKAFS_MOUNT_LOST if writes are not allowed; HEKAFS_NO_SPACE if the differences do not fit
+	 *   outside the disk reserve; the errors of `read`.
 	 */
 	async scan(path: BytePath, waitMs: number): Promise<readonly BytePath[]> {
 		return this.#scanLock(async () =>
 			this.read(waitMs, async view => {
 				const {timelines} = view;
-				const isWhole = timelines.beginMs === undefined || listOpenGaps(timelines).length > 0;
+				const isWhole = lacksCompleteScan(timelines) || listOpenGaps(timelines).length > 0;
 				return this.#scan(view, isWhole ? '' : path, waitMs);
 			}),
 		);
@@ -301,6 +330,18 @@ export class History {
 		return backing && bindBackingCalls(backing, () => CALL_TIMEOUT_MS);
 	}
 
+	async #hasSpace(user: HistoryUser, bytes: number): Promise<boolean> {
+		const {readFreeBytes} = this.#options;
+		if (readFreeBytes === undefined) return true;
+		const backing = this.#getBacking(user);
+		if (backing === undefined) throw new HekafsError('HEKAFS_MOUNT_LOST', 'nothing is mounted');
+		return (await readFreeBytes(backing, CALL_TIMEOUT_MS)) - bytes >= HISTORY_MIN_FREE_BYTES;
+	}
+
+	async #requireSpace(bytes: number): Promise<void> {
+		if (!(await this.#hasSpace('history-reader', bytes))) throw historyNoSpaceError();
+	}
+
 	/** Counts as an in-flight mutation, so that a change of the server set drains it before the fence. */
 	async #asMutation<T>(user: HistoryUser, write: (files: BackingCalls) => Promise<T>): Promise<T> {
 		const files = this.#getFiles(user);
@@ -324,7 +365,10 @@ export class History {
 			listCached: files.listCached,
 			read: files.read,
 			readAt: files.readAt,
-			append: async (...args) => this.#asMutation('history-reader', async each => each.append(...args)),
+			append: async (path, data, mode) => {
+				await this.#requireSpace(data.length);
+				return this.#asMutation('history-reader', async each => each.append(path, data, mode));
+			},
 			mkdir: async (...args) => this.#asMutation('history-reader', async each => each.mkdir(...args)),
 			remove: async (...args) => this.#asMutation('history-reader', async each => each.remove(...args)),
 			renameNoReplace: async (...args) =>
@@ -405,12 +449,23 @@ export class History {
 		const startMs = await this.now();
 		const backing = this.#getBacking('history-reader');
 		if (backing === undefined) throw new HekafsError('HEKAFS_MOUNT_LOST', 'nothing is mounted');
+		/** How much more may be queued before the free space is measured again. */
+		let allowedBytes = 0;
 		const scanner = new TreeScanner({
 			...view,
 			backing,
 			fileLimitBytes: limits.fileLimitBytes,
 			observe: async read => {
-				await this.#writer.observe(read);
+				await this.#writer.observe(async () => {
+					const change = await read();
+					const bytes = change === undefined ? 0 : measureChange(change);
+					if (bytes > allowedBytes) {
+						await this.#requireSpace(this.#writer.pendingBytes + bytes + CHUNK_BYTES);
+						allowedBytes = bytes + CHUNK_BYTES;
+					}
+					allowedBytes -= bytes;
+					return change;
+				});
 				if (this.#writer.pendingBytes >= BATCH_BYTES) await this.#writer.flush();
 			},
 		});
@@ -423,19 +478,30 @@ export class History {
 			if (path !== '') return [...scanner.unreadable];
 			missed = findUnvisited((await this.#load(view.files, waitMs)).timelines, scanner, startMs);
 		}
-		if (missed.length === 0 && scanner.unreadable.size === 0) {
-			this.record({atMs: finishedMs, changes: [{kind: 'scan', startMs}]});
+		const unreadable = [...scanner.unreadable].sort();
+		this.#needs.check ||= unreadable.length > 0;
+		if (
+			missed.length === 0 &&
+			!unreadable.includes('') &&
+			!isRepeatedScan(view.timelines, unreadable, startMs)
+		) {
+			const exceptions = unreadable.length > 0 ? {unreadable} : {};
+			this.record({atMs: finishedMs, changes: [{kind: 'scan', startMs, ...exceptions}]});
 			await this.#writer.flush();
 		}
-		return [...scanner.unreadable];
+		return unreadable;
 	}
 
 	async #tick(): Promise<void> {
 		const {limits, isServer, node} = this.#options;
+		this.#writer.followLineage();
 		const files = this.#getFiles('history-reader');
 		// A scan or a checkpoint would use up the reserve of a nearly full disk.
 		if (files === undefined || !this.isWritable || node.ports.gate.hasNoSpace) return;
 		const startMs = monotonicMs();
+		const lineageId = this.#options.getLineageId();
+		// A recovered history is inexact until it is checked, so the rate limit does not apply.
+		if (lineageId !== this.#lineageId) [this.#lineageId, this.#dueMs.check] = [lineageId, 0];
 		if (startMs < this.#dueMs.check) return;
 		try {
 			if (startMs >= this.#dueMs.summary || node.current?.generation !== this.#generation) {
@@ -511,7 +577,7 @@ export class History {
 		// The announcements of nodes that are writing now are gaps in the view, but not in the history.
 		const isDue = ({untilMs}: HistoryGap): boolean => untilMs <= clock.now();
 		const needsScan =
-			wantsScan || view.timelines.beginMs === undefined || listOpenGaps(view.timelines).some(isDue);
+			wantsScan || lacksCompleteScan(view.timelines) || listOpenGaps(view.timelines).some(isDue);
 		const unreadable = needsScan ? await this.#scan(view, '', FLUSH_TIMEOUT_MS) : [];
 		await this.#enforceLimits(files, directory);
 		if (unreadable.length > 0)
@@ -536,6 +602,7 @@ export class History {
 		) {
 			const isOver = past.bytes > limits.limitBytes;
 			timelines = prune(timelines, horizonMs, limits.limitBytes * (isOver ? 1 - 2 * CHECK_FRACTION : 1));
+			await this.#requireSpace(estimateCheckpointBytes(timelines));
 			await writeCheckpoint(files, loaded, timelines, nowMs - DAY_MS);
 			past = measurePast(timelines);
 		}

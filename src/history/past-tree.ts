@@ -1,6 +1,6 @@
 /** Reconstructs a part of the tree at a past time, and names everything about it that is not certain. Pure. */
 import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from '../posix/statx.ts';
-import {type BytePath, joinPath, splitNames} from '../util/byte-path.ts';
+import {type BytePath, getBaseName, getParentPath, joinPath, splitNames} from '../util/byte-path.ts';
 import {
 	type HistoryGap,
 	type InodeAttributes,
@@ -87,12 +87,19 @@ class PastTreeBuilder {
 	readonly #timeMs: number;
 	/** When the first complete scan after that time ended. It would have found any earlier unrecorded change. */
 	readonly #verifiedMs: number;
+	/** The paths that the last scan before that time could not read. */
+	readonly #unreadable: readonly BytePath[];
 	readonly #directories = new Set<InodeId>();
 
 	constructor(timelines: Timelines, timeMs: number) {
 		this.#timelines = timelines;
 		this.#timeMs = timeMs;
-		this.#verifiedMs = timelines.scans.find(({fromMs}) => fromMs >= timeMs)?.untilMs ?? Infinity;
+		const {scans} = timelines;
+		this.#verifiedMs =
+			scans.find(({fromMs, unreadable}) => fromMs >= timeMs && unreadable === undefined)?.untilMs ?? Infinity;
+		// For the present, the caller's own scan names the unreadable paths.
+		this.#unreadable =
+			timeMs === Infinity ? [] : (scans.findLast(({untilMs}) => untilMs < timeMs)?.unreadable ?? []);
 	}
 
 	/** @param remaining The names that lead from `path` to the requested path. */
@@ -132,7 +139,14 @@ class PastTreeBuilder {
 		const mayLackNames =
 			pruned !== undefined && pruned.fromMs < this.#timeMs && this.#timeMs <= pruned.untilMs;
 		if (mayLackNames && next === undefined) this.#report(path, 'pruned-names');
-		for (const name of next === undefined ? [...(entries?.keys() ?? [])].sort() : [next]) {
+		const unreadable = this.#unreadable.filter(each => getParentPath(each) === path).map(getBaseName);
+		const names =
+			next === undefined ? [...new Set([...(entries?.keys() ?? []), ...unreadable])].sort() : [next];
+		for (const name of names) {
+			if (unreadable.includes(name)) {
+				this.#report(joinPath(path, name), 'unrecorded', {isOmitted: true});
+				continue;
+			}
 			const timeline = entries?.get(name) ?? [];
 			const index = findIndexBefore(timeline, this.#timeMs);
 			const inode = timeline[index]?.inode ?? null;

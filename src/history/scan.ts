@@ -5,6 +5,7 @@
 import {readdir, readlink} from 'node:fs/promises';
 import {type Backing, runInBacking} from '../backing/backing.ts';
 import {isMissing, orThrow, withBeneath} from '../backing/files.ts';
+import {getErrorCode} from '../errors.ts';
 import {isRetryable} from '../journal/ports.ts';
 import {readXattrsAt, statAt} from '../mirror/source.ts';
 import {procFdPath} from '../posix/blocking.ts';
@@ -75,7 +76,7 @@ const lookUp = async (directory: number, name: BytePath): Promise<Buffer | 'abse
 const hasSameMtime = (a: InodeAttributes | undefined, b: InodeAttributes): boolean =>
 	a?.size === b.size && a.mtimeSec === b.mtimeSec && a.mtimeNsec === b.mtimeNsec;
 
-/** One scan. It follows no symbolic links. Its methods throw if the mount is unavailable, as `Backing.call`. */
+/** One scan. It follows no symbolic links. Its methods throw if the mount is unavailable or full, as `Backing.call`. */
 export class TreeScanner {
 	readonly #options: TreeScannerOptions;
 	/** The inodes that were compared, including the entries of a directory. */
@@ -121,7 +122,7 @@ export class TreeScanner {
 		try {
 			await visit();
 		} catch (error) {
-			if (isRetryable(error)) throw error;
+			if (isRetryable(error) || getErrorCode(error) === 'HEKAFS_NO_SPACE') throw error;
 			this.unreadable.add(path);
 		}
 	}
@@ -175,7 +176,7 @@ export class TreeScanner {
 	async #compareInode(path: BytePath, inode: InodeId, attributes: InodeAttributes): Promise<boolean> {
 		const {timelines, loader, observe} = this.#options;
 		const known = timelines.inodes.get(inode)?.at(-1);
-		if (known !== undefined && this.#canSkip(known, attributes)) return true;
+		if (known !== undefined && this.#canSkip(inode, known, attributes)) return true;
 		const hash = typeof known?.content === 'object' ? await loader.hash(known.content) : undefined;
 		let exists = false;
 		await observe(async () => {
@@ -189,7 +190,7 @@ export class TreeScanner {
 					: hash === content.hash;
 			const isSame = hasSameContent && hasSameMetadata(known, found);
 			const isNewlyReadable = hash === undefined && known.content !== content;
-			// The writers have crashed, or else the inode would have been skipped.
+			// The writers' last events are lost, or else the inode would have been skipped.
 			if (known.writers.length > 0) return {...found, isFound: !isSame, writers: []};
 			return !isSame || isNewlyReadable ? {...found, isFound: !isSame} : undefined;
 		});
@@ -197,14 +198,20 @@ export class TreeScanner {
 	}
 
 	/** Whether the inode is unchanged, or is being written by a node that will record it. */
-	#canSkip(known: InodeVersion, attributes: InodeAttributes): boolean {
-		const {gaps} = this.#options.timelines;
-		const hasCrashed = (writer: string): boolean =>
-			gaps.some(
+	#canSkip(inode: InodeId, known: InodeVersion, attributes: InodeAttributes): boolean {
+		const {gaps, inodes} = this.#options.timelines;
+		const timeline = inodes.get(inode)!;
+		const mayLackClose = (writer: string): boolean => {
+			// Later versions inherit the writer, so their times say nothing about it.
+			const opened = timeline[timeline.findLastIndex(({writers}) => !writers.includes(writer)) + 1]!;
+			return gaps.some(
 				({cause, subject, untilMs}) =>
-					cause === 'crash' && writer.startsWith(subject) && untilMs > known.timeMs,
+					(cause === 'crash' || cause === 'overload') &&
+					writer.startsWith(subject) &&
+					untilMs > opened.timeMs,
 			);
-		if (known.writers.length > 0) return !known.writers.every(hasCrashed);
+		};
+		if (known.writers.length > 0) return !known.writers.every(mayLackClose);
 		return (
 			known.isWhole &&
 			hasSameMtime(known.attributes, attributes) &&

@@ -62,6 +62,12 @@ export interface TimeSpan {
 	readonly untilMs: number;
 }
 
+/** A scan of the whole tree. */
+interface ScanSpan extends TimeSpan {
+	/** The state of these paths is unknown until the next scan. Absent if there are none. */
+	readonly unreadable?: readonly BytePath[] | undefined;
+}
+
 /** The whole history. Every list is sorted by time. */
 export interface Timelines {
 	/** By directory and name. */
@@ -71,7 +77,7 @@ export interface Timelines {
 	readonly prunedNames: ReadonlyMap<InodeId, TimeSpan>;
 	readonly gaps: readonly HistoryGap[];
 	/** The complete scans. */
-	readonly scans: readonly TimeSpan[];
+	readonly scans: readonly ScanSpan[];
 	/** The earliest time that can be restored. Undefined before the first complete scan. */
 	readonly beginMs: number | undefined;
 }
@@ -230,7 +236,7 @@ export const buildTimelines = (events: readonly HistoryEvent[], beginMs?: number
 	const inodes = new Map<InodeId, InodeEvent[]>();
 	const prunedNames = new Map<InodeId, TimeSpan>();
 	const gaps: HistoryGap[] = [];
-	const scans: TimeSpan[] = [];
+	const scans: ScanSpan[] = [];
 	for (const event of events.toSorted((a, b) => a.timeMs - b.timeMs)) {
 		const {change, timeMs} = event;
 		// The casts repeat the narrowing of `change`.
@@ -239,7 +245,12 @@ export const buildTimelines = (events: readonly HistoryEvent[], beginMs?: number
 			getOrInsert(entries, change.name, () => []).push(event as NameEvent);
 		} else if (change.kind === 'inode') getOrInsert(inodes, change.inode, () => []).push(event as InodeEvent);
 		else if (change.kind === 'gap') gaps.push(change);
-		else if (change.kind === 'scan') scans.push({fromMs: change.startMs, untilMs: change.endMs ?? timeMs});
+		else if (change.kind === 'scan')
+			scans.push({
+				fromMs: change.startMs,
+				untilMs: change.endMs ?? timeMs,
+				...(change.unreadable && {unreadable: change.unreadable}),
+			});
 		else prunedNames.set(change.directory, {fromMs: change.fromMs, untilMs: timeMs});
 	}
 	scans.sort((a, b) => a.untilMs - b.untilMs);

@@ -23,10 +23,12 @@ import {
 	toDataName,
 } from './store.ts';
 
-/** How much may wait in memory. Further contents are dropped, and at twice this much further events. */
+/** How much may wait in memory. Further contents of users above an equal share are dropped, and at twice this much all events. */
 const PENDING_MAX_BYTES = 64 << 20;
 /** The size of a batch, unless one request is larger. */
 export const BATCH_BYTES = 4 << 20;
+/** Smaller batches are written into the disk reserve, like the journal, and need no statfs(2). */
+const SMALL_DATA_BYTES = 64 << 10;
 /** Separates the times of a node's events. A power of two, so that sums are exact. */
 const TICK_MS = 1 / 1024;
 /** How long other nodes may take to notice that the cluster time was stepped. */
@@ -43,6 +45,10 @@ export interface HistoryWriterOptions {
 	 * @throws If writes are not allowed now, and the errors of `write`.
 	 */
 	readonly writing: (write: (files: HistoryFiles) => Promise<void>) => Promise<void>;
+	/** Identifies the volume in use, which a recovery replaces. Undefined if there is none, or it has no lineage. */
+	readonly getLineageId: () => string | undefined;
+	/** Whether this many bytes fit outside the disk reserve. Throws as `Backing.call`. */
+	readonly hasSpace: (bytes: number) => Promise<boolean>;
 	/** Called when the history needs a scan, because it has a gap or lacks a content. */
 	readonly onIncomplete: () => void;
 }
@@ -50,6 +56,7 @@ export interface HistoryWriterOptions {
 interface OpenSegment {
 	readonly name: string;
 	readonly data: DataFileWriter;
+	readonly lineageId: string | undefined;
 	/** As `monotonicMs`. */
 	readonly openedMs: number;
 	bytes: number;
@@ -60,7 +67,9 @@ const getData = (change: HistoryChange): Uint8Array | undefined =>
 		? change.content.data
 		: undefined;
 
-const measure = (change: HistoryChange): number => EVENT_COST_BYTES + (getData(change)?.length ?? 0);
+/** Returns the bytes that a change counts towards the limits. */
+export const measureChange = (change: HistoryChange): number =>
+	EVENT_COST_BYTES + (getData(change)?.length ?? 0);
 
 const withoutData = (change: HistoryChange): HistoryChange =>
 	change.kind === 'inode' && (getData(change)?.length ?? 0) > 0 ? {...change, content: 'unrecorded'} : change;
@@ -75,6 +84,9 @@ export class HistoryWriter {
 	/** The gaps to record, as `monotonicMs`. Repeated failures extend one gap. */
 	readonly #gaps = new Map<GapCause, {readonly fromMs: number; readonly untilMs: number}>();
 	#pendingBytes = 0;
+	/** The part of `#pendingBytes` that each UID has caused. */
+	readonly #bytesByUser = new Map<number | undefined, number>();
+	#lineageId: string | undefined;
 	#segment: OpenSegment | undefined;
 	#lastMs = 0;
 	#offsetMs: number | undefined;
@@ -92,18 +104,40 @@ export class HistoryWriter {
 
 	/** Queues the changes of a request. */
 	add(recorded: RecordedChanges): void {
+		this.followLineage();
 		if (this.#pendingBytes > 2 * PENDING_MAX_BYTES) {
 			this.addGap('overload', recorded.atMs);
 			return;
 		}
-		const isFull = this.#pendingBytes > PENDING_MAX_BYTES;
+		const isFull =
+			this.#pendingBytes > PENDING_MAX_BYTES &&
+			(this.#bytesByUser.get(recorded.uid) ?? 0) > PENDING_MAX_BYTES / this.#bytesByUser.size;
 		const changes = isFull ? recorded.changes.map(withoutData) : recorded.changes;
 		this.#recorded.push({...recorded, changes});
 		for (const change of changes) {
-			this.#pendingBytes += measure(change);
+			this.#count(recorded.uid, measureChange(change));
 			if (change.kind === 'gap' || (change.kind === 'inode' && change.content === 'unrecorded'))
 				this.#options.onIncomplete();
 		}
+	}
+
+	/** After a recovery all inode numbers are new, so this replaces the queued events by a gap, and requests a scan. */
+	followLineage(): void {
+		const previous = this.#lineageId;
+		this.#lineageId = this.#options.getLineageId() ?? previous;
+		if (previous === undefined || previous === this.#lineageId) return;
+		const offsetMs = this.#offsetMs ?? 0;
+		const queued = [
+			...this.#timed.map(({timeMs, change}) => ({atMs: timeMs - offsetMs, changes: [change]})),
+			...this.#recorded,
+		];
+		[this.#timed, this.#recorded, this.#pendingBytes] = [[], [], 0];
+		this.#bytesByUser.clear();
+		for (const {atMs, changes} of queued)
+			for (const change of changes)
+				if (change.kind === 'gap') this.add({atMs, changes: [change]});
+				else this.addGap('copied', atMs);
+		this.#options.onIncomplete();
 	}
 
 	/**
@@ -136,17 +170,29 @@ export class HistoryWriter {
 	async flush(): Promise<void> {
 		return this.#flushLock(async () => {
 			if (this.pendingBytes === 0) return;
-			this.#assignTimes(await this.#options.clock.synchronize());
+			const offsetMs = await this.#options.clock.synchronize();
+			this.followLineage();
+			this.#assignTimes(offsetMs);
 			while (this.#timed.length > 0) {
 				let bytes = 0;
-				const end = this.#timed.findIndex(({change}) => (bytes += measure(change)) >= BATCH_BYTES);
+				const end = this.#timed.findIndex(({change}) => (bytes += measureChange(change)) >= BATCH_BYTES);
 				const batch = this.#timed.slice(0, end < 0 ? undefined : end + 1);
-				await this.#options.writing(async files => this.#write(files, batch));
+				const lineageId = this.#lineageId;
+				await this.#options.writing(async files => this.#write(files, batch, lineageId));
+				this.followLineage();
+				if (lineageId !== undefined && lineageId !== this.#lineageId) return;
 				this.#timed = this.#timed.slice(batch.length);
-				this.#pendingBytes -= bytes;
+				for (const {uid, change} of batch) this.#count(uid, -measureChange(change));
 				this.writtenBytes += bytes;
 			}
 		});
+	}
+
+	#count(uid: number | undefined, bytes: number): void {
+		this.#pendingBytes += bytes;
+		const total = (this.#bytesByUser.get(uid) ?? 0) + bytes;
+		if (total > 0) this.#bytesByUser.set(uid, total);
+		else this.#bytesByUser.delete(uid);
 	}
 
 	#assignTimes(offsetMs: number): void {
@@ -159,7 +205,7 @@ export class HistoryWriter {
 		for (const [cause, {fromMs, untilMs}] of this.#gaps) {
 			const span = {fromMs: fromMs + offsetMs, untilMs: untilMs + offsetMs};
 			this.#recorded.push({atMs: untilMs, changes: [{kind: 'gap', cause, subject: node, ...span}]});
-			this.#pendingBytes += EVENT_COST_BYTES;
+			this.#count(undefined, EVENT_COST_BYTES);
 		}
 		this.#gaps.clear();
 		for (const {atMs, changes, uid, counter} of this.#recorded.sort((a, b) => a.atMs - b.atMs))
@@ -170,12 +216,20 @@ export class HistoryWriter {
 		this.#recorded = [];
 	}
 
-	async #write(files: HistoryFiles, batch: readonly HistoryEvent[]): Promise<void> {
-		const segment = await this.#openSegment(files);
+	async #write(
+		files: HistoryFiles,
+		batch: readonly HistoryEvent[],
+		lineageId: string | undefined,
+	): Promise<void> {
+		const dataBytes = batch.reduce((sum, {change}) => sum + (getData(change)?.length ?? 0), 0);
+		const fits = dataBytes < SMALL_DATA_BYTES || (await this.#options.hasSpace(dataBytes));
+		if (!fits) this.#options.onIncomplete();
+		const segment = await this.#openSegment(files, lineageId);
 		// A partial append hides later frames from readers, so a segment is not used again after a failure.
 		this.#segment = undefined;
 		const events = batch.map(event => {
 			const {change} = event;
+			if (!fits) return {...event, change: withoutData(change)};
 			const data = getData(change);
 			if (data === undefined || change.kind !== 'inode' || typeof change.content !== 'object') return event;
 			return {...event, change: {...change, content: {...change.content, data: segment.data.add(data)}}};
@@ -187,11 +241,13 @@ export class HistoryWriter {
 		this.#segment = segment;
 	}
 
-	async #openSegment(files: HistoryFiles): Promise<OpenSegment> {
+	async #openSegment(files: HistoryFiles, lineageId: string | undefined): Promise<OpenSegment> {
 		const {node, segmentBytes} = this.#options;
 		const segment = this.#segment;
 		const isUsable =
 			segment !== undefined &&
+			// The copy of a segment in a recovered volume may be shorter, or missing.
+			segment.lineageId === lineageId &&
 			segment.bytes + segment.data.bytes < segmentBytes &&
 			monotonicMs() - segment.openedMs < SEGMENT_MAX_MS;
 		if (isUsable) return segment;
@@ -200,6 +256,6 @@ export class HistoryWriter {
 		const newest = names.map(name => SEGMENT_NAME.exec(name)).findLast(match => match?.[1] === node);
 		// The random part keeps a checkpoint from mistaking this segment for a removed one.
 		const name = `${node}.${formatSequence(Number(newest?.[2] ?? 0) + 1)}-${randomBytes(6).toString('hex')}.log`;
-		return {name, data: new DataFileWriter(toDataName(name)), openedMs: monotonicMs(), bytes: 0};
+		return {name, data: new DataFileWriter(toDataName(name)), lineageId, openedMs: monotonicMs(), bytes: 0};
 	}
 }

@@ -91,6 +91,8 @@ const openStore = (t: ExecutionContext) => {
 			await write(files);
 			if (state.failsAfterWrite) throw new Error('timed out');
 		},
+		getLineageId: () => undefined,
+		hasSpace: async () => Promise.resolve(true),
 		onIncomplete: () => undefined,
 	});
 	const write = async (atMs: number, ...changes: HistoryChange[]): Promise<void> => {

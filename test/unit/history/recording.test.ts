@@ -1,0 +1,236 @@
+/** Recording into a real directory: recoveries, full disks, lost events, unreadable files and checkpoints. */
+import {cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, statSync, writeFileSync} from 'node:fs';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import test, {type ExecutionContext} from 'ava';
+import {type Backing, bindBackingCalls, openBacking} from '../../../src/backing/backing.ts';
+import {writeCheckpoint} from '../../../src/history/checkpoint.ts';
+import {ClusterClock} from '../../../src/history/clock.ts';
+import {HISTORY_DIRECTORY, type HistoryChange} from '../../../src/history/events.ts';
+import {History} from '../../../src/history/history.ts';
+import {findCurrentInode} from '../../../src/history/past-tree.ts';
+import {HISTORY_MIN_FREE_BYTES, readFreeBytes} from '../../../src/history/space.ts';
+import {loadHistory} from '../../../src/history/store.ts';
+import {HistoryWriter} from '../../../src/history/writer.ts';
+import {createGateBuffer, Gate} from '../../../src/membership/gate.ts';
+import {type Generation} from '../../../src/membership/ids.ts';
+import {STATX} from '../../../src/posix/statx.ts';
+import {assumeBytePath} from '../../../src/util/byte-path.ts';
+import {monotonicMs} from '../../../src/util/steady-clock.ts';
+import {pollUntil} from '../../../src/util/wait.ts';
+import {entry, file, listTree} from '../../support/history-events.ts';
+
+const [A, B] = ['a'.repeat(36), 'b'.repeat(36)];
+const MIB = 1 << 20;
+const WAIT = {intervalMs: 20, timeoutMs: 30_000};
+
+const createVolume = (t: ExecutionContext) => {
+	const root = mkdtempSync(join(tmpdir(), 'hekafs-history-'));
+	const backing = openBacking({root});
+	t.teardown(async () => {
+		await backing[Symbol.asyncDispose]();
+		rmSync(root, {recursive: true});
+	});
+	mkdirSync(join(root, HISTORY_DIRECTORY), {recursive: true});
+	const listFiles = (): string[] => readdirSync(join(root, HISTORY_DIRECTORY));
+	const measure = (): number =>
+		listFiles().reduce((sum, name) => sum + statSync(join(root, HISTORY_DIRECTORY, name)).size, 0);
+	return {root, backing, files: bindBackingCalls(backing, () => 30_000), listFiles, measure};
+};
+
+const setUp = (t: ExecutionContext, limitBytes = 64 * MIB) => {
+	const state = {
+		volume: createVolume(t),
+		capacityBytes: Infinity,
+		problems: [] as string[],
+		wrap: (backing: Backing) => backing,
+	};
+	const generation = 1 as Generation;
+	const gate = new Gate(createGateBuffer(), () => 0);
+	gate.set({state: 'open', generation, epoch: 1, degraded: false, unhealed: false});
+	const history = new History({
+		node: {
+			self: A,
+			ports: {gate, log: text => state.problems.push(text)},
+			current: {generation, backingFor: () => state.wrap(state.volume.backing)},
+			switching: {isDeferred: false},
+			scaleSchedule: () => () => ({intervalMs: 20}),
+		},
+		limits: {days: 30, limitBytes, fileLimitBytes: 16 * MIB},
+		clock: new ClusterClock({listSamples: () => new Map(), poll: async () => Promise.resolve()}),
+		stateDirectory: createVolume(t).root,
+		cleanly: true,
+		isServer: () => true,
+		getLineageId: () => state.volume.root,
+		readFreeBytes: async () =>
+			Promise.resolve(HISTORY_MIN_FREE_BYTES + state.capacityBytes - state.volume.measure()),
+		untilDelivered: async () => Promise.resolve(),
+		listAnnounced: async () => Promise.resolve([]),
+	});
+	t.teardown(async () => history.stop());
+	const load = async () => (await loadHistory(state.volume.files)).timelines;
+	return {
+		state,
+		history,
+		load,
+		write: (name: string, text: string) => writeFileSync(join(state.volume.root, name), text),
+		record: (...changes: HistoryChange[]) => history.record({atMs: monotonicMs(), changes}),
+		listNow: async () => listTree(await load(), (await history.now()) + 2),
+	};
+};
+
+const createWriter = ({files}: ReturnType<typeof createVolume>, node: string): HistoryWriter =>
+	new HistoryWriter({
+		node,
+		clock: {synchronize: async () => Promise.resolve(0)},
+		segmentBytes: MIB,
+		writing: async write => write(files),
+		getLineageId: () => undefined,
+		hasSpace: async () => Promise.resolve(true),
+		onIncomplete: () => undefined,
+	});
+
+test('measures the free space through a backing', async t => {
+	t.true((await readFreeBytes(createVolume(t).backing, 30_000)) > 0);
+});
+
+test('starts a new segment after a recovery, and replaces the queued events by a gap', async t => {
+	const {state, history, load, record} = setUp(t);
+	await history.scan('', 0);
+	record(file('OLD', 'one'), entry('f', null, 'OLD'));
+	state.volume = createVolume(t);
+	t.true(await history.flush());
+	const {inodes, gaps} = await load();
+	t.deepEqual([inodes.size, gaps.map(({cause}) => cause)], [0, ['copied']]);
+});
+
+test('reconstructs a time before a recovery from the copied history', async t => {
+	const {state, history, load, write, record, listNow} = setUp(t);
+	write('f', 'one');
+	history.start();
+	t.true(await pollUntil(() => state.volume.listFiles().includes('summary.json'), WAIT));
+	const beforeMs = await history.now();
+	record(file('G', 'two'), entry('g', null, 'G'));
+	await history.flush();
+	// The kernel's file times lag by up to one timer tick.
+	await pollUntil(async () => {
+		write('g', 'two');
+		return statSync(join(state.volume.root, 'g')).ctimeMs > (await load()).inodes.get('G')![0]!.timeMs + 1;
+	}, WAIT);
+	const recovered = createVolume(t);
+	cpSync(state.volume.root, recovered.root, {recursive: true, preserveTimestamps: true});
+	state.volume = recovered;
+	t.true(await pollUntil(async () => (await load()).scans.length >= 3, WAIT));
+	t.deepEqual(listTree(await load(), beforeMs), ['f=one']);
+	t.deepEqual(await listNow(), ['f=one', 'g=two']);
+});
+
+test('stops a scan before the disk reserve', async t => {
+	const {state, history, write} = setUp(t);
+	for (let i = 0; i < 12; i++) write(`f${i}`, 'x'.repeat(MIB));
+	state.capacityBytes = 8 * MIB;
+	await t.throwsAsync(history.scan('', 0), {code: 'HEKAFS_NO_SPACE'});
+	await history.flush();
+	t.true(state.volume.measure() <= state.capacityBytes);
+});
+
+test('records a change without its large content within the disk reserve', async t => {
+	const {state, history, record, listNow} = setUp(t);
+	await history.scan('', 0);
+	state.capacityBytes = 0;
+	record(file('F', 'x'.repeat(MIB)), entry('f', null, 'F'));
+	await history.flush();
+	t.deepEqual(await listNow(), ['!f unrecorded']);
+});
+
+test('writes no checkpoint into the disk reserve', async t => {
+	const {state, history, write, record} = setUp(t, 1024);
+	write('f', 'x'.repeat(2 * MIB));
+	await history.scan('', 0);
+	record(file('G', 'one'), file('G', 'two'), file('G', 'three'));
+	await history.flush();
+	state.capacityBytes = 3 * MIB;
+	history.start();
+	await pollUntil(() => state.problems.length > 0 || state.volume.listFiles().includes('summary.json'), WAIT);
+	t.regex(state.problems.join(), /too little free space/);
+	t.false(state.volume.listFiles().some(name => name.startsWith('checkpoint')));
+});
+
+for (const cause of ['crash', 'overload'] as const)
+	test(`a scan closes a file that has changed again since its writer's ${cause}`, async t => {
+		const {history, load, write, record, listNow} = setUp(t);
+		write('f', 'one');
+		await history.scan('', 0);
+		const inode = findCurrentInode(await load(), assumeBytePath('f'))!;
+		record({kind: 'inode', inode, opens: 7});
+		await history.flush();
+		const nowMs = await history.now();
+		record({kind: 'gap', cause, subject: A, fromMs: nowMs, untilMs: nowMs});
+		await history.flush();
+		record({kind: 'inode', inode, xattr: ['user.a', null]});
+		await history.scan('', 0);
+		t.deepEqual(await listNow(), ['f=one']);
+	});
+
+test('begins despite an unreadable file, which is inexact until a scan reads it', async t => {
+	const {state, history, load, write, listNow} = setUp(t);
+	write('good', 'one');
+	write('split', 'two');
+	const {ino} = statSync(join(state.volume.root, 'split'));
+	state.wrap = backing => ({
+		...backing,
+		async call(name, args, options) {
+			const result = await backing.call(name, args, options);
+			// The lookup of a name returns a `struct statx`.
+			if (name === 'withRoot' && Buffer.isBuffer(result) && Number(result.readBigUInt64LE(STATX.ino)) === ino)
+				throw new Error('EIO');
+			return result;
+		},
+	});
+	t.deepEqual(await history.scan('', 0), ['split']);
+	t.not((await load()).beginMs, undefined);
+	await history.scan('', 0);
+	t.is((await load()).scans.length, 1);
+	const loaded = await loadHistory(state.volume.files);
+	await writeCheckpoint(state.volume.files, loaded, loaded.timelines, 0);
+	t.deepEqual(await listNow(), ['good=one', '!split unrecorded']);
+	state.wrap = backing => backing;
+	await history.scan(assumeBytePath('good'), 0);
+	t.deepEqual(await listNow(), ['good=one', 'split=two']);
+});
+
+test('applies the events that another node writes after a checkpoint', async t => {
+	const volume = createVolume(t);
+	const [a, b] = [createWriter(volume, A), createWriter(volume, B)];
+	const inode = {kind: 'inode', inode: 'F'} as const;
+	a.add({atMs: 1, changes: [{...file('F', 'one'), xattrs: [['user.old', '0']]}]});
+	b.add({atMs: 2, changes: [{...inode, opens: 1}]});
+	await b.flush();
+	b.add({atMs: 3, changes: [{...inode, closes: 1, xattr: ['user.b', '1']}]});
+	a.add({
+		atMs: 4,
+		changes: [
+			{...inode, opens: 2, xattr: ['user.a', '2']},
+			{...inode, closes: 2, xattr: ['user.old', null]},
+		],
+	});
+	await a.flush();
+	const loaded = await loadHistory(volume.files);
+	await writeCheckpoint(volume.files, loaded, loaded.timelines, 0);
+	t.deepEqual((await loadHistory(volume.files)).timelines, loaded.timelines);
+	await b.flush();
+	const {writers, xattrs} = (await loadHistory(volume.files)).timelines.inodes.get('F')!.at(-1)!;
+	t.deepEqual([writers, Object.fromEntries(xattrs)], [[], {'user.a': '2', 'user.b': '1'}]);
+});
+
+test('drops only the contents of the user that has filled the queue', t => {
+	const writer = createWriter(createVolume(t), A);
+	const change = file('F', 'x'.repeat(MIB));
+	const isQueued = (uid: number): boolean => {
+		const before = writer.pendingBytes;
+		writer.add({atMs: 1, uid, changes: [change]});
+		return writer.pendingBytes - before > MIB;
+	};
+	for (let i = 0; i < 64; i++) isQueued(1000);
+	t.deepEqual([1000, 0, 0, 1000].map(isQueued), [false, true, true, false]);
+});
