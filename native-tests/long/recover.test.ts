@@ -34,7 +34,7 @@ nativeTest(
 		await using cluster = await Cluster.startServing(4, 3);
 		const [h1, h2, h3, h4] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)];
 		await makeVariedTree(h4);
-		await runHfsConfig(h4, 'history', UID);
+		const beforeWrite = new Date().toISOString();
 		await h4.writeFile(`${ROOT}/${UID}`, 'two\n');
 		const history = await runHfsConfig(h4, 'history', UID, '--json');
 		const original = await listMirroredTree([h3, h4]);
@@ -54,6 +54,13 @@ nativeTest(
 			t.is(await listTree(host), original, host.name);
 		}
 		t.is(await runHfsConfig(h3, 'history', UID, '--json'), history);
+		await waitFor(
+			async () => (await h3.hfs(['diff', `${ROOT}/${UID}`, '--at', beforeWrite])).exitCode === 0,
+			{
+				what: 'a time before the recovery is exact',
+			},
+		);
+		t.is(await runHfsConfig(h3, 'history', UID, '--json'), history, 'the new inodes add no version');
 		t.regex(await runHfsConfig(h3, 'log', '--path', UID), /write/);
 		await waitForArchive(h3, 'brick,mirror');
 		await waitForArchive(h4, 'mirror');
