@@ -116,6 +116,35 @@ export const adjustDirectory = (full: Buffer, ino: bigint, from: Buffer, entry: 
 	}
 };
 
+type DirectoryAccess = Pick<ScannedFile, 'uid' | 'mode'>;
+
+const STICKY = 0o1000;
+const GROUP_BITS = 0o070;
+
+/**
+ * Returns an owner and a mode that grant only what both the current and the restored directory grant.
+ * @returns Undefined if the current ones do.
+ */
+const findCommonAccess = (current: ScannedFile, restored: ScannedFile): DirectoryAccess | undefined => {
+	const denied = (~restored.mode & 0o777) | (current.gid === restored.gid ? 0 : GROUP_BITS);
+	const mode = (current.mode & ~denied) | (restored.mode & STICKY);
+	// An owner can change the mode, so neither of two different owners may have the directory.
+	const uid = current.uid === restored.uid ? current.uid : 0;
+	return mode === current.mode && uid === current.uid ? undefined : {uid, mode};
+};
+
+/** Sets the owner and mode of a directory. Checks `ino` and throws as `adjustDirectory`. */
+const restrictDirectory = (full: Buffer, ino: bigint, {uid, mode}: DirectoryAccess): void => {
+	const fd = fs.openSync(full, fs.constants.O_RDONLY | fs.constants.O_DIRECTORY | fs.constants.O_NOFOLLOW);
+	try {
+		requireSameInode(fd, ino);
+		fs.fchownSync(fd, uid, fs.fstatSync(fd).gid);
+		fs.fchmodSync(fd, mode);
+	} finally {
+		fs.closeSync(fd);
+	}
+};
+
 interface ApplyOptions {
 	/** The directory that contains the extracted archive. */
 	readonly from: string;
@@ -216,11 +245,23 @@ class RestoreExecutor {
 	 * its mtime.
 	 */
 	finishDirectory(path: BytePath): void {
+		const {from, archive} = this.#options;
+		this.#updateDirectory(path, (full, ino) =>
+			adjustDirectory(full, ino, fullPath(from, path), archive.get(path)!),
+		);
+	}
+
+	/** Withdraws access to an existing directory. Call it first, since the directory may protect the restored files. */
+	restrictDirectory(path: BytePath, access: DirectoryAccess): void {
+		this.#updateDirectory(path, (full, ino) => restrictDirectory(full, ino, access));
+	}
+
+	#updateDirectory(path: BytePath, update: (full: Buffer, ino: bigint) => void): void {
 		const ino = this.#created.get(path) ?? this.#options.tree.get(path)?.ino;
 		if (ino === undefined || this.#skipped.has(path)) return;
 		using target = this.#resolve(path);
 		try {
-			adjustDirectory(target.full, ino, fullPath(this.#options.from, path), this.#options.archive.get(path)!);
+			update(target.full, ino);
 		} catch (error) {
 			// ESTALE means that the directory was replaced.
 			if (!hasErrorCode(error, 'ESTALE')) throw error;
@@ -335,7 +376,8 @@ const isIndependent = ({kind, what, linkOf}: RestoreAction): boolean =>
 	kind !== 'directory' && what !== 'remove' && linkOf === undefined;
 
 /**
- * Executes the actions, then restores the attributes of all affected directories.
+ * Withdraws the access to directories that the archive does not grant, executes the actions, and then restores
+ * the attributes of all affected directories.
  * @returns The paths that were skipped.
  * @throws HekafsError HEKAFS_REFUSED or HEKAFS_NO_SPACE; the signal's reason.
  */
@@ -343,7 +385,7 @@ export const applyRestore = async (
 	changes: readonly RestoreAction[],
 	options: ApplyOptions,
 ): Promise<readonly BytePath[]> => {
-	const {archive} = options;
+	const {archive, tree} = options;
 	const apply = new RestoreExecutor(options);
 	const touched = new Set(
 		changes.flatMap(({path, kind}) =>
@@ -354,6 +396,10 @@ export const applyRestore = async (
 	const toStep = (change: RestoreAction): Step => ({
 		path: change.path,
 		run: async () => apply.change(change),
+	});
+	const restrictions = changes.flatMap(({what, path}) => {
+		const access = what === 'adjust' ? findCommonAccess(tree.get(path)!, archive.get(path)!) : undefined;
+		return access === undefined ? [] : [{path, run: () => apply.restrictDirectory(path, access)}];
 	});
 	const first = Math.max(0, changes.findIndex(isIndependent));
 	const files = changes.filter(isIndependent);
@@ -371,6 +417,7 @@ export const applyRestore = async (
 	];
 	await runStages(
 		[
+			[restrictions],
 			[changes.slice(0, first).map(toStep)],
 			byDirectory.map(indexes => indexes.map(i => toStep(files[i]!))),
 			[last],
