@@ -140,22 +140,62 @@ class Accounts {
 
 const sumBytes = (states: readonly PastState[]): number => states.reduce((sum, {bytes}) => sum + bytes, 0);
 
+/** The accounts at and below a path. */
+interface AccountTree {
+	/** Of the path itself. */
+	states: readonly PastState[];
+	readonly children: Map<string, AccountTree>;
+}
+
+const buildAccountTree = (accounts: ReadonlyMap<string, readonly PastState[]>): AccountTree => {
+	const create = (): AccountTree => ({states: [], children: new Map()});
+	const root = create();
+	for (const [account, states] of accounts) {
+		let tree = root;
+		for (const name of account.split('/').slice(1)) tree = getOrInsert(tree.children, name, create);
+		tree.states = states;
+	}
+	return root;
+};
+
+/** Something that gets one share: the states of one path, or a group that divides its share again. */
+type Claim = {readonly bytes: number} & (
+	{readonly states: readonly PastState[]} | {readonly members: readonly Claim[]}
+);
+
+const toGroup = (members: readonly Claim[]): Claim => ({
+	bytes: members.reduce((sum, {bytes}) => sum + bytes, 0),
+	members,
+});
+
+/** A directory's files count as one subdirectory, so that their number does not reduce the subdirectories' shares. */
+const toClaim = ({states, children}: AccountTree): Claim => {
+	const files: Claim[] = [{bytes: sumBytes(states), states}];
+	const directories: Claim[] = [];
+	for (const child of children.values())
+		if (child.children.size === 0) files.push({bytes: sumBytes(child.states), states: child.states});
+		else directories.push(toClaim(child));
+	return toGroup([toGroup(files), ...directories]);
+};
+
 /**
- * Selects the states to prune so that the others fit into `limitBytes`. Accounts are served from the smallest to the
- * largest, and each gets at most an equal share of what remains (max-min fairness).
+ * Adds states to `pruned` until the others fit into `limitBytes`. The members of a group are served from the smallest
+ * to the largest, and each gets at most an equal share of what remains (hierarchical max-min fairness).
+ * @returns The size of the retained states.
  */
-const selectOverLimit = (accounts: ReadonlyArray<readonly PastState[]>, limitBytes: number): PastState[] => {
-	const sized = accounts.map(states => ({states, bytes: sumBytes(states)})).sort((a, b) => a.bytes - b.bytes);
-	let remainingBytes = limitBytes;
-	return sized.flatMap(({states}, i) => {
-		const shareBytes = remainingBytes / (sized.length - i);
-		const newestFirst = states.toSorted((a, b) => b.endMs - a.endMs);
-		let bytes = 0;
-		const firstOver = newestFirst.find(state => (bytes += state.bytes) > shareBytes);
-		const pruned = newestFirst.filter(({endMs}) => firstOver !== undefined && endMs <= firstOver.endMs);
-		remainingBytes -= sumBytes(states) - sumBytes(pruned);
-		return pruned;
-	});
+const pruneToLimit = (claim: Claim, limitBytes: number, pruned: Set<TimelineEntry>): number => {
+	if (claim.bytes <= limitBytes) return claim.bytes;
+	let bytes = 0;
+	if ('members' in claim) {
+		for (const [i, member] of claim.members.toSorted((a, b) => a.bytes - b.bytes).entries())
+			bytes += pruneToLimit(member, (limitBytes - bytes) / (claim.members.length - i), pruned);
+		return bytes;
+	}
+	const newestFirst = claim.states.toSorted((a, b) => b.endMs - a.endMs);
+	const firstOver = newestFirst.find(state => (bytes += state.bytes) > limitBytes);
+	const over = newestFirst.filter(({endMs}) => firstOver !== undefined && endMs <= firstOver.endMs);
+	for (const {entry} of over) pruned.add(entry);
+	return claim.bytes - sumBytes(over);
 };
 
 /** Replaces each run of pruned entries by one marker. */
@@ -216,10 +256,15 @@ export const measurePast = (timelines: Timelines): {readonly bytes: number; read
  */
 export const prune = (timelines: Timelines, horizonMs: number, limitBytes: number): Timelines => {
 	const accounts = new Accounts(timelines);
-	const all = [...accounts.states.values()];
-	const recent = all.map(states => states.filter(({endMs}) => endMs >= horizonMs));
-	const expired = all.flat().filter(({endMs}) => endMs < horizonMs);
-	const pruned = new Set([...expired, ...selectOverLimit(recent, limitBytes)].map(({entry}) => entry));
+	const recent = new Map(
+		[...accounts.states].map(([account, states]) => [
+			account,
+			states.filter(({endMs}) => endMs >= horizonMs),
+		]),
+	);
+	const expired = [...accounts.states.values()].flat().filter(({endMs}) => endMs < horizonMs);
+	const pruned = new Set(expired.map(({entry}) => entry));
+	pruneToLimit(toClaim(buildAccountTree(recent)), limitBytes, pruned);
 	const inodes = new Map<InodeId, InodeVersion[]>();
 	for (const [inode, timeline] of timelines.inodes) {
 		if (timeline.every(entry => pruned.has(entry))) continue;

@@ -161,3 +161,21 @@ test('reads and removes the versions of HekaFS 0.2', async t => {
 	await removeLegacyVersions(files, names);
 	t.deepEqual(readdirSync(path), []);
 });
+
+for (const [place, parent] of Object.entries({'another directory': 'S', 'the parent directory': ROOT_INODE}))
+	test(`many long-lived files in ${place} do not evict a larger version`, t => {
+		const large = 'x'.repeat(20_000);
+		const full = buildTimelines([
+			...BEGINNING,
+			...at(5, 'a', directory('E'), entry('etc', null, 'E'), directory('S'), entry('spool', null, 'S')),
+			...at(10, 'a', file('C', large), entry('calm', null, 'C', 'E')),
+			...at(11, 'a', file('C', 'small')),
+			...range(1000).flatMap(i => [
+				...at(100 + i, 'b', file(`R${i}`, 'queued'), entry(`job${i}`, null, `R${i}`, parent)),
+				...at(2000 + i, 'b', file(`R${i}`, 'done')),
+			]),
+		]);
+		const pruned = prune(full, 0, LIMIT);
+		t.true(listTree(pruned, 10.5).includes(`etc/calm=${large}`));
+		t.true(measurePast(pruned).bytes < measurePast(full).bytes);
+	});
