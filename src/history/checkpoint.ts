@@ -114,7 +114,7 @@ const copyContent = async (
 	const data = await (keep === content.keep ? loader.readData(content) : loader.read(content));
 	if (data === undefined) return 'unrecorded';
 	const hash = keep === content.keep ? content.hash : hashContent(data);
-	return {keep, data: output.add(data), hash, emptiedBy, isTransient};
+	return {keep, data: output.add(data), hash, emptiedBy, isTransient, isScanned: content.isScanned};
 };
 
 /**

@@ -62,6 +62,8 @@ export interface ContentChange {
 	readonly emptiedBy?: number | undefined;
 	/** Whether the file was empty only between that open(2) and its first write. */
 	readonly isTransient?: boolean | undefined;
+	/** Whether a scan has read a part of the content. Only in a checkpoint; otherwise, whether the event has no `uid`. */
+	readonly isScanned?: boolean | undefined;
 }
 
 /** Why the history lacks a content. */

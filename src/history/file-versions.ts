@@ -14,6 +14,8 @@ export interface PathVersion {
 	readonly origin: TimelineEntry | undefined;
 	/** The counter of that change's journal record, if it has one. */
 	readonly counter: number | undefined;
+	/** Whether the attributes or a part of the content come from a scan instead of a request. */
+	readonly isScanned?: boolean;
 	readonly attributes: Omit<InodeAttributes, 'ctimeMs'>;
 	readonly xattrs: XattrList;
 	readonly content: StoredContent;
@@ -55,6 +57,7 @@ export const listPathVersions = ({names, inodes}: Timelines, top: BytePath): Pat
 						timeMs: start.timeMs,
 						origin: start,
 						counter: start.counter,
+						isScanned: entry.uid === undefined || content.isScanned === true,
 						attributes: attributes!,
 						xattrs,
 						content,

@@ -36,6 +36,7 @@ export interface StoredContent {
 	readonly hash: string;
 	/** As in `ContentChange`. */
 	readonly emptiedBy: number | undefined;
+	readonly isScanned?: boolean;
 	isTransient: boolean;
 }
 
@@ -151,11 +152,13 @@ const replayName = (events: NameEvent[]): NameVersion[] => {
 const resolveContent = (
 	change: ContentChange | MissingContent,
 	base: StoredContent | undefined,
+	isFromScan: boolean,
 ): StoredContent | MissingContent => {
 	if (typeof change === 'string') return change;
 	const {keep, data, hash, emptiedBy, isTransient = false} = change;
 	if (keep > 0 && (base === undefined || getContentSize(base) < keep)) return 'unrecorded';
-	return {base: keep > 0 ? base : undefined, keep, data, hash, emptiedBy, isTransient};
+	const isScanned = (change.isScanned ?? isFromScan) || (keep > 0 && base?.isScanned === true);
+	return {base: keep > 0 ? base : undefined, keep, data, hash, emptiedBy, isScanned, isTransient};
 };
 
 const applyXattr = (xattrs: XattrList, xattr: InodeChange['xattr']): XattrList => {
@@ -196,7 +199,9 @@ const replayInode = (events: readonly InodeEvent[]): InodeVersion[] => {
 		const {timeMs, node, uid, counter, change} = event;
 		const last = timeline.at(-1);
 		const content =
-			change.content === undefined ? (last?.content ?? 'unrecorded') : resolveContent(change.content, base);
+			change.content === undefined
+				? (last?.content ?? 'unrecorded')
+				: resolveContent(change.content, base, uid === undefined);
 		if (typeof content !== 'string') {
 			base = content;
 			content.isTransient ||= change.opens !== undefined && change.opens === content.emptiedBy;

@@ -138,7 +138,7 @@ const listFileVersions = async (view: HistoryView, all: readonly PathVersion[], 
 
 /**
  * Returns the newest version that a request has given each of these files. A scan may have read a damaged replica, so
- * its findings are no evidence for a scrub. Throws as `History.read`.
+ * its findings are no evidence for a scrub, even after a chmod, a rename or an append. Throws as `History.read`.
  */
 export const findLatestVersions = async (
 	history: Pick<History, 'read'>,
@@ -148,7 +148,7 @@ export const findLatestVersions = async (
 		const latest = paths.flatMap(
 			path =>
 				listPathVersions(view.timelines, path).findLast(
-					each => each.path === path && each.origin?.uid !== undefined,
+					each => each.path === path && each.origin?.uid !== undefined && !each.isScanned,
 				) ?? [],
 		);
 		return new Map(

@@ -122,6 +122,19 @@ test('a checkpoint frees pruned contents, preserves appended ones, and is contin
 	t.is(await read(200), `${lines.join('')}!!`);
 });
 
+test('a checkpoint preserves that a content comes from a scan whose event is pruned', async t => {
+	const {files, write} = openStore(t);
+	await write(1, directory(ROOT_INODE));
+	const chmod = {...file('F', ''), content: undefined};
+	const timelines = buildTimelines([
+		...BEGINNING,
+		...at(5, 'a', file('F', 'damaged'), entry('f', undefined, 'F')),
+		...at(10, 'a', chmod).map(event => ({...event, uid: 0})),
+	]);
+	await writeCheckpoint(files, await loadHistory(files), prune(timelines, 20, LIMIT), 0);
+	t.like((await loadHistory(files)).timelines.inodes.get('F')?.at(-1), {uid: 0, content: {isScanned: true}});
+});
+
 test('a write that is repeated after a lost reply changes nothing', async t => {
 	const {files, state, writer, write} = openStore(t);
 	state.failsAfterWrite = true;
