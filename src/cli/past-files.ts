@@ -136,6 +136,8 @@ export interface PastFiles extends PastTreeSummary, Disposable {
 	readonly inexact: readonly InexactPath[];
 	/** The paths whose present state is not in the history. */
 	readonly unsaved: readonly InexactPath[];
+	/** The files with a hard link outside the path. */
+	readonly linked: readonly BytePath[];
 	/** Returns the cluster time in ms since the epoch. */
 	readonly now: () => number;
 }
@@ -152,7 +154,7 @@ export const fetchPastFiles = async (
 	// Unlike /tmp, /var/tmp is normally on a disk and supports extended attributes.
 	const temporary = new UnpackDirectory(process.env['TMPDIR'] ?? '/var/tmp');
 	const builder = new TreeBuilder(temporary.tree);
-	const lists = {inexact: [] as InexactPath[], unsaved: [] as InexactPath[]};
+	const lists = {inexact: [] as InexactPath[], unsaved: [] as InexactPath[], linked: [] as BytePath[]};
 	let summary: (PastTreeSummary & {readonly offsetMs: number}) | undefined;
 	let failure: unknown;
 	const attempt = (step: () => void): void => {
@@ -170,6 +172,7 @@ export const fetchPastFiles = async (
 				if (line.kind === 'entry') builder.addEntry(line);
 				else if (line.kind === 'content') builder.addContent(line.piece);
 				else if (line.kind === 'summary') summary = {...line, offsetMs: line.nowMs - performance.now()};
+				else if (line.kind === 'linked') lists.linked.push(line.path);
 				else lists[line.kind].push(line);
 			}),
 		);

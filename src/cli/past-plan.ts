@@ -33,7 +33,7 @@ export interface PastPlan {
 }
 
 /** Returns the ancestors of a path, including the root. */
-const listParents = (path: BytePath): readonly BytePath[] =>
+export const listParents = (path: BytePath): readonly BytePath[] =>
 	path === '' ? [] : ['', ...listAncestors(path)];
 
 /** The history does not follow the mtime of a directory, and a file is not replaced for its mtime alone. */

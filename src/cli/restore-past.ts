@@ -11,14 +11,8 @@ import {type StatusReport} from '../membership/report.ts';
 import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {type CommandContext} from './context.ts';
 import {formatCount} from './format.ts';
-import {
-	describeInexactPath,
-	displayPath,
-	fetchPastFiles,
-	formatInexact,
-	type Inexactness,
-	type PastFiles,
-} from './past-files.ts';
+import {displayPath, fetchPastFiles, formatInexact, type Inexactness, type PastFiles} from './past-files.ts';
+import {describeUndoRisk, limitLosses} from './past-losses.ts';
 import {actionToJson, formatAction, type PastPlan, planPastRestore} from './past-plan.ts';
 import {createProgressDisplay, limitProgress} from './terminal.ts';
 import {runValidators} from './validate.ts';
@@ -31,15 +25,6 @@ export interface PastRestoreOptions {
 	/** Asks for confirmation; rejects if the user declines. */
 	readonly confirm: () => Promise<void>;
 }
-
-/** Lists the files that the plan replaces or removes although the history could not bring them back. */
-const listIrreversible = ({unsaved}: PastFiles, {changes}: PastPlan): readonly Inexactness[] => {
-	const lost = new Set(changes.flatMap(({what, path: each}) => (what === 'make' ? [] : [each])));
-	return unsaved
-		.filter(each => lost.has(each.path))
-		.map(describeInexactPath)
-		.map(each => ({...each, why: `its current state would be lost, because ${each.why}`}));
-};
 
 /** Runs the validators on the files that the plan writes. */
 const listRejected = async (
@@ -101,14 +86,10 @@ export const restorePast = async (
 ): Promise<ExitCode> => {
 	const out = (text: string): void => (context.json() ? undefined : context.terminal.out(text));
 	using files = await fetchPastFiles(context, request);
-	const plan = await planPastRestore(files, report, context.signal);
+	const plan = limitLosses(await planPastRestore(files, report, context.signal), files);
 	const {changes} = plan;
 	const hasValidators = (report.plugins?.validators.length ?? 0) > 0;
-	const inexact = [
-		...plan.inexact,
-		...listIrreversible(files, plan),
-		...(hasValidators ? await listRejected(context, files, plan) : []),
-	];
+	const inexact = [...plan.inexact, ...(hasValidators ? await listRejected(context, files, plan) : [])];
 	const target = path.join(report.mountpoint, pathToBytes(files.path).toString());
 	const at = new Date(files.timeMs).toISOString();
 	const finish = (undoAt: string | null, left: readonly BytePath[] = []): ExitCode => {
@@ -123,6 +104,8 @@ export const restorePast = async (
 		);
 		return finish(null);
 	}
+	const risk = describeUndoRisk(plan, report.history?.limitBytes ?? Infinity);
+	if (risk !== undefined) context.terminal.err(`hfs_config: warning: ${risk}\n`);
 	if (changes.length === 0) out(`Nothing to change in ${target} to restore it to ${at}.\n`);
 	else if (dryRun) out(`${formatCount(changes.length, 'change')} would restore ${target} to ${at}.\n`);
 	if (changes.length === 0 || dryRun) return finish(null);

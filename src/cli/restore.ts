@@ -247,6 +247,7 @@ for the moment just before that change. The restore prints how to undo it.
 
 Whatever cannot be restored exactly is listed first, nothing is changed, and the
 exit code is 3. With --inexact, the rest is restored; the exit code is still 3.
+A file whose current content is not in the history is always left in place.
 
 PATH@VERSION restores one version of a file. PATH@-1 is the previous one.
 

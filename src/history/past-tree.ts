@@ -181,6 +181,15 @@ export const buildPastTree = (timelines: Timelines, path: BytePath, timeMs: numb
 	return {entries: builder.entries, inexact: builder.inexact, gaps};
 };
 
+/** Lists the files at or below a path that also had a name elsewhere. `timeMs` is as for `buildPastTree`. */
+export const listLinkedOutside = (timelines: Timelines, top: BytePath, timeMs: number): BytePath[] => {
+	if (top === '') return [];
+	const {entries} = buildPastTree(timelines, '', timeMs);
+	const isInside = ({path}: PastEntry): boolean => path === top || path.startsWith(`${top}/`);
+	const outside = new Set(entries.flatMap(entry => (isInside(entry) ? [] : [entry.inode])));
+	return entries.flatMap(entry => (isInside(entry) && outside.has(entry.inode) ? [entry.path] : []));
+};
+
 /**
  * Finds the time just before the request that has a journal record. For a write, that is before the file was opened.
  * @returns Undefined if the history has no event of that request.

@@ -11,6 +11,7 @@ import {
 	findTimeOfRecord,
 	hasType,
 	type InexactPath,
+	listLinkedOutside,
 	type PastEntry,
 	type PastTree,
 } from '../history/past-tree.ts';
@@ -49,6 +50,8 @@ export type PastTreeLine =
 	| {readonly kind: 'content'; readonly piece: string}
 	/** A path that is not exact, or whose present state is not in the history, so that its restore could not be undone. */
 	| ({readonly kind: 'inexact' | 'unsaved'} & InexactPath)
+	/** A file with a hard link outside the requested path: at that time, or at present for a version. */
+	| {readonly kind: 'linked'; readonly path: BytePath}
 	/** The last line. */
 	| ({readonly kind: 'summary'} & PastTreeSummary);
 
@@ -261,6 +264,9 @@ export class HistoryQueries {
 				...entryLines,
 				...inexact.map(each => ({kind: 'inexact', ...each}) as const),
 				...unsaved.map(each => ({kind: 'unsaved', ...each}) as const),
+				...listLinkedOutside(view.timelines, path, version ? Infinity : timeMs).map(
+					each => ({kind: 'linked', path: each}) as const,
+				),
 				{
 					kind: 'summary',
 					path,
