@@ -49,6 +49,7 @@ nativeTest(NEEDS, 'restores random states exactly, and undoes a restore', async 
 		await sh(CHANGE_RANDOMLY, `${seed}-${round}`, '80');
 		states.push(await record());
 	}
+	t.is(new Set(states.map(({tree}) => tree)).size, states.length, 'each round has changed the tree');
 	for (const [i, {at, tree}] of states.entries()) {
 		const before = await sh(LIST_TREE);
 		const output = await hfs(0, 'restore', '.', '--at', at, '--yes');
@@ -107,8 +108,8 @@ os.write(3, b"2"); time.sleep(0.01); print(f"@{time.time():.3f}"); time.sleep(0.
 	await sh('test ! -e "$1"/../past.tar');
 	await hfs(3, 'restore', '.', '--at', opened.trim(), '--yes', '--inexact');
 	t.is(
-		await sh('cd "$1"; cat ok open grown; wc -l <large; ls -d same-*'),
-		'1\n1\n1\n200001\nsame-fifo\nsame-large\n',
+		await sh('cd "$1"; cat ok open; wc -l <grown; wc -l <large; ls -d same-*'),
+		'1\n1\n200000\n200001\nsame-fifo\nsame-large\n',
 	);
 });
 

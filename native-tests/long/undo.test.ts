@@ -73,6 +73,7 @@ const restoreRandomStates = async (t: ExecutionContext, hosts: readonly Host[]):
 		);
 		states.push(await record(hosts[round % 3]!));
 	}
+	t.is(new Set(states.map(({tree}) => tree)).size, states.length, 'each round has changed the tree');
 	const order = [...states.filter((_, i) => i % 2 === 0), ...states.filter((_, i) => i % 2 === 1).reverse()];
 	for (const [i, {at, tree}] of order.entries()) {
 		await restore(hosts[i % 3]!, at);
