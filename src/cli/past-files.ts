@@ -13,7 +13,7 @@ import {utimensat} from '../posix/attributes.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import {S_IFDIR, S_IFLNK} from '../posix/statx.ts';
 import {lsetxattr} from '../posix/xattr.ts';
-import {type BytePath, listAncestors, pathToBytes} from '../util/byte-path.ts';
+import {type BytePath, listAncestors, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {type CommandContext, runOperation} from './context.ts';
 
 type EntryLine = Extract<PastTreeLine, {kind: 'entry'}>;
@@ -105,6 +105,12 @@ class TreeBuilder {
 		if (this.#file !== undefined) fs.appendFileSync(this.#file, piece, 'base64');
 	}
 
+	/** Removes all entries. */
+	clear(): void {
+		for (const name of fs.readdirSync(this.#root, {encoding: 'buffer'}))
+			fs.rmSync(fullPath(this.#root, toBytePath(name)), {recursive: true});
+	}
+
 	/** Sets the attributes, those of a directory after its contents. */
 	finish(): void {
 		for (const entry of this.#entries.toReversed()) {
@@ -153,7 +159,7 @@ export const fetchPastFiles = async (
 ): Promise<PastFiles> => {
 	// Unlike /tmp, /var/tmp is normally on a disk and supports extended attributes.
 	const temporary = new UnpackDirectory(process.env['TMPDIR'] ?? '/var/tmp');
-	const builder = new TreeBuilder(temporary.tree);
+	let builder = new TreeBuilder(temporary.tree);
 	const lists = {inexact: [] as InexactPath[], unsaved: [] as InexactPath[], linked: [] as BytePath[]};
 	let summary: (PastTreeSummary & {readonly offsetMs: number}) | undefined;
 	let failure: unknown;
@@ -171,7 +177,10 @@ export const fetchPastFiles = async (
 				const line = JSON.parse(text) as PastTreeLine;
 				if (line.kind === 'entry') builder.addEntry(line);
 				else if (line.kind === 'content') builder.addContent(line.piece);
-				else if (line.kind === 'summary') summary = {...line, offsetMs: line.nowMs - performance.now()};
+				else if (line.kind === 'restart') {
+					builder.clear();
+					builder = new TreeBuilder(temporary.tree);
+				} else if (line.kind === 'summary') summary = {...line, offsetMs: line.nowMs - performance.now()};
 				else if (line.kind === 'linked') lists.linked.push(line.path);
 				else lists[line.kind].push(line);
 			}),

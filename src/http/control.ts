@@ -61,6 +61,8 @@ export interface ControlContext {
 	readonly progress: (text: string, done?: number, total?: number, step?: string) => void;
 	/** Sends one line of output. */
 	readonly line: (text: string) => void;
+	/** Waits until the client has read enough of the output. Rejects if the client disconnects. */
+	readonly drain?: () => Promise<void>;
 }
 
 /** The result of a successful operation. */

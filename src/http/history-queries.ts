@@ -46,6 +46,8 @@ export type PastTreeLine =
 			readonly target: BytePath | undefined;
 			readonly xattrs: XattrList;
 	  }
+	/** The history was pruned or remounted while it was read. The entries so far are void, and are sent again. */
+	| {readonly kind: 'restart'}
 	/** The next part of the last entry's content, in base64. */
 	| {readonly kind: 'content'; readonly piece: string}
 	/** A path that is not exact, or whose present state is not in the history, so that its restore could not be undone. */
@@ -230,7 +232,10 @@ export class HistoryQueries {
 	}
 
 	/** Sends a path as it was at a past time, as `PastTreeLine`s. */
-	async sendPastTree(request: PastTreeRequest, {line, progress, signal}: ControlContext): Promise<void> {
+	async sendPastTree(
+		request: PastTreeRequest,
+		{line, drain, progress, signal}: ControlContext,
+	): Promise<void> {
 		const {history} = this.#sources;
 		const path = this.#resolve(request.path);
 		const {at} = request;
@@ -240,19 +245,26 @@ export class HistoryQueries {
 		// The scan also finds unrecorded changes, which make the past uncertain.
 		const unreadable = history.isWritable ? await history.scan(path, EXACT_WAIT_MS) : [];
 		progress('reading the history');
+		const send = async (each: PastTreeLine): Promise<void> => {
+			line(toAsciiJson(each));
+			await drain?.();
+			// Encoding a large tree at once would stall the control loop.
+			if (each.kind === 'content') await nextTick();
+		};
+		let attempts = 0;
 		const lines = await history.read(EXACT_WAIT_MS, async view => {
+			if (attempts++ > 0) await send({kind: 'restart'});
 			const version = 'version' in at ? await this.#findVersion(view, path, at.version) : undefined;
 			const timeMs =
 				'version' in at ? Math.ceil(version!.timeMs) : await this.#resolveTime(view, at, requestMs);
 			const tree = version ? buildVersionTree(view, version) : buildPastTree(view.timelines, path, timeMs);
 			const inexact = [...tree.inexact];
-			const entryLines: PastTreeLine[] = [];
 			for (const entry of tree.entries) {
 				signal.throwIfAborted();
 				const encoded = await encodeEntry(view, entry);
 				if (encoded === undefined)
 					inexact.push({path: entry.path, cause: 'unrecorded', isOmitted: true, isUnchanged: false});
-				else entryLines.push(...encoded);
+				else for (const each of encoded) await send(each);
 			}
 			const unsaved = [
 				...buildPastTree(view.timelines, path, Infinity).inexact,
@@ -261,7 +273,6 @@ export class HistoryQueries {
 				),
 			];
 			return [
-				...entryLines,
 				...inexact.map(each => ({kind: 'inexact', ...each}) as const),
 				...unsaved.map(each => ({kind: 'unsaved', ...each}) as const),
 				...listLinkedOutside(view.timelines, path, version ? Infinity : timeMs).map(
@@ -276,11 +287,7 @@ export class HistoryQueries {
 				} as const,
 			];
 		});
-		for (const each of lines) {
-			line(toAsciiJson(each));
-			// Encoding a large tree at once would stall the control loop.
-			if (each.kind === 'content') await nextTick();
-		}
+		for (const each of lines) line(toAsciiJson(each));
 	}
 
 	#resolve(given: string): BytePath {

@@ -2,6 +2,7 @@
  * Dispatches one HTTP request: finds its route, checks transport, method, size and client certificate, and runs the
  * handler.
  */
+import {once} from 'node:events';
 import {open} from 'node:fs/promises';
 import {type IncomingMessage, type ServerResponse} from 'node:http';
 import {pipeline} from 'node:stream/promises';
@@ -191,6 +192,9 @@ const handleOperation = async (
 		const result = await route.run(body, {
 			signal,
 			line: text => write({type: 'line', text}),
+			async drain() {
+				if (response.writableNeedDrain) await once(response, 'drain', {signal});
+			},
 			progress: (text, done, total, step) =>
 				write({
 					type: 'progress',

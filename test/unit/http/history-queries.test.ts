@@ -102,3 +102,27 @@ test('a past tree names the files that had a hard link outside it', async t => {
 	t.deepEqual(await listLinked({path: '.', at: {timeMs: 9}}), []);
 	t.deepEqual(await listLinked({path: 'd/g', at: {version: hashContent(Buffer.from('g'))}}), ['d/g']);
 });
+
+test('a past tree is sent while it is read, at the pace of the client, and again after a retry', async t => {
+	const {history, ...sources} = createSources(at(5, 'a', file('F', 'f'), entry('f', null, 'F')));
+	const calls: string[] = [];
+	const read: typeof history.read = async (waitMs, query) => {
+		await history.read(waitMs, query);
+		calls.push('(retry)');
+		return history.read(waitMs, query);
+	};
+	await new HistoryQueries({
+		...sources,
+		history: Object.assign(Object.create(history) as typeof history, {read}),
+	}).sendPastTree(
+		{path: '.', at: {timeMs: 9}},
+		{
+			signal: new AbortController().signal,
+			progress: () => undefined,
+			line: text => calls.push((JSON.parse(text) as PastTreeLine).kind),
+			drain: async () => Promise.resolve(void calls.push('-')),
+		},
+	);
+	const tree = 'entry - entry - content -';
+	t.is(calls.join(' '), `${tree} (retry) restart - ${tree} summary`);
+});
