@@ -467,8 +467,8 @@ export class MirrorFollower {
 		await this.#store.prepare();
 		const {directory, archiveDirectory} = this.#options;
 		const found = await fetchMirrorMetadata(directory);
-		// It may be the last copy of its files (invariant P7).
-		if (found !== undefined && found.filesystem !== mount.filesystem && archiveDirectory !== undefined)
+		// It may be the last copy of its files (invariant P7), even if its metadata is corrupt.
+		if (found?.filesystem !== mount.filesystem && archiveDirectory !== undefined)
 			await this.#store.archive(archiveDirectory, () => this.#requireFollowing(mount));
 		// The mirror may have been deleted externally.
 		if ((await fetchMirrorMetadata(directory)) === undefined) this.#metadata = undefined;

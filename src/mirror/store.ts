@@ -152,11 +152,13 @@ export class MirrorStore {
 	}
 
 	/**
-	 * Moves the tree to `<parent>/<time>-mirror/tree`, so that the new directory can be read like a mirror's.
+	 * Moves the tree to `<parent>/<time>-mirror/tree`, so that the new directory can be read like a mirror's. Does nothing
+	 * if there is no tree.
 	 * @param check Runs just before the move, and cancels it by throwing.
 	 */
 	async archive(parent: string, check: () => void): Promise<void> {
 		await this.#changeLock(async () => {
+			if ((await orNull(lstat(`${this.#directory}/${MIRROR_TREE_NAME}`))) === null) return;
 			check();
 			const target = `${parent}/${formatTimestamp(new Date())}-mirror`;
 			await mkdir(target, {recursive: true, mode: 0o700});

@@ -4,6 +4,9 @@ import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
 import {type MirrorFollowerOptions, canSkipRescan} from '../../../src/mirror/follower.ts';
+import {METADATA_XATTR} from '../../../src/mirror/record.ts';
+import {cstring} from '../../../src/posix/libc.ts';
+import {setxattr} from '../../../src/posix/xattr.ts';
 import {assumeBytePath} from '../../../src/util/byte-path.ts';
 import {countDescriptors} from '../../support/descriptors.ts';
 import {FILESYSTEM, ScratchMirror, until} from '../../support/scratch-mirror.ts';
@@ -110,6 +113,20 @@ test('replaces the mirror of another filesystem entirely', async t => {
 	t.deepEqual(mirror.describeMirror(), other.describeSource());
 	t.is(follower.getMetadata(FILESYSTEM), undefined);
 	t.like(follower.getMetadata('another'), {files: 2, bytes: 1});
+});
+
+test('archives a mirror whose metadata is corrupt, and nothing if there is no mirror', async t => {
+	const archiveDirectory = new ScratchMirror(t).tree;
+	const {mirror, follower} = await startFollower(t, {archiveDirectory});
+	await follower.stop();
+	t.deepEqual(fs.readdirSync(archiveDirectory), []);
+	t.is(setxattr(cstring(mirror.onDisk('')), METADATA_XATTR, Buffer.from('corrupt'), 0), 0);
+	fs.rmSync(mirror.at('d/f'));
+	const again = mirror.follower({archiveDirectory});
+	again.follow({path: mirror.tree}, FILESYSTEM);
+	await until('a new mirror', () => again.isComplete);
+	const read = (name: string): string => fs.readFileSync(join(archiveDirectory, name, 'tree/d/f'), 'utf8');
+	t.deepEqual(fs.readdirSync(archiveDirectory).map(read), ['one']);
 });
 
 test('writes nothing when scans find no change, but advances the scan time', async t => {
