@@ -35,11 +35,18 @@ const EPOCHS_PER_LINEAGE = 1000;
  * journal positions are valid only within one lineage (ADR-0092).
  */
 export const getLineage = (epoch: number): number => Math.floor(epoch / EPOCHS_PER_LINEAGE);
+/** The range of the random step that replaces the time if the clock is behind. */
+const RANDOM_LINEAGES = 1_000_000;
 /**
- * Returns the first epoch of a recovery. Its lineage is the Unix time in seconds, so it exceeds the epochs that lost
- * servers may have reached, including those of an earlier recovery that no survivor has seen.
+ * Returns the first epoch of a recovery. Its lineage is the Unix time in ms, so it exceeds the epochs that lost servers
+ * may have reached, including those of an earlier recovery that no survivor has seen. Two recoveries must not share a
+ * lineage, because neither would yield to the other.
  * @param highest The highest epoch that a survivor knows, or 0. It is exceeded even if the clock is wrong.
+ * @param random At least 0 and less than 1.
  */
-export const recoveryEpoch = (highest: number, nowMs: number): Epoch =>
-	(Math.max(getLineage(highest) + 1, Math.floor(nowMs / 1000)) * EPOCHS_PER_LINEAGE) as Epoch;
+export const recoveryEpoch = (highest: number, nowMs: number, random = Math.random()): Epoch => {
+	const [known, now] = [getLineage(highest), Math.floor(nowMs)];
+	const lineage = now > known ? now : known + 1 + Math.floor(random * RANDOM_LINEAGES);
+	return (lineage * EPOCHS_PER_LINEAGE) as Epoch;
+};
 export const FIRST_EPOCH = 1 as Epoch;

@@ -48,7 +48,7 @@ export const formatRollbackStamp = ({epoch, at}: RollbackStamp): string => `${ep
 
 /** Parses the output of `formatRollbackStamp`; returns undefined for any other text. */
 export const parseRollbackStamp = (text: string): RollbackStamp | undefined => {
-	const match = /^(\d{1,15}) (\d{1,15})$/.exec(text);
+	const match = /^(\d{1,16}) (\d{1,15})$/.exec(text);
 	return match === null ? undefined : {epoch: Number(match[1]), at: Number(match[2])};
 };
 

@@ -75,7 +75,7 @@ export class ScheduleRun extends SimulatedRun {
 		const machine = this.cluster.machine(node);
 		const {set: last, brick} = machine.state!;
 		const server = serverOf(node);
-		const set = makeServerSet(last.filesystemId, recoveryEpoch(last.epoch, this.cluster.clock.now()), [
+		const set = makeServerSet(last.filesystemId, recoveryEpoch(last.epoch, this.cluster.clock.now(), 0), [
 			server,
 		]);
 		const disk = new BrickDisk();

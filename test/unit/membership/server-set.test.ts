@@ -9,6 +9,7 @@ import {
 	parseFilesystemId,
 	parseNodeUuid,
 } from '../../../src/membership/ids.ts';
+import {formatRollbackStamp, parseRollbackStamp} from '../../../src/membership/rollback-stamp.ts';
 import {
 	hasQuorum,
 	hasServer,
@@ -83,4 +84,13 @@ test('a recovery starts a later lineage than any known one and any earlier recov
 	t.is(getLineage(nextEpoch(first)), getLineage(first));
 	t.true(getLineage(recoveryEpoch(7, nowMs + 1000)) > getLineage(first + 50));
 	t.true(getLineage(recoveryEpoch(first + 50, 0)) > getLineage(first));
+});
+
+test('two recoveries get different lineages within one second, and with clocks that are behind', t => {
+	const nowMs = Date.UTC(2027, 0, 1);
+	const first = recoveryEpoch(7, nowMs);
+	t.not(getLineage(recoveryEpoch(7, nowMs + 1)), getLineage(first));
+	t.not(getLineage(recoveryEpoch(first, 0, 0.5)), getLineage(recoveryEpoch(first, 0, 0.5001)));
+	t.is(parseEpoch(first), first);
+	t.is(parseRollbackStamp(formatRollbackStamp({epoch: first, at: nowMs}))?.epoch, first);
 });
