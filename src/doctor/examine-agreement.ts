@@ -193,7 +193,7 @@ const chooseRemedy = (
 		case 'no-quorum':
 			return remedy(
 				hfsConfigCommand(target, 'recover'),
-				'Start the config servers that are down, or fix the network. Only if they are permanently lost, recover from the surviving data; the command shows its plan and asks first.',
+				`${reported.length > 1 ? 'Start the config servers that are down, or fix the network.' : 'No other node responds, so this node may only be disconnected. Rule out the network first.'} Recover only if the servers are off and permanently lost: servers that are still running would lose every newer change. The command shows its plan and asks first.`,
 			);
 		case 'server-down':
 		case 'server-needed':

@@ -172,9 +172,19 @@ const closeGate = (
 	unhealed: false,
 	verdict,
 	health: 'refusing',
-	reasons: deduplicate(reasons),
+	reasons: dropRecoveryAdvice(deduplicate(reasons)),
 	fullVerdict,
 });
+
+/** A machine that was moved or cloned explains the missing servers, which a recovery would then roll back. */
+const dropRecoveryAdvice = (reasons: readonly Reason[]): readonly Reason[] => {
+	const cause = reasons.find(({code}) => code === 'address-changed' || code === 'duplicate-node');
+	return reasons.map(each =>
+		cause !== undefined && (each.code === 'no-quorum' || each.code === 'server-needed')
+			? {...each, remedy: `Resolve ${cause.code} first.`}
+			: each,
+	);
+};
 
 /** Two sources may report the same reason. */
 const deduplicate = (reasons: readonly Reason[]): readonly Reason[] => [

@@ -162,7 +162,7 @@ export const reasonFor = {
 		return reason(
 			'no-quorum',
 			`no quorum: ${upCount} of ${total} config ${total === 1 ? 'server' : 'servers'} ${upCount === 1 || total === 1 ? 'is' : 'are'} up (${needed}); down: ${down.map(formatServer).join(', ')}`,
-			`Start hekafsd on ${down.map(({address}) => address).join(', ')} (${START_COMMANDS}), or fix the network. If ${down.length === 1 ? 'it is' : 'they are'} permanently lost, run \`hfs_config recover\`.`,
+			`Start hekafsd on ${down.map(({address}) => address).join(', ')} (${START_COMMANDS}), or fix the network. If ${down.length === 1 ? 'it is' : 'they are'} permanently lost, run \`hfs_config recover\`. Rule out the network first: servers that are still running would lose every newer change.`,
 		);
 	},
 	/**
@@ -181,7 +181,7 @@ export const reasonFor = {
 		reason(
 			'epoch-differs',
 			`the filesystem was recovered without this node's config servers, and is now served by ${formatServers(set)}`,
-			`Wait: this node archives its brick and mirror, and switches over. If this persists, start hekafsd on ${set.servers.map(({address}) => address).join(', ')} (${START_COMMANDS}), or fix the network.`,
+			`Wait: this node archives its brick and mirror, and switches over. If this persists, this node cannot mount ${set.servers.map(({address, port}) => `the brick on ${address} (TCP port ${port})`).join(', ')}: run \`hfs_config doctor\` there and here to check the brick and the firewall. If that brick is permanently lost, stop hekafsd there and run \`hfs_config recover\`.`,
 		),
 	changing: (what?: string) =>
 		reason(

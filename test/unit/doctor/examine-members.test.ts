@@ -169,6 +169,10 @@ test('blames the local network on a partitioned node, and never advises retiring
 		{code: 'node-isolated'},
 		{code: 'no-quorum', remedy: {on: null, command: 'hfs_config recover'}},
 	]);
+	t.regex(
+		diagnose({...HEALTHY, report: refusing, members: lost}).findings[1]!.remedy.text,
+		/Rule out the network first.*lose every newer change/,
+	);
 	const recovered = asObserved(doctorReport({set: {...set, servers: set.servers.slice(0, 1)}}));
 	t.deepEqual(
 		diagnose({...HEALTHY, report: recovered, members: lost}).findings.map(({code}) => code),

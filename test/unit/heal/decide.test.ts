@@ -192,6 +192,10 @@ test('names the new address of a server first, with and without quorum', t => {
 	t.deepEqual(codes({probe: probeWith([1, 3]), movedServers}), ['address-changed']);
 	const failed = {kind: 'failed', set: SET, reachable: new Set([uuidOf(1)]), problem: 'x'} as const;
 	t.deepEqual(codes({probe: failed, movedServers}), ['address-changed', 'no-quorum']);
+	const advise = (over: Partial<ObservedState>): string =>
+		JSON.stringify(decideGate(observed({probe: failed, ...over})).reasons);
+	t.regex(advise({}), /hfs_config recover/);
+	t.notRegex(advise({movedServers}), /hfs_config recover/);
 });
 
 test('names an untrusted peer only while a server is down', t => {

@@ -92,6 +92,8 @@ test('names the subject of a reason', t => {
 		/on h4, h5 .* they are/,
 	);
 	t.regex(reasonFor.recoveredElsewhere(setOf(1000, [3])).text, /now served by h3 /);
+	t.regex(reasonFor.recoveredElsewhere(setOf(1000, [3])).remedy, /brick on h3 \(TCP port \d+\).* recover`/);
+	t.regex(samples['no-quorum'].remedy, /Rule out the network first/);
 	t.regex(reasonFor.epochDiffers('marker x', 3 as Epoch, set).text, /epoch 3, but epoch 2/);
 	// An age would be wrong by the time the reason is read.
 	t.regex(samples['reading-mirror'].text, /mirror, as of 1970-01-01T00:00:00.000Z$/);
