@@ -104,17 +104,34 @@ interface Location {
 /** Whether an error means that a name was removed or replaced. */
 const isRace = (errno: Errno): boolean => isGone(errno) || errno === Errno.ENOTDIR || errno === Errno.ELOOP;
 
+/** Whether an error means that the disk has lost one entry. XFS and ext4 report corruption as EUCLEAN or EBADMSG. */
+const isDamage = (errno: Errno): boolean =>
+	errno === Errno.EIO || errno === Errno.EUCLEAN || errno === Errno.EBADMSG;
+
+/** Reads a file to its end, and discards the content. @returns 0 or a negative errno. */
+const checkReadable = async (fd: number, size: number): Promise<0 | Errno> => {
+	const buffer = Buffer.allocUnsafe(Math.min(size, CHUNK_BYTES));
+	for (let offset = 0; offset < size; offset += buffer.length) {
+		const got = await pooled.pread(fd, buffer, buffer.length, offset);
+		if (isErrno(got)) return got;
+	}
+	return 0;
+};
+
 /** Walks a tree by descriptors, so that no symbolic link is followed. */
 class MountReader {
 	readonly #mirror: MirrorReader;
 	readonly #onChanged: (path: BytePath) => void;
 	readonly #includes: (path: BytePath) => boolean;
+	readonly #onDamaged: ((problem: string) => void) | undefined;
 
 	constructor(
 		mirror: MirrorReader,
 		onChanged: (path: BytePath) => void,
 		includes: (path: BytePath) => boolean,
+		onDamaged: ((problem: string) => void) | undefined,
 	) {
+		this.#onDamaged = onDamaged;
 		this.#includes = includes;
 		this.#mirror = mirror;
 		this.#onChanged = onChanged;
@@ -127,9 +144,19 @@ class MountReader {
 			const statx = await statAt(parent, name, attempt > 1);
 			const result = isErrno(statx) ? statx : yield* this.#readOnce(location, statx);
 			if (result === 0) return;
-			if (path === '' || !isRace(result)) throw unreadableError(path, result);
+			if (path === '') throw unreadableError(path, result);
+			if (!isRace(result)) {
+				this.#reportUnreadable(path, result);
+				return;
+			}
 			this.#onChanged(path);
 		}
+	}
+
+	/** @throws HekafsError HEKAFS_REFUSED unless the entry is damaged and may be skipped. */
+	#reportUnreadable(path: BytePath, errno: Errno): void {
+		if (this.#onDamaged === undefined || !isDamage(errno)) throw unreadableError(path, errno);
+		this.#onDamaged(`${quotePath(path)} is unreadable (${errnoName(errno)})`);
 	}
 
 	/** @returns 0, or a negative errno if nothing was yielded. */
@@ -153,6 +180,11 @@ class MountReader {
 			if (isErrno(statx)) return statx;
 			if (isErrno(xattrs)) return xattrs;
 			if (getFileType(statx) !== type) return Errno.ESTALE;
+			// An entry cannot be skipped once it was yielded.
+			if (type === S_IFREG && this.#onDamaged !== undefined) {
+				const result = await checkReadable(fd, getSize(statx));
+				if (result !== 0) return result;
+			}
 			yield {path, statx, xattrs, content: type === S_IFREG ? this.#readContent(fd, path, statx) : []};
 			if (type === S_IFDIR)
 				for (const each of await this.#list(fd, path))
@@ -168,7 +200,7 @@ class MountReader {
 		for await (const entry of readDirectory(fd)) {
 			if (!isErrno(entry)) names.add(entry[0]);
 			else if (isGone(entry)) this.#onChanged(path);
-			else throw unreadableError(path, entry);
+			else this.#reportUnreadable(path, entry);
 		}
 		return [...names].filter(name => this.#includes(joinPath(path, name))).sort();
 	}
@@ -198,6 +230,7 @@ class MountReader {
  * @param mirrorDirectory The mirror whose checksums the files must not contradict; undefined for no check.
  * @param onChanged Called for each entry that changed while it was read. Such an entry may be torn or omitted.
  * @param includes Selects the entries below the root. Default: all but the internal metadata.
+ * @param onDamaged If given, an entry that the disk cannot read is described to it and skipped.
  * @throws HekafsError HEKAFS_REFUSED if an entry is unreadable or contradicts its checksum.
  */
 export const readMount = (
@@ -205,8 +238,9 @@ export const readMount = (
 	mirrorDirectory: string | undefined,
 	onChanged: (path: BytePath) => void,
 	includes = (path: BytePath): boolean => path !== METADATA_DIRECTORY,
+	onDamaged?: (problem: string) => void,
 ): AsyncGenerator<TreeEntry> =>
-	new MountReader(new MirrorReader(mirrorDirectory), onChanged, includes).read({
+	new MountReader(new MirrorReader(mirrorDirectory), onChanged, includes, onDamaged).read({
 		parent: AT_FDCWD,
 		// The trailing dot lets the mount point itself be a symbolic link.
 		name: toBytePath(Buffer.from(`${root}/.`)),

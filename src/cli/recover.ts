@@ -1,4 +1,5 @@
 /** `hfs_config recover`: shows what has survived the loss of quorum, asks for confirmation, and rebuilds the filesystem. */
+import {statSync} from 'node:fs';
 import {Option} from 'commander';
 import {type ArchiveSource, detectCompression, ENCRYPTED_EXTENSION} from '../backup/archive.ts';
 import {extractSafely} from '../backup/restore.ts';
@@ -6,8 +7,13 @@ import {scanTree} from '../backup/scan.ts';
 import {shellQuote} from '../doctor/finding.ts';
 import {EXIT, type ExitCode, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/responses.ts';
-import {type RecoveryPlan, type RecoverySource} from '../recovery/plan.ts';
-import {type RecoverCommand} from '../recovery/protocol.ts';
+import {
+	type KeepPlan,
+	type RecoveryPlan,
+	type RecoverySource,
+	requireCompleteSurvey,
+} from '../recovery/plan.ts';
+import {type FilesystemUsage, type RecoverCommand} from '../recovery/protocol.ts';
 import {parsePath} from '../settings/config-values.ts';
 import {formatAge} from '../util/format-age.ts';
 import {renderRows} from '../util/text-table.ts';
@@ -17,7 +23,7 @@ import {formatCount, formatSize} from './format.ts';
 import {fetchStatus} from './status.ts';
 
 interface RecoverFlags {
-	readonly from?: string;
+	readonly from?: string | undefined;
 	readonly identity?: string;
 	readonly use?: string;
 	readonly keep?: true;
@@ -47,12 +53,12 @@ const describeDefects = ({lineageId, missed, omitted}: RecoverySource, best: Rec
 	].join(', ');
 
 /** Formats the sources that were found, and the consequences of a recovery from the chosen one. */
-const formatRecoveryPlan = (
+export const formatRecoveryPlan = (
 	plan: RecoveryPlan,
 	archive: ArchiveSummary | undefined,
 	nowMs: number,
 ): string => {
-	const {sources, chosen, history, survivors, lost, problems} = plan;
+	const {sources, chosen, retired, history, survivors, lost, problems} = plan;
 	const isChosen = ({node, kind}: RecoverySource): boolean => node === chosen?.node && kind === chosen.kind;
 	const describe = (entries: number, bytes: number, changedMs = 0): readonly string[] => [
 		formatMoment(changedMs, nowMs),
@@ -72,7 +78,8 @@ const formatRecoveryPlan = (
 		]),
 	];
 	const changedMs = archive?.changedMs ?? chosen?.changedMs ?? 0;
-	const {omitted = 0, missed = 0, absent = {count: 0, examples: []}} = chosen ?? {};
+	const {omitted = 0, defects = []} = chosen ?? retired ?? {};
+	const {missed = 0, absent = {count: 0, examples: []}} = chosen ?? {};
 	const examples = `${absent.examples.join(', ')}${absent.count > absent.examples.length ? ', …' : ''}`;
 	return [
 		...renderRows(rows.map(row => row.map(text => ({text})))),
@@ -93,9 +100,19 @@ const formatRecoveryPlan = (
 					`- ${formatCount(absent.count, 'name')} found only in other sources, perhaps removed on purpose: ${examples}`,
 				]),
 		...(lost.length === 0 ? [] : ['- later writes on unreachable nodes, if they are still running']),
-		...(history === null ? ['- the history and the audit log, because no brick has survived'] : []),
+		...(history === null && retired?.kind !== 'brick'
+			? ['- the history and the audit log, because no brick has survived']
+			: []),
 		...(omitted === 0 ? [] : [`- ${formatCount(omitted, 'damaged or special file')}`]),
+		...defects.map(defect => `  ${defect}`),
 		'No brick or mirror is deleted: each node moves its own to `retired` in its state directory.',
+		...(survivors.length === 0 && lost.length > 0
+			? [
+					'',
+					'WARNING: No other node responds, so this node may only be disconnected. Rule out the network first.',
+					'Servers that are still running would lose every newer change when this node reconnects.',
+				]
+			: []),
 		'',
 	].join('\n');
 };
@@ -133,10 +150,14 @@ const fetchPlan = async (context: CommandContext, command: Partial<RecoverComman
 	return plan;
 };
 
+const formatUsage = ({entries, isInitial}: FilesystemUsage): string =>
+	`${entries === null ? 'size unknown' : formatCount(entries, 'name')}${isInitial ? ', unused' : ''}`;
+
 const keepFilesystem = async (context: CommandContext, flags: RecoverFlags): Promise<ExitCode> => {
-	const nodes = (await fetchPlan(context, {keep: true})) as readonly string[];
-	const text = `These nodes give up their filesystem for the one of this node: ${nodes.join(', ')}.\nIts files are not merged. Each node moves its brick and mirror to \`retired\` in its state directory.\n`;
-	if (await confirmPlan(context, flags, {text, data: {nodes}, command: 'hfs_config recover --keep'}))
+	const plan = (await fetchPlan(context, {keep: true})) as KeepPlan;
+	const nodes = plan.others.map(each => `${each.name} (${formatUsage(each)})`);
+	const text = `This node keeps its filesystem (${formatUsage(plan.own)}).\nThese nodes give up theirs: ${nodes.join(', ')}.\nThe files are not merged. Each node moves its brick and mirror to \`retired\` in its state directory.\n`;
+	if (await confirmPlan(context, flags, {text, data: plan, command: 'hfs_config recover --keep'}))
 		await runOperation(context, '/v1/recover', {keep: true, dryRun: false});
 	return EXIT.ok;
 };
@@ -155,7 +176,8 @@ const toArchiveSource = ({from, identity}: RecoverFlags, signal: AbortSignal): A
 	const compression = detectCompression(from);
 	if (compression !== undefined) return {file: from, compression, identity, signal};
 	throw new HekafsError('HEKAFS_USAGE', `'${from}' does not have an archive extension`, {
-		remedy: 'Use an archive that was created by `hfs_config backup FILE`.',
+		remedy:
+			'Use an archive that was created by `hfs_config backup FILE`, or the directory of an archived brick or mirror.',
 	});
 };
 
@@ -197,12 +219,17 @@ const formatNextSteps = ({lost}: RecoveryPlan): string =>
 	].join('\n');
 
 const recoverFilesystem = async (context: CommandContext, flags: RecoverFlags): Promise<ExitCode> => {
-	const source = toArchiveSource(flags, context.signal);
+	const {from} = flags;
+	const isDirectory = from !== undefined && statSync(from, {throwIfNoEntry: false})?.isDirectory() === true;
+	const retired = isDirectory ? from : undefined;
+	const source = toArchiveSource(isDirectory ? {...flags, from: undefined} : flags, context.signal);
 	const use = flags.use === undefined ? undefined : await resolveSource(context, flags.use);
 	using extracted = source && (await extractSafely(source));
 	const directory = extracted?.tree;
-	const archive = source && (await summarizeArchive(source, directory!));
-	const plan = (await fetchPlan(context, {use, directory})) as RecoveryPlan;
+	const backup = source && (await summarizeArchive(source, directory!));
+	const plan = (await fetchPlan(context, {use, directory, retired})) as RecoveryPlan;
+	const archive = plan.retired === null ? backup : {...plan.retired, file: retired!};
+	if (!flags.dryRun) requireCompleteSurvey(plan, use);
 	const options = (['from', 'identity', 'use'] as const).map(name =>
 		flags[name] === undefined ? '' : ` --${name} ${shellQuote(flags[name])}`,
 	);
@@ -214,7 +241,7 @@ const recoverFilesystem = async (context: CommandContext, flags: RecoverFlags): 
 	if (!(await confirmPlan(context, flags, shown))) return EXIT.ok;
 	// The confirmation applies to this source, even if another one appears meanwhile.
 	const confirmed = plan.chosen === null ? undefined : {node: plan.chosen.node, kind: plan.chosen.kind};
-	await runOperation(context, '/v1/recover', {use: confirmed, directory, dryRun: false});
+	await runOperation(context, '/v1/recover', {use: confirmed, directory, retired, dryRun: false});
 	if (!context.json()) context.terminal.out(formatNextSteps(plan));
 	return EXIT.ok;
 };
@@ -226,7 +253,7 @@ export const registerRecover: RegisterCommand = (program, context) => {
 		.description(
 			'Rebuild the filesystem on this node from the newest surviving data, after a permanent loss of quorum',
 		)
-		.option('--from <archive>', 'take the files from a backup', parsePath)
+		.option('--from <archive>', 'take the files from a backup, or an archived brick or mirror', parsePath)
 		.option('--identity <file>', 'the private key for an encrypted backup', parsePath)
 		.addOption(
 			new Option('--use <source>', 'take the files from NODE:brick or NODE:mirror').conflicts('from'),

@@ -490,6 +490,7 @@ const createRecovery = (config: DaemonConfig, {node, loop, changes, gluster, cli
 		directories: {
 			mirror: getMirrorDirectory(config),
 			bricks: config.brickDir,
+			retired: getRetiredDirectory(config),
 			work: path.join(config.state, 'recovery'),
 		},
 	});

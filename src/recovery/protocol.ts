@@ -19,6 +19,8 @@ const summarySchema = z.object({
 	bytes: counterSchema,
 	/** Entries that cannot be recovered in full: damaged ones, special files and overlong paths. */
 	omitted: counterSchema,
+	/** Describes the first few of them. */
+	defects: z.array(z.string()),
 });
 /** What a brick or a mirror contains. */
 export type SourceSummary = z.infer<typeof summarySchema>;
@@ -27,8 +29,19 @@ export const surveyReplySchema = z.object({
 	sources: z.array(summarySchema),
 	/** Why a brick or mirror could not be read. */
 	problems: z.array(z.string()),
+	/** The directories of the node's latest archived bricks and mirrors. */
+	archives: z.array(z.string()),
 });
 export type SurveyReply = z.infer<typeof surveyReplySchema>;
+
+export const usageSchema = z.object({
+	/** The number of names in the node's mirror; null if it has none. */
+	entries: counterSchema.nullable(),
+	/** Whether the filesystem is known to hold nothing but the initial tree. */
+	isInitial: z.boolean(),
+});
+/** How much a node's filesystem contains. */
+export type FilesystemUsage = z.infer<typeof usageSchema>;
 
 const partSchema = z.enum(['brick', 'mirror', 'history']);
 /** A tree that a node can send: the users' files of a source, or the brick's internal metadata. */
@@ -36,6 +49,7 @@ export type TreePart = z.infer<typeof partSchema>;
 
 export const peerRequestSchema = z.discriminatedUnion('kind', [
 	z.object({kind: z.literal('survey')}),
+	z.object({kind: z.literal('usage')}),
 	z.object({kind: z.literal('read'), part: partSchema, transfer: z.uuid(), offset: counterSchema}),
 	/** Give up the node's own filesystem, and follow this set. */
 	z.object({kind: z.literal('follow'), set: serverSetSchema}),
@@ -46,7 +60,7 @@ export type RecoveryRequest = z.infer<typeof peerRequestSchema>;
 export type RecoveryPost = (peer: NodeUuid, request: RecoveryRequest) => Promise<unknown>;
 
 export const commandSchema = z.object({
-	/** Only send the plan, as one line of JSON: a `RecoveryPlan`, or with `keep` the names of the other nodes. */
+	/** Only send the plan, as one line of JSON: a `RecoveryPlan`, or with `keep` a `KeepPlan`. */
 	dryRun: z.boolean(),
 	/** Resolve two filesystems in favour of this node's, instead of rebuilding one. */
 	keep: z.boolean().default(false),
@@ -54,6 +68,8 @@ export const commandSchema = z.object({
 	use: z.object({node: nodeUuidSchema, kind: kindSchema}).optional(),
 	/** A directory with an extracted archive, which replaces the source. */
 	directory: pathSchema.optional(),
+	/** The directory of an archived brick or mirror on this node, which replaces the source. */
+	retired: pathSchema.optional(),
 });
 export type RecoverCommand = z.infer<typeof commandSchema>;
 

@@ -12,6 +12,7 @@ import {encodeTarStream} from '../backup/create.ts';
 import {describeErrorInline, HekafsError} from '../errors.ts';
 import {type Controller} from '../heal/controller.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
+import {holdsInitialTreeOnly} from '../heal/initialise.ts';
 import {archiveBrick, describeArchive} from '../heal/local-brick.ts';
 import {becomeRetired} from '../heal/reconcile.ts';
 import {type ClusterObservation} from '../heal/reconfigure/plan.ts';
@@ -21,20 +22,26 @@ import {type FilesystemId, type NodeUuid, recoveryEpoch} from '../membership/ids
 import {MAX_REASON_LENGTH} from '../membership/reason.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {computeSetId, makeServerSet, type ServerSet} from '../membership/server-set.ts';
+import {fetchMirrorMetadata} from '../mirror/record.ts';
 import {isNoSpace, noSpaceError} from '../util/replace-file.ts';
 import {withTimeout} from '../util/wait.ts';
 import {type BrickContents, buildBrick, type FetchedTree} from './build-brick.ts';
 import {
 	chooseSources,
 	findLastSet,
+	type KeepPlan,
 	type RecoveryPlan,
 	type RecoverySource,
+	requireCompleteSurvey,
 	requireLostQuorum,
+	requireWorthKeeping,
 	type SurveyedSource,
 	type Survivor,
+	toRetiredSource,
 } from './plan.ts';
 import {
 	commandSchema,
+	type FilesystemUsage,
 	parseRecoveryMessage,
 	peerRequestSchema,
 	type RecoverCommand,
@@ -43,13 +50,23 @@ import {
 	type SurveyReply,
 	surveyReplySchema,
 	type TreePart,
+	usageSchema,
 } from './protocol.ts';
-import {type LocalSources, readDirectoryTree, readPart, surveySources} from './sources.ts';
+import {
+	identifyArchived,
+	type LocalSources,
+	readDirectoryTree,
+	readPart,
+	readSource,
+	scanSource,
+	surveySources,
+} from './sources.ts';
+import {requireSpace} from './space.ts';
 import {fetchTree, TreeSender} from './transfer.ts';
 
 export interface RecoveryOptions {
 	readonly node: ControllerState;
-	readonly loop: Pick<Controller, 'decision' | 'recount' | 'requestTick' | 'waitForHealCount'>;
+	readonly loop: Pick<Controller, 'decision' | 'notJoined' | 'recount' | 'requestTick' | 'waitForHealCount'>;
 	readonly backend: 'gluster' | 'local';
 	/** Polls all nodes now. */
 	readonly observe: () => Promise<ClusterObservation>;
@@ -57,7 +74,12 @@ export interface RecoveryOptions {
 	/** See `PeerClient.send`. */
 	readonly post: (peer: NodeUuid, path: string, body: object, timeoutMs: number) => Promise<unknown>;
 	/** `work` holds the fetched trees during a recovery, and is deleted afterwards. */
-	readonly directories: {readonly mirror: string; readonly bricks: string; readonly work: string};
+	readonly directories: {
+		readonly mirror: string;
+		readonly bricks: string;
+		readonly retired: string;
+		readonly work: string;
+	};
 }
 
 /** The connection to `hfs_config`. */
@@ -81,6 +103,8 @@ const REQUEST_TIMEOUT_MS = 65_000;
 const LOCK_WAIT_MS = 50_000;
 /** How long the command waits for the other survivors, which follow in any case. */
 const FOLLOW_WAIT_MS = 20_000;
+/** A mount without quorum may not respond. */
+const USAGE_WAIT_MS = 15_000;
 const MAX_REQUEST_BYTES = 64 * 1024;
 
 const nameMember = ({members, self}: ClusterObservation, uuid: NodeUuid): string =>
@@ -89,7 +113,8 @@ const nameMember = ({members, self}: ClusterObservation, uuid: NodeUuid): string
 /** Runs recoveries on this node, and serves the recoveries of other nodes. */
 export class Recovery {
 	readonly #options: RecoveryOptions;
-	readonly #sender = new TreeSender(part => encodeTarStream(readPart(this.#sources, part)));
+	readonly #logDefect = (defect: string): void => this.#options.node.ports.log(`recovery: ${defect}`);
+	readonly #sender = new TreeSender(part => encodeTarStream(readPart(this.#sources, part, this.#logDefect)));
 	readonly #post: RecoveryPost = async (peer, request) =>
 		this.#options.post(peer, RECOVERY_PATH, request, REQUEST_TIMEOUT_MS);
 
@@ -99,7 +124,12 @@ export class Recovery {
 
 	get #sources(): LocalSources {
 		const {node, directories} = this.#options;
-		return {self: node.self, state: node.state, mirrorDirectory: directories.mirror};
+		return {
+			self: node.self,
+			state: node.state,
+			mirrorDirectory: directories.mirror,
+			retiredDirectories: [directories.retired, path.join(directories.bricks, 'retired')],
+		};
 	}
 
 	/**
@@ -113,6 +143,8 @@ export class Recovery {
 		switch (request.kind) {
 			case 'survey':
 				return surveySources(this.#sources);
+			case 'usage':
+				return this.#measureUsage();
 			case 'read':
 				return this.#sender.read(request);
 			case 'follow':
@@ -141,6 +173,9 @@ export class Recovery {
 		const notJoined = loop.decision.reasons.find(({code}) => code === 'not-joined');
 		if (notJoined !== undefined)
 			throw new HekafsError('HEKAFS_NOT_JOINED', notJoined.text, {remedy: notJoined.remedy});
+		// A machine that may be a clone has a valid key and an outdated brick (ADR-0093).
+		if (loop.notJoined !== undefined)
+			throw new HekafsError('HEKAFS_REFUSED', loop.notJoined.text, {remedy: loop.notJoined.remedy});
 		if (command.keep) return this.#keep(command, caller);
 		if (command.dryRun) {
 			caller.progress('Reading the bricks and mirrors of all reachable nodes');
@@ -184,23 +219,37 @@ export class Recovery {
 			responding.map(async uuid => ({
 				node: uuid,
 				name: nameMember(observed, uuid),
+				hasFailed: false,
 				...(await survey(uuid).catch((error: unknown) => ({
+					hasFailed: true,
 					sources: [],
+					archives: [],
 					problems: [describeErrorInline(error)],
 				}))),
 			})),
 		);
-		const found = replies.flatMap(({node, name, sources}) => sources.map(each => ({...each, node, name})));
+		const sanitize = (text: string): string => sanitizeText(text, MAX_REASON_LENGTH);
+		const found = replies.flatMap(({node, name, sources}) =>
+			sources.map(each => ({...each, defects: each.defects.map(sanitize), node, name})),
+		);
+		const archived = replies.flatMap(({name, archives}) => archives.map(each => `${name}:${sanitize(each)}`));
+		const retired =
+			command.retired === undefined
+				? null
+				: toRetiredSource(await scanSource(await identifyArchived(command.retired)));
 		const isOurs = ({lineageId}: SurveyedSource): boolean => lineageId.startsWith(last?.filesystemId ?? '');
 		const lost = (observed.members ?? []).filter(
 			({uuid, joined}) => joined !== false && !responding.includes(uuid),
 		);
 		const plan = {
-			...chooseSources(found.filter(isOurs), command),
+			...chooseSources(found.filter(isOurs), command, archived),
+			...(retired?.kind === 'brick' ? {history: null} : {}),
+			retired,
+			unsurveyed: replies.filter(({hasFailed}) => hasFailed).map(({name}) => name),
 			survivors: replies.slice(1).map(({name}) => name),
 			lost: lost.map(({uuid}) => nameMember(observed, uuid)),
 			problems: replies.flatMap(({name, problems}) =>
-				problems.map(problem => `${name}: ${sanitizeText(problem, MAX_REASON_LENGTH)}`),
+				problems.map(problem => `${name}: ${sanitize(problem)}`),
 			),
 		};
 		return {...census, plan};
@@ -210,6 +259,7 @@ export class Recovery {
 	async #recover(command: RecoverCommand, {signal, progress}: RecoveryCaller): Promise<string> {
 		const {node, directories} = this.#options;
 		const {observed, survivors, last, plan} = await this.#plan(command);
+		requireCompleteSurvey(plan, command.use);
 		const set = makeServerSet(
 			// Without a state file on any survivor, a mirror still names its filesystem.
 			last?.filesystemId ?? ((plan.sources[0]?.lineageId.split('.')[0] ?? randomUUID()) as FilesystemId),
@@ -229,6 +279,8 @@ export class Recovery {
 			await beginStep('fetch', `Reading ${source}`);
 			await rm(directories.work, {recursive: true, force: true});
 			await mkdir(directories.work, {mode: 0o700});
+			const size = plan.chosen ?? plan.retired;
+			if (size !== null) await requireSpace([directories.work, directories.bricks], size);
 			const trees = await this.#fetchTrees(plan, command, signal);
 			await beginStep('brick', 'Creating a brick');
 			await node.withBrickLock(async () => {
@@ -237,6 +289,8 @@ export class Recovery {
 					directories.bricks,
 					{...trees, set, signal, beginStep, warn: text => progress(`note: ${text}`)},
 					async () => {
+						// After the commit, no further attempt would delete these copies.
+						await rm(directories.work, {recursive: true, force: true});
 						// Lost servers may have returned meanwhile, and accepted writes.
 						await this.#takeCensus();
 						signal.throwIfAborted();
@@ -260,14 +314,14 @@ export class Recovery {
 
 	/** Saves the sources locally, so that the brick does not depend on a peer or a directory while it is filled. */
 	async #fetchTrees(
-		{chosen, history}: RecoveryPlan,
-		{directory}: RecoverCommand,
+		{chosen, retired, history}: RecoveryPlan,
+		command: RecoverCommand,
 		signal: AbortSignal,
 	): Promise<Pick<BrickContents, 'files' | 'history'>> {
 		const {node, directories} = this.#options;
 		const open = (source: RecoverySource, part: TreePart): AsyncGenerator<Buffer> =>
 			source.node === node.self
-				? encodeTarStream(readPart(this.#sources, part))
+				? encodeTarStream(readPart(this.#sources, part, this.#logDefect))
 				: fetchTree(this.#post, source.node, part);
 		const save = async (name: string, stream: AsyncGenerator<Buffer>): Promise<FetchedTree> => {
 			const file = path.join(directories.work, name);
@@ -276,12 +330,33 @@ export class Recovery {
 			});
 			return {file, bytes: (await stat(file)).size};
 		};
-		const files =
-			chosen === null ? encodeTarStream(readDirectoryTree(directory!)) : open(chosen, chosen.kind);
+		const openArchive = (part: TreePart | undefined): AsyncGenerator<Buffer> =>
+			encodeTarStream(
+				part === undefined
+					? readDirectoryTree(command.directory!)
+					: readSource(command.retired!, part, this.#logDefect),
+			);
+		const files = chosen === null ? openArchive(retired?.kind) : open(chosen, chosen.kind);
+		const past = retired?.kind === 'brick' ? openArchive('history') : history && open(history, 'history');
 		return {
 			files: await save('files.tar', files),
-			history: history === null ? undefined : await save('history.tar', open(history, 'history')),
+			history: past === null ? undefined : await save('history.tar', past),
 		};
+	}
+
+	async #measureUsage(): Promise<FilesystemUsage> {
+		const {node, directories} = this.#options;
+		const {current, state} = node;
+		const mirror = await fetchMirrorMetadata(directories.mirror);
+		const isCurrent = state !== undefined && mirror?.filesystem.startsWith(state.filesystemId) === true;
+		const isInitial =
+			current !== undefined &&
+			(await withTimeout(
+				holdsInitialTreeOnly(current.store).catch(() => false),
+				USAGE_WAIT_MS,
+				() => false,
+			));
+		return {entries: isCurrent ? mirror.files : null, isInitial};
 	}
 
 	/** Makes the members that use another filesystem follow this node's. */
@@ -304,9 +379,18 @@ export class Recovery {
 					: 'no reachable member uses another filesystem',
 				{remedy: 'A node of a separate cluster joins with `hfs_config join --abandon TOKEN`.'},
 			);
-		const names = others.map(uuid => nameMember(observed, uuid));
+		const plan: KeepPlan = {
+			own: await this.#measureUsage(),
+			others: await Promise.all(
+				others.map(async uuid => ({
+					...parseRecoveryMessage(usageSchema, await this.#post(uuid, {kind: 'usage'})),
+					name: nameMember(observed, uuid),
+				})),
+			),
+		};
+		requireWorthKeeping(plan);
 		if (dryRun) {
-			line(JSON.stringify(names));
+			line(JSON.stringify(plan));
 			return '';
 		}
 		const results = await Promise.allSettled(
@@ -315,7 +399,7 @@ export class Recovery {
 		for (const result of results) if (result.status === 'rejected') throw result.reason;
 		await observe();
 		await loop.waitForHealCount();
-		return `Switched ${names.join(', ')} to the filesystem of this node.`;
+		return `Switched ${plan.others.map(({name}) => name).join(', ')} to the filesystem of this node.`;
 	}
 
 	/** Switches over to a set that replaces this node's filesystem or lineage, once the set is verified. */

@@ -1,19 +1,24 @@
-/** Reads this node's brick and mirror from disk, as sources of a recovery. Neither is modified. */
+/** Reads this node's bricks and mirrors from disk, as sources of a recovery. None is modified. */
+import {readdir} from 'node:fs/promises';
+import {join} from 'node:path';
 import {setImmediate as yieldToEventLoop} from 'node:timers/promises';
+import {crc32} from 'node:zlib';
 import {PATH_BYTES_MAX} from '../backup/create.ts';
 import {quotePath, readMirror, readMount, type TreeEntry} from '../backup/read-tree.ts';
 import {fullPath, toScannedFile} from '../backup/scan.ts';
 import {describeErrorInline, HekafsError} from '../errors.ts';
+import {isBlamingForData} from '../gluster/data-blame.ts';
 import {checkBrick} from '../gluster/brick-directory.ts';
 import {readBrickTimes} from '../gluster/brick-times.ts';
+import {GLUSTERFS_DIRECTORY} from '../gluster/brick-tree.ts';
 import {INTERNAL_METADATA} from '../heal/metadata.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {formatLineageId, hasServer} from '../membership/server-set.ts';
-import {fetchMirrorMetadata} from '../mirror/record.ts';
+import {fetchMirrorMetadata, MIRROR_TREE_NAME} from '../mirror/record.ts';
 import {STATX} from '../posix/statx.ts';
 import {type BytePath, splitNames} from '../util/byte-path.ts';
-import {encodeManifest} from './manifest.ts';
+import {CREDIBILITY, encodeManifest, type ManifestEntry} from './manifest.ts';
 import {type SourceKind, type SourceSummary, type SurveyReply, type TreePart} from './protocol.ts';
 
 /** Where this node's sources are. */
@@ -21,36 +26,55 @@ export interface LocalSources {
 	readonly self: NodeUuid;
 	readonly state: NodeState | undefined;
 	readonly mirrorDirectory: string;
+	/** The directories that hold archived bricks and mirrors. */
+	readonly retiredDirectories: readonly string[];
 }
+
+/** A brick or mirror on this node, in use or archived. */
+export interface SourceDirectory {
+	readonly kind: SourceKind;
+	readonly directory: string;
+}
+
+/** Receives the description of an entry that is skipped or incomplete. */
+type DefectListener = (defect: string) => void;
 
 /** The names in `.hekafs/` that describe the old servers and operations in progress. All others are carried over. */
 const OBSOLETE_METADATA =
 	/^(set|markers|change|lock|keep-locks|renames|writers(\.lock)?|staging|init|returned-.*)$/;
 
 const isUserPath = (path: BytePath): boolean =>
-	path !== INTERNAL_METADATA.directory && !path.startsWith('.glusterfs');
+	path !== INTERNAL_METADATA.directory &&
+	path !== GLUSTERFS_DIRECTORY &&
+	!path.startsWith(`${GLUSTERFS_DIRECTORY}-anonymous-inode-`);
 
 const isHistoryPath = (path: BytePath): boolean => {
 	const [top, name = ''] = splitNames(path);
 	return top === INTERNAL_METADATA.directory && !OBSOLETE_METADATA.test(name);
 };
 
-/**
- * Reads a directory that must not change meanwhile.
- * @throws HekafsError HEKAFS_BUSY if it does; HEKAFS_REFUSED if an entry is unreadable.
- */
-export const readDirectoryTree = (root: string, includes = isUserPath): AsyncGenerator<TreeEntry> => {
-	const onChanged = (path: BytePath): never => {
+const rejectChanges =
+	(root: string) =>
+	(path: BytePath): never => {
 		throw new HekafsError('HEKAFS_BUSY', `${quotePath(path)} changed in ${root} while it was read`, {
 			remedy: 'Try again.',
 		});
 	};
-	return readMount(root, undefined, onChanged, includes);
-};
 
-/** Reads a brick with the times that clients see. An entry without such times was never healed, and gets ctime 0. */
-async function* readBrick(brick: string, includes: (path: BytePath) => boolean): AsyncGenerator<TreeEntry> {
-	for await (const entry of readDirectoryTree(brick, includes)) {
+/**
+ * Reads a directory that must not change meanwhile.
+ * @throws HekafsError HEKAFS_BUSY if it does; HEKAFS_REFUSED if an entry is unreadable.
+ */
+export const readDirectoryTree = (root: string): AsyncGenerator<TreeEntry> =>
+	readMount(root, undefined, rejectChanges(root), isUserPath);
+
+/** Gives a brick's entries the times that clients see. An entry without such times was never healed, and gets ctime 0. */
+async function* withClientTimes(
+	brick: string,
+	tree: AsyncIterable<TreeEntry>,
+	onDefect: DefectListener,
+): AsyncGenerator<TreeEntry> {
+	for await (const entry of tree) {
 		const times = await readBrickTimes(fullPath(brick, entry.path));
 		const statx = Buffer.from(entry.statx);
 		statx.writeBigInt64LE(times?.ctime.sec ?? 0n, STATX.ctimeSec);
@@ -58,7 +82,8 @@ async function* readBrick(brick: string, includes: (path: BytePath) => boolean):
 		if (times !== undefined) {
 			statx.writeBigInt64LE(times.mtime.sec, STATX.mtimeSec);
 			statx.writeUInt32LE(times.mtime.nsec, STATX.mtimeNsec);
-		}
+		} else if (toScannedFile(statx).kind === 'file')
+			onDefect(`${quotePath(entry.path)} was never healed, and may be empty`);
 		yield {...entry, statx};
 	}
 }
@@ -72,47 +97,95 @@ const YIELD_EVERY = 100;
 
 /**
  * Reads the entries of a tree that an archive can hold, each directory before its contents.
- * @param onOmitted Called for each entry that is skipped or incomplete.
- * @throws HekafsError HEKAFS_REFUSED if this node has no such tree or cannot read it; HEKAFS_BUSY if it changes.
+ * @param directory The brick or mirror.
+ * @param onChanged Called for an entry of a brick that changes while it is read. By default that is an error.
+ * @throws HekafsError HEKAFS_REFUSED if the root is unreadable; HEKAFS_BUSY if the tree changes.
+ */
+export async function* readSource(
+	directory: string,
+	part: TreePart,
+	onDefect: DefectListener,
+	onChanged: (path: BytePath) => void = rejectChanges(directory),
+): AsyncGenerator<TreeEntry> {
+	const includes = part === 'history' ? isHistoryPath : isUserPath;
+	const tree =
+		part === 'mirror'
+			? readMirror(directory, onDefect)
+			: withClientTimes(directory, readMount(directory, undefined, onChanged, includes, onDefect), onDefect);
+	let count = 0;
+	for await (const entry of tree) {
+		if (++count % YIELD_EVERY === 0) await yieldToEventLoop();
+		if (toScannedFile(entry.statx).kind === 'other') onDefect(`${quotePath(entry.path)} is a special file`);
+		else if (entry.path.length > PATH_BYTES_MAX) onDefect(`${quotePath(entry.path)} is too long`);
+		else yield entry;
+	}
+	if (count === 0) throw new HekafsError('HEKAFS_REFUSED', `${directory} is not a readable ${part}`);
+}
+
+/**
+ * Reads a part of the brick or mirror that this node uses.
+ * @throws HekafsError HEKAFS_REFUSED if there is none; as `readSource`.
  */
 export async function* readPart(
 	sources: LocalSources,
 	part: TreePart,
-	onOmitted: () => void = () => undefined,
+	onDefect: DefectListener,
 ): AsyncGenerator<TreeEntry> {
-	const brick = findBrick(sources);
-	const tree =
-		part === 'mirror'
-			? readMirror(sources.mirrorDirectory, onOmitted)
-			: brick === undefined
-				? []
-				: readBrick(brick, part === 'brick' ? isUserPath : isHistoryPath);
-	let count = 0;
-	for await (const entry of tree) {
-		if (++count % YIELD_EVERY === 0) await yieldToEventLoop();
-		if (toScannedFile(entry.statx).kind === 'other' || entry.path.length > PATH_BYTES_MAX) onOmitted();
-		else yield entry;
-	}
-	if (count === 0) throw new HekafsError('HEKAFS_REFUSED', `this node has no readable ${part}`);
+	const directory = part === 'mirror' ? sources.mirrorDirectory : findBrick(sources);
+	if (directory === undefined) throw new HekafsError('HEKAFS_REFUSED', 'this node has no brick');
+	yield* readSource(directory, part, onDefect);
 }
 
-const scanSource = async (
-	sources: LocalSources,
-	kind: SourceKind,
-	lineageId: string,
-): Promise<SourceSummary> => {
-	const manifest = new Map<BytePath, number>();
+const DEFECT_EXAMPLES = 5;
+
+/** Reads a whole brick or mirror, and summarizes it. @throws HekafsError HEKAFS_REFUSED if its root is unreadable. */
+export const scanSource = async ({
+	kind,
+	directory,
+}: SourceDirectory): Promise<Omit<SourceSummary, 'lineageId'>> => {
+	const manifest = new Map<BytePath, ManifestEntry>();
+	const defects: string[] = [];
 	let [omitted, bytes] = [0, 0];
-	for await (const {path, statx} of readPart(sources, kind, () => omitted++)) {
+	const onDefect = (defect: string): void => {
+		if (++omitted <= DEFECT_EXAMPLES) defects.push(defect);
+	};
+	// Self-heal may be running. That matters only when the source is copied.
+	for await (const {path, statx, content} of readSource(directory, kind, onDefect, () => undefined)) {
 		const file = toScannedFile(statx);
-		manifest.set(
-			path,
-			Number(statx.readBigInt64LE(STATX.ctimeSec)) * 1000 + statx.readUInt32LE(STATX.ctimeNsec) / 1e6,
-		);
+		let crc = 0;
+		for await (const chunk of content) crc = crc32(chunk, crc);
+		const isBlaming =
+			kind === 'brick' && file.kind === 'file' && (await isBlamingForData(fullPath(directory, path)));
+		manifest.set(path, {
+			ctime: Number(statx.readBigInt64LE(STATX.ctimeSec)) * 1000 + statx.readUInt32LE(STATX.ctimeNsec) / 1e6,
+			content: file.kind === 'directory' ? '' : `${file.size}:${crc}`,
+			credibility: CREDIBILITY[isBlaming ? 'blamingBrick' : kind],
+		});
 		if (file.kind === 'file') bytes += file.size;
 	}
-	return {kind, lineageId, manifest: encodeManifest(manifest), bytes, omitted};
+	return {kind, manifest: encodeManifest(manifest), bytes, omitted, defects};
 };
+
+const listNames = async (directory: string): Promise<readonly string[]> => readdir(directory).catch(() => []);
+
+/** Recognizes an archived brick or mirror. @throws HekafsError HEKAFS_REFUSED if the directory is neither. */
+export const identifyArchived = async (directory: string): Promise<SourceDirectory> => {
+	const names = await listNames(directory);
+	if (names.includes(GLUSTERFS_DIRECTORY)) return {kind: 'brick', directory};
+	if (names.includes(MIRROR_TREE_NAME)) return {kind: 'mirror', directory};
+	throw new HekafsError('HEKAFS_REFUSED', `${directory} is not an archived brick or mirror`, {
+		remedy: 'Name one of the directories in `retired` in the state directory, or a backup file.',
+	});
+};
+
+const LISTED_ARCHIVES = 4;
+
+/** The names start with the time of archiving. */
+const listArchives = async (parent: string): Promise<readonly string[]> =>
+	(await listNames(parent))
+		.toSorted()
+		.slice(-LISTED_ARCHIVES)
+		.map(name => join(parent, name));
 
 /** Summarizes this node's brick and mirror. Never rejects: a source that cannot be read is reported as a problem. */
 export const surveySources = async (sources: LocalSources): Promise<SurveyReply> => {
@@ -122,15 +195,17 @@ export const surveySources = async (sources: LocalSources): Promise<SurveyReply>
 		if (directory === undefined || set === undefined) return undefined;
 		const {kind} = await checkBrick(directory, set.filesystemId);
 		if (kind !== 'ok') throw new Error(`${directory} is missing or is not a brick of this filesystem`);
-		return scanSource(sources, 'brick', formatLineageId(set));
+		return {...(await scanSource({kind: 'brick', directory})), lineageId: formatLineageId(set)};
 	};
 	const scanMirror = async (): Promise<SourceSummary | undefined> => {
-		const metadata = await fetchMirrorMetadata(sources.mirrorDirectory);
-		return metadata && scanSource(sources, 'mirror', metadata.filesystem);
+		const directory = sources.mirrorDirectory;
+		const metadata = await fetchMirrorMetadata(directory);
+		return metadata && {...(await scanSource({kind: 'mirror', directory})), lineageId: metadata.filesystem};
 	};
 	const noteProblem = (kind: SourceKind) => (error: unknown) =>
 		void problems.push(`cannot read the ${kind}: ${describeErrorInline(error)}`);
 	const brick = await scanBrick().catch(noteProblem('brick'));
 	const mirror = await scanMirror().catch(noteProblem('mirror'));
-	return {sources: [brick, mirror].filter(each => each !== undefined), problems};
+	const archives = (await Promise.all(sources.retiredDirectories.map(listArchives))).flat();
+	return {sources: [brick, mirror].filter(each => each !== undefined), problems, archives};
 };

@@ -1,12 +1,16 @@
 /** Which source a recovery takes, and when it is refused. */
 import test from 'ava';
+import {formatRecoveryPlan} from '../../../src/cli/recover.ts';
+import {HekafsError} from '../../../src/errors.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
 import {type ServerSet} from '../../../src/membership/server-set.ts';
-import {encodeManifest} from '../../../src/recovery/manifest.ts';
+import {CREDIBILITY, encodeManifest} from '../../../src/recovery/manifest.ts';
 import {
 	chooseSources,
 	findLastSet,
+	requireCompleteSurvey,
 	requireLostQuorum,
+	requireWorthKeeping,
 	type SurveyedSource,
 	type Survivor,
 } from '../../../src/recovery/plan.ts';
@@ -19,14 +23,20 @@ const source = (
 	kind: SourceKind,
 	ctimes: Record<string, number>,
 	lineageId: string = FS,
+	{content = '', credibility = CREDIBILITY[kind]}: {content?: string; credibility?: number} = {},
 ): SurveyedSource => ({
 	node: uuidOf(n),
 	name: `h${n}`,
 	kind,
 	lineageId,
-	manifest: encodeManifest(new Map(Object.entries(ctimes).map(([path, ms]) => [assumeBytePath(path), ms]))),
+	manifest: encodeManifest(
+		new Map(
+			Object.entries(ctimes).map(([path, ms]) => [assumeBytePath(path), {ctime: ms, content, credibility}]),
+		),
+	),
 	bytes: 0,
 	omitted: 0,
+	defects: [],
 });
 const rank = (...found: readonly SurveyedSource[]): string =>
 	chooseSources(found, {})
@@ -114,4 +124,50 @@ test('refuses during a recovery on another node, and with two filesystems', t =>
 test('names the paths that only other sources have', t => {
 	const found = [source(1, 'brick', {'': 5, one: 5}), source(2, 'brick', {'': 4, other: 4})];
 	t.like(chooseSources(found, {}).chosen, {name: 'h1', absent: {count: 1, examples: ['other']}});
+});
+
+test('prefers a mirror, then a blaming brick, to a brick with the same ctime and another content', t => {
+	const stale = source(1, 'brick', {f: 5}, FS, {content: 'old'});
+	t.is(rank(stale, source(2, 'mirror', {f: 5}, FS, {content: 'new'})), 'h2 mirror 0, h1 brick 1');
+	const blaming = source(2, 'brick', {f: 5}, FS, {content: 'new', credibility: CREDIBILITY.blamingBrick});
+	t.is(rank(stale, blaming), 'h2 brick 0, h1 brick 1');
+	t.is(rank(stale, source(2, 'brick', {f: 5}, FS, {content: 'new'})), 'h1 brick 1, h2 brick 1');
+});
+
+test('names the archived bricks and mirrors if there is no source, and accepts one', t => {
+	t.regex(
+		t.throws(() => chooseSources([], {}, ['h2:/retired/x']), {instanceOf: HekafsError}).remedy!,
+		/--from DIRECTORY.*h2:\/retired\/x/,
+	);
+	t.like(chooseSources([], {retired: '/retired/x'}), {chosen: null});
+});
+
+test('refuses to choose a source by itself if a survivor was not surveyed', t => {
+	const {chosen} = chooseSources([source(1, 'brick', TREE)], {});
+	t.throws(() => requireCompleteSurvey({chosen, unsurveyed: ['h2']}, undefined), {message: /of h2/});
+	t.notThrows(() => requireCompleteSurvey({chosen, unsurveyed: []}, undefined));
+	t.notThrows(() => requireCompleteSurvey({chosen, unsurveyed: ['h2']}, {node: uuidOf(1), kind: 'brick'}));
+	t.notThrows(() => requireCompleteSurvey({chosen: null, unsurveyed: ['h2']}, undefined));
+});
+
+test('refuses to keep an unused filesystem in place of a used one', t => {
+	const keep = (own: boolean, other: boolean) => (): void =>
+		requireWorthKeeping({
+			own: {entries: 1, isInitial: own},
+			others: [{name: 'h2', entries: 9, isInitial: other}],
+		});
+	t.throws(keep(true, false), {message: /would replace that of h2/});
+	for (const allowed of [keep(true, true), keep(false, true), keep(false, false)]) t.notThrows(allowed);
+});
+
+test('warns of a partition if no other node responds', t => {
+	const found = chooseSources([source(1, 'mirror', TREE)], {});
+	const format = (survivors: readonly string[]): string =>
+		formatRecoveryPlan(
+			{...found, retired: null, survivors, lost: ['h2'], problems: [], unsurveyed: []},
+			undefined,
+			9,
+		);
+	t.regex(format([]), /Rule out the network first[^]*lose every newer change/);
+	t.notRegex(format(['h3']), /WARNING/);
 });
