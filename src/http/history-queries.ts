@@ -307,7 +307,7 @@ export class HistoryQueries {
 				'HEKAFS_REFUSED',
 				'the history has not begun, because no scan of the tree has succeeded',
 				{
-					remedy: 'It begins once writes are allowed and all files are readable. Run: hfs_config status',
+					remedy: 'It begins once writes are allowed. Run: hfs_config status',
 				},
 			);
 		let timeMs = 'ageMs' in at ? nowMs - at.ageMs : at.timeMs;
