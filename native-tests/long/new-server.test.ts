@@ -61,6 +61,7 @@ nativeTest([...LAB, 'gluster'], 'a seeded brick alone has the whole tree, and is
 nativeTest([...LAB, 'gluster'], 'self-heal fills the brick if it cannot be copied', async t => {
 	await using cluster = await Cluster.startServing(2, 1);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
+	await h1.shell(FILL);
 	await h1.run(['python3', '-c', `import socket; socket.socket(socket.AF_UNIX).bind('${ROOT}/socket')`]);
 	t.regex(await join(cluster, h2), /cannot copy the brick of .*a socket/);
 	t.true(await wasMarked(h2));

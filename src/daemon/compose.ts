@@ -292,7 +292,7 @@ const buildComponents = (
 		stateStore,
 		mounts: gluster,
 		bricks: gluster,
-		seed: createBrickReceiver(config, client, gluster, log),
+		seed: createBrickReceiver(config, client, gluster, () => discovery.reports(), log),
 		overlay: createOverlayControl(slot),
 		peers: peerPortOf(client, self),
 		log,

@@ -14,7 +14,7 @@ import {BrickReceiver} from '../seed/receiver.ts';
 import {BrickSender} from '../seed/sender.ts';
 import {type DaemonConfig} from '../settings/config.ts';
 
-/** A smaller tree is read from the mount in less than a second, and needs no second pass. */
+/** A smaller tree is mirrored through the mount in less than a second, and healed in a few. */
 const SEED_MIN_FILES = 100;
 
 /**
@@ -55,11 +55,17 @@ export const createBrickReceiver = (
 	{brickDir, writeWaitMs}: DaemonConfig,
 	client: PeerClient,
 	gluster: GlusterPorts,
+	listReports: () => readonly StatusReport[],
 	log: (text: string) => void,
 ): BrickReceiver => {
 	const receiver = new BrickReceiver({
 		brickDirectory: brickDir,
 		writeWaitMs,
+		// A tree that is too large to be mirrored has a problem instead of a count.
+		isWorthwhile: () =>
+			listReports().some(
+				({mirror}) => mirror !== null && (mirror.files >= SEED_MIN_FILES || mirror.problem !== null),
+			),
 		download: async (server, request, options) => client.download(server, PEER_PATHS.brick, request, options),
 		install: async (copy, set) => gluster.installCopy(copy, set),
 		log,

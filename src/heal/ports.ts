@@ -114,6 +114,8 @@ export interface BrickPort {
 
 /** Fills a joining server's brick with a copy of another brick (ADR-0094). Without a copy, self-heal fills it. */
 export interface SeedPort {
+	/** Whether `copy` has left a copy that `finish` can complete. */
+	readonly hasCopy: boolean;
 	/**
 	 * Copies the brick of a server of `set` while clients write, or updates an earlier copy. Never rejects: failures are
 	 * reported as progress.

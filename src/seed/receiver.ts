@@ -37,6 +37,8 @@ export interface BrickReceiverOptions {
 	/** Replaces the empty brick directory for `set` with the complete copy. */
 	readonly install: (copy: string, set: ServerSet) => Promise<void>;
 	readonly log: (text: string) => void;
+	/** Whether the tree is large enough for a copy to justify the longer pause of the writers. */
+	readonly isWorthwhile: () => boolean;
 	/** How long a writer waits for a change of the server set before it gets an error. */
 	readonly writeWaitMs: number;
 }
@@ -61,7 +63,12 @@ export class BrickReceiver {
 		this.#work = join(options.brickDirectory, '.seed');
 	}
 
+	get hasCopy(): boolean {
+		return this.#session !== undefined;
+	}
+
 	async copy(set: ServerSet, progress: CopyProgress, signal = new AbortController().signal): Promise<void> {
+		if (!this.#options.isWorthwhile()) return;
 		await this.#lock(async () => {
 			const current = this.#session;
 			const resumed = current !== undefined && hasServer(set, current.source.uuid) ? [current] : [];

@@ -139,7 +139,7 @@ export class SimulatedMachine {
 		};
 	}
 
-	/** Creates the port that copies a brick. It fails on odd-numbered machines, so that both ways to fill a brick occur. */
+	/** Creates the port that copies a brick. Machine 1 makes no copy, and on the other odd ones the final pass fails. */
 	seed(runWrite: EffectRunner): SeedPort {
 		const finish = (set: ServerSet): boolean => {
 			const [source] = this.#env.client(set, this.uuid).connectedBricks();
@@ -149,6 +149,7 @@ export class SimulatedMachine {
 			return true;
 		};
 		return {
+			hasCopy: this.number !== 1,
 			copy: async () => Promise.resolve(),
 			finish: async set => runWrite('finish seed', () => finish(set)),
 			discard: async () => Promise.resolve(),

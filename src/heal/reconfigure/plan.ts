@@ -177,7 +177,7 @@ export const describeStep = (step: ChangeStep, formatNode: NodeFormatter = uuid 
 		case 'requireHealed':
 			return `check that no heals are pending on ${listNodes(step.servers, formatNode)}`;
 		case 'finishSeed':
-			return 'copy the last changes to the new brick, and verify them';
+			return 'copy the last changes to the new brick, if it is a copy of another';
 		case 'markNewBrick':
 			return `mark the new brick for healing from ${listNodes(step.servers, formatNode)} if it is empty`;
 		case 'mountMaintenance':

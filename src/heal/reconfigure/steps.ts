@@ -64,6 +64,8 @@ export interface ChangeContext {
 	brickDirectory: string | undefined;
 	/** Whether that directory is a verified copy of an old server's brick, and so needs no heal. */
 	isSeeded?: boolean | undefined;
+	/** Whether this node's new brick has been started, after which its directory must not be replaced. */
+	isNewBrickStarted?: boolean;
 	/** When `closeGate` began, by the clock of the ports. */
 	pausedAtMs?: number;
 	/** The nodes that defer their switchover and need no further requests. */
@@ -320,9 +322,13 @@ const startBricks: Executor<'startBricks'> = async (context, step) => {
 		if (server === node.self) await startBrickForChange(node, to);
 		else await node.ports.peers.request(server, requireChange(context), {kind: 'start'});
 	};
+	// Without a copy to finish, the new brick starts alongside the others, which shortens the pause.
+	const isDue = step.fresh || node.ports.seed?.hasCopy !== true;
+	const startsNew = isDue && context.brickDirectory !== undefined && context.isNewBrickStarted !== true;
+	if (startsNew) context.isNewBrickStarted = true;
 	// Wait for all responses: no brick may start after the rollback.
 	const results = await Promise.allSettled([
-		...(step.fresh ? [startNewBrick(context)] : []),
+		...(startsNew ? [startNewBrick(context)] : []),
 		...step.servers.map(start),
 	]);
 	for (const result of results) if (result.status === 'rejected') throw result.reason;
@@ -449,6 +455,7 @@ const stopHealing = async (context: ChangeContext, servers: readonly NodeUuid[])
 /** No client can write and no heal is pending, so the source has every acknowledged write and does not change. */
 const finishSeed: Executor<'finishSeed'> = async context => {
 	const {node, to, progress} = context;
+	if (context.isNewBrickStarted === true) return;
 	context.isSeeded = await node.ports.seed?.finish(to, node.ports.now() - context.pausedAtMs!);
 	if (context.isSeeded === false)
 		progress('note: self-heal will fill the new brick, because it could not be copied');

@@ -34,6 +34,7 @@ const setUp = (t: ExecutionContext) => {
 		install: async copy => rename(copy, at('bricks/new')),
 		log: text => world.messages.push(text),
 		writeWaitMs: WRITE_WAIT_MS,
+		isWorthwhile: () => true,
 	});
 	const copy = async (): Promise<void> => receiver.copy(FROM, () => undefined);
 	return {at, world, sender, receiver, copy};
