@@ -47,7 +47,7 @@ const isRevoked = async (
 		throw revoked;
 	};
 	const context = {
-		node: {self: uuidOf(1), state: {set: setOf(1, servers), pending: null}},
+		node: {self: uuidOf(1), state: {set: setOf(1, servers), pending: null}, isOutdated: () => false},
 		keys: {isMember: true, keyring, key: serverKey, merge},
 		discovery: {
 			listPeers: async () => Promise.resolve(peers),
