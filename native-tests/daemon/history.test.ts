@@ -87,3 +87,19 @@ nativeTest(NEEDS, 'restores a directory that was renamed into place and later re
 	t.is((await daemon.shell('cat "$1"/tenants/acme/credential')).stdout, 'secret\n');
 	t.is((await daemon.hfs('restore', 'tenants/acme', '--yes')).exitCode, 2, '--at is missing');
 });
+
+nativeTest(NEEDS, 'leaves the last free space of a local backend to the files', async t => {
+	await using daemon = new LocalDaemon();
+	await daemon.exec(['mount', '-t', 'tmpfs', '-o', 'size=1m', 'none', daemon.backing]);
+	try {
+		await daemon.start();
+		await daemon.shell('head -c 400k /dev/urandom >"$1"/first');
+		// A query writes the pending events.
+		await daemon.hfs('history', 'first');
+		const written = await daemon.shell('rm "$1"/first && head -c 800k /dev/urandom >"$1"/second');
+		t.is(written.exitCode, 0, written.stderr);
+	} finally {
+		await daemon.stop();
+		await daemon.exec(['umount', '-l', daemon.backing]);
+	}
+});

@@ -225,7 +225,7 @@ const createHistory = (
 		cleanly: counter.cleanly,
 		isServer: () => node.state === undefined || hasServer(node.state.set, node.self),
 		getLineageId: () => (node.current?.set === undefined ? undefined : formatLineageId(node.current.set)),
-		readFreeBytes: config.backend.kind === 'gluster' ? readFreeBytes : undefined,
+		readFreeBytes,
 		untilDelivered: async () => slot.mounted?.untilHistoryDelivered(),
 		listAnnounced:
 			config.backend.kind === 'gluster' ? async () => slot.leases?.listAnnounced() ?? [] : undefined,

@@ -64,8 +64,8 @@ export interface HistoryOptions {
 	readonly isServer: () => boolean;
 	/** As in `HistoryWriterOptions`. */
 	readonly getLineageId: () => string | undefined;
-	/** Measures the bricks' free space. Undefined with a local backend, which has no reserve. */
-	readonly readFreeBytes: ((backing: Backing, timeoutMs: number) => Promise<number>) | undefined;
+	/** Measures the backing's free space. */
+	readonly readFreeBytes: (backing: Backing, timeoutMs: number) => Promise<number>;
 	/** Resolves when the changes of all completed requests have been passed to `record`. Never rejects. */
 	readonly untilDelivered: () => Promise<void>;
 	/** Lists the announcements in the volume. Undefined with a local backend, which has none. */
@@ -331,11 +331,9 @@ export class History {
 	}
 
 	async #hasSpace(user: HistoryUser, bytes: number): Promise<boolean> {
-		const {readFreeBytes} = this.#options;
-		if (readFreeBytes === undefined) return true;
 		const backing = this.#getBacking(user);
 		if (backing === undefined) throw new HekafsError('HEKAFS_MOUNT_LOST', 'nothing is mounted');
-		return (await readFreeBytes(backing, CALL_TIMEOUT_MS)) - bytes >= HISTORY_MIN_FREE_BYTES;
+		return (await this.#options.readFreeBytes(backing, CALL_TIMEOUT_MS)) - bytes >= HISTORY_MIN_FREE_BYTES;
 	}
 
 	async #requireSpace(bytes: number): Promise<void> {

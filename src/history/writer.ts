@@ -28,7 +28,7 @@ const PENDING_MAX_BYTES = 64 << 20;
 /** The size of a batch, unless one request is larger. */
 export const BATCH_BYTES = 4 << 20;
 /** Smaller batches are written into the disk reserve, like the journal, and need no statfs(2). */
-const SMALL_DATA_BYTES = 64 << 10;
+const SMALL_DATA_BYTES = 16 << 10;
 /** Separates the times of a node's events. A power of two, so that sums are exact. */
 const TICK_MS = 1 / 1024;
 /** How long other nodes may take to notice that the cluster time was stepped. */
