@@ -487,6 +487,7 @@ const createRecovery = (config: DaemonConfig, {node, loop, changes, gluster, cli
 		observe: async () => changes.observe(),
 		findReachableBricks: gluster.reachable,
 		post: async (...request) => client.send(...request),
+		download: async (...request) => client.download(...request),
 		directories: {
 			mirror: getMirrorDirectory(config),
 			bricks: config.brickDir,

@@ -59,7 +59,7 @@ interface DownloadOptions {
 	/** Created with mode 0600, or truncated. */
 	readonly file: string;
 	readonly signal: AbortSignal;
-	/** Receives the bytes received and expected. */
+	/** Receives the bytes received and expected. The latter is NaN if the sender streams. */
 	readonly onProgress?: ((done: number, total: number) => void) | undefined;
 	/** The download fails after this long without progress. */
 	readonly stallMs?: number;

@@ -20,7 +20,7 @@ import {withTimeout} from '../util/wait.ts';
 import {toErrorBody, HttpError, sendResponse, sendError} from './responses.ts';
 import {type ControlMessage} from './control.ts';
 import {PEER_MAX_BODY_BYTES} from './peer-requests.ts';
-import {type HttpTransport, allowedMethods, type Route, TEXT_TYPE} from './routes.ts';
+import {type DownloadSender, type HttpTransport, allowedMethods, type Route, TEXT_TYPE} from './routes.ts';
 
 const tooLargeError = (maxBytes: number): HttpError =>
 	new HttpError(413, `the request body exceeds ${maxBytes} bytes`, 'Send a smaller request.', {
@@ -118,14 +118,20 @@ const findRoute = (
 };
 
 /** The declared length lets the client detect a truncated file. */
+const DOWNLOAD_HEADERS = {'content-type': 'application/octet-stream', 'cache-control': 'no-store'};
+
 const sendFile = async (response: ServerResponse, file: string): Promise<void> => {
 	await using handle = await open(file);
-	response.writeHead(200, {
-		'content-type': 'application/octet-stream',
-		'content-length': (await handle.stat()).size,
-		'cache-control': 'no-store',
-	});
+	response.writeHead(200, {...DOWNLOAD_HEADERS, 'content-length': (await handle.stat()).size});
 	await pipeline(handle.createReadStream(), response);
+};
+
+/** An error before the first chunk becomes an error response. A later one omits the last chunk of HTTP's framing. */
+const sendStream = async (response: ServerResponse, stream: AsyncGenerator<Buffer>): Promise<void> => {
+	const first = await stream.next();
+	response.writeHead(200, DOWNLOAD_HEADERS);
+	if (first.done !== true) response.write(first.value);
+	await pipeline(stream, response);
 };
 
 /** The key is checked against the keyring for every request, so a revocation also applies to connections that are already open. */
@@ -145,7 +151,9 @@ const handlePeerRequest = async (
 	if (route.kind === 'download') {
 		requireMember();
 		const body = await readBody(request, PEER_MAX_BODY_BYTES);
-		await route.handle(body, async file => sendFile(response, file), signal);
+		const send: DownloadSender = async content =>
+			typeof content === 'string' ? sendFile(response, content) : sendStream(response, content);
+		await route.handle(body, send, signal);
 		return;
 	}
 	const handle = async (): Promise<object> => {

@@ -6,7 +6,7 @@ import {computeFingerprint, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
 import {type PeerContact} from '../membership/peer-answer.ts';
 import {toPublicReport, toPeerReport, type StatusReport} from '../membership/report.ts';
 import {type Mirror} from '../mirror/mirror.ts';
-import {RECOVERY_PATH} from '../recovery/protocol.ts';
+import {RECOVERY_PATH, RECOVERY_TREE_PATH} from '../recovery/protocol.ts';
 import {type Recovery} from '../recovery/recovery.ts';
 import {SCRUB_PATH, type ScrubRequest} from '../scrub/protocol.ts';
 import {type BrickSender} from '../seed/sender.ts';
@@ -95,14 +95,10 @@ export type Route =
 				context: {readonly signal: AbortSignal; readonly from: NodeUuid},
 			) => Promise<object> | object;
 	  })
-	/** A POST from a member, authenticated by its key. The handler responds with a file by calling `send` once. */
+	/** A POST from a member, authenticated by its key. The handler responds by calling `send` once. */
 	| (RouteBase & {
 			readonly kind: 'download';
-			readonly handle: (
-				body: Uint8Array,
-				send: (file: string) => Promise<void>,
-				signal: AbortSignal,
-			) => Promise<void>;
+			readonly handle: (body: Uint8Array, send: DownloadSender, signal: AbortSignal) => Promise<void>;
 	  })
 	/** A POST from any client with a certificate. The body carries its own proof: a token, or signed records. */
 	| (RouteBase & {
@@ -118,6 +114,9 @@ export type Route =
 			readonly maxBodyBytes: number;
 			readonly run: (body: unknown, context: ControlContext) => Promise<ControlResult>;
 	  });
+
+/** Responds with the file at a path, or with a stream. Rejects if the response is incomplete. */
+export type DownloadSender = (content: string | AsyncGenerator<Buffer>) => Promise<void>;
 
 /** Returns the HTTP methods that a route accepts. */
 export const allowedMethods = (route: Route): readonly string[] => {
@@ -154,7 +153,7 @@ export interface RouteHandlers {
 	readonly withdrawal: Pick<BrickWithdrawal, 'handle'>;
 	readonly scrub: (request: ScrubRequest) => Promise<object>;
 	readonly seeds: {readonly mirror: Mirror['exportSeed']; readonly brick: BrickSender['handle']};
-	readonly recovery: Pick<Recovery, 'handleCommand' | 'handlePeerRequest'>;
+	readonly recovery: Pick<Recovery, 'handleCommand' | 'handlePeerRequest' | 'readTree'>;
 	readonly snapshots: Pick<Snapshots, 'serve' | 'isUnchanged'>;
 }
 
@@ -391,7 +390,7 @@ const peerRoutes = ({
 	];
 };
 
-const seedRoutes = ({seeds}: RouteHandlers): readonly Route[] => [
+const downloadRoutes = ({seeds, recovery}: RouteHandlers): readonly Route[] => [
 	{
 		kind: 'download',
 		path: PEER_PATHS.mirror,
@@ -404,13 +403,19 @@ const seedRoutes = ({seeds}: RouteHandlers): readonly Route[] => [
 		transports: TLS,
 		handle: async (body, send, signal) => seeds.brick(parseBrickSeedRequest(body), send, signal),
 	},
+	{
+		kind: 'download',
+		path: RECOVERY_TREE_PATH,
+		transports: TLS,
+		handle: async (body, send) => send(recovery.readTree(body)),
+	},
 ];
 
 /** Builds the route table. Each path appears once. */
 export const buildRouteTable = (handlers: RouteHandlers): readonly Route[] => [
 	...statusRoutes(handlers),
 	...peerRoutes(handlers),
-	...seedRoutes(handlers),
+	...downloadRoutes(handlers),
 	...controlRoutes(handlers),
 	...memberRoutes(handlers),
 	...machineRoutes(handlers),

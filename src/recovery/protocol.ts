@@ -5,6 +5,8 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {counterSchema, nodeUuidSchema, pathSchema, serverSetSchema} from '../membership/schema.ts';
 
 export const RECOVERY_PATH = '/v1/peer/recovery';
+/** Responds to a `treeRequestSchema` with a tar stream. */
+export const RECOVERY_TREE_PATH = '/v1/peer/recovery-tree';
 
 const kindSchema = z.enum(['brick', 'mirror']);
 export type SourceKind = z.infer<typeof kindSchema>;
@@ -47,14 +49,15 @@ const partSchema = z.enum(['brick', 'mirror', 'history']);
 /** A tree that a node can send: the users' files of a source, or the brick's internal metadata. */
 export type TreePart = z.infer<typeof partSchema>;
 
+export const treeRequestSchema = z.object({part: partSchema});
+
 export const peerRequestSchema = z.discriminatedUnion('kind', [
 	z.object({kind: z.literal('survey')}),
 	z.object({kind: z.literal('usage')}),
-	z.object({kind: z.literal('read'), part: partSchema, transfer: z.uuid(), offset: counterSchema}),
 	/** Give up the node's own filesystem, and follow this set. */
 	z.object({kind: z.literal('follow'), set: serverSetSchema}),
 ]);
-export type RecoveryRequest = z.infer<typeof peerRequestSchema>;
+type RecoveryRequest = z.infer<typeof peerRequestSchema>;
 
 /** Sends a request to a member's `RECOVERY_PATH`. Rejects as `PeerClient.send`. */
 export type RecoveryPost = (peer: NodeUuid, request: RecoveryRequest) => Promise<unknown>;

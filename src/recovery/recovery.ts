@@ -8,6 +8,7 @@ import {mkdir, rm, stat} from 'node:fs/promises';
 import {hostname} from 'node:os';
 import path from 'node:path';
 import {pipeline} from 'node:stream/promises';
+import type * as z from 'zod';
 import {encodeTarStream} from '../backup/create.ts';
 import {describeErrorInline, HekafsError} from '../errors.ts';
 import {type Controller} from '../heal/controller.ts';
@@ -17,6 +18,7 @@ import {archiveBrick, describeArchive} from '../heal/local-brick.ts';
 import {becomeRetired} from '../heal/reconcile.ts';
 import {type ClusterObservation} from '../heal/reconfigure/plan.ts';
 import {switchOver, toRecoveredState} from '../heal/switch-mount.ts';
+import {type PeerClient} from '../http/peer-client.ts';
 import {decodeJson, sanitizeText} from '../membership/decode.ts';
 import {type FilesystemId, type NodeUuid, recoveryEpoch} from '../membership/ids.ts';
 import {MAX_REASON_LENGTH} from '../membership/reason.ts';
@@ -46,10 +48,12 @@ import {
 	peerRequestSchema,
 	type RecoverCommand,
 	RECOVERY_PATH,
+	RECOVERY_TREE_PATH,
 	type RecoveryPost,
 	type SurveyReply,
 	surveyReplySchema,
 	type TreePart,
+	treeRequestSchema,
 	usageSchema,
 } from './protocol.ts';
 import {
@@ -62,7 +66,6 @@ import {
 	surveySources,
 } from './sources.ts';
 import {requireSpace} from './space.ts';
-import {fetchTree, TreeSender} from './transfer.ts';
 
 export interface RecoveryOptions {
 	readonly node: ControllerState;
@@ -73,6 +76,7 @@ export interface RecoveryOptions {
 	readonly findReachableBricks: (set: ServerSet) => Promise<ReadonlySet<NodeUuid>>;
 	/** See `PeerClient.send`. */
 	readonly post: (peer: NodeUuid, path: string, body: object, timeoutMs: number) => Promise<unknown>;
+	readonly download: PeerClient['download'];
 	/** `work` holds the fetched trees during a recovery, and is deleted afterwards. */
 	readonly directories: {
 		readonly mirror: string;
@@ -110,11 +114,28 @@ const MAX_REQUEST_BYTES = 64 * 1024;
 const nameMember = ({members, self}: ClusterObservation, uuid: NodeUuid): string =>
 	uuid === self.uuid ? self.address : (members?.find(each => each.uuid === uuid)?.addresses[0] ?? uuid);
 
+/** Stores a tree in a new tar file. */
+type TreeWriter = (file: string) => Promise<void>;
+
+const writeTree =
+	(tree: Parameters<typeof encodeTarStream>[0], signal: AbortSignal): TreeWriter =>
+	async file =>
+		pipeline(encodeTarStream(tree), createWriteStream(file, {mode: 0o600}), {signal}).catch(
+			(error: unknown) => {
+				throw isNoSpace(error) ? noSpaceError(file, error) : error;
+			},
+		);
+
+const decodeRequest = <T>(body: Uint8Array, schema: z.ZodType<T>): T => {
+	const decoded = decodeJson(body, schema, MAX_REQUEST_BYTES);
+	if (decoded.ok) return decoded.value;
+	throw new HekafsError('HEKAFS_PEER_INVALID', `invalid request body: ${decoded.problem}`);
+};
+
 /** Runs recoveries on this node, and serves the recoveries of other nodes. */
 export class Recovery {
 	readonly #options: RecoveryOptions;
 	readonly #logDefect = (defect: string): void => this.#options.node.ports.log(`recovery: ${defect}`);
-	readonly #sender = new TreeSender(part => encodeTarStream(readPart(this.#sources, part, this.#logDefect)));
 	readonly #post: RecoveryPost = async (peer, request) =>
 		this.#options.post(peer, RECOVERY_PATH, request, REQUEST_TIMEOUT_MS);
 
@@ -134,22 +155,33 @@ export class Recovery {
 
 	/**
 	 * Handles a `RecoveryRequest` of a member.
-	 * @throws HekafsError HEKAFS_PEER_INVALID; as `TreeSender.read`; HEKAFS_BUSY or HEKAFS_MOUNT_FAILED for `follow`.
+	 * @throws HekafsError HEKAFS_PEER_INVALID; HEKAFS_BUSY or HEKAFS_MOUNT_FAILED for `follow`.
 	 */
 	async handlePeerRequest(body: Uint8Array): Promise<object> {
-		const decoded = decodeJson(body, peerRequestSchema, MAX_REQUEST_BYTES);
-		if (!decoded.ok) throw new HekafsError('HEKAFS_PEER_INVALID', `invalid request body: ${decoded.problem}`);
-		const request = decoded.value;
+		const request = decodeRequest(body, peerRequestSchema);
 		switch (request.kind) {
 			case 'survey':
 				return surveySources(this.#sources);
 			case 'usage':
 				return this.#measureUsage();
-			case 'read':
-				return this.#sender.read(request);
 			case 'follow':
 				await this.#follow(request.set);
 				return {};
+		}
+	}
+
+	/**
+	 * Encodes the tree that a member requests as a tar stream, which needs no disk space on this node.
+	 * @throws HekafsError HEKAFS_PEER_INVALID; the errors of `readPart`.
+	 */
+	async *readTree(body: Uint8Array): AsyncGenerator<Buffer> {
+		const {part} = decodeRequest(body, treeRequestSchema);
+		try {
+			yield* encodeTarStream(readPart(this.#sources, part, this.#logDefect));
+		} catch (error) {
+			// The receiver of a stream that has begun only sees the connection close.
+			this.#logDefect(`cannot send the ${part}: ${describeErrorInline(error)}`);
+			throw error;
 		}
 	}
 
@@ -318,23 +350,22 @@ export class Recovery {
 		command: RecoverCommand,
 		signal: AbortSignal,
 	): Promise<Pick<BrickContents, 'files' | 'history'>> {
-		const {node, directories} = this.#options;
-		const open = (source: RecoverySource, part: TreePart): AsyncGenerator<Buffer> =>
+		const {node, directories, download} = this.#options;
+		const open = (source: RecoverySource, part: TreePart): TreeWriter =>
 			source.node === node.self
-				? encodeTarStream(readPart(this.#sources, part, this.#logDefect))
-				: fetchTree(this.#post, source.node, part);
-		const save = async (name: string, stream: AsyncGenerator<Buffer>): Promise<FetchedTree> => {
+				? writeTree(readPart(this.#sources, part, this.#logDefect), signal)
+				: async file => download(source.node, RECOVERY_TREE_PATH, {part}, {file, signal});
+		const save = async (name: string, write: TreeWriter): Promise<FetchedTree> => {
 			const file = path.join(directories.work, name);
-			await pipeline(stream, createWriteStream(file, {mode: 0o600}), {signal}).catch((error: unknown) => {
-				throw isNoSpace(error) ? noSpaceError(file, error) : error;
-			});
+			await write(file);
 			return {file, bytes: (await stat(file)).size};
 		};
-		const openArchive = (part: TreePart | undefined): AsyncGenerator<Buffer> =>
-			encodeTarStream(
+		const openArchive = (part: TreePart | undefined): TreeWriter =>
+			writeTree(
 				part === undefined
 					? readDirectoryTree(command.directory!)
 					: readSource(command.retired!, part, this.#logDefect),
+				signal,
 			);
 		const files = chosen === null ? openArchive(retired?.kind) : open(chosen, chosen.kind);
 		const past = retired?.kind === 'brick' ? openArchive('history') : history && open(history, 'history');

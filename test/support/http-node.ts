@@ -230,6 +230,9 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		scrub: async () => Promise.resolve({}),
 		seeds: {mirror: refuseSeed, brick: refuseSeed},
 		recovery: {
+			readTree: () => {
+				throw new Error('unexpected request');
+			},
 			handleCommand: async () => Promise.resolve(''),
 			handlePeerRequest: async () => Promise.resolve({}),
 		},

@@ -1,11 +1,14 @@
 /** How PeerClient handles peers that are down, slow, malformed or present the wrong key. */
+import {randomBytes} from 'node:crypto';
 import {mkdtemp, readFile, rm} from 'node:fs/promises';
 import {createServer, type ServerResponse} from 'node:http';
 import {createServer as createTcpServer, type AddressInfo, type Socket} from 'node:net';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
+import {Readable} from 'node:stream';
 import test, {type ExecutionContext} from 'ava';
 import {PEER_PATHS} from '../../../src/http/peer-requests.ts';
+import {type DownloadSender} from '../../../src/http/routes.ts';
 import {createPeerClient, listenAsNodeA, NODE_A, NODE_B, SET, startNode} from '../../support/http-node.ts';
 import {HekafsError} from '../../../src/errors.ts';
 
@@ -125,6 +128,23 @@ test("downloads a file, or reports the sender's error", async t => {
 	t.deepEqual(await download(t, node.port), await readFile(import.meta.filename));
 	await using refusing = await startNode();
 	await t.throwsAsync(download(t, refusing.port), {code: 'HEKAFS_REFUSED', message: /nothing to send/});
+});
+
+test('downloads a stream, and fails if its source does', async t => {
+	const chunks = [randomBytes(5 << 20), randomBytes(100)];
+	const downloadStream = async (sent: readonly Buffer[], failure?: Error): Promise<Buffer> => {
+		async function* stream(): AsyncGenerator<Buffer> {
+			yield* Readable.from(sent);
+			if (failure !== undefined) throw failure;
+		}
+		const handle = async (_request: object, send: unknown) => (send as DownloadSender)(stream());
+		await using node = await startNode({seeds: {mirror: handle, brick: handle}});
+		return await download(t, node.port);
+	};
+	t.true((await downloadStream(chunks)).equals(Buffer.concat(chunks)));
+	const failure = new HekafsError('HEKAFS_REFUSED', 'no brick');
+	await t.throwsAsync(downloadStream([], failure), {code: 'HEKAFS_REFUSED', message: /no brick/});
+	await t.throwsAsync(downloadStream(chunks, failure), {code: 'HEKAFS_PEER_UNREACHABLE'});
 });
 
 test('fails a download that is cut short or stalls', async t => {
