@@ -11,6 +11,7 @@ import {type HostProcess} from '../support/host-process.ts';
 import {type Host} from '../support/lab-host.ts';
 import {mountExt4Disk} from '../support/loop-disk.ts';
 import {checkerClientPath} from '../support/programs.ts';
+import {countSeededBricks, createFillerFiles, SEEDED_FILES} from '../support/seeding.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {saveEvidence} from './evidence.ts';
 import {FAULTS, fetchReadCounts} from './faults.ts';
@@ -61,6 +62,8 @@ export interface CheckResult {
 	/** How often each fault was injected. Skipped faults are counted under their own names. */
 	readonly faults: ReadonlyMap<string, number>;
 	readonly changes: number;
+	/** How many joins completed a copy of a brick. The others relied on self-heal. */
+	readonly seededBricks: number;
 	/** Time from the end of the last fault until all nodes were healthy. */
 	readonly recoveryMs: number;
 	readonly violations: readonly string[];
@@ -226,6 +229,7 @@ const waitUntilHealthy = async (cluster: Cluster, host: Host): Promise<void> => 
 const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<CheckResult> => {
 	const {hosts} = cluster.lab;
 	await hosts[0]!.run(['mkdir', ...DIRECTORIES.map(name => `${ROOT}/${name}`)]);
+	await createFillerFiles(hosts[0]!, SEEDED_FILES);
 	// A node that lost quorum before mirroring the directories would legitimately return ENOENT for them.
 	const mirrorPaths = DIRECTORIES.map(name => `/var/lib/hekafs/copy/tree/${name}`);
 	for (const host of hosts)
@@ -262,7 +266,8 @@ const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<Ch
 	const changes = (await fetchEpoch(hosts[0]!)) - firstEpoch;
 	const servers = await fetchServerNames(hosts[0]!);
 	await cluster.waitForIdenticalBricks(hosts.filter(({name}) => servers.includes(name)));
-	return {histories, readCounts, faults: run.faults, changes, recoveryMs, violations};
+	const seededBricks = countSeededBricks(cluster.readDaemonOutput(hosts[3]!));
+	return {histories, readCounts, faults: run.faults, changes, seededBricks, recoveryMs, violations};
 };
 
 /**

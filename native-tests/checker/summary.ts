@@ -17,6 +17,7 @@ export const formatSummary = ({
 	readCounts,
 	faults,
 	changes,
+	seededBricks,
 	recoveryMs,
 	violations,
 }: CheckResult): string => {
@@ -35,6 +36,6 @@ export const formatSummary = ({
 	return [
 		`${operations.length} operations on ${histories.size} nodes, ${done} done; errors: ${formatCounts(errnos) || 'none'}`,
 		`${withQuorum} reads with quorum and ${reads.length - withQuorum} without, ${ofUnknown} of them of an unacknowledged value; read requests since each node's last start: ${formatCounts(readCounts) || 'none'}`,
-		`${formatCounts(faults) || 'no fault'}; the server set changed ${changes} times; healthy ${(recoveryMs / 1000).toFixed(1)} s after the last fault; ${violations.length} violations`,
+		`${formatCounts(faults) || 'no fault'}; the server set changed ${changes} times, ${seededBricks} of them with a copied brick; healthy ${(recoveryMs / 1000).toFixed(1)} s after the last fault; ${violations.length} violations`,
 	].join('\n');
 };

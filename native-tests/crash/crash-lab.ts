@@ -12,6 +12,7 @@ import {
 } from '../support/cluster.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
+import {createFillerFiles} from '../support/seeding.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {type Case, type ChangeName, type Plans, parseLoggedSteps} from './cases.ts';
 
@@ -49,13 +50,16 @@ done 2>&1 | head -n 100`;
 export class CrashLab implements AsyncDisposable {
 	readonly cluster: Cluster;
 
-	private constructor(cluster: Cluster) {
+	readonly #files: number;
+
+	private constructor(cluster: Cluster, files: number) {
 		this.cluster = cluster;
+		this.#files = files;
 	}
 
-	/** Starts the lab. `env` has extra environment variables for each hekafsd. */
-	static async up(env: Readonly<Record<string, string>> = {}): Promise<CrashLab> {
-		const lab = new CrashLab(await Cluster.up(3, {env: {...env, HEKAFS_PAUSE_DIR: PAUSE_DIRECTORY}}));
+	/** Starts the lab. `files` is the number of files that each new filesystem gets besides the initial ones. */
+	static async up(files = 0): Promise<CrashLab> {
+		const lab = new CrashLab(await Cluster.up(3, {env: {HEKAFS_PAUSE_DIR: PAUSE_DIRECTORY}}), files);
 		for (const host of lab.hosts) await host.run(['mkdir', '-p', PAUSE_DIRECTORY]);
 		return lab;
 	}
@@ -74,7 +78,7 @@ export class CrashLab implements AsyncDisposable {
 		const readLog = (host: Host): string => this.cluster.daemon(host).output();
 		await this.cluster.bootstrap();
 		const found = parseLoggedSteps(readLog(h1));
-		await runHfsConfig(h1, 'init');
+		await this.#fill();
 		await waitForSentinel(h2, 'healthy', true);
 		await runHfsConfig(h2, 'serve');
 		await waitForSentinel(h3, 'healthy', true);
@@ -93,7 +97,7 @@ export class CrashLab implements AsyncDisposable {
 		const [h1, h2, h3] = [this.host(1), this.host(2), this.host(3)];
 		if ((await readStatusSentinel(h1)).set === null) {
 			await this.cluster.bootstrap();
-			await runHfsConfig(h1, 'init');
+			await this.#fill();
 			await waitForSentinel(h2, 'healthy', true);
 		}
 		if (!(await readStatusSentinel(h2)).serving) await runHfsConfig(h2, 'serve');
@@ -158,6 +162,11 @@ export class CrashLab implements AsyncDisposable {
 
 	async [Symbol.asyncDispose](): Promise<void> {
 		await this.cluster[Symbol.asyncDispose]();
+	}
+
+	async #fill(): Promise<void> {
+		await runHfsConfig(this.host(1), 'init');
+		if (this.#files > 0) await createFillerFiles(this.host(1), this.#files);
 	}
 
 	#hasJoined(host: Host): boolean {

@@ -7,6 +7,7 @@ import {readFileSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {parseArgs} from 'node:util';
 import {repositoryPath} from '../support/programs.ts';
+import {countSeededBricks, SEEDED_FILES} from '../support/seeding.ts';
 import {
 	type Case,
 	formatCaseName,
@@ -21,10 +22,11 @@ import {updateReliabilityTables} from './reliability.ts';
 import {ResultFile, summarise} from './results.ts';
 import {formatResult, runSeries} from './series.ts';
 
-const USAGE = `Usage: npm run test:crash -- [--continue] [--labs N] [--seed N] [--minutes N] [--only CHANGE,...] [--step KIND] [--fault NAME] [--no-report]
+const USAGE = `Usage: npm run test:crash -- [--continue] [--labs N] [--files N] [--seed N] [--minutes N] [--only CHANGE,...] [--step KIND] [--fault NAME] [--no-report]
 
   --continue    skip cases that passed in earlier runs, and report all runs together
   --labs N      number of concurrent clusters; a case mostly waits (default: 2)
+  --files N     extra files in the tree; 0 makes self-heal fill new bricks instead of a copy (default: ${SEEDED_FILES})
   --seed N      seed for the order of cases and the choice of victims (default: random, and printed)
   --minutes N   start no case after this many minutes (default: no limit)
   --only, --step, --fault   run only these cases; the changes are ${CHANGES.join(', ')}
@@ -36,6 +38,7 @@ const {values} = parseArgs({
 	options: {
 		continue: {type: 'boolean'},
 		labs: {type: 'string'},
+		files: {type: 'string', default: String(SEEDED_FILES)},
 		seed: {type: 'string'},
 		minutes: {type: 'string'},
 		only: {type: 'string'},
@@ -76,7 +79,7 @@ const runAllCases = async (seed: number, untilMs: number): Promise<number> => {
 			.filter(result => result.ok)
 			.map(result => formatCaseName(result.tried)),
 	);
-	let first: CrashLab | undefined = await CrashLab.up();
+	let first: CrashLab | undefined = await CrashLab.up(Number(values.files));
 	let all: readonly Case[];
 	try {
 		const needsPlans = SET_CHANGES.some(change => wantedChanges.includes(change));
@@ -97,7 +100,7 @@ const runAllCases = async (seed: number, untilMs: number): Promise<number> => {
 		while (remaining.length > 0 && performance.now() < untilMs) {
 			const ready = first;
 			first = undefined;
-			await using lab = ready ?? (await CrashLab.up().catch(logStartFailure));
+			await using lab = ready ?? (await CrashLab.up(Number(values.files)).catch(logStartFailure));
 			if (lab === undefined) continue;
 			await runSeries(lab, {
 				remaining,
@@ -110,6 +113,7 @@ const runAllCases = async (seed: number, untilMs: number): Promise<number> => {
 					log(`${new Date().toISOString().slice(11, 19)} ${++tried}/${count} ${formatResult(result)}`);
 				},
 			});
+			log(`${countSeededBricks(lab.cluster.readDaemonOutput(lab.host(3)))} joins in this lab copied a brick`);
 		}
 	};
 	await Promise.all(Array.from({length: Number(values.labs ?? 2)}, work));

@@ -157,7 +157,7 @@ export class BrickReceiver {
 		await rm(archive);
 		const tookMs = Math.round(performance.now() - startMs);
 		this.#options.log(
-			`pass ${session.passes} copied ${entries} entries of the brick of ${session.source.address} in ${tookMs} ms`,
+			`${fencedFor === undefined ? `pass ${session.passes}` : 'the final pass'} copied ${entries} entries of the brick of ${session.source.address} in ${tookMs} ms`,
 		);
 		return entries;
 	}
