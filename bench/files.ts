@@ -7,18 +7,20 @@ import {Cluster, ROOT, waitForSentinel} from '../native-tests/support/cluster.ts
 import {replaceGeneratedSection} from '../native-tests/support/generated-part.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
 import {sumForProgram, listHostProcesses, readCpuMs, readRssMib} from './process-stats.ts';
+import {measureScaling} from './scaling.ts';
 import {line, median, table} from './summary.ts';
 import {compareWithBaseline, createFiles, findPrivateMount, hfs, LIMIT, waitForMirror} from './whole-tree.ts';
 
-const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [--memory] [--baseline X] [--write]
+const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [--memory] [--scaling] [--baseline X] [--write]
 
   --files N,N…    file counts (2 KiB each, 100 per directory); each gets a new cluster (default: 100,2000)
   --join-up-to N  above this count, skip adding a second config server, the slowest step (default: 20000)
   --memory        instead, compare hekafsd's memory in all clusters with the first, sampled simultaneously
+  --scaling       instead, time backup, first mirror and serve for each file count, with hekafsd's peak memory
   --baseline X    instead, time the whole-tree operations in turns with a built clone or a commit, and those of
                   etcd. init and restore write the first file count; the other operations use the last
   --rounds N      samples per build with --baseline (default: 3)
-  --write         write the table to docs/BENCHMARKS.md; ignored with --memory and --baseline
+  --write         write the table to docs/BENCHMARKS.md; ignored with --memory, --scaling and --baseline
 `;
 const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.url));
 const BEGIN = '<!-- npm run bench:files writes from here -->';
@@ -203,6 +205,7 @@ const {values} = parseArgs({
 		baseline: {type: 'string'},
 		rounds: {type: 'string', default: '3'},
 		memory: {type: 'boolean', default: false},
+		scaling: {type: 'boolean', default: false},
 		write: {type: 'boolean', default: false},
 		help: {type: 'boolean', default: false},
 	},
@@ -227,6 +230,7 @@ const compareClusters = async (counts: readonly number[]): Promise<void> => {
 const fileCounts = values.files.split(',').map(Number);
 if (values.help) process.stdout.write(USAGE);
 else if (values.memory) await compareClusters(fileCounts);
+else if (values.scaling) printTable(await measureScaling(fileCounts));
 else if (values.baseline !== undefined)
 	printTable(
 		await compareWithBaseline({

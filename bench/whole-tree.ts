@@ -2,7 +2,7 @@
 import {mkdtempSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
-import {Cluster, joinAll, SENTINELS, waitForSentinel} from '../native-tests/support/cluster.ts';
+import {Cluster, joinAll, ROOT, SENTINELS, waitForSentinel} from '../native-tests/support/cluster.ts';
 import {stopHekafsd} from '../native-tests/support/host-daemons.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
 import {repositoryPath} from '../native-tests/support/programs.ts';
@@ -57,8 +57,11 @@ export const findPrivateMount = async (host: Host): Promise<string> =>
 	(await host.shell('awk \'$3 == "fuse.glusterfs" {last = $2} END {print last}\' /proc/mounts')).trim();
 
 /** Starts a config server, h1, and a node that has joined it and is stopped, h2. */
-const startCluster = async (build: string): Promise<Cluster> => {
-	const cluster = await Cluster.up(2, {build, env: {DEBUG: ''}});
+export const startCluster = async (
+	build: string,
+	env: Readonly<Record<string, string>> = {},
+): Promise<Cluster> => {
+	const cluster = await Cluster.up(2, {build, env: {...env, DEBUG: ''}});
 	const [server, node] = [cluster.host(1), cluster.host(2)];
 	try {
 		await hfs(server, 'serve');
@@ -158,7 +161,8 @@ const measureRestore = async (
 
 const countEntries = (files: number): number => 2 + files + Math.ceil(files / 100);
 
-const waitForAllFiles = async (host: Host, files: number): Promise<void> =>
+/** Waits until the host's mirror has the tree of `createFiles`. */
+export const waitForAllFiles = async (host: Host, files: number): Promise<void> =>
 	waitForMirror(host, entries => entries >= countEntries(files));
 
 const measureBackup = async (hosts: readonly Host[], files: number, rounds: number): Promise<string[]> => {
@@ -184,20 +188,54 @@ const measureFirstMirror = async (clusters: Clusters, files: number, rounds: num
 	return formatRow(`first mirror of ${files.toLocaleString('en')} files`, baseline!, own!, 8);
 };
 
+const STOP_WRITING = '/run/stop-writing';
+
+/** Rewrites a file five times per second, and prints the duration of the longest write in seconds. */
+const WRITE = `import os, time
+longest = 0
+while not os.path.exists('${STOP_WRITING}'):
+    start = time.monotonic()
+    with open('${ROOT}/written', 'w') as file: file.write(str(start))
+    longest = max(longest, time.monotonic() - start)
+    time.sleep(0.2)
+print(longest)`;
+
+/**
+ * Makes h2 a config server while h1 writes, and waits until h2 is healthy.
+ * @returns The duration of the longest write in seconds.
+ * @throws Error if a write fails.
+ */
+export const serveWhileWriting = async (cluster: Cluster): Promise<number> => {
+	const [server, node] = [cluster.host(1), cluster.host(2)];
+	const [longest] = await Promise.all([
+		server.run(['python3', '-c', WRITE], LIMIT),
+		hfs(node, 'serve').finally(async () => server.writeFile(STOP_WRITING, '')),
+	]);
+	await waitForSentinel(node, 'healthy', true, LIMIT.timeoutMs);
+	return Number(longest);
+};
+
+/** Writers may pause three times as long as with the baseline. */
+const PAUSE_GOAL = 0.33;
+
 /** Takes one sample per build, because each takes minutes. */
-const measureServe = async (clusters: Clusters, files: number): Promise<string[]> => {
-	const [baseline, own] = await interleave(clusters, 1, async cluster => {
+const measureServe = async (clusters: Clusters, files: number): Promise<string[][]> => {
+	const sample = async (cluster: Cluster): Promise<{seconds: number; pause: number}> => {
 		const node = cluster.host(2);
 		await cluster.start(node);
 		await waitForSentinel(node, 'healthy', true);
-		const seconds = await time('serve', async () => {
-			await hfs(node, 'serve');
-			await waitForSentinel(node, 'healthy', true, LIMIT.timeoutMs);
-		});
-		await stopHekafsd(cluster.daemon(node));
-		return seconds;
-	});
-	return formatRow(`\`serve\` until healthy, with ${files.toLocaleString('en')} files`, baseline!, own!, 10);
+		let pause = 0;
+		const seconds = await time('serve', async () => (pause = await serveWhileWriting(cluster)));
+		// Without this, the new server's scans would disturb the next sample.
+		for (const host of cluster.lab.hosts) await stopHekafsd(cluster.daemon(host));
+		return {seconds, pause};
+	};
+	const [baseline, own] = [await sample(clusters[0]), await sample(clusters[1])];
+	const title = `\`serve\` until healthy, with ${files.toLocaleString('en')} files`;
+	return [
+		formatRow(title, [baseline.seconds], [own.seconds], 10),
+		formatRow('longest write meanwhile', [baseline.pause], [own.pause], PAUSE_GOAL),
+	];
 };
 
 const describeEtcd = async (scratch: string, keys: number, rounds: number): Promise<string> => {
@@ -248,7 +286,7 @@ export const compareWithBaseline = async (options: ComparisonOptions): Promise<s
 			return [
 				await measureBackup(listServers(clusters), treeFiles, rounds),
 				await measureFirstMirror(clusters, treeFiles, rounds),
-				...(options.measuresServe ? [await measureServe(clusters, treeFiles)] : []),
+				...(options.measuresServe ? await measureServe(clusters, treeFiles) : []),
 			];
 		});
 		const header = ['seconds, median [min–max]', 'baseline', 'this build', 'speedup', 'target', ''];
