@@ -1,13 +1,12 @@
 /** `npm run bench:files -- --scaling`: measures time and memory of the whole-tree operations as the tree grows. */
 import {setTimeout as delay} from 'node:timers/promises';
-import {type Cluster, waitForSentinel} from '../native-tests/support/cluster.ts';
-import {stopHekafsd} from '../native-tests/support/host-daemons.ts';
+import {waitForSentinel} from '../native-tests/support/cluster.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
 import {repositoryPath} from '../native-tests/support/programs.ts';
 import {countSeededBricks} from '../native-tests/support/seeding.ts';
 import {listHostProcesses, readRssMib, sumForProgram} from './process-stats.ts';
 import {line, table} from './summary.ts';
-import {hfs, LIMIT, serveWhileWriting, startCluster, waitForAllFiles} from './whole-tree.ts';
+import {hfs, LIMIT, rebuildMirror, serveWhileWriting, startCluster, waitForAllFiles} from './whole-tree.ts';
 
 const SAMPLE_MS = 100;
 
@@ -31,15 +30,6 @@ for n in range(count):
     with open(path := f'{directory}/{n}.conf', 'wb') as file: file.write(os.urandom(2048))
     os.link(path, f'{brick}/.glusterfs/{add_gfid(path)}')`;
 
-const fillServer = async (cluster: Cluster, files: number): Promise<void> => {
-	const server = cluster.host(1);
-	await stopHekafsd(cluster.daemon(server));
-	await server.run(['python3', '-c', FILL_BRICK, String(files)], LIMIT);
-	for (const host of cluster.lab.hosts) await host.run(['rm', '-rf', '/var/lib/hekafs/copy']);
-	await cluster.start(server);
-	await waitForAllFiles(server, files);
-};
-
 /** Returns two table cells: the action's duration, and the highest memory of any hekafsd on the hosts meanwhile. */
 const measure = async (
 	hosts: readonly Host[],
@@ -57,7 +47,9 @@ const measure = async (
 const measureTree = async (files: number): Promise<readonly string[]> => {
 	await using cluster = await startCluster(repositoryPath, {HEKAFS_MIRROR_LIMIT: '4096'});
 	const [server, node] = [cluster.host(1), cluster.host(2)];
-	await fillServer(cluster, files);
+	await server.run(['python3', '-c', FILL_BRICK, String(files)], LIMIT);
+	await node.run(['rm', '-rf', '/var/lib/hekafs/copy']);
+	await rebuildMirror(cluster, files);
 	// The first backup may wait for a scan.
 	await hfs(server, 'backup', '/srv/first.tar.zst');
 	process.stderr.write(`prepared ${files} files\n`);

@@ -165,6 +165,15 @@ const countEntries = (files: number): number => 2 + files + Math.ceil(files / 10
 export const waitForAllFiles = async (host: Host, files: number): Promise<void> =>
 	waitForMirror(host, entries => entries >= countEntries(files));
 
+/** Restarts h1 without a mirror. It would otherwise find files that bypassed the overlay only in its next routine scan. */
+export const rebuildMirror = async (cluster: Cluster, files: number): Promise<void> => {
+	const server = cluster.host(1);
+	await stopHekafsd(cluster.daemon(server));
+	await server.run(['rm', '-rf', '/var/lib/hekafs/copy'], LIMIT);
+	await cluster.start(server);
+	await waitForAllFiles(server, files);
+};
+
 const measureBackup = async (hosts: readonly Host[], files: number, rounds: number): Promise<string[]> => {
 	const [baseline, own] = await interleave(hosts, rounds, async host => {
 		await host.run(['rm', '-f', ARCHIVE]);
@@ -278,9 +287,9 @@ export const compareWithBaseline = async (options: ComparisonOptions): Promise<s
 		]);
 		const reads = await inNewClusters(async clusters => {
 			await Promise.all(
-				listServers(clusters).map(async host => {
-					await createFiles(host, await findPrivateMount(host), treeFiles);
-					await waitForAllFiles(host, treeFiles);
+				clusters.map(async cluster => {
+					await createFiles(cluster.host(1), await findPrivateMount(cluster.host(1)), treeFiles);
+					await rebuildMirror(cluster, treeFiles);
 				}),
 			);
 			return [
