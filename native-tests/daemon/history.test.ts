@@ -88,6 +88,19 @@ nativeTest(NEEDS, 'restores a directory that was renamed into place and later re
 	t.is((await daemon.hfs('restore', 'tenants/acme', '--yes')).exitCode, 2, '--at is missing');
 });
 
+nativeTest(NEEDS, 'previews large binary files, and refuses a path that never existed', async t => {
+	await using daemon = new LocalDaemon();
+	await daemon.start();
+	const at = (
+		await daemon.shell('head -c 1M /dev/zero >"$1"/binary; sleep 0.01; date +@%s.%N')
+	).stdout.trim();
+	await daemon.shell('rm "$1"/binary');
+	t.regex((await daemon.hfs('diff', daemon.mountpoint, '--at', at)).stdout, /^Binary files .* differ$/m);
+	const restored = await daemon.hfs('restore', `${daemon.mountpoint}/*`, '--at', at, '--yes');
+	t.is(restored.exitCode, 6);
+	t.regex(restored.stderr, /exists neither now nor/);
+});
+
 nativeTest(NEEDS, 'leaves the last free space of a local backend to the files', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.exec(['mount', '-t', 'tmpfs', '-o', 'size=1m', 'none', daemon.backing]);

@@ -13,6 +13,7 @@ import {type RegisterCommand, type CommandContext} from './context.ts';
 import {fetchVersion, resolvePathArgument, lstatOrNull, shortenHash} from './history.ts';
 import {displayPath, fetchPastFiles, formatInexact} from './past-files.ts';
 import {actionToJson, planPastRestore} from './past-plan.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 import {AT_HELP, resolveAt} from './past-time.ts';
 import {fetchStatus} from './status.ts';
 import {type Colour, type Paint, createPainter} from './terminal.ts';
@@ -59,7 +60,8 @@ const runDiff = (from: DiffSide, to: DiffSide): Buffer => {
 			encoding: 'buffer',
 			maxBuffer: Infinity,
 		});
-		if (error !== undefined || status === null || status > 1)
+		// diff exits without reading the rest of a binary file that differs.
+		if ((error !== undefined && !hasErrorCode(error, 'EPIPE')) || status === null || status > 1)
 			throw new HekafsError('HEKAFS_PROGRAM_FAILED', `diff failed: ${String(stderr)}`, {cause: error});
 		return stdout;
 	} finally {

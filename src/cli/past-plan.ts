@@ -44,7 +44,8 @@ const adoptMtime = (past: DigestedFile, current: DigestedFile | undefined): Dige
 
 /**
  * Plans a restore. The ancestors of the path are created if necessary, and otherwise left alone.
- * @throws HekafsError HEKAFS_REFUSED if a file cannot be read, or an ancestor is no longer a directory.
+ * @throws HekafsError HEKAFS_REFUSED if a file cannot be read, an ancestor is no longer a directory, or the path
+ *   exists neither now nor then.
  */
 export const planPastRestore = async (
 	files: PastFiles,
@@ -54,6 +55,11 @@ export const planPastRestore = async (
 	const {path: top, directory} = files;
 	const root = report.mountpoint;
 	const [allPast, allCurrent] = [await scanTree(directory, {signal}), await scanTree(root, {signal, top})];
+	if (!allPast.has(top) && !allCurrent.has(top) && files.inexact.length + files.gaps.length === 0)
+		throw new HekafsError('HEKAFS_REFUSED', `${displayPath(top)} exists neither now nor at that time`, {
+			remedy:
+				'Check the path and the time with `hfs_config log`. Patterns are not expanded; name the directory instead.',
+		});
 	const parents = listParents(top);
 	const blocked = parents.find(path => (allCurrent.get(path)?.kind ?? 'directory') !== 'directory');
 	if (blocked !== undefined && allPast.has(top))
