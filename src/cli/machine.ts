@@ -161,6 +161,11 @@ export const registerResetIdentity: RegisterCommand = (program, context) => {
 				printResult(context, [
 					`This machine is now node ${uuid}, and belongs to no cluster.`,
 					`Its brick, mirror and key ${report === undefined ? 'move to' : 'are in'} ${path.join(state, 'retired')}${report === undefined ? ' when hekafsd starts' : ''}, and glusterd's files are in ${saved}.`,
+					...(force === true
+						? [
+								'If it was a member, first run `hfs_config remove HOST` and `gluster peer detach HOST force` on another member.',
+							]
+						: []),
 					'To add it, give it its own host name, run `gluster peer probe HOST` and `hfs_config token` on a member, then `hfs_config join TOKEN` here.',
 				]);
 				return EXIT.ok;

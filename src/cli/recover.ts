@@ -101,11 +101,11 @@ export const formatRecoveryPlan = (
 				]),
 		...(lost.length === 0 ? [] : ['- later writes on unreachable nodes, if they are still running']),
 		...(history === null && retired?.kind !== 'brick'
-			? ['- the history and the audit log, because no brick has survived']
+			? ['- the history and the audit log, because none of the sources is a brick']
 			: []),
 		...(omitted === 0 ? [] : [`- ${formatCount(omitted, 'damaged or special file')}`]),
 		...defects.map(defect => `  ${defect}`),
-		'No brick or mirror is deleted: each node moves its own to `retired` in its state directory.',
+		'No brick or mirror is deleted: each node moves those in use to `retired` in its state directory.',
 		...(survivors.length === 0 && lost.length > 0
 			? [
 					'',
@@ -220,7 +220,12 @@ const formatNextSteps = ({lost}: RecoveryPlan): string =>
 
 const recoverFilesystem = async (context: CommandContext, flags: RecoverFlags): Promise<ExitCode> => {
 	const {from} = flags;
-	const isDirectory = from !== undefined && statSync(from, {throwIfNoEntry: false})?.isDirectory() === true;
+	const stats = from === undefined ? undefined : statSync(from, {throwIfNoEntry: false});
+	if (from !== undefined && stats === undefined)
+		throw new HekafsError('HEKAFS_REFUSED', `${from} does not exist`, {
+			remedy: 'Name a backup file, or the directory of a brick or mirror on this node.',
+		});
+	const isDirectory = stats?.isDirectory() === true;
 	const retired = isDirectory ? from : undefined;
 	const source = toArchiveSource(isDirectory ? {...flags, from: undefined} : flags, context.signal);
 	const use = flags.use === undefined ? undefined : await resolveSource(context, flags.use);

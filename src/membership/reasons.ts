@@ -328,7 +328,7 @@ export const reasonFor = {
 		reason(
 			'peer-untrusted',
 			`peer ${name} is not trusted: ${problem}`,
-			`Install HekaFS 0.3 or later on ${name}. Run \`hfs_config token\` on a member, then \`hfs_config join TOKEN\` on ${name}.`,
+			`Run \`hfs_config token\` on a member, then \`hfs_config join TOKEN\` on ${name}, which needs HekaFS 0.3 or later. If ${name} was reinstalled or reset, run \`hfs_config doctor\` instead.`,
 		),
 	/** @param problem Names the port and the process that holds it. */
 	portInUse: (problem: string) =>

@@ -149,6 +149,7 @@ export class Recovery {
 			self: node.self,
 			state: node.state,
 			mirrorDirectory: directories.mirror,
+			brickDirectory: directories.bricks,
 			retiredDirectories: [directories.retired, path.join(directories.bricks, 'retired')],
 		};
 	}

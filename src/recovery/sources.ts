@@ -1,6 +1,6 @@
 /** Reads this node's bricks and mirrors from disk, as sources of a recovery. None is modified. */
 import {readdir} from 'node:fs/promises';
-import {join} from 'node:path';
+import {basename, join} from 'node:path';
 import {setImmediate as yieldToEventLoop} from 'node:timers/promises';
 import {crc32} from 'node:zlib';
 import {PATH_BYTES_MAX} from '../backup/create.ts';
@@ -26,6 +26,7 @@ export interface LocalSources {
 	readonly self: NodeUuid;
 	readonly state: NodeState | undefined;
 	readonly mirrorDirectory: string;
+	readonly brickDirectory: string;
 	/** The directories that hold archived bricks and mirrors. */
 	readonly retiredDirectories: readonly string[];
 }
@@ -119,7 +120,10 @@ export async function* readSource(
 		else if (entry.path.length > PATH_BYTES_MAX) onDefect(`${quotePath(entry.path)} is too long`);
 		else yield entry;
 	}
-	if (count === 0) throw new HekafsError('HEKAFS_REFUSED', `${directory} is not a readable ${part}`);
+	if (count === 0)
+		throw new HekafsError('HEKAFS_REFUSED', `${directory} is not a readable ${part}`, {
+			remedy: 'A copy needs the extended attributes of the original. Make it as root with: cp -a',
+		});
 }
 
 /**
@@ -168,24 +172,49 @@ export const scanSource = async ({
 
 const listNames = async (directory: string): Promise<readonly string[]> => readdir(directory).catch(() => []);
 
+const findKind = async (directory: string): Promise<SourceKind | undefined> => {
+	const names = await listNames(directory);
+	if (names.includes(GLUSTERFS_DIRECTORY)) return 'brick';
+	return names.includes(MIRROR_TREE_NAME) ? 'mirror' : undefined;
+};
+
 /** Recognizes an archived brick or mirror. @throws HekafsError HEKAFS_REFUSED if the directory is neither. */
 export const identifyArchived = async (directory: string): Promise<SourceDirectory> => {
-	const names = await listNames(directory);
-	if (names.includes(GLUSTERFS_DIRECTORY)) return {kind: 'brick', directory};
-	if (names.includes(MIRROR_TREE_NAME)) return {kind: 'mirror', directory};
+	const kind = await findKind(directory);
+	if (kind !== undefined) return {kind, directory};
 	throw new HekafsError('HEKAFS_REFUSED', `${directory} is not an archived brick or mirror`, {
-		remedy: 'Name one of the directories in `retired` in the state directory, or a backup file.',
+		remedy: `Name a directory that contains \`${GLUSTERFS_DIRECTORY}\` (a brick) or \`${MIRROR_TREE_NAME}\` (a mirror), or a backup file.`,
 	});
 };
 
 const LISTED_ARCHIVES = 4;
 
-/** The names start with the time of archiving. */
-const listArchives = async (parent: string): Promise<readonly string[]> =>
-	(await listNames(parent))
-		.toSorted()
-		.slice(-LISTED_ARCHIVES)
-		.map(name => join(parent, name));
+/** Lists the latest archives, whose names start with the time. `reset-identity` archives the mirror one level deeper. */
+const listArchives = async (parent: string, mirrorName: string): Promise<readonly string[]> => {
+	const archives: string[] = [];
+	for (const name of (await listNames(parent)).toSorted())
+		for (const directory of [join(parent, name), join(parent, name, mirrorName)])
+			if ((await findKind(directory)) !== undefined) {
+				archives.push(directory);
+				break;
+			}
+	return archives.slice(-LISTED_ARCHIVES);
+};
+
+/** Lists the bricks with data that the state file does not name, for example because it was lost. */
+const listUnusedBricks = async ({brickDirectory, state}: LocalSources): Promise<readonly string[]> => {
+	const bricks: string[] = [];
+	// Names with a leading dot are unfinished copies.
+	for (const name of (await listNames(brickDirectory)).filter(each => !each.startsWith('.'))) {
+		const directory = join(brickDirectory, name);
+		if (
+			directory !== state?.brick?.directory &&
+			(await listNames(directory)).includes(INTERNAL_METADATA.directory)
+		)
+			bricks.push(directory);
+	}
+	return bricks;
+};
 
 /** Summarizes this node's brick and mirror. Never rejects: a source that cannot be read is reported as a problem. */
 export const surveySources = async (sources: LocalSources): Promise<SurveyReply> => {
@@ -206,6 +235,15 @@ export const surveySources = async (sources: LocalSources): Promise<SurveyReply>
 		void problems.push(`cannot read the ${kind}: ${describeErrorInline(error)}`);
 	const brick = await scanBrick().catch(noteProblem('brick'));
 	const mirror = await scanMirror().catch(noteProblem('mirror'));
-	const archives = (await Promise.all(sources.retiredDirectories.map(listArchives))).flat();
+	const unused = await listUnusedBricks(sources);
+	for (const directory of unused)
+		problems.push(
+			`a brick is not in use; to recover from it, run on that node: hfs_config recover --from ${directory}`,
+		);
+	const mirrorName = basename(sources.mirrorDirectory);
+	const retired = await Promise.all(
+		sources.retiredDirectories.map(async each => listArchives(each, mirrorName)),
+	);
+	const archives = [...unused, ...retired.flat()];
 	return {sources: [brick, mirror].filter(each => each !== undefined), problems, archives};
 };

@@ -66,7 +66,7 @@ const requestAdmission = async (
 			'HEKAFS_REFUSED',
 			`the token was issued by node ${claims.issuer}, which is not a peer of this node`,
 			{
-				remedy: `Run \`gluster peer probe ${name}\` on that node. If it belongs to another cluster, use a token of this one.`,
+				remedy: `Run \`gluster peer probe ${name}\` on that node. If that says 'already in peer list', run \`hfs_config doctor\` there. If it belongs to another cluster, use a token of this one.`,
 			},
 		);
 	await discovery.pollAll();

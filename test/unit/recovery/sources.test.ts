@@ -32,6 +32,7 @@ test('lists and reads an archived mirror, whose checksums are comparable with th
 		self: uuidOf(1),
 		state: undefined,
 		mirrorDirectory: mirror.directory,
+		brickDirectory: join(retired, 'missing'),
 		retiredDirectories: [retired, join(retired, 'missing')],
 	});
 	t.deepEqual([sources.length, archives.length], [0, 1]);
@@ -45,6 +46,22 @@ test('lists and reads an archived mirror, whose checksums are comparable with th
 	mirror.write('f', 'two');
 	t.not(await readAsBrick(), archived.content);
 	await t.throwsAsync(identifyArchived(retired), {message: /not an archived brick or mirror/});
+});
+
+test('lists only usable directories, among them bricks that the state file does not name', async t => {
+	const state = new ScratchMirror(t);
+	for (const name of ['bricks/old/.hekafs/set', 'bricks/.seed/.hekafs/set', 'bricks/empty/.glusterfs/x'])
+		state.write(name, '');
+	for (const name of ['identity-a/copy/tree/f', 'identity-b/node.pem']) state.write(`retired/${name}`, '');
+	const {archives, problems} = await surveySources({
+		self: uuidOf(1),
+		state: undefined,
+		mirrorDirectory: join(state.tree, 'copy'),
+		brickDirectory: join(state.tree, 'bricks'),
+		retiredDirectories: [join(state.tree, 'retired')],
+	});
+	t.deepEqual(archives, [join(state.tree, 'bricks/old'), join(state.tree, 'retired/identity-a/copy')]);
+	t.true(problems[0]!.endsWith(`recover --from ${archives[0]!}`));
 });
 
 test('refuses a source whose copies do not fit on the disk', async t => {
