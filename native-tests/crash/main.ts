@@ -22,7 +22,7 @@ import {updateReliabilityTables} from './reliability.ts';
 import {ResultFile, summarise} from './results.ts';
 import {formatResult, runSeries} from './series.ts';
 
-const USAGE = `Usage: npm run test:crash -- [--continue] [--labs N] [--files N] [--seed N] [--minutes N] [--only CHANGE,...] [--step KIND] [--fault NAME] [--no-report]
+const USAGE = `Usage: npm run test:crash -- [--continue] [--labs N] [--files N] [--seed N] [--minutes N] [--only CHANGE,...] [--step KIND,...] [--fault NAME] [--no-report]
 
   --continue    skip cases that passed in earlier runs, and report all runs together
   --labs N      number of concurrent clusters; a case mostly waits (default: 2)
@@ -51,7 +51,9 @@ const {values} = parseArgs({
 
 const wantedChanges: readonly string[] = values.only?.split(',') ?? CHANGES;
 const isWanted = ({change, step, fault}: Case): boolean =>
-	wantedChanges.includes(change) && (values.step ?? step) === step && (values.fault ?? fault) === fault;
+	wantedChanges.includes(change) &&
+	(values.step?.split(',').includes(step) ?? true) &&
+	(values.fault ?? fault) === fault;
 
 const log = (text: string): void => void process.stdout.write(`${text}\n`);
 

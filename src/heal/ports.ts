@@ -129,9 +129,14 @@ export interface SeedPort {
 	 * Applies the last changes to the copy, and puts it in place of the directory from `BrickPort.prepare`. The old
 	 * servers must be fenced for `set`, and healed.
 	 * @param pausedMs How long writers have been waiting.
+	 * @param commit Called once the copy is complete, with the function that puts it in place.
 	 * @returns False if the directory is still empty, because there is no copy or it could not be completed in time.
 	 */
-	finish(set: ServerSet, pausedMs: number): Promise<boolean>;
+	finish(
+		set: ServerSet,
+		pausedMs: number,
+		commit: (install: () => Promise<void>) => Promise<void>,
+	): Promise<boolean>;
 	/** Removes a copy that was not put in place. Never rejects. */
 	discard(): Promise<void>;
 }

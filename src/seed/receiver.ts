@@ -96,7 +96,11 @@ export class BrickReceiver {
 		});
 	}
 
-	async finish(set: ServerSet, pausedMs: number): Promise<boolean> {
+	async finish(
+		set: ServerSet,
+		pausedMs: number,
+		commit: (install: () => Promise<void>) => Promise<void>,
+	): Promise<boolean> {
 		// Writers must not wait for the copy of another `serve` command.
 		const session = this.#lock.activeCount === 0 ? this.#session : undefined;
 		if (session === undefined) return false;
@@ -114,7 +118,7 @@ export class BrickReceiver {
 				this.#options.log(`cannot finish the copy of the brick of ${session.source.address}: ${problem}`);
 				return false;
 			}
-			await this.#options.install(join(this.#work, 'brick'), set);
+			await commit(async () => this.#options.install(join(this.#work, 'brick'), set));
 			return true;
 		});
 	}

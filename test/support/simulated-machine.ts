@@ -141,17 +141,21 @@ export class SimulatedMachine {
 
 	/** Creates the port that copies a brick. Machine 1 makes no copy, and on the other odd ones the final pass fails. */
 	seed(runWrite: EffectRunner): SeedPort {
-		const finish = (set: ServerSet): boolean => {
-			const [source] = this.#env.client(set, this.uuid).connectedBricks();
-			if (this.number % 2 === 1 || source === undefined) return false;
-			const copy = this.directories.get(`/bricks/${this.#env.exportName(set)}`)!;
-			for (const [path, entry] of source.brick.disk.entries) copy.put(path, entry);
-			return true;
-		};
 		return {
 			hasCopy: this.number !== 1,
 			copy: async () => Promise.resolve(),
-			finish: async set => runWrite('finish seed', () => finish(set)),
+			finish: async (set, _pausedMs, commit) => {
+				const [source] = this.#env.client(set, this.uuid).connectedBricks();
+				if (this.number % 2 === 1 || source === undefined) return false;
+				const entries = [...source.brick.disk.entries];
+				await commit(async () =>
+					runWrite('install seed', () => {
+						const copy = this.directories.get(`/bricks/${this.#env.exportName(set)}`)!;
+						for (const [path, entry] of entries) copy.put(path, entry);
+					}),
+				);
+				return true;
+			},
 			discard: async () => Promise.resolve(),
 		};
 	}

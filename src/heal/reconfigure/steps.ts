@@ -334,10 +334,10 @@ const startBricks: Executor<'startBricks'> = async (context, step) => {
 	for (const result of results) if (result.status === 'rejected') throw result.reason;
 };
 
-/** Records the new brick in the state file, so that a restart finds it, and then starts it. */
-const startNewBrick = async (context: ChangeContext): Promise<void> => {
+/** Names the new brick in the state file before it holds any data, so that a restart finds it. */
+const recordNewBrick = async (context: ChangeContext): Promise<void> => {
 	const {node, to, from, change, brickDirectory: directory} = context;
-	if (directory === undefined) throw new Error('BUG: the brick is started before it was prepared');
+	if (directory === undefined) throw new Error('BUG: the brick is recorded before it was prepared');
 	await node.updateState(state => ({
 		format: 2,
 		filesystemId: to.filesystemId,
@@ -349,7 +349,11 @@ const startNewBrick = async (context: ChangeContext): Promise<void> => {
 		retired: state?.retired ?? null,
 		rejoinsAfter: state?.rejoinsAfter,
 	}));
-	await startBrickForChange(node, to);
+};
+
+const startNewBrick = async (context: ChangeContext): Promise<void> => {
+	if (context.isSeeded !== true) await recordNewBrick(context);
+	await startBrickForChange(context.node, context.to);
 };
 
 /** How long a change waits for heals behind the fence, while writers wait too. */
@@ -456,7 +460,16 @@ const stopHealing = async (context: ChangeContext, servers: readonly NodeUuid[])
 const finishSeed: Executor<'finishSeed'> = async context => {
 	const {node, to, progress} = context;
 	if (context.isNewBrickStarted === true) return;
-	context.isSeeded = await node.ports.seed?.finish(to, node.ports.now() - context.pausedAtMs!);
+	context.isSeeded = await node.ports.seed?.finish(
+		to,
+		node.ports.now() - context.pausedAtMs!,
+		async install =>
+			// The lock keeps the control loop from starting the recorded brick while it is still empty.
+			node.withBrickLock(async () => {
+				await recordNewBrick(context);
+				await install();
+			}),
+	);
 	if (context.isSeeded === false)
 		progress('note: self-heal will fill the new brick, because it could not be copied');
 };

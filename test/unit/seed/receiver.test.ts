@@ -40,13 +40,15 @@ const setUp = (t: ExecutionContext) => {
 	return {at, world, sender, receiver, copy};
 };
 
+const installAtOnce = async (install: () => Promise<void>): Promise<void> => install();
+
 test('installs the copy with the changes up to the fence, and leaves nothing else', async t => {
 	const {at, world, receiver, copy} = setUp(t);
 	world.down.add(uuidOf(1));
 	await copy();
 	fs.writeFileSync(at('source/f'), 'late');
 	world.isFenced = true;
-	t.true(await receiver.finish(TO, 0));
+	t.true(await receiver.finish(TO, 0, installAtOnce));
 	await receiver.discard();
 	t.is(fs.readFileSync(at('bricks/new/f'), 'utf8'), 'late');
 	t.deepEqual([fs.readdirSync(at('bricks')), fs.readdirSync(at('spool'))], [['new'], []]);
@@ -55,7 +57,7 @@ test('installs the copy with the changes up to the fence, and leaves nothing els
 test('installs nothing if the sender is not fenced', async t => {
 	const {at, world, receiver, copy} = setUp(t);
 	await copy();
-	t.false(await receiver.finish(TO, 0));
+	t.false(await receiver.finish(TO, 0, installAtOnce));
 	t.regex(world.messages.at(-1)!, /not fenced/);
 	await receiver.discard();
 	t.deepEqual(fs.readdirSync(at('bricks')), []);
@@ -65,7 +67,7 @@ test('installs nothing if the final pass would outlast the wait of the writers',
 	const {world, receiver, copy} = setUp(t);
 	await copy();
 	world.isFenced = true;
-	t.false(await receiver.finish(TO, WRITE_WAIT_MS - 1000));
+	t.false(await receiver.finish(TO, WRITE_WAIT_MS - 1000, installAtOnce));
 	t.regex(world.messages.at(-1)!, /longer than --write-wait/);
 });
 
@@ -76,7 +78,7 @@ test('starts again if the sender has lost its state, without files of the first 
 	fs.renameSync(at('source/f'), at('source/g'));
 	await copy();
 	world.isFenced = true;
-	t.true(await receiver.finish(TO, 0));
+	t.true(await receiver.finish(TO, 0, installAtOnce));
 	t.deepEqual(fs.readdirSync(at('bricks/new')), ['.glusterfs', 'g']);
 });
 
@@ -85,7 +87,7 @@ test('leaves the brick to self-heal if no server can send it', async t => {
 	world.down = new Set([uuidOf(1), uuidOf(2)]);
 	await copy();
 	t.deepEqual(fs.readdirSync(at('bricks')), []);
-	t.false(await receiver.finish(TO, 0));
+	t.false(await receiver.finish(TO, 0, installAtOnce));
 });
 
 test('serves two receivers at once', async t => {
@@ -97,5 +99,5 @@ test('serves two receivers at once', async t => {
 		new AbortController().signal,
 	);
 	world.isFenced = true;
-	t.true(await receiver.finish(TO, 0));
+	t.true(await receiver.finish(TO, 0, installAtOnce));
 });
