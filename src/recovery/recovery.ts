@@ -18,7 +18,6 @@ import {archiveBrick, describeArchive} from '../heal/local-brick.ts';
 import {becomeRetired} from '../heal/reconcile.ts';
 import {type ClusterObservation} from '../heal/reconfigure/plan.ts';
 import {switchOver, toRecoveredState} from '../heal/switch-mount.ts';
-import {type PeerClient} from '../http/peer-client.ts';
 import {decodeJson, sanitizeText} from '../membership/decode.ts';
 import {type FilesystemId, type NodeUuid, recoveryEpoch} from '../membership/ids.ts';
 import {MAX_REASON_LENGTH} from '../membership/reason.ts';
@@ -76,7 +75,13 @@ export interface RecoveryOptions {
 	readonly findReachableBricks: (set: ServerSet) => Promise<ReadonlySet<NodeUuid>>;
 	/** See `PeerClient.send`. */
 	readonly post: (peer: NodeUuid, path: string, body: object, timeoutMs: number) => Promise<unknown>;
-	readonly download: PeerClient['download'];
+	/** See `PeerClient.download`. */
+	readonly download: (
+		peer: NodeUuid,
+		path: string,
+		body: object,
+		options: {readonly file: string; readonly signal: AbortSignal},
+	) => Promise<void>;
 	/** `work` holds the fetched trees during a recovery, and is deleted afterwards. */
 	readonly directories: {
 		readonly mirror: string;

@@ -98,13 +98,10 @@ export const PLANTED_BUGS = {
 		Object.assign(ports, {atStep});
 	},
 	'a brick counts as complete although its copy failed'({node: {ports}}) {
-		wrap(
-			ports.seed!,
-			'finish',
-			finish =>
-				async (...args) =>
-					finish(...args).then(() => true),
-		);
+		wrap(ports.seed!, 'finish', finish => async (set, pausedMs, commit) => {
+			if (!(await finish(set, pausedMs, commit))) await commit(async () => Promise.resolve());
+			return true;
+		});
 	},
 	'the set record is written to one brick instead of a quorum'(daemon) {
 		wrapWrites(daemon, (client, write) => (path, entry) => {
