@@ -2,6 +2,7 @@
 import {accessSync, closeSync, constants, openSync} from 'node:fs';
 import {basename, dirname} from 'node:path';
 import {pathToFileURL} from 'node:url';
+import {switchUser} from '../posix/drop-privileges.ts';
 import {dieWithParent, setDumpable} from '../posix/prctl.ts';
 import {type RunnerReply, type RunnerJob, type RunnerSetup} from './runners.ts';
 import {formatAccessProblem, getTreeSuffix} from './validator-access.ts';
@@ -62,9 +63,7 @@ const descriptorPath = (fd: number): string => `/proc/${process.pid}/fd/${fd}`;
  */
 const dropPrivileges = ({uid, gid}: UserIds): void => {
 	try {
-		process.setgroups!([]);
-		process.setgid!(gid);
-		process.setuid!(uid);
+		switchUser(uid, gid);
 	} catch (error) {
 		throw new Error(`cannot switch to validator-user ${uid}:${gid}: ${describeThrown(error)}`, {
 			cause: error,

@@ -2,6 +2,7 @@
 import {basename, dirname, extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {checkPatterns} from '../util/globs.ts';
+import {NO_IO_URING} from '../posix/drop-privileges.ts';
 import {spawnSandboxed, type SandboxedProcess, type SandboxExit} from '../subprocess/sandbox.ts';
 import {withTimeout} from '../util/wait.ts';
 import {parseCommandPatterns, type PluginFile} from './folder.ts';
@@ -199,7 +200,7 @@ const moduleArgv = (
 	{path: file, isReachableByAll}: TrustedPath,
 	user: UnprivilegedUser | undefined,
 ): string[] => [
-	...(user === undefined ? [] : ['setpriv', '--no-new-privs', '--']),
+	...(user === undefined ? [] : ['setpriv', '--no-new-privs', '--', 'env', NO_IO_URING]),
 	process.execPath,
 	'--no-warnings',
 	`--max-old-space-size=${HEAP_MAX_MIB}`,
