@@ -22,8 +22,8 @@ const LIST_BYTES = 65536;
 /** PATH_MAX, linux/limits.h. */
 const TARGET_BYTES = 4096;
 
-/** Converts a name to a NUL-terminated string. */
-export const toCString = (name: BytePath): CString => cstring(pathToBytes(name));
+/** Converts a name to a NUL-terminated string. Unlike `cstring`, it uses Node's buffer pool, which tree walks need. */
+export const toCString = (name: BytePath): CString => Buffer.from(`${name}\0`, 'latin1').subarray(0, -1);
 
 /**
  * Returns a path to a name in an open directory.

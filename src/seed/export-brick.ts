@@ -10,9 +10,9 @@ import {orThrow} from '../backing/files.ts';
 import {encodeHeader, END_OF_ARCHIVE, getPadding} from '../backup/tar.ts';
 import {GLUSTERFS_DIRECTORY} from '../gluster/brick-tree.ts';
 import {classifySpace, RESERVE_BYTES} from '../membership/space.ts';
-import {getFileType, getIno} from '../mirror/record.ts';
+import {getFileType} from '../mirror/record.ts';
 import {toCString} from '../mirror/source.ts';
-import {Errno, systemError} from '../posix/errno.ts';
+import {Errno, isErrno, systemError} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT, AT_FDCWD} from '../posix/libc.ts';
 import {getdents64, parseDirents} from '../posix/names.ts';
@@ -22,16 +22,24 @@ import {digestEntry, statDescriptor} from './brick-entry.ts';
 import {type SeedSummary, type SeedTask, type SentEntry, SUMMARY_LENGTH_BYTES} from './protocol.ts';
 
 /**
- * The version of each path that the receiver has: its type, inode number and ctime on the brick's disk. The kernel
- * updates that ctime with every change of content, attributes, links or directory entries.
+ * An entry's type, inode number and ctime on the brick's disk. The kernel updates that ctime with every change of
+ * content, attributes, links or directory entries.
  */
-type Versions = Map<BytePath, string>;
+type Version = string;
+
+/** What the receiver has after a pass. */
+interface CopyState {
+	root: Version | undefined;
+	/** By directory: the name and the version of each entry, all joined by slashes. Strings load several times as fast as nested maps. */
+	readonly listings: Map<BytePath, string>;
+}
 
 /** The coarsest ctime is that of ext4 with small inodes, 1 s. A change within that time can leave the ctime as it is. */
 const RECENT_S = 2;
 /** Appended to the version of a recently changed entry, so that the next pass sends it again. */
 const RECENT = '?';
 const DIRECTORY = 'd';
+const FILE = 'f';
 
 const BATCH_BYTES = 1 << 20;
 const HANDLES = assumeBytePath(GLUSTERFS_DIRECTORY);
@@ -39,21 +47,56 @@ const DOT = assumeBytePath('.');
 /** The other entries of `.glusterfs` (indices, changelogs, unlinked files) are about one brick only. */
 const HANDLE_DIRECTORY = /^[\da-f]{2}$/;
 
-const formatVersion = (attributes: Buffer): string =>
-	`${getFileType(attributes) === S_IFDIR ? DIRECTORY : ''}${getIno(attributes)} ${attributes.toString('hex', STATX.ctimeSec, STATX.ctimeNsec + 4)}`;
+const formatVersion = (attributes: Buffer): Version =>
+	(getFileType(attributes) === S_IFDIR ? DIRECTORY : FILE) +
+	attributes.toString('hex', STATX.ino, STATX.ino + 8) +
+	attributes.toString('hex', STATX.ctimeSec, STATX.ctimeNsec + 4);
+
+const isDirectory = (version: Version | undefined): boolean => version?.startsWith(DIRECTORY) === true;
+
+const parseListing = (listing = ''): Map<BytePath, Version> => {
+	const fields = listing.split('/');
+	const entries = new Map<BytePath, Version>();
+	for (let at = 0; at + 1 < fields.length; at += 2) entries.set(assumeBytePath(fields[at]!), fields[at + 1]!);
+	return entries;
+};
 
 /** Whether a call failed because the name was removed or replaced meanwhile. */
 const isRace = (result: number): boolean =>
 	result === Errno.ENOENT || result === Errno.ENOTDIR || result === Errno.ELOOP;
 
+/** Returns undefined if the name was removed meanwhile. */
+const withOpened = <T>(
+	parent: number,
+	name: BytePath,
+	flags: number,
+	use: (fd: number) => T,
+): T | undefined => {
+	const fd = openat(parent, toCString(name), flags | O.NOFOLLOW | O.CLOEXEC);
+	if (isRace(fd)) return undefined;
+	orThrow(fd, 'open');
+	try {
+		return use(fd);
+	} finally {
+		close(fd);
+	}
+};
+
 const records = Buffer.allocUnsafe(65_536);
 
-const listNames = (directory: number): BytePath[] => {
-	const names: BytePath[] = [];
-	for (let size; (size = getdents64(directory, records)) !== 0 && !isRace(size);)
-		for (const [name] of parseDirents(records, orThrow(size, 'getdents'))) names.push(toBytePath(name));
+/** Lists the names that are copied. */
+const listNames = (directory: number, path: BytePath): BytePath[] => {
 	// A name that is removed and created again can be listed twice.
-	return [...new Set(names)].filter(name => name !== '.' && name !== '..');
+	const names = new Set<BytePath>();
+	withOpened(directory, DOT, O.RDONLY, fd => {
+		for (let size; (size = getdents64(fd, records)) !== 0 && !isRace(size);)
+			for (const [name] of parseDirents(records, orThrow(size, 'getdents'))) names.add(toBytePath(name));
+	});
+	return [...names].filter(name =>
+		path === HANDLES
+			? HANDLE_DIRECTORY.test(name)
+			: name !== '.' && name !== '..' && joinPath(path, name) !== HANDLES,
+	);
 };
 
 /** Writes a file in batches, without taking the reserve of a brick on the same disk. */
@@ -87,64 +130,92 @@ class ArchiveFile {
 	}
 }
 
-/** One walk over the brick. */
+/**
+ * One walk over the brick. Writers wait for the final pass, so it makes as few calls as it can: a directory whose
+ * version is unchanged has the same names for the same inodes, and an inode with several names needs only one stat.
+ */
 class ExportPass {
-	readonly versions: Versions = new Map();
+	readonly state: CopyState = {root: undefined, listings: new Map()};
 	readonly sent: SentEntry[] = [];
-	readonly #previous: Versions;
+	/** The paths that are gone or will be replaced. A directory that is still one stays, with its unchanged entries. */
+	readonly removed: BytePath[] = [];
+	readonly #previous: CopyState;
 	readonly #archive: ArchiveFile;
 	readonly #recentFromS = BigInt(Math.floor(Date.now() / 1000) - RECENT_S);
-	/** By version: the first path of each file, and whether this pass replaces the receiver's inode. */
-	readonly #firstPaths = new Map<string, {readonly path: BytePath; readonly isSent: boolean}>();
+	/** The first path of each file seen so far, and whether this pass replaces the receiver's inode. */
+	readonly #firstPaths = new Map<Version, {readonly path: BytePath; readonly isSent: boolean}>();
 	readonly #attributes = Buffer.alloc(STATX_SIZE);
 
-	constructor(previous: Versions, archive: ArchiveFile) {
+	constructor(previous: CopyState, archive: ArchiveFile) {
 		this.#previous = previous;
 		this.#archive = archive;
 	}
 
-	/** @param name For the root, the absolute path. */
-	visit(parent: number, name: BytePath, path: BytePath): void {
-		const result = statx(parent, toCString(name), AT.SYMLINK_NOFOLLOW, this.#attributes);
-		if (isRace(result) && path !== '') return;
-		orThrow(result, 'statx');
-		const version = formatVersion(this.#attributes);
-		const first = this.#firstPaths.get(version);
-		if (this.#previous.get(path) !== version || first?.isSent === true) {
-			this.#withOpened(parent, name, O.PATH, fd => this.#send(fd, path));
-			return;
-		}
-		this.versions.set(path, version);
-		if (version.startsWith(DIRECTORY)) this.#visitChildren(parent, name, path);
-		else if (first === undefined) this.#firstPaths.set(version, {path, isSent: false});
+	/** @throws The system error, also ENOENT if the brick or its `.glusterfs` is missing. */
+	run(brick: string): void {
+		this.state.root = withOpened(AT_FDCWD, toBytePath(Buffer.from(brick)), O.PATH, fd =>
+			this.#visit(fd, '', this.#previous.root),
+		);
+		if (!this.state.listings.has(HANDLES)) throw systemError('ENOENT', `${brick} is not a brick`);
 	}
 
-	#withOpened(parent: number, name: BytePath, flags: number, use: (fd: number) => void): void {
-		const fd = openat(parent, toCString(name), flags | O.NOFOLLOW | O.CLOEXEC);
-		if (isRace(fd)) return;
-		orThrow(fd, 'open');
-		try {
-			use(fd);
-		} finally {
-			close(fd);
-		}
-	}
-
-	#visitChildren(parent: number, name: BytePath, path: BytePath): void {
-		this.#withOpened(parent, name, O.RDONLY | O.DIRECTORY, directory => {
-			// The handles come first, so that the files of a renamed directory are sent as links to them.
-			if (path === '') this.#visitChildren(directory, HANDLES, HANDLES);
-			for (const each of listNames(directory))
-				if (path === HANDLES ? HANDLE_DIRECTORY.test(each) : joinPath(path, each) !== HANDLES)
-					this.visit(directory, each, joinPath(path, each));
-		});
-	}
-
-	#send(fd: number, path: BytePath): void {
+	/**
+	 * @param known The version that the receiver has at this path.
+	 * @returns The version that it has after this pass.
+	 */
+	#visit(fd: number, path: BytePath, known: Version | undefined): Version {
 		const attributes = statDescriptor(fd);
 		const version = formatVersion(attributes);
-		const isRecent = attributes.readBigInt64LE(STATX.ctimeSec) >= this.#recentFromS;
-		this.versions.set(path, isRecent ? version + RECENT : version);
+		const isSameDirectory = isDirectory(version) && version === known;
+		if (known !== undefined && !(isDirectory(known) && isDirectory(version))) this.#remove(path, known);
+		if (!isSameDirectory) this.#send(fd, path, attributes, version);
+		// The handles come first, so that the files of a renamed directory are sent as links to them.
+		if (path === '') withOpened(fd, HANDLES, O.PATH, handles => this.#visitEntries(handles, HANDLES, false));
+		if (isDirectory(version)) this.#visitEntries(fd, path, isSameDirectory);
+		const isRecent = !isSameDirectory && attributes.readBigInt64LE(STATX.ctimeSec) >= this.#recentFromS;
+		return isRecent ? version + RECENT : version;
+	}
+
+	#visitEntries(directory: number, path: BytePath, isSameDirectory: boolean): void {
+		const before = parseListing(this.#previous.listings.get(path));
+		const fields: string[] = [];
+		for (const name of isSameDirectory ? [...before.keys()] : listNames(directory, path)) {
+			const [entryPath, known] = [joinPath(path, name), before.get(name)];
+			const version = this.#isSameFile({directory, name, path: entryPath}, known, isSameDirectory)
+				? known
+				: withOpened(directory, name, O.PATH, fd => this.#visit(fd, entryPath, known));
+			if (version === undefined) continue;
+			before.delete(name);
+			fields.push(name, version);
+		}
+		for (const [name, known] of before) this.#remove(joinPath(path, name), known);
+		this.state.listings.set(path, fields.join('/'));
+	}
+
+	/** Whether the entry is not a directory, and the receiver's inode for it can stay. */
+	#isSameFile(
+		{directory, name, path}: {readonly directory: number; readonly name: BytePath; readonly path: BytePath},
+		known: Version | undefined,
+		isSameDirectory: boolean,
+	): boolean {
+		if (known === undefined || isDirectory(known)) return false;
+		const first = this.#firstPaths.get(known);
+		if (first?.isSent === true) return false;
+		if (first !== undefined && isSameDirectory) return true;
+		const result = statx(directory, toCString(name), AT.SYMLINK_NOFOLLOW, this.#attributes);
+		if (isErrno(result) || formatVersion(this.#attributes) !== known) return false;
+		if (first === undefined) this.#firstPaths.set(known, {path, isSent: false});
+		return true;
+	}
+
+	#remove(path: BytePath, known: Version): void {
+		this.removed.push(path);
+		if (!isDirectory(known)) return;
+		for (const [name, version] of parseListing(this.#previous.listings.get(path)))
+			this.#remove(joinPath(path, name), version);
+	}
+
+	#send(fd: number, path: BytePath, attributes: Buffer, version: Version): void {
 		const name = `./${path}`;
 		const linkOf = this.#firstPaths.get(version)?.path;
 		if (linkOf !== undefined) {
@@ -163,19 +234,9 @@ class ExportPass {
 		});
 		this.#archive.write(getPadding(size));
 		this.sent.push({path, digest});
-		if (version.startsWith(DIRECTORY)) this.#visitChildren(fd, DOT, path);
-		else this.#firstPaths.set(version, {path, isSent: true});
+		if (!isDirectory(version)) this.#firstPaths.set(version, {path, isSent: true});
 	}
 }
-
-/** Lists the paths that are gone or will be replaced. A directory that is still one stays, with its unchanged entries. */
-const listRemoved = (previous: Versions, {versions}: ExportPass, sent: ReadonlySet<BytePath>): BytePath[] =>
-	[...previous].flatMap(([path, before]) => {
-		const now = versions.get(path);
-		const stays =
-			now !== undefined && (!sent.has(path) || (now.startsWith(DIRECTORY) && before.startsWith(DIRECTORY)));
-		return stays ? [] : [path];
-	});
 
 /**
  * Writes the reply for one pass (protocol.ts). If the brick does not change during the call, applying the reply makes
@@ -185,21 +246,20 @@ const listRemoved = (previous: Versions, {versions}: ExportPass, sent: ReadonlyS
  */
 export const exportBrick = ({brick, archive, previous, next}: SeedTask & {kind: 'export'}): number => {
 	// Only this function writes the file.
-	const before =
-		previous === undefined ? new Map<BytePath, string>() : (deserialize(readFileSync(previous)) as Versions);
+	const before: CopyState =
+		previous === undefined
+			? {root: undefined, listings: new Map()}
+			: (deserialize(readFileSync(previous)) as CopyState);
 	const file = new ArchiveFile(archive);
 	const pass = new ExportPass(before, file);
-	pass.visit(AT_FDCWD, toBytePath(Buffer.from(brick)), '');
-	const {sent} = pass;
-	const summary: SeedSummary = {
-		removed: listRemoved(before, pass, new Set(sent.map(({path}) => path))),
-		sent,
-	};
+	pass.run(brick);
+	const {removed, sent} = pass;
+	const summary: SeedSummary = {removed, sent};
 	const json = Buffer.from(JSON.stringify(summary));
 	const length = Buffer.alloc(SUMMARY_LENGTH_BYTES);
 	length.writeUInt32BE(json.length);
 	file.write(END_OF_ARCHIVE, json, length);
 	file.end();
-	if (next !== undefined) writeFileSync(next, serialize(pass.versions), {mode: 0o600});
+	if (next !== undefined) writeFileSync(next, serialize(pass.state), {mode: 0o600});
 	return sent.length;
 };

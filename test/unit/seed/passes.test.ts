@@ -132,6 +132,12 @@ test('a later pass removes an extended attribute of a directory', async t => {
 	bricks.assertIdentical(t);
 });
 
+test('refuses a source without `.glusterfs`, whose copy would lose all handles', t => {
+	const bricks = new Bricks(t);
+	bricks.shell('rm -r .glusterfs');
+	t.throws(() => bricks.export(), {message: /is not a brick/});
+});
+
 const CHURN = `const fs = require('node:fs');
 const pick = () => Array.from({length: 1 + Math.random() * 3}, () => 'abc'[Math.floor(Math.random() * 3)]).join('/');
 const changes = [

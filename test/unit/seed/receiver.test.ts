@@ -18,7 +18,7 @@ const setUp = (t: ExecutionContext) => {
 	const scratch = fs.mkdtempSync(join(tmpdir(), 'hekafs-seed-'));
 	t.teardown(() => fs.rmSync(scratch, {recursive: true}));
 	const at = (path: string): string => join(scratch, path);
-	fs.mkdirSync(at('source'));
+	fs.mkdirSync(at('source/.glusterfs'), {recursive: true});
 	fs.writeFileSync(at('source/f'), 'early');
 	const world = {isFenced: false, down: new Set<string>(), messages: [] as string[]};
 	// The sender reads only these fields.
