@@ -84,7 +84,9 @@ async function* withClientTimes(
 			statx.writeBigInt64LE(times.mtime.sec, STATX.mtimeSec);
 			statx.writeUInt32LE(times.mtime.nsec, STATX.mtimeNsec);
 		} else if (toScannedFile(statx).kind === 'file')
-			onDefect(`${quotePath(entry.path)} was never healed, and may be empty`);
+			onDefect(
+				`${quotePath(entry.path)} was never healed and may be empty, or the brick was copied without its extended attributes (use cp -a as root)`,
+			);
 		yield {...entry, statx};
 	}
 }

@@ -20,7 +20,7 @@ test("reads an archived brick without GlusterFS' directories, and names files th
 	const summary = await scanSource(await identifyArchived(brick.tree));
 	t.deepEqual([...decodeManifest(summary.manifest).keys()], ['', '.glusterfs-notes']);
 	t.like(summary, {kind: 'brick', omitted: 1});
-	t.regex(summary.defects[0]!, /^".glusterfs-notes" was never healed/);
+	t.regex(summary.defects[0]!, /^".glusterfs-notes" was never healed.*cp -a/);
 });
 
 test('lists and reads an archived mirror, whose checksums are comparable with those of a brick', async t => {
