@@ -44,7 +44,7 @@ const fitsField = (value: number, width: number): boolean => value >= 0 && value
 
 /** Encodes a ustar header. Values that do not fit are cut off or zeroed; an extended header must override them. */
 const encodeBlock = ({name, type, mode, uid, gid, size, mtime, target = ''}: TarMember): Buffer => {
-	const block = Buffer.alloc(BLOCK);
+	const block = Buffer.allocUnsafe(BLOCK).fill(0);
 	const writeOctal = (value: number, offset: number, width: number): void =>
 		void block.write((fitsField(value, width) ? value : 0).toString(8).padStart(width - 1, '0'), offset);
 	block.write(name, 0, NAME_BYTES, 'latin1');
@@ -97,14 +97,8 @@ export const encodeHeader = (member: TarMember): readonly Buffer[] => {
 	const records = Buffer.from(encodeRecords(member), 'latin1');
 	if (records.length === 0) return [encodeBlock(member)];
 	const {length: size} = records;
-	const extended = encodeBlock({
-		...member,
-		name: './PaxHeader',
-		type: 'extended',
-		mode: 0o600,
-		size,
-		target: '',
-	});
+	const {uid, gid, mtime} = member;
+	const extended = encodeBlock({name: './PaxHeader', type: 'extended', mode: 0o600, uid, gid, size, mtime});
 	return [extended, records, getPadding(size), encodeBlock(member)];
 };
 

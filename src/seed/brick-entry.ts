@@ -70,11 +70,11 @@ export interface EntrySink {
  * @throws Error for a socket or a device; the system error.
  */
 export const digestEntry = (fd: number, attributes: Buffer, sink?: EntrySink): string => {
-	const {kind, mode, uid, gid, mtime, ...file} = toScannedFile(attributes);
+	const {kind, mode, uid, gid, mtime, size: fileSize} = toScannedFile(attributes);
 	if (kind === 'other' && getFileType(attributes) !== S_IFIFO)
 		throw new Error('the filesystem contains a socket or a device');
 	const type = kind === 'other' ? 'fifo' : kind;
-	const size = type === 'file' ? file.size : 0;
+	const size = type === 'file' ? fileSize : 0;
 	const target =
 		type === 'symlink'
 			? scratch.toString('latin1', 0, orThrow(readlinkat(fd, SELF, scratch), 'readlink'))
