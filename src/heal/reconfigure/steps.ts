@@ -2,7 +2,7 @@
  * Implements the steps of a server set change. plan-serve.ts and plan-retire.ts define which steps run, and in which
  * order.
  */
-import {describeError, HekafsError} from '../../errors.ts';
+import {describeError, getErrorCode, HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {hasQuorum, isSameSet, type ServerSet, computeSetId} from '../../membership/server-set.ts';
@@ -195,6 +195,10 @@ const countHealsUnderLock = async (
 	const start = now();
 	for (;;) {
 		const heals = await context.node.ports.bricks.countHeals(set).catch((error: unknown) => {
+			// glfsheal cannot list thousands of entries for a dead server in time. Only a split brain would matter, and
+			// `requireHealed` finds that too, as blame among the remaining servers.
+			if (pendingAllowed && getErrorCode(error) === 'HEKAFS_TIMEOUT')
+				return {pending: 0, splitBrain: 0, unreachable: 1};
 			// On an overloaded machine, a running brick may time out.
 			if (now() - start > COUNT_RETRY_LIMIT_MS) throw error;
 			return undefined;
@@ -471,7 +475,7 @@ const finishSeed: Executor<'finishSeed'> = async context => {
 			}),
 	);
 	if (context.isSeeded === false)
-		progress('note: self-heal will fill the new brick, because it could not be copied');
+		progress("note: self-heal will fill the new brick, because it could not be copied; see hekafsd's log");
 };
 
 /** Marks an empty new brick on the bricks that will fill it. Each server confirms the mark on its own brick. */

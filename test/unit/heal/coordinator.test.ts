@@ -1,4 +1,5 @@
 import test from 'ava';
+import {HekafsError} from '../../../src/errors.ts';
 import {isStable, waitUntilStable, waitUntilFilled} from '../../../src/heal/reconfigure/coordinator.ts';
 import {type Controller} from '../../../src/heal/controller.ts';
 import {type ControllerState} from '../../../src/heal/controller-state.ts';
@@ -134,6 +135,18 @@ test('completes a join although the self-heal daemon starts late', async t => {
 	await run.require({kind: 'serve', node: 3});
 	await run.awaitConvergence();
 	t.deepEqual(run.servers(), [1, 2, 3]);
+});
+
+test('retires a dead server although its pending heals are too many to count', async t => {
+	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2, 3]});
+	await run.awaitConvergence();
+	run.cluster.powerOff(3);
+	await run.advance(60_000);
+	const countHeals = async (): Promise<never> =>
+		Promise.reject(new HekafsError('HEKAFS_TIMEOUT', 'glfsheal timed out'));
+	Object.assign(run.cluster.daemon(1).node.ports.bricks, {countHeals});
+	await run.require({kind: 'retire', node: 1, subject: 3});
+	t.is(run.cluster.machine(1).state?.set.servers.length, 2);
 });
 
 /** Makes this node's changes fail at the steps for which `shouldFail` is true. */
