@@ -30,6 +30,7 @@ import {type HealSummary, type OverlayControl, systemClock} from '../heal/ports.
 import {DaemonControl, type Reloader} from '../http/control-handlers.ts';
 import {findLatestVersions} from '../http/history-queries.ts';
 import {PageSource} from '../http/page/source.ts';
+import {handleInspectRequest} from '../heal/reconfigure/inspect-bricks.ts';
 import {PeerClient, createPeerPort as peerPortOf} from '../http/peer-client.ts';
 import {Reporter} from '../http/reporter.ts';
 import {type HttpServer, startHttpServer} from '../http/server.ts';
@@ -67,7 +68,7 @@ import {chooseOwnAddress, determineNodeUuid, UuidWatcher} from './identity.ts';
 import {takeInstanceLock} from './instance-lock.ts';
 import {createLockListing} from './lock-listing.ts';
 import {createStderrLogger} from './log-line.ts';
-import {createBrickReceiver, createSeedDownload, createSeedHandlers} from './seeds.ts';
+import {createBrickReceiver, createInspectSender, createSeedDownload, createSeedHandlers} from './seeds.ts';
 import {Cleanup, stopComponents} from './shutdown.ts';
 
 /**
@@ -397,6 +398,7 @@ const buildComponents = (
 		discover: async () => discovery.pollAll(),
 		resolveOwnAddress: async findings => config.address ?? chooseOwnAddress(self, findings),
 		requireIdentical: async requester => scrubber.requireIdentical(requester),
+		inspect: createInspectSender(node, gluster, client),
 	});
 	const rollbackDetector: RollbackDetector = new RollbackDetector({
 		node,
@@ -730,6 +732,7 @@ export const startDaemon = async (
 			scrub: async request => components.scrubber.handleRequest(request),
 			recovery: createRecovery(config, components),
 			snapshots: createSnapshots(config, slot),
+			inspect: async request => handleInspectRequest(components.gluster.inspector, node.state, request),
 			seeds: createSeedHandlers(config, node, () => slot.mirror),
 			locks: createLockListing(config, components, slot, async (...request) =>
 				components.client.send(...request),

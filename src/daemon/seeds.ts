@@ -1,10 +1,11 @@
-/** Wires the transfers that give a new node its first mirror, and a new server its brick. */
+/** Wires the transfers that give a new node its first mirror, and a new server its brick, and the inspection before it. */
 import path from 'node:path';
 import {describeError, HekafsError} from '../errors.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {type GlusterPorts} from '../heal/gluster-ports.ts';
+import {handleInspectRequest, type InspectOptions} from '../heal/reconfigure/inspect-bricks.ts';
 import {type PeerClient} from '../http/peer-client.ts';
-import {PEER_PATHS} from '../http/peer-requests.ts';
+import {parseInspectReply, PEER_PATHS} from '../http/peer-requests.ts';
 import {type RouteHandlers} from '../http/routes.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {hasServer} from '../membership/server-set.ts';
@@ -73,6 +74,16 @@ export const createBrickReceiver = (
 	void receiver.discard();
 	return receiver;
 };
+
+const INSPECT_TIMEOUT_MS = 8000;
+
+/** Creates the function that requests an inspection from a server, which may be this node. */
+export const createInspectSender =
+	(node: ControllerState, {inspector}: GlusterPorts, client: PeerClient): InspectOptions['request'] =>
+	async (server, request) =>
+		server === node.self
+			? handleInspectRequest(inspector, node.state, request)
+			: parseInspectReply(await client.send(server, PEER_PATHS.inspect, request, INSPECT_TIMEOUT_MS));
 
 /** Creates the handlers that send this node's mirror and brick. */
 export const createSeedHandlers = (

@@ -7,7 +7,7 @@ import {getErrorCode, HekafsError} from '../errors.ts';
 import {Errno, errnoName, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
 import {lgetxattr, lremovexattr} from '../posix/pooled.ts';
-import {readIndex, walkDirectories} from './brick-tree.ts';
+import {type InspectedDirectories, readIndex, walkDirectories} from './brick-tree.ts';
 import {type ClientMount, mountGeneration, parseReplicateState, REPLICATE_META} from './client-mount.ts';
 
 const MAX_VALUE_BYTES = 256;
@@ -40,28 +40,34 @@ export const countBlame = async (directory: string, clientNames: readonly string
 };
 
 /**
+ * Removes a file's pending counters for one server.
+ * @param clientName `cfs-<uuid>`.
+ * @throws The system error.
+ */
+export const removeBlame = async (file: Buffer, clientName: string): Promise<void> => {
+	const result = await lremovexattr(cstring(file), cstring(`trusted.afr.${clientName}`));
+	if (result < 0 && result !== Errno.ENODATA)
+		throw systemError(errnoName(result), `removexattr of ${file.toString()}`);
+};
+
+/**
  * Clears all pending counters for a server that rejoins with an empty brick. The brick must be stopped.
  * GlusterFS heals a new brick entry by entry, and indexes each file it creates as pending until the content is healed.
  * It skips that step for a file that already blames the server, even if the index entry is long gone. Such files
  * stayed empty with no heal pending (observed in GlusterFS 10.3).
  * @param directory The brick directory.
  * @param clientName The server's client translator name: `cfs-<uuid>`.
- * @returns The number of files and directories that blamed the server.
+ * @param inspected Directories whose entries are known not to blame the server.
  * @throws The system error. Leftover counters would leave files empty on the new brick.
  */
-export const clearBlame = async (directory: string, clientName: string): Promise<number> => {
-	const attribute = cstring(`trusted.afr.${clientName}`);
-	let cleared = 0;
-	const clear = async (path: Buffer): Promise<void> => {
-		const result = await lremovexattr(cstring(path), attribute);
-		if (result >= 0) cleared++;
-		else if (result !== Errno.ENODATA)
-			throw systemError(errnoName(result), `removexattr of ${path.toString()}`);
-	};
-	await clear(Buffer.from(directory));
-	for await (const {path, entries} of walkDirectories(directory, {strict: true}))
-		for (const {name} of entries) await clear(entryPath(path, name));
-	return cleared;
+export const clearBlame = async (
+	directory: string,
+	clientName: string,
+	inspected?: InspectedDirectories,
+): Promise<void> => {
+	await removeBlame(Buffer.from(directory), clientName);
+	for await (const {path, entries} of walkDirectories(directory, {strict: true, inspected}))
+		for (const {name} of entries) await removeBlame(entryPath(path, name), clientName);
 };
 
 export interface MarkOptions {

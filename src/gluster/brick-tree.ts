@@ -1,13 +1,37 @@
 /** Reads a brick directly from disk: its directory tree, and GlusterFS' indices of files that may need healing. */
-import {type Dirent} from 'node:fs';
+import {type BigIntStats, type Dirent} from 'node:fs';
 import {lstat, readdir} from 'node:fs/promises';
 import {join} from 'node:path';
 import {setImmediate as yieldToEventLoop} from 'node:timers/promises';
 import {entryPath} from '../backing/beneath.ts';
 import {hasErrorCode} from '../posix/errno.ts';
+import {type BytePath, toBytePath} from '../util/byte-path.ts';
 
 /** GlusterFS' internal directory at the top of a brick. */
 export const GLUSTERFS_DIRECTORY = '.glusterfs';
+
+/** The coarsest ctime is that of ext4 with small inodes, 1 s. A change within this time can leave a ctime as it is. */
+export const RECENT_CTIME_S = 2;
+
+/** A directory whose entries needed no repair when it had this version. */
+export interface InspectedDirectory {
+	readonly version: string;
+	readonly subdirectories: readonly Buffer[];
+}
+
+/** By absolute path; see brick-inspector.ts. */
+export type InspectedDirectories = ReadonlyMap<BytePath, InspectedDirectory>;
+
+/** Returns a string that changes whenever the directory gains or loses an entry. */
+export const formatDirectoryVersion = ({ino, ctimeNs}: BigIntStats): string => `${ino} ${ctimeNs}`;
+
+/** Whether a path still refers to an inspected directory, with the same entries. Never rejects. */
+export const isUnchangedSince = async (
+	path: Buffer,
+	known: InspectedDirectory | undefined,
+): Promise<boolean> =>
+	known !== undefined &&
+	known.version === (await lstat(path, {bigint: true}).then(formatDirectoryVersion, () => undefined));
 
 interface BrickDirectory {
 	readonly path: Buffer;
@@ -19,14 +43,24 @@ interface BrickDirectory {
  * @param brick The brick directory.
  * @param strict Throw the system error if a directory cannot be read. By default it appears empty, since it may have
  *   been removed during the walk.
+ * @param inspected These directories appear empty if they are unchanged. Their subdirectories are still yielded.
  */
 export const walkDirectories = async function* (
 	brick: string,
-	{strict = false} = {},
+	{
+		strict = false,
+		inspected,
+	}: {readonly strict?: boolean; readonly inspected?: InspectedDirectories | undefined} = {},
 ): AsyncGenerator<BrickDirectory> {
 	const top = Buffer.from(brick);
 	const pending: Buffer[] = [top];
 	for (let path = pending.pop(); path !== undefined; path = pending.pop()) {
+		const known = inspected?.get(toBytePath(path));
+		if (await isUnchangedSince(path, known)) {
+			yield {path, entries: []};
+			for (const name of known!.subdirectories) pending.push(entryPath(path, name));
+			continue;
+		}
 		const listing = readdir(path, {encoding: 'buffer', withFileTypes: true});
 		const found = await (strict ? listing : listing.catch(() => []));
 		const entries =

@@ -13,6 +13,7 @@ import {
 	walkDirectories,
 	getHandlePath,
 	type IndexedFile,
+	type InspectedDirectories,
 	readIndex,
 	type IndexName,
 	INDICES_DIRECTORY,
@@ -142,10 +143,11 @@ export class DirtyFlags {
 	/**
 	 * Clears all dirty flags. The brick must be stopped, so that no transaction is in progress.
 	 * @param brick The brick directory.
+	 * @param inspected Saves listing these directories.
 	 */
-	async clearAll(brick: string): Promise<void> {
+	async clearAll(brick: string, inspected?: InspectedDirectories): Promise<void> {
 		// Walk all directories: on a full disk, GlusterFS can set a flag without indexing the directory.
-		for await (const {path} of walkDirectories(brick)) {
+		for await (const {path} of walkDirectories(brick, {inspected})) {
 			const count = await readDirtyCount(path);
 			if (count !== 0) await this.#clear(brick, path, count);
 		}
@@ -242,12 +244,18 @@ const createHandle = async (brick: string, file: Buffer, gfid: string): Promise<
 	);
 };
 
+/** Whether an entry of a brick lacks its gfid or its handle. True if that is unknown. */
+export const mayBePartialCreate = async (file: Buffer): Promise<boolean> => {
+	const found = await lstat(file).catch(() => undefined);
+	// A file with a handle has at least two links. A directory's handle is a symbolic link.
+	return found?.isDirectory() === true ? (await readGfid(file)) == null : (found?.nlink ?? 1) === 1;
+};
+
 /** Repairs one partially created file. Returns whether it needed repair. */
 const repairPartialCreate = async (brick: string, file: Buffer, minAgeMs: number): Promise<boolean> => {
+	if (!(await mayBePartialCreate(file))) return false;
 	const found = await lstat(file).catch(() => undefined);
 	if (found === undefined || Date.now() - found.ctimeMs < minAgeMs) return false;
-	// A file with a handle has at least two links. A directory's handle is a symbolic link.
-	if (!found.isDirectory() && found.nlink > 1) return false;
 	const gfid = await readGfid(file);
 	if (gfid === undefined) return false;
 	if (gfid !== null) return !found.isDirectory() && createHandle(brick, file, gfid);
@@ -287,12 +295,17 @@ const removeOrphanedHandles = async (brick: string, minAgeMs: number): Promise<n
  * - A handle that is pending heal but has no file is removed.
  * @param brick The brick directory.
  * @param minAgeMs Younger files are skipped. Use 0 for a stopped brick, and RUNNING_MIN_AGE_MS otherwise.
+ * @param inspected Directories that are known to have no partial creates.
  * @returns The number of files and directories completed or removed.
  * @throws The system error if the disk is still full.
  */
-export const repairPartialCreates = async (brick: string, minAgeMs: number): Promise<number> => {
+export const repairPartialCreates = async (
+	brick: string,
+	minAgeMs: number,
+	inspected?: InspectedDirectories,
+): Promise<number> => {
 	let repaired = await removeOrphanedHandles(brick, minAgeMs);
-	for await (const {path: directory, entries} of walkDirectories(brick))
+	for await (const {path: directory, entries} of walkDirectories(brick, {inspected}))
 		for (const {name} of entries)
 			if (await repairPartialCreate(brick, entryPath(directory, name), minAgeMs)) repaired++;
 	return repaired;

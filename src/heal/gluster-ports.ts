@@ -24,6 +24,7 @@ import {
 	REPLICATE_META,
 } from '../gluster/client-mount.ts';
 import {isIndexEmpty} from '../gluster/brick-tree.ts';
+import {BrickInspector} from '../gluster/brick-inspector.ts';
 import {DirtyFlags, repairPartialCreates} from '../gluster/dirty-flags.ts';
 import {dropSavedIndex, restoreIndex, saveIndex} from '../gluster/saved-index.ts';
 import {countHeals, isShdRunning, startShd, stopShd} from '../gluster/self-heal.ts';
@@ -97,6 +98,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 	/** The dirty flags on the local brick. */
 	readonly dirtyFlags = new DirtyFlags();
 	readonly #options: GlusterPortsOptions;
+	readonly inspector = new BrickInspector();
 	#generation = 0;
 	/** The directory from `installCopy`, until a brick starts there. */
 	#unstartedCopy: string | undefined;
@@ -249,6 +251,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 	async start(set: ServerSet, directory: string): Promise<void> {
 		const isNewCopy = this.#unstartedCopy === directory;
 		this.#unstartedCopy = undefined;
+		const inspected = await this.inspector.beforeStart(directory, computeSetId(set));
 		await startBrick({
 			...this.#brickOptions(set, directory),
 			whileStopped: async () => {
@@ -259,10 +262,10 @@ export class GlusterPorts implements MountPort, BrickPort {
 				// Must precede clearing the dirty flags, which would make those directories the most recently changed ones.
 				await runOncePerBoot(this.#bootCheckFile, async () => this.dirtyFlags.markRecentAsSuspect(directory));
 				for (const {uuid} of set.servers) await restoreIndex(directory, clientName(uuid));
-				await this.dirtyFlags.clearAll(directory);
+				await this.dirtyFlags.clearAll(directory, inspected);
 				await makeSynchronous(directory);
 				// The brick may work even if the disk is still full. Heals that do not finish trigger another attempt.
-				await repairPartialCreates(directory, 0).catch(() => undefined);
+				await repairPartialCreates(directory, 0, inspected).catch(() => undefined);
 			},
 		});
 	}
@@ -309,8 +312,9 @@ export class GlusterPorts implements MountPort, BrickPort {
 	}
 
 	async dropBlame(directory: string, joining: NodeUuid): Promise<void> {
-		await dropSavedIndex(directory, clientName(joining));
-		await clearBlame(directory, clientName(joining));
+		const name = clientName(joining);
+		await dropSavedIndex(directory, name);
+		await clearBlame(directory, name, await this.inspector.getBlameless(directory, name));
 	}
 
 	async saveIndex(directory: string, leaving: NodeUuid): Promise<void> {

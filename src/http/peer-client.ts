@@ -37,7 +37,7 @@ const VOTE_TIMEOUT_MS = 8000;
 /** A server that polls all nodes may have to wait for the current round to end, and then for a hung node. */
 const FOR_ALL_TIMEOUT_MS = 2.5 * VOTE_TIMEOUT_MS;
 
-/** A download may pause for this long, including while the sender prepares the file. */
+/** A download fails after this long without data or an interim response. */
 const DOWNLOAD_STALL_MS = 60_000;
 
 const PATHS = {
@@ -131,7 +131,10 @@ export class PeerClient {
 					return createWriteStream(file, {mode: 0o600});
 				};
 				try {
-					const response = await connection.post(path, body, PEER_MAX_BODY_BYTES, openSink);
+					const response = await connection.post(path, body, PEER_MAX_BODY_BYTES, {
+						openSink,
+						onInterim: extend,
+					});
 					if (response.status !== 200) parseReply(response, endpoint);
 				} catch (error) {
 					if (!hasErrorCode(error, 'ENOSPC', 'EDQUOT')) throw error;

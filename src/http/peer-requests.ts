@@ -30,6 +30,7 @@ import {
 	type WithdrawalRequest,
 	withdrawalRequestSchema,
 } from '../membership/withdrawal.ts';
+import {type InspectReply, type InspectRequest} from '../heal/reconfigure/inspect-bricks.ts';
 import {type SeedRequest} from '../mirror/seed.ts';
 import {type BrickSeedRequest, brickSeedRequestSchema} from '../seed/protocol.ts';
 import {type ScrubRequest, scrubRequestSchema} from '../scrub/protocol.ts';
@@ -128,6 +129,7 @@ export const PEER_PATHS = {
 	retire: '/v1/peer/retire',
 	connections: '/v1/peer/connections',
 	withdrawal: '/v1/peer/withdrawal',
+	inspect: '/v1/peer/inspect',
 	mirror: '/v1/peer/mirror',
 	brick: '/v1/peer/brick',
 } as const;
@@ -211,6 +213,10 @@ export const parseConnectionsRequest = (body: Uint8Array): number =>
 export const parseWithdrawalRequest = (body: Uint8Array): WithdrawalRequest =>
 	parseBody(body, withdrawalRequestSchema);
 
+/** Parses an `inspect` request. */
+export const parseInspectRequest = (body: Uint8Array): InspectRequest =>
+	parseBody(body, z.object({session: z.uuid(), joining: nodeUuidSchema.optional()}));
+
 /** Parses a `mirror` request. */
 export const parseSeedRequest = (body: Uint8Array): SeedRequest =>
 	parseBody(body, z.object({filesystem: z.string(), limitBytes: z.number().nonnegative()}));
@@ -242,3 +248,7 @@ export const parseJoinReply = (reply: PeerReply): JoinReply =>
 /** Parses the reply to a `withdrawal` request. */
 export const parseWithdrawalReply = (reply: PeerReply): WithdrawalReply =>
 	parseReply(reply, withdrawalReplySchema);
+
+/** Parses the reply to an `inspect` request. */
+export const parseInspectReply = (reply: PeerReply): InspectReply =>
+	parseReply(reply, z.object({isDone: z.boolean(), entries: counterSchema}));

@@ -73,6 +73,10 @@ const HEARTBEAT_MS = 2000;
  */
 const UNREAD_MAX_BYTES = 16 * 2 ** 20;
 const MAX_STALLED_HEARTBEATS = 300;
+/** How often `102 Processing` (RFC 2518) tells a client that its download is still being prepared. */
+const PROCESSING_EVERY_MS = 1000;
+/** Only a stalled disk takes this long. The client then times out. */
+const PREPARE_MAX_MS = 600_000;
 /** A peer's request is abandoned after this time. */
 const PEER_DEADLINE_MS = 60_000;
 
@@ -153,7 +157,12 @@ const handlePeerRequest = async (
 		const body = await readBody(request, PEER_MAX_BODY_BYTES);
 		const send: DownloadSender = async content =>
 			typeof content === 'string' ? sendFile(response, content) : sendStream(response, content);
-		await route.handle(body, send, signal);
+		const untilMs = performance.now() + PREPARE_MAX_MS;
+		const announce = (): void => {
+			if (!response.headersSent && performance.now() < untilMs) response.writeProcessing();
+		};
+		const timer = route.isSlowToPrepare && setInterval(announce, PROCESSING_EVERY_MS).unref();
+		await route.handle(body, send, signal).finally(() => clearInterval(timer));
 		return;
 	}
 	const handle = async (): Promise<object> => {

@@ -5,6 +5,7 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {computeFingerprint, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
 import {type PeerContact} from '../membership/peer-answer.ts';
 import {toPublicReport, toPeerReport, type StatusReport} from '../membership/report.ts';
+import {type InspectReply, type InspectRequest} from '../heal/reconfigure/inspect-bricks.ts';
 import {type Mirror} from '../mirror/mirror.ts';
 import {RECOVERY_PATH, RECOVERY_TREE_PATH} from '../recovery/protocol.ts';
 import {type Recovery} from '../recovery/recovery.ts';
@@ -38,6 +39,7 @@ import {
 	parseBrickSeedRequest,
 	parseChangeRequest,
 	parseConnectionsRequest,
+	parseInspectRequest,
 	parseJoinRequest,
 	parseKeyringRequest,
 	parsePeerRequest,
@@ -98,6 +100,8 @@ export type Route =
 	/** A POST from a member, authenticated by its key. The handler responds by calling `send` once. */
 	| (RouteBase & {
 			readonly kind: 'download';
+			/** Interim responses keep the client waiting until the handler calls `send`, for up to ten minutes. */
+			readonly isSlowToPrepare?: true;
 			readonly handle: (body: Uint8Array, send: DownloadSender, signal: AbortSignal) => Promise<void>;
 	  })
 	/** A POST from any client with a certificate. The body carries its own proof: a token, or signed records. */
@@ -152,6 +156,7 @@ export interface RouteHandlers {
 	readonly locks: LockListing;
 	readonly withdrawal: Pick<BrickWithdrawal, 'handle'>;
 	readonly scrub: (request: ScrubRequest) => Promise<object>;
+	readonly inspect: (request: InspectRequest) => Promise<InspectReply>;
 	readonly seeds: {readonly mirror: Mirror['exportSeed']; readonly brick: BrickSender['handle']};
 	readonly recovery: Pick<Recovery, 'handleCommand' | 'handlePeerRequest' | 'readTree'>;
 	readonly snapshots: Pick<Snapshots, 'serve' | 'isUnchanged'>;
@@ -339,6 +344,7 @@ const peerRoutes = ({
 	trust,
 	locks,
 	scrub,
+	inspect,
 	withdrawal,
 	recovery,
 	report,
@@ -369,6 +375,7 @@ const peerRoutes = ({
 		),
 		route(LOCK_HOLDERS_PATH, async body => locks.handlePeerRequest(body)),
 		route(SCRUB_PATH, async body => scrub(parseScrubRequest(body))),
+		route(PEER_PATHS.inspect, async body => inspect(parseInspectRequest(body))),
 		route(RECOVERY_PATH, async body => recovery.handlePeerRequest(body)),
 		route(PEER_PATHS.retire, async (_body, {from, signal}) => trust.retire(from, signal).then(() => ({}))),
 		route(PEER_PATHS.pool, async () => ({peers: await trust.pool()})),
@@ -401,6 +408,7 @@ const downloadRoutes = ({seeds, recovery}: RouteHandlers): readonly Route[] => [
 		kind: 'download',
 		path: PEER_PATHS.brick,
 		transports: TLS,
+		isSlowToPrepare: true,
 		handle: async (body, send, signal) => seeds.brick(parseBrickSeedRequest(body), send, signal),
 	},
 	{

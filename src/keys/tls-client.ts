@@ -1,6 +1,6 @@
 /** The client side of mutual TLS between nodes. The caller decides by the server's fingerprint whether to send anything. */
 import {connect, type TLSSocket} from 'node:tls';
-import {sendHttpRequest, type HttpResponse, type SinkOpener} from '../util/http-exchange.ts';
+import {sendHttpRequest, type HttpResponse, type HttpRequestOptions} from '../util/http-exchange.ts';
 import {type Fingerprint, computeFingerprint} from '../membership/keyring.ts';
 import {type NodeKey} from './node-key.ts';
 
@@ -19,10 +19,15 @@ export interface TlsConnection extends Disposable {
 	/**
 	 * Sends one POST request with a JSON body; the connection cannot be used again.
 	 * @param maxBytes Limit for the response body.
-	 * @param openSink See `HttpRequestOptions`.
+	 * @param download See `HttpRequestOptions`.
 	 * @throws As `sendHttpRequest`.
 	 */
-	post(path: string, body: unknown, maxBytes: number, openSink?: SinkOpener): Promise<HttpResponse>;
+	post(
+		path: string,
+		body: unknown,
+		maxBytes: number,
+		download?: Pick<HttpRequestOptions, 'openSink' | 'onInterim'>,
+	): Promise<HttpResponse>;
 }
 
 /** Returns the peer's certificate as base64 DER; undefined if it presented none. */
@@ -57,12 +62,12 @@ export const connectTls = async (
 	return {
 		fingerprint: computeFingerprint(getPeerCertificate(socket) ?? ''),
 		ip: socket.remoteAddress ?? address,
-		post: async (path, body, maxBytes, openSink) =>
+		post: async (path, body, maxBytes, download) =>
 			sendHttpRequest({
 				target: {host: address, port, path, method: 'POST', createConnection: () => socket},
 				body: Buffer.from(JSON.stringify(body)),
 				maxBytes,
-				...(openSink && {openSink}),
+				...download,
 				signal,
 			}),
 		// With a close_notify alert first: GlusterFS logs an error for every connection that ends without one.

@@ -8,7 +8,7 @@ import {dirname} from 'node:path';
 import {deserialize, serialize} from 'node:v8';
 import {orThrow} from '../backing/files.ts';
 import {encodeHeader, END_OF_ARCHIVE, getPadding} from '../backup/tar.ts';
-import {GLUSTERFS_DIRECTORY} from '../gluster/brick-tree.ts';
+import {GLUSTERFS_DIRECTORY, RECENT_CTIME_S} from '../gluster/brick-tree.ts';
 import {classifySpace, RESERVE_BYTES} from '../membership/space.ts';
 import {getFileType} from '../mirror/record.ts';
 import {toCString} from '../mirror/source.ts';
@@ -34,8 +34,6 @@ interface CopyState {
 	readonly listings: Map<BytePath, string>;
 }
 
-/** The coarsest ctime is that of ext4 with small inodes, 1 s. A change within that time can leave the ctime as it is. */
-const RECENT_S = 2;
 /** Appended to the version of a recently changed entry, so that the next pass sends it again. */
 const RECENT = '?';
 const DIRECTORY = 'd';
@@ -141,7 +139,7 @@ class ExportPass {
 	readonly removed: BytePath[] = [];
 	readonly #previous: CopyState;
 	readonly #archive: ArchiveFile;
-	readonly #recentFromS = BigInt(Math.floor(Date.now() / 1000) - RECENT_S);
+	readonly #recentFromS = BigInt(Math.floor(Date.now() / 1000) - RECENT_CTIME_S);
 	/** The first path of each file seen so far, and whether this pass replaces the receiver's inode. */
 	readonly #firstPaths = new Map<Version, {readonly path: BytePath; readonly isSent: boolean}>();
 	readonly #attributes = Buffer.alloc(STATX_SIZE);
@@ -219,8 +217,10 @@ class ExportPass {
 		const name = `./${path}`;
 		const linkOf = this.#firstPaths.get(version)?.path;
 		if (linkOf !== undefined) {
-			const unused = {mode: 0, uid: 0, gid: 0, size: 0, mtime: {sec: 0n, nsec: 0}};
-			this.#archive.write(...encodeHeader({...unused, type: 'hardlink', name, target: `./${linkOf}`}));
+			const [target, mtime] = [`./${linkOf}`, {sec: 0n, nsec: 0}];
+			this.#archive.write(
+				...encodeHeader({type: 'hardlink', name, target, mode: 0, uid: 0, gid: 0, size: 0, mtime}),
+			);
 			this.sent.push({path, linkOf});
 			return;
 		}
@@ -228,7 +228,7 @@ class ExportPass {
 		const digest = digestEntry(fd, attributes, {
 			onAttributes: member => {
 				({size} = member);
-				this.#archive.write(...encodeHeader({...member, name}));
+				this.#archive.write(...encodeHeader(Object.assign(member, {name})));
 			},
 			onContent: chunk => this.#archive.write(chunk),
 		});

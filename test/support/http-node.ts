@@ -228,6 +228,7 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		},
 		withdrawal: {handle: async () => Promise.resolve({consents: false, lacksQuorum: false})},
 		scrub: async () => Promise.resolve({}),
+		inspect: async () => Promise.resolve({isDone: true, entries: 0}),
 		seeds: {mirror: refuseSeed, brick: refuseSeed},
 		recovery: {
 			readTree: () => {

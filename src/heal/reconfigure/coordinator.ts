@@ -21,6 +21,7 @@ import {isClean, delayAfterCount} from '../heal-counter.ts';
 import {type Controller} from '../controller.ts';
 import {type ControllerState} from '../controller-state.ts';
 import {executePlan} from './execute.ts';
+import {inspectBricks, type InspectOptions} from './inspect-bricks.ts';
 import {planRetire, type RetireGoal} from './plan-retire.ts';
 import {planServe} from './plan-serve.ts';
 import {type ClusterObservation, createNodeFormatter, type ChangePlan, type PlanResult} from './plan.ts';
@@ -57,6 +58,8 @@ export interface CoordinatorOptions {
 	readonly resolveOwnAddress: (peers: PeerObservation) => Promise<string>;
 	/** Scrubs the current servers' bricks. Rejects unless they are identical afterwards. Default: no scrub. */
 	readonly requireIdentical?: (requester: Requester) => Promise<void>;
+	/** Sends a request for an inspection to a server, which may be this node. Default: no inspection. */
+	readonly inspect?: InspectOptions['request'];
 }
 
 export type ChangeProgress = (text: string, done?: number, total?: number, step?: string) => void;
@@ -145,6 +148,8 @@ export class ChangeCoordinator {
 		const prepareSources = async (): Promise<void> => {
 			scrubFailure = undefined;
 			if (requireIdentical === undefined || node.state?.brick !== null) return;
+			// Before the copy, which would otherwise contain old blame for this node.
+			await this.#inspectBricks(requester, node.self);
 			await requireIdentical(requester).then(
 				async () => this.#copyBrick(requester),
 				(error: unknown) => (scrubFailure = error as Error),
@@ -158,6 +163,12 @@ export class ChangeCoordinator {
 			return plan;
 		};
 		return this.#change(requester, planner, prepareSources).finally(async () => node.ports.seed?.discard());
+	}
+
+	async #inspectBricks({progress, signal}: Requester, joining?: NodeUuid): Promise<void> {
+		const {node, inspect: request} = this.#options;
+		if (request === undefined || node.probe?.kind !== 'seen') return;
+		await inspectBricks({servers: [...node.probe.view.up], joining, request, progress, signal});
 	}
 
 	async #copyBrick({progress, signal}: Requester): Promise<void> {
@@ -179,7 +190,7 @@ export class ChangeCoordinator {
 
 	async #retire(request: RetireGoal & Requester, rejoins: boolean): Promise<ChangePlan> {
 		const {node} = this.#options;
-		return this.#change(request, async observation => {
+		const planner: Planner = async observation => {
 			const plan = planRetire(observation, request);
 			if (request.subject !== node.self || node.state === undefined) return plan;
 			const rejoinsAfter = rejoins && plan.kind === 'plan' ? computeSetId(plan.to) : undefined;
@@ -193,7 +204,8 @@ export class ChangeCoordinator {
 				request.progress('cancelled the pending rejoin of this node');
 			}
 			return plan;
-		});
+		};
+		return this.#change(request, planner, async () => this.#inspectBricks(request));
 	}
 
 	async #change(

@@ -1,11 +1,12 @@
 /** How PeerClient handles peers that are down, slow, malformed or present the wrong key. */
-import {randomBytes} from 'node:crypto';
+import {randomBytes, randomUUID} from 'node:crypto';
 import {mkdtemp, readFile, rm} from 'node:fs/promises';
 import {createServer, type ServerResponse} from 'node:http';
 import {createServer as createTcpServer, type AddressInfo, type Socket} from 'node:net';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {Readable} from 'node:stream';
+import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
 import {PEER_PATHS} from '../../../src/http/peer-requests.ts';
 import {type DownloadSender} from '../../../src/http/routes.ts';
@@ -112,12 +113,22 @@ test("passes on a peer's error with code, message and remedy, without control ch
 	t.is(error.remedy, 'Wait.');
 });
 
-const download = async (t: ExecutionContext, port: number, stallMs = 30_000): Promise<Buffer> => {
+const download = async (
+	t: ExecutionContext,
+	port: number,
+	stallMs = 30_000,
+	path: string = PEER_PATHS.mirror,
+): Promise<Buffer> => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-download-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
 	const options = {file: join(directory, 'file'), signal: new AbortController().signal, stallMs};
 	const client = await createPeerClient(port);
-	await client.download(NODE_A, PEER_PATHS.mirror, {filesystem: 'f', limitBytes: 1}, options);
+	await client.download(
+		NODE_A,
+		path,
+		{filesystem: 'f', limitBytes: 1, session: randomUUID(), pass: 0},
+		options,
+	);
 	return readFile(options.file);
 };
 
@@ -145,6 +156,17 @@ test('downloads a stream, and fails if its source does', async t => {
 	const failure = new HekafsError('HEKAFS_REFUSED', 'no brick');
 	await t.throwsAsync(downloadStream([], failure), {code: 'HEKAFS_REFUSED', message: /no brick/});
 	await t.throwsAsync(downloadStream(chunks, failure), {code: 'HEKAFS_PEER_UNREACHABLE'});
+});
+
+test('waits for a brick whose archive takes longer than the timeout to prepare', async t => {
+	const stallMs = 5000;
+	const handle = async (_request: object, send: (file: string) => Promise<void>): Promise<void> => {
+		await delay(1.5 * stallMs);
+		await send(import.meta.filename);
+	};
+	await using node = await startNode({seeds: {mirror: handle, brick: handle}});
+	await t.throwsAsync(download(t, node.port, stallMs), {message: /did not respond/});
+	t.deepEqual(await download(t, node.port, stallMs, PEER_PATHS.brick), await readFile(import.meta.filename));
 });
 
 test('fails a download that is cut short or stalls', async t => {
