@@ -11,7 +11,7 @@ import {
 	waitForPool,
 	writeSampleTree,
 } from '../support/changed-machines.ts';
-import {Cluster, fetchStatus, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
+import {Cluster, fetchStatus, joinAll, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -75,3 +75,23 @@ nativeTest(
 		await runHfsConfig(h1, 'scrub');
 	},
 );
+
+nativeTest([...LAB, 'gluster'], 'a server that was reset by force rejoins as its output advises', async t => {
+	await using cluster = await Cluster.startServing(3);
+	const {hosts} = cluster.lab;
+	const [h1, , h3] = hosts as [Host, Host, Host];
+	await writeSampleTree(h1);
+	const tree = await listTree(h1);
+
+	const output = await runHfsConfig(h3, 'reset-identity', '--force', '--yes');
+	const commands = [...output.matchAll(/`([^`]+ HOST[^`]*)`/g)].map(([, command]) => command!);
+	t.is(commands.length, 3, output);
+	// Without a terminal, gluster's question before a detach needs an answer.
+	for (const command of commands) await runAsAdmin(t, h1, `echo y | ${command.replace('HOST', 'h3')}`);
+	await waitForPool(hosts);
+	await joinAll(h1, [h3]);
+	await runHfsConfig(h3, 'serve');
+	for (const host of hosts) await waitForSentinel(host, 'healthy', true);
+	t.is(await listTree(h3), tree);
+	t.is((await fetchStatus(h1)).set?.servers.length, 3);
+});

@@ -1,6 +1,6 @@
 /** A config server whose brick was lost or damaged gets a new one, which is healed from the others. */
 import {createAdmin} from '../support/admin.ts';
-import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';
+import {Cluster, joinAll, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {runDocumentSection} from '../support/run-documented.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -31,10 +31,11 @@ nativeTest(
 		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
 		await cluster.waitForIdenticalBricks([h1, h2, h3]);
 
-		// Reinstalled with the lost machine's UUID, as the GlusterFS documentation advises.
+		// Reinstalled with the lost machine's UUID, as the GlusterFS documentation advises. The key is new.
 		await stopHekafsd(cluster.daemon(h3));
 		await h3.shell('rm -rf /var/lib/hekafs/*');
 		await cluster.start(h3);
+		await joinAll(h1, [h3]);
 		await waitFor(async () => (await h3.readFile(`${ROOT}/.hekafs/reason`)).includes('serve --rebuild'), {
 			what: 'h3 suggests serve --rebuild',
 		});
