@@ -9,13 +9,16 @@ import {line, table} from './summary.ts';
 import {hfs, LIMIT, rebuildMirror, serveWhileWriting, startCluster, waitForAllFiles} from './whole-tree.ts';
 
 const SAMPLE_MS = 100;
+/** With the default `write-wait`, a large brick is left to self-heal. The longest write shows what a size needs. */
+const SETTINGS = {HEKAFS_MIRROR_LIMIT: '4096', HEKAFS_WRITE_WAIT: '20', HEKAFS_WRITE_DEADLINE: '30'};
 
-/** Writes the tree of `createFiles` with its gfids and handles. Through a mount, 100,000 files take a quarter of an hour. */
-const FILL_BRICK = `import glob, os, sys, uuid
+/** Writes the tree of `createFiles` with its gfids, times and handles. Through a mount, 100,000 files take a quarter of an hour. */
+const FILL_BRICK = `import glob, os, struct, sys, time, uuid
 brick, count = glob.glob('/var/lib/hekafs/bricks/*/.glusterfs/..')[0], int(sys.argv[1])
 def add_gfid(path):
     gfid = uuid.uuid4()
     os.setxattr(path, 'trusted.gfid', gfid.bytes)
+    os.setxattr(path, 'trusted.glusterfs.mdata', struct.pack('>BQ6Q', 1, 0, *3 * divmod(time.time_ns(), 10**9)))
     handle = f'{gfid.hex[:2]}/{gfid.hex[2:4]}/{gfid}'
     os.makedirs(f'{brick}/.glusterfs/{handle[:5]}', 0o700, True)
     return handle
@@ -45,7 +48,7 @@ const measure = async (
 };
 
 const measureTree = async (files: number): Promise<readonly string[]> => {
-	await using cluster = await startCluster(repositoryPath, {HEKAFS_MIRROR_LIMIT: '4096'});
+	await using cluster = await startCluster(repositoryPath, SETTINGS);
 	const [server, node] = [cluster.host(1), cluster.host(2)];
 	await server.run(['python3', '-c', FILL_BRICK, String(files)], LIMIT);
 	await node.run(['rm', '-rf', '/var/lib/hekafs/copy']);
