@@ -49,6 +49,13 @@ shell "hekafsd is killed again" "$main_pid >/tmp/pid && kill -KILL \$(cat /tmp/p
 eventually "the lock and the open file survive" "[ \$($main_pid) != \$(cat /tmp/pid) ] && $client_survives && pkill -f '[w]hile echo line'"
 eventually "healthy again" 'test -e /etc/hekafs/.hekafs/healthy'
 
+shell "glusterd loses its files" 'gluster system:: uuid get >/tmp/uuid && systemctl stop glusterd && find /var/lib/glusterd -mindepth 1 -delete && systemctl start glusterd && ! gluster system:: uuid get | cmp - /tmp/uuid'
+shell "repair-glusterd restarts the unit with its UUID" 'hfs_config repair-glusterd && systemctl is-active glusterd && gluster system:: uuid get | cmp - /tmp/uuid'
+eventually "healthy after the repair" 'test -e /etc/hekafs/.hekafs/healthy && grep kept /etc/hekafs/file'
+shell "reset-identity restarts both units with a new UUID" 'hfs_config reset-identity --force --yes && systemctl is-active glusterd && systemctl is-active hekafsd && ! gluster system:: uuid get | cmp - /tmp/uuid'
+shell "the archived brick can be recovered" 'hfs_config recover --yes --from "$(dirname /var/lib/hekafs/retired/*/.glusterfs)"'
+eventually "healthy after the recovery" 'test -e /etc/hekafs/.hekafs/healthy && grep kept /etc/hekafs/file'
+
 shell "umount stops a daemon started from fstab" 'systemctl stop hekafsd && echo "hekafs /etc/hekafs hekafs _netdev,nofail 0 0" >>/etc/fstab && systemctl daemon-reload && mount /etc/hekafs &&
 	systemctl is-active hekafsd etc-hekafs.mount && umount /etc/hekafs && ! systemctl is-active hekafsd'
 shell "the mount unit starts the service" 'systemctl start etc-hekafs.mount && systemctl is-active hekafsd'
