@@ -1,4 +1,4 @@
-/** Wires the transfers that give a new node its first mirror, and a new server its brick, and the inspection before it. */
+/** Wires the transfers that give a new node its first mirror, and a new server its brick, and the inspection of the bricks. */
 import path from 'node:path';
 import {describeError, HekafsError} from '../errors.ts';
 import {type ControllerState} from '../heal/controller-state.ts';

@@ -4,17 +4,18 @@
  * that have changed since.
  */
 import {constants} from 'node:fs';
-import {open, readdir} from 'node:fs/promises';
+import {open, readdir, stat} from 'node:fs/promises';
 import {entryPath} from '../backing/beneath.ts';
+import {withBeneath} from '../backing/files.ts';
 import {procFdPath} from '../posix/blocking.ts';
-import {type BytePath, toBytePath} from '../util/byte-path.ts';
+import {O} from '../posix/files.ts';
+import {type BytePath, joinPath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {removeBlame} from './blame.ts';
 import {
 	formatDirectoryVersion,
 	GLUSTERFS_DIRECTORY,
 	type InspectedDirectories,
 	type InspectedDirectory,
-	isUnchangedSince,
 	RECENT_CTIME_S,
 } from './brick-tree.ts';
 import {mayBePartialCreate} from './dirty-flags.ts';
@@ -30,24 +31,23 @@ export interface InspectionTarget {
 }
 
 /** One walk. It fills `directories` as it goes, so an aborted walk is still of use. */
-export class Inspection {
+export class BrickInspection {
 	/** The number of entries checked so far. */
 	entries = 0;
 	/** Resolves when the walk has ended. Never rejects. */
 	readonly ended: Promise<void>;
-	readonly #target: InspectionTarget;
-	readonly #directories: Map<BytePath, InspectedDirectory>;
+	readonly target: InspectionTarget;
+	readonly directories: Map<BytePath, InspectedDirectory>;
 	#isAborted = false;
 
-	/** @param after The walk begins once this has resolved. */
-	constructor(
-		target: InspectionTarget,
-		directories: Map<BytePath, InspectedDirectory>,
-		after: Promise<void> | undefined,
-	) {
-		this.#target = target;
-		this.#directories = directories;
-		this.ended = Promise.resolve(after).then(async () => this.#walk());
+	/** @param previous A walk for the same joining server. It is aborted, and its results are reused if they are valid. */
+	constructor(target: InspectionTarget, previous: BrickInspection | undefined) {
+		this.target = target;
+		const isSameExport = previous?.target.brick === target.brick && previous.target.setId === target.setId;
+		this.directories = isSameExport ? previous.directories : new Map<BytePath, InspectedDirectory>();
+		this.ended = Promise.resolve(previous?.abort())
+			.then(async () => this.#walk())
+			.catch(() => undefined);
 	}
 
 	/** Resolves when no call of the walk is in progress. */
@@ -57,78 +57,83 @@ export class Inspection {
 	}
 
 	async #walk(): Promise<void> {
-		const pending: Buffer[] = [Buffer.from(this.#target.brick)];
-		for (let path = pending.pop(); path !== undefined && !this.#isAborted; path = pending.pop()) {
-			const known = this.#directories.get(toBytePath(path));
-			// A directory that fails is left to the walk of the stopped brick, which reports the error.
-			const names = (await isUnchangedSince(path, known))
-				? known!.subdirectories
-				: await this.#inspect(path).catch(() => []);
-			for (const name of names) pending.push(entryPath(path, name));
+		await using root = await open(this.target.brick, constants.O_DIRECTORY);
+		const pending: BytePath[] = [''];
+		for (let next = pending.pop(); next !== undefined && !this.#isAborted; next = pending.pop()) {
+			const path = next;
+			// Clients may replace any directory with a symbolic link meanwhile. A directory that fails is left to the walk
+			// of the stopped brick, which reports the error.
+			const names = await withBeneath(
+				root.fd,
+				pathToBytes(path),
+				O.PATH | O.DIRECTORY | O.NOFOLLOW,
+				async fd => this.#inspect(fd, path),
+			).catch(() => null);
+			this.entries++;
+			for (const name of names ?? []) pending.push(joinPath(path, toBytePath(name)));
 		}
 	}
 
-	/** Uses a descriptor, because clients may rename the directory meanwhile. Returns its subdirectories. */
-	async #inspect(path: Buffer): Promise<readonly Buffer[]> {
-		const {brick, joining} = this.#target;
-		await using directory = await open(path, constants.O_DIRECTORY | constants.O_NOFOLLOW);
-		const stats = await directory.stat({bigint: true});
+	/** Returns the names of the subdirectories. */
+	async #inspect(directory: number, path: BytePath): Promise<readonly Buffer[]> {
+		const {brick, joining} = this.target;
+		const key = toBytePath(
+			path === '' ? Buffer.from(brick) : entryPath(Buffer.from(brick), pathToBytes(path)),
+		);
+		const stats = await stat(procFdPath(directory), {bigint: true});
+		const [version, known] = [formatDirectoryVersion(stats), this.directories.get(key)];
+		if (known?.version === version) return known.subdirectories;
 		let isClean = Number(stats.ctimeMs) < Date.now() - RECENT_CTIME_S * 1000;
-		const isTop = path.length === Buffer.byteLength(brick);
 		const subdirectories: Buffer[] = [];
-		for (const entry of await readdir(procFdPath(directory.fd), {encoding: 'buffer', withFileTypes: true})) {
+		for (const entry of await readdir(procFdPath(directory), {encoding: 'buffer', withFileTypes: true})) {
 			if (this.#isAborted) return [];
-			if (isTop && toBytePath(entry.name) === GLUSTERFS_DIRECTORY) continue;
-			const file = procFdPath(directory.fd, entry.name);
+			if (path === '' && toBytePath(entry.name) === GLUSTERFS_DIRECTORY) continue;
+			const file = procFdPath(directory, entry.name);
 			if (joining !== undefined) await removeBlame(file, joining);
 			if (await mayBePartialCreate(file)) isClean = false;
 			if (entry.isDirectory()) subdirectories.push(entry.name);
 			this.entries++;
 		}
-		if (isClean)
-			this.#directories.set(toBytePath(path), {version: formatDirectoryVersion(stats), subdirectories});
+		if (isClean) this.directories.set(key, {version, subdirectories});
 		return subdirectories;
 	}
 }
 
-/** Runs one inspection at a time, and holds the results for as long as they are valid. */
+/** Runs the inspections of one brick, and holds their results until the brick is next started. */
 export class BrickInspector {
-	#target: InspectionTarget | undefined;
-	#directories = new Map<BytePath, InspectedDirectory>();
-	#latest: {readonly session: string; readonly inspection: Inspection} | undefined;
+	/** By joining server, since several nodes may run `serve` at once. */
+	readonly #latest = new Map<
+		string | undefined,
+		{readonly session: string; readonly walk: BrickInspection}
+	>();
 
-	/** Returns the inspection of a session. A new session ends the previous one, and reuses its results if it can. */
-	inspect(session: string, target: InspectionTarget): Inspection {
-		if (this.#latest?.session === session) return this.#latest.inspection;
-		const previous = this.#target;
-		if (
-			previous?.brick !== target.brick ||
-			previous.setId !== target.setId ||
-			previous.joining !== target.joining
-		)
-			this.#directories = new Map();
-		this.#target = target;
-		const inspection = new Inspection(target, this.#directories, this.#latest?.inspection.abort());
-		this.#latest = {session, inspection};
-		return inspection;
+	/** Returns the inspection of a session. A new session replaces the one for the same joining server, and reuses its results. */
+	inspect(session: string, target: InspectionTarget): BrickInspection {
+		const latest = this.#latest.get(target.joining);
+		if (latest?.session === session) return latest.walk;
+		const walk = new BrickInspection(target, latest?.walk);
+		this.#latest.set(target.joining, {session, walk});
+		return walk;
 	}
 
-	/** Ends the inspection, and returns the directories whose entries have no blame for `joining`. */
-	async getBlameless(brick: string, joining: string): Promise<InspectedDirectories | undefined> {
-		await this.#latest?.inspection.abort();
-		return this.#target?.brick === brick && this.#target.joining === joining ? this.#directories : undefined;
+	/** Ends the inspection for `joining`, and returns the directories whose entries have no blame for that server. */
+	async finishForJoin(brick: string, joining: string): Promise<InspectedDirectories | undefined> {
+		const walk = this.#latest.get(joining)?.walk;
+		await walk?.abort();
+		return walk?.target.brick === brick ? walk.directories : undefined;
 	}
 
 	/**
-	 * Ends the inspection. Call before every start of the brick, after which it may blame the joining server.
+	 * Ends all inspections, and discards their results. Call before every start of the brick, which may then blame a
+	 * joining server.
 	 * @returns The directories without partial creates. Undefined for a restart under the same server set, which may
 	 *   follow a crash: an interrupted unlink can remove a file's handle without changing its directory.
 	 */
-	async beforeStart(brick: string, setId: string): Promise<InspectedDirectories | undefined> {
-		await this.#latest?.inspection.abort();
-		const isValid = this.#target?.brick === brick && this.#target.setId !== setId;
-		this.#target = isValid ? {brick, setId, joining: undefined} : undefined;
-		if (!isValid) this.#directories = new Map();
-		return isValid ? this.#directories : undefined;
+	async takeResults(brick: string, setId: string): Promise<InspectedDirectories | undefined> {
+		const walks = [...this.#latest.values()].map(({walk}) => walk);
+		this.#latest.clear();
+		await Promise.all(walks.map(async walk => walk.abort()));
+		const valid = walks.filter(({target}) => target.brick === brick && target.setId !== setId);
+		return valid.length === 0 ? undefined : new Map(valid.flatMap(({directories}) => [...directories]));
 	}
 }

@@ -26,10 +26,7 @@ export type InspectedDirectories = ReadonlyMap<BytePath, InspectedDirectory>;
 export const formatDirectoryVersion = ({ino, ctimeNs}: BigIntStats): string => `${ino} ${ctimeNs}`;
 
 /** Whether a path still refers to an inspected directory, with the same entries. Never rejects. */
-export const isUnchangedSince = async (
-	path: Buffer,
-	known: InspectedDirectory | undefined,
-): Promise<boolean> =>
+const isUnchangedSince = async (path: Buffer, known: InspectedDirectory | undefined): Promise<boolean> =>
 	known !== undefined &&
 	known.version === (await lstat(path, {bigint: true}).then(formatDirectoryVersion, () => undefined));
 

@@ -244,7 +244,7 @@ const createHandle = async (brick: string, file: Buffer, gfid: string): Promise<
 	);
 };
 
-/** Whether an entry of a brick lacks its gfid or its handle. True if that is unknown. */
+/** Whether an entry of a brick lacks its gfid or its handle. True if the entry cannot be found. */
 export const mayBePartialCreate = async (file: Buffer): Promise<boolean> => {
 	const found = await lstat(file).catch(() => undefined);
 	// A file with a handle has at least two links. A directory's handle is a symbolic link.

@@ -251,7 +251,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 	async start(set: ServerSet, directory: string): Promise<void> {
 		const isNewCopy = this.#unstartedCopy === directory;
 		this.#unstartedCopy = undefined;
-		const inspected = await this.inspector.beforeStart(directory, computeSetId(set));
+		const inspected = await this.inspector.takeResults(directory, computeSetId(set));
 		await startBrick({
 			...this.#brickOptions(set, directory),
 			whileStopped: async () => {
@@ -314,7 +314,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 	async dropBlame(directory: string, joining: NodeUuid): Promise<void> {
 		const name = clientName(joining);
 		await dropSavedIndex(directory, name);
-		await clearBlame(directory, name, await this.inspector.getBlameless(directory, name));
+		await clearBlame(directory, name, await this.inspector.finishForJoin(directory, name));
 	}
 
 	async saveIndex(directory: string, leaving: NodeUuid): Promise<void> {

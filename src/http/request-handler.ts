@@ -73,7 +73,7 @@ const HEARTBEAT_MS = 2000;
  */
 const UNREAD_MAX_BYTES = 16 * 2 ** 20;
 const MAX_STALLED_HEARTBEATS = 300;
-/** How often `102 Processing` (RFC 2518) tells a client that its download is still being prepared. */
+/** How often `102 Processing` (RFC 2518) is sent while a download is being prepared. */
 const PROCESSING_EVERY_MS = 1000;
 /** Only a stalled disk takes this long. The client then times out. */
 const PREPARE_MAX_MS = 600_000;

@@ -113,7 +113,7 @@ export class BrickReceiver {
 				await this.#runPass(session, {signal}, computeSetId(set));
 			} catch (error) {
 				const problem = signal.aborted
-					? 'it would pause writers for longer than --write-wait; raise that on all nodes for a large tree'
+					? 'it would pause writers for longer than --write-wait; for a large tree, raise write-wait on all nodes'
 					: describeErrorInline(error);
 				this.#options.log(`cannot finish the copy of the brick of ${session.source.address}: ${problem}`);
 				return false;

@@ -407,7 +407,7 @@ const requireHealed: Executor<'requireHealed'> = async (context, step) => {
 			// Not HEKAFS_BUSY: an immediate retry would block writers again.
 			throw new HekafsError('HEKAFS_REFUSED', describePendingHeals(blames!), {
 				remedy: isDead
-					? 'Run the command again; it continues where it stopped. While a server is down, nothing else heals the other servers.'
+					? 'Run the command again; it continues where it stopped. While a server is down, nothing else heals the other servers. If the number does not fall, the files may be in split brain.'
 					: PENDING_HEALS_REMEDY,
 			});
 		await sleep(node.ports, HEALED_POLL_MS);

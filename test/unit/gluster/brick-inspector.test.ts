@@ -63,7 +63,7 @@ asRoot('removes blame, and leaves only changed directories to the walk of the st
 	await waitUntilNotRecent();
 	await inspect();
 	t.false(isBlaming('a/b/two'));
-	const inspected = await inspector.getBlameless(brick, JOINING);
+	const inspected = await inspector.finishForJoin(brick, JOINING);
 	t.deepEqual(await listChecked(inspected), []);
 
 	// As if a client had moved the file past the walk.
@@ -72,7 +72,7 @@ asRoot('removes blame, and leaves only changed directories to the walk of the st
 	t.deepEqual(await listChecked(inspected), ['three', 'two']);
 	await clearBlame(brick, JOINING, inspected);
 	t.false(isBlaming('a/b/three'));
-	t.is(await inspector.getBlameless(brick, clientName(uuidOf(3))), undefined);
+	t.is(await inspector.finishForJoin(brick, clientName(uuidOf(3))), undefined);
 });
 
 asRoot('leaves a directory with a partial create to the walk of the stopped brick', async t => {
@@ -81,7 +81,7 @@ asRoot('leaves a directory with a partial create to the walk of the stopped bric
 	await waitUntilNotRecent();
 	await inspect();
 	t.true(fs.existsSync(at('a/b/partial')));
-	t.is(await repairPartialCreates(brick, 0, await inspector.beforeStart(brick, 'new')), 1);
+	t.is(await repairPartialCreates(brick, 0, await inspector.takeResults(brick, 'new')), 1);
 });
 
 asRoot(
@@ -90,12 +90,24 @@ asRoot(
 		const {brick, inspector, inspect, listChecked} = createBrick(t);
 		await waitUntilNotRecent();
 		await inspect();
-		t.deepEqual(await listChecked(await inspector.beforeStart(brick, 'new')), []);
-		t.is(await inspector.getBlameless(brick, JOINING), undefined);
-		t.is(await inspector.beforeStart(brick, 'new'), undefined);
-		t.is(await inspector.beforeStart(brick, 'newer'), undefined);
+		t.deepEqual(await listChecked(await inspector.takeResults(brick, 'new')), []);
+		t.is(await inspector.finishForJoin(brick, JOINING), undefined);
+		await inspect();
+		t.is(await inspector.takeResults(brick, 'old'), undefined);
 	},
 );
+
+asRoot('inspects for two joining servers at once', async t => {
+	const {brick, inspector, inspect, listChecked} = createBrick(t);
+	await waitUntilNotRecent();
+	const other = clientName(uuidOf(3));
+	await Promise.all([
+		inspect(),
+		inspector.inspect(randomUUID(), {brick, setId: 'old', joining: other}).ended,
+	]);
+	for (const joining of [JOINING, other])
+		t.deepEqual(await listChecked(await inspector.finishForJoin(brick, joining)), []);
+});
 
 asRoot('preserves the blame for a server of the present or the pending set', async t => {
 	const {brick, inspector, blame, isBlaming} = createBrick(t);
