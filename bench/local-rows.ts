@@ -68,18 +68,9 @@ const startFuseNativeRow = (
 const resolveDaemonPath = (clone: string): string => join(resolve(clone), 'dist/bin/hekafsd.js');
 
 /** Starts a complete hekafsd over an existing directory. `program` selects the hekafsd.js of another build. */
-const startHekafsdRow = async (
-	name: string,
-	backing: string,
-	seconds: CacheSeconds,
-	program?: string,
-): Promise<Row> => {
+const startHekafsdRow = async (name: string, backing: string, program?: string): Promise<Row> => {
 	const daemon = new LocalDaemon();
-	const flags = {
-		'--backend': `local:${backing}`,
-		'--attr-timeout': String(seconds),
-		'--entry-timeout': String(seconds),
-	};
+	const flags = {'--backend': `local:${backing}`};
 	const running = await daemon.start(flags, program === undefined ? {} : {program});
 	const writable = join(daemon.mountpoint, '.hekafs', 'writable');
 	await waitFor(async () => (await run('stat', [writable])).code === 0, {
@@ -134,19 +125,16 @@ export const startLocalRows = async (directory: string, before?: string): Promis
 				const {backing, mountpoint} = createDirectories(`${kind}-${seconds}`);
 				rows.add(await start(name, backing, mountpoint, seconds));
 			}
+		}
+		rows.add(await startHekafsdRow('overlay', createDirectories('overlay').backing));
+		if (before !== undefined)
 			rows.add(
 				await startHekafsdRow(
-					`overlay, ${seconds} s`,
-					createDirectories(`overlay-${seconds}`).backing,
-					seconds,
+					'overlay before',
+					createDirectories('before').backing,
+					resolveDaemonPath(before),
 				),
 			);
-			if (before !== undefined) {
-				const {backing} = createDirectories(`before-${seconds}`);
-				const program = resolveDaemonPath(before);
-				rows.add(await startHekafsdRow(`overlay before, ${seconds} s`, backing, seconds, program));
-			}
-		}
 		return rows;
 	} catch (error) {
 		await rows[Symbol.asyncDispose]();

@@ -46,14 +46,10 @@ const GROUPS: Readonly<Record<string, Group>> = {
 		title: 'Over a local directory (tmpfs)',
 		start: startLocalRows,
 		pairs: [
-			['overlay, 1 s', 'bindfs, 1 s'],
-			['overlay, 0 s', 'bindfs, 0 s'],
-			['overlay, 0 s', 'fuse-native, 0 s'],
+			['overlay', 'bindfs, 0 s'],
+			['overlay', 'fuse-native, 0 s'],
 		],
-		beforePairs: [
-			['overlay, 1 s', 'overlay before, 1 s'],
-			['overlay, 0 s', 'overlay before, 0 s'],
-		],
+		beforePairs: [['overlay', 'overlay before']],
 		targets: evaluateLocalTargets,
 		timeFactor: 1,
 		mib: 256,

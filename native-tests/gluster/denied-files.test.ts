@@ -193,6 +193,6 @@ nativeTest(
 			t.is(copy.read('stat/f'), 'kept\n');
 			t.is(scan.unreadable, 1);
 		};
-		await withOverlay(t, use, {backing: mount.directory, attrTimeoutMs: LONG_MS, writeWaitMs: LONG_MS});
+		await withOverlay(t, use, {backing: mount.directory, writeWaitMs: LONG_MS});
 	},
 );

@@ -10,14 +10,11 @@ import {EVENT_FORMAT, InotifyEvents} from '../support/inotify-events.ts';
 /** Lists everything in the backing filesystem that a real change would alter. */
 const STATE = 'cd $B; find . -printf "%p %y %m %i %s %T@ %C@\\n" | sort; find . -type f -exec md5sum {} +';
 
-/** Replay relies on a kernel that caches no names, as over GlusterFS. */
-const withUncachedOverlay: typeof withOverlay = async (t, body) => withOverlay(t, body, {attrTimeoutMs: 0});
-
 nativeTest(
 	['root', 'fuse', 'inotify'],
 	'replayed changes raise inotify events and leave the backing unchanged',
 	async t => {
-		await withUncachedOverlay(t, async ({mnt, ok, send}) => {
+		await withOverlay(t, async ({mnt, ok, send}) => {
 			await ok(
 				'cd $B; mkdir d d/sub; echo a >d/a; echo b >d/b; echo old >d/old; cat $M/d/[abo]*; ls -R $M >/dev/null',
 			);
@@ -144,7 +141,7 @@ nativeTest(
 	['root', 'fuse'],
 	'replay does not follow mounts or symbolic links into other filesystems',
 	async t => {
-		await withUncachedOverlay(t, async ({ok, send}) => {
+		await withOverlay(t, async ({ok, send}) => {
 			const state = async (): Promise<string> =>
 				ok(
 					`cd $B/../other; find . -printf '%p %y %T@ %C@\\n' | sort; grep -o " $M/.* - " /proc/self/mountinfo`,
@@ -173,7 +170,7 @@ nativeTest(
 	['root', 'fuse'],
 	'replaying a mkdir does not disturb a process whose working directory it is',
 	async t => {
-		await withUncachedOverlay(t, async ({ok, send}) => {
+		await withOverlay(t, async ({ok, send}) => {
 			const pid = await ok('mkdir $B/new; cd $M/new; sleep 60 >/dev/null 2>&1 & echo $!');
 			try {
 				await ok(`until [ "$(readlink /proc/${pid}/cwd)" = $M/new ]; do sleep 0.1; done`);

@@ -2,7 +2,8 @@
  * Test program that mounts an overlay over a local directory and executes commands from standard input, one JSON value
  * per line: `{"do": "open" | "refuse" | "switch" | "degrade" | "switchTo" | "detach" | "publish" |
  * "repeat" | "stats" | "unmount"}`.
- * Each is answered by one line on standard output.
+ * Each is answered by one line on standard output. The overlay gets no lease, as with a local backend or while a
+ * server is down. Tests that need no control over the gate use a real cluster (backings.ts).
  */
 import {readdirSync} from 'node:fs';
 import {createInterface} from 'node:readline';
@@ -21,9 +22,9 @@ interface Command {
 	readonly texts?: Readonly<Record<string, string>>;
 }
 
-const [mountpoint, backing, attrTimeoutMs = '1000', writeWaitMs = '2000', deadlines = '{}'] =
-	process.argv.slice(2);
-if (mountpoint === undefined || backing === undefined) throw new Error('usage: MOUNTPOINT BACKING [ATTR-MS]');
+const [mountpoint, backing, writeWaitMs = '2000', deadlines = '{}'] = process.argv.slice(2);
+if (mountpoint === undefined || backing === undefined)
+	throw new Error('usage: MOUNTPOINT BACKING [WRITE-WAIT-MS [DEADLINES]]');
 
 const gate = new Gate();
 const leaseTimer = setInterval(() => gate.renew(), 500);
@@ -38,8 +39,6 @@ const overlay = await mountOverlay({
 	writeWaitMs: Number(writeWaitMs),
 	deadlineMs: 10_000,
 	deadlines: JSON.parse(deadlines) as Deadlines,
-	attrTimeoutMs: Number(attrTimeoutMs),
-	entryTimeoutMs: Number(attrTimeoutMs),
 	onControl: controlCommand => words.push(controlCommand),
 	onProblem: problem => problems.push(problem),
 });

@@ -48,7 +48,6 @@ export interface OverlayUnderTest {
 }
 
 export interface StartOptions {
-	readonly attrTimeoutMs?: number;
 	readonly writeWaitMs?: number;
 	/** Whether to start with the write gate closed and no backing filesystem attached. */
 	readonly detached?: boolean;
@@ -103,7 +102,7 @@ const createReplyReader = (child: ChildProcessWithoutNullStreams): (() => Promis
 export const withOverlay = async (
 	t: ExecutionContext,
 	body: (overlay: OverlayUnderTest) => Promise<void>,
-	{attrTimeoutMs = 1000, writeWaitMs = 2000, detached = false, backing, deadlines = {}}: StartOptions = {},
+	{writeWaitMs = 2000, detached = false, backing, deadlines = {}}: StartOptions = {},
 ): Promise<void> => {
 	const base = mkdtempSync(join(tmpdir(), 'hekafs-overlay-'));
 	const mnt = join(base, 'mnt');
@@ -112,14 +111,7 @@ export const withOverlay = async (
 	chmodSync(base, 0o755);
 	mkdirSync(mnt);
 	if (backing === undefined) mkdirSync(back);
-	const child = spawn(process.execPath, [
-		PROGRAM,
-		mnt,
-		back,
-		String(attrTimeoutMs),
-		String(writeWaitMs),
-		JSON.stringify(deadlines),
-	]);
+	const child = spawn(process.execPath, [PROGRAM, mnt, back, String(writeWaitMs), JSON.stringify(deadlines)]);
 	let errors = '';
 	child.stderr.on('data', (chunk: Buffer) => (errors += chunk.toString()));
 	const exited = new Promise<void>(resolve => child.once('exit', () => resolve()));

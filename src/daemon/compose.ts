@@ -513,8 +513,6 @@ const mount = async (
 		deadlineMs: config.deadlineMs,
 		deadlines: config.deadlines,
 		workers: config.workers,
-		attrTimeoutMs: config.attrTimeoutMs,
-		entryTimeoutMs: config.entryTimeoutMs,
 		mirrorDirectory: getMirrorDirectory(config),
 		onLeaseRequest:
 			config.backend.kind === 'gluster'

@@ -143,23 +143,18 @@ class AttributeEncoder {
 export const encodeDevice = (major: number, minor: number): number =>
 	((minor & 0xff) | (major << 8) | ((minor & ~0xff) << 12)) >>> 0;
 
-const DOT = 0x2e;
-const isDotOrDotDot = (name: Buffer): boolean =>
-	name[0] === DOT && (name.length === 1 || (name.length === 2 && name[1] === DOT));
-
-/** Collects the entries of one READDIR or READDIRPLUS in the reply buffer. One per thread, `reset` for each request. */
+/**
+ * Collects the entries of one listing in the reply buffer. One per thread, `reset` for each request. READDIRPLUS arrives
+ * only on a mount taken over from an older hekafsd that negotiated it, and its entries carry no attributes.
+ */
 class DirBuffer implements DirSink {
 	readonly #reply: ReplyBuffer;
-	readonly #encoder: AttributeEncoder;
 	#at = OUT_HEADER_SIZE;
 	#end = OUT_HEADER_SIZE;
 	#plus = false;
-	/** Node IDs that gained a lookup reference. The kernel takes none for `.` and `..`. */
-	readonly referencedNodeids: number[] = [];
 
-	constructor(reply: ReplyBuffer, encoder: AttributeEncoder) {
+	constructor(reply: ReplyBuffer) {
 		this.#reply = reply;
-		this.#encoder = encoder;
 	}
 
 	/**
@@ -170,7 +165,6 @@ class DirBuffer implements DirSink {
 		this.#at = OUT_HEADER_SIZE;
 		this.#end = OUT_HEADER_SIZE + Math.min(size, this.#reply.capacity);
 		this.#plus = plus;
-		this.referencedNodeids.length = 0;
 	}
 
 	/** Bytes of payload so far. */
@@ -178,29 +172,27 @@ class DirBuffer implements DirSink {
 		return this.#at - OUT_HEADER_SIZE;
 	}
 
-	add(name: Buffer, ino: bigint, dtype: number, nextOffset: bigint, entry?: Entry): boolean {
-		const size = direntSize(name.length) + (this.#plus ? ENTRY_OUT_SIZE : 0);
-		if (this.#at + size > this.#end) return false;
-		if (this.#plus) {
-			if (entry === undefined) this.#reply.putNoEntry(this.#at);
-			else this.#encoder.entryOut(this.#at, entry);
-			if (entry !== undefined && entry.nodeid !== 0 && !isDotOrDotDot(name))
-				this.referencedNodeids.push(entry.nodeid);
-			this.#at += ENTRY_OUT_SIZE;
-		}
+	add(name: Buffer, ino: bigint, dtype: number, nextOffset: bigint): boolean {
+		if (!this.#beginEntry(name.length)) return false;
 		this.#at = this.#reply.putDirent(this.#at, name, ino, dtype, nextOffset);
 		return true;
 	}
 
 	addRecord(records: Buffer, words: Uint32Array, at: number): boolean {
 		const nameLength = readNameLength(records, at);
+		if (!this.#beginEntry(nameLength)) return false;
+		this.#at = this.#reply.putRecord(this.#at, records, words, at, nameLength);
+		return true;
+	}
+
+	/** Returns false if the entry does not fit. */
+	#beginEntry(nameLength: number): boolean {
 		const size = direntSize(nameLength) + (this.#plus ? ENTRY_OUT_SIZE : 0);
 		if (this.#at + size > this.#end) return false;
 		if (this.#plus) {
 			this.#reply.putNoEntry(this.#at);
 			this.#at += ENTRY_OUT_SIZE;
 		}
-		this.#at = this.#reply.putRecord(this.#at, records, words, at, nameLength);
 		return true;
 	}
 }
@@ -258,7 +250,7 @@ export class Dispatcher {
 		this.request = request;
 		this.reply = reply;
 		this.encoder = new AttributeEncoder(reply);
-		this.directory = new DirBuffer(reply, this.encoder);
+		this.directory = new DirBuffer(reply);
 		this.caller = new RequestCaller(request);
 	}
 
@@ -271,7 +263,6 @@ export class Dispatcher {
 		this.grantedNodeid = 0;
 		this.grantedHandle = -1;
 		this.grantedLock = false;
-		this.directory.referencedNodeids.length = 0;
 		// HANDLERS is `BY_NAME`, indexed by opcode.
 		const handler = HANDLERS[this.request.opcode];
 		if (handler === undefined) return Errno.ENOSYS;
@@ -293,7 +284,6 @@ export class Dispatcher {
 				...(this.grantedHandle >= 0 && {fh: this.grantedHandle}),
 				...(opcode === OPCODE.OPENDIR && {directory: true}),
 			});
-		for (const nodeid of this.directory.referencedNodeids) this.ops.undo({nodeid});
 		if (this.grantedLock)
 			this.ops.setlk(this.caller, this.request.nodeid, {
 				...decodeLockRequest(this.request),
@@ -344,8 +334,8 @@ export class Dispatcher {
 	runReaddir(plus: boolean): number {
 		const r = this.request;
 		this.directory.reset(r.uint32(56), plus);
-		const result = this.ops.readdir(this.caller, r.nodeid, r.fh, r.int64(48), this.directory, plus);
-		// Entries added before a failure hold lookup references, so they must reach the kernel.
+		const result = this.ops.readdir(this.caller, r.nodeid, r.fh, r.int64(48), this.directory);
+		// The filesystem counts the entries added before a failure as listed, so they must reach the kernel.
 		return result < 0 && this.directory.size === 0 ? result : this.directory.size;
 	}
 

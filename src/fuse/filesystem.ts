@@ -82,19 +82,15 @@ export interface LockRequest {
 /** A view into the request buffer. A NUL follows it in memory, and is not counted in `length`. */
 export type Name = Buffer;
 
-/**
- * Receives the entries of a READDIR or READDIRPLUS. Both methods return false if the entry does not fit; nothing is
- * written then, and the caller must not retain a lookup reference for it. Only READDIRPLUS uses `entry`, and takes a
- * lookup reference for it, except for `.` and `..`.
- */
+/** Receives the entries of a listing. Both methods return false, and write nothing, if the entry does not fit. */
 export interface DirSink {
 	/**
 	 * Appends one entry.
 	 * @param nextOffset The cookie at which the listing continues after this entry.
 	 */
-	add(name: Buffer, ino: bigint, dtype: number, nextOffset: bigint, entry?: Entry): boolean;
+	add(name: Buffer, ino: bigint, dtype: number, nextOffset: bigint): boolean;
 	/**
-	 * Appends a raw getdents64(2) record, without attributes.
+	 * Appends a raw getdents64(2) record.
 	 * @param words The same memory as `records`.
 	 * @param at The record's byte offset, a multiple of 8.
 	 */
@@ -180,14 +176,7 @@ export interface FilesystemOps {
 	release(caller: Caller, nodeid: number, fh: number, flockOwner: bigint | undefined): void;
 	fsync(caller: Caller, nodeid: number, fh: number, dataOnly: boolean): 0 | Errno;
 	opendir(caller: Caller, nodeid: number, flags: number): OpenReply | Errno;
-	readdir(
-		caller: Caller,
-		nodeid: number,
-		fh: number,
-		offset: bigint,
-		sink: DirSink,
-		plus: boolean,
-	): 0 | Errno;
+	readdir(caller: Caller, nodeid: number, fh: number, offset: bigint, sink: DirSink): 0 | Errno;
 	releasedir(caller: Caller, nodeid: number, fh: number): void;
 	fsyncdir(caller: Caller, nodeid: number, fh: number, dataOnly: boolean): 0 | Errno;
 	statfs(caller: Caller, nodeid: number): StatfsReply | Errno;

@@ -77,8 +77,6 @@ export interface SessionOptions {
 	readonly defaultPermissions?: boolean;
 	/** Whether the kernel forwards flock and fcntl locks to the filesystem. Default true. */
 	readonly locks?: boolean;
-	/** Whether listings may include attributes, which are useless if the kernel may not cache them. Default true. */
-	readonly readdirplus?: boolean;
 	/** The kernel's request timeouts. Default: this machine's sysctls. */
 	readonly requestLimits?: RequestLimits;
 	/** Called with messages that worker modules post to their parentPort. */
@@ -109,7 +107,6 @@ const withDefaults = (options: SessionOptions): SessionSettings => {
 		allowOther: true,
 		defaultPermissions: true,
 		locks: true,
-		readdirplus: true,
 		requestLimits: options.left?.requestLimits ?? readRequestLimits(),
 		onMessage: () => undefined,
 		onProblem: () => undefined,

@@ -5,7 +5,7 @@ import {Errno, isErrno} from '../posix/errno.ts';
 import {type StatxSummary, STATX, STATX_SIZE} from '../posix/statx.ts';
 import {type HandleReopener} from './reopen-handles.ts';
 import {type BrickConnections} from './locks/brick-connections.ts';
-import {mirrorSerial, type CurrentRoot} from './tables/current-root.ts';
+import {type CurrentRoot} from './tables/current-root.ts';
 import {type Guard} from './guard.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {type HeldLocks} from './tables/held-locks.ts';
@@ -16,11 +16,11 @@ import {type LeaseClient} from './lease-client.ts';
 import {mayBeRenaming} from './moved-directories.ts';
 import {type InodeResolver, statCached, statDescriptor} from './inode-resolver.ts';
 
-/** How long the kernel may cache attributes and dentries of a local backing filesystem, which only this node changes. */
-export interface CacheTimes {
-	readonly attrTimeoutMs: number;
-	readonly entryTimeoutMs: number;
-}
+/**
+ * Names are never cached, not even under a lease. The kernel starts a timeout when the client's thread next runs, which
+ * can be after the lease has ended, and a stale dentry sends writes to the wrong file.
+ */
+const ENTRY_TIMEOUT_MS = 0;
 
 /** Dependencies of `ThreadContext`. */
 export interface ThreadContextParts {
@@ -36,7 +36,6 @@ export interface ThreadContextParts {
 	/** Calls `FormerNameRemover.checkWrite` on the main thread. Undefined if this node is no member of a cluster. */
 	readonly checkLinkedWrite: ((path: Buffer) => 0 | Errno) | undefined;
 	readonly dirtyQueue: DirtyQueue;
-	readonly times: CacheTimes;
 	/** Maps a node ID to the inode number in the backing filesystem. */
 	readonly inoOf: (nodeid: number) => bigint;
 }
@@ -55,7 +54,6 @@ export class ThreadContext {
 	readonly guard: Guard;
 	readonly lease: LeaseClient;
 	readonly dirtyQueue: DirtyQueue;
-	readonly times: CacheTimes;
 	readonly inoOf: (nodeid: number) => bigint;
 	/** Scratch `struct statx` with the attributes for the current reply. */
 	readonly statx = Buffer.alloc(STATX_SIZE);
@@ -87,7 +85,6 @@ export class ThreadContext {
 		this.lease = parts.lease;
 		this.#checkLinkedWrite = parts.checkLinkedWrite;
 		this.dirtyQueue = parts.dirtyQueue;
-		this.times = parts.times;
 		this.inoOf = parts.inoOf;
 	}
 
@@ -100,17 +97,9 @@ export class ThreadContext {
 		return resolver.enoentMayBeSpurious && resolver.statName(directory, name, statx) === Errno.ENOTCONN;
 	}
 
-	/** Whether no other node can change the backing filesystem, so that `times` applies. */
-	get isLocalBacking(): boolean {
-		return !this.root.isFuse && mirrorSerial(this.root.generation) === 0;
-	}
-
 	/** Builds an attribute reply from `statx`. */
 	attrReply(): AttrReply {
-		return {
-			statx: this.statx,
-			attrTimeoutMs: this.isLocalBacking ? this.times.attrTimeoutMs : this.lease.cacheMs,
-		};
+		return {statx: this.statx, attrTimeoutMs: this.lease.cacheMs};
 	}
 
 	/**
@@ -142,7 +131,7 @@ export class ThreadContext {
 		const {statx, attrTimeoutMs} = this.attrReply();
 		const generation = this.inodes.getInodeGeneration(nodeid);
 		// Avoids object spread: V8 would build the object property by property, which cost more than 2 µs per LOOKUP.
-		return {statx, attrTimeoutMs, nodeid, generation, entryTimeoutMs: this.#entryTimeoutMs};
+		return {statx, attrTimeoutMs, nodeid, generation, entryTimeoutMs: ENTRY_TIMEOUT_MS};
 	}
 
 	/** Builds the entry reply for a name that does not exist. */
@@ -152,16 +141,8 @@ export class ThreadContext {
 			attrTimeoutMs: 0,
 			nodeid: 0,
 			generation: 0,
-			entryTimeoutMs: this.#entryTimeoutMs,
+			entryTimeoutMs: ENTRY_TIMEOUT_MS,
 		};
-	}
-
-	/**
-	 * Names that another node can change are never cached, not even under a lease. The kernel starts a timeout when the
-	 * client's thread next runs, which can be after the lease has ended, and a stale dentry sends writes to the wrong file.
-	 */
-	get #entryTimeoutMs(): number {
-		return this.isLocalBacking ? this.times.entryTimeoutMs : 0;
 	}
 
 	/**

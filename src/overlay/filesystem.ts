@@ -8,7 +8,7 @@ import {ValidatorClient, type ValidationMessage} from './validation/validator-cl
 import {HandleReopener} from './reopen-handles.ts';
 import {BrickConnections} from './locks/brick-connections.ts';
 import {StagedWrites} from './validation/staged-writes.ts';
-import {type CacheTimes, ThreadContext} from './context.ts';
+import {ThreadContext} from './context.ts';
 import {isVirtualName} from './virtual/reserved-names.ts';
 import {withAnnouncements} from './stages/announce-changes.ts';
 import {mirrorOperations} from './stages/mirror-reads.ts';
@@ -53,7 +53,6 @@ export interface FilesystemOptions {
 	readonly replay: SharedArrayBuffer;
 	/** Invalidates the kernel's cached attributes of an inode. Never blocks. */
 	readonly invalidateAttributes: (nodeid: number) => void;
-	readonly times: CacheTimes;
 	/** How long a mutation waits while the write gate is `switching`. */
 	readonly writeWaitMs: number;
 	/** Whether another thread has already replied to this thread's current request. */
@@ -236,7 +235,7 @@ const LOSS_LOG_TIMEOUT_MS = 500;
 
 const createThreadParts = (options: FilesystemOptions): ThreadParts => {
 	const {inodes, handles, held, directories, root, gate, leases} = options.tables;
-	const {writeWaitMs: waitMs, isAnswered, isResent, onDisconnect, times, checkLinkedWrite} = options;
+	const {writeWaitMs: waitMs, isAnswered, isResent, onDisconnect, checkLinkedWrite} = options;
 	const resolver = new InodeResolver(inodes, handles, directories, {root, gate});
 	const lease = new LeaseClient({channel: options.leaseChannel, table: leases, gate, root, resolver});
 	const announce = (generation: number): 0 | Errno => lease.announce(generation);
@@ -262,7 +261,6 @@ const createThreadParts = (options: FilesystemOptions): ThreadParts => {
 		connections,
 		guard,
 		lease,
-		times,
 		checkLinkedWrite,
 	});
 	const inoOf = (nodeid: number): bigint =>

@@ -17,7 +17,6 @@ import {sendResult} from './main-thread-call.ts';
 import {JournalRecorder} from './recorder.ts';
 import {type MountedRoot} from '../posix/mount.ts';
 import {isValidationMessage, type Validation, ValidationDispatcher} from './validation/validator-client.ts';
-import {type CacheTimes} from './context.ts';
 import {mirrorGeneration, mirrorSerial, type CurrentRoot} from './tables/current-root.ts';
 import {type Deadlines, deadlinesByOpcode} from './deadlines.ts';
 import {DIRECTORIES_MAX} from './tables/directory-fds.ts';
@@ -52,11 +51,7 @@ export interface OverlayOptions {
 	readonly workers?: number;
 	/** Directory of this node's mirror (src/mirror/). Without it, reads never fall back to a mirror. */
 	readonly mirrorDirectory?: string;
-	/** How long the kernel may cache attributes of a local backing filesystem's files. Default 800. */
-	readonly attrTimeoutMs?: number | undefined;
-	/** How long the kernel may cache dentries of a local backing filesystem's files. Default 800. */
-	readonly entryTimeoutMs?: number | undefined;
-	/** Serves the workers' lease requests, as `Leases.handle`. Without it, nothing of a FUSE backing filesystem is cached. */
+	/** Serves the workers' lease requests, as `Leases.handle`. Without it, no file is cached. */
 	readonly onLeaseRequest?: ((request: LeaseRequest) => Promise<0 | Errno>) | undefined;
 	/** Decides on a write to a file with several links, as `FormerNameRemover.checkWrite`. */
 	readonly onLinkedWrite?: ((path: Uint8Array) => Promise<0 | Errno>) | undefined;
@@ -73,13 +68,6 @@ export interface OverlayOptions {
 	/** Called with a log message about a bug, a dead thread or a lost lock. */
 	readonly onProblem?: (problem: string) => void;
 }
-
-const DEFAULT_CACHE_MS = 800;
-
-const resolveCacheTimes = ({
-	attrTimeoutMs = DEFAULT_CACHE_MS,
-	entryTimeoutMs = DEFAULT_CACHE_MS,
-}: OverlayOptions): CacheTimes => ({attrTimeoutMs, entryTimeoutMs});
 
 interface OverlayStats extends SessionStats {
 	/** 0 if there is no backing filesystem. */
@@ -517,7 +505,6 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 	// Resolve the path before mounting, because afterwards it leads into the overlay.
 	const mountpoint = resolveMountpoint(options.mountpoint);
 	tables.ring.startAt(options.journalFrom ?? 0);
-	const times = resolveCacheTimes(options);
 	const workerData: OverlayWorkerData = {
 		state,
 		writeWaitMs,
@@ -526,7 +513,6 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		hasLeases: onLeaseRequest !== undefined,
 		checksLinkedWrites: options.onLinkedWrite !== undefined,
 		historyFileLimitBytes: options.history?.fileLimitBytes,
-		times,
 	};
 	let delivered = 0;
 	const dispatcher = options.validation && new ValidationDispatcher(options.validation);
@@ -537,7 +523,6 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		subtype: 'hekafs',
 		workerModule: MODULE,
 		workerData,
-		readdirplus: onLeaseRequest === undefined && times.entryTimeoutMs > 0,
 		deadlineMs,
 		deadlinesMs: deadlinesByOpcode(deadlines),
 		onMessage: message => {

@@ -38,7 +38,6 @@ serve(
 		connections: user.state.connections,
 		replay: user.state.echo,
 		invalidateAttributes,
-		times: user.times,
 		writeWaitMs: user.writeWaitMs,
 		isAnswered: () => control.hasReply(fuse.slot),
 		isResent: () => control.isResent(fuse.slot),

@@ -1,14 +1,12 @@
 /** Data and messages between the main thread and the FUSE worker threads. */
 import {type RecordedChanges} from '../history/events.ts';
 import {type LeaseRequest} from '../lease/leases.ts';
-import {type CacheTimes} from './context.ts';
 import {type ControlFileCommand} from './virtual/sentinels.ts';
 import {type OverlayBuffers} from './shared-state.ts';
 
 /** The `workerData` that overlay.ts passes to each worker thread. */
 export interface OverlayWorkerData {
 	readonly state: OverlayBuffers;
-	readonly times: CacheTimes;
 	readonly writeWaitMs: number;
 	readonly mirrorDirectory: string | undefined;
 	/** Whether the main thread runs validators. */

@@ -152,8 +152,13 @@ const formatSuggestion = (name: string, candidates: readonly string[]): string =
 	return nearest === undefined ? '' : `; did you mean ${nearest}?`;
 };
 
-const TLS_REMOVED =
-	"the setting 'tls' was removed in version 0.3: TLS is always on, with keys that hekafsd generates. Delete this line.";
+const NO_KERNEL_CACHE = '0.4: a local backend no longer lets the kernel cache names or attributes';
+/** The version that removed each setting, and why. */
+const REMOVED_SETTINGS: ReadonlyMap<string, string> = new Map([
+	['tls', '0.3: TLS is always on, with keys that hekafsd generates'],
+	['attr-timeout', NO_KERNEL_CACHE],
+	['entry-timeout', NO_KERNEL_CACHE],
+]);
 
 /** Reads the settings in the configuration file, appending errors to `problems`. */
 const readFileSettings = (
@@ -168,8 +173,11 @@ const readFileSettings = (
 	return read.entries.flatMap(({key, value, line}): RawSetting[] => {
 		const option = options.get(key);
 		if (option !== undefined) return [{option, text: value, origin: `${file}:${line}`, source: 'config'}];
+		const removal = REMOVED_SETTINGS.get(key);
 		const problem =
-			key === 'tls' ? TLS_REMOVED : `unknown key '${key}'${formatSuggestion(key, [...options.keys()])}`;
+			removal !== undefined
+				? `the setting '${key}' was removed in version ${removal}. Delete this line.`
+				: `unknown key '${key}'${formatSuggestion(key, [...options.keys()])}`;
 		problems.push(`${file}:${line}: ${problem}`);
 		return [];
 	});

@@ -86,9 +86,6 @@ export interface DaemonConfig {
 	readonly deadlineMs: number;
 	/** Overrides of `deadlineMs` for classes of operations. */
 	readonly deadlines: Deadlines;
-	/** Only for a local backend; undefined selects the overlay's default. */
-	readonly attrTimeoutMs: number | undefined;
-	readonly entryTimeoutMs: number | undefined;
 	readonly daemonize: boolean;
 	/** Maximum number of FUSE worker threads while no operation hangs. */
 	readonly workers: number;
@@ -155,11 +152,6 @@ const toMilliseconds = (seconds: number | undefined): number | undefined =>
 const buildConfig = (flags: Flags, configFile: string): DaemonConfig => {
 	if (flags.foreground === true && flags.daemonize === true)
 		throw usageError('--foreground and --daemonize are mutually exclusive', 'Use only one of them.');
-	if (flags.backend?.kind !== 'local' && (flags.attrTimeout ?? flags.entryTimeout) !== undefined)
-		throw usageError(
-			'--attr-timeout and --entry-timeout apply only to a local backend',
-			'Remove them. With GlusterFS, every call sees the completed changes of all nodes.',
-		);
 	const listen = flags.listen ?? {host: '0.0.0.0', port: 8080};
 	const config: DaemonConfig = {
 		mountpoint: flags.mountpoint,
@@ -180,8 +172,6 @@ const buildConfig = (flags: Flags, configFile: string): DaemonConfig => {
 			writesMs: toMilliseconds(flags.writeDeadline),
 			lockWaitsMs: toMilliseconds(flags.lockDeadline),
 		},
-		attrTimeoutMs: toMilliseconds(flags.attrTimeout),
-		entryTimeoutMs: toMilliseconds(flags.entryTimeout),
 		daemonize: flags.daemonize === true,
 		workers: flags.workers,
 		mirrorLimitBytes: flags.mirrorLimit * MIB,

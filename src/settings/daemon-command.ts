@@ -42,8 +42,6 @@ export interface Flags {
 	readDeadline?: number;
 	writeDeadline?: number;
 	lockDeadline: number;
-	attrTimeout?: number;
-	entryTimeout?: number;
 	foreground?: true;
 	daemonize?: true;
 	workers: number;
@@ -138,16 +136,6 @@ const addTimeoutOptions = (command: Command): Command =>
 			8,
 		)
 		.option('--deadline <s>', 'timeout of file operations, in seconds', parseSeconds(0.1, 600), 10)
-		.option(
-			'--attr-timeout <s>',
-			'with a local backend: seconds that the kernel caches file attributes (default: 0.8)',
-			parseSeconds(0, 3600),
-		)
-		.option(
-			'--entry-timeout <s>',
-			'with a local backend: seconds that the kernel caches name lookups (default: 0.8)',
-			parseSeconds(0, 3600),
-		)
 		.option('--workers <n>', 'number of threads that serve file operations', parseCount(2, 128), 8);
 
 const addDataOptions = (command: Command): Command =>

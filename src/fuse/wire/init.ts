@@ -29,7 +29,6 @@ const REQUESTED_FLAGS =
 	INIT.HANDLE_KILLPRIV_V2 |
 	INIT.INIT_EXT;
 const REQUESTED_FLAGS2 = INIT2.CREATE_SUPP_GROUP | INIT2.DIRECT_IO_ALLOW_MMAP;
-const READDIRPLUS = INIT.DO_READDIRPLUS | INIT.READDIRPLUS_AUTO;
 const LOCKS = INIT.POSIX_LOCKS | INIT.FLOCK_LOCKS;
 
 /**
@@ -43,8 +42,6 @@ export interface InitOptions {
 	readonly maxWrite: number;
 	/** Whether the kernel forwards flock and fcntl locks instead of handling them locally. */
 	readonly locks: boolean;
-	/** Whether the kernel may use READDIRPLUS. */
-	readonly readdirplus: boolean;
 	/** How long a request may take before the kernel aborts the connection; 0 uses the machine's default. */
 	readonly requestTimeoutS: number;
 }
@@ -80,7 +77,7 @@ export const negotiateInit = (
 	if (major < FUSE_KERNEL_VERSION || kernelMinor < OLDEST_MINOR)
 		return {outcome: 'too-old', size: INIT_OUT_SIZE};
 	const minor = Math.min(kernelMinor, NEWEST_MINOR);
-	const wanted = REQUESTED_FLAGS | (options.locks ? LOCKS : 0) | (options.readdirplus ? READDIRPLUS : 0);
+	const wanted = REQUESTED_FLAGS | (options.locks ? LOCKS : 0);
 	const flags = wanted & request.uint32(52);
 	const extended = (flags & INIT.INIT_EXT) !== 0 && request.end >= 60;
 	const wanted2 = REQUESTED_FLAGS2 | (options.requestTimeoutS > 0 ? INIT2.REQUEST_TIMEOUT : 0);

@@ -32,6 +32,9 @@ import {statDescriptor, statCached} from '../inode-resolver.ts';
 import {procFdPath, reopen} from '../../posix/blocking.ts';
 import {dropSetIds} from '../set-ids.ts';
 
+/** Every path walk checks the root's permissions, so the kernel caches its attributes even without a lease. */
+const ROOT_ATTR_TIMEOUT_MS = 800;
+
 /** GF_XATTR_TRIGGER_SYNC: features/changelog does not store this attribute, but writes a record synchronously. */
 const SYNC_TRIGGER_XATTR = cstring('glusterfs.geo-rep.trigger-sync');
 const ON = Buffer.from('1');
@@ -170,7 +173,7 @@ export const attributeOperations = (
 			if (nodeid === ROOT_NODEID) {
 				ctx.root.refresh();
 				ctx.root.read(ctx.statx);
-				return {statx: ctx.statx, attrTimeoutMs: ctx.times.attrTimeoutMs};
+				return {statx: ctx.statx, attrTimeoutMs: ROOT_ATTR_TIMEOUT_MS};
 			}
 			const result = guard.read(generation =>
 				fh === undefined

@@ -1,5 +1,5 @@
-/** OPENDIR, READDIR, READDIRPLUS, RELEASEDIR on the backing filesystem. */
-import {type DirSink, type Entry, type FilesystemOps} from '../../fuse/filesystem.ts';
+/** OPENDIR, READDIR, RELEASEDIR on the backing filesystem. */
+import {type DirSink, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {DIRENT64, getdents64, readNameLength} from '../../posix/names.ts';
 import {Errno, isErrno} from '../../posix/errno.ts';
 import {close, lseek, O} from '../../posix/files.ts';
@@ -15,14 +15,7 @@ const CHUNK_BYTES = 65536;
 const CHUNKS = 4;
 /** An older chunk is read again, so that a slow reader sees changes in the directory. */
 const CHUNK_MAX_AGE_MS = 1000;
-/**
- * Number of entries that get attributes at the start of a listing, where the kernel always requests them
- * (READDIRPLUS_AUTO). If a process uses them, the kernel requests the rest. A process that needs only names does not
- * wait for a thousand stats.
- */
-const INITIAL_ATTRIBUTES = 32;
 const SEEK_SET = 0;
-const DOT = 0x2e;
 
 /** Entries from one getdents64, and how far the kernel has read them. */
 interface Chunk {
@@ -48,15 +41,6 @@ const newChunk = (): Chunk => {
 	const words = new Uint32Array(data.buffer, data.byteOffset, CHUNK_BYTES / Uint32Array.BYTES_PER_ELEMENT);
 	return {fh: 0, fd: -1, pass: 0, cookie: 0n, at: 0, data, words, size: 0, readAtMs: 0};
 };
-
-/** The directory being listed. */
-interface OpenDirectory {
-	readonly fd: number;
-	readonly nodeid: number;
-}
-
-const isDots = (name: Buffer): boolean =>
-	name[0] === DOT && (name.length === 1 || (name.length === 2 && name[1] === DOT));
 
 /** Caches the chunks that a thread read most recently. */
 class ChunkCache {
@@ -109,12 +93,6 @@ export const directoryOperations = (ctx: ThreadContext): DirectoryOperations => 
 	const chunks = new ChunkCache();
 	const names = new ListedNames(handles);
 
-	/** Looks up an entry and takes a lookup reference. Returns undefined for `.` and `..`, and for a removed name. */
-	const lookUpEntry = ({fd, nodeid}: OpenDirectory, name: Buffer): Entry | undefined => {
-		const entry = isDots(name) ? undefined : ctx.lookUpEntry(fd, nodeid, name);
-		return isErrno(entry) ? undefined : entry;
-	};
-
 	const cookieAt = ({data}: Chunk, at: number): bigint => data.readBigInt64LE(at + DIRENT64.offset);
 	/** The cookie truncated to 53 bits, to avoid a bigint. */
 	const positionAt = ({words}: Chunk, at: number): number => {
@@ -126,37 +104,21 @@ export const directoryOperations = (ctx: ThreadContext): DirectoryOperations => 
 		return data.subarray(start, start + readNameLength(data, at));
 	};
 
-	/** Adds one entry with attributes to the reply. Returns false if the reply is full. */
-	const emitEntry = (chunk: Chunk, directory: OpenDirectory, sink: DirSink): boolean => {
-		const {data, at} = chunk;
-		const name = nameAt(chunk, at);
-		const entry = lookUpEntry(directory, name);
-		if (entry === undefined) return sink.addRecord(data, chunk.words, at);
-		const ino = data.readBigUInt64LE(at + DIRENT64.ino);
-		if (sink.add(name, ino, data[at + DIRENT64.type]!, cookieAt(chunk, at), entry)) return true;
-		ctx.inodes.forget(entry.nodeid, 1);
-		return false;
-	};
-
 	/**
 	 * Adds a chunk's remaining entries to the reply.
-	 * @param attributes Number of entries that get attributes.
 	 * @returns False if the reply is full.
 	 */
-	const emitChunk = (chunk: Chunk, directory: OpenDirectory, sink: DirSink, attributes: number): boolean => {
+	const emitChunk = (chunk: Chunk, nodeid: number, sink: DirSink): boolean => {
 		const {data, words} = chunk;
 		// The root hides the backing filesystem's `.hekafs` and `.meta`.
-		const isRoot = directory.nodeid === ROOT_NODEID;
+		const isRoot = nodeid === ROOT_NODEID;
 		let last = -1;
 		let full = false;
-		for (let remaining = attributes; chunk.at < chunk.size; remaining--) {
+		while (chunk.at < chunk.size) {
 			const key = hashName(data, chunk.at + DIRENT64.name);
-			const isSkipped =
-				names.has(key) || (isRoot && isReservedName(directory.nodeid, nameAt(chunk, chunk.at)));
+			const isSkipped = names.has(key) || (isRoot && isReservedName(nodeid, nameAt(chunk, chunk.at)));
 			if (!isSkipped) {
-				const emitted =
-					remaining > 0 ? emitEntry(chunk, directory, sink) : sink.addRecord(data, words, chunk.at);
-				if (!emitted) {
+				if (!sink.addRecord(data, words, chunk.at)) {
 					full = true;
 					break;
 				}
@@ -180,11 +142,9 @@ export const directoryOperations = (ctx: ThreadContext): DirectoryOperations => 
 				return Errno.ENFILE;
 			}),
 
-		readdir: (_caller, nodeid, fh, offset, sink, plus) =>
+		readdir: (_caller, nodeid, fh, offset, sink) =>
 			guard.read(generation =>
 				reopener.withHandle(fh, generation, ({fd}) => {
-					// Attributes are useless with a dentry that the kernel may not cache.
-					const attributes = !plus || !ctx.isLocalBacking ? 0 : offset === 0n ? INITIAL_ATTRIBUTES : Infinity;
 					const from = names.resume(fh, generation, offset);
 					// An error is better than a listing that silently lacks names.
 					if (from === undefined) return Errno.ESTALE;
@@ -192,7 +152,7 @@ export const directoryOperations = (ctx: ThreadContext): DirectoryOperations => 
 					for (let cookie = from; ;) {
 						const chunk = chunks.at(pass, cookie);
 						const hasMore = !isErrno(chunk) && chunk.size > 0;
-						if (hasMore && emitChunk(chunk, {fd, nodeid}, sink, attributes)) {
+						if (hasMore && emitChunk(chunk, nodeid, sink)) {
 							({cookie} = chunk);
 							continue;
 						}

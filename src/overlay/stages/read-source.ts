@@ -102,13 +102,13 @@ export const withReadSource = (
 		fsync: byQuorum(mount.fsync, mirror.fsync),
 		fsyncdir: byQuorum(mount.fsyncdir, mirror.fsyncdir),
 		opendir: byLease(mount.opendir, mirror.opendir),
-		readdir(caller, nodeid, fh, offset, sink, plus) {
-			if (offset === 0n) return startListing(caller, nodeid, fh, offset, sink, plus);
+		readdir(caller, nodeid, fh, offset, sink) {
+			if (offset === 0n) return startListing(caller, nodeid, fh, offset, sink);
 			// A listing need not show the changes made after its start (readdir(3)), so it stays with its source.
 			const isDone =
 				mirror.getListingSource(fh) === LEASED_MIRROR &&
-				mirror.readdir(caller, nodeid, fh, offset, sink, plus) === 0;
-			return isDone ? 0 : continueListing(caller, nodeid, fh, offset, sink, plus);
+				mirror.readdir(caller, nodeid, fh, offset, sink) === 0;
+			return isDone ? 0 : continueListing(caller, nodeid, fh, offset, sink);
 		},
 		getxattr: byLease(mount.getxattr, mirror.getxattr),
 		listxattr: byLease(mount.listxattr, mirror.listxattr),

@@ -322,16 +322,6 @@ const attributeHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<
 			return isErrno(entry) ? entry : uncachedIfStaged(entry.nodeid, entry);
 		},
 
-		readdir(caller, nodeid, fh, offset, sink, plus) {
-			if (!plus || !staging.any) return ops.readdir(caller, nodeid, fh, offset, sink, plus);
-			const add: typeof sink.add = (name, ino, dtype, nextOffset, entry) => {
-				const adjusted = entry && uncachedIfStaged(entry.nodeid, entry);
-				return sink.add(name, ino, dtype, nextOffset, isErrno(adjusted) ? undefined : adjusted);
-			};
-			const addRecord: typeof sink.addRecord = (...record) => sink.addRecord(...record);
-			return ops.readdir(caller, nodeid, fh, offset, {add, addRecord}, plus);
-		},
-
 		getattr: (caller, nodeid, fh) =>
 			fh === undefined || staging.get(fh) === undefined
 				? uncachedIfStaged(nodeid, ops.getattr(caller, nodeid, fh))

@@ -132,10 +132,10 @@ const fileHandlers = (backing: FilesystemOps, virtual: VirtualFiles): Partial<Fi
 		isVirtualInode(nodeid) ? 0 : backing.fsync(caller, nodeid, fh, dataOnly),
 	opendir: (caller, nodeid, flags) =>
 		isVirtualInode(nodeid) ? virtual.opendir(nodeid) : backing.opendir(caller, nodeid, flags),
-	readdir: (caller, nodeid, fh, offset, sink, plus) =>
+	readdir: (caller, nodeid, fh, offset, sink) =>
 		isVirtualInode(nodeid)
 			? virtual.readdir(offset, sink)
-			: backing.readdir(caller, nodeid, fh, offset, sink, plus),
+			: backing.readdir(caller, nodeid, fh, offset, sink),
 	releasedir(caller, nodeid, fh) {
 		if (isVirtualInode(nodeid)) virtual.release(fh);
 		else backing.releasedir(caller, nodeid, fh);

@@ -55,14 +55,12 @@ test('tables have one line per operation', t => {
 
 test('evaluates performance targets against the samples', t => {
 	const rows = {
-		'overlay, 1 s': 30,
-		'bindfs, 1 s': 30,
-		'overlay, 0 s': 20,
+		overlay: 20,
 		'bindfs, 0 s': 30,
 		'fuse-native, 0 s': 4,
 	};
 	const bars = evaluateLocalTargets(buildSamples(rows));
-	t.deepEqual(bars.map(isMet).slice(0, 3), [true, false, true]);
+	t.deepEqual(bars.map(isMet).slice(0, 2), [false, true]);
 	t.is(formatTargetsTable(bars).match(/\*\*not met\*\*/g)?.length, bars.filter(bar => !isMet(bar)).length);
 });
 

@@ -9,7 +9,7 @@ import {RequestBuffer} from '../../../src/fuse/wire/request.ts';
 import {USE_MIRROR} from '../../../src/overlay/tables/current-root.ts';
 import {Errno} from '../../../src/posix/errno.ts';
 import {goldenBytes} from '../../support/golden-bytes.ts';
-import {goldenEntry, recordingOps, type Recorded} from '../../support/recording-ops.ts';
+import {recordingOps, type Recorded} from '../../support/recording-ops.ts';
 
 const MAX_WRITE = 65536;
 
@@ -172,14 +172,11 @@ test('READDIR and READDIRPLUS encode as many entries as fit', t => {
 	const plus = setUp({
 		readdir: (_c, _n, _f, _o, sink) => {
 			sink.add(Buffer.from('..'), 1n, 4, 1n);
-			sink.add(Buffer.from('name'), 77n, 8, 2n, goldenEntry());
+			sink.add(Buffer.from('name'), 77n, 8, 2n);
 			return Errno.EIO;
 		},
 	});
 	t.deepEqual(plus.send(requestWithSize(OPCODE.READDIRPLUS, 4096)), goldenBytes('reply-readdirplus'));
-	t.deepEqual(plus.dispatcher.directory.referencedNodeids, [42]);
-	plus.dispatcher.undo(100);
-	t.deepEqual(plus.calls.at(-1), {name: 'undo', args: [{nodeid: 42}]});
 	const tiny = setUp({readdir: () => Errno.EIO});
 	t.is(tiny.send(requestWithSize(OPCODE.READDIR, 8))?.readInt32LE(4), Errno.EIO);
 });

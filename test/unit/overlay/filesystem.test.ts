@@ -35,7 +35,6 @@ const setUp = (state: GateState) => {
 		connections: shared.connections,
 		replay: shared.echo,
 		invalidateAttributes: noop,
-		times: {attrTimeoutMs: 0, entryTimeoutMs: 0},
 		writeWaitMs: 100,
 		isAnswered: () => false,
 		isResent: () => false,

@@ -72,7 +72,7 @@ const setUp = async (t: ExecutionContext) => {
 			},
 		};
 		const ops = mirrorSerial(root.generation) === 0 ? thread : mirror;
-		const result = ops.readdir(caller, ROOT_NODEID, fh, from, sink, false);
+		const result = ops.readdir(caller, ROOT_NODEID, fh, from, sink);
 		return result < 0 ? result : {names, next};
 	};
 	/** Lists the whole directory, switching to the next of these generations after each part. */

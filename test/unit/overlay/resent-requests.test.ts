@@ -51,7 +51,6 @@ const setUp = (t: ExecutionContext, files: Readonly<Record<string, string>>) => 
 		connections: shared.connections,
 		replay: shared.echo,
 		invalidateAttributes: noop,
-		times: {attrTimeoutMs: 0, entryTimeoutMs: 0},
 		writeWaitMs: 100,
 		isAnswered: () => false,
 		isResent: () => true,

@@ -1,12 +1,6 @@
 /** Validated files: concurrent writers, lost replies, and removal of files that were created for rejected content. */
 import test from 'ava';
-import {
-	type Caller,
-	type DirSink,
-	type Entry,
-	type FilesystemOps,
-	type SetAttr,
-} from '../../../src/fuse/filesystem.ts';
+import {type Caller, type FilesystemOps, type SetAttr} from '../../../src/fuse/filesystem.ts';
 import {
 	sendValidationReply,
 	ValidatorClient,
@@ -205,10 +199,6 @@ class SingleFileBacking {
 				this.content = undefined;
 				return 0;
 			},
-			readdir: (_caller, _nodeid, _fh, _offset, sink) => {
-				sink.add(NAME, 1n, 8, 1n, entry());
-				return 0;
-			},
 			getattr: () => ({statx: this.#statx(), attrTimeoutMs: 1000}),
 			setattr: (_caller, _nodeid, {size}) => {
 				if (size !== undefined) put(this.content!.subarray(0, Number(size)));
@@ -392,17 +382,7 @@ test('disables attribute caching while content is staged', t => {
 	const files = new SingleFileBacking();
 	const first = opened(files.make('good'));
 	const {nodeid, fh} = first;
-	const listed = (): Entry | undefined => {
-		let found: Entry | undefined;
-		const add: DirSink['add'] = (_name, _ino, _dtype, _nextOffset, entry) => {
-			found = entry;
-			return true;
-		};
-		files.ops.readdir(caller, ROOT_NODEID, 1, 0n, {add, addRecord: () => true}, true);
-		return found;
-	};
 	const replies = () => [
-		listed(),
 		files.ops.lookup(caller, ROOT_NODEID, NAME),
 		files.ops.getattr(caller, nodeid, undefined),
 		files.ops.setattr(caller, nodeid, {...TRUNCATE_TO_ZERO, size: undefined, mode: 0o600}),

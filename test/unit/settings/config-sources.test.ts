@@ -82,6 +82,7 @@ const wrong: ReadonlyArray<readonly [text: string, environment: NodeJS.ProcessEn
 	['write-wiat = 5', {}, /:1: unknown key 'write-wiat'; did you mean write-wait\?/],
 	['\nmountpiont = /x', {}, /:2: unknown key 'mountpiont'; did you mean mountpoint\?/],
 	['tls = /etc/hekafs.tls', {}, /:1: the setting 'tls' was removed in version 0\.3: .* Delete this line\./],
+	['attr-timeout = 1', {}, /:1: the setting 'attr-timeout' was removed in version 0\.4: .* Delete this line/],
 	['foreground = yes', {}, /:1: unknown key 'foreground'/],
 	['config = /x', {}, /:1: unknown key 'config'/],
 	['workers = 1000', {}, /:1: workers '1000' is invalid: Expected an integer from 2 to 128/],

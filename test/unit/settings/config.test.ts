@@ -26,8 +26,6 @@ test('uses the documented defaults without flags', t => {
 		deadlines: {readsMs: undefined, writesMs: undefined, lockWaitsMs: 0},
 		writeWaitMs: 8000,
 		deadlineMs: 10_000,
-		attrTimeoutMs: undefined,
-		entryTimeoutMs: undefined,
 		daemonize: false,
 		workers: 8,
 		mirrorLimitBytes: 256 << 20,
@@ -49,8 +47,8 @@ test('uses the documented defaults without flags', t => {
 test('parses every flag', t => {
 	const flags =
 		'--mountpoint /m --backend local:/b --state /s --run /r --log /l --listen [::1]:81 --peer-port 82 --brick-port 83 ' +
-		'--brick-dir /d --glusterd-dir /g --address node-1.example --write-wait 0.5 --deadline 2 --attr-timeout 0 ' +
-		'--read-deadline 1 --write-deadline 3.5 --lock-deadline 60 --entry-timeout 3 --daemonize --workers 6 --mirror-limit 3 ' +
+		'--brick-dir /d --glusterd-dir /g --address node-1.example --write-wait 0.5 --deadline 2 ' +
+		'--read-deadline 1 --write-deadline 3.5 --lock-deadline 60 --daemonize --workers 6 --mirror-limit 3 ' +
 		'--history-days 2 --history-limit 9 --history-file-limit 4 ' +
 		'--split-brain ask --scrub-interval 0 --quarantine-days 7 --quarantine-limit 5 --page-changes names --watchers off --plugins /p --validator-timeout 0.5 --validator-failure accept --validator-user checker';
 	t.deepEqual(parseDaemonConfig(flags.split(' ')), {
@@ -68,8 +66,6 @@ test('parses every flag', t => {
 		writeWaitMs: 500,
 		deadlineMs: 2000,
 		deadlines: {readsMs: 1000, writesMs: 3500, lockWaitsMs: 60_000},
-		attrTimeoutMs: 0,
-		entryTimeoutMs: 3000,
 		daemonize: true,
 		workers: 6,
 		mirrorLimitBytes: 3 << 20,
@@ -180,11 +176,4 @@ test('detects nested directories through symlinks in their parents', async t => 
 			]),
 		{code: 'HEKAFS_USAGE', message: /is inside --state/},
 	);
-});
-
-test('accepts kernel cache timeouts only with a local backend', t => {
-	for (const flag of ['--attr-timeout', '--entry-timeout']) {
-		t.throws(() => parseDaemonConfig([flag, '0']), {message: /apply only to a local backend/});
-		t.notThrows(() => parseDaemonConfig([flag, '0', '--backend', 'local:/d']));
-	}
 });
