@@ -105,14 +105,14 @@ for (const path of DOCUMENTS) {
 /** Code blocks that are tested in another form, or not at all. Every other block is executed verbatim. */
 const NOT_RUN_VERBATIM: Readonly<Record<string, string>> = {
 	'README.md, Two commands': 'native-tests/commands/hekafs-up.test.ts; run-tests runs this test',
-	'docs/BENCHMARKS.md, Benchmarks': 'native-tests/long/bench.test.ts',
+	'docs/BENCHMARKS.md, Benchmarks': 'native-tests/commands/bench.test.ts',
 	'docs/BENCHMARKS.md, Many files': 'manual: takes minutes, and its results are not a guarantee',
 	'docs/BENCHMARKS.md, Whole-tree operations': 'manual: takes minutes, and its results are not a guarantee',
 	'docs/BENCHMARKS.md, What a node costs, by the number of nodes':
 		'manual: takes minutes, and its results are not a guarantee',
 	'docs/CONFORMANCE.md, pjdfstest': 'manual: the suite must be downloaded, as the table describes',
 	'docs/CONTRIBUTING.md, Contributing': 'run-tests runs this test',
-	'docs/INSTALL.md, Debian package': 'native-tests/long/package.test.ts',
+	'docs/INSTALL.md, Debian package': 'native-tests/commands/package.test.ts',
 	'docs/INSTALL.md, npm': 'native-tests/commands/npm-package.test.ts',
 	'docs/INTERFACE.md, Configuration': 'native-tests/daemon/bad-input.test.ts',
 };

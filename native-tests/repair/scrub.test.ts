@@ -16,7 +16,7 @@ import {sharedCluster} from '../support/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
-/** An automatic scrub could repair the damage first. native-tests/long/scrub.test.ts covers those. */
+/** An automatic scrub could repair the damage first. native-tests/repair/automatic-scrub.test.ts covers those. */
 const getSharedCluster = sharedCluster(3, 3, {
 	env: {HEKAFS_SCRUB_INTERVAL: '0', HEKAFS_HISTORY_FILE_LIMIT: '1'},
 });

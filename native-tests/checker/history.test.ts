@@ -1,9 +1,9 @@
 /** Runs the history checker for 60 seconds with a fixed seed. HEKAFS_HISTORY_SEED overrides it. */
 import test from 'ava';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {FAULTS} from '../checker/faults.ts';
-import {runHistoryChecker} from '../checker/run.ts';
-import {formatSummary} from '../checker/summary.ts';
+import {FAULTS} from './faults.ts';
+import {runHistoryChecker} from './run.ts';
+import {formatSummary} from './summary.ts';
 
 /** A fixed seed, so that a new failure points to a code change. */
 const SEED = 13;
