@@ -130,10 +130,11 @@ export const isDetached = (
  * real detach, and its last peer then no longer lists the server either.
  */
 const dropLostPools = async (
-	{node, discovery}: TrustContext,
+	context: TrustContext,
 	set: ServerSet,
 	pools: ReadonlyMap<NodeUuid, ReadonlySet<NodeUuid>>,
 ): Promise<ReadonlyMap<NodeUuid, ReadonlySet<NodeUuid>>> => {
+	const {node, discovery} = context;
 	// Each pool includes its own server.
 	const withPeers = new Map([...pools].filter(([, pool]) => pool.size > 1));
 	if (withPeers.size === pools.size || set.servers.length > 1) return withPeers;
@@ -141,7 +142,8 @@ const dropLostPools = async (
 	const isListed = [...answers.values()].some(
 		answer => answer.kind === 'report' && answer.report.members.some(({uuid}) => uuid === node.self),
 	);
-	return isListed ? withPeers : pools;
+	// `repair-glusterd` may have stopped glusterd or restored its peers during the poll, which then proves nothing.
+	return isListed ? withPeers : fetchServerPools(context, set);
 };
 
 /**

@@ -32,11 +32,13 @@ test('does not detach a node because one server has lost its peer list', t => {
  * Runs `revokeDetached` on server 1, and returns whether it revoked client 9.
  * @param pool The peers that glusterd lists on every server.
  * @param client The peers in the client's report; undefined if it does not respond.
+ * @param afterPoll Replaces the local glusterd once the client has been polled.
  */
 const isRevoked = async (
 	servers: number[],
 	pool: number[],
 	client: number[] | undefined,
+	afterPoll?: () => Promise<readonly string[]>,
 ): Promise<boolean> => {
 	const keyring: Keyring = buildKeyring([uuidOf(1), serverKey], [uuidOf(9), clientKey]);
 	const report = {members: client?.map(n => ({uuid: uuidOf(n)}))};
@@ -50,8 +52,11 @@ const isRevoked = async (
 		node: {self: uuidOf(1), state: {set: setOf(1, servers), pending: null}, isOutdated: () => false},
 		keys: {isMember: true, keyring, key: serverKey, merge},
 		discovery: {
-			listPeers: async () => Promise.resolve(peers),
-			pollAll: async () => Promise.resolve({answers}),
+			listPeers: async (): Promise<readonly string[]> => Promise.resolve(peers),
+			pollAll: async () => {
+				if (afterPoll !== undefined) context.discovery.listPeers = afterPoll;
+				return Promise.resolve({answers});
+			},
 		},
 		peers: {send: async () => Promise.resolve({peers})},
 	};
@@ -73,4 +78,9 @@ test('a sole server without peers revokes its client only if the client no longe
 test('an empty peer list of one of several servers never counts', async t => {
 	t.false(await isRevoked([1, 2, 3], [], undefined));
 	t.true(await isRevoked([1, 2, 3], [1, 2, 3], [1]));
+});
+
+test('a sole server revokes no client if its glusterd is stopped or repaired during the poll', async t => {
+	t.false(await isRevoked([1], [], undefined, async () => Promise.reject(new Error('glusterd is down'))));
+	t.false(await isRevoked([1], [], undefined, async () => Promise.resolve([uuidOf(9)])));
 });
