@@ -1,6 +1,7 @@
 /** The state shared by the controller, the coordinator of a server set change, and the handlers of peer requests. */
 import pLimit from 'p-limit';
 import type {BytePath} from '../util/byte-path.ts';
+import {type PausePoint} from '../util/pause-point.ts';
 import {type RepeatSchedule} from '../util/repeat.ts';
 import {HekafsError} from '../errors.ts';
 import {type SetChange} from '../membership/change.ts';
@@ -53,7 +54,7 @@ export interface ControllerPorts extends ControllerClock {
 	 * Test hook, called around each step of a server set change (`before:N`, `before:KIND`, `after:N`) and at the steps in
 	 * src/trust/.
 	 */
-	readonly atStep?: ((at: string) => Promise<void>) | undefined;
+	readonly atStep?: ((at: PausePoint) => Promise<void>) | undefined;
 }
 
 /** How long writers wait for a server set change that a peer announced, if no further request follows. */

@@ -4,6 +4,7 @@
  */
 import {type BytePath, joinPath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {compileGlobs, deriveDirectoryPatterns} from '../util/globs.ts';
+import {scalePolicyDelay} from '../util/timing-profile.ts';
 
 /** Maps a path (relative to the root) to a stamp that changes whenever the file does. */
 export type FileStamps = ReadonlyMap<BytePath, string>;
@@ -61,7 +62,7 @@ export const filterStamps = (stamps: FileStamps, matches: (text: string) => bool
 
 /** After this many consecutive failures, a hook runs again only after a change. */
 export const MAX_HOOK_ATTEMPTS = 4;
-const BACKOFF_MS = [1000, 4000, 16_000];
+const BACKOFF_MS = [1000, 4000, 16_000].map(scalePolicyDelay);
 
 export type HookState = 'ready' | 'waiting' | 'running' | 'retrying' | 'failing';
 

@@ -11,6 +11,7 @@ import {type GenerationMount} from '../heal/ports.ts';
 import {formatRollbackStamp} from '../membership/rollback-stamp.ts';
 import {computeSetId, type ServerSet} from '../membership/server-set.ts';
 import {run} from '../subprocess/command.ts';
+import {type RecoveryStep} from '../util/pause-point.ts';
 import {pollUntil} from '../util/wait.ts';
 
 /** An uncompressed tar file on the local disk. */
@@ -28,7 +29,7 @@ export interface BrickContents {
 	/** Receives the warnings of tar, such as an extended attribute that cannot be set. */
 	readonly warn: (text: string) => void;
 	/** Called before each step, with its name and a description. */
-	readonly beginStep: (name: string, text: string) => Promise<void>;
+	readonly beginStep: (name: RecoveryStep, text: string) => Promise<void>;
 }
 
 const CONNECT_SCHEDULE = {intervalMs: 50, timeoutMs: 25_000};

@@ -28,9 +28,14 @@ import {reasonFor} from '../membership/reasons.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {hasServer} from '../membership/server-set.ts';
 import {repeat, type RepeatSchedule} from '../util/repeat.ts';
+import {scalePolicyDelay} from '../util/timing-profile.ts';
 
 /** A rollback by less than this interval may go unnoticed. */
-const SCHEDULE: RepeatSchedule = {intervalMs: 10_000, maxDutyCycle: 1 / 20, maxIntervalMs: 60_000};
+const SCHEDULE: RepeatSchedule = {
+	intervalMs: scalePolicyDelay(10_000),
+	maxDutyCycle: 1 / 20,
+	maxIntervalMs: 60_000,
+};
 /** Minimum interval between writes of the recorded stamps to disk. */
 const PERSIST_EVERY_MS = 60_000;
 const INITIAL_BACKOFF_MS = 60_000;

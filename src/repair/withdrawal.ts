@@ -8,11 +8,12 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {computeSetId, hasQuorum, hasServer, type ServerSet} from '../membership/server-set.ts';
 import {LINK_TEST_PADDING, type WithdrawalReply, type WithdrawalRequest} from '../membership/withdrawal.ts';
+import {scalePolicyDelay} from '../util/timing-profile.ts';
 import {type DiskMonitor} from './disk-monitor.ts';
 import {DropoutCounter} from './dropouts.ts';
 
 /** How long the cause must have been absent before the brick returns. Each relapse doubles it. */
-export const BACKOFF_MS = {initial: 10_000, max: 80_000} as const;
+export const BACKOFF_MS = {initial: scalePolicyDelay(10_000), max: scalePolicyDelay(80_000)} as const;
 /** A withdrawal this soon after the last return is a relapse. */
 const RELAPSE_WITHIN_MS = 300_000;
 /** How long a consent or a report of flapping counts. Over a bad link, replies from different servers arrive apart. */

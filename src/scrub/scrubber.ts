@@ -16,6 +16,7 @@ import {type RepairSchedule} from '../repair/repair-schedule.ts';
 import {run} from '../subprocess/command.ts';
 import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {repeat, type RepeatSchedule} from '../util/repeat.ts';
+import {scalePolicyDelay} from '../util/timing-profile.ts';
 import type {BrickLocation} from './brick-reader.ts';
 import {SCRUB_PATH, type ScrubRecord, type ScrubRequest} from './protocol.ts';
 import {RemoteBricks, REQUEST_TIMEOUT_MS, type SendScrubRequest, TASK_TIMEOUT_MS} from './remote-bricks.ts';
@@ -27,7 +28,7 @@ const PROGRAM = fileURLToPath(new URL(`scrub-process${extname(import.meta.url)}`
 /** A tick only evaluates known state. The duty cycle limits the scrubs that a flapping server causes. */
 const SCHEDULE: RepeatSchedule = {intervalMs: 6000, maxDutyCycle: 1 / 10, maxIntervalMs: 60_000};
 /** The interval after a scrub that failed or left differences. */
-const RETRY_MS = 60_000;
+const RETRY_MS = scalePolicyDelay(60_000);
 
 export interface ScrubberOptions {
 	readonly node: ControllerState;

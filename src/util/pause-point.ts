@@ -6,6 +6,26 @@ import {existsSync, readFileSync, renameSync} from 'node:fs';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 
+/** The pause points of the commands that change the keyring, in the order in which each command reaches them. */
+export const KEYRING_POINTS = {
+	'join-cluster': ['admit:committed', 'join:admitted', 'join:prepared', 'join:installed'],
+	remove: ['remove:retired', 'remove:committed'],
+	'rotate-key': ['rotate:added', 'rotate:distributed', 'rotate:switched', 'rotate:revoked'],
+} as const;
+
+/** The steps of `hfs_config recover`, before and after it writes the state file. */
+export const RECOVERY_STEPS = {
+	uncommitted: ['fetch', 'brick', 'history', 'files', 'check', 'commit'],
+	committed: ['archive', 'switch'],
+} as const;
+export type RecoveryStep = (typeof RECOVERY_STEPS)[keyof typeof RECOVERY_STEPS][number];
+
+/** The crash tests enumerate the lists above and the steps of each plan, so a point that compiles is also tested. */
+export type PausePoint =
+	| `${'before' | 'after'}:${string}`
+	| (typeof KEYRING_POINTS)[keyof typeof KEYRING_POINTS][number]
+	| `recover:${RecoveryStep}`;
+
 /** How often a paused change checks whether it may continue. */
 const POLL_MS = 10;
 
@@ -26,7 +46,7 @@ const readRequestedStep = (file: string): string | undefined => {
 export const createPauseHook = (
 	directory: string | undefined,
 	log: (text: string) => void,
-): ((at: string) => Promise<void>) | undefined => {
+): ((at: PausePoint) => Promise<void>) | undefined => {
 	if (directory === undefined || directory === '') return undefined;
 	const paused = join(directory, 'paused');
 	return async at => {
