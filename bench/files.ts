@@ -6,6 +6,7 @@ import {parseArgs} from 'node:util';
 import {Cluster, ROOT, waitForSentinel} from '../native-tests/support/cluster.ts';
 import {replaceGeneratedSection} from '../native-tests/support/generated-part.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
+import {DEFAULT_TIMING} from '../native-tests/support/size.ts';
 import {sumForProgram, listHostProcesses, readCpuMs, readRssMib} from './process-stats.ts';
 import {measureScaling} from './scaling.ts';
 import {line, median, table} from './summary.ts';
@@ -78,7 +79,7 @@ const HEADER = [
 /** Creates the files on one config server and takes all other measurements on a second node. */
 const measure = async (files: number, shouldJoin: boolean): Promise<readonly string[]> => {
 	// Disables the debug logging that tests use.
-	await using cluster = await Cluster.startServing(2, 1, {env: {DEBUG: ''}});
+	await using cluster = await Cluster.startServing(2, 1, {env: DEFAULT_TIMING});
 	const [server, node] = [cluster.host(1), cluster.host(2)];
 	const cells: string[] = [];
 	const addCell = (cell: string): void => {
@@ -217,7 +218,7 @@ const compareClusters = async (counts: readonly number[]): Promise<void> => {
 	const all: PopulatedCluster[] = [];
 	try {
 		for (const files of counts) {
-			const env = {DEBUG: '', ...NO_MIRROR};
+			const env = {...DEFAULT_TIMING, ...NO_MIRROR};
 			all.push({cluster: await Cluster.startServing(2, 1, {env}), files, env});
 		}
 		await Promise.all(all.map(populatePrivateMount));

@@ -1,4 +1,5 @@
 /** One side of `npm run bench:leases`: three servers of one build, of which h1 writes and h2 reads. */
+import {DEFAULT_TIMING} from '../native-tests/support/size.ts';
 import {queryControl} from '../src/http/control-client.ts';
 import {Cluster, fetchStatus, ROOT} from '../native-tests/support/cluster.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
@@ -31,7 +32,7 @@ export const startClusters = async (
 	baseline: string,
 ): Promise<AsyncDisposable & {readonly clusters: readonly [Cluster, Cluster]}> => {
 	const start = async (build: string): Promise<Cluster> =>
-		Cluster.startServing(3, 3, {env: {DEBUG: ''}, build});
+		Cluster.startServing(3, 3, {env: DEFAULT_TIMING, build});
 	const starting = [start(baseline), start(repositoryPath)] as const;
 	const dispose = async (): Promise<void> => {
 		for (const result of await Promise.allSettled(starting))

@@ -17,6 +17,7 @@ import {
 } from '../native-tests/support/cluster.ts';
 import {replaceGeneratedSection} from '../native-tests/support/generated-part.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
+import {DEFAULT_TIMING} from '../native-tests/support/size.ts';
 import {
 	type Cost,
 	IDLE_MS,
@@ -210,7 +211,7 @@ const formatChangeRow = (count: number, command: Command, both: PairedChanges): 
 
 /** Starts a cluster without the debug logging that tests use. */
 const startCluster = async (count: number): Promise<Cluster> =>
-	Cluster.up(count, {env: {DEBUG: ''}, glusterd: count < LARGE_CLUSTER || 'stand-in'});
+	Cluster.up(count, {env: DEFAULT_TIMING, glusterd: count < LARGE_CLUSTER || 'stand-in'});
 
 /** Makes the first nodes config servers and runs `init`. */
 const bootstrapCluster = async ({lab: {hosts}}: Cluster): Promise<void> => {

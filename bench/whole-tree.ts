@@ -6,6 +6,7 @@ import {Cluster, joinAll, ROOT, SENTINELS, waitForSentinel} from '../native-test
 import {stopHekafsd} from '../native-tests/support/host-daemons.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
 import {repositoryPath} from '../native-tests/support/programs.ts';
+import {DEFAULT_TIMING} from '../native-tests/support/size.ts';
 import {waitFor} from '../native-tests/support/wait-for.ts';
 import {resolveBaseline} from './baseline.ts';
 import {hasEtcd, measureEtcd} from './etcd.ts';
@@ -61,7 +62,7 @@ export const startCluster = async (
 	build: string,
 	env: Readonly<Record<string, string>> = {},
 ): Promise<Cluster> => {
-	const cluster = await Cluster.up(2, {build, env: {...env, DEBUG: ''}});
+	const cluster = await Cluster.up(2, {build, env: {...env, ...DEFAULT_TIMING}});
 	const [server, node] = [cluster.host(1), cluster.host(2)];
 	try {
 		await hfs(server, 'serve');

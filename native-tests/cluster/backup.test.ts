@@ -5,6 +5,7 @@ import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {MIRROR, waitForMirrored} from '../support/scrub.ts';
 import {sharedCluster} from '../support/shared-cluster.ts';
+import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -50,7 +51,7 @@ nativeTest(
 			SLOW_ZSTD,
 		]);
 		await using _writer = await startWriter(h1, 1);
-		for (const file of ['/srv/1.tar.zst', '/srv/2.tar.zst', '/srv/3.tar.zst']) {
+		for (const file of bySize({small: [1], full: [1, 2, 3]}).map(n => `/srv/${n}.tar.zst`)) {
 			const before = Number(await h2.readFile(`${ROOT}/z`));
 			const env = {PATH: `/run/slow:${process.env['PATH']}`};
 			const {stdout: output} = await h2.hfs(['backup', file, '--json'], {env});

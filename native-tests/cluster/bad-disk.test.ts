@@ -82,8 +82,9 @@ nativeTest(
 	async t => {
 		const cluster = await fourNodes(t);
 		const [h1, h3] = [cluster.host(1), cluster.host(3)];
-		const reports = await runWriters([h1], async () => {
+		const reports = await runWriters([h1], async throttle => {
 			await using _frozen = await freezeDisk(h3);
+			await throttle();
 			await waitForWithdrawal(cluster, 'has not completed a write');
 			await waitForProgress([h1]);
 			await checkReadsAndWrites(t, cluster, h3);
@@ -139,8 +140,9 @@ nativeTest(NEEDS, 'no server withdraws when all disks stall, and the cluster rec
 
 nativeTest(NEEDS, 'a server with a very slow disk withdraws, and returns', async t => {
 	const cluster = await fourNodes(t);
-	const reports = await runWriters([cluster.host(1)], async () => {
+	const reports = await runWriters([cluster.host(1)], async throttle => {
 		await using _slow = slowDownDisk(cluster.host(3));
+		await throttle();
 		await waitForWithdrawal(cluster, 'takes more than');
 		await waitForProgress([cluster.host(1)]);
 	});
@@ -155,8 +157,9 @@ for (const [fault, inject] of [
 	nativeTest(NEEDS, `a server whose disk ${fault} withdraws, and keeps working as a client`, async t => {
 		const cluster = await fourNodes(t);
 		const [h1, h3] = [cluster.host(1), cluster.host(3)];
-		const reports = await runWriters([h1], async () => {
+		const reports = await runWriters([h1], async throttle => {
 			await inject(h3);
+			await throttle();
 			await waitForWithdrawal(cluster, fault);
 			// This reads a file that the writer replaces by rename.
 			await waitForProgress([h1]);

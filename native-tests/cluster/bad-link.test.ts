@@ -1,17 +1,20 @@
 /** A server that keeps dropping out stays out until its link is sound, unless the quorum needs it (ADR-0090). */
 import {setTimeout as delay} from 'node:timers/promises';
+import {BACKOFF_MS} from '../../src/repair/withdrawal.ts';
 import {ROOT, SENTINELS, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {flapLink, loseLargePackets, loseSomePackets} from '../support/link-faults.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {readRounds, runWriters} from '../support/run-writers.ts';
+import {runWriters, waitForProgress} from '../support/run-writers.ts';
 import {sharedCluster} from '../support/shared-cluster.ts';
+import {bySize, DEFAULT_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster', 'nft'] as const;
-const threeServers = sharedCluster(3);
+/** A shortened backoff would end within one flap of the link. */
+const threeServers = sharedCluster(3, 3, {env: DEFAULT_TIMING});
 /** Longer than the first backoff, so that a brick which returned without a test of the link would be seen. */
-const MEASURE_MS = 25_000;
+const OBSERVE_MS = BACKOFF_MS.initial * bySize({small: 1.3, full: 2.5});
 const DEADLINE_MS = 180_000;
 
 const waitForWithdrawal = async (host: Host): Promise<void> => {
@@ -25,20 +28,14 @@ const waitForWithdrawal = async (host: Host): Promise<void> => {
 	);
 };
 
-/** Returns the rounds that the host's writer completes in `MEASURE_MS`. */
-const measureRounds = async (host: Host): Promise<number> => {
-	const before = await readRounds(host);
-	await delay(MEASURE_MS);
-	return (await readRounds(host)) - before;
-};
-
-for (const [fault, inject] of [
-	['a flapping link', flapLink],
-	['30 % packet loss', loseSomePackets],
+const FAULTS = [
 	['an MTU mismatch', loseLargePackets],
-] as const)
+	['30 % packet loss', loseSomePackets],
+	['a flapping link', flapLink],
+] as const;
+
+for (const [fault, inject] of bySize({small: FAULTS.slice(0, 1), full: [...FAULTS]}))
 	nativeTest(NEEDS, `a server with ${fault} stays out, and returns when the link is sound`, async t => {
-		t.timeout(600_000);
 		const cluster = await threeServers(t);
 		t.teardown(() => {
 			for (const host of t.passed ? [] : cluster.lab.hosts)
@@ -52,8 +49,8 @@ for (const [fault, inject] of [
 				);
 		});
 		const [h1, h3] = [cluster.host(1), cluster.host(3)];
-		const [report] = await runWriters([h1], async () => {
-			const normal = await measureRounds(h1);
+		const [report] = await runWriters([h1], async throttle => {
+			await throttle();
 			const startMs = performance.now();
 			await using _fault = await inject(h3);
 			// The writer's own requests may all fit into small packets.
@@ -62,7 +59,7 @@ for (const [fault, inject] of [
 			t.log(`withdrawn after ${Math.round(performance.now() - startMs)} ms`);
 			const starts = (): number => cluster.readDaemonOutput(h3).split("start this node's brick").length;
 			const before = starts();
-			t.log(`write rate: ${Math.round((100 * (await measureRounds(h1))) / normal)} % of normal`);
+			await Promise.all([waitForProgress([h1]), delay(OBSERVE_MS)]);
 			t.is(starts(), before, 'the brick stayed out');
 			t.deepEqual(h3.processes('--process-name brick'), []);
 		});
@@ -75,7 +72,6 @@ for (const [fault, inject] of [
 	});
 
 nativeTest(NEEDS, 'a withdrawn server returns despite its link when the others lose quorum', async t => {
-	t.timeout(600_000);
 	const cluster = await threeServers(t);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	await using _fault = flapLink(h3);

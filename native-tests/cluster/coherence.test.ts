@@ -15,6 +15,7 @@ import {checkConcurrentMkdir, checkRemovedDirectories, type RaceNode} from '../s
 import {fetchReadCounts, listAnnouncements, readUntilMirrorServes} from '../support/read-sources.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/shared-cluster.ts';
+import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -144,7 +145,7 @@ nativeTest(
 
 // On a slow machine the change itself outlasts a lease, so only the unit tests of Announcer prove that it waits.
 nativeTest(NEEDS, 'a node that held a lease reads a remote change as soon as it has returned', async t => {
-	const rounds = 16;
+	const rounds = bySize({small: 6, full: 40});
 	/** Longer than a lease, and than the usual proof that the mirror is current. */
 	const pauseMs = 60;
 	const {hosts, agents} = await setUp(
@@ -256,7 +257,7 @@ nativeTest(
 		const directory = `${ROOT}/changing`;
 		await cluster.host(1).run(['mkdir', directory]);
 		const nodes = cluster.lab.hosts.map(({namespaces}) => ({prefix: namespaces.enter, directory}));
-		await checkConcurrentMkdir(t, nodes, 10);
+		await checkConcurrentMkdir(t, nodes, bySize({small: 4, full: 20}));
 		// Addresses a host's tree from the machine, so that one process can use two hosts at once.
 		const fromOutside = ({namespaces}: Host): RaceNode => ({
 			prefix: [],

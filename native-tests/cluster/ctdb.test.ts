@@ -2,14 +2,14 @@
 import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {killAndRestart} from '../support/replacing.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 
 /**
  * Prints "0" if it got the lock and "1" if another process holds it. Checks every second that the file is unchanged.
  */
 const HELPER = ['/usr/libexec/ctdb/ctdb_mutex_fcntl_helper', `${ROOT}/reclock`, '1'];
 
-nativeTest([...LAB, 'gluster', 'ctdb'], "CTDB's recovery lock survives reloads and crashes", async t => {
+soakTest([...LAB, 'gluster', 'ctdb'], "CTDB's recovery lock survives reloads and crashes", async t => {
 	await using cluster = await Cluster.startServing(3);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	const holder = await h1.spawn(HELPER);

@@ -1,9 +1,14 @@
-/** A short run of the differential test (native-tests/support/differential.ts). */
+/** The differential test (native-tests/support/differential.ts). */
 import {runDifferentialTest} from '../support/differential.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {nativeTest, LAB} from '../support/requirements.ts';
+import {bySize} from '../support/size.ts';
 
-nativeTest(
-	[...LAB, 'gluster', 'gcc'],
-	'three nodes that take turns get the results of a local directory, with one clock an hour ahead',
-	async t => runDifferentialTest(t, 600, 3600),
-);
+const CALLS = bySize({small: 600, full: 10_000});
+const OFFSETS_S = bySize({small: [3600], full: [3600, -3600]});
+
+for (const offsetS of OFFSETS_S)
+	nativeTest(
+		[...LAB, 'gluster', 'gcc'],
+		`three nodes that take turns get the results of a local directory, with one clock an hour ${offsetS > 0 ? 'ahead' : 'behind'}`,
+		async t => runDifferentialTest(t, CALLS, offsetS),
+	);

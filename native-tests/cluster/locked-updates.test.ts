@@ -1,21 +1,25 @@
 /** Concurrent read-modify-write under a lock on several nodes must not lose an update. */
 import {type ExecutionContext} from 'ava';
 import {LOCKED_UPDATE} from '../../src/cli/manual/pages.ts';
-import {Cluster, ROOT} from '../support/cluster.ts';
+import {ROOT, fetchStatus} from '../support/cluster.ts';
 import {readDocumentedCommands} from '../support/documented.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {sharedCluster} from '../support/shared-cluster.ts';
+import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
+
+const threeNodes = sharedCluster(3, 2);
 
 const IN_PLACE = 'n=$(cat counter); echo $((n + 1)) >counter';
 const REPLACED = 'n=$(cat counter); echo $((n + 1)) >.counter.$$ && mv .counter.$$ counter';
 /** Locking methods with their update command and number of rounds. Polling for a lock slows down its holder. */
 const METHODS = {
-	'flock, in place': {rounds: 8, change: `flock lock sh -c '${IN_PLACE}'`},
-	'flock, replaced': {rounds: 8, change: `flock lock sh -c '${REPLACED}'`},
+	'flock, in place': {rounds: bySize({small: 4, full: 20}), change: `flock lock sh -c '${IN_PLACE}'`},
+	'flock, replaced': {rounds: bySize({small: 4, full: 20}), change: `flock lock sh -c '${REPLACED}'`},
 	'mkdir, in place': {
 		// Without sdfs (GLUSTER.md G8), an orphaned lock appeared once in several hundred rounds.
-		rounds: 40,
+		rounds: bySize({small: 10, full: 200}),
 		change: `until mkdir held 2>/dev/null; do sleep 0.1; done; sh -c '${IN_PLACE}' && rmdir held`,
 	},
 } as const;
@@ -28,7 +32,7 @@ const DOCUMENTED = {
 			.filter(command => /^flock .* \+ 1 >/.test(command)),
 	'hekafs(7)': () => [`sh -c '${LOCKED_UPDATE.join('\n')}'`],
 };
-const DOCUMENTED_ROUNDS = 5;
+const DOCUMENTED_ROUNDS = bySize({small: 3, full: 10});
 
 /** Reads a file, waits for /run/go, then reads it again under a lock through the same descriptor. */
 const READER_SCRIPT = `
@@ -58,7 +62,7 @@ const checkReadThroughOpenFile = async (t: ExecutionContext, h1: Host, h2: Host)
 };
 
 nativeTest([...LAB, 'gluster'], 'a lock holder reads what the previous holder wrote', async t => {
-	await using cluster = await Cluster.startServing(3, 2);
+	const cluster = await threeNodes(t);
 	const hosts = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	const shell = async (line: string): Promise<string[]> =>
 		Promise.all(hosts.map(async host => host.shell(`cd ${ROOT}/locked && ${line}`)));
@@ -84,4 +88,39 @@ nativeTest([...LAB, 'gluster'], 'a lock holder reads what the previous holder wr
 			document,
 		);
 	}
+	await hosts[0]!.run(['rm', '-r', `${ROOT}/tenants/acme`]);
 });
+
+nativeTest(
+	[...LAB, 'gluster'],
+	'the example scripts never assign overlapping ranges when run on three nodes at once',
+	async t => {
+		const cluster = await threeNodes(t);
+		const hosts = cluster.lab.hosts;
+		const examples = new URL('../../../examples/', import.meta.url).pathname;
+		// All three nodes compete for the same ranges.
+		const ranges = bySize({small: 2, full: 5});
+		const claims = await Promise.all(
+			hosts.map(async host =>
+				host.exec([
+					'sh',
+					'-c',
+					`n=0; for i in $(seq ${ranges}); do lo=$((10000 + i * 1000)); if "$1"/hfs_add_tenant "$2-$i" secret $lo $((lo + 499)) $((lo + 500)) $((lo + 999)) >/dev/null; then n=$((n + 1)); fi; done; echo $n`,
+					'sh',
+					examples,
+					host.name,
+				]),
+			),
+		);
+		const won = claims.map(claim => Number(claim.stdout));
+		t.is(
+			won.reduce((sum, n) => sum + n, 0),
+			ranges,
+			`each range has one winner: ${won.join(', ')}; ${claims.map(c => c.stderr).join('')}`,
+		);
+		const lists = await Promise.all(hosts.map(async host => host.run([`${examples}hfs_list_tenants`])));
+		t.is(lists[0]!.trim().split('\n').length, ranges);
+		for (const list of lists) t.is(list, lists[0]!);
+		t.is((await fetchStatus(hosts[0]!)).health, 'healthy');
+	},
+);

@@ -9,6 +9,7 @@ import {type Host} from '../support/lab-host.ts';
 import {locksPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/shared-cluster.ts';
+import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -138,7 +139,7 @@ nativeTest(NEEDS, 'locks survive changes of the server set', async t => {
 	const contenders = [await start(h1, 'rival'), await start(h3, 'rival')];
 	for (const [host, command] of [
 		[h2, 'serve'],
-		[h3, 'serve'],
+		...bySize({small: [], full: [[h3, 'serve'] as const]}),
 		[h2, 'retire'],
 	] as const) {
 		await runHfsConfig(host, command);
@@ -263,7 +264,7 @@ nativeTest(NEEDS, 'locks survive a rolling restart of two servers', async t => {
 	await checkRollingRestart(
 		t,
 		cluster,
-		[1, 2, 1].map(number => cluster.host(number)),
+		bySize({small: [1, 2], full: [1, 2, 1]}).map(number => cluster.host(number)),
 	);
 });
 
@@ -309,7 +310,7 @@ nativeTest(NEEDS, 'locks survive a rolling restart of three servers', async t =>
 	await checkRollingRestart(
 		t,
 		cluster,
-		[1, 2, 3, 1].map(number => cluster.host(number)),
+		bySize({small: [1, 2, 3], full: [1, 2, 3, 1]}).map(number => cluster.host(number)),
 	);
 });
 

@@ -5,6 +5,7 @@ import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {runWriters, waitForProgress} from '../support/run-writers.ts';
 import {sharedCluster} from '../support/shared-cluster.ts';
+import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -18,14 +19,14 @@ const IN_FLIGHT_FAILURE = /^(append|mkdir) EIO /;
 const IN_FLIGHT_MAX = 1;
 /** The kernel drops the connection after three seconds (GLUSTER.md G4). GlusterFS alone needs four to eight, or more. */
 const PARTITION_PAUSE_MAX_MS = 6000;
-const MOUNT_KILLS = 3;
+const MOUNT_KILLS = bySize({small: 2, full: 10});
 
 /** Runs writers on `hosts` while `fault` is injected and undone, then waits for healthy nodes and identical bricks. */
 const runWritersDuring = async (
 	t: ExecutionContext,
 	cluster: Cluster,
 	hosts: readonly Host[],
-	fault: () => Promise<void>,
+	fault: Parameters<typeof runWriters>[1],
 	pauseMaxMs = Infinity,
 ): Promise<void> => {
 	for (const [i, report] of (await runWriters(hosts, fault)).entries()) {
@@ -53,9 +54,10 @@ nativeTest(
 		const cluster = await threeServers(t);
 		const {hosts} = cluster.lab;
 		const victim = cluster.host(2);
-		await runWritersDuring(t, cluster, hosts, async () => {
+		await runWritersDuring(t, cluster, hosts, async throttle => {
 			victim.kill(victim.processes('--process-name brick')[0]!.pid);
 			await waitForSentinel(cluster.host(1), 'degraded', true);
+			await throttle();
 			await waitForSentinel(cluster.host(1), 'healthy', true);
 		});
 		const selfHeal = (): number | undefined => victim.processes('--process-name glustershd')[0]?.pid;

@@ -2,6 +2,8 @@
  * The main use case on three hosts with real glusterds: serve, init, read, a killed server, tampered markers, retire,
  * volfile.
  */
+import {type ExecutionContext} from 'ava';
+import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {Cluster, runHfsConfig, ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster.ts';
@@ -9,11 +11,33 @@ import {hfsConfigPath} from '../support/programs.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
+/**
+ * A mount namespace inherits its parent's mounts. If the parent also runs hekafsd, those mounts are hidden under the
+ * new /run.
+ */
+const hideMount = async (host: Host): Promise<void> => {
+	const directory = '/run/hekafs/gen/2';
+	await host.shell(
+		'mkdir -p "$1" && mount -t tmpfs covered "$1" && mount -t tmpfs -o mode=755 over /run/hekafs',
+		[directory],
+	);
+};
+
+/** Exactly one of two concurrent init commands succeeds, and the tree is complete. */
+const checkConcurrentInit = async (t: ExecutionContext, h1: Host, h2: Host): Promise<void> => {
+	for (const host of [h1, h2]) await waitForSentinel(host, 'writable', true);
+	const results = await Promise.all([h1.hfs(['init']), h2.hfs(['init'])]);
+	t.deepEqual(results.map(r => r.exitCode).toSorted(), [0, 6], results.map(r => r.stderr).join());
+	for (const name of ['nodes', 'tenants', 'volumes', 'bricks', 'format'])
+		t.true(await h2.exists(`${ROOT}/${name}`), name);
+	t.is((await h1.run(['ls', `${ROOT}/nodes`])).trim().split('\n').length, 3);
+};
+
 nativeTest(
 	NEEDS,
 	'three servers replicate writes, survive a killed brick, detect tampered markers and can be retired',
 	async t => {
-		await using cluster = await Cluster.up(3);
+		await using cluster = await Cluster.up(3, {beforeStart: hideMount});
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 
 		// Sentinels exist before a backing filesystem is mounted, and the configuration never appears to be empty.
@@ -26,10 +50,11 @@ nativeTest(
 		t.is((await h1.hfs(['status'])).exitCode, 4);
 
 		await cluster.bootstrap();
-		await waitForSentinel(h1, 'healthy', true);
-		await runHfsConfig(h2, 'serve');
-		await runHfsConfig(h3, 'serve');
-		await runHfsConfig(h1, 'init');
+		// Back to back, while the nodes are still following the previous change.
+		for (const host of [h2, h3])
+			t.regex(await runHfsConfig(host, 'serve'), /is now one of \d config servers/);
+		t.regex(await runHfsConfig(h2, 'remount'), /generation \d+ is in use/);
+		await checkConcurrentInit(t, h1, h2);
 		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
 		t.is((await fetchStatus(h2)).set?.epoch, 3);
 
@@ -155,22 +180,5 @@ nativeTest(
 		t.is(last.exitCode, 6);
 		t.regex(last.stderr, /last config server/);
 		t.is(await h2.readFile(`${ROOT}/tenants/after-retire`), 'two servers\n');
-	},
-);
-
-nativeTest(
-	NEEDS,
-	'exactly one of two concurrent init commands succeeds, and the tree is complete',
-	async t => {
-		await using cluster = await Cluster.up(2);
-		const [h1, h2] = [cluster.host(1), cluster.host(2)];
-		await cluster.bootstrap();
-		await waitForSentinel(h1, 'writable', true);
-		await waitForSentinel(h2, 'writable', true);
-		const results = await Promise.all([h1.hfs(['init']), h2.hfs(['init'])]);
-		t.deepEqual(results.map(r => r.exitCode).toSorted(), [0, 6], results.map(r => r.stderr).join());
-		for (const name of ['nodes', 'tenants', 'volumes', 'bricks', 'format'])
-			t.true(await h2.exists(`${ROOT}/${name}`), name);
-		t.is((await h1.run(['ls', `${ROOT}/nodes`])).trim().split('\n').length, 2);
 	},
 );

@@ -6,9 +6,10 @@ import {KILL_TOLERANT_ENV} from '../support/python.ts';
 import {checkClientsSurvive, killAndRestart} from '../support/replacing.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/shared-cluster.ts';
+import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-const ROUNDS = 2;
+const ROUNDS = bySize({small: 1, full: 30});
 const threeServers = sharedCluster(3);
 
 nativeTest(

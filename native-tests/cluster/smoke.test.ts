@@ -8,13 +8,14 @@ import {
 	waitForSentinel,
 } from '../support/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {DEFAULT_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 nativeTest(
 	[...LAB, 'gluster'],
-	'three nodes bootstrap, join, write, lock, lose a server, lose quorum and recover',
+	'three nodes bootstrap, join, write, lock, back up, undo, lose a server, lose quorum and recover',
 	async t => {
-		await using cluster = await Cluster.up(3);
+		await using cluster = await Cluster.up(3, {env: DEFAULT_TIMING});
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		const file = `${ROOT}/greeting`;
 
@@ -30,6 +31,13 @@ nativeTest(
 		t.is((await h1.exec(['flock', '-n', file, 'true'])).exitCode, 1, 'a lock excludes other nodes');
 		holder.signal('SIGKILL');
 		await h1.run(['flock', file, 'true']);
+
+		await runHfsConfig(h2, 'backup', '/srv/backup.tar');
+		const beforeRemoval = new Date().toISOString();
+		t.is(await h2.run(['tar', '-xOf', '/srv/backup.tar', './greeting']), 'three servers\n');
+		await h3.run(['rm', file]);
+		await runHfsConfig(h1, 'restore', file, '--at', beforeRemoval, '--yes');
+		t.is(await h2.readFile(file), 'three servers\n', "one node undoes another node's removal");
 
 		await h3.powerOff();
 		await waitForSentinel(h1, 'degraded', true);

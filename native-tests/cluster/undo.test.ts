@@ -1,15 +1,14 @@
 /** `restore --at` on three servers, of which two have wrong clocks: an accident, random changes, and a crash. */
-import test, {type ExecutionContext} from 'ava';
+import {type ExecutionContext} from 'ava';
 import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {bySize} from '../support/size.ts';
 import {CHANGE_RANDOMLY, LIST_TREE} from '../support/tree-listing.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const HOUR_MS = 3_600_000;
-
-test.beforeEach(t => t.timeout(900_000));
 
 /** Linux has no namespace for the wall clock, so this shifts it inside hekafsd. */
 const shiftClock = (byMs: number): Record<string, string> => {
@@ -58,7 +57,11 @@ const restoreRandomStates = async (t: ExecutionContext, hosts: readonly Host[]):
 	const seed = process.env['HEKAFS_SEED'] ?? String(Date.now());
 	t.log(`HEKAFS_SEED=${seed}`);
 	const states = [];
-	for (let round = 0; round < Number(process.env['HEKAFS_UNDO_ROUNDS'] ?? 6); round++) {
+	for (
+		let round = 0;
+		round < Number(process.env['HEKAFS_UNDO_ROUNDS'] ?? bySize({small: 2, full: 6}));
+		round++
+	) {
 		// The nodes take turns on the same names, and then work at the same time in directories of their own.
 		for (let turn = 0; turn < 4 + (round % 3); turn++)
 			await sh(hosts[(round + turn) % 3]!, CHANGE_RANDOMLY, `${seed}-${round}-${turn}`, '12');

@@ -7,7 +7,8 @@ import {existsSync} from 'node:fs';
 import {join} from 'node:path';
 import {Cluster, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
+import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {EVENT_FORMAT, InotifyEvents} from '../support/inotify-events.ts';
 
@@ -34,7 +35,8 @@ const COMMANDS: Readonly<Record<string, string>> = {
 	sed: 'sed -i s/a/b/ a',
 	vim: "vim -u NONE -es '+s/a/changed/' +wq a || true",
 	git: 'git init -q .; git add a b; git -c user.name=x -c user.email=x@x commit -qm 1; echo z >a; git checkout -q a',
-	rsync: 'mkdir from to; cp a b from; rsync -a from/ to/; echo longer >from/a; rsync -a from/ to/',
+	// inotifywait abandons a new directory if a file vanishes while it lists it, so these two exist already.
+	rsync: 'cp a b from; rsync -a from/ to/; echo longer >from/a; rsync -a from/ to/',
 	tar: 'tar cf /run/x.tar a b; rm a b; tar xf /run/x.tar',
 	remove: 'mv a e/a; ln -s b l; ln b h; rm -r e b l h',
 };
@@ -57,7 +59,8 @@ nativeTest(
 	async t => {
 		await using cluster = await Cluster.startServing(3, 2);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		const prepare = 'for c in "$@"; do mkdir -p $c/e; echo a >$c/a; echo b >$c/b; done';
+		const prepare =
+			'for c in "$@"; do mkdir $c; echo a >$c/a; echo b >$c/b; done; mkdir remove/e rsync/from rsync/to';
 		const names = Object.keys(COMMANDS);
 		await h1.shell(`mkdir ${D} /srv/d; for r in ${D} /srv/d; do cd $r; ${prepare}; done`, names, SLOW);
 		await waitFor(async () => h2.exists(`${D}/remove/b`), {what: 'the files are seen'});
@@ -114,37 +117,6 @@ const removeGroups = (): void => {
 		execFileSync('find', [group, '-depth', '-type', 'd', '-exec', 'rmdir', '{}', ';']);
 };
 
-nativeTest(
-	[...LAB, 'gluster', 'systemd', 'incron', 'lsyncd'],
-	'incron, lsyncd, fs.watch and path units react to remote changes',
-	async t => {
-		t.teardown(removeGroups);
-		await using cluster = await Cluster.startServing(2);
-		const [h1, h2] = [cluster.host(1), cluster.host(2)];
-		await h1.shell(`mkdir ${D}; echo 1 >${D}/conf`);
-		await waitFor(async () => h2.exists(`${D}/conf`), {what: 'the file is seen'});
-		await h2.shell(
-			`mkdir -p /srv/copy /etc/incron.d; echo '${D} IN_CLOSE_WRITE,IN_MOVED_TO /bin/cp $@/$# /srv/by-incron' >/etc/incron.d/d`,
-		);
-		await h2.spawn(['incrond', '-n']);
-		await h2.spawn(['lsyncd', '-nodaemon', '-delay', '0', '-rsync', D, '/srv/copy']);
-		const node = await h2.spawn([process.execPath, '-e', FS_WATCH]);
-		await h2.spawn(['sh', '-c', SYSTEMD, 'sh', ...HIERARCHIES]);
-		await waitFor(async () => h2.exists('/srv/copy/conf'), {what: 'lsyncd runs'});
-		await waitFor(
-			async () => {
-				await h1.shell(`echo 2 >${D}/t; mv ${D}/t ${D}/conf`);
-				const copies = await Promise.all(COPIES.map(async copy => h2.exists(copy)));
-				return copies.every(Boolean) && /conf/.test(node.output());
-			},
-			{intervalMs: 2000, what: 'all watchers have reacted'},
-		);
-		await h1.shell(`echo 3 >${D}/conf`);
-		for (const copy of COPIES) await waitFor(async () => (await h2.readFile(copy)) === '3\n', {what: copy});
-		t.pass();
-	},
-);
-
 /** Reactions of a watcher: rewrite the file in upper case, in place or by replacing it. */
 const REACTIONS = {
 	written: `tr a-z A-Z <${D}/a >/run/a; cat /run/a >${D}/a`,
@@ -196,7 +168,7 @@ nativeTest(
 		}
 
 		const inotify = await watch(h2, D);
-		const storm = `i=0; e=$(($(date +%s)+8)); while [ $(date +%s) -lt $e ]; do i=$((i+1)); echo $i >t$i; mv t$i b; done; echo last >end`;
+		const storm = `i=0; e=$(($(date +%s)+${bySize({small: 3, full: 8})})); while [ $(date +%s) -lt $e ]; do i=$((i+1)); echo $i >t$i; mv t$i b; done; echo last >end`;
 		await h1.shell(`cd ${D}; ${storm}`, [], SLOW);
 		const events = await inotify.waitForEvents(['MOVED_TO b', 'CLOSE_WRITE end']);
 		t.log(`a storm of renames: ${events.length} events`);
@@ -209,16 +181,46 @@ nativeTest(
 		await waitForSentinel(h1, 'healthy', true);
 		await h1.shell(`echo >${ROOT}/other`);
 		await inotify.waitForEvents(['CLOSE_WRITE b']);
-		// Any other pending events arrive before this one.
-		await h1.shell(`echo >${D}/found`);
-		await inotify.waitForEvents(['CLOSE_WRITE found']);
 
 		await h2.partition();
 		await waitForSentinel(h2, 'writable', false);
+		// Discards the other events that the crash has caused.
+		inotify.take();
 		await h1.shell(`cd ${D}; for i in 1 2 3 4 5; do echo $i >b; done; mkdir new; rm end`, [], SLOW);
 		t.deepEqual(inotify.take(), [], 'no events while partitioned');
 		await h2.healNet();
 		const after = await inotify.waitForEvents(['CLOSE_WRITE b', 'CREATE,ISDIR new', 'DELETE end']);
 		t.is(after.filter(event => event === 'CLOSE_WRITE b').length, 1, 'once');
+	},
+);
+
+soakTest(
+	[...LAB, 'gluster', 'systemd', 'incron', 'lsyncd'],
+	'incron, lsyncd, fs.watch and path units react to remote changes',
+	async t => {
+		t.teardown(removeGroups);
+		await using cluster = await Cluster.startServing(2);
+		const [h1, h2] = [cluster.host(1), cluster.host(2)];
+		await h1.shell(`mkdir ${D}; echo 1 >${D}/conf`);
+		await waitFor(async () => h2.exists(`${D}/conf`), {what: 'the file is seen'});
+		await h2.shell(
+			`mkdir -p /srv/copy /etc/incron.d; echo '${D} IN_CLOSE_WRITE,IN_MOVED_TO /bin/cp $@/$# /srv/by-incron' >/etc/incron.d/d`,
+		);
+		await h2.spawn(['incrond', '-n']);
+		await h2.spawn(['lsyncd', '-nodaemon', '-delay', '0', '-rsync', D, '/srv/copy']);
+		const node = await h2.spawn([process.execPath, '-e', FS_WATCH]);
+		await h2.spawn(['sh', '-c', SYSTEMD, 'sh', ...HIERARCHIES]);
+		await waitFor(async () => h2.exists('/srv/copy/conf'), {what: 'lsyncd runs'});
+		await waitFor(
+			async () => {
+				await h1.shell(`echo 2 >${D}/t; mv ${D}/t ${D}/conf`);
+				const copies = await Promise.all(COPIES.map(async copy => h2.exists(copy)));
+				return copies.every(Boolean) && /conf/.test(node.output());
+			},
+			{intervalMs: 2000, what: 'all watchers have reacted'},
+		);
+		await h1.shell(`echo 3 >${D}/conf`);
+		for (const copy of COPIES) await waitFor(async () => (await h2.readFile(copy)) === '3\n', {what: copy});
+		t.regex(node.output(), /conf/);
 	},
 );

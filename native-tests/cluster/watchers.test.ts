@@ -1,14 +1,15 @@
 /** inotify and fanotify watchers get events for other nodes' changes once the new content is readable (ADR-0078). */
 import {fileURLToPath} from 'node:url';
-import {Cluster, ROOT} from '../support/cluster.ts';
+import {Cluster, ROOT, runHfsConfig} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {EVENT_FORMAT, InotifyEvents} from '../support/inotify-events.ts';
 
 const FANOTIFY = fileURLToPath(new URL('../../../native-tests/support/fanotify.py', import.meta.url));
 const D = `${ROOT}/d`;
-const CHANGES = 12;
+const CHANGES = bySize({small: 6, full: 24});
 /** Prints a file's content on each write event. */
 const READER_SCRIPT = `inotifywait -m -q -e close_write,moved_to --format %f ${D} | while read f; do cat ${D}/$f; done`;
 
@@ -96,3 +97,17 @@ nativeTest(
 		t.notRegex(await h2.readFile('/proc/mounts'), /etc.hekafs fuse/, 'unmounted despite a watcher');
 	},
 );
+
+nativeTest([...LAB, 'gluster'], 'hekafsd opens nothing below its own mount point (I4)', async t => {
+	await using cluster = await Cluster.startServing(2, 1);
+	const [h1, h2] = [cluster.host(1), cluster.host(2)];
+	const opens = await h1.spawn(['python3', FANOTIFY, ROOT, 'opens']);
+	await opens.waitForOutput(/watching/);
+	for (const host of [h1, h2]) await host.writeFile(`${ROOT}/f`, host.name);
+	for (const command of ['verify', 'heal', 'history f', 'backup /srv/b.tar', 'locks', 'remount'])
+		await runHfsConfig(h1, ...command.split(' '));
+	// Events arrive in order, and this one shows that they carry the PID.
+	const pid = (await h1.shell(`: >${ROOT}/last; echo $$`)).trim();
+	await opens.waitForOutput(new RegExp(`^${pid} ${ROOT}/last$`, 'm'));
+	t.notRegex(opens.output(), new RegExp(`^${cluster.daemon(h1).pid} `, 'm'));
+});

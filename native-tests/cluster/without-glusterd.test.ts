@@ -1,4 +1,4 @@
-/** Slower tests of unusual clusters: no glusterd, fresh machines, and contention from all nodes. */
+/** Nodes whose glusterd is down, or has not run yet. */
 import {
 	Cluster,
 	runHfsConfig,
@@ -38,39 +38,6 @@ nativeTest(
 			what: 'the pool is connected again',
 		});
 		await waitForSentinel(h1, 'healthy', true);
-	},
-);
-
-nativeTest(
-	NEEDS,
-	'the example scripts never assign overlapping ranges when run on three nodes at once',
-	async t => {
-		await using cluster = await Cluster.startServing(3);
-		const hosts = cluster.lab.hosts;
-		const examples = new URL('../../../examples/', import.meta.url).pathname;
-		// All three nodes compete for the same five ranges.
-		const claims = await Promise.all(
-			hosts.map(async host =>
-				host.exec([
-					'sh',
-					'-c',
-					`n=0; for i in 0 1 2 3 4; do lo=$((10000 + i * 1000)); if "$1"/hfs_add_tenant "$2-$i" secret $lo $((lo + 499)) $((lo + 500)) $((lo + 999)) >/dev/null; then n=$((n + 1)); fi; done; echo $n`,
-					'sh',
-					examples,
-					host.name,
-				]),
-			),
-		);
-		const won = claims.map(claim => Number(claim.stdout));
-		t.is(
-			won.reduce((sum, n) => sum + n, 0),
-			5,
-			`each range has one winner: ${won.join(', ')}; ${claims.map(c => c.stderr).join('')}`,
-		);
-		const lists = await Promise.all(hosts.map(async host => host.run([`${examples}hfs_list_tenants`])));
-		t.is(lists[0]!.trim().split('\n').length, 5);
-		for (const list of lists) t.is(list, lists[0]!);
-		t.is((await fetchStatus(hosts[0]!)).health, 'healthy');
 	},
 );
 

@@ -1,7 +1,7 @@
 /** Runs the playbook in examples/ansible against three hosts booted with systemd. */
 import path from 'node:path';
 import {repositoryPath} from '../support/programs.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {soakTest} from '../support/requirements.ts';
 import {runCommand} from '../support/run-command.ts';
 
 const BUILD_LIMIT_MS = 900_000;
@@ -9,7 +9,7 @@ const PLAY_LIMIT_MS = 2_400_000;
 
 const script = (name: string): string => path.join(repositoryPath, 'scripts', name);
 
-nativeTest(
+soakTest(
 	['root', 'fuse', 'gluster', 'namespaces', 'overlayfs', 'network', 'debhelper', 'systemd', 'ansible'],
 	'the playbook creates a cluster, is idempotent, rejoins a removed server, rotates keys and upgrades',
 	async t => {

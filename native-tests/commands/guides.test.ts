@@ -1,7 +1,7 @@
 /** Runs the guides verbatim on the tour's three nodes: operation, loss of servers, recovery and migration. */
 import {type ExecutionContext} from 'ava';
-import {startAdminLab, type Admin} from '../support/admin.ts';
-import {SENTINELS} from '../support/cluster.ts';
+import {startAdminLab, type Admin, type AdminLab} from '../support/admin.ts';
+import {SENTINELS, waitForSentinel} from '../support/cluster.ts';
 import {readDocumentedCommands} from '../support/documented.ts';
 import {
 	checkCommands,
@@ -10,6 +10,7 @@ import {
 	runDocumentSection,
 } from '../support/run-documented.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {bySize} from '../support/size.ts';
 
 const OPERATING = 'docs/OPERATING.md';
 const MIGRATING = 'docs/MIGRATING.md';
@@ -82,6 +83,24 @@ const runReadOnlySections = async (t: ExecutionContext, h1: Admin): Promise<void
 	await waitInShell(t, h1, 'chattr -i /mnt/config && rmdir /mnt/config');
 };
 
+/** Runs the session in README.md, for which two servers stop and start again. */
+const runReadme = async (t: ExecutionContext, admins: AdminLab): Promise<void> => {
+	const shown = readDocumentedCommands('README.md').filter(({heading}) => heading === 'In use');
+	t.is(shown.length, 4, 'a write, a read, a refused write, the reason');
+	// A non-interactive shell would add the line number to its error messages.
+	const getInteractiveAdmin = (name: string | null): Admin => {
+		const admin = admins.on(name ?? 'h1');
+		return {...admin, bash: async line => admin.bash(`bash -ic '${line}'`)};
+	};
+	const stopped = [admins.on('h2'), admins.on('h3')];
+	await checkCommands(t, shown.slice(0, 2), getInteractiveAdmin);
+	for (const admin of stopped) await bash(t, admin, STOP);
+	await waitInShell(t, admins.on('h1'), `grep -q no-quorum ${SENTINELS}/reason`);
+	await checkCommands(t, shown.slice(2), getInteractiveAdmin);
+	for (const admin of stopped) await bash(t, admin, 'hekafsd --daemonize');
+	for (const host of admins.lab.hosts) await waitForSentinel(host, 'healthy', true);
+};
+
 /** Joins h3 through h1. */
 const joinH3 = async (t: ExecutionContext, h1: Admin, h3: Admin): Promise<void> => {
 	const commands = readDocumentedCommands(OPERATING).filter(({heading}) => heading === 'Adding a node');
@@ -89,7 +108,7 @@ const joinH3 = async (t: ExecutionContext, h1: Admin, h3: Admin): Promise<void> 
 	await checkCommands(t, commands, name => (name === 'h3' ? h3 : h1));
 };
 
-/** The config server h3 loses its key, then its keyring, then returns to a revoked key; each time it joins again. */
+/** The config server h3 returns to a revoked key or loses a file of its credentials, and joins again. */
 const loseKeys = async (t: ExecutionContext, h1: Admin, h3: Admin): Promise<void> => {
 	const recoverFrom = async (damage: string): Promise<void> => {
 		await bash(t, h3, `${STOP}; cd /var/lib/hekafs && ${damage} && cd / && hekafsd --daemonize`);
@@ -97,11 +116,10 @@ const loseKeys = async (t: ExecutionContext, h1: Admin, h3: Admin): Promise<void
 		await joinH3(t, h1, h3);
 		for (const admin of [h3, h1]) await waitInShell(t, admin, `test -e ${SENTINELS}/healthy`);
 	};
-	await recoverFrom('rm node.pem');
-	await recoverFrom('rm keyring.json');
 	await bash(t, h3, 'cp -p /var/lib/hekafs/{node.pem,keyring.json} ~');
 	await runDocumentSection(t, h3, OPERATING, 'Rotating a key');
 	await recoverFrom('mv ~/node.pem ~/keyring.json .');
+	for (const file of bySize({small: [], full: ['node.pem', 'keyring.json']})) await recoverFrom(`rm ${file}`);
 };
 
 /** Servers retire, die and return, until h1 is lost as the first of two. */
@@ -138,12 +156,13 @@ const recoverAndMigrate = async (t: ExecutionContext, h2: Admin, h3: Admin): Pro
 
 nativeTest(
 	[...LAB, 'gluster', 'zstd', 'age'],
-	'the commands for operation, plugins, recovery and migration work as documented',
+	'the tutorial, and the commands for operation, plugins, recovery and migration, work as documented',
 	async t => {
 		await using admins = await startAdminLab(3);
 		const [h1, h2, h3] = [admins.on('h1'), admins.on('h2'), admins.on('h3')];
 		try {
 			await compareAll(t, admins, 'docs/TOUR.md');
+			await runReadme(t, admins);
 			await runReadOnlySections(t, h1);
 			await loseKeys(t, h1, h3);
 			await changeServers(t, h1, h3);

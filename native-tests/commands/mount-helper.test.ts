@@ -5,7 +5,7 @@ import {chmodSync, mkdirSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {LocalDaemon} from '../support/local-daemon.ts';
 import {hekafsdPath, hfsConfigPath, repositoryPath} from '../support/programs.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {type CommandResult} from '../support/run-command.ts';
 
 const helper = path.join(repositoryPath, 'packaging/mount.hekafs');
@@ -93,7 +93,7 @@ nativeTest(['root', 'fuse'], 'the unmount helper leaves another daemon alone', a
 	t.regex(again.stderr, /no hekafsd serves/);
 });
 
-nativeTest(
+soakTest(
 	['root', 'fuse', 'autofs'],
 	"an automount mounts on first access, from the automounter's process group",
 	async t => {

@@ -1,7 +1,8 @@
 /** Enumerates the crash cases: every fault before every step of every change. Pure. */
+import {KEYRING_POINTS} from '../../src/util/pause-point.ts';
 
 /** The server set changes: h1 bootstraps, h3 joins {h1,h2}, or h3 leaves {h1,h2,h3}. */
-export const SET_CHANGES = ['found', 'join', 'retire'] as const;
+const SET_CHANGES = ['found', 'join', 'retire'] as const;
 type SetChange = (typeof SET_CHANGES)[number];
 
 /** The changes of the keyring: h3 joins the cluster with a token of h1; h1 removes the server h3; the server h2 rotates its key. */
@@ -13,13 +14,6 @@ export type ChangeName = (typeof CHANGES)[number];
 
 export const isKeyChange = (change: ChangeName): change is KeyChange =>
 	KEY_CHANGES.some(each => each === change);
-
-/** The pause points in src/trust/, in the order in which each command reaches them. */
-export const KEY_POINTS: Readonly<Record<KeyChange, readonly string[]>> = {
-	'join-cluster': ['admit:committed', 'join:admitted', 'join:prepared', 'join:installed'],
-	remove: ['remove:retired', 'remove:committed'],
-	'rotate-key': ['rotate:added', 'rotate:distributed', 'rotate:switched', 'rotate:revoked'],
-};
 
 const SET_FAULTS = {
 	'kill-acting': 'kill -9 of the acting hekafsd',
@@ -35,7 +29,7 @@ const ISSUER_FAULTS = {
 export const FAULTS = {...SET_FAULTS, ...ISSUER_FAULTS} as const;
 export type Fault = keyof typeof FAULTS;
 
-/** The step kinds of each change, in the order in which the acting hekafsd logged them. */
+/** The step kinds of each change, in order. */
 export type Plans = Readonly<Record<SetChange, readonly string[]>>;
 
 export interface Case {
@@ -65,7 +59,9 @@ const listCrashPoints = (steps: readonly string[]): ReadonlyArray<readonly [numb
 export const KEY_CASES: readonly Case[] = KEY_CHANGES.flatMap(change => {
 	const faults: Fault[] = ['kill-acting', 'power-off-acting'];
 	if (change === 'join-cluster') faults.push(...(Object.keys(ISSUER_FAULTS) as Fault[]));
-	return KEY_POINTS[change].flatMap((step, i) => faults.map(fault => ({change, point: i + 1, step, fault})));
+	return KEYRING_POINTS[change].flatMap((step, i) =>
+		faults.map(fault => ({change, point: i + 1, step, fault})),
+	);
 });
 
 /** Returns all crash cases for server set changes. */
@@ -95,15 +91,4 @@ export const shuffleCases = (cases: readonly Case[], seed: number): Case[] => {
 		.map(crashCase => ({crashCase, key: random()}))
 		.sort((a, b) => a.key - b.key)
 		.map(({crashCase}) => crashCase);
-};
-
-/** Extracts the step kinds of the last executed plan from the acting hekafsd's log. */
-export const parseLoggedSteps = (log: string): readonly string[] => {
-	const matches = [...log.matchAll(/step (\d+) of (\d+), (\w+):/g)];
-	const last = matches.at(-1);
-	if (last === undefined) throw new Error('no step was logged');
-	const steps = matches.slice(-Number(last[2]));
-	if (Number(steps[0]?.[1]) !== 1 || steps.length !== Number(last[2]))
-		throw new Error('not all steps were logged');
-	return steps.map(step => step[3]!);
 };

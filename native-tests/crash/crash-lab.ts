@@ -14,7 +14,7 @@ import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
 import {createFillerFiles} from '../support/seeding.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {type Case, type ChangeName, type Plans, parseLoggedSteps} from './cases.ts';
+import {type Case, type ChangeName} from './cases.ts';
 
 /** The pause point directory (HEKAFS_PAUSE_DIR) on each host. */
 export const PAUSE_DIRECTORY = '/run/pause';
@@ -57,10 +57,14 @@ export class CrashLab implements AsyncDisposable {
 		this.#files = files;
 	}
 
-	/** Starts the lab. `files` is the number of files that each new filesystem gets besides the initial ones. */
+	/** Starts the lab with two servers. `files` is the number of files that each new filesystem gets besides the initial ones. */
 	static async up(files = 0): Promise<CrashLab> {
-		const lab = new CrashLab(await Cluster.up(3, {env: {HEKAFS_PAUSE_DIR: PAUSE_DIRECTORY}}), files);
+		const lab = new CrashLab(
+			await Cluster.startServing(3, 2, {env: {HEKAFS_PAUSE_DIR: PAUSE_DIRECTORY}}),
+			files,
+		);
 		for (const host of lab.hosts) await host.run(['mkdir', '-p', PAUSE_DIRECTORY]);
+		if (files > 0) await createFillerFiles(lab.host(1), files);
 		return lab;
 	}
 
@@ -70,22 +74,6 @@ export class CrashLab implements AsyncDisposable {
 
 	host(number: number): Host {
 		return this.cluster.host(number);
-	}
-
-	/** Runs each change once without faults and returns the steps that hekafsd logged. */
-	async learnPlans(): Promise<Plans> {
-		const [h1, h2, h3] = [this.host(1), this.host(2), this.host(3)];
-		const readLog = (host: Host): string => this.cluster.daemon(host).output();
-		await this.cluster.bootstrap();
-		const found = parseLoggedSteps(readLog(h1));
-		await this.#fill();
-		await waitForSentinel(h2, 'healthy', true);
-		await runHfsConfig(h2, 'serve');
-		await waitForSentinel(h3, 'healthy', true);
-		await runHfsConfig(h3, 'serve');
-		const join = parseLoggedSteps(readLog(h3));
-		await runHfsConfig(h3, 'retire');
-		return {found, join, retire: parseLoggedSteps(readLog(h3))};
 	}
 
 	/** Brings the cluster into the initial state of a case, without injecting faults. */

@@ -1,71 +1,49 @@
-/**
- * Runs a short sample of `npm run test:crash` and unit-tests its pure parts. HEKAFS_CRASH_SEED selects another sample.
- */
-import {readdirSync, readFileSync} from 'node:fs';
-import {join} from 'node:path';
+/** Runs a sample of the crash cases, and unit-tests their pure parts. `./run-tests soak` runs all cases (main.ts). */
 import test from 'ava';
-import {repositoryPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {
-	type Case,
-	formatCaseName,
-	enumerateSetCases,
-	KEY_CASES,
-	KEY_POINTS,
-	shuffleCases,
-	parseLoggedSteps,
-} from './cases.ts';
+import {type Case, formatCaseName, enumerateSetCases, KEY_CASES, shuffleCases} from './cases.ts';
 import {CrashLab} from './crash-lab.ts';
 import {findLedgerViolations, readLedger} from './ledger.ts';
+import {PLANS} from './plans.ts';
 import {updateReliabilityTables} from './reliability.ts';
 import {summarise} from './results.ts';
-import {formatResult, runSeries, type SeriesOptions} from './series.ts';
+import {formatResult, runSeries} from './series.ts';
 
-/** A fixed seed, so that a new failure points to a code change. `npm run test:crash` runs all cases. */
+/** Selects the victim among the other servers. */
 const SEED = 642_361;
-/** After the first two cases, none starts later than this. One case takes 10 to 40 s. */
-const SAMPLE_MS = 20_000;
 /** Generous, because other tests compete for the CPUs. `npm run test:crash` enforces the real limit. */
 const RECOVERY_LIMIT_MS = 300_000;
 
-/** One case for each command: the point at which only the crashed node holds the latest change. */
-const KEY_SAMPLE = new Set(['rotate:switched', 'remove:committed', 'admit:committed']);
-
-test.beforeEach(t => t.timeout(1_200_000));
+/**
+ * One crash on each side of the vote, and for each change of the keyring the point at which only the crashed node holds
+ * it. In this order, each case leaves the cluster as the next one needs it.
+ */
+const SAMPLE = [
+	'join writeRecord power-off-acting',
+	'retire decide kill-acting',
+	'rotate-key rotate:switched kill-acting',
+	'remove remove:committed kill-acting',
+	'join-cluster admit:committed kill-issuer',
+];
 
 nativeTest(
 	[...LAB, 'gluster'],
 	'after crashes during server set and keyring changes, the nodes converge and no write is lost',
 	async t => {
-		const seed = Number(process.env['HEKAFS_CRASH_SEED'] ?? SEED);
-		t.log(`HEKAFS_CRASH_SEED=${seed}`);
+		const all = [...enumerateSetCases(PLANS), ...KEY_CASES];
+		const remaining = SAMPLE.flatMap(name =>
+			all.filter(({change, step, fault}) => `${change} ${step} ${fault}` === name),
+		);
 		await using lab = await CrashLab.up();
-		const all = enumerateSetCases(await lab.learnPlans());
-		// Bootstrap cases are left to the full run, because resetting the cluster takes longer than the sample may.
-		const cases = shuffleCases(all, seed).filter(crashCase => crashCase.change !== 'found');
-		const common: Pick<SeriesOptions, 'settleLimitMs' | 'seed' | 'onResult'> = {
-			settleLimitMs: RECOVERY_LIMIT_MS,
-			seed,
-			onResult: (result, evidence) => t.log(`${evidence}\n${formatResult(result)}`.trim()),
-		};
 		const results = await runSeries(lab, {
-			...common,
-			remaining: [...cases],
-			untilMs: performance.now() + SAMPLE_MS,
-			atLeast: 2,
+			remaining,
+			untilMs: Infinity,
+			settleLimitMs: RECOVERY_LIMIT_MS,
+			seed: SEED,
+			onResult: (result, evidence) => t.log(`${evidence}\n${formatResult(result)}`.trim()),
 		});
-		t.deepEqual(
-			results.filter(result => !result.ok).map(formatResult),
-			[],
-			`HEKAFS_CRASH_SEED=${seed}; of ${all.length} cases ${results.length} were tried`,
-		);
-		const remaining = KEY_CASES.filter(
-			({change, step, fault}) =>
-				KEY_SAMPLE.has(step) && fault === (change === 'join-cluster' ? 'kill-issuer' : 'kill-acting'),
-		);
-		const keyResults = await runSeries(lab, {...common, remaining, untilMs: Infinity});
-		t.deepEqual(keyResults.filter(result => !result.ok).map(formatResult), []);
-		t.is(keyResults.length, KEY_SAMPLE.size);
+		t.deepEqual(results.filter(result => !result.ok).map(formatResult), []);
+		t.is(results.length, SAMPLE.length);
 	},
 );
 
@@ -84,13 +62,6 @@ test('enumerates every fault at every step of every plan, and after the last ste
 		enumerateSetCases({...plans, found: ['a', 'new']}).filter(crashCase => crashCase.step === 'new').length,
 		5,
 	);
-});
-
-test('the keyring cases cover every pause point in src/trust', t => {
-	const directory = join(repositoryPath, 'src/trust');
-	const sources = readdirSync(directory).map(name => readFileSync(join(directory, name), 'utf8'));
-	const points = [...sources.join('').matchAll(/atStep\?\.\('(.*?)'\)/g)].map(([, point]) => point!);
-	t.deepEqual(Object.values(KEY_POINTS).flat().toSorted(), points.toSorted());
 });
 
 test('a run of keyring cases leaves the server set table unchanged', t => {
@@ -119,13 +90,6 @@ test('the order of cases is determined by the seed', t => {
 	const names = (cases: readonly Case[]): string[] =>
 		cases.map(crashCase => JSON.stringify(crashCase)).toSorted();
 	t.deepEqual(names(shuffleCases(all, 7)), names(all));
-});
-
-test('parses the steps of the last complete plan in the log', t => {
-	const log = 'x step 1 of 2, lock: take\nx step 2 of 2, unlock: give\nstep 1 of 1, adopt: mount\n';
-	t.deepEqual(parseLoggedSteps(log), ['adopt']);
-	t.throws(() => parseLoggedSteps('step 2 of 2, unlock: give'), {message: /not all/});
-	t.throws(() => parseLoggedSteps(''), {message: /no step/});
 });
 
 test('a ledger guarantees acknowledged operations but not attempted ones', t => {

@@ -8,16 +8,9 @@ import {join} from 'node:path';
 import {parseArgs} from 'node:util';
 import {repositoryPath} from '../support/programs.ts';
 import {countSeededBricks, SEEDED_FILES} from '../support/seeding.ts';
-import {
-	type Case,
-	formatCaseName,
-	CHANGES,
-	enumerateSetCases,
-	KEY_CASES,
-	SET_CHANGES,
-	shuffleCases,
-} from './cases.ts';
+import {type Case, formatCaseName, CHANGES, enumerateSetCases, KEY_CASES, shuffleCases} from './cases.ts';
 import {CrashLab} from './crash-lab.ts';
+import {PLANS} from './plans.ts';
 import {updateReliabilityTables} from './reliability.ts';
 import {ResultFile, summarise} from './results.ts';
 import {formatResult, runSeries} from './series.ts';
@@ -67,11 +60,6 @@ const writeReport = (all: readonly Case[], file: ResultFile): void => {
 	log('written: docs/RELIABILITY.md');
 };
 
-/** On an overloaded machine a lab may not start in time, which does not count as a failed case. */
-const logStartFailure = (error: unknown): undefined => {
-	log(`cannot start a lab: ${String(error).split('\n', 1)[0]}`);
-};
-
 /** Runs the selected cases and returns the number of failures. */
 const runAllCases = async (seed: number, untilMs: number): Promise<number> => {
 	const file = new ResultFile(RESULTS, values.continue === true);
@@ -81,15 +69,7 @@ const runAllCases = async (seed: number, untilMs: number): Promise<number> => {
 			.filter(result => result.ok)
 			.map(result => formatCaseName(result.tried)),
 	);
-	let first: CrashLab | undefined = await CrashLab.up(Number(values.files));
-	let all: readonly Case[];
-	try {
-		const needsPlans = SET_CHANGES.some(change => wantedChanges.includes(change));
-		all = [...(needsPlans ? enumerateSetCases(await first.learnPlans()) : []), ...KEY_CASES];
-	} catch (error) {
-		await first[Symbol.asyncDispose]();
-		throw error;
-	}
+	const all = [...enumerateSetCases(PLANS), ...KEY_CASES];
 	const remaining = shuffleCases(all, seed).filter(
 		crashCase => isWanted(crashCase) && !done.has(formatCaseName(crashCase)),
 	);
@@ -100,10 +80,7 @@ const runAllCases = async (seed: number, untilMs: number): Promise<number> => {
 	const work = async (): Promise<void> => {
 		// A failed case ends its lab. The remaining cases run in a new one.
 		while (remaining.length > 0 && performance.now() < untilMs) {
-			const ready = first;
-			first = undefined;
-			await using lab = ready ?? (await CrashLab.up(Number(values.files)).catch(logStartFailure));
-			if (lab === undefined) continue;
+			await using lab = await CrashLab.up(Number(values.files));
 			await runSeries(lab, {
 				remaining,
 				untilMs,
@@ -119,7 +96,6 @@ const runAllCases = async (seed: number, untilMs: number): Promise<number> => {
 		}
 	};
 	await Promise.all(Array.from({length: Number(values.labs ?? 2)}, work));
-	if (count === 0) await first[Symbol.asyncDispose]();
 	log(`seed ${seed}: ${tried - failed} passed, ${failed} failed, of ${all.length} cases`);
 	if (values['no-report'] !== true) writeReport(all, file);
 	return failed;

@@ -10,10 +10,8 @@ import {runKeyCase} from './run-key-case.ts';
 export interface SeriesOptions {
 	/** The queue of cases, shared by all labs. A lab removes each case that it runs. */
 	readonly remaining: Case[];
-	/** The `performance.now()` value after which no case starts, except to reach `atLeast`. */
+	/** The `performance.now()` value after which no case starts. */
 	readonly untilMs: number;
-	/** Minimum number of cases to run, however long they take. Default: 0. */
-	readonly atLeast?: number;
 	/** Time allowed from the restart until the cluster is healthy. Default: the limit in docs/RELIABILITY.md. */
 	readonly settleLimitMs?: number;
 	/** Selects the victim of each case. */
@@ -42,10 +40,10 @@ const pickVictim = (tried: Case, seed: number): number => {
 /** Runs cases and returns their results. It stops at the first failure, after which the lab is unusable. */
 export const runSeries = async (
 	lab: CrashLab,
-	{remaining, untilMs, atLeast = 0, settleLimitMs = 60_000, seed, onResult}: SeriesOptions,
+	{remaining, untilMs, settleLimitMs = 60_000, seed, onResult}: SeriesOptions,
 ): Promise<readonly Result[]> => {
 	const results: Result[] = [];
-	while (performance.now() < untilMs || results.length < atLeast) {
+	while (performance.now() < untilMs) {
 		const crashCase = await takeNext(lab, remaining);
 		if (crashCase === undefined) return results;
 		let result: Result;

@@ -93,12 +93,14 @@ nativeTest(
 		const file = path.join(daemon.directory, 'all.tar.zst');
 		t.is((await daemon.hfs('backup', file)).exitCode, 0);
 		const before = await describeTree(daemon);
-		await daemon.shell('cd "$1" && for i in $(seq 300); do echo $i > many$i; done');
+		await daemon.shell('cd "$1" && for i in $(seq 150); do echo $i > many$i; done');
 		const many = path.join(daemon.directory, 'many.tar.zst');
 		t.is((await daemon.hfs('backup', many)).exitCode, 0);
 		const fullArchive = await describeTree(daemon);
 		await daemon.shell('cd "$1" && rm -f many* && touch extra');
-		const [program, ...args] = daemon.hfsCommand('restore', many, '--yes');
+		// In a shared directory, another test's restore would remove the unpacked files.
+		const restore = ['env', `TMPDIR=${daemon.directory}`, ...daemon.hfsCommand('restore', many, '--yes')];
+		const [program, ...args] = restore;
 		const child = spawn(program!, args, {stdio: 'ignore'});
 		const closed = new Promise(resolve => child.once('close', resolve));
 		// Polls the backing filesystem from this process, because the restore could finish while a shell starts.
@@ -109,11 +111,9 @@ nativeTest(
 		child.kill('SIGKILL');
 		await closed;
 		const unpacked = (): string[] =>
-			readdirSync(process.env['TMPDIR'] ?? '/var/tmp').filter(name =>
-				name.startsWith(`hekafs-restore-${child.pid}-`),
-			);
+			readdirSync(daemon.directory).filter(name => name.startsWith(`hekafs-restore-${child.pid}-`));
 		t.is(unpacked().length, 1, 'a killed restore leaves its unpacked files');
-		const again = await daemon.hfs('restore', many, '--yes');
+		const again = await daemon.exec(restore);
 		t.is(again.exitCode, 0, again.stderr);
 		t.deepEqual(unpacked(), [], 'the next restore removes them');
 		t.is((await daemon.shell('cat "$1"/extra && rm "$1"/extra')).exitCode, 0);

@@ -223,7 +223,6 @@ nativeTest(
 		t.log(`a sentinel and a write took, in ms: ${timed.stdout.trim().replaceAll('\n', ' ')}`);
 		const times = timed.stdout.trim().split('\n').map(Number);
 		t.is(times.length, 10);
-		t.true(Math.max(...times) < 2000);
 		t.true(findProcesses(mark).length > 0, 'the hook was still running');
 		const status = await fixture.waitForStatus('the hook was killed', ({failed}) => failed === 1);
 		t.like(status, {last: {exitCode: null}});

@@ -2,17 +2,20 @@
  * GlusterFS rejects the rename flag that mv(1) tries first. The retry must not duplicate the journal record or the
  * validation.
  */
-import {registerBackingTeardown, testOverGluster} from '../support/backings.ts';
+import {GlusterLab} from '../support/gluster-lab.ts';
 import {LocalDaemon} from '../support/local-daemon.ts';
 import {PluginFolder} from '../support/plugin-folder.ts';
+import {nativeTest} from '../support/requirements.ts';
 
-registerBackingTeardown();
-
-testOverGluster('mv produces one journal record and one rejection', async (t, {one}) => {
+nativeTest(['root', 'fuse', 'gluster'], 'mv produces one journal record and one rejection', async t => {
+	await using lab = await GlusterLab.create();
+	await lab.prepare(1);
+	await lab.start(1);
+	await using mount = await lab.mount(1);
 	await using daemon = new LocalDaemon();
 	const plugins = new PluginFolder(daemon);
 	plugins.validator('json.mjs', ['*.json'], 'JSON.parse(file.text)');
-	await daemon.start({...plugins.flags, '--backend': `local:${one}`});
+	await daemon.start({...plugins.flags, '--backend': `local:${mount.directory}`});
 	const moved = await daemon.shell('cd "$1" && echo { >new && mv new old && mv old old.json');
 	t.regex(moved.stderr, /subdirectory of itself/);
 	const log = (await daemon.hfs('log', '--json')).stdout.trim().split('\n');

@@ -10,10 +10,11 @@ import {PluginFolder} from '../support/plugin-folder.ts';
 import {hekafsdPath, locksPath, userPath} from '../support/programs.ts';
 import {type PythonClient, startPython, KILL_TOLERANT_ENV} from '../support/python.ts';
 import {nativeTest} from '../support/requirements.ts';
+import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-const RELOADS = 5;
-const KILLS = 9;
+const RELOADS = bySize({small: 2, full: 10});
+const KILLS = bySize({small: 3, full: 30});
 
 /**
  * Returns a command prefix that bind-mounts a directory in a private mount namespace, which sees no later mounts, as
@@ -217,8 +218,8 @@ nativeTest(['root', 'fuse'], 'writers wait for a hekafsd that starts slowly afte
 	});
 });
 
-const MOMENTS = 6;
-const MOMENT_MS = 130;
+const MOMENTS = bySize({small: 3, full: 12});
+const MOMENT_MS = 780 / MOMENTS;
 
 nativeTest(['root', 'fuse'], 'clients survive kill -9 at any point of a reload or a takeover', async t => {
 	let moment = 0;

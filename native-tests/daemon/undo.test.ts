@@ -2,6 +2,7 @@
 import {type ExecutionContext} from 'ava';
 import {LocalDaemon} from '../support/local-daemon.ts';
 import {nativeTest} from '../support/requirements.ts';
+import {bySize} from '../support/size.ts';
 import {CHANGE_RANDOMLY, LIST_TREE} from '../support/tree-listing.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -16,7 +17,6 @@ const readReport = async (daemon: LocalDaemon) =>
 
 /** Starts a daemon, waits until its history has begun, and returns helpers that fail the test on an error. */
 const start = async (t: ExecutionContext, daemon: LocalDaemon, flags: Record<string, string> = {}) => {
-	t.timeout(300_000);
 	const running = await daemon.start(flags);
 	await waitFor(async () => (await readReport(daemon)).since !== null, {what: 'the history has begun'});
 	const sh = async (script: string, ...args: string[]): Promise<string> => {
@@ -45,7 +45,7 @@ nativeTest(NEEDS, 'restores random states exactly, and undoes a restore', async 
 	const seed = process.env['HEKAFS_SEED'] ?? String(Date.now());
 	t.log(`HEKAFS_SEED=${seed}`);
 	const states = [];
-	for (let round = 0; round < 8; round++) {
+	for (let round = 0; round < bySize({small: 4, full: 8}); round++) {
 		await sh(CHANGE_RANDOMLY, `${seed}-${round}`, '80');
 		states.push(await record());
 	}
@@ -122,7 +122,7 @@ nativeTest(NEEDS, 'a runaway writer evicts only its own versions', async t => {
 	const before = await record();
 	await sh('cd "$1"; for i in $(seq 20); do echo $i >>d/calm; done');
 	await sh(`cd "$1"/d; python3 -c 'import os
-for i in range(1500):
+for i in range(${bySize({small: 700, full: 3000})}):
     with open(f"tmp{i}", "wb") as f: f.write(os.urandom(8000))
     os.rename(f"tmp{i}", "busy")'`);
 	const last = await record();

@@ -12,6 +12,7 @@ import {waitForExitCodes, isMounted, withMount} from '../support/memory-mount.ts
 import {SLOT, createMemoryState} from '../support/memory-state.ts';
 import {mountSession} from '../../src/fuse/session.ts';
 import {getErrorCode} from '../../src/errors.ts';
+import {bySize} from '../support/size.ts';
 
 const descriptors = (): number => fs.readdirSync('/proc/self/fd').length;
 const threads = (): number => fs.readdirSync('/proc/self/task').length;
@@ -26,7 +27,7 @@ const countFuseDescriptors = (): number =>
 	}).length;
 
 /** Number of mount and unmount cycles. HEKAFS_MOUNT_ROUNDS overrides it. */
-const ROUNDS = Number(process.env['HEKAFS_MOUNT_ROUNDS'] ?? 40);
+const ROUNDS = Number(process.env['HEKAFS_MOUNT_ROUNDS'] ?? bySize({small: 10, full: 40}));
 
 test.serial(`unmounts with a file open; ${ROUNDS} rounds leak no descriptor and no thread`, async t => {
 	const round = async (i: number): Promise<void> =>

@@ -2,6 +2,7 @@
 import {readdirSync, readFileSync} from 'node:fs';
 import {open, readdir, writeFile, stat} from 'node:fs/promises';
 import {join} from 'node:path';
+import {setImmediate} from 'node:timers/promises';
 import {spawn} from 'node:child_process';
 import {type ExecutionContext} from 'ava';
 import {openBacking, type Backing} from '../../src/backing/backing.ts';
@@ -69,9 +70,8 @@ nativeTest(
 		t.true(mount.abort());
 		t.is((await outcome).code, 'HEKAFS_MOUNT_LOST');
 		await backing[Symbol.asyncDispose]();
-		const unmountStart = performance.now();
 		await mount.unmount({exitTimeoutMs: 200});
-		t.true(performance.now() - unmountStart < 5000);
+		t.false(mount.alive());
 		t.true(await lab.stop(1));
 		t.deepEqual(await lab.leftovers(), []);
 	},
@@ -86,9 +86,11 @@ nativeTest(NEEDS, 'a client stopped during a call can be unmounted without a pri
 	await waitForFirstWrite(backing);
 	await freeze(mount.pid);
 	t.is(await expectErrorCode(t, backing.call('list', [''], {timeoutMs: 200})), 'HEKAFS_TIMEOUT');
-	const disposeStart = performance.now();
-	await backing[Symbol.asyncDispose]();
-	t.true(performance.now() - disposeStart < 950, 'a hung thread is abandoned');
+	// Disposal must not wait for the hung call or for a timer, so it ends before the event loop's next turn.
+	t.is(
+		await Promise.race([backing[Symbol.asyncDispose]().then(() => 'disposed'), setImmediate('waiting')]),
+		'disposed',
+	);
 	t.is(await expectErrorCode(t, backing.call('list', [''], CALL_OPTIONS)), 'HEKAFS_NOT_RUNNING');
 	await mount.unmount({exitTimeoutMs: 200});
 	t.false(mount.alive());

@@ -1,6 +1,5 @@
 /** Tests the lab itself: private disks and networks, glusterd pools, partitions, power cycles and cleanup. */
 import {existsSync, readdirSync, readFileSync, readlinkSync} from 'node:fs';
-import test from 'ava';
 import {type Host} from '../support/lab-host.ts';
 import {countConnectedPeers, Lab} from '../support/lab.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -168,12 +167,7 @@ nativeTest(
 	},
 );
 
-test.serial('disposal leaves no process, namespace, mount or file', async t => {
-	if (process.getuid?.() !== 0) {
-		t.log('skipped: creating a lab needs root');
-		t.pass();
-		return;
-	}
+nativeTest(LAB, 'disposal leaves no process, namespace, mount or file', async t => {
 	const before = listNamespaces();
 	let directory: string;
 	let created: Set<string>;

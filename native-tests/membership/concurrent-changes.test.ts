@@ -1,5 +1,7 @@
 /** Concurrent requests to change the server set, and a partition of the coordinating node during a change. */
 import {type ExecutionContext} from 'ava';
+import {type NodeState} from '../../src/membership/node-state.ts';
+import {computeSetId} from '../../src/membership/server-set.ts';
 import {
 	listBrickContent,
 	Cluster,
@@ -11,6 +13,7 @@ import {
 } from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {IS_FULL_SIZE} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -61,8 +64,8 @@ nativeTest(NEEDS, 'of two nodes that bootstrap at once, one succeeds and the oth
 });
 
 nativeTest(NEEDS, 'concurrent serve and retire commands are serialized', async t => {
-	await using cluster = await Cluster.startServing(4, 1);
-	const [h1, h2, h3, h4] = [1, 2, 3, 4].map(n => cluster.host(n)) as [Host, Host, Host, Host];
+	await using cluster = await Cluster.startServing(3, 1);
+	const [h1, h2, h3] = cluster.lab.hosts as [Host, Host, Host];
 	await h1.writeFile(`${ROOT}/kept`, 'all the time\n');
 
 	await runConcurrently(t, [
@@ -70,12 +73,6 @@ nativeTest(NEEDS, 'concurrent serve and retire commands are serialized', async t
 		[h3, 'serve'],
 	]);
 	await checkConverged(t, cluster, [h1, h2, h3]);
-
-	await runConcurrently(t, [
-		[h4, 'serve'],
-		[h3, 'retire'],
-	]);
-	await checkConverged(t, cluster, [h1, h2, h4]);
 
 	// A live node cannot be retired by another node.
 	for (const [host, other] of [
@@ -91,8 +88,30 @@ nativeTest(NEEDS, 'concurrent serve and retire commands are serialized', async t
 		[h1, 'retire'],
 		[h2, 'retire'],
 	]);
-	await checkConverged(t, cluster, [h4]);
+	await checkConverged(t, cluster, [h3]);
+	if (!IS_FULL_SIZE) return;
+	await runHfsConfig(h1, 'serve');
+	await runConcurrently(t, [
+		[h2, 'serve'],
+		[h3, 'retire'],
+	]);
+	await checkConverged(t, cluster, [h1, h2]);
 });
+
+/** The state file of each server names the set that its brick exports, and a quorum has stored a decision (I9, I10). */
+const checkPersistedState = async (t: ExecutionContext, {lab}: Cluster, at: string): Promise<void> => {
+	let votes = 0;
+	for (const host of lab.hosts) {
+		// Cast: hekafsd wrote the file.
+		const {pending} = JSON.parse(await host.readFile('/var/lib/hekafs/state.json')) as NodeState;
+		const volfile = host
+			.processes('--process-name brick')[0]!
+			.argv.find(argument => argument.endsWith('.vol'))!;
+		t.true((await host.readFile(volfile)).includes(`conf-${computeSetId(pending!.change.to)}`), host.name);
+		if (pending!.accepted !== null) votes++;
+	}
+	t.true(at === 'before:decide' ? votes === 0 : votes >= 2, `${votes} votes ${at}`);
+};
 
 /** Pauses h3's retirement at a pause point, partitions h3, resumes it, and checks both sides of the partition. */
 const checkPartitionAt = async (t: ExecutionContext, cluster: Cluster, at: string): Promise<void> => {
@@ -104,6 +123,7 @@ const checkPartitionAt = async (t: ExecutionContext, cluster: Cluster, at: strin
 	await waitFor(async () => h3.exists(`${PAUSE_DIRECTORY}/paused`), {
 		what: `the retirement is paused at ${at}`,
 	});
+	await checkPersistedState(t, cluster, at);
 	await h3.partition();
 	await h3.run(['rm', `${PAUSE_DIRECTORY}/paused`]);
 	// The majority continues in a single epoch.
@@ -124,8 +144,7 @@ const checkPartitionAt = async (t: ExecutionContext, cluster: Cluster, at: strin
 	for (const set of after) t.deepEqual(set, after[0]!);
 	t.is(await h3.readFile(`${ROOT}/from-${at.replaceAll(':', '-')}`), 'the majority\n');
 	t.false(await h3.exists(`${ROOT}/split`));
-	if (after[0]!.servers.length === 2) await runHfsConfig(h3, 'serve');
-	await checkConverged(t, cluster, [h1, h2, h3]);
+	await checkConverged(t, cluster, at === 'before:decide' ? [h1, h2, h3] : [h1, h2]);
 };
 
 nativeTest(

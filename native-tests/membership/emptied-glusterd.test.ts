@@ -14,8 +14,10 @@ import {runDoctor} from '../support/doctor.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {sharedCluster} from '../support/shared-cluster.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
+const serverAndClient = sharedCluster(2, 1);
 
 /** @param retained A name in the directory that is not removed. */
 const emptyGlusterd = async (host: Host, retained = 'nothing'): Promise<void> => {
@@ -71,7 +73,7 @@ nativeTest(
 );
 
 nativeTest(NEEDS, 'no member is revoked when the directory is emptied on all running nodes', async t => {
-	await using cluster = await Cluster.startServing(2, 1);
+	const cluster = await serverAndClient(t);
 	const {hosts} = cluster.lab;
 	const [h1, h2] = hosts as [Host, Host];
 	await writeSampleTree(h1);
@@ -95,7 +97,7 @@ nativeTest(NEEDS, 'no member is revoked when the directory is emptied on all run
 });
 
 nativeTest(NEEDS, 'a sole server that retains only its UUID revokes no client', async t => {
-	await using cluster = await Cluster.startServing(2, 1);
+	const cluster = await serverAndClient(t);
 	const {hosts} = cluster.lab;
 	const [h1, h2] = hosts as [Host, Host];
 	const members = await runHfsConfig(h1, 'members');

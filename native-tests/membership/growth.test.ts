@@ -3,10 +3,12 @@ import {Cluster, runHfsConfig, withWritersUnthrottled, ROOT, waitForSentinel} fr
 import {type Host} from '../support/lab-host.ts';
 import {WRITER_LIMIT_MS, writerPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {type WriterReport} from '../support/writer.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
+const NODES = bySize({small: 3, full: 4});
 const STOP_FILE = '/run/stop-writing';
 /** On a busy machine a change may take longer than the default `--write-wait`. */
 const LONG_WAIT_ENV = {HEKAFS_WRITE_WAIT: '60', HEKAFS_WRITE_DEADLINE: '90'};
@@ -32,13 +34,11 @@ const readDecisionLog = (cluster: Cluster, host: Host): string =>
 
 nativeTest(
 	NEEDS,
-	'growing from 1 to 4 servers and back to 3 under load fails no write, loses none and leaves identical bricks',
+	`growing from 1 to ${NODES} servers and retiring one under load fails no write, loses none and leaves identical bricks`,
 	async t => {
-		await using cluster = await Cluster.up(4, {env: LONG_WAIT_ENV});
-		const [h1, h2, h3, h4] = [1, 2, 3, 4].map(n => cluster.host(n)) as [Host, Host, Host, Host];
-		await cluster.bootstrap();
-		await runHfsConfig(h1, 'init');
-		for (const host of [h1, h2, h3, h4]) await waitForSentinel(host, 'writable', true);
+		await using cluster = await Cluster.startServing(NODES, 1, {env: LONG_WAIT_ENV});
+		const {hosts} = cluster.lab;
+		const [h1, h2, h3] = hosts as [Host, Host, Host];
 		const writers = Promise.all([h1, h2, h3].map(runWriter));
 		for (const host of [h1, h2, h3]) await host.writeFile('/run/rest-writing', '');
 		let longestChangeMs = WRITE_WAIT_MS;
@@ -64,13 +64,13 @@ nativeTest(
 				);
 				await done;
 			} catch (error) {
-				for (const each of [h1, h2, h3, h4])
+				for (const each of hosts)
 					t.log(`${each.name}:`, readDecisionLog(cluster, each).split('\n').slice(-40).join('\n'));
 				throw error;
 			}
 		};
-		for (const host of [h2, h3, h4]) await timed(`${host.name} joins`, async () => change(host, 'serve'));
-		await timed('h4 leaves', async () => change(h4, 'retire'));
+		for (const host of hosts.slice(1)) await timed(`${host.name} joins`, async () => change(host, 'serve'));
+		await timed('the last one leaves', async () => change(hosts.at(-1)!, 'retire'));
 		for (const host of [h1, h2, h3]) await host.writeFile(STOP_FILE, '');
 		for (const [i, report] of (await writers).entries()) {
 			const {rounds, longestOperationMs, medianMs, longestMs, longestAt} = report;
@@ -87,8 +87,8 @@ nativeTest(
 			);
 		}
 		await timed('healthy', async () => {
-			for (const host of [h1, h2, h3, h4]) await waitForSentinel(host, 'healthy', true);
+			for (const host of hosts) await waitForSentinel(host, 'healthy', true);
 		});
-		await timed('bricks identical', async () => cluster.waitForIdenticalBricks([h1, h2, h3]));
+		await timed('bricks identical', async () => cluster.waitForIdenticalBricks(hosts.slice(0, -1)));
 	},
 );

@@ -20,7 +20,7 @@ nativeTest(
 	[...LAB, 'gluster', 'inotify'],
 	'idle nodes defer a server set change, invisibly to their next client',
 	async t => {
-		await using cluster = await Cluster.startServing(NODES, 1, {glusterd: 'stand-in', env: {DEBUG: ''}});
+		await using cluster = await Cluster.startServing(NODES, 1, {glusterd: 'stand-in'});
 		const {hosts} = cluster.lab;
 		const [server, joining, locking, waiting, watching, hooked, logging, reading, writing] = hosts;
 		await server!.shell(`echo old >${ROOT}/file`);

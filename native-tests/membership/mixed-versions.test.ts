@@ -1,14 +1,14 @@
 /** Rolling change of the GlusterFS version as described in docs/INSTALL.md, with server set changes in between. */
+import {type ExecutionContext} from 'ava';
 import {Cluster, runHfsConfig, joinAll, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
 import {switchGlusterVersion, readGlusterVersion} from '../support/other-gluster.ts';
-import {WRITER_LIMIT_MS, writerPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {type WriterReport} from '../support/writer.ts';
+import {runWriters} from '../support/run-writers.ts';
+import {IS_FULL_SIZE} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-const STOP_FILE = '/run/stop';
 const BRICK_PORT = 24_100;
 
 /** Restarts a host's hekafsd with the other version of GlusterFS, and waits until all nodes are healthy. */
@@ -18,33 +18,6 @@ const restartWithOtherGluster = async (cluster: Cluster, host: Host): Promise<vo
 	await cluster.start(host);
 	for (const each of cluster.lab.hosts) await waitForSentinel(each, 'healthy', true);
 };
-
-nativeTest(
-	[...LAB, 'gluster', 'other-gluster'],
-	'writers see no errors during a rolling GlusterFS version change with joins and retirements',
-	async t => {
-		await using cluster = await Cluster.startServing(4, 3);
-		const [h1, h2, h3, h4] = [1, 2, 3, 4].map(n => cluster.host(n)) as [Host, Host, Host, Host];
-		const before = await readGlusterVersion(h1);
-		const switchVersion = async (host: Host): Promise<void> => {
-			await restartWithOtherGluster(cluster, host);
-			t.not(await readGlusterVersion(host), before);
-		};
-		const writer = h4.run(['node', writerPath, ROOT, h4.name, STOP_FILE], {timeoutMs: WRITER_LIMIT_MS});
-		await switchVersion(h1);
-		await runHfsConfig(h4, 'serve');
-		await switchVersion(h2);
-		await runHfsConfig(h3, 'retire');
-		await switchVersion(h3);
-		await runHfsConfig(h3, 'serve');
-		await h4.writeFile(STOP_FILE, '');
-		const {failures, lost, duplicates, rounds} = JSON.parse(await writer) as WriterReport;
-		t.deepEqual({failures, lost, duplicates}, {failures: [], lost: [], duplicates: 0});
-		t.true(rounds > 0);
-		await switchVersion(h4);
-		await cluster.waitUntilHealed();
-	},
-);
 
 /**
  * Whether a brick accepts a TLS client with this key. TLS 1.2 reports a rejected client certificate during the handshake.
@@ -64,63 +37,77 @@ const isConnected = async (server: Host, client: Host): Promise<boolean> =>
 		`sport = :${BRICK_PORT} and dst ${client.address}`,
 	])) !== '';
 
+/** Asserts that writers on these hosts see no error and lose no write during an action. */
+const checkWriters = async (
+	t: ExecutionContext,
+	hosts: readonly Host[],
+	action: () => Promise<void>,
+): Promise<void> => {
+	const reports = await runWriters(hosts, async throttle => {
+		await throttle();
+		await action();
+	});
+	for (const {failures, lost, duplicates} of reports)
+		t.deepEqual({failures, lost, duplicates}, {failures: [], lost: [], duplicates: 0});
+};
+
 nativeTest(
 	[...LAB, 'gluster', 'other-gluster'],
-	'bricks of both GlusterFS versions follow key rotations and removals without a restart, and without errors for writers',
+	'writers see no errors during a rolling GlusterFS version change with key rotations, removals and joins',
 	async t => {
 		const [identity, oldIdentity] = ['/var/lib/hekafs/node.pem', '/srv/old.pem'];
 		await using cluster = await Cluster.startServing(4, 3);
 		const [h1, h2, h3, h4] = [1, 2, 3, 4].map(n => cluster.host(n)) as [Host, Host, Host, Host];
-		for (const host of [h2, h4]) await restartWithOtherGluster(cluster, host);
+		await checkWriters(t, [h3], async () => {
+			for (const host of [h2, h4]) await restartWithOtherGluster(cluster, host);
+		});
 		t.not(await readGlusterVersion(h1), await readGlusterVersion(h2));
 		const mixed = [h1, h2];
 		const bricks = (): number[] => mixed.map(host => host.processes('--process-name brick')[0]!.pid);
 		const bricksBefore = bricks();
-		for (const host of mixed) await host.writeFile('/run/rest-writing', '');
-		const writers = mixed.map(async host =>
-			host.run(['node', writerPath, ROOT, host.name, STOP_FILE], {timeoutMs: WRITER_LIMIT_MS}),
-		);
-
-		for (const host of mixed) {
-			await host.run(['cp', identity, oldIdentity]);
-			await runHfsConfig(host, 'rotate-key');
-			for (const server of mixed) {
-				t.true(await accepts(server, host, identity), `${server.name} accepts the new key of ${host.name}`);
-				t.false(
-					await accepts(server, host, oldIdentity),
-					`${server.name} refuses the old key of ${host.name}`,
-				);
+		await checkWriters(t, mixed, async () => {
+			for (const host of mixed) {
+				await host.run(['cp', identity, oldIdentity]);
+				await runHfsConfig(host, 'rotate-key');
+				for (const server of mixed) {
+					t.true(await accepts(server, host, identity), `${server.name} accepts the new key of ${host.name}`);
+					t.false(
+						await accepts(server, host, oldIdentity),
+						`${server.name} refuses the old key of ${host.name}`,
+					);
+				}
 			}
-		}
-		// New connections: each version's client must accept the new certificate of each version's brick.
-		for (const host of [h3, h4]) {
-			await runHfsConfig(host, 'remount');
-			await waitForSentinel(host, 'healthy', true);
-		}
-
-		// One node of each version: a client, then a server.
-		for (const removed of [h4, h3]) {
-			for (const server of mixed) t.true(await isConnected(server, removed));
-			await runHfsConfig(h1, 'remove', removed.name);
-			await waitForSentinel(removed, 'healthy', false);
-			for (const server of mixed) {
-				t.false(await accepts(server, removed, identity), `${server.name} refuses ${removed.name}`);
-				await waitFor(async () => !(await isConnected(server, removed)), {
-					what: `${server.name} disconnects ${removed.name}`,
-				});
+			// New connections: each version's client must accept the new certificate of each version's brick.
+			for (const host of [h3, h4]) {
+				await runHfsConfig(host, 'remount');
+				await waitForSentinel(host, 'healthy', true);
 			}
-			t.not((await removed.exec(['touch', `${ROOT}/removed`])).exitCode, 0);
-			if (removed === h4) t.deepEqual(bricks(), bricksBefore);
-		}
 
-		for (const host of mixed) await host.writeFile(STOP_FILE, '');
-		for (const report of await Promise.all(writers)) {
-			const {failures, lost, duplicates, rounds} = JSON.parse(report) as WriterReport;
-			t.deepEqual({failures, lost, duplicates}, {failures: [], lost: [], duplicates: 0});
-			t.true(rounds > 0);
-		}
+			// One node of each version: a client, then a server.
+			for (const removed of [h4, h3]) {
+				for (const server of mixed) t.true(await isConnected(server, removed));
+				await runHfsConfig(h1, 'remove', removed.name);
+				await waitForSentinel(removed, 'healthy', false);
+				for (const server of mixed) {
+					t.false(await accepts(server, removed, identity), `${server.name} refuses ${removed.name}`);
+					await waitFor(async () => !(await isConnected(server, removed)), {
+						what: `${server.name} disconnects ${removed.name}`,
+					});
+				}
+				t.not((await removed.exec(['touch', `${ROOT}/removed`])).exitCode, 0);
+				if (removed === h4) t.deepEqual(bricks(), bricksBefore);
+			}
+		});
 		await joinAll(h2, [h3, h4]);
 		for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
 		await cluster.waitForIdenticalBricks(mixed);
+
+		// The small run stops with half of the nodes changed.
+		if (!IS_FULL_SIZE) return;
+		await checkWriters(t, [h4], async () => {
+			for (const host of [h3, h4]) await runHfsConfig(host, 'serve');
+			for (const host of [h1, h3]) await restartWithOtherGluster(cluster, host);
+		});
+		await cluster.waitUntilHealed();
 	},
 );

@@ -2,19 +2,29 @@
 import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {bySize} from '../support/size.ts';
 
-const FILL = `cd ${ROOT} && mkdir -p many/d/e && cd many && for n in $(seq 300); do echo $n >d/$n; done
+/** `WRITE` uses two ranges of this many files. All three together exceed the number above which a brick is copied. */
+const RANGE = bySize({small: 40, full: 350});
+
+const FILL = `cd ${ROOT} && mkdir -p many/d/e && cd many && for n in $(seq ${3 * RANGE}); do echo $n >d/$n; done
 chown 7:8 d/1; chmod 4750 d/2; ln d/3 linked; ln -s /etc symlink; mkfifo fifo; setfattr -n user.a -v b d/4 d/e
 head -c 3000000 /dev/urandom >large`;
 
 /** Makes the changes that a copy of a live brick gets wrong: shortened, replaced and removed files, and moved directories. */
 const WRITE = `set -e; cd ${ROOT}/many; n=0
 while [ ! -e /run/stop ]; do
-	n=$((n + 1)); f=$((n % 100 + 100))
-	echo >d/$f; echo $n >new; mv new d/$((f + 100)); mkdir d/e/$n; echo $n >d/e/$n/f; rm -rf d/e/$((n - 3))
+	n=$((n + 1)); f=$((n % ${RANGE} + ${RANGE}))
+	echo >d/$f; echo $n >new; mv new d/$((f + ${RANGE})); mkdir d/e/$n; echo $n >d/e/$n/f; rm -rf d/e/$((n - 3))
 	mv d/e moved; mv moved d/e; echo $n >>log
 done
 seq $n | cmp - log`;
+
+/** The joining node reads and writes correctly throughout. */
+const USE = `set -e; cd ${ROOT}; n=0
+while [ ! -e /run/stop ]; do
+	n=$((n + 1)); [ "$(cat many/d/?)" = "$(seq 9)" ]; echo $n >mine; [ $(cat mine) = $n ]; sleep 0.5
+done`;
 
 const describeTree = async (host: Host): Promise<string> =>
 	host.shell(
@@ -35,10 +45,13 @@ nativeTest([...LAB, 'gluster'], 'a seeded brick alone has the whole tree, and is
 		env: {HEKAFS_WRITE_WAIT: '60', HEKAFS_WRITE_DEADLINE: '90'},
 	});
 	const [h1, h2, h3] = [1, 2, 3].map(n => cluster.host(n)) as [Host, Host, Host];
-	await h1.shell(FILL);
-	const writing = h2.shell(WRITE, [], {timeoutMs: 600_000});
+	await h1.shell(FILL, [], {timeoutMs: 600_000});
+	const writing = Promise.all([
+		h2.shell(WRITE, [], {timeoutMs: 600_000}),
+		h3.shell(USE, [], {timeoutMs: 600_000}),
+	]);
 	const log = await join(cluster, h3);
-	await h2.writeFile('/run/stop', '');
+	for (const host of [h2, h3]) await host.writeFile('/run/stop', '');
 	await writing;
 	t.log(log.split('\n').filter(line => line.includes('the brick of')));
 	t.false(await wasMarked(h3));
@@ -61,7 +74,7 @@ nativeTest([...LAB, 'gluster'], 'a seeded brick alone has the whole tree, and is
 nativeTest([...LAB, 'gluster'], 'self-heal fills the brick if it cannot be copied', async t => {
 	await using cluster = await Cluster.startServing(2, 1);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	await h1.shell(FILL);
+	await h1.shell(FILL, [], {timeoutMs: 600_000});
 	await h1.run(['python3', '-c', `import socket; socket.socket(socket.AF_UNIX).bind('${ROOT}/socket')`]);
 	t.regex(await join(cluster, h2), /cannot copy the brick of .*a socket/);
 	t.true(await wasMarked(h2));

@@ -4,16 +4,19 @@
  */
 import {type ExecutionContext} from 'ava';
 import {type Finding} from '../../src/doctor/finding.ts';
-import {type Admin, createAdmin} from '../support/admin.ts';
+import {type Admin} from '../support/admin.ts';
+import {getAdmin} from '../support/changed-machines.ts';
 import {Cluster, runHfsConfig, ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster.ts';
 import {runDoctor} from '../support/doctor.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
 import {runConfirmed} from '../support/recovery.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {sharedCluster} from '../support/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
+const serverAndClient = sharedCluster(2, 1);
 
 const waitForReason = async (host: Host, pattern: RegExp): Promise<void> => {
 	await waitFor(async () => pattern.test(await host.readFile(`${SENTINELS}/reason`)), {
@@ -63,7 +66,7 @@ nativeTest(
 	async t => {
 		await using cluster = await Cluster.up(2);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
-		const [admin1, admin2] = [await createAdmin(h1), await createAdmin(h2)];
+		const [admin1, admin2] = [await getAdmin(h1), await getAdmin(h2)];
 		await runHfsConfig(h1, 'serve');
 		const diagnoseAndJoin = async (text: RegExp): Promise<void> => {
 			await waitForReason(h2, /^not-joined\t/);
@@ -88,7 +91,7 @@ nativeTest(
 );
 
 nativeTest(NEEDS, 'a detached node gets no data until it is probed and joins again', async t => {
-	await using cluster = await Cluster.startServing(2, 1);
+	const cluster = await serverAndClient(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	await h1.run(['gluster', '--mode=script', 'peer', 'detach', 'h2', 'force']);
 	await waitForReason(h2, /^not-joined\t.*detached/);
@@ -98,14 +101,14 @@ nativeTest(NEEDS, 'a detached node gets no data until it is probed and joins aga
 	await joinByRemedy(
 		t,
 		await expectSingleFinding(t, h2, 'not-a-member', 'h1'),
-		await createAdmin(h1),
-		await createAdmin(h2),
+		await getAdmin(h1),
+		await getAdmin(h2),
 	);
 	t.is(await h2.readFile(`${ROOT}/secret`), 'not for h2\n');
 });
 
 nativeTest(NEEDS, 'a node detached while it was off reports that, with a working remedy', async t => {
-	await using cluster = await Cluster.startServing(2, 1);
+	const cluster = await serverAndClient(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	await stopHekafsd(cluster.daemon(h2));
 	h2.kill(h2.processes('glusterd -p')[0]!.pid);
@@ -120,8 +123,8 @@ nativeTest(NEEDS, 'a node detached while it was off reports that, with a working
 	await joinByRemedy(
 		t,
 		await expectSingleFinding(t, h2, 'not-a-member', 'h1'),
-		await createAdmin(h1),
-		await createAdmin(h2),
+		await getAdmin(h1),
+		await getAdmin(h2),
 	);
 });
 
@@ -129,7 +132,7 @@ nativeTest(
 	NEEDS,
 	'the remedy for a reinstalled machine removes the old node and joins the new one',
 	async t => {
-		await using cluster = await Cluster.startServing(2, 1);
+		const cluster = await serverAndClient(t);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		await stopHekafsd(cluster.daemon(h2));
 		await h2.shell(
@@ -140,8 +143,8 @@ nativeTest(
 		await joinByRemedy(
 			t,
 			await expectSingleFinding(t, h1, 'node-replaced', null),
-			await createAdmin(h1),
-			await createAdmin(h2),
+			await getAdmin(h1),
+			await getAdmin(h2),
 		);
 	},
 );
@@ -197,7 +200,7 @@ nativeTest(
 
 		const found = (await runDoctor(h1)).findings.find(({code}) => code === 'two-filesystems');
 		t.is(found?.remedy.on, null);
-		await runConfirmed(t, await createAdmin(h1), found!.remedy.command!);
+		await runConfirmed(t, await getAdmin(h1), found!.remedy.command!);
 		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
 		t.is(await h3.readFile(`${ROOT}/by-h1`), 'fine\n');
 	},

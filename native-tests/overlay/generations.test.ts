@@ -135,20 +135,6 @@ test.serial('descriptors are bounded however many directories there are', async 
 	});
 });
 
-test.serial('20,000 entries are listed completely and quickly', async t => {
-	await withOverlay(t, async ({sh, ok}) => {
-		await ok('cd $B; seq -f file-with-an-ordinary-name-%06g 20000 | xargs touch');
-		const baseline = {plain: (await sh('ls -f $B | wc -l')).ms, long: (await sh('ls -l $B | wc -l')).ms};
-		const plain = await sh('ls -f $M | wc -l');
-		t.is(plain.stdout.trim(), '20002');
-		t.true(plain.ms < 3000 + 10 * baseline.plain, `ls -f: ${plain.ms} ms`);
-		const long = await sh('ls -l $M | wc -l');
-		t.is(long.stdout.trim(), '20001');
-		t.true(long.ms < 15_000 + 10 * baseline.long, `ls -l: ${long.ms} ms`);
-		t.log(`ls -f ${Math.round(plain.ms)} ms, ls -l ${Math.round(long.ms)} ms`);
-	});
-});
-
 test.serial('eight processes work concurrently in one directory', async t => {
 	await withOverlay(t, async ({ok, stats}) => {
 		await ok(

@@ -1,8 +1,10 @@
 /** Inodes, names, handles and descriptors are released, whatever clients did and however they exited. */
 import {type ExecutionContext} from 'ava';
-import {registerBackingTeardown, testOverEachBacking} from '../support/backings.ts';
 import {eventually} from '../support/child.ts';
+import {GlusterLab} from '../support/gluster-lab.ts';
 import {type OverlayStatsReply, type OverlayUnderTest, withOverlay} from '../support/overlay-under-test.ts';
+import {nativeTest} from '../support/requirements.ts';
+import {runOrThrow} from '../support/run-command.ts';
 
 const checkAllReleased = async (t: ExecutionContext, {ok, stats}: OverlayUnderTest): Promise<void> => {
 	await eventually('all inodes, names and handles are released', async () => {
@@ -32,26 +34,36 @@ const checkDescriptorsReleased = async (
 	}).catch((error: unknown) => t.fail(`${String(error)}: ${counts}`));
 };
 
-registerBackingTeardown();
-
-testOverEachBacking('releases inodes that the kernel forgets', async (t, {one}) => {
-	await withOverlay(
-		t,
-		async overlay => {
-			const {ok, stats} = overlay;
-			const before = await stats();
-			await ok(
-				'for i in $(seq 20); do mkdir -p $M/a$i/b/c; for j in $(seq 10); do echo $j >$M/a$i/b/c/f$j; done; done',
-			);
-			await ok(
-				'ls -lR $M >/dev/null; ln $M/a1/b/c/f1 $M/h; mv $M/a2 $M/a1/b/moved; exec 5<$M/h 6<$M/a1; flock 5',
-			);
-			t.true((await stats()).nodes > 200);
-			await checkAllReleased(t, overlay);
-			await checkDescriptorsReleased(t, overlay, before);
-		},
-		{backing: one},
+/** Registers a test over a local directory and over one brick. The counts are internal, so no hekafsd can be used. */
+const testOverEachBacking = (
+	title: string,
+	body: (t: ExecutionContext, overlay: OverlayUnderTest) => Promise<void>,
+): void => {
+	nativeTest(['root', 'fuse'], `local: ${title}`, async t =>
+		withOverlay(t, async overlay => body(t, overlay)),
 	);
+	nativeTest(['root', 'fuse', 'gluster'], `GlusterFS: ${title}`, async t => {
+		await using lab = await GlusterLab.create();
+		await lab.prepare(1);
+		await lab.start(1);
+		await using mount = await lab.mount(1);
+		await runOrThrow([], ['mkdir', `${mount.directory}/.hekafs`]);
+		await withOverlay(t, async overlay => body(t, overlay), {backing: mount.directory});
+	});
+};
+
+testOverEachBacking('releases inodes that the kernel forgets', async (t, overlay) => {
+	const {ok, stats} = overlay;
+	const before = await stats();
+	await ok(
+		'for i in $(seq 20); do mkdir -p $M/a$i/b/c; for j in $(seq 10); do echo $j >$M/a$i/b/c/f$j; done; done',
+	);
+	await ok(
+		'ls -lR $M >/dev/null; ln $M/a1/b/c/f1 $M/h; mv $M/a2 $M/a1/b/moved; exec 5<$M/h 6<$M/a1; flock 5',
+	);
+	t.true((await stats()).nodes > 200);
+	await checkAllReleased(t, overlay);
+	await checkDescriptorsReleased(t, overlay, before);
 });
 
 /**
@@ -88,20 +100,14 @@ os.kill(0, 9)
 
 testOverEachBacking(
 	'releases locks that were granted, refused, waited for or held by a killed process',
-	async (t, {one}) => {
-		await withOverlay(
-			t,
-			async overlay => {
-				const {ok, stats} = overlay;
-				const before = await stats();
-				t.is(await ok(`setsid -w python3 -c "${LOCKS}" $M/f 2>&1 || true`), '');
-				await eventually('no handle is left', async () => (await stats()).handles === 0).catch(
-					async (error: unknown) => t.fail(`${String(error)} ${JSON.stringify(await stats())}`),
-				);
-				await checkAllReleased(t, overlay);
-				await checkDescriptorsReleased(t, overlay, before);
-			},
-			{backing: one},
+	async (t, overlay) => {
+		const {ok, stats} = overlay;
+		const before = await stats();
+		t.is(await ok(`setsid -w python3 -c "${LOCKS}" $M/f 2>&1 || true`), '');
+		await eventually('no handle is left', async () => (await stats()).handles === 0).catch(
+			async (error: unknown) => t.fail(`${String(error)} ${JSON.stringify(await stats())}`),
 		);
+		await checkAllReleased(t, overlay);
+		await checkDescriptorsReleased(t, overlay, before);
 	},
 );

@@ -1,7 +1,16 @@
 /** Runs each ordinary file operation through the overlay and checks its effect on the backing directory. */
-import test from 'ava';
-import {registerBackingTeardown, testOverGluster} from '../support/backings.ts';
+import {type ExecutionContext} from 'ava';
+import {testOverEachBacking} from '../support/backings.ts';
+import {type OverlayShell} from '../support/overlay-shell.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
+import {nativeTest} from '../support/requirements.ts';
+import {bySize} from '../support/size.ts';
+
+/** Over GlusterFS, each call looks up every component of its path on the servers. */
+const {APPENDS, DEPTH, ENTRIES, LARGE_BYTES} = bySize({
+	small: {APPENDS: 30, DEPTH: 12, ENTRIES: 100, LARGE_BYTES: 3_000_000},
+	full: {APPENDS: 200, DEPTH: 60, ENTRIES: 500, LARGE_BYTES: 20_000_000},
+});
 
 /**
  * Title and script of each case. The script's exit status is the result. `$M` is the mount, `$B` the backing
@@ -82,7 +91,7 @@ two"; : >$M/f; test ! -s $B/f; truncate -s 1000 $M/f; test $(stat -c %s $M/f) = 
 	],
 	[
 		'O_APPEND from two sides',
-		`: >$M/f; (for i in $(seq 200); do echo over >>$M/f; done) & (for i in $(seq 200); do echo under >>$B/f; done); wait; test $(wc -l <$B/f) = 400; test $(grep -cx over $B/f) = 200`,
+		`: >$M/f; (for i in $(seq ${APPENDS}); do echo over >>$M/f; done) & (for i in $(seq ${APPENDS}); do echo under >>$B/f; done); wait; test $(wc -l <$B/f) = ${2 * APPENDS}; test $(grep -cx over $B/f) = ${APPENDS}`,
 	],
 	[
 		'creating a file that another node has just created',
@@ -153,7 +162,7 @@ PY`,
 	],
 	[
 		'deep paths',
-		`p=$M; for i in $(seq 60); do p=$p/directory$i; done; mkdir -p $p; echo deep >$p/f; test "$(cat $p/f)" = deep; test $(find $M -type d | wc -l) = 61; rm -r $M/directory1`,
+		`p=$M; for i in $(seq ${DEPTH}); do p=$p/directory$i; done; mkdir -p $p; echo deep >$p/f; test "$(cat $p/f)" = deep; test $(find $M -type d | wc -l) = ${DEPTH + 1}; rm -r $M/directory1`,
 	],
 	[
 		'fallocate, holes, copy_file_range',
@@ -161,7 +170,7 @@ PY`,
 	],
 	[
 		'large writes and reads',
-		`head -c 20000000 /dev/urandom >$B/src; cp $B/src $M/f; cmp $B/src $M/f; cmp $M/f $B/f`,
+		`head -c ${LARGE_BYTES} /dev/urandom >$B/src; cp $B/src $M/f; cmp $B/src $M/f; cmp $M/f $B/f`,
 	],
 	[
 		'mmap',
@@ -222,7 +231,7 @@ PY`,
 	],
 	[
 		'readdir while entries vanish, rewinddir, seekdir',
-		`for i in $(seq 500); do : >$M/f$i; done; python3 - $M <<'PY'
+		`for i in $(seq -f %0100g ${ENTRIES}); do : >$M/f$i; done; python3 - $M <<'PY'
 import ctypes,os,sys
 libc=ctypes.CDLL(None); m=sys.argv[1].encode()
 libc.opendir.restype=ctypes.c_void_p; libc.readdir.restype=ctypes.c_void_p; libc.telldir.restype=ctypes.c_long
@@ -233,13 +242,13 @@ def name():
     e=libc.readdir(d)
     return ctypes.string_at(e+19) if e else None
 first=[]
-for i in range(250): first.append(name())
+for i in range(${ENTRIES / 2}): first.append(name())
 at=libc.telldir(d); after=name()
-for n in first[:100]:
+for n in first[:${ENTRIES / 5}]:
     if n not in (b'.',b'..'): os.unlink(m+b'/'+n)
 rest=[after]
 while (n:=name()): rest.append(n)
-assert len(set(first)|set(rest))==502, len(set(first)|set(rest))
+assert len(set(first)|set(rest))==${ENTRIES + 2}, len(set(first)|set(rest))
 assert not set(first)&set(rest)
 libc.seekdir(d,at); assert name()==after
 libc.rewinddir(d); again=[]
@@ -305,25 +314,39 @@ PY`,
 	],
 ];
 
-registerBackingTeardown();
+/** Runs each case in a directory of its own. */
+const checkCases = async (t: ExecutionContext, {ok}: OverlayShell, cases: typeof CASES): Promise<void> => {
+	for (const [n, [operation, script]] of cases.entries())
+		t.regex(
+			await ok(`mkdir $M/${n}; M=$M/${n} B=$B/${n}; ${script}\necho completed`),
+			/completed$/,
+			operation,
+		);
+};
 
-for (const [operation, script] of [...CASES, ...LOCAL_ONLY])
-	test.serial(`local: ${operation}`, async t => {
+testOverEachBacking('each operation has its effect on the backing filesystem', async (t, shell, kind) =>
+	checkCases(t, shell, kind === 'local' ? [...CASES, ...LOCAL_ONLY] : CASES),
+);
+
+nativeTest(
+	['root', 'fuse'],
+	'the root has the inode number of the backing, and a new mode applies at once',
+	async t => {
 		await withOverlay(t, async ({ok}) => {
-			await ok(script);
-			t.pass();
+			t.is(await ok('stat -c %i $M'), await ok('stat -c %i $B'));
+			const touch = 'setpriv --reuid 1000 --regid 1000 --clear-groups touch $M/f';
+			t.is(await ok(`fails ${touch}; chmod 1777 $M; ${touch}; stat -c %u $B/f`), '1000');
 		});
-	});
+	},
+);
 
-testOverGluster('all operations', async (t, {one}) => {
-	await withOverlay(
-		t,
-		async ({ok}) => {
-			for (const [n, [operation, script]] of CASES.entries()) {
-				await ok(`mkdir $M/${n}; M=$M/${n} B=$B/${n}; ${script}`);
-				t.pass(operation);
-			}
-		},
-		{backing: one},
-	);
+nativeTest(['root', 'fuse'], 'a direct change of a local backing is visible to the next call', async t => {
+	await withOverlay(t, async ({ok}) => {
+		t.is(
+			await ok(
+				'test ! -e $M/f; : >$B/f; stat -c %s $M/f; echo >$B/f; stat -c %s $M/f; rm $B/f; test ! -e $M/f',
+			),
+			'0\n1',
+		);
+	});
 });

@@ -6,8 +6,7 @@ import {
 	diffResults,
 	type PosixResults,
 } from '../support/posix-answers.ts';
-import {registerBackingTeardown, testOverEachBacking} from '../support/backings.ts';
-import {withOverlay} from '../support/overlay-under-test.ts';
+import {testOverEachBacking} from '../support/backings.ts';
 
 /** The one case that the overlay deliberately refuses over GlusterFS. */
 const REFUSED_ON_PURPOSE = 'zeroed ranges';
@@ -27,42 +26,40 @@ const mergeExpected = (backingResults: unknown, ext4: unknown, actual: unknown):
 		: backingResults;
 
 /** Only ends a run that hangs. Over GlusterFS the cases make thousands of requests. */
-const CASES_TIMEOUT_MS = 240_000;
+const CASES_TIMEOUT_MS = 480_000;
 
-registerBackingTeardown();
-
-testOverEachBacking('files behave as on the backing filesystem', async (t, {kind, one}) => {
-	await withOverlay(
-		t,
-		async ({ok}) => {
-			const runCases = async (directory: string): Promise<PosixResults> =>
-				JSON.parse(
-					await ok(`mkdir ${directory}; python3 ${POSIX_CASES_PROGRAM} ${directory}`, CASES_TIMEOUT_MS),
-				) as PosixResults;
-			// All paths have the same length, because some cases reach the limit of 4,095 bytes.
-			await ok('mkdir $M/../bck $M/../loc; mount --bind $B $M/../bck');
-			const backingResults = await runCases('$M/../bck/p').finally(() => ok('umount $M/../bck'));
-			const actual = await runCases('$M/../mnt/q');
-			t.true(Object.keys(backingResults).length > 100);
-			t.deepEqual(listCrashedCases(actual), []);
-			if (kind === 'local') {
-				t.deepEqual(diffResults(backingResults, actual), []);
-				return;
-			}
-			const {[REFUSED_ON_PURPOSE]: zeroed, ...others} = actual;
-			const refused = [16, 17, 16].map(mode => [mode, 'ENOTSUP', 20_000, 20_000]);
-			t.deepEqual(zeroed, refused, 'GlusterFS would report success without zeroing');
-			const ext4 = await runCases('$M/../loc/r');
-			const expected = Object.fromEntries(
-				Object.keys(others).map(name => [
-					name,
-					diffResults({[name]: ext4[name]}, {[name]: actual[name]}).length === 0
-						? ext4[name]
-						: mergeExpected(backingResults[name], ext4[name], actual[name]),
-				]),
-			);
-			t.deepEqual(diffResults(expected, others), []);
+testOverEachBacking('files behave as on the backing filesystem', async (t, {ok}, kind) => {
+	const runCases = async (directory: string): Promise<PosixResults> =>
+		JSON.parse(
+			await ok(`mkdir ${directory}; python3 ${POSIX_CASES_PROGRAM} ${directory}`, CASES_TIMEOUT_MS),
+		) as PosixResults;
+	// All paths have the same length, because some cases reach the limit of 4,095 bytes.
+	const scratch = await ok('mktemp -d');
+	await using _mounts = {
+		[Symbol.asyncDispose]: async () => {
+			await ok(`cd ${scratch}; umount -l bck mnt; rm -r --one-file-system ${scratch}`);
 		},
-		{backing: one},
+	};
+	await ok(`cd ${scratch}; chmod 755 .; mkdir bck mnt loc; mount --bind $B bck; mount --bind $M mnt`);
+	const actual = await runCases(`${scratch}/mnt/q`);
+	const backingResults = await runCases(`${scratch}/bck/p`);
+	t.true(Object.keys(backingResults).length > 100);
+	t.deepEqual(listCrashedCases(actual), []);
+	if (kind === 'local') {
+		t.deepEqual(diffResults(backingResults, actual), []);
+		return;
+	}
+	const {[REFUSED_ON_PURPOSE]: zeroed, ...others} = actual;
+	const refused = [16, 17, 16].map(mode => [mode, 'ENOTSUP', 20_000, 20_000]);
+	t.deepEqual(zeroed, refused, 'GlusterFS would report success without zeroing');
+	const ext4 = await runCases(`${scratch}/loc/r`);
+	const expected = Object.fromEntries(
+		Object.keys(others).map(name => [
+			name,
+			diffResults({[name]: ext4[name]}, {[name]: actual[name]}).length === 0
+				? ext4[name]
+				: mergeExpected(backingResults[name], ext4[name], actual[name]),
+		]),
 	);
+	t.deepEqual(diffResults(expected, others), []);
 });

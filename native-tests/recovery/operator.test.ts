@@ -3,6 +3,7 @@
  * recovery.
  */
 import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
+import {runDoctor} from '../support/doctor.ts';
 import {hfsConfigPath} from '../support/programs.ts';
 import {waitForReasonLine} from '../support/recovery.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -46,6 +47,9 @@ nativeTest(
 		await firstHost.powerOff();
 		await waitForSentinel(otherHost, 'writable', false);
 		for (const host of [otherHost, h3]) await waitForReasonLine(host, 'no-quorum');
+		const finding = (await runDoctor(otherHost)).findings.find(({code}) => code === 'no-quorum');
+		t.regex(JSON.stringify(finding), /writes are refused/);
+		t.is(finding?.remedy.command, 'hfs_config recover');
 		const retired = await otherHost.hfs(['retire', first.uuid]);
 		t.is(retired.exitCode, 6);
 		t.regex(retired.stderr, /hfs_config recover/);

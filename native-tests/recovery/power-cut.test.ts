@@ -4,6 +4,7 @@ import {Cluster, ROOT} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {cutPower, runOnDiskSnapshot, mountDisk, restorePower} from '../support/loop-disk.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster', 'xfs'] as const;
@@ -45,13 +46,12 @@ const checkChangesSurviveCut = async (
 	t: ExecutionContext,
 	cluster: Cluster,
 	victims: readonly Host[],
-	more = 'true',
 ): Promise<void> => {
 	const [h1] = cluster.lab.hosts as [Host];
 	await h1.shell(BEFORE);
 	await cluster.waitUntilHealed();
 	for (const host of cluster.lab.hosts) await host.shell('sync -f /var/lib/hekafs');
-	await h1.shell(`${CHANGES}\n${more}`);
+	await h1.shell(CHANGES);
 	const expected = await listTree(h1);
 	await cutPower(victims);
 	await restorePower(cluster, victims);
@@ -105,17 +105,54 @@ for (const filesystem of ['ext4', 'xfs'] as const) {
 	});
 }
 
-for (const filesystem of ['ext4', 'xfs'] as const) {
+/** Repeatedly saves a file by atomic rename, and records each acknowledged value outside the filesystem. */
+const SAVE = `i=0; while i=$((i + 1)); do
+	echo $i >${ROOT}/.$1 && mv ${ROOT}/.$1 ${ROOT}/$1 && echo $i >/mnt/new && mv /mnt/new /mnt/acknowledged
+done`;
+
+const checkSavesSurviveCut = async (t: ExecutionContext, cluster: Cluster): Promise<void> => {
+	const {hosts} = cluster.lab;
+	for (let round = 1; round <= bySize({small: 1, full: 3}); round++) {
+		for (const host of hosts) await host.spawn(['sh', '-c', SAVE, 'sh', host.name]);
+		for (const host of hosts)
+			await waitFor(async () => Number(await host.readFile('/mnt/acknowledged')) > 3, {
+				what: `${host.name} saves its file`,
+			});
+		await cutPower(hosts);
+		await restorePower(cluster, hosts);
+		for (const {name} of hosts) {
+			const acknowledged = Number(await cluster.host(Number(name.slice(1))).readFile('/mnt/acknowledged'));
+			for (const host of hosts) {
+				const actual = (await host.shell(`cd ${ROOT}; cat ${name}; stat -c %h ${name}`)).trim();
+				t.true(
+					[`${acknowledged}\n1`, `${acknowledged + 1}\n1`].includes(actual),
+					`round ${round}, the file of ${name} on ${host.name}: ${actual}; acknowledged: ${acknowledged}`,
+				);
+			}
+		}
+		await cluster.waitUntilHealed();
+		for (const host of hosts) await host.shell('rm /mnt/acknowledged');
+	}
+};
+
+// On mixed disks, a replica that survives on one filesystem could hide a loss on the other.
+for (const filesystem of bySize<ReadonlyArray<'ext4' | 'xfs'>>({small: ['ext4'], full: ['ext4', 'xfs']})) {
 	nativeTest(
 		NEEDS,
-		`no change is lost when one of three servers loses power, or all three: ${filesystem}`,
+		`no change is lost when servers lose power, also during saves: ${filesystem}`,
 		async t => {
+			// The copy of an image would lack the flags that make a new brick synchronous.
 			await using cluster = await Cluster.startServing(3, 3, {
+				isFresh: true,
 				beforeStart: async host => mountDisk(host, filesystem),
 			});
-			await checkChangesSurviveCut(t, cluster, [cluster.host(3)]);
-			await cluster.host(1).run(['rm', '-r', `${ROOT}/d`]);
-			await checkChangesSurviveCut(t, cluster, cluster.lab.hosts, `sync -f ${ROOT}`);
+			const {hosts} = cluster.lab;
+			// The history checker cuts the power of a single server at every size.
+			for (const victims of bySize({small: [hosts], full: [hosts.slice(2), hosts]})) {
+				await cluster.host(1).run(['rm', '-rf', `${ROOT}/d`]);
+				await checkChangesSurviveCut(t, cluster, victims);
+			}
+			await checkSavesSurviveCut(t, cluster);
 		},
 	);
 }

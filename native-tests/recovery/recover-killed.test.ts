@@ -1,4 +1,5 @@
 /** Interrupts `hfs_config recover` at each of its steps, and runs it again. */
+import {RECOVERY_STEPS, type RecoveryStep} from '../../src/util/pause-point.ts';
 import {PAUSE_DIRECTORY} from '../crash/crash-lab.ts';
 import {Cluster, fetchStatus, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
@@ -10,14 +11,20 @@ import {
 	waitForReasonLine,
 } from '../support/recovery.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-/** The pause points of src/recovery/. The state file is written between the two lists. */
-const BEFORE_COMMIT = ['fetch', 'brick', 'history', 'files', 'check', 'commit'];
-const AFTER_COMMIT = ['archive', 'switch'];
+/** The small runs interrupt the steps next to the commit. */
+const STEPS = bySize<Record<string, Record<keyof typeof RECOVERY_STEPS, readonly RecoveryStep[]>>>({
+	small: {
+		kill: {uncommitted: ['commit'], committed: ['switch']},
+		'power cut': {uncommitted: ['check'], committed: ['archive']},
+	},
+	full: {kill: RECOVERY_STEPS, 'power cut': RECOVERY_STEPS},
+});
 
-for (const fault of ['kill', 'power cut'] as const)
-	nativeTest([...LAB, 'gluster'], `a ${fault} at any step of a recovery loses nothing`, async t => {
+for (const [fault, {uncommitted, committed}] of Object.entries(STEPS))
+	nativeTest([...LAB, 'gluster'], `a ${fault} during a recovery loses nothing`, async t => {
 		await using cluster = await Cluster.startServing(2, 2, {env: {HEKAFS_PAUSE_DIR: PAUSE_DIRECTORY}});
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		await makeVariedTree(h1);
@@ -46,19 +53,19 @@ for (const fault of ['kill', 'power cut'] as const)
 
 		const {epoch} = (await fetchStatus(h2)).set!;
 		await stopHekafsd(cluster.daemon(h1));
-		for (const step of BEFORE_COMMIT) {
+		for (const step of uncommitted) {
 			await interruptAt(step);
 			t.is((await fetchStatus(h2)).set?.epoch, epoch);
 			await waitForReasonLine(h2, 'reading-mirror');
 			t.is(await listTree(h2), original, step);
 		}
-		for (const step of AFTER_COMMIT) {
+		for (const step of committed) {
 			await interruptAt(step);
 			await waitForSentinel(h2, 'healthy', true);
 			t.is(await listTree(h2), original, step);
 			t.is(await runHfsConfig(h2, 'history', 'tenants/acme/uid', '--json'), history);
 			t.regex((await h2.hfs(['recover', '--yes'])).stderr, /nothing to recover/);
-			if (step === AFTER_COMMIT.at(-1)) break;
+			if (step === committed.at(-1)) break;
 			// Makes h1 the first of two servers again, and stops it.
 			await cluster.start(h1);
 			await waitForSentinel(h1, 'healthy', true);

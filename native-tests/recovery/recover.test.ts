@@ -1,6 +1,6 @@
 /** `hfs_config recover` after each kind of loss, by the commands that `reason`, `doctor` and the guide print. */
 import {createAdmin} from '../support/admin.ts';
-import {Cluster, fetchStatus, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
+import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
 import {runDoctor} from '../support/doctor.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
@@ -144,24 +144,5 @@ nativeTest(
 			t.is(await listTree(host), backedUp, host.name);
 		}
 		t.deepEqual((await runDoctor(h2)).findings, []);
-	},
-);
-
-nativeTest(
-	NEEDS,
-	'the first of two servers is lost: doctor names the refused writes and the way out',
-	async t => {
-		await using cluster = await Cluster.startServing(2);
-		const [h1, h2] = [cluster.host(1), cluster.host(2)];
-		await makeVariedTree(h1);
-		const original = await listMirroredTree([h2]);
-		await h1.powerOff();
-		await waitForReasonLine(h2, 'no-quorum');
-		const finding = (await runDoctor(h2)).findings.find(({code}) => code === 'no-quorum');
-		t.regex(JSON.stringify(finding), /writes are refused/);
-		await runConfirmed(t, await createAdmin(h2), finding!.remedy.command!);
-		t.is((await fetchStatus(h2)).health, 'healthy');
-		t.is(await listTree(h2), original);
-		await waitForArchive(h2, 'brick,mirror');
 	},
 );

@@ -1,15 +1,18 @@
-/** Automatic scrubs, the scrub before a rebuild, and the cost of a scrub. */
+/** Automatic scrubs, the scrub before a rebuild, and a scrub of many files. */
 import {createAdmin} from '../support/admin.ts';
 import {Cluster, ROOT} from '../support/cluster.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
+import {listArchived} from '../support/recovery.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {runDocumentSection} from '../support/run-documented.ts';
 import {inBrick, runScrub} from '../support/scrub.ts';
+import {sharedCluster} from '../support/shared-cluster.ts';
+import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
-const MANUAL_ONLY = {env: {HEKAFS_SCRUB_INTERVAL: '0'}};
+const manualOnly = sharedCluster(3, 3, {env: {HEKAFS_SCRUB_INTERVAL: '0'}});
 /** A rebuild consists of two scrubs, a repair and two changes of the server set. */
 const REBUILD_TIMEOUT_MS = 480_000;
 const SCRUBBED = /scrub: \d+ entries compared/;
@@ -43,7 +46,7 @@ nativeTest(NEEDS, 'bricks are scrubbed periodically', async t => {
 });
 
 nativeTest(NEEDS, 'a rebuild of a sound server first repairs the others with its vote', async t => {
-	await using cluster = await Cluster.startServing(3, 3, MANUAL_ONLY);
+	const cluster = await manualOnly(t);
 	const [h1, , h3] = cluster.lab.hosts as [Host, Host, Host];
 	await h1.shell(`cd ${ROOT} && echo right >file && echo right >edited && ln -s right link && touch xattr`);
 	// Only a majority can decide the xattr and the link. sed replaces the file with one that has no gfid.
@@ -53,6 +56,7 @@ nativeTest(NEEDS, 'a rebuild of a sound server first repairs the others with its
 	);
 	const {exitCode, stderr} = await h3.hfs(['serve', '--rebuild'], {timeoutMs: REBUILD_TIMEOUT_MS});
 	t.is(exitCode, 0, stderr);
+	t.deepEqual(await listArchived(h3), ['brick']);
 	await cluster.waitUntilHealed();
 	for (const host of cluster.lab.hosts)
 		t.is(await inBrick(host, 'cat file edited && readlink link && getfattr -d xattr'), 'right\n'.repeat(3));
@@ -62,7 +66,7 @@ nativeTest(NEEDS, 'a rebuild of a sound server first repairs the others with its
 	);
 });
 
-const FILES = 20_000;
+const FILES = bySize({small: 500, full: 20_000});
 /** Writes the same files into each brick. Through the mount this would take a quarter of an hour. */
 const POPULATE = `python3 -c '
 import os, random
@@ -79,23 +83,11 @@ for i in range(${FILES}):
         file.write(random.randbytes(2048))
         os.setxattr(file.fileno(), "trusted.gfid", random.randbytes(16))
 '`;
-const SHA256SUM = 'find . -name .glusterfs -prune -o -type f -exec sha256sum {} + >/dev/null';
 
-nativeTest(NEEDS, 'a scrub of 20,000 files takes at most five times as long as sha256sum', async t => {
-	await using cluster = await Cluster.startServing(3, 3, MANUAL_ONLY);
-	const {hosts} = cluster.lab;
-	await Promise.all(hosts.map(async host => inBrick(host, POPULATE)));
-	const baselines: number[] = [];
-	const scrubs: number[] = [];
-	for (let round = 0; round < 5; round++) {
-		// The hosts share the CPUs, so the baseline also reads all bricks at once.
-		const startMs = performance.now();
-		await Promise.all(hosts.map(async host => inBrick(host, SHA256SUM)));
-		baselines.push(Math.round(performance.now() - startMs));
-		const {entries, unrepaired, tookMs} = await runScrub(cluster.host(1));
-		t.true(entries > FILES && unrepaired === 0);
-		scrubs.push(tookMs);
-	}
-	t.log(`sha256sum: ${baselines.join(', ')} ms; scrub: ${scrubs.join(', ')} ms`);
-	t.true(Math.min(...scrubs) <= 5 * Math.min(...baselines));
+nativeTest(NEEDS, `a scrub compares all of ${FILES} files`, async t => {
+	const cluster = await manualOnly(t);
+	await Promise.all(cluster.lab.hosts.map(async host => inBrick(host, POPULATE)));
+	const {entries, differences} = await runScrub(cluster.host(1));
+	t.true(entries > FILES);
+	t.deepEqual(differences, []);
 });

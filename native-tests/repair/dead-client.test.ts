@@ -3,12 +3,11 @@ import {setTimeout as delay} from 'node:timers/promises';
 import {Cluster, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 /** How long the server stays down after the client's death. */
 const DOWNTIME_MS = 10_000;
-/** About every second attempt catches a transaction. */
-const ATTEMPTS = 15;
 const STOP_FILE = '/run/stop-writing';
 
 /** Whether the host's brick has the dirty flag on the directory `d`. */
@@ -17,25 +16,27 @@ const isDirty = async (host: Host): Promise<boolean> =>
 		await host.shell('getfattr -n trusted.afr.dirty -e hex /var/lib/hekafs/bricks/*/d 2>&1 || true'),
 	);
 
-/** Kills the mount of `writer` while a transaction is incomplete on `other`. Returns whether it caught one. */
-const interruptTransaction = async (writer: Host, other: Host): Promise<boolean> => {
+/** Kills the mount of `writer` while a transaction is incomplete on `other`. */
+const interruptTransaction = async (writer: Host, other: Host): Promise<void> => {
 	const line = `until [ -e ${STOP_FILE} ]; do mkdir ${ROOT}/d/$0 && rmdir ${ROOT}/d/$0; done`;
 	const writers = await Promise.all(
 		['a', 'b', 'c'].map(async name => writer.spawn(['sh', '-c', line, name])),
 	);
 	const [brick] = other.processes('--process-name brick');
-	let isInterrupted = false;
-	for (let i = 0; i < ATTEMPTS && !isInterrupted; i++) {
-		await delay(300);
-		other.stop(brick!.pid);
-		await delay(100);
-		isInterrupted = await isDirty(writer);
-		if (isInterrupted) for (const {pid} of writer.processes('--process-name fuse')) writer.kill(pid);
-		other.cont(brick!.pid);
-	}
+	// Whether the brick stops within a transaction is a matter of chance.
+	await waitFor(
+		async () => {
+			other.stop(brick!.pid);
+			await delay(100);
+			const isInterrupted = await isDirty(writer);
+			if (isInterrupted) for (const {pid} of writer.processes('--process-name fuse')) writer.kill(pid);
+			other.cont(brick!.pid);
+			return isInterrupted;
+		},
+		{what: 'a transaction is interrupted'},
+	);
 	await writer.writeFile(STOP_FILE, '');
 	for (const each of writers) await each.exited;
-	return isInterrupted;
 };
 
 nativeTest(
@@ -48,7 +49,7 @@ nativeTest(
 		await h3.powerOff();
 		// Until the server is known to be down, every transaction waits for it before starting.
 		await waitForSentinel(h1, 'degraded', true);
-		t.true(await interruptTransaction(h1, h2), 'a transaction is interrupted');
+		await interruptTransaction(h1, h2);
 		await waitForSentinel(h1, 'writable', true);
 		await h1.shell(`cd ${ROOT}/d && rm -rf a b c removed && echo new > .new && mv .new replaced`);
 		await delay(DOWNTIME_MS);

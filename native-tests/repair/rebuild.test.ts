@@ -4,6 +4,7 @@ import {Cluster, joinAll, runHfsConfig, ROOT, waitForSentinel} from '../support/
 import {runDocumentSection} from '../support/run-documented.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {IS_FULL_SIZE} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -31,6 +32,19 @@ nativeTest(
 		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
 		await cluster.waitForIdenticalBricks([h1, h2, h3]);
 
+		// A frozen brick still has a process, so it must be detected as unresponsive.
+		const [frozen] = h3.processes('glusterfsd');
+		h3.stop(frozen!.pid);
+		await waitForSentinel(h3, 'healthy', false);
+		await waitForSentinel(h3, 'healthy', true);
+		t.false(
+			h3.processes('glusterfsd').some(({pid}) => pid === frozen!.pid),
+			'the frozen brick was replaced',
+		);
+
+		// Each further cause of a lost brick costs two changes of the server set.
+		if (!IS_FULL_SIZE) return;
+
 		// Reinstalled with the lost machine's UUID, as the GlusterFS documentation advises. The key is new.
 		await stopHekafsd(cluster.daemon(h3));
 		await h3.shell('rm -rf /var/lib/hekafs/*');
@@ -53,16 +67,6 @@ nativeTest(
 			(await h2.shell('ls /var/lib/hekafs/retired')).trim().split('\n').length,
 			1,
 			'the damaged brick is archived',
-		);
-
-		// A frozen brick still has a process, so it must be detected as unresponsive.
-		const [frozen] = h3.processes('glusterfsd');
-		h3.stop(frozen!.pid);
-		await waitForSentinel(h3, 'healthy', false);
-		await waitForSentinel(h3, 'healthy', true);
-		t.false(
-			h3.processes('glusterfsd').some(({pid}) => pid === frozen!.pid),
-			'the frozen brick was replaced',
 		);
 
 		// Deletes the whole directory of a running brick.

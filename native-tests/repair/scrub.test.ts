@@ -13,6 +13,7 @@ import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {inBrick, listQuarantined, MIRROR, runScrub, waitForMirrored} from '../support/scrub.ts';
 import {sharedCluster} from '../support/shared-cluster.ts';
+import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -106,7 +107,8 @@ nativeTest(NEEDS, 'reports no difference while files are being written', async t
 		[h1, h2].map(async host => host.spawn(['sh', '-ec', script, 'sh', host.name])),
 	);
 	for (const writer of writers) await writer.waitForOutput(/started/);
-	for (let i = 0; i < 3; i++) t.like(await runScrub(h3), {differences: [], repaired: 0, unrepaired: 0});
+	for (let i = 0; i < bySize({small: 1, full: 5}); i++)
+		t.like(await runScrub(h3), {differences: [], repaired: 0, unrepaired: 0});
 	for (const host of [h1, h2]) await host.writeFile('/run/stop-writing', '');
 	for (const writer of writers) t.is(await writer.exited, 0, writer.output());
 });

@@ -1,12 +1,15 @@
 /** An unprivileged user listens on a port of a config server before hekafsd starts. */
 import {type Finding} from '../../src/doctor/finding.ts';
-import {Cluster, ROOT, SENTINELS, waitForSentinel} from '../support/cluster.ts';
+import {ROOT, SENTINELS, waitForSentinel} from '../support/cluster.ts';
 import {runDoctor} from '../support/doctor.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
 import {asNobody} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {sharedCluster} from '../support/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
+
+const threeServers = sharedCluster(3);
 
 /** A web server that takes the name of the process it displaces. Arguments: port, name. */
 const OCCUPY = `process.title = process.argv[2];
@@ -23,7 +26,7 @@ for (const [port, name, reason] of [
 		[...LAB, 'gluster'],
 		`mounts while a user holds port ${port}, names the process, and recovers`,
 		async t => {
-			await using cluster = await Cluster.startServing(3);
+			const cluster = await threeServers(t);
 			const [h1, h3] = [cluster.host(1), cluster.host(3)];
 			await stopHekafsd(cluster.daemon(h3));
 			await using occupant = await h3.spawn([...asNobody, 'node', '-e', OCCUPY, String(port), name]);

@@ -5,15 +5,15 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {listBrickContent, ROOT, SENTINELS, type Status, waitForSentinel} from '../support/cluster.ts';
-import {readDocumentedCommands, findMissingLine} from '../support/documented.ts';
+import {readDocumentedCommands, findMissingLine, recordExecution} from '../support/documented.ts';
 import {type Host} from '../support/lab-host.ts';
 import {Lab} from '../support/lab.ts';
-import {buildOldCommit} from '../support/old-build.ts';
+import {buildOldCommit, provideOldCommit} from '../support/old-build.ts';
 import {repositoryPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-const REQUIREMENTS = [...LAB, 'gluster', 'version-0.2'] as const;
+const REQUIREMENTS = [...LAB, 'gluster'] as const;
 const JOIN_COMMANDS = /hfs_config token.*hfs_config join TOKEN/s;
 // Only the JSON output is stable across versions.
 const HISTORY = 'hfs_config history app/app.conf --json';
@@ -23,6 +23,7 @@ const LOG = `${LOG_TEXT} --json`;
 let building: Promise<string> | undefined;
 const oldBuild = async (): Promise<string> =>
 	(building ??= mkdtemp(join(tmpdir(), 'hekafs-0.2-')).then(async directory => {
+		await provideOldCommit();
 		await buildOldCommit(directory);
 		return directory;
 	}));
@@ -191,11 +192,13 @@ nativeTest(REQUIREMENTS, 'three servers upgrade from 0.2 without losing files, h
 		({heading}) => heading === 'Upgrade from 0.2',
 	);
 	let token = '';
-	for (const {host, command, shown} of commands) {
+	for (const each of commands) {
+		const {host, command, shown} = each;
 		const output = await sh(
 			hosts.find(({name}) => name === host)!,
 			command.replace('TOKEN', token),
 		);
+		recordExecution(each);
 		t.is(findMissingLine(shown, output), null, `${command}\n${output}`);
 		if (command === 'hfs_config token') token = output.trim();
 	}

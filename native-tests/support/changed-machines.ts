@@ -13,7 +13,7 @@ import {waitFor} from './wait-for.ts';
 const admins = new WeakMap<Host, Promise<Admin>>();
 
 /** Returns the host's root shell, which is created on first use. */
-const getAdmin = async (host: Host): Promise<Admin> => {
+export const getAdmin = async (host: Host): Promise<Admin> => {
 	if (!admins.has(host)) admins.set(host, createAdmin(host));
 	return admins.get(host)!;
 };

@@ -1,14 +1,13 @@
 /** A lab cluster with real glusterd and hekafsd processes, and helpers to query its state. */
 import {existsSync} from 'node:fs';
-import {mkdtemp, rename} from 'node:fs/promises';
-import {join} from 'node:path';
 import {queryControl} from '../../src/http/control-client.ts';
 import {parseReport} from '../../src/membership/report.ts';
+import {saveImage, restoreImage, locateImage} from './cluster-image.ts';
 import {stopHekafsd} from './host-daemons.ts';
 import {type HostProcess} from './host-process.ts';
 import {type Host} from './lab-host.ts';
 import {Lab, type LabOptions} from './lab.ts';
-import {runOrThrow} from './run-command.ts';
+import {TEST_TIMING} from './size.ts';
 import {DEFAULT_TIMEOUT_MS, waitFor} from './wait-for.ts';
 
 export const ROOT = '/etc/hekafs';
@@ -48,6 +47,10 @@ export const fetchStatus = async ({namespaces}: Host): Promise<Status> => {
 	if (parsed.kind !== 'report') throw new Error(`the status report is not valid: ${parsed.problem}`);
 	return parsed.report;
 };
+
+/** Returns the path of the GlusterFS mount that the host's overlay uses now. */
+export const findPrivateMount = async (host: Host): Promise<string> =>
+	`/run/hekafs/gen/${(await fetchStatus(host)).gate.generation}`;
 
 /**
  * Waits until the host's mirror has all changes that were made or read there. Without quorum, it would refuse the others.
@@ -143,23 +146,14 @@ export interface ClusterOptions {
 	readonly glusterd?: LabOptions['glusterd'];
 	/** As in `LabOptions`. */
 	readonly build?: LabOptions['build'];
-	/** Called before each start of a host's hekafsd. */
+	/** Whether `startServing` must bootstrap the cluster instead of booting an image. */
+	readonly isFresh?: boolean;
+	/** Called before each start of a host's hekafsd, and before an image is restored. */
 	readonly beforeStart?: (host: Host) => Promise<void>;
 }
 
 /** Starting a hundred daemons at once on two CPUs would exceed the startup timeout. */
 const START_BATCH_SIZE = 10;
-
-/**
- * Directory in which run-tests caches the state of three bootstrapped servers. Restoring it takes half as long as a
- * bootstrap.
- */
-const BOOTSTRAP_CACHE = process.env['HEKAFS_TEST_BOOTSTRAPPED'];
-
-/** Copies the persistent state of glusterd and hekafsd, preserving xattrs and hard links. */
-const copyState = async (from: string, to: string): Promise<void> => {
-	await runOrThrow([], ['sh', '-c', 'mkdir -p "$2/var" && cp -a "$1/var/lib" "$2/var"', 'sh', from, to]);
-};
 
 /** A lab with one hekafsd per host. Disposal destroys the lab. */
 export class Cluster implements AsyncDisposable {
@@ -201,17 +195,16 @@ export class Cluster implements AsyncDisposable {
 	 * @param servers How many of them, counting from h1, are config servers.
 	 */
 	static async startServing(count: number, servers = count, options: ClusterOptions = {}): Promise<Cluster> {
-		// `beforeStart` may mount other disks, which would hide the restored state.
-		if (
-			BOOTSTRAP_CACHE === undefined ||
-			count !== 3 ||
-			servers !== 3 ||
-			(options.beforeStart ?? options.glusterd ?? options.build) !== undefined
-		)
-			return Cluster.#bootstrapCluster(count, servers, options);
-		if (!existsSync(BOOTSTRAP_CACHE)) await Cluster.#saveBootstrapCache(BOOTSTRAP_CACHE);
-		const prepare = async (host: Host): Promise<void> =>
-			copyState(join(BOOTSTRAP_CACHE, host.name), host.directory);
+		// A single node bootstraps as fast as it boots.
+		const isFresh =
+			count === 1 || options.isFresh === true || (options.glusterd ?? options.build) !== undefined;
+		const image = isFresh ? undefined : locateImage(count, servers);
+		if (image === undefined) return Cluster.#bootstrapCluster(count, servers, options);
+		if (!existsSync(image)) await Cluster.#createImage(image, count, servers);
+		const prepare = async (host: Host): Promise<void> => {
+			await options.beforeStart?.(host);
+			await restoreImage(image, host);
+		};
 		const cluster = await Cluster.#startDaemons(await Lab.up(count, {glusterd: true, prepare}), options);
 		return cluster.#waitUntilHealthy();
 	}
@@ -225,17 +218,11 @@ export class Cluster implements AsyncDisposable {
 		});
 	}
 
-	/** Bootstraps three servers, stops them and saves their state in the directory. */
-	static async #saveBootstrapCache(directory: string): Promise<void> {
-		await using cluster = await Cluster.#bootstrapCluster(3, 3, {});
+	static async #createImage(image: string, count: number, servers: number): Promise<void> {
+		await using cluster = await Cluster.#bootstrapCluster(count, servers, {});
 		const {hosts} = cluster.lab;
 		await Promise.all(hosts.map(async host => stopHekafsd(cluster.daemon(host))));
-		const staging = await mkdtemp(`${directory}-`);
-		for (const host of hosts) await copyState(host.directory, join(staging, host.name));
-		await rename(staging, directory).catch((error: unknown) => {
-			// Another test file may have saved the state first.
-			if (!existsSync(directory)) throw error;
-		});
+		await saveImage(image, hosts);
 	}
 
 	/** Runs `setUp`, then waits until every node is healthy. Destroys the cluster on failure. */
@@ -262,11 +249,11 @@ export class Cluster implements AsyncDisposable {
 		return this.lab.host(number);
 	}
 
-	/** Starts hekafsd on a host with debug logging and waits until it has mounted. */
+	/** Starts hekafsd on a host and waits until it has mounted. It inherits DEBUG. */
 	async start(host: Host): Promise<void> {
 		await this.#options.beforeStart?.(host);
 		const {env, hostEnv} = this.#options;
-		const daemon = await host.startHekafsd({env: {DEBUG: 'hekafs:*', ...env, ...hostEnv?.[host.name]}});
+		const daemon = await host.startHekafsd({env: {...TEST_TIMING, ...env, ...hostEnv?.[host.name]}});
 		this.#daemons.set(host.name, [...(this.#daemons.get(host.name) ?? []), daemon]);
 	}
 

@@ -1,11 +1,13 @@
 /**
  * Extracts the commands and their expected output from Markdown documents, so that tests can verify the documentation.
  */
-import {readFileSync} from 'node:fs';
+import {appendFileSync, readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {repositoryPath} from './programs.ts';
 
 export interface DocumentedCommand {
+	/** The document and the position among its commands, such as `docs/TOUR.md, command 3`. */
+	readonly id: string;
 	/** The nearest heading above. */
 	readonly heading: string;
 	/** The host in the prompt (`h1# `), or null if there is none. */
@@ -16,13 +18,15 @@ export interface DocumentedCommand {
 	readonly shown: readonly string[];
 }
 
+type ParsedCommand = Omit<DocumentedCommand, 'id'>;
+
 const PROMPT = /^(h\d+)?# (.*)$/;
 
 /**
  * Parses one `console` block. A command follows a prompt, `> ` marks a continuation line, and the other lines are
  * output.
  */
-const parseConsoleBlock = (heading: string, lines: readonly string[]): DocumentedCommand[] => {
+const parseConsoleBlock = (heading: string, lines: readonly string[]): ParsedCommand[] => {
 	const commands: Array<{heading: string; host: string | null; command: string; shown: string[]}> = [];
 	for (const line of lines) {
 		const [, host, command] = PROMPT.exec(line) ?? [];
@@ -40,8 +44,8 @@ const parseConsoleBlock = (heading: string, lines: readonly string[]): Documente
  * Returns the commands in a document's fenced `console` and `sh` blocks, in order. A `sh` block counts as one command.
  * @throws Error if a block is not terminated, or a console block does not start with a prompt.
  */
-export const parseDocumentedCommands = (markdown: string): DocumentedCommand[] => {
-	const commands: DocumentedCommand[] = [];
+export const parseDocumentedCommands = (markdown: string): ParsedCommand[] => {
+	const commands: ParsedCommand[] = [];
 	let heading = '';
 	let fence: {language: string; lines: string[]} | null = null;
 	for (const line of markdown.split('\n')) {
@@ -70,7 +74,16 @@ export const parseDocumentedCommands = (markdown: string): DocumentedCommand[] =
  * @param path Relative to the repository root.
  */
 export const readDocumentedCommands = (path: string): DocumentedCommand[] =>
-	parseDocumentedCommands(readFileSync(join(repositoryPath, path), 'utf8'));
+	parseDocumentedCommands(readFileSync(join(repositoryPath, path), 'utf8')).map((command, i) => ({
+		...command,
+		id: `${path}, command ${i + 1}`,
+	}));
+
+/** Reports to `run-tests` that a command was executed. `./run-tests all` fails unless every documented command was. */
+export const recordExecution = ({id}: DocumentedCommand): void => {
+	const file = process.env['HEKAFS_TEST_EXECUTED'];
+	if (file !== undefined) appendFileSync(file, `${id}\n`);
+};
 
 /** Output that differs between runs: timestamps, UUIDs, PIDs and durations. */
 const VOLATILE =

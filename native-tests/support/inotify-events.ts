@@ -53,7 +53,7 @@ export class InotifyEvents {
 					throw new Error(`missing: ${missing.join('; ')}; received: ${received.join('; ')}`);
 				return true;
 			},
-			{intervalMs: 5, what: `events ${wanted.join('; ')}`},
+			{what: `events ${wanted.join('; ')}`},
 		);
 		return received;
 	}

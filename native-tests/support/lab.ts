@@ -1,5 +1,4 @@
 /** Simulates several hosts on one machine: `await using lab = await Lab.up(3, {glusterd: true})`. */
-import {randomInt} from 'node:crypto';
 import {existsSync, readFileSync} from 'node:fs';
 import {mkdtemp, rm} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
@@ -12,6 +11,9 @@ import {waitFor} from './wait-for.ts';
 
 /** Number of names in each host's `/etc/hosts`, so that hosts can be added later. */
 const KNOWN_HOSTS = 100;
+
+/** First three bytes of the hosts' addresses. Each lab has its own network, and cluster images contain addresses. */
+const SUBNET = '10.77.1';
 
 // npm and npx prepend node_modules/.bin to PATH. One module there has a program called nft, which accepts the
 // arguments of nftables' nft and does nothing, so a test would run without its fault.
@@ -64,8 +66,6 @@ export class Lab implements AsyncDisposable {
 	readonly hosts: Host[] = [];
 	readonly #network: LabNetwork;
 	readonly #build: string;
-	/** First three bytes of the hosts' addresses. The subnet exists only in the lab's namespaces. */
-	readonly #subnet = `10.77.${randomInt(1, 255)}`;
 
 	private constructor(directory: string, network: LabNetwork, build: string) {
 		this.directory = directory;
@@ -105,11 +105,11 @@ export class Lab implements AsyncDisposable {
 	/** Adds a host without starting glusterd on it. */
 	async addHost(): Promise<Host> {
 		const index = this.hosts.length + 1;
-		const names = Array.from({length: KNOWN_HOSTS}, (_, i) => `${this.#subnet}.${i + 1} h${i + 1}\n`);
+		const names = Array.from({length: KNOWN_HOSTS}, (_, i) => `${SUBNET}.${i + 1} h${i + 1}\n`);
 		const spec = {
 			name: `h${index}`,
 			index,
-			address: `${this.#subnet}.${index}`,
+			address: `${SUBNET}.${index}`,
 			directory: join(this.directory, `h${index}`),
 			hosts: `127.0.0.1 localhost\n${names.join('')}`,
 			build: this.#build,

@@ -7,7 +7,7 @@ const FLAP_MS = 4000;
 
 const dropIncoming = async (host: Host, match: string): Promise<AsyncDisposable> => {
 	const input = `table inet fault {
-		chain input { type filter hook input priority 0; iifname "eth0" ${match} drop; }
+		chain input { type filter hook input priority 0; iifname "eth0" ${match} counter drop; }
 	}`;
 	await host.run(['nft', '-f', '-'], {input});
 	if (!(await host.run(['nft', 'list ruleset'])).includes(' drop'))

@@ -6,6 +6,7 @@ import path from 'node:path';
 import {isRunning, type ProcessIdentity} from '../../src/posix/process-status.ts';
 import {type CommandOptions, type CommandResult, runCommand} from './run-command.ts';
 import {hekafsdPath, hfsConfigPath} from './programs.ts';
+import {TEST_TIMING} from './size.ts';
 import {DEFAULT_TIMEOUT_MS, waitFor} from './wait-for.ts';
 
 interface ExitStatus {
@@ -63,7 +64,10 @@ export class LocalDaemon implements AsyncDisposable {
 		{prefix = [], env = {}, program = hekafsdPath}: DaemonStartOptions = {},
 	): DaemonProcess {
 		const [first, ...args] = [...prefix, process.execPath, program, ...this.flags(overrides)];
-		const child = spawn(first!, args, {stdio: ['ignore', 'pipe', 'pipe'], env: {...process.env, ...env}});
+		const child = spawn(first!, args, {
+			stdio: ['ignore', 'pipe', 'pipe'],
+			env: {...process.env, ...TEST_TIMING, ...env},
+		});
 		const parts: string[] = [];
 		for (const stream of [child.stdout, child.stderr])
 			stream.setEncoding('utf8').on('data', (text: string) => parts.push(text));

@@ -1,16 +1,36 @@
 /** Builds an earlier commit from the clone's history. */
 import {spawnSync} from 'node:child_process';
+import {statSync} from 'node:fs';
 import {repositoryPath} from './programs.ts';
 import {runOrThrow} from './run-command.ts';
 
 /** The last commit of version 0.2. */
-export const OLD_COMMIT = '51b34f489cc415569558bbb80af086d0644f0eac';
+const OLD_COMMIT = '51b34f489cc415569558bbb80af086d0644f0eac';
 
 /** Under sudo the clone belongs to another user, and git refuses to read it by default (git-config(1), safe.directory). */
 const GIT_OPTIONS = ['-c', 'safe.directory=*', '-C', repositoryPath];
 
-export const hasOldCommit = (): boolean =>
+const hasOldCommit = (): boolean =>
 	spawnSync('git', [...GIT_OPTIONS, 'cat-file', '-e', `${OLD_COMMIT}^{commit}`]).status === 0;
+
+/**
+ * Fetches `OLD_COMMIT` into a shallow clone that lacks it.
+ * @throws Error with git's message if the remote `origin` does not provide it.
+ */
+export const provideOldCommit = async (): Promise<void> => {
+	if (hasOldCommit()) return;
+	// Objects that belong to root would make later git commands of the clone's owner fail.
+	const {uid, gid} = statSync(repositoryPath);
+	const asOwner = ['setpriv', `--reuid=${uid}`, `--regid=${gid}`, '--clear-groups', '--reset-env'];
+	await runOrThrow(uid === process.getuid?.() ? [] : asOwner, [
+		'git',
+		...GIT_OPTIONS,
+		'fetch',
+		'--depth=1',
+		'origin',
+		OLD_COMMIT,
+	]);
+};
 
 /**
  * Builds a commit, by default `OLD_COMMIT`.

@@ -7,7 +7,7 @@ import {createInterface} from 'node:readline';
 import {fileURLToPath} from 'node:url';
 import {type ExecutionContext} from 'ava';
 import {type Deadlines} from '../../src/overlay/deadlines.ts';
-import {type ChildResult, run} from './child.ts';
+import {createOverlayShell, type OverlayShell} from './overlay-shell.ts';
 import {DEFAULT_TIMEOUT_MS, waitFor} from './wait-for.ts';
 
 /** The bundle that scripts/bundle.sh builds from overlay-process.ts. */
@@ -27,7 +27,7 @@ export interface OverlayStatsReply {
 	readonly problems: readonly string[];
 }
 
-export interface OverlayUnderTest {
+export interface OverlayUnderTest extends OverlayShell {
 	/** The overlay's mount point. Access it only from child processes. */
 	readonly mnt: string;
 	/** PID of the process that serves the mount. */
@@ -37,14 +37,6 @@ export interface OverlayUnderTest {
 	/** Sends a command to the process that serves the mount and returns its reply. */
 	readonly send: (command: Readonly<Record<string, unknown>> & {readonly do: string}) => Promise<unknown>;
 	readonly stats: () => Promise<OverlayStatsReply>;
-	/** Runs a shell script with `$M` (mount point) and `$B` (backing) set. Failure is reported in the result. */
-	readonly sh: (script: string, timeoutMs?: number) => Promise<ChildResult>;
-	/**
-	 * Runs a shell script with `set -eu` and fails the test if it fails. In the script, `fails COMMAND` asserts that a
-	 * command fails.
-	 * @returns The trimmed standard output.
-	 */
-	readonly ok: (script: string, timeoutMs?: number) => Promise<string>;
 }
 
 export interface StartOptions {
@@ -55,15 +47,6 @@ export interface StartOptions {
 	/** An existing backing directory, which is not removed afterwards. Default: a temporary local directory. */
 	readonly backing?: string;
 }
-
-/** Exit codes of 126 and above mean that the command did not run or was killed. */
-const FAILS = `fails() {
-	local code=0
-	"$@" || code=$?
-	((code > 0 && code < 126)) || { echo "$* ended with $code"; false; }
-}`;
-/** `set -e` ignores the status of a command that begins with `!`. */
-const NEGATED = /(^|;)\s*! /m;
 
 const isMounted = (mountpoint: string): boolean =>
 	readFileSync('/proc/self/mountinfo', 'utf8').includes(` ${mountpoint} `);
@@ -121,17 +104,7 @@ export const withOverlay = async (
 		return readReply();
 	};
 	const stats = async (): Promise<OverlayStatsReply> => (await send({do: 'stats'})) as OverlayStatsReply;
-	const sh = (script: string, timeoutMs = DEFAULT_TIMEOUT_MS): Promise<ChildResult> =>
-		run('/bin/bash', ['-c', `M='${mnt}' B='${back}'; cd /; ${script}`], timeoutMs);
-	const ok = async (script: string, timeoutMs?: number): Promise<string> => {
-		if (NEGATED.test(script)) throw new Error(`write "fails COMMAND" for "! COMMAND": ${script}`);
-		const result = await sh(`set -eu; ${FAILS}; ${script}`, timeoutMs);
-		if (result.code !== 0 || result.timedOut) {
-			const outcome = result.timedOut ? 'timed out' : `exited with ${String(result.code)}`;
-			t.fail(`${script}\n${outcome}: ${result.stdout}\n${result.stderr}\n${errors}`);
-		}
-		return result.stdout.trim();
-	};
+	const {sh, ok} = createOverlayShell(t, {prefix: [], mnt, back, readLog: () => errors});
 	try {
 		await readReply();
 		if (!detached) {

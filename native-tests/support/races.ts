@@ -69,7 +69,6 @@ export const checkOneWinner = async (
 	rounds: number,
 ): Promise<void> => {
 	await shell(nodes[0]!, `cd "$1"; for n in $(seq 0 ${rounds - 1}); do : >source$n; : >victim$n; done`);
-	// A node caches a failed lookup for a second.
 	const outputs = await runOnAllNodes(nodes, 'race', rounds);
 	const wins = outputs.map(text => JSON.parse(text) as Readonly<Record<string, readonly number[]>>);
 	const all = Array.from({length: rounds}, (_, n) => n);
@@ -101,13 +100,9 @@ export const checkAppends = async (
 ): Promise<void> => {
 	await runOnAllNodes(nodes, 'append', lines);
 	for (const node of nodes) {
-		// A node may take a second or two to see that the file has grown elsewhere.
-		let found: readonly string[] = [];
-		await eventually('the file has its full size', async () => {
-			const text = await shell(node, 'cat "$1"/log');
-			found = text.split('\n').slice(0, -1).map(identifyLine);
-			return text.length === nodes.length * CLIENTS_PER_NODE * countLineBytes(lines);
-		});
+		const text = await shell(node, 'cat "$1"/log');
+		const found = text.split('\n').slice(0, -1).map(identifyLine);
+		t.is(text.length, nodes.length * CLIENTS_PER_NODE * countLineBytes(lines));
 		t.is(found.filter(name => name === 'torn').length, 0, 'torn lines');
 		t.is(new Set(found).size, nodes.length * CLIENTS_PER_NODE * lines);
 	}

@@ -6,8 +6,8 @@ import {execFileSync} from 'node:child_process';
 import {accessSync, constants, existsSync, readFileSync} from 'node:fs';
 import test, {type ImplementationFn} from 'ava';
 import {hasProgram} from './installed.ts';
-import {hasOldCommit, OLD_COMMIT} from './old-build.ts';
 import {otherGlusterPath} from './programs.ts';
+import {IS_FULL_SIZE} from './size.ts';
 import {DEFAULT_TIMEOUT_MS} from './wait-for.ts';
 
 const canOpenFuse = (): boolean => {
@@ -61,10 +61,6 @@ const CHECKS = {
 	'other-gluster': {
 		missing: 'the other version of GlusterFS (./run-tests other-gluster fetches it)',
 		check: () => existsSync(otherGlusterPath),
-	},
-	'version-0.2': {
-		missing: `commit ${OLD_COMMIT.slice(0, 8)} (git, and a clone with its history)`,
-		check: hasOldCommit,
 	},
 	attr: {missing: 'getfattr, setfattr (package attr)', check: () => hasProgram('getfattr')},
 	gcc: {missing: 'gcc (packages gcc, libc6-dev)', check: () => hasProgram('gcc')},
@@ -135,4 +131,12 @@ export const nativeTest = (
 	const missing = listMissing(requirements);
 	if (missing.length === 0) test.serial(title, implementation);
 	else test.serial.skip(`${title} [missing: ${missing.join('; ')}]`, implementation);
+};
+
+/**
+ * Registers a test for `./run-tests soak` only. This is for tests of third-party programs and kernel modules that
+ * `./run-tests all` does not install. A test that is merely slow gets a size instead (size.ts).
+ */
+export const soakTest: typeof nativeTest = (...args) => {
+	if (IS_FULL_SIZE) nativeTest(...args);
 };

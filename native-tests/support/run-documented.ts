@@ -3,7 +3,12 @@ import {type ExecutionContext} from 'ava';
 import {TOKEN_PATTERN} from '../../src/membership/join-token.ts';
 import {type StatusReport} from '../../src/membership/report.ts';
 import {type Admin, type AdminLab} from './admin.ts';
-import {readDocumentedCommands, findMissingLine, type DocumentedCommand} from './documented.ts';
+import {
+	readDocumentedCommands,
+	findMissingLine,
+	type DocumentedCommand,
+	recordExecution,
+} from './documented.ts';
 import {waitFor} from './wait-for.ts';
 
 /** Maps placeholder text in a document to the value that a reader would substitute. */
@@ -42,9 +47,11 @@ export const runDocumentSection = async (
 	substitutions: Substitutions = {},
 ): Promise<string> => {
 	let printed = '';
-	for (const {command} of readSectionCommands(t, path, heading, substitutions)) {
+	for (const each of readSectionCommands(t, path, heading, substitutions)) {
+		const {command} = each;
 		const {exitCode, stdout, stderr} = await admin.bash(`set -e\n${command}`);
 		t.is(exitCode, 0, `${path}, "${heading}", ${admin.host.name}# ${command}\n${stdout}${stderr}`);
+		recordExecution(each);
 		printed += stdout;
 	}
 	return printed;
@@ -62,8 +69,10 @@ export const checkCommands = async (
 ): Promise<void> => {
 	const mismatches: string[] = [];
 	let token = 'TOKEN';
-	for (const {host, command, shown} of commands) {
+	for (const each of commands) {
+		const {host, command, shown} = each;
 		const {exitCode, stdout, stderr} = await getAdmin(host).bash(command.replace(/\bTOKEN\b/, token));
+		recordExecution(each);
 		token = stdout.match(TOKEN_PATTERN)?.[0] ?? token;
 		const transcript = `${host ?? ''}# ${command}\n${stdout}${stderr}exit code ${String(exitCode)}`;
 		if (process.env['HEKAFS_SAID'] !== undefined) t.log(transcript);

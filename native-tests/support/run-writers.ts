@@ -6,9 +6,11 @@ import {waitFor} from './wait-for.ts';
 import {type WriterReport} from './writer.ts';
 
 const STOP_FILE = '/run/stop-writing';
+/** See writer.ts. */
+const THROTTLE_FILE = '/run/rest-writing';
 
 /** Returns how many rounds the host's writer has completed; 0 if that cannot be read now. */
-export const readRounds = async (host: Host): Promise<number> =>
+const readRounds = async (host: Host): Promise<number> =>
 	Number((await host.exec(['cat', `${ROOT}/now-${host.name}`])).stdout);
 
 /** Waits until each host's writer has completed another two rounds, so that one of them began after this call. */
@@ -23,20 +25,21 @@ export const waitForProgress = async (hosts: readonly Host[]): Promise<void> => 
 
 /**
  * Starts a writer on each host, runs the action once all of them write, and stops them.
+ * @param action Gets a function that throttles the writers. Call it once the fault has met operations in flight.
  * @returns The writers' reports, in the order of `hosts`.
  * @throws Error if a writer exits abnormally, and the errors of `action`.
  */
 export const runWriters = async (
 	hosts: readonly Host[],
-	action: () => Promise<void>,
+	action: (throttle: () => Promise<unknown>) => Promise<void>,
 ): Promise<readonly WriterReport[]> => {
-	for (const host of hosts) await host.shell(`rm -f ${STOP_FILE} ${ROOT}/*-${host.name}`);
+	for (const host of hosts) await host.shell(`rm -f ${STOP_FILE} ${THROTTLE_FILE} ${ROOT}/*-${host.name}`);
 	const writers = hosts.map(async host =>
 		host.exec(['node', writerPath, ROOT, host.name, STOP_FILE], {timeoutMs: WRITER_LIMIT_MS}),
 	);
 	try {
 		await waitForProgress(hosts);
-		await action();
+		await action(async () => Promise.all(hosts.map(async host => host.writeFile(THROTTLE_FILE, ''))));
 	} finally {
 		for (const host of hosts) await host.writeFile(STOP_FILE, '');
 	}

@@ -9,10 +9,12 @@ export interface WaitOptions {
 	readonly what: string;
 	/** Time until the wait fails. Default: `DEFAULT_TIMEOUT_MS`. */
 	readonly deadlineMs?: number;
-	/** Minimum time between two polls. Default: 50. */
+	/** Minimum time between two polls. Default: a tenth of the time waited so far, within `DEFAULT_INTERVAL_MS`. */
 	readonly intervalMs?: number;
 }
 
+/** Most polls start a process, so frequent ones would load the machine throughout a long wait. */
+const DEFAULT_INTERVAL_MS = {min: 50, max: 250};
 /** The pause after a poll is this many times the poll's duration, to leave CPU time for the system under test. */
 const PAUSE_FACTOR = 3;
 /** Caps the pause, so that a poll that timed out is not followed by an even longer pause. */
@@ -25,9 +27,10 @@ const PAUSE_MAX_MS = 1000;
  */
 export const waitFor = async <T>(
 	condition: () => T | Promise<T>,
-	{what, deadlineMs = DEFAULT_TIMEOUT_MS, intervalMs = 50}: WaitOptions,
+	{what, deadlineMs = DEFAULT_TIMEOUT_MS, intervalMs}: WaitOptions,
 ): Promise<Exclude<T, false | null | undefined>> => {
-	const end = performance.now() + deadlineMs;
+	const startMs = performance.now();
+	const end = startMs + deadlineMs;
 	let lastError: unknown;
 	for (;;) {
 		const pollStartMs = performance.now();
@@ -49,6 +52,8 @@ export const waitFor = async <T>(
 			);
 		}
 		const pollMs = performance.now() - pollStartMs;
-		await delay(Math.max(intervalMs, Math.min(PAUSE_MAX_MS, PAUSE_FACTOR * pollMs)));
+		const {min, max} = DEFAULT_INTERVAL_MS;
+		const leastMs = intervalMs ?? Math.min(max, Math.max(min, (pollStartMs - startMs) / 10));
+		await delay(Math.max(leastMs, Math.min(PAUSE_MAX_MS, PAUSE_FACTOR * pollMs)));
 	}
 };

@@ -2,7 +2,6 @@ import {readdirSync, readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
-import {parseDocumentedCommands} from '../../native-tests/support/documented.ts';
 import {FINDING_CATALOGUE, FINDING_CODES} from '../../src/doctor/finding.ts';
 import {listLeafCommands, type CommandModel, type OptionModel} from '../../src/cli/manual/model.ts';
 import {buildCliModel, buildDaemonModel} from '../../src/cli/manual/pages.ts';
@@ -101,41 +100,6 @@ for (const path of DOCUMENTS) {
 		);
 	});
 }
-
-/** Code blocks that are tested in another form, or not at all. Every other block is executed verbatim. */
-const NOT_RUN_VERBATIM: Readonly<Record<string, string>> = {
-	'README.md, Two commands': 'native-tests/commands/hekafs-up.test.ts; run-tests runs this test',
-	'docs/BENCHMARKS.md, Benchmarks': 'native-tests/commands/bench.test.ts',
-	'docs/BENCHMARKS.md, Many files': 'manual: takes minutes, and its results are not a guarantee',
-	'docs/BENCHMARKS.md, Whole-tree operations': 'manual: takes minutes, and its results are not a guarantee',
-	'docs/BENCHMARKS.md, What a node costs, by the number of nodes':
-		'manual: takes minutes, and its results are not a guarantee',
-	'docs/CONFORMANCE.md, pjdfstest': 'manual: the suite must be downloaded, as the table describes',
-	'docs/CONTRIBUTING.md, Contributing': 'run-tests runs this test',
-	'docs/INSTALL.md, Debian package': 'native-tests/commands/package.test.ts',
-	'docs/INSTALL.md, npm': 'native-tests/commands/npm-package.test.ts',
-	'docs/INTERFACE.md, Configuration': 'native-tests/daemon/bad-input.test.ts',
-};
-const nativeTests = readdirSync(join(root, 'native-tests'), {recursive: true, encoding: 'utf8'})
-	.filter(name => name.endsWith('.test.ts'))
-	.map(name => read(`native-tests/${name}`));
-
-test('every command of the manual is run by a test, or listed above', t => {
-	const blocks = DOCUMENTS.flatMap(path =>
-		parseDocumentedCommands(read(path))
-			// A script listing is not a command.
-			.filter(({command}) => !command.startsWith('#!'))
-			.map(({heading}) => ({path, heading})),
-	);
-	const isRun = ({path, heading}: {path: string; heading: string}): boolean =>
-		nativeTests.some(
-			text =>
-				text.includes(`'${path}'`) &&
-				(text.includes(`'${heading}'`) || text.includes(`compareAll(t, admins, '${path}')`)),
-		);
-	const others = blocks.filter(block => !isRun(block)).map(({path, heading}) => `${path}, ${heading}`);
-	t.deepEqual([...new Set(others)].sort(), Object.keys(NOT_RUN_VERBATIM).sort());
-});
 
 test('detects commands and options that do not exist', t => {
 	t.deepEqual(findProblems('hfs_config serv'), ['no command serv']);

@@ -193,15 +193,10 @@ test('fstatfs agrees with Node.js', t => {
 	t.is(into.readBigInt64LE(STATFS.namelen), 255n);
 });
 
-test('sets, lists and removes user xattrs where supported', t => {
+test('sets, lists and removes user xattrs', t => {
 	const fd = create('xattr');
 	const set = fsetxattr(fd, cstring('user.k'), Buffer.from([0, 1, 255]));
-	if (set === Errno.EOPNOTSUPP) {
-		t.log('no user xattrs in the temporary directory');
-		t.pass();
-		return;
-	}
-	t.is(set, 0);
+	t.is(set, 0, 'TMPDIR must support user extended attributes');
 	const file = cstring(path.join(directory, 'xattr'));
 	const into = Buffer.alloc(64);
 	t.is(fgetxattr(fd, cstring('user.k'), into), 3);

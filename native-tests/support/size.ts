@@ -1,0 +1,13 @@
+/** The size of a test run: small in `./run-tests all`, and full in `./run-tests soak`, which sets HEKAFS_TEST_SIZE. */
+
+export const IS_FULL_SIZE = process.env['HEKAFS_TEST_SIZE'] === 'full';
+
+/** Selects a number of rounds or files, or a list of variants of one scenario. */
+export const bySize = <T>(sizes: {readonly small: T; readonly full: T}): T =>
+	IS_FULL_SIZE ? sizes.full : sizes.small;
+
+/** The environment of a hekafsd with the backoffs and intervals of production. */
+export const DEFAULT_TIMING = {HEKAFS_TIMING_PROFILE: ''};
+
+/** The environment that selects the timing of this run (src/util/timing-profile.ts). */
+export const TEST_TIMING = bySize({small: {HEKAFS_TIMING_PROFILE: 'test'}, full: DEFAULT_TIMING});
