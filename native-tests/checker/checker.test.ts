@@ -1,5 +1,6 @@
 /** Unit tests of the history checker (`npm run test:history`): it must reject histories with planted violations. */
 import test from 'ava';
+import {listShortfalls} from './coverage.ts';
 import {type Operation, readHistory, type Tree} from './history.ts';
 import {checkRegisterReads, type Restart} from './register-reads.ts';
 import {findViolations} from './violations.ts';
@@ -236,3 +237,26 @@ for (const [title, lines, expected] of READ_CASES) {
 		if (expected !== undefined) t.regex(messages[0]!, expected);
 	});
 }
+
+test('a run is incomplete without enough writes, reads from each source, effective faults and changes', t => {
+	const enough = {
+		acknowledgedWrites: 150,
+		readCounts: {mirror: 600, lease: 600, uncached: 600},
+		faults: new Map([['power cut', 1]]),
+		changes: 1,
+	};
+	t.deepEqual(listShortfalls(enough, 60_000), []);
+	t.is(listShortfalls(enough, 120_000).length, 4);
+	const idle = {
+		acknowledgedWrites: 0,
+		readCounts: {...enough.readCounts, mirror: 9},
+		faults: new Map([['power cut', 0]]),
+		changes: 0,
+	};
+	t.deepEqual(listShortfalls(idle, 0), [
+		'acknowledged writes: 0 of 150',
+		'reads from the source "mirror": 9 of 600',
+		'power cut: 0 of 1',
+		'changes of the server set: 0 of 1',
+	]);
+});

@@ -154,6 +154,8 @@ const waitForRound = (client: Client): void => {
 	const dueMs = cycle * CYCLE_MS + (findFirstWriter(client, cycle) === client.node ? 0 : BURST_END_MS);
 	while (readClockMs() < dueMs && !fs.existsSync(FILES.writeContinuously) && !isStopped())
 		sleep(Math.min(POLL_MS, dueMs - readClockMs()));
+	while (fs.existsSync(FILES.pauseWriting) && !fs.existsSync(FILES.writeContinuously) && !isStopped())
+		sleep(POLL_MS);
 };
 
 const runWriter = (client: Client, first: number): void => {

@@ -18,7 +18,7 @@ const damageAndScrub = async ({cluster, host}: FaultContext, file: string): Prom
 	const {hosts} = cluster.lab;
 	await waitForSentinel(host, 'healthy', true, HEALTHY_WAIT_MS);
 	await host.shell(`mkdir -p "$(dirname ${ROOT}/${file})" && printf %s "$1" >${ROOT}/${file}`, [CONTENT]);
-	await inBrick(host, `corrupt ${file}`);
+	await inBrick(host, `corrupt ${file} && grep -q ^X ${file}`);
 	await runScrub(hosts[(hosts.indexOf(host) + 1) % hosts.length]!);
 	// Health first: the damage can only disappear, so it existed at each earlier moment.
 	const areHealthy = await Promise.all(hosts.map(async each => each.exists(`${SENTINELS}/healthy`)));
@@ -29,8 +29,8 @@ const damageAndScrub = async ({cluster, host}: FaultContext, file: string): Prom
  * Uses a file of its own, because a read of damaged content is allowed until a scrub has found it. The clients keep
  * writing meanwhile, so a false alarm of the scrub shows in their histories.
  */
-export const damageReplica = async (context: FaultContext): Promise<void> => {
-	const {host, withFaultsPaused, onSkipped, onViolation} = context;
+export const damageReplica = async (context: FaultContext): Promise<boolean> => {
+	const {host, withFaultsPaused, onViolation} = context;
 	const directory = `damaged-on-${host.name}`;
 	// A fault that was already running can interrupt the steps, which then start over.
 	const healthy = await withFaultsPaused(async () =>
@@ -40,12 +40,12 @@ export const damageReplica = async (context: FaultContext): Promise<void> => {
 			intervalMs: 500,
 		}),
 	).catch(() => undefined);
-	if (healthy === undefined) onSkipped();
 	for (const {name} of healthy ?? [])
 		onViolation(`${name} was healthy after a scrub, although a replica on ${host.name} was damaged`);
-	// The damage of a skipped fault must not remain for the final comparison of the bricks.
+	// The damage of an interrupted fault must not remain for the final comparison of the bricks.
 	await waitFor(async () => host.run(['rm', '-rf', `${ROOT}/${directory}`]), {
 		what: `${host.name} has removed the damaged file`,
 		intervalMs: 500,
 	});
+	return healthy !== undefined;
 };

@@ -1,16 +1,17 @@
 /** The faults that the history checker injects. */
-import {readFileSync, rmSync, writeFileSync} from 'node:fs';
+import {readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {STABLE_AFTER_MS} from '../../src/daemon/crash-recovery.ts';
-import {queryControl} from '../../src/http/control-client.ts';
 import {type Cluster, waitForSentinel} from '../support/cluster.ts';
 import {freezeDisk, makeDiskFail, makeDiskReadOnly, slowDownDisk} from '../support/disk-faults.ts';
 import {type Host} from '../support/lab-host.ts';
 import {flapLink, loseSomePackets} from '../support/link-faults.ts';
 import {cutPower, fillDisk, freeDiskSpace} from '../support/loop-disk.ts';
-import {waitFor} from '../support/wait-for.ts';
+import {bySize} from '../support/size.ts';
+import {becomesTrue, createControlFile, servesFrom} from './client-control.ts';
 import {damageReplica} from './damaged-replica.ts';
+import {blocksWrites, dropsPackets, failsToWrite, receivesNothing} from './fault-effects.ts';
 import {readHistory} from './history.ts';
 import {CYCLE_MS, FILES, readClockUs} from './workload.ts';
 
@@ -21,13 +22,11 @@ const ANNOUNCED_US = 100_000;
  * on a busy machine, the next hekafsd would miss the 30 s within which it must take over the mount.
  */
 const LONG_HOLD = {fromMs: 4000, extraMs: 12_000} as const;
-/** How long a fault waits for an announcement or a lease. There is neither while another fault prevents it. */
-const PRECONDITION_WAIT_MS = 30_000;
 /** How long a fault that needs a healthy cluster waits for the previous faults to end and to be healed. */
 const HEALTHY_WAIT_MS = 120_000;
 /** Added to the duration of disk and link faults, so that some last long enough for the server to withdraw. */
 const DISK_EXTRA_MS = 3000;
-const LINK_EXTRA_MS = 20_000;
+const LINK_EXTRA_MS = bySize({small: 0, full: 20_000});
 /** How long a reader keeps reading continuously after SIGCONT. */
 const READ_AFTER_RESUME_MS = 1000;
 
@@ -47,13 +46,14 @@ export interface FaultContext {
 	readonly onPowerRestored: () => Promise<void>;
 	/** Records that hekafsd was killed after `fromUs` (see `readClockUs`), and that a new one runs now. */
 	readonly onRestarted: (fromUs: number) => void;
-	/** Records that the fault was not injected, because its precondition did not come true. */
-	readonly onSkipped: () => void;
 	/** Records a violation that the fault itself has observed. */
 	readonly onViolation: (text: string) => void;
 	/** Runs an action during which no other fault starts. */
 	readonly withFaultsPaused: <T>(action: () => Promise<T>) => Promise<T>;
 }
+
+/** Resolves once the cause is removed and the cluster can recover by itself, with whether an effect was observed. */
+type InjectFault = (context: FaultContext) => Promise<boolean>;
 
 /** Sends a signal, tolerating that hekafsd may already have stopped the process. */
 const signal = (host: Host, pid: number, name: NodeJS.Signals): void => {
@@ -64,25 +64,34 @@ const signal = (host: Host, pid: number, name: NodeJS.Signals): void => {
 	}
 };
 
+const findPids = (host: Host, name: keyof typeof PROCESSES): number[] =>
+	host.processes(PROCESSES[name]).map(({pid}) => pid);
+
 const kill =
-	(name: keyof typeof PROCESSES) =>
-	async ({host}: FaultContext): Promise<void> => {
-		for (const {pid} of host.processes(PROCESSES[name])) signal(host, pid, 'SIGKILL');
-		return Promise.resolve();
+	(name: keyof typeof PROCESSES): InjectFault =>
+	async ({host}) => {
+		const pids = findPids(host, name);
+		for (const pid of pids) signal(host, pid, 'SIGKILL');
+		return pids.length > 0 && becomesTrue(() => !findPids(host, name).some(pid => pids.includes(pid)));
 	};
+
+const stopProcesses = async (host: Host, pids: readonly number[], holdMs: number): Promise<boolean> => {
+	for (const pid of pids) signal(host, pid, 'SIGSTOP');
+	await delay(holdMs);
+	const isStopped = host.processes().some(({pid, state}) => pids.includes(pid) && state === 'T');
+	for (const pid of pids) signal(host, pid, 'SIGCONT');
+	return isStopped;
+};
 
 const stop =
-	(name: keyof typeof PROCESSES) =>
-	async ({host, holdMs}: FaultContext): Promise<void> => {
-		const pids = host.processes(PROCESSES[name]).map(({pid}) => pid);
-		for (const pid of pids) signal(host, pid, 'SIGSTOP');
-		await delay(holdMs);
-		for (const pid of pids) signal(host, pid, 'SIGCONT');
-	};
+	(name: keyof typeof PROCESSES): InjectFault =>
+	async ({host, holdMs}) =>
+		stopProcesses(host, findPids(host, name), holdMs);
 
-const killDaemon = async ({cluster, host, holdMs, onRestarted}: FaultContext): Promise<void> => {
+const killDaemon = async ({cluster, host, holdMs, onRestarted}: FaultContext): Promise<boolean> => {
 	const daemon = cluster.daemon(host);
 	const fromUs = readClockUs();
+	const wasRunning = daemon.running();
 	daemon.signal('SIGKILL');
 	await daemon.exited;
 	await delay(holdMs);
@@ -90,30 +99,17 @@ const killDaemon = async ({cluster, host, holdMs, onRestarted}: FaultContext): P
 	onRestarted(fromUs);
 	// After three crashes in quicker succession, the mount is deliberately abandoned (ADR-0080).
 	await delay(STABLE_AFTER_MS);
+	return wasRunning;
 };
 
-const stopDaemon = async ({cluster, host, holdMs}: FaultContext): Promise<void> => {
-	cluster.daemon(host).signal('SIGSTOP');
-	await delay(holdMs);
-	cluster.daemon(host).signal('SIGCONT');
+const stopDaemon = async ({cluster, host, holdMs}: FaultContext): Promise<boolean> => {
+	return stopProcesses(host, [cluster.daemon(host).pid], holdMs);
 };
 
-const stopDaemonLonger = async (context: FaultContext): Promise<void> => {
+const stopDaemonLonger = async (context: FaultContext): Promise<boolean> => {
 	const {holdMs} = context;
-	await stopDaemon({...context, holdMs: holdMs + (holdMs > LONG_HOLD.fromMs ? LONG_HOLD.extraMs : 0)});
+	return stopDaemon({...context, holdMs: holdMs + (holdMs > LONG_HOLD.fromMs ? LONG_HOLD.extraMs : 0)});
 };
-
-/** Creates one of the clients' control files on a host. Disposal removes it. */
-const createControlFile = (host: Host, file: string): Disposable => {
-	writeFileSync(join(host.directory, file), '');
-	return {[Symbol.dispose]: () => rmSync(join(host.directory, file))};
-};
-
-/** Resolves with true as soon as the condition holds, and with false if it does not hold in time. */
-const waitForPrecondition = async (condition: () => boolean | Promise<boolean>): Promise<boolean> =>
-	waitFor(condition, {what: 'the precondition', deadlineMs: PRECONDITION_WAIT_MS, intervalMs: 20}).catch(
-		() => false,
-	);
 
 /** Whether a change on the host was acknowledged so recently that the host must still be announced. */
 const isAnnounced = (host: Host): boolean => {
@@ -125,53 +121,28 @@ const isAnnounced = (host: Host): boolean => {
 
 /** Makes the host write continuously, and injects a fault in the midst of the writes. */
 const whileAnnounced =
-	(fault: (context: FaultContext) => Promise<void>) =>
-	async (context: FaultContext): Promise<void> => {
-		const {host, onSkipped} = context;
-		using _writing = createControlFile(host, FILES.writeContinuously);
-		if (await waitForPrecondition(() => isAnnounced(host))) await fault(context);
-		else onSkipped();
+	(fault: InjectFault): InjectFault =>
+	async context => {
+		using _writing = createControlFile([context.host], FILES.writeContinuously);
+		return (await becomesTrue(() => isAnnounced(context.host))) && (await fault(context));
 	};
 
-/**
- * Returns how many read requests a host's current hekafsd has served, by the `source` label of `hekafs_reads_total`.
- * @throws Error if hekafsd does not respond.
- */
-export const fetchReadCounts = async ({namespaces}: Host): Promise<ReadonlyMap<string, number>> => {
-	const socketPath = `/proc/${namespaces.initPid}/root/run/hekafs/control.sock`;
-	const metrics = await queryControl('/metrics', {socketPath});
-	const samples = metrics.matchAll(/^hekafs_reads_total\{.*source="(\w+)".*\} (\d+)/gm);
-	return new Map([...samples].map(([, source, count]) => [source!, Number(count)]));
-};
-
-/** Returns a condition that holds if the host has served reads since the previous call, all of them under a lease. */
-const createLeaseCondition = (host: Host): (() => Promise<boolean>) => {
-	let previous: ReadonlyMap<string, number> | undefined;
-	return async () => {
-		const before = previous;
-		const now = await fetchReadCounts(host);
-		previous = now;
-		const hasGrown = (source: string): boolean =>
-			before !== undefined && (now.get(source) ?? 0) > (before.get(source) ?? 0);
-		return (hasGrown('mirror') || hasGrown('lease')) && !hasGrown('uncached');
-	};
-};
-
-/** Makes the host read continuously, and stops its hekafsd once the reads are served under a lease. */
-const stopLeaseHolder = async (context: FaultContext): Promise<void> => {
-	const {host, holdMs, onSkipped, withFaultsPaused} = context;
+/** Pauses the writers, makes the host read continuously, and stops its hekafsd once its mirror serves under a lease. */
+const stopLeaseHolder: InjectFault = async context => {
+	const {cluster, host, holdMs, withFaultsPaused} = context;
 	// No lease is granted while a server is down or heals are pending.
 	const reading = await withFaultsPaused(async () => {
+		using _paused = createControlFile(cluster.lab.hosts, FILES.pauseWriting);
 		await waitForSentinel(host, 'healthy', true, HEALTHY_WAIT_MS).catch(() => undefined);
-		const file = createControlFile(host, FILES.readContinuously);
-		return {file, hasLease: await waitForPrecondition(createLeaseCondition(host))};
+		const file = createControlFile([host], FILES.readContinuously);
+		return {file, hasLease: await servesFrom(host, 'mirror')};
 	});
 	using _reading = reading.file;
-	if (reading.hasLease) {
-		// The extra cycle lets the other nodes replace their registers, so a lease that survived would give stale reads.
-		await stopDaemon({...context, holdMs: holdMs + CYCLE_MS});
-		await delay(READ_AFTER_RESUME_MS);
-	} else onSkipped();
+	if (!reading.hasLease) return false;
+	// The extra cycle lets the other nodes replace their registers, so a lease that survived would give stale reads.
+	const wasStopped = await stopDaemon({...context, holdMs: holdMs + CYCLE_MS});
+	await delay(READ_AFTER_RESUME_MS);
+	return wasStopped;
 };
 
 const cyclePower = async ({
@@ -180,39 +151,55 @@ const cyclePower = async ({
 	holdMs,
 	onPowerRestored,
 	onRestarted,
-}: FaultContext): Promise<void> => {
+}: FaultContext): Promise<boolean> => {
 	const fromUs = readClockUs();
 	await cutPower([host]);
 	await delay(holdMs);
+	const hasExited = await becomesTrue(() => !cluster.daemon(host).running());
 	await host.powerOn();
 	await host.startGlusterd();
 	await cluster.start(host);
 	onRestarted(fromUs);
 	await onPowerRestored();
+	return hasExited;
 };
 
 /** Holds a fault that disposal ends. */
 const whileInjected =
-	(inject: (host: Host) => AsyncDisposable | Promise<AsyncDisposable>, extraMs: number) =>
-	async ({host, holdMs}: FaultContext): Promise<void> => {
+	(
+		inject: (host: Host) => AsyncDisposable | Promise<AsyncDisposable>,
+		observe: (host: Host) => Promise<boolean>,
+		extraMs: number,
+	): InjectFault =>
+	async ({host, holdMs}) => {
 		await using _fault = await inject(host);
-		await delay(holdMs + extraMs);
+		const [hasEffect] = await Promise.all([observe(host), delay(holdMs + extraMs)]);
+		return hasEffect;
 	};
 
 /** Holds a fault that only a fresh mount of the disk ends. */
 const untilRebooted =
-	(inject: (host: Host) => Promise<void>) =>
-	async (context: FaultContext): Promise<void> => {
+	(inject: (host: Host) => Promise<void>, error: RegExp): InjectFault =>
+	async context => {
 		await inject(context.host);
 		await delay(context.holdMs + DISK_EXTRA_MS);
+		const hasEffect = await failsToWrite(context.host, error);
 		await cyclePower({...context, holdMs: 0});
+		return hasEffect;
 	};
 
-/**
- * Faults by their name in the report. Each function returns once the cause is removed and the cluster can recover by
- * itself.
- */
-export const FAULTS: Readonly<Record<string, (context: FaultContext) => Promise<void>>> = {
+const fill = async (host: Host): Promise<AsyncDisposable> => {
+	await fillDisk(host);
+	return {[Symbol.asyncDispose]: async () => freeDiskSpace(host)};
+};
+
+const partition = async (host: Host): Promise<AsyncDisposable> => {
+	await host.partition();
+	return {[Symbol.asyncDispose]: async () => host.healNet()};
+};
+
+/** Faults by their name in the report. */
+export const FAULTS: Readonly<Record<string, InjectFault>> = {
 	'kill -9 of the brick': kill('brick'),
 	'kill -9 of the mount': kill('mount'),
 	'kill -9 of the self-heal daemon': kill('self-heal daemon'),
@@ -223,21 +210,13 @@ export const FAULTS: Readonly<Record<string, (context: FaultContext) => Promise<
 	'SIGSTOP of an announced writer': whileAnnounced(stopDaemonLonger),
 	'SIGSTOP of a lease holder': stopLeaseHolder,
 	'damaged replica': damageReplica,
-	'full disk': async ({host, holdMs}) => {
-		await fillDisk(host);
-		await delay(holdMs);
-		await freeDiskSpace(host);
-	},
-	'network partition': async ({host, holdMs}) => {
-		await host.partition();
-		await delay(holdMs);
-		await host.healNet();
-	},
+	'full disk': whileInjected(fill, async host => failsToWrite(host, /No space left/), 0),
+	'network partition': whileInjected(partition, receivesNothing, 0),
 	'power cut': cyclePower,
-	'stalled disk': whileInjected(freezeDisk, DISK_EXTRA_MS),
-	'slow disk': whileInjected(slowDownDisk, DISK_EXTRA_MS),
-	'read-only disk': untilRebooted(makeDiskReadOnly),
-	'failing disk': untilRebooted(makeDiskFail),
-	'packet loss': whileInjected(loseSomePackets, LINK_EXTRA_MS),
-	'flapping link': whileInjected(flapLink, LINK_EXTRA_MS),
+	'stalled disk': whileInjected(freezeDisk, blocksWrites, DISK_EXTRA_MS),
+	'slow disk': whileInjected(slowDownDisk, blocksWrites, DISK_EXTRA_MS),
+	'read-only disk': untilRebooted(makeDiskReadOnly, /Read-only file system/),
+	'failing disk': untilRebooted(makeDiskFail, /Input\/output error/),
+	'packet loss': whileInjected(loseSomePackets, dropsPackets, LINK_EXTRA_MS),
+	'flapping link': whileInjected(flapLink, receivesNothing, LINK_EXTRA_MS),
 };

@@ -15,7 +15,7 @@ const NAMES = Object.keys(FAULTS)
 	.join('');
 const USAGE = `Usage: npm run test:history -- [--minutes N] [--seed N] [--fault NAME]… [--no-report] [--evidence DIR]
 
-  --minutes N   how long to inject faults (default: 10)
+  --minutes N   the least time for which to inject faults (default: 10)
   --seed N      seed for the choice of faults, hosts and durations (default: random, and printed)
   --fault NAME  inject only this fault; may be repeated:${NAMES}
   --no-report   do not update docs/RELIABILITY.md

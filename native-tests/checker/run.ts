@@ -11,19 +11,25 @@ import {type HostProcess} from '../support/host-process.ts';
 import {type Host} from '../support/lab-host.ts';
 import {mountExt4Disk} from '../support/loop-disk.ts';
 import {checkerClientPath} from '../support/programs.ts';
+import {type ReadCounts, fetchReadCounts} from '../support/read-sources.ts';
 import {countSeededBricks, createFillerFiles, SEEDED_FILES} from '../support/seeding.ts';
+import {DEFAULT_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {readUnderLeases} from './client-control.ts';
+import {listShortfalls, type RunCoverage} from './coverage.ts';
 import {saveEvidence} from './evidence.ts';
-import {FAULTS, fetchReadCounts} from './faults.ts';
+import {FAULTS} from './faults.ts';
 import {DIRECTORIES, type Histories, readHistory, type Tree} from './history.ts';
 import {type Restart} from './register-reads.ts';
 import {findViolations} from './violations.ts';
-import {CYCLE_MS, FILES, readClockUs} from './workload.ts';
+import {FILES, readClockUs} from './workload.ts';
 
 const NODES = 4;
 const SERVERS = 3;
-/** The clients first run without faults, because leases are granted only while all servers are up and healed. */
-const FAULT_FREE_MS = NODES * CYCLE_MS;
+/** Interval between periods without faults. Leases are granted only while all servers are up and healed. */
+const QUIET_INTERVAL_MS = 60_000;
+/** How long a run may continue beyond its duration to reach its minimums (coverage.ts). */
+const OVERTIME_MS = 600_000;
 const HOLD_MS = [1000, 7000] as const;
 const FAULT_INTERVAL_MS = [500, 6000] as const;
 /** Range of the interval between two changes of the server set. */
@@ -46,7 +52,7 @@ const COMMAND_LIMIT_MS = 120_000;
 
 export interface CheckOptions {
 	readonly seed: number;
-	/** How long faults are injected. */
+	/** The least time for which faults are injected. The run continues until it has reached its minimums. */
 	readonly durationMs: number;
 	/** Names in `FAULTS`; default: all. */
 	readonly faults?: readonly string[] | undefined;
@@ -55,17 +61,15 @@ export interface CheckOptions {
 	readonly evidence?: string;
 }
 
-export interface CheckResult {
+export interface CheckResult extends RunCoverage {
 	readonly histories: Histories;
-	/** Read requests by source, summed over the last hekafsd of each node. */
-	readonly readCounts: ReadonlyMap<string, number>;
-	/** How often each fault was injected. Skipped faults are counted under their own names. */
-	readonly faults: ReadonlyMap<string, number>;
-	readonly changes: number;
+	/** Attempts at a fault that had no observable effect, such as a kill of a process that was not running. */
+	readonly ineffectiveFaults: number;
 	/** How many joins completed a copy of a brick. The others relied on self-heal. */
 	readonly seededBricks: number;
 	/** Time from the end of the last fault until all nodes were healthy. */
 	readonly recoveryMs: number;
+	/** Includes each minimum that the run has not reached. */
 	readonly violations: readonly string[];
 }
 
@@ -80,7 +84,14 @@ class CheckerRun {
 	readonly #options: CheckOptions;
 	readonly #endMs: number;
 	readonly #clients = new Map<string, readonly HostProcess[]>();
-	readonly faults = new Map<string, number>();
+	readonly #faults: Map<string, number>;
+	/** The faults that are being injected now. */
+	readonly #injecting = new Set<string>();
+	/** The latest sample of each hekafsd. The reads between that sample and a kill are not counted. */
+	readonly #readCounts = new Map<HostProcess, ReadCounts>();
+	readonly #firstEpoch: number;
+	#quietPeriods = 0;
+	ineffectiveFaults = 0;
 	readonly restarts: Restart[] = [];
 	readonly violations: string[] = [];
 	/** No new fault is injected while this has members. They never reject. */
@@ -89,14 +100,59 @@ class CheckerRun {
 	readonly #pauseLock = pLimit(1);
 	#undrawn: string[] = [];
 
-	constructor(cluster: Cluster, options: CheckOptions) {
+	constructor(cluster: Cluster, options: CheckOptions, firstEpoch: number) {
+		this.#firstEpoch = firstEpoch;
+		this.#faults = new Map((options.faults ?? Object.keys(FAULTS)).map(name => [name, 0]));
 		this.#cluster = cluster;
 		this.#options = options;
-		this.#endMs = performance.now() + FAULT_FREE_MS + options.durationMs;
+		this.#endMs = performance.now() + options.durationMs;
 	}
 
 	get #hosts(): readonly Host[] {
 		return this.#cluster.lab.hosts;
+	}
+
+	get #isOverdue(): boolean {
+		return performance.now() >= this.#endMs + OVERTIME_MS;
+	}
+
+	async #sampleReads(host: Host): Promise<void> {
+		const daemon = this.#cluster.daemon(host);
+		this.#readCounts.set(daemon, await fetchReadCounts(host));
+	}
+
+	/** Call while no fault is injected. */
+	async measureCoverage(): Promise<RunCoverage> {
+		for (const host of this.#hosts) await this.#sampleReads(host);
+		const sum = (source: keyof ReadCounts): number =>
+			[...this.#readCounts.values()].reduce((total, counts) => total + counts[source], 0);
+		const ledgers = await Promise.all(this.#hosts.map(async host => host.readFile(FILES.writerLedger)));
+		return {
+			acknowledgedWrites: ledgers.flatMap(readHistory).filter(({result}) => result === 'done').length,
+			readCounts: {mirror: sum('mirror'), lease: sum('lease'), uncached: sum('uncached')},
+			faults: this.#faults,
+			changes: (await fetchEpoch(this.#hosts[0]!)) - this.#firstEpoch,
+		};
+	}
+
+	/** Pauses the faults at intervals, beginning at once, for reads from the mirrors and under leases. */
+	async insertQuietPeriods(): Promise<void> {
+		for (;;) {
+			await this.#runWhenHealthy(this.#hosts.at(-1)!, COMMAND_LIMIT_MS, async () =>
+				readUnderLeases(this.#hosts, this.#quietPeriods++),
+			);
+			if (performance.now() + QUIET_INTERVAL_MS >= this.#endMs) return;
+			await delay(QUIET_INTERVAL_MS);
+		}
+	}
+
+	/** Reads from the mirrors as the faults have left them, and continues until the run has reached its minimums. */
+	async reachMinimums(): Promise<void> {
+		do await readUnderLeases(this.#hosts, this.#quietPeriods++);
+		while (
+			!this.#isOverdue &&
+			listShortfalls(await this.measureCoverage(), this.#options.durationMs).length > 0
+		);
 	}
 
 	async startClients(host: Host): Promise<void> {
@@ -115,10 +171,18 @@ class CheckerRun {
 		return result;
 	}
 
-	/** Draws without replacement, so that a long run injects every fault about equally often. */
-	#drawFault(random: () => number): string {
-		if (this.#undrawn.length === 0) this.#undrawn = [...(this.#options.faults ?? Object.keys(FAULTS))];
-		return this.#undrawn.splice(Math.floor(random() * this.#undrawn.length), 1)[0]!;
+	/**
+	 * Draws without replacement, so that a long run injects every fault about equally often. After the run's duration, it
+	 * returns only faults that have yet to take effect, and then undefined.
+	 */
+	#drawFault(random: () => number): string | undefined {
+		if (this.#isOverdue) return undefined;
+		if (performance.now() >= this.#endMs)
+			this.#undrawn = [...this.#faults].flatMap(([name, count]) =>
+				count > 0 || this.#injecting.has(name) ? [] : name,
+			);
+		else if (this.#undrawn.length === 0) this.#undrawn = [...this.#faults.keys()];
+		return this.#undrawn.splice(Math.floor(random() * this.#undrawn.length), 1)[0];
 	}
 
 	/** Injects faults into these hosts, one at a time. Two concurrent calls occasionally cause a loss of quorum. */
@@ -127,13 +191,14 @@ class CheckerRun {
 		const between = ([from, to]: readonly [number, number]): number => from + random() * (to - from);
 		for (;;) {
 			while (this.#faultPauses.size > 0) await Promise.all(this.#faultPauses);
-			if (performance.now() >= this.#endMs) return;
 			const name = this.#drawFault(random);
+			if (name === undefined) return;
+			this.#injecting.add(name);
 			const host = hosts[Math.floor(random() * hosts.length)]!;
 			const holdMs = between(HOLD_MS);
 			this.#options.onEvent(`${host.name}: ${name}, ${(holdMs / 1000).toFixed(1)} s, at ${readClockUs()} µs`);
-			let label = name;
-			await FAULTS[name]!({
+			await this.#sampleReads(host).catch(() => undefined);
+			const hasEffect = await FAULTS[name]!({
 				cluster: this.#cluster,
 				host,
 				holdMs,
@@ -142,14 +207,15 @@ class CheckerRun {
 					const hasRemounted = this.#cluster.daemon(host).output().includes('cannot take over');
 					this.restarts.push({node: host.name, fromUs, toUs: readClockUs(), hasRemounted});
 				},
-				onSkipped: () => {
-					label = `${name} (skipped)`;
-					this.#options.onEvent(`${host.name}: ${label}`);
-				},
 				onViolation: text => void this.violations.push(text),
 				withFaultsPaused: async action => this.#withFaultsPaused(action),
 			});
-			this.faults.set(label, (this.faults.get(label) ?? 0) + 1);
+			this.#injecting.delete(name);
+			if (hasEffect) this.#faults.set(name, this.#faults.get(name)! + 1);
+			else {
+				this.ineffectiveFaults++;
+				this.#options.onEvent(`${host.name}: ${name} had no effect`);
+			}
 			await delay(between(FAULT_INTERVAL_MS));
 		}
 	}
@@ -157,9 +223,11 @@ class CheckerRun {
 	/** Makes a host alternately serve and retire while faults are injected. */
 	async changeSet(host: Host, seed: number): Promise<void> {
 		const random = createRandom(seed);
-		for (;;) {
+		const isDone = async (): Promise<boolean> =>
+			this.#isOverdue || (performance.now() >= this.#endMs && (await fetchEpoch(host)) > this.#firstEpoch);
+		while (!(await isDone())) {
 			await delay(CHANGE_MS[0] + random() * (CHANGE_MS[1] - CHANGE_MS[0]));
-			if (performance.now() >= this.#endMs) return;
+			if (await isDone()) return;
 			// A change that has started may complete after the command has failed, so the current role is queried each time.
 			const serves = (await fetchServerNames(host)).includes(host.name);
 			const headStartMs = random() < 0.5 ? COMMAND_LIMIT_MS : random() * HEAD_START_MS;
@@ -236,12 +304,11 @@ const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<Ch
 		await waitFor(async () => (await host.exec(['stat', ...mirrorPaths])).exitCode === 0, {
 			what: `the mirror of ${host.name} has the directories`,
 		});
-	const firstEpoch = await fetchEpoch(hosts[0]!);
-	const run = new CheckerRun(cluster, options);
+	const run = new CheckerRun(cluster, options, await fetchEpoch(hosts[0]!));
 	for (const host of hosts) await run.startClients(host);
-	await delay(FAULT_FREE_MS);
 	const {seed} = options;
 	await Promise.all([
+		run.insertQuietPeriods(),
 		run.injectFaults(hosts.slice(0, 2), seed),
 		run.injectFaults(hosts.slice(2, 3), seed + 1),
 		run.changeSet(hosts[3]!, seed + 2),
@@ -253,21 +320,27 @@ const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<Ch
 	const faultsEndedMs = performance.now();
 	for (const host of hosts) await waitUntilHealthy(cluster, host);
 	const recoveryMs = Math.round(performance.now() - faultsEndedMs);
+	await run.reachMinimums();
 	const histories = await run.histories();
-	const readCounts = new Map<string, number>();
-	for (const host of hosts)
-		for (const [source, count] of await fetchReadCounts(host))
-			readCounts.set(source, (readCounts.get(source) ?? 0) + count);
+	const coverage = await run.measureCoverage();
 	const trees = await Promise.all(hosts.map(readTreeFrom));
 	const violations = [...run.violations, ...findViolations(histories, trees[0]!, run.restarts)];
 	for (const [i, tree] of trees.entries())
 		if (!isDeepStrictEqual(tree, trees[0]))
 			violations.push(`${hosts[i]!.name} sees a different tree than h1`);
-	const changes = (await fetchEpoch(hosts[0]!)) - firstEpoch;
+	for (const shortfall of listShortfalls(coverage, options.durationMs))
+		violations.push(`the run is incomplete: ${shortfall}`);
 	const servers = await fetchServerNames(hosts[0]!);
 	await cluster.waitForIdenticalBricks(hosts.filter(({name}) => servers.includes(name)));
 	const seededBricks = countSeededBricks(cluster.readDaemonOutput(hosts[3]!));
-	return {histories, readCounts, faults: run.faults, changes, seededBricks, recoveryMs, violations};
+	return {
+		...coverage,
+		histories,
+		ineffectiveFaults: run.ineffectiveFaults,
+		seededBricks,
+		recoveryMs,
+		violations,
+	};
 };
 
 /**
@@ -275,7 +348,10 @@ const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<Ch
  * @throws Error if the cluster does not become healthy again after the faults.
  */
 export const runHistoryChecker = async (options: CheckOptions): Promise<CheckResult> => {
-	await using cluster = await Cluster.startServing(NODES, SERVERS, {beforeStart: mountExt4Disk});
+	await using cluster = await Cluster.startServing(NODES, SERVERS, {
+		beforeStart: mountExt4Disk,
+		env: DEFAULT_TIMING,
+	});
 	let passed = false;
 	try {
 		const result = await checkCluster(cluster, options);

@@ -16,6 +16,8 @@ export const formatSummary = ({
 	histories,
 	readCounts,
 	faults,
+	ineffectiveFaults,
+	acknowledgedWrites,
 	changes,
 	seededBricks,
 	recoveryMs,
@@ -34,8 +36,8 @@ export const formatSummary = ({
 	);
 	const ofUnknown = reads.filter(({key, number}) => unknownValues.has(`${key} ${number}`)).length;
 	return [
-		`${operations.length} operations on ${histories.size} nodes, ${done} done; errors: ${formatCounts(errnos) || 'none'}`,
-		`${withQuorum} reads with quorum and ${reads.length - withQuorum} without, ${ofUnknown} of them of an unacknowledged value; read requests since each node's last start: ${formatCounts(readCounts) || 'none'}`,
-		`${formatCounts(faults) || 'no fault'}; the server set changed ${changes} times, ${seededBricks} of them with a copied brick; healthy ${(recoveryMs / 1000).toFixed(1)} s after the last fault; ${violations.length} violations`,
+		`${operations.length} operations on ${histories.size} nodes, ${done} done, ${acknowledgedWrites} of them writes; errors: ${formatCounts(errnos) || 'none'}`,
+		`${withQuorum} reads with quorum and ${reads.length - withQuorum} without, ${ofUnknown} of them of an unacknowledged value; read requests by source: ${formatCounts(new Map(Object.entries(readCounts)))}`,
+		`${formatCounts(faults)}; attempts without effect: ${ineffectiveFaults}; the server set changed ${changes} times, ${seededBricks} of them with a copied brick; healthy ${(recoveryMs / 1000).toFixed(1)} s after the last fault; ${violations.length} violations`,
 	].join('\n');
 };

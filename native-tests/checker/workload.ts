@@ -15,6 +15,8 @@ export const FILES = {
 	readerLedger: '/srv/reader-ledger',
 	/** The clients exit once this exists. */
 	stop: '/srv/stop-checking',
+	/** While this exists, the writer starts no round, unless it writes continuously. */
+	pauseWriting: '/srv/pause-writing',
 	/** While this exists, the writer does not pause, so its node stays announced. */
 	writeContinuously: '/srv/write-continuously',
 	/** While this exists, the reader pauses for much less than a lease, so its node keeps renewing the lease. */

@@ -1,0 +1,37 @@
+/** What a run of the history checker must have exercised before the absence of violations counts. Pure. */
+import {type ReadCounts} from '../support/read-sources.ts';
+
+/** What a run has done so far. */
+export interface RunCoverage {
+	readonly acknowledgedWrites: number;
+	/** Read requests by source, of all nodes. */
+	readonly readCounts: ReadCounts;
+	/** How often each selected fault has taken effect. */
+	readonly faults: ReadonlyMap<string, number>;
+	/** Completed changes of the server set. */
+	readonly changes: number;
+}
+
+const WRITES_PER_MINUTE = 150;
+const READS_PER_SOURCE_AND_MINUTE = 600;
+
+/**
+ * Describes each minimum that a run has not reached.
+ * @param durationMs The requested duration. The minimums grow with it, and are at least those of one minute.
+ */
+export const listShortfalls = (
+	{acknowledgedWrites, readCounts, faults, changes}: RunCoverage,
+	durationMs: number,
+): string[] => {
+	const minutes = Math.max(1, Math.floor(durationMs / 60_000));
+	const check = (what: string, count: number, minimum: number): string[] =>
+		count < minimum ? [`${what}: ${count} of ${minimum}`] : [];
+	return [
+		...check('acknowledged writes', acknowledgedWrites, WRITES_PER_MINUTE * minutes),
+		...Object.entries(readCounts).flatMap(([source, count]) =>
+			check(`reads from the source "${source}"`, count, READS_PER_SOURCE_AND_MINUTE * minutes),
+		),
+		...[...faults].flatMap(([name, count]) => check(name, count, 1)),
+		...check('changes of the server set', changes, 1),
+	];
+};
