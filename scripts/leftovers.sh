@@ -55,3 +55,15 @@ find_leftovers() {
 	report 'files' "$(find "$TMPDIR" -mindepth 1 -maxdepth 1 2>/dev/null)"
 	return $found
 }
+
+# Removes the processes and mounts of this run. Interrupted tests cannot do that themselves.
+remove_leftovers() {
+	local pid mount
+	while read -r pid _; do
+		kill -KILL "$pid" 2>/dev/null && timeout 10 tail --pid="$pid" -s 0.05 -f /dev/null
+	done <<<"$(marked_processes)"
+	own_mounts | sort -r | while read -r mount; do umount --lazy --no-canonicalize --internal-only "$mount"; done
+	# Bare mount points are immutable.
+	chattr -R -i "$TMPDIR" 2>/dev/null
+	find "$TMPDIR" -xdev -mindepth 1 -delete
+}

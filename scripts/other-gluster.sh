@@ -26,24 +26,16 @@ fetch_other_gluster() {
 	) >"$1/log" 2>&1
 }
 
-# Unpacks the packages unless that was done before. If they cannot be downloaded, prints the reason and returns 1.
+# Unpacks the packages unless that was done before. Exits with 7 if they cannot be downloaded.
 install_other_gluster() {
 	local suite package work
 	suite=$(other_suite)
 	[ "$(cat "$other_gluster/suite" 2>/dev/null)" = "$suite" ] && return 0
 	work=$(mktemp -d)
-	if ! fetch_other_gluster "$work" "$suite"; then
-		say "cannot download GlusterFS from $suite: $(grep -m 1 '^E: ' "$work/log")"
-		rm -r "$work"
-		return 1
-	fi
+	fetch_other_gluster "$work" "$suite" ||
+		fail "cannot download GlusterFS from $suite: $(grep -m 1 '^E: ' "$work/log")" "Check that a Debian mirror is reachable and that debian-archive-keyring is installed."
 	rm -rf "$other_gluster"
 	for package in "$work"/*.deb; do dpkg-deb --extract "$package" "$other_gluster"; done
 	echo "$suite" >"$other_gluster/suite"
 	rm -r "$work"
 }
-
-# Command prefix that overlays the other version on /usr for that command only.
-# shellcheck disable=SC2016,SC2034 # The inner shell expands it; run-tests reads it.
-readonly WITH_OTHER_GLUSTER=(unshare --mount --propagation private
-	sh -c 'mount -t overlay -o "lowerdir=$1/usr:/usr" overlay /usr && shift && exec "$@"' sh "$other_gluster")

@@ -1,0 +1,142 @@
+/**
+ * The part of `run-tests` that follows the build: `node main.js [--resume] SCRATCH TIER [PATTERN...]`, in the clone.
+ * Writes the numbers of passed, failed and skipped tests to SCRATCH/counts.
+ */
+import {setMaxListeners} from 'node:events';
+import {readdirSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
+import {join, resolve} from 'node:path';
+import {parseArgs} from 'node:util';
+import {readDocumentedCommands} from '../support/documented.ts';
+import {bySize} from '../support/size.ts';
+import {checkCitedTests, checkExecutedCommands, NOT_RUN_VERBATIM} from './citations.ts';
+import {type Job, type JobResult, runJob} from './job.ts';
+import {findLimitation} from './machine.ts';
+import {formatReport, isComplete, listSkipped, toCheckResult} from './report.ts';
+import {openResults, saveResult} from './result-store.ts';
+import {runWithinCapacity} from './schedule.ts';
+import {listJobs, listRunnableFiles, TIERS} from './tiers.ts';
+
+/** Only ends a job that hangs. A job at idle priority can take as long as the whole run. */
+const JOB_LIMIT_S = bySize({small: 5000, full: 86_400});
+
+const {values, positionals} = parseArgs({
+	options: {resume: {type: 'boolean', default: false}},
+	allowPositionals: true,
+});
+const [scratch = '', tierName, ...patterns] = positionals;
+const tier = TIERS.find(name => name === tierName);
+if (tier === undefined) throw new Error('start this program with ./run-tests');
+// A selection must not discard the results that --resume needs, and a user cannot replace those of root.
+const directory = resolve(
+	`test-results${process.getuid?.() === 0 ? '' : '-user'}`,
+	patterns.length === 0 ? tier : `${tier}-selection`,
+);
+
+const say = (text: string): void => void process.stdout.write(`${text}\n`);
+
+const interruption = new AbortController();
+const {signal} = interruption;
+setMaxListeners(0, signal);
+for (const name of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(name, () => interruption.abort());
+process.stdout.on('error', () => interruption.abort());
+
+const runJobs = async (jobs: readonly Job[]): Promise<JobResult[]> => {
+	const earlier = openResults(directory, values.resume);
+	const results = jobs.flatMap(({name}) => earlier.get(name) ?? []);
+	if (values.resume)
+		say(
+			`— ${results.length} of ${jobs.length} jobs passed earlier, and are not repeated even if the code has changed`,
+		);
+	await runWithinCapacity(
+		jobs.filter(({name}) => !earlier.has(name)),
+		async job => {
+			if (signal.aborted) return;
+			const result = await runJob(job, {directory, limitS: JOB_LIMIT_S, signal, onTest: say});
+			saveResult(directory, result);
+			results.push(result);
+			say(
+				`${result.failed === 0 ? '✔' : `${result.details}\n✘`} ${job.name} (${Math.round(result.elapsedMs / 1000)} s; ${results.length} of ${jobs.length})`,
+			);
+		},
+	);
+	say(`— the logs are in ${directory}`);
+	return results;
+};
+
+const checkDocuments = (results: readonly JobResult[]): JobResult[] => {
+	const passed = new Set(results.filter(isComplete).flatMap(({files}) => files));
+	const outcomes = new Map(listRunnableFiles().map(file => [file, passed.has(file)]));
+	const checkTable = (path: string, needsNative: boolean): JobResult =>
+		toCheckResult(
+			`the tests that ${path} cites have passed`,
+			checkCitedTests(readFileSync(path, 'utf8'), outcomes, needsNative),
+		);
+	const paths = ['README.md', 'CHANGELOG.md', ...readdirSync('docs').map(name => `docs/${name}`)].filter(
+		path => path.endsWith('.md'),
+	);
+	const documents = new Map(paths.map(path => [path, readDocumentedCommands(path)]));
+	const executed = new Set(results.flatMap(result => result.executed));
+	return [
+		checkTable('docs/INVARIANTS.md', true),
+		checkTable('docs/GLUSTER.md', false),
+		toCheckResult(
+			'every documented command was executed',
+			checkExecutedCommands(documents, executed, Object.keys(NOT_RUN_VERBATIM)),
+		),
+	];
+};
+
+const runTier = async (): Promise<JobResult[]> => {
+	const limitation = await findLimitation();
+	const jobs = listJobs({
+		tier,
+		patterns,
+		isResumed: values.resume,
+		ability: limitation?.ability ?? 'cluster',
+		scratch,
+	});
+	// A mistyped pattern must not look like tests that passed.
+	const unmatched = patterns.filter(
+		pattern =>
+			listJobs({tier, patterns: [pattern], isResumed: false, ability: 'cluster', scratch}).length === 0,
+	);
+	if (unmatched.length > 0)
+		return [
+			toCheckResult(
+				'the selection',
+				unmatched.map(pattern => `no test file of the tier "${tier}" has "${pattern}" in its path`),
+			),
+		];
+	const omitted: JobResult[] = [];
+	if (limitation !== undefined && tier === 'quick') {
+		const text = `${limitation.ability === 'unit' ? 'all tests with mounts' : 'the test on three nodes'}, because ${limitation.reason}`;
+		say(`— skipping ${text}`);
+		omitted.push({...toCheckResult('native', []), passed: 0, skipped: [text]});
+	} else if (limitation !== undefined && jobs.some(({files}) => files?.[0]?.startsWith('native-tests/')))
+		return [
+			toCheckResult('the prerequisites', [
+				`cannot run native tests, because ${limitation.reason}`,
+				'Without arguments, ./run-tests runs what this machine allows.',
+			]),
+		];
+	// Otherwise a run that is interrupted before its crash cases would be resumed with those of an earlier run.
+	if (tier === 'soak' && patterns.length === 0 && !values.resume)
+		rmSync('crash-results.jsonl', {force: true});
+	const results = await runJobs(jobs);
+	if (signal.aborted)
+		return [...results, toCheckResult('the run', ['it was interrupted; add --resume to continue it'])];
+	const checks =
+		tier === 'all' || tier === 'soak'
+			? [
+					toCheckResult('no test was skipped', listSkipped(results)),
+					...(patterns.length === 0 ? checkDocuments(results) : []),
+				]
+			: [];
+	for (const {name} of checks.filter(isComplete)) say(`✔ ${name}`);
+	return [...results, ...checks, ...omitted];
+};
+
+const results = await runTier();
+for (const line of formatReport(results)) say(line);
+const sum = (key: 'passed' | 'failed'): number => results.reduce((total, result) => total + result[key], 0);
+writeFileSync(join(scratch, 'counts'), `${sum('passed')} ${sum('failed')} ${listSkipped(results).length}\n`);

@@ -1,0 +1,57 @@
+/** Formats the end of a test run. Pure. */
+import {type JobResult} from './job.ts';
+
+const SLOWEST_SHOWN = 10;
+/** CI may show only the end of the output, so one failure must not displace the others. */
+const DETAIL_LINES = 60;
+
+/** Whether every test of a job has run and passed. */
+export const isComplete = ({failed, skipped}: JobResult): boolean => failed === 0 && skipped.length === 0;
+
+/** Returns the result of a check that the runner has made itself. It passes if there are no problems. */
+export const toCheckResult = (name: string, problems: readonly string[]): JobResult => ({
+	name,
+	files: [],
+	executed: [],
+	elapsedMs: 0,
+	passed: Number(problems.length === 0),
+	failed: Number(problems.length > 0),
+	skipped: [],
+	details: problems.join('\n'),
+});
+
+/** Lists the skipped tests as `JOB: TITLE`. */
+export const listSkipped = (results: readonly JobResult[]): string[] =>
+	results.flatMap(({name, skipped}) => skipped.map(title => `${name}: ${title}`));
+
+/** Returns the lines about the slowest files, the failures and the skipped tests. */
+export const formatReport = (results: readonly JobResult[]): string[] => {
+	const section = (title: string, lines: readonly string[]): string[] =>
+		lines.length === 0 ? [] : [`— ${title}`, ...lines];
+	const timed = results.filter(({files}) => files.length === 1).toSorted((a, b) => b.elapsedMs - a.elapsedMs);
+	const failures = results.filter(({failed}) => failed > 0);
+	return [
+		...section(
+			'slowest files',
+			timed.length < 2
+				? []
+				: timed
+						.slice(0, SLOWEST_SHOWN)
+						.map(({name, elapsedMs}) => `${(elapsedMs / 1000).toFixed(0).padStart(6)} s  ${name}`),
+		),
+		...failures.flatMap(({name, details}) =>
+			section(
+				`failure of ${name}`,
+				details
+					.split('\n')
+					.filter(line => line.trim() !== '')
+					.slice(-DETAIL_LINES),
+			),
+		),
+		...section(
+			'failed',
+			failures.map(({name}) => `✘ ${name}`),
+		),
+		...section('skipped', listSkipped(results)),
+	];
+};
