@@ -37,7 +37,6 @@ const texts = [
 	...['docs', 'examples', 'findings', 'scripts', '.ci'].flatMap(folder => filesBelow(folder, /./)),
 	...topLevelFiles.map(path => ({path, text: readFileSync(join(root, path), 'utf8')})),
 ];
-const documents = texts.filter(({path}) => path.endsWith('.md') || path.startsWith('src/'));
 const product = sources.filter(({path}) => path.startsWith('src/'));
 const citingFiles = [
 	...texts.filter(({path}) => path !== 'test/unit/tidy.test.ts'),
@@ -71,7 +70,7 @@ const RULES: ReadonlyArray<readonly [string, Rule, readonly SourceFile[]]> = [
 		// The samples below contain comments.
 		sources.filter(({path}) => path !== 'test/unit/tidy.test.ts'),
 	],
-	['files that the docs name exist', missingPaths(exists), documents],
+	['files that the docs name exist', missingPaths(exists), [...markdown, ...product]],
 	['cited ADRs exist', missingAdrs(texts.map(({path}) => path)), citingFiles],
 	[
 		'cited GlusterFS defects exist',
