@@ -1,7 +1,7 @@
 /** One side of `npm run bench:leases`: three servers of one build, of which h1 writes and h2 reads. */
 import {DEFAULT_TIMING} from '../native-tests/support/size.ts';
 import {queryControl} from '../src/http/control-client.ts';
-import {Cluster, fetchStatus, ROOT} from '../native-tests/support/cluster.ts';
+import {Cluster, fetchStatus, ROOT, findPrivateMount} from '../native-tests/support/cluster.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
 import {repositoryPath} from '../native-tests/support/programs.ts';
 import {waitFor} from '../native-tests/support/wait-for.ts';
@@ -24,7 +24,7 @@ export interface Side {
 }
 
 /**
- * Starts the baseline's cluster and this build's, without the debug logging that tests use. They start at once, because
+ * Starts the baseline's cluster and this build's, with the timing of production. They start at once, because
  * hekafsd releases memory every two minutes and only processes of the same age are comparable.
  * @param baseline Absolute path of a built clone.
  */
@@ -56,7 +56,7 @@ export const prepareSide = async (cluster: Cluster, client: Client, files: numbe
 			what: `the mirror of ${host.name} is complete`,
 			intervalMs: 500,
 		});
-	const privateMount = `/run/hekafs/gen/${(await fetchStatus(reader)).gate.generation}`;
+	const privateMount = await findPrivateMount(reader);
 	// A path through the mount's root would itself cause a request, so the profile is reached through the working
 	// directory of a process. That process ends with the lab.
 	const script =

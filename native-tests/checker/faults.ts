@@ -8,7 +8,6 @@ import {freezeDisk, makeDiskFail, makeDiskReadOnly, slowDownDisk} from '../suppo
 import {type Host} from '../support/lab-host.ts';
 import {flapLink, loseSomePackets} from '../support/link-faults.ts';
 import {cutPower, fillDisk, freeDiskSpace} from '../support/loop-disk.ts';
-import {bySize} from '../support/size.ts';
 import {becomesTrue, createControlFile, servesFrom} from './client-control.ts';
 import {damageReplica} from './damaged-replica.ts';
 import {blocksWrites, dropsPackets, failsToWrite, receivesNothing} from './fault-effects.ts';
@@ -26,7 +25,7 @@ const LONG_HOLD = {fromMs: 4000, extraMs: 12_000} as const;
 const HEALTHY_WAIT_MS = 120_000;
 /** Added to the duration of disk and link faults, so that some last long enough for the server to withdraw. */
 const DISK_EXTRA_MS = 3000;
-const LINK_EXTRA_MS = bySize({small: 0, full: 20_000});
+const LINK_EXTRA_MS = 20_000;
 /** How long a reader keeps reading continuously after SIGCONT. */
 const READ_AFTER_RESUME_MS = 1000;
 

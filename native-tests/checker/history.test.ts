@@ -11,6 +11,7 @@ const SEED = 13;
 const SIZE = bySize({
 	small: {
 		durationMs: 0,
+		files: 0,
 		faults: [
 			'kill -9 of the brick',
 			'SIGSTOP of the mount',

@@ -22,7 +22,7 @@ import {FAULTS} from './faults.ts';
 import {DIRECTORIES, type Histories, readHistory, type Tree} from './history.ts';
 import {type Restart} from './register-reads.ts';
 import {findViolations} from './violations.ts';
-import {FILES, readClockUs} from './workload.ts';
+import {CYCLE_MS, FILES, readClockUs} from './workload.ts';
 
 const NODES = 4;
 const SERVERS = 3;
@@ -56,6 +56,8 @@ export interface CheckOptions {
 	readonly durationMs: number;
 	/** Names in `FAULTS`; default: all. */
 	readonly faults?: readonly string[] | undefined;
+	/** Extra files in the tree. Default: enough for a joining server to copy a brick. */
+	readonly files?: number;
 	readonly onEvent: (text: string) => void;
 	/** Directory for diagnostics if the run fails. */
 	readonly evidence?: string;
@@ -148,11 +150,16 @@ class CheckerRun {
 
 	/** Reads from the mirrors as the faults have left them, and continues until the run has reached its minimums. */
 	async reachMinimums(): Promise<void> {
-		do await readUnderLeases(this.#hosts, this.#quietPeriods++);
-		while (
-			!this.#isOverdue &&
-			listShortfalls(await this.measureCoverage(), this.#options.durationMs).length > 0
-		);
+		for (;;) {
+			await readUnderLeases(this.#hosts, this.#quietPeriods++);
+			if (
+				this.#isOverdue ||
+				listShortfalls(await this.measureCoverage(), this.#options.durationMs).length === 0
+			)
+				return;
+			// The normal workload supplies writes and uncached reads.
+			await delay(CYCLE_MS);
+		}
 	}
 
 	async startClients(host: Host): Promise<void> {
@@ -297,7 +304,7 @@ const waitUntilHealthy = async (cluster: Cluster, host: Host): Promise<void> => 
 const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<CheckResult> => {
 	const {hosts} = cluster.lab;
 	await hosts[0]!.run(['mkdir', ...DIRECTORIES.map(name => `${ROOT}/${name}`)]);
-	await createFillerFiles(hosts[0]!, SEEDED_FILES);
+	await createFillerFiles(hosts[0]!, options.files ?? SEEDED_FILES);
 	// A node that lost quorum before mirroring the directories would legitimately return ENOENT for them.
 	const mirrorPaths = DIRECTORIES.map(name => `/var/lib/hekafs/copy/tree/${name}`);
 	for (const host of hosts)

@@ -32,6 +32,7 @@ const DOCUMENTED = {
 			.filter(command => /^flock .* \+ 1 >/.test(command)),
 	'hekafs(7)': () => [`sh -c '${LOCKED_UPDATE.join('\n')}'`],
 };
+const UPDATES_TIMEOUT_MS = bySize({small: 240_000, full: 1_800_000});
 const DOCUMENTED_ROUNDS = bySize({small: 3, full: 10});
 
 /** Reads a file, waits for /run/go, then reads it again under a lock through the same descriptor. */
@@ -65,7 +66,11 @@ nativeTest([...LAB, 'gluster'], 'a lock holder reads what the previous holder wr
 	const cluster = await threeNodes(t);
 	const hosts = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	const shell = async (line: string): Promise<string[]> =>
-		Promise.all(hosts.map(async host => host.shell(`cd ${ROOT}/locked && ${line}`)));
+		Promise.all(
+			hosts.map(async host =>
+				host.shell(`cd ${ROOT}/locked && ${line}`, [], {timeoutMs: UPDATES_TIMEOUT_MS}),
+			),
+		);
 	await hosts[0]!.run(['mkdir', `${ROOT}/locked`, `${ROOT}/tenants/acme`]);
 	for (const [method, {rounds, change}] of Object.entries(METHODS)) {
 		await hosts[0]!.shell(`cd ${ROOT}/locked && echo 0 >counter && touch lock`);

@@ -15,9 +15,10 @@ import {updateReliabilityTables} from './reliability.ts';
 import {ResultFile, summarise} from './results.ts';
 import {formatResult, runSeries} from './series.ts';
 
-const USAGE = `Usage: npm run test:crash -- [--continue] [--labs N] [--files N] [--seed N] [--minutes N] [--only CHANGE,...] [--step KIND,...] [--fault NAME] [--no-report]
+const USAGE = `Usage: npm run test:crash -- [--continue] [--results FILE] [--labs N] [--files N] [--seed N] [--minutes N] [--only CHANGE,...] [--step KIND,...] [--fault NAME] [--no-report]
 
   --continue    skip cases that passed in earlier runs, and report all runs together
+  --results F   where --continue finds them (default: crash-results.jsonl in the clone)
   --labs N      number of concurrent clusters; a case mostly waits (default: 2)
   --files N     extra files in the tree; 0 makes self-heal fill new bricks instead of a copy (default: ${SEEDED_FILES})
   --seed N      seed for the order of cases and the choice of victims (default: random, and printed)
@@ -30,6 +31,7 @@ const RESULTS = join(repositoryPath, 'crash-results.jsonl');
 const {values} = parseArgs({
 	options: {
 		continue: {type: 'boolean'},
+		results: {type: 'string', default: RESULTS},
 		labs: {type: 'string'},
 		files: {type: 'string', default: String(SEEDED_FILES)},
 		seed: {type: 'string'},
@@ -62,7 +64,7 @@ const writeReport = (all: readonly Case[], file: ResultFile): void => {
 
 /** Runs the selected cases and returns the number of failures. */
 const runAllCases = async (seed: number, untilMs: number): Promise<number> => {
-	const file = new ResultFile(RESULTS, values.continue === true);
+	const file = new ResultFile(values.results, values.continue === true);
 	const done = new Set(
 		file
 			.read()

@@ -12,6 +12,7 @@ import {waitFor} from '../support/wait-for.ts';
 import {type Case, type Fault} from './cases.ts';
 import {findCommonSet, type CrashLab, readFileLines, PAUSE_DIRECTORY} from './crash-lab.ts';
 import {findLedgerViolations, readLedger} from './ledger.ts';
+import {PLANS} from './plans.ts';
 
 export interface Result {
 	readonly tried: Case;
@@ -259,6 +260,13 @@ export const runCase = async (
 	await acting.writeFile(`${PAUSE_DIRECTORY}/at`, `${at}\n`);
 	const command = acting.hfs([tried.change === 'retire' ? 'retire' : 'serve'], {timeoutMs: COMMAND_LIMIT_MS});
 	await waitForPause(acting, at, command);
+	// Cast: keyring changes have their own function.
+	const steps = PLANS[tried.change as keyof typeof PLANS];
+	const position = Math.min(tried.point, steps.length);
+	// Pause points are numbered, so a plan that differs from the enumerated one would leave steps untested.
+	await lab.cluster
+		.daemon(acting)
+		.waitForOutput(new RegExp(`step ${position} of ${steps.length}, ${steps[position - 1]!}:`));
 	const others = lab.hosts.filter(host => host !== acting);
 	const wasInjected = await injectFault(
 		lab,

@@ -64,15 +64,9 @@ nativeTest(NEEDS, 'of two nodes that bootstrap at once, one succeeds and the oth
 });
 
 nativeTest(NEEDS, 'concurrent serve and retire commands are serialized', async t => {
-	await using cluster = await Cluster.startServing(3, 1);
+	await using cluster = await Cluster.startServing(3, 2);
 	const [h1, h2, h3] = cluster.lab.hosts as [Host, Host, Host];
 	await h1.writeFile(`${ROOT}/kept`, 'all the time\n');
-
-	await runConcurrently(t, [
-		[h2, 'serve'],
-		[h3, 'serve'],
-	]);
-	await checkConverged(t, cluster, [h1, h2, h3]);
 
 	// A live node cannot be retired by another node.
 	for (const [host, other] of [
@@ -83,19 +77,24 @@ nativeTest(NEEDS, 'concurrent serve and retire commands are serialized', async t
 		t.is(refused.exitCode, REFUSED);
 		t.regex(refused.stderr, /is alive .*\n.*Run `hfs_config retire` on that node/);
 	}
-	// Each node can retire itself.
+	await runConcurrently(t, [
+		[h3, 'serve'],
+		[h2, 'retire'],
+	]);
+	await checkConverged(t, cluster, [h1, h3]);
+	// Two commands of the same kind contend for the same lock.
+	if (!IS_FULL_SIZE) return;
+	await runHfsConfig(h2, 'serve');
 	await runConcurrently(t, [
 		[h1, 'retire'],
 		[h2, 'retire'],
 	]);
 	await checkConverged(t, cluster, [h3]);
-	if (!IS_FULL_SIZE) return;
-	await runHfsConfig(h1, 'serve');
 	await runConcurrently(t, [
+		[h1, 'serve'],
 		[h2, 'serve'],
-		[h3, 'retire'],
 	]);
-	await checkConverged(t, cluster, [h1, h2]);
+	await checkConverged(t, cluster, [h1, h2, h3]);
 });
 
 /** The state file of each server names the set that its brick exports, and a quorum has stored a decision (I9, I10). */

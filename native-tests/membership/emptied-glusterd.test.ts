@@ -22,7 +22,7 @@ const serverAndClient = sharedCluster(2, 1);
 /** @param retained A name in the directory that is not removed. */
 const emptyGlusterd = async (host: Host, retained = 'nothing'): Promise<void> => {
 	await host.shell(
-		'pid=$(cat /run/glusterd.pid); kill -9 $pid; tail --pid=$pid -f /dev/null; find /var/lib/glusterd -mindepth 1 ! -name "$1" -delete',
+		'pid=$(cat /run/glusterd.pid); kill -9 $pid; tail --pid=$pid -f /dev/null; find /var/lib/glusterd -mindepth 1 ! -path "/var/lib/glusterd/$1" -delete',
 		[retained],
 	);
 	await host.startGlusterd();

@@ -12,7 +12,7 @@ const BRICKS = '/var/lib/hekafs/bricks';
 
 nativeTest(
 	NEEDS,
-	'a node with a lost or damaged brick stays usable, and serve --rebuild replaces the brick',
+	'a node with a lost brick stays usable, and serve --rebuild replaces the brick',
 	async t => {
 		await using cluster = await Cluster.startServing(3);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];

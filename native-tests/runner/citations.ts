@@ -16,6 +16,7 @@ export const checkCitedTests = (
 	if (rows.length === 0) return ['no table has rows with an ID'];
 	return rows.flatMap(([, id, cell]) => {
 		const cited = [...cell!.matchAll(/`((?:native-tests|test)\/[^`]*)`/g)].map(([, path]) => path!);
+		if (cited.length === 0) return `${id!} cites no test`;
 		if (needsNative && !cited.some(path => path.startsWith('native-tests/')))
 			return `${id!} cites no native test`;
 		return cited.flatMap(path => {

@@ -65,6 +65,10 @@ export interface JobOptions {
 	readonly onTest: (line: string) => void;
 }
 
+/** Returns the path of a job's files in the directory of results, without a suffix. */
+export const locateJobFiles = (directory: string, name: string): string =>
+	join(directory, name.replaceAll(/\W+/g, '-'));
+
 /** How long the output of a job may stay open after its exit, which happens if it leaves a process behind. */
 const DRAIN_MS = 5000;
 
@@ -73,7 +77,7 @@ export const runJob = async (
 	{name, argv, env, files}: Job,
 	{directory, limitS, signal, onTest}: JobOptions,
 ): Promise<JobResult> => {
-	const base = join(directory, name.replaceAll(/\W+/g, '-'));
+	const base = locateJobFiles(directory, name);
 	const [logFile, executedFile] = [`${base}.log`, `${base}.executed`];
 	writeFileSync(logFile, '');
 	rmSync(executedFile, {force: true});

@@ -44,11 +44,21 @@ const PROBES: ReadonlyArray<readonly [script: string, ability: Limitation['abili
 	],
 ];
 
-/** Returns the first limitation, or undefined if the machine can run a cluster. Takes a fraction of a second. */
-export const findLimitation = async (): Promise<Limitation | undefined> => {
+/** What the tests of faults and of the package need in addition. */
+const FURTHER_PROBES: typeof PROBES = [
+	[
+		'stat -f -c %T . | grep -qE "^(ext|xfs)"',
+		'mount',
+		'the temporary directory is not on ext4 or XFS. Set TMPDIR to a directory that is.',
+	],
+	['losetup --find', 'mount', 'there are no loop devices. Load the module loop.'],
+];
+
+/** Returns the first limitation, or undefined if the machine can run these tests. Takes a fraction of a second. */
+export const findLimitation = async (tests: 'smoke' | 'all'): Promise<Limitation | undefined> => {
 	const cwd = await mkdtemp(join(tmpdir(), 'hekafs-probe-'));
 	try {
-		for (const [script, ability, reason] of PROBES)
+		for (const [script, ability, reason] of tests === 'all' ? [...PROBES, ...FURTHER_PROBES] : PROBES)
 			if ((await runCommand([], ['sh', '-c', script], {cwd})).exitCode !== 0) return {ability, reason};
 		return undefined;
 	} finally {

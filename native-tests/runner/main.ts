@@ -3,7 +3,7 @@
  * Writes the numbers of passed, failed and skipped tests to SCRATCH/counts.
  */
 import {setMaxListeners} from 'node:events';
-import {readdirSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
+import {readdirSync, readFileSync, writeFileSync} from 'node:fs';
 import {join, resolve} from 'node:path';
 import {parseArgs} from 'node:util';
 import {readDocumentedCommands} from '../support/documented.ts';
@@ -12,12 +12,12 @@ import {checkCitedTests, checkExecutedCommands, NOT_RUN_VERBATIM} from './citati
 import {type Job, type JobResult, runJob} from './job.ts';
 import {findLimitation} from './machine.ts';
 import {formatReport, isComplete, listSkipped, toCheckResult} from './report.ts';
-import {openResults, saveResult} from './result-store.ts';
+import {listEarlierFailures, openResults, saveResult} from './result-store.ts';
 import {runWithinCapacity} from './schedule.ts';
 import {listJobs, listRunnableFiles, TIERS} from './tiers.ts';
 
-/** Only ends a job that hangs. A job at idle priority can take as long as the whole run. */
-const JOB_LIMIT_S = bySize({small: 5000, full: 86_400});
+/** Only ends a job that hangs. A job without load runs at idle priority, and may take three times as long. */
+const JOB_LIMIT_S = bySize({small: 1500, full: 86_400});
 
 const {values, positionals} = parseArgs({
 	options: {resume: {type: 'boolean', default: false}},
@@ -51,7 +51,14 @@ const runJobs = async (jobs: readonly Job[]): Promise<JobResult[]> => {
 		jobs.filter(({name}) => !earlier.has(name)),
 		async job => {
 			if (signal.aborted) return;
-			const result = await runJob(job, {directory, limitS: JOB_LIMIT_S, signal, onTest: say});
+			const result = await runJob(job, {
+				directory,
+				limitS: JOB_LIMIT_S * (job.load === 0 ? 3 : 1),
+				signal,
+				onTest: say,
+			});
+			// An interruption is no failure of the job.
+			if (interruption.signal.aborted) return;
 			saveResult(directory, result);
 			results.push(result);
 			say(
@@ -60,6 +67,7 @@ const runJobs = async (jobs: readonly Job[]): Promise<JobResult[]> => {
 		},
 	);
 	say(`— the logs are in ${directory}`);
+	for (const name of listEarlierFailures(directory)) say(`— failed before the run was resumed: see ${name}`);
 	return results;
 };
 
@@ -87,18 +95,17 @@ const checkDocuments = (results: readonly JobResult[]): JobResult[] => {
 };
 
 const runTier = async (): Promise<JobResult[]> => {
-	const limitation = await findLimitation();
+	const limitation = await findLimitation(tier === 'quick' ? 'smoke' : 'all');
 	const jobs = listJobs({
 		tier,
 		patterns,
-		isResumed: values.resume,
+		directory,
 		ability: limitation?.ability ?? 'cluster',
 		scratch,
 	});
 	// A mistyped pattern must not look like tests that passed.
 	const unmatched = patterns.filter(
-		pattern =>
-			listJobs({tier, patterns: [pattern], isResumed: false, ability: 'cluster', scratch}).length === 0,
+		pattern => listJobs({tier, patterns: [pattern], directory, ability: 'cluster', scratch}).length === 0,
 	);
 	if (unmatched.length > 0)
 		return [
@@ -112,16 +119,17 @@ const runTier = async (): Promise<JobResult[]> => {
 		const text = `${limitation.ability === 'unit' ? 'all tests with mounts' : 'the test on three nodes'}, because ${limitation.reason}`;
 		say(`— skipping ${text}`);
 		omitted.push({...toCheckResult('native', []), passed: 0, skipped: [text]});
-	} else if (limitation !== undefined && jobs.some(({files}) => files?.[0]?.startsWith('native-tests/')))
+	} else if (
+		limitation !== undefined &&
+		(limitation.ability === 'unit' || patterns.length === 0) &&
+		jobs.some(({files}) => files?.[0]?.startsWith('native-tests/'))
+	)
 		return [
 			toCheckResult('the prerequisites', [
 				`cannot run native tests, because ${limitation.reason}`,
 				'Without arguments, ./run-tests runs what this machine allows.',
 			]),
 		];
-	// Otherwise a run that is interrupted before its crash cases would be resumed with those of an earlier run.
-	if (tier === 'soak' && patterns.length === 0 && !values.resume)
-		rmSync('crash-results.jsonl', {force: true});
 	const results = await runJobs(jobs);
 	if (signal.aborted)
 		return [...results, toCheckResult('the run', ['it was interrupted; add --resume to continue it'])];

@@ -10,7 +10,7 @@ import {runOrThrow} from '../support/run-command.ts';
 import {checkCitedTests, checkExecutedCommands} from './citations.ts';
 import {type JobResult, runJob} from './job.ts';
 import {toCheckResult} from './report.ts';
-import {openResults, saveResult} from './result-store.ts';
+import {listEarlierFailures, openResults, saveResult} from './result-store.ts';
 import {CAPACITY, runWithinCapacity} from './schedule.ts';
 
 const createDirectory = (t: ExecutionContext): string => {
@@ -65,6 +65,7 @@ test('a resumed run repeats the jobs that failed or skipped a test, and a new ru
 	saveResult(directory, toCheckResult('a/failed', ['why']));
 	saveResult(directory, {...toCheckResult('a/skipped', []), skipped: ['title']});
 	t.deepEqual([...openResults(directory, true).keys()], ['a/passed']);
+	t.deepEqual(listEarlierFailures(directory), ['a-failed.failed']);
 	t.is(openResults(directory, false).size, 0);
 });
 
@@ -105,7 +106,7 @@ for (const [what, prefix, expected] of [
 	['CAP_NET_ADMIN', ['setpriv', '--bounding-set=-net_admin', '--inh-caps=-all'], /^mount network/],
 ] as const)
 	nativeTest([...LAB, 'fuse'], `names the cause on a machine without ${what}`, async t => {
-		const script = `import('${import.meta.resolve('./machine.js')}').then(m => m.findLimitation()).then(l => console.log(l.ability, l.reason))`;
+		const script = `import('${import.meta.resolve('./machine.js')}').then(m => m.findLimitation('all')).then(l => console.log(l.ability, l.reason))`;
 		t.regex(
 			await runOrThrow([], [...prefix, process.execPath, '-e', script], {env: {TMPDIR: '/tmp'}}),
 			expected,

@@ -112,7 +112,8 @@ export interface Selection {
 	readonly tier: Tier;
 	/** Only test files whose path contains one of these run. Empty selects the whole tier. */
 	readonly patterns: readonly string[];
-	readonly isResumed: boolean;
+	/** The run's results. It is empty unless the run is resumed. */
+	readonly directory: string;
 	/** The most that this machine can run. Only the quick tier adapts to it. */
 	readonly ability: 'cluster' | 'mount' | 'unit';
 	/** A temporary directory that lasts for the run. */
@@ -120,7 +121,7 @@ export interface Selection {
 }
 
 /** Returns the selected jobs, in the order in which they should start. */
-export const listJobs = ({tier, patterns, isResumed, ability, scratch}: Selection): Job[] => {
+export const listJobs = ({tier, patterns, directory, ability, scratch}: Selection): Job[] => {
 	const isWhole = patterns.length === 0;
 	const isSelected = (path: string): boolean => isWhole || patterns.some(pattern => path.includes(pattern));
 	const files = listRunnableFiles().filter(isSelected);
@@ -166,7 +167,13 @@ export const listJobs = ({tier, patterns, isResumed, ability, scratch}: Selectio
 	const all = [...lint, ...unit, ...schedules, ...native, ...(isWhole ? otherGluster.map(onNode24) : [])];
 	const crashes = {
 		name: 'all crash cases',
-		argv: ['node', 'dist/native-tests/crash/main.js', '--no-report', ...(isResumed ? ['--continue'] : [])],
+		argv: [
+			'node',
+			'dist/native-tests/crash/main.js',
+			'--no-report',
+			'--continue',
+			`--results=${directory}/crash-cases.jsonl`,
+		],
 		load: CAPACITY,
 	};
 	const jobs: Record<Tier, readonly Job[]> = {

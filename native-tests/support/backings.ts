@@ -1,10 +1,11 @@
-/** Runs tests of file operations over a local directory, and on three config servers with their real hekafsd. */
+/** Runs tests of file operations over a local directory, and on config servers with their real hekafsd. */
 import {type ExecutionContext} from 'ava';
 import {findPrivateMount, ROOT, Cluster} from './cluster.ts';
 import {type OverlayShell, createOverlayShell} from './overlay-shell.ts';
 import {withOverlay} from './overlay-under-test.ts';
 import {nativeTest, LAB} from './requirements.ts';
 import {sharedCluster} from './shared-cluster.ts';
+import {bySize} from './size.ts';
 
 /** One empty directory of a cluster. The shell runs on h1, where `$B` is that directory in the private mount. */
 export interface ClusterDirectory extends OverlayShell {
@@ -14,15 +15,18 @@ export interface ClusterDirectory extends OverlayShell {
 }
 
 const threeServers = sharedCluster(3);
+/** Calls from one node take the same paths with two replicas, for two thirds of the CPU time. */
+const replicated = bySize({small: sharedCluster(2), full: threeServers});
 let directories = 0;
 
-/** Registers a test on the cluster that the tests of a file share. */
+/** Registers a test on a cluster that the tests of a file share, by default three servers. */
 export const testOverGluster = (
 	title: string,
 	body: (t: ExecutionContext, target: ClusterDirectory) => Promise<void>,
+	getCluster = threeServers,
 ): void => {
 	nativeTest([...LAB, 'gluster'], `GlusterFS: ${title}`, async t => {
-		const cluster = await threeServers(t);
+		const cluster = await getCluster(t);
 		const h1 = cluster.host(1);
 		const name = `t${++directories}`;
 		const directory = `${ROOT}/${name}`;
@@ -37,7 +41,7 @@ export const testOverGluster = (
 	});
 };
 
-/** Registers a test twice: over a fresh local directory, and as `testOverGluster` does. */
+/** Registers a test twice: over a fresh local directory, and on a cluster. */
 export const testOverEachBacking = (
 	title: string,
 	body: (t: ExecutionContext, shell: OverlayShell, kind: 'local' | 'GlusterFS') => Promise<void>,
@@ -45,5 +49,5 @@ export const testOverEachBacking = (
 	nativeTest(['root', 'fuse'], `local: ${title}`, async t =>
 		withOverlay(t, async overlay => body(t, overlay, 'local')),
 	);
-	testOverGluster(title, async (t, shell) => body(t, shell, 'GlusterFS'));
+	testOverGluster(title, async (t, shell) => body(t, shell, 'GlusterFS'), replicated);
 };

@@ -1,5 +1,6 @@
 /** A lab cluster with real glusterd and hekafsd processes, and helpers to query its state. */
 import {existsSync} from 'node:fs';
+import {resolve} from 'node:path';
 import {queryControl} from '../../src/http/control-client.ts';
 import {parseReport} from '../../src/membership/report.ts';
 import {saveImage, restoreImage, locateImage} from './cluster-image.ts';
@@ -7,6 +8,7 @@ import {stopHekafsd} from './host-daemons.ts';
 import {type HostProcess} from './host-process.ts';
 import {type Host} from './lab-host.ts';
 import {Lab, type LabOptions} from './lab.ts';
+import {repositoryPath} from './programs.ts';
 import {TEST_TIMING} from './size.ts';
 import {DEFAULT_TIMEOUT_MS, waitFor} from './wait-for.ts';
 
@@ -197,7 +199,10 @@ export class Cluster implements AsyncDisposable {
 	static async startServing(count: number, servers = count, options: ClusterOptions = {}): Promise<Cluster> {
 		// A single node bootstraps as fast as it boots.
 		const isFresh =
-			count === 1 || options.isFresh === true || (options.glusterd ?? options.build) !== undefined;
+			count === 1 ||
+			options.isFresh === true ||
+			options.glusterd !== undefined ||
+			resolve(options.build ?? repositoryPath) !== resolve(repositoryPath);
 		const image = isFresh ? undefined : locateImage(count, servers);
 		if (image === undefined) return Cluster.#bootstrapCluster(count, servers, options);
 		if (!existsSync(image)) await Cluster.#createImage(image, count, servers);

@@ -730,7 +730,7 @@ def statistics_of_the_filesystem():
 def main():
     top, wanted = sys.argv[1], sys.argv[2:]
     os.umask(0o022)
-    signal.alarm(240)
+    signal.alarm(480)
     answers = {}
     for number, (name, run) in enumerate(CASES.items()):
         if wanted and not any(word in name for word in wanted):

@@ -20,7 +20,7 @@ export const RECOVERY_STEPS = {
 } as const;
 export type RecoveryStep = (typeof RECOVERY_STEPS)[keyof typeof RECOVERY_STEPS][number];
 
-/** The crash tests enumerate the lists above and the steps of each plan, so a point that compiles is also tested. */
+/** The crash tests enumerate the lists above and the steps of each plan. */
 export type PausePoint =
 	| `${'before' | 'after'}:${string}`
 	| (typeof KEYRING_POINTS)[keyof typeof KEYRING_POINTS][number]

@@ -3,6 +3,7 @@
  * before and after each of its calls. Within a minute of restarting, there must be a single set and no lost data.
  */
 import test from 'ava';
+import {bySize} from '../../native-tests/support/size.ts';
 import {
 	prepareScenario,
 	countCalls,
@@ -15,7 +16,7 @@ import {CONVERGENCE_LIMIT_MS, type SimulatedRun} from '../support/simulated-run.
 const SEED = Number(process.env['HEKAFS_SEED'] ?? 20_260_101);
 
 /** Only every STRIDE-th call is a crash point. HEKAFS_CRASH_STRIDE=1 tests all of them. */
-const STRIDE = Number(process.env['HEKAFS_CRASH_STRIDE'] ?? 10);
+const STRIDE = Number(process.env['HEKAFS_CRASH_STRIDE'] ?? bySize({small: 10, full: 1}));
 
 /** Waits for recovery. A dead server does not leave the set automatically, so the operator repeats its retirement. */
 const finishAfterCrash = async (run: SimulatedRun, change: CrashScenario): Promise<void> => {
@@ -29,6 +30,7 @@ const finishAfterCrash = async (run: SimulatedRun, change: CrashScenario): Promi
 
 for (const [c, change] of CRASH_SCENARIOS.entries()) {
 	test(`${change.title}: is completed or rolled back after a crash at any point`, async t => {
+		t.timeout(600_000);
 		const calls = await countCalls(change, SEED);
 		t.true(calls > 5, `${calls} calls`);
 		for (let index = c % STRIDE; index <= calls; index += STRIDE) {
