@@ -13,6 +13,8 @@ boot() {
 		group=$top/$(tr / - <<<"${work#/}")
 		mkdir "$group"
 		groups+=("$group")
+		# With autogroup scheduling, each daemon of another test would get as much CPU time as this whole machine.
+		for file in cpu.shares:10240 cpu.weight:1000; do [ ! -e "$group/${file%:*}" ] || echo "${file#*:}" >"$group/${file%:*}"; done
 		# A new cpuset cgroup has no CPUs and accepts no process.
 		for file in cpuset.cpus cpuset.mems; do [ ! -e "$group/$file" ] || cat "$top/$file" >"$group/$file"; done
 	done < <(awk '{for (i = 7; $i != "-"; i++); if ($(i + 1) ~ /^cgroup2?$/) print $5}' /proc/self/mountinfo)

@@ -113,6 +113,16 @@ nativeTest(NEEDS, 'reports the changes that a crashed node has not recorded, and
 	t.is(refused.exitCode, 3, refused.stdout + refused.stderr);
 	t.regex(refused.stdout, /^inexact \(any path\): h2 stopped/m);
 	t.is(await sh(server, 'cat "$1"/masked'), '3\n');
+	await waitFor(
+		async () =>
+			(await sh(server, 'cat "$1"/masked >/dev/null; ls /var/lib/hekafs/bricks/*/.hekafs/writers')) === '',
+		{
+			what: 'the announcement is removed',
+		},
+	);
+	const later = await server.hfs(['restore', ROOT, '--at', lost.at, '--yes']);
+	t.regex(later.stdout, /^inexact \(any path\): h2 stopped/m, 'the gap outlasts the announcement');
+
 	await cluster.start(client);
 	await waitForSentinel(client, 'healthy', true);
 	const after = await waitFor(
@@ -122,14 +132,7 @@ nativeTest(NEEDS, 'reports the changes that a crashed node has not recorded, and
 		},
 		{what: 'a scan has repaired the history'},
 	);
-	await waitFor(
-		async () =>
-			(await sh(server, 'cat "$1"/masked >/dev/null; ls /var/lib/hekafs/bricks/*/.hekafs/writers')) === '',
-		{
-			what: 'the announcement is removed',
-		},
-	);
-	t.is((await server.hfs(['diff', ROOT, '--at', lost.at])).exitCode, 3, 'the gap outlasts the announcement');
+	t.is((await server.hfs(['diff', ROOT, '--at', lost.at])).exitCode, 3, 'the gap outlasts the scan');
 	for (const {at, tree} of [before, after]) {
 		await restore(client, at);
 		t.is(await sh(server, LIST_TREE), tree);

@@ -74,6 +74,12 @@ const listTestFiles = (): string[] =>
 export const listRunnableFiles = (): string[] =>
 	listTestFiles().filter(file => IS_FULL_SIZE || !SOAK_FILES.test(file));
 
+/** Long files start first, or they would end the run alone. They are the large ones, and those that call long scripts. */
+const estimateLength = (file: string): number =>
+	/\/(commands\/(ansible|bench|package)|overlay\/posix)\./.test(file)
+		? Number.MAX_SAFE_INTEGER
+		: statSync(file).size;
+
 const toCompiled = (file: string): string => `dist/${file.replace(/\.ts$/, '.js')}`;
 
 /** Unit tests wait for half of their time, so it takes three files to keep two CPUs busy. */
@@ -126,10 +132,9 @@ export const listJobs = ({tier, patterns, directory, ability, scratch}: Selectio
 	const isSelected = (path: string): boolean => isWhole || patterns.some(pattern => path.includes(pattern));
 	const files = listRunnableFiles().filter(isSelected);
 	const unitFiles = files.filter(file => file.startsWith('test/'));
-	// Large files tend to run longest, and would otherwise end the run alone.
 	const nativeFiles = files
 		.filter(file => file.startsWith('native-tests/'))
-		.toSorted((a, b) => statSync(b).size - statSync(a).size);
+		.toSorted((a, b) => estimateLength(b) - estimateLength(a));
 	const nativeJobs = (sample = /./): Job[] =>
 		nativeFiles.filter(file => sample.test(file)).map(createNativeJob);
 
