@@ -6,12 +6,13 @@
 import {crc32} from 'node:zlib';
 import {cstring} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
+import {isRootWith} from '../posix/capabilities.ts';
 import {STATX, S_IFMT, S_IFDIR} from '../posix/statx.ts';
 import {getxattr, type Xattr} from '../posix/xattr.ts';
 import {assumeBytePath} from '../util/byte-path.ts';
 
-/** Only root may use `trusted.`, but tmpfs supports no other namespace before Linux 6.6. */
-const NAMESPACE = process.getuid?.() === 0 ? 'trusted' : 'user';
+/** `trusted.` needs CAP_SYS_ADMIN, but tmpfs supports no other namespace before Linux 6.6. */
+const NAMESPACE = isRootWith('CAP_SYS_ADMIN') ? 'trusted' : 'user';
 /** Matches both of the following, as a shell pattern. */
 export const XATTR_PATTERN = `${NAMESPACE}.hekafs.*`;
 export const RECORD_XATTR = cstring(`${NAMESPACE}.hekafs.file`);

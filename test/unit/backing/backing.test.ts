@@ -27,6 +27,7 @@ import {
 	openBacking,
 	type Backing,
 } from '../../../src/backing/backing.ts';
+import {testWith} from '../../support/privileged.ts';
 
 const T = {timeoutMs: 30_000};
 
@@ -172,7 +173,8 @@ test('removes and renames files, and reports attributes and free space', async t
 	t.true(space.totalBytes >= space.availableBytes && space.totalBytes > 0);
 });
 
-test('renames only to a free name, and resumes an interrupted rename', async t => {
+// Only root can write into the reserved directory, which has mode 0.
+testWith('root')('renames only to a free name, and resumes an interrupted rename', async t => {
 	const {root, backing} = await setUp(t);
 	const at = (...names: string[]): string => join(root, ...names);
 	await mkdir(at('s', 'd'), {recursive: true});

@@ -15,9 +15,10 @@ import {cstring} from '../../../src/posix/libc.ts';
 import {getxattr, setxattr} from '../../../src/posix/xattr.ts';
 import {until} from '../../support/scratch-mirror.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
+import {testWith} from '../../support/privileged.ts';
 
 /** Only root can use `trusted.` attributes. */
-const asRoot = process.getuid?.() === 0 ? test : test.skip;
+const asRoot = testWith('CAP_SYS_ADMIN');
 
 const JOINING = clientName(uuidOf(2));
 const BLAME = cstring(`trusted.afr.${JOINING}`);

@@ -12,6 +12,7 @@ import {
 	stopProcess,
 } from '../../../src/gluster/process.ts';
 import {parseStartTicks} from '../../../src/posix/process-status.ts';
+import {testWith} from '../../support/privileged.ts';
 
 test('accepts only one plausible number in a pid file', t => {
 	t.is(parsePid('4711\n'), 4711);
@@ -76,7 +77,7 @@ test('ignores a process whose pid file path is not normalized', async t => {
 });
 
 /** Only root can start a process as another user. */
-const asRoot = process.geteuid?.() === 0 ? test : test.skip;
+const asRoot = testWith('root');
 
 asRoot('ignores a process of another user', async t => {
 	const other = await spawnFakeGlusterfs(t, {uid: 65_534});

@@ -4,17 +4,17 @@ import {once} from 'node:events';
 import fs from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
-import test from 'ava';
 import {type Caller} from '../../../src/fuse/filesystem.ts';
 import {asCaller} from '../../../src/overlay/as-caller.ts';
 import {setThreadGroups} from '../../../src/posix/credentials.ts';
 import {Errno} from '../../../src/posix/errno.ts';
 import {cstring} from '../../../src/posix/libc.ts';
 import {mkdirat} from '../../../src/posix/names.ts';
+import {testWith} from '../../support/privileged.ts';
 
 const [USER, GROUP] = [1234, 4711];
 /** Only root can switch its filesystem IDs. */
-const asRoot = process.getuid?.() === 0 ? test : test.skip;
+const asRoot = testWith('root');
 
 asRoot('creates a directory through a supplementary group that the kernel did not send', async t => {
 	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-as-caller-'));

@@ -19,10 +19,12 @@ import {startStateHolder, CrashedProcess, killStateHolder} from '../../../src/po
 import {close} from '../../../src/posix/files.ts';
 import {LOCK} from '../../../src/posix/locks.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
+import {testWith} from '../../support/privileged.ts';
 
 const identity = (ino: number, type = S_IFREG): FileIdentity => ({inoLow: ino, inoHigh: 0, birth: 5, type});
 
-test.serial('recovers inodes, names, locks and waiting requests with local descriptors', t => {
+// Containers forbid pidfd_getfd(2) without this capability.
+testWith('CAP_SYS_PTRACE')('recovers inodes, names, locks and waiting requests with local descriptors', t => {
 	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-killed-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
 	const [device, file] = ['device', 'file'].map(name => openSync(path.join(directory, name), 'w+')) as [

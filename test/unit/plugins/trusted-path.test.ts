@@ -18,10 +18,11 @@ import {HookStateStore, Hooks} from '../../../src/plugins/hooks.ts';
 import {CommandRunner, ModuleRunner} from '../../../src/plugins/runners.ts';
 import {resolveTrustedPath} from '../../../src/plugins/trusted-path.ts';
 import {pathMap} from '../../support/path-map.ts';
+import {testWith} from '../../support/privileged.ts';
 
 const OTHER_USER = 4242;
 // Changing the owner of a file needs root, which `sudo ./run-tests` provides.
-const rootTest = process.getuid?.() === 0 ? test : test.skip;
+const rootTest = testWith('root');
 
 /**
  * Creates the given files, all executable, and symbolic links. @returns A function that makes a relative path
