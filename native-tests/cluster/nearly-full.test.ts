@@ -100,6 +100,9 @@ nativeTest(NEEDS, 'names the files that exceed the mirror limit, but no secret p
 nativeTest(NEEDS, 'does not mirror a large file that would almost fill the disk', async t => {
 	const cluster = await getCluster(t);
 	const [h1, h4] = [cluster.host(1), cluster.host(4)];
+	// The mirror's copy of an earlier test's file would otherwise be removed later, and make room for this one.
+	const listLarge = `ls ${ROOT} >/dev/null; find /var/lib/hekafs/copy -type f -size +1M; sync -f /var/lib/hekafs`;
+	await waitFor(async () => (await h4.shell(listLarge)) === '', {what: 'the mirror has no large file'});
 	await leaveFreeSpace(h4, 24);
 	await h1.run(['truncate', '-s', '4M', `${ROOT}/large`]);
 	await waitForReason(h4, /^mirror-incomplete\t.*ENOSPC/);
