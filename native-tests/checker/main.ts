@@ -74,7 +74,7 @@ const main = async (): Promise<number> => {
 	log(summary);
 	if (values['no-report'] !== true) {
 		const lines = [
-			`${new Date().toISOString().slice(0, 10)}, at least ${minutes} minutes, seed ${seed}:`,
+			`${new Date().toISOString().slice(0, 10)}, at least ${minutes} minutes:`,
 			...summary.split('\n'),
 		];
 		writeReport(
