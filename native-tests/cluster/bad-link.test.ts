@@ -37,17 +37,6 @@ const FAULTS = [
 for (const [fault, inject] of bySize({small: FAULTS.slice(0, 1), full: [...FAULTS]}))
 	nativeTest(NEEDS, `a server with ${fault} stays out, and returns when the link is sound`, async t => {
 		const cluster = await threeServers(t);
-		t.teardown(() => {
-			for (const host of t.passed ? [] : cluster.lab.hosts)
-				t.log(
-					host.name,
-					cluster
-						.readDaemonOutput(host)
-						.match(/.*hekafsd: .*/g)
-						?.slice(-40)
-						.join('\n'),
-				);
-		});
 		const [h1, h3] = [cluster.host(1), cluster.host(3)];
 		const [report] = await runWriters([h1], async throttle => {
 			await throttle();

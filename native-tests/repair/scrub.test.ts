@@ -24,17 +24,6 @@ const getSharedCluster = sharedCluster(3, 3, {
 
 const getCluster = async (t: ExecutionContext): Promise<[Cluster, Host, Host, Host]> => {
 	const cluster = await getSharedCluster(t);
-	t.teardown(() => {
-		for (const host of t.passed ? [] : cluster.lab.hosts)
-			t.log(
-				host.name,
-				cluster
-					.readDaemonOutput(host)
-					.match(/hekafsd: .*/g)
-					?.slice(-25)
-					.join('\n'),
-			);
-	});
 	return [cluster, cluster.host(1), cluster.host(2), cluster.host(3)];
 };
 

@@ -5,6 +5,9 @@ import {Cluster, waitForSentinel} from './cluster.ts';
 /** At most one cluster runs per test file, because an idle cluster also uses CPU time. */
 let current: {readonly shape: unknown; readonly cluster: Cluster} | undefined;
 
+/** Number of lines shown from each daemon's log if a test fails. */
+const LOGGED_LINES = 40;
+
 const destroyCurrent = async (): Promise<void> => {
 	const previous = current;
 	current = undefined;
@@ -26,6 +29,10 @@ export const sharedCluster = (
 		if (current?.shape !== shape) await destroyCurrent();
 		const {cluster} = (current ??= {shape, cluster: await Cluster.startServing(...shape)});
 		const {hosts} = cluster.lab;
+		t.teardown(() => {
+			for (const host of t.passed ? [] : hosts)
+				t.log(host.name, cluster.readDaemonOutput(host).split('\n').slice(-LOGGED_LINES).join('\n'));
+		});
 		t.teardown(async () => (t.passed && hosts.every(host => host.isOn()) ? undefined : destroyCurrent()));
 		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
 		return cluster;
