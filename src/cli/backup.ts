@@ -205,7 +205,7 @@ const backUpPast = async (
 	checkTarget(target, report.mountpoint);
 	using files = await fetchPastFiles(context, {path: '.', at: time});
 	const inexact = [
-		...describeGaps(files.gaps, createNodeNamer(report)),
+		...describeGaps(files, createNodeNamer(report)),
 		...files.inexact.map(describeInexactPath),
 	];
 	const asOf = new Date(files.timeMs).toISOString();

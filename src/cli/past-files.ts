@@ -3,7 +3,6 @@ import * as fs from 'node:fs';
 import {fullPath} from '../backup/scan.ts';
 import {UnpackDirectory} from '../backup/unpack-directory.ts';
 import {HekafsError} from '../errors.ts';
-import {type HistoryGap} from '../history/events.ts';
 import {hasType, type InexactCause, type InexactPath} from '../history/past-tree.ts';
 import {type PastTreeRequest} from '../http/control.ts';
 import {type PastTreeLine, type PastTreeSummary} from '../http/history-queries.ts';
@@ -44,13 +43,13 @@ export const describeInexactPath = ({path, cause}: InexactPath): Inexactness => 
 	why: CAUSES[cause],
 });
 
-/** Explains the gaps, each cause and node once. */
+/** Explains the doubts that concern every path: a repeated time, and the gaps, each cause and node once. */
 export const describeGaps = (
-	gaps: readonly HistoryGap[],
+	{gaps, isRepeated}: Pick<PastTreeSummary, 'gaps' | 'isRepeated'>,
 	nameNode: (uuid: string) => string,
 ): Inexactness[] => {
 	const first = new Map(gaps.toReversed().map(gap => [`${gap.cause} ${gap.subject}`, gap]));
-	return [...first.values()].map(({cause, subject, fromMs}) => {
+	const doubts = [...first.values()].map(({cause, subject, fromMs}) => {
 		const [node, since] = [nameNode(subject), new Date(fromMs).toISOString()];
 		const why = {
 			crash: `${node} stopped or lost its connection, and may not have recorded its changes after ${since}`,
@@ -59,8 +58,13 @@ export const describeGaps = (
 			copied: `the filesystem was recovered, and may have lost changes after ${since}`,
 			clock: `the clock was stepped, so the order of the changes after ${since} is uncertain`,
 		}[cause];
-		return {path: null, why};
+		return why;
 	});
+	if (isRepeated)
+		doubts.push(
+			'the clocks were set back and showed this time twice; the later moment is used, unless you give a line of the log',
+		);
+	return doubts.map(why => ({path: null, why}));
 };
 
 /** Formats one line per item. */
@@ -144,7 +148,7 @@ export interface PastFiles extends PastTreeSummary, Disposable {
 	readonly unsaved: readonly InexactPath[];
 	/** The files with a hard link outside the path. */
 	readonly linked: readonly BytePath[];
-	/** Returns the cluster time in ms since the epoch. */
+	/** Returns the wall time in ms since the epoch. */
 	readonly now: () => number;
 }
 

@@ -91,7 +91,7 @@ export const planPastRestore = async (
 			? omitted.has(path) || past.has(path)
 			: !path.startsWith(LOCKS_PREFIX) || top.startsWith(LOCKS_PREFIX);
 	const inexact = [
-		...describeGaps(files.gaps, createNodeNamer(report)),
+		...describeGaps(files, createNodeNamer(report)),
 		...files.inexact
 			// A doubt about the name of an ancestor is a doubt about the path.
 			.filter(

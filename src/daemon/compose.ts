@@ -220,6 +220,7 @@ const createHistory = (
 		limits: config.history,
 		clock: new ClusterClock({
 			listSamples: () => discovery.listServerClocks(),
+			listLeads: () => discovery.reports().map(({history}) => history?.clock?.leadMs ?? 0),
 			poll: async () => discovery.pollAll(),
 		}),
 		stateDirectory: config.state,

@@ -147,15 +147,15 @@ export class DiscoveryLoop {
 		return [...this.#lastContacts].map(([uuid, {version, atMs}]) => ({uuid, version, ageMs: nowMs - atMs}));
 	}
 
-	/** Returns the clocks of the config servers that responded to their latest poll; undefined before the first round. */
-	listServerClocks(): ReadonlyMap<NodeUuid, ClockSample | 'local'> | undefined {
+	/** Returns the config servers' clocks, with null for those that missed their latest poll; undefined before the first round. */
+	listServerClocks(): ReadonlyMap<NodeUuid, ClockSample | 'local' | null> | undefined {
 		const {self, servers, glusterd} = this.#options;
 		if (glusterd && this.#latest === undefined) return undefined;
-		const clocks = new Map<NodeUuid, ClockSample | 'local'>();
+		const clocks = new Map<NodeUuid, ClockSample | 'local' | null>();
 		for (const {uuid} of servers()) {
 			const answer = this.#answers.get(uuid);
 			const clock = uuid === self ? 'local' : answer?.kind === 'report' ? answer.clock : undefined;
-			if (clock !== undefined) clocks.set(uuid, clock);
+			clocks.set(uuid, clock ?? null);
 		}
 		return clocks;
 	}

@@ -1,5 +1,6 @@
 /** Replaces the segments and the previous checkpoint by a new checkpoint, which frees the space of pruned versions. */
 import {randomBytes} from 'node:crypto';
+import {HekafsError} from '../errors.ts';
 import {
 	type ContentChange,
 	encodeBatch,
@@ -8,6 +9,7 @@ import {
 	type HistoryEvent,
 	type InodeChange,
 	type MissingContent,
+	EMPTY_FRAME,
 } from './events.ts';
 import {
 	appendChunks,
@@ -19,8 +21,11 @@ import {
 	type HistoryFiles,
 	type LoadedHistory,
 	SEGMENT_NAME,
-	toDataName,
 	toHistoryPath,
+	loadHistory,
+	SEALED_LENGTH,
+	HISTORY_FILE_MODE,
+	listHistoryFiles,
 } from './store.ts';
 import {type InodeVersion, type TimelineEntry, type Timelines} from './timelines.ts';
 
@@ -35,8 +40,8 @@ const toEvent = ({timeMs, node, uid, counter}: TimelineEntry, change: HistoryCha
 });
 
 /** Lists the events that reproduce everything except the inodes' timelines. */
-const listOtherEvents = ({names, prunedNames, gaps, scans}: Timelines): HistoryEvent[] => [
-	...gaps.map(change => ({timeMs: change.untilMs, node: '', change})),
+const listOtherEvents = ({names, prunedNames, gaps, scans, periods}: Timelines): HistoryEvent[] => [
+	...[...gaps, ...periods].map(change => ({timeMs: change.untilMs, node: '', change})),
 	...scans.map(({fromMs, untilMs, unreadable}) => ({
 		timeMs: untilMs,
 		node: '',
@@ -117,32 +122,56 @@ const copyContent = async (
 	return {keep, data: output.add(data), hash, emptiedBy, isTransient, isScanned: content.isScanned};
 };
 
+const toSegmentName = (name: string): string => name.replace(/\.data$/, '.log');
+
 /**
- * Lists the files that the new checkpoint replaces. A node's newest segment may still grow, unless it is old.
- * @param sealedMs No node appends to a segment whose last event is older than this.
+ * Appends an empty frame to each segment. Its node then finds an unexpected size after its next batch, and writes that
+ * batch again in a new segment.
+ * @returns The length of each segment before that frame.
  */
-const listObsolete = ({names, segments}: LoadedHistory, sealedMs: number): readonly string[] => {
-	const newest = new Map([...segments.keys()].map(name => [SEGMENT_NAME.exec(name)![1]!, name]));
-	const obsolete = [...segments].flatMap(([name, {lastMs}]) => {
-		const isNewest = newest.get(SEGMENT_NAME.exec(name)![1]!) === name;
-		return !isNewest || (lastMs !== undefined && lastMs < sealedMs) ? [toDataName(name), name] : [];
-	});
-	return [...obsolete, ...names.filter(name => name.startsWith('checkpoint.'))];
+const sealSegments = async (files: HistoryFiles): Promise<ReadonlyMap<string, number>> => {
+	const lengths = new Map<string, number>();
+	for (const name of new Set((await listHistoryFiles(files)).map(toSegmentName)))
+		if (SEGMENT_NAME.test(name))
+			lengths.set(
+				name,
+				(await files.append(toHistoryPath(name), EMPTY_FRAME, HISTORY_FILE_MODE)) - EMPTY_FRAME.length,
+			);
+	return lengths;
 };
 
 /**
- * Writes a checkpoint, and removes the files that it replaces. Call it with the history's lock. It can be interrupted
- * at any point.
- * @param timelines What to retain of `loaded`.
- * @param sealedMs As for `listObsolete`.
- * @throws As `loadHistory`.
+ * Removes the files that the newest checkpoint has replaced. A crash, a late append or a heal can leave some. Call it
+ * with the history's lock.
+ * @throws As `Backing.call`.
+ */
+export const removeReplaced = async (
+	files: HistoryFiles,
+	{names, segments}: Omit<LoadedHistory, 'timelines'>,
+): Promise<void> => {
+	const newest = names.findLast(name => CHECKPOINT_NAME.test(name))?.replace(/\.log$/, '') ?? '';
+	for (const name of names)
+		if (
+			name.startsWith('checkpoint.')
+				? name < newest
+				: segments.get(toSegmentName(name))?.length === SEALED_LENGTH
+		)
+			await files.remove(toHistoryPath(name));
+};
+
+/**
+ * Replaces all files of the history by one checkpoint. Call it with the history's lock. Other nodes may write meanwhile,
+ * and it can be interrupted at any point.
+ * @param retain Selects what the checkpoint contains.
+ * @returns The result of `retain`.
+ * @throws As `loadHistory`; HekafsError HEKAFS_BUSY if the lock was lost and another node was faster.
  */
 export const writeCheckpoint = async (
 	files: HistoryFiles,
-	loaded: LoadedHistory,
-	timelines: Timelines,
-	sealedMs: number,
-): Promise<void> => {
+	retain: (timelines: Timelines) => Timelines,
+): Promise<Timelines> => {
+	const loaded = await loadHistory(files, [], await sealSegments(files));
+	const timelines = retain(loaded.timelines);
 	const previous = CHECKPOINT_NAME.exec(loaded.names.findLast(name => CHECKPOINT_NAME.test(name)) ?? '');
 	const prefix = `checkpoint.${formatSequence(Number(previous?.[1] ?? 0) + 1)}`;
 	const unique = `${prefix}-${randomBytes(6).toString('hex')}`;
@@ -171,8 +200,13 @@ export const writeCheckpoint = async (
 		for (const name of [dataFile, temporary]) await files.remove(toHistoryPath(name)).catch(() => undefined);
 		throw error;
 	}
-	// If the lock was lost and another node has written this checkpoint, that one counts.
 	const isPublished = await files.renameNoReplace(toHistoryPath(temporary), toHistoryPath(`${prefix}.log`));
-	for (const name of isPublished ? listObsolete(loaded, sealedMs) : [dataFile, temporary])
-		await files.remove(toHistoryPath(name));
+	const abandoned = isPublished
+		? loaded.names.filter(name => name.startsWith(prefix))
+		: [dataFile, temporary];
+	for (const name of abandoned) await files.remove(toHistoryPath(name));
+	if (!isPublished)
+		throw new HekafsError('HEKAFS_BUSY', 'another node has rewritten the history', {remedy: 'Try again.'});
+	await removeReplaced(files, {...loaded, names: [...loaded.names, `${prefix}.log`]});
+	return timelines;
 };

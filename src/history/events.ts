@@ -154,7 +154,17 @@ interface PrunedNames {
 	readonly fromMs: number;
 }
 
-export type HistoryChange = EntryChange | InodeChange | HistoryGap | CompletedScan | PrunedNames;
+/** A period in which a node's monotonic clock has confirmed that the cluster time was not stepped. */
+export interface ClockPeriod {
+	readonly kind: 'clock';
+	readonly fromMs: number;
+	readonly untilMs: number;
+	/** The cluster time minus the wall time, until the next period begins. */
+	readonly leadMs: number;
+}
+
+export type HistoryChange =
+	EntryChange | InodeChange | HistoryGap | CompletedScan | PrunedNames | ClockPeriod;
 
 /** Who made a change. Both fields are absent for the findings of a scan. */
 export interface ChangeAuthor {
@@ -209,6 +219,9 @@ const createPackr = (): Packr => new Packr({useRecords: true, moreTypes: false})
 /** Encodes a batch as one frame, which readers see completely or not at all. */
 export const encodeBatch = (batch: EventBatch): Buffer =>
 	encodeFrames([createPackr().pack([FORMAT, batch])], FRAME_MAX_BYTES);
+
+/** A frame without events. */
+export const EMPTY_FRAME = encodeBatch({events: []});
 
 /**
  * Decodes the complete frames at the start of `bytes`.

@@ -4,12 +4,15 @@ import {type BytePath, joinPath, splitNames} from '../util/byte-path.ts';
 import {type InodeAttributes, type InodeId, ROOT_INODE, type XattrList} from './events.ts';
 import {hasType, isClosed} from './past-tree.ts';
 import {findIndexBefore, type StoredContent, type TimelineEntry, type Timelines} from './timelines.ts';
+import {toWallTime} from './wall-time.ts';
 
 /** A closed version of a regular file. */
 export interface PathVersion {
 	readonly path: BytePath;
 	/** When the path got this version, in cluster time. */
 	readonly timeMs: number;
+	/** The same moment in wall time. */
+	readonly wallMs: number;
 	/** The change that gave the path this version. Undefined for a version of HekaFS 0.2. */
 	readonly origin: TimelineEntry | undefined;
 	/** The counter of that change's journal record, if it has one. */
@@ -44,7 +47,7 @@ const clip = <T extends TimelineEntry>(timeline: readonly T[], {start, untilMs}:
 const PATH_MAX = 4096;
 
 /** Lists the versions of all files at or below a path, oldest first. */
-export const listPathVersions = ({names, inodes}: Timelines, top: BytePath): PathVersion[] => {
+export const listPathVersions = ({names, inodes, periods}: Timelines, top: BytePath): PathVersion[] => {
 	const versions: PathVersion[] = [];
 	const visit = (period: PathPeriod, [next, ...rest]: readonly BytePath[]): void => {
 		const {path, inode} = period;
@@ -55,6 +58,7 @@ export const listPathVersions = ({names, inodes}: Timelines, top: BytePath): Pat
 					versions.push({
 						path,
 						timeMs: start.timeMs,
+						wallMs: toWallTime({periods}, start.timeMs),
 						origin: start,
 						counter: start.counter,
 						isScanned: entry.uid === undefined || content.isScanned === true,

@@ -11,7 +11,7 @@ import {type BytePath} from '../util/byte-path.ts';
 import {computeInterval, repeat, type RepeatSchedule} from '../util/repeat.ts';
 import {monotonicMs} from '../util/steady-clock.ts';
 import {pollUntil, retry, unrefClock, withTimeout} from '../util/wait.ts';
-import {estimateCheckpointBytes, writeCheckpoint} from './checkpoint.ts';
+import {estimateCheckpointBytes, writeCheckpoint, removeReplaced} from './checkpoint.ts';
 import {type ClusterClock} from './clock.ts';
 import {HISTORY_DIRECTORY, type HistoryGap, type HistoryLimits, type RecordedChanges} from './events.ts';
 import {removeLegacyVersions} from './legacy.ts';
@@ -28,9 +28,10 @@ import {
 	loadHistory,
 	toHistoryPath,
 } from './store.ts';
-import {findGapEnd, findLastChange, type Timelines} from './timelines.ts';
+import {findGapEnd, findLastChange, type Timelines, buildTimelines} from './timelines.ts';
 import {UnwrittenMark} from './unwritten-mark.ts';
-import {BATCH_BYTES, HistoryWriter, measureChange} from './writer.ts';
+import {toWallTime, findHorizon, findLastRecorded} from './wall-time.ts';
+import {BATCH_BYTES, HistoryWriter, measureChange, FLUSH_DELAY_MS} from './writer.ts';
 
 /** A period in which a node may change the tree. It ends in the volume only after the node has written its events. */
 export interface AnnouncedPeriod {
@@ -79,8 +80,6 @@ export interface HistoryView extends LoadedHistory {
 }
 
 const CALL_TIMEOUT_MS = 10_000;
-/** How long an event waits for further ones, unless the node withdraws its announcement first. */
-const FLUSH_DELAY_MS = 1000;
 /** How long a withdrawal, a reload or a shutdown waits for the events. */
 const FLUSH_TIMEOUT_MS = 2000;
 /** How long `recordBypass` waits for its scan, which then continues in the background. */
@@ -104,8 +103,9 @@ const SUMMARY_PATH = toHistoryPath('summary.json');
 const SUMMARY_MAX_BYTES = 4096;
 const summarySchema = z.object({
 	format: z.literal(1),
+	/** Wall time, like `beginMs`. */
 	checkedMs: z.number(),
-	/** When the first scan ended. */
+	/** When the first scan ended, in cluster time. */
 	startedMs: z.number(),
 	beginMs: z.number(),
 	/** The inode number of the history's directory, which changes when the history is copied to a new volume. */
@@ -158,6 +158,8 @@ export class History {
 	readonly #dueMs = {summary: 0, check: 0};
 	#needs = {check: false, scan: false};
 	#checkedBytes = 0;
+	/** The `steadySinceMs` of the clock when it was last compared with the history. */
+	#alignedMs: number | undefined;
 	/** The mount through which the summary was read. */
 	#generation: number | undefined;
 	/** The volume to which `#dueMs` applies. */
@@ -173,33 +175,34 @@ export class History {
 		this.#writer = new HistoryWriter({
 			node: options.node.self,
 			clock: options.clock,
+			synchronize: async () => this.#synchronize(),
 			segmentBytes: Math.min(BATCH_BYTES, options.limits.limitBytes * CHECK_FRACTION),
 			writing: async write => this.#asMutation('history', write),
 			getLineageId: options.getLineageId,
 			hasSpace: async bytes => this.#hasSpace('history', bytes),
 			onIncomplete: () => this.requestScan(),
 		});
+		this.clock.onStep = earliestMs => this.#writer.noteStep(earliestMs);
 	}
 
-	/** The cluster time in ms since the epoch. */
+	/** The cluster time in ms since the epoch. Throws as `loadHistory`. */
 	async now(): Promise<number> {
-		return (await this.#options.clock.synchronize()) + monotonicMs();
+		return (await this.#synchronize()) + monotonicMs();
 	}
 
 	/** The limits, and the usage at the last check by any node. */
 	report(): HistoryReport {
 		const summary = this.#summary;
 		const since = summary === undefined ? null : new Date(Math.ceil(summary.beginMs)).toISOString();
-		return {...this.#options.limits, since, bytes: summary?.bytes ?? null};
+		return {...this.#options.limits, since, bytes: summary?.bytes ?? null, clock: this.clock.report()};
 	}
 
 	/** Starts the background checks, and records what the previous run may have lost. */
 	start(): void {
-		const {node, cleanly, clock} = this.#options;
+		const {node, cleanly} = this.#options;
 		const {inheritedMs} = this.#mark;
 		if (!cleanly || inheritedMs !== undefined) {
-			const ageMs = inheritedMs === undefined ? 0 : Math.max(0, clock.now() - inheritedMs);
-			this.#writer.addGap('crash', monotonicMs() - ageMs);
+			this.#writer.addGap('crash', monotonicMs(), inheritedMs);
 			this.#scheduleFlush(monotonicMs());
 		}
 		void this.#tick().then(() => {
@@ -233,10 +236,14 @@ export class History {
 	/** Records that the writers of these announcements are gone, before the announcements are removed. Never rejects. */
 	async recordAbandoned(periods: readonly AnnouncedPeriod[]): Promise<void> {
 		if (periods.length === 0) return;
-		const atMs = monotonicMs();
-		this.record({atMs, changes: periods.map(toGap)});
-		this.#unwrittenSinceMs =
-			atMs + Math.min(...periods.map(({fromMs}) => fromMs)) - this.#options.clock.now();
+		const [atMs, nowMs] = [monotonicMs(), this.clock.now()];
+		// A period from before a step back would otherwise end years from now.
+		const gaps = periods.map(({node, fromMs, untilMs}) => {
+			const aheadMs = Math.max(0, untilMs - nowMs);
+			return toGap({node, fromMs: fromMs - aheadMs, untilMs: untilMs - aheadMs});
+		});
+		this.record({atMs, changes: gaps});
+		this.#unwrittenSinceMs = atMs + Math.min(...gaps.map(({fromMs}) => fromMs)) - nowMs;
 		await this.flush();
 	}
 
@@ -416,6 +423,34 @@ export class History {
 		this.#options.node.ports.log(`${what}: ${describeError(error)}`);
 	}
 
+	/** As in `HistoryWriterOptions`. Reads the history only after a start or a step of the time. */
+	async #synchronize(): Promise<number> {
+		await this.clock.synchronize();
+		if (this.#alignedMs === this.clock.steadySinceMs) return this.clock.update();
+		const files = this.#getFiles('history');
+		if (files === undefined) throw new HekafsError('HEKAFS_MOUNT_LOST', 'nothing is mounted');
+		const {timelines} = await loadHistory(files).catch((error: unknown) => {
+			// A scrub may repair the checkpoint, so changes must still be recorded.
+			if (getErrorCode(error) !== 'HEKAFS_STATE_INVALID') throw error;
+			return {timelines: buildTimelines([])};
+		});
+		await this.#alignClock(timelines);
+		return this.clock.update();
+	}
+
+	/** Makes sure that new events follow the recorded ones. */
+	async #alignClock(timelines: Timelines): Promise<void> {
+		await this.clock.synchronize();
+		for (const {leadMs} of timelines.periods) this.clock.raiseLead(leadMs);
+		if (await this.clock.advancePast(Math.max(findLastRecorded(timelines), this.#writer.lastMs))) {
+			this.#options.node.ports.log(
+				"the servers' clocks are behind the history, which continues in order; check them with: hfs_config doctor",
+			);
+			this.requestScan();
+		}
+		this.#alignedMs = this.clock.steadySinceMs;
+	}
+
 	async #load(files: HistoryFiles, waitMs: number): Promise<HistoryView> {
 		const {listAnnounced = async () => Promise.resolve([]), clock, node} = this.#options;
 		let pending = await listAnnounced();
@@ -439,6 +474,7 @@ export class History {
 			files,
 			gaps.map(change => ({timeMs: change.fromMs, node: change.subject, change})),
 		);
+		await this.#alignClock(loaded.timelines);
 		return {...loaded, files, loader: new ContentLoader(files)};
 	}
 
@@ -506,7 +542,7 @@ export class History {
 				const generation = node.current?.generation;
 				const {isCopy} = await this.#readSummary(files);
 				this.#generation = generation;
-				const ageMs = Math.abs((await this.now()) - (this.#summary?.checkedMs ?? 0));
+				const ageMs = Math.abs(this.clock.now() - this.clock.leadMs - (this.#summary?.checkedMs ?? 0));
 				this.#needs.check ||= isCopy || (isServer() && ageMs > HOUR_MS);
 				this.#dueMs.summary = this.#summary === undefined ? 0 : startMs + SUMMARY_INTERVAL_MS;
 			}
@@ -537,13 +573,14 @@ export class History {
 	async #recordCopy(files: HistoryFiles): Promise<void> {
 		const entries = await files.entries(Buffer.from(HISTORY_DIRECTORY));
 		const copiedMs = Math.min(...(entries ?? []).map(({changedMs}) => changedMs));
-		const fromMs = findLastChange((await loadHistory(files)).timelines, copiedMs) + 1;
+		const untilMs = await this.now();
+		const fromMs = findLastChange((await loadHistory(files)).timelines, copiedMs + this.clock.leadMs) + 1;
 		const gap = {
 			kind: 'gap',
 			cause: 'copied',
 			subject: this.#options.node.self,
 			fromMs,
-			untilMs: await this.now(),
+			untilMs,
 		} as const;
 		this.record({atMs: monotonicMs(), changes: [{kind: 'scan', startMs: fromMs, endMs: fromMs}, gap]});
 	}
@@ -585,13 +622,13 @@ export class History {
 	/** @param directory As in the summary. */
 	async #enforceLimits(files: HistoryFiles, directory: string): Promise<void> {
 		const {limits} = this.#options;
+		await this.#writer.flush(true);
 		const loaded = await loadHistory(files);
 		let {timelines} = loaded;
 		this.#needs.check ||= timelines.beginMs === undefined || listOpenGaps(timelines).length > 0;
 		if (timelines.beginMs === undefined) return;
-		const nowMs = await this.now();
 		const startedMs = this.#summary?.startedMs ?? timelines.beginMs;
-		const horizonMs = nowMs - limits.days * DAY_MS;
+		const horizonMs = findHorizon(timelines, limits.days * DAY_MS);
 		let past = measurePast(timelines);
 		if (
 			past.bytes > limits.limitBytes ||
@@ -599,18 +636,19 @@ export class History {
 			loaded.segments.size > SEGMENTS_MAX
 		) {
 			const isOver = past.bytes > limits.limitBytes;
-			timelines = prune(timelines, horizonMs, limits.limitBytes * (isOver ? 1 - 2 * CHECK_FRACTION : 1));
-			await this.#requireSpace(estimateCheckpointBytes(timelines));
-			await writeCheckpoint(files, loaded, timelines, nowMs - DAY_MS);
+			const limitBytes = limits.limitBytes * (isOver ? 1 - 2 * CHECK_FRACTION : 1);
+			const retain = (all: Timelines): Timelines => prune(all, horizonMs, limitBytes);
+			await this.#requireSpace(estimateCheckpointBytes(retain(timelines)));
+			timelines = await writeCheckpoint(files, retain);
 			past = measurePast(timelines);
-		}
+		} else await removeReplaced(files, loaded);
 		if (startedMs < horizonMs) await removeLegacyVersions(files, loaded.names);
 		this.#summary = {
 			format: 1,
 			directory,
-			checkedMs: nowMs,
+			checkedMs: this.clock.now() - this.clock.leadMs,
 			startedMs,
-			beginMs: timelines.beginMs!,
+			beginMs: toWallTime(timelines, timelines.beginMs!),
 			bytes: past.bytes,
 		};
 		await files.writeAtomic(SUMMARY_PATH, encodeJson(this.#summary), HISTORY_FILE_MODE);

@@ -25,6 +25,7 @@ const decodeVersion = (node: string, payload: Buffer): readonly PathVersion[] =>
 			{
 				path: toBytePath(path),
 				timeMs,
+				wallMs: timeMs,
 				origin: undefined,
 				counter,
 				attributes: {mode: S_IFREG | mode, uid, gid, size, mtimeSec, mtimeNsec: 0},

@@ -35,6 +35,7 @@ import {
 import {hasType} from './past-tree.ts';
 import {CHUNK_BYTES, type ContentLoader} from './store.ts';
 import {hasSameMetadata, type InodeVersion, type Timelines} from './timelines.ts';
+import {toWallTime} from './wall-time.ts';
 
 /** Deadline for reading one entry. */
 const LIMIT = {timeoutMs: 30_000};
@@ -217,7 +218,7 @@ export class TreeScanner {
 			hasSameMtime(known.attributes, attributes) &&
 			known.attributes?.ctimeMs === attributes.ctimeMs &&
 			// GlusterFS never moves a ctime back, so one in the future can hide a change (GLUSTER.md G31).
-			attributes.ctimeMs <= known.timeMs &&
+			attributes.ctimeMs <= toWallTime(this.#options.timelines, known.timeMs) &&
 			hasSameMetadata(known, {...known, attributes})
 		);
 	}

@@ -1,4 +1,5 @@
 /** Reads the files of the history: the newest checkpoint, the nodes' segments and the contents. */
+import {randomBytes} from 'node:crypto';
 import {type BackingCalls, confirmMissing} from '../backing/backing.ts';
 import {HekafsError} from '../errors.ts';
 import {
@@ -13,7 +14,6 @@ import {
 	buildTimelines,
 	getContentSize,
 	getOrInsert,
-	orderNodeEvents,
 	type StoredContent,
 	type Timelines,
 } from './timelines.ts';
@@ -49,13 +49,23 @@ export const createHistoryDirectory = async (files: HistoryFiles): Promise<void>
 	for (const path of ['.hekafs', HISTORY_DIRECTORY]) await files.mkdir(path, DIRECTORY_MODE);
 };
 
-/** Matches `NODE.SEQUENCE-RANDOM.log`. A node's names sort in the order of writing. */
-export const SEGMENT_NAME = /^([0-9a-f-]{36})\.(\d{10})-[0-9a-f]+\.log$/;
+/** Matches `NODE.SEQUENCE-TIMERANDOM.log`; HekaFS 0.3 omits TIME. A node's names sort in the order of writing. */
+export const SEGMENT_NAME = /^([0-9a-f-]{36})\.(\d{10})-([0-9a-f]*)[0-9a-f]{12}\.log$/;
 /** Matches `checkpoint.SEQUENCE.log`. */
 export const CHECKPOINT_NAME = /^checkpoint\.(\d{10})\.log$/;
 
 /** Formats the sequence number in a file name. */
 export const formatSequence = (sequence: number): string => String(sequence).padStart(10, '0');
+
+/**
+ * Names a new segment. The random part keeps a checkpoint from mistaking it for a removed one.
+ * @param nowMs The cluster time, which dates the segment even if no frame is readable.
+ */
+export const formatSegmentName = (node: string, sequence: number, nowMs: number): string =>
+	`${node}.${formatSequence(sequence)}-${Math.ceil(nowMs).toString(16)}${randomBytes(6).toString('hex')}.log`;
+
+/** The `SegmentPosition.length` of a segment that a checkpoint has replaced completely. No file reaches it. */
+export const SEALED_LENGTH = 2 ** 40;
 
 /** Returns the name of the data file that belongs to a segment. */
 export const toDataName = (segment: string): string => segment.replace(/\.log$/, '.data');
@@ -87,17 +97,31 @@ export interface LoadedHistory {
 	readonly timelines: Timelines;
 	/** The listing of the directory. */
 	readonly names: readonly string[];
+	/** Includes sealed segments of which only the data file is listed. */
 	readonly segments: ReadonlyMap<string, SegmentPosition>;
 }
+
+/** Drops the batches that a node has written again after a failure. */
+const dropRepeated = (known: readonly HistoryEvent[], events: readonly HistoryEvent[]): HistoryEvent[] => {
+	const seen = new Map<string, Set<number>>();
+	const isNew = ({node, timeMs}: HistoryEvent): boolean => {
+		const times = getOrInsert(seen, node, () => new Set<number>());
+		return times.size !== times.add(timeMs).size;
+	};
+	known.forEach(isNew);
+	return events.filter(isNew);
+};
 
 /**
  * Reads the events of all nodes.
  * @param extra Further events to include.
+ * @param sealed The result of `sealSegments`.
  * @throws HekafsError HEKAFS_BUSY if a file was pruned meanwhile; the errors of `Backing.call`.
  */
 export const loadHistory = async (
 	files: HistoryFiles,
 	extra: readonly HistoryEvent[] = [],
+	sealed: ReadonlyMap<string, number> = new Map(),
 ): Promise<LoadedHistory> => {
 	const names = await listHistoryFiles(files);
 	const checkpoint = names.findLast(name => CHECKPOINT_NAME.test(name));
@@ -110,22 +134,31 @@ export const loadHistory = async (
 			remedy: `Run hfs_config scrub. If that finds no good replica, remove ${HISTORY_DIRECTORY} in a manual mount; a new history then begins.`,
 		});
 	const covered = new Map(header?.covered);
-	const segments = new Map<string, SegmentPosition>();
+	const segments = new Map(
+		[...covered].filter(
+			([name, {length}]) =>
+				length === SEALED_LENGTH && (names.includes(name) || names.includes(toDataName(name))),
+		),
+	);
 	const byNode = new Map<string, Array<readonly HistoryEvent[]>>();
 	const damage: HistoryEvent[] = [];
 	for (const name of names) {
-		const node = SEGMENT_NAME.exec(name)?.[1];
-		if (node === undefined) continue;
+		const [, node, , time] = SEGMENT_NAME.exec(name) ?? [];
+		if (node === undefined || segments.has(name)) continue;
 		const start = covered.get(name)?.length ?? 0;
-		const {batches, used, isIntact} = decodeBatches(await readFrom(files, name, start));
-		const lastMs = batches.at(-1)?.events.at(-1)?.timeMs ?? covered.get(name)?.lastMs;
-		segments.set(name, {length: start + used, lastMs});
+		const bytes = (await readFrom(files, name, start)).subarray(0, (sealed.get(name) ?? Infinity) - start);
+		const {batches, used, isIntact} = decodeBatches(bytes);
+		const lastMs = batches.flatMap(({events}) => events).at(-1)?.timeMs ?? covered.get(name)?.lastMs;
+		segments.set(name, {length: sealed.has(name) ? SEALED_LENGTH : start + used, lastMs});
 		const lists = getOrInsert(byNode, node, () => []);
 		for (const {events} of batches) lists.push(events);
 		if (isIntact) continue;
-		// The node wrote to the segment for at most SEGMENT_MAX_MS after its last readable event.
-		const fromMs = lastMs ?? lists.at(-1)?.at(-1)?.timeMs ?? 0;
-		const untilMs = fromMs + SEGMENT_MAX_MS;
+		const fromMs = lastMs ?? lists.flat().at(-1)?.timeMs ?? 0;
+		// The node wrote to the segment for at most SEGMENT_MAX_MS after any moment at which it was open.
+		const openMs = time
+			? Number.parseInt(time, 16)
+			: (lastMs ?? (await files.stat(toHistoryPath(name)))?.mtimeMs);
+		const untilMs = Math.max(fromMs, openMs ?? 0) + SEGMENT_MAX_MS;
 		damage.push({
 			timeMs: fromMs,
 			node,
@@ -135,12 +168,8 @@ export const loadHistory = async (
 	// The listing is not atomic, and may have missed both a new checkpoint and the segments that it replaces.
 	const newest = (await listHistoryFiles(files)).findLast(name => CHECKPOINT_NAME.test(name));
 	if (newest !== checkpoint) throw vanishedError(checkpoint ?? newest!);
-	const events = [
-		...base.batches.flatMap(batch => batch.events),
-		...[...byNode.values()].flatMap(lists => orderNodeEvents(lists.flat())),
-		...damage,
-		...extra,
-	];
+	const retained = base.batches.flatMap(batch => batch.events);
+	const events = [...retained, ...dropRepeated(retained, [...byNode.values()].flat(2)), ...damage, ...extra];
 	return {timelines: buildTimelines(events, header?.beginMs ?? undefined), names, segments};
 };
 

@@ -12,6 +12,7 @@ import {
 	type MissingContent,
 	type EntryChange,
 	type XattrList,
+	type ClockPeriod,
 } from './events.ts';
 
 /** A state that lasts until the next entry of its timeline. */
@@ -79,6 +80,8 @@ export interface Timelines {
 	readonly gaps: readonly HistoryGap[];
 	/** The complete scans. */
 	readonly scans: readonly ScanSpan[];
+	/** Those with the same lead do not overlap. */
+	readonly periods: readonly ClockPeriod[];
 	/** The earliest time that can be restored. Undefined before the first complete scan. */
 	readonly beginMs: number | undefined;
 }
@@ -228,6 +231,16 @@ const replayInode = (events: readonly InodeEvent[]): InodeVersion[] => {
 	return timeline;
 };
 
+const mergePeriods = (periods: readonly ClockPeriod[]): ClockPeriod[] => {
+	const merged: ClockPeriod[] = [];
+	for (const period of periods.toSorted((a, b) => a.fromMs - b.fromMs)) {
+		const last = merged.at(-1);
+		if (last?.leadMs !== period.leadMs || last.untilMs < period.fromMs) merged.push(period);
+		else merged[merged.length - 1] = {...last, untilMs: Math.max(last.untilMs, period.untilMs)};
+	}
+	return merged;
+};
+
 const mapValues = <K, A, B>(map: ReadonlyMap<K, A>, convert: (value: A) => B): Map<K, B> =>
 	new Map([...map].map(([key, value]) => [key, convert(value)]));
 
@@ -242,6 +255,7 @@ export const buildTimelines = (events: readonly HistoryEvent[], beginMs?: number
 	const prunedNames = new Map<InodeId, TimeSpan>();
 	const gaps: HistoryGap[] = [];
 	const scans: ScanSpan[] = [];
+	const periods: ClockPeriod[] = [];
 	for (const event of events.toSorted((a, b) => a.timeMs - b.timeMs)) {
 		const {change, timeMs} = event;
 		// The casts repeat the narrowing of `change`.
@@ -250,6 +264,7 @@ export const buildTimelines = (events: readonly HistoryEvent[], beginMs?: number
 			getOrInsert(entries, change.name, () => []).push(event as NameEvent);
 		} else if (change.kind === 'inode') getOrInsert(inodes, change.inode, () => []).push(event as InodeEvent);
 		else if (change.kind === 'gap') gaps.push(change);
+		else if (change.kind === 'clock') periods.push(change);
 		else if (change.kind === 'scan')
 			scans.push({
 				fromMs: change.startMs,
@@ -265,29 +280,7 @@ export const buildTimelines = (events: readonly HistoryEvent[], beginMs?: number
 		prunedNames,
 		gaps,
 		scans,
+		periods: mergePeriods(periods),
 		beginMs: beginMs ?? scans[0]?.untilMs,
 	};
-};
-
-/**
- * Prepares one node's events for `buildTimelines`. Drops the batches that were written twice. If the time has gone
- * back, moves the earlier events before the later ones, and adds a gap for the period in which they happened.
- * @param events In the order in which they were written.
- */
-export const orderNodeEvents = (events: readonly HistoryEvent[]): HistoryEvent[] => {
-	const seen = new Set<number>();
-	const ordered = events.filter(({timeMs}) => !seen.has(timeMs) && seen.add(timeMs));
-	const gaps: HistoryEvent[] = [];
-	for (let i = ordered.length - 1; i > 0; i--) {
-		const {timeMs: untilMs, node} = ordered[i]!;
-		const stepMs = ordered[i - 1]!.timeMs - untilMs;
-		if (stepMs <= 0) continue;
-		let fromMs = untilMs;
-		for (let j = i - 1; j >= 0 && ordered[j]!.timeMs > untilMs; j--) {
-			fromMs = Math.min(fromMs, ordered[j]!.timeMs - stepMs);
-			ordered[j] = {...ordered[j]!, timeMs: untilMs};
-		}
-		gaps.push({timeMs: untilMs, node, change: {kind: 'gap', cause: 'clock', subject: node, fromMs, untilMs}});
-	}
-	return [...ordered, ...gaps];
 };

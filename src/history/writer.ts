@@ -1,27 +1,29 @@
 /** Gives this node's changes their cluster time, and appends them to its segments in batches. */
-import {randomBytes} from 'node:crypto';
 import pLimit from 'p-limit';
+import {getErrorCode} from '../errors.ts';
 import {monotonicMs} from '../util/steady-clock.ts';
-import {CLOCK_STEP_MS, type ClusterClock} from './clock.ts';
+import {type ClusterClock} from './clock.ts';
 import {
 	encodeBatch,
 	type GapCause,
 	type HistoryChange,
 	type HistoryEvent,
 	type RecordedChanges,
+	EMPTY_FRAME,
 } from './events.ts';
 import {EVENT_COST_BYTES} from './retention.ts';
 import {
 	appendChunks,
 	createHistoryDirectory,
 	DataFileWriter,
-	formatSequence,
 	type HistoryFiles,
 	listHistoryFiles,
 	SEGMENT_MAX_MS,
 	SEGMENT_NAME,
 	toDataName,
+	formatSegmentName,
 } from './store.ts';
+import {type TimeSpan} from './timelines.ts';
 
 /** How much may wait in memory. Further contents of users above an equal share are dropped, and at twice this much all events. */
 const PENDING_MAX_BYTES = 64 << 20;
@@ -31,13 +33,17 @@ export const BATCH_BYTES = 4 << 20;
 const SMALL_DATA_BYTES = 16 << 10;
 /** Separates the times of a node's events. A power of two, so that sums are exact. */
 const TICK_MS = 1 / 1024;
-/** How long other nodes may take to notice that the cluster time was stepped. */
-const STEP_NOTICE_MS = 60_000;
+/** How often a node records that its `ClockPeriod` continues. */
+const PERIOD_INTERVAL_MS = 3_000_000;
+/** How long an event may wait before it gets its time. */
+export const FLUSH_DELAY_MS = 1000;
 
 /** Dependencies of `HistoryWriter`. */
 export interface HistoryWriterOptions {
 	readonly node: string;
-	readonly clock: Pick<ClusterClock, 'synchronize'>;
+	readonly clock: Pick<ClusterClock, 'leadMs' | 'steadySinceMs'>;
+	/** Resolves with the cluster time minus `monotonicMs`, once that time is not behind the history. May throw as `writing`. */
+	readonly synchronize: () => Promise<number>;
 	/** A new segment is started beyond this size. */
 	readonly segmentBytes: number;
 	/**
@@ -81,15 +87,18 @@ export class HistoryWriter {
 	#recorded: RecordedChanges[] = [];
 	/** Events that have their time, which a retry must not change: readers recognize a repeated batch by it. */
 	#timed: HistoryEvent[] = [];
-	/** The gaps to record, as `monotonicMs`. Repeated failures extend one gap. */
-	readonly #gaps = new Map<GapCause, {readonly fromMs: number; readonly untilMs: number}>();
+	/** The gaps to record; see `addGap`. Repeated failures extend one gap. */
+	readonly #gaps = new Map<GapCause, TimeSpan & {readonly earliestMs: number}>();
 	#pendingBytes = 0;
 	/** The part of `#pendingBytes` that each UID has caused. */
 	readonly #bytesByUser = new Map<number | undefined, number>();
 	#lineageId: string | undefined;
 	#segment: OpenSegment | undefined;
 	#lastMs = 0;
-	#offsetMs: number | undefined;
+	#offsetMs = 0;
+	/** When events last got their time, and when a `ClockPeriod` was last among them, as `monotonicMs`. */
+	#timedMs = -Infinity;
+	#periodMs = -Infinity;
 	/** The size of everything written so far, as it counts towards the limit. */
 	writtenBytes = 0;
 
@@ -100,6 +109,11 @@ export class HistoryWriter {
 	/** The size of the events that are not written yet. */
 	get pendingBytes(): number {
 		return this.#pendingBytes + this.#gaps.size * EVENT_COST_BYTES;
+	}
+
+	/** The cluster time of the latest event, written or not. */
+	get lastMs(): number {
+		return this.#lastMs;
 	}
 
 	/** Queues the changes of a request. */
@@ -126,9 +140,9 @@ export class HistoryWriter {
 		const previous = this.#lineageId;
 		this.#lineageId = this.#options.getLineageId() ?? previous;
 		if (previous === undefined || previous === this.#lineageId) return;
-		const offsetMs = this.#offsetMs ?? 0;
+		this.#periodMs = -Infinity;
 		const queued = [
-			...this.#timed.map(({timeMs, change}) => ({atMs: timeMs - offsetMs, changes: [change]})),
+			...this.#timed.map(({timeMs, change}) => ({atMs: timeMs - this.#offsetMs, changes: [change]})),
 			...this.#recorded,
 		];
 		[this.#timed, this.#recorded, this.#pendingBytes] = [[], [], 0];
@@ -156,21 +170,36 @@ export class HistoryWriter {
 	/**
 	 * Queues a gap in this node's changes that lasts until now.
 	 * @param fromMs As `monotonicMs`.
+	 * @param earliestMs A cluster time at which the gap begins instead, if that is earlier.
 	 */
-	addGap(cause: GapCause, fromMs: number): void {
-		const earlierMs = this.#gaps.get(cause)?.fromMs ?? fromMs;
-		this.#gaps.set(cause, {fromMs: Math.min(fromMs, earlierMs), untilMs: monotonicMs()});
+	addGap(cause: GapCause, fromMs: number, earliestMs = Infinity): void {
+		const known = this.#gaps.get(cause) ?? {fromMs, earliestMs};
+		this.#gaps.set(cause, {
+			fromMs: Math.min(fromMs, known.fromMs),
+			earliestMs: Math.min(earliestMs, known.earliestMs),
+			untilMs: monotonicMs(),
+		});
 		this.#options.onIncomplete();
 	}
 
 	/**
+	 * Queues a gap if events have got their time around a step of the cluster time, which other nodes notice sooner or later.
+	 * @param earliestMs As for `ClusterClock.onStep`.
+	 */
+	noteStep(earliestMs: number): void {
+		const fromMs = earliestMs - FLUSH_DELAY_MS;
+		if (this.#timedMs >= fromMs) this.addGap('clock', monotonicMs(), fromMs + this.#offsetMs);
+	}
+
+	/**
 	 * Writes everything that is queued. Concurrent calls are serialized.
+	 * @param confirmsTime Whether to write a `ClockPeriod` that is due even if nothing is queued.
 	 * @throws The errors of `HistoryWriterOptions.writing`. The events then stay queued.
 	 */
-	async flush(): Promise<void> {
+	async flush(confirmsTime = false): Promise<void> {
 		return this.#flushLock(async () => {
-			if (this.pendingBytes === 0) return;
-			const offsetMs = await this.#options.clock.synchronize();
+			if (this.pendingBytes === 0 && !(confirmsTime && this.#isPeriodDue)) return;
+			const offsetMs = await this.#options.synchronize();
 			this.followLineage();
 			this.#assignTimes(offsetMs);
 			while (this.#timed.length > 0) {
@@ -178,7 +207,12 @@ export class HistoryWriter {
 				const end = this.#timed.findIndex(({change}) => (bytes += measureChange(change)) >= BATCH_BYTES);
 				const batch = this.#timed.slice(0, end < 0 ? undefined : end + 1);
 				const lineageId = this.#lineageId;
-				await this.#options.writing(async files => this.#write(files, batch, lineageId));
+				const write = async () => this.#options.writing(async files => this.#write(files, batch, lineageId));
+				await write().catch(async (error: unknown) => {
+					// A checkpoint has sealed the segment.
+					if (getErrorCode(error) !== 'HEKAFS_STATE_INVALID') throw error;
+					await write();
+				});
 				this.followLineage();
 				if (lineageId !== undefined && lineageId !== this.#lineageId) return;
 				this.#timed = this.#timed.slice(batch.length);
@@ -195,22 +229,38 @@ export class HistoryWriter {
 		else this.#bytesByUser.delete(uid);
 	}
 
+	get #isPeriodDue(): boolean {
+		return this.#periodMs < Math.max(this.#options.clock.steadySinceMs, monotonicMs() - PERIOD_INTERVAL_MS);
+	}
+
+	/** The period precedes the queued events and includes them, because it determines their wall time. */
+	#queuePeriod(): void {
+		const {steadySinceMs, leadMs} = this.#options.clock;
+		this.#periodMs = monotonicMs();
+		const atMs = this.#recorded.reduce((earliest, each) => Math.min(earliest, each.atMs), this.#periodMs);
+		const span = {
+			fromMs: Math.min(atMs, steadySinceMs) + this.#offsetMs,
+			untilMs: this.#periodMs + this.#offsetMs,
+		};
+		this.#recorded.unshift({atMs, changes: [{kind: 'clock', ...span, leadMs}]});
+		this.#count(undefined, EVENT_COST_BYTES);
+	}
+
 	#assignTimes(offsetMs: number): void {
 		const {node} = this.#options;
-		if (Math.abs(offsetMs - (this.#offsetMs ?? offsetMs)) > CLOCK_STEP_MS) {
-			this.addGap('clock', monotonicMs() - STEP_NOTICE_MS);
-			this.#lastMs = 0;
-		}
-		this.#offsetMs = offsetMs;
-		for (const [cause, {fromMs, untilMs}] of this.#gaps) {
-			const span = {fromMs: fromMs + offsetMs, untilMs: untilMs + offsetMs};
+		[this.#offsetMs, this.#timedMs] = [offsetMs, monotonicMs()];
+		for (const [cause, {fromMs, untilMs, earliestMs}] of this.#gaps) {
+			const span = {fromMs: Math.min(earliestMs, fromMs + offsetMs), untilMs: untilMs + offsetMs};
 			this.#recorded.push({atMs: untilMs, changes: [{kind: 'gap', cause, subject: node, ...span}]});
 			this.#count(undefined, EVENT_COST_BYTES);
 		}
 		this.#gaps.clear();
+		if (this.#isPeriodDue) this.#queuePeriod();
 		for (const {atMs, changes, uid, counter} of this.#recorded.sort((a, b) => a.atMs - b.atMs))
 			for (const change of changes) {
-				this.#lastMs = Math.max(atMs + offsetMs, this.#lastMs + TICK_MS);
+				// With a lead of centuries, the sum would lose the tick.
+				const tickMs = Math.max(TICK_MS, this.#lastMs * Number.EPSILON);
+				this.#lastMs = Math.max(atMs + offsetMs, this.#lastMs + tickMs);
 				this.#timed.push({timeMs: this.#lastMs, node, uid, counter, change});
 			}
 		this.#recorded = [];
@@ -234,10 +284,14 @@ export class HistoryWriter {
 			if (data === undefined || change.kind !== 'inode' || typeof change.content !== 'object') return event;
 			return {...event, change: {...change, content: {...change.content, data: segment.data.add(data)}}};
 		});
+		const append = async (frame: Buffer): Promise<void> => {
+			await appendChunks(files, segment.name, frame, segment.bytes);
+			segment.bytes += frame.length;
+		};
+		// Only a log that has a size reveals that a checkpoint has removed it together with the data.
+		if (segment.bytes === 0 && segment.data.bytes > 0) await append(EMPTY_FRAME);
 		await segment.data.flush(files);
-		const frame = encodeBatch({events});
-		await appendChunks(files, segment.name, frame, segment.bytes);
-		segment.bytes += frame.length;
+		await append(encodeBatch({events}));
 		this.#segment = segment;
 	}
 
@@ -254,8 +308,7 @@ export class HistoryWriter {
 		const names = await listHistoryFiles(files);
 		if (names.length === 0) await createHistoryDirectory(files);
 		const newest = names.map(name => SEGMENT_NAME.exec(name)).findLast(match => match?.[1] === node);
-		// The random part keeps a checkpoint from mistaking this segment for a removed one.
-		const name = `${node}.${formatSequence(Number(newest?.[2] ?? 0) + 1)}-${randomBytes(6).toString('hex')}.log`;
+		const name = formatSegmentName(node, Number(newest?.[2] ?? 0) + 1, monotonicMs() + this.#offsetMs);
 		return {name, data: new DataFileWriter(toDataName(name)), lineageId, openedMs: monotonicMs(), bytes: 0};
 	}
 }

@@ -131,7 +131,7 @@ export interface VersionRequest extends HistoryRequest {
 
 /** A time in the past. */
 export type PastTime =
-	/** In cluster time, in ms since the epoch. */
+	/** By the median of the servers' clocks, in ms since the epoch. */
 	| {readonly timeMs: number}
 	| {readonly ageMs: number}
 	/** Just before the request that this node has logged with this time. */

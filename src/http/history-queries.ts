@@ -15,12 +15,14 @@ import {
 	type PastEntry,
 	type PastTree,
 } from '../history/past-tree.ts';
+import {toWallTime, resolveWallTime, type ResolvedTime} from '../history/wall-time.ts';
 import {type Journal} from '../journal/journal.ts';
 import {escapePath} from '../journal/log.ts';
 import {S_IFDIR} from '../posix/statx.ts';
 import {type ArchivedVersion} from '../scrub/verdict.ts';
 import {type BytePath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {toRootRelativePath} from '../util/paths.ts';
+import {monotonicMs} from '../util/steady-clock.ts';
 import {type ControlContext, type PastTime, type PastTreeRequest, type VersionRequest} from './control.ts';
 
 /** A node that keeps writing renews its announcement every 5 s, and writes its events before that. */
@@ -57,8 +59,8 @@ export type PastTreeLine =
 	/** The last line. */
 	| ({readonly kind: 'summary'} & PastTreeSummary);
 
-/** What a past tree stands for. Times are cluster times in ms since the epoch. */
-export interface PastTreeSummary extends Pick<PastTree, 'gaps'> {
+/** What a past tree stands for. Times are wall times in ms since the epoch. */
+export interface PastTreeSummary extends Pick<PastTree, 'gaps'>, Pick<ResolvedTime, 'isRepeated'> {
 	/** Relative to the root. */
 	readonly path: BytePath;
 	readonly timeMs: number;
@@ -81,9 +83,9 @@ const noHistoryError = (path: BytePath): HekafsError =>
 		remedy: 'For the limits of the history, run: hfs_config status. To see all changes, run: hfs_config log',
 	});
 
-const versionToJson = ({hash, timeMs, origin, counter, attributes, content}: HashedVersion) => ({
+const versionToJson = ({hash, wallMs, origin, counter, attributes, content}: HashedVersion) => ({
 	version: hash,
-	time: formatTime(timeMs),
+	time: formatTime(wallMs),
 	counter,
 	size: content.keep + content.data.length,
 	mode: attributes.mode & 0o7777,
@@ -157,9 +159,9 @@ export const findLatestVersions = async (
 				) ?? [],
 		);
 		return new Map(
-			(await addHashes(view, latest)).map(({path, hash, timeMs, attributes: {mode, uid, gid}}) => [
+			(await addHashes(view, latest)).map(({path, hash, wallMs, attributes: {mode, uid, gid}}) => [
 				path,
-				{hash, mode: mode & 0o7777, uid, gid, timeMs: Math.ceil(timeMs)},
+				{hash, mode: mode & 0o7777, uid, gid, timeMs: Math.ceil(wallMs)},
 			]),
 		);
 	});
@@ -240,7 +242,7 @@ export class HistoryQueries {
 		const path = this.#resolve(request.path);
 		const {at} = request;
 		// An age counts from the request, and not from the end of the scan.
-		const requestMs = await history.now();
+		const requestMs = monotonicMs();
 		progress('comparing the history with the current files');
 		// The scan also finds unrecorded changes, which make the past uncertain.
 		const unreadable = history.isWritable ? await history.scan(path, EXACT_WAIT_MS) : [];
@@ -255,8 +257,12 @@ export class HistoryQueries {
 		const lines = await history.read(EXACT_WAIT_MS, async view => {
 			if (attempts++ > 0) await send({kind: 'restart'});
 			const version = 'version' in at ? await this.#findVersion(view, path, at.version) : undefined;
-			const timeMs =
-				'version' in at ? Math.ceil(version!.timeMs) : await this.#resolveTime(view, at, requestMs);
+			const {timeMs, isRepeated} =
+				'version' in at
+					? {timeMs: Math.ceil(version!.timeMs), isRepeated: false}
+					: await this.#resolveTime(view, at, requestMs);
+			const periods = [...view.timelines.periods, history.clock.describePeriod()];
+			const toWall = (clusterMs: number): number => toWallTime({periods}, clusterMs);
 			const tree = version ? buildVersionTree(view, version) : buildPastTree(view.timelines, path, timeMs);
 			const inexact = [...tree.inexact];
 			for (const entry of tree.entries) {
@@ -281,9 +287,12 @@ export class HistoryQueries {
 				{
 					kind: 'summary',
 					path,
-					timeMs,
-					gaps: tree.gaps.slice(0, GAPS_MAX),
-					nowMs: await history.now(),
+					timeMs: toWall(timeMs),
+					isRepeated,
+					gaps: tree.gaps
+						.slice(0, GAPS_MAX)
+						.map(gap => ({...gap, fromMs: toWall(gap.fromMs), untilMs: toWall(gap.untilMs)})),
+					nowMs: toWall(await history.now()),
 				} as const,
 			];
 		});
@@ -300,7 +309,8 @@ export class HistoryQueries {
 		return selectVersion(versions, prefix.toLowerCase());
 	}
 
-	async #resolveTime({timelines}: HistoryView, at: PastTime, nowMs: number): Promise<number> {
+	/** @param requestMs When the request arrived, as `monotonicMs`. */
+	async #resolveTime({timelines}: HistoryView, at: PastTime, requestMs: number): Promise<ResolvedTime> {
 		const {beginMs} = timelines;
 		if (beginMs === undefined)
 			throw new HekafsError(
@@ -310,7 +320,11 @@ export class HistoryQueries {
 					remedy: 'It begins once writes are allowed. Run: hfs_config status',
 				},
 			);
-		let timeMs = 'ageMs' in at ? nowMs - at.ageMs : at.timeMs;
+		const {clock} = this.#sources.history;
+		const nowMs = requestMs + clock.update();
+		const wallMs = 'ageMs' in at ? nowMs - clock.leadMs - at.ageMs : at.timeMs;
+		const resolved = resolveWallTime(timelines, wallMs, clock.describePeriod());
+		let {timeMs} = resolved;
 		if ('node' in at) {
 			const records = (
 				await this.#sources.journal.log({node: at.node, sinceMs: at.timeMs, locks: true})
@@ -328,14 +342,19 @@ export class HistoryQueries {
 					},
 				);
 		} else if (timeMs > nowMs + 1)
-			throw new HekafsError('HEKAFS_REFUSED', `${new Date(timeMs).toISOString()} is in the future`, {
-				remedy: `The time of the config servers is ${formatTime(nowMs)}. Check the time zone, or give an age such as '10 minutes ago'.`,
+			throw new HekafsError('HEKAFS_REFUSED', `${new Date(wallMs).toISOString()} is in the future`, {
+				remedy: `The time of the config servers is ${formatTime(nowMs - clock.leadMs)}. Check the time zone, or give an age such as '10 minutes ago'.`,
 			});
-		if (timeMs > beginMs) return timeMs;
-		throw new HekafsError('HEKAFS_REFUSED', `the history begins at ${formatTime(beginMs)}`, {
-			remedy:
-				'Give a later time, or restore a backup. For older versions of a file, try: hfs_config history PATH',
-		});
+		if (timeMs > beginMs)
+			return {timeMs, isRepeated: resolved.isRepeated && !('ageMs' in at || 'node' in at)};
+		throw new HekafsError(
+			'HEKAFS_REFUSED',
+			`the history begins at ${formatTime(toWallTime(timelines, beginMs))}`,
+			{
+				remedy:
+					'Give a later time, or restore a backup. For older versions of a file, try: hfs_config history PATH',
+			},
+		);
 	}
 }
 

@@ -37,7 +37,7 @@ export const formatAnnouncement = (node: string, nowMs: number): string =>
 /** Returns the periods in which the writers may have relied on these announcements. Skips foreign names. */
 export const parseAnnouncements = (names: readonly string[]): readonly AnnouncedPeriod[] =>
 	names.flatMap(name => {
-		const [, node, time] = /^(.+)-(\d{13,})-[0-9a-f]{12}$/.exec(name) ?? [];
+		const [, node, time] = /^(.+)-(\d+)-[0-9a-f]{12}$/.exec(name) ?? [];
 		return node === undefined
 			? []
 			: [{node, fromMs: Number(time), untilMs: Number(time) + ANNOUNCEMENT_VALID_MS}];

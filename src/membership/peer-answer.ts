@@ -13,6 +13,8 @@ export interface ClockSample {
 	readonly minMs: number;
 	readonly maxMs: number;
 	readonly atMs: number;
+	/** Since when that clock has agreed with the servers' median, as `monotonicMs`. Undefined if it does not. */
+	readonly agreedSinceMs?: number | undefined;
 }
 
 export type PeerAnswer =

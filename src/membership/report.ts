@@ -97,6 +97,14 @@ export interface PluginsReport {
 	readonly problems: ReadonlyArray<{readonly name: string; readonly problem: string}>;
 }
 
+/** A node's contribution to the cluster time; see src/history/clock.ts. */
+export interface ClockReport {
+	/** The cluster time minus the wall time. */
+	readonly leadMs: number;
+	/** How long this node's clock has agreed with the servers' median; null if it does not. */
+	readonly agreedForMs: number | null;
+}
+
 /** The limits of the history on this node, and its extent at the last check by any node. */
 export interface HistoryReport {
 	readonly days: number;
@@ -106,6 +114,8 @@ export interface HistoryReport {
 	readonly since: string | null;
 	/** The size of the past versions; null before the first check. */
 	readonly bytes: number | null;
+	/** Absent in reports of version 0.3. */
+	readonly clock?: ClockReport | undefined;
 }
 
 export interface StatusReport {
@@ -324,6 +334,7 @@ const reportSchema: z.ZodType<StatusReport> = z
 				fileLimitBytes: count,
 				since: timeSchema.nullable(),
 				bytes: count.nullable(),
+				clock: z.object({leadMs: count, agreedForMs: count.nullable()}).optional(),
 			})
 			.optional(),
 		mountpoint: pathSchema,

@@ -3,14 +3,18 @@ import {cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, statSync, writeFile
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
+import fc from 'fast-check';
 import {type Backing, bindBackingCalls, openBacking} from '../../../src/backing/backing.ts';
 import {writeCheckpoint} from '../../../src/history/checkpoint.ts';
 import {ClusterClock} from '../../../src/history/clock.ts';
 import {HISTORY_DIRECTORY, type HistoryChange} from '../../../src/history/events.ts';
+import {listPathVersions} from '../../../src/history/file-versions.ts';
 import {History} from '../../../src/history/history.ts';
 import {findCurrentInode} from '../../../src/history/past-tree.ts';
+import {prune} from '../../../src/history/retention.ts';
 import {HISTORY_MIN_FREE_BYTES, readFreeBytes} from '../../../src/history/space.ts';
 import {loadHistory} from '../../../src/history/store.ts';
+import {resolveWallTime, findHorizon} from '../../../src/history/wall-time.ts';
 import {HistoryWriter} from '../../../src/history/writer.ts';
 import {createGateBuffer, Gate} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
@@ -38,9 +42,10 @@ const createVolume = (t: ExecutionContext) => {
 	return {root, backing, files: bindBackingCalls(backing, () => 30_000), listFiles, measure};
 };
 
-const setUp = (t: ExecutionContext, limitBytes = 64 * MIB) => {
+const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume(t)) => {
 	const state = {
-		volume: createVolume(t),
+		volume,
+		shiftMs: 0,
 		capacityBytes: Infinity,
 		problems: [] as string[],
 		wrap: (backing: Backing) => backing,
@@ -57,7 +62,12 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB) => {
 			scaleSchedule: () => () => ({intervalMs: 20}),
 		},
 		limits: {days: 30, limitBytes, fileLimitBytes: 16 * MIB},
-		clock: new ClusterClock({listSamples: () => new Map(), poll: async () => Promise.resolve()}),
+		clock: new ClusterClock({
+			listSamples: () => new Map(),
+			listLeads: () => [],
+			readWallClock: () => Date.now() + state.shiftMs,
+			poll: async () => Promise.resolve(),
+		}),
 		stateDirectory: createVolume(t).root,
 		cleanly: true,
 		isServer: () => true,
@@ -82,7 +92,8 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB) => {
 const createWriter = ({files}: ReturnType<typeof createVolume>, node: string): HistoryWriter =>
 	new HistoryWriter({
 		node,
-		clock: {synchronize: async () => Promise.resolve(0)},
+		clock: {leadMs: 0, steadySinceMs: 0},
+		synchronize: async () => Promise.resolve(0),
 		segmentBytes: MIB,
 		writing: async write => write(files),
 		getLineageId: () => undefined,
@@ -191,8 +202,7 @@ test('begins despite an unreadable file, which is inexact until a scan reads it'
 	t.not((await load()).beginMs, undefined);
 	await history.scan('', 0);
 	t.is((await load()).scans.length, 1);
-	const loaded = await loadHistory(state.volume.files);
-	await writeCheckpoint(state.volume.files, loaded, loaded.timelines, 0);
+	await writeCheckpoint(state.volume.files, all => all);
 	t.deepEqual(await listNow(), ['good=one', '!split unrecorded']);
 	state.wrap = backing => backing;
 	await history.scan(assumeBytePath('good'), 0);
@@ -216,7 +226,7 @@ test('applies the events that another node writes after a checkpoint', async t =
 	});
 	await a.flush();
 	const loaded = await loadHistory(volume.files);
-	await writeCheckpoint(volume.files, loaded, loaded.timelines, 0);
+	await writeCheckpoint(volume.files, all => all);
 	t.deepEqual((await loadHistory(volume.files)).timelines, loaded.timelines);
 	await b.flush();
 	const {writers, xattrs} = (await loadHistory(volume.files)).timelines.inodes.get('F')!.at(-1)!;
@@ -234,3 +244,66 @@ test('drops only the contents of the user that has filled the queue', t => {
 	for (let i = 0; i < 64; i++) isQueued(1000);
 	t.deepEqual([1000, 0, 0, 1000].map(isQueued), [false, true, true, false]);
 });
+
+const DAY_MS = 86_400_000;
+
+test('steps of the clock change no recorded time, reorder nothing and prune nothing', async t => {
+	const step = fc.record({days: fc.constantFrom(0, 0.1, -0.1, 3000, -3000, -20_000), restarts: fc.boolean()});
+	await fc.assert(
+		fc.asyncProperty(fc.array(step, {minLength: 3, maxLength: 6}), async steps => {
+			let node = setUp(t);
+			const {volume} = node.state;
+			await node.history.scan('', 0);
+			node.record(entry('f', null, 'F'));
+			let times: number[] = [];
+			for (const [i, {days, restarts}] of steps.entries()) {
+				if (restarts) {
+					await node.history.stop();
+					node = setUp(t, undefined, volume);
+				}
+				node.state.shiftMs = days * DAY_MS;
+				node.record(file('F', 'x'.repeat(i + 1)));
+				await node.history.read(0, async () =>
+					writeCheckpoint(volume.files, all => prune(all, findHorizon(all, DAY_MS), MIB)),
+				);
+				const timelines = await node.load();
+				const versions = listPathVersions(timelines, '');
+				t.deepEqual(
+					versions.map(({content}) => content.data.length - 1),
+					[...steps.keys()].slice(0, i + 1),
+				);
+				const {timeMs, wallMs} = versions.at(-1)!;
+				t.true(Math.abs((wallMs - Date.now()) / DAY_MS - days) < 0.01);
+				t.true(
+					Math.abs(
+						resolveWallTime(timelines, wallMs + 0.1, node.history.clock.describePeriod()).timeMs - timeMs,
+					) < 1,
+				);
+				times = [...times, wallMs];
+				t.deepEqual(
+					versions.map(each => each.wallMs),
+					times,
+				);
+			}
+		}),
+		{numRuns: 20},
+	);
+});
+
+for (const [cause, isElapsed] of [
+	['time that has elapsed', true],
+	['a clock that is ahead', false],
+] as const)
+	test(`${cause} ${isElapsed ? 'prunes' : 'does not prune'} old versions`, async t => {
+		const {state, history, load, write, record} = setUp(t);
+		for (const text of ['old', 'newer']) {
+			write('f', text);
+			await history.scan('', 0);
+		}
+		const period = history.clock.describePeriod();
+		state.shiftMs = 40 * DAY_MS;
+		if (isElapsed) record({...period, untilMs: period.untilMs + state.shiftMs});
+		history.start();
+		t.true(await pollUntil(() => state.volume.listFiles().includes('summary.json'), WAIT));
+		t.is(listPathVersions(await load(), '').length, isElapsed ? 1 : 2);
+	});

@@ -5,12 +5,12 @@ import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {Packr} from 'msgpackr';
 import {bindBackingCalls, openBacking} from '../../../src/backing/backing.ts';
-import {writeCheckpoint} from '../../../src/history/checkpoint.ts';
+import {writeCheckpoint, removeReplaced} from '../../../src/history/checkpoint.ts';
 import {hashContent, HISTORY_DIRECTORY, type HistoryChange, ROOT_INODE} from '../../../src/history/events.ts';
 import {listLegacyVersions, removeLegacyVersions} from '../../../src/history/legacy.ts';
 import {buildPastTree} from '../../../src/history/past-tree.ts';
 import {measurePast, prune} from '../../../src/history/retention.ts';
-import {ContentLoader, loadHistory} from '../../../src/history/store.ts';
+import {ContentLoader, loadHistory, formatSegmentName} from '../../../src/history/store.ts';
 import {buildTimelines} from '../../../src/history/timelines.ts';
 import {HistoryWriter} from '../../../src/history/writer.ts';
 import {encodeFrames} from '../../../src/journal/format.ts';
@@ -85,7 +85,8 @@ const openStore = (t: ExecutionContext) => {
 	const state = {failsAfterWrite: false};
 	const writer = new HistoryWriter({
 		node: uuidOf(1),
-		clock: {synchronize: async () => Promise.resolve(0)},
+		clock: {leadMs: 0, steadySinceMs: 0},
+		synchronize: async () => Promise.resolve(0),
 		segmentBytes: 20_000,
 		async writing(write) {
 			await write(files);
@@ -106,17 +107,17 @@ const openStore = (t: ExecutionContext) => {
 	return {path: join(root, HISTORY_DIRECTORY), files, state, writer, write, read};
 };
 
-test('a checkpoint frees pruned contents, preserves appended ones, and is continued by the segment', async t => {
+test('a checkpoint frees pruned contents, preserves appended ones, and is continued by a new segment', async t => {
 	const {path, files, write, read} = openStore(t);
 	const lines = range(40).map(i => `${i}`.padEnd(2000, '.'));
 	await write(1, directory(ROOT_INODE), entry('log', null, 'F'));
 	for (const [i, line] of lines.entries()) await write(10 + i, file('F', line, i * 2000));
 	for (const round of range(2)) {
-		const loaded = await loadHistory(files);
-		await writeCheckpoint(files, loaded, prune(loaded.timelines, 0, 20_000), 0);
+		await writeCheckpoint(files, timelines => prune(timelines, 0, 20_000));
 		await write(100 + round, file('F', '!', 80_000 + round));
 	}
-	t.is(readdirSync(path).length, 4, 'one checkpoint and one segment');
+	await removeReplaced(files, await loadHistory(files));
+	t.is(readdirSync(path).length, 3, 'one checkpoint and one segment');
 	t.is(await read(20.5), undefined);
 	t.is(await read(47.5), lines.slice(0, 38).join(''));
 	t.is(await read(200), `${lines.join('')}!!`);
@@ -131,7 +132,7 @@ test('a checkpoint preserves that a content comes from a scan whose event is pru
 		...at(5, 'a', file('F', 'damaged'), entry('f', undefined, 'F')),
 		...at(10, 'a', chmod).map(event => ({...event, uid: 0})),
 	]);
-	await writeCheckpoint(files, await loadHistory(files), prune(timelines, 20, LIMIT), 0);
+	await writeCheckpoint(files, () => prune(timelines, 20, LIMIT));
 	t.like((await loadHistory(files)).timelines.inodes.get('F')?.at(-1), {uid: 0, content: {isScanned: true}});
 });
 
@@ -154,6 +155,39 @@ test('detects a damaged content and a damaged segment', async t => {
 	t.is(await read(2), undefined);
 	writeFileSync(log!, Buffer.alloc(16), {flag: 'a'});
 	t.is(listTree((await loadHistory(files)).timelines, 2).at(-1), '!crash');
+});
+
+test('a batch that is written during a checkpoint is recorded exactly once', async t => {
+	const {files, write} = openStore(t);
+	let count = 0;
+	const save = async () => write(++count, file('F', `${count}`.padEnd(count % 2 === 0 ? 1 : 2000)));
+	const afterSave =
+		<A extends unknown[], T>(call: (...args: A) => Promise<T>) =>
+		async (...args: A): Promise<T> =>
+			save().then(async () => call(...args));
+	await save();
+	for (const name of ['append', 'readAt', 'renameNoReplace', 'remove'] as const) {
+		const racing = Object.create(files, {
+			[name]: {value: afterSave<never[], unknown>(files[name])},
+		}) as typeof files;
+		await writeCheckpoint(racing, all => all);
+		await save();
+	}
+	const {inodes, gaps} = (await loadHistory(files)).timelines;
+	const loader = new ContentLoader(files);
+	const saved = inodes
+		.get('F')!
+		.map(async ({content}) => typeof content !== 'string' && Number(String(await loader.read(content))));
+	t.deepEqual([await Promise.all(saved), gaps], [range(count).map(i => i + 1), []]);
+});
+
+test('a scan from before a segment does not end the gap of its damaged first frame', async t => {
+	const {path, files, write} = openStore(t);
+	const dayMs = 86_400_000;
+	await write(1, directory(ROOT_INODE));
+	await write(dayMs + 1, {kind: 'scan', startMs: dayMs});
+	writeFileSync(join(path, formatSegmentName(uuidOf(2), 1, 2 * dayMs)), Buffer.alloc(16));
+	t.deepEqual(listTree((await loadHistory(files)).timelines, 2 * dayMs + 1), ['!crash']);
 });
 
 test('reads and removes the versions of HekaFS 0.2', async t => {

@@ -2,7 +2,7 @@
 import test from 'ava';
 import {EMPTY_CONTENT, type HistoryEvent} from '../../../src/history/events.ts';
 import {listPathVersions} from '../../../src/history/file-versions.ts';
-import {buildTimelines, orderNodeEvents} from '../../../src/history/timelines.ts';
+import {buildTimelines} from '../../../src/history/timelines.ts';
 import {assumeBytePath} from '../../../src/util/byte-path.ts';
 import {at, BEGINNING, directory, entry, file, listTree} from '../../support/history-events.ts';
 
@@ -85,15 +85,4 @@ test('resolves appends of two nodes that close the file in the opposite order', 
 	const timelines = replay(CREATED, at(20, 'a', file('F', 'A', 4)), at(30, 'b', file('F', 'BA', 3)));
 	t.deepEqual(listTree(timelines, 25), ['!f unrecorded']);
 	t.deepEqual(listTree(timelines, 35), ['f=oneBA']);
-});
-
-test('drops a batch that was written twice', t => {
-	t.deepEqual(orderNodeEvents([...CREATED, ...CREATED]), CREATED);
-});
-
-test('keeps the order of a node whose time went back, and reports a gap', t => {
-	const events = [...CREATED, ...at(1000, 'a', file('F', 'two')), ...at(100, 'a', file('F', 'three'))];
-	const timelines = replay(orderNodeEvents(events));
-	t.deepEqual(listTree(timelines, 50), ['f=one']);
-	t.deepEqual(listTree(timelines, 2000), ['f=three', '!clock']);
 });
