@@ -14,6 +14,8 @@ export interface TokenClaims {
 	readonly fingerprint: Fingerprint;
 	/** Seconds since 1970, by the issuer's clock. */
 	readonly expiresAt: number;
+	/** For how many minutes before `expiresAt` the token is valid. 0 in a token of version 0.3, which has no such bound. */
+	readonly validMinutes: number;
 	/** `Keyring.removals` at the time of issue. A later removal invalidates the token, which the removed node may know. */
 	readonly removals: number;
 }
@@ -25,7 +27,8 @@ const OFFSET = {
 	issuer: 16,
 	key: 32,
 	expiry: 64,
-	removals: 70,
+	validity: 70,
+	removals: 72,
 	secret: 74,
 	checksum: 90,
 	end: 94,
@@ -58,8 +61,9 @@ export const issueToken = (claims: Omit<TokenClaims, 'fingerprint'>, key: Record
 	token.write(claims.filesystemId.replaceAll('-', ''), OFFSET.filesystem, 'hex');
 	token.write(claims.issuer.replaceAll('-', ''), OFFSET.issuer, 'hex');
 	token.write(key.fingerprint, OFFSET.key, 'hex');
-	token.writeUIntBE(claims.expiresAt, OFFSET.expiry, OFFSET.removals - OFFSET.expiry);
-	token.writeUInt32BE(claims.removals, OFFSET.removals);
+	token.writeUIntBE(claims.expiresAt, OFFSET.expiry, OFFSET.validity - OFFSET.expiry);
+	token.writeUInt16BE(claims.validMinutes, OFFSET.validity);
+	token.writeUInt16BE(claims.removals, OFFSET.removals);
 	deriveSecret(token, key).copy(token, OFFSET.secret);
 	computeChecksum(token).copy(token, OFFSET.checksum);
 	return PREFIX + token.toString('base64url');
@@ -85,8 +89,9 @@ export const parseToken = (text: string): TokenClaims => {
 		filesystemId: formatUuid(token.subarray(OFFSET.filesystem, OFFSET.issuer)) as FilesystemId,
 		issuer: formatUuid(token.subarray(OFFSET.issuer, OFFSET.key)) as NodeUuid,
 		fingerprint: token.toString('hex', OFFSET.key, OFFSET.expiry),
-		expiresAt: token.readUIntBE(OFFSET.expiry, OFFSET.removals - OFFSET.expiry),
-		removals: token.readUInt32BE(OFFSET.removals),
+		expiresAt: token.readUIntBE(OFFSET.expiry, OFFSET.validity - OFFSET.expiry),
+		validMinutes: token.readUInt16BE(OFFSET.validity),
+		removals: token.readUInt16BE(OFFSET.removals),
 	};
 };
 
@@ -95,7 +100,7 @@ export const NEW_TOKEN_REMEDY = 'Run `hfs_config token` on a member to get a new
 /**
  * Checks a token on the node that issued it.
  * @param current The issuer's filesystem and `Keyring.removals` now.
- * @throws HekafsError HEKAFS_USAGE as `parseToken`; HEKAFS_UNAUTHENTICATED if the token is forged, expired or older than a removal.
+ * @throws HekafsError HEKAFS_USAGE as `parseToken`; HEKAFS_UNAUTHENTICATED if the token is forged, expired, from the future or older than a removal.
  */
 export const verifyToken = (
 	text: string,
@@ -104,7 +109,7 @@ export const verifyToken = (
 	now: Date,
 ): void => {
 	const token = decode(text);
-	const {filesystemId, expiresAt, removals} = parseToken(text);
+	const {filesystemId, expiresAt, validMinutes, removals} = parseToken(text);
 	const refusal = (message: string): HekafsError =>
 		new HekafsError('HEKAFS_UNAUTHENTICATED', message, {remedy: NEW_TOKEN_REMEDY});
 	const isAuthentic = timingSafeEqual(
@@ -115,6 +120,8 @@ export const verifyToken = (
 		throw refusal('the token was not issued for this cluster');
 	const expiry = new Date(expiresAt * 1000);
 	if (now >= expiry) throw refusal(`the token expired at ${expiry.toISOString()}`);
+	if (validMinutes > 0 && expiry.getTime() - now.getTime() > validMinutes * 60_000)
+		throw refusal('the token is no longer valid, because the clock of its issuer was set back');
 	if (removals !== current.removals)
 		throw refusal('the token is no longer valid, because a node was removed after it was issued');
 };

@@ -5,6 +5,7 @@ import {type JoinReply, type JoinRequest} from '../http/peer-requests.ts';
 import {issueToken, verifyToken} from '../membership/join-token.ts';
 import {computeFingerprint} from '../membership/keyring.ts';
 import {type NodeState} from '../membership/node-state.ts';
+import {monotonicMs} from '../util/steady-clock.ts';
 import {
 	distributeKeyring,
 	displayName,
@@ -15,6 +16,15 @@ import {
 import {fetchServerPools} from './pool.ts';
 
 const CALLBACK_TIMEOUT_MS = 8000;
+
+/** The largest value of the wall clock minus `monotonicMs` that this process has seen. */
+let highestOffsetMs = Date.now() - monotonicMs();
+
+/** Reads the wall clock, but ignores steps back, which would extend the life of tokens. */
+const readTokenTime = (): Date => {
+	highestOffsetMs = Math.max(highestOffsetMs, Date.now() - monotonicMs());
+	return new Date(highestOffsetMs + monotonicMs());
+};
 
 const requireMemberState = ({node, keys}: TrustContext): NodeState => {
 	if (keys.isMember && node.state !== undefined) return node.state;
@@ -39,9 +49,10 @@ export const createToken = async (
 	await requireKeyring(context);
 	const {node, keys} = context;
 	const {filesystemId} = requireMemberState(context);
-	const expiresAt = Math.ceil((Date.now() + ttlMs) / 1000);
+	const expiresAt = Math.ceil((readTokenTime().getTime() + ttlMs) / 1000);
+	const validMinutes = Math.ceil(ttlMs / 60_000) + 1;
 	const {removals} = keys.keyring;
-	const token = issueToken({filesystemId, issuer: node.self, expiresAt, removals}, keys.key);
+	const token = issueToken({filesystemId, issuer: node.self, expiresAt, validMinutes, removals}, keys.key);
 	return {token, expiresAt: new Date(expiresAt * 1000)};
 };
 
@@ -97,7 +108,7 @@ export const admit = async (
 	const fingerprint = computeFingerprint(certificate);
 	const verify = (): void => {
 		const {filesystemId} = requireMemberState(context);
-		verifyToken(request.token, keys.key, {filesystemId, removals: keys.keyring.removals}, new Date());
+		verifyToken(request.token, keys.key, {filesystemId, removals: keys.keyring.removals}, readTokenTime());
 		if (keys.keyring.find(fingerprint) !== undefined && keys.keyring.findOwner(fingerprint) !== request.node)
 			throw new HekafsError('HEKAFS_KEY_REVOKED', 'this key was revoked, or belongs to another node');
 	};

@@ -4,7 +4,13 @@ import {newKey, NOW} from '../../support/keys.ts';
 import {filesystemOf, FS, uuidOf} from '../../support/sets.ts';
 
 const [key, other] = await Promise.all([newKey(), newKey()]);
-const claims = {filesystemId: FS, issuer: uuidOf(1), expiresAt: NOW.getTime() / 1000 + 60, removals: 2};
+const claims = {
+	filesystemId: FS,
+	issuer: uuidOf(1),
+	expiresAt: NOW.getTime() / 1000 + 60,
+	validMinutes: 2,
+	removals: 2,
+};
 const token = issueToken(claims, key);
 
 test('encodes its claims without spaces and pins the key of its issuer', t => {
@@ -28,6 +34,11 @@ test('expires', t => {
 	t.throws(() => verifyToken(token, key, claims, new Date(claims.expiresAt * 1000)), {
 		message: /expired at 2026-01-02T03:05:05/,
 	});
+});
+
+test('is refused by an issuer whose clock has gone back', t => {
+	const earlier = new Date(NOW.getTime() - 3_600_000);
+	t.throws(() => verifyToken(token, key, claims, earlier), {message: /was set back/});
 });
 
 test('is refused by another key or another filesystem', t => {
