@@ -414,7 +414,10 @@ const buildComponents = (
 		loop,
 		journal,
 		history,
-		repairs: makeRepairSchedule(config, node, loop, gluster, publishRepair),
+		repairs: makeRepairSchedule(config, node, loop, gluster, {
+			onRepaired: publishRepair,
+			measureClockSkew: () => discovery.measureClockSkew(),
+		}),
 	};
 	const scrubber: Scrubber = new Scrubber({
 		...all,

@@ -5,6 +5,7 @@ import {randomInt} from 'node:crypto';
 import {statSync} from 'node:fs';
 import {stat} from 'node:fs/promises';
 import path from 'node:path';
+import {monotonicMs} from '../util/steady-clock.ts';
 import {discover, type DiscoveryResult, findMembers, withAssignedAddress} from './discover.ts';
 import {PEER_STATUS_ARGUMENTS} from './peer-status.ts';
 import {selectPollTargets} from './poll-targets.ts';
@@ -158,6 +159,18 @@ export class DiscoveryLoop {
 			clocks.set(uuid, clock ?? null);
 		}
 		return clocks;
+	}
+
+	/** Returns by how many ms the clocks of this node and of those that respond differ at least. */
+	measureClockSkew(): number {
+		const localMs = Date.now() - monotonicMs();
+		const samples = [...this.#answers.values()].flatMap(each =>
+			each.kind === 'report' ? (each.clock ?? []) : [],
+		);
+		return (
+			Math.max(localMs, ...samples.map(({minMs}) => minMs)) -
+			Math.min(localMs, ...samples.map(({maxMs}) => maxMs))
+		);
 	}
 
 	/** Stops polling and aborts the requests in flight. */

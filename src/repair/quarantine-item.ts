@@ -63,17 +63,19 @@ export interface QuarantineLimits {
 /**
  * Returns the IDs of the items to prune: those that are too old, then the oldest until the rest fits. The newest item
  * is never pruned for its size.
+ * @param agesMs By ID, the time that has certainly elapsed since each item was published. Default: 0.
  */
 export const selectExpiredItems = (
 	items: readonly QuarantineItem[],
-	nowMs: number,
+	agesMs: Readonly<Record<string, number>>,
 	{maxAgeMs, maxBytes}: QuarantineLimits,
 ): readonly string[] => {
-	const newestFirst = [...items].sort((a, b) => (a.id < b.id ? 1 : -1));
+	const getAge = (id: string): number => agesMs[id] ?? 0;
+	const newestFirst = items.toSorted((a, b) => getAge(a.id) - getAge(b.id) || (a.id < b.id ? 1 : -1));
 	let total = 0;
 	return newestFirst
-		.filter(({time, bytes}, i) => {
-			const isOld = nowMs - Date.parse(time) > maxAgeMs;
+		.filter(({id, bytes}, i) => {
+			const isOld = getAge(id) > maxAgeMs;
 			total += bytes;
 			return isOld || (i > 0 && total > maxBytes);
 		})

@@ -6,13 +6,14 @@ import {randomBytes} from 'node:crypto';
 import {existsSync} from 'node:fs';
 import {mkdir, open, readdir, readFile, rm, stat, writeFile} from 'node:fs/promises';
 import path from 'node:path';
+import {z} from 'zod';
 import {type Backing} from '../backing/backing.ts';
 import {orNull} from '../backing/files.ts';
 import {writeArchive} from '../backup/archive.ts';
 import {HekafsError} from '../errors.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {INTERNAL_METADATA} from '../heal/metadata.ts';
-import {encodeJson} from '../membership/decode.ts';
+import {encodeJson, decodeJson} from '../membership/decode.ts';
 import type {BytePath} from '../util/byte-path.ts';
 import {
 	isItemId,
@@ -112,6 +113,9 @@ const limit = {timeoutMs: 10_000};
 const CHUNK_BYTES = 1 << 20;
 /** How often old versions are removed. */
 const PRUNE_MS = 3_600_000;
+const AGES_PATH = `${DIRECTORY}/ages`;
+const AGES_MAX_BYTES = 16 << 20;
+const agesSchema = z.record(z.string(), z.number());
 
 const getArchivePath = (id: string): string => `${DIRECTORY}/${id}${ARCHIVE_SUFFIX}`;
 const getItemPath = (id: string): string => `${DIRECTORY}/${id}${ITEM_SUFFIX}`;
@@ -138,11 +142,8 @@ export class Quarantine {
 	readonly #node: ControllerState;
 	readonly #staging: QuarantineStaging;
 	readonly #limits: QuarantineLimits;
-	#pruneAtMs = 0;
-	/**
-	 * Items that had already expired an hour ago. Pruning waits for a second check, in case the clock is briefly wrong.
-	 */
-	#expired: ReadonlySet<string> = new Set();
+	/** When this process last pruned, as `performance.now`. */
+	#prunedMs: number | undefined;
 
 	constructor(node: ControllerState, staging: QuarantineStaging, limits: QuarantineLimits) {
 		this.#node = node;
@@ -156,7 +157,7 @@ export class Quarantine {
 	 */
 	async tick(): Promise<void> {
 		const staged = await this.#staging.items();
-		const shouldPrune = performance.now() >= this.#pruneAtMs;
+		const shouldPrune = performance.now() >= (this.#prunedMs ?? -Infinity) + PRUNE_MS;
 		if (staged.length === 0 && !shouldPrune) return;
 		const {state, generation} = this.#node.ports.gate.view();
 		// Write only through the mount for which the write gate is open (invariant P1).
@@ -167,11 +168,25 @@ export class Quarantine {
 			await this.#staging.remove(item.id);
 		}
 		// Only the first server prunes, so that one node's settings apply.
-		if (!shouldPrune || this.#node.current.set?.servers[0]?.uuid !== this.#node.self) return;
-		const expired = selectExpiredItems(await listPublishedItems(backing), Date.now(), this.#limits);
-		for (const id of expired) if (this.#expired.has(id)) await removeItem(backing, id);
-		this.#expired = new Set(expired);
-		this.#pruneAtMs = performance.now() + PRUNE_MS;
+		if (this.#node.current.set?.servers[0]?.uuid !== this.#node.self) this.#prunedMs = undefined;
+		else if (shouldPrune) await this.#prune(backing);
+	}
+
+	/** Ages the items by the monotonic clock, because the time of day may be wrong now, or have been wrong when one was staged. */
+	async #prune(backing: Backing): Promise<void> {
+		const items = await listPublishedItems(backing);
+		const [previousMs, nowMs] = [this.#prunedMs, performance.now()];
+		this.#prunedMs = nowMs;
+		if (items.length === 0 || previousMs === undefined) return;
+		const bytes = await backing.call('read', [AGES_PATH, AGES_MAX_BYTES], limit);
+		const decoded = bytes && decodeJson(bytes, agesSchema, AGES_MAX_BYTES);
+		const known = decoded?.ok === true ? decoded.value : {};
+		const agesMs = Object.fromEntries(
+			items.map(({id}) => [id, known[id] === undefined ? 0 : Math.floor(known[id] + nowMs - previousMs)]),
+		);
+		for (const id of selectExpiredItems(items, agesMs, this.#limits))
+			if (id in known) await removeItem(backing, id);
+		await backing.call('writeAtomic', [AGES_PATH, Buffer.from(encodeJson(agesMs)), 0o600], limit);
 	}
 
 	/**

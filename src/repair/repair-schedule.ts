@@ -24,6 +24,7 @@ import {
 	type RepairPort,
 	type SingleBricks,
 	SplitBrainRepair,
+	type RepairOptions,
 } from './split-brain-repair.ts';
 import {describeConflict, describeResolution, makeServerNamer, type SplitBrainPolicy} from './split-brain.ts';
 
@@ -82,7 +83,7 @@ const ADMIN_PAUSE_MS = 30_000;
 const CHOICE_LIMIT_MS = 30_000;
 const CHOICE_POLL_MS = 1000;
 
-export interface RepairScheduleOptions {
+export interface RepairScheduleOptions extends Pick<RepairOptions, 'measureClockSkew'> {
 	readonly node: ControllerState;
 	readonly loop: Controller;
 	readonly port: RepairPort;
@@ -344,7 +345,7 @@ export const makeRepairSchedule = (
 	node: ControllerState,
 	loop: Controller,
 	gluster: GlusterPorts,
-	onRepaired: RepairScheduleOptions['onRepaired'],
+	callbacks: Pick<RepairScheduleOptions, 'onRepaired' | 'measureClockSkew'>,
 ): RepairSchedule => {
 	const staging = new QuarantineStaging(path.join(config.state, 'quarantine'));
 	const limits = {maxAgeMs: config.quarantineDays * DAY_MS, maxBytes: config.quarantineLimitBytes};
@@ -359,7 +360,7 @@ export const makeRepairSchedule = (
 	});
 	return new RepairSchedule({
 		mountpoint: config.mountpoint,
-		onRepaired,
+		...callbacks,
 		node,
 		loop,
 		port,

@@ -30,6 +30,7 @@ import {
 	type Replica,
 	type SplitBrainPolicy,
 	unblockSymlinkHeal,
+	CLOCK_TOLERANCE_MS,
 } from './split-brain.ts';
 
 /** A losing replica, with the details to record in the quarantine. */
@@ -127,6 +128,8 @@ export interface RepairOptions {
 	readonly node: ControllerState;
 	readonly port: RepairPort;
 	readonly policy: SplitBrainPolicy;
+	/** Returns by how many ms the nodes' clocks differ at least. */
+	readonly measureClockSkew: () => number;
 	/** Formats a path for display. */
 	readonly formatPath: (path: BytePath) => string;
 }
@@ -307,8 +310,12 @@ export class SplitBrainRepair {
 				replicas.map(replica => ({replica, by: MATCH_MODES[kind]})),
 			),
 		);
+		const {policy, measureClockSkew} = this.#options;
+		const isInFuture = ({mtimeMs}: Replica): boolean => mtimeMs > Date.now() + CLOCK_TOLERANCE_MS;
+		const hasWrongClock = (): boolean =>
+			measureClockSkew() > CLOCK_TOLERANCE_MS || found.some(({replicas}) => replicas.some(isInFuture));
 		const options: ResolutionOptions = {
-			policy: this.#options.policy,
+			policy: policy === 'newest' && hasWrongClock() ? 'most' : policy,
 			set,
 			preferred,
 			versionOf: (replica: Replica) => histories.versions.get(replica),

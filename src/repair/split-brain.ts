@@ -129,7 +129,7 @@ export interface ResolutionOptions {
 }
 
 /** Modification times closer than this prove nothing, given clock skew (docs/OPERATING.md, `clock-differs`). */
-const CLOCK_TOLERANCE_MS = 10_000;
+export const CLOCK_TOLERANCE_MS = 10_000;
 
 type Group = readonly Replica[];
 

@@ -44,11 +44,12 @@ test('round-trips an item and rejects malformed ones', t => {
 
 test('expires old items, then the oldest until the rest fits, but not the newest', t => {
 	const items = [item(100), item(2, 600), item(1, 500), item(0, 400)];
+	const ages = Object.fromEntries([100, 2, 1].map(day => [item(day).id, day * DAY]));
 	const ids = (days: readonly number[]): readonly string[] => days.map(day => item(day).id);
-	t.deepEqual(selectExpiredItems(items, NOW, {maxAgeMs: 90 * DAY, maxBytes: 10_000}), ids([100]));
-	t.deepEqual(selectExpiredItems(items, NOW, {maxAgeMs: 90 * DAY, maxBytes: 1000}), ids([2, 100]));
-	t.deepEqual(selectExpiredItems(items, NOW, {maxAgeMs: 90 * DAY, maxBytes: 1}), ids([1, 2, 100]));
-	t.deepEqual(selectExpiredItems([], NOW, {maxAgeMs: 1, maxBytes: 1}), []);
+	t.deepEqual(selectExpiredItems(items, ages, {maxAgeMs: 90 * DAY, maxBytes: 10_000}), ids([100]));
+	t.deepEqual(selectExpiredItems(items, ages, {maxAgeMs: 90 * DAY, maxBytes: 1000}), ids([2, 100]));
+	t.deepEqual(selectExpiredItems(items, ages, {maxAgeMs: 90 * DAY, maxBytes: 1}), ids([1, 2, 100]));
+	t.deepEqual(selectExpiredItems([], ages, {maxAgeMs: 1, maxBytes: 1}), []);
 });
 
 test('shows the path, the servers and the reason', t => {

@@ -47,6 +47,7 @@ const lockedFor = (refusals: number) => {
 		},
 		brickLog: new BrickLog('/nonexistent'),
 		policy: 'ask',
+		measureClockSkew: () => 0,
 		onRepaired: async () => Promise.resolve(),
 		// The cast: nothing is quarantined.
 		quarantine: {} as unknown as Quarantine,

@@ -4,6 +4,7 @@ import {
 	type RepairPort,
 	type SingleBricks,
 	SplitBrainRepair,
+	type RepairOptions,
 } from '../../../src/repair/split-brain-repair.ts';
 import {type ControllerState} from '../../../src/heal/controller-state.ts';
 import {type Replica} from '../../../src/repair/split-brain.ts';
@@ -81,8 +82,14 @@ const createFakeBricks = (
 		ports: {log: (text: string) => log.push(text)},
 		// The cast: the test provides only the parts of a node that a repair reads.
 	} as unknown as ControllerState;
-	const repair = new SplitBrainRepair({node, port, policy: 'most', formatPath: path => `/${path}`});
-	return {repair, operations, problems, log, conflictingPaths, up};
+	const options: RepairOptions = {
+		node,
+		port,
+		policy: 'most',
+		measureClockSkew: () => 0,
+		formatPath: path => `/${path}`,
+	};
+	return {repair: new SplitBrainRepair(options), options, operations, problems, log, conflictingPaths, up};
 };
 
 test('P7: quarantines the loser before changing it', async t => {
@@ -222,4 +229,19 @@ test('unblocks a missing symbolic link whose metadata is blamed', async t => {
 		0,
 		'GlusterFS recreates regular files by itself',
 	);
+});
+
+test('`newest` ignores modification times while a clock is wrong', async t => {
+	const chooseWinner = async (skewMs: number, mtimeMs: number) => {
+		const {options} = createFakeBricks({f: [makeReplica(1, {mtimeMs: 0}), makeReplica(2, {mtimeMs})]});
+		const [plan] = await new SplitBrainRepair({
+			...options,
+			policy: 'newest',
+			measureClockSkew: () => skewMs,
+		}).plan(set);
+		return plan?.resolution?.winner.server;
+	};
+	t.is(await chooseWinner(0, Date.now()), uuidOf(2));
+	t.is(await chooseWinner(60_000, Date.now()), uuidOf(1));
+	t.is(await chooseWinner(0, Date.now() + 3_600_000), uuidOf(1));
 });
