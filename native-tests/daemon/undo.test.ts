@@ -94,7 +94,9 @@ nativeTest(NEEDS, 'names everything that is not exact before it changes anything
 		'cd "$1"; seq 200000 | tee large >same-large; echo 1 | tee ok bypassed open >grown; mkfifo fifo same-fifo',
 	);
 	const opened = await sh(`cd "$1"; exec 3>>open; python3 -c 'import os, time
-os.write(3, b"2"); time.sleep(0.01); print(f"@{time.time():.3f}"); time.sleep(0.01)'`);
+def write():
+    for _ in range(20): os.write(3, b"2"); time.sleep(0.001)
+write(); print(f"@{time.time():.3f}"); write()'`);
 	await sh('cd "$1"; echo >>large; echo 2 >ok; seq 200000 >grown; rm fifo; echo 2 >../backing/bypassed');
 	const {tree} = await record();
 	const output = await hfs(3, 'restore', '.', '--at', opened.trim(), '--yes');
@@ -111,6 +113,30 @@ os.write(3, b"2"); time.sleep(0.01); print(f"@{time.time():.3f}"); time.sleep(0.
 		await sh('cd "$1"; cat ok open; wc -l <grown; wc -l <large; ls -d same-*'),
 		'1\n1\n200000\n200001\nsame-fifo\nsame-large\n',
 	);
+});
+
+nativeTest(NEEDS, 'restores the whole tree while an idle process has a written file open', async t => {
+	await using daemon = new LocalDaemon();
+	const {sh, hfs, record} = await start(t, daemon);
+	await sh(`cd "$1"; echo 1 >f; mkfifo ../ready ../done
+python3 -c 'import os
+os.write(os.open("pid", os.O_WRONLY | os.O_CREAT), b"42"); open("../ready", "w").close(); open("../done")' >/dev/null 2>&1 &
+cat ../ready`);
+	const {at, tree} = await waitFor(
+		async () => {
+			const state = await record();
+			return (await daemon.hfs('diff', '.', '--at', state.at)).exitCode === 0 && state;
+		},
+		{what: 'the open file is recorded'},
+	);
+	await sh('echo 2 >"$1"/f');
+	t.notRegex(await hfs(0, 'restore', '.', '--at', at, '--yes'), /pid/);
+	t.is(await sh(LIST_TREE), tree);
+	t.regex(await hfs(6, 'history', 'pid'), /no history/, 'a half-written file is not listed as a version');
+	await sh(': >"$1"/../done');
+	await waitFor(async () => (await daemon.hfs('history', 'pid')).exitCode === 0, {
+		what: 'the close is recorded',
+	});
 });
 
 nativeTest(NEEDS, 'a runaway writer evicts only its own versions', async t => {

@@ -30,7 +30,7 @@ const CAUSES: Readonly<Record<InexactCause, string>> = {
 	pruned: 'its version was pruned to stay within --history-limit',
 	'pruned-names': 'it may have had short-lived entries that were pruned to stay within --history-limit',
 	special: 'it is a FIFO, a socket or a device',
-	writing: 'it was open for writing; only closed versions are recorded',
+	writing: 'it was being written',
 	uncertain: 'it was changed without a record, possibly before that time',
 };
 

@@ -228,6 +228,8 @@ const createHistory = (
 		isServer: () => node.state === undefined || hasServer(node.state.set, node.self),
 		getLineageId: () => (node.current?.set === undefined ? undefined : formatLineageId(node.current.set)),
 		readFreeBytes,
+		isUp: uuid => uuid === node.self || discovery.reports().some(report => report.node.uuid === uuid),
+		getHandles: () => slot.mounted?.writingHandles,
 		untilDelivered: async () => slot.mounted?.untilHistoryDelivered(),
 		listAnnounced:
 			config.backend.kind === 'gluster' ? async () => slot.leases?.listAnnounced() ?? [] : undefined,

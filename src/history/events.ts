@@ -60,7 +60,10 @@ export interface ContentChange {
 	readonly hash: string;
 	/** The handle whose open(2) has created or truncated the file. */
 	readonly emptiedBy?: number | undefined;
-	/** Whether the file was empty only between that open(2) and its first write. */
+	/**
+	 * Whether the content is no closed version: the file was empty only between that open(2) and its first write, or,
+	 * without `emptiedBy`, its writer was idle.
+	 */
 	readonly isTransient?: boolean | undefined;
 	/** Whether a scan has read a part of the content. Only in a checkpoint; otherwise, whether the event has no `uid`. */
 	readonly isScanned?: boolean | undefined;

@@ -15,8 +15,9 @@ import {estimateCheckpointBytes, writeCheckpoint, removeReplaced} from './checkp
 import {type ClusterClock} from './clock.ts';
 import {HISTORY_DIRECTORY, type HistoryGap, type HistoryLimits, type RecordedChanges} from './events.ts';
 import {removeLegacyVersions} from './legacy.ts';
+import {OpenFileRecorder, type OpenFileOptions} from './open-files.ts';
 import {measurePast, prune} from './retention.ts';
-import {findUnvisited, TreeScanner} from './scan.ts';
+import {findUnvisited, TreeScanner, readFileState, type TreeScannerOptions} from './scan.ts';
 import {HISTORY_MIN_FREE_BYTES, historyNoSpaceError} from './space.ts';
 import {
 	CHUNK_BYTES,
@@ -54,7 +55,8 @@ interface HistoryNode {
 type HistoryUser = 'history' | 'history-reader';
 
 /** Dependencies of `History`. */
-export interface HistoryOptions {
+export interface HistoryOptions
+	extends Pick<TreeScannerOptions, 'isUp'>, Pick<OpenFileOptions, 'getHandles'> {
 	readonly node: HistoryNode;
 	readonly limits: HistoryLimits;
 	readonly clock: ClusterClock;
@@ -148,8 +150,7 @@ export class History {
 	readonly #mark: UnwrittenMark;
 	readonly #scanLock = pLimit(1);
 	readonly #startedAtMs = performance.now();
-	/** The handles that have unrecorded writes. */
-	readonly #writing = new Set<number>();
+	readonly #openFiles: OpenFileRecorder;
 	/** When the oldest event that may be unwritten was recorded, as `monotonicMs`. */
 	#unwrittenSinceMs: number | undefined;
 	#cancelFlush: (() => void) | undefined;
@@ -181,6 +182,11 @@ export class History {
 			getLineageId: options.getLineageId,
 			hasSpace: async bytes => this.#hasSpace('history', bytes),
 			onIncomplete: () => this.requestScan(),
+		});
+		this.#openFiles = new OpenFileRecorder({
+			getHandles: options.getHandles,
+			read: async path => this.readFile(path),
+			record: recorded => this.record(recorded),
 		});
 		this.clock.onStep = earliestMs => this.#writer.noteStep(earliestMs);
 	}
@@ -216,7 +222,7 @@ export class History {
 		this.#stopLoop();
 		this.#isStopping = true;
 		await this.#options.untilDelivered();
-		if (this.#writing.size > 0) this.#writer.addGap('crash', monotonicMs());
+		if (this.#openFiles.hasUnrecorded) this.#writer.addGap('crash', monotonicMs());
 		await this.flush();
 		this.#cancelFlush?.();
 	}
@@ -225,11 +231,7 @@ export class History {
 	record(recorded: RecordedChanges): void {
 		if (recorded.changes.length === 0) this.#writer.addGap('failure', recorded.atMs);
 		else this.#writer.add(recorded);
-		for (const change of recorded.changes) {
-			if (change.kind !== 'inode') continue;
-			if (change.opens !== undefined) this.#writing.add(change.opens);
-			if (change.closes !== undefined) this.#writing.delete(change.closes);
-		}
+		this.#openFiles.track(recorded);
 		this.#scheduleFlush(recorded.atMs);
 	}
 
@@ -316,6 +318,11 @@ export class History {
 		);
 	}
 
+	/** Reads the present state of a file; see `readFileState`. */
+	async readFile(path: BytePath): ReturnType<typeof readFileState> {
+		return readFileState(this.#requireBacking('history-reader'), path, this.#options.limits.fileLimitBytes);
+	}
+
 	/** Whether events can be written now. */
 	get isWritable(): boolean {
 		const {current, ports} = this.#options.node;
@@ -337,9 +344,14 @@ export class History {
 		return backing && bindBackingCalls(backing, () => CALL_TIMEOUT_MS);
 	}
 
-	async #hasSpace(user: HistoryUser, bytes: number): Promise<boolean> {
+	#requireBacking(user: HistoryUser): Backing {
 		const backing = this.#getBacking(user);
 		if (backing === undefined) throw new HekafsError('HEKAFS_MOUNT_LOST', 'nothing is mounted');
+		return backing;
+	}
+
+	async #hasSpace(user: HistoryUser, bytes: number): Promise<boolean> {
+		const backing = this.#requireBacking(user);
 		return (await this.#options.readFreeBytes(backing, CALL_TIMEOUT_MS)) - bytes >= HISTORY_MIN_FREE_BYTES;
 	}
 
@@ -427,8 +439,7 @@ export class History {
 	async #synchronize(): Promise<number> {
 		await this.clock.synchronize();
 		if (this.#alignedMs === this.clock.steadySinceMs) return this.clock.update();
-		const files = this.#getFiles('history');
-		if (files === undefined) throw new HekafsError('HEKAFS_MOUNT_LOST', 'nothing is mounted');
+		const files = bindBackingCalls(this.#requireBacking('history'), () => CALL_TIMEOUT_MS);
 		const {timelines} = await loadHistory(files).catch((error: unknown) => {
 			// A scrub may repair the checkpoint, so changes must still be recorded.
 			if (getErrorCode(error) !== 'HEKAFS_STATE_INVALID') throw error;
@@ -481,14 +492,14 @@ export class History {
 	async #scan(view: HistoryView, path: BytePath, waitMs: number): Promise<readonly BytePath[]> {
 		const {limits} = this.#options;
 		const startMs = await this.now();
-		const backing = this.#getBacking('history-reader');
-		if (backing === undefined) throw new HekafsError('HEKAFS_MOUNT_LOST', 'nothing is mounted');
+		const backing = this.#requireBacking('history-reader');
 		/** How much more may be queued before the free space is measured again. */
 		let allowedBytes = 0;
 		const scanner = new TreeScanner({
 			...view,
 			backing,
 			fileLimitBytes: limits.fileLimitBytes,
+			isUp: this.#options.isUp,
 			observe: async read => {
 				await this.#writer.observe(async () => {
 					const change = await read();

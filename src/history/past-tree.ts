@@ -61,6 +61,13 @@ export const hasType = (
 export const isClosed = ({writers, content}: InodeVersion): boolean =>
 	writers.length === 0 && (typeof content === 'string' || !content.isTransient);
 
+/** Whether a version has the content of a file that was still open, but whose writer was idle. */
+const isIdle = ({writers, content}: InodeVersion): boolean =>
+	writers.length === 0 &&
+	typeof content !== 'string' &&
+	content.isTransient &&
+	content.emptiedBy === undefined;
+
 const findObstacle = (version: InodeVersion | undefined): InexactCause | undefined => {
 	if (version?.attributes === undefined) return 'unrecorded';
 	if (version.content === 'pruned') return 'pruned';
@@ -114,7 +121,9 @@ class PastTreeBuilder {
 			this.#report(path, 'uncertain', {isOmitted: true});
 			return;
 		}
-		const version = timeline.findLast((each, i) => i <= index && isClosed(each));
+		const version = timeline.findLast(
+			(each, i) => i <= index && (isClosed(each) || (i === index && isIdle(each))),
+		);
 		const obstacle = findObstacle(version);
 		const isOmitted = obstacle !== undefined && !isDirectory;
 		if (version !== actual) this.#report(path, 'writing', {isOmitted});

@@ -2,7 +2,7 @@
  * Compares the tree with the history, and records the differences: the initial state, and changes that bypassed the
  * overlay or were lost in a crash.
  */
-import {readdir, readlink} from 'node:fs/promises';
+import {open, readdir, readlink} from 'node:fs/promises';
 import {type Backing, runInBacking} from '../backing/backing.ts';
 import {isMissing, orThrow, withBeneath} from '../backing/files.ts';
 import {getErrorCode} from '../errors.ts';
@@ -31,6 +31,7 @@ import {
 	type InodeId,
 	readAttributes,
 	ROOT_INODE,
+	type ContentChange,
 } from './events.ts';
 import {hasType} from './past-tree.ts';
 import {CHUNK_BYTES, type ContentLoader} from './store.ts';
@@ -48,6 +49,8 @@ export interface TreeScannerOptions {
 	readonly timelines: Timelines;
 	readonly loader: ContentLoader;
 	readonly fileLimitBytes: number;
+	/** Whether a node is known to run, so that it will record the files that it has open. */
+	readonly isUp: (node: string) => boolean;
 	/** Runs `read` and records the difference that it returns; see `HistoryWriter.observe`. */
 	readonly observe: (read: () => Promise<HistoryChange | undefined>) => Promise<void>;
 }
@@ -63,6 +66,31 @@ const readContent = async (fd: number, size: number): Promise<Buffer> => {
 		at += got;
 	}
 	return content;
+};
+
+/**
+ * Reads a regular file from the servers, without following symbolic links.
+ * @param limitBytes The content of a larger file is not read.
+ * @returns Null if the path is not a regular file.
+ * @throws As `Backing.call`.
+ */
+export const readFileState = async (backing: Backing, path: BytePath, limitBytes: number) => {
+	const describe = async (fd: number) => {
+		const statx = await statAt(fd, '', true);
+		if (isErrno(statx) || !hasType({attributes: decodeStatx(statx)}, S_IFREG)) return null;
+		const attributes = readAttributes(statx);
+		const read = async (): Promise<ContentChange> => {
+			await using file = await open(procFdPath(fd));
+			return describeContent(await readContent(file.fd, attributes.size));
+		};
+		const content = attributes.size > limitBytes ? 'too-large' : await read();
+		return {kind: 'inode', inode: decodeStatx(statx).ino, attributes, content} satisfies InodeChange;
+	};
+	return runInBacking(
+		backing,
+		async root => withBeneath(root, pathToBytes(path), O.PATH | O.NOFOLLOW, describe),
+		LIMIT,
+	);
 };
 
 /** Returns the `struct statx` of a name, or null if it is not certain whether the name exists. */
@@ -191,7 +219,7 @@ export class TreeScanner {
 					: hash === content.hash;
 			const isSame = hasSameContent && hasSameMetadata(known, found);
 			const isNewlyReadable = hash === undefined && known.content !== content;
-			// The writers' last events are lost, or else the inode would have been skipped.
+			// The writers' last events may be lost, or else the inode would have been skipped.
 			if (known.writers.length > 0) return {...found, isFound: !isSame, writers: []};
 			return !isSame || isNewlyReadable ? {...found, isFound: !isSame} : undefined;
 		});
@@ -203,6 +231,7 @@ export class TreeScanner {
 		const {gaps, inodes} = this.#options.timelines;
 		const timeline = inodes.get(inode)!;
 		const mayLackClose = (writer: string): boolean => {
+			if (!this.#options.isUp(writer.split(':')[0]!)) return true;
 			// Later versions inherit the writer, so their times say nothing about it.
 			const opened = timeline[timeline.findLastIndex(({writers}) => !writers.includes(writer)) + 1]!;
 			return gaps.some(

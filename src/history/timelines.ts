@@ -187,18 +187,32 @@ const hasSameContent = (a: InodeVersion['content'], b: InodeVersion['content']):
 
 type InodeEvent = HistoryEvent & {readonly change: InodeChange};
 
-const applyWriters = (writers: readonly string[], {node, change}: InodeEvent): readonly string[] => {
-	const {opens, closes} = change;
-	if (opens === undefined && closes === undefined) return change.writers ?? writers;
+/**
+ * A content or a list of writers replaces the writers of other nodes, which may have been destroyed.
+ * @param closesLater Whether a later event closes a writer, which was therefore still writing.
+ */
+const applyWriters = (
+	previous: readonly string[],
+	{node, change}: InodeEvent,
+	closesLater: (writer: string) => boolean,
+): readonly string[] => {
+	const {opens, closes, content, writers} = change;
+	if (writers !== undefined) return [...new Set([...writers, ...previous.filter(closesLater)])];
+	if (opens === undefined && closes === undefined) return previous;
 	const writer = `${node}:${opens ?? closes}`;
-	return [...writers.filter(other => other !== writer), ...(opens === undefined ? [] : [writer])];
+	const others = previous.filter(
+		other =>
+			other !== writer && (content === undefined || other.startsWith(`${node}:`) || closesLater(other)),
+	);
+	return opens === undefined ? others : [...others, writer];
 };
 
 const replayInode = (events: readonly InodeEvent[]): InodeVersion[] => {
 	const timeline: InodeVersion[] = [];
 	/** The last content that was known. An append of another node may be missing until that node closes the file. */
 	let base: StoredContent | undefined;
-	for (const event of events) {
+	const lastCloses = new Map(events.map(({node, change}, i) => [`${node}:${change.closes}`, i]));
+	for (const [i, event] of events.entries()) {
 		const {timeMs, node, uid, counter, change} = event;
 		const last = timeline.at(-1);
 		const content =
@@ -218,7 +232,7 @@ const replayInode = (events: readonly InodeEvent[]): InodeVersion[] => {
 			content,
 			target: change.xattrs === undefined ? last?.target : change.target,
 			xattrs: applyXattr(change.xattrs ?? last?.xattrs ?? [], change.xattr),
-			writers: applyWriters(last?.writers ?? [], event),
+			writers: applyWriters(last?.writers ?? [], event, writer => (lastCloses.get(writer) ?? 0) > i),
 			isWhole: typeof change.content === 'object' && change.content.keep === 0,
 			isCreation: change.isCreation === true,
 			isFound: change.isFound === true,

@@ -9,6 +9,7 @@ import {HekafsError} from '../errors.ts';
 import {resolveMountpoint} from '../fuse/device.ts';
 import {mountSession, type Session, type SessionStats} from '../fuse/session.ts';
 import {type RecordedChanges} from '../history/events.ts';
+import {type WritingHandles} from '../history/open-files.ts';
 import {type LeaseRequest} from '../lease/leases.ts';
 import {type LeaseTable} from '../lease/table.ts';
 import {type Errno} from '../posix/errno.ts';
@@ -207,6 +208,8 @@ export interface Overlay extends ReplayOverlay, AsyncDisposable {
 	recordOverdueWrites(): boolean;
 	/** Resolves when `OverlayOptions.history` has received the changes of all completed requests. */
 	untilHistoryDelivered(): Promise<void>;
+	/** The handles that are open for writing. */
+	readonly writingHandles: WritingHandles;
 	stats(): OverlayStats;
 	/** The locks that this node's clients hold or wait for. Reads only memory, so it works while the mount hangs. */
 	listLocks(): readonly LocalLock[];
@@ -414,6 +417,18 @@ class MountedOverlay implements Overlay {
 
 	recordOverdueWrites(): boolean {
 		return this.#recorder.recordOverdueWrites(this.#tables.handles.listWriters());
+	}
+
+	get writingHandles(): WritingHandles {
+		const {dirtyHandles, handles} = this.#tables;
+		return {
+			watch: fh => dirtyHandles.watch(fh),
+			endReport: fh => dirtyHandles.endReport(fh),
+			findPath: fh => {
+				const nodeid = handles.listWriters().find(each => each.fh === fh)?.nodeid;
+				return nodeid === undefined ? null : this.#recorder.pathOf({nodeid});
+			},
+		};
 	}
 
 	async untilHistoryDelivered(): Promise<void> {

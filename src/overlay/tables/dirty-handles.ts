@@ -4,7 +4,7 @@ import {HANDLES_MAX, SLOT_MASK} from './handle-layout.ts';
 /** The header has the number of messages for the history that worker threads have sent. */
 const SENT = 0;
 const WORDS = 2;
-/** 1 if the history knows that the handle is writing. */
+/** 0 unless the history knows that the handle is writing. Then 1 after each write, and 2 after `watch`. */
 const IS_REPORTED = 0;
 /** 0 if the handle is clean. Otherwise 1 plus the number of leading bytes that it has not changed. */
 const DIRTY = 1;
@@ -44,9 +44,22 @@ export class DirtyHandles {
 		}
 	}
 
-	/** Returns true for the first call since the handle was last clean. */
+	/** Returns true for the first call since the handle was last clean, or since `endReport`. */
 	claimReport(fh: number): boolean {
 		return Atomics.exchange(this.#words, locate(fh) + IS_REPORTED, 1) === 0;
+	}
+
+	/** Returns whether a reported handle has not written since the previous call. */
+	watch(fh: number): boolean {
+		return Atomics.compareExchange(this.#words, locate(fh) + IS_REPORTED, 1, 2) === 2;
+	}
+
+	/**
+	 * Makes the next write report itself again. The handle stays dirty, so its close is still recorded.
+	 * @returns False if it has written or was closed since `watch`.
+	 */
+	endReport(fh: number): boolean {
+		return Atomics.compareExchange(this.#words, locate(fh) + IS_REPORTED, 2, 0) === 2;
 	}
 
 	/** Makes a handle clean. Returns the lowest offset that it has changed, or undefined if it was clean. */

@@ -71,6 +71,8 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume
 		stateDirectory: createVolume(t).root,
 		cleanly: true,
 		isServer: () => true,
+		isUp: node => node === A,
+		getHandles: () => undefined,
 		getLineageId: () => state.volume.root,
 		readFreeBytes: async () =>
 			Promise.resolve(HISTORY_MIN_FREE_BYTES + state.capacityBytes - state.volume.measure()),
@@ -307,3 +309,16 @@ for (const [cause, isElapsed] of [
 		t.true(await pollUntil(() => state.volume.listFiles().includes('summary.json'), WAIT));
 		t.is(listPathVersions(await load(), '').length, isElapsed ? 1 : 2);
 	});
+
+test('a scan closes a file that a node which is gone has left open without a gap', async t => {
+	const {state, history, load, write, listNow} = setUp(t);
+	write('f', 'one');
+	await history.scan('', 0);
+	const inode = findCurrentInode(await load(), assumeBytePath('f'))!;
+	const destroyed = createWriter(state.volume, B);
+	destroyed.add({atMs: await history.now(), changes: [{kind: 'inode', inode, opens: 7}]});
+	await destroyed.flush();
+	write('f', 'other');
+	await history.scan('', 0);
+	t.deepEqual(await listNow(), ['f=other']);
+});

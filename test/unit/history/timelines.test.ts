@@ -86,3 +86,16 @@ test('resolves appends of two nodes that close the file in the opposite order', 
 	t.deepEqual(listTree(timelines, 25), ['!f unrecorded']);
 	t.deepEqual(listTree(timelines, 35), ['f=oneBA']);
 });
+
+test('a handle of another node spoils later versions only if it is closed after them', t => {
+	const events = [
+		CREATED,
+		at(20, 'b', {kind: 'inode', inode: 'F', opens: 7}),
+		at(30, 'a', {kind: 'inode', inode: 'F', opens: 1}, {...file('F', 'two'), closes: 1}),
+	];
+	t.deepEqual(listTree(replay(...events), 35), ['f=two']);
+	t.deepEqual(listTree(replay(...events, at(40, 'b', {...file('F', 'three'), closes: 7})), 35), [
+		'f=one',
+		'!f writing',
+	]);
+});
