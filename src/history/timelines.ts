@@ -123,6 +123,14 @@ const REORDER_EVENTS = 16;
 
 type NameEvent = HistoryEvent & {readonly change: EntryChange};
 
+/** Whether the entry that a scan has found in the first event was changed before the last event made another one. */
+const isRecreated = (events: readonly NameEvent[]): boolean => {
+	const [found, last] = [events[0]!.change.after, events.at(-1)!];
+	return events.some(
+		({node, change}) => change.before === found && (node === last.node || last.change.after !== found),
+	);
+};
+
 /** Orders the events of one name so that each starts from the result of the previous one. Reorders `events`. */
 const replayName = (events: NameEvent[]): NameVersion[] => {
 	const timeline: NameVersion[] = [];
@@ -142,8 +150,8 @@ const replayName = (events: NameEvent[]): NameVersion[] => {
 						timeMs - first.timeMs <= REORDER_MS,
 				);
 			// A scan that saw a change before its event was recorded adds nothing.
-			if (ahead > 0 && isObserved) continue;
-			if (ahead > 0) events.splice(i, 0, ...events.splice(i + ahead, 1));
+			if (ahead > 0 && isObserved && !isRecreated(events.slice(i, i + ahead + 1))) continue;
+			if (ahead > 0 && !isObserved) events.splice(i, 0, ...events.splice(i + ahead, 1));
 		}
 		const {node, uid, counter, change} = events[i]!;
 		const timeMs = Math.max(first.timeMs, last?.timeMs ?? 0);

@@ -99,3 +99,12 @@ test('a handle of another node spoils later versions only if it is closed after 
 		'!f writing',
 	]);
 });
+
+test('retains a name that is removed and created again just after a scan has found it', t => {
+	const timelines = replay(
+		at(10, 'a', file('F', 'one'), entry('f', undefined, 'F')),
+		at(20, 'a', entry('f', 'F', null)),
+		at(30, 'a', file('G', 'two'), entry('f', null, 'G')),
+	);
+	t.deepEqual(listTree(timelines, 15), ['f=one']);
+});
