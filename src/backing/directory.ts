@@ -447,6 +447,11 @@ export class BackingDirectory {
 		return this.#appendFiles.append(await this.#resolve(path), data, mode);
 	}
 
+	/** Closes the files that `append` has left open. The bricks retain a removed file for as long as it is open. */
+	async closeAppended(): Promise<void> {
+		await this.#appendFiles.close();
+	}
+
 	/** Sets the access and modification times to now. */
 	async touch(path: string): Promise<void> {
 		const nowS = Date.now() / 1000;

@@ -1,6 +1,6 @@
 /** The context shared by all hfs_config commands, and the helper that runs a daemon operation. */
 import {type Command} from 'commander';
-import {EXIT, type ExitCode} from '../errors.ts';
+import {EXIT, type ExitCode, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/responses.ts';
 import {runControl} from '../http/control-client.ts';
 import {type ControlResult} from '../http/control.ts';
@@ -70,4 +70,25 @@ export const runOperation = async (
 	} finally {
 		progress.clear();
 	}
+};
+
+/**
+ * Asks the user to confirm by typing a word.
+ * @param command The command line to suggest if there is no terminal.
+ * @throws HekafsError HEKAFS_USAGE without a terminal; HEKAFS_REFUSED if the user declines.
+ */
+export const confirmByTyping = async (
+	{terminal, signal}: CommandContext,
+	word: string,
+	command: string,
+): Promise<void> => {
+	const typed = await terminal.ask(`Type ${word} to continue: `, signal);
+	if (typed === undefined)
+		throw new HekafsError('HEKAFS_USAGE', 'confirmation required, but stdin is not a terminal', {
+			remedy: `Preview the changes with --dry-run, then run: ${command} --yes`,
+		});
+	if (typed.trim() !== word)
+		throw new HekafsError('HEKAFS_REFUSED', `not confirmed: expected '${word}', got '${typed.trim()}'`, {
+			remedy: 'Nothing was changed.',
+		});
 };

@@ -12,7 +12,7 @@ export const EXIT_CODE_DESCRIPTIONS: ReadonlyArray<readonly [code: number, meani
 		failure: 'Unspecified failure',
 		usage: 'Invalid arguments',
 		degraded:
-			'Degraded: writes are allowed, but redundancy is reduced. Also: doctor has warnings, restore, diff or backup is not exact, or locks is incomplete',
+			'Degraded: writes are allowed, but redundancy is reduced. Also: doctor has warnings, restore, diff or backup is not exact, or locks or purge is incomplete',
 		refusing: 'Writes are refused, or doctor found problems',
 		down: 'hekafsd is not running on this node',
 		refused: 'The request was refused to protect data',
@@ -55,6 +55,7 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 		diff: 'Show what has changed since a time or version',
 		backup: 'Write the whole tree to an archive',
 		restore: 'Restore a past time, a version or a backup',
+		purge: 'Erase the past contents of a path, such as a secret',
 	},
 	'Validators and hooks:': {
 		plugins: "Show this node's validators and hooks",

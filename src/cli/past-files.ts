@@ -6,7 +6,7 @@ import {HekafsError} from '../errors.ts';
 import {hasType, type InexactCause, type InexactPath} from '../history/past-tree.ts';
 import {type PastTreeRequest} from '../http/control.ts';
 import {type PastTreeLine, type PastTreeSummary} from '../http/history-queries.ts';
-import {escapePath} from '../journal/log.ts';
+import {displayPath} from '../journal/log.ts';
 import {orThrow} from '../backing/files.ts';
 import {utimensat} from '../posix/attributes.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
@@ -29,13 +29,11 @@ const CAUSES: Readonly<Record<InexactCause, string>> = {
 	unrecorded: 'the history lacks its content',
 	pruned: 'its version was pruned to stay within --history-limit',
 	'pruned-names': 'it may have had short-lived entries that were pruned to stay within --history-limit',
+	purged: 'its version was erased by hfs_config purge',
 	special: 'it is a FIFO, a socket or a device',
 	writing: 'it was being written',
 	uncertain: 'it was changed without a record, possibly before that time',
 };
-
-/** Formats a path for display. */
-export const displayPath = (path: BytePath): string => escapePath(pathToBytes(path)) || '.';
 
 /** Explains why the history lacks the state of a path. */
 export const describeInexactPath = ({path, cause}: InexactPath): Inexactness => ({

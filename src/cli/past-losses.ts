@@ -2,9 +2,10 @@
 import {planTemporaryCleanup} from '../backup/apply-restore.ts';
 import {type DigestedTree, planRestore} from '../backup/restore-plan.ts';
 import {EVENT_COST_BYTES} from '../history/retention.ts';
+import {displayPath} from '../journal/log.ts';
 import {type BytePath} from '../util/byte-path.ts';
 import {formatSize} from './format.ts';
-import {describeInexactPath, displayPath, type Inexactness, type PastFiles} from './past-files.ts';
+import {describeInexactPath, type Inexactness, type PastFiles} from './past-files.ts';
 import {listParents, type PastPlan} from './past-plan.ts';
 
 const listLineage = (path: BytePath): readonly BytePath[] => [...listParents(path), path];

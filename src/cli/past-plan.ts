@@ -9,16 +9,11 @@ import {
 import {addDigests, mayBeSame} from '../backup/restore.ts';
 import {scanTree, type TreeScan} from '../backup/scan.ts';
 import {HekafsError} from '../errors.ts';
+import {displayPath} from '../journal/log.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {type BytePath, listAncestors} from '../util/byte-path.ts';
 import {createNodeNamer} from './find-node.ts';
-import {
-	describeGaps,
-	describeInexactPath,
-	displayPath,
-	type Inexactness,
-	type PastFiles,
-} from './past-files.ts';
+import {describeGaps, describeInexactPath, type Inexactness, type PastFiles} from './past-files.ts';
 
 /** Holds the locks of the hfs_* scripts. A restore must neither break a lock nor bring one back. */
 const LOCKS_PREFIX = '.hfs-locks/';

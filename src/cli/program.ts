@@ -28,6 +28,7 @@ import {registerLog} from './log.ts';
 import {registerRepairGlusterd, registerResetIdentity, registerSetAddress} from './machine.ts';
 import {registerJoin, registerMembers, registerRemove, registerRotateKey, registerToken} from './members.ts';
 import {registerPlugins} from './plugins.ts';
+import {registerPurge} from './purge.ts';
 import {registerQuarantine} from './quarantine.ts';
 import {registerRecover} from './recover.ts';
 import {registerRestore} from './restore.ts';
@@ -83,6 +84,7 @@ const COMMANDS: readonly RegisterCommand[] = [
 	registerDiff,
 	registerBackup,
 	registerRestore,
+	registerPurge,
 	registerQuarantine,
 	addSupportBundle,
 	registerCompletion,

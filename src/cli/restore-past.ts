@@ -7,11 +7,13 @@ import {fullPath} from '../backup/scan.ts';
 import {EXIT, type ExitCode, HekafsError} from '../errors.ts';
 import {type PastTreeRequest, VALIDATE_MAX_BYTES} from '../http/control.ts';
 import {toJsonText} from '../http/responses.ts';
+import {displayPath} from '../journal/log.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {type BytePath, pathToBytes} from '../util/byte-path.ts';
+import {quoteWord} from '../util/quote-word.ts';
 import {type CommandContext} from './context.ts';
 import {formatCount} from './format.ts';
-import {displayPath, fetchPastFiles, formatInexact, type Inexactness, type PastFiles} from './past-files.ts';
+import {fetchPastFiles, formatInexact, type Inexactness, type PastFiles} from './past-files.ts';
 import {describeUndoRisk, limitLosses} from './past-losses.ts';
 import {actionToJson, formatAction, type PastPlan, planPastRestore} from './past-plan.ts';
 import {createProgressDisplay, limitProgress} from './terminal.ts';
@@ -69,10 +71,6 @@ const apply = async (
 		display.clear();
 	}
 };
-
-/** Quotes a word for a shell if necessary. */
-export const quoteWord = (word: string): string =>
-	/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`;
 
 /**
  * Prints the changes and whatever is not exact, asks for confirmation, and applies the changes.

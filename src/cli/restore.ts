@@ -8,12 +8,13 @@ import {toJsonText} from '../http/responses.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {parsePath} from '../settings/config-values.ts';
 import type {BytePath} from '../util/byte-path.ts';
+import {quoteWord} from '../util/quote-word.ts';
 import {runBackup, formatBytePath} from './backup.ts';
-import {type RegisterCommand, type CommandContext} from './context.ts';
+import {type RegisterCommand, type CommandContext, confirmByTyping} from './context.ts';
 import {resolvePathArgument, resolveVersionSpec} from './history.ts';
 import {actionToJson, formatAction} from './past-plan.ts';
 import {AT_HELP, resolveAt} from './past-time.ts';
-import {quoteWord, restorePast} from './restore-past.ts';
+import {restorePast} from './restore-past.ts';
 import {fetchStableStatus} from './status.ts';
 import {formatCount} from './format.ts';
 import {createProgressDisplay, limitProgress} from './terminal.ts';
@@ -41,23 +42,6 @@ const formatCounts = (unpacked: ExtractedArchive): string => {
 		`${make} to create, ${replaced} to replace, ${formatCount(adjust, 'directory', 'directories')} to adjust, ${remove} to remove, ${unpacked.plan.same} unchanged`,
 		...(extra === 0 ? [] : [`${extra} not in the archive (use --delete to remove)`]),
 	].join('; ');
-};
-
-/**
- * Asks the user to confirm the restore.
- * @param command The command line to suggest if there is no terminal.
- * @throws HekafsError HEKAFS_USAGE without a terminal; HEKAFS_REFUSED if the user declines.
- */
-const confirm = async ({terminal, signal}: CommandContext, command: string): Promise<void> => {
-	const typed = await terminal.ask('Type restore to continue: ', signal);
-	if (typed === undefined)
-		throw new HekafsError('HEKAFS_USAGE', 'confirmation required, but stdin is not a terminal', {
-			remedy: `Preview the changes with --dry-run, then run: ${command} --yes`,
-		});
-	if (typed.trim() !== 'restore')
-		throw new HekafsError('HEKAFS_REFUSED', `not confirmed: expected 'restore', got '${typed.trim()}'`, {
-			remedy: 'Nothing was changed.',
-		});
 };
 
 /** Long enough for the mirror to catch up with the change that is about to be undone. */
@@ -123,7 +107,7 @@ const applyArchive = async (
 			options.keep === undefined ? '' : ` --keep ${options.keep}`,
 			options.identity === undefined ? '' : ` --identity ${options.identity}`,
 		];
-		await confirm(context, `hfs_config restore ${file}${extraFlags.join('')}`);
+		await confirmByTyping(context, 'restore', `hfs_config restore ${file}${extraFlags.join('')}`);
 	}
 	let kept: string | null = null;
 	if (changes.some(({what}) => what !== 'make')) {
@@ -214,7 +198,7 @@ const restoreFromHistory = async (
 		report,
 		dryRun,
 		inexact,
-		confirm: async () => (yes || at === undefined ? undefined : confirm(context, command)),
+		confirm: async () => (yes || at === undefined ? undefined : confirmByTyping(context, 'restore', command)),
 	});
 };
 

@@ -17,7 +17,7 @@ import {Mirror} from '../mirror/mirror.ts';
 import {generationDirectory, generationName, GlusterPorts} from '../heal/gluster-ports.ts';
 import {isClean} from '../heal/heal-counter.ts';
 import {ClusterClock} from '../history/clock.ts';
-import {History} from '../history/history.ts';
+import {History, type HistoryOptions} from '../history/history.ts';
 import {readFreeBytes} from '../history/space.ts';
 import {Journal} from '../journal/journal.ts';
 import {openLockCheckStore, type LockCheckStore} from '../heal/reconfigure/lock-check.ts';
@@ -48,6 +48,7 @@ import {type OverlayHandover} from '../overlay/handover/saved-state.ts';
 import {prepareOverlayMountpoint} from '../overlay/mountpoint.ts';
 import {mountOverlay, type Overlay} from '../overlay/overlay.ts';
 import {identifyProcess, isRunning} from '../posix/process-status.ts';
+import {Purger} from '../repair/purge.ts';
 import {createPauseHook} from '../util/pause-point.ts';
 import {Plugins} from '../plugins/daemon-plugins.ts';
 import {Recovery} from '../recovery/recovery.ts';
@@ -179,6 +180,7 @@ interface Components extends ReturnType<typeof createDiskFaultHandlers> {
 	readonly fullDisk: FullDiskGuard;
 	readonly rollbackDetector: RollbackDetector;
 	readonly scrubber: Scrubber;
+	readonly purger: Purger;
 	readonly trust: TrustService;
 	readonly machine: MachineService;
 	readonly client: PeerClient;
@@ -214,9 +216,11 @@ const createHistory = (
 	config: DaemonConfig,
 	{node, discovery, counter}: Pick<Components, 'node' | 'discovery' | 'counter'>,
 	slot: OverlaySlot,
+	onPurges: HistoryOptions['onPurges'],
 ): History =>
 	new History({
 		node,
+		onPurges,
 		limits: config.history,
 		clock: new ClusterClock({
 			listSamples: () => discovery.listServerClocks(),
@@ -350,7 +354,9 @@ const buildComponents = (
 		slot,
 	});
 	const counter = new JournalCounter(config.state);
-	const history = createHistory(config, {node, discovery, counter}, slot);
+	const history = createHistory(config, {node, discovery, counter}, slot, async timelines =>
+		purger.purgeLateItems(timelines),
+	);
 	const journal: Journal = new Journal({
 		node,
 		counter,
@@ -430,8 +436,18 @@ const buildComponents = (
 		settings: config,
 		mirrorDirectory: getMirrorDirectory(config),
 	});
+	const purger: Purger = new Purger({
+		...all,
+		mountpoint,
+		quarantine: all.repairs.quarantine,
+		getMirror: () => slot.mirror,
+		getKeyring: () => keys.keyring,
+		post: async (...request) => client.send(...request),
+		archiveDirectories: [getRetiredDirectory(config), path.join(config.state, 'recovery')],
+	});
 	const control = new DaemonControl({
 		...all,
+		purger,
 		scrubber,
 		changes,
 		members,
@@ -474,6 +490,7 @@ const buildComponents = (
 		inotifyReplay,
 		formerNames,
 		scrubber,
+		purger,
 		trust,
 		machine,
 		client,
@@ -731,6 +748,7 @@ export const startDaemon = async (
 			peers: withReachHandler(components.peers, discovery),
 			control: components.control,
 			trust: components.trust,
+			purger: components.purger,
 			machine: components.machine,
 			withdrawal: components.withdrawal,
 			scrub: async request => components.scrubber.handleRequest(request),

@@ -40,8 +40,9 @@ const toEvent = ({timeMs, node, uid, counter}: TimelineEntry, change: HistoryCha
 });
 
 /** Lists the events that reproduce everything except the inodes' timelines. */
-const listOtherEvents = ({names, prunedNames, gaps, scans, periods}: Timelines): HistoryEvent[] => [
+const listOtherEvents = ({names, prunedNames, gaps, scans, periods, purges}: Timelines): HistoryEvent[] => [
 	...[...gaps, ...periods].map(change => ({timeMs: change.untilMs, node: '', change})),
+	...purges.map(change => ({timeMs: change.timeMs, node: '', change})),
 	...scans.map(({fromMs, untilMs, unreadable}) => ({
 		timeMs: untilMs,
 		node: '',
@@ -97,6 +98,7 @@ const describeDifference = (
 	...describeXattrs(version, previous),
 	...describeWriters(version, previous?.writers ?? []),
 	isFound: version.isFound,
+	isCreation: version.isCreation,
 });
 
 /** Returns the size of the contents in a checkpoint, in bytes. The checkpoint is somewhat larger. */

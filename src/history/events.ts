@@ -70,7 +70,7 @@ export interface ContentChange {
 }
 
 /** Why the history lacks a content. */
-export type MissingContent = 'too-large' | 'unrecorded' | 'pruned';
+export type MissingContent = 'too-large' | 'unrecorded' | 'pruned' | 'purged';
 
 /** Returns the SHA-256 of a content in hexadecimal. */
 export const hashContent = (content: Uint8Array): string =>
@@ -166,8 +166,16 @@ export interface ClockPeriod {
 	readonly leadMs: number;
 }
 
+/** The past contents of a path are to be erased. The event stays, so that it also applies to late events. */
+export interface RecordedPurge {
+	readonly kind: 'purge';
+	readonly path: BytePath;
+	/** The cluster time up to which the contents count as past. */
+	readonly timeMs: number;
+}
+
 export type HistoryChange =
-	EntryChange | InodeChange | HistoryGap | CompletedScan | PrunedNames | ClockPeriod;
+	EntryChange | InodeChange | HistoryGap | CompletedScan | PrunedNames | ClockPeriod | RecordedPurge;
 
 /** Who made a change. Both fields are absent for the findings of a scan. */
 export interface ChangeAuthor {

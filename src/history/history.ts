@@ -13,9 +13,16 @@ import {monotonicMs} from '../util/steady-clock.ts';
 import {pollUntil, retry, unrefClock, withTimeout} from '../util/wait.ts';
 import {estimateCheckpointBytes, writeCheckpoint, removeReplaced} from './checkpoint.ts';
 import {type ClusterClock} from './clock.ts';
-import {HISTORY_DIRECTORY, type HistoryGap, type HistoryLimits, type RecordedChanges} from './events.ts';
+import {
+	HISTORY_DIRECTORY,
+	type HistoryGap,
+	type HistoryLimits,
+	type RecordedChanges,
+	type RecordedPurge,
+} from './events.ts';
 import {removeLegacyVersions} from './legacy.ts';
 import {OpenFileRecorder, type OpenFileOptions} from './open-files.ts';
+import {applyPurges} from './purge.ts';
 import {measurePast, prune} from './retention.ts';
 import {findUnvisited, TreeScanner, readFileState, type TreeScannerOptions} from './scan.ts';
 import {HISTORY_MIN_FREE_BYTES, historyNoSpaceError} from './space.ts';
@@ -71,6 +78,8 @@ export interface HistoryOptions
 	readonly readFreeBytes: (backing: Backing, timeoutMs: number) => Promise<number>;
 	/** Resolves when the changes of all completed requests have been passed to `record`. Never rejects. */
 	readonly untilDelivered: () => Promise<void>;
+	/** Applies the recorded purges outside the history. Called after each check that finds any. */
+	readonly onPurges: (timelines: Timelines) => Promise<void>;
 	/** Lists the announcements in the volume. Undefined with a local backend, which has none. */
 	readonly listAnnounced: (() => Promise<readonly AnnouncedPeriod[]>) | undefined;
 }
@@ -86,6 +95,8 @@ const CALL_TIMEOUT_MS = 10_000;
 const FLUSH_TIMEOUT_MS = 2000;
 /** How long `recordBypass` waits for its scan, which then continues in the background. */
 const BYPASS_WAIT_MS = 3000;
+/** A node that keeps writing renews its announcement every 5 s, and writes its events before that. */
+export const EXACT_WAIT_MS = 8000;
 const STARTUP_WAIT_MS = 10_000;
 const TICK_SCHEDULE: RepeatSchedule = {intervalMs: 1000};
 /** Checks take at most a tenth of the time. */
@@ -99,6 +110,8 @@ const CHECK_FRACTION = 1 / 8;
 /** More segments than this are merged, because a query opens each. */
 const SEGMENTS_MAX = 128;
 const SCAN_ROUNDS = 4;
+/** How long a purge waits for the check of another node, and for a lost mount. */
+const PURGE_RETRY = {intervalMs: 200, timeoutMs: 120_000};
 
 const LOCK_PATH = toHistoryPath('lock');
 const SUMMARY_PATH = toHistoryPath('summary.json');
@@ -259,6 +272,11 @@ export class History {
 		return isWritten;
 	}
 
+	/** Schedules a check of the limits, gaps and purges. */
+	requestCheck(): void {
+		this.#needs.check = true;
+	}
+
 	/** Schedules a scan of the whole tree. Call after a change that bypassed the overlay. */
 	requestScan(): void {
 		this.#needs = {check: true, scan: true};
@@ -316,6 +334,30 @@ export class History {
 				return this.#scan(view, isWhole ? '' : path, waitMs);
 			}),
 		);
+	}
+
+	/**
+	 * Erases the past contents of a path. Call `scan` first. If this is interrupted, the next check of any node completes it.
+	 * @throws HekafsError HEKAFS_BUSY if another node holds the lock for two minutes; as `scan`.
+	 */
+	async purge(order: RecordedPurge): Promise<void> {
+		this.record({atMs: monotonicMs(), changes: [order]});
+		this.requestCheck();
+		await this.#writer.flush();
+		const rewrite = async (): Promise<void> => {
+			const isDone = await this.#withLock(async files => {
+				await this.#requireSpace(estimateCheckpointBytes(applyPurges((await loadHistory(files)).timelines)));
+				await this.#options.onPurges(await writeCheckpoint(files, applyPurges));
+			});
+			if (!isDone)
+				throw new HekafsError('HEKAFS_BUSY', 'another node is checking the history', {remedy: 'Try again.'});
+		};
+		await retry(rewrite, error => getErrorCode(error) === 'HEKAFS_BUSY' || isRetryable(error), PURGE_RETRY);
+	}
+
+	/** Closes this node's descriptors of the history, so that the bricks free the removed files. Throws as `Backing.call`. */
+	async closeFiles(): Promise<void> {
+		for (const user of ['history', 'history-reader'] as const) await this.#getFiles(user)?.closeAppended();
 	}
 
 	/** Reads the present state of a file; see `readFileState`. */
@@ -417,7 +459,8 @@ export class History {
 			await this.#options.untilDelivered();
 			await this.#writer.flush();
 		} catch (error) {
-			if (this.isWritable) this.#logProblem('cannot write the history', error);
+			if (this.isWritable) this.#logProblem('cannot write the history', error); // A purge may run while these events are waiting.
+			this.requestCheck();
 			return false;
 		}
 		if (this.#writer.pendingBytes === 0) {
@@ -560,7 +603,7 @@ export class History {
 			this.#needs.check ||=
 				this.#writer.writtenBytes - this.#checkedBytes >= limits.limitBytes * CHECK_FRACTION;
 			if (!this.#needs.check) return;
-			await this.#checkWithLock(files);
+			await this.#checkWithLock();
 			this.#dueMs.check = monotonicMs() + computeInterval(CHECK_SCHEDULE, monotonicMs() - startMs);
 		} catch (error) {
 			this.#logProblem('cannot check the history', error);
@@ -596,21 +639,35 @@ export class History {
 		this.record({atMs: monotonicMs(), changes: [{kind: 'scan', startMs: fromMs, endMs: fromMs}, gap]});
 	}
 
-	async #checkWithLock(files: BackingCalls): Promise<void> {
-		const guarded = this.#guardWrites(files);
-		if (this.#summary === undefined) await createHistoryDirectory(guarded);
-		// The first call creates the lock file.
-		if (!(await this.#asMutation('history-reader', async () => files.tryLock(LOCK_PATH)))) return;
-		const needs = this.#needs;
-		this.#needs = {check: false, scan: false};
-		try {
-			await this.#scanLock(async () => this.#check(guarded, needs.scan));
-		} catch (error) {
-			this.#needs = {check: true, scan: needs.scan || this.#needs.scan};
-			throw error;
-		} finally {
-			await files.unlock(LOCK_PATH);
-		}
+	/** @returns False if another node holds the history's lock. */
+	async #withLock(use: (files: HistoryFiles) => Promise<void>): Promise<boolean> {
+		return this.#scanLock(async () => {
+			const files = bindBackingCalls(this.#requireBacking('history-reader'), () => CALL_TIMEOUT_MS);
+			const guarded = this.#guardWrites(files);
+			if (this.#summary === undefined) await createHistoryDirectory(guarded);
+			// The first call creates the lock file.
+			if (!(await this.#asMutation('history-reader', async () => files.tryLock(LOCK_PATH)))) return false;
+			try {
+				await use(guarded);
+				return true;
+			} finally {
+				await files.unlock(LOCK_PATH);
+				await files.closeAppended();
+			}
+		});
+	}
+
+	async #checkWithLock(): Promise<void> {
+		await this.#withLock(async files => {
+			const needs = this.#needs;
+			this.#needs = {check: false, scan: false};
+			try {
+				await this.#check(files, needs.scan);
+			} catch (error) {
+				this.#needs = {check: true, scan: needs.scan || this.#needs.scan};
+				throw error;
+			}
+		});
 	}
 
 	/** Scans the tree if the history is incomplete, prunes the history if it exceeds a limit, and writes the summary. */
@@ -644,11 +701,12 @@ export class History {
 		if (
 			past.bytes > limits.limitBytes ||
 			past.oldestMs < horizonMs - DAY_MS ||
-			loaded.segments.size > SEGMENTS_MAX
+			loaded.segments.size > SEGMENTS_MAX ||
+			applyPurges(timelines) !== timelines
 		) {
 			const isOver = past.bytes > limits.limitBytes;
 			const limitBytes = limits.limitBytes * (isOver ? 1 - 2 * CHECK_FRACTION : 1);
-			const retain = (all: Timelines): Timelines => prune(all, horizonMs, limitBytes);
+			const retain = (all: Timelines): Timelines => prune(applyPurges(all), horizonMs, limitBytes);
 			await this.#requireSpace(estimateCheckpointBytes(retain(timelines)));
 			timelines = await writeCheckpoint(files, retain);
 			past = measurePast(timelines);
@@ -663,5 +721,6 @@ export class History {
 			bytes: past.bytes,
 		};
 		await files.writeAtomic(SUMMARY_PATH, encodeJson(this.#summary), HISTORY_FILE_MODE);
+		if (timelines.purges.length > 0) await this.#options.onPurges(timelines);
 	}
 }

@@ -1,6 +1,13 @@
 /** Reconstructs a part of the tree at a past time, and names everything about it that is not certain. Pure. */
 import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from '../posix/statx.ts';
-import {type BytePath, getBaseName, getParentPath, joinPath, splitNames} from '../util/byte-path.ts';
+import {
+	type BytePath,
+	getBaseName,
+	getParentPath,
+	joinPath,
+	splitNames,
+	isWithin,
+} from '../util/byte-path.ts';
 import {
 	type HistoryGap,
 	type InodeAttributes,
@@ -194,7 +201,7 @@ export const buildPastTree = (timelines: Timelines, path: BytePath, timeMs: numb
 export const listLinkedOutside = (timelines: Timelines, top: BytePath, timeMs: number): BytePath[] => {
 	if (top === '') return [];
 	const {entries} = buildPastTree(timelines, '', timeMs);
-	const isInside = ({path}: PastEntry): boolean => path === top || path.startsWith(`${top}/`);
+	const isInside = ({path}: PastEntry): boolean => isWithin(path, top);
 	const outside = new Set(entries.flatMap(entry => (isInside(entry) ? [] : [entry.inode])));
 	return entries.flatMap(entry => (isInside(entry) && outside.has(entry.inode) ? [entry.path] : []));
 };

@@ -281,6 +281,7 @@ export const prune = (timelines: Timelines, horizonMs: number, limitBytes: numbe
 		inodes,
 		gaps: timelines.gaps.filter(gap => findGapEnd(timelines, gap) >= horizonMs),
 		scans: timelines.scans.filter(({untilMs}) => untilMs >= horizonMs),
+		purges: timelines.purges.filter(({timeMs}) => timeMs >= horizonMs),
 		// A present version can be older than the horizon, and its wall time depends on the lead at that time.
 		periods: timelines.periods.filter(
 			({untilMs, leadMs}, i, all) => untilMs >= horizonMs || leadMs !== (all[i - 1]?.leadMs ?? 0),

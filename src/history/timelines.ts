@@ -13,6 +13,7 @@ import {
 	type EntryChange,
 	type XattrList,
 	type ClockPeriod,
+	type RecordedPurge,
 } from './events.ts';
 
 /** A state that lasts until the next entry of its timeline. */
@@ -54,7 +55,7 @@ export interface InodeVersion extends TimelineEntry {
 	readonly writers: readonly string[];
 	/** Whether the content was read completely together with the attributes. */
 	readonly isWhole: boolean;
-	/** Whether a request has created the inode. Not preserved by a checkpoint. */
+	/** Whether a request has created the inode. */
 	readonly isCreation: boolean;
 }
 
@@ -82,6 +83,7 @@ export interface Timelines {
 	readonly scans: readonly ScanSpan[];
 	/** Those with the same lead do not overlap. */
 	readonly periods: readonly ClockPeriod[];
+	readonly purges: readonly RecordedPurge[];
 	/** The earliest time that can be restored. Undefined before the first complete scan. */
 	readonly beginMs: number | undefined;
 }
@@ -278,6 +280,7 @@ export const buildTimelines = (events: readonly HistoryEvent[], beginMs?: number
 	const gaps: HistoryGap[] = [];
 	const scans: ScanSpan[] = [];
 	const periods: ClockPeriod[] = [];
+	const purges: RecordedPurge[] = [];
 	for (const event of events.toSorted((a, b) => a.timeMs - b.timeMs)) {
 		const {change, timeMs} = event;
 		// The casts repeat the narrowing of `change`.
@@ -287,6 +290,7 @@ export const buildTimelines = (events: readonly HistoryEvent[], beginMs?: number
 		} else if (change.kind === 'inode') getOrInsert(inodes, change.inode, () => []).push(event as InodeEvent);
 		else if (change.kind === 'gap') gaps.push(change);
 		else if (change.kind === 'clock') periods.push(change);
+		else if (change.kind === 'purge') purges.push(change);
 		else if (change.kind === 'scan')
 			scans.push({
 				fromMs: change.startMs,
@@ -303,6 +307,7 @@ export const buildTimelines = (events: readonly HistoryEvent[], beginMs?: number
 		gaps,
 		scans,
 		periods: mergePeriods(periods),
+		purges,
 		beginMs: beginMs ?? scans[0]?.untilMs,
 	};
 };

@@ -24,6 +24,7 @@ import {
 } from '../journal/log.ts';
 import {type Member} from '../membership/report.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
+import {type PurgeRequest, Purger} from '../repair/purge.ts';
 import {toRootRelativePath} from '../util/paths.ts';
 import {isOnBtrfs} from '../gluster/brick-directory.ts';
 import {type Plugins} from '../plugins/daemon-plugins.ts';
@@ -163,6 +164,7 @@ export interface ControlOptions {
 	readonly memberLog: MemberLog;
 	readonly mountpoint: string;
 	readonly repairs: RepairSchedule;
+	readonly purger: Pick<Purger, 'run'>;
 	readonly scrubber: Pick<Scrubber, 'scrub'>;
 	readonly plugins: Pick<Plugins, 'dryRun'>;
 	readonly reloader: Reloader;
@@ -356,6 +358,12 @@ export class DaemonControl implements ControlOperations {
 	async pastTree(request: PastTreeRequest, context: ControlContext): Promise<ControlResult> {
 		await this.#waitForSwitch(context);
 		await new HistoryQueries(this.#options).sendPastTree(request, context);
+		return {text: ''};
+	}
+
+	async purge(request: PurgeRequest, context: ControlContext): Promise<ControlResult> {
+		await this.#waitUntilStable(context.progress);
+		await this.#options.purger.run(request, context);
 		return {text: ''};
 	}
 

@@ -6,6 +6,7 @@ import {HekafsError} from '../errors.ts';
 import {type SnapshotRequest} from '../lease/snapshots.ts';
 import {isAddress} from '../membership/address.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
+import {type PurgeRequest} from '../repair/purge.ts';
 
 interface InitEntryBase {
 	/** Relative to the root of the config filesystem, in UTF-8. */
@@ -194,6 +195,8 @@ export interface ControlOperations {
 	version(request: VersionRequest, context: ControlContext): Promise<ControlResult>;
 	/** Streams a path as it was in the past, one `PastTreeLine` per line. */
 	pastTree(request: PastTreeRequest, context: ControlContext): Promise<ControlResult>;
+	/** Plans or runs a purge, and sends one `PurgeLine` per line. */
+	purge(request: PurgeRequest, context: ControlContext): Promise<ControlResult>;
 	/** Streams JSON lines: versions, or the chunks of an archive as `{"piece": BASE64}`. */
 	quarantine(request: QuarantineRequest, context: ControlContext): Promise<ControlResult>;
 	/** Runs the matching validators without saving anything, and sends their results as one JSON object (docs/INTERFACE.md). */
@@ -353,6 +356,16 @@ export const parseRemoveRequest = (body: unknown): {readonly node: NodeUuid} => 
 export const parseHistoryRequest = (body: unknown): HistoryRequest => ({
 	path: requireString(requireObject(body), 'path'),
 });
+
+/** Parses the body of `/v1/purge`. */
+export const parsePurgeRequest = (body: unknown): PurgeRequest => {
+	const fields = requireObject(body);
+	return {
+		path: requireString(fields, 'path'),
+		asOf: optionalCount(fields, 'asOf'),
+		pid: optionalCount(fields, 'pid') ?? 0,
+	};
+};
 
 /** Parses the body of `/v1/version`. */
 export const parseVersionRequest = (body: unknown): VersionRequest => {

@@ -3,7 +3,7 @@ import {setImmediate as nextTick} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
 import {type InodeAttributes, type XattrList} from '../history/events.ts';
 import {listPathVersions, type PathVersion} from '../history/file-versions.ts';
-import {type History, type HistoryView} from '../history/history.ts';
+import {type History, type HistoryView, EXACT_WAIT_MS} from '../history/history.ts';
 import {listLegacyVersions} from '../history/legacy.ts';
 import {
 	buildPastTree,
@@ -17,16 +17,14 @@ import {
 } from '../history/past-tree.ts';
 import {toWallTime, resolveWallTime, type ResolvedTime} from '../history/wall-time.ts';
 import {type Journal} from '../journal/journal.ts';
-import {escapePath} from '../journal/log.ts';
+import {displayPath} from '../journal/log.ts';
 import {S_IFDIR} from '../posix/statx.ts';
 import {type ArchivedVersion} from '../scrub/verdict.ts';
-import {type BytePath, pathToBytes, toBytePath} from '../util/byte-path.ts';
+import {type BytePath, pathToBytes, toBytePath, isWithin} from '../util/byte-path.ts';
 import {toRootRelativePath} from '../util/paths.ts';
 import {monotonicMs} from '../util/steady-clock.ts';
 import {type ControlContext, type PastTime, type PastTreeRequest, type VersionRequest} from './control.ts';
 
-/** A node that keeps writing renews its announcement every 5 s, and writes its events before that. */
-const EXACT_WAIT_MS = 8000;
 /** A listing waits only for the events that a node writes every second. */
 const LISTING_WAIT_MS = 1500;
 /** Bounds the length of a line. */
@@ -74,12 +72,11 @@ type HashedVersion = PathVersion & {readonly hash: string};
 const toAsciiJson = (value: PastTreeLine): string =>
 	JSON.stringify(value).replaceAll(/[\u007f-\u00ff]/g, each => `\\u00${each.charCodeAt(0).toString(16)}`);
 
-const display = (path: BytePath): string => escapePath(pathToBytes(path)) || '.';
 /** Rounds up, so that `--at` with the result includes the change. */
 const formatTime = (timeMs: number): string => new Date(Math.ceil(timeMs)).toISOString();
 
 const noHistoryError = (path: BytePath): HekafsError =>
-	new HekafsError('HEKAFS_REFUSED', `there is no history of ${display(path)}`, {
+	new HekafsError('HEKAFS_REFUSED', `there is no history of ${displayPath(path)}`, {
 		remedy: 'For the limits of the history, run: hfs_config status. To see all changes, run: hfs_config log',
 	});
 
@@ -111,9 +108,7 @@ const selectVersion = <T extends {readonly hash: string}>(versions: readonly T[]
 
 /** Lists the versions of all files at or below a path, oldest first. */
 const listAllVersions = async ({files, names, timelines}: HistoryView, top: BytePath) => {
-	const legacy = (await listLegacyVersions(files, names)).filter(
-		({path}) => top === '' || path === top || path.startsWith(`${top}/`),
-	);
+	const legacy = (await listLegacyVersions(files, names)).filter(({path}) => isWithin(path, top));
 	return [...legacy.sort((a, b) => a.timeMs - b.timeMs), ...listPathVersions(timelines, top)];
 };
 
@@ -209,7 +204,7 @@ export class HistoryQueries {
 				.sort((a, b) => (a.path < b.path ? -1 : 1))
 				.map(version => ({
 					...versionToJson(version),
-					path: display(version.path),
+					path: displayPath(version.path),
 					pathBytes: pathToBytes(version.path).toString('base64'),
 					removed: findCurrentInode(view.timelines, version.path) === undefined || undefined,
 				}));

@@ -9,6 +9,7 @@ import {type InspectReply, type InspectRequest} from '../heal/reconfigure/inspec
 import {type Mirror} from '../mirror/mirror.ts';
 import {RECOVERY_PATH, RECOVERY_TREE_PATH} from '../recovery/protocol.ts';
 import {type Recovery} from '../recovery/recovery.ts';
+import {PURGE_PEER_PATH, Purger} from '../repair/purge.ts';
 import {SCRUB_PATH, type ScrubRequest} from '../scrub/protocol.ts';
 import {type BrickSender} from '../seed/sender.ts';
 import {
@@ -34,6 +35,7 @@ import {
 	parseValidateRequest,
 	parseVersionRequest,
 	VALIDATE_MAX_BODY_BYTES,
+	parsePurgeRequest,
 } from './control.ts';
 import {
 	parseBrickSeedRequest,
@@ -154,6 +156,7 @@ export interface RouteHandlers {
 	readonly trust: MemberOperations & TrustRequests;
 	readonly machine: MachineRequests;
 	readonly locks: LockListing;
+	readonly purger: Pick<Purger, 'releaseCopies'>;
 	readonly withdrawal: Pick<BrickWithdrawal, 'handle'>;
 	readonly scrub: (request: ScrubRequest) => Promise<object>;
 	readonly inspect: (request: InspectRequest) => Promise<InspectReply>;
@@ -287,6 +290,7 @@ const controlRoutes = ({control, locks, contacts, snapshots, recovery}: RouteHan
 		async (body, context) => await control.validate(parseValidateRequest(body), context),
 		VALIDATE_MAX_BODY_BYTES,
 	),
+	operation('/v1/purge', async (body, context) => await control.purge(parsePurgeRequest(body), context)),
 	operation('/v1/locks', async (body, context) => await locks.handleControlRequest(body, context)),
 	operation('/v1/remount', async (_body, context) => await control.remount(context)),
 	operation('/v1/reload', async (_body, context) => await control.reload(context)),
@@ -343,6 +347,7 @@ const peerRoutes = ({
 	peers,
 	trust,
 	locks,
+	purger,
 	scrub,
 	inspect,
 	withdrawal,
@@ -374,6 +379,7 @@ const peerRoutes = ({
 			withdrawal.handle(from, parseWithdrawalRequest(body)),
 		),
 		route(LOCK_HOLDERS_PATH, async body => locks.handlePeerRequest(body)),
+		route(PURGE_PEER_PATH, async () => purger.releaseCopies()),
 		route(SCRUB_PATH, async body => scrub(parseScrubRequest(body))),
 		route(PEER_PATHS.inspect, async body => inspect(parseInspectRequest(body))),
 		route(RECOVERY_PATH, async body => recovery.handlePeerRequest(body)),

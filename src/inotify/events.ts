@@ -69,6 +69,8 @@ export const recordToEvents = ({
 			];
 		case 'write':
 			return [{kind: 'written', path}];
+		case 'purge':
+			return [];
 		default:
 			return [{kind: 'attributes', path}];
 	}

@@ -120,6 +120,8 @@ export const JOURNAL_OPERATIONS = [
 	'utimes',
 	'setxattr',
 	'removexattr',
+	// Changes no file: `hfs_config purge` has erased the past contents of the path.
+	'purge',
 ] as const;
 export type Operation = (typeof JOURNAL_OPERATIONS)[number];
 /** Operations that remove the path. */

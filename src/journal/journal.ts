@@ -3,7 +3,7 @@ import pLimit from 'p-limit';
 import {type Backing, bindBackingCalls} from '../backing/backing.ts';
 import {describeError} from '../errors.ts';
 import {JournalFollower, readJournals} from './follower.ts';
-import {type SegmentItem, type JournalRecord} from './format.ts';
+import {type SegmentItem, type JournalRecord, encodeRecord} from './format.ts';
 import {GapDetector} from './gaps.ts';
 import {type JournalCounter} from './journal-counter.ts';
 import {JournalWriter} from './writer.ts';
@@ -154,6 +154,26 @@ export class Journal {
 		const isComplete = waiting === 0 && dropped === this.#droppedBefore;
 		this.#droppedBefore = dropped;
 		return isComplete;
+	}
+
+	/**
+	 * Adds a purge to the audit trail, and flushes.
+	 * @param pid Of `hfs_config`, which only root can use.
+	 */
+	async recordPurge(path: Uint8Array, pid: number): Promise<void> {
+		const records = this.#options.overlay()?.records;
+		const outcome = {operation: 'purge', path, to: null, errno: 0, writes: 0, bytes: 0, after: null} as const;
+		records?.push(
+			encodeRecord({
+				...outcome,
+				uid: 0,
+				pid,
+				command: 'hfs_config',
+				counter: records.nextCounter(),
+				timeMs: Date.now(),
+			}),
+		);
+		await this.flush();
 	}
 
 	/** Stops the loops and flushes. Call this after the overlay has stopped and before the `Backing` is unmounted. */

@@ -1,5 +1,6 @@
 /** Merges the journals of all nodes into one audit trail, filters it, and formats its lines as JSON. Pure. */
 import {type NodeUuid} from '../membership/ids.ts';
+import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {type SegmentItem, type JournalRecord} from './format.ts';
 
 export interface LogQuery {
@@ -175,6 +176,9 @@ export const escapePath = (path: Uint8Array): string => {
 			)
 	);
 };
+
+/** Escapes a path like `escapePath`. The root is `.`. */
+export const displayPath = (path: BytePath): string => escapePath(pathToBytes(path)) || '.';
 
 interface LogNames {
 	/** The name of an errno, such as ENOSPC. */

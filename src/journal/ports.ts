@@ -20,6 +20,8 @@ export interface JournalOverlay {
 		readonly counter: number;
 		readonly dropped: number;
 		readonly asked: number;
+		nextCounter(): number;
+		push(record: Buffer): void;
 		drain(): readonly Buffer[];
 		release(): void;
 		written(question: number): void;

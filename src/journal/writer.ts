@@ -204,7 +204,10 @@ export class JournalWriter {
 
 /** Returns the path at which a change leaves a file; null if it leaves none, or if the record has the file's state. */
 const getChangedPath = ({operation, errno, path, to, after}: JournalRecord): BytePath | null => {
-	const changed = errno !== 0 || after !== null || REMOVAL_OPERATIONS.has(operation) ? null : (to ?? path);
+	const changed =
+		errno !== 0 || after !== null || operation === 'purge' || REMOVAL_OPERATIONS.has(operation)
+			? null
+			: (to ?? path);
 	return changed && toBytePath(changed);
 };
 

@@ -42,3 +42,7 @@ export const getBaseName = (path: BytePath): BytePath =>
 /** Returns the ancestors of a relative path, outermost first, without the root. */
 export const listAncestors = (path: BytePath): BytePath[] =>
 	[...path.matchAll(/\//g)].map(({index}) => assumeBytePath(path.slice(0, index)));
+
+/** Whether a path is `top` or below it. */
+export const isWithin = (path: BytePath, top: BytePath): boolean =>
+	top === '' || path === top || path.startsWith(`${top}/`);

@@ -86,6 +86,7 @@ export const recordingControl = (
 		reload: async context => await record('reload', undefined, context),
 		history: async (request, context) => await record('history', request, context),
 		version: async (request, context) => await record('version', request, context),
+		purge: async (request, context) => await record('purge', request, context),
 		pastTree: async (request, context) => await record('past-tree', request, context),
 		validate: async (request, context) => await record('validate', request, context),
 		log: async (request, context) => await record('log', request, context),
@@ -242,6 +243,7 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 			mirrorDirectory: join(directory, 'copy'),
 			readVersion: async () => Promise.resolve({id: 1n}),
 		}),
+		purger: {releaseCopies: async () => Promise.resolve({mirrorProblem: null, archives: []})},
 		locks: {
 			handlePeerRequest: async () => Promise.resolve({}),
 			handleControlRequest: async () => Promise.resolve({text: ''}),

@@ -1,5 +1,14 @@
 /** Recording into a real directory: recoveries, full disks, lost events, unreadable files and checkpoints. */
-import {cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, statSync, writeFileSync} from 'node:fs';
+import {
+	cpSync,
+	mkdirSync,
+	mkdtempSync,
+	readdirSync,
+	rmSync,
+	statSync,
+	writeFileSync,
+	readFileSync,
+} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
@@ -71,6 +80,7 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume
 		stateDirectory: createVolume(t).root,
 		cleanly: true,
 		isServer: () => true,
+		onPurges: async () => Promise.resolve(),
 		isUp: node => node === A,
 		getHandles: () => undefined,
 		getLineageId: () => state.volume.root,
@@ -321,4 +331,20 @@ test('a scan closes a file that a node which is gone has left open without a gap
 	write('f', 'other');
 	await history.scan('', 0);
 	t.deepEqual(await listNow(), ['f=other']);
+});
+
+test('a check completes an interrupted purge', async t => {
+	const {state, history, write, record} = setUp(t);
+	const {root, listFiles} = state.volume;
+	const hasSecret = (): boolean =>
+		listFiles().some(name => readFileSync(join(root, HISTORY_DIRECTORY, name)).includes('secret'));
+	for (const text of ['secret', 'public text']) {
+		write('f', text);
+		await history.scan('', 0);
+	}
+	record({kind: 'purge', path: assumeBytePath('f'), timeMs: await history.now()});
+	t.true(hasSecret());
+	history.start();
+	t.true(await pollUntil(() => listFiles().includes('summary.json'), WAIT));
+	t.false(hasSecret());
 });

@@ -1,0 +1,94 @@
+/** `hfs_config purge`: no file on any node retains the secret, also with writers and with a server that is down. */
+import assert from 'node:assert/strict';
+import {createAdmin} from '../support/admin.ts';
+import {ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
+import {type Host} from '../support/lab-host.ts';
+import {nativeTest, LAB} from '../support/requirements.ts';
+import {runDocumentSection} from '../support/run-documented.ts';
+import {waitForMirrored, listQuarantined, runScrub, inBrick} from '../support/scrub.ts';
+import {sharedCluster} from '../support/shared-cluster.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+const NEEDS = [...LAB, 'gluster'] as const;
+const getCluster = sharedCluster(3, 3);
+
+/** Lists the files of a node, including its brick's internal ones, that contain a text. */
+const findText = async (host: Host, text: string): Promise<string> =>
+	host.shell(`grep -rlsF ${text} /var/lib/hekafs /var/log/hekafs || true`);
+
+nativeTest(NEEDS, 'erases a secret from the history, the quarantine and the mirrors', async t => {
+	const cluster = await getCluster(t);
+	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	await h2.shell(
+		`cd ${ROOT}/keys; yes TOPSECRET | head -500 >leaked.pem.new; mv leaked.pem.new leaked.pem; echo 1 >other; echo 2 >other`,
+	);
+	await h3.shell(`echo TOPSECRET >${ROOT}/keys/leaked.pem`);
+	for (const host of cluster.lab.hosts) await waitForMirrored(host, 'keys/leaked.pem', 'TOPSECRET');
+	await inBrick(h3, 'corrupt keys/leaked.pem');
+	await runScrub(h1);
+	await waitFor(async () => (await listQuarantined(h2, 'keys')).length === 1, {
+		what: 'the damaged replica is quarantined',
+	});
+
+	t.like(await h1.hfs(['purge', 'keys/leaked.pem']), {exitCode: 2}, 'without confirmation');
+	t.like(await h1.hfs(['purge', 'keys/mistyped', '--yes']), {exitCode: 6});
+	t.like(JSON.parse(await runHfsConfig(h1, 'purge', 'keys/leaked.pem', '--dry-run', '--json')), {
+		history: [{path: 'keys/leaked.pem', versions: 1}],
+		present: ['keys/leaked.pem'],
+	});
+	t.regex(await findText(h1, 'OPSECRET'), /history.*\.data/);
+
+	t.regex(
+		await runDocumentSection(t, await createAdmin(h1), 'docs/OPERATING.md', 'A leaked secret'),
+		/^Erased 3 versions/m,
+	);
+	for (const host of cluster.lab.hosts) t.is(await findText(host, 'OPSECRET'), '', host.name);
+	t.deepEqual(await listQuarantined(h2, 'keys'), []);
+	t.is(await runHfsConfig(h2, 'show', 'keys/other@-1'), '1\n');
+	t.regex(
+		await runHfsConfig(h3, 'log', 'keys/leaked.pem'),
+		/h1 .*hfs_config\[\d+\] +purge +keys\/leaked.pem/,
+	);
+});
+
+nativeTest(
+	NEEDS,
+	'reaches a server that returns later, and loses no version of a concurrent writer',
+	async t => {
+		const cluster = await getCluster(t);
+		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		await h3.shell(`cd ${ROOT}; mkdir vault; yes PASSWORD | head -500 >vault/a; echo PASSWORD >vault/b`);
+		await waitForMirrored(h3, 'vault/b', 'PASSWORD');
+		await runHfsConfig(h3, 'history', 'vault');
+		await h3.powerOff();
+		await h2.shell(`shred -u ${ROOT}/vault/a; rm -r ${ROOT}/vault; mkdir -p /var/lib/hekafs/retired/old`);
+
+		const writer = h2.shell(
+			`for i in $(seq 1000); do echo $i >${ROOT}/status; test -e /run/stop && break; sleep 0.1; done; echo $i`,
+			[],
+			{timeoutMs: 180_000},
+		);
+		const {exitCode, stdout, stderr} = await h1.hfs(['purge', 'vault', '--yes']);
+		await h2.writeFile('/run/stop', '');
+		const writes = Number(await writer);
+		t.is(exitCode, 3, stdout + stderr);
+		t.deepEqual(stdout.match(/(?<=^Not reached: )[^:\n]*/gm)?.sort(), [
+			'h3',
+			'the archive /var/lib/hekafs/retired/old on h2',
+		]);
+		for (const host of [h1, h2]) t.is(await findText(host, 'PASSWORD'), '', host.name);
+		t.is((await runHfsConfig(h2, 'history', 'status', '--json')).match(/"size":[1-9]/g)?.length, writes);
+
+		await h3.powerOn();
+		t.not(await findText(h3, 'PASSWORD'), '');
+		await cluster.start(h3);
+		await waitForSentinel(h3, 'healthy', true);
+		await waitFor(
+			async () => {
+				for (const host of cluster.lab.hosts) assert.equal(await findText(host, 'PASSWORD'), '');
+				return true;
+			},
+			{what: 'the returned server is purged'},
+		);
+	},
+);

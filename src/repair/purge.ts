@@ -1,0 +1,239 @@
+/** The daemon's side of `hfs_config purge`: erases the past contents of a path on all nodes, and lists what remains. */
+import {readdir} from 'node:fs/promises';
+import {hostname} from 'node:os';
+import {join} from 'node:path';
+import {z} from 'zod';
+import {sanitizeText} from '../membership/decode.ts';
+import {orNull} from '../backing/files.ts';
+import {describeErrorInline, HekafsError} from '../errors.ts';
+import {ControllerState} from '../heal/controller-state.ts';
+import {HISTORY_DIRECTORY, type RecordedPurge} from '../history/events.ts';
+import {type HistoryView, EXACT_WAIT_MS, History} from '../history/history.ts';
+import {listLegacyVersions} from '../history/legacy.ts';
+import {selectPurged, type PurgeSelection} from '../history/purge.ts';
+import {type Timelines} from '../history/timelines.ts';
+import {toWallTime} from '../history/wall-time.ts';
+import {Journal} from '../journal/journal.ts';
+import {displayPath} from '../journal/log.ts';
+import {type NodeUuid} from '../membership/ids.ts';
+import {Keyring} from '../membership/keyring.ts';
+import {hasServer} from '../membership/server-set.ts';
+import {Mirror} from '../mirror/mirror.ts';
+import {isWithin, pathToBytes, toBytePath, type BytePath} from '../util/byte-path.ts';
+import {toRootRelativePath} from '../util/paths.ts';
+import {quoteWord} from '../util/quote-word.ts';
+import {pollUntil} from '../util/wait.ts';
+import {type QuarantineItem} from './quarantine-item.ts';
+import {Quarantine} from './quarantine.ts';
+
+/** Path of the peer request, which has no parameters. */
+export const PURGE_PEER_PATH = '/v1/peer/purge';
+
+/** The body of `/v1/purge`. */
+export interface PurgeRequest {
+	/** Absolute, or relative to the root of the config filesystem. */
+	readonly path: string;
+	/** Erases what was past at the `asOf` of an earlier request. Undefined for a dry run. */
+	readonly asOf: number | undefined;
+	/** Of `hfs_config`, for the audit trail. */
+	readonly pid: number;
+}
+
+/** One line of the response. Paths are escaped for display. */
+export type PurgeLine =
+	| {readonly kind: 'history'; readonly path: string; readonly versions: number}
+	| {readonly kind: 'quarantine'; readonly path: string; readonly id: string}
+	/** A file whose present content stays. */
+	| {readonly kind: 'present'; readonly path: string}
+	/** A place that may still have a past content. */
+	| {readonly kind: 'unreached'; readonly what: string; readonly remedy: string}
+	/** The last line. `asOf` is a cluster time. */
+	| {readonly kind: 'summary'; readonly asOf: number};
+
+/** Dependencies of `Purger`. */
+export interface PurgerOptions {
+	readonly node: ControllerState;
+	readonly history: History;
+	readonly journal: Pick<Journal, 'readToEnd' | 'recordPurge'>;
+	readonly quarantine: Quarantine;
+	readonly getMirror: () => Mirror | undefined;
+	readonly getKeyring: () => Keyring;
+	/** Sends a JSON body to a path on another node, and resolves with the parsed reply. */
+	readonly post: (peer: NodeUuid, path: string, body: object, timeoutMs: number) => Promise<unknown>;
+	readonly mountpoint: string;
+	/** The directories of this node whose entries are copies of the tree. */
+	readonly archiveDirectories: readonly string[];
+}
+
+const MIRROR_WAIT = {intervalMs: 50, timeoutMs: 20_000};
+const PEER_TIMEOUT_MS = 30_000;
+/** Keeps the reply within the size limit between nodes. */
+const ARCHIVES_MAX = 50;
+
+const printable = z.string().transform(text => sanitizeText(text, 1000));
+const nodeCopiesSchema = z.object({mirrorProblem: printable.nullable(), archives: z.array(printable)});
+
+const unreached = (what: string, remedy: string): PurgeLine => ({kind: 'unreached', what, remedy});
+const getItemPath = ({pathBytes}: QuarantineItem): BytePath => toBytePath(Buffer.from(pathBytes, 'base64'));
+const isSelected = (item: QuarantineItem, top: BytePath, {names}: PurgeSelection): boolean =>
+	isWithin(getItemPath(item), top) || (item.type !== 'directory' && names.has(getItemPath(item)));
+
+/** Coordinates a purge, and does this node's part in the purges of others. */
+export class Purger {
+	readonly #options: PurgerOptions;
+
+	constructor(options: PurgerOptions) {
+		this.#options = options;
+	}
+
+	/**
+	 * Plans or runs a purge, and sends `PurgeLine`s as JSON.
+	 * @throws HekafsError HEKAFS_REFUSED while writes are refused, or if the path has no history; as `History.purge`.
+	 */
+	async run(
+		{path: given, asOf, pid}: PurgeRequest,
+		{line, progress}: Readonly<Record<'line' | 'progress', (text: string) => void>>,
+	): Promise<void> {
+		const {node, history, journal, quarantine, mountpoint} = this.#options;
+		const path = toBytePath(Buffer.from(toRootRelativePath(given, mountpoint)));
+		if (!history.isWritable)
+			throw new HekafsError('HEKAFS_REFUSED', 'cannot purge while writes are refused', {
+				remedy: 'Run: hfs_config status',
+			});
+		progress('reading the history');
+		if (asOf === undefined) await history.scan(path, EXACT_WAIT_MS);
+		const order = {kind: 'purge', path, timeMs: asOf ?? Math.ceil(await history.now())} as const;
+		const lines = await history.read(EXACT_WAIT_MS, async view => this.#plan(view, order));
+		if (asOf !== undefined) {
+			progress('rewriting the history');
+			await journal.recordPurge(pathToBytes(path), pid);
+			await quarantine.purge(lines.flatMap(each => (each.kind === 'quarantine' ? [each.id] : [])));
+			await history.purge(order);
+			node.ports.log(`purged the past contents of ${displayPath(path)}`);
+		}
+		progress('checking the mirrors and archives of all nodes');
+		for (const each of [...lines, ...(await this.#askNodes()), {kind: 'summary', asOf: order.timeMs}])
+			line(JSON.stringify(each));
+	}
+
+	/** Handles PURGE_PEER_PATH: drops what this node retains of removed contents, and reports the rest. Throws as `Backing.call`. */
+	async releaseCopies(): Promise<z.infer<typeof nodeCopiesSchema>> {
+		const {history, archiveDirectories} = this.#options;
+		await history.closeFiles();
+		const archives: string[] = [];
+		for (const directory of archiveDirectories) {
+			const names = (await orNull(readdir(directory))) ?? [];
+			archives.push(
+				...(names.length > ARCHIVES_MAX ? [directory] : names.map(name => join(directory, name))),
+			);
+		}
+		return {mirrorProblem: await this.#updateMirror().catch(describeErrorInline), archives};
+	}
+
+	/** Deletes the versions that a server had quarantined before a purge, but has published after it. Throws as `Backing.call`. */
+	async purgeLateItems(timelines: Timelines): Promise<void> {
+		const {quarantine} = this.#options;
+		const items = await quarantine.list();
+		for (const purge of timelines.purges) {
+			const earlier = items.filter(({time}) => Date.parse(time) < toWallTime(timelines, purge.timeMs));
+			if (earlier.length === 0) continue;
+			const selection = selectPurged(timelines, purge);
+			await quarantine.purge(
+				earlier.filter(item => isSelected(item, purge.path, selection)).map(({id}) => id),
+			);
+		}
+	}
+
+	async #plan({timelines, files, names}: HistoryView, order: RecordedPurge): Promise<PurgeLine[]> {
+		const {quarantine, mountpoint} = this.#options;
+		const selection = selectPurged(timelines, order);
+		const lines: PurgeLine[] = [
+			...[...selection.counts].map(
+				([path, versions]) => ({kind: 'history', path: displayPath(path), versions}) as const,
+			),
+			...selection.present.map(path => ({kind: 'present', path: displayPath(path)}) as const),
+			...selection.copies
+				.map(displayPath)
+				.map(path =>
+					unreached(
+						`${path} is or was a copy, or a later name`,
+						`Remove or replace it, then run: hfs_config purge ${quoteWord(join(mountpoint, path))}`,
+					),
+				),
+		];
+		for (const item of await quarantine.list()) {
+			const {id, path} = item;
+			const mayContain =
+				path.startsWith(HISTORY_DIRECTORY) ||
+				(item.type === 'directory' && isWithin(order.path, getItemPath(item)));
+			if (isSelected(item, order.path, selection)) lines.push({kind: 'quarantine', path, id});
+			else if (mayContain)
+				lines.push(
+					unreached(`the quarantined ${path} also has other files`, `Run: hfs_config quarantine purge ${id}`),
+				);
+		}
+		if ((await listLegacyVersions(files, names)).some(({path}) => isWithin(path, order.path)))
+			lines.push(unreached('the versions that HekaFS 0.2 has archived', 'They expire after --history-days.'));
+		if (lines.length + selection.names.size > 0) return lines;
+		throw new HekafsError('HEKAFS_REFUSED', `there is no history of ${displayPath(order.path)}`, {
+			remedy: 'Check the path with `hfs_config log`. Patterns are not expanded; name the directory instead.',
+		});
+	}
+
+	/** @returns Why the mirror may still have past contents; null if it has none. */
+	async #updateMirror(): Promise<string | null> {
+		const mirror = this.#options.getMirror();
+		if (mirror === undefined) return null;
+		await this.#options.journal.readToEnd();
+		const isCurrent = mirror.catchUp();
+		mirror.scanNowIfNeeded();
+		await pollUntil(() => isCurrent() || mirror.getState().problem !== undefined, MIRROR_WAIT);
+		return isCurrent() ? null : (mirror.getState().problem ?? 'it has not caught up yet');
+	}
+
+	async #askNodes(): Promise<PurgeLine[]> {
+		const {node, post, getKeyring} = this.#options;
+		const keyring = getKeyring();
+		const nodes = new Map([
+			...keyring.keys.map(key => [key.node, key.name] as const),
+			[node.self, hostname()],
+		]);
+		const ask = async ([uuid, name]: readonly [NodeUuid, string]): Promise<PurgeLine[]> => {
+			if (uuid !== node.self && keyring.findValidKeys(uuid).length === 0)
+				return [unreached(`${name} was removed from the cluster`, 'Erase its state directory.')];
+			try {
+				const {mirrorProblem, archives} = nodeCopiesSchema.parse(
+					await (uuid === node.self
+						? this.releaseCopies()
+						: post(uuid, PURGE_PEER_PATH, {}, PEER_TIMEOUT_MS)),
+				);
+				const lines = archives.map(path =>
+					unreached(`the archive ${path} on ${name}`, 'Delete it if you no longer need it.'),
+				);
+				if (mirrorProblem !== null)
+					lines.push(
+						unreached(
+							`the mirror of ${name}: ${mirrorProblem}`,
+							'Run the command again when that node is healthy.',
+						),
+					);
+				if (
+					node.state !== undefined &&
+					hasServer(node.state.set, uuid) &&
+					node.probe?.kind === 'seen' &&
+					!node.probe.view.up.has(uuid)
+				)
+					lines.push(unreached(`the brick of ${name} is down`, 'It is purged when it is healed.'));
+				return lines;
+			} catch (error) {
+				return [
+					unreached(
+						`${name}: ${describeErrorInline(error)}`,
+						'Its brick and mirror are purged when it returns. Run the command again then, to list its archives.',
+					),
+				];
+			}
+		};
+		return (await Promise.all([...nodes].map(ask))).flat();
+	}
+}
