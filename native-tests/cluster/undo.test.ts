@@ -1,22 +1,17 @@
 /** `restore --at` on three servers, of which two have wrong clocks: an accident, random changes, and a crash. */
 import {type ExecutionContext} from 'ava';
-import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
+import {Cluster, ROOT, runHfsConfig, waitForSentinel, SENTINELS} from '../support/cluster.ts';
+import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {shiftClock} from '../support/shift-clock.ts';
 import {bySize} from '../support/size.ts';
 import {CHANGE_RANDOMLY, LIST_TREE} from '../support/tree-listing.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const HOUR_MS = 3_600_000;
-
-/** Linux has no namespace for the wall clock, so this shifts it inside hekafsd. */
-const shiftClock = (byMs: number): Record<string, string> => {
-	const code = `const Real = Date; globalThis.Date = class extends Real {
-		constructor(...args) { super(...(args.length === 0 ? [Real.now() + ${byMs}] : args)); }
-		static now() { return Real.now() + ${byMs}; } };`;
-	return {NODE_OPTIONS: `--import=data:text/javascript;base64,${Buffer.from(code).toString('base64')}`};
-};
+const YEARS_MS = 3000 * 24 * HOUR_MS;
 
 const sh = async (host: Host, script: string, ...args: string[]): Promise<string> =>
 	host.run(['sh', '-ec', script, 'sh', ROOT, ...args], {timeoutMs: 120_000});
@@ -96,6 +91,76 @@ nativeTest(
 		await undoAccident(t, hosts);
 		await restoreRandomStates(t, hosts);
 		t.is(await sh(cluster.host(1), 'find /var/lib/hekafs/bricks/*/.hekafs/history -perm /077'), '');
+	},
+);
+
+const SHIFT_FILE = '/run/clock-shift';
+
+const setClock = async (host: Host, shiftMs: number): Promise<unknown> =>
+	host.shell(`echo ${shiftMs} >${SHIFT_FILE}.new; mv ${SHIFT_FILE}.new ${SHIFT_FILE}`);
+
+const listTimes = async (host: Host, path: string): Promise<string[]> =>
+	(await runHfsConfig(host, 'history', path, '--json')).match(/(?<="time":")[^"]+/g) ?? [];
+
+nativeTest(
+	NEEDS,
+	'wrong clocks on one server or on all change no recorded time and no random state',
+	async t => {
+		await using cluster = await Cluster.startServing(3, 3, {env: shiftClock(0, SHIFT_FILE)});
+		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		const seed = process.env['HEKAFS_SEED'] ?? String(Date.now());
+		t.log(`HEKAFS_SEED=${seed}`);
+		await sh(h1, 'cd "$1"; for i in 1 2 3 4; do echo $i >saved; done; echo 1 >removed; rm removed');
+		const states = [await record(h1)];
+		const times = await listTimes(h1, 'saved');
+
+		const change = async (shiftMs: number): Promise<void> => {
+			for (const host of [h1, h2]) {
+				await waitFor(
+					async () => {
+						const {exitCode, stdout} = await host.hfs(['diff', ROOT, '--at', '0s', '--json']);
+						return (
+							exitCode === 0 &&
+							Math.abs(Date.parse((JSON.parse(stdout) as {at: string}).at) - Date.now() - shiftMs) < HOUR_MS
+						);
+					},
+					{what: `${host.name} uses the expected time`},
+				);
+			}
+			for (const host of [h1, h2])
+				await sh(
+					host,
+					`echo ${times.length} ${host.name} >"$1"/saved; ${CHANGE_RANDOMLY}`,
+					`${seed}-${times.length}-${host.name}`,
+					'8',
+				);
+			const {at, tree} = await record(h1);
+			states.push({at: new Date(Date.parse(at) + shiftMs).toISOString(), tree});
+			const listed = await listTimes(h2, 'saved');
+			t.deepEqual(listed.slice(0, -2), times);
+			times.push(...listed.slice(-2));
+		};
+
+		await stopHekafsd(cluster.daemon(h2));
+		await setClock(h2, -YEARS_MS);
+		await cluster.start(h2);
+		for (const host of [h1, h2]) await waitForSentinel(host, 'healthy', true);
+		await stopHekafsd(cluster.daemon(h3));
+		await waitFor(async () => /"answers": false/.test(await h1.readFile(`${SENTINELS}/status`)), {
+			what: 'h1 has only two clocks',
+		});
+		await change(0);
+		for (const shiftMs of [YEARS_MS, -YEARS_MS, 0]) {
+			await Promise.all([h1, h2].map(async host => setClock(host, shiftMs)));
+			await change(shiftMs);
+		}
+
+		t.is(await runHfsConfig(h1, 'show', 'removed@-1'), '1\n');
+		for (const {at, tree} of states) {
+			// The seconds around a step are a gap.
+			const {stdout, stderr} = await h1.hfs(['restore', ROOT, '--at', at, '--yes', '--inexact']);
+			t.is(await sh(h2, LIST_TREE), tree, `${at}\n${stdout}${stderr}`);
+		}
 	},
 );
 
