@@ -49,6 +49,7 @@ import {prepareOverlayMountpoint} from '../overlay/mountpoint.ts';
 import {mountOverlay, type Overlay} from '../overlay/overlay.ts';
 import {identifyProcess, isRunning} from '../posix/process-status.ts';
 import {Purger} from '../repair/purge.ts';
+import {RevertedFileDetector} from '../repair/reverted-files.ts';
 import {createPauseHook} from '../util/pause-point.ts';
 import {Plugins} from '../plugins/daemon-plugins.ts';
 import {Recovery} from '../recovery/recovery.ts';
@@ -181,6 +182,7 @@ interface Components extends ReturnType<typeof createDiskFaultHandlers> {
 	readonly rollbackDetector: RollbackDetector;
 	readonly scrubber: Scrubber;
 	readonly purger: Purger;
+	readonly revertedFiles: RevertedFileDetector;
 	readonly trust: TrustService;
 	readonly machine: MachineService;
 	readonly client: PeerClient;
@@ -393,7 +395,7 @@ const buildComponents = (
 			mirror,
 			clocks,
 			scrub: () => scrubber.state.record?.result,
-			history: () => history.report(),
+			history: () => ({...history.report(), reverted: revertedFiles.report()}),
 			plugins: () => plugins.report(),
 		},
 		() => slot.mounted,
@@ -435,6 +437,12 @@ const buildComponents = (
 		readHistory: async paths => findLatestVersions(history, paths),
 		settings: config,
 		mirrorDirectory: getMirrorDirectory(config),
+	});
+	const revertedFiles: RevertedFileDetector = new RevertedFileDetector({
+		...all,
+		mountpoint,
+		quarantine: all.repairs.quarantine,
+		listReports: () => discovery.reports(),
 	});
 	const purger: Purger = new Purger({
 		...all,
@@ -491,6 +499,7 @@ const buildComponents = (
 		formerNames,
 		scrubber,
 		purger,
+		revertedFiles,
 		trust,
 		machine,
 		client,
@@ -650,6 +659,7 @@ const startComponents = async (
 		rollbackDetector,
 		inotifyReplay,
 		scrubber,
+		revertedFiles,
 		trust,
 		history,
 		machine,
@@ -688,6 +698,7 @@ const startComponents = async (
 		disks.start();
 		rollbackDetector.start();
 		scrubber.start();
+		revertedFiles.start();
 		if (config.watchers) inotifyReplay.start(handover?.atMs, previousReplay);
 		return;
 	}
@@ -864,6 +875,7 @@ export const startDaemon = async (
 				discovery: () => discovery.stop(),
 				'the keyring': () => components.trust.stop(),
 				scrubs: () => components.scrubber.stop(),
+				'the check for reverted files': () => components.revertedFiles.stop(),
 				repairs: () => components.repairs.stop(),
 				'the dirty flag cleaner': () => components.dirtyFlagCleaner.stop(),
 				'the disk space monitor': () => components.fullDisk.stop(),

@@ -207,6 +207,8 @@ const chooseRemedy = (
 				`${hfsConfigCommand(target, 'volfile')} > ~/hekafs.vol; $(glusterfs --print-libexecdir)/glfsheal hekafs split-brain-info volfile-path ~/hekafs.vol`,
 				'List the affected files, then choose a version as described in docs/OPERATING.md, "Split brain".',
 			);
+		case 'write-reverted':
+			return remedy(hfsConfigCommand(target, 'status'), reason.remedy);
 		case 'replicas-differ':
 			return remedy(hfsConfigCommand(target, 'scrub'), reason.remedy);
 		case 'two-filesystems':

@@ -211,6 +211,7 @@ export const FINDING_CATALOGUE = {
 	'brick-down': entry('agreement', 'problem', 'redundancy is reduced until the brick is running again'),
 	'server-down': entry('agreement', 'warning', 'redundancy is reduced until the server is back'),
 	'split-brain': entry('agreement', 'problem', 'the affected files cannot be read'),
+	'write-reverted': entry('agreement', 'problem', 'programs read an outdated content of the affected files'),
 	'replicas-differ': entry('agreement', 'problem', 'nodes may read different contents of the affected files'),
 	'heals-pending': entry(
 		'agreement',

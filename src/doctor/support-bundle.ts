@@ -6,7 +6,7 @@ import {join} from 'node:path';
 import {maskJson, maskLine, maskLog, maskPlugins, maskSecrets, type MaskOptions} from './mask.ts';
 import {toJsonText} from '../http/responses.ts';
 import {type NodeState} from '../membership/node-state.ts';
-import {type StatusReport, withoutLargestFiles} from '../membership/report.ts';
+import {type StatusReport, withoutFileNames} from '../membership/report.ts';
 import {type DaemonConfig, readSettings, formatSettings} from '../settings/config.ts';
 import {VERSION} from '../version.ts';
 import {runDiagnosticCommand, summarizeError, readFileHead} from './attempt.ts';
@@ -247,7 +247,7 @@ export const collectBundle = async (
 					status === null
 						? undefined
 						: toMaskedJson({
-								...withoutLargestFiles(status),
+								...withoutFileNames(status),
 								plugins: status.plugins && maskPlugins(status.plugins),
 							}),
 				),

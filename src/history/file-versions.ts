@@ -13,6 +13,8 @@ export interface PathVersion {
 	readonly timeMs: number;
 	/** The same moment in wall time. */
 	readonly wallMs: number;
+	/** Absent for a version of HekaFS 0.2. */
+	readonly inode?: InodeId;
 	/** The change that gave the path this version. Undefined for a version of HekaFS 0.2. */
 	readonly origin: TimelineEntry | undefined;
 	/** The counter of that change's journal record, if it has one. */
@@ -57,6 +59,7 @@ export const listPathVersions = ({names, inodes, periods}: Timelines, top: ByteP
 				if (hasType(entry, S_IFREG) && isClosed(entry) && typeof content !== 'string')
 					versions.push({
 						path,
+						inode,
 						timeMs: start.timeMs,
 						wallMs: toWallTime({periods}, start.timeMs),
 						origin: start,

@@ -36,6 +36,7 @@ export const REASON_CODES = [
 	'heals-pending',
 	'split-brain',
 	'replicas-differ',
+	'write-reverted',
 	'reading-mirror',
 	'mirror-incomplete',
 	'peer-unreachable',

@@ -305,6 +305,13 @@ export const reasonFor = {
 				? 'Run `hfs_config scrub` to list the files, and compare them in the bricks. Then run `hfs_config scrub --keep NODE` with the server that has the right versions.'
 				: 'Wait: the replicas are being repaired. If this persists, run `hfs_config scrub`, check the disk of the damaged server, and run `hfs_config serve --rebuild` there.',
 		),
+	/** `detailReasons` adds the commands. */
+	writeReverted: (count: number) =>
+		reason(
+			'write-reverted',
+			`a heal has left ${count === 1 ? '1 file' : `${count} files`} with older content than the last acknowledged version`,
+			'Restore each file with the command in the log of hekafsd, or touch it to accept its content.',
+		),
 	/** Gives a timestamp instead of an age, so that the text does not change constantly. */
 	readingMirror: (checkedAt: Date) =>
 		reason(

@@ -8,23 +8,28 @@ const joinLines = (rows: readonly string[]): string => rows.map(row => `${row}\n
 const sanitizeField = (text: string): string => text.replaceAll(/[\t\n\r]/g, ' ');
 
 /**
- * Returns the reasons, with the largest files added to `mirror-incomplete`. The reasons in the report itself name no
- * files, because they are logged and sent to any HTTP client.
+ * Returns the reasons, with the files added to `mirror-incomplete` and `write-reverted`. The reasons in the report
+ * itself name no files, because they are logged and sent to any HTTP client.
  * @param audience For `users`, only files in directories that everyone may list are named.
  */
 export const detailReasons = (
-	{reasons, mirror}: StatusReport,
+	{reasons, mirror, history}: StatusReport,
 	audience: 'root' | 'users',
 ): readonly Reason[] => {
 	const files = (mirror?.largest ?? []).map(
 		({path, bytes, isListable}) =>
 			`${isListable || audience === 'root' ? path : 'a file in a restricted directory'} (${(bytes / 2 ** 20).toFixed(1)} MiB)`,
 	);
-	return reasons.map(reason =>
-		reason.code === 'mirror-incomplete' && files.length > 0
-			? {...reason, text: `${reason.text}; largest: ${files.join(', ')}`}
-			: reason,
+	const commands = (history?.reverted ?? []).flatMap(({command, isPublic}) =>
+		isPublic || audience === 'root' ? [command] : [],
 	);
+	return reasons.map(reason => {
+		if (reason.code === 'mirror-incomplete' && files.length > 0)
+			return {...reason, text: `${reason.text}; largest: ${files.join(', ')}`};
+		if (reason.code === 'write-reverted' && commands.length > 0)
+			return {...reason, remedy: `${reason.remedy} To restore, run: ${commands.join('; ')}`};
+		return reason;
+	});
 };
 
 /**

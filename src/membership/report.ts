@@ -105,6 +105,14 @@ export interface ClockReport {
 	readonly agreedForMs: number | null;
 }
 
+/** A file that a heal has set back. */
+export interface RevertedFile {
+	/** The shell command that restores it. */
+	readonly command: string;
+	/** Whether every local user may read the file. */
+	readonly isPublic: boolean;
+}
+
 /** The limits of the history on this node, and its extent at the last check by any node. */
 export interface HistoryReport {
 	readonly days: number;
@@ -116,6 +124,8 @@ export interface HistoryReport {
 	readonly bytes: number | null;
 	/** Absent in reports of version 0.3. */
 	readonly clock?: ClockReport | undefined;
+	/** Absent if there are none, and from the public report. */
+	readonly reverted?: readonly RevertedFile[] | undefined;
 }
 
 export interface StatusReport {
@@ -162,8 +172,11 @@ export interface StatusReport {
 }
 
 /** Removes the only names of users' files that a report contains outside `plugins`. */
-export const withoutLargestFiles = (report: StatusReport): StatusReport =>
-	report.mirror?.largest === undefined ? report : {...report, mirror: {...report.mirror, largest: undefined}};
+export const withoutFileNames = (report: StatusReport): StatusReport => ({
+	...report,
+	...(report.mirror?.largest && {mirror: {...report.mirror, largest: undefined}}),
+	...(report.history?.reverted && {history: {...report.history, reverted: undefined}}),
+});
 
 /**
  * Redacts the report for unauthenticated readers of port 8080 and `.hekafs/status`. Plugin patterns and messages can
@@ -171,7 +184,7 @@ export const withoutLargestFiles = (report: StatusReport): StatusReport =>
  * @param withDigests Retain the validators' digests, which confirm a guess at a validator's content. For members only.
  */
 export const toPublicReport = (full: StatusReport, {withDigests = false} = {}): StatusReport => {
-	const report = withoutLargestFiles(full);
+	const report = withoutFileNames(full);
 	if (report.plugins === null) return report;
 	const {validators, hooks, problems} = report.plugins;
 	return {
@@ -334,6 +347,14 @@ const reportSchema: z.ZodType<StatusReport> = z
 				fileLimitBytes: count,
 				since: timeSchema.nullable(),
 				bytes: count.nullable(),
+				reverted: z
+					.array(
+						z.object({
+							command: z.string().transform(value => sanitizeText(value, MAX_REASON_LENGTH)),
+							isPublic: z.boolean(),
+						}),
+					)
+					.optional(),
 				clock: z.object({leadMs: count, agreedForMs: count.nullable()}).optional(),
 			})
 			.optional(),

@@ -45,6 +45,7 @@ const samples: {readonly [Code in ReasonCode]: Reason} = {
 	'server-down': reasonFor.serverDown(serverOf(2)),
 	'heals-pending': reasonFor.healsPending(4),
 	'split-brain': reasonFor.splitBrain(1),
+	'write-reverted': reasonFor.writeReverted(1),
 	'replicas-differ': reasonFor.replicasDiffer({unrepaired: 2, undecided: 1}, ['h2']),
 	'reading-mirror': reasonFor.readingMirror(new Date(0)),
 	'disk-full': reasonFor.diskFull(serverOf(2)),

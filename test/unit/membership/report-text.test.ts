@@ -6,6 +6,7 @@ import {
 	detailReasons,
 	renderSentinels,
 } from '../../../src/membership/report-text.ts';
+import {parseReport} from '../../../src/membership/report.ts';
 import {makeNodeReport, setOf, uuidOf} from '../../support/sets.ts';
 
 const set = setOf(3, [1, 2]);
@@ -90,4 +91,22 @@ test('names the largest files to root, listable ones to local users, and none in
 	const {reason, status} = renderSentinels(report);
 	t.regex(reason!, /largest: big.iso \(2.0 MiB\), a file in a restricted directory \(1.0 MiB\)/);
 	t.notRegex(status!, /big.iso|secret/);
+});
+
+test('shows the command for a reverted file only to those who may read the file', t => {
+	const reverted = [
+		{command: 'restore open', isPublic: true},
+		{command: 'restore secret', isPublic: false},
+	];
+	const report = makeNodeReport(1, set, {
+		health: 'degraded',
+		reasons: [{code: 'write-reverted', text: '', remedy: ''}],
+		history: {days: 1, limitBytes: 1, fileLimitBytes: 1, since: null, bytes: null, reverted},
+	});
+	const received = parseReport(Buffer.from(JSON.stringify(report)));
+	t.like(received, {report: {history: {reverted}}});
+	t.regex(detailReasons(report, 'root')[0]!.remedy, /run: restore open; restore secret$/);
+	const {reason, status} = renderSentinels(report);
+	t.regex(reason!, /run: restore open$/m);
+	t.notRegex(status!, /restore/);
 });
