@@ -110,6 +110,7 @@ nativeTest(NEEDS, 'a client with a stalled disk reads and writes through the ser
 		await waitForReason([h4], /^disk-failing\tthe disk of \/var\/lib\/hekafs \(/m);
 		await checkReadsAndWrites(t, cluster, h4);
 		t.is((await fetchStatus(h4)).gate.state, 'open');
+		t.is((await h4.hfs(['doctor'])).exitCode, 4, 'the doctor exits although a probe is stuck on the disk');
 		await waitForSentinel(cluster.host(1), 'healthy', true);
 	}
 	await waitUntilRecovered(t, cluster);

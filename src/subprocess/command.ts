@@ -121,6 +121,8 @@ export const runAsChild: CommandExecutor = async (
 	);
 	if (result === undefined) {
 		subprocess.unref();
+		// Its pipes would keep this process from exiting too.
+		for (const pipe of [subprocess.stdout, subprocess.stderr]) pipe.destroy();
 		throw commandTimeoutError(program, args, timeoutMs);
 	}
 	if (result.timedOut) throw commandTimeoutError(program, args, timeoutMs);
