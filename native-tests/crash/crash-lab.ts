@@ -44,7 +44,7 @@ for gfid in */.glusterfs/indices/xattrop/*; do
 	rest=\${gfid#??}
 	file=$brick/.glusterfs/\${gfid%"$rest"}/\${rest%"\${rest#??}"}/$gfid
 	[ ! -h "$file" ] || file=$file/.
-	[ ! -e "$file" ] || { find "$file" -maxdepth 0 -printf '%y %s %l '; getfattr -h -d -m 'trusted.(afr|gfid2path)' -e hex "$file"; }
+	[ ! -e "$file" ] || { find "$file" -maxdepth 0 -printf '%y %s %l '; getfattr -h -d -m 'trusted.afr' -e hex "$file"; }
 done 2>&1 | head -n 100`;
 
 export class CrashLab implements AsyncDisposable {

@@ -4,11 +4,12 @@ import {setTimeout as delay} from 'node:timers/promises';
 import {type Backing, openBacking} from '../backing/backing.ts';
 import {entryPath} from '../backing/beneath.ts';
 import {getErrorCode, HekafsError} from '../errors.ts';
-import {Errno, errnoName, systemError} from '../posix/errno.ts';
+import {Errno, errnoName, isErrno, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
-import {lgetxattr, lremovexattr} from '../posix/pooled.ts';
+import {lgetxattr, llistxattr, lremovexattr, readXattrBytes} from '../posix/pooled.ts';
 import {type InspectedDirectories, readIndex, walkDirectories} from './brick-tree.ts';
 import {type ClientMount, mountGeneration, parseReplicateState, REPLICATE_META} from './client-mount.ts';
+import {CLIENT_PREFIX} from './volfile.ts';
 
 const MAX_VALUE_BYTES = 256;
 
@@ -39,35 +40,70 @@ export const countBlame = async (directory: string, clientNames: readonly string
 	return count;
 };
 
-/**
- * Removes a file's pending counters for one server.
- * @param clientName `cfs-<uuid>`.
- * @throws The system error.
- */
-export const removeBlame = async (file: Buffer, clientName: string): Promise<void> => {
-	const result = await lremovexattr(cstring(file), cstring(`trusted.afr.${clientName}`));
+/** Lists the names of a file's attributes that start with a prefix. */
+const listXattrs = async (file: Buffer, prefix: string): Promise<readonly string[]> => {
+	const names = await readXattrBytes(async into => llistxattr(cstring(file), into, into.length));
+	if (isErrno(names)) throw systemError(errnoName(names), `listxattr of ${file.toString()}`);
+	return names
+		.toString('latin1')
+		.split('\0')
+		.filter(name => name.startsWith(prefix));
+};
+
+const removeXattr = async (file: Buffer, name: string): Promise<void> => {
+	const result = await lremovexattr(cstring(file), cstring(name));
 	if (result < 0 && result !== Errno.ENODATA)
 		throw systemError(errnoName(result), `removexattr of ${file.toString()}`);
 };
 
 /**
- * Clears all pending counters for a server that rejoins with an empty brick. The brick must be stopped.
+ * Makes room for pending counters, by removing the file names that bricks of version 0.3.0 stored in attributes
+ * (GLUSTER.md G35). A single name fits, and stays because each removal waits for the disk. The brick must be stopped.
+ * @param directory The brick directory.
+ * @param inspected These directories are skipped.
+ * @throws The system error.
+ */
+export const removeStoredNames = async (
+	directory: string,
+	inspected?: InspectedDirectories,
+): Promise<void> => {
+	for await (const {path, entries} of walkDirectories(directory, {inspected}))
+		for (const entry of entries) {
+			const file = entryPath(path, entry.name);
+			for (const name of (await listXattrs(file, 'trusted.gfid2path.')).slice(1))
+				await removeXattr(file, name);
+		}
+};
+
+/**
+ * Removes a file's pending counters for all former servers.
+ * @param current The client translator names of the current servers: `cfs-<uuid>`.
+ * @throws The system error.
+ */
+export const removeBlame = async (file: Buffer, current: readonly string[]): Promise<void> => {
+	for (const name of await listXattrs(file, `trusted.afr.${CLIENT_PREFIX}`))
+		if (!current.some(client => name === `trusted.afr.${client}`)) await removeXattr(file, name);
+};
+
+/**
+ * Clears the pending counters for all former servers before a join, so that no file has more than MAX_SERVERS of them
+ * (GLUSTER.md G34). That includes a server that rejoins with an empty brick. The brick must be stopped.
  * GlusterFS heals a new brick entry by entry, and indexes each file it creates as pending until the content is healed.
  * It skips that step for a file that already blames the server, even if the index entry is long gone. Such files
  * stayed empty with no heal pending (observed in GlusterFS 10.3).
  * @param directory The brick directory.
- * @param clientName The server's client translator name: `cfs-<uuid>`.
- * @param inspected Directories whose entries are known not to blame the server.
+ * @param current The client translator names of the servers before the join.
+ * @param inspected Directories whose entries are known not to blame a former server.
  * @throws The system error. Leftover counters would leave files empty on the new brick.
  */
 export const clearBlame = async (
 	directory: string,
-	clientName: string,
+	current: readonly string[],
 	inspected?: InspectedDirectories,
 ): Promise<void> => {
-	await removeBlame(Buffer.from(directory), clientName);
+	await removeBlame(Buffer.from(directory), current);
 	for await (const {path, entries} of walkDirectories(directory, {strict: true, inspected}))
-		for (const {name} of entries) await removeBlame(entryPath(path, name), clientName);
+		for (const {name} of entries) await removeBlame(entryPath(path, name), current);
 };
 
 export interface MarkOptions {

@@ -26,7 +26,9 @@ export interface InspectionTarget {
 	readonly brick: string;
 	/** The id of the server set that the brick exports. */
 	readonly setId: string;
-	/** The client translator of a joining server, which must not be in that set. Its blame is removed. */
+	/** The client translators of that set. */
+	readonly clients: readonly string[];
+	/** The client translator of a joining server. If given, all blame for servers outside the set is removed. */
 	readonly joining: string | undefined;
 }
 
@@ -76,7 +78,7 @@ export class BrickInspection {
 
 	/** Returns the names of the subdirectories. */
 	async #inspect(directory: number, path: BytePath): Promise<readonly Buffer[]> {
-		const {brick, joining} = this.target;
+		const {brick, clients, joining} = this.target;
 		const key = toBytePath(
 			path === '' ? Buffer.from(brick) : entryPath(Buffer.from(brick), pathToBytes(path)),
 		);
@@ -89,7 +91,7 @@ export class BrickInspection {
 			if (this.#isAborted) return [];
 			if (path === '' && toBytePath(entry.name) === GLUSTERFS_DIRECTORY) continue;
 			const file = procFdPath(directory, entry.name);
-			if (joining !== undefined) await removeBlame(file, joining);
+			if (joining !== undefined) await removeBlame(file, clients);
 			if (await mayBePartialCreate(file)) isClean = false;
 			if (entry.isDirectory()) subdirectories.push(entry.name);
 			this.entries++;

@@ -1,50 +1,39 @@
-/** Finds the path of a gfid from the links that a brick stores on disk. */
-import {readlink} from 'node:fs/promises';
-import {isErrno} from '../posix/errno.ts';
-import {cstring} from '../posix/libc.ts';
-import {lgetxattr, llistxattr, readXattrBytes} from '../posix/pooled.ts';
-import {assumeBytePath, type BytePath} from '../util/byte-path.ts';
-import {getHandlePath, resolveGfid} from './brick-tree.ts';
+/** Finds the paths of gfids on a brick, which stores no names with its files (GLUSTER.md G35). */
+import {lstat} from 'node:fs/promises';
+import {entryPath} from '../backing/beneath.ts';
+import {type BytePath, toBytePath} from '../util/byte-path.ts';
+import {resolveGfid, walkDirectories} from './brick-tree.ts';
 
-const ROOT_GFID = '00000000-0000-0000-0000-000000000001';
-/** A file has one such attribute for each of its names (`storage/posix`, option `gfid2path`). */
-const NAME_XATTR_PREFIX = 'trusted.gfid2path.';
-/** The end of a directory's handle, and the value of a file's attribute. */
-const PARENT_AND_NAME = /([0-9a-f-]{36})\/([^/]+)$/;
-
-const readParentAndName = async (brick: string, gfid: string): Promise<string | undefined> => {
-	const file = await resolveGfid(brick, gfid);
-	if (file === undefined) return undefined;
-	if (file.isDirectory) return readlink(getHandlePath(brick, gfid), 'latin1');
-	const path = cstring(file.path);
-	const names = await readXattrBytes(async into => llistxattr(path, into, into.length));
-	if (isErrno(names)) return undefined;
-	const name = names
-		.toString('latin1')
-		.split('\0')
-		.find(each => each.startsWith(NAME_XATTR_PREFIX));
-	if (name === undefined) return undefined;
-	const value = await readXattrBytes(async into => lgetxattr(path, cstring(name), into, into.length));
-	return isErrno(value) ? undefined : value.toString('latin1');
-};
+const readIno = async (path: string | Buffer): Promise<bigint | undefined> =>
+	(await lstat(path, {bigint: true}).catch(() => undefined))?.ino;
 
 /**
- * Returns a path of a file or directory, relative to the root.
+ * Searches a brick for the inodes that the handles of these gfids refer to. Walks the tree at most once.
  * @param brick The brick directory.
- * @returns undefined if the brick lacks the file or a directory above it, or cannot be read.
+ * @returns One path for each gfid, relative to the root. Omits the files that the brick lacks or cannot read.
  */
-export const findPathOfGfid = async (brick: string, gfid: string): Promise<BytePath | undefined> => {
-	const names: string[] = [];
-	// Interrupted renames of directories can leave a cycle of handles.
-	const visited = new Set<string>();
-	for (let current = gfid; current !== ROOT_GFID;) {
-		if (visited.has(current)) return undefined;
-		visited.add(current);
-		const link = await readParentAndName(brick, current).catch(() => undefined);
-		const [, parent, name] = PARENT_AND_NAME.exec(link ?? '') ?? [];
-		if (parent === undefined || name === undefined) return undefined;
-		names.unshift(name);
-		current = parent;
+export const findPathsOfGfids = async (
+	brick: string,
+	gfids: readonly string[],
+): Promise<ReadonlyMap<string, BytePath>> => {
+	const wanted = new Map<bigint | undefined, string>();
+	for (const gfid of gfids) {
+		const file = await resolveGfid(brick, gfid).catch(() => undefined);
+		const ino = file && (await readIno(file.path));
+		if (ino !== undefined) wanted.set(ino, gfid);
 	}
-	return assumeBytePath(names.join('/'));
+	const found = new Map<string, BytePath>();
+	if (wanted.size === 0) return found;
+	const top = Buffer.from(brick);
+	const visit = async (file: Buffer): Promise<void> => {
+		const gfid = wanted.get(await readIno(file));
+		if (gfid !== undefined) found.set(gfid, toBytePath(file.subarray(top.length + 1)));
+	};
+	await visit(top);
+	for await (const {path, entries} of walkDirectories(brick))
+		for (const {name} of entries) {
+			if (found.size === wanted.size) return found;
+			await visit(entryPath(path, name));
+		}
+	return found;
 };

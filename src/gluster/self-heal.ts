@@ -13,7 +13,7 @@ import {
 	summarizeFailure,
 	writePrivateFile,
 } from './daemon.ts';
-import {findPathOfGfid} from './gfid-path.ts';
+import {findPathsOfGfids} from './gfid-path.ts';
 import {findProcess, type StopOptions, type VerifiedProcess} from './process.ts';
 
 interface ShdOptions {
@@ -232,11 +232,11 @@ export const listHeals = async (
 	brick: string | undefined,
 ): Promise<readonly BytePath[]> => {
 	const paths = new Set<BytePath>();
-	for (const {gfid, path} of parseHealList(
-		await runGlfsheal(o, undefined, stdout => /^Brick /m.test(stdout)),
-	)) {
-		const start =
-			gfid === undefined ? '' : brick === undefined ? undefined : await findPathOfGfid(brick, gfid);
+	const entries = parseHealList(await runGlfsheal(o, undefined, stdout => /^Brick /m.test(stdout)));
+	const gfids = entries.flatMap(({gfid}) => gfid ?? []);
+	const starts = brick === undefined ? undefined : await findPathsOfGfids(brick, gfids);
+	for (const {gfid, path} of entries) {
+		const start = gfid === undefined ? '' : starts?.get(gfid);
 		if (start !== undefined) paths.add(path === '' ? start : joinPath(start, path));
 	}
 	return [...paths];

@@ -11,7 +11,8 @@ import {type Server, type ServerSet, computeSetId} from '../membership/server-se
  * The name is stable when other servers join or leave.
  */
 export const clientName = (uuid: NodeUuid): string => `${CLIENT_PREFIX}${uuid}`;
-const CLIENT_PREFIX = 'cfs-';
+/** The start of every `clientName`. */
+export const CLIENT_PREFIX = 'cfs-';
 /** Returns the name that a server set's bricks export. This is the fence: a client of another set gets ENOTCONN. */
 export const exportName = (set: ServerSet): string => `conf-${computeSetId(set)}`;
 /** The replicate translator; its state is in `.meta/graphs/active/afr/private`. */
@@ -151,6 +152,8 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 				'fips-mode-rchecksum': 'on',
 				// The overlay enforces the reserve instead (GLUSTER.md G32).
 				reserve: 0,
+				// An attribute for each name of a file would take the room of the pending counters (GLUSTER.md G35).
+				gfid2path: 'off',
 			},
 			subvolumes: [],
 		},

@@ -5,7 +5,7 @@
 import {readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {BackingPool} from '../backing/backing.ts';
-import {countBlame, clearBlame, isMarked, markNewBrick} from '../gluster/blame.ts';
+import {countBlame, clearBlame, isMarked, markNewBrick, removeStoredNames} from '../gluster/blame.ts';
 import {type BrickOptions, killBrick, startBrick, stopBrick} from '../gluster/brick.ts';
 import {
 	checkBrick,
@@ -261,6 +261,8 @@ export class GlusterPorts implements MountPort, BrickPort {
 				if ((await checkBrick(directory, set.filesystemId)).kind !== 'ok') return;
 				// Must precede clearing the dirty flags, which would make those directories the most recently changed ones.
 				await runOncePerBoot(this.#bootCheckFile, async () => this.dirtyFlags.markRecentAsSuspect(directory));
+				// A full disk must not prevent the start.
+				await removeStoredNames(directory, inspected).catch(() => undefined);
 				for (const {uuid} of set.servers) await restoreIndex(directory, clientName(uuid));
 				await this.dirtyFlags.clearAll(directory, inspected);
 				await makeSynchronous(directory);
@@ -311,10 +313,11 @@ export class GlusterPorts implements MountPort, BrickPort {
 		return isShdRunning(this.#options.runDirectory);
 	}
 
-	async dropBlame(directory: string, joining: NodeUuid): Promise<void> {
+	async dropBlame(directory: string, joining: NodeUuid, from: ServerSet): Promise<void> {
 		const name = clientName(joining);
 		await dropSavedIndex(directory, name);
-		await clearBlame(directory, name, await this.inspector.finishForJoin(directory, name));
+		const current = from.servers.map(({uuid}) => clientName(uuid));
+		await clearBlame(directory, current, await this.inspector.finishForJoin(directory, name));
 	}
 
 	async saveIndex(directory: string, leaving: NodeUuid): Promise<void> {

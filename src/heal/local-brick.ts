@@ -34,7 +34,7 @@ export const prepareForChange = async (node: ControllerState, change: SetChange)
 		if (await bricks.isRunning(change.to, directory)) return;
 		// Old pending counters are indistinguishable from the mark of a new brick.
 		if (isRepeated && (await bricks.isMarked(directory, change.subject))) return;
-		await bricks.dropBlame(directory, change.subject);
+		await bricks.dropBlame(directory, change.subject, change.from);
 	});
 	return response;
 };

@@ -85,8 +85,8 @@ export interface BrickPort {
 	stopSelfHeal(): Promise<void>;
 	/** Whether a self-heal daemon is running on this node. */
 	isSelfHealRunning(): Promise<boolean>;
-	/** Removes all pending counters for `joining` from the stopped brick, because that server comes with a new brick. */
-	dropBlame(directory: string, joining: NodeUuid): Promise<void>;
+	/** Removes the stopped brick's pending counters for all servers outside `from`, including `joining`. */
+	dropBlame(directory: string, joining: NodeUuid, from: ServerSet): Promise<void>;
 	/** Saves the brick's index of pending heals. `start` restores it for a server set that includes `leaving`. */
 	saveIndex(directory: string, leaving: NodeUuid): Promise<void>;
 	/** Marks the brick of `joining` as new (`trusted.add-brick`) on the bricks of the set. */

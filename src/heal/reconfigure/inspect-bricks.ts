@@ -41,6 +41,7 @@ export const handleInspectRequest = async (
 	const inspection = inspector.inspect(session, {
 		brick: state.brick.directory,
 		setId: computeSetId(state.set),
+		clients: state.set.servers.map(({uuid}) => clientName(uuid)),
 		joining: joining && clientName(joining),
 	});
 	const ended = inspection.ended.then(() => true);

@@ -20,6 +20,7 @@ import {testWith} from '../../support/privileged.ts';
 /** Only root can use `trusted.` attributes. */
 const asRoot = testWith('CAP_SYS_ADMIN');
 
+const CLIENTS = [clientName(uuidOf(1))];
 const JOINING = clientName(uuidOf(2));
 const BLAME = cstring(`trusted.afr.${JOINING}`);
 
@@ -42,7 +43,7 @@ const createBrick = (t: ExecutionContext) => {
 		blame: (path: string): void => void setxattr(cstring(at(path)), BLAME, Buffer.alloc(12, 1)),
 		isBlaming: (path: string): boolean => getxattr(cstring(at(path)), BLAME, Buffer.alloc(12)) > 0,
 		inspect: async (): Promise<void> =>
-			inspector.inspect(randomUUID(), {brick, setId: 'old', joining: JOINING}).ended,
+			inspector.inspect(randomUUID(), {brick, setId: 'old', clients: CLIENTS, joining: JOINING}).ended,
 		/** Lists the entries that a walk of the stopped brick still checks. */
 		listChecked: async (inspected: InspectedDirectories | undefined): Promise<string[]> => {
 			const names: string[] = [];
@@ -71,7 +72,7 @@ asRoot('removes blame, and leaves only changed directories to the walk of the st
 	blame('c/three');
 	fs.renameSync(at('c/three'), at('a/b/three'));
 	t.deepEqual(await listChecked(inspected), ['three', 'two']);
-	await clearBlame(brick, JOINING, inspected);
+	await clearBlame(brick, CLIENTS, inspected);
 	t.false(isBlaming('a/b/three'));
 	t.is(await inspector.finishForJoin(brick, clientName(uuidOf(3))), undefined);
 });
@@ -104,7 +105,7 @@ asRoot('inspects for two joining servers at once', async t => {
 	const other = clientName(uuidOf(3));
 	await Promise.all([
 		inspect(),
-		inspector.inspect(randomUUID(), {brick, setId: 'old', joining: other}).ended,
+		inspector.inspect(randomUUID(), {brick, setId: 'old', clients: CLIENTS, joining: other}).ended,
 	]);
 	for (const joining of [JOINING, other])
 		t.deepEqual(await listChecked(await inspector.finishForJoin(brick, joining)), []);
@@ -140,4 +141,20 @@ test('waits for each server until it is done, fails or stalls', async t => {
 		},
 	});
 	t.deepEqual([...polls.values()], [5, 1, 2]);
+});
+
+asRoot('a join removes the blame for all former servers, and for no current one', async t => {
+	const {brick, at, inspect} = createBrick(t);
+	const names = [clientName(uuidOf(1)), clientName(uuidOf(7)), 'dirty'].map(name =>
+		cstring(`trusted.afr.${name}`),
+	);
+	const file = cstring(at('a/one'));
+	for (const clear of [inspect, async () => clearBlame(brick, CLIENTS)]) {
+		for (const name of names) setxattr(file, name, Buffer.alloc(12, 1));
+		await clear();
+		t.deepEqual(
+			names.map(name => getxattr(file, name, Buffer.alloc(12)) > 0),
+			[true, false, true],
+		);
+	}
 });
