@@ -165,6 +165,10 @@ PY`,
 		`p=$M; for i in $(seq ${DEPTH}); do p=$p/directory$i; done; mkdir -p $p; echo deep >$p/f; test "$(cat $p/f)" = deep; test $(find $M -type d | wc -l) = ${DEPTH + 1}; rm -r $M/directory1`,
 	],
 	[
+		'punching a hole updates the mtime',
+		`echo content >$M/f; touch -d @1000 $M/f; fallocate -p -l 3 $M/f; test $(stat -c %Y $M/f) -gt 1000`,
+	],
+	[
 		'fallocate, holes, copy_file_range',
 		`fallocate -l 65536 $M/f; test $(stat -c %s $B/f) = 65536; truncate -s 1M $M/g; echo end >>$M/g; cp --sparse=always $M/g $M/h; cmp $M/g $M/h; cp $M/g $M/i; cmp $B/g $B/i`,
 	],

@@ -24,7 +24,7 @@ export const mountDisk = async (host: Host, filesystem: DiskFilesystem): Promise
 	await host.shell(
 		`[ $(stat -c %d ${DIRECTORY}) = $(stat -c %d /srv) ] || exit 0
 		if [ -e ${IMAGE} ]; then cp --sparse=always ${IMAGE} ${IMAGE}.copy && mv ${IMAGE}.copy ${IMAGE}
-		else truncate -s 400M ${IMAGE} && mkfs.${filesystem} -q ${IMAGE}; fi
+		else truncate -s 400M ${IMAGE} && mkfs.${filesystem} -q ${filesystem === 'ext4' ? '-b 4096' : ''} ${IMAGE}; fi
 		mount -o ${MOUNT_OPTIONS[filesystem]} ${IMAGE} ${DIRECTORY}`,
 	);
 };

@@ -568,7 +568,7 @@ def extended_attributes():
     answers += [attempt(os.setxattr, 'f', 'user.a', b'2', os.XATTR_CREATE), attempt(os.setxattr, 'f', 'user.b', b'2', os.XATTR_REPLACE)]
     answers += [attempt(os.setxattr, 'f', 'user.empty', b''), attempt(os.getxattr, 'f', 'user.empty') == b'']
     answers += [attempt(os.setxattr, 'f', 'user.' + 'n' * 250, b'1'), attempt(os.setxattr, 'f', 'user.' + 'n' * 251, b'1')]
-    answers += [attempt(os.setxattr, 'f', 'user.big', b'b' * 2000), len(os.getxattr('f', 'user.big'))]
+    answers += [attempt(os.setxattr, 'f', 'user.big', b'b' * 1500), len(os.getxattr('f', 'user.big'))]
     answers += [attempt(os.setxattr, 'f', 'user.bigger', b'b' * 65537), attempt(os.setxattr, 'f', 'user.', b'1')]
     answers += [attempt(os.setxattr, 'f', 'unknown.a', b'1'), attempt(os.setxattr, 'f', 'a', b'1'), sorted(os.listxattr('f'))]
     buffer = ctypes.create_string_buffer(1)

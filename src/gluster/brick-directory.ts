@@ -14,6 +14,7 @@ import {entryPath} from '../backing/beneath.ts';
 import {formatTimestamp} from '../util/format-timestamp.ts';
 import {walkDirectories, GLUSTERFS_DIRECTORY, INDICES_DIRECTORY} from './brick-tree.ts';
 import {mapNoSpace, noSpaceError} from './daemon.ts';
+import {EXT4_MIN_BLOCK_BYTES} from './xattr-budget.ts';
 
 const VOLUME_ID = cstring('trusted.glusterfs.volume-id');
 const VOLUME_ID_BYTES = 16;
@@ -56,17 +57,33 @@ const setVolumeId = async (directory: string, filesystemId: string, displayPath:
 	);
 };
 
+/** linux/magic.h */
+const EXT4_SUPER_MAGIC = 0xef53;
+
+const requireRoomForXattrs = async (directory: string): Promise<void> => {
+	const {type, bsize} = await statfs(directory);
+	if (type === EXT4_SUPER_MAGIC && bsize < EXT4_MIN_BLOCK_BYTES)
+		throw new HekafsError(
+			'HEKAFS_BRICK_FAILED',
+			`${directory} is on ext4 with blocks of ${bsize} bytes, which are too small for GlusterFS' extended attributes`,
+			{
+				remedy: `Put --brick-dir on XFS, or on ext4 that was created with: mkfs.ext4 -b ${EXT4_MIN_BLOCK_BYTES}`,
+			},
+		);
+};
+
 /**
  * Creates a brick directory atomically, by building it under a temporary name. It includes `.glusterfs`, without which
  * the index translator fails (docs/GLUSTER.md).
  * @param filesystemId UUID to store as `volume-id`, which glusterfsd checks at each start.
  * @throws HekafsError HEKAFS_REFUSED if the directory exists and is not empty; HEKAFS_BRICK_FAILED without xattr
- *   support; HEKAFS_NO_SPACE.
+ *   support or with small ext4 blocks; HEKAFS_NO_SPACE.
  */
 export const prepareBrick = async (directory: string, filesystemId: string): Promise<void> => {
 	const temporary = `${directory}.new`;
 	try {
 		await mkdir(dirname(directory), {recursive: true, mode: 0o700});
+		await requireRoomForXattrs(dirname(directory));
 		await rm(temporary, {recursive: true, force: true});
 		// Not `recursive`, with which Node reports a full disk as ENOENT.
 		for (const part of ['', '.glusterfs', '.glusterfs/indices']) await mkdir(join(temporary, part));

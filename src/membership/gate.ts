@@ -43,7 +43,8 @@ const SWITCHING_SINCE = 7;
 const UNHEALED = 8;
 const HEAL_EPOCH = 9;
 const NO_SPACE = 10;
-const SLOT_COUNT = 11;
+const OVERSIZED_XATTRS = 11;
+const SLOT_COUNT = 12;
 
 /** An open gate reads as `switching` after this long without renewal. The controller renews it every 0.5 to 3 s. */
 export const GATE_LEASE_MS = 5000;
@@ -103,6 +104,11 @@ export class GateReader {
 	/** Whether the gate is open, but admits no new data. */
 	get hasNoSpace(): boolean {
 		return Atomics.load(this.slots, NO_SPACE) === 1 && this.state === 'open';
+	}
+
+	/** Whether the last scrub has found replicated files whose extended attributes exceed their budget. */
+	get hasOversizedXattrs(): boolean {
+		return Atomics.load(this.slots, OVERSIZED_XATTRS) === 1;
 	}
 
 	/** Changes whenever `isHealed` becomes true. Heals may have changed the tree between two values. */
@@ -185,6 +191,11 @@ export class Gate extends GateReader {
 			Atomics.notify(this.slots, CHANGES);
 		}
 		return changed;
+	}
+
+	/** Sets `hasOversizedXattrs`. */
+	setOversizedXattrs(exist: boolean): void {
+		Atomics.store(this.slots, OVERSIZED_XATTRS, exist ? 1 : 0);
 	}
 
 	/** Restarts the timeout of mutations that wait at a `switching` gate. */

@@ -3,6 +3,9 @@ import {type DirtyQueue} from '../mirror/dirty-queue.ts';
 import {type AttrReply, type Caller, type Entry} from '../fuse/filesystem.ts';
 import {Errno, isErrno} from '../posix/errno.ts';
 import {type StatxSummary, STATX, STATX_SIZE} from '../posix/statx.ts';
+import {measureXattrs, XATTR_BUDGET_BYTES} from '../gluster/xattr-budget.ts';
+import {type GateReader} from '../membership/gate.ts';
+import {close, O, openat} from '../posix/files.ts';
 import {type HandleReopener} from './reopen-handles.ts';
 import {type BrickConnections} from './locks/brick-connections.ts';
 import {type CurrentRoot} from './tables/current-root.ts';
@@ -32,6 +35,7 @@ export interface ThreadContextParts {
 	readonly connections: BrickConnections;
 	readonly root: CurrentRoot;
 	readonly guard: Guard;
+	readonly gate: GateReader;
 	readonly lease: LeaseClient;
 	/** Calls `FormerNameRemover.checkWrite` on the main thread. Undefined if this node is no member of a cluster. */
 	readonly checkLinkedWrite: ((path: Buffer) => 0 | Errno) | undefined;
@@ -70,6 +74,7 @@ export class ThreadContext {
 	/** False if the last CREATE has opened a file that another node had just created. */
 	isNewFile = true;
 	readonly #checkLinkedWrite: ThreadContextParts['checkLinkedWrite'];
+	readonly #gate: GateReader;
 	readonly #rootStatx = Buffer.alloc(STATX_SIZE);
 	readonly #identity = newIdentity();
 
@@ -82,6 +87,7 @@ export class ThreadContext {
 		this.connections = parts.connections;
 		this.root = parts.root;
 		this.guard = parts.guard;
+		this.#gate = parts.gate;
 		this.lease = parts.lease;
 		this.#checkLinkedWrite = parts.checkLinkedWrite;
 		this.dirtyQueue = parts.dirtyQueue;
@@ -95,6 +101,22 @@ export class ThreadContext {
 	existsBelowQuorum(directory: number, name: Buffer): boolean {
 		const {resolver, statx} = this;
 		return resolver.enoentMayBeSpurious && resolver.statName(directory, name, statx) === Errno.ENOTCONN;
+	}
+
+	/**
+	 * Call before changing a file, or the entries of a directory. If its extended attributes exceed the budget, GlusterFS
+	 * may be unable to record that a server has missed the change (GLUSTER.md G34). SETXATTR creates no such files, so
+	 * the servers are queried only if a scrub has found one, or while a server is down or unhealed.
+	 * @param name Check this entry of the directory `fd` instead.
+	 * @returns 0 or -ENOSPC. An inaccessible file passes, so that the change itself reports the error.
+	 */
+	checkXattrBudget(fd: number, name?: Buffer): 0 | Errno {
+		if (!this.root.isFuse || (this.#gate.isHealed && !this.#gate.hasOversizedXattrs)) return 0;
+		const file = name === undefined ? fd : openat(fd, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
+		if (isErrno(file)) return 0;
+		const bytes = measureXattrs(file);
+		if (name !== undefined) close(file);
+		return bytes > XATTR_BUDGET_BYTES ? Errno.ENOSPC : 0;
 	}
 
 	/** Builds an attribute reply from `statx`. */

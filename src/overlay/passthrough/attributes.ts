@@ -31,6 +31,8 @@ import {ROOT_NODEID} from '../tables/inode-layout.ts';
 import {statDescriptor, statCached} from '../inode-resolver.ts';
 import {procFdPath, reopen} from '../../posix/blocking.ts';
 import {dropSetIds} from '../set-ids.ts';
+import {getXattrBytes, measureXattrs, XATTR_BUDGET_BYTES} from '../../gluster/xattr-budget.ts';
+import {withClusterLock} from './cluster-lock.ts';
 
 /** Every path walk checks the root's permissions, so the kernel caches its attributes even without a lease. */
 const ROOT_ATTR_TIMEOUT_MS = 800;
@@ -112,11 +114,14 @@ export const attributeOperations = (
 			return resolver.withFile(
 				nodeid,
 				generation,
-				fd => ctx.checkFormerNames(fd, {nodeid}) || setSize(fd, size, false),
+				fd => ctx.checkFormerNames(fd, {nodeid}) || ctx.checkXattrBudget(fd) || setSize(fd, size, false),
 				true,
 			);
-		return reopener.withHandle(fh, generation, handle =>
-			setSize(handle.fd, size, (handle.flags & O.ACCMODE) !== O.RDONLY),
+		return reopener.withHandle(
+			fh,
+			generation,
+			handle =>
+				ctx.checkXattrBudget(handle.fd) || setSize(handle.fd, size, (handle.flags & O.ACCMODE) !== O.RDONLY),
 		);
 	};
 
@@ -134,7 +139,7 @@ export const attributeOperations = (
 				if (isErrno(dropResult)) return dropResult;
 				// Linux can't change the mode of a symbolic link; fchmodat through /proc would fail as well.
 				if (change.mode !== undefined && inodes.getType(nodeid) === S_IFLNK) return Errno.EOPNOTSUPP;
-				const set = setMetadata(fd, change);
+				const set = ctx.checkXattrBudget(fd) || setMetadata(fd, change);
 				if (isErrno(set)) return set;
 				// The private mount has cached the attributes from the reply to the change. Read them before `syncToDisk`
 				// invalidates them.
@@ -239,21 +244,37 @@ export const filterXattrNames = (list: Buffer): number => {
 };
 
 /** Creates the handlers for extended attributes. */
-export const xattrOperations = ({guard, resolver, root}: ThreadContext): XattrOperations => {
+export const xattrOperations = (ctx: ThreadContext): XattrOperations => {
+	const {guard, resolver, root} = ctx;
 	const list = Buffer.alloc(XATTR_SIZE_MAX);
 	const syncAfter = (fd: number, result: number): 0 | Errno =>
 		isErrno(result) ? result : syncToDisk(root, fd);
 
+	/** Returns -ENOSPC unless the file stays within its budget with this attribute. Requires the cluster-wide lock. */
+	const checkFits = (fd: number, name: Buffer, value: Buffer): 0 | Errno => {
+		if (!root.isFuse) return 0;
+		const text = name.toString('latin1');
+		const others = measureXattrs(fd, text);
+		if (isErrno(others)) return others;
+		return others + getXattrBytes(text, value.length) > XATTR_BUDGET_BYTES ? Errno.ENOSPC : 0;
+	};
+
 	return {
 		setxattr(_caller, nodeid, name, value, flags) {
 			if (!isSupported(name)) return EOPNOTSUPP;
+			const set = (fd: number): 0 | Errno =>
+				checkFits(fd, name, value) || setxattr(procFdPath(fd), name, value, flags);
 			return guard.forXattr(() =>
 				guard.mutate(
 					generation =>
 						resolver.withFile(
 							nodeid,
 							generation,
-							fd => syncAfter(fd, setxattr(procFdPath(fd), name, value, flags)),
+							fd =>
+								syncAfter(
+									fd,
+									withClusterLock(ctx, 'xattrs', generation, () => set(fd)),
+								),
 							true,
 						),
 					// Not idempotent with XATTR_CREATE or XATTR_REPLACE.

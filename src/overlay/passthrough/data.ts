@@ -21,81 +21,89 @@ const COPY_MAX_BYTES = 4n << 20n;
 type DataOperations = Pick<FilesystemOps, 'read' | 'write' | 'fallocate' | 'lseek' | 'copyFileRange'>;
 
 /** Creates the handlers that read and write file content. */
-export const dataOperations = ({guard, reopener, root, statx}: ThreadContext): DataOperations => ({
-	read: (_caller, _nodeid, fh, offset, _flags, into) =>
-		guard.read(generation => reopener.withHandle(fh, generation, ({fd}) => pread(fd, into, offset))),
+export const dataOperations = (ctx: ThreadContext): DataOperations => {
+	const {guard, reopener, root, statx} = ctx;
+	return {
+		read: (_caller, _nodeid, fh, offset, _flags, into) =>
+			guard.read(generation => reopener.withHandle(fh, generation, ({fd}) => pread(fd, into, offset))),
 
-	write(caller, _nodeid, fh, offset, flags, data, killSuidgid) {
-		let isFromCrash = guard.isResent();
-		const run = (generation: number): number =>
-			reopener.withHandle(fh, generation, ({fd, flags: opened}) => {
-				isFromCrash = false;
-				const dropped = killSuidgid ? dropSetIds(fd, caller) : 0;
-				if (isErrno(dropped)) return dropped;
-				const append = flags & O.APPEND;
-				const isAhead = append === 0 && root.isFuse && hasFutureMtime(fd, statx);
-				const written =
-					append === (opened & O.APPEND)
-						? writeAsOpened(fd, append, data, offset)
-						: writeWithFlags(fd, reopener.backingFlags(append), data, offset);
-				// The backing filesystem is a FUSE filesystem that honours O_DIRECT and needs aligned buffers. Append without
-				// O_DIRECT.
-				const result =
-					written === Errno.EINVAL && append !== 0 ? writeWithFlags(fd, append, data, offset) : written;
-				if (result >= 0 && isAhead) resetMtime(fd);
-				return result;
-			});
-		// The backing descriptor has O_APPEND, so writers on different nodes do not overwrite each other, but a retry
-		// could write a line twice. `offset` is the size that the kernel knew. If the file still has that size, the append
-		// did not happen.
-		const inspectAppend = (generation: number): MutationOutcome<number> =>
-			reopener.withHandle(fh, generation, ({fd}) => {
-				const result = statDescriptor(fd, statx, isFromCrash);
-				if (isErrno(result)) return result;
-				const size = statx.readBigUInt64LE(STATX.size);
-				if (size === offset) return NOT_DONE;
-				// Requests of a crashed process have either completed or never will. After a lost reply, one may still be in
-				// flight.
-				const isDone = isFromCrash ? wasAppended(fd, offset, size, data) : undefined;
-				return isDone === undefined ? OUTCOME_UNKNOWN : isDone ? data.length : NOT_DONE;
-			});
-		return guard.mutate(run, (flags & O.APPEND) === 0 ? idempotent : inspectAppend);
-	},
-
-	fallocate(caller, _nodeid, fh, mode, offset, length) {
-		return guard.mutate(
-			generation =>
+		write(caller, _nodeid, fh, offset, flags, data, killSuidgid) {
+			let isFromCrash = guard.isResent();
+			const run = (generation: number): number =>
+				reopener.withHandle(fh, generation, ({fd, flags: opened}) => {
+					isFromCrash = false;
+					const prepared = ctx.checkXattrBudget(fd) || (killSuidgid ? dropSetIds(fd, caller) : 0);
+					if (isErrno(prepared)) return prepared;
+					const append = flags & O.APPEND;
+					const isAhead = append === 0 && root.isFuse && hasFutureMtime(fd, statx);
+					const written =
+						append === (opened & O.APPEND)
+							? writeAsOpened(fd, append, data, offset)
+							: writeWithFlags(fd, reopener.backingFlags(append), data, offset);
+					// The backing filesystem is a FUSE filesystem that honours O_DIRECT and needs aligned buffers. Append without
+					// O_DIRECT.
+					const result =
+						written === Errno.EINVAL && append !== 0 ? writeWithFlags(fd, append, data, offset) : written;
+					if (result >= 0 && isAhead) resetMtime(fd);
+					return result;
+				});
+			// The backing descriptor has O_APPEND, so writers on different nodes do not overwrite each other, but a retry
+			// could write a line twice. `offset` is the size that the kernel knew. If the file still has that size, the append
+			// did not happen.
+			const inspectAppend = (generation: number): MutationOutcome<number> =>
 				reopener.withHandle(fh, generation, ({fd}) => {
-					// GlusterFS treats ZERO_RANGE as a plain reservation and reports success.
-					if ((mode & FALLOC_FL_ZERO_RANGE) !== 0 && root.isFuse) return Errno.EOPNOTSUPP;
-					const dropped = dropSetIdsUnlessRoot(fd, caller);
-					return isErrno(dropped) ? dropped : fallocate(fd, mode, offset, length);
-				}),
-			(mode & MOVES_DATA) === 0 ? idempotent : undefined,
-		);
-	},
+					const result = statDescriptor(fd, statx, isFromCrash);
+					if (isErrno(result)) return result;
+					const size = statx.readBigUInt64LE(STATX.size);
+					if (size === offset) return NOT_DONE;
+					// Requests of a crashed process have either completed or never will. After a lost reply, one may still be in
+					// flight.
+					const isDone = isFromCrash ? wasAppended(fd, offset, size, data) : undefined;
+					return isDone === undefined ? OUTCOME_UNKNOWN : isDone ? data.length : NOT_DONE;
+				});
+			return guard.mutate(run, (flags & O.APPEND) === 0 ? idempotent : inspectAppend);
+		},
 
-	lseek: (_caller, _nodeid, fh, offset, whence) =>
-		guard.read(generation => reopener.withHandle(fh, generation, ({fd}) => lseek(fd, offset, whence))),
-
-	copyFileRange(caller, from, to, length) {
-		const size = length < COPY_MAX_BYTES ? length : COPY_MAX_BYTES;
-		return guard.mutate(
-			generation =>
-				reopener.withHandle(from.fh, generation, source =>
-					reopener.withHandle(to.fh, generation, target => {
-						const dropped = dropSetIdsUnlessRoot(target.fd, caller);
-						if (isErrno(dropped)) return dropped;
-						const isAhead = root.isFuse && hasFutureMtime(target.fd, statx);
-						const copied = copyFileRange(source.fd, from.offset, target.fd, to.offset, size);
-						if (copied > 0 && isAhead) resetMtime(target.fd);
-						return copied;
+		fallocate(caller, _nodeid, fh, mode, offset, length) {
+			return guard.mutate(
+				generation =>
+					reopener.withHandle(fh, generation, ({fd}) => {
+						// GlusterFS treats ZERO_RANGE as a plain reservation and reports success.
+						if ((mode & FALLOC_FL_ZERO_RANGE) !== 0 && root.isFuse) return Errno.EOPNOTSUPP;
+						const result =
+							ctx.checkXattrBudget(fd) ||
+							dropSetIdsUnlessRoot(fd, caller) ||
+							fallocate(fd, mode, offset, length);
+						// GlusterFS leaves the times unchanged when it punches a hole (GLUSTER.md G36).
+						if (result === 0 && root.isFuse) resetMtime(fd);
+						return result;
 					}),
-				),
-			idempotent,
-		);
-	},
-});
+				(mode & MOVES_DATA) === 0 ? idempotent : undefined,
+			);
+		},
+
+		lseek: (_caller, _nodeid, fh, offset, whence) =>
+			guard.read(generation => reopener.withHandle(fh, generation, ({fd}) => lseek(fd, offset, whence))),
+
+		copyFileRange(caller, from, to, length) {
+			const size = length < COPY_MAX_BYTES ? length : COPY_MAX_BYTES;
+			return guard.mutate(
+				generation =>
+					reopener.withHandle(from.fh, generation, source =>
+						reopener.withHandle(to.fh, generation, target => {
+							const prepared = ctx.checkXattrBudget(target.fd) || dropSetIdsUnlessRoot(target.fd, caller);
+							if (isErrno(prepared)) return prepared;
+							const isAhead = root.isFuse && hasFutureMtime(target.fd, statx);
+							const copied = copyFileRange(source.fd, from.offset, target.fd, to.offset, size);
+							if (copied > 0 && isAhead) resetMtime(target.fd);
+							return copied;
+						}),
+					),
+				idempotent,
+			);
+		},
+	};
+};
 
 /**
  * Appends use write(2), which advances the file offset. The offset survives a crash, so the next process can tell

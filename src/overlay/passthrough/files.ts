@@ -55,7 +55,9 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 				const openFlags = reopener.backingFlags(flags);
 				if ((flags & O.TRUNC) !== 0) {
 					const truncate = (found: number): number =>
-						ctx.checkFormerNames(found, {nodeid}) || reopen(found, openFlags | O.TRUNC);
+						ctx.checkFormerNames(found, {nodeid}) ||
+						ctx.checkXattrBudget(found) ||
+						reopen(found, openFlags | O.TRUNC);
 					const fd = resolver.withFile(nodeid, generation, truncate, true);
 					if (isErrno(fd)) return fd;
 					// The file is truncated already: a failure to drop the set-id bits must not fail the open.
@@ -86,7 +88,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 						wasAttempted = true;
 						const fd = isCreated
 							? openExisting(caller, directory, {parent, name}, reopener.backingFlags(flags))
-							: createFile(caller, directory, {parent, name}, flags, mode);
+							: ctx.checkXattrBudget(directory) || createFile(caller, directory, {parent, name}, flags, mode);
 						if (isErrno(fd)) return fd;
 						isCreated = true;
 						ctx.directoryChanged(parent, directory, generation);
@@ -175,7 +177,9 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 		const checked = result || (isFile ? 0 : Errno.ESTALE);
 		const fd =
 			checked ||
-			(opensForWriting(flags) ? ctx.checkFormerNames(found, {nodeid: parent, name}) : 0) ||
+			(opensForWriting(flags)
+				? ctx.checkFormerNames(found, {nodeid: parent, name}) || ctx.checkXattrBudget(found)
+				: 0) ||
 			asCaller(caller, directory, () => reopen(found, flags));
 		close(found);
 		return fd === Errno.EACCES ? Errno.ESTALE : fd;

@@ -2,19 +2,18 @@
 import {type Caller, type Entry, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {Errno, isErrno} from '../../posix/errno.ts';
 import {close, O, openat} from '../../posix/files.ts';
-import {AT, cstring, EMPTY_PATH} from '../../posix/libc.ts';
-import {flock, LOCK} from '../../posix/locks.ts';
+import {AT, EMPTY_PATH} from '../../posix/libc.ts';
 import {linkat, mkdirat, mknodat, RENAME, renameat2, symlinkat, unlinkat} from '../../posix/names.ts';
-import {openOrCreate} from '../../backing/open-or-create.ts';
 import {decodeStatx, STATX, type StatxSummary} from '../../posix/statx.ts';
 import {asCaller} from '../as-caller.ts';
 import {type ThreadContext} from '../context.ts';
 import {checkName} from '../virtual/reserved-names.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
-import {type Guard, isLost, type MutationOutcome, NOT_DONE, pause, OUTCOME_UNKNOWN} from '../guard.ts';
+import {isLost, type MutationOutcome, NOT_DONE, OUTCOME_UNKNOWN} from '../guard.ts';
 import {S_IFDIR, S_IFMT} from '../tables/identity.ts';
-import {type Dentry, ROOT_NODEID} from '../tables/inode-layout.ts';
-import {type InodeResolver, statDescriptor} from '../inode-resolver.ts';
+import {type Dentry} from '../tables/inode-layout.ts';
+import {statDescriptor} from '../inode-resolver.ts';
+import {withClusterLock} from './cluster-lock.ts';
 
 const DIRECTORY_ONLY = O.PATH | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC;
 
@@ -59,78 +58,16 @@ const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 		});
 };
 
-/** Empty lock file in the internal metadata directory, relative to the backing filesystem's root. */
-const LOCK_FILE = '.hekafs/renames';
-const LOCK_PATH = cstring(LOCK_FILE);
-const LOCK_MODE = 0o600;
-/** The locks of a dead node are released within 4 s (GLUSTER.md G4). Shorter than the deadline of a request. */
-const WAIT_MS = 6000;
-const FIRST_PAUSE_MS = 1;
-const LONGEST_PAUSE_MS = 16;
-
-/** Polls for the lock, because a blocking flock(2) cannot be cancelled. */
-const acquireRenameLock = (fd: number): 0 | Errno => {
-	const deadlineMs = performance.now() + WAIT_MS;
-	for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS)) {
-		const result = flock(fd, LOCK.EX | LOCK.NB);
-		if (result !== Errno.EAGAIN) return result;
-		if (performance.now() >= deadlineMs) return Errno.ETIMEDOUT;
-		pause(pauseMs * (0.5 + Math.random() / 2));
-	}
-};
-
 /**
  * Works around a GlusterFS defect in renaming a directory over an empty one. A badly timed LOOKUP can leave a brick's
  * inode table with a different directory than its disk. That brick rejects the rename (posix_rename: EEXIST) while the
  * others perform it. The name then has two gfids and permanently returns EIO on all nodes.
  * So the empty directory is removed first, and directory renames are serialized across the cluster (GLUSTER.md G7).
+ * @param same Whether both names refer to the same directory, in which case rename(2) does nothing.
+ * @returns 0, -ENOTEMPTY, or another negative errno from rmdir(2).
  */
-class DirectoryRenames {
-	readonly #resolver: InodeResolver;
-	readonly #root: CurrentRoot;
-	readonly #guard: Pick<Guard, 'isAnswered'>;
-
-	constructor(resolver: InodeResolver, root: CurrentRoot, guard: Pick<Guard, 'isAnswered'>) {
-		this.#resolver = resolver;
-		this.#root = root;
-		this.#guard = guard;
-	}
-
-	/**
-	 * Runs `rename` under the cluster-wide lock. `rename` must look up both names itself.
-	 * @returns The result of `rename`; -ETIMEDOUT if the lock stayed busy for 6 s; another negative errno from open(2)
-	 *   or flock(2).
-	 */
-	withLock<T>(generation: number, rename: () => T): T | Errno {
-		// On a local filesystem the kernel serializes directory renames.
-		if (!this.#root.isFuse) return rename();
-		const fd = this.#resolver.inDirectory(ROOT_NODEID, generation, root =>
-			openOrCreate(`/proc/self/fd/${root}/${LOCK_FILE}`, flags =>
-				openat(root, LOCK_PATH, O.RDWR | O.CLOEXEC | O.NOFOLLOW | flags, LOCK_MODE),
-			),
-		);
-		if (isErrno(fd)) return fd;
-		try {
-			const locked = acquireRenameLock(fd);
-			if (isErrno(locked)) return locked;
-			const result = this.#guard.isAnswered() ? Errno.EINTR : rename();
-			// Unlock explicitly: after close(2) the kernel releases the lock asynchronously.
-			flock(fd, LOCK.UN);
-			return result;
-		} finally {
-			close(fd);
-		}
-	}
-
-	/**
-	 * Removes the empty target directory of a rename. Call within `withLock`.
-	 * @param same Whether both names refer to the same directory, in which case rename(2) does nothing.
-	 * @returns 0, -ENOTEMPTY, or another negative errno from rmdir(2).
-	 */
-	removeTarget(directory: number, name: Buffer, same: boolean): 0 | Errno {
-		return same || !this.#root.isFuse ? 0 : unlinkat(directory, name, AT.REMOVEDIR);
-	}
-}
+const removeRenameTarget = (root: CurrentRoot, directory: number, name: Buffer, same: boolean): 0 | Errno =>
+	same || !root.isFuse ? 0 : unlinkat(directory, name, AT.REMOVEDIR);
 
 type NameOperations = Pick<
 	FilesystemOps,
@@ -183,7 +120,6 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 		const isDirectory = nodeid !== 0 && inodes.getType(nodeid) === S_IFDIR;
 		return {ino: nodeid === 0 ? 0n : ctx.inoOf(nodeid), nodeid, isDirectory, last: isDirectory};
 	};
-	const directoryRenames = new DirectoryRenames(resolver, ctx.root, guard);
 
 	const createName = (
 		caller: Caller,
@@ -198,7 +134,8 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 			resolver.inDirectory(parent, generation, (directory): Entry | Errno => {
 				if (ctx.existsBelowQuorum(directory, name)) return Errno.ENOTCONN;
 				done.tried = true;
-				const result = asCaller(caller, directory, () => create(directory));
+				const result =
+					ctx.checkXattrBudget(directory) || asCaller(caller, directory, () => create(directory));
 				if (isErrno(result)) return result;
 				done.made = true;
 				ctx.directoryChanged(parent, directory, generation);
@@ -252,7 +189,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 					isFromCrash = false;
 					ctx.removed = victim.last ? decodeStatx(ctx.statx) : null;
 					ctx.unlinkedIno = victim.last ? 0n : victim.ino;
-					const result = unlinkat(directory, name, flags);
+					const result = ctx.checkXattrBudget(directory) || unlinkat(directory, name, flags);
 					if (result === Errno.ENOENT) tried = undefined;
 					if (result < 0) return resolver.confirmEnoent(result, directory, name);
 					if (victim.nodeid !== 0) inodes.recordUnlink(victim.nodeid, parent, name, victim.last);
@@ -354,15 +291,20 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 						ctx.unlinkedIno = target.last ? 0n : target.ino;
 						ctx.replacedIno = target.ino;
 						if (source.isDirectory && target.isDirectory && flags === 0) {
-							const made = directoryRenames.removeTarget(newFd, to.name, source.ino === target.ino);
+							const made = removeRenameTarget(ctx.root, newFd, to.name, source.ino === target.ino);
 							if (isErrno(made)) return made;
 						}
 						const result = mapSuspectEnoent(renameat2(fd, from.name, newFd, to.name, flags), before);
 						return isErrno(result) ? result : recordRename(before, generation, fd, newFd);
 					};
+					const checked =
+						ctx.checkXattrBudget(fd) ||
+						ctx.checkXattrBudget(fd, from.name) ||
+						(to.parent === from.parent ? 0 : ctx.checkXattrBudget(newFd));
+					if (isErrno(checked)) return checked;
 					const files = statBoth(fd, newFd);
 					return !isErrno(files) && files.source.isDirectory
-						? directoryRenames.withLock(generation, () => rename(statBoth(fd, newFd)))
+						? withClusterLock(ctx, 'renames', generation, () => rename(statBoth(fd, newFd)))
 						: rename(files);
 				}),
 			generation => {
@@ -425,7 +367,10 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 					inBoth(generation, (fd, directory) => {
 						if (ctx.existsBelowQuorum(directory, newName)) return Errno.ENOTCONN;
 						tried = true;
-						const result = linkat(fd, EMPTY_PATH, directory, newName, AT.EMPTY_PATH);
+						const result =
+							ctx.checkXattrBudget(directory) ||
+							ctx.checkXattrBudget(fd) ||
+							linkat(fd, EMPTY_PATH, directory, newName, AT.EMPTY_PATH);
 						return isErrno(result) ? result : recordLink(fd, directory, generation);
 					}),
 				generation =>

@@ -61,6 +61,7 @@ const runWithLostReply = (
 		},
 		inodes: {recordMove: () => undefined, recordUnlink: () => undefined},
 		statx: Buffer.alloc(STATX_SIZE),
+		checkXattrBudget: () => 0,
 		findNodeid: () => 0,
 		existsBelowQuorum: () => isFirst,
 		directoryChanged: () => undefined,

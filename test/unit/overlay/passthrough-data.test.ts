@@ -20,6 +20,7 @@ test('copies a large file in parts small enough to meet the deadline', t => {
 	fs.writeSync(source!, 'end', size - 3);
 	// Cast: copying needs no other part of the overlay.
 	const ctx = {
+		checkXattrBudget: () => 0,
 		guard: {isResent: () => false, mutate: (run: (generation: number) => number) => run(1)},
 		reopener: {
 			withHandle: (fd: number, _generation: number, use: (handle: {fd: number}) => number) => use({fd}),
