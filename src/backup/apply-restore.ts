@@ -22,6 +22,7 @@ import {
 	joinPath,
 	pathToBytes,
 } from '../util/byte-path.ts';
+import {getXattrBytes, XATTR_BUDGET_BYTES} from '../gluster/xattr-budget.ts';
 import {type DigestedFile, type DigestedTree, type RestoreAction, type RestorePlan} from './restore-plan.ts';
 import {fullPath, type ScannedFile, toScannedFile, type TreeScan} from './scan.ts';
 
@@ -68,12 +69,23 @@ const readXattrsOf = (file: Buffer): readonly Xattr[] => {
 	}
 };
 
-/** Sets the extended attributes of an open file or directory, and removes all others. */
-const replaceXattrs = (fd: number, wanted: readonly Xattr[]): void => {
-	for (const {name} of readUserXattrs(fd))
-		if (!wanted.some(xattr => xattr.name.equals(name)))
+/**
+ * Sets the extended attributes of an open file or directory, and removes all others.
+ * @param onOmitted Called if attributes are omitted because they exceed the budget. Without it, that is an error.
+ */
+const replaceXattrs = (fd: number, wanted: readonly Xattr[], onOmitted?: () => void): void => {
+	// A value that shrinks could otherwise take the room of one that is set earlier.
+	for (const {name, value} of readUserXattrs(fd))
+		if (!wanted.some(xattr => xattr.name.equals(name) && xattr.value.length >= value.length))
 			checkResult('removexattr', fremovexattr(fd, cstring(name)));
-	for (const {name, value} of wanted) checkResult('setxattr', fsetxattr(fd, cstring(name), value));
+	const bytes = wanted.reduce(
+		(sum, {name, value}) => sum + getXattrBytes(name.toString('latin1'), value.length),
+		0,
+	);
+	const mayOmit = onOmitted !== undefined && bytes > XATTR_BUDGET_BYTES;
+	const results = wanted.map(({name, value}) => fsetxattr(fd, cstring(name), value));
+	for (const result of results) if (result !== Errno.ENOSPC || !mayOmit) checkResult('setxattr', result);
+	if (results.includes(Errno.ENOSPC)) onOmitted?.();
 };
 
 const READ_BY_OTHERS = 0o004;
@@ -83,6 +95,7 @@ const copyFile = async (
 	source: Buffer,
 	target: Buffer,
 	{uid, gid, mode, mtime}: ScannedFile,
+	onOmitted: () => void,
 ): Promise<void> => {
 	// Until it has its owner, the file is private unless everyone may read it anyway.
 	await using file = await open(target, 'wx', (mode & READ_BY_OTHERS) === 0 ? 0o600 : 0o644);
@@ -90,7 +103,7 @@ const copyFile = async (
 	for await (const chunk of fs.createReadStream(source)) await file.writeFile(chunk as Buffer);
 	if (created.uid !== uid || created.gid !== gid) await file.chown(uid, gid);
 	const xattrs = readXattrsOf(source);
-	if (xattrs.length > 0) replaceXattrs(file.fd, xattrs);
+	if (xattrs.length > 0) replaceXattrs(file.fd, xattrs, onOmitted);
 	// chown(2) clears the set-user-ID and set-group-ID bits, so the mode is set afterwards.
 	if ((created.mode & 0o7777) !== mode) await file.chmod(mode);
 	checkResult('utimensat', await pooled.utimensat(AT_FDCWD, procFdPath(file.fd), mtime, mtime));
@@ -101,14 +114,21 @@ const copyFile = async (
  * Sets a directory's extended attributes from the path `from`, and its owner, mode and mtime from `entry`.
  * @param ino The expected inode number. Without this check, a user could swap in another user's directory, which the
  *   restore would then chown.
+ * @param onOmitted As in `replaceXattrs`.
  * @throws Error ESTALE if the directory was replaced; other system errors.
  */
-export const adjustDirectory = (full: Buffer, ino: bigint, from: Buffer, entry: ScannedFile): void => {
+export const adjustDirectory = (
+	full: Buffer,
+	ino: bigint,
+	from: Buffer,
+	entry: ScannedFile,
+	onOmitted?: () => void,
+): void => {
 	const fd = fs.openSync(full, fs.constants.O_RDONLY | fs.constants.O_DIRECTORY | fs.constants.O_NOFOLLOW);
 	try {
 		requireSameInode(fd, ino);
 		fs.fchownSync(fd, entry.uid, entry.gid);
-		replaceXattrs(fd, readXattrsOf(from));
+		replaceXattrs(fd, readXattrsOf(from), onOmitted);
 		fs.fchmodSync(fd, entry.mode);
 		checkResult('utimensat', futimens(fd, entry.mtime, entry.mtime));
 	} finally {
@@ -154,6 +174,8 @@ interface ApplyOptions {
 	readonly tree: TreeScan;
 	readonly signal: AbortSignal;
 	readonly progress: (text: string, done: number, total: number) => void;
+	/** Receives a message for each entry that is restored without some of its extended attributes. */
+	readonly warn?: ((text: string) => void) | undefined;
 }
 
 /**
@@ -247,7 +269,7 @@ class RestoreExecutor {
 	finishDirectory(path: BytePath): void {
 		const {from, archive} = this.#options;
 		this.#updateDirectory(path, (full, ino) =>
-			adjustDirectory(full, ino, fullPath(from, path), archive.get(path)!),
+			adjustDirectory(full, ino, fullPath(from, path), archive.get(path)!, () => this.#warnOmitted(path)),
 		);
 	}
 
@@ -269,6 +291,13 @@ class RestoreExecutor {
 		}
 	}
 
+	#warnOmitted(path: BytePath): void {
+		const quoted = JSON.stringify(pathToBytes(path).toString());
+		this.#options.warn?.(
+			`${quoted}: omitted extended attributes beyond the limit of ${XATTR_BUDGET_BYTES} bytes`,
+		);
+	}
+
 	#resolve(path: BytePath): ResolvedPath {
 		return new ResolvedPath(this.#options.root, pathToBytes(path));
 	}
@@ -279,14 +308,14 @@ class RestoreExecutor {
 		path: BytePath,
 		{linkOf, isNew}: {readonly linkOf: BytePath | undefined; readonly isNew: boolean},
 	): Promise<void> {
-		const {from, archive, tree} = this.#options;
+		const {archive, tree} = this.#options;
 		const name = temporaryName(path);
 		const temporary = target.siblingPath(name);
 		// GlusterFS has no RENAME_NOREPLACE. link(2) is as safe but slow, and a new directory is still private to root.
 		const usesLink = isNew && !this.#created.has(getParentPath(path));
 		if (tree.has(joinPath(getParentPath(path), assumeBytePath(name)))) await rm(temporary, {force: true});
 		try {
-			if (linkOf === undefined) await this.#createCopy(fullPath(from, path), temporary, archive.get(path)!);
+			if (linkOf === undefined) await this.#createCopy(path, temporary, archive.get(path)!);
 			else {
 				using other = this.#resolve(linkOf);
 				await link(other.full, temporary);
@@ -303,8 +332,9 @@ class RestoreExecutor {
 		else if (linkOf !== undefined) await rm(temporary, {force: true});
 	}
 
-	async #createCopy(source: Buffer, temporary: Buffer, entry: DigestedFile): Promise<void> {
-		if (entry.kind !== 'symlink') return copyFile(source, temporary, entry);
+	async #createCopy(path: BytePath, temporary: Buffer, entry: DigestedFile): Promise<void> {
+		const source = fullPath(this.#options.from, path);
+		if (entry.kind !== 'symlink') return copyFile(source, temporary, entry, () => this.#warnOmitted(path));
 		const {uid, gid, mtime} = entry;
 		fs.symlinkSync(fs.readlinkSync(source, {encoding: 'buffer'}), temporary);
 		fs.lchownSync(temporary, uid, gid);

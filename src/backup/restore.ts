@@ -83,6 +83,8 @@ interface RestoreOptions extends ArchiveSource {
 	/** Whether entries that are not in the archive are removed. */
 	readonly remove: boolean;
 	readonly progress: (text: string, done?: number, total?: number) => void;
+	/** As in `ApplyOptions`. */
+	readonly warn?: (text: string) => void;
 }
 
 /** Whether two entries can only be told apart by their digests. */
@@ -171,7 +173,7 @@ export class ExtractedArchive implements Disposable {
 	 *   run again.
 	 */
 	async apply(): Promise<readonly BytePath[]> {
-		const {root, signal, progress} = this.#options;
+		const {root, signal, progress, warn} = this.#options;
 		return applyRestore(this.plan.changes, {
 			from: this.#directory.tree,
 			root,
@@ -179,6 +181,7 @@ export class ExtractedArchive implements Disposable {
 			tree: this.#tree,
 			signal,
 			progress,
+			warn,
 		});
 	}
 

@@ -64,7 +64,16 @@ const apply = async (
 	const display = createProgressDisplay(terminal);
 	try {
 		const progress = limitProgress(display);
-		return await applyRestore(changes, {from: directory, root, archive, tree: current, signal, progress});
+		const warn = (text: string): void => terminal.err(`hfs_config: ${text}\n`);
+		return await applyRestore(changes, {
+			from: directory,
+			root,
+			archive,
+			tree: current,
+			signal,
+			progress,
+			warn,
+		});
 	} finally {
 		display.clear();
 	}

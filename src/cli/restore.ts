@@ -177,6 +177,7 @@ const restoreArchive = async (
 			remove: options.delete ?? false,
 			signal: context.signal,
 			progress: limitProgress(progress),
+			warn: text => context.terminal.err(`hfs_config: ${text}\n`),
 		});
 		progress.clear();
 		const blocked = unpacked.plan.inTheWay[0];
