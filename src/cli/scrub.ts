@@ -6,6 +6,7 @@ import {type HealRequest} from '../http/control.ts';
 import {toJsonText} from '../http/responses.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {describeScrubResult, type ScrubResult, scrubResultSchema} from '../membership/scrub-result.ts';
+import {OVERSIZED_REMEDY} from '../gluster/xattr-budget.ts';
 import {type CommandContext, type RegisterCommand} from './context.ts';
 import {findNode} from './find-node.ts';
 import {fetchStatus} from './status.ts';
@@ -50,8 +51,12 @@ export const requestScrub = async (
 };
 
 const formatResult = (result: ScrubResult): string => {
-	if (result.entries === 0) return 'Nothing to compare: there is only one config server.\n';
-	const lines = [`Scrub finished in ${(result.tookMs / 1000).toFixed(1)} s: ${describeScrubResult(result)}.`];
+	const lines = [
+		result.entries === 0
+			? 'Nothing to compare: there is only one config server.'
+			: `Scrub finished in ${(result.tookMs / 1000).toFixed(1)} s: ${describeScrubResult(result)}.`,
+	];
+	if (result.oversized !== undefined) lines.push(OVERSIZED_REMEDY);
 	if (result.repaired > 0) lines.push('To list the replaced versions, run: hfs_config quarantine list');
 	if (result.undecided > 0)
 		lines.push('Compare the files in the bricks, then choose a server with: hfs_config scrub --keep NODE');
@@ -69,7 +74,7 @@ export const registerScrub: RegisterCommand = (program, context) => {
 			'after',
 			`
 All config servers must be up. Losing versions go to the quarantine. The exit
-code is 3 if differences remain.
+code is 3 if differences or oversized extended attributes remain.
 
 Example: check the replicas after a disk error
   hfs_config scrub`,
@@ -84,7 +89,7 @@ Example: check the replicas after a disk error
 					context.json() ? void differences.push(text) : out(`${text}\n`),
 				);
 				out(context.json() ? toJsonText({...result, differences}) : formatResult(result));
-				return result.unrepaired === 0 ? EXIT.ok : EXIT.degraded;
+				return result.unrepaired === 0 && result.oversized === undefined ? EXIT.ok : EXIT.degraded;
 			}),
 		);
 };

@@ -60,7 +60,15 @@ const SUPPRESSED_BY: Partial<Record<FindingCode, readonly FindingCode[]>> = {
 	'no-quorum': [...NODE_UNREACHABLE.filter(code => !MAYBE_LOST.includes(code)), 'not-a-member'],
 	'epoch-differs': ['not-a-member'],
 	'not-joined': ['not-a-member'],
-	'heals-pending': [...NODE_UNREACHABLE, 'server-down', 'name-unresolved', 'disk-full', 'inodes-full'],
+	'heal-stalled': ['disk-full', 'inodes-full'],
+	'heals-pending': [
+		...NODE_UNREACHABLE,
+		'heal-stalled',
+		'server-down',
+		'name-unresolved',
+		'disk-full',
+		'inodes-full',
+	],
 	'mount-failed': [
 		...NODE_UNREACHABLE,
 		'not-a-member',

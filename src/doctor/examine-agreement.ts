@@ -184,6 +184,8 @@ const chooseRemedy = (
 			);
 		case 'heals-pending':
 			return remedy(hfsConfigCommand(target, 'heal'), 'Make sure that self-heal is running, then wait.');
+		case 'heal-stalled':
+			return remedy(hfsConfigCommand(target, 'plan'), 'List the files, each with its cause and remedy.');
 		case 'mount-failed':
 		case 'mount-unresponsive':
 		case 'epoch-differs':

@@ -24,6 +24,7 @@ import {
 	type Observed,
 	type LocalNodeObservation,
 } from './observations.ts';
+import {describeOversized, EXT4_MIN_BLOCK_BYTES, OVERSIZED_REMEDY} from '../gluster/xattr-budget.ts';
 
 type FuseTimeouts = Extract<Observations['requestLimits'], {kind: 'seen'}>['value'];
 
@@ -339,6 +340,31 @@ const checkDurability = ({xattr, state}: Observations): DoctorCheckResult =>
 			)
 		: PASSED;
 
+/** stat(1) reports ext4 as `ext2/ext3`. */
+const checkBlockSize = ({xattr, state}: Observations): DoctorCheckResult => {
+	if (xattr.kind === 'unseen' || state.kind === 'unseen' || state.value?.brick == null) return PASSED;
+	const {path, type, blockBytes} = xattr.value;
+	if (!type.startsWith('ext') || blockBytes >= EXT4_MIN_BLOCK_BYTES) return PASSED;
+	const remedy = `Set --brick-dir to a directory on XFS, or on ext4 with blocks of ${EXT4_MIN_BLOCK_BYTES} bytes. Restart hekafsd, and run \`hfs_config serve --rebuild\`.`;
+	const text = `${path} is on ext4 with blocks of only ${blockBytes} bytes`;
+	return withFindings(createFinding('brick-blocks-small', path, text, localRemedy(null, remedy)));
+};
+
+const checkOversizedXattrs = ({self, report, oversizedPaths}: Observations): DoctorCheckResult => {
+	const count = report.kind === 'seen' ? report.value.scrub?.oversized : undefined;
+	if (count === undefined) return PASSED;
+	const unnamed = count - oversizedPaths.length;
+	const files = [
+		...oversizedPaths,
+		...(unnamed > 0 ? [`${unnamed} ${unnamed === 1 ? 'file' : 'files'} not named here`] : []),
+	];
+	const remedy = localRemedy(
+		hfsConfigCommand(self, 'scrub'),
+		`${OVERSIZED_REMEDY} Then scrub, which lists the remaining files.`,
+	);
+	return withFindings(createFinding('xattrs-oversized', '', describeOversized(files.join(', ')), remedy));
+};
+
 const checkStaleMounts = ({staleMounts: observed, hekafsd: daemon}: Observations): DoctorCheckResult => {
 	// The next hekafsd takes these mounts over, so the stopped daemon is the only finding.
 	if (daemon.kind === 'seen' && daemon.value.kind !== 'running')
@@ -443,6 +469,8 @@ export const checkMachine = (observed: Observations): DoctorCheckResult => {
 					checkRoutes(observed),
 					checkXattrSupport(observed),
 					checkDurability(observed),
+					checkBlockSize(observed),
+					checkOversizedXattrs(observed),
 					checkStaleMounts(observed),
 				]
 			: []),

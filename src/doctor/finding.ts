@@ -171,6 +171,16 @@ export const FINDING_CATALOGUE = {
 		'warning',
 		'a power failure can lose acknowledged changes and leave replicas different',
 	),
+	'brick-blocks-small': entry(
+		'xattr',
+		'problem',
+		'a heal can undo changes to files with extended attributes',
+	),
+	'xattrs-oversized': entry(
+		'xattr',
+		'problem',
+		'changes to these files could be lost, so they fail with ENOSPC, and no server can be added',
+	),
 	'mount-leftover': entry(
 		'mounts',
 		'warning',
@@ -216,6 +226,11 @@ export const FINDING_CATALOGUE = {
 		'agreement',
 		'warning',
 		'some files have fewer up-to-date replicas until the heals finish',
+	),
+	'heal-stalled': entry(
+		'agreement',
+		'warning',
+		'some files have fewer up-to-date replicas, and reads are slower',
 	),
 	'mirror-incomplete': entry('agreement', 'warning', 'without quorum, this node would serve outdated files'),
 } as const satisfies Readonly<Record<string, FindingType> & Record<FindingReasonCode, FindingType>>;

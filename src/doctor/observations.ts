@@ -45,6 +45,7 @@ export interface XattrObservation {
 	readonly trusted: boolean;
 	/** The filesystem type, such as `ext4`. */
 	readonly type: string;
+	readonly blockBytes: number;
 	/** Whether the brick directory is itself the mount point of an empty filesystem. */
 	readonly emptyMount: boolean;
 }
@@ -176,6 +177,8 @@ export interface Observations {
 	readonly programs: Observed<readonly ProgramObservation[]>;
 	readonly disks: readonly Observed<DiskObservation>[];
 	readonly xattr: Observed<XattrObservation>;
+	/** `ScrubRecord.oversizedPaths` of the last scrub; empty if this node has not received them. */
+	readonly oversizedPaths: readonly string[];
 	readonly staleMounts: Observed<readonly StaleMount[]>;
 	readonly names: readonly NameObservation[];
 	readonly addresses: readonly AddressObservation[];

@@ -94,6 +94,7 @@ interface Filesystem {
 	readonly path: string;
 	readonly device: string;
 	readonly type: string;
+	readonly blockBytes: number;
 	readonly disk: Pick<DiskObservation, 'freeBytes' | 'totalBytes' | 'freeInodes' | 'totalInodes'>;
 }
 
@@ -120,6 +121,7 @@ const statFilesystem = async (directory: string): Promise<Filesystem> => {
 			path,
 			device: (await runDiagnosticCommand('stat', ['-c', '%d', '--', path])).stdout.trim(),
 			type: fields[5] ?? '',
+			blockBytes: block,
 			disk: {freeBytes: free * block, totalBytes: total * block, freeInodes, totalInodes: inodes},
 		};
 	}
@@ -166,7 +168,7 @@ const TRY_XATTR = fileURLToPath(new URL(`try-xattr${extname(import.meta.url)}`, 
  * @throws Error if the test is inconclusive.
  */
 export const observeXattr = async ({brickDir}: DaemonConfig): Promise<XattrObservation> => {
-	const {path, type} = await statFilesystem(brickDir);
+	const {path, type, blockBytes} = await statFilesystem(brickDir);
 	const {exitCode, stderr} = await runDiagnosticCommand(process.execPath, [TRY_XATTR, path]);
 	if (exitCode !== 0 && exitCode !== 1) throw new Error(stderr.trim() || `cannot test ${path}`);
 	const isMount = readMountTable().some(mount => mount.mountPoint.toString() === path);
@@ -179,7 +181,13 @@ export const observeXattr = async ({brickDir}: DaemonConfig): Promise<XattrObser
 		'-print',
 		'-quit',
 	]);
-	return {path, trusted: exitCode === 0, type, emptyMount: isMount && path === brickDir && stdout === ''};
+	return {
+		path,
+		trusted: exitCode === 0,
+		type,
+		blockBytes,
+		emptyMount: isMount && path === brickDir && stdout === '',
+	};
 };
 
 /** Finds the glusterfs client of a mount, whose last argument is the mount point. */

@@ -11,6 +11,7 @@ import {MAX_STATE_BYTES, type NodeState, parseNodeState} from '../membership/nod
 import {type Member} from '../membership/report.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 import {type DaemonConfig} from '../settings/config.ts';
+import {readScrubRecord} from '../scrub/scrub-state.ts';
 import {type NameObservation, type Observations} from './observations.ts';
 import {runDiagnosticCommand, runProbe, readFileHead} from './attempt.ts';
 import {getLocalServerSet} from './examine-trust.ts';
@@ -253,6 +254,7 @@ export const collectObservations = async ({
 		programs,
 		disks,
 		xattr,
+		oversizedPaths: (await readScrubRecord(config.state, readFileHead))?.oversizedPaths ?? [],
 		staleMounts,
 		names,
 		routes: await runProbe('routes', PROBE_TIMEOUT_MS, async () => findBlockingRoutes(targets)),

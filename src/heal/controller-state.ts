@@ -108,7 +108,16 @@ export class ControllerState {
 	readonly conflictingPaths = new Set<BytePath>();
 	/** Problems that a probe does not show, keyed by source so that each source replaces only its own. */
 	readonly problems = new Map<
-		'brick' | 'disk' | 'mirror' | 'discovery' | 'mount' | 'port' | 'scrub' | 'self-heal' | 'split-brain',
+		| 'brick'
+		| 'disk'
+		| 'mirror'
+		| 'discovery'
+		| 'heal-stalled'
+		| 'mount'
+		| 'port'
+		| 'scrub'
+		| 'self-heal'
+		| 'split-brain',
 		Reason
 	>();
 	/**

@@ -34,6 +34,7 @@ export const REASON_CODES = [
 	'server-disk-failing',
 	'disk-full',
 	'heals-pending',
+	'heal-stalled',
 	'split-brain',
 	'replicas-differ',
 	'reading-mirror',

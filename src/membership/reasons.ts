@@ -275,6 +275,13 @@ export const reasonFor = {
 			'still checking for pending heals, unreclaimed locks and interrupted writes',
 			HEAL_REMEDY,
 		),
+	/** Names no file, because reasons are public. */
+	healStalled: (cause: string) =>
+		reason(
+			'heal-stalled',
+			`a heal makes no progress: ${cause}`,
+			'Run `hfs_config plan` on this server. It lists the files, each with its cause and remedy.',
+		),
 	splitBrain: (count: number) =>
 		reason(
 			'split-brain',

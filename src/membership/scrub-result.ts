@@ -21,6 +21,8 @@ export interface ScrubResult {
 	readonly undecided: number;
 	/** The servers that hold a losing replica of an unrepaired entry. */
 	readonly damaged: readonly NodeUuid[];
+	/** Entries whose extended attributes exceed their budget. Absent if there are none. */
+	readonly oversized?: number | undefined;
 }
 
 export const scrubResultSchema: z.ZodType<ScrubResult> = z.object({
@@ -34,16 +36,24 @@ export const scrubResultSchema: z.ZodType<ScrubResult> = z.object({
 	unrepaired: counterSchema,
 	undecided: counterSchema,
 	damaged: z.array(nodeUuidSchema).max(MAX_SERVERS),
+	oversized: counterSchema.optional(),
 });
 
 /** Summarizes a result: `52 entries compared, 2 repaired`. */
-export const describeScrubResult = ({entries, skipped, repaired, unrepaired}: ScrubResult): string =>
+export const describeScrubResult = ({
+	entries,
+	skipped,
+	repaired,
+	unrepaired,
+	oversized,
+}: ScrubResult): string =>
 	[
 		`${entries} ${entries === 1 ? 'entry' : 'entries'} compared`,
 		...(repaired + unrepaired === 0 ? ['no differences'] : []),
 		...(repaired === 0 ? [] : [`${repaired} repaired`]),
 		...(unrepaired === 0 ? [] : [`${unrepaired} not repaired`]),
 		...(skipped === 0 ? [] : [`${skipped} skipped (in use)`]),
+		...(oversized === undefined ? [] : [`${oversized} with oversized extended attributes`]),
 	].join(', ');
 
 /**

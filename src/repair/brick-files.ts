@@ -24,6 +24,7 @@ import * as pooled from '../posix/pooled.ts';
 import {type StatxSummary} from '../posix/statx.ts';
 import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
 import {procFdPath} from '../posix/blocking.ts';
+import {getXattrBytes} from '../gluster/xattr-budget.ts';
 
 /** One server's replica of a file. Two replicas are the same version if `content` and `attributes` are equal. */
 export interface ReplicaState extends StatxSummary {
@@ -31,6 +32,8 @@ export interface ReplicaState extends StatxSummary {
 	readonly content: string;
 	/** SHA-256 of the mode, the owner and the user-settable xattrs. */
 	readonly attributes: string;
+	/** The bytes that the xattrs take from their budget. */
+	readonly xattrBytes: number;
 	/** The requested changelogs, 24 hexadecimal digits each; null where the xattr is not set. */
 	readonly changelogs: ReadonlyArray<string | null>;
 }
@@ -88,7 +91,11 @@ const hashContent = async (entry: Buffer, stat: BigIntStats): Promise<string> =>
 	return hash.digest('hex');
 };
 
-const hashAttributes = async (entry: Buffer, stat: BigIntStats): Promise<string> => {
+const readAttributes = async (
+	entry: Buffer,
+	stat: BigIntStats,
+): Promise<Pick<ReplicaState, 'attributes' | 'xattrBytes'>> => {
+	let xattrBytes = 0;
 	const hash = createHash('sha256').update(`${stat.mode} ${stat.uid} ${stat.gid}`);
 	const names = Buffer.alloc(XATTR_SIZE_MAX);
 	const size = orThrow(await pooled.llistxattr(cstring(entry), names, names.length), 'listxattr');
@@ -96,8 +103,9 @@ const hashAttributes = async (entry: Buffer, stat: BigIntStats): Promise<string>
 		if (!USER_XATTRS.test(name)) continue;
 		const value = await readXattr(entry, Buffer.from(name, 'latin1'));
 		hash.update(`\0${name}\0`, 'latin1').update(value ?? '');
+		xattrBytes += getXattrBytes(name, value?.length ?? 0);
 	}
-	return hash.digest('hex');
+	return {attributes: hash.digest('hex'), xattrBytes};
 };
 
 /**
@@ -113,7 +121,7 @@ export const readReplica = async (
 	withEntry(root, path, async entry => {
 		const stat = await lstatOrNull(entry);
 		if (stat === null) return null;
-		const [content, attributes] = [await hashContent(entry, stat), await hashAttributes(entry, stat)];
+		const [content, attributes] = [await hashContent(entry, stat), await readAttributes(entry, stat)];
 		const values: Array<string | null> = [];
 		for (const name of changelogs)
 			values.push((await readXattr(entry, Buffer.from(name)))?.toString('hex') ?? null);
@@ -126,7 +134,7 @@ export const readReplica = async (
 			uid: Number(stat.uid),
 			gid: Number(stat.gid),
 			content,
-			attributes,
+			...attributes,
 			changelogs: values,
 		};
 	});

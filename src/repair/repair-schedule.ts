@@ -142,10 +142,16 @@ export class RepairSchedule {
 		await this.#withLock(() => undefined);
 	}
 
-	/** Lists the repairs that would be made now, for `hfs_config plan`. */
+	/** Lists the repairs that would be made now, or else the stalled heals, for `hfs_config plan`. */
 	async listPlanned(): Promise<readonly PlannedRepair[]> {
 		const set = this.#getRepairableSet();
-		if (set === undefined || !this.#isSuspected()) return [];
+		if (set === undefined) return [];
+		if (!this.#isSuspected())
+			return [...this.#repair.stalled].map(([file, {cause, remedy}]) => ({
+				name: 'heal-stalled',
+				text: `${this.#formatPath(file)} is not being healed. ${remedy}`,
+				why: cause,
+			}));
 		return (await this.#withLock(async () => this.#repair.plan(set))).map(
 			({path: file, conflict, resolution}) => ({
 				name: 'resolve-split-brain',
@@ -238,6 +244,9 @@ export class RepairSchedule {
 		await this.#options.quarantine.tick().catch(() => undefined);
 		await this.#restartIfMistyped().catch(() => undefined);
 		const set = this.#getRepairableSet();
+		const {heals} = this.#options.loop;
+		if (set === undefined || heals?.pending === 0 || (heals?.unreachable ?? 0) > 0)
+			this.#repair.clearStalled();
 		const hasSymptom = this.#areStalled() || this.#isSuspected();
 		if (set === undefined || !hasSymptom) {
 			this.#sinceMs = undefined;

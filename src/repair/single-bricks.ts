@@ -142,9 +142,9 @@ class MountedBricks implements SingleBricks {
 			});
 			if (state === null) continue;
 			const blames = new Map(servers.map(({uuid}, i) => [uuid, parseBlame(state.changelogs[i] ?? null)]));
-			const {ino, mode, content, attributes, mtimeSec, mtimeNsec} = state;
+			const {ino, mode, content, attributes, xattrBytes, mtimeSec, mtimeNsec} = state;
 			const mtimeMs = mtimeSec * 1000 + mtimeNsec / 1e6;
-			const replica = {server: server.uuid, ino, mode, mtimeMs, content, attributes, blames};
+			const replica = {server: server.uuid, ino, mode, mtimeMs, content, attributes, xattrBytes, blames};
 			this.#states.set(replica, state);
 			found.push(replica);
 		}

@@ -22,6 +22,7 @@ import {
 	findReplicaConflicts,
 	describeReplicas,
 	describeResolution,
+	explainStall,
 	isDirectory,
 	makeServerNamer,
 	markHealSource,
@@ -29,6 +30,7 @@ import {
 	type Resolution,
 	type Replica,
 	type SplitBrainPolicy,
+	type StallCause,
 	unblockSymlinkHeal,
 } from './split-brain.ts';
 
@@ -194,8 +196,11 @@ const findConflicts = async (
 /** Runs one round of split-brain detection or repair at a time. */
 export class SplitBrainRepair {
 	readonly #options: RepairOptions;
-	/** The last message logged about stalled heals. */
-	#lastStalledLog = '';
+	/** The state of the replicas of each path that was pending at the last check. */
+	readonly #pending = new Map<BytePath, string>();
+	#pendingCount = 0;
+	/** The first few paths whose heal makes no progress. */
+	readonly stalled = new Map<BytePath, StallCause>();
 
 	constructor(options: RepairOptions) {
 		this.#options = options;
@@ -228,7 +233,7 @@ export class SplitBrainRepair {
 		if (!(await bricks.lock())) return undefined;
 		const first = await this.#decide(bricks, set, paths, node.conflictingPaths, preferred);
 		const isExplained = first.findings.length + first.links.length > 0;
-		if (!isExplained) await this.#logStalled(bricks, set, paths);
+		if (!isExplained) await this.#reportStalled(bricks, set, paths);
 		const {
 			findings: plan,
 			links,
@@ -253,16 +258,37 @@ export class SplitBrainRepair {
 		return {findings: plan, links: links.length};
 	}
 
-	/** Logs each server's replica of the first few stalled paths, unless the message would repeat the last one. */
-	async #logStalled(bricks: SingleBricks, set: ServerSet, paths: readonly BytePath[]): Promise<void> {
+	/** Withdraws the reason `heal-stalled`. Call when nothing is pending, or a server is down. */
+	clearStalled(): void {
+		this.#pending.clear();
+		this.stalled.clear();
+		this.#options.node.problems.delete('heal-stalled');
+	}
+
+	/** Logs the replicas of the first few pending paths, and publishes why those that have not changed are stalled. */
+	async #reportStalled(bricks: SingleBricks, set: ServerSet, paths: readonly BytePath[]): Promise<void> {
 		const {node, formatPath} = this.#options;
-		const lines: string[] = [];
-		for (const path of paths.slice(0, DESCRIBED_MAX))
-			lines.push(
-				`heal: still pending: ${formatPath(path)}: ${describeReplicas(await bricks.readReplicas(path), set, bricks.servers)}`,
-			);
-		if (lines.join('\n') !== this.#lastStalledLog) for (const line of lines) node.ports.log(line);
-		this.#lastStalledLog = lines.join('\n');
+		const found = new Map<BytePath, readonly Replica[]>();
+		for (const path of paths.slice(0, DESCRIBED_MAX)) found.set(path, await bricks.readReplicas(path));
+		const [wasPending, wasStalled] = [new Map(this.#pending), new Set(this.stalled.keys())];
+		this.clearStalled();
+		// While other heals start or end, an unchanged file may only be queued.
+		const isIdle = paths.length === this.#pendingCount;
+		this.#pendingCount = paths.length;
+		for (const [path, replicas] of found) {
+			const text = describeReplicas(replicas, set, bricks.servers);
+			const state = [text, ...replicas.map(({content}) => content)].join();
+			const isUnchanged = wasPending.get(path) === state;
+			this.#pending.set(path, state);
+			if (!isUnchanged) node.ports.log(`heal: still pending: ${formatPath(path)}: ${text}`);
+			const stall = explainStall(replicas, set);
+			if (bricks.servers.length < set.servers.length || !((isIdle && isUnchanged) || stall.isCertain))
+				continue;
+			if (!wasStalled.has(path))
+				node.ports.log(`heal: no progress: ${formatPath(path)}: ${stall.cause}. ${stall.remedy}`);
+			this.stalled.set(path, stall);
+			node.problems.set('heal-stalled', reasonFor.healStalled(stall.cause));
+		}
 	}
 
 	/**

@@ -4,6 +4,7 @@
 import {compareVectors, formatVector, joinVectors, type VersionVector} from '../journal/vector.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
+import {OVERSIZED_REMEDY, XATTR_BUDGET_BYTES} from '../gluster/xattr-budget.ts';
 
 /**
  * How to choose if the versions cannot be ordered. `most`: the version on most servers. `newest`: the one modified
@@ -37,6 +38,8 @@ export interface Replica {
 	readonly content: string;
 	/** A digest of the mode, owner and xattrs. */
 	readonly attributes: string;
+	/** The bytes that the xattrs take from their budget. */
+	readonly xattrBytes: number;
 	readonly blames: ReadonlyMap<NodeUuid, Blame>;
 }
 
@@ -328,3 +331,39 @@ export const describeReplicas = (
 			return `${address} has inode ${replica.ino}${blames.join('')}`;
 		})
 		.join('; ');
+
+/** Why a file stays pending, and what the admin can do. Neither text names the file. */
+export interface StallCause {
+	readonly cause: string;
+	readonly remedy: string;
+	/** Whether the cause is certain without a second look. Other files may just be in use, or large. */
+	readonly isCertain: boolean;
+}
+
+/** Determines from its replicas why a file without a conflict is not healed. All servers must be up. */
+export const explainStall = (replicas: readonly Replica[], set: ServerSet): StallCause => {
+	if (replicas.some(({xattrBytes}) => xattrBytes > XATTR_BUDGET_BYTES))
+		return {
+			cause: `the file's extended attributes exceed the limit of ${XATTR_BUDGET_BYTES} bytes`,
+			remedy: OVERSIZED_REMEDY,
+			isCertain: true,
+		};
+	const isBehind = (uuid: NodeUuid): boolean =>
+		replicas.every(({server}) => server !== uuid) ||
+		replicas.some(({blames}) => Object.values(blames.get(uuid) ?? {}).some(count => count !== 0));
+	const behind = set.servers
+		.filter(({uuid}) => isBehind(uuid))
+		.map(({address}) => address)
+		.join(', ');
+	return behind === ''
+		? {
+				cause: 'a change to the file is unfinished',
+				remedy: 'Stop its writers, or replace the file with a copy.',
+				isCertain: false,
+			}
+		: {
+				cause: `self-heal does not update the file on ${behind}`,
+				remedy: `Check the disk and brick.log on ${behind}, or run \`hfs_config serve --rebuild\` there.`,
+				isCertain: false,
+			};
+};

@@ -27,6 +27,7 @@ import {
 	splitNames,
 	toBytePath,
 } from '../util/byte-path.ts';
+import {measureXattrs, XATTR_BUDGET_BYTES} from '../gluster/xattr-budget.ts';
 import {BUCKETS, DIGEST_RANGE, getBucket} from './compare.ts';
 import type {BrickTask, Inspection, ScanReply} from './protocol.ts';
 
@@ -120,8 +121,8 @@ const formatGfid = (gfid: string): string => gfid.replace(/^(.{8})(.{4})(.{4})(.
 
 const shortList = scratch.subarray(0, 1024);
 
-/** Returns a digest of the xattrs that users set; empty if there are none. */
-const hashXattrs = (entry: OpenEntry): string => {
+/** Returns the NUL-terminated names of an entry's xattrs; empty if none is in a namespace of users. */
+const listXattrs = (entry: OpenEntry): string => {
 	const list = (into: Buffer): number =>
 		entry.procPath === undefined ? flistxattr(entry.fd, into) : listxattr(entry.procPath, into);
 	const first = list(shortList);
@@ -130,7 +131,11 @@ const hashXattrs = (entry: OpenEntry): string => {
 		0,
 		orThrow(first === Errno.ERANGE ? list(scratch) : first, 'listxattr'),
 	);
-	if (!text.includes('user.') && !text.includes('security.')) return '';
+	return text.includes('user.') || text.includes('security.') ? text : '';
+};
+
+/** Returns a digest of the xattrs that users set; empty if there are none. */
+const hashXattrs = (entry: OpenEntry, text = listXattrs(entry)): string => {
 	const pairs = text
 		.split('\0')
 		.filter(name => COMPARED_XATTR.test(name))
@@ -158,9 +163,9 @@ const hashContent = ({fd, mode, device}: OpenEntry, onBytes?: (bytes: Buffer) =>
 	}
 };
 
-const digestEntry = (path: BytePath, entry: OpenEntry): number => {
+const digestEntry = (path: BytePath, entry: OpenEntry, xattrs: string): number => {
 	const {mode, uid, gid} = entry;
-	const text = `${readGfid(entry)} ${mode} ${uid} ${gid} ${hashContent(entry)} ${hashXattrs(entry)} ${path}`;
+	const text = `${readGfid(entry)} ${mode} ${uid} ${gid} ${hashContent(entry)} ${hashXattrs(entry, xattrs)} ${path}`;
 	return Number.parseInt(hash('sha256', text).slice(0, 12), 16);
 };
 
@@ -209,10 +214,16 @@ export const scanBrick = (brick: string, {after, buckets}: TaskOf<'scan'>, limit
 	const visit = (directory: number, name: BytePath, path: BytePath, resume?: readonly BytePath[]): void =>
 		withEntry(directory, name, entry => {
 			if (resume === undefined) {
+				const xattrs = listXattrs(entry);
+				if (xattrs !== '' && measureXattrs(entry.fd) > XATTR_BUDGET_BYTES) {
+					(reply.oversized ??= []).push(path);
+					listedBytes += path.length;
+				}
 				const bucket = getBucket(path);
-				if (wanted === null) digests[bucket] = (digests[bucket]! + digestEntry(path, entry)) % DIGEST_RANGE;
+				if (wanted === null)
+					digests[bucket] = (digests[bucket]! + digestEntry(path, entry, xattrs)) % DIGEST_RANGE;
 				else if (wanted.has(bucket)) {
-					reply.listed.push([path, digestEntry(path, entry)]);
+					reply.listed.push([path, digestEntry(path, entry, xattrs)]);
 					listedBytes += path.length;
 				}
 				reply.entries++;
@@ -284,7 +295,7 @@ export interface BrickLocation {
 	readonly brick: string;
 	/** The directory of the server's mirror. */
 	readonly mirror: string;
-	/** The client translator names of the current servers. Pending counters for former servers are never cleared. */
+	/** The client translator names of the current servers. Pending counters for former servers remain until a join. */
 	readonly clients: readonly string[];
 }
 

@@ -25,6 +25,8 @@ export interface Comparison {
 	readonly differences: Replicas;
 	/** The paths that differed, but were being changed or healed, or exceeded DIFFERENCES_MAX. */
 	readonly skipped: readonly BytePath[];
+	/** The paths whose extended attributes exceed their budget on any server. */
+	readonly oversized: readonly BytePath[];
 }
 
 /**
@@ -47,11 +49,14 @@ const scanAll = async (
 	bricks: BrickAccess,
 	buckets: number[] | null,
 	onEntries: (slowest: number) => void,
-): Promise<ReadonlyArray<{entries: number; digests: number[]; listed: Map<BytePath, number>}>> => {
+): Promise<
+	ReadonlyArray<{entries: number; digests: number[]; listed: Map<BytePath, number>; oversized: BytePath[]}>
+> => {
 	const totals = bricks.servers.map(() => ({
 		entries: 0,
 		digests: Array.from({length: BUCKETS}, () => 0),
 		listed: new Map<BytePath, number>(),
+		oversized: new Array<BytePath>(),
 	}));
 	const scanServer = async (server: NodeUuid, i: number): Promise<void> => {
 		const total = totals[i]!;
@@ -62,6 +67,7 @@ const scanAll = async (
 			for (const [bucket, digest] of reply.digests.entries())
 				total.digests[bucket] = (total.digests[bucket]! + digest) % DIGEST_RANGE;
 			for (const [path, digest] of reply.listed) total.listed.set(path, digest);
+			for (const path of reply.oversized ?? []) total.oversized.push(path);
 			after = reply.next;
 			if (after !== null) onEntries(Math.min(...totals.map(({entries}) => entries)));
 		} while (after !== null);
@@ -80,6 +86,11 @@ export const findDifferences = async (
 	clock: Clock,
 	progress: (text: string, done?: number) => void,
 ): Promise<Comparison> => {
+	if (bricks.servers.length === 1) {
+		// There is nothing to compare, and no content is read for an empty list of buckets.
+		const [only] = await scanAll(bricks, [], () => undefined);
+		return {entries: 0, differences: new Map(), skipped: [], oversized: only!.oversized};
+	}
 	progress('reading the bricks', 0);
 	const totals = await scanAll(bricks, null, done => progress('reading the bricks', done));
 	const entries = Math.max(...totals.map(total => total.entries));
@@ -103,5 +114,6 @@ export const findDifferences = async (
 		}
 		differences = remaining;
 	}
-	return {entries, differences: differences ?? new Map(), skipped};
+	const oversized = [...new Set(totals.flatMap(total => total.oversized))];
+	return {entries, differences: differences ?? new Map(), skipped, oversized};
 };

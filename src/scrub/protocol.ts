@@ -44,6 +44,8 @@ export const scrubRecordSchema = z.object({
 	result: scrubResultSchema,
 	/** `hashPath` of the unrepaired entries, so that a later scrub which has to skip one still counts it. */
 	unrepairedPaths: z.array(numberSchema).max(DIFFERENCES_MAX),
+	/** The first of the entries that `result.oversized` counts, formatted for display. */
+	oversizedPaths: z.array(z.string()).optional(),
 });
 /** What a node retains of the last scrub; the content of `scrub.json`. */
 export type ScrubRecord = z.infer<typeof scrubRecordSchema>;
@@ -68,6 +70,8 @@ export const scanReplySchema = z.object({
 	digests: z.array(numberSchema),
 	/** The path and digest of each entry in `buckets`. */
 	listed: z.array(z.tuple([pathSchema, numberSchema])),
+	/** The entries whose extended attributes exceed their budget. Absent if there are none. */
+	oversized: z.array(pathSchema).optional(),
 	/** The `after` of the next request; null at the end of the tree. */
 	next: pathSchema.nullable(),
 });

@@ -5,6 +5,7 @@ import {type ServerSet} from '../membership/server-set.ts';
 import {makeServerNamer} from '../repair/split-brain.ts';
 import {type BytePath} from '../util/byte-path.ts';
 import {type Clock, pollUntil} from '../util/wait.ts';
+import {describeOversized} from '../gluster/xattr-budget.ts';
 import {findDifferingAspects, hashPath} from './compare.ts';
 import {type BrickAccess, type Comparison, findDifferences, inspectAll} from './find-differences.ts';
 import {DIFFERENCES_MAX, type ScrubRecord} from './protocol.ts';
@@ -34,7 +35,8 @@ export interface ScrubPorts {
 	readonly formatPath: (path: BytePath) => string;
 }
 
-const NOTHING_COMPARED: Comparison = {entries: 0, differences: new Map(), skipped: []};
+/** Limits of `ScrubRecord.oversizedPaths`, with which a record fits into a request. */
+const OVERSIZED_NAMED = {paths: 10, length: 1000};
 
 /** Returns the verdicts for each difference. A path lacks one for each aspect that the admin has to decide. */
 const decideAll = async (
@@ -96,10 +98,11 @@ export const runScrub = async (ports: ScrubPorts): Promise<ScrubResult> => {
 				done,
 				done === undefined ? undefined : Math.max(done, last?.result.entries ?? 0, 1),
 			);
-		const comparison =
-			set.servers.length === 1 ? NOTHING_COMPARED : await findDifferences(bricks, clock, progress);
+		const comparison = await findDifferences(bricks, clock, progress);
 		const {entries, differences, skipped} = comparison;
 		const repairs = await decideAll(ports, comparison, report);
+		const oversized = comparison.oversized.map(ports.formatPath);
+		for (const path of oversized.slice(0, DIFFERENCES_MAX)) report(describeOversized(path));
 		const known = new Set(last?.unrepairedPaths);
 		const unrepaired = [
 			...differences.keys(),
@@ -119,8 +122,15 @@ export const runScrub = async (ports: ScrubPorts): Promise<ScrubResult> => {
 				({replicas, verdicts}) => verdicts.length < findDifferingAspects(replicas).length,
 			).length,
 			damaged: [...new Set(losers.map(({server}) => server))],
+			...(oversized.length > 0 && {oversized: oversized.length}),
 		};
-		await ports.publish({result, unrepairedPaths: unrepaired.slice(0, DIFFERENCES_MAX).map(hashPath)});
+		await ports.publish({
+			result,
+			unrepairedPaths: unrepaired.slice(0, DIFFERENCES_MAX).map(hashPath),
+			oversizedPaths: oversized
+				.slice(0, OVERSIZED_NAMED.paths)
+				.map(path => path.slice(0, OVERSIZED_NAMED.length)),
+		});
 		const untried = repairs.filter(({path, verdicts}) => verdicts.length > 0 && !attempted.has(path));
 		if (untried.length === 0) return result;
 		for (const {path} of untried) attempted.add(path);

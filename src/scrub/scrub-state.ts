@@ -9,14 +9,31 @@ import {type StatusReport} from '../membership/report.ts';
 import {formatSchema} from '../membership/schema.ts';
 import {hasServer} from '../membership/server-set.ts';
 import {makeServerNamer} from '../repair/split-brain.ts';
+import {type Gate} from '../membership/gate.ts';
 import {type ScrubRecord, scrubRecordSchema} from './protocol.ts';
 
+const FILE_NAME = 'scrub.json';
 const MAX_BYTES = 64 * 1024;
 const fileSchema = scrubRecordSchema.extend({format: formatSchema});
 
-/** Retains the result with the highest sequence number, and derives the reason `replicas-differ` from it. */
+/**
+ * Reads the persisted record.
+ * @param read Returns up to `maxBytes` of a file.
+ * @returns Undefined if the file is missing, unreadable or corrupt.
+ */
+export const readScrubRecord = async (
+	stateDirectory: string,
+	read: (file: string, maxBytes: number) => Promise<Buffer | undefined>,
+): Promise<ScrubRecord | undefined> => {
+	const bytes = await read(path.join(stateDirectory, FILE_NAME), MAX_BYTES).catch(() => undefined);
+	const decoded = bytes && decodeJson(bytes, fileSchema, MAX_BYTES);
+	return decoded?.ok === true ? decoded.value : undefined;
+};
+
+/** Retains the result with the highest sequence number, and derives `replicas-differ` and a flag of the gate from it. */
 export class ScrubState {
 	readonly #node: Pick<ControllerState, 'state' | 'problems'>;
+	readonly #gate: Gate;
 	readonly #file: string;
 	/** A stalled disk occupies only one thread of libuv's pool. */
 	readonly #writeLock = pLimit(1);
@@ -25,9 +42,10 @@ export class ScrubState {
 	/** When the record was received or loaded, by performance.now(). */
 	receivedAtMs = 0;
 
-	constructor(node: Pick<ControllerState, 'state' | 'problems'>, stateDirectory: string) {
+	constructor(node: Pick<ControllerState, 'state' | 'problems'>, stateDirectory: string, gate: Gate) {
+		this.#gate = gate;
 		this.#node = node;
-		this.#file = path.join(stateDirectory, 'scrub.json');
+		this.#file = path.join(stateDirectory, FILE_NAME);
 	}
 
 	/** The newest record of this node's filesystem. */
@@ -37,9 +55,8 @@ export class ScrubState {
 
 	/** Loads the persisted record. A missing or corrupt file is ignored, since the servers report theirs. */
 	async load(): Promise<void> {
-		const bytes = await readFile(this.#file).catch(() => undefined);
-		const decoded = bytes && decodeJson(bytes, fileSchema, MAX_BYTES);
-		if (decoded?.ok === true) this.#record ??= decoded.value;
+		const record = await readScrubRecord(path.dirname(this.#file), async file => readFile(file));
+		this.#record ??= record;
 		this.#updateReason();
 	}
 
@@ -80,6 +97,8 @@ export class ScrubState {
 	#updateReason(): void {
 		const {problems, state} = this.#node;
 		const result = this.record?.result;
+		// A single server misses no change.
+		this.#gate.setOversizedXattrs(result?.oversized !== undefined && state?.set.servers.length !== 1);
 		if (state === undefined || result === undefined || result.unrepaired === 0) problems.delete('scrub');
 		else
 			problems.set('scrub', reasonFor.replicasDiffer(result, result.damaged.map(makeServerNamer(state.set))));

@@ -17,6 +17,7 @@ import {run} from '../subprocess/command.ts';
 import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {repeat, type RepeatSchedule} from '../util/repeat.ts';
 import {scalePolicyDelay} from '../util/timing-profile.ts';
+import {OVERSIZED_REMEDY} from '../gluster/xattr-budget.ts';
 import type {BrickLocation} from './brick-reader.ts';
 import {SCRUB_PATH, type ScrubRecord, type ScrubRequest} from './protocol.ts';
 import {RemoteBricks, REQUEST_TIMEOUT_MS, type SendScrubRequest, TASK_TIMEOUT_MS} from './remote-bricks.ts';
@@ -80,7 +81,7 @@ export class Scrubber {
 
 	constructor(options: ScrubberOptions) {
 		this.#options = options;
-		this.state = new ScrubState(options.node, options.settings.state);
+		this.state = new ScrubState(options.node, options.settings.state, options.node.ports.gate);
 	}
 
 	/** Starts the automatic scrubs. */
@@ -106,7 +107,7 @@ export class Scrubber {
 
 	/**
 	 * Scrubs the bricks from which a new one is about to be filled, because a heal copies damage.
-	 * @throws HekafsError HEKAFS_REFUSED if replicas still differ; otherwise as `scrub`.
+	 * @throws HekafsError HEKAFS_REFUSED if replicas still differ or have oversized attributes; otherwise as `scrub`.
 	 */
 	async requireIdentical({progress, signal}: ScrubRequester): Promise<void> {
 		const result = await this.scrub({signal, line: text => progress?.(text)});
@@ -115,6 +116,12 @@ export class Scrubber {
 				'HEKAFS_REFUSED',
 				`cannot fill a new brick while the replicas of the config servers differ: ${describeScrubResult(result)}`,
 				{remedy: 'Run `hfs_config scrub` to list the files, and `hfs_config scrub --keep NODE` to choose.'},
+			);
+		if (result.oversized !== undefined)
+			throw new HekafsError(
+				'HEKAFS_REFUSED',
+				'cannot fill a new brick while files have oversized extended attributes',
+				{remedy: `Run \`hfs_config scrub\` to list the files. ${OVERSIZED_REMEDY}`},
 			);
 	}
 
@@ -269,13 +276,14 @@ export class Scrubber {
 	}
 
 	/**
-	 * Sends a record to the servers, and to the other members if it affects their health. A node that does not respond
+	 * Sends a record to the servers, and to the other members if it affects them. A node that does not respond
 	 * finds the result in the servers' status reports.
 	 */
 	async #publish(set: ServerSet, record: ScrubRecord): Promise<void> {
 		const {node, members} = this.#options;
-		const affectsHealth = record.result.unrepaired > 0 || node.problems.has('scrub');
-		const others = affectsHealth ? members().filter(({joined}) => joined !== false) : [];
+		const oversized = record.result.oversized ?? this.state.record?.result.oversized;
+		const affectsAll = record.result.unrepaired > 0 || node.problems.has('scrub') || oversized !== undefined;
+		const others = affectsAll ? members().filter(({joined}) => joined !== false) : [];
 		const nodes = new Set([node.self, ...[...set.servers, ...others].map(({uuid}) => uuid)]);
 		await Promise.allSettled(
 			[...nodes].map(async peer => this.#send(peer, {kind: 'publish', record}, REQUEST_TIMEOUT_MS)),

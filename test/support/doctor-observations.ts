@@ -94,7 +94,14 @@ export const HEALTHY: Observations = {
 	glusterd: asObserved({kind: 'running'}),
 	programs: asObserved([{name: 'glusterfs', files: [{path: '/usr/sbin/glusterfs', version: '10.3'}]}]),
 	disks: [asObserved(disk)],
-	xattr: asObserved({path: '/var/lib/hekafs/bricks', trusted: true, type: 'ext4', emptyMount: false}),
+	xattr: asObserved({
+		path: '/var/lib/hekafs/bricks',
+		trusted: true,
+		type: 'ext4',
+		blockBytes: 4096,
+		emptyMount: false,
+	}),
+	oversizedPaths: [],
 	staleMounts: asObserved([]),
 	names: [
 		{name: 'alpha', node: null, addresses: ['10.0.0.1'], problem: ''},

@@ -182,7 +182,7 @@ test('starts a stopped daemon, and kills an unresponsive one first', t => {
 });
 
 test('reports missing xattr support, and unmounts only an empty filesystem', t => {
-	const xattr = {path: '/b', trusted: false, type: 'ramfs', emptyMount: true};
+	const xattr = {path: '/b', trusted: false, type: 'ramfs', blockBytes: 4096, emptyMount: true};
 	t.is(onlyFinding({xattr: asObserved(xattr)}).remedy.command, 'umount /b');
 	t.is(onlyFinding({xattr: asObserved({...xattr, emptyMount: false})}).remedy.command, null);
 });

@@ -44,8 +44,14 @@ test('warns of a disk that is low on space', t => {
 	t.regex(text, /100 MiB free/);
 });
 
-test('warns of btrfs only on a config server', t => {
-	const xattr = asObserved({path: '/srv/bricks', trusted: true, type: 'btrfs', emptyMount: false});
+test('warns of btrfs and small ext4 blocks only on a config server', t => {
+	const xattr = asObserved({
+		path: '/srv/bricks',
+		trusted: true,
+		type: 'btrfs',
+		blockBytes: 4096,
+		emptyMount: false,
+	});
 	const state: NodeState = {
 		format: 2,
 		filesystemId: FILESYSTEM,
@@ -58,4 +64,13 @@ test('warns of btrfs only on a config server', t => {
 	};
 	t.is(onlyFinding({xattr, state: asObserved(state)}).code, 'brick-not-durable');
 	t.deepEqual(findingCodes({xattr}), []);
+	const small = asObserved({
+		path: '/b',
+		trusted: true,
+		type: 'ext2/ext3',
+		blockBytes: 1024,
+		emptyMount: false,
+	});
+	t.is(onlyFinding({xattr: small, state: asObserved(state)}).code, 'brick-blocks-small');
+	t.deepEqual(findingCodes({xattr: small}), []);
 });

@@ -43,6 +43,7 @@ const samples: {readonly [Code in ReasonCode]: Reason} = {
 	retired: reasonFor.retired(set),
 	'brick-down': reasonFor.brickDown('port in use'),
 	'server-down': reasonFor.serverDown(serverOf(2)),
+	'heal-stalled': reasonFor.healStalled('a change to the file is unfinished'),
 	'heals-pending': reasonFor.healsPending(4),
 	'split-brain': reasonFor.splitBrain(1),
 	'replicas-differ': reasonFor.replicasDiffer({unrepaired: 2, undecided: 1}, ['h2']),

@@ -20,6 +20,7 @@ const makeReplica = (n: number, over: Partial<Replica> = {}, part: 'data' | 'ent
 	mode: 0o100644,
 	mtimeMs: 0,
 	content: `content ${n}`,
+	xattrBytes: 0,
 	attributes: 'same',
 	blames: new Map([[uuidOf(3 - n), {data: 0, metadata: 0, entries: 0, [part]: 1}]]),
 	...over,
@@ -189,6 +190,7 @@ test('logs the replicas of a stalled file once', async t => {
 	await repair.run(set);
 	t.deepEqual(log, [
 		'heal: still pending: /a.conf: h1 has inode aaaaaaaaaaaaaaaa, blames h2 for data; h2 lacks it',
+		'heal: no progress: /a.conf: self-heal does not update the file on h2. Check the disk and brick.log on h2, or run `hfs_config serve --rebuild` there.',
 	]);
 });
 
@@ -222,4 +224,22 @@ test('unblocks a missing symbolic link whose metadata is blamed', async t => {
 		0,
 		'GlusterFS recreates regular files by itself',
 	);
+});
+
+test('reports a heal as stalled once two checks have found the same replicas', async t => {
+	const makeSink = (content: string): Replica => makeReplica(2, {blames: new Map(), content});
+	const replicas = [makeReplica(1), makeSink('a')];
+	const {repair, problems, log} = createFakeBricks({secret: replicas});
+	await repair.run(set);
+	replicas[1] = makeSink('ab');
+	await repair.run(set);
+	t.false(problems.has('heal-stalled'));
+	await repair.run(set);
+	t.is(
+		problems.get('heal-stalled')?.text,
+		'a heal makes no progress: self-heal does not update the file on h2',
+	);
+	t.regex(log.at(-1)!, /no progress: \/secret: .* on h2/);
+	repair.clearStalled();
+	t.is(problems.size, 0);
 });

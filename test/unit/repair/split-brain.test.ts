@@ -34,6 +34,7 @@ const makeReplica = (
 	mode: FILE,
 	mtimeMs: NOW,
 	content: `content ${n}`,
+	xattrBytes: 0,
 	attributes: `attributes ${n}`,
 	blames: new Map(blamed.map(other => [uuidOf(other), {data: 0, metadata: 0, entries: 0, ...parts}])),
 	...over,

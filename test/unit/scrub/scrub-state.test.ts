@@ -7,6 +7,7 @@ import {type ScrubResult} from '../../../src/membership/scrub-result.ts';
 import {ScrubState} from '../../../src/scrub/scrub-state.ts';
 import {until} from '../../support/scratch-mirror.ts';
 import {filesystemOf, FS, makeNodeReport, NOW, setOf, uuidOf} from '../../support/sets.ts';
+import {Gate} from '../../../src/membership/gate.ts';
 
 const SET = setOf(2, [1, 2]);
 
@@ -29,7 +30,7 @@ const createState = (t: ExecutionContext, directory = mkdtempSync(join(tmpdir(),
 	const node = {state: {filesystemId: FS, set: SET}, problems: new Map()} as unknown as ControllerState;
 	return {
 		directory,
-		state: new ScrubState(node, directory),
+		state: new ScrubState(node, directory, new Gate()),
 		getReason: () => node.problems.get('scrub')?.text,
 	};
 };
