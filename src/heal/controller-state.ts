@@ -113,6 +113,7 @@ export class ControllerState {
 		| 'history'
 		| 'mirror'
 		| 'discovery'
+		| 'heal-stalled'
 		| 'mount'
 		| 'port'
 		| 'scrub'
