@@ -75,6 +75,11 @@ const findPaths = (
 	return paths;
 };
 
+/** Whether editors and scripts use a name for drafts of the file `base`. */
+const isDraftName = (name: BytePath, base: BytePath): boolean =>
+	[`${base}.new`, `${base}.tmp`, `${base}~`, `#${base}#`].includes(name) ||
+	name.slice(0, -1) === `${base.startsWith('.') ? '' : '.'}${base}.sw`;
+
 /** Returns the files that were at or below a path, each with the time at which it last left the path for another one. */
 const selectFiles = (root: HistoricFile, {path, timeMs}: RecordedPurge): Map<HistoricFile, number> => {
 	const selected = new Map<HistoricFile, number>();
@@ -82,7 +87,9 @@ const selectFiles = (root: HistoricFile, {path, timeMs}: RecordedPurge): Map<His
 		if (next === undefined && untilMs <= (selected.get(file) ?? 0)) return;
 		if (next === undefined) selected.set(file, untilMs);
 		for (const link of file.entries) {
-			if (link.fromMs >= untilMs || (next !== undefined && link.name !== next)) continue;
+			const isMatch =
+				next === undefined || link.name === next || (rest.length === 0 && isDraftName(link.name, next));
+			if (link.fromMs >= untilMs || !isMatch) continue;
 			// A removed file can still be written through a descriptor.
 			const isMoved = link.file.links.some(other => other.untilMs > link.untilMs);
 			visit(link.file, isMoved ? Math.min(untilMs, link.untilMs) : untilMs, rest);
@@ -123,14 +130,12 @@ export const selectPurged = (timelines: Timelines, purge: RecordedPurge): PurgeS
 		new Map<BytePath, number>(),
 		new Set<BytePath>(),
 	];
-	const hashes = new Set<string>();
 	for (const [file, untilMs] of selected) {
 		const current = existing.has(file)
 			? file.versions[findIndexBefore(file.versions, timeMs)]?.content
 			: undefined;
 		const path = paths.get(file)!;
 		for (const content of new Set(listContents(file, untilMs))) {
-			hashes.add(content.hash);
 			if (content === current) continue;
 			contents.add(content);
 			counts.set(path, (counts.get(path) ?? 0) + 1);
@@ -138,14 +143,22 @@ export const selectPurged = (timelines: Timelines, purge: RecordedPurge): PurgeS
 		for (const {directory, name, fromMs} of file.links)
 			if (fromMs < untilMs && paths.has(directory)) names.add(joinPath(paths.get(directory)!, name));
 	}
+	// The hash of an appended content covers only its end, so an equal size counts as a match.
+	const keys = new Set(
+		[...contents].flatMap(each => [
+			each.keep === 0 ? each.hash : `appended ${getContentSize(each)}`,
+			getContentSize(each),
+		]),
+	);
+	const mayBeCopy = (each: StoredContent): boolean =>
+		keys.has(each.keep === 0 ? each.hash : getContentSize(each)) ||
+		keys.has(`appended ${getContentSize(each)}`);
 	const retaining = new Set<BytePath>();
 	for (const file of files) {
 		const path = paths.get(file);
 		// Pruning has removed the names of such a file. It may have been at the path, and no command can read it.
 		if (path === undefined) for (const content of listContents(file, timeMs)) contents.add(content);
-		else if (
-			listContents(file).some(each => !contents.has(each) && (selected.has(file) || hashes.has(each.hash)))
-		)
+		else if (listContents(file).some(each => !contents.has(each) && (selected.has(file) || mayBeCopy(each))))
 			retaining.add(path);
 	}
 	const sorted = [...retaining].sort();

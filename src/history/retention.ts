@@ -267,6 +267,10 @@ export const prune = (timelines: Timelines, horizonMs: number, limitBytes: numbe
 	pruneToLimit(toClaim(buildAccountTree(recent)), limitBytes, pruned);
 	const inodes = new Map<InodeId, InodeVersion[]>();
 	for (const [inode, timeline] of timelines.inodes) {
+		// Only the last version that has a content counts its size.
+		for (let i = timeline.length - 1; i > 0; i--)
+			if (pruned.has(timeline[i]!) && timeline[i - 1]!.content === timeline[i]!.content)
+				pruned.add(timeline[i - 1]!);
 		if (timeline.every(entry => pruned.has(entry))) continue;
 		const toMarker = (first: InodeVersion): InodeVersion => ({
 			...first,

@@ -72,3 +72,26 @@ test('spares other files that had the same inode number', t => {
 test('erases a content whose name was pruned', t => {
 	t.deepEqual(purge('key', at(10, 'a', file('F', 'secret'), entry('key', null, PRUNED_ENTRY))).retained, []);
 });
+
+test('erases drafts that never got the name', t => {
+	const events = ['key.new', '.key.swp', 'key~', 'key.pub'].map(name =>
+		at(10, 'a', file(name, name), entry(name, null, name), entry(name, name, null)),
+	);
+	t.deepEqual(purge('key', ...events).retained, ['key.pub']);
+});
+
+test('names a copy of an appended secret, but not the source of its replacement', t => {
+	const events = at(
+		10,
+		'a',
+		file('F', 'pw='),
+		entry('key', null, 'F'),
+		file('F', 'secret', 3),
+		file('G', 'pw=secret'),
+		entry('copy', null, 'G'),
+		file('H', 'clean'),
+		entry('template', null, 'H'),
+		file('F', 'clean'),
+	);
+	t.deepEqual(purge('key', events).copies, ['copy']);
+});

@@ -226,3 +226,18 @@ for (const [place, parent] of Object.entries({'another directory': 'S', 'the par
 		t.true(listTree(pruned, 10.5).includes(`etc/calm=${large}`));
 		t.true(measurePast(pruned).bytes < measurePast(full).bytes);
 	});
+
+test('a pruned content does not survive under the temporary name that it had before a chmod', t => {
+	const deployments = range(8).flatMap(i =>
+		at(
+			100_000 * (i + 1),
+			'a',
+			file(`F${i}`, 'x'.repeat(50_000)),
+			entry(`.f.${i}`, null, `F${i}`),
+			{kind: 'inode', inode: `F${i}`},
+			entry(`.f.${i}`, `F${i}`, null),
+			entry('f', i === 0 ? null : `F${i - 1}`, `F${i}`),
+		),
+	);
+	t.true(measurePast(prune(buildTimelines([...BEGINNING, ...deployments]), 0, 150_000)).bytes <= 150_000);
+});
