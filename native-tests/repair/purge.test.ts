@@ -30,6 +30,7 @@ nativeTest(NEEDS, 'erases a secret from the history, the quarantine and the mirr
 		what: 'the damaged replica is quarantined',
 	});
 
+	await inBrick(h3, 'cp -r .hekafs/quarantine /run/staged');
 	t.like(await h1.hfs(['purge', 'keys/leaked.pem']), {exitCode: 2}, 'without confirmation');
 	t.like(await h1.hfs(['purge', 'keys/mistyped', '--yes']), {exitCode: 6});
 	t.like(JSON.parse(await runHfsConfig(h1, 'purge', 'keys/leaked.pem', '--dry-run', '--json')), {
@@ -49,6 +50,16 @@ nativeTest(NEEDS, 'erases a secret from the history, the quarantine and the mirr
 		await runHfsConfig(h3, 'log', 'keys/leaked.pem'),
 		/h1 .*hfs_config\[\d+\] +purge +keys\/leaked.pem/,
 	);
+
+	// As if h3 had been unable to publish the replica until now.
+	await stopHekafsd(cluster.daemon(h3));
+	await h3.shell('mkdir -p /var/lib/hekafs/quarantine; cp /run/staged/*.* /var/lib/hekafs/quarantine');
+	await waitForSentinel(h1, 'healthy', false);
+	await cluster.start(h3);
+	await waitForSentinel(h3, 'healthy', true);
+	await waitFor(async () => (await listQuarantined(h3, 'keys')).length === 0, {
+		what: 'the late item is purged',
+	});
 });
 
 nativeTest(

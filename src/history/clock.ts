@@ -59,8 +59,8 @@ const selectMedian = (clocks: readonly ServerClock[]): number | undefined => {
  * returned gets the later time on any node.
  */
 export class ClusterClock {
-	/** Called when the cluster time was stepped, with the earliest moment of the step as `monotonicMs`. */
-	onStep: (earliestMs: number) => void = () => undefined;
+	/** Called just before the cluster time is stepped, with the earliest moment of the cause as `monotonicMs`. */
+	onStep: (earliestMs: number, ended: ClockPeriod) => void = () => undefined;
 	readonly #options: ClusterClockOptions;
 	readonly #readWallClock: () => number;
 	#bounds: ReadonlyMap<string, ClockSample> = new Map();
@@ -95,7 +95,12 @@ export class ClusterClock {
 
 	/** Returns the period from `steadySinceMs` until now. */
 	describePeriod(): ClockPeriod {
-		const offsetMs = this.update();
+		this.update();
+		return this.#getPeriod();
+	}
+
+	#getPeriod(): ClockPeriod {
+		const offsetMs = this.#medianMs + this.#leadMs;
 		return {
 			kind: 'clock',
 			fromMs: this.#steadySinceMs + offsetMs,
@@ -145,8 +150,8 @@ export class ClusterClock {
 	/** Adopts a lead that another node or an earlier run has used, unless the present one is larger. */
 	raiseLead(leadMs: number): void {
 		if (leadMs <= this.#leadMs) return;
-		this.#leadMs = leadMs;
 		this.#noteStep();
+		this.#leadMs = leadMs;
 	}
 
 	/**
@@ -184,17 +189,16 @@ export class ClusterClock {
 
 	/** @param isCompared Whether several clocks have responded. A clock that agrees only with itself proves nothing. */
 	#setMedian(medianMs: number, isCompared: boolean): void {
-		const isStep = Math.abs(medianMs - this.#medianMs) > CLOCK_STEP_MS;
+		if (Math.abs(medianMs - this.#medianMs) > CLOCK_STEP_MS) this.#noteStep();
 		this.#medianMs = medianMs;
-		if (isStep) this.#noteStep();
 		this.#sampledMs = Math.min(monotonicMs(), ...[...this.#bounds.values()].map(({atMs}) => atMs));
 		if (Math.abs(medianMs - this.#localMs) > CLOCK_STEP_MS) this.#agreedSinceMs = Infinity;
 		else if (isCompared) this.#agreedSinceMs = Math.min(this.#agreedSinceMs, monotonicMs());
 	}
 
 	#noteStep(): void {
+		this.onStep(this.#sampledMs, {...this.#getPeriod(), endsInStep: true});
 		this.#steadySinceMs = monotonicMs();
-		this.onStep(this.#sampledMs);
 	}
 
 	/** The wall clock has whole milliseconds, so this waits for the next one. */

@@ -34,6 +34,10 @@ export interface InodeAttributes {
 	readonly ctimeMs: number;
 }
 
+/** Returns the mtime in ms since the epoch, with fractions. */
+export const toMtimeMs = ({mtimeSec, mtimeNsec}: Omit<InodeAttributes, 'ctimeMs'>): number =>
+	mtimeSec * 1000 + mtimeNsec / 1e6;
+
 /** Decodes a `struct statx`. */
 export const readAttributes = (statx: Buffer): InodeAttributes => {
 	const {mode, uid, gid, size, mtimeSec, mtimeNsec} = decodeStatx(statx);
@@ -164,6 +168,8 @@ export interface ClockPeriod {
 	readonly untilMs: number;
 	/** The cluster time minus the wall time, until the next period begins. */
 	readonly leadMs: number;
+	/** Absent if the node has stopped, or the period continues. */
+	readonly endsInStep?: true;
 }
 
 /** The past contents of a path are to be erased. The event stays, so that it also applies to late events. */

@@ -201,7 +201,12 @@ export class History {
 			read: async path => this.readFile(path),
 			record: recorded => this.record(recorded),
 		});
-		this.clock.onStep = earliestMs => this.#writer.noteStep(earliestMs);
+		this.clock.onStep = (...step) => {
+			// Otherwise no event has used that time.
+			if (this.#alignedMs !== this.clock.steadySinceMs) return;
+			this.#writer.noteStep(...step);
+			this.requestCheck();
+		};
 	}
 
 	/** The cluster time in ms since the epoch. Throws as `loadHistory`. */
@@ -507,6 +512,8 @@ export class History {
 
 	async #load(files: HistoryFiles, waitMs: number): Promise<HistoryView> {
 		const {listAnnounced = async () => Promise.resolve([]), clock, node} = this.#options;
+		// A step queues events, which the view must include.
+		clock.update();
 		let pending = await listAnnounced();
 		const isOver = ({untilMs}: AnnouncedPeriod): boolean => untilMs < clock.now();
 		await pollUntil(
@@ -702,7 +709,7 @@ export class History {
 			past.bytes > limits.limitBytes ||
 			past.oldestMs < horizonMs - DAY_MS ||
 			loaded.segments.size > SEGMENTS_MAX ||
-			applyPurges(timelines) !== timelines
+			(timelines.purges.length > 0 && (loaded.hasRepeats || applyPurges(timelines) !== timelines))
 		) {
 			const isOver = past.bytes > limits.limitBytes;
 			const limitBytes = limits.limitBytes * (isOver ? 1 - 2 * CHECK_FRACTION : 1);

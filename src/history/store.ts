@@ -97,6 +97,8 @@ export interface LoadedHistory {
 	readonly timelines: Timelines;
 	/** The listing of the directory. */
 	readonly names: readonly string[];
+	/** Whether a segment has events that are also stored elsewhere. */
+	readonly hasRepeats: boolean;
 	/** Includes sealed segments of which only the data file is listed. */
 	readonly segments: ReadonlyMap<string, SegmentPosition>;
 }
@@ -169,8 +171,15 @@ export const loadHistory = async (
 	const newest = (await listHistoryFiles(files)).findLast(name => CHECKPOINT_NAME.test(name));
 	if (newest !== checkpoint) throw vanishedError(checkpoint ?? newest!);
 	const retained = base.batches.flatMap(batch => batch.events);
-	const events = [...retained, ...dropRepeated(retained, [...byNode.values()].flat(2)), ...damage, ...extra];
-	return {timelines: buildTimelines(events, header?.beginMs ?? undefined), names, segments};
+	const written = [...byNode.values()].flat(2);
+	const unique = dropRepeated(retained, written);
+	const events = [...retained, ...unique, ...damage, ...extra];
+	return {
+		timelines: buildTimelines(events, header?.beginMs ?? undefined),
+		names,
+		segments,
+		hasRepeats: unique.length < written.length,
+	};
 };
 
 /** The number of chunks that a `ContentLoader` caches. */

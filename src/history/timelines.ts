@@ -255,12 +255,13 @@ const replayInode = (events: readonly InodeEvent[]): InodeVersion[] => {
 	return timeline;
 };
 
-const mergePeriods = (periods: readonly ClockPeriod[]): ClockPeriod[] => {
+/** Sorts periods, and joins those that overlap and have the same lead. */
+export const mergePeriods = (periods: readonly ClockPeriod[]): ClockPeriod[] => {
 	const merged: ClockPeriod[] = [];
 	for (const period of periods.toSorted((a, b) => a.fromMs - b.fromMs)) {
 		const last = merged.at(-1);
 		if (last?.leadMs !== period.leadMs || last.untilMs < period.fromMs) merged.push(period);
-		else merged[merged.length - 1] = {...last, untilMs: Math.max(last.untilMs, period.untilMs)};
+		else if (period.untilMs > last.untilMs) merged[merged.length - 1] = {...period, fromMs: last.fromMs};
 	}
 	return merged;
 };

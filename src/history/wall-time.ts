@@ -1,6 +1,6 @@
 /** Converts between the cluster time of events and the wall time that users see, and measures elapsed time. Pure. */
 import {type ClockPeriod} from './events.ts';
-import {findLastChange, type Timelines} from './timelines.ts';
+import {findLastChange, type Timelines, mergePeriods} from './timelines.ts';
 
 /** Returns the wall time at which an event with this cluster time was recorded. Both are in ms since the epoch. */
 export const toWallTime = ({periods}: Pick<Timelines, 'periods'>, timeMs: number): number =>
@@ -27,6 +27,23 @@ export const findHorizon = ({periods}: Pick<Timelines, 'periods'>, ageMs: number
 		countedFromMs = fromMs;
 	}
 	return 0;
+};
+
+/** Nodes notice a step at different moments, so a smaller one cannot be measured. */
+const MEASURABLE_STEP_MS = 60_000;
+
+/**
+ * Whether the clocks were stepped within an age, so that subtracting it from the wall time gives another moment.
+ * @param current The caller's period, which lasts until now.
+ */
+export const wasSteppedWithin = (timelines: Timelines, ageMs: number, current: ClockPeriod): boolean => {
+	const periods = mergePeriods([...timelines.periods, current]);
+	const horizonMs = findHorizon({periods}, ageMs);
+	return periods.slice(1).some((next, i) => {
+		const {untilMs, leadMs, endsInStep} = periods[i]!;
+		const stepMs = next.fromMs - next.leadMs - (untilMs - leadMs);
+		return next.fromMs > horizonMs && (endsInStep ? Math.abs(stepMs) : -stepMs) > MEASURABLE_STEP_MS;
+	});
 };
 
 /** A cluster time that a wall time stands for. */

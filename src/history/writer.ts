@@ -10,6 +10,7 @@ import {
 	type HistoryEvent,
 	type RecordedChanges,
 	EMPTY_FRAME,
+	type ClockPeriod,
 } from './events.ts';
 import {EVENT_COST_BYTES} from './retention.ts';
 import {
@@ -111,7 +112,7 @@ export class HistoryWriter {
 		return this.#pendingBytes + this.#gaps.size * EVENT_COST_BYTES;
 	}
 
-	/** The cluster time of the latest event, written or not. */
+	/** The cluster time of the latest event or period, written or not. */
 	get lastMs(): number {
 		return this.#lastMs;
 	}
@@ -183,10 +184,12 @@ export class HistoryWriter {
 	}
 
 	/**
-	 * Queues a gap if events have got their time around a step of the cluster time, which other nodes notice sooner or later.
-	 * @param earliestMs As for `ClusterClock.onStep`.
+	 * Queues the period that a step of the cluster time ends. Adds a gap if events have got their time around the step,
+	 * which other nodes notice sooner or later. The parameters are those of `ClusterClock.onStep`.
 	 */
-	noteStep(earliestMs: number): void {
+	noteStep(earliestMs: number, ended: ClockPeriod): void {
+		this.add({atMs: monotonicMs(), changes: [ended]});
+		this.#lastMs = Math.max(this.#lastMs, ended.untilMs);
 		const fromMs = earliestMs - FLUSH_DELAY_MS;
 		if (this.#timedMs >= fromMs) this.addGap('clock', monotonicMs(), fromMs + this.#offsetMs);
 	}

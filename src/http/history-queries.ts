@@ -15,7 +15,7 @@ import {
 	type PastEntry,
 	type PastTree,
 } from '../history/past-tree.ts';
-import {toWallTime, resolveWallTime, type ResolvedTime} from '../history/wall-time.ts';
+import {toWallTime, resolveWallTime, type ResolvedTime, wasSteppedWithin} from '../history/wall-time.ts';
 import {type Journal} from '../journal/journal.ts';
 import {displayPath} from '../journal/log.ts';
 import {S_IFDIR} from '../posix/statx.ts';
@@ -318,6 +318,12 @@ export class HistoryQueries {
 		const {clock} = this.#sources.history;
 		const nowMs = requestMs + clock.update();
 		const wallMs = 'ageMs' in at ? nowMs - clock.leadMs - at.ageMs : at.timeMs;
+		if ('ageMs' in at && wasSteppedWithin(timelines, at.ageMs, clock.describePeriod()))
+			throw new HekafsError(
+				'HEKAFS_REFUSED',
+				"cannot use that age, because the servers' clocks were stepped since",
+				{remedy: 'Give a line of `hfs_config log`, or a time from `hfs_config history`.'},
+			);
 		const resolved = resolveWallTime(timelines, wallMs, clock.describePeriod());
 		let {timeMs} = resolved;
 		if ('node' in at) {

@@ -7,12 +7,11 @@ import {sanitizeText} from '../membership/decode.ts';
 import {orNull} from '../backing/files.ts';
 import {describeErrorInline, HekafsError} from '../errors.ts';
 import {ControllerState} from '../heal/controller-state.ts';
-import {HISTORY_DIRECTORY, type RecordedPurge} from '../history/events.ts';
+import {HISTORY_DIRECTORY, type RecordedPurge, toMtimeMs} from '../history/events.ts';
 import {type HistoryView, EXACT_WAIT_MS, History} from '../history/history.ts';
 import {listLegacyVersions} from '../history/legacy.ts';
 import {selectPurged, type PurgeSelection} from '../history/purge.ts';
 import {type Timelines} from '../history/timelines.ts';
-import {toWallTime} from '../history/wall-time.ts';
 import {Journal} from '../journal/journal.ts';
 import {displayPath} from '../journal/log.ts';
 import {type NodeUuid} from '../membership/ids.ts';
@@ -94,7 +93,7 @@ export class Purger {
 		{path: given, asOf, pid}: PurgeRequest,
 		{line, progress}: Readonly<Record<'line' | 'progress', (text: string) => void>>,
 	): Promise<void> {
-		const {node, history, journal, quarantine, mountpoint} = this.#options;
+		const {history, journal, quarantine, mountpoint} = this.#options;
 		const path = toBytePath(Buffer.from(toRootRelativePath(given, mountpoint)));
 		if (!history.isWritable)
 			throw new HekafsError('HEKAFS_REFUSED', 'cannot purge while writes are refused', {
@@ -109,7 +108,6 @@ export class Purger {
 			await journal.recordPurge(pathToBytes(path), pid);
 			await quarantine.purge(lines.flatMap(each => (each.kind === 'quarantine' ? [each.id] : [])));
 			await history.purge(order);
-			node.ports.log(`purged the past contents of ${displayPath(path)}`);
 		}
 		progress('checking the mirrors and archives of all nodes');
 		for (const each of [...lines, ...(await this.#askNodes()), {kind: 'summary', asOf: order.timeMs}])
@@ -130,17 +128,21 @@ export class Purger {
 		return {mirrorProblem: await this.#updateMirror().catch(describeErrorInline), archives};
 	}
 
-	/** Deletes the versions that a server had quarantined before a purge, but has published after it. Throws as `Backing.call`. */
+	/**
+	 * Deletes the erased versions that a returning server has put into the quarantine. They are recognized by name, size
+	 * and mtime, because the time of an item may come from a wrong clock. Throws as `Backing.call`.
+	 */
 	async purgeLateItems(timelines: Timelines): Promise<void> {
 		const {quarantine} = this.#options;
-		const items = await quarantine.list();
-		for (const purge of timelines.purges) {
-			const earlier = items.filter(({time}) => Date.parse(time) < toWallTime(timelines, purge.timeMs));
-			if (earlier.length === 0) continue;
+		const erased = [...timelines.inodes.values()]
+			.flat()
+			.flatMap(({content, attributes}) => (content === 'purged' ? (attributes ?? []) : []));
+		const items = (await quarantine.list()).filter(({size, modified}) =>
+			erased.some(each => each.size === size && Math.abs(toMtimeMs(each) - Date.parse(modified)) <= 1),
+		);
+		for (const purge of items.length === 0 ? [] : timelines.purges) {
 			const selection = selectPurged(timelines, purge);
-			await quarantine.purge(
-				earlier.filter(item => isSelected(item, purge.path, selection)).map(({id}) => id),
-			);
+			await quarantine.purge(items.filter(item => isSelected(item, purge.path, selection)).map(({id}) => id));
 		}
 	}
 
@@ -156,7 +158,7 @@ export class Purger {
 				.map(displayPath)
 				.map(path =>
 					unreached(
-						`${path} is or was a copy, or a later name`,
+						`${path} seems to be a copy or a later name`,
 						`Remove or replace it, then run: hfs_config purge ${quoteWord(join(mountpoint, path))}`,
 					),
 				),
@@ -229,7 +231,7 @@ export class Purger {
 				return [
 					unreached(
 						`${name}: ${describeErrorInline(error)}`,
-						'Its brick and mirror are purged when it returns. Run the command again then, to list its archives.',
+						'Its brick and mirror follow by themselves. For its other copies, run the command again once it is up and has this version.',
 					),
 				];
 			}

@@ -2,6 +2,7 @@
 import {join} from 'node:path';
 import createDebug from 'debug';
 import {ControllerState} from '../heal/controller-state.ts';
+import {toMtimeMs} from '../history/events.ts';
 import {type PathVersion, listPathVersions} from '../history/file-versions.ts';
 import {EXACT_WAIT_MS, History} from '../history/history.ts';
 import {buildPastTree, findCurrentInode} from '../history/past-tree.ts';
@@ -13,6 +14,7 @@ import {type RevertedFile, type StatusReport} from '../membership/report.ts';
 import {type BytePath} from '../util/byte-path.ts';
 import {quoteWord} from '../util/quote-word.ts';
 import {repeat, type RepeatSchedule} from '../util/repeat.ts';
+import {monotonicMs} from '../util/steady-clock.ts';
 import {type QuarantineItem} from './quarantine-item.ts';
 import {Quarantine} from './quarantine.ts';
 
@@ -55,9 +57,6 @@ const listAcknowledged = (timelines: Timelines, sinceMs: number): AcknowledgedVe
 		return earlier.length === 0 ? [] : [{...last, earlier}];
 	});
 };
-
-const toMtimeMs = ({mtimeSec, mtimeNsec}: PathVersion['attributes']): number =>
-	mtimeSec * 1000 + mtimeNsec / 1e6;
 
 /** A version's hash confirms a guess at its content, so only those who may read the file may see it. */
 const isWorldReadable = (timelines: Timelines, {path, attributes}: PathVersion): boolean =>
@@ -168,8 +167,13 @@ export class RevertedFileDetector {
 		const isLoser = (item: QuarantineItem): boolean =>
 			item.path === displayPath(path) && item.size === attributes.size;
 		for (const version of earlier)
-			if (version.inode === now.inode && (await loader.hash(version.content)) === now.content.hash)
-				return !(await quarantine.list()).some(isLoser);
+			if (version.inode === now.inode && (await loader.hash(version.content)) === now.content.hash) {
+				if (!(await quarantine.list()).some(isLoser)) return true;
+				// Acknowledge that choice as a touch would, because the quarantine may be emptied.
+				await history.scan(path, 0);
+				history.record({atMs: monotonicMs(), uid: 0, changes: [{kind: 'inode', inode: now.inode}]});
+				break;
+			}
 		return false;
 	}
 }

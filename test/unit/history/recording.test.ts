@@ -20,10 +20,11 @@ import {HISTORY_DIRECTORY, type HistoryChange} from '../../../src/history/events
 import {listPathVersions} from '../../../src/history/file-versions.ts';
 import {History} from '../../../src/history/history.ts';
 import {findCurrentInode} from '../../../src/history/past-tree.ts';
+import {applyPurges} from '../../../src/history/purge.ts';
 import {prune} from '../../../src/history/retention.ts';
 import {HISTORY_MIN_FREE_BYTES, readFreeBytes} from '../../../src/history/space.ts';
 import {loadHistory} from '../../../src/history/store.ts';
-import {resolveWallTime, findHorizon} from '../../../src/history/wall-time.ts';
+import {resolveWallTime, findHorizon, wasSteppedWithin} from '../../../src/history/wall-time.ts';
 import {HistoryWriter} from '../../../src/history/writer.ts';
 import {createGateBuffer, Gate} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
@@ -333,18 +334,38 @@ test('a scan closes a file that a node which is gone has left open without a gap
 	t.deepEqual(await listNow(), ['f=other']);
 });
 
-test('a check completes an interrupted purge', async t => {
-	const {state, history, write, record} = setUp(t);
-	const {root, listFiles} = state.volume;
-	const hasSecret = (): boolean =>
-		listFiles().some(name => readFileSync(join(root, HISTORY_DIRECTORY, name)).includes('secret'));
-	for (const text of ['secret', 'public text']) {
-		write('f', text);
-		await history.scan('', 0);
-	}
-	record({kind: 'purge', path: assumeBytePath('f'), timeMs: await history.now()});
-	t.true(hasSecret());
-	history.start();
-	t.true(await pollUntil(() => listFiles().includes('summary.json'), WAIT));
-	t.false(hasSecret());
-});
+for (const fault of ['was interrupted', 'a heal has undone'])
+	test(`a check completes a purge that ${fault}`, async t => {
+		const {state, history, write, record} = setUp(t);
+		const {root, listFiles} = state.volume;
+		const hasSecret = (): boolean =>
+			listFiles().some(name => readFileSync(join(root, HISTORY_DIRECTORY, name)).includes('secret'));
+		for (const text of ['secret', 'public text']) {
+			write('f', text);
+			await history.scan('', 0);
+		}
+		record({kind: 'purge', path: assumeBytePath('f'), timeMs: await history.now()});
+		if (fault === 'a heal has undone') {
+			const saved = createVolume(t).root;
+			await history.flush();
+			cpSync(root, saved, {recursive: true});
+			for (let i = 0; i < 2; i++) await writeCheckpoint(state.volume.files, applyPurges);
+			cpSync(join(saved, HISTORY_DIRECTORY), join(root, HISTORY_DIRECTORY), {recursive: true});
+		}
+		t.true(hasSecret());
+		history.start();
+		t.true(await pollUntil(() => listFiles().includes('summary.json'), WAIT));
+		t.false(hasSecret());
+	});
+
+for (const hours of [2, -2])
+	test(`detects a step of ${hours} hours within an age, even on an idle node`, async t => {
+		const {state, history} = setUp(t);
+		const isStepped = async (ageMs: number) =>
+			history.read(0, async ({timelines}) =>
+				Promise.resolve(wasSteppedWithin(timelines, ageMs, history.clock.describePeriod())),
+			);
+		t.false(await isStepped(600_000));
+		state.shiftMs = hours * 3_600_000;
+		t.deepEqual([await isStepped(600_000), await isStepped(0)], [true, false]);
+	});
