@@ -17,7 +17,7 @@ nativeTest(['root', 'fuse', 'gluster'], 'mv produces one journal record and one 
 	plugins.validator('json.mjs', ['*.json'], 'JSON.parse(file.text)');
 	await daemon.start({...plugins.flags, '--backend': `local:${mount.directory}`});
 	const moved = await daemon.shell('cd "$1" && echo { >new && mv new old && mv old old.json');
-	t.regex(moved.stderr, /subdirectory of itself/);
+	t.regex(moved.stderr, /Operation canceled/);
 	const log = (await daemon.hfs('log', '--json')).stdout.trim().split('\n');
 	const renames = log
 		.map(line => JSON.parse(line) as {operation?: string; path?: string; result?: string})

@@ -278,7 +278,7 @@ nativeTest(
 		await Promise.all(programs.map(async ({ended}) => ended));
 		t.deepEqual(
 			programs.map(({output}) => output()),
-			['waiting\nsaved\n', 'waiting\nInvalid argument\n'],
+			['waiting\nsaved\n', 'waiting\nOperation canceled\n'],
 			next.output(),
 		);
 		t.deepEqual([read('good'), read('bad')], ['{"a":1}', '{}']);
@@ -297,7 +297,7 @@ while not ended:
         try: os.write(fd, b'no JSON'); os.fsync(fd); print('accepted', flush=True)
         finally: os.close(fd)
     except OSError as error:
-        if error.errno != errno.EINVAL: print(error, flush=True)
+        if error.errno != errno.ECANCELED: print(error, flush=True)
         refused += 1
     time.sleep(0.01)
 print('refused', refused > 0, flush=True)`;

@@ -80,7 +80,7 @@ nativeTest(
 		for (const [i, [what, , pattern]] of FAULTS.entries()) {
 			const result = await write(daemon, 'x.txt', `fault${i}.`);
 			t.is(result.exitCode, 1, what);
-			t.regex(result.stderr, /Invalid argument/, what);
+			t.regex(result.stderr, /Operation canceled/, what);
 			t.is((await daemon.shell('cat "$1"/x.txt')).stdout, 'good\n', what);
 			const last = (await daemon.shell('tail -n 1 "$1"/.hekafs/rejected')).stdout;
 			t.regex(
@@ -158,7 +158,7 @@ nativeTest(
 			for (const what of ['sentinel', 'other'] as const)
 				slowest[what] = Math.max(slowest[what], await measure(what));
 		// Without the validator timeout, the request deadline would have produced a different error.
-		for (const {stderr} of await all) t.regex(stderr, /Invalid argument/);
+		for (const {stderr} of await all) t.regex(stderr, /Operation canceled/);
 		const took = performance.now() - startMs;
 		t.log(
 			`12 writers finished in ${Math.round(took)} ms; slowest sentinel check ${Math.round(slowest.sentinel)} ms, slowest other file ${Math.round(slowest.other)} ms, including shell startup`,

@@ -95,12 +95,12 @@ const WRITE_METHODS: readonly (readonly [string, string])[] = [
 
 nativeTest(
 	NEEDS,
-	'rejected content fails with EINVAL and leaves the old content, whichever system call writes it',
+	'rejected content fails with ECANCELED and leaves the old content, whichever system call writes it',
 	async t => {
 		await using daemon = new LocalDaemon();
 		await startWithValidator(daemon);
 		for (const [what, code] of WRITE_METHODS) {
-			t.is(await runPython(daemon, `TEXT = '{"new":'\n${code}`), 'EINVAL', what);
+			t.is(await runPython(daemon, `TEXT = '{"new":'\n${code}`), 'ECANCELED', what);
 			await checkUnchanged(t, daemon, what);
 		}
 		for (const name of ['new.json', 'tmp.json', 'linked.json', 'node.json'])
@@ -242,7 +242,7 @@ nativeTest(
 			t.is(await read(daemon, 'a.json'), '[\n1\n]\n');
 			t.is(await read(daemon, 'b.json'), '[\n]\n');
 			t.is(await read(daemon, 'c.json'), '[\n]\n');
-			t.regex(readFileSync(errors, 'utf8'), /write error: Invalid argument/);
+			t.regex(readFileSync(errors, 'utf8'), /write error: Operation canceled/);
 			// A rejection is withdrawn if the file is valid in the end.
 			await waitFor(async () => (await read(daemon, '.hekafs/rejected')) === before, {
 				what: 'no rejection remains',
@@ -267,8 +267,8 @@ nativeTest(NEEDS, 'invalid content in a shared mapping fails msync, or is discar
 	await using daemon = new LocalDaemon();
 	await startWithValidator(daemon);
 	const map = 'fd = os.open(M + "/a.json", os.O_RDWR); m = mmap.mmap(fd, 10); m[0:1] = b"!"\n';
-	t.is(await runPython(daemon, `${map}m.flush()`), 'EINVAL');
-	t.is(await runPython(daemon, `${map}os.close(fd)`), 'EINVAL');
+	t.is(await runPython(daemon, `${map}m.flush()`), 'ECANCELED');
+	t.is(await runPython(daemon, `${map}os.close(fd)`), 'ECANCELED');
 	t.is(
 		await runPython(
 			daemon,
@@ -294,7 +294,7 @@ nativeTest(NEEDS, 'an open file is validated once it is renamed to a matching na
 			daemon,
 			'fd = os.open(M + "/plain", os.O_WRONLY | os.O_CREAT); put(fd, "[1]"); os.rename(M + "/plain", M + "/a.json"); put(fd, "broken"); os.close(fd)',
 		),
-		'EINVAL',
+		'ECANCELED',
 	);
 	t.is(readBacking(daemon, 'a.json'), '[1]');
 });
@@ -354,8 +354,8 @@ nativeTest(
 		);
 		t.is(rejections.length, 2);
 		t.like(rejections, [
-			{path: 'a.json', uid: 1234, command: 'sh', result: 'EINVAL', validator: 'json.mjs'},
-			{path: 'b.json', uid: 0, command: 'ln', result: 'EINVAL', validator: 'json.mjs'},
+			{path: 'a.json', uid: 1234, command: 'sh', result: 'ECANCELED', validator: 'json.mjs'},
+			{path: 'b.json', uid: 0, command: 'ln', result: 'ECANCELED', validator: 'json.mjs'},
 		]);
 		t.regex((await daemon.hfs('log')).stdout, /1234.*a\.json.*rejected by json\.mjs/);
 		t.regex(await read(daemon, '.hekafs/rejected'), /invalid: SECRET/);

@@ -158,9 +158,9 @@ interface ApplyOptions {
 
 /**
  * Errors that skip one file instead of aborting the restore. EEXIST and ENOTEMPTY mean a change after planning, which
- * no backup contains. EINVAL and EFBIG mean a rejection by a validator.
+ * no backup contains. ECANCELED and EFBIG mean a rejection by a validator.
  */
-const SKIPPABLE_ERRORS = ['EEXIST', 'ENOTEMPTY', 'EINVAL', 'EFBIG'];
+const SKIPPABLE_ERRORS = ['EEXIST', 'ENOTEMPTY', 'ECANCELED', 'EFBIG'];
 
 /** Executes restore actions, skipping entries that were changed after planning. */
 class RestoreExecutor {

@@ -175,7 +175,7 @@ export interface JournalRecord {
 	 * gone, or has other links.
 	 */
 	readonly after: FileState | null;
-	/** Present only if a validator rejected the content of a `write`: the validator's file name. `errno` is EINVAL. */
+	/** Present only if a validator rejected the content of a `write`: the validator's file name. `errno` is not 0. */
 	readonly validator?: string;
 	/** Absent in records of version 0.2. */
 	readonly inodes?: ChangedInodes;

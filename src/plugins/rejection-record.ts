@@ -20,7 +20,7 @@ export interface RejectedWrite {
 }
 
 /**
- * Appends a `write` record with EINVAL. Readers of the journal, including version 0.2, do not treat a failed request as a
+ * Appends a `write` record with ECANCELED. Readers of the journal, including version 0.2, do not treat a failed request as a
  * change. A rejected rename, link, mknod or truncate is recorded in the same way, as a write to the validated path.
  */
 export const recordRejectedWrite = (
@@ -29,7 +29,7 @@ export const recordRejectedWrite = (
 ): void => {
 	const outcome = {
 		operation: 'write',
-		errno: Math.abs(Errno.EINVAL),
+		errno: Math.abs(Errno.ECANCELED),
 		to: null,
 		writes: 1,
 		after: null,

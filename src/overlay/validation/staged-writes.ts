@@ -112,7 +112,7 @@ export class StagedWrites {
 	 * Validates the staged content and writes it to the file.
 	 * @param mayWriteMore Whether more writes may follow, as when a shell closes one duplicate descriptor before writing
 	 *   through the other. A bare truncation is then deferred, so that the old content survives a rejection.
-	 * @returns 0 if committed or nothing was staged; -EINVAL if rejected, in which case the content stays staged;
+	 * @returns 0 if committed or nothing was staged; -ECANCELED if rejected, in which case the content stays staged;
 	 *   another negative errno.
 	 */
 	commit(caller: Caller, nodeid: number, fh: number, mayWriteMore = false): 0 | Errno {
@@ -121,7 +121,7 @@ export class StagedWrites {
 		return staging.withSlotLock(fh, () => {
 			const staged = staging.get(fh);
 			if (staged?.dirty !== true) return 0;
-			if (staged.refused) return Errno.EINVAL;
+			if (staged.refused) return Errno.ECANCELED;
 			if (staged.skipInterrupted()) return Errno.EIO;
 			const validated = this.#validate(staged, nodeid, fh);
 			if (validated < 0 || (mayWriteMore && staged.isTruncateOnly)) return validated;
@@ -182,7 +182,7 @@ export class StagedWrites {
 		if (path === undefined) return 0;
 		const {uid, pid} = staged.writer;
 		const result = this.#parts.validator.check({path, content: staged.content(), uid, pid, fh});
-		if (result === Errno.EINVAL) {
+		if (result === Errno.ECANCELED) {
 			staged.refuse();
 			this.#parts.validator.refused(nodeid, fh);
 		}

@@ -81,11 +81,11 @@ export class ValidatorClient {
 
 	/**
 	 * Blocks until the validators have checked the content.
-	 * @returns 0 if accepted, -EINVAL if rejected, or -ETIMEDOUT.
+	 * @returns 0 if accepted, -ECANCELED if rejected, or -ETIMEDOUT.
 	 */
 	check(request: ValidationRequest): 0 | Errno {
 		const result = this.#request(replyBuffer => ({kind: 'check', replyBuffer, request}), REPLY_TIMEOUT_MS);
-		return result === ACCEPTED ? 0 : result === REFUSED ? Errno.EINVAL : Errno.ETIMEDOUT;
+		return result === ACCEPTED ? 0 : result === REFUSED ? Errno.ECANCELED : Errno.ETIMEDOUT;
 	}
 
 	/** Reports a commit. Once this returns, readers see all of the new content, even if the main thread is slow. */

@@ -251,7 +251,7 @@ test('the last of several writers removes the file if nothing was accepted', t =
 		[third, undefined],
 	] as const) {
 		files.write(file, 'bad');
-		t.is(files.close(file), Errno.EINVAL);
+		t.is(files.close(file), Errno.ECANCELED);
 		files.release(file);
 		t.is(files.text, expected);
 	}
@@ -309,7 +309,7 @@ test('opens a file that a crashed hekafsd created, and removes it if its content
 	files.backing.create!(caller, ROOT_NODEID, NAME, O.RDONLY, 0o644, 0);
 	files.isResent = true;
 	const file = opened(files.make('bad'));
-	t.is(files.close(file), Errno.EINVAL);
+	t.is(files.close(file), Errno.ECANCELED);
 	files.release(file);
 	t.is(files.content, undefined);
 });

@@ -76,7 +76,7 @@ test('journals a rejection with user, process, path and validator, but without t
 		uid: 7,
 		pid: process.pid,
 		command: readFileSync('/proc/self/comm', 'utf8').trimEnd(),
-		result: 'EINVAL',
+		result: 'ECANCELED',
 		bytes: 6,
 		validator: 'check',
 	});
@@ -106,7 +106,7 @@ test('does not journal a rejection that the writer corrected before closing', as
 
 test('the validator only extends the record format of version 0.2', t => {
 	const packr = new Packr({useRecords: false});
-	const failed = makeJournalRecord(1, {errno: Math.abs(Errno.EINVAL)});
+	const failed = makeJournalRecord(1, {errno: Math.abs(Errno.ECANCELED)});
 	const oldFields = packr.unpack(encodeRecord(failed)) as unknown[];
 	t.is(oldFields.length, 13);
 	t.deepEqual(packr.unpack(encodeRecord({...failed, validator: 'check'})), [...oldFields, 'check']);
