@@ -20,6 +20,12 @@ const SEEN = 7;
 const FILE = 8;
 const DIRECTORY = 16;
 const PATH = 24;
+/**
+ * Each entry has a second slot of PATH_MAX bytes for a path that does not fit. These slots follow the ring, so their
+ * memory stays untouched while paths are short.
+ */
+const LONG_PATHS = HEADER_SLOTS * 4 + ENTRIES * ENTRY_BYTES;
+const LONG_PATH_BYTES = 4096;
 const NO_PATH = 0xffff;
 /** Values of the byte at CAUSE; 0 for any other change. */
 const RENAMED = 1;
@@ -58,7 +64,7 @@ interface SeenChanges {
 
 /** Allocates the shared memory for a `DirtyQueue`. */
 export const createDirtyQueueBuffer = (): SharedArrayBuffer =>
-	new SharedArrayBuffer(HEADER_SLOTS * 4 + ENTRIES * ENTRY_BYTES);
+	new SharedArrayBuffer(LONG_PATHS + ENTRIES * LONG_PATH_BYTES);
 
 /** One thread's view of the queue. Any thread may add entries; only the follower consumes them. */
 export class DirtyQueue {
@@ -103,7 +109,7 @@ export class DirtyQueue {
 		path: Uint8Array | null,
 		{isRenamed = false, isRead, directory = 0n, seen}: NameReport,
 	): void {
-		if (path !== null && path.length > ENTRY_BYTES - PATH) {
+		if (path !== null && path.length > LONG_PATH_BYTES) {
 			this.noteName(null);
 			if (file !== 0n) this.#note(file, null, {seen, ...(isRead && {isRead})});
 			return;
@@ -117,7 +123,7 @@ export class DirtyQueue {
 		this.#bytes[at + CAUSE] = isRenamed ? RENAMED : isRead ? READ : 0;
 		this.#bytes[at + SEEN] = SEEN_STATES.indexOf(seen);
 		this.#longs[(at + DIRECTORY) / 8] = directory;
-		if (path !== null) this.#bytes.set(path, at + PATH);
+		if (path !== null) this.#bytes.set(path, this.#pathOffset(position, path.length));
 		Atomics.store(this.#slots, at / 4, (position + 1) | 0);
 		Atomics.notify(this.#slots, HEAD);
 	}
@@ -212,8 +218,9 @@ export class DirtyQueue {
 			// Not complete yet.
 			if (delta < 1) return {changes, next: position};
 			const length = this.#bytes.readUInt16LE(at + LENGTH);
+			const start = this.#pathOffset(position, length);
 			const change = {
-				path: length === NO_PATH ? null : toBytePath(this.#bytes.subarray(at + PATH, at + PATH + length)),
+				path: length === NO_PATH ? null : toBytePath(this.#bytes.subarray(start, start + length)),
 				file: this.#longs[(at + FILE) / 8]!,
 				isRenamed: this.#bytes[at + CAUSE] === RENAMED,
 				...(this.#bytes[at + CAUSE] === READ && {isRead: true as const}),
@@ -233,6 +240,12 @@ export class DirtyQueue {
 	 */
 	#sequenceDelta(position: number, at: number): number {
 		return (Atomics.load(this.#slots, at / 4) - position) | 0;
+	}
+
+	#pathOffset(position: number, length: number): number {
+		return length <= ENTRY_BYTES - PATH
+			? this.#entryOffset(position) + PATH
+			: LONG_PATHS + ((position >>> 0) % ENTRIES) * LONG_PATH_BYTES;
 	}
 
 	#entryOffset(position: number): number {

@@ -7,7 +7,7 @@ const HEAD = 0;
 const ENTRIES = 2048;
 const PLAIN = {isRenamed: false, directory: 0n, seen: undefined};
 
-test('returns each entry once and in order, and turns an overlong path into a full scan', t => {
+test('returns each entry once and in order, and turns only a path beyond PATH_MAX into a full scan', t => {
 	const ring = new DirtyQueue(createDirtyQueueBuffer());
 	ring.noteName(Buffer.from('d/a'), {isRenamed: true, directory: 5n, seen: 'absent'});
 	ring.noteFile((1n << 64n) - 1n, null);
@@ -18,9 +18,9 @@ test('returns each entry once and in order, and turns an overlong path into a fu
 		{file: (1n << 64n) - 1n, path: null, ...PLAIN},
 		{file: 7n, path: 'b', ...PLAIN},
 	]);
-	for (const length of [360, 361]) ring.noteFile(7n, Buffer.alloc(length, 'x'));
+	for (const length of [360, 361, 4096, 4097]) ring.noteFile(7n, Buffer.alloc(length, 'x'));
 	t.deepEqual(ring.readFrom(taken.next)!.changes, [
-		{file: 7n, path: 'x'.repeat(360), ...PLAIN},
+		...[360, 361, 4096].map(length => ({file: 7n, path: 'x'.repeat(length), ...PLAIN})),
 		{file: 0n, path: null, ...PLAIN},
 		{file: 7n, path: null, ...PLAIN},
 	]);

@@ -386,3 +386,14 @@ test('has caught up only once the queued changes are applied, and after `distrus
 	await until('a full scan', follower.catchUp());
 	t.is(mirror.read('d/f'), 'not reported');
 });
+
+test('applies a change to a long path without a full scan', async t => {
+	const {mirror, metadata, report, waitUntilComplete} = await startFollower(t);
+	const {checkedMs} = metadata();
+	const path = `${'d'.repeat(250)}/${'f'.repeat(250)}`;
+	mirror.write(path, 'long');
+	for (const each of [path.slice(0, 250), path]) report(each);
+	await waitUntilComplete();
+	t.is(mirror.read(path), 'long');
+	t.is(metadata().checkedMs, checkedMs);
+});
