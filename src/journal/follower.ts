@@ -33,6 +33,8 @@ interface Position {
 	offset: number;
 	/** The newest segment found so far. */
 	last: string;
+	/** The segment, offset and length of the last damage that was reported. */
+	damage?: string;
 }
 
 interface FollowerOptions {
@@ -41,26 +43,17 @@ interface FollowerOptions {
 	/** Whether a node's journal is read only once instead of being tailed. True for this node's own journal. */
 	readonly onlyOnce: (node: NodeUuid) => boolean;
 	readonly onEntries: (node: NodeUuid, entries: readonly SegmentItem[]) => void;
+	/** Called once for bytes that are not a valid frame, and may have held records. Reading continues after them. */
+	readonly onDamage?: (node: NodeUuid) => void;
 }
 
 /**
- * Passes the entries of a segment, starting at byte offset `from`, to `deliver`.
- * @returns The offset at which to resume.
+ * Returns how many bytes to skip in a chunk that does not start with a valid frame; 0 if no valid frame follows yet.
  */
-const readSegment = async (
-	files: JournalFiles,
-	path: string,
-	from: number,
-	deliver: (entries: readonly SegmentItem[]) => void,
-): Promise<number> => {
-	for (let offset = from; ;) {
-		const bytes = await files.readAt(path, offset, CHUNK_BYTES);
-		if (bytes === null || bytes.length === 0) return offset;
-		const {payloads, used} = readFrames(bytes);
-		if (used === 0) return offset;
-		deliver(payloads.map(decodeEntry));
-		offset += used;
-	}
+const measureDamage = (chunk: Buffer): number => {
+	for (let at = 1; at < chunk.length; at++) if (readFrames(chunk.subarray(at)).used > 0) return at;
+	// A frame that starts in the second half may end in the next chunk.
+	return chunk.length === CHUNK_BYTES ? CHUNK_BYTES / 2 : 0;
 };
 
 /** Tracks a read position in each node's journal and polls for new entries. */
@@ -112,7 +105,7 @@ export class JournalFollower {
 		if (files === undefined)
 			throw new HekafsError('HEKAFS_MOUNT_LOST', 'cannot read the journals: nothing is mounted');
 		await this.#list(async path => files.list(path));
-		await this.#readAll(files);
+		await this.#readAll(files, true);
 		this.#isCaughtUp = true;
 	}
 
@@ -128,11 +121,11 @@ export class JournalFollower {
 	}
 
 	/** Returns whether any journal has advanced. */
-	async #readAll(files: JournalFiles): Promise<boolean> {
+	async #readAll(files: JournalFiles, isProof = false): Promise<boolean> {
 		let hasAdvanced = false;
 		for (const [node, position] of this.#positions) {
 			const {names, offset} = position;
-			await this.#read(files, node, position);
+			await this.#read(files, node, position, isProof);
 			hasAdvanced ||= position.names !== names || position.offset !== offset;
 			if (this.#options.onlyOnce(node)) this.#done.add(node);
 		}
@@ -152,17 +145,29 @@ export class JournalFollower {
 		}
 	}
 
-	async #read(files: JournalFiles, node: NodeUuid, position: Position): Promise<void> {
+	async #read(files: JournalFiles, node: NodeUuid, position: Position, isProof: boolean): Promise<void> {
 		for (;;) {
 			const [name, next] = position.names;
 			if (name === undefined) return;
-			position.offset = await readSegment(
-				files,
-				`${getJournalDirectory(node)}/${name}`,
-				position.offset,
-				entries => this.#options.onEntries(node, entries),
-			);
-			// Only the last segment grows. Trailing bytes in an earlier segment are a torn write.
+			const path = `${getJournalDirectory(node)}/${name}`;
+			const chunk = (await files.readAt(path, position.offset, CHUNK_BYTES)) ?? Buffer.alloc(0);
+			const {payloads, used, rest} = readFrames(chunk);
+			if (used > 0) {
+				this.#options.onEntries(node, payloads.map(decodeEntry));
+				position.offset += used;
+				continue;
+			}
+			const skipped = measureDamage(chunk);
+			// A short frame is either an append in progress or has a damaged length, so a proof must assume damage.
+			const mayGrow = rest === 'short' && skipped === 0 && next === undefined && !isProof;
+			const damage = `${name} ${position.offset} ${skipped || chunk.length}`;
+			if (rest !== 'end' && !mayGrow && damage !== position.damage) {
+				position.damage = damage;
+				this.#options.onDamage?.(node);
+			}
+			position.offset += skipped;
+			if (skipped > 0) continue;
+			// Only the last segment grows.
 			if (next === undefined) return;
 			position.names = position.names.slice(1);
 			position.offset = 0;

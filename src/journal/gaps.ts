@@ -11,6 +11,11 @@ export class GapDetector {
 	/** The current run of hekafsd, by node. */
 	readonly #runs = new Map<NodeUuid, number>();
 
+	/** Returns the time of a node's last record, in ms since the epoch by that node's clock; 0 if there is none. */
+	getLastTimeMs(node: NodeUuid): number {
+		return this.#last.get(node)?.timeMs ?? 0;
+	}
+
 	/**
 	 * Checks a node's next entries for a gap.
 	 * @returns The time of the last record before the gap, in ms since the epoch by that node's clock; undefined if

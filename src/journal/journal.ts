@@ -94,6 +94,10 @@ export class Journal {
 			files: () => (node.switching.isDeferred ? undefined : this.#files()),
 			onlyOnce: each => each === node.self,
 			onEntries: (from, entries) => this.#read(from, entries),
+			onDamage: from => {
+				if (this.#follower.isCaughtUp && from !== node.self)
+					options.onMissing?.(this.#gaps.getLastTimeMs(from));
+			},
 		});
 	}
 
@@ -198,7 +202,7 @@ export class Journal {
 	}
 
 	/**
-	 * Like `catchUp`, but proves that every record written before this call has been delivered.
+	 * Like `catchUp`, but proves that every record written before this call has been delivered or reported missing.
 	 * @throws As `JournalFollower.readToEnd`.
 	 */
 	async readToEnd(): Promise<void> {

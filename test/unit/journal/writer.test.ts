@@ -245,6 +245,31 @@ test('follower: reads each appended entry once, including entries from a new nod
 	t.true([...files.files.keys()].every(path => path.startsWith(getJournalDirectory(NODE))));
 });
 
+test('follower: reports damage to any byte of a frame, and reads the records after it', async t => {
+	const frameBytes = 8 + encodeRecord(makeJournalRecord(2)).length;
+	for (let at = 1; at <= frameBytes; at++) {
+		const files = new MemoryJournal();
+		const {writer, push} = createWriter(files);
+		const read: Array<number | 'damage'> = [];
+		const follower = new JournalFollower({
+			files: () => files,
+			onlyOnce: () => false,
+			onEntries: (_, entries) => read.push(...countersIn(entries)),
+			onDamage: () => read.push('damage'),
+		});
+		push(makeJournalRecord(1), makeJournalRecord(2));
+		await writer.flush();
+		const segment = [...files.files.values()][0]!;
+		segment[segment.length - at]! ^= 0x80;
+		await follower.readToEnd();
+		await follower.readToEnd();
+		push(makeJournalRecord(3));
+		await writer.flush();
+		await follower.tick();
+		t.deepEqual(read, [1, 'damage', 3], `byte ${at} from the end`);
+	}
+});
+
 test('follower: reads the journals after a write, and periodically without one', async t => {
 	const files = new MemoryJournal();
 	const {writer, push} = createWriter(files);
