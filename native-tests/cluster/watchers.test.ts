@@ -111,3 +111,33 @@ nativeTest([...LAB, 'gluster'], 'hekafsd opens nothing below its own mount point
 	await opens.waitForOutput(new RegExp(`^${pid} ${ROOT}/last$`, 'm'));
 	t.notRegex(opens.output(), new RegExp(`^${cluster.daemon(h1).pid} `, 'm'));
 });
+
+nativeTest(
+	[...LAB, 'gluster', 'inotify'],
+	'watchers get events from a directory that another node has renamed',
+	async t => {
+		await using cluster = await Cluster.startServing(2, 1);
+		const [h1, h2] = [cluster.host(1), cluster.host(2)];
+		await h1.shell(`mkdir -p ${D}/sub; mkfifo /run/go`);
+		await using writer = await h1.spawn([
+			'sh',
+			'-c',
+			`cd ${D}/sub; exec 3>open; echo ready; read x </run/go; echo 1 >&3; echo 2 >t; mv t new; rm new`,
+		]);
+		await writer.waitForOutput(/ready/);
+		await h2.shell(`mv ${D} ${ROOT}/e; mkdir ${D}`);
+		await using watcher = await h2.spawn(['inotifywait', '-m', '-q', '--format', '%e %f', `${ROOT}/e/sub`]);
+		const inotify = new InotifyEvents(() => watcher.output(), ROOT);
+		await waitFor(async () => isReplayRunning(h2), {what: 'the inotify replay process runs'});
+		await h1.shell('echo >/run/go');
+		await t.notThrowsAsync(
+			inotify.waitForEvents(['MODIFY open', 'CREATE t', 'CLOSE_WRITE t', 'MOVED_TO new', 'DELETE new']),
+		);
+
+		// Now the watcher's node has the outdated path.
+		await h1.shell(`cd ${ROOT}; mv e f; echo 3 >f/sub/next`);
+		await inotify.waitForEvents(['CLOSE_WRITE next']);
+		await h1.shell(`echo 4 >${ROOT}/f/sub/last`);
+		await inotify.waitForEvents(['CLOSE_WRITE last']);
+	},
+);

@@ -16,6 +16,7 @@ import {
 import {computeInterval, repeat, type RepeatSchedule} from '../util/repeat.ts';
 import {type ReplayEvent, recordToEvents, getEventPaths, coalesceEvents} from './events.ts';
 import {FeedbackLoopFilter} from './loop-filter.ts';
+import {applyMove, RenamedDirectories} from './renamed-directories.ts';
 import {ReplayProcess} from './child.ts';
 import {scanWatches, NO_WATCHES, type WatchSet} from './watch-list.ts';
 
@@ -159,6 +160,9 @@ interface PendingEvent {
 export class InotifyReplay {
 	readonly #options: InotifyReplayOptions;
 	readonly #loopFilter: FeedbackLoopFilter;
+	readonly #renamed = new RenamedDirectories();
+	/** Remote records that the next tick converts into events. */
+	readonly #received: Array<{readonly record: JournalRecord; readonly sinceMs: number}> = [];
 	#pending: PendingEvent[] = [];
 	/** By path, oldest first: when a file was created or truncated, until its write is recorded. */
 	readonly #unclosed = new Map<BytePath, number>();
@@ -195,7 +199,10 @@ export class InotifyReplay {
 	start(missingSinceMs?: number, previousExited?: Promise<void>): void {
 		this.#missingSinceMs = missingSinceMs;
 		this.#stopLoop = repeat(
-			() => (this.isWatched || this.#pending.length > 0 ? WATCHED_SCHEDULE : UNWATCHED_SCHEDULE),
+			() =>
+				this.isWatched || this.#pending.length + this.#received.length > 0
+					? WATCHED_SCHEDULE
+					: UNWATCHED_SCHEDULE,
 			async () => {
 				await previousExited;
 				await this.#tick();
@@ -215,15 +222,33 @@ export class InotifyReplay {
 	addRemoteRecords(records: readonly JournalRecord[]): void {
 		if (this.#stopLoop === undefined) return;
 		const sinceMs = performance.now();
-		for (const event of records.flatMap(recordToEvents)) {
+		for (const record of records) this.#received.push({record, sinceMs});
+	}
+
+	async #queueReceived(): Promise<void> {
+		let files = this.isWatched ? this.#options.files() : undefined;
+		for (const {record, sinceMs} of this.#received.splice(0)) {
+			const relocated = files && (await this.#renamed.relocate(record, files).catch(() => undefined));
+			// If the mount fails, the recorded paths are the best that is known.
+			if (relocated === undefined) files = undefined;
+			this.#renamed.track(relocated ?? record);
+			this.#queueEvents(relocated ?? record, sinceMs);
+		}
+	}
+
+	#queueEvents(record: JournalRecord, sinceMs: number): void {
+		for (const event of recordToEvents(record)) {
 			if (event.kind !== 'attributes') this.#unclosed.delete(event.path);
 			if (event.kind === 'closed') this.#unclosed.set(event.path, sinceMs);
 			else this.#pending.push({event, sinceMs});
 		}
 	}
 
-	/** Passes local changes to the feedback loop filter. */
+	/** Passes local changes to the feedback loop filter, and follows local renames of directories. */
 	addLocalRecords(records: readonly JournalRecord[]): void {
+		const overlay = this.#options.overlay();
+		const renames = records.filter(record => this.#renamed.track(record));
+		if (renames.length > 0 && overlay !== undefined) this.#locateWatches(overlay);
 		void this.#loopFilter.recordLocalWrites(records, performance.now());
 	}
 
@@ -239,6 +264,7 @@ export class InotifyReplay {
 		const overlay = this.#options.overlay();
 		if (overlay === undefined) return;
 		const isFollowing = this.isWatched && (await this.#options.pollJournals());
+		await this.#queueReceived();
 		const nowMs = performance.now();
 		this.#lastUsedMs = nowMs - overlay.idleForMs;
 		if (this.#isScanDue(nowMs)) await this.#scanWatches(overlay);
@@ -271,12 +297,7 @@ export class InotifyReplay {
 		// Events are replayed on this mount only, so watchers of another mount of the same files get none.
 		const mountId = findMount(mountpoint)?.id ?? -1;
 		this.#watches = await scanWatches({device, mountId});
-		this.#paths = new Map(
-			[...this.#watches.nodeids].flatMap(nodeid => {
-				const path = overlay.getPath(nodeid);
-				return path === null ? [] : [[toBytePath(path), nodeid]];
-			}),
-		);
+		this.#locateWatches(overlay);
 		const nowMs = performance.now();
 		this.#scanDurationMs = nowMs - this.#lastScanMs;
 		if (this.isWatched) {
@@ -288,6 +309,15 @@ export class InotifyReplay {
 			this.#process = undefined;
 			await replayProcess?.stop();
 		}
+	}
+
+	#locateWatches(overlay: ReplayOverlay): void {
+		this.#paths = new Map(
+			[...this.#watches.nodeids].flatMap(nodeid => {
+				const path = overlay.getPath(nodeid);
+				return path === null ? [] : [[toBytePath(path), nodeid]];
+			}),
+		);
 	}
 
 	/** Returns the replay process, starting it if necessary; undefined after `stop` or during the restart delay. */
@@ -348,7 +378,7 @@ export class InotifyReplay {
 		let deferred: PendingEvent[] = [];
 		for (const pending of this.#pending) {
 			const {event, sinceMs} = pending;
-			if (this.#hasWatcher(event)) {
+			if (this.#moveWatches(event) || this.#hasWatcher(event)) {
 				ready.push(event);
 				if ('isDirectory' in event && event.isDirectory)
 					this.#newDirectories.set(getEventPaths(event).at(-1)!, nowMs);
@@ -371,6 +401,20 @@ export class InotifyReplay {
 				if (this.#newDirectories.has(path)) return true;
 			return false;
 		});
+	}
+
+	/**
+	 * Adds the new paths of the watches in a renamed directory, for the events that follow.
+	 * @returns Whether there are any. The rename must then be replayed, which updates the overlay's paths.
+	 */
+	#moveWatches(event: ReplayEvent): boolean {
+		if (event.kind !== 'move' || !event.isDirectory) return false;
+		const moved = [...this.#paths].filter(([path]) => applyMove(path, event) !== path);
+		this.#paths = new Map([
+			...this.#paths,
+			...moved.map(([path, nodeid]) => [applyMove(path, event), nodeid] as const),
+		]);
+		return moved.length > 0;
 	}
 
 	#hasWatcher(event: ReplayEvent): boolean {
