@@ -72,7 +72,7 @@ const HOMES = {
 	'fast-xml-parser': ['discovery/peer-status.ts'],
 	koffi: ['posix/libc.ts'],
 	leven: ['settings/config-sources.ts'],
-	'lru-cache': ['backing', 'mirror', 'discovery', 'http'],
+	'lru-cache': ['backing', 'mirror', 'discovery', 'http', 'plugins'],
 	msgpackr: ['history', 'journal'],
 	'p-limit': ['backup', 'heal', 'history', 'journal', 'keys', 'mirror', 'plugins', 'repair', 'scrub', 'seed'],
 	'prom-client': ['http/metrics.ts'],

@@ -1,11 +1,13 @@
-/** Hooks on two GlusterFS nodes: each change runs them on both, and a node that missed changes runs them once. */
+/** Hooks on GlusterFS nodes: missed changes, symbolic links, wrong clocks and rejected replacements. */
 import {setTimeout as delay} from 'node:timers/promises';
 import {Cluster, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
+import {repositoryPath, wrongClockSourcePath} from '../support/programs.ts';
+import {sharedCluster} from '../support/shared-cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-const NEEDS = [...LAB, 'gluster'] as const;
+const NEEDS = [...LAB, 'gluster', 'gcc', 'attr'] as const;
 
 /** Logs the changed paths and the content that it reads. */
 const HOOK = `#!/bin/sh
@@ -13,9 +15,9 @@ const HOOK = `#!/bin/sh
 { tr '\\0' ' '; cat "$HEKAFS_ROOT"/haproxy/*.cfg | tr '\\n' '+'; echo; } >> /run/hook-runs
 `;
 
-const install = async (host: Host): Promise<void> => {
+const install = async (host: Host, hook = HOOK): Promise<void> => {
 	await host.shell('mkdir -p /etc/hekafs.d/hooks.d');
-	await host.writeFile('/etc/hekafs.d/hooks.d/haproxy', HOOK);
+	await host.writeFile('/etc/hekafs.d/hooks.d/haproxy', hook);
 	await host.shell('chmod 755 /etc/hekafs.d /etc/hekafs.d/hooks.d /etc/hekafs.d/hooks.d/haproxy');
 };
 
@@ -37,7 +39,7 @@ nativeTest(NEEDS, 'a change runs the hook on both nodes, and once on a node that
 	await using cluster = await Cluster.startServing(2);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	const both = [h1, h2];
-	await Promise.all(both.map(install));
+	await Promise.all(both.map(async host => install(host)));
 	await h1.shell(`mkdir ${ROOT}/haproxy`);
 	for (const [i, writer] of [h1, h2].entries()) {
 		const startMs = performance.now();
@@ -82,3 +84,135 @@ nativeTest(NEEDS, 'a change runs the hook on both nodes, and once on a node that
 	t.log('runs on h1', JSON.stringify(await readRuns(h1)), 'on h2', JSON.stringify(await readRuns(h2)));
 	t.is((await readRuns(h2)).length, 4, 'the hook runs once, even after the replicas are healed');
 });
+
+/** Installs a hook without a delay, which logs the output of a command as one line. */
+const installProbe = async (host: Host, patterns: string, command: string): Promise<void> =>
+	install(
+		host,
+		`#!/bin/sh\n# hekafs-paths: ${patterns}\n# hekafs-delay: 0\ncd ${ROOT}; echo $(${command}) >>/run/hook-runs\n`,
+	);
+
+const waitForLastRun = async (host: Host, line: string): Promise<void> => {
+	await waitFor(async () => (await readRuns(host)).at(-1) === line, {
+		what: `the hook on ${host.name} logs ${line}`,
+	});
+};
+
+const WRONG_CLOCK = '/run/wrong-clock.so';
+const getCluster = sharedCluster(3, 3, {
+	hostEnv: {h3: {LD_PRELOAD: WRONG_CLOCK}},
+	async beforeStart(host) {
+		if (host.name === 'h3')
+			await host.run([
+				'gcc',
+				'-shared',
+				'-fPIC',
+				'-DOFFSET_S=-3600',
+				'-o',
+				WRONG_CLOCK,
+				wrongClockSourcePath,
+			]);
+	},
+});
+
+nativeTest(NEEDS, 'a hook runs for changes behind symbolic links', async t => {
+	const cluster = await getCluster(t);
+	const [h1, h2] = [cluster.host(1), cluster.host(2)];
+	await h1.shell(`cd ${ROOT}; mkdir -p available enabled app/v1 app/v2 map/..1 map/..2
+	echo s1 >available/s; ln -s ${ROOT}/available/s enabled/s; ln -s loop enabled/loop; ln -s .. enabled/up
+	for i in 1 2; do echo a$i >app/v$i/a.json; echo m$i >map/..$i/m.json; done
+	ln -s v1 app/current; ln -s ..1 map/..data; ln -s ..data/m.json map/m.json`);
+	const patterns = 'enabled/* app/current/*.json map/*.json';
+	await installProbe(h2, patterns, `cat ${patterns}`);
+	for (const [change, line] of [
+		['true', 's1 a1 m1'],
+		['echo s2 >available/s', 's2 a1 m1'],
+		['echo b >app/v1/b.json', 's2 a1 b m1'],
+		['ln -sfn v2 app/current', 's2 a2 m1'],
+		['ln -s ..2 map/..new; mv -T map/..new map/..data', 's2 a2 m2'],
+		['rm available/s', 'a2 m2'],
+		['echo s3 >available/s', 's3 a2 m2'],
+	] as const) {
+		await h1.shell(`cd ${ROOT}; ${change}`);
+		await t.notThrowsAsync(waitForLastRun(h2, line));
+	}
+});
+
+nativeTest(NEEDS, 'a hook runs for changes by a node whose clock is behind', async t => {
+	const cluster = await getCluster(t);
+	const [h1, h3] = [cluster.host(1), cluster.host(3)];
+	const copy = (text: string): string =>
+		`echo ${text} >/run/f; chmod 644 /run/f; touch -d @1 /run/f; cp -p /run/f ${ROOT}/f`;
+	await h1.shell(copy('old'));
+	// The delay hides the intermediate states of cp.
+	await install(
+		h1,
+		`#!/bin/sh\n# hekafs-paths: f\ncd ${ROOT}; echo $(cat f; stat -c '%a %u' f) >>/run/hook-runs\n`,
+	);
+	for (const [change, line] of [
+		['true', 'old 644 0'],
+		[copy('new'), 'new 644 0'],
+		[`chmod 600 ${ROOT}/f`, 'new 600 0'],
+		[`chown 7 ${ROOT}/f`, 'new 600 7'],
+	] as const) {
+		await h3.shell(change);
+		await t.notThrowsAsync(waitForLastRun(h1, line));
+	}
+});
+
+/** Commands that remove `a.json` and then write invalid content to a new file. */
+const DEPLOYMENTS = [
+	'git --git-dir /run/new/.git checkout -f',
+	'install /run/new/a.json .',
+	'install --backup /run/new/a.json .',
+	'tar -xf /run/new.tar',
+	'cp /run/new/a.json /run; mv /run/a.json .',
+	'cp --remove-destination /run/new/a.json .',
+	// A slow download leaves the new file empty for longer than hooks take to start.
+	'{ head -c 512 /run/new.tar; sleep 4; tail -c +513 /run/new.tar; } | tar -x -b 1',
+];
+
+nativeTest(
+	NEEDS,
+	'a rejected replacement restores the removed file on all nodes before hooks run',
+	async t => {
+		const cluster = await getCluster(t);
+		const [h1, h2] = [cluster.host(1), cluster.host(2)];
+		await h1.shell(`mkdir /run/new ${ROOT}/d; cd /run/new; echo { >a.json; tar -cf ../new.tar a.json
+	git init -q; git add .; git -c user.name=a -c user.email=a@example.org commit -qm a
+	cd ${ROOT}/d; echo 1 >a.json; chown 12:34 a.json; chmod 640 a.json; setfattr -n user.a -v b a.json; touch -d @99 a.json`);
+		for (const host of [h1, h2]) {
+			await host.shell(`install -D -m 644 -t /etc/hekafs.d ${repositoryPath}/examples/hekafs.d/syntax.mjs`);
+			await waitFor(async () => (await host.hfs(['plugins'])).stdout.includes('syntax.mjs'), {
+				what: 'the validator is loaded',
+			});
+			await installProbe(host, 'd/*.json', 'echo read; cat d/a.json; stat -c %i d/a.json');
+		}
+		const waitForHooks = async (): Promise<void> => {
+			const ino = (await h1.shell(`stat -c %i ${ROOT}/d/a.json`)).trim();
+			for (const host of [h1, h2]) await waitForLastRun(host, `read 1 ${ino}`);
+		};
+		const deploy = async (command: string): Promise<void> => {
+			const describe = `cd ${ROOT}/d; cat a.json; stat -c '%u:%g %a %Y' a.json; getfattr --only-values -n user.a a.json`;
+			const {stdout, stderr} = await h1.exec(['sh', '-c', `cd ${ROOT}/d; ${command}; ${describe}`]);
+			t.is(stdout, '1\n12:34 640 99\nb', command);
+			t.is(await h2.shell(describe), stdout, command);
+			// git ignores the result of close(2).
+			if (!command.startsWith('git')) t.regex(stderr, /Operation canceled/);
+		};
+		await waitForHooks();
+		for (const command of DEPLOYMENTS) {
+			await deploy(command);
+			await waitForHooks();
+		}
+		for (const host of [h1, h2])
+			t.deepEqual(
+				(await readRuns(host)).filter(line => /^read(?! 1 )/.test(line)),
+				[],
+			);
+		const log = (await h2.hfs(['log', '--path', 'd/a.json'])).stdout;
+		t.regex(log, /git.* rejected by syntax\.mjs\n(.*\n)?.*hekafsd.* create d\/a\.json/);
+		await cluster.host(3).powerOff();
+		await deploy(DEPLOYMENTS[1]!);
+	},
+);

@@ -420,3 +420,76 @@ nativeTest(NEEDS, 'hfs_config plugins reports non-executable plugins until their
 		hooks: [{name: 'reload'}],
 	});
 });
+
+const REMOVE = 'A = M + "/a.json"; os.unlink(A)';
+const CREATE = 'fd = os.open(A, os.O_RDWR | os.O_CREAT | os.O_EXCL)';
+
+nativeTest(
+	NEEDS,
+	'a removed file is restored by whichever call reports the rejection of its replacement',
+	async t => {
+		await using daemon = new LocalDaemon();
+		await startWithValidator(daemon);
+		await daemon.shell('cd "$1"; echo { >bad; ln -s a.json link.json');
+		const onThread =
+			'import threading; A = M + "/a.json"; h = threading.Thread(target=os.unlink, args=[A]); h.start(); h.join()';
+		for (const code of [
+			`${REMOVE}; ${CREATE}; put(fd, "{"); os.close(fd)`,
+			`${REMOVE}; ${CREATE}; put(fd, "{"); os.fsync(fd)`,
+			`${REMOVE}; os.rename(M + "/bad", A)`,
+			`${REMOVE}; os.link(M + "/bad", A)`,
+			`${REMOVE}; os.mknod(A)`,
+			`${onThread}; ${CREATE}; put(fd, "{"); os.close(fd)`,
+		])
+			t.is(
+				await runPython(daemon, `try: ${code}\nfinally: print(open(A).read(), end="")`),
+				`${OLD}ECANCELED`,
+				code,
+			);
+		t.is((await daemon.shell('cd "$1"; install bad link.json; readlink link.json')).stdout, 'a.json\n');
+		await daemon.shell('install /dev/null "$1"/a.json');
+		await waitFor(async () => (await read(daemon, 'a.json')) === OLD, {
+			what: 'an empty replacement is undone',
+		});
+	},
+);
+
+nativeTest(
+	NEEDS,
+	'a restoration grants no access, and undoes neither a later write nor a plain removal',
+	async t => {
+		await using daemon = new LocalDaemon();
+		await startWithValidator(daemon);
+		await daemon.shell('cd "$1"; chmod 777 .; chmod 4600 a.json');
+		const keepDescriptors = [
+			`os.chdir(M); M = "."; os.setgid(1234); os.setuid(1234); ${REMOVE}; ${CREATE}; reader = os.open(A, os.O_RDONLY)`,
+			'try: put(fd, "{"); os.close(os.dup(fd))',
+			'except OSError: print(os.read(reader, 99))',
+			'os.fchmod(fd, 0o666); put(fd, "}"); os.close(fd)',
+		];
+		t.is(await runPython(daemon, keepDescriptors.join('\n')), "b''\nECANCELED");
+		await checkUnchanged(t, daemon, 'descriptors of the rejected file');
+		t.is((await daemon.shell('stat -c "%u %a" "$1"/a.json')).stdout, '0 600\n');
+
+		const child = 'import subprocess; subprocess.run(["printf", "1"], stdout=fd, stderr=subprocess.DEVNULL)';
+		t.is(
+			await runPython(daemon, `${REMOVE}; ${CREATE}; put(fd, "["); ${child}; put(fd, "]"); os.close(fd)`),
+			'ok',
+		);
+		t.is(readBacking(daemon, 'a.json'), '[1]', 'a child process that closes incomplete content ends nothing');
+
+		const other = (text: string): string => `open("${daemon.backing}/a.json", "w").write("${text}")`;
+		await runPython(daemon, `${REMOVE}; ${CREATE}; put(fd, "{"); ${other('2')}; os.close(fd)`);
+		t.is(readBacking(daemon, 'a.json'), '2');
+		await runPython(
+			daemon,
+			`${REMOVE}; open(M + "/bad", "w").write("{"); ${other('3')}; os.rename(M + "/bad", A)`,
+		);
+		t.is(readBacking(daemon, 'a.json'), '3');
+
+		t.is(
+			(await daemon.shell('cd "$1"; rm a.json; mv bad a.json; ls; cp bad a.json; cat a.json')).stdout,
+			'bad\n',
+		);
+	},
+);

@@ -3,6 +3,7 @@
  * Paths are relative to one descriptor of the root, so a lost mount never exposes the directory underneath. Failures
  * are thrown as Node system errors.
  */
+import {createHash} from 'node:crypto';
 import {randomBytes} from 'node:crypto';
 import {type BigIntStats} from 'node:fs';
 import * as fs from 'node:fs/promises';
@@ -78,7 +79,11 @@ export interface BackingDirent {
 	/** 16 hexadecimal digits. */
 	readonly ino: string;
 	readonly isDirectory: boolean;
-	/** Changes whenever the content or attributes change. For a directory, changes to its entries do not count. */
+	/** Type and permission bits. */
+	readonly mode: number;
+	/** In bytes. */
+	readonly size: number;
+	/** Changes whenever the attributes change. For a directory, changes to its entries do not count. */
 	readonly stamp: string;
 	/** The ctime, in ms since the epoch. */
 	readonly changedMs: number;
@@ -377,14 +382,47 @@ export class BackingDirectory {
 			const entries: BackingDirent[] = [];
 			for (const [i, name] of remaining.entries()) {
 				if (i > 0 && performance.now() >= endMs) return {entries, next: name};
-				const state = await this.#statEntry(fd, name);
-				if (state === null) continue;
-				const isDirectory = (state.mode & S_IFMT) === S_IFDIR;
-				const stamp = makeChangeStamp(this.#attributes, state);
-				entries.push({name, ino: state.ino, isDirectory, stamp, changedMs: readCtimeMs(this.#attributes)});
+				const entry = await this.#describeEntry(fd, name);
+				if (entry !== null) entries.push(entry);
 			}
 			return {entries, next: undefined};
 		});
+	}
+
+	/** Returns one entry, as `entriesFrom` does; null if it does not exist. */
+	async entryAt(path: Uint8Array): Promise<BackingDirent | null> {
+		return this.#beneath(getParentPath(path), DIRECTORY, async fd =>
+			this.#describeEntry(fd, splitPath(path).at(-1) ?? DOT),
+		);
+	}
+
+	/**
+	 * Returns the target of a symbolic link, one character per byte; null if it does not exist. Follows no links.
+	 * @throws EINVAL if the file is not a link.
+	 */
+	async readlink(path: Uint8Array): Promise<string | null> {
+		return this.#beneath(getParentPath(path), DIRECTORY, async fd =>
+			orNull(fs.readlink(procFdPath(fd, Buffer.from(splitPath(path).at(-1) ?? DOT)), 'latin1')),
+		);
+	}
+
+	/**
+	 * Returns a file's SHA-256 in base64; null if it does not exist. Follows no symbolic links.
+	 * @throws As `read`.
+	 */
+	async digest(path: Uint8Array, maxBytes: number): Promise<string | null> {
+		const content = await this.#beneath(path, READING, async fd =>
+			readToEnd(fd, maxBytes, Buffer.from(path).toString()),
+		);
+		return content && createHash('sha256').update(content).digest('base64');
+	}
+
+	async #describeEntry(directory: number, name: Uint8Array): Promise<BackingDirent | null> {
+		const state = await this.#statEntry(directory, name);
+		if (state === null) return null;
+		const {ino, mode, size} = state;
+		const [stamp, changedMs] = [makeChangeStamp(this.#attributes, state), readCtimeMs(this.#attributes)];
+		return {name, ino, mode, size, isDirectory: (mode & S_IFMT) === S_IFDIR, stamp, changedMs};
 	}
 
 	/** Stats a name in an open directory. Leaves the raw `struct statx` in `#attributes`. */

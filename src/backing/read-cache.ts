@@ -2,8 +2,8 @@
 import {type StatxSummary, STATX, S_IFDIR, S_IFMT} from '../posix/statx.ts';
 
 /**
- * Returns a string that changes with every change to a file, because it includes the ctime, which users cannot set. A
- * directory's stamp omits the ctime, which changes with every entry.
+ * Returns a string that changes with a file's attributes. The ctime alone is not enough, because a node whose clock is
+ * behind leaves it unchanged (GLUSTER.md G31). A directory's stamp omits the times, which change with every entry.
  * @param attributes A `struct statx`.
  */
 export const makeChangeStamp = (
@@ -19,6 +19,9 @@ export const makeChangeStamp = (
 				size,
 				mtimeSec,
 				mtimeNsec,
+				mode,
+				uid,
+				gid,
 			]
 	).join(' ');
 

@@ -145,11 +145,7 @@ export const FINDING_CATALOGUE = {
 		'hekafsd or its brick cannot listen, so other nodes cannot reach it',
 	),
 	'brick-unreachable': entry('ports', 'problem', 'new writes are not replicated to that server'),
-	'clock-differs': entry(
-		'clocks',
-		'problem',
-		'file times and the log are wrong, and hooks may miss changes made on a node whose clock is wrong',
-	),
+	'clock-differs': entry('clocks', 'problem', 'file times and the log are wrong'),
 	'glusterfs-differs': entry(
 		'versions',
 		'warning',

@@ -3,21 +3,25 @@
  * plugin folder is polled.
  */
 import {join} from 'node:path';
-import {listEntries} from '../backing/backing.ts';
 import {describeError} from '../errors.ts';
+import {type BytePath, getParentPath, toBytePath} from '../util/byte-path.ts';
 import {compileGlobs} from '../util/globs.ts';
 import {generationsDirectory} from '../heal/gluster-ports.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {type GenerationMount} from '../heal/ports.ts';
 import {type JournalRecord} from '../journal/format.ts';
+import {escapePath} from '../journal/log.ts';
 import {type PluginsReport} from '../membership/report.ts';
 import {type ValidationRequest, type Validation} from '../overlay/validation/validator-client.ts';
 import {type Overlay} from '../overlay/overlay.ts';
+import {type Errno, errnoName} from '../posix/errno.ts';
 import {readFileOrEmpty} from '../posix/process-status.ts';
 import {computeInterval, repeat, type RepeatSchedule} from '../util/repeat.ts';
-import {scanStamps} from './hook-schedule.ts';
+import {ReplacementDetector, scanTree} from './hook-scan.ts';
+import {HookTreeReader} from './hook-tree.ts';
 import {HookStateStore, Hooks, HOOKS_FOLDER} from './hooks.ts';
 import {recordRejectedWrite, type RejectedWrite} from './rejection-record.ts';
+import {RemovedFiles} from './removed-files.ts';
 import {
 	type DryRunResult,
 	type FailurePolicy,
@@ -30,8 +34,6 @@ import {
 const HOOK_LOOP_SCHEDULE: RepeatSchedule = {intervalMs: 100, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
 /** Interval of the periodic scan, which finds changes that are in no journal. */
 const TREE_SCAN_SCHEDULE: RepeatSchedule = {intervalMs: 2000, maxDutyCycle: 1 / 50, maxIntervalMs: 30_000};
-/** Deadline for listing one directory, or one part of a large directory. */
-const LIST_TIMEOUT_MS = 10_000;
 
 interface DaemonHooksOptions {
 	/** Path of the plugin folder. */
@@ -45,13 +47,19 @@ interface DaemonHooksOptions {
 	readonly log: (text: string) => void;
 }
 
-/** These operations can move a directory, and so affect paths that the record does not name. */
-const RENAME_OPERATIONS = new Set<JournalRecord['operation']>(['rename', 'exchange']);
+/** These operations can move or link a directory, and so affect paths that the record does not name. */
+const SUBTREE_OPERATIONS = new Set<JournalRecord['operation']>(['rename', 'exchange', 'symlink']);
 
 /** Scans the tree for changes and passes the result to the hooks. */
 class DaemonHooks {
 	readonly #options: DaemonHooksOptions;
 	readonly #hooks: Hooks;
+	readonly #reader = new HookTreeReader();
+	readonly #replacements = new ReplacementDetector();
+	/** `HookTreeScan.linked` of the last scan. */
+	#linked: ReadonlySet<BytePath> = new Set();
+	/** Whether a validator applies to a path. */
+	isValidated: (path: string) => boolean = () => false;
 	#stopTimer: (() => void) | undefined;
 	#matches: (path: string) => boolean = () => false;
 	/** Whether a journal record has arrived that may affect a hook. */
@@ -100,12 +108,14 @@ class DaemonHooks {
 
 	/** Schedules a scan if a record, from any node, may affect a hook. */
 	onRecords(records: readonly JournalRecord[]): void {
+		for (const {operation, inodes} of records)
+			if (operation === 'write' && this.#reader.invalidate(inodes?.[0] ?? '')) this.#needsScan = true;
 		if (this.all.length === 0 || this.#needsScan) return;
 		this.#needsScan = records.some(
 			({errno, operation, path, to}) =>
 				errno === 0 &&
 				(path === null ||
-					RENAME_OPERATIONS.has(operation) ||
+					SUBTREE_OPERATIONS.has(operation) ||
 					this.#matchesAnyHook(path) ||
 					(to !== null && this.#matchesAnyHook(to))),
 		);
@@ -124,7 +134,12 @@ class DaemonHooks {
 	}
 
 	#matchesAnyHook(path: Uint8Array): boolean {
-		return this.#matches(Buffer.from(path).toString());
+		const name = toBytePath(path);
+		return (
+			this.#matches(Buffer.from(path).toString()) ||
+			this.#linked.has(name) ||
+			this.#linked.has(getParentPath(name))
+		);
 	}
 
 	/** Whether the write gate is open for this mount. Any other mount may show stale files (invariant P1). */
@@ -141,7 +156,7 @@ class DaemonHooks {
 	}
 
 	async #tick(): Promise<void> {
-		const {node, log} = this.#options;
+		const {node, log, mountpoint} = this.#options;
 		const mount = node.current;
 		const backing = mount?.backingFor('plugins');
 		const nowMs = performance.now();
@@ -151,11 +166,16 @@ class DaemonHooks {
 		// listed.
 		this.#needsScan = false;
 		try {
-			const limit = {timeoutMs: LIST_TIMEOUT_MS};
-			const stamps = await scanStamps(this.#hooks.patterns, async path => listEntries(backing, path, limit));
+			const {stamps, files, linked} = await scanTree(
+				this.#hooks.patterns,
+				this.#reader.bind(backing, mountpoint),
+			);
 			// Discard the scan if the mount was abandoned in the meantime.
-			if (this.#isMountVerified(mount) && this.#stopTimer !== undefined)
-				this.#hooks.recordScan(stamps, performance.now());
+			if (this.#isMountVerified(mount) && this.#stopTimer !== undefined) {
+				this.#linked = linked;
+				const replaced = this.#replacements.update(files, this.isValidated, performance.now());
+				this.#hooks.recordScan(stamps, performance.now(), replaced);
+			}
 			this.#setProblem(undefined);
 		} catch (error) {
 			// The control loop detects a lost mount on its own.
@@ -186,6 +206,7 @@ interface PluginsOptions extends DaemonHooksOptions {
 
 /** The daemon's validators and hooks. */
 export class Plugins implements Validation {
+	readonly removedFiles = new RemovedFiles();
 	readonly #options: PluginsOptions;
 	readonly #validators: Validators;
 	readonly #hooks: DaemonHooks;
@@ -332,6 +353,16 @@ export class Plugins implements Validation {
 		if (write !== undefined) this.#recordInJournal(write);
 	}
 
+	/** Logs the attempt to restore a file whose replacement was rejected. */
+	restored(path: Uint8Array, result: 0 | Errno): void {
+		const subject = `${escapePath(path)} after its replacement was rejected`;
+		this.#options.log(
+			result === 0
+				? `restored ${subject}`
+				: `cannot restore ${subject}: ${errnoName(result)}; see hfs_config history`,
+		);
+	}
+
 	/** Validates content for `hfs_config validate`; see `Validators.dryRun`. */
 	async dryRun(path: string, content: Uint8Array): Promise<readonly DryRunResult[]> {
 		await this.#loaded;
@@ -356,5 +387,6 @@ export class Plugins implements Validation {
 
 	#publishPatterns(): void {
 		this.#options.overlay()?.validate(this.patterns);
+		this.#hooks.isValidated = compileGlobs(this.patterns);
 	}
 }

@@ -2,53 +2,14 @@
  * Decides when a hook runs. Changes within the hook's delay are batched into one run, changes during a run go to the
  * next run, and failed runs are retried. Performs no I/O of its own.
  */
-import {type BytePath, joinPath, pathToBytes, toBytePath} from '../util/byte-path.ts';
-import {compileGlobs, deriveDirectoryPatterns} from '../util/globs.ts';
+import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {scalePolicyDelay} from '../util/timing-profile.ts';
 
 /** Maps a path (relative to the root) to a stamp that changes whenever the file does. */
 export type FileStamps = ReadonlyMap<BytePath, string>;
 
-interface StampedName {
-	readonly name: Uint8Array;
-	readonly isDirectory: boolean;
-	readonly stamp: string;
-}
-
-/** Lists a directory. Returns null if it does not exist, and rejects if it cannot be read. */
-export type ListDirectory = (path: Uint8Array) => Promise<readonly StampedName[] | null>;
-
-/** Patterns that match more files than this are assumed to be a mistake. */
-const SCAN_MAX_FILES = 65_536;
-/** The directory of internal metadata, in the root. */
-const METADATA_DIRECTORY = '.hekafs';
-
 /** Decodes a path as UTF-8, the form that patterns are matched against. */
-const decodePath = (path: BytePath): string => pathToBytes(path).toString();
-
-/**
- * Collects the stamps of all files that match the patterns.
- * @throws If a directory cannot be read, since its files must not count as deleted, or if more than 65,536 files
- *   match.
- */
-export const scanStamps = async (patterns: readonly string[], list: ListDirectory): Promise<FileStamps> => {
-	const matches = compileGlobs(patterns);
-	const mayContainMatches = compileGlobs(deriveDirectoryPatterns(patterns));
-	const stamps = new Map<BytePath, string>();
-	const scanDirectory = async (directory: BytePath): Promise<void> => {
-		for (const {name, isDirectory, stamp} of (await list(pathToBytes(directory))) ?? []) {
-			const path = joinPath(directory, toBytePath(name));
-			if (path === METADATA_DIRECTORY) continue;
-			const text = decodePath(path);
-			if (matches(text)) stamps.set(path, stamp);
-			if (stamps.size > SCAN_MAX_FILES)
-				throw new Error(`the patterns match more than ${SCAN_MAX_FILES} files`);
-			if (isDirectory && mayContainMatches(text)) await scanDirectory(path);
-		}
-	};
-	await scanDirectory('');
-	return stamps;
-};
+export const decodePath = (path: BytePath): string => pathToBytes(path).toString();
 
 /** Returns the paths that were added, removed or changed between two scans. */
 export const diffStamps = (before: FileStamps, now: FileStamps): readonly BytePath[] => [

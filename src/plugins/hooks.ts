@@ -16,7 +16,8 @@ import {
 	checkFolderPermissions,
 	scanPluginFolder,
 } from './folder.ts';
-import {filterStamps, HookSchedule, type HookState, type FileStamps} from './hook-schedule.ts';
+import {REPLACEMENT_WAIT_MS} from './hook-scan.ts';
+import {decodePath, filterStamps, HookSchedule, type HookState, type FileStamps} from './hook-schedule.ts';
 import {sanitizeOutput} from './runners.ts';
 import {verifyBeforeStart} from './trusted-path.ts';
 
@@ -201,6 +202,8 @@ class Hook {
 	#matches: (path: string) => boolean;
 	#run: HookRun | undefined;
 	readonly #saveLock = pLimit(1);
+	/** Since when a run that is due has waited for replacements. */
+	#deferredSinceMs: number | undefined;
 	#stopped = false;
 	#succeeded = 0;
 	#failed = 0;
@@ -258,8 +261,13 @@ class Hook {
 		return this.#schedule.isDue(nowMs);
 	}
 
-	/** Starts a run if one is due. Call it right after `recordScan`. */
-	startIfDue(nowMs: number): void {
+	/** Starts a run if one is due and none of the hook's files is being replaced. Call it right after `recordScan`. */
+	startIfDue(replaced: readonly BytePath[], nowMs: number): void {
+		if (this.isDue(nowMs) && replaced.some(path => this.#matches(decodePath(path)))) {
+			this.#deferredSinceMs ??= nowMs;
+			if (nowMs - this.#deferredSinceMs < REPLACEMENT_WAIT_MS) return;
+		}
+		this.#deferredSinceMs = undefined;
 		const paths = this.#schedule.beginRun(nowMs);
 		if (paths !== undefined) void this.#execute(paths);
 	}
@@ -406,11 +414,14 @@ export class Hooks {
 		return this.all.some(hook => hook.isDue(nowMs));
 	}
 
-	/** Passes a scan of the tree to all hooks and starts those that are due. */
-	recordScan(stamps: FileStamps, nowMs: number): void {
+	/**
+	 * Passes a scan of the tree to all hooks and starts those that are due.
+	 * @param replaced From `ReplacementDetector.update`.
+	 */
+	recordScan(stamps: FileStamps, nowMs: number, replaced: readonly BytePath[] = []): void {
 		for (const hook of this.#hooks.values()) {
 			hook.recordScan(stamps, nowMs);
-			hook.startIfDue(nowMs);
+			hook.startIfDue(replaced, nowMs);
 		}
 	}
 

@@ -56,15 +56,3 @@ export const compileGlobs = (patterns: readonly string[]): ((path: string) => bo
 	const expression = new RegExp(`^(?:${patterns.map(patternToRegex).join('|')})$`, 'su');
 	return path => expression.test(path);
 };
-
-/** Derives patterns for the directories that can contain a match, at any depth. */
-export const deriveDirectoryPatterns = (patterns: readonly string[]): readonly string[] => [
-	...new Set(
-		patterns.flatMap(pattern => {
-			const parts = pattern.split('/');
-			const globstarIndex = parts.indexOf('**');
-			const depth = globstarIndex === -1 ? parts.length - 1 : globstarIndex + 1;
-			return parts.slice(0, depth).map((_, i) => parts.slice(0, i + 1).join('/'));
-		}),
-	),
-];

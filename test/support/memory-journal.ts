@@ -80,6 +80,8 @@ export class MemoryJournal implements JournalFiles {
 				ino: this.states_.get(`${start}${name}`)?.ino ?? '',
 				isDirectory,
 				stamp: '',
+				mode: 0,
+				size: 0,
 				changedMs: this.changedMs.get(`${start}${name}`) ?? 0,
 			})),
 		);

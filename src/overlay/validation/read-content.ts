@@ -2,11 +2,14 @@
 import {entryPath} from '../../backing/beneath.ts';
 import {Errno, isErrno} from '../../posix/errno.ts';
 import {close, O, openat, pread} from '../../posix/files.ts';
-import {cstring} from '../../posix/libc.ts';
-import {STATX, STATX_SIZE} from '../../posix/statx.ts';
+import {cstring, EMPTY_PATH} from '../../posix/libc.ts';
+import {readlinkat} from '../../posix/names.ts';
+import {decodeStatx, STATX, STATX_SIZE} from '../../posix/statx.ts';
+import {readUserXattrs, type Xattr} from '../../posix/xattr.ts';
+import {type Dentry} from '../tables/inode-layout.ts';
 import {type HandleReopener} from '../reopen-handles.ts';
 import {type Guard} from '../guard.ts';
-import {S_IFDIR, S_IFMT, S_IFREG} from '../tables/identity.ts';
+import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type InodeResolver, statDescriptor} from '../inode-resolver.ts';
 import {reopen, procFdPath, readNames} from '../../posix/blocking.ts';
 import {CONTENT_MAX_BYTES} from '../tables/staged-file.ts';
@@ -57,6 +60,33 @@ const reopenAndRead = (fd: number, fresh = false): Buffer | Errno => {
 	return content;
 };
 
+/** All that is needed to create a regular file or a symbolic link again. */
+export interface FileCopy {
+	/** For a link, its target. */
+	readonly content: Buffer;
+	/** Type and permission bits. */
+	readonly mode: number;
+	readonly uid: number;
+	readonly gid: number;
+	readonly mtime: {readonly sec: bigint; readonly nsec: number};
+	readonly xattrs: readonly Xattr[];
+}
+
+const copyDescriptor = (fd: number): FileCopy | Errno => {
+	const statx = Buffer.alloc(STATX_SIZE);
+	const result = statDescriptor(fd, statx);
+	if (isErrno(result)) return result;
+	const {mode, uid, gid, size, mtimeSec, mtimeNsec} = decodeStatx(statx);
+	const attributes = {mode, uid, gid, mtime: {sec: BigInt(mtimeSec), nsec: mtimeNsec}};
+	if ((mode & S_IFMT) === S_IFLNK) {
+		const content = Buffer.alloc(size);
+		const length = readlinkat(fd, EMPTY_PATH, content);
+		return isErrno(length) ? length : {...attributes, content, xattrs: []};
+	}
+	const content = (mode & S_IFMT) === S_IFREG ? reopenAndRead(fd) : Errno.EINVAL;
+	return isErrno(content) ? content : {...attributes, content, xattrs: readUserXattrs(fd)};
+};
+
 /**
  * Reads file content from the mount, never from the mirror. Methods return -EFBIG for a file that is too large to
  * validate.
@@ -91,6 +121,20 @@ export class ContentReader {
 	readInode(nodeid: number): Buffer | Errno {
 		return this.#guard.readForChange(generation =>
 			this.#resolver.withFile(nodeid, generation, reopenAndRead),
+		);
+	}
+
+	/** Copies the regular file or symbolic link at a name. Returns -EINVAL for any other type, and for damaged content. */
+	copyFile({parent, name}: Dentry): FileCopy | Errno {
+		return this.#guard.readForChange(generation =>
+			this.#resolver.inDirectory(parent, generation, directory => {
+				const fd = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
+				if (isErrno(fd)) return this.#resolver.confirmEnoent(fd, directory, name) || fd;
+				const copy = copyDescriptor(fd);
+				close(fd);
+				// Retrying an unreadable file would use up the deadline of its removal.
+				return copy === Errno.EIO ? Errno.EINVAL : copy;
+			}),
 		);
 	}
 

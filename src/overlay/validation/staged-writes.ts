@@ -11,6 +11,7 @@ import {type HandleTable} from '../tables/handle-table.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
 import {type InodeTable, resolvePath, type InodeLocation} from '../tables/inode-table.ts';
 import {type ContentReader} from './read-content.ts';
+import {EMPTY_SETATTR, Replacements} from './replacements.ts';
 import {type StagedFile} from '../tables/staged-file.ts';
 import {type StagingTable} from '../tables/staging-table.ts';
 
@@ -28,10 +29,12 @@ export interface StagedWritesParts {
 
 /** Manages staged content from the first write through validation to commit or discard. */
 export class StagedWrites {
+	readonly replacements: Replacements;
 	readonly #parts: StagedWritesParts;
 
 	constructor(parts: StagedWritesParts) {
 		this.#parts = parts;
+		this.replacements = new Replacements(parts);
 	}
 
 	/** Whether any files are validated. */
@@ -121,7 +124,7 @@ export class StagedWrites {
 		return staging.withSlotLock(fh, () => {
 			const staged = staging.get(fh);
 			if (staged?.dirty !== true) return 0;
-			if (staged.refused) return Errno.ECANCELED;
+			if (staged.refused || this.isDiscarded(nodeid)) return Errno.ECANCELED;
 			if (staged.skipInterrupted()) return Errno.EIO;
 			const validated = this.#validate(staged, nodeid, fh);
 			if (validated < 0 || (mayWriteMore && staged.isTruncateOnly)) return validated;
@@ -137,6 +140,26 @@ export class StagedWrites {
 	}
 
 	/**
+	 * Call before a rejection is reported. If the caller has removed a file to create this one, the rejection is final
+	 * and the removed file is restored. A file without any write is left to `end`, because the caller may only have
+	 * closed a duplicate descriptor.
+	 */
+	rollBack(caller: Caller, nodeid: number, fh: number): void {
+		const {staging, validator, inodes} = this.#parts;
+		this.#withDirectoryLock(nodeid, () => {
+			const staged = staging.get(fh);
+			if (staged?.created !== true || staged.isTruncateOnly || this.#findOthers(nodeid, fh).length > 0)
+				return;
+			const previous = this.replacements.take(inodes.getDentry(nodeid), caller, nodeid);
+			if (previous === undefined) return;
+			const removed = this.#removeEmpty(caller, nodeid);
+			if (removed === undefined) return;
+			validator.dropped(fh, undefined);
+			this.replacements.restore(removed, previous);
+		});
+	}
+
+	/**
 	 * Call on RELEASE. Commits what remains and discards rejected content, along with the file if it was created for
 	 * that content.
 	 */
@@ -145,25 +168,31 @@ export class StagedWrites {
 		this.commit(caller, nodeid, fh);
 		this.#withDirectoryLock(nodeid, () => {
 			const staged = staging.get(fh);
-			if (staged?.dirty === true)
-				validator.dropped(fh, staged.created ? this.#discard(caller, nodeid, fh) : undefined);
+			if (staged?.dirty === true && staged.created) this.#discard(caller, nodeid, fh);
+			else if (staged?.dirty === true) validator.dropped(fh, undefined);
 			staging.stop(fh);
 		});
 	}
 
 	/**
-	 * Removes a file that was created for rejected content, unless other handles have the file open for writing. Their
-	 * writes are staged, so the file stays empty until they close. The last one removes it if its content is rejected
-	 * too.
-	 * @returns See `#removeEmpty`.
+	 * Removes a file that was created for rejected content and restores its predecessor, unless other handles have the
+	 * file open for writing. Their writes are staged, so the file stays empty until they close. The last one removes it
+	 * if its content is rejected too.
 	 */
-	#discard(caller: Caller, nodeid: number, fh: number): Dentry | undefined {
-		const {staging, handles} = this.#parts;
-		const others = handles
-			.findWriters(nodeid)
-			.flatMap(each => (each === fh ? [] : (staging.get(each) ?? [])));
+	#discard(caller: Caller, nodeid: number, fh: number): void {
+		const others = this.#findOthers(nodeid, fh);
 		for (const other of others) other.inherit();
-		return others.length > 0 ? undefined : this.#removeEmpty(caller, nodeid);
+		const removed = others.length > 0 ? undefined : this.#removeEmpty(caller, nodeid);
+		this.#parts.validator.dropped(fh, removed);
+		if (others.length > 0) return;
+		const previous = this.replacements.take(removed, undefined, nodeid);
+		if (removed !== undefined && previous !== undefined) this.replacements.restore(removed, previous);
+	}
+
+	/** Returns the staged writes of the file's other handles. */
+	#findOthers(nodeid: number, fh: number): readonly StagedFile[] {
+		const {staging, handles} = this.#parts;
+		return handles.findWriters(nodeid).flatMap(each => (each === fh ? [] : (staging.get(each) ?? [])));
 	}
 
 	/** Runs `section` while no other thread removes or replaces the file or opens it for writing. */
@@ -296,14 +325,3 @@ export class StagedWrites {
 		return ops.unlink(caller, dentry.parent, dentry.name) === 0 ? dentry : undefined;
 	}
 }
-
-const EMPTY_SETATTR = {
-	fh: undefined,
-	mode: undefined,
-	uid: undefined,
-	gid: undefined,
-	size: undefined,
-	atime: undefined,
-	mtime: undefined,
-	killSuidgid: false,
-} as const;

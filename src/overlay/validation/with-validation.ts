@@ -119,6 +119,41 @@ const nameHandlers = (
 	};
 };
 
+/** Copies a validated file before it loses its name, and restores it if RENAME, LINK or MKNOD is then rejected. */
+const replacementHandlers = (
+	ops: FilesystemOps,
+	{stagedWrites, guard}: ValidationParts,
+): Partial<FilesystemOps> => {
+	const {replacements} = stagedWrites;
+	const remove = (caller: Caller, parent: number, name: Buffer, run: () => 0 | Errno): 0 | Errno =>
+		stagedWrites.getValidatedPath({nodeid: parent, name}) === undefined || guard.memoryOnly || guard.refusing
+			? run()
+			: replacements.copyAndRemove(caller, {parent, name}, run);
+	const restoreIfRejected = <T>(caller: Caller, parent: number, name: Buffer, result: T): T => {
+		const previous = result === Errno.ECANCELED ? replacements.take({parent, name}, caller) : undefined;
+		if (previous !== undefined) replacements.restore({parent, name}, previous);
+		return result;
+	};
+	return {
+		unlink: (caller, parent, name) => remove(caller, parent, name, () => ops.unlink(caller, parent, name)),
+		rename(caller, parent, name, newParent, newName, flags) {
+			const run = (): 0 | Errno => ops.rename(caller, parent, name, newParent, newName, flags);
+			// With --backup, programs add a suffix to the old file's name instead of removing the file.
+			const isBackup = parent === newParent && newName.indexOf(name) === 0;
+			return restoreIfRejected(
+				caller,
+				newParent,
+				newName,
+				isBackup ? remove(caller, parent, name, run) : run(),
+			);
+		},
+		link: (caller, nodeid, parent, name) =>
+			restoreIfRejected(caller, parent, name, ops.link(caller, nodeid, parent, name)),
+		mknod: (caller, parent, name, ...rest) =>
+			restoreIfRejected(caller, parent, name, ops.mknod(caller, parent, name, ...rest)),
+	};
+};
+
 /** Dependencies of `withValidation`. */
 export interface ValidationParts {
 	readonly staging: StagingTable;
@@ -181,6 +216,8 @@ const openHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<Files
 			const created = !existed || (isUnknown && result.entry.statx.readBigUInt64LE(STATX.size) === 0n);
 			const empty = created || (flags & O.TRUNC) !== 0;
 			const started = startStaging(caller, result.entry.nodeid, fh, {created, empty});
+			if (started === 0 && created)
+				stagedWrites.replacements.begin(caller, {parent, name}, result.entry.nodeid);
 			if (started === 0) return {entry: result.entry, open: {fh, openFlags: FOPEN.DIRECT_IO}};
 			staging.stop(fh);
 			ops.undo({nodeid: result.entry.nodeid, fh});
@@ -240,10 +277,12 @@ const closeHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<File
 			const committed = stagedWrites.commit(caller, nodeid, fh, true);
 			// Flush even if the commit failed, because it releases locks.
 			const result = ops.flush(caller, nodeid, fh, owner);
+			if (committed === Errno.ECANCELED) stagedWrites.rollBack(caller, nodeid, fh);
 			return isErrno(committed) ? committed : result;
 		},
 		fsync(caller, nodeid, fh, dataOnly) {
 			const committed = stagedWrites.commit(caller, nodeid, fh);
+			if (committed === Errno.ECANCELED) stagedWrites.rollBack(caller, nodeid, fh);
 			return isErrno(committed) ? committed : ops.fsync(caller, nodeid, fh, dataOnly);
 		},
 		release(caller, nodeid, fh, flockOwner) {
@@ -358,5 +397,5 @@ export const withValidation = (ops: FilesystemOps, parts: ValidationParts): File
 	...dataHandlers(ops, parts),
 	...closeHandlers(ops, parts),
 	...attributeHandlers(ops, parts),
-	...nameHandlers(ops, parts),
+	...replacementHandlers({...ops, ...nameHandlers(ops, parts)}, parts),
 });

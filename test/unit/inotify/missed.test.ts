@@ -12,6 +12,8 @@ const entry = (name: string, changedMs: number, isDirectory = false): BackingDir
 	ino: `ino of ${name}`,
 	isDirectory,
 	stamp: '',
+	mode: 0,
+	size: 0,
 	changedMs,
 });
 const filesWith = (entries: readonly BackingDirent[] | null) => ({

@@ -88,6 +88,8 @@ test('delivers missed events once despite a transient and a permanent listing er
 				ino: '',
 				isDirectory: name === '',
 				stamp: '',
+				mode: 0,
+				size: 0,
 				changedMs: name === '' ? 0 : Date.now(),
 			})),
 		);

@@ -142,7 +142,8 @@ class SingleFileBacking {
 	}
 
 	#reply(message: ValidationMessage): void {
-		if ('replyBuffer' in message)
+		if (message.kind === 'take-removed') sendValidationReply(message.replyBuffer, false);
+		else if ('replyBuffer' in message)
 			sendValidationReply(message.replyBuffer, message.kind !== 'check' || this.#accepts(message.request));
 	}
 

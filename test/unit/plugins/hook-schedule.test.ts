@@ -1,12 +1,23 @@
 /** The hook schedule on a simulated clock (delays, batching, retries), and the scan of matching files. */
 import test from 'ava';
-import {assumeBytePath, type BytePath} from '../../../src/util/byte-path.ts';
-import {deriveDirectoryPatterns} from '../../../src/util/globs.ts';
+import {
+	assumeBytePath,
+	type BytePath,
+	getBaseName,
+	getParentPath,
+	joinPath,
+	pathToBytes,
+} from '../../../src/util/byte-path.ts';
+import {
+	type HookTree,
+	ReplacementDetector,
+	scanTree,
+	type HookTreeEntry,
+} from '../../../src/plugins/hook-scan.ts';
+import {S_IFDIR, S_IFLNK, S_IFREG} from '../../../src/posix/statx.ts';
 import {
 	diffStamps,
 	HookSchedule,
-	type ListDirectory,
-	scanStamps,
 	hookBackoffMs,
 	type FileStamps,
 	MAX_HOOK_ATTEMPTS,
@@ -166,22 +177,39 @@ test('converges on the final tree without overlapping runs, for random event ord
 	}
 });
 
-/** Fakes a directory listing. An entry is a directory if its path is a key of `directories`. */
-const tree =
-	(directories: Readonly<Record<string, readonly string[]>>, listed: string[] = []): ListDirectory =>
-	async path => {
-		const directory = Buffer.from(path).toString('latin1');
-		listed.push(directory);
-		const names = directories[directory];
-		if (names === undefined) return Promise.resolve(null);
-		return Promise.resolve(
-			names.map(name => ({
-				name: Buffer.from(name, 'latin1'),
-				isDirectory: (directory === '' ? name : `${directory}/${name}`) in directories,
-				stamp: `stamp of ${name}`,
-			})),
-		);
+/** Fakes a tree. An entry is a directory or a symbolic link if its path is a key of `directories` or `links`. */
+const tree = (
+	directories: Readonly<Record<string, readonly string[]>>,
+	listed: string[] = [],
+	links: Readonly<Record<string, string>> = {},
+): HookTree => {
+	const describe = (path: BytePath): HookTreeEntry => ({
+		name: pathToBytes(getBaseName(path)),
+		ino: path,
+		size: 1,
+		mode: path in directories ? S_IFDIR : path in links ? S_IFLNK : S_IFREG,
+		stamp: `stamp of ${getBaseName(path)}`,
+	});
+	return {
+		mountpoint: '/etc/hekafs',
+		async list(path) {
+			listed.push(path);
+			return Promise.resolve(
+				directories[path]?.map(name => describe(joinPath(path, assumeBytePath(name)))) ?? null,
+			);
+		},
+		lookUp: async path =>
+			Promise.resolve(
+				path === '' || directories[getParentPath(path)]?.includes(getBaseName(path)) === true
+					? describe(path)
+					: null,
+			),
+		summarize: async ({path}) => Promise.resolve(links[path] ?? null),
 	};
+};
+
+const scanStamps = async (...args: Parameters<typeof scanTree>): Promise<FileStamps> =>
+	(await scanTree(...args)).stamps;
 
 const TREE = {
 	'': ['.hekafs', 'haproxy', 'other', 'tenants', 'top.cfg'],
@@ -226,8 +254,10 @@ test('scan distinguishes names that are not valid UTF-8', async t => {
 
 test('scan treats a missing directory as empty and fails on an unreadable one', async t => {
 	t.is((await scanStamps(['gone/*'], tree({'': ['gone']}))).size, 0);
-	const broken: ListDirectory = async path =>
-		path.length === 0 ? tree(TREE)(path) : Promise.reject(new Error('ENOTCONN'));
+	const broken: HookTree = {
+		...tree(TREE),
+		list: async path => (path === '' ? tree(TREE).list(path) : Promise.reject(new Error('ENOTCONN'))),
+	};
 	await t.throwsAsync(scanStamps(['haproxy/*'], broken), {message: 'ENOTCONN'});
 });
 
@@ -250,7 +280,56 @@ test('diff reports changed, added and removed files', t => {
 	t.deepEqual([...diffStamps(before, now)].toSorted(), ['changed', 'gone', 'new']);
 });
 
-test('derives the directory patterns from file patterns', t => {
-	t.deepEqual(deriveDirectoryPatterns(['a/*/c', 'top']), ['a', 'a/*']);
-	t.deepEqual(deriveDirectoryPatterns(['**/x/y', 'a/**', 'a/b/**/c']), ['**', 'a', 'a/**', 'a/b', 'a/b/**']);
+test('scan resolves links as the kernel does, but only within the filesystem', async t => {
+	for (const [target, expected] of [
+		['../top.cfg', 'top.cfg'],
+		['/etc//hekafs/./top.cfg', 'top.cfg'],
+		['../../../../etc/hekafs/top.cfg', 'top.cfg'],
+		['deep/../a.cfg', 'haproxy/a.cfg'],
+		['..', ''],
+		['../..'],
+		['/top.cfg'],
+		['/etc/hekafs2/top.cfg'],
+		['../.hekafs/x.cfg'],
+		['../top.cfg/x'],
+		['missing'],
+		['link'],
+	] as const) {
+		const links = {'other/link': target, 'other/deep': '../haproxy/deep'};
+		const scan = await scanTree(['other/link'], tree({...TREE, other: ['link', 'deep']}, [], links));
+		t.is<unknown, unknown>(scan.files.get(assumeBytePath('other/link'))?.path, expected, target);
+		t.is(scan.stamps.size, 1);
+	}
+});
+
+test('scan enters each link of a directory loop once', async t => {
+	const names = Array.from({length: 30}, (_, i) => `l${i}`);
+	const looped = tree({'': [...names, 'a.cfg']}, [], Object.fromEntries(names.map(name => [name, '.'])));
+	t.is((await scanStamps(['**/*.cfg'], looped)).size, names.length + 1);
+	t.true((await scanStamps(['**/*.cfg', 'l7/l7/*.cfg'], looped)).has(assumeBytePath('l7/l7/a.cfg')));
+});
+
+test('hooks wait briefly for a missing validated file, and longer for an empty replacement', t => {
+	const path = assumeBytePath('a');
+	for (const isValidated of [true, false]) {
+		const detector = new ReplacementDetector();
+		for (const [nowMs, ino, size, waits] of [
+			[0, 'a', 1, false],
+			[1, undefined, 0, true],
+			[2, 'b', 0, true],
+			[20_000, 'b', 0, true],
+			[20_001, undefined, 0, true],
+			[20_002, 'c', 1, false],
+			[30_000, undefined, 0, true],
+			[33_000, undefined, 0, false],
+			[40_000, 'd', 1, false],
+			[50_000, 'e', 0, true],
+			[80_000, 'e', 0, false],
+		] as const) {
+			const found =
+				ino === undefined ? [] : [{path, name: pathToBytes(path), ino, size, mode: S_IFREG, stamp: ''}];
+			const replaced = detector.update(new Map(found.map(file => [path, file])), () => isValidated, nowMs);
+			t.is(replaced.length > 0, waits && isValidated, String(nowMs));
+		}
+	}
 });
