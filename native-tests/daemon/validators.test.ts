@@ -95,12 +95,12 @@ const WRITE_METHODS: readonly (readonly [string, string])[] = [
 
 nativeTest(
 	NEEDS,
-	'rejected content fails with EINVAL and leaves the old content, whichever system call writes it',
+	'rejected content fails with ECANCELED and leaves the old content, whichever system call writes it',
 	async t => {
 		await using daemon = new LocalDaemon();
 		await startWithValidator(daemon);
 		for (const [what, code] of WRITE_METHODS) {
-			t.is(await runPython(daemon, `TEXT = '{"new":'\n${code}`), 'EINVAL', what);
+			t.is(await runPython(daemon, `TEXT = '{"new":'\n${code}`), 'ECANCELED', what);
 			await checkUnchanged(t, daemon, what);
 		}
 		for (const name of ['new.json', 'tmp.json', 'linked.json', 'node.json'])
@@ -242,7 +242,7 @@ nativeTest(
 			t.is(await read(daemon, 'a.json'), '[\n1\n]\n');
 			t.is(await read(daemon, 'b.json'), '[\n]\n');
 			t.is(await read(daemon, 'c.json'), '[\n]\n');
-			t.regex(readFileSync(errors, 'utf8'), /write error: Invalid argument/);
+			t.regex(readFileSync(errors, 'utf8'), /write error: Operation canceled/);
 			// A rejection is withdrawn if the file is valid in the end.
 			await waitFor(async () => (await read(daemon, '.hekafs/rejected')) === before, {
 				what: 'no rejection remains',
@@ -267,8 +267,8 @@ nativeTest(NEEDS, 'invalid content in a shared mapping fails msync, or is discar
 	await using daemon = new LocalDaemon();
 	await startWithValidator(daemon);
 	const map = 'fd = os.open(M + "/a.json", os.O_RDWR); m = mmap.mmap(fd, 10); m[0:1] = b"!"\n';
-	t.is(await runPython(daemon, `${map}m.flush()`), 'EINVAL');
-	t.is(await runPython(daemon, `${map}os.close(fd)`), 'EINVAL');
+	t.is(await runPython(daemon, `${map}m.flush()`), 'ECANCELED');
+	t.is(await runPython(daemon, `${map}os.close(fd)`), 'ECANCELED');
 	t.is(
 		await runPython(
 			daemon,
@@ -294,7 +294,7 @@ nativeTest(NEEDS, 'an open file is validated once it is renamed to a matching na
 			daemon,
 			'fd = os.open(M + "/plain", os.O_WRONLY | os.O_CREAT); put(fd, "[1]"); os.rename(M + "/plain", M + "/a.json"); put(fd, "broken"); os.close(fd)',
 		),
-		'EINVAL',
+		'ECANCELED',
 	);
 	t.is(readBacking(daemon, 'a.json'), '[1]');
 });
@@ -354,8 +354,8 @@ nativeTest(
 		);
 		t.is(rejections.length, 2);
 		t.like(rejections, [
-			{path: 'a.json', uid: 1234, command: 'sh', result: 'EINVAL', validator: 'json.mjs'},
-			{path: 'b.json', uid: 0, command: 'ln', result: 'EINVAL', validator: 'json.mjs'},
+			{path: 'a.json', uid: 1234, command: 'sh', result: 'ECANCELED', validator: 'json.mjs'},
+			{path: 'b.json', uid: 0, command: 'ln', result: 'ECANCELED', validator: 'json.mjs'},
 		]);
 		t.regex((await daemon.hfs('log')).stdout, /1234.*a\.json.*rejected by json\.mjs/);
 		t.regex(await read(daemon, '.hekafs/rejected'), /invalid: SECRET/);
@@ -420,3 +420,76 @@ nativeTest(NEEDS, 'hfs_config plugins reports non-executable plugins until their
 		hooks: [{name: 'reload'}],
 	});
 });
+
+const REMOVE = 'A = M + "/a.json"; os.unlink(A)';
+const CREATE = 'fd = os.open(A, os.O_RDWR | os.O_CREAT | os.O_EXCL)';
+
+nativeTest(
+	NEEDS,
+	'a removed file is restored by whichever call reports the rejection of its replacement',
+	async t => {
+		await using daemon = new LocalDaemon();
+		await startWithValidator(daemon);
+		await daemon.shell('cd "$1"; echo { >bad; ln -s a.json link.json');
+		const onThread =
+			'import threading; A = M + "/a.json"; h = threading.Thread(target=os.unlink, args=[A]); h.start(); h.join()';
+		for (const code of [
+			`${REMOVE}; ${CREATE}; put(fd, "{"); os.close(fd)`,
+			`${REMOVE}; ${CREATE}; put(fd, "{"); os.fsync(fd)`,
+			`${REMOVE}; os.rename(M + "/bad", A)`,
+			`${REMOVE}; os.link(M + "/bad", A)`,
+			`${REMOVE}; os.mknod(A)`,
+			`${onThread}; ${CREATE}; put(fd, "{"); os.close(fd)`,
+		])
+			t.is(
+				await runPython(daemon, `try: ${code}\nfinally: print(open(A).read(), end="")`),
+				`${OLD}ECANCELED`,
+				code,
+			);
+		t.is((await daemon.shell('cd "$1"; install bad link.json; readlink link.json')).stdout, 'a.json\n');
+		await daemon.shell('install /dev/null "$1"/a.json');
+		await waitFor(async () => (await read(daemon, 'a.json')) === OLD, {
+			what: 'an empty replacement is undone',
+		});
+	},
+);
+
+nativeTest(
+	NEEDS,
+	'a restoration grants no access, and undoes neither a later write nor a plain removal',
+	async t => {
+		await using daemon = new LocalDaemon();
+		await startWithValidator(daemon);
+		await daemon.shell('cd "$1"; chmod 777 .; chmod 4600 a.json');
+		const keepDescriptors = [
+			`os.chdir(M); M = "."; os.setgid(1234); os.setuid(1234); ${REMOVE}; ${CREATE}; reader = os.open(A, os.O_RDONLY)`,
+			'try: put(fd, "{"); os.close(os.dup(fd))',
+			'except OSError: print(os.read(reader, 99))',
+			'os.fchmod(fd, 0o666); put(fd, "}"); os.close(fd)',
+		];
+		t.is(await runPython(daemon, keepDescriptors.join('\n')), "b''\nECANCELED");
+		await checkUnchanged(t, daemon, 'descriptors of the rejected file');
+		t.is((await daemon.shell('stat -c "%u %a" "$1"/a.json')).stdout, '0 600\n');
+
+		const child = 'import subprocess; subprocess.run(["printf", "1"], stdout=fd, stderr=subprocess.DEVNULL)';
+		t.is(
+			await runPython(daemon, `${REMOVE}; ${CREATE}; put(fd, "["); ${child}; put(fd, "]"); os.close(fd)`),
+			'ok',
+		);
+		t.is(readBacking(daemon, 'a.json'), '[1]', 'a child process that closes incomplete content ends nothing');
+
+		const other = (text: string): string => `open("${daemon.backing}/a.json", "w").write("${text}")`;
+		await runPython(daemon, `${REMOVE}; ${CREATE}; put(fd, "{"); ${other('2')}; os.close(fd)`);
+		t.is(readBacking(daemon, 'a.json'), '2');
+		await runPython(
+			daemon,
+			`${REMOVE}; open(M + "/bad", "w").write("{"); ${other('3')}; os.rename(M + "/bad", A)`,
+		);
+		t.is(readBacking(daemon, 'a.json'), '3');
+
+		t.is(
+			(await daemon.shell('cd "$1"; rm a.json; mv bad a.json; ls; cp bad a.json; cat a.json')).stdout,
+			'bad\n',
+		);
+	},
+);

@@ -142,7 +142,8 @@ class SingleFileBacking {
 	}
 
 	#reply(message: ValidationMessage): void {
-		if ('replyBuffer' in message)
+		if (message.kind === 'take-removed') sendValidationReply(message.replyBuffer, false);
+		else if ('replyBuffer' in message)
 			sendValidationReply(message.replyBuffer, message.kind !== 'check' || this.#accepts(message.request));
 	}
 
@@ -251,7 +252,7 @@ test('the last of several writers removes the file if nothing was accepted', t =
 		[third, undefined],
 	] as const) {
 		files.write(file, 'bad');
-		t.is(files.close(file), Errno.EINVAL);
+		t.is(files.close(file), Errno.ECANCELED);
 		files.release(file);
 		t.is(files.text, expected);
 	}
@@ -309,7 +310,7 @@ test('opens a file that a crashed hekafsd created, and removes it if its content
 	files.backing.create!(caller, ROOT_NODEID, NAME, O.RDONLY, 0o644, 0);
 	files.isResent = true;
 	const file = opened(files.make('bad'));
-	t.is(files.close(file), Errno.EINVAL);
+	t.is(files.close(file), Errno.ECANCELED);
 	files.release(file);
 	t.is(files.content, undefined);
 });
