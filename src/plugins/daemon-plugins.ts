@@ -355,12 +355,11 @@ export class Plugins implements Validation {
 
 	/** Logs the attempt to restore a file whose replacement was rejected. */
 	restored(path: Uint8Array, result: 0 | Errno): void {
-		const subject = `${escapePath(path)} after its replacement was rejected`;
-		this.#options.log(
+		const outcome =
 			result === 0
-				? `restored ${subject}`
-				: `cannot restore ${subject}: ${errnoName(result)}; see hfs_config history`,
-		);
+				? 'restored the previous file'
+				: `cannot restore the previous file: ${errnoName(result)}; see hfs_config history`;
+		this.#options.log(`refused the replacement of ${escapePath(path)}; ${outcome}`);
 	}
 
 	/** Validates content for `hfs_config validate`; see `Validators.dryRun`. */
