@@ -4,6 +4,7 @@ import {EXIT, type ExitCode, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/responses.ts';
 import {runControl} from '../http/control-client.ts';
 import {type ControlResult} from '../http/control.ts';
+import {type ControlBody, type OperationPath} from '../http/control-endpoints.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {summarizeSteps} from './phases.ts';
 import {createProgressDisplay, type Terminal} from './terminal.ts';
@@ -48,10 +49,10 @@ export const healthExitCode = (health: StatusReport['health']): ExitCode => {
  * @param onLine Receives each line of a streamed response.
  * @throws HekafsError from the daemon, or HEKAFS_NOT_RUNNING, HEKAFS_NOT_ROOT or HEKAFS_TIMEOUT if it cannot be reached.
  */
-export const runOperation = async (
+export const runOperation = async <P extends OperationPath>(
 	context: CommandContext,
-	path: string,
-	body: unknown,
+	path: P,
+	body: ControlBody<P>,
 	onLine?: (text: string) => void,
 ): Promise<ControlResult> => {
 	const progress = createProgressDisplay(context.terminal);

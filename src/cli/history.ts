@@ -5,8 +5,8 @@ import {lstatSync, readFileSync, type Stats} from 'node:fs';
 import path from 'node:path';
 import * as z from 'zod';
 import {EXIT, HekafsError} from '../errors.ts';
-import {type VersionRequest} from '../http/control.ts';
 import {toJsonText} from '../http/responses.ts';
+import {type ControlRequest} from '../http/control-endpoints.ts';
 import {escapePath} from '../journal/log.ts';
 import {hasErrorCode} from '../posix/errno.ts';
 import {decodeJson} from '../membership/decode.ts';
@@ -196,7 +196,10 @@ const resolveRelativeVersion = async (
  * Resolves `PATH@HASH-PREFIX`, or `PATH@-N` for the Nth version before the current one, to a path and a hash prefix.
  * @throws HekafsError HEKAFS_USAGE for a malformed spec; HEKAFS_REFUSED if there is no such earlier version.
  */
-export const resolveVersionSpec = async (context: CommandContext, spec: string): Promise<VersionRequest> => {
+export const resolveVersionSpec = async (
+	context: CommandContext,
+	spec: string,
+): Promise<ControlRequest<'/v1/version'>> => {
 	const {path: given, version} = parseVersionSpec(spec);
 	if (!/^-[1-9]\d*$/.test(version)) return {path: given, version};
 	const {mountpoint} = (await fetchStatus(context)).report;

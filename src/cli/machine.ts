@@ -7,7 +7,7 @@ import {EXIT, getErrorCode, HekafsError} from '../errors.ts';
 import {queryControl} from '../http/control-client.ts';
 import {toJsonText} from '../http/responses.ts';
 import {chooseOperatingVersion, withGlusterdStopped, writeGlusterdState} from '../machine/glusterd-state.ts';
-import {poolDescriptionSchema} from '../machine/protocol.ts';
+import {poolDescriptionSchema} from '../http/machine-protocol.ts';
 import {requestIdentityReset} from '../machine/reset-identity.ts';
 import {isAddress} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';

@@ -4,8 +4,8 @@ import {fullPath} from '../backup/scan.ts';
 import {UnpackDirectory} from '../backup/unpack-directory.ts';
 import {HekafsError} from '../errors.ts';
 import {hasType, type InexactCause, type InexactPath} from '../history/past-tree.ts';
-import {type PastTreeRequest} from '../http/control.ts';
 import {type PastTreeLine, type PastTreeSummary} from '../http/history-queries.ts';
+import {type ControlRequest} from '../http/control-endpoints.ts';
 import {displayPath} from '../journal/log.ts';
 import {orThrow} from '../backing/files.ts';
 import {utimensat} from '../posix/attributes.ts';
@@ -157,7 +157,7 @@ export interface PastFiles extends PastTreeSummary, Disposable {
  */
 export const fetchPastFiles = async (
 	context: CommandContext,
-	request: PastTreeRequest,
+	request: ControlRequest<'/v1/past-tree'>,
 ): Promise<PastFiles> => {
 	// Unlike /tmp, /var/tmp is normally on a disk and supports extended attributes.
 	const temporary = new UnpackDirectory(process.env['TMPDIR'] ?? '/var/tmp');

@@ -5,8 +5,9 @@ import path from 'node:path';
 import {applyRestore} from '../backup/apply-restore.ts';
 import {fullPath} from '../backup/scan.ts';
 import {EXIT, type ExitCode, HekafsError} from '../errors.ts';
-import {type PastTreeRequest, VALIDATE_MAX_BYTES} from '../http/control.ts';
+import {VALIDATE_MAX_BYTES} from '../http/control.ts';
 import {toJsonText} from '../http/responses.ts';
+import {type ControlRequest} from '../http/control-endpoints.ts';
 import {displayPath} from '../journal/log.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {type BytePath, pathToBytes} from '../util/byte-path.ts';
@@ -88,7 +89,7 @@ const apply = async (
  */
 export const restorePast = async (
 	context: CommandContext,
-	request: PastTreeRequest,
+	request: ControlRequest<'/v1/past-tree'>,
 	{report, dryRun, inexact: allowsInexact, confirm}: PastRestoreOptions,
 ): Promise<ExitCode> => {
 	const out = (text: string): void => (context.json() ? undefined : context.terminal.out(text));

@@ -2,8 +2,8 @@
 import * as z from 'zod';
 import {EXIT, HekafsError} from '../errors.ts';
 import {runControl} from '../http/control-client.ts';
-import {type HealRequest} from '../http/control.ts';
 import {toJsonText} from '../http/responses.ts';
+import {type ControlRequest} from '../http/control-endpoints.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {describeScrubResult, type ScrubResult, scrubResultSchema} from '../membership/scrub-result.ts';
 import {OVERSIZED_REMEDY} from '../gluster/xattr-budget.ts';
@@ -22,7 +22,7 @@ const lineSchema = z.object({difference: z.string().optional(), result: scrubRes
  */
 export const requestScrub = async (
 	context: CommandContext,
-	request: Partial<HealRequest>,
+	request: Partial<ControlRequest<'/v1/scrub'>>,
 	onDifference: (text: string) => void,
 	{isQuiet = false} = {},
 ): Promise<ScrubResult> => {

@@ -432,7 +432,7 @@ const buildComponents = (
 	const scrubber: Scrubber = new Scrubber({
 		...all,
 		members,
-		post: async (...request) => client.send(...request),
+		client,
 		onRepaired: publishRepair,
 		readHistory: async paths => findLatestVersions(history, paths),
 		settings: config,
@@ -450,7 +450,7 @@ const buildComponents = (
 		quarantine: all.repairs.quarantine,
 		getMirror: () => slot.mirror,
 		getKeyring: () => keys.keyring,
-		post: async (...request) => client.send(...request),
+		client,
 		archiveDirectories: [getRetiredDirectory(config), path.join(config.state, 'recovery')],
 	});
 	const control = new DaemonControl({
@@ -520,8 +520,7 @@ const createRecovery = (config: DaemonConfig, {node, loop, changes, gluster, cli
 		backend: config.backend.kind,
 		observe: async () => changes.observe(),
 		findReachableBricks: gluster.reachable,
-		post: async (...request) => client.send(...request),
-		download: async (...request) => client.download(...request),
+		client,
 		directories: {
 			mirror: getMirrorDirectory(config),
 			bricks: config.brickDir,
@@ -762,14 +761,12 @@ export const startDaemon = async (
 			purger: components.purger,
 			machine: components.machine,
 			withdrawal: components.withdrawal,
-			scrub: async request => components.scrubber.handleRequest(request),
+			scrubber: components.scrubber,
 			recovery: createRecovery(config, components),
 			snapshots: createSnapshots(config, slot),
-			inspect: async request => handleInspectRequest(components.gluster.inspector, node.state, request),
+			bricks: {inspect: async request => handleInspectRequest(gluster.inspector, node.state, request)},
 			seeds: createSeedHandlers(config, node, () => slot.mirror),
-			locks: createLockListing(config, components, slot, async (...request) =>
-				components.client.send(...request),
-			),
+			locks: createLockListing(config, components, slot),
 		});
 		stack.add(async () => started[Symbol.asyncDispose]());
 		return started;

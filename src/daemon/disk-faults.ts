@@ -7,7 +7,6 @@ import {type ControllerState} from '../heal/controller-state.ts';
 import {type GlusterPorts} from '../heal/gluster-ports.ts';
 import {type NodeStateStore} from '../heal/node-state-store.ts';
 import {type PeerClient} from '../http/peer-client.ts';
-import {parseWithdrawalReply, PEER_PATHS} from '../http/peer-requests.ts';
 import {type Mirror} from '../mirror/mirror.ts';
 import {type Overlay} from '../overlay/overlay.ts';
 import {LocalDisks} from '../repair/local-disks.ts';
@@ -33,7 +32,7 @@ export const createDiskFaultHandlers = (
 		node,
 		disk: () => disks.brick,
 		send: async (server, request, timeoutMs) =>
-			parseWithdrawalReply(await client.sendOnce(server, PEER_PATHS.withdrawal, request, timeoutMs)),
+			client.sendOnce(server, '/v1/peer/withdrawal', request, timeoutMs),
 		areServersHealthy: () => loop.isSteady && discovery.clusterView().areServersHealthy === true,
 		isLinkFaulty: async server => {
 			const [name] = discovery.listAddresses(server);

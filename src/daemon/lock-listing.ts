@@ -2,15 +2,9 @@
 import os from 'node:os';
 import {type DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
-import {
-	collectLocks,
-	describeLocks,
-	LOCK_HOLDERS_PATH,
-	type LockListing,
-	type LockOwnerLookup,
-	type NodeLocks,
-	parseLocksRequest,
-} from '../http/lock-holders.ts';
+import {collectLocks, describeLocks, type LockOwnerLookup, type NodeLocks} from '../http/lock-holders.ts';
+import {type PeerClient} from '../http/peer-client.ts';
+import {type Service} from '../http/routes.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Overlay} from '../overlay/overlay.ts';
 import {toRootRelativePath} from '../util/paths.ts';
@@ -43,14 +37,16 @@ const userNames: LockOwnerLookup['userNames'] = async uids => {
 /**
  * Builds the handlers of `/v1/locks` and of its peer request.
  * @param slot Holds the overlay once it is mounted.
- * @param post Sends a JSON body to a path on another node, and resolves with the parsed reply.
  */
 export const createLockListing = (
 	config: DaemonConfig,
-	{node, discovery}: {readonly node: ControllerState; readonly discovery: DiscoveryLoop},
+	{
+		node,
+		discovery,
+		client,
+	}: {readonly node: ControllerState; readonly discovery: DiscoveryLoop; readonly client: PeerClient},
 	slot: {readonly mounted: Overlay | undefined},
-	post: (peer: NodeUuid, path: string, body: object, timeoutMs: number) => Promise<unknown>,
-): LockListing => {
+): Service<'locks'> => {
 	const localLocks = async (path: string): Promise<NodeLocks> =>
 		describeLocks(slot.mounted?.listLocks() ?? [], path, {
 			hostname: os.hostname(),
@@ -58,12 +54,9 @@ export const createLockListing = (
 			userNames,
 		});
 	return {
-		handlePeerRequest: async body => localLocks(parseLocksRequest(body)),
-		async handleControlRequest(body, {line}) {
-			const path = toRootRelativePath(
-				parseLocksRequest(Buffer.from(JSON.stringify(body))),
-				config.mountpoint,
-			);
+		handlePeerRequest: async ({path}) => localLocks(path),
+		async handleControlRequest(request, {line}) {
+			const path = toRootRelativePath(request.path, config.mountpoint);
 			const membersKnown = config.backend.kind !== 'gluster' || discovery.clusterView().members !== undefined;
 			const nodes = new Map<NodeUuid, string>([
 				// The servers are known even while glusterd is down.
@@ -75,7 +68,9 @@ export const createLockListing = (
 				[node.self, os.hostname()],
 			]);
 			const parts = await collectLocks(nodes, async peer =>
-				peer === node.self ? localLocks(path) : post(peer, LOCK_HOLDERS_PATH, {path}, PEER_TIMEOUT_MS),
+				peer === node.self
+					? localLocks(path)
+					: client.send(peer, '/v1/peer/lock-holders', {path}, PEER_TIMEOUT_MS),
 			);
 			for (const part of parts) line(JSON.stringify({...part, membersKnown}));
 			return {text: ''};

@@ -5,7 +5,6 @@ import {type ControllerState} from '../heal/controller-state.ts';
 import {type GlusterPorts} from '../heal/gluster-ports.ts';
 import {handleInspectRequest, type InspectOptions} from '../heal/reconfigure/inspect-bricks.ts';
 import {type PeerClient} from '../http/peer-client.ts';
-import {parseInspectReply, PEER_PATHS} from '../http/peer-requests.ts';
 import {type RouteHandlers} from '../http/routes.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {hasServer} from '../membership/server-set.ts';
@@ -40,7 +39,7 @@ export const createSeedDownload =
 		while (sources.length > 0) {
 			const {uuid, hostname} = sources.splice(Math.floor(Math.random() * sources.length), 1)[0]!.node;
 			try {
-				await client.download(uuid, PEER_PATHS.mirror, request, {file, signal});
+				await client.download(uuid, '/v1/peer/mirror', request, {file, signal});
 				log(`received the mirror from ${hostname}`);
 				return true;
 			} catch (error) {
@@ -67,7 +66,7 @@ export const createBrickReceiver = (
 			listReports().some(
 				({mirror}) => mirror !== null && (mirror.files >= SEED_MIN_FILES || mirror.problem !== null),
 			),
-		download: async (server, request, options) => client.download(server, PEER_PATHS.brick, request, options),
+		download: async (server, request, options) => client.download(server, '/v1/peer/brick', request, options),
 		install: async (copy, set) => gluster.installCopy(copy, set),
 		log,
 	});
@@ -83,7 +82,7 @@ export const createInspectSender =
 	async (server, request) =>
 		server === node.self
 			? handleInspectRequest(inspector, node.state, request)
-			: parseInspectReply(await client.send(server, PEER_PATHS.inspect, request, INSPECT_TIMEOUT_MS));
+			: client.send(server, '/v1/peer/inspect', request, INSPECT_TIMEOUT_MS);
 
 /** Creates the handlers that send this node's mirror and brick. */
 export const createSeedHandlers = (

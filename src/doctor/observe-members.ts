@@ -5,13 +5,12 @@ import {parsePeerStatus, PEER_STATUS_ARGUMENTS} from '../discovery/peer-status.t
 import {getErrorCode, HekafsError} from '../errors.ts';
 import {sendHttpRequest} from '../util/http-exchange.ts';
 import {PeerClient} from '../http/peer-client.ts';
-import {PEER_PATHS} from '../http/peer-requests.ts';
 import {type Credentials} from '../keys/key-store.ts';
 import {isAddress} from '../membership/address.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {parsePeerClaim, type PeerClaim} from '../membership/peer-claim.ts';
-import {parseReachResponse, type PortCheck, type ReachResponse} from '../membership/reach.ts';
+import {type PortCheck, type ReachResponse} from '../membership/reach.ts';
 import {MAX_REPORT_BYTES, type Member, type StatusReport} from '../membership/report.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 import {type MemberObservation, type Observed, type ServiceObservation} from './observations.ts';
@@ -111,15 +110,12 @@ const requestReachability = async (
 	credentials: Credentials,
 	{ownPorts, peerPort}: MemberQuery,
 ): Promise<Observed<ReachResponse>> => {
-	const unseen = (problem: string): Observed<ReachResponse> => ({kind: 'unseen', problem});
 	try {
 		const client = new PeerClient({credentials, listAddresses: () => [address], port: peerPort});
-		const reply = await client.send(uuid, PEER_PATHS.reach, {ports: ownPorts}, REACH_TIMEOUT_MS);
-		const answer = parseReachResponse(reply);
-		if (answer !== undefined) return {kind: 'seen', value: answer};
-		return unseen(`unexpected reply from node ${uuid}: run the same version of HekaFS on all nodes`);
+		const reply = await client.send(uuid, '/v1/peer/reach', {ports: ownPorts}, REACH_TIMEOUT_MS);
+		return {kind: 'seen', value: reply};
 	} catch (error) {
-		return unseen(summarizeError(error));
+		return {kind: 'unseen', problem: summarizeError(error)};
 	}
 };
 

@@ -1,7 +1,7 @@
 /** Observes ports, names, routes and the firewall from this machine, and serves other nodes' reachability requests. */
 import {connect, isIP} from 'node:net';
 import {HekafsError} from '../errors.ts';
-import {type PeerRequests} from '../http/peer-requests.ts';
+import {type Service} from '../http/routes.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {
 	type Firewall,
@@ -248,7 +248,10 @@ const handleReachRequest = async (
 };
 
 /** Adds the `reach` handler to the peer request handlers. */
-export const withReachHandler = (peers: Omit<PeerRequests, 'reach'>, known: KnownMembers): PeerRequests => ({
+export const withReachHandler = (
+	peers: Omit<Service<'peers'>, 'reach'>,
+	known: KnownMembers,
+): Service<'peers'> => ({
 	locks: async (request, context) => peers.locks(request, context),
 	announce: async (request, context) => peers.announce(request, context),
 	switching: async (request, context) => peers.switching(request, context),

@@ -8,6 +8,7 @@ import {type HttpResponse, sendHttpRequest} from '../util/http-exchange.ts';
 import {readFileOrEmpty, readStartTicks} from '../posix/process-status.ts';
 import {parseErrorBody, sanitizeText} from './responses.ts';
 import {type ControlResult, handoverPath} from './control.ts';
+import {type ControlBody, type OperationPath, type QueryPath} from './control-endpoints.ts';
 
 const MAX_LINE_CHARS = 1024 * 1024;
 const HEALTHS = ['healthy', 'degraded', 'refusing'] as const;
@@ -226,7 +227,10 @@ const responseError = (response: HttpResponse): HekafsError => {
  * Sends a GET request and returns the response body. The request is retried during a reload.
  * @throws HekafsError HEKAFS_NOT_RUNNING, HEKAFS_NOT_ROOT, HEKAFS_TIMEOUT, or the daemon's own error.
  */
-export const queryControl = async (route: string, options: ControlClientOptions): Promise<string> =>
+export const queryControl = async (
+	route: QueryPath | '/v1/status' | '/metrics',
+	options: ControlClientOptions,
+): Promise<string> =>
 	await withIdleTimeout({idleTimeoutMs: QUERY_TIMEOUT_MS, ...options}, async signal => {
 		const sendRequest = async () =>
 			sendHttpRequest({
@@ -246,9 +250,9 @@ export const queryControl = async (route: string, options: ControlClientOptions)
  * @param options `onLine` receives each line of output.
  * @throws HekafsError As `queryControl`; also HEKAFS_NOT_RUNNING if hekafsd exits during the operation.
  */
-export const runControl = async (
-	route: string,
-	body: unknown,
+export const runControl = async <P extends OperationPath>(
+	route: P,
+	body: ControlBody<P>,
 	onProgress: (text: string, done: number | undefined, total: number | undefined, step?: string) => void,
 	options: ControlClientOptions & {readonly onLine?: (text: string) => void},
 ): Promise<ControlResult> =>

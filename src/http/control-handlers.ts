@@ -32,23 +32,10 @@ import {errnoName} from '../posix/errno.ts';
 import {type Quarantine} from '../repair/quarantine.ts';
 import {type RepairSchedule} from '../repair/repair-schedule.ts';
 import {type Scrubber} from '../scrub/scrubber.ts';
-import {
-	type ControlOperations,
-	type ControlContext,
-	type ControlResult,
-	type HealRequest,
-	type HistoryRequest,
-	type InitRequest,
-	type LogRequest,
-	type PastTreeRequest,
-	type PlanView,
-	type QuarantineRequest,
-	type RetireRequest,
-	type ServeRequest,
-	type ValidateRequest,
-	type VersionRequest,
-} from './control.ts';
+import {type ControlContext, type ControlResult, type PlanView} from './control.ts';
 import {HistoryQueries} from './history-queries.ts';
+import {type Service} from './routes.ts';
+import {type ControlRequest} from './control-endpoints.ts';
 
 const BTRFS_WARNING =
 	'Warning: the brick is on btrfs, so a power failure can lose acknowledged changes. Use ext4 or XFS for --brick-dir.';
@@ -72,7 +59,7 @@ interface LogSource {
  */
 const streamLog = async (
 	{journal, memberLog, mountpoint}: LogSource,
-	request: LogRequest,
+	request: ControlRequest<'/v1/log'>,
 	{line, signal}: ControlContext,
 ): Promise<void> => {
 	const {path, node, uid, sinceMs, lines, locks, follow} = request;
@@ -128,7 +115,7 @@ const CHUNK_BYTES = 192 * 1024;
  */
 const handleQuarantine = async (
 	quarantine: Quarantine,
-	request: QuarantineRequest,
+	request: ControlRequest<'/v1/quarantine'>,
 	{line}: ControlContext,
 ): Promise<string> => {
 	switch (request.action) {
@@ -195,15 +182,18 @@ const glusterRequiredError = (command: string): HekafsError =>
 		},
 	);
 
-/** The daemon's implementation of the control operations; see `ControlOperations` for each method. */
-export class DaemonControl implements ControlOperations {
+/** The daemon's implementation of the control operations; see CONTROL_ENDPOINTS for each method. */
+export class DaemonControl implements Service<'control'> {
 	readonly #options: ControlOptions;
 
 	constructor(options: ControlOptions) {
 		this.#options = options;
 	}
 
-	async serve({bootstrap, rebuild, wait}: ServeRequest, context: ControlContext): Promise<ControlResult> {
+	async serve(
+		{bootstrap, rebuild, wait}: ControlRequest<'/v1/serve'>,
+		context: ControlContext,
+	): Promise<ControlResult> {
 		this.#requireGluster('serve');
 		const {changes, loop} = this.#options;
 		const {notJoined} = loop;
@@ -221,19 +211,22 @@ export class DaemonControl implements ControlOperations {
 		return {text: [text, ...notes].join('\n')};
 	}
 
-	async retire({node}: RetireRequest, context: ControlContext): Promise<ControlResult> {
+	async retire({node}: ControlRequest<'/v1/retire'>, context: ControlContext): Promise<ControlResult> {
 		this.#requireGluster('retire');
 		this.#requireNotSuspended();
 		return {text: await this.#options.changes.retire({...context, subject: node ?? this.#options.node.self})};
 	}
 
-	async init({tree}: InitRequest, context: ControlContext): Promise<ControlResult> {
+	async init({tree}: ControlRequest<'/v1/init'>, context: ControlContext): Promise<ControlResult> {
 		const init = async (): Promise<ControlResult> =>
 			retryWhileBusy(this.#options.node, context, async () => this.#init(tree, context.progress));
 		return this.#options.history.recordBypass(init);
 	}
 
-	async #init(tree: InitRequest['tree'], progress: ControlContext['progress']): Promise<ControlResult> {
+	async #init(
+		tree: ControlRequest<'/v1/init'>['tree'],
+		progress: ControlContext['progress'],
+	): Promise<ControlResult> {
 		const {node, members} = this.#options;
 		const decision = await this.#waitUntilStable(progress);
 		const store = node.current?.store;
@@ -268,7 +261,7 @@ export class DaemonControl implements ControlOperations {
 		};
 	}
 
-	async heal({keep}: HealRequest, {progress}: ControlContext): Promise<ControlResult> {
+	async heal({keep}: ControlRequest<'/v1/heal'>, {progress}: ControlContext): Promise<ControlResult> {
 		progress('starting heals and counting pending entries');
 		const {node, loop, repairs} = this.#options;
 		await this.#waitUntilStable(progress);
@@ -283,7 +276,10 @@ export class DaemonControl implements ControlOperations {
 		return this.#healthResult(await loop.waitForHealCount());
 	}
 
-	async scrub({keep}: HealRequest, {progress, line, signal}: ControlContext): Promise<ControlResult> {
+	async scrub(
+		{keep}: ControlRequest<'/v1/scrub'>,
+		{progress, line, signal}: ControlContext,
+	): Promise<ControlResult> {
 		this.#requireGluster('scrub');
 		const {node, loop, scrubber} = this.#options;
 		await this.#waitUntilStable(progress);
@@ -337,25 +333,25 @@ export class DaemonControl implements ControlOperations {
 		return {text: ''};
 	}
 
-	async log(request: LogRequest, context: ControlContext): Promise<ControlResult> {
+	async log(request: ControlRequest<'/v1/log'>, context: ControlContext): Promise<ControlResult> {
 		await this.#waitForSwitch(context);
 		await streamLog(this.#options, request, context);
 		return {text: ''};
 	}
 
-	async history(request: HistoryRequest, context: ControlContext): Promise<ControlResult> {
+	async history(request: ControlRequest<'/v1/history'>, context: ControlContext): Promise<ControlResult> {
 		await this.#waitForSwitch(context);
 		await new HistoryQueries(this.#options).sendVersions(request.path, context);
 		return {text: ''};
 	}
 
-	async version(request: VersionRequest, context: ControlContext): Promise<ControlResult> {
+	async version(request: ControlRequest<'/v1/version'>, context: ControlContext): Promise<ControlResult> {
 		await this.#waitForSwitch(context);
 		await new HistoryQueries(this.#options).sendVersion(request, context);
 		return {text: ''};
 	}
 
-	async pastTree(request: PastTreeRequest, context: ControlContext): Promise<ControlResult> {
+	async pastTree(request: ControlRequest<'/v1/past-tree'>, context: ControlContext): Promise<ControlResult> {
 		await this.#waitForSwitch(context);
 		await new HistoryQueries(this.#options).sendPastTree(request, context);
 		return {text: ''};
@@ -367,13 +363,16 @@ export class DaemonControl implements ControlOperations {
 		return {text: ''};
 	}
 
-	async quarantine(request: QuarantineRequest, context: ControlContext): Promise<ControlResult> {
+	async quarantine(
+		request: ControlRequest<'/v1/quarantine'>,
+		context: ControlContext,
+	): Promise<ControlResult> {
 		this.#requireGluster('quarantine');
 		await this.#waitForSwitch(context);
 		return {text: await handleQuarantine(this.#options.repairs.quarantine, request, context)};
 	}
 
-	async validate(request: ValidateRequest, context: ControlContext): Promise<ControlResult> {
+	async validate(request: ControlRequest<'/v1/validate'>, context: ControlContext): Promise<ControlResult> {
 		const path = toRootRelativePath(request.path, this.#options.mountpoint);
 		if (path === '')
 			throw new HekafsError('HEKAFS_USAGE', `${request.path} is the root directory, not a file`);
@@ -398,8 +397,7 @@ export class DaemonControl implements ControlOperations {
 		return {summary: `${health}; ${count}`, steps};
 	}
 
-	// oxlint-disable-next-line typescript/require-await -- the interface is asynchronous, but this result is in memory
-	async volfile(): Promise<string> {
+	volfile(): string {
 		this.#requireGluster('volfile');
 		const {node} = this.#options;
 		const set = node.current?.set ?? node.state?.set;

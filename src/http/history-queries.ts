@@ -23,7 +23,8 @@ import {type ArchivedVersion} from '../scrub/verdict.ts';
 import {type BytePath, pathToBytes, toBytePath, isWithin} from '../util/byte-path.ts';
 import {toRootRelativePath} from '../util/paths.ts';
 import {monotonicMs} from '../util/steady-clock.ts';
-import {type ControlContext, type PastTime, type PastTreeRequest, type VersionRequest} from './control.ts';
+import {type ControlContext, type PastTime} from './control.ts';
+import {type ControlRequest} from './control-endpoints.ts';
 
 /** A listing waits only for the events that a node writes every second. */
 const LISTING_WAIT_MS = 1500;
@@ -213,7 +214,7 @@ export class HistoryQueries {
 	}
 
 	/** Sends the content of a version as lines `{"piece": BASE64}`, and then the version with its `path`. */
-	async sendVersion(request: VersionRequest, {line}: ControlContext): Promise<void> {
+	async sendVersion(request: ControlRequest<'/v1/version'>, {line}: ControlContext): Promise<void> {
 		const path = this.#resolve(request.path);
 		const {version, content} = await this.#sources.history.read(LISTING_WAIT_MS, async view => {
 			const found = await this.#findVersion(view, path, request.version);
@@ -230,7 +231,7 @@ export class HistoryQueries {
 
 	/** Sends a path as it was at a past time, as `PastTreeLine`s. */
 	async sendPastTree(
-		request: PastTreeRequest,
+		request: ControlRequest<'/v1/past-tree'>,
 		{line, drain, progress, signal}: ControlContext,
 	): Promise<void> {
 		const {history} = this.#sources;

@@ -6,19 +6,6 @@ import {sanitizeText, decodeJson} from '../membership/decode.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type LocalLock} from '../overlay/locks/list-locks.ts';
 import {toJsonText} from './responses.ts';
-import {type ControlContext, type ControlResult} from './control.ts';
-import {PEER_MAX_BODY_BYTES, type PeerReply} from './peer-requests.ts';
-
-/** Path of the peer request. */
-export const LOCK_HOLDERS_PATH = '/v1/peer/lock-holders';
-
-/** The handlers of the two routes. Both take `{"path": …}` and throw HekafsError HEKAFS_USAGE for anything else. */
-export interface LockListing {
-	/** Handles LOCK_HOLDERS_PATH. @returns This node's locks, as `NodeLocks`. */
-	handlePeerRequest(body: Uint8Array): Promise<PeerReply>;
-	/** Handles `/v1/locks`: sends one line for each node, which `mergeNodeLocks` combines. */
-	handleControlRequest(body: unknown, context: Pick<ControlContext, 'line'>): Promise<ControlResult>;
-}
 
 const MAX_PATH_CHARS = 1024;
 const MAX_NAME_CHARS = 255;
@@ -41,7 +28,7 @@ const lockSchema = z.object({
 	uid: z.int().nullable(),
 	user: printableString(MAX_NAME_CHARS).nullable(),
 });
-const nodeLocksSchema = z.object({
+export const nodeLocksSchema = z.object({
 	hostname: printableString(MAX_NAME_CHARS),
 	locks: z.array(lockSchema),
 	omitted: z.int().nonnegative(),
@@ -53,23 +40,12 @@ const clusterLocksSchema = z.object({
 	unreachable: z.array(nodeSchema.extend({error: printableString(MAX_ERROR_CHARS)})),
 	membersKnown: z.boolean(),
 });
-const requestSchema = z.object({path: z.string().default('')});
+export const locksRequestSchema = z.object({path: z.string().default('')});
 
 /** One node's reply (docs/FORMATS.md). */
 export type NodeLocks = z.infer<typeof nodeLocksSchema>;
 /** The output of `hfs_config locks --json` (docs/INTERFACE.md). */
 export type ClusterLocks = z.infer<typeof clusterLocksSchema>;
-
-/**
- * Parses the body of either request.
- * @returns The path; empty if none is given.
- * @throws HekafsError HEKAFS_USAGE
- */
-export const parseLocksRequest = (body: Uint8Array): string => {
-	const decoded = decodeJson(body, requestSchema, PEER_MAX_BODY_BYTES);
-	if (decoded.ok) return decoded.value.path;
-	throw new HekafsError('HEKAFS_USAGE', `invalid request for locks: ${decoded.problem}`);
-};
 
 /** Name lookups on the node that has the locks. */
 export interface LockOwnerLookup {
@@ -141,19 +117,17 @@ export const describeLocks = async (
 /**
  * Requests the locks of all nodes in parallel. Never rejects: a node that fails or sends an invalid reply is reported as unreachable.
  * @param nodes Each node's name for error messages, by UUID.
- * @param request Returns a node's unvalidated reply. It must enforce its own timeout.
+ * @param request Returns a node's reply. It must enforce its own timeout.
  * @returns One part for each node, to be combined by `mergeNodeLocks`.
  */
 export const collectLocks = async (
 	nodes: ReadonlyMap<NodeUuid, string>,
-	request: (peer: NodeUuid) => Promise<unknown>,
+	request: (peer: NodeUuid) => Promise<NodeLocks>,
 ): Promise<Array<Omit<ClusterLocks, 'membersKnown'>>> =>
 	Promise.all(
 		[...nodes].map(async ([nodeUuid, name]) => {
 			try {
-				const reply = nodeLocksSchema.safeParse(await request(nodeUuid));
-				if (!reply.success) throw new HekafsError('HEKAFS_PEER_INVALID', 'its reply is not a list of locks');
-				const {hostname: node, locks, omitted} = reply.data;
+				const {hostname: node, locks, omitted} = await request(nodeUuid);
 				return {
 					locks: locks.map(lock => ({node, nodeUuid, ...lock})),
 					truncated: omitted === 0 ? [] : [{node, nodeUuid, omitted}],

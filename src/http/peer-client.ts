@@ -1,7 +1,7 @@
 /** Sends requests to other nodes' hekafsd over mutual TLS. Nothing is sent until the server has presented the expected key. */
 import {createWriteStream} from 'node:fs';
 import {HekafsError} from '../errors.ts';
-import {type BlameCommand, type PeerPort, type PeerRequest, type ChangeCommand} from '../heal/ports.ts';
+import {type BlameCommand, type PeerPort, type ChangeCommand} from '../heal/ports.ts';
 import {type HttpResponse, type SinkOpener, TooLargeError} from '../util/http-exchange.ts';
 import {type Credentials} from '../keys/key-store.ts';
 import {syncKeyring, type SyncReply} from '../keys/keyring-sync.ts';
@@ -10,16 +10,19 @@ import {formatHostPort} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Fingerprint, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
 import {parseReport, type StatusReport} from '../membership/report.ts';
+import {decodeValue} from '../membership/decode.ts';
 import {hasErrorCode} from '../posix/errno.ts';
 import {retry} from '../util/wait.ts';
 import {parseErrorBody} from './responses.ts';
 import {
-	parseChangeReply,
-	parseBlameCount,
 	PEER_MAX_BODY_BYTES,
-	PEER_PATHS,
 	type PeerReply,
-} from './peer-requests.ts';
+	type DownloadPath,
+	PEER_ENDPOINTS,
+	type PeerBody,
+	type PeerPath,
+} from './peer-endpoints.ts';
+import {type PeerEndpoint} from './endpoint.ts';
 
 /** Longer than a brick restart, or a mount and its verification, takes on a loaded machine. */
 const REQUEST_TIMEOUT_MS = 40_000;
@@ -39,13 +42,6 @@ const FOR_ALL_TIMEOUT_MS = 2.5 * VOTE_TIMEOUT_MS;
 
 /** A download fails after this long without data or an interim response. */
 const DOWNLOAD_STALL_MS = 60_000;
-
-const PATHS = {
-	announce: PEER_PATHS.announce,
-	switching: PEER_PATHS.switching,
-	adopt: PEER_PATHS.adopt,
-	locks: PEER_PATHS.locks,
-} as const satisfies Record<PeerRequest['kind'], string>;
 
 export interface PeerClientOptions {
 	readonly credentials: Credentials;
@@ -82,26 +78,35 @@ export class PeerClient {
 
 	/**
 	 * POSTs `body` as JSON to a member.
-	 * @param path One of PEER_PATHS.
-	 * @returns The JSON object of the response.
+	 * @returns The reply, validated by its schema in PEER_ENDPOINTS.
 	 */
-	async send(peer: NodeUuid, path: string, body: object, timeoutMs: number): Promise<PeerReply> {
+	async send<P extends PeerPath>(
+		peer: NodeUuid,
+		path: P,
+		body: PeerBody<P>,
+		timeoutMs: number,
+	): Promise<PeerReply<P>> {
 		return this.sendPinned(peer, this.#keyringCheck(peer), path, body, timeoutMs);
 	}
 
 	/** As `send`, but does not retry a refused connection. For requests that are repeated anyway. */
-	async sendOnce(peer: NodeUuid, path: string, body: object, timeoutMs: number): Promise<PeerReply> {
+	async sendOnce<P extends PeerPath>(
+		peer: NodeUuid,
+		path: P,
+		body: PeerBody<P>,
+		timeoutMs: number,
+	): Promise<PeerReply<P>> {
 		return this.#withConnection(peer, this.#keyringCheck(peer), timeoutMs, createPost(path, body));
 	}
 
 	/** As `send`, but `check` decides on the server's key instead of the keyring. */
-	async sendPinned(
+	async sendPinned<P extends PeerPath>(
 		peer: NodeUuid,
 		check: KeyCheck,
-		path: string,
-		body: object,
+		path: P,
+		body: PeerBody<P>,
 		timeoutMs: number,
-	): Promise<PeerReply> {
+	): Promise<PeerReply<P>> {
 		return retryWhileRefused(async () =>
 			this.#withConnection(peer, check, timeoutMs, createPost(path, body)),
 		);
@@ -111,10 +116,10 @@ export class PeerClient {
 	 * POSTs `body` as JSON to a member, and stores the response in a file. There is no limit on the total time.
 	 * @throws HekafsError HEKAFS_NO_SPACE; the signal's reason. The file may then be incomplete.
 	 */
-	async download(
+	async download<P extends DownloadPath>(
 		peer: NodeUuid,
-		path: string,
-		body: object,
+		path: P,
+		body: PeerBody<P>,
 		{file, signal, onProgress, stallMs = DOWNLOAD_STALL_MS}: DownloadOptions,
 	): Promise<void> {
 		await this.#withConnection(
@@ -148,7 +153,7 @@ export class PeerClient {
 	/** Fetches a member's current status report. */
 	async fetchReport(peer: NodeUuid): Promise<StatusReport> {
 		const read = parseReport(
-			Buffer.from(JSON.stringify(await this.send(peer, PEER_PATHS.status, {}, VOTE_TIMEOUT_MS))),
+			Buffer.from(JSON.stringify(await this.send(peer, '/v1/peer/status', {}, VOTE_TIMEOUT_MS))),
 		);
 		if (read.kind === 'report') return read.report;
 		throw new HekafsError(
@@ -239,34 +244,43 @@ export const createPeerPort = (client: Pick<PeerClient, 'send'>, self: NodeUuid)
 		post: async (peer, {kind, ...request}) => {
 			const locksMs = request.forAll === true ? FOR_ALL_TIMEOUT_MS : VOTE_TIMEOUT_MS;
 			const timeoutMs = kind === 'locks' ? locksMs : REQUEST_TIMEOUT_MS;
-			const reply = await client.send(peer, PATHS[kind], {...request, reason}, timeoutMs);
-			return reply['defers'] === true ? {defers: true} : {};
+			const reply = await client.send(peer, `/v1/peer/${kind}`, {...request, reason}, timeoutMs);
+			return 'defers' in reply && reply.defers === true ? {defers: true} : {};
 		},
 		request: async (peer, change, question) => {
 			const timeoutMs = isVote(question.kind) ? VOTE_TIMEOUT_MS : REQUEST_TIMEOUT_MS;
-			return parseChangeReply(
-				await client.send(peer, PEER_PATHS.change, {change, question, reason}, timeoutMs),
-			);
+			const reply = await client.send(peer, '/v1/peer/change', {change, question, reason}, timeoutMs);
+			if (reply.kind === 'blames') throw wrongReplyError();
+			return reply;
 		},
 		countBlame: async (peer, change, among) => {
 			const question: BlameCommand = {kind: 'blames', among};
-			return parseBlameCount(
-				await client.send(peer, PEER_PATHS.change, {change, question, reason}, VOTE_TIMEOUT_MS),
-			);
+			const reply = await client.send(peer, '/v1/peer/change', {change, question, reason}, VOTE_TIMEOUT_MS);
+			if (reply.kind !== 'blames') throw wrongReplyError();
+			return reply.entries;
 		},
 	};
 };
 
+const wrongReplyError = (): HekafsError =>
+	new HekafsError('HEKAFS_PEER_INVALID', 'the peer sent an invalid reply', {
+		remedy: 'Run the same version of HekaFS on all nodes.',
+	});
+
 const createPost =
-	(path: string, body: object) =>
-	async (connection: TlsConnection, endpoint: string): Promise<PeerReply> =>
-		parseReply(await connection.post(path, body, MAX_KEYRING_BYTES), endpoint);
+	<P extends PeerPath>(path: P, body: PeerBody<P>) =>
+	async (connection: TlsConnection, endpoint: string): Promise<PeerReply<P>> => {
+		const {reply}: PeerEndpoint = PEER_ENDPOINTS[path];
+		const response = await connection.post(path, body, MAX_KEYRING_BYTES);
+		// Cast: the type is derived from this schema.
+		return parseReply(response, endpoint, reply) as PeerReply<P>;
+	};
 
 /** Retries a request while the peer refuses connections, as it does briefly during a reload. */
-const retryWhileRefused = async (post: () => Promise<PeerReply>): Promise<PeerReply> =>
+const retryWhileRefused = async <T>(post: () => Promise<T>): Promise<T> =>
 	retry(post, isConnectionRefused, {intervalMs: RETRY_INTERVAL_MS, timeoutMs: RELOAD_GRACE_MS});
 
-const parseReply = (response: HttpResponse, peer: string): PeerReply => {
+const parseReply = (response: HttpResponse, peer: string, schema?: PeerEndpoint['reply']): object => {
 	const invalid = (problem: string): HekafsError =>
 		new HekafsError('HEKAFS_PEER_INVALID', `${peer} responded with ${problem}`, {
 			remedy: 'Check that the same version of hekafsd listens there, and check its --listen and --peer-port.',
@@ -281,7 +295,10 @@ const parseReply = (response: HttpResponse, peer: string): PeerReply => {
 		throw parseErrorBody(value, `${peer}: `) ?? invalid(`HTTP status ${response.status}`);
 	if (typeof value !== 'object' || value === null || Array.isArray(value))
 		throw invalid('JSON that is not an object');
-	return value as PeerReply;
+	if (schema === undefined) return value;
+	const decoded = decodeValue(value, schema);
+	if (decoded.ok) return decoded.value;
+	throw invalid(`an invalid reply: ${decoded.problem}`);
 };
 
 const isConnectionRefused = (error: unknown): boolean =>

@@ -19,8 +19,9 @@ import {computeFingerprint} from '../membership/keyring.ts';
 import {withTimeout} from '../util/wait.ts';
 import {toErrorBody, HttpError, sendResponse, sendError} from './responses.ts';
 import {type ControlMessage} from './control.ts';
-import {PEER_MAX_BODY_BYTES} from './peer-requests.ts';
-import {type DownloadSender, type HttpTransport, allowedMethods, type Route, TEXT_TYPE} from './routes.ts';
+import {PEER_MAX_BODY_BYTES} from './peer-endpoints.ts';
+import {type HttpTransport, allowedMethods, type Route, TEXT_TYPE} from './routes.ts';
+import {type DownloadSender} from './endpoint.ts';
 
 const tooLargeError = (maxBytes: number): HttpError =>
 	new HttpError(413, `the request body exceeds ${maxBytes} bytes`, 'Send a smaller request.', {
@@ -252,7 +253,7 @@ const dispatch = async (
 			options.eventStreams.serve(response, {sections: () => route.sections(transport), signal});
 			break;
 		case 'query':
-			sendResponse(response, 200, route.contentType, await route.query({signal}));
+			sendResponse(response, 200, route.contentType, await route.query());
 			break;
 		case 'peer':
 		case 'download':

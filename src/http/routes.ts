@@ -1,61 +1,21 @@
-/** The route table of hekafsd: each path, its handler, and the transports on which it is available. */
-import {MAX_CHAIN_BYTES} from '../keys/keyring-sync.ts';
+/** The routes of hekafsd: the public status, and the control and peer endpoints bound to their handlers. */
+import {HekafsError} from '../errors.ts';
 import {type Snapshots} from '../lease/snapshots.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {computeFingerprint, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
 import {type PeerContact} from '../membership/peer-answer.ts';
 import {toPublicReport, toPeerReport, type StatusReport} from '../membership/report.ts';
-import {type InspectReply, type InspectRequest} from '../heal/reconfigure/inspect-bricks.ts';
-import {type Mirror} from '../mirror/mirror.ts';
-import {RECOVERY_PATH, RECOVERY_TREE_PATH} from '../recovery/protocol.ts';
-import {type Recovery} from '../recovery/recovery.ts';
-import {PURGE_PEER_PATH, Purger} from '../repair/purge.ts';
-import {SCRUB_PATH, type ScrubRequest} from '../scrub/protocol.ts';
-import {type BrickSender} from '../seed/sender.ts';
-import {
-	type ControlOperations,
-	type ControlContext,
-	type ControlResult,
-	INIT_MAX_BODY_BYTES,
-	type MemberOperations,
-	parseHealRequest,
-	parseHistoryRequest,
-	parseInitRequest,
-	parseLogRequest,
-	parsePastTreeRequest,
-	parseQuarantineRequest,
-	parseRemoveRequest,
-	parseRetireRequest,
-	parseServeRequest,
-	parseSetAddressRequest,
-	parseSnapshotId,
-	parseSnapshotRequest,
-	parseTokenArgument,
-	parseTokenRequest,
-	parseValidateRequest,
-	parseVersionRequest,
-	VALIDATE_MAX_BODY_BYTES,
-	parsePurgeRequest,
-} from './control.ts';
-import {
-	parseBrickSeedRequest,
-	parseChangeRequest,
-	parseConnectionsRequest,
-	parseInspectRequest,
-	parseJoinRequest,
-	parseKeyringRequest,
-	parsePeerRequest,
-	parseReachRequest,
-	parseWithdrawalRequest,
-	parseScrubRequest,
-	parseSeedRequest,
-	PEER_PATHS,
-	type PeerRequests,
-	type TrustRequests,
-} from './peer-requests.ts';
-import {type BrickWithdrawal} from '../repair/withdrawal.ts';
+import {decodeJson, decodeValue} from '../membership/decode.ts';
+import {type ControlContext, type ControlResult} from './control.ts';
 import {toJsonText} from './responses.ts';
-import {LOCK_HOLDERS_PATH, type LockListing} from './lock-holders.ts';
+import {CONTROL_ENDPOINTS, type ControlTable} from './control-endpoints.ts';
+import {
+	type ControlEndpoint,
+	type ControlHandlerOf,
+	type DownloadSender,
+	type PeerEndpoint,
+	type PeerHandlerOf,
+} from './endpoint.ts';
+import {PEER_ENDPOINTS, PEER_MAX_BODY_BYTES, type PeerTable} from './peer-endpoints.ts';
 import {renderPage} from './page/document.ts';
 import {type PageSections, renderSections} from './page/sections.ts';
 import {type PageState} from './page/source.ts';
@@ -89,7 +49,7 @@ export type Route =
 	| (RouteBase & {
 			readonly kind: 'query';
 			readonly contentType: string;
-			readonly query: (context: {readonly signal: AbortSignal}) => Promise<string>;
+			readonly query: () => Promise<string>;
 	  })
 	/** A POST from a member, authenticated by its key. The result is sent as JSON. */
 	| (RouteBase & {
@@ -97,7 +57,7 @@ export type Route =
 			readonly handle: (
 				body: Uint8Array,
 				context: {readonly signal: AbortSignal; readonly from: NodeUuid},
-			) => Promise<object> | object;
+			) => Promise<object>;
 	  })
 	/** A POST from a member, authenticated by its key. The handler responds by calling `send` once. */
 	| (RouteBase & {
@@ -112,7 +72,7 @@ export type Route =
 			/** Default: PEER_MAX_BODY_BYTES for both. */
 			readonly maxBodyBytes?: {readonly members: number; readonly others: number};
 			/** @param certificate The client's certificate, DER in base64. */
-			readonly handle: (body: Uint8Array, certificate: string) => Promise<object> | object;
+			readonly handle: (body: Uint8Array, certificate: string) => Promise<object>;
 	  })
 	/** A POST from hfs_config. The response is a stream of JSON lines. */
 	| (RouteBase & {
@@ -121,25 +81,25 @@ export type Route =
 			readonly run: (body: unknown, context: ControlContext) => Promise<ControlResult>;
 	  });
 
-/** Responds with the file at a path, or with a stream. Rejects if the response is incomplete. */
-export type DownloadSender = (content: string | AsyncGenerator<Buffer>) => Promise<void>;
-
 /** Returns the HTTP methods that a route accepts. */
 export const allowedMethods = (route: Route): readonly string[] => {
 	if (['peer', 'download', 'enrollment', 'operation'].includes(route.kind)) return ['POST'];
 	return route.kind === 'events' ? ['GET'] : ['GET', 'HEAD'];
 };
 
-/** The requests about machines that were cloned, moved or reset. src/machine/ documents them, and parses the peers' bodies. */
-export interface MachineRequests {
-	locate(body: Uint8Array, from: NodeUuid): Promise<object>;
-	identify(body: Uint8Array): object;
-	describePool(): object;
-	reconstructPool(): Promise<object>;
-	setAddress(addresses: readonly string[]): Promise<ControlResult>;
-}
+type Endpoints = ControlTable & PeerTable;
+type ServiceName<Handler> = Handler extends `${infer Name}.${string}` ? Name : never;
+type MethodName<Handler, Name extends string> = Handler extends `${Name}.${infer Method}` ? Method : never;
 
-export interface RouteHandlers {
+/** The methods that the endpoint tables require of one service. */
+export type Service<Name extends string> = {
+	readonly [P in keyof Endpoints as MethodName<Endpoints[P]['handler'], Name>]: P extends keyof ControlTable
+		? ControlHandlerOf<Endpoints[P]>
+		: PeerHandlerOf<Endpoints[P]>;
+};
+type Services = {readonly [Name in ServiceName<Endpoints[keyof Endpoints]['handler']>]: Service<Name>};
+
+export interface RouteHandlers extends Omit<Services, 'local'> {
 	readonly report: () => StatusReport;
 	/** Prometheus text. */
 	readonly metrics: () => Promise<string>;
@@ -150,26 +110,13 @@ export interface RouteHandlers {
 	readonly page: (isRoot: boolean) => PageState;
 	/** Called when a client other than a peer requests the status or the metrics. */
 	readonly onStatusRequest?: () => void;
-	readonly peers: PeerRequests;
-	readonly control: ControlOperations;
 	readonly contacts?: () => readonly PeerContact[];
-	readonly trust: MemberOperations & TrustRequests;
-	readonly machine: MachineRequests;
-	readonly locks: LockListing;
-	readonly purger: Pick<Purger, 'releaseCopies'>;
-	readonly withdrawal: Pick<BrickWithdrawal, 'handle'>;
-	readonly scrub: (request: ScrubRequest) => Promise<object>;
-	readonly inspect: (request: InspectRequest) => Promise<InspectReply>;
-	readonly seeds: {readonly mirror: Mirror['exportSeed']; readonly brick: BrickSender['handle']};
-	readonly recovery: Pick<Recovery, 'handleCommand' | 'handlePeerRequest' | 'readTree'>;
 	readonly snapshots: Pick<Snapshots, 'serve' | 'isUnchanged'>;
 }
 
 const JSON_TYPE = 'application/json; charset=utf-8';
 export const TEXT_TYPE = 'text/plain; charset=utf-8';
 const PUBLIC: readonly HttpTransport[] = ['tcp', 'socket'];
-const TLS: readonly HttpTransport[] = ['tls'];
-const SOCKET: readonly HttpTransport[] = ['socket'];
 const CONTROL_BODY_BYTES = 64 * 1024;
 
 const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8';
@@ -227,210 +174,74 @@ const statusRoutes = ({
 	},
 ];
 
-type OperationRoute = Extract<Route, {kind: 'operation'}>;
-const operation = (
-	path: string,
-	run: OperationRoute['run'],
-	maxBodyBytes = CONTROL_BODY_BYTES,
-): OperationRoute => ({
-	kind: 'operation',
-	path,
-	transports: SOCKET,
-	maxBodyBytes,
-	run,
+/** The endpoints that only format this node's state. */
+const createLocalService = ({report, contacts, snapshots}: RouteHandlers): Service<'local'> => ({
+	peerReport: ({from}) => toPeerReport(toPublicReport(report(), {withDigests: true}), from),
+	contacts: () => contacts?.() ?? [],
+	async snapshot(request, context) {
+		await snapshots.serve(request, {...context, send: snapshot => context.line(JSON.stringify(snapshot))});
+		return {text: ''};
+	},
+	checkSnapshot: async ({id}) => ({text: String(await snapshots.isUnchanged(id))}),
 });
 
-/** Only root can open the control socket. */
-const controlRoutes = ({control, locks, contacts, snapshots, recovery}: RouteHandlers): readonly Route[] => [
-	operation('/v1/snapshot', async (body, context) => {
-		const send = (snapshot: object): void => context.line(JSON.stringify(snapshot));
-		await snapshots.serve(parseSnapshotRequest(body), {...context, send});
-		return {text: ''};
-	}),
-	operation('/v1/snapshot-check', async body => ({
-		text: String(await snapshots.isUnchanged(parseSnapshotId(body))),
-	})),
-	{
-		kind: 'text',
-		path: '/v1/contacts',
-		transports: SOCKET,
-		contentType: JSON_TYPE,
-		text: () => toJsonText(contacts?.() ?? []),
-	},
-	operation('/v1/serve', async (body, context) => await control.serve(parseServeRequest(body), context)),
-	operation('/v1/retire', async (body, context) => await control.retire(parseRetireRequest(body), context)),
-	operation('/v1/recover', async (body, context) => ({text: await recovery.handleCommand(body, context)})),
-	operation(
-		'/v1/init',
-		async (body, context) => await control.init(parseInitRequest(body), context),
-		INIT_MAX_BODY_BYTES,
-	),
-	operation('/v1/heal', async (body, context) => await control.heal(parseHealRequest(body), context)),
-	operation('/v1/scrub', async (body, context) => await control.scrub(parseHealRequest(body), context)),
-	operation('/v1/verify', async (_body, context) => await control.verify(context)),
-	operation('/v1/log', async (body, context) => await control.log(parseLogRequest(body), context)),
-	operation(
-		'/v1/history',
-		async (body, context) => await control.history(parseHistoryRequest(body), context),
-	),
-	operation(
-		'/v1/version',
-		async (body, context) => await control.version(parseVersionRequest(body), context),
-	),
-	operation(
-		'/v1/past-tree',
-		async (body, context) => await control.pastTree(parsePastTreeRequest(body), context),
-	),
-	operation(
-		'/v1/quarantine',
-		async (body, context) => await control.quarantine(parseQuarantineRequest(body), context),
-	),
-	operation(
-		'/v1/validate',
-		async (body, context) => await control.validate(parseValidateRequest(body), context),
-		VALIDATE_MAX_BODY_BYTES,
-	),
-	operation('/v1/purge', async (body, context) => await control.purge(parsePurgeRequest(body), context)),
-	operation('/v1/locks', async (body, context) => await locks.handleControlRequest(body, context)),
-	operation('/v1/remount', async (_body, context) => await control.remount(context)),
-	operation('/v1/reload', async (_body, context) => await control.reload(context)),
-	{
-		kind: 'query',
-		path: '/v1/plan',
-		transports: SOCKET,
-		contentType: JSON_TYPE,
-		query: async context => toJsonText(await control.plan(context)),
-	},
-	{
-		kind: 'query',
-		path: '/v1/volfile',
-		transports: SOCKET,
-		contentType: TEXT_TYPE,
-		query: async context => await control.volfile(context),
-	},
-];
+/** A handler of any endpoint. `Services` has checked its real signature against the table. */
+type BoundHandler = <Result>(...args: unknown[]) => Promise<Result>;
 
-const memberRoutes = ({trust}: RouteHandlers): readonly Route[] => [
-	operation('/v1/token', async (body, context) => trust.token(parseTokenRequest(body), context)),
-	operation('/v1/join', async (body, context) => trust.join(parseTokenArgument(body), context)),
-	operation('/v1/remove', async (body, context) => trust.remove(parseRemoveRequest(body), context)),
-	operation('/v1/rotate-key', async (_body, context) => trust.rotateKey(context)),
-	{
-		kind: 'query',
-		path: '/v1/members',
-		transports: SOCKET,
-		contentType: JSON_TYPE,
-		query: async () => toJsonText(await trust.members()),
-	},
-];
-
-const machineRoutes = ({machine}: RouteHandlers): readonly Route[] => [
-	{
-		kind: 'peer',
-		path: PEER_PATHS.locate,
-		transports: TLS,
-		handle: async (body, {from}) => machine.locate(body, from),
-	},
-	{kind: 'peer', path: PEER_PATHS.identify, transports: TLS, handle: body => machine.identify(body)},
-	{kind: 'peer', path: PEER_PATHS.poolFiles, transports: TLS, handle: () => machine.describePool()},
-	operation('/v1/set-address', async body => machine.setAddress(parseSetAddressRequest(body))),
-	{
-		kind: 'query',
-		path: '/v1/pool',
-		transports: SOCKET,
-		contentType: JSON_TYPE,
-		query: async () => toJsonText(await machine.reconstructPool()),
-	},
-];
-
-const peerRoutes = ({
-	peers,
-	trust,
-	locks,
-	purger,
-	scrub,
-	inspect,
-	withdrawal,
-	recovery,
-	report,
-}: RouteHandlers): readonly Route[] => {
-	const route = (path: string, handle: Extract<Route, {kind: 'peer'}>['handle']): Route => ({
-		kind: 'peer',
-		path,
-		transports: TLS,
-		handle,
-	});
-	return [
-		route(PEER_PATHS.status, (_body, {from}) =>
-			toPeerReport(toPublicReport(report(), {withDigests: true}), from),
-		),
-		...(['announce', 'switching', 'adopt', 'locks'] as const).map(name =>
-			route(PEER_PATHS[name], async (body, {from, signal}) =>
-				peers[name]({...parsePeerRequest(body), from}, {signal}),
-			),
-		),
-		route(PEER_PATHS.change, async (body, {from, signal}) =>
-			peers.change({...parseChangeRequest(body), from}, {signal}),
-		),
-		route(PEER_PATHS.reach, async (body, {from, signal}) =>
-			peers.reach({...parseReachRequest(body), from}, {signal}),
-		),
-		route(PEER_PATHS.withdrawal, async (body, {from}) =>
-			withdrawal.handle(from, parseWithdrawalRequest(body)),
-		),
-		route(LOCK_HOLDERS_PATH, async body => locks.handlePeerRequest(body)),
-		route(PURGE_PEER_PATH, async () => purger.releaseCopies()),
-		route(SCRUB_PATH, async body => scrub(parseScrubRequest(body))),
-		route(PEER_PATHS.inspect, async body => inspect(parseInspectRequest(body))),
-		route(RECOVERY_PATH, async body => recovery.handlePeerRequest(body)),
-		route(PEER_PATHS.retire, async (_body, {from, signal}) => trust.retire(from, signal).then(() => ({}))),
-		route(PEER_PATHS.pool, async () => ({peers: await trust.pool()})),
-		route(PEER_PATHS.connections, body => ({connections: trust.connections(parseConnectionsRequest(body))})),
-		{
-			kind: 'enrollment',
-			path: PEER_PATHS.keyring,
-			transports: TLS,
-			maxBodyBytes: {members: MAX_KEYRING_BYTES, others: MAX_CHAIN_BYTES},
-			handle: async (body, certificate) =>
-				trust.keyring(parseKeyringRequest(body), computeFingerprint(certificate)),
-		},
-		{
-			kind: 'enrollment',
-			path: PEER_PATHS.join,
-			transports: TLS,
-			handle: async (body, certificate) => trust.admit(parseJoinRequest(body), certificate),
-		},
-	];
+const bindHandler = (services: Services, handler: string): BoundHandler => {
+	const [name, method] = handler.split('.') as [keyof Services, string];
+	const service = services[name] as Readonly<Record<string, BoundHandler>>;
+	return async (...args) => service[method]!(...args);
 };
 
-const downloadRoutes = ({seeds, recovery}: RouteHandlers): readonly Route[] => [
-	{
-		kind: 'download',
-		path: PEER_PATHS.mirror,
-		transports: TLS,
-		handle: async (body, send, signal) => seeds.mirror(parseSeedRequest(body), send, signal),
-	},
-	{
-		kind: 'download',
-		path: PEER_PATHS.brick,
-		transports: TLS,
-		isSlowToPrepare: true,
-		handle: async (body, send, signal) => seeds.brick(parseBrickSeedRequest(body), send, signal),
-	},
-	{
-		kind: 'download',
-		path: RECOVERY_TREE_PATH,
-		transports: TLS,
-		handle: async (body, send) => send(recovery.readTree(body)),
-	},
-];
+/** Only root can open the control socket. */
+const controlRoute = (path: string, endpoint: ControlEndpoint, services: Services): Route => {
+	const {kind, isText, request, maxBodyBytes = CONTROL_BODY_BYTES} = endpoint;
+	const call = bindHandler(services, endpoint.handler);
+	const base: RouteBase = {path, transports: ['socket']};
+	if (kind === 'query')
+		return isText
+			? {...base, kind, contentType: TEXT_TYPE, query: call}
+			: {...base, kind, contentType: JSON_TYPE, query: async () => toJsonText(await call())};
+	const run = async (body: unknown, context: ControlContext): Promise<ControlResult> => {
+		if (request === undefined) return call(context);
+		const decoded = decodeValue(body, request);
+		if (decoded.ok) return call(decoded.value, context);
+		throw new HekafsError('HEKAFS_USAGE', `invalid request: ${decoded.problem}`, {
+			remedy: 'Use the hfs_config of the same version as hekafsd.',
+		});
+	};
+	return {...base, kind: 'operation', maxBodyBytes, run};
+};
+
+const peerRoute = (path: string, endpoint: PeerEndpoint, services: Services): Route => {
+	const {kind = 'peer', request} = endpoint;
+	const call = bindHandler(services, endpoint.handler);
+	const base = {...endpoint, path, transports: ['tls']} as const;
+	const parse = (body: Uint8Array): object => {
+		if (request === undefined) return {};
+		const decoded = decodeJson(body, request, endpoint.maxBodyBytes?.members ?? PEER_MAX_BODY_BYTES);
+		if (decoded.ok) return decoded.value;
+		throw new HekafsError('HEKAFS_PEER_INVALID', `invalid request body: ${decoded.problem}`, {
+			remedy: 'Run the same version of HekaFS on all nodes.',
+		});
+	};
+	switch (kind) {
+		case 'peer':
+			return {...base, kind, handle: async (body, {from, signal}) => call({...parse(body), from}, {signal})};
+		case 'download':
+			return {...base, kind, handle: async (body, send, signal) => call(parse(body), send, signal)};
+		case 'enrollment':
+			return {...base, kind, handle: async (body, certificate) => call(parse(body), certificate)};
+	}
+};
 
 /** Builds the route table. Each path appears once. */
-export const buildRouteTable = (handlers: RouteHandlers): readonly Route[] => [
-	...statusRoutes(handlers),
-	...peerRoutes(handlers),
-	...downloadRoutes(handlers),
-	...controlRoutes(handlers),
-	...memberRoutes(handlers),
-	...machineRoutes(handlers),
-];
+export const buildRouteTable = (handlers: RouteHandlers): readonly Route[] => {
+	const services = {...handlers, local: createLocalService(handlers)};
+	return [
+		...statusRoutes(handlers),
+		...Object.entries(PEER_ENDPOINTS).map(([path, endpoint]) => peerRoute(path, endpoint, services)),
+		...Object.entries(CONTROL_ENDPOINTS).map(([path, endpoint]) => controlRoute(path, endpoint, services)),
+	];
+};

@@ -33,7 +33,7 @@ export interface SyncReply {
 	readonly has: ClusterClaim;
 }
 
-const replySchema: z.ZodType<SyncReply> = z.object({
+export const syncReplySchema: z.ZodType<SyncReply> = z.object({
 	records: keyRecordsSchema,
 	has: z.enum(['nothing', 'filesystem', 'keyring']),
 });
@@ -78,7 +78,7 @@ export const syncKeyring = async (
 		isTrusted ? MAX_KEYRING_BYTES : MAX_CHAIN_BYTES,
 	);
 	if (status !== 200) throw new Error(`the peer replied with HTTP status ${status}`);
-	const reply = decodeJson(body, replySchema, MAX_KEYRING_BYTES);
+	const reply = decodeJson(body, syncReplySchema, MAX_KEYRING_BYTES);
 	if (!reply.ok) throw new Error(`the peer sent an invalid keyring: ${reply.problem}`);
 	credentials.merge(reply.value.records);
 	return reply.value;

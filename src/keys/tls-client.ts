@@ -2,6 +2,7 @@
 import {connect, type TLSSocket} from 'node:tls';
 import {sendHttpRequest, type HttpResponse, type HttpRequestOptions} from '../util/http-exchange.ts';
 import {type Fingerprint, computeFingerprint} from '../membership/keyring.ts';
+import {type NodeUuid} from '../membership/ids.ts';
 import {type NodeKey} from './node-key.ts';
 
 export interface Endpoint {
@@ -74,3 +75,11 @@ export const connectTls = async (
 		[Symbol.dispose]: () => socket.destroySoon(),
 	};
 };
+
+/**
+ * `PeerClient` for one endpoint, for the folders that cannot import it. The compiler checks the type arguments against
+ * PEER_ENDPOINTS where the client is passed in.
+ */
+export interface PeerSender<Path, Request, Reply = object> {
+	readonly send: (peer: NodeUuid, path: Path, request: Request, timeoutMs: number) => Promise<Reply>;
+}

@@ -9,7 +9,7 @@ import {hasExited, identifyProcess, readFileOrEmpty} from '../posix/process-stat
 import {run} from '../subprocess/command.ts';
 import {replaceFile} from '../util/replace-file.ts';
 import {pollUntil} from '../util/wait.ts';
-import {type PoolDescription} from './protocol.ts';
+import {type PoolDescription} from '../http/machine-protocol.ts';
 
 const COMMAND_TIMEOUT_MS = 120_000;
 const EXIT_SCHEDULE = {intervalMs: 50, timeoutMs: 30_000};

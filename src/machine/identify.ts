@@ -1,13 +1,18 @@
 /** Finds out which node, and which machine, answers at an address. */
 import {innermostMessage} from '../discovery/peer-http.ts';
-import {PEER_MAX_BODY_BYTES, PEER_PATHS} from '../http/peer-requests.ts';
+import {PEER_MAX_BODY_BYTES, type PeerBody} from '../http/peer-endpoints.ts';
 import {type Credentials} from '../keys/key-store.ts';
 import {connectTls, type Endpoint} from '../keys/tls-client.ts';
 import {decodeJson} from '../membership/decode.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {hasErrorCode} from '../posix/errno.ts';
 import {realClock} from '../util/wait.ts';
-import {type IdentifyReply, identifyReplySchema, type MachineClaim, type Sighting} from './protocol.ts';
+import {
+	type IdentifyReply,
+	identifyReplySchema,
+	type MachineClaim,
+	type Sighting,
+} from '../http/machine-protocol.ts';
 
 /** For name resolution, the handshake and the request together. */
 export const IDENTIFY_TIMEOUT_MS = 3000;
@@ -44,8 +49,9 @@ export const identifyEndpoint = async (
 		const node = credentials.keyring.findOwner(connection.fingerprint);
 		if (node === undefined) throw new Error('the hekafsd there is not a member of this cluster');
 		if (expected !== undefined && node !== expected.node) throw new Error(`node ${node} answers there`);
-		const request = {claim: expected?.claim};
-		const {status, body} = await connection.post(PEER_PATHS.identify, request, PEER_MAX_BODY_BYTES);
+		const path = '/v1/peer/identify';
+		const request: PeerBody<typeof path> = {claim: expected?.claim};
+		const {status, body} = await connection.post(path, request, PEER_MAX_BODY_BYTES);
 		const reply = decodeJson(body, identifyReplySchema, PEER_MAX_BODY_BYTES);
 		if (status !== 200 || !reply.ok) throw new Error(`unexpected response with HTTP status ${status}`);
 		return {...reply.value, node, ip: connection.ip};

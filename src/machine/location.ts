@@ -1,6 +1,6 @@
 /** Decides from the results of a check whether this machine is the one that the cluster reaches as this node. Pure. */
 import {type Reason} from '../membership/reason.ts';
-import {type MachineClaim, type Sighting} from './protocol.ts';
+import {type MachineClaim, type Sighting} from '../http/machine-protocol.ts';
 import {isRenamed, machineReasonFor} from './reasons.ts';
 
 export interface LocationEvidence {

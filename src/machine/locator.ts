@@ -5,7 +5,6 @@ import {type DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {describeErrorInline} from '../errors.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {type PeerClient} from '../http/peer-client.ts';
-import {PEER_PATHS} from '../http/peer-requests.ts';
 import {type KeyStore} from '../keys/key-store.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Reason} from '../membership/reason.ts';
@@ -17,8 +16,7 @@ import {
 	type LocateRequest,
 	type MachineClaim,
 	type Sighting,
-	sightingSchema,
-} from './protocol.ts';
+} from '../http/machine-protocol.ts';
 import {isRenamed, machineReasonFor} from './reasons.ts';
 import {
 	findNewAddress,
@@ -184,7 +182,7 @@ export class Locator {
 			.slice(0, MAX_WITNESSES);
 		const results = await Promise.allSettled(
 			witnesses.map(async ({node}) =>
-				sightingSchema.parse(await peers.sendOnce(node.uuid, PEER_PATHS.locate, request, LOCATE_TIMEOUT_MS)),
+				peers.sendOnce(node.uuid, '/v1/peer/locate', request, LOCATE_TIMEOUT_MS),
 			),
 		);
 		return results.flatMap(result => (result.status === 'fulfilled' ? [result.value] : []));

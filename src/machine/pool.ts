@@ -3,7 +3,7 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {type Keyring} from '../membership/keyring.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type Member} from '../membership/report.ts';
-import {type PoolDescription} from './protocol.ts';
+import {type PoolDescription} from '../http/machine-protocol.ts';
 import {machineReasonFor} from './reasons.ts';
 
 /**

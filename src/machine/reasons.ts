@@ -6,7 +6,7 @@ import {isIP} from 'node:net';
 import {isAddress} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Reason} from '../membership/reason.ts';
-import {type MachineClaim} from './protocol.ts';
+import {type MachineClaim} from '../http/machine-protocol.ts';
 
 const IF_CLONED = 'If the machine is a clone, run `hfs_config reset-identity --force` on it instead.';
 

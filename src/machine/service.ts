@@ -6,8 +6,8 @@ import {parseGlusterdInfo} from '../gluster/glusterd-info.ts';
 import {type ClusterView} from '../heal/cluster-view.ts';
 import {type ControlResult} from '../http/control.ts';
 import {type PeerClient} from '../http/peer-client.ts';
-import {PEER_PATHS} from '../http/peer-requests.ts';
-import {type MachineRequests} from '../http/routes.ts';
+import {type PeerBody} from '../http/peer-endpoints.ts';
+import {type Service} from '../http/routes.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type Member} from '../membership/report.ts';
@@ -17,12 +17,12 @@ import {readOperatingVersion, readPeerFiles} from './glusterd-state.ts';
 import {Locator} from './locator.ts';
 import {checkGlusterdUuid, mergePeers} from './pool.ts';
 import {
-	identifyRequestSchema,
-	locateRequestSchema,
-	parseMachineRequest,
 	type PoolDescription,
-	poolDescriptionSchema,
-} from './protocol.ts';
+	type IdentifyReply,
+	type LocateRequest,
+	type Sighting,
+} from '../http/machine-protocol.ts';
+import {type ControlRequest} from '../http/control-endpoints.ts';
 import {machineReasonFor} from './reasons.ts';
 import {setAddresses} from './set-address.ts';
 
@@ -37,7 +37,7 @@ export interface MachineServiceOptions extends TrustContext {
 const POOL_TIMEOUT_MS = 8000;
 
 /** Reports and handles changes of this machine's address, identity and glusterd. */
-export class MachineService implements MachineRequests {
+export class MachineService implements Service<'machine'> {
 	readonly #options: MachineServiceOptions;
 	readonly #locator: Locator;
 	#runningCheck: Promise<void> | undefined;
@@ -93,13 +93,13 @@ export class MachineService implements MachineRequests {
 	}
 
 	/** See `Locator.locate`. */
-	async locate(body: Uint8Array, from: NodeUuid): Promise<object> {
-		return this.#locator.locate(from, parseMachineRequest(body, locateRequestSchema));
+	async locate(request: LocateRequest & {readonly from: NodeUuid}): Promise<Sighting> {
+		return this.#locator.locate(request.from, request);
 	}
 
 	/** See `Locator.identify`. */
-	identify(body: Uint8Array): object {
-		return this.#locator.identify(parseMachineRequest(body, identifyRequestSchema).claim);
+	identify({claim}: PeerBody<'/v1/peer/identify'>): IdentifyReply {
+		return this.#locator.identify(claim);
 	}
 
 	/** Describes the pool of the local glusterd. It has no peers and no version if glusterd has lost its state. */
@@ -115,7 +115,7 @@ export class MachineService implements MachineRequests {
 	}
 
 	/** See `setAddresses`. Also throws HEKAFS_NOT_JOINED. */
-	async setAddress(addresses: readonly string[]): Promise<ControlResult> {
+	async setAddress({addresses}: ControlRequest<'/v1/set-address'>): Promise<ControlResult> {
 		const {keys, config} = this.#options;
 		if (this.#locator.isDuplicate) this.#requireActive();
 		if (!keys.isMember) {
@@ -138,9 +138,7 @@ export class MachineService implements MachineRequests {
 		this.#requireActive();
 		const reports = discovery.reports().toSorted((a, b) => Number(b.serving) - Number(a.serving));
 		const fetched = await Promise.allSettled(
-			reports.map(async ({node: {uuid}}) =>
-				poolDescriptionSchema.parse(await peers.send(uuid, PEER_PATHS.poolFiles, {}, POOL_TIMEOUT_MS)),
-			),
+			reports.map(async ({node: {uuid}}) => peers.send(uuid, '/v1/peer/pool-files', {}, POOL_TIMEOUT_MS)),
 		);
 		const pools = [
 			this.describePool(),

@@ -9,7 +9,7 @@ import {hasServer} from '../membership/server-set.ts';
 import {displayName, distributeKeyring, otherMembers, type TrustContext} from '../trust/context.ts';
 import {type Identification, identifyEndpoint} from './identify.ts';
 import {type Locator} from './locator.ts';
-import {type Sighting} from './protocol.ts';
+import {type Sighting} from '../http/machine-protocol.ts';
 
 export interface SetAddressContext extends TrustContext {
 	readonly locator: Pick<Locator, 'askMembers' | 'createClaim' | 'recordAddress'>;

@@ -26,6 +26,12 @@ const formatIssues = (error: z.ZodError): string =>
 		)
 		.join('; ');
 
+/** As `decodeJson`, for JSON that is already parsed. */
+export const decodeValue = <T>(value: unknown, schema: z.ZodType<T>): Decoded<T> => {
+	const result = schema.safeParse(value);
+	return result.success ? {ok: true, value: result.data} : {ok: false, problem: formatIssues(result.error)};
+};
+
 /**
  * Parses UTF-8 JSON that must match `schema`.
  * @param maxBytes Longer input is rejected without being parsed.
@@ -41,9 +47,7 @@ export const decodeJson = <T>(bytes: Uint8Array, schema: z.ZodType<T>, maxBytes:
 		const why = error instanceof TypeError ? 'the content is not UTF-8 text' : 'the content is not JSON';
 		return {ok: false, problem: why};
 	}
-	const result = schema.safeParse(value);
-	if (!result.success) return {ok: false, problem: formatIssues(result.error)};
-	return {ok: true, value: result.data};
+	return decodeValue(value, schema);
 };
 
 /** Serializes a human-readable JSON file: one property per line, in the caller's order, with a final newline. */

@@ -63,7 +63,7 @@ const firewallSchema: z.ZodType<Firewall> = z.object({
 	chains: z.array(z.string().regex(/^(ip|ip6|inet) [\w-]{1,64} [\w-]{1,64}$/)).max(MAX_CHAINS),
 });
 
-const responseSchema: z.ZodType<ReachResponse> = z.object({
+export const reachResponseSchema: z.ZodType<ReachResponse> = z.object({
 	called: addressSchema.nullable(),
 	ports: z
 		.array(
@@ -82,9 +82,3 @@ const responseSchema: z.ZodType<ReachResponse> = z.object({
 	mtu: z.number().int().min(0).optional(),
 	addresses: z.array(z.object({uuid: nodeUuidSchema, address: addressSchema})).max(MAX_MEMBERS),
 });
-
-/** Validates a peer's response; returns undefined if it is invalid. */
-export const parseReachResponse = (value: unknown): ReachResponse | undefined => {
-	const parsed = responseSchema.safeParse(value);
-	return parsed.success ? parsed.data : undefined;
-};

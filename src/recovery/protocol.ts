@@ -1,12 +1,7 @@
 /** The messages of `hfs_config recover`: between the command and its hekafsd, and between that node and its peers. */
 import * as z from 'zod';
 import {HekafsError} from '../errors.ts';
-import {type NodeUuid} from '../membership/ids.ts';
 import {counterSchema, nodeUuidSchema, pathSchema, serverSetSchema} from '../membership/schema.ts';
-
-export const RECOVERY_PATH = '/v1/peer/recovery';
-/** Responds to a `treeRequestSchema` with a tar stream. */
-export const RECOVERY_TREE_PATH = '/v1/peer/recovery-tree';
 
 const kindSchema = z.enum(['brick', 'mirror']);
 export type SourceKind = z.infer<typeof kindSchema>;
@@ -57,10 +52,7 @@ export const peerRequestSchema = z.discriminatedUnion('kind', [
 	/** Give up the node's own filesystem, and follow this set. */
 	z.object({kind: z.literal('follow'), set: serverSetSchema}),
 ]);
-type RecoveryRequest = z.infer<typeof peerRequestSchema>;
-
-/** Sends a request to a member's `RECOVERY_PATH`. Rejects as `PeerClient.send`. */
-export type RecoveryPost = (peer: NodeUuid, request: RecoveryRequest) => Promise<unknown>;
+export type RecoveryRequest = z.infer<typeof peerRequestSchema>;
 
 export const commandSchema = z.object({
 	/** Only send the plan, as one line of JSON: a `RecoveryPlan`, or with `keep` a `KeepPlan`. */

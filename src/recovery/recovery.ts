@@ -8,7 +8,6 @@ import {mkdir, rm, stat} from 'node:fs/promises';
 import {hostname} from 'node:os';
 import path from 'node:path';
 import {pipeline} from 'node:stream/promises';
-import type * as z from 'zod';
 import {encodeTarStream} from '../backup/create.ts';
 import {describeErrorInline, HekafsError} from '../errors.ts';
 import {type Controller} from '../heal/controller.ts';
@@ -18,7 +17,7 @@ import {archiveBrick, describeArchive} from '../heal/local-brick.ts';
 import {becomeRetired} from '../heal/reconcile.ts';
 import {type ClusterObservation} from '../heal/reconfigure/plan.ts';
 import {switchOver, toRecoveredState} from '../heal/switch-mount.ts';
-import {decodeJson, sanitizeText} from '../membership/decode.ts';
+import {sanitizeText} from '../membership/decode.ts';
 import {type FilesystemId, type NodeUuid, recoveryEpoch} from '../membership/ids.ts';
 import {MAX_REASON_LENGTH} from '../membership/reason.ts';
 import {reasonFor} from '../membership/reasons.ts';
@@ -26,6 +25,7 @@ import {computeSetId, makeServerSet, type ServerSet} from '../membership/server-
 import {fetchMirrorMetadata} from '../mirror/record.ts';
 import {isNoSpace, noSpaceError} from '../util/replace-file.ts';
 import {withTimeout} from '../util/wait.ts';
+import {type PeerSender} from '../keys/tls-client.ts';
 import {type BrickContents, buildBrick, type FetchedTree} from './build-brick.ts';
 import {
 	chooseSources,
@@ -41,19 +41,14 @@ import {
 	toRetiredSource,
 } from './plan.ts';
 import {
-	commandSchema,
 	type FilesystemUsage,
 	parseRecoveryMessage,
-	peerRequestSchema,
 	type RecoverCommand,
-	RECOVERY_PATH,
-	RECOVERY_TREE_PATH,
-	type RecoveryPost,
 	type SurveyReply,
 	surveyReplySchema,
 	type TreePart,
-	treeRequestSchema,
 	usageSchema,
+	type RecoveryRequest,
 } from './protocol.ts';
 import {
 	identifyArchived,
@@ -73,15 +68,15 @@ export interface RecoveryOptions {
 	/** Polls all nodes now. */
 	readonly observe: () => Promise<ClusterObservation>;
 	readonly findReachableBricks: (set: ServerSet) => Promise<ReadonlySet<NodeUuid>>;
-	/** See `PeerClient.send`. */
-	readonly post: (peer: NodeUuid, path: string, body: object, timeoutMs: number) => Promise<unknown>;
-	/** See `PeerClient.download`. */
-	readonly download: (
-		peer: NodeUuid,
-		path: string,
-		body: object,
-		options: {readonly file: string; readonly signal: AbortSignal},
-	) => Promise<void>;
+	readonly client: PeerSender<'/v1/peer/recovery', RecoveryRequest> & {
+		/** See `PeerClient.download`. */
+		readonly download: (
+			peer: NodeUuid,
+			path: '/v1/peer/recovery-tree',
+			request: {readonly part: TreePart},
+			options: {readonly file: string; readonly signal: AbortSignal},
+		) => Promise<void>;
+	};
 	/** `work` holds the fetched trees during a recovery, and is deleted afterwards. */
 	readonly directories: {
 		readonly mirror: string;
@@ -114,7 +109,6 @@ const LOCK_WAIT_MS = 50_000;
 const FOLLOW_WAIT_MS = 20_000;
 /** A mount without quorum may not respond. */
 const USAGE_WAIT_MS = 15_000;
-const MAX_REQUEST_BYTES = 64 * 1024;
 
 const nameMember = ({members, self}: ClusterObservation, uuid: NodeUuid): string =>
 	uuid === self.uuid ? self.address : (members?.find(each => each.uuid === uuid)?.addresses[0] ?? uuid);
@@ -131,18 +125,12 @@ const writeTree =
 			},
 		);
 
-const decodeRequest = <T>(body: Uint8Array, schema: z.ZodType<T>): T => {
-	const decoded = decodeJson(body, schema, MAX_REQUEST_BYTES);
-	if (decoded.ok) return decoded.value;
-	throw new HekafsError('HEKAFS_PEER_INVALID', `invalid request body: ${decoded.problem}`);
-};
-
 /** Runs recoveries on this node, and serves the recoveries of other nodes. */
 export class Recovery {
 	readonly #options: RecoveryOptions;
 	readonly #logDefect = (defect: string): void => this.#options.node.ports.log(`recovery: ${defect}`);
-	readonly #post: RecoveryPost = async (peer, request) =>
-		this.#options.post(peer, RECOVERY_PATH, request, REQUEST_TIMEOUT_MS);
+	readonly #post = async (peer: NodeUuid, request: RecoveryRequest): Promise<object> =>
+		this.#options.client.send(peer, '/v1/peer/recovery', request, REQUEST_TIMEOUT_MS);
 
 	constructor(options: RecoveryOptions) {
 		this.#options = options;
@@ -161,10 +149,9 @@ export class Recovery {
 
 	/**
 	 * Handles a `RecoveryRequest` of a member.
-	 * @throws HekafsError HEKAFS_PEER_INVALID; HEKAFS_BUSY or HEKAFS_MOUNT_FAILED for `follow`.
+	 * @throws HekafsError HEKAFS_BUSY or HEKAFS_MOUNT_FAILED for `follow`.
 	 */
-	async handlePeerRequest(body: Uint8Array): Promise<object> {
-		const request = decodeRequest(body, peerRequestSchema);
+	async handlePeerRequest(request: RecoveryRequest): Promise<object> {
 		switch (request.kind) {
 			case 'survey':
 				return surveySources(this.#sources);
@@ -177,11 +164,17 @@ export class Recovery {
 	}
 
 	/**
-	 * Encodes the tree that a member requests as a tar stream, which needs no disk space on this node.
-	 * @throws HekafsError HEKAFS_PEER_INVALID; the errors of `readPart`.
+	 * Sends the tree that a member requests as a tar stream, which needs no disk space on this node.
+	 * @throws The errors of `readPart`.
 	 */
-	async *readTree(body: Uint8Array): AsyncGenerator<Buffer> {
-		const {part} = decodeRequest(body, treeRequestSchema);
+	async sendTree(
+		{part}: {readonly part: TreePart},
+		send: (stream: AsyncGenerator<Buffer>) => Promise<void>,
+	): Promise<void> {
+		await send(this.#readTree(part));
+	}
+
+	async *#readTree(part: TreePart): AsyncGenerator<Buffer> {
 		try {
 			yield* encodeTarStream(readPart(this.#sources, part, this.#logDefect));
 		} catch (error) {
@@ -197,8 +190,7 @@ export class Recovery {
 	 * @throws HekafsError HEKAFS_REFUSED if no recovery is needed or possible; HEKAFS_BUSY; HEKAFS_NOT_JOINED; the errors
 	 *   of `buildBrick` and of the peers.
 	 */
-	async handleCommand(body: unknown, caller: RecoveryCaller): Promise<string> {
-		const command = parseRecoveryMessage(commandSchema, body);
+	async handleCommand(command: RecoverCommand, caller: RecoveryCaller): Promise<{readonly text: string}> {
 		const {node, loop, backend} = this.#options;
 		if (backend === 'local')
 			throw new HekafsError(
@@ -214,16 +206,16 @@ export class Recovery {
 		// A machine that may be a clone has a valid key and an outdated brick (ADR-0093).
 		if (loop.notJoined !== undefined)
 			throw new HekafsError('HEKAFS_REFUSED', loop.notJoined.text, {remedy: loop.notJoined.remedy});
-		if (command.keep) return this.#keep(command, caller);
+		if (command.keep) return {text: await this.#keep(command, caller)};
 		if (command.dryRun) {
 			caller.progress('Reading the bricks and mirrors of all reachable nodes');
 			caller.line(JSON.stringify((await this.#plan(command)).plan));
-			return '';
+			return {text: ''};
 		}
 		const text = await node.runExclusive(LOCK_WAIT_MS, async () => this.#recover(command, caller));
 		loop.recount();
 		await loop.waitForHealCount();
-		return text;
+		return {text};
 	}
 
 	/** @throws HekafsError HEKAFS_REFUSED if glusterd is down; as `findLastSet` and `requireLostQuorum`. */
@@ -356,11 +348,11 @@ export class Recovery {
 		command: RecoverCommand,
 		signal: AbortSignal,
 	): Promise<Pick<BrickContents, 'files' | 'history'>> {
-		const {node, directories, download} = this.#options;
+		const {node, directories, client} = this.#options;
 		const open = (source: RecoverySource, part: TreePart): TreeWriter =>
 			source.node === node.self
 				? writeTree(readPart(this.#sources, part, this.#logDefect), signal)
-				: async file => download(source.node, RECOVERY_TREE_PATH, {part}, {file, signal});
+				: async file => client.download(source.node, '/v1/peer/recovery-tree', {part}, {file, signal});
 		const save = async (name: string, write: TreeWriter): Promise<FetchedTree> => {
 			const file = path.join(directories.work, name);
 			await write(file);

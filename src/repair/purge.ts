@@ -2,8 +2,6 @@
 import {readdir} from 'node:fs/promises';
 import {hostname} from 'node:os';
 import {join} from 'node:path';
-import {z} from 'zod';
-import {sanitizeText} from '../membership/decode.ts';
 import {orNull} from '../backing/files.ts';
 import {describeErrorInline, HekafsError} from '../errors.ts';
 import {ControllerState} from '../heal/controller-state.ts';
@@ -23,18 +21,17 @@ import {isWithin, pathToBytes, toBytePath, type BytePath} from '../util/byte-pat
 import {toRootRelativePath} from '../util/paths.ts';
 import {quoteWord} from '../util/quote-word.ts';
 import {pollUntil} from '../util/wait.ts';
+import {type PeerSender} from '../keys/tls-client.ts';
 import {type QuarantineItem} from './quarantine-item.ts';
 import {Quarantine} from './quarantine.ts';
-
-/** Path of the peer request, which has no parameters. */
-export const PURGE_PEER_PATH = '/v1/peer/purge';
+import {type NodeCopies, nodeCopiesSchema} from './node-copies.ts';
 
 /** The body of `/v1/purge`. */
 export interface PurgeRequest {
 	/** Absolute, or relative to the root of the config filesystem. */
 	readonly path: string;
 	/** Erases what was past at the `asOf` of an earlier request. Undefined for a dry run. */
-	readonly asOf: number | undefined;
+	readonly asOf?: number | undefined;
 	/** Of `hfs_config`, for the audit trail. */
 	readonly pid: number;
 }
@@ -58,8 +55,7 @@ export interface PurgerOptions {
 	readonly quarantine: Quarantine;
 	readonly getMirror: () => Mirror | undefined;
 	readonly getKeyring: () => Keyring;
-	/** Sends a JSON body to a path on another node, and resolves with the parsed reply. */
-	readonly post: (peer: NodeUuid, path: string, body: object, timeoutMs: number) => Promise<unknown>;
+	readonly client: PeerSender<'/v1/peer/purge', object, NodeCopies>;
 	readonly mountpoint: string;
 	/** The directories of this node whose entries are copies of the tree. */
 	readonly archiveDirectories: readonly string[];
@@ -69,9 +65,6 @@ const MIRROR_WAIT = {intervalMs: 50, timeoutMs: 20_000};
 const PEER_TIMEOUT_MS = 30_000;
 /** Keeps the reply within the size limit between nodes. */
 const ARCHIVES_MAX = 50;
-
-const printable = z.string().transform(text => sanitizeText(text, 1000));
-const nodeCopiesSchema = z.object({mirrorProblem: printable.nullable(), archives: z.array(printable)});
 
 const unreached = (what: string, remedy: string): PurgeLine => ({kind: 'unreached', what, remedy});
 const getItemPath = ({pathBytes}: QuarantineItem): BytePath => toBytePath(Buffer.from(pathBytes, 'base64'));
@@ -117,7 +110,7 @@ export class Purger {
 	}
 
 	/** Handles PURGE_PEER_PATH: drops what this node retains of removed contents, and reports the rest. Throws as `Backing.call`. */
-	async releaseCopies(): Promise<z.infer<typeof nodeCopiesSchema>> {
+	async releaseCopies(): Promise<NodeCopies> {
 		const {history, archiveDirectories} = this.#options;
 		await history.closeFiles();
 		const archives: string[] = [];
@@ -192,7 +185,7 @@ export class Purger {
 	}
 
 	async #askNodes(): Promise<PurgeLine[]> {
-		const {node, post, getKeyring} = this.#options;
+		const {node, client, getKeyring} = this.#options;
 		const keyring = getKeyring();
 		const nodes = new Map([
 			...keyring.keys.map(key => [key.node, key.name] as const),
@@ -202,11 +195,10 @@ export class Purger {
 			if (uuid !== node.self && keyring.findValidKeys(uuid).length === 0)
 				return [unreached(`${name} was removed from the cluster`, 'Erase its state directory.')];
 			try {
-				const {mirrorProblem, archives} = nodeCopiesSchema.parse(
-					await (uuid === node.self
-						? this.releaseCopies()
-						: post(uuid, PURGE_PEER_PATH, {}, PEER_TIMEOUT_MS)),
-				);
+				const {mirrorProblem, archives} =
+					uuid === node.self
+						? nodeCopiesSchema.parse(await this.releaseCopies())
+						: await client.send(uuid, '/v1/peer/purge', {}, PEER_TIMEOUT_MS);
 				const lines = archives.map(path =>
 					unreached(`the archive ${path} on ${name}`, 'Delete it if you no longer need it.'),
 				);

@@ -82,7 +82,12 @@ export class BrickWithdrawal {
 	}
 
 	/** Handles a request from another node. Never rejects. */
-	async handle(from: NodeUuid, {kind, set: setId, padding}: WithdrawalRequest): Promise<WithdrawalReply> {
+	async handle({
+		from,
+		kind,
+		set: setId,
+		padding,
+	}: WithdrawalRequest & {readonly from: NodeUuid}): Promise<WithdrawalReply> {
 		const {node, disk} = this.#options;
 		const set = this.#getSet();
 		const isPeer = set !== undefined && computeSetId(set) === setId && hasServer(set, from);

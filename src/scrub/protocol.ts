@@ -7,8 +7,6 @@ import {counterSchema, setIdSchema} from '../membership/schema.ts';
 import {scrubResultSchema} from '../membership/scrub-result.ts';
 import {assumeBytePath} from '../util/byte-path.ts';
 
-/** The peer API's path for a `ScrubRequest`. */
-export const SCRUB_PATH = '/v1/peer/scrub';
 /** The most differences that one round of a scrub examines. Further rounds find the rest. */
 export const DIFFERENCES_MAX = 1000;
 

@@ -18,8 +18,9 @@ import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {repeat, type RepeatSchedule} from '../util/repeat.ts';
 import {scalePolicyDelay} from '../util/timing-profile.ts';
 import {OVERSIZED_REMEDY} from '../gluster/xattr-budget.ts';
+import {type PeerSender} from '../keys/tls-client.ts';
 import type {BrickLocation} from './brick-reader.ts';
-import {SCRUB_PATH, type ScrubRecord, type ScrubRequest} from './protocol.ts';
+import {type ScrubRecord, type ScrubRequest} from './protocol.ts';
 import {RemoteBricks, REQUEST_TIMEOUT_MS, type SendScrubRequest, TASK_TIMEOUT_MS} from './remote-bricks.ts';
 import {type Repair, repairReplicas} from './repair-replicas.ts';
 import {type ScrubPorts, runScrub} from './scrub-run.ts';
@@ -37,8 +38,7 @@ export interface ScrubberOptions {
 	readonly repairs: Pick<RepairSchedule, 'withLockedBricks'>;
 	readonly readHistory: ScrubPorts['readHistory'];
 	readonly members: () => readonly Member[];
-	/** POSTs JSON to a path on another node, and resolves with the parsed reply. */
-	readonly post: (peer: NodeUuid, path: string, body: object, timeoutMs: number) => Promise<unknown>;
+	readonly client: PeerSender<'/v1/peer/scrub', ScrubRequest>;
 	/** Called after a repair, which bypasses the overlay and its journal. Never rejects. */
 	readonly onRepaired: () => Promise<void>;
 	readonly settings: {
@@ -167,7 +167,7 @@ export class Scrubber {
 	readonly #send: SendScrubRequest = async (peer, request, timeoutMs) =>
 		peer === this.#options.node.self
 			? this.handleRequest(request)
-			: this.#options.post(peer, SCRUB_PATH, request, timeoutMs);
+			: this.#options.client.send(peer, '/v1/peer/scrub', request, timeoutMs);
 
 	readonly #formatPath = (file: BytePath): string =>
 		join(this.#options.settings.mountpoint, escapePath(pathToBytes(file)));

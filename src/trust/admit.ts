@@ -1,7 +1,7 @@
 /** The member's side of joining: issues tokens, and adds the key of a node that presents one. */
 import {X509Certificate} from 'node:crypto';
 import {HekafsError} from '../errors.ts';
-import {type JoinReply, type JoinRequest} from '../http/peer-requests.ts';
+import {type PeerBody, type PeerReply} from '../http/peer-endpoints.ts';
 import {issueToken, verifyToken} from '../membership/join-token.ts';
 import {computeFingerprint} from '../membership/keyring.ts';
 import {type NodeState} from '../membership/node-state.ts';
@@ -57,7 +57,10 @@ export const createToken = async (
 };
 
 /** A member that the servers do not list counts as detached, so its key would be revoked right away. */
-const requireInPool = async (context: TrustContext, {node: uuid, name}: JoinRequest): Promise<void> => {
+const requireInPool = async (
+	context: TrustContext,
+	{node: uuid, name}: PeerBody<'/v1/peer/join'>,
+): Promise<void> => {
 	const {node, discovery} = context;
 	const [own, pools] = await Promise.all([
 		discovery.listPeers(),
@@ -78,7 +81,7 @@ const requireInPool = async (context: TrustContext, {node: uuid, name}: JoinRequ
  */
 const requireKeyAtAddress = async (
 	context: TrustContext,
-	uuid: JoinRequest['node'],
+	uuid: PeerBody<'/v1/peer/join'>['node'],
 	fingerprint: string,
 ): Promise<void> => {
 	await context.discovery.pollAll();
@@ -101,9 +104,9 @@ const requireKeyAtAddress = async (
  */
 export const admit = async (
 	context: TrustContext,
-	request: JoinRequest,
+	request: PeerBody<'/v1/peer/join'>,
 	certificate: string,
-): Promise<JoinReply> => {
+): Promise<PeerReply<'/v1/peer/join'>> => {
 	const {node, keys} = context;
 	const fingerprint = computeFingerprint(certificate);
 	const verify = (): void => {

@@ -7,9 +7,7 @@
 import {createHash} from 'node:crypto';
 import {writeFileSync} from 'node:fs';
 import path from 'node:path';
-import * as z from 'zod';
 import {findBrick} from '../gluster/brick.ts';
-import {PEER_PATHS} from '../http/peer-requests.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Keyring} from '../membership/keyring.ts';
 import {errnoName} from '../posix/errno.ts';
@@ -21,8 +19,6 @@ import {otherMembers, type TrustContext} from './context.ts';
 /** How long a member has to claim its connections. This covers a reload of its hekafsd, and stays well below the promised 30 s. */
 const CLAIM_TIMEOUT_MS = 10_000;
 const RETRY_MS = 500;
-
-const replySchema = z.object({connections: z.array(z.string())});
 
 const isLoopback = ({remote}: TcpSocket): boolean => remote.slice(0, -5).endsWith('7F');
 
@@ -68,11 +64,11 @@ const findUnclaimed = async (context: TrustContext, port: number): Promise<reado
 			try {
 				const reply = await context.peers.send(
 					member,
-					PEER_PATHS.connections,
+					'/v1/peer/connections',
 					{port},
 					deadline - ports.now(),
 				);
-				for (const connection of replySchema.parse(reply).connections) unclaimed.delete(connection);
+				for (const connection of reply.connections) unclaimed.delete(connection);
 				return;
 			} catch {
 				await sleep(ports, RETRY_MS);

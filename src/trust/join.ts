@@ -4,8 +4,8 @@ import {retryWhileBusy} from '../heal/reconfigure/coordinator.ts';
 import {holdsInitialTreeOnly} from '../heal/initialise.ts';
 import {type Controller} from '../heal/controller.ts';
 import {archiveBrick, describeArchive} from '../heal/local-brick.ts';
-import {type ControlContext, type JoinCommand} from '../http/control.ts';
-import {parseJoinReply, PEER_PATHS} from '../http/peer-requests.ts';
+import {type ControlContext} from '../http/control.ts';
+import {type ControlRequest} from '../http/control-endpoints.ts';
 import {FIRST_EPOCH} from '../membership/ids.ts';
 import {NEW_TOKEN_REMEDY, parseToken, type TokenClaims} from '../membership/join-token.ts';
 import {Keyring} from '../membership/keyring.ts';
@@ -78,8 +78,8 @@ const requestAdmission = async (
 	const send = async (): Promise<Keyring> => {
 		const pin = (fingerprint: string) => (fingerprint === claims.fingerprint ? undefined : wrongKey);
 		const body = {token, node: node.self, name};
-		const reply = await peers.sendPinned(claims.issuer, pin, PEER_PATHS.join, body, REQUEST_TIMEOUT_MS);
-		return new Keyring(parseJoinReply(reply).records);
+		const reply = await peers.sendPinned(claims.issuer, pin, '/v1/peer/join', body, REQUEST_TIMEOUT_MS);
+		return new Keyring(reply.records);
 	};
 	try {
 		return await send();
@@ -122,7 +122,7 @@ const waitUntilMounted = async (
 export const join = async (
 	context: TrustContext,
 	loop: Pick<Controller, 'decision'>,
-	{token, abandon}: JoinCommand,
+	{token, abandon}: ControlRequest<'/v1/join'>,
 	caller: Pick<ControlContext, 'progress' | 'signal'>,
 ): Promise<string> => {
 	const {node, keys, discovery} = context;

@@ -1,13 +1,9 @@
 /** Asks the config servers whether a node is a peer in their glusterd's pool. */
-import * as z from 'zod';
-import {PEER_PATHS} from '../http/peer-requests.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {nodeUuidSchema} from '../membership/schema.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 import {type TrustContext} from './context.ts';
 
 const POOL_TIMEOUT_MS = 6000;
-const replySchema = z.object({peers: z.array(nodeUuidSchema)});
 
 /**
  * Fetches each config server's peer list. Every server runs `gluster peer status` for this request; no cached result
@@ -22,7 +18,7 @@ export const fetchServerPools = async (
 	const fetchPool = async (server: NodeUuid): Promise<readonly NodeUuid[]> =>
 		server === node.self
 			? discovery.listPeers()
-			: replySchema.parse(await peers.send(server, PEER_PATHS.pool, {}, POOL_TIMEOUT_MS)).peers;
+			: (await peers.send(server, '/v1/peer/pool', {}, POOL_TIMEOUT_MS)).peers;
 	await Promise.allSettled(
 		set.servers.map(async ({uuid}) => pools.set(uuid, new Set([uuid, ...(await fetchPool(uuid))]))),
 	);

@@ -2,7 +2,6 @@
 import {HekafsError} from '../errors.ts';
 import {type ChangeCoordinator} from '../heal/reconfigure/coordinator.ts';
 import {type ControlContext, type ControlResult} from '../http/control.ts';
-import {PEER_PATHS} from '../http/peer-requests.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {type Member} from '../membership/report.ts';
@@ -48,7 +47,7 @@ const retireServer = async (
 		await changes.retire({...caller, subject});
 		return;
 	}
-	const failure = await peers.send(subject, PEER_PATHS.retire, {}, RETIRE_TIMEOUT_MS).then(
+	const failure = await peers.send(subject, '/v1/peer/retire', {}, RETIRE_TIMEOUT_MS).then(
 		() => undefined,
 		(error: unknown) => error,
 	);

@@ -2,17 +2,13 @@
 import {HekafsError, describeErrorInline} from '../errors.ts';
 import {type ChangeCoordinator} from '../heal/reconfigure/coordinator.ts';
 import {type Controller} from '../heal/controller.ts';
-import {
-	type ControlContext,
-	type ControlResult,
-	type JoinCommand,
-	type MemberOperations,
-	type MemberRow,
-} from '../http/control.ts';
-import {type JoinReply, type JoinRequest, type TrustRequests} from '../http/peer-requests.ts';
+import {type ControlContext, type ControlResult, type MemberRow} from '../http/control.ts';
+import {type PeerBody, type PeerReply} from '../http/peer-endpoints.ts';
+import {type ControlRequest} from '../http/control-endpoints.ts';
+import {type Service} from '../http/routes.ts';
 import {handleSyncRequest, type SyncReply, type SyncRequest} from '../keys/keyring-sync.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {EMPTY_KEYRING, type Fingerprint} from '../membership/keyring.ts';
+import {EMPTY_KEYRING, computeFingerprint} from '../membership/keyring.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type Member} from '../membership/report.ts';
 import {hasServer} from '../membership/server-set.ts';
@@ -41,7 +37,7 @@ export interface TrustOptions extends TrustContext {
 }
 
 /** Implements the membership commands and the related peer requests, and enforces revocations in the background. */
-export class TrustService implements MemberOperations, TrustRequests {
+export class TrustService implements Service<'trust'> {
 	readonly #options: TrustOptions;
 	/** The background jobs that are running, and whether each has to run once more. */
 	readonly #jobs = new Map<string, boolean>();
@@ -97,7 +93,7 @@ export class TrustService implements MemberOperations, TrustRequests {
 	}
 
 	/** Joins the cluster that issued the token. Throws HEKAFS_BUSY during another join or rotation. */
-	async join(command: JoinCommand, caller: ControlContext): Promise<ControlResult> {
+	async join(command: ControlRequest<'/v1/join'>, caller: ControlContext): Promise<ControlResult> {
 		return {
 			text: await this.#changeKey(async () => join(this.#options, this.#options.loop, command, caller)),
 		};
@@ -144,34 +140,35 @@ export class TrustService implements MemberOperations, TrustRequests {
 	}
 
 	/** Handles a peer's keyring sync request. New records are on the disk, if it permits, before the reply confirms them. */
-	async keyring(request: SyncRequest, client: Fingerprint): Promise<SyncReply> {
+	async keyring(request: SyncRequest, certificate: string): Promise<SyncReply> {
 		const {keys, node} = this.#options;
 		const before = keys.keyring;
-		const reply = handleSyncRequest(keys, client, request, node.state !== undefined);
+		const reply = handleSyncRequest(keys, computeFingerprint(certificate), request, node.state !== undefined);
 		if (keys.keyring !== before) await keys.flush();
 		return reply;
 	}
 
 	/** Handles a node's request to join. `certificate` is its TLS client certificate as base64 DER. */
-	async admit(request: JoinRequest, certificate: string): Promise<JoinReply> {
+	async admit(request: PeerBody<'/v1/peer/join'>, certificate: string): Promise<PeerReply<'/v1/peer/join'>> {
 		return admit(this.#options, request, certificate);
 	}
 
 	/** Lists the peers in the local glusterd's pool. */
-	async pool(): Promise<readonly NodeUuid[]> {
-		return this.#options.discovery.listPeers();
+	async pool(): Promise<PeerReply<'/v1/peer/pool'>> {
+		return {peers: await this.#options.discovery.listPeers()};
 	}
 
 	/** Retires this config server at the request of the member that is removing it. */
-	async retire(from: NodeUuid, signal: AbortSignal): Promise<void> {
+	async retire({from}: {readonly from: NodeUuid}, {signal}: {readonly signal: AbortSignal}): Promise<object> {
 		const {node, changes} = this.#options;
 		node.ports.log(`retiring, because ${displayName(this.#options, from)} is removing this node`);
 		await changes.retire({subject: node.self, signal, progress: () => undefined});
+		return {};
 	}
 
 	/** Lists this node's connections to a brick port. See `claimConnections`. */
-	connections(port: number): readonly string[] {
-		return claimConnections(port);
+	connections({port}: PeerBody<'/v1/peer/connections'>): PeerReply<'/v1/peer/connections'> {
+		return {connections: claimConnections(port)};
 	}
 
 	#disconnect(): void {

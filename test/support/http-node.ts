@@ -9,15 +9,15 @@ import {join} from 'node:path';
 import {type ExecutionContext} from 'ava';
 import {HekafsError} from '../../src/errors.ts';
 import {PeerClient} from '../../src/http/peer-client.ts';
-import {type ControlOperations, type ControlContext} from '../../src/http/control.ts';
-import {type PeerRequests} from '../../src/http/peer-requests.ts';
+import {type ControlContext} from '../../src/http/control.ts';
 import {type HttpServer, type HttpServerOptions, startHttpServer} from '../../src/http/server.ts';
+import {type Service} from '../../src/http/routes.ts';
 import {Snapshots} from '../../src/lease/snapshots.ts';
 import {type Credentials} from '../../src/keys/key-store.ts';
 import {handleSyncRequest} from '../../src/keys/keyring-sync.ts';
 import {type NodeKey} from '../../src/keys/node-key.ts';
 import {FIRST_EPOCH, parseFilesystemId, parseNodeUuid, type Generation} from '../../src/membership/ids.ts';
-import {type Keyring} from '../../src/membership/keyring.ts';
+import {type Keyring, computeFingerprint} from '../../src/membership/keyring.ts';
 import {type StatusReport} from '../../src/membership/report.ts';
 import {makeServerSet} from '../../src/membership/server-set.ts';
 import {memoryCredentials, buildKeyring, newKey} from './keys.ts';
@@ -68,7 +68,7 @@ export interface Call {
 export const recordingControl = (
 	calls: Call[],
 	onCall: (name: string, context: ControlContext) => Promise<void> = async () => Promise.resolve(),
-): ControlOperations => {
+): Service<'control'> => {
 	const record = async (name: string, request: unknown, context: ControlContext): Promise<{text: string}> => {
 		calls.push({name, request});
 		await onCall(name, context);
@@ -100,7 +100,7 @@ export const recordingControl = (
 };
 
 /** Creates peer handlers that record their calls. */
-export const recordingPeers = (calls: Call[]): PeerRequests => {
+export const recordingPeers = (calls: Call[]): Service<'peers'> => {
 	const record = async (name: string, request: unknown): Promise<{done: string}> => {
 		calls.push({name, request});
 		return await Promise.resolve({done: name});
@@ -147,11 +147,12 @@ const recordingTrust = (calls: Call[], credentials: Credentials): HttpServerOpti
 				},
 				{uuid: NODE_C, name: 'gamma', local: false, role: null, state: 'not-joined', fingerprints: []},
 			]),
-		keyring: (records, client) => handleSyncRequest(credentials, client, records, true),
+		keyring: (records, certificate) =>
+			handleSyncRequest(credentials, computeFingerprint(certificate), records, true),
 		admit: async request => record('admit', request).then(() => ({records: []})),
-		pool: async () => record('pool').then(() => []),
-		retire: async from => record('retire', from).then(() => undefined),
-		connections: () => [],
+		pool: async () => record('pool').then(() => ({peers: []})),
+		retire: async ({from}) => record('retire', from),
+		connections: () => ({connections: []}),
 	};
 };
 
@@ -195,7 +196,7 @@ export interface HttpNode extends AsyncDisposable {
 	readonly calls: Call[];
 }
 
-const refuseSeed = async (): Promise<never> =>
+const refuse = async (): Promise<never> =>
 	Promise.reject(new HekafsError('HEKAFS_REFUSED', 'nothing to send'));
 
 /** Starts the HTTP server of NODE_A. `changes` overrides the default handlers and options. */
@@ -221,22 +222,20 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		peers: recordingPeers(calls),
 		control: recordingControl(calls),
 		machine: {
-			locate: async () => Promise.resolve({}),
-			identify: () => ({}),
-			describePool: () => ({}),
+			locate: refuse,
+			identify: refuse,
+			describePool: refuse,
 			reconstructPool: async () => Promise.resolve({}),
-			setAddress: async addresses => Promise.resolve({text: addresses.join()}),
+			setAddress: async ({addresses}) => Promise.resolve({text: addresses.join()}),
 		},
 		withdrawal: {handle: async () => Promise.resolve({consents: false, lacksQuorum: false})},
-		scrub: async () => Promise.resolve({}),
-		inspect: async () => Promise.resolve({isDone: true, entries: 0}),
-		seeds: {mirror: refuseSeed, brick: refuseSeed},
+		scrubber: {handleRequest: refuse},
+		bricks: {inspect: refuse},
+		seeds: {mirror: refuse, brick: refuse},
 		recovery: {
-			readTree: () => {
-				throw new Error('unexpected request');
-			},
-			handleCommand: async () => Promise.resolve(''),
-			handlePeerRequest: async () => Promise.resolve({}),
+			sendTree: refuse,
+			handleCommand: refuse,
+			handlePeerRequest: refuse,
 		},
 		snapshots: new Snapshots({
 			mirror: () => undefined,
@@ -245,7 +244,7 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		}),
 		purger: {releaseCopies: async () => Promise.resolve({mirrorProblem: null, archives: []})},
 		locks: {
-			handlePeerRequest: async () => Promise.resolve({}),
+			handlePeerRequest: refuse,
 			handleControlRequest: async () => Promise.resolve({text: ''}),
 		},
 		...changes,

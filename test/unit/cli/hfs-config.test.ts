@@ -103,12 +103,12 @@ test('operations send their options and print the result', async t => {
 	t.deepEqual(node.calls, [
 		{name: 'serve', request: {bootstrap: false, rebuild: false, wait: true}},
 		{name: 'serve', request: {bootstrap: true, rebuild: false, wait: false}},
-		{name: 'retire', request: {node: undefined}},
+		{name: 'retire', request: {}},
 		{name: 'retire', request: {node: NODE_B}},
 		{name: 'remount', request: undefined},
 		{name: 'reload', request: undefined},
-		{name: 'init', request: {tree: undefined}},
-		{name: 'heal', request: {keep: undefined}},
+		{name: 'init', request: {}},
+		{name: 'heal', request: {}},
 		{name: 'heal', request: {keep: NODE_B}},
 		{name: 'verify', request: undefined},
 	]);
@@ -322,7 +322,7 @@ test('locks: prints a table, and exits with 3 if the list is incomplete', async 
 	let reply: object = complete;
 	await using node = await startNode({
 		locks: {
-			handlePeerRequest: async () => Promise.resolve({}),
+			handlePeerRequest: () => ({hostname: 'alpha', locks: [], omitted: 0}),
 			handleControlRequest: async (_body, {line}) => {
 				line(JSON.stringify(reply));
 				return Promise.resolve({text: ''});

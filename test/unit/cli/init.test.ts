@@ -5,7 +5,8 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {readTree} from '../../../src/cli/init.ts';
-import {encodeInitEntry, parseInitRequest} from '../../../src/http/control.ts';
+import {encodeInitEntry} from '../../../src/http/control.ts';
+import {CONTROL_ENDPOINTS} from '../../../src/http/control-endpoints.ts';
 
 const directory = (t: ExecutionContext): string => {
 	const path = mkdtempSync(join(tmpdir(), 'hekafs-tree-'));
@@ -28,7 +29,7 @@ test('reads files, directories and symlinks with their metadata, parents first',
 		{kind: 'file', path: 'tenants/key\n1', mode: 0o600, uid, gid, content: Buffer.from([0, 255, 10])},
 	]);
 	const sent = JSON.parse(JSON.stringify({tree: tree.map(encodeInitEntry)})) as unknown;
-	t.deepEqual(parseInitRequest(sent), {tree});
+	t.deepEqual(CONTROL_ENDPOINTS['/v1/init'].request.parse(sent), {tree});
 });
 
 test('rejects unsupported entries and oversized trees', async t => {

@@ -5,7 +5,8 @@ import {fileURLToPath} from 'node:url';
 import test from 'ava';
 import {execa} from 'execa';
 import {EXIT} from '../../../src/errors.ts';
-import {VALIDATE_MAX_BYTES, type ValidateRequest} from '../../../src/http/control.ts';
+import {VALIDATE_MAX_BYTES} from '../../../src/http/control.ts';
+import {type ControlRequest} from '../../../src/http/control-endpoints.ts';
 import {CONTENT_MAX_BYTES} from '../../../src/overlay/tables/staged-file.ts';
 import {type DryRunResult} from '../../../src/plugins/validators.ts';
 import {type HttpNode, NODE_A, recordingControl, REPORT, startNode} from '../../support/http-node.ts';
@@ -15,7 +16,10 @@ const ACCEPTED: DryRunResult = {name: 'a.mjs', result: 'accepted', message: null
 const REJECTED: DryRunResult = {name: 'b.mjs', result: 'rejected', message: 'bad\u001B[2J'};
 const FAILED: DryRunResult = {name: 'c.mjs', result: 'failed', message: 'timed out after 1 s'};
 
-const startWithResults = async (validators: readonly DryRunResult[], requests: ValidateRequest[] = []) =>
+const startWithResults = async (
+	validators: readonly DryRunResult[],
+	requests: ControlRequest<'/v1/validate'>[] = [],
+) =>
 	startNode({
 		control: {
 			...recordingControl([]),
@@ -47,7 +51,7 @@ for (const [result, validators, exitCode, stdout] of [
 	});
 
 test('sends the content unchanged, under the base name unless --as is given', async t => {
-	const requests: ValidateRequest[] = [];
+	const requests: ControlRequest<'/v1/validate'>[] = [];
 	await using node = await startWithResults([ACCEPTED], requests);
 	const file = join(node.directory, 'web.json');
 	const content = Buffer.from([0, 255, 10]);

@@ -2,7 +2,6 @@
 import {connect, type Socket} from 'node:net';
 import {text} from 'node:stream/consumers';
 import test from 'ava';
-import {PEER_PATHS} from '../../../src/http/peer-requests.ts';
 import {createPeerClient, NODE_A, startNode} from '../../support/http-node.ts';
 
 const SLOW_CLIENTS = 300;
@@ -25,7 +24,7 @@ const finishRequest = async (socket: Socket): Promise<string> => {
 
 test('serves members and other clients while 300 clients never finish their headers', async t => {
 	await using node = await startNode();
-	await (await createPeerClient(node.port)).send(NODE_A, PEER_PATHS.status, {}, 30_000);
+	await (await createPeerClient(node.port)).send(NODE_A, '/v1/peer/status', {}, 30_000);
 	const early = await beginRequest(node.port, MEMBER);
 	const slow: Socket[] = [];
 	for (let i = 0; i < SLOW_CLIENTS; i++) slow.push(await beginRequest(node.port, STRANGER));

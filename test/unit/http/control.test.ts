@@ -6,15 +6,9 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
 import {HekafsError} from '../../../src/errors.ts';
-import {
-	encodeInitEntry,
-	type InitEntry,
-	handoverPath,
-	parseInitRequest,
-	parseRetireRequest,
-	parseServeRequest,
-} from '../../../src/http/control.ts';
+import {encodeInitEntry, type InitEntry, handoverPath} from '../../../src/http/control.ts';
 import {queryControl, runControl} from '../../../src/http/control-client.ts';
+import {CONTROL_ENDPOINTS, type OperationPath} from '../../../src/http/control-endpoints.ts';
 import {NODE_B, recordingControl, startNode, type Call} from '../../support/http-node.ts';
 
 const ignoreProgress = (): void => undefined;
@@ -30,16 +24,16 @@ test('each operation reaches its handler with its arguments', async t => {
 	await runControl('/v1/init', {}, ignoreProgress, options);
 	t.is((await runControl('/v1/heal', {}, ignoreProgress, options)).health, 'degraded');
 	await runControl('/v1/heal', {keep: NODE_B}, ignoreProgress, options);
-	for (const body of [{action: 'list'}, {action: 'read', id: 'x'}, {action: 'purge', ids: ['x']}])
+	for (const body of [{action: 'list'}, {action: 'read', id: 'x'}, {action: 'purge', ids: ['x']}] as const)
 		await runControl('/v1/quarantine', body, ignoreProgress, options);
 	t.is((await runControl('/v1/verify', {}, ignoreProgress, options)).health, 'refusing');
 	await runControl('/v1/remount', {}, ignoreProgress, options);
 	t.deepEqual(node.calls, [
 		{name: 'serve', request: {bootstrap: true, rebuild: false, wait: false}},
 		{name: 'retire', request: {node: NODE_B}},
-		{name: 'retire', request: {node: undefined}},
-		{name: 'init', request: {tree: undefined}},
-		{name: 'heal', request: {keep: undefined}},
+		{name: 'retire', request: {}},
+		{name: 'init', request: {}},
+		{name: 'heal', request: {}},
 		{name: 'heal', request: {keep: NODE_B}},
 		...[{action: 'list'}, {action: 'read', id: 'x'}, {action: 'purge', ids: ['x']}].map(request => ({
 			name: 'quarantine',
@@ -217,13 +211,15 @@ test('heartbeats keep a long operation from timing out', async t => {
 	);
 });
 
-test('names the invalid field of a request', t => {
-	for (const parse of [parseServeRequest, parseRetireRequest, parseInitRequest])
-		for (const body of [null, [], 'x', 5]) t.throws(() => parse(body), {code: 'HEKAFS_USAGE'});
-	t.throws(() => parseServeRequest({bootstrap: 'yes'}), {message: /bootstrap/});
-	t.throws(() => parseRetireRequest({node: 'alpha'}), {message: /UUID/});
-	t.deepEqual(parseServeRequest({}), {bootstrap: false, rebuild: false, wait: true});
-	t.throws(() => parseServeRequest({bootstrap: true, rebuild: true}), {message: /mutually exclusive/});
+test('names the invalid field of a request', async t => {
+	await using node = await startNode();
+	const refuses = async (path: OperationPath, body: unknown, message: RegExp) =>
+		t.throwsAsync(runControl(path, body as never, ignoreProgress, node), {code: 'HEKAFS_USAGE', message});
+	for (const body of [null, [], 'x', 5]) await refuses('/v1/serve', body, /^invalid request/);
+	await refuses('/v1/serve', {bootstrap: 'yes'}, /bootstrap/);
+	await refuses('/v1/retire', {node: 'alpha'}, /node: not a UUID/);
+	await refuses('/v1/serve', {bootstrap: true, rebuild: true}, /mutually exclusive/);
+	t.deepEqual(node.calls, []);
 });
 
 const dir = {kind: 'dir', path: 'd', mode: 0o755, uid: 0, gid: 0};
@@ -250,5 +246,5 @@ const invalidTrees: Record<string, unknown[]> = {
 };
 for (const [what, tree] of Object.entries(invalidTrees))
 	test(`init refuses a tree with ${what}`, t => {
-		t.throws(() => parseInitRequest({tree}), {code: 'HEKAFS_USAGE'});
+		t.false(CONTROL_ENDPOINTS['/v1/init'].request.safeParse({tree}).success);
 	});

@@ -3,13 +3,13 @@ import test from 'ava';
 import {hashContent, type HistoryChange, type HistoryEvent} from '../../../src/history/events.ts';
 import {ContentLoader, type HistoryFiles} from '../../../src/history/store.ts';
 import {buildTimelines} from '../../../src/history/timelines.ts';
-import {type PastTreeRequest} from '../../../src/http/control.ts';
 import {
 	findLatestVersions,
 	HistoryQueries,
 	type PastTreeLine,
 	type HistoryQuerySources,
 } from '../../../src/http/history-queries.ts';
+import {type ControlRequest} from '../../../src/http/control-endpoints.ts';
 import {assumeBytePath} from '../../../src/util/byte-path.ts';
 import {at, BEGINNING, directory, entry, file} from '../../support/history-events.ts';
 
@@ -87,7 +87,7 @@ test('a past tree names the files that had a hard link outside it', async t => {
 			...at(8, 'a', entry('d2', null, 'F')),
 		]),
 	);
-	const listLinked = async (request: PastTreeRequest): Promise<string[]> => {
+	const listLinked = async (request: ControlRequest<'/v1/past-tree'>): Promise<string[]> => {
 		const lines: PastTreeLine[] = [];
 		const line = (text: string): number => lines.push(JSON.parse(text) as PastTreeLine);
 		await queries.sendPastTree(request, {

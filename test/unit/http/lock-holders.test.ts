@@ -7,7 +7,7 @@ import {
 	mergeNodeLocks,
 } from '../../../src/http/lock-holders.ts';
 import {type LocalLock} from '../../../src/overlay/locks/list-locks.ts';
-import {NODE_A, NODE_B, NODE_C} from '../../support/http-node.ts';
+import {NODE_A, NODE_B} from '../../support/http-node.ts';
 
 const lookup: LockOwnerLookup = {
 	hostname: 'alpha',
@@ -56,23 +56,22 @@ for (const name of ['f', '\u{1}語"'.repeat(20_000)])
 		);
 	});
 
-test('reports nodes that fail or send an invalid reply, and strips control characters', async t => {
+test('reports nodes that fail, and strips control characters', async t => {
 	const own = await describeLocks([lock('a\u{1B}[2J')], '', lookup);
 	const nodes = new Map([
 		[NODE_A, '10.0.0.1'],
 		[NODE_B, 'beta'],
-		[NODE_C, 'gamma'],
 	]);
 	const parts = await collectLocks(nodes, async peer => {
 		if (peer === NODE_B) throw new Error('no\u{1B}route');
-		const hostile = {...own, omitted: 2, locks: [{...own.locks[0], command: '\u{9B}2J\n'}]};
-		return Promise.resolve(peer === NODE_A ? hostile : {locks: 1});
+		const hostile = {...own, omitted: 2, locks: [{...own.locks[0]!, command: '\u{9B}2J\n'}]};
+		return Promise.resolve(hostile);
 	});
 	const result = mergeNodeLocks(parts.map(part => JSON.stringify({...part, membersKnown: true})));
 	t.like(result.locks[0], {node: 'alpha', path: 'a\\x1b[2J', command: ' 2J '});
 	t.deepEqual(result.truncated, [{node: 'alpha', nodeUuid: NODE_A, omitted: 2}]);
 	t.deepEqual(
 		result.unreachable.map(({node, error}) => `${node}: ${error}`),
-		['beta: no route', 'gamma: its reply is not a list of locks'],
+		['beta: no route'],
 	);
 });

@@ -8,13 +8,13 @@ import {join} from 'node:path';
 import {Readable} from 'node:stream';
 import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
-import {PEER_PATHS} from '../../../src/http/peer-requests.ts';
-import {type DownloadSender} from '../../../src/http/routes.ts';
+import {type DownloadSender} from '../../../src/http/endpoint.ts';
+import {type DownloadPath} from '../../../src/http/peer-endpoints.ts';
 import {createPeerClient, listenAsNodeA, NODE_A, NODE_B, SET, startNode} from '../../support/http-node.ts';
 import {HekafsError} from '../../../src/errors.ts';
 
 const post = async (port: number, {timeoutMs = 30_000} = {}): Promise<unknown> =>
-	(await createPeerClient(port)).send(NODE_A, PEER_PATHS.adopt, {set: SET, reason: 'x'}, timeoutMs);
+	(await createPeerClient(port)).send(NODE_A, '/v1/peer/adopt', {set: SET, reason: 'x'}, timeoutMs);
 
 const listenRaw = async (t: ExecutionContext, listener: (socket: Socket) => void): Promise<number> => {
 	const sockets: Socket[] = [];
@@ -64,10 +64,20 @@ test('sends nothing to a server that holds the key of another node', async t => 
 	let requests = 0;
 	const port = await listenAsNodeA(t, (_request, response) => response.end(`{"n": ${++requests}}`));
 	const client = await createPeerClient(port);
-	await t.throwsAsync(client.send(NODE_B, PEER_PATHS.adopt, {}, 30_000), {
+	await t.throwsAsync(client.send(NODE_B, '/v1/peer/status', {}, 30_000), {
 		message: /does not hold a valid key/,
 	});
-	t.deepEqual(await client.send(NODE_A, PEER_PATHS.adopt, {}, 30_000), {n: 1});
+	t.deepEqual(await client.send(NODE_A, '/v1/peer/status', {}, 30_000), {n: 1});
+});
+
+test("rejects a reply that does not match the endpoint's schema", async t => {
+	const client = await createPeerClient(
+		await listenAsNodeA(t, (_request, response) => response.end('{"locks": 1}')),
+	);
+	await t.throwsAsync(client.send(NODE_A, '/v1/peer/lock-holders', {path: ''}, 30_000), {
+		code: 'HEKAFS_PEER_INVALID',
+		message: /invalid reply: hostname/,
+	});
 });
 
 test('aborts an oversized response', async t => {
@@ -117,7 +127,7 @@ const download = async (
 	t: ExecutionContext,
 	port: number,
 	stallMs = 30_000,
-	path: string = PEER_PATHS.mirror,
+	path: DownloadPath = '/v1/peer/mirror',
 ): Promise<Buffer> => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-download-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
@@ -166,7 +176,7 @@ test('waits for a brick whose archive takes longer than the timeout to prepare',
 	};
 	await using node = await startNode({seeds: {mirror: handle, brick: handle}});
 	await t.throwsAsync(download(t, node.port, stallMs), {message: /did not respond/});
-	t.deepEqual(await download(t, node.port, stallMs, PEER_PATHS.brick), await readFile(import.meta.filename));
+	t.deepEqual(await download(t, node.port, stallMs, '/v1/peer/brick'), await readFile(import.meta.filename));
 });
 
 test('fails a download that is cut short or stalls', async t => {

@@ -13,13 +13,15 @@ import {connect as connectTls} from 'node:tls';
 import test from 'ava';
 import {HekafsError} from '../../../src/errors.ts';
 import {createPeerPort} from '../../../src/http/peer-client.ts';
-import {parseChangeReply, parseBlameCount, PEER_PATHS} from '../../../src/http/peer-requests.ts';
+import {PEER_ENDPOINTS, type PeerPath} from '../../../src/http/peer-endpoints.ts';
 import {type Credentials} from '../../../src/keys/key-store.ts';
+import {connectTls as connectWithKey} from '../../../src/keys/tls-client.ts';
 import {nextEpoch} from '../../../src/membership/ids.ts';
 import {renderSentinels} from '../../../src/membership/report-text.ts';
 import {parseReport, type StatusReport} from '../../../src/membership/report.ts';
 import {makeServerSet} from '../../../src/membership/server-set.ts';
 import {queryControl} from '../../../src/http/control-client.ts';
+import {CONTROL_ENDPOINTS} from '../../../src/http/control-endpoints.ts';
 import {
 	createPeerClient,
 	FILESYSTEM,
@@ -38,7 +40,7 @@ import {uuidOf} from '../../support/sets.ts';
 
 const url = (node: HttpNode, path: string): string => `http://127.0.0.1:${node.port}${path}`;
 const send = async (node: HttpNode, path: string, body: unknown = {}, credentials?: Credentials) =>
-	(await createPeerClient(node.port, credentials)).send(NODE_A, path, body as object, 30_000);
+	(await createPeerClient(node.port, credentials)).send(NODE_A, path as PeerPath, body as object, 30_000);
 const stillAlive = async (node: HttpNode): Promise<boolean> => (await fetch(url(node, '/v1/status'))).ok;
 
 test('GET /v1/status returns the report as indented JSON with a final newline', async t => {
@@ -56,13 +58,13 @@ test('GET /v1/status returns the report as indented JSON with a final newline', 
 test('the report for a peer lists only that peer as a member', async t => {
 	const members = [uuidOf(2), NODE_B, uuidOf(4)].map(uuid => ({uuid, addresses: ['h'], connected: true}));
 	await using node = await startNode({report: () => ({...REPORT, members})});
-	t.deepEqual((await send(node, PEER_PATHS.status))['members'], [members[1]]);
+	t.deepEqual(((await send(node, '/v1/peer/status')) as StatusReport).members, [members[1]]);
 });
 
 test('counts monitoring requests as activity, but not peer requests', async t => {
 	let activity = 0;
 	await using node = await startNode({onStatusRequest: () => activity++});
-	await send(node, PEER_PATHS.status);
+	await send(node, '/v1/peer/status');
 	const counts = [activity];
 	for (const path of ['/v1/status', '/metrics']) {
 		await (await fetch(url(node, path))).text();
@@ -147,25 +149,15 @@ test('disconnects a client that pipelines requests', async t => {
 
 test('control paths do not exist on TCP', async t => {
 	await using node = await startNode();
-	for (const path of [
-		'serve',
-		'retire',
-		'init',
-		'heal',
-		'verify',
-		'remount',
-		'reload',
-		'validate',
-		'token',
-		'join',
-		'remove',
-		'rotate-key',
-		'set-address',
-	])
-		t.is((await fetch(url(node, `/v1/${path}`), {method: 'POST', body: '{}'})).status, 404, path);
-	for (const path of ['plan', 'volfile', 'members', 'pool'])
-		t.is((await fetch(url(node, `/v1/${path}`))).status, 404, path);
-	await t.throwsAsync(send(node, '/v1/token'), {message: /path not found/}, 'nor for a member');
+	for (const path of Object.keys(CONTROL_ENDPOINTS))
+		t.is((await fetch(url(node, path), {method: 'POST', body: '{}'})).status, 404, path);
+	const {key} = (await memberCredentials()).b;
+	using member = await connectWithKey(
+		{address: '127.0.0.1', port: node.port},
+		key,
+		AbortSignal.timeout(30_000),
+	);
+	t.is((await member.post('/v1/token', {}, 4096)).status, 404, 'nor for a member');
 	t.deepEqual(node.calls, []);
 });
 
@@ -186,7 +178,7 @@ test('returns 500 if the report fails, and keeps serving', async t => {
 
 test('passes the parsed set and the authenticated sender to the handler', async t => {
 	await using node = await startNode();
-	for (const path of [PEER_PATHS.switching, PEER_PATHS.adopt]) {
+	for (const path of ['/v1/peer/switching', '/v1/peer/adopt']) {
 		const body = {set: SET, from: NODE_A, reason: 'a test\n\u001b[31m'};
 		const reply = await send(node, path, body);
 		t.deepEqual(reply, {done: path.slice('/v1/peer/'.length)});
@@ -206,9 +198,9 @@ test('parses a change request and its reply', async t => {
 		subject: NODE_B,
 		by: NODE_B,
 		startedAt: '2026-01-02T03:04:05.000Z',
-	};
+	} as const;
 	const post = async (question: unknown) =>
-		send(node, PEER_PATHS.change, {change, question, reason: 'a test'});
+		send(node, '/v1/peer/change', {change, question, reason: 'a test'});
 	for (const question of [
 		{kind: 'prepare'},
 		{kind: 'promise', ballot: 33},
@@ -220,7 +212,7 @@ test('parses a change request and its reply', async t => {
 		{kind: 'blames', among: [NODE_B]},
 	]) {
 		const reply = await post(question);
-		t.deepEqual(parseChangeReply(reply), {kind: 'yes', accepted: null});
+		t.deepEqual(reply, {kind: 'yes', accepted: null});
 		t.like(node.calls.at(-1)?.request, {question, reason: 'a test'});
 	}
 	for (const question of [
@@ -232,19 +224,18 @@ test('parses a change request and its reply', async t => {
 		{kind: 'blames', among: ['everybody']},
 	])
 		await t.throwsAsync(post(question), {code: 'HEKAFS_PEER_INVALID'});
-	t.throws(() => parseChangeReply({kind: 'perhaps'}), {code: 'HEKAFS_PEER_INVALID'});
-	t.is(parseBlameCount({kind: 'blames', entries: 3}), 3);
-	t.throws(() => parseBlameCount({kind: 'yes', accepted: null}), {code: 'HEKAFS_PEER_INVALID'});
+	const port = createPeerPort(await createPeerClient(node.port), NODE_B);
+	await t.throwsAsync(port.countBlame(NODE_A, change, []), {message: /invalid reply/}, 'a vote is no count');
 });
 
-const MEMBERS_ONLY = Object.values(PEER_PATHS).filter(
-	path => path !== PEER_PATHS.keyring && path !== PEER_PATHS.join,
+const MEMBERS_ONLY = Object.keys(PEER_ENDPOINTS).filter(
+	path => path !== '/v1/peer/keyring' && path !== '/v1/peer/join',
 );
 
 test('does not serve peer routes without TLS', async t => {
 	await using node = await startNode();
 	const body = JSON.stringify({set: SET, reason: 'x'});
-	for (const path of Object.values(PEER_PATHS))
+	for (const path of Object.keys(PEER_ENDPOINTS))
 		t.is((await fetch(url(node, path), {method: 'POST', body})).status, 404, path);
 	t.deepEqual(node.calls, []);
 });
@@ -262,7 +253,7 @@ test('refuses a client whose key is unlisted or revoked', async t => {
 				path,
 			);
 	t.deepEqual(node.calls, []);
-	t.deepEqual(await send(node, PEER_PATHS.keyring, {records: [], want: 'all'}, stranger), {
+	t.deepEqual(await send(node, '/v1/peer/keyring', {records: [], want: 'all'}, stranger), {
 		records: [],
 		has: 'keyring',
 	});
@@ -277,7 +268,7 @@ test('refuses a TLS client without a certificate', async t => {
 		rejectUnauthorized: false,
 		agent: false,
 	};
-	for (const path of Object.values(PEER_PATHS)) {
+	for (const path of Object.keys(PEER_ENDPOINTS)) {
 		const [response] = (await once(request({...options, path}).end(), 'response')) as [IncomingMessage];
 		t.is(response.resume().statusCode, 401, path);
 	}
@@ -287,8 +278,8 @@ test('only a member may send a large keyring', async t => {
 	const {b} = await memberCredentials();
 	await using node = await startNode();
 	const body = {want: 'all', records: Array.from({length: 600}, () => b.keyring.records[0])};
-	t.like(await send(node, PEER_PATHS.keyring, body), {has: 'keyring'});
-	await t.throwsAsync(send(node, PEER_PATHS.keyring, body, memoryCredentials(await newKey(), b.keyring)));
+	t.like(await send(node, '/v1/peer/keyring', body), {has: 'keyring'});
+	await t.throwsAsync(send(node, '/v1/peer/keyring', body, memoryCredentials(await newKey(), b.keyring)));
 });
 
 const invalidBodies: Record<string, unknown> = {
@@ -309,7 +300,7 @@ const invalidBodies: Record<string, unknown> = {
 test('refuses authenticated requests with invalid bodies', async t => {
 	await using node = await startNode();
 	for (const [what, body] of Object.entries(invalidBodies))
-		await t.throwsAsync(send(node, PEER_PATHS.adopt, body), {code: 'HEKAFS_PEER_INVALID'}, what);
+		await t.throwsAsync(send(node, '/v1/peer/adopt', body), {code: 'HEKAFS_PEER_INVALID'}, what);
 	t.deepEqual(node.calls, []);
 });
 
@@ -323,7 +314,7 @@ test('refuses oversized bodies with and without a content length', async t => {
 			secureContext: key.secureContext,
 			rejectUnauthorized: false,
 		});
-		socket.write(`POST ${PEER_PATHS.adopt} HTTP/1.1\r\nhost: x\r\n${rest}`);
+		socket.write(`POST /v1/peer/adopt HTTP/1.1\r\nhost: x\r\n${rest}`);
 		return readText(socket).catch(() => '');
 	};
 	t.regex(await exchange('content-length: 99999999999\r\n\r\n'), /^HTTP\/1\.1 413 /);

@@ -1,7 +1,7 @@
 import test from 'ava';
 import {classifyReply} from '../../../src/machine/identify.ts';
 import {judgeLocation, type LocationEvidence} from '../../../src/machine/location.ts';
-import {type Sighting} from '../../../src/machine/protocol.ts';
+import {type Sighting} from '../../../src/http/machine-protocol.ts';
 
 const OWN: Sighting = {found: 'claimant', address: 'h3', ip: '10.0.0.4'};
 const OTHER: Sighting = {found: 'other', address: 'h3', ip: '10.0.0.3'};

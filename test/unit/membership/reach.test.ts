@@ -1,7 +1,9 @@
 import test from 'ava';
-import {parseReachResponse, reachRequestSchema} from '../../../src/membership/reach.ts';
+import {reachRequestSchema, reachResponseSchema} from '../../../src/membership/reach.ts';
 import {REACH} from '../../support/doctor-observations.ts';
 import {NODE_A} from '../../support/http-node.ts';
+
+const parseReachResponse = (value: unknown) => reachResponseSchema.safeParse(value).data;
 
 test('parses a response, and rejects unsafe text that an admin might paste', t => {
 	t.deepEqual(parseReachResponse(REACH), REACH);

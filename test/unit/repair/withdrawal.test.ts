@@ -102,7 +102,7 @@ class Servers {
 		const links = [from.link, to.link];
 		if (links.includes('down') || (links.includes('small packets only') && request.padding !== undefined))
 			throw new Error('timed out');
-		const reply = await to.withdrawal.handle(from.node.self, request);
+		const reply = await to.withdrawal.handle({...request, from: from.node.self});
 		await sleep(this.clock, this.latencyMs());
 		return reply;
 	};
@@ -174,7 +174,7 @@ test('the servers that remain are a quorum, in whatever order faults and message
 		const complaint = {kind: 'flapping', set: computeSetId(servers.set)} as const;
 		for (const {withdrawal} of servers.all)
 			servers.clock.after(random.next() * 6 * TICK_MS, () => {
-				for (const {node} of servers.all) void withdrawal.handle(node.self, complaint);
+				for (const {node} of servers.all) void withdrawal.handle({...complaint, from: node.self});
 			});
 		const withdrawn = await servers.run(BACKOFF_MS.initial);
 		withdrawals += withdrawn.length;
@@ -247,8 +247,8 @@ test('requests from clients and from other server sets have no effect', async t 
 	const servers = new Servers(3);
 	const {withdrawal} = servers.get(3);
 	const [own, other] = [computeSetId(servers.set), computeSetId(setOf(2, [1, 2, 3]))];
-	for (const number of [1, 2]) await withdrawal.handle(uuidOf(number), {kind: 'flapping', set: other});
+	for (const number of [1, 2]) await withdrawal.handle({from: uuidOf(number), kind: 'flapping', set: other});
 	t.deepEqual(await servers.run(3 * TICK_MS), []);
-	t.false((await withdrawal.handle(uuidOf(9), {kind: 'consent', set: own})).consents);
-	t.true((await withdrawal.handle(uuidOf(1), {kind: 'consent', set: own})).consents);
+	t.false((await withdrawal.handle({from: uuidOf(9), kind: 'consent', set: own})).consents);
+	t.true((await withdrawal.handle({from: uuidOf(1), kind: 'consent', set: own})).consents);
 });

@@ -1,8 +1,6 @@
 /** The peer requests with which a node finds out which machine the cluster reaches at its address. */
 import * as z from 'zod';
-import {HekafsError} from '../errors.ts';
-import {PEER_MAX_BODY_BYTES} from '../http/peer-requests.ts';
-import {decodeJson, sanitizeText} from '../membership/decode.ts';
+import {sanitizeText} from '../membership/decode.ts';
 import {MAX_REASON_LENGTH} from '../membership/reason.ts';
 import {addressSchema, nodeUuidSchema} from '../membership/schema.ts';
 
@@ -58,13 +56,3 @@ export const poolDescriptionSchema = z.object({
 	peers: z.array(z.object({uuid: nodeUuidSchema, addresses: z.array(addressSchema).min(1)})).max(MAX_NODES),
 });
 export type PoolDescription = z.infer<typeof poolDescriptionSchema>;
-
-/**
- * Parses the body of a peer's request.
- * @throws HekafsError HEKAFS_USAGE
- */
-export const parseMachineRequest = <T>(body: Uint8Array, schema: z.ZodType<T>): T => {
-	const decoded = decodeJson(body, schema, PEER_MAX_BODY_BYTES);
-	if (decoded.ok) return decoded.value;
-	throw new HekafsError('HEKAFS_USAGE', `invalid request: ${decoded.problem}`);
-};
