@@ -110,3 +110,10 @@ export const describeError = (error: unknown): string => {
 /** Like `describeError`, but on a single line. */
 export const describeErrorInline = (error: unknown): string =>
 	describeError(error).replaceAll(/\n\s*/g, '; ');
+
+/** Maximum length of an error summary, in characters. */
+const MAX_SUMMARY_LENGTH = 300;
+
+/** Returns the first line of an error's message, truncated. */
+export const summarizeError = (error: unknown): string =>
+	describeError(error).split('\n', 1)[0]!.slice(0, MAX_SUMMARY_LENGTH);

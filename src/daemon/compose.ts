@@ -3,7 +3,6 @@ import path from 'node:path';
 import {setTimeout as sleep} from 'node:timers/promises';
 import createDebug from 'debug';
 import {DiscoveryLoop} from '../discovery/discovery-loop.ts';
-import {withReachHandler} from '../doctor/observe-network.ts';
 import {InotifyReplay} from '../inotify/replay.ts';
 import {describeError, HekafsError} from '../errors.ts';
 import {cleanStale} from '../gluster/daemon.ts';
@@ -72,6 +71,7 @@ import {createLockListing} from './lock-listing.ts';
 import {createStderrLogger} from './log-line.ts';
 import {createBrickReceiver, createInspectSender, createSeedDownload, createSeedHandlers} from './seeds.ts';
 import {Cleanup, stopComponents} from './shutdown.ts';
+import {withReachHandler} from '../http/reach.ts';
 
 /**
  * The state that one hekafsd hands over to the next. It is serialized, so its fields are covered by FORMAT in

@@ -1,15 +1,8 @@
 /** Helpers that run the doctor's probes with a timeout and turn failures into values. */
 import {type Observed} from './observations.ts';
-import {describeError} from '../errors.ts';
-import {run, type CommandResult} from '../subprocess/command.ts';
+import {summarizeError} from '../errors.ts';
+import {runDiagnosticCommand} from '../subprocess/command.ts';
 import {withTimeout} from '../util/wait.ts';
-
-/** Maximum length of an error summary, in characters. */
-const MAX_SUMMARY_LENGTH = 300;
-
-/** Returns the first line of an error's message, truncated. */
-export const summarizeError = (error: unknown): string =>
-	describeError(error).split('\n', 1)[0]!.slice(0, MAX_SUMMARY_LENGTH);
 
 /**
  * Runs a probe with a timeout. Never rejects: a failure or timeout becomes an `unseen` result. The probe is not
@@ -31,19 +24,6 @@ export const runProbe = async <T>(
 		return {kind: 'unseen', problem: `${label}: ${summarizeError(error)}`};
 	}
 };
-
-/** Local commands normally take milliseconds; the margin is for heavily loaded machines. */
-const COMMAND_TIMEOUT_MS = 8000;
-
-/**
- * Runs a command and captures its output.
- * @throws HekafsError HEKAFS_PROGRAM_MISSING or HEKAFS_TIMEOUT. A non-zero exit code is not an error.
- */
-export const runDiagnosticCommand = async (
-	program: string,
-	args: readonly string[],
-	timeoutMs = COMMAND_TIMEOUT_MS,
-): Promise<CommandResult> => run(program, args, {timeoutMs});
 
 /**
  * Reads the start of a text file in a subprocess, so that a hung disk cannot block the doctor.

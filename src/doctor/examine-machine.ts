@@ -25,38 +25,9 @@ import {
 	type LocalNodeObservation,
 } from './observations.ts';
 import {describeOversized, EXT4_MIN_BLOCK_BYTES, OVERSIZED_REMEDY} from '../gluster/xattr-budget.ts';
+import {describeFuseTimeouts, DISABLE_FUSE_TIMEOUTS, type RequestLimits} from '../fuse/request-limits.ts';
 
-type FuseTimeouts = Extract<Observations['requestLimits'], {kind: 'seen'}>['value'];
-
-/**
- * Explains the effect of the kernel's FUSE request timeouts, which abort a connection whose request takes too long.
- * @returns One message per effect; empty if the timeouts do not affect this node.
- */
-export const describeFuseTimeouts = (
-	{defaultS, maxS}: FuseTimeouts,
-	backend: LocalNodeObservation['backend'],
-): readonly string[] => {
-	const settings = [
-		...(defaultS > 0 ? [`fs.fuse.default_request_timeout = ${defaultS}`] : []),
-		...(maxS > 0 ? [`fs.fuse.max_request_timeout = ${maxS}`] : []),
-	].join(', ');
-	return [
-		...(backend === 'gluster' && settings !== ''
-			? [
-					`${settings}: the kernel aborts the private GlusterFS mount if a request takes longer; hekafsd remounts within seconds, but operations in progress may fail`,
-				]
-			: []),
-		...(maxS > 0
-			? [`fs.fuse.max_request_timeout = ${maxS}: waits for a file lock fail with ETIMEDOUT before this limit`]
-			: []),
-	];
-};
-
-/** Affects only mounts that are created afterwards. */
-export const DISABLE_FUSE_TIMEOUTS =
-	'sysctl -w fs.fuse.default_request_timeout=0 fs.fuse.max_request_timeout=0';
-
-const checkFuseTimeouts = (limits: FuseTimeouts, self: LocalNodeObservation): readonly Finding[] => {
+const checkFuseTimeouts = (limits: RequestLimits, self: LocalNodeObservation): readonly Finding[] => {
 	const texts = describeFuseTimeouts(limits, self.backend);
 	if (texts.length === 0) return [];
 	return [

@@ -1,12 +1,12 @@
 /** Observes the local hekafsd: its effective settings, whether it responds, and its status report. */
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
-import {getErrorCode, HekafsError} from '../errors.ts';
+import {getErrorCode, HekafsError, summarizeError} from '../errors.ts';
 import {findByName} from '../gluster/process.ts';
 import {queryControl} from '../http/control-client.ts';
 import {parseReport, type StatusReport} from '../membership/report.ts';
 import {type DaemonConfig, parseDaemonConfig} from '../settings/config.ts';
-import {summarizeError, readFileHead} from './attempt.ts';
+import {readFileHead} from './attempt.ts';
 import {isTransientReason} from './finding.ts';
 import {type Observed, type ServiceObservation} from './observations.ts';
 

@@ -5,9 +5,9 @@ import {isExposed, readNodeKey} from '../keys/node-key.ts';
 import {connectTls} from '../keys/tls-client.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Fingerprint, type Keyring} from '../membership/keyring.ts';
-import {summarizeError} from './attempt.ts';
 import {type AddressObservation, type KeyFault, type KeysObservation} from './observations.ts';
-import {resolveName} from './observe-network.ts';
+import {summarizeError} from '../errors.ts';
+import {resolveName} from '../http/reach.ts';
 
 const HANDSHAKE_TIMEOUT_MS = 8000;
 /** Limit per node, for names and for the IP addresses of each name. */

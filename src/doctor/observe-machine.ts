@@ -7,9 +7,8 @@ import {GLUSTER_MOUNT_TYPE, type Mount, mountsBelow, readMountTable} from '../gl
 import {findByName} from '../gluster/process.ts';
 import {OVERLAY_TYPE} from '../overlay/mountpoint.ts';
 import {hasErrorCode} from '../posix/errno.ts';
-import {DEFAULT_PATH, SBIN_DIRECTORIES} from '../subprocess/command.ts';
+import {DEFAULT_PATH, SBIN_DIRECTORIES, runDiagnosticCommand} from '../subprocess/command.ts';
 import {type DaemonConfig} from '../settings/config.ts';
-import {runDiagnosticCommand} from './attempt.ts';
 import {
 	type DiskObservation,
 	type StaleMount,
@@ -17,23 +16,9 @@ import {
 	type ProgramObservation,
 	type XattrObservation,
 } from './observations.ts';
+import {readGlusterfsVersion} from '../gluster/version.ts';
 
 const PROGRAMS = ['glusterd', 'glusterfsd', 'glusterfs', 'gluster'] as const;
-
-/** Extracts a version such as `10.3` from the output of `glusterfs --version`; null if there is none. */
-export const parseVersion = (text: string): string | null =>
-	/^glusterfs (\d+(?:\.\d+)+)/m.exec(text)?.[1] ?? null;
-
-const readVersion = async (path: string): Promise<string | null> => {
-	try {
-		return parseVersion((await runDiagnosticCommand(path, ['--version'])).stdout);
-	} catch {
-		return null;
-	}
-};
-
-/** Returns the version of the `glusterfs` in PATH; null if it cannot be determined. */
-export const readGlusterfsVersion = async (): Promise<string | null> => readVersion('glusterfs');
 
 const isExecutable = async (path: string): Promise<boolean> =>
 	access(path, constants.X_OK).then(
@@ -70,7 +55,7 @@ export const observePrograms = async (path: string): Promise<readonly ProgramObs
 			const files = await Promise.all(
 				directories.map(async directory => {
 					const file = join(directory, name);
-					return (await isExecutable(file)) ? [{path: file, version: await readVersion(file)}] : [];
+					return (await isExecutable(file)) ? [{path: file, version: await readGlusterfsVersion(file)}] : [];
 				}),
 			);
 			return {name, files: files.flat()};

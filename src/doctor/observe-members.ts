@@ -2,7 +2,7 @@
 import {join} from 'node:path';
 import {pollPeer} from '../discovery/peer-http.ts';
 import {parsePeerStatus, PEER_STATUS_ARGUMENTS} from '../discovery/peer-status.ts';
-import {getErrorCode, HekafsError} from '../errors.ts';
+import {getErrorCode, HekafsError, summarizeError} from '../errors.ts';
 import {sendHttpRequest} from '../util/http-exchange.ts';
 import {PeerClient} from '../http/peer-client.ts';
 import {PEER_PATHS} from '../http/peer-requests.ts';
@@ -15,10 +15,10 @@ import {parseReachResponse, type PortCheck, type ReachResponse} from '../members
 import {MAX_REPORT_BYTES, type Member, type StatusReport} from '../membership/report.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 import {type MemberObservation, type Observed, type ServiceObservation} from './observations.ts';
-import {runDiagnosticCommand, summarizeError} from './attempt.ts';
 import {measureLink} from '../discovery/measure-link.ts';
-import {probePorts, resolveName} from './observe-network.ts';
 import {findUniquePid} from './observe-daemon.ts';
+import {runDiagnosticCommand} from '../subprocess/command.ts';
+import {probePorts, resolveName} from '../http/reach.ts';
 
 /** glusterd's fixed port. */
 const GLUSTERD_PORT = 24_007;

@@ -13,7 +13,7 @@ import {type ServerSet} from '../membership/server-set.ts';
 import {type DaemonConfig} from '../settings/config.ts';
 import {readScrubRecord} from '../scrub/scrub-state.ts';
 import {type NameObservation, type Observations} from './observations.ts';
-import {runDiagnosticCommand, runProbe, readFileHead} from './attempt.ts';
+import {runProbe, readFileHead} from './attempt.ts';
 import {getLocalServerSet} from './examine-trust.ts';
 import {type DaemonObservation, observeDaemon, observeSettings} from './observe-daemon.ts';
 import {identifyHolders, loadKeys, probeAddresses, summarizeKeys} from './observe-keys.ts';
@@ -36,11 +36,11 @@ import {
 import {
 	findBlockingRoutes,
 	findOccupant,
-	resolveName,
-	detectFirewall,
 	observeListeningPorts,
 	findOutboundRoute,
 } from './observe-network.ts';
+import {runDiagnosticCommand} from '../subprocess/command.ts';
+import {resolveName, detectFirewall} from '../http/reach.ts';
 
 /** Timeout of one probe, which may run several commands. */
 const PROBE_TIMEOUT_MS = 20_000;

@@ -9,7 +9,9 @@ import {type NodeState} from '../membership/node-state.ts';
 import {type StatusReport, withoutFileNames} from '../membership/report.ts';
 import {type DaemonConfig, readSettings, formatSettings} from '../settings/config.ts';
 import {VERSION} from '../version.ts';
-import {runDiagnosticCommand, summarizeError, readFileHead} from './attempt.ts';
+import {readFileHead} from './attempt.ts';
+import {summarizeError} from '../errors.ts';
+import {runDiagnosticCommand} from '../subprocess/command.ts';
 
 /** Only this much of the end of each log is included. */
 const LOG_BYTES = 256 * 1024;

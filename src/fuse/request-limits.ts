@@ -100,3 +100,31 @@ export const computeDeadlines = ({
 		NO_REPLY_OPCODES.includes(opcode) ? 0 : ms === 0 ? longestMs : Math.min(ms, longestMs),
 	);
 };
+
+/**
+ * Explains the effect of the kernel's FUSE request timeouts, which abort a connection whose request takes too long.
+ * @returns One message per effect; empty if the timeouts do not affect this node.
+ */
+export const describeFuseTimeouts = (
+	{defaultS, maxS}: RequestLimits,
+	backend: 'gluster' | 'local',
+): readonly string[] => {
+	const settings = [
+		...(defaultS > 0 ? [`fs.fuse.default_request_timeout = ${defaultS}`] : []),
+		...(maxS > 0 ? [`fs.fuse.max_request_timeout = ${maxS}`] : []),
+	].join(', ');
+	return [
+		...(backend === 'gluster' && settings !== ''
+			? [
+					`${settings}: the kernel aborts the private GlusterFS mount if a request takes longer; hekafsd remounts within seconds, but operations in progress may fail`,
+				]
+			: []),
+		...(maxS > 0
+			? [`fs.fuse.max_request_timeout = ${maxS}: waits for a file lock fail with ETIMEDOUT before this limit`]
+			: []),
+	];
+};
+
+/** Affects only mounts that are created afterwards. */
+export const DISABLE_FUSE_TIMEOUTS =
+	'sysctl -w fs.fuse.default_request_timeout=0 fs.fuse.max_request_timeout=0';

@@ -146,3 +146,16 @@ export const setCommandExecutor = (replacement: CommandExecutor): void => {
 
 /** Runs a command with the configured executor. See `CommandExecutor`. */
 export const run: CommandExecutor = async (...command) => executor(...command);
+
+/** Local commands normally take milliseconds; the margin is for heavily loaded machines. */
+const DIAGNOSTIC_TIMEOUT_MS = 8000;
+
+/**
+ * Runs a command and captures its output.
+ * @throws HekafsError HEKAFS_PROGRAM_MISSING or HEKAFS_TIMEOUT. A non-zero exit code is not an error.
+ */
+export const runDiagnosticCommand = async (
+	program: string,
+	args: readonly string[],
+	timeoutMs = DIAGNOSTIC_TIMEOUT_MS,
+): Promise<CommandResult> => run(program, args, {timeoutMs});

@@ -1,8 +1,8 @@
 import {execFileSync} from 'node:child_process';
 import test from 'ava';
-import {parseInputChains} from '../../../src/doctor/observe-network.ts';
-import {parseVersion} from '../../../src/doctor/observe-machine.ts';
 import {buildTar} from '../../../src/backup/tar.ts';
+import {parseVersion} from '../../../src/gluster/version.ts';
+import {parseInputChains} from '../../../src/http/reach.ts';
 
 test('builds an archive that tar(1) can list and extract', t => {
 	const entries = [

@@ -5,7 +5,7 @@ import test from 'ava';
 import {diagnose} from '../../../src/doctor/diagnose.ts';
 import {identifyHolders, probeAddresses} from '../../../src/doctor/observe-keys.ts';
 import {listOtherNodes, observeMembers, type MemberQuery} from '../../../src/doctor/observe-members.ts';
-import {parseListeningPorts, probePorts, withReachHandler} from '../../../src/doctor/observe-network.ts';
+import {parseListeningPorts} from '../../../src/doctor/observe-network.ts';
 import {HEALTHY, doctorReport, asObserved} from '../../support/doctor-observations.ts';
 import {
 	memberCredentials,
@@ -18,6 +18,7 @@ import {
 	type HttpNode,
 } from '../../support/http-node.ts';
 import {memoryCredentials, newKey} from '../../support/keys.ts';
+import {probePorts, withReachHandler} from '../../../src/http/reach.ts';
 
 const {b: credentials} = await memberCredentials();
 const buildQuery = (node: Pick<HttpNode, 'port'>, changes: Partial<MemberQuery> = {}): MemberQuery => ({
