@@ -88,6 +88,16 @@ export class HekafsError extends Error {
 	}
 }
 
+/** Another process listens on a TCP port that HekaFS needs. */
+export class PortInUseError extends HekafsError {
+	readonly port: number;
+
+	constructor(port: number, message: string, options: HekafsErrorOptions) {
+		super('HEKAFS_PORT_IN_USE', message, options);
+		this.port = port;
+	}
+}
+
 /** Returns an error's HekaFS code, if it has one. Also works on objects that crossed a thread or HTTP boundary. */
 export const getErrorCode = (error: unknown): HekafsErrorCode | undefined => {
 	if (typeof error !== 'object' || error === null || !('code' in error)) return undefined;

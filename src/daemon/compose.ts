@@ -748,7 +748,7 @@ export const startDaemon = async (
 			credentials: keys,
 			onPortInUse: problem => {
 				if (problem === undefined) node.problems.delete('port');
-				else node.problems.set('port', reasonFor.portInUse(problem));
+				else node.problems.set('port', reasonFor.portInUse(problem, config.listen.port));
 			},
 			report: () => reporter.report(),
 			contacts: () => discovery.listContacts(),

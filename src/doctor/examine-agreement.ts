@@ -22,6 +22,8 @@ import {
 	isTransientReason,
 	shellQuote,
 	type Remedy,
+	localRemedy,
+	remoteRemedy,
 } from './finding.ts';
 import {type Observations, type LocalNodeObservation} from './observations.ts';
 
@@ -57,25 +59,6 @@ const switchFilesystemRemedy = (
 	};
 };
 
-/** The marker file that a reason is about. A test checks this against the sentences of membership/reasons.ts. */
-const MARKER = /\.hekafs\/markers\/(\S+)/;
-/** The server that a reason is about, as `address (UUID)`. */
-const SERVER = /([^\s(]+) \(([0-9a-f]{8}-[0-9a-f-]{27})\)/;
-
-/** The brick's files are gone. */
-const BRICK_LOST = /its brick is lost/;
-/** The brick waits for space on the disk of this directory. */
-const BRICK_FULL = /the disk of (\/.*) is full$/;
-
-/** The brick is withdrawn because of its disk, or because of its link. */
-const WITHDRAWN_FOR_DISK = /is withdrawn: the disk of /;
-const WITHDRAWN_FOR_LINK = /is withdrawn: it keeps dropping out/;
-
-/** The port that the text of `port-in-use` or `brick-down` names. */
-const PORT_IN_USE = /\bport (\d+) is in use by /i;
-
-const extractServerUuid = (text: string): string => SERVER.exec(text)?.[2] ?? '';
-
 /** Reasons that concern the reporting node. All other reasons concern the filesystem as a whole. */
 const NODE_LOCAL_REASONS: ReadonlySet<FindingReasonCode> = new Set([
 	'no-members',
@@ -96,11 +79,11 @@ interface ReportedReason {
 	readonly on: string | null;
 }
 
-const getSubject = ({reason: {code, text}, report}: ReportedReason): string => {
+const getSubject = ({reason: {code, subject}, report}: ReportedReason): string => {
 	if (NODE_LOCAL_REASONS.has(code)) return report.node.uuid;
-	if (code === 'port-in-use') return `${report.node.uuid}:${PORT_IN_USE.exec(text)?.[1] ?? ''}`;
-	if (code.startsWith('marker-')) return MARKER.exec(text)?.[1] ?? '';
-	if (code === 'server-down' || code === 'disk-full') return extractServerUuid(text);
+	if (code === 'port-in-use') return `${report.node.uuid}:${subject?.port ?? ''}`;
+	if (code.startsWith('marker-')) return subject?.marker ?? '';
+	if (code === 'server-down' || code === 'disk-full') return subject?.node ?? '';
 	// Nodes of both filesystems report this.
 	if (code === 'two-filesystems') return 'cluster';
 	return report.filesystemId ?? '';
@@ -118,22 +101,22 @@ const repairMarkerCommand = (
 };
 
 /**
- * Chooses the remedy for a brick that is down, by the cause in the reason's text.
+ * Chooses the remedy for a brick that is down. If the cause is unknown, the reason's own remedy applies.
  * @param target The node on which the command runs.
  */
-const brickRemedy = (text: string, target: LocalNodeObservation): Omit<Remedy, 'on'> => {
-	const [, directory] = BRICK_FULL.exec(text) ?? [];
-	if (directory !== undefined)
+const brickRemedy = ({cause, subject, remedy}: Reason, target: LocalNodeObservation): Omit<Remedy, 'on'> => {
+	if (cause === undefined) return {command: null, text: remedy};
+	if (cause === 'disk-full' && subject?.directory !== undefined)
 		return {
-			command: diskUsageCommand(directory),
+			command: diskUsageCommand(subject.directory),
 			text: 'Free some disk space; hekafsd then restarts the brick. The command lists the largest files.',
 		};
-	if (WITHDRAWN_FOR_LINK.test(text))
+	if (cause === 'link-failing')
 		return {
 			command: 'ip -s link',
 			text: 'Check the MTU and the dropped packets. The brick returns when the link is sound.',
 		};
-	if (BRICK_LOST.test(text))
+	if (cause === 'lost')
 		return {
 			command: hfsConfigCommand(target, 'serve --rebuild'),
 			text: "If the brick's disk is not mounted, mount it. Otherwise rebuild the brick from the other servers.",
@@ -176,7 +159,7 @@ const chooseRemedy = (
 				'Create the filesystem, with this node as its first config server.',
 			);
 		case 'brick-down':
-			return {on, ...brickRemedy(reason.text, target)};
+			return {on, ...brickRemedy(reason, target)};
 		case 'disk-failing':
 			return remedy(
 				'dmesg | tail -n 30',
@@ -199,11 +182,9 @@ const chooseRemedy = (
 			);
 		case 'server-down':
 		case 'server-needed':
-			return {
-				on: SERVER.exec(reason.text)?.[1] ?? null,
-				command: REMOTE_START_HEKAFSD,
-				text: 'Start hekafsd.',
-			};
+			return reason.subject?.address === undefined
+				? localRemedy(null, reason.remedy)
+				: remoteRemedy(reason.subject.address, REMOTE_START_HEKAFSD, 'Start hekafsd.');
 		case 'split-brain':
 			return remedy(
 				`${hfsConfigCommand(target, 'volfile')} > ~/hekafs.vol; $(glusterfs --print-libexecdir)/glfsheal hekafs split-brain-info volfile-path ~/hekafs.vol`,
@@ -222,7 +203,7 @@ const chooseRemedy = (
 		case 'no-space':
 			return {on: null, command: null, text: reason.remedy};
 		case 'disk-full':
-			return {on: SERVER.exec(reason.text)?.[1] ?? null, command: null, text: reason.remedy};
+			return {on: reason.subject?.address ?? null, command: null, text: reason.remedy};
 		case 'duplicate-node':
 		case 'node-cloned':
 		case 'address-changed':
@@ -252,11 +233,8 @@ const toFinding = (
 };
 
 /** Replaces `brick-down` with the code of its cause, if that has one. */
-const toSpecificCode = ({code, text}: Reason): Reason['code'] => {
-	if (code !== 'brick-down') return code;
-	if (PORT_IN_USE.test(text)) return 'port-in-use';
-	return WITHDRAWN_FOR_DISK.test(text) ? 'disk-failing' : code;
-};
+const toSpecificCode = ({code, cause}: Reason): Reason['code'] =>
+	cause === 'port-in-use' || cause === 'disk-failing' ? cause : code;
 
 /**
  * Builds the finding for a member that reports a third node as down, if this node reaches that server's brick and its
@@ -268,7 +246,7 @@ const explainServerDown = (
 ): Finding | undefined => {
 	if (reason.code !== 'server-down' || on === null || own.kind === 'unseen' || members.kind === 'unseen')
 		return undefined;
-	const server = members.value.find(({uuid}) => uuid === extractServerUuid(reason.text));
+	const server = members.value.find(({uuid}) => uuid === reason.subject?.node);
 	return server?.brick?.result === 'open' &&
 		server.report.kind === 'seen' &&
 		seesServer(own.value, server.uuid)
@@ -283,6 +261,11 @@ const collectReasons = (report: StatusReport, on: string | null): readonly Repor
 		if (code === 'not-joined' || code === 'peer-untrusted' || isIdentityCode(code)) return [];
 		return isFindingCode(code) ? [{reason: {...reason, code}, report, on}] : [];
 	});
+
+/** Whether a reason lacks its subject, as in version 0.3.0, while another node reports the same code with one. */
+const isSuperseded = (item: ReportedReason, all: readonly ReportedReason[]): boolean =>
+	getSubject(item) === '' &&
+	all.some(({reason}) => reason.code === item.reason.code && reason.subject !== undefined);
 
 /** Whether examine-ports.ts reports the same conflict, with up-to-date process details. */
 const isDetectedLocally = ({code, subject}: Finding, {self, occupiedPorts}: Observations): boolean =>
@@ -359,6 +342,7 @@ export const checkAgreement = (observed: Observations): DoctorCheckResult => {
 	];
 	const reportedFindings = reported
 		.flatMap(([on, nodeReport]) => collectReasons(nodeReport, on))
+		.filter((item, _, items) => !isSuperseded(item, items))
 		.map(item => explainServerDown(item, observed) ?? toFinding(item, self, reported));
 	const all = [
 		...reported.flatMap(checkSpace),

@@ -1,5 +1,5 @@
 /** Finds machines that were cloned, moved or renamed, or whose glusterd has lost its state or has old addresses. Pure. */
-import {type Reason, type ReasonCode} from '../membership/reason.ts';
+import {type Reason, type ReasonCode, type ReasonSubject} from '../membership/reason.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {hfsConfigCommand} from './commands.ts';
 import {withFindings} from './examine-machine.ts';
@@ -25,23 +25,38 @@ type IdentityCode = (typeof IDENTITY_CODES)[number];
 export const isIdentityCode = (code: string): code is IdentityCode =>
 	(IDENTITY_CODES as readonly string[]).includes(code);
 
-/** The first command of a remedy in src/machine/reasons.ts, and the machine that the remedy names for it. */
-const REMEDY_COMMAND = /^Run `hfs_config ([\w .:-]+)`(?: on (?!this machine)([\w.:-]+),)?/;
-/** The moved server that another node's reason is about. */
-const MOVED_SERVER = /^config server \S+ \(([\da-f-]{36})\)/;
+/**
+ * Chooses the `hfs_config` command for a reason, and the machine that runs it. No command is safe if the subject is unknown.
+ * @param on The reporting node; null for this node.
+ */
+const chooseCommand = (
+	code: IdentityCode,
+	{address, newAddress}: ReasonSubject,
+	on: string | null,
+): {readonly where: string | null; readonly command?: string} => {
+	switch (code) {
+		case 'duplicate-node':
+			return {where: on, command: 'reset-identity'};
+		case 'node-cloned':
+			return address === undefined ? {where: null} : {where: address, command: 'reset-identity'};
+		case 'address-changed':
+			// `set-address` works on any member.
+			return newAddress === undefined ? {where: null} : {where: null, command: `set-address ${newAddress}`};
+		case 'glusterd-reset':
+			return {where: on, command: 'repair-glusterd'};
+	}
+};
 
 /** @param on The reporting node; null for this node. */
 const toFinding = (
 	code: IdentityCode,
-	{text, remedy}: Reason,
+	{text, remedy, subject = {}}: Reason,
 	{node}: StatusReport,
 	on: string | null,
 	{self}: Observations,
 ): Finding => {
-	const [, command, named] = REMEDY_COMMAND.exec(remedy) ?? [];
-	// `set-address` works on any member.
-	const where = named ?? (code === 'address-changed' ? null : on);
-	const server = MOVED_SERVER.exec(text)?.[1];
+	const {where, command} = chooseCommand(code, subject, on);
+	const server = subject.node;
 	return createFinding(
 		code,
 		server ?? node.uuid,
@@ -49,7 +64,7 @@ const toFinding = (
 		{
 			on: where,
 			command:
-				command === undefined || command.endsWith(' ADDRESS')
+				command === undefined
 					? null
 					: hfsConfigCommand(where === null ? self : {...self, runIsDefault: true}, command),
 			text: remedy,

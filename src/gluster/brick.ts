@@ -2,7 +2,7 @@
 import {constants} from 'node:fs';
 import {access, mkdir} from 'node:fs/promises';
 import {succeeds} from '../backing/files.ts';
-import {HekafsError} from '../errors.ts';
+import {HekafsError, PortInUseError} from '../errors.ts';
 import {hasErrorCode} from '../posix/errno.ts';
 import {
 	describeListener,
@@ -53,8 +53,8 @@ export const explainBrickFailure = (
 	const cause = new Error(`details are in ${logFile}`);
 	const logMatches = (pattern: RegExp): boolean => messages.some(message => pattern.test(message));
 	if (logMatches(/Address already in use|Port is already in use/i))
-		return new HekafsError(
-			'HEKAFS_PORT_IN_USE',
+		return new PortInUseError(
+			port,
 			`port ${port} is in use by ${describeListener(port)}, so the brick cannot listen`,
 			{
 				cause,

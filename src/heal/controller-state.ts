@@ -92,7 +92,7 @@ export class ControllerState {
 	 */
 	archivedBrick: string | undefined;
 	/** The last reconcile action and its error, if it failed. */
-	lastFailure: string | undefined;
+	lastFailure: {readonly description: string; readonly text: string} | undefined;
 	/** Whether the brick's disk is full, which keeps the brick stopped. */
 	diskFull = false;
 	/** The brick directory that is out of service because of its disk or link (src/repair/withdrawal.ts). */

@@ -1,7 +1,7 @@
 /**
  * Starts and stops this node's brick. The state file is always written first, and the brick is then made to match it.
  */
-import {describeError, getErrorCode, HekafsError, describeErrorInline} from '../errors.ts';
+import {describeError, getErrorCode, HekafsError, describeErrorInline, PortInUseError} from '../errors.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type NodeState} from '../membership/node-state.ts';
@@ -185,7 +185,10 @@ export const desiredExport = (
 export const toBrickReason = (error: unknown): Reason =>
 	getErrorCode(error) === 'HEKAFS_BRICK_LOST' && error instanceof Error
 		? reasonFor.brickLost(error.message)
-		: reasonFor.brickDown(describeErrorInline(error));
+		: reasonFor.brickDown(
+				describeErrorInline(error),
+				error instanceof PortInUseError ? error.port : undefined,
+			);
 
 /**
  * Stops the brick and archives its directory (invariant P7). If the move fails, for example on a read-only disk, the

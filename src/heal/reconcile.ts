@@ -209,7 +209,7 @@ export const runAction = async (
 	if (action.kind === 'none') return;
 	const description = describeAction(action);
 	// A failing action is retried every few seconds, so log only when the error changes.
-	const isRepeated = node.lastFailure?.startsWith(description) === true;
+	const isRepeated = node.lastFailure?.description === description;
 	if (!isRepeated) node.ports.log(description);
 	try {
 		switch (action.kind) {
@@ -253,9 +253,8 @@ export const runAction = async (
 		node.lastFailure = undefined;
 	} catch (error) {
 		const text = describeErrorInline(error);
-		const failure = `${description}: ${text}`;
-		if (failure !== node.lastFailure) node.ports.log(`failed: ${text}`);
-		node.lastFailure = failure;
+		if (!isRepeated || text !== node.lastFailure?.text) node.ports.log(`failed: ${text}`);
+		node.lastFailure = {description, text};
 		const isBrickProblem =
 			[
 				'start-brick',

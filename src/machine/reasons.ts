@@ -1,18 +1,15 @@
-/**
- * The reasons for a machine that was cloned, moved or renamed, or whose glusterd has lost its state.
- * src/doctor/examine-identity.ts takes the command that starts a remedy, unless it has a placeholder.
- */
+/** The reasons for a machine that was cloned, moved or renamed, or whose glusterd has lost its state. */
 import {isIP} from 'node:net';
 import {isAddress} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {type Reason} from '../membership/reason.ts';
+import {type Reason, type ReasonSubject} from '../membership/reason.ts';
 import {type MachineClaim} from './protocol.ts';
 
 const IF_CLONED = 'If the machine is a clone, run `hfs_config reset-identity --force` on it instead.';
 
 /** Chooses the address to propose for a machine that the cluster knows as `known`: a new host name, or its IP address. */
-const proposeAddress = (claim: MachineClaim, known: string): string =>
-	isRenamed(claim, known) ? claim.hostname : (claim.ip ?? 'ADDRESS');
+const proposeAddress = (claim: MachineClaim, known: string): string | undefined =>
+	isRenamed(claim, known) ? claim.hostname : (claim.ip ?? undefined);
 
 /**
  * Whether the machine's host name has changed since it was last reached, and `known` is another name. `known` alone
@@ -26,14 +23,23 @@ export const isRenamed = ({hostname, recordedHostname = hostname}: MachineClaim,
 };
 
 /**
- * A machine that has moved may be a clone whose original is restarting. Its remedy starts with that condition, and so
- * has no command for the doctor to print.
+ * A machine that has moved may be a clone whose original is restarting. Its remedy starts with that condition, and its
+ * subject has no new address, so that the doctor prints no command.
  */
-const setAddressRemedy = (claim: MachineClaim, known: string, movedFrom: string | undefined): string => {
-	const action = `\`hfs_config set-address ${proposeAddress(claim, known)}\`${isIP(known) === 0 ? `, or make ${known} resolve to ${claim.ip ?? 'the machine'} on all nodes` : ''}`;
+const adviseSetAddress = (
+	claim: MachineClaim,
+	known: string,
+	movedFrom: string | undefined,
+	subject: ReasonSubject = {},
+): Pick<Reason, 'remedy' | 'subject'> => {
+	const newAddress = proposeAddress(claim, known);
+	const action = `\`hfs_config set-address ${newAddress ?? 'ADDRESS'}\`${isIP(known) === 0 ? `, or make ${known} resolve to ${claim.ip ?? 'the machine'} on all nodes` : ''}`;
 	return movedFrom === undefined
-		? `Run ${action}. ${IF_CLONED}`
-		: `If a machine still exists at the old address ${movedFrom}, start it: the one at ${claim.ip ?? 'the new address'} is then a clone. Only if the old machine no longer exists, run ${action}. On a clone, run \`hfs_config reset-identity --force\` instead.`;
+		? {remedy: `Run ${action}. ${IF_CLONED}`, subject: {...subject, newAddress}}
+		: {
+				remedy: `If a machine still exists at the old address ${movedFrom}, start it: the one at ${claim.ip ?? 'the new address'} is then a clone. Only if the old machine no longer exists, run ${action}. On a clone, run \`hfs_config reset-identity --force\` instead.`,
+				subject,
+			};
 };
 
 /** Reason constructors. `known` is the address that the other nodes use for the node, and `movedFrom` the IP address that it has lost. */
@@ -49,23 +55,25 @@ export const machineReasonFor = {
 		code: 'node-cloned',
 		text: `the machine at ${ip ?? hostname} (host name ${hostname}) is a clone of this node: it has the same key and UUID`,
 		remedy: `Run \`hfs_config reset-identity\` on ${ip ?? hostname}, or switch that machine off. Do not probe it before that.`,
+		subject: {address: ip ?? hostname},
 	}),
 	addressChanged: (claim: MachineClaim, known: string, problem: string, movedFrom?: string): Reason => ({
 		code: 'address-changed',
 		text: `the other nodes do not reach this node at ${known} (${problem}); it is now ${claim.hostname} at ${claim.ip ?? 'an unknown address'}`,
-		remedy: setAddressRemedy(claim, known, movedFrom),
+		...adviseSetAddress(claim, known, movedFrom),
 	}),
 	/** Reported by the original while its name resolves to a clone. */
 	addressTaken: ({ip}: MachineClaim, known: string, cloneIp: string): Reason => ({
 		code: 'address-changed',
 		text: `the other nodes reach a clone of this node at ${known} (${cloneIp}); this node is at ${ip ?? 'an unknown address'}`,
 		remedy: `Run \`hfs_config set-address ${ip ?? 'ADDRESS'}\`${isIP(known) === 0 ? `, or make ${known} resolve to ${ip ?? 'this machine'} on all nodes` : ''}. Then run \`hfs_config reset-identity\` on ${cloneIp}.`,
+		subject: {newAddress: ip ?? undefined},
 	}),
 	/** Reported by the members that the moved server has contacted. */
 	serverMoved: (node: NodeUuid, claim: MachineClaim, known: string, movedFrom?: string): Reason => ({
 		code: 'address-changed',
 		text: `config server ${known} (${node}) does not answer at that address; a machine with its key is now ${claim.hostname} at ${claim.ip ?? 'an unknown address'}`,
-		remedy: setAddressRemedy(claim, known, movedFrom),
+		...adviseSetAddress(claim, known, movedFrom, {node, address: known}),
 	}),
 	/** @param ip The new address; undefined if the machine has gained none. */
 	addressUnconfirmed: (movedFrom: string, ip: string | undefined): Reason => ({

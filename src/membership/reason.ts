@@ -2,6 +2,7 @@
  * Reasons explain why the write gate is closed or the filesystem is not healthy: a stable code, a description and a
  * remedy.
  */
+import {type NodeUuid} from './ids.ts';
 
 /** Each code has an entry in `docs/OPERATING.md`. Scripts depend on them, so do not rename or reuse one. */
 export const REASON_CODES = [
@@ -52,12 +53,41 @@ export type ReasonCode = (typeof REASON_CODES)[number];
 /** Maximum length of a text or remedy. A status report with a longer one is rejected. */
 export const MAX_REASON_LENGTH = 2000;
 
+/** What a reason is about, if that is not simply the reporting node or the filesystem. */
+export interface ReasonSubject {
+	/** The UUID of a config server. */
+	readonly node?: NodeUuid | undefined;
+	/** The address of that server, or of a clone. */
+	readonly address?: string | undefined;
+	/** The address to record for a node. Absent if it is unknown, or if the machine may be a clone. */
+	readonly newAddress?: string | undefined;
+	/** A file name in `.hekafs/markers`. */
+	readonly marker?: string | undefined;
+	/** The brick directory. */
+	readonly directory?: string | undefined;
+	readonly port?: number | undefined;
+}
+
+/** The causes of `brick-down`. */
+export const REASON_CAUSES = [
+	'start-failed',
+	'port-in-use',
+	'disk-full',
+	'disk-failing',
+	'link-failing',
+	'rolled-back',
+	'lost',
+] as const;
+
+/** Programs decide by `code`, `subject` and `cause`, never by the text. Version 0.3.0 reports no subject or cause. */
 export interface Reason {
 	readonly code: ReasonCode;
 	/** The problem, naming the node or file. Lower case without a final period, because it is chained into errors. */
 	readonly text: string;
 	/** What the admin should do, in full sentences. */
 	readonly remedy: string;
+	readonly subject?: ReasonSubject | undefined;
+	readonly cause?: (typeof REASON_CAUSES)[number] | undefined;
 }
 
 /**

@@ -1,12 +1,9 @@
-/**
- * The text and remedy of every reason. src/doctor/examine-agreement.ts extracts marker paths, server names and brick
- * problems from these texts, so check its patterns when you reword one.
- */
+/** The text, remedy, subject and cause of every reason. */
 import {type RollbackStamp} from './rollback-stamp.ts';
 import {type Epoch, type FilesystemId, type NodeUuid} from './ids.ts';
 import {type KeyRevocation} from './keyring.ts';
 import {type Marker} from './marker.ts';
-import {MAX_REASON_LENGTH, type Reason, type ReasonCode} from './reason.ts';
+import {MAX_REASON_LENGTH, type Reason, type ReasonCode, type ReasonSubject} from './reason.ts';
 import {type ScrubResult} from './scrub-result.ts';
 import {majoritySize, type Server, type ServerSet} from './server-set.ts';
 
@@ -46,11 +43,19 @@ export const describeSplitBrain = (count: number): string =>
 const truncate = (text: string): string =>
 	text.length > MAX_REASON_LENGTH ? `${text.slice(0, MAX_REASON_LENGTH - 1)}…` : text;
 
-const reason = (code: ReasonCode, text: string, remedy: string): Reason => ({
+const reason = (
+	code: ReasonCode,
+	text: string,
+	remedy: string,
+	data?: Pick<Reason, 'subject' | 'cause'>,
+): Reason => ({
 	code,
 	text: truncate(text),
 	remedy: truncate(remedy),
+	...data,
 });
+
+const toSubject = ({uuid, address}: Server): ReasonSubject => ({node: uuid, address});
 
 /** Reason constructors: one per code, or several if the code has distinct causes. */
 export const reasonFor = {
@@ -116,6 +121,7 @@ export const reasonFor = {
 			'marker-missing',
 			`config server ${formatServer(server)} has no marker: ${markerPath(server.uuid)} is missing`,
 			`Restore the marker. ${MOUNT_DIRECTLY} \`echo '${JSON.stringify(marker)}' > ${markerPath(server.uuid)}\`. To remove the server instead, restore its marker first and run \`hfs_config retire\` afterwards.`,
+			{subject: {marker: server.uuid}},
 		);
 	},
 	markerForeign: (name: string, marker: Marker, set: ServerSet) =>
@@ -123,12 +129,14 @@ export const reasonFor = {
 			'marker-foreign',
 			`${markerPath(name)} names ${formatServer(marker)}, which is not a config server of epoch ${set.epoch} (${formatServers(set)})`,
 			`Remove the marker. ${MOUNT_DIRECTLY} \`rm ${markerPath(name)}\`. If that node should be a config server, run \`hfs_config serve\` on it afterwards.`,
+			{subject: {marker: name}},
 		),
 	markerInvalid: (name: string, problem: string) =>
 		reason(
 			'marker-invalid',
 			`${markerPath(name)} is not a valid marker: ${problem}`,
 			`Correct or remove the file. ${MOUNT_DIRECTLY} \`cat ${markerPath(name)}\`.`,
+			{subject: {marker: name}},
 		),
 	epochDiffers: (what: string, found: ServerSet | Epoch, mounted: ServerSet) =>
 		reason(
@@ -175,6 +183,7 @@ export const reasonFor = {
 			'server-needed',
 			`the running config servers cannot serve the filesystem without ${down.map(formatServer).join(', ')}, which may have the only replica of a change: ${problem}`,
 			`Start hekafsd on ${down.map(({address}) => address).join(', ')} (${START_COMMANDS}). If ${down.length === 1 ? 'it is' : 'they are'} permanently lost, run \`hfs_config recover\`.`,
+			{subject: down.map(toSubject)[0]},
 		);
 	},
 	recoveredElsewhere: (set: ServerSet) =>
@@ -195,17 +204,20 @@ export const reasonFor = {
 			`this node was retired: epoch ${set.epoch} is served by ${formatServers(set)}`,
 			'No action is needed if this was intended. To make this node a config server again, with a new brick, run `hfs_config serve`.',
 		),
-	brickDown: (problem: string) =>
+	/** @param port The brick's port, if the problem is that another process holds it. */
+	brickDown: (problem: string, port?: number) =>
 		reason(
 			'brick-down',
 			`this node is a config server, but its brick is not running: ${problem}`,
 			'Wait: hekafsd restarts the brick. If this persists, check the brick log in /var/log/hekafs. If the disk or its files are lost, run `hfs_config serve --rebuild`, which archives the old brick and fills a new one from the other servers.',
+			port === undefined ? {cause: 'start-failed'} : {cause: 'port-in-use', subject: {port}},
 		),
 	brickFull: (directory: string) =>
 		reason(
 			'brick-down',
 			`this node is a config server, but its brick is stopped: the disk of ${directory} is full`,
 			'Free space on that disk (`du -xh --max-depth 2 DIR | sort -h | tail` shows what uses it). hekafsd then starts the brick, and the other servers heal it.',
+			{cause: 'disk-full', subject: {directory}},
 		),
 	/**
 	 * @param stamp The rollback stamp found in the brick.
@@ -216,6 +228,7 @@ export const reasonFor = {
 			'brick-down',
 			`this node is a config server, but its brick is offline: it was rolled back${stamp.at === 0 ? '' : ` to ${new Date(stamp.at).toISOString()}`}, and had changes until ${new Date(known.at).toISOString()} (was a snapshot or backup restored?)`,
 			'Wait: hekafsd rebuilds the brick from the other servers. If this persists, see "A machine that was rolled back" in OPERATING.md.',
+			{cause: 'rolled-back'},
 		),
 	/**
 	 * @param cause The fault of the disk or of the link.
@@ -226,6 +239,7 @@ export const reasonFor = {
 			'brick-down',
 			`this node is a config server, but its brick is withdrawn: ${cause}`,
 			`${isLink ? 'Check the network: `ip -s link` shows the MTU and dropped packets.' : DISK_REMEDY} The brick returns automatically ${backoffMs / 1000} s after the fault has ended.`,
+			{cause: isLink ? 'link-failing' : 'disk-failing'},
 		),
 	/** @param fault Names the directory, the device and the fault. */
 	diskFailing: (fault: string) => reason('disk-failing', fault, DISK_REMEDY),
@@ -235,12 +249,14 @@ export const reasonFor = {
 			'server-disk-failing',
 			`config server ${formatServer(server)} reports: ${reported.text}`,
 			`On ${server.address}: ${reported.remedy}`,
+			{subject: toSubject(server)},
 		),
 	brickLost: (problem: string) =>
 		reason(
 			'brick-down',
 			`this node is a config server, but its brick is lost: ${problem}`,
 			'If the disk is merely unmounted, mount it. Otherwise run `hfs_config serve --rebuild` to fill a new brick from the other servers.',
+			{cause: 'lost'},
 		),
 	/** @param reported The server's own `brick-down` reason, which has a more specific remedy. */
 	serverDown: (server: Server, reported?: Reason) =>
@@ -249,17 +265,20 @@ export const reasonFor = {
 					'server-down',
 					`the brick of config server ${formatServer(server)} is down; its hekafsd reports: ${reported.text}`,
 					`On ${server.address}: ${reported.remedy}`,
+					{subject: toSubject(server)},
 				)
 			: reason(
 					'server-down',
 					`config server ${formatServer(server)} is down`,
 					`Start hekafsd on ${server.address} (${START_COMMANDS}). If ${server.address} is permanently lost, run \`hfs_config retire ${server.uuid}\`.`,
+					{subject: toSubject(server)},
 				),
 	diskFull: (server: Server) =>
 		reason(
 			'disk-full',
 			`the disk of config server ${formatServer(server)} is nearly full`,
 			`Free space or inodes on the disk of the brick on ${server.address}; \`hfs_config doctor\` there shows what uses them. The brick stops if the disk fills up completely.`,
+			{subject: toSubject(server)},
 		),
 	/** @param full The servers that are up, but whose disks are within the reserve. */
 	noSpace: (full: readonly Server[]) =>
@@ -345,11 +364,12 @@ export const reasonFor = {
 			`Run \`hfs_config token\` on a member, then \`hfs_config join TOKEN\` on ${name}, which needs HekaFS 0.3 or later. If ${name} was reinstalled or reset, run \`hfs_config doctor\` instead.`,
 		),
 	/** @param problem Names the port and the process that holds it. */
-	portInUse: (problem: string) =>
+	portInUse: (problem: string, port: number) =>
 		reason(
 			'port-in-use',
 			`other nodes cannot reach this hekafsd: ${problem}`,
 			'Stop that process; hekafsd then binds the port within a second. Or choose another port with `--listen` on all nodes.',
+			{subject: {port}},
 		),
 	membersUnknown: (problem: string) =>
 		reason(

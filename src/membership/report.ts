@@ -4,7 +4,7 @@ import {type ServerStamp, serverStampsSchema} from './rollback-stamp.ts';
 import {sanitizeText, decodeJson} from './decode.ts';
 import {type Epoch, type FilesystemId, type Generation, type NodeUuid, type SetId} from './ids.ts';
 import {type GateState} from './gate.ts';
-import {MAX_REASON_LENGTH, type Reason, REASON_CODES, type ReasonCode} from './reason.ts';
+import {MAX_REASON_LENGTH, type Reason, REASON_CODES, type ReasonCode, REASON_CAUSES} from './reason.ts';
 import {
 	addressSchema,
 	counterSchema,
@@ -233,13 +233,27 @@ const text = (maxLength: number): z.ZodType<string> =>
 const count = z.number().int().min(0);
 const isKnownCode = (code: string): code is ReasonCode => (REASON_CODES as readonly string[]).includes(code);
 
-/** Unknown codes come from a newer version. They are dropped instead of rejected, to allow rolling upgrades. */
+/** The doctor puts these values into commands, so they are validated instead of sanitized. */
+const subjectSchema = z
+	.object({
+		node: nodeUuidSchema,
+		address: addressSchema,
+		newAddress: addressSchema,
+		marker: z.string().regex(/^[^/\p{Cc}]{1,255}$/u),
+		directory: pathSchema.regex(/^\P{Cc}*$/u),
+		port: portSchema,
+	})
+	.partial();
+
+/** Unknown codes and causes, and invalid subjects, are dropped instead of rejected, to allow rolling upgrades. */
 const reasonsSchema = z
 	.array(
 		z.object({
 			code: text(MAX_VERSION_LENGTH),
 			text: text(MAX_REASON_LENGTH),
 			remedy: text(MAX_REASON_LENGTH),
+			subject: subjectSchema.optional().catch(undefined),
+			cause: z.enum(REASON_CAUSES).optional().catch(undefined),
 		}),
 	)
 	.max(MAX_REASONS)

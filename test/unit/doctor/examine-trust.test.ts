@@ -20,6 +20,7 @@ import {
 	asUnobserved,
 } from '../../support/doctor-observations.ts';
 import {FILESYSTEM, NODE_A, NODE_B, NODE_C, SET} from '../../support/http-node.ts';
+import {toBrickReason} from '../../../src/heal/local-brick.ts';
 
 const NO_REPORT = {report: asUnobserved('x'), clock: asUnobserved('x'), reach: asUnobserved('x')};
 const CLAIM = {version: '0.3.0', filesystemId: null, peers: [NODE_A]};
@@ -187,9 +188,9 @@ test('an occupied port is one finding, on that node and on the others', t => {
 	const error = explainBrickFailure({directory: '/b', port: 24_100, logFile: '/l'}, 1, [
 		'Address already in use',
 	]);
-	const brickDown = reasonFor.brickDown(error.message);
+	const brickDown = toBrickReason(error);
 	for (const [port, reasons] of [
-		[8080, [reasonFor.portInUse('port 8080 is in use by nc')]],
+		[8080, [reasonFor.portInUse('port 8080 is in use by nc', 8080)]],
 		[24_100, [brickDown, reasonFor.serverDown(SET.servers[0]!, brickDown)]],
 	] as const) {
 		const {code, text, remedy} = onlyFinding({
