@@ -1,12 +1,13 @@
 /** `hfs_config doctor`: runs all checks and prints one line per check, with a remedy below each finding. */
 import {diagnose, type Diagnosis} from '../doctor/diagnose.ts';
-import {type CheckName, DOCTOR_CHECKS, type Finding} from '../doctor/finding.ts';
+import {type Finding} from '../doctor/finding.ts';
 import {type Observations, type LocalNodeObservation} from '../doctor/observations.ts';
 import {EXIT, type ExitCode, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/responses.ts';
 import {wrap} from '../util/text-table.ts';
 import {type RegisterCommand, type CommandContext} from './context.ts';
 import {type Paint, createPainter} from './terminal.ts';
+import {type CheckName, DOCTOR_CHECKS} from '../membership/catalogue.ts';
 
 const CHECK_MARKS = {
 	passed: {mark: '\u2713', colour: 'green'},

@@ -6,15 +6,9 @@ import {checkMachine, combineResults} from './examine-machine.ts';
 import {checkMembers} from './examine-members.ts';
 import {checkLocalPorts} from './examine-ports.ts';
 import {checkKeys} from './examine-trust.ts';
-import {
-	type CheckName,
-	DOCTOR_CHECKS,
-	type Finding,
-	FINDING_CODES,
-	type FindingCode,
-	type UncheckedItem,
-} from './finding.ts';
+import {type Finding, type UncheckedItem} from './finding.ts';
 import {type Observations} from './observations.ts';
+import {type CheckName, DOCTOR_CHECKS, FINDING_CODES, type FindingCode} from '../membership/catalogue.ts';
 
 /** Faults of a path, with which any port check or request can time out. */
 const BAD_LINK: readonly FindingCode[] = ['packet-loss', 'mtu-mismatch'];

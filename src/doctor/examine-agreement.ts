@@ -17,8 +17,6 @@ import {
 	type DoctorCheckResult,
 	createFinding,
 	type Finding,
-	isFindingCode,
-	type FindingReasonCode,
 	isTransientReason,
 	shellQuote,
 	type Remedy,
@@ -26,6 +24,7 @@ import {
 	remoteRemedy,
 } from './finding.ts';
 import {type Observations, type LocalNodeObservation} from './observations.ts';
+import {isFindingCode, type FindingReasonCode} from '../membership/catalogue.ts';
 
 /** A status report and the node that sent it; null for this node. */
 type ReportWithOrigin = readonly [on: string | null, report: StatusReport];

@@ -1,17 +1,12 @@
 /** Finds machines that were cloned, moved or renamed, or whose glusterd has lost its state or has old addresses. Pure. */
-import {type Reason, type ReasonCode, type ReasonSubject} from '../membership/reason.ts';
+import {type Reason, type ReasonSubject} from '../membership/reason.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {hfsConfigCommand} from './commands.ts';
 import {withFindings} from './examine-machine.ts';
 import {getLocalServerSet} from './examine-trust.ts';
-import {
-	createFinding,
-	type DoctorCheckResult,
-	type Finding,
-	type FindingCode,
-	localRemedy,
-} from './finding.ts';
+import {createFinding, type DoctorCheckResult, type Finding, localRemedy} from './finding.ts';
 import {type Observations} from './observations.ts';
+import {type ReasonCode, type FindingCode} from '../membership/catalogue.ts';
 
 const IDENTITY_CODES = [
 	'duplicate-node',

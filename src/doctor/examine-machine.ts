@@ -8,7 +8,6 @@ import {
 	mountPointExpression,
 } from './commands.ts';
 import {
-	type CheckName,
 	type DoctorCheckResult,
 	createFinding,
 	type Finding,
@@ -26,6 +25,7 @@ import {
 } from './observations.ts';
 import {describeOversized, EXT4_MIN_BLOCK_BYTES, OVERSIZED_REMEDY} from '../gluster/xattr-budget.ts';
 import {describeFuseTimeouts, DISABLE_FUSE_TIMEOUTS, type RequestLimits} from '../fuse/request-limits.ts';
+import {type CheckName} from '../membership/catalogue.ts';
 
 const checkFuseTimeouts = (limits: RequestLimits, self: LocalNodeObservation): readonly Finding[] => {
 	const texts = describeFuseTimeouts(limits, self.backend);

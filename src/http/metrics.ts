@@ -8,9 +8,9 @@ import {OPCODE, OPCODE_LIMIT, type OpcodeName} from '../fuse/wire/abi.ts';
 import {type ControllerDecision} from '../heal/decide.ts';
 import {type JournalStats} from '../journal/journal.ts';
 import {type LeaseTable, READ_SOURCES} from '../lease/table.ts';
-import {REASON_CODES, type ReasonCode} from '../membership/reason.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {getScrubAgeMs} from '../membership/scrub-result.ts';
+import {REASON_CODES, type ReasonCode} from '../membership/catalogue.ts';
 
 /** Values of the `kind` label. Each groups several FUSE opcodes. */
 const KINDS = [

@@ -3,52 +3,7 @@
  * remedy.
  */
 import {type NodeUuid} from './ids.ts';
-
-/** Each code has an entry in `docs/OPERATING.md`. Scripts depend on them, so do not rename or reuse one. */
-export const REASON_CODES = [
-	'starting',
-	'no-filesystem',
-	'no-members',
-	'not-joined',
-	'duplicate-node',
-	'node-cloned',
-	'address-changed',
-	'not-reached',
-	'glusterd-reset',
-	'mount-failed',
-	'mount-unresponsive',
-	'markers-unreadable',
-	'marker-missing',
-	'marker-foreign',
-	'marker-invalid',
-	'epoch-differs',
-	'filesystem-differs',
-	'two-filesystems',
-	'no-quorum',
-	'server-needed',
-	'no-space',
-	'changing',
-	'retired',
-	'brick-down',
-	'server-down',
-	'disk-failing',
-	'server-disk-failing',
-	'disk-full',
-	'heals-pending',
-	'heal-stalled',
-	'split-brain',
-	'replicas-differ',
-	'write-reverted',
-	'reading-mirror',
-	'mirror-incomplete',
-	'peer-unreachable',
-	'peer-untrusted',
-	'members-unknown',
-	'port-in-use',
-	'health-unconfirmed',
-	'stopping',
-] as const;
-export type ReasonCode = (typeof REASON_CODES)[number];
+import {type ReasonCode} from './catalogue.ts';
 
 /** Maximum length of a text or remedy. A status report with a longer one is rejected. */
 export const MAX_REASON_LENGTH = 2000;

@@ -3,9 +3,10 @@ import {type RollbackStamp} from './rollback-stamp.ts';
 import {type Epoch, type FilesystemId, type NodeUuid} from './ids.ts';
 import {type KeyRevocation} from './keyring.ts';
 import {type Marker} from './marker.ts';
-import {MAX_REASON_LENGTH, type Reason, type ReasonCode, type ReasonSubject} from './reason.ts';
+import {MAX_REASON_LENGTH, type Reason, type ReasonSubject} from './reason.ts';
 import {type ScrubResult} from './scrub-result.ts';
 import {majoritySize, type Server, type ServerSet} from './server-set.ts';
+import {type ReasonCode} from './catalogue.ts';
 
 /** Formats a server as its address followed by its UUID in parentheses. */
 export const formatServer = ({uuid, address}: Pick<Server, 'uuid' | 'address'>): string =>

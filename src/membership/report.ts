@@ -4,7 +4,7 @@ import {type ServerStamp, serverStampsSchema} from './rollback-stamp.ts';
 import {sanitizeText, decodeJson} from './decode.ts';
 import {type Epoch, type FilesystemId, type Generation, type NodeUuid, type SetId} from './ids.ts';
 import {type GateState} from './gate.ts';
-import {MAX_REASON_LENGTH, type Reason, REASON_CODES, type ReasonCode, REASON_CAUSES} from './reason.ts';
+import {MAX_REASON_LENGTH, type Reason, REASON_CAUSES} from './reason.ts';
 import {
 	addressSchema,
 	counterSchema,
@@ -22,6 +22,7 @@ import {
 import {type ScrubResult, scrubResultSchema} from './scrub-result.ts';
 import {type ServerSet} from './server-set.ts';
 import {type BrickSpace, SPACE_LEVELS} from './space.ts';
+import {REASON_CODES, type ReasonCode} from './catalogue.ts';
 
 /** A member of the cluster as `gluster peer status` shows it. */
 export interface Member {

@@ -1,11 +1,11 @@
-import {readdirSync, readFileSync} from 'node:fs';
+import {readdirSync, readFileSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
-import {FINDING_CATALOGUE, FINDING_CODES} from '../../src/doctor/finding.ts';
 import {listLeafCommands, type CommandModel, type OptionModel} from '../../src/cli/manual/model.ts';
 import {buildCliModel, buildDaemonModel} from '../../src/cli/manual/pages.ts';
-import {REASON_CODES} from '../../src/membership/reason.ts';
+import {CATALOGUE, type CatalogueEntry} from '../../src/membership/catalogue.ts';
+import {replaceGeneratedSection} from '../../native-tests/support/generated-part.ts';
 
 // This file runs as dist/test/unit/documents.test.js.
 const root = fileURLToPath(new URL('../../../', import.meta.url));
@@ -34,17 +34,22 @@ test('every state file that the documents name exists in the code', t => {
 	for (const name of named) t.true(sources.includes(`'${name.replace(/\.old$/, '')}'`), name);
 });
 
-test('every reason code has an entry in OPERATING.md, with a cause and a command', t => {
-	const operating = read('docs/OPERATING.md');
-	for (const code of REASON_CODES)
-		t.regex(operating, new RegExp(`^\\| \`${code}\` \\| \\S.* \\| \\S.* \\|$`, 'm'), code);
-});
-
-test('every finding of the doctor has an entry in OPERATING.md, with a cause and a command', t => {
-	const operating = read('docs/OPERATING.md');
-	t.true(FINDING_CODES.length > 30 && FINDING_CODES.every(code => code in FINDING_CATALOGUE));
-	for (const code of FINDING_CODES)
-		t.regex(operating, new RegExp(`^\\| \`${code}\` \\| \\S.* \\| \\S.* \\|$`, 'm'), code);
+test('the tables of codes in OPERATING.md match the catalogue', t => {
+	const path = 'docs/OPERATING.md';
+	let expected = read(path);
+	for (const table of ['refusing', 'degraded', 'detail', 'finding']) {
+		const rows = Object.entries<CatalogueEntry>(CATALOGUE)
+			.filter(([, {reason = 'finding'}]) => reason === table)
+			.map(([code, {help}]) => `| \`${code}\` | ${help.join(' | ')} |`);
+		expected = replaceGeneratedSection(
+			expected,
+			`<!-- BEGIN ${table} codes, generated from the catalogue -->`,
+			'<!-- END codes -->',
+			['| Code | Cause | Remedy |', '|---|---|---|', ...rows.toSorted()].join('\n'),
+		);
+	}
+	if (process.env['UPDATE_GOLDEN'] === '1') writeFileSync(join(root, path), expected);
+	t.is(read(path), expected, 'UPDATE_GOLDEN=1 regenerates the tables');
 });
 
 const CONFIG = buildCliModel();

@@ -3,7 +3,6 @@
  * definitions as `--help`.
  */
 import {type Command} from 'commander';
-import {REASON_CODES} from '../../membership/reason.ts';
 import {SENTINELS} from '../../overlay/virtual/sentinels.ts';
 import {daemonCommand} from '../../settings/daemon-command.ts';
 import {VERSION} from '../../version.ts';
@@ -18,6 +17,7 @@ import {
 	type OptionModel,
 } from './model.ts';
 import {type Block, code, type Page, terms, text, toRoff} from './roff.ts';
+import {REASON_CODES} from '../../membership/catalogue.ts';
 
 const optionTerms = (options: readonly OptionModel[]): Block =>
 	terms(...options.map(({flags, description}) => [flags, description] as const));

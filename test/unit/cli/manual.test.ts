@@ -17,7 +17,7 @@ import {
 	IGNORED_MOUNT_OPTIONS,
 } from '../../../src/cli/manual/pages.ts';
 import {code, terms, text, toRoff} from '../../../src/cli/manual/roff.ts';
-import {REASON_CODES} from '../../../src/membership/reason.ts';
+import {REASON_CODES} from '../../../src/membership/catalogue.ts';
 
 const help = async (program: string, ...words: readonly string[]): Promise<string> =>
 	await new Promise((resolve, reject) => {

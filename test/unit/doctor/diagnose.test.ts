@@ -1,6 +1,6 @@
 import {execFileSync} from 'node:child_process';
 import test from 'ava';
-import {FINDING_CATALOGUE, DOCTOR_CHECKS, FINDING_CODES, shellQuote} from '../../../src/doctor/finding.ts';
+import {shellQuote} from '../../../src/doctor/finding.ts';
 import {startGlusterdCommand, startHekafsdCommand} from '../../../src/doctor/commands.ts';
 import {diagnose} from '../../../src/doctor/diagnose.ts';
 import {type Epoch} from '../../../src/membership/ids.ts';
@@ -23,6 +23,7 @@ import {
 	asUnobserved,
 } from '../../support/doctor-observations.ts';
 import {FILESYSTEM, NODE_A, NODE_B, NODE_C, SET} from '../../support/http-node.ts';
+import {DOCTOR_CHECKS} from '../../../src/membership/catalogue.ts';
 
 const marker = {
 	format: 1,
@@ -413,9 +414,6 @@ test('skips the GlusterFS checks with a local backend', t => {
 });
 
 test('orders causes before consequences, and quotes shell arguments losslessly', t => {
-	t.is(new Set(FINDING_CODES).size, FINDING_CODES.length);
-	for (const code of FINDING_CODES)
-		t.true(FINDING_CATALOGUE[code].why.length > 10 && FINDING_CATALOGUE[code].check in DOCTOR_CHECKS, code);
 	const mixed = findingCodes({
 		fuse: asObserved('missing'),
 		staleMounts: asObserved([{path: '/m', pid: null}]),

@@ -4,13 +4,7 @@ import {type Epoch} from '../../../src/membership/ids.ts';
 import {parseMarker} from '../../../src/membership/marker.ts';
 import {NO_STAMP} from '../../../src/membership/rollback-stamp.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
-import {
-	formatReason,
-	MAX_REASON_LENGTH,
-	type Reason,
-	REASON_CODES,
-	type ReasonCode,
-} from '../../../src/membership/reason.ts';
+import {formatReason, MAX_REASON_LENGTH, type Reason} from '../../../src/membership/reason.ts';
 import {
 	encodeBytes,
 	filesystemOf,
@@ -21,6 +15,7 @@ import {
 	uuidOf,
 	uuids,
 } from '../../support/sets.ts';
+import {REASON_CODES, type ReasonCode} from '../../../src/membership/catalogue.ts';
 
 const set = setOf(2, [1, 2]);
 const claim = {nonce: '', hostname: 'h3', ip: '10.0.0.4'};

@@ -1,0 +1,530 @@
+/**
+ * The catalogue of status reasons and of the doctor's findings. The tables of codes in docs/OPERATING.md are generated
+ * from it; see docs/CONTRIBUTING.md.
+ */
+
+/** The checks and their labels, ordered so that causes come before their consequences. */
+export const DOCTOR_CHECKS = {
+	settings: 'Settings and state file',
+	keys: 'Key and keyring',
+	fuse: 'FUSE device and timeouts',
+	disk: 'Disk space and inodes',
+	programs: 'GlusterFS installation',
+	glusterd: 'glusterd',
+	hekafsd: 'hekafsd',
+	names: 'Name resolution',
+	routes: 'Routes to other nodes',
+	ports: 'Ports, inbound and outbound',
+	clocks: 'Clock synchronization',
+	versions: 'Software versions across nodes',
+	xattr: 'Extended attribute support',
+	mounts: 'Stale mounts',
+	agreement: 'Server set, markers and heals',
+} as const;
+export type CheckName = keyof typeof DOCTOR_CHECKS;
+
+/** A problem breaks something now or at the next start. A warning should be fixed before it becomes a problem. */
+export type Severity = 'problem' | 'warning';
+
+/** A code is a status reason, a finding, or both with the same meaning. */
+export interface CatalogueEntry {
+	/** Whether writes are refused, the filesystem is degraded but writable, or the reason only accompanies others. */
+	readonly reason?: 'refusing' | 'degraded' | 'detail';
+	readonly finding?: readonly [check: CheckName, severity: Severity, why: string];
+	/** The code's row in docs/OPERATING.md, in Markdown. */
+	readonly help: readonly [cause: string, remedy: string];
+}
+
+const WRITES_REFUSED = 'every affected node refuses writes';
+
+/** All codes, with the findings in repair order. Scripts depend on them, so do not rename or reuse one. */
+export const CATALOGUE = {
+	'config-invalid': {
+		finding: ['settings', 'problem', 'hekafsd cannot start with invalid settings'],
+		help: ['A setting is invalid.', '`hekafsd --check-config`.'],
+	},
+	'state-invalid': {
+		finding: ['settings', 'problem', 'hekafsd cannot start without a valid state file'],
+		help: ['`state.json` is unreadable.', 'Restore it; on a client, move it away.'],
+	},
+	'duplicate-node': {
+		reason: 'refusing',
+		finding: ['keys', 'problem', 'this machine runs no brick and refuses writes'],
+		help: ['This machine is a clone of a running node.', '[Give it a new identity](#a-cloned-machine).'],
+	},
+	'node-cloned': {
+		reason: 'degraded',
+		finding: ['keys', 'problem', 'the clone holds the key of a member, and gets no updates'],
+		help: ['Another machine is a clone of this node.', '[Give the clone a new identity](#a-cloned-machine).'],
+	},
+	'key-exposed': {
+		finding: [
+			'keys',
+			'problem',
+			'the key gives access to all files of the cluster, and hekafsd refuses to start with it',
+		],
+		help: ['Other users can access `node.pem`.', 'Fix owner and mode, then `hfs_config rotate-key`.'],
+	},
+	'key-invalid': {
+		finding: ['keys', 'problem', 'hekafsd does not start, and GlusterFS cannot make new connections'],
+		help: ['`node.pem` is corrupt.', 'Move it away, restart, rejoin.'],
+	},
+	'keyring-invalid': {
+		finding: ['keys', 'problem', 'hekafsd cannot start without a valid keyring'],
+		help: ['`keyring.json` is corrupt.', 'Move it away, restart, rejoin.'],
+	},
+	'keyring-differs': {
+		finding: ['keys', 'warning', 'one of the two nodes may still trust a node that was removed'],
+		help: ['Two keyrings differ.', 'Wait 15 s, then rejoin the outdated node.'],
+	},
+	'openssl-missing': {
+		finding: ['keys', 'problem', 'hekafsd needs openssl to generate keys'],
+		help: ['`openssl` is missing.', 'Install it.'],
+	},
+	'fuse-missing': {
+		finding: ['fuse', 'problem', 'neither hekafsd nor GlusterFS can mount a filesystem'],
+		help: ['`/dev/fuse` is unusable.', '`modprobe fuse`.'],
+	},
+	'fuse-time-limit': {
+		finding: ['fuse', 'warning', 'slow operations fail instead of completing'],
+		help: ['A kernel FUSE timeout is set.', 'Unset it, then `hfs_config remount`.'],
+	},
+	'disk-full': {
+		reason: 'degraded',
+		finding: ['disk', 'problem', 'this server stops when its brick or state file cannot be written'],
+		help: [
+			"A server's disk is nearly full. `doctor` also checks the other local disks.",
+			'[Free space](#a-full-disk).',
+		],
+	},
+	'disk-failing': {
+		reason: 'degraded',
+		finding: [
+			'disk',
+			'problem',
+			'the node cannot update its mirror, and a brick on that disk is withdrawn or delays all writes',
+		],
+		help: [
+			'A local disk is stalled, read-only or failing.',
+			'See [A bad disk or link](#a-bad-disk-or-link).',
+		],
+	},
+	'disk-low': {
+		finding: ['disk', 'warning', 'writes fail once too few config servers have space'],
+		help: ["A server's disk is low on space or inodes.", '[Free space](#a-full-disk).'],
+	},
+	'inodes-full': {
+		finding: ['disk', 'problem', 'no files can be created, even if space is available'],
+		help: ['A disk is out of inodes.', 'Delete files.'],
+	},
+	'program-missing': {
+		finding: ['programs', 'problem', 'hekafsd depends on this GlusterFS program'],
+		help: ['A GlusterFS program is missing.', 'Install it.'],
+	},
+	'glusterfs-shadowed': {
+		finding: [
+			'programs',
+			'problem',
+			'hekafsd runs the first binary in PATH, which does not match the rest of the installation',
+		],
+		help: ['An untested binary is first in PATH.', 'Move it away.'],
+	},
+	'glusterfs-untested': {
+		finding: ['programs', 'warning', 'failure handling has not been tested with this version'],
+		help: ['GlusterFS is not 10.3 or 11.1.', 'Install one of these.'],
+	},
+	'glusterd-down': {
+		finding: ['glusterd', 'problem', 'the list of peers is unavailable, so no server can join or leave'],
+		help: ['glusterd does not respond.', 'Start it.'],
+	},
+	'glusterd-reset': {
+		reason: 'degraded',
+		finding: [
+			'glusterd',
+			'problem',
+			'the filesystem works, but the node learns of no new members and cannot admit any',
+		],
+		help: ['glusterd has lost its UUID or its peers.', '[Restore them](#an-emptied-glusterd-directory).'],
+	},
+	'glusterd-outdated': {
+		finding: [
+			'glusterd',
+			'warning',
+			'the filesystem works, but glusterd cannot reach these peers, so no node can be added',
+		],
+		help: ["glusterd has a node's old address.", '`hfs_config repair-glusterd`.'],
+	},
+	'not-a-member': {
+		finding: [
+			'glusterd',
+			'problem',
+			'the config servers revoke the key of a detached node, which then cannot mount the filesystem',
+		],
+		help: ['This node was detached.', '[Probe and join](#adding-a-node) it.'],
+	},
+	'hekafsd-down': {
+		finding: ['hekafsd', 'problem', 'nothing is mounted, and the brick of this node counts as down'],
+		help: ['`hekafsd` is not running here.', 'Start it.'],
+	},
+	'hekafsd-unresponsive': {
+		finding: ['hekafsd', 'problem', 'the mount and the brick of this node are not monitored or repaired'],
+		help: ['A `hekafsd` hangs.', 'Restart it.'],
+	},
+	'address-changed': {
+		reason: 'refusing',
+		finding: [
+			'names',
+			'problem',
+			'the other nodes do not reach that node, and a config server counts as down',
+		],
+		help: [
+			'A node has a new address or name. Only a config server that has moved refuses writes.',
+			'[Record the address](#a-new-address-or-name).',
+		],
+	},
+	'name-unresolved': {
+		finding: ['names', 'problem', 'nodes cannot connect to each other by this name'],
+		help: ["A node's name does not resolve.", 'Fix DNS or `/etc/hosts`.'],
+	},
+	'address-wrong': {
+		finding: [
+			'names',
+			'problem',
+			'a node that answers with the wrong certificate is rejected, so the expected node counts as down',
+		],
+		help: ['A name resolves to another member.', 'Fix DNS or `/etc/hosts`; do not retire the node.'],
+	},
+	'route-blocked': {
+		finding: ['routes', 'problem', 'this node cannot send anything to that node'],
+		help: ['A route rejects traffic to a node.', '`ip route del`.'],
+	},
+	'packet-loss': {
+		finding: ['routes', 'problem', 'connections stall and break, which delays writes on all nodes'],
+		help: [
+			'At least 10 % of the connection attempts to a node get no response.',
+			'Check cables, switch ports and load.',
+		],
+	},
+	'mtu-mismatch': {
+		finding: ['routes', 'problem', 'a connection stalls as soon as it sends a packet that is too large'],
+		help: [
+			'A path drops full-size packets, or nodes on one network have different MTUs.',
+			'Use one MTU throughout.',
+		],
+	},
+	'link-down': {
+		finding: ['routes', 'problem', 'writes of either node miss the brick of the other'],
+		help: ['Two running nodes cannot reach each other.', 'Fix the network between them; retire neither.'],
+	},
+	'node-isolated': {
+		finding: [
+			'routes',
+			'problem',
+			'this node sees all others as down, although they may be working without it',
+		],
+		help: [
+			'This node reaches at most half of its peers, and no quorum.',
+			'Fix its network; recover only if the others are really off.',
+		],
+	},
+	'node-replaced': {
+		finding: [
+			'glusterd',
+			'problem',
+			'the new machine can neither use the filesystem nor serve it, and the old one counts as down',
+		],
+		help: ["A new machine has a lost member's name.", '[Replace the member](#replacing-a-lost-server).'],
+	},
+	'node-unresponsive': {
+		finding: ['ports', 'problem', 'that node and its brick count as down'],
+		help: ['A node responds on no port.', 'Check its power and network.'],
+	},
+	'peer-down': {
+		finding: ['ports', 'problem', 'its brick counts as down, and it misses changes of the server set'],
+		help: ["A peer's `hekafsd` is not running.", 'Start it.'],
+	},
+	'port-blocked': {
+		finding: ['ports', 'problem', 'these ports must be open in both directions between all nodes'],
+		help: ['A firewall blocks a port.', 'Open it, also in the saved rules.'],
+	},
+	'port-in-use': {
+		reason: 'degraded',
+		finding: ['ports', 'problem', 'hekafsd or its brick cannot listen, so other nodes cannot reach it'],
+		help: ['Another process holds a HekaFS port.', 'Stop the named process.'],
+	},
+	'brick-unreachable': {
+		finding: ['ports', 'problem', 'new writes are not replicated to that server'],
+		help: ["A peer's brick is not listening.", '`hfs_config heal` there; check `brick-port`.'],
+	},
+	'clock-differs': {
+		finding: [
+			'clocks',
+			'problem',
+			'file times and the log are wrong, and hooks may miss changes made on a node whose clock is wrong',
+		],
+		help: ['A clock is off by more than 10 s.', 'Set it, and enable time synchronization.'],
+	},
+	'glusterfs-differs': {
+		finding: ['versions', 'warning', 'this combination of GlusterFS versions has not been tested'],
+		help: ['Nodes run an untested mix of versions.', 'Install 10.3 or 11.1.'],
+	},
+	'hekafs-differs': {
+		finding: ['versions', 'warning', 'the server set must not be changed while versions differ'],
+		help: ['HekaFS versions differ.', 'Upgrade the older nodes.'],
+	},
+	'validators-differ': {
+		finding: ['versions', 'warning', 'content that one node rejects can be written through another'],
+		help: ['Validators differ between nodes.', 'Install the same files everywhere.'],
+	},
+	'no-trusted-xattrs': {
+		finding: [
+			'xattr',
+			'problem',
+			'GlusterFS stores its metadata in these attributes, so no brick can be created there',
+		],
+		help: ['The brick directory lacks `trusted.*` attributes.', 'Use ext4 or XFS.'],
+	},
+	'brick-not-durable': {
+		finding: [
+			'xattr',
+			'warning',
+			'a power failure can lose acknowledged changes and leave replicas different',
+		],
+		help: [
+			'The brick is on btrfs.',
+			'Set `--brick-dir` to ext4 or XFS, then [rebuild it](#a-lost-or-damaged-brick).',
+		],
+	},
+	'brick-blocks-small': {
+		finding: ['xattr', 'problem', 'a heal can undo changes to files with extended attributes'],
+		help: [
+			'The brick is on ext4 with blocks under 4 KiB.',
+			'Set `--brick-dir` to another filesystem, then [rebuild it](#a-lost-or-damaged-brick).',
+		],
+	},
+	'xattrs-oversized': {
+		finding: [
+			'xattr',
+			'problem',
+			'changes to these files could be lost, so they fail with ENOSPC, and no server can be added',
+		],
+		help: [
+			'Files have more extended attributes than the limit.',
+			'[Remove some](#oversized-extended-attributes).',
+		],
+	},
+	'mount-leftover': {
+		finding: [
+			'mounts',
+			'warning',
+			'processes that access it may hang, and it shows files of an older server set',
+		],
+		help: ['A stale mount remains.', '`umount -l`.'],
+	},
+	'no-filesystem': {
+		reason: 'refusing',
+		finding: ['agreement', 'problem', 'there is nothing to mount'],
+		help: ['No node has a filesystem.', '`hfs_config serve`, then `hfs_config init`.'],
+	},
+	'no-members': {
+		reason: 'refusing',
+		finding: ['agreement', 'problem', 'there is no node from which to mount the filesystem'],
+		help: [
+			'The node has no peers and is not a server.',
+			'[Join](#adding-a-node), or `hfs_config serve` for a new cluster.',
+		],
+	},
+	'not-joined': {
+		reason: 'refusing',
+		finding: [
+			'agreement',
+			'problem',
+			'a node without a listed key can neither mount the filesystem nor serve it',
+		],
+		help: ['The node has not joined, or its key is revoked.', '[Join](#adding-a-node).'],
+	},
+	'peer-untrusted': {
+		reason: 'detail',
+		finding: [
+			'agreement',
+			'warning',
+			'that peer gets no data; if it is a config server, its brick counts as down',
+		],
+		help: ['A peer has no valid key, or runs 0.2.', 'Upgrade and [join](#adding-a-node) it.'],
+	},
+	'two-filesystems': {
+		reason: 'refusing',
+		finding: ['agreement', 'problem', WRITES_REFUSED],
+		help: ['Members use different filesystems.', 'See [Two filesystems](#two-filesystems).'],
+	},
+	'filesystem-differs': {
+		reason: 'refusing',
+		finding: ['agreement', 'problem', WRITES_REFUSED],
+		help: ['The metadata names another filesystem.', 'See [Two filesystems](#two-filesystems).'],
+	},
+	'marker-missing': {
+		reason: 'refusing',
+		finding: ['agreement', 'problem', WRITES_REFUSED],
+		help: ['A server has no marker.', '[Restore it](#repair-by-hand), even to retire the server.'],
+	},
+	'marker-foreign': {
+		reason: 'refusing',
+		finding: ['agreement', 'problem', WRITES_REFUSED],
+		help: ['A marker names a node outside the set.', '[Delete it](#repair-by-hand).'],
+	},
+	'marker-invalid': {
+		reason: 'refusing',
+		finding: ['agreement', 'problem', WRITES_REFUSED],
+		help: ['A marker cannot be parsed.', '[Fix or delete it](#repair-by-hand).'],
+	},
+	'markers-unreadable': {
+		reason: 'refusing',
+		finding: ['agreement', 'problem', WRITES_REFUSED],
+		help: ['`.hekafs/set` is missing or invalid.', 'If the servers are up, [restore it](#repair-by-hand).'],
+	},
+	'epoch-differs': {
+		reason: 'refusing',
+		finding: ['agreement', 'problem', 'a node that has mounted an older set refuses writes'],
+		help: ['The node has mounted another server set.', 'Wait, then see `hfs_config plan`.'],
+	},
+	'server-needed': {
+		reason: 'refusing',
+		finding: ['agreement', 'problem', 'the affected files are unusable until that server returns'],
+		help: [
+			'Servers were down in turn, and the running ones have each missed changes.',
+			'Start the server that the reason names. If it is lost, [recover](#recovering-a-cluster).',
+		],
+	},
+	'no-quorum': {
+		reason: 'refusing',
+		finding: ['agreement', 'problem', 'writes are refused, and reads are served from the local mirror'],
+		help: [
+			'Too few servers are up.',
+			'Start them or fix the network. If they are lost, [recover](#recovering-a-cluster).',
+		],
+	},
+	'no-space': {
+		reason: 'refusing',
+		finding: ['agreement', 'problem', 'creating or writing a file fails on every node'],
+		help: [
+			'Too few servers have disk space. Removing and renaming still work.',
+			'See [A full disk](#a-full-disk).',
+		],
+	},
+	'mount-failed': {
+		reason: 'refusing',
+		finding: ['agreement', 'problem', 'this node can neither read nor write the filesystem'],
+		help: ['The private GlusterFS mount failed.', 'See `hfs_config plan` and `client.log`.'],
+	},
+	'mount-unresponsive': {
+		reason: 'refusing',
+		finding: ['agreement', 'problem', 'file operations on this node block until they time out'],
+		help: ['The private mount hangs.', 'Wait 15 s, or `hfs_config remount`.'],
+	},
+	'brick-down': {
+		reason: 'degraded',
+		finding: ['agreement', 'problem', 'redundancy is reduced until the brick is running again'],
+		help: [
+			'The local brick is not running.',
+			'Fix the stated cause, or [rebuild it](#a-lost-or-damaged-brick).',
+		],
+	},
+	'server-down': {
+		reason: 'degraded',
+		finding: ['agreement', 'warning', 'redundancy is reduced until the server is back'],
+		help: ['A config server is down.', 'Start `hekafsd` there, or [retire it](#a-dead-server).'],
+	},
+	'split-brain': {
+		reason: 'degraded',
+		finding: ['agreement', 'problem', 'the affected files cannot be read'],
+		help: ['Replicas conflict.', 'See [Split brain](#split-brain).'],
+	},
+	'write-reverted': {
+		reason: 'degraded',
+		finding: ['agreement', 'problem', 'programs read an outdated content of the affected files'],
+		help: [
+			'A heal has left a file with older content than its last acknowledged version.',
+			'Run the `restore` command that `hfs_config status` and the log print, or `touch` the file to accept it.',
+		],
+	},
+	'replicas-differ': {
+		reason: 'degraded',
+		finding: ['agreement', 'problem', 'nodes may read different contents of the affected files'],
+		help: [
+			'A scrub found replicas that differ.',
+			'Wait a minute, then see [Damaged replicas](#damaged-replicas).',
+		],
+	},
+	'heals-pending': {
+		reason: 'degraded',
+		finding: ['agreement', 'warning', 'some files have fewer up-to-date replicas until the heals finish'],
+		help: [
+			'Replicas are being healed or checked.',
+			'Wait, or `hfs_config heal`. The servers log stuck files as `still pending`.',
+		],
+	},
+	'heal-stalled': {
+		reason: 'degraded',
+		finding: ['agreement', 'warning', 'some files have fewer up-to-date replicas, and reads are slower'],
+		help: [
+			'A heal makes no progress; the reason gives the cause.',
+			'`hfs_config plan` on that server lists the files and remedies, as does its log.',
+		],
+	},
+	'mirror-incomplete': {
+		reason: 'degraded',
+		finding: ['agreement', 'warning', 'without quorum, this node would serve outdated files'],
+		help: [
+			'The mirror exceeds its limit, or the disk is full.',
+			'Remove the largest files, which the reason names, or raise `--mirror-limit`; or free space.',
+		],
+	},
+	// These reasons are not findings: they are transient, only add detail to another reason, or have a dedicated check.
+	starting: {reason: 'refusing', help: ['`hekafsd` is starting.', 'Wait.']},
+	'not-reached': {
+		reason: 'degraded',
+		help: [
+			'No other node reaches this config server.',
+			'`hfs_config doctor`, or [record its address](#a-new-address-or-name).',
+		],
+	},
+	changing: {
+		reason: 'refusing',
+		help: ['The server set is being changed.', 'Wait 30 s, then see `hfs_config plan`.'],
+	},
+	retired: {reason: 'refusing', help: ['Reserved; a retired node is a healthy client.', 'None.']},
+	'server-disk-failing': {
+		reason: 'degraded',
+		help: [
+			'The same on a config server that could not withdraw its brick.',
+			'See [A bad disk or link](#a-bad-disk-or-link).',
+		],
+	},
+	'reading-mirror': {
+		reason: 'detail',
+		help: ['Reads come from the local mirror and can be outdated.', 'See the other codes.'],
+	},
+	'peer-unreachable': {
+		reason: 'detail',
+		help: ["A member's `hekafsd` does not respond.", 'Start it, or open port 8080.'],
+	},
+	'members-unknown': {reason: 'detail', help: ['`gluster peer status` fails.', 'Start glusterd.']},
+	'health-unconfirmed': {
+		reason: 'refusing',
+		help: ['The control loop is late or blocked.', "Wait, then check the machine's load and disks."],
+	},
+	stopping: {reason: 'refusing', help: ['`hekafsd` is stopping.', 'Start it again.']},
+} as const satisfies Readonly<Record<string, CatalogueEntry>>;
+
+type Code = keyof typeof CATALOGUE;
+type CodeWith<Field> = {[C in Code]: Field extends keyof (typeof CATALOGUE)[C] ? C : never}[Code];
+export type ReasonCode = CodeWith<'reason'>;
+export type FindingCode = CodeWith<'finding'>;
+export type FindingReasonCode = ReasonCode & FindingCode;
+
+/** Whether the doctor reports a code. */
+export const isFindingCode = (code: Code): code is FindingCode => 'finding' in CATALOGUE[code];
+
+const CODES = Object.keys(CATALOGUE) as readonly Code[];
+export const REASON_CODES = CODES.filter((code): code is ReasonCode => 'reason' in CATALOGUE[code]);
+export const FINDING_CODES = CODES.filter(isFindingCode);
