@@ -114,7 +114,7 @@ export const describeError = (error: unknown): string => {
 	}
 	const remedy = error instanceof HekafsError && error.remedy !== undefined ? `\n  ${error.remedy}` : '';
 	// System errors quote paths below an open directory as /proc/self/fd/N/name. Show them as ./name.
-	return parts.join(': ').replaceAll(/\/proc\/self\/fd\/\d+(?:\/\.(?='))?/g, '.') + remedy;
+	return parts.join(': ').replaceAll(/\/proc\/self\/fd\/\d+(?:\/\.(?=['/]))?/g, '.') + remedy;
 };
 
 /** Like `describeError`, but on a single line. */

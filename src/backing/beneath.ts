@@ -11,7 +11,7 @@ import {toBytePath} from '../util/byte-path.ts';
 /** The path separator. Paths are bytes, because names need not be UTF-8. */
 export const SLASH = 0x2f;
 /** Maximum number of path components: PATH_MAX / 2. */
-const DEPTH_MAX = 2048;
+export const DEPTH_MAX = 2048;
 
 /**
  * Splits a path into its components; the root has none.

@@ -3,20 +3,14 @@
  * first check every file for a partial create and for old blame. After an inspection, it checks only the directories
  * that have changed since.
  */
-import {constants} from 'node:fs';
-import {open, readdir, stat} from 'node:fs/promises';
 import {entryPath} from '../backing/beneath.ts';
-import {withBeneath} from '../backing/files.ts';
-import {procFdPath} from '../posix/blocking.ts';
-import {O} from '../posix/files.ts';
-import {type BytePath, joinPath, pathToBytes, toBytePath} from '../util/byte-path.ts';
+import {type BytePath} from '../util/byte-path.ts';
 import {removeBlame} from './blame.ts';
 import {
-	formatDirectoryVersion,
-	GLUSTERFS_DIRECTORY,
 	type InspectedDirectories,
 	type InspectedDirectory,
-	RECENT_CTIME_S,
+	type BrickDirectory,
+	walkDirectories,
 } from './brick-tree.ts';
 import {mayBePartialCreate} from './dirty-flags.ts';
 
@@ -59,45 +53,25 @@ export class BrickInspection {
 	}
 
 	async #walk(): Promise<void> {
-		await using root = await open(this.target.brick, constants.O_DIRECTORY);
-		const pending: BytePath[] = [''];
-		for (let next = pending.pop(); next !== undefined && !this.#isAborted; next = pending.pop()) {
-			const path = next;
-			// Clients may replace any directory with a symbolic link meanwhile. A directory that fails is left to the walk
-			// of the stopped brick, which reports the error.
-			const names = await withBeneath(
-				root.fd,
-				pathToBytes(path),
-				O.PATH | O.DIRECTORY | O.NOFOLLOW,
-				async fd => this.#inspect(fd, path),
-			).catch(() => null);
+		for await (const directory of walkDirectories(this.target.brick, {inspected: this.directories})) {
+			if (this.#isAborted) return;
+			// A directory that fails is left to the walk of the stopped brick, which reports the error.
+			await this.#inspect(directory).catch(() => undefined);
 			this.entries++;
-			for (const name of names ?? []) pending.push(joinPath(path, toBytePath(name)));
 		}
 	}
 
-	/** Returns the names of the subdirectories. */
-	async #inspect(directory: number, path: BytePath): Promise<readonly Buffer[]> {
-		const {brick, clients, joining} = this.target;
-		const key = toBytePath(
-			path === '' ? Buffer.from(brick) : entryPath(Buffer.from(brick), pathToBytes(path)),
-		);
-		const stats = await stat(procFdPath(directory), {bigint: true});
-		const [version, known] = [formatDirectoryVersion(stats), this.directories.get(key)];
-		if (known?.version === version) return known.subdirectories;
-		let isClean = Number(stats.ctimeMs) < Date.now() - RECENT_CTIME_S * 1000;
-		const subdirectories: Buffer[] = [];
-		for (const entry of await readdir(procFdPath(directory), {encoding: 'buffer', withFileTypes: true})) {
-			if (this.#isAborted) return [];
-			if (path === '' && toBytePath(entry.name) === GLUSTERFS_DIRECTORY) continue;
-			const file = procFdPath(directory, entry.name);
+	async #inspect({path, relativePath, entries, subdirectories, version}: BrickDirectory): Promise<void> {
+		const {clients, joining} = this.target;
+		let isClean = true;
+		for (const {name} of entries) {
+			if (this.#isAborted) return;
+			const file = entryPath(path, name);
 			if (joining !== undefined) await removeBlame(file, clients);
 			if (await mayBePartialCreate(file)) isClean = false;
-			if (entry.isDirectory()) subdirectories.push(entry.name);
 			this.entries++;
 		}
-		if (isClean) this.directories.set(key, {version, subdirectories});
-		return subdirectories;
+		if (isClean && version !== undefined) this.directories.set(relativePath, {version, subdirectories});
 	}
 }
 

@@ -3,9 +3,12 @@ import {type BigIntStats, type Dirent} from 'node:fs';
 import {lstat, readdir} from 'node:fs/promises';
 import {join} from 'node:path';
 import {setImmediate as yieldToEventLoop} from 'node:timers/promises';
-import {entryPath} from '../backing/beneath.ts';
-import {hasErrorCode} from '../posix/errno.ts';
-import {type BytePath, toBytePath} from '../util/byte-path.ts';
+import {DEPTH_MAX} from '../backing/beneath.ts';
+import {hasErrorCode, systemError} from '../posix/errno.ts';
+import {type BytePath, toBytePath, joinPath} from '../util/byte-path.ts';
+import {open} from '../backing/files.ts';
+import {procFdPath} from '../posix/blocking.ts';
+import {close, O} from '../posix/files.ts';
 
 /** GlusterFS' internal directory at the top of a brick. */
 export const GLUSTERFS_DIRECTORY = '.glusterfs';
@@ -19,24 +22,52 @@ export interface InspectedDirectory {
 	readonly subdirectories: readonly Buffer[];
 }
 
-/** By absolute path; see brick-inspector.ts. */
+/** By path relative to the brick; see brick-inspector.ts. */
 export type InspectedDirectories = ReadonlyMap<BytePath, InspectedDirectory>;
 
 /** Returns a string that changes whenever the directory gains or loses an entry. */
-export const formatDirectoryVersion = ({ino, ctimeNs}: BigIntStats): string => `${ino} ${ctimeNs}`;
+const formatDirectoryVersion = ({ino, ctimeNs}: BigIntStats): string => `${ino} ${ctimeNs}`;
 
 /** Whether a path still refers to an inspected directory, with the same entries. Never rejects. */
 const isUnchangedSince = async (path: Buffer, known: InspectedDirectory | undefined): Promise<boolean> =>
 	known !== undefined &&
 	known.version === (await lstat(path, {bigint: true}).then(formatDirectoryVersion, () => undefined));
 
-interface BrickDirectory {
+/** One step of `walkDirectories`. */
+export interface BrickDirectory {
+	/** For calls that do not follow a symbolic link in the last component. Valid only until the next step. */
 	readonly path: Buffer;
+	readonly relativePath: BytePath;
 	readonly entries: ReadonlyArray<Dirent<Buffer>>;
+	readonly subdirectories: readonly Buffer[];
+	/** Set if the walk has `inspected`, the directory was listed, and any later change of its entries changes the version. */
+	readonly version?: string | undefined;
 }
 
+const listDirectory = async (
+	fd: number,
+	relativePath: BytePath,
+	needsVersion: boolean,
+): Promise<BrickDirectory> => {
+	const path = procFdPath(fd, Buffer.from('.'));
+	const stats = needsVersion ? await lstat(path, {bigint: true}) : undefined;
+	const isOld = stats !== undefined && Number(stats.ctimeMs) < Date.now() - RECENT_CTIME_S * 1000;
+	const entries = (await readdir(path, {encoding: 'buffer', withFileTypes: true})).filter(
+		({name}) => relativePath !== '' || toBytePath(name) !== GLUSTERFS_DIRECTORY,
+	);
+	const subdirectories = entries.filter(entry => entry.isDirectory()).map(({name}) => name);
+	return {
+		path,
+		relativePath,
+		entries,
+		subdirectories,
+		version: isOld ? formatDirectoryVersion(stats) : undefined,
+	};
+};
+
 /**
- * Yields all directories of a brick except `.glusterfs`, parents first.
+ * Yields all directories of a brick except `.glusterfs`, parents first, without blocking. Clients may replace any
+ * directory with a symbolic link meanwhile, so each is opened in its parent's descriptor.
  * @param brick The brick directory.
  * @param strict Throw the system error if a directory cannot be read. By default it appears empty, since it may have
  *   been removed during the walk.
@@ -49,21 +80,34 @@ export const walkDirectories = async function* (
 		inspected,
 	}: {readonly strict?: boolean; readonly inspected?: InspectedDirectories | undefined} = {},
 ): AsyncGenerator<BrickDirectory> {
-	const top = Buffer.from(brick);
-	const pending: Buffer[] = [top];
-	for (let path = pending.pop(); path !== undefined; path = pending.pop()) {
-		const known = inspected?.get(toBytePath(path));
-		if (await isUnchangedSince(path, known)) {
-			yield {path, entries: []};
-			for (const name of known!.subdirectories) pending.push(entryPath(path, name));
-			continue;
+	/** The descriptors of the current directory and its ancestors, by depth. */
+	const opened: number[] = [];
+	const enter = async (path: Buffer, relativePath: BytePath): Promise<BrickDirectory> => {
+		if (opened.length > DEPTH_MAX) throw systemError('ENAMETOOLONG', `a path in ${brick}`);
+		const known = inspected?.get(relativePath);
+		const subdirectories = (await isUnchangedSince(path, known)) ? known?.subdirectories : undefined;
+		// Writers may be waiting, so an unchanged directory is opened only for its subdirectories.
+		if (subdirectories?.length !== 0) opened.push(await open(path, O.PATH | O.DIRECTORY | O.NOFOLLOW));
+		return subdirectories === undefined
+			? listDirectory(opened.at(-1)!, relativePath, inspected !== undefined)
+			: {path, relativePath, entries: [], subdirectories};
+	};
+	const pending: Array<readonly [Buffer, BytePath, number]> = [[Buffer.from(`${brick}/.`), '', 0]];
+	try {
+		for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
+			const [path, relativePath, depth] = next;
+			// Closing an O_PATH descriptor does not call into the filesystem.
+			for (const fd of opened.splice(depth)) close(fd);
+			const directory = await enter(path, relativePath).catch((error: unknown): BrickDirectory => {
+				if (strict) throw error;
+				return {path, relativePath, entries: [], subdirectories: []};
+			});
+			yield directory;
+			for (const name of directory.subdirectories)
+				pending.push([procFdPath(opened[depth]!, name), joinPath(relativePath, toBytePath(name)), depth + 1]);
 		}
-		const listing = readdir(path, {encoding: 'buffer', withFileTypes: true});
-		const found = await (strict ? listing : listing.catch(() => []));
-		const entries =
-			path === top ? found.filter(({name}) => name.toString('latin1') !== GLUSTERFS_DIRECTORY) : found;
-		yield {path, entries};
-		for (const entry of entries) if (entry.isDirectory()) pending.push(entryPath(path, entry.name));
+	} finally {
+		for (const fd of opened) close(fd);
 	}
 };
 

@@ -158,16 +158,14 @@ export class DirtyFlags {
 	 * servers are up, so after a power failure nothing else reveals a partial change. The brick must be stopped.
 	 */
 	async markRecentAsSuspect(brick: string): Promise<void> {
-		const changes: Array<{readonly path: Buffer; readonly ctimeMs: number}> = [];
+		const changes: Array<{readonly gfid: string | null | undefined; readonly ctimeMs: number}> = [];
 		for await (const {path} of walkDirectories(brick))
-			changes.push({path, ctimeMs: (await lstat(path)).ctimeMs});
+			changes.push({gfid: await readGfid(path), ctimeMs: (await lstat(path)).ctimeMs});
 		// A new brick has only its root directory.
 		if (changes.length === 1) return;
 		const lastMs = changes.reduce((last, {ctimeMs}) => Math.max(last, ctimeMs), 0);
-		for (const {path, ctimeMs} of changes) {
-			const gfid = lastMs - ctimeMs <= RECENT_MS ? await readGfid(path) : undefined;
-			if (gfid != null) await addSuspect(brick, gfid);
-		}
+		for (const {gfid, ctimeMs} of changes)
+			if (gfid != null && lastMs - ctimeMs <= RECENT_MS) await addSuspect(brick, gfid);
 	}
 
 	/**

@@ -1,7 +1,7 @@
 /** Finds the paths of gfids on a brick, which stores no names with its files (GLUSTER.md G35). */
 import {lstat} from 'node:fs/promises';
 import {entryPath} from '../backing/beneath.ts';
-import {type BytePath, toBytePath} from '../util/byte-path.ts';
+import {type BytePath, toBytePath, joinPath} from '../util/byte-path.ts';
 import {resolveGfid, walkDirectories} from './brick-tree.ts';
 
 const readIno = async (path: string | Buffer): Promise<bigint | undefined> =>
@@ -24,16 +24,15 @@ export const findPathsOfGfids = async (
 	}
 	const found = new Map<string, BytePath>();
 	if (wanted.size === 0) return found;
-	const top = Buffer.from(brick);
-	const visit = async (file: Buffer): Promise<void> => {
+	const visit = async (file: string | Buffer, path: BytePath): Promise<void> => {
 		const gfid = wanted.get(await readIno(file));
-		if (gfid !== undefined) found.set(gfid, toBytePath(file.subarray(top.length + 1)));
+		if (gfid !== undefined) found.set(gfid, path);
 	};
-	await visit(top);
-	for await (const {path, entries} of walkDirectories(brick))
+	await visit(brick, '');
+	for await (const {path, relativePath, entries} of walkDirectories(brick))
 		for (const {name} of entries) {
 			if (found.size === wanted.size) return found;
-			await visit(entryPath(path, name));
+			await visit(entryPath(path, name), joinPath(relativePath, toBytePath(name)));
 		}
 	return found;
 };
