@@ -9,14 +9,14 @@ import {crc32} from 'node:zlib';
 import {TIMES_XATTR} from '../gluster/brick-times.ts';
 import {getHandlePath, GLUSTERFS_DIRECTORY, INDICES_DIRECTORY} from '../gluster/brick-tree.ts';
 import {MirrorReader} from '../mirror/reader.ts';
-import {getIno} from '../mirror/record.ts';
-import {descend, procFdPath, readNames} from '../posix/blocking.ts';
-import {Errno, errnoName, hasErrorCode, isErrno, systemError} from '../posix/errno.ts';
-import {close, O, openat, read} from '../posix/files.ts';
-import {AT, AT_FDCWD, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
+import {getIno, getFileType} from '../mirror/record.ts';
+import {descend, procFdPath} from '../posix/blocking.ts';
+import {hasErrorCode, isErrno} from '../posix/errno.ts';
+import {O, openat, read} from '../posix/files.ts';
+import {AT_FDCWD, cstring, EMPTY_PATH} from '../posix/libc.ts';
 import {readlinkat} from '../posix/names.ts';
-import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG, statx, STATX, STATX_SIZE} from '../posix/statx.ts';
-import {fgetxattr, flistxattr, getxattr, listxattr, setxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
+import {S_IFDIR, S_IFLNK, S_IFREG, STATX} from '../posix/statx.ts';
+import {setxattr} from '../posix/xattr.ts';
 import {
 	assumeBytePath,
 	type BytePath,
@@ -25,11 +25,20 @@ import {
 	joinPath,
 	pathToBytes,
 	splitNames,
-	toBytePath,
 } from '../util/byte-path.ts';
 import {measureXattrs, XATTR_BUDGET_BYTES} from '../gluster/xattr-budget.ts';
 import {BUCKETS, DIGEST_RANGE, getBucket} from './compare.ts';
-import type {BrickTask, Inspection, ScanReply} from './protocol.ts';
+import type {BrickTask, InspectedReplica, Inspection, ScanReply} from './protocol.ts';
+import {
+	type BrickEntry,
+	listNames,
+	listXattrs,
+	readXattr,
+	statEntry,
+	withOpened,
+	withReadableEntry,
+} from '../gluster/brick-entry.ts';
+import {orThrow} from '../backing/files.ts';
 
 type TaskOf<K extends BrickTask['kind']> = Extract<BrickTask, {kind: K}>;
 
@@ -48,94 +57,29 @@ const ANNOUNCEMENTS = '.hekafs/writers';
 const LISTED_MAX_BYTES = 1 << 20;
 const DOT = assumeBytePath('.');
 
-const attributes = Buffer.alloc(STATX_SIZE);
-const scratch = Buffer.allocUnsafeSlow(XATTR_SIZE_MAX);
 const chunk = Buffer.allocUnsafeSlow(1 << 20);
 
-/** An open entry of the brick. */
-interface OpenEntry {
-	readonly fd: number;
-	/** Set for an O_PATH descriptor, whose xattrs are only accessible by path. */
-	readonly procPath: CString | undefined;
-	readonly mode: number;
-	readonly uid: number;
-	readonly gid: number;
-	readonly device: bigint;
-}
-
-const orThrow = (result: number, what: string): number => {
-	if (result < 0) throw systemError(errnoName(result), what);
-	return result;
-};
-
-const isGone = (result: number): boolean =>
-	result === Errno.ENOENT || result === Errno.ENOTDIR || result === Errno.ELOOP;
-
-/** Calls `use` with an open entry of a directory. Returns undefined if the name does not exist. */
-const withEntry = <T>(directory: number, name: BytePath, use: (entry: OpenEntry) => T): T | undefined => {
-	const cName = Buffer.from(`${name}\0`, 'latin1');
-	const found = statx(directory, cName, AT.SYMLINK_NOFOLLOW, attributes);
-	if (isGone(found)) return undefined;
-	orThrow(found, 'statx');
-	const mode = attributes.readUInt16LE(STATX.mode);
-	// Opening a device or a FIFO has side effects.
-	const isOpened = (mode & S_IFMT) === S_IFREG || (mode & S_IFMT) === S_IFDIR;
-	const flags = isOpened ? O.RDONLY | O.NONBLOCK | O.NOATIME | O.NOCTTY : O.PATH;
-	const fd = openat(directory, cName, flags | O.NOFOLLOW);
-	if (isGone(fd)) return undefined;
-	orThrow(fd, 'open');
-	try {
-		return use({
-			fd,
-			procPath: isOpened ? undefined : procFdPath(fd),
-			mode,
-			uid: attributes.readUInt32LE(STATX.uid),
-			gid: attributes.readUInt32LE(STATX.gid),
-			device: isOpened ? 0n : attributes.readBigUInt64LE(STATX.rdevMajor),
-		});
-	} finally {
-		close(fd);
-	}
-};
-
-/** Returns an xattr's value, which is valid until the next call; undefined if the xattr is not set. */
-const readXattr = (
-	{fd, procPath}: Pick<OpenEntry, 'fd' | 'procPath'>,
-	name: CString,
-	maxBytes = XATTR_SIZE_MAX,
-): Buffer | undefined => {
-	// The kernel allocates and clears a buffer of the requested size.
-	const into = scratch.subarray(0, maxBytes);
-	const size = procPath === undefined ? fgetxattr(fd, name, into) : getxattr(procPath, name, into);
-	return size === Errno.ENODATA || size === Errno.ERANGE
-		? undefined
-		: scratch.subarray(0, orThrow(size, 'getxattr'));
-};
-
-const readGfid = (entry: Pick<OpenEntry, 'fd' | 'procPath'>): string | null => {
+const readGfid = (entry: BrickEntry): string | null => {
 	const value = readXattr(entry, GFID_XATTR, GFID_BYTES);
 	return value?.length === GFID_BYTES ? value.toString('hex') : null;
 };
 
 const formatGfid = (gfid: string): string => gfid.replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
 
-const shortList = scratch.subarray(0, 1024);
+const getModeAndOwner = ({attributes}: BrickEntry): Pick<InspectedReplica, 'mode' | 'uid' | 'gid'> => ({
+	mode: attributes.readUInt16LE(STATX.mode),
+	uid: attributes.readUInt32LE(STATX.uid),
+	gid: attributes.readUInt32LE(STATX.gid),
+});
 
 /** Returns the NUL-terminated names of an entry's xattrs; empty if none is in a namespace of users. */
-const listXattrs = (entry: OpenEntry): string => {
-	const list = (into: Buffer): number =>
-		entry.procPath === undefined ? flistxattr(entry.fd, into) : listxattr(entry.procPath, into);
-	const first = list(shortList);
-	const text = scratch.toString(
-		'latin1',
-		0,
-		orThrow(first === Errno.ERANGE ? list(scratch) : first, 'listxattr'),
-	);
+const listUserXattrs = (entry: BrickEntry): string => {
+	const text = listXattrs(entry);
 	return text.includes('user.') || text.includes('security.') ? text : '';
 };
 
 /** Returns a digest of the xattrs that users set; empty if there are none. */
-const hashXattrs = (entry: OpenEntry, text = listXattrs(entry)): string => {
+const hashXattrs = (entry: BrickEntry, text = listUserXattrs(entry)): string => {
 	const pairs = text
 		.split('\0')
 		.filter(name => COMPARED_XATTR.test(name))
@@ -145,12 +89,13 @@ const hashXattrs = (entry: OpenEntry, text = listXattrs(entry)): string => {
 };
 
 /**
- * Returns `BrickEntry.content`.
+ * Returns `InspectedReplica.content`.
  * @param onBytes Receives the content in pieces.
  */
-const hashContent = ({fd, mode, device}: OpenEntry, onBytes?: (bytes: Buffer) => void): string | null => {
-	const isLink = (mode & S_IFMT) === S_IFLNK;
-	if (!isLink && (mode & S_IFMT) !== S_IFREG) return String(device);
+const hashContent = ({fd, attributes}: BrickEntry, onBytes?: (bytes: Buffer) => void): string | null => {
+	const isLink = getFileType(attributes) === S_IFLNK;
+	if (!isLink && getFileType(attributes) !== S_IFREG)
+		return String(attributes.readBigUInt64LE(STATX.rdevMajor));
 	let digest: ReturnType<typeof createHash> | undefined;
 	for (;;) {
 		const size = isLink ? readlinkat(fd, EMPTY_PATH, chunk) : read(fd, chunk);
@@ -163,8 +108,8 @@ const hashContent = ({fd, mode, device}: OpenEntry, onBytes?: (bytes: Buffer) =>
 	}
 };
 
-const digestEntry = (path: BytePath, entry: OpenEntry, xattrs: string): number => {
-	const {mode, uid, gid} = entry;
+const digestEntry = (path: BytePath, entry: BrickEntry, xattrs: string): number => {
+	const {mode, uid, gid} = getModeAndOwner(entry);
 	const text = `${readGfid(entry)} ${mode} ${uid} ${gid} ${hashContent(entry)} ${hashXattrs(entry, xattrs)} ${path}`;
 	return Number.parseInt(hash('sha256', text).slice(0, 12), 16);
 };
@@ -177,24 +122,13 @@ const withParent = <T>(
 ): T | undefined => {
 	const root = orThrow(openat(AT_FDCWD, cstring(brick), O.RDONLY | O.DIRECTORY), `open ${brick}`);
 	const parent = descend(root, splitNames(getParentPath(path)).map(pathToBytes), O.RDONLY);
-	if (isGone(parent)) return undefined;
-	orThrow(parent, 'open');
-	try {
-		return use(parent, path === '' ? DOT : getBaseName(path));
-	} finally {
-		close(parent);
-	}
+	return withOpened(parent, fd => use(fd, path === '' ? DOT : getBaseName(path)));
 };
 
 /** Lists the names that are compared in a directory, in byte order. */
-const listNames = ({fd}: OpenEntry, path: BytePath): readonly BytePath[] => {
+const listComparedNames = ({fd}: BrickEntry, path: BytePath): readonly BytePath[] => {
 	if (path === ANNOUNCEMENTS) return [];
-	const names = readNames(`/proc/self/fd/${fd}`);
-	if (isErrno(names)) {
-		if (isGone(names)) return [];
-		throw systemError(errnoName(names), 'readdir');
-	}
-	const sorted = names.map(toBytePath).sort();
+	const sorted = listNames(fd).sort();
 	const isInternal = (name: BytePath): boolean =>
 		name === GLUSTERFS_DIRECTORY || name.startsWith(`${GLUSTERFS_DIRECTORY}-anonymous-inode-`);
 	return path === '' ? sorted.filter(name => !isInternal(name)) : sorted;
@@ -212,9 +146,9 @@ export const scanBrick = (brick: string, {after, buckets}: TaskOf<'scan'>, limit
 	let listedBytes = 0;
 	/** @param resume The rest of `after` below this entry, if an earlier request has read the entry itself. */
 	const visit = (directory: number, name: BytePath, path: BytePath, resume?: readonly BytePath[]): void =>
-		withEntry(directory, name, entry => {
+		withReadableEntry(directory, name, entry => {
 			if (resume === undefined) {
-				const xattrs = listXattrs(entry);
+				const xattrs = listUserXattrs(entry);
 				if (xattrs !== '' && measureXattrs(entry.fd) > XATTR_BUDGET_BYTES) {
 					(reply.oversized ??= []).push(path);
 					listedBytes += path.length;
@@ -229,9 +163,9 @@ export const scanBrick = (brick: string, {after, buckets}: TaskOf<'scan'>, limit
 				reply.entries++;
 				if (performance.now() >= endMs || listedBytes > LISTED_MAX_BYTES) reply.next = path;
 			}
-			if ((entry.mode & S_IFMT) !== S_IFDIR) return;
+			if (getFileType(entry.attributes) !== S_IFDIR) return;
 			const [first, ...rest] = resume ?? [];
-			for (const child of listNames(entry, path)) {
+			for (const child of listComparedNames(entry, path)) {
 				if (reply.next !== null) return;
 				if (first === undefined || child >= first)
 					visit(entry.fd, child, joinPath(path, child), child === first ? rest : undefined);
@@ -241,19 +175,19 @@ export const scanBrick = (brick: string, {after, buckets}: TaskOf<'scan'>, limit
 	return reply;
 };
 
-const readStamp = ({fd}: OpenEntry): string => {
-	orThrow(statx(fd, EMPTY_PATH, AT.EMPTY_PATH, attributes), 'statx');
+const readStamp = ({fd}: BrickEntry): string => {
+	const {attributes} = statEntry(fd);
 	return `${getIno(attributes)} ${attributes.readBigInt64LE(STATX.ctimeSec)}.${attributes.readUInt32LE(STATX.ctimeNsec)}`;
 };
 
 /** Whether a file is the one that GlusterFS reaches by this gfid. An editor run on the brick breaks that link. */
-const hasHandle = (brick: string, gfid: string, entry: OpenEntry): boolean => {
-	if ((entry.mode & S_IFMT) === S_IFDIR) return true;
+const hasHandle = (brick: string, gfid: string, entry: BrickEntry): boolean => {
+	if (getFileType(entry.attributes) === S_IFDIR) return true;
 	const handle = lstatSync(getHandlePath(brick, formatGfid(gfid)), {bigint: true, throwIfNoEntry: false});
 	return handle === undefined || readStamp(entry).startsWith(`${handle.ino} `);
 };
 
-const describeEntry = (brick: string, entry: OpenEntry): Inspection['entry'] => {
+const describeEntry = (brick: string, entry: BrickEntry): Inspection['entry'] => {
 	// Before the content, so that a write during the read shows in the next inspection.
 	const stamp = readStamp(entry);
 	const gfid = readGfid(entry);
@@ -266,9 +200,7 @@ const describeEntry = (brick: string, entry: OpenEntry): Inspection['entry'] => 
 	const content = hashContent(entry, bytes => (crc = bytes.length === 0 ? crc : crc32(bytes, crc)));
 	return {
 		gfid: gfid !== null && hasHandle(brick, gfid, entry) ? gfid : null,
-		mode: entry.mode,
-		uid: entry.uid,
-		gid: entry.gid,
+		...getModeAndOwner(entry),
 		content,
 		crc,
 		xattrs: hashXattrs(entry),
@@ -307,19 +239,20 @@ export const inspectPaths = (
 	const reader = new MirrorReader(mirror);
 	return paths.map(path => {
 		const flags = {isBlaming: false, isDirty: false};
-		const readFlags = (entry: Pick<OpenEntry, 'fd' | 'procPath'>): void => {
+		const readFlags = (entry: BrickEntry): void => {
 			const isSet = (name: string): boolean =>
 				readXattr(entry, cstring(`trusted.afr.${name}`), CHANGELOG_BYTES)?.some(byte => byte !== 0) === true;
 			flags.isBlaming ||= clients.some(isSet);
 			flags.isDirty ||= isSet('dirty');
 		};
 		const found = withParent(brick, path, (fd, name) => {
-			readFlags({fd, procPath: undefined});
-			const entry = withEntry(fd, name, opened => {
+			const parent = statEntry(fd);
+			readFlags(parent);
+			const entry = withReadableEntry(fd, name, opened => {
 				readFlags(opened);
 				return describeEntry(brick, opened);
 			});
-			return {parent: readGfid({fd, procPath: undefined}), entry: entry ?? null};
+			return {parent: readGfid(parent), entry: entry ?? null};
 		});
 		return {parent: null, entry: null, ...found, ...flags, mirrored: readMirrored(reader, path)};
 	});
@@ -333,7 +266,7 @@ export const blameLosers = (brick: string, {files}: TaskOf<'blame'>): void => {
 	const index = join(brick, INDICES_DIRECTORY, 'xattrop');
 	// Index entries are links to a base file. GlusterFS removes it after the last one.
 	const base = join(index, `xattrop-${randomUUID()}`);
-	const blame = (entry: OpenEntry, {stamp, losers}: (typeof files)[number]): void => {
+	const blame = (entry: BrickEntry, {stamp, losers}: (typeof files)[number]): void => {
 		const gfid = readGfid(entry);
 		if (gfid === null || readStamp(entry) !== stamp) return;
 		for (const {client, part} of losers) {
@@ -351,5 +284,7 @@ export const blameLosers = (brick: string, {files}: TaskOf<'blame'>): void => {
 		}
 	};
 	for (const file of files)
-		withParent(brick, file.path, (parent, name) => withEntry(parent, name, entry => blame(entry, file)));
+		withParent(brick, file.path, (parent, name) =>
+			withReadableEntry(parent, name, entry => blame(entry, file)),
+		);
 };

@@ -1,7 +1,7 @@
 /** Narrows the bricks' digests down to the paths whose replicas differ, and excludes changes in progress. Pure. */
 import {crc32} from 'node:zlib';
 import {type BytePath, listAncestors, pathToBytes, splitNames} from '../util/byte-path.ts';
-import type {BrickEntry, Inspection} from './protocol.ts';
+import type {InspectedReplica, Inspection} from './protocol.ts';
 
 /** Entries are assigned to this many buckets by their path. Only buckets whose digests differ are listed. */
 export const BUCKETS = 1024;
@@ -52,7 +52,7 @@ const S_IFREG = 0o100000;
  * @param entry null if the server lacks the name.
  * @returns undefined for a replica that is defective in itself, and so can never win.
  */
-export const getVersionKey = (aspect: Aspect, entry: BrickEntry | null): string | undefined => {
+export const getVersionKey = (aspect: Aspect, entry: InspectedReplica | null): string | undefined => {
 	if (entry === null) return 'absent';
 	const {gfid, mode, uid, gid, content, xattrs} = entry;
 	const type = mode & S_IFMT;

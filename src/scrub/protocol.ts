@@ -96,7 +96,7 @@ const entrySchema = z.object({
 	stamp: z.string(),
 });
 /** One replica of a file, as it is on a brick. */
-export type BrickEntry = z.infer<typeof entrySchema>;
+export type InspectedReplica = z.infer<typeof entrySchema>;
 
 const inspectionSchema = z.object({
 	/** The gfid of the parent directory; null if that is missing or has none. */

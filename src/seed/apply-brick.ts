@@ -14,8 +14,9 @@ import * as pooled from '../posix/pooled.ts';
 import {S_IFDIR, S_IFREG} from '../posix/statx.ts';
 import {removexattr} from '../posix/xattr.ts';
 import {assumeBytePath, type BytePath, pathToBytes} from '../util/byte-path.ts';
-import {digestEntry, listCopiedXattrs, statDescriptor} from './brick-entry.ts';
+import {digestEntry, listCopiedXattrs} from './digest-entry.ts';
 import {type SeedSummary, type SeedTask, type SentEntry, SUMMARY_LENGTH_BYTES} from './protocol.ts';
+import {type BrickEntry, statEntry} from '../gluster/brick-entry.ts';
 
 const EXTRACT = [
 	'--extract',
@@ -34,7 +35,7 @@ const FSYNC_EACH_MAX = 1000;
 /** The most that an entry takes on the disk beyond its size in the archive. */
 const BLOCK_BYTES = 4096;
 
-const withOpened = <T>(path: Buffer | string, flags: number, use: (fd: number) => T): T => {
+const withFile = <T>(path: Buffer | string, flags: number, use: (fd: number) => T): T => {
 	const fd = fs.openSync(path, flags);
 	try {
 		return use(fd);
@@ -43,8 +44,9 @@ const withOpened = <T>(path: Buffer | string, flags: number, use: (fd: number) =
 	}
 };
 
-const withEntry = <T>(brick: string, path: BytePath, use: (fd: number) => T): T =>
-	withOpened(fullPath(brick, path), O.PATH | O.NOFOLLOW, use);
+/** Nothing else changes the copy, so a missing entry is an error. */
+const withCopiedEntry = <T>(brick: string, path: BytePath, use: (entry: BrickEntry) => T): T =>
+	withFile(fullPath(brick, path), O.PATH | O.NOFOLLOW, fd => use(statEntry(fd)));
 
 /** Reads the summary and cuts it off, which leaves the tar archive. */
 const takeSummary = (archive: number): SeedSummary => {
@@ -67,8 +69,9 @@ const removeEntry = (path: Buffer): void =>
 /** tar adds extended attributes to an existing directory, but removes none. */
 const clearDirectoryXattrs = (brick: string, path: BytePath): void => {
 	if (fs.lstatSync(fullPath(brick, path), {throwIfNoEntry: false})?.isDirectory() !== true) return;
-	withEntry(brick, path, fd => {
-		for (const name of listCopiedXattrs(fd)) orThrow(removexattr(procFdPath(fd), name), 'removexattr');
+	withCopiedEntry(brick, path, entry => {
+		for (const name of listCopiedXattrs(entry))
+			orThrow(removexattr(procFdPath(entry.fd), name), 'removexattr');
 	});
 };
 
@@ -84,14 +87,14 @@ const extract = (archive: number, brick: string): void => {
 const isAsSent = (brick: string, entry: SentEntry): boolean => {
 	const readIno = (path: BytePath): bigint => fs.lstatSync(fullPath(brick, path), {bigint: true}).ino;
 	if ('linkOf' in entry) return readIno(entry.path) === readIno(entry.linkOf);
-	return withEntry(brick, entry.path, fd => digestEntry(fd, statDescriptor(fd))) === entry.digest;
+	return withCopiedEntry(brick, entry.path, digestEntry) === entry.digest;
 };
 
 /** Makes an entry synchronous (ADR-0069). Extracting into synchronous directories takes five times as long. */
 const makeDurable = (brick: string, path: BytePath, shouldSync: boolean): void =>
-	withEntry(brick, path, entry => {
-		if (![S_IFREG, S_IFDIR].includes(getFileType(statDescriptor(entry)))) return;
-		withOpened(procFdPath(entry), O.RDONLY, fd => {
+	withCopiedEntry(brick, path, entry => {
+		if (![S_IFREG, S_IFDIR].includes(getFileType(entry.attributes))) return;
+		withFile(procFdPath(entry.fd), O.RDONLY, fd => {
 			addSynchronousFlag(fd);
 			if (shouldSync) fs.fsyncSync(fd);
 		});
@@ -105,7 +108,7 @@ const makeDurable = (brick: string, path: BytePath, shouldSync: boolean): void =
  */
 export const applyBrick = async ({brick, archive}: SeedTask & {kind: 'apply'}): Promise<number> => {
 	fs.mkdirSync(`${brick}/${INDICES_DIRECTORY}`, {recursive: true, mode: 0o700});
-	const sent = withOpened(archive, O.RDWR, fd => {
+	const sent = withFile(archive, O.RDWR, fd => {
 		const summary = takeSummary(fd);
 		const neededBytes = fs.fstatSync(fd).size + summary.sent.length * BLOCK_BYTES;
 		if (classifySpace(fs.statfsSync(brick)).freeBytes - neededBytes < RESERVE_BYTES)

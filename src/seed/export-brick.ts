@@ -6,20 +6,18 @@
 import {closeSync, openSync, readFileSync, statfsSync, writeFileSync} from 'node:fs';
 import {dirname} from 'node:path';
 import {deserialize, serialize} from 'node:v8';
-import {orThrow} from '../backing/files.ts';
 import {encodeHeader, END_OF_ARCHIVE, getPadding} from '../backup/tar.ts';
 import {GLUSTERFS_DIRECTORY, RECENT_CTIME_S} from '../gluster/brick-tree.ts';
 import {classifySpace, RESERVE_BYTES} from '../membership/space.ts';
 import {getFileType} from '../mirror/record.ts';
 import {toCString} from '../mirror/source.ts';
-import {Errno, isErrno, systemError} from '../posix/errno.ts';
-import {close, O, openat} from '../posix/files.ts';
+import {isErrno, systemError} from '../posix/errno.ts';
 import {AT, AT_FDCWD} from '../posix/libc.ts';
-import {getdents64, parseDirents} from '../posix/names.ts';
 import {S_IFDIR, STATX, statx, STATX_SIZE} from '../posix/statx.ts';
 import {assumeBytePath, type BytePath, joinPath, toBytePath} from '../util/byte-path.ts';
-import {digestEntry, statDescriptor} from './brick-entry.ts';
+import {digestEntry} from './digest-entry.ts';
 import {type SeedSummary, type SeedTask, type SentEntry, SUMMARY_LENGTH_BYTES} from './protocol.ts';
+import {type BrickEntry, listNames, withEntry} from '../gluster/brick-entry.ts';
 
 /**
  * An entry's type, inode number and ctime on the brick's disk. The kernel updates that ctime with every change of
@@ -41,7 +39,6 @@ const FILE = 'f';
 
 const BATCH_BYTES = 1 << 20;
 const HANDLES = assumeBytePath(GLUSTERFS_DIRECTORY);
-const DOT = assumeBytePath('.');
 /** The other entries of `.glusterfs` (indices, changelogs, unlinked files) are about one brick only. */
 const HANDLE_DIRECTORY = /^[\da-f]{2}$/;
 
@@ -59,43 +56,10 @@ const parseListing = (listing = ''): Map<BytePath, Version> => {
 	return entries;
 };
 
-/** Whether a call failed because the name was removed or replaced meanwhile. */
-const isRace = (result: number): boolean =>
-	result === Errno.ENOENT || result === Errno.ENOTDIR || result === Errno.ELOOP;
-
-/** Returns undefined if the name was removed meanwhile. */
-const withOpened = <T>(
-	parent: number,
-	name: BytePath,
-	flags: number,
-	use: (fd: number) => T,
-): T | undefined => {
-	const fd = openat(parent, toCString(name), flags | O.NOFOLLOW | O.CLOEXEC);
-	if (isRace(fd)) return undefined;
-	orThrow(fd, 'open');
-	try {
-		return use(fd);
-	} finally {
-		close(fd);
-	}
-};
-
-const records = Buffer.allocUnsafe(65_536);
-
-/** Lists the names that are copied. */
-const listNames = (directory: number, path: BytePath): BytePath[] => {
-	// A name that is removed and created again can be listed twice.
-	const names = new Set<BytePath>();
-	withOpened(directory, DOT, O.RDONLY, fd => {
-		for (let size; (size = getdents64(fd, records)) !== 0 && !isRace(size);)
-			for (const [name] of parseDirents(records, orThrow(size, 'getdents'))) names.add(toBytePath(name));
-	});
-	return [...names].filter(name =>
-		path === HANDLES
-			? HANDLE_DIRECTORY.test(name)
-			: name !== '.' && name !== '..' && joinPath(path, name) !== HANDLES,
+const listCopiedNames = (directory: number, path: BytePath): BytePath[] =>
+	listNames(directory).filter(name =>
+		path === HANDLES ? HANDLE_DIRECTORY.test(name) : joinPath(path, name) !== HANDLES,
 	);
-};
 
 /** Writes a file in batches, without taking the reserve of a brick on the same disk. */
 class ArchiveFile {
@@ -151,8 +115,8 @@ class ExportPass {
 
 	/** @throws The system error, also ENOENT if the brick or its `.glusterfs` is missing. */
 	run(brick: string): void {
-		this.state.root = withOpened(AT_FDCWD, toBytePath(Buffer.from(brick)), O.PATH, fd =>
-			this.#visit(fd, '', this.#previous.root),
+		this.state.root = withEntry(AT_FDCWD, toBytePath(Buffer.from(brick)), entry =>
+			this.#visit(entry, '', this.#previous.root),
 		);
 		if (!this.state.listings.has(HANDLES)) throw systemError('ENOENT', `${brick} is not a brick`);
 	}
@@ -161,14 +125,14 @@ class ExportPass {
 	 * @param known The version that the receiver has at this path.
 	 * @returns The version that it has after this pass.
 	 */
-	#visit(fd: number, path: BytePath, known: Version | undefined): Version {
-		const attributes = statDescriptor(fd);
+	#visit(entry: BrickEntry, path: BytePath, known: Version | undefined): Version {
+		const {fd, attributes} = entry;
 		const version = formatVersion(attributes);
 		const isSameDirectory = isDirectory(version) && version === known;
 		if (known !== undefined && !(isDirectory(known) && isDirectory(version))) this.#remove(path, known);
-		if (!isSameDirectory) this.#send(fd, path, attributes, version);
+		if (!isSameDirectory) this.#send(entry, path, version);
 		// The handles come first, so that the files of a renamed directory are sent as links to them.
-		if (path === '') withOpened(fd, HANDLES, O.PATH, handles => this.#visitEntries(handles, HANDLES, false));
+		if (path === '') withEntry(fd, HANDLES, handles => this.#visitEntries(handles.fd, HANDLES, false));
 		if (isDirectory(version)) this.#visitEntries(fd, path, isSameDirectory);
 		const isRecent = !isSameDirectory && attributes.readBigInt64LE(STATX.ctimeSec) >= this.#recentFromS;
 		return isRecent ? version + RECENT : version;
@@ -177,11 +141,11 @@ class ExportPass {
 	#visitEntries(directory: number, path: BytePath, isSameDirectory: boolean): void {
 		const before = parseListing(this.#previous.listings.get(path));
 		const fields: string[] = [];
-		for (const name of isSameDirectory ? [...before.keys()] : listNames(directory, path)) {
+		for (const name of isSameDirectory ? [...before.keys()] : listCopiedNames(directory, path)) {
 			const [entryPath, known] = [joinPath(path, name), before.get(name)];
 			const version = this.#isSameFile({directory, name, path: entryPath}, known, isSameDirectory)
 				? known
-				: withOpened(directory, name, O.PATH, fd => this.#visit(fd, entryPath, known));
+				: withEntry(directory, name, entry => this.#visit(entry, entryPath, known));
 			if (version === undefined) continue;
 			before.delete(name);
 			fields.push(name, version);
@@ -213,7 +177,7 @@ class ExportPass {
 			this.#remove(joinPath(path, name), version);
 	}
 
-	#send(fd: number, path: BytePath, attributes: Buffer, version: Version): void {
+	#send(entry: BrickEntry, path: BytePath, version: Version): void {
 		const name = `./${path}`;
 		const linkOf = this.#firstPaths.get(version)?.path;
 		if (linkOf !== undefined) {
@@ -225,7 +189,7 @@ class ExportPass {
 			return;
 		}
 		let size = 0;
-		const digest = digestEntry(fd, attributes, {
+		const digest = digestEntry(entry, {
 			onAttributes: member => {
 				({size} = member);
 				this.#archive.write(...encodeHeader(Object.assign(member, {name})));

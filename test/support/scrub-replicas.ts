@@ -1,5 +1,5 @@
 /** Builds the inspections that scrub tests compare. */
-import {type BrickEntry, type Inspection} from '../../src/scrub/protocol.ts';
+import {type InspectedReplica, type Inspection} from '../../src/scrub/protocol.ts';
 import {type ServerInspection} from '../../src/scrub/verdict.ts';
 import {uuidOf} from './sets.ts';
 
@@ -7,7 +7,7 @@ export const INO = 'bbbbbbbbbbbbbbbb';
 export const CHANGED_MS = 5000;
 
 /** An intact regular file. */
-export const GOOD: BrickEntry = {
+export const GOOD: InspectedReplica = {
 	gfid: `aaaaaaaaaaaaaaaa${INO}`,
 	mode: 0o100644,
 	uid: 0,
@@ -19,10 +19,13 @@ export const GOOD: BrickEntry = {
 	stamp: '1',
 };
 /** The same file with damaged content. */
-export const BAD: BrickEntry = {...GOOD, content: 'bad', crc: 2};
+export const BAD: InspectedReplica = {...GOOD, content: 'bad', crc: 2};
 
 /** Returns the inspection of a path with no transaction and no mirror record. */
-export const inspectionOf = (entry: BrickEntry | null, changes: Partial<Inspection> = {}): Inspection => ({
+export const inspectionOf = (
+	entry: InspectedReplica | null,
+	changes: Partial<Inspection> = {},
+): Inspection => ({
 	parent: 'parent',
 	entry,
 	isBlaming: false,

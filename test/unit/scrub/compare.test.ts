@@ -1,6 +1,6 @@
 import test from 'ava';
 import {classify, findCandidates, findDifferingAspects} from '../../../src/scrub/compare.ts';
-import {type BrickEntry} from '../../../src/scrub/protocol.ts';
+import {type InspectedReplica} from '../../../src/scrub/protocol.ts';
 import {assumeBytePath} from '../../../src/util/byte-path.ts';
 import {BAD, GOOD, inspectionOf} from '../../support/scrub-replicas.ts';
 
@@ -14,7 +14,7 @@ test('lists differing paths with parents first, and without the contents of a mi
 });
 
 test('names the aspects that differ, and ignores times', t => {
-	const aspects = (one: BrickEntry, other: BrickEntry | null) =>
+	const aspects = (one: InspectedReplica, other: InspectedReplica | null) =>
 		findDifferingAspects([inspectionOf(one), inspectionOf(other)]);
 	t.deepEqual(aspects(GOOD, {...GOOD, changedMs: 1, stamp: '2'}), []);
 	t.deepEqual(aspects(GOOD, {...BAD, uid: 7}), ['data', 'metadata']);

@@ -1,6 +1,6 @@
 import test from 'ava';
 import {type Aspect} from '../../../src/scrub/compare.ts';
-import {type BrickEntry, type Inspection} from '../../../src/scrub/protocol.ts';
+import {type InspectedReplica, type Inspection} from '../../../src/scrub/protocol.ts';
 import {decide, type Evidence} from '../../../src/scrub/verdict.ts';
 import {BAD, CHANGED_MS, GOOD, INO, inspectionOf, onServers} from '../../support/scrub-replicas.ts';
 import {uuidOf} from '../../support/sets.ts';
@@ -10,9 +10,14 @@ const choose = (aspect: Aspect, replicas: readonly Inspection[], evidence: Evide
 	const all = onServers(...replicas);
 	return decide(aspect, all, evidence)?.winners.map(winner => all.indexOf(winner) + 1);
 };
-const plain = (...entries: ReadonlyArray<BrickEntry | null>) => entries.map(entry => inspectionOf(entry));
-const mirroring = (entry: BrickEntry | null, {crc}: BrickEntry, changedMs = CHANGED_MS, ino = INO) =>
-	inspectionOf(entry, {mirrored: {ino, crc, changedMs}});
+const plain = (...entries: ReadonlyArray<InspectedReplica | null>) =>
+	entries.map(entry => inspectionOf(entry));
+const mirroring = (
+	entry: InspectedReplica | null,
+	{crc}: InspectedReplica,
+	changedMs = CHANGED_MS,
+	ino = INO,
+) => inspectionOf(entry, {mirrored: {ino, crc, changedMs}});
 const ARCHIVED = {hash: 'good', mode: 0o644, uid: 0, gid: 0, timeMs: CHANGED_MS};
 
 test('the majority wins, even against the history and the admin', t => {

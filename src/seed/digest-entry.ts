@@ -6,39 +6,29 @@ import {type TarMember} from '../backup/tar.ts';
 import {orThrow} from '../backing/files.ts';
 import {getFileType} from '../mirror/record.ts';
 import {procFdPath} from '../posix/blocking.ts';
-import {Errno} from '../posix/errno.ts';
 import {O} from '../posix/files.ts';
-import {AT, cstring} from '../posix/libc.ts';
+import {cstring, EMPTY_PATH} from '../posix/libc.ts';
 import {readlinkat} from '../posix/names.ts';
-import {S_IFIFO, statx, STATX_SIZE} from '../posix/statx.ts';
-import {getxattr, listxattr, type Xattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
+import {S_IFIFO} from '../posix/statx.ts';
+import {type Xattr} from '../posix/xattr.ts';
+import {type BrickEntry, listXattrs, readXattr} from '../gluster/brick-entry.ts';
 
-const SELF = cstring('');
 const CHUNK_BYTES = 1 << 18;
-const scratch = Buffer.alloc(XATTR_SIZE_MAX);
-
-/** Returns the `struct statx` of a descriptor. @throws The system error. */
-export const statDescriptor = (fd: number): Buffer => {
-	const attributes = Buffer.allocUnsafe(STATX_SIZE);
-	orThrow(statx(fd, SELF, AT.EMPTY_PATH | AT.SYMLINK_NOFOLLOW, attributes), 'statx');
-	return attributes;
-};
+/** For the target of a symbolic link: PATH_MAX bytes. */
+const scratch = Buffer.alloc(4096);
 
 /** Lists the extended attributes that are copied, sorted. An SELinux label belongs to the machine, not to the file. */
-export const listCopiedXattrs = (fd: number): readonly Buffer[] =>
-	scratch
-		.toString('latin1', 0, orThrow(listxattr(procFdPath(fd), scratch), 'listxattr'))
+export const listCopiedXattrs = (entry: BrickEntry): readonly Buffer[] =>
+	listXattrs(entry)
 		.split('\0')
 		.filter(name => name !== '' && name !== 'security.selinux')
 		.sort()
 		.map(name => cstring(Buffer.from(name, 'latin1')));
 
-const readXattrs = (fd: number): readonly Xattr[] =>
-	listCopiedXattrs(fd).flatMap(name => {
-		const size = getxattr(procFdPath(fd), name, scratch);
-		return size === Errno.ENODATA
-			? []
-			: {name, value: Buffer.from(scratch.subarray(0, orThrow(size, 'getxattr')))};
+const readXattrs = (entry: BrickEntry): readonly Xattr[] =>
+	listCopiedXattrs(entry).flatMap(name => {
+		const value = readXattr(entry, name);
+		return value === undefined ? [] : {name, value: Buffer.from(value)};
 	});
 
 /** Pads a file that has shrunk meanwhile with zeros. */
@@ -64,12 +54,11 @@ export interface EntrySink {
 
 /**
  * Reads an entry.
- * @param fd An O_PATH descriptor.
- * @param attributes Its `struct statx`.
  * @returns The SHA-256 of its type, mode, owner, extended attributes, and content or link target.
  * @throws Error for a socket or a device; the system error.
  */
-export const digestEntry = (fd: number, attributes: Buffer, sink?: EntrySink): string => {
+export const digestEntry = (entry: BrickEntry, sink?: EntrySink): string => {
+	const {fd, attributes} = entry;
 	const {kind, mode, uid, gid, mtime, size: fileSize} = toScannedFile(attributes);
 	if (kind === 'other' && getFileType(attributes) !== S_IFIFO)
 		throw new Error('the filesystem contains a socket or a device');
@@ -77,9 +66,9 @@ export const digestEntry = (fd: number, attributes: Buffer, sink?: EntrySink): s
 	const size = type === 'file' ? fileSize : 0;
 	const target =
 		type === 'symlink'
-			? scratch.toString('latin1', 0, orThrow(readlinkat(fd, SELF, scratch), 'readlink'))
+			? scratch.toString('latin1', 0, orThrow(readlinkat(fd, EMPTY_PATH, scratch), 'readlink'))
 			: '';
-	const xattrs = readXattrs(fd);
+	const xattrs = readXattrs(entry);
 	sink?.onAttributes({type, mode, uid, gid, size, mtime, target, xattrs});
 	const pairs = xattrs.map(({name, value}) => [name.toString('latin1'), value.toString('latin1')]);
 	const hash = createHash('sha256').update(JSON.stringify([type, mode, uid, gid, size, target, pairs]));
