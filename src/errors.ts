@@ -105,17 +105,21 @@ export const getErrorCode = (error: unknown): HekafsErrorCode | undefined => {
 	return typeof code === 'string' && code in ERROR_CODES ? (code as HekafsErrorCode) : undefined;
 };
 
-/** Formats an error with its chain of causes, and its remedy on a second line. */
-export const describeError = (error: unknown): string => {
+/** Formats an error with its chain of causes. */
+export const describeCauses = (error: unknown): string => {
 	const parts: string[] = [];
 	for (let e: unknown = error; e !== undefined && parts.length < 8;) {
 		parts.push(e instanceof Error ? e.message : typeof e === 'string' ? e : JSON.stringify(e));
 		e = e instanceof Error ? e.cause : undefined;
 	}
-	const remedy = error instanceof HekafsError && error.remedy !== undefined ? `\n  ${error.remedy}` : '';
 	// System errors quote paths below an open directory as /proc/self/fd/N/name. Show them as ./name.
-	return parts.join(': ').replaceAll(/\/proc\/self\/fd\/\d+(?:\/\.(?=['/]))?/g, '.') + remedy;
+	return parts.join(': ').replaceAll(/\/proc\/self\/fd\/\d+(?:\/\.(?=['/]))?/g, '.');
 };
+
+/** Formats an error with its chain of causes, and its remedy on a second line. */
+export const describeError = (error: unknown): string =>
+	describeCauses(error) +
+	(error instanceof HekafsError && error.remedy !== undefined ? `\n  ${error.remedy}` : '');
 
 /** Like `describeError`, but on a single line. */
 export const describeErrorInline = (error: unknown): string =>

@@ -1,6 +1,6 @@
 /** Writes HTTP responses, and converts errors to and from their JSON form and HTTP status. */
 import {type ServerResponse} from 'node:http';
-import {describeError, ERROR_CODES, getErrorCode, HekafsError, type HekafsErrorCode} from '../errors.ts';
+import {ERROR_CODES, getErrorCode, HekafsError, type HekafsErrorCode, describeCauses} from '../errors.ts';
 
 /** The JSON form of an error. */
 export interface ErrorBody {
@@ -46,12 +46,7 @@ export const toErrorBody = (error: unknown): ErrorBody => {
 		typeof error === 'object' && error !== null && 'remedy' in error && typeof error.remedy === 'string'
 			? error.remedy
 			: undefined;
-	const described = describeError(error);
-	const message =
-		remedy !== undefined && described.endsWith(`\n  ${remedy}`)
-			? described.slice(0, -remedy.length - 3)
-			: described;
-	return {code, message, ...(remedy === undefined ? {} : {remedy})};
+	return {code, message: describeCauses(error), ...(remedy === undefined ? {} : {remedy})};
 };
 
 /**
