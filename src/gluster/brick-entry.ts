@@ -12,7 +12,7 @@ import {AT, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
 import {getdents64, parseDirents} from '../posix/names.ts';
 import {S_IFDIR, S_IFREG, statx, STATX_SIZE} from '../posix/statx.ts';
 import {fgetxattr, flistxattr, getxattr, listxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
-import {type BytePath, toBytePath} from '../util/byte-path.ts';
+import {type BytePath, assumeBytePath} from '../util/byte-path.ts';
 
 /** An open entry of a brick. */
 export interface BrickEntry {
@@ -66,7 +66,8 @@ export const withEntry = <T>(
  * replaced during the call, the attributes may be those of the previous file.
  */
 export const withReadableEntry: typeof withEntry = (directory, name, use) => {
-	const [cName, attributes] = [toCString(name), Buffer.allocUnsafe(STATX_SIZE)];
+	const cName = Buffer.from(`${name}\0`, 'latin1');
+	const attributes = Buffer.allocUnsafe(STATX_SIZE);
 	const found = statx(directory, cName, AT.SYMLINK_NOFOLLOW, attributes);
 	if (isGone(found)) return undefined;
 	orThrow(found, 'statx');
@@ -84,7 +85,8 @@ export const listNames = (directory: number): BytePath[] => {
 	const names = new Set<BytePath>();
 	withOpened(openat(directory, DOT, O.RDONLY | O.CLOEXEC), fd => {
 		for (let size; (size = getdents64(fd, scratch)) !== 0 && !isGone(size);)
-			for (const [name] of parseDirents(scratch, orThrow(size, 'getdents'))) names.add(toBytePath(name));
+			for (const [name] of parseDirents(scratch, orThrow(size, 'getdents')))
+				names.add(assumeBytePath(name.toString('latin1')));
 	});
 	return [...names].filter(name => name !== '.' && name !== '..');
 };
