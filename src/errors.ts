@@ -88,6 +88,16 @@ export class HekafsError extends Error {
 	}
 }
 
+/** Another process listens on a TCP port that HekaFS needs. */
+export class PortInUseError extends HekafsError {
+	readonly port: number;
+
+	constructor(port: number, message: string, options: HekafsErrorOptions) {
+		super('HEKAFS_PORT_IN_USE', message, options);
+		this.port = port;
+	}
+}
+
 /** Returns an error's HekaFS code, if it has one. Also works on objects that crossed a thread or HTTP boundary. */
 export const getErrorCode = (error: unknown): HekafsErrorCode | undefined => {
 	if (typeof error !== 'object' || error === null || !('code' in error)) return undefined;
@@ -95,18 +105,29 @@ export const getErrorCode = (error: unknown): HekafsErrorCode | undefined => {
 	return typeof code === 'string' && code in ERROR_CODES ? (code as HekafsErrorCode) : undefined;
 };
 
-/** Formats an error with its chain of causes, and its remedy on a second line. */
-export const describeError = (error: unknown): string => {
+/** Formats an error with its chain of causes. */
+export const describeCauses = (error: unknown): string => {
 	const parts: string[] = [];
 	for (let e: unknown = error; e !== undefined && parts.length < 8;) {
 		parts.push(e instanceof Error ? e.message : typeof e === 'string' ? e : JSON.stringify(e));
 		e = e instanceof Error ? e.cause : undefined;
 	}
-	const remedy = error instanceof HekafsError && error.remedy !== undefined ? `\n  ${error.remedy}` : '';
 	// System errors quote paths below an open directory as /proc/self/fd/N/name. Show them as ./name.
-	return parts.join(': ').replaceAll(/\/proc\/self\/fd\/\d+(?:\/\.(?='))?/g, '.') + remedy;
+	return parts.join(': ').replaceAll(/\/proc\/self\/fd\/\d+(?:\/\.(?=['/]))?/g, '.');
 };
+
+/** Formats an error with its chain of causes, and its remedy on a second line. */
+export const describeError = (error: unknown): string =>
+	describeCauses(error) +
+	(error instanceof HekafsError && error.remedy !== undefined ? `\n  ${error.remedy}` : '');
 
 /** Like `describeError`, but on a single line. */
 export const describeErrorInline = (error: unknown): string =>
 	describeError(error).replaceAll(/\n\s*/g, '; ');
+
+/** Maximum length of an error summary, in characters. */
+const MAX_SUMMARY_LENGTH = 300;
+
+/** Returns the first line of an error's message, truncated. */
+export const summarizeError = (error: unknown): string =>
+	describeError(error).split('\n', 1)[0]!.slice(0, MAX_SUMMARY_LENGTH);
