@@ -8,7 +8,7 @@
         path: /usr/bin/hfs_config
       register: hekafs_command
 
-    # Upgrading one host at a time would fence each of them off from the others.
+    # The new hekafsd would reject the state of such a host.
     - name: Refuse to upgrade from version 0.2
       ansible.builtin.command: hfs_config --version
       register: hekafs_version

@@ -4,7 +4,7 @@ import {chmodSync, mkdirSync, readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {type Diagnosis} from '../../src/doctor/diagnose.ts';
 import {LocalDaemon} from '../support/local-daemon.ts';
-import {asNobody} from '../support/programs.ts';
+import {asNobody, hekafsdPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
@@ -103,6 +103,30 @@ nativeTest(NEEDS, 'refuses a state file from a newer version and leaves it uncha
 	);
 	t.is(readFileSync(file, 'utf8'), text);
 	t.is(daemon.mountedType(), undefined);
+});
+
+nativeTest(NEEDS, 'refuses the state of version 0.2 unchanged, unless 0.3.0 has added a key', async t => {
+	await using daemon = new LocalDaemon();
+	await daemon.start();
+	await daemon.stop();
+	const inState = async (line: string): Promise<string> =>
+		(await daemon.exec(['sh', '-c', line], {cwd: daemon.state})).stdout;
+	const list = "find . -printf '%p %C@\\n'";
+	const before = await inState(`echo 00 >secret; mv node.pem ..; ${list}`);
+	const checked = await daemon.exec([
+		process.execPath,
+		hekafsdPath,
+		'--state',
+		daemon.state,
+		'--check-config',
+	]);
+	t.is(checked.exitCode, 10);
+	const running = daemon.spawn();
+	t.is((await running.ended).exitCode, 10);
+	t.regex(running.output(), /state of HekaFS 0\.2.*Upgrade all nodes to 0\.3\.0 first/s);
+	t.is(await inState(list), before);
+	await inState('mv ../node.pem .');
+	await daemon.start();
 });
 
 nativeTest(NEEDS, 'refuses a state path that is a file', async t => {

@@ -51,8 +51,8 @@ const POLL_MS = 5;
  * any version needs to abort the mount.
  */
 interface RecoveryRecord {
-	/** The settings in force. Earlier versions stored a text here. */
-	readonly settings: readonly Setting[] | string;
+	/** The settings in force. */
+	readonly settings: readonly Setting[];
 	/** The digest of the binary that defines the memory layout. */
 	readonly program: string;
 	/** After an orderly handover, `left` replaces the memory as the source of state, and this is its format version. */
@@ -129,7 +129,7 @@ const recoverFromMemory = (
  */
 const takeOverState = (record: RecoveryRecord, settings: readonly Setting[]): DaemonHandover | string => {
 	const {format, left: saved} = record;
-	if (typeof record.settings === 'string' || (saved !== undefined && format !== FORMAT)) return OTHER_VERSION;
+	if (saved !== undefined && format !== FORMAT) return OTHER_VERSION;
 	const difference = findIncompatibleChange(record.settings, settings);
 	if (difference !== undefined) return difference;
 	using crashed = new CrashedProcess(record.anchor.pid);

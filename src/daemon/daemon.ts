@@ -3,7 +3,7 @@
  * a signal arrives or the mount ends.
  */
 import {spawn} from 'node:child_process';
-import {accessSync, constants, mkdirSync, openSync} from 'node:fs';
+import {accessSync, constants, existsSync, mkdirSync, openSync} from 'node:fs';
 import path from 'node:path';
 import {format} from 'node:util';
 import {CommanderError} from 'commander';
@@ -12,6 +12,7 @@ import {DISABLE_FUSE_TIMEOUTS, describeFuseTimeouts} from '../doctor/examine-mac
 import {describeError, EXIT, HekafsError} from '../errors.ts';
 import {readRequestLimits} from '../fuse/request-limits.ts';
 import {findMount} from '../gluster/mount-point.ts';
+import {keyFilePath, keyringFilePath} from '../keys/key-store.ts';
 import {HookStateStore, Hooks, HOOKS_FOLDER} from '../plugins/hooks.ts';
 import {Validators} from '../plugins/validators.ts';
 import {exitImmediately, installExitTimeout} from '../posix/exit.ts';
@@ -54,6 +55,19 @@ const checkEnvironment = (fuseDevice = '/dev/fuse'): void => {
 				'Load the kernel module with: modprobe fuse. In a container, pass the device in (--device /dev/fuse --cap-add SYS_ADMIN).',
 		});
 	}
+};
+
+/**
+ * Rejects the state of version 0.2 or earlier, which has a shared secret instead of keys. `--check-config` does so too,
+ * so that a package upgrade leaves the old hekafsd running.
+ * @throws HekafsError HEKAFS_STATE_INVALID
+ */
+const checkStateVersion = (state: string): void => {
+	const secret = path.join(state, 'secret');
+	if (!existsSync(secret) || existsSync(keyFilePath(state)) || existsSync(keyringFilePath(state))) return;
+	throw new HekafsError('HEKAFS_STATE_INVALID', `${state} holds the state of HekaFS 0.2 or earlier`, {
+		remedy: `Nothing was changed. Upgrade all nodes to 0.3.0 first, as its docs/INSTALL.md describes. If this node has already run 0.3.0, delete ${secret}.`,
+	});
 };
 
 /**
@@ -281,6 +295,7 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 
 const main = async (): Promise<number> => {
 	const {config, settings, checkOnly, json} = readSettings(process.argv.slice(2), process.env);
+	checkStateVersion(config.state);
 	if (checkOnly) {
 		process.stdout.write(json ? `${JSON.stringify({settings})}\n` : formatSettings(settings));
 		const plugins = await checkPlugins(config);

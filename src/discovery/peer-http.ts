@@ -124,7 +124,7 @@ export const pollAddress = async (
 		if (isNotTls(error))
 			return {
 				kind: 'untrusted',
-				problem: `${endpoint}: the peer does not use TLS, so it runs HekaFS 0.2 or another program`,
+				problem: `${endpoint}: the peer does not use TLS, so another program has its port`,
 			};
 		const problem = timedOut ? `no complete response within ${timeoutMs} ms` : innermostMessage(error);
 		return responded ? invalid(problem) : {kind: 'silent', problem: `${endpoint}: ${problem}`};

@@ -29,7 +29,6 @@ import {
 	formatMemberName,
 	notJoinedFinding,
 	getLocalServerSet,
-	runsOldVersion,
 	untrustedPeerFinding,
 } from './examine-trust.ts';
 import {
@@ -175,7 +174,7 @@ const foreignListenerFinding = (member: MemberObservation): Finding => {
 };
 
 const isNotHekafsd = (member: MemberObservation): boolean =>
-	member.has === 'no-answer' || (member.has === 'no-tls' && !runsOldVersion(member));
+	member.has === 'no-answer' || member.has === 'no-tls';
 
 /**
  * Checks connections from this node to a member. Unresolvable names and blocking routes are reported by other checks.
@@ -537,9 +536,7 @@ const checkPeers = (members: readonly MemberObservation[], observed: Observation
 	const rejectsKeys = (member: MemberObservation): boolean => member.has !== null && !isNotHekafsd(member);
 	// The state of a peer that is neither a member nor a server does not matter to the cluster.
 	const isOutsider = ({listed, brick}: MemberObservation): boolean => listed !== 'valid' && brick === null;
-	const untrusted = present.filter(
-		member => runsOldVersion(member) || (isInCluster && (rejectsKeys(member) || isOutsider(member))),
-	);
+	const untrusted = present.filter(member => isInCluster && (rejectsKeys(member) || isOutsider(member)));
 	const others = present.filter(member => !untrusted.includes(member));
 	const comparable = others.filter(({has}) => has === null);
 	// While a name resolves incorrectly, a node that seems lost may still be running.

@@ -114,8 +114,7 @@ const joinRemedy = (
 	const text = 'Issue a token, then run the printed join command on this node.';
 	const first = getLocalServerSet(observed)?.servers[0];
 	const hasNoKeyring = observed.keys.kind === 'seen' && observed.keys.value.kind === 'no-keyring';
-	// After an upgrade from 0.2 no node has a keyring. All nodes must name the same server, so that only one keyring is
-	// created.
+	// If no node has a keyring, all nodes must name the same server, so that only one keyring is created.
 	if (hasNoKeyring && first !== undefined && issuer?.has !== 'keyring')
 		return first.uuid === observed.self.uuid
 			? localRemedy(
@@ -141,10 +140,6 @@ export const notJoinedFinding = (
 	);
 };
 
-/** Whether the peer's hekafsd predates mutual TLS. */
-export const runsOldVersion = ({has, claim}: MemberObservation): boolean =>
-	has === 'no-tls' && claim !== null;
-
 /**
  * Builds the finding for a peer whose key this node does not accept: a problem for a config server, otherwise a
  * warning.
@@ -157,15 +152,6 @@ export const untrustedPeerFinding = (member: MemberObservation, observed: Observ
 		...(set !== null && hasServer(set, uuid) && {severity: 'problem'}),
 	});
 	const join = (text: string): Remedy => localRemedy(printJoinCommand(observed.self), text);
-	if (runsOldVersion(member))
-		return make(
-			`runs HekaFS ${claim!.version}, which does not use TLS`,
-			remoteRemedy(
-				name,
-				null,
-				'Install HekaFS 0.3 or later and restart hekafsd. Then run `hfs_config doctor` for instructions on joining.',
-			),
-		);
 	if (set !== null && claim?.filesystemId != null && claim.filesystemId !== set.filesystemId)
 		return make(
 			`belongs to a separate cluster, with filesystem ${claim.filesystemId}`,

@@ -396,7 +396,7 @@ export class Controller {
 	async #reconcile(): Promise<void> {
 		const {node, clusterView} = this.#options;
 		if (clusterView().notJoined !== undefined) {
-			// A brick that version 0.2 left running would keep serving without TLS.
+			// A brick that is still running would keep serving its connected clients.
 			if (node.state?.brick != null) await stopServing(node).catch(() => undefined);
 			return;
 		}

@@ -13,14 +13,11 @@ export interface PathVersion {
 	readonly timeMs: number;
 	/** The same moment in wall time. */
 	readonly wallMs: number;
-	/** Absent for a version of HekaFS 0.2. */
-	readonly inode?: InodeId;
-	/** The change that gave the path this version. Undefined for a version of HekaFS 0.2. */
-	readonly origin: TimelineEntry | undefined;
-	/** The counter of that change's journal record, if it has one. */
-	readonly counter: number | undefined;
+	readonly inode: InodeId;
+	/** The change that gave the path this version. */
+	readonly origin: TimelineEntry;
 	/** Whether the attributes or a part of the content come from a scan instead of a request. */
-	readonly isScanned?: boolean;
+	readonly isScanned: boolean;
 	readonly attributes: Omit<InodeAttributes, 'ctimeMs'>;
 	readonly xattrs: XattrList;
 	readonly content: StoredContent;
@@ -63,7 +60,6 @@ export const listPathVersions = ({names, inodes, periods}: Timelines, top: ByteP
 						timeMs: start.timeMs,
 						wallMs: toWallTime({periods}, start.timeMs),
 						origin: start,
-						counter: start.counter,
 						isScanned: entry.uid === undefined || content.isScanned === true,
 						attributes: attributes!,
 						xattrs,

@@ -20,7 +20,6 @@ import {
 	type RecordedChanges,
 	type RecordedPurge,
 } from './events.ts';
-import {removeLegacyVersions} from './legacy.ts';
 import {OpenFileRecorder, type OpenFileOptions} from './open-files.ts';
 import {applyPurges} from './purge.ts';
 import {measurePast, prune} from './retention.ts';
@@ -120,7 +119,7 @@ const summarySchema = z.object({
 	format: z.literal(1),
 	/** Wall time, like `beginMs`. */
 	checkedMs: z.number(),
-	/** When the first scan ended, in cluster time. */
+	/** When the first scan ended, in cluster time. Only version 0.3.0 needs it. */
 	startedMs: z.number(),
 	beginMs: z.number(),
 	/** The inode number of the history's directory, which changes when the history is copied to a new volume. */
@@ -711,7 +710,6 @@ export class History {
 			timelines = await writeCheckpoint(files, retain);
 			past = measurePast(timelines);
 		} else await removeReplaced(files, loaded);
-		if (startedMs < horizonMs) await removeLegacyVersions(files, loaded.names);
 		this.#summary = {
 			format: 1,
 			directory,

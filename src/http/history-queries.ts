@@ -4,7 +4,6 @@ import {HekafsError} from '../errors.ts';
 import {type InodeAttributes, type XattrList} from '../history/events.ts';
 import {listPathVersions, type PathVersion} from '../history/file-versions.ts';
 import {type History, type HistoryView, EXACT_WAIT_MS} from '../history/history.ts';
-import {listLegacyVersions} from '../history/legacy.ts';
 import {
 	buildPastTree,
 	findCurrentInode,
@@ -20,7 +19,7 @@ import {type Journal} from '../journal/journal.ts';
 import {displayPath} from '../journal/log.ts';
 import {S_IFDIR} from '../posix/statx.ts';
 import {type ArchivedVersion} from '../scrub/verdict.ts';
-import {type BytePath, pathToBytes, toBytePath, isWithin} from '../util/byte-path.ts';
+import {type BytePath, pathToBytes, toBytePath} from '../util/byte-path.ts';
 import {toRootRelativePath} from '../util/paths.ts';
 import {monotonicMs} from '../util/steady-clock.ts';
 import {type ControlContext, type PastTime, type PastTreeRequest, type VersionRequest} from './control.ts';
@@ -80,15 +79,15 @@ const noHistoryError = (path: BytePath): HekafsError =>
 		remedy: 'For the limits of the history, run: hfs_config status. To see all changes, run: hfs_config log',
 	});
 
-const versionToJson = ({hash, wallMs, origin, counter, attributes, content}: HashedVersion) => ({
+const versionToJson = ({hash, wallMs, origin, attributes, content}: HashedVersion) => ({
 	version: hash,
 	time: formatTime(wallMs),
-	counter,
+	counter: origin.counter,
 	size: content.keep + content.data.length,
 	mode: attributes.mode & 0o7777,
 	uid: attributes.uid,
 	gid: attributes.gid,
-	...(origin?.uid !== undefined && {author: {node: origin.node, uid: origin.uid}}),
+	...(origin.uid !== undefined && {author: {node: origin.node, uid: origin.uid}}),
 });
 
 /**
@@ -104,12 +103,6 @@ const selectVersion = <T extends {readonly hash: string}>(versions: readonly T[]
 	if (matching.some(({hash}) => hash !== chosen.hash))
 		throw new HekafsError('HEKAFS_REFUSED', `version '${prefix}' is ambiguous`, {remedy});
 	return chosen;
-};
-
-/** Lists the versions of all files at or below a path, oldest first. */
-const listAllVersions = async ({files, names, timelines}: HistoryView, top: BytePath) => {
-	const legacy = (await listLegacyVersions(files, names)).filter(({path}) => isWithin(path, top));
-	return [...legacy.sort((a, b) => a.timeMs - b.timeMs), ...listPathVersions(timelines, top)];
 };
 
 /** Omits the versions whose content is damaged. */
@@ -131,9 +124,9 @@ const listFileVersions = async (view: HistoryView, all: readonly PathVersion[], 
 		view,
 		all.filter(version => version.path === path),
 	);
-	// The first scan finds the last version of HekaFS 0.2 again.
+	// A scan that finds the same content again must not hide its author.
 	const changes = versions.filter(
-		({hash, origin}, i) => origin === undefined || origin.uid !== undefined || versions[i - 1]?.hash !== hash,
+		({hash, origin}, i) => origin.uid !== undefined || versions[i - 1]?.hash !== hash,
 	);
 	return changes.filter(({hash}, i) => changes[i + 1]?.hash !== hash);
 };
@@ -150,7 +143,7 @@ export const findLatestVersions = async (
 		const latest = paths.flatMap(
 			path =>
 				listPathVersions(view.timelines, path).findLast(
-					each => each.path === path && each.origin?.uid !== undefined && !each.isScanned,
+					each => each.path === path && each.origin.uid !== undefined && !each.isScanned,
 				) ?? [],
 		);
 		return new Map(
@@ -195,7 +188,7 @@ export class HistoryQueries {
 	async sendVersions(given: string, {line}: ControlContext): Promise<void> {
 		const top = this.#resolve(given);
 		const rows = await this.#sources.history.read(LISTING_WAIT_MS, async view => {
-			const all = await listAllVersions(view, top);
+			const all = listPathVersions(view.timelines, top);
 			if (all.length === 0) throw noHistoryError(top);
 			// The path may have been a file at one time and a directory at another. The more recent change decides.
 			if (all.at(-1)!.path === top) return (await listFileVersions(view, all, top)).map(versionToJson);
@@ -299,7 +292,7 @@ export class HistoryQueries {
 	}
 
 	async #findVersion(view: HistoryView, path: BytePath, prefix: string): Promise<HashedVersion> {
-		const versions = await listFileVersions(view, await listAllVersions(view, path), path);
+		const versions = await listFileVersions(view, listPathVersions(view.timelines, path), path);
 		if (versions.length === 0) throw noHistoryError(path);
 		return selectVersion(versions, prefix.toLowerCase());
 	}

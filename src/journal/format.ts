@@ -208,7 +208,7 @@ const JOURNAL_FORMAT = 1;
 const HEADER = 1;
 const SEEN = 2;
 const RECORD = 3;
-/** Position of `validator` in a record. Version 0.2 neither writes nor reads it. */
+/** Position of `validator` in a record. */
 const VALIDATOR_INDEX = 13;
 const INODES_INDEX = 14;
 

@@ -1,6 +1,6 @@
 /** Format and parser of a node's persistent state, `state.json` in its state directory. Pure. */
 import * as z from 'zod';
-import {toPlainChange, type SetChange, setChangeSchema} from './change.ts';
+import {toPlainChange, setChangeSchema} from './change.ts';
 import {decodeJson, encodeJson} from './decode.ts';
 import {type Epoch, type FilesystemId, type NodeUuid, type SetId} from './ids.ts';
 import {
@@ -14,6 +14,7 @@ import {
 	serverSetSchema,
 	setIdSchema,
 	timeSchema,
+	UNKNOWN_FORMAT,
 } from './schema.ts';
 import {hasServer, type ServerSet} from './server-set.ts';
 import {type PendingChange} from './vote.ts';
@@ -49,8 +50,8 @@ export interface NodeState {
 	/** Set during a brick rebuild: the server set without this node. The node rejoins once that set is in use. */
 	readonly rejoinsAfter?: SetId | undefined;
 	/**
-	 * The node that wrote the file, and so owns the brick. Added by `ControllerState.updateState`; absent up to version
-	 * 0.2.0.
+	 * The node that wrote the file, and so owns the brick. Added by `ControllerState.updateState`; absent if the
+	 * state has not changed since version 0.2.0.
 	 */
 	readonly node?: NodeUuid | undefined;
 }
@@ -73,58 +74,28 @@ export const shouldRejoin = (state: NodeState | undefined, self: NodeUuid): bool
 
 export const MAX_STATE_BYTES = 64 * 1024;
 
-const commonFields = {
-	filesystemId: filesystemIdSchema,
-	set: serverSetSchema,
-	brick: z.object({directory: pathSchema, port: portSchema, setId: setIdSchema}).nullable(),
-	founding: z.boolean().default(false),
-	retired: z.object({epoch: epochSchema, at: timeSchema, directory: pathSchema}).nullable().default(null),
-};
-
 const pendingSchema: z.ZodType<PendingChange> = z.object({
 	change: setChangeSchema,
 	promised: counterSchema,
 	accepted: z.object({ballot: counterSchema, word: z.enum(['go', 'abort'])}).nullable(),
 });
 
-const format2Schema = z.object({
-	...commonFields,
-	format: z.literal(2),
-	closed: counterSchema.default(0),
-	pending: pendingSchema.nullable().default(null),
-	rejoinsAfter: setIdSchema.optional(),
-	node: nodeUuidSchema.optional(),
-});
-
-/** The server that joins or leaves between two sets. */
-const findSubject = (from: ServerSet, to: ServerSet): NodeUuid | undefined =>
-	to.servers.find(s => !hasServer(from, s.uuid))?.uuid ??
-	from.servers.find(s => !hasServer(to, s.uuid))?.uuid;
-
-/** Reconstructs the pending change of format 1, which stored only the next set. */
-const inferChange = (from: ServerSet, to: ServerSet): SetChange | undefined => {
-	const subject = findSubject(from, to);
-	if (subject === undefined) return undefined;
-	const kind = to.servers.length > from.servers.length ? 'join' : 'retire';
-	const startedAt = new Date(0).toISOString();
-	return {format: 1, kind, from, to, subject, by: subject, startedAt};
-};
-
-const format1Schema = z
-	.object({...commonFields, format: z.literal(1), next: serverSetSchema.nullable().default(null)})
-	.transform(({next, ...state}) => {
-		const change = next === null ? undefined : inferChange(state.set, next);
-		const pending = change === undefined ? null : {change, promised: 0, accepted: null};
-		return {...state, format: 2 as const, closed: 0, pending};
-	});
-
 const stateSchema: z.ZodType<NodeState> = z
-	.discriminatedUnion('format', [format2Schema, format1Schema], {
-		error: 'unknown format: it was written by another version of HekaFS',
+	.object({
+		format: z.literal(2, {error: UNKNOWN_FORMAT}),
+		filesystemId: filesystemIdSchema,
+		set: serverSetSchema,
+		closed: counterSchema.default(0),
+		pending: pendingSchema.nullable().default(null),
+		brick: z.object({directory: pathSchema, port: portSchema, setId: setIdSchema}).nullable(),
+		founding: z.boolean().default(false),
+		retired: z.object({epoch: epochSchema, at: timeSchema, directory: pathSchema}).nullable().default(null),
+		rejoinsAfter: setIdSchema.optional(),
+		node: nodeUuidSchema.optional(),
 	})
 	.refine(s => s.set.filesystemId === s.filesystemId, 'the server set belongs to another filesystem');
 
-/** Parses `state.json` in format 1 or 2. `null` stands for a missing file and yields `absent`. */
+/** Parses `state.json`. `null` stands for a missing file and yields `absent`. */
 export const parseNodeState = (bytes: Uint8Array | null): NodeStateRead => {
 	if (bytes === null) return {kind: 'absent'};
 	const decoded = decodeJson(bytes, stateSchema, MAX_STATE_BYTES);

@@ -81,11 +81,11 @@ export const reasonFor = {
 	/** @param member The address of a peer that claims to belong to a cluster. */
 	notJoined: (member: string) =>
 		reason('not-joined', `this node has not joined the cluster of ${member}`, joinRemedy(member)),
-	/** After an upgrade from version 0.2, or after the loss of the keyring file. */
+	/** After the loss of the keyring file. */
 	noKeyring: ({servers}: ServerSet) =>
 		reason(
 			'not-joined',
-			'this node has no keyring and trusts no other node; after an upgrade from version 0.2, every node must join once',
+			'this node has no keyring and trusts no other node',
 			`Run \`hfs_config token\` on one config server, such as ${servers[0]!.address}, then \`hfs_config join TOKEN\` on every other node.`,
 		),
 	/** @param revocation Undefined if the keyring does not list this node's key at all. */

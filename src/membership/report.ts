@@ -50,8 +50,8 @@ interface MirrorReport {
 	readonly bytes: number;
 	/** Whether the last scan found no change, in which case the mirror is a consistent snapshot. */
 	readonly quiet: boolean;
-	/** Whether the mirror has all changes made on this node. Absent in reports of version 0.2.0. */
-	readonly complete?: boolean | undefined;
+	/** Whether the mirror has all changes made on this node. */
+	readonly complete: boolean;
 	/** Files that the last scan could not read. The mirror retains their previous content. */
 	readonly unreadable: number;
 	/** Duration of the last scan. */
@@ -129,7 +129,6 @@ export interface HistoryReport {
 }
 
 export interface StatusReport {
-	/** Version 0.2 wrote and accepts only format 1, so it does not act on the reports of later versions. */
 	readonly format: 2;
 	/** Version of the reporting hekafsd. */
 	readonly version: string;
@@ -261,7 +260,7 @@ const mirrorSchema = z.object({
 	files: count,
 	bytes: count,
 	quiet: z.boolean(),
-	complete: z.boolean().optional(),
+	complete: z.boolean(),
 	unreadable: count,
 	lookMs: count,
 	problem: text(MAX_REASON_LENGTH).nullable(),
@@ -300,8 +299,7 @@ const pluginsSchema: z.ZodType<PluginsReport> = z.object({
 			}),
 		)
 		.max(MAX_PLUGINS),
-	// Peers of older versions omit this field.
-	hooks: z.array(hookSchema).max(MAX_PLUGINS).default([]),
+	hooks: z.array(hookSchema).max(MAX_PLUGINS),
 	problems: z
 		.array(z.object({name: text(MAX_HOSTNAME_LENGTH), problem: text(MAX_REASON_LENGTH)}))
 		.max(MAX_PLUGINS),
@@ -335,8 +333,7 @@ const reportSchema: z.ZodType<StatusReport> = z
 			.max(MAX_SERVERS),
 		members: z.array(memberSchema).max(MAX_MEMBERS),
 		heals: z.object({pending: count, splitBrain: count}).nullable(),
-		// Peers of version 0.1.0 omit this field.
-		mirror: mirrorSchema.nullish().transform(value => value ?? null),
+		mirror: mirrorSchema.nullable(),
 		plugins: pluginsSchema.nullish().transform(value => value ?? null),
 		clocks: serverStampsSchema.optional(),
 		scrub: scrubResultSchema.optional(),

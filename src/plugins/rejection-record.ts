@@ -20,7 +20,7 @@ export interface RejectedWrite {
 }
 
 /**
- * Appends a `write` record with EINVAL. Readers of the journal, including version 0.2, do not treat a failed request as a
+ * Appends a `write` record with EINVAL. Readers of the journal do not treat a failed request as a
  * change. A rejected rename, link, mknod or truncate is recorded in the same way, as a write to the validated path.
  */
 export const recordRejectedWrite = (

@@ -7,9 +7,9 @@ import {sanitizeText} from '../membership/decode.ts';
 import {orNull} from '../backing/files.ts';
 import {describeErrorInline, HekafsError} from '../errors.ts';
 import {ControllerState} from '../heal/controller-state.ts';
+import {isOldArchive} from '../history/checkpoint.ts';
 import {HISTORY_DIRECTORY, type RecordedPurge} from '../history/events.ts';
 import {type HistoryView, EXACT_WAIT_MS, History} from '../history/history.ts';
-import {listLegacyVersions} from '../history/legacy.ts';
 import {selectPurged, type PurgeSelection} from '../history/purge.ts';
 import {type Timelines} from '../history/timelines.ts';
 import {toWallTime} from '../history/wall-time.ts';
@@ -144,7 +144,7 @@ export class Purger {
 		}
 	}
 
-	async #plan({timelines, files, names}: HistoryView, order: RecordedPurge): Promise<PurgeLine[]> {
+	async #plan({timelines, names}: HistoryView, order: RecordedPurge): Promise<PurgeLine[]> {
 		const {quarantine, mountpoint} = this.#options;
 		const selection = selectPurged(timelines, order);
 		const lines: PurgeLine[] = [
@@ -172,9 +172,8 @@ export class Purger {
 					unreached(`the quarantined ${path} also has other files`, `Run: hfs_config quarantine purge ${id}`),
 				);
 		}
-		if ((await listLegacyVersions(files, names)).some(({path}) => isWithin(path, order.path)))
-			lines.push(unreached('the versions that HekaFS 0.2 has archived', 'They expire after --history-days.'));
-		if (lines.length + selection.names.size > 0) return lines;
+		// An old archive may have the path, and every purge removes it.
+		if (lines.length + selection.names.size > 0 || names.some(isOldArchive)) return lines;
 		throw new HekafsError('HEKAFS_REFUSED', `there is no history of ${displayPath(order.path)}`, {
 			remedy: 'Check the path with `hfs_config log`. Patterns are not expanded; name the directory instead.',
 		});

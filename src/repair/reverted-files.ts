@@ -48,7 +48,7 @@ const listAcknowledged = (timelines: Timelines, sinceMs: number): AcknowledgedVe
 	for (const version of listPathVersions(timelines, ''))
 		getOrInsert(byPath, version.path, () => []).push(version);
 	return [...byPath].flatMap(([path, versions]) => {
-		const last = versions.findLast(({origin}) => origin?.uid !== undefined);
+		const last = versions.findLast(({origin}) => origin.uid !== undefined);
 		if (last === undefined || last.timeMs < sinceMs || findCurrentInode(timelines, path) === undefined)
 			return [];
 		const earlier = versions.filter(({timeMs, content}) => timeMs < last.timeMs && content !== last.content);

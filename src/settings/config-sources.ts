@@ -155,7 +155,6 @@ const formatSuggestion = (name: string, candidates: readonly string[]): string =
 const NO_KERNEL_CACHE = '0.4: a local backend no longer lets the kernel cache names or attributes';
 /** The version that removed each setting, and why. */
 const REMOVED_SETTINGS: ReadonlyMap<string, string> = new Map([
-	['tls', '0.3: TLS is always on, with keys that hekafsd generates'],
 	['attr-timeout', NO_KERNEL_CACHE],
 	['entry-timeout', NO_KERNEL_CACHE],
 ]);

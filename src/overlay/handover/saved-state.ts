@@ -34,7 +34,6 @@ import {
 	SLOT_MASK,
 	STATE,
 	STATE_OPEN,
-	UNKNOWN_UID,
 	HIGH_WATER,
 	USED,
 	HAS_DEFERRED_OPENS,
@@ -62,8 +61,8 @@ export interface HandleRecord extends Handle {
 	/** See `HeldLocks.lockEpoch` and `lockedBy`. */
 	readonly since: number;
 	readonly lockedBy: number;
-	/** See `HeldLocks.setOpener` and `setLocker`. Absent in state saved by version 0.2. */
-	readonly client?: readonly [opener: number, lockerPid: number, lockerUid: number];
+	/** See `HeldLocks.setOpener` and `setLocker`. */
+	readonly client: readonly [opener: number, lockerPid: number, lockerUid: number];
 	/** For a `lock` handle: the file handle that took the lock, and the ranges with decimal offsets. */
 	readonly locks: {
 		readonly via: number;
@@ -151,11 +150,7 @@ export const restoreHandles = (buffers: HandleBuffers, records: readonly HandleR
 		shared[at + FLOCK] = record.flock;
 		shared[at + LOCK_EPOCH] = record.since;
 		shared[at + LOCKED_BY] = record.lockedBy;
-		[shared[at + OPENER], shared[at + LOCKER_PID], shared[at + LOCKER_UID]] = record.client ?? [
-			0,
-			0,
-			UNKNOWN_UID,
-		];
+		[shared[at + OPENER], shared[at + LOCKER_PID], shared[at + LOCKER_UID]] = record.client;
 		const bucket = buckets + (record.nodeid & (BUCKETS - 1));
 		shared[at + NEXT] = shared[bucket]!;
 		shared[bucket] = slot;

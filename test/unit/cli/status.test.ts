@@ -100,6 +100,7 @@ test('shows the file count, mirror reads, paused writes and peers that have not 
 		ageSeconds: 1,
 		files: 52,
 		bytes: 1,
+		complete: true,
 		quiet: true,
 		unreadable: 0,
 		lookMs: 1,

@@ -188,14 +188,11 @@ test('returns at once when aborted', async t => {
 	t.regex(problem(await polling), /^silent: .*stopping/);
 });
 
-test('rejects a clear-text report of version 0.2', async t => {
+test('rejects a clear-text report', async t => {
 	const server = createServer((_request, response) => response.end(json)).listen(0, '127.0.0.1');
 	await once(server, 'listening');
 	t.teardown(() => server.close());
-	t.regex(
-		problem(await poll((server.address() as AddressInfo).port)),
-		/^untrusted: .*does not use TLS.*0\.2/,
-	);
+	t.regex(problem(await poll((server.address() as AddressInfo).port)), /^untrusted: .*does not use TLS/);
 });
 
 test('rejects a report from an unlisted key, even if that node trusts this one', async t => {

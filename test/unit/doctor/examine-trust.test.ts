@@ -66,7 +66,6 @@ test('an untrusted client is one warning, with nothing left unchecked', t => {
 		[{has: null, claim: null, http: failedPort('refused', 8080)}, /has not joined/, printJoinCommand()],
 		[{listed: 'revoked', has: 'keyring'}, /was removed/, printJoinCommand()],
 		[{listed: 'valid'}, /lost its key/, printJoinCommand()],
-		[{has: 'no-tls', claim: {...CLAIM, uuid: NODE_C, version: '0.2.0'}}, /runs HekaFS 0\.2\.0/, null],
 		[{has: 'keyring', claim: separate}, /separate cluster/, null],
 	];
 	for (const [changes, text, command] of cases) {
@@ -114,14 +113,14 @@ test('a node that has not joined gets one finding, also while hekafsd is down', 
 	t.false(passed.includes('clocks'));
 });
 
-test('after an upgrade, every node names the first server as the issuer', t => {
-	const upgraded = {
+test('without any keyring, every node names the first server as the issuer', t => {
+	const keyless = {
 		keys: asObserved({kind: 'no-keyring'} as const),
 		members: asObserved([untrusted(GAMMA, {has: 'filesystem'})]),
 	};
-	t.is(onlyFinding(upgraded).remedy.on, null);
+	t.is(onlyFinding(keyless).remedy.on, null);
 	t.is(
-		onlyFinding({...upgraded, self: {...HEALTHY.self, uuid: NODE_B}, members: asObserved([])}).remedy.on,
+		onlyFinding({...keyless, self: {...HEALTHY.self, uuid: NODE_B}, members: asObserved([])}).remedy.on,
 		'alpha',
 	);
 });

@@ -70,16 +70,11 @@ test('a peer that does not list this node is identified by its public report', a
 	t.like(member, {listed: 'never', has: 'keyring', claim: {uuid: NODE_A, peers: [NODE_B, NODE_C]}});
 });
 
-test('a listener without TLS is an old hekafsd only if it serves a status report', async t => {
-	for (const [body, version] of [
-		[JSON.stringify(doctorReport({version: '0.2.0'})), '0.2.0'],
-		['hello', undefined],
-	] as const) {
-		await using server = createServer((_, response) => response.end(body)).listen(0, '127.0.0.1');
-		await once(server, 'listening');
-		const [member] = await observeMembers([MEMBER], buildQuery(server.address() as AddressInfo));
-		t.deepEqual([member!.has, member!.claim?.version], ['no-tls', version]);
-	}
+test('recognizes a listener without TLS', async t => {
+	await using server = createServer((_, response) => response.end('hello')).listen(0, '127.0.0.1');
+	await once(server, 'listening');
+	const [member] = await observeMembers([MEMBER], buildQuery(server.address() as AddressInfo));
+	t.like(member, {has: 'no-tls', claim: null});
 });
 
 test('an address is attributed to the member whose certificate any of its ports presents', async t => {

@@ -3,17 +3,14 @@ import {mkdirSync, mkdtempSync, readdirSync, rmSync, truncateSync, writeFileSync
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
-import {Packr} from 'msgpackr';
 import {bindBackingCalls, openBacking} from '../../../src/backing/backing.ts';
 import {writeCheckpoint, removeReplaced} from '../../../src/history/checkpoint.ts';
-import {hashContent, HISTORY_DIRECTORY, type HistoryChange, ROOT_INODE} from '../../../src/history/events.ts';
-import {listLegacyVersions, removeLegacyVersions} from '../../../src/history/legacy.ts';
+import {HISTORY_DIRECTORY, type HistoryChange, ROOT_INODE} from '../../../src/history/events.ts';
 import {buildPastTree} from '../../../src/history/past-tree.ts';
 import {measurePast, prune} from '../../../src/history/retention.ts';
 import {ContentLoader, loadHistory, formatSegmentName} from '../../../src/history/store.ts';
 import {buildTimelines} from '../../../src/history/timelines.ts';
 import {HistoryWriter} from '../../../src/history/writer.ts';
-import {encodeFrames} from '../../../src/journal/format.ts';
 import {at, BEGINNING, directory, entry, file, listTree} from '../../support/history-events.ts';
 import {uuidOf} from '../../support/sets.ts';
 
@@ -190,22 +187,11 @@ test('a scan from before a segment does not end the gap of its damaged first fra
 	t.deepEqual(listTree((await loadHistory(files)).timelines, 2 * dayMs + 1), ['!crash']);
 });
 
-test('reads and removes the versions of HekaFS 0.2', async t => {
+test('removes the versions that HekaFS 0.2 has archived', async t => {
 	const {path, files} = openStore(t);
-	const [node, content] = [uuidOf(2), Buffer.from('old\n')];
-	const hash = hashContent(content);
-	mkdirSync(join(path, node, 'objects'), {recursive: true});
-	writeFileSync(join(path, node, 'objects', hash), content);
-	const packr = new Packr({useRecords: false});
-	const entries = [[1, 7, 1_700_000_000_000, Buffer.from('d/f'), hash, 4, 0o640, 5, 6], ['unknown']];
-	writeFileSync(join(path, node, 'index'), encodeFrames(entries.map(each => packr.pack(each))));
-	const {names} = await loadHistory(files);
-	const versions = await listLegacyVersions(files, names);
-	t.like(versions, [
-		{path: 'd/f', counter: 7, timeMs: 1_700_000_000_000, attributes: {mode: 0o100640, uid: 5}},
-	]);
-	t.deepEqual(await new ContentLoader(files).read(versions[0]!.content), content);
-	await removeLegacyVersions(files, names);
+	mkdirSync(join(path, uuidOf(2), 'objects'), {recursive: true});
+	for (const name of ['index', 'objects/0a']) writeFileSync(join(path, uuidOf(2), name), 'old');
+	await removeReplaced(files, await loadHistory(files));
 	t.deepEqual(readdirSync(path), []);
 });
 

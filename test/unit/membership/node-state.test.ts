@@ -51,31 +51,6 @@ test('detects a missing brick on a reinstalled server, but not during a join', t
 	t.false(lacksBrick(undefined, uuidOf(1)));
 });
 
-test('upgrades format 1 with defaults, turning its next set into a pending change', t => {
-	const first = {
-		...state,
-		format: 1,
-		closed: undefined,
-		pending: undefined,
-		founding: undefined,
-		retired: undefined,
-	};
-	const read = {...state, closed: 0, pending: null, founding: false, retired: null};
-	t.deepEqual(parseNodeState(encodeBytes(first)), {kind: 'state', state: read});
-	for (const [next, kind, subject] of [
-		[setOf(3, [1, 2, 3]), 'join', uuidOf(3)],
-		[setOf(3, [2]), 'retire', uuidOf(1)],
-	] as const) {
-		const parsed = parseNodeState(encodeBytes({...first, next}));
-		if (parsed.kind !== 'state') return t.fail();
-		t.like(parsed.state.pending, {promised: 0, accepted: null});
-		t.like(parsed.state.pending?.change, {kind, subject, by: subject});
-		t.deepEqual([parsed.state.pending?.change.from, parsed.state.pending?.change.to], [set, next]);
-	}
-	t.deepEqual(parseNodeState(encodeBytes({...first, next: set})), {kind: 'state', state: read});
-	return undefined;
-});
-
 test('treats a missing file as absent, and empty or inconsistent ones as invalid', t => {
 	t.deepEqual(parseNodeState(null), {kind: 'absent'});
 	t.is(parseNodeState(encodeBytes('')).kind, 'invalid');

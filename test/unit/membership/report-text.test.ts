@@ -77,7 +77,7 @@ test('names the largest files to root, listable ones to local users, and none in
 		reasons: [down, {code: 'mirror-incomplete', text: 'too large', remedy: ''}],
 		mirror: {
 			...{serving: false, checkedAt: null, updatedAt: null, ageSeconds: null, files: 0, bytes: 0},
-			...{quiet: false, unreadable: 0, lookMs: 0, problem: 'too large'},
+			...{complete: true, quiet: false, unreadable: 0, lookMs: 0, problem: 'too large'},
 			largest: [
 				{path: 'big.iso', bytes: 2 << 20, isListable: true},
 				{path: 'secret/key', bytes: 1 << 20, isListable: false},

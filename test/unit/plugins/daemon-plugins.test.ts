@@ -4,15 +4,13 @@ import {mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
-import {Packr} from 'msgpackr';
-import {decodeEntry, encodeRecord, type JournalRecord} from '../../../src/journal/format.ts';
+import {decodeEntry, type JournalRecord} from '../../../src/journal/format.ts';
 import {logLineToJson} from '../../../src/journal/log.ts';
 import {parseReport, toPublicReport} from '../../../src/membership/report.ts';
 import {createRingBuffer, JournalRing} from '../../../src/overlay/tables/journal-ring.ts';
 import {Plugins} from '../../../src/plugins/daemon-plugins.ts';
-import {Errno, errnoName} from '../../../src/posix/errno.ts';
+import {errnoName} from '../../../src/posix/errno.ts';
 import {NODE_A, REPORT} from '../../support/http-node.ts';
-import {makeJournalRecord} from '../../support/memory-journal.ts';
 
 const VALIDATOR = `#!/bin/sh
 # hekafs-paths: *.conf
@@ -102,15 +100,6 @@ test('does not journal a rejection that the writer corrected before closing', as
 	t.true(await write('good', 1));
 	plugins.dropped(1);
 	t.deepEqual(ring.drain(), []);
-});
-
-test('the validator only extends the record format of version 0.2', t => {
-	const packr = new Packr({useRecords: false});
-	const failed = makeJournalRecord(1, {errno: Math.abs(Errno.EINVAL)});
-	const oldFields = packr.unpack(encodeRecord(failed)) as unknown[];
-	t.is(oldFields.length, 13);
-	t.deepEqual(packr.unpack(encodeRecord({...failed, validator: 'check'})), [...oldFields, 'check']);
-	t.deepEqual(decodeRecord(encodeRecord(failed)), failed);
 });
 
 test('a dry run reports the result of each matching validator', async t => {

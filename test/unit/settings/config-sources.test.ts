@@ -81,7 +81,6 @@ test('accepts every setting in the file and reports its origin', async t => {
 const wrong: ReadonlyArray<readonly [text: string, environment: NodeJS.ProcessEnv, message: RegExp]> = [
 	['write-wiat = 5', {}, /:1: unknown key 'write-wiat'; did you mean write-wait\?/],
 	['\nmountpiont = /x', {}, /:2: unknown key 'mountpiont'; did you mean mountpoint\?/],
-	['tls = /etc/hekafs.tls', {}, /:1: the setting 'tls' was removed in version 0\.3: .* Delete this line\./],
 	['attr-timeout = 1', {}, /:1: the setting 'attr-timeout' was removed in version 0\.4: .* Delete this line/],
 	['foreground = yes', {}, /:1: unknown key 'foreground'/],
 	['config = /x', {}, /:1: unknown key 'config'/],
