@@ -8,10 +8,10 @@ import {resolvePathArgument} from './history.ts';
 import {parseNodeUuid} from '../membership/ids.ts';
 import {createNodeNamer, findNode} from './find-node.ts';
 import {formatSize} from './format.ts';
+import {AT_HELP, parseSince} from './past-time.ts';
 import {fetchStatus} from './status.ts';
 
 const MAX_LINE_BYTES = 1024 * 1024;
-const SECONDS_PER_UNIT = {s: 1, m: 60, h: 3600, d: 86_400} as const;
 
 const lineSchema = z.object({
 	kind: z.string(),
@@ -31,31 +31,6 @@ const lineSchema = z.object({
 	fingerprint: z.string().optional(),
 	validator: z.string().optional(),
 });
-
-/**
- * Parses a duration such as `90s`, `15m`, `2h` or `3d`.
- * @returns Milliseconds; undefined for any other text.
- */
-export const parseDuration = (text: string): number | undefined => {
-	const [, count, unit] = /^(\d{1,9})([smhd])$/.exec(text) ?? [];
-	return count === undefined
-		? undefined
-		: Number(count) * SECONDS_PER_UNIT[unit as keyof typeof SECONDS_PER_UNIT] * 1000;
-};
-
-/**
- * Parses `--since`: a time that Date.parse accepts, or an age such as `15m`.
- * @returns Milliseconds since the Unix epoch.
- * @throws HekafsError HEKAFS_USAGE for any other text.
- */
-export const parseSince = (text: string, nowMs: number): number => {
-	const ageMs = parseDuration(text);
-	const atMs = ageMs === undefined ? Date.parse(text) : nowMs - ageMs;
-	if (Number.isFinite(atMs)) return Math.max(0, Math.round(atMs));
-	throw new HekafsError('HEKAFS_USAGE', `invalid --since '${text}'`, {
-		remedy: "Give a time such as '2026-01-31 12:00', or an age: 90s, 15m, 2h, 3d.",
-	});
-};
 
 /**
  * Resolves a user name or number to a UID.
@@ -125,7 +100,7 @@ export const registerLog: RegisterCommand = (program, context) => {
 		.option('--path <path>', 'same as the path argument')
 		.option('--node <node>', 'only changes made on this node: name, address or UUID')
 		.option('--user <user>', 'only changes by this user: name or UID')
-		.option('--since <time>', 'only changes since a time, or an age such as 15m, 2h, 3d')
+		.option('--since <time>', `only changes since ${AT_HELP}`)
 		.option('-n, --lines <count>', 'only the last COUNT lines')
 		.option('--all', 'include the lock files of the hfs_* scripts (.hfs-locks); implied by --json')
 		.option('--json', 'print each line as a JSON object')

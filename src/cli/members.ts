@@ -8,7 +8,7 @@ import {parseToken} from '../membership/join-token.ts';
 import {renderRows} from '../util/text-table.ts';
 import {type RegisterCommand, type CommandContext, healthExitCode, runOperation} from './context.ts';
 import {findNode} from './find-node.ts';
-import {parseDuration} from './log.ts';
+import {parseDuration} from './past-time.ts';
 import {fetchStatus} from './status.ts';
 import {type Paint, createPainter} from './terminal.ts';
 

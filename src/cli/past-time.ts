@@ -1,4 +1,4 @@
-/** Parses the value of `--at`. */
+/** The grammar of times and durations, for `--at`, `--since` and `--ttl`. */
 import {HekafsError} from '../errors.ts';
 import {type PastTime} from '../http/control.ts';
 import {parseNodeUuid} from '../membership/ids.ts';
@@ -6,7 +6,7 @@ import {type CommandContext} from './context.ts';
 import {findNode} from './find-node.ts';
 import {fetchStatus} from './status.ts';
 
-/** The description of `--at` in the help. */
+/** The description of a time in the help. */
 export const AT_HELP = "an age ('10 minutes ago', 2h), a time ('2026-01-31 12:00'), or a line of `log`";
 
 const UNITS: ReadonlyArray<readonly [RegExp, number]> = [
@@ -16,6 +16,16 @@ const UNITS: ReadonlyArray<readonly [RegExp, number]> = [
 	[/^(d|days?)$/, 86_400_000],
 	[/^(w|weeks?)$/, 7 * 86_400_000],
 ];
+
+/**
+ * Parses a duration such as `90s`, `2h` or `10 minutes`.
+ * @returns Milliseconds; undefined for any other text.
+ */
+export const parseDuration = (text: string): number | undefined => {
+	const [, count, unit = ''] = /^(\d{1,7}) ?([a-z]+)$/.exec(text) ?? [];
+	const unitMs = UNITS.find(([pattern]) => pattern.test(unit))?.[1];
+	return unitMs === undefined ? undefined : Number(count) * unitMs;
+};
 
 /** Date.parse accepts far more than this, and guesses. */
 const TIMESTAMP = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|UTC|[+-]\d\d:?\d\d)?)?$/;
@@ -34,21 +44,27 @@ const parseTimestamp = (text: string): number => {
  * are enough. Pure.
  * @throws HekafsError HEKAFS_USAGE for any other text.
  */
-export const parseAt = (
+export const parseTime = (
+	option: '--at' | '--since',
 	given: string,
 ): {readonly ageMs: number} | {readonly timeMs: number; readonly nodeName?: string} => {
 	const text = given.trim();
-	const [, count, unit = ''] = /^(\d{1,6}) ?([a-z]+)(?: ago)?$/.exec(text) ?? [];
-	const unitMs = UNITS.find(([pattern]) => pattern.test(unit))?.[1];
-	if (unitMs !== undefined) return {ageMs: Number(count) * unitMs};
+	const ageMs = parseDuration(text.replace(/ ago$/, ''));
+	if (ageMs !== undefined) return {ageMs};
 	const [, loggedAt, nodeName] = LOG_LINE.exec(text) ?? [];
 	const isSeconds = /^@\d{1,11}(\.\d+)?$/.test(text);
 	const timeMs = isSeconds ? Math.floor(Number(text.slice(1)) * 1000) : parseTimestamp(loggedAt ?? text);
 	if (timeMs >= 0) return nodeName === undefined ? {timeMs} : {timeMs, nodeName};
-	throw new HekafsError('HEKAFS_USAGE', `invalid --at '${given}'`, {
+	throw new HekafsError('HEKAFS_USAGE', `invalid ${option} '${given}'`, {
 		remedy:
 			"Give an age such as '10 minutes ago', a time such as '2026-01-31 12:00', or a line of hfs_config log in quotes.",
 	});
+};
+
+/** Parses `--since` into milliseconds since the Unix epoch. Throws as `parseTime`. */
+export const parseSince = (given: string, nowMs: number): number => {
+	const since = parseTime('--since', given);
+	return 'ageMs' in since ? Math.max(0, nowMs - since.ageMs) : since.timeMs;
 };
 
 /**
@@ -56,7 +72,7 @@ export const parseAt = (
  * @throws HekafsError HEKAFS_USAGE for an invalid value or an unknown node.
  */
 export const resolveAt = async (context: CommandContext, given: string): Promise<PastTime> => {
-	const at = parseAt(given);
+	const at = parseTime('--at', given);
 	if ('ageMs' in at || at.nodeName === undefined) return at;
 	const node =
 		parseNodeUuid(at.nodeName) ?? (await findNode(at.nodeName, (await fetchStatus(context)).report));

@@ -1,6 +1,6 @@
 /** The forms of `--at`. */
 import test from 'ava';
-import {parseAt} from '../../../src/cli/past-time.ts';
+import {parseSince, parseTime} from '../../../src/cli/past-time.ts';
 
 test('parses ages, timestamps and lines of the log', t => {
 	const timeMs = Date.UTC(2026, 0, 31, 12, 0, 5, 250);
@@ -16,7 +16,7 @@ test('parses ages, timestamps and lines of the log', t => {
 		'2026-01-31 12:00': {timeMs: new Date(2026, 0, 31, 12).getTime()},
 		'2026-01-31T12:00:05.250Z h2 root rm[7] unlink a b': {timeMs, nodeName: 'h2'},
 	};
-	for (const [text, expected] of Object.entries(cases)) t.deepEqual(parseAt(text), expected, text);
+	for (const [text, expected] of Object.entries(cases)) t.deepEqual(parseTime('--at', text), expected, text);
 });
 
 test('refuses to guess', t => {
@@ -30,5 +30,12 @@ test('refuses to guess', t => {
 		'2026-01-31 25:00',
 		'1/2/26',
 	])
-		t.throws(() => parseAt(text), {code: 'HEKAFS_USAGE'}, text);
+		t.throws(() => parseTime('--at', text), {code: 'HEKAFS_USAGE'}, text);
+});
+
+test('--since has the grammar of --at', t => {
+	t.is(parseSince('15 minutes ago', 1_000_000), 100_000);
+	t.is(parseSince('1w', 1000), 0);
+	t.is(parseSince('1970-01-01T00:00:01.000Z h1 root', 0), 1000);
+	t.throws(() => parseSince('5', 0), {code: 'HEKAFS_USAGE', message: "invalid --since '5'"});
 });

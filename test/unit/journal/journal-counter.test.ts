@@ -3,7 +3,7 @@ import {tmpdir} from 'node:os';
 import path from 'node:path';
 import test from 'ava';
 import {JournalCounter} from '../../../src/journal/journal-counter.ts';
-import {parseSince, parseUser, formatLogLine} from '../../../src/cli/log.ts';
+import {parseUser, formatLogLine} from '../../../src/cli/log.ts';
 import {toRootRelativePath} from '../../../src/util/paths.ts';
 import {uuidOf} from '../../support/sets.ts';
 
@@ -40,11 +40,7 @@ test('resolves paths given with the mount point or relative to it', t => {
 		t.throws(() => toRootRelativePath(bad, '/etc/hekafs'), {code: 'HEKAFS_USAGE'}, bad);
 });
 
-test('parses times, ages and users', t => {
-	t.is(parseSince('15m', 1_000_000), 100_000);
-	t.is(parseSince('2d', 1_000), 0);
-	t.is(parseSince('1970-01-01T00:00:01Z', 0), 1000);
-	t.throws(() => parseSince('soon', 0), {code: 'HEKAFS_USAGE'});
+test('parses users', t => {
 	t.is(parseUser('12', ''), 12);
 	t.is(parseUser('bob', 'root:x:0:0::/:\nbob:x:1001:1::/:\n'), 1001);
 	t.throws(() => parseUser('eve', ''), {code: 'HEKAFS_USAGE'});
