@@ -1,6 +1,6 @@
 /** Concurrent read-modify-write under a lock on several nodes must not lose an update. */
 import {type ExecutionContext} from 'ava';
-import {LOCKED_UPDATE} from '../../src/cli/manual/pages.ts';
+import {readManualCommands} from '../support/manual-page.ts';
 import {ROOT, fetchStatus} from '../support/cluster.ts';
 import {readDocumentedCommands} from '../support/documented.ts';
 import {type Host} from '../support/lab-host.ts';
@@ -30,7 +30,7 @@ const DOCUMENTED = {
 		readDocumentedCommands('docs/TOUR.md')
 			.map(({command}) => command)
 			.filter(command => /^flock .* \+ 1 >/.test(command)),
-	'hekafs(7)': () => [`sh -c '${LOCKED_UPDATE.join('\n')}'`],
+	'hekafs(7)': () => [`sh -c '${readManualCommands('hekafs.7', 'LOCKS').join('\n')}'`],
 };
 const UPDATES_TIMEOUT_MS = bySize({small: 240_000, full: 1_800_000});
 const DOCUMENTED_ROUNDS = bySize({small: 3, full: 10});

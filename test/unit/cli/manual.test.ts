@@ -5,19 +5,17 @@ import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
 import {parseDocumentedCommands} from '../../../native-tests/support/documented.ts';
+import {readManualCommands, readManualSection} from '../../../native-tests/support/manual-page.ts';
 import {listLeafCommands} from '../../../src/cli/manual/model.ts';
 import {
 	buildCliModel,
 	buildSilentProgram,
 	buildDaemonModel,
-	LOCKED_UPDATE,
 	renderManualPages,
-	MOUNT_EXITS,
-	overviewPage,
-	IGNORED_MOUNT_OPTIONS,
 } from '../../../src/cli/manual/pages.ts';
-import {code, terms, text, toRoff} from '../../../src/cli/manual/roff.ts';
+import {code, term, text} from '../../../src/cli/manual/roff.ts';
 import {REASON_CODES} from '../../../src/membership/reason.ts';
+import {SENTINELS} from '../../../src/overlay/virtual/sentinels.ts';
 
 const help = async (program: string, ...words: readonly string[]): Promise<string> =>
 	await new Promise((resolve, reject) => {
@@ -74,6 +72,9 @@ const page = (name: string): string => {
 	return stripRoff(roff);
 };
 
+const listTerms = (name: string, title: string): readonly string[] =>
+	readManualSection(name, title).match(/(?<=^\.TP\n\\fB).*(?=\\fR$)/gm) ?? [];
+
 test('hfs_config(8) contains the help of every command', async t => {
 	const manual = page('hfs_config.8');
 	const commands = listLeafCommands(buildCliModel());
@@ -116,21 +117,20 @@ test('mount.hekafs(8) matches the options and exit codes of the mount helpers', 
 	const ignored = [...readFileSync(helper('mount.hekafs'), 'utf8').matchAll(/^\t([^()\n]+)\) ;;$/gm)]
 		.flatMap(([, patterns]) => patterns!.split(' | '))
 		.filter(pattern => pattern !== "''");
-	t.deepEqual(ignored, [...IGNORED_MOUNT_OPTIONS]);
-	const samples = IGNORED_MOUNT_OPTIONS.map(pattern => pattern.replace('*', 'a')).join();
+	t.deepEqual(ignored, /options are ignored: ([^.]*)/.exec(manual)?.[1]?.split(', '));
+	const samples = ignored.map(pattern => pattern.replace('*', 'a')).join();
 	t.is(call('mount.hekafs', 'hekafs', '/nowhere', '-f', '-o', samples).status, 0);
 	const wrong = call('mount.hekafs', 'hekafs', '/nowhere', '-f', '-o', `${samples},noise`);
 	t.deepEqual([wrong.status, wrong.stderr.includes("'noise'")], [1, true]);
 	const codes = [...readFileSync(helper('mount.hekafs'), 'utf8').matchAll(/\bexit (\d+)\b/g)];
 	t.deepEqual(
 		[...new Set(codes.map(([, code]) => Number(code)))].toSorted((a, b) => a - b),
-		MOUNT_EXITS.map(([code]) => code),
+		listTerms('mount.hekafs.8', 'EXIT STATUS').map(Number),
 	);
 });
 
 test('the setup commands in hekafs(7) appear in the tour, which a native test runs', t => {
-	const [, blocks] = overviewPage.sections.find(([title]) => title === 'A CLUSTER OF THREE')!;
-	const commands = blocks.flatMap(block => (block.kind === 'code' ? block.lines : []));
+	const commands = readManualCommands('hekafs.7', 'A CLUSTER OF THREE');
 	t.true(commands.length >= 4);
 	const tour = readFileSync(fileURLToPath(new URL('../../../../docs/TOUR.md', import.meta.url)), 'utf8');
 	const toured = new Set(parseDocumentedCommands(tour).map(({command}) => command));
@@ -145,7 +145,7 @@ const tourLockCommands = (): readonly string[] =>
 	].map(([, command]) => command!);
 
 for (const [where, commands] of [
-	['hekafs(7)', LOCKED_UPDATE],
+	['hekafs(7)', readManualCommands('hekafs.7', 'LOCKS')],
 	['the tour', tourLockCommands()],
 ] as const)
 	test(`the flock recipe of ${where} creates a 0600 lock file and leaves the data readable`, t => {
@@ -158,30 +158,18 @@ for (const [where, commands] of [
 		t.is(statSync(join(root, 'tenants/acme/uid')).mode & 0o777, 0o644);
 	});
 
-test('hekafs(7) names every reason', t => {
+test('hekafs(7) names every virtual file and reason', t => {
+	t.deepEqual(
+		listTerms('hekafs.7', 'VIRTUAL FILES'),
+		SENTINELS.map(({name}) => name),
+	);
 	for (const code of REASON_CODES) t.true(page('hekafs.7').includes(code), code);
 });
 
 test('escapes text that roff would interpret', t => {
-	const roff = toRoff(
-		{
-			name: 'x',
-			section: 7,
-			summary: 's',
-			sections: [['A "B"', [text(".so /etc/passwd's `b-c`"), code('a\\nb', "'quoted"), terms(['.TH', '~'])]]],
-			seeAlso: ['x(7)'],
-		},
-		'1',
-	);
 	t.is(
-		roff,
-		`.TH "X" 7 "" "HekaFS 1" "HekaFS"
-.ad l
-.nh
-.SH NAME
-x \\- s
-.SH "A \\(dqB\\(dq"
-.PP
+		[text(".so /etc/passwd's `b-c`"), code('a\\nb', "'quoted"), term('.TH', '~')].join('\n'),
+		`.PP
 \\&.so /etc/passwd\\(aqs \\fBb\\-c\\fR
 .PP
 .RS 4
@@ -192,9 +180,6 @@ a\\enb
 .RE
 .TP
 \\fB\\&.TH\\fR
-\\(ti
-.SH "SEE ALSO"
-x(7)
-`,
+\\(ti`,
 	);
 });
