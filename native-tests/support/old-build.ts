@@ -4,8 +4,8 @@ import {statSync} from 'node:fs';
 import {repositoryPath} from './programs.ts';
 import {runOrThrow} from './run-command.ts';
 
-/** The last commit of version 0.2. */
-const OLD_COMMIT = '51b34f489cc415569558bbb80af086d0644f0eac';
+/** Version 0.3.0. */
+const OLD_COMMIT = 'b0ae7be3d467d3c47defda42b84892c526cb1ec6';
 
 /** Under sudo the clone belongs to another user, and git refuses to read it by default (git-config(1), safe.directory). */
 const GIT_OPTIONS = ['-c', 'safe.directory=*', '-C', repositoryPath];

@@ -228,7 +228,7 @@ export class Purger {
 				return [
 					unreached(
 						`${name}: ${describeErrorInline(error)}`,
-						'Its brick and mirror are purged when it returns. Run the command again then, to list its archives.',
+						'Its brick and mirror are purged when it returns. Run the command again when it is up and upgraded, to list its archives.',
 					),
 				];
 			}

@@ -1,0 +1,115 @@
+/** Upgrades a real installation of version 0.3.0 node by node, with the package's postinst. */
+import {mkdtemp, rm} from 'node:fs/promises';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import {type ExecutionContext} from 'ava';
+import {Agent} from '../support/agent.ts';
+import {listBrickContent, ROOT, waitForSentinel} from '../support/cluster.ts';
+import {type Host} from '../support/lab-host.ts';
+import {Lab} from '../support/lab.ts';
+import {buildOldCommit, provideOldCommit} from '../support/old-build.ts';
+import {repositoryPath} from '../support/programs.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {runWriters, waitForProgress} from '../support/run-writers.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+/** Runs a line of shell with the host's installed commands. @returns Standard output and standard error. */
+const sh = async (host: Host, line: string): Promise<string> =>
+	host.shell(`set -e; exec 2>&1; PATH=/usr/sbin:/usr/bin:$PATH; ${line}`);
+
+/** Replaces the programs at the paths that the Debian package uses. */
+const unpack = async (host: Host, build: string): Promise<void> => {
+	await host.shell(
+		`set -e
+		rm -rf /usr/lib/hekafs /usr/sbin/hekafsd /usr/bin/hfs_config
+		mkdir -p /usr/lib/hekafs/dist
+		cd /usr/lib/hekafs
+		cp -r "$1/dist/bin" dist/
+		cp "$1/package.json" .
+		ln -s "$1/node_modules" .
+		ln -s /bin/true etckeeper-ignore
+		wrap() { printf '#!/bin/sh\\nexec "%s" /usr/lib/hekafs/dist/bin/%s "$@"\\n' "$1" "$2" >"$3"; chmod 755 "$3"; }
+		wrap "$2" hekafsd.js /usr/sbin/hekafsd
+		wrap "$2" hfs-config.js /usr/bin/hfs_config`,
+		[build, process.execPath],
+	);
+};
+
+const startOldVersion = async (host: Host, build: string): Promise<void> => {
+	await host.shell(
+		'mkdir /run/upper /run/work && mount -t overlay -o lowerdir=/usr,upperdir=/run/upper,workdir=/run/work overlay /usr',
+	);
+	await unpack(host, build);
+	await sh(host, 'hekafsd --daemonize');
+};
+
+const readPid = async (host: Host, name: string): Promise<string> => host.readFile(`/run/hekafs/${name}.pid`);
+
+/** Installs this build, and waits until the cluster is healthy with the restarted brick. */
+const upgrade = async (t: ExecutionContext, host: Host, hosts: readonly Host[]): Promise<void> => {
+	const [daemon, brick] = [await readPid(host, 'hekafsd'), await readPid(host, 'brick')];
+	await unpack(host, repositoryPath);
+	t.is(await sh(host, `sh '${repositoryPath}/packaging/debian/hekafs.postinst' configure 0.3.0`), '');
+	t.is(await readPid(host, 'hekafsd'), daemon, 'a reload, not a restart');
+	await waitFor(async () => (await readPid(host, 'brick')) !== brick, {
+		what: `the brick of ${host.name} has restarted`,
+	});
+	await waitForProgress(hosts);
+	for (const each of hosts) await waitForSentinel(each, 'healthy', true);
+};
+
+/** Changes a file on one node, and reverts it on another. */
+const assertUndo = async (t: ExecutionContext, writer: Host, restorer: Host, at: string): Promise<void> => {
+	await writer.writeFile(`${ROOT}/app/conf`, `from ${writer.name}\n`);
+	await sh(restorer, `hfs_config restore app --at ${at} --yes`);
+	t.is(await writer.readFile(`${ROOT}/app/conf`), 'original\n');
+	t.is(await sh(restorer, 'hfs_config show app/conf@-1'), `from ${writer.name}\n`);
+};
+
+nativeTest([...LAB, 'gluster'], 'three servers upgrade from 0.3.0 one by one under writers', async t => {
+	const build = await mkdtemp(join(tmpdir(), 'hekafs-old-'));
+	t.teardown(async () => rm(build, {recursive: true}));
+	await provideOldCommit();
+	await buildOldCommit(build);
+	await using lab = await Lab.up(3, {glusterd: true});
+	const {hosts} = lab;
+	const [h1, h2, h3] = hosts as [Host, Host, Host];
+	await Promise.all(hosts.map(async host => startOldVersion(host, build)));
+	await sh(h1, 'hfs_config serve; hfs_config init');
+	const token = (await sh(h1, 'hfs_config token')).trim();
+	for (const host of [h2, h3]) await sh(host, `hfs_config join ${token}; hfs_config serve`);
+	await sh(h2, `cd ${ROOT}; mkdir app; echo original >app/conf; : >held; yes TOPSECRET | head -500 >leak`);
+	await sh(h3, `rm ${ROOT}/leak`);
+
+	await using holder = new Agent(h1.namespaces.enter, ROOT);
+	await holder.run('open', 'held', 'held', 'rw');
+	await holder.run('flock', 'held');
+	await holder.run('pwrite', 'held', 0, 'before ');
+
+	const reports = await runWriters(hosts, async throttle => {
+		await throttle();
+		const at = new Date().toISOString();
+		await upgrade(t, h1, hosts);
+
+		// The purge writes a checkpoint, and seals the segments of the old nodes.
+		const purged = await sh(h1, 'hfs_config purge leak --yes || echo "exit $?"');
+		t.regex(purged, /^Erased 1 version.*^Not reached: h2.*upgraded.*^exit 3$/ms);
+		await assertUndo(t, h1, h2, at);
+		await assertUndo(t, h3, h1, at);
+
+		for (const host of [h2, h3]) await upgrade(t, host, hosts);
+		await assertUndo(t, h2, h3, at);
+	});
+	for (const {failures, lost, duplicates} of reports) t.deepEqual([failures, lost, duplicates], [[], [], 0]);
+
+	t.like(await h2.exec(['flock', '-n', `${ROOT}/held`, 'true']), {exitCode: 1});
+	await holder.run('pwrite', 'held', 'before '.length, 'after');
+	await holder.run('close', 'held');
+	t.regex(await sh(h1, 'hfs_config history held --json'), /"size":12\b/);
+	t.is(await h3.readFile(`${ROOT}/held`), 'before after');
+	for (const host of hosts) t.is(await host.shell('grep -rlsF TOPSECRET /var/lib/hekafs || true'), '');
+	await waitFor(async () => new Set(await Promise.all(hosts.map(listBrickContent))).size === 1, {
+		what: 'the bricks are identical',
+		intervalMs: 500,
+	});
+});
