@@ -93,7 +93,7 @@ nativeTest([...LAB, 'gluster'], 'three servers upgrade from 0.3.0 one by one und
 
 		// The purge writes a checkpoint, and seals the segments of the old nodes.
 		const purged = await sh(h1, 'hfs_config purge leak --yes || echo "exit $?"');
-		t.regex(purged, /^Erased 1 version.*^Not reached: h2.*upgraded.*^exit 3$/ms);
+		t.regex(purged, /^Erased 1 version.*^Not reached: h2.*this version.*^exit 3$/ms);
 		await assertUndo(t, h1, h2, at);
 		await assertUndo(t, h3, h1, at);
 
