@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import {createAdmin} from '../support/admin.ts';
 import {ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
+import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
 import {nativeTest, LAB} from '../support/requirements.ts';
 import {runDocumentSection} from '../support/run-documented.ts';
