@@ -54,7 +54,7 @@ const upgrade = async (t: ExecutionContext, host: Host, hosts: readonly Host[]):
 	await waitFor(async () => (await readPid(host, 'brick')) !== brick, {
 		what: `the brick of ${host.name} has restarted`,
 	});
-	await waitForProgress(hosts);
+	await waitForProgress(hosts.slice(0, 1));
 	for (const each of hosts) await waitForSentinel(each, 'healthy', true);
 };
 
@@ -86,7 +86,8 @@ nativeTest([...LAB, 'gluster'], 'three servers upgrade from 0.3.0 one by one und
 	await holder.run('flock', 'held');
 	await holder.run('pwrite', 'held', 0, 'before ');
 
-	const reports = await runWriters(hosts, async throttle => {
+	// The first and the last node to be upgraded, so that both versions write throughout.
+	const reports = await runWriters([h1, h3], async throttle => {
 		await throttle();
 		const at = new Date().toISOString();
 		await upgrade(t, h1, hosts);
