@@ -108,6 +108,7 @@ nativeTest(NEEDS, 'refuses a state file from a newer version and leaves it uncha
 nativeTest(NEEDS, 'refuses the state of version 0.2 unchanged, unless 0.3.0 has added a key', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
+	await daemon.exec(daemon.hfsCommand('serve'));
 	await daemon.stop();
 	const inState = async (line: string): Promise<string> =>
 		(await daemon.exec(['sh', '-c', line], {cwd: daemon.state})).stdout;

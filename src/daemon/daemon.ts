@@ -64,7 +64,8 @@ const checkEnvironment = (fuseDevice = '/dev/fuse'): void => {
  */
 const checkStateVersion = (state: string): void => {
 	const secret = path.join(state, 'secret');
-	if (!existsSync(secret) || existsSync(keyFilePath(state)) || existsSync(keyringFilePath(state))) return;
+	if (![secret, path.join(state, 'state.json')].every(existsSync)) return;
+	if ([keyFilePath(state), keyringFilePath(state)].some(existsSync)) return;
 	throw new HekafsError('HEKAFS_STATE_INVALID', `${state} holds the state of HekaFS 0.2 or earlier`, {
 		remedy: `Nothing was changed. Upgrade all nodes to 0.3.0 first, as its docs/INSTALL.md describes. If this node has already run 0.3.0, delete ${secret}.`,
 	});
