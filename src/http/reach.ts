@@ -1,7 +1,6 @@
 /** Probes names, ports and the firewall from this machine, for its own doctor and for that of another node. */
 import {connect, isIP} from 'node:net';
 import {HekafsError, summarizeError} from '../errors.ts';
-import {type PeerRequests} from './peer-requests.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {
 	type Firewall,
@@ -14,6 +13,7 @@ import {type Member} from '../membership/report.ts';
 import {findMtu} from '../discovery/measure-link.ts';
 import {runDiagnosticCommand} from '../subprocess/command.ts';
 import {readGlusterfsVersion} from '../gluster/version.ts';
+import {type Service} from './routes.ts';
 
 /** Long enough for two retransmissions of a lost SYN. */
 const CONNECT_TIMEOUT_MS = 4000;
@@ -181,7 +181,10 @@ const handleReachRequest = async (
 };
 
 /** Adds the `reach` handler to the peer request handlers. */
-export const withReachHandler = (peers: Omit<PeerRequests, 'reach'>, known: KnownMembers): PeerRequests => ({
+export const withReachHandler = (
+	peers: Omit<Service<'peers'>, 'reach'>,
+	known: KnownMembers,
+): Service<'peers'> => ({
 	locks: async (request, context) => peers.locks(request, context),
 	announce: async (request, context) => peers.announce(request, context),
 	switching: async (request, context) => peers.switching(request, context),

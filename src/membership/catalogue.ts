@@ -257,11 +257,7 @@ export const CATALOGUE = {
 		help: ["A peer's brick is not listening.", '`hfs_config heal` there; check `brick-port`.'],
 	},
 	'clock-differs': {
-		finding: [
-			'clocks',
-			'problem',
-			'file times and the log are wrong, and hooks may miss changes made on a node whose clock is wrong',
-		],
+		finding: ['clocks', 'problem', 'file times and the log are wrong'],
 		help: ['A clock is off by more than 10 s.', 'Set it, and enable time synchronization.'],
 	},
 	'glusterfs-differs': {
@@ -350,7 +346,7 @@ export const CATALOGUE = {
 			'warning',
 			'that peer gets no data; if it is a config server, its brick counts as down',
 		],
-		help: ['A peer has no valid key, or runs 0.2.', 'Upgrade and [join](#adding-a-node) it.'],
+		help: ['A peer has no valid key.', '[Join](#adding-a-node) it.'],
 	},
 	'two-filesystems': {
 		reason: 'refusing',
