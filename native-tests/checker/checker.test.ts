@@ -1,7 +1,7 @@
 /** Unit tests of the history checker (`npm run test:history`): it must reject histories with planted violations. */
 import test from 'ava';
 import {listShortfalls} from './coverage.ts';
-import {type Operation, readHistory, type Tree} from './history.ts';
+import {type Operation, readHistory, type Tree} from './ledger.ts';
 import {checkRegisterReads, type Restart} from './register-reads.ts';
 import {findViolations} from './violations.ts';
 import {CYCLE_MS} from './workload.ts';

@@ -1,13 +1,13 @@
 /**
  * The history checker's client. It uses the filesystem as a node's scripts do and logs each operation to a ledger
- * (history.ts).
+ * (ledger.ts).
  * - `node client.js write ROOT NODE NODES` makes changes until it is stopped (workload.ts). NODES is comma-separated.
  * - `node client.js read ROOT NODE NODES` reads the registers until it is stopped.
  * - `node client.js dump ROOT` prints the tree as JSON.
  */
 import fs from 'node:fs';
 import path from 'node:path';
-import {type Action, DIRECTORIES, buildTempName, readHistory, type Tree} from './history.ts';
+import {type Action, DIRECTORIES, buildTempName, readHistory, type Tree} from './ledger.ts';
 import {CYCLE_MS, FILES, findCycle, readClockUs} from './workload.ts';
 
 const LIMIT_MS = 3_600_000;

@@ -2,7 +2,7 @@
 import {readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
-import {STABLE_AFTER_MS} from '../../src/daemon/crash-recovery.ts';
+import {STABLE_AFTER_MS} from '../../src/daemon/takeover.ts';
 import {type Cluster, waitForSentinel} from '../support/cluster.ts';
 import {freezeDisk, makeDiskFail, makeDiskReadOnly, slowDownDisk} from '../support/disk-faults.ts';
 import {type Host} from '../support/lab-host.ts';
@@ -11,7 +11,7 @@ import {cutPower, fillDisk, freeDiskSpace} from '../support/loop-disk.ts';
 import {becomesTrue, createControlFile, servesFrom} from './client-control.ts';
 import {damageReplica} from './damaged-replica.ts';
 import {blocksWrites, dropsPackets, failsToWrite, receivesNothing} from './fault-effects.ts';
-import {readHistory} from './history.ts';
+import {readHistory} from './ledger.ts';
 import {CYCLE_MS, FILES, readClockUs} from './workload.ts';
 
 /** A writer withdraws its announcement about 200 ms after its last change, so it is still announced at this age. */

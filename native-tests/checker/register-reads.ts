@@ -9,7 +9,7 @@
  * it. Its value may therefore appear and disappear at any time after the invocation. A read of such a value is never
  * stale, and proves only that the acknowledged writes before that value have happened.
  */
-import {type Histories, isRead, type Operation} from './history.ts';
+import {type Histories, isRead, type Operation} from './ledger.ts';
 
 /** The time from just before a hekafsd was killed until its replacement ran. */
 export interface Restart {

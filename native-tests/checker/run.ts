@@ -19,7 +19,7 @@ import {readUnderLeases} from './client-control.ts';
 import {listShortfalls, type RunCoverage} from './coverage.ts';
 import {saveEvidence} from './evidence.ts';
 import {FAULTS} from './faults.ts';
-import {DIRECTORIES, type Histories, readHistory, type Tree} from './history.ts';
+import {DIRECTORIES, type Histories, readHistory, type Tree} from './ledger.ts';
 import {type Restart} from './register-reads.ts';
 import {findViolations} from './violations.ts';
 import {CYCLE_MS, FILES, readClockUs} from './workload.ts';

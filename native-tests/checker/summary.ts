@@ -1,5 +1,5 @@
 /** Formats the result of a history checker run. Pure. */
-import {isRead} from './history.ts';
+import {isRead} from './ledger.ts';
 import {type CheckResult} from './run.ts';
 
 const formatCounts = (counts: ReadonlyMap<string, number>): string =>

@@ -1,5 +1,5 @@
 /** Checks that the clients' histories and the final tree are consistent with a single filesystem. Pure. */
-import {type Action, buildTempName, type Histories, isRead, type Operation, type Tree} from './history.ts';
+import {type Action, buildTempName, type Histories, isRead, type Operation, type Tree} from './ledger.ts';
 import {checkRegisterReads, type Restart} from './register-reads.ts';
 import {findCycle} from './workload.ts';
 

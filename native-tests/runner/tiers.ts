@@ -23,7 +23,7 @@ const LOADS: ReadonlyArray<readonly [RegExp, number]> = [
 	// These count the machine's namespaces, drop its dentry cache, or need the next FUSE connection number.
 	[/\/(lab\/lab|overlay\/leaks|gluster\/faults)\./, CAPACITY],
 	// These saturate two CPUs, and require that no operation misses its deadline.
-	[/\/(checker\/history|membership\/growth|cluster\/(lost-server|restart))\./, CAPACITY - 1],
+	[/\/(checker\/consistency|membership\/growth|cluster\/(lost-server|restart))\./, CAPACITY - 1],
 	// These run no cluster, and mostly wait.
 	[
 		/\/(gluster|fuse)\/|\/daemon\/(hooks|takeover-failure|service)\.|\/overlay\/(deadlines|hanging|appending)\./,

@@ -42,7 +42,7 @@ import {Gate} from '../membership/gate.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {hasServer, formatLineageId, type Server, type ServerSet} from '../membership/server-set.ts';
-import {type OverlayLayout} from '../overlay/handover/recovered-state.ts';
+import {type OverlayLayout} from '../overlay/handover/state-takeover.ts';
 import {type OverlayHandover} from '../overlay/handover/saved-state.ts';
 import {prepareOverlayMountpoint} from '../overlay/mountpoint.ts';
 import {mountOverlay, type Overlay} from '../overlay/overlay.ts';

@@ -23,7 +23,7 @@ import {Launcher} from '../subprocess/launcher.ts';
 import {type Setting} from '../settings/config-sources.ts';
 import {type DaemonConfig, readSettings, formatSettings} from '../settings/config.ts';
 import {waitForStopSignal} from '../util/until-signal.ts';
-import {CrashRecovery} from './crash-recovery.ts';
+import {CrashRecovery} from './takeover.ts';
 import {startDaemon} from './compose.ts';
 import {createStderrLogger, flushLog, writeToStderr} from './log-line.ts';
 import {setProcessName} from './process-name.ts';

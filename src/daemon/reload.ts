@@ -13,7 +13,7 @@ import {type Setting} from '../settings/config-sources.ts';
 import {type CommandExecutor} from '../subprocess/command.ts';
 import {type Launcher} from '../subprocess/launcher.ts';
 import {retry} from '../util/wait.ts';
-import {type CrashRecovery} from './crash-recovery.ts';
+import {type CrashRecovery} from './takeover.ts';
 import {type Daemon, type DaemonHandover} from './compose.ts';
 import {createStderrLogger, flushLog} from './log-line.ts';
 import {reexec, findIncompatibleChange, saveHandover, getCommandLine} from './reexec.ts';

@@ -26,7 +26,7 @@ import {
 	recoverRequests,
 	type SessionLayout,
 	drainQueue,
-} from './recovered-session.ts';
+} from './session-takeover.ts';
 import {createLockWaitBuffers, listLockWaiters, type LockWaiter} from './lock-waits.ts';
 import {Notifier} from './notifier.ts';
 import {WorkerPool} from './pool.ts';

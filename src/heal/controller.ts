@@ -24,7 +24,7 @@ import {
 	chooseSetToFollow,
 } from './cluster-view.ts';
 import {type ControllerState} from './controller-state.ts';
-import {isOrphaned} from './reconfigure/recover.ts';
+import {isOrphaned} from './reconfigure/finalize.ts';
 import {ReadSourceSelector, START_GRACE_MS} from './read-source.ts';
 import {desiredExport, brickMatchesDesiredState, localServerUuid, stopServing} from './local-brick.ts';
 import {MARKER_CACHE_MS} from './metadata.ts';

@@ -18,7 +18,7 @@ import {
 	activateMount,
 	waitUntilVerified,
 } from './switch-mount.ts';
-import {recoverChange, recoverBootstrap} from './reconfigure/recover.ts';
+import {recoverChange, recoverBootstrap} from './reconfigure/finalize.ts';
 import {type ProbeResult} from './probe.ts';
 import {type ControllerState} from './controller-state.ts';
 import {

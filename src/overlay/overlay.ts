@@ -26,7 +26,7 @@ import {HANDLES_MAX} from './tables/handle-layout.ts';
 import {S_IFDIR} from './tables/identity.ts';
 import {resolvePath} from './tables/inode-table.ts';
 import {type JournalRing} from './tables/journal-ring.ts';
-import {type OverlayLayout, locateTables} from './handover/recovered-state.ts';
+import {type OverlayLayout, locateTables} from './handover/state-takeover.ts';
 import {restoreTables, type OverlayHandover, saveTables} from './handover/saved-state.ts';
 import {type LockCondition} from './generations/root-protocol.ts';
 import {listLocks, type LocalLock} from './locks/list-locks.ts';

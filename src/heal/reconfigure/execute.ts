@@ -12,7 +12,7 @@ import {type ControllerState} from '../controller-state.ts';
 import {archiveBrick} from '../local-brick.ts';
 import {INTERNAL_METADATA} from '../metadata.ts';
 import {describeStep, type NodeFormatter, type ChangePlan} from './plan.ts';
-import {recoverChange, rollBackBootstrap} from './recover.ts';
+import {recoverChange, rollBackBootstrap} from './finalize.ts';
 import {type ChangeContext, runStep} from './steps.ts';
 
 /** The node that coordinates the server set change. */

@@ -2,7 +2,7 @@
  * Saves and restores the overlay state that the next hekafsd needs to serve the same mount after execve(2): the FUSE
  * session and the tables behind open files. All other tables are caches (ADR-0080).
  */
-import {type SessionHandover} from '../../fuse/recovered-session.ts';
+import {type SessionHandover} from '../../fuse/session-takeover.ts';
 import {type SeenRecord} from '../../mirror/dirty-queue.ts';
 import {errnoName} from '../../posix/errno.ts';
 import {STATX_SIZE} from '../../posix/statx.ts';

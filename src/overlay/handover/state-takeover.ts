@@ -1,10 +1,5 @@
 /** Recovers the overlay's tables after a crash, from the memory that the state holder has preserved (ADR-0080). */
-import {
-	readLockedTable,
-	readTable,
-	recoverSession,
-	type SessionLayout,
-} from '../../fuse/recovered-session.ts';
+import {readLockedTable, readTable, recoverSession, type SessionLayout} from '../../fuse/session-takeover.ts';
 import {GateReader} from '../../membership/gate.ts';
 import {DirtyQueue} from '../../mirror/dirty-queue.ts';
 import {type MemoryRegion, locateBuffer, type CrashedProcess} from '../../posix/state-holder.ts';

@@ -10,7 +10,7 @@ import {describeError} from '../errors.ts';
 import {findConnectionNumber, resolveMountpoint} from '../fuse/device.ts';
 import {handoverPath} from '../http/control.ts';
 import {type Generation} from '../membership/ids.ts';
-import {type OverlayLayout, recoverOverlay} from '../overlay/handover/recovered-state.ts';
+import {type OverlayLayout, recoverOverlay} from '../overlay/handover/state-takeover.ts';
 import {remapDescriptors} from '../overlay/handover/saved-state.ts';
 import {OVERLAY_WORKER_PATH} from '../overlay/overlay.ts';
 import {startStateHolder, CrashedProcess, killStateHolder} from '../posix/state-holder.ts';

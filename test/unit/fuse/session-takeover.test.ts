@@ -1,7 +1,7 @@
 /** Tests the recovery of requests that a killed process had read but not replied to. */
 import test from 'ava';
 import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
-import {recoverRequests, drainQueue} from '../../../src/fuse/recovered-session.ts';
+import {recoverRequests, drainQueue} from '../../../src/fuse/session-takeover.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {RequestBuffer} from '../../../src/fuse/wire/request.ts';
 import {Errno} from '../../../src/posix/errno.ts';
