@@ -48,7 +48,7 @@ export const listHostProcesses = (host: Host): readonly Process[] => {
 		try {
 			if (!/^\d+$/.test(name) || readlinkSync(`/proc/${name}/ns/pid`) !== pidNamespace) return [];
 			// The state holder shares hekafsd's memory, which would be counted twice.
-			if (readFileSync(`/proc/${name}/comm`, 'latin1') === 'hekafsd-anchor\n') return [];
+			if (/^hekafsd-(holder|anchor)$/m.test(readFileSync(`/proc/${name}/comm`, 'latin1'))) return [];
 			const command = readFileSync(`/proc/${name}/cmdline`, 'latin1').replaceAll('\0', ' ');
 			// The lab runs each program under timeout(1), whose arguments would match too.
 			if (command.startsWith('timeout ')) return [];

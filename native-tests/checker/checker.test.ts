@@ -1,7 +1,7 @@
-/** Unit tests of the history checker (`npm run test:history`): it must reject histories with planted violations. */
+/** Unit tests of the consistency checker (`npm run test:consistency`): it must reject ledgers with planted violations. */
 import test from 'ava';
 import {listShortfalls} from './coverage.ts';
-import {type Operation, readHistory, type Tree} from './ledger.ts';
+import {type Operation, parseLedger, type Tree} from './ledger.ts';
 import {checkRegisterReads, type Restart} from './register-reads.ts';
 import {findViolations} from './violations.ts';
 import {CYCLE_MS} from './workload.ts';
@@ -49,7 +49,7 @@ const addTimes = (ledger: string): string =>
 
 const checkLedgers = (ledgers: Readonly<Record<string, string>>, tree: Tree): readonly string[] =>
 	findViolations(
-		new Map(Object.entries(ledgers).map(([node, text]) => [node, readHistory(addTimes(text))])),
+		new Map(Object.entries(ledgers).map(([node, text]) => [node, parseLedger(addTimes(text))])),
 		tree,
 		[],
 	);
@@ -59,23 +59,23 @@ const buildReadsThenEnoent = (count: number, intervalUs: number): string =>
 	Array.from({length: count}, (_, i) => `= read h1 3 ${i * intervalUs} ${i * intervalUs}\n`).join('') +
 	'! offline-read h1 0 ENOENT\n';
 
-test('accepts a valid history, whether or not unacknowledged operations took effect', t => {
+test('accepts a valid ledger, whether or not unacknowledged operations took effect', t => {
 	t.deepEqual(checkLedgers(LEDGERS, TREE), []);
 	t.deepEqual(checkLedgers(LEDGERS, {...TREE, registers: {h1: '4'}, logs: {h1: '1\n', h2: ''}}), []);
 	t.deepEqual(checkLedgers({...LEDGERS, h3: buildReadsThenEnoent(10, 1)}, TREE), []);
 });
 
 test('accepts ENOENT during a restart only if the mount was replaced', t => {
-	const histories = new Map([['h3', readHistory('! append h3 1 20 21 ENOENT\n')]]);
+	const ledgers = new Map([['h3', parseLedger('! append h3 1 20 21 ENOENT\n')]]);
 	const isReported = (toUs: number, hasRemounted: boolean): boolean =>
-		findViolations(histories, TREE, [{node: 'h3', fromUs: 10, toUs, hasRemounted}]).some(text =>
+		findViolations(ledgers, TREE, [{node: 'h3', fromUs: 10, toUs, hasRemounted}]).some(text =>
 			text.includes('got ENOENT'),
 		);
 	t.deepEqual([isReported(30, true), isReported(30, false), isReported(15, true)], [false, true, true]);
 });
 
 test('ignores the truncated last line of a ledger', t => {
-	const last = (text: string): Operation | undefined => readHistory(text).at(-1);
+	const last = (text: string): Operation | undefined => parseLedger(text).at(-1);
 	t.is(last(LEDGERS['h2']!)?.result, 'unknown');
 	t.deepEqual(last('? set h1 12 5\n= set h1 12 5 6'), {
 		action: 'set',
@@ -226,13 +226,13 @@ const READ_CASES: ReadonlyArray<readonly [string, readonly string[], RegExp?]> =
 for (const [title, lines, expected] of READ_CASES) {
 	test(`${expected === undefined ? 'accepts' : 'rejects'} ${title}`, t => {
 		const all = [...WRITES.map(line => `h1 ${line}`), ...lines];
-		const histories = new Map(
+		const ledgers = new Map(
 			['h1', 'h2', 'h3'].map(node => [
 				node,
-				all.filter(line => line.startsWith(node)).flatMap(line => readHistory(`${line.slice(3)}\n`)),
+				all.filter(line => line.startsWith(node)).flatMap(line => parseLedger(`${line.slice(3)}\n`)),
 			]),
 		);
-		const messages = checkRegisterReads(histories, [RESTART]);
+		const messages = checkRegisterReads(ledgers, [RESTART]);
 		t.is(messages.length, expected === undefined ? 0 : 1, messages.join('\n'));
 		if (expected !== undefined) t.regex(messages[0]!, expected);
 	});

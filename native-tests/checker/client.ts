@@ -1,5 +1,5 @@
 /**
- * The history checker's client. It uses the filesystem as a node's scripts do and logs each operation to a ledger
+ * The consistency checker's client. It uses the filesystem as a node's scripts do and logs each operation to a ledger
  * (ledger.ts).
  * - `node client.js write ROOT NODE NODES` makes changes until it is stopped (workload.ts). NODES is comma-separated.
  * - `node client.js read ROOT NODE NODES` reads the registers until it is stopped.
@@ -7,7 +7,7 @@
  */
 import fs from 'node:fs';
 import path from 'node:path';
-import {type Action, DIRECTORIES, buildTempName, readHistory, type Tree} from './ledger.ts';
+import {type Action, DIRECTORIES, buildTempName, parseLedger, type Tree} from './ledger.ts';
 import {CYCLE_MS, FILES, findCycle, readClockUs} from './workload.ts';
 
 const LIMIT_MS = 3_600_000;
@@ -197,6 +197,6 @@ else {
 	// A power-off may have truncated the last line.
 	fs.ftruncateSync(client.ledger, text.lastIndexOf('\n') + 1);
 	if (mode === 'write')
-		runWriter(client, (readHistory(text).findLast(({action}) => action === 'stage')?.number ?? 0) + 1);
+		runWriter(client, (parseLedger(text).findLast(({action}) => action === 'stage')?.number ?? 0) + 1);
 	else runReader(client);
 }

@@ -1,8 +1,8 @@
-/** Runs the history checker with a fixed seed. HEKAFS_HISTORY_SEED overrides it. */
+/** Runs the consistency checker with a fixed seed. HEKAFS_CHECKER_SEED overrides it. */
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 import {FAULTS} from './faults.ts';
-import {runHistoryChecker} from './run.ts';
+import {runConsistencyChecker} from './run.ts';
 import {formatSummary} from './summary.ts';
 
 /** A fixed seed, so that a new failure points to a code change. */
@@ -26,10 +26,10 @@ const SIZE = bySize({
 	full: {durationMs: 600_000, faults: Object.keys(FAULTS)},
 });
 
-nativeTest([...LAB, 'gluster', 'nft'], 'client histories have no violations under random faults', async t => {
-	const seed = Number(process.env['HEKAFS_HISTORY_SEED'] ?? SEED);
-	t.log(`HEKAFS_HISTORY_SEED=${seed}`);
-	const result = await runHistoryChecker({
+nativeTest([...LAB, 'gluster', 'nft'], 'client ledgers have no violations under random faults', async t => {
+	const seed = Number(process.env['HEKAFS_CHECKER_SEED'] ?? SEED);
+	t.log(`HEKAFS_CHECKER_SEED=${seed}`);
+	const result = await runConsistencyChecker({
 		seed,
 		...SIZE,
 		onEvent: event => t.log(event),

@@ -1,4 +1,4 @@
-/** What a run of the history checker must have exercised before the absence of violations counts. Pure. */
+/** What a run of the consistency checker must have exercised before the absence of violations counts. Pure. */
 import {type ReadCounts} from '../support/read-sources.ts';
 
 /** What a run has done so far. */

@@ -27,7 +27,7 @@ const damageAndScrub = async ({cluster, host}: FaultContext, file: string): Prom
 
 /**
  * Uses a file of its own, because a read of damaged content is allowed until a scrub has found it. The clients keep
- * writing meanwhile, so a false alarm of the scrub shows in their histories.
+ * writing meanwhile, so a false alarm of the scrub shows in their ledgers.
  */
 export const damageReplica = async (context: FaultContext): Promise<boolean> => {
 	const {host, withFaultsPaused, onViolation} = context;

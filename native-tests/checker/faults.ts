@@ -1,4 +1,4 @@
-/** The faults that the history checker injects. */
+/** The faults that the consistency checker injects. */
 import {readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
@@ -11,7 +11,7 @@ import {cutPower, fillDisk, freeDiskSpace} from '../support/loop-disk.ts';
 import {becomesTrue, createControlFile, servesFrom} from './client-control.ts';
 import {damageReplica} from './damaged-replica.ts';
 import {blocksWrites, dropsPackets, failsToWrite, receivesNothing} from './fault-effects.ts';
-import {readHistory} from './ledger.ts';
+import {parseLedger} from './ledger.ts';
 import {CYCLE_MS, FILES, readClockUs} from './workload.ts';
 
 /** A writer withdraws its announcement about 200 ms after its last change, so it is still announced at this age. */
@@ -113,7 +113,7 @@ const stopDaemonLonger = async (context: FaultContext): Promise<boolean> => {
 /** Whether a change on the host was acknowledged so recently that the host must still be announced. */
 const isAnnounced = (host: Host): boolean => {
 	const lines = readFileSync(join(host.directory, FILES.writerLedger), 'utf8').split('\n');
-	return readHistory(lines.slice(-4).join('\n')).some(
+	return parseLedger(lines.slice(-4).join('\n')).some(
 		({result, returnedUs}) => result === 'done' && readClockUs() - returnedUs < ANNOUNCED_US,
 	);
 };

@@ -1,4 +1,4 @@
-/** Parses client ledgers into histories of operations and their outcomes. Pure. */
+/** Parses client ledgers into operations and their outcomes. Pure. */
 
 export const DIRECTORIES = ['registers', 'claims', 'logs', 'files'] as const;
 
@@ -36,7 +36,7 @@ export interface Operation {
 }
 
 /** Operations by node name. A node's changes are in program order, and so are its reads. */
-export type Histories = ReadonlyMap<string, readonly Operation[]>;
+export type Ledgers = ReadonlyMap<string, readonly Operation[]>;
 
 /** Whether an operation reads a register, with or without quorum. */
 export const isRead = ({action}: Operation): boolean => action === 'read' || action === 'offline-read';
@@ -49,7 +49,7 @@ const DEFINITE_ERRNOS = new Set(['EROFS', 'EEXIST']);
  * @param ledger One line before each operation (`? set h1 7 INVOKED`) and one after it (`= set h1 7 INVOKED RETURNED`
  *   or `! set h1 7 INVOKED RETURNED EROFS`). Reads have only the second. The last line may be truncated.
  */
-export const readHistory = (ledger: string): readonly Operation[] => {
+export const parseLedger = (ledger: string): readonly Operation[] => {
 	const operations: Operation[] = [];
 	let pending: Operation | undefined;
 	for (const line of ledger.split('\n').slice(0, -1)) {

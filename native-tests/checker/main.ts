@@ -1,4 +1,4 @@
-/** Entry point of `npm run test:history`: runs the history checker and writes the result to docs/RELIABILITY.md. */
+/** Entry point of `npm run test:consistency`: runs the consistency checker and writes the result to docs/RELIABILITY.md. */
 import {randomInt} from 'node:crypto';
 import {readFileSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
@@ -7,23 +7,23 @@ import {parseArgs} from 'node:util';
 import {replaceGeneratedSection} from '../support/generated-part.ts';
 import {repositoryPath} from '../support/programs.ts';
 import {FAULTS} from './faults.ts';
-import {runHistoryChecker} from './run.ts';
+import {runConsistencyChecker} from './run.ts';
 import {formatSummary} from './summary.ts';
 
 const NAMES = Object.keys(FAULTS)
 	.map(name => `\n                  ${name}`)
 	.join('');
-const USAGE = `Usage: npm run test:history -- [--minutes N] [--seed N] [--fault NAME]… [--no-report] [--evidence DIR]
+const USAGE = `Usage: npm run test:consistency -- [--minutes N] [--seed N] [--fault NAME]… [--no-report] [--evidence DIR]
 
   --minutes N   the least time for which to inject faults (default: 10)
   --seed N      seed for the choice of faults, hosts and durations (default: random, and printed)
   --fault NAME  inject only this fault; may be repeated:${NAMES}
   --no-report   do not update docs/RELIABILITY.md
   --evidence D  on failure, write logs, journals and brick xattrs to this directory
-                (default: hekafs-history-SEED in the temporary directory)
+                (default: hekafs-checker-SEED in the temporary directory)
 `;
 const DOCUMENT = join(repositoryPath, 'docs', 'RELIABILITY.md');
-const BEGIN = '<!-- begin: written by npm run test:history -->';
+const BEGIN = '<!-- begin: written by npm run test:consistency -->';
 const END = '<!-- end -->';
 
 const {values} = parseArgs({
@@ -53,15 +53,15 @@ const main = async (): Promise<number> => {
 		return 2;
 	}
 	if (process.getuid?.() !== 0) {
-		process.stderr.write('npm run test:history needs root to create namespaces and mounts\n');
+		process.stderr.write('npm run test:consistency needs root to create namespaces and mounts\n');
 		return 7;
 	}
 	const seed = Number(values.seed ?? randomInt(1, 1_000_000));
 	const minutes = Number(values.minutes);
 	log(`seed ${seed}, ${minutes} minutes`);
 	// A failure may not be reproducible, even with the same seed.
-	const evidence = values.evidence ?? join(tmpdir(), `hekafs-history-${seed}`);
-	const result = await runHistoryChecker({
+	const evidence = values.evidence ?? join(tmpdir(), `hekafs-checker-${seed}`);
+	const result = await runConsistencyChecker({
 		seed,
 		durationMs: minutes * 60_000,
 		faults: values.fault,

@@ -9,7 +9,7 @@
  * it. Its value may therefore appear and disappear at any time after the invocation. A read of such a value is never
  * stale, and proves only that the acknowledged writes before that value have happened.
  */
-import {type Histories, isRead, type Operation} from './ledger.ts';
+import {type Ledgers, isRead, type Operation} from './ledger.ts';
 
 /** The time from just before a hekafsd was killed until its replacement ran. */
 export interface Restart {
@@ -79,8 +79,8 @@ const explainImpossibleRead = (read: Operation, write: Operation | undefined): s
 	return read.returnedUs < write.invokedUs ? 'was written only later' : undefined;
 };
 
-const checkRegister = (owner: string, histories: Histories, restarts: readonly Restart[]): string[] => {
-	const writes = histories.get(owner)!.filter(({action}) => action === 'set');
+const checkRegister = (owner: string, ledgers: Ledgers, restarts: readonly Restart[]): string[] => {
+	const writes = ledgers.get(owner)!.filter(({action}) => action === 'set');
 	const writesByValue = new Map(writes.map(write => [write.number, write]));
 	const acknowledged = writes.filter(({result}) => result === 'done');
 	const observations: Observation[] = acknowledged.map(operation => ({
@@ -90,7 +90,7 @@ const checkRegister = (owner: string, histories: Histories, restarts: readonly R
 		canBeStale: false,
 	}));
 	const messages: string[] = [];
-	for (const [node, operations] of histories)
+	for (const [node, operations] of ledgers)
 		for (const operation of operations.filter(each => isRead(each) && each.key === owner)) {
 			if (operation.errno === 'ENOENT') observations.push({node, operation, floor: 0, canBeStale: true});
 			if (operation.result !== 'done') continue;
@@ -123,5 +123,5 @@ const checkRegister = (owner: string, histories: Histories, restarts: readonly R
  * or without quorum, are monotonic within one run of its hekafsd. A read may fail with any error but ENOENT.
  * @returns A description of each violation.
  */
-export const checkRegisterReads = (histories: Histories, restarts: readonly Restart[]): string[] =>
-	[...histories.keys()].flatMap(owner => checkRegister(owner, histories, restarts));
+export const checkRegisterReads = (ledgers: Ledgers, restarts: readonly Restart[]): string[] =>
+	[...ledgers.keys()].flatMap(owner => checkRegister(owner, ledgers, restarts));

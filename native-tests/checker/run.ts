@@ -1,5 +1,5 @@
 /**
- * One run of the history checker: runs clients on four nodes, injects random faults, and checks the histories for
+ * One run of the consistency checker: runs clients on four nodes, injects random faults, and checks the ledgers for
  * violations.
  */
 import {setTimeout as delay} from 'node:timers/promises';
@@ -19,7 +19,7 @@ import {readUnderLeases} from './client-control.ts';
 import {listShortfalls, type RunCoverage} from './coverage.ts';
 import {saveEvidence} from './evidence.ts';
 import {FAULTS} from './faults.ts';
-import {DIRECTORIES, type Histories, readHistory, type Tree} from './ledger.ts';
+import {DIRECTORIES, type Ledgers, parseLedger, type Tree} from './ledger.ts';
 import {type Restart} from './register-reads.ts';
 import {findViolations} from './violations.ts';
 import {CYCLE_MS, FILES, readClockUs} from './workload.ts';
@@ -64,7 +64,7 @@ export interface CheckOptions {
 }
 
 export interface CheckResult extends RunCoverage {
-	readonly histories: Histories;
+	readonly ledgers: Ledgers;
 	/** Attempts at a fault that had no observable effect, such as a kill of a process that was not running. */
 	readonly ineffectiveFaults: number;
 	/** How many joins completed a copy of a brick. The others relied on self-heal. */
@@ -130,7 +130,7 @@ class CheckerRun {
 			[...this.#readCounts.values()].reduce((total, counts) => total + counts[source], 0);
 		const ledgers = await Promise.all(this.#hosts.map(async host => host.readFile(FILES.writerLedger)));
 		return {
-			acknowledgedWrites: ledgers.flatMap(readHistory).filter(({result}) => result === 'done').length,
+			acknowledgedWrites: ledgers.flatMap(parseLedger).filter(({result}) => result === 'done').length,
 			readCounts: {mirror: sum('mirror'), lease: sum('lease'), uncached: sum('uncached')},
 			faults: this.#faults,
 			changes: (await fetchEpoch(this.#hosts[0]!)) - this.#firstEpoch,
@@ -262,8 +262,8 @@ class CheckerRun {
 		return started!;
 	}
 
-	/** Stops the clients and returns their histories. */
-	async histories(): Promise<Histories> {
+	/** Stops the clients and returns their ledgers. */
+	async ledgers(): Promise<Ledgers> {
 		return new Map(
 			await Promise.all(
 				this.#hosts.map(async host => {
@@ -271,8 +271,8 @@ class CheckerRun {
 					for (const client of this.#clients.get(host.name)!)
 						if ((await client.exited) !== 0)
 							throw new Error(`a client on ${host.name} failed:\n${client.output()}`);
-					const changes = readHistory(await host.readFile(FILES.writerLedger));
-					const reads = readHistory(await host.readFile(FILES.readerLedger));
+					const changes = parseLedger(await host.readFile(FILES.writerLedger));
+					const reads = parseLedger(await host.readFile(FILES.readerLedger));
 					return [host.name, [...changes, ...reads]] as const;
 				}),
 			),
@@ -328,10 +328,10 @@ const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<Ch
 	for (const host of hosts) await waitUntilHealthy(cluster, host);
 	const recoveryMs = Math.round(performance.now() - faultsEndedMs);
 	await run.reachMinimums();
-	const histories = await run.histories();
+	const ledgers = await run.ledgers();
 	const coverage = await run.measureCoverage();
 	const trees = await Promise.all(hosts.map(readTreeFrom));
-	const violations = [...run.violations, ...findViolations(histories, trees[0]!, run.restarts)];
+	const violations = [...run.violations, ...findViolations(ledgers, trees[0]!, run.restarts)];
 	for (const [i, tree] of trees.entries())
 		if (!isDeepStrictEqual(tree, trees[0]))
 			violations.push(`${hosts[i]!.name} sees a different tree than h1`);
@@ -342,7 +342,7 @@ const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<Ch
 	const seededBricks = countSeededBricks(cluster.readDaemonOutput(hosts[3]!));
 	return {
 		...coverage,
-		histories,
+		ledgers,
 		ineffectiveFaults: run.ineffectiveFaults,
 		seededBricks,
 		recoveryMs,
@@ -351,10 +351,10 @@ const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<Ch
 };
 
 /**
- * Starts a cluster and runs the history checker on it.
+ * Starts a cluster and runs the consistency checker on it.
  * @throws Error if the cluster does not become healthy again after the faults.
  */
-export const runHistoryChecker = async (options: CheckOptions): Promise<CheckResult> => {
+export const runConsistencyChecker = async (options: CheckOptions): Promise<CheckResult> => {
 	await using cluster = await Cluster.startServing(NODES, SERVERS, {
 		beforeStart: mountExt4Disk,
 		env: DEFAULT_TIMING,

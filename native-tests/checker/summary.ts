@@ -1,4 +1,4 @@
-/** Formats the result of a history checker run. Pure. */
+/** Formats the result of a consistency checker run. Pure. */
 import {isRead} from './ledger.ts';
 import {type CheckResult} from './run.ts';
 
@@ -13,7 +13,7 @@ const countBy = (names: Iterable<string>): ReadonlyMap<string, number> => {
 
 /** Returns three lines: the operation counts, the read counts, and the fault counts with the outcome. */
 export const formatSummary = ({
-	histories,
+	ledgers,
 	readCounts,
 	faults,
 	ineffectiveFaults,
@@ -23,7 +23,7 @@ export const formatSummary = ({
 	recoveryMs,
 	violations,
 }: CheckResult): string => {
-	const operations = [...histories.values()].flat();
+	const operations = [...ledgers.values()].flat();
 	const done = operations.filter(({result}) => result === 'done').length;
 	const failed = operations.filter(({result, errno}) => result !== 'done' && errno !== 'none');
 	const errnos = countBy(failed.map(({errno, action}) => `${errno} (${action})`));
@@ -36,7 +36,7 @@ export const formatSummary = ({
 	);
 	const ofUnknown = reads.filter(({key, number}) => unknownValues.has(`${key} ${number}`)).length;
 	return [
-		`${operations.length} operations on ${histories.size} nodes, ${done} done, ${acknowledgedWrites} of them writes; errors: ${formatCounts(errnos) || 'none'}`,
+		`${operations.length} operations on ${ledgers.size} nodes, ${done} done, ${acknowledgedWrites} of them writes; errors: ${formatCounts(errnos) || 'none'}`,
 		`${withQuorum} reads with quorum and ${reads.length - withQuorum} without, ${ofUnknown} of them of an unacknowledged value; read requests by source: ${formatCounts(new Map(Object.entries(readCounts)))}`,
 		`${formatCounts(faults)}; attempts without effect: ${ineffectiveFaults}; the server set changed ${changes} times, ${seededBricks} of them with a copied brick; healthy ${(recoveryMs / 1000).toFixed(1)} s after the last fault; ${violations.length} violations`,
 	].join('\n');

@@ -1,5 +1,5 @@
-/** Checks that the clients' histories and the final tree are consistent with a single filesystem. Pure. */
-import {type Action, buildTempName, type Histories, isRead, type Operation, type Tree} from './ledger.ts';
+/** Checks that the clients' ledgers and the final tree are consistent with a single filesystem. Pure. */
+import {type Action, buildTempName, type Ledgers, isRead, type Operation, type Tree} from './ledger.ts';
 import {checkRegisterReads, type Restart} from './register-reads.ts';
 import {findCycle} from './workload.ts';
 
@@ -8,15 +8,15 @@ const filterByAction = (operations: readonly Operation[], action: Action): reado
 
 /** Returns the results of one node's operations of one kind, by number. */
 const mapResults = (
-	histories: Histories,
+	ledgers: Ledgers,
 	node: string,
 	action: Action,
 ): ReadonlyMap<number, Operation['result']> =>
-	new Map(filterByAction(histories.get(node) ?? [], action).map(({number, result}) => [number, result]));
+	new Map(filterByAction(ledgers.get(node) ?? [], action).map(({number, result}) => [number, result]));
 
-const checkRegisters = (histories: Histories, tree: Tree): string[] =>
-	[...histories.keys()].flatMap(node => {
-		const results = mapResults(histories, node, 'set');
+const checkRegisters = (ledgers: Ledgers, tree: Tree): string[] =>
+	[...ledgers.keys()].flatMap(node => {
+		const results = mapResults(ledgers, node, 'set');
 		const last = Math.max(
 			0,
 			...[...results].filter(([, result]) => result === 'done').map(([number]) => number),
@@ -30,8 +30,8 @@ const checkRegisters = (histories: Histories, tree: Tree): string[] =>
 	});
 
 /** After a successful rename, the old name must be gone. */
-const checkStaleNames = (histories: Histories, tree: Tree): string[] =>
-	[...histories].flatMap(([node, operations]) =>
+const checkStaleNames = (ledgers: Ledgers, tree: Tree): string[] =>
+	[...ledgers].flatMap(([node, operations]) =>
 		filterByAction(operations, 'set')
 			.filter(({number, result}) => result === 'done' && buildTempName(node, number) in tree.registers)
 			.map(
@@ -40,9 +40,9 @@ const checkStaleNames = (histories: Histories, tree: Tree): string[] =>
 	);
 
 /** An exclusive name must be created by at most one node, and must then exist. */
-const checkClaims = (histories: Histories, tree: Tree): string[] => {
+const checkClaims = (ledgers: Ledgers, tree: Tree): string[] => {
 	const claims = new Map<string, Array<readonly [node: string, result: Operation['result']]>>();
-	for (const [node, operations] of histories)
+	for (const [node, operations] of ledgers)
 		for (const {key, result} of filterByAction(operations, 'claim'))
 			claims.set(key, [...(claims.get(key) ?? []), [node, result] as const]);
 	return [...claims].flatMap(([key, attempts]) => {
@@ -61,9 +61,9 @@ const checkClaims = (histories: Histories, tree: Tree): string[] => {
 };
 
 /** A log must have each acknowledged line once, each unknown line at most once, and no other line. */
-const checkLogs = (histories: Histories, tree: Tree): string[] =>
-	[...histories.keys()].flatMap(node => {
-		const results = mapResults(histories, node, 'append');
+const checkLogs = (ledgers: Ledgers, tree: Tree): string[] =>
+	[...ledgers.keys()].flatMap(node => {
+		const results = mapResults(ledgers, node, 'append');
 		const lines = (tree.logs[node] ?? '').split('\n').filter(line => line !== '');
 		const counts = new Map<number, number>();
 		for (const line of lines) counts.set(Number(line), (counts.get(Number(line)) ?? 0) + 1);
@@ -79,10 +79,10 @@ const checkLogs = (histories: Histories, tree: Tree): string[] =>
 		];
 	});
 
-const checkFiles = (histories: Histories, tree: Tree): string[] =>
-	[...histories.keys()].flatMap(node => {
-		const created = mapResults(histories, node, 'make');
-		const removed = mapResults(histories, node, 'remove');
+const checkFiles = (ledgers: Ledgers, tree: Tree): string[] =>
+	[...ledgers.keys()].flatMap(node => {
+		const created = mapResults(ledgers, node, 'make');
+		const removed = mapResults(ledgers, node, 'remove');
 		return [...created].flatMap(([number, result]) => {
 			const content = tree.files[`${node}-${number}`];
 			const removal = removed.get(number);
@@ -102,8 +102,8 @@ const CYCLES_UNTIL_MIRRORED = 10;
  * A path that always exists must never return ENOENT while the overlay is mounted, because a script would take that for
  * an empty configuration.
  */
-const checkSpuriousEnoent = (histories: Histories, restarts: readonly Restart[]): string[] =>
-	[...histories].flatMap(([node, operations]) => {
+const checkSpuriousEnoent = (ledgers: Ledgers, restarts: readonly Restart[]): string[] =>
+	[...ledgers].flatMap(([node, operations]) => {
 		const remounts = restarts.filter(restart => restart.node === node && restart.hasRemounted === true);
 		const cyclesByKey = new Map<string, Set<number>>();
 		return operations.flatMap(operation => {
@@ -126,15 +126,15 @@ const checkSpuriousEnoent = (histories: Histories, restarts: readonly Restart[])
  * @param restarts Every kill and power cut of a hekafsd.
  */
 export const findViolations = (
-	histories: Histories,
+	ledgers: Ledgers,
 	tree: Tree,
 	restarts: readonly Restart[],
 ): readonly string[] => [
-	...checkRegisterReads(histories, restarts),
-	...checkSpuriousEnoent(histories, restarts),
-	...checkRegisters(histories, tree),
-	...checkStaleNames(histories, tree),
-	...checkClaims(histories, tree),
-	...checkLogs(histories, tree),
-	...checkFiles(histories, tree),
+	...checkRegisterReads(ledgers, restarts),
+	...checkSpuriousEnoent(ledgers, restarts),
+	...checkRegisters(ledgers, tree),
+	...checkStaleNames(ledgers, tree),
+	...checkClaims(ledgers, tree),
+	...checkLogs(ledgers, tree),
+	...checkFiles(ledgers, tree),
 ];

@@ -1,5 +1,5 @@
 /**
- * The clock, schedule and files that the history checker shares with its clients.
+ * The clock, schedule and files that the consistency checker shares with its clients.
  *
  * All nodes follow one cycle. Each cycle begins with a single rename on one node, the first writer, while the other
  * nodes read that register in a burst. Then every node runs one round of changes. No node writes for the rest of the

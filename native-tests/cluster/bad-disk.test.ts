@@ -69,7 +69,7 @@ const checkReadsAndWrites = async (t: ExecutionContext, cluster: Cluster, host: 
 	t.is(await cluster.host(1).readFile(`${ROOT}/to-h1`), t.title);
 };
 
-const waitUntilRecovered = async (t: ExecutionContext, cluster: Cluster): Promise<void> => {
+const waitUntilReconnected = async (t: ExecutionContext, cluster: Cluster): Promise<void> => {
 	const startMs = performance.now();
 	for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true, 180_000);
 	t.log(`healthy after ${Math.round(performance.now() - startMs)} ms`);
@@ -96,7 +96,7 @@ nativeTest(
 			);
 		});
 		checkWriters(t, reports);
-		await waitUntilRecovered(t, cluster);
+		await waitUntilReconnected(t, cluster);
 	},
 );
 
@@ -113,7 +113,7 @@ nativeTest(NEEDS, 'a client with a stalled disk reads and writes through the ser
 		t.is((await h4.hfs(['doctor'])).exitCode, 4, 'the doctor exits although a probe is stuck on the disk');
 		await waitForSentinel(cluster.host(1), 'healthy', true);
 	}
-	await waitUntilRecovered(t, cluster);
+	await waitUntilReconnected(t, cluster);
 });
 
 nativeTest(NEEDS, 'no server withdraws when all disks stall, and the cluster recovers by itself', async t => {
@@ -135,7 +135,7 @@ nativeTest(NEEDS, 'no server withdraws when all disks stall, and the cluster rec
 			);
 		t.deepEqual(listBricks(), bricks);
 	}
-	await waitUntilRecovered(t, cluster);
+	await waitUntilReconnected(t, cluster);
 	await checkReadsAndWrites(t, cluster, cluster.host(4));
 });
 
@@ -148,7 +148,7 @@ nativeTest(NEEDS, 'a server with a very slow disk withdraws, and returns', async
 		await waitForProgress([cluster.host(1)]);
 	});
 	checkWriters(t, reports);
-	await waitUntilRecovered(t, cluster);
+	await waitUntilReconnected(t, cluster);
 });
 
 for (const [fault, inject] of [
@@ -168,7 +168,7 @@ for (const [fault, inject] of [
 		});
 		checkWriters(t, reports);
 		await rebootHost(cluster, h3);
-		await waitUntilRecovered(t, cluster);
+		await waitUntilReconnected(t, cluster);
 	});
 
 nativeTest(NEEDS, 'a server with a stalled disk stays in service if the quorum needs it', async t => {
@@ -184,7 +184,7 @@ nativeTest(NEEDS, 'a server with a stalled disk stays in service if the quorum n
 	}
 	await checkReadsAndWrites(t, cluster, h3);
 	await h2.healNet();
-	await waitUntilRecovered(t, cluster);
+	await waitUntilReconnected(t, cluster);
 });
 
 // Last, because it changes the server set of the shared cluster.

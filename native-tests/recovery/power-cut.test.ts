@@ -147,7 +147,7 @@ for (const filesystem of bySize<ReadonlyArray<'ext4' | 'xfs'>>({small: ['ext4'],
 				beforeStart: async host => mountDisk(host, filesystem),
 			});
 			const {hosts} = cluster.lab;
-			// The history checker cuts the power of a single server at every size.
+			// The consistency checker cuts the power of a single server at every size.
 			for (const victims of bySize({small: [hosts], full: [hosts.slice(2), hosts]})) {
 				await cluster.host(1).run(['rm', '-rf', `${ROOT}/d`]);
 				await checkChangesSurviveCut(t, cluster, victims);

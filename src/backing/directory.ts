@@ -44,7 +44,7 @@ import {
 	writeNew,
 } from './files.ts';
 import {readCtimeMs, ReadCache, makeChangeStamp} from './read-cache.ts';
-import {recoverSetAside, removeViaRename} from './set-aside.ts';
+import {completeSetAside, removeViaRename} from './set-aside.ts';
 
 interface FileStat {
 	readonly kind: 'file' | 'directory' | 'symlink' | 'other';
@@ -544,7 +544,7 @@ export class BackingDirectory {
 
 	/**
 	 * Removes a file or empty directory only if its inode number is `ino`. A file that replaces it meanwhile is
-	 * preserved; after a crash, that needs `recoverRemovals`.
+	 * preserved; after a crash, that needs `completeRemovals`.
 	 * @param ino 16 hexadecimal digits.
 	 * @returns Whether the file was removed.
 	 */
@@ -563,8 +563,8 @@ export class BackingDirectory {
 	 * Completes interrupted calls of `removeIfSame`.
 	 * @returns The paths of the users' files that were restored.
 	 */
-	async recoverRemovals(): Promise<readonly Uint8Array[]> {
-		return recoverSetAside(await this.#openRoot());
+	async completeRemovals(): Promise<readonly Uint8Array[]> {
+		return completeSetAside(await this.#openRoot());
 	}
 
 	/**

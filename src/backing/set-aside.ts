@@ -108,7 +108,7 @@ export const removeViaRename = async (
  * Completes the calls of `removeViaRename` that a crash or a lost mount has interrupted.
  * @returns The paths of the users' files that were restored, relative to the root.
  */
-export const recoverSetAside = async (root: number): Promise<readonly Uint8Array[]> => {
+export const completeSetAside = async (root: number): Promise<readonly Uint8Array[]> => {
 	const names = (await orNull(fs.readdir(locate(root, '')))) ?? [];
 	const restored: Uint8Array[] = [];
 	for (const name of names.filter(each => each.startsWith('returned-'))) {

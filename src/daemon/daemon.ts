@@ -23,7 +23,7 @@ import {Launcher} from '../subprocess/launcher.ts';
 import {type Setting} from '../settings/config-sources.ts';
 import {type DaemonConfig, readSettings, formatSettings} from '../settings/config.ts';
 import {waitForStopSignal} from '../util/until-signal.ts';
-import {CrashRecovery} from './takeover.ts';
+import {CrashTakeover} from './takeover.ts';
 import {startDaemon} from './compose.ts';
 import {createStderrLogger, flushLog, writeToStderr} from './log-line.ts';
 import {setProcessName} from './process-name.ts';
@@ -240,12 +240,12 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 	// Load the handover before starting any subprocess, which would inherit its descriptors.
 	const reloadHandover = loadHandover(log);
 	using launcher = new Launcher();
-	// Recover after starting the launcher, because that fork would briefly hold the recovered descriptors.
+	// Recover after starting the launcher, because that fork would briefly hold the inherited descriptors.
 	const next = process.env[DAEMONIZED] === undefined ? undefined : getCommandLine();
-	const crashRecovery = new CrashRecovery({run: config.run, settings, launcher, next, log});
-	if (reloadHandover !== undefined) crashRecovery.inheritHolder();
-	const handover = reloadHandover ?? (await crashRecovery.takeOver(config.mountpoint));
-	const reloader = new DaemonReloader({run: config.run, settings, launcher, crashRecovery});
+	const crashTakeover = new CrashTakeover({run: config.run, settings, launcher, next, log});
+	if (reloadHandover !== undefined) crashTakeover.inheritHolder();
+	const handover = reloadHandover ?? (await crashTakeover.takeOver(config.mountpoint));
+	const reloader = new DaemonReloader({run: config.run, settings, launcher, crashTakeover});
 	void signalled.then(() => reloader.stop());
 	setCommandExecutor(launcher.run);
 	setSandboxSpawner(launcher.spawnSandboxed);
@@ -253,9 +253,9 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 	// After a reload, keep-alives must resume at once: the watchdog has been running since the previous daemon's last
 	// one.
 	if (reloadHandover !== undefined) manager.startKeepAlive();
-	const onMounted = crashRecovery.startHolder.bind(crashRecovery);
+	const onMounted = crashTakeover.startHolder.bind(crashTakeover);
 	let daemon = await startDaemon(config, reloader, onMounted, handover);
-	crashRecovery.startStableTimer();
+	crashTakeover.startStableTimer();
 	const text = `hekafsd: mounted ${config.mountpoint} (process ${process.pid}, status: hfs_config --run ${config.run} status)\n`;
 	process.stdout.write(text);
 	notifyParent({kind: 'mounted', text});
@@ -264,13 +264,13 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 	if (reloadHandover === undefined) manager.startKeepAlive();
 	const trimTimer = setInterval(() => {
 		trimMemory();
-		crashRecovery.ensureHolder();
+		crashTakeover.ensureHolder();
 	}, TRIM_INTERVAL_MS);
 	reloader.setDaemon(daemon);
 	let reason = await Promise.race([signalled, daemon.closed]);
 	while (reason === 'renamed') {
 		writeToStderr('hekafsd: this node has a new UUID; restarting to use it\n');
-		crashRecovery.stop();
+		crashTakeover.stop();
 		await daemon.stop();
 		daemon = await startDaemon(config, reloader, onMounted);
 		reloader.setDaemon(daemon);
@@ -282,7 +282,7 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 		await flushLog();
 		exitImmediately(EXIT.ok);
 	}
-	crashRecovery.stop();
+	crashTakeover.stop();
 	manager.stopping();
 	await daemon.stop();
 	clearTimeout(killTimer);

@@ -13,7 +13,7 @@ import {type Setting} from '../settings/config-sources.ts';
 import {type CommandExecutor} from '../subprocess/command.ts';
 import {type Launcher} from '../subprocess/launcher.ts';
 import {retry} from '../util/wait.ts';
-import {type CrashRecovery} from './takeover.ts';
+import {type CrashTakeover} from './takeover.ts';
 import {type Daemon, type DaemonHandover} from './compose.ts';
 import {createStderrLogger, flushLog} from './log-line.ts';
 import {reexec, findIncompatibleChange, saveHandover, getCommandLine} from './reexec.ts';
@@ -43,7 +43,7 @@ export interface DaemonReloaderOptions {
 	/** The settings with which this hekafsd started. */
 	readonly settings: readonly Setting[];
 	readonly launcher: Launcher;
-	readonly crashRecovery: Pick<CrashRecovery, 'saveHandover'>;
+	readonly crashTakeover: Pick<CrashTakeover, 'saveHandover'>;
 }
 
 /** Carries out `hfs_config reload`, and the handover during `systemctl restart`. */
@@ -157,12 +157,12 @@ export class DaemonReloader implements Reloader {
 	#saveForReload(handover: DaemonHandover): void {
 		if (this.#isStopping) throw busyError('hekafsd is stopping');
 		saveHandover(this.#options.run, handover);
-		// Also save it for crash recovery, in case the new binary is killed before it serves.
-		this.#hasStateHolder = this.#options.crashRecovery.saveHandover(handover);
+		// Also save it for crash takeover, in case the new binary is killed before it serves.
+		this.#hasStateHolder = this.#options.crashTakeover.saveHandover(handover);
 	}
 
 	#saveForRestart(handover: DaemonHandover): void {
-		if (!this.#options.crashRecovery.saveHandover(handover)) throw new Error('no state holder is running');
+		if (!this.#options.crashTakeover.saveHandover(handover)) throw new Error('no state holder is running');
 	}
 }
 

@@ -1,7 +1,7 @@
 /**
  * Lets the next hekafsd take over the open files of one that was killed. While hekafsd serves a mount, a state holder
  * (src/posix/state-holder.ts) keeps its memory and descriptors alive, and clients block until the takeover. On disk
- * the state holder is called `anchor`, and in `ps` it is `hekafsd-anchor` (ADR-0080).
+ * the state holder is called `anchor`, and in `ps` it is `hekafsd-holder` (ADR-0080).
  */
 import {createHash} from 'node:crypto';
 import {closeSync, openSync, readFileSync, rmSync, writeFileSync, writeSync} from 'node:fs';
@@ -10,7 +10,7 @@ import {describeError} from '../errors.ts';
 import {findConnectionNumber, resolveMountpoint} from '../fuse/device.ts';
 import {handoverPath} from '../http/control.ts';
 import {type Generation} from '../membership/ids.ts';
-import {type OverlayLayout, recoverOverlay} from '../overlay/handover/state-takeover.ts';
+import {type OverlayLayout, takeOverOverlay} from '../overlay/handover/state-takeover.ts';
 import {remapDescriptors} from '../overlay/handover/saved-state.ts';
 import {OVERLAY_WORKER_PATH} from '../overlay/overlay.ts';
 import {startStateHolder, CrashedProcess, killStateHolder} from '../posix/state-holder.ts';
@@ -34,7 +34,7 @@ import {setProcessName} from './process-name.ts';
 import {findIncompatibleChange, FORMAT, formatTakeoverFailure, OTHER_VERSION} from './reexec.ts';
 
 /** Must not change: an upgraded hekafsd finds the holder of the previous version by this name, in order to kill it. */
-const HOLDER_PROCESS_NAME = 'hekafsd-anchor';
+const HOLDER_PROCESS_NAME = 'hekafsd-holder';
 /**
  * A hekafsd that dies sooner than this after a takeover may have crashed on a request that the next one would also
  * receive.
@@ -50,7 +50,7 @@ const POLL_MS = 5;
  * The content of `anchor.json`. Later versions must keep `hekafsd`, `anchor` and `places.session.connection`, which
  * any version needs to abort the mount.
  */
-interface RecoveryRecord {
+interface TakeoverRecord {
 	/** The settings in force. */
 	readonly settings: readonly Setting[];
 	/** The digest of the binary that defines the memory layout. */
@@ -78,19 +78,22 @@ interface RecoveryRecord {
 const recordPath = (run: string): string => path.join(run, 'anchor.json');
 
 /** Reads the record; undefined if it is missing or its state holder is not running. */
-const readRecord = (file: string): RecoveryRecord | undefined => {
-	let record: RecoveryRecord;
+const readRecord = (file: string): TakeoverRecord | undefined => {
+	let record: TakeoverRecord;
 	try {
-		record = JSON.parse(readFileSync(file, 'utf8')) as RecoveryRecord;
+		record = JSON.parse(readFileSync(file, 'utf8')) as TakeoverRecord;
 	} catch {
 		return undefined;
 	}
 	// Check the name too: the file may predate a reboot, and services get similar PIDs and start times on each boot.
-	const isHolder = readFileOrEmpty(`/proc/${record.anchor.pid}/comm`).trim() === HOLDER_PROCESS_NAME;
+	// The second name is that of version 0.3.0, whose state holder survives the upgrade.
+	const isHolder = [HOLDER_PROCESS_NAME, 'hekafsd-anchor'].includes(
+		readFileOrEmpty(`/proc/${record.anchor.pid}/comm`).trim(),
+	);
 	return isHolder && isRunning(record.anchor) ? record : undefined;
 };
 
-const listLeftoverProcesses = ({hekafsd, anchor, guard}: RecoveryRecord): readonly ProcessIdentity[] =>
+const listLeftoverProcesses = ({hekafsd, anchor, guard}: TakeoverRecord): readonly ProcessIdentity[] =>
 	hekafsd.pid === process.pid && guard !== undefined ? [anchor, guard] : [anchor];
 
 /**
@@ -104,13 +107,13 @@ const takeLock = async (record: number): Promise<boolean> =>
 /** Hashing one file suffices, because it imports shared modules by their content digests (scripts/bundle.sh). */
 const hashBinary = (): string => createHash('sha256').update(readFileSync(OVERLAY_WORKER_PATH)).digest('hex');
 
-/** Recovers the handover state from a crashed process's memory, or returns the reason why that is impossible. */
-const recoverFromMemory = (
-	{program, places, generation}: RecoveryRecord,
+/** Takes over the handover state from a crashed process's memory, or returns the reason why that is impossible. */
+const takeOverFromMemory = (
+	{program, places, generation}: TakeoverRecord,
 	crashed: CrashedProcess,
 ): DaemonHandover | string => {
 	if (program !== hashBinary()) return OTHER_VERSION;
-	const killed = recoverOverlay(crashed, places);
+	const killed = takeOverOverlay(crashed, places);
 	if (typeof killed === 'string') return killed;
 	const {overlay, aliveMsAgo, patterns} = killed;
 	return {
@@ -127,7 +130,7 @@ const recoverFromMemory = (
  * Takes the tables, descriptors and directory locks from the state holder, or returns the reason why that is
  * impossible.
  */
-const takeOverState = (record: RecoveryRecord, settings: readonly Setting[]): DaemonHandover | string => {
+const takeOverState = (record: TakeoverRecord, settings: readonly Setting[]): DaemonHandover | string => {
 	const {format, left: saved} = record;
 	if (saved !== undefined && format !== FORMAT) return OTHER_VERSION;
 	const difference = findIncompatibleChange(record.settings, settings);
@@ -135,7 +138,7 @@ const takeOverState = (record: RecoveryRecord, settings: readonly Setting[]): Da
 	using crashed = new CrashedProcess(record.anchor.pid);
 	const handover =
 		saved === undefined
-			? recoverFromMemory(record, crashed)
+			? takeOverFromMemory(record, crashed)
 			: {...saved, overlay: remapDescriptors(saved.overlay, fd => crashed.duplicateDescriptor(fd))};
 	if (typeof handover !== 'string')
 		for (const [file, fd] of record.locks) inheritInstanceLock(file, crashed.duplicateDescriptor(fd));
@@ -151,7 +154,7 @@ const exemptFromOomKiller = (): void => {
 	}
 };
 
-interface CrashRecoveryOptions {
+interface CrashTakeoverOptions {
 	/** The directory of `--run`. */
 	readonly run: string;
 	/** The settings in force. */
@@ -163,19 +166,19 @@ interface CrashRecoveryOptions {
 }
 
 /** Manages this daemon's state holder, and the previous daemon's until it is replaced. */
-export class CrashRecovery {
-	readonly #options: CrashRecoveryOptions;
+export class CrashTakeover {
+	readonly #options: CrashTakeoverOptions;
 	/** Describes this daemon's state holder. */
-	#record: RecoveryRecord | undefined;
+	#record: TakeoverRecord | undefined;
 	/** The processes left by the previous hekafsd: its state holder and, after a reload, its crash monitor. */
 	#previous: readonly ProcessIdentity[] = [];
 	/** A descriptor whose flock excludes concurrent takeovers. */
 	#lock: number | undefined;
-	/** See `RecoveryRecord.attempts`. */
+	/** See `TakeoverRecord.attempts`. */
 	#attempts = 0;
 	#stableTimer: NodeJS.Timeout | undefined;
 
-	constructor(options: CrashRecoveryOptions) {
+	constructor(options: CrashTakeoverOptions) {
 		this.#options = options;
 		// Otherwise the mount would outlive a deliberate exit.
 		process.on('exit', () => this.stop());
@@ -228,7 +231,7 @@ export class CrashRecovery {
 	 * @param file A descriptor of the record.
 	 * @returns undefined if the mount must be abandoned.
 	 */
-	#attemptTakeover(record: RecoveryRecord, file: number): DaemonHandover | undefined {
+	#attemptTakeover(record: TakeoverRecord, file: number): DaemonHandover | undefined {
 		let handover: DaemonHandover | string = `the last ${record.attempts} takeovers crashed`;
 		this.#attempts = record.attempts + 1;
 		try {
@@ -259,7 +262,7 @@ export class CrashRecovery {
 	/**
 	 * Starts this daemon's state holder and kills the previous one. From then on, the next hekafsd can take over after a
 	 * crash. Call this before serving any inherited request.
-	 * @param generation See `RecoveryRecord.generation`.
+	 * @param generation See `TakeoverRecord.generation`.
 	 * @returns Resolves when the previous daemon's resources, such as its sockets, are released.
 	 */
 	async startHolder(layout: OverlayLayout, generation: number): Promise<void> {
@@ -269,7 +272,7 @@ export class CrashRecovery {
 		setProcessName(HOLDER_PROCESS_NAME);
 		const pid = startStateHolder();
 		setProcessName('hekafsd');
-		if (pid < 0) log(`crash recovery is disabled: cannot start the state holder: ${errnoName(pid)}`);
+		if (pid < 0) log(`crash takeover is disabled: cannot start the state holder: ${errnoName(pid)}`);
 		else {
 			const processes = {hekafsd: identifyProcess(process.pid), anchor: identifyProcess(pid)};
 			const record = {
@@ -327,13 +330,13 @@ export class CrashRecovery {
 	}
 
 	/** Updates the record. On failure, returns false and kills the state holder, which no process could find. */
-	#write(changes: Partial<RecoveryRecord>): boolean {
+	#write(changes: Partial<TakeoverRecord>): boolean {
 		if (this.#record === undefined) return false;
 		try {
 			replaceFile(recordPath(this.#options.run), JSON.stringify({...this.#record, ...changes}));
 			return true;
 		} catch (error) {
-			this.#options.log(`crash recovery is disabled: ${describeError(error)}`);
+			this.#options.log(`crash takeover is disabled: ${describeError(error)}`);
 			this.#killOwnHolder();
 			return false;
 		}

@@ -281,7 +281,7 @@ export class ControlBlock {
 	 * Records the request that this worker is about to run.
 	 * @param sinceMs When the request was read from the device, by `now`.
 	 * @param client The client's thread ID; 0 if unknown.
-	 * @param nodeid The request's node ID. Crash recovery needs it and `fh` for RELEASE.
+	 * @param nodeid The request's node ID. Crash takeover needs it and `fh` for RELEASE.
 	 */
 	beginRequest(
 		slot: number,

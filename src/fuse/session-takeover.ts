@@ -1,4 +1,4 @@
-/** Recovers a FUSE session from a killed process, including the requests that it had read but not replied to. */
+/** Takes over a FUSE session from a killed process, including the requests that it had read but not replied to. */
 import {type MemoryRegion, locateBuffer, type CrashedProcess} from '../posix/state-holder.ts';
 import {Errno} from '../posix/errno.ts';
 import {ControlBlock, SYNTHETIC_UNIQUE, type ReleasedHandle} from './control.ts';
@@ -21,7 +21,7 @@ interface ConnectionState {
 	readonly requestLimits: RequestLimits;
 }
 
-/** Where a session's descriptor and shared tables are in its process, for crash recovery. */
+/** Where a session's descriptor and shared tables are in its process, for crash takeover. */
 export interface SessionLayout extends ConnectionState {
 	readonly control: MemoryRegion;
 	/** Requests that no worker has started. */
@@ -125,7 +125,7 @@ const encodeRelease = ({nodeid, fh}: ReleasedHandle): string => {
  * @returns undefined if its descriptor of /dev/fuse cannot be duplicated.
  * @throws Error if its memory cannot be read.
  */
-export const recoverSession = (
+export const takeOverSession = (
 	crashed: CrashedProcess,
 	layout: SessionLayout,
 ): SessionHandover | undefined => {
@@ -175,7 +175,7 @@ const decodeUnique = (request: string): bigint => Buffer.from(request, 'base64')
  * @param send Writes a message to the device, and returns the result of write(2).
  * @returns The requests, in base64, that this process must run although the kernel will not resend them.
  */
-export const recoverRequests = (
+export const takeOverRequests = (
 	{waiting, killed}: Pick<SessionHandover, 'waiting' | 'killed'>,
 	send: (message: Buffer) => number,
 ): readonly string[] => {

@@ -23,7 +23,7 @@ import {type ErrorReplySender} from './interrupts.ts';
 import {
 	type SessionHandover,
 	describeSessionLayout,
-	recoverRequests,
+	takeOverRequests,
 	type SessionLayout,
 	drainQueue,
 } from './session-takeover.ts';
@@ -294,7 +294,7 @@ class FuseSession implements Session {
 	/** Starts the minimum number of workers, and waits until they serve. */
 	async start(): Promise<void> {
 		const {left} = this.#settings;
-		if (left !== undefined) this.#requeue(recoverRequests(left, message => write(this.#fd, message)));
+		if (left !== undefined) this.#requeue(takeOverRequests(left, message => write(this.#fd, message)));
 		this.#pool.start(MIN_WORKERS);
 		if (this.#pool.size < MIN_WORKERS) {
 			const message = 'cannot start the FUSE workers: out of memory or threads';

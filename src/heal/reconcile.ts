@@ -18,7 +18,7 @@ import {
 	activateMount,
 	waitUntilVerified,
 } from './switch-mount.ts';
-import {recoverChange, recoverBootstrap} from './reconfigure/finalize.ts';
+import {finalizeChange, finalizeBootstrap} from './reconfigure/finalize.ts';
 import {type ProbeResult} from './probe.ts';
 import {type ControllerState} from './controller-state.ts';
 import {
@@ -81,7 +81,7 @@ export interface ReconcileInput {
 /** A mount that is unresponsive this long is replaced: its client is stuck, not merely waiting for a server. */
 export const REPLACE_UNRESPONSIVE_MS = 15_000;
 
-/** During a pending change the brick exports the new server set's name. An orphaned change is recovered. */
+/** During a pending change the brick exports the new server set's name. An orphaned change is finalized. */
 const choosePendingAction = ({orphaned, brickRunning}: ReconcileInput, change: SetChange): ReconcileAction =>
 	orphaned ? {kind: 'settle', change} : brickRunning ? {kind: 'none'} : {kind: 'start-brick', set: change.to};
 
@@ -152,7 +152,7 @@ export const describeAction = (action: ReconcileAction): string => {
 		case 'become-retired':
 			return `stop serving and archive ${action.directory}: this node is not a server of epoch ${action.set.epoch}`;
 		case 'settle':
-			return `recover the interrupted change from epoch ${action.change.from.epoch} to epoch ${action.change.to.epoch}: complete it or roll it back`;
+			return `finalize the interrupted change from epoch ${action.change.from.epoch} to epoch ${action.change.to.epoch}: complete it or roll it back`;
 		case 'settle-founding':
 			return `complete or roll back the bootstrap of filesystem ${action.set.filesystemId}`;
 		case 'adopt-recorded':
@@ -232,10 +232,10 @@ export const runAction = async (
 				await becomeRetired(node, action.set, action.directory);
 				break;
 			case 'settle':
-				await recoverChange(node, action.change);
+				await finalizeChange(node, action.change);
 				break;
 			case 'settle-founding':
-				await recoverBootstrap(node);
+				await finalizeBootstrap(node);
 				break;
 			case 'adopt-recorded':
 				await switchOverToRecorded(node, action.set);

@@ -124,11 +124,11 @@ export const reconnect = async (node: ControllerState, set: ServerSet): Promise<
 	if (node.probe?.kind !== 'failed') return;
 	const cancel = new AbortController();
 	const isCancelled = (): boolean => cancel.signal.aborted;
-	const recovered = waitUntilRecovered(node, cancel.signal).then(() => cancel.abort());
+	const reconnected = waitUntilReconnected(node, cancel.signal).then(() => cancel.abort());
 	// With two servers, the surviving one holds this node's locks, and a new mount would have to release them first
 	// (ADR-0070).
 	if (set.servers.length === 2 && node.ports.overlay.hasLocks())
-		await withTimeout(recovered, CLIENT_RETRIES_MS, () => undefined, node.ports);
+		await withTimeout(reconnected, CLIENT_RETRIES_MS, () => undefined, node.ports);
 	if (isCancelled()) return;
 	try {
 		const {mount, verdict, probe} = await mountAndVerify(node, set, cancel.signal);
@@ -143,7 +143,7 @@ export const reconnect = async (node: ControllerState, set: ServerSet): Promise<
 };
 
 /** Probes the current mount until it works again or `cancel` is aborted. On success, opens the write gate at once. */
-const waitUntilRecovered = async (node: ControllerState, cancel: AbortSignal): Promise<void> => {
+const waitUntilReconnected = async (node: ControllerState, cancel: AbortSignal): Promise<void> => {
 	const {current} = node;
 	while (current !== undefined) {
 		const probe = await probeMount(current);

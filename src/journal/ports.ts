@@ -40,7 +40,7 @@ export type JournalFiles = Pick<
 	| 'mkdir'
 	| 'read'
 	| 'readAt'
-	| 'recoverRemovals'
+	| 'completeRemovals'
 	| 'remove'
 	| 'removeIfSame'
 	| 'statCached'

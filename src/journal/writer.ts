@@ -141,7 +141,7 @@ export class JournalWriter {
 	async #write(files: JournalFiles, batch: readonly JournalRecord[]): Promise<void> {
 		const records = await this.#addFileStates(files, batch);
 		const first = batch[0]!.counter;
-		// Records recovered from a killed run continue that run. The unclean shutdown is marked after them.
+		// Records inherited from a killed run continue that run. The unclean shutdown is marked after them.
 		if (this.#last === undefined) this.#cleanly ||= first <= this.#options.start;
 		else if (this.#isNextRun(this.#last, first)) {
 			this.#segment = undefined;

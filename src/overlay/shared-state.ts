@@ -28,7 +28,7 @@ const TEXTS_MAX_BYTES = 16 << 20;
 /** Space for about 40,000 pending journal records. */
 const RING_BYTES = 4 << 20;
 
-/** The raw shared buffers, passed to threads in `workerData`. Crash recovery stores some of the keys on disk. */
+/** The raw shared buffers, passed to threads in `workerData`. Crash takeover stores some of the keys on disk. */
 export interface OverlayBuffers {
 	readonly gate: SharedArrayBuffer;
 	readonly nodes: SharedArrayBuffer;

@@ -1,7 +1,7 @@
 /**
  * Starts and kills the state holder, and reads state through it. The state holder is an idle process that shares this
  * process's memory and descriptor table. If this process is killed, both survive as long as the holder does, so
- * another process can recover them (ADR-0080).
+ * another process can take them over (ADR-0080).
  */
 import {closeSync, openSync, readSync} from 'node:fs';
 import {Errno} from './errno.ts';

@@ -60,7 +60,7 @@ export class ResurrectedFileCleaner {
 	 */
 	async remove(set: ServerSet): Promise<number> {
 		const {node, journal, formerNames} = this.#options;
-		let count = hasServer(set, node.self) ? await this.#recoverRemovals() : 0;
+		let count = hasServer(set, node.self) ? await this.#completeRemovals() : 0;
 		try {
 			await journal.catchUp();
 			// Every config server does this, so that it does not depend on any one of them.
@@ -107,10 +107,10 @@ export class ResurrectedFileCleaner {
 	}
 
 	/** Restores the users' files that an interrupted removal on any node has left hidden. Returns their number. */
-	async #recoverRemovals(): Promise<number> {
+	async #completeRemovals(): Promise<number> {
 		const {node, journal} = this.#options;
 		try {
-			const restored = (await journal.writing(async files => files.recoverRemovals())) ?? [];
+			const restored = (await journal.writing(async files => files.completeRemovals())) ?? [];
 			for (const path of restored)
 				node.ports.log(
 					`heal: restored a file that an interrupted repair had hidden: ${escapePath(Buffer.from(path))}`,

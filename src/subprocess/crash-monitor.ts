@@ -32,7 +32,7 @@ const abortConnection = (connection: number): void => {
 };
 
 /**
- * Whether the crash recovery record names a process as the current state holder.
+ * Whether the crash takeover record names a process as the current state holder.
  * @param file The path of `anchor.json`.
  * @returns false if the file is missing or malformed.
  */

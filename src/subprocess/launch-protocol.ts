@@ -9,7 +9,7 @@ export interface CrashMonitorTarget {
 	readonly hekafsd: ProcessIdentity;
 	/** The state holder. */
 	readonly anchor: ProcessIdentity;
-	/** The path of the crash recovery record: JSON with the state holder's PID in `anchor.pid`. */
+	/** The path of the crash takeover record: JSON with the state holder's PID in `anchor.pid`. */
 	readonly note: string;
 	/** N of /sys/fs/fuse/connections/N. */
 	readonly connection: number;

@@ -95,7 +95,7 @@ export class MemoryJournal implements JournalFiles {
 		return Promise.resolve(paths.map(path => this.states_.get(path) ?? null));
 	}
 
-	async recoverRemovals(): Promise<readonly Uint8Array[]> {
+	async completeRemovals(): Promise<readonly Uint8Array[]> {
 		return Promise.resolve([]);
 	}
 

@@ -1,4 +1,4 @@
-/** Executes the plan for a change of the server set, and recovers if a step fails. */
+/** Executes the plan for a change of the server set, and finalizes the change if a step fails. */
 import {describeError, HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
@@ -12,7 +12,7 @@ import {type ControllerState} from '../controller-state.ts';
 import {archiveBrick} from '../local-brick.ts';
 import {INTERNAL_METADATA} from '../metadata.ts';
 import {describeStep, type NodeFormatter, type ChangePlan} from './plan.ts';
-import {recoverChange, rollBackBootstrap} from './finalize.ts';
+import {finalizeChange, rollBackBootstrap} from './finalize.ts';
 import {type ChangeContext, runStep} from './steps.ts';
 
 /** The node that coordinates the server set change. */
@@ -50,7 +50,7 @@ export const executePlan = async (
 	};
 	const {steps} = plan;
 	const reported = steps.filter(({kind}) => kind !== 'unlock');
-	// No other node recovers the change while the status report shows this.
+	// No other node finalizes the change while the status report shows this.
 	node.acting = computeSetId(plan.to);
 	try {
 		for (const [i, step] of steps.entries()) {
@@ -64,7 +64,7 @@ export const executePlan = async (
 		}
 	} catch (error) {
 		node.ports.log(`the change failed: ${describeError(error)}`);
-		if (!(await recoverFailedChange(context))) throw explainDisconnect(context, error);
+		if (!(await finalizeFailedChange(context))) throw explainDisconnect(context, error);
 	} finally {
 		node.acting = undefined;
 		node.coordinatorSeenAtMs = node.ports.now();
@@ -94,44 +94,44 @@ const requireSoleBootstrap = async (
 };
 
 /**
- * Completes or rolls back a failed change, as the old set decides. If the old set cannot decide now, a server recovers
+ * Completes or rolls back a failed change, as the old set decides. If the old set cannot decide now, a server finalizes
  * the change later.
  * @returns Whether the new set is in use.
  */
-const recoverFailedChange = async (context: ChangeContext): Promise<boolean> => {
+const finalizeFailedChange = async (context: ChangeContext): Promise<boolean> => {
 	const {node, change, brickDirectory} = context;
 	await context.lockedIn?.unlock(INTERNAL_METADATA.lock).catch(() => false);
 	await context.maintenance?.end();
 	try {
 		if (change === undefined) return await rollBackBootstrap(node, brickDirectory);
 		if (context.fenced) {
-			const decision = await recoverWithRetries(node, change);
+			const decision = await finalizeWithRetries(node, change);
 			// `moved` after a decision means that other servers have completed the change.
 			return decision === 'go' || (decision === 'moved' && context.decided);
 		}
 		if (brickDirectory !== undefined) await archiveBrick(node, brickDirectory);
 	} catch (error) {
-		node.ports.log(`cannot recover the server set change yet: ${describeError(error)}`);
+		node.ports.log(`cannot finalize the server set change yet: ${describeError(error)}`);
 	}
 	return false;
 };
 
-/** Retry deadline and interval for the coordinator's own recovery. */
-const RECOVER_LIMIT_MS = 10_000;
-const RECOVER_POLL_MS = 500;
+/** Retry deadline and interval for the coordinator's own finalization. */
+const FINALIZE_LIMIT_MS = 10_000;
+const FINALIZE_POLL_MS = 500;
 
 /**
- * Retries `recoverChange` for a few seconds. Most changes fail because of a brick that is about to be restarted, and
- * the other servers would start their recovery later.
+ * Retries `finalizeChange` for a few seconds. Most changes fail because of a brick that is about to be restarted, and
+ * the other servers would start their finalization later.
  */
-const recoverWithRetries = async (
+const finalizeWithRetries = async (
 	node: ControllerState,
 	change: SetChange,
 ): Promise<ChangeDecision | 'moved'> =>
 	retry(
-		async () => recoverChange(node, change),
+		async () => finalizeChange(node, change),
 		() => true,
-		{intervalMs: RECOVER_POLL_MS, timeoutMs: RECOVER_LIMIT_MS, clock: node.ports},
+		{intervalMs: FINALIZE_POLL_MS, timeoutMs: FINALIZE_LIMIT_MS, clock: node.ports},
 	);
 
 /**

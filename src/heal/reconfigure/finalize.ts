@@ -1,4 +1,4 @@
-/** Recovers an interrupted or failed change: completes it if the old server set decided `go`, and rolls it back otherwise. */
+/** Finalizes an interrupted or failed change: completes it if the old server set decided `go`, and rolls it back otherwise. */
 import {describeError, HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {hasServer, isSameSet} from '../../membership/server-set.ts';
@@ -21,7 +21,7 @@ import {INTERNAL_METADATA} from '../metadata.ts';
  * @returns The decision, or `moved` if a server has already verified a newer set, in which case nothing was done.
  * @throws HekafsError HEKAFS_BUSY, or the error of a completion step. Retry later.
  */
-export const recoverChange = async (
+export const finalizeChange = async (
 	node: ControllerState,
 	change: SetChange,
 ): Promise<ChangeDecision | 'moved'> => {
@@ -37,7 +37,7 @@ export const recoverChange = async (
 
 /**
  * Learns the old set's decision, or forces one: the value accepted in the highest ballot, otherwise `abort`.
- * @throws HekafsError HEKAFS_BUSY if no quorum responds, or another node is recovering the change concurrently.
+ * @throws HekafsError HEKAFS_BUSY if no quorum responds, or another node is finalizing the change concurrently.
  */
 const obtainDecision = async (
 	node: ControllerState,
@@ -52,7 +52,7 @@ const obtainDecision = async (
 	throw new HekafsError(
 		'HEKAFS_BUSY',
 		`cannot decide on the change to epoch ${change.to.epoch}: too few config servers of epoch ${change.from.epoch} respond`,
-		{remedy: 'Start hekafsd on those servers. The change is then recovered automatically.'},
+		{remedy: 'Start hekafsd on those servers. The change is then finalized automatically.'},
 	);
 };
 
@@ -127,10 +127,10 @@ const rollBack = async (node: ControllerState, change: SetChange): Promise<void>
 
 /** Three rounds of discovery. */
 const ORPHANED_MS = 6500;
-/** Servers start their recovery one after another, because concurrent ballots delay each other. */
+/** Servers start their finalization one after another, because concurrent ballots delay each other. */
 const ORPHANED_STAGGER_MS = 2500;
 
-/** Whether this node must recover its pending change, because no coordinator has reported it for several seconds. */
+/** Whether this node must finalize its pending change, because no coordinator has reported it for several seconds. */
 export const isOrphaned = (node: ControllerState): boolean => {
 	const pending = node.state?.pending;
 	if (pending == null || node.acting !== undefined) return false;
@@ -141,10 +141,10 @@ export const isOrphaned = (node: ControllerState): boolean => {
 };
 
 /**
- * Recovers an interrupted bootstrap after a restart: completes it if the record and marker exist, and rolls it back
+ * Finalizes an interrupted bootstrap after a restart: completes it if the record and marker exist, and rolls it back
  * otherwise.
  */
-export const recoverBootstrap = async (node: ControllerState): Promise<void> => {
+export const finalizeBootstrap = async (node: ControllerState): Promise<void> => {
 	const set = node.state?.set;
 	if (set === undefined) return;
 	try {

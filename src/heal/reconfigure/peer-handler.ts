@@ -184,7 +184,7 @@ export class PeerHandler {
 	}
 
 	/**
-	 * Avoids `runExclusive`, which could deadlock: this node may be recovering the same change and waiting for the
+	 * Avoids `runExclusive`, which could deadlock: this node may be finalizing the same change and waiting for the
 	 * requester.
 	 */
 	async #vote(change: SetChange, request: VoteRequest): Promise<VoteResponse> {

@@ -317,7 +317,7 @@ export const nextAttempt = (observation: ClusterObservation): number => {
 	return nextAttemptAbove(Math.max(observation.state?.closed ?? 0, ...reported), observation.self.uuid);
 };
 
-/** Parameters for completing a decided change, by its coordinator or by a server that recovers it. */
+/** Parameters for completing a decided change, by its coordinator or by a server that finalizes it. */
 export interface ChangeCompletion {
 	/** The node that completes the change. */
 	readonly by: NodeUuid;

@@ -78,7 +78,7 @@ export interface ChangeContext {
 
 /**
  * Runs one step. The cases, and the functions below, are in the order of a join.
- * @throws HekafsError, or a system error of the mount. The caller must then recover the change.
+ * @throws HekafsError, or a system error of the mount. The caller must then finalize the change.
  */
 export const runStep = async (context: ChangeContext, step: ChangeStep): Promise<void> => {
 	switch (step.kind) {
@@ -569,7 +569,7 @@ export const requestVotes = async (
 	return responses;
 };
 
-/** A recovery may run late, so it must not overwrite the record of a later change. */
+/** A finalization may run late, so it must not overwrite the record of a later change. */
 const writeRecordOnce: Executor<'writeRecord'> = async (context, step) => {
 	const {store} = requireMaintenanceMount(context);
 	const {record: stored} = await readStoredSet(store);

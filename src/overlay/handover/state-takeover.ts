@@ -1,5 +1,10 @@
-/** Recovers the overlay's tables after a crash, from the memory that the state holder has preserved (ADR-0080). */
-import {readLockedTable, readTable, recoverSession, type SessionLayout} from '../../fuse/session-takeover.ts';
+/** Takes over the overlay's tables after a crash, from the memory that the state holder has preserved (ADR-0080). */
+import {
+	readLockedTable,
+	readTable,
+	takeOverSession,
+	type SessionLayout,
+} from '../../fuse/session-takeover.ts';
 import {GateReader} from '../../membership/gate.ts';
 import {DirtyQueue} from '../../mirror/dirty-queue.ts';
 import {type MemoryRegion, locateBuffer, type CrashedProcess} from '../../posix/state-holder.ts';
@@ -37,7 +42,7 @@ export interface OverlayLayout {
 	readonly tables: TableLayout;
 }
 
-/** Returns the address and size of each table that crash recovery needs. */
+/** Returns the address and size of each table that crash takeover needs. */
 export const locateTables = (state: OverlayBuffers): TableLayout =>
 	Object.fromEntries(TABLES.map(name => [name, locateBuffer(state[name])])) as TableLayout;
 
@@ -55,7 +60,7 @@ const readUsed = (
 };
 
 /** The overlay state of a crashed hekafsd. */
-export interface RecoveredOverlay {
+export interface InheritedOverlay {
 	readonly overlay: OverlayHandover;
 	/** Generation of the private mount that was in use, or 0. */
 	readonly generation: number;
@@ -70,20 +75,20 @@ const isValidName = (name: string): boolean => /^[^/\0]+$/.test(name);
 
 /**
  * Reads the tables of a crashed hekafsd and duplicates its descriptors into this process.
- * @returns The recovered state, or a message that explains why recovery is impossible.
+ * @returns The inherited state, or a message that explains why a takeover is impossible.
  * @throws Error if the descriptor of staged content cannot be duplicated.
  */
-export const recoverOverlay = (
+export const takeOverOverlay = (
 	crashed: CrashedProcess,
 	{session, tables}: OverlayLayout,
-): RecoveredOverlay | string => {
+): InheritedOverlay | string => {
 	const handleBuffers = {
 		handles: readUsed(crashed, tables.handles, usedHandleBytes),
 		texts: readUsed(crashed, tables.texts, usedSlabBytes),
 	};
 	remapHandleDescriptors(handleBuffers, fd => crashed.duplicateDescriptor(fd));
 	const handles = saveHandles(handleBuffers);
-	const device = recoverSession(crashed, session);
+	const device = takeOverSession(crashed, session);
 	if (device === undefined) return 'not enough free file descriptors';
 	const isStaging = new StagingTable(readTable(crashed, tables.staging, HEADER_BYTES)).any;
 	const staged = isStaging ? saveStaging(readTable(crashed, tables.staging), handles) : [];

@@ -1,6 +1,6 @@
 /**
  * A ring buffer of journal records in shared memory, with many non-blocking producers and one consumer. A record stays
- * in the ring until it is in the journal, so that it can be recovered after a crash.
+ * in the ring until it is in the journal, so that it can be taken over after a crash.
  */
 import {SharedLock} from '../../util/shared-lock.ts';
 

@@ -274,7 +274,7 @@ export class StagedFile {
 		this.#shared[this.#at + LOG_DONE] = end;
 	}
 
-	/** Runs `apply`. An append is marked as in flight meanwhile, for crash recovery. */
+	/** Runs `apply`. An append is marked as in flight meanwhile, for crash takeover. */
 	trackAppend({kind, end}: StagedWrite, apply: () => number): number {
 		this.#shared[this.#at + APPENDING] = kind === 'append' ? end : 0;
 		const result = apply();

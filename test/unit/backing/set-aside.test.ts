@@ -4,7 +4,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {formatIno} from '../../../src/backing/files.ts';
-import {recoverSetAside, removeViaRename} from '../../../src/backing/set-aside.ts';
+import {completeSetAside, removeViaRename} from '../../../src/backing/set-aside.ts';
 
 const OTHER_INO = 'ffffffffffffffff';
 
@@ -29,7 +29,7 @@ const createTree = (t: ExecutionContext) => {
 			fs.renameSync(at('d/f'), at(`.hekafs/returned-${ino}-0a`));
 		},
 		recover: async (): Promise<string[]> =>
-			(await recoverSetAside(root)).map(path => Buffer.from(path).toString()),
+			(await completeSetAside(root)).map(path => Buffer.from(path).toString()),
 		list: (path: string): string[] => fs.readdirSync(at(path)),
 	};
 };

@@ -1,7 +1,7 @@
 /** Tests the recovery of requests that a killed process had read but not replied to. */
 import test from 'ava';
 import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
-import {recoverRequests, drainQueue} from '../../../src/fuse/session-takeover.ts';
+import {takeOverRequests, drainQueue} from '../../../src/fuse/session-takeover.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {RequestBuffer} from '../../../src/fuse/wire/request.ts';
 import {Errno} from '../../../src/posix/errno.ts';
@@ -25,7 +25,7 @@ const recover = (hasResend: boolean) => {
 		waiting: [request(LOCK_WAIT)],
 		killed: {last: [OLD, NEWEST], released: [{nodeid: 7, fh: 9}]},
 	};
-	const recovered = recoverRequests(handover, message => {
+	const recovered = takeOverRequests(handover, message => {
 		sent.push(Buffer.from(message));
 		return hasResend ? message.length : Errno.EINVAL;
 	});
@@ -59,5 +59,5 @@ test('after a reload, recovers only the lock waits', t => {
 		t.fail('sent');
 		return 0;
 	};
-	t.is(recoverRequests({waiting}, never), waiting);
+	t.is(takeOverRequests({waiting}, never), waiting);
 });

@@ -12,7 +12,7 @@ import {SLOT_BITS} from '../../../src/overlay/tables/handle-layout.ts';
 import {restoreHandles, saveHandles} from '../../../src/overlay/handover/saved-state.ts';
 import {type FileIdentity, S_IFDIR, S_IFREG} from '../../../src/overlay/tables/identity.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
-import {recoverOverlay, locateTables} from '../../../src/overlay/handover/state-takeover.ts';
+import {takeOverOverlay, locateTables} from '../../../src/overlay/handover/state-takeover.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
 import {registerReplayProcess} from '../../../src/overlay/stages/inotify-replay.ts';
 import {startStateHolder, CrashedProcess, killStateHolder} from '../../../src/posix/state-holder.ts';
@@ -60,7 +60,7 @@ testWith('CAP_SYS_PTRACE')('recovers inodes, names, locks and waiting requests w
 		parked,
 	);
 	const layout = JSON.parse(JSON.stringify({session, tables: locateTables(state)})) as Parameters<
-		typeof recoverOverlay
+		typeof takeOverOverlay
 	>[1];
 
 	const holderPid = startStateHolder();
@@ -68,7 +68,7 @@ testWith('CAP_SYS_PTRACE')('recovers inodes, names, locks and waiting requests w
 	let killed;
 	try {
 		using crashed = new CrashedProcess(holderPid);
-		killed = recoverOverlay(crashed, layout);
+		killed = takeOverOverlay(crashed, layout);
 	} finally {
 		killStateHolder(holderPid);
 	}

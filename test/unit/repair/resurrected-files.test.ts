@@ -143,7 +143,7 @@ test('removes a resurrected file unless a user has changed it since', async t =>
 
 test('completes interrupted removals on a config server, and counts the restored files', async t => {
 	const files = new MemoryJournal();
-	files.recoverRemovals = async () => Promise.resolve([Buffer.from('a')]);
+	files.completeRemovals = async () => Promise.resolve([Buffer.from('a')]);
 	const journal: Pick<Journal, 'catchUp' | 'files' | 'writing'> = {
 		files,
 		catchUp: async () => Promise.resolve(),

@@ -1,4 +1,4 @@
-/** Tests how the crash monitor reads the crash recovery record. */
+/** Tests how the crash monitor reads the crash takeover record. */
 import test, {type ExecutionContext} from 'ava';
 import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
