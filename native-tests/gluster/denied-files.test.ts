@@ -126,7 +126,7 @@ const CREATING_CALLS = ['create', 'mkdir', 'symlink', 'mkfifo', 'link'];
 const BY_NAME = ['stat', 'open', 'rename', 'unlink'];
 const BY_DESCRIPTOR = ['write', 'ftruncate', 'fsync', 'fallocate'];
 const CALLS = [...CREATING_CALLS, ...BY_NAME, ...BY_DESCRIPTOR];
-const CLIENT_PROGRAM = join(repositoryPath, 'native-tests', 'support', 'denied.py');
+const CLIENT_PROGRAM = join(repositoryPath, 'native-tests/support/denied.py');
 const LONG_MS = 600_000;
 
 const createFiles = async (overlay: OverlayUnderTest, calls: readonly string[]): Promise<string> =>

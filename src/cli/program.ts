@@ -12,14 +12,7 @@ import {registerCompletion, registerNodeNames} from './completion.ts';
 import {type RegisterCommand, type CommandContext} from './context.ts';
 import {registerDiff} from './diff.ts';
 import {addDoctor} from './doctor.ts';
-import {
-	registerHeal,
-	registerReload,
-	registerRemount,
-	registerRetire,
-	registerServe,
-	registerVerify,
-} from './operations.ts';
+import {registerHeal, registerReload, registerRemount, registerVerify} from './operations.ts';
 import {configureHelp, groupCommands} from './help.ts';
 import {registerHistory, registerShow} from './history.ts';
 import {registerInit} from './init.ts';
@@ -33,11 +26,13 @@ import {registerQuarantine} from './quarantine.ts';
 import {registerRecover} from './recover.ts';
 import {registerRestore} from './restore.ts';
 import {registerScrub} from './scrub.ts';
-import {registerPlan, registerVolfile} from './show.ts';
+import {registerRetire, registerServe} from './serve.ts';
+import {registerPlan} from './show.ts';
 import {registerStatus} from './status.ts';
 import {addSupportBundle} from './support-bundle.ts';
 import {type Terminal} from './terminal.ts';
 import {addValidate} from './validate.ts';
+import {registerVolfile} from './volfile.ts';
 
 const registerVersion: RegisterCommand = (program, context) => {
 	program

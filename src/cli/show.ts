@@ -1,7 +1,6 @@
-/** `hfs_config plan` and `volfile`: read-only views of the daemon's pending repairs and its client volfile. */
+/** `hfs_config plan`: shows the daemon's pending repairs. */
 import * as z from 'zod';
 import {EXIT, HekafsError} from '../errors.ts';
-import {toJsonText} from '../http/responses.ts';
 import {queryControl} from '../http/control-client.ts';
 import {type PlanView} from '../http/control.ts';
 import {sanitizeText, decodeJson} from '../membership/decode.ts';
@@ -61,25 +60,6 @@ export const registerPlan: RegisterCommand = (program, context) => {
 					const {report} = await fetchStatus(context);
 					out(formatPlan(decoded.value, report, createPainter(outColours), width));
 				}
-				return EXIT.ok;
-			}),
-		);
-};
-
-/** Registers `hfs_config volfile`. */
-export const registerVolfile: RegisterCommand = (program, context) => {
-	program
-		.command('volfile')
-		.description('Print the GlusterFS client volfile in use, for manual repairs')
-		.addHelpText(
-			'after',
-			'\nExample: mount the filesystem without hekafsd (bash)\n  glusterfs -f <(hfs_config volfile) /mnt',
-		)
-		.action(
-			context.wrapAction(async () => {
-				const socketPath = context.socketPath();
-				const volfile = await queryControl('/v1/volfile', {socketPath, signal: context.signal});
-				context.terminal.out(context.json() ? toJsonText({volfile}) : volfile);
 				return EXIT.ok;
 			}),
 		);
