@@ -75,7 +75,7 @@ const HOMES = {
 	'lru-cache': ['backing', 'mirror', 'discovery', 'http', 'plugins'],
 	msgpackr: ['history', 'journal'],
 	'p-limit': ['backup', 'heal', 'history', 'journal', 'keys', 'mirror', 'plugins', 'repair', 'scrub', 'seed'],
-	'prom-client': ['http/metrics.ts'],
+	'prom-client': ['cluster/api/metrics.ts'],
 	zod: [
 		'history',
 		'membership',

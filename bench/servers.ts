@@ -9,7 +9,7 @@ import {type ClientMount, mountGeneration} from '../src/gluster/client-mount.ts'
 import {type Epoch, type FilesystemId, type NodeUuid} from '../src/membership/ids.ts';
 import {makeServerSet, type Server, type ServerSet} from '../src/membership/server-set.ts';
 import {brickVolfile, clientVolfile} from '../src/gluster/volfile.ts';
-import {type TlsFiles} from '../src/keys/key-store.ts';
+import {type TlsFiles} from '../src/membership/keys/key-store.ts';
 import {writeSharedKey} from '../test/support/keys.ts';
 import {run} from '../native-tests/support/child.ts';
 import {hasProgram} from '../native-tests/support/installed.ts';

@@ -8,8 +8,8 @@ cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."
 # Modules look for these entry points next to their own file, and all end up in dist/bin, so the base names must be
 # unique.
 entries=(
-	daemon/hekafsd cli/hfs-config doctor/try-xattr
-	subprocess/launcher-process plugins/runner-process inotify/replay-process scrub/scrub-process seed/seed-process
+	daemon/hekafsd cli/hfs-config cli/doctor/try-xattr
+	system/subprocess/launcher-process overlay/plugins/runner-process overlay/inotify/replay-process repair/scrub/scrub-process repair/seed/seed-process
 	overlay/serving-thread overlay/generations/root-thread
 )
 entries=("${entries[@]/%/.js}")

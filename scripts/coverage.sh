@@ -5,8 +5,8 @@ set -eu
 cd "$(dirname "$0")/.."
 shopt -s globstar
 pure=(
-	src/membership/**/*.ts src/fuse/wire/**/*.ts src/gluster/volfile*.ts
-	src/doctor/{commands,diagnose,examine-*,finding,mask}.ts
+	src/membership/*.ts src/fuse/wire/**/*.ts src/gluster/volfile*.ts
+	src/cli/doctor/{commands,diagnose,examine-*,finding,mask}.ts
 )
 include=()
 for source in "${pure[@]}"; do

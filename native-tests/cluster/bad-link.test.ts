@@ -1,6 +1,6 @@
 /** A server that keeps dropping out stays out until its link is sound, unless the quorum needs it (ADR-0090). */
 import {setTimeout as delay} from 'node:timers/promises';
-import {BACKOFF_MS} from '../../src/repair/withdrawal.ts';
+import {BACKOFF_MS} from '../../src/repair/brick-health/withdrawal.ts';
 import {ROOT, SENTINELS, waitForSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {flapLink, loseLargePackets, loseSomePackets} from '../support/link-faults.ts';

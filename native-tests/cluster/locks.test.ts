@@ -2,7 +2,7 @@
  * File locks across server restarts and partitions: a lock has one holder, and a holder that loses it gets an error.
  */
 import {type ExecutionContext} from 'ava';
-import {type ClusterLocks} from '../../src/http/lock-holders.ts';
+import {type ClusterLocks} from '../../src/cluster/api/lock-holders.ts';
 import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {type HostProcess} from '../support/host-process.ts';
 import {type Host} from '../support/lab-host.ts';

@@ -1,5 +1,5 @@
 /** Enumerates the crash cases: every fault before every step of every change. Pure. */
-import {KEYRING_POINTS} from '../../src/util/pause-point.ts';
+import {KEYRING_POINTS} from '../../src/system/util/pause-point.ts';
 
 /** The server set changes: h1 bootstraps, h3 joins {h1,h2}, or h3 leaves {h1,h2,h3}. */
 const SET_CHANGES = ['found', 'join', 'retire'] as const;

@@ -1,6 +1,6 @@
 /** Three hosts on which crash cases run in sequence. The server set is restored between cases. */
 import {join as joinPath} from 'node:path';
-import {type Credentials, readCredentials} from '../../src/keys/key-store.ts';
+import {type Credentials, readCredentials} from '../../src/membership/keys/key-store.ts';
 import {
 	Cluster,
 	runHfsConfig,

@@ -3,7 +3,7 @@ import {mkdirSync, readFileSync, renameSync, symlinkSync, writeFileSync} from 'n
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import type {ExecutionContext} from 'ava';
-import {hasExited, identifyProcess} from '../../src/posix/process-status.ts';
+import {hasExited, identifyProcess} from '../../src/system/posix/process-status.ts';
 import {LocalDaemon, type DaemonProcess} from '../support/local-daemon.ts';
 import {copyBuild, prependCode} from '../support/other-build.ts';
 import {PluginFolder} from '../support/plugin-folder.ts';

@@ -1,7 +1,7 @@
 /** Validators run without privileges by default, and can still be loaded and read the tree. */
 import {chmodSync, copyFileSync, mkdirSync, readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
-import {hasExited, identifyProcess} from '../../src/posix/process-status.ts';
+import {hasExited, identifyProcess} from '../../src/system/posix/process-status.ts';
 import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';
 import {LocalDaemon} from '../support/local-daemon.ts';
 import {copyBuild} from '../support/other-build.ts';

@@ -11,7 +11,7 @@ import {eventually, run, start} from '../support/child.ts';
 import {waitForExitCodes, isMounted, withMount} from '../support/memory-mount.ts';
 import {SLOT, createMemoryState} from '../support/memory-state.ts';
 import {mountSession} from '../../src/fuse/session.ts';
-import {getErrorCode} from '../../src/errors.ts';
+import {getErrorCode} from '../../src/system/errors.ts';
 import {bySize} from '../support/size.ts';
 
 const descriptors = (): number => fs.readdirSync('/proc/self/fd').length;

@@ -2,8 +2,8 @@
  * A third brick is added, marked as a heal target, and healed by the self-heal daemons until it matches the others.
  */
 import {execFileSync} from 'node:child_process';
-import {openBacking} from '../../src/backing/backing.ts';
-import {HekafsError} from '../../src/errors.ts';
+import {openBacking} from '../../src/system/backing/backing.ts';
+import {HekafsError} from '../../src/system/errors.ts';
 import {isMarked, markNewBrick, type MarkOptions} from '../../src/gluster/blame.ts';
 import {countHeals, isShdRunning, startShd, stopShd} from '../../src/gluster/self-heal.ts';
 import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster-lab.ts';

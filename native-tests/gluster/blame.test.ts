@@ -16,8 +16,8 @@ import {countBlame} from '../../src/gluster/blame.ts';
 import {isIndexEmpty} from '../../src/gluster/brick-tree.ts';
 import {DIRTY_XATTR, readDirtyXattr} from '../../src/gluster/dirty-flags.ts';
 import {restoreIndex, saveIndex} from '../../src/gluster/saved-index.ts';
-import {cstring} from '../../src/posix/libc.ts';
-import {lsetxattr} from '../../src/posix/xattr.ts';
+import {cstring} from '../../src/system/posix/libc.ts';
+import {lsetxattr} from '../../src/system/posix/xattr.ts';
 import {nativeTest} from '../support/requirements.ts';
 
 const makeGfid = (n: number): string => `0000000${n}-0000-4000-8000-000000000000`;

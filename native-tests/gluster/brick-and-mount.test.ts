@@ -2,8 +2,8 @@
 import {createServer} from 'node:net';
 import {mkdir, readdir, stat} from 'node:fs/promises';
 import {join} from 'node:path';
-import {openBacking} from '../../src/backing/backing.ts';
-import {HekafsError} from '../../src/errors.ts';
+import {openBacking} from '../../src/system/backing/backing.ts';
+import {HekafsError} from '../../src/system/errors.ts';
 import {findBrick, isBrickRunning, startBrick} from '../../src/gluster/brick.ts';
 import {checkBrick, prepareBrick, setBrickAside} from '../../src/gluster/brick-directory.ts';
 import {
@@ -13,7 +13,7 @@ import {
 	PENDING_XATTR,
 	REPLICATE_META,
 } from '../../src/gluster/client-mount.ts';
-import {mount, umount2} from '../../src/posix/mount.ts';
+import {mount, umount2} from '../../src/system/posix/mount.ts';
 import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster-lab.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {serverVolfile} from '../support/volfiles.ts';

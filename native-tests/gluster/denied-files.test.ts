@@ -5,13 +5,13 @@
 import {once} from 'node:events';
 import {existsSync, readdirSync, readFileSync} from 'node:fs';
 import {join} from 'node:path';
-import {openBacking, type Backing} from '../../src/backing/backing.ts';
-import {openRoot} from '../../src/mirror/source.ts';
-import {HekafsError} from '../../src/errors.ts';
+import {openBacking, type Backing} from '../../src/system/backing/backing.ts';
+import {openRoot} from '../../src/store/mirror/source.ts';
+import {HekafsError} from '../../src/system/errors.ts';
 import {type ClientMount, mountGeneration} from '../../src/gluster/client-mount.ts';
 import {startShd} from '../../src/gluster/self-heal.ts';
-import {close} from '../../src/posix/files.ts';
-import {assumeBytePath} from '../../src/util/byte-path.ts';
+import {close} from '../../src/system/posix/files.ts';
+import {assumeBytePath} from '../../src/system/util/byte-path.ts';
 import {ScratchMirror} from '../../test/support/scratch-mirror.ts';
 import {run, start} from '../support/child.ts';
 import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster-lab.ts';

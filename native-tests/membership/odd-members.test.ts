@@ -3,7 +3,7 @@
  * addresses.
  */
 import {type ExecutionContext} from 'ava';
-import {type Finding} from '../../src/doctor/finding.ts';
+import {type Finding} from '../../src/cli/doctor/finding.ts';
 import {type Admin} from '../support/admin.ts';
 import {getAdmin} from '../support/changed-machines.ts';
 import {Cluster, runHfsConfig, ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster.ts';

@@ -1,7 +1,7 @@
 /** Replaying remote changes on the mount raises inotify events and changes nothing. */
 import {spawn} from 'node:child_process';
-import {type ReplayEvent} from '../../src/inotify/events.ts';
-import {assumeBytePath, type BytePath} from '../../src/util/byte-path.ts';
+import {type ReplayEvent} from '../../src/overlay/inotify/events.ts';
+import {assumeBytePath, type BytePath} from '../../src/system/util/byte-path.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';

@@ -1,5 +1,5 @@
 /** Interrupts `hfs_config recover` at each of its steps, and runs it again. */
-import {RECOVERY_STEPS, type RecoveryStep} from '../../src/util/pause-point.ts';
+import {RECOVERY_STEPS, type RecoveryStep} from '../../src/system/util/pause-point.ts';
 import {PAUSE_DIRECTORY} from '../crash/crash-lab.ts';
 import {Cluster, fetchStatus, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';

@@ -77,7 +77,7 @@ nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', asy
 			'a a.bak f f.bak g h kept\n3\n2\n1\n1\nnew\n',
 			host.name,
 		);
-		// A `.path` file alone hides nothing, and may stay for ten minutes (src/backing/set-aside.ts).
+		// A `.path` file alone hides nothing, and may stay for ten minutes (src/system/backing/set-aside.ts).
 		t.notRegex(await host.shell('ls -A /var/lib/hekafs/bricks/*/.hekafs'), /^returned-[\da-f-]+$/m);
 	}
 	const logs = servers.map(host => cluster.readDaemonOutput(host)).join('');

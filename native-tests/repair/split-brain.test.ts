@@ -2,7 +2,7 @@
  * Every kind of split brain is detected and resolved automatically by version, and the losing replica can be restored
  * (invariant P7).
  */
-import {type QuarantineItem} from '../../src/repair/quarantine-item.ts';
+import {type QuarantineItem} from '../../src/repair/quarantine/quarantine-item.ts';
 import {type ExecutionContext} from 'ava';
 import {createAdmin} from '../support/admin.ts';
 import {Cluster, runHfsConfig, ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster.ts';

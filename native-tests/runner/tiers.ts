@@ -35,7 +35,7 @@ const LOADS: ReadonlyArray<readonly [RegExp, number]> = [
 /** They use only third-party programs of the soak tier, so at the small size they register no test. */
 const SOAK_FILES = /\/(commands\/ansible|cluster\/ctdb)\./;
 /** The unit tests that scripts/coverage.sh measures. Coverage would slow the others down. */
-const PURE = /\/unit\/(membership|doctor|fuse)\/|\/unit\/gluster\/volfile\./;
+const PURE = /\/unit\/(membership|cli\/doctor|fuse)\/|\/unit\/gluster\/volfile\./;
 const SMOKE = /\/cluster\/smoke\./;
 /** What the quick tier runs instead of a cluster, on a machine that can mount but cannot create a lab. */
 const SINGLE_NODE = /\/(daemon\/history|overlay\/gate)\./;

@@ -1,5 +1,5 @@
 /** An unprivileged user listens on a port of a config server before hekafsd starts. */
-import {type Finding} from '../../src/doctor/finding.ts';
+import {type Finding} from '../../src/cli/doctor/finding.ts';
 import {ROOT, SENTINELS, waitForSentinel} from '../support/cluster.ts';
 import {runDoctor} from '../support/doctor.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';

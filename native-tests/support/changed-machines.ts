@@ -1,6 +1,6 @@
 /** Helpers for tests of machines that were cloned, moved or reset: they run the printed advice and compare trees. */
 import {type ExecutionContext} from 'ava';
-import {type Finding} from '../../src/doctor/finding.ts';
+import {type Finding} from '../../src/cli/doctor/finding.ts';
 import {type Admin, createAdmin} from './admin.ts';
 import {type Cluster, fetchStatus, ROOT, SENTINELS, waitForCompleteMirror} from './cluster.ts';
 import {runDoctor} from './doctor.ts';

@@ -1,7 +1,7 @@
 /** A lab cluster with real glusterd and hekafsd processes, and helpers to query its state. */
 import {existsSync} from 'node:fs';
 import {resolve} from 'node:path';
-import {queryControl} from '../../src/http/control-client.ts';
+import {queryControl} from '../../src/cluster/api/control-client.ts';
 import {parseReport} from '../../src/membership/report.ts';
 import {saveImage, restoreImage, locateImage} from './cluster-image.ts';
 import {stopHekafsd} from './host-daemons.ts';

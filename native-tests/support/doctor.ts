@@ -1,5 +1,5 @@
 /** Runs `hfs_config doctor` on a host of the lab. */
-import {type Diagnosis} from '../../src/doctor/diagnose.ts';
+import {type Diagnosis} from '../../src/cli/doctor/diagnose.ts';
 import {type Host} from './lab-host.ts';
 
 /** Longer than the doctor's own limit of 90 s. */

@@ -3,7 +3,7 @@ import {type ChildProcess, spawn} from 'node:child_process';
 import {existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
-import {isRunning, type ProcessIdentity} from '../../src/posix/process-status.ts';
+import {isRunning, type ProcessIdentity} from '../../src/system/posix/process-status.ts';
 import {type CommandOptions, type CommandResult, runCommand} from './run-command.ts';
 import {hekafsdPath, hfsConfigPath} from './programs.ts';
 import {TEST_TIMING} from './size.ts';

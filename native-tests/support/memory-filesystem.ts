@@ -3,11 +3,11 @@ import {workerData} from 'node:worker_threads';
 import type {AttrReply, Entry, FilesystemOps, Name} from '../../src/fuse/filesystem.ts';
 import {serve} from '../../src/fuse/serve.ts';
 import {OPCODE} from '../../src/fuse/wire/abi.ts';
-import {DT} from '../../src/posix/names.ts';
-import {Errno} from '../../src/posix/errno.ts';
-import {close, O, openat} from '../../src/posix/files.ts';
-import {AT_FDCWD, cstring} from '../../src/posix/libc.ts';
-import {STATX, STATX_SIZE} from '../../src/posix/statx.ts';
+import {DT} from '../../src/system/posix/names.ts';
+import {Errno} from '../../src/system/posix/errno.ts';
+import {close, O, openat} from '../../src/system/posix/files.ts';
+import {AT_FDCWD, cstring} from '../../src/system/posix/libc.ts';
+import {STATX, STATX_SIZE} from '../../src/system/posix/statx.ts';
 import {SLOT, DATA_CAPACITY, type MemoryState} from './memory-state.ts';
 
 const {user} = workerData as {readonly user: MemoryState};

@@ -7,8 +7,8 @@
  */
 import {readdirSync} from 'node:fs';
 import {createInterface} from 'node:readline';
-import {type ReplayEvent} from '../../src/inotify/events.ts';
-import {ReplayProcess} from '../../src/inotify/child.ts';
+import {type ReplayEvent} from '../../src/overlay/inotify/events.ts';
+import {ReplayProcess} from '../../src/overlay/inotify/child.ts';
 import {Gate, type GateState} from '../../src/membership/gate.ts';
 import {type Generation} from '../../src/membership/ids.ts';
 import {type Deadlines} from '../../src/overlay/deadlines.ts';

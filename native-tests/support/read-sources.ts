@@ -2,7 +2,7 @@
 import {readdir} from 'node:fs/promises';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
-import {queryControl} from '../../src/http/control-client.ts';
+import {queryControl} from '../../src/cluster/api/control-client.ts';
 import {type Host} from './lab-host.ts';
 import {DEFAULT_TIMEOUT_MS} from './wait-for.ts';
 

@@ -1,5 +1,5 @@
 /** Damages replicas behind GlusterFS' back, and runs `hfs_config scrub`. */
-import {type QuarantineItem} from '../../src/repair/quarantine-item.ts';
+import {type QuarantineItem} from '../../src/repair/quarantine/quarantine-item.ts';
 import {type ScrubResult} from '../../src/membership/scrub-result.ts';
 import {ROOT, runHfsConfig} from './cluster.ts';
 import {type Host} from './lab-host.ts';

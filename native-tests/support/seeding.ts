@@ -2,7 +2,7 @@
 import {ROOT} from './cluster.ts';
 import {type Host} from './lab-host.ts';
 
-/** More than `SEED_MIN_FILES` in src/daemon/seeds.ts. */
+/** More than `SEED_MIN_FILES` in src/cluster/seeds.ts. */
 export const SEEDED_FILES = 120;
 
 /** Creates small files in the new directory `filler`. */

@@ -9,5 +9,5 @@ export const bySize = <T>(sizes: {readonly small: T; readonly full: T}): T =>
 /** The environment of a hekafsd with the backoffs and intervals of production. */
 export const DEFAULT_TIMING = {HEKAFS_TIMING_PROFILE: ''};
 
-/** The environment that selects the timing of this run (src/util/timing-profile.ts). */
+/** The environment that selects the timing of this run (src/system/util/timing-profile.ts). */
 export const TEST_TIMING = bySize({small: {HEKAFS_TIMING_PROFILE: 'test'}, full: DEFAULT_TIMING});

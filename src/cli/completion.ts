@@ -3,12 +3,12 @@
  * query hekafsd for node names at completion time.
  */
 import {Argument} from 'commander';
-import {EXIT} from '../errors.ts';
-import {toJsonText} from '../http/responses.ts';
+import {EXIT} from '../system/errors.ts';
+import {toJsonText} from '../cluster/api/responses.ts';
 import {type RegisterCommand} from './context.ts';
 import {type CommandModel, buildCommandModel, type OptionModel} from './manual/model.ts';
 import {listNodeNames} from './find-node.ts';
-import {fetchStatus} from './status.ts';
+import {fetchStatus} from './inspect/status.ts';
 
 type Shell = 'bash' | 'zsh';
 

@@ -1,10 +1,10 @@
 /** The context shared by all hfs_config commands, and the helper that runs a daemon operation. */
 import {type Command} from 'commander';
-import {EXIT, type ExitCode, HekafsError} from '../errors.ts';
-import {toJsonText} from '../http/responses.ts';
-import {runControl} from '../http/control-client.ts';
-import {type ControlResult} from '../http/control.ts';
-import {type ControlBody, type OperationPath} from '../http/control-endpoints.ts';
+import {EXIT, type ExitCode, HekafsError} from '../system/errors.ts';
+import {toJsonText} from '../cluster/api/responses.ts';
+import {runControl} from '../cluster/api/control-client.ts';
+import {type ControlResult} from '../cluster/api/control.ts';
+import {type ControlBody, type OperationPath} from '../cluster/api/control-endpoints.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {summarizeSteps} from './phases.ts';
 import {createProgressDisplay, type Terminal} from './terminal.ts';

@@ -1,7 +1,7 @@
 /** Resolves a UUID, UUID prefix, host name or address to a node. */
 import {lookup} from 'node:dns/promises';
 import {isIP} from 'node:net';
-import {HekafsError} from '../errors.ts';
+import {HekafsError} from '../system/errors.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type StatusReport} from '../membership/report.ts';
 

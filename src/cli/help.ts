@@ -1,7 +1,7 @@
 /** The layout of `hfs_config --help`: command groups, one-line summaries, exit codes and examples. */
 import {type Command} from 'commander';
-import {EXIT} from '../errors.ts';
-import {wrap} from '../util/text-table.ts';
+import {EXIT} from '../system/errors.ts';
+import {wrap} from '../system/util/text-table.ts';
 
 const HELP_WIDTH = 80;
 

@@ -1,11 +1,11 @@
 #!/usr/bin/env node
 /** Entry point of hfs_config, the admin's client for the local hekafsd. */
 import {CommanderError} from 'commander';
-import {describeError, EXIT, HekafsError, type ExitCode} from '../errors.ts';
-import {toErrorBody} from '../http/responses.ts';
+import {describeError, EXIT, HekafsError, type ExitCode} from '../system/errors.ts';
+import {toErrorBody} from '../cluster/api/responses.ts';
 import {setProcessName} from '../daemon/process-name.ts';
-import {installExitTimeout} from '../posix/exit.ts';
-import {toUsageError} from '../settings/config-values.ts';
+import {installExitTimeout} from '../system/posix/exit.ts';
+import {toUsageError} from '../daemon/settings/config-values.ts';
 import {buildProgram} from './program.ts';
 import {processTerminal, type Terminal} from './terminal.ts';
 

@@ -1,38 +1,44 @@
 /** Defines hfs_config's global options and commands. The help, the manual page and shell completion are generated from them. */
 import {dirname} from 'node:path';
 import {Command} from 'commander';
-import {EXIT, type ExitCode} from '../errors.ts';
-import {toJsonText} from '../http/responses.ts';
-import {resolveRunDirectory} from '../settings/config-sources.ts';
-import {parsePath} from '../settings/config-values.ts';
-import {controlSocketPath} from '../settings/config.ts';
-import {VERSION} from '../version.ts';
-import {registerBackup} from './backup.ts';
+import {EXIT, type ExitCode} from '../system/errors.ts';
+import {toJsonText} from '../cluster/api/responses.ts';
+import {resolveRunDirectory} from '../daemon/settings/config-sources.ts';
+import {parsePath} from '../daemon/settings/config-values.ts';
+import {controlSocketPath} from '../daemon/settings/config.ts';
+import {VERSION} from '../system/version.ts';
+import {registerBackup} from './files/backup.ts';
 import {registerCompletion, registerNodeNames} from './completion.ts';
 import {type RegisterCommand, type CommandContext} from './context.ts';
-import {registerDiff} from './diff.ts';
-import {addDoctor} from './doctor.ts';
-import {registerHeal, registerReload, registerRemount, registerVerify} from './operations.ts';
+import {registerDiff} from './files/diff.ts';
+import {addDoctor} from './inspect/doctor.ts';
+import {registerHeal, registerReload, registerRemount, registerVerify} from './maintain/operations.ts';
 import {configureHelp, groupCommands} from './help.ts';
-import {registerHistory, registerShow} from './history.ts';
-import {registerInit} from './init.ts';
-import {registerLocks} from './locks.ts';
-import {registerLog} from './log.ts';
-import {registerRepairGlusterd, registerResetIdentity, registerSetAddress} from './machine.ts';
-import {registerJoin, registerMembers, registerRemove, registerRotateKey, registerToken} from './members.ts';
-import {registerPlugins} from './plugins.ts';
-import {registerPurge} from './purge.ts';
-import {registerQuarantine} from './quarantine.ts';
-import {registerRecover} from './recover.ts';
-import {registerRestore} from './restore.ts';
-import {registerScrub} from './scrub.ts';
-import {registerRetire, registerServe} from './serve.ts';
-import {registerPlan} from './show.ts';
-import {registerStatus} from './status.ts';
-import {addSupportBundle} from './support-bundle.ts';
+import {registerHistory, registerShow} from './files/history.ts';
+import {registerInit} from './servers/init.ts';
+import {registerLocks} from './inspect/locks.ts';
+import {registerLog} from './files/log.ts';
+import {registerRepairGlusterd, registerResetIdentity, registerSetAddress} from './members/machine.ts';
+import {
+	registerJoin,
+	registerMembers,
+	registerRemove,
+	registerRotateKey,
+	registerToken,
+} from './members/members.ts';
+import {registerPlugins} from './plugins/plugins.ts';
+import {registerPurge} from './files/purge.ts';
+import {registerQuarantine} from './maintain/quarantine.ts';
+import {registerRecover} from './servers/recover.ts';
+import {registerRestore} from './files/restore.ts';
+import {registerScrub} from './maintain/scrub.ts';
+import {registerRetire, registerServe} from './servers/serve.ts';
+import {registerPlan} from './inspect/plan.ts';
+import {registerStatus} from './inspect/status.ts';
+import {addSupportBundle} from './inspect/support-bundle.ts';
 import {type Terminal} from './terminal.ts';
-import {addValidate} from './validate.ts';
-import {registerVolfile} from './volfile.ts';
+import {addValidate} from './plugins/validate.ts';
+import {registerVolfile} from './maintain/volfile.ts';
 
 const registerVersion: RegisterCommand = (program, context) => {
 	program

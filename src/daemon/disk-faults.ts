@@ -6,12 +6,12 @@ import {type Controller} from '../heal/controller.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {type GlusterPorts} from '../heal/gluster-ports.ts';
 import {type NodeStateStore} from '../heal/node-state-store.ts';
-import {type PeerClient} from '../http/peer-client.ts';
-import {type Mirror} from '../mirror/mirror.ts';
+import {type PeerClient} from '../cluster/api/peer-client.ts';
+import {type Mirror} from '../store/mirror/mirror.ts';
 import {type Overlay} from '../overlay/overlay.ts';
-import {LocalDisks} from '../repair/local-disks.ts';
-import {BrickWithdrawal} from '../repair/withdrawal.ts';
-import {type DaemonConfig} from '../settings/config.ts';
+import {LocalDisks} from '../repair/brick-health/local-disks.ts';
+import {BrickWithdrawal} from '../repair/brick-health/withdrawal.ts';
+import {type DaemonConfig} from './settings/config.ts';
 
 interface DiskFaultParts {
 	readonly node: ControllerState;

@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 /** The entry point of hekafsd. Tunes V8 and malloc for low memory use, and only then imports the daemon. */
 import {setFlagsFromString} from 'node:v8';
-import {waitForStopSignal} from '../util/until-signal.ts';
+import {waitForStopSignal} from '../system/util/until-signal.ts';
 
 // After a reload, handle signals at once: being killed while loading would leave a dead mount (ADR-0080).
 if (process.env['HEKAFS_LEFT'] !== undefined) void waitForStopSignal();
@@ -20,5 +20,5 @@ keepHeapsSmall();
 // Each new heap resets the growth factor to 2 for all heaps (Heap::ConfigureHeap).
 process.on('worker', worker => worker.once('online', keepHeapsSmall));
 // Tune malloc before loading the daemon, or rarely used tables would fill the memory that loading frees.
-(await import('../posix/process-memory.ts')).limitMallocOverhead();
+(await import('../system/posix/process-memory.ts')).limitMallocOverhead();
 await import('./daemon.ts');

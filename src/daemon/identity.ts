@@ -5,19 +5,19 @@
  */
 import {lookup} from 'node:dns/promises';
 import os from 'node:os';
-import {HekafsError} from '../errors.ts';
+import {HekafsError} from '../system/errors.ts';
 import {readNodeUuid} from '../gluster/glusterd-info.ts';
 import {type PeerObservation} from '../heal/reconfigure/coordinator.ts';
 import {type NodeStateStore} from '../heal/node-state-store.ts';
-import {readCredentials} from '../keys/key-store.ts';
-import {findBoundUuid} from '../machine/bound-uuid.ts';
-import {isIdentityResetRequested} from '../machine/reset-identity.ts';
+import {readCredentials} from '../membership/keys/key-store.ts';
+import {findBoundUuid} from '../cluster/identity/bound-uuid.ts';
+import {isIdentityResetRequested} from '../cluster/identity/reset-identity.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {formatServers} from '../membership/reasons.ts';
 import {hasServer} from '../membership/server-set.ts';
-import {run} from '../subprocess/command.ts';
-import {repeat, type RepeatSchedule} from '../util/repeat.ts';
-import {type DaemonConfig} from '../settings/config.ts';
+import {run} from '../system/subprocess/command.ts';
+import {repeat, type RepeatSchedule} from '../system/util/repeat.ts';
+import {type DaemonConfig} from './settings/config.ts';
 
 /** Makes glusterd generate its UUID, if it has none yet. */
 const UUID_ARGUMENTS = ['--mode=script', 'system::', 'uuid', 'get'];

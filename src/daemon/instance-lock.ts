@@ -1,10 +1,10 @@
 /** Allows only one hekafsd per run directory and per state directory, using a flock that ends with the process. */
 import {constants, ftruncateSync, mkdirSync, openSync, readFileSync, writeSync} from 'node:fs';
 import path from 'node:path';
-import {HekafsError} from '../errors.ts';
-import {Errno} from '../posix/errno.ts';
-import {flock, LOCK} from '../posix/locks.ts';
-import {isNoSpace, noSpaceError} from '../util/replace-file.ts';
+import {HekafsError} from '../system/errors.ts';
+import {Errno} from '../system/posix/errno.ts';
+import {flock, LOCK} from '../system/posix/locks.ts';
+import {isNoSpace, noSpaceError} from '../system/util/replace-file.ts';
 
 const toWriteError = (file: string, error: unknown): HekafsError =>
 	isNoSpace(error)

@@ -1,8 +1,8 @@
 /** Formats and writes the lines of hekafsd's log. */
 import {fstatSync, write, writeSync} from 'node:fs';
 import {promisify} from 'node:util';
-import {hasErrorCode} from '../posix/errno.ts';
-import {sleep, unrefClock, withTimeout} from '../util/wait.ts';
+import {hasErrorCode} from '../system/posix/errno.ts';
+import {sleep, unrefClock, withTimeout} from '../system/util/wait.ts';
 
 /** Standard error. */
 const STDERR = 2;

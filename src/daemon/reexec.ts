@@ -3,12 +3,12 @@
  * clients notice nothing. The remaining state is handed over in a file (ADR-0080).
  */
 import {readFileSync, rmSync, truncateSync, writeFileSync} from 'node:fs';
-import {handoverPath} from '../http/control.ts';
-import {errnoName} from '../posix/errno.ts';
-import {execve, setInheritable} from '../posix/exec.ts';
-import {close} from '../posix/files.ts';
+import {handoverPath} from '../cluster/api/control.ts';
+import {errnoName} from '../system/posix/errno.ts';
+import {execve, setInheritable} from '../system/posix/exec.ts';
+import {close} from '../system/posix/files.ts';
 import {listHandoverDescriptors} from '../overlay/handover/saved-state.ts';
-import {type Setting} from '../settings/config-sources.ts';
+import {type Setting} from './settings/config-sources.ts';
 import {type DaemonHandover} from './compose.ts';
 import {inheritInstanceLock, type InstanceLocks, listInstanceLocks} from './instance-lock.ts';
 

@@ -1,6 +1,6 @@
 /** Stops the daemon's components, at shutdown or after a failed start. */
-import {describeError} from '../errors.ts';
-import {withTimeout} from '../util/wait.ts';
+import {describeError} from '../system/errors.ts';
+import {withTimeout} from '../system/util/wait.ts';
 
 /** Undoes the steps of a failed start in reverse order. (Node 20 lacks AsyncDisposableStack.) */
 export class Cleanup implements AsyncDisposable {

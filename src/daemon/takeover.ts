@@ -1,33 +1,33 @@
 /**
  * Lets the next hekafsd take over the open files of one that was killed. While hekafsd serves a mount, a state holder
- * (src/posix/state-holder.ts) keeps its memory and descriptors alive, and clients block until the takeover. On disk
+ * (src/system/posix/state-holder.ts) keeps its memory and descriptors alive, and clients block until the takeover. On disk
  * the state holder is called `anchor`, and in `ps` it is `hekafsd-holder` (ADR-0080).
  */
 import {createHash} from 'node:crypto';
 import {closeSync, openSync, readFileSync, rmSync, writeFileSync, writeSync} from 'node:fs';
 import path from 'node:path';
-import {describeError} from '../errors.ts';
+import {describeError} from '../system/errors.ts';
 import {findConnectionNumber, resolveMountpoint} from '../fuse/device.ts';
-import {handoverPath} from '../http/control.ts';
+import {handoverPath} from '../cluster/api/control.ts';
 import {type Generation} from '../membership/ids.ts';
 import {type OverlayLayout, takeOverOverlay} from '../overlay/handover/state-takeover.ts';
 import {remapDescriptors} from '../overlay/handover/saved-state.ts';
 import {OVERLAY_WORKER_PATH} from '../overlay/overlay.ts';
-import {startStateHolder, CrashedProcess, killStateHolder} from '../posix/state-holder.ts';
-import {errnoName} from '../posix/errno.ts';
-import {flock, LOCK} from '../posix/locks.ts';
-import {FuseConnection} from '../posix/mount.ts';
+import {startStateHolder, CrashedProcess, killStateHolder} from '../system/posix/state-holder.ts';
+import {errnoName} from '../system/posix/errno.ts';
+import {flock, LOCK} from '../system/posix/locks.ts';
+import {FuseConnection} from '../system/posix/mount.ts';
 import {
 	hasExited,
 	identifyProcess,
 	isRunning,
 	type ProcessIdentity,
 	readFileOrEmpty,
-} from '../posix/process-status.ts';
-import {type Setting} from '../settings/config-sources.ts';
-import {type Launcher} from '../subprocess/launcher.ts';
-import {replaceFile} from '../util/replace-file.ts';
-import {pollUntil} from '../util/wait.ts';
+} from '../system/posix/process-status.ts';
+import {type Setting} from './settings/config-sources.ts';
+import {type Launcher} from '../system/subprocess/launcher.ts';
+import {replaceFile} from '../system/util/replace-file.ts';
+import {pollUntil} from '../system/util/wait.ts';
 import {type DaemonHandover} from './compose.ts';
 import {inheritInstanceLock, type InstanceLocks, listInstanceLocks} from './instance-lock.ts';
 import {setProcessName} from './process-name.ts';

@@ -1,6 +1,6 @@
 /** Runs one round of discovery: lists the other nodes of the cluster and polls them for their status reports. */
 import createDebug from 'debug';
-import {type Credentials} from '../keys/key-store.ts';
+import {type Credentials} from '../membership/keys/key-store.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Keyring} from '../membership/keyring.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';

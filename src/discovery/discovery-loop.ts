@@ -5,11 +5,11 @@ import {randomInt} from 'node:crypto';
 import {statSync} from 'node:fs';
 import {stat} from 'node:fs/promises';
 import path from 'node:path';
-import {monotonicMs} from '../util/steady-clock.ts';
+import {monotonicMs} from '../system/util/steady-clock.ts';
 import {discover, type DiscoveryResult, findMembers, withAssignedAddress} from './discover.ts';
 import {PEER_STATUS_ARGUMENTS} from './peer-status.ts';
 import {selectPollTargets} from './poll-targets.ts';
-import {run} from '../subprocess/command.ts';
+import {run} from '../system/subprocess/command.ts';
 import {areHealthy, type ClusterView, collectReportedSets} from '../heal/cluster-view.ts';
 import {type FilesystemId, type NodeUuid} from '../membership/ids.ts';
 import {
@@ -22,9 +22,9 @@ import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type Member, type StatusReport} from '../membership/report.ts';
 import {type Server} from '../membership/server-set.ts';
-import {HekafsError} from '../errors.ts';
-import {type Credentials} from '../keys/key-store.ts';
-import {setCoalescedTimeout} from '../util/repeat.ts';
+import {HekafsError} from '../system/errors.ts';
+import {type Credentials} from '../membership/keys/key-store.ts';
+import {setCoalescedTimeout} from '../system/util/repeat.ts';
 
 export interface DiscoveryLoopOptions {
 	readonly self: NodeUuid;

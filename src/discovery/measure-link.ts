@@ -4,7 +4,7 @@
  */
 import {connect, isIPv6} from 'node:net';
 import {setTimeout as delay} from 'node:timers/promises';
-import {run} from '../subprocess/command.ts';
+import {run} from '../system/subprocess/command.ts';
 
 /** The network path from this node to a member's hekafsd. */
 export interface LinkMeasurement {

@@ -1,13 +1,13 @@
 /** Requests other nodes' status reports over mutual TLS, and synchronizes the keyring with them when the two replicas differ. */
-import {abortWith} from '../util/abort-with.ts';
-import {type Credentials} from '../keys/key-store.ts';
-import {syncKeyring} from '../keys/keyring-sync.ts';
-import {connectTls, isNotTls, type TlsConnection} from '../keys/tls-client.ts';
+import {abortWith} from '../system/util/abort-with.ts';
+import {type Credentials} from '../membership/keys/key-store.ts';
+import {syncKeyring} from '../membership/keys/keyring-sync.ts';
+import {connectTls, isNotTls, type TlsConnection} from '../membership/keys/tls-client.ts';
 import {formatHostPort} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {MAX_REPORT_BYTES, parseReport, type StatusReport} from '../membership/report.ts';
-import {monotonicMs} from '../util/steady-clock.ts';
+import {monotonicMs} from '../system/util/steady-clock.ts';
 
 export const PEER_STATUS_PATH = '/v1/peer/status';
 

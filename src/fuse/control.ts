@@ -1,7 +1,7 @@
 /**
  * The state that a session's threads share: counters, and the table of in-flight requests with one slot per worker.
  */
-import {steadyMs} from '../util/steady-clock.ts';
+import {steadyMs} from '../system/util/steady-clock.ts';
 import {OPCODE, OPCODE_LIMIT} from './wire/abi.ts';
 
 /** Why a session ended. The header stores the index, which is 0 while the session runs. */

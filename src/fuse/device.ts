@@ -1,11 +1,11 @@
 /** Opens /dev/fuse, mounts it, performs the INIT handshake, and tears the mount down. */
 import fs from 'node:fs';
 import path from 'node:path';
-import {HekafsError} from '../errors.ts';
-import {Errno, errnoName} from '../posix/errno.ts';
-import {close, O, openat, read, write} from '../posix/files.ts';
-import {FuseConnection, MNT, mount, MS, umount2, UMOUNT_NOFOLLOW} from '../posix/mount.ts';
-import {AT_FDCWD, cstring} from '../posix/libc.ts';
+import {HekafsError} from '../system/errors.ts';
+import {Errno, errnoName} from '../system/posix/errno.ts';
+import {close, O, openat, read, write} from '../system/posix/files.ts';
+import {FuseConnection, MNT, mount, MS, umount2, UMOUNT_NOFOLLOW} from '../system/posix/mount.ts';
+import {AT_FDCWD, cstring} from '../system/posix/libc.ts';
 import {negotiateInit, type InitOptions, type NegotiatedProtocol} from './wire/init.ts';
 import {OPCODE} from './wire/abi.ts';
 import {ReplyBuffer} from './wire/reply.ts';

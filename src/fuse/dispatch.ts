@@ -1,8 +1,8 @@
 /** Decodes a parsed request, calls the filesystem operation for its opcode, and encodes the reply. */
-import {readNameLength} from '../posix/names.ts';
-import {Errno, isErrno} from '../posix/errno.ts';
-import {F} from '../posix/locks.ts';
-import {STATX} from '../posix/statx.ts';
+import {readNameLength} from '../system/posix/names.ts';
+import {Errno, isErrno} from '../system/posix/errno.ts';
+import {F} from '../system/posix/locks.ts';
+import {STATX} from '../system/posix/statx.ts';
 import {
 	type Attributes,
 	type AttrReply,

@@ -3,7 +3,7 @@
  * thread, so one that blocks stalls only that thread. They report failures as negative errnos, as the kernel protocol
  * does, and do not throw.
  */
-import type {Errno} from '../posix/errno.ts';
+import type {Errno} from '../system/posix/errno.ts';
 
 /**
  * The calling process, from `fuse_in_header`. The object is reused for the next request, so copy any field that must

@@ -6,7 +6,7 @@ import {readFileSync} from 'node:fs';
 import type {ControlBlock} from './control.ts';
 import type {RequestQueue} from './queue.ts';
 import {OPCODE} from './wire/abi.ts';
-import {Errno} from '../posix/errno.ts';
+import {Errno} from '../system/posix/errno.ts';
 
 /** Requests other than lock waits are interrupted only after this time, by which nearly all have finished. */
 const INTERRUPT_AFTER_MS = 1000;

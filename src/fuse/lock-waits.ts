@@ -18,7 +18,7 @@ import {
 } from './queue.ts';
 import {OPCODE} from './wire/abi.ts';
 import {RequestBuffer} from './wire/request.ts';
-import {Errno} from '../posix/errno.ts';
+import {Errno} from '../system/posix/errno.ts';
 
 /** At most this many clients can wait at the same time. Beyond that, the user with the most waits gets ENOLCK. */
 const PARKED_MAX = 4096;

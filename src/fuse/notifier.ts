@@ -1,7 +1,7 @@
 /** Sends cache invalidations to the kernel. */
 import {encodeInvalEntry, encodeInvalInode} from './wire/notify.ts';
-import {write} from '../posix/files.ts';
-import * as pooled from '../posix/pooled.ts';
+import {write} from '../system/posix/files.ts';
+import * as pooled from '../system/posix/pooled.ts';
 
 /**
  * Notifications are dropped while this many are queued behind a hung directory. The kernel's timeouts still expire the

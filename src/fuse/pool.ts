@@ -1,14 +1,14 @@
 /** Starts, replaces and stops the worker threads of a session. Runs on the main thread. */
 import {Worker} from 'node:worker_threads';
-import {describeError} from '../errors.ts';
+import {describeError} from '../system/errors.ts';
 import type {ControlBlock} from './control.ts';
 import type {ErrorReplySender} from './interrupts.ts';
 import {releasePollerRole, type LockWaitBuffers} from './lock-waits.ts';
 import type {QueueBuffers} from './queue.ts';
 import {releaseElectionRoles} from './reader-election.ts';
 import type {WorkerContext, WorkerProblem} from './serve.ts';
-import {Errno} from '../posix/errno.ts';
-import {withTimeout} from '../util/wait.ts';
+import {Errno} from '../system/posix/errno.ts';
+import {withTimeout} from '../system/util/wait.ts';
 
 /** The session fails after this many worker crashes, unless CRASH_RESET_MS without a crash resets the count. */
 const MAX_CRASHES = 16;

@@ -4,7 +4,7 @@
  * later).
  */
 import fs from 'node:fs';
-import {hasErrorCode} from '../posix/errno.ts';
+import {hasErrorCode} from '../system/posix/errno.ts';
 import {OPCODE, OPCODE_LIMIT, type OpcodeName} from './wire/abi.ts';
 
 /** The two sysctls, in seconds; 0 means no limit. */

@@ -11,8 +11,8 @@ import {RequestStatsWriter} from './stats.ts';
 import {IN_HEADER_SIZE, OPCODE, opcodeName, OUT_HEADER_SIZE} from './wire/abi.ts';
 import {encodeErrorReply, ReplyBuffer} from './wire/reply.ts';
 import {RequestBuffer, type ParseFailure} from './wire/request.ts';
-import {Errno, errnoName} from '../posix/errno.ts';
-import {read, write} from '../posix/files.ts';
+import {Errno, errnoName} from '../system/posix/errno.ts';
+import {read, write} from '../system/posix/files.ts';
 
 /** The session passes this to each worker as `workerData.fuse`. */
 export interface WorkerContext {

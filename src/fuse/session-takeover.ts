@@ -1,6 +1,6 @@
 /** Takes over a FUSE session from a killed process, including the requests that it had read but not replied to. */
-import {type MemoryRegion, locateBuffer, type CrashedProcess} from '../posix/state-holder.ts';
-import {Errno} from '../posix/errno.ts';
+import {type MemoryRegion, locateBuffer, type CrashedProcess} from '../system/posix/state-holder.ts';
+import {Errno} from '../system/posix/errno.ts';
 import {ControlBlock, SYNTHETIC_UNIQUE, type ReleasedHandle} from './control.ts';
 import {findRequestOffsets, type QueueBuffers, RequestQueue} from './queue.ts';
 import {type RequestLimits} from './request-limits.ts';

@@ -1,14 +1,14 @@
 /** Mounts a FUSE filesystem, runs its workers and watchdog, and unmounts it even if requests hang. */
 import createDebug from 'debug';
-import {HekafsError} from '../errors.ts';
-import {Errno} from '../posix/errno.ts';
-import {write} from '../posix/files.ts';
-import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
-import * as pooled from '../posix/pooled.ts';
-import {STATX_SIZE} from '../posix/statx.ts';
-import {FuseConnection, MNT, UMOUNT_NOFOLLOW} from '../posix/mount.ts';
-import {setCoalescedTimeout} from '../util/repeat.ts';
-import {pollUntil, realClock, sleep, unrefClock, withTimeout} from '../util/wait.ts';
+import {HekafsError} from '../system/errors.ts';
+import {Errno} from '../system/posix/errno.ts';
+import {write} from '../system/posix/files.ts';
+import {AT, AT_FDCWD, cstring} from '../system/posix/libc.ts';
+import * as pooled from '../system/posix/pooled.ts';
+import {STATX_SIZE} from '../system/posix/statx.ts';
+import {FuseConnection, MNT, UMOUNT_NOFOLLOW} from '../system/posix/mount.ts';
+import {setCoalescedTimeout} from '../system/util/repeat.ts';
+import {pollUntil, realClock, sleep, unrefClock, withTimeout} from '../system/util/wait.ts';
 import {ControlBlock, createControlBuffer, type SessionEndReason} from './control.ts';
 import {
 	closeDevice,

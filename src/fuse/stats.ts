@@ -3,7 +3,7 @@
  * locking, and readers sum the shards.
  */
 import {OPCODE_LIMIT} from './wire/abi.ts';
-import {Errno} from '../posix/errno.ts';
+import {Errno} from '../system/posix/errno.ts';
 
 /** The classes of results. `error` is any errno without a class of its own. */
 export const RESULT_CLASS_NAMES = [

@@ -3,7 +3,7 @@
  * pool. Ticks every 25 ms, or once a second while there are no requests.
  */
 import {cpus} from 'node:os';
-import {Errno} from '../posix/errno.ts';
+import {Errno} from '../system/posix/errno.ts';
 import {type ControlBlock} from './control.ts';
 import {type ErrorReplySender, handleInterrupt} from './interrupts.ts';
 import {type RequestQueue} from './queue.ts';

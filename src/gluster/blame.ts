@@ -1,12 +1,12 @@
 /** Counts, clears and sets a brick's pending counters (`trusted.afr.*`), with which AFR blames a server that needs healing. */
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
-import {type Backing, openBacking} from '../backing/backing.ts';
-import {entryPath} from '../backing/beneath.ts';
-import {getErrorCode, HekafsError} from '../errors.ts';
-import {Errno, errnoName, isErrno, systemError} from '../posix/errno.ts';
-import {cstring} from '../posix/libc.ts';
-import {lgetxattr, llistxattr, lremovexattr, readXattrBytes} from '../posix/pooled.ts';
+import {type Backing, openBacking} from '../system/backing/backing.ts';
+import {entryPath} from '../system/backing/beneath.ts';
+import {getErrorCode, HekafsError} from '../system/errors.ts';
+import {Errno, errnoName, isErrno, systemError} from '../system/posix/errno.ts';
+import {cstring} from '../system/posix/libc.ts';
+import {lgetxattr, llistxattr, lremovexattr, readXattrBytes} from '../system/posix/pooled.ts';
 import {type InspectedDirectories, readIndex, walkDirectories} from './brick-tree.ts';
 import {type ClientMount, mountGeneration, parseReplicateState, REPLICATE_META} from './client-mount.ts';
 import {CLIENT_PREFIX} from './volfile.ts';

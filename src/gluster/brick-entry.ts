@@ -2,17 +2,17 @@
  * Opens and reads the entries of a brick that clients may be changing. No symbolic link is followed. Every call blocks,
  * so only subprocesses may use this; the daemon uses brick-tree.ts. Failures are thrown as system errors.
  */
-import {orThrow} from '../backing/files.ts';
-import {getFileType} from '../mirror/record.ts';
-import {toCString} from '../mirror/source.ts';
-import {procFdPath} from '../posix/blocking.ts';
-import {Errno} from '../posix/errno.ts';
-import {close, O, openat} from '../posix/files.ts';
-import {AT, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
-import {getdents64, parseDirents} from '../posix/names.ts';
-import {S_IFDIR, S_IFREG, statx, STATX_SIZE} from '../posix/statx.ts';
-import {fgetxattr, flistxattr, getxattr, listxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
-import {type BytePath, assumeBytePath} from '../util/byte-path.ts';
+import {orThrow} from '../system/backing/files.ts';
+import {getFileType} from '../store/mirror/record.ts';
+import {toCString} from '../store/mirror/source.ts';
+import {procFdPath} from '../system/posix/blocking.ts';
+import {Errno} from '../system/posix/errno.ts';
+import {close, O, openat} from '../system/posix/files.ts';
+import {AT, cstring, type CString, EMPTY_PATH} from '../system/posix/libc.ts';
+import {getdents64, parseDirents} from '../system/posix/names.ts';
+import {S_IFDIR, S_IFREG, statx, STATX_SIZE} from '../system/posix/statx.ts';
+import {fgetxattr, flistxattr, getxattr, listxattr, XATTR_SIZE_MAX} from '../system/posix/xattr.ts';
+import {type BytePath, assumeBytePath} from '../system/util/byte-path.ts';
 
 /** An open entry of a brick. */
 export interface BrickEntry {

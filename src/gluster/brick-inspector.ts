@@ -3,8 +3,8 @@
  * first check every file for a partial create and for old blame. After an inspection, it checks only the directories
  * that have changed since.
  */
-import {entryPath} from '../backing/beneath.ts';
-import {type BytePath} from '../util/byte-path.ts';
+import {entryPath} from '../system/backing/beneath.ts';
+import {type BytePath} from '../system/util/byte-path.ts';
 import {removeBlame} from './blame.ts';
 import {
 	type InspectedDirectories,

@@ -1,6 +1,6 @@
 /** Reads the times that clients see of a file in a brick. They come from the writer's clock, unlike the file's own. */
-import {cstring} from '../posix/libc.ts';
-import {lgetxattr} from '../posix/pooled.ts';
+import {cstring} from '../system/posix/libc.ts';
+import {lgetxattr} from '../system/posix/pooled.ts';
 
 /** `posix_mdata_disk_t`: a version byte, 8 bytes of flags, then ctime, mtime and atime as two big-endian u64 each. */
 export const TIMES_XATTR = cstring('trusted.glusterfs.mdata');

@@ -3,12 +3,12 @@ import {type BigIntStats, type Dirent} from 'node:fs';
 import {lstat, readdir} from 'node:fs/promises';
 import {join} from 'node:path';
 import {setImmediate as yieldToEventLoop} from 'node:timers/promises';
-import {DEPTH_MAX} from '../backing/beneath.ts';
-import {hasErrorCode, systemError} from '../posix/errno.ts';
-import {type BytePath, toBytePath, joinPath} from '../util/byte-path.ts';
-import {open} from '../backing/files.ts';
-import {procFdPath} from '../posix/blocking.ts';
-import {close, O} from '../posix/files.ts';
+import {DEPTH_MAX} from '../system/backing/beneath.ts';
+import {hasErrorCode, systemError} from '../system/posix/errno.ts';
+import {type BytePath, toBytePath, joinPath} from '../system/util/byte-path.ts';
+import {open} from '../system/backing/files.ts';
+import {procFdPath} from '../system/posix/blocking.ts';
+import {close, O} from '../system/posix/files.ts';
 
 /** GlusterFS' internal directory at the top of a brick. */
 export const GLUSTERFS_DIRECTORY = '.glusterfs';

@@ -1,15 +1,15 @@
 /** Starts and stops the brick process (glusterfsd), and explains why it failed to start. */
 import {constants} from 'node:fs';
 import {access, mkdir} from 'node:fs/promises';
-import {succeeds} from '../backing/files.ts';
-import {HekafsError, PortInUseError} from '../errors.ts';
-import {hasErrorCode} from '../posix/errno.ts';
+import {succeeds} from '../system/backing/files.ts';
+import {HekafsError, PortInUseError} from '../system/errors.ts';
+import {hasErrorCode} from '../system/posix/errno.ts';
 import {
 	describeListener,
 	listSocketDescriptors,
 	listTcpSockets,
 	shutDownSocket,
-} from '../posix/tcp-sockets.ts';
+} from '../system/posix/tcp-sockets.ts';
 import {
 	isFull,
 	noSpaceError,

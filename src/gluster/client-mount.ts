@@ -4,8 +4,8 @@
  */
 import {rm} from 'node:fs/promises';
 import {setTimeout as delay} from 'node:timers/promises';
-import {HekafsError} from '../errors.ts';
-import {FuseConnection} from '../posix/mount.ts';
+import {HekafsError} from '../system/errors.ts';
+import {FuseConnection} from '../system/posix/mount.ts';
 import {
 	logRemedy,
 	getPidFile,

@@ -2,7 +2,7 @@
  * Lists a GlusterFS client's brick connections from the kernel's tables. Querying the client sometimes crashed it
  * (ADR-0070).
  */
-import {listTcpSockets, listSocketDescriptors} from '../posix/tcp-sockets.ts';
+import {listTcpSockets, listSocketDescriptors} from '../system/posix/tcp-sockets.ts';
 
 /** Tracks the connected TCP sockets of one client process. */
 export class ClientSockets {

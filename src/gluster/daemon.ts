@@ -1,9 +1,9 @@
 /** Starts and stops GlusterFS daemons, diagnoses failed starts, and cleans up after a killed hekafsd. */
 import {mkdir, open, readFile, rename, rm, stat, statfs, writeFile} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
-import {HekafsError} from '../errors.ts';
-import {hasErrorCode} from '../posix/errno.ts';
-import {programMissingError, run} from '../subprocess/command.ts';
+import {HekafsError} from '../system/errors.ts';
+import {hasErrorCode} from '../system/posix/errno.ts';
+import {programMissingError, run} from '../system/subprocess/command.ts';
 import {findGlusterMounts, removeMountPoint, forceUnmount} from './mount-point.ts';
 import {
 	findProcess,
@@ -12,8 +12,8 @@ import {
 	stopProcess,
 	type VerifiedProcess,
 } from './process.ts';
-import {readFileOrEmpty} from '../posix/process-status.ts';
-import {pollUntil} from '../util/wait.ts';
+import {readFileOrEmpty} from '../system/posix/process-status.ts';
+import {pollUntil} from '../system/util/wait.ts';
 
 /** A line of a GlusterFS log. Levels: E error, C critical, A alert, M emergency; W, N, I, D and T are less severe. */
 interface GlusterLogLine {

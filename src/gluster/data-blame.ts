@@ -1,7 +1,7 @@
 /** Reads from a file in a brick whether AFR has recorded writes that another server lacks. */
-import {isErrno} from '../posix/errno.ts';
-import {cstring} from '../posix/libc.ts';
-import {lgetxattr, llistxattr, readXattrBytes} from '../posix/pooled.ts';
+import {isErrno} from '../system/posix/errno.ts';
+import {cstring} from '../system/posix/libc.ts';
+import {lgetxattr, llistxattr, readXattrBytes} from '../system/posix/pooled.ts';
 
 /** A changelog is three big-endian u32: the pending data, metadata and entry operations. */
 const CHANGELOG_BYTES = 12;

@@ -5,10 +5,10 @@
 import {link, lstat, mkdir, readdir, realpath, rm, rmdir, unlink, writeFile} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
-import {Errno, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
-import {cstring} from '../posix/libc.ts';
-import {lgetxattr, lsetxattr} from '../posix/pooled.ts';
-import {entryPath} from '../backing/beneath.ts';
+import {Errno, errnoName, hasErrorCode, systemError} from '../system/posix/errno.ts';
+import {cstring} from '../system/posix/libc.ts';
+import {lgetxattr, lsetxattr} from '../system/posix/pooled.ts';
+import {entryPath} from '../system/backing/beneath.ts';
 import {
 	walkDirectories,
 	getHandlePath,

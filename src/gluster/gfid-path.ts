@@ -1,7 +1,7 @@
 /** Finds the paths of gfids on a brick, which stores no names with its files (GLUSTER.md G35). */
 import {lstat} from 'node:fs/promises';
-import {entryPath} from '../backing/beneath.ts';
-import {type BytePath, toBytePath, joinPath} from '../util/byte-path.ts';
+import {entryPath} from '../system/backing/beneath.ts';
+import {type BytePath, toBytePath, joinPath} from '../system/util/byte-path.ts';
 import {resolveGfid, walkDirectories} from './brick-tree.ts';
 
 const readIno = async (path: string | Buffer): Promise<bigint | undefined> =>

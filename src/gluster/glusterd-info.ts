@@ -1,8 +1,8 @@
 /** Reads this node's UUID from glusterd's state file, which works while glusterd is down. */
 import {readFileSync} from 'node:fs';
 import {join} from 'node:path';
-import {HekafsError} from '../errors.ts';
-import {hasErrorCode} from '../posix/errno.ts';
+import {HekafsError} from '../system/errors.ts';
+import {hasErrorCode} from '../system/posix/errno.ts';
 
 const UUID_LINE = /^UUID=([0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12})\s*$/m;
 

@@ -4,10 +4,10 @@
  */
 import {closeSync, openSync, readFileSync} from 'node:fs';
 import {mkdir, readdir, rmdir} from 'node:fs/promises';
-import {HekafsError} from '../errors.ts';
-import {Errno, errnoName, hasErrorCode} from '../posix/errno.ts';
-import {FS_IMMUTABLE, getInodeFlags, setInodeFlags} from '../posix/attributes.ts';
-import {MNT, umount2, UMOUNT_NOFOLLOW} from '../posix/mount.ts';
+import {HekafsError} from '../system/errors.ts';
+import {Errno, errnoName, hasErrorCode} from '../system/posix/errno.ts';
+import {FS_IMMUTABLE, getInodeFlags, setInodeFlags} from '../system/posix/attributes.ts';
+import {MNT, umount2, UMOUNT_NOFOLLOW} from '../system/posix/mount.ts';
 
 export interface Mount {
 	readonly id: number;

@@ -1,9 +1,9 @@
 /** Finds and stops our GlusterFS processes. A process is verified by its command line before it is signalled. */
 import {readdir, readFile, readlink, rm, stat} from 'node:fs/promises';
 import {basename, dirname, normalize} from 'node:path';
-import {HekafsError} from '../errors.ts';
-import {readFileOrEmpty, readStartTicks} from '../posix/process-status.ts';
-import {pollUntil} from '../util/wait.ts';
+import {HekafsError} from '../system/errors.ts';
+import {readFileOrEmpty, readStartTicks} from '../system/posix/process-status.ts';
+import {pollUntil} from '../system/util/wait.ts';
 
 export interface VerifiedProcess {
 	readonly pid: number;

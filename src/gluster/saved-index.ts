@@ -6,12 +6,12 @@
 import {randomUUID} from 'node:crypto';
 import {link, mkdir, readdir, readFile, rm, writeFile} from 'node:fs/promises';
 import {join} from 'node:path';
-import {errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
-import {cstring} from '../posix/libc.ts';
-import {lsetxattr} from '../posix/pooled.ts';
-import {assumeBytePath, type BytePath, pathToBytes} from '../util/byte-path.ts';
-import {entryPath} from '../backing/beneath.ts';
-import {replaceFileAsync} from '../util/replace-file.ts';
+import {errnoName, hasErrorCode, systemError} from '../system/posix/errno.ts';
+import {cstring} from '../system/posix/libc.ts';
+import {lsetxattr} from '../system/posix/pooled.ts';
+import {assumeBytePath, type BytePath, pathToBytes} from '../system/util/byte-path.ts';
+import {entryPath} from '../system/backing/beneath.ts';
+import {replaceFileAsync} from '../system/util/replace-file.ts';
 import {resolveGfid, readIndex, INDICES_DIRECTORY} from './brick-tree.ts';
 import {DIRTY_XATTR, readDirtyXattr} from './dirty-flags.ts';
 

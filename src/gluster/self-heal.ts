@@ -1,9 +1,9 @@
 /** Runs GlusterFS' self-heal daemon on a config server, and counts and lists pending heals with glfsheal. */
 import {access, rm} from 'node:fs/promises';
 import {join} from 'node:path';
-import {HekafsError} from '../errors.ts';
-import {programMissingError, run} from '../subprocess/command.ts';
-import {assumeBytePath, type BytePath, joinPath} from '../util/byte-path.ts';
+import {HekafsError} from '../system/errors.ts';
+import {programMissingError, run} from '../system/subprocess/command.ts';
+import {assumeBytePath, type BytePath, joinPath} from '../system/util/byte-path.ts';
 import {
 	logRemedy,
 	getPidFile,

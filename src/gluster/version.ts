@@ -1,5 +1,5 @@
 /** Reads the version of the installed GlusterFS. */
-import {runDiagnosticCommand} from '../subprocess/command.ts';
+import {runDiagnosticCommand} from '../system/subprocess/command.ts';
 
 /** Extracts a version such as `10.3` from the output of `glusterfs --version`; null if there is none. */
 export const parseVersion = (text: string): string | null =>

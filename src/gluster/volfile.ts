@@ -1,7 +1,7 @@
 /** Generates the GlusterFS volfiles for the brick and for all its clients. Pure. */
 import {isIPv6} from 'node:net';
-import {HekafsError} from '../errors.ts';
-import {type TlsFiles} from '../keys/key-store.ts';
+import {HekafsError} from '../system/errors.ts';
+import {type TlsFiles} from '../membership/keys/key-store.ts';
 import {isAddress, isPort} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet, computeSetId} from '../membership/server-set.ts';

@@ -6,10 +6,10 @@
  * Pending counters for MAX_SERVERS take 1,152 bytes, and a file name that version 0.3.0 has stored up to 336. That
  * leaves 524 for GlusterFS' other attributes, which take under 400, and for a security label.
  */
-import {procFdPath} from '../posix/blocking.ts';
-import {Errno, isErrno} from '../posix/errno.ts';
-import {cstring} from '../posix/libc.ts';
-import {getxattr, listxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
+import {procFdPath} from '../system/posix/blocking.ts';
+import {Errno, isErrno} from '../system/posix/errno.ts';
+import {cstring} from '../system/posix/libc.ts';
+import {getxattr, listxattr, XATTR_SIZE_MAX} from '../system/posix/xattr.ts';
 
 /** The bytes that users' attributes may take on one file or directory, as `getXattrBytes` counts them. */
 export const XATTR_BUDGET_BYTES = 2048;

@@ -26,7 +26,7 @@ export interface ClusterView {
 	readonly activeChanges: readonly SetId[];
 	/** Observations that may explain a problem but are not problems themselves, such as unreachable peers. */
 	readonly hints: readonly Reason[];
-	/** Why this node may not use its filesystem: it has no keyring, its key was revoked, or it is suspended (src/machine/). */
+	/** Why this node may not use its filesystem: it has no keyring, its key was revoked, or it is suspended (src/cluster/identity/). */
 	readonly notJoined?: Reason | undefined;
 	/** The address of an untrusted peer that claims to belong to a cluster. Used only for advice. */
 	readonly nearbyCluster?: string | undefined;

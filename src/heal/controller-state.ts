@@ -1,9 +1,9 @@
 /** The state shared by the controller, the coordinator of a server set change, and the handlers of peer requests. */
 import pLimit from 'p-limit';
-import type {BytePath} from '../util/byte-path.ts';
-import {type PausePoint} from '../util/pause-point.ts';
-import {type RepeatSchedule} from '../util/repeat.ts';
-import {HekafsError} from '../errors.ts';
+import type {BytePath} from '../system/util/byte-path.ts';
+import {type PausePoint} from '../system/util/pause-point.ts';
+import {type RepeatSchedule} from '../system/util/repeat.ts';
+import {HekafsError} from '../system/errors.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type Gate} from '../membership/gate.ts';
 import {type NodeUuid, type SetId} from '../membership/ids.ts';
@@ -12,7 +12,7 @@ import {type Reason} from '../membership/reason.ts';
 import {type ServerSet, computeSetId} from '../membership/server-set.ts';
 import {type BrickSpace} from '../membership/space.ts';
 import {type VoteResponse, type VoteRequest, vote} from '../membership/vote.ts';
-import {pollUntil, withTimeout} from '../util/wait.ts';
+import {pollUntil, withTimeout} from '../system/util/wait.ts';
 import {
 	type BrickPort,
 	type ControllerClock,
@@ -52,7 +52,7 @@ export interface ControllerPorts extends ControllerClock {
 	readonly log: (text: string) => void;
 	/**
 	 * Test hook, called around each step of a server set change (`before:N`, `before:KIND`, `after:N`) and at the steps in
-	 * src/trust/.
+	 * src/cluster/trust/.
 	 */
 	readonly atStep?: ((at: PausePoint) => Promise<void>) | undefined;
 }
@@ -95,7 +95,7 @@ export class ControllerState {
 	lastFailure: {readonly description: string; readonly text: string} | undefined;
 	/** Whether the brick's disk is full, which keeps the brick stopped. */
 	diskFull = false;
-	/** The brick directory that is out of service because of its disk or link (src/repair/withdrawal.ts). */
+	/** The brick directory that is out of service because of its disk or link (src/repair/brick-health/withdrawal.ts). */
 	withdrawnBrick: string | undefined;
 	/** The last measurement of the brick's disk; undefined without a brick. */
 	space: BrickSpace | undefined;

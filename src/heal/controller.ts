@@ -9,7 +9,7 @@ import {lacksBrick} from '../membership/node-state.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type ServerSet, computeSetId} from '../membership/server-set.ts';
-import {sleep, withTimeout} from '../util/wait.ts';
+import {sleep, withTimeout} from '../system/util/wait.ts';
 import {BrickWatch, probeMount, QuorumWatch, isFullyConnected} from './probe.ts';
 import {type HealSummary} from './ports.ts';
 import {chooseAction, type ReconcileAction, runAction} from './reconcile.ts';

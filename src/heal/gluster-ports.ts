@@ -4,7 +4,7 @@
  */
 import {readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
-import {BackingPool} from '../backing/backing.ts';
+import {BackingPool} from '../system/backing/backing.ts';
 import {countBlame, clearBlame, isMarked, markNewBrick, removeStoredNames} from '../gluster/blame.ts';
 import {type BrickOptions, killBrick, startBrick, stopBrick} from '../gluster/brick.ts';
 import {
@@ -29,16 +29,16 @@ import {DirtyFlags, repairPartialCreates} from '../gluster/dirty-flags.ts';
 import {dropSavedIndex, restoreIndex, saveIndex} from '../gluster/saved-index.ts';
 import {countHeals, isShdRunning, startShd, stopShd} from '../gluster/self-heal.ts';
 import {findDaemonWithVolfile} from '../gluster/daemon.ts';
-import {readFileOrEmpty} from '../posix/process-status.ts';
+import {readFileOrEmpty} from '../system/posix/process-status.ts';
 import {type BrickPort, type GenerationMount, type HealSummary, type MountPort} from './ports.ts';
-import {HekafsError} from '../errors.ts';
+import {HekafsError} from '../system/errors.ts';
 import {formatRollbackStamp} from '../membership/rollback-stamp.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet, computeSetId} from '../membership/server-set.ts';
 import {brickVolfile, clientName, clientVolfile, countingVolfile, shdVolfile} from '../gluster/volfile.ts';
-import {isBrickReachable} from '../keys/brick-probe.ts';
-import {type KeyStore, type TlsFiles} from '../keys/key-store.ts';
-import {pollUntil} from '../util/wait.ts';
+import {isBrickReachable} from '../membership/keys/brick-probe.ts';
+import {type KeyStore, type TlsFiles} from '../membership/keys/key-store.ts';
+import {pollUntil} from '../system/util/wait.ts';
 import {createRateLimitedProbe} from './probe-rate.ts';
 import {createMetadataStore} from './metadata.ts';
 

@@ -3,8 +3,8 @@
  * directory, and its top-level entries are then moved into place without overwriting. This runs under the cluster
  * lock, so exactly one of two nodes succeeds. An intent file allows an interrupted run to be completed.
  */
-import {getCauseErrno, confirmMissing} from '../backing/backing.ts';
-import {HekafsError} from '../errors.ts';
+import {getCauseErrno, confirmMissing} from '../system/backing/backing.ts';
+import {HekafsError} from '../system/errors.ts';
 import {parseFilesystemId, parseNodeUuid} from '../membership/ids.ts';
 import {type Member} from '../membership/report.ts';
 import {buildInitialTree, type InitialFile} from './initial-tree.ts';

@@ -1,7 +1,13 @@
 /**
  * Starts and stops this node's brick. The state file is always written first, and the brick is then made to match it.
  */
-import {describeError, getErrorCode, HekafsError, describeErrorInline, PortInUseError} from '../errors.ts';
+import {
+	describeError,
+	getErrorCode,
+	HekafsError,
+	describeErrorInline,
+	PortInUseError,
+} from '../system/errors.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type NodeState} from '../membership/node-state.ts';

@@ -1,7 +1,7 @@
 /** Implements `--backend local:DIR`, where a local directory replaces the private mount. */
 import {statSync} from 'node:fs';
-import {type Backing, openBacking} from '../backing/backing.ts';
-import {HekafsError} from '../errors.ts';
+import {type Backing, openBacking} from '../system/backing/backing.ts';
+import {HekafsError} from '../system/errors.ts';
 import {type Generation} from '../membership/ids.ts';
 import {type GenerationMount} from './ports.ts';
 import {createMetadataStore} from './metadata.ts';

@@ -2,7 +2,12 @@
  * Reads and writes the internal metadata in the volume: markers, set record and change intent. Every call has a
  * deadline.
  */
-import {type Backing, type BackingCalls, bindBackingCalls, confirmMissing} from '../backing/backing.ts';
+import {
+	type Backing,
+	type BackingCalls,
+	bindBackingCalls,
+	confirmMissing,
+} from '../system/backing/backing.ts';
 import {type ChangeIntent, formatChange, parseChange} from '../membership/change.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {

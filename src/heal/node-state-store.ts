@@ -6,7 +6,7 @@ import {chmodSync, mkdirSync, readFileSync} from 'node:fs';
 import {readFile, rm} from 'node:fs/promises';
 import path from 'node:path';
 import pLimit from 'p-limit';
-import {HekafsError} from '../errors.ts';
+import {HekafsError} from '../system/errors.ts';
 import {
 	type RollbackStamps,
 	formatRollbackStamps,
@@ -15,8 +15,8 @@ import {
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {formatNodeState, type NodeState, parseNodeState} from '../membership/node-state.ts';
 import {UNKNOWN_FORMAT} from '../membership/schema.ts';
-import {hasErrorCode} from '../posix/errno.ts';
-import {isNoSpace, noSpaceError, replaceFile, replaceFileAsync} from '../util/replace-file.ts';
+import {hasErrorCode} from '../system/posix/errno.ts';
+import {isNoSpace, noSpaceError, replaceFile, replaceFileAsync} from '../system/util/replace-file.ts';
 
 /** The subset of `NodeStateStore` that the controller uses. */
 export type StateStore = Pick<NodeStateStore, 'read' | 'write' | 'remove'>;

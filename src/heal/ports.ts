@@ -2,14 +2,14 @@
  * The interfaces through which heal/ uses the rest of the daemon. src/daemon/compose.ts wires them to gluster/,
  * discovery/, http/ and overlay/.
  */
-import {type Backing} from '../backing/backing.ts';
-import {type MirrorState} from '../mirror/mirror.ts';
+import {type Backing} from '../system/backing/backing.ts';
+import {type MirrorState} from '../store/mirror/mirror.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
 import {type VoteResponse, type VoteRequest} from '../membership/vote.ts';
-import {setCoalescedTimeout} from '../util/repeat.ts';
-import {type Clock, realClock} from '../util/wait.ts';
+import {setCoalescedTimeout} from '../system/util/repeat.ts';
+import {type Clock, realClock} from '../system/util/wait.ts';
 import {type MetadataStore} from './metadata.ts';
 
 /** Injected so that tests can control time. */

@@ -1,7 +1,7 @@
 /**
  * Probes a mount for its connected servers, set record and markers, and detects conditions that span several probes.
  */
-import {describeError, getErrorCode} from '../errors.ts';
+import {describeError, getErrorCode} from '../system/errors.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Reason} from '../membership/reason.ts';
 import {reasonFor} from '../membership/reasons.ts';

@@ -4,7 +4,7 @@
  * (ADR-0069).
  */
 import pLimit from 'p-limit';
-import {getErrorCode, HekafsError} from '../errors.ts';
+import {getErrorCode, HekafsError} from '../system/errors.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Member} from '../membership/report.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';

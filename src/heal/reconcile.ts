@@ -1,7 +1,7 @@
 /**
  * Reconcile actions, which bring this node in line with the cluster: a pure function chooses one, and another runs it.
  */
-import {describeErrorInline, getErrorCode, HekafsError} from '../errors.ts';
+import {describeErrorInline, getErrorCode, HekafsError} from '../system/errors.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {shouldRejoin, type NodeState} from '../membership/node-state.ts';

@@ -2,7 +2,7 @@
  * Switches this node over to a server set: mounts the set alongside the old generation, verifies it against the record
  * and markers, then updates the overlay, the state file and the brick.
  */
-import {HekafsError, describeErrorInline} from '../errors.ts';
+import {HekafsError, describeErrorInline} from '../system/errors.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {type Reason} from '../membership/reason.ts';
 import {
@@ -13,7 +13,7 @@ import {
 	computeSetId,
 } from '../membership/server-set.ts';
 import {verifyMount, type Verdict} from '../membership/verdict.ts';
-import {sleep, withTimeout} from '../util/wait.ts';
+import {sleep, withTimeout} from '../system/util/wait.ts';
 import {
 	explainFailure,
 	type ProbeResult,

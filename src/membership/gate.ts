@@ -5,7 +5,7 @@
  * controller stops renewing the lease, an open gate reads as `switching`: mutations wait and are then refused
  * (invariant P3).
  */
-import {steadyMs} from '../util/steady-clock.ts';
+import {steadyMs} from '../system/util/steady-clock.ts';
 import {type Generation} from './ids.ts';
 
 /** `refusing`: mutations fail with EROFS at once. `switching`: mutations wait a bounded time for `open`. */

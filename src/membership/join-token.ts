@@ -3,7 +3,7 @@
  * No node stores tokens. Pure.
  */
 import {createHash, hkdfSync, timingSafeEqual} from 'node:crypto';
-import {HekafsError} from '../errors.ts';
+import {HekafsError} from '../system/errors.ts';
 import {type FilesystemId, type NodeUuid} from './ids.ts';
 import {type Fingerprint, type RecordSigner} from './keyring.ts';
 

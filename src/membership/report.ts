@@ -98,7 +98,7 @@ export interface PluginsReport {
 	readonly problems: ReadonlyArray<{readonly name: string; readonly problem: string}>;
 }
 
-/** A node's contribution to the cluster time; see src/history/clock.ts. */
+/** A node's contribution to the cluster time; see src/store/history/clock.ts. */
 export interface ClockReport {
 	/** The cluster time minus the wall time. */
 	readonly leadMs: number;

@@ -1,10 +1,10 @@
 /** Runs a creating system call with the caller's identity, so that the new file belongs to the caller from the start. */
 import {readFileSync} from 'node:fs';
 import {type Caller} from '../fuse/filesystem.ts';
-import {setfsgid, setfsuid, setThreadGroups} from '../posix/credentials.ts';
-import {Errno} from '../posix/errno.ts';
-import {AT, cstring, EMPTY_PATH} from '../posix/libc.ts';
-import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
+import {setfsgid, setfsuid, setThreadGroups} from '../system/posix/credentials.ts';
+import {Errno} from '../system/posix/errno.ts';
+import {AT, cstring, EMPTY_PATH} from '../system/posix/libc.ts';
+import {statx, STATX, STATX_SIZE} from '../system/posix/statx.ts';
 
 /** Name for a dummy lookup. It need not exist. */
 const ANY_NAME = cstring('x');

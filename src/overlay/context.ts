@@ -1,11 +1,11 @@
 /** State and reply builders shared by the FUSE operations of one worker thread. */
-import {type DirtyQueue} from '../mirror/dirty-queue.ts';
+import {type DirtyQueue} from '../store/mirror/dirty-queue.ts';
 import {type AttrReply, type Caller, type Entry} from '../fuse/filesystem.ts';
-import {Errno, isErrno} from '../posix/errno.ts';
-import {type StatxSummary, STATX, STATX_SIZE} from '../posix/statx.ts';
+import {Errno, isErrno} from '../system/posix/errno.ts';
+import {type StatxSummary, STATX, STATX_SIZE} from '../system/posix/statx.ts';
 import {measureXattrs, XATTR_BUDGET_BYTES} from '../gluster/xattr-budget.ts';
 import {type GateReader} from '../membership/gate.ts';
-import {close, O, openat} from '../posix/files.ts';
+import {close, O, openat} from '../system/posix/files.ts';
 import {type HandleReopener} from './reopen-handles.ts';
 import {type BrickConnections} from './locks/brick-connections.ts';
 import {type CurrentRoot} from './tables/current-root.ts';

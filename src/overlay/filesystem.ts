@@ -1,9 +1,9 @@
 /** Assembles the overlay's FUSE operations as a pipeline of stages from the kernel down to the private mount. */
 import {type Caller, type FilesystemOps, type Name} from '../fuse/filesystem.ts';
 import {OPCODE} from '../fuse/wire/abi.ts';
-import {Errno} from '../posix/errno.ts';
-import {close} from '../posix/files.ts';
-import {F} from '../posix/locks.ts';
+import {Errno} from '../system/posix/errno.ts';
+import {close} from '../system/posix/files.ts';
+import {F} from '../system/posix/locks.ts';
 import {ValidatorClient, type ValidationMessage} from './validation/validator-client.ts';
 import {HandleReopener} from './reopen-handles.ts';
 import {BrickConnections} from './locks/brick-connections.ts';
@@ -16,7 +16,7 @@ import {withReadSource} from './stages/read-source.ts';
 import {withSpaceReserve} from './stages/space-reserve.ts';
 import {withSeenChanges} from './stages/seen-changes.ts';
 import {type LeaseChannel, LeaseClient} from './lease-client.ts';
-import {MirrorReader} from '../mirror/reader.ts';
+import {MirrorReader} from '../store/mirror/reader.ts';
 import {type CurrentRoot} from './tables/current-root.ts';
 import {Guard, pause} from './guard.ts';
 import {ROOT_NODEID} from './tables/inode-layout.ts';

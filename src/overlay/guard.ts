@@ -3,7 +3,7 @@
  * determines the outcome of those whose reply was lost.
  */
 import {type GateReader} from '../membership/gate.ts';
-import {Errno, isErrno} from '../posix/errno.ts';
+import {Errno, isErrno} from '../system/posix/errno.ts';
 import {USE_MIRROR, mirrorSerial, type CurrentRoot} from './tables/current-root.ts';
 
 /** Never changes, so Atomics.wait on it always times out. */

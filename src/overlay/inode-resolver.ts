@@ -2,20 +2,20 @@
  * Resolves FUSE node IDs to descriptors in the backing filesystem, and verifies that each still refers to the same
  * file.
  */
-import {isListed} from '../backing/open-or-create.ts';
-import {METADATA_DIRECTORY} from '../lease/protocol.ts';
+import {isListed} from '../system/backing/open-or-create.ts';
+import {METADATA_DIRECTORY} from '../store/lease/protocol.ts';
 import {type GateReader} from '../membership/gate.ts';
-import {Errno, isErrno} from '../posix/errno.ts';
-import {close, O, openat} from '../posix/files.ts';
-import {AT, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
-import {DIRENT64, getdents64, parseDirents} from '../posix/names.ts';
-import {statx, STATX_BASIC_STATS, STATX_SIZE} from '../posix/statx.ts';
+import {Errno, isErrno} from '../system/posix/errno.ts';
+import {close, O, openat} from '../system/posix/files.ts';
+import {AT, cstring, type CString, EMPTY_PATH} from '../system/posix/libc.ts';
+import {DIRENT64, getdents64, parseDirents} from '../system/posix/names.ts';
+import {statx, STATX_BASIC_STATS, STATX_SIZE} from '../system/posix/statx.ts';
 import {type DirectoryCache, type DirectoryKey, type PinnedDirectory} from './tables/directory-fds.ts';
 import {type CurrentRoot} from './tables/current-root.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {newIdentity, readIdentity, S_IFDIR} from './tables/identity.ts';
 import {type Dentry, METADATA_NODEID, ROOT_NODEID} from './tables/inode-layout.ts';
-import {reopen, procFdPath} from '../posix/blocking.ts';
+import {reopen, procFdPath} from '../system/posix/blocking.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 
 const {ENOTCONN, ESTALE, ENOENT, EISDIR, ENOTDIR, ELOOP, ENXIO} = Errno;

@@ -1,20 +1,20 @@
 /** A worker thread's part of the lease protocol: checks for a lease before reading, and has changes announced. */
-import {type LeaseRequest} from '../lease/leases.ts';
+import {type LeaseRequest} from '../store/lease/leases.ts';
 import {
 	computeTreeVersion,
 	decodeWritersState,
 	LEASE_MARGIN_MS,
 	WRITERS_NAME,
 	type WritersState,
-} from '../lease/protocol.ts';
-import {type Lease, type LeaseTable, type ReadSource} from '../lease/table.ts';
+} from '../store/lease/protocol.ts';
+import {type Lease, type LeaseTable, type ReadSource} from '../store/lease/table.ts';
 import {type GateReader} from '../membership/gate.ts';
-import {procFdPath, readNames} from '../posix/blocking.ts';
-import {readTickMs} from '../posix/clock.ts';
-import {Errno, isErrno} from '../posix/errno.ts';
-import {cstring} from '../posix/libc.ts';
-import {STATX_SIZE} from '../posix/statx.ts';
-import {monotonicMs} from '../util/steady-clock.ts';
+import {procFdPath, readNames} from '../system/posix/blocking.ts';
+import {readTickMs} from '../system/posix/clock.ts';
+import {Errno, isErrno} from '../system/posix/errno.ts';
+import {cstring} from '../system/posix/libc.ts';
+import {STATX_SIZE} from '../system/posix/statx.ts';
+import {monotonicMs} from '../system/util/steady-clock.ts';
 import {type InodeResolver, statAt} from './inode-resolver.ts';
 import {type CurrentRoot, mirrorSerial} from './tables/current-root.ts';
 

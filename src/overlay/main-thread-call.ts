@@ -1,5 +1,5 @@
 /** Synchronous calls from a worker thread to the main thread, with the result in shared memory. */
-import {Errno} from '../posix/errno.ts';
+import {Errno} from '../system/posix/errno.ts';
 
 /** Results are 0 or negative. */
 const WAITING = 1;

@@ -1,8 +1,8 @@
 /** Prepares the overlay's mount point: free of stale mounts, empty, and read-only while unmounted (invariant P9). */
 import path from 'node:path';
-import {run} from '../subprocess/command.ts';
+import {run} from '../system/subprocess/command.ts';
 import {findMount, prepareMountPoint, forceUnmount} from '../gluster/mount-point.ts';
-import {getErrorCode, HekafsError} from '../errors.ts';
+import {getErrorCode, HekafsError} from '../system/errors.ts';
 
 /** Timeout for probing an existing mount. */
 const PROBE_TIMEOUT_MS = 3000;

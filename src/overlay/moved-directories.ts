@@ -4,8 +4,8 @@
  * a rename between directories already holds during its own lookups, so it fails with ESTALE (`__d_unalias` in
  * fs/dcache.c). Only then does the directory get a second inode, because watches and locks stay with the first.
  */
-import {syscallNumber} from '../posix/libc.ts';
-import {readFileOrEmpty} from '../posix/process-status.ts';
+import {syscallNumber} from '../system/posix/libc.ts';
+import {readFileOrEmpty} from '../system/posix/process-status.ts';
 import {pause} from './guard.ts';
 
 const RENAME_CALLS = new Set((['rename', 'renameat', 'renameat2'] as const).map(syscallNumber));

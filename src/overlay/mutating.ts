@@ -1,6 +1,6 @@
 /** Classifies FUSE requests by whether they modify the filesystem. */
 import {OPCODE, OPCODE_LIMIT, type OpcodeName} from '../fuse/wire/abi.ts';
-import {O} from '../posix/files.ts';
+import {O} from '../system/posix/files.ts';
 
 /** `by flags` applies to OPEN, which is a mutation if it opens for writing. */
 type Mutates = 'always' | 'never' | 'by flags';

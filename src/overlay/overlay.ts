@@ -5,18 +5,18 @@ import {readFileSync} from 'node:fs';
 import {extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import createDebug from 'debug';
-import {HekafsError} from '../errors.ts';
+import {HekafsError} from '../system/errors.ts';
 import {resolveMountpoint} from '../fuse/device.ts';
 import {mountSession, type Session, type SessionStats} from '../fuse/session.ts';
-import {type RecordedChanges} from '../history/events.ts';
-import {type WritingHandles} from '../history/open-files.ts';
-import {type LeaseRequest} from '../lease/leases.ts';
-import {type LeaseTable} from '../lease/table.ts';
-import {type Errno} from '../posix/errno.ts';
-import {pollUntil} from '../util/wait.ts';
+import {type RecordedChanges} from '../store/history/events.ts';
+import {type WritingHandles} from '../store/history/open-files.ts';
+import {type LeaseRequest} from '../store/lease/leases.ts';
+import {type LeaseTable} from '../store/lease/table.ts';
+import {type Errno} from '../system/posix/errno.ts';
+import {pollUntil} from '../system/util/wait.ts';
 import {sendResult} from './main-thread-call.ts';
 import {JournalRecorder} from './recorder.ts';
-import {type MountedRoot} from '../posix/mount.ts';
+import {type MountedRoot} from '../system/posix/mount.ts';
 import {isValidationMessage, type Validation, ValidationDispatcher} from './validation/validator-client.ts';
 import {mirrorGeneration, mirrorSerial, type CurrentRoot} from './tables/current-root.ts';
 import {type Deadlines, deadlinesByOpcode} from './deadlines.ts';
@@ -33,7 +33,7 @@ import {listLocks, type LocalLock} from './locks/list-locks.ts';
 import {SENTINELS} from './virtual/sentinels.ts';
 import {createSharedState, openTables, type OverlayBuffers, type OverlayTables} from './shared-state.ts';
 import {VirtualPin} from './virtual/virtual-pin.ts';
-import {type ReplayOverlay, type BackingFileInfo} from '../inotify/replay.ts';
+import {type ReplayOverlay, type BackingFileInfo} from './inotify/replay.ts';
 import {registerReplayProcess} from './stages/inotify-replay.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
 
@@ -50,7 +50,7 @@ export interface OverlayOptions {
 	/** Overrides `deadlineMs` per request class. */
 	readonly deadlines?: Deadlines;
 	readonly workers?: number;
-	/** Directory of this node's mirror (src/mirror/). Without it, reads never fall back to a mirror. */
+	/** Directory of this node's mirror (src/store/mirror/). Without it, reads never fall back to a mirror. */
 	readonly mirrorDirectory?: string;
 	/** Serves the workers' lease requests, as `Leases.handle`. Without it, no file is cached. */
 	readonly onLeaseRequest?: ((request: LeaseRequest) => Promise<0 | Errno>) | undefined;

@@ -8,8 +8,8 @@ import {
 	type JournalRecord,
 	type Operation,
 	RECORD_WAIT_MS,
-} from '../journal/format.ts';
-import {Errno} from '../posix/errno.ts';
+} from '../store/journal/format.ts';
+import {Errno} from '../system/posix/errno.ts';
 import {type InodeTable, resolvePath, type InodeLocation} from './tables/inode-table.ts';
 import {type JournalRing} from './tables/journal-ring.ts';
 import {type WriteCounts} from './tables/write-counts.ts';

@@ -2,8 +2,8 @@
  * Reopens handles after a generation switch. A handle with a descriptor from an older generation is reopened on its
  * next use.
  */
-import {Errno, isErrno} from '../posix/errno.ts';
-import {close, flush, O} from '../posix/files.ts';
+import {Errno, isErrno} from '../system/posix/errno.ts';
+import {close, flush, O} from '../system/posix/files.ts';
 import {type BrickConnections} from './locks/brick-connections.ts';
 import {type CurrentRoot} from './tables/current-root.ts';
 import {type Handle} from './tables/handle-layout.ts';

@@ -2,9 +2,9 @@
 import {parentPort, workerData} from 'node:worker_threads';
 import {ControlBlock} from '../fuse/control.ts';
 import {serve, type WorkerContext} from '../fuse/serve.ts';
-import {setThreadGroups} from '../posix/credentials.ts';
+import {setThreadGroups} from '../system/posix/credentials.ts';
 import {encodeInvalInode} from '../fuse/wire/notify.ts';
-import {write} from '../posix/files.ts';
+import {write} from '../system/posix/files.ts';
 import {type ValidationMessage} from './validation/validator-client.ts';
 import {createFilesystem} from './filesystem.ts';
 import {callMainThread} from './main-thread-call.ts';

@@ -1,10 +1,10 @@
 /** Drops a file's set-id bits when a user without CAP_FSETID changes its content. */
 import {type Caller} from '../fuse/filesystem.ts';
-import {fchmodat} from '../posix/attributes.ts';
-import {type Errno, isErrno} from '../posix/errno.ts';
-import {AT, AT_FDCWD, EMPTY_PATH} from '../posix/libc.ts';
-import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
-import {procFdPath} from '../posix/blocking.ts';
+import {fchmodat} from '../system/posix/attributes.ts';
+import {type Errno, isErrno} from '../system/posix/errno.ts';
+import {AT, AT_FDCWD, EMPTY_PATH} from '../system/posix/libc.ts';
+import {statx, STATX, STATX_SIZE} from '../system/posix/statx.ts';
+import {procFdPath} from '../system/posix/blocking.ts';
 
 const S_ISUID = 0o4000;
 const S_ISGID = 0o2000;

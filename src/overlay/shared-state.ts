@@ -1,7 +1,7 @@
 /** Allocates the memory that all overlay threads share, and opens the tables in it. */
-import {createLeaseBuffer, LeaseTable} from '../lease/table.ts';
+import {createLeaseBuffer, LeaseTable} from '../store/lease/table.ts';
 import {GateReader} from '../membership/gate.ts';
-import {DirtyQueue, createDirtyQueueBuffer} from '../mirror/dirty-queue.ts';
+import {DirtyQueue, createDirtyQueueBuffer} from '../store/mirror/dirty-queue.ts';
 import {StatusBuffer, createStatusBuffer} from './tables/status-buffer.ts';
 import {createConnectionBuffer} from './locks/brick-connections.ts';
 import {createRootBuffer, CurrentRoot} from './tables/current-root.ts';

@@ -1,6 +1,6 @@
 /** Data and messages between the main thread and the FUSE worker threads. */
-import {type RecordedChanges} from '../history/events.ts';
-import {type LeaseRequest} from '../lease/leases.ts';
+import {type RecordedChanges} from '../store/history/events.ts';
+import {type LeaseRequest} from '../store/lease/leases.ts';
 import {type ControlFileCommand} from './virtual/sentinels.ts';
 import {type OverlayBuffers} from './shared-state.ts';
 

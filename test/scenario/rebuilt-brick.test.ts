@@ -41,7 +41,7 @@ test('a rebuilding server rejoins after a failed attempt and a restart', async t
 	t.is(
 		await runToEnd(run, cluster.daemon(3).changes.rebuild(NO_PROGRESS)),
 		'done',
-		'as repair/rollback-detector.ts does',
+		'as repair/brick-health/rollback-detector.ts does',
 	);
 	await run.awaitConvergence();
 	t.deepEqual(run.servers(), [1, 2, 3]);

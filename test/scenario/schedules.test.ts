@@ -3,7 +3,7 @@
  * HEKAFS_SCHEDULES is the number of random schedules, and HEKAFS_SEED the seed of the first.
  */
 import test from 'ava';
-import {describeError} from '../../src/errors.ts';
+import {describeError} from '../../src/system/errors.ts';
 import {InvariantViolation} from '../support/cluster-checks.ts';
 import {PLANTED_BUGS, type PlantedBug} from '../support/planted-bugs.ts';
 import * as scripted from '../support/scripted-schedules.ts';

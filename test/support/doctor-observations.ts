@@ -1,7 +1,7 @@
 /** The doctor's observations of a healthy three-node cluster, for tests to modify. */
-import {diagnose} from '../../src/doctor/diagnose.ts';
-import {type Finding} from '../../src/doctor/finding.ts';
-import {type MemberObservation, type Observations, type Observed} from '../../src/doctor/observations.ts';
+import {diagnose} from '../../src/cli/doctor/diagnose.ts';
+import {type Finding} from '../../src/cli/doctor/finding.ts';
+import {type MemberObservation, type Observations, type Observed} from '../../src/cli/doctor/observations.ts';
 import {type Reason} from '../../src/membership/reason.ts';
 import {type ReachResponse} from '../../src/membership/reach.ts';
 import {type StatusReport} from '../../src/membership/report.ts';

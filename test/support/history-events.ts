@@ -7,10 +7,10 @@ import {
 	type InodeChange,
 	type InodeId,
 	ROOT_INODE,
-} from '../../src/history/events.ts';
-import {buildPastTree} from '../../src/history/past-tree.ts';
-import {type StoredContent, type Timelines} from '../../src/history/timelines.ts';
-import {assumeBytePath} from '../../src/util/byte-path.ts';
+} from '../../src/store/history/events.ts';
+import {buildPastTree} from '../../src/store/history/past-tree.ts';
+import {type StoredContent, type Timelines} from '../../src/store/history/timelines.ts';
+import {assumeBytePath} from '../../src/system/util/byte-path.ts';
 
 const ATTRIBUTES = {mode: 0o100644, uid: 0, gid: 0, size: 0, mtimeSec: 0, mtimeNsec: 0, ctimeMs: 0};
 

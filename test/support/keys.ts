@@ -2,8 +2,8 @@
 import {mkdtemp, rm, writeFile} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
-import {type Credentials, type TlsFiles} from '../../src/keys/key-store.ts';
-import {generateNodeKey, type NodeKey} from '../../src/keys/node-key.ts';
+import {type Credentials, type TlsFiles} from '../../src/membership/keys/key-store.ts';
+import {generateNodeKey, type NodeKey} from '../../src/membership/keys/node-key.ts';
 import {type NodeUuid} from '../../src/membership/ids.ts';
 import {EMPTY_KEYRING, type Keyring} from '../../src/membership/keyring.ts';
 

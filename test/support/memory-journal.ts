@@ -1,7 +1,7 @@
 /** In-memory journal files with fault injection, and builders for records. */
-import {type BackingDirent} from '../../src/backing/directory.ts';
-import {type JournalFiles} from '../../src/journal/ports.ts';
-import {type FileState, type JournalRecord} from '../../src/journal/format.ts';
+import {type BackingDirent} from '../../src/system/backing/directory.ts';
+import {type JournalFiles} from '../../src/store/journal/ports.ts';
+import {type FileState, type JournalRecord} from '../../src/store/journal/format.ts';
 
 /** Implements the file access of the journal in memory. */
 export class MemoryJournal implements JournalFiles {

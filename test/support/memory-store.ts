@@ -1,5 +1,5 @@
 /** An in-memory Store, backed by simulated bricks or a plain tree, for the file calls of src/heal/. */
-import {HekafsError} from '../../src/errors.ts';
+import {HekafsError} from '../../src/system/errors.ts';
 import {type MetadataStore} from '../../src/heal/metadata.ts';
 import {formatMarker, formatSetRecord} from '../../src/membership/marker.ts';
 import {type ServerSet} from '../../src/membership/server-set.ts';

@@ -1,5 +1,5 @@
 /** An in-memory writers' directory that logs its changes, and can delay or fail them. */
-import {type WritersDirectory} from '../../src/lease/writers-directory.ts';
+import {type WritersDirectory} from '../../src/store/lease/writers-directory.ts';
 
 type Step = 'add' | 'remove' | 'version' | 'scan' | 'lock' | 'unlock';
 

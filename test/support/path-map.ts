@@ -1,5 +1,5 @@
 /** Test helper for maps that are keyed by `BytePath`. */
-import {assumeBytePath, type BytePath} from '../../src/util/byte-path.ts';
+import {assumeBytePath, type BytePath} from '../../src/system/util/byte-path.ts';
 
 /** Builds a map whose keys are paths, given with one character per byte. */
 export const pathMap = <T>(entries: ReadonlyArray<readonly [string, T]>): Map<BytePath, T> =>

@@ -1,6 +1,6 @@
 /** Registers unit tests that need privileges. Without those, a test is skipped and its title says why. */
 import test, {type ImplementationFn} from 'ava';
-import {isRootWith} from '../../src/posix/capabilities.ts';
+import {isRootWith} from '../../src/system/posix/capabilities.ts';
 
 /** Returns a replacement for ava's `test`. */
 export const testWith =

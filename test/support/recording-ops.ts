@@ -1,6 +1,6 @@
 /** A fake filesystem for tests without a kernel. It records each call and returns plausible or overridden results. */
 import type {AttrReply, Entry, FilesystemOps} from '../../src/fuse/filesystem.ts';
-import {STATX, STATX_SIZE} from '../../src/posix/statx.ts';
+import {STATX, STATX_SIZE} from '../../src/system/posix/statx.ts';
 
 /** Builds the attributes used in the golden replies. */
 export const goldenStatx = (): Buffer => {

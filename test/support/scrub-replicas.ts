@@ -1,6 +1,6 @@
 /** Builds the inspections that scrub tests compare. */
-import {type InspectedReplica, type Inspection} from '../../src/scrub/protocol.ts';
-import {type ServerInspection} from '../../src/scrub/verdict.ts';
+import {type InspectedReplica, type Inspection} from '../../src/repair/scrub/protocol.ts';
+import {type ServerInspection} from '../../src/repair/scrub/verdict.ts';
 import {uuidOf} from './sets.ts';
 
 export const INO = 'bbbbbbbbbbbbbbbb';

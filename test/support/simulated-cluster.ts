@@ -1,6 +1,6 @@
 /** An in-memory cluster that runs the real code of src/heal/: machines, their daemons and the network between them. */
 import {type PeerObservation} from '../../src/heal/reconfigure/coordinator.ts';
-import {HekafsError} from '../../src/errors.ts';
+import {HekafsError} from '../../src/system/errors.ts';
 import {type NodeUuid} from '../../src/membership/ids.ts';
 import {type PeerAnswer} from '../../src/membership/peer-answer.ts';
 import {type ServerSet, computeSetId} from '../../src/membership/server-set.ts';

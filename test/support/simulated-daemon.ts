@@ -11,8 +11,8 @@ import {
 	type ChangeCommand,
 	type PeerResult,
 } from '../../src/heal/ports.ts';
-import {HekafsError} from '../../src/errors.ts';
-import {buildStatusReport} from '../../src/http/reporter.ts';
+import {HekafsError} from '../../src/system/errors.ts';
+import {buildStatusReport} from '../../src/cluster/api/reporter.ts';
 import {type SetChange} from '../../src/membership/change.ts';
 import {Gate} from '../../src/membership/gate.ts';
 import {type Generation, type NodeUuid} from '../../src/membership/ids.ts';

@@ -4,7 +4,7 @@ import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
 import {execa} from 'execa';
-import {VERSION} from '../../src/version.ts';
+import {VERSION} from '../../src/system/version.ts';
 
 // This file runs as dist/test/unit/bundle.test.js.
 const root = fileURLToPath(new URL('../../../', import.meta.url));

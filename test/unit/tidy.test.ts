@@ -48,7 +48,7 @@ const exists = (path: string): boolean => existsSync(join(root, path));
 
 test('finds the source files', t => {
 	for (const path of [
-		'src/errors.ts',
+		'src/system/errors.ts',
 		'src/daemon/hekafsd.ts',
 		'test/unit/tidy.test.ts',
 		'native-tests/lab/lab.test.ts',

@@ -4,7 +4,7 @@
  */
 import {mkdirSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
-import {EXIT} from '../../errors.ts';
+import {EXIT} from '../../system/errors.ts';
 import {generateCompletion} from '../completion.ts';
 import {buildCliModel, renderManualPages} from './pages.ts';
 

@@ -4,7 +4,7 @@
  */
 import {randomUUID} from 'node:crypto';
 import pLimit from 'p-limit';
-import {describeError, getErrorCode, HekafsError} from '../../errors.ts';
+import {describeError, getErrorCode, HekafsError} from '../../system/errors.ts';
 import {type GateState} from '../../membership/gate.ts';
 import {type FilesystemId, type NodeUuid} from '../../membership/ids.ts';
 import {shouldRejoin, lacksBrick} from '../../membership/node-state.ts';
@@ -13,7 +13,7 @@ import {type Member} from '../../membership/report.ts';
 import {isSameSet, type Server, type ServerSet, computeSetId} from '../../membership/server-set.ts';
 import {type Verdict} from '../../membership/verdict.ts';
 import {describePendingHeals} from '../../membership/reasons.ts';
-import {sleep} from '../../util/wait.ts';
+import {sleep} from '../../system/util/wait.ts';
 import {switchOver} from '../switch-mount.ts';
 import {type ReconcileAction} from '../reconcile.ts';
 import {type ControllerDecision} from '../decide.ts';
@@ -110,7 +110,7 @@ export class ChangeCoordinator {
 	 * Replaces a lost or damaged brick, which GlusterFS does not detect, with a new one that the other servers fill. The
 	 * server leaves the set, archives its brick and rejoins. If its brick cannot start, it leaves as a dead server
 	 * would. Once it has left, it rejoins even if the client exits; after a failure or a restart,
-	 * repair/rollback-detector.ts calls this again.
+	 * repair/brick-health/rollback-detector.ts calls this again.
 	 * @returns A summary for the operator.
 	 * @throws HekafsError if either change is refused or rolled back.
 	 */

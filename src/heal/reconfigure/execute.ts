@@ -1,12 +1,12 @@
 /** Executes the plan for a change of the server set, and finalizes the change if a step fails. */
-import {describeError, HekafsError} from '../../errors.ts';
+import {describeError, HekafsError} from '../../system/errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {claimsCluster, type PeerAnswer} from '../../membership/peer-answer.ts';
 import {computeSetId} from '../../membership/server-set.ts';
 import {type ChangeDecision} from '../../membership/vote.ts';
-import {hasErrorCode} from '../../posix/errno.ts';
-import {retry} from '../../util/wait.ts';
+import {hasErrorCode} from '../../system/posix/errno.ts';
+import {retry} from '../../system/util/wait.ts';
 import {type Controller} from '../controller.ts';
 import {type ControllerState} from '../controller-state.ts';
 import {archiveBrick} from '../local-brick.ts';

@@ -1,5 +1,5 @@
 /** Finalizes an interrupted or failed change: completes it if the old server set decided `go`, and rolls it back otherwise. */
-import {describeError, HekafsError} from '../../errors.ts';
+import {describeError, HekafsError} from '../../system/errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {hasServer, isSameSet} from '../../membership/server-set.ts';
 import {

@@ -5,7 +5,7 @@ import {clientName} from '../../gluster/volfile.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type NodeState} from '../../membership/node-state.ts';
 import {computeSetId, hasServer} from '../../membership/server-set.ts';
-import {withTimeout} from '../../util/wait.ts';
+import {withTimeout} from '../../system/util/wait.ts';
 
 /** Starts an inspection, or polls it. */
 export interface InspectRequest {

@@ -4,8 +4,8 @@
 import {rmSync} from 'node:fs';
 import path from 'node:path';
 import {type SetId} from '../../membership/ids.ts';
-import {readFileOrEmpty} from '../../posix/process-status.ts';
-import {replaceFile} from '../../util/replace-file.ts';
+import {readFileOrEmpty} from '../../system/posix/process-status.ts';
+import {replaceFile} from '../../system/util/replace-file.ts';
 
 /** Records that all locks of `generation` were checked when the change to the server set `to` began. */
 export interface LockCheck {

@@ -1,5 +1,5 @@
 /** Handles the requests of other nodes during a change of the server set. http/ has already authenticated them. */
-import {HekafsError} from '../../errors.ts';
+import {HekafsError} from '../../system/errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {TWO_FILESYSTEMS_REMEDY} from '../../membership/reasons.ts';

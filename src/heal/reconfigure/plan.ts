@@ -2,7 +2,7 @@
  * What the planners of a server set change share: the step types, their input and result, common preconditions, and
  * the final steps. The step lists are in plan-serve.ts and plan-retire.ts; execute.ts runs them. Pure.
  */
-import {type HekafsErrorCode} from '../../errors.ts';
+import {type HekafsErrorCode} from '../../system/errors.ts';
 import {type ChangeIntent, type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type Marker, type SetRecord} from '../../membership/marker.ts';

@@ -2,7 +2,7 @@
  * Implements the steps of a server set change. plan-serve.ts and plan-retire.ts define which steps run, and in which
  * order.
  */
-import {describeError, getErrorCode, HekafsError} from '../../errors.ts';
+import {describeError, getErrorCode, HekafsError} from '../../system/errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {hasQuorum, isSameSet, type ServerSet, computeSetId} from '../../membership/server-set.ts';
@@ -13,7 +13,7 @@ import {
 	type VoteRequest,
 } from '../../membership/vote.ts';
 import {describePendingHeals, describeSplitBrain} from '../../membership/reasons.ts';
-import {pollUntil, sleep, withTimeout} from '../../util/wait.ts';
+import {pollUntil, sleep, withTimeout} from '../../system/util/wait.ts';
 import {
 	persistState,
 	toRetiredState,

@@ -4,10 +4,10 @@
  */
 import {extname} from 'node:path';
 import {Worker} from 'node:worker_threads';
-import {HekafsError} from '../../errors.ts';
-import {errnoName} from '../../posix/errno.ts';
-import {type MountedRoot} from '../../posix/mount.ts';
-import {unrefClock, withTimeout} from '../../util/wait.ts';
+import {HekafsError} from '../../system/errors.ts';
+import {errnoName} from '../../system/posix/errno.ts';
+import {type MountedRoot} from '../../system/posix/mount.ts';
+import {unrefClock, withTimeout} from '../../system/util/wait.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {
 	REQUEST_COUNTERS,

@@ -2,8 +2,8 @@
  * Reclaims a generation's locks on bricks that dropped them after a restart or disconnect. A lock stays exclusive
  * while enough other bricks still hold that lock. Otherwise the lock is lost, and its holder gets errors (ADR-0070).
  */
-import {Errno} from '../../posix/errno.ts';
-import {STATX_SIZE} from '../../posix/statx.ts';
+import {Errno} from '../../system/posix/errno.ts';
+import {STATX_SIZE} from '../../system/posix/statx.ts';
 import {type HandleReopener, FINAL_ERRORS} from '../reopen-handles.ts';
 import {type BrickConnections, type LockQuorum} from '../locks/brick-connections.ts';
 import {type Handle} from '../tables/handle-layout.ts';

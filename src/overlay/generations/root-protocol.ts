@@ -1,5 +1,5 @@
 /** Messages and shared state between the main thread and a generation's root thread. */
-import {type MountedRoot} from '../../posix/mount.ts';
+import {type MountedRoot} from '../../system/posix/mount.ts';
 import {type OverlayBuffers} from '../shared-state.ts';
 
 /** Values of the first word of `RootThreadData.stop`. */

@@ -4,13 +4,13 @@
  */
 import {once} from 'node:events';
 import {parentPort, workerData} from 'node:worker_threads';
-import {LEASE_MARGIN_MS} from '../../lease/protocol.ts';
-import {fstatfs, FUSE_SUPER_MAGIC, STATFS, STATFS_SIZE} from '../../posix/attributes.ts';
-import {isErrno} from '../../posix/errno.ts';
-import {close} from '../../posix/files.ts';
-import {type MountedRoot, openMountedRoot} from '../../posix/mount.ts';
-import {STATX_SIZE} from '../../posix/statx.ts';
-import {monotonicMs, steadyMs} from '../../util/steady-clock.ts';
+import {LEASE_MARGIN_MS} from '../../store/lease/protocol.ts';
+import {fstatfs, FUSE_SUPER_MAGIC, STATFS, STATFS_SIZE} from '../../system/posix/attributes.ts';
+import {isErrno} from '../../system/posix/errno.ts';
+import {close} from '../../system/posix/files.ts';
+import {type MountedRoot, openMountedRoot} from '../../system/posix/mount.ts';
+import {STATX_SIZE} from '../../system/posix/statx.ts';
+import {monotonicMs, steadyMs} from '../../system/util/steady-clock.ts';
 import {HandleReopener} from '../reopen-handles.ts';
 import {BrickConnections} from '../locks/brick-connections.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';

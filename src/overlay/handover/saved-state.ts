@@ -3,9 +3,9 @@
  * session and the tables behind open files. All other tables are caches (ADR-0080).
  */
 import {type SessionHandover} from '../../fuse/session-takeover.ts';
-import {type SeenRecord} from '../../mirror/dirty-queue.ts';
-import {errnoName} from '../../posix/errno.ts';
-import {STATX_SIZE} from '../../posix/statx.ts';
+import {type SeenRecord} from '../../store/mirror/dirty-queue.ts';
+import {errnoName} from '../../system/posix/errno.ts';
+import {STATX_SIZE} from '../../system/posix/statx.ts';
 import {type ConnectionsRecord, restoreConnections, saveConnections} from '../locks/brick-connections.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {

@@ -6,8 +6,8 @@ import {
 	type SessionLayout,
 } from '../../fuse/session-takeover.ts';
 import {GateReader} from '../../membership/gate.ts';
-import {DirtyQueue} from '../../mirror/dirty-queue.ts';
-import {type MemoryRegion, locateBuffer, type CrashedProcess} from '../../posix/state-holder.ts';
+import {DirtyQueue} from '../../store/mirror/dirty-queue.ts';
+import {type MemoryRegion, locateBuffer, type CrashedProcess} from '../../system/posix/state-holder.ts';
 import {ValidatorPatterns} from '../tables/validator-patterns.ts';
 import {CurrentRoot} from '../tables/current-root.ts';
 import {usedHandleBytes} from '../tables/handle-layout.ts';

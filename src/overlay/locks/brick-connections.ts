@@ -2,15 +2,15 @@
  * Tracks a private mount's connections to its bricks, and the age of each. When a connection ends, the brick drops the
  * client's locks, and GlusterFS neither reports this nor reacquires them (ADR-0070).
  */
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {close, O, openat, read} from '../../posix/files.ts';
-import {cstring, type CString} from '../../posix/libc.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {close, O, openat, read} from '../../system/posix/files.ts';
+import {cstring, type CString} from '../../system/posix/libc.ts';
 import {ClientSockets} from '../../gluster/client-sockets.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
 import {type InodeResolver} from '../inode-resolver.ts';
-import {SharedLock} from '../../util/shared-lock.ts';
-import {msSince, steadyMs} from '../../util/steady-clock.ts';
+import {SharedLock} from '../../system/util/shared-lock.ts';
+import {msSince, steadyMs} from '../../system/util/steady-clock.ts';
 
 const LOCK = 0;
 const GENERATION = 1;

@@ -3,14 +3,14 @@
  * ones until all nodes have reclaimed theirs. The coordinator signals this with a file, which it creates before the
  * first node switches (ADR-0070).
  */
-import {Errno} from '../../posix/errno.ts';
-import {cstring} from '../../posix/libc.ts';
-import {unlinkat} from '../../posix/names.ts';
+import {Errno} from '../../system/posix/errno.ts';
+import {cstring} from '../../system/posix/libc.ts';
+import {unlinkat} from '../../system/posix/names.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
 import {type InodeResolver, statAt} from '../inode-resolver.ts';
-import {STATX_SIZE} from '../../posix/statx.ts';
-import {msSince} from '../../util/steady-clock.ts';
+import {STATX_SIZE} from '../../system/posix/statx.ts';
+import {msSince} from '../../system/util/steady-clock.ts';
 
 /** Path relative to the backing filesystem's root. Must match the one in src/heal/metadata.ts. */
 const GRACE_FILE = cstring('.hekafs/keep-locks');

@@ -1,8 +1,8 @@
 /** Lists the file locks of this node's clients for `hfs_config locks`, from the handle table and the waiting requests. */
 import {type FilesystemOps} from '../../fuse/filesystem.ts';
 import {type LockWaiter} from '../../fuse/lock-waits.ts';
-import {isErrno} from '../../posix/errno.ts';
-import {F, LOCK as FLOCK_OPERATION} from '../../posix/locks.ts';
+import {isErrno} from '../../system/posix/errno.ts';
+import {F, LOCK as FLOCK_OPERATION} from '../../system/posix/locks.ts';
 import {
 	BLOCK,
 	FLOCK,
@@ -22,7 +22,7 @@ import {
 	HIGH_WATER,
 	WORDS,
 } from '../tables/handle-layout.ts';
-import {SharedLock} from '../../util/shared-lock.ts';
+import {SharedLock} from '../../system/util/shared-lock.ts';
 import {Slab} from '../tables/slab.ts';
 import {type HeldLocks} from '../tables/held-locks.ts';
 import {decodeLocks} from './lock-ranges.ts';

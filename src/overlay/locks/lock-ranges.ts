@@ -2,7 +2,7 @@
  * Tracks the POSIX byte-range locks of one owner on one file, so that they can be reacquired in another generation. No
  * I/O.
  */
-import {F} from '../../posix/locks.ts';
+import {F} from '../../system/posix/locks.ts';
 
 /** One byte-range lock. */
 export interface LockRange {

@@ -1,6 +1,6 @@
 /** Reacquires a handle's locks on the same descriptor or moves them to a new one. */
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {F, flock, LOCK, OFFSET_MAX, ofdSetLock} from '../../posix/locks.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {F, flock, LOCK, OFFSET_MAX, ofdSetLock} from '../../system/posix/locks.ts';
 import {type LockRange} from './lock-ranges.ts';
 
 /** All locks held through one handle. */

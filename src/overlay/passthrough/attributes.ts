@@ -9,12 +9,12 @@ import {
 	STATFS_SIZE,
 	type TimeChange,
 	utimensat,
-} from '../../posix/attributes.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {close, ftruncate, O} from '../../posix/files.ts';
-import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../../posix/libc.ts';
-import {readlinkat} from '../../posix/names.ts';
-import {STATX} from '../../posix/statx.ts';
+} from '../../system/posix/attributes.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {close, ftruncate, O} from '../../system/posix/files.ts';
+import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../../system/posix/libc.ts';
+import {readlinkat} from '../../system/posix/names.ts';
+import {STATX} from '../../system/posix/statx.ts';
 import {
 	getxattr,
 	isUserVisibleXattr,
@@ -22,14 +22,14 @@ import {
 	removexattr,
 	setxattr,
 	XATTR_SIZE_MAX,
-} from '../../posix/xattr.ts';
+} from '../../system/posix/xattr.ts';
 import {type ThreadContext} from '../context.ts';
 import {mapReconnectError} from '../reopen-handles.ts';
 import {isLost, idempotent} from '../guard.ts';
 import {S_IFDIR, S_IFLNK} from '../tables/identity.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
 import {statDescriptor, statCached} from '../inode-resolver.ts';
-import {procFdPath, reopen} from '../../posix/blocking.ts';
+import {procFdPath, reopen} from '../../system/posix/blocking.ts';
 import {dropSetIds} from '../set-ids.ts';
 import {getXattrBytes, measureXattrs, XATTR_BUDGET_BYTES} from '../../gluster/xattr-budget.ts';
 import {withClusterLock} from './cluster-lock.ts';

@@ -1,9 +1,9 @@
 /** Serializes one kind of request across the cluster, with flock(2) on an empty file in the internal metadata. */
-import {openOrCreate} from '../../backing/open-or-create.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {close, O, openat} from '../../posix/files.ts';
-import {cstring} from '../../posix/libc.ts';
-import {flock, LOCK} from '../../posix/locks.ts';
+import {openOrCreate} from '../../system/backing/open-or-create.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {close, O, openat} from '../../system/posix/files.ts';
+import {cstring} from '../../system/posix/libc.ts';
+import {flock, LOCK} from '../../system/posix/locks.ts';
 import {type ThreadContext} from '../context.ts';
 import {pause} from '../guard.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';

@@ -1,13 +1,13 @@
 /** READ, WRITE, FALLOCATE, LSEEK, COPY_FILE_RANGE on open files of the backing filesystem. */
 import {type Caller, type FilesystemOps} from '../../fuse/filesystem.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {futimens, makeUniqueTime} from '../../posix/attributes.ts';
-import {close, copyFileRange, fallocate, lseek, O, pread, pwrite, write} from '../../posix/files.ts';
-import {STATX} from '../../posix/statx.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {futimens, makeUniqueTime} from '../../system/posix/attributes.ts';
+import {close, copyFileRange, fallocate, lseek, O, pread, pwrite, write} from '../../system/posix/files.ts';
+import {STATX} from '../../system/posix/statx.ts';
 import {type ThreadContext} from '../context.ts';
 import {type MutationOutcome, NOT_DONE, idempotent, OUTCOME_UNKNOWN} from '../guard.ts';
 import {statDescriptor} from '../inode-resolver.ts';
-import {reopen} from '../../posix/blocking.ts';
+import {reopen} from '../../system/posix/blocking.ts';
 import {dropSetIds} from '../set-ids.ts';
 
 /** linux/falloc.h */

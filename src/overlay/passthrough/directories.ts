@@ -1,8 +1,8 @@
 /** OPENDIR, READDIR, RELEASEDIR on the backing filesystem. */
 import {type DirSink, type FilesystemOps} from '../../fuse/filesystem.ts';
-import {DIRENT64, getdents64, readNameLength} from '../../posix/names.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {close, lseek, O} from '../../posix/files.ts';
+import {DIRENT64, getdents64, readNameLength} from '../../system/posix/names.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {close, lseek, O} from '../../system/posix/files.ts';
 import {type ThreadContext} from '../context.ts';
 import {isReservedName} from '../virtual/reserved-names.ts';
 import {ListedNames, hashName} from './listed-names.ts';

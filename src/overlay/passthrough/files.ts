@@ -2,11 +2,11 @@
 import {release} from 'node:os';
 import {type Caller, type Entry, type FilesystemOps, type OpenReply} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {close, fdatasync, fsync, O, openat} from '../../posix/files.ts';
-import {cstring} from '../../posix/libc.ts';
-import {F, OFFSET_MAX, ofdSetLock} from '../../posix/locks.ts';
-import {STATX} from '../../posix/statx.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {close, fdatasync, fsync, O, openat} from '../../system/posix/files.ts';
+import {cstring} from '../../system/posix/libc.ts';
+import {F, OFFSET_MAX, ofdSetLock} from '../../system/posix/locks.ts';
+import {STATX} from '../../system/posix/statx.ts';
 import {asCaller} from '../as-caller.ts';
 import {type ThreadContext} from '../context.ts';
 import {checkName} from '../virtual/reserved-names.ts';
@@ -18,7 +18,7 @@ import {type Dentry} from '../tables/inode-layout.ts';
 import {decodeLocks} from '../locks/lock-ranges.ts';
 import {opensForWriting} from '../mutating.ts';
 import {statDescriptor} from '../inode-resolver.ts';
-import {reopen} from '../../posix/blocking.ts';
+import {reopen} from '../../system/posix/blocking.ts';
 import {dropSetIds} from '../set-ids.ts';
 
 type FileOperations = Pick<

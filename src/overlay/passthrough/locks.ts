@@ -1,8 +1,8 @@
 /** Forwards flock and POSIX locks to the backing filesystem, so that they apply across nodes. */
 import {type Caller, type FilesystemOps, type LockRequest} from '../../fuse/filesystem.ts';
-import {close, dup, O} from '../../posix/files.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {type ByteLock, F, flock, LOCK, ofdGetLock, ofdSetLock} from '../../posix/locks.ts';
+import {close, dup, O} from '../../system/posix/files.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {type ByteLock, F, flock, LOCK, ofdGetLock, ofdSetLock} from '../../system/posix/locks.ts';
 import {mapReconnectError} from '../reopen-handles.ts';
 import {type ThreadContext} from '../context.ts';
 import {type Handle} from '../tables/handle-layout.ts';

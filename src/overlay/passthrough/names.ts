@@ -1,10 +1,10 @@
 /** LOOKUP, and the operations other than CREATE that create, rename and remove names on the backing filesystem. */
 import {type Caller, type Entry, type FilesystemOps} from '../../fuse/filesystem.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {close, O, openat} from '../../posix/files.ts';
-import {AT, EMPTY_PATH} from '../../posix/libc.ts';
-import {linkat, mkdirat, mknodat, RENAME, renameat2, symlinkat, unlinkat} from '../../posix/names.ts';
-import {decodeStatx, STATX, type StatxSummary} from '../../posix/statx.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {close, O, openat} from '../../system/posix/files.ts';
+import {AT, EMPTY_PATH} from '../../system/posix/libc.ts';
+import {linkat, mkdirat, mknodat, RENAME, renameat2, symlinkat, unlinkat} from '../../system/posix/names.ts';
+import {decodeStatx, STATX, type StatxSummary} from '../../system/posix/statx.ts';
 import {asCaller} from '../as-caller.ts';
 import {type ThreadContext} from '../context.ts';
 import {checkName} from '../virtual/reserved-names.ts';

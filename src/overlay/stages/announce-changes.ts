@@ -1,7 +1,7 @@
 /** Keeps this node's announcement in place from the start of each change until its journal record is queued. */
 /* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */
 import {type Entry, type FilesystemOps, type OpenReply} from '../../fuse/filesystem.ts';
-import {type Errno, isErrno} from '../../posix/errno.ts';
+import {type Errno, isErrno} from '../../system/posix/errno.ts';
 import {type LeaseClient} from '../lease-client.ts';
 import {opensForWriting} from '../mutating.ts';
 import {type WriteCounts} from '../tables/write-counts.ts';

@@ -1,11 +1,11 @@
 /** Reports each change to the journal and the mirror before the client gets its reply. */
 import {type Caller, type FilesystemOps, type SetAttr} from '../../fuse/filesystem.ts';
-import {type FileState, type Operation} from '../../journal/format.ts';
-import {isScriptLockRecord} from '../../journal/log.ts';
-import {type DirtyQueue, type NameReport} from '../../mirror/dirty-queue.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {O} from '../../posix/files.ts';
-import {RENAME} from '../../posix/names.ts';
+import {type FileState, type Operation} from '../../store/journal/format.ts';
+import {isScriptLockRecord} from '../../store/journal/log.ts';
+import {type DirtyQueue, type NameReport} from '../../store/mirror/dirty-queue.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {O} from '../../system/posix/files.ts';
+import {RENAME} from '../../system/posix/names.ts';
 import {type ChangeTarget, type JournalRecorder} from '../recorder.ts';
 
 /** The consumers of change events, and the state that reporting depends on. */
@@ -219,7 +219,7 @@ class ChangeNotifier {
 
 	/**
 	 * Call after removing a name. Lock files are exempt because their resurrection is not repaired
-	 * (src/journal/rename-tracking.ts).
+	 * (src/store/journal/rename-tracking.ts).
 	 */
 	#flushJournalIfUnhealed(
 		result: number,

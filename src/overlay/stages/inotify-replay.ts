@@ -11,15 +11,15 @@ import {
 	type Entry,
 	type FilesystemOps,
 } from '../../fuse/filesystem.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {STATX, STATX_SIZE} from '../../posix/statx.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {STATX, STATX_SIZE} from '../../system/posix/statx.ts';
 import {
 	decodeReplayCommand,
 	REPLAY_MODES,
 	type ReplayMode,
 	hashDentryName,
 	type ReplayCommand,
-} from '../../inotify/protocol.ts';
+} from '../inotify/protocol.ts';
 import {HANDLES_MAX} from '../tables/handle-layout.ts';
 import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';

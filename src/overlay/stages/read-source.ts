@@ -4,9 +4,9 @@
  */
 /* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */
 import {type FilesystemOps} from '../../fuse/filesystem.ts';
-import {type LeaseTable} from '../../lease/table.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {F} from '../../posix/locks.ts';
+import {type LeaseTable} from '../../store/lease/table.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {F} from '../../system/posix/locks.ts';
 import {type ThreadContext} from '../context.ts';
 import {isLost} from '../guard.ts';
 import {opensForWriting} from '../mutating.ts';

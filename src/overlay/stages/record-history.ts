@@ -10,15 +10,15 @@ import {
 	readAttributes,
 	type RecordedChanges,
 	ROOT_INODE,
-} from '../../history/events.ts';
-import {formatIno} from '../../backing/files.ts';
-import {reopen} from '../../posix/blocking.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {close, O, pread} from '../../posix/files.ts';
-import {RENAME} from '../../posix/names.ts';
-import {STATX_SIZE} from '../../posix/statx.ts';
-import {toBytePath} from '../../util/byte-path.ts';
-import {monotonicMs} from '../../util/steady-clock.ts';
+} from '../../store/history/events.ts';
+import {formatIno} from '../../system/backing/files.ts';
+import {reopen} from '../../system/posix/blocking.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {close, O, pread} from '../../system/posix/files.ts';
+import {RENAME} from '../../system/posix/names.ts';
+import {STATX_SIZE} from '../../system/posix/statx.ts';
+import {toBytePath} from '../../system/util/byte-path.ts';
+import {monotonicMs} from '../../system/util/steady-clock.ts';
 import {type ThreadContext} from '../context.ts';
 import {statCached, statDescriptor} from '../inode-resolver.ts';
 import {type JournalRecorder} from '../recorder.ts';

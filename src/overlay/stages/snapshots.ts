@@ -2,7 +2,7 @@
  * Keeps the content of a file that was opened from the mirror with its handle. Such a handle has no descriptor at
  * first, so nothing else would preserve the content if another node replaced the file at that moment.
  */
-import {STATX} from '../../posix/statx.ts';
+import {STATX} from '../../system/posix/statx.ts';
 import {type HandleTable} from '../tables/handle-table.ts';
 
 /** Larger files are opened on the servers while those are reachable. */

@@ -3,7 +3,7 @@
 import {type Caller, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {type GateReader} from '../../membership/gate.ts';
 import {RESERVE_BYTES} from '../../membership/space.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {opensForWriting} from '../mutating.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
 

@@ -2,13 +2,13 @@
  * The current generation and the cached attributes of its root, shared by all threads so that the root is served from
  * memory (invariant P5).
  */
-import type {Errno} from '../../posix/errno.ts';
-import {STATX, STATX_SIZE} from '../../posix/statx.ts';
-import {msSince, steadyMs} from '../../util/steady-clock.ts';
+import type {Errno} from '../../system/posix/errno.ts';
+import {STATX, STATX_SIZE} from '../../system/posix/statx.ts';
+import {msSince, steadyMs} from '../../system/util/steady-clock.ts';
 import {S_IFDIR} from './identity.ts';
-import {SharedLock} from '../../util/shared-lock.ts';
+import {SharedLock} from '../../system/util/shared-lock.ts';
 
-// This bit marks generations that stand for the mirror (src/mirror/) instead of a mount. No descriptor belongs to
+// This bit marks generations that stand for the mirror (src/store/mirror/) instead of a mount. No descriptor belongs to
 // them.
 
 const MIRROR_BIT = 1 << 30;

@@ -2,8 +2,8 @@
  * A set-associative cache of O_PATH directory descriptors, shared by all threads. Each entry belongs to one generation
  * and is pinned while in use.
  */
-import {close} from '../../posix/files.ts';
-import {SharedLock} from '../../util/shared-lock.ts';
+import {close} from '../../system/posix/files.ts';
+import {SharedLock} from '../../system/util/shared-lock.ts';
 
 const SETS = 256;
 const WAYS = 4;

@@ -1,8 +1,8 @@
 /**
  * The table of open handles, shared by all threads. Maps a FUSE file handle to its descriptor, generation and inode.
  */
-import {O} from '../../posix/files.ts';
-import {msSince, steadyMs} from '../../util/steady-clock.ts';
+import {O} from '../../system/posix/files.ts';
+import {msSince, steadyMs} from '../../system/util/steady-clock.ts';
 import {
 	BLOCK,
 	BUCKETS,
@@ -35,7 +35,7 @@ import {
 	WORDS,
 	writeHandle,
 } from './handle-layout.ts';
-import {SharedLock} from '../../util/shared-lock.ts';
+import {SharedLock} from '../../system/util/shared-lock.ts';
 import {Slab} from './slab.ts';
 
 /** Handles reserved for root. */

@@ -24,7 +24,7 @@ import {
 	HIGH_WATER,
 	WORDS,
 } from './handle-layout.ts';
-import {SharedLock} from '../../util/shared-lock.ts';
+import {SharedLock} from '../../system/util/shared-lock.ts';
 
 const LOST = -1;
 /** Lost, and the loss has been logged. */

@@ -1,5 +1,5 @@
 /** The identity of a file in the backing filesystem, taken from its attributes. */
-import {STATX} from '../../posix/statx.ts';
+import {STATX} from '../../system/posix/statx.ts';
 
 /** STATX_BTIME, linux/stat.h: the birth time is valid. */
 const STATX_BTIME = 0x800;

@@ -1,6 +1,6 @@
 /** The inode table, shared by all threads. Maps FUSE node IDs to backing inodes and their last known names. */
-import {type BytePath, pathToBytes, toBytePath} from '../../util/byte-path.ts';
-import {msSince, steadyMs} from '../../util/steady-clock.ts';
+import {type BytePath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
+import {msSince, steadyMs} from '../../system/util/steady-clock.ts';
 import {type FileIdentity, S_IFDIR, sameIdentity} from './identity.ts';
 import {
 	addLookups,
@@ -34,7 +34,7 @@ import {
 	WORDS,
 	WORDS_WITH_BUCKET,
 } from './inode-layout.ts';
-import {SharedLock} from '../../util/shared-lock.ts';
+import {SharedLock} from '../../system/util/shared-lock.ts';
 import {Slab} from './slab.ts';
 
 /** Serialized form of an inode, for the next hekafsd. */

@@ -2,7 +2,7 @@
  * A ring buffer of journal records in shared memory, with many non-blocking producers and one consumer. A record stays
  * in the ring until it is in the journal, so that it can be taken over after a crash.
  */
-import {SharedLock} from '../../util/shared-lock.ts';
+import {SharedLock} from '../../system/util/shared-lock.ts';
 
 /** Header fields. Positions count bytes modulo 2^32 and restart at 0 when the ring is empty. */
 const LOCK = 0;

@@ -2,8 +2,8 @@
  * The staged writes of one handle: the content as the writer sees it, and a log of changes to apply to the file later.
  */
 import {type SetAttr} from '../../fuse/filesystem.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {close, ftruncate, lseek, createMemoryFile, pread, pwrite} from '../../posix/files.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {close, ftruncate, lseek, createMemoryFile, pread, pwrite} from '../../system/posix/files.ts';
 
 // Layout of a slot in the staging table: its size in 32-bit words, then the word offset of each field.
 

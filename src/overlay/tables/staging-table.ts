@@ -1,6 +1,6 @@
 /** Handles whose writes are staged until a validator has accepted them. All threads share the table; each handle has a slot. */
 import {HANDLES_MAX, SLOT_MASK} from './handle-layout.ts';
-import {SharedLock} from '../../util/shared-lock.ts';
+import {SharedLock} from '../../system/util/shared-lock.ts';
 import {
 	CONTENT,
 	DIRECTORY_LOCK,

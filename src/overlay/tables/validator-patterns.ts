@@ -1,5 +1,5 @@
 /** The validators' path patterns in shared memory. The main thread writes them and all threads read them. */
-import {compileGlobs} from '../../util/globs.ts';
+import {compileGlobs} from '../../system/util/globs.ts';
 
 const SEQUENCE = 0;
 const LENGTH = 1;
@@ -37,7 +37,7 @@ export class ValidatorPatterns {
 
 	/**
 	 * Replaces the patterns. Main thread only.
-	 * @param patterns Globs as in src/util/globs.ts. An empty list disables validation.
+	 * @param patterns Globs as in src/system/util/globs.ts. An empty list disables validation.
 	 * @throws RangeError if they exceed TEXT_MAX_BYTES.
 	 */
 	publish(patterns: readonly string[]): void {

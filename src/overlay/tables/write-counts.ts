@@ -1,5 +1,5 @@
 /** Counts the writes through each open handle in shared memory, so that they become a single journal record. */
-import {msSince, steadyMs} from '../../util/steady-clock.ts';
+import {msSince, steadyMs} from '../../system/util/steady-clock.ts';
 import {HANDLES_MAX, SLOT_MASK} from './handle-layout.ts';
 
 const WORDS = 8;

@@ -1,17 +1,17 @@
 /** Reads whole backing files for validators: by handle, by inode, or all files below a name that is being renamed. */
-import {entryPath} from '../../backing/beneath.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {close, O, openat, pread} from '../../posix/files.ts';
-import {cstring, EMPTY_PATH} from '../../posix/libc.ts';
-import {readlinkat} from '../../posix/names.ts';
-import {decodeStatx, STATX, STATX_SIZE} from '../../posix/statx.ts';
-import {readUserXattrs, type Xattr} from '../../posix/xattr.ts';
+import {entryPath} from '../../system/backing/beneath.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {close, O, openat, pread} from '../../system/posix/files.ts';
+import {cstring, EMPTY_PATH} from '../../system/posix/libc.ts';
+import {readlinkat} from '../../system/posix/names.ts';
+import {decodeStatx, STATX, STATX_SIZE} from '../../system/posix/statx.ts';
+import {readUserXattrs, type Xattr} from '../../system/posix/xattr.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
 import {type HandleReopener} from '../reopen-handles.ts';
 import {type Guard} from '../guard.ts';
 import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type InodeResolver, statDescriptor} from '../inode-resolver.ts';
-import {reopen, procFdPath, readNames} from '../../posix/blocking.ts';
+import {reopen, procFdPath, readNames} from '../../system/posix/blocking.ts';
 import {CONTENT_MAX_BYTES} from '../tables/staged-file.ts';
 
 /**

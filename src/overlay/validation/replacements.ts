@@ -1,10 +1,10 @@
 /** Restores a file that a process has removed in order to replace it, if the replacement is rejected (ADR-0035). */
 import {type Caller, type FilesystemOps} from '../../fuse/filesystem.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {O} from '../../posix/files.ts';
-import {cstring} from '../../posix/libc.ts';
-import {STATX} from '../../posix/statx.ts';
-import {toBytePath} from '../../util/byte-path.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {O} from '../../system/posix/files.ts';
+import {cstring} from '../../system/posix/libc.ts';
+import {STATX} from '../../system/posix/statx.ts';
+import {toBytePath} from '../../system/util/byte-path.ts';
 import {type Guard} from '../guard.ts';
 import {S_IFLNK, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type Dentry} from '../tables/inode-layout.ts';

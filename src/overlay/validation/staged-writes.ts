@@ -1,9 +1,9 @@
 /** Stages writes to validated files, has the result validated, and then applies it to the file. */
 import {createHash} from 'node:crypto';
 import {type Caller, type FilesystemOps} from '../../fuse/filesystem.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {O} from '../../posix/files.ts';
-import {STATX} from '../../posix/statx.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {O} from '../../system/posix/files.ts';
+import {STATX} from '../../system/posix/statx.ts';
 import {type ValidatorClient} from './validator-client.ts';
 import {type ValidatorPatterns} from '../tables/validator-patterns.ts';
 import {type Guard, isLost} from '../guard.ts';

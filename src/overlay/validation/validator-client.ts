@@ -5,7 +5,7 @@
 import {deserialize, serialize} from 'node:v8';
 import {type Caller} from '../../fuse/filesystem.ts';
 import {type Notifier} from '../../fuse/notifier.ts';
-import {Errno} from '../../posix/errno.ts';
+import {Errno} from '../../system/posix/errno.ts';
 import {CONTENT_MAX_BYTES} from '../tables/staged-file.ts';
 import {type FileCopy} from './read-content.ts';
 
@@ -195,7 +195,7 @@ export class ValidatorClient {
 	}
 }
 
-/** Decides whether new content is accepted; implemented in src/plugins/. */
+/** Decides whether new content is accepted; implemented in src/overlay/plugins/. */
 export interface Validation {
 	/** Initial path patterns, as for `Overlay.validate`. */
 	readonly patterns: readonly string[];

@@ -4,11 +4,11 @@
  */
 import {type Caller, type FilesystemOps, type SetAttr} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
-import {Errno, isErrno} from '../../posix/errno.ts';
-import {O} from '../../posix/files.ts';
-import {F} from '../../posix/locks.ts';
-import {RENAME} from '../../posix/names.ts';
-import {STATX} from '../../posix/statx.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {O} from '../../system/posix/files.ts';
+import {F} from '../../system/posix/locks.ts';
+import {RENAME} from '../../system/posix/names.ts';
+import {STATX} from '../../system/posix/statx.ts';
 import {type ValidatorClient} from './validator-client.ts';
 import {type StagedWrites} from './staged-writes.ts';
 import {type Guard, idempotent} from '../guard.ts';

@@ -1,5 +1,5 @@
 /** Names in the root directory that clients cannot create, rename or remove. */
-import {Errno} from '../../posix/errno.ts';
+import {Errno} from '../../system/posix/errno.ts';
 import {NAME_MAX, ROOT_NODEID} from '../tables/inode-layout.ts';
 import {VIRTUAL_DIRECTORY_NAME} from './sentinels.ts';
 

@@ -16,10 +16,10 @@ import {
 import {FOPEN} from '../../fuse/wire/abi.ts';
 import {formatReason} from '../../membership/reason.ts';
 import {reasonFor} from '../../membership/reasons.ts';
-import {Errno} from '../../posix/errno.ts';
-import {O} from '../../posix/files.ts';
-import {DT} from '../../posix/names.ts';
-import {STATX, STATX_SIZE} from '../../posix/statx.ts';
+import {Errno} from '../../system/posix/errno.ts';
+import {O} from '../../system/posix/files.ts';
+import {DT} from '../../system/posix/names.ts';
+import {STATX, STATX_SIZE} from '../../system/posix/statx.ts';
 import {type StatusBuffer} from '../tables/status-buffer.ts';
 import {isGlusterMetaName, isVirtualName} from './reserved-names.ts';
 import {type Guard} from '../guard.ts';

@@ -4,10 +4,10 @@
  */
 import {join} from 'node:path';
 import {findConnectionNumber} from '../../fuse/device.ts';
-import {close, O} from '../../posix/files.ts';
-import {AT_FDCWD, cstring} from '../../posix/libc.ts';
-import * as pooled from '../../posix/pooled.ts';
-import {repeat, type RepeatSchedule} from '../../util/repeat.ts';
+import {close, O} from '../../system/posix/files.ts';
+import {AT_FDCWD, cstring} from '../../system/posix/libc.ts';
+import * as pooled from '../../system/posix/pooled.ts';
+import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
 import {VIRTUAL_DIRECTORY_NAME} from './sentinels.ts';
 
 /** How often to check that the overlay is still mounted. */

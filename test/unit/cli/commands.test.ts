@@ -10,13 +10,13 @@ import {promisify} from 'node:util';
 import test, {type ExecutionContext} from 'ava';
 import {Command} from 'commander';
 import {formatSize} from '../../../src/cli/format.ts';
-import {formatAge} from '../../../src/util/format-age.ts';
+import {formatAge} from '../../../src/system/util/format-age.ts';
 import {groupCommands} from '../../../src/cli/help.ts';
 import {buildSilentProgram} from '../../../src/cli/manual/pages.ts';
 import {buildProgram} from '../../../src/cli/program.ts';
 import {type Terminal} from '../../../src/cli/terminal.ts';
 import {type StatusReport} from '../../../src/membership/report.ts';
-import {VERSION} from '../../../src/version.ts';
+import {VERSION} from '../../../src/system/version.ts';
 import {type HttpNode, NODE_A, NODE_B, recordingControl, REPORT, startNode} from '../../support/http-node.ts';
 
 const run = async (
@@ -113,7 +113,7 @@ test('status falls back to .hekafs/status for a user who may not open the socket
 	// The modules are loaded before dropping root, because other users may be unable to read the checkout.
 	const script = `
 		const {buildProgram} = await import('${new URL('../../../src/cli/program.js', import.meta.url).href}');
-		const {switchUser} = await import('${new URL('../../../src/posix/drop-privileges.js', import.meta.url).href}');
+		const {switchUser} = await import('${new URL('../../../src/system/posix/drop-privileges.js', import.meta.url).href}');
 		if (process.getuid() === 0) switchUser(65534, 65534);
 		const terminal = {out: text => process.stdout.write(text), width: 80};
 		await buildProgram(terminal, new AbortController().signal, code => console.log('exit', code))

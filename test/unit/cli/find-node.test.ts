@@ -1,7 +1,7 @@
 /** Resolving user input to a node. */
 import test from 'ava';
 import {resolveNode} from '../../../src/cli/find-node.ts';
-import {HekafsError} from '../../../src/errors.ts';
+import {HekafsError} from '../../../src/system/errors.ts';
 import {type NodeUuid, parseNodeUuid} from '../../../src/membership/ids.ts';
 import {NODE_A, NODE_B, NODE_C, REPORT} from '../../support/http-node.ts';
 

@@ -7,7 +7,7 @@ import {dirname, join} from 'node:path';
 import {createInterface} from 'node:readline';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
-import {EXIT, HekafsError} from '../../../src/errors.ts';
+import {EXIT, HekafsError} from '../../../src/system/errors.ts';
 import {listLeafCommands} from '../../../src/cli/manual/model.ts';
 import {buildCliModel} from '../../../src/cli/manual/pages.ts';
 import {

@@ -6,7 +6,7 @@ import test, {type ExecutionContext} from 'ava';
 import {determineNodeUuid, UuidWatcher} from '../../../src/daemon/identity.ts';
 import {NodeStateStore} from '../../../src/heal/node-state-store.ts';
 import {ControllerState, type ControllerPorts} from '../../../src/heal/controller-state.ts';
-import {requestIdentityReset} from '../../../src/machine/reset-identity.ts';
+import {requestIdentityReset} from '../../../src/cluster/identity/reset-identity.ts';
 import {type NodeState} from '../../../src/membership/node-state.ts';
 import {computeSetId} from '../../../src/membership/server-set.ts';
 import {setOf, uuidOf} from '../../support/sample-set.ts';

@@ -5,10 +5,10 @@ import {tmpdir} from 'node:os';
 import path from 'node:path';
 import {type DaemonHandover} from '../../../src/daemon/compose.ts';
 import {findIncompatibleChange, saveHandover, loadHandover} from '../../../src/daemon/reexec.ts';
-import {readSettings} from '../../../src/settings/config.ts';
-import {type Setting} from '../../../src/settings/config-sources.ts';
-import {O, openat} from '../../../src/posix/files.ts';
-import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
+import {readSettings} from '../../../src/daemon/settings/config.ts';
+import {type Setting} from '../../../src/daemon/settings/config-sources.ts';
+import {O, openat} from '../../../src/system/posix/files.ts';
+import {AT_FDCWD, cstring} from '../../../src/system/posix/libc.ts';
 import {countDescriptors} from '../../support/descriptors.ts';
 
 const settings = (...args: string[]): readonly Setting[] =>

@@ -1,7 +1,7 @@
 import test from 'ava';
 import {discover, type DiscoverOptions} from '../../../src/discovery/discover.ts';
 import {innermostMessage, type PollTarget} from '../../../src/discovery/peer-http.ts';
-import {HekafsError} from '../../../src/errors.ts';
+import {HekafsError} from '../../../src/system/errors.ts';
 import {type PeerAnswer} from '../../../src/membership/peer-answer.ts';
 import {memoryCredentials, newKey} from '../../support/keys.ts';
 import {makePeerResponse, UNRESPONSIVE} from '../../support/observations.ts';

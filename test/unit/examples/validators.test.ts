@@ -4,7 +4,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
-import {checkPatterns, compileGlobs} from '../../../src/util/globs.ts';
+import {checkPatterns, compileGlobs} from '../../../src/system/util/globs.ts';
 
 interface Example {
 	readonly paths: readonly string[];

@@ -7,7 +7,7 @@ import {IN_HEADER_SIZE, OPCODE, OUT_HEADER_SIZE} from '../../../src/fuse/wire/ab
 import {ReplyBuffer} from '../../../src/fuse/wire/reply.ts';
 import {RequestBuffer} from '../../../src/fuse/wire/request.ts';
 import {USE_MIRROR} from '../../../src/overlay/tables/current-root.ts';
-import {Errno} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
 import {goldenBytes} from '../../support/golden-bytes.ts';
 import {recordingOps, type Recorded} from '../../support/recording-ops.ts';
 

@@ -4,7 +4,7 @@ import {ControlBlock, createControlBuffer, type InFlightRequest} from '../../../
 import {handleInterrupt, hasFatalSignal} from '../../../src/fuse/interrupts.ts';
 import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
-import {Errno} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
 
 const SLOT = 0;
 const UNIQUE = 7;

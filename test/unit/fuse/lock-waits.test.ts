@@ -2,7 +2,7 @@ import test from 'ava';
 import {ControlBlock, createControlBuffer} from '../../../src/fuse/control.ts';
 import {createLockWaitBuffers, LockWaits} from '../../../src/fuse/lock-waits.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
-import {Errno} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
 
 const ROOT = 0;
 const ALICE = 1000;

@@ -4,7 +4,7 @@ import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
 import {takeOverRequests, drainQueue} from '../../../src/fuse/session-takeover.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {RequestBuffer} from '../../../src/fuse/wire/request.ts';
-import {Errno} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
 
 const NEWEST = 1_000_000n;
 const LOCK_WAIT = NEWEST - 100n;

@@ -7,7 +7,7 @@ import {
 	RequestStatsWriter,
 } from '../../../src/fuse/stats.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
-import {Errno} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
 
 test('sums the counts of several threads by opcode and result', t => {
 	const buffer = createStatsBuffer(2);

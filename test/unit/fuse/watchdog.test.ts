@@ -6,7 +6,7 @@ import {handleInterrupt} from '../../../src/fuse/interrupts.ts';
 import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
 import {Watchdog} from '../../../src/fuse/watchdog.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
-import {Errno} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
 
 const SLOTS = 4;
 

@@ -7,7 +7,7 @@ import {OPCODE, OUT_HEADER_SIZE} from '../../../src/fuse/wire/abi.ts';
 import {encodeErrorReply, ReplyBuffer} from '../../../src/fuse/wire/reply.ts';
 import {RequestBuffer, type ParseFailure} from '../../../src/fuse/wire/request.ts';
 import {encodeDevice} from '../../../src/fuse/dispatch.ts';
-import {readNameLength} from '../../../src/posix/names.ts';
+import {readNameLength} from '../../../src/system/posix/names.ts';
 import {goldenBytes} from '../../support/golden-bytes.ts';
 
 const load = (bytes: Uint8Array): RequestBuffer => {

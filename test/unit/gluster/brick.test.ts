@@ -2,9 +2,9 @@ import {mkdir, mkdtemp, rm} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
-import {describeError} from '../../../src/errors.ts';
+import {describeError} from '../../../src/system/errors.ts';
 import {explainBrickFailure, startBrick} from '../../../src/gluster/brick.ts';
-import {runAsChild, setCommandExecutor} from '../../../src/subprocess/command.ts';
+import {runAsChild, setCommandExecutor} from '../../../src/system/subprocess/command.ts';
 
 const BRICK = {directory: '/srv/brick', port: 24_100, logFile: '/var/log/hekafs/brick.log'};
 

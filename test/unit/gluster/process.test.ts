@@ -11,7 +11,7 @@ import {
 	parsePidFileArgument,
 	stopProcess,
 } from '../../../src/gluster/process.ts';
-import {parseStartTicks} from '../../../src/posix/process-status.ts';
+import {parseStartTicks} from '../../../src/system/posix/process-status.ts';
 import {testWith} from '../../support/privileged.ts';
 
 test('accepts only one plausible number in a pid file', t => {

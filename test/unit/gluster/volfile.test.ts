@@ -1,6 +1,6 @@
 import {readFileSync, writeFileSync} from 'node:fs';
 import test, {type ExecutionContext} from 'ava';
-import {HekafsError} from '../../../src/errors.ts';
+import {HekafsError} from '../../../src/system/errors.ts';
 import {
 	brickVolfile,
 	type BrickVolfileOptions,
@@ -10,7 +10,7 @@ import {
 	shdVolfile,
 	toVolfileToken,
 } from '../../../src/gluster/volfile.ts';
-import {tlsFilePaths} from '../../../src/keys/key-store.ts';
+import {tlsFilePaths} from '../../../src/membership/keys/key-store.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
 
 // Relative to dist/test/unit/gluster.

@@ -1,5 +1,5 @@
 import test from 'ava';
-import {HekafsError} from '../../../src/errors.ts';
+import {HekafsError} from '../../../src/system/errors.ts';
 import {isStable, waitUntilStable, waitUntilFilled} from '../../../src/heal/reconfigure/coordinator.ts';
 import {type Controller} from '../../../src/heal/controller.ts';
 import {type ControllerState} from '../../../src/heal/controller-state.ts';

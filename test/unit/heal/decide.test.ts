@@ -3,7 +3,7 @@ import {decideGate, type ObservedState, UNRESPONSIVE_GRACE_MS} from '../../../sr
 import {FAILURE_GRACE_MS, type ProbeResult} from '../../../src/heal/probe.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {type MarkerRead} from '../../../src/membership/marker.ts';
-import {machineReasonFor} from '../../../src/machine/reasons.ts';
+import {machineReasonFor} from '../../../src/cluster/identity/reasons.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
 import {type ServerSet} from '../../../src/membership/server-set.ts';
 import {FILESYSTEM, OTHER_FILESYSTEM, setOf, uuidOf} from '../../support/sample-set.ts';

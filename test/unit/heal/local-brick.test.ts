@@ -1,5 +1,5 @@
 import test from 'ava';
-import {HekafsError} from '../../../src/errors.ts';
+import {HekafsError} from '../../../src/system/errors.ts';
 import {prepareForChange, startHealingFenced} from '../../../src/heal/local-brick.ts';
 import {type ServerSet} from '../../../src/membership/server-set.ts';
 import {type BrickPort} from '../../../src/heal/ports.ts';

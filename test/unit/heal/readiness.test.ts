@@ -4,7 +4,7 @@
  */
 import {setImmediate as tick} from 'node:timers/promises';
 import test from 'ava';
-import {HekafsError} from '../../../src/errors.ts';
+import {HekafsError} from '../../../src/system/errors.ts';
 import {ClusterReadiness} from '../../../src/heal/readiness.ts';
 import {type ControllerState} from '../../../src/heal/controller-state.ts';
 import {PeerHandler} from '../../../src/heal/reconfigure/peer-handler.ts';

@@ -1,5 +1,5 @@
 import test, {type ExecutionContext} from 'ava';
-import {HekafsError} from '../../../src/errors.ts';
+import {HekafsError} from '../../../src/system/errors.ts';
 import {reconnect} from '../../../src/heal/switch-mount.ts';
 import {probeMount} from '../../../src/heal/probe.ts';
 import {ControllerState, type ControllerPorts} from '../../../src/heal/controller-state.ts';

@@ -1,5 +1,5 @@
 import test from 'ava';
-import {machineReasonFor} from '../../../src/machine/reasons.ts';
+import {machineReasonFor} from '../../../src/cluster/identity/reasons.ts';
 import {type Epoch} from '../../../src/membership/ids.ts';
 import {parseMarker} from '../../../src/membership/marker.ts';
 import {NO_STAMP} from '../../../src/membership/rollback-stamp.ts';

@@ -6,10 +6,10 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {type Caller} from '../../../src/fuse/filesystem.ts';
 import {asCaller} from '../../../src/overlay/as-caller.ts';
-import {setThreadGroups} from '../../../src/posix/credentials.ts';
-import {Errno} from '../../../src/posix/errno.ts';
-import {cstring} from '../../../src/posix/libc.ts';
-import {mkdirat} from '../../../src/posix/names.ts';
+import {setThreadGroups} from '../../../src/system/posix/credentials.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
+import {cstring} from '../../../src/system/posix/libc.ts';
+import {mkdirat} from '../../../src/system/posix/names.ts';
 import {testWith} from '../../support/privileged.ts';
 
 const [USER, GROUP] = [1234, 4711];

@@ -1,9 +1,9 @@
 /** What each operation reports to the journal and the mirror. */
 import test from 'ava';
 import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
-import {type NameReport} from '../../../src/mirror/dirty-queue.ts';
-import {Errno} from '../../../src/posix/errno.ts';
-import {O} from '../../../src/posix/files.ts';
+import {type NameReport} from '../../../src/store/mirror/dirty-queue.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
+import {O} from '../../../src/system/posix/files.ts';
 import {type ChangeListeners, withChangeEvents} from '../../../src/overlay/stages/change-events.ts';
 
 const CALLER: Caller = {unique: 1n, uid: 0, gid: 0, pid: 1, suppGroup: undefined};

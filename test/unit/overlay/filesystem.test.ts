@@ -11,9 +11,9 @@ import {createFilesystem} from '../../../src/overlay/filesystem.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {findSentinelNodeid} from '../../../src/overlay/virtual/sentinels.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
-import {Errno} from '../../../src/posix/errno.ts';
-import {cstring} from '../../../src/posix/libc.ts';
-import {STATX_SIZE} from '../../../src/posix/statx.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
+import {cstring} from '../../../src/system/posix/libc.ts';
+import {STATX_SIZE} from '../../../src/system/posix/statx.ts';
 
 const CALLER: Caller = {unique: 1n, uid: 0, gid: 0, pid: 1, suppGroup: undefined};
 const REASON = findSentinelNodeid(Buffer.from('reason'))!;

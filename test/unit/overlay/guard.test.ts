@@ -9,8 +9,8 @@ import {
 	CurrentRoot,
 } from '../../../src/overlay/tables/current-root.ts';
 import {Guard, NOT_DONE, pause, idempotent, OUTCOME_UNKNOWN} from '../../../src/overlay/guard.ts';
-import {Errno} from '../../../src/posix/errno.ts';
-import {STATX_SIZE} from '../../../src/posix/statx.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
+import {STATX_SIZE} from '../../../src/system/posix/statx.ts';
 
 const setUp = (waitMs = 30, isAnswered = (): boolean => false) => {
 	let [aheadMs, disconnects] = [0, 0];

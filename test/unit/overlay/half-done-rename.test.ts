@@ -8,9 +8,9 @@ import {type ThreadContext} from '../../../src/overlay/context.ts';
 import {NOT_DONE, OUTCOME_UNKNOWN} from '../../../src/overlay/guard.ts';
 import {statAt} from '../../../src/overlay/inode-resolver.ts';
 import {nameOperations} from '../../../src/overlay/passthrough/names.ts';
-import {Errno} from '../../../src/posix/errno.ts';
-import {cstring} from '../../../src/posix/libc.ts';
-import {STATX_SIZE} from '../../../src/posix/statx.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
+import {cstring} from '../../../src/system/posix/libc.ts';
+import {STATX_SIZE} from '../../../src/system/posix/statx.ts';
 
 const CALLER: Caller = {unique: 0n, uid: 0, gid: 0, pid: 0, suppGroup: undefined};
 

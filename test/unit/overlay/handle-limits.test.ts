@@ -2,8 +2,8 @@
 import test from 'ava';
 import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
 import {withHandleLimits} from '../../../src/overlay/filesystem.ts';
-import {Errno} from '../../../src/posix/errno.ts';
-import {F} from '../../../src/posix/locks.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
+import {F} from '../../../src/system/posix/locks.ts';
 
 const PASSED = Errno.EIO;
 

@@ -1,7 +1,7 @@
 /** The replies to the replay process, and what other clients see of placeholder inodes. */
 import test from 'ava';
 import {type Caller, type Entry, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
-import {type ReplayMode, encodeReplayCommand, NO_INO} from '../../../src/inotify/protocol.ts';
+import {type ReplayMode, encodeReplayCommand, NO_INO} from '../../../src/overlay/inotify/protocol.ts';
 import {S_IFREG} from '../../../src/overlay/tables/identity.ts';
 import {createInodeBuffer, ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
@@ -11,10 +11,10 @@ import {
 	createReplayBuffer,
 	withReplay,
 } from '../../../src/overlay/stages/inotify-replay.ts';
-import {Errno} from '../../../src/posix/errno.ts';
-import {O} from '../../../src/posix/files.ts';
-import {cstring} from '../../../src/posix/libc.ts';
-import {STATX} from '../../../src/posix/statx.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
+import {O} from '../../../src/system/posix/files.ts';
+import {cstring} from '../../../src/system/posix/libc.ts';
+import {STATX} from '../../../src/system/posix/statx.ts';
 
 const {EALREADY, ENOENT, ESTALE} = Errno;
 const caller = (pid: number): Caller => ({unique: 1n, uid: 0, gid: 0, pid, suppGroup: undefined});

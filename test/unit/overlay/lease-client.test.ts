@@ -3,10 +3,10 @@ import * as fs from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
-import {createLeaseBuffer, LeaseTable, type ReadSource} from '../../../src/lease/table.ts';
+import {createLeaseBuffer, LeaseTable, type ReadSource} from '../../../src/store/lease/table.ts';
 import {LeaseClient} from '../../../src/overlay/lease-client.ts';
 import {mirrorGeneration} from '../../../src/overlay/tables/current-root.ts';
-import {Errno} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
 
 const setUp = (t: ExecutionContext) => {
 	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-lease-'));

@@ -8,7 +8,7 @@ import {
 	encodeLocks,
 	type LockRange,
 } from '../../../src/overlay/locks/lock-ranges.ts';
-import {F, OFFSET_MAX} from '../../../src/posix/locks.ts';
+import {F, OFFSET_MAX} from '../../../src/system/posix/locks.ts';
 
 const SIZE = 40;
 

@@ -18,10 +18,10 @@ import {HeldLocks} from '../../../src/overlay/tables/held-locks.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 import {LockReclaimer, type LockReclaimerParts} from '../../../src/overlay/generations/lock-reclaim.ts';
 import {releaseLocks, type LockSet, moveLocks, acquireLocks} from '../../../src/overlay/locks/take-locks.ts';
-import {close, O, openat} from '../../../src/posix/files.ts';
-import {Errno} from '../../../src/posix/errno.ts';
-import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
-import {F, LOCK} from '../../../src/posix/locks.ts';
+import {close, O, openat} from '../../../src/system/posix/files.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
+import {AT_FDCWD, cstring} from '../../../src/system/posix/libc.ts';
+import {F, LOCK} from '../../../src/system/posix/locks.ts';
 
 test('identifies each established connection by its socket inode', async t => {
 	const server = createServer().listen(0, '127.0.0.1');

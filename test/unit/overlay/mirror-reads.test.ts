@@ -2,7 +2,7 @@
 import * as fs from 'node:fs';
 import test, {type ExecutionContext} from 'ava';
 import {type Caller, type Entry, type FilesystemOps, type OpenReply} from '../../../src/fuse/filesystem.ts';
-import {computeTreeVersion, decodeWritersState} from '../../../src/lease/protocol.ts';
+import {computeTreeVersion, decodeWritersState} from '../../../src/store/lease/protocol.ts';
 import {Gate} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {createFilesystem} from '../../../src/overlay/filesystem.ts';
@@ -11,10 +11,10 @@ import {createSharedState, openTables} from '../../../src/overlay/shared-state.t
 import {SNAPSHOT_MAX_BYTES} from '../../../src/overlay/stages/snapshots.ts';
 import {mirrorGeneration} from '../../../src/overlay/tables/current-root.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
-import {Errno, errnoName, isErrno} from '../../../src/posix/errno.ts';
-import {O} from '../../../src/posix/files.ts';
-import {cstring} from '../../../src/posix/libc.ts';
-import {STATX_SIZE} from '../../../src/posix/statx.ts';
+import {Errno, errnoName, isErrno} from '../../../src/system/posix/errno.ts';
+import {O} from '../../../src/system/posix/files.ts';
+import {cstring} from '../../../src/system/posix/libc.ts';
+import {STATX_SIZE} from '../../../src/system/posix/statx.ts';
 import {countDescriptors} from '../../support/descriptors.ts';
 import {ScratchMirror} from '../../support/scratch-mirror.ts';
 

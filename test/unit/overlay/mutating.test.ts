@@ -2,7 +2,7 @@
 import test from 'ava';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {alwaysMutates, opensForWriting} from '../../../src/overlay/mutating.ts';
-import {O} from '../../../src/posix/files.ts';
+import {O} from '../../../src/system/posix/files.ts';
 
 test('classifies opcodes and open flags as mutating or not', t => {
 	for (const opcode of [OPCODE.WRITE, OPCODE.CREATE, OPCODE.RENAME2, OPCODE.SETATTR, OPCODE.TMPFILE])

@@ -13,11 +13,11 @@ import {HeldLocks} from '../../../src/overlay/tables/held-locks.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {directoryOperations} from '../../../src/overlay/passthrough/directories.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
-import {Errno} from '../../../src/posix/errno.ts';
-import {O, openat} from '../../../src/posix/files.ts';
-import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
-import {DIRENT64, readNameLength} from '../../../src/posix/names.ts';
-import {STATX_SIZE} from '../../../src/posix/statx.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
+import {O, openat} from '../../../src/system/posix/files.ts';
+import {AT_FDCWD, cstring} from '../../../src/system/posix/libc.ts';
+import {DIRENT64, readNameLength} from '../../../src/system/posix/names.ts';
+import {STATX_SIZE} from '../../../src/system/posix/statx.ts';
 import {ScratchMirror} from '../../support/scratch-mirror.ts';
 
 const caller = {} as Caller;

@@ -9,7 +9,7 @@ import {type Caller, type LockRequest} from '../../../src/fuse/filesystem.ts';
 import {type HandleReopenerParts, HandleReopener} from '../../../src/overlay/reopen-handles.ts';
 import {type ThreadContext} from '../../../src/overlay/context.ts';
 import {mirrorOperations} from '../../../src/overlay/stages/mirror-reads.ts';
-import {MirrorReader} from '../../../src/mirror/reader.ts';
+import {MirrorReader} from '../../../src/store/mirror/reader.ts';
 import {createHandleBuffer} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
 import {HeldLocks} from '../../../src/overlay/tables/held-locks.ts';
@@ -18,10 +18,10 @@ import {attributeOperations} from '../../../src/overlay/passthrough/attributes.t
 import {fileOperations} from '../../../src/overlay/passthrough/files.ts';
 import {lockOperations} from '../../../src/overlay/passthrough/locks.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
-import {Errno} from '../../../src/posix/errno.ts';
-import {close, O, openat} from '../../../src/posix/files.ts';
-import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
-import {F, LOCK, ofdGetLock} from '../../../src/posix/locks.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
+import {close, O, openat} from '../../../src/system/posix/files.ts';
+import {AT_FDCWD, cstring} from '../../../src/system/posix/libc.ts';
+import {F, LOCK, ofdGetLock} from '../../../src/system/posix/locks.ts';
 
 const NODEID = 70;
 const GENERATION = 1;

@@ -7,15 +7,15 @@ import {
 	createRootBuffer,
 	CurrentRoot,
 } from '../../../src/overlay/tables/current-root.ts';
-import {type ReadSource} from '../../../src/lease/table.ts';
+import {type ReadSource} from '../../../src/store/lease/table.ts';
 import {type ThreadContext} from '../../../src/overlay/context.ts';
 import {type MirrorOperations} from '../../../src/overlay/stages/mirror-reads.ts';
 import {withReadSource} from '../../../src/overlay/stages/read-source.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
-import {Errno} from '../../../src/posix/errno.ts';
-import {O} from '../../../src/posix/files.ts';
-import {F} from '../../../src/posix/locks.ts';
-import {STATX_SIZE} from '../../../src/posix/statx.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
+import {O} from '../../../src/system/posix/files.ts';
+import {F} from '../../../src/system/posix/locks.ts';
+import {STATX_SIZE} from '../../../src/system/posix/statx.ts';
 
 const NODEID = 70;
 const MOUNT = 3;

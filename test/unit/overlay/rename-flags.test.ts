@@ -2,8 +2,8 @@
 import test from 'ava';
 import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
 import {withRenameFlags} from '../../../src/overlay/filesystem.ts';
-import {Errno} from '../../../src/posix/errno.ts';
-import {RENAME} from '../../../src/posix/names.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
+import {RENAME} from '../../../src/system/posix/names.ts';
 
 const caller = {uid: 0, gid: 0, pid: 1} as Caller;
 const name = Buffer.from('x');

@@ -13,10 +13,10 @@ import {createInodeBuffer, ROOT_NODEID} from '../../../src/overlay/tables/inode-
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
 import {InodeResolver, statAt} from '../../../src/overlay/inode-resolver.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
-import {Errno} from '../../../src/posix/errno.ts';
-import {O, openat, write} from '../../../src/posix/files.ts';
-import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
-import {STATX_SIZE} from '../../../src/posix/statx.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
+import {O, openat, write} from '../../../src/system/posix/files.ts';
+import {AT_FDCWD, cstring} from '../../../src/system/posix/libc.ts';
+import {STATX_SIZE} from '../../../src/system/posix/statx.ts';
 
 /** Creates a directory that serves as two generations, with `x.log` open in the first. */
 const setUp = (t: ExecutionContext) => {

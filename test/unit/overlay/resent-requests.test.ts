@@ -11,11 +11,11 @@ import {createFilesystem} from '../../../src/overlay/filesystem.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
 import {statDescriptor} from '../../../src/overlay/inode-resolver.ts';
-import {Errno} from '../../../src/posix/errno.ts';
-import {O} from '../../../src/posix/files.ts';
-import {cstring} from '../../../src/posix/libc.ts';
-import {RENAME} from '../../../src/posix/names.ts';
-import {STATX_SIZE} from '../../../src/posix/statx.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
+import {O} from '../../../src/system/posix/files.ts';
+import {cstring} from '../../../src/system/posix/libc.ts';
+import {RENAME} from '../../../src/system/posix/names.ts';
+import {STATX_SIZE} from '../../../src/system/posix/statx.ts';
 
 const CALLER: Caller = {
 	unique: 1n,

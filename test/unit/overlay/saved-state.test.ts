@@ -8,7 +8,7 @@ import {restoreTables, type OverlayHandover, saveTables} from '../../../src/over
 import {listLocks} from '../../../src/overlay/locks/list-locks.ts';
 import {decodeLocks, encodeLocks} from '../../../src/overlay/locks/lock-ranges.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
-import {F, LOCK} from '../../../src/posix/locks.ts';
+import {F, LOCK} from '../../../src/system/posix/locks.ts';
 
 const identity = (ino: number, type = S_IFREG): FileIdentity => ({inoLow: ino, inoHigh: -7, birth: 5, type});
 const named = (name: string): Buffer => Buffer.from(name, 'latin1');

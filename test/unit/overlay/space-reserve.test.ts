@@ -2,8 +2,8 @@
 import test from 'ava';
 import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
 import {withSpaceReserve} from '../../../src/overlay/stages/space-reserve.ts';
-import {Errno} from '../../../src/posix/errno.ts';
-import {O} from '../../../src/posix/files.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
+import {O} from '../../../src/system/posix/files.ts';
 
 const MIB = 1 << 20;
 const CALLER = {uid: 0} as Caller;

@@ -3,7 +3,7 @@ import test from 'ava';
 import {ValidatorPatterns, createPatternBuffer} from '../../../src/overlay/tables/validator-patterns.ts';
 import {CONTENT_MAX_BYTES, type StagedFile} from '../../../src/overlay/tables/staged-file.ts';
 import {createStagingBuffer, StagingTable} from '../../../src/overlay/tables/staging-table.ts';
-import {Errno} from '../../../src/posix/errno.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
 import {countDescriptors} from '../../support/descriptors.ts';
 
 const WRITER = {uid: 5, gid: 6, pid: 7};

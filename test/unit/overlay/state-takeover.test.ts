@@ -15,10 +15,10 @@ import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {takeOverOverlay, locateTables} from '../../../src/overlay/handover/state-takeover.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
 import {registerReplayProcess} from '../../../src/overlay/stages/inotify-replay.ts';
-import {startStateHolder, CrashedProcess, killStateHolder} from '../../../src/posix/state-holder.ts';
-import {close} from '../../../src/posix/files.ts';
-import {LOCK} from '../../../src/posix/locks.ts';
-import {STATX_SIZE} from '../../../src/posix/statx.ts';
+import {startStateHolder, CrashedProcess, killStateHolder} from '../../../src/system/posix/state-holder.ts';
+import {close} from '../../../src/system/posix/files.ts';
+import {LOCK} from '../../../src/system/posix/locks.ts';
+import {STATX_SIZE} from '../../../src/system/posix/statx.ts';
 import {testWith} from '../../support/privileged.ts';
 
 const identity = (ino: number, type = S_IFREG): FileIdentity => ({inoLow: ino, inoHigh: 0, birth: 5, type});

@@ -26,9 +26,9 @@ import {
 	StagingTable,
 } from '../../../src/overlay/tables/staging-table.ts';
 import {withValidation} from '../../../src/overlay/validation/with-validation.ts';
-import {Errno, isErrno} from '../../../src/posix/errno.ts';
-import {O} from '../../../src/posix/files.ts';
-import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
+import {Errno, isErrno} from '../../../src/system/posix/errno.ts';
+import {O} from '../../../src/system/posix/files.ts';
+import {STATX, STATX_SIZE} from '../../../src/system/posix/statx.ts';
 import {recordingOps} from '../../support/recording-ops.ts';
 
 const caller = {uid: 0, gid: 0, pid: 1} as Caller;

@@ -1,0 +1,83 @@
+/** Builds the shell commands of remedies. Each command can be pasted into a root shell. */
+import {type Firewall} from '../../membership/reach.ts';
+import {shellQuote} from './finding.ts';
+import {type LocalNodeObservation} from './observations.ts';
+
+/** Builds an `hfs_config` command line, with `--run` if this node's hekafsd needs it. */
+export const hfsConfigCommand = ({run, runIsDefault}: LocalNodeObservation, command: string): string =>
+	runIsDefault ? `hfs_config ${command}` : `hfs_config --run ${shellQuote(run)} ${command}`;
+
+/**
+ * Builds a command that issues a token and prints the `hfs_config join` command for the other node.
+ * @param self Omit for a command that runs on another node.
+ */
+export const printJoinCommand = (self?: LocalNodeObservation): string =>
+	`token=$(${self === undefined ? 'hfs_config token' : hfsConfigCommand(self, 'token')}) && echo "hfs_config join $token"`;
+
+/**
+ * Builds the command that starts hekafsd on this node.
+ * @returns Null for an instance with a custom run directory, whose other flags are unknown.
+ */
+export const startHekafsdCommand = ({units, runIsDefault}: LocalNodeObservation): string | null => {
+	if (!runIsDefault) return null;
+	return units.includes('hekafsd') ? 'systemctl restart hekafsd' : 'hekafsd --daemonize';
+};
+
+/** Builds the command that starts glusterd on this node. */
+export const startGlusterdCommand = ({units}: LocalNodeObservation): string =>
+	units.includes('glusterd') ? 'systemctl restart glusterd' : 'glusterd';
+
+/**
+ * Builds the command that installs a GlusterFS version. apt refuses a downgrade, which would leave the newer libraries
+ * in place and break every GlusterFS binary.
+ * @param version A version such as `11.1`, or a shell variable.
+ */
+export const installGlusterfsCommand = (version: string): string =>
+	`apt-get install -y ${['server', 'client', 'common'].map(part => `"glusterfs-${part}=${version}-*"`).join(' ')}`;
+
+/** Starts a daemon on another node, which may or may not have a systemd unit for it. */
+const remoteStartCommand = (unit: string, fallback: string): string =>
+	`if systemctl cat ${unit} >/dev/null 2>&1; then systemctl start ${unit}; else ${fallback}; fi`;
+export const REMOTE_START_HEKAFSD = remoteStartCommand('hekafsd', 'hekafsd --daemonize');
+export const REMOTE_START_GLUSTERD = remoteStartCommand('glusterd', 'glusterd');
+
+/** Builds a shell expression for the mount point of the filesystem that contains a path. */
+export const mountPointExpression = (path: string): string =>
+	`"$(df --output=target -- ${shellQuote(path)} | tail -n 1)"`;
+/**
+ * Builds a command that lists the largest files on the whole filesystem, since unrelated files may be using the space.
+ */
+export const diskUsageCommand = (path: string): string =>
+	`du -xah ${mountPointExpression(path)} | sort -rh | head -n 20`;
+
+/**
+ * Builds the command that opens a TCP port in a firewall.
+ * @returns Undefined if no command is known for this firewall.
+ */
+export const openPortCommand = ({kind, chains}: Firewall, port: number): string | undefined => {
+	switch (kind) {
+		case 'firewalld':
+			return `firewall-cmd --add-port=${port}/tcp && firewall-cmd --permanent --add-port=${port}/tcp`;
+		case 'ufw':
+			return `ufw allow ${port}/tcp`;
+		case 'iptables':
+			return `iptables -I INPUT -p tcp --dport ${port} -j ACCEPT`;
+		case 'nftables':
+			return chains.length === 0
+				? undefined
+				: chains.map(chain => `nft insert rule ${chain} tcp dport ${port} accept`).join(' && ');
+		case 'none':
+			return undefined;
+	}
+};
+
+/**
+ * Wraps a command so that it runs on a temporary GlusterFS mount, bypassing the overlay and all its checks.
+ * @param action A shell command in which `$d` is the root of the volume.
+ */
+export const directMountCommand = (self: LocalNodeObservation, action: string): string =>
+	[
+		`d=$(mktemp -d) && ${hfsConfigCommand(self, 'volfile')} > ~/hekafs.vol && glusterfs -f ~/hekafs.vol $d &&`,
+		'  for i in $(seq 100); do [ -d $d/.hekafs/markers ] && break; sleep 0.2; done &&',
+		`  ${action}; umount $d && rmdir $d`,
+	].join('\n');

@@ -1,0 +1,163 @@
+/** `hfs_config diff`: compares a past state or a version of a file with the present or with another version, using diff(1). */
+import {spawnSync} from 'node:child_process';
+import {mkdtempSync, readFileSync, readlinkSync, rmSync, writeFileSync} from 'node:fs';
+import {tmpdir} from 'node:os';
+import path from 'node:path';
+import {type DigestedFile} from '../../store/backup/restore-plan.ts';
+import {fullPath} from '../../store/backup/scan.ts';
+import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
+import {toJsonText} from '../../cluster/api/responses.ts';
+import {displayPath} from '../../store/journal/log.ts';
+import {type BytePath} from '../../system/util/byte-path.ts';
+import {toRootRelativePath} from '../../system/util/paths.ts';
+import {type RegisterCommand, type CommandContext} from '../context.ts';
+import {fetchVersion, resolvePathArgument, lstatOrNull, shortenHash} from './history.ts';
+import {fetchPastFiles, formatInexact} from './past-files.ts';
+import {actionToJson, planPastRestore} from './past-plan.ts';
+import {hasErrorCode} from '../../system/posix/errno.ts';
+import {AT_HELP, resolveAt} from './past-time.ts';
+import {fetchStatus} from '../inspect/status.ts';
+import {type Colour, type Paint, createPainter} from '../terminal.ts';
+
+const VERSION_SUFFIX = /@([0-9a-f]+|-\d+)$/i;
+
+/** One side of a comparison: a version's content, or the path of a current file. */
+interface DiffSide {
+	readonly label: string;
+	readonly source: Buffer | string;
+}
+
+const loadVersion = async (context: CommandContext, spec: string): Promise<DiffSide & {file: string}> => {
+	const {content, file, version} = await fetchVersion(context, spec);
+	return {label: `${version.path}@${shortenHash(version.version)}`, source: content, file};
+};
+
+const locateCurrent = async (context: CommandContext, given: string): Promise<DiffSide> => {
+	const {mountpoint} = (await fetchStatus(context)).report;
+	const label = toRootRelativePath(given, mountpoint);
+	const file = path.join(mountpoint, label);
+	const stats = lstatOrNull(file);
+	// diff(1) would block on a FIFO.
+	if (stats?.isFile() === false)
+		throw new HekafsError('HEKAFS_REFUSED', `${file} is not a regular file`, {
+			remedy: 'To print an earlier version, run: hfs_config show PATH@VERSION',
+		});
+	return {label, source: stats === null ? '/dev/null' : file};
+};
+
+/** Runs `diff -u`. The old side goes to its standard input; a version on the new side needs a private temporary file. */
+const runDiff = (from: DiffSide, to: DiffSide): Buffer => {
+	let directory: string | undefined;
+	try {
+		let newFile = to.source;
+		if (typeof newFile !== 'string') {
+			directory = mkdtempSync(path.join(tmpdir(), 'hekafs-diff-'));
+			newFile = path.join(directory, 'new');
+			writeFileSync(newFile, to.source, {mode: 0o600});
+		}
+		const args = ['-u', '--label', from.label, '--label', to.label, '--', '-', newFile];
+		const {error, status, stdout, stderr} = spawnSync('diff', args, {
+			input: from.source,
+			encoding: 'buffer',
+			maxBuffer: Infinity,
+		});
+		// diff exits without reading the rest of a binary file that differs.
+		if ((error !== undefined && !hasErrorCode(error, 'EPIPE')) || status === null || status > 1)
+			throw new HekafsError('HEKAFS_PROGRAM_FAILED', `diff failed: ${String(stderr)}`, {cause: error});
+		return stdout;
+	} finally {
+		if (directory !== undefined) rmSync(directory, {recursive: true, force: true});
+	}
+};
+
+const LINE_COLOURS: Readonly<Record<string, Colour>> = {'-': 'red', '+': 'green', '@': 'cyan'};
+
+/** Colours a unified diff as git does. Works on bytes, because the files need not be UTF-8. */
+const colourDiff = (diff: Buffer, paint: Paint): Buffer => {
+	const lines = diff
+		.toString('latin1')
+		.split('\n')
+		.map((line, index) => {
+			const colour = index < 2 ? 'bold' : LINE_COLOURS[line.charAt(0)];
+			return colour === undefined || line === '' ? line : paint(colour, line);
+		});
+	return Buffer.from(lines.join('\n'), 'latin1');
+};
+
+const describeEntry = (entry: DigestedFile | undefined): string =>
+	entry === undefined
+		? 'absent'
+		: `${entry.kind} ${entry.mode.toString(8).padStart(4, '0')} ${entry.uid}:${entry.gid}`;
+
+/** Returns the content of a file or the target of a link; nothing for any other entry. */
+const readEntry = (root: string, file: BytePath, entry: DigestedFile | undefined): Buffer => {
+	if (entry?.kind === 'file') return readFileSync(fullPath(root, file));
+	if (entry?.kind !== 'symlink') return Buffer.alloc(0);
+	return Buffer.concat([readlinkSync(fullPath(root, file), 'buffer'), Buffer.from('\n')]);
+};
+
+/** Prints what has changed at or below a path since a time, which is what a restore would undo. */
+const diffPast = async (context: CommandContext, given: string, at: string): Promise<ExitCode> => {
+	const request = {at: await resolveAt(context, at), path: await resolvePathArgument(context, given)};
+	const {report} = await fetchStatus(context);
+	using files = await fetchPastFiles(context, request);
+	const {changes, past, current, inexact} = await planPastRestore(files, report, context.signal);
+	const time = new Date(files.timeMs).toISOString();
+	const {out, outColours} = context.terminal;
+	const paint = createPainter(outColours && !context.json());
+	const parts = [...new Set(changes.map(change => change.path))].sort().flatMap(file => {
+		const [name, before, after] = [displayPath(file), past.get(file), current.get(file)];
+		const from = {label: `${name}\t${time}`, source: readEntry(files.directory, file, before)};
+		const to = {label: name, source: readEntry(report.mountpoint, file, after)};
+		const isSame = from.source.equals(to.source);
+		const states = [...new Set([describeEntry(before), describeEntry(after)])];
+		const note = isSame && states.length === 1 ? ', with other extended attributes or hard links' : '';
+		const title = Buffer.from(`${paint('bold', `${name}: ${states.join(' -> ')}${note}`)}\n`);
+		return isSame ? [title] : [title, colourDiff(runDiff(from, to), paint)];
+	});
+	const text = Buffer.concat(parts);
+	if (context.json())
+		out(toJsonText({at: time, changes: changes.map(actionToJson), inexact, text: String(text)}));
+	else out(Buffer.concat([text, Buffer.from(formatInexact(inexact))]));
+	return inexact.length === 0 ? EXIT.ok : EXIT.degraded;
+};
+
+/** Registers `hfs_config diff`. */
+export const registerDiff: RegisterCommand = (program, context) => {
+	program
+		.command('diff')
+		.description('Show what has changed since a time, or compare versions of a file')
+		.argument(
+			'<path>',
+			'the old side, as PATH@VERSION; a plain PATH without --at means PATH@-1, the previous version',
+		)
+		.argument('[other]', 'the new side, as PATH@VERSION or PATH (default: the current file)')
+		.option('--at <time>', `compare a file or directory with its state at ${AT_HELP}`)
+		.addHelpText(
+			'after',
+			`
+With --at, the output is what \`restore --at\` would undo. The exit code is 3 if
+the history cannot tell that state exactly.
+
+Examples: all recent changes; the last change; since a version; two versions
+  hfs_config diff /etc/hekafs --at '10 minutes ago'
+  hfs_config diff tenants/XYZZY/uid_range
+  hfs_config diff tenants/XYZZY/uid_range@3f2a91c0
+  hfs_config diff tenants/XYZZY/uid_range@-2 tenants/XYZZY/uid_range@-1`,
+		)
+		.action(
+			context.wrapAction(async (first: string, second: string | undefined, {at}: {readonly at?: string}) => {
+				if (at !== undefined && second !== undefined)
+					throw new HekafsError('HEKAFS_USAGE', '--at takes only one path');
+				if (at !== undefined) return diffPast(context, first, at);
+				const oldSpec = await resolvePathArgument(context, first);
+				const from = await loadVersion(context, VERSION_SUFFIX.test(oldSpec) ? oldSpec : `${oldSpec}@-1`);
+				const newSpec = second === undefined ? from.file : await resolvePathArgument(context, second);
+				const isVersion = second !== undefined && VERSION_SUFFIX.test(newSpec);
+				const diff = runDiff(from, await (isVersion ? loadVersion : locateCurrent)(context, newSpec));
+				const {out, outColours} = context.terminal;
+				out(context.json() ? toJsonText({text: String(diff)}) : colourDiff(diff, createPainter(outColours)));
+				return EXIT.ok;
+			}),
+		);
+};

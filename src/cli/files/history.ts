@@ -1,0 +1,292 @@
+/** `hfs_config history` and `show`, and the lookup of file versions that `diff` and `restore` share. */
+import {isUtf8} from 'node:buffer';
+import {createHash} from 'node:crypto';
+import {lstatSync, readFileSync, type Stats} from 'node:fs';
+import path from 'node:path';
+import * as z from 'zod';
+import {EXIT, HekafsError} from '../../system/errors.ts';
+import {toJsonText} from '../../cluster/api/responses.ts';
+import {type ControlRequest} from '../../cluster/api/control-endpoints.ts';
+import {escapePath} from '../../store/journal/log.ts';
+import {hasErrorCode} from '../../system/posix/errno.ts';
+import {decodeJson} from '../../membership/decode.ts';
+import {toRootRelativePath} from '../../system/util/paths.ts';
+import {renderRows} from '../../system/util/text-table.ts';
+import {formatUser, lookUpAccountName} from './accounts.ts';
+import {runOperation, type RegisterCommand, type CommandContext} from '../context.ts';
+import {createNodeNamer} from '../find-node.ts';
+import {formatCount, formatSize} from '../format.ts';
+import {fetchStatus} from '../inspect/status.ts';
+
+const MAX_LINE_BYTES = 4 * 1024 * 1024;
+
+/** Abbreviates a version's SHA-256 for display. */
+export const shortenHash = (hash: string): string => hash.slice(0, 12);
+
+const versionSchema = z.object({
+	version: z.string().regex(/^[0-9a-f]{64}$/),
+	time: z.string(),
+	size: z.number(),
+	mode: z.int().min(0).max(0o7777),
+	uid: z.int().nonnegative(),
+	gid: z.int().nonnegative(),
+	/** Escaped for display; empty in the history of a single file. */
+	path: z.string().default(''),
+	pathBytes: z.base64().default(''),
+	removed: z.boolean().default(false),
+	/** Absent for a version that a scan has found. */
+	author: z.object({node: z.string(), uid: z.int()}).optional(),
+});
+export type FileVersion = z.infer<typeof versionSchema>;
+
+const parseVersion = (json: string): FileVersion => {
+	const decoded = decodeJson(Buffer.from(json), versionSchema, MAX_LINE_BYTES);
+	if (decoded.ok) return decoded.value;
+	throw new HekafsError('HEKAFS_PEER_INVALID', `invalid response from hekafsd: ${decoded.problem}`, {
+		remedy: 'Use the hfs_config of the same version as hekafsd.',
+	});
+};
+
+const currentDirectory = (): string | undefined => {
+	try {
+		return process.cwd();
+	} catch {
+		// The directory was removed, perhaps together with the files to restore.
+		return undefined;
+	}
+};
+
+/**
+ * Resolves a path argument. Inside the mount, a relative path starts at the working directory; elsewhere, at the root of the filesystem.
+ * @param given May end with `@VERSION`.
+ * @returns An absolute path, or one relative to the root of the filesystem.
+ * @throws HekafsError HEKAFS_USAGE for an empty path.
+ */
+export const resolvePathArgument = async (context: CommandContext, given: string): Promise<string> => {
+	if (given === '')
+		throw new HekafsError('HEKAFS_USAGE', 'the path is empty', {
+			remedy: 'Use . for the current directory.',
+		});
+	const cwd = currentDirectory();
+	if (cwd === undefined || path.isAbsolute(given)) return given;
+	const {mountpoint} = (await fetchStatus(context)).report;
+	return cwd === mountpoint || cwd.startsWith(`${mountpoint}/`) ? path.join(cwd, given) : given;
+};
+
+/**
+ * Splits `PATH@VERSION` at the last @, since a path may contain one too.
+ * @throws HekafsError HEKAFS_USAGE if the path or the version is missing.
+ */
+const parseVersionSpec = (text: string): {readonly path: string; readonly version: string} => {
+	const at = text.lastIndexOf('@');
+	if (at > 0 && at < text.length - 1) return {path: text.slice(0, at), version: text.slice(at + 1)};
+	throw new HekafsError('HEKAFS_USAGE', `'${text}' has no version`, {
+		remedy: 'Use PATH@VERSION or PATH@-1. List the versions with: hfs_config history PATH',
+	});
+};
+
+/** What `hfs_config history` shows in addition to the stored versions. */
+interface HistoryAnnotations {
+	/** `user@node` for each version; undefined where it is unknown. */
+	readonly authors?: ReadonlyArray<string | undefined>;
+	/** For a single file: whether the newest version is its current content. */
+	readonly isNewestCurrent?: boolean;
+}
+
+/** Formats one row per version. The last column is the path in a directory's history, and `current`, `@-1` and so on in a file's. */
+const formatHistory = (
+	versions: readonly FileVersion[],
+	{authors = [], isNewestCurrent = false}: HistoryAnnotations = {},
+): string => {
+	const isDirectory = versions.some(version => version.path !== '');
+	const currentIndex = versions.length - (isNewestCurrent ? 1 : 0);
+	const rows = versions.map(({version, time, size, mode, uid, gid, path: file, removed}, index) => {
+		const ref = index === currentIndex ? 'current' : `@${index - currentIndex}`;
+		return [
+			shortenHash(version),
+			time,
+			formatSize(size),
+			mode.toString(8).padStart(4, '0'),
+			`${lookUpAccountName('passwd', uid) ?? uid}:${lookUpAccountName('group', gid) ?? gid}`,
+			authors[index] ?? '-',
+			isDirectory ? `${file}${removed ? ' (removed)' : ''}` : ref,
+		];
+	});
+	const header = ['VERSION', 'TIME', 'SIZE', 'MODE', 'OWNER', 'AUTHOR', isDirectory ? 'PATH' : 'REF'];
+	return renderRows([header, ...rows].map(row => row.map(text => ({text}))))
+		.map(row => `${row}\n`)
+		.join('');
+};
+
+/**
+ * Fetches all versions of a file, oldest first, or the newest version of each file below a directory.
+ * @throws HekafsError HEKAFS_REFUSED if the path has no history.
+ */
+const fetchVersions = async (context: CommandContext, file: string): Promise<readonly FileVersion[]> => {
+	const versions: FileVersion[] = [];
+	await runOperation(context, '/v1/history', {path: file}, line => versions.push(parseVersion(line)));
+	return versions;
+};
+
+/** Calls lstat(2). Returns null if the path does not exist. */
+export const lstatOrNull = (file: Buffer | string): Stats | null => {
+	try {
+		return lstatSync(file);
+	} catch (error) {
+		if (hasErrorCode(error, 'ENOENT', 'ENOTDIR')) return null;
+		throw error;
+	}
+};
+
+/** Returns whether the path is a regular file with the content of one of the versions. */
+const matchesAnyVersion = (file: Buffer | string, versions: readonly FileVersion[]): boolean => {
+	const stats = lstatOrNull(file);
+	if (stats?.isFile() !== true || !versions.some(({size}) => size === stats.size)) return false;
+	const hash = createHash('sha256').update(readFileSync(file)).digest('hex');
+	return versions.some(({version}) => version === hash);
+};
+
+/**
+ * Checks that replacing a path loses nothing: it must be absent, or a file whose content is in the history.
+ * @param file Absolute path.
+ * @returns Whether the path exists.
+ * @throws HekafsError HEKAFS_REFUSED if its content would be lost.
+ */
+export const requireInHistory = async (context: CommandContext, file: Buffer): Promise<boolean> => {
+	const stats = lstatOrNull(file);
+	if (stats === null) return false;
+	// The request is JSON, so it cannot carry a name that is not UTF-8.
+	const canQuery = stats.isFile() && isUtf8(file);
+	const versions = canQuery ? await fetchVersions(context, file.toString()).catch(() => []) : [];
+	if (matchesAnyVersion(file, versions)) return true;
+	throw new HekafsError(
+		'HEKAFS_REFUSED',
+		`the current content of ${escapePath(file)} is not in the history and would be lost`,
+		{
+			remedy:
+				'Move it away, then run the command again. For the limits of the history, run: hfs_config status',
+		},
+	);
+};
+
+/** Resolves `PATH@-N` to a hash. If the file is deleted or its content is not in the history, `@-1` is the newest version. */
+const resolveRelativeVersion = async (
+	context: CommandContext,
+	mountpoint: string,
+	given: string,
+	stepsBack: number,
+): Promise<string> => {
+	const versions = await fetchVersions(context, given);
+	if (versions.some(version => version.path !== ''))
+		throw new HekafsError('HEKAFS_REFUSED', `${given} is a directory`, {
+			remedy: `List its files with: hfs_config history ${given}`,
+		});
+	const file = path.join(mountpoint, toRootRelativePath(given, mountpoint));
+	const earlier = versions.length - (matchesAnyVersion(file, versions.slice(-1)) ? 1 : 0);
+	const version = versions[earlier - stepsBack];
+	if (version !== undefined) return version.version;
+	throw new HekafsError(
+		'HEKAFS_REFUSED',
+		`${given} has ${earlier === 0 ? 'no earlier version' : `only ${formatCount(earlier, 'earlier version')}`}`,
+		{remedy: `List the versions with: hfs_config history ${given}`},
+	);
+};
+
+/**
+ * Resolves `PATH@HASH-PREFIX`, or `PATH@-N` for the Nth version before the current one, to a path and a hash prefix.
+ * @throws HekafsError HEKAFS_USAGE for a malformed spec; HEKAFS_REFUSED if there is no such earlier version.
+ */
+export const resolveVersionSpec = async (
+	context: CommandContext,
+	spec: string,
+): Promise<ControlRequest<'/v1/version'>> => {
+	const {path: given, version} = parseVersionSpec(spec);
+	if (!/^-[1-9]\d*$/.test(version)) return {path: given, version};
+	const {mountpoint} = (await fetchStatus(context)).report;
+	return {path: given, version: await resolveRelativeVersion(context, mountpoint, given, -Number(version))};
+};
+
+/**
+ * Fetches a version with its content.
+ * @returns `file` is the absolute path.
+ * @throws HekafsError as `resolveVersionSpec`; HEKAFS_REFUSED if there is no such version.
+ */
+export const fetchVersion = async (
+	context: CommandContext,
+	spec: string,
+): Promise<{readonly version: FileVersion; readonly content: Buffer; readonly file: string}> => {
+	const {mountpoint} = (await fetchStatus(context)).report;
+	const lines: string[] = [];
+	await runOperation(context, '/v1/version', await resolveVersionSpec(context, spec), line =>
+		lines.push(line),
+	);
+	const version = parseVersion(lines.pop() ?? '');
+	// Cast: only root can serve this socket.
+	const pieces = lines.map(line => Buffer.from((JSON.parse(line) as {piece: string}).piece, 'base64'));
+	return {version, content: Buffer.concat(pieces), file: path.join(mountpoint, version.path)};
+};
+
+const annotateVersions = async (
+	context: CommandContext,
+	given: string,
+	versions: readonly FileVersion[],
+): Promise<HistoryAnnotations> => {
+	if (versions.length === 0) return {};
+	const {report} = await fetchStatus(context);
+	const target = toRootRelativePath(given, report.mountpoint);
+	const nameNode = createNodeNamer(report);
+	return {
+		authors: versions.map(({author}) => author && `${formatUser(author.uid)}@${nameNode(author.node)}`),
+		isNewestCurrent: matchesAnyVersion(path.join(report.mountpoint, target), versions.slice(-1)),
+	};
+};
+
+/** Registers `hfs_config history`. */
+export const registerHistory: RegisterCommand = (program, context) => {
+	program
+		.command('history')
+		.description('List the versions of a file, or the newest version of each file in a directory')
+		.argument(
+			'<path>',
+			'a file or directory, possibly deleted. Outside the mount point, a relative path starts at the root of the filesystem',
+		)
+		.option('--json', 'print each version as a JSON object')
+		.addHelpText('after', '\nExample: see who changed a file\n  hfs_config history tenants/XYZZY/uid_range')
+		.action(
+			context.wrapAction(async (given: string) => {
+				const {out} = context.terminal;
+				const file = await resolvePathArgument(context, given);
+				if (context.json())
+					await runOperation(context, '/v1/history', {path: file}, line => out(`${line}\n`));
+				else {
+					const versions = await fetchVersions(context, file);
+					out(formatHistory(versions, await annotateVersions(context, file, versions)));
+				}
+				return EXIT.ok;
+			}),
+		);
+};
+
+/** Registers `hfs_config show`. */
+export const registerShow: RegisterCommand = (program, context) => {
+	program
+		.command('show')
+		.description('Print a version of a file')
+		.argument(
+			'<path@version>',
+			'VERSION is at least 4 digits of a version from `history`, or -N for the Nth version before the current one',
+		)
+		.addHelpText(
+			'after',
+			'\nExamples: print a given version; print the previous one\n  hfs_config show tenants/XYZZY/uid_range@3f2a91c0\n  hfs_config show tenants/XYZZY/uid_range@-1',
+		)
+		.action(
+			context.wrapAction(async (spec: string) => {
+				const {content, version} = await fetchVersion(context, await resolvePathArgument(context, spec));
+				context.terminal.out(
+					context.json() ? toJsonText({...version, content: content.toString('base64')}) : content,
+				);
+				return EXIT.ok;
+			}),
+		);
+};

@@ -1,0 +1,136 @@
+/** `hfs_config log`: shows the cluster's audit log: who changed what, and when. */
+import * as z from 'zod';
+import {EXIT, HekafsError} from '../../system/errors.ts';
+import {decodeJson} from '../../membership/decode.ts';
+import {formatUser, lookUpAccount} from './accounts.ts';
+import {runOperation, type RegisterCommand} from '../context.ts';
+import {resolvePathArgument} from './history.ts';
+import {parseNodeUuid} from '../../membership/ids.ts';
+import {createNodeNamer, findNode} from '../find-node.ts';
+import {formatSize} from '../format.ts';
+import {AT_HELP, parseSince} from './past-time.ts';
+import {fetchStatus} from '../inspect/status.ts';
+
+const MAX_LINE_BYTES = 1024 * 1024;
+
+const lineSchema = z.object({
+	kind: z.string(),
+	node: z.string(),
+	time: z.string(),
+	from: z.number().optional(),
+	to: z.union([z.string(), z.number()]).optional(),
+	operation: z.string().optional(),
+	path: z.string().nullable().optional(),
+	uid: z.number().optional(),
+	pid: z.number().optional(),
+	command: z.string().optional(),
+	result: z.string().optional(),
+	writes: z.number().optional(),
+	bytes: z.number().optional(),
+	name: z.string().optional(),
+	fingerprint: z.string().optional(),
+	validator: z.string().optional(),
+});
+
+/**
+ * Resolves a user name or number to a UID.
+ * @param passwd Lines in passwd(5) format.
+ * @throws HekafsError HEKAFS_USAGE for an unknown name.
+ */
+export const parseUser = (text: string, passwd: string): number => {
+	if (/^\d{1,10}$/.test(text)) return Number(text);
+	const row = passwd
+		.split('\n')
+		.map(line => line.split(':'))
+		.find(([name]) => name === text);
+	if (row?.[2] !== undefined && /^\d+$/.test(row[2])) return Number(row[2]);
+	throw new HekafsError('HEKAFS_USAGE', `unknown user '${text}'`, {
+		remedy: 'Use the numeric UID.',
+	});
+};
+
+/**
+ * Formats one line of `/v1/log` as time, node, user, process, operation, path and result.
+ * @throws HekafsError HEKAFS_PEER_INVALID for a malformed line.
+ */
+export const formatLogLine = (json: string, nodeName: (uuid: string) => string): string => {
+	const decoded = decodeJson(Buffer.from(json), lineSchema, MAX_LINE_BYTES);
+	if (!decoded.ok)
+		throw new HekafsError('HEKAFS_PEER_INVALID', `invalid response from hekafsd: ${decoded.problem}`, {
+			remedy: 'Use the hfs_config of the same version as hekafsd.',
+		});
+	const {kind, node, time, from, to, path, result, ...entry} = decoded.value;
+	const prefix = `${time} ${nodeName(node)}`;
+	if (kind === 'missing') return `${prefix} -- records ${from ?? '?'} to ${to ?? '?'} are missing`;
+	if (kind === 'cut-off')
+		return `${prefix} -- hekafsd restarted after an unclean shutdown; its last records may be missing`;
+	if (kind === 'member')
+		return `${prefix} -- ${entry.operation ?? '?'} ${entry.name ?? '?'}, key ${entry.fingerprint?.slice(0, 16) ?? '?'}`;
+	const actor = `${entry.uid === undefined ? '?' : formatUser(entry.uid)} ${entry.command === '' ? '?' : (entry.command ?? '?')}[${entry.pid ?? 0}]`;
+	const target = `${path ?? '(no name)'}${to === undefined ? '' : ` -> ${to}`}`;
+	if (entry.validator !== undefined)
+		return `${prefix} ${actor} write ${target} rejected by ${entry.validator}`;
+	const writes = entry.writes !== undefined && entry.writes > 1 ? ` in ${entry.writes} writes` : '';
+	const size = entry.bytes === undefined ? '' : ` (${formatSize(entry.bytes)}${writes})`;
+	return `${prefix} ${actor} ${entry.operation ?? kind} ${target}${size}${result === 'ok' ? '' : ` ${result ?? ''}`}`;
+};
+
+interface LogOptions {
+	readonly follow?: boolean;
+	readonly path?: string;
+	readonly node?: string;
+	readonly user?: string;
+	readonly since?: string;
+	readonly lines?: string;
+	readonly all?: boolean;
+}
+
+const parseLineCount = (text: string): number => {
+	if (/^\d{1,9}$/.test(text)) return Number(text);
+	throw new HekafsError('HEKAFS_USAGE', `invalid --lines '${text}': expected a number`);
+};
+
+/** Registers `hfs_config log`. */
+export const registerLog: RegisterCommand = (program, context) => {
+	program
+		.command('log')
+		.description('Show who changed what, on all nodes')
+		.argument('[path]', 'only this file, or the files below this directory')
+		.option('-f, --follow', 'keep printing new changes')
+		.option('--path <path>', 'same as the path argument')
+		.option('--node <node>', 'only changes made on this node: name, address or UUID')
+		.option('--user <user>', 'only changes by this user: name or UID')
+		.option('--since <time>', `only changes since ${AT_HELP}`)
+		.option('-n, --lines <count>', 'only the last COUNT lines')
+		.option('--all', 'include the lock files of the hfs_* scripts (.hfs-locks); implied by --json')
+		.option('--json', 'print each line as a JSON object')
+		.addHelpText(
+			'after',
+			'\nExample: show the last day of changes to a file\n  hfs_config log --since 1d tenants/XYZZY/uid_range',
+		)
+		.action(
+			context.wrapAction(async (argument: string | undefined, options: LogOptions) => {
+				if (argument !== undefined && options.path !== undefined)
+					throw new HekafsError('HEKAFS_USAGE', 'specify either PATH or --path, not both');
+				const {out} = context.terminal;
+				const {report} = await fetchStatus(context);
+				const nodeName = createNodeNamer(report);
+				const {follow, path = argument, node, user, since, lines, all} = options;
+				const json = context.json();
+				const request = {
+					follow: follow ?? false,
+					locks: all === true || json,
+					...(path !== undefined && {path: await resolvePathArgument(context, path)}),
+					// The journals also cover nodes that have left the cluster.
+					...(node !== undefined && {node: parseNodeUuid(node) ?? (await findNode(node, report))}),
+					...(user !== undefined && {uid: parseUser(user, lookUpAccount('passwd', user))}),
+					...(since !== undefined && {sinceMs: parseSince(since, Date.now())}),
+					...(lines !== undefined && {lines: parseLineCount(lines)}),
+				};
+				await runOperation(context, '/v1/log', request, line =>
+					out(`${json ? line : formatLogLine(line, nodeName)}\n`),
+				);
+				return EXIT.ok;
+			}),
+		);
+};

@@ -1,0 +1,115 @@
+/** Compares a past state with the current files, for `hfs_config restore --at` and `diff --at`. */
+import {planTemporaryCleanup} from '../../store/backup/apply-restore.ts';
+import {
+	type DigestedFile,
+	type DigestedTree,
+	planRestore,
+	type RestoreAction,
+} from '../../store/backup/restore-plan.ts';
+import {addDigests, mayBeSame} from '../../store/backup/restore.ts';
+import {scanTree, type TreeScan} from '../../store/backup/scan.ts';
+import {HekafsError} from '../../system/errors.ts';
+import {displayPath} from '../../store/journal/log.ts';
+import {type StatusReport} from '../../membership/report.ts';
+import {type BytePath, listAncestors} from '../../system/util/byte-path.ts';
+import {createNodeNamer} from '../find-node.ts';
+import {describeGaps, describeInexactPath, type Inexactness, type PastFiles} from './past-files.ts';
+
+/** Holds the locks of the hfs_* scripts. A restore must neither break a lock nor bring one back. */
+const LOCKS_PREFIX = '.hfs-locks/';
+
+/** The changes that bring a past state back. */
+export interface PastPlan {
+	readonly changes: readonly RestoreAction[];
+	readonly past: DigestedTree;
+	readonly current: DigestedTree;
+	/** Why the result would differ from the past state. */
+	readonly inexact: readonly Inexactness[];
+}
+
+/** Returns the ancestors of a path, including the root. */
+export const listParents = (path: BytePath): readonly BytePath[] =>
+	path === '' ? [] : ['', ...listAncestors(path)];
+
+/** The history does not follow the mtime of a directory, and a file is not replaced for its mtime alone. */
+const adoptMtime = (past: DigestedFile, current: DigestedFile | undefined): DigestedFile =>
+	current?.kind === past.kind && (past.kind === 'directory' || past.digest === current.digest)
+		? {...past, mtime: current.mtime}
+		: past;
+
+/**
+ * Plans a restore. The ancestors of the path are created if necessary, and otherwise left alone.
+ * @throws HekafsError HEKAFS_REFUSED if a file cannot be read, an ancestor is no longer a directory, or the path
+ *   exists neither now nor then.
+ */
+export const planPastRestore = async (
+	files: PastFiles,
+	report: StatusReport,
+	signal: AbortSignal,
+): Promise<PastPlan> => {
+	const {path: top, directory} = files;
+	const root = report.mountpoint;
+	const [allPast, allCurrent] = [await scanTree(directory, {signal}), await scanTree(root, {signal, top})];
+	if (!allPast.has(top) && !allCurrent.has(top) && files.inexact.length + files.gaps.length === 0)
+		throw new HekafsError('HEKAFS_REFUSED', `${displayPath(top)} exists neither now nor at that time`, {
+			remedy:
+				'Check the path and the time with `hfs_config log`. Patterns are not expanded; name the directory instead.',
+		});
+	const parents = listParents(top);
+	const blocked = parents.find(path => (allCurrent.get(path)?.kind ?? 'directory') !== 'directory');
+	if (blocked !== undefined && allPast.has(top))
+		throw new HekafsError('HEKAFS_REFUSED', `${displayPath(blocked)} is no longer a directory`, {
+			remedy: `Nothing was changed. Move it away, or restore ${displayPath(blocked)} as a whole with --at.`,
+		});
+	const omitted = new Set(files.inexact.flatMap(({path, isOmitted}) => (isOmitted ? [path] : [])));
+	const isSelected = (path: BytePath): boolean => {
+		if (parents.includes(path)) return allPast.has(top) && !allCurrent.has(path);
+		if (path.startsWith(LOCKS_PREFIX) && !top.startsWith(LOCKS_PREFIX)) return false;
+		return ![...listParents(path), path].some(each => omitted.has(each));
+	};
+	const select = (scan: TreeScan): TreeScan => new Map([...scan].filter(([path]) => isSelected(path)));
+	const [pastScan, currentScan] = [select(allPast), select(allCurrent)];
+	const current = addDigests(
+		root,
+		currentScan,
+		path => mayBeSame(pastScan.get(path), currentScan.get(path)),
+		signal,
+	);
+	const past = new Map(
+		[...addDigests(directory, pastScan, () => true, signal)].map(([path, entry]) => [
+			path,
+			adoptMtime(entry, current.get(path)),
+		]),
+	);
+	const concerns = (path: BytePath): boolean =>
+		parents.includes(path)
+			? omitted.has(path) || past.has(path)
+			: !path.startsWith(LOCKS_PREFIX) || top.startsWith(LOCKS_PREFIX);
+	const inexact = [
+		...describeGaps(files, createNodeNamer(report)),
+		...files.inexact
+			// A doubt about the name of an ancestor is a doubt about the path.
+			.filter(
+				({path, cause, isUnchanged}) =>
+					!isUnchanged && (concerns(path) || (cause === 'uncertain' && parents.includes(path))),
+			)
+			.map(describeInexactPath),
+	];
+	return {changes: planTemporaryCleanup(planRestore(past, current, true)).changes, past, current, inexact};
+};
+
+/** Formats an action as one line. */
+export const formatAction = ({what, path, kind, linkOf}: RestoreAction): string => {
+	const action = (what === 'make' ? 'create' : what).padEnd(7);
+	if (linkOf !== undefined)
+		return `${action} ${displayPath(path)}, as a hard link to ${displayPath(linkOf)}\n`;
+	return `${action} ${displayPath(path)}${kind === 'directory' ? '/' : ''}\n`;
+};
+
+/** Converts an action to its JSON form (docs/INTERFACE.md). */
+export const actionToJson = ({what, path, kind, linkOf}: RestoreAction) => ({
+	what,
+	path: path === '' ? '' : displayPath(path),
+	kind,
+	linkOf: linkOf === undefined ? null : displayPath(linkOf),
+});

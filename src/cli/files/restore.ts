@@ -1,0 +1,262 @@
+/** `hfs_config restore`: restores a past state from the history, or the whole tree from a backup archive. */
+import path from 'node:path';
+import {detectCompression, ENCRYPTED_EXTENSION} from '../../store/backup/archive.ts';
+import {type RestoreAction} from '../../store/backup/restore-plan.ts';
+import {ExtractedArchive} from '../../store/backup/restore.ts';
+import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
+import {toJsonText} from '../../cluster/api/responses.ts';
+import {type StatusReport} from '../../membership/report.ts';
+import {parsePath} from '../../daemon/settings/config-values.ts';
+import type {BytePath} from '../../system/util/byte-path.ts';
+import {quoteWord} from '../../system/util/quote-word.ts';
+import {runBackup, formatBytePath} from './backup.ts';
+import {type RegisterCommand, type CommandContext, confirmByTyping} from '../context.ts';
+import {resolvePathArgument, resolveVersionSpec} from './history.ts';
+import {actionToJson, formatAction} from './past-plan.ts';
+import {AT_HELP, resolveAt} from './past-time.ts';
+import {restorePast} from './restore-past.ts';
+import {fetchStableStatus} from '../inspect/status.ts';
+import {formatCount} from '../format.ts';
+import {createProgressDisplay, limitProgress} from '../terminal.ts';
+
+interface RestoreFlags {
+	readonly at?: string;
+	readonly inexact?: boolean;
+	readonly dryRun?: boolean;
+	readonly yes?: boolean;
+	readonly delete?: boolean;
+	readonly keep?: string;
+	readonly identity?: string;
+}
+
+const countChanges = (changes: readonly RestoreAction[]): Readonly<Record<RestoreAction['what'], number>> => {
+	const count = (what: RestoreAction['what']): number =>
+		changes.filter(change => change.what === what).length;
+	return {make: count('make'), replace: count('replace'), adjust: count('adjust'), remove: count('remove')};
+};
+
+const formatCounts = (unpacked: ExtractedArchive): string => {
+	const {make, replace: replaced, adjust, remove} = countChanges(unpacked.plan.changes);
+	const extra = unpacked.plan.extra.length;
+	return [
+		`${make} to create, ${replaced} to replace, ${formatCount(adjust, 'directory', 'directories')} to adjust, ${remove} to remove, ${unpacked.plan.same} unchanged`,
+		...(extra === 0 ? [] : [`${extra} not in the archive (use --delete to remove)`]),
+	].join('; ');
+};
+
+/** Long enough for the mirror to catch up with the change that is about to be undone. */
+const SAFETY_BACKUP_WAIT_MS = 3000;
+
+/** Returns the path for the safety backup of the current tree. */
+const safetyBackupPath = (file: string, directory: string): string => {
+	const time = new Date().toISOString().replaceAll(/[:.]/g, '-');
+	const extension = /(\.tar(\.zst|\.gz)?|\.tgz)(\.age)?$/.exec(file)![0];
+	return path.join(directory, `before-restore-${time}${extension}`);
+};
+
+const requireWritable = async (context: CommandContext, dryRun: boolean): Promise<StatusReport> => {
+	const {report} = await fetchStableStatus(context);
+	if (report.gate.state === 'open' || dryRun) return report;
+	throw new HekafsError('HEKAFS_REFUSED', 'cannot restore while writes are refused', {
+		remedy: 'Nothing was changed. For the cause, run: hfs_config status',
+	});
+};
+
+const printChangesJson = (
+	context: CommandContext,
+	unpacked: ExtractedArchive,
+	{kept, left}: ArchiveRestoreResult,
+): void => {
+	const {plan} = unpacked;
+	if (!context.json()) return;
+	context.terminal.out(
+		toJsonText({
+			changes: plan.changes.map(actionToJson),
+			same: plan.same,
+			extra: plan.extra.map(formatBytePath),
+			kept,
+			left: left.map(formatBytePath),
+		}),
+	);
+};
+
+interface ArchiveRestoreResult {
+	/** Path of the safety backup; null if none was needed. */
+	readonly kept: string | null;
+	/**
+	 * Paths that were skipped because they changed concurrently or a validator rejected them.
+	 */
+	readonly left: readonly BytePath[];
+}
+
+/** Prints the changes, asks for confirmation, backs up the current tree, and applies the changes. */
+const applyArchive = async (
+	context: CommandContext,
+	unpacked: ExtractedArchive,
+	file: string,
+	options: RestoreFlags,
+): Promise<ArchiveRestoreResult> => {
+	const {changes} = unpacked.plan;
+	const out = (text: string): void => (context.json() ? undefined : context.terminal.out(text));
+	out(changes.map(formatAction).join(''));
+	out(`${formatCounts(unpacked)}\n`);
+	if (options.dryRun === true || changes.length === 0) return {kept: null, left: []};
+	if (options.yes !== true) {
+		const extraFlags = [
+			options.delete === true ? ' --delete' : '',
+			options.keep === undefined ? '' : ` --keep ${options.keep}`,
+			options.identity === undefined ? '' : ` --identity ${options.identity}`,
+		];
+		await confirmByTyping(context, 'restore', `hfs_config restore ${file}${extraFlags.join('')}`);
+	}
+	let kept: string | null = null;
+	if (changes.some(({what}) => what !== 'make')) {
+		const saved = (kept = safetyBackupPath(file, options.keep ?? path.dirname(file)));
+		await runBackup(context, {
+			file: saved,
+			// The directory of an encrypted archive must not receive the secrets in plain text.
+			recipients: options.identity === undefined ? undefined : {identity: [options.identity]},
+			waitMs: SAFETY_BACKUP_WAIT_MS,
+			// The restore skips files that change concurrently.
+			anyMoment: true,
+			// Damaged files must not prevent the restore that replaces them.
+			verify: false,
+			warn: text => context.terminal.err(`hfs_config: ${saved}: ${text}\n`),
+		});
+		out(`Saved the current tree to ${kept}\n`);
+	}
+	const left = await unpacked.apply();
+	for (const each of left)
+		out(
+			`Skipped ${formatBytePath(each)}: it changed during the restore, or a validator rejected it (see .hekafs/rejected).\n`,
+		);
+	out(`Restored from ${file}\n`);
+	return {kept, left};
+};
+
+const restoreArchive = async (
+	context: CommandContext,
+	given: string,
+	options: RestoreFlags,
+): Promise<ExitCode> => {
+	const file = parsePath(given);
+	if (file.endsWith(ENCRYPTED_EXTENSION) !== (options.identity !== undefined))
+		throw new HekafsError(
+			'HEKAFS_USAGE',
+			options.identity === undefined
+				? `${file} is encrypted, but --identity is missing`
+				: `--identity applies only to archives that end in ${ENCRYPTED_EXTENSION}`,
+			{
+				remedy: 'For example: hfs_config restore FILE.tar.zst.age --identity KEY_FILE',
+			},
+		);
+	const progress = createProgressDisplay(context.terminal);
+	try {
+		const {mountpoint: root} = await requireWritable(context, options.dryRun ?? false);
+		using unpacked = await ExtractedArchive.read({
+			file,
+			compression: detectCompression(file)!,
+			identity: options.identity,
+			root,
+			remove: options.delete ?? false,
+			signal: context.signal,
+			progress: limitProgress(progress),
+			warn: text => context.terminal.err(`hfs_config: ${text}\n`),
+		});
+		progress.clear();
+		const blocked = unpacked.plan.inTheWay[0];
+		if (blocked !== undefined)
+			throw new HekafsError(
+				'HEKAFS_REFUSED',
+				`${formatBytePath(blocked)} is a directory, but has another type in the archive`,
+				{remedy: 'Move it away, or use --delete to remove it. Nothing was changed.'},
+			);
+		const done = await applyArchive(context, unpacked, file, options);
+		printChangesJson(context, unpacked, done);
+		return done.left.length === 0 ? EXIT.ok : EXIT.degraded;
+	} finally {
+		progress.clear();
+	}
+};
+
+const restoreFromHistory = async (
+	context: CommandContext,
+	given: string,
+	options: RestoreFlags,
+): Promise<ExitCode> => {
+	const {at, dryRun = false, inexact = false, yes = false} = options;
+	if (at === undefined && !/@([0-9a-f]+|-\d+)$/.test(given))
+		throw new HekafsError('HEKAFS_USAGE', `--at is missing: to which time should ${given} be restored?`, {
+			remedy: `Find the change with \`hfs_config log ${quoteWord(given)}\`. Then give its line, a time or an age, as in: hfs_config restore ${quoteWord(given)} --at '10 minutes ago'`,
+		});
+	const time = at === undefined ? undefined : await resolveAt(context, at);
+	const report = await requireWritable(context, dryRun);
+	const what = await resolvePathArgument(context, given);
+	const spec = time === undefined ? await resolveVersionSpec(context, what) : undefined;
+	const request = {path: spec?.path ?? what, at: time ?? {version: spec!.version}};
+	const command = `hfs_config restore ${quoteWord(what)} --at ${quoteWord(at ?? '')}${inexact ? ' --inexact' : ''}`;
+	return restorePast(context, request, {
+		report,
+		dryRun,
+		inexact,
+		confirm: async () => (yes || at === undefined ? undefined : confirmByTyping(context, 'restore', command)),
+	});
+};
+
+/** Registers `hfs_config restore`. */
+export const registerRestore: RegisterCommand = (program, context) => {
+	program
+		.command('restore')
+		.description('Restore a file, a directory or the whole tree from the history or from a backup')
+		.argument(
+			'<path|path@version|file>',
+			'a path with --at, a version from `history`, or a backup archive (.tar.zst, .tar.gz or .tar)',
+		)
+		.option('--at <time>', `the state to restore: ${AT_HELP}`)
+		.option('--inexact', 'go on although something cannot be restored exactly')
+		.option('--dry-run', 'show the changes without applying them')
+		.option('--yes', 'skip the confirmation')
+		.option('--delete', 'with an archive: also remove files that are not in it')
+		.option(
+			'--keep <dir>',
+			'with an archive: where to save the current tree first (default: next to the archive)',
+			parsePath,
+		)
+		.option('--identity <file>', 'with an encrypted archive (.age): the age or SSH private key', parsePath)
+		.addHelpText(
+			'after',
+			`
+--at puts PATH back exactly as it was: contents, names, owners, modes, links and
+extended attributes. What was created since is removed. A line of \`log\` stands
+for the moment just before that change. The restore prints how to undo it.
+
+Whatever cannot be restored exactly is listed first, nothing is changed, and the
+exit code is 3. With --inexact, the rest is restored; the exit code is still 3.
+A file whose current content is not in the history is always left in place.
+
+PATH@VERSION restores one version of a file. PATH@-1 is the previous one.
+
+An archive is verified completely, and the current tree is saved to another
+archive, before anything changes. Each file is replaced atomically, with owner,
+mode, times, extended attributes and hard links. If the restore is interrupted,
+run it again.
+
+Examples: undo all recent changes; revert a file; preview and restore a backup
+  hfs_config restore /etc/hekafs --at '10 minutes ago'
+  hfs_config restore tenants/XYZZY/uid_range@3f2a91c0
+  hfs_config restore /root/before.tar.zst --dry-run
+  hfs_config restore /root/before.tar.zst --delete`,
+		)
+		.action(
+			context.wrapAction(async (given: string, options: RestoreFlags) => {
+				if (options.at === undefined && detectCompression(given) !== undefined)
+					return restoreArchive(context, given, options);
+				const flag = (['delete', 'keep', 'identity'] as const).find(name => options[name] !== undefined);
+				if (flag !== undefined)
+					throw new HekafsError('HEKAFS_USAGE', `--${flag} applies only to archives`, {
+						remedy: 'Archives are FILE.tar.zst, FILE.tar.gz or FILE.tar. See: hfs_config restore --help',
+					});
+				return restoreFromHistory(context, given, options);
+			}),
+		);
+};

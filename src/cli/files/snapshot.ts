@@ -1,0 +1,43 @@
+/** Obtains a snapshot of the tree from hekafsd, which holds it for as long as the request stays open. */
+import {HekafsError} from '../../system/errors.ts';
+import {runControl} from '../../cluster/api/control-client.ts';
+import {type TreeSnapshot, type SnapshotRequest} from '../../store/lease/snapshots.ts';
+import {type CommandContext} from '../context.ts';
+import {createProgressDisplay} from '../terminal.ts';
+
+/** Disposal releases the snapshot. */
+export interface OpenSnapshot extends TreeSnapshot, Disposable {
+	/** See `Snapshots.isUnchanged`. */
+	readonly isUnchanged: () => Promise<boolean>;
+}
+
+/**
+ * Requests a snapshot; see `Snapshots.serve`.
+ * @throws HekafsError as `runControl`.
+ */
+export const openSnapshot = async (
+	context: CommandContext,
+	request: SnapshotRequest,
+): Promise<OpenSnapshot> => {
+	const socketPath = context.socketPath();
+	const display = createProgressDisplay(context.terminal);
+	const release = new AbortController();
+	const snapshot = await new Promise<TreeSnapshot>((resolve, reject) => {
+		runControl('/v1/snapshot', request, text => display.step(text, undefined, undefined), {
+			socketPath,
+			signal: AbortSignal.any([context.signal, release.signal]),
+			// Cast: hekafsd sends one line, and only root can serve this socket.
+			onLine: text => resolve(JSON.parse(text) as TreeSnapshot),
+		}).then(() => reject(new HekafsError('HEKAFS_NOT_RUNNING', 'hekafsd is stopping')), reject);
+	});
+	return {
+		...snapshot,
+		isUnchanged: async () => {
+			const options = {socketPath, signal: context.signal};
+			return (
+				(await runControl('/v1/snapshot-check', {id: snapshot.id}, () => undefined, options)).text === 'true'
+			);
+		},
+		[Symbol.dispose]: () => release.abort(),
+	};
+};

@@ -1,0 +1,66 @@
+/** `hfs_config plan`: shows the daemon's pending repairs. */
+import * as z from 'zod';
+import {EXIT, HekafsError} from '../../system/errors.ts';
+import {queryControl} from '../../cluster/api/control-client.ts';
+import {type PlanView} from '../../cluster/api/control.ts';
+import {sanitizeText, decodeJson} from '../../membership/decode.ts';
+import {type StatusReport} from '../../membership/report.ts';
+import {type RegisterCommand} from '../context.ts';
+import {formatReasons} from './status-text.ts';
+import {fetchStatus} from './status.ts';
+import {createPainter, type Paint} from '../terminal.ts';
+import {wrap} from '../../system/util/text-table.ts';
+
+const MAX_TEXT = 2000;
+const MAX_PLAN_BYTES = 1024 * 1024;
+const text = z.string().transform(value => sanitizeText(value, MAX_TEXT));
+const planSchema: z.ZodType<PlanView> = z.object({
+	summary: text,
+	steps: z.array(z.object({name: text, text, why: text})),
+});
+
+/** Formats the planned steps, then the open problems, which may need the admin even if no step is planned. */
+const formatPlan = (plan: PlanView, report: StatusReport, paint: Paint, width: number): string => {
+	const hasProblems = report.reasons.length > 0;
+	const summary =
+		hasProblems && plan.steps.length === 0
+			? `Health is ${report.health}, but hekafsd has no repair steps to run.`
+			: plan.summary;
+	return [
+		...wrap(summary, width, ''),
+		...plan.steps.flatMap(({name, text: action, why}, i) => [
+			'',
+			`${i + 1}. ${paint('bold', name)}`,
+			...wrap(action, width, '   '),
+			...wrap(`because: ${why}`, width, '   '),
+		]),
+		...(hasProblems ? ['', ...formatReasons(report, paint, width)] : []),
+		'',
+	].join('\n');
+};
+
+/** Registers `hfs_config plan`. */
+export const registerPlan: RegisterCommand = (program, context) => {
+	program
+		.command('plan')
+		.description('Show the repairs that hekafsd would run now, and the open problems; changes nothing')
+		.addHelpText('after', '\nExample: see what hekafsd will do about a problem\n  hfs_config plan')
+		.action(
+			context.wrapAction(async () => {
+				const socketPath = context.socketPath();
+				const response = await queryControl('/v1/plan', {socketPath, signal: context.signal});
+				const decoded = decodeJson(Buffer.from(response), planSchema, MAX_PLAN_BYTES);
+				if (!decoded.ok)
+					throw new HekafsError('HEKAFS_PEER_INVALID', `invalid plan from hekafsd: ${decoded.problem}`, {
+						remedy: 'Use the hfs_config of the same version as hekafsd.',
+					});
+				const {out, outColours, width} = context.terminal;
+				if (context.json()) out(response);
+				else {
+					const {report} = await fetchStatus(context);
+					out(formatPlan(decoded.value, report, createPainter(outColours), width));
+				}
+				return EXIT.ok;
+			}),
+		);
+};

@@ -1,0 +1,192 @@
+/** `hfs_config status`: fetches this node's status report and shows it, once or after every change. */
+import {readFile} from 'node:fs/promises';
+import path from 'node:path';
+import {setTimeout as sleep} from 'node:timers/promises';
+import * as z from 'zod';
+import {describeError, getErrorCode, EXIT, HekafsError} from '../../system/errors.ts';
+import {queryControl, runControl} from '../../cluster/api/control-client.ts';
+import {sanitizeText, decodeJson} from '../../membership/decode.ts';
+import {type PeerContact} from '../../membership/peer-answer.ts';
+import {MAX_REPORT_BYTES, parseReport, type StatusReport} from '../../membership/report.ts';
+import {nodeUuidSchema} from '../../membership/schema.ts';
+import {parseSeconds} from '../../daemon/settings/config-values.ts';
+import {readSettings} from '../../daemon/settings/config.ts';
+import {type RegisterCommand, type CommandContext, healthExitCode} from '../context.ts';
+import {formatStatus} from './status-text.ts';
+import {createPainter} from '../terminal.ts';
+
+interface FetchedStatus {
+	readonly report: StatusReport;
+	/** The JSON exactly as hekafsd sent it. */
+	readonly text: string;
+}
+
+const parseStatus = (text: string): FetchedStatus => {
+	const parsed = parseReport(Buffer.from(text));
+	if (parsed.kind === 'report') return {report: parsed.report, text};
+	throw new HekafsError('HEKAFS_PEER_INVALID', `invalid status report from hekafsd: ${parsed.problem}`, {
+		remedy: 'Use the hfs_config of the same version as hekafsd.',
+	});
+};
+
+/**
+ * Fetches the status report over the control socket.
+ * @throws HekafsError HEKAFS_NOT_RUNNING, HEKAFS_NOT_ROOT or HEKAFS_TIMEOUT if hekafsd cannot be reached; HEKAFS_PEER_INVALID for a
+ *   malformed report.
+ */
+export const fetchStatus = async ({socketPath, signal}: CommandContext): Promise<FetchedStatus> =>
+	parseStatus(await queryControl('/v1/status', {socketPath: socketPath(), signal}));
+
+/** Like `fetchStatus`, but first lets a closed gate stabilize, because a script may have just started hekafsd. */
+export const fetchStableStatus: typeof fetchStatus = async context => {
+	const status = await fetchStatus(context);
+	if (status.report.gate.state === 'open') return status;
+	const {signal} = context;
+	await runControl('/v1/verify', {}, () => undefined, {socketPath: context.socketPath(), signal});
+	return fetchStatus(context);
+};
+
+/** The file is served from memory, but reads block while a killed hekafsd awaits its replacement. */
+const PUBLIC_STATUS_TIMEOUT_MS = 5000;
+
+/** Reads `.hekafs/status` below the configured mount point. Resolves to undefined if that fails. */
+const readPublicStatus = async (signal: AbortSignal): Promise<string | undefined> => {
+	try {
+		const {mountpoint} = readSettings([], process.env).config;
+		return await Promise.race([
+			readFile(path.join(mountpoint, '.hekafs', 'status'), 'utf8'),
+			sleep(PUBLIC_STATUS_TIMEOUT_MS, undefined, {signal, ref: false}),
+		]);
+	} catch {
+		return undefined;
+	}
+};
+
+const contactsSchema = z.array(
+	z.object({
+		uuid: nodeUuidSchema,
+		version: z.string().transform(value => sanitizeText(value, 64)),
+		ageMs: z.number(),
+	}),
+);
+
+/** Fetches the peers' versions and last contact times. They are optional: an older hekafsd lacks the route. */
+const fetchContacts = async ({socketPath, signal}: CommandContext): Promise<readonly PeerContact[]> => {
+	const text = await queryControl('/v1/contacts', {socketPath: socketPath(), signal}).catch(() => '');
+	const decoded = decodeJson(Buffer.from(text), contactsSchema, MAX_REPORT_BYTES);
+	return decoded.ok ? decoded.value : [];
+};
+
+/** Like `fetchStatus`, but falls back to the public report for a user who may not open the control socket. */
+const fetchStatusAsAnyUser = async (context: CommandContext): Promise<FetchedStatus> => {
+	try {
+		return await fetchStatus(context);
+	} catch (error) {
+		// With another --run directory, the configured mount point belongs to a different hekafsd.
+		if (getErrorCode(error) !== 'HEKAFS_NOT_ROOT' || !context.run().isDefault) throw error;
+		const text = await readPublicStatus(context.signal);
+		if (text !== undefined) return parseStatus(text);
+		throw new HekafsError('HEKAFS_NOT_ROOT', 'cannot read .hekafs/status at the mount point', {
+			cause: error,
+			remedy: 'Check that hekafsd is running, or run hfs_config as root.',
+		});
+	}
+};
+
+interface RenderedStatus {
+	readonly report: StatusReport;
+	readonly output: string;
+}
+
+const renderStatus = async (context: CommandContext, isWatching: boolean): Promise<RenderedStatus> => {
+	const {report, text} = await fetchStatusAsAnyUser(context);
+	// With --watch, each state is one line, for scripts.
+	if (context.json()) return {report, output: isWatching ? `${JSON.stringify(report)}\n` : text};
+	const {outColours, width} = context.terminal;
+	return {
+		report,
+		output: formatStatus(report, await fetchContacts(context), createPainter(outColours), width),
+	};
+};
+
+const CLEAR_SCREEN = '\u001B[H\u001B[2J\u001B[3J';
+
+/** Serializes the report without the timestamps that change on every poll. */
+const changeKey = ({mirror, ...report}: StatusReport): string =>
+	JSON.stringify({
+		...report,
+		time: '',
+		mirror: mirror && {...mirror, checkedAt: null, ageSeconds: null, lookMs: null},
+	});
+
+/**
+ * Polls the status and prints every change until interrupted. Errors, such as a stopped hekafsd, are printed like a state.
+ * @returns The last report; undefined if the last poll failed.
+ */
+const watchStatus = async (
+	context: CommandContext,
+	intervalMs: number,
+): Promise<StatusReport | undefined> => {
+	const {signal, terminal} = context;
+	const redraws = terminal.outIsTerminal && !context.json();
+	let previousKey = '';
+	let last: StatusReport | undefined;
+	// A function, because the compiler would narrow the property to false inside the loop.
+	const interrupted = (): boolean => signal.aborted;
+	while (!interrupted()) {
+		let output: string;
+		let key: string;
+		try {
+			({report: last, output} = await renderStatus(context, true));
+			// A screen is also redrawn when only the ages change.
+			key = redraws ? output : changeKey(last);
+		} catch (error) {
+			if (interrupted()) break;
+			if (!(error instanceof HekafsError)) throw error;
+			last = undefined;
+			key = output = context.json()
+				? `${JSON.stringify({error: {code: error.code, message: error.message}})}\n`
+				: `hfs_config: ${describeError(error)}\n`;
+		}
+		if (key !== previousKey) {
+			if (redraws) terminal.out(CLEAR_SCREEN + output);
+			else terminal.out(previousKey === '' || context.json() ? output : `\n${output}`);
+			previousKey = key;
+		}
+		await sleep(intervalMs, undefined, {signal}).catch(() => undefined);
+	}
+	return last;
+};
+
+const DEFAULT_WATCH_INTERVAL_S = 1;
+
+/** Registers `hfs_config status`. */
+export const registerStatus: RegisterCommand = (program, context) => {
+	program
+		.command('status')
+		.description(
+			'Show health, quorum and nodes; needs no root. Exit codes: 0 healthy, 3 degraded, 4 refusing writes, 5 hekafsd is down',
+		)
+		.option('--json', 'print the status report as JSON')
+		.option(
+			'--watch [s]',
+			`poll every S seconds and show each change (default: ${DEFAULT_WATCH_INTERVAL_S})`,
+			parseSeconds(0.1, 3600),
+		)
+		.addHelpText(
+			'after',
+			'\nExamples: use it in a health check; follow a repair\n  hfs_config status --json | jq -r .health\n  hfs_config status --watch',
+		)
+		.action(
+			context.wrapAction(async (options: {watch?: number | true}) => {
+				if (options.watch === undefined) {
+					const {report, output} = await renderStatus(context, false);
+					context.terminal.out(output);
+					return healthExitCode(report.health);
+				}
+				const seconds = options.watch === true ? DEFAULT_WATCH_INTERVAL_S : options.watch;
+				const last = await watchStatus(context, seconds * 1000);
+				return last === undefined ? EXIT.down : healthExitCode(last.health);
+			}),
+		);
+};

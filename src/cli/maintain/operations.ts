@@ -1,0 +1,149 @@
+/** `hfs_config verify`, `remount`, `reload` and `heal`: operations that run in the daemon. */
+import {setTimeout as sleep} from 'node:timers/promises';
+import {type Command} from 'commander';
+import {EXIT, type ExitCode} from '../../system/errors.ts';
+import {toJsonText} from '../../cluster/api/responses.ts';
+import {type StatusReport} from '../../membership/report.ts';
+import {type RegisterCommand, type CommandContext, healthExitCode, runOperation} from '../context.ts';
+import {findNode} from '../find-node.ts';
+import {createProgressDisplay} from '../terminal.ts';
+import {fetchStatus, fetchStableStatus} from '../inspect/status.ts';
+
+const registerHealthCommand = (
+	program: Command,
+	context: CommandContext,
+	name: 'verify' | 'remount',
+	description: string,
+	example: string,
+): void => {
+	program
+		.command(name)
+		.description(description)
+		.addHelpText('after', `\nExample: ${example}\n  hfs_config ${name}`)
+		.action(
+			context.wrapAction(async () => {
+				const {health} = await runOperation(context, `/v1/${name}`, {});
+				return health === undefined ? EXIT.ok : healthExitCode(health);
+			}),
+		);
+};
+
+/** Registers `hfs_config verify`. */
+export const registerVerify: RegisterCommand = (program, context) => {
+	registerHealthCommand(
+		program,
+		context,
+		'verify',
+		'Check now that the mounted server set matches the markers; exit codes as for `status`',
+		'check after a change of the server set',
+	);
+};
+
+/** Registers `hfs_config remount`. */
+export const registerRemount: RegisterCommand = (program, context) => {
+	registerHealthCommand(
+		program,
+		context,
+		'remount',
+		'Create a new private GlusterFS mount and switch to it; open files stay open',
+		'replace a mount that misbehaves',
+	);
+};
+
+/** Registers `hfs_config reload`. */
+export const registerReload: RegisterCommand = (program, context) => {
+	program
+		.command('reload')
+		.description('Reload the hekafsd binary and settings without unmounting; open files stay open')
+		.addHelpText('after', '\nExample: apply a change to /etc/hekafs.conf\n  hfs_config reload')
+		.action(
+			context.wrapAction(async () => {
+				await runOperation(context, '/v1/reload', {});
+				const {version} = (await fetchStableStatus(context)).report;
+				const text = `Reloaded hekafsd ${version}.`;
+				context.terminal.out(context.json() ? toJsonText({text}) : `${text}\n`);
+				return EXIT.ok;
+			}),
+		);
+};
+
+const HEAL_POLL_MS = 1000;
+
+/**
+ * Returns whether waiting can reduce the pending heals. Heals for a server that is down and files in split brain never
+ * finish by themselves. An unknown count is worth waiting for only if the server set is verified, since heals are not
+ * counted otherwise.
+ */
+const canHealsProgress = ({
+	heals,
+	servers,
+	set,
+	verdict,
+	gate,
+}: Pick<StatusReport, 'heals' | 'servers' | 'set' | 'verdict' | 'gate'>): boolean => {
+	if (set === null) return false;
+	if (gate.state === 'switching') return true;
+	return (
+		verdict === 'agreed' &&
+		servers.every(({up}) => up) &&
+		(heals === null || heals.pending > heals.splitBrain)
+	);
+};
+
+/** Shows a progress bar until no more heals can finish by themselves, or until interrupted. */
+const waitUntilHealed = async (context: CommandContext): Promise<ExitCode> => {
+	const {signal, terminal} = context;
+	const progress = createProgressDisplay(terminal);
+	let peakPending = 0;
+	let waited = false;
+	try {
+		for (;;) {
+			const {report} = await fetchStatus(context);
+			if (signal.aborted || !canHealsProgress(report)) {
+				progress.clear();
+				// The health may have changed since the operation reported it.
+				const {health, reasons} = report;
+				const text = [health, ...reasons.map(reason => `${reason.code}: ${reason.text}`)].join('\n');
+				if (context.json()) terminal.out(toJsonText({text, health}));
+				else if (waited) terminal.out(`${health}\n`);
+				return healthExitCode(report.health);
+			}
+			waited = true;
+			const pending = report.heals?.pending;
+			if (pending === undefined) progress.step('counting pending heals', undefined, undefined);
+			else {
+				peakPending = Math.max(peakPending, pending);
+				progress.step('healing replicas', peakPending - pending, peakPending);
+			}
+			await sleep(HEAL_POLL_MS, undefined, {signal}).catch(() => undefined);
+		}
+	} finally {
+		progress.clear();
+	}
+};
+
+/** Registers `hfs_config heal`. */
+export const registerHeal: RegisterCommand = (program, context) => {
+	program
+		.command('heal')
+		.description('Heal all replicas now and resolve split brain; exit codes as for `status`')
+		.option('--keep <node>', "resolve the remaining split brain in favour of this server's replicas")
+		.option('--wait', 'wait until all heals finish, or the rest need a server that is down')
+		.addHelpText('after', '\nExample: heal after a server outage\n  hfs_config heal --wait')
+		.action(
+			context.wrapAction(async ({keep, wait}: {keep?: string; wait?: true}) => {
+				const request =
+					keep === undefined ? {} : {keep: await findNode(keep, (await fetchStatus(context)).report)};
+				// With --json, only the final state is printed.
+				const quietContext = {...context, terminal: {...context.terminal, out: () => undefined}};
+				const shouldWait = wait === true;
+				const {health} = await runOperation(
+					shouldWait && context.json() ? quietContext : context,
+					'/v1/heal',
+					request,
+				);
+				if (shouldWait) return waitUntilHealed(context);
+				return health === undefined ? EXIT.ok : healthExitCode(health);
+			}),
+		);
+};

@@ -1,0 +1,149 @@
+/** `hfs_config token`, `join`, `members`, `remove` and `rotate-key`: the commands that manage which nodes are trusted. */
+import {text as readText} from 'node:stream/consumers';
+import {EXIT, HekafsError} from '../../system/errors.ts';
+import {toJsonText} from '../../cluster/api/responses.ts';
+import {queryControl} from '../../cluster/api/control-client.ts';
+import {MAX_TOKEN_TTL_MS, type MemberRow} from '../../cluster/api/control.ts';
+import {parseToken} from '../../membership/join-token.ts';
+import {renderRows} from '../../system/util/text-table.ts';
+import {type RegisterCommand, type CommandContext, healthExitCode, runOperation} from '../context.ts';
+import {findNode} from '../find-node.ts';
+import {parseDuration} from '../files/past-time.ts';
+import {fetchStatus} from '../inspect/status.ts';
+import {type Paint, createPainter} from '../terminal.ts';
+
+/** Enough to compare by eye; `--json` has all 64 digits. */
+const SHOWN_DIGITS = 16;
+
+const parseTtl = (text: string): number => {
+	const ttlMs = parseDuration(text);
+	if (ttlMs !== undefined && ttlMs > 0 && ttlMs <= MAX_TOKEN_TTL_MS) return ttlMs;
+	throw new HekafsError('HEKAFS_USAGE', `invalid --ttl '${text}'`, {
+		remedy: 'Give a duration between 1s and 30d, such as 90s, 15m, 2h or 3d.',
+	});
+};
+
+/** Registers `hfs_config token`. */
+export const registerToken: RegisterCommand = (program, context) => {
+	program
+		.command('token')
+		.description('Print a token that lets other nodes join this cluster')
+		.option('--ttl <duration>', 'time until the token expires: 90s, 15m, 2h, 3d', '1h')
+		.addHelpText(
+			'after',
+			'\nExample: let h2 join, without showing the token\n  hfs_config token | ssh h2 hfs_config join -',
+		)
+		.action(
+			context.wrapAction(async ({ttl}: {ttl: string}) => {
+				const {out, err, errIsTerminal} = context.terminal;
+				await runOperation(context, '/v1/token', {ttlMs: parseTtl(ttl)}, line => {
+					const issued = JSON.parse(line) as {token: string; expiresAt: string};
+					out(context.json() ? toJsonText(issued) : `${issued.token}\n`);
+					if (errIsTerminal && !context.json())
+						err(`Valid until ${issued.expiresAt}. On each new node, run: hfs_config join TOKEN\n`);
+				});
+				return EXIT.ok;
+			}),
+		);
+};
+
+/** Registers `hfs_config join`. */
+export const registerJoin: RegisterCommand = (program, context) => {
+	program
+		.command('join')
+		.description('Join the cluster that issued a token, and mount its filesystem')
+		.argument('<token>', 'the output of `hfs_config token` on a member, or - to read it from standard input')
+		.option('--abandon', "give up this node's own filesystem; its brick and mirror are archived")
+		.addHelpText(
+			'after',
+			'\nExample: on h2, after `gluster peer probe h2` on h1\n  ssh h1 hfs_config token | hfs_config join -',
+		)
+		.action(
+			context.wrapAction(async (argument: string, {abandon}: {abandon?: true}) => {
+				// Every user can read the command line of a running process.
+				process.title = 'hfs_config join';
+				const token = (argument === '-' ? await readText(process.stdin) : argument).trim();
+				parseToken(token);
+				await runOperation(context, '/v1/join', {token, abandon});
+				return EXIT.ok;
+			}),
+		);
+};
+
+const fetchMembers = async ({socketPath, signal}: CommandContext): Promise<readonly MemberRow[]> =>
+	JSON.parse(await queryControl('/v1/members', {socketPath: socketPath(), signal})) as readonly MemberRow[];
+
+/** Formats the table of `hfs_config members`. */
+const formatMembers = (members: readonly MemberRow[], paint: Paint): string =>
+	renderRows([
+		['NODE', 'ROLE', 'STATE', 'FINGERPRINT', 'UUID'].map(text => ({text, paint: t => paint('bold', t)})),
+		...members.map(({name, local, role, state, fingerprints, uuid}) => [
+			{text: local ? `${name} (local)` : name},
+			{text: role ?? '-'},
+			{
+				text: state,
+				paint: (t: string) => paint(state === 'up' ? 'green' : state === 'down' ? 'red' : 'yellow', t),
+			},
+			{text: fingerprints.map(each => each.slice(0, SHOWN_DIGITS)).join(',') || '-'},
+			{text: uuid},
+		]),
+	])
+		.map(line => `${line}\n`)
+		.join('');
+
+/** Registers `hfs_config members`. */
+export const registerMembers: RegisterCommand = (program, context) => {
+	program
+		.command('members')
+		.description('List the nodes with their role, state and key fingerprint')
+		.addHelpText('after', '\nExample: see which peers have not joined yet\n  hfs_config members')
+		.action(
+			context.wrapAction(async () => {
+				const {out, outColours} = context.terminal;
+				const members = await fetchMembers(context);
+				out(context.json() ? toJsonText({members}) : formatMembers(members, createPainter(outColours)));
+				return EXIT.ok;
+			}),
+		);
+};
+
+/** Registers `hfs_config remove`. */
+export const registerRemove: RegisterCommand = (program, context) => {
+	program
+		.command('remove')
+		.description("Revoke a node's key and close its connections; a config server is retired first")
+		.argument('<node>', 'host name, address, UUID or UUID prefix')
+		.option('-v, --verbose', 'show every step of the retirement')
+		.addHelpText(
+			'after',
+			'\nExample: remove a decommissioned or compromised node\n  hfs_config remove node3.example.com',
+		)
+		.action(
+			context.wrapAction(async (name: string) => {
+				const [{report}, rows] = await Promise.all([fetchStatus(context), fetchMembers(context)]);
+				// The keyring may list members that glusterd no longer knows.
+				const members = [
+					...report.members,
+					...rows.map(row => ({uuid: row.uuid, addresses: [row.name], connected: false})),
+				];
+				const {health} = await runOperation(context, '/v1/remove', {
+					node: await findNode(name, {...report, members}),
+				});
+				return healthExitCode(health ?? 'healthy');
+			}),
+		);
+};
+
+/** Registers `hfs_config rotate-key`. */
+export const registerRotateKey: RegisterCommand = (program, context) => {
+	program
+		.command('rotate-key')
+		.description("Replace this node's key and revoke the old one, without interrupting clients")
+		.addHelpText('after', '\nExample: after a backup of /var/lib/hekafs was exposed\n  hfs_config rotate-key')
+		.action(
+			context.wrapAction(async () => {
+				await runOperation(context, '/v1/rotate-key', {});
+				return EXIT.ok;
+			}),
+		);
+};

@@ -1,0 +1,152 @@
+/** `hfs_config validate`: runs this node's validators on a file without saving it. */
+import {createReadStream} from 'node:fs';
+import {basename, resolve} from 'node:path';
+import * as z from 'zod';
+import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
+import {toJsonText} from '../../cluster/api/responses.ts';
+import {VALIDATE_MAX_BYTES} from '../../cluster/api/control.ts';
+import {sanitizeText, decodeJson} from '../../membership/decode.ts';
+import {type CommandContext, type RegisterCommand, runOperation} from '../context.ts';
+import {resolvePathArgument} from '../files/history.ts';
+import {fetchStatus} from '../inspect/status.ts';
+import {type Paint, createPainter} from '../terminal.ts';
+
+const MAX_REPLY_BYTES = 1024 * 1024;
+const MAX_TEXT_CHARS = 4096;
+
+const printable = z.string().transform(text => sanitizeText(text, MAX_TEXT_CHARS));
+const replySchema = z.object({
+	path: printable,
+	validators: z.array(
+		z.object({
+			name: printable,
+			result: z.enum(['accepted', 'rejected', 'failed']),
+			message: printable.nullable(),
+		}),
+	),
+});
+type ValidateReply = z.infer<typeof replySchema>;
+
+const EXIT_BY_RESULT = {
+	accepted: EXIT.ok,
+	rejected: EXIT.refused,
+	failed: EXIT.failure,
+	unchecked: EXIT.degraded,
+} as const satisfies Record<string, ExitCode>;
+
+/** A rejection outranks a failure, because the content is invalid whatever the failed validator would have returned. */
+const overallResult = ({validators}: ValidateReply): keyof typeof EXIT_BY_RESULT =>
+	(['rejected', 'failed', 'accepted'] as const).find(worst =>
+		validators.some(({result}) => result === worst),
+	) ?? 'unchecked';
+
+/** Reads a file, or standard input for `-`, without buffering much more than the size limit. */
+const readContent = async (file: string): Promise<Buffer> => {
+	const chunks: Buffer[] = [];
+	let bytes = 0;
+	try {
+		for await (const chunk of (file === '-'
+			? process.stdin
+			: createReadStream(file)) as AsyncIterable<Buffer>) {
+			chunks.push(chunk);
+			bytes += chunk.length;
+			if (bytes > VALIDATE_MAX_BYTES) break;
+		}
+	} catch (error) {
+		throw new HekafsError('HEKAFS_USAGE', `cannot read ${file}`, {cause: error});
+	}
+	if (bytes > VALIDATE_MAX_BYTES)
+		throw new HekafsError(
+			'HEKAFS_REFUSED',
+			`${file} exceeds ${VALIDATE_MAX_BYTES / 2 ** 20} MiB, the size limit for validated files`,
+		);
+	return Buffer.concat(chunks);
+};
+
+/** A file in the mount is validated under its own path, and any other file as if it were copied to the root. */
+const defaultTarget = (file: string, mountpoint: string): string => {
+	if (file === '-')
+		throw new HekafsError('HEKAFS_USAGE', 'standard input has no path to select validators by', {
+			remedy: 'Add --as PATH.',
+		});
+	return resolve(file).startsWith(`${mountpoint}/`) ? resolve(file) : basename(file);
+};
+
+const parseReply = (line: string): ValidateReply => {
+	const decoded = decodeJson(Buffer.from(line), replySchema, MAX_REPLY_BYTES);
+	if (decoded.ok) return decoded.value;
+	throw new HekafsError(
+		'HEKAFS_PEER_INVALID',
+		`hekafsd sent an invalid validation result: ${decoded.problem}`,
+		{
+			remedy: 'Use the hfs_config of the same version as hekafsd.',
+		},
+	);
+};
+
+/**
+ * Runs this node's validators on a content without saving it.
+ * @param path Selects the validators: absolute, or relative to the root of the filesystem.
+ * @throws HekafsError as `runOperation`.
+ */
+export const runValidators = async (
+	context: CommandContext,
+	path: string,
+	content: Buffer,
+): Promise<ValidateReply> => {
+	let line = '';
+	await runOperation(
+		context,
+		'/v1/validate',
+		{path, content: content.toString('base64')},
+		text => (line = text),
+	);
+	return parseReply(line);
+};
+
+const formatReply = ({path, validators}: ValidateReply, paint: Paint): string => {
+	if (validators.length === 0)
+		return `${path}: no validator matches this path. Use --as PATH to validate the file under another path.\n`;
+	return validators
+		.map(({name, result, message}) => {
+			const outcome = result === 'failed' ? `validator ${name} failed` : `${result} by ${name}`;
+			const detail = message === null ? '' : `: ${message}`;
+			return `${path}: ${paint(result === 'accepted' ? 'green' : 'red', outcome)}${detail}\n`;
+		})
+		.join('');
+};
+
+const AFTER_HELP = `
+Without --as, a file outside the mount is validated as if it were copied to the root.
+
+Exit codes: 0 accepted, ${EXIT.refused} rejected, ${EXIT.failure} a validator failed, ${EXIT.degraded} no validator matches the path.
+
+Examples: check a draft; check generated content
+  hfs_config validate /tmp/web.json --as services/web.json
+  make-config | hfs_config validate - --as services/web.json`;
+
+/** Adds the command. Its exit code reflects the result; see EXIT_BY_RESULT. */
+export const addValidate: RegisterCommand = (program, context) => {
+	program
+		.command('validate')
+		.description('run the validators on a file without saving it')
+		.argument('<file>', 'the file to validate, or - for standard input')
+		.option('--as <path>', 'the path that the file would have in the config filesystem')
+		.addHelpText('after', AFTER_HELP)
+		.action(
+			context.wrapAction(async (file: string, options: {as?: string}) => {
+				const {out, err, outColours} = context.terminal;
+				const {mountpoint, plugins} = (await fetchStatus(context)).report;
+				const path =
+					options.as === undefined
+						? defaultTarget(file, mountpoint)
+						: await resolvePathArgument(context, options.as);
+				const reply = await runValidators(context, path, await readContent(file));
+				const result = overallResult(reply);
+				out(context.json() ? toJsonText({result, ...reply}) : formatReply(reply, createPainter(outColours)));
+				if ((plugins?.problems.length ?? 0) > 0)
+					err('Warning: some plugins failed to load and were not run. See: hfs_config plugins\n');
+				return EXIT_BY_RESULT[result];
+			}),
+		);
+};

@@ -1,0 +1,54 @@
+/** Lets one HTTP server accept both plain and TLS connections on the same port, so that a cluster needs no further firewall rule. */
+import {type Server} from 'node:http';
+import {type Socket} from 'node:net';
+import {TLSSocket} from 'node:tls';
+import {type Credentials} from '../../membership/keys/key-store.ts';
+
+/** The first byte of a TLS connection is the content type `handshake` (RFC 8446, section 5.1). No HTTP method starts with it. */
+const TLS_HANDSHAKE = 22;
+
+/**
+ * Takes over the server's `connection` event. Any client certificate passes the handshake; the request handler checks
+ * it against the keyring.
+ * @param firstByteMs How long a client may wait before it sends its first byte.
+ * @param closing When aborted, connections that have sent nothing yet are closed.
+ * @returns A function that maps the socket of a request to the underlying TCP socket.
+ */
+export const acceptTls = (
+	server: Server,
+	credentials: Pick<Credentials, 'key'>,
+	firstByteMs: number,
+	closing: AbortSignal,
+): ((socket: Socket) => Socket) => {
+	const [serveHttp] = server.listeners('connection') as [(this: Server, socket: Socket) => void];
+	const tcpSockets = new WeakMap<Socket, Socket>();
+	const awaitingFirstByte = new Set<Socket>();
+	closing.addEventListener('abort', () => awaitingFirstByte.forEach(socket => socket.destroy()));
+	server.off('connection', serveHttp);
+	server.on('connection', socket => {
+		const timer = setTimeout(() => socket.destroy(), firstByteMs);
+		const stopWaiting = (): void => {
+			clearTimeout(timer);
+			awaitingFirstByte.delete(socket);
+		};
+		awaitingFirstByte.add(socket);
+		socket.on('error', () => socket.destroy()).once('close', stopWaiting);
+		socket.once('readable', () => {
+			stopWaiting();
+			const received = socket.read() as Buffer | null;
+			if (received === null) {
+				socket.destroy();
+				return;
+			}
+			socket.unshift(received);
+			const options = {isServer: true, secureContext: credentials.key.secureContext, requestCert: true};
+			const stream =
+				received[0] === TLS_HANDSHAKE
+					? new TLSSocket(socket, {...options, rejectUnauthorized: false})
+					: socket;
+			if (stream !== socket) tcpSockets.set(stream, socket);
+			serveHttp.call(server, stream);
+		});
+	});
+	return socket => tcpSockets.get(socket) ?? socket;
+};

@@ -1,0 +1,174 @@
+/**
+ * The endpoints of the control socket. A new command needs an entry here, the method that the entry names, and its
+ * file in src/cli/. hfs_config imports only types from this file, so the schemas do not slow its start.
+ */
+import * as z from 'zod';
+import {addressSchema, counterSchema, nodeUuidSchema} from '../../membership/schema.ts';
+import {commandSchema} from '../../repair/quorum-loss/protocol.ts';
+import {INIT_LIMITS, isInitPath, MAX_TOKEN_TTL_MS, VALIDATE_MAX_BYTES} from './control.ts';
+import {type ControlEndpoint, type PathsOfKind, type RequestOf} from './endpoint.ts';
+import {locksRequestSchema} from './lock-holders.ts';
+
+const text = z.string().refine(value => !value.includes('\0'), 'contains NUL');
+const nonEmpty = text.min(1);
+const flag = z.boolean().default(false);
+const node = z
+	.string()
+	.transform((value): unknown => value.toLowerCase())
+	.pipe(nodeUuidSchema);
+const base64 = text.transform((value): Buffer => Buffer.from(value, 'base64'));
+const base64Length = (bytes: number): number => Math.ceil(bytes / 3) * 4;
+/** Absolute, or relative to the root of the config filesystem. */
+const path = nonEmpty;
+/** A prefix of the content's SHA-256, in hex. */
+const version = nonEmpty;
+/** The server whose replicas win if version vectors cannot decide; undefined to apply `--split-brain`. */
+const keep = node.optional();
+
+const ownerId = counterSchema.lt(0xffff_ffff);
+const mode = counterSchema.max(0o7777);
+const initEntry = z.object({path: z.string().refine(isInitPath, 'bad path'), uid: ownerId, gid: ownerId});
+/** Paths must be unique, and each must follow its directory. */
+const initTree = z
+	.array(
+		z.discriminatedUnion('kind', [
+			initEntry.extend({kind: z.literal('dir'), mode}),
+			initEntry.extend({kind: z.literal('file'), mode, content: base64}),
+			initEntry.extend({kind: z.literal('symlink'), target: nonEmpty}),
+		]),
+	)
+	.superRefine((entries, context) => {
+		const kinds = new Map([['', 'dir']]);
+		for (const {path, kind} of entries) {
+			if (kinds.has(path)) context.addIssue(`duplicate path ${path}`);
+			if (kinds.get(path.slice(0, Math.max(0, path.lastIndexOf('/')))) !== 'dir')
+				context.addIssue(`${path} comes before its directory`);
+			kinds.set(path, kind);
+		}
+	});
+
+/** A handler's HekafsError reaches the client with its code, message and remedy. */
+export const CONTROL_ENDPOINTS = {
+	/** Makes this node a config server, or rebuilds its brick. */
+	'/v1/serve': {
+		handler: 'control.serve',
+		request: z
+			.object({
+				/** Whether to bootstrap a new filesystem even though some members are unreachable. */
+				bootstrap: flag,
+				/** Whether to replace this config server's brick with a new one. */
+				rebuild: flag,
+				/** Whether to respond only when the change is complete. */
+				wait: z.boolean().default(true),
+			})
+			.refine(each => !(each.bootstrap && each.rebuild), 'bootstrap and rebuild are mutually exclusive'),
+	},
+	/** Removes a config server, by default this node, from the server set. */
+	'/v1/retire': {handler: 'control.retire', request: z.object({node: node.optional()})},
+	/** Fills an empty filesystem with an initial tree, by default the built-in one. */
+	'/v1/init': {
+		handler: 'control.init',
+		request: z.object({tree: initTree.optional()}),
+		// Allows for 400 characters of metadata per entry.
+		maxBodyBytes: base64Length(INIT_LIMITS.bytes) + INIT_LIMITS.entries * 400,
+	},
+	/** Starts self-heal, resolves split brain, and counts pending heals. */
+	'/v1/heal': {handler: 'control.heal', request: z.object({keep})},
+	/** Compares and repairs the replicas. Sends `{"difference": TEXT}` for each, then `{"result": ScrubResult}`. */
+	'/v1/scrub': {handler: 'control.scrub', request: z.object({keep})},
+	/** Reports the health after probing the mount and counting pending heals again. */
+	'/v1/verify': {handler: 'control.verify'},
+	/** Streams the audit trail, one JSON object per line (docs/INTERFACE.md). */
+	'/v1/log': {
+		handler: 'control.log',
+		request: z.object({
+			path: text.optional(),
+			node: node.optional(),
+			uid: counterSchema.optional(),
+			sinceMs: counterSchema.optional(),
+			/** Return only this many of the last lines; undefined for all. */
+			lines: counterSchema.optional(),
+			/** Whether to include the lock files of the hfs_* scripts. */
+			locks: flag,
+			/** Whether to keep streaming new records until the client disconnects. */
+			follow: flag,
+		}),
+	},
+	/** Streams the stored versions of a file, one JSON object per line. */
+	'/v1/history': {handler: 'control.history', request: z.object({path})},
+	/** Sends the content of a version as lines `{"piece": BASE64}`, and then the version. */
+	'/v1/version': {handler: 'control.version', request: z.object({path, version})},
+	/** Streams a path as it was in the past, one `PastTreeLine` per line. */
+	'/v1/past-tree': {
+		handler: 'control.pastTree',
+		request: z.object({
+			path,
+			/** One version of a file, or a `PastTime`. */
+			at: z.union([
+				z.object({version: text}),
+				z.object({ageMs: counterSchema}),
+				z.object({timeMs: counterSchema, node: node.exactOptional()}),
+			]),
+		}),
+	},
+	/** Plans or runs a purge, and sends one `PurgeLine` per line. */
+	'/v1/purge': {
+		handler: 'control.purge',
+		request: z.object({path, asOf: counterSchema.optional(), pid: counterSchema.default(0)}),
+	},
+	/** Streams JSON lines: versions, or the chunks of an archive as `{"piece": BASE64}`. */
+	'/v1/quarantine': {
+		handler: 'control.quarantine',
+		request: z.discriminatedUnion('action', [
+			z.object({action: z.literal('list')}),
+			z.object({action: z.literal('read'), id: nonEmpty}),
+			z.object({action: z.literal('purge'), ids: z.array(z.string()).readonly()}),
+		]),
+	},
+	/** Runs the matching validators without saving anything, and sends their results as one JSON object (docs/INTERFACE.md). */
+	'/v1/validate': {
+		handler: 'control.validate',
+		request: z.object({path, content: base64}),
+		maxBodyBytes: base64Length(VALIDATE_MAX_BYTES) + 64 * 1024,
+	},
+	/** Mounts the current server set again and switches over to the new mount. */
+	'/v1/remount': {handler: 'control.remount'},
+	/** Re-executes hekafsd. Resolves when this process hands over. */
+	'/v1/reload': {handler: 'control.reload'},
+	/** Describes the next reconcile actions without executing them. */
+	'/v1/plan': {kind: 'query', handler: 'control.plan'},
+	/** Returns the client volfile of the current mount. */
+	'/v1/volfile': {kind: 'query', handler: 'control.volfile', isText: true},
+	'/v1/contacts': {kind: 'query', handler: 'local.contacts'},
+	/** Sends one line, a `TreeSnapshot`, which is held until the client disconnects. */
+	'/v1/snapshot': {
+		handler: 'local.snapshot',
+		request: z.object({waitMs: counterSchema.default(0), useMirror: z.boolean().default(true)}),
+	},
+	'/v1/snapshot-check': {handler: 'local.checkSnapshot', request: z.object({id: nonEmpty})},
+	/** Sends one line for each node, which `mergeNodeLocks` combines. */
+	'/v1/locks': {handler: 'locks.handleControlRequest', request: locksRequestSchema},
+	'/v1/recover': {handler: 'recovery.handleCommand', request: commandSchema},
+	/** Sends one line, `{"token": …, "expiresAt": ISO 8601}`. */
+	'/v1/token': {handler: 'trust.token', request: z.object({ttlMs: z.int().min(1).max(MAX_TOKEN_TTL_MS)})},
+	/** `abandon` gives up another filesystem that this node uses, even if it has data. */
+	'/v1/join': {handler: 'trust.join', request: z.object({token: nonEmpty, abandon: flag})},
+	'/v1/remove': {handler: 'trust.remove', request: z.object({node})},
+	'/v1/rotate-key': {handler: 'trust.rotateKey'},
+	'/v1/members': {kind: 'query', handler: 'trust.members'},
+	'/v1/set-address': {
+		handler: 'machine.setAddress',
+		request: z.object({addresses: z.array(addressSchema).min(1)}),
+	},
+	'/v1/pool': {kind: 'query', handler: 'machine.reconstructPool'},
+} as const satisfies Record<string, ControlEndpoint>;
+
+export type ControlTable = typeof CONTROL_ENDPOINTS;
+export type QueryPath = PathsOfKind<ControlTable, 'query'>;
+export type OperationPath = Exclude<keyof ControlTable, QueryPath>;
+/** An operation's request, as its handler receives it. */
+export type ControlRequest<P extends OperationPath> = RequestOf<ControlTable[P]>;
+/** An operation's request, as the client sends it: defaults may be omitted, and contents are in base64. */
+export type ControlBody<P extends OperationPath> = ControlTable[P] extends {request: infer S}
+	? z.input<S>
+	: Record<string, never>;

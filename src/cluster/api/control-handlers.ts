@@ -1,0 +1,440 @@
+/**
+ * Executes the requests of hfs_config. Changes are delegated to src/heal/, and queries to the journal, history and
+ * quarantine.
+ */
+import os from 'node:os';
+import {HekafsError} from '../../system/errors.ts';
+import {type ChangeCoordinator, retryWhileBusy} from '../../heal/reconfigure/coordinator.ts';
+import {describeAction} from '../../heal/reconcile.ts';
+import {type ControllerDecision} from '../../heal/decide.ts';
+import {buildInitialTree} from '../../heal/initial-tree.ts';
+import {initialise} from '../../heal/initialise.ts';
+import {type Journal} from '../../store/journal/journal.ts';
+import {type Controller} from '../../heal/controller.ts';
+import {type ControllerState} from '../../heal/controller-state.ts';
+import {startServing} from '../../heal/local-brick.ts';
+import {type History} from '../../store/history/history.ts';
+import {
+	matchesQuery,
+	logLineToJson,
+	type LogLine,
+	type LogQuery,
+	mergeLines,
+	escapePath,
+} from '../../store/journal/log.ts';
+import {type Member} from '../../membership/report.ts';
+import {hasServer, type ServerSet} from '../../membership/server-set.ts';
+import {type PurgeRequest, Purger} from '../../repair/purge/purge.ts';
+import {toRootRelativePath} from '../../system/util/paths.ts';
+import {isOnBtrfs} from '../../gluster/brick-directory.ts';
+import {type Plugins} from '../daemon-plugins.ts';
+import {errnoName} from '../../system/posix/errno.ts';
+import {type Quarantine} from '../../repair/quarantine/quarantine.ts';
+import {type RepairSchedule} from '../../repair/split-brain/repair-schedule.ts';
+import {type Scrubber} from '../../repair/scrub/scrubber.ts';
+import {type ControlContext, type ControlResult, type PlanView} from './control.ts';
+import {HistoryQueries} from './history-queries.ts';
+import {type Service} from './routes.ts';
+import {type ControlRequest} from './control-endpoints.ts';
+
+const BTRFS_WARNING =
+	'Warning: the brick is on btrfs, so a power failure can lose acknowledged changes. Use ext4 or XFS for --brick-dir.';
+
+/** The audit log's lines about members, which come from the keyring. */
+export interface MemberLog {
+	lines(): readonly LogLine[];
+	/** Calls `onLine` for each new line. @returns A function that unsubscribes. */
+	follow(onLine: (line: LogLine) => void): () => void;
+}
+
+interface LogSource {
+	readonly memberLog: MemberLog;
+	readonly journal: Journal;
+	readonly mountpoint: string;
+}
+
+/**
+ * Streams the audit trail for `hfs_config log`: existing records first, then new ones if `follow` is set.
+ * @throws HekafsError HEKAFS_NOT_RUNNING when following ends, because hekafsd stops or the client disconnects.
+ */
+const streamLog = async (
+	{journal, memberLog, mountpoint}: LogSource,
+	request: ControlRequest<'/v1/log'>,
+	{line, signal}: ControlContext,
+): Promise<void> => {
+	const {path, node, uid, sinceMs, lines, locks, follow} = request;
+	const query: LogQuery = {
+		path: path === undefined ? undefined : Buffer.from(toRootRelativePath(path, mountpoint)),
+		node,
+		uid,
+		sinceMs,
+		locks,
+	};
+	const emit = (each: LogLine): void => line(JSON.stringify(logLineToJson(each, {errnoName})));
+	// Records that arrive while the journals are read are buffered. Other nodes' records arrive late, so they may be
+	// duplicates.
+	const sent = new Set<string>();
+	const recordKey = (each: LogLine): string =>
+		each.kind === 'record' ? `${each.node} ${each.record.counter}` : '';
+	const buffered: LogLine[] = [];
+	let onLine = (each: LogLine): void => void buffered.push(each);
+	const onMemberLine = (each: LogLine): void => {
+		if (matchesQuery(each, query)) onLine(each);
+	};
+	const memberLines = memberLog.lines().filter(each => matchesQuery(each, query));
+	const unsubscribers = follow
+		? [journal.follow(query, each => onLine(each)), memberLog.follow(onMemberLine)]
+		: [];
+	try {
+		const existing = mergeLines([await journal.log(query), memberLines]);
+		for (const each of lines === undefined ? existing : existing.slice(Math.max(0, existing.length - lines)))
+			emit(each);
+		if (!follow) return;
+		for (const each of existing) if (each.kind === 'record') sent.add(recordKey(each));
+		onLine = each => {
+			if (!sent.delete(recordKey(each))) emit(each);
+		};
+		buffered.forEach(onLine);
+		if (!signal.aborted)
+			await new Promise<void>(resolve => signal.addEventListener('abort', () => resolve(), {once: true}));
+		// If the client disconnected, this error is discarded.
+		throw new HekafsError('HEKAFS_NOT_RUNNING', 'hekafsd is stopping', {
+			remedy: 'Run the command again to follow further changes.',
+		});
+	} finally {
+		for (const unsubscribe of unsubscribers) unsubscribe();
+	}
+};
+
+/** Archive bytes per line; base64 adds a third. */
+const CHUNK_BYTES = 192 * 1024;
+
+/**
+ * Handles `hfs_config quarantine`: lists versions, streams an archive, or purges versions.
+ * @returns The final message for the user.
+ */
+const handleQuarantine = async (
+	quarantine: Quarantine,
+	request: ControlRequest<'/v1/quarantine'>,
+	{line}: ControlContext,
+): Promise<string> => {
+	switch (request.action) {
+		case 'list':
+			for (const item of await quarantine.list()) line(JSON.stringify(item));
+			return '';
+		case 'read': {
+			const item = await quarantine.read(request.id, piece => {
+				for (let at = 0; at < piece.length; at += CHUNK_BYTES)
+					line(JSON.stringify({piece: Buffer.from(piece.subarray(at, at + CHUNK_BYTES)).toString('base64')}));
+			});
+			line(JSON.stringify(item));
+			return '';
+		}
+		case 'purge': {
+			const count = await quarantine.purge(request.ids);
+			return `${count} ${count === 1 ? 'version' : 'versions'} permanently deleted`;
+		}
+	}
+};
+
+/** Dependencies of the control handlers. */
+export interface ControlOptions {
+	readonly node: ControllerState;
+	readonly loop: Controller;
+	readonly changes: ChangeCoordinator;
+	readonly members: () => readonly Member[];
+	readonly backend: 'gluster' | 'local';
+	/** Renders this node's client volfile for a server set. */
+	readonly volfile: (set: ServerSet) => string;
+	readonly journal: Journal;
+	readonly history: History;
+	readonly memberLog: MemberLog;
+	readonly mountpoint: string;
+	readonly repairs: RepairSchedule;
+	readonly purger: Pick<Purger, 'run'>;
+	readonly scrubber: Pick<Scrubber, 'scrub'>;
+	readonly plugins: Pick<Plugins, 'dryRun'>;
+	readonly reloader: Reloader;
+	/** Makes changes that bypassed the overlay visible on all nodes; see `Leases.invalidate`. */
+	readonly invalidateLeases: () => Promise<void>;
+}
+
+/** Reloads hekafsd by re-executing it. */
+export interface Reloader {
+	/** @throws HekafsError If the installed binary or the current settings are unusable. */
+	check(): Promise<void>;
+	/** @throws HekafsError HEKAFS_BUSY if a reload is not possible now; nothing has changed in that case. */
+	begin(): Promise<void>;
+}
+
+/** How long `init` waits for another operation on this node to finish. */
+const INIT_WAIT_MS = 15_000;
+
+const HEAL_IN_PROGRESS_NOTE =
+	'The new brick is being healed and counts as a replica only once that is done. Run hfs_config status until it reports healthy.';
+
+const glusterRequiredError = (command: string): HekafsError =>
+	new HekafsError(
+		'HEKAFS_REFUSED',
+		`${command} requires the gluster backend, but hekafsd runs with --backend local`,
+		{
+			remedy: 'A local directory has no servers. Start hekafsd without --backend.',
+		},
+	);
+
+/** The daemon's implementation of the control operations; see CONTROL_ENDPOINTS for each method. */
+export class DaemonControl implements Service<'control'> {
+	readonly #options: ControlOptions;
+
+	constructor(options: ControlOptions) {
+		this.#options = options;
+	}
+
+	async serve(
+		{bootstrap, rebuild, wait}: ControlRequest<'/v1/serve'>,
+		context: ControlContext,
+	): Promise<ControlResult> {
+		this.#requireGluster('serve');
+		const {changes, loop} = this.#options;
+		const {notJoined} = loop;
+		if (notJoined !== undefined)
+			throw new HekafsError('HEKAFS_NOT_JOINED', notJoined.text, {remedy: notJoined.remedy});
+		const text = await (rebuild
+			? changes.rebuild({...context, wait})
+			: changes.serve({...context, bootstrap, wait}));
+		const isAlone = (this.#options.node.state?.set.servers.length ?? 1) === 1;
+		const brick = this.#options.node.state?.brick?.directory;
+		const notes = [
+			...(wait || isAlone ? [] : [HEAL_IN_PROGRESS_NOTE]),
+			...(brick !== undefined && (await isOnBtrfs(brick)) ? [BTRFS_WARNING] : []),
+		];
+		return {text: [text, ...notes].join('\n')};
+	}
+
+	async retire({node}: ControlRequest<'/v1/retire'>, context: ControlContext): Promise<ControlResult> {
+		this.#requireGluster('retire');
+		this.#requireNotSuspended();
+		return {text: await this.#options.changes.retire({...context, subject: node ?? this.#options.node.self})};
+	}
+
+	async init({tree}: ControlRequest<'/v1/init'>, context: ControlContext): Promise<ControlResult> {
+		const init = async (): Promise<ControlResult> =>
+			retryWhileBusy(this.#options.node, context, async () => this.#init(tree, context.progress));
+		return this.#options.history.recordBypass(init);
+	}
+
+	async #init(
+		tree: ControlRequest<'/v1/init'>['tree'],
+		progress: ControlContext['progress'],
+	): Promise<ControlResult> {
+		const {node, members} = this.#options;
+		const decision = await this.#waitUntilStable(progress);
+		const store = node.current?.store;
+		if (store === undefined || decision.gate !== 'open') {
+			throw new HekafsError(
+				'HEKAFS_REFUSED',
+				`writes are refused now: ${decision.reasons.map(r => r.text).join('; ')}`,
+				{
+					remedy: decision.reasons[0]?.remedy ?? 'Run: hfs_config status',
+				},
+			);
+		}
+		const entries =
+			tree ??
+			buildInitialTree({
+				filesystemId: node.state?.filesystemId,
+				servers: node.state?.set.servers ?? [],
+				// The member list does not include this node.
+				members: [...members(), {uuid: node.self, addresses: [os.hostname()]}],
+			});
+		progress('writing the initial tree');
+		const onWritten = (done: number): void => progress('writing the initial tree', done, entries.length);
+		// This serializes init on this node; a lock in the filesystem serializes it across nodes.
+		const count = await node.runExclusive(INIT_WAIT_MS, async () =>
+			// An init that fails may have published some entries too.
+			initialise(store, entries, `${node.self}-${process.pid}`, onWritten).finally(
+				this.#options.invalidateLeases,
+			),
+		);
+		return {
+			text: `initialized the config filesystem: ${entries.length} ${entries.length === 1 ? 'entry' : 'entries'}, ${count} at the top level`,
+		};
+	}
+
+	async heal({keep}: ControlRequest<'/v1/heal'>, {progress}: ControlContext): Promise<ControlResult> {
+		progress('starting heals and counting pending entries');
+		const {node, loop, repairs} = this.#options;
+		await this.#waitUntilStable(progress);
+		const set = node.current?.set;
+		if (keep !== undefined && (set === undefined || !hasServer(set, node.self)))
+			throw new HekafsError('HEKAFS_REFUSED', '--keep can only be used on a config server', {
+				remedy: 'Run the command on a config server. To list them, run: hfs_config status',
+			});
+		if (set !== undefined && loop.notJoined === undefined) await startServing(node, set);
+		if (keep !== undefined || (loop.heals?.splitBrain ?? 0) > 0) await repairs.repairNow(keep);
+		loop.recount();
+		return this.#healthResult(await loop.waitForHealCount());
+	}
+
+	async scrub(
+		{keep}: ControlRequest<'/v1/scrub'>,
+		{progress, line, signal}: ControlContext,
+	): Promise<ControlResult> {
+		this.#requireGluster('scrub');
+		const {node, loop, scrubber} = this.#options;
+		await this.#waitUntilStable(progress);
+		const set = node.current?.set;
+		if (keep !== undefined && set !== undefined && !hasServer(set, keep))
+			throw new HekafsError('HEKAFS_REFUSED', '--keep must name a config server', {
+				remedy: 'To list them, run: hfs_config status',
+			});
+		const result = await scrubber.scrub({
+			keep,
+			progress,
+			signal,
+			line: difference => line(JSON.stringify({difference})),
+		});
+		// The contents of a restored directory are healed after the directory itself.
+		if (result.repaired > 0) await loop.waitForHealCount();
+		line(JSON.stringify({result}));
+		return {text: ''};
+	}
+
+	async verify({progress}: Pick<ControlContext, 'progress'>): Promise<ControlResult> {
+		await this.#waitUntilStable(progress);
+		return this.#healthResult(await this.#options.loop.waitForHealCount());
+	}
+
+	async remount({progress}: ControlContext): Promise<ControlResult> {
+		this.#requireGluster('remount');
+		this.#requireNotSuspended();
+		const {node, loop, changes} = this.#options;
+		// Do not wait for a hung mount: replacing it is the purpose of a remount.
+		if (node.probe?.kind !== 'silent') await this.#waitUntilStable(progress);
+		const set = node.state?.set;
+		if (set === undefined)
+			throw new HekafsError('HEKAFS_REFUSED', 'there is no config filesystem to mount', {
+				remedy: 'Create one with: hfs_config serve',
+			});
+		progress(`remounting epoch ${set.epoch}`);
+		await changes.remount();
+		const {health} = await loop.waitForHealCount();
+		return {text: `generation ${node.current?.generation ?? 0} is in use`, health};
+	}
+
+	async reload({progress, signal}: ControlContext): Promise<ControlResult> {
+		const {node, loop, reloader} = this.#options;
+		loop.resume();
+		progress('checking the new binary and settings');
+		await reloader.check();
+		await retryWhileBusy(node, {progress, signal}, async () => reloader.begin());
+		// From here on this process accepts no requests; new ones wait for the next process.
+		await new Promise(resolve => signal.addEventListener('abort', resolve, {once: true}));
+		return {text: ''};
+	}
+
+	async log(request: ControlRequest<'/v1/log'>, context: ControlContext): Promise<ControlResult> {
+		await this.#waitForSwitch(context);
+		await streamLog(this.#options, request, context);
+		return {text: ''};
+	}
+
+	async history(request: ControlRequest<'/v1/history'>, context: ControlContext): Promise<ControlResult> {
+		await this.#waitForSwitch(context);
+		await new HistoryQueries(this.#options).sendVersions(request.path, context);
+		return {text: ''};
+	}
+
+	async version(request: ControlRequest<'/v1/version'>, context: ControlContext): Promise<ControlResult> {
+		await this.#waitForSwitch(context);
+		await new HistoryQueries(this.#options).sendVersion(request, context);
+		return {text: ''};
+	}
+
+	async pastTree(request: ControlRequest<'/v1/past-tree'>, context: ControlContext): Promise<ControlResult> {
+		await this.#waitForSwitch(context);
+		await new HistoryQueries(this.#options).sendPastTree(request, context);
+		return {text: ''};
+	}
+
+	async purge(request: PurgeRequest, context: ControlContext): Promise<ControlResult> {
+		await this.#waitUntilStable(context.progress);
+		await this.#options.purger.run(request, context);
+		return {text: ''};
+	}
+
+	async quarantine(
+		request: ControlRequest<'/v1/quarantine'>,
+		context: ControlContext,
+	): Promise<ControlResult> {
+		this.#requireGluster('quarantine');
+		await this.#waitForSwitch(context);
+		return {text: await handleQuarantine(this.#options.repairs.quarantine, request, context)};
+	}
+
+	async validate(request: ControlRequest<'/v1/validate'>, context: ControlContext): Promise<ControlResult> {
+		const path = toRootRelativePath(request.path, this.#options.mountpoint);
+		if (path === '')
+			throw new HekafsError('HEKAFS_USAGE', `${request.path} is the root directory, not a file`);
+		// Validators may read other files of the tree.
+		await this.#waitForSwitch(context);
+		const validators = await this.#options.plugins.dryRun(path, request.content);
+		context.line(JSON.stringify({path: escapePath(Buffer.from(path)), validators}));
+		return {text: ''};
+	}
+
+	async plan(): Promise<PlanView> {
+		const {loop, repairs} = this.#options;
+		const action = await loop.planAction();
+		const {health, reasons} = loop.decision;
+		const why = reasons.map(r => r.text).join('; ') || 'no problems found';
+		const steps = [
+			...(action.kind === 'none' ? [] : [{name: action.kind, text: describeAction(action), why}]),
+			...(await repairs.listPlanned()),
+		];
+		const count =
+			steps.length === 0 ? 'nothing to do' : steps.length === 1 ? 'one step' : `${steps.length} steps`;
+		return {summary: `${health}; ${count}`, steps};
+	}
+
+	volfile(): string {
+		this.#requireGluster('volfile');
+		const {node} = this.#options;
+		const set = node.current?.set ?? node.state?.set;
+		if (set === undefined) {
+			throw new HekafsError('HEKAFS_REFUSED', 'there is no config filesystem, so it has no volfile', {
+				remedy: 'Create one with: hfs_config serve',
+			});
+		}
+		return this.#options.volfile(set);
+	}
+
+	/**
+	 * Waits for a change of the server set, which fences the current mount. An idle node of a large cluster stays fenced
+	 * until it is used.
+	 */
+	async #waitForSwitch({progress}: ControlContext): Promise<void> {
+		if (this.#options.node.switching.why !== undefined) await this.#waitUntilStable(progress);
+	}
+
+	/** Waits until the control loop is stable. A local directory needs only one tick. */
+	async #waitUntilStable(progress: ControlContext['progress']): Promise<ControllerDecision> {
+		const {backend, changes, loop} = this.#options;
+		return backend === 'local' ? loop.tickNow() : changes.stabilize(progress);
+	}
+
+	#healthResult({health, reasons}: ControllerDecision): ControlResult {
+		return {text: [health, ...reasons.map(r => `${r.code}: ${r.text}`)].join('\n'), health};
+	}
+
+	/** A machine that may be a clone has a valid key, so the other nodes would not stop it. */
+	#requireNotSuspended(): void {
+		const {notJoined} = this.#options.loop;
+		if (notJoined !== undefined && notJoined.code !== 'not-joined')
+			throw new HekafsError('HEKAFS_REFUSED', notJoined.text, {remedy: notJoined.remedy});
+	}
+
+	#requireGluster(command: string): void {
+		if (this.#options.backend === 'local') throw glusterRequiredError(command);
+	}
+}

@@ -1,0 +1,372 @@
+/** Answers the requests of `hfs_config history`, `show`, `diff`, `restore` and `backup --at` from the history. */
+import {setImmediate as nextTick} from 'node:timers/promises';
+import {HekafsError} from '../../system/errors.ts';
+import {type InodeAttributes, type XattrList} from '../../store/history/events.ts';
+import {listPathVersions, type PathVersion} from '../../store/history/file-versions.ts';
+import {type History, type HistoryView, EXACT_WAIT_MS} from '../../store/history/history.ts';
+import {
+	buildPastTree,
+	findCurrentInode,
+	findTimeOfRecord,
+	hasType,
+	type InexactPath,
+	listLinkedOutside,
+	type PastEntry,
+	type PastTree,
+} from '../../store/history/past-tree.ts';
+import {
+	toWallTime,
+	resolveWallTime,
+	type ResolvedTime,
+	wasSteppedWithin,
+} from '../../store/history/wall-time.ts';
+import {type Journal} from '../../store/journal/journal.ts';
+import {displayPath} from '../../store/journal/log.ts';
+import {S_IFDIR} from '../../system/posix/statx.ts';
+import {type ArchivedVersion} from '../../repair/scrub/verdict.ts';
+import {type BytePath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
+import {toRootRelativePath} from '../../system/util/paths.ts';
+import {monotonicMs} from '../../system/util/steady-clock.ts';
+import {type ControlContext, type PastTime} from './control.ts';
+import {type ControlRequest} from './control-endpoints.ts';
+
+/** A listing waits only for the events that a node writes every second. */
+const LISTING_WAIT_MS = 1500;
+/** Bounds the length of a line. */
+const GAPS_MAX = 100;
+/** A shorter hash prefix could match many versions. */
+const MIN_DIGITS = 4;
+/** Content bytes per line; base64 adds a third. */
+const CHUNK_BYTES = 192 * 1024;
+
+/** One line of the response to `/v1/past-tree`. */
+export type PastTreeLine =
+	/** A directory precedes its contents. */
+	| {
+			readonly kind: 'entry';
+			readonly path: BytePath;
+			/** Equal for the hard links of one file. */
+			readonly inode: string;
+			readonly attributes: Omit<InodeAttributes, 'ctimeMs'>;
+			readonly target: BytePath | undefined;
+			readonly xattrs: XattrList;
+	  }
+	/** The history was pruned or remounted while it was read. The entries so far are void, and are sent again. */
+	| {readonly kind: 'restart'}
+	/** The next part of the last entry's content, in base64. */
+	| {readonly kind: 'content'; readonly piece: string}
+	/** A path that is not exact, or whose present state is not in the history, so that its restore could not be undone. */
+	| ({readonly kind: 'inexact' | 'unsaved'} & InexactPath)
+	/** A file with a hard link outside the requested path: at that time, or at present for a version. */
+	| {readonly kind: 'linked'; readonly path: BytePath}
+	/** The last line. */
+	| ({readonly kind: 'summary'} & PastTreeSummary);
+
+/** What a past tree stands for. Times are wall times in ms since the epoch. */
+export interface PastTreeSummary extends Pick<PastTree, 'gaps'>, Pick<ResolvedTime, 'isRepeated'> {
+	/** Relative to the root. */
+	readonly path: BytePath;
+	readonly timeMs: number;
+	readonly nowMs: number;
+}
+
+/** A version with the SHA-256 of its content. */
+type HashedVersion = PathVersion & {readonly hash: string};
+
+/** The client replaces control characters in a line, and a `BytePath` has one character per byte. */
+const toAsciiJson = (value: PastTreeLine): string =>
+	JSON.stringify(value).replaceAll(/[\u007f-\u00ff]/g, each => `\\u00${each.charCodeAt(0).toString(16)}`);
+
+/** Rounds up, so that `--at` with the result includes the change. */
+const formatTime = (timeMs: number): string => new Date(Math.ceil(timeMs)).toISOString();
+
+const noHistoryError = (path: BytePath): HekafsError =>
+	new HekafsError('HEKAFS_REFUSED', `there is no history of ${displayPath(path)}`, {
+		remedy: 'For the limits of the history, run: hfs_config status. To see all changes, run: hfs_config log',
+	});
+
+const versionToJson = ({hash, wallMs, origin, attributes, content}: HashedVersion) => ({
+	version: hash,
+	time: formatTime(wallMs),
+	counter: origin.counter,
+	size: content.keep + content.data.length,
+	mode: attributes.mode & 0o7777,
+	uid: attributes.uid,
+	gid: attributes.gid,
+	...(origin.uid !== undefined && {author: {node: origin.node, uid: origin.uid}}),
+});
+
+/**
+ * Selects the newest version whose hash starts with a prefix of at least four digits.
+ * @throws HekafsError HEKAFS_REFUSED if the prefix matches no version or is ambiguous.
+ */
+const selectVersion = <T extends {readonly hash: string}>(versions: readonly T[], prefix: string): T => {
+	const matching = versions.filter(({hash}) => prefix.length >= MIN_DIGITS && hash.startsWith(prefix));
+	const chosen = matching.at(-1);
+	const remedy = 'List the versions with: hfs_config history PATH';
+	if (chosen === undefined)
+		throw new HekafsError('HEKAFS_REFUSED', `version '${prefix}' is not in the history`, {remedy});
+	if (matching.some(({hash}) => hash !== chosen.hash))
+		throw new HekafsError('HEKAFS_REFUSED', `version '${prefix}' is ambiguous`, {remedy});
+	return chosen;
+};
+
+/** Omits the versions whose content is damaged. */
+const addHashes = async (
+	{loader}: HistoryView,
+	versions: Iterable<PathVersion>,
+): Promise<HashedVersion[]> => {
+	const hashed: HashedVersion[] = [];
+	for (const version of versions) {
+		const hash = await loader.hash(version.content);
+		if (hash !== undefined) hashed.push({...version, hash});
+	}
+	return hashed;
+};
+
+/** Lists the versions of one file. Of consecutive versions with the same content, only the last is returned. */
+const listFileVersions = async (view: HistoryView, all: readonly PathVersion[], path: BytePath) => {
+	const versions = await addHashes(
+		view,
+		all.filter(version => version.path === path),
+	);
+	// A scan that finds the same content again must not hide its author.
+	const changes = versions.filter(
+		({hash, origin}, i) => origin.uid !== undefined || versions[i - 1]?.hash !== hash,
+	);
+	return changes.filter(({hash}, i) => changes[i + 1]?.hash !== hash);
+};
+
+/**
+ * Returns the newest version that a request has given each of these files. A scan may have read a damaged replica, so
+ * its findings are no evidence for a scrub, even after a chmod, a rename or an append. Throws as `History.read`.
+ */
+export const findLatestVersions = async (
+	history: Pick<History, 'read'>,
+	paths: readonly BytePath[],
+): Promise<ReadonlyMap<BytePath, ArchivedVersion>> =>
+	history.read(0, async view => {
+		const latest = paths.flatMap(
+			path =>
+				listPathVersions(view.timelines, path).findLast(
+					each => each.path === path && each.origin.uid !== undefined && !each.isScanned,
+				) ?? [],
+		);
+		return new Map(
+			(await addHashes(view, latest)).map(({path, hash, wallMs, attributes: {mode, uid, gid}}) => [
+				path,
+				{hash, mode: mode & 0o7777, uid, gid, timeMs: Math.ceil(wallMs)},
+			]),
+		);
+	});
+
+/** Builds a tree that consists of one version and its directories. */
+const buildVersionTree = ({timelines}: HistoryView, version: HashedVersion): PastTree => {
+	const {path, timeMs, attributes, xattrs, content} = version;
+	const isAncestor = (entry: {readonly path: BytePath}): boolean =>
+		entry.path === '' || path.startsWith(`${entry.path}/`);
+	const directories = buildPastTree(timelines, path, timeMs + 1).entries.filter(
+		entry => isAncestor(entry) && hasType(entry, S_IFDIR),
+	);
+	const file = {path, inode: '', attributes: {...attributes, ctimeMs: 0}, target: undefined, xattrs, content};
+	return {entries: [...directories, file], inexact: [], gaps: []};
+};
+
+/** Dependencies of `HistoryQueries`. */
+export interface HistoryQuerySources {
+	readonly history: History;
+	readonly journal: Pick<Journal, 'log'>;
+	readonly mountpoint: string;
+}
+
+/** Each method throws as `History.read`, and HekafsError HEKAFS_REFUSED if the history lacks what was requested. */
+export class HistoryQueries {
+	readonly #sources: HistoryQuerySources;
+
+	constructor(sources: HistoryQuerySources) {
+		this.#sources = sources;
+	}
+
+	/**
+	 * Sends one JSON object per version, oldest first. For a directory, sends the newest version of each file below it,
+	 * with a printable `path` and the base64 `pathBytes`.
+	 */
+	async sendVersions(given: string, {line}: ControlContext): Promise<void> {
+		const top = this.#resolve(given);
+		const rows = await this.#sources.history.read(LISTING_WAIT_MS, async view => {
+			const all = listPathVersions(view.timelines, top);
+			if (all.length === 0) throw noHistoryError(top);
+			// The path may have been a file at one time and a directory at another. The more recent change decides.
+			if (all.at(-1)!.path === top) return (await listFileVersions(view, all, top)).map(versionToJson);
+			const newest = new Map(all.flatMap(version => (version.path === top ? [] : [[version.path, version]])));
+			return (await addHashes(view, newest.values()))
+				.sort((a, b) => (a.path < b.path ? -1 : 1))
+				.map(version => ({
+					...versionToJson(version),
+					path: displayPath(version.path),
+					pathBytes: pathToBytes(version.path).toString('base64'),
+					removed: findCurrentInode(view.timelines, version.path) === undefined || undefined,
+				}));
+		});
+		for (const row of rows) line(JSON.stringify(row));
+	}
+
+	/** Sends the content of a version as lines `{"piece": BASE64}`, and then the version with its `path`. */
+	async sendVersion(request: ControlRequest<'/v1/version'>, {line}: ControlContext): Promise<void> {
+		const path = this.#resolve(request.path);
+		const {version, content} = await this.#sources.history.read(LISTING_WAIT_MS, async view => {
+			const found = await this.#findVersion(view, path, request.version);
+			return {version: found, content: await view.loader.read(found.content)};
+		});
+		if (content === undefined)
+			throw new HekafsError('HEKAFS_STATE_INVALID', `the content of version ${version.hash} is damaged`, {
+				remedy: 'Run hfs_config scrub, or choose another version: hfs_config history PATH',
+			});
+		for (let at = 0; at < content.length; at += CHUNK_BYTES)
+			line(JSON.stringify({piece: content.subarray(at, at + CHUNK_BYTES).toString('base64')}));
+		line(JSON.stringify({...versionToJson(version), path: pathToBytes(path).toString()}));
+	}
+
+	/** Sends a path as it was at a past time, as `PastTreeLine`s. */
+	async sendPastTree(
+		request: ControlRequest<'/v1/past-tree'>,
+		{line, drain, progress, signal}: ControlContext,
+	): Promise<void> {
+		const {history} = this.#sources;
+		const path = this.#resolve(request.path);
+		const {at} = request;
+		// An age counts from the request, and not from the end of the scan.
+		const requestMs = monotonicMs();
+		progress('comparing the history with the current files');
+		// The scan also finds unrecorded changes, which make the past uncertain.
+		const unreadable = history.isWritable ? await history.scan(path, EXACT_WAIT_MS) : [];
+		progress('reading the history');
+		const send = async (each: PastTreeLine): Promise<void> => {
+			line(toAsciiJson(each));
+			await drain?.();
+			// Encoding a large tree at once would stall the control loop.
+			if (each.kind === 'content') await nextTick();
+		};
+		let attempts = 0;
+		const lines = await history.read(EXACT_WAIT_MS, async view => {
+			if (attempts++ > 0) await send({kind: 'restart'});
+			const version = 'version' in at ? await this.#findVersion(view, path, at.version) : undefined;
+			const {timeMs, isRepeated} =
+				'version' in at
+					? {timeMs: Math.ceil(version!.timeMs), isRepeated: false}
+					: await this.#resolveTime(view, at, requestMs);
+			const periods = [...view.timelines.periods, history.clock.describePeriod()];
+			const toWall = (clusterMs: number): number => toWallTime({periods}, clusterMs);
+			const tree = version ? buildVersionTree(view, version) : buildPastTree(view.timelines, path, timeMs);
+			const inexact = [...tree.inexact];
+			for (const entry of tree.entries) {
+				signal.throwIfAborted();
+				const encoded = await encodeEntry(view, entry);
+				if (encoded === undefined)
+					inexact.push({path: entry.path, cause: 'unrecorded', isOmitted: true, isUnchanged: false});
+				else for (const each of encoded) await send(each);
+			}
+			const unsaved = [
+				...buildPastTree(view.timelines, path, Infinity).inexact,
+				...unreadable.map(
+					each => ({path: each, cause: 'unrecorded', isOmitted: true, isUnchanged: true}) as const,
+				),
+			];
+			return [
+				...inexact.map(each => ({kind: 'inexact', ...each}) as const),
+				...unsaved.map(each => ({kind: 'unsaved', ...each}) as const),
+				...listLinkedOutside(view.timelines, path, version ? Infinity : timeMs).map(
+					each => ({kind: 'linked', path: each}) as const,
+				),
+				{
+					kind: 'summary',
+					path,
+					timeMs: toWall(timeMs),
+					isRepeated,
+					gaps: tree.gaps
+						.slice(0, GAPS_MAX)
+						.map(gap => ({...gap, fromMs: toWall(gap.fromMs), untilMs: toWall(gap.untilMs)})),
+					nowMs: toWall(await history.now()),
+				} as const,
+			];
+		});
+		for (const each of lines) line(toAsciiJson(each));
+	}
+
+	#resolve(given: string): BytePath {
+		return toBytePath(Buffer.from(toRootRelativePath(given, this.#sources.mountpoint)));
+	}
+
+	async #findVersion(view: HistoryView, path: BytePath, prefix: string): Promise<HashedVersion> {
+		const versions = await listFileVersions(view, listPathVersions(view.timelines, path), path);
+		if (versions.length === 0) throw noHistoryError(path);
+		return selectVersion(versions, prefix.toLowerCase());
+	}
+
+	/** @param requestMs When the request arrived, as `monotonicMs`. */
+	async #resolveTime({timelines}: HistoryView, at: PastTime, requestMs: number): Promise<ResolvedTime> {
+		const {beginMs} = timelines;
+		if (beginMs === undefined)
+			throw new HekafsError(
+				'HEKAFS_REFUSED',
+				'the history has not begun, because no scan of the tree has succeeded',
+				{
+					remedy: 'It begins once writes are allowed. Run: hfs_config status',
+				},
+			);
+		const {clock} = this.#sources.history;
+		const nowMs = requestMs + clock.update();
+		const wallMs = 'ageMs' in at ? nowMs - clock.leadMs - at.ageMs : at.timeMs;
+		if ('ageMs' in at && wasSteppedWithin(timelines, at.ageMs, clock.describePeriod()))
+			throw new HekafsError(
+				'HEKAFS_REFUSED',
+				"cannot use that age, because the servers' clocks were stepped since",
+				{remedy: 'Give a line of `hfs_config log`, or a time from `hfs_config history`.'},
+			);
+		const resolved = resolveWallTime(timelines, wallMs, clock.describePeriod());
+		let {timeMs} = resolved;
+		if ('node' in at) {
+			const records = (
+				await this.#sources.journal.log({node: at.node, sinceMs: at.timeMs, locks: true})
+			).flatMap(each => (each.kind === 'record' && each.timeMs === at.timeMs ? [each.record] : []));
+			timeMs = Math.min(
+				...records.map(({counter}) => findTimeOfRecord(timelines, at.node, counter) ?? Infinity),
+			);
+			if (timeMs === Infinity)
+				throw new HekafsError(
+					'HEKAFS_REFUSED',
+					'the history has no change that belongs to this entry of the log',
+					{
+						remedy:
+							'The request may have failed, or its version was pruned. Give another entry, or only its time.',
+					},
+				);
+		} else if (timeMs > nowMs + 1)
+			throw new HekafsError('HEKAFS_REFUSED', `${new Date(wallMs).toISOString()} is in the future`, {
+				remedy: `The time of the config servers is ${formatTime(nowMs - clock.leadMs)}. Check the time zone, or give an age such as '10 minutes ago'.`,
+			});
+		if (timeMs > beginMs)
+			return {timeMs, isRepeated: resolved.isRepeated && !('ageMs' in at || 'node' in at)};
+		throw new HekafsError(
+			'HEKAFS_REFUSED',
+			`the history begins at ${formatTime(toWallTime(timelines, beginMs))}`,
+			{
+				remedy:
+					'Give a later time, or restore a backup. For older versions of a file, try: hfs_config history PATH',
+			},
+		);
+	}
+}
+
+/** Returns undefined if the content is damaged. */
+const encodeEntry = async (
+	{loader}: HistoryView,
+	{content, ...entry}: PastEntry,
+): Promise<readonly PastTreeLine[] | undefined> => {
+	const bytes = content === undefined ? Buffer.alloc(0) : await loader.read(content);
+	if (bytes === undefined) return undefined;
+	const lines: PastTreeLine[] = [{kind: 'entry', ...entry}];
+	for (let at = 0; at < bytes.length; at += CHUNK_BYTES)
+		lines.push({kind: 'content', piece: bytes.subarray(at, at + CHUNK_BYTES).toString('base64')});
+	return lines;
+};

@@ -1,0 +1,174 @@
+/** The endpoints of the peer API, from which the server builds its routes and `PeerClient` takes its types. */
+import * as z from 'zod';
+import {type ChangeRequest, type ChangeCommand, type ChangeResponse} from '../../heal/ports.ts';
+import {setChangeSchema} from '../../membership/change.ts';
+import {sanitizeText} from '../../membership/decode.ts';
+import {PEER_STATUS_PATH} from '../../discovery/peer-http.ts';
+import {
+	KEYRING_PATH,
+	syncRequestSchema,
+	MAX_CHAIN_BYTES,
+	syncReplySchema,
+} from '../../membership/keys/keyring-sync.ts';
+import {keyRecordsSchema, MAX_KEYRING_BYTES} from '../../membership/keyring.ts';
+import {reachRequestSchema, reachResponseSchema} from '../../membership/reach.ts';
+import {
+	addressSchema,
+	counterSchema,
+	MAX_SERVERS,
+	nodeUuidSchema,
+	portSchema,
+	serverSetSchema,
+} from '../../membership/schema.ts';
+import {withdrawalReplySchema, withdrawalRequestSchema} from '../../membership/withdrawal.ts';
+import {brickSeedRequestSchema} from '../../repair/seed/protocol.ts';
+import {scrubRequestSchema} from '../../repair/scrub/protocol.ts';
+import {peerRequestSchema, treeRequestSchema} from '../../repair/quorum-loss/protocol.ts';
+import {nodeCopiesSchema} from '../../repair/purge/node-copies.ts';
+import {type PathsOfKind, type PeerEndpoint, type ReplyOf, type RequestOf} from './endpoint.ts';
+import {locksRequestSchema, nodeLocksSchema} from './lock-holders.ts';
+import {
+	identifyReplySchema,
+	identifyRequestSchema,
+	locateRequestSchema,
+	poolDescriptionSchema,
+	sightingSchema,
+} from './machine-protocol.ts';
+
+/** Limit for peer requests. A set of 16 servers takes a few kilobytes. */
+export const PEER_MAX_BODY_BYTES = 64 * 1024;
+
+const MAX_REASON_CHARS = 500;
+
+// Control characters from a peer must not reach logs or terminals.
+const reasonSchema = z.string().transform(text => sanitizeText(text, MAX_REASON_CHARS));
+const setRequestSchema = z.object({
+	/** The server set that the request is about. */
+	set: serverSetSchema,
+	/** One line for logs and for `.hekafs/reason`. */
+	reason: reasonSchema,
+	/** Whether the reply to `locks` must cover all nodes. */
+	forAll: z.boolean().optional(),
+	/** For `announce`: how long an idle node may defer switching over. */
+	turnMs: counterSchema.optional(),
+});
+
+const decisionSchema = z.enum(['go', 'abort']);
+const questionSchema: z.ZodType<ChangeCommand> = z.discriminatedUnion('kind', [
+	z.object({kind: z.enum(['prepare', 'abandon', 'start'])}),
+	z.object({kind: z.literal('marked'), isSeeded: z.boolean().optional()}),
+	z.object({kind: z.literal('heal'), isDead: z.boolean().optional()}),
+	z.object({kind: z.literal('blames'), among: z.array(nodeUuidSchema).max(MAX_SERVERS)}),
+	z.object({kind: z.literal('promise'), ballot: counterSchema}),
+	z.object({kind: z.literal('accept'), ballot: counterSchema, word: decisionSchema}),
+]);
+const changeSchema: z.ZodType<ChangeRequest> = z.object({
+	change: setChangeSchema,
+	question: questionSchema,
+	reason: reasonSchema,
+});
+
+const answerSchema: z.ZodType<ChangeResponse> = z.discriminatedUnion('kind', [
+	z.object({
+		kind: z.literal('yes'),
+		accepted: z.object({ballot: counterSchema, word: decisionSchema}).nullable(),
+	}),
+	z.object({kind: z.literal('later'), promised: counterSchema}),
+	z.object({kind: z.enum(['busy', 'behind'])}),
+	z.object({kind: z.literal('never'), attempt: counterSchema}),
+	z.object({kind: z.literal('closed'), closed: counterSchema}),
+	z.object({kind: z.literal('moved'), set: serverSetSchema}),
+	z.object({kind: z.literal('blames'), entries: counterSchema}),
+]);
+
+/** A handler's HekafsError reaches the sender with its code, message and remedy. */
+export const PEER_ENDPOINTS = {
+	[PEER_STATUS_PATH]: {handler: 'local.peerReport'},
+	/** Prepares for an upcoming change of the server set, without disturbing users. */
+	'/v1/peer/announce': {handler: 'peers.announce', request: setRequestSchema},
+	/** Sets the write gate to `switching` and drains writes, immediately before a server set change. */
+	'/v1/peer/switching': {handler: 'peers.switching', request: setRequestSchema},
+	/**
+	 * Executes one step of a server set change on a server of the old set. Replies after the vote is persisted and the step is
+	 * done.
+	 */
+	'/v1/peer/change': {handler: 'peers.change', request: changeSchema, reply: answerSchema},
+	/** Mounts the given set and switches over to it. */
+	'/v1/peer/adopt': {handler: 'peers.adopt', request: setRequestSchema},
+	/**
+	 * Reclaims this node's locks on all bricks. Fails while a brick lacks them, or while the local brick has incomplete
+	 * transactions.
+	 */
+	'/v1/peer/locks': {handler: 'peers.locks', request: setRequestSchema},
+	/** Tests connections to ports of the sender, and of no other host. Has no side effects. */
+	'/v1/peer/reach': {handler: 'peers.reach', request: reachRequestSchema, reply: reachResponseSchema},
+	'/v1/peer/locate': {handler: 'machine.locate', request: locateRequestSchema, reply: sightingSchema},
+	'/v1/peer/identify': {
+		handler: 'machine.identify',
+		request: identifyRequestSchema,
+		reply: identifyReplySchema,
+	},
+	'/v1/peer/pool-files': {handler: 'machine.describePool', reply: poolDescriptionSchema},
+	/** Merges signed records, and returns those that the client's key may read. */
+	[KEYRING_PATH]: {
+		kind: 'enrollment',
+		handler: 'trust.keyring',
+		request: syncRequestSchema,
+		reply: syncReplySchema,
+		maxBodyBytes: {members: MAX_KEYRING_BYTES, others: MAX_CHAIN_BYTES},
+	},
+	/** Verifies the token, adds the client's key under its host name, and returns the keyring. */
+	'/v1/peer/join': {
+		kind: 'enrollment',
+		handler: 'trust.admit',
+		request: z.object({token: z.string(), node: nodeUuidSchema, name: addressSchema}),
+		reply: z.object({records: keyRecordsSchema.readonly()}),
+	},
+	/** The peers that this node's glusterd lists now. */
+	'/v1/peer/pool': {handler: 'trust.pool', reply: z.object({peers: z.array(nodeUuidSchema).readonly()})},
+	/** Retires this node as a config server, because the sender is about to remove it. */
+	'/v1/peer/retire': {handler: 'trust.retire'},
+	/** The TCP connections that root on this node has to a port on other nodes. */
+	'/v1/peer/connections': {
+		handler: 'trust.connections',
+		request: z.object({port: portSchema}),
+		reply: z.object({connections: z.array(z.string()).readonly()}),
+	},
+	'/v1/peer/withdrawal': {
+		handler: 'withdrawal.handle',
+		request: withdrawalRequestSchema,
+		reply: withdrawalReplySchema,
+	},
+	'/v1/peer/lock-holders': {
+		handler: 'locks.handlePeerRequest',
+		request: locksRequestSchema,
+		reply: nodeLocksSchema,
+	},
+	'/v1/peer/purge': {handler: 'purger.releaseCopies', reply: nodeCopiesSchema},
+	'/v1/peer/scrub': {handler: 'scrubber.handleRequest', request: scrubRequestSchema},
+	'/v1/peer/inspect': {
+		handler: 'bricks.inspect',
+		request: z.object({session: z.uuid(), joining: nodeUuidSchema.optional()}),
+		reply: z.object({isDone: z.boolean(), entries: counterSchema}),
+	},
+	'/v1/peer/recovery': {handler: 'recovery.handlePeerRequest', request: peerRequestSchema},
+	/** Responds with a tar stream. */
+	'/v1/peer/recovery-tree': {kind: 'download', handler: 'recovery.sendTree', request: treeRequestSchema},
+	'/v1/peer/mirror': {
+		kind: 'download',
+		handler: 'seeds.mirror',
+		request: z.object({filesystem: z.string(), limitBytes: z.number().nonnegative()}),
+	},
+	'/v1/peer/brick': {
+		kind: 'download',
+		handler: 'seeds.brick',
+		request: brickSeedRequestSchema,
+		isSlowToPrepare: true,
+	},
+} as const satisfies Record<string, PeerEndpoint>;
+
+export type PeerTable = typeof PEER_ENDPOINTS;
+export type DownloadPath = PathsOfKind<PeerTable, 'download'>;
+export type PeerPath = Exclude<keyof PeerTable, DownloadPath>;
+export type PeerBody<P extends keyof PeerTable> = RequestOf<PeerTable[P]>;
+export type PeerReply<P extends PeerPath> = ReplyOf<PeerTable[P]>;

@@ -1,0 +1,194 @@
+/** Probes names, ports and the firewall from this machine, for its own doctor and for that of another node. */
+import {connect, isIP} from 'node:net';
+import {HekafsError, summarizeError} from '../../system/errors.ts';
+import {type NodeUuid} from '../../membership/ids.ts';
+import {
+	type Firewall,
+	type PortResult,
+	type PortCheck,
+	type ReachResponse,
+	type ReachRequest,
+} from '../../membership/reach.ts';
+import {type Member} from '../../membership/report.ts';
+import {findMtu} from '../../discovery/measure-link.ts';
+import {runDiagnosticCommand} from '../../system/subprocess/command.ts';
+import {readGlusterfsVersion} from '../../gluster/version.ts';
+import {type Service} from './routes.ts';
+
+/** Long enough for two retransmissions of a lost SYN. */
+const CONNECT_TIMEOUT_MS = 4000;
+const NAME_TIMEOUT_MS = 8000;
+
+/**
+ * Resolves a name through NSS, as other programs on this machine do. Never rejects.
+ * @returns The IP addresses; if there are none, `problem` gives the reason.
+ */
+export const resolveName = async (
+	name: string,
+): Promise<{readonly addresses: readonly string[]; readonly problem: string}> => {
+	if (isIP(name) !== 0) return {addresses: [name], problem: ''};
+	try {
+		const {stdout} = await runDiagnosticCommand('getent', ['ahosts', name], NAME_TIMEOUT_MS);
+		const addresses = [...new Set(stdout.split('\n').map(line => line.split(/\s/, 1)[0]!))].filter(
+			address => isIP(address) !== 0,
+		);
+		return {addresses, problem: addresses.length === 0 ? 'name not found' : ''};
+	} catch (error) {
+		return {addresses: [], problem: summarizeError(error)};
+	}
+};
+
+const PORT_RESULT_BY_ERRNO: Readonly<Partial<Record<string, PortResult>>> = {
+	ECONNREFUSED: 'refused',
+	ECONNRESET: 'refused',
+	ETIMEDOUT: 'silent',
+	EHOSTUNREACH: 'silent',
+};
+
+/** Connects to an IP address and closes the connection. Never rejects. */
+const probePort = async (name: string, ip: string, port: number): Promise<PortCheck> =>
+	await new Promise(resolve => {
+		const socket = connect({host: ip, port});
+		const done = (result: PortResult, problem: string): void => {
+			clearTimeout(timer);
+			socket.destroy();
+			resolve({port, result, problem});
+		};
+		const onTimeout = (): void =>
+			done('silent', `no response from ${name}:${port} within ${CONNECT_TIMEOUT_MS / 1000} s`);
+		// The event loop may have stalled, so pending socket events are handled before the timeout.
+		const timer = setTimeout(() => setImmediate(onTimeout), CONNECT_TIMEOUT_MS);
+		socket.once('connect', () => done('open', ''));
+		socket.once('error', error => {
+			const code = 'code' in error ? String(error.code) : '';
+			done(PORT_RESULT_BY_ERRNO[code] ?? 'failed', error.message || code);
+		});
+	});
+
+/**
+ * Connects to each port of a node. Names are resolved first, so that slow DNS is not mistaken for a blocked port.
+ * Never rejects.
+ * @param names The names or addresses of one node.
+ * @returns One result per port: `open` if any address accepts the connection, otherwise the result for the first
+ *   address.
+ */
+export const probePorts = async (
+	names: readonly string[],
+	ports: readonly number[],
+): Promise<readonly PortCheck[]> => {
+	const hosts = await Promise.all(names.map(async name => ({name, ...(await resolveName(name))})));
+	return Promise.all(
+		ports.map(async (port): Promise<PortCheck> => {
+			const all = await Promise.all(
+				hosts.map(async ({name, addresses: [ip], problem}): Promise<PortCheck> =>
+					ip === undefined
+						? {port, result: 'unresolved', problem: `${name}: ${problem}`}
+						: probePort(name, ip, port),
+				),
+			);
+			const none: PortCheck = {port, result: 'unresolved', problem: 'the node has no address'};
+			return all.find(({result}) => result === 'open') ?? all[0] ?? none;
+		}),
+	);
+};
+
+/** Returns a command's output; undefined if the command is missing, fails or times out. */
+const tryCommand = async (program: string, args: readonly string[]): Promise<string | undefined> => {
+	try {
+		const {exitCode, stdout} = await runDiagnosticCommand(program, args);
+		return exitCode === 0 ? stdout : undefined;
+	} catch {
+		return undefined;
+	}
+};
+
+/** Extracts the input chains, such as `inet filter input`, from the output of `nft list chains`. Pure. */
+export const parseInputChains = (text: string): readonly string[] => {
+	const chains: string[] = [];
+	let table = '';
+	let chain = '';
+	for (const line of text.split('\n')) {
+		table = /^table ((?:ip|ip6|inet) [\w-]+) \{/.exec(line)?.[1] ?? (line.startsWith('table ') ? '' : table);
+		chain = /^\s+chain ([\w-]+) \{/.exec(line)?.[1] ?? chain;
+		if (table !== '' && /\bhook input\b/.test(line)) chains.push(`${table} ${chain}`);
+	}
+	return chains;
+};
+
+/** Detects the active firewall. Never rejects. */
+export const detectFirewall = async (): Promise<Firewall> => {
+	const [firewalld, ufw, nft, iptables] = await Promise.all([
+		tryCommand('firewall-cmd', ['--state']),
+		tryCommand('ufw', ['status']),
+		tryCommand('nft', ['list', 'chains']),
+		tryCommand('iptables', ['-S', 'INPUT']),
+	]);
+	if (firewalld !== undefined) return {kind: 'firewalld', chains: []};
+	if (ufw?.includes('Status: active') === true) return {kind: 'ufw', chains: []};
+	const chains = parseInputChains(nft ?? '');
+	if (chains.length > 0) return {kind: 'nftables', chains};
+	if (iptables !== undefined && iptables.trim() !== '-P INPUT ACCEPT') return {kind: 'iptables', chains: []};
+	return {kind: 'none', chains: []};
+};
+
+/** How many addresses of the requesting node are tried. */
+const MAX_ADDRESSES = 4;
+/** How many member names are resolved per request. */
+const MAX_NAMES = 32;
+
+interface KnownMembers {
+	members(): readonly Member[];
+	/** Returns a node's addresses in order of preference. */
+	listAddresses(node: NodeUuid): readonly string[];
+}
+
+/**
+ * Serves a reachability request. Connects only to known addresses of the requesting node, so it cannot be used to scan
+ * other hosts.
+ */
+const handleReachRequest = async (
+	{from, ports}: ReachRequest,
+	known: KnownMembers,
+): Promise<ReachResponse> => {
+	const addresses = known.listAddresses(from);
+	if (addresses.length === 0)
+		throw new HekafsError('HEKAFS_REFUSED', `${from} is not a known member on this node`, {
+			remedy: 'List the peers with `gluster pool list`.',
+		});
+	const [results, glusterfs, firewall, mtu, resolved] = await Promise.all([
+		probePorts(addresses.slice(0, MAX_ADDRESSES), ports),
+		readGlusterfsVersion('glusterfs'),
+		detectFirewall(),
+		resolveName(addresses[0]!).then(async ({addresses: [ip]}) => (ip === undefined ? null : findMtu(ip))),
+		Promise.all(
+			known
+				.members()
+				.slice(0, MAX_NAMES)
+				.map(async ({uuid, addresses: [name]}) => ({
+					uuid,
+					address: name === undefined ? undefined : (await resolveName(name)).addresses[0],
+				})),
+		),
+	]);
+	return {
+		called: addresses[0]!,
+		ports: results,
+		glusterfs,
+		firewall,
+		mtu: mtu?.bytes,
+		addresses: resolved.flatMap(({uuid, address}) => (address === undefined ? [] : [{uuid, address}])),
+	};
+};
+
+/** Adds the `reach` handler to the peer request handlers. */
+export const withReachHandler = (
+	peers: Omit<Service<'peers'>, 'reach'>,
+	known: KnownMembers,
+): Service<'peers'> => ({
+	locks: async (request, context) => peers.locks(request, context),
+	announce: async (request, context) => peers.announce(request, context),
+	switching: async (request, context) => peers.switching(request, context),
+	change: async (request, context) => peers.change(request, context),
+	adopt: async (request, context) => peers.adopt(request, context),
+	reach: async request => handleReachRequest(request, known),
+});

@@ -1,0 +1,391 @@
+/**
+ * Connects validators and hooks to the daemon: the overlay requests validation, the journal reports changes, and the
+ * plugin folder is polled.
+ */
+import {join} from 'node:path';
+import {describeError} from '../system/errors.ts';
+import {type BytePath, getParentPath, toBytePath} from '../system/util/byte-path.ts';
+import {compileGlobs} from '../system/util/globs.ts';
+import {generationsDirectory} from '../heal/gluster-ports.ts';
+import {type ControllerState} from '../heal/controller-state.ts';
+import {type GenerationMount} from '../heal/ports.ts';
+import {type JournalRecord} from '../store/journal/format.ts';
+import {escapePath} from '../store/journal/log.ts';
+import {type PluginsReport} from '../membership/report.ts';
+import {type ValidationRequest, type Validation} from '../overlay/validation/validator-client.ts';
+import {type Overlay} from '../overlay/overlay.ts';
+import {type Errno, errnoName} from '../system/posix/errno.ts';
+import {readFileOrEmpty} from '../system/posix/process-status.ts';
+import {computeInterval, repeat, type RepeatSchedule} from '../system/util/repeat.ts';
+import {ReplacementDetector, scanTree} from '../overlay/plugins/hook-scan.ts';
+import {HookTreeReader} from '../overlay/plugins/hook-tree.ts';
+import {HookStateStore, Hooks, HOOKS_FOLDER} from '../overlay/plugins/hooks.ts';
+import {recordRejectedWrite, type RejectedWrite} from '../overlay/plugins/rejection-record.ts';
+import {RemovedFiles} from '../overlay/plugins/removed-files.ts';
+import {
+	type DryRunResult,
+	type FailurePolicy,
+	RecentRejections,
+	formatRejection,
+	Validators,
+} from '../overlay/plugins/validators.ts';
+
+/** Interval of the hook loop. Scans that the journal triggers take at most a twentieth of the time. */
+const HOOK_LOOP_SCHEDULE: RepeatSchedule = {intervalMs: 100, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
+/** Interval of the periodic scan, which finds changes that are in no journal. */
+const TREE_SCAN_SCHEDULE: RepeatSchedule = {intervalMs: 2000, maxDutyCycle: 1 / 50, maxIntervalMs: 30_000};
+
+interface DaemonHooksOptions {
+	/** Path of the plugin folder. */
+	readonly plugins: string;
+	/** hekafsd's --state. */
+	readonly state: string;
+	readonly mountpoint: string;
+	readonly node: ControllerState;
+	/** Called when the plugin report has changed. */
+	readonly changed: () => void;
+	readonly log: (text: string) => void;
+}
+
+/** These operations can move or link a directory, and so affect paths that the record does not name. */
+const SUBTREE_OPERATIONS = new Set<JournalRecord['operation']>(['rename', 'exchange', 'symlink']);
+
+/** Scans the tree for changes and passes the result to the hooks. */
+class DaemonHooks {
+	readonly #options: DaemonHooksOptions;
+	readonly #hooks: Hooks;
+	readonly #reader = new HookTreeReader();
+	readonly #replacements = new ReplacementDetector();
+	/** `HookTreeScan.linked` of the last scan. */
+	#linked: ReadonlySet<BytePath> = new Set();
+	/** Whether a validator applies to a path. */
+	isValidated: (path: string) => boolean = () => false;
+	#stopTimer: (() => void) | undefined;
+	#matches: (path: string) => boolean = () => false;
+	/** Whether a journal record has arrived that may affect a hook. */
+	#needsScan = false;
+	#nextScanMs = 0;
+	#problem: string | undefined;
+	#isStopped = false;
+
+	constructor(options: DaemonHooksOptions) {
+		this.#options = options;
+		const {plugins, state, mountpoint: root, changed, log} = options;
+		const stateStore = new HookStateStore(join(state, 'hooks'));
+		this.#hooks = new Hooks({
+			directory: join(plugins, HOOKS_FOLDER),
+			stateStore,
+			root,
+			changed,
+			log,
+		});
+	}
+
+	get all(): Hooks['all'] {
+		return this.#hooks.all;
+	}
+
+	get problems(): Hooks['problems'] {
+		const scanProblem = {name: HOOKS_FOLDER, problem: `no hook can run: ${this.#problem ?? ''}`};
+		return this.#problem === undefined || this.all.length === 0
+			? this.#hooks.problems
+			: [...this.#hooks.problems, scanProblem];
+	}
+
+	/**
+	 * Rescans the hooks folder, and starts or stops the hook loop as needed.
+	 * @returns Whether the plugin report has changed.
+	 */
+	async reload(): Promise<boolean> {
+		const changed = await this.#hooks.reload(performance.now());
+		if (!changed || this.#isStopped) return false;
+		this.#matches = compileGlobs(this.#hooks.patterns);
+		this.#needsScan = true;
+		if (this.all.length === 0) this.#stopLoop();
+		else this.#stopTimer ??= repeat(HOOK_LOOP_SCHEDULE, async () => this.#tick());
+		return true;
+	}
+
+	/** Schedules a scan if a record, from any node, may affect a hook. */
+	onRecords(records: readonly JournalRecord[]): void {
+		for (const {operation, inodes} of records)
+			if (operation === 'write' && this.#reader.invalidate(inodes?.[0] ?? '')) this.#needsScan = true;
+		if (this.all.length === 0 || this.#needsScan) return;
+		this.#needsScan = records.some(
+			({errno, operation, path, to}) =>
+				errno === 0 &&
+				(path === null ||
+					SUBTREE_OPERATIONS.has(operation) ||
+					this.#matchesAnyHook(path) ||
+					(to !== null && this.#matchesAnyHook(to))),
+		);
+	}
+
+	/** Stops all hooks permanently. */
+	stop(): void {
+		this.#isStopped = true;
+		this.#stopLoop();
+	}
+
+	#stopLoop(): void {
+		this.#stopTimer?.();
+		this.#stopTimer = undefined;
+		this.#hooks.stop();
+	}
+
+	#matchesAnyHook(path: Uint8Array): boolean {
+		const name = toBytePath(path);
+		return (
+			this.#matches(Buffer.from(path).toString()) ||
+			this.#linked.has(name) ||
+			this.#linked.has(getParentPath(name))
+		);
+	}
+
+	/** Whether the write gate is open for this mount. Any other mount may show stale files (invariant P1). */
+	#isMountVerified(mount: GenerationMount | undefined): boolean {
+		const {current, ports} = this.#options.node;
+		const {state, generation} = ports.gate.view();
+		return mount === current && state === 'open' && generation === current?.generation;
+	}
+
+	#setProblem(problem: string | undefined): void {
+		if (problem === this.#problem) return;
+		this.#problem = problem;
+		this.#options.changed();
+	}
+
+	async #tick(): Promise<void> {
+		const {node, log, mountpoint} = this.#options;
+		const mount = node.current;
+		const backing = mount?.backingFor('plugins');
+		const nowMs = performance.now();
+		const isDue = this.#needsScan || nowMs >= this.#nextScanMs || this.#hooks.isDue(nowMs);
+		if (!isDue || backing === undefined || !this.#isMountVerified(mount)) return;
+		// Cleared before the scan: a change that is reported during the scan may be in a directory that was already
+		// listed.
+		this.#needsScan = false;
+		try {
+			const {stamps, files, linked} = await scanTree(
+				this.#hooks.patterns,
+				this.#reader.bind(backing, mountpoint),
+			);
+			// Discard the scan if the mount was abandoned in the meantime.
+			if (this.#isMountVerified(mount) && this.#stopTimer !== undefined) {
+				this.#linked = linked;
+				const replaced = this.#replacements.update(files, this.isValidated, performance.now());
+				this.#hooks.recordScan(stamps, performance.now(), replaced);
+			}
+			this.#setProblem(undefined);
+		} catch (error) {
+			// The control loop detects a lost mount on its own.
+			const problem = describeError(error);
+			if (problem !== this.#problem) log(`hooks are paused because the tree cannot be scanned: ${problem}`);
+			this.#setProblem(problem);
+			this.#needsScan = true;
+		}
+		const endMs = performance.now();
+		this.#nextScanMs = endMs + computeInterval(TREE_SCAN_SCHEDULE, endMs - nowMs);
+	}
+}
+
+/** Polling interval of the plugin folder on a node that is not idle. */
+const FOLDER_POLL_SCHEDULE: RepeatSchedule = {intervalMs: 1000, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
+
+interface PluginsOptions extends DaemonHooksOptions {
+	readonly validatorTimeoutMs: number;
+	readonly validatorFailure: FailurePolicy;
+	readonly validatorUser: string;
+	/** The run directory (--run). With `backend`, it determines which directories `root()` can return. */
+	readonly run: string;
+	readonly backend: {readonly kind: 'gluster'} | {readonly kind: 'local'; readonly directory: string};
+	/** Returns a directory in which validators can read the tree; undefined while nothing is mounted. */
+	readonly root: () => string | undefined;
+	readonly overlay: () => Pick<Overlay, 'validate' | 'records'> | undefined;
+}
+
+/** The daemon's validators and hooks. */
+export class Plugins implements Validation {
+	readonly removedFiles = new RemovedFiles();
+	readonly #options: PluginsOptions;
+	readonly #validators: Validators;
+	readonly #hooks: DaemonHooks;
+	readonly #rejections = new RecentRejections();
+	/** Rejected content of open handles, by handle. Separate from the recent rejections, which drop old entries. */
+	readonly #pendingWrites = new Map<number, RejectedWrite>();
+	#stopTimer: (() => void) | undefined;
+	/** Patterns inherited from the previous hekafsd, used until the validators are loaded. */
+	#inheritedPatterns: readonly string[] = [];
+	#loaded: Promise<void> = Promise.resolve();
+	#resolveLoaded = (): void => undefined;
+
+	constructor(options: PluginsOptions) {
+		this.#options = options;
+		const {plugins: directory, validatorTimeoutMs: limitMs, validatorFailure: onFailure, log} = options;
+		const {validatorUser: user, backend, run} = options;
+		const tree =
+			backend.kind === 'local'
+				? {path: backend.directory, holdsMounts: false}
+				: {path: generationsDirectory(run), holdsMounts: true};
+		this.#validators = new Validators({directory, limitMs, onFailure, user, tree, log});
+		this.#hooks = new DaemonHooks(options);
+	}
+
+	/** Loads the validators. To validate every write, call this or `deferLoad` before the overlay is mounted. */
+	async load(): Promise<void> {
+		await this.#validators.reload();
+		this.#resolveLoaded();
+	}
+
+	/**
+	 * Makes writes to matching files wait for `load`. Used when taking over a live mount: validators may be stored in
+	 * that mount or read files there, so they can only be loaded once the mount is served.
+	 * @param patterns The validator patterns of the previous hekafsd.
+	 */
+	deferLoad(patterns: readonly string[]): void {
+		this.#inheritedPatterns = patterns;
+		this.#loaded = new Promise(resolve => (this.#resolveLoaded = resolve));
+	}
+
+	/** Glob patterns of all files that must be validated. */
+	get patterns(): readonly string[] {
+		return [...new Set([...this.#inheritedPatterns, ...this.#validators.patterns])];
+	}
+
+	/**
+	 * Starts the hooks and the polling of the plugin folder. Call it after the overlay is mounted and `load` has
+	 * finished.
+	 */
+	start(): void {
+		this.#inheritedPatterns = [];
+		this.#publishPatterns();
+		// `load` has already scanned the validators.
+		void this.#hooks.reload();
+		this.#stopTimer = repeat(this.#options.node.scaleSchedule(FOLDER_POLL_SCHEDULE), async () =>
+			this.#reload(),
+		);
+	}
+
+	/**
+	 * Stops the hooks, which may be using the overlay. Call it before unmounting; validators must keep running until
+	 * then.
+	 */
+	stopHooks(): void {
+		this.#stopTimer?.();
+		this.#hooks.stop();
+	}
+
+	/** Stops all hooks and validators. */
+	stop(): void {
+		this.stopHooks();
+		this.#validators.stop();
+	}
+
+	/** Passes journal records of any node to the hooks. */
+	onRecords(records: readonly JournalRecord[]): void {
+		this.#hooks.onRecords(records);
+	}
+
+	get hasHooks(): boolean {
+		return this.#hooks.all.length > 0;
+	}
+
+	/** Content of `.hekafs/rejected`. */
+	get rejected(): string {
+		return this.#rejections.text;
+	}
+
+	/** Builds the `plugins` field of the status report; null if the folder has neither plugins nor problems. */
+	report(): PluginsReport | null {
+		const {all} = this.#validators;
+		const hooks = this.#hooks.all.map(({status}) => status);
+		const problems = [...this.#validators.problems, ...this.#hooks.problems];
+		if (all.length + hooks.length + problems.length === 0) return null;
+		const validators = all.map(({name, digest, patterns, counts, problem}) => ({
+			name,
+			digest,
+			patterns,
+			failing: problem !== undefined,
+			...counts,
+		}));
+		return {validators, hooks, problems};
+	}
+
+	/** Validates a file's new content and records a rejection. @returns Whether the content is accepted. */
+	async check({path, content, uid, pid, fh}: ValidationRequest): Promise<boolean> {
+		await this.#loaded;
+		const text = Buffer.from(path).toString();
+		const refusal = await this.#validators.check(text, content, this.#options.root() ?? '');
+		if (fh !== undefined) this.#pendingWrites.delete(fh);
+		if (refusal === undefined) return true;
+		const rejection = {timeMs: Date.now(), path: Uint8Array.from(path), uid, fh, ...refusal};
+		this.#rejections.add(rejection);
+		// Read the process name now: by the time the handle is released, the writer may have exited.
+		const command = readFileOrEmpty(`/proc/${pid}/comm`).trimEnd();
+		const write = {
+			path: rejection.path,
+			uid,
+			pid,
+			command,
+			bytes: content.length,
+			validator: refusal.validator,
+		};
+		// The writer can still correct content on an open handle, so such a rejection is logged in `dropped`.
+		if (fh === undefined) {
+			this.#options.log(formatRejection(rejection));
+			this.#recordInJournal(write);
+		} else this.#pendingWrites.set(fh, write);
+		this.#options.changed();
+		return false;
+	}
+
+	/** Withdraws the handle's rejection, because corrected content was saved. */
+	committed(fh: number): void {
+		if (this.#rejections.withdrawAccepted(fh)) this.#options.changed();
+	}
+
+	/** Logs and journals the handle's rejection, which became final when the handle was closed. */
+	dropped(fh: number): void {
+		const rejection = this.#rejections.finalize(fh);
+		if (rejection !== undefined) this.#options.log(formatRejection(rejection));
+		const write = this.#pendingWrites.get(fh);
+		this.#pendingWrites.delete(fh);
+		if (write !== undefined) this.#recordInJournal(write);
+	}
+
+	/** Logs the attempt to restore a file whose replacement was rejected. */
+	restored(path: Uint8Array, result: 0 | Errno): void {
+		const outcome =
+			result === 0
+				? 'restored the previous file'
+				: `cannot restore the previous file: ${errnoName(result)}; see hfs_config history`;
+		this.#options.log(`refused the replacement of ${escapePath(path)}; ${outcome}`);
+	}
+
+	/** Validates content for `hfs_config validate`; see `Validators.dryRun`. */
+	async dryRun(path: string, content: Uint8Array): Promise<readonly DryRunResult[]> {
+		await this.#loaded;
+		return this.#validators.dryRun(path, content, this.#options.root() ?? '');
+	}
+
+	#recordInJournal(write: RejectedWrite): void {
+		const ring = this.#options.overlay()?.records;
+		if (ring !== undefined) recordRejectedWrite(ring, write);
+	}
+
+	async #reload(): Promise<void> {
+		try {
+			if (await this.#hooks.reload()) this.#options.changed();
+			if (!(await this.#validators.reload())) return;
+			this.#publishPatterns();
+			this.#options.changed();
+		} catch (error) {
+			this.#options.log(`plugins: ${describeError(error)}`);
+		}
+	}
+
+	#publishPatterns(): void {
+		this.#options.overlay()?.validate(this.patterns);
+		this.#hooks.isValidated = compileGlobs(this.patterns);
+	}
+}

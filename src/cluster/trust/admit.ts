@@ -1,0 +1,140 @@
+/** The member's side of joining: issues tokens, and adds the key of a node that presents one. */
+import {X509Certificate} from 'node:crypto';
+import {HekafsError} from '../../system/errors.ts';
+import {type PeerBody, type PeerReply} from '../api/peer-endpoints.ts';
+import {issueToken, verifyToken} from '../../membership/join-token.ts';
+import {computeFingerprint} from '../../membership/keyring.ts';
+import {type NodeState} from '../../membership/node-state.ts';
+import {monotonicMs} from '../../system/util/steady-clock.ts';
+import {
+	distributeKeyring,
+	displayName,
+	requireKeyring,
+	type TrustContext,
+	revokeNodeKeys,
+} from './context.ts';
+import {fetchServerPools} from './pool.ts';
+
+const CALLBACK_TIMEOUT_MS = 8000;
+
+/** The largest value of the wall clock minus `monotonicMs` that this process has seen. */
+let highestOffsetMs = Date.now() - monotonicMs();
+
+/** Reads the wall clock, but ignores steps back, which would extend the life of tokens. */
+const readTokenTime = (): Date => {
+	highestOffsetMs = Math.max(highestOffsetMs, Date.now() - monotonicMs());
+	return new Date(highestOffsetMs + monotonicMs());
+};
+
+const requireMemberState = ({node, keys}: TrustContext): NodeState => {
+	if (keys.isMember && node.state !== undefined) return node.state;
+	throw new HekafsError(
+		'HEKAFS_NOT_JOINED',
+		'the node that issues the token does not belong to a filesystem',
+		{
+			remedy: 'Run `hfs_config token` on a member that has the filesystem mounted.',
+		},
+	);
+};
+
+/**
+ * Issues a token that any number of nodes can use while this node runs.
+ * @param ttlMs Time until the token expires.
+ * @throws HekafsError HEKAFS_NOT_JOINED
+ */
+export const createToken = async (
+	context: TrustContext,
+	ttlMs: number,
+): Promise<{readonly token: string; readonly expiresAt: Date}> => {
+	await requireKeyring(context);
+	const {node, keys} = context;
+	const {filesystemId} = requireMemberState(context);
+	const expiresAt = Math.ceil((readTokenTime().getTime() + ttlMs) / 1000);
+	const validMinutes = Math.ceil(ttlMs / 60_000) + 1;
+	const {removals} = keys.keyring;
+	const token = issueToken({filesystemId, issuer: node.self, expiresAt, validMinutes, removals}, keys.key);
+	return {token, expiresAt: new Date(expiresAt * 1000)};
+};
+
+/** A member that the servers do not list counts as detached, so its key would be revoked right away. */
+const requireInPool = async (
+	context: TrustContext,
+	{node: uuid, name}: PeerBody<'/v1/peer/join'>,
+): Promise<void> => {
+	const {node, discovery} = context;
+	const [own, pools] = await Promise.all([
+		discovery.listPeers(),
+		fetchServerPools(context, requireMemberState(context).set),
+	]);
+	const lacking = own.includes(uuid) ? [...pools].find(([, pool]) => !pool.has(uuid))?.[0] : node.self;
+	if (lacking === undefined) return;
+	const where = displayName(context, lacking);
+	// HEKAFS_BUSY makes the joining node retry: a probe takes a moment to reach every glusterd.
+	throw new HekafsError('HEKAFS_BUSY', `${name} is not a peer of glusterd on ${where}`, {
+		remedy: `Run \`gluster peer probe ${name}\` on ${where}.`,
+	});
+};
+
+/**
+ * Connects back to the node's address. Otherwise any holder of the token could claim a peer's UUID and replace that
+ * peer's key.
+ */
+const requireKeyAtAddress = async (
+	context: TrustContext,
+	uuid: PeerBody<'/v1/peer/join'>['node'],
+	fingerprint: string,
+): Promise<void> => {
+	await context.discovery.pollAll();
+	if ((await context.peers.fingerprintAt(uuid, CALLBACK_TIMEOUT_MS)) === fingerprint) return;
+	const name = displayName(context, uuid);
+	throw new HekafsError(
+		'HEKAFS_UNAUTHENTICATED',
+		`the hekafsd at ${name} does not hold the key that requests to join`,
+		{
+			remedy: `Check that ${name} resolves to the joining node on the member that issued the token.`,
+		},
+	);
+};
+
+/**
+ * Adds a node's key to the keyring, revokes its former keys, and distributes the result. Idempotent.
+ * @param certificate The client certificate of the request, DER in base64.
+ * @throws HekafsError HEKAFS_UNAUTHENTICATED for an invalid token or key; HEKAFS_KEY_REVOKED if the node needs a new key; HEKAFS_BUSY
+ *   while it is not in glusterd's pool; HEKAFS_PEER_UNREACHABLE if its hekafsd cannot be called back; HEKAFS_NOT_JOINED.
+ */
+export const admit = async (
+	context: TrustContext,
+	request: PeerBody<'/v1/peer/join'>,
+	certificate: string,
+): Promise<PeerReply<'/v1/peer/join'>> => {
+	const {node, keys} = context;
+	const fingerprint = computeFingerprint(certificate);
+	const verify = (): void => {
+		const {filesystemId} = requireMemberState(context);
+		verifyToken(request.token, keys.key, {filesystemId, removals: keys.keyring.removals}, readTokenTime());
+		if (keys.keyring.find(fingerprint) !== undefined && keys.keyring.findOwner(fingerprint) !== request.node)
+			throw new HekafsError('HEKAFS_KEY_REVOKED', 'this key was revoked, or belongs to another node');
+	};
+	verify();
+	// GlusterFS would accept every certificate that a listed authority signs.
+	if (request.node === node.self || new X509Certificate(Buffer.from(certificate, 'base64')).ca)
+		throw new HekafsError(
+			'HEKAFS_UNAUTHENTICATED',
+			'the joining node has an unacceptable UUID or certificate',
+			{
+				remedy: 'If it is a clone of the member, run `hfs_config reset-identity --force` there.',
+			},
+		);
+	await requireInPool(context, request);
+	await requireKeyAtAddress(context, request.node, fingerprint);
+	await keys.commit(keyring => {
+		// The keyring may have received a removal during the requests above.
+		verify();
+		if (keyring.find(fingerprint) !== undefined) return keyring;
+		const added = {node: request.node, name: request.name, certificate};
+		return revokeNodeKeys(keys, request.node, 'replaced').add(added, keys.key, new Date());
+	});
+	await node.ports.atStep?.('admit:committed');
+	await distributeKeyring(context, request.node);
+	return {records: keys.keyring.records};
+};

@@ -1,0 +1,31 @@
+/** Checks whether a config server's brick is listening at an address, and whether it is the right brick. */
+import {type NodeUuid} from '../ids.ts';
+import {type Credentials} from './key-store.ts';
+import {connectTls, type Endpoint} from './tls-client.ts';
+
+/**
+ * Makes a TLS handshake with a brick and checks that it presents the server's key.
+ * @param timeoutMs For name resolution, TCP connection and TLS handshake together.
+ * @returns False if nothing accepts the connection, or if the listener does not hold the server's key. A listener that
+ *   is merely too slow to finish the handshake counts as reachable, because that is how a brick behaves under load.
+ *   Never rejects.
+ */
+export const isBrickReachable = async (
+	endpoint: Endpoint,
+	server: NodeUuid,
+	{credentials, self}: {readonly credentials: Credentials; readonly self: NodeUuid},
+	timeoutMs: number,
+): Promise<boolean> => {
+	const timeout = AbortSignal.timeout(Math.max(1, Math.ceil(timeoutMs)));
+	let isConnected = false as boolean;
+	try {
+		using connection = await connectTls(endpoint, credentials.key, timeout, () => (isConnected = true));
+		const {fingerprint} = connection;
+		return (
+			server ===
+			(fingerprint === credentials.key.fingerprint ? self : credentials.keyring.findOwner(fingerprint))
+		);
+	} catch {
+		return isConnected && timeout.aborted;
+	}
+};

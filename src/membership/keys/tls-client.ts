@@ -1,0 +1,89 @@
+/** The client side of mutual TLS between nodes. The caller decides by the server's fingerprint whether to send anything. */
+import {connect, type TLSSocket} from 'node:tls';
+import {
+	sendHttpRequest,
+	type HttpResponse,
+	type HttpRequestOptions,
+} from '../../system/util/http-exchange.ts';
+import {type Fingerprint, computeFingerprint} from '../keyring.ts';
+import {type NodeUuid} from '../ids.ts';
+import {type NodeKey} from './node-key.ts';
+
+export interface Endpoint {
+	/** Host name or IP address. */
+	readonly address: string;
+	readonly port: number;
+}
+
+/** A completed handshake. Disposal closes the connection. */
+export interface TlsConnection extends Disposable {
+	/** The key that the server proved to hold. It has not been compared with the keyring. */
+	readonly fingerprint: Fingerprint;
+	/** The server's IP address. */
+	readonly ip: string;
+	/**
+	 * Sends one POST request with a JSON body; the connection cannot be used again.
+	 * @param maxBytes Limit for the response body.
+	 * @param download See `HttpRequestOptions`.
+	 * @throws As `sendHttpRequest`.
+	 */
+	post(
+		path: string,
+		body: unknown,
+		maxBytes: number,
+		download?: Pick<HttpRequestOptions, 'openSink' | 'onInterim'>,
+	): Promise<HttpResponse>;
+}
+
+/** Returns the peer's certificate as base64 DER; undefined if it presented none. */
+export const getPeerCertificate = (socket: TLSSocket): string | undefined =>
+	(socket.getPeerCertificate() as {raw?: Buffer} | null)?.raw?.toString('base64');
+
+/** Whether an error of `connectTls` means that the server answered in clear text. */
+export const isNotTls = (error: unknown): boolean =>
+	error instanceof Error &&
+	'code' in error &&
+	/^ERR_SSL_(WRONG_VERSION_NUMBER|PACKET_LENGTH)/.test(String(error.code));
+
+/**
+ * Connects and presents this node's certificate.
+ * @param signal Aborts the handshake and any later request on the connection.
+ * @param onConnect Called when the TCP connection is established, before the handshake.
+ * @throws The socket's or OpenSSL's error; the signal's reason.
+ */
+export const connectTls = async (
+	{address, port}: Endpoint,
+	{secureContext}: NodeKey,
+	signal: AbortSignal,
+	onConnect: () => void = () => undefined,
+): Promise<TlsConnection> => {
+	signal.throwIfAborted();
+	const socket = connect({host: address, port, secureContext, rejectUnauthorized: false});
+	socket.setNoDelay().once('connect', onConnect);
+	const abort = (): void => void socket.destroy(signal.reason as Error);
+	signal.addEventListener('abort', abort, {once: true});
+	socket.once('close', () => signal.removeEventListener('abort', abort));
+	await new Promise((resolve, reject) => socket.once('secureConnect', resolve).on('error', reject));
+	return {
+		fingerprint: computeFingerprint(getPeerCertificate(socket) ?? ''),
+		ip: socket.remoteAddress ?? address,
+		post: async (path, body, maxBytes, download) =>
+			sendHttpRequest({
+				target: {host: address, port, path, method: 'POST', createConnection: () => socket},
+				body: Buffer.from(JSON.stringify(body)),
+				maxBytes,
+				...download,
+				signal,
+			}),
+		// With a close_notify alert first: GlusterFS logs an error for every connection that ends without one.
+		[Symbol.dispose]: () => socket.destroySoon(),
+	};
+};
+
+/**
+ * `PeerClient` for one endpoint, for the folders that cannot import it. The compiler checks the type arguments against
+ * PEER_ENDPOINTS where the client is passed in.
+ */
+export interface PeerSender<Path, Request, Reply = object> {
+	readonly send: (peer: NodeUuid, path: Path, request: Request, timeoutMs: number) => Promise<Reply>;
+}

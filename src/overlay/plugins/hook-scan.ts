@@ -1,0 +1,212 @@
+/** Finds the files that hooks' patterns match, through symbolic links as well. Performs no I/O of its own. */
+import {S_IFDIR, S_IFLNK, S_IFMT} from '../../system/posix/statx.ts';
+import {
+	assumeBytePath,
+	type BytePath,
+	getParentPath,
+	joinPath,
+	toBytePath,
+} from '../../system/util/byte-path.ts';
+import {compileGlobs} from '../../system/util/globs.ts';
+import {decodePath, type FileStamps} from './hook-schedule.ts';
+
+/** As in `BackingDirent`. */
+export interface HookTreeEntry {
+	readonly name: Uint8Array;
+	readonly ino: string;
+	readonly mode: number;
+	readonly size: number;
+	readonly stamp: string;
+}
+
+/** An entry and its path from the root, which leads through no symbolic link. */
+export interface HookTreeFile extends HookTreeEntry {
+	readonly path: BytePath;
+}
+
+/** Read access to the tree. The methods follow no link, return null for a missing file, and reject on other errors. */
+export interface HookTree {
+	/** The absolute path at which hooks see the tree. */
+	readonly mountpoint: string;
+	list(path: BytePath): Promise<readonly HookTreeEntry[] | null>;
+	lookUp(path: BytePath): Promise<HookTreeEntry | null>;
+	/** Returns the target of a link, or a digest of a regular file. */
+	summarize(file: HookTreeFile): Promise<string | null>;
+}
+
+/** The result of `scanTree`. */
+export interface HookTreeScan {
+	readonly stamps: FileStamps;
+	/** By matching path: the file to which the path resolves, if any. */
+	readonly files: ReadonlyMap<BytePath, HookTreeFile>;
+	/** The links, their targets and the directories behind them. A change at or directly below one can affect a match. */
+	readonly linked: ReadonlySet<BytePath>;
+}
+
+/** Patterns that match more files than this are assumed to be a mistake. */
+const SCAN_MAX_FILES = 65_536;
+/** Bounds the work that a few links to large directories can cause. */
+const LINKED_NAMES_MAX = 16 * SCAN_MAX_FILES;
+/** The kernel's limit for one lookup; see path_resolution(7). */
+const LINKS_MAX = 40;
+/** The directory of internal metadata, in the root. */
+const METADATA_DIRECTORY = '.hekafs';
+
+const hasType = ({mode}: HookTreeEntry, type: number): boolean => (mode & S_IFMT) === type;
+const splitNames = (path: string): string[] => path.split('/').filter(name => name !== '' && name !== '.');
+
+const memoize = <T>(load: (path: BytePath) => T): ((path: BytePath) => T) => {
+	const results = new Map<BytePath, T>();
+	return path => results.get(path) ?? results.set(path, load(path)).get(path)!;
+};
+
+/** One component of a pattern. */
+interface Component {
+	readonly isGlobstar: boolean;
+	readonly matches: (name: string) => boolean;
+	readonly next: Component | undefined;
+	/** The links to directories that were entered with this component. Entering each only once ends all loops. */
+	readonly entered: Set<BytePath>;
+}
+
+const parsePattern = ([first, ...rest]: readonly string[]): Component | undefined =>
+	first === undefined
+		? undefined
+		: {
+				isGlobstar: first === '**',
+				matches: compileGlobs([first]),
+				next: parsePattern(rest),
+				entered: new Set(),
+			};
+
+class HookTreeScanner implements HookTreeScan {
+	readonly stamps = new Map<BytePath, string>();
+	readonly files = new Map<BytePath, HookTreeFile>();
+	readonly linked = new Set<BytePath>();
+	readonly #tree: HookTree;
+	readonly #root: readonly string[];
+	readonly #list = memoize(async path => this.#tree.list(path));
+	readonly #lookUp = memoize(async path => this.#tree.lookUp(path));
+	#linkedNames = 0;
+
+	constructor(tree: HookTree) {
+		this.#tree = tree;
+		this.#root = splitNames(toBytePath(Buffer.from(tree.mountpoint)));
+	}
+
+	/** @param alias The path by which the pattern has reached `directory`. */
+	async scan(directory: BytePath, alias: BytePath, component: Component): Promise<void> {
+		const {isGlobstar, matches, next} = component;
+		if (isGlobstar && next !== undefined) await this.scan(directory, alias, next);
+		const below = isGlobstar ? component : next;
+		const entries = (await this.#list(directory)) ?? [];
+		if (directory !== alias) this.#addLinked(directory, entries.length);
+		for (const entry of entries) {
+			const name = toBytePath(entry.name);
+			const path = joinPath(directory, name);
+			if (path === METADATA_DIRECTORY || !matches(decodePath(name))) continue;
+			const isLink = hasType(entry, S_IFLNK);
+			const file = isLink ? await this.#resolve({...entry, path}) : {...entry, path};
+			if (next === undefined) await this.#addMatch(joinPath(alias, name), entry, file);
+			if (below === undefined || file === undefined || !hasType(file, S_IFDIR) || below.entered.has(path))
+				continue;
+			if (isLink) below.entered.add(path);
+			await this.scan(file.path, joinPath(alias, name), below);
+		}
+	}
+
+	#addLinked(path: BytePath, names: number): void {
+		this.linked.add(path);
+		this.#linkedNames += names;
+		if (this.#linkedNames > LINKED_NAMES_MAX)
+			throw new Error(`symbolic links lead to more than ${LINKED_NAMES_MAX} names`);
+	}
+
+	async #addMatch(path: BytePath, entry: HookTreeEntry, file: HookTreeFile | undefined): Promise<void> {
+		const target = hasType(entry, S_IFLNK) ? file?.stamp : undefined;
+		const digest = file && (await this.#tree.summarize(file));
+		this.stamps.set(path, [entry.stamp, target, digest].filter(Boolean).join(' '));
+		if (file !== undefined) this.files.set(path, file);
+		if (this.stamps.size > SCAN_MAX_FILES)
+			throw new Error(`the patterns match more than ${SCAN_MAX_FILES} files`);
+	}
+
+	/** Resolves a link as the kernel would. Returns undefined if the link dangles, loops or leaves the filesystem. */
+	async #resolve(link: HookTreeFile): Promise<HookTreeFile | undefined> {
+		const root = this.#root;
+		// An absolute path, because a target can pass through the ancestors of the mount point.
+		let at = [...root, ...splitNames(getParentPath(link.path))];
+		const remaining: string[] = [toBytePath(link.name)];
+		const find = async (): Promise<HookTreeFile | undefined> => {
+			const path = assumeBytePath(at.slice(root.length).join('/'));
+			this.#addLinked(path, 1);
+			if (path === link.path) return link;
+			const entry = path === METADATA_DIRECTORY ? null : await this.#lookUp(path);
+			return entry === null ? undefined : {...entry, path};
+		};
+		for (let links = 0; remaining.length > 0;) {
+			const name = remaining.shift()!;
+			at = name === '..' ? at.slice(0, -1) : [...at, name];
+			if (at.length <= root.length && at.at(-1) !== root[at.length - 1]) return undefined;
+			if (at.length <= root.length || name === '..') continue;
+			const file = await find();
+			if (file === undefined) return undefined;
+			if (hasType(file, S_IFDIR)) continue;
+			if (!hasType(file, S_IFLNK)) return remaining.length === 0 ? file : undefined;
+			const target = await this.#tree.summarize(file);
+			if (target === null || ++links > LINKS_MAX) return undefined;
+			at = target.startsWith('/') ? [] : at.slice(0, -1);
+			remaining.unshift(...splitNames(target));
+		}
+		return at.length < root.length ? undefined : find();
+	}
+}
+
+/**
+ * Collects the files that match the patterns. Each directory is listed at most once.
+ * @throws If a directory cannot be read, since its files must not count as deleted; if more than 65,536 files match;
+ *   if links lead to too many names.
+ */
+export const scanTree = async (patterns: readonly string[], tree: HookTree): Promise<HookTreeScan> => {
+	const scanner = new HookTreeScanner(tree);
+	for (const pattern of patterns) await scanner.scan('', '', parsePattern(pattern.split('/'))!);
+	return scanner;
+};
+
+/** The longest time for which replacements delay a hook, in milliseconds. */
+export const REPLACEMENT_WAIT_MS = 30_000;
+/** A file that is missing for this long was removed, not replaced. */
+const MISSING_WAIT_MS = 3000;
+
+/**
+ * Recognizes validated files that a process on any node may be replacing. Such a file is first missing, and then empty
+ * until its content is accepted or its predecessor is restored.
+ */
+export class ReplacementDetector {
+	#previous: HookTreeScan['files'] = new Map();
+	/** By path: the inode of the empty file, if there is one, and when it was first seen. */
+	#pending = new Map<BytePath, {readonly ino: string | undefined; readonly sinceMs: number}>();
+
+	/**
+	 * Compares a scan with the earlier ones.
+	 * @param nowMs From a monotonic clock.
+	 * @returns The matching paths for which hooks should wait.
+	 */
+	update(
+		files: HookTreeScan['files'],
+		isValidated: (path: string) => boolean,
+		nowMs: number,
+	): readonly BytePath[] {
+		for (const [path, before] of this.#previous)
+			if (before.size > 0 && files.get(path)?.ino !== before.ino && isValidated(decodePath(before.path)))
+				this.#pending.set(path, {ino: before.ino, sinceMs: nowMs});
+		this.#previous = files;
+		for (const [path, {ino, sinceMs}] of this.#pending) {
+			const file = files.get(path);
+			if (file !== undefined && file.size > 0) this.#pending.delete(path);
+			else if (file?.ino !== ino) this.#pending.set(path, {ino: file?.ino, sinceMs: nowMs});
+			else if (nowMs - sinceMs >= (file ? REPLACEMENT_WAIT_MS : MISSING_WAIT_MS)) this.#pending.delete(path);
+		}
+		return [...this.#pending.keys()];
+	}
+}

@@ -1,0 +1,134 @@
+/**
+ * Decides when a hook runs. Changes within the hook's delay are batched into one run, changes during a run go to the
+ * next run, and failed runs are retried. Performs no I/O of its own.
+ */
+import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
+import {scalePolicyDelay} from '../../system/util/timing-profile.ts';
+
+/** Maps a path (relative to the root) to a stamp that changes whenever the file does. */
+export type FileStamps = ReadonlyMap<BytePath, string>;
+
+/** Decodes a path as UTF-8, the form that patterns are matched against. */
+export const decodePath = (path: BytePath): string => pathToBytes(path).toString();
+
+/** Returns the paths that were added, removed or changed between two scans. */
+export const diffStamps = (before: FileStamps, now: FileStamps): readonly BytePath[] => [
+	...[...before.keys()].filter(path => !now.has(path)),
+	...[...now].flatMap(([path, stamp]) => (before.get(path) === stamp ? [] : [path])),
+];
+
+/** Returns the stamps of the files that match a hook's patterns. */
+export const filterStamps = (stamps: FileStamps, matches: (text: string) => boolean): FileStamps =>
+	new Map([...stamps].filter(([path]) => matches(decodePath(path))));
+
+/** After this many consecutive failures, a hook runs again only after a change. */
+export const MAX_HOOK_ATTEMPTS = 4;
+const BACKOFF_MS = [1000, 4000, 16_000].map(scalePolicyDelay);
+
+export type HookState = 'ready' | 'waiting' | 'running' | 'retrying' | 'failing';
+
+/**
+ * Returns the backoff in milliseconds after a number of consecutive failures; Infinity once the retries are used up.
+ */
+export const hookBackoffMs = (failures: number): number =>
+	failures < MAX_HOOK_ATTEMPTS ? (BACKOFF_MS[failures - 1] ?? 0) : Number.POSITIVE_INFINITY;
+
+/** The state machine of one hook. All times are milliseconds on a monotonic clock. */
+export class HookSchedule {
+	delayMs: number;
+	/** Stamps at the last successful run. */
+	#lastSuccess: FileStamps;
+	/** Stamps at the start of the last run, until that run succeeds. */
+	#lastAttempt: FileStamps | undefined;
+	/** Stamps of the last scan. */
+	#lastScan: FileStamps;
+	#changed = false;
+	#running = false;
+	#failures = 0;
+	/** When the delay after the first change ends. */
+	#changedDueMs = Number.POSITIVE_INFINITY;
+	#retryDueMs = Number.POSITIVE_INFINITY;
+
+	/** @param lastSuccess Stamps at the last successful run, possibly before a restart. */
+	constructor(delayMs: number, lastSuccess: FileStamps) {
+		this.delayMs = delayMs;
+		this.#lastSuccess = lastSuccess;
+		this.#lastScan = lastSuccess;
+	}
+
+	/** Stamps at the last successful run. */
+	get lastSuccess(): FileStamps {
+		return this.#lastSuccess;
+	}
+
+	get isFailing(): boolean {
+		return this.#failures >= MAX_HOOK_ATTEMPTS;
+	}
+
+	get state(): HookState {
+		if (this.#running) return 'running';
+		if (this.isFailing) return 'failing';
+		if (this.#failures > 0) return 'retrying';
+		return this.#changed ? 'waiting' : 'ready';
+	}
+
+	/** Whether a run is due. The caller should scan and then call `beginRun`. */
+	isDue(nowMs: number): boolean {
+		const dueMs = Math.min(this.#changedDueMs, this.#retryDueMs);
+		return !this.#running && nowMs >= dueMs;
+	}
+
+	/** Records the result of a scan. */
+	recordScan(stamps: FileStamps, nowMs: number): void {
+		this.#lastScan = stamps;
+		const changed = diffStamps(this.#lastAttempt ?? this.#lastSuccess, stamps).length > 0;
+		if (changed !== this.#changed)
+			this.#changedDueMs = changed ? nowMs + this.delayMs : Number.POSITIVE_INFINITY;
+		this.#changed = changed;
+	}
+
+	/**
+	 * Adapts to a new version of the hook. A failed run is retried immediately.
+	 * @param filter Keeps the stamps that match the new patterns.
+	 */
+	reconfigure(filter: (stamps: FileStamps) => FileStamps, nowMs: number): void {
+		this.#lastSuccess = filter(this.#lastSuccess);
+		this.#lastScan = filter(this.#lastScan);
+		if (this.#lastAttempt !== undefined) this.#lastAttempt = filter(this.#lastAttempt);
+		if (this.#failures > 0) this.#retryDueMs = nowMs;
+		this.#failures = 0;
+	}
+
+	/**
+	 * Starts a run if one is due.
+	 * @returns The sorted paths that changed since the last successful run; undefined if no run starts.
+	 */
+	beginRun(nowMs: number): readonly BytePath[] | undefined {
+		if (!this.isDue(nowMs)) return undefined;
+		const stamps = this.#lastScan;
+		const paths = new Set(diffStamps(this.#lastSuccess, stamps));
+		// Include files that a failed run saw as changed and that have since been reverted.
+		if (this.#lastAttempt !== undefined)
+			for (const path of diffStamps(this.#lastAttempt, stamps)) paths.add(path);
+		this.#lastAttempt = stamps;
+		this.#running = true;
+		this.#changed = false;
+		this.#changedDueMs = Number.POSITIVE_INFINITY;
+		this.#retryDueMs = Number.POSITIVE_INFINITY;
+		return [...paths].toSorted();
+	}
+
+	/** Records the result of the current run, and schedules a retry if it failed. */
+	endRun(succeeded: boolean, nowMs: number): void {
+		this.#running = false;
+		if (succeeded) {
+			this.#lastSuccess = this.#lastAttempt ?? this.#lastSuccess;
+			this.#lastAttempt = undefined;
+			this.#failures = 0;
+			this.#retryDueMs = Number.POSITIVE_INFINITY;
+			return;
+		}
+		this.#failures++;
+		this.#retryDueMs = nowMs + hookBackoffMs(this.#failures);
+	}
+}

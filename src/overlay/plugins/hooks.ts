@@ -1,0 +1,473 @@
+/**
+ * Loads and runs the hooks of a folder, reloads them when their files change, and persists what each hook has
+ * processed.
+ */
+import {readFileSync, rmSync} from 'node:fs';
+import {mkdir, open, rename, stat} from 'node:fs/promises';
+import {dirname, join} from 'node:path';
+import pLimit from 'p-limit';
+import type {BytePath} from '../../system/util/byte-path.ts';
+import {compileGlobs} from '../../system/util/globs.ts';
+import {spawnSandboxed} from '../../system/subprocess/sandbox.ts';
+import {
+	parseCommandPatterns,
+	type PluginFile,
+	type PluginProblem,
+	checkFolderPermissions,
+	scanPluginFolder,
+} from './folder.ts';
+import {REPLACEMENT_WAIT_MS} from './hook-scan.ts';
+import {decodePath, filterStamps, HookSchedule, type HookState, type FileStamps} from './hook-schedule.ts';
+import {sanitizeOutput} from './runners.ts';
+import {verifyBeforeStart} from './trusted-path.ts';
+
+interface HookSettings {
+	readonly patterns: readonly string[];
+	/** Time from the first change to the run. */
+	readonly delayMs: number;
+	readonly limitMs: number;
+}
+
+interface SettingBounds {
+	readonly key: string;
+	readonly min: number;
+	readonly max: number;
+	readonly fallback: number;
+}
+
+/** Bounds and defaults, in seconds. */
+const DELAY: SettingBounds = {key: 'delay', min: 0, max: 3600, fallback: 1};
+const LIMIT: SettingBounds = {key: 'limit', min: 0.1, max: 3600, fallback: 60};
+
+const parseSeconds = (
+	text: string | undefined,
+	{key, min, max, fallback}: SettingBounds,
+): number | string => {
+	if (text === undefined) return fallback;
+	const seconds = /^\d+(\.\d+)?$/.test(text) ? Number(text) : Number.NaN;
+	return seconds >= min && seconds <= max
+		? seconds
+		: `hekafs-${key}: '${text}' is not a number of seconds from ${min} to ${max}`;
+};
+
+/**
+ * Parses the `hekafs-paths`, `hekafs-delay` and `hekafs-limit` lines of a hook. Returns a `problem` if one is invalid.
+ */
+export const parseHookSettings = (file: PluginFile): HookSettings | {readonly problem: string} => {
+	const patterns = parseCommandPatterns(file);
+	if ('problem' in patterns)
+		return {problem: `${patterns.problem}; its header needs a line '# hekafs-paths: PATTERN...'`};
+	const delay = parseSeconds(file.settings.get(DELAY.key), DELAY);
+	if (typeof delay === 'string') return {problem: delay};
+	const limit = parseSeconds(file.settings.get(LIMIT.key), LIMIT);
+	if (typeof limit === 'string') return {problem: limit};
+	return {patterns, delayMs: delay * 1000, limitMs: limit * 1000};
+};
+
+const isString = (value: unknown): value is string => typeof value === 'string';
+
+/** Invalid state counts as empty, so the hook runs once for all its files. */
+const parseState = (text: string): FileStamps => {
+	const value = JSON.parse(text) as unknown;
+	if (typeof value !== 'object' || value === null) return new Map();
+	const {format, files} = value as {format?: unknown; files?: unknown};
+	if (format !== 1 || typeof files !== 'object' || files === null) return new Map();
+	return new Map(Object.entries(files).filter((pair): pair is [BytePath, string] => isString(pair[1])));
+};
+
+/** Persists the stamps of each hook's last successful run across restarts, in one JSON file per hook. */
+export class HookStateStore {
+	readonly #directory: string;
+
+	constructor(directory: string) {
+		this.#directory = directory;
+	}
+
+	/** Returns a hook's stamps; empty if its file is missing or corrupt. */
+	read(name: string): FileStamps {
+		try {
+			return parseState(readFileSync(this.#stateFile(name), 'utf8'));
+		} catch {
+			return new Map();
+		}
+	}
+
+	/** Replaces a hook's stamps atomically. If this rejects, the old stamps remain. */
+	async write(name: string, stamps: FileStamps): Promise<void> {
+		await mkdir(this.#directory, {recursive: true, mode: 0o700});
+		const temporary = `${this.#stateFile(name)}.new`;
+		const handle = await open(temporary, 'w', 0o600);
+		try {
+			await handle.writeFile(JSON.stringify({format: 1, files: Object.fromEntries(stamps)}));
+			await handle.sync();
+		} finally {
+			await handle.close();
+		}
+		await rename(temporary, this.#stateFile(name));
+	}
+
+	/** Deletes a hook's stamps. */
+	delete(name: string): void {
+		rmSync(this.#stateFile(name), {force: true});
+	}
+
+	#stateFile(name: string): string {
+		return join(this.#directory, `${name}.json`);
+	}
+}
+
+interface HookResult {
+	/** Null if the hook was killed by a signal or could not be started. */
+	readonly exitCode: number | null;
+	readonly tookMs: number;
+	/** Why the run failed; undefined for exit code 0. */
+	readonly problem: string | undefined;
+	/** The first lines of the hook's output. */
+	readonly output: readonly string[];
+}
+
+interface HookRun {
+	/** Resolves only when the process has exited, even after a timeout, so that a hook never runs twice at once. */
+	readonly ended: Promise<HookResult>;
+	readonly kill: () => void;
+}
+
+const OUTPUT_LINES_MAX = 20;
+
+const splitOutput = (output: string): readonly string[] =>
+	output
+		.split('\n')
+		.map(line => sanitizeOutput(line))
+		.filter(line => line !== '')
+		.slice(0, OUTPUT_LINES_MAX);
+
+/**
+ * Runs a hook once, with the changed paths on standard input, each terminated by NUL.
+ */
+const runHook = (
+	file: string,
+	paths: readonly BytePath[],
+	{root, limitMs}: {root: string; limitMs: number},
+): HookRun => {
+	const startMs = performance.now();
+	const input = Buffer.from(paths.map(path => `${path}\0`).join(''), 'latin1');
+	const process = spawnSandboxed([file], {env: {HEKAFS_ROOT: root}, input});
+	let timedOut = false;
+	const timer = setTimeout(() => {
+		timedOut = true;
+		process.kill();
+	}, limitMs);
+	const ended = process.ended.then(({code, how, output}): HookResult => {
+		clearTimeout(timer);
+		const reason = timedOut ? `timed out after ${limitMs / 1000} s` : how;
+		return {
+			exitCode: timedOut ? null : code,
+			tookMs: Math.round(performance.now() - startMs),
+			problem: !timedOut && code === 0 ? undefined : `${reason} ${sanitizeOutput(output, 200)}`.trim(),
+			output: splitOutput(output),
+		};
+	});
+	return {ended, kill: process.kill};
+};
+
+interface HookOptions {
+	readonly stateStore: HookStateStore;
+	/** The mount point, passed to hooks as HEKAFS_ROOT. */
+	readonly root: string;
+	/** Called when the hook report has changed. */
+	readonly changed: () => void;
+	readonly log: (text: string) => void;
+}
+
+/** A hook's entry in the status report. */
+interface HookStatus {
+	readonly name: string;
+	readonly patterns: readonly string[];
+	readonly state: HookState;
+	/** Number of runs since hekafsd started, by result. */
+	readonly succeeded: number;
+	readonly failed: number;
+	/** The last finished run. */
+	readonly last: {readonly at: string; readonly exitCode: number | null; readonly tookMs: number} | null;
+	readonly lastError: {readonly at: string; readonly message: string} | null;
+}
+
+/** Runs one hook according to its schedule and records the results. */
+class Hook {
+	readonly name: string;
+	readonly #options: HookOptions;
+	readonly #schedule: HookSchedule;
+	#file: PluginFile;
+	#settings: HookSettings;
+	#matches: (path: string) => boolean;
+	#run: HookRun | undefined;
+	readonly #saveLock = pLimit(1);
+	/** Since when a run that is due has waited for replacements. */
+	#deferredSinceMs: number | undefined;
+	#stopped = false;
+	#succeeded = 0;
+	#failed = 0;
+	#last: HookStatus['last'] = null;
+	#lastError: HookStatus['lastError'] = null;
+
+	constructor(file: PluginFile, settings: HookSettings, options: HookOptions) {
+		this.name = file.name;
+		this.#file = file;
+		this.#settings = settings;
+		this.#matches = compileGlobs(settings.patterns);
+		this.#options = options;
+		const lastSuccess = filterStamps(options.stateStore.read(file.name), this.#matches);
+		this.#schedule = new HookSchedule(settings.delayMs, lastSuccess);
+	}
+
+	get stamp(): string {
+		return this.#file.stamp;
+	}
+
+	get patterns(): readonly string[] {
+		return this.#settings.patterns;
+	}
+
+	get status(): HookStatus {
+		const {name, patterns} = this;
+		return {
+			name,
+			patterns,
+			state: this.#schedule.state,
+			succeeded: this.#succeeded,
+			failed: this.#failed,
+			last: this.#last,
+			lastError: this.#lastError,
+		};
+	}
+
+	/** Switches to a new version of the hook. A run in progress is not interrupted. */
+	update(file: PluginFile, settings: HookSettings, nowMs: number): void {
+		this.#file = file;
+		this.#settings = settings;
+		this.#matches = compileGlobs(settings.patterns);
+		this.#schedule.delayMs = settings.delayMs;
+		this.#schedule.reconfigure(stamps => filterStamps(stamps, this.#matches), nowMs);
+	}
+
+	/** @param stamps Stamps of the files that match any hook; this hook selects its own. */
+	recordScan(stamps: FileStamps, nowMs: number): void {
+		const before = this.#schedule.state;
+		this.#schedule.recordScan(filterStamps(stamps, this.#matches), nowMs);
+		if (this.#schedule.state !== before) this.#options.changed();
+	}
+
+	isDue(nowMs: number): boolean {
+		return this.#schedule.isDue(nowMs);
+	}
+
+	/** Starts a run if one is due and none of the hook's files is being replaced. Call it right after `recordScan`. */
+	startIfDue(replaced: readonly BytePath[], nowMs: number): void {
+		if (this.isDue(nowMs) && replaced.some(path => this.#matches(decodePath(path)))) {
+			this.#deferredSinceMs ??= nowMs;
+			if (nowMs - this.#deferredSinceMs < REPLACEMENT_WAIT_MS) return;
+		}
+		this.#deferredSinceMs = undefined;
+		const paths = this.#schedule.beginRun(nowMs);
+		if (paths !== undefined) void this.#execute(paths);
+	}
+
+	/** Kills a run in progress. The run is not recorded as successful. */
+	stop(): void {
+		this.#stopped = true;
+		this.#run?.kill();
+	}
+
+	/** Stops the hook and deletes its state, so that a later hook of the same name runs for all its files. */
+	remove(): void {
+		this.stop();
+		const {stateStore, log} = this.#options;
+		// Wait for the queued writes first.
+
+		void this.#saveLock(() => undefined)
+			.then(async () => {
+				// If the file still exists, the folder's permissions are only temporarily wrong, and the state must be kept.
+				const exists = await stat(this.#file.file).then(
+					() => true,
+					() => false,
+				);
+				if (!exists) stateStore.delete(this.name);
+			})
+			.catch((error: unknown) => log(`hook ${this.name}: cannot delete its state: ${String(error)}`));
+	}
+
+	async #execute(paths: readonly BytePath[]): Promise<void> {
+		const at = new Date().toISOString();
+		const {changed, log} = this.#options;
+		changed();
+		const result = await this.#verifyAndRun(paths);
+		if (this.#stopped) return;
+		this.#recordResult(paths.length, at, result);
+		const succeeded = result.problem === undefined;
+		this.#schedule.endRun(succeeded, performance.now());
+		if (succeeded) this.#save();
+		else if (this.#schedule.isFailing)
+			log(`hook ${this.name} will not be retried until the hook or one of its files changes`);
+		changed();
+	}
+
+	async #verifyAndRun(paths: readonly BytePath[]): Promise<HookResult> {
+		const {limitMs} = this.#settings;
+		const notStarted = (problem: string): HookResult => ({exitCode: null, tookMs: 0, problem, output: []});
+		const trusted = await verifyBeforeStart(this.#file.file, limitMs);
+		if ('problem' in trusted) return notStarted(trusted.problem);
+		if (this.#stopped) return notStarted('the hook was stopped');
+		this.#run = runHook(trusted.path, paths, {root: this.#options.root, limitMs});
+		const result = await this.#run.ended;
+		this.#run = undefined;
+		return result;
+	}
+
+	/** Writes are serialized. If one fails, the hook may run once more after a restart. */
+	#save(): void {
+		const {stateStore, log} = this.#options;
+		this.#saveLock(async () => stateStore.write(this.name, this.#schedule.lastSuccess)).catch(
+			(error: unknown) => log(`hook ${this.name}: cannot save its state: ${String(error)}`),
+		);
+	}
+
+	#recordResult(paths: number, at: string, {exitCode, tookMs, problem, output}: HookResult): void {
+		const {log} = this.#options;
+		for (const line of output) log(`hook ${this.name} output: ${line}`);
+		const how = problem === undefined ? 'exit code 0' : `failed: ${problem}`;
+		log(
+			`hook ${this.name} ran for ${tookMs / 1000} s on ${paths} changed ${paths === 1 ? 'path' : 'paths'}: ${how}`,
+		);
+		this.#last = {at, exitCode, tookMs};
+		if (problem === undefined) this.#succeeded++;
+		else {
+			this.#failed++;
+			this.#lastError = {at, message: problem};
+		}
+	}
+}
+
+interface HooksOptions extends HookOptions {
+	/** Path of `hooks.d` in the plugin folder. */
+	readonly directory: string;
+}
+
+/** Name of the hooks' subdirectory in the plugin folder. */
+export const HOOKS_FOLDER = 'hooks.d';
+
+/** The hooks of one folder. */
+export class Hooks {
+	readonly #options: HooksOptions;
+	readonly #hooks = new Map<string, Hook>();
+	/** Files that failed to load, by name. A file is tried again when its stamp changes. */
+	readonly #loadFailures = new Map<string, {readonly stamp: string; readonly problem: string}>();
+	#folderProblems: readonly PluginProblem[] = [];
+
+	constructor(options: HooksOptions) {
+		this.#options = options;
+	}
+
+	get all(): readonly Hook[] {
+		return [...this.#hooks.values()];
+	}
+
+	/** The union of all hooks' patterns. */
+	get patterns(): readonly string[] {
+		return [...new Set(this.all.flatMap(({patterns}) => patterns))];
+	}
+
+	get problems(): readonly PluginProblem[] {
+		return [
+			...this.#folderProblems,
+			...[...this.#loadFailures].map(([name, {problem}]) => ({name, problem})),
+		];
+	}
+
+	/**
+	 * Rescans the folder, and loads, replaces or removes hooks.
+	 * @returns Whether the hooks or the problems have changed.
+	 */
+	async reload(nowMs: number): Promise<boolean> {
+		const {files, problems} = await this.#scanFolder();
+		let changed = this.#updateProblems(problems);
+		const names = new Set(files.map(({name}) => name));
+		for (const [name, hook] of this.#hooks) {
+			if (names.has(name)) continue;
+			hook.remove();
+			this.#hooks.delete(name);
+			this.#options.log(`hook ${name} unloaded`);
+			changed = true;
+		}
+		for (const name of [...this.#loadFailures.keys()])
+			if (!names.has(name)) changed = this.#loadFailures.delete(name) || changed;
+		for (const file of files) {
+			if ((this.#loadFailures.get(file.name)?.stamp ?? this.#hooks.get(file.name)?.stamp) === file.stamp)
+				continue;
+			this.#load(file, nowMs);
+			changed = true;
+		}
+		return changed;
+	}
+
+	/** Whether any hook is due to run. */
+	isDue(nowMs: number): boolean {
+		return this.all.some(hook => hook.isDue(nowMs));
+	}
+
+	/**
+	 * Passes a scan of the tree to all hooks and starts those that are due.
+	 * @param replaced From `ReplacementDetector.update`.
+	 */
+	recordScan(stamps: FileStamps, nowMs: number, replaced: readonly BytePath[] = []): void {
+		for (const hook of this.#hooks.values()) {
+			hook.recordScan(stamps, nowMs);
+			hook.startIfDue(replaced, nowMs);
+		}
+	}
+
+	/** Kills all running hooks. */
+	stop(): void {
+		for (const hook of this.#hooks.values()) hook.stop();
+	}
+
+	/**
+	 * Write access to the plugin folder allows replacing `hooks.d`, so no hook is loaded then. The validators report
+	 * that problem.
+	 */
+	async #scanFolder(): ReturnType<typeof scanPluginFolder> {
+		const none = {files: [], problems: []};
+		try {
+			if ((await checkFolderPermissions(dirname(this.#options.directory))) !== undefined) return none;
+		} catch {
+			return none;
+		}
+		return await scanPluginFolder(this.#options.directory, false);
+	}
+
+	/** If a new version is invalid, the previous version stays loaded. */
+	#load(file: PluginFile, nowMs: number): void {
+		const {name, stamp} = file;
+		const settings = parseHookSettings(file);
+		const before = this.#hooks.get(name);
+		if ('problem' in settings) {
+			this.#loadFailures.set(name, {stamp, problem: settings.problem});
+			const suffix = before === undefined ? '' : '; keeping the previous version';
+			this.#options.log(`hook ${name} failed to load: ${settings.problem}${suffix}`);
+			return;
+		}
+		this.#loadFailures.delete(name);
+		if (before === undefined) this.#hooks.set(name, new Hook(file, settings, this.#options));
+		else before.update(file, settings, nowMs);
+		this.#options.log(`hook ${name} loaded for ${settings.patterns.join(' ')}`);
+	}
+
+	/** Logs new problems. @returns Whether the problems have changed. */
+	#updateProblems(problems: readonly PluginProblem[]): boolean {
+		const known = new Set(this.#folderProblems.map(({name, problem}) => `${name} ${problem}`));
+		const added = problems.filter(({name, problem}) => !known.has(`${name} ${problem}`));
+		for (const {name, problem} of added) this.#options.log(`hook ${name} skipped: ${problem}`);
+		const changed = added.length > 0 || problems.length !== this.#folderProblems.length;
+		this.#folderProblems = problems;
+		return changed;
+	}
+}

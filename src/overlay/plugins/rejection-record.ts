@@ -1,0 +1,38 @@
+/** Records content that a validator rejected in the journal, so that it appears in `hfs_config log`. */
+import {encodeRecord} from '../../store/journal/format.ts';
+import {type JournalRing} from '../tables/journal-ring.ts';
+import {Errno} from '../../system/posix/errno.ts';
+
+/**
+ * The part of a rejection that goes into the journal. The validator's message is left out: it can quote the file, and the journal is
+ * replicated to all nodes and holds no content.
+ */
+export interface RejectedWrite {
+	/** Relative to the root of the filesystem. */
+	readonly path: Uint8Array;
+	readonly uid: number;
+	readonly pid: number;
+	/** The writer's process name; empty if the process had exited. */
+	readonly command: string;
+	/** Size of the rejected content. */
+	readonly bytes: number;
+	readonly validator: string;
+}
+
+/**
+ * Appends a `write` record with ECANCELED. Readers of the journal do not treat a failed request as a
+ * change. A rejected rename, link, mknod or truncate is recorded in the same way, as a write to the validated path.
+ */
+export const recordRejectedWrite = (
+	ring: Pick<JournalRing, 'nextCounter' | 'push'>,
+	write: RejectedWrite,
+): void => {
+	const outcome = {
+		operation: 'write',
+		errno: Math.abs(Errno.ECANCELED),
+		to: null,
+		writes: 1,
+		after: null,
+	} as const;
+	ring.push(encodeRecord({...write, ...outcome, counter: ring.nextCounter(), timeMs: Date.now()}));
+};

@@ -1,0 +1,78 @@
+/**
+ * Measures the space on the brick's disk for the status report (ADR-0089).
+ *
+ * Also stops the local brick while its disk is full; the control loop restarts it once there is space.
+ * On a full disk, a GlusterFS 10.3 brick miscounts transactions (`trusted.afr.dirty` drops below zero). GlusterFS then
+ * merges a returning server instead of healing it, which resurrects deleted files (GLUSTER.md G16).
+ */
+import {statfs} from 'node:fs/promises';
+import {type ControllerState} from '../../heal/controller-state.ts';
+import {reasonFor} from '../../membership/reasons.ts';
+import {classifySpace, describeSpace} from '../../membership/space.ts';
+import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
+
+const SCHEDULE: RepeatSchedule = {intervalMs: 200, maxDutyCycle: 1 / 5, maxIntervalMs: 2000};
+/** Used while so much space is free that the disk can hardly fill up within a second. */
+const SLOW_SCHEDULE: RepeatSchedule = {...SCHEDULE, intervalMs: 1000};
+const AMPLE_BYTES = 4 * 2 ** 30;
+/** The brick is stopped below this. GlusterFS needs space for its own directories, and writes need more. */
+const FULL_BYTES = 1 << 20;
+/** The brick may run again from this much free space. */
+const RESUME_BYTES = 8 << 20;
+
+const LOG_TEXT = {ok: 'has enough space again', low: 'is low on space', full: 'is nearly full'} as const;
+
+/** Polls the free space on the brick's disk and maintains the node's `space` and `diskFull`. */
+export class FullDiskGuard {
+	readonly #node: ControllerState;
+	#stopLoop: () => void = () => undefined;
+	#hasAmpleSpace = false;
+
+	constructor(node: ControllerState) {
+		this.#node = node;
+	}
+
+	/** Starts polling. */
+	start(): void {
+		this.#stopLoop = repeat(
+			() => (this.#hasAmpleSpace ? SLOW_SCHEDULE : SCHEDULE),
+			async () => this.#tick(),
+		);
+	}
+
+	/** Stops polling. */
+	stop(): void {
+		this.#stopLoop();
+	}
+
+	async #tick(): Promise<void> {
+		const node = this.#node;
+		const directory = node.state?.brick?.directory;
+		if (directory === undefined) {
+			node.space = undefined;
+			node.diskFull = false;
+			this.#hasAmpleSpace = true;
+			return;
+		}
+		const disk = await statfs(directory).catch(() => undefined);
+		// A lost brick is reported when it is started.
+		if (disk === undefined || node.state?.brick?.directory !== directory) return;
+		const space = classifySpace(disk, node.space);
+		if (space.level !== (node.space?.level ?? 'ok'))
+			node.ports.log(`the brick's disk ${LOG_TEXT[space.level]}: ${describeSpace(space)}`);
+		node.space = space;
+		const free = space.freeInodes === 0 ? 0 : space.freeBytes;
+		// A single server is never healed by others, so it keeps running and users get ENOSPC.
+		const isAlone = node.state.set.servers.length === 1;
+		this.#hasAmpleSpace = isAlone || free >= AMPLE_BYTES;
+		if (isAlone || free >= (node.diskFull ? RESUME_BYTES : FULL_BYTES)) {
+			node.diskFull = false;
+			return;
+		}
+		if (!node.diskFull) node.ports.log("the brick's disk is full; stopping the brick until space is freed");
+		node.diskFull = true;
+		node.problems.set('brick', reasonFor.brickFull(directory));
+		// Stop it on every tick: a change of the server set may have started it, or the last stop may have failed.
+		await node.withBrickLock(async () => node.ports.bricks.stop()).catch(() => undefined);
+	}
+}

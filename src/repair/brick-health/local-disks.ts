@@ -1,0 +1,98 @@
+/** Monitors the disks of this node's state directory and brick, and reports their faults as reasons. */
+import {stat} from 'node:fs/promises';
+import path from 'node:path';
+import {GLUSTERFS_DIRECTORY} from '../../gluster/brick-tree.ts';
+import {type ControllerState} from '../../heal/controller-state.ts';
+import {reasonFor} from '../../membership/reasons.ts';
+import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
+import {DiskMonitor, writeProbeFile} from './disk-monitor.ts';
+
+const SCHEDULE: RepeatSchedule = {intervalMs: 1000};
+const PROBE_FILE = 'disk-probe';
+
+export interface LocalDisksOptions {
+	readonly node: ControllerState;
+	/** hekafsd's `--state` directory, which also holds the mirror. */
+	readonly stateDirectory: string;
+	/** Called after each check. */
+	readonly onCheck: () => void;
+}
+
+/** Checks the disks once a second. An idle client has nothing to protect, so it leaves its disk alone. */
+export class LocalDisks {
+	readonly #options: LocalDisksOptions;
+	readonly #state: DiskMonitor;
+	#brick: DiskMonitor | undefined;
+	/** Whether the state directory is on the brick's filesystem, so that one write tests both. */
+	#isShared = false;
+	#stopLoops: ReadonlyArray<() => void> = [];
+
+	constructor(options: LocalDisksOptions) {
+		this.#options = options;
+		const {stateDirectory, node} = options;
+		const write = async (): Promise<void> => writeProbeFile(path.join(stateDirectory, PROBE_FILE));
+		this.#state = new DiskMonitor(stateDirectory, write, node.ports);
+	}
+
+	/** The monitor of the brick's disk; undefined if this node has no brick. */
+	get brick(): DiskMonitor | undefined {
+		return this.#brick?.directory === this.#options.node.state?.brick?.directory ? this.#brick : undefined;
+	}
+
+	/** The monitor of the state directory's disk. */
+	get state(): DiskMonitor {
+		return (this.#isShared ? this.brick : undefined) ?? this.#state;
+	}
+
+	/** Starts checking. Each disk has its own loop, so that a stalled one does not delay the other's check. */
+	start(): void {
+		const schedule = this.#options.node.scaleSchedule(SCHEDULE, 'the cluster');
+		this.#stopLoops = [
+			repeat(schedule, async () => this.#checkBrick()),
+			repeat(schedule, async () => this.#checkState()),
+		];
+	}
+
+	/** Stops checking. */
+	stop(): void {
+		for (const stopLoop of this.#stopLoops) stopLoop();
+	}
+
+	async #checkBrick(): Promise<void> {
+		const directory = this.#options.node.state?.brick?.directory;
+		if (directory === undefined) return;
+		if (this.brick === undefined) this.#monitorBrick(directory);
+		await this.#brick?.check();
+		this.#report();
+	}
+
+	#monitorBrick(directory: string): void {
+		const {node, stateDirectory} = this.#options;
+		const file = path.join(directory, GLUSTERFS_DIRECTORY, PROBE_FILE);
+		const monitor = new DiskMonitor(directory, async () => writeProbeFile(file), node.ports);
+		this.#brick = monitor;
+		this.#isShared = false;
+		void Promise.all([stat(directory), stat(stateDirectory)]).then(
+			([brick, state]) => (this.#isShared = this.#brick === monitor && brick.dev === state.dev),
+			() => undefined,
+		);
+	}
+
+	async #checkState(): Promise<void> {
+		const {node} = this.#options;
+		if (this.state !== this.#state || (node.isIdle && !node.problems.has('disk'))) return;
+		await this.#state.check();
+		this.#report();
+	}
+
+	/** A slow disk is no reason by itself: all disks may be slow. A withdrawal reports it (withdrawal.ts). */
+	#report(): void {
+		const {node, onCheck} = this.#options;
+		const fault = [this.brick?.fault, this.state.fault].find(
+			each => each !== undefined && each.kind !== 'slow',
+		);
+		if (fault === undefined) node.problems.delete('disk');
+		else node.problems.set('disk', reasonFor.diskFailing(fault.text));
+		onCheck();
+	}
+}

@@ -1,0 +1,277 @@
+/**
+ * Takes this server's brick out of service while its disk or its link slows down the cluster, and brings it back
+ * (ADR-0090). GlusterFS drops a server only when it stops responding, and until then every write waits for it.
+ */
+import {describeError} from '../../system/errors.ts';
+import {type ControllerState} from '../../heal/controller-state.ts';
+import {type NodeUuid} from '../../membership/ids.ts';
+import {reasonFor} from '../../membership/reasons.ts';
+import {computeSetId, hasQuorum, hasServer, type ServerSet} from '../../membership/server-set.ts';
+import {
+	LINK_TEST_PADDING,
+	type WithdrawalReply,
+	type WithdrawalRequest,
+} from '../../membership/withdrawal.ts';
+import {scalePolicyDelay} from '../../system/util/timing-profile.ts';
+import {type DiskMonitor} from './disk-monitor.ts';
+import {DropoutCounter} from './dropouts.ts';
+
+/** How long the cause must have been absent before the brick returns. Each relapse doubles it. */
+export const BACKOFF_MS = {initial: scalePolicyDelay(10_000), max: scalePolicyDelay(80_000)} as const;
+/** A withdrawal this soon after the last return is a relapse. */
+const RELAPSE_WITHIN_MS = 300_000;
+/** How long a consent or a report of flapping counts. Over a bad link, replies from different servers arrive apart. */
+const EVIDENCE_VALID_MS = 10_000;
+const REQUEST_TIMEOUT_MS = 4000;
+/** A link that needs longer for 16 KiB each way is still bad. */
+const LINK_TEST_TIMEOUT_MS = 2000;
+/** Interval between measurements of the link to a server, while there is cause to measure it. */
+export const MEASURE_EVERY_MS = 5000;
+/** A measurement opens dozens of connections, and a cluster can be unhealthy for days for other reasons. */
+export const REMEASURE_SOUND_MS = 30_000;
+const FLAPPING = 'it keeps dropping out, as with packet loss, an MTU mismatch or a flapping link';
+
+export interface BrickWithdrawalOptions {
+	readonly node: Pick<
+		ControllerState,
+		'self' | 'state' | 'probe' | 'changing' | 'problems' | 'withdrawnBrick' | 'withBrickLock'
+	> & {readonly ports: Pick<ControllerState['ports'], 'now' | 'log'>};
+	/** Returns the monitor of the brick's disk. */
+	readonly disk: () => Pick<DiskMonitor, 'fault' | 'isResponsive'> | undefined;
+	/** Sends a request to another server. Rejects if there is no valid reply in time. */
+	readonly send: (
+		server: NodeUuid,
+		request: WithdrawalRequest,
+		timeoutMs: number,
+	) => Promise<WithdrawalReply>;
+	/** Whether this server and all others are healthy, as far as it knows. */
+	readonly areServersHealthy: () => boolean;
+	/** Whether the path to a server works, but loses packets or drops large ones. Must not reject. */
+	readonly isLinkFaulty: (server: NodeUuid) => Promise<boolean>;
+	/** Disconnects the brick's clients, and kills the brick and the self-heal daemon. Idempotent. */
+	readonly killBrick: () => Promise<void>;
+	/** Called when the brick has been withdrawn or may return. */
+	readonly onChange: () => void;
+}
+
+/** Decides when the local brick is withdrawn, and answers the other servers' requests. */
+export class BrickWithdrawal {
+	readonly #options: BrickWithdrawalOptions;
+	readonly #dropouts = new DropoutCounter();
+	/** When each server last reported this one as flapping. */
+	readonly #complaints = new Map<NodeUuid, number>();
+	/**
+	 * When each server consented; undefined unless this server wants to withdraw. It then refuses its own consent. So of
+	 * several servers that withdraw, the last to ask has the consent of a quorum that contains none of them.
+	 */
+	#consents: Map<NodeUuid, number> | undefined;
+	/** The requests in flight, as `kind uuid`. */
+	readonly #inFlight = new Set<string>();
+	/** When the link to each server was measured as sound, since the servers were last healthy. */
+	readonly #soundAtMs = new Map<NodeUuid, number>();
+	#measuredAtMs = -Infinity;
+	#isLinkBad = false;
+	#causeSeenAtMs = 0;
+	#backoffMs = 0;
+	#returnedAtMs = -Infinity;
+
+	constructor(options: BrickWithdrawalOptions) {
+		this.#options = options;
+	}
+
+	/** Counts dropouts. Call after each probe of the mount. */
+	recordProbe(): void {
+		const {node} = this.#options;
+		this.#dropouts.recordProbe(node.changing ? undefined : node.probe, node.ports.now());
+	}
+
+	/** Handles a request from another node. Never rejects. */
+	async handle({
+		from,
+		kind,
+		set: setId,
+		padding,
+	}: WithdrawalRequest & {readonly from: NodeUuid}): Promise<WithdrawalReply> {
+		const {node, disk} = this.#options;
+		const set = this.#getSet();
+		const isPeer = set !== undefined && computeSetId(set) === setId && hasServer(set, from);
+		if (isPeer && kind === 'flapping') this.#complaints.set(from, node.ports.now());
+		if (isPeer && kind === 'poll') this.#dropouts.forget(from);
+		const isDiskSound = isPeer && kind === 'consent' && (await disk()?.isResponsive()) === true;
+		const {probe} = node;
+		const isWithdrawn = node.withdrawnBrick !== undefined;
+		const isUp = !node.problems.has('brick') && (probe?.kind !== 'seen' || probe.view.up.has(node.self));
+		return {
+			consents: isDiskSound && isUp && !isWithdrawn && this.#consents === undefined && !node.changing,
+			lacksQuorum: isPeer && probe?.kind === 'failed' && !hasQuorum(set, probe.reachable),
+			padding,
+		};
+	}
+
+	/** Takes the next step. Call after each check of the disk. Resolves when its requests have ended, and never rejects. */
+	async tick(): Promise<void> {
+		const {node} = this.#options;
+		const set = this.#getSet();
+		if (node.withdrawnBrick !== undefined && node.withdrawnBrick !== node.state?.brick?.directory)
+			this.#clear();
+		if (set === undefined) return;
+		const flapping = this.#dropouts.listFlapping(node.ports.now());
+		await Promise.all([
+			node.withdrawnBrick === undefined ? this.#considerWithdrawal(set) : this.#considerReturn(set),
+			this.#measureLinks(set),
+			...this.#listOthers(set)
+				.filter(server => flapping.includes(server))
+				.map(async server => this.#request(set, server, {kind: 'flapping'})),
+		]);
+	}
+
+	/**
+	 * A server without writers sends few and small packets, so its mount may never lose a server behind a bad link. A
+	 * bad measurement therefore counts as a dropout.
+	 */
+	async #measureLinks(set: ServerSet): Promise<void> {
+		const {node, areServersHealthy, isLinkFaulty} = this.#options;
+		const {probe, ports} = node;
+		const nowMs = ports.now();
+		if (areServersHealthy()) this.#soundAtMs.clear();
+		if (nowMs - this.#measuredAtMs < MEASURE_EVERY_MS || node.changing || node.withdrawnBrick !== undefined)
+			return;
+		const suspects = this.#listOthers(set).filter(
+			server =>
+				this.#dropouts.hasDroppedOut(server, nowMs) ||
+				(!areServersHealthy() &&
+					probe?.kind === 'seen' &&
+					probe.view.up.has(server) &&
+					nowMs - (this.#soundAtMs.get(server) ?? -Infinity) >= REMEASURE_SOUND_MS),
+		);
+		if (suspects.length > 0) this.#measuredAtMs = nowMs;
+		await Promise.all(
+			suspects.map(async server => {
+				if (await isLinkFaulty(server)) this.#dropouts.record(server, nowMs);
+				else this.#soundAtMs.set(server, nowMs);
+			}),
+		);
+	}
+
+	/** Returns the server set, if this node serves a brick in it. */
+	#getSet(): ServerSet | undefined {
+		const {state, self} = this.#options.node;
+		return state?.brick != null && hasServer(state.set, self) ? state.set : undefined;
+	}
+
+	#listOthers({servers}: ServerSet): readonly NodeUuid[] {
+		return servers.map(({uuid}) => uuid).filter(uuid => uuid !== this.#options.node.self);
+	}
+
+	/** Whether the servers with a recent entry are a quorum. */
+	#isFromQuorum(set: ServerSet, times: ReadonlyMap<NodeUuid, number>): boolean {
+		const sinceMs = this.#options.node.ports.now() - EVIDENCE_VALID_MS;
+		return hasQuorum(set, new Set([...times].filter(([, atMs]) => atMs > sinceMs).map(([uuid]) => uuid)));
+	}
+
+	/** A server with a bad link sees all others flap, so only the reports of a quorum count. */
+	#findCause(set: ServerSet): string | undefined {
+		return (
+			this.#options.disk()?.fault?.text ?? (this.#isFromQuorum(set, this.#complaints) ? FLAPPING : undefined)
+		);
+	}
+
+	/** @returns Undefined if the request fails, or if the previous one of its kind is still in flight. */
+	async #request(
+		set: ServerSet,
+		server: NodeUuid,
+		request: Omit<WithdrawalRequest, 'set'>,
+	): Promise<WithdrawalReply | undefined> {
+		const isLinkTest = request.padding !== undefined;
+		const key = `${request.kind} ${server}`;
+		// Link tests may overlap, because skipping one would count as a failure.
+		if (!isLinkTest && this.#inFlight.has(key)) return undefined;
+		if (!isLinkTest) this.#inFlight.add(key);
+		const timeoutMs = isLinkTest ? LINK_TEST_TIMEOUT_MS : REQUEST_TIMEOUT_MS;
+		return this.#options
+			.send(server, {...request, set: computeSetId(set)}, timeoutMs)
+			.catch(() => undefined)
+			.finally(() => isLinkTest || this.#inFlight.delete(key));
+	}
+
+	async #considerWithdrawal(set: ServerSet): Promise<void> {
+		const {node} = this.#options;
+		const others = this.#listOthers(set);
+		// A change of the server set restarts the bricks itself, and is rolled back if one of them fails.
+		if (this.#findCause(set) === undefined || node.changing || !hasQuorum(set, new Set(others))) {
+			this.#consents = undefined;
+			return;
+		}
+		const consents = (this.#consents ??= new Map<NodeUuid, number>());
+		const requestConsent = async (server: NodeUuid): Promise<void> => {
+			const reply = await this.#request(set, server, {kind: 'consent'});
+			if (reply?.consents === true) consents.set(server, node.ports.now());
+			else if (reply !== undefined) consents.delete(server);
+			const cause = this.#findCause(set);
+			if (cause === undefined || consents !== this.#consents || node.changing) return;
+			if (this.#isFromQuorum(set, consents)) await this.#withdraw(cause);
+		};
+		await Promise.all(others.map(requestConsent));
+	}
+
+	async #withdraw(cause: string): Promise<void> {
+		const {node, killBrick, onChange} = this.#options;
+		const nowMs = node.ports.now();
+		const isRelapse = nowMs - this.#returnedAtMs < RELAPSE_WITHIN_MS;
+		this.#backoffMs = isRelapse ? Math.min(BACKOFF_MS.max, 2 * this.#backoffMs) : BACKOFF_MS.initial;
+		this.#causeSeenAtMs = nowMs;
+		this.#isLinkBad = cause === FLAPPING;
+		this.#consents = undefined;
+		node.withdrawnBrick = node.state?.brick?.directory;
+		const reason = reasonFor.brickWithdrawn(cause, this.#isLinkBad, this.#backoffMs);
+		node.problems.set('brick', reason);
+		node.ports.log(reason.text);
+		const kill = async (): Promise<void> =>
+			killBrick().catch((error: unknown) => node.ports.log(`cannot stop the brick: ${describeError(error)}`));
+		// The holder of the brick lock may be blocked on the disk, or may be about to start the brick.
+		await kill();
+		void node.withBrickLock(async () => (node.withdrawnBrick === undefined ? undefined : kill()));
+		onChange();
+	}
+
+	async #considerReturn(set: ServerSet): Promise<void> {
+		const {node, disk} = this.#options;
+		const others = this.#listOthers(set);
+		const poll = async (server: NodeUuid): Promise<void> => {
+			const isNeeded = (await this.#request(set, server, {kind: 'poll'}))?.lacksQuorum === true;
+			// A slow brick is better than no quorum, but a brick cannot start on a disk that takes no writes.
+			if (isNeeded && (disk()?.fault?.kind ?? 'slow') === 'slow')
+				this.#return('the other servers have no quorum without it');
+		};
+		const polls = Promise.all(others.map(poll));
+		if (disk()?.fault !== undefined || (this.#isLinkBad && !(await this.#testLink(set))))
+			this.#causeSeenAtMs = node.ports.now();
+		else if (node.ports.now() - this.#causeSeenAtMs >= this.#backoffMs)
+			this.#return(`the fault has been absent for ${this.#backoffMs / 1000} s`);
+		await polls;
+	}
+
+	/** Whether full-sized packets pass promptly between this server and a quorum of the others. */
+	async #testLink(set: ServerSet): Promise<boolean> {
+		const others = this.#listOthers(set);
+		const replies = await Promise.all(
+			others.map(async server => this.#request(set, server, {kind: 'poll', padding: LINK_TEST_PADDING})),
+		);
+		return hasQuorum(set, new Set(others.filter((_, i) => replies[i]?.padding !== undefined)));
+	}
+
+	/** The control loop then starts the brick. It also clears the reason, unless the start fails. */
+	#return(why: string): void {
+		const {node, onChange} = this.#options;
+		if (node.withdrawnBrick === undefined) return;
+		node.ports.log(`returning the brick to service: ${why}`);
+		this.#returnedAtMs = node.ports.now();
+		this.#clear();
+		onChange();
+	}
+
+	#clear(): void {
+		this.#options.node.withdrawnBrick = undefined;
+		this.#complaints.clear();
+	}
+}

@@ -1,0 +1,292 @@
+/** Runs scrubs on request and on schedule, and serves the scrub requests of other nodes (ADR-0088). */
+import {extname, join} from 'node:path';
+import {fileURLToPath} from 'node:url';
+import pLimit from 'p-limit';
+import {describeErrorInline, getErrorCode, HekafsError} from '../../system/errors.ts';
+import {clientName} from '../../gluster/volfile.ts';
+import {type Controller} from '../../heal/controller.ts';
+import {type ControllerState} from '../../heal/controller-state.ts';
+import {isFullyConnected} from '../../heal/probe.ts';
+import {escapePath} from '../../store/journal/log.ts';
+import {type NodeUuid} from '../../membership/ids.ts';
+import {type Member} from '../../membership/report.ts';
+import {describeScrubResult, type ScrubResult} from '../../membership/scrub-result.ts';
+import {computeSetId, isSameSet, type ServerSet} from '../../membership/server-set.ts';
+import {type RepairSchedule} from '../split-brain/repair-schedule.ts';
+import {run} from '../../system/subprocess/command.ts';
+import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
+import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
+import {scalePolicyDelay} from '../../system/util/timing-profile.ts';
+import {OVERSIZED_REMEDY} from '../../gluster/xattr-budget.ts';
+import {type PeerSender} from '../../membership/keys/tls-client.ts';
+import type {BrickLocation} from './brick-reader.ts';
+import {type ScrubRecord, type ScrubRequest} from './protocol.ts';
+import {RemoteBricks, REQUEST_TIMEOUT_MS, type SendScrubRequest, TASK_TIMEOUT_MS} from './remote-bricks.ts';
+import {type Repair, repairReplicas} from './repair-replicas.ts';
+import {type ScrubPorts, runScrub} from './scrub-run.ts';
+import {ScrubState} from './scrub-state.ts';
+
+const PROGRAM = fileURLToPath(new URL(`scrub-process${extname(import.meta.url)}`, import.meta.url));
+/** A tick only evaluates known state. The duty cycle limits the scrubs that a flapping server causes. */
+const SCHEDULE: RepeatSchedule = {intervalMs: 6000, maxDutyCycle: 1 / 10, maxIntervalMs: 60_000};
+/** The interval after a scrub that failed or left differences. */
+const RETRY_MS = scalePolicyDelay(60_000);
+
+export interface ScrubberOptions {
+	readonly node: ControllerState;
+	readonly loop: Pick<Controller, 'tickNow' | 'recount' | 'decision'>;
+	readonly repairs: Pick<RepairSchedule, 'withLockedBricks'>;
+	readonly readHistory: ScrubPorts['readHistory'];
+	readonly members: () => readonly Member[];
+	readonly client: PeerSender<'/v1/peer/scrub', ScrubRequest>;
+	/** Called after a repair, which bypasses the overlay and its journal. Never rejects. */
+	readonly onRepaired: () => Promise<void>;
+	readonly settings: {
+		readonly state: string;
+		readonly mountpoint: string;
+		/** 0 disables automatic scrubs. */
+		readonly scrubIntervalMs: number;
+	};
+	readonly mirrorDirectory: string;
+}
+
+/** The client that waits for a scrub. */
+interface ScrubRequester {
+	/** The server whose replicas win if neither a majority nor a checksum decides. */
+	readonly keep?: NodeUuid | undefined;
+	readonly progress?: (text: string, done?: number, total?: number) => void;
+	/** Receives the description of each difference. */
+	readonly line?: (text: string) => void;
+	/** Stops the scrub, unless it has begun to repair. */
+	readonly signal?: AbortSignal | undefined;
+}
+
+const setChangingError = (): HekafsError =>
+	new HekafsError('HEKAFS_BUSY', 'cannot scrub: the server set is being changed', {
+		remedy: 'Try again in a few seconds.',
+	});
+
+/** Any member can run a scrub. The first config server runs the automatic ones, since all servers must be up anyway. */
+export class Scrubber {
+	readonly #options: ScrubberOptions;
+	readonly state: ScrubState;
+	readonly #runLock = pLimit(1);
+	readonly #stopping = new AbortController();
+	#stopLoop: () => void = () => undefined;
+	/** `GateReader.healEpoch` at the previous tick, and at the start of the last scrub that this node completed. */
+	#seenHealEpoch: number | undefined;
+	#scrubbedHealEpoch: number | undefined;
+	#retryAtMs = 0;
+	#problem = '';
+
+	constructor(options: ScrubberOptions) {
+		this.#options = options;
+		this.state = new ScrubState(options.node, options.settings.state, options.node.ports.gate);
+	}
+
+	/** Starts the automatic scrubs. */
+	start(): void {
+		if (this.#options.settings.scrubIntervalMs > 0)
+			this.#stopLoop = repeat(SCHEDULE, async () => this.#tick());
+	}
+
+	/** Stops the automatic scrubs, and makes a running scrub fail at its next request. */
+	stop(): void {
+		this.#stopLoop();
+		this.#stopping.abort(new HekafsError('HEKAFS_NOT_RUNNING', 'hekafsd is stopping'));
+	}
+
+	/**
+	 * Compares the bricks and repairs them, after any scrub that is already running on this node.
+	 * @throws HekafsError HEKAFS_BUSY if a server is down or the server set is being changed; HEKAFS_REFUSED without a
+	 *   filesystem; the error of a server that cannot read its brick or does not respond.
+	 */
+	async scrub(requester: ScrubRequester = {}): Promise<ScrubResult> {
+		return this.#runLock(async () => this.#scrub(requester));
+	}
+
+	/**
+	 * Scrubs the bricks from which a new one is about to be filled, because a heal copies damage.
+	 * @throws HekafsError HEKAFS_REFUSED if replicas still differ or have oversized attributes; otherwise as `scrub`.
+	 */
+	async requireIdentical({progress, signal}: ScrubRequester): Promise<void> {
+		const result = await this.scrub({signal, line: text => progress?.(text)});
+		if (result.unrepaired > 0)
+			throw new HekafsError(
+				'HEKAFS_REFUSED',
+				`cannot fill a new brick while the replicas of the config servers differ: ${describeScrubResult(result)}`,
+				{remedy: 'Run `hfs_config scrub` to list the files, and `hfs_config scrub --keep NODE` to choose.'},
+			);
+		if (result.oversized !== undefined)
+			throw new HekafsError(
+				'HEKAFS_REFUSED',
+				'cannot fill a new brick while files have oversized extended attributes',
+				{remedy: `Run \`hfs_config scrub\` to list the files. ${OVERSIZED_REMEDY}`},
+			);
+	}
+
+	/**
+	 * Serves a request of the node that runs a scrub.
+	 * @throws HekafsError HEKAFS_BUSY if this node has no brick of that server set; HEKAFS_BRICK_FAILED if the brick is
+	 *   unreadable; HEKAFS_TIMEOUT if its disk does not respond.
+	 */
+	async handleRequest(request: ScrubRequest): Promise<object> {
+		const {node, loop, mirrorDirectory} = this.#options;
+		if (request.kind === 'begin')
+			return {sequence: this.state.issueSequence(), last: this.state.record ?? null};
+		if (request.kind === 'publish') {
+			const before = node.problems.get('scrub')?.text;
+			this.state.update(request.record);
+			// The reply confirms that `healthy` reflects the result.
+			if (node.problems.get('scrub')?.text !== before) await loop.tickNow();
+			return {};
+		}
+		const {state} = node;
+		if (state?.brick == null || computeSetId(state.set) !== request.setId) throw setChangingError();
+		const location: BrickLocation = {
+			brick: state.brick.directory,
+			mirror: mirrorDirectory,
+			clients: state.set.servers.map(({uuid}) => clientName(uuid)),
+		};
+		const {exitCode, stdout, stderr} = await run(process.execPath, [PROGRAM], {
+			input: JSON.stringify({location, task: request.task}),
+			timeoutMs: TASK_TIMEOUT_MS,
+			signal: this.#stopping.signal,
+		});
+		if (exitCode === 0) return JSON.parse(stdout) as object;
+		throw new HekafsError(
+			'HEKAFS_BRICK_FAILED',
+			`cannot scrub the brick ${location.brick}: ${stderr.trim()}`,
+			{
+				remedy:
+					'Check the disk of that server. To replace its brick, run `hfs_config serve --rebuild` there.',
+			},
+		);
+	}
+
+	readonly #send: SendScrubRequest = async (peer, request, timeoutMs) =>
+		peer === this.#options.node.self
+			? this.handleRequest(request)
+			: this.#options.client.send(peer, '/v1/peer/scrub', request, timeoutMs);
+
+	readonly #formatPath = (file: BytePath): string =>
+		join(this.#options.settings.mountpoint, escapePath(pathToBytes(file)));
+
+	/**
+	 * A scrub is due after each recovery: a server that was started, resumed from a snapshot or reconnected ends a heal
+	 * epoch. It waits one tick for the cluster to stay healed.
+	 */
+	async #tick(): Promise<void> {
+		const {node, settings} = this.#options;
+		const {isHealed, healEpoch} = node.ports.gate;
+		const isSteady = isHealed && healEpoch === this.#seenHealEpoch;
+		this.#seenHealEpoch = healEpoch;
+		const nowMs = performance.now();
+		if (!isSteady || node.current?.set?.servers[0]?.uuid !== node.self || nowMs < this.#retryAtMs) return;
+		const {scrubIntervalMs} = settings;
+		const intervalMs = node.problems.has('scrub') ? Math.min(RETRY_MS, scrubIntervalMs) : scrubIntervalMs;
+		const isDue = healEpoch !== this.#scrubbedHealEpoch || nowMs - this.state.receivedAtMs >= intervalMs;
+		if (!isDue || this.#runLock.activeCount > 0) return;
+		try {
+			await this.scrub();
+			this.#problem = '';
+		} catch (error) {
+			if (getErrorCode(error) === 'HEKAFS_BUSY' || this.#stopping.signal.aborted) return;
+			this.#retryAtMs = performance.now() + RETRY_MS;
+			const problem = `scrub failed: ${describeErrorInline(error)}`;
+			if (problem !== this.#problem) node.ports.log(problem);
+			this.#problem = problem;
+		}
+	}
+
+	/** @throws HekafsError unless the server set is mounted, verified and not changing, and all its servers are up. */
+	#requireAllUp(set: ServerSet): void {
+		const {node, loop} = this.#options;
+		this.#stopping.signal.throwIfAborted();
+		const mounted = node.current?.set;
+		if (node.changing || mounted === undefined || !isSameSet(mounted, set)) throw setChangingError();
+		const {verdict, reasons} = loop.decision;
+		if (verdict !== 'agreed' || !isFullyConnected(node.probe, set))
+			throw new HekafsError(
+				'HEKAFS_BUSY',
+				`cannot scrub unless all config servers are up: ${reasons.map(({text}) => text).join('; ')}`,
+				{remedy: 'For details, run: hfs_config status'},
+			);
+	}
+
+	async #scrub({keep, progress = () => undefined, line, signal}: ScrubRequester): Promise<ScrubResult> {
+		const {node, readHistory} = this.#options;
+		const set = node.current?.set;
+		if (set === undefined)
+			throw new HekafsError('HEKAFS_REFUSED', 'cannot scrub: the config filesystem is not mounted', {
+				remedy: 'For details, run: hfs_config status',
+			});
+		const {healEpoch} = node.ports.gate;
+		let isRepairing = false;
+		const bricks = new RemoteBricks(set, this.#send, () => {
+			if (!isRepairing) signal?.throwIfAborted();
+			this.#requireAllUp(set);
+		});
+		const report = (text: string): void => {
+			node.ports.log(`scrub: ${text}`);
+			line?.(text);
+		};
+		const result = await runScrub({
+			set,
+			bricks,
+			clock: node.ports,
+			keep,
+			readHistory,
+			repair: async repairs => {
+				isRepairing = true;
+				return this.#repair(set, bricks, repairs, report);
+			},
+			publish: async record => this.#publish(set, record),
+			progress,
+			onDifference: report,
+			formatPath: this.#formatPath,
+		});
+		this.#scrubbedHealEpoch = healEpoch;
+		if (set.servers.length > 1)
+			node.ports.log(`scrub: ${describeScrubResult(result)}, in ${result.tookMs} ms`);
+		return result;
+	}
+
+	async #repair(
+		set: ServerSet,
+		bricks: RemoteBricks,
+		repairs: readonly Repair[],
+		report: (text: string) => void,
+	): Promise<readonly BytePath[]> {
+		const {node, loop, onRepaired} = this.#options;
+		const onFailure = (file: BytePath, problem: string): void =>
+			report(`cannot repair ${this.#formatPath(file)}: ${problem}`);
+		try {
+			return await this.#options.repairs.withLockedBricks(set, async single => {
+				this.#requireAllUp(set);
+				return repairReplicas(
+					{bricks, single, backing: node.current!.backingFor('repair'), onFailure},
+					repairs,
+				);
+			});
+		} finally {
+			await onRepaired();
+			loop.recount();
+		}
+	}
+
+	/**
+	 * Sends a record to the servers, and to the other members if it affects them. A node that does not respond
+	 * finds the result in the servers' status reports.
+	 */
+	async #publish(set: ServerSet, record: ScrubRecord): Promise<void> {
+		const {node, members} = this.#options;
+		const oversized = record.result.oversized ?? this.state.record?.result.oversized;
+		const affectsAll = record.result.unrepaired > 0 || node.problems.has('scrub') || oversized !== undefined;
+		const others = affectsAll ? members().filter(({joined}) => joined !== false) : [];
+		const nodes = new Set([node.self, ...[...set.servers, ...others].map(({uuid}) => uuid)]);
+		await Promise.allSettled(
+			[...nodes].map(async peer => this.#send(peer, {kind: 'publish', record}, REQUEST_TIMEOUT_MS)),
+		);
+	}
+}

@@ -1,0 +1,380 @@
+/**
+ * Schedules the repair of split brain and stalled heals: soon after the first symptom, and on one server at a time.
+ */
+import path from 'node:path';
+import pLimit from 'p-limit';
+import {HekafsError} from '../../system/errors.ts';
+import {BrickLog} from '../../gluster/brick-log.ts';
+import {repairPartialCreates, RUNNING_MIN_AGE_MS} from '../../gluster/dirty-flags.ts';
+import {brickLogPath, type GlusterPorts} from '../../heal/gluster-ports.ts';
+import {type Controller} from '../../heal/controller.ts';
+import {type ControllerState} from '../../heal/controller-state.ts';
+import {escapePath} from '../../store/journal/log.ts';
+import {type NodeUuid} from '../../membership/ids.ts';
+import {hasServer, type ServerSet} from '../../membership/server-set.ts';
+import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
+import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
+import {sleep} from '../../system/util/wait.ts';
+import {Quarantine, QuarantineStaging} from '../quarantine/quarantine.ts';
+import {GlusterRepair} from './single-bricks.ts';
+import {
+	type ConflictPlan,
+	NO_REPAIRS,
+	describeRepairFailure,
+	type RepairPort,
+	type SingleBricks,
+	SplitBrainRepair,
+	type RepairOptions,
+} from './split-brain-repair.ts';
+import {describeConflict, describeResolution, makeServerNamer, type SplitBrainPolicy} from './split-brain.ts';
+
+/** Longer than the interval between two attempts of GlusterFS' self-heal daemon. */
+export const STALLED_AFTER_MS = 10_000;
+/**
+ * Each check mounts every brick. Checks that find nothing back off up to this, since large files take long to heal.
+ */
+const BACKOFF_MAX_MS = 40_000;
+
+/** Detects heals that stay pending. GlusterFS never completes some of them (split-brain-repair.ts). */
+export class StalledHeals {
+	#lowestCount = Infinity;
+	#sinceMs = 0;
+	#thresholdMs = STALLED_AFTER_MS;
+
+	/**
+	 * Records the current count. Call this periodically.
+	 * @param pending Number of pending heals; undefined if unknown, or while a server is down and cannot be healed.
+	 * @returns Whether the count has not dropped for so long that the cause should be investigated.
+	 */
+	update(pending: number | undefined, nowMs: number): boolean {
+		if (pending === undefined || pending === 0) {
+			this.#lowestCount = Infinity;
+			this.#thresholdMs = STALLED_AFTER_MS;
+			return false;
+		}
+		if (pending < this.#lowestCount) {
+			this.#lowestCount = pending;
+			this.#sinceMs = nowMs;
+		}
+		return nowMs - this.#sinceMs >= this.#thresholdMs;
+	}
+
+	/**
+	 * Adjusts the backoff after an investigation.
+	 * @param found Whether there was anything to repair.
+	 */
+	recordCheck(found: boolean): void {
+		this.#lowestCount = Infinity;
+		this.#thresholdMs = found ? STALLED_AFTER_MS : Math.min(BACKOFF_MAX_MS, this.#thresholdMs * 2);
+	}
+}
+
+/** A tick only evaluates known state; a repair takes a second or two. */
+const SCHEDULE: RepeatSchedule = {intervalMs: 1000, maxDutyCycle: 1 / 3, maxIntervalMs: 10_000};
+/** How long a symptom must persist, since a heal in progress briefly shows the same. */
+const CONFIRM_MS = 1000;
+/** Extra delay for each further server, so that it repairs only if the previous one cannot. */
+const STAGGER_MS = 4000;
+/** Pause after a repair, during which GlusterFS heals. */
+const HEAL_PAUSE_MS = 4000;
+/** Pause while a conflict awaits the admin's choice. */
+const ADMIN_PAUSE_MS = 30_000;
+/** How long the admin's choice waits for the lock, which other servers hold during their checks. */
+const CHOICE_LIMIT_MS = 30_000;
+const CHOICE_POLL_MS = 1000;
+
+export interface RepairScheduleOptions extends Pick<RepairOptions, 'measureClockSkew'> {
+	readonly node: ControllerState;
+	readonly loop: Controller;
+	readonly port: RepairPort;
+	readonly brickLog: BrickLog;
+	readonly policy: SplitBrainPolicy;
+	readonly quarantine: Quarantine;
+	readonly mountpoint: string;
+	/** Called after a repair, which bypasses the overlay and its journal. Never rejects. */
+	readonly onRepaired: () => Promise<void>;
+}
+
+/** A repair that would be made now, for `hfs_config plan`. */
+export interface PlannedRepair {
+	/** A stable identifier. */
+	readonly name: string;
+	readonly text: string;
+	readonly why: string;
+}
+
+/** Watches for symptoms on this config server and runs the repairs. */
+export class RepairSchedule {
+	readonly #options: RepairScheduleOptions;
+	readonly #repair: SplitBrainRepair;
+	#stopLoop: () => void = () => undefined;
+	/** When the current symptom of split brain was first seen. */
+	#sinceMs: number | undefined;
+	readonly #stalled = new StalledHeals();
+	#pausedUntilMs = 0;
+	#problem = '';
+	/** Serializes the actions that mount single bricks. */
+	readonly #withLock = pLimit(1);
+
+	constructor(options: RepairScheduleOptions) {
+		this.#options = options;
+		this.#repair = new SplitBrainRepair({...options, formatPath: this.#formatPath});
+	}
+
+	/** Formats a path for display, below the mount point. */
+	readonly #formatPath = (file: BytePath): string =>
+		path.join(this.#options.mountpoint, escapePath(pathToBytes(file)));
+
+	/** Starts the background loop. */
+	start(): void {
+		this.#stopLoop = repeat(this.#options.node.scaleSchedule(SCHEDULE, 'the cluster'), async () =>
+			this.#tick(),
+		);
+	}
+
+	/** The quarantine that receives the losing versions. */
+	get quarantine(): Quarantine {
+		return this.#options.quarantine;
+	}
+
+	/** Stops the loop and waits for a running repair. */
+	async stop(): Promise<void> {
+		this.#stopLoop();
+		await this.#withLock(() => undefined);
+	}
+
+	/** Lists the repairs that would be made now, or else the stalled heals, for `hfs_config plan`. */
+	async listPlanned(): Promise<readonly PlannedRepair[]> {
+		const set = this.#getRepairableSet();
+		if (set === undefined) return [];
+		if (!this.#isSuspected())
+			return [...this.#repair.stalled].map(([file, {cause, remedy}]) => ({
+				name: 'heal-stalled',
+				text: `${this.#formatPath(file)} is not being healed. ${remedy}`,
+				why: cause,
+			}));
+		return (await this.#withLock(async () => this.#repair.plan(set))).map(
+			({path: file, conflict, resolution}) => ({
+				name: 'resolve-split-brain',
+				text:
+					resolution === undefined
+						? `${describeConflict(this.#formatPath(file), conflict.kind)}: choose a version with: hfs_config heal --keep NODE (${conflict.replicas.map(({server}) => makeServerNamer(set)(server)).join(', ')})`
+						: describeResolution(this.#formatPath(file), resolution, makeServerNamer(set)),
+				why: 'the servers have conflicting versions of the file',
+			}),
+		);
+	}
+
+	/**
+	 * Repairs immediately and returns the conflicts found.
+	 * @param preferred The server whose replicas win if the versions cannot be ordered. Only this node knows the choice,
+	 *   so it retries while another node holds the lock.
+	 * @throws HekafsError HEKAFS_BUSY if the choice could not be applied within 30 s.
+	 */
+	async repairNow(preferred: NodeUuid | undefined): Promise<readonly ConflictPlan[]> {
+		const {ports} = this.#options.node;
+		const deadline = ports.now() + CHOICE_LIMIT_MS;
+		for (;;) {
+			const set = this.#getRepairableSet();
+			const findings = set === undefined ? undefined : await this.#run(set, preferred);
+			if (findings !== undefined || preferred === undefined) return findings ?? [];
+			if (ports.now() >= deadline)
+				throw new HekafsError(
+					'HEKAFS_BUSY',
+					'cannot apply the choice: another config server is repairing, or the server set is being changed',
+					{remedy: 'Try again in a few seconds.'},
+				);
+			await sleep(ports, CHOICE_POLL_MS);
+		}
+	}
+
+	/**
+	 * Runs `use` with each brick mounted on its own, while no other node repairs or changes the server set.
+	 * @throws HekafsError HEKAFS_BUSY if another node holds the lock for 30 s; the errors of `RepairPort.open` and `use`.
+	 */
+	async withLockedBricks<T>(set: ServerSet, use: (bricks: SingleBricks) => Promise<T>): Promise<T> {
+		const {node, port} = this.#options;
+		const deadline = node.ports.now() + CHOICE_LIMIT_MS;
+		for (;;) {
+			const outcome = await this.#withLock(async () => {
+				// Unmounting releases a partial lock, which would block the other node.
+				await using bricks = await port.open(set);
+				return (await bricks.lock()) ? {value: await use(bricks)} : undefined;
+			});
+			if (outcome !== undefined) return outcome.value;
+			if (node.ports.now() >= deadline)
+				throw new HekafsError(
+					'HEKAFS_BUSY',
+					'another node is repairing replicas or changing the server set',
+					{
+						remedy: 'Try again in a few seconds.',
+					},
+				);
+			await sleep(node.ports, CHOICE_POLL_MS);
+		}
+	}
+
+	#getRepairableSet(): ServerSet | undefined {
+		const {node} = this.#options;
+		const set = node.current?.set;
+		// Do not repair during a change of the server set, which checks for split brain itself.
+		const changing = node.state?.pending != null || node.switching.inProgress;
+		return set === undefined || changing || !hasServer(set, node.self) ? undefined : set;
+	}
+
+	/**
+	 * Whether there are symptoms of split brain. A mount that fails although its servers are reachable is one, because
+	 * the root directory may be affected.
+	 */
+	#isSuspected(): boolean {
+		const {node, loop} = this.#options;
+		return (
+			(loop.heals?.splitBrain ?? 0) > 0 ||
+			node.conflictingPaths.size > 0 ||
+			(node.probe?.kind === 'failed' && node.probe.reachable.size > 1)
+		);
+	}
+
+	/** Whether heals stay pending although all servers are up. */
+	#areStalled(): boolean {
+		const {heals} = this.#options.loop;
+		return this.#stalled.update(heals?.unreachable === 0 ? heals.pending : undefined, performance.now());
+	}
+
+	async #tick(): Promise<void> {
+		await this.#options.quarantine.tick().catch(() => undefined);
+		await this.#restartIfMistyped().catch(() => undefined);
+		const set = this.#getRepairableSet();
+		const {heals} = this.#options.loop;
+		if (set === undefined || heals?.pending === 0 || (heals?.unreachable ?? 0) > 0)
+			this.#repair.clearStalled();
+		const hasSymptom = this.#areStalled() || this.#isSuspected();
+		if (set === undefined || !hasSymptom) {
+			this.#sinceMs = undefined;
+			this.#pausedUntilMs = 0;
+			this.#options.node.problems.delete('split-brain');
+			if (set !== undefined) await this.#checkIndex(set);
+			return;
+		}
+		const nowMs = performance.now();
+		this.#sinceMs ??= nowMs;
+		if (nowMs - this.#sinceMs < CONFIRM_MS + this.#getRank(set) * STAGGER_MS || nowMs < this.#pausedUntilMs)
+			return;
+		await this.#run(set, undefined).catch((error: unknown) => {
+			const problem = describeRepairFailure(error);
+			if (problem !== this.#problem) this.#options.node.ports.log(problem);
+			this.#problem = problem;
+		});
+	}
+
+	/** Stops the local brick if it mistakes a directory for a symbolic link. The control loop restarts it. */
+	async #restartIfMistyped(): Promise<void> {
+		const {node, loop, brickLog} = this.#options;
+		const directory = node.state?.brick?.directory;
+		const gfid = directory === undefined ? undefined : await brickLog.findMistypedDirectory(directory);
+		if (gfid === undefined || this.#getRepairableSet() === undefined) return;
+		node.ports.log(
+			`heal: restarting this node's brick, which mistakes directory ${gfid} for a symbolic link`,
+		);
+		await node.withBrickLock(async () => node.ports.bricks.stop());
+		brickLog.skip();
+		loop.requestTick();
+	}
+
+	/**
+	 * Requests a count of pending heals if the local brick blames another server. An idle cluster rarely runs that count,
+	 * and this check of the brick's index is cheap.
+	 */
+	async #checkIndex(set: ServerSet): Promise<void> {
+		const {node, loop} = this.#options;
+		const directory = node.state?.brick?.directory;
+		if (directory === undefined || loop.heals?.pending !== 0) return;
+		const others = set.servers.map(({uuid}) => uuid).filter(uuid => uuid !== node.self);
+		if ((await node.ports.bricks.countBlame(directory, others).catch(() => 0)) > 0) loop.countSoon();
+	}
+
+	/** Returns the number of running servers that precede this one. A server without a brick comes last. */
+	#getRank(set: ServerSet): number {
+		const {probe, self} = this.#options.node;
+		const up =
+			probe?.kind === 'seen' ? probe.view.up : probe?.kind === 'failed' ? probe.reachable : undefined;
+		const serving = set.servers.filter(({uuid}) => up?.has(uuid) ?? true);
+		const rank = serving.findIndex(({uuid}) => uuid === self);
+		return rank < 0 ? serving.length : rank;
+	}
+
+	/** Returns undefined if another node holds the lock. */
+	async #run(set: ServerSet, preferred: NodeUuid | undefined): Promise<readonly ConflictPlan[] | undefined> {
+		const partialCreates = await this.#repairPartialCreates();
+		const result = await this.#withLock(async () => this.#repair.run(set, preferred));
+		const {findings, links} = result ?? NO_REPAIRS;
+		const found = findings.length + links + partialCreates;
+		this.#stalled.recordCheck(found > 0);
+		this.#problem = '';
+		const repaired = findings.some(({resolution}) => resolution !== undefined);
+		this.#pausedUntilMs =
+			performance.now() + (findings.length > 0 && !repaired ? ADMIN_PAUSE_MS : HEAL_PAUSE_MS);
+		if (found > 0) this.#options.loop.countSoon();
+		if (repaired || links + partialCreates > 0) await this.#options.onRepaired();
+		return result?.findings;
+	}
+
+	/** Repairs partially created files on the local brick; every server does this for its own brick. */
+	async #repairPartialCreates(): Promise<number> {
+		const {node} = this.#options;
+		const directory = node.state?.brick?.directory;
+		const repaired = directory === undefined ? 0 : await repairPartialCreates(directory, RUNNING_MIN_AGE_MS);
+		if (repaired > 0)
+			node.ports.log(
+				`heal: repaired ${repaired} partially created ${repaired === 1 ? 'file' : 'files'} on this node's brick`,
+			);
+		return repaired;
+	}
+}
+
+const DAY_MS = 86_400_000;
+
+/** The settings of hekafsd that repairs depend on. */
+export interface RepairSettings {
+	readonly run: string;
+	readonly state: string;
+	readonly log: string;
+	readonly mountpoint: string;
+	readonly splitBrain: SplitBrainPolicy;
+	readonly quarantineDays: number;
+	readonly quarantineLimitBytes: number;
+}
+
+/**
+ * Builds the repair schedule with its quarantine and GlusterFS adapters.
+ * @param config Supplies the directories, the quarantine limits and the split-brain policy.
+ */
+export const makeRepairSchedule = (
+	config: RepairSettings,
+	node: ControllerState,
+	loop: Controller,
+	gluster: GlusterPorts,
+	callbacks: Pick<RepairScheduleOptions, 'onRepaired' | 'measureClockSkew'>,
+): RepairSchedule => {
+	const staging = new QuarantineStaging(path.join(config.state, 'quarantine'));
+	const limits = {maxAgeMs: config.quarantineDays * DAY_MS, maxBytes: config.quarantineLimitBytes};
+	const port = new GlusterRepair({
+		runDirectory: config.run,
+		logDirectory: config.log,
+		staging,
+		getBrickDirectory: () => node.state?.brick?.directory,
+		addressOf: gluster.addressOf,
+		reachable: gluster.reachable,
+		tls: gluster.tls,
+	});
+	return new RepairSchedule({
+		mountpoint: config.mountpoint,
+		...callbacks,
+		node,
+		loop,
+		port,
+		brickLog: new BrickLog(brickLogPath(config.log)),
+		policy: config.splitBrain,
+		quarantine: new Quarantine(node, staging, limits),
+	});
+};

@@ -1,0 +1,336 @@
+/**
+ * Writes, lists and extracts archives: POSIX format with extended attributes, optionally compressed with zstd or gzip
+ * and encrypted with age. The member list is checked for unsafe entries before anything is extracted.
+ */
+import fs, {closeSync, createReadStream, createWriteStream, openSync} from 'node:fs';
+import {type Readable, Writable} from 'node:stream';
+import {createGunzip, createGzip} from 'node:zlib';
+import {HekafsError} from '../../system/errors.ts';
+import type {BytePath} from '../../system/util/byte-path.ts';
+import {hasErrorCode} from '../../system/posix/errno.ts';
+import {type Filter, firstLines, Subprocess, runFilters} from './filters.ts';
+import {METADATA_DIRECTORY} from './scan.ts';
+import {END_OF_ARCHIVE} from './tar.ts';
+
+export type Compression = 'zstd' | 'gzip' | 'none';
+
+const EXTENSIONS: ReadonlyArray<readonly [ending: string, compression: Compression]> = [
+	['.tar.zst', 'zstd'],
+	['.tar.gz', 'gzip'],
+	['.tgz', 'gzip'],
+	['.tar', 'none'],
+];
+
+/** Follows the archive extension of an encrypted archive. */
+export const ENCRYPTED_EXTENSION = '.age';
+
+/** Derives the compression from a file name; undefined if it has no archive extension. Pure. */
+export const detectCompression = (file: string): Compression | undefined =>
+	EXTENSIONS.find(
+		([extension]) => file.endsWith(extension) || file.endsWith(extension + ENCRYPTED_EXTENSION),
+	)?.[1];
+
+/** The keys that can decrypt an archive, as the options of age(1) with the same names. */
+export interface Recipients {
+	readonly recipient?: readonly string[];
+	readonly 'recipients-file'?: readonly string[];
+	readonly identity?: readonly string[];
+}
+
+const ATTRIBUTES = [
+	'--xattrs',
+	'--xattrs-include=user.*',
+	'--xattrs-include=security.*',
+	'--no-acls',
+	'--no-selinux',
+	'--numeric-owner',
+];
+/** These options make archives reproducible: pax headers contain no PIDs or access times. */
+const CREATE = [
+	'--create',
+	'--format=pax',
+	'--pax-option=delete=atime,delete=ctime,exthdr.name=%d/PaxHeaders/%f',
+	'--no-recursion',
+	'--null',
+	'--verbatim-files-from',
+	'--files-from=-',
+	...ATTRIBUTES,
+];
+const LIST = [
+	'--list',
+	'--verbose',
+	'--absolute-names',
+	'--quoting-style=escape',
+	'--numeric-owner',
+	'--full-time',
+];
+/** The options with which tar restores all attributes. */
+export const EXTRACT = [
+	'--extract',
+	'--preserve-permissions',
+	'--same-owner',
+	'--delay-directory-restore',
+	'--warning=no-timestamp',
+	'--warning=no-unknown-keyword',
+	...ATTRIBUTES,
+];
+
+/**
+ * Stream options that leave the descriptor open. `autoClose` is not enough, because `pipeline` destroys its streams on
+ * failure.
+ */
+const keepOpenOptions = (fd: number) =>
+	({
+		fd,
+		autoClose: false,
+		fs: {...fs, close: (_fd: number, done?: (error: null) => void) => done?.(null)},
+	}) as const;
+
+/** Where and how an archive is written. */
+export interface ArchiveTarget {
+	/** The output file, which the caller closes. */
+	readonly fd: number;
+	readonly compression: Compression;
+	/** Default: no encryption. */
+	readonly recipients?: Recipients | undefined;
+	readonly signal: AbortSignal;
+}
+
+/**
+ * Compresses and encrypts a tar stream, and writes it to a file.
+ * @throws HekafsError HEKAFS_NO_SPACE, HEKAFS_PROGRAM_MISSING or HEKAFS_PROGRAM_FAILED; the error of `source` or of
+ *   the file; the signal's reason.
+ */
+export const writeStream = async (
+	source: Readable,
+	{fd, compression, recipients, signal}: ArchiveTarget,
+): Promise<void> => {
+	const filters: Filter[] = [];
+	if (compression !== 'none') filters.push(compression === 'zstd' ? ['zstd', '-q', '-c'] : createGzip());
+	if (recipients !== undefined) {
+		const options = Object.entries<readonly string[]>({...recipients});
+		filters.push([
+			'age',
+			'--encrypt',
+			...options.flatMap(([name, all]) => all.map(each => `--${name}=${each}`)),
+		]);
+	}
+	const {streams, subprocesses} = await runFilters(
+		source,
+		filters,
+		createWriteStream('', keepOpenOptions(fd)),
+		signal,
+	);
+	if (streams.some(error => hasErrorCode(error, 'ENOSPC', 'EDQUOT')))
+		throw new HekafsError('HEKAFS_NO_SPACE', 'no space for the archive', {
+			remedy: 'Free some space or choose another location. The partial archive was removed.',
+		});
+	const cause = streams.find(
+		error => !hasErrorCode(error, 'EPIPE', 'ECONNRESET', 'ERR_STREAM_PREMATURE_CLOSE'),
+	);
+	if (cause !== undefined) throw cause;
+	// The subprocesses before the one that failed have only lost their pipe.
+	const failed = subprocesses.at(-1);
+	if (failed !== undefined)
+		throw new HekafsError('HEKAFS_PROGRAM_FAILED', `${failed.name} failed: ${firstLines(failed.stderr)}`);
+	if (streams[0] !== undefined) throw streams[0];
+};
+
+/**
+ * Archives files that do not change meanwhile, without recursing into directories. Skips sockets.
+ * @param paths Relative to `root`.
+ * @throws HekafsError HEKAFS_PROGRAM_FAILED if a file is unreadable or has changed; the errors of `writeStream`.
+ */
+export const writeArchive = async ({
+	root,
+	paths,
+	...target
+}: ArchiveTarget & {readonly root: string; readonly paths: readonly BytePath[]}): Promise<void> => {
+	await using tar = new Subprocess('tar', ['-C', root, '--warning=no-file-ignored', ...CREATE]);
+	tar.child.stdin.end(paths.map(path => `./${path}\0`).join(''), 'latin1');
+	await writeStream(tar.child.stdout, target);
+	const {code, stderr} = await tar.ended;
+	if (code !== 0 || stderr !== '')
+		throw new HekafsError('HEKAFS_PROGRAM_FAILED', `tar failed: ${firstLines(stderr)}`);
+};
+
+const damagedArchiveError = (file: string, detail: string): HekafsError =>
+	new HekafsError('HEKAFS_STATE_INVALID', `${file} is damaged or not an archive: ${detail}`, {
+		remedy: 'Nothing was changed. Use another archive.',
+	});
+
+/**
+ * Wraps the stdin of a subprocess that may exit early, as tar does at the end-of-archive marker. The remaining input
+ * is still consumed, so that the decompressor verifies its checksum.
+ */
+const createStdinSink = (stdin: Writable, onBytes: (bytes: Buffer) => void): Writable =>
+	new Writable({
+		write(chunk: Buffer, _encoding, done) {
+			onBytes(chunk);
+			if (stdin.writable) stdin.write(chunk, () => done());
+			else done();
+		},
+		final(done) {
+			stdin.end();
+			done();
+		},
+		// An upstream stream failed, so no more input will arrive.
+		destroy(error, done) {
+			stdin.destroy();
+			done(error);
+		},
+	});
+
+/** An archive to read. */
+export interface ArchiveSource {
+	readonly file: string;
+	readonly compression: Compression;
+	/** The file with the private key, as for `age --identity`. Default: the archive is not encrypted. */
+	readonly identity?: string | undefined;
+	readonly signal: AbortSignal;
+}
+
+const openArchive = (file: string): number => {
+	try {
+		return openSync(file, 'r');
+	} catch (error) {
+		throw new HekafsError('HEKAFS_USAGE', `cannot read ${file}`, {cause: error});
+	}
+};
+
+/**
+ * Decrypts and decompresses an archive, and pipes it through tar.
+ * @returns The stdout of tar, as latin1.
+ */
+const pipeThroughTar = async (
+	{file, compression, identity, signal}: ArchiveSource,
+	args: readonly string[],
+): Promise<string> => {
+	const fd = openArchive(file);
+	try {
+		await using tar = new Subprocess('tar', args);
+		const parts: Buffer[] = [];
+		tar.child.stdout.on('data', (chunk: Buffer) => parts.push(chunk));
+		let tail: Buffer = Buffer.alloc(0);
+		const sink = createStdinSink(tar.child.stdin, chunk => {
+			tail = Buffer.concat([tail, chunk]).subarray(-END_OF_ARCHIVE.length);
+		});
+		const filters: Filter[] = identity === undefined ? [] : [['age', '--decrypt', `--identity=${identity}`]];
+		if (compression !== 'none')
+			filters.push(compression === 'zstd' ? ['zstd', '-q', '-d', '-c'] : createGunzip());
+		const {streams, subprocesses} = await runFilters(
+			createReadStream('', keepOpenOptions(fd)),
+			filters,
+			sink,
+			signal,
+		);
+		const ended = await tar.ended;
+		if (/No space left on device|Disk quota exceeded/.test(ended.stderr))
+			throw new HekafsError('HEKAFS_NO_SPACE', `not enough space to extract ${file}`, {
+				remedy:
+					'Nothing was changed. Free some space in TMPDIR (default /var/tmp), or set TMPDIR to another directory.',
+			});
+		const failed = subprocesses.find(({stderr}) => stderr !== '');
+		if (failed?.name === 'age')
+			throw new HekafsError(
+				'HEKAFS_STATE_INVALID',
+				`cannot decrypt ${file}: ${failed.stderr.split('\n', 1)[0]!}`,
+				{
+					remedy:
+						'Nothing was changed. Check that --identity is the key of a recipient, or use another archive.',
+				},
+			);
+		if (failed !== undefined) throw damagedArchiveError(file, firstLines(failed.stderr));
+		if (streams[0] !== undefined) throw damagedArchiveError(file, streams[0].message);
+		// tar prints no warnings for an intact HekaFS backup.
+		if (ended.code !== 0 || ended.stderr !== '') throw damagedArchiveError(file, firstLines(ended.stderr));
+		if (!tail.equals(END_OF_ARCHIVE)) throw damagedArchiveError(file, 'it is truncated');
+		return Buffer.concat(parts).toString('latin1');
+	} finally {
+		closeSync(fd);
+	}
+};
+
+/**
+ * Lists the members of an archive as lines of `tar --list --verbose`. Reads the whole archive.
+ * @throws HekafsError HEKAFS_STATE_INVALID if the archive is damaged or cannot be decrypted; HEKAFS_USAGE if it cannot
+ *   be opened; HEKAFS_PROGRAM_MISSING.
+ */
+export const listArchive = async (source: ArchiveSource): Promise<readonly string[]> =>
+	(await pipeThroughTar(source, LIST)).split('\n').filter(line => line !== '');
+
+/**
+ * Extracts an archive into an empty directory.
+ * @throws HekafsError HEKAFS_NO_SPACE, and the errors of `listArchive`.
+ */
+export const unpackArchive = async (source: ArchiveSource, directory: string): Promise<void> => {
+	await pipeThroughTar(source, [...EXTRACT, '-C', directory]);
+};
+
+/** Matches `-rw-r--r-- 0/0 12 2026-01-02 03:04:05.678 ./name`. A device has `1,3` in place of the size. */
+const MEMBER_LINE = /^(.)\S* +\d+\/\d+ +[\d,]+ \d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)? (.*)$/s;
+
+const FORBIDDEN_TYPES: Readonly<Record<string, string>> = {
+	b: 'a block device',
+	c: 'a character device',
+	p: 'a FIFO',
+	s: 'a socket',
+};
+
+/**
+ * The overlay refuses to create a top-level `.meta`, so a restore would fail halfway. Matches the end of a
+ * `MEMBER_LINE`.
+ */
+const GLUSTER_META_MEMBER = /^(?:\.\/)?\.meta(?:$|\/| -> | link to )/;
+
+const isSafeName = (name: string): boolean => {
+	const parts = name.replace(/^\.\//, '').split('/');
+	return name !== '' && !name.startsWith('/') && !parts.includes('..') && parts[0] !== METADATA_DIRECTORY;
+};
+
+/** Describes why a member must not be restored; undefined if it is safe. */
+const checkMember = (line: string): string | undefined => {
+	const [, type = '', rest = ''] = MEMBER_LINE.exec(line) ?? [];
+	const displayName = rest.slice(0, 200);
+	if (GLUSTER_META_MEMBER.test(rest))
+		return `a path in .meta, which is reserved by GlusterFS: ${displayName}`;
+	switch (type) {
+		case '-':
+		case 'd':
+			return isSafeName(rest) ? undefined : `a path outside the filesystem or inside .hekafs: ${displayName}`;
+		case 'h':
+			// The target of a hard link is also a member, so the same rules apply.
+			return rest.split(' link to ').every(isSafeName)
+				? undefined
+				: `a hard link outside the filesystem: ${displayName}`;
+		case 'l':
+			// A symlink may have any target, because it is never followed.
+			return isSafeName(rest.split(' -> ')[0]!)
+				? undefined
+				: `a symbolic link outside the filesystem: ${displayName}`;
+		default:
+			return `${FORBIDDEN_TYPES[type] ?? 'an entry of unknown type'}: ${displayName}`;
+	}
+};
+
+/** Returns the name of a symlink member; undefined for other members. */
+const parseSymlinkName = (line: string): string | undefined => {
+	const [, type, rest = ''] = MEMBER_LINE.exec(line) ?? [];
+	return type === 'l' ? rest.split(' -> ')[0] : undefined;
+};
+
+/**
+ * Describes each member that must not be restored: special files, reserved names, and paths that escape the root.
+ * @param lines The result of `listArchive`.
+ */
+export const findUnsafeMembers = (lines: readonly string[]): readonly string[] => {
+	const links = lines.flatMap(line => parseSymlinkName(line) ?? []);
+	const behind = (line: string): boolean => {
+		const name = MEMBER_LINE.exec(line)?.[2] ?? '';
+		return links.some(link => name.startsWith(`${link}/`));
+	};
+	const isBehindLink = links.length === 0 ? (): boolean => false : behind;
+	return lines.flatMap(
+		line => checkMember(line) ?? (isBehindLink(line) ? [`a path through a symbolic link: ${line}`] : []),
+	);
+};

@@ -1,0 +1,731 @@
+/** The history's facade: records this node's changes, keeps the history complete and bounded, and loads it (ADR-0091). */
+import pLimit from 'p-limit';
+import * as z from 'zod';
+import {type Backing, type BackingCalls, bindBackingCalls} from '../../system/backing/backing.ts';
+import {describeError, getErrorCode, HekafsError} from '../../system/errors.ts';
+import {isRetryable, whenReadable} from '../journal/ports.ts';
+import {decodeJson, encodeJson} from '../../membership/decode.ts';
+import {type Gate} from '../../membership/gate.ts';
+import {type HistoryReport} from '../../membership/report.ts';
+import {type BytePath} from '../../system/util/byte-path.ts';
+import {computeInterval, repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
+import {monotonicMs} from '../../system/util/steady-clock.ts';
+import {pollUntil, retry, unrefClock, withTimeout} from '../../system/util/wait.ts';
+import {estimateCheckpointBytes, writeCheckpoint, removeReplaced} from './checkpoint.ts';
+import {type ClusterClock} from './clock.ts';
+import {
+	HISTORY_DIRECTORY,
+	type HistoryGap,
+	type HistoryLimits,
+	type RecordedChanges,
+	type RecordedPurge,
+} from './events.ts';
+import {OpenFileRecorder, type OpenFileOptions} from './open-files.ts';
+import {applyPurges} from './purge.ts';
+import {measurePast, prune} from './retention.ts';
+import {findUnvisited, TreeScanner, readFileState, type TreeScannerOptions} from './scan.ts';
+import {HISTORY_MIN_FREE_BYTES, historyNoSpaceError} from './space.ts';
+import {
+	CHUNK_BYTES,
+	ContentLoader,
+	createHistoryDirectory,
+	HISTORY_FILE_MODE,
+	type HistoryFiles,
+	type LoadedHistory,
+	loadHistory,
+	toHistoryPath,
+} from './store.ts';
+import {findGapEnd, findLastChange, type Timelines, buildTimelines} from './timelines.ts';
+import {UnwrittenMark} from './unwritten-mark.ts';
+import {toWallTime, findHorizon, findLastRecorded} from './wall-time.ts';
+import {BATCH_BYTES, HistoryWriter, measureChange, FLUSH_DELAY_MS} from './writer.ts';
+
+/** A period in which a node may change the tree. It ends in the volume only after the node has written its events. */
+export interface AnnouncedPeriod {
+	readonly node: string;
+	/** In cluster time. */
+	readonly fromMs: number;
+	readonly untilMs: number;
+}
+
+/** The subset of the controller state that the history uses; see src/heal/controller-state.ts. */
+interface HistoryNode {
+	readonly self: string;
+	readonly ports: {readonly gate: Gate; readonly log: (text: string) => void};
+	readonly current: {readonly generation: number; backingFor(user: HistoryUser): Backing} | undefined;
+	readonly switching: {readonly isDeferred: boolean};
+	scaleSchedule(schedule: RepeatSchedule): () => RepeatSchedule;
+}
+
+/** Reads have their own queue, so that a scan does not delay the events for which a withdrawal waits. */
+type HistoryUser = 'history' | 'history-reader';
+
+/** Dependencies of `History`. */
+export interface HistoryOptions
+	extends Pick<TreeScannerOptions, 'isUp'>, Pick<OpenFileOptions, 'getHandles'> {
+	readonly node: HistoryNode;
+	readonly limits: HistoryLimits;
+	readonly clock: ClusterClock;
+	readonly stateDirectory: string;
+	/** Whether the previous run of hekafsd shut down cleanly. */
+	readonly cleanly: boolean;
+	/** Whether this node does the hourly check. */
+	readonly isServer: () => boolean;
+	/** As in `HistoryWriterOptions`. */
+	readonly getLineageId: () => string | undefined;
+	/** Measures the backing's free space. */
+	readonly readFreeBytes: (backing: Backing, timeoutMs: number) => Promise<number>;
+	/** Resolves when the changes of all completed requests have been passed to `record`. Never rejects. */
+	readonly untilDelivered: () => Promise<void>;
+	/** Applies the recorded purges outside the history. Called after each check that finds any. */
+	readonly onPurges: (timelines: Timelines) => Promise<void>;
+	/** Lists the announcements in the volume. Undefined with a local backend, which has none. */
+	readonly listAnnounced: (() => Promise<readonly AnnouncedPeriod[]>) | undefined;
+}
+
+/** What a query works on. */
+export interface HistoryView extends LoadedHistory {
+	readonly files: HistoryFiles;
+	readonly loader: ContentLoader;
+}
+
+const CALL_TIMEOUT_MS = 10_000;
+/** How long a withdrawal, a reload or a shutdown waits for the events. */
+const FLUSH_TIMEOUT_MS = 2000;
+/** How long `recordBypass` waits for its scan, which then continues in the background. */
+const BYPASS_WAIT_MS = 3000;
+/** A node that keeps writing renews its announcement every 5 s, and writes its events before that. */
+export const EXACT_WAIT_MS = 8000;
+const STARTUP_WAIT_MS = 10_000;
+const TICK_SCHEDULE: RepeatSchedule = {intervalMs: 1000};
+/** Checks take at most a tenth of the time. */
+const CHECK_SCHEDULE: RepeatSchedule = {intervalMs: 2000, maxDutyCycle: 1 / 10, maxIntervalMs: 600_000};
+const FAILED_CHECK_DELAY_MS = 30_000;
+const SUMMARY_INTERVAL_MS = 300_000;
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
+/** A node checks the limit each time that it has written this part of it. Pruning frees twice as much. */
+const CHECK_FRACTION = 1 / 8;
+/** More segments than this are merged, because a query opens each. */
+const SEGMENTS_MAX = 128;
+const SCAN_ROUNDS = 4;
+/** How long a purge waits for the check of another node, and for a lost mount. */
+const PURGE_RETRY = {intervalMs: 200, timeoutMs: 120_000};
+
+const LOCK_PATH = toHistoryPath('lock');
+const SUMMARY_PATH = toHistoryPath('summary.json');
+const SUMMARY_MAX_BYTES = 4096;
+const summarySchema = z.object({
+	format: z.literal(1),
+	/** Wall time, like `beginMs`. */
+	checkedMs: z.number(),
+	/** When the first scan ended, in cluster time. Only version 0.3.0 needs it. */
+	startedMs: z.number(),
+	beginMs: z.number(),
+	/** The inode number of the history's directory, which changes when the history is copied to a new volume. */
+	directory: z.string(),
+	bytes: z.int().nonnegative(),
+});
+type HistorySummary = z.infer<typeof summarySchema>;
+
+const toGap = ({node, fromMs, untilMs}: AnnouncedPeriod): HistoryGap => ({
+	kind: 'gap',
+	cause: 'crash',
+	subject: node,
+	fromMs,
+	untilMs,
+});
+
+/** Lists the gaps that no scan has repaired yet. */
+const listOpenGaps = (timelines: Timelines): readonly HistoryGap[] =>
+	timelines.gaps.filter(gap => findGapEnd(timelines, gap) === Infinity);
+
+/** Whether the history needs a scan of the whole tree, apart from its gaps. */
+const lacksCompleteScan = ({beginMs, scans}: Timelines): boolean =>
+	beginMs === undefined || scans.at(-1)?.unreadable !== undefined;
+
+/** Whether a scan that is repeated because of unreadable paths would only repeat a recent event. */
+const isRepeatedScan = (timelines: Timelines, unreadable: readonly BytePath[], startMs: number): boolean => {
+	const last = timelines.scans.at(-1);
+	return (
+		last?.unreadable?.join('\0') === unreadable.join('\0') &&
+		startMs - last.untilMs < HOUR_MS &&
+		listOpenGaps(timelines).length === 0
+	);
+};
+
+/** Records every change of the tree, so that any past state can be reconstructed. */
+export class History {
+	readonly clock: ClusterClock;
+	readonly #options: HistoryOptions;
+	readonly #writer: HistoryWriter;
+	readonly #mark: UnwrittenMark;
+	readonly #scanLock = pLimit(1);
+	readonly #startedAtMs = performance.now();
+	readonly #openFiles: OpenFileRecorder;
+	/** When the oldest event that may be unwritten was recorded, as `monotonicMs`. */
+	#unwrittenSinceMs: number | undefined;
+	#cancelFlush: (() => void) | undefined;
+	#summary: HistorySummary | undefined;
+	/** When the summary is read next, and when the next check may start, as `monotonicMs`. */
+	readonly #dueMs = {summary: 0, check: 0};
+	#needs = {check: false, scan: false};
+	#checkedBytes = 0;
+	/** The `steadySinceMs` of the clock when it was last compared with the history. */
+	#alignedMs: number | undefined;
+	/** The mount through which the summary was read. */
+	#generation: number | undefined;
+	/** The volume to which `#dueMs` applies. */
+	#lineageId: string | undefined;
+	#lastProblem: string | undefined;
+	#stopLoop: () => void = () => undefined;
+	#isStopping = false;
+
+	constructor(options: HistoryOptions) {
+		this.#options = options;
+		this.clock = options.clock;
+		this.#mark = new UnwrittenMark(options.stateDirectory);
+		this.#writer = new HistoryWriter({
+			node: options.node.self,
+			clock: options.clock,
+			synchronize: async () => this.#synchronize(),
+			segmentBytes: Math.min(BATCH_BYTES, options.limits.limitBytes * CHECK_FRACTION),
+			writing: async write => this.#asMutation('history', write),
+			getLineageId: options.getLineageId,
+			hasSpace: async bytes => this.#hasSpace('history', bytes),
+			onIncomplete: () => this.requestScan(),
+		});
+		this.#openFiles = new OpenFileRecorder({
+			getHandles: options.getHandles,
+			read: async path => this.readFile(path),
+			record: recorded => this.record(recorded),
+		});
+		this.clock.onStep = (...step) => {
+			// Otherwise no event has used that time.
+			if (this.#alignedMs !== this.clock.steadySinceMs) return;
+			this.#writer.noteStep(...step);
+			this.requestCheck();
+		};
+	}
+
+	/** The cluster time in ms since the epoch. Throws as `loadHistory`. */
+	async now(): Promise<number> {
+		return (await this.#synchronize()) + monotonicMs();
+	}
+
+	/** The limits, and the usage at the last check by any node. */
+	report(): HistoryReport {
+		const summary = this.#summary;
+		const since = summary === undefined ? null : new Date(Math.ceil(summary.beginMs)).toISOString();
+		return {...this.#options.limits, since, bytes: summary?.bytes ?? null, clock: this.clock.report()};
+	}
+
+	/** Starts the background checks, and records what the previous run may have lost. */
+	start(): void {
+		const {node, cleanly} = this.#options;
+		const {inheritedMs} = this.#mark;
+		if (!cleanly || inheritedMs !== undefined) {
+			this.#writer.addGap('crash', monotonicMs(), inheritedMs);
+			this.#scheduleFlush(monotonicMs());
+		}
+		void this.#tick().then(() => {
+			if (!this.#isStopping)
+				this.#stopLoop = repeat(node.scaleSchedule(TICK_SCHEDULE), async () => this.#tick());
+		});
+	}
+
+	/** Stops the checks and flushes. Call after the overlay has stopped and before the private mount ends. */
+	async stop(): Promise<void> {
+		this.#stopLoop();
+		this.#isStopping = true;
+		await this.#options.untilDelivered();
+		if (this.#openFiles.hasUnrecorded) this.#writer.addGap('crash', monotonicMs());
+		await this.flush();
+		this.#cancelFlush?.();
+	}
+
+	/** Queues the changes of a request. An empty list stands for a request that failed and may have had an effect. */
+	record(recorded: RecordedChanges): void {
+		if (recorded.changes.length === 0) this.#writer.addGap('failure', recorded.atMs);
+		else this.#writer.add(recorded);
+		this.#openFiles.track(recorded);
+		this.#scheduleFlush(recorded.atMs);
+	}
+
+	/** Records that the writers of these announcements are gone, before the announcements are removed. Never rejects. */
+	async recordAbandoned(periods: readonly AnnouncedPeriod[]): Promise<void> {
+		if (periods.length === 0) return;
+		const [atMs, nowMs] = [monotonicMs(), this.clock.now()];
+		// A period from before a step back would otherwise end years from now.
+		const gaps = periods.map(({node, fromMs, untilMs}) => {
+			const aheadMs = Math.max(0, untilMs - nowMs);
+			return toGap({node, fromMs: fromMs - aheadMs, untilMs: untilMs - aheadMs});
+		});
+		this.record({atMs, changes: gaps});
+		this.#unwrittenSinceMs = atMs + Math.min(...gaps.map(({fromMs}) => fromMs)) - nowMs;
+		await this.flush();
+	}
+
+	/**
+	 * Writes the events of all completed requests. Never rejects.
+	 * @returns False if that fails or takes 2 s. The next run then detects a crash.
+	 */
+	async flush(): Promise<boolean> {
+		const isWritten = await withTimeout(this.#tryFlush(), FLUSH_TIMEOUT_MS, () => false, unrefClock);
+		if (!isWritten) this.#setMark();
+		return isWritten;
+	}
+
+	/** Schedules a check of the limits, gaps and purges. */
+	requestCheck(): void {
+		this.#needs.check = true;
+	}
+
+	/** Schedules a scan of the whole tree. Call after a change that bypassed the overlay. */
+	requestScan(): void {
+		this.#needs = {check: true, scan: true};
+	}
+
+	/**
+	 * Runs a change that bypasses the overlay, and records its result with a scan. If the tree is empty, a scan before the
+	 * change also proves that it has been empty until then.
+	 * @throws The errors of `change`. A failed scan is repeated in the background.
+	 */
+	async recordBypass<T>(change: () => Promise<T>): Promise<T> {
+		const scan = async (): Promise<unknown> =>
+			this.scan('', FLUSH_TIMEOUT_MS).catch(() => this.requestScan());
+		const names = await this.#getFiles('history-reader')
+			?.list('')
+			.catch(() => null);
+		if (this.isWritable && names?.every(name => name === '.hekafs') === true) await scan();
+		const result = await change().catch((error: unknown) => {
+			this.requestScan();
+			throw error;
+		});
+		await withTimeout(scan(), BYPASS_WAIT_MS, () => undefined);
+		return result;
+	}
+
+	/**
+	 * Runs a query on the present history. Repeats it if the history is pruned meanwhile.
+	 * @param waitMs How long to wait for the events of nodes that are writing. If a node has not written them by then,
+	 *   the view has a gap.
+	 * @throws HekafsError HEKAFS_MOUNT_LOST if the filesystem cannot be read; the errors of `query`.
+	 */
+	async read<T>(waitMs: number, query: (view: HistoryView) => Promise<T>): Promise<T> {
+		const attempt = async (files: HistoryFiles): Promise<T> => query(await this.#load(files, waitMs));
+		const isPruned = (error: unknown): boolean => getErrorCode(error) === 'HEKAFS_BUSY';
+		return whenReadable(
+			() => this.#getFiles('history-reader'),
+			async files => retry(async () => attempt(files), isPruned, {intervalMs: 200, timeoutMs: 5000}),
+			this.#startedAtMs + STARTUP_WAIT_MS,
+		);
+	}
+
+	/**
+	 * Makes sure that the history has the present state of a path and of everything below it. Scans the whole tree if
+	 * the history has an open gap.
+	 * @param waitMs As for `read`.
+	 * @returns The paths that could not be read.
+	 * @throws HekafsError HEKAFS_MOUNT_LOST if writes are not allowed; HEKAFS_NO_SPACE if the differences do not fit
+	 *   outside the disk reserve; the errors of `read`.
+	 */
+	async scan(path: BytePath, waitMs: number): Promise<readonly BytePath[]> {
+		return this.#scanLock(async () =>
+			this.read(waitMs, async view => {
+				const {timelines} = view;
+				const isWhole = lacksCompleteScan(timelines) || listOpenGaps(timelines).length > 0;
+				return this.#scan(view, isWhole ? '' : path, waitMs);
+			}),
+		);
+	}
+
+	/**
+	 * Erases the past contents of a path. Call `scan` first. If this is interrupted, the next check of any node completes it.
+	 * @throws HekafsError HEKAFS_BUSY if another node holds the lock for two minutes; as `scan`.
+	 */
+	async purge(order: RecordedPurge): Promise<void> {
+		this.record({atMs: monotonicMs(), changes: [order]});
+		this.requestCheck();
+		await this.#writer.flush();
+		const rewrite = async (): Promise<void> => {
+			const isDone = await this.#withLock(async files => {
+				await this.#requireSpace(estimateCheckpointBytes(applyPurges((await loadHistory(files)).timelines)));
+				await this.#options.onPurges(await writeCheckpoint(files, applyPurges));
+			});
+			if (!isDone)
+				throw new HekafsError('HEKAFS_BUSY', 'another node is checking the history', {remedy: 'Try again.'});
+		};
+		await retry(rewrite, error => getErrorCode(error) === 'HEKAFS_BUSY' || isRetryable(error), PURGE_RETRY);
+	}
+
+	/** Closes this node's descriptors of the history, so that the bricks free the removed files. Throws as `Backing.call`. */
+	async closeFiles(): Promise<void> {
+		for (const user of ['history', 'history-reader'] as const) await this.#getFiles(user)?.closeAppended();
+	}
+
+	/** Reads the present state of a file; see `readFileState`. */
+	async readFile(path: BytePath): ReturnType<typeof readFileState> {
+		return readFileState(this.#requireBacking('history-reader'), path, this.#options.limits.fileLimitBytes);
+	}
+
+	/** Whether events can be written now. */
+	get isWritable(): boolean {
+		const {current, ports} = this.#options.node;
+		const {state, generation} = ports.gate.view();
+		// At shutdown the gate is closed, and GlusterFS' own quorum and the fence still apply.
+		return (
+			current !== undefined && (this.#isStopping || (state === 'open' && generation === current.generation))
+		);
+	}
+
+	#getBacking(user: HistoryUser): Backing | undefined {
+		const {current, switching} = this.#options.node;
+		// A node that defers a switch has a fenced mount.
+		return switching.isDeferred ? undefined : current?.backingFor(user);
+	}
+
+	#getFiles(user: HistoryUser): BackingCalls | undefined {
+		const backing = this.#getBacking(user);
+		return backing && bindBackingCalls(backing, () => CALL_TIMEOUT_MS);
+	}
+
+	#requireBacking(user: HistoryUser): Backing {
+		const backing = this.#getBacking(user);
+		if (backing === undefined) throw new HekafsError('HEKAFS_MOUNT_LOST', 'nothing is mounted');
+		return backing;
+	}
+
+	async #hasSpace(user: HistoryUser, bytes: number): Promise<boolean> {
+		const backing = this.#requireBacking(user);
+		return (await this.#options.readFreeBytes(backing, CALL_TIMEOUT_MS)) - bytes >= HISTORY_MIN_FREE_BYTES;
+	}
+
+	async #requireSpace(bytes: number): Promise<void> {
+		if (!(await this.#hasSpace('history-reader', bytes))) throw historyNoSpaceError();
+	}
+
+	/** Counts as an in-flight mutation, so that a change of the server set drains it before the fence. */
+	async #asMutation<T>(user: HistoryUser, write: (files: BackingCalls) => Promise<T>): Promise<T> {
+		const files = this.#getFiles(user);
+		if (files === undefined || !this.isWritable)
+			throw new HekafsError('HEKAFS_MOUNT_LOST', 'cannot write the history while writes are refused');
+		const {gate} = this.#options.node.ports;
+		const admitted = gate.enter(0) !== 0;
+		try {
+			return await write(files);
+		} finally {
+			if (admitted) gate.exit();
+		}
+	}
+
+	/** Returns file access in which each change is a mutation of its own, so that a long task delays no switch. */
+	#guardWrites(files: HistoryFiles): HistoryFiles {
+		return {
+			list: files.list,
+			entries: files.entries,
+			stat: files.stat,
+			listCached: files.listCached,
+			read: files.read,
+			readAt: files.readAt,
+			append: async (path, data, mode) => {
+				await this.#requireSpace(data.length);
+				return this.#asMutation('history-reader', async each => each.append(path, data, mode));
+			},
+			mkdir: async (...args) => this.#asMutation('history-reader', async each => each.mkdir(...args)),
+			remove: async (...args) => this.#asMutation('history-reader', async each => each.remove(...args)),
+			renameNoReplace: async (...args) =>
+				this.#asMutation('history-reader', async each => each.renameNoReplace(...args)),
+			writeAtomic: async (...args) =>
+				this.#asMutation('history-reader', async each => each.writeAtomic(...args)),
+		};
+	}
+
+	#scheduleFlush(sinceMs: number): void {
+		this.#unwrittenSinceMs ??= sinceMs;
+		if (this.#options.listAnnounced === undefined) this.#setMark();
+		if (this.#cancelFlush !== undefined || this.#isStopping) return;
+		this.#cancelFlush = unrefClock.after(FLUSH_DELAY_MS, () => {
+			void this.#tryFlush().then(() => {
+				this.#cancelFlush = undefined;
+				if (this.#writer.pendingBytes > 0) this.#scheduleFlush(monotonicMs());
+			});
+		});
+	}
+
+	#setMark(): void {
+		if (this.#unwrittenSinceMs === undefined) return;
+		this.#mark.set(this.#unwrittenSinceMs + this.#options.clock.update());
+	}
+
+	async #tryFlush(): Promise<boolean> {
+		try {
+			await this.#options.untilDelivered();
+			await this.#writer.flush();
+		} catch (error) {
+			if (this.isWritable) this.#logProblem('cannot write the history', error); // A purge may run while these events are waiting.
+			this.requestCheck();
+			return false;
+		}
+		if (this.#writer.pendingBytes === 0) {
+			this.#unwrittenSinceMs = undefined;
+			this.#mark.clear();
+		}
+		return true;
+	}
+
+	/** Logs a problem unless it repeats the previous one, or the control loop reports it. */
+	#logProblem(what: string, error: unknown): void {
+		const problem = `${what}: ${getErrorCode(error)}`;
+		if (problem === this.#lastProblem || isRetryable(error)) return;
+		this.#lastProblem = problem;
+		this.#options.node.ports.log(`${what}: ${describeError(error)}`);
+	}
+
+	/** As in `HistoryWriterOptions`. Reads the history only after a start or a step of the time. */
+	async #synchronize(): Promise<number> {
+		await this.clock.synchronize();
+		if (this.#alignedMs === this.clock.steadySinceMs) return this.clock.update();
+		const files = bindBackingCalls(this.#requireBacking('history'), () => CALL_TIMEOUT_MS);
+		const {timelines} = await loadHistory(files).catch((error: unknown) => {
+			// A scrub may repair the checkpoint, so changes must still be recorded.
+			if (getErrorCode(error) !== 'HEKAFS_STATE_INVALID') throw error;
+			return {timelines: buildTimelines([])};
+		});
+		await this.#alignClock(timelines);
+		return this.clock.update();
+	}
+
+	/** Makes sure that new events follow the recorded ones. */
+	async #alignClock(timelines: Timelines): Promise<void> {
+		await this.clock.synchronize();
+		for (const {leadMs} of timelines.periods) this.clock.raiseLead(leadMs);
+		if (await this.clock.advancePast(Math.max(findLastRecorded(timelines), this.#writer.lastMs))) {
+			this.#options.node.ports.log(
+				"the servers' clocks are behind the history, which continues in order; check them with: hfs_config doctor",
+			);
+			this.requestScan();
+		}
+		this.#alignedMs = this.clock.steadySinceMs;
+	}
+
+	async #load(files: HistoryFiles, waitMs: number): Promise<HistoryView> {
+		const {listAnnounced = async () => Promise.resolve([]), clock, node} = this.#options;
+		// A step queues events, which the view must include.
+		clock.update();
+		let pending = await listAnnounced();
+		const isOver = ({untilMs}: AnnouncedPeriod): boolean => untilMs < clock.now();
+		await pollUntil(
+			async () => {
+				if (pending.every(isOver)) return true;
+				const current = await listAnnounced();
+				pending = pending.filter(a => current.some(b => a.node === b.node && a.fromMs === b.fromMs));
+				return pending.every(isOver);
+			},
+			{intervalMs: 50, timeoutMs: waitMs},
+		);
+		const gaps = pending.map(toGap);
+		await this.#tryFlush();
+		if (this.#unwrittenSinceMs !== undefined && !this.isWritable)
+			gaps.push(
+				toGap({node: node.self, fromMs: this.#unwrittenSinceMs + clock.update(), untilMs: clock.now()}),
+			);
+		const loaded = await loadHistory(
+			files,
+			gaps.map(change => ({timeMs: change.fromMs, node: change.subject, change})),
+		);
+		await this.#alignClock(loaded.timelines);
+		return {...loaded, files, loader: new ContentLoader(files)};
+	}
+
+	async #scan(view: HistoryView, path: BytePath, waitMs: number): Promise<readonly BytePath[]> {
+		const {limits} = this.#options;
+		const startMs = await this.now();
+		const backing = this.#requireBacking('history-reader');
+		/** How much more may be queued before the free space is measured again. */
+		let allowedBytes = 0;
+		const scanner = new TreeScanner({
+			...view,
+			backing,
+			fileLimitBytes: limits.fileLimitBytes,
+			isUp: this.#options.isUp,
+			observe: async read => {
+				await this.#writer.observe(async () => {
+					const change = await read();
+					const bytes = change === undefined ? 0 : measureChange(change);
+					if (bytes > allowedBytes) {
+						await this.#requireSpace(this.#writer.pendingBytes + bytes + CHUNK_BYTES);
+						allowedBytes = bytes + CHUNK_BYTES;
+					}
+					allowedBytes -= bytes;
+					return change;
+				});
+				if (this.#writer.pendingBytes >= BATCH_BYTES) await this.#writer.flush();
+			},
+		});
+		let missed: readonly BytePath[] = [path];
+		let finishedMs = 0;
+		for (let round = 0; round < SCAN_ROUNDS && missed.length > 0; round++) {
+			for (const each of missed) await scanner.scan(each);
+			finishedMs = monotonicMs();
+			await this.#writer.flush();
+			if (path !== '') return [...scanner.unreadable];
+			missed = findUnvisited((await this.#load(view.files, waitMs)).timelines, scanner, startMs);
+		}
+		const unreadable = [...scanner.unreadable].sort();
+		this.#needs.check ||= unreadable.length > 0;
+		if (
+			missed.length === 0 &&
+			!unreadable.includes('') &&
+			!isRepeatedScan(view.timelines, unreadable, startMs)
+		) {
+			const exceptions = unreadable.length > 0 ? {unreadable} : {};
+			this.record({atMs: finishedMs, changes: [{kind: 'scan', startMs, ...exceptions}]});
+			await this.#writer.flush();
+		}
+		return unreadable;
+	}
+
+	async #tick(): Promise<void> {
+		const {limits, isServer, node} = this.#options;
+		this.#writer.followLineage();
+		const files = this.#getFiles('history-reader');
+		// A scan or a checkpoint would use up the reserve of a nearly full disk.
+		if (files === undefined || !this.isWritable || node.ports.gate.hasNoSpace) return;
+		const startMs = monotonicMs();
+		const lineageId = this.#options.getLineageId();
+		// A recovered history is inexact until it is checked, so the rate limit does not apply.
+		if (lineageId !== this.#lineageId) [this.#lineageId, this.#dueMs.check] = [lineageId, 0];
+		if (startMs < this.#dueMs.check) return;
+		try {
+			if (startMs >= this.#dueMs.summary || node.current?.generation !== this.#generation) {
+				const generation = node.current?.generation;
+				const {isCopy} = await this.#readSummary(files);
+				this.#generation = generation;
+				const ageMs = Math.abs(this.clock.now() - this.clock.leadMs - (this.#summary?.checkedMs ?? 0));
+				this.#needs.check ||= isCopy || (isServer() && ageMs > HOUR_MS);
+				this.#dueMs.summary = this.#summary === undefined ? 0 : startMs + SUMMARY_INTERVAL_MS;
+			}
+			this.#needs.check ||=
+				this.#writer.writtenBytes - this.#checkedBytes >= limits.limitBytes * CHECK_FRACTION;
+			if (!this.#needs.check) return;
+			await this.#checkWithLock();
+			this.#dueMs.check = monotonicMs() + computeInterval(CHECK_SCHEDULE, monotonicMs() - startMs);
+		} catch (error) {
+			this.#logProblem('cannot check the history', error);
+			this.#dueMs.check =
+				monotonicMs() + (isRetryable(error) ? CHECK_SCHEDULE.intervalMs : FAILED_CHECK_DELAY_MS);
+		}
+	}
+
+	async #readSummary(files: HistoryFiles): Promise<{readonly directory: string; readonly isCopy: boolean}> {
+		const directory = String((await files.stat(HISTORY_DIRECTORY))?.ino);
+		const bytes = await files.read(SUMMARY_PATH, SUMMARY_MAX_BYTES);
+		const decoded = bytes && decodeJson(bytes, summarySchema, SUMMARY_MAX_BYTES);
+		this.#summary = decoded?.ok === true ? decoded.value : undefined;
+		return {directory, isCopy: this.#summary !== undefined && this.#summary.directory !== directory};
+	}
+
+	/**
+	 * Ends the part of the history that was copied from another volume. All inodes are new, and without this the next scan
+	 * would cast doubt on everything since the previous one.
+	 */
+	async #recordCopy(files: HistoryFiles): Promise<void> {
+		const entries = await files.entries(Buffer.from(HISTORY_DIRECTORY));
+		const copiedMs = Math.min(...(entries ?? []).map(({changedMs}) => changedMs));
+		const untilMs = await this.now();
+		const fromMs = findLastChange((await loadHistory(files)).timelines, copiedMs + this.clock.leadMs) + 1;
+		const gap = {
+			kind: 'gap',
+			cause: 'copied',
+			subject: this.#options.node.self,
+			fromMs,
+			untilMs,
+		} as const;
+		this.record({atMs: monotonicMs(), changes: [{kind: 'scan', startMs: fromMs, endMs: fromMs}, gap]});
+	}
+
+	/** @returns False if another node holds the history's lock. */
+	async #withLock(use: (files: HistoryFiles) => Promise<void>): Promise<boolean> {
+		return this.#scanLock(async () => {
+			const files = bindBackingCalls(this.#requireBacking('history-reader'), () => CALL_TIMEOUT_MS);
+			const guarded = this.#guardWrites(files);
+			if (this.#summary === undefined) await createHistoryDirectory(guarded);
+			// The first call creates the lock file.
+			if (!(await this.#asMutation('history-reader', async () => files.tryLock(LOCK_PATH)))) return false;
+			try {
+				await use(guarded);
+				return true;
+			} finally {
+				await files.unlock(LOCK_PATH);
+				await files.closeAppended();
+			}
+		});
+	}
+
+	async #checkWithLock(): Promise<void> {
+		await this.#withLock(async files => {
+			const needs = this.#needs;
+			this.#needs = {check: false, scan: false};
+			try {
+				await this.#check(files, needs.scan);
+			} catch (error) {
+				this.#needs = {check: true, scan: needs.scan || this.#needs.scan};
+				throw error;
+			}
+		});
+	}
+
+	/** Scans the tree if the history is incomplete, prunes the history if it exceeds a limit, and writes the summary. */
+	async #check(files: HistoryFiles, wantsScan: boolean): Promise<void> {
+		const {clock} = this.#options;
+		this.#checkedBytes = this.#writer.writtenBytes;
+		const {directory, isCopy} = await this.#readSummary(files);
+		if (isCopy) await this.#recordCopy(files);
+		const view = await this.#load(files, 0);
+		// The announcements of nodes that are writing now are gaps in the view, but not in the history.
+		const isDue = ({untilMs}: HistoryGap): boolean => untilMs <= clock.now();
+		const needsScan =
+			wantsScan || lacksCompleteScan(view.timelines) || listOpenGaps(view.timelines).some(isDue);
+		const unreadable = needsScan ? await this.#scan(view, '', FLUSH_TIMEOUT_MS) : [];
+		await this.#enforceLimits(files, directory);
+		if (unreadable.length > 0)
+			throw new HekafsError('HEKAFS_STATE_UNREADABLE', 'some files cannot be read, as in a split brain');
+	}
+
+	/** @param directory As in the summary. */
+	async #enforceLimits(files: HistoryFiles, directory: string): Promise<void> {
+		const {limits} = this.#options;
+		await this.#writer.flush(true);
+		const loaded = await loadHistory(files);
+		let {timelines} = loaded;
+		this.#needs.check ||= timelines.beginMs === undefined || listOpenGaps(timelines).length > 0;
+		if (timelines.beginMs === undefined) return;
+		const startedMs = this.#summary?.startedMs ?? timelines.beginMs;
+		const horizonMs = findHorizon(timelines, limits.days * DAY_MS);
+		let past = measurePast(timelines);
+		if (
+			past.bytes > limits.limitBytes ||
+			past.oldestMs < horizonMs - DAY_MS ||
+			loaded.segments.size > SEGMENTS_MAX ||
+			(timelines.purges.length > 0 && (loaded.hasRepeats || applyPurges(timelines) !== timelines))
+		) {
+			const isOver = past.bytes > limits.limitBytes;
+			const limitBytes = limits.limitBytes * (isOver ? 1 - 2 * CHECK_FRACTION : 1);
+			const retain = (all: Timelines): Timelines => prune(applyPurges(all), horizonMs, limitBytes);
+			await this.#requireSpace(estimateCheckpointBytes(retain(timelines)));
+			timelines = await writeCheckpoint(files, retain);
+			past = measurePast(timelines);
+		} else await removeReplaced(files, loaded);
+		this.#summary = {
+			format: 1,
+			directory,
+			checkedMs: this.clock.now() - this.clock.leadMs,
+			startedMs,
+			beginMs: toWallTime(timelines, timelines.beginMs!),
+			bytes: past.bytes,
+		};
+		await files.writeAtomic(SUMMARY_PATH, encodeJson(this.#summary), HISTORY_FILE_MODE);
+		if (timelines.purges.length > 0) await this.#options.onPurges(timelines);
+	}
+}

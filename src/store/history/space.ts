@@ -1,0 +1,22 @@
+/** Stops the history's bulk writes before they reach the reserve on the config servers' disks (ADR-0089). */
+import {statfs} from 'node:fs/promises';
+import {type Backing, runInBacking} from '../../system/backing/backing.ts';
+import {HekafsError} from '../../system/errors.ts';
+import {classifySpace, RESERVE_BYTES} from '../../membership/space.ts';
+import {procFdPath} from '../../system/posix/blocking.ts';
+
+/** More than the reserve, so that the history alone never makes a disk count as full. */
+export const HISTORY_MIN_FREE_BYTES = 1.25 * RESERVE_BYTES;
+
+/**
+ * Returns the free bytes of the fullest connected brick (`afr_statfs_cbk`).
+ * @throws As `Backing.call`.
+ */
+export const readFreeBytes = async (backing: Backing, timeoutMs: number): Promise<number> =>
+	classifySpace(await runInBacking(backing, async root => statfs(procFdPath(root)), {timeoutMs})).freeBytes;
+
+/** The error of a scan or checkpoint that does not fit. */
+export const historyNoSpaceError = (): HekafsError =>
+	new HekafsError('HEKAFS_NO_SPACE', 'a config server has too little free space for the history', {
+		remedy: 'Free some space on its disk. To find the server, run: hfs_config status',
+	});

@@ -1,0 +1,337 @@
+/** The journal's facade: writes this node's records, follows other nodes' records, and serves `log`. */
+import pLimit from 'p-limit';
+import {type Backing, bindBackingCalls} from '../../system/backing/backing.ts';
+import {describeError} from '../../system/errors.ts';
+import {JournalFollower, readJournals} from './follower.ts';
+import {type SegmentItem, type JournalRecord, encodeRecord} from './format.ts';
+import {GapDetector} from './gaps.ts';
+import {type JournalCounter} from './journal-counter.ts';
+import {JournalWriter} from './writer.ts';
+import {filterLines, matchesQuery, toLogLines, type LogLine, type LogQuery, mergeLines} from './log.ts';
+import {type JournalFiles, type JournalNode, type JournalOverlay, whenReadable} from './ports.ts';
+import {formatVector} from './vector.ts';
+import {type NodeUuid} from '../../membership/ids.ts';
+import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
+import {unrefClock, withTimeout} from '../../system/util/wait.ts';
+
+/** Deadline for each call. Users never wait this long for the journal, but a hung call must be detected. */
+const TIMEOUT_MS = 10_000;
+
+/** Wraps a `Backing` for use by the journal, with the journal's deadline on each call. */
+export const bindJournalFiles = (backing: Backing): JournalFiles =>
+	bindBackingCalls(backing, () => TIMEOUT_MS);
+
+/**
+ * How often records are written. On busy servers, all journal work is limited to a sixth of the time in favour of
+ * users.
+ */
+const WRITE_SCHEDULE: RepeatSchedule = {intervalMs: 100, maxDutyCycle: 1 / 12, maxIntervalMs: 1000};
+/** How often the journals of other nodes are polled. */
+const FOLLOW_SCHEDULE: RepeatSchedule = {intervalMs: 1000, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
+/** How long shutdown waits for the last records. */
+const FLUSH_TIMEOUT_MS = 3000;
+/** How long readers wait for the filesystem after startup; it is usually mounted by then. */
+const STARTUP_WAIT_MS = 10_000;
+
+export interface JournalOptions {
+	readonly node: JournalNode;
+	readonly counter: JournalCounter;
+	/** Returns undefined while the overlay is not mounted. */
+	readonly overlay: () => JournalOverlay | undefined;
+	/**
+	 * Called with the records of all nodes, including this one, as they become known.
+	 * @param areNew False for the past records that are replayed after each start.
+	 */
+	readonly onRecords?: (node: NodeUuid, records: readonly JournalRecord[], areNew: boolean) => void;
+	/** Called on a gap in another node's journal, with its start in ms since the epoch by that node's clock. */
+	readonly onMissing?: (sinceMs: number) => void;
+}
+
+export interface JournalStats {
+	/** The last counter seen from each node. */
+	readonly counters: ReadonlyMap<string, number>;
+	/** Records of this node that are not written yet. */
+	readonly waiting: number;
+	/** Records lost because a buffer was full. */
+	readonly dropped: number;
+}
+
+/** Runs the journal's writer and follower, and answers queries about them. */
+export class Journal {
+	readonly #options: JournalOptions;
+	/** The last argument of `followLineage`. */
+	#lineageId: string | undefined;
+	/** The highest counter seen from each node. */
+	readonly #vector = new Map<NodeUuid, number>();
+	readonly #writer: JournalWriter;
+	readonly #follower: JournalFollower;
+	readonly #gaps = new GapDetector();
+	readonly #listeners = new Set<(line: LogLine) => void>();
+	#stopLoops: ReadonlyArray<() => void> = [];
+	#stopping = false;
+	/** The number of dropped records at the last `writePending`. */
+	#droppedBefore = 0;
+	readonly #followLock = pLimit(1);
+	readonly #startedAtMs = performance.now();
+
+	constructor(options: JournalOptions) {
+		this.#options = options;
+		const {node, counter, overlay} = options;
+		this.#writer = new JournalWriter({
+			node: node.self,
+			run: Date.now(),
+			cleanly: counter.cleanly,
+			start: counter.start,
+			drain: () => overlay()?.records.drain() ?? [],
+			release: () => overlay()?.records.release(),
+			files: () => (this.#mayWrite() ? this.#files() : undefined),
+			seen: () => this.#remoteVector(),
+			onRecords: records => this.#apply(node.self, records),
+			onProblem: problem => node.ports.log(`cannot write the journal: ${describeError(problem)}`),
+		});
+		this.#follower = new JournalFollower({
+			// A node that defers a switch has a fenced mount.
+			files: () => (node.switching.isDeferred ? undefined : this.#files()),
+			onlyOnce: each => each === node.self,
+			onEntries: (from, entries) => this.#read(from, entries),
+			onDamage: from => {
+				if (this.#follower.isCaughtUp && from !== node.self)
+					options.onMissing?.(this.#gaps.getLastTimeMs(from));
+			},
+		});
+	}
+
+	/**
+	 * Discards what is cached about this node's files in the volume when the lineage changes. A recovered volume may lack
+	 * them or have shorter ones, and other nodes would not read what is appended below their old position.
+	 * @param lineageId The result of `formatLineageId` for the mounted set.
+	 */
+	followLineage(lineageId: string): void {
+		if (lineageId !== (this.#lineageId ?? lineageId)) this.#writer.closeSegment();
+		this.#lineageId = lineageId;
+	}
+
+	/** The version vector of the whole filesystem as seen by this node, formatted as one line. */
+	get version(): string {
+		return formatVector(this.#vector);
+	}
+
+	/** Statistics for the metrics. */
+	get figures(): JournalStats {
+		return {
+			counters: this.#vector,
+			waiting: this.#writer.waiting,
+			dropped: this.#writer.dropped + (this.#options.overlay()?.records.dropped ?? 0),
+		};
+	}
+
+	/** Starts the background loops. */
+	start(): void {
+		const records = this.#options.overlay()?.records;
+		if (records !== undefined) void this.#writeOnDemand(records);
+		const {node} = this.#options;
+		this.#stopLoops = [
+			repeat(
+				WRITE_SCHEDULE,
+				async () => this.#write(),
+				() => (this.#writer.waiting > 0 ? undefined : records?.untilPushed()),
+			),
+			repeat(
+				() => ({...FOLLOW_SCHEDULE, intervalMs: node.scaleProbeInterval(FOLLOW_SCHEDULE.intervalMs)}),
+				async () => this.#follow(),
+			),
+		];
+	}
+
+	/** Writes all pending records. Gives up after 3 s. */
+	async flush(): Promise<void> {
+		await withTimeout(this.#writer.flush(), FLUSH_TIMEOUT_MS, () => undefined, unrefClock);
+	}
+
+	/**
+	 * Writes all pending records. Never rejects.
+	 * @returns Whether every record since the last call is in the journal.
+	 */
+	async writePending(): Promise<boolean> {
+		await this.#writer.flush();
+		const {waiting, dropped} = this.figures;
+		const isComplete = waiting === 0 && dropped === this.#droppedBefore;
+		this.#droppedBefore = dropped;
+		return isComplete;
+	}
+
+	/**
+	 * Adds a purge to the audit trail, and flushes.
+	 * @param pid Of `hfs_config`, which only root can use.
+	 */
+	async recordPurge(path: Uint8Array, pid: number): Promise<void> {
+		const records = this.#options.overlay()?.records;
+		const outcome = {operation: 'purge', path, to: null, errno: 0, writes: 0, bytes: 0, after: null} as const;
+		records?.push(
+			encodeRecord({
+				...outcome,
+				uid: 0,
+				pid,
+				command: 'hfs_config',
+				counter: records.nextCounter(),
+				timeMs: Date.now(),
+			}),
+		);
+		await this.flush();
+	}
+
+	/** Stops the loops and flushes. Call this after the overlay has stopped and before the `Backing` is unmounted. */
+	async stop(): Promise<void> {
+		for (const stopLoop of this.#stopLoops) stopLoop();
+		this.#stopping = true;
+		await this.flush();
+		const last = this.#options.overlay()?.records.counter;
+		if (last !== undefined && this.#writer.waiting === 0) this.#options.counter.close(last);
+	}
+
+	/**
+	 * Reads the matching lines of the audit trail from all journals, ordered by time.
+	 * @throws HekafsError HEKAFS_MOUNT_LOST if the filesystem cannot be read.
+	 */
+	async log(query: LogQuery): Promise<readonly LogLine[]> {
+		await this.#writer.flush();
+		const entries = await this.#whenReadable(async files => {
+			const found = new Map<NodeUuid, SegmentItem[]>();
+			await readJournals(files, (node, read) => found.set(node, [...(found.get(node) ?? []), ...read]));
+			return found;
+		});
+		const lines = [...entries].map(([node, read]) => filterLines(toLogLines(node, read), query));
+		return mergeLines(lines);
+	}
+
+	/**
+	 * Calls `onLine` for each matching line from now on.
+	 * @returns A function that unsubscribes.
+	 */
+	follow(query: LogQuery, onLine: (line: LogLine) => void): () => void {
+		const listener = (line: LogLine): void => {
+			if (matchesQuery(line, query)) onLine(line);
+		};
+		this.#listeners.add(listener);
+		return () => this.#listeners.delete(listener);
+	}
+
+	/** Reads all journals to their current end. Never rejects. */
+	async catchUp(): Promise<void> {
+		await this.#follow();
+	}
+
+	/**
+	 * Like `catchUp`, but proves that every record written before this call has been delivered or reported missing.
+	 * @throws As `JournalFollower.readToEnd`.
+	 */
+	async readToEnd(): Promise<void> {
+		await this.#followLock(async () => this.#follower.readToEnd());
+	}
+
+	/**
+	 * Like `catchUp`, but reads nothing unless the journal directory was touched. Cheap enough to call ten times per
+	 * second. Never rejects.
+	 * @returns Whether all journals have been read to their end once, so that further records are new.
+	 */
+	async pollFast(): Promise<boolean> {
+		await this.#follow(true);
+		return this.#follower.isCaughtUp;
+	}
+
+	/** File access through the current mount; undefined while nothing is mounted. */
+	get files(): JournalFiles | undefined {
+		return this.#files();
+	}
+
+	/**
+	 * Runs `write` as an in-flight mutation, so that a change of the server set waits for it.
+	 * @returns undefined if writes are not allowed now.
+	 */
+	async writing<T>(write: (files: JournalFiles) => Promise<T>): Promise<T | undefined> {
+		const files = this.#files();
+		if (files === undefined || !this.#mayWrite()) return undefined;
+		return this.#asMutation(async () => write(files));
+	}
+
+	async #whenReadable<T>(read: (files: JournalFiles) => Promise<T>): Promise<T> {
+		return whenReadable(() => this.#files(), read, this.#startedAtMs + STARTUP_WAIT_MS);
+	}
+
+	#files(): JournalFiles | undefined {
+		const backing = this.#options.node.current?.backingFor('journal');
+		return backing && bindJournalFiles(backing);
+	}
+
+	/**
+	 * Records are written only through the mount for which the write gate is open (invariant P1). During shutdown,
+	 * records of changes that were already acknowledged are still written.
+	 */
+	#mayWrite(): boolean {
+		const {current, ports} = this.#options.node;
+		const {state, generation} = ports.gate.view();
+		return (
+			current !== undefined && (this.#stopping || (state === 'open' && generation === current.generation))
+		);
+	}
+
+	async #write(): Promise<void> {
+		const records = this.#options.overlay()?.records;
+		if (records !== undefined) void this.#options.counter.reserveAhead(records.counter);
+		const request = records?.asked;
+		await this.#asMutation(async () => this.#writer.flush());
+		if (request !== undefined && this.#writer.waiting === 0) records!.written(request);
+	}
+
+	/** Writes at once whenever an operation waits for its record to reach the journal. */
+	async #writeOnDemand(records: JournalOverlay['records']): Promise<void> {
+		for (let request = 0; !this.#stopping;) {
+			await records.untilAsked(request);
+			request = records.asked;
+			await this.#write();
+		}
+	}
+
+	/**
+	 * Counts the write as an in-flight mutation, like a user's write, so that a change of the server set drains it
+	 * before the fence. Otherwise it would leave a pending heal while writers are blocked.
+	 */
+	async #asMutation<T>(write: () => Promise<T>): Promise<T> {
+		const {gate} = this.#options.node.ports;
+		const admitted = gate.enter(0) !== 0;
+		try {
+			return await write();
+		} finally {
+			if (admitted) gate.exit();
+		}
+	}
+
+	async #follow(isFastPoll = false): Promise<void> {
+		// The control loop handles mount errors; the next tick resumes from the same position.
+		return this.#followLock(async () => this.#follower.tick(isFastPoll).catch(() => undefined));
+	}
+
+	#remoteVector(): ReadonlyMap<NodeUuid, number> {
+		return new Map([...this.#vector].filter(([node]) => node !== this.#options.node.self));
+	}
+
+	#read(node: NodeUuid, entries: readonly SegmentItem[]): void {
+		const own = node === this.#options.node.self;
+		const before = this.#options.counter.start;
+		const records = entries
+			.flatMap(entry => (entry.kind === 'record' ? [entry.record] : []))
+			// The records of this run were already applied when they were written.
+			.filter(record => !own || record.counter <= before);
+		const missingSinceMs = own ? undefined : this.#gaps.findGap(node, entries);
+		if (missingSinceMs !== undefined && this.#follower.isCaughtUp) this.#options.onMissing?.(missingSinceMs);
+		this.#apply(node, records);
+	}
+
+	#apply(node: NodeUuid, records: readonly JournalRecord[]): void {
+		for (const record of records) {
+			this.#vector.set(node, Math.max(record.counter, this.#vector.get(node) ?? 0));
+			for (const listener of this.#listeners) listener({kind: 'record', node, timeMs: record.timeMs, record});
+		}
+		this.#options.onRecords?.(node, records, this.#follower.isCaughtUp);
+	}
+}

@@ -1,0 +1,213 @@
+/** Merges the journals of all nodes into one audit trail, filters it, and formats its lines as JSON. Pure. */
+import {type NodeUuid} from '../../membership/ids.ts';
+import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
+import {type SegmentItem, type JournalRecord} from './format.ts';
+
+export interface LogQuery {
+	/** Selects this path and everything below it. Relative to the root, without a leading slash. */
+	readonly path?: Uint8Array | undefined;
+	readonly node?: NodeUuid | undefined;
+	readonly uid?: number | undefined;
+	readonly sinceMs?: number | undefined;
+	/**
+	 * Include records of the locks taken by the hfs_* scripts (examples/hfs-lib.sh); adding a tenant produces about
+	 * thirty.
+	 */
+	readonly locks?: boolean | undefined;
+}
+
+/** A change to the cluster's keyring, made on `node`. Derived from the keyring, not from a journal. */
+export interface MemberLine {
+	readonly kind: 'member';
+	readonly node: NodeUuid;
+	readonly timeMs: number;
+	readonly operation: 'join' | 'remove' | 'detach' | 'rotate-key' | 'revoke-key' | 'set-address';
+	/** The node whose key was added or revoked, or whose address was set. */
+	readonly member: NodeUuid;
+	/** For `set-address`, the new address. */
+	readonly name: string;
+	readonly fingerprint: string;
+}
+
+export type LogLine =
+	| MemberLine
+	| {
+			readonly kind: 'record';
+			readonly node: NodeUuid;
+			readonly timeMs: number;
+			readonly record: JournalRecord;
+	  }
+	/** The records from `from` to `to`, both included, are missing. */
+	| {
+			readonly kind: 'missing';
+			readonly node: NodeUuid;
+			readonly timeMs: number;
+			readonly from: number;
+			readonly to: number;
+	  }
+	/** hekafsd was shut down uncleanly, so its last records may be missing. */
+	| {readonly kind: 'cut-off'; readonly node: NodeUuid; readonly timeMs: number};
+
+const SLASH = 0x2f;
+const LOCKS = Buffer.from('.hfs-locks');
+
+const isAtOrBelow = (path: Uint8Array | null, wanted: Uint8Array): boolean => {
+	if (path === null) return false;
+	if (wanted.length === 0) return true;
+	// Avoids allocations, since this runs several times per record.
+	const hasPrefix = wanted.every((byte, i) => path[i] === byte);
+	return hasPrefix && (path.length === wanted.length || path[wanted.length] === SLASH);
+};
+
+/**
+ * Whether a record concerns the scripts' locks. Moving a file out of the lock directory, as for a new tenant, does not
+ * count.
+ */
+export const isScriptLockRecord = ({path, to}: Pick<JournalRecord, 'path' | 'to'>): boolean =>
+	isAtOrBelow(path, LOCKS) && (to === null || isAtOrBelow(to, LOCKS));
+
+/** Whether a line matches a query. Gaps pass the path and user filters, since missing records could concern any. */
+export const matchesQuery = (line: LogLine, query: LogQuery): boolean => {
+	if (query.node !== undefined && line.node !== query.node) return false;
+	if (query.sinceMs !== undefined && line.timeMs < query.sinceMs) return false;
+	if (line.kind === 'member') return query.path === undefined && (query.uid ?? 0) === 0;
+	if (line.kind !== 'record') return true;
+	const {path, to, uid} = line.record;
+	if (query.uid !== undefined && uid !== query.uid) return false;
+	const wanted = query.path;
+	if (wanted === undefined && query.locks !== true && isScriptLockRecord(line.record)) return false;
+	return wanted === undefined || isAtOrBelow(path, wanted) || isAtOrBelow(to, wanted);
+};
+
+/**
+ * Converts one node's journal to log lines, removing duplicate records and marking gaps.
+ * @param entries The entries of all its segments, oldest first.
+ */
+export const toLogLines = (node: NodeUuid, entries: readonly SegmentItem[]): readonly LogLine[] => {
+	const records = new Map<number, JournalRecord>();
+	/** Headers of segments, by the counter of the first record. */
+	const starts = new Map<number, {readonly run: number; readonly cleanly: boolean}>();
+	/** The run that wrote each record. */
+	const runs = new Map<number, number | undefined>();
+	let run: number | undefined;
+	for (const entry of entries) {
+		if (entry.kind === 'record') {
+			records.set(entry.record.counter, entry.record);
+			runs.set(entry.record.counter, run);
+		} else if (entry.kind === 'header') {
+			starts.set(entry.header.first, entry.header);
+			({run} = entry.header);
+		}
+	}
+	const lines: LogLine[] = [];
+	let previous: number | undefined;
+	for (const record of [...records.values()].toSorted((a, b) => a.counter - b.counter)) {
+		const {counter, timeMs} = record;
+		const start = starts.get(counter);
+		if (start?.cleanly === false) lines.push({kind: 'cut-off', node, timeMs: start.run});
+		// Counters are contiguous only within a run.
+		else if (previous !== undefined && counter > previous + 1 && runs.get(counter) === runs.get(previous))
+			lines.push({kind: 'missing', node, timeMs, from: previous + 1, to: counter - 1});
+		lines.push({kind: 'record', node, timeMs, record});
+		previous = counter;
+	}
+	return lines;
+};
+
+/** Filters one node's lines. With a path filter, an unclean shutdown is shown only if that run changed the path. */
+export const filterLines = (lines: readonly LogLine[], query: LogQuery): readonly LogLine[] => {
+	let touched = false;
+	return lines.filter(line => {
+		if (line.kind === 'record') touched ||= matchesQuery(line, {...query, sinceMs: undefined});
+		if (line.kind === 'cut-off') {
+			const isRelevant = touched || query.path === undefined;
+			touched = false;
+			if (!isRelevant) return false;
+		}
+		return matchesQuery(line, query);
+	});
+};
+
+/** Merges the nodes' lines by time. Lines of one node keep their order, even if its clock was set back. */
+export const mergeLines = (nodes: ReadonlyArray<readonly LogLine[]>): readonly LogLine[] => {
+	const at = nodes.map(() => 0);
+	const merged: LogLine[] = [];
+	for (;;) {
+		let best: number | undefined;
+		for (const [i, lines] of nodes.entries()) {
+			const line = lines[at[i]!];
+			if (line === undefined) continue;
+			if (best === undefined || line.timeMs < nodes[best]![at[best]!]!.timeMs) best = i;
+		}
+		if (best === undefined) return merged;
+		merged.push(nodes[best]![at[best]!]!);
+		at[best]!++;
+	}
+};
+
+const utf8 = new TextDecoder('utf-8', {fatal: true});
+
+/** Control characters and invalid UTF-8 could mislead the reader of a line. */
+const escapeByte = (byte: number): string => `\\x${byte.toString(16).padStart(2, '0')}`;
+
+/**
+ * Escapes a path for display. In valid UTF-8, a backslash becomes `\\` and control characters become `\xNN`.
+ * Otherwise, backslashes and all bytes except printable ASCII become `\xNN`.
+ */
+export const escapePath = (path: Uint8Array): string => {
+	let text: string | undefined;
+	try {
+		text = utf8.decode(path);
+	} catch {
+		// Not UTF-8; escaped byte by byte below.
+	}
+	if (text === undefined)
+		return [...path]
+			.map(byte =>
+				byte < 0x20 || byte > 0x7e || byte === 0x5c ? escapeByte(byte) : String.fromCharCode(byte),
+			)
+			.join('');
+	return (
+		text
+			.replaceAll('\\', '\\\\')
+			// oxlint-disable-next-line no-control-regex -- they must not reach a terminal
+			.replaceAll(/[\u0000-\u001f\u007f-\u009f\u2028\u2029]/g, character =>
+				[...Buffer.from(character)].map(escapeByte).join(''),
+			)
+	);
+};
+
+/** Escapes a path like `escapePath`. The root is `.`. */
+export const displayPath = (path: BytePath): string => escapePath(pathToBytes(path)) || '.';
+
+interface LogNames {
+	/** The name of an errno, such as ENOSPC. */
+	readonly errnoName: (errno: number) => string;
+}
+
+/** Converts a line to its JSON form (docs/INTERFACE.md, "Audit trail"). */
+export const logLineToJson = (line: LogLine, {errnoName}: LogNames): Readonly<Record<string, unknown>> => {
+	const base = {kind: line.kind, node: line.node, time: new Date(line.timeMs).toISOString()};
+	if (line.kind === 'missing') return {...base, from: line.from, to: line.to};
+	if (line.kind === 'cut-off') return base;
+	if (line.kind === 'member') {
+		const {operation, member, name, fingerprint} = line;
+		return {...base, operation, member, name, fingerprint};
+	}
+	const {record: r} = line;
+	return {
+		...base,
+		counter: r.counter,
+		operation: r.operation,
+		path: r.path === null ? null : escapePath(r.path),
+		...(r.to === null ? {} : {to: escapePath(r.to)}),
+		uid: r.uid,
+		pid: r.pid,
+		// Escaped, because any user can give a process any name.
+		command: escapePath(Buffer.from(r.command)),
+		result: r.errno === 0 ? 'ok' : errnoName(r.errno),
+		...(r.operation === 'write' ? {writes: r.writes, bytes: r.bytes} : {}),
+		...(r.validator === undefined ? {} : {validator: escapePath(Buffer.from(r.validator))}),
+		...(r.after === null ? {} : {after: r.after}),
+	};
+};

@@ -1,0 +1,88 @@
+/** The interfaces through which the journal uses the node, the overlay and its own files. */
+import {setTimeout as delay} from 'node:timers/promises';
+import {type Backing, type BackingCalls} from '../../system/backing/backing.ts';
+import {getErrorCode, HekafsError, type HekafsErrorCode} from '../../system/errors.ts';
+import {type Gate} from '../../membership/gate.ts';
+import {type NodeUuid} from '../../membership/ids.ts';
+
+/** The subset of the controller state that the journal uses; see src/heal/controller-state.ts. */
+export interface JournalNode {
+	readonly self: NodeUuid;
+	readonly ports: {readonly gate: Gate; readonly log: (text: string) => void};
+	readonly current: {readonly generation: number; backingFor(user: 'journal'): Backing} | undefined;
+	readonly switching: {readonly isDeferred: boolean};
+	scaleProbeInterval(intervalMs: number): number;
+}
+
+/** Described in src/overlay/tables/: the ring of records that requests leave. */
+export interface JournalOverlay {
+	readonly records: {
+		readonly counter: number;
+		readonly dropped: number;
+		readonly asked: number;
+		nextCounter(): number;
+		push(record: Buffer): void;
+		drain(): readonly Buffer[];
+		release(): void;
+		written(question: number): void;
+		untilPushed(): Promise<void>;
+		untilAsked(question: number): Promise<void>;
+	};
+}
+
+/** The calls that the journal makes in a mount. */
+export type JournalFiles = Pick<
+	BackingCalls,
+	| 'append'
+	| 'entries'
+	| 'list'
+	| 'listCached'
+	| 'mkdir'
+	| 'read'
+	| 'readAt'
+	| 'completeRemovals'
+	| 'remove'
+	| 'removeIfSame'
+	| 'statCached'
+	| 'states'
+	| 'touch'
+	| 'writeAtomic'
+>;
+
+const RETRY_MS = 200;
+const RETRYABLE: ReadonlySet<HekafsErrorCode | undefined> = new Set<HekafsErrorCode>([
+	'HEKAFS_MOUNT_LOST',
+	'HEKAFS_TIMEOUT',
+	'HEKAFS_NOT_RUNNING',
+]);
+
+/** Whether an error means that the whole filesystem is temporarily unavailable, as opposed to one file. */
+export const isRetryable = (error: unknown): boolean => RETRYABLE.has(getErrorCode(error));
+
+/**
+ * Runs a read of the journals or the history for a user, and retries while the filesystem is unavailable.
+ * @param files Returns undefined while nothing is mounted.
+ * @param untilMs Retry deadline, by performance.now().
+ * @throws HekafsError HEKAFS_MOUNT_LOST after the deadline; any non-retryable error from `read`.
+ */
+export const whenReadable = async <Files, T>(
+	files: () => Files | undefined,
+	read: (files: Files) => Promise<T>,
+	untilMs: number,
+): Promise<T> => {
+	for (;;) {
+		const current = files();
+		try {
+			if (current !== undefined) return await read(current);
+		} catch (error) {
+			if (!isRetryable(error)) throw error;
+		}
+		if (performance.now() >= untilMs)
+			throw new HekafsError(
+				'HEKAFS_MOUNT_LOST',
+				'cannot read the journal and the history: they are stored in the filesystem, which needs a quorum of config servers',
+				{remedy: 'To see which servers are down, run: hfs_config status'},
+			);
+		await delay(RETRY_MS);
+	}
+};

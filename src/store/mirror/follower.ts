@@ -1,0 +1,582 @@
+/**
+ * Keeps the mirror in sync with the current mount. Reported changes are applied at once, and periodic full scans find
+ * the rest. Runs on the main thread; a call that hangs in a lost mount only occupies a thread of libuv's pool.
+ */
+import {setTimeout as delay} from 'node:timers/promises';
+import {LRUCache} from 'lru-cache';
+import pLimit from 'p-limit';
+import {describeError, HekafsError} from '../../system/errors.ts';
+import {errnoName} from '../../system/posix/errno.ts';
+import {close} from '../../system/posix/files.ts';
+import {type MountedRoot} from '../../system/posix/mount.ts';
+import {STATX_SIZE} from '../../system/posix/statx.ts';
+import type {BytePath} from '../../system/util/byte-path.ts';
+import {pollUntil} from '../../system/util/wait.ts';
+import {DirtyQueue, type NameReport} from './dirty-queue.ts';
+import {PathIndex} from './path-index.ts';
+import {type ClusterScale, ScanSchedule} from './scan-schedule.ts';
+import {MirrorReader} from './reader.ts';
+import {fetchMirrorMetadata, type MirrorMetadata, readMirrorMetadata} from './record.ts';
+import {Scan, ScanAbortedError, type ScanOptions} from './scan.ts';
+import {exportMirror, importMirror, type SeedDownload, type SeedRequest} from './seed.ts';
+import {openRoot, type SizedFile} from './source.ts';
+import {MirrorStore} from './store.ts';
+import {applyChanges} from './apply-changes.ts';
+
+/** Changes are synced to disk after at most this delay. */
+const DURABLE_AFTER_MS = 2000;
+/** A full scan gives up on a consistent snapshot after this many passes. Each file is still complete. */
+const PASSES_MAX = 3;
+/**
+ * How often the time of the last scan is persisted while nothing changes. After a restart, the mirror can appear this
+ * much older.
+ */
+const PERSIST_SCAN_TIME_EVERY_MS = 600_000;
+/** Longer than a change of the server set takes. */
+const RESUME_WITHIN_MS = 30_000;
+/** How long an export waits for the changes that are queued when it is requested. */
+const DRAIN_BEFORE_EXPORT = {intervalMs: 20, timeoutMs: 10_000};
+/** A name and an inode number for each entry that the queue can hold. */
+const MIRRORED_AT_MAX = 4096;
+
+export interface MirrorFollowerOptions {
+	/** The mirror's directory; created with mode 0700. */
+	readonly directory: string;
+	/** Receives the mirror of another filesystem or lineage. Must be on the same disk. Default: none, so it is deleted. */
+	readonly archiveDirectory?: string;
+	readonly limitBytes: number;
+	/** Minimum interval between the full scans that find unreported changes. */
+	readonly scanEveryMs: number;
+	/** The buffer of the `DirtyQueue` in which the serving threads report changes. */
+	readonly ring: SharedArrayBuffer;
+	readonly isHealed: ScanOptions['isHealed'];
+	/** Called with a log message if the mirror cannot be written. */
+	readonly onProblem: (problem: string) => void;
+	/** Tried once per mount if there is no mirror yet. Default: the first mirror is read from the mount. */
+	readonly downloadSeed?: SeedDownload;
+}
+
+/** A change on another node: to the inode `file` if that is given, and otherwise to the name `path`. */
+export interface RemoteChange extends Omit<NameReport, 'seen'> {
+	readonly path: Uint8Array | null;
+	readonly file?: bigint;
+}
+
+/** The mount that is followed. */
+interface FollowedMount {
+	readonly root: MountedRoot;
+	readonly filesystem: string;
+	/** Aborted when the mount is no longer followed. */
+	readonly ended: AbortController;
+	hasTriedSeed: boolean;
+}
+
+/**
+ * Whether the next mount can be followed without a full scan. In a large cluster scans are rare, so an old one may not
+ * be overdue yet. All times are in ms since the epoch.
+ */
+export const canSkipRescan = (checkedMs: number, scanDueMs: number, nowMs: number): boolean =>
+	nowMs <= Math.max(checkedMs + RESUME_WITHIN_MS, scanDueMs);
+
+/** Runs the loop that updates the mirror, and tracks how complete and recent the mirror is. */
+export class MirrorFollower {
+	readonly #options: MirrorFollowerOptions;
+	readonly #store: MirrorStore;
+	readonly #ring: DirtyQueue;
+	readonly #schedule: ScanSchedule;
+	readonly #index = new PathIndex();
+	/** See `ScanOptions.suspects`. */
+	readonly #suspects = new Set<bigint>();
+	/** By path and by inode number: the queue position up to which the mirror has its changes, while others are missing. */
+	readonly #mirroredAt = new LRUCache<BytePath | bigint, number>({max: MIRRORED_AT_MAX});
+	/** Counts the calls of `distrust`, and those that a complete pass has followed. */
+	#distrusted = 0;
+	#rescanned = 0;
+	/** Each export needs disk space for an archive. */
+	readonly #exportLock = pLimit(1);
+	#mount: FollowedMount | undefined;
+	#metadata: MirrorMetadata | undefined;
+	/** The metadata last persisted. */
+	#persisted: MirrorMetadata | undefined;
+	#syncTimer: NodeJS.Timeout | undefined;
+	/** Whether a scan has verified all contents since startup. */
+	#isVerified = false;
+	/** Queue positions: up to `#consumed` all entries were processed, and up to `#applied` all are in the mirror. */
+	#consumed: number;
+	#applied: number | undefined;
+	/**
+	 * Whether a processed change is missing from the mirror, which only a full scan fixes, and how often that happened.
+	 */
+	#isBehind = true;
+	#misses = 0;
+	/** Whether a change reported since the start of the last pass had no location. */
+	#hasUnlocated = false;
+	/** Whether the tree exceeded the limit when last measured. Only a full scan clears this. */
+	#isTooLarge = false;
+	/** The queue position before the last call of `#measure`. */
+	#measuredAt = 0;
+	/** The largest files of the last measurement. */
+	#largest: readonly SizedFile[] = [];
+	/** Queue positions after the last local change and after the last remote change. */
+	#localUpTo = 0;
+	#remoteUpTo = 0;
+	/** Interrupts `#waitForChange`. */
+	#wake = (): void => undefined;
+	#isListening = false;
+	/** Why the mirror is not being updated, as a message for the admin. */
+	problem: string | undefined;
+	/** The number of files that the last full scan could not read. */
+	unreadable = 0;
+	cluster: ClusterScale = {nodes: 0, slowdown: 1};
+	/** The `struct statx` of the mirror's root, held in memory so that serving the mirror never waits for the disk. */
+	rootAttributes: Buffer | undefined;
+	/** Whether the mirror has replaced the mount. It is frozen then, because a failing mount's answers prove nothing. */
+	isServed = false;
+
+	constructor(options: MirrorFollowerOptions) {
+		this.#options = options;
+		this.#store = new MirrorStore(options.directory, () => {
+			this.#ring.markModified();
+			// Do not wait for the end of the scan, which can take minutes or hang with the mount.
+			if (this.#mount !== undefined) this.#update(this.#mount, {updatedMs: Date.now(), quiet: false});
+		});
+		this.#ring = new DirtyQueue(options.ring);
+		this.#schedule = new ScanSchedule(options.scanEveryMs);
+		this.#consumed = this.#ring.head;
+		this.#metadata = this.#persisted = readMirrorMetadata(options.directory);
+		this.rootAttributes = new MirrorReader(options.directory).rootAttributes();
+		this.#store.files = this.#metadata?.files ?? 0;
+		this.#store.bytes = this.#metadata?.bytes ?? 0;
+	}
+
+	/** Returns the mirror's metadata if it mirrors this filesystem. */
+	getMetadata(filesystem: string): MirrorMetadata | undefined {
+		return this.#metadata?.filesystem === filesystem ? this.#metadata : undefined;
+	}
+
+	/** Duration of the last pass over the whole tree, in ms. */
+	get scanMs(): number {
+		return Math.round(this.#schedule.scanMs);
+	}
+
+	/** The largest files, largest first, while the tree exceeds the limit; otherwise empty. */
+	get largest(): readonly SizedFile[] {
+		return this.#isTooLarge ? this.#largest : [];
+	}
+
+	/** When to check whether a change has made the tree fit again; Infinity if there is no need. */
+	get #nextMeasurementMs(): number {
+		return this.#isTooLarge && this.#measuredAt !== this.#consumed ? this.#schedule.measurableMs : Infinity;
+	}
+
+	/** Whether the mirror includes all changes made on this node. */
+	get isComplete(): boolean {
+		const {head} = this.#ring;
+		const applied = this.#applied;
+		return (
+			applied !== undefined && ((applied - (head === this.#remoteUpTo ? this.#localUpTo : head)) | 0) >= 0
+		);
+	}
+
+	/** Queues changes made on other nodes. */
+	queueRemoteChanges(changes: readonly RemoteChange[]): void {
+		const before = this.#ring.head;
+		if (before !== this.#remoteUpTo) this.#localUpTo = before;
+		for (const {path, file, ...report} of changes)
+			if (file === undefined) this.#ring.noteName(path, report);
+			else this.#ring.noteFile(file, path);
+		this.#remoteUpTo = this.#ring.head;
+		// The serving threads queued a local change in between.
+		if (this.#remoteUpTo !== ((before + changes.length) | 0)) this.#localUpTo = this.#remoteUpTo;
+	}
+
+	/** Call before the mirror replaces the mount, so that it refuses only the files that it really lacks. */
+	releaseMirroredChanges(): void {
+		this.#ring.clearSeen(({file, path}, position) => {
+			const upTo = this.#mirroredAt.get(file === 0n && path !== null ? path : file);
+			return upTo !== undefined && ((upTo - position) | 0) > 0;
+		});
+	}
+
+	/** Makes `catchUp` wait for a complete pass that starts after this call. */
+	distrust(): void {
+		this.#distrusted++;
+	}
+
+	get #needsScan(): boolean {
+		return this.#isBehind || this.unreadable > 0 || this.#rescanned !== this.#distrusted;
+	}
+
+	/** Starts the full scan that `catchUp` waits for, if any, regardless of the rate limit. */
+	scanNowIfNeeded(): void {
+		if (!this.#needsScan) return;
+		this.#schedule.scanNow();
+		this.#wake();
+	}
+
+	/** Schedules a full scan if one is needed. Returns a function that tells whether all changes queued so far are applied. */
+	catchUp(): () => boolean {
+		const {head} = this.#ring;
+		if (this.#needsScan) {
+			this.#schedule.scanWhenAffordable();
+			this.#wake();
+		}
+		return () => !this.#needsScan && ((this.#consumed - head) | 0) >= 0;
+	}
+
+	/**
+	 * Switches to following this mount. Resumes without a full scan if possible, since otherwise every node would scan
+	 * the whole tree during a change of the server set.
+	 */
+	follow(root: MountedRoot, filesystem: string): void {
+		const metadata = this.getMetadata(filesystem);
+		const scanDueMs = Date.now() + this.#schedule.nextScanMs - performance.now();
+		if (metadata === undefined || !canSkipRescan(metadata.checkedMs, scanDueMs, Date.now()))
+			this.#applied = undefined;
+		this.#isBehind ||= this.#applied === undefined;
+		if (this.#isBehind) this.#schedule.scanNow();
+		else this.#schedule.postponeScan();
+		this.#mount?.ended.abort();
+		this.#mount = {
+			root: {path: root.path, connection: root.connection},
+			filesystem,
+			ended: new AbortController(),
+			hasTriedSeed: false,
+		};
+		this.#wake();
+		void this.#run(this.#mount);
+	}
+
+	/** See `MirrorStore.whileFrozen`. */
+	async whileFrozen<T>(use: () => Promise<T>): Promise<T> {
+		return this.#store.whileFrozen(use);
+	}
+
+	/**
+	 * Passes an archive of the mirror to `send`, for a node that has no mirror.
+	 * @throws HekafsError HEKAFS_REFUSED unless the mirror is current, and within the receiver's limit; the errors of
+	 *   `exportMirror`.
+	 */
+	async exportSeed(
+		{filesystem, limitBytes}: SeedRequest,
+		send: (file: string) => Promise<void>,
+		signal: AbortSignal,
+	): Promise<void> {
+		await this.#exportLock(async () => {
+			// The receiver's scan cannot detect a missing change that left the attributes as they were.
+			const {head} = this.#ring;
+			const isDrained = await pollUntil(() => ((this.#consumed - head) | 0) >= 0, DRAIN_BEFORE_EXPORT);
+			signal.throwIfAborted();
+			const isOutdated =
+				!isDrained || this.isServed || this.#isBehind || this.unreadable > 0 || this.problem !== undefined;
+			if (this.getMetadata(filesystem) === undefined || isOutdated)
+				throw new HekafsError('HEKAFS_REFUSED', 'the mirror is not up to date');
+			if (this.#store.bytes > limitBytes)
+				throw new HekafsError('HEKAFS_REFUSED', "the mirror exceeds the receiver's --mirror-limit");
+			// The archive includes the persisted counts of files and bytes.
+			await this.#sync();
+			await exportMirror(this.#store, this.#options.directory, send, signal);
+		});
+	}
+
+	/** Stops following and syncs the mirror. A call that hangs in the mount is abandoned. */
+	async stop(): Promise<void> {
+		this.#mount?.ended.abort();
+		this.#mount = undefined;
+		this.#wake();
+		if (this.#syncTimer !== undefined) await this.#sync();
+	}
+
+	async #run(mount: FollowedMount): Promise<void> {
+		const schedule = this.#schedule;
+		while (this.#mount === mount) {
+			if (performance.now() >= this.#nextMeasurementMs) await this.#measure(mount);
+			if (!schedule.isScanDue && this.#ring.head === this.#consumed) {
+				await this.#waitForChange(Math.min(schedule.nextScanMs, this.#nextMeasurementMs) - performance.now());
+				continue;
+			}
+			if (!schedule.isScanDue)
+				await delay(schedule.getApplyTimeMs() - performance.now(), undefined, {ref: false});
+			const start = performance.now();
+			try {
+				// Check again after the delay; otherwise continuous changes would starve the full scan.
+				await (schedule.isScanDue ? this.#fullScan(mount) : this.#applyReported(mount));
+			} catch (error) {
+				if (this.#mount === mount) this.#handleFailure(error, start);
+			}
+		}
+	}
+
+	/** Makes a full scan due if the tree fits again. A scan that fails costs far more than a measurement. */
+	async #measure(mount: FollowedMount): Promise<void> {
+		const consumed = this.#consumed;
+		const bytes = await this.#scan(mount, async scan => scan.measure()).catch(() => undefined);
+		if (bytes === undefined) {
+			this.#schedule.recordMeasurement(this.cluster, 0);
+			return;
+		}
+		this.#measuredAt = consumed;
+		if (bytes <= this.#options.limitBytes) this.#schedule.scanNow();
+	}
+
+	async #waitForChange(limitMs: number): Promise<void> {
+		// An Atomics wait cannot be cancelled, so start only one at a time.
+		if (!this.#isListening)
+			void this.#ring.waitBeyond(this.#consumed).then(() => {
+				this.#isListening = false;
+				this.#wake();
+			});
+		this.#isListening = true;
+		let timer: NodeJS.Timeout | undefined;
+		await new Promise<void>(resolve => {
+			this.#wake = resolve;
+			timer = setTimeout(resolve, Math.max(1, limitMs)).unref();
+		});
+		clearTimeout(timer);
+	}
+
+	#handleFailure(error: unknown, startMs: number): void {
+		this.#schedule.startCooldown(startMs);
+		if (error instanceof ScanAbortedError && error.reason === 'too large') {
+			this.problem = error.message;
+			// Skip these changes, since a retry would exceed the limit again. After other failures they stay queued.
+			this.#advance(this.#ring.head, false);
+			// Otherwise continuous changes would postpone the full scan indefinitely.
+			if (!this.#isTooLarge || this.#schedule.isScanDue) this.#schedule.recordTooLarge(startMs);
+			this.#isTooLarge = true;
+			return;
+		}
+		this.#schedule.recordFailure();
+		// The control loop reports a lost mount.
+		if (!(error instanceof ScanAbortedError)) this.#reportWriteError(error);
+	}
+
+	#reportWriteError(error: unknown): void {
+		// Omit the file name, which differs on every attempt.
+		const {code, message} = error as NodeJS.ErrnoException;
+		const reason =
+			code === 'EOPNOTSUPP' ? 'its filesystem does not support extended attributes' : (code ?? message);
+		const problem = `cannot write to ${this.#options.directory}: ${reason}`;
+		if (problem !== this.problem) this.#options.onProblem(`the mirror is not being updated: ${problem}`);
+		this.problem = problem;
+	}
+
+	/**
+	 * Advances the consumed position.
+	 * @param areApplied Whether all consumed changes are in the mirror.
+	 */
+	#advance(upTo: number, areApplied: boolean): void {
+		this.#consumed = upTo;
+		if (!areApplied) {
+			this.#isBehind = true;
+			this.#misses++;
+		}
+		if (this.#isBehind) return;
+		this.#applied = upTo;
+		// A scan also completes if some names were unreadable, and one of those may be new.
+		if (this.unreadable > 0) return;
+		this.#ring.markApplied(upTo);
+		if (upTo === this.#ring.head) this.#mirroredAt.clear();
+	}
+
+	/** @throws ScanAbortedError unless the mirror may be updated from this mount. */
+	#requireFollowing(mount: FollowedMount): void {
+		if (this.#mount !== mount || this.isServed)
+			throw new ScanAbortedError('stopped', 'the mirror is being served or follows another mount');
+	}
+
+	/**
+	 * Runs a scan of the mount. Its changes are recorded even if it fails.
+	 * @throws As `Scan`, including when the followed mount has changed meanwhile.
+	 */
+	async #scan<T>(
+		mount: FollowedMount,
+		use: (scan: Scan) => Promise<T>,
+		more: Pick<ScanOptions, 'between' | 'verifies' | 'isTooLarge'> = {},
+	): Promise<T> {
+		const canContinue = (): boolean => this.#mount === mount && !this.isServed;
+		this.#requireFollowing(mount);
+		// A change by the scan of the previous mount may still be waiting for the disk.
+		await this.#store.waitForChanges();
+		const root = await openRoot(mount.root);
+		if (root < 0) throw new ScanAbortedError('lost', `${mount.root.path}: ${errnoName(root)}`);
+		const {limitBytes, isHealed} = this.#options;
+		const scan = new Scan({
+			root,
+			store: this.#store,
+			limitBytes,
+			isHealed,
+			known: this.#index,
+			suspects: this.#suspects,
+			onCompare: path => {
+				const {head} = this.#ring;
+				return ino => void this.#mirroredAt.set(path, head).set(ino, head);
+			},
+			onRootMirrored: statx => (this.rootAttributes = Buffer.concat([statx], STATX_SIZE)),
+			onMeasured: ({largest}, tookMs) => {
+				this.#largest = largest;
+				this.#schedule.recordMeasurement(this.cluster, tookMs);
+			},
+			canContinue,
+			...more,
+		});
+		let result: T;
+		try {
+			result = await use(scan);
+		} finally {
+			close(root);
+			if (scan.changes > 0 && this.#mount === mount)
+				this.#update(mount, {updatedMs: Date.now(), quiet: false});
+		}
+		if (this.#mount !== mount) throw new ScanAbortedError('stopped', 'another mount is followed');
+		return result;
+	}
+
+	#update({filesystem}: FollowedMount, changed: Partial<MirrorMetadata>): void {
+		const before = this.getMetadata(filesystem);
+		if (before === undefined) return;
+		const metadata = (this.#metadata = {
+			...before,
+			files: this.#store.files,
+			bytes: this.#store.bytes,
+			...changed,
+		});
+		const persisted = this.#persisted;
+		const isPersisted =
+			persisted?.updatedMs === metadata.updatedMs &&
+			persisted.quiet === metadata.quiet &&
+			metadata.checkedMs - persisted.checkedMs <= PERSIST_SCAN_TIME_EVERY_MS;
+		if (!isPersisted) this.#syncTimer ??= setTimeout(() => void this.#sync(), DURABLE_AFTER_MS).unref();
+	}
+
+	async #sync(): Promise<void> {
+		clearTimeout(this.#syncTimer);
+		this.#syncTimer = undefined;
+		const metadata = this.#metadata!;
+		try {
+			await this.#store.sync(metadata);
+			this.#persisted = metadata;
+		} catch (error) {
+			this.#reportWriteError(error);
+		}
+	}
+
+	/** Runs a full scan. Repeats the pass while files change, so that the mirror is a consistent snapshot. */
+	async #fullScan(mount: FollowedMount): Promise<void> {
+		const startMs = performance.now();
+		await this.#store.prepare();
+		const {directory, archiveDirectory} = this.#options;
+		const found = await fetchMirrorMetadata(directory);
+		// It may be the last copy of its files (invariant P7), even if its metadata is corrupt.
+		if (found?.filesystem !== mount.filesystem && archiveDirectory !== undefined)
+			await this.#store.archive(archiveDirectory, () => this.#requireFollowing(mount));
+		// The mirror may have been deleted externally.
+		if ((await fetchMirrorMetadata(directory)) === undefined) this.#metadata = undefined;
+		if (this.getMetadata(mount.filesystem) === undefined && !mount.hasTriedSeed) await this.#seed(mount);
+		for (let passes = 1, isConsistent = false; !isConsistent && passes <= PASSES_MAX; passes++) {
+			const [from, misses, distrusted] = [this.#ring.head, this.#misses, this.#distrusted];
+			this.#hasUnlocated = false;
+			this.#suspectQueued();
+			isConsistent = await this.#pass(mount);
+			this.#rescanned = distrusted;
+			// Clear this only now: a single file can fit although the whole tree is too large.
+			this.problem = undefined;
+			this.#isTooLarge = false;
+			this.#isBehind &&= misses !== this.#misses;
+			// The pass covered everything reported before it started.
+			this.#advance(((from - this.#consumed) | 0) > 0 ? from : this.#consumed, true);
+		}
+		this.#schedule.recordScan(this.cluster, startMs);
+		this.#scheduleSearch();
+	}
+
+	/** Gets the first mirror from another node if possible. The pass that follows verifies every file. */
+	async #seed(mount: FollowedMount): Promise<void> {
+		const {downloadSeed, limitBytes, onProblem} = this.#options;
+		const {signal} = mount.ended;
+		mount.hasTriedSeed = true;
+		if (downloadSeed === undefined) return;
+		try {
+			const request = {filesystem: mount.filesystem, limitBytes};
+			const metadata = await importMirror(this.#store, request, downloadSeed, signal);
+			if (metadata === undefined) return;
+			const root = await this.#store.readRootRecord();
+			this.rootAttributes = root && Buffer.concat([root.statx], STATX_SIZE);
+			Object.assign(this.#store, {files: metadata.files, bytes: metadata.bytes});
+			this.#metadata = this.#persisted = metadata;
+			this.#isVerified = false;
+		} catch (error) {
+			if (!signal.aborted) onProblem(`reading the first mirror file by file: ${describeError(error)}`);
+		}
+	}
+
+	/** A pass stands in for the queued changes, so it must not skip their files. */
+	#suspectQueued(): void {
+		for (const {file, isRead} of this.#ring.readFrom(this.#consumed)?.changes ?? [])
+			if (file !== 0n && !isRead) this.#suspects.add(file);
+	}
+
+	/** Schedules a full scan to find a change whose path is unknown, unless that scan is bound to fail. */
+	#scheduleSearch(): void {
+		if (this.#hasUnlocated && this.problem === undefined) this.#schedule.scanSoon();
+	}
+
+	/** Runs one pass over the whole tree. Returns true if it found no change. */
+	async #pass(mount: FollowedMount): Promise<boolean> {
+		const {filesystem} = mount;
+		const [checkedMs, startMs] = [Date.now(), performance.now()];
+		const before = this.getMetadata(filesystem);
+		const first = {filesystem, checkedMs, updatedMs: checkedMs, quiet: false};
+		// A pass can take long, so reported changes are applied in between.
+		const between = async (): Promise<void> => {
+			if (this.#ring.head !== this.#consumed && !this.#schedule.isCoolingDown)
+				await this.#applyReported(mount);
+		};
+		const suspects = [...this.#suspects];
+		this.#index.beginPass();
+		const scan = await this.#scan(
+			mount,
+			async each => {
+				await (before === undefined ? each.buildTree(first) : each.scanAll());
+				return each;
+			},
+			{between, verifies: !this.#isVerified},
+		);
+		const {files, bytes, changes, unreadable} = scan;
+		if (unreadable === 0) {
+			this.#index.endPass();
+			for (const ino of suspects) this.#suspects.delete(ino);
+		}
+		// A killed process may have persisted counts that do not match the files.
+		if (before === undefined || (this.#metadata === before && unreadable === 0))
+			Object.assign(this.#store, {files, bytes});
+		if (before === undefined) this.#metadata = this.#persisted = {...first, files, bytes};
+		this.#schedule.recordPass(performance.now() - startMs, this.#store.files);
+		this.#isVerified = true;
+		this.unreadable = unreadable;
+		this.#update(mount, {checkedMs, quiet: changes === 0 && this.#metadata === before});
+		return changes === 0;
+	}
+
+	async #applyReported(mount: FollowedMount): Promise<void> {
+		const startMs = performance.now();
+		const reported = this.getMetadata(mount.filesystem) && this.#ring.readFrom(this.#consumed);
+		const next = reported?.next ?? this.#ring.head;
+		// During a full scan the tree may fit again.
+		const isTooLarge = this.#isTooLarge && !this.#schedule.isScanDue;
+		let [isFound, isRead] = [false, false];
+		if (reported !== undefined)
+			await this.#scan(
+				mount,
+				async scan => {
+					isFound = await applyChanges(scan, this.#index, this.#suspects, reported.changes);
+					isRead = isFound && scan.unreadable === 0;
+				},
+				{isTooLarge},
+			);
+		this.#advance(next, isRead);
+		this.#hasUnlocated ||= !isFound;
+		this.#schedule.startCooldown(startMs);
+		this.#scheduleSearch();
+	}
+}

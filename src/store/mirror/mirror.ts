@@ -1,0 +1,196 @@
+/** The mirror's facade: follows the current mount, and serves reads when the control loop requests it. */
+import {type JournalRecord} from '../journal/format.ts';
+import {escapePath} from '../journal/log.ts';
+import {type NodeState} from '../../membership/node-state.ts';
+import {type StatusReport} from '../../membership/report.ts';
+import {formatLineageId, type ServerSet} from '../../membership/server-set.ts';
+import {type MountedRoot} from '../../system/posix/mount.ts';
+import {pathToBytes} from '../../system/util/byte-path.ts';
+import {MirrorFollower, type MirrorFollowerOptions, type RemoteChange} from './follower.ts';
+import {type MirrorMetadata} from './record.ts';
+
+/** Allows for node clocks that are 30 s apart. */
+const RECENT_MS = 60_000;
+/**
+ * How often the whole tree is scanned; journals report the changes in between. A scan lists every directory on every
+ * server, which made up half the load of an idle cluster.
+ */
+const SCAN_EVERY_MS = 10_000;
+
+/** The state of this node's mirror, as seen by the control loop. */
+export interface MirrorState {
+	/** Undefined if there is no mirror of this filesystem. */
+	readonly mirror: {readonly checkedMs: number} | undefined;
+	/** Why the mirror is not being updated. */
+	readonly problem: string | undefined;
+	/** Whether the mirror includes all changes made on this node. */
+	readonly complete: boolean;
+}
+
+/** The subset of the overlay that the mirror uses; see src/overlay/overlay.ts. */
+interface MirrorOverlay {
+	readonly changed: SharedArrayBuffer;
+	serveMirror(rootAttributes: Buffer): void;
+	serveMount(): void;
+}
+
+/** The subset of the controller state that the mirror uses; see src/heal/controller-state.ts. */
+interface ClusterNode {
+	readonly state: NodeState | undefined;
+	readonly current:
+		(MountedRoot & {readonly generation: number; readonly set?: ServerSet | undefined}) | undefined;
+	scaleInterval(intervalMs: number): number;
+}
+
+export type MirrorOptions = Pick<
+	MirrorFollowerOptions,
+	'directory' | 'archiveDirectory' | 'limitBytes' | 'isHealed' | 'onProblem' | 'downloadSeed'
+>;
+
+const parseIno = (ino: string | null | undefined): bigint => BigInt(`0x${ino ?? 0}`);
+
+/** A request that failed counts too, because it may have had an effect. */
+const toChanges = ({operation, path, to, errno, inodes}: JournalRecord): readonly RemoteChange[] => {
+	const [file, directory, toDirectory] = inodes ?? [];
+	const isRenamed = operation === 'rename' || operation === 'exchange';
+	const changes: RemoteChange[] = file == null ? [] : [{path, file: parseIno(file)}];
+	for (const [name, parent] of [
+		[path, directory],
+		[to, toDirectory],
+	] as const) {
+		// A successful change of a name whose path is unknown requires a full scan.
+		const isChanged =
+			parent == null ? name !== null && (file == null || name === to) : name !== null || errno === 0;
+		if (isChanged) changes.push({path: name, directory: parseIno(parent), isRenamed});
+	}
+	return changes;
+};
+
+/** This node's verified, read-only mirror of the filesystem. It serves reads under a lease, and without quorum. */
+export class Mirror {
+	readonly #follower: MirrorFollower;
+	readonly #overlay: MirrorOverlay;
+	readonly #node: () => ClusterNode;
+	#followed = 0;
+	/** Whether the mirror's disk has a fault. Reads then go to the servers as long as those have quorum. */
+	isDiskFailing = false;
+	/** How often the mirror has replaced the mount. */
+	timesServed = 0;
+
+	constructor(options: MirrorOptions, overlay: MirrorOverlay, node: () => ClusterNode) {
+		this.#follower = new MirrorFollower({...options, scanEveryMs: SCAN_EVERY_MS, ring: overlay.changed});
+		this.#overlay = overlay;
+		this.#node = node;
+	}
+
+	/** Returns the state on which the control loop bases its choice between mount and mirror. */
+	getState(): MirrorState {
+		const metadata = this.#getMetadata();
+		return {
+			mirror: metadata === undefined ? undefined : {checkedMs: metadata.checkedMs},
+			problem: this.#follower.problem,
+			complete: this.#follower.isComplete,
+		};
+	}
+
+	/** Serves reads from the mirror, if there is one, and freezes it. */
+	serve(): void {
+		const {rootAttributes} = this.#follower;
+		if (this.#getMetadata() === undefined || rootAttributes === undefined) return;
+		if (!this.#follower.isServed) this.#follower.releaseMirroredChanges();
+		this.#overlay.serveMirror(rootAttributes);
+		this.#follower.isServed = true;
+		this.timesServed++;
+	}
+
+	/** Serves reads from the mount again and unfreezes the mirror. Idempotent. */
+	serveMount(): void {
+		if (!this.#follower.isServed) return;
+		this.#overlay.serveMount();
+		this.#follower.isServed = false;
+	}
+
+	/**
+	 * Queues the changes from another node's journal.
+	 * @param areNew False for records replayed at startup. The first scan covers all but the most recent of those.
+	 */
+	applyRemoteRecords(records: readonly JournalRecord[], areNew: boolean): void {
+		const sinceMs = areNew ? 0 : Date.now() - RECENT_MS;
+		this.#follower.queueRemoteChanges(records.filter(({timeMs}) => timeMs > sinceMs).flatMap(toChanges));
+	}
+
+	/** See `MirrorFollower.distrust`. */
+	distrust(): void {
+		this.#follower.distrust();
+	}
+
+	/** See `MirrorFollower.catchUp`. */
+	catchUp(): () => boolean {
+		const isCurrent = this.#follower.catchUp();
+		return () => !this.isDiskFailing && isCurrent();
+	}
+
+	/** See `MirrorFollower.scanNowIfNeeded`. */
+	scanNowIfNeeded(): void {
+		this.#follower.scanNowIfNeeded();
+	}
+
+	/** See `MirrorStore.whileFrozen`. */
+	async whileFrozen<T>(use: () => Promise<T>): Promise<T> {
+		return this.#follower.whileFrozen(use);
+	}
+
+	/** See `MirrorFollower.exportSeed`. */
+	async exportSeed(...request: Parameters<MirrorFollower['exportSeed']>): Promise<void> {
+		await this.#follower.exportSeed(...request);
+	}
+
+	/** Requests a full scan, because another node's journal has a gap. */
+	requestFullScan(): void {
+		this.#follower.queueRemoteChanges([{path: null}]);
+	}
+
+	/**
+	 * Starts following the current generation once it is verified. Called after each tick of the control loop.
+	 * @param nodes Number of nodes in the cluster.
+	 */
+	tick(agreed: boolean, nodes: number): void {
+		this.#follower.cluster = {nodes, slowdown: this.#node().scaleInterval(1)};
+		const {current, state} = this.#node();
+		if (!agreed || current?.set === undefined || state === undefined) return;
+		if (current.generation === this.#followed) return;
+		this.#followed = current.generation;
+		this.#follower.follow(current, formatLineageId(current.set));
+	}
+
+	/** Returns the mirror's section of the status report. */
+	report(nowMs = Date.now()): StatusReport['mirror'] {
+		const {problem, unreadable, scanMs: lookMs} = this.#follower;
+		const metadata = this.#getMetadata();
+		return {
+			serving: this.#follower.isServed,
+			checkedAt: metadata === undefined ? null : new Date(metadata.checkedMs).toISOString(),
+			updatedAt: metadata === undefined ? null : new Date(metadata.updatedMs).toISOString(),
+			ageSeconds:
+				metadata === undefined ? null : Math.max(0, Math.round((nowMs - metadata.checkedMs) / 1000)),
+			files: metadata?.files ?? 0,
+			bytes: metadata?.bytes ?? 0,
+			quiet: metadata?.quiet ?? false,
+			complete: this.#follower.isComplete,
+			unreadable,
+			lookMs,
+			problem: problem ?? null,
+			largest: this.#follower.largest.map(file => ({...file, path: escapePath(pathToBytes(file.path))})),
+		};
+	}
+
+	/** Stops following and syncs the mirror to disk. */
+	async stop(): Promise<void> {
+		await this.#follower.stop();
+	}
+
+	#getMetadata(): MirrorMetadata | undefined {
+		const set = this.#node().state?.set;
+		return set && this.#follower.getMetadata(formatLineageId(set));
+	}
+}

@@ -1,0 +1,45 @@
+/** Finds the paths at which the mirror has an inode, so that a change reported under an outdated path is not missed. */
+import {type BytePath} from '../../system/util/byte-path.ts';
+import {countLinks, getIno} from './record.ts';
+
+/** One path, or the paths of a file with several links. */
+type Paths = BytePath | readonly BytePath[];
+
+/** Maps each inode number in the mirror to the paths at which scans last found it. A path may be outdated. */
+export class PathIndex {
+	#visited = new Map<bigint, Paths>();
+	/** The entries that the current full scan has not visited yet. */
+	#unvisited = new Map<bigint, Paths>();
+
+	/** Returns the paths of an inode; none if the mirror lacks it. */
+	get(ino: bigint): readonly BytePath[] {
+		const paths = this.#visited.get(ino) ?? this.#unvisited.get(ino) ?? [];
+		return typeof paths === 'string' ? [paths] : paths;
+	}
+
+	/** Records that the file with this `struct statx` is at the path. */
+	add(statx: Buffer, path: BytePath): void {
+		const ino = getIno(statx);
+		const others = countLinks(statx) > 1 ? this.get(ino).filter(each => each !== path) : [];
+		this.replace(ino, [...others, path]);
+	}
+
+	/** Sets all paths of an inode. */
+	replace(ino: bigint, paths: readonly BytePath[]): void {
+		this.#unvisited.delete(ino);
+		this.#visited.set(ino, paths.length === 1 ? paths[0]! : paths);
+	}
+
+	/** Call before a pass over the whole tree. */
+	beginPass(): void {
+		// Left over from a pass that failed.
+		for (const [ino, paths] of this.#unvisited) this.#visited.set(ino, paths);
+		this.#unvisited = this.#visited;
+		this.#visited = new Map();
+	}
+
+	/** Forgets the inodes that were not visited. Call after a pass that has read every name. */
+	endPass(): void {
+		this.#unvisited.clear();
+	}
+}

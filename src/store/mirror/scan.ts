@@ -1,0 +1,591 @@
+/**
+ * Compares the mount with the mirror and applies the differences file by file.
+ */
+import {statfs} from 'node:fs/promises';
+import {groupByDirectory, fsync, openBeneath, orThrow} from '../../system/backing/files.ts';
+import {classifySpace, RESERVE_BYTES} from '../../membership/space.ts';
+import {Errno, errnoName, hasErrorCode, isErrno, systemError} from '../../system/posix/errno.ts';
+import {close, O} from '../../system/posix/files.ts';
+import * as pooled from '../../system/posix/pooled.ts';
+import {
+	assumeBytePath,
+	type BytePath,
+	getBaseName,
+	getParentPath,
+	joinPath,
+	splitNames,
+} from '../../system/util/byte-path.ts';
+import {S_IFDIR} from '../../system/posix/statx.ts';
+import {type PathIndex} from './path-index.ts';
+import {
+	type MirrorMetadata,
+	type FileRecord,
+	getIno,
+	isSameVersion,
+	getSize,
+	MIRROR_TREE_NAME,
+	getFileType,
+} from './record.ts';
+import {
+	statAt,
+	toCString,
+	measureTree,
+	readDirectory,
+	isGone,
+	openAt,
+	buildFdPath,
+	readEntry,
+	READ_ATTEMPTS,
+	readXattrsAt,
+	type TreeSize,
+} from './source.ts';
+import {
+	type MirrorStore,
+	StagedEntry,
+	isContentIntact,
+	listNames,
+	openSubdirectory,
+	readRecordAt,
+	writeMetadata,
+	setRecord,
+} from './store.ts';
+
+/**
+ * Thrown when a scan aborts. `lost`: the mount has failed. `too large`: the content exceeds the limit. `stopped`: see
+ * `canContinue`.
+ */
+export class ScanAbortedError extends Error {
+	readonly reason: 'lost' | 'too large' | 'stopped';
+
+	constructor(reason: ScanAbortedError['reason'], detail: string) {
+		super(detail);
+		this.reason = reason;
+	}
+}
+
+export interface ScanOptions {
+	/** An O_PATH descriptor of the mount's root. */
+	readonly root: number;
+	readonly store: MirrorStore;
+	readonly limitBytes: number;
+	/** Receives the path of each entry visited. */
+	readonly known: PathIndex;
+	/**
+	 * Inode numbers of files that are read even if their attributes are unchanged. GlusterFS does not move a timestamp
+	 * backwards, so a change by a node whose clock is behind can leave all attributes as they were.
+	 */
+	readonly suspects?: ReadonlySet<bigint>;
+	/** Whether the mirror may be changed. Checked for each name, and immediately before each change. */
+	readonly canContinue: () => boolean;
+	/** Whether all servers are up and healed. Otherwise a lookup can return a spurious ENOENT (GLUSTER.md G27). */
+	readonly isHealed: () => boolean;
+	/** Called between names, so that other scans can run. */
+	readonly between?: () => Promise<void>;
+	/** Called before `scanPaths` compares a name. The result is called with its inode number once the mirror has it. */
+	readonly onCompare?: (path: BytePath) => (ino: bigint) => void;
+	/** Called with the root directory's attributes whenever the scan writes them to the mirror. */
+	readonly onRootMirrored?: (statx: Buffer) => void;
+	/** Whether to verify the checksums of unchanged files in the mirror. */
+	readonly verifies?: boolean;
+	/** Whether the tree is known to exceed the limit. It is then not measured again when a file does not fit. */
+	readonly isTooLarge?: boolean;
+	/** Called with each measurement of the tree, and its duration. */
+	readonly onMeasured?: (size: TreeSize, tookMs: number) => void;
+}
+
+/** Descriptors of a directory in the mount and of its counterpart in the mirror. */
+interface DirectoryPair {
+	readonly source: number;
+	readonly mirror: number;
+	readonly path: BytePath;
+	/**
+	 * Whether the mirror's directory is not in its final place yet. Readers then see this scan's changes to it
+	 * atomically.
+	 */
+	readonly isStaged: boolean;
+	/** The listing of the mount's directory, read when an ENOENT first needs confirming. */
+	listed?: Promise<ReadonlySet<BytePath>>;
+}
+
+const HIDDEN = assumeBytePath('.hekafs');
+const DOT = assumeBytePath('.');
+/** A new directory with more names than this is flushed with one syncfs(2) instead of one fsync(2) per name. */
+const FSYNC_EACH_MAX = 64;
+
+/** Smaller files are mirrored without checking the free space. */
+const LARGE_FILE_BYTES = 1 << 20;
+const MIN_FREE_BYTES = RESERVE_BYTES / 4;
+
+/**
+ * Keeps a large file from filling the disk of the descriptor, which would stop a brick on the same disk.
+ * @throws The system error ENOSPC.
+ */
+const checkFreeSpace = async (fd: number, bytes: number): Promise<void> => {
+	if (bytes < LARGE_FILE_BYTES) return;
+	const {freeBytes} = classifySpace(await statfs(`/proc/self/fd/${fd}`));
+	if (freeBytes - bytes < MIN_FREE_BYTES) throw systemError('ENOSPC', 'the file would fill the disk');
+};
+
+const isDirectory = (statx: Buffer): boolean => getFileType(statx) === S_IFDIR;
+const isRecordOfDirectory = (record: FileRecord | undefined, ino: bigint): boolean =>
+	record !== undefined && isDirectory(record.statx) && getIno(record.statx) === ino;
+
+/**
+ * One pass over the whole tree or over some paths. Methods throw `ScanAbortedError`, or a system error from the local
+ * disk.
+ */
+export class Scan {
+	readonly #options: ScanOptions;
+	/** The number of differences found. */
+	changes = 0;
+	/** The number of unreadable names. The mirror retains their previous state. */
+	unreadable = 0;
+	/** The number of names visited, and the total size of their contents. */
+	files = 0;
+	bytes = 0;
+	/** Paths to remove at the end; undefined while they are being removed. */
+	#pendingRemovals: BytePath[] | undefined = [];
+	/** The directories being read. A concurrent rename can lead the scan into one of them again. */
+	readonly #entered = new Set<bigint>();
+	/** The number of names so far in the outermost new directory; undefined outside of one. */
+	#newNames: number | undefined;
+	#allowedBytes: number;
+
+	constructor(options: ScanOptions) {
+		this.#options = options;
+		this.#allowedBytes = options.limitBytes;
+	}
+
+	/** Compares the whole tree. */
+	async scanAll(): Promise<void> {
+		await this.#inRoot(async source => {
+			const mirror = orThrow(await this.#options.store.openInTree(''), 'open');
+			try {
+				return await this.#compare({source, mirror, path: '', isStaged: false});
+			} finally {
+				close(mirror);
+			}
+		});
+		await this.#applyRemovals();
+	}
+
+	/**
+	 * Builds a new tree, which replaces the current one once it is complete.
+	 * @param metadata Stored with the new tree, after its counts are added.
+	 */
+	async buildTree(metadata: Omit<MirrorMetadata, 'files' | 'bytes'>): Promise<void> {
+		const {store} = this.#options;
+		const top = await store.openTop();
+		try {
+			await this.#inRoot(async source =>
+				this.#createDirectory(source, '', async staged => {
+					// Write the metadata first, so that it takes precedence over users' xattrs if space runs out.
+					const record = (await readRecordAt(staged.fd, ''))!;
+					await setRecord(staged.fd, {...record, xattrs: undefined});
+					await writeMetadata(staged.fd, {...metadata, files: this.files, bytes: this.bytes});
+					await setRecord(staged.fd, record);
+					await fsync(staged.fd);
+					this.#checkCanContinue();
+					await store.put(staged, top, '', MIRROR_TREE_NAME);
+					await fsync(top);
+				}),
+			);
+		} finally {
+			close(top);
+		}
+	}
+
+	/**
+	 * Compares the given paths, and the attributes of their parent directories.
+	 * @param deep The paths to compare recursively. New directories always are.
+	 * @returns The attributes of each path that exists.
+	 */
+	async scanPaths(
+		paths: readonly BytePath[],
+		deep: ReadonlySet<BytePath> = new Set(),
+	): Promise<Map<BytePath, Buffer>> {
+		const found = await this.#scanPaths(paths, deep);
+		await this.#applyRemovals();
+		return found;
+	}
+
+	async #scanPaths(paths: readonly BytePath[], deep: ReadonlySet<BytePath>): Promise<Map<BytePath, Buffer>> {
+		const found = new Map<BytePath, Buffer>();
+		for (const [parent, indexes] of groupByDirectory(paths)) {
+			const directory = await this.#walkTo(parent);
+			if (directory === undefined) continue;
+			try {
+				const own = await this.#syncAttributes(directory);
+				if (isErrno(own)) await this.#handleError(parent, own);
+				for (const path of indexes.map(i => paths[i]!)) {
+					const onMirrored = this.#options.onCompare?.(path);
+					const statx =
+						path === '' ? own : await this.#compareEntry(directory, getBaseName(path), deep.has(path));
+					if (typeof statx !== 'object') continue;
+					found.set(path, statx);
+					onMirrored?.(getIno(statx));
+				}
+			} finally {
+				close(directory.source);
+				close(directory.mirror);
+			}
+		}
+		return found;
+	}
+
+	/**
+	 * Applies removals last, so that losing the mount in the middle of a rename leaves both names rather than none. Each
+	 * name is looked up again, because another scan may have mirrored a new file there.
+	 */
+	async #applyRemovals(): Promise<void> {
+		const gone = this.#pendingRemovals ?? [];
+		this.#pendingRemovals = undefined;
+		await this.#scanPaths(gone, new Set());
+		this.#pendingRemovals = [];
+	}
+
+	#checkCanContinue(): void {
+		if (!this.#options.canContinue())
+			throw new ScanAbortedError('stopped', 'the mirror is being served or follows another mount');
+	}
+
+	async #inRoot(use: (source: number) => Promise<Buffer | Errno>): Promise<void> {
+		const result = await this.#withListing(this.#options.root, DOT, use);
+		if (isErrno(result)) throw new ScanAbortedError('lost', `the root directory: ${errnoName(result)}`);
+	}
+
+	async #withListing<T>(
+		directory: number,
+		name: BytePath,
+		use: (source: number) => Promise<T>,
+	): Promise<T | Errno> {
+		const fd = await openAt(directory, name, O.RDONLY | O.DIRECTORY);
+		if (isErrno(fd)) return fd === Errno.ENOTDIR || fd === Errno.ELOOP ? Errno.ESTALE : fd;
+		try {
+			return await use(fd);
+		} finally {
+			await pooled.close(fd);
+		}
+	}
+
+	/** Opens a directory, first mirroring any missing ancestors. Returns undefined if the path is not a directory. */
+	async #walkTo(path: BytePath): Promise<DirectoryPair | undefined> {
+		const mirror = orThrow(await this.#options.store.openInTree(''), 'open');
+		const source = await openAt(this.#options.root, DOT, O.PATH);
+		if (source < 0) {
+			close(mirror);
+			throw new ScanAbortedError('lost', `the root directory: ${errnoName(source)}`);
+		}
+		let directory: DirectoryPair | undefined = {source, mirror, path: '', isStaged: false};
+		for (const name of splitNames(path)) {
+			const parentDirectory: DirectoryPair = directory;
+			try {
+				directory = await this.#enter(parentDirectory, name);
+				// A vanished directory stays until its own change is reported: it may have a new name that the mirror lacks.
+				if (directory === undefined && (await statAt(parentDirectory.source, name)) !== Errno.ENOENT) {
+					if ((await this.#compareEntry(parentDirectory, name, false)) !== undefined)
+						directory = await this.#enter(parentDirectory, name);
+				}
+			} finally {
+				close(parentDirectory.source);
+				close(parentDirectory.mirror);
+			}
+			if (directory === undefined) break;
+		}
+		return directory;
+	}
+
+	/**
+	 * Opens a subdirectory. Returns undefined unless the mount and the mirror have the same directory under the name.
+	 */
+	async #enter(parentDirectory: DirectoryPair, name: BytePath): Promise<DirectoryPair | undefined> {
+		// O_PATH saves the request to the servers that opening for reading would cost.
+		const source = await openAt(parentDirectory.source, name, O.PATH | O.DIRECTORY);
+		if (source < 0) return undefined;
+		const statx = await statAt(source, '');
+		const mirror = await openSubdirectory(parentDirectory.mirror, name);
+		if (mirror >= 0 && !isErrno(statx) && isRecordOfDirectory(await readRecordAt(mirror, ''), getIno(statx)))
+			return {source, mirror, path: joinPath(parentDirectory.path, name), isStaged: false};
+		close(source);
+		if (mirror >= 0) close(mirror);
+		return undefined;
+	}
+
+	/**
+	 * Aborts the scan if the whole mount has failed, since its errors prove nothing. Otherwise counts one unreadable
+	 * name.
+	 */
+	async #handleError(label: string, errno: Errno): Promise<void> {
+		if (isErrno(await statAt(this.#options.root, '', true)))
+			throw new ScanAbortedError('lost', `${label}: ${errnoName(errno)}`);
+		if (!isGone(errno)) this.unreadable++;
+	}
+
+	/** Mirrors the directory's own attributes. Returns them. */
+	async #syncAttributes({source, mirror, path}: DirectoryPair): Promise<Buffer | Errno> {
+		const statx = await statAt(source, '');
+		if (isErrno(statx)) return statx;
+		const record = await readRecordAt(mirror, '');
+		if (this.#isCurrent(record, statx)) return statx;
+		const xattrs = await readXattrsAt(source, '');
+		if (isErrno(xattrs)) return xattrs;
+		this.#checkCanContinue();
+		await this.#options.store.updateRecord(mirror, path, {statx, crc: 0, xattrs});
+		if (path === '') this.#options.onRootMirrored?.(statx);
+		this.changes++;
+		return statx;
+	}
+
+	/** Recursively compares a directory that is open for reading. Returns its attributes. */
+	async #compare(directory: DirectoryPair): Promise<Buffer | Errno> {
+		const statx = await this.#syncAttributes(directory);
+		if (isErrno(statx)) return statx;
+		const ino = getIno(statx);
+		if (this.#entered.has(ino)) return Errno.ELOOP;
+		this.#entered.add(ino);
+		this.files++;
+		try {
+			const missing = new Set(await listNames(directory.mirror));
+			for await (const entry of readDirectory(directory.source)) {
+				if (isErrno(entry)) return entry;
+				const [name, listed] = entry;
+				missing.delete(name);
+				if (!directory.isStaged) await this.#options.between?.();
+				await this.#compareEntry(directory, name, true, listed);
+			}
+			for (const name of missing) await this.#removeEntry(directory, name);
+			return statx;
+		} finally {
+			this.#entered.delete(ino);
+		}
+	}
+
+	/**
+	 * Compares one directory entry. An unreadable entry retains its previous state.
+	 * @param listed Its attributes, if the listing has provided them.
+	 * @returns Its attributes; undefined if it is gone or unreadable.
+	 */
+	async #compareEntry(
+		directory: DirectoryPair,
+		name: BytePath,
+		isDeep: boolean,
+		listed?: Buffer | Errno,
+	): Promise<Buffer | undefined> {
+		this.#checkCanContinue();
+		if (directory.path === '' && name === HIDDEN) return undefined;
+		for (let attempt = 1; attempt <= READ_ATTEMPTS; attempt++) {
+			const statx =
+				attempt === 1 && listed !== undefined ? listed : await statAt(directory.source, name, attempt > 1);
+			// A persistent ESTALE means that the directory is gone.
+			if (statx === Errno.ENOENT || (statx === Errno.ESTALE && attempt === READ_ATTEMPTS)) {
+				if (await this.#isSpuriousEnoent(directory, name)) break;
+				await this.#removeEntry(directory, name);
+				return undefined;
+			}
+			const result = isErrno(statx) ? statx : await this.#syncEntry(directory, name, statx, isDeep);
+			if (!isErrno(result)) {
+				this.#options.known.add(result, joinPath(directory.path, name));
+				return result;
+			}
+			// The file is gone, but rename(2) may have atomically replaced it with another.
+			if (isGone(result)) continue;
+			await this.#handleError(name, result);
+			return undefined;
+		}
+		this.unreadable++;
+		return undefined;
+	}
+
+	/** Whether an ENOENT may be spurious: the listing has the name, or fails although the directory exists. */
+	async #isSpuriousEnoent(directory: DirectoryPair, name: BytePath): Promise<boolean> {
+		if (this.#options.isHealed()) return false;
+		directory.listed ??= listNames(directory.source).then(names => new Set(names));
+		return directory.listed.then(
+			names => names.has(name),
+			(error: unknown) => !isGone((error as NodeJS.ErrnoException).errno ?? 0),
+		);
+	}
+
+	async #removeEntry({mirror, path, isStaged}: DirectoryPair, name: BytePath): Promise<void> {
+		if (isErrno(await statAt(mirror, name))) return;
+		this.changes++;
+		if (this.#pendingRemovals !== undefined && !isStaged) {
+			this.#pendingRemovals.push(joinPath(path, name));
+			return;
+		}
+		this.#checkCanContinue();
+		await this.#options.store.remove(mirror, path, name);
+	}
+
+	#isCurrent(record: FileRecord | undefined, statx: Buffer): boolean {
+		return (
+			record !== undefined &&
+			isSameVersion(record.statx, statx) &&
+			this.#options.suspects?.has(getIno(statx)) !== true
+		);
+	}
+
+	/** Mirrors one entry. Returns its attributes, or a negative errno from the mount. */
+	async #syncEntry(
+		directory: DirectoryPair,
+		name: BytePath,
+		statx: Buffer,
+		isDeep: boolean,
+	): Promise<Buffer | Errno> {
+		const record = await readRecordAt(directory.mirror, name);
+		if (!isDirectory(statx)) return this.#syncFile(directory, name, statx, record);
+		if (!isDeep && this.#isCurrent(record, statx)) return statx;
+		return this.#withListing(directory.source, name, async source => {
+			// Stat the open directory, since the name may refer to another one by now.
+			const opened = await statAt(source, '');
+			if (isErrno(opened)) return opened;
+			const path = joinPath(directory.path, name);
+			const put = async (staged: StagedEntry): Promise<void> => this.#put(staged, directory, name);
+			const mirror = await openSubdirectory(directory.mirror, name);
+			try {
+				if (mirror >= 0 && isRecordOfDirectory(await readRecordAt(mirror, ''), getIno(opened))) {
+					const pair: DirectoryPair = {source, mirror, path, isStaged: directory.isStaged};
+					return await (isDeep ? this.#compare(pair) : this.#syncAttributes(pair));
+				}
+			} finally {
+				if (mirror >= 0) close(mirror);
+			}
+			this.changes++;
+			const moved = directory.isStaged
+				? undefined
+				: await this.#moveDirectory(source, getIno(opened), path, put);
+			return moved ?? this.#createDirectory(source, path, put);
+		});
+	}
+
+	async #put(staged: StagedEntry, {mirror, path}: DirectoryPair, name: BytePath): Promise<void> {
+		this.#checkCanContinue();
+		try {
+			await this.#options.store.put(staged, mirror, path, name);
+		} catch (error) {
+			// ENOENT: another scan has removed the directory from the mirror.
+			if (!hasErrorCode(error, 'ENOENT')) throw error;
+		}
+	}
+
+	/** Fills a new directory outside the tree, and then lets `put` rename it into place. */
+	async #createDirectory(
+		source: number,
+		path: BytePath,
+		put: (staged: StagedEntry) => Promise<void>,
+	): Promise<Buffer | Errno> {
+		const isOutermost = this.#newNames === undefined;
+		this.#newNames ??= 0;
+		try {
+			return await this.#options.store.withStagedEntry('directory', async staged => {
+				const statx = await this.#compare({source, mirror: staged.fd, path, isStaged: true});
+				if (isErrno(statx)) return statx;
+				await this.#sync(staged);
+				if (isOutermost && this.#newNames! > FSYNC_EACH_MAX)
+					orThrow(await pooled.syncfs(staged.fd), 'syncfs');
+				await put(staged);
+				return statx;
+			});
+		} finally {
+			if (isOutermost) this.#newNames = undefined;
+		}
+	}
+
+	async #sync({fd}: StagedEntry): Promise<void> {
+		if (this.#newNames === undefined || ++this.#newNames <= FSYNC_EACH_MAX) await fsync(fd);
+	}
+
+	/**
+	 * Moves a renamed directory within the mirror, which saves reading its files again. It is updated first, so that
+	 * readers never see it incomplete under its new name.
+	 * @returns undefined if the directory is not at its cached path in the mirror, or if that path exists in the mount.
+	 *   The move would then leave the old name missing until it is scanned, or permanently if the mount is lost first.
+	 */
+	async #moveDirectory(
+		source: number,
+		ino: bigint,
+		path: BytePath,
+		put: (staged: StagedEntry) => Promise<void>,
+	): Promise<Buffer | Errno | undefined> {
+		const {known, root, store} = this.#options;
+		const [from] = known.get(ino);
+		if (from === undefined || `${path}/`.startsWith(`${from}/`)) return undefined;
+		const oldPathFd = await openBeneath(root, toCString(from), O.PATH | O.NOFOLLOW);
+		if (oldPathFd >= 0) {
+			close(oldPathFd);
+			return undefined;
+		}
+		const parent = getParentPath(from);
+		const parentDirectory = await store.openInTree(parent);
+		if (parentDirectory < 0) return undefined;
+		const mirror = await openSubdirectory(parentDirectory, getBaseName(from));
+		try {
+			if (mirror < 0 || !isRecordOfDirectory(await readRecordAt(mirror, ''), ino)) return undefined;
+			const statx = await this.#compare({source, mirror, path, isStaged: true});
+			if (isErrno(statx)) return statx;
+			store.markUnsynced(parent);
+			await put(new StagedEntry(mirror, buildFdPath(parentDirectory, getBaseName(from))));
+			return statx;
+		} finally {
+			close(parentDirectory);
+			if (mirror >= 0) close(mirror);
+		}
+	}
+
+	/**
+	 * Mirrors anything but a directory.
+	 * @param record The record of the mirror's current entry.
+	 */
+	async #syncFile(
+		directory: DirectoryPair,
+		name: BytePath,
+		statx: Buffer,
+		record: FileRecord | undefined,
+	): Promise<Buffer | Errno> {
+		if (
+			this.#isCurrent(record, statx) &&
+			(this.#options.verifies !== true || (await isContentIntact(directory.mirror, name, record!)))
+		) {
+			this.files++;
+			this.bytes += getSize(statx);
+			return statx;
+		}
+		this.changes++;
+		const replacedBytes = record === undefined || isDirectory(record.statx) ? 0 : getSize(record.statx);
+		return this.#options.store.withStagedEntry('file', async staged => {
+			const read = await readEntry(directory.source, name, statx, {
+				expect: async bytes => {
+					await this.#checkLimit(bytes - replacedBytes);
+					await checkFreeSpace(staged.fd, bytes);
+				},
+				write: async (bytes, offset) => staged.write(bytes, offset),
+			});
+			if (isErrno(read)) return read;
+			await setRecord(staged.fd, read);
+			await this.#sync(staged);
+			await this.#put(staged, directory, name);
+			this.files++;
+			this.bytes += staged.length;
+			return read.statx;
+		});
+	}
+
+	/** Enforces the size limit. The mirror may exceed it while removals are pending, so the mount's size decides. */
+	async #checkLimit(moreBytes: number): Promise<void> {
+		const {store, isTooLarge = false} = this.#options;
+		if (moreBytes <= 0 || store.bytes + moreBytes <= this.#allowedBytes) return;
+		const bytes = isTooLarge ? Infinity : Math.max(moreBytes, await this.measure());
+		const {limitBytes} = this.#options;
+		if (bytes > limitBytes)
+			throw new ScanAbortedError('too large', `more than ${limitBytes / 2 ** 20} MiB of content`);
+		this.#allowedBytes = store.bytes + bytes;
+	}
+
+	/** Returns the size of the readable content in the mount, in bytes. */
+	async measure(): Promise<number> {
+		const startMs = performance.now();
+		const size = await measureTree(this.#options.root, HIDDEN);
+		this.#options.onMeasured?.(size, performance.now() - startMs);
+		return size.bytes;
+	}
+}

@@ -1,0 +1,273 @@
+/**
+ * Reads the mount on behalf of the follower. Every call runs in libuv's pool and can hang with the mount.
+ */
+import {crc32} from 'node:zlib';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {close as closeAtOnce, O} from '../../system/posix/files.ts';
+import {AT, AT_FDCWD, cstring, type CString} from '../../system/posix/libc.ts';
+import {checkConnection, type MountedRoot} from '../../system/posix/mount.ts';
+import {parseDirents} from '../../system/posix/names.ts';
+import * as pooled from '../../system/posix/pooled.ts';
+import {STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG} from '../../system/posix/statx.ts';
+import {isUserVisibleXattr, type Xattr} from '../../system/posix/xattr.ts';
+import {procFdPath} from '../../system/posix/blocking.ts';
+import {
+	assumeBytePath,
+	type BytePath,
+	joinPath,
+	pathToBytes,
+	toBytePath,
+} from '../../system/util/byte-path.ts';
+import {type FileRecord, normalizeStatx, isSameVersion, getSize, getFileType} from './record.ts';
+
+/** A file that changes during this many reads is unstable. If it fits into a page, it is read with one atomic call. */
+export const READ_ATTEMPTS = 3;
+const PAGE_BYTES = 4096;
+const CHUNK_BYTES = 1 << 18;
+const LIST_BYTES = 65536;
+/** PATH_MAX, linux/limits.h. */
+const TARGET_BYTES = 4096;
+
+/** Converts a name to a NUL-terminated string. Unlike `cstring`, it uses Node's buffer pool, which tree walks need. */
+export const toCString = (name: BytePath): CString => Buffer.from(`${name}\0`, 'latin1').subarray(0, -1);
+
+/**
+ * Returns a path to a name in an open directory.
+ * @param name Empty for the descriptor's own file, which requires a call that follows symbolic links.
+ */
+export const buildFdPath = (fd: number, name: BytePath): CString =>
+	procFdPath(fd, name === '' ? undefined : pathToBytes(name));
+
+/** Whether a negative errno means that one name has vanished, as opposed to a failure of the mount. */
+export const isGone = (errno: number): boolean => errno === Errno.ENOENT || errno === Errno.ESTALE;
+
+/**
+ * Stats a name without following symbolic links.
+ * @param name Empty for the descriptor's own file.
+ * @param isFresh Bypass the kernel's attribute cache.
+ * @returns A `struct statx` as from `normalizeStatx`.
+ */
+export const statAt = async (fd: number, name: BytePath, isFresh = false): Promise<Buffer | Errno> => {
+	const into = Buffer.allocUnsafe(STATX_SIZE);
+	const flags = AT.EMPTY_PATH | AT.SYMLINK_NOFOLLOW | AT.NO_AUTOMOUNT | (isFresh ? AT.STATX_FORCE_SYNC : 0);
+	const result = await pooled.statx(fd, toCString(name), flags, into);
+	return isErrno(result) ? result : normalizeStatx(into);
+};
+
+/** Opens a name with O_NOFOLLOW and O_CLOEXEC. Returns a descriptor or a negative errno. */
+export const openAt = async (directory: number, name: BytePath, flags: number): Promise<number> =>
+	pooled.openat(directory, toCString(name), flags | O.NOFOLLOW | O.CLOEXEC, 0);
+
+/** Opens a mount's root with O_PATH and checks its FUSE connection. Returns a descriptor or a negative errno. */
+export const openRoot = async ({path, connection}: MountedRoot): Promise<number> => {
+	const fd = await pooled.openat(AT_FDCWD, cstring(path), O.PATH | O.DIRECTORY | O.CLOEXEC, 0);
+	if (isErrno(fd)) return fd;
+	const result = checkConnection(fd, connection);
+	if (result < 0) closeAtOnce(fd);
+	return isErrno(result) ? result : fd;
+};
+
+/**
+ * Yields the names and attributes in a directory that is open for reading, without `.` and `..`. On failure, the last
+ * item is a negative errno.
+ */
+export async function* readDirectory(
+	fd: number,
+): AsyncGenerator<readonly [BytePath, Buffer | Errno] | Errno> {
+	const records = Buffer.allocUnsafe(LIST_BYTES);
+	for (;;) {
+		const size = await pooled.getdents64(fd, records);
+		if (isErrno(size)) yield size;
+		if (size <= 0) return;
+		for (const [bytes] of parseDirents(records, size)) {
+			const name = toBytePath(bytes);
+			if (name !== '.' && name !== '..') yield [name, await statAt(fd, name)];
+		}
+	}
+}
+
+/**
+ * Reads the xattrs that are visible to users, or returns a negative errno.
+ * @param name Empty for the descriptor's own file.
+ */
+export const readXattrsAt = async (fd: number, name: BytePath): Promise<readonly Xattr[] | Errno> => {
+	const path = buildFdPath(fd, name);
+	const [list, get] =
+		name === '' ? [pooled.listxattr, pooled.getxattr] : [pooled.llistxattr, pooled.lgetxattr];
+	const names = await pooled.readXattrBytes(async into => list(path, into, into.length));
+	if (isErrno(names)) return names === Errno.EOPNOTSUPP ? [] : names;
+	const found: Xattr[] = [];
+	for (const each of names
+		.toString('latin1')
+		.split('\0')
+		.map(assumeBytePath)
+		.map(toCString)
+		.filter(isUserVisibleXattr)) {
+		const value = await pooled.readXattrBytes(async into => get(path, each, into, into.length));
+		if (!isErrno(value)) found.push({name: each, value});
+		else if (value !== Errno.ENODATA) return value;
+	}
+	return found;
+};
+
+/** Receives the content that is read. */
+export interface ContentSink {
+	/** Called with the file's size before each attempt. May throw. */
+	expect(bytes: number): Promise<void>;
+	/** Writes at an offset, discarding everything previously written from there on. */
+	write(bytes: Buffer, offset: number): Promise<void>;
+}
+
+/** Copies a file's content to the sink. Returns its length and checksum. */
+const readContent = async (
+	fd: number,
+	size: number,
+	sink: ContentSink,
+): Promise<{readonly length: number; readonly crc: number} | Errno> => {
+	const buffer = Buffer.allocUnsafe(Math.min(size + 1, CHUNK_BYTES));
+	for (let length = 0, crc = 0; ;) {
+		const got = await pooled.pread(fd, buffer, buffer.length, length);
+		if (isErrno(got)) return got;
+		const chunk = buffer.subarray(0, got);
+		await sink.write(chunk, length);
+		crc = crc32(chunk, crc);
+		length += got;
+		// Skip the read that would only find the end of the file or further growth. The next stat reveals both.
+		if (got === 0 || length >= size) return {length, crc};
+	}
+};
+
+/** Reads an open regular file repeatedly until its attributes are the same before and after. */
+const readUntilStable = async (fd: number, sink: ContentSink): Promise<FileRecord | Errno> => {
+	let before = await statAt(fd, '', true);
+	for (let attempt = 1; !isErrno(before); attempt++) {
+		// The file was replaced since the lookup.
+		if (getFileType(before) !== S_IFREG) return Errno.ESTALE;
+		await sink.expect(getSize(before));
+		const content = await readContent(fd, getSize(before), sink);
+		if (isErrno(content)) return content;
+		const xattrs = await readXattrsAt(fd, '');
+		if (isErrno(xattrs)) return xattrs;
+		const after = await statAt(fd, '', true);
+		if (isErrno(after)) return after;
+		if (isSameVersion(before, after) && content.length === getSize(after))
+			return {statx: after, crc: content.crc, xattrs};
+		if (attempt === READ_ATTEMPTS) return readPage(fd, sink, {statx: before, xattrs});
+		before = after;
+	}
+	return before;
+};
+
+/**
+ * Reads a file of up to one page atomically. The record has the earlier attributes, so the next scan reads it again.
+ * Returns -EBUSY for a larger file.
+ */
+const readPage = async (
+	fd: number,
+	sink: ContentSink,
+	{statx, xattrs}: Omit<FileRecord, 'crc'>,
+): Promise<FileRecord | Errno> => {
+	const buffer = Buffer.allocUnsafe(PAGE_BYTES + 1);
+	const got = await pooled.pread(fd, buffer, buffer.length, 0);
+	if (got < 0 || got > PAGE_BYTES) return isErrno(got) ? got : Errno.EBUSY;
+	const after = await statAt(fd, '', true);
+	if (isErrno(after)) return after;
+	// Content written after a chmod or chown must not be served under the old permissions.
+	if (statx.compare(after, STATX.uid, STATX.ino, STATX.uid, STATX.ino) !== 0) return Errno.EBUSY;
+	const page = buffer.subarray(0, got);
+	await sink.write(page, 0);
+	statx.writeBigUInt64LE(BigInt(got), STATX.size);
+	return {statx, crc: crc32(page), xattrs};
+};
+
+/**
+ * Reads any entry except a directory. The target of a symbolic link counts as its content.
+ * @param statx The entry's recent attributes.
+ * @returns Its record, or a negative errno: -ESTALE if it was replaced meanwhile, -EBUSY if it keeps changing.
+ */
+export const readEntry = async (
+	directory: number,
+	name: BytePath,
+	statx: Buffer,
+	sink: ContentSink,
+): Promise<FileRecord | Errno> => {
+	if (getFileType(statx) === S_IFREG) {
+		const fd = await openAt(directory, name, O.RDONLY | O.NONBLOCK);
+		if (isErrno(fd)) return fd === Errno.ELOOP ? Errno.ESTALE : fd;
+		try {
+			return await readUntilStable(fd, sink);
+		} finally {
+			await pooled.close(fd);
+		}
+	}
+	const buffer = Buffer.allocUnsafe(TARGET_BYTES);
+	const length =
+		getFileType(statx) === S_IFLNK
+			? await pooled.readlinkat(directory, toCString(name), buffer, buffer.length)
+			: 0;
+	const xattrs = await readXattrsAt(directory, name);
+	const after = await statAt(directory, name);
+	if (isErrno(after)) return after;
+	if (!isSameVersion(statx, after)) return Errno.ESTALE;
+	if (isErrno(length)) return length;
+	if (isErrno(xattrs)) return xattrs;
+	const target = buffer.subarray(0, length);
+	await sink.write(target, 0);
+	return {statx, crc: crc32(target), xattrs};
+};
+
+/** A file and the size of its content. */
+export interface SizedFile {
+	/** Relative to the root. */
+	readonly path: BytePath;
+	readonly bytes: number;
+	/** Whether every user may list all directories above the file, so that its name is no secret. */
+	readonly isListable: boolean;
+}
+
+/** The size of a tree's readable content. */
+export interface TreeSize {
+	bytes: number;
+	/** The `LARGEST_MAX` largest files, largest first. */
+	largest: readonly SizedFile[];
+}
+
+const LARGEST_MAX = 3;
+/** Read and search permission for owner, group and others. */
+const LISTABLE_MODE = 0o555;
+
+/**
+ * Sums the readable content of a tree.
+ * @param root A descriptor of the tree's root.
+ * @param excludedName A name in the root that is skipped.
+ */
+export const measureTree = async (root: number, excludedName: BytePath): Promise<TreeSize> => {
+	const size: TreeSize = {bytes: 0, largest: []};
+	const visit = async (
+		parent: number,
+		name: BytePath,
+		path: BytePath,
+		isParentListable: boolean,
+	): Promise<void> => {
+		const fd = await openAt(parent, name, O.RDONLY | O.DIRECTORY);
+		if (fd < 0) return;
+		const own = await statAt(fd, '');
+		const isListable =
+			isParentListable && !isErrno(own) && (own.readUInt16LE(STATX.mode) & LISTABLE_MODE) === LISTABLE_MODE;
+		for await (const entry of readDirectory(fd)) {
+			if (isErrno(entry)) break;
+			const [each, statx] = entry;
+			if (isErrno(statx) || (path === '' && each === excludedName)) continue;
+			if (getFileType(statx) === S_IFDIR) {
+				await visit(fd, each, joinPath(path, each), isListable);
+				continue;
+			}
+			const file = {path: joinPath(path, each), bytes: getSize(statx), isListable};
+			size.bytes += file.bytes;
+			size.largest = [...size.largest, file].toSorted((a, b) => b.bytes - a.bytes).slice(0, LARGEST_MAX);
+		}
+		await pooled.close(fd);
+	};
+	await visit(root, assumeBytePath('.'), '', true);
+	return size;
+};

@@ -1,0 +1,64 @@
+/** The doctor's comparison of validators between nodes. */
+import test from 'ava';
+import {type Observations} from '../../../../src/cli/doctor/observations.ts';
+import {type StatusReport} from '../../../../src/membership/report.ts';
+import {
+	BETA,
+	findingCodes,
+	GAMMA,
+	onlyFinding,
+	doctorReport,
+	asObserved,
+} from '../../../support/doctor-observations.ts';
+
+type Digests = Readonly<Record<string, string | undefined>>;
+
+const buildPlugins = (digests: Digests): StatusReport['plugins'] => ({
+	validators: Object.entries(digests).map(([name, digest]) => ({
+		name,
+		digest,
+		patterns: [],
+		failing: false,
+		accepted: 0,
+		refused: 0,
+		failed: 0,
+	})),
+	hooks: [],
+	problems: [],
+});
+
+/** Builds a cluster in which gamma has the same validators as this node. */
+const withValidators = (local: Digests, onBeta: Partial<StatusReport>): Partial<Observations> => {
+	const plugins = buildPlugins(local);
+	return {
+		report: asObserved(doctorReport({plugins})),
+		members: asObserved([
+			{...BETA, report: asObserved(doctorReport({node: {uuid: BETA.uuid, hostname: 'beta'}, ...onBeta}))},
+			{...GAMMA, report: asObserved(doctorReport({node: {uuid: GAMMA.uuid, hostname: 'gamma'}, plugins}))},
+		]),
+	};
+};
+
+test('names missing, extra and modified validators', t => {
+	const plugins = buildPlugins({same: '1', modified: '3', extra: '4'});
+	t.like(onlyFinding(withValidators({same: '1', modified: '2', local: '5'}, {plugins})), {
+		code: 'validators-differ',
+		severity: 'warning',
+		subject: BETA.uuid,
+		text: 'beta and this node have different validators: extra is missing on this node, local is missing on beta, modified has different content',
+		remedy: {on: 'beta', command: 'hfs_config plugins'},
+	});
+});
+
+test('warns of a node without any plugins', t => {
+	t.deepEqual(findingCodes(withValidators({a: '1'}, {plugins: null})), ['validators-differ']);
+});
+
+test('does not warn if validators are equal, a digest is unknown, or the node is starting', t => {
+	t.deepEqual(findingCodes(withValidators({a: '1', b: '2'}, {plugins: buildPlugins({b: '2', a: '1'})})), []);
+	t.deepEqual(findingCodes(withValidators({a: '1'}, {plugins: buildPlugins({a: undefined})})), []);
+	t.deepEqual(
+		findingCodes(withValidators({a: '1'}, {reasons: [{code: 'starting', text: '', remedy: ''}]})),
+		[],
+	);
+});

@@ -1,0 +1,55 @@
+/** The text output of `hfs_config doctor`. */
+import {execFileSync} from 'node:child_process';
+import test from 'ava';
+import {formatDiagnosis} from '../../../../src/cli/inspect/doctor.ts';
+import {createPainter} from '../../../../src/cli/terminal.ts';
+import {diagnose} from '../../../../src/cli/doctor/diagnose.ts';
+import {type Observations} from '../../../../src/cli/doctor/observations.ts';
+import {reasonFor} from '../../../../src/membership/reasons.ts';
+import {
+	BETA,
+	GAMMA,
+	HEALTHY,
+	withReasons,
+	asObserved,
+	asUnobserved,
+} from '../../../support/doctor-observations.ts';
+
+const render = (changes: Partial<Observations>): string =>
+	formatDiagnosis(diagnose({...HEALTHY, ...changes}), createPainter(false), 100);
+
+test('prints one line per check and a summary on a healthy node', t => {
+	t.regex(render({}), /^(\u2713 .+\n){15}\nAll 15 checks passed\.\n$/);
+	t.regex(render({self: {...HEALTHY.self, backend: 'local'}}), /^(\u2713 .+\n){6}\nAll 6 checks passed\.\n$/);
+});
+
+test('marks problems, warnings and incomplete checks, with details below each check', t => {
+	const text = render({
+		glusterd: asObserved({kind: 'down', problem: 'glusterd is not running'}),
+		staleMounts: asObserved([{path: '/m', pid: null}]),
+		routes: asUnobserved('routes: timed out'),
+	});
+	t.regex(
+		text,
+		/^\u2717 glusterd\n {4}glusterd-down: glusterd is not running\n {6}Impact: .+\n {6}Remedy: Start glusterd\.\n {8}glusterd\n\u2713/m,
+	);
+	t.regex(text, /^\u26A0 Stale mounts\n {4}mount-leftover: /m);
+	t.regex(text, /^\? Routes to other nodes\n {4}Not checked: routes: timed out\n/m);
+	t.regex(text, /\n12 of 15 checks passed; 1 problem, 1 warning, 1 incomplete check\.\n$/);
+});
+
+test('does not mark a check as passed if its findings are suppressed by their root cause', t => {
+	const text = render({...withReasons(reasonFor.mountFailed('x')), fuse: asObserved('missing')});
+	t.regex(text, /^\? Server set, markers and heals\n {4}No result: /m);
+});
+
+test('names the node of a remote command in a shell comment', t => {
+	const glusterd = {port: 24_007, result: 'refused', problem: ''} as const;
+	const diagnosis = diagnose({...HEALTHY, members: asObserved([{...BETA, glusterd}, GAMMA])});
+	const pasted = /^ +# on beta, as root:\n +(.+)\n/m.exec(
+		formatDiagnosis(diagnosis, createPainter(false), 80),
+	);
+	t.is(pasted?.[1], diagnosis.findings[0]!.remedy.command ?? '');
+	t.notThrows(() => execFileSync('sh', ['-n'], {input: pasted![0]}));
+	t.notRegex(render({glusterd: asObserved({kind: 'down', problem: 'x'})}), /^ *#/m);
+});

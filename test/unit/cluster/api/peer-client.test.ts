@@ -1,0 +1,191 @@
+/** How PeerClient handles peers that are down, slow, malformed or present the wrong key. */
+import {randomBytes, randomUUID} from 'node:crypto';
+import {mkdtemp, readFile, rm} from 'node:fs/promises';
+import {createServer, type ServerResponse} from 'node:http';
+import {createServer as createTcpServer, type AddressInfo, type Socket} from 'node:net';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import {Readable} from 'node:stream';
+import {setTimeout as delay} from 'node:timers/promises';
+import test, {type ExecutionContext} from 'ava';
+import {type DownloadSender} from '../../../../src/cluster/api/endpoint.ts';
+import {type DownloadPath} from '../../../../src/cluster/api/peer-endpoints.ts';
+import {createPeerClient, listenAsNodeA, NODE_A, NODE_B, SET, startNode} from '../../../support/http-node.ts';
+import {HekafsError} from '../../../../src/system/errors.ts';
+
+const post = async (port: number, {timeoutMs = 30_000} = {}): Promise<unknown> =>
+	(await createPeerClient(port)).send(NODE_A, '/v1/peer/adopt', {set: SET, reason: 'x'}, timeoutMs);
+
+const listenRaw = async (t: ExecutionContext, listener: (socket: Socket) => void): Promise<number> => {
+	const sockets: Socket[] = [];
+	const server = createTcpServer(socket => {
+		sockets.push(socket);
+		socket.on('error', () => undefined);
+		listener(socket);
+	}).listen(0, '127.0.0.1');
+	await new Promise(resolve => server.once('listening', resolve));
+	t.teardown(() => {
+		server.close();
+		for (const socket of sockets) socket.destroy();
+	});
+	return (server.address() as AddressInfo).port;
+};
+
+test('reports a refused connection with address, port and remedy', async t => {
+	const server = createServer().listen(0, '127.0.0.1');
+	await new Promise(resolve => server.once('listening', resolve));
+	const {port} = server.address() as AddressInfo;
+	await new Promise(resolve => server.close(resolve));
+	const error = await t.throwsAsync(post(port), {instanceOf: HekafsError, code: 'HEKAFS_PEER_UNREACHABLE'});
+	t.true(error.message.includes(`127.0.0.1:${port}`));
+	t.regex(String(error.remedy), new RegExp(`${port}/tcp`));
+});
+
+test('times out on an unresponsive peer', async t => {
+	const port = await listenRaw(t, () => undefined);
+	const startMs = Date.now();
+	await t.throwsAsync(post(port, {timeoutMs: 200}), {
+		code: 'HEKAFS_PEER_UNREACHABLE',
+		message: /did not respond within 200 ms/,
+	});
+	t.true(Date.now() - startMs < 10_000);
+});
+
+test('applies the timeout to the whole response, even if it trickles in', async t => {
+	const port = await listenAsNodeA(t, (_request, response) => {
+		response.writeHead(200);
+		const drip = setInterval(() => response.write('x'), 20);
+		response.on('close', () => clearInterval(drip));
+	});
+	await t.throwsAsync(post(port, {timeoutMs: 300}), {code: 'HEKAFS_PEER_UNREACHABLE'});
+});
+
+test('sends nothing to a server that holds the key of another node', async t => {
+	let requests = 0;
+	const port = await listenAsNodeA(t, (_request, response) => response.end(`{"n": ${++requests}}`));
+	const client = await createPeerClient(port);
+	await t.throwsAsync(client.send(NODE_B, '/v1/peer/status', {}, 30_000), {
+		message: /does not hold a valid key/,
+	});
+	t.deepEqual(await client.send(NODE_A, '/v1/peer/status', {}, 30_000), {n: 1});
+});
+
+test("rejects a reply that does not match the endpoint's schema", async t => {
+	const client = await createPeerClient(
+		await listenAsNodeA(t, (_request, response) => response.end('{"locks": 1}')),
+	);
+	await t.throwsAsync(client.send(NODE_A, '/v1/peer/lock-holders', {path: ''}, 30_000), {
+		code: 'HEKAFS_PEER_INVALID',
+		message: /invalid reply: hostname/,
+	});
+});
+
+test('aborts an oversized response', async t => {
+	const port = await listenAsNodeA(t, (_request, response) => {
+		response.writeHead(200);
+		const more = (): void => {
+			while (!response.destroyed && response.write('x'.repeat(65_536)));
+			if (!response.destroyed) response.once('drain', more);
+		};
+		more();
+	});
+	await t.throwsAsync(post(port), {code: 'HEKAFS_PEER_INVALID'});
+});
+
+test('detects another program on the port', async t => {
+	const page = await listenAsNodeA(t, (_request, response) => response.end('<html>'));
+	await t.throwsAsync(post(page), {code: 'HEKAFS_PEER_INVALID', message: /not JSON/});
+	const list = await listenAsNodeA(t, (_request, response) => response.end('[]'));
+	await t.throwsAsync(post(list), {code: 'HEKAFS_PEER_INVALID'});
+	const error = await listenAsNodeA(t, (_request, response) => {
+		response.writeHead(500);
+		response.end('{"code":"HEKAFS_SOMETHING","message":"x"}');
+	});
+	await t.throwsAsync(post(error), {code: 'HEKAFS_PEER_INVALID', message: /HTTP status 500/});
+	const garbage = await listenRaw(t, socket => socket.end('SSH-2.0-OpenSSH_9.2\r\n'));
+	await t.throwsAsync(post(garbage), {code: 'HEKAFS_PEER_UNREACHABLE'});
+});
+
+test("passes on a peer's error with code, message and remedy, without control characters", async t => {
+	await using node = await startNode({
+		peers: {
+			announce: async () => Promise.resolve({}),
+			switching: async () => Promise.resolve({}),
+			change: async () => Promise.resolve({kind: 'busy'}),
+			adopt: async () =>
+				Promise.reject(new HekafsError('HEKAFS_BUSY', 'a change is \u001b[31munder way', {remedy: 'Wait.'})),
+			locks: async () => Promise.resolve({}),
+			reach: async () => Promise.reject(new Error('unexpected call')),
+		},
+	});
+	const error = await t.throwsAsync(post(node.port), {instanceOf: HekafsError, code: 'HEKAFS_BUSY'});
+	t.is(error.message, `127.0.0.1:${node.port}: a change is  [31munder way`);
+	t.is(error.remedy, 'Wait.');
+});
+
+const download = async (
+	t: ExecutionContext,
+	port: number,
+	stallMs = 30_000,
+	path: DownloadPath = '/v1/peer/mirror',
+): Promise<Buffer> => {
+	const directory = await mkdtemp(join(tmpdir(), 'hekafs-download-'));
+	t.teardown(async () => rm(directory, {recursive: true}));
+	const options = {file: join(directory, 'file'), signal: new AbortController().signal, stallMs};
+	const client = await createPeerClient(port);
+	await client.download(
+		NODE_A,
+		path,
+		{filesystem: 'f', limitBytes: 1, session: randomUUID(), pass: 0},
+		options,
+	);
+	return readFile(options.file);
+};
+
+test("downloads a file, or reports the sender's error", async t => {
+	const sendSelf = async (_request: object, send: (file: string) => Promise<void>) =>
+		send(import.meta.filename);
+	await using node = await startNode({seeds: {mirror: sendSelf, brick: sendSelf}});
+	t.deepEqual(await download(t, node.port), await readFile(import.meta.filename));
+	await using refusing = await startNode();
+	await t.throwsAsync(download(t, refusing.port), {code: 'HEKAFS_REFUSED', message: /nothing to send/});
+});
+
+test('downloads a stream, and fails if its source does', async t => {
+	const chunks = [randomBytes(5 << 20), randomBytes(100)];
+	const downloadStream = async (sent: readonly Buffer[], failure?: Error): Promise<Buffer> => {
+		async function* stream(): AsyncGenerator<Buffer> {
+			yield* Readable.from(sent);
+			if (failure !== undefined) throw failure;
+		}
+		const handle = async (_request: object, send: unknown) => (send as DownloadSender)(stream());
+		await using node = await startNode({seeds: {mirror: handle, brick: handle}});
+		return await download(t, node.port);
+	};
+	t.true((await downloadStream(chunks)).equals(Buffer.concat(chunks)));
+	const failure = new HekafsError('HEKAFS_REFUSED', 'no brick');
+	await t.throwsAsync(downloadStream([], failure), {code: 'HEKAFS_REFUSED', message: /no brick/});
+	await t.throwsAsync(downloadStream(chunks, failure), {code: 'HEKAFS_PEER_UNREACHABLE'});
+});
+
+test('waits for a brick whose archive takes longer than the timeout to prepare', async t => {
+	const stallMs = 5000;
+	const handle = async (_request: object, send: (file: string) => Promise<void>): Promise<void> => {
+		await delay(1.5 * stallMs);
+		await send(import.meta.filename);
+	};
+	await using node = await startNode({seeds: {mirror: handle, brick: handle}});
+	await t.throwsAsync(download(t, node.port, stallMs), {message: /did not respond/});
+	t.deepEqual(await download(t, node.port, stallMs, '/v1/peer/brick'), await readFile(import.meta.filename));
+});
+
+test('fails a download that is cut short or stalls', async t => {
+	const sendPart = async (then: (response: ServerResponse) => void) =>
+		listenAsNodeA(t, (_request, response) => {
+			response.writeHead(200, {'content-length': 10}).write('part', () => then(response));
+		});
+	await t.throwsAsync(download(t, await sendPart(response => response.destroy())), {
+		message: /is unreachable/,
+	});
+	await t.throwsAsync(download(t, await sendPart(() => undefined), 300), {message: /did not respond/});
+});

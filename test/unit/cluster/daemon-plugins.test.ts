@@ -1,0 +1,130 @@
+/** The daemon's validators: journal records for rejected writes, dry runs, and digests in the status report. */
+import {createHash} from 'node:crypto';
+import {mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import test, {type ExecutionContext} from 'ava';
+import {decodeEntry, type JournalRecord} from '../../../src/store/journal/format.ts';
+import {logLineToJson} from '../../../src/store/journal/log.ts';
+import {parseReport, toPublicReport} from '../../../src/membership/report.ts';
+import {createRingBuffer, JournalRing} from '../../../src/overlay/tables/journal-ring.ts';
+import {Plugins} from '../../../src/cluster/daemon-plugins.ts';
+import {errnoName} from '../../../src/system/posix/errno.ts';
+import {NODE_A, REPORT} from '../../support/http-node.ts';
+
+const VALIDATOR = `#!/bin/sh
+# hekafs-paths: *.conf
+content=$(cat)
+case $content in
+good) ;;
+crash) exit 127 ;;
+*) echo "invalid: $content"; exit 1 ;;
+esac
+`;
+
+const loadPlugins = async (t: ExecutionContext) => {
+	const directory = mkdtempSync(join(tmpdir(), 'hekafs-plugins-'));
+	writeFileSync(join(directory, 'check'), VALIDATOR, {mode: 0o755});
+	const ring = new JournalRing(createRingBuffer(64 * 1024));
+	const logged: string[] = [];
+	const plugins = new Plugins({
+		plugins: directory,
+		state: directory,
+		run: directory,
+		mountpoint: '/etc/hekafs',
+		// The cast is safe: only `start` and running hooks use the node.
+		node: undefined as never,
+		changed: () => undefined,
+		log: text => logged.push(text),
+		validatorTimeoutMs: 60_000,
+		validatorFailure: 'refuse',
+		validatorUser: 'root',
+		backend: {kind: 'local', directory},
+		root: () => directory,
+		overlay: () => ({validate: () => undefined, records: ring}),
+	});
+	t.teardown(() => {
+		plugins.stop();
+		rmSync(directory, {recursive: true});
+	});
+	await plugins.load();
+	logged.length = 0;
+	const write = async (content: string, fh?: number): Promise<boolean> =>
+		plugins.check({path: Buffer.from('a.conf'), content: Buffer.from(content), uid: 7, pid: process.pid, fh});
+	return {plugins, ring, logged, write};
+};
+
+const decodeRecord = (payload: Buffer): JournalRecord => {
+	const entry = decodeEntry(payload);
+	if (entry.kind !== 'record') throw new Error(`not a record: ${entry.kind}`);
+	return entry.record;
+};
+
+test('journals a rejection with user, process, path and validator, but without the message', async t => {
+	const {ring, write} = await loadPlugins(t);
+	t.true(await write('good'));
+	t.false(await write('secret'));
+	const payloads = ring.drain();
+	t.is(payloads.length, 1);
+	t.false(payloads[0]!.includes('secret'));
+	const record = decodeRecord(payloads[0]!);
+	t.like(logLineToJson({kind: 'record', node: NODE_A, timeMs: record.timeMs, record}, {errnoName}), {
+		operation: 'write',
+		path: 'a.conf',
+		uid: 7,
+		pid: process.pid,
+		command: readFileSync('/proc/self/comm', 'utf8').trimEnd(),
+		result: 'ECANCELED',
+		bytes: 6,
+		validator: 'check',
+	});
+	t.is(record.after, null);
+});
+
+test('journals the rejection of a handle once, when the handle is closed', async t => {
+	const {plugins, ring, write} = await loadPlugins(t);
+	await write('', 1);
+	await write('bad', 1);
+	t.deepEqual(ring.drain(), []);
+	plugins.dropped(1);
+	plugins.dropped(1);
+	t.deepEqual(
+		ring.drain().map(payload => decodeRecord(payload).bytes),
+		[3],
+	);
+});
+
+test('does not journal a rejection that the writer corrected before closing', async t => {
+	const {plugins, ring, write} = await loadPlugins(t);
+	t.false(await write('', 1));
+	t.true(await write('good', 1));
+	plugins.dropped(1);
+	t.deepEqual(ring.drain(), []);
+});
+
+test('a dry run reports the result of each matching validator', async t => {
+	const {plugins} = await loadPlugins(t);
+	const dryRun = async (path: string, content: string) => plugins.dryRun(path, Buffer.from(content));
+	t.deepEqual(await dryRun('a.conf', 'good'), [{name: 'check', result: 'accepted', message: null}]);
+	t.deepEqual(await dryRun('a.conf', 'x'), [{name: 'check', result: 'rejected', message: 'invalid: x'}]);
+	t.like(await dryRun('a.conf', 'crash'), [{result: 'failed'}]);
+	t.deepEqual(await dryRun('a.json', 'x'), []);
+});
+
+test('dry runs are not logged, journaled or counted, and cause no backoff', async t => {
+	const {plugins, ring, logged, write} = await loadPlugins(t);
+	for (const content of ['bad', 'crash', 'crash', 'crash'])
+		await plugins.dryRun('a.conf', Buffer.from(content));
+	t.deepEqual([ring.drain(), logged, plugins.rejected], [[], [], '']);
+	t.like(plugins.report()?.validators, [{accepted: 0, refused: 0, failed: 0, failing: false}]);
+	t.true(await write('good'));
+});
+
+test("members receive the digest of each validator's file, and the public does not", async t => {
+	const {plugins} = await loadPlugins(t);
+	const report = {...REPORT, plugins: plugins.report()};
+	const parsed = parseReport(Buffer.from(JSON.stringify(toPublicReport(report, {withDigests: true}))));
+	const digest = createHash('sha256').update(VALIDATOR).digest('hex').slice(0, 16);
+	t.like(parsed, {report: {plugins: {validators: [{name: 'check', digest}]}}});
+	t.false(JSON.stringify(toPublicReport(report)).includes(digest));
+});

@@ -1,0 +1,129 @@
+/** Tests that inotify replay is idle without watchers, and delivers missed events once. */
+import {mkdirSync, mkdtempSync, rmSync, statSync, watch} from 'node:fs';
+import {join} from 'node:path';
+import test from 'ava';
+import {type ReplayEvent} from '../../../../src/overlay/inotify/events.ts';
+import {type ReplayBatch} from '../../../../src/overlay/inotify/replay-process.ts';
+import {InotifyReplay} from '../../../../src/overlay/inotify/replay.ts';
+import {HekafsError} from '../../../../src/system/errors.ts';
+import {setSandboxSpawner} from '../../../../src/system/subprocess/sandbox.ts';
+import {MemoryJournal, makeJournalRecord} from '../../../support/memory-journal.ts';
+
+const TICKS = 4;
+
+test('reads no journals and starts no process without watchers', async t => {
+	const counts = {ticks: 0, listen: 0, files: 0, admit: 0};
+	let finish = (): void => undefined;
+	const finished = new Promise<void>(resolve => (finish = resolve));
+	const replay = new InotifyReplay({
+		overlay: () => ({
+			mountpoint: '/nowhere',
+			// Matches no mount.
+			device: 0xfffff,
+			getPath: () => null,
+			getBackingFile: () => ({ino: '', isDirectory: true}),
+			listKnownNames: () => [],
+			registerReplayProcess: () => {
+				counts.admit++;
+				return () => undefined;
+			},
+			get idleForMs() {
+				if (++counts.ticks === TICKS) finish();
+				// The mount is in constant use.
+				return 0;
+			},
+		}),
+		pollJournals: async () => {
+			counts.listen++;
+			return Promise.resolve(true);
+		},
+		files: () => {
+			counts.files++;
+			return undefined;
+		},
+		log: text => t.fail(text),
+	});
+	replay.start();
+	replay.addRemoteRecords([makeJournalRecord(1), makeJournalRecord(2)]);
+	replay.addLocalRecords([makeJournalRecord(3)]);
+	replay.reportGap(Date.now());
+	await finished;
+	await replay.stop();
+	t.deepEqual({...counts, ticks: 0}, {ticks: 0, listen: 0, files: 0, admit: 0});
+});
+
+test('delivers missed events once despite a transient and a permanent listing error', async t => {
+	// Like FUSE, tmpfs has anonymous devices. The node IDs parsed from its file handles are arbitrary but stable.
+	const root = mkdtempSync('/dev/shm/hekafs-replay-');
+	t.teardown(() => rmSync(root, {recursive: true}));
+	const names = ['broken', 'd'];
+	for (const name of names) {
+		mkdirSync(join(root, name));
+		const watcher = watch(join(root, name));
+		t.teardown(() => watcher.close());
+	}
+	const nodeids: number[] = [];
+	const delivered: ReplayEvent[] = [];
+	setSandboxSpawner((_argv, {onMessage}) => {
+		setImmediate(() => onMessage!({kind: 'ready', pid: 1}));
+		const send = (message: unknown): void => {
+			delivered.push(...(message as ReplayBatch).events);
+			onMessage!({kind: 'done'});
+		};
+		return {send, ended: new Promise(() => undefined), kill: () => undefined};
+	});
+
+	const files = new MemoryJournal();
+	// The root is listed last, because it is not watched.
+	let rootListings = 0;
+	let ticks = 0;
+	files.entries = async path => {
+		t.true(ticks >= TICKS, 'listed before the journals were read, so later changes would be lost');
+		const name = Buffer.from(path).toString();
+		if (name === 'broken') throw new HekafsError('HEKAFS_STATE_UNREADABLE', 'EIO');
+		if (name === '' && ++rootListings < 3) throw new HekafsError('HEKAFS_MOUNT_LOST', 'no quorum');
+		return Promise.resolve(
+			(name === '' ? names : ['new']).map(each => ({
+				name: Buffer.from(each),
+				ino: '',
+				isDirectory: name === '',
+				stamp: '',
+				mode: 0,
+				size: 0,
+				changedMs: name === '' ? 0 : Date.now(),
+			})),
+		);
+	};
+	let finish = (): void => undefined;
+	const finished = new Promise<void>(resolve => (finish = resolve));
+	const replay = new InotifyReplay({
+		overlay: () => ({
+			mountpoint: root,
+			device: statSync(root).dev,
+			getPath(nodeid) {
+				if (!nodeids.includes(nodeid)) nodeids.push(nodeid);
+				const name = names[nodeids.indexOf(nodeid)];
+				return name === undefined ? null : Buffer.from(name);
+			},
+			getBackingFile: () => ({ino: '', isDirectory: true}),
+			listKnownNames: () => [],
+			registerReplayProcess: () => () => undefined,
+			idleForMs: Infinity,
+		}),
+		pollJournals: async () => {
+			if (++ticks === TICKS * 3) finish();
+			// The first call means that the watcher has been found.
+			if (ticks === 1) replay.reportGap(Date.now());
+			return Promise.resolve(ticks >= TICKS);
+		},
+		files: () => files,
+		log: text => t.fail(text),
+	});
+	replay.start(Date.now());
+	await finished;
+	await replay.stop();
+	t.deepEqual(delivered, [
+		{kind: 'appear', path: 'd/new', isDirectory: false},
+		{kind: 'written', path: 'd/new'},
+	]);
+});

@@ -1,0 +1,148 @@
+/** Loading hooks: header settings, reloads and persisted state. No hook is executed here. */
+import {chmodSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import {fileURLToPath} from 'node:url';
+import {setTimeout as delay} from 'node:timers/promises';
+import test, {type ExecutionContext} from 'ava';
+import {
+	scanPluginFolder,
+	parseHeaderSettings,
+	type PluginFile,
+} from '../../../../src/overlay/plugins/folder.ts';
+import {HookStateStore, Hooks, parseHookSettings} from '../../../../src/overlay/plugins/hooks.ts';
+import {pathMap} from '../../../support/path-map.ts';
+
+const file = (head: string): PluginFile => ({
+	name: 'h',
+	file: '/h',
+	kind: 'command',
+	stamp: '1',
+	settings: parseHeaderSettings(head),
+});
+
+test('parses paths, delay and limit from the header and checks their bounds', t => {
+	t.deepEqual(parseHookSettings(file('# hekafs-paths: a b/*')), {
+		patterns: ['a', 'b/*'],
+		delayMs: 1000,
+		limitMs: 60_000,
+	});
+	t.deepEqual(parseHookSettings(file('# hekafs-paths: a\n# hekafs-delay: 0\n# hekafs-limit: 2.5')), {
+		patterns: ['a'],
+		delayMs: 0,
+		limitMs: 2500,
+	});
+	const parseProblem = (head: string): string => {
+		const settings = parseHookSettings(file(head));
+		return 'problem' in settings ? settings.problem : '';
+	};
+	t.regex(parseProblem(''), /; its header needs a line '# hekafs-paths:/);
+	t.regex(parseProblem('# hekafs-paths: /a'), /begins with a slash/);
+	for (const value of ['-1', 'x', '1e3', '3601', ''])
+		t.regex(
+			parseProblem(`# hekafs-paths: a\n# hekafs-delay: ${value}`),
+			/hekafs-delay: '.*' is not a number of seconds/,
+		);
+	t.regex(parseProblem('# hekafs-paths: a\n# hekafs-limit: 0'), /hekafs-limit: '0' is not a number/);
+});
+
+const createFolder = (
+	t: ExecutionContext,
+): {outer: string; inner: string; writeHook: (name: string, text: string) => void} => {
+	const outer = mkdtempSync(join(tmpdir(), 'hekafs-hooks-'));
+	t.teardown(() => rmSync(outer, {recursive: true}));
+	const inner = join(outer, 'hooks.d');
+	mkdirSync(inner, {mode: 0o755});
+	const writeHook = (name: string, text: string): void => {
+		writeFileSync(join(inner, name), text);
+		chmodSync(join(inner, name), 0o755);
+	};
+	return {outer, inner, writeHook};
+};
+
+test('loads, replaces and unloads hooks, keeps the last valid version, and refuses writable folders', async t => {
+	const {outer, inner, writeHook} = createFolder(t);
+	const logged: string[] = [];
+	const hooks = new Hooks({
+		directory: inner,
+		stateStore: new HookStateStore(join(outer, 'memory')),
+		root: '/',
+		changed: () => undefined,
+		log: text => logged.push(text),
+	});
+	t.false(await hooks.reload(0));
+	writeHook('a', '# hekafs-paths: x/*');
+	writeHook('b.js', '# hekafs-paths: y');
+	writeHook('c', '');
+	writeFileSync(join(inner, 'README'), '# hekafs-paths: x');
+	t.true(await hooks.reload(0));
+	t.deepEqual(
+		hooks.all.map(({name}) => name),
+		['a', 'b.js'],
+	);
+	t.deepEqual(
+		hooks.problems.map(({name}) => name),
+		['c'],
+	);
+	t.false(await hooks.reload(0));
+	writeHook('a', '# hekafs-delay: never\n# hekafs-paths: x/*');
+	t.true(await hooks.reload(0));
+	t.deepEqual(hooks.patterns, ['x/*', 'y']);
+	t.regex(logged.at(-1)!, /hook a failed to load: .*; keeping the previous version/);
+	writeHook('a', '# hekafs-paths: z  ');
+	t.true(await hooks.reload(0));
+	t.deepEqual(hooks.patterns, ['z', 'y']);
+	t.deepEqual(
+		hooks.all.map(({status}) => status.state),
+		['ready', 'ready'],
+	);
+	const stateStore = new HookStateStore(join(outer, 'memory'));
+	await stateStore.write('a', pathMap([['z', '1']]));
+	rmSync(join(inner, 'a'));
+	t.true(await hooks.reload(0));
+	for (let tries = 0; stateStore.read('a').size > 0 && tries < 1000; tries++) await delay(5);
+	t.is(stateStore.read('a').size, 0, 'a later hook of the same name starts without state');
+	chmodSync(outer, 0o777);
+	t.true(await hooks.reload(0));
+	t.is(hooks.all.length, 0);
+	chmodSync(outer, 0o755);
+	chmodSync(inner, 0o777);
+	t.true(await hooks.reload(0));
+	t.regex(hooks.problems[0]!.problem, /is writable by its group or by all users/);
+	rmSync(inner, {recursive: true});
+	await hooks.reload(0);
+	t.deepEqual([hooks.all.length, hooks.problems.length], [0, 0]);
+});
+
+test('persists hook state, and treats a missing or corrupt file as empty', async t => {
+	const {outer} = createFolder(t);
+	const directory = join(outer, 'memory');
+	const stateStore = new HookStateStore(directory);
+	t.is(stateStore.read('a').size, 0);
+	const stamps = pathMap([
+		['caf\u00C3\u00A9', '1 2'],
+		['__proto__', '3'],
+	]);
+	await stateStore.write('a', stamps);
+	t.deepEqual([...stateStore.read('a')], [...stamps]);
+	t.deepEqual(readdirSync(directory), ['a.json']);
+	for (const text of ['', '[]', 'null', '{"format":2,"files":{"a":"1"}}', '{"format":1}']) {
+		writeFileSync(join(directory, 'a.json'), text);
+		t.is(stateStore.read('a').size, 0, text);
+	}
+	t.is(readFileSync(join(directory, 'a.json'), 'utf8'), '{"format":1}');
+});
+
+test('the haproxy example has a valid header', async t => {
+	// This file runs as dist/test/unit/overlay/plugins/hooks.test.js.
+	const example = fileURLToPath(new URL('../../../../../examples/hekafs.d/hooks.d/haproxy', import.meta.url));
+	// Installed as a copy, because other users may be able to write to the directories above the clone.
+	const {inner, writeHook} = createFolder(t);
+	writeHook('haproxy', readFileSync(example, 'utf8'));
+	const {files} = await scanPluginFolder(inner, false);
+	t.deepEqual(
+		files.map(({name}) => name),
+		['haproxy'],
+	);
+	t.deepEqual(parseHookSettings(files[0]!), {patterns: ['haproxy/*.cfg'], delayMs: 1000, limitMs: 30_000});
+});

@@ -1,0 +1,161 @@
+/** Resurrected names are removed, but later user changes survive in whichever order the journals are read. */
+import test from 'ava';
+import {type ControllerState} from '../../../../src/heal/controller-state.ts';
+import {
+	encodeFrames,
+	encodeRecord,
+	getJournalDirectory,
+	type JournalRecord,
+} from '../../../../src/store/journal/format.ts';
+import {type Journal} from '../../../../src/store/journal/journal.ts';
+import {Errno} from '../../../../src/system/posix/errno.ts';
+import {FormerNameRemover} from '../../../../src/repair/after-heal/former-names.ts';
+import {realClock} from '../../../../src/system/util/wait.ts';
+import {ResurrectedFileCleaner} from '../../../../src/repair/after-heal/resurrected-files.ts';
+import {MemoryJournal, makeJournalRecord, makeFileState} from '../../../support/memory-journal.ts';
+import {setOf, uuidOf} from '../../../support/sets.ts';
+
+const at = (timeMs: number, over: Partial<JournalRecord>): JournalRecord =>
+	makeJournalRecord(timeMs, {timeMs, after: makeFileState(), ...over});
+const DIRECTORY = makeFileState({ino: '0000000000000001', mode: 0o40755});
+const named = (operation: 'rename' | 'link', path: string, to: string) =>
+	({operation, path: Buffer.from(path), to: Buffer.from(to)}) as const;
+
+/**
+ * Runs the cleaner and returns the names that remain.
+ * @param names Hard links to one file.
+ * @param journals The journals of two nodes, in reading order.
+ * @param meanwhile Records that arrive while the journals are being read.
+ */
+const runCleaner = async (
+	names: readonly string[],
+	journals: readonly JournalRecord[][],
+	meanwhile: readonly JournalRecord[] = [],
+): Promise<string[]> => {
+	const news = [[], meanwhile];
+	const files = new MemoryJournal();
+	files.states_.set('', DIRECTORY);
+	for (const name of names) files.states_.set(name, makeFileState());
+	await files.mkdir('.hekafs/journal');
+	const journal: Pick<Journal, 'catchUp' | 'files' | 'writing'> = {
+		files,
+		catchUp: async () => {
+			cleaner.trackRecords(news.shift() ?? []);
+			return Promise.resolve();
+		},
+		writing: async write => write(files),
+	};
+	const formerNames = new FormerNameRemover({
+		journal,
+		clock: {now: () => 0, after: (_ms, action) => realClock.after(0, action)},
+		log: () => undefined,
+		publish: async () => Promise.resolve(),
+	});
+	const cleaner: ResurrectedFileCleaner = new ResurrectedFileCleaner({
+		// The cast: the cleaner needs only the node's UUID and log.
+		node: {self: uuidOf(1), ports: {log: () => undefined}} as unknown as ControllerState,
+		journal,
+		formerNames,
+	});
+	for (const [i, records] of journals.entries()) {
+		const directory = getJournalDirectory(uuidOf(i + 1));
+		await files.mkdir(directory);
+		await files.append(`${directory}/0000000000000001-0000.journal`, encodeFrames(records.map(encodeRecord)));
+		cleaner.trackRecords(records);
+		formerNames.trackRecords(records);
+	}
+	const count = await cleaner.remove(setOf(1, [1]));
+	const remaining = [...files.states_.keys()].filter(name => name !== '');
+	return count === names.length - remaining.length ? remaining : ['a wrong count'];
+};
+
+test('removes a former name unless a user has linked it again', async t => {
+	const renamed = [at(2, named('rename', 'a', 'b'))];
+	t.deepEqual(await runCleaner(['a', 'b'], [[at(1, named('link', 'x', 'a')), ...renamed]]), ['b']);
+	t.deepEqual(await runCleaner(['a', 'b'], [[at(7, named('link', 'b', 'a'))], renamed]), ['a', 'b']);
+	t.deepEqual(await runCleaner(['a', 'b'], [renamed, [at(7, named('link', 'b', 'a'))]]), ['a', 'b']);
+});
+
+test('removes a former name whose rename has no record, even after writes through it', async t => {
+	const path = Buffer.from('a');
+	const earlier = at(1, {...named('rename', 'a', 'b'), after: makeFileState({ino: '00000000000000dd'})});
+	const later = [at(2, {operation: 'create', path}), at(3, {operation: 'write', path})];
+	t.deepEqual(await runCleaner(['a', 'b'], [[earlier, ...later]]), ['b']);
+	t.deepEqual(await runCleaner(['a', 'b'], [later]), ['a', 'b'], 'a link through a manual mount');
+});
+
+test('retains a name reused through a directory rename: mv site/a site.new/, mv site.new site, cp -al site backup', async t => {
+	const journal = [
+		at(2, named('rename', 'site/a', 'site.new/a')),
+		at(3, {
+			...named('rename', 'site.new', 'site'),
+			after: makeFileState({mode: 0o40755, ino: '00000000000000dd'}),
+		}),
+		at(4, named('link', 'site/a', 'site.new/a')),
+	];
+	t.deepEqual(await runCleaner(['site/a', 'site.new/a'], [journal, []]), ['site/a', 'site.new/a']);
+});
+
+const {ino: INO} = makeFileState();
+const OTHER = makeFileState({ino: '00000000000000dd'});
+const RENAMED = at(2, {...named('rename', 'a', 'b'), inodes: [null, DIRECTORY.ino, DIRECTORY.ino]});
+const REPLACED = at(3, {
+	...named('rename', 'c', 'b'),
+	after: OTHER,
+	inodes: [null, null, null],
+	replaced: INO,
+});
+
+test('removes a former name after the file was replaced or removed at its new name', async t => {
+	t.deepEqual(await runCleaner(['a'], [[RENAMED, REPLACED]]), []);
+	t.deepEqual(await runCleaner(['a'], [[REPLACED], [RENAMED]]), []);
+	t.deepEqual(await runCleaner(['a'], [[RENAMED, at(3, {operation: 'unlink', path: Buffer.from('b')})]]), []);
+});
+
+test('retains the only name of a file unless the journals prove that the file was deleted', async t => {
+	const rewritten = at(4, {path: Buffer.from('a'), inodes: [INO, null, null]});
+	const linked = at(4, {...named('link', 'a', 'b'), inodes: [INO, null, null]});
+	for (const [title, journal] of Object.entries({
+		'the new name is lost': [RENAMED],
+		'another file was replaced': [RENAMED, {...REPLACED, replaced: OTHER.ino}],
+		'the replacement failed': [RENAMED, {...REPLACED, errno: Math.abs(Errno.ENOTCONN)}],
+		'the rename may have failed': [{...RENAMED, errno: Math.abs(Errno.ENOTCONN)}, REPLACED],
+		'the rename was in another directory': [
+			{...RENAMED, inodes: [null, OTHER.ino, OTHER.ino] as const},
+			REPLACED,
+		],
+		'the rename moved another file': [at(1, {}), {...RENAMED, after: OTHER}, REPLACED],
+		'a write has no record yet': [{...RENAMED, after: makeFileState({size: 1})}, REPLACED],
+		'the former name has new content': [RENAMED, REPLACED, rewritten],
+		'the replaced name was a link': [RENAMED, linked, {...REPLACED, counter: 5}],
+	}))
+		t.deepEqual(await runCleaner(['a'], [journal]), ['a'], title);
+});
+
+test('removes a resurrected file unless a user has changed it since', async t => {
+	const path = Buffer.from('a');
+	const removed = [at(2, {operation: 'unlink', path})];
+	t.deepEqual(await runCleaner(['a'], [[at(1, {path})], removed]), []);
+	t.deepEqual(await runCleaner(['a'], [[at(7, {path})], removed]), ['a']);
+	t.deepEqual(await runCleaner(['a'], [removed, [at(7, {path})]]), ['a']);
+	t.deepEqual(await runCleaner(['a'], [removed], [at(7, {path})]), ['a']);
+});
+
+test('completes interrupted removals on a config server, and counts the restored files', async t => {
+	const files = new MemoryJournal();
+	files.completeRemovals = async () => Promise.resolve([Buffer.from('a')]);
+	const journal: Pick<Journal, 'catchUp' | 'files' | 'writing'> = {
+		files,
+		catchUp: async () => Promise.resolve(),
+		writing: async write => write(files),
+	};
+	const log = (): void => undefined;
+	const cleaner = new ResurrectedFileCleaner({
+		// The cast: the test provides only the members that the code under test uses.
+		node: {self: uuidOf(1), ports: {log}} as unknown as ControllerState,
+		journal,
+		formerNames: new FormerNameRemover({journal, clock: realClock, log, publish: journal.catchUp}),
+	});
+	t.is(await cleaner.remove(setOf(1, [1])), 1);
+	t.is(await cleaner.remove(setOf(1, [2])), 0);
+});

@@ -1,0 +1,58 @@
+/** The retention of quarantined versions. */
+import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import {mock} from 'node:test';
+import test from 'ava';
+import {openBacking} from '../../../../src/system/backing/backing.ts';
+import {ControllerState} from '../../../../src/heal/controller-state.ts';
+import {Quarantine, QuarantineStaging} from '../../../../src/repair/quarantine/quarantine.ts';
+import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
+import {uuidOf, setOf} from '../../../support/sample-set.ts';
+
+const DAY_MS = 86_400_000;
+
+test('expires a version by elapsed time, whatever the clock says', async t => {
+	const root = mkdtempSync(join(tmpdir(), 'hekafs-quarantine-'));
+	t.teardown(() => rmSync(root, {recursive: true}));
+	await using backing = openBacking({root});
+	// The cast: the test provides only the parts of a node that the quarantine reads.
+	const node = {
+		self: uuidOf(1),
+		current: {generation: 1, set: setOf(1), backingFor: () => backing},
+		ports: {gate: {view: () => ({state: 'open', generation: 1})}},
+	} as unknown as ControllerState;
+	const staging = new QuarantineStaging(join(root, 'staging'));
+	const quarantine = new Quarantine(node, staging, {maxAgeMs: 90 * DAY_MS, maxBytes: 1 << 20});
+	const server = {uuid: uuidOf(1), address: 'h1'};
+	const file = {
+		path: 'f',
+		pathBytes: 'Zg==',
+		type: 'file',
+		mode: 0,
+		uid: 0,
+		gid: 0,
+		modified: '',
+		size: 0,
+	} as const;
+	const conflict = {
+		kind: 'data',
+		lost: server,
+		kept: server,
+		why: '',
+		versions: {lost: null, kept: null},
+	} as const;
+	writeFileSync(join(root, 'f'), '');
+	await staging.stage(root, [assumeBytePath('f')], {...file, ...conflict}, new AbortController().signal);
+
+	const counts = [];
+	const aheadMs = Date.now() + 3000 * DAY_MS;
+	t.teardown(() => mock.reset());
+	mock.method(Date, 'now', () => aheadMs);
+	for (const day of [0, 1, 50, 90, 92]) {
+		mock.method(performance, 'now', () => day * DAY_MS);
+		await quarantine.tick();
+		counts.push((await quarantine.list()).length);
+	}
+	t.deepEqual(counts, [1, 1, 1, 1, 0]);
+});

@@ -1,0 +1,128 @@
+/** Changes reach the mirror without a full scan, even if their paths are outdated or their attributes unchanged. */
+import * as fs from 'node:fs';
+import test, {type ExecutionContext} from 'ava';
+import {applyChanges} from '../../../../src/store/mirror/apply-changes.ts';
+import {type NameReport} from '../../../../src/store/mirror/dirty-queue.ts';
+import {countDescriptors} from '../../../support/descriptors.ts';
+import {ScratchMirror} from '../../../support/scratch-mirror.ts';
+
+/** Mirrors `d/f`. */
+const setUp = async (t: ExecutionContext) => {
+	const mirror = new ScratchMirror(t);
+	mirror.write('d/f', 'one');
+	await mirror.scan();
+	const suspects = new Set<bigint>();
+	let position = 0;
+	const noteName = (path: string, report?: NameReport): void =>
+		mirror.ring.noteName(Buffer.from(path), report);
+	/** Applies the queued changes. Returns whether they all had a location. */
+	const apply = async (): Promise<boolean> => {
+		const {changes, next} = mirror.ring.readFrom(position)!;
+		position = next;
+		let isLocated = false;
+		await mirror.scan(
+			{suspects},
+			async scan => (isLocated = await applyChanges(scan, mirror.index, suspects, changes)),
+		);
+		return isLocated;
+	};
+	const reportRename = async (): Promise<void> => {
+		for (const path of ['e', 'd']) noteName(path, {isRenamed: true});
+		await apply();
+	};
+	const rename = (): void => fs.renameSync(mirror.at('d'), mirror.at('e'));
+	/** Leaves the mirror with other content than the source, but with the same attributes. */
+	const diverge = (): void => fs.writeFileSync(mirror.onDisk('d/f'), 'old');
+	return {mirror, suspects, noteName, apply, rename, reportRename, diverge};
+};
+
+test('finds a file and a new name by inode number after their directory was renamed', async t => {
+	const {mirror, noteName, apply, rename, reportRename} = await setUp(t);
+	rename();
+	await reportRename();
+	mirror.write('e/f', 'second');
+	mirror.ring.noteFile(mirror.inoAt('e/f'), Buffer.from('d/f'));
+	t.true(await apply());
+	t.is(mirror.read('e/f'), 'second');
+	mirror.write('e/new', 'x');
+	noteName('d/new', {directory: mirror.inoAt('e')});
+	t.true(await apply());
+	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
+	t.is(countDescriptors(mirror.tree), 0);
+});
+
+test('reads a reported file although its attributes are unchanged', async t => {
+	const {mirror, suspects, apply, diverge} = await setUp(t);
+	diverge();
+	mirror.ring.noteFile(mirror.inoAt('d/f'), null);
+	await apply();
+	t.is(mirror.read('d/f'), 'one');
+	t.is(suspects.size, 0);
+});
+
+test('reads such a file when the rename that hid it is applied later', async t => {
+	const {mirror, suspects, apply, rename, reportRename, diverge} = await setUp(t);
+	diverge();
+	rename();
+	mirror.ring.noteFile(mirror.inoAt('e/f'), Buffer.from('d/f'));
+	await apply();
+	t.is(suspects.size, 1);
+	await reportRename();
+	t.is(mirror.read('e/f'), 'one');
+});
+
+test('updates every link of a file after a link, a write and an unlink', async t => {
+	const {mirror, noteName, apply} = await setUp(t);
+	const ino = mirror.inoAt('d/f');
+	const check = async (paths: readonly string[]): Promise<void> => {
+		await apply();
+		t.deepEqual(mirror.describeMirror(), mirror.describeSource());
+		t.deepEqual<unknown, unknown>(mirror.index.get(ino).toSorted(), paths);
+	};
+	fs.linkSync(mirror.at('d/f'), mirror.at('g'));
+	noteName('g');
+	await check(['d/f', 'g']);
+	mirror.write('g', 'second');
+	mirror.ring.noteFile(ino, Buffer.from('g'));
+	await check(['d/f', 'g']);
+	fs.rmSync(mirror.at('g'));
+	mirror.ring.noteFile(ino, null);
+	noteName('g');
+	await check(['d/f']);
+});
+
+test('needs a full scan only for a change with neither path nor inode number', async t => {
+	const {mirror, suspects, apply} = await setUp(t);
+	mirror.ring.noteFile(1n, null);
+	t.true(await apply());
+	t.is(suspects.size, 0, 'a file that the mirror lacks is not remembered');
+	mirror.ring.noteName(null);
+	t.false(await apply());
+});
+
+test('the index forgets an inode only after a complete pass without it', async t => {
+	const {mirror} = await setUp(t);
+	const {index} = mirror;
+	const [file, directory] = [mirror.inoAt('d/f'), mirror.inoAt('d')];
+	fs.rmSync(mirror.at('d/f'));
+	// The first pass fails.
+	index.beginPass();
+	index.beginPass();
+	await mirror.scan();
+	t.is(index.get(file).join(), 'd/f');
+	index.endPass();
+	t.deepEqual([index.get(file).join(), index.get(directory).join()], ['', 'd']);
+});
+
+test('content that a client has read replaces the mirrored one only if the attributes have changed', async t => {
+	const {mirror, apply, diverge} = await setUp(t);
+	const noteRead = (): void => mirror.ring.noteRead(mirror.inoAt('d/f'), Buffer.from('d/f'));
+	diverge();
+	noteRead();
+	await apply();
+	t.is(fs.readFileSync(mirror.onDisk('d/f'), 'utf8'), 'old');
+	mirror.write('d/f', 'second');
+	noteRead();
+	await apply();
+	t.is(mirror.read('d/f'), 'second');
+});

@@ -1,0 +1,399 @@
+/** A mirror that follows a local directory. */
+import * as fs from 'node:fs';
+import {join} from 'node:path';
+import {setTimeout as delay} from 'node:timers/promises';
+import test, {type ExecutionContext} from 'ava';
+import {type MirrorFollowerOptions, canSkipRescan} from '../../../../src/store/mirror/follower.ts';
+import {METADATA_XATTR} from '../../../../src/store/mirror/record.ts';
+import {cstring} from '../../../../src/system/posix/libc.ts';
+import {setxattr} from '../../../../src/system/posix/xattr.ts';
+import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
+import {countDescriptors} from '../../../support/descriptors.ts';
+import {FILESYSTEM, ScratchMirror, until} from '../../../support/scratch-mirror.ts';
+
+const FREQUENT_SCANS: Partial<MirrorFollowerOptions> = {scanEveryMs: 200};
+
+/** Starts a follower with a consistent mirror of `d/f`. By default it runs a full scan only when necessary. */
+const startFollower = async (t: ExecutionContext, options: Partial<MirrorFollowerOptions> = {}) => {
+	const mirror = new ScratchMirror(t);
+	mirror.write('d/f', 'one');
+	const follower = mirror.follower(options);
+	const metadata = () => follower.getMetadata(FILESYSTEM)!;
+	follower.follow({path: mirror.tree}, FILESYSTEM);
+	await until('a consistent mirror', () => follower.isComplete && metadata().quiet);
+	const report = (path: string, isRenamed = false): void =>
+		mirror.ring.noteName(Buffer.from(path), {isRenamed});
+	const waitUntilComplete = async (): Promise<void> =>
+		until('all reported changes', () => follower.isComplete);
+	const waitForScan = async (): Promise<void> => {
+		const nowMs = Date.now();
+		await until('a full scan', () => metadata().checkedMs > nowMs);
+	};
+	return {
+		mirror,
+		follower,
+		metadata,
+		report,
+		waitUntilComplete,
+		waitForScan,
+	};
+};
+
+test('applies reported and unreported changes, and reloads the mirror after a restart without the source', async t => {
+	const {mirror, follower, metadata, waitUntilComplete} = await startFollower(t, FREQUENT_SCANS);
+	mirror.write('d/new', 'reported');
+	mirror.ring.noteName(Buffer.from('d/new'), {seen: 'present'});
+	t.false(follower.isComplete);
+	await waitUntilComplete();
+	t.is(mirror.ring.getSeenName(assumeBytePath('d/new')), undefined);
+	t.is(mirror.read('d/new'), 'reported');
+	mirror.write('other', 'unreported');
+	fs.rmSync(mirror.at('d/f'));
+	await until('the unreported changes', () => mirror.read('d/f') === 'ENOENT' && metadata().quiet);
+	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
+	await follower.stop();
+	fs.rmSync(mirror.tree, {recursive: true});
+	const again = mirror.follower();
+	t.like(again.getMetadata(FILESYSTEM), {
+		files: 4,
+		bytes: 'reported'.length + 'unreported'.length,
+		quiet: true,
+	});
+	t.is(
+		again.getMetadata('0f9d2a4c-0000-4000-8000-00000000ffff'),
+		undefined,
+		'there is no mirror of another filesystem',
+	);
+});
+
+test('applies remote changes without a full scan, even if their directory is reported later', async t => {
+	const {mirror, follower, metadata, report, waitUntilComplete} = await startFollower(t);
+	const {checkedMs} = metadata();
+	mirror.write('new/sub/f', 'two');
+	fs.rmSync(mirror.at('d/f'));
+	follower.queueRemoteChanges(
+		['new/sub/f', 'd/f', 'new/sub', 'new'].map(path => ({path: Buffer.from(path)})),
+	);
+	t.true(follower.isComplete, "this node's users have changed nothing");
+	await until('the removal', () => mirror.read('d/f') === 'ENOENT');
+	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
+	report('d/own');
+	follower.queueRemoteChanges([{path: Buffer.from('d')}]);
+	t.false(follower.isComplete);
+	await waitUntilComplete();
+	t.is(metadata().checkedMs, checkedMs, 'no full scan was needed');
+});
+
+test('resumes on the next generation without a full scan', async t => {
+	const {mirror, follower, metadata, report, waitUntilComplete} = await startFollower(t);
+	const {checkedMs} = metadata();
+	await follower.stop();
+	mirror.write('d/f', 'second');
+	report('d/f');
+	t.false(follower.isComplete);
+	follower.follow({path: mirror.tree}, FILESYSTEM);
+	await waitUntilComplete();
+	t.is(mirror.read('d/f'), 'second');
+	t.is(metadata().checkedMs, checkedMs);
+});
+
+test('rescans a new generation after 30 s without a scan, unless scans are rarer than that', t => {
+	t.true(canSkipRescan(5000, 15_000, 35_000));
+	t.false(canSkipRescan(5000, 15_000, 35_001));
+	t.true(canSkipRescan(5000, 600_000, 600_000));
+});
+
+test('replaces the mirror of another filesystem entirely', async t => {
+	const {mirror, follower, waitUntilComplete} = await startFollower(t);
+	const other = new ScratchMirror(t);
+	other.write('theirs', 'x');
+	follower.follow({path: other.tree}, 'another');
+	t.false(follower.isComplete);
+	await waitUntilComplete();
+	t.deepEqual(mirror.describeMirror(), other.describeSource());
+	t.is(follower.getMetadata(FILESYSTEM), undefined);
+	t.like(follower.getMetadata('another'), {files: 2, bytes: 1});
+});
+
+test('archives a mirror whose metadata is corrupt, and nothing if there is no mirror', async t => {
+	const archiveDirectory = new ScratchMirror(t).tree;
+	const {mirror, follower} = await startFollower(t, {archiveDirectory});
+	await follower.stop();
+	t.deepEqual(fs.readdirSync(archiveDirectory), []);
+	t.is(setxattr(cstring(mirror.onDisk('')), METADATA_XATTR, Buffer.from('corrupt'), 0), 0);
+	fs.rmSync(mirror.at('d/f'));
+	const again = mirror.follower({archiveDirectory});
+	again.follow({path: mirror.tree}, FILESYSTEM);
+	await until('a new mirror', () => again.isComplete);
+	const read = (name: string): string => fs.readFileSync(join(archiveDirectory, name, 'tree/d/f'), 'utf8');
+	t.deepEqual(fs.readdirSync(archiveDirectory).map(read), ['one']);
+});
+
+test('writes nothing when scans find no change, but advances the scan time', async t => {
+	const {mirror, follower, metadata, waitForScan} = await startFollower(t, FREQUENT_SCANS);
+	await follower.stop();
+	follower.follow({path: mirror.tree}, FILESYSTEM);
+	const stamps = () => ['..', '', 'd', 'd/f'].map(path => fs.statSync(mirror.onDisk(path)).ctimeMs);
+	const [before, {updatedMs}] = [stamps(), metadata()];
+	await waitForScan();
+	await waitForScan();
+	await follower.stop();
+	t.deepEqual(stamps(), before);
+	t.is(metadata().updatedMs, updatedMs);
+});
+
+test('freezes the mirror while it is served and catches up afterwards', async t => {
+	const {mirror, follower, report, waitUntilComplete} = await startFollower(t, FREQUENT_SCANS);
+	const before = mirror.describeMirror();
+	follower.isServed = true;
+	mirror.write('d/f', 'second');
+	report('d/f');
+	// Enough time for several attempts. On a slower machine the test proves less but does not fail.
+	await delay(1000);
+	t.deepEqual(mirror.describeMirror(), before);
+	t.false(follower.isComplete);
+	follower.isServed = false;
+	await waitUntilComplete();
+	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
+});
+
+test('leaves the mirror unchanged while the tree exceeds the limit', async t => {
+	const {mirror, follower, metadata, report, waitUntilComplete} = await startFollower(t, {
+		...FREQUENT_SCANS,
+		limitBytes: 1000,
+	});
+	mirror.write('d/a', 'a'.repeat(600));
+	report('d/a');
+	await waitUntilComplete();
+	// Each alone would fit.
+	mirror.write('d/b', 'b'.repeat(600));
+	report('d/b');
+	await until('the problem', () => /^more than [\d.]+ MiB of/.test(follower.problem ?? ''));
+	t.is(mirror.read('d/b'), 'ENOENT');
+	t.false(follower.isComplete);
+	t.is(metadata().bytes, 603);
+	// An aborted scan closes its descriptors.
+	await until(
+		'nothing is open',
+		() => countDescriptors(mirror.tree) + countDescriptors(mirror.directory) === 0,
+	);
+	fs.rmSync(mirror.at('d/a'));
+	await until('room again', () => follower.problem === undefined);
+	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
+});
+
+test.serial(
+	'still replaces small files above the limit, and does not let oversized writes postpone scans',
+	async t => {
+		const {mirror, follower, report} = await startFollower(t, {...FREQUENT_SCANS, limitBytes: 1000});
+		mirror.write('large', 'x'.repeat(2000));
+		report('large');
+		await until('the problem', () => follower.problem !== undefined);
+		mirror.write('d/f', 'ne');
+		const timer = setInterval(report, 5, 'd/f');
+		t.teardown(() => clearInterval(timer));
+		await until('the small file', () => mirror.read('d/f') === 'ne');
+		// The full scan also aborts at `large`, but mirrors the root's attributes first.
+		const again = setInterval(report, 5, 'd/large');
+		t.teardown(() => clearInterval(again));
+		fs.renameSync(mirror.at('large'), mirror.at('d/large'));
+		for (const mode of [0o711, 0o700, 0o755]) {
+			fs.chmodSync(mirror.tree, mode);
+			await until('a full scan', () => mirror.describeMirror()[0] === mirror.describeSource()[0]);
+		}
+		t.false(follower.isComplete);
+	},
+);
+
+test('names the largest files, and recovers from their removal without a routine scan', async t => {
+	const {mirror, follower, report} = await startFollower(t, {scanEveryMs: 3_600_000, limitBytes: 1000});
+	mirror.write('d/large', 'x'.repeat(2000));
+	report('d/large');
+	await until('the problem', () => follower.problem !== undefined);
+	t.like(follower.largest[0], {path: 'd/large', bytes: 2000});
+	fs.rmSync(mirror.at('d/large'));
+	report('d/large');
+	await until('room again', () => follower.problem === undefined);
+	t.deepEqual(follower.largest, []);
+});
+
+test('does not mirror the directory underneath a lost mount', async t => {
+	const {mirror, follower} = await startFollower(t, FREQUENT_SCANS);
+	const below = join(mirror.tree, '..', 'below');
+	fs.mkdirSync(below);
+	follower.follow({path: below, connection: 4711}, FILESYSTEM);
+	await delay(1500);
+	t.is(mirror.read('d/f'), 'one');
+	// The same without an expected FUSE connection.
+	follower.follow({path: below}, FILESYSTEM);
+	await until('an empty tree', () => mirror.read('d') === 'ENOENT');
+});
+
+test('preserves the mirror while the source is missing, and applies queued changes once it is back', async t => {
+	const {mirror, follower, report, waitUntilComplete} = await startFollower(t);
+	mirror.write('d/f', 'second');
+	fs.renameSync(mirror.tree, `${mirror.tree}-away`);
+	report('d/f');
+	await delay(1500);
+	t.false(follower.isComplete, 'the unreadable change is missing');
+	t.is(mirror.read('d/f'), 'one');
+	t.is(follower.problem, undefined, 'the control loop reports a lost mount');
+	fs.renameSync(`${mirror.tree}-away`, mirror.tree);
+	mirror.write('d/g', 'reported');
+	report('d/g');
+	await waitUntilComplete();
+	t.deepEqual(mirror.describeMirror('d'), mirror.describeSource('d'));
+});
+
+test('mirrors a file created or moved by another node when this node changes it', async t => {
+	const {mirror, metadata, report, waitUntilComplete} = await startFollower(t);
+	const {checkedMs} = metadata();
+	mirror.write('d/.new', 'made');
+	fs.renameSync(mirror.at('d/.new'), mirror.at('d/f'));
+	mirror.ring.noteFile(mirror.inoAt('d/f'), Buffer.from('d/f'));
+	await waitUntilComplete();
+	t.is(mirror.read('d/f'), 'made');
+	// A file created and removed on this node triggers no search.
+	mirror.write('d/lock', '1');
+	report('d/lock');
+	mirror.ring.noteFile(mirror.inoAt('d/lock'), Buffer.from('d/lock'));
+	fs.rmSync(mirror.at('d/lock'));
+	report('d/lock');
+	await waitUntilComplete();
+	// The file is no longer at the path that this node knows.
+	fs.renameSync(mirror.at('d/f'), mirror.at('g'));
+	mirror.write('g', 'moved');
+	mirror.ring.noteFile(mirror.inoAt('g'), Buffer.from('d/f'));
+	await waitUntilComplete();
+	// The other node's journal reports the rename later.
+	for (const path of ['g', 'd/f']) report(path, true);
+	await waitUntilComplete();
+	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
+	t.is(metadata().checkedMs, checkedMs, 'no full scan was needed');
+});
+
+test('logs a write error once and retries', async t => {
+	const problems: string[] = [];
+	const mirror = new ScratchMirror(t);
+	fs.writeFileSync(mirror.directory, 'in the way');
+	const follower = mirror.follower({onProblem: problem => void problems.push(problem)});
+	follower.follow({path: mirror.tree}, FILESYSTEM);
+	await until('the problem', () => follower.problem !== undefined);
+	t.is(follower.problem, `cannot write to ${mirror.directory}: EEXIST`);
+	fs.rmSync(mirror.directory);
+	await until('the first scan', () => follower.isComplete);
+	t.is(follower.problem, undefined);
+	t.is(problems.length, 1);
+});
+
+test('rebuilds a deleted mirror', async t => {
+	const {mirror, follower, report, waitUntilComplete} = await startFollower(t, {onProblem: () => undefined});
+	fs.rmSync(mirror.directory, {recursive: true});
+	mirror.write('d/g', 'reported');
+	report('d/g');
+	await waitUntilComplete();
+	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
+	t.is(follower.problem, undefined);
+});
+
+test.serial('runs full scans despite continuous changes', async t => {
+	const {mirror, report} = await startFollower(t, FREQUENT_SCANS);
+	let made = 0;
+	const timer = setInterval(() => {
+		// Another node creates the directory, and this node creates the file.
+		const path = `d${++made % 50}/ours`;
+		mirror.write(path, String(made));
+		report(path);
+	}, 5);
+	t.teardown(() => clearInterval(timer));
+	await until('some changes', () => made > 50);
+	mirror.write('d/f', 'second');
+	await until('the next full scan', () => mirror.read('d/f') === 'second');
+	t.pass();
+});
+
+test('repairs disk corruption in the first scan after a start', async t => {
+	const {mirror, follower} = await startFollower(t);
+	await follower.stop();
+	fs.writeFileSync(mirror.onDisk('d/f'), 'onE');
+	t.is(mirror.read('d/f'), 'EIO');
+	const again = mirror.follower();
+	again.follow({path: mirror.tree}, FILESYSTEM);
+	await until('the first scan', () => again.isComplete);
+	t.is(mirror.read('d/f'), 'one');
+});
+
+test('finds a file created in a directory that another node has moved', async t => {
+	const {mirror, follower, metadata, report, waitUntilComplete} = await startFollower(t);
+	fs.renameSync(mirror.at('d'), mirror.at('e'));
+	mirror.write('e/new', 'reported');
+	report('d/new');
+	mirror.ring.noteFile(mirror.inoAt('e/new'), Buffer.from('d/new'));
+	await waitUntilComplete();
+	// The other node's journal reports the rename later.
+	for (const path of ['e', 'd']) report(path, true);
+	await waitUntilComplete();
+	t.is(mirror.read('e/new'), 'reported');
+	// No full scan is needed for a change in a directory that is gone.
+	const {checkedMs} = metadata();
+	fs.rmSync(mirror.at('e'), {recursive: true});
+	for (const path of ['e/f', 'e/new', 'e']) report(path);
+	await waitUntilComplete();
+	mirror.write('last', 'x');
+	follower.queueRemoteChanges([{path: Buffer.from('gone/f')}, {path: Buffer.from('last')}]);
+	await until("the other node's changes", () => mirror.read('last') === 'x');
+	report('last');
+	await waitUntilComplete();
+	t.is(metadata().checkedMs, checkedMs);
+});
+
+test('does not mark the mirror consistent if stopped during a scan', async t => {
+	const {mirror, follower} = await startFollower(t);
+	await follower.stop();
+	t.like(mirror.view.readMetadata(), {quiet: true});
+	for (let i = 0; i < 200; i++) mirror.write(`d/${i}`, 'x');
+	follower.follow({path: mirror.tree}, FILESYSTEM);
+	follower.queueRemoteChanges([{path: null}]);
+	await until('some of the files', () => fs.readdirSync(mirror.onDisk('d')).length > 1);
+	await follower.stop();
+	t.like(mirror.view.readMetadata(), {quiet: false});
+});
+
+test('mirrors a write under the remaining name after one of two links is removed', async t => {
+	const {mirror, report, waitUntilComplete} = await startFollower(t);
+	const ino = mirror.inoAt('d/f');
+	// The follower never sees both links at once.
+	fs.linkSync(mirror.at('d/f'), mirror.at('g'));
+	for (const path of ['g', 'd/f']) report(path);
+	mirror.ring.noteFile(ino, null);
+	fs.rmSync(mirror.at('d/f'));
+	report('d/f');
+	await waitUntilComplete();
+	mirror.write('g', 'second');
+	mirror.ring.noteFile(ino, null);
+	await waitUntilComplete();
+	t.is(mirror.read('g'), 'second');
+});
+
+test('has caught up only once the queued changes are applied, and after `distrust` only after a new scan', async t => {
+	const {mirror, follower, report} = await startFollower(t);
+	mirror.write('d/f', 'reported');
+	report('d/f');
+	await until('the reported change', follower.catchUp());
+	t.is(mirror.read('d/f'), 'reported');
+	mirror.write('d/f', 'not reported');
+	follower.distrust();
+	await until('a full scan', follower.catchUp());
+	t.is(mirror.read('d/f'), 'not reported');
+});
+
+test('applies a change to a long path without a full scan', async t => {
+	const {mirror, metadata, report, waitUntilComplete} = await startFollower(t);
+	const {checkedMs} = metadata();
+	const path = `${'d'.repeat(250)}/${'f'.repeat(250)}`;
+	mirror.write(path, 'long');
+	for (const each of [path.slice(0, 250), path]) report(each);
+	await waitUntilComplete();
+	t.is(mirror.read(path), 'long');
+	t.is(metadata().checkedMs, checkedMs);
+});

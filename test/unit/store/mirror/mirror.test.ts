@@ -1,0 +1,46 @@
+/** How remote journals drive the mirror. In a large cluster, the next full scan can be an hour away. */
+import {mkdtempSync, rmSync} from 'node:fs';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import test from 'ava';
+import {DirtyQueue, createDirtyQueueBuffer} from '../../../../src/store/mirror/dirty-queue.ts';
+import {Mirror} from '../../../../src/store/mirror/mirror.ts';
+import {type JournalRecord} from '../../../../src/store/journal/format.ts';
+
+test('queues new records of any age with their inode numbers, and requests a full scan after a gap', t => {
+	const directory = mkdtempSync(join(tmpdir(), 'hekafs-kept-'));
+	const changed = createDirtyQueueBuffer();
+	const options = {directory, limitBytes: 1 << 20, isHealed: () => true, onProblem: t.fail};
+	const overlay = {changed, serveMirror: () => undefined, serveMount: () => undefined};
+	const mirror = new Mirror(options, overlay, () => ({
+		state: undefined,
+		current: undefined,
+		scaleInterval: ms => ms,
+	}));
+	// The cast: `applyRemoteRecords` reads only these fields of a record.
+	const makeRecord = (name: string, agoMs: number) =>
+		({errno: 0, timeMs: Date.now() - agoMs, path: Buffer.from(name), to: null}) as unknown as JournalRecord;
+	mirror.applyRemoteRecords([makeRecord('past', 600_000), makeRecord('recent', 1000)], false);
+	mirror.applyRemoteRecords([makeRecord('while partitioned', 600_000)], true);
+	mirror.requestFullScan();
+	const inodes = ['00000000000000a1', '00000000000000b2', '00000000000000c3'] as const;
+	mirror.applyRemoteRecords(
+		[{...makeRecord('from', 0), operation: 'rename', to: Buffer.from('to'), errno: 5, inodes}],
+		true,
+	);
+	const {changes} = new DirtyQueue(changed).readFrom(0)!;
+	rmSync(directory, {recursive: true});
+	t.deepEqual(
+		changes.slice(0, 3).map(({path}) => path),
+		['recent', 'while partitioned', null],
+	);
+	t.deepEqual(
+		changes.slice(3).map(({path, file, directory, isRenamed}) => [path, file, directory, isRenamed]),
+		[
+			['from', 0xa1n, 0n, false],
+			['from', 0n, 0xb2n, true],
+			['to', 0n, 0xc3n, true],
+		],
+		'a failed request may have had an effect',
+	);
+});
