@@ -1,7 +1,7 @@
 /** Provides the build that a benchmark compares this one with. */
 import {existsSync, mkdirSync} from 'node:fs';
 import {join, resolve} from 'node:path';
-import {buildOldCommit} from '../native-tests/support/old-build.ts';
+import {buildOldCommit} from '../native-tests/support/daemon/old-build.ts';
 
 /** Returns the path of the baseline's built clone. A commit is built below `scratch`. */
 export const resolveBaseline = async (baseline: string, scratch: string): Promise<string> => {

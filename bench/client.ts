@@ -3,7 +3,7 @@ import {execFileSync} from 'node:child_process';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {run} from '../native-tests/support/child.ts';
-import {type Host} from '../native-tests/support/lab-host.ts';
+import {type Host} from '../native-tests/support/lab/lab-host.ts';
 import {type Operation} from './operations.ts';
 import {type Row} from './row.ts';
 

@@ -4,7 +4,7 @@ import {randomBytes} from 'node:crypto';
 import {once} from 'node:events';
 import {type AddressInfo, createServer} from 'node:net';
 import {join} from 'node:path';
-import {runOrThrow} from '../native-tests/support/run-command.ts';
+import {runOrThrow} from '../native-tests/support/lab/run-command.ts';
 import {waitFor} from '../native-tests/support/wait-for.ts';
 
 /** The samples of each operation, in seconds. */

@@ -1,8 +1,8 @@
 /** One side of `npm run bench:leases`: three servers of one build, of which h1 writes and h2 reads. */
 import {DEFAULT_TIMING} from '../native-tests/support/size.ts';
 import {queryControl} from '../src/cluster/api/control-client.ts';
-import {Cluster, fetchStatus, ROOT, findPrivateMount} from '../native-tests/support/cluster.ts';
-import {type Host} from '../native-tests/support/lab-host.ts';
+import {Cluster, fetchStatus, ROOT, findPrivateMount} from '../native-tests/support/cluster/cluster.ts';
+import {type Host} from '../native-tests/support/lab/lab-host.ts';
 import {repositoryPath} from '../native-tests/support/programs.ts';
 import {waitFor} from '../native-tests/support/wait-for.ts';
 import {type Client} from './client.ts';

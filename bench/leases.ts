@@ -7,9 +7,9 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {parseArgs} from 'node:util';
-import {ROOT} from '../native-tests/support/cluster.ts';
-import {mountDirectly, readNodeKey} from '../native-tests/support/direct-mount.ts';
-import {type Host} from '../native-tests/support/lab-host.ts';
+import {ROOT} from '../native-tests/support/cluster/cluster.ts';
+import {mountDirectly, readNodeKey} from '../native-tests/support/gluster/direct-mount.ts';
+import {type Host} from '../native-tests/support/lab/lab-host.ts';
 import {resolveBaseline} from './baseline.ts';
 import {Client} from './client.ts';
 import {

@@ -4,7 +4,7 @@ import {mkdirSync, readFileSync} from 'node:fs';
 import {join, resolve} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {run} from '../native-tests/support/child.ts';
-import {LocalDaemon} from '../native-tests/support/local-daemon.ts';
+import {LocalDaemon} from '../native-tests/support/daemon/local-daemon.ts';
 import {hasProgram} from '../native-tests/support/installed.ts';
 import {waitFor} from '../native-tests/support/wait-for.ts';
 import {type Row, Rows} from './row.ts';

@@ -1,5 +1,5 @@
 /** Adds latency between lab hosts in user space, because small kernels lack tc-netem(8). */
-import {type Host} from '../native-tests/support/lab-host.ts';
+import {type Host} from '../native-tests/support/lab/lab-host.ts';
 
 /**
  * Routes the packets for the peers into a TUN device, holds each one for a fixed time, and sends it through eth0.

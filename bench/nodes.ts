@@ -14,9 +14,9 @@ import {
 	ROOT,
 	fetchStatus,
 	waitForSentinel,
-} from '../native-tests/support/cluster.ts';
-import {replaceGeneratedSection} from '../native-tests/support/generated-part.ts';
-import {type Host} from '../native-tests/support/lab-host.ts';
+} from '../native-tests/support/cluster/cluster.ts';
+import {replaceGeneratedSection} from '../native-tests/support/documents/generated-part.ts';
+import {type Host} from '../native-tests/support/lab/lab-host.ts';
 import {DEFAULT_TIMING} from '../native-tests/support/size.ts';
 import {
 	type Cost,

@@ -1,7 +1,7 @@
 /** Reads the memory and CPU time of processes from /proc. */
 import {readdirSync, readFileSync, readlinkSync} from 'node:fs';
 import {setTimeout as delay} from 'node:timers/promises';
-import {type Host} from '../native-tests/support/lab-host.ts';
+import {type Host} from '../native-tests/support/lab/lab-host.ts';
 
 /**
  * Returns a process's resident memory in MiB (`VmRSS`).

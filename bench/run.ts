@@ -8,7 +8,7 @@ import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {parseArgs} from 'node:util';
 import {run} from '../native-tests/support/child.ts';
-import {replaceGeneratedSection} from '../native-tests/support/generated-part.ts';
+import {replaceGeneratedSection} from '../native-tests/support/documents/generated-part.ts';
 import {hasProgram} from '../native-tests/support/installed.ts';
 import {evaluateLocalTargets, evaluateMemoryTarget} from './targets.ts';
 import {Client} from './client.ts';

@@ -1,9 +1,9 @@
 /** `npm run bench:files -- --scaling`: measures time and memory of the whole-tree operations as the tree grows. */
 import {setTimeout as delay} from 'node:timers/promises';
-import {waitForSentinel} from '../native-tests/support/cluster.ts';
-import {type Host} from '../native-tests/support/lab-host.ts';
+import {waitForSentinel} from '../native-tests/support/cluster/cluster.ts';
+import {type Host} from '../native-tests/support/lab/lab-host.ts';
 import {repositoryPath} from '../native-tests/support/programs.ts';
-import {countSeededBricks} from '../native-tests/support/seeding.ts';
+import {countSeededBricks} from '../native-tests/support/cluster/seeding.ts';
 import {listHostProcesses, readRssMib, sumForProgram} from './process-stats.ts';
 import {line, table} from './summary.ts';
 import {hfs, LIMIT, rebuildMirror, serveWhileWriting, startCluster, waitForAllFiles} from './whole-tree.ts';

@@ -2,9 +2,9 @@
 import {mkdtempSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
-import {Cluster, joinAll, ROOT, SENTINELS, waitForSentinel} from '../native-tests/support/cluster.ts';
-import {stopHekafsd} from '../native-tests/support/host-daemons.ts';
-import {type Host} from '../native-tests/support/lab-host.ts';
+import {Cluster, joinAll, ROOT, SENTINELS, waitForSentinel} from '../native-tests/support/cluster/cluster.ts';
+import {stopHekafsd} from '../native-tests/support/lab/host-daemons.ts';
+import {type Host} from '../native-tests/support/lab/lab-host.ts';
 import {repositoryPath} from '../native-tests/support/programs.ts';
 import {DEFAULT_TIMING} from '../native-tests/support/size.ts';
 import {waitFor} from '../native-tests/support/wait-for.ts';

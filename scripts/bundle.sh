@@ -56,5 +56,5 @@ rm -rf dist/bin
 mv dist/bin.new dist/bin
 
 # Native tests start this overlay more than a hundred times. It shares hekafsd's thread bundles.
-bundle dist/native-tests/support/overlay-process.js --outdir=dist/native-tests/bin
+bundle dist/native-tests/support/overlay/overlay-process.js --outdir=dist/native-tests/bin
 ln -sfr dist/bin/{serving-thread,root-thread,replay-process}.mjs dist/native-tests/bin/

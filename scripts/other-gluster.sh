@@ -4,7 +4,7 @@
 
 # libaio1: Debian 13 ships it under a different name than GlusterFS 10.3 needs.
 readonly OTHER_GLUSTER_PACKAGES='glusterfs-(cli|client|common|server)|lib(gfapi|gfchangelog|gfrpc|gfxdr|glusterd|glusterfs)0|libaio1'
-# The mixed-version tests expect this path (native-tests/support/other-gluster.ts).
+# The mixed-version tests expect this path (native-tests/support/gluster/other-gluster.ts).
 other_gluster=$root/.other-gluster
 
 # 10.3 is in Debian 12, 11.1 in its backports; those packages run on Debian 13, too.

@@ -1,8 +1,8 @@
 /** Steers the checker's clients through their control files, so that reads come from a chosen source. */
 import {rmSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
-import {type Host} from '../support/lab-host.ts';
-import {fetchReadCounts, type ReadCounts} from '../support/read-sources.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {fetchReadCounts, type ReadCounts} from '../support/cluster/read-sources.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {FILES} from './workload.ts';
 

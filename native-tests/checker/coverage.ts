@@ -1,5 +1,5 @@
 /** What a run of the consistency checker must have exercised before the absence of violations counts. Pure. */
-import {type ReadCounts} from '../support/read-sources.ts';
+import {type ReadCounts} from '../support/cluster/read-sources.ts';
 
 /** What a run has done so far. */
 export interface RunCoverage {

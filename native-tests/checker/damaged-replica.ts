@@ -1,7 +1,7 @@
 /** The fault "damaged replica", and the check that no node is healthy after a scrub that could have seen the damage. */
-import {ROOT, SENTINELS, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
-import {inBrick, runScrub} from '../support/scrub.ts';
+import {ROOT, SENTINELS, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {inBrick, runScrub} from '../support/cluster/scrub.ts';
 import {waitFor} from '../support/wait-for.ts';
 import type {FaultContext} from './faults.ts';
 

@@ -1,8 +1,8 @@
 /** Saves diagnostics of a failed run before its hosts are destroyed. */
 import {cp, mkdir, writeFile} from 'node:fs/promises';
 import {join} from 'node:path';
-import {type Cluster} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+import {type Cluster} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {FILES} from './workload.ts';
 
 const OPTIONS = {timeoutMs: 60_000} as const;

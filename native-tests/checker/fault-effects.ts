@@ -1,7 +1,7 @@
 /** Observes from a host whether a fault of its disk or link has taken effect. */
 import {readFileSync} from 'node:fs';
 import {setTimeout as delay} from 'node:timers/promises';
-import {type Host} from '../support/lab-host.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {becomesTrue} from './client-control.ts';
 
 /** A call that takes this long is considered blocked. It is shorter than one pause of a slow disk or a flapping link. */

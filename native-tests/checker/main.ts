@@ -4,7 +4,7 @@ import {readFileSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {parseArgs} from 'node:util';
-import {replaceGeneratedSection} from '../support/generated-part.ts';
+import {replaceGeneratedSection} from '../support/documents/generated-part.ts';
 import {repositoryPath} from '../support/programs.ts';
 import {FAULTS} from './faults.ts';
 import {runConsistencyChecker} from './run.ts';

@@ -25,7 +25,7 @@ export const FILES = {
 
 /**
  * Returns CLOCK_MONOTONIC in microseconds. Values from different lab hosts are comparable, also across a simulated
- * power cut, because the hosts share one kernel and have no time namespace (support/namespaces.ts).
+ * power cut, because the hosts share one kernel and have no time namespace (support/lab/namespaces.ts).
  */
 export const readClockUs = (): number => Number(process.hrtime.bigint() / 1000n);
 

@@ -1,10 +1,10 @@
 /** A backup shows the tree at one moment, while other nodes keep changing it (ADR-0033). */
-import {ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
-import {type Host} from '../support/lab-host.ts';
+import {ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {MIRROR, waitForMirrored} from '../support/scrub.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {MIRROR, waitForMirrored} from '../support/cluster/scrub.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 

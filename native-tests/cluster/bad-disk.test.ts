@@ -7,22 +7,22 @@ import {
 	runHfsConfig,
 	SENTINELS,
 	waitForSentinel,
-} from '../support/cluster.ts';
+} from '../support/cluster/cluster.ts';
 import {
 	freezeDisk,
 	makeDiskFail,
 	makeDiskReadOnly,
 	rebootHost,
 	slowDownDisk,
-} from '../support/disk-faults.ts';
-import {runDoctor} from '../support/doctor.ts';
-import {type Host} from '../support/lab-host.ts';
-import {mountExt4Disk} from '../support/loop-disk.ts';
+} from '../support/faults/disk-faults.ts';
+import {runDoctor} from '../support/cluster/doctor.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {mountExt4Disk} from '../support/faults/loop-disk.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {runWriters, waitForProgress} from '../support/run-writers.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {runWriters, waitForProgress} from '../support/clients/run-writers.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {type WriterReport} from '../support/writer.ts';
+import {type WriterReport} from '../support/clients/writer.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 /** h4 is not a server. */

@@ -1,12 +1,12 @@
 /** A server that keeps dropping out stays out until its link is sound, unless the quorum needs it (ADR-0090). */
 import {setTimeout as delay} from 'node:timers/promises';
 import {BACKOFF_MS} from '../../src/repair/brick-health/withdrawal.ts';
-import {ROOT, SENTINELS, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
-import {flapLink, loseLargePackets, loseSomePackets} from '../support/link-faults.ts';
+import {ROOT, SENTINELS, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {flapLink, loseLargePackets, loseSomePackets} from '../support/faults/link-faults.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {runWriters, waitForProgress} from '../support/run-writers.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {runWriters, waitForProgress} from '../support/clients/run-writers.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize, DEFAULT_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -1,7 +1,7 @@
 /** A brick on btrfs is not synchronous (ADR-0069), and `serve` and the doctor warn of that. */
-import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
-import {runDoctor} from '../support/doctor.ts';
-import {mountDisk} from '../support/loop-disk.ts';
+import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
+import {runDoctor} from '../support/cluster/doctor.ts';
+import {mountDisk} from '../support/faults/loop-disk.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 
 nativeTest([...LAB, 'gluster', 'btrfs'], 'serve and doctor warn of a brick on btrfs', async t => {

@@ -1,7 +1,7 @@
 /** A call sees the effect of all calls that have returned before it, on any node, without a pause (ADR-0017). */
 import {setTimeout as delay} from 'node:timers/promises';
 import {type ExecutionContext} from 'ava';
-import {Agent, type Call} from '../support/agent.ts';
+import {Agent, type Call} from '../support/clients/agent.ts';
 import {
 	type Cluster,
 	fetchStatus,
@@ -9,12 +9,12 @@ import {
 	ROOT,
 	SENTINELS,
 	waitForSentinel,
-} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
-import {checkConcurrentMkdir, checkRemovedDirectories, type RaceNode} from '../support/races.ts';
-import {fetchReadCounts, listAnnouncements, readUntilMirrorServes} from '../support/read-sources.ts';
+} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {checkConcurrentMkdir, checkRemovedDirectories, type RaceNode} from '../support/clients/races.ts';
+import {fetchReadCounts, listAnnouncements, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -1,7 +1,7 @@
 /** CTDB's mutex helper holds a Samba cluster's recovery lock while each hekafsd is reloaded or killed. */
-import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
-import {killAndRestart} from '../support/replacing.ts';
+import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {killAndRestart} from '../support/cluster/replacing.ts';
 import {LAB, soakTest} from '../support/requirements.ts';
 
 /**

@@ -1,5 +1,5 @@
-/** The differential test (native-tests/support/differential.ts). */
-import {runDifferentialTest} from '../support/differential.ts';
+/** The differential test (native-tests/support/clients/differential.ts). */
+import {runDifferentialTest} from '../support/clients/differential.ts';
 import {nativeTest, LAB} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 

@@ -1,9 +1,9 @@
 /** Hooks on GlusterFS nodes: missed changes, symbolic links, wrong clocks and rejected replacements. */
 import {setTimeout as delay} from 'node:timers/promises';
-import {Cluster, ROOT, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {repositoryPath, wrongClockSourcePath} from '../support/programs.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

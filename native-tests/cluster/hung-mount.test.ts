@@ -1,7 +1,7 @@
 /** Measures how quickly hekafsd and the sentinels respond while the private mount or every server hangs. */
 import {setTimeout as delay} from 'node:timers/promises';
-import {Cluster, ROOT, SENTINELS, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+import {Cluster, ROOT, SENTINELS, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

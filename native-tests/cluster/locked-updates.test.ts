@@ -1,11 +1,11 @@
 /** Concurrent read-modify-write under a lock on several nodes must not lose an update. */
 import {type ExecutionContext} from 'ava';
-import {readManualCommands} from '../support/manual-page.ts';
-import {ROOT, fetchStatus} from '../support/cluster.ts';
-import {readDocumentedCommands} from '../support/documented.ts';
-import {type Host} from '../support/lab-host.ts';
+import {readManualCommands} from '../support/documents/manual-page.ts';
+import {ROOT, fetchStatus} from '../support/cluster/cluster.ts';
+import {readDocumentedCommands} from '../support/documents/documented.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -3,12 +3,12 @@
  */
 import {type ExecutionContext} from 'ava';
 import {type ClusterLocks} from '../../src/cluster/api/lock-holders.ts';
-import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';
-import {type HostProcess} from '../support/host-process.ts';
-import {type Host} from '../support/lab-host.ts';
+import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type HostProcess} from '../support/lab/host-process.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {locksPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -1,10 +1,10 @@
 /** When a server dies or is partitioned, writers on the other nodes at most pause, and no write is lost. */
 import {type ExecutionContext} from 'ava';
-import {type Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+import {type Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {runWriters, waitForProgress} from '../support/run-writers.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {runWriters, waitForProgress} from '../support/clients/run-writers.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 

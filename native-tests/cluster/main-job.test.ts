@@ -3,10 +3,17 @@
  * volfile.
  */
 import {type ExecutionContext} from 'ava';
-import {type Host} from '../support/lab-host.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {Cluster, runHfsConfig, ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster.ts';
+import {
+	Cluster,
+	runHfsConfig,
+	ROOT,
+	SENTINELS,
+	fetchStatus,
+	waitForSentinel,
+} from '../support/cluster/cluster.ts';
 import {hfsConfigPath} from '../support/programs.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;

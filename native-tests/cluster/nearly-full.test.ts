@@ -1,10 +1,10 @@
 /** The config servers' disks approach and enter the reserve (ADR-0089), and the tree exceeds the mirror's limit. */
-import {fetchStatus, ROOT, runHfsConfig, SENTINELS, waitForSentinel} from '../support/cluster.ts';
-import {runDoctor} from '../support/doctor.ts';
-import {type Host} from '../support/lab-host.ts';
-import {freeDiskSpace, leaveFreeSpace, mountExt4Disk} from '../support/loop-disk.ts';
+import {fetchStatus, ROOT, runHfsConfig, SENTINELS, waitForSentinel} from '../support/cluster/cluster.ts';
+import {runDoctor} from '../support/cluster/doctor.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {freeDiskSpace, leaveFreeSpace, mountExt4Disk} from '../support/faults/loop-disk.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;

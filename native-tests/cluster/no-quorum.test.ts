@@ -1,8 +1,15 @@
 /** Without quorum, a node serves reads from its verified mirror, reports that, and switches back automatically. */
 import {setTimeout as delay} from 'node:timers/promises';
-import {ROOT, Cluster, SENTINELS, type Status, fetchStatus, waitForSentinel} from '../support/cluster.ts';
+import {
+	ROOT,
+	Cluster,
+	SENTINELS,
+	type Status,
+	fetchStatus,
+	waitForSentinel,
+} from '../support/cluster/cluster.ts';
 import {type ExecutionContext} from 'ava';
-import {type Host} from '../support/lab-host.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

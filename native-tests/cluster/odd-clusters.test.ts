@@ -1,5 +1,5 @@
 /** Misconfigured clusters: two filesystems, missing programs, unreachable members. */
-import {createAdmin} from '../support/admin.ts';
+import {createAdmin} from '../support/cluster/admin.ts';
 import {
 	Cluster,
 	runHfsConfig,
@@ -8,10 +8,10 @@ import {
 	SENTINELS,
 	fetchStatus,
 	waitForSentinel,
-} from '../support/cluster.ts';
-import {runDocumentSection} from '../support/run-documented.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
-import {probePeers} from '../support/lab.ts';
+} from '../support/cluster/cluster.ts';
+import {runDocumentSection} from '../support/documents/run-documented.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {probePeers} from '../support/lab/lab.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -2,8 +2,8 @@
  * Without quorum, a node still reads what it wrote or read before, even files that the mirror's follower had not
  * scanned yet.
  */
-import {ROOT, Cluster, fetchStatus, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+import {ROOT, Cluster, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

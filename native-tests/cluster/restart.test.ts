@@ -1,11 +1,11 @@
 /** Replacing each hekafsd of a cluster, by a reload or after a crash, is invisible to clients. */
-import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {locksPath} from '../support/programs.ts';
-import {KILL_TOLERANT_ENV} from '../support/python.ts';
-import {checkClientsSurvive, killAndRestart} from '../support/replacing.ts';
+import {KILL_TOLERANT_ENV} from '../support/clients/python.ts';
+import {checkClientsSurvive, killAndRestart} from '../support/cluster/replacing.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 

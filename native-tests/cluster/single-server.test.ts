@@ -1,5 +1,5 @@
 /** A single config server, as set up by hekafs-up: no other brick can serve clients when its brick dies. */
-import {Cluster, ROOT, waitForSentinel} from '../support/cluster.ts';
+import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;

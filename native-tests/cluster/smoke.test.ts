@@ -6,7 +6,7 @@ import {
 	SENTINELS,
 	waitForCompleteMirror,
 	waitForSentinel,
-} from '../support/cluster.ts';
+} from '../support/cluster/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {DEFAULT_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';

@@ -2,8 +2,8 @@
  * Tests the status page in a real browser: live updates, narrow screens, keyboard navigation and no external requests.
  */
 import type {Page} from 'playwright-core';
-import {Chromium} from '../support/chromium.ts';
-import {Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
+import {Chromium} from '../support/clients/chromium.ts';
+import {Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {hfsConfigPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {DEFAULT_TIMEOUT_MS, waitFor} from '../support/wait-for.ts';

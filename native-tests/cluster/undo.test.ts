@@ -1,12 +1,12 @@
 /** `restore --at` on three servers, of which two have wrong clocks: an accident, random changes, and a crash. */
 import {type ExecutionContext} from 'ava';
-import {Cluster, ROOT, runHfsConfig, waitForSentinel, SENTINELS} from '../support/cluster.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
-import {type Host} from '../support/lab-host.ts';
+import {Cluster, ROOT, runHfsConfig, waitForSentinel, SENTINELS} from '../support/cluster/cluster.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {shiftClock} from '../support/shift-clock.ts';
+import {shiftClock} from '../support/faults/shift-clock.ts';
 import {bySize} from '../support/size.ts';
-import {CHANGE_RANDOMLY, LIST_TREE} from '../support/tree-listing.ts';
+import {CHANGE_RANDOMLY, LIST_TREE} from '../support/clients/tree-listing.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;

@@ -5,12 +5,12 @@
 import {execFileSync} from 'node:child_process';
 import {existsSync} from 'node:fs';
 import {join} from 'node:path';
-import {Cluster, ROOT, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {EVENT_FORMAT, InotifyEvents} from '../support/inotify-events.ts';
+import {EVENT_FORMAT, InotifyEvents} from '../support/clients/inotify-events.ts';
 
 const D = `${ROOT}/d`;
 const SLOW = {timeoutMs: 60_000};

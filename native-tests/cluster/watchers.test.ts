@@ -1,13 +1,13 @@
 /** inotify and fanotify watchers get events for other nodes' changes once the new content is readable (ADR-0078). */
 import {fileURLToPath} from 'node:url';
-import {Cluster, ROOT, runHfsConfig} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+import {Cluster, ROOT, runHfsConfig} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {EVENT_FORMAT, InotifyEvents} from '../support/inotify-events.ts';
+import {EVENT_FORMAT, InotifyEvents} from '../support/clients/inotify-events.ts';
 
-const FANOTIFY = fileURLToPath(new URL('../../../native-tests/support/fanotify.py', import.meta.url));
+const FANOTIFY = fileURLToPath(new URL('../../../native-tests/support/clients/fanotify.py', import.meta.url));
 const D = `${ROOT}/d`;
 const CHANGES = bySize({small: 6, full: 24});
 /** Prints a file's content on each write event. */

@@ -7,8 +7,8 @@ import {
 	SENTINELS,
 	fetchStatus,
 	waitForSentinel,
-} from '../support/cluster.ts';
-import {countConnectedPeers, Lab, probePeers} from '../support/lab.ts';
+} from '../support/cluster/cluster.ts';
+import {countConnectedPeers, Lab, probePeers} from '../support/lab/lab.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -2,7 +2,7 @@
 import path from 'node:path';
 import {repositoryPath} from '../support/programs.ts';
 import {soakTest} from '../support/requirements.ts';
-import {runCommand} from '../support/run-command.ts';
+import {runCommand} from '../support/lab/run-command.ts';
 
 const BUILD_LIMIT_MS = 900_000;
 const PLAY_LIMIT_MS = 2_400_000;

@@ -1,9 +1,9 @@
 /** `hfs_config doctor` names the cause when the network between running servers is faulty. */
-import {waitForSentinel} from '../support/cluster.ts';
-import {runDoctor} from '../support/doctor.ts';
-import {type Host} from '../support/lab-host.ts';
+import {waitForSentinel} from '../support/cluster/cluster.ts';
+import {runDoctor} from '../support/cluster/doctor.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
 const NEEDS = [...LAB, 'gluster', 'nft'] as const;
 const getCluster = sharedCluster(3);

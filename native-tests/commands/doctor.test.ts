@@ -1,7 +1,7 @@
 /** Plants faults and checks that `hfs_config doctor` reports exactly those, and that its remedy commands fix them. */
 import {type ExecutionContext} from 'ava';
-import {Cluster, fetchStatus, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+import {Cluster, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {hekafsdPath, hfsConfigPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';

@@ -4,7 +4,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
 import {repositoryPath} from '../support/programs.ts';
-import {runCommand} from '../support/run-command.ts';
+import {runCommand} from '../support/lab/run-command.ts';
 
 const HOOK = join(repositoryPath, 'packaging/etckeeper-ignore');
 const METADATA = [

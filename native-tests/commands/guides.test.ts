@@ -1,14 +1,14 @@
 /** Runs the guides verbatim on the tour's three nodes: operation, loss of servers, recovery and migration. */
 import {type ExecutionContext} from 'ava';
-import {startAdminLab, type Admin, type AdminLab} from '../support/admin.ts';
-import {SENTINELS, waitForSentinel} from '../support/cluster.ts';
-import {readDocumentedCommands} from '../support/documented.ts';
+import {startAdminLab, type Admin, type AdminLab} from '../support/cluster/admin.ts';
+import {SENTINELS, waitForSentinel} from '../support/cluster/cluster.ts';
+import {readDocumentedCommands} from '../support/documents/documented.ts';
 import {
 	checkCommands,
 	compareAll,
 	checkDocumentSection,
 	runDocumentSection,
-} from '../support/run-documented.ts';
+} from '../support/documents/run-documented.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 

@@ -1,11 +1,11 @@
 /** Tests `./hekafs-up` on lab hosts: start, rerun, --down, restart with existing data, --purge, and refusals. */
 import {join} from 'node:path';
-import {readFilesystemType} from '../support/host-daemons.ts';
-import {type Host} from '../support/lab-host.ts';
-import {Lab} from '../support/lab.ts';
+import {readFilesystemType} from '../support/lab/host-daemons.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {Lab} from '../support/lab/lab.ts';
 import {asNobody, repositoryPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {type CommandResult} from '../support/run-command.ts';
+import {type CommandResult} from '../support/lab/run-command.ts';
 
 const command = join(repositoryPath, 'hekafs-up');
 // /usr/local/bin is shared with the machine.

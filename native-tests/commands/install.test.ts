@@ -4,7 +4,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {repositoryPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
-import {runCommand, type CommandResult} from '../support/run-command.ts';
+import {runCommand, type CommandResult} from '../support/lab/run-command.ts';
 
 interface Sandbox extends AsyncDisposable {
 	readonly directory: string;

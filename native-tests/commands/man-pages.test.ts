@@ -4,7 +4,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
 import {renderManualPages} from '../../src/cli/manual/pages.ts';
-import {runCommand} from '../support/run-command.ts';
+import {runCommand} from '../support/lab/run-command.ts';
 
 const pages = renderManualPages();
 

@@ -3,10 +3,10 @@ import {spawn} from 'node:child_process';
 import {once} from 'node:events';
 import {chmodSync, mkdirSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
-import {LocalDaemon} from '../support/local-daemon.ts';
+import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {hekafsdPath, hfsConfigPath, repositoryPath} from '../support/programs.ts';
 import {nativeTest, soakTest} from '../support/requirements.ts';
-import {type CommandResult} from '../support/run-command.ts';
+import {type CommandResult} from '../support/lab/run-command.ts';
 
 const helper = path.join(repositoryPath, 'packaging/mount.hekafs');
 
@@ -102,7 +102,7 @@ soakTest(
 		mkdirSync(daemon.mountpoint);
 		// `mount` writes the wrapper script that replaces the installed hekafsd.
 		await mount(daemon, '-f');
-		const script = path.join(repositoryPath, 'native-tests/support/automount.py');
+		const script = path.join(repositoryPath, 'native-tests/support/daemon/automount.py');
 		const program = path.join(daemon.directory, 'hekafsd');
 		const automount = spawn(
 			'python3',

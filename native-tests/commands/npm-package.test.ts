@@ -4,11 +4,11 @@
 import {existsSync, mkdtempSync, readFileSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
-import {Lab} from '../support/lab.ts';
-import {LocalDaemon} from '../support/local-daemon.ts';
+import {Lab} from '../support/lab/lab.ts';
+import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {repositoryPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {runOrThrow} from '../support/run-command.ts';
+import {runOrThrow} from '../support/lab/run-command.ts';
 
 /** npm takes several seconds even on an idle machine. */
 const LIMIT = {timeoutMs: 120_000};

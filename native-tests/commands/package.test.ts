@@ -4,7 +4,7 @@ import {tmpdir} from 'node:os';
 import path from 'node:path';
 import {repositoryPath} from '../support/programs.ts';
 import {nativeTest, LAB, soakTest} from '../support/requirements.ts';
-import {runCommand, runOrThrow} from '../support/run-command.ts';
+import {runCommand, runOrThrow} from '../support/lab/run-command.ts';
 
 /** The build takes half a minute on an idle machine. */
 const BUILD_LIMIT_MS = 300_000;

@@ -2,7 +2,7 @@
  * `hfs_config support-bundle` collects diagnostics and omits secrets, which this test plants in and near every source
  * it reads.
  */
-import {Cluster, runHfsConfig, ROOT} from '../support/cluster.ts';
+import {Cluster, runHfsConfig, ROOT} from '../support/cluster/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -9,10 +9,10 @@ import {
 	SENTINELS,
 	waitForSentinel,
 	type Status,
-} from '../support/cluster.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
-import {type Host} from '../support/lab-host.ts';
-import {createFillerFiles} from '../support/seeding.ts';
+} from '../support/cluster/cluster.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {createFillerFiles} from '../support/cluster/seeding.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {type Case, type ChangeName} from './cases.ts';
 

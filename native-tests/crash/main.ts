@@ -7,7 +7,7 @@ import {readFileSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {parseArgs} from 'node:util';
 import {repositoryPath} from '../support/programs.ts';
-import {countSeededBricks, SEEDED_FILES} from '../support/seeding.ts';
+import {countSeededBricks, SEEDED_FILES} from '../support/cluster/seeding.ts';
 import {type Case, formatCaseName, CHANGES, enumerateSetCases, KEY_CASES, shuffleCases} from './cases.ts';
 import {CrashLab} from './crash-lab.ts';
 import {PLANS} from './plans.ts';

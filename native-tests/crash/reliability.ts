@@ -1,5 +1,5 @@
 /** Generates the crash test tables of docs/RELIABILITY.md. Pure. */
-import {replaceGeneratedSection} from '../support/generated-part.ts';
+import {replaceGeneratedSection} from '../support/documents/generated-part.ts';
 import {type Case, formatCaseName, CHANGES, FAULTS, isKeyChange} from './cases.ts';
 import {type DatedResult} from './results.ts';
 import {type Result} from './run-case.ts';

@@ -3,7 +3,7 @@ import {createServer} from 'node:net';
 import {chmodSync, mkdirSync, readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {type Diagnosis} from '../../src/cli/doctor/diagnose.ts';
-import {LocalDaemon} from '../support/local-daemon.ts';
+import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {asNobody, hekafsdPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
 

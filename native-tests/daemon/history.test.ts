@@ -2,7 +2,7 @@
  * File history through a real daemon: listing, diffing and restoring versions with their owner and mode, without
  * leaking them.
  */
-import {LocalDaemon} from '../support/local-daemon.ts';
+import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -2,8 +2,8 @@
 import {existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
-import {LocalDaemon} from '../support/local-daemon.ts';
-import {PluginFolder, waitForLog} from '../support/plugin-folder.ts';
+import {LocalDaemon} from '../support/daemon/local-daemon.ts';
+import {PluginFolder, waitForLog} from '../support/daemon/plugin-folder.ts';
 import {hekafsdPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';

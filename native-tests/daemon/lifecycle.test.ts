@@ -3,10 +3,10 @@
  */
 import {mkdirSync, readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
-import {LocalDaemon} from '../support/local-daemon.ts';
+import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {hekafsdPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
-import {runCommand} from '../support/run-command.ts';
+import {runCommand} from '../support/lab/run-command.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;

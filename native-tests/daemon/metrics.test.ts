@@ -1,7 +1,7 @@
 /** The metrics of a real hekafsd: operation counts and the reasons for refused writes. */
 import {setTimeout} from 'node:timers/promises';
 import {queryControl} from '../../src/cluster/api/control-client.ts';
-import {LocalDaemon} from '../support/local-daemon.ts';
+import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

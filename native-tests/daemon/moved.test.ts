@@ -2,9 +2,9 @@
  * GlusterFS rejects the rename flag that mv(1) tries first. The retry must not duplicate the journal record or the
  * validation.
  */
-import {GlusterLab} from '../support/gluster-lab.ts';
-import {LocalDaemon} from '../support/local-daemon.ts';
-import {PluginFolder} from '../support/plugin-folder.ts';
+import {GlusterLab} from '../support/gluster/gluster-lab.ts';
+import {LocalDaemon} from '../support/daemon/local-daemon.ts';
+import {PluginFolder} from '../support/daemon/plugin-folder.ts';
 import {nativeTest} from '../support/requirements.ts';
 
 nativeTest(['root', 'fuse', 'gluster'], 'mv produces one journal record and one rejection', async t => {

@@ -3,10 +3,10 @@ import {spawn} from 'node:child_process';
 import {mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
-import {LocalDaemon} from '../support/local-daemon.ts';
+import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {repositoryPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
-import {runCommand} from '../support/run-command.ts';
+import {runCommand} from '../support/lab/run-command.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 interface Datagram {
@@ -25,7 +25,7 @@ class NotifySocket implements AsyncDisposable {
 
 	constructor(name: string, mountpoint: string) {
 		this.name = name;
-		const script = path.join(repositoryPath, 'native-tests/support/notify-socket.py');
+		const script = path.join(repositoryPath, 'native-tests/support/daemon/notify-socket.py');
 		this.#child = spawn('python3', [script, name, mountpoint], {stdio: ['ignore', 'pipe', 'inherit']});
 		this.#ended = new Promise(resolve => this.#child.once('close', resolve));
 		this.#child.stdout.setEncoding('utf8').on('data', (text: string) => (this.#text += text));

@@ -1,9 +1,9 @@
 /** If no hekafsd can take over a mount, the mount is aborted so that clients do not block indefinitely (ADR-0080). */
 import path from 'node:path';
 import type {ExecutionContext} from 'ava';
-import {LocalDaemon, type DaemonProcess} from '../support/local-daemon.ts';
-import {copyBuild, makeIncompatible, prependCode} from '../support/other-build.ts';
-import {type PythonClient, startPython} from '../support/python.ts';
+import {LocalDaemon, type DaemonProcess} from '../support/daemon/local-daemon.ts';
+import {copyBuild, makeIncompatible, prependCode} from '../support/daemon/other-build.ts';
+import {type PythonClient, startPython} from '../support/clients/python.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -1,9 +1,9 @@
 /** `restore --at`, `diff --at` and `backup --at` on one daemon: exactness, what is reported as inexact, and the limits. */
 import {type ExecutionContext} from 'ava';
-import {LocalDaemon} from '../support/local-daemon.ts';
+import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
-import {CHANGE_RANDOMLY, LIST_TREE} from '../support/tree-listing.ts';
+import {CHANGE_RANDOMLY, LIST_TREE} from '../support/clients/tree-listing.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;

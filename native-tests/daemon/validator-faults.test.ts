@@ -5,8 +5,8 @@
 import {readFileSync} from 'node:fs';
 import path from 'node:path';
 import {type ExecutionContext} from 'ava';
-import {LocalDaemon, type DaemonProcess} from '../support/local-daemon.ts';
-import {PluginFolder, waitForLog} from '../support/plugin-folder.ts';
+import {LocalDaemon, type DaemonProcess} from '../support/daemon/local-daemon.ts';
+import {PluginFolder, waitForLog} from '../support/daemon/plugin-folder.ts';
 import {hekafsdPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';

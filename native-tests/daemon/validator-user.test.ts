@@ -2,10 +2,10 @@
 import {chmodSync, copyFileSync, mkdirSync, readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {hasExited, identifyProcess} from '../../src/system/posix/process-status.ts';
-import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';
-import {LocalDaemon} from '../support/local-daemon.ts';
-import {copyBuild} from '../support/other-build.ts';
-import {PluginFolder} from '../support/plugin-folder.ts';
+import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {LocalDaemon} from '../support/daemon/local-daemon.ts';
+import {copyBuild} from '../support/daemon/other-build.ts';
+import {PluginFolder} from '../support/daemon/plugin-folder.ts';
 import {hekafsdPath, repositoryPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';

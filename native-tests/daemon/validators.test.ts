@@ -6,8 +6,8 @@ import {createHash} from 'node:crypto';
 import {readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {type ExecutionContext} from 'ava';
-import {LocalDaemon} from '../support/local-daemon.ts';
-import {PluginFolder, waitForLog} from '../support/plugin-folder.ts';
+import {LocalDaemon} from '../support/daemon/local-daemon.ts';
+import {PluginFolder, waitForLog} from '../support/daemon/plugin-folder.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

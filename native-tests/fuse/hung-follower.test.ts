@@ -6,8 +6,8 @@ import test from 'ava';
 import {createDirtyQueueBuffer} from '../../src/store/mirror/dirty-queue.ts';
 import {MirrorFollower} from '../../src/store/mirror/follower.ts';
 import {eventually} from '../support/child.ts';
-import {withMount} from '../support/memory-mount.ts';
-import {SLOT} from '../support/memory-state.ts';
+import {withMount} from '../support/overlay/memory-mount.ts';
+import {SLOT} from '../support/overlay/memory-state.ts';
 
 const FILESYSTEM = '0f9d2a4c-0000-4000-8000-000000000001';
 

@@ -4,8 +4,8 @@ import os from 'node:os';
 import path from 'node:path';
 import test from 'ava';
 import {eventually, run, start, type RunningChild} from '../support/child.ts';
-import {waitForExitCodes, isMounted, withMount} from '../support/memory-mount.ts';
-import {SLOT} from '../support/memory-state.ts';
+import {waitForExitCodes, isMounted, withMount} from '../support/overlay/memory-mount.ts';
+import {SLOT} from '../support/overlay/memory-state.ts';
 
 test.serial('serves files, and shows its name in the mount table', async t => {
 	await withMount(t, {}, async ({mountpoint, session, problems}) => {

@@ -8,8 +8,8 @@ import path from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
 import {eventually, run, start} from '../support/child.ts';
-import {waitForExitCodes, isMounted, withMount} from '../support/memory-mount.ts';
-import {SLOT, createMemoryState} from '../support/memory-state.ts';
+import {waitForExitCodes, isMounted, withMount} from '../support/overlay/memory-mount.ts';
+import {SLOT, createMemoryState} from '../support/overlay/memory-state.ts';
 import {mountSession} from '../../src/fuse/session.ts';
 import {getErrorCode} from '../../src/system/errors.ts';
 import {bySize} from '../support/size.ts';
@@ -121,7 +121,7 @@ test.serial('a failing worker module fails the mount and leaks nothing', async t
 
 test.serial('a process that exits without unmounting does not hang and leaves no mount', async t => {
 	const mountpoint = fs.mkdtempSync(path.join(os.tmpdir(), 'hekafs-fuse-'));
-	const program = fileURLToPath(new URL('../support/exits-mounted.js', import.meta.url));
+	const program = fileURLToPath(new URL('../support/overlay/exits-mounted.js', import.meta.url));
 	const result = await run(process.execPath, [program, mountpoint]);
 	t.is(result.code, 3, result.stderr);
 	t.false(isMounted(mountpoint));

@@ -6,9 +6,9 @@ import {openBacking} from '../../src/system/backing/backing.ts';
 import {HekafsError} from '../../src/system/errors.ts';
 import {isMarked, markNewBrick, type MarkOptions} from '../../src/gluster/blame.ts';
 import {countHeals, isShdRunning, startShd, stopShd} from '../../src/gluster/self-heal.ts';
-import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster-lab.ts';
+import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster/gluster-lab.ts';
 import {nativeTest} from '../support/requirements.ts';
-import {clientVolfile, shdVolfile} from '../support/volfiles.ts';
+import {clientVolfile, shdVolfile} from '../support/gluster/volfiles.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const CALL_OPTIONS = {timeoutMs: 15_000};

@@ -14,9 +14,9 @@ import {
 	REPLICATE_META,
 } from '../../src/gluster/client-mount.ts';
 import {mount, umount2} from '../../src/system/posix/mount.ts';
-import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster-lab.ts';
+import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster/gluster-lab.ts';
 import {nativeTest} from '../support/requirements.ts';
-import {serverVolfile} from '../support/volfiles.ts';
+import {serverVolfile} from '../support/gluster/volfiles.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse', 'gluster'] as const;

@@ -14,11 +14,11 @@ import {close} from '../../src/system/posix/files.ts';
 import {assumeBytePath} from '../../src/system/util/byte-path.ts';
 import {ScratchMirror} from '../../test/support/scratch-mirror.ts';
 import {run, start} from '../support/child.ts';
-import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster-lab.ts';
-import {type OverlayUnderTest, withOverlay} from '../support/overlay-under-test.ts';
+import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster/gluster-lab.ts';
+import {type OverlayUnderTest, withOverlay} from '../support/overlay/overlay-under-test.ts';
 import {repositoryPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
-import {lockHolderVolfile, shdVolfile} from '../support/volfiles.ts';
+import {lockHolderVolfile, shdVolfile} from '../support/gluster/volfiles.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const CALL_OPTIONS = {timeoutMs: 15_000};
@@ -121,12 +121,12 @@ nativeTest(
 	},
 );
 
-/** As in support/denied.py. */
+/** As in support/clients/denied.py. */
 const CREATING_CALLS = ['create', 'mkdir', 'symlink', 'mkfifo', 'link'];
 const BY_NAME = ['stat', 'open', 'rename', 'unlink'];
 const BY_DESCRIPTOR = ['write', 'ftruncate', 'fsync', 'fallocate'];
 const CALLS = [...CREATING_CALLS, ...BY_NAME, ...BY_DESCRIPTOR];
-const CLIENT_PROGRAM = join(repositoryPath, 'native-tests/support/denied.py');
+const CLIENT_PROGRAM = join(repositoryPath, 'native-tests/support/clients/denied.py');
 const LONG_MS = 600_000;
 
 const createFiles = async (overlay: OverlayUnderTest, calls: readonly string[]): Promise<string> =>

@@ -3,10 +3,10 @@
  */
 import {join} from 'node:path';
 import {mountGeneration} from '../../src/gluster/client-mount.ts';
-import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster-lab.ts';
+import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster/gluster-lab.ts';
 import {nativeTest} from '../support/requirements.ts';
-import {runOrThrow} from '../support/run-command.ts';
-import {failingVolfile} from '../support/volfiles.ts';
+import {runOrThrow} from '../support/lab/run-command.ts';
+import {failingVolfile} from '../support/gluster/volfiles.ts';
 
 /** $1: a mount. $2: a second mount in which writes fail. $3: the path for a FIFO. Prints the file's final content. */
 const SCRIPT = `

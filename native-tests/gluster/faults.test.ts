@@ -10,7 +10,7 @@ import {HekafsError} from '../../src/system/errors.ts';
 import {cleanStale} from '../../src/gluster/daemon.ts';
 import {mountGeneration, type ClientMount} from '../../src/gluster/client-mount.ts';
 import {MNT, umount2} from '../../src/system/posix/mount.ts';
-import {GlusterLab} from '../support/gluster-lab.ts';
+import {GlusterLab} from '../support/gluster/gluster-lab.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -9,7 +9,7 @@ import {join} from 'node:path';
 import {type ClientMount} from '../../src/gluster/client-mount.ts';
 import {findProcessesBelow} from '../../src/gluster/process.ts';
 import {eventually, run} from '../support/child.ts';
-import {GlusterLab} from '../support/gluster-lab.ts';
+import {GlusterLab} from '../support/gluster/gluster-lab.ts';
 import {nativeTest} from '../support/requirements.ts';
 
 const NEEDS = ['root', 'fuse', 'gluster'] as const;

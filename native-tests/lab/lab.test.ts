@@ -1,7 +1,7 @@
 /** Tests the lab itself: private disks and networks, glusterd pools, partitions, power cycles and cleanup. */
 import {existsSync, readdirSync, readFileSync, readlinkSync} from 'node:fs';
-import {type Host} from '../support/lab-host.ts';
-import {countConnectedPeers, Lab} from '../support/lab.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {countConnectedPeers, Lab} from '../support/lab/lab.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -1,6 +1,6 @@
 /** Commands that a script runs back to back, on nodes that have just started. */
-import {Cluster, ROOT, waitForSentinel} from '../support/cluster.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
+import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 
 const NEEDS = [...LAB, 'gluster', 'zstd'] as const;

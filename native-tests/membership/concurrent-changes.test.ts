@@ -10,8 +10,8 @@ import {
 	ROOT,
 	fetchStatus,
 	waitForSentinel,
-} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {IS_FULL_SIZE} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';

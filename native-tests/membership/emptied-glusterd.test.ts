@@ -8,13 +8,13 @@ import {
 	waitForAdvice,
 	waitForPool,
 	writeSampleTree,
-} from '../support/changed-machines.ts';
-import {Cluster, fetchStatus, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
-import {runDoctor} from '../support/doctor.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
-import {type Host} from '../support/lab-host.ts';
+} from '../support/cluster/changed-machines.ts';
+import {Cluster, fetchStatus, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
+import {runDoctor} from '../support/cluster/doctor.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const serverAndClient = sharedCluster(2, 1);

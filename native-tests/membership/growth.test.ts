@@ -1,11 +1,17 @@
 /** Changes the server set under write load and checks that no operation fails and no write is lost. */
-import {Cluster, runHfsConfig, withWritersUnthrottled, ROOT, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+import {
+	Cluster,
+	runHfsConfig,
+	withWritersUnthrottled,
+	ROOT,
+	waitForSentinel,
+} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {WRITER_LIMIT_MS, writerPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {type WriterReport} from '../support/writer.ts';
+import {type WriterReport} from '../support/clients/writer.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const NODES = bySize({small: 3, full: 4});

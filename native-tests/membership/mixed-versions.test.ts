@@ -1,11 +1,11 @@
 /** Rolling change of the GlusterFS version as described in docs/INSTALL.md, with server set changes in between. */
 import {type ExecutionContext} from 'ava';
-import {Cluster, runHfsConfig, joinAll, ROOT, waitForSentinel} from '../support/cluster.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
-import {type Host} from '../support/lab-host.ts';
-import {switchGlusterVersion, readGlusterVersion} from '../support/other-gluster.ts';
+import {Cluster, runHfsConfig, joinAll, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {switchGlusterVersion, readGlusterVersion} from '../support/gluster/other-gluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {runWriters} from '../support/run-writers.ts';
+import {runWriters} from '../support/clients/run-writers.ts';
 import {IS_FULL_SIZE} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -10,11 +10,18 @@ import {
 	waitForMirror,
 	waitForPool,
 	writeSampleTree,
-} from '../support/changed-machines.ts';
-import {Cluster, fetchStatus, joinAll, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
-import {runDoctor} from '../support/doctor.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
-import {type Host} from '../support/lab-host.ts';
+} from '../support/cluster/changed-machines.ts';
+import {
+	Cluster,
+	fetchStatus,
+	joinAll,
+	ROOT,
+	runHfsConfig,
+	waitForSentinel,
+} from '../support/cluster/cluster.ts';
+import {runDoctor} from '../support/cluster/doctor.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

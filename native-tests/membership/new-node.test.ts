@@ -1,7 +1,7 @@
 /** A node without a mirror receives one from a config server. */
-import {Cluster, fetchStatus, ROOT, waitForCompleteMirror} from '../support/cluster.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
-import {type Host} from '../support/lab-host.ts';
+import {Cluster, fetchStatus, ROOT, waitForCompleteMirror} from '../support/cluster/cluster.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

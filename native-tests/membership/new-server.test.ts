@@ -1,6 +1,6 @@
 /** A joining server gets a copy of another brick while clients write (ADR-0094). */
-import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 

@@ -4,15 +4,22 @@
  */
 import {type ExecutionContext} from 'ava';
 import {type Finding} from '../../src/cli/doctor/finding.ts';
-import {type Admin} from '../support/admin.ts';
-import {getAdmin} from '../support/changed-machines.ts';
-import {Cluster, runHfsConfig, ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster.ts';
-import {runDoctor} from '../support/doctor.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
-import {type Host} from '../support/lab-host.ts';
-import {runConfirmed} from '../support/recovery.ts';
+import {type Admin} from '../support/cluster/admin.ts';
+import {getAdmin} from '../support/cluster/changed-machines.ts';
+import {
+	Cluster,
+	runHfsConfig,
+	ROOT,
+	SENTINELS,
+	fetchStatus,
+	waitForSentinel,
+} from '../support/cluster/cluster.ts';
+import {runDoctor} from '../support/cluster/doctor.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {runConfirmed} from '../support/cluster/recovery.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;

@@ -1,6 +1,6 @@
 /** Clients of an older epoch are fenced, so two nodes never write through different server sets. */
-import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -1,10 +1,10 @@
 /** Follows docs/OPERATING.md to replace a permanently lost config server with a new machine of the same name. */
-import {type Admin, createAdmin} from '../support/admin.ts';
-import {Cluster, ROOT, waitForSentinel} from '../support/cluster.ts';
-import {readDocumentedCommands} from '../support/documented.ts';
-import {runDoctor} from '../support/doctor.ts';
-import {checkCommands} from '../support/run-documented.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
+import {type Admin, createAdmin} from '../support/cluster/admin.ts';
+import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {readDocumentedCommands} from '../support/documents/documented.ts';
+import {runDoctor} from '../support/cluster/doctor.ts';
+import {checkCommands} from '../support/documents/run-documented.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 
 const OPERATING = 'docs/OPERATING.md';

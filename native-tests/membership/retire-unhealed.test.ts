@@ -2,8 +2,8 @@
  * A server dies before another one is healed. GlusterFS heals only when all bricks are up, so waiting does not help
  * (GLUSTER.md G28).
  */
-import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
+import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -3,14 +3,14 @@ import {mkdtemp, rm} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {type ExecutionContext} from 'ava';
-import {Agent} from '../support/agent.ts';
-import {listBrickContent, ROOT, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
-import {Lab} from '../support/lab.ts';
-import {buildOldCommit, provideOldCommit} from '../support/old-build.ts';
+import {Agent} from '../support/clients/agent.ts';
+import {listBrickContent, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {Lab} from '../support/lab/lab.ts';
+import {buildOldCommit, provideOldCommit} from '../support/daemon/old-build.ts';
 import {repositoryPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {runWriters, waitForProgress} from '../support/run-writers.ts';
+import {runWriters, waitForProgress} from '../support/clients/run-writers.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 /** Runs a line of shell with the host's installed commands. @returns Standard output and standard error. */

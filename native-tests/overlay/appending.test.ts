@@ -1,8 +1,8 @@
 /** Appends to an open file while the backing mount is switched repeatedly (invariant P6). */
 import test from 'ava';
-import {type ProbeReport} from '../support/probe.ts';
+import {type ProbeReport} from '../support/clients/probe.ts';
 import {probePath} from '../support/programs.ts';
-import {withOverlay} from '../support/overlay-under-test.ts';
+import {withOverlay} from '../support/overlay/overlay-under-test.ts';
 
 const SWITCHES = 20;
 /** Seconds between two switches, so that some lines are written undisturbed. */

@@ -2,7 +2,7 @@
 import {writeFileSync} from 'node:fs';
 import test from 'ava';
 import {start} from '../support/child.ts';
-import {withOverlay} from '../support/overlay-under-test.ts';
+import {withOverlay} from '../support/overlay/overlay-under-test.ts';
 
 /** Opens the file, waits for `go`, then prints the result and duration of one write. */
 const DELAYED_WRITER = `import errno, os, sys, time

@@ -1,8 +1,8 @@
 /**
  * Edge cases: huge directories that change, nested mounts, deliberately unsupported features, and the cost of a write.
  */
-import {testOverEachBacking} from '../support/backings.ts';
-import {withOverlay} from '../support/overlay-under-test.ts';
+import {testOverEachBacking} from '../support/overlay/backings.ts';
+import {withOverlay} from '../support/overlay/overlay-under-test.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 

@@ -1,6 +1,6 @@
 /** The gate from a client's view: refusals, modes, waiting, and the sentinel files that report its state. */
 import test from 'ava';
-import {withOverlay} from '../support/overlay-under-test.ts';
+import {withOverlay} from '../support/overlay/overlay-under-test.ts';
 import {nativeTest} from '../support/requirements.ts';
 
 /** Every kind of mutation. `$M/f` is a file, `$M/d` a directory, and `fd` is open for writing on `$M/f`. */

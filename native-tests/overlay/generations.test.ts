@@ -1,6 +1,6 @@
 /** Tests switching to a new generation of the backing mount, and the overlay's resource use at scale. */
 import test from 'ava';
-import {type OverlayUnderTest, withOverlay} from '../support/overlay-under-test.ts';
+import {type OverlayUnderTest, withOverlay} from '../support/overlay/overlay-under-test.ts';
 import {DEFAULT_TIMEOUT_MS, waitFor} from '../support/wait-for.ts';
 
 /**

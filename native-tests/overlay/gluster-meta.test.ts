@@ -1,8 +1,8 @@
 /** GlusterFS' virtual `.meta` directory cannot be reached or shadowed through the overlay. */
 import {type ExecutionContext} from 'ava';
 import {mountGeneration} from '../../src/gluster/client-mount.ts';
-import {GlusterLab} from '../support/gluster-lab.ts';
-import {type OverlayUnderTest, withOverlay} from '../support/overlay-under-test.ts';
+import {GlusterLab} from '../support/gluster/gluster-lab.ts';
+import {type OverlayUnderTest, withOverlay} from '../support/overlay/overlay-under-test.ts';
 import {nativeTest} from '../support/requirements.ts';
 
 const assertHidden = async (t: ExecutionContext, {ok}: OverlayUnderTest): Promise<void> => {

@@ -4,7 +4,7 @@
  */
 import test from 'ava';
 import {start} from '../support/child.ts';
-import {withOverlay} from '../support/overlay-under-test.ts';
+import {withOverlay} from '../support/overlay/overlay-under-test.ts';
 
 /** Number of hung lookups, in addition to eight other requests. HEKAFS_HUNG_LOOKUPS overrides it. */
 const LOOKUPS = Number(process.env['HEKAFS_HUNG_LOOKUPS'] ?? 12);

@@ -1,6 +1,6 @@
 /** Writes through a write-only descriptor, which bypasses the page cache from Linux 7.2 on. */
 import test from 'ava';
-import {withOverlay} from '../support/overlay-under-test.ts';
+import {withOverlay} from '../support/overlay/overlay-under-test.ts';
 
 const PAGES = 256;
 

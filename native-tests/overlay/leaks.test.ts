@@ -1,10 +1,14 @@
 /** Inodes, names, handles and descriptors are released, whatever clients did and however they exited. */
 import {type ExecutionContext} from 'ava';
 import {eventually} from '../support/child.ts';
-import {GlusterLab} from '../support/gluster-lab.ts';
-import {type OverlayStatsReply, type OverlayUnderTest, withOverlay} from '../support/overlay-under-test.ts';
+import {GlusterLab} from '../support/gluster/gluster-lab.ts';
+import {
+	type OverlayStatsReply,
+	type OverlayUnderTest,
+	withOverlay,
+} from '../support/overlay/overlay-under-test.ts';
 import {nativeTest} from '../support/requirements.ts';
-import {runOrThrow} from '../support/run-command.ts';
+import {runOrThrow} from '../support/lab/run-command.ts';
 
 const checkAllReleased = async (t: ExecutionContext, {ok, stats}: OverlayUnderTest): Promise<void> => {
 	await eventually('all inodes, names and handles are released', async () => {

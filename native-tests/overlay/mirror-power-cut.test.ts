@@ -3,7 +3,7 @@ import * as fs from 'node:fs';
 import {join} from 'node:path';
 import {FILESYSTEM, ScratchMirror, until} from '../../test/support/scratch-mirror.ts';
 import {nativeTest} from '../support/requirements.ts';
-import {runOrThrow} from '../support/run-command.ts';
+import {runOrThrow} from '../support/lab/run-command.ts';
 
 /** More files than the follower syncs individually in a new directory. */
 const NAMES = Array.from({length: 80}, (_, n) => `d${n % 4}/f${n}`);

@@ -1,8 +1,8 @@
 /** Runs each ordinary file operation through the overlay and checks its effect on the backing directory. */
 import {type ExecutionContext} from 'ava';
-import {testOverEachBacking} from '../support/backings.ts';
-import {type OverlayShell} from '../support/overlay-shell.ts';
-import {withOverlay} from '../support/overlay-under-test.ts';
+import {testOverEachBacking} from '../support/overlay/backings.ts';
+import {type OverlayShell} from '../support/overlay/overlay-shell.ts';
+import {withOverlay} from '../support/overlay/overlay-under-test.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 

@@ -5,8 +5,8 @@ import {
 	listCrashedCases,
 	diffResults,
 	type PosixResults,
-} from '../support/posix-answers.ts';
-import {testOverEachBacking} from '../support/backings.ts';
+} from '../support/clients/posix-answers.ts';
+import {testOverEachBacking} from '../support/overlay/backings.ts';
 
 /** The one case that the overlay deliberately refuses over GlusterFS. */
 const REFUSED_ON_PURPOSE = 'zeroed ranges';

@@ -1,7 +1,7 @@
 /** Several clients change files at random and check each result against an in-memory model. The seed is logged. */
 import {randomInt} from 'node:crypto';
-import {testOverEachBacking} from '../support/backings.ts';
-import {RANDOM_FILES_PROGRAM} from '../support/posix-answers.ts';
+import {testOverEachBacking} from '../support/overlay/backings.ts';
+import {RANDOM_FILES_PROGRAM} from '../support/clients/posix-answers.ts';
 import {bySize} from '../support/size.ts';
 import {DEFAULT_TIMEOUT_MS} from '../support/wait-for.ts';
 

@@ -1,5 +1,5 @@
 /** Races, locks and concurrent appends between two nodes of a cluster. */
-import {type ClusterDirectory, testOverGluster} from '../support/backings.ts';
+import {type ClusterDirectory, testOverGluster} from '../support/overlay/backings.ts';
 import {
 	checkLockHolders,
 	checkLockUpgrades,
@@ -13,7 +13,7 @@ import {
 	checkAppends,
 	checkOneWinner,
 	type RaceNode,
-} from '../support/races.ts';
+} from '../support/clients/races.ts';
 import {bySize} from '../support/size.ts';
 
 type NodePair = [RaceNode, RaceNode];

@@ -2,10 +2,10 @@
 import {spawn} from 'node:child_process';
 import {type ReplayEvent} from '../../src/overlay/inotify/events.ts';
 import {assumeBytePath, type BytePath} from '../../src/system/util/byte-path.ts';
-import {withOverlay} from '../support/overlay-under-test.ts';
+import {withOverlay} from '../support/overlay/overlay-under-test.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {EVENT_FORMAT, InotifyEvents} from '../support/inotify-events.ts';
+import {EVENT_FORMAT, InotifyEvents} from '../support/clients/inotify-events.ts';
 
 /** Lists everything in the backing filesystem that a real change would alter. */
 const STATE = 'cd $B; find . -printf "%p %y %m %i %s %T@ %C@\\n" | sort; find . -type f -exec md5sum {} +';

@@ -1,11 +1,11 @@
 /** Servers are down in turn, so that the two that run have each missed changes. */
-import {createAdmin} from '../support/admin.ts';
-import {Cluster, ROOT, waitForSentinel} from '../support/cluster.ts';
-import {runDoctor} from '../support/doctor.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
-import {listMirroredTree, listTree, makeVariedTree, waitForReasonLine} from '../support/recovery.ts';
+import {createAdmin} from '../support/cluster/admin.ts';
+import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {runDoctor} from '../support/cluster/doctor.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {listMirroredTree, listTree, makeVariedTree, waitForReasonLine} from '../support/cluster/recovery.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {runDocumentSection} from '../support/run-documented.ts';
+import {runDocumentSection} from '../support/documents/run-documented.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 

@@ -2,10 +2,10 @@
  * The operator's view: the progress bar of a join, the server that quorum depends on, and the confirmation of a
  * recovery.
  */
-import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
-import {runDoctor} from '../support/doctor.ts';
+import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {runDoctor} from '../support/cluster/doctor.ts';
 import {hfsConfigPath} from '../support/programs.ts';
-import {waitForReasonLine} from '../support/recovery.ts';
+import {waitForReasonLine} from '../support/cluster/recovery.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

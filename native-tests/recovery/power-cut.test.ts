@@ -1,8 +1,8 @@
 /** Power cuts on config servers: only the data that has reached their disks survives (ADR-0069). */
 import {type ExecutionContext} from 'ava';
-import {Cluster, ROOT} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
-import {cutPower, runOnDiskSnapshot, mountDisk, restorePower} from '../support/loop-disk.ts';
+import {Cluster, ROOT} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {cutPower, runOnDiskSnapshot, mountDisk, restorePower} from '../support/faults/loop-disk.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';

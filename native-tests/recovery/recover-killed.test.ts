@@ -1,15 +1,15 @@
 /** Interrupts `hfs_config recover` at each of its steps, and runs it again. */
 import {RECOVERY_STEPS, type RecoveryStep} from '../../src/system/util/pause-point.ts';
 import {PAUSE_DIRECTORY} from '../crash/crash-lab.ts';
-import {Cluster, fetchStatus, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
+import {Cluster, fetchStatus, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {
 	bootTogether,
 	listMirroredTree,
 	listTree,
 	makeVariedTree,
 	waitForReasonLine,
-} from '../support/recovery.ts';
+} from '../support/cluster/recovery.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';

@@ -1,9 +1,9 @@
 /** `hfs_config recover` after each kind of loss, by the commands that `reason`, `doctor` and the guide print. */
-import {createAdmin} from '../support/admin.ts';
-import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
-import {runDoctor} from '../support/doctor.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
-import {type Host} from '../support/lab-host.ts';
+import {createAdmin} from '../support/cluster/admin.ts';
+import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
+import {runDoctor} from '../support/cluster/doctor.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {
 	bootTogether,
 	findRecoverCommand,
@@ -13,9 +13,9 @@ import {
 	makeVariedTree,
 	runConfirmed,
 	waitForReasonLine,
-} from '../support/recovery.ts';
+} from '../support/cluster/recovery.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {runDocumentSection} from '../support/run-documented.ts';
+import {runDocumentSection} from '../support/documents/run-documented.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster', 'zstd'] as const;

@@ -1,13 +1,13 @@
 /** Automatic scrubs, the scrub before a rebuild, and a scrub of many files. */
-import {createAdmin} from '../support/admin.ts';
-import {Cluster, ROOT} from '../support/cluster.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
-import {type Host} from '../support/lab-host.ts';
-import {listArchived} from '../support/recovery.ts';
+import {createAdmin} from '../support/cluster/admin.ts';
+import {Cluster, ROOT} from '../support/cluster/cluster.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {listArchived} from '../support/cluster/recovery.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {runDocumentSection} from '../support/run-documented.ts';
-import {inBrick, runScrub} from '../support/scrub.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {runDocumentSection} from '../support/documents/run-documented.ts';
+import {inBrick, runScrub} from '../support/cluster/scrub.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -1,7 +1,7 @@
 /** A GlusterFS client dies during a transaction while a server is down (GLUSTER.md G12). */
 import {setTimeout as delay} from 'node:timers/promises';
-import {Cluster, ROOT, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -3,9 +3,9 @@
  * (GLUSTER.md G13, G16).
  */
 import {setTimeout as delay} from 'node:timers/promises';
-import {Cluster, ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
-import {fillDisk, freeDiskSpace, mountExt4Disk} from '../support/loop-disk.ts';
+import {Cluster, ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {fillDisk, freeDiskSpace, mountExt4Disk} from '../support/faults/loop-disk.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -4,7 +4,7 @@
  */
 import {randomUUID} from 'node:crypto';
 import {REPLICATE_META} from '../../src/gluster/client-mount.ts';
-import {Cluster, ROOT} from '../support/cluster.ts';
+import {Cluster, ROOT} from '../support/cluster/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -1,13 +1,13 @@
 /** `hfs_config purge`: no file on any node retains the secret, also with writers and with a server that is down. */
 import assert from 'node:assert/strict';
-import {createAdmin} from '../support/admin.ts';
-import {ROOT, runHfsConfig, waitForSentinel} from '../support/cluster.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
-import {type Host} from '../support/lab-host.ts';
+import {createAdmin} from '../support/cluster/admin.ts';
+import {ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {nativeTest, LAB} from '../support/requirements.ts';
-import {runDocumentSection} from '../support/run-documented.ts';
-import {waitForMirrored, listQuarantined, runScrub, inBrick} from '../support/scrub.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {runDocumentSection} from '../support/documents/run-documented.ts';
+import {waitForMirrored, listQuarantined, runScrub, inBrick} from '../support/cluster/scrub.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;

@@ -1,8 +1,8 @@
 /** A config server whose brick was lost or damaged gets a new one, which is healed from the others. */
-import {createAdmin} from '../support/admin.ts';
-import {Cluster, joinAll, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster.ts';
-import {runDocumentSection} from '../support/run-documented.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
+import {createAdmin} from '../support/cluster/admin.ts';
+import {Cluster, joinAll, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {runDocumentSection} from '../support/documents/run-documented.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {IS_FULL_SIZE} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';

@@ -2,9 +2,9 @@
  * GlusterFS merges directory entries when no brick is a clean source, which resurrects removed files (GLUSTER.md G19,
  * G20).
  */
-import {Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
-import {killAndRestart} from '../support/replacing.ts';
+import {Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {killAndRestart} from '../support/cluster/replacing.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;

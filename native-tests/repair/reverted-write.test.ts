@@ -1,8 +1,8 @@
 /** A heal that undoes an acknowledged write is reported, with the command that restores the file. */
-import {Cluster, ROOT, runHfsConfig, SENTINELS, waitForSentinel} from '../support/cluster.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
+import {Cluster, ROOT, runHfsConfig, SENTINELS, waitForSentinel} from '../support/cluster/cluster.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {nativeTest, LAB} from '../support/requirements.ts';
-import {inBrick} from '../support/scrub.ts';
+import {inBrick} from '../support/cluster/scrub.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 nativeTest(

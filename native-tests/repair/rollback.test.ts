@@ -1,6 +1,6 @@
 /** Servers whose state is rolled back, as by restoring a virtual machine snapshot. */
-import {Cluster, runHfsConfig, ROOT, fetchStatus} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+import {Cluster, runHfsConfig, ROOT, fetchStatus} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

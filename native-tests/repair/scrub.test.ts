@@ -7,12 +7,12 @@ import {
 	runHfsConfig,
 	SENTINELS,
 	waitForSentinel,
-} from '../support/cluster.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
-import {type Host} from '../support/lab-host.ts';
+} from '../support/cluster/cluster.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {inBrick, listQuarantined, MIRROR, runScrub, waitForMirrored} from '../support/scrub.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {inBrick, listQuarantined, MIRROR, runScrub, waitForMirrored} from '../support/cluster/scrub.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 

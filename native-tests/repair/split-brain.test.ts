@@ -4,10 +4,17 @@
  */
 import {type QuarantineItem} from '../../src/repair/quarantine/quarantine-item.ts';
 import {type ExecutionContext} from 'ava';
-import {createAdmin} from '../support/admin.ts';
-import {Cluster, runHfsConfig, ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster.ts';
-import {runDocumentSection} from '../support/run-documented.ts';
-import {type Host} from '../support/lab-host.ts';
+import {createAdmin} from '../support/cluster/admin.ts';
+import {
+	Cluster,
+	runHfsConfig,
+	ROOT,
+	SENTINELS,
+	fetchStatus,
+	waitForSentinel,
+} from '../support/cluster/cluster.ts';
+import {runDocumentSection} from '../support/documents/run-documented.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -1,6 +1,6 @@
 /** The self-heal daemon never completes heals of files whose parent directory blames no brick (GLUSTER.md G15). */
-import {Cluster, fetchStatus, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+import {Cluster, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -6,16 +6,16 @@ import {
 	runHfsConfig,
 	SENTINELS,
 	waitForSentinel,
-} from '../support/cluster.ts';
+} from '../support/cluster/cluster.ts';
 import {XATTR_BUDGET_BYTES} from '../../src/gluster/xattr-budget.ts';
 import {MAX_SERVERS} from '../../src/membership/schema.ts';
-import {runDoctor} from '../support/doctor.ts';
-import {stopHekafsd} from '../support/host-daemons.ts';
-import {type Host} from '../support/lab-host.ts';
-import {mountDisk, mountExt4Disk} from '../support/loop-disk.ts';
+import {runDoctor} from '../support/cluster/doctor.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {mountDisk, mountExt4Disk} from '../support/faults/loop-disk.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {inBrick, runScrub} from '../support/scrub.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {inBrick, runScrub} from '../support/cluster/scrub.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster', 'attr'] as const;

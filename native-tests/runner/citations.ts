@@ -1,5 +1,5 @@
 /** Checks what the documents say about tests against what a complete run has done. Pure. */
-import {type DocumentedCommand} from '../support/documented.ts';
+import {type DocumentedCommand} from '../support/documents/documented.ts';
 
 /**
  * Reports the rows of a table of guarantees or defects whose last column cites a test that has not passed.

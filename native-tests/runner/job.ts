@@ -25,7 +25,7 @@ interface TestCounts {
 export interface JobResult extends TestCounts {
 	readonly name: string;
 	readonly files: readonly string[];
-	/** The IDs of the documented commands that the job executed (support/documented.ts). */
+	/** The IDs of the documented commands that the job executed (support/documents/documented.ts). */
 	readonly executed: readonly string[];
 	readonly elapsedMs: number;
 	/** The output, except for passed tests. Empty unless the job failed. */

@@ -6,7 +6,7 @@ import {setMaxListeners} from 'node:events';
 import {readdirSync, readFileSync, writeFileSync} from 'node:fs';
 import {join, resolve} from 'node:path';
 import {parseArgs} from 'node:util';
-import {readDocumentedCommands} from '../support/documented.ts';
+import {readDocumentedCommands} from '../support/documents/documented.ts';
 import {bySize} from '../support/size.ts';
 import {checkCitedTests, checkExecutedCommands, NOT_RUN_VERBATIM} from './citations.ts';
 import {type Job, type JobResult, runJob} from './job.ts';

@@ -6,7 +6,7 @@ import {setImmediate} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
 import {asNobody, repositoryPath} from '../support/programs.ts';
 import {nativeTest, LAB} from '../support/requirements.ts';
-import {runOrThrow} from '../support/run-command.ts';
+import {runOrThrow} from '../support/lab/run-command.ts';
 import {checkCitedTests, checkExecutedCommands} from './citations.ts';
 import {type JobResult, runJob} from './job.ts';
 import {toCheckResult} from './report.ts';

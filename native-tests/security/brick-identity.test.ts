@@ -1,6 +1,6 @@
 /** A client whose host names resolve to the wrong servers must not mistake one brick for another. */
-import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster.ts';
-import {type Host} from '../support/lab-host.ts';
+import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

@@ -4,9 +4,9 @@
  */
 import {readFile} from 'node:fs/promises';
 import {join} from 'node:path';
-import {Cluster, runHfsConfig, ROOT, SENTINELS, waitForSentinel} from '../support/cluster.ts';
-import {readNodeKey, mountDirectly, fetchPeerStatusCode} from '../support/direct-mount.ts';
-import {type Host} from '../support/lab-host.ts';
+import {Cluster, runHfsConfig, ROOT, SENTINELS, waitForSentinel} from '../support/cluster/cluster.ts';
+import {readNodeKey, mountDirectly, fetchPeerStatusCode} from '../support/gluster/direct-mount.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 

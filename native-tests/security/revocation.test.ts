@@ -8,14 +8,14 @@ import {
 	SENTINELS,
 	fetchStatus,
 	waitForSentinel,
-} from '../support/cluster.ts';
-import {readNodeKey, mountDirectly, fetchPeerStatusCode} from '../support/direct-mount.ts';
-import {type Host} from '../support/lab-host.ts';
+} from '../support/cluster/cluster.ts';
+import {readNodeKey, mountDirectly, fetchPeerStatusCode} from '../support/gluster/direct-mount.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 import {WRITER_LIMIT_MS, writerPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {sharedCluster} from '../support/shared-cluster.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {type WriterReport} from '../support/writer.ts';
+import {type WriterReport} from '../support/clients/writer.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const threeServersAndOneClient = sharedCluster(4, 3);

@@ -10,22 +10,22 @@ export const hfsConfigPath = resolveBinPath('hfs-config.js');
 export const repositoryPath = fileURLToPath(new URL('../../../', import.meta.url));
 /** The files that `scripts/other-gluster.sh` downloaded, to be overlaid on /usr. */
 export const otherGlusterPath = fileURLToPath(new URL('../../../.other-gluster/usr', import.meta.url));
-export const crashWriterPath = fileURLToPath(new URL('./crash-writer.js', import.meta.url));
-/** See native-tests/support/writer.ts. */
-export const writerPath = fileURLToPath(new URL('./writer.js', import.meta.url));
+export const crashWriterPath = fileURLToPath(new URL('./clients/crash-writer.js', import.meta.url));
+/** See native-tests/support/clients/writer.ts. */
+export const writerPath = fileURLToPath(new URL('./clients/writer.js', import.meta.url));
 /** Timeout for writer.js, which exits by itself after five minutes. */
 export const WRITER_LIMIT_MS = 330_000;
-/** See native-tests/support/probe.ts. */
-export const probePath = fileURLToPath(new URL('./probe.js', import.meta.url));
+/** See native-tests/support/clients/probe.ts. */
+export const probePath = fileURLToPath(new URL('./clients/probe.js', import.meta.url));
 /** See native-tests/checker/client.ts. */
 export const checkerClientPath = fileURLToPath(new URL('../checker/client.js', import.meta.url));
-/** See native-tests/support/locks.py. */
-export const locksPath = `${repositoryPath}/native-tests/support/locks.py`;
-export const userPath = `${repositoryPath}/native-tests/support/user.py`;
-/** See native-tests/support/agent.py. */
-export const agentPath = `${repositoryPath}/native-tests/support/agent.py`;
-/** See native-tests/support/wrong-clock.c. */
-export const wrongClockSourcePath = `${repositoryPath}/native-tests/support/wrong-clock.c`;
+/** See native-tests/support/clients/locks.py. */
+export const locksPath = `${repositoryPath}/native-tests/support/clients/locks.py`;
+export const userPath = `${repositoryPath}/native-tests/support/clients/user.py`;
+/** See native-tests/support/clients/agent.py. */
+export const agentPath = `${repositoryPath}/native-tests/support/clients/agent.py`;
+/** See native-tests/support/faults/wrong-clock.c. */
+export const wrongClockSourcePath = `${repositoryPath}/native-tests/support/faults/wrong-clock.c`;
 
 const READ_ALL = '+dac_read_search';
 /**

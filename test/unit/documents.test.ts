@@ -5,7 +5,7 @@ import test from 'ava';
 import {listLeafCommands, type CommandModel, type OptionModel} from '../../src/cli/manual/model.ts';
 import {buildCliModel, buildDaemonModel} from '../../src/cli/manual/pages.ts';
 import {CATALOGUE, type CatalogueEntry} from '../../src/membership/catalogue.ts';
-import {replaceGeneratedSection} from '../../native-tests/support/generated-part.ts';
+import {replaceGeneratedSection} from '../../native-tests/support/documents/generated-part.ts';
 
 // This file runs as dist/test/unit/documents.test.js.
 const root = fileURLToPath(new URL('../../../', import.meta.url));

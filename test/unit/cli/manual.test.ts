@@ -4,8 +4,8 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
-import {parseDocumentedCommands} from '../../../native-tests/support/documented.ts';
-import {readManualCommands, readManualSection} from '../../../native-tests/support/manual-page.ts';
+import {parseDocumentedCommands} from '../../../native-tests/support/documents/documented.ts';
+import {readManualCommands, readManualSection} from '../../../native-tests/support/documents/manual-page.ts';
 import {listLeafCommands} from '../../../src/cli/manual/model.ts';
 import {
 	buildCliModel,

@@ -1,0 +1,196 @@
+/**
+ * The differential test: three nodes take turns at random calls, and every result must equal that of the same call on
+ * a local directory. HEKAFS_SEED repeats the calls of a run, and HEKAFS_OPERATIONS overrides their number.
+ */
+import {randomInt} from 'node:crypto';
+import {mkdir, mkdtemp, rm} from 'node:fs/promises';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import {setTimeout as delay} from 'node:timers/promises';
+import {isDeepStrictEqual} from 'node:util';
+import {type ExecutionContext} from 'ava';
+import {Agent, type Call} from './agent.ts';
+import {Cluster, fetchStatus, ROOT} from '../cluster/cluster.ts';
+import {type Host} from '../lab/lab-host.ts';
+import {wrongClockSourcePath} from '../programs.ts';
+import {RandomCalls} from './random-calls.ts';
+import {fetchReadCounts, READ_SOURCES, readUntilMirrorServes} from '../cluster/read-sources.ts';
+import {runOrThrow} from '../lab/run-command.ts';
+import {waitFor} from '../wait-for.ts';
+
+const DIRECTORY = `${ROOT}/random`;
+/** Each segment starts when all mirrors serve. */
+const SEGMENT_OPERATIONS = 500;
+const SEGMENT_TIMEOUT_MS = 600_000;
+/** How many calls the report of a difference shows. */
+const REPORTED_CALLS = 60;
+
+interface TestNode {
+	readonly host: Host;
+	readonly agent: Agent;
+	/** Performs this node's calls on the local directory. Each node has its own, because of the descriptors. */
+	readonly reference: Agent;
+}
+
+/** Performs random calls, one strictly after the other, and throws at the first difference. */
+class Comparison {
+	/** Calls compared so far. */
+	count = 0;
+	readonly #nodes: readonly TestNode[];
+	readonly #random: RandomCalls;
+	readonly #recent: string[] = [];
+	readonly #startMs = performance.now();
+
+	constructor(nodes: readonly TestNode[], seed: number) {
+		this.#nodes = nodes;
+		this.#random = new RandomCalls(seed);
+	}
+
+	async #compare({host, agent, reference}: TestNode, call: Call): Promise<void> {
+		const atMs = (performance.now() - this.#startMs).toFixed(1);
+		const [actual, expected] = await Promise.all([agent.call(...call), reference.call(...call)]);
+		this.#recent.push(
+			`#${++this.count} ${atMs} ms ${host.name}: ${call.join(' ')} -> ${JSON.stringify(actual)}`,
+		);
+		if (this.#recent.length > REPORTED_CALLS) this.#recent.shift();
+		if (!isDeepStrictEqual(actual, expected))
+			throw new Error(`${this.#recent.join('\n')}\nThe local directory gives ${JSON.stringify(expected)}`);
+	}
+
+	async #read(): Promise<void> {
+		const random = this.#random;
+		await this.#compare(
+			random.pick(this.#nodes),
+			random.below(3) === 0 ? random.useDescriptor() : random.read(),
+		);
+	}
+
+	/** Makes a change between two identical reads of an affected path. The first read fills the reader's caches. */
+	async #change(writer: TestNode): Promise<void> {
+		const random = this.#random;
+		const {call, paths} = random.change();
+		const reader = random.pick(this.#nodes);
+		const read = random.read(random.pick(paths));
+		await this.#compare(reader, read);
+		await this.#compare(writer, call);
+		await this.#compare(reader, read);
+		// Cast: the operation `tree` returns a list of paths.
+		random.tree = (await writer.reference.run('tree')) as string[];
+		for (let i = random.below(3); i > 0; i--) await this.#read();
+	}
+
+	/** Reads for about half a second, during which the writers withdraw and the mirrors take over. */
+	async #readSlowly(): Promise<void> {
+		for (let i = 0; i < 20; i++) {
+			// Some pauses are shorter than a lease, and some longer.
+			await delay(this.#random.below(50));
+			await this.#read();
+		}
+	}
+
+	/** Runs the three phases. Their timing only selects which path serves; every result must be right regardless. */
+	async runPhases(): Promise<void> {
+		const random = this.#random;
+		// Mirror: a single change ends each quiet period.
+		for (let i = 0; i < 2; i++) {
+			await this.#readSlowly();
+			await this.#change(random.pick(this.#nodes));
+		}
+		// Lease: a sole writer keeps its lease.
+		await this.#readSlowly();
+		const writer = random.pick(this.#nodes);
+		for (let i = 0; i < 12; i++) await this.#change(writer);
+		// Uncached: all nodes are announced.
+		for (let i = 0; i < 32; i++) await this.#change(random.pick(this.#nodes));
+	}
+
+	/** Compares the whole tree on every node. */
+	async compareTrees(): Promise<void> {
+		for (const node of this.#nodes) {
+			await this.#compare(node, ['tree']);
+			for (const entry of this.#random.tree)
+				for (const operation of ['lstat', 'read'])
+					await this.#compare(node, [operation, entry.replace(/[/@]$/, '')]);
+		}
+	}
+}
+
+/** Asserts that both hekafsd and the GlusterFS client of a host use the shifted clock. */
+const checkClockOffset = async (t: ExecutionContext, host: Host, offsetS: number): Promise<void> => {
+	const isShifted = (timeMs: number): boolean =>
+		Math.abs((timeMs - Date.now()) / 1000 - offsetS) < Math.abs(offsetS) / 2;
+	const checkedAt = await waitFor(async () => (await fetchStatus(host)).mirror?.checkedAt, {
+		what: `${host.name} has scanned the tree`,
+	});
+	t.true(isShifted(Date.parse(checkedAt)), `the clock of hekafsd: ${checkedAt}`);
+	// The client supplies the timestamps (features/utime).
+	const mtime = await host.shell('mkdir "$1" && stat -c %Y "$1"', [`${ROOT}/clock`]);
+	t.true(isShifted(1000 * Number(mtime)), `the clock of glusterfs: ${mtime}`);
+};
+
+/** Compares at least this many calls, and asserts that every source has served some of them on every node. */
+const compareCalls = async (
+	t: ExecutionContext,
+	nodes: readonly TestNode[],
+	operations: number,
+): Promise<void> => {
+	const seed = Number(process.env['HEKAFS_SEED'] ?? randomInt(1, 1_000_000));
+	t.log(`HEKAFS_SEED=${seed}`);
+	const comparison = new Comparison(nodes, seed);
+	const served = nodes.map(() => ({mirror: 0, lease: 0, uncached: 0}));
+	while (comparison.count < operations) {
+		const before = await Promise.all(
+			nodes.map(async ({host, agent}) => readUntilMirrorServes(host, async () => agent.run('list', ''))),
+		);
+		await comparison.compareTrees();
+		const end = Math.min(operations, comparison.count + SEGMENT_OPERATIONS);
+		do await comparison.runPhases();
+		while (comparison.count < end);
+		for (const [i, {host}] of nodes.entries()) {
+			const after = await fetchReadCounts(host);
+			for (const source of READ_SOURCES) served[i]![source] += after[source] - before[i]![source];
+		}
+		// Restarts the timeout, which is shorter than a long run.
+		t.timeout(SEGMENT_TIMEOUT_MS);
+	}
+	await comparison.compareTrees();
+	t.log(`${comparison.count} calls; read requests by node: ${JSON.stringify(served)}`);
+	for (const [i, {host}] of nodes.entries())
+		for (const source of READ_SOURCES)
+			t.true(served[i]![source] > 0, `${host.name}: source "${source}" served`);
+};
+
+/**
+ * Runs the differential test on a new cluster of three servers.
+ * @param operations The least number of calls to compare.
+ * @param clockOffsetS How far the real-time clock of h3 is ahead; negative if it is behind.
+ */
+export const runDifferentialTest = async (
+	t: ExecutionContext,
+	operations: number,
+	clockOffsetS: number,
+): Promise<void> => {
+	const scratch = await mkdtemp(join(tmpdir(), 'hekafs-differential-'));
+	t.teardown(async () => rm(scratch, {recursive: true}));
+	const [library, local] = [join(scratch, 'wrong-clock.so'), join(scratch, 'tree')];
+	await mkdir(local);
+	await runOrThrow(
+		[],
+		['gcc', '-shared', '-fPIC', `-DOFFSET_S=${clockOffsetS}`, '-o', library, wrongClockSourcePath],
+	);
+	// The GlusterFS processes inherit the environment of hekafsd.
+	await using cluster = await Cluster.startServing(3, 3, {hostEnv: {h3: {LD_PRELOAD: library}}});
+	await checkClockOffset(t, cluster.host(3), clockOffsetS);
+	await cluster.host(1).run(['mkdir', DIRECTORY]);
+	const nodes = cluster.lab.hosts.map(host => ({
+		host,
+		agent: new Agent(host.namespaces.enter, DIRECTORY),
+		reference: new Agent([], local),
+	}));
+	try {
+		await compareCalls(t, nodes, Number(process.env['HEKAFS_OPERATIONS'] ?? operations));
+	} finally {
+		const agents = nodes.flatMap(({agent, reference}) => [agent, reference]);
+		await Promise.all(agents.map(async agent => agent[Symbol.asyncDispose]()));
+	}
+};

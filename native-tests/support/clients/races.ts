@@ -1,0 +1,264 @@
+/** Runs concurrent clients on several nodes (races.py) and asserts on their combined results. */
+import {mkdtemp, rm} from 'node:fs/promises';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import {fileURLToPath} from 'node:url';
+import {type ExecutionContext} from 'ava';
+import {eventually, start, type RunningChild} from '../child.ts';
+import {runOrThrow} from '../lab/run-command.ts';
+
+const program = (name: string): string =>
+	fileURLToPath(new URL(`../../../../native-tests/support/clients/${name}`, import.meta.url));
+const PROGRAM = program('races.py');
+const REMOVED_DIRECTORIES = program('removed-directories.py');
+
+/** A node on which clients run, and the path of the shared directory there. */
+export interface RaceNode {
+	/** The `nsenter` prefix of the host. Empty for this machine. */
+	readonly prefix: readonly string[];
+	readonly directory: string;
+}
+
+const CLIENTS_PER_NODE = 2;
+/** Time for all clients to start before the race begins. */
+const START_DELAY_MS = 1500;
+const TIMEOUT_MS = 100_000;
+
+const buildClientCommand = (node: RaceNode, kind: string, ...rest: readonly string[]): string[] => [
+	'python3',
+	PROGRAM,
+	kind,
+	node.directory,
+	...rest,
+];
+
+/** Runs one subcommand of races.py on all nodes concurrently and returns each client's output. */
+const runOnAllNodes = async (nodes: readonly RaceNode[], kind: string, count: number): Promise<string[]> => {
+	const begin = String((Date.now() + START_DELAY_MS) / 1000);
+	return Promise.all(
+		nodes.flatMap((node, n) =>
+			Array.from({length: CLIENTS_PER_NODE}, async (_, i) =>
+				runOrThrow(node.prefix, buildClientCommand(node, kind, `client${n}-${i}`, begin, String(count)), {
+					timeoutMs: TIMEOUT_MS,
+				}),
+			),
+		),
+	);
+};
+
+/** Runs a subcommand of races.py that uses the directory through both nodes, and returns its parsed output. */
+const runThroughBothNodes = async (
+	kind: string,
+	one: RaceNode,
+	two: RaceNode,
+	rounds: number,
+): Promise<unknown> =>
+	JSON.parse(
+		await runOrThrow(one.prefix, buildClientCommand(one, kind, two.directory, String(rounds)), {
+			timeoutMs: TIMEOUT_MS,
+		}),
+	);
+
+const shell = async (node: RaceNode, script: string): Promise<string> =>
+	runOrThrow(node.prefix, ['sh', '-c', script, 'sh', node.directory], {timeoutMs: TIMEOUT_MS});
+
+/** O_EXCL, mkdir, symlink, link, rename, unlink: exactly one client wins each round. */
+export const checkOneWinner = async (
+	t: ExecutionContext,
+	nodes: readonly RaceNode[],
+	rounds: number,
+): Promise<void> => {
+	await shell(nodes[0]!, `cd "$1"; for n in $(seq 0 ${rounds - 1}); do : >source$n; : >victim$n; done`);
+	const outputs = await runOnAllNodes(nodes, 'race', rounds);
+	const wins = outputs.map(text => JSON.parse(text) as Readonly<Record<string, readonly number[]>>);
+	const all = Array.from({length: rounds}, (_, n) => n);
+	for (const kind of Object.keys(wins[0]!))
+		t.deepEqual(
+			wins.flatMap(won => won[kind]!).sort((a, b) => a - b),
+			all,
+			`${kind}: each round has one winner; ${JSON.stringify(wins.map(won => won[kind]))}`,
+		);
+};
+
+/** Returns the padding length of line `n`, as written by `races.py append`. */
+const computePadding = (n: number): number => (n * 97) % 6000;
+const identifyLine = (line: string): string => {
+	const match = /^(client\d-\d) (\d+) (x*) end$/.exec(line);
+	return match?.[3]!.length === computePadding(Number(match?.[2])) ? `${match[1]} ${match[2]}` : 'torn';
+};
+const countLineBytes = (lines: number): number =>
+	Array.from({length: lines}, (_, n) => `client0-0 ${n}  end\n`.length + computePadding(n)).reduce(
+		(a, b) => a + b,
+		0,
+	);
+
+/** No appended line is lost, duplicated or torn, whatever its length. */
+export const checkAppends = async (
+	t: ExecutionContext,
+	nodes: readonly RaceNode[],
+	lines: number,
+): Promise<void> => {
+	await runOnAllNodes(nodes, 'append', lines);
+	for (const node of nodes) {
+		const text = await shell(node, 'cat "$1"/log');
+		const found = text.split('\n').slice(0, -1).map(identifyLine);
+		t.is(text.length, nodes.length * CLIENTS_PER_NODE * countLineBytes(lines));
+		t.is(found.filter(name => name === 'torn').length, 0, 'torn lines');
+		t.is(new Set(found).size, nodes.length * CLIENTS_PER_NODE * lines);
+	}
+};
+
+/** Renaming a directory over an empty one works as a lock, and the name stays usable. */
+export const checkRenameLock = async (
+	t: ExecutionContext,
+	nodes: readonly RaceNode[],
+	rounds: number,
+): Promise<void> => {
+	for (const output of await runOnAllNodes(nodes, 'replace', rounds))
+		t.deepEqual(JSON.parse(output), {had: rounds, errors: {}});
+	t.is(
+		await shell(nodes[0]!, 'ls -A "$1"/held'),
+		'',
+		'the lock is free, and is the same directory on all servers',
+	);
+};
+
+/** Concurrent `mkdir -p` and its equivalents all succeed on the same path. */
+export const checkConcurrentMkdir = async (
+	t: ExecutionContext,
+	nodes: readonly RaceNode[],
+	rounds: number,
+): Promise<void> => {
+	for (const output of await runOnAllNodes(nodes, 'directories', rounds))
+		t.deepEqual(JSON.parse(output), {'mkdir -p': [], 'install -d': [], 'os.makedirs': []});
+};
+
+/** Concurrent `rm -rf` of the same tree succeeds for every client. */
+export const checkConcurrentRemoval = async (
+	t: ExecutionContext,
+	nodes: readonly RaceNode[],
+	rounds: number,
+): Promise<void> => {
+	for (const output of await runOnAllNodes(nodes, 'trees', rounds)) t.deepEqual(JSON.parse(output), []);
+	t.is(await shell(nodes[0]!, 'ls "$1" | grep tree || true'), '', 'all trees are removed');
+};
+
+/** Blocking flock and fcntl locks provide mutual exclusion. */
+export const checkExclusion = async (
+	t: ExecutionContext,
+	nodes: readonly RaceNode[],
+	rounds: number,
+): Promise<void> => {
+	for (const output of await runOnAllNodes(nodes, 'exclude', rounds))
+		t.deepEqual(JSON.parse(output), {flock: 0, fcntl: 0});
+};
+
+/** mkdir succeeds while the other node continuously looks up the new name. */
+export const checkMkdirDuringLookups = async (
+	t: ExecutionContext,
+	one: RaceNode,
+	two: RaceNode,
+	rounds: number,
+): Promise<void> => {
+	t.deepEqual(await runThroughBothNodes('awaited', one, two, rounds), []);
+};
+
+/** After taking a lock, a client sees the other node's latest changes, even to names that it has just cached. */
+export const checkFreshReadsAfterLock = async (
+	t: ExecutionContext,
+	one: RaceNode,
+	two: RaceNode,
+	rounds: number,
+): Promise<void> => {
+	t.deepEqual(await runThroughBothNodes('newest', one, two, rounds), {flock: 0, mkdir: 0, 'made here': 0});
+};
+
+/** A name does not resolve to its former file, even if this node has that file open or cached under another name. */
+export const checkStaleNames = async (
+	t: ExecutionContext,
+	one: RaceNode,
+	two: RaceNode,
+	rounds: number,
+): Promise<void> => {
+	t.deepEqual(await runThroughBothNodes('misled', one, two, rounds), []);
+};
+
+/** Writing to a name does not truncate its former file, which the other node has just renamed to a backup. */
+export const checkRenamedFileSurvives = async (
+	t: ExecutionContext,
+	one: RaceNode,
+	two: RaceNode,
+	rounds: number,
+): Promise<void> => {
+	t.deepEqual(await runThroughBothNodes('backup', one, two, rounds), {emptied: 0});
+};
+
+/** Operations in an open directory that the other node has removed return the same results as on a local filesystem. */
+export const checkRemovedDirectories = async (
+	t: ExecutionContext,
+	one: RaceNode,
+	two: RaceNode,
+): Promise<void> => {
+	const plain = await mkdtemp(join(tmpdir(), 'hekafs-plain-'));
+	try {
+		const command = ['python3', REMOVED_DIRECTORIES, one.directory, two.directory, plain];
+		const output = await runOrThrow([], command, {timeoutMs: TIMEOUT_MS});
+		const {cases, wrong} = JSON.parse(output) as {readonly cases: number; readonly wrong: unknown};
+		t.log(`${cases} cases`);
+		t.deepEqual(wrong, {});
+	} finally {
+		await rm(plain, {recursive: true, force: true});
+	}
+};
+
+/** Starts a long-running lock client and returns its PID once it has printed it. */
+const startLockClient = async (
+	node: RaceNode,
+	kind: 'hold' | 'wait',
+): Promise<{readonly pid: string; readonly running: RunningChild}> => {
+	const [program, ...args] = [...node.prefix, ...buildClientCommand(node, kind)];
+	const running = start(program!, args, TIMEOUT_MS);
+	let text = '';
+	running.child.stdout!.on('data', (chunk: Buffer) => (text += chunk.toString()));
+	await eventually(`the ${kind} client prints its PID`, () => / \d+\n/.test(text));
+	const pid = / (\d+)\n/.exec(text)![1]!;
+	// A signal that arrives before the lock call would only be handled after it.
+	if (kind === 'wait')
+		await eventually(
+			'the client blocks on the lock',
+			async () => (await shell(node, `cut -d' ' -f3 /proc/${pid}/stat`)).trim() === 'S',
+		);
+	return {pid, running};
+};
+
+/** Upgrading a shared flock releases it first, so two concurrent upgrades do not deadlock. */
+export const checkLockUpgrades = async (t: ExecutionContext, one: RaceNode, two: RaceNode): Promise<void> => {
+	t.deepEqual(await runThroughBothNodes('upgrade', one, two, 3), {stuck: 0});
+};
+
+/** Locks apply across nodes and are released when their holder dies. A signal interrupts a blocked lock call. */
+export const checkLockHolders = async (t: ExecutionContext, one: RaceNode, two: RaceNode): Promise<void> => {
+	const tryLocks = async (node: RaceNode): Promise<string> =>
+		(await runOrThrow(node.prefix, buildClientCommand(node, 'try'), {timeoutMs: TIMEOUT_MS})).trim();
+	t.is(await tryLocks(two), 'flock fcntl');
+	const holder = await startLockClient(one, 'hold');
+	t.is(await tryLocks(two), '', 'held on the other node');
+	t.is(await tryLocks(one), '', 'held on the same node');
+	const signaled = await startLockClient(two, 'wait');
+	await shell(two, `kill -USR1 ${signaled.pid}`);
+	const interrupted = await signaled.running.result;
+	t.regex(interrupted.stdout, /\ninterrupted/);
+	t.true(interrupted.ms < 20_000, 'a signal interrupts the wait');
+	const killed = await startLockClient(two, 'wait');
+	await shell(two, `kill -KILL ${killed.pid}`);
+	await killed.running.result;
+	const waiter = await startLockClient(two, 'wait');
+	await shell(one, `kill -KILL ${holder.pid}`);
+	t.regex(
+		(await waiter.running.result).stdout,
+		/\nflock fcntl\n/,
+		'the waiter gets the locks of the killed holder',
+	);
+	await holder.running.result;
+	await eventually('all locks are free', async () => (await tryLocks(one)) === 'flock fcntl');
+};

@@ -1,0 +1,66 @@
+/**
+ * Lab hosts in the state in which an admin starts: glusterd runs, the HekaFS commands are in PATH, and nothing is
+ * configured.
+ */
+import {mkdir, writeFile} from 'node:fs/promises';
+import {join} from 'node:path';
+import {type Host} from '../lab/lab-host.ts';
+import {Lab} from '../lab/lab.ts';
+import {hekafsdPath, hfsConfigPath, repositoryPath} from '../programs.ts';
+import {type CommandResult} from '../lab/run-command.ts';
+
+/** Under /srv, which is private to each host. /usr and /root are shared with the machine. */
+const BIN = '/srv/bin';
+const HOME = '/srv/home';
+const COMMAND_TIMEOUT_MS = 120_000;
+
+/** A root shell on one host. */
+export interface Admin {
+	readonly host: Host;
+	/** Runs a command line in bash as root. */
+	bash(line: string): Promise<CommandResult>;
+}
+
+/** A lab with a root shell on each host. Disposal destroys the lab. */
+export interface AdminLab extends AsyncDisposable {
+	readonly lab: Lab;
+	on(name: string): Admin;
+}
+
+/**
+ * Installs wrappers for `hekafsd` and `hfs_config` on a host and returns a root shell that finds them. Call once per
+ * host.
+ */
+export const createAdmin = async (host: Host): Promise<Admin> => {
+	const machinePath = (path: string): string => join(host.directory, path);
+	await mkdir(machinePath(BIN));
+	await mkdir(machinePath(HOME));
+	for (const [name, program] of Object.entries({hekafsd: hekafsdPath, hfs_config: hfsConfigPath})) {
+		const text = `#!/bin/sh\nexec ${process.execPath} ${program} "$@"\n`;
+		await writeFile(machinePath(join(BIN, name)), text, {mode: 0o755});
+	}
+	const env = {PATH: `${BIN}:${process.env['PATH'] ?? ''}`, HOME, EXAMPLES: join(repositoryPath, 'examples')};
+	return {
+		host,
+		bash: line => host.exec(['bash', '-c', line], {cwd: '/', env, timeoutMs: COMMAND_TIMEOUT_MS}),
+	};
+};
+
+/** Starts hosts h1 to hN, each with a glusterd that has no peers. */
+export const startAdminLab = async (count: number): Promise<AdminLab> => {
+	const lab = await Lab.up(count);
+	const [...hosts] = lab.hosts;
+	try {
+		await Promise.all(hosts.map(host => host.startGlusterd()));
+		const admins = new Map<string, Admin>();
+		for (const host of hosts) admins.set(host.name, await createAdmin(host));
+		return {
+			lab,
+			on: name => admins.get(name)!,
+			[Symbol.asyncDispose]: async () => lab[Symbol.asyncDispose](),
+		};
+	} catch (error) {
+		await lab[Symbol.asyncDispose]();
+		throw error;
+	}
+};

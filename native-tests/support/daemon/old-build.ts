@@ -1,0 +1,45 @@
+/** Builds an earlier commit from the clone's history. */
+import {spawnSync} from 'node:child_process';
+import {statSync} from 'node:fs';
+import {repositoryPath} from '../programs.ts';
+import {runOrThrow} from '../lab/run-command.ts';
+
+/** Version 0.3.0. */
+const OLD_COMMIT = 'b0ae7be3d467d3c47defda42b84892c526cb1ec6';
+
+/** Under sudo the clone belongs to another user, and git refuses to read it by default (git-config(1), safe.directory). */
+const GIT_OPTIONS = ['-c', 'safe.directory=*', '-C', repositoryPath];
+
+const hasOldCommit = (): boolean =>
+	spawnSync('git', [...GIT_OPTIONS, 'cat-file', '-e', `${OLD_COMMIT}^{commit}`]).status === 0;
+
+/**
+ * Fetches `OLD_COMMIT` into a shallow clone that lacks it.
+ * @throws Error with git's message if the remote `origin` does not provide it.
+ */
+export const provideOldCommit = async (): Promise<void> => {
+	if (hasOldCommit()) return;
+	// Objects that belong to root would make later git commands of the clone's owner fail.
+	const {uid, gid} = statSync(repositoryPath);
+	const asOwner = ['setpriv', `--reuid=${uid}`, `--regid=${gid}`, '--clear-groups', '--reset-env'];
+	await runOrThrow(uid === process.getuid?.() ? [] : asOwner, [
+		'git',
+		...GIT_OPTIONS,
+		'fetch',
+		'--depth=1',
+		'origin',
+		OLD_COMMIT,
+	]);
+};
+
+/**
+ * Builds a commit, by default `OLD_COMMIT`.
+ * @param directory An empty directory. Afterwards it has `package.json` and `dist/bin`, and shares the clone's
+ *   `node_modules`.
+ */
+export const buildOldCommit = async (directory: string, commit = OLD_COMMIT): Promise<void> => {
+	await runOrThrow([], ['git', ...GIT_OPTIONS, 'archive', '--output', `${directory}/source.tar`, commit]);
+	const build =
+		'cd "$1" && tar -xf source.tar && ln -s "$2/node_modules" . && node_modules/.bin/tsc --noCheck && scripts/bundle.sh';
+	await runOrThrow([], ['sh', '-c', build, 'sh', directory, repositoryPath]);
+};

@@ -1,0 +1,112 @@
+/** Runs the commands in a document and compares their output with the documented output. */
+import {type ExecutionContext} from 'ava';
+import {TOKEN_PATTERN} from '../../../src/membership/join-token.ts';
+import {type StatusReport} from '../../../src/membership/report.ts';
+import {type Admin, type AdminLab} from '../cluster/admin.ts';
+import {
+	readDocumentedCommands,
+	findMissingLine,
+	type DocumentedCommand,
+	recordExecution,
+} from './documented.ts';
+import {waitFor} from '../wait-for.ts';
+
+/** Maps placeholder text in a document to the value that a reader would substitute. */
+export type Substitutions = Readonly<Record<string, string>>;
+
+const readSectionCommands = (
+	t: ExecutionContext,
+	path: string,
+	heading: string,
+	substitutions: Substitutions,
+): DocumentedCommand[] => {
+	const commands = readDocumentedCommands(path).filter(command => command.heading === heading);
+	t.true(commands.length > 0, `${path} has commands below "${heading}"`);
+	for (const shown of Object.keys(substitutions))
+		t.true(
+			commands.some(({command}) => command.includes(shown)),
+			`"${heading}" of ${path} has a command with ${shown}`,
+		);
+	return commands.map(each => {
+		let {command} = each;
+		for (const [shown, real] of Object.entries(substitutions)) command = command.replaceAll(shown, real);
+		return {...each, command};
+	});
+};
+
+/**
+ * Runs the commands under a heading and asserts that each succeeds.
+ * @param path The document, relative to the repository root.
+ * @returns The concatenated standard output.
+ */
+export const runDocumentSection = async (
+	t: ExecutionContext,
+	admin: Admin,
+	path: string,
+	heading: string,
+	substitutions: Substitutions = {},
+): Promise<string> => {
+	let printed = '';
+	for (const each of readSectionCommands(t, path, heading, substitutions)) {
+		const {command} = each;
+		const {exitCode, stdout, stderr} = await admin.bash(`set -e\n${command}`);
+		t.is(exitCode, 0, `${path}, "${heading}", ${admin.host.name}# ${command}\n${stdout}${stderr}`);
+		recordExecution(each);
+		printed += stdout;
+	}
+	return printed;
+};
+
+/**
+ * Runs commands and asserts that each prints its documented output. A command without documented output must exit with
+ * 0. `TOKEN` in a command is replaced by the last join token that an earlier command printed.
+ * @param getAdmin Returns the shell for the host in the prompt.
+ */
+export const checkCommands = async (
+	t: ExecutionContext,
+	commands: readonly DocumentedCommand[],
+	getAdmin: (host: string | null) => Admin,
+): Promise<void> => {
+	const mismatches: string[] = [];
+	let token = 'TOKEN';
+	for (const each of commands) {
+		const {host, command, shown} = each;
+		const {exitCode, stdout, stderr} = await getAdmin(host).bash(command.replace(/\bTOKEN\b/, token));
+		recordExecution(each);
+		token = stdout.match(TOKEN_PATTERN)?.[0] ?? token;
+		const transcript = `${host ?? ''}# ${command}\n${stdout}${stderr}exit code ${String(exitCode)}`;
+		if (process.env['HEKAFS_SAID'] !== undefined) t.log(transcript);
+		const missing = findMissingLine(shown, stdout + stderr);
+		if (missing !== null) mismatches.push(`${transcript}\nmissing line: ${missing}`);
+		else if (shown.length === 0 && exitCode !== 0) mismatches.push(transcript);
+	}
+	t.deepEqual(mismatches, []);
+};
+
+/** Runs `checkCommands` on the commands under a heading. */
+export const checkDocumentSection = (
+	t: ExecutionContext,
+	admin: Admin,
+	path: string,
+	heading: string,
+	substitutions: Substitutions = {},
+): Promise<void> => checkCommands(t, readSectionCommands(t, path, heading, substitutions), () => admin);
+
+/** Runs `checkCommands` on a whole document. Commands without a host in the prompt run on h1. */
+export const compareAll = async (t: ExecutionContext, admins: AdminLab, path: string): Promise<void> => {
+	const commands = readDocumentedCommands(path);
+	t.true(commands.length > 0, path);
+	const isMirrorComplete = async (): Promise<boolean> =>
+		(JSON.parse((await admins.on('h1').bash('hfs_config status --json')).stdout) as StatusReport).mirror
+			?.complete === true;
+	await checkCommands(t, commands, host => {
+		const admin = admins.on(host ?? 'h1');
+		const bash: Admin['bash'] = async line => {
+			// A reader takes seconds between a write and stopping a server. A more recent write may be missing from the
+			// mirror (ADR-0025).
+			if (line.startsWith('kill ')) await waitFor(isMirrorComplete, {what: "h1's mirror is up to date"});
+			return admin.bash(line);
+		};
+		return {...admin, bash};
+	});
+};

@@ -1,0 +1,47 @@
+/** Degrades a host's network link without cutting it. Disposal of each result restores the link. */
+import {setTimeout as delay} from 'node:timers/promises';
+import {type Host} from '../lab/lab-host.ts';
+
+/** How long a flapping link stays down, and then up. */
+const FLAP_MS = 4000;
+
+const dropIncoming = async (host: Host, match: string): Promise<AsyncDisposable> => {
+	const input = `table inet fault {
+		chain input { type filter hook input priority 0; iifname "eth0" ${match} counter drop; }
+	}`;
+	await host.run(['nft', '-f', '-'], {input});
+	if (!(await host.run(['nft', 'list ruleset'])).includes(' drop'))
+		throw new Error('nft has not added the rule');
+	return {
+		[Symbol.asyncDispose]: async () => {
+			await host.run(['nft', 'delete table inet fault']);
+		},
+	};
+};
+
+/** Drops a random 30 % of the packets to the host. */
+export const loseSomePackets = async (host: Host): Promise<AsyncDisposable> =>
+	dropIncoming(host, 'numgen random mod 100 < 30');
+
+/** Silently drops full-sized packets to the host, as a switch port with a smaller MTU does. */
+export const loseLargePackets = async (host: Host): Promise<AsyncDisposable> =>
+	dropIncoming(host, 'meta length > 1450');
+
+/** Cuts and restores the link every four seconds. */
+export const flapLink = (host: Host): AsyncDisposable => {
+	const state = {isEnded: false};
+	const flapping = (async () => {
+		while (!state.isEnded) {
+			await host.partition();
+			await delay(FLAP_MS);
+			await host.healNet();
+			await delay(FLAP_MS);
+		}
+	})();
+	return {
+		[Symbol.asyncDispose]: async () => {
+			state.isEnded = true;
+			await flapping;
+		},
+	};
+};

@@ -1,0 +1,53 @@
+/** Runs tests of file operations over a local directory, and on config servers with their real hekafsd. */
+import {type ExecutionContext} from 'ava';
+import {findPrivateMount, ROOT, Cluster} from '../cluster/cluster.ts';
+import {type OverlayShell, createOverlayShell} from './overlay-shell.ts';
+import {withOverlay} from './overlay-under-test.ts';
+import {nativeTest, LAB} from '../requirements.ts';
+import {sharedCluster} from '../cluster/shared-cluster.ts';
+import {bySize} from '../size.ts';
+
+/** One empty directory of a cluster. The shell runs on h1, where `$B` is that directory in the private mount. */
+export interface ClusterDirectory extends OverlayShell {
+	readonly cluster: Cluster;
+	/** The path on every node. */
+	readonly directory: string;
+}
+
+const threeServers = sharedCluster(3);
+/** Calls from one node take the same paths with two replicas, for two thirds of the CPU time. */
+const replicated = bySize({small: sharedCluster(2), full: threeServers});
+let directories = 0;
+
+/** Registers a test on a cluster that the tests of a file share, by default three servers. */
+export const testOverGluster = (
+	title: string,
+	body: (t: ExecutionContext, target: ClusterDirectory) => Promise<void>,
+	getCluster = threeServers,
+): void => {
+	nativeTest([...LAB, 'gluster'], `GlusterFS: ${title}`, async t => {
+		const cluster = await getCluster(t);
+		const h1 = cluster.host(1);
+		const name = `t${++directories}`;
+		const directory = `${ROOT}/${name}`;
+		await h1.run(['mkdir', directory]);
+		const shell = createOverlayShell(t, {
+			prefix: h1.namespaces.enter,
+			mnt: directory,
+			back: `${await findPrivateMount(h1)}/${name}`,
+			readLog: () => cluster.readDaemonOutput(h1).slice(-2000),
+		});
+		await body(t, {...shell, cluster, directory});
+	});
+};
+
+/** Registers a test twice: over a fresh local directory, and on a cluster. */
+export const testOverEachBacking = (
+	title: string,
+	body: (t: ExecutionContext, shell: OverlayShell, kind: 'local' | 'GlusterFS') => Promise<void>,
+): void => {
+	nativeTest(['root', 'fuse'], `local: ${title}`, async t =>
+		withOverlay(t, async overlay => body(t, overlay, 'local')),
+	);
+	testOverGluster(title, async (t, shell) => body(t, shell, 'GlusterFS'), replicated);
+};

@@ -1,0 +1,151 @@
+/** A worker module with a minimal filesystem in shared memory, for testing the FUSE layer. */
+import {workerData} from 'node:worker_threads';
+import type {AttrReply, Entry, FilesystemOps, Name} from '../../../src/fuse/filesystem.ts';
+import {serve} from '../../../src/fuse/serve.ts';
+import {OPCODE} from '../../../src/fuse/wire/abi.ts';
+import {DT} from '../../../src/system/posix/names.ts';
+import {Errno} from '../../../src/system/posix/errno.ts';
+import {close, O, openat} from '../../../src/system/posix/files.ts';
+import {AT_FDCWD, cstring} from '../../../src/system/posix/libc.ts';
+import {STATX, STATX_SIZE} from '../../../src/system/posix/statx.ts';
+import {SLOT, DATA_CAPACITY, type MemoryState} from './memory-state.ts';
+
+const {user} = workerData as {readonly user: MemoryState};
+const slots = new Int32Array(user.slots);
+const data = new Uint8Array(user.data);
+
+const INODES = {root: 1, local: 2, plain: 3, counter: 4, data: 5, appearing: 6, hang: 7} as const;
+type InodeName = keyof typeof INODES;
+const HOUR_MS = 3_600_000;
+/** `data` needs a nonzero timeout, or the kernel would send GETATTR for every read(2). */
+const attrTimeoutMs = (nodeid: number): number =>
+	nodeid === INODES.counter ? HOUR_MS : nodeid === INODES.data ? 1000 : 0;
+const findInodeName = (nodeid: number): InodeName | undefined =>
+	(Object.keys(INODES) as InodeName[]).find(name => INODES[name] === nodeid);
+
+const readContent = (nodeid: number): Buffer => {
+	switch (nodeid) {
+		case INODES.counter:
+			return Buffer.from('x'.repeat(Atomics.load(slots, SLOT.counter)));
+		case INODES.data:
+			return Buffer.from(user.data, 0, Atomics.load(slots, SLOT.dataSize));
+		default:
+			return Buffer.from(`${findInodeName(nodeid) ?? ''}\n`);
+	}
+};
+
+const statx = Buffer.alloc(STATX_SIZE);
+const attributes = (nodeid: number): AttrReply => {
+	const directory = nodeid === INODES.root;
+	statx.fill(0);
+	statx.writeUInt16LE(directory ? 0o40755 : 0o100644, STATX.mode);
+	statx.writeUInt32LE(1, STATX.nlink);
+	statx.writeBigUInt64LE(BigInt(nodeid), STATX.ino);
+	statx.writeUInt32LE(4096, STATX.blksize);
+	if (!directory) statx.writeBigUInt64LE(BigInt(readContent(nodeid).length), STATX.size);
+	return {statx, attrTimeoutMs: attrTimeoutMs(nodeid)};
+};
+const entry = (nodeid: number): Entry => ({
+	...attributes(nodeid),
+	nodeid,
+	generation: 1,
+	entryTimeoutMs: nodeid === INODES.counter ? HOUR_MS : 0,
+});
+
+/** Blocks like a system call on an unresponsive backing filesystem, until the test releases it. */
+const hang = (): void => {
+	Atomics.add(slots, SLOT.hung, 1);
+	while (Atomics.load(slots, SLOT.hanging) === 1) Atomics.wait(slots, SLOT.hanging, 1);
+	Atomics.sub(slots, SLOT.hung, 1);
+};
+const isHanging = (name: Name): boolean => name.toString('latin1', 0, 4) === 'hang';
+const refuse = (): Errno => Errno.EROFS;
+const unsupported = (): Errno => Errno.ENOSYS;
+
+const ops: FilesystemOps = {
+	isLocal: (opcode, nodeid, _fh, name) =>
+		opcode === OPCODE.FORGET ||
+		opcode === OPCODE.BATCH_FORGET ||
+		nodeid === INODES.local ||
+		(nodeid === INODES.root && opcode === OPCODE.GETATTR) ||
+		(opcode === OPCODE.LOOKUP && name?.toString('latin1') === 'local'),
+	lookup: (_caller, _parent, name) => {
+		if (isHanging(name)) hang();
+		const text = name.toString('latin1');
+		if (text === 'stuck') close(openat(AT_FDCWD, cstring(user.fifo), O.RDONLY));
+		if (text === 'throws') throw new Error('planted');
+		const nodeid = text.startsWith('hang') ? INODES.hang : INODES[text as InodeName];
+		if ((nodeid as number | undefined) === undefined) return Errno.ENOENT;
+		if (nodeid === INODES.appearing && Atomics.load(slots, SLOT.appearing) === 0)
+			return {...entry(nodeid), nodeid: 0, entryTimeoutMs: HOUR_MS};
+		Atomics.add(slots, SLOT.lookups, 1);
+		return entry(nodeid);
+	},
+	forget: (_nodeid, nlookup) => void Atomics.add(slots, SLOT.forgets, nlookup),
+	getattr: (_caller, nodeid) => attributes(nodeid),
+	setattr: (_caller, nodeid, change) => {
+		if (nodeid !== INODES.data) return Errno.EROFS;
+		if (change.size !== undefined) Atomics.store(slots, SLOT.dataSize, Number(change.size));
+		return attributes(nodeid);
+	},
+	readlink: () => Errno.EINVAL,
+	symlink: refuse,
+	mknod: refuse,
+	mkdir: refuse,
+	unlink: refuse,
+	rmdir: refuse,
+	rename: refuse,
+	link: refuse,
+	create: refuse,
+	tmpfile: unsupported,
+	open: (_caller, nodeid) => {
+		Atomics.add(slots, SLOT.opens, 1);
+		return {fh: nodeid, openFlags: 0};
+	},
+	read: (_caller, nodeid, _fh, offset, _flags, into) => {
+		const bytes = readContent(nodeid).subarray(Number(offset));
+		return bytes.copy(into);
+	},
+	write: (_caller, nodeid, _fh, offset, _flags, bytes) => {
+		const end = Number(offset) + bytes.length;
+		if (nodeid !== INODES.data || end > DATA_CAPACITY) return Errno.ENOSPC;
+		data.set(bytes, Number(offset));
+		if (end > Atomics.load(slots, SLOT.dataSize)) Atomics.store(slots, SLOT.dataSize, end);
+		return bytes.length;
+	},
+	flush: () => 0,
+	release: () => void Atomics.add(slots, SLOT.releases, 1),
+	fsync: () => 0,
+	opendir: () => ({fh: 0, openFlags: 0}),
+	readdir: (_caller, _nodeid, _fh, offset, sink) => {
+		const names = Object.keys(INODES).filter(name => name !== 'root');
+		for (let i = Number(offset); i < names.length; i++)
+			if (!sink.add(Buffer.from(names[i]!), BigInt(i + 2), DT.REG, BigInt(i + 1))) break;
+		return 0;
+	},
+	releasedir: () => undefined,
+	fsyncdir: () => 0,
+	statfs: () => ({
+		blocks: 1n << 40n,
+		bfree: 5n,
+		bavail: 4n,
+		files: 3n,
+		ffree: 2n,
+		bsize: 4096,
+		namelen: 255,
+		frsize: 4096,
+	}),
+	setxattr: unsupported,
+	getxattr: () => Errno.ENODATA,
+	listxattr: () => 0,
+	removexattr: unsupported,
+	fallocate: unsupported,
+	lseek: () => BigInt(Errno.EINVAL),
+	copyFileRange: unsupported,
+	getlk: unsupported,
+	// Every lock appears to be held by another owner.
+	setlk: () => Errno.EAGAIN,
+	undo: () => void Atomics.add(slots, SLOT.undone, 1),
+};
+
+serve(ops);
