@@ -1,38 +1,6 @@
 /** What `npm run lint` asks of the code: strict use of types, and which folder of src/ may import what (drawn in docs/ARCHITECTURE.md). */
 import {readdirSync} from 'node:fs';
-
-/** Top to bottom: a folder imports only folders that stand below it. */
-const LAYERS = [
-	'cli',
-	'daemon',
-	'doctor',
-	'settings',
-	'machine',
-	'trust',
-	'http',
-	'plugins',
-	'recovery',
-	'scrub',
-	'repair',
-	'discovery',
-	'heal',
-	'overlay',
-	'lease',
-	'inotify',
-	'seed',
-	'history',
-	'backup',
-	'gluster',
-	'mirror',
-	'fuse',
-	'journal',
-	'backing',
-	'keys',
-	'subprocess',
-	'membership',
-	'posix',
-	'util',
-];
+import {posix} from 'node:path';
 
 /** The files and subfolders of src/overlay/, top to bottom: each imports only those below it. */
 const OVERLAY_LAYERS = [
@@ -64,35 +32,35 @@ const OVERLAY_LAYERS = [
 	'main-thread-call.ts',
 ];
 
+/** The twelve folders from top to bottom, each with the order of its parts. A file imports only from its own entry and later ones. */
+const LAYERS = [
+	['cli', 'cli/doctor'],
+	['daemon', 'daemon/settings'],
+	['cluster', 'cluster/identity', 'cluster/trust', 'cluster/api', 'cluster/daemon-plugins.ts'],
+	['repair/assemble.ts', 'repair/quorum-loss', 'repair/scrub', 'repair', 'repair/seed'],
+	['discovery'],
+	['heal'],
+	['plugins', ...OVERLAY_LAYERS, 'inotify'].map(name => `overlay/${name}`),
+	['store', 'store/lease', 'store/history', 'store/backup', 'store/mirror', 'store/journal'],
+	['gluster'],
+	['fuse'],
+	['membership/keys', 'membership'],
+	['system/backing', 'system/subprocess', 'system/posix', 'system/util', 'system'],
+].flat();
+
 /** Package → the folders or files of src/ that may import it. All may import `debug`. */
 const HOMES = {
 	'cli-progress': ['cli'],
-	commander: ['cli', 'daemon', 'settings'],
-	execa: ['subprocess/command.ts'],
+	commander: ['cli', 'daemon'],
+	execa: ['system/subprocess/command.ts'],
 	'fast-xml-parser': ['discovery/peer-status.ts'],
-	koffi: ['posix/libc.ts'],
-	leven: ['settings/config-sources.ts'],
-	'lru-cache': ['backing', 'mirror', 'discovery', 'http', 'plugins'],
-	msgpackr: ['history', 'journal'],
-	'p-limit': ['backup', 'heal', 'history', 'journal', 'keys', 'mirror', 'plugins', 'repair', 'scrub', 'seed'],
+	koffi: ['system/posix/libc.ts'],
+	leven: ['daemon/settings/config-sources.ts'],
+	'lru-cache': ['cluster/api', 'discovery', 'overlay/plugins', 'store/mirror', 'system/backing'],
+	msgpackr: ['store/history', 'store/journal'],
+	'p-limit': ['cluster', 'repair', 'heal', 'overlay/plugins', 'store', 'membership/keys'],
 	'prom-client': ['cluster/api/metrics.ts'],
-	zod: [
-		'history',
-		'membership',
-		'journal',
-		'recovery',
-		'heal',
-		'http',
-		'cli',
-		'daemon',
-		'settings',
-		'repair',
-		'keys',
-		'trust',
-		'machine',
-		'scrub',
-		'seed',
-	],
+	zod: ['cli', 'daemon', 'cluster', 'repair', 'heal', 'store/history', 'store/journal', 'membership'],
 };
 
 const importsOnly = (files, allowed, message) => ({
@@ -105,53 +73,43 @@ const importsOnly = (files, allowed, message) => ({
 	},
 });
 
-const subfoldersOf = folder =>
-	readdirSync(new URL(`src/${folder}`, import.meta.url), {withFileTypes: true})
-		.filter(entry => entry.isDirectory())
-		.map(({name}) => name);
+const isWithin = (path, place) => path === place || path.startsWith(`${place}/`);
 
-/** @param place a folder of src/, or a file in it that is the home of a package */
-const importsOf = place => {
-	const [folder] = place.split('/');
-	const below = LAYERS.slice(LAYERS.indexOf(folder) + 1);
-	const packages = Object.keys(HOMES).filter(name =>
-		[folder, place].some(home => HOMES[name].includes(home)),
+/** Returns the index of the most specific entry of LAYERS that contains a path, or -1. */
+const findLayer = path =>
+	LAYERS.indexOf(
+		LAYERS.filter(layer => isWithin(path, layer))
+			.sort()
+			.at(-1),
 	);
-	return importsOnly(
-		place === folder ? `src/${folder}/**` : `src/${place}`,
-		[
-			'./**',
-			'{..,../..}/*.ts',
-			...subfoldersOf(folder).map(sibling => `../${sibling}/*.ts`),
-			...below.map(other => `{..,../..}/${other}/**`),
-			'node:**',
-			'node:*/*',
-			'debug',
-			...packages,
-		],
-		`src/${folder}/ imports only the folders below it in LAYERS, and the packages that HOMES gives it.`,
-	);
-};
 
-/** Builds the import rule for one entry of OVERLAY_LAYERS. */
-const overlayImportRule = (layer, index) => {
-	const isFile = layer.endsWith('.ts');
-	const [overlay, src] = isFile ? ['.', '..'] : ['..', '../..'];
-	return importsOnly(
-		`src/overlay/${isFile ? layer : `${layer}/**`}`,
-		[
-			...(isFile ? [] : ['./*.ts']),
-			...OVERLAY_LAYERS.slice(index + 1).map(
-				lower => `${overlay}/${lower.endsWith('.ts') ? lower : `${lower}/*.ts`}`,
-			),
-			`${src}/*.ts`,
-			...LAYERS.slice(LAYERS.indexOf('overlay') + 1).map(lower => `${src}/${lower}/**`),
-			'node:**',
-			'node:*/*',
-			'debug',
-		],
-		`src/overlay/${layer} imports only what is below it in OVERLAY_LAYERS and LAYERS.`,
+const SOURCES = readdirSync(new URL('src', import.meta.url), {recursive: true}).filter(path =>
+	path.endsWith('.ts'),
+);
+const NAMED_FILES = [...LAYERS, ...Object.values(HOMES).flat()].filter(path => path.endsWith('.ts'));
+/** Patterns of files that share a rule: one for a directory, unless some of its files are named above. */
+const UNITS = [
+	...new Set(
+		SOURCES.map(path =>
+			NAMED_FILES.some(file => posix.dirname(file) === posix.dirname(path))
+				? path
+				: `${posix.dirname(path)}/*.ts`,
+		),
+	),
+].map(pattern => ({pattern, layer: findLayer(pattern)}));
+
+const buildImportRule = ({pattern, layer}) => {
+	const lower = UNITS.filter(unit => unit.layer >= layer).map(unit =>
+		posix.relative(posix.dirname(pattern), unit.pattern).replace(/^(?!\.)/, './'),
 	);
+	const packages = Object.keys(HOMES).filter(name => HOMES[name].some(home => isWithin(pattern, home)));
+	return layer < 0
+		? importsOnly(`src/${pattern}`, [], 'Give this file or folder its place in LAYERS.')
+		: importsOnly(
+				`src/${pattern}`,
+				[...lower, 'node:**', 'node:*/*', 'debug', ...packages],
+				`src/${LAYERS[layer]} imports only what is below it in LAYERS, and the packages that HOMES gives it.`,
+			);
 };
 
 /** With Oxlint's category `correctness` these are typescript-eslint's set `strict-type-checked`. */
@@ -249,15 +207,7 @@ export default {
 	},
 	// Of those that match a file the last one counts.
 	overrides: [
-		importsOnly('src/**', [], 'Give this folder its place in LAYERS.'),
-		importsOnly(
-			'src/*.ts',
-			['./*.ts', 'node:**', 'node:*/*', 'debug'],
-			'The files directly in src/ are for every folder, and import none.',
-		),
-		...[...new Set([...LAYERS, ...Object.values(HOMES).flat()])].map(importsOf),
-		importsOnly('src/overlay/**', [], 'Add this file or folder to OVERLAY_LAYERS.'),
-		...OVERLAY_LAYERS.map(overlayImportRule),
+		...UNITS.map(buildImportRule),
 		importsOnly(
 			'src/fuse/wire/**',
 			['./*.ts'],

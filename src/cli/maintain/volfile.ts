@@ -1,5 +1,4 @@
 /** `hfs_config volfile`: prints the client volfile of the current mount. */
-import * as z from 'zod';
 import {EXIT} from '../../system/errors.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
 import {queryControl} from '../../cluster/api/control-client.ts';
