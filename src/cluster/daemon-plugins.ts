@@ -192,7 +192,7 @@ class DaemonHooks {
 /** Polling interval of the plugin folder on a node that is not idle. */
 const FOLDER_POLL_SCHEDULE: RepeatSchedule = {intervalMs: 1000, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
 
-interface PluginsOptions extends DaemonHooksOptions {
+export interface PluginsOptions extends DaemonHooksOptions {
 	readonly validatorTimeoutMs: number;
 	readonly validatorFailure: FailurePolicy;
 	readonly validatorUser: string;

@@ -10,7 +10,6 @@ import {type Overlay} from '../overlay/overlay.ts';
 import {toRootRelativePath} from '../system/util/paths.ts';
 import {readFileOrEmpty} from '../system/posix/process-status.ts';
 import {run} from '../system/subprocess/command.ts';
-import {type DaemonConfig} from '../daemon/settings/config.ts';
 
 const PEER_TIMEOUT_MS = 5000;
 /** Short enough that a hanging directory service does not make the node miss PEER_TIMEOUT_MS. */
@@ -36,19 +35,19 @@ const userNames: LockOwnerLookup['userNames'] = async uids => {
 
 /**
  * Builds the handlers of `/v1/locks` and of its peer request.
- * @param slot Holds the overlay once it is mounted.
+ * @param getOverlay Returns the overlay once it is mounted.
  */
 export const createLockListing = (
-	config: DaemonConfig,
+	config: {readonly mountpoint: string; readonly backend: {readonly kind: 'gluster' | 'local'}},
 	{
 		node,
 		discovery,
 		client,
 	}: {readonly node: ControllerState; readonly discovery: DiscoveryLoop; readonly client: PeerClient},
-	slot: {readonly mounted: Overlay | undefined},
+	getOverlay: () => Overlay | undefined,
 ): Service<'locks'> => {
 	const localLocks = async (path: string): Promise<NodeLocks> =>
-		describeLocks(slot.mounted?.listLocks() ?? [], path, {
+		describeLocks(getOverlay()?.listLocks() ?? [], path, {
 			hostname: os.hostname(),
 			findProcess,
 			userNames,

@@ -12,7 +12,6 @@ import {type Mirror} from '../store/mirror/mirror.ts';
 import {type SeedDownload} from '../store/mirror/seed.ts';
 import {BrickReceiver} from '../repair/seed/receiver.ts';
 import {BrickSender} from '../repair/seed/sender.ts';
-import {type DaemonConfig} from '../daemon/settings/config.ts';
 
 /** A smaller tree is mirrored through the mount in less than a second, and healed in a few. */
 const SEED_MIN_FILES = 100;
@@ -52,7 +51,7 @@ export const createSeedDownload =
 
 /** Creates the receiver of a brick, and has it remove the copy of an interrupted `serve`. */
 export const createBrickReceiver = (
-	{brickDir, writeWaitMs}: DaemonConfig,
+	{brickDir, writeWaitMs}: {readonly brickDir: string; readonly writeWaitMs: number},
 	client: PeerClient,
 	gluster: GlusterPorts,
 	listReports: () => readonly StatusReport[],
@@ -86,7 +85,7 @@ export const createInspectSender =
 
 /** Creates the handlers that send this node's mirror and brick. */
 export const createSeedHandlers = (
-	config: DaemonConfig,
+	config: {readonly state: string},
 	node: ControllerState,
 	getMirror: () => Mirror | undefined,
 ): RouteHandlers['seeds'] => {

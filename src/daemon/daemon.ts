@@ -24,7 +24,7 @@ import {type Setting} from './settings/config-sources.ts';
 import {type DaemonConfig, readSettings, formatSettings} from './settings/config.ts';
 import {waitForStopSignal} from '../system/util/until-signal.ts';
 import {CrashTakeover} from './takeover.ts';
-import {startDaemon} from './compose.ts';
+import {startDaemon} from './lifecycle.ts';
 import {createStderrLogger, flushLog, writeToStderr} from './log-line.ts';
 import {setProcessName} from './process-name.ts';
 import {mayHandOver, DaemonReloader} from './reload.ts';

@@ -9,7 +9,7 @@ import {execve, setInheritable} from '../system/posix/exec.ts';
 import {close} from '../system/posix/files.ts';
 import {listHandoverDescriptors} from '../overlay/handover/saved-state.ts';
 import {type Setting} from './settings/config-sources.ts';
-import {type DaemonHandover} from './compose.ts';
+import {type DaemonHandover} from './lifecycle.ts';
 import {inheritInstanceLock, type InstanceLocks, listInstanceLocks} from './instance-lock.ts';
 
 /**

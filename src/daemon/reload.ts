@@ -14,7 +14,7 @@ import {type CommandExecutor} from '../system/subprocess/command.ts';
 import {type Launcher} from '../system/subprocess/launcher.ts';
 import {retry} from '../system/util/wait.ts';
 import {type CrashTakeover} from './takeover.ts';
-import {type Daemon, type DaemonHandover} from './compose.ts';
+import {type Daemon, type DaemonHandover} from './lifecycle.ts';
 import {createStderrLogger, flushLog} from './log-line.ts';
 import {reexec, findIncompatibleChange, saveHandover, getCommandLine} from './reexec.ts';
 

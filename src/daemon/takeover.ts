@@ -28,7 +28,7 @@ import {type Setting} from './settings/config-sources.ts';
 import {type Launcher} from '../system/subprocess/launcher.ts';
 import {replaceFile} from '../system/util/replace-file.ts';
 import {pollUntil} from '../system/util/wait.ts';
-import {type DaemonHandover} from './compose.ts';
+import {type DaemonHandover} from './lifecycle.ts';
 import {inheritInstanceLock, type InstanceLocks, listInstanceLocks} from './instance-lock.ts';
 import {setProcessName} from './process-name.ts';
 import {findIncompatibleChange, FORMAT, formatTakeoverFailure, OTHER_VERSION} from './reexec.ts';

@@ -1,5 +1,6 @@
 /** Answers the requests of `hfs_config history`, `show`, `diff`, `restore` and `backup --at` from the history. */
 import {setImmediate as nextTick} from 'node:timers/promises';
+import {type HashedVersion, addHashes} from '../../store/history/hashed-versions.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type InodeAttributes, type XattrList} from '../../store/history/events.ts';
 import {listPathVersions, type PathVersion} from '../../store/history/file-versions.ts';
@@ -23,7 +24,6 @@ import {
 import {type Journal} from '../../store/journal/journal.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {S_IFDIR} from '../../system/posix/statx.ts';
-import {type ArchivedVersion} from '../../repair/scrub/verdict.ts';
 import {type BytePath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
@@ -70,9 +70,6 @@ export interface PastTreeSummary extends Pick<PastTree, 'gaps'>, Pick<ResolvedTi
 	readonly nowMs: number;
 }
 
-/** A version with the SHA-256 of its content. */
-type HashedVersion = PathVersion & {readonly hash: string};
-
 /** The client replaces control characters in a line, and a `BytePath` has one character per byte. */
 const toAsciiJson = (value: PastTreeLine): string =>
 	JSON.stringify(value).replaceAll(/[\u007f-\u00ff]/g, each => `\\u00${each.charCodeAt(0).toString(16)}`);
@@ -111,19 +108,6 @@ const selectVersion = <T extends {readonly hash: string}>(versions: readonly T[]
 	return chosen;
 };
 
-/** Omits the versions whose content is damaged. */
-const addHashes = async (
-	{loader}: HistoryView,
-	versions: Iterable<PathVersion>,
-): Promise<HashedVersion[]> => {
-	const hashed: HashedVersion[] = [];
-	for (const version of versions) {
-		const hash = await loader.hash(version.content);
-		if (hash !== undefined) hashed.push({...version, hash});
-	}
-	return hashed;
-};
-
 /** Lists the versions of one file. Of consecutive versions with the same content, only the last is returned. */
 const listFileVersions = async (view: HistoryView, all: readonly PathVersion[], path: BytePath) => {
 	const versions = await addHashes(
@@ -136,29 +120,6 @@ const listFileVersions = async (view: HistoryView, all: readonly PathVersion[], 
 	);
 	return changes.filter(({hash}, i) => changes[i + 1]?.hash !== hash);
 };
-
-/**
- * Returns the newest version that a request has given each of these files. A scan may have read a damaged replica, so
- * its findings are no evidence for a scrub, even after a chmod, a rename or an append. Throws as `History.read`.
- */
-export const findLatestVersions = async (
-	history: Pick<History, 'read'>,
-	paths: readonly BytePath[],
-): Promise<ReadonlyMap<BytePath, ArchivedVersion>> =>
-	history.read(0, async view => {
-		const latest = paths.flatMap(
-			path =>
-				listPathVersions(view.timelines, path).findLast(
-					each => each.path === path && each.origin.uid !== undefined && !each.isScanned,
-				) ?? [],
-		);
-		return new Map(
-			(await addHashes(view, latest)).map(({path, hash, wallMs, attributes: {mode, uid, gid}}) => [
-				path,
-				{hash, mode: mode & 0o7777, uid, gid, timeMs: Math.ceil(wallMs)},
-			]),
-		);
-	});
 
 /** Builds a tree that consists of one version and its directories. */
 const buildVersionTree = ({timelines}: HistoryView, version: HashedVersion): PastTree => {

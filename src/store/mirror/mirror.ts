@@ -28,14 +28,14 @@ export interface MirrorState {
 }
 
 /** The subset of the overlay that the mirror uses; see src/overlay/overlay.ts. */
-interface MirrorOverlay {
+export interface MirrorOverlay {
 	readonly changed: SharedArrayBuffer;
 	serveMirror(rootAttributes: Buffer): void;
 	serveMount(): void;
 }
 
 /** The subset of the controller state that the mirror uses; see src/heal/controller-state.ts. */
-interface ClusterNode {
+export interface ClusterNode {
 	readonly state: NodeState | undefined;
 	readonly current:
 		(MountedRoot & {readonly generation: number; readonly set?: ServerSet | undefined}) | undefined;

@@ -3,7 +3,7 @@ import test from 'ava';
 import {mkdtempSync, readFileSync, rmSync, statSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
-import {type DaemonHandover} from '../../../src/daemon/compose.ts';
+import {type DaemonHandover} from '../../../src/daemon/lifecycle.ts';
 import {findIncompatibleChange, saveHandover, loadHandover} from '../../../src/daemon/reexec.ts';
 import {readSettings} from '../../../src/daemon/settings/config.ts';
 import {type Setting} from '../../../src/daemon/settings/config-sources.ts';

@@ -1,10 +1,10 @@
 /** The daemon's listing of versions. */
 import test from 'ava';
+import {findLatestVersions} from '../../../../src/repair/scrub/latest-versions.ts';
 import {hashContent, type HistoryChange, type HistoryEvent} from '../../../../src/store/history/events.ts';
 import {ContentLoader, type HistoryFiles} from '../../../../src/store/history/store.ts';
 import {buildTimelines} from '../../../../src/store/history/timelines.ts';
 import {
-	findLatestVersions,
 	HistoryQueries,
 	type PastTreeLine,
 	type HistoryQuerySources,

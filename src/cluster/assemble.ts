@@ -1,0 +1,138 @@
+/** Assembles the services that other nodes and the admin use, and binds them to the endpoints. */
+import {type StatusReport} from '../membership/report.ts';
+import {type RepairParts, type RepairDependencies} from '../repair/assemble.ts';
+import {describeError} from '../system/errors.ts';
+import {DaemonControl, type Reloader} from './api/control-handlers.ts';
+import {PageSource, type PageSourceOptions} from './api/page/source.ts';
+import {handleInspectRequest} from '../heal/reconfigure/inspect-bricks.ts';
+import {PeerClient} from './api/peer-client.ts';
+import {Reporter} from './api/reporter.ts';
+import {type RouteHandlers} from './api/routes.ts';
+import {MachineService, type MachineServiceOptions} from './identity/service.ts';
+import {type Overlay} from '../overlay/overlay.ts';
+import {Plugins, type PluginsOptions} from './daemon-plugins.ts';
+import {createMemberLog} from './trust/audit.ts';
+import {TrustService} from './trust/trust.ts';
+import {createLockListing} from './lock-listing.ts';
+import {createSeedHandlers} from './seeds.ts';
+import {withReachHandler} from './api/reach.ts';
+
+/** Dependencies of `assembleCluster`. */
+export interface ClusterDependencies extends Omit<RepairDependencies, 'settings' | 'client'> {
+	readonly settings: MachineServiceOptions['config'] &
+		Omit<PluginsOptions, 'node' | 'root' | 'overlay' | 'changed' | 'log'> & {
+			readonly pageChanges: PageSourceOptions['changes'];
+		};
+	readonly client: PeerClient;
+	readonly repair: RepairParts;
+	readonly reloader: Reloader;
+	/** Returns undefined until the overlay is mounted. */
+	readonly getOverlay: () => Overlay | undefined;
+}
+
+const createReporter = (
+	{settings, node, loop, keys, discovery, store, repair, getOverlay}: ClusterDependencies,
+	plugins: Plugins,
+): Reporter =>
+	new Reporter(
+		{
+			node,
+			loop,
+			backend: settings.backend.kind,
+			mountpoint: settings.mountpoint,
+			keyring: () => keys.keyring.digest,
+			members: () => discovery.members(),
+			mirror: () => store.mirror?.report() ?? null,
+			clocks: () => repair.rollbackDetector.getStamps(),
+			scrub: () => repair.scrubber.state.record?.result,
+			history: () => ({...store.history.report(), reverted: repair.revertedFiles.report()}),
+			plugins: () => plugins.report(),
+		},
+		getOverlay,
+		store.journal,
+		() => plugins.rejected,
+	);
+
+/** Creates the services. Nothing is started or listened on. */
+export const assembleCluster = (dependencies: ClusterDependencies) => {
+	const {settings, node, loop, changes, keys, gluster, discovery, store, repair, getOverlay} = dependencies;
+	const {journal, history, snapshots, invalidateLeases} = store;
+	const {mountpoint, run, peerPort} = settings;
+	const shared = {
+		node,
+		loop,
+		changes,
+		keys,
+		discovery,
+		peers: dependencies.client,
+		backend: settings.backend.kind,
+	};
+	const machine = new MachineService({
+		...shared,
+		config: settings,
+		onSuspensionChange: () => loop.requestTick(),
+	});
+	const trust = new TrustService({...shared, run, suspension: () => machine.suspension});
+	const plugins: Plugins = new Plugins({
+		...settings,
+		node,
+		root: () => node.current?.path,
+		overlay: getOverlay,
+		changed: () => reporter.publish(),
+		log: node.ports.log,
+	});
+	const reporter = createReporter(dependencies, plugins);
+	const report = (): StatusReport => reporter.report();
+	const page = new PageSource({report, probe: () => node.probe, changes: settings.pageChanges, peerPort});
+	journal.follow({}, line => page.addLogLine(line));
+	const control = new DaemonControl({
+		...shared,
+		...repair,
+		journal,
+		history,
+		invalidateLeases,
+		plugins,
+		mountpoint,
+		reloader: dependencies.reloader,
+		members: () => discovery.members(),
+		volfile: set => gluster.volfile(set),
+		memberLog: createMemberLog(keys),
+	});
+	const handlers: RouteHandlers = {
+		...repair,
+		control,
+		trust,
+		machine,
+		snapshots,
+		report,
+		contacts: () => discovery.listContacts(),
+		metrics: async () => reporter.metrics(),
+		// Otherwise monitoring could see a closed gate for a minute.
+		onStatusRequest: () => loop.resume(),
+		page: names => page.state(names),
+		peers: withReachHandler(dependencies.peers, discovery),
+		bricks: {inspect: async request => handleInspectRequest(gluster.inspector, node.state, request)},
+		seeds: createSeedHandlers(settings, node, () => store.mirror),
+		locks: createLockListing(settings, dependencies, getOverlay),
+	};
+	return {machine, trust, plugins, reporter, page, control, handlers};
+};
+
+export type ClusterParts = ReturnType<typeof assembleCluster>;
+
+/** Runs a command written to `.hekafs/control`. The writer does not wait, so errors go to the log. */
+export const runControlCommand = async (
+	command: string,
+	control: DaemonControl,
+	log: (text: string) => void,
+): Promise<void> => {
+	const context = {signal: new AbortController().signal, progress: () => undefined, line: () => undefined};
+	try {
+		if (command === 'verify') await control.verify(context);
+		else if (command === 'heal') await control.heal({keep: undefined}, context);
+		else if (command === 'remount') await control.remount(context);
+		else log(`unknown command in .hekafs/control: ${JSON.stringify(command)}`);
+	} catch (error) {
+		log(`${command}: ${describeError(error)}`);
+	}
+};

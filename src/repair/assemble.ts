@@ -1,0 +1,180 @@
+/** Assembles the monitors and repairs of a node. */
+import {lookup} from 'node:dns/promises';
+import path from 'node:path';
+import {DiscoveryLoop} from '../discovery/discovery-loop.ts';
+import {isLinkFaulty} from '../discovery/measure-link.ts';
+import {type ControlPlane} from '../heal/assemble.ts';
+import {type PeerSender} from '../membership/keys/tls-client.ts';
+import {type StatusReport} from '../membership/report.ts';
+import {type WithdrawalRequest, type WithdrawalReply} from '../membership/withdrawal.ts';
+import {Store} from '../store/assemble.ts';
+import {getMirrorDirectory, getRetiredDirectory} from '../store/directories.ts';
+import {type JournalRecord} from '../store/journal/format.ts';
+import {GlusterPorts} from '../heal/gluster-ports.ts';
+import {NodeStateStore} from '../heal/node-state-store.ts';
+import {ControllerState} from '../heal/controller-state.ts';
+import {KeyStore} from '../membership/keys/key-store.ts';
+import {type ServerSet} from '../membership/server-set.ts';
+import {LocalDisks} from './brick-health/local-disks.ts';
+import {BrickWithdrawal} from './brick-health/withdrawal.ts';
+import {Purger, type PurgerOptions} from './purge/purge.ts';
+import {RevertedFileDetector} from './after-heal/reverted-files.ts';
+import {Recovery, type RecoveryOptions} from './quorum-loss/recovery.ts';
+import {RollbackDetector, type RollbackDetectorOptions} from './brick-health/rollback-detector.ts';
+import {DirtyFlagCleaner} from './brick-health/stale-dirty-flags.ts';
+import {FullDiskGuard} from './brick-health/full-disk.ts';
+import {findLatestVersions} from './scrub/latest-versions.ts';
+import {makeRepairSchedule, type RepairSettings} from './split-brain/repair-schedule.ts';
+import {FormerNameRemover} from './after-heal/former-names.ts';
+import {ResurrectedFileCleaner} from './after-heal/resurrected-files.ts';
+import {Scrubber, type ScrubberOptions} from './scrub/scrubber.ts';
+import {realClock} from '../system/util/wait.ts';
+
+/** Dependencies of `assembleRepair`. */
+export interface RepairDependencies extends ControlPlane {
+	readonly settings: RepairSettings &
+		ScrubberOptions['settings'] & {
+			readonly peerPort: number;
+			readonly brickDir: string;
+			readonly backend: {readonly kind: 'gluster' | 'local'};
+		};
+	readonly node: ControllerState;
+	readonly stateStore: NodeStateStore;
+	readonly keys: KeyStore;
+	readonly gluster: GlusterPorts;
+	readonly discovery: DiscoveryLoop;
+	readonly store: Store;
+	/** See `PeerClient`. */
+	readonly client: ScrubberOptions['client'] &
+		PurgerOptions['client'] &
+		RecoveryOptions['client'] &
+		Pick<RollbackDetectorOptions, 'fetchReport'> & {
+			readonly sendOnce: PeerSender<'/v1/peer/withdrawal', WithdrawalRequest, WithdrawalReply>['send'];
+		};
+}
+
+const createDiskMonitors = ({
+	settings,
+	node,
+	loop,
+	discovery,
+	gluster,
+	client,
+	stateStore,
+	store,
+}: RepairDependencies) => {
+	const withdrawal = new BrickWithdrawal({
+		node,
+		disk: () => disks.brick,
+		send: async (server, request, timeoutMs) =>
+			client.sendOnce(server, '/v1/peer/withdrawal', request, timeoutMs),
+		areServersHealthy: () => loop.isSteady && discovery.clusterView().areServersHealthy === true,
+		isLinkFaulty: async server => {
+			const [name] = discovery.listAddresses(server);
+			// GlusterFS uses IPv4.
+			const found = name === undefined ? undefined : await lookup(name, 4).catch(() => undefined);
+			return found !== undefined && isLinkFaulty(found.address, settings.peerPort);
+		},
+		killBrick: async () => gluster.kill(),
+		onChange: () => loop.requestTick(),
+	});
+	const disks: LocalDisks = new LocalDisks({
+		node,
+		stateDirectory: settings.state,
+		onCheck: () => {
+			const {fault} = disks.state;
+			stateStore.setStall(fault?.kind === 'stalled' ? fault.text : undefined);
+			store.setDiskFailing(fault !== undefined);
+			void withdrawal.tick();
+		},
+	});
+	return {disks, withdrawal};
+};
+
+/** Creates the parts. Nothing runs until the `tasks` are started. */
+export const assembleRepair = (dependencies: RepairDependencies) => {
+	const {settings, node, loop, changes, stateStore, keys, gluster, discovery, store, client} = dependencies;
+	const {journal, history, publishRepair: onRepaired} = store;
+	const {state, mountpoint} = settings;
+	const directories = {
+		mirror: getMirrorDirectory(state),
+		bricks: settings.brickDir,
+		retired: getRetiredDirectory(state),
+		work: path.join(state, 'recovery'),
+	};
+	const {disks, withdrawal} = createDiskMonitors(dependencies);
+	const formerNames = new FormerNameRemover({
+		journal,
+		clock: realClock,
+		log: node.ports.log,
+		publish: store.invalidateLeases,
+	});
+	const resurrectedFiles = new ResurrectedFileCleaner({node, journal, formerNames});
+	const repairs = makeRepairSchedule(settings, node, loop, gluster, {
+		onRepaired,
+		measureClockSkew: () => discovery.measureClockSkew(),
+	});
+	const shared = {...dependencies, journal, history, repairs, mountpoint, quarantine: repairs.quarantine};
+	const rollbackDetector = new RollbackDetector({
+		...shared,
+		store: stateStore,
+		fetchReport: async peer => client.fetchReport(peer),
+	});
+	const scrubber = new Scrubber({
+		...shared,
+		onRepaired,
+		members: () => discovery.members(),
+		readHistory: async paths => findLatestVersions(history, paths),
+		mirrorDirectory: directories.mirror,
+	});
+	const revertedFiles = new RevertedFileDetector({...shared, listReports: () => discovery.reports()});
+	return {
+		withdrawal,
+		formerNames,
+		repairs,
+		rollbackDetector,
+		scrubber,
+		revertedFiles,
+		purger: new Purger({
+			...shared,
+			getMirror: () => store.mirror,
+			getKeyring: () => keys.keyring,
+			archiveDirectories: [directories.retired, directories.work],
+		}),
+		recovery: new Recovery({
+			...shared,
+			directories,
+			backend: settings.backend.kind,
+			observe: async () => changes.observe(),
+			findReachableBricks: gluster.reachable,
+		}),
+		/** The background loops by name, in the order in which they stop. */
+		tasks: {
+			scrubs: scrubber,
+			'the check for reverted files': revertedFiles,
+			repairs,
+			'the dirty flag cleaner': new DirtyFlagCleaner(node, gluster.dirtyFlags),
+			'the disk space monitor': new FullDiskGuard(node),
+			'the disk monitors': disks,
+			'rollback detection': rollbackDetector,
+		},
+		/** Call with the journal records of all nodes. */
+		trackRecords(records: readonly JournalRecord[]): void {
+			resurrectedFiles.trackRecords(records);
+			formerNames.trackRecords(records);
+		},
+		/** Call after each round of discovery, before its reports can start the brick. */
+		applyReports(reports: readonly StatusReport[]): void {
+			void rollbackDetector.applyReports(reports);
+			scrubber.state.applyReports(reports);
+		},
+		/** See `ResurrectedFileCleaner.remove`. */
+		async removeResurrected(set: ServerSet): Promise<number> {
+			const removed = await resurrectedFiles.remove(set);
+			if (removed > 0) await onRepaired();
+			return removed;
+		},
+	};
+};
+
+export type RepairParts = ReturnType<typeof assembleRepair>;

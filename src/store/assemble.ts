@@ -1,0 +1,160 @@
+/** Assembles the journal, the history, the mirror, the leases and the snapshots. */
+import {type StatusReport} from '../membership/report.ts';
+import {getMirrorDirectory, getRetiredDirectory} from './directories.ts';
+import {type HistoryLimits} from './history/events.ts';
+import {type WritingHandles} from './history/open-files.ts';
+import {type JournalOverlay} from './journal/ports.ts';
+import {Leases, type LeasesOptions} from './lease/leases.ts';
+import {Snapshots} from './lease/snapshots.ts';
+import {LeaseTable} from './lease/table.ts';
+import {DirtyQueue} from './mirror/dirty-queue.ts';
+import {Mirror, type ClusterNode, type MirrorOverlay} from './mirror/mirror.ts';
+import {ClusterClock, type ClusterClockOptions} from './history/clock.ts';
+import {History, type HistoryOptions} from './history/history.ts';
+import {readFreeBytes} from './history/space.ts';
+import {Journal, type JournalOptions} from './journal/journal.ts';
+import {JournalCounter} from './journal/journal-counter.ts';
+import {hasServer, formatLineageId} from '../membership/server-set.ts';
+import {type SeedDownload} from './mirror/seed.ts';
+
+/** The subset of the overlay that the store uses; see src/overlay/overlay.ts. */
+interface StoreOverlay extends JournalOverlay, MirrorOverlay {
+	readonly leases: LeaseTable;
+	readonly writingHandles: WritingHandles;
+	recordOverdueWrites(): boolean;
+	untilHistoryDelivered(): Promise<void>;
+}
+
+/** Dependencies of `Store`. */
+export interface StoreOptions
+	extends Required<Pick<JournalOptions, 'onRecords' | 'onMissing'>>, Pick<HistoryOptions, 'onPurges'> {
+	readonly settings: {
+		readonly state: string;
+		readonly history: HistoryLimits;
+		readonly mirrorLimitBytes: number;
+		readonly backend: {readonly kind: 'gluster' | 'local'};
+	};
+	readonly node: JournalOptions['node'] &
+		HistoryOptions['node'] &
+		ClusterNode & {readonly current: ReturnType<LeasesOptions['mount']>};
+	/** See src/discovery/discovery-loop.ts. */
+	readonly discovery: {
+		listServerClocks: ClusterClockOptions['listSamples'];
+		reports(): readonly StatusReport[];
+		pollAll(): Promise<unknown>;
+	};
+	readonly downloadSeed: SeedDownload;
+}
+
+/** The records and copies of the tree on one node. */
+export class Store {
+	readonly counter: JournalCounter;
+	readonly journal: Journal;
+	readonly history: History;
+	readonly snapshots: Snapshots;
+	/** Set by `attach`, and only with the GlusterFS backend. */
+	mirror: Mirror | undefined;
+	leases: Leases | undefined;
+	readonly #options: StoreOptions;
+	#overlay: StoreOverlay | undefined;
+
+	/** @throws As the constructor of `JournalCounter`. */
+	constructor(options: StoreOptions) {
+		const {settings, node, onRecords, onMissing} = (this.#options = options);
+		this.counter = new JournalCounter(settings.state);
+		this.history = this.#createHistory();
+		this.journal = new Journal({
+			node,
+			counter: this.counter,
+			overlay: () => this.#overlay,
+			onRecords: (from, records, areNew) => {
+				if (from !== node.self) this.mirror?.applyRemoteRecords(records, areNew);
+				onRecords(from, records, areNew);
+			},
+			onMissing: sinceMs => {
+				this.mirror?.requestFullScan();
+				onMissing(sinceMs);
+			},
+		});
+		this.snapshots = new Snapshots({
+			mirror: () => this.mirror,
+			mirrorDirectory: getMirrorDirectory(settings.state),
+			readVersion: async () => {
+				if (this.leases !== undefined || this.#overlay === undefined) return this.leases?.readVersion();
+				// A local directory has no other writers and no announcements, so this node's count of changes is its version.
+				return {id: BigInt(new DirtyQueue(this.#overlay.changed).head)};
+			},
+		});
+	}
+
+	/** Creates the parts that share memory with the overlay. Call once it is mounted. */
+	attach(overlay: StoreOverlay): void {
+		const {settings, node, downloadSeed} = this.#options;
+		const {journal, history} = this;
+		const {gate, log} = node.ports;
+		this.#overlay = overlay;
+		if (settings.backend.kind !== 'gluster') return;
+		const options = {
+			directory: getMirrorDirectory(settings.state),
+			archiveDirectory: getRetiredDirectory(settings.state),
+			limitBytes: settings.mirrorLimitBytes,
+			isHealed: () => gate.isHealed,
+			onProblem: log,
+			downloadSeed,
+		};
+		const mirror = (this.mirror = new Mirror(options, overlay, () => node));
+		this.leases = new Leases({
+			node: node.self,
+			table: overlay.leases,
+			gate,
+			mount: () => node.current,
+			mirror,
+			hasUnrecordedWrites: () => overlay.recordOverdueWrites(),
+			flushJournal: async () => journal.writePending(),
+			history,
+			onAbandoned: async periods => history.recordAbandoned(periods),
+			readJournals: async () => journal.readToEnd(),
+			log,
+		});
+	}
+
+	/** Stops serving reads from the mirror while its disk has a fault. */
+	setDiskFailing(isFailing: boolean): void {
+		if (this.mirror !== undefined) this.mirror.isDiskFailing = isFailing;
+		if (isFailing) this.#overlay?.leases.setMirrorVersion(0n);
+	}
+
+	/** See `Leases.invalidate`. */
+	readonly invalidateLeases = async (): Promise<void> => this.leases?.invalidate();
+
+	/** Makes a repair, which bypasses the overlay, visible to the history and to all nodes. Never rejects. */
+	readonly publishRepair = async (): Promise<void> => {
+		this.history.requestScan();
+		// After a failure the invalidation is repeated in the background.
+		await this.invalidateLeases().catch(() => undefined);
+	};
+
+	#createHistory(): History {
+		const {settings, node, discovery, onPurges} = this.#options;
+		return new History({
+			node,
+			onPurges,
+			limits: settings.history,
+			clock: new ClusterClock({
+				listSamples: () => discovery.listServerClocks(),
+				listLeads: () => discovery.reports().map(({history}) => history?.clock?.leadMs ?? 0),
+				poll: async () => discovery.pollAll(),
+			}),
+			stateDirectory: settings.state,
+			cleanly: this.counter.cleanly,
+			isServer: () => node.state === undefined || hasServer(node.state.set, node.self),
+			getLineageId: () => (node.current?.set === undefined ? undefined : formatLineageId(node.current.set)),
+			readFreeBytes,
+			isUp: uuid => uuid === node.self || discovery.reports().some(report => report.node.uuid === uuid),
+			getHandles: () => this.#overlay?.writingHandles,
+			untilDelivered: async () => this.#overlay?.untilHistoryDelivered(),
+			listAnnounced:
+				settings.backend.kind === 'gluster' ? async () => this.leases?.listAnnounced() ?? [] : undefined,
+		});
+	}
+}
