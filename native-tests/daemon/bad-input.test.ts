@@ -3,6 +3,7 @@ import {createServer} from 'node:net';
 import {chmodSync, mkdirSync, readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {type Diagnosis} from '../../src/cli/doctor/diagnose.ts';
+import {setOf} from '../../test/support/sample-set.ts';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {asNobody, hekafsdPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
@@ -108,8 +109,10 @@ nativeTest(NEEDS, 'refuses a state file from a newer version and leaves it uncha
 nativeTest(NEEDS, 'refuses the state of version 0.2 unchanged, unless 0.3.0 has added a key', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
-	await daemon.exec(daemon.hfsCommand('serve'));
 	await daemon.stop();
+	const set = setOf(1, 1);
+	const state = {format: 2, filesystemId: set.filesystemId, set, brick: null};
+	writeFileSync(path.join(daemon.state, 'state.json'), JSON.stringify(state));
 	const inState = async (line: string): Promise<string> =>
 		(await daemon.exec(['sh', '-c', line], {cwd: daemon.state})).stdout;
 	const list = "find . -printf '%p %C@\\n'";

@@ -87,7 +87,7 @@ test('lists only the requesting member in a peer report', t => {
 });
 
 test('redacts plugin patterns and messages in the public report', t => {
-	t.is(toPublicReport(report), report);
+	t.deepEqual(toPublicReport(report), report);
 	const counts = {patterns: ['tenants/acme'], accepted: 1, refused: 0, failed: 0};
 	// The cast omits the hook's counters, which are passed through unchanged.
 	const plugins = {

@@ -19,7 +19,7 @@ test('follows the rename of a directory, in trees and in the versions of a path'
 	t.deepEqual(listTree(timelines, 15), ['new/', 'new/f=one']);
 	t.deepEqual(listTree(timelines, 35, 'd/f'), ['d/', 'd/f=two']);
 	t.deepEqual(
-		listPathVersions(timelines, assumeBytePath('d')).map(({path, origin}) => `${path} ${origin?.node}`),
+		listPathVersions(timelines, assumeBytePath('d')).map(({path, origin}) => `${path} ${origin.node}`),
 		['d/f b', 'd/f a'],
 	);
 });
