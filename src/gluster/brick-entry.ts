@@ -3,14 +3,12 @@
  * so only subprocesses may use this; the daemon uses brick-tree.ts. Failures are thrown as system errors.
  */
 import {orThrow} from '../system/backing/files.ts';
-import {getFileType} from '../store/mirror/record.ts';
-import {toCString} from '../store/mirror/source.ts';
 import {procFdPath} from '../system/posix/blocking.ts';
 import {Errno} from '../system/posix/errno.ts';
 import {close, O, openat} from '../system/posix/files.ts';
-import {AT, cstring, type CString, EMPTY_PATH} from '../system/posix/libc.ts';
+import {AT, cstring, type CString, EMPTY_PATH, toCString} from '../system/posix/libc.ts';
 import {getdents64, parseDirents} from '../system/posix/names.ts';
-import {S_IFDIR, S_IFREG, statx, STATX_SIZE} from '../system/posix/statx.ts';
+import {S_IFDIR, S_IFREG, statx, STATX_SIZE, getFileType} from '../system/posix/statx.ts';
 import {fgetxattr, flistxattr, getxattr, listxattr, XATTR_SIZE_MAX} from '../system/posix/xattr.ts';
 import {type BytePath, assumeBytePath} from '../system/util/byte-path.ts';
 

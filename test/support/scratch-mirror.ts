@@ -7,13 +7,13 @@ import {type ExecutionContext} from 'ava';
 import {DirtyQueue, createDirtyQueueBuffer} from '../../src/store/mirror/dirty-queue.ts';
 import {MirrorFollower, type MirrorFollowerOptions} from '../../src/store/mirror/follower.ts';
 import {PathIndex} from '../../src/store/mirror/path-index.ts';
-import {getIno, getSize, MIRROR_TREE_NAME, getFileType} from '../../src/store/mirror/record.ts';
+import {getIno, getSize, MIRROR_TREE_NAME} from '../../src/store/mirror/record.ts';
 import {Scan, type ScanOptions} from '../../src/store/mirror/scan.ts';
 import {MirrorStore} from '../../src/store/mirror/store.ts';
 import {type MirrorFile, MirrorReader} from '../../src/store/mirror/reader.ts';
 import {errnoName} from '../../src/system/posix/errno.ts';
 import {close} from '../../src/system/posix/files.ts';
-import {STATX, S_IFDIR} from '../../src/system/posix/statx.ts';
+import {STATX, S_IFDIR, getFileType} from '../../src/system/posix/statx.ts';
 import {toBytePath} from '../../src/system/util/byte-path.ts';
 
 export const FILESYSTEM = '0f9d2a4c-0000-4000-8000-000000000001';

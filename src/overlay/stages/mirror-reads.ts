@@ -10,11 +10,12 @@ import {
 	type OpenReply,
 } from '../../fuse/filesystem.ts';
 import {type MirrorFile, type MirrorReader} from '../../store/mirror/reader.ts';
-import {type FileRecord, getFileType, getIno, getSize} from '../../store/mirror/record.ts';
+import {type FileRecord, getIno, getSize} from '../../store/mirror/record.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {close, O} from '../../system/posix/files.ts';
 import {F, flock, LOCK, ofdSetLock} from '../../system/posix/locks.ts';
 import {DT} from '../../system/posix/names.ts';
+import {getFileType} from '../../system/posix/statx.ts';
 import {type BytePath, joinPath, toBytePath} from '../../system/util/byte-path.ts';
 import {type ThreadContext} from '../context.ts';
 import {applyLock, decodeLocks, encodeLocks, type LockRange} from '../locks/lock-ranges.ts';

@@ -5,8 +5,9 @@
 import {crc32} from 'node:zlib';
 import {type FilesystemOps} from '../../fuse/filesystem.ts';
 import {type MirrorReader} from '../../store/mirror/reader.ts';
-import {getFileType, getIno, getSize, isSameVersion, normalizeStatx} from '../../store/mirror/record.ts';
+import {getIno, getSize, isSameVersion, normalizeStatx} from '../../store/mirror/record.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {getFileType} from '../../system/posix/statx.ts';
 import {toBytePath} from '../../system/util/byte-path.ts';
 import {type ThreadContext} from '../context.ts';
 import {S_IFDIR} from '../tables/identity.ts';

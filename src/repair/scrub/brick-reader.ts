@@ -9,13 +9,13 @@ import {crc32} from 'node:zlib';
 import {TIMES_XATTR} from '../../gluster/brick-times.ts';
 import {getHandlePath, GLUSTERFS_DIRECTORY, INDICES_DIRECTORY} from '../../gluster/brick-tree.ts';
 import {MirrorReader} from '../../store/mirror/reader.ts';
-import {getIno, getFileType} from '../../store/mirror/record.ts';
+import {getIno} from '../../store/mirror/record.ts';
 import {descend, procFdPath} from '../../system/posix/blocking.ts';
 import {hasErrorCode, isErrno} from '../../system/posix/errno.ts';
 import {O, openat, read} from '../../system/posix/files.ts';
 import {AT_FDCWD, cstring, EMPTY_PATH} from '../../system/posix/libc.ts';
 import {readlinkat} from '../../system/posix/names.ts';
-import {S_IFDIR, S_IFLNK, S_IFREG, STATX} from '../../system/posix/statx.ts';
+import {S_IFDIR, S_IFLNK, S_IFREG, STATX, getFileType} from '../../system/posix/statx.ts';
 import {setxattr} from '../../system/posix/xattr.ts';
 import {
 	assumeBytePath,

@@ -4,12 +4,11 @@ import {closeSync, openSync, readSync} from 'node:fs';
 import {toScannedFile} from '../../store/backup/scan.ts';
 import {type TarMember} from '../../store/backup/tar.ts';
 import {orThrow} from '../../system/backing/files.ts';
-import {getFileType} from '../../store/mirror/record.ts';
 import {procFdPath} from '../../system/posix/blocking.ts';
 import {O} from '../../system/posix/files.ts';
 import {cstring, EMPTY_PATH} from '../../system/posix/libc.ts';
 import {readlinkat} from '../../system/posix/names.ts';
-import {S_IFIFO} from '../../system/posix/statx.ts';
+import {S_IFIFO, getFileType} from '../../system/posix/statx.ts';
 import {type Xattr} from '../../system/posix/xattr.ts';
 import {type BrickEntry, listXattrs, readXattr} from '../../gluster/brick-entry.ts';
 

@@ -2,7 +2,7 @@
 import {crc32} from 'node:zlib';
 import {HekafsError} from '../../system/errors.ts';
 import {MirrorReader} from '../mirror/reader.ts';
-import {type FileRecord, getFileType, getSize, isSameVersion} from '../mirror/record.ts';
+import {type FileRecord, getSize, isSameVersion} from '../mirror/record.ts';
 import {
 	isGone,
 	openAt,
@@ -16,7 +16,7 @@ import {Errno, errnoName, isErrno} from '../../system/posix/errno.ts';
 import {close, O} from '../../system/posix/files.ts';
 import {AT_FDCWD} from '../../system/posix/libc.ts';
 import * as pooled from '../../system/posix/pooled.ts';
-import {S_IFDIR, S_IFREG} from '../../system/posix/statx.ts';
+import {S_IFDIR, S_IFREG, getFileType} from '../../system/posix/statx.ts';
 import {type Xattr} from '../../system/posix/xattr.ts';
 import {type BytePath, joinPath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
 import {METADATA_DIRECTORY} from './scan.ts';

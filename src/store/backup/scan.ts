@@ -6,8 +6,8 @@ import {setImmediate as turn} from 'node:timers/promises';
 import {HekafsError} from '../../system/errors.ts';
 import {Errno, errnoName, hasErrorCode} from '../../system/posix/errno.ts';
 import {AT, AT_FDCWD, cstring} from '../../system/posix/libc.ts';
-import {statx, STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG} from '../../system/posix/statx.ts';
-import {getIno, getSize, getFileType} from '../mirror/record.ts';
+import {statx, STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG, getFileType} from '../../system/posix/statx.ts';
+import {getIno, getSize} from '../mirror/record.ts';
 import {type BytePath, joinPath, pathToBytes, splitNames, toBytePath} from '../../system/util/byte-path.ts';
 
 /** The top-level directory of internal metadata, which is never backed up or restored. */

@@ -7,7 +7,7 @@ import {crc32} from 'node:zlib';
 import {cstring} from '../../system/posix/libc.ts';
 import * as pooled from '../../system/posix/pooled.ts';
 import {isRootWith} from '../../system/posix/capabilities.ts';
-import {STATX, S_IFMT, S_IFDIR} from '../../system/posix/statx.ts';
+import {STATX, S_IFDIR, getFileType} from '../../system/posix/statx.ts';
 import {getxattr, type Xattr} from '../../system/posix/xattr.ts';
 import {assumeBytePath} from '../../system/util/byte-path.ts';
 
@@ -25,8 +25,6 @@ const STATX_BYTES = 144;
 
 /** Returns the inode number from a `struct statx`. */
 export const getIno = (statx: Buffer): bigint => statx.readBigUInt64LE(STATX.ino);
-/** Returns the S_IFMT bits from a `struct statx`. */
-export const getFileType = (statx: Buffer): number => statx.readUInt16LE(STATX.mode) & S_IFMT;
 /** Returns the size in bytes from a `struct statx`. */
 export const getSize = (statx: Buffer): number => Number(statx.readBigUInt64LE(STATX.size));
 /** Returns the number of names that a file has: its link count, or 1 for a directory. */

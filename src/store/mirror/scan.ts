@@ -6,6 +6,7 @@ import {groupByDirectory, fsync, openBeneath, orThrow} from '../../system/backin
 import {classifySpace, RESERVE_BYTES} from '../../membership/space.ts';
 import {Errno, errnoName, hasErrorCode, isErrno, systemError} from '../../system/posix/errno.ts';
 import {close, O} from '../../system/posix/files.ts';
+import {toCString} from '../../system/posix/libc.ts';
 import * as pooled from '../../system/posix/pooled.ts';
 import {
 	assumeBytePath,
@@ -15,7 +16,7 @@ import {
 	joinPath,
 	splitNames,
 } from '../../system/util/byte-path.ts';
-import {S_IFDIR} from '../../system/posix/statx.ts';
+import {S_IFDIR, getFileType} from '../../system/posix/statx.ts';
 import {type PathIndex} from './path-index.ts';
 import {
 	type MirrorMetadata,
@@ -24,11 +25,9 @@ import {
 	isSameVersion,
 	getSize,
 	MIRROR_TREE_NAME,
-	getFileType,
 } from './record.ts';
 import {
 	statAt,
-	toCString,
 	measureTree,
 	readDirectory,
 	isGone,

@@ -4,11 +4,11 @@
 import {crc32} from 'node:zlib';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {close as closeAtOnce, O} from '../../system/posix/files.ts';
-import {AT, AT_FDCWD, cstring, type CString} from '../../system/posix/libc.ts';
+import {AT, AT_FDCWD, cstring, type CString, toCString} from '../../system/posix/libc.ts';
 import {checkConnection, type MountedRoot} from '../../system/posix/mount.ts';
 import {parseDirents} from '../../system/posix/names.ts';
 import * as pooled from '../../system/posix/pooled.ts';
-import {STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG} from '../../system/posix/statx.ts';
+import {STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG, getFileType} from '../../system/posix/statx.ts';
 import {isUserVisibleXattr, type Xattr} from '../../system/posix/xattr.ts';
 import {procFdPath} from '../../system/posix/blocking.ts';
 import {
@@ -18,7 +18,7 @@ import {
 	pathToBytes,
 	toBytePath,
 } from '../../system/util/byte-path.ts';
-import {type FileRecord, normalizeStatx, isSameVersion, getSize, getFileType} from './record.ts';
+import {type FileRecord, normalizeStatx, isSameVersion, getSize} from './record.ts';
 
 /** A file that changes during this many reads is unstable. If it fits into a page, it is read with one atomic call. */
 export const READ_ATTEMPTS = 3;
@@ -27,9 +27,6 @@ const CHUNK_BYTES = 1 << 18;
 const LIST_BYTES = 65536;
 /** PATH_MAX, linux/limits.h. */
 const TARGET_BYTES = 4096;
-
-/** Converts a name to a NUL-terminated string. Unlike `cstring`, it uses Node's buffer pool, which tree walks need. */
-export const toCString = (name: BytePath): CString => Buffer.from(`${name}\0`, 'latin1').subarray(0, -1);
 
 /**
  * Returns a path to a name in an open directory.

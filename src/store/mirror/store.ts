@@ -13,10 +13,10 @@ import pLimit from 'p-limit';
 import {fstat, fsync, open, orNull, orThrow, readInto} from '../../system/backing/files.ts';
 import {Errno, hasErrorCode, isErrno} from '../../system/posix/errno.ts';
 import {close, O} from '../../system/posix/files.ts';
-import {AT_FDCWD} from '../../system/posix/libc.ts';
+import {AT_FDCWD, toCString} from '../../system/posix/libc.ts';
 import {RENAME} from '../../system/posix/names.ts';
 import * as pooled from '../../system/posix/pooled.ts';
-import {S_IFDIR} from '../../system/posix/statx.ts';
+import {S_IFDIR, getFileType} from '../../system/posix/statx.ts';
 import {assumeBytePath, type BytePath, splitNames, toBytePath} from '../../system/util/byte-path.ts';
 import {formatTimestamp} from '../../system/util/format-timestamp.ts';
 import {
@@ -30,9 +30,8 @@ import {
 	RECORD_XATTR,
 	getSize,
 	MIRROR_TREE_NAME,
-	getFileType,
 } from './record.ts';
-import {statAt, toCString, openAt, buildFdPath} from './source.ts';
+import {statAt, openAt, buildFdPath} from './source.ts';
 
 const write = promisify(fs.write);
 const ftruncate = promisify(fs.ftruncate);

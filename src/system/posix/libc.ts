@@ -3,6 +3,7 @@
  * pooled.
  */
 import koffi from 'koffi';
+import {type BytePath} from '../util/byte-path.ts';
 import {Errno} from './errno.ts';
 
 /**
@@ -143,3 +144,6 @@ export const AT = {
 
 /** The empty path, for calls with AT.EMPTY_PATH. */
 export const EMPTY_PATH: CString = cstring('');
+
+/** Converts a name to a NUL-terminated string. Unlike `cstring`, it uses Node's buffer pool, which tree walks need. */
+export const toCString = (name: BytePath): CString => Buffer.from(`${name}\0`, 'latin1').subarray(0, -1);

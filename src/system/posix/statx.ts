@@ -85,3 +85,6 @@ export const decodeStatx = (attributes: Buffer): StatxSummary => ({
 	uid: attributes.readUInt32LE(STATX.uid),
 	gid: attributes.readUInt32LE(STATX.gid),
 });
+
+/** Returns the S_IFMT bits from a `struct statx`. */
+export const getFileType = (statx: Buffer): number => statx.readUInt16LE(STATX.mode) & S_IFMT;

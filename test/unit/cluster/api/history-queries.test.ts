@@ -1,6 +1,7 @@
 /** The daemon's listing of versions. */
 import test from 'ava';
 import {findLatestVersions} from '../../../../src/repair/scrub/latest-versions.ts';
+import {ClusterClock} from '../../../../src/store/history/clock.ts';
 import {hashContent, type HistoryChange, type HistoryEvent} from '../../../../src/store/history/events.ts';
 import {ContentLoader, type HistoryFiles} from '../../../../src/store/history/store.ts';
 import {buildTimelines} from '../../../../src/store/history/timelines.ts';
@@ -18,9 +19,18 @@ const createSources = (events: readonly HistoryEvent[]): HistoryQuerySources => 
 	const files = {} as HistoryFiles;
 	const timelines = buildTimelines([...BEGINNING, ...events]);
 	const view = {files, names: [], timelines, loader: new ContentLoader(files)};
+	const clock = new ClusterClock({
+		listSamples: () => new Map(),
+		listLeads: () => [],
+		poll: async () => Promise.resolve(),
+	});
 	return {
 		mountpoint: '/etc/hekafs',
-		history: {read: (_waitMs: number, query: (each: typeof view) => unknown) => query(view), now: () => 100},
+		history: {
+			read: (_waitMs: number, query: (each: typeof view) => unknown) => query(view),
+			now: () => clock.now(),
+			clock,
+		},
 	} as unknown as HistoryQuerySources;
 };
 

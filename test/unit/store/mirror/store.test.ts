@@ -4,11 +4,11 @@ import {execFileSync} from 'node:child_process';
 import * as fs from 'node:fs';
 import {join} from 'node:path';
 import {setImmediate} from 'node:timers/promises';
-import {METADATA_XATTR, RECORD_XATTR, getFileType} from '../../../../src/store/mirror/record.ts';
+import {METADATA_XATTR, RECORD_XATTR} from '../../../../src/store/mirror/record.ts';
 import {MirrorStore, StagedEntry, readRecordAt, setRecord} from '../../../../src/store/mirror/store.ts';
 import {cstring} from '../../../../src/system/posix/libc.ts';
 import {getxattr, removexattr, setxattr, XATTR_SIZE_MAX} from '../../../../src/system/posix/xattr.ts';
-import {S_IFLNK} from '../../../../src/system/posix/statx.ts';
+import {S_IFLNK, getFileType} from '../../../../src/system/posix/statx.ts';
 import {ScratchMirror} from '../../../support/scratch-mirror.ts';
 
 const flipBit = (path: string, name: typeof RECORD_XATTR): void => {
