@@ -337,7 +337,7 @@ export const reasonFor = {
 		reason(
 			'write-reverted',
 			`a heal has left ${count === 1 ? '1 file' : `${count} files`} with older content than the last acknowledged version`,
-			'Restore each file with the command in the log of hekafsd, or touch it to accept its content.',
+			'Restore each file with the command in the log of hekafsd, or `touch` it to accept its content.',
 		),
 	/** Gives a timestamp instead of an age, so that the text does not change constantly. */
 	readingMirror: (checkedAt: Date) =>

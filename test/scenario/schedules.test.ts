@@ -20,7 +20,7 @@ const EXPECTED_EVENTS = {
 	joins: /done: this node is now one of/,
 	retirements: /done: .* is no longer a config server/,
 	retirementsOfDeadServers: /check that all servers except/,
-	completedByRecovery: /outcome of the change .*: go/,
+	finalized: /outcome of the change .*: go/,
 	rolledBack: /outcome of the change .*: abort/,
 	crashes: /crashes \(process\)/,
 	powerFailures: /crashes \(power\)/,

@@ -18,8 +18,8 @@ test('bundles the entry point of every thread and subprocess', t => {
 	const started = sources.flatMap(text => [...text.matchAll(ENTRY_POINT_URL)].map(match => match[1]!));
 	t.is(
 		started.length,
-		sources.join('').match(/new URL\([^)]*import\.meta\.url/g)!.length - 1,
-		'all but version.ts',
+		sources.join('').match(/new URL\([^)]*import\.meta\.url/g)!.length - 2,
+		'all but version.ts and the manual pages',
 	);
 	t.deepEqual(
 		started.filter(name => !existsSync(join(root, 'dist/bin', `${name}.mjs`))),

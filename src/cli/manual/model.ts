@@ -12,7 +12,7 @@ export interface OptionModel {
 	readonly description: string;
 }
 
-export interface ArgumentModel {
+interface ArgumentModel {
 	readonly name: string;
 	readonly description: string;
 	/** The allowed values; empty if any value is allowed. */

@@ -19,7 +19,7 @@ test('expires a version by elapsed time, whatever the clock says', async t => {
 	// The cast: the test provides only the parts of a node that the quarantine reads.
 	const node = {
 		self: uuidOf(1),
-		current: {generation: 1, set: setOf(1), backingFor: () => backing},
+		current: {generation: 1, set: setOf(1, 1), backingFor: () => backing},
 		ports: {gate: {view: () => ({state: 'open', generation: 1})}},
 	} as unknown as ControllerState;
 	const staging = new QuarantineStaging(join(root, 'staging'));
