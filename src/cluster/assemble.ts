@@ -8,7 +8,7 @@ import {handleInspectRequest} from '../heal/reconfigure/inspect-bricks.ts';
 import {PeerClient} from './api/peer-client.ts';
 import {Reporter} from './api/reporter.ts';
 import {type RouteHandlers} from './api/routes.ts';
-import {MachineService, type MachineServiceOptions} from './identity/service.ts';
+import {MachineService} from './identity/service.ts';
 import {type Overlay} from '../overlay/overlay.ts';
 import {Plugins, type PluginsOptions} from './daemon-plugins.ts';
 import {createMemberLog} from './trust/audit.ts';
@@ -19,11 +19,12 @@ import {withReachHandler} from './api/reach.ts';
 
 /** Dependencies of `assembleCluster`. */
 export interface ClusterDependencies extends Omit<RepairDependencies, 'settings' | 'client'> {
-	readonly settings: MachineServiceOptions['config'] &
-		Omit<PluginsOptions, 'node' | 'root' | 'overlay' | 'changed' | 'log'> & {
-			readonly pageChanges: PageSourceOptions['changes'];
-		};
+	readonly settings: Omit<PluginsOptions, 'node' | 'root' | 'overlay' | 'changed' | 'log'> & {
+		readonly peerPort: number;
+		readonly pageChanges: PageSourceOptions['changes'];
+	};
 	readonly client: PeerClient;
+	readonly machine: MachineService;
 	readonly repair: RepairParts;
 	readonly reloader: Reloader;
 	/** Returns undefined until the overlay is mounted. */
@@ -55,7 +56,8 @@ const createReporter = (
 
 /** Creates the services. Nothing is started or listened on. */
 export const assembleCluster = (dependencies: ClusterDependencies) => {
-	const {settings, node, loop, changes, keys, gluster, discovery, store, repair, getOverlay} = dependencies;
+	const {settings, node, loop, changes, keys, gluster, discovery, store, repair, machine, getOverlay} =
+		dependencies;
 	const {journal, history, snapshots, invalidateLeases} = store;
 	const {mountpoint, run, peerPort} = settings;
 	const shared = {
@@ -67,11 +69,6 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		peers: dependencies.client,
 		backend: settings.backend.kind,
 	};
-	const machine = new MachineService({
-		...shared,
-		config: settings,
-		onSuspensionChange: () => loop.requestTick(),
-	});
 	const trust = new TrustService({...shared, run, suspension: () => machine.suspension});
 	const plugins: Plugins = new Plugins({
 		...settings,
@@ -115,7 +112,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		seeds: createSeedHandlers(settings, node, () => store.mirror),
 		locks: createLockListing(settings, dependencies, getOverlay),
 	};
-	return {machine, trust, plugins, reporter, page, control, handlers};
+	return {trust, plugins, reporter, page, control, handlers};
 };
 
 export type ClusterParts = ReturnType<typeof assembleCluster>;

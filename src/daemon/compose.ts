@@ -1,5 +1,6 @@
 /** The design of hekafsd: its parts, and the events that flow between them. lifecycle.ts starts and stops them. */
 import {runControlCommand, assembleCluster, type ClusterParts} from '../cluster/assemble.ts';
+import {MachineService} from '../cluster/identity/service.ts';
 import {DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {assembleControlPlane, createOverlayControl} from '../heal/assemble.ts';
 import {type ControllerDecision} from '../heal/decide.ts';
@@ -55,6 +56,8 @@ export class Components {
 	readonly repair: RepairParts;
 	readonly cluster: ClusterParts;
 	readonly inotifyReplay: InotifyReplay;
+	/** Suspends a machine that was cloned or moved. The first decision of the control loop depends on it. */
+	readonly #machine: MachineService;
 	readonly #given: Prerequisites;
 	/** Set late, because the overlay is mounted after every step that can fail. */
 	#overlay: Overlay | undefined;
@@ -83,11 +86,19 @@ export class Components {
 			atStep: createPauseHook(process.env['HEKAFS_PAUSE_DIR'], log),
 			...systemClock,
 		}));
+		this.#machine = new MachineService({
+			node,
+			keys,
+			discovery,
+			peers: client,
+			config: settings,
+			onSuspensionChange: () => this.loop.requestTick(),
+		});
 		const controlPlane = assembleControlPlane({
 			node,
 			members: () => discovery.members(),
 			discover: async () => discovery.pollAll(),
-			clusterView: () => this.cluster.machine.extendView(discovery.clusterView()),
+			clusterView: () => this.#machine.extendView(discovery.clusterView()),
 			onDecision: decision => this.#onDecision(decision),
 			afterHeal: async set => this.repair.removeResurrected(set),
 			requireIdentical: async requester => this.repair.scrubber.requireIdentical(requester),
@@ -112,7 +123,7 @@ export class Components {
 		});
 		const lower = {...given, ...controlPlane, discovery, gluster, client, node, store};
 		this.repair = assembleRepair(lower);
-		this.cluster = assembleCluster({...lower, repair: this.repair, getOverlay});
+		this.cluster = assembleCluster({...lower, machine: this.#machine, repair: this.repair, getOverlay});
 	}
 
 	/**
@@ -155,7 +166,7 @@ export class Components {
 
 	/** A round of polls has ended. See `DiscoveryLoop.start`. */
 	async onDiscovery(peers: readonly Member[] | null): Promise<void> {
-		await this.cluster.machine.handleDiscovery(peers);
+		await this.#machine.handleDiscovery(peers);
 		this.repair.applyReports(this.discovery.reports());
 		this.store.history.clock.update();
 		this.loop.onDiscovery();
@@ -190,7 +201,7 @@ export class Components {
 			credentials: keys,
 			notJoined: () => (backend === 'gluster' ? notJoinedReason({node: this.node, keys}) : undefined),
 			glusterd: backend === 'gluster',
-			glusterdProblem: () => this.cluster.machine.checkGlusterd(),
+			glusterdProblem: () => this.#machine.checkGlusterd(),
 			peerPort: settings.peerPort,
 			glusterdDirectory: settings.glusterdDir,
 			filesystemId: () => this.node.state?.filesystemId,

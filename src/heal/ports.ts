@@ -1,6 +1,6 @@
 /**
  * The interfaces through which heal/ uses the rest of the daemon. src/daemon/compose.ts wires them to gluster/,
- * discovery/, http/ and overlay/.
+ * discovery/, cluster/api/ and overlay/.
  */
 import {type Backing} from '../system/backing/backing.ts';
 import {type MirrorState} from '../store/mirror/mirror.ts';

@@ -1,4 +1,4 @@
-/** Handles the requests of other nodes during a change of the server set. http/ has already authenticated them. */
+/** Handles the requests of other nodes during a change of the server set. cluster/api/ has already authenticated them. */
 import {HekafsError} from '../../system/errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
