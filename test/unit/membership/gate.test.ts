@@ -150,3 +150,12 @@ test('reports a lack of space only while it is open', t => {
 	gate.set({...open, state: 'refusing', noSpace: true});
 	t.false(reader.hasNoSpace);
 });
+
+test('a change of the gate leaves the flag for oversized attributes alone', t => {
+	const {gate, reader} = gateAt({now: 0});
+	for (const exist of [true, false]) {
+		gate.setOversizedXattrs(exist);
+		gate.set(open);
+		t.is(reader.hasOversizedXattrs, exist);
+	}
+});

@@ -3,6 +3,7 @@ import test from 'ava';
 import {type NodeState} from '../../../../src/membership/node-state.ts';
 import {type Reason} from '../../../../src/membership/reason.ts';
 import {reasonFor} from '../../../../src/membership/reasons.ts';
+import {type ScrubResult} from '../../../../src/membership/scrub-result.ts';
 import {computeSetId} from '../../../../src/membership/server-set.ts';
 import {
 	asObserved,
@@ -73,4 +74,17 @@ test('warns of btrfs and small ext4 blocks only on a config server', t => {
 	});
 	t.is(onlyFinding({xattr: small, state: asObserved(state)}).code, 'brick-blocks-small');
 	t.deepEqual(findingCodes({xattr: small}), []);
+});
+
+test('points to the commands that name stalled and reverted files', t => {
+	t.is(diagnoseReason({code: 'heal-stalled', text: '', remedy: ''}).remedy.command, 'hfs_config plan');
+	t.is(diagnoseReason(reasonFor.writeReverted(2)).remedy.command, 'hfs_config status');
+});
+
+test('names the files with oversized attributes, and counts those that it cannot name', t => {
+	// The cast: this check reads only the count.
+	const report = asObserved(doctorReport({scrub: {oversized: 2} as ScrubResult}));
+	const {code, text} = onlyFinding({report, oversizedPaths: ['/etc/hekafs/f']});
+	t.is(code, 'xattrs-oversized');
+	t.regex(text, /^\/etc\/hekafs\/f, 1 file not named here: /);
 });
