@@ -10,7 +10,7 @@ import {generationsDirectory} from '../heal/gluster-ports.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {type GenerationMount} from '../heal/ports.ts';
 import {type JournalRecord} from '../store/journal/format.ts';
-import {escapePath} from '../store/journal/log.ts';
+import {escapePath, displayPath} from '../store/journal/log.ts';
 import {type PluginsReport} from '../membership/report.ts';
 import {type ValidationRequest, type Validation} from '../overlay/validation/validator-client.ts';
 import {type Overlay} from '../overlay/overlay.ts';
@@ -86,7 +86,7 @@ class DaemonHooks {
 	}
 
 	get problems(): Hooks['problems'] {
-		const scanProblem = {name: HOOKS_FOLDER, problem: `no hook can run: ${this.#problem ?? ''}`};
+		const scanProblem = {name: HOOKS_FOLDER, problem: this.#problem ?? ''};
 		return this.#problem === undefined || this.all.length === 0
 			? this.#hooks.problems
 			: [...this.#hooks.problems, scanProblem];
@@ -166,7 +166,7 @@ class DaemonHooks {
 		// listed.
 		this.#needsScan = false;
 		try {
-			const {stamps, files, linked} = await scanTree(
+			const {stamps, files, linked, overflow} = await scanTree(
 				this.#hooks.patterns,
 				this.#reader.bind(backing, mountpoint),
 			);
@@ -176,11 +176,15 @@ class DaemonHooks {
 				const replaced = this.#replacements.update(files, this.isValidated, performance.now());
 				this.#hooks.recordScan(stamps, performance.now(), replaced);
 			}
-			this.#setProblem(undefined);
+			this.#setProblem(
+				overflow &&
+					`symbolic links lead to too many files, and are not followed from ${displayPath(overflow)} on`,
+			);
 		} catch (error) {
 			// The control loop detects a lost mount on its own.
-			const problem = describeError(error);
-			if (problem !== this.#problem) log(`hooks are paused because the tree cannot be scanned: ${problem}`);
+			const problem = `no hook can run: ${describeError(error)}`;
+			if (problem !== this.#problem)
+				log(`hooks are paused because the tree cannot be scanned: ${describeError(error)}`);
 			this.#setProblem(problem);
 			this.#needsScan = true;
 		}

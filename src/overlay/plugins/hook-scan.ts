@@ -1,4 +1,5 @@
 /** Finds the files that hooks' patterns match, through symbolic links as well. Performs no I/O of its own. */
+import {isRetryable} from '../../store/journal/ports.ts';
 import {S_IFDIR, S_IFLNK, S_IFMT} from '../../system/posix/statx.ts';
 import {
 	assumeBytePath,
@@ -41,16 +42,18 @@ export interface HookTreeScan {
 	readonly files: ReadonlyMap<BytePath, HookTreeFile>;
 	/** The links, their targets and the directories behind them. A change at or directly below one can affect a match. */
 	readonly linked: ReadonlySet<BytePath>;
+	/** The path from which on links were not followed, because they lead to too many names. */
+	readonly overflow: BytePath | undefined;
 }
 
 /** Patterns that match more files than this are assumed to be a mistake. */
 const SCAN_MAX_FILES = 65_536;
-/** Bounds the work that a few links to large directories can cause. */
-const LINKED_NAMES_MAX = 16 * SCAN_MAX_FILES;
+/** Bounds the work that a few links to large directories can cause. Any user can create them, so they pause no hook. */
+const LINKED_NAMES_MAX = 4 * SCAN_MAX_FILES;
 /** The kernel's limit for one lookup; see path_resolution(7). */
 const LINKS_MAX = 40;
-/** The directory of internal metadata, in the root. */
-const METADATA_DIRECTORY = '.hekafs';
+/** The internal directories of HekaFS and GlusterFS, which clients do not see. */
+const HIDDEN_PATHS: ReadonlySet<string> = new Set(['.hekafs', '.meta', '.glusterfs']);
 
 const hasType = ({mode}: HookTreeEntry, type: number): boolean => (mode & S_IFMT) === type;
 const splitNames = (path: string): string[] => path.split('/').filter(name => name !== '' && name !== '.');
@@ -65,7 +68,7 @@ interface Component {
 	readonly isGlobstar: boolean;
 	readonly matches: (name: string) => boolean;
 	readonly next: Component | undefined;
-	/** The links to directories that were entered with this component. Entering each only once ends all loops. */
+	/** The links to directories that a globstar has entered. Entering each only once ends all loops. */
 	readonly entered: Set<BytePath>;
 }
 
@@ -83,11 +86,20 @@ class HookTreeScanner implements HookTreeScan {
 	readonly stamps = new Map<BytePath, string>();
 	readonly files = new Map<BytePath, HookTreeFile>();
 	readonly linked = new Set<BytePath>();
+	overflow: BytePath | undefined;
 	readonly #tree: HookTree;
 	readonly #root: readonly string[];
 	readonly #list = memoize(async path => this.#tree.list(path));
-	readonly #lookUp = memoize(async path => this.#tree.lookUp(path));
+	readonly #lookUp = memoize(async path =>
+		this.#tree.lookUp(path).catch((error: unknown) => {
+			// A target that is too long or in split brain counts as missing.
+			if (isRetryable(error)) throw error;
+			return null;
+		}),
+	);
 	#linkedNames = 0;
+	/** The number of matches that lead through no link. */
+	#directMatches = 0;
 
 	constructor(tree: HookTree) {
 		this.#tree = tree;
@@ -96,38 +108,38 @@ class HookTreeScanner implements HookTreeScan {
 
 	/** @param alias The path by which the pattern has reached `directory`. */
 	async scan(directory: BytePath, alias: BytePath, component: Component): Promise<void> {
-		const {isGlobstar, matches, next} = component;
+		const {isGlobstar, matches, next, entered} = component;
+		if (directory !== alias && this.overflow !== undefined) return;
 		if (isGlobstar && next !== undefined) await this.scan(directory, alias, next);
 		const below = isGlobstar ? component : next;
 		const entries = (await this.#list(directory)) ?? [];
-		if (directory !== alias) this.#addLinked(directory, entries.length);
+		if (directory !== alias) this.#addLinked(directory, entries.length, alias);
 		for (const entry of entries) {
 			const name = toBytePath(entry.name);
 			const path = joinPath(directory, name);
-			if (path === METADATA_DIRECTORY || !matches(decodePath(name))) continue;
+			if (HIDDEN_PATHS.has(path) || !matches(decodePath(name))) continue;
 			const isLink = hasType(entry, S_IFLNK);
 			const file = isLink ? await this.#resolve({...entry, path}) : {...entry, path};
-			if (next === undefined) await this.#addMatch(joinPath(alias, name), entry, file);
-			if (below === undefined || file === undefined || !hasType(file, S_IFDIR) || below.entered.has(path))
-				continue;
-			if (isLink) below.entered.add(path);
+			if (next === undefined) await this.#addMatch(joinPath(alias, name), {...entry, path}, file);
+			if (below === undefined || file === undefined || !hasType(file, S_IFDIR) || entered.has(path)) continue;
+			if (isLink && isGlobstar) entered.add(path);
 			await this.scan(file.path, joinPath(alias, name), below);
 		}
 	}
 
-	#addLinked(path: BytePath, names: number): void {
+	#addLinked(path: BytePath, names: number, via: BytePath): void {
 		this.linked.add(path);
 		this.#linkedNames += names;
-		if (this.#linkedNames > LINKED_NAMES_MAX)
-			throw new Error(`symbolic links lead to more than ${LINKED_NAMES_MAX} names`);
+		if (this.#linkedNames > LINKED_NAMES_MAX) this.overflow ??= via;
 	}
 
-	async #addMatch(path: BytePath, entry: HookTreeEntry, file: HookTreeFile | undefined): Promise<void> {
+	async #addMatch(path: BytePath, entry: HookTreeFile, file: HookTreeFile | undefined): Promise<void> {
+		if (path === entry.path && !this.stamps.has(path)) this.#directMatches++;
 		const target = hasType(entry, S_IFLNK) ? file?.stamp : undefined;
 		const digest = file && (await this.#tree.summarize(file));
 		this.stamps.set(path, [entry.stamp, target, digest].filter(Boolean).join(' '));
 		if (file !== undefined) this.files.set(path, file);
-		if (this.stamps.size > SCAN_MAX_FILES)
+		if (this.#directMatches > SCAN_MAX_FILES)
 			throw new Error(`the patterns match more than ${SCAN_MAX_FILES} files`);
 	}
 
@@ -139,9 +151,9 @@ class HookTreeScanner implements HookTreeScan {
 		const remaining: string[] = [toBytePath(link.name)];
 		const find = async (): Promise<HookTreeFile | undefined> => {
 			const path = assumeBytePath(at.slice(root.length).join('/'));
-			this.#addLinked(path, 1);
+			this.#addLinked(path, 1, link.path);
 			if (path === link.path) return link;
-			const entry = path === METADATA_DIRECTORY ? null : await this.#lookUp(path);
+			const entry = HIDDEN_PATHS.has(path) || this.overflow !== undefined ? null : await this.#lookUp(path);
 			return entry === null ? undefined : {...entry, path};
 		};
 		for (let links = 0; remaining.length > 0;) {
@@ -164,8 +176,7 @@ class HookTreeScanner implements HookTreeScan {
 
 /**
  * Collects the files that match the patterns. Each directory is listed at most once.
- * @throws If a directory cannot be read, since its files must not count as deleted; if more than 65,536 files match;
- *   if links lead to too many names.
+ * @throws If a directory cannot be read, since its files must not count as deleted; if more than 65,536 files match.
  */
 export const scanTree = async (patterns: readonly string[], tree: HookTree): Promise<HookTreeScan> => {
 	const scanner = new HookTreeScanner(tree);

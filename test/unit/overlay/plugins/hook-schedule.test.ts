@@ -212,7 +212,7 @@ const scanStamps = async (...args: Parameters<typeof scanTree>): Promise<FileSta
 	(await scanTree(...args)).stamps;
 
 const TREE = {
-	'': ['.hekafs', 'haproxy', 'other', 'tenants', 'top.cfg'],
+	'': ['.hekafs', '.meta', 'haproxy', 'other', 'tenants', 'top.cfg'],
 	'.hekafs': ['x.cfg'],
 	haproxy: ['a.cfg', 'b.txt', 'deep'],
 	'haproxy/deep': ['c.cfg'],
@@ -291,6 +291,7 @@ test('scan resolves links as the kernel does, but only within the filesystem', a
 		['/top.cfg'],
 		['/etc/hekafs2/top.cfg'],
 		['../.hekafs/x.cfg'],
+		['../.meta'],
 		['../top.cfg/x'],
 		['missing'],
 		['link'],
@@ -332,4 +333,33 @@ test('hooks wait briefly for a missing validated file, and longer for an empty r
 			t.is(replaced.length > 0, waits && isValidated, String(nowMs));
 		}
 	}
+});
+
+test('scan follows a link on each route that a pattern without a globstar takes', async t => {
+	const links = {'on/a': '../app', 'on/b': '../app', 'app/current': 'v1'};
+	const linked = tree(
+		{'': ['on', 'app'], on: ['a', 'b'], app: ['current', 'v1'], 'app/v1': ['f']},
+		[],
+		links,
+	);
+	t.deepEqual(
+		[...(await scanStamps(['on/*/current/*'], linked)).keys()],
+		['on/a/current/f', 'on/b/current/f'],
+	);
+});
+
+test('a link whose target cannot be looked up does not fail the scan', async t => {
+	const lookUp = async () => Promise.reject(new Error('ENAMETOOLONG'));
+	t.is((await scanStamps(['*'], {...tree({'': ['link', 'f']}, [], {link: 'x'}), lookUp})).size, 2);
+});
+
+test('links to too many files are reported, and hide no real file', async t => {
+	const list = (prefix: string, length: number) => Array.from({length}, (_, i) => `${prefix}${i}`);
+	const links = Object.fromEntries(list('link', 60).map(name => [name, 'real']));
+	const {stamps, overflow} = await scanTree(
+		['*/*'],
+		tree({'': [...Object.keys(links), 'real'], real: list('f', 5000)}, [], links),
+	);
+	t.regex(overflow!, /^link/);
+	t.true(stamps.has(assumeBytePath('real/f4999')));
 });
