@@ -487,6 +487,16 @@ nativeTest(
 		);
 		t.is(readBacking(daemon, 'a.json'), '3');
 
+		await daemon.shell('cd "$1"; mkdir d; cp a.json d');
+		t.is(
+			await runPython(
+				daemon,
+				'os.chdir(M); os.unlink("d/a.json"); os.rename("d", "e"); os.rename("bad", "e/a.json")',
+			),
+			'ECANCELED',
+		);
+		t.like(await daemon.shell('rmdir "$1"/e'), {exitCode: 0}, 'nothing is restored at another path');
+
 		t.is(
 			(await daemon.shell('cd "$1"; rm a.json; mv bad a.json; ls; cp bad a.json; cat a.json')).stdout,
 			'bad\n',

@@ -97,8 +97,10 @@ export class Replacements {
 		}
 	}
 
+	/** Includes the path, because a rename of the directory can put the name under other validators. */
 	#key({parent, name}: Dentry): string {
-		return `${this.#parts.inodes.getIno(parent)}/${toBytePath(name)}`;
+		const {inodes} = this.#parts;
+		return `${inodes.getIno(parent)}/${toBytePath(resolvePath(inodes, {nodeid: parent, name}) ?? name)}`;
 	}
 
 	#createLink({parent, name}: Dentry, {content, uid, gid}: FileCopy): 0 | Errno {

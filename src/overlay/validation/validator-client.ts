@@ -30,7 +30,7 @@ export type RequesterIds = Pick<Caller, 'uid' | 'pid'>;
 
 /** Selects a removed file. */
 export interface RemovalQuery {
-	/** The inode number of the directory, and the name in it. */
+	/** The inode number of the directory, and the file's path. */
 	readonly key: string;
 	/** If given, the file must have been removed by the same process and user. */
 	readonly requester?: RequesterIds | undefined;
