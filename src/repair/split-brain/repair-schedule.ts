@@ -147,13 +147,13 @@ export class RepairSchedule {
 	async listPlanned(): Promise<readonly PlannedRepair[]> {
 		const set = this.#getRepairableSet();
 		if (set === undefined) return [];
-		if (!this.#isSuspected())
-			return [...this.#repair.stalled].map(([file, {cause, remedy}]) => ({
-				name: 'heal-stalled',
-				text: `${this.#formatPath(file)} is not being healed. ${remedy}`,
-				why: cause,
-			}));
-		return (await this.#withLock(async () => this.#repair.plan(set))).map(
+		const stalled = [...this.#repair.stalled].map(([file, {cause, remedy}]) => ({
+			name: 'heal-stalled',
+			text: `${this.#formatPath(file)} is not being healed. ${remedy}`,
+			why: cause,
+		}));
+		if (!this.#isSuspected()) return stalled;
+		const conflicts = (await this.#withLock(async () => this.#repair.plan(set))).map(
 			({path: file, conflict, resolution}) => ({
 				name: 'resolve-split-brain',
 				text:
@@ -163,6 +163,7 @@ export class RepairSchedule {
 				why: 'the servers have conflicting versions of the file',
 			}),
 		);
+		return [...conflicts, ...stalled];
 	}
 
 	/**

@@ -13,6 +13,7 @@ import {isFullyConnected} from '../../heal/probe.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
 import {type GenerationMount} from '../../heal/ports.ts';
 import type {BytePath} from '../../system/util/byte-path.ts';
+import {isWithin, getParentPath} from '../../system/util/byte-path.ts';
 import {
 	blameEachOther,
 	type ChangelogStep,
@@ -236,7 +237,14 @@ export class SplitBrainRepair {
 		if (!(await bricks.lock())) return undefined;
 		const first = await this.#decide(bricks, set, paths, node.conflictingPaths, preferred);
 		const isExplained = first.findings.length + first.links.length > 0;
-		if (!isExplained) await this.#reportStalled(bricks, set, paths);
+		const isInConflict = (path: BytePath): boolean =>
+			first.findings.some(each => isWithin(path, each.path) || path === getParentPath(each.path));
+		if (first.links.length === 0 && first.findings.every(({resolution}) => resolution === undefined))
+			await this.#reportStalled(
+				bricks,
+				set,
+				paths.filter(path => !isInConflict(path)),
+			);
 		const {
 			findings: plan,
 			links,

@@ -265,3 +265,15 @@ test('reports a heal as stalled once two checks have found the same replicas', a
 	repair.clearStalled();
 	t.is(problems.size, 0);
 });
+
+test('names a stalled heal while a split brain awaits the admin', async t => {
+	const files = {
+		split: [makeReplica(1), makeReplica(2)],
+		stuck: [makeReplica(1), makeReplica(2, {blames: new Map()})],
+	};
+	const {options} = createFakeBricks(files);
+	const listUnhealed = async () => Promise.resolve(Object.keys(files).map(assumeBytePath));
+	const repair = new SplitBrainRepair({...options, policy: 'ask', port: {...options.port, listUnhealed}});
+	for (let i = 0; i < 2; i++) await repair.run(set);
+	t.deepEqual([...repair.stalled.keys()], ['stuck']);
+});
