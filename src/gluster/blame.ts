@@ -70,8 +70,9 @@ export const removeStoredNames = async (
 	for await (const {path, entries} of walkDirectories(directory, {inspected}))
 		for (const entry of entries) {
 			const file = entryPath(path, entry.name);
-			for (const name of (await listXattrs(file, 'trusted.gfid2path.')).slice(1))
-				await removeXattr(file, name);
+			// One damaged file must not leave the others unprotected. The next start tries again.
+			const names = await listXattrs(file, 'trusted.gfid2path.').catch(() => []);
+			for (const name of names.slice(1)) await removeXattr(file, name).catch(() => undefined);
 		}
 };
 
