@@ -1,7 +1,7 @@
 /** `hfs_config purge`: no file on any node retains the secret, also with writers and with a server that is down. */
 import assert from 'node:assert/strict';
 import {createAdmin} from '../support/cluster/admin.ts';
-import {ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
+import {ROOT, runHfsConfig, waitForSentinel, SENTINELS} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {nativeTest, LAB} from '../support/requirements.ts';
@@ -73,7 +73,11 @@ nativeTest(
 		await waitForMirrored(h3, 'vault/b', 'PASSWORD');
 		await runHfsConfig(h3, 'history', 'vault');
 		await h3.powerOff();
-		await h2.shell(`shred -u ${ROOT}/vault/a; rm -r ${ROOT}/vault; mkdir -p /var/lib/hekafs/retired/old`);
+		for (const host of [h1, h2])
+			await waitFor(async () => (await host.readFile(`${SENTINELS}/reason`)).startsWith('server-down'), {
+				what: `${host.name} has noticed the failure`,
+			});
+		await h2.shell(`shred -u ${ROOT}/vault/a && rm -r ${ROOT}/vault && mkdir -p /var/lib/hekafs/retired/old`);
 
 		const writer = h2.shell(
 			`for i in $(seq 1000); do echo $i >${ROOT}/status; test -e /run/stop && break; sleep 0.1; done; echo $i`,
