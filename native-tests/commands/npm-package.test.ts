@@ -88,7 +88,7 @@ nativeTest(LAB, 'install-units reloads a service that still runs the previous ve
 	await h1.run([path.join(repositoryPath, 'packaging/install-units')], {env});
 	t.is(
 		await h1.readFile('/run/calls'),
-		'hekafsd --version\nsystemctl daemon-reload\nsystemctl reload hekafsd.service\nhfs_config status --json\n',
+		'hekafsd --version\nsystemctl daemon-reload\nsystemctl reload hekafsd.service\n',
 	);
 	// Simulates the Debian package replacing the npm installation.
 	await h1.shell('rm /run/calls; mkdir -p /usr/lib/hekafs/bin; touch /usr/lib/hekafs/bin/node');
