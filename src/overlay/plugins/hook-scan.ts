@@ -56,7 +56,8 @@ const LINKS_MAX = 40;
 const HIDDEN_PATHS: ReadonlySet<string> = new Set(['.hekafs', '.meta', '.glusterfs']);
 
 const hasType = ({mode}: HookTreeEntry, type: number): boolean => (mode & S_IFMT) === type;
-const splitNames = (path: string): string[] => path.split('/').filter(name => name !== '' && name !== '.');
+const splitComponents = (path: string): string[] =>
+	path.split('/').filter(name => name !== '' && name !== '.');
 
 const memoize = <T>(load: (path: BytePath) => T): ((path: BytePath) => T) => {
 	const results = new Map<BytePath, T>();
@@ -103,7 +104,7 @@ class HookTreeScanner implements HookTreeScan {
 
 	constructor(tree: HookTree) {
 		this.#tree = tree;
-		this.#root = splitNames(toBytePath(Buffer.from(tree.mountpoint)));
+		this.#root = splitComponents(toBytePath(Buffer.from(tree.mountpoint)));
 	}
 
 	/** @param alias The path by which the pattern has reached `directory`. */
@@ -147,7 +148,7 @@ class HookTreeScanner implements HookTreeScan {
 	async #resolve(link: HookTreeFile): Promise<HookTreeFile | undefined> {
 		const root = this.#root;
 		// An absolute path, because a target can pass through the ancestors of the mount point.
-		let at = [...root, ...splitNames(getParentPath(link.path))];
+		let at = [...root, ...splitComponents(getParentPath(link.path))];
 		const remaining: string[] = [toBytePath(link.name)];
 		const find = async (): Promise<HookTreeFile | undefined> => {
 			const path = assumeBytePath(at.slice(root.length).join('/'));
@@ -168,7 +169,7 @@ class HookTreeScanner implements HookTreeScan {
 			const target = await this.#tree.summarize(file);
 			if (target === null || ++links > LINKS_MAX) return undefined;
 			at = target.startsWith('/') ? [] : at.slice(0, -1);
-			remaining.unshift(...splitNames(target));
+			remaining.unshift(...splitComponents(target));
 		}
 		return at.length < root.length ? undefined : find();
 	}
