@@ -107,7 +107,7 @@ const listContents = ({versions}: HistoricFile, untilMs = Infinity): StoredConte
 /** What a purge erases from the history, and what it leaves. */
 export interface PurgeSelection {
 	readonly contents: ReadonlySet<StoredContent>;
-	/** The number of those contents, by the last name of their file. */
+	/** The number of those contents, by their file's last name at or below the path. */
 	readonly counts: ReadonlyMap<BytePath, number>;
 	/** The names that the files had until they left the path. */
 	readonly names: ReadonlySet<BytePath>;
@@ -134,14 +134,17 @@ export const selectPurged = (timelines: Timelines, purge: RecordedPurge): PurgeS
 		const current = existing.has(file)
 			? file.versions[findIndexBefore(file.versions, timeMs)]?.content
 			: undefined;
-		const path = paths.get(file)!;
+		const own = file.links.flatMap(({directory, name, fromMs}) =>
+			fromMs < untilMs && paths.has(directory) ? [joinPath(paths.get(directory)!, name)] : [],
+		);
+		// Its last name of all can be meaningless: `shred -u` renames a file to `0`.
+		const path = own.findLast(each => isWithin(each, top)) ?? paths.get(file)!;
 		for (const content of new Set(listContents(file, untilMs))) {
 			if (content === current) continue;
 			contents.add(content);
 			counts.set(path, (counts.get(path) ?? 0) + 1);
 		}
-		for (const {directory, name, fromMs} of file.links)
-			if (fromMs < untilMs && paths.has(directory)) names.add(joinPath(paths.get(directory)!, name));
+		for (const name of own) names.add(name);
 	}
 	// The hash of an appended content covers only its end, so an equal size counts as a match.
 	const keys = new Set(

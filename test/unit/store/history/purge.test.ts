@@ -95,3 +95,16 @@ test('names a copy of an appended secret, but not the source of its replacement'
 	);
 	t.deepEqual(purge('key', events).copies, ['copy']);
 });
+
+test('lists a shredded file under the given name', t => {
+	const events = at(
+		10,
+		'a',
+		file('F', 'secret'),
+		entry('key', null, 'F'),
+		entry('key', 'F', null),
+		entry('0', null, 'F'),
+		entry('0', 'F', null),
+	);
+	t.deepEqual(Object.fromEntries(purge('key', events).counts), {key: 1});
+});
