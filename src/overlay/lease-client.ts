@@ -150,6 +150,15 @@ export class LeaseClient {
 		return this.#announcement === 0 || this.#announcement !== table.announcement;
 	}
 
+	/**
+	 * Identifies the period in which no other node can change an inode. Equal values at two moments, in any threads, prove
+	 * that no other node has changed the inode in between.
+	 * @returns 0 if there is no such guarantee.
+	 */
+	getExclusivePeriod(_nodeid: number): number {
+		return 0;
+	}
+
 	/** Runs a request that may queue the journal record of earlier writes, which the withdrawal must wait for. */
 	hold<T>(run: () => T): T {
 		return this.#parts.table.hold(run);

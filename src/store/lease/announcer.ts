@@ -97,6 +97,18 @@ export class Announcer {
 		if (this.#hasWork && this.#options.table.endAnnouncementIfIdle(0)) await this.#withdraw();
 	}
 
+	/** Withdraws the announcement unless a change is running or unrecorded. Throws as `AnnouncerOptions.writing`. */
+	async withdraw(): Promise<void> {
+		const {table, hasUnrecordedWrites} = this.#options;
+		if (
+			this.#hasWork &&
+			this.#creating === undefined &&
+			!hasUnrecordedWrites() &&
+			table.endAnnouncementIfIdle(0)
+		)
+			await this.#withdraw();
+	}
+
 	get #hasWork(): boolean {
 		return this.#names.size > 0 || this.#stamped !== this.#unjournaled;
 	}

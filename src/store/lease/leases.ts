@@ -137,6 +137,11 @@ export class Leases {
 		return parseAnnouncements(await this.#getDirectory(this.#options.mount()?.generation).list());
 	}
 
+	/** See `Announcer.withdraw`. */
+	async withdraw(): Promise<void> {
+		await this.#announcer.withdraw();
+	}
+
 	/** Withdraws the announcement. Call after the overlay has stopped and before the private mount ends. Never rejects. */
 	async stop(): Promise<void> {
 		this.#isStopping = true;

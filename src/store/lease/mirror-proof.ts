@@ -8,8 +8,7 @@ const WAIT = {intervalMs: 10, timeoutMs: 1000};
 
 /** The subset of the mirror that the proof uses; see src/store/mirror/mirror.ts. */
 interface ProvableMirror {
-	/** Makes `catchUp` wait for a complete full scan that starts after this call. */
-	distrust(): void;
+	setBasis(scanStamp: bigint, healEpoch: number): void;
 	/** Schedules the work that is due, and returns a function that tells whether all changes queued so far are applied. */
 	catchUp(): () => boolean;
 }
@@ -26,8 +25,6 @@ export interface MirrorProofOptions {
 /** Publishes the mirror's version in the lease table. */
 export class MirrorProof {
 	readonly #options: MirrorProofOptions;
-	/** The scan stamp and heal epoch for which a full scan was last requested. */
-	#basis: string | undefined;
 
 	constructor(options: MirrorProofOptions) {
 		this.#options = options;
@@ -44,9 +41,7 @@ export class MirrorProof {
 		const {table, mirror, readJournals, clock} = this.#options;
 		// Before the scan is requested, so that the scan covers the records that are skipped at startup.
 		await readJournals();
-		const basis = `${state.scanStamp} ${healEpoch}`;
-		if (basis !== this.#basis) mirror.distrust();
-		this.#basis = basis;
+		mirror.setBasis(state.scanStamp, healEpoch);
 		const isCurrent = await pollUntil(mirror.catchUp(), {...WAIT, clock});
 		if (isCurrent) table.setMirrorVersion(computeTreeVersion(state, healEpoch));
 		return isCurrent;

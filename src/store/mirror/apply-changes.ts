@@ -10,7 +10,7 @@ import {type Scan} from './scan.ts';
  * or a working directory, so the inode numbers decide. An inode that the mirror lacks needs no update: it is read
  * when the change that gave it its name is applied.
  */
-const listPaths = ({path, file, directory}: ChangedFile, index: PathIndex): readonly BytePath[] => [
+export const listPaths = ({path, file, directory}: ChangedFile, index: PathIndex): readonly BytePath[] => [
 	...(path === null ? [] : [path, ...index.get(directory).map(each => joinPath(each, getBaseName(path)))]),
 	...index.get(file),
 ];

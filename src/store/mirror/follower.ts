@@ -21,7 +21,7 @@ import {Scan, ScanAbortedError, type ScanOptions} from './scan.ts';
 import {exportMirror, importMirror, type SeedDownload, type SeedRequest} from './seed.ts';
 import {openRoot, type SizedFile} from './source.ts';
 import {MirrorStore} from './store.ts';
-import {applyChanges} from './apply-changes.ts';
+import {applyChanges, listPaths} from './apply-changes.ts';
 
 /** Changes are synced to disk after at most this delay. */
 const DURABLE_AFTER_MS = 2000;
@@ -205,6 +205,19 @@ export class MirrorFollower {
 
 	get #needsScan(): boolean {
 		return this.#isBehind || this.unreadable > 0 || this.#rescanned !== this.#distrusted;
+	}
+
+	/**
+	 * Lists the paths at or below which the mirror may lack a change that has been queued. The attributes of their parent
+	 * directories may be outdated too. The empty path stands for the root's own attributes.
+	 * @returns undefined if any path may be outdated.
+	 */
+	listOutdatedPaths(): readonly BytePath[] | undefined {
+		const {head} = this.#ring;
+		const queued = this.#needsScan ? undefined : this.#ring.readFrom(this.#consumed);
+		if (queued === undefined || ((queued.next - head) | 0) < 0) return undefined;
+		if (queued.changes.some(({file, path}) => file === 0n && path === null)) return undefined;
+		return queued.changes.flatMap(change => listPaths(change, this.#index));
 	}
 
 	/** Starts the full scan that `catchUp` waits for, if any, regardless of the rate limit. */

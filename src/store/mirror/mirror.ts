@@ -5,7 +5,7 @@ import {type NodeState} from '../../membership/node-state.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {formatLineageId, type ServerSet} from '../../membership/server-set.ts';
 import {type MountedRoot} from '../../system/posix/mount.ts';
-import {pathToBytes} from '../../system/util/byte-path.ts';
+import {pathToBytes, type BytePath} from '../../system/util/byte-path.ts';
 import {MirrorFollower, type MirrorFollowerOptions, type RemoteChange} from './follower.ts';
 import {type MirrorMetadata} from './record.ts';
 
@@ -72,6 +72,8 @@ export class Mirror {
 	readonly #overlay: MirrorOverlay;
 	readonly #node: () => ClusterNode;
 	#followed = 0;
+	/** The last arguments of `setBasis`. */
+	#basis: string | undefined;
 	/** Whether the mirror's disk has a fault. Reads then go to the servers as long as those have quorum. */
 	isDiskFailing = false;
 	/** How often the mirror has replaced the mount. */
@@ -119,9 +121,21 @@ export class Mirror {
 		this.#follower.queueRemoteChanges(records.filter(({timeMs}) => timeMs > sinceMs).flatMap(toChanges));
 	}
 
-	/** See `MirrorFollower.distrust`. */
-	distrust(): void {
-		this.#follower.distrust();
+	/**
+	 * Makes `catchUp` wait for a full scan if the tree may have changed in ways that the journals do not show. Call after
+	 * reading the journals to their end, so that the scan covers the records that are skipped at startup.
+	 * @param scanStamp As in `WritersState`.
+	 * @param healEpoch From `GateReader`, read before the scan stamp.
+	 */
+	setBasis(scanStamp: bigint, healEpoch: number): void {
+		const basis = `${scanStamp} ${healEpoch}`;
+		if (basis !== this.#basis) this.#follower.distrust();
+		this.#basis = basis;
+	}
+
+	/** See `MirrorFollower.listOutdatedPaths`. */
+	listOutdatedPaths(): readonly BytePath[] | undefined {
+		return this.isDiskFailing ? undefined : this.#follower.listOutdatedPaths();
 	}
 
 	/** See `MirrorFollower.catchUp`. */
