@@ -151,20 +151,21 @@ nativeTest(NEEDS, 'a node that held a lease reads a remote change as soon as it 
 	const {hosts, agents} = await setUp(
 		t,
 		'wait',
-		`printf 100 >f; for i in $(seq 101 ${100 + rounds}); do printf $i >$i; done`,
+		`for i in $(seq 101 ${100 + rounds}); do mkdir ../wait$i; printf old >../wait$i/f; printf new >../wait$i/g; done`,
 	);
 	const [h1, , h3] = hosts;
 	const [writer, , reader] = agents;
-	await checkUntilMirrorServes(t, h3, reader, {f: '100'});
+	await checkUntilMirrorServes(t, h3, reader, {'../wait101/f': 'old'});
 	const before = await fetchReadCounts(h3);
 	for (let version = 101; version <= 100 + rounds; version++) {
+		// A directory that is changed again and again would stay announced.
+		const [path, other] = [`../wait${version}/f`, `../wait${version}/g`];
 		const checkOld = async (): Promise<void> => {
-			t.is(await reader.run('read', 'f'), String(version - 1));
+			t.is(await reader.run('read', path), 'old');
 		};
 		// A slow change would outlast the lease even if the writer did not wait, so each is a single request.
-		const change: Call =
-			version % 2 === 0 ? ['rename', String(version), 'f'] : ['pwrite', 'f', 0, String(version)];
-		await writer.run('open', 'f', 'f', 'rw');
+		const change: Call = version % 2 === 0 ? ['rename', other, path] : ['pwrite', 'f', 0, 'new'];
+		await writer.run('open', 'f', path, 'rw');
 		await waitFor(async () => (await listAnnouncements(h1)).length === 0, {
 			what: 'the writer has withdrawn',
 			intervalMs: 10,
@@ -177,9 +178,9 @@ nativeTest(NEEDS, 'a node that held a lease reads a remote change as soon as it 
 		const progress = {isChanged: false};
 		const changing = writer.run(...change).finally(() => (progress.isChanged = true));
 		// A file that is replaced during the open may give ESTALE, so these results are not checked.
-		while (!progress.isChanged) await reader.call('read', 'f');
+		while (!progress.isChanged) await reader.call('read', path);
 		await changing;
-		t.is(await reader.run('read', 'f'), String(version), change[0]);
+		t.is(await reader.run('read', path), 'new', change[0]);
 		await writer.run('close', 'f');
 	}
 	t.true((await fetchReadCounts(h3)).mirror > before.mirror, 'the mirror served between the changes');

@@ -180,7 +180,9 @@ nativeTest(NEEDS, 'reports the changes that a crashed node has not recorded, and
 	t.is(await sh(server, 'cat "$1"/masked'), '3\n');
 	await waitFor(
 		async () =>
-			(await sh(server, 'cat "$1"/masked >/dev/null; ls /var/lib/hekafs/bricks/*/.hekafs/writers')) === '',
+			(
+				await sh(server, 'cat "$1"/masked >/dev/null; ls /var/lib/hekafs/bricks/*/.hekafs/writers/scopes')
+			).trim() === 'moves',
 		{
 			what: 'the announcement is removed',
 		},

@@ -116,6 +116,11 @@ export class GateReader {
 		return Atomics.load(this.slots, HEAL_EPOCH);
 	}
 
+	/** Identifies the period in which the connected bricks have had the same content; 0 outside of one. */
+	get syncEpoch(): number {
+		return this.isHealed ? this.healEpoch : 0;
+	}
+
 	/**
 	 * Requests admission for a mutation, blocking the thread while the gate is `switching`. The mutation is counted as
 	 * in flight *before* the state is read, so the main thread cannot miss it when it closes the gate and drains

@@ -141,7 +141,9 @@ export class ThreadContext {
 			const moved = inodes.findMovedDirectory(identity, parent);
 			if (moved !== 0 && mayBeRenaming(caller.pid)) inodes.supersede(moved, parent, name);
 		}
-		return this.buildEntry(inodes.reference(identity, parent, name));
+		const nodeid = inodes.reference(identity, parent, name);
+		if (nodeid !== 0) this.lease.place(parent, name, nodeid, this.statx);
+		return this.buildEntry(nodeid);
 	}
 
 	/**

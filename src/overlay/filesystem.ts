@@ -234,10 +234,10 @@ interface ThreadParts {
 const LOSS_LOG_TIMEOUT_MS = 500;
 
 const createThreadParts = (options: FilesystemOptions): ThreadParts => {
-	const {inodes, handles, held, directories, root, gate, leases} = options.tables;
+	const {inodes, handles, held, directories, root, gate} = options.tables;
 	const {writeWaitMs: waitMs, isAnswered, isResent, onDisconnect, checkLinkedWrite} = options;
 	const resolver = new InodeResolver(inodes, handles, directories, {root, gate});
-	const lease = new LeaseClient({channel: options.leaseChannel, table: leases, gate, root, resolver});
+	const lease = new LeaseClient({...options.tables, channel: options.leaseChannel, resolver});
 	const announce = (generation: number): 0 | Errno => lease.announce(generation);
 	const guard = new Guard({gate, root, waitMs, isAnswered, isResent, onDisconnect, announce});
 	const connections = new BrickConnections(options.connections, root, resolver);

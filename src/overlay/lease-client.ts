@@ -1,4 +1,5 @@
 /** A worker thread's part of the lease protocol: checks for a lease before reading, and has changes announced. */
+import {type AnnouncementTable, type AnnouncementRow} from '../store/lease/announcement-table.ts';
 import {type LeaseRequest} from '../store/lease/leases.ts';
 import {
 	computeTreeVersion,
@@ -6,8 +7,13 @@ import {
 	LEASE_MARGIN_MS,
 	WRITERS_NAME,
 	type WritersState,
+	type Scope,
+	WHOLE_TREE,
+	computeScope,
+	ROOT_SCOPE,
+	LEASE_MS,
 } from '../store/lease/protocol.ts';
-import {type Lease, type LeaseTable, type ReadSource} from '../store/lease/table.ts';
+import {type Lease, type LeaseTable, type ReadSource, NO_LEASE} from '../store/lease/table.ts';
 import {type GateReader} from '../membership/gate.ts';
 import {procFdPath, readNames} from '../system/posix/blocking.ts';
 import {readTickMs} from '../system/posix/clock.ts';
@@ -16,11 +22,17 @@ import {cstring} from '../system/posix/libc.ts';
 import {STATX_SIZE} from '../system/posix/statx.ts';
 import {monotonicMs} from '../system/util/steady-clock.ts';
 import {type InodeResolver, statAt} from './inode-resolver.ts';
-import {type CurrentRoot, mirrorSerial} from './tables/current-root.ts';
+import {ScopeResolver, type ScopeResolverParts} from './scope-resolver.ts';
+import {mirrorSerial} from './tables/current-root.ts';
 
 const WRITERS = cstring(WRITERS_NAME);
 /** The kernel rounds a timeout up to its tick, and still uses the result during the tick in which it expires. */
 const ROUNDING_MS = Math.max(0, 2 * readTickMs() - LEASE_MARGIN_MS);
+
+/** How often reads that the mirror serves request a proof, which finds the stale announcements of other scopes. */
+const ROUTINE_PROOF_MS = 2000;
+/** An announcement can be withdrawn before the request that waits for it runs again. */
+const ANNOUNCE_TRIES = 3;
 
 /** How a worker reaches the main thread's part of the protocol. */
 export interface LeaseChannel {
@@ -31,30 +43,57 @@ export interface LeaseChannel {
 }
 
 /** Dependencies of `LeaseClient`. */
-export interface LeaseClientParts {
+export interface LeaseClientParts extends ScopeResolverParts {
 	/** Undefined if this node is no member of a cluster. It then gets no leases and announces nothing. */
 	readonly channel: LeaseChannel | undefined;
-	readonly table: LeaseTable;
-	readonly gate: Pick<GateReader, 'isHealed' | 'healEpoch'>;
-	readonly root: Pick<CurrentRoot, 'generation'>;
-	readonly resolver: Pick<InodeResolver, 'inMetadataDirectory'>;
+	readonly leases: LeaseTable;
+	readonly announcements: AnnouncementTable;
+	readonly gate: Pick<GateReader, 'syncEpoch'>;
+	readonly resolver: Pick<InodeResolver, 'inDirectory' | 'inMetadataDirectory'>;
 }
 
-/** Holds the lease and the announcement under which one thread's current request runs. */
+/** What a request changes. */
+export interface ChangeSubject {
+	/** The file, or the directory in which a name changes. */
+	readonly nodeid: number;
+	/** For RENAME and LINK: the directory that gets the new name. */
+	readonly to?: number;
+	/** For MKDIR and RMDIR: the name. */
+	readonly subdirectory?: Buffer;
+}
+
+/** A change that is running. */
+interface RunningChange {
+	readonly subject: ChangeSubject;
+	/** The announcements on which it relies, by the scope for which it needs them. */
+	readonly held: Map<Scope, AnnouncementRow>;
+	generation: number;
+	/** Whether an attempt has lacked an announcement. */
+	isUnannounced: boolean;
+}
+
+/** Holds the lease and the announcements under which one thread's current request runs. */
 export class LeaseClient {
 	readonly #parts: LeaseClientParts;
+	readonly #scopes: ScopeResolver;
 	readonly #statx = Buffer.alloc(STATX_SIZE);
+	/** The scope of the current request's lease, and its end. */
+	#scope = WHOLE_TREE;
 	#endMs = 0;
-	/** `LeaseTable.announcement` at the first attempt of the current change; undefined before that. */
-	#announcement: number | undefined;
+	#change: RunningChange | undefined;
+	/** The scopes for which this thread has requested a proof since `#requestedMs`. */
+	readonly #requested = new Set<Scope>();
+	#requestedMs = 0;
 
 	constructor(parts: LeaseClientParts) {
 		this.#parts = parts;
+		this.#scopes = new ScopeResolver(parts);
 	}
 
 	/** Forgets the previous request's lease. Call at the start of each request. */
 	begin(): void {
 		this.#endMs = 0;
+		this.#scopes.layout = this.#parts.leases.layout;
 	}
 
 	/** How long the kernel may cache what the current request has read, in whole milliseconds. */
@@ -62,32 +101,61 @@ export class LeaseClient {
 		return Math.max(0, Math.floor(this.#endMs - ROUNDING_MS - monotonicMs()));
 	}
 
-	/**
-	 * Determines where the current request may read. Asks the servers unless a recent check is still valid. There is no
-	 * lease while a server is down or unhealed, because a heal changes the tree without an announcement.
-	 */
-	acquire(): ReadSource {
-		const {channel, table, gate, root} = this.#parts;
-		const {generation} = root;
-		if (channel === undefined || !gate.isHealed || generation === 0 || mirrorSerial(generation) !== 0)
-			return 'uncached';
-		const lease = table.getLease() ?? this.#check(channel, generation);
-		this.#endMs = lease.endMs;
-		return lease.source;
+	/** See `ScopeResolver.place`. Call before `cacheMs`, because the entry may be outside the request's lease. */
+	place(parent: number, name: Buffer, nodeid: number, statx: Buffer): void {
+		if (this.#scopes.place(parent, name, nodeid, statx) !== this.#scope && this.#scope !== WHOLE_TREE)
+			this.#endMs = 0;
 	}
 
-	#check(channel: LeaseChannel, generation: number): Lease {
-		const {table, gate} = this.#parts;
-		const [startMs, announcement, healEpoch] = [monotonicMs(), table.announcement, gate.healEpoch];
-		const state = this.#readWriters(generation);
-		const own = Number(announcement !== 0 && announcement === table.announcement);
-		const isGranted = !isErrno(state) && state.count === own;
-		const version = isGranted && own === 0 ? computeTreeVersion(state, healEpoch) : 0n;
-		const lease = table.recordCheck({startMs, isGranted, version});
-		if (state === Errno.ENOENT || (version !== 0n && lease.source !== 'mirror'))
-			channel.post({kind: 'prove'});
-		else if (!isGranted && !isErrno(state)) channel.post({kind: 'blocked'});
-		return lease;
+	/**
+	 * Determines where the current request may read. Asks the servers unless a recent check is still valid. There is no
+	 * lease while the connected bricks differ, because a heal changes the tree without an announcement.
+	 * @param topDirectory For a LOOKUP in the root: the name, if it is probably a directory.
+	 */
+	acquire(nodeid: number, topDirectory?: Buffer): ReadSource {
+		const {source, endMs, scope} = this.#getLease(nodeid, topDirectory);
+		this.#scope = scope;
+		this.#endMs = endMs;
+		return source;
+	}
+
+	/**
+	 * Identifies the period in which no other node can change an inode. Equal values at two moments, in any threads, prove
+	 * that no other node has changed the inode in between. May ask the servers, as `acquire` does.
+	 * @returns 0 if there is no such guarantee.
+	 */
+	getExclusivePeriod(nodeid: number): number {
+		return this.#getLease(nodeid).period;
+	}
+
+	#getLease(nodeid: number, topDirectory?: Buffer): Lease & {readonly scope: Scope} {
+		const {channel, leases, gate, root} = this.#parts;
+		const {generation} = root;
+		const {syncEpoch} = gate;
+		let scope = WHOLE_TREE;
+		if (channel === undefined || syncEpoch === 0 || generation === 0 || mirrorSerial(generation) !== 0)
+			return {...NO_LEASE, scope};
+		if (leases.isPartial)
+			scope = topDirectory ? computeScope(topDirectory) : this.#scopes.resolve(nodeid, generation).scope;
+		const {layout} = this.#scopes;
+		const {source, endMs, period} =
+			leases.getLease(scope, layout) ??
+			leases.check(scope, layout, () => {
+				const state = this.#readWriters(generation);
+				return isErrno(state) ? 0n : computeTreeVersion(state, syncEpoch);
+			});
+		if (source !== 'mirror' || leases.isPartial) this.#requestProof(channel, scope, source);
+		return {source, endMs, period, scope};
+	}
+
+	#requestProof(channel: LeaseChannel, scope: Scope, source: ReadSource): void {
+		const nowMs = monotonicMs();
+		if (nowMs - this.#requestedMs >= (source === 'mirror' ? ROUTINE_PROOF_MS : LEASE_MS)) {
+			this.#requested.clear();
+			this.#requestedMs = nowMs;
+		} else if (source === 'mirror' || this.#requested.has(scope)) return;
+		this.#requested.add(scope);
+		channel.post({kind: 'prove', scope});
 	}
 
 	/**
@@ -106,16 +174,69 @@ export class LeaseClient {
 	}
 
 	/**
-	 * Blocks until this node is announced. Call before each attempt at a change, within `change`.
+	 * Blocks until the scopes of the current change are announced. Call before each attempt at it, within `change`.
 	 * @returns -ENOTCONN if the mount is unavailable; otherwise 0, even if the announcement failed. Removing a file must
 	 *   work on a full disk, so `change` then invalidates the leases afterwards.
 	 */
 	announce(generation: number): 0 | Errno {
-		const {channel, table} = this.#parts;
-		if (channel === undefined) return 0;
-		if (table.announcement === 0 && channel.call({kind: 'announce', generation}) === Errno.ENOTCONN)
-			return Errno.ENOTCONN;
-		this.#announcement ??= table.announcement;
+		const change = this.#change;
+		if (change === undefined) return 0;
+		change.generation = generation;
+		const {nodeid, to, subdirectory} = change.subject;
+		const placement = this.#scopes.resolve(nodeid, generation);
+		const scope = placement.isLinked ? WHOLE_TREE : placement.scope;
+		if (to !== undefined && (scope === WHOLE_TREE || this.#scopes.resolve(to, generation).scope !== scope))
+			return this.#announceMove(change);
+		const isTop = scope === ROOT_SCOPE && subdirectory !== undefined;
+		const result = this.#hold(change, isTop ? [scope, computeScope(subdirectory)] : [scope]);
+		const row = change.held.get(scope);
+		if (row !== undefined) this.#parts.scopes.setAnnouncement(nodeid, row);
+		return result;
+	}
+
+	/**
+	 * Announces the whole tree if the current change takes a name from a file with links in other scopes, or opens one.
+	 * Requests that carry only a name call this once they know that its file has several links.
+	 * @param nodeid 0 if the file is not in the inode table.
+	 * @returns As `announce`.
+	 */
+	announceLinked(nodeid: number): 0 | Errno {
+		const change = this.#change;
+		if (change === undefined) return 0;
+		const {scope} = this.#scopes.peek(change.subject.nodeid);
+		return scope !== WHOLE_TREE && this.#scopes.isConfined(nodeid, scope) ? 0 : this.#announceMove(change);
+	}
+
+	/** Announces the whole tree, because the current change renames a top-level directory. Returns as `announce`. */
+	announceTopRename(): 0 | Errno {
+		return this.#change === undefined ? 0 : this.#announceMove(this.#change);
+	}
+
+	#announceMove(change: RunningChange): 0 | Errno {
+		this.#endMs = 0;
+		const result = this.#hold(change, [WHOLE_TREE]);
+		const row = change.held.get(WHOLE_TREE);
+		if (row !== undefined) this.#parts.announcements.markMoved(row);
+		return result;
+	}
+
+	#hold(change: RunningChange, wanted: readonly Scope[]): 0 | Errno {
+		const {channel, announcements} = this.#parts;
+		const {layout} = this.#scopes;
+		const {held, generation} = change;
+		for (let tries = 0; tries <= ANNOUNCE_TRIES; tries++) {
+			for (const scope of wanted) {
+				const row = held.get(scope) ?? announcements.hold(scope, layout);
+				if (row !== undefined) held.set(scope, row);
+			}
+			const scopes = wanted.filter(scope => !held.has(scope));
+			if (scopes.length === 0) return 0;
+			const result =
+				tries < ANNOUNCE_TRIES ? channel!.call({kind: 'announce', generation, scopes, layout}) : Errno.EIO;
+			if (result === Errno.ENOTCONN) return result;
+			if (isErrno(result)) break;
+		}
+		change.isUnannounced = true;
 		return 0;
 	}
 
@@ -124,43 +245,41 @@ export class LeaseClient {
 	 * @param undo Releases what a successful result has granted.
 	 * @returns The result of `run`, or -EIO if other nodes might not see the change.
 	 */
-	change<T>(run: () => T, undo: (result: T) => void): T | Errno {
-		const {channel, table} = this.#parts;
+	change<T>(subject: ChangeSubject, run: () => T, undo: (result: T) => void): T | Errno {
+		const {channel, leases, announcements} = this.#parts;
 		if (channel === undefined) return run();
-		return table.hold(() => {
-			this.#announcement = undefined;
-			this.#endMs = table.getLease()?.endMs ?? 0;
-			const result = run();
-			if (!this.#needsInvalidation()) return result;
-			// An error promises nothing, so its client need not wait.
-			if (isErrno(result)) channel.post({kind: 'invalidate'});
-			else if (isErrno(channel.call({kind: 'invalidate'}))) {
-				undo(result);
-				return Errno.EIO;
-			}
-			return result;
-		});
+		const change: RunningChange = {subject, held: new Map(), generation: 0, isUnannounced: false};
+		this.#change = change;
+		this.#scope = this.#scopes.peek(subject.nodeid).scope;
+		this.#endMs = leases.getLease(this.#scope, this.#scopes.layout)?.endMs ?? 0;
+		let result: T;
+		try {
+			result = run();
+		} finally {
+			this.#change = undefined;
+			for (const [scope, row] of change.held)
+				if (!announcements.release(row, scope)) change.isUnannounced = true;
+		}
+		if (!change.isUnannounced) return result;
+		// An error promises nothing, so its client need not wait.
+		if (isErrno(result)) channel.post({kind: 'invalidate'});
+		else if (isErrno(channel.call({kind: 'invalidate'}))) {
+			undo(result);
+			return Errno.EIO;
+		}
+		return result;
 	}
 
-	/** Records the end of a change. Returns whether any part of it was unannounced. */
-	#needsInvalidation(): boolean {
-		const {table} = this.#parts;
-		if (this.#announcement === undefined) return false;
-		table.recordChange();
-		return this.#announcement === 0 || this.#announcement !== table.announcement;
-	}
-
-	/**
-	 * Identifies the period in which no other node can change an inode. Equal values at two moments, in any threads, prove
-	 * that no other node has changed the inode in between.
-	 * @returns 0 if there is no such guarantee.
-	 */
-	getExclusivePeriod(_nodeid: number): number {
-		return 0;
-	}
-
-	/** Runs a request that may queue the journal record of earlier writes, which the withdrawal must wait for. */
-	hold<T>(run: () => T): T {
-		return this.#parts.table.hold(run);
+	/** Runs a request that may queue the journal record of a file's earlier writes, which the withdrawal must wait for. */
+	whileRecording<T>(nodeid: number, run: () => T): T {
+		const {scopes, announcements} = this.#parts;
+		const row = scopes.getAnnouncement(nodeid);
+		if (row === 0) return run();
+		announcements.holdRow(row);
+		try {
+			return run();
+		} finally {
+			announcements.release(row);
+		}
 	}
 }

@@ -10,6 +10,7 @@ import {resolveMountpoint} from '../fuse/device.ts';
 import {mountSession, type Session, type SessionStats} from '../fuse/session.ts';
 import {type RecordedChanges} from '../store/history/events.ts';
 import {type WritingHandles} from '../store/history/open-files.ts';
+import {type AnnouncementTable, type AnnouncementRow} from '../store/lease/announcement-table.ts';
 import {type LeaseRequest} from '../store/lease/leases.ts';
 import {type LeaseTable} from '../store/lease/table.ts';
 import {type Errno} from '../system/posix/errno.ts';
@@ -202,10 +203,10 @@ export interface Overlay extends ReplayOverlay, AsyncDisposable {
 	validate(patterns: readonly string[]): void;
 	/** Journal records produced by the worker threads. */
 	readonly records: JournalRing;
-	/** This node's lease and announcement. */
 	readonly leases: LeaseTable;
-	/** Queues the overdue records of writes to open files. Returns whether more recent writes are still unrecorded. */
-	recordOverdueWrites(): boolean;
+	readonly announcements: AnnouncementTable;
+	/** As in `AnnouncerOptions`. */
+	recordOpenFiles(rows: readonly AnnouncementRow[]): readonly AnnouncementRow[];
 	/** Resolves when `OverlayOptions.history` has received the changes of all completed requests. */
 	untilHistoryDelivered(): Promise<void>;
 	/** The handles that are open for writing. */
@@ -415,8 +416,17 @@ class MountedOverlay implements Overlay {
 		this.#spareThread.expect(isExpected);
 	}
 
-	recordOverdueWrites(): boolean {
-		return this.#recorder.recordOverdueWrites(this.#tables.handles.listWriters());
+	get announcements(): AnnouncementTable {
+		return this.#tables.announcements;
+	}
+
+	recordOpenFiles(rows: readonly AnnouncementRow[]): readonly AnnouncementRow[] {
+		const {handles, scopes, writes} = this.#tables;
+		return handles.listWriters().flatMap(({nodeid, fh}) => {
+			const row = scopes.getAnnouncement(nodeid);
+			if (rows.includes(row) || writes.isOverdue(fh)) this.#recorder.recordWrites(nodeid, fh);
+			return writes.has(fh) ? [row] : [];
+		});
 	}
 
 	get writingHandles(): WritingHandles {

@@ -79,16 +79,6 @@ export class JournalRecorder {
 	}
 
 	/**
-	 * Records the writes that have waited too long for a close(2) or another write.
-	 * @param handles The handles that are open for writing.
-	 * @returns Whether more recent writes are still unrecorded.
-	 */
-	recordOverdueWrites(handles: ReadonlyArray<{readonly nodeid: number; readonly fh: number}>): boolean {
-		for (const {nodeid, fh} of handles) if (this.#writes.isOverdue(fh)) this.recordWrites(nodeid, fh);
-		return handles.some(({fh}) => this.#writes.has(fh));
-	}
-
-	/**
 	 * Records a completed request. Requests that the write gate refused (EROFS) never reached the filesystem and are
 	 * skipped.
 	 * @param result Non-negative on success, otherwise a negative errno.

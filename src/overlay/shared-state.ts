@@ -1,7 +1,9 @@
 /** Allocates the memory that all overlay threads share, and opens the tables in it. */
+import {AnnouncementTable, createAnnouncementBuffer} from '../store/lease/announcement-table.ts';
 import {createLeaseBuffer, LeaseTable} from '../store/lease/table.ts';
 import {GateReader} from '../membership/gate.ts';
 import {DirtyQueue, createDirtyQueueBuffer} from '../store/mirror/dirty-queue.ts';
+import {InodeScopes, createInodeScopeBuffer} from './tables/inode-scopes.ts';
 import {StatusBuffer, createStatusBuffer} from './tables/status-buffer.ts';
 import {createConnectionBuffer} from './locks/brick-connections.ts';
 import {createRootBuffer, CurrentRoot} from './tables/current-root.ts';
@@ -44,6 +46,8 @@ export interface OverlayBuffers {
 	/** Local changes that the mirror has yet to apply. */
 	readonly dirtyQueue: SharedArrayBuffer;
 	readonly lease: SharedArrayBuffer;
+	readonly announcements: SharedArrayBuffer;
+	readonly scopes: SharedArrayBuffer;
 	/** Path patterns of the validators, and the content that awaits validation. */
 	readonly rules: SharedArrayBuffer;
 	readonly staging: SharedArrayBuffer;
@@ -71,6 +75,8 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 	dirtyHandles: createDirtyHandleBuffer(),
 	dirtyQueue: createDirtyQueueBuffer(),
 	lease: createLeaseBuffer(),
+	announcements: createAnnouncementBuffer(),
+	scopes: createInodeScopeBuffer(INODES_MAX),
 	rules: createPatternBuffer(),
 	staging: createStagingBuffer(),
 	connections: createConnectionBuffer(),
@@ -92,6 +98,8 @@ export interface OverlayTables {
 	readonly dirtyHandles: DirtyHandles;
 	readonly dirtyQueue: DirtyQueue;
 	readonly leases: LeaseTable;
+	readonly announcements: AnnouncementTable;
+	readonly scopes: InodeScopes;
 	readonly patterns: ValidatorPatterns;
 	readonly staging: StagingTable;
 }
@@ -114,6 +122,8 @@ export const openTables = (state: OverlayBuffers): OverlayTables => {
 		dirtyHandles: new DirtyHandles(state.dirtyHandles),
 		dirtyQueue: new DirtyQueue(state.dirtyQueue),
 		leases: new LeaseTable(state.lease),
+		announcements: new AnnouncementTable(state.announcements),
+		scopes: new InodeScopes(state.scopes, inodes),
 		patterns: new ValidatorPatterns(state.rules),
 		staging: new StagingTable(state.staging),
 	};

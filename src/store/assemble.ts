@@ -21,7 +21,8 @@ import {type SeedDownload} from './mirror/seed.ts';
 interface StoreOverlay extends JournalOverlay, MirrorOverlay {
 	readonly leases: LeaseTable;
 	readonly writingHandles: WritingHandles;
-	recordOverdueWrites(): boolean;
+	readonly announcements: LeasesOptions['announcements'];
+	readonly recordOpenFiles: LeasesOptions['recordOpenFiles'];
 	untilHistoryDelivered(): Promise<void>;
 }
 
@@ -109,7 +110,8 @@ export class Store {
 			gate,
 			mount: () => node.current,
 			mirror,
-			hasUnrecordedWrites: () => overlay.recordOverdueWrites(),
+			announcements: overlay.announcements,
+			recordOpenFiles: rows => overlay.recordOpenFiles(rows),
 			flushJournal: async () => journal.writePending(),
 			history,
 			onAbandoned: async periods => history.recordAbandoned(periods),
@@ -121,7 +123,7 @@ export class Store {
 	/** Stops serving reads from the mirror while its disk has a fault. */
 	setDiskFailing(isFailing: boolean): void {
 		if (this.mirror !== undefined) this.mirror.isDiskFailing = isFailing;
-		if (isFailing) this.#overlay?.leases.setMirrorVersion(0n);
+		if (isFailing) this.#overlay?.leases.excludeMirror();
 	}
 
 	/** See `Leases.invalidate`. */

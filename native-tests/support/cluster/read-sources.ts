@@ -61,6 +61,5 @@ export const readUntilMirrorServes = async (
 export const listAnnouncements = async (server: Host): Promise<string[]> => {
 	const bricks = join(server.directory, 'var/lib/hekafs/bricks');
 	const [brick] = await readdir(bricks);
-	const entries = await readdir(join(bricks, brick!, '.hekafs/writers'), {withFileTypes: true});
-	return entries.filter(entry => entry.isDirectory()).map(({name}) => name);
+	return (await readdir(join(bricks, brick!, '.hekafs/writers/scopes'))).filter(name => name !== 'moves');
 };

@@ -2,6 +2,7 @@
 import {release} from 'node:os';
 import {type Caller, type Entry, type FilesystemOps, type OpenReply} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
+import {countLinks} from '../../store/mirror/record.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {close, fdatasync, fsync, O, openat} from '../../system/posix/files.ts';
 import {cstring} from '../../system/posix/libc.ts';
@@ -174,7 +175,10 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 		const result = statDescriptor(found, ctx.statx);
 		const isFile = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFREG;
 		// ESTALE makes the kernel repeat the lookup, which handles other file types.
-		const checked = result || (isFile ? 0 : Errno.ESTALE);
+		const checked =
+			result ||
+			(isFile ? 0 : Errno.ESTALE) ||
+			(countLinks(ctx.statx) > 1 ? ctx.lease.announceLinked(ctx.findNodeid()) : 0);
 		const fd =
 			checked ||
 			(opensForWriting(flags)

@@ -11,7 +11,7 @@ import {checkName} from '../virtual/reserved-names.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {isLost, type MutationOutcome, NOT_DONE, OUTCOME_UNKNOWN} from '../guard.ts';
 import {S_IFDIR, S_IFMT} from '../tables/identity.ts';
-import {type Dentry} from '../tables/inode-layout.ts';
+import {type Dentry, ROOT_NODEID} from '../tables/inode-layout.ts';
 import {statDescriptor} from '../inode-resolver.ts';
 import {withClusterLock} from './cluster-lock.ts';
 
@@ -174,6 +174,9 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 		};
 	};
 
+	const announceLinks = ({ino, nodeid, last}: FileAtName): 0 | Errno =>
+		ino === 0n || last ? 0 : ctx.lease.announceLinked(nodeid);
+
 	const remove = (parent: number, name: Buffer, flags: number): 0 | Errno => {
 		const checked = checkName(parent, name);
 		if (isErrno(checked)) return checked;
@@ -189,7 +192,8 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 					isFromCrash = false;
 					ctx.removed = victim.last ? decodeStatx(ctx.statx) : null;
 					ctx.unlinkedIno = victim.last ? 0n : victim.ino;
-					const result = ctx.checkXattrBudget(directory) || unlinkat(directory, name, flags);
+					const result =
+						announceLinks(victim) || ctx.checkXattrBudget(directory) || unlinkat(directory, name, flags);
 					if (result === Errno.ENOENT) tried = undefined;
 					if (result < 0) return resolver.confirmEnoent(result, directory, name);
 					if (victim.nodeid !== 0) inodes.recordUnlink(victim.nodeid, parent, name, victim.last);
@@ -288,6 +292,11 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 							return isErrno(result) ? result : recordRename(first, generation, fd, newFd);
 						}
 						const {source, target} = before;
+						const announced =
+							source.isDirectory && from.parent === ROOT_NODEID
+								? ctx.lease.announceTopRename()
+								: announceLinks(source) || announceLinks(target);
+						if (isErrno(announced)) return announced;
 						ctx.unlinkedIno = target.last ? 0n : target.ino;
 						ctx.replacedIno = target.ino;
 						if (source.isDirectory && target.isDirectory && flags === 0) {

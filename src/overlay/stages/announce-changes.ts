@@ -1,8 +1,8 @@
 /** Keeps this node's announcement in place from the start of each change until its journal record is queued. */
 /* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */
-import {type Entry, type FilesystemOps, type OpenReply} from '../../fuse/filesystem.ts';
+import {type Entry, type FilesystemOps, type OpenReply, type Caller} from '../../fuse/filesystem.ts';
 import {type Errno, isErrno} from '../../system/posix/errno.ts';
-import {type LeaseClient} from '../lease-client.ts';
+import {type LeaseClient, type ChangeSubject} from '../lease-client.ts';
 import {opensForWriting} from '../mutating.ts';
 import {type WriteCounts} from '../tables/write-counts.ts';
 
@@ -15,37 +15,45 @@ export const withAnnouncements = (
 	const change =
 		<A extends readonly unknown[], T>(
 			operation: (...args: A) => T | Errno,
+			describe: NoInfer<(...args: A) => ChangeSubject>,
 			undo: (granted: T) => void = () => undefined,
 		) =>
 		(...args: A): T | Errno =>
 			lease.change(
+				describe(...args),
 				() => operation(...args),
 				result => isErrno(result) || undo(result),
 			);
 	const undoEntry = ({nodeid}: Entry): void => ops.undo({nodeid});
 	const undoCreate = ({entry, open}: {readonly entry: Entry; readonly open: OpenReply}): void =>
 		ops.undo({nodeid: entry.nodeid, fh: open.fh});
-	const openForWriting = change(ops.open, ({fh}: OpenReply) => ops.undo({fh}));
-	const closing = <T>(fh: number, run: () => T): T => (writes.has(fh) ? lease.hold(run) : run());
+	const ofInode = (_caller: Caller, nodeid: number): ChangeSubject => ({nodeid});
+	const ofSubdirectory = (_caller: Caller, nodeid: number, subdirectory: Buffer): ChangeSubject => ({
+		nodeid,
+		subdirectory,
+	});
+	const openForWriting = change(ops.open, ofInode, ({fh}: OpenReply) => ops.undo({fh}));
+	const closing = <T>(nodeid: number, fh: number, run: () => T): T =>
+		writes.has(fh) ? lease.whileRecording(nodeid, run) : run();
 	return {
 		...ops,
-		setattr: change(ops.setattr),
-		symlink: change(ops.symlink, undoEntry),
-		mknod: change(ops.mknod, undoEntry),
-		mkdir: change(ops.mkdir, undoEntry),
-		link: change(ops.link, undoEntry),
-		unlink: change(ops.unlink),
-		rmdir: change(ops.rmdir),
-		rename: change(ops.rename),
-		create: change(ops.create, undoCreate),
+		setattr: change(ops.setattr, ofInode),
+		symlink: change(ops.symlink, ofInode, undoEntry),
+		mknod: change(ops.mknod, ofInode, undoEntry),
+		mkdir: change(ops.mkdir, ofSubdirectory, undoEntry),
+		link: change(ops.link, (_caller, nodeid, to) => ({nodeid, to}), undoEntry),
+		unlink: change(ops.unlink, ofInode),
+		rmdir: change(ops.rmdir, ofSubdirectory),
+		rename: change(ops.rename, (_caller, nodeid, _name, to) => ({nodeid, to})),
+		create: change(ops.create, ofInode, undoCreate),
 		open: (caller, nodeid, flags, kill) =>
 			(opensForWriting(flags) ? openForWriting : ops.open)(caller, nodeid, flags, kill),
-		write: change(ops.write),
-		fallocate: change(ops.fallocate),
-		copyFileRange: change(ops.copyFileRange),
-		setxattr: change(ops.setxattr),
-		removexattr: change(ops.removexattr),
-		flush: (...args) => closing(args[2], () => ops.flush(...args)),
-		release: (...args) => closing(args[2], () => ops.release(...args)),
+		write: change(ops.write, ofInode),
+		fallocate: change(ops.fallocate, ofInode),
+		copyFileRange: change(ops.copyFileRange, (_caller, _from, {nodeid}) => ({nodeid})),
+		setxattr: change(ops.setxattr, ofInode),
+		removexattr: change(ops.removexattr, ofInode),
+		flush: (...args) => closing(args[1], args[2], () => ops.flush(...args)),
+		release: (...args) => closing(args[1], args[2], () => ops.release(...args)),
 	};
 };

@@ -57,6 +57,8 @@ export type MirrorOperations = Pick<
 	| 'getlk'
 	| 'setlk'
 > & {
+	/** Whether the mirror has a directory of this name in the root. If it is wrong, both possible scopes are outdated. */
+	hasTopDirectory(name: Buffer): boolean;
 	/** Returns the generation from which an open directory is being listed. */
 	getListingSource(fh: number): number | undefined;
 	/** For a file that is gone: its attributes when a handle without a descriptor opened it, if there is such a handle. */
@@ -334,6 +336,10 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 				),
 			) ?? EBADF,
 
+		hasTopDirectory(name) {
+			const record = view.lookUp(toBytePath(name));
+			return !isErrno(record) && getFileType(record.statx) === S_IFDIR;
+		},
 		getListingSource: fh => withHandle(fh, () => names.getGeneration(fh)),
 
 		getxattr: (_caller, nodeid, name, into) =>

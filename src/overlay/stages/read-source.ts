@@ -3,7 +3,7 @@
  * quorum, and otherwise to the servers.
  */
 /* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */
-import {type FilesystemOps} from '../../fuse/filesystem.ts';
+import {type FilesystemOps, type Caller} from '../../fuse/filesystem.ts';
 import {type LeaseTable} from '../../store/lease/table.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {F} from '../../system/posix/locks.ts';
@@ -51,15 +51,18 @@ export const withReadSource = (
 		};
 
 	/** Like `byQuorum`, but prefers the mirror whenever a lease shows that it is current. */
-	const byLease = <A extends readonly unknown[], T>(
+	const byLease = <A extends readonly [Caller, number, ...unknown[]], T>(
 		fromMount: ReadHandler<A, T>,
 		fromMirror: ReadHandler<A, T>,
+		findTopDirectory?: (...args: A) => Buffer | undefined,
 	): ReadHandler<A, T> => {
 		const otherwise = byQuorum(fromMount, fromMirror);
 		return (...args) => {
 			if (guard.memoryOnly) return otherwise(...args);
-			const source = lease.acquire();
-			if (source === 'mirror') {
+			const topDirectory = findTopDirectory?.(...args);
+			const source = lease.acquire(args[1], topDirectory);
+			// The name may have changed its type, and so its scope, during the check.
+			if (source === 'mirror' && topDirectory === findTopDirectory?.(...args)) {
 				const result = fromMirror(...args);
 				if (!isErrno(result) || FINAL_ERRORS.has(result)) {
 					counts.countRead(source);
@@ -78,7 +81,9 @@ export const withReadSource = (
 	const continueListing = byQuorum(mount.readdir, mirror.readdir);
 	return {
 		...mount,
-		lookup: byLease(mount.lookup, mirror.lookup),
+		lookup: byLease(mount.lookup, mirror.lookup, (_caller, parent, name) =>
+			parent === ROOT_NODEID && mirror.hasTopDirectory(name) ? name : undefined,
+		),
 		getattr(caller, nodeid, fh) {
 			// The root's attributes always come from memory (invariant P5).
 			if (nodeid === ROOT_NODEID) return mount.getattr(caller, nodeid, fh);

@@ -1,33 +1,60 @@
-/** Announces this node as a writer before it changes the tree, and withdraws the announcement afterwards. */
+/** Announces the scopes that this node is about to change, renews the announcements, and withdraws them afterwards. */
+import {randomInt} from 'node:crypto';
 import createDebug from 'debug';
+import {LRUCache} from 'lru-cache';
+import pLimit from 'p-limit';
 import {HekafsError} from '../../system/errors.ts';
-import {type Clock, sleep} from '../../system/util/wait.ts';
-import {ANNOUNCEMENT_STALE_MS, ANNOUNCEMENT_VALID_MS, formatAnnouncement, LEASE_MS} from './protocol.ts';
-import {type LeaseTable} from './table.ts';
+import {type Clock, sleep, pollUntil} from '../../system/util/wait.ts';
+import {type AnnouncementTable, ANNOUNCEMENTS_MAX, type AnnouncementRow} from './announcement-table.ts';
+import {
+	ANNOUNCEMENT_STALE_MS,
+	ANNOUNCEMENT_VALID_MS,
+	formatAnnouncement,
+	LEASE_MS,
+	WHOLE_TREE,
+	type Scope,
+} from './protocol.ts';
 import {type WritersDirectory} from './writers-directory.ts';
 
 const debug = createDebug('hekafs:lease');
 
-/** How long the announcement outlasts the last change, so that the commands of a script share it. */
+/** How long an announcement outlasts its last change, so that the commands of a script share it. */
 export const IDLE_MS = 200;
+/**
+ * A scope that is changed again after a pause stays announced for this multiple of the pause, so that a periodic writer
+ * neither waits nor ends the leases of other nodes. After a pause of more than LINGER_MAX_MS, it does not.
+ */
+const LINGER_FACTOR = 2.5;
+export const LINGER_MAX_MS = 12_000;
 const TICK_MS = 50;
-/** The interval while the directory cannot be written. */
-const RETRY_MS = 500;
+/** The interval while all announcements linger, and while the directory cannot be written. */
+const SLOW_TICK_MS = 500;
+/** How long `withdraw` waits for running changes. */
+const DRAIN_TIMEOUT_MS = 2000;
 
 /** Dependencies of `Announcer`. */
 export interface AnnouncerOptions {
 	/** Prefix of the announcements' names, which tells an admin who wrote them. */
 	readonly node: string;
-	readonly table: LeaseTable;
-	/** The clock of `table`. */
+	readonly announcements: AnnouncementTable;
+	/** The clock of `announcements`. */
 	readonly clock: Clock;
 	/**
 	 * Runs `write` as a mutation that the gate has admitted.
 	 * @throws If writes are not allowed now, and the errors of `write`.
 	 */
 	readonly writing: (write: (directory: WritersDirectory) => Promise<void>) => Promise<void>;
-	/** Whether an open file has writes whose journal record is not queued yet. */
-	readonly hasUnrecordedWrites: () => boolean;
+	/** Returns `LeaseTable.layout`. */
+	readonly getLayout: () => number;
+	/** Returns a number that changes when a brick may have lost this node's locks. */
+	readonly getConnectionEpoch: () => number;
+	/** Called after announcements were added or renewed, to find out whether their layout is current. */
+	readonly onAnnounced: () => void;
+	/**
+	 * Queues the journal records of open files whose writes are overdue, or rely on one of these announcements.
+	 * @returns The announcements on which the other unrecorded writes rely.
+	 */
+	readonly recordOpenFiles: (rows: readonly AnnouncementRow[]) => readonly AnnouncementRow[];
 	/** Writes the queued records. Resolves with false if any record since the last call is not in the journal. */
 	readonly flushJournal: () => Promise<boolean>;
 	/** An announcement that is never removed shows the history that it may lack changes, and from which time. */
@@ -39,36 +66,68 @@ export interface AnnouncerOptions {
 	};
 }
 
-/** Maintains this node's announcement. Runs on the main thread. */
+/** An announcement that may exist in the volume. */
+interface OwnAnnouncement {
+	readonly name: string;
+	readonly scope: Scope;
+	readonly layout: number;
+	readonly idleMs: number;
+	/** As in `Renewal`. */
+	writtenMs: number;
+	creation?: {readonly directory: WritersDirectory; readonly done: Promise<void>} | undefined;
+	/** Absent until the creation has succeeded. */
+	row?: AnnouncementRow | undefined;
+	isClosed: boolean;
+}
+
+/** Maintains this node's announcements. Runs on the main thread. */
 export class Announcer {
 	readonly #options: AnnouncerOptions;
-	/** The announcements that may exist in the volume, including those whose creation failed. */
-	readonly #names = new Set<string>();
-	#creating: {readonly directory: WritersDirectory; readonly done: Promise<void>} | undefined;
+	readonly #own = new Set<OwnAnnouncement>();
+	/** When each recently announced scope was last changed. */
+	readonly #changedMs = new LRUCache<Scope, number>({max: ANNOUNCEMENTS_MAX});
+	/** Differs for each process, so that a restarted node does not protect the announcements from before its crash. */
+	readonly #lockByte = randomInt(1, 2 ** 47);
+	readonly #tickLock = pLimit(1);
+	#lockEpoch: number | undefined;
 	/** Counts the changes that the journal will not show, and those for which the scan stamp has been set. */
 	#unjournaled = 0;
 	#stamped = 0;
 	/** When the history first failed to flush since its last success. */
 	#historyFailedMs: number | undefined;
-	#isMaintaining = false;
+	#nextTick: {readonly atMs: number; readonly cancel: () => void} | undefined;
 	#isStopped = false;
 
 	constructor(options: AnnouncerOptions) {
 		this.#options = options;
 	}
 
-	/** Whether an announcement is this process's own. */
+	/** Whether an announcement is this process's own, and has not been withdrawn. */
 	owns(name: string): boolean {
-		return this.#names.has(name);
+		return [...this.#own].some(each => each.name === name);
 	}
 
 	/**
-	 * Resolves when this node is announced and no other node has a lease.
+	 * Resolves when the scopes are announced, and no lease covers them any more.
 	 * @param directory In the mount for which the gate has admitted the waiting mutation. The same object for each mount.
 	 * @throws As `WritersDirectory`.
 	 */
-	async announce(directory: WritersDirectory): Promise<void> {
-		if (this.#options.table.announcement === 0) await this.#create(directory);
+	async announce(directory: WritersDirectory, scopes: readonly Scope[], layout: number): Promise<void> {
+		// Concurrent calls share an announcement, unless the first hangs in a mount that has been replaced.
+		const findCreation = (scope: Scope): OwnAnnouncement['creation'] =>
+			[...this.#own].find(
+				each => each.creation?.directory === directory && each.scope === scope && each.layout === layout,
+			)?.creation;
+		let missing = scopes.filter(scope => !this.#options.announcements.covers(scope, layout));
+		if (missing.length > 0 && this.#own.size >= ANNOUNCEMENTS_MAX / 2) missing = [WHOLE_TREE];
+		const added = missing
+			.filter(scope => findCreation(scope) === undefined)
+			.map(scope => this.#describe(scope, layout));
+		if (added.length > 0) {
+			const done = this.#create(directory, added);
+			for (const each of added) this.#own.add(Object.assign(each, {creation: {directory, done}}));
+		}
+		await Promise.all(missing.map(async scope => findCreation(scope)?.done));
 	}
 
 	/**
@@ -78,67 +137,75 @@ export class Announcer {
 	async invalidate(): Promise<void> {
 		this.#unjournaled++;
 		try {
-			await this.#options.writing(async directory => this.#setNewVersion(directory));
+			await this.#options.writing(async directory => this.#setScanStamp(directory));
 		} catch (error) {
-			void this.#maintain();
+			this.#scheduleTick(TICK_MS);
 			throw error;
 		}
 		await this.#waitUntil(this.#options.clock.now() + LEASE_MS);
 	}
 
 	/**
-	 * Withdraws the announcement. Call after the last change. If this fails, other nodes remove the announcement later.
-	 * @throws As `AnnouncerOptions.writing`.
+	 * Withdraws the present announcements as soon as their running changes have ended. Waits up to 2 s for those.
+	 * @throws As `AnnouncerOptions.writing`. The attempt is then repeated in the background.
 	 */
+	async withdraw(): Promise<void> {
+		const present = [...this.#own];
+		const attempt = async (): Promise<boolean> => {
+			for (const each of present) if (each.creation === undefined) this.#close(each);
+			await this.#tickLock(async () => this.#tick());
+			return !present.some(each => this.#own.has(each));
+		};
+		await pollUntil(attempt, {intervalMs: TICK_MS, timeoutMs: DRAIN_TIMEOUT_MS, clock: this.#options.clock});
+	}
+
+	/** Like `withdraw`, after the last change. If this fails, other nodes remove the announcements later. */
 	async stop(): Promise<void> {
 		this.#isStopped = true;
+		this.#nextTick?.cancel();
 		// A file that is still open gets no record any more.
-		if (this.#options.hasUnrecordedWrites()) this.#unjournaled++;
-		if (this.#hasWork && this.#options.table.endAnnouncementIfIdle(0)) await this.#withdraw();
+		if (this.#options.recordOpenFiles([]).length > 0) this.#unjournaled++;
+		await this.withdraw();
 	}
 
-	/** Withdraws the announcement unless a change is running or unrecorded. Throws as `AnnouncerOptions.writing`. */
-	async withdraw(): Promise<void> {
-		const {table, hasUnrecordedWrites} = this.#options;
-		if (
-			this.#hasWork &&
-			this.#creating === undefined &&
-			!hasUnrecordedWrites() &&
-			table.endAnnouncementIfIdle(0)
-		)
-			await this.#withdraw();
+	#describe(scope: Scope, layout: number): OwnAnnouncement {
+		const {node, clock, history} = this.#options;
+		const pauseMs = clock.now() - (this.#changedMs.get(scope) ?? -Infinity);
+		const lingerMs =
+			scope === WHOLE_TREE || pauseMs > LINGER_MAX_MS ? 0 : Math.min(LINGER_MAX_MS, pauseMs * LINGER_FACTOR);
+		const createdMs = history.clock.now();
+		const name = formatAnnouncement({node, createdMs, lockByte: this.#lockByte, scope, layout});
+		return {name, scope, layout, idleMs: Math.max(IDLE_MS, lingerMs), writtenMs: createdMs, isClosed: false};
 	}
 
-	get #hasWork(): boolean {
-		return this.#names.size > 0 || this.#stamped !== this.#unjournaled;
-	}
-
-	/** Concurrent calls share one announcement, unless the first hangs in a mount that has been replaced. */
-	async #create(directory: WritersDirectory): Promise<void> {
-		if (this.#creating?.directory !== directory) {
-			const done: Promise<void> = this.#add(directory).finally(() => {
-				if (this.#creating?.done === done) this.#creating = undefined;
-			});
-			this.#creating = {directory, done};
-			void this.#maintain();
-		}
-		await this.#creating.done;
-	}
-
-	async #add(directory: WritersDirectory): Promise<void> {
-		const {node, table, clock, history} = this.#options;
-		const name = formatAnnouncement(node, history.clock.now());
+	/** The version is set last, so that a node that has read it also finds the announcements. */
+	async #create(directory: WritersDirectory, added: readonly OwnAnnouncement[]): Promise<void> {
+		const {announcements, clock, onAnnounced} = this.#options;
 		const untilMs = clock.now() + ANNOUNCEMENT_VALID_MS;
-		this.#names.add(name);
-		await directory.add(name);
-		const leasesEndMs = clock.now() + LEASE_MS;
-		const isExtended = table.extendAnnouncement(untilMs);
-		// The lock only keeps others from removing the announcement of a stopped process, so writes do not depend on it.
-		await directory.lock().catch((error: unknown) => debug('cannot lock: %o', error));
-		if (isExtended) return;
-		await this.#waitUntil(leasesEndMs);
-		// If an attempt in a newer mount has replaced this one, the name may have been withdrawn already.
-		if (this.#creating?.directory === directory) table.beginAnnouncement(untilMs);
+		try {
+			for (const {name} of added) await directory.add(name);
+			await directory.setNewVersion(false);
+			const leasesEndMs = clock.now() + LEASE_MS;
+			await this.#lock(directory);
+			onAnnounced();
+			await this.#waitUntil(leasesEndMs);
+			for (const each of added) each.row = announcements.open(each.scope, each.layout, untilMs);
+		} finally {
+			for (const each of added) Object.assign(each, {creation: undefined, isClosed: each.row === undefined});
+			this.#scheduleTick(TICK_MS);
+		}
+	}
+
+	/** The lock only keeps others from removing the announcements of a stopped process, so writes do not depend on it. */
+	async #lock(directory: WritersDirectory): Promise<void> {
+		const epoch = this.#options.getConnectionEpoch();
+		try {
+			if (epoch !== (this.#lockEpoch ?? epoch)) await directory.unlock();
+			this.#lockEpoch = epoch;
+			await directory.lock(this.#lockByte);
+		} catch (error) {
+			debug('cannot lock: %o', error);
+		}
 	}
 
 	/** Loops because a timer can fire slightly early. */
@@ -147,42 +214,82 @@ export class Announcer {
 		while (clock.now() < endMs) await sleep(clock, Math.ceil(endMs - clock.now()));
 	}
 
-	/** Runs until nothing is left to withdraw. */
-	async #maintain(): Promise<void> {
-		if (this.#isMaintaining) return;
-		this.#isMaintaining = true;
-		for (let delayMs = TICK_MS; this.#hasWork;) {
-			await sleep(this.#options.clock, delayMs);
-			if (this.#isStopped) break;
+	/** Ticks continue until nothing is left to withdraw. */
+	#scheduleTick(delayMs: number): void {
+		const {clock} = this.#options;
+		const atMs = clock.now() + delayMs;
+		const hasWork = this.#own.size > 0 || this.#stamped !== this.#unjournaled;
+		if (this.#isStopped || !hasWork || atMs >= (this.#nextTick?.atMs ?? Infinity)) return;
+		this.#nextTick?.cancel();
+		const run = async (): Promise<void> => {
+			this.#nextTick = undefined;
 			try {
 				await this.#tick();
-				delayMs = TICK_MS;
+				const doAllLinger = [...this.#own].every(({isClosed, idleMs}) => !isClosed && idleMs > SLOW_TICK_MS);
+				this.#scheduleTick(doAllLinger ? SLOW_TICK_MS : TICK_MS);
 			} catch (error) {
-				debug('cannot renew or withdraw the announcement: %o', error);
-				delayMs = RETRY_MS;
+				debug('cannot renew or withdraw an announcement: %o', error);
+				this.#scheduleTick(SLOW_TICK_MS);
 			}
-		}
-		this.#isMaintaining = false;
+		};
+		this.#nextTick = {atMs, cancel: clock.after(delayMs, () => void this.#tickLock(run))};
 	}
 
 	async #tick(): Promise<void> {
-		const {table, writing, hasUnrecordedWrites} = this.#options;
-		if (this.#creating !== undefined) return;
-		if (this.#stamped !== this.#unjournaled) await writing(async directory => this.#setNewVersion(directory));
-		if (!hasUnrecordedWrites() && this.#isIdle()) await this.#withdraw();
-		else if (table.announcedForMs < ANNOUNCEMENT_VALID_MS / 2)
-			await writing(async directory => {
-				// An announcement that began during this tick would be shared, and then removed as a previous one.
-				if (this.#creating !== undefined) return;
-				const previous = [...this.#names];
-				await this.#create(directory);
-				if (await this.#flushHistory()) await this.#remove(directory, previous);
-			});
+		const {announcements, clock, writing, recordOpenFiles, getLayout} = this.#options;
+		const unrecorded = recordOpenFiles([]);
+		const expiring: OwnAnnouncement[] = [];
+		for (const each of this.#own) {
+			if (each.row === undefined) continue;
+			const {validUntilMs, changedAtMs, isHeld} = announcements.read(each.row);
+			const validMs = validUntilMs - clock.now();
+			// The whole tree is also held by changes that need less, and these must not keep it announced.
+			const isInUse = unrecorded.includes(each.row) || (isHeld && each.scope !== WHOLE_TREE);
+			const isIdle = !isInUse && clock.now() - changedAtMs >= each.idleMs;
+			const isOutdated = each.scope !== WHOLE_TREE && each.layout !== getLayout();
+			if (isIdle || isOutdated || validMs <= 0) this.#close(each);
+			if (validMs > 0 && validMs < ANNOUNCEMENT_VALID_MS / 2 && (isHeld || !each.isClosed))
+				expiring.push(each);
+		}
+		if (expiring.length > 0) await writing(async directory => this.#renew(directory, expiring));
+		if (this.#stamped !== this.#unjournaled) await writing(async directory => this.#setScanStamp(directory));
+		const isDrained = ({isClosed, row}: OwnAnnouncement): boolean =>
+			isClosed && (row === undefined || !announcements.read(row).isHeld);
+		const drained = [...this.#own].filter(isDrained);
+		if (drained.length === 0) return;
+		if (!this.#isStopped) recordOpenFiles(drained.flatMap(({row}) => row ?? []));
+		// A worker may have just taken a file's writes, and not queued their record yet.
+		const ended = drained.filter(isDrained);
+		await writing(async directory => this.#remove(directory, ended));
+	}
+
+	#close(own: OwnAnnouncement): void {
+		const {announcements} = this.#options;
+		if (own.isClosed || own.row === undefined) return;
+		own.isClosed = true;
+		announcements.close(own.row);
+		this.#changedMs.set(own.scope, announcements.read(own.row).changedAtMs);
+	}
+
+	/** A renewal counts only if it completes in time. Otherwise another node may be about to remove the announcement. */
+	async #renew(directory: WritersDirectory, expiring: readonly OwnAnnouncement[]): Promise<void> {
+		const {announcements, clock, history, onAnnounced} = this.#options;
+		const flushedMs = history.clock.now();
+		const isWritten = await history.flush();
+		for (const each of expiring) {
+			if (isWritten) each.writtenMs = flushedMs;
+			const untilMs = clock.now() + ANNOUNCEMENT_VALID_MS;
+			const exists = await directory.renew(each.name, {atMs: history.clock.now(), writtenMs: each.writtenMs});
+			if (!exists) this.#unjournaled++;
+			announcements.setValidUntil(each.row!, exists ? untilMs : clock.now());
+		}
+		await this.#lock(directory);
+		onAnnounced();
 	}
 
 	/**
-	 * @returns Whether earlier announcements may be removed. They show other nodes that events are missing, but they
-	 *   also prevent leases and backups, so a history that stays unwritable delays the removal only for a while.
+	 * @returns Whether announcements may be removed. They show other nodes that events are missing, but they also prevent
+	 *   leases and backups, so a history that stays unwritable delays the removal only for a while.
 	 */
 	async #flushHistory(): Promise<boolean> {
 		const {history, clock} = this.#options;
@@ -194,33 +301,25 @@ export class Announcer {
 		return clock.now() - this.#historyFailedMs >= ANNOUNCEMENT_STALE_MS;
 	}
 
-	#isIdle(): boolean {
-		return this.#creating === undefined && this.#options.table.endAnnouncementIfIdle(IDLE_MS);
-	}
-
-	/** The journal is flushed first, so that a node that sees no announcement finds all changes there. */
-	async #withdraw(): Promise<void> {
-		const names = [...this.#names];
-		await this.#options.writing(async directory => {
-			const [isComplete, mayRemove] = await Promise.all([this.#options.flushJournal(), this.#flushHistory()]);
-			if (!isComplete) this.#unjournaled++;
-			await this.#setNewVersion(directory);
-			if (!mayRemove) throw new HekafsError('HEKAFS_BUSY', 'the history is not written yet');
-			await this.#remove(directory, names);
-			if (this.#names.size === 0) await directory.unlock();
-		});
-	}
-
-	async #setNewVersion(directory: WritersDirectory): Promise<void> {
-		const unjournaled = this.#unjournaled;
-		await directory.setNewVersion(unjournaled !== this.#stamped);
-		this.#stamped = Math.max(this.#stamped, unjournaled);
-	}
-
-	async #remove(directory: WritersDirectory, names: readonly string[]): Promise<void> {
-		for (const name of names) {
-			await directory.remove(name);
-			this.#names.delete(name);
+	/** The journal and the stamps come first, so that a node that sees no announcement finds all its changes there. */
+	async #remove(directory: WritersDirectory, ended: readonly OwnAnnouncement[]): Promise<void> {
+		const {announcements, flushJournal} = this.#options;
+		const [isComplete, mayRemove] = await Promise.all([flushJournal(), this.#flushHistory()]);
+		if (!isComplete) this.#unjournaled++;
+		if (this.#stamped !== this.#unjournaled) await this.#setScanStamp(directory);
+		if (!mayRemove) throw new HekafsError('HEKAFS_BUSY', 'the history is not written yet');
+		for (const each of ended) {
+			if (each.row !== undefined && announcements.read(each.row).hasMoved) await directory.setMoveStamp();
+			await directory.remove(each.name);
+			this.#own.delete(each);
+			if (each.row !== undefined) announcements.free(each.row);
 		}
+		if (this.#own.size === 0) await directory.unlock();
+	}
+
+	async #setScanStamp(directory: WritersDirectory): Promise<void> {
+		const unjournaled = this.#unjournaled;
+		await directory.setNewVersion(true);
+		this.#stamped = Math.max(this.#stamped, unjournaled);
 	}
 }

@@ -1,5 +1,6 @@
 /** The main thread's part of the lease protocol: serves the requests of the overlay's worker threads (ADR-0017). */
 import createDebug from 'debug';
+import pLimit from 'p-limit';
 import {type Backing} from '../../system/backing/backing.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type AnnouncedPeriod} from '../history/history.ts';
@@ -8,12 +9,12 @@ import {type Gate} from '../../membership/gate.ts';
 import {Errno} from '../../system/posix/errno.ts';
 import {computeInterval, type RepeatSchedule} from '../../system/util/repeat.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
-import {type Clock, realClock, retry, unrefClock, withTimeout} from '../../system/util/wait.ts';
+import {type Clock, realClock, retry, unrefClock, withTimeout, sleep} from '../../system/util/wait.ts';
 import {Announcer, type AnnouncerOptions} from './announcer.ts';
 import {MirrorProof, type MirrorProofOptions} from './mirror-proof.ts';
-import {computeTreeVersion, parseAnnouncements} from './protocol.ts';
+import {computeTreeVersion, type Scope} from './protocol.ts';
 import {type TreeVersion} from './snapshots.ts';
-import {StaleAnnouncements} from './stale-announcements.ts';
+import {StaleAnnouncements, readAnnouncedPeriods} from './stale-announcements.ts';
 import {type LeaseTable} from './table.ts';
 import {bindWritersDirectory, type WritersDirectory} from './writers-directory.ts';
 
@@ -21,19 +22,22 @@ const debug = createDebug('hekafs:lease');
 
 /** What a worker thread asks of the main thread. */
 export type LeaseRequest =
-	/** Announce this node, for a mutation that the gate has admitted in this generation. */
-	| {readonly kind: 'announce'; readonly generation: number}
+	/** Announce these scopes, for a mutation that the gate has admitted in this generation. */
+	| {
+			readonly kind: 'announce';
+			readonly generation: number;
+			readonly scopes: readonly Scope[];
+			readonly layout: number;
+	  }
 	/** A change was not announced from its start to its end. */
 	| {readonly kind: 'invalidate'}
-	/** A read found no writer, but the mirror is not proved current. */
-	| {readonly kind: 'prove'}
-	/** A read found other writers. */
-	| {readonly kind: 'blocked'};
+	/** A client reads in this scope, and the lease does not cover the whole mirror. */
+	| {readonly kind: 'prove'; readonly scope: Scope};
 
 /** Dependencies of `Leases`. */
 export interface LeasesOptions
 	extends
-		Pick<AnnouncerOptions, 'node' | 'hasUnrecordedWrites' | 'flushJournal' | 'history'>,
+		Pick<AnnouncerOptions, 'node' | 'announcements' | 'recordOpenFiles' | 'flushJournal' | 'history'>,
 		Pick<MirrorProofOptions, 'mirror' | 'readJournals'> {
 	readonly table: LeaseTable;
 	readonly gate: Gate;
@@ -44,9 +48,8 @@ export interface LeasesOptions
 	readonly log: (text: string) => void;
 }
 
-/** Work on behalf of readers takes at most a fifth of the time. */
-const PROOF_SCHEDULE: RepeatSchedule = {intervalMs: 20, maxDutyCycle: 1 / 5, maxIntervalMs: 500};
-const STALE_CHECK_INTERVAL_MS = 1000;
+/** Work on behalf of readers takes at most a third of the time. */
+const PROOF_SCHEDULE: RepeatSchedule = {intervalMs: 20, maxDutyCycle: 1 / 3, maxIntervalMs: 500};
 /** An invalidation outlasts the loss of one server and a switch to another mount. */
 const INVALIDATE_RETRY = {intervalMs: 100, timeoutMs: 6000};
 const STOP_TIMEOUT_MS = 2000;
@@ -60,15 +63,24 @@ export class Leases {
 	readonly #proof: MirrorProof;
 	readonly #stale: StaleAnnouncements;
 	readonly #directories = new WeakMap<Backing, WritersDirectory>();
-	/** When each kind of work for readers may next start; Infinity while it runs. */
-	readonly #dueMs = {prove: 0, blocked: 0};
+	/** The scopes for which a proof has been requested since the last one began; undefined if there is no request. */
+	#wanted: Set<Scope> | undefined;
+	#isProving = false;
+	readonly #staleLock = pLimit(1);
 	#isStopping = false;
 
 	constructor(options: LeasesOptions) {
 		this.#options = options;
-		this.#announcer = new Announcer({...options, clock, writing: async write => this.#writing(write)});
-		this.#proof = new MirrorProof({...options, clock});
-		this.#stale = new StaleAnnouncements(clock.now, name => this.#announcer.owns(name));
+		this.#announcer = new Announcer({
+			...options,
+			clock,
+			writing: async write => this.#writing(write),
+			getLayout: () => options.table.layout,
+			getConnectionEpoch: () => options.gate.syncEpoch,
+			onAnnounced: () => void this.#prove([]),
+		});
+		this.#proof = new MirrorProof({...options, clock, isOwn: name => this.#announcer.owns(name)});
+		this.#stale = new StaleAnnouncements(clock.now);
 	}
 
 	/**
@@ -77,9 +89,14 @@ export class Leases {
 	 */
 	async handle(request: LeaseRequest): Promise<0 | Errno> {
 		try {
-			if (request.kind === 'announce') await this.#announcer.announce(this.#getDirectory(request.generation));
+			if (request.kind === 'announce')
+				await this.#announcer.announce(
+					this.#getDirectory(request.generation),
+					request.scopes,
+					request.layout,
+				);
 			else if (request.kind === 'invalidate') await this.invalidate();
-			else if (this.#options.gate.isHealed) await this.#helpReaders(request.kind);
+			else void this.#prove([request.scope]);
 			return 0;
 		} catch (error) {
 			debug('%s: %o', request.kind, error);
@@ -97,17 +114,18 @@ export class Leases {
 
 	/**
 	 * Reads the version of the tree from the servers, for a backup. As for a lease, the mirror can be proved only while
-	 * all servers are healed; otherwise a spurious ENOENT could hide a journal (GLUSTER.md G27).
+	 * the connected bricks are in sync.
 	 * @returns undefined while a writer is announced.
 	 * @throws HekafsError as `Backing.call`.
 	 */
 	async readVersion(): Promise<TreeVersion | undefined> {
 		const {gate, mount} = this.#options;
-		const {healEpoch, isHealed} = gate;
-		const found = await this.#getDirectory(mount()?.generation).readState();
+		const {syncEpoch} = gate;
+		const directory = this.#getDirectory(mount()?.generation);
+		const found = await directory.readState();
 		// The first read would create the directory, and so change the version. That fails while writes are refused.
 		if (found === undefined && gate.state === 'open') {
-			const create = this.#writing(async directory => directory.create());
+			const create = this.#writing(async each => each.create());
 			if (
 				await create.then(
 					() => true,
@@ -116,16 +134,16 @@ export class Leases {
 			)
 				return this.readVersion();
 		}
-		const state = found ?? {count: 0, version: 0n, scanStamp: 0n};
-		if (state.count > 0) {
-			await this.#helpReaders('blocked').catch((error: unknown) =>
-				debug('cannot remove announcements: %o', error),
-			);
+		const names = await directory.list(found);
+		if (names.length > 0) {
+			await this.#removeStale(names.filter(name => !this.#announcer.owns(name)));
 			return undefined;
 		}
+		const state = {version: 0n, scanStamp: 0n, ...found, count: 1};
 		return {
-			id: computeTreeVersion(state, healEpoch),
-			prove: isHealed ? async () => this.#proof.prove(state, healEpoch) : undefined,
+			// While the bricks are not in sync, the version still shows the changes that were made through an overlay.
+			id: computeTreeVersion(state, syncEpoch || -1),
+			prove: syncEpoch === 0 ? undefined : async () => this.#proof.prove(state, syncEpoch),
 		};
 	}
 
@@ -134,7 +152,8 @@ export class Leases {
 	 * @throws HekafsError as `Backing.call`.
 	 */
 	async listAnnounced(): Promise<readonly AnnouncedPeriod[]> {
-		return parseAnnouncements(await this.#getDirectory(this.#options.mount()?.generation).list());
+		const directory = this.#getDirectory(this.#options.mount()?.generation);
+		return readAnnouncedPeriods(directory, await directory.list(undefined));
 	}
 
 	/** See `Announcer.withdraw`. */
@@ -149,36 +168,41 @@ export class Leases {
 		await withTimeout(stopped, STOP_TIMEOUT_MS, () => undefined, unrefClock);
 	}
 
-	/** Requests that arrive meanwhile are dropped. The next read that needs the work repeats its request. */
-	async #helpReaders(kind: 'prove' | 'blocked'): Promise<void> {
-		const startMs = clock.now();
-		if (startMs < this.#dueMs[kind]) return;
-		this.#dueMs[kind] = Infinity;
-		try {
-			await (kind === 'prove' ? this.#prove() : this.#removeStale());
-		} finally {
-			const endMs = clock.now();
-			this.#dueMs[kind] =
-				endMs +
-				(kind === 'prove' ? computeInterval(PROOF_SCHEDULE, endMs - startMs) : STALE_CHECK_INTERVAL_MS);
-		}
-	}
-
-	async #prove(): Promise<void> {
+	/**
+	 * Updates the coverage of leases. Requests that arrive meanwhile are served together afterwards. Never rejects.
+	 * @param scopes As for `MirrorProof.update`.
+	 */
+	async #prove(scopes: readonly Scope[]): Promise<void> {
 		const {gate} = this.#options;
-		const {healEpoch} = gate;
-		const state = await this.#getDirectory(gate.view().generation).readState();
-		if (state === undefined) await this.#writing(async directory => directory.create());
-		else if (state.count === 0) await this.#proof.prove(state, healEpoch);
+		this.#wanted = new Set([...(this.#wanted ?? []), ...scopes]);
+		if (scopes.length === 0) this.#proof.suspectVersion();
+		if (this.#isProving) return;
+		this.#isProving = true;
+		while (this.#wanted !== undefined && !this.#isStopping) {
+			const [wanted, startMs] = [[...this.#wanted], clock.now()];
+			this.#wanted = undefined;
+			try {
+				if (!(await this.#proof.update(this.#getDirectory(gate.view().generation), gate.syncEpoch, wanted)))
+					await this.#writing(async directory => directory.create());
+				else if (this.#staleLock.activeCount === 0) void this.#removeStale(this.#proof.foreign);
+			} catch (error) {
+				debug('cannot prove: %o', error);
+			}
+			await sleep(unrefClock, computeInterval(PROOF_SCHEDULE, clock.now() - startMs));
+		}
+		this.#isProving = false;
 	}
 
-	async #removeStale(): Promise<void> {
-		await this.#writing(async directory => {
-			for (const name of await this.#stale.remove(directory, async names =>
-				this.#options.onAbandoned(parseAnnouncements(names)),
-			))
-				this.#options.log(`removed the announcement ${name} of a writer that is gone`);
-		});
+	/** Never rejects. */
+	async #removeStale(foreign: readonly string[]): Promise<void> {
+		const {onAbandoned, log} = this.#options;
+		const remove = async (directory: WritersDirectory): Promise<void> => {
+			for (const name of await this.#stale.remove(directory, foreign, onAbandoned))
+				log(`removed the announcement ${name} of a writer that is gone`);
+		};
+		await this.#staleLock(async () => this.#writing(remove)).catch((error: unknown) =>
+			debug('cannot remove announcements: %o', error),
+		);
 	}
 
 	/**

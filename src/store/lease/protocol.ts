@@ -1,14 +1,15 @@
 /**
  * The constants of the lease protocol, and the state that it stores in the volume (ADR-0017). A node may use cached
- * state only while it holds a lease: the guarantee that no other node changes anything for the next LEASE_MS.
+ * state only while it holds a lease: the guarantee that no other node changes that state for the next LEASE_MS.
  */
 import {randomBytes} from 'node:crypto';
-import {type AnnouncedPeriod} from '../history/history.ts';
+import {crc32} from 'node:zlib';
+import {pathToBytes, splitNames, type BytePath} from '../../system/util/byte-path.ts';
 import {STATX} from '../../system/posix/statx.ts';
 
 /** The internal metadata directory, relative to the root of the volume. */
 export const METADATA_DIRECTORY = '.hekafs';
-/** The directory in METADATA_DIRECTORY that has one subdirectory per announcement. */
+/** The directory in METADATA_DIRECTORY whose attributes a reader checks. */
 export const WRITERS_NAME = 'writers';
 
 /**
@@ -22,53 +23,121 @@ export const LEASE_MS = 30;
  */
 export const LEASE_MARGIN_MS = 10;
 
-/** How long a writer relies on an announcement, from the start of its creation. */
+/** How long a writer relies on an announcement, from the start of its creation or of its last renewal. */
 export const ANNOUNCEMENT_VALID_MS = 10_000;
-/** How long another node must have seen an announcement before it may remove it. */
+/** How long another node must have seen an announcement without a renewal before it may remove it. */
 export const ANNOUNCEMENT_STALE_MS = 15_000;
 
 /**
- * Names a new announcement. A name is never used twice, so a heal cannot find two different directories under it.
- * @param nowMs The cluster time.
+ * The part of the tree that an announcement covers: one of the two constants below, or a hash of the name of a
+ * top-level directory. A collision only makes both directories uncached together.
  */
-export const formatAnnouncement = (node: string, nowMs: number): string =>
-	`${node}-${Math.floor(nowMs)}-${randomBytes(6).toString('hex')}`;
+export type Scope = number;
+export const WHOLE_TREE: Scope = 0;
+/** The root directory, and its entries other than directories. */
+export const ROOT_SCOPE: Scope = 1;
 
-/** Returns the periods in which the writers may have relied on these announcements. Skips foreign names. */
-export const parseAnnouncements = (names: readonly string[]): readonly AnnouncedPeriod[] =>
-	names.flatMap(name => {
-		const [, node, time] = /^(.+)-(\d+)-[0-9a-f]{12}$/.exec(name) ?? [];
-		return node === undefined
-			? []
-			: [{node, fromMs: Number(time), untilMs: Number(time) + ANNOUNCEMENT_VALID_MS}];
-	});
+/** Returns the scope of a top-level directory and of everything below it. */
+export const computeScope = (name: Uint8Array): Scope => (crc32(name) >>> 2) + 2;
 
-/** What the attributes of the writers' directory reveal. */
+/** Returns the scopes that a change of this path may concern. */
+export const listScopesOfPath = (path: BytePath): readonly Scope[] => {
+	const [top, ...rest] = splitNames(path);
+	return [
+		...(top === undefined ? [] : [computeScope(pathToBytes(top))]),
+		...(rest.length === 0 ? [ROOT_SCOPE] : []),
+	];
+};
+
+/** Whether any of `scopes` has a file in common with `scope`. */
+export const overlapsScope = (
+	scopes: Pick<readonly Scope[], 'length' | 'includes'>,
+	scope: Scope,
+): boolean =>
+	scope === WHOLE_TREE ? scopes.length > 0 : scopes.includes(scope) || scopes.includes(WHOLE_TREE);
+
+/** What the name of an announcement states. */
+export interface Announcement {
+	/** The writer's UUID. */
+	readonly node: string;
+	/** The cluster time of the creation. */
+	readonly createdMs: number;
+	/** The byte of the lock file that the writer's process locks. */
+	readonly lockByte: number;
+	readonly scope: Scope;
+	/** The layout in which the writer has determined that its files belong to the scope; see `computeLayout`. */
+	readonly layout: number;
+}
+
+/** Names a new announcement. A name is never used twice, so a heal cannot find two different files under it. */
+export const formatAnnouncement = ({node, createdMs, lockByte, scope, layout}: Announcement): string =>
+	`${node}-${Math.floor(createdMs)}-${randomBytes(6).toString('hex')}.${lockByte}.${scope}.${layout}`;
+
+/**
+ * Parses a name from `WritersDirectory.list`. Version 0.3.0 announces the whole tree, and locks all bytes.
+ * @returns undefined for a foreign name.
+ */
+export const parseAnnouncement = (name: string): Announcement | undefined => {
+	const [, node, time, lockByte = 0, scope = WHOLE_TREE, layout = 0] =
+		/([^/]+)-(\d+)-[0-9a-f]{12}(?:\.(\d+)\.(\d+)\.(\d+))?$/.exec(name) ?? [];
+	if (node === undefined) return undefined;
+	return {
+		node,
+		createdMs: Number(time),
+		lockByte: Number(lockByte),
+		scope: Number(scope),
+		layout: Number(layout),
+	};
+};
+
+/**
+ * Returns the part of the tree that the writer of an announcement may change. If the layout has changed, the writer may
+ * have a file open that is now in any other top-level directory.
+ */
+export const getEffectiveScope = (name: string, layout: number): Scope => {
+	const announcement = parseAnnouncement(name);
+	return announcement?.layout === layout ? announcement.scope : WHOLE_TREE;
+};
+
+/** What the attributes of the writers' directory reveal. Only equality of the times matters, so clocks need not agree. */
 export interface WritersState {
-	/** The number of announcements. Undefined if the bricks' filesystem does not count subdirectories, as btrfs. */
+	/** The number of subdirectories. Undefined if the bricks' filesystem does not count them, as btrfs. */
 	readonly count: number | undefined;
-	/** The mtime, which every withdrawal sets to a new value. Only equality is meaningful, so clocks need not agree. */
+	/** The atime, which a writer sets to a new value after each announcement. */
 	readonly version: bigint;
-	/** The atime, which is set to a new value when the journals lack a change, so that mirrors need a full scan. */
+	/**
+	 * The mtime, which is set to a new value when the journals lack a change, so that mirrors need a full scan. Version
+	 * 0.3.0 sets it after every change.
+	 */
 	readonly scanStamp: bigint;
 }
 
 const readTimeNs = (statx: Buffer, sec: number, nsec: number): bigint =>
 	statx.readBigInt64LE(sec) * 1_000_000_000n + BigInt(statx.readUInt32LE(nsec));
 
+/** Returns the atime and the mtime of a `struct statx`, in ns since the epoch. */
+export const readTimesNs = (statx: Buffer): readonly [atime: bigint, mtime: bigint] => [
+	readTimeNs(statx, STATX.atimeSec, STATX.atimeNsec),
+	readTimeNs(statx, STATX.mtimeSec, STATX.mtimeNsec),
+];
+
 /** Decodes the `struct statx` of the writers' directory. */
 export const decodeWritersState = (statx: Buffer): WritersState => {
 	const links = statx.readUInt32LE(STATX.nlink);
-	return {
-		count: links >= 2 ? links - 2 : undefined,
-		version: readTimeNs(statx, STATX.mtimeSec, STATX.mtimeNsec),
-		scanStamp: readTimeNs(statx, STATX.atimeSec, STATX.atimeNsec),
-	};
+	const [version, scanStamp] = readTimesNs(statx);
+	return {count: links >= 2 ? links - 2 : undefined, version, scanStamp};
 };
 
 /**
- * Returns a nonzero number that identifies the content of the tree while no writer is announced.
- * @param healEpoch From `GateReader`. A heal can change the tree without an announcement.
+ * Returns a number that stays the same for as long as no announcement is added, and nothing changes unannounced.
+ * @param syncEpoch From `GateReader`, read before `state`. A heal can change the tree without an announcement.
+ * @returns 0n if there can be no lease: the bricks are not in sync, or a node with version 0.3.0 is announced.
  */
-export const computeTreeVersion = ({version, scanStamp}: WritersState, healEpoch: number): bigint =>
-	BigInt.asIntN(64, version + scanStamp * 0x9e37_79b9_7f4a_7c15n + (BigInt(healEpoch) << 48n)) || 1n;
+export const computeTreeVersion = ({count, version, scanStamp}: WritersState, syncEpoch: number): bigint =>
+	count === 1 && syncEpoch !== 0
+		? BigInt.asIntN(64, version + scanStamp * 0x9e37_79b9_7f4a_7c15n + (BigInt(syncEpoch) << 48n))
+		: 0n;
+
+/** Returns the layout: a positive number that changes after a file may have entered another scope. */
+export const computeLayout = (moveStamp: bigint, scanStamp: bigint): number =>
+	crc32(`${moveStamp} ${scanStamp}`) >>> 1 || 1;

@@ -1,7 +1,7 @@
-/** This node's lease and announcement, in memory that all threads share. Times are from `monotonicMs`. */
+/** This node's lease and what it covers, in memory that all threads share. Times are from `monotonicMs`. */
 import {SharedLock} from '../../system/util/shared-lock.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
-import {LEASE_MARGIN_MS, LEASE_MS} from './protocol.ts';
+import {LEASE_MARGIN_MS, LEASE_MS, WHOLE_TREE, type Scope, overlapsScope} from './protocol.ts';
 
 /** How a read was served: from the mirror under a lease, from the servers under a lease, or without a lease. */
 export const READ_SOURCES = ['mirror', 'lease', 'uncached'] as const;
@@ -11,96 +11,181 @@ export type ReadSource = (typeof READ_SOURCES)[number];
 export interface LeaseCheck {
 	/** When the check was sent. */
 	readonly startMs: number;
-	/** Whether no other node was announced. */
-	readonly isGranted: boolean;
-	/** From `computeTreeVersion`; 0n if any node was announced, including this one. */
+	/** From `computeTreeVersion`; 0n if the check has failed. */
 	readonly version: bigint;
+}
+
+/** What a lease covers if its check has found this version. */
+export interface LeaseCoverage {
+	/** From `computeTreeVersion`. */
+	readonly version: bigint;
+	/** From `computeLayout`. */
+	readonly layout: number;
+	/** The scopes that other nodes may change. */
+	readonly foreign: readonly Scope[];
+	/** The scopes in which the mirror may lack a change. */
+	readonly outdated: readonly Scope[];
 }
 
 /** Where a request may read, and until when its result may be cached. */
 export interface Lease {
 	readonly source: ReadSource;
 	readonly endMs: number;
+	/** Counts the versions that have been covered; 0 without a lease. */
+	readonly period: number;
 }
 
-// Indexes of 8-byte slots. The first holds the lock.
+// Indexes of 8-byte slots. The first holds the lock and, in its second half, the number of completed checks.
 const CHECKED_AT = 1;
-const IS_GRANTED = 2;
-const VERSION = 3;
-const MIRROR_VERSION = 4;
-const HOLDS = 5;
-const CHANGED_AT = 6;
-const ANNOUNCED_UNTIL = 7;
-const ANNOUNCEMENT_SERIAL = 8;
-const NEXT_CHECK_AT = 9;
-const READ_COUNTS = 10;
-const SLOTS = READ_COUNTS + READ_SOURCES.length;
+const CHECKED_VERSION = 2;
+const NEXT_CHECK_AT = 3;
+const CHECKING_SINCE = 4;
+const COVERED_VERSION = 5;
+const LAYOUT = 6;
+const PERIOD = 7;
+const READ_COUNTS = 8;
+/** Each list of scopes starts with its length. A longer list is replaced by the whole tree. */
+const SCOPES_MAX = 255;
+const FOREIGN = READ_COUNTS + READ_SOURCES.length;
+const OUTDATED = FOREIGN + 1 + SCOPES_MAX;
+const SLOTS = OUTDATED + 1 + SCOPES_MAX;
+const COMPLETED_CHECKS_WORD = 1;
 
 const USABLE_MS = LEASE_MS - LEASE_MARGIN_MS;
-/** Checks that do not lead to the mirror take at most this fraction of the time, or they would add to an overload. */
+/** Checks that do not lead to a lease take at most this fraction of the time, or they would add to an overload. */
 const CHECK_DUTY_CYCLE = 1 / 16;
 const CHECK_INTERVAL_MAX_MS = 250;
-const NO_LEASE: Lease = {source: 'uncached', endMs: 0};
+export const NO_LEASE: Lease = {source: 'uncached', endMs: 0, period: 0};
 
 /** Allocates the shared memory for `LeaseTable`. */
 export const createLeaseBuffer = (): SharedArrayBuffer =>
 	new SharedArrayBuffer(SLOTS * Float64Array.BYTES_PER_ELEMENT);
 
-/** One thread's view of the table. */
+/** One thread's view of the table. A scope is always given with the layout in which it was determined. */
 export class LeaseTable {
 	readonly #numbers: Float64Array;
 	readonly #versions: BigInt64Array;
+	readonly #words: Int32Array;
 	readonly #lock: SharedLock;
 	readonly #now: () => number;
 
 	constructor(buffer: SharedArrayBuffer, now: () => number = monotonicMs) {
 		this.#numbers = new Float64Array(buffer);
 		this.#versions = new BigInt64Array(buffer);
-		this.#lock = new SharedLock(new Int32Array(buffer), 0);
+		this.#words = new Int32Array(buffer);
+		this.#lock = new SharedLock(this.#words, 0);
 		this.#now = now;
 	}
 
-	/** Returns the result of the last check, or undefined if a new check is due. */
-	getLease(): Lease | undefined {
+	/** The latest layout that this node knows; 0 if there is none. */
+	get layout(): number {
+		return Atomics.load(this.#words, 2 * LAYOUT);
+	}
+
+	/** Whether a check that started after this time has found a version that is not covered. */
+	hasFoundOtherVersion(sinceMs: number): boolean {
+		return this.#lock.run(
+			() => this.#numbers[CHECKED_AT]! >= sinceMs && !this.#isCovered(this.#versions[CHECKED_VERSION]!),
+		);
+	}
+
+	/** Returns the lease for a scope, or undefined if a new check is due. */
+	getLease(scope: Scope, layout: number): Lease | undefined {
 		return this.#lock.run(() => {
+			if (this.#includes(FOREIGN, scope, layout)) return NO_LEASE;
 			const startMs = this.#numbers[CHECKED_AT]!;
 			const nowMs = this.#now();
 			if (startMs === 0 || nowMs >= this.#numbers[NEXT_CHECK_AT]!) return undefined;
 			if (nowMs >= startMs + USABLE_MS) return NO_LEASE;
-			const isGranted = this.#numbers[IS_GRANTED] === 1;
-			return this.#toLease({startMs, isGranted, version: this.#versions[VERSION]!});
+			return this.#toLease({startMs, version: this.#versions[CHECKED_VERSION]!}, scope, layout);
 		});
 	}
 
 	/**
-	 * Stores a check unless another thread has stored a later one.
+	 * Makes a check, unless another thread's check is under way and completes in time. Only for worker threads.
+	 * @param readVersion Returns `LeaseCheck.version`.
 	 * @returns The lease. It holds for the request that made the check even if it has already ended, because the check
 	 *   saw the tree at a moment within that request.
 	 */
-	recordCheck(check: LeaseCheck): Lease {
-		return this.#lock.run(() => {
-			const lease = this.#toLease(check);
-			if (check.startMs > this.#numbers[CHECKED_AT]!) {
-				const pauseMs = Math.min(CHECK_INTERVAL_MAX_MS, (this.#now() - check.startMs) / CHECK_DUTY_CYCLE);
-				this.#numbers[NEXT_CHECK_AT] =
-					check.startMs + Math.max(USABLE_MS, lease.source === 'mirror' ? 0 : pauseMs);
-				this.#numbers[CHECKED_AT] = check.startMs;
-				this.#numbers[IS_GRANTED] = Number(check.isGranted);
-				this.#versions[VERSION] = check.version;
+	check(scope: Scope, layout: number, readVersion: () => bigint): Lease {
+		const completed = Atomics.load(this.#words, COMPLETED_CHECKS_WORD);
+		const waitMs = this.#lock.run(() => {
+			const remainingMs = this.#numbers[CHECKING_SINCE]! + USABLE_MS - this.#now();
+			if (remainingMs <= 0) this.#numbers[CHECKING_SINCE] = this.#now();
+			return remainingMs;
+		});
+		if (waitMs > 0) {
+			Atomics.wait(this.#words, COMPLETED_CHECKS_WORD, completed, waitMs);
+			const shared = this.getLease(scope, layout);
+			if (shared !== undefined) return shared;
+		}
+		const check = {startMs: this.#now(), version: readVersion()};
+		const lease = this.#lock.run(() => {
+			this.#recordCheck(check);
+			return this.#includes(FOREIGN, scope, layout) ? NO_LEASE : this.#toLease(check, scope, layout);
+		});
+		Atomics.add(this.#words, COMPLETED_CHECKS_WORD, 1);
+		Atomics.notify(this.#words, COMPLETED_CHECKS_WORD);
+		return lease;
+	}
+
+	#recordCheck({startMs, version}: LeaseCheck): void {
+		if (startMs < this.#numbers[CHECKED_AT]!) return;
+		const pauseMs = Math.min(CHECK_INTERVAL_MAX_MS, (this.#now() - startMs) / CHECK_DUTY_CYCLE);
+		this.#numbers[NEXT_CHECK_AT] = startMs + Math.max(USABLE_MS, this.#isCovered(version) ? 0 : pauseMs);
+		this.#numbers[CHECKING_SINCE] = -Infinity;
+		this.#numbers[CHECKED_AT] = startMs;
+		this.#versions[CHECKED_VERSION] = version;
+	}
+
+	#isCovered(version: bigint): boolean {
+		return version !== 0n && version === this.#versions[COVERED_VERSION];
+	}
+
+	#includes(list: number, scope: Scope, layout: number): boolean {
+		const length = this.#numbers[list]!;
+		return (
+			length > 0 &&
+			overlapsScope(
+				this.#numbers.subarray(list + 1, list + 1 + length),
+				layout === this.layout ? scope : WHOLE_TREE,
+			)
+		);
+	}
+
+	#toLease({startMs, version}: LeaseCheck, scope: Scope, layout: number): Lease {
+		if (!this.#isCovered(version)) return NO_LEASE;
+		const source = this.#includes(OUTDATED, scope, layout) ? 'lease' : 'mirror';
+		return {source, endMs: startMs + USABLE_MS, period: this.#numbers[PERIOD]!};
+	}
+
+	/** Whether a request must know its scope, because the coverage has exceptions. Only a hint. */
+	get isPartial(): boolean {
+		return this.#numbers[OUTDATED] !== 0;
+	}
+
+	/** Publishes the result of a proof. */
+	setCoverage({version, layout, foreign, outdated}: LeaseCoverage): void {
+		this.#lock.run(() => {
+			if (version !== this.#versions[COVERED_VERSION]) {
+				this.#numbers[PERIOD]!++;
+				this.#numbers[NEXT_CHECK_AT] = this.#numbers[CHECKED_AT]! + USABLE_MS;
 			}
-			return lease;
+			this.#versions[COVERED_VERSION] = version;
+			Atomics.store(this.#words, 2 * LAYOUT, layout);
+			this.#store(FOREIGN, foreign);
+			this.#store(OUTDATED, outdated);
 		});
 	}
 
-	#toLease({startMs, isGranted, version}: LeaseCheck): Lease {
-		if (!isGranted) return NO_LEASE;
-		const isMirrorCurrent = version !== 0n && version === this.#versions[MIRROR_VERSION];
-		return {source: isMirrorCurrent ? 'mirror' : 'lease', endMs: startMs + USABLE_MS};
+	/** Stops reads from the mirror until the next proof. */
+	excludeMirror(): void {
+		this.#lock.run(() => this.#store(OUTDATED, [WHOLE_TREE]));
 	}
 
-	/** Records that the mirror has every change up to this version of the tree. */
-	setMirrorVersion(version: bigint): void {
-		this.#lock.run(() => (this.#versions[MIRROR_VERSION] = version));
+	#store(list: number, scopes: readonly Scope[]): void {
+		const unique = new Set(scopes);
+		this.#numbers.set(unique.size > SCOPES_MAX ? [1, WHOLE_TREE] : [unique.size, ...unique], list);
 	}
 
 	/** Counts a read request for the metrics. */
@@ -111,64 +196,5 @@ export class LeaseTable {
 	/** Returns the number of read requests that a source has served. */
 	getReadCount(source: ReadSource): number {
 		return Number(Atomics.load(this.#versions, READ_COUNTS + READ_SOURCES.indexOf(source)));
-	}
-
-	/** Runs a request that may change the tree or queue a journal record. The announcement is not ended meanwhile. */
-	hold<T>(run: () => T): T {
-		this.#lock.run(() => this.#numbers[HOLDS]!++);
-		try {
-			return run();
-		} finally {
-			this.#lock.run(() => this.#numbers[HOLDS]!--);
-		}
-	}
-
-	/** Records that a change has just ended. */
-	recordChange(): void {
-		this.#lock.run(() => (this.#numbers[CHANGED_AT] = this.#now()));
-	}
-
-	/**
-	 * Identifies the current period in which this node is announced and no other node has a lease; 0 outside of one. If
-	 * the value is the same before and after a change, the whole change was announced.
-	 */
-	get announcement(): number {
-		return this.#lock.run(() => (this.#isAnnounced() ? this.#numbers[ANNOUNCEMENT_SERIAL]! : 0));
-	}
-
-	#isAnnounced(): boolean {
-		return this.#now() < this.#numbers[ANNOUNCED_UNTIL]!;
-	}
-
-	/** How much longer the announcement is valid; negative if there is none. */
-	get announcedForMs(): number {
-		return this.#lock.run(() => this.#numbers[ANNOUNCED_UNTIL]! - this.#now());
-	}
-
-	/** Begins a period. Call once the leases that preceded the announcement have ended. */
-	beginAnnouncement(untilMs: number): void {
-		this.#lock.run(() => {
-			this.#numbers[ANNOUNCEMENT_SERIAL]!++;
-			this.#numbers[ANNOUNCED_UNTIL] = untilMs;
-			this.#numbers[CHANGED_AT] = this.#now();
-		});
-	}
-
-	/** Extends the current period. Returns false if it has already ended. */
-	extendAnnouncement(untilMs: number): boolean {
-		return this.#lock.run(() => {
-			const isAnnounced = this.#isAnnounced();
-			if (isAnnounced) this.#numbers[ANNOUNCED_UNTIL] = untilMs;
-			return isAnnounced;
-		});
-	}
-
-	/** Ends the period if no request holds it and nothing has changed for `idleMs`. Returns whether it has ended. */
-	endAnnouncementIfIdle(idleMs: number): boolean {
-		return this.#lock.run(() => {
-			const isIdle = this.#numbers[HOLDS] === 0 && this.#now() - this.#numbers[CHANGED_AT]! >= idleMs;
-			if (isIdle) this.#numbers[ANNOUNCED_UNTIL] = 0;
-			return isIdle;
-		});
 	}
 }

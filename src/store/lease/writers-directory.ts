@@ -1,31 +1,58 @@
 /** The main thread's operations on the writers' directory in the volume (docs/FORMATS.md, "Announcements"). */
-import {mkdir, rmdir} from 'node:fs/promises';
-import {type Backing, bindBackingCalls, confirmMissing, runInBacking} from '../../system/backing/backing.ts';
-import {open, orNull, orThrow, withDescriptor} from '../../system/backing/files.ts';
+import {readdir, rmdir, unlink, utimes} from 'node:fs/promises';
+import {normalize} from 'node:path';
+import {type Backing, bindBackingCalls, confirmMissing, runAtPath} from '../../system/backing/backing.ts';
+import {close, open, openExistingOrNew, orNull, orThrow, withDescriptor} from '../../system/backing/files.ts';
+import {HekafsError} from '../../system/errors.ts';
 import {makeUniqueTime} from '../../system/posix/attributes.ts';
 import {Errno} from '../../system/posix/errno.ts';
 import {O} from '../../system/posix/files.ts';
-import {AT, cstring} from '../../system/posix/libc.ts';
+import {AT, AT_FDCWD, cstring} from '../../system/posix/libc.ts';
 import * as pooled from '../../system/posix/pooled.ts';
 import {STATX_SIZE} from '../../system/posix/statx.ts';
-import {decodeWritersState, METADATA_DIRECTORY, WRITERS_NAME, type WritersState} from './protocol.ts';
+import {
+	decodeWritersState,
+	METADATA_DIRECTORY,
+	WRITERS_NAME,
+	type WritersState,
+	readTimesNs,
+} from './protocol.ts';
 
-const DIRECTORY = `${METADATA_DIRECTORY}/${WRITERS_NAME}`;
-const LOCK_FILE = `${DIRECTORY}.lock`;
+const WRITERS = `${METADATA_DIRECTORY}/${WRITERS_NAME}`;
+const LOCK_FILE = `${WRITERS}.lock`;
+/** Version 0.3.0 takes this directory for an announcement, and so gets no lease. It cannot remove it, because of MOVES. */
+const SCOPES_NAME = 'scopes';
+const SCOPES = `${WRITERS}/${SCOPES_NAME}`;
+const MOVES_NAME = 'moves';
+const MOVES = `${SCOPES}/${MOVES_NAME}`;
+/** Precedes the announcements of version 0.3.0, which are directories in WRITERS. */
+const OLD_PREFIX = '../';
 const DIRECTORY_MODE = 0o700;
+const FILE_MODE = 0o600;
 /** Deadline for each call. It exceeds the time that GlusterFS needs to drop an unresponsive server. */
 const LIMIT = {timeoutMs: 10_000};
 
+/** The last renewal of an announcement, in cluster time. */
+export interface Renewal {
+	readonly atMs: number;
+	/** The history has the writer's events up to this time. */
+	readonly writtenMs: number;
+}
+
 /** All methods throw as `Backing.call`. */
 export interface WritersDirectory {
-	/** Creates the directory if it is missing. */
+	/** Creates the directories and the move stamp if they are missing. */
 	create(): Promise<void>;
-	/** Reads the state from the servers; undefined if the directory is missing. */
-	readState(): Promise<(WritersState & {readonly count: number}) | undefined>;
-	/** Lists the announcements. */
-	list(): Promise<readonly string[]>;
-	/** Adds an announcement, and creates the directory if necessary. */
+	/** Reads the state from the servers; undefined before `create`. */
+	readState(): Promise<WritersState | undefined>;
+	/** Lists the announcements, given a state that has just been read. */
+	list(state: WritersState | undefined): Promise<readonly string[]>;
+	/** Adds an announcement, and calls `create` if necessary. */
 	add(name: string): Promise<void>;
+	/** Renews an announcement, which leaves the version as it is. Returns false if the announcement is missing. */
+	renew(name: string, renewal: Renewal): Promise<boolean>;
+	/** Returns null if the announcement has not been renewed or is missing. */
+	readRenewal(name: string): Promise<Renewal | null>;
 	/** Removes an announcement if it exists. */
 	remove(name: string): Promise<void>;
 	/**
@@ -33,72 +60,106 @@ export interface WritersDirectory {
 	 * @param needsScan Whether the journals lack a change, so that the scan stamp must change too.
 	 */
 	setNewVersion(needsScan: boolean): Promise<void>;
-	/** Takes the shared lock that shows that a writer is still connected to the servers. Does not wait for it. */
-	lock(): Promise<void>;
+	/** Records that a file may have entered another scope. */
+	setMoveStamp(): Promise<void>;
+	readMoveStamp(): Promise<bigint>;
+	/** Takes the lock that shows that a writer is still connected to the servers. Does not wait for it. */
+	lock(byte: number): Promise<void>;
 	/** Releases that lock. */
 	unlock(): Promise<void>;
-	/** Whether any writer, including this node, holds that lock. */
-	isLocked(): Promise<boolean>;
+	/** Whether a writer holds that lock. */
+	isLocked(byte: number): Promise<boolean>;
 }
 
 /** Binds the operations to a private mount. */
 export const bindWritersDirectory = (backing: Backing): WritersDirectory => {
 	const files = bindBackingCalls(backing, () => LIMIT.timeoutMs);
 	const atPath = async <T>(path: string, use: (fullPath: string) => Promise<T>): Promise<T> =>
-		runInBacking(backing, async root => use(`/proc/self/fd/${root}/${path}`), LIMIT);
-	const create = async (): Promise<void> => {
-		await files.mkdir(DIRECTORY, DIRECTORY_MODE);
+		runAtPath(backing, normalize(path), use, LIMIT);
+	/** Returns null if the file is missing. */
+	const stat = async (path: string): Promise<Buffer | null> =>
+		atPath(path, async fullPath => {
+			const statx = Buffer.alloc(STATX_SIZE);
+			const result = await pooled.statx(AT_FDCWD, cstring(fullPath), AT.STATX_FORCE_SYNC, statx);
+			return result !== Errno.ENOENT && orThrow(result, 'statx') === 0 ? statx : null;
+		});
+	const stamp = async (path: string, withMtime: boolean): Promise<void> => {
+		const isSet = await atPath(path, async fullPath => {
+			const mtime = withMtime ? makeUniqueTime() : 'omit';
+			const result = await pooled.utimensat(AT_FDCWD, cstring(fullPath), makeUniqueTime(), mtime);
+			return result !== Errno.ENOENT && orThrow(result, 'utimensat') === 0;
+		});
+		// Without the file, no node has a lease.
+		if (!isSet) await confirmMissing(files, path);
 	};
-	const list = async (): Promise<readonly string[]> => (await files.list(DIRECTORY)) ?? [];
+	const listNames = async (path: string): Promise<readonly string[]> =>
+		(await atPath(path, async fullPath => orNull(readdir(fullPath)))) ??
+		confirmMissing(files, path).then(() => []);
+	let isCreated = false;
+	const exists = async (): Promise<boolean> => (isCreated ||= (await stat(MOVES)) !== null);
+	const create = async (): Promise<void> => {
+		for (const path of [WRITERS, SCOPES]) await files.mkdir(path, DIRECTORY_MODE);
+		await atPath(MOVES, async path => close(await openExistingOrNew(path, O.WRONLY, FILE_MODE)));
+	};
 	return {
 		create,
-		list,
 		async readState() {
-			const statx = Buffer.alloc(STATX_SIZE);
-			const exists = await runInBacking(
-				backing,
-				async root => {
-					const result = await pooled.statx(root, cstring(DIRECTORY), AT.STATX_FORCE_SYNC, statx);
-					return result !== Errno.ENOENT && orThrow(result, 'statx') === 0;
-				},
-				LIMIT,
-			);
-			if (!exists) return confirmMissing(files, DIRECTORY).then(() => undefined);
+			// Until SCOPES exists, a single subdirectory is an announcement.
+			const statx = (await exists()) ? await stat(WRITERS) : null;
+			isCreated = statx !== null;
+			if (statx === null) return confirmMissing(files, MOVES).then(() => undefined);
 			const state = decodeWritersState(statx);
-			return {...state, count: state.count ?? (await list()).length};
+			return {...state, count: state.count ?? (await listNames(WRITERS)).length};
+		},
+		async list(state) {
+			const old = state?.count === 1 ? [] : await listNames(WRITERS);
+			return [
+				...old.filter(name => name !== SCOPES_NAME).map(name => OLD_PREFIX + name),
+				...(await listNames(SCOPES)).filter(name => name !== MOVES_NAME),
+			].sort();
 		},
 		async add(name) {
-			// `Backing`'s mkdir takes three transactions, and a client is waiting.
-			const add = async (path: string): Promise<void> => mkdir(path, DIRECTORY_MODE);
-			if ((await atPath(`${DIRECTORY}/${name}`, async path => orNull(add(path)))) !== null) return;
-			await create();
-			await atPath(`${DIRECTORY}/${name}`, add);
+			if (!(await exists())) await create();
+			isCreated = false;
+			await atPath(`${SCOPES}/${name}`, async path => close(await open(path, O.CREAT | O.EXCL, FILE_MODE)));
+			isCreated = true;
+		},
+		async renew(name, {atMs, writtenMs}) {
+			// Equal times mark a new file, whose times are not in cluster time.
+			const [atime, mtime] = [Math.max(atMs, writtenMs + 1) / 1000, writtenMs / 1000];
+			return (await atPath(`${SCOPES}/${name}`, async path => orNull(utimes(path, atime, mtime)))) !== null;
+		},
+		async readRenewal(name) {
+			const statx = await stat(`${SCOPES}/${name}`);
+			const [atime, mtime] = statx === null ? [0n, 0n] : readTimesNs(statx);
+			return atime === mtime
+				? null
+				: {atMs: Number(atime / 1_000_000n), writtenMs: Number(mtime / 1_000_000n)};
 		},
 		async remove(name) {
-			await atPath(`${DIRECTORY}/${name}`, async path => orNull(rmdir(path)));
-		},
-		async setNewVersion(needsScan) {
-			const [atime, mtime] = [needsScan ? makeUniqueTime() : 'omit', makeUniqueTime()] as const;
-			const isSet = await runInBacking(
-				backing,
-				async root => {
-					const result = await pooled.utimensat(root, cstring(DIRECTORY), atime, mtime);
-					return result !== Errno.ENOENT && orThrow(result, 'utimensat') === 0;
-				},
-				LIMIT,
+			await atPath(`${SCOPES}/${name}`, async path =>
+				orNull((name.startsWith(OLD_PREFIX) ? rmdir : unlink)(path)),
 			);
-			// Without the directory, no node has a lease.
-			if (!isSet) await confirmMissing(files, DIRECTORY);
 		},
-		async lock() {
-			await files.tryLock(LOCK_FILE, 'shared');
+		setNewVersion: async needsScan => stamp(WRITERS, needsScan),
+		setMoveStamp: async () => stamp(MOVES, true),
+		async readMoveStamp() {
+			const statx = await stat(MOVES);
+			isCreated = statx !== null;
+			if (statx === null) throw new HekafsError('HEKAFS_MOUNT_LOST', `too few servers have ${MOVES}`);
+			return readTimesNs(statx)[1];
+		},
+		async lock(byte) {
+			await files.tryLock(LOCK_FILE, 'shared', byte);
 		},
 		async unlock() {
 			await files.unlock(LOCK_FILE);
 		},
-		isLocked: async () =>
+		isLocked: async byte =>
 			atPath(LOCK_FILE, async path => {
-				const result = await orNull(withDescriptor(open(path, O.RDWR), pooled.lockWholeFile));
+				const result = await orNull(
+					withDescriptor(open(path, O.RDWR), async fd => pooled.lockFile(fd, 'exclusive', byte)),
+				);
 				return result === Errno.EAGAIN || (result !== null && orThrow(result, 'lock') < 0);
 			}),
 	};

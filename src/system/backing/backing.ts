@@ -90,6 +90,19 @@ export const runInBacking = async <T>(
 	// `withRoot` resolves to the result of `operation`.
 	(await backing.call('withRoot', [operation], options)) as T;
 
+/**
+ * Like `runInBacking`, for one file of the internal metadata.
+ * @param operation Receives a path of which only the last name is looked up.
+ */
+export const runAtPath = async <T>(
+	backing: Pick<Backing, 'call'>,
+	file: string,
+	operation: (fullPath: string) => Promise<T>,
+	options: CallOptions,
+): Promise<T> =>
+	// `withPath` resolves to the result of `operation`.
+	(await backing.call('withPath', [file, operation], options)) as T;
+
 /** The calls of a `Backing` as methods, plus `entries`, which lists a whole directory. */
 export type BackingCalls = Pick<BackingDirectory, CallName> & {
 	readonly entries: (path: Uint8Array) => ReturnType<typeof listEntries>;

@@ -182,6 +182,11 @@ export class BackingDirectory {
 		return operation(await this.#openRoot());
 	}
 
+	/** Runs a custom operation on the result of `#resolveCached`. Callers use `runAtPath`. */
+	async withPath(path: string, operation: (fullPath: string) => Promise<unknown>): Promise<unknown> {
+		return operation(await this.#resolveCached(path));
+	}
+
 	async #syncParent(path: string): Promise<void> {
 		await withDescriptor(open(paths.dirname(await this.#resolve(path)), O.RDONLY | O.DIRECTORY), fsync);
 	}
@@ -608,12 +613,13 @@ export class BackingDirectory {
 	/**
 	 * Takes a cluster-wide lock on a file, and creates the file if needed. The lock is held until `unlock`, or
 	 * until this `Backing` is closed or the process exits.
+	 * @param byte As for `lockFile`.
 	 * @returns false if the lock is held elsewhere; true if it was acquired or this `Backing` already holds it.
 	 */
-	async tryLock(path: string, mode: 'exclusive' | 'shared' = 'exclusive'): Promise<boolean> {
+	async tryLock(path: string, mode: 'exclusive' | 'shared' = 'exclusive', byte?: number): Promise<boolean> {
 		if (this.#locks.has(path)) return true;
 		const fd = await openExistingOrNew(await this.#resolve(path), O.RDWR | O.NOFOLLOW, 0o600);
-		const result = await pooled.lockWholeFile(fd, mode);
+		const result = await pooled.lockFile(fd, mode, byte);
 		if (result >= 0) this.#locks.set(path, fd);
 		else await close(fd);
 		const isHeldElsewhere = result === Errno.EAGAIN || result === Errno.EACCES;

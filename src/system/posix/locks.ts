@@ -37,9 +37,9 @@ const putLock = (type: number, start: bigint, end: bigint): void => {
 	lockBuffer.writeBigInt64LE(end >= OFFSET_MAX ? 0n : end - start + 1n, 16);
 };
 
-/** Allocates a `struct flock` for a lock of this `F` type on the whole file. */
-export const wholeFileLock = (type: number): Buffer => {
-	putLock(type, 0n, OFFSET_MAX);
+/** Allocates a `struct flock` for a lock of this `F` type on one byte, or by default on the whole file. */
+export const encodeFileLock = (type: number, byte?: number): Buffer => {
+	putLock(type, BigInt(byte ?? 0), BigInt(byte ?? OFFSET_MAX));
 	return Buffer.from(lockBuffer);
 };
 

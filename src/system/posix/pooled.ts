@@ -5,7 +5,7 @@
 import {encodeTimes, type TimeChange} from './attributes.ts';
 import {Errno, isErrno} from './errno.ts';
 import {bindPooled, type CString, syscallNumber} from './libc.ts';
-import {F, F_OFD_SETLK, wholeFileLock} from './locks.ts';
+import {F, F_OFD_SETLK, encodeFileLock} from './locks.ts';
 import {STATX_BASIC_STATS} from './statx.ts';
 import {XATTR_SIZE_MAX} from './xattr.ts';
 
@@ -100,14 +100,16 @@ export const utimensat = async (
 ): Promise<0 | Errno> => sysUtimensat(dirfd, path, encodeTimes(atime, mtime), 0);
 
 /**
- * Takes an OFD lock on the whole file without waiting. Resolves with 0, -EAGAIN on a conflict, or another negative
- * errno.
+ * Takes an OFD lock without waiting. Resolves with 0, -EAGAIN on a conflict, or another negative errno.
+ * @param byte The offset of the only byte to lock. Default: the whole file.
  */
-export const lockWholeFile = async (
+export const lockFile = async (
 	fd: number,
 	mode: 'exclusive' | 'shared' = 'exclusive',
-): Promise<0 | Errno> => sysFcntl(fd, F_OFD_SETLK, wholeFileLock(mode === 'shared' ? F.RDLCK : F.WRLCK));
+	byte?: number,
+): Promise<0 | Errno> =>
+	sysFcntl(fd, F_OFD_SETLK, encodeFileLock(mode === 'shared' ? F.RDLCK : F.WRLCK, byte));
 
 /** Releases the OFD locks of a descriptor. Resolves with 0 or a negative errno. */
 export const unlockWholeFile = async (fd: number): Promise<0 | Errno> =>
-	sysFcntl(fd, F_OFD_SETLK, wholeFileLock(F.UNLCK));
+	sysFcntl(fd, F_OFD_SETLK, encodeFileLock(F.UNLCK));

@@ -26,7 +26,7 @@ const WRITERS = '.hekafs/writers';
 /** Creates the overlay's operations on a directory with a mirror of `files`. The mirror is not proved current. */
 const setUp = async (t: ExecutionContext, files: Readonly<Record<string, string>>) => {
 	const mirror = new ScratchMirror(t);
-	fs.mkdirSync(mirror.at(WRITERS), {recursive: true});
+	fs.mkdirSync(mirror.at(`${WRITERS}/scopes`), {recursive: true});
 	for (const [name, text] of Object.entries(files)) mirror.write(name, text);
 	await mirror.scan();
 	const gate = new Gate();
@@ -75,7 +75,8 @@ const setUp = async (t: ExecutionContext, files: Readonly<Record<string, string>
 			gate.set({...VIEW, state: 'open'});
 			const writers = Buffer.alloc(STATX_SIZE);
 			statAt(fd, cstring(WRITERS), writers);
-			leases.setMirrorVersion(computeTreeVersion(decodeWritersState(writers), gate.healEpoch));
+			const version = computeTreeVersion(decodeWritersState(writers), gate.syncEpoch);
+			leases.setCoverage({version, layout: 1, foreign: [], outdated: []});
 		},
 		announceOtherNode: (): void => fs.mkdirSync(mirror.at(`${WRITERS}/other`)),
 	};

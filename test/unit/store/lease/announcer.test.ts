@@ -1,129 +1,151 @@
 /** The order and timing of a writer's announcement, renewal and withdrawal. */
 import test from 'ava';
-import {Announcer, IDLE_MS} from '../../../../src/store/lease/announcer.ts';
+import {type AnnouncedPeriod} from '../../../../src/store/history/history.ts';
+import {ANNOUNCEMENTS_MAX} from '../../../../src/store/lease/announcement-table.ts';
+import {IDLE_MS, LINGER_MAX_MS} from '../../../../src/store/lease/announcer.ts';
 import {
+	LEASE_MS,
 	ANNOUNCEMENT_STALE_MS,
 	ANNOUNCEMENT_VALID_MS,
-	LEASE_MS,
+	WHOLE_TREE,
+	parseAnnouncement,
 } from '../../../../src/store/lease/protocol.ts';
-import {createLeaseBuffer, LeaseTable} from '../../../../src/store/lease/table.ts';
+import {readAnnouncedPeriods} from '../../../../src/store/lease/stale-announcements.ts';
 import {sleep} from '../../../../src/system/util/wait.ts';
-import {FakeClock} from '../../../support/fake-clock.ts';
-import {MemoryWriters} from '../../../support/memory-writers.ts';
+import {createMemoryWriter, LONG_MS, scopeOf, MemoryWriters} from '../../../support/memory-writers.ts';
 
-/** Enough for a withdrawal and a few retries. */
-const LONG_MS = 10 * IDLE_MS;
+const ANNOUNCE = ['add', 'version', 'lock'];
 const fail = async (): Promise<never> => Promise.reject(new Error('failed'));
 
-const setUp = () => {
-	const [clock, directory] = [new FakeClock(), new MemoryWriters()];
-	const table = new LeaseTable(createLeaseBuffer(), clock.now);
-	const state = {
-		isWritable: true,
-		hasUnrecordedWrites: false,
-		isJournalComplete: true,
-		flushHistory: async (): Promise<boolean> => Promise.resolve(true),
-	};
-	const announcer = new Announcer({
-		node: 'n',
-		table,
-		clock,
-		writing: async write => (state.isWritable ? write(directory) : fail()),
-		hasUnrecordedWrites: () => state.hasUnrecordedWrites,
-		history: {clock: {now: () => 1_700_000_000_000}, flush: async () => state.flushHistory()},
-		async flushJournal() {
-			await sleep(clock, 5);
-			directory.log.push('flush');
-			return state.isJournalComplete;
-		},
-	});
-	const announce = async (through = directory): Promise<void> =>
-		clock.settled(announcer.announce(through), LONG_MS);
-	return {clock, directory, table, state, announcer, announce};
-};
-
-test('waits a full lease after the mkdir has completed, once for concurrent writers', async t => {
-	const {clock, directory, table, announcer} = setUp();
-	directory.once.set('add', async () => sleep(clock, 100));
-	const announced = Promise.all([announcer.announce(directory), announcer.announce(directory)]);
+test('waits a full lease after the version has been set, once for concurrent writers', async t => {
+	const {volume, clock, directory, state, announcer, covers} = createMemoryWriter();
+	const announce = async (): Promise<void> => announcer.announce(directory, [scopeOf('d')], state.layout);
+	directory.once.set('version', async () => sleep(clock, 100));
+	const announced = Promise.all([announce(), announce()]);
 	await clock.advance(100 + LEASE_MS - 1);
-	t.is(table.announcement, 0);
+	t.false(covers());
 	await clock.settled(announced, 1);
-	t.not(table.announcement, 0);
-	await announcer.announce(directory);
-	t.deepEqual(directory.log, ['add', 'lock']);
+	t.deepEqual([covers(), covers(scopeOf('e')), covers(WHOLE_TREE)], [true, false, false]);
+	await announce();
+	t.deepEqual(directory.log, ANNOUNCE);
 	t.deepEqual(
-		[...directory.names, 'other'].map(name => announcer.owns(name)),
+		[...volume.names.keys(), 'other'].map(name => announcer.owns(name)),
 		[true, false],
 	);
 });
 
-for (const [isJournalComplete, version] of [
-	[true, 'version'],
-	[false, 'scan'],
-] as const)
-	test(`withdraws in the order flush, ${version}, rmdir if the journal is ${isJournalComplete ? '' : 'in'}complete`, async t => {
-		const {clock, directory, table, state, announce} = setUp();
-		state.isJournalComplete = isJournalComplete;
-		await announce();
+for (const steps of [['flush'], ['flush', 'scan']])
+	test(`withdraws in the order ${steps.join(', ')}, remove`, async t => {
+		const {clock, directory, state, change, covers} = createMemoryWriter();
+		state.isJournalComplete = !steps.includes('scan');
+		await change();
 		await clock.advance(IDLE_MS - 1);
-		t.not(table.announcement, 0);
-		await clock.until(() => table.announcement === 0, LONG_MS, 'the end of the period');
-		t.deepEqual(directory.log, ['add', 'lock'], 'no change can start once the flush has begun');
+		t.true(covers());
+		await clock.until(() => !covers(), LONG_MS, 'the end of the announcement');
+		t.deepEqual(directory.log, ANNOUNCE, 'no change can start once the flush has begun');
 		await clock.advance(LONG_MS);
-		t.deepEqual(directory.log.slice(2), ['flush', version, 'remove', 'unlock']);
+		t.deepEqual(directory.log, [...ANNOUNCE, ...steps, 'remove', 'unlock']);
 	});
 
 test('a change during the withdrawal gets a new announcement, which stays', async t => {
-	const {clock, directory, table, announce} = setUp();
-	await announce();
-	await clock.until(() => table.announcement === 0, LONG_MS, 'the end of the period');
-	await announce();
-	t.deepEqual(directory.log.slice(2), ['add', 'lock', 'flush', 'version', 'remove']);
-	t.is(directory.names.size, 1);
+	const {volume, clock, directory, change, covers} = createMemoryWriter();
+	await change();
+	await clock.until(() => !covers(), LONG_MS, 'the end of the announcement');
+	await change();
+	t.deepEqual(directory.log, [...ANNOUNCE, 'add', 'version', 'flush', 'remove']);
+	t.is(volume.names.size, 1);
 });
 
-test('stays announced while a request is in flight', async t => {
-	const {clock, directory, table, announce} = setUp();
-	await announce();
-	// `hold` is synchronous, so the request is made to span each check.
-	const end = table.endAnnouncementIfIdle.bind(table);
-	table.endAnnouncementIfIdle = idleMs => table.hold(() => end(idleMs));
+for (const periodMs of [1000, 5000, 10_000])
+	test(`a scope that is changed every ${periodMs} ms stays announced without a new version`, async t => {
+		const {volume, clock, directory, change} = createMemoryWriter();
+		for (let i = 0; i < 30; i++) {
+			if (i === 2) directory.log.length = 0;
+			await change();
+			await clock.advance(periodMs);
+		}
+		t.deepEqual(new Set(directory.log), new Set(['renew']));
+		await clock.advance(LINGER_MAX_MS);
+		t.is(volume.names.size, 0);
+	});
+
+test('the whole tree does not linger, even while changes of one scope rely on it', async t => {
+	const {volume, clock, announcements, hold, change} = createMemoryWriter();
+	await change(WHOLE_TREE);
 	await clock.advance(LONG_MS);
-	t.deepEqual(directory.log, ['add', 'lock']);
+	await change(WHOLE_TREE);
+	for (let i = 0; i < 4; i++) {
+		const row = await hold();
+		await clock.advance(IDLE_MS / 2);
+		announcements.release(row, scopeOf('d'));
+	}
+	t.deepEqual(
+		[...volume.names.keys()].map(name => parseAnnouncement(name)?.scope),
+		[scopeOf('d')],
+	);
 });
 
-test('renews while writes are unrecorded, and starts a new period only after an expiry', async t => {
-	const {clock, directory, table, state, announce} = setUp();
-	state.hasUnrecordedWrites = true;
-	await announce();
-	const [period, [name]] = [table.announcement, directory.names];
+test('announces the whole tree instead of very many scopes', async t => {
+	const {volume, hold, covers} = createMemoryWriter();
+	for (let i = 0; i < 2 * ANNOUNCEMENTS_MAX; i++) t.truthy(await hold(scopeOf(String(i))));
+	t.true(covers(WHOLE_TREE));
+	t.true(volume.names.size < ANNOUNCEMENTS_MAX);
+});
+
+test('drains the changes, records open files, flushes and stamps a move before it withdraws on request', async t => {
+	const {clock, directory, announcements, state, announcer, hold, covers} = createMemoryWriter();
+	const row = await hold(WHOLE_TREE);
+	announcements.markMoved(row);
+	state.unrecorded = [row];
+	const withdrawn = announcer.withdraw();
+	await clock.advance(IDLE_MS * 2);
+	t.deepEqual([covers(), directory.log], [false, ANNOUNCE]);
+	t.true(announcements.release(row, WHOLE_TREE));
+	await clock.settled(withdrawn, IDLE_MS);
+	t.deepEqual(directory.log, [...ANNOUNCE, 'record', 'flush', 'move', 'remove', 'unlock']);
+});
+
+test('unrecorded writes keep only their own scope announced, until the layout changes', async t => {
+	const {volume, clock, state, change, covers} = createMemoryWriter();
+	state.unrecorded = [await change()];
+	await change(scopeOf('e'));
+	await clock.advance(3 * ANNOUNCEMENT_VALID_MS);
+	t.deepEqual([covers(), covers(scopeOf('e')), volume.names.size], [true, false, 1]);
+	state.layout++;
+	await clock.advance(LONG_MS);
+	t.deepEqual([volume.names.size, state.unrecorded], [0, []]);
+});
+
+test('a renewal that completes after the expiry does not make a running change announced', async t => {
+	const {volume, clock, directory, announcements, hold, covers} = createMemoryWriter();
+	const row = await hold();
+	directory.once.set('renew', async () => sleep(clock, ANNOUNCEMENT_VALID_MS * 0.6));
 	await clock.advance(ANNOUNCEMENT_VALID_MS * 1.2);
-	t.is(table.announcement, period);
-	t.deepEqual(directory.log.slice(2, 5), ['add', 'lock', 'remove']);
-	t.deepEqual([directory.names.size, directory.names.has(name!)], [1, false]);
-	state.isWritable = false;
-	await clock.advance(ANNOUNCEMENT_VALID_MS);
-	t.is(table.announcement, 0);
-	state.isWritable = true;
+	t.deepEqual([covers(), volume.names.size, announcements.release(row)], [false, 1, false]);
 	await clock.advance(LONG_MS);
-	t.false([0, period].includes(table.announcement));
-	state.hasUnrecordedWrites = false;
-	await clock.advance(LONG_MS);
-	t.is(directory.names.size, 0);
+	t.is(volume.names.size, 0);
 });
 
-test('removes an announcement whose mkdir reported a failure, even if the first rmdir fails', async t => {
-	const {clock, directory, table, announce} = setUp();
+test('sets the scan stamp if its announcement has vanished, and locks again after a reconnect', async t => {
+	const {volume, clock, directory, state, hold, covers} = createMemoryWriter();
+	await hold();
+	volume.names.clear();
+	state.connectionEpoch++;
+	await clock.advance(ANNOUNCEMENT_VALID_MS * 0.6);
+	t.deepEqual([covers(), directory.log], [false, [...ANNOUNCE, 'renew', 'unlock', 'lock', 'scan']]);
+});
+
+test('removes an announcement whose creation reported a failure, even if the first removal fails', async t => {
+	const {volume, clock, directory, change, covers} = createMemoryWriter();
 	directory.once.set('add', fail).set('remove', fail);
-	await t.throwsAsync(announce(), {message: 'failed'});
-	t.deepEqual([table.announcement, directory.names.size], [0, 1]);
+	await t.throwsAsync(change(), {message: 'failed'});
+	t.deepEqual([covers(), volume.names.size], [false, 1]);
 	await clock.advance(LONG_MS);
-	t.is(directory.names.size, 0);
+	t.is(volume.names.size, 0);
 });
 
 test('an invalidation sets the scan stamp and then waits a full lease', async t => {
-	const {clock, directory, announcer} = setUp();
+	const {clock, directory, announcer} = createMemoryWriter();
 	directory.once.set('scan', async () => sleep(clock, 100));
 	const startMs = clock.now();
 	await clock.settled(announcer.invalidate(), LONG_MS);
@@ -132,66 +154,49 @@ test('an invalidation sets the scan stamp and then waits a full lease', async t 
 });
 
 test('repeats a failed invalidation until it succeeds', async t => {
-	const {clock, directory, state, announcer} = setUp();
+	const {clock, directory, state, announcer} = createMemoryWriter();
 	state.isWritable = false;
 	await t.throwsAsync(announcer.invalidate());
 	await clock.advance(LONG_MS);
 	state.isWritable = true;
 	await clock.advance(LONG_MS);
-	t.is(directory.log.filter(step => step === 'scan').length, 1);
+	t.deepEqual(directory.log, ['scan']);
 });
 
-test('withdraws at once when stopped', async t => {
-	const {clock, directory, announcer, announce} = setUp();
-	await announce();
-	await clock.settled(announcer.stop(), 5);
-	t.deepEqual(directory.log.slice(2), ['flush', 'version', 'remove', 'unlock']);
+for (const steps of [['flush'], ['scan', 'flush']])
+	test(`withdraws at once when stopped ${steps.length > 1 ? 'with' : 'without'} unrecorded writes`, async t => {
+		const {clock, directory, state, announcer, change} = createMemoryWriter();
+		const row = await change();
+		if (steps.length > 1) state.unrecorded = [row];
+		await clock.settled(announcer.stop(), 5);
+		t.deepEqual(directory.log, [...ANNOUNCE, ...steps, 'remove', 'unlock']);
+	});
+
+test('does not wait for an announcement that hangs in a replaced mount', async t => {
+	const {volume, clock, state, announcer, change, covers} = createMemoryWriter();
+	const replaced = new MemoryWriters(volume);
+	replaced.once.set('version', async () => sleep(clock, 2 * LONG_MS).then(fail));
+	const hung = t.throwsAsync(announcer.announce(replaced, [scopeOf('d')], state.layout));
+	await change();
+	t.true(covers());
+	await clock.advance(3 * LONG_MS);
+	await hung;
+	t.deepEqual([covers(), volume.names.size], [false, 0]);
 });
 
-test('sets the scan stamp when stopped with unrecorded writes', async t => {
-	const {clock, directory, state, announcer, announce} = setUp();
-	await announce();
-	state.hasUnrecordedWrites = true;
-	await clock.settled(announcer.stop(), 5);
-	t.deepEqual(directory.log.slice(2), ['flush', 'scan', 'remove', 'unlock']);
-});
-
-test('does not remove an announcement that began during a repeated invalidation', async t => {
-	const {clock, directory, table, announcer} = setUp();
-	directory.once.set('scan', fail);
-	await t.throwsAsync(announcer.invalidate());
-	directory.once.set('scan', async () => Promise.resolve(void announcer.announce(directory)));
-	await clock.advance(IDLE_MS);
-	t.not(table.announcement, 0);
-	t.is(directory.names.size, 1);
-});
-
-test('an announcement that hung in a replaced mount begins no period after its withdrawal', async t => {
-	const {clock, directory, table, announcer, announce} = setUp();
-	const replaced = new MemoryWriters(directory.names);
-	replaced.once.set('lock', async () => sleep(clock, LONG_MS).then(fail));
-	const hung = announcer.announce(replaced);
-	await announce();
-	await clock.settled(hung, LONG_MS);
-	t.deepEqual([table.announcement, directory.names.size], [0, 0]);
-});
-
-test('removes an announcement only after the history has been written, also when it renews it', async t => {
-	const {clock, directory, state, announce} = setUp();
-	state.flushHistory = async () => {
-		await sleep(clock, 20);
-		directory.log.push('history');
-		return true;
+test('a renewal moves the start of the announced period only if the history has been written', async t => {
+	const {clock, directory, state, hold} = createMemoryWriter();
+	await hold();
+	const renew = async (isWritten: boolean): Promise<AnnouncedPeriod> => {
+		state.flushHistory = async () => Promise.resolve(isWritten);
+		await clock.advance(ANNOUNCEMENT_VALID_MS * 0.6);
+		return (await readAnnouncedPeriods(directory, await directory.list()))[0]!;
 	};
-	state.hasUnrecordedWrites = true;
-	await announce();
-	await clock.advance(ANNOUNCEMENT_VALID_MS * 0.6);
-	state.hasUnrecordedWrites = false;
-	await clock.advance(ANNOUNCEMENT_VALID_MS / 4);
-	t.deepEqual(
-		directory.log.filter(each => each === 'history' || each === 'remove'),
-		['history', 'remove', 'history', 'remove'],
-	);
+	const startMs = clock.now();
+	const [first, second] = [await renew(true), await renew(false)];
+	t.true(first.fromMs > startMs);
+	t.is(second.fromMs, first.fromMs);
+	t.true(second.untilMs > first.untilMs);
 });
 
 for (const [outcome, isWritten, waitMs] of [
@@ -199,15 +204,12 @@ for (const [outcome, isWritten, waitMs] of [
 	['has failed for a long time', false, ANNOUNCEMENT_STALE_MS],
 ] as const)
 	test(`retains the announcements after a failed flush until the history ${outcome}`, async t => {
-		const {clock, directory, state, announce} = setUp();
+		const {volume, clock, state, change} = createMemoryWriter();
 		state.flushHistory = async () => Promise.resolve(false);
-		state.hasUnrecordedWrites = true;
-		await announce();
-		await clock.advance(ANNOUNCEMENT_VALID_MS * 0.6);
-		state.hasUnrecordedWrites = false;
+		await change();
 		await clock.advance(LONG_MS);
-		t.is(directory.names.size, 2);
+		t.is(volume.names.size, 1);
 		state.flushHistory = async () => Promise.resolve(isWritten);
 		await clock.advance(waitMs);
-		t.is(directory.names.size, 0);
+		t.is(volume.names.size, 0);
 	});

@@ -1,93 +1,95 @@
-/** The lease and the announcement period in shared memory. */
+/** The lease that a node's threads share. */
+import {once} from 'node:events';
+import {Worker} from 'node:worker_threads';
 import test from 'ava';
-import {computeTreeVersion, LEASE_MARGIN_MS, LEASE_MS} from '../../../../src/store/lease/protocol.ts';
-import {createLeaseBuffer, LeaseTable} from '../../../../src/store/lease/table.ts';
-import {FakeClock} from '../../../support/fake-clock.ts';
+import {
+	LEASE_MARGIN_MS,
+	LEASE_MS,
+	computeTreeVersion,
+	WHOLE_TREE,
+} from '../../../../src/store/lease/protocol.ts';
+import {LeaseTable, type Lease, createLeaseBuffer} from '../../../../src/store/lease/table.ts';
 
 const USABLE_MS = LEASE_MS - LEASE_MARGIN_MS;
+const [SCOPE, OTHER, LAYOUT, VERSION] = [10, 11, 5, 7n];
+const COVERAGE = {version: VERSION, layout: LAYOUT, foreign: [OTHER], outdated: [OTHER]};
 
 const setUp = () => {
-	const [clock, buffer] = [new FakeClock(), createLeaseBuffer()];
-	return {clock, table: new LeaseTable(buffer, clock.now), other: new LeaseTable(buffer, clock.now)};
+	const [buffer, time] = [createLeaseBuffer(), {nowMs: 1000}];
+	const table = new LeaseTable(buffer, () => time.nowMs);
+	table.setCoverage(COVERAGE);
+	const check = (takesMs: number, version = VERSION): Lease =>
+		table.check(SCOPE, LAYOUT, () => {
+			time.nowMs += takesMs;
+			return version;
+		});
+	return {buffer, time, table, check};
 };
 
-test('shares a lease between threads, and measures it from the start of its check', async t => {
-	const {clock, table, other} = setUp();
-	t.is(table.getLease(), undefined);
-	const startMs = clock.now();
-	await clock.advance(1);
-	table.recordCheck({startMs, isGranted: true, version: 5n});
-	await clock.advance(USABLE_MS - 2);
-	t.deepEqual(other.getLease(), {source: 'lease', endMs: startMs + USABLE_MS});
-	await clock.advance(1);
-	t.is(other.getLease(), undefined);
+test('shares a lease between threads, and measures it from the start of its check', t => {
+	const {buffer, time, check} = setUp();
+	const other = new LeaseTable(buffer, () => time.nowMs);
+	t.is(other.getLease(SCOPE, LAYOUT), undefined);
+	check(USABLE_MS - 1);
+	t.like(other.getLease(SCOPE, LAYOUT), {source: 'mirror', endMs: 1000 + USABLE_MS});
+	time.nowMs++;
+	t.is(other.getLease(SCOPE, LAYOUT), undefined);
 });
 
-test('pauses after a slow check without extending its lease, unless it led to the mirror', async t => {
-	const {clock, table} = setUp();
-	const checkSlowly = async (): Promise<void> => {
-		const startMs = clock.now();
-		await clock.advance(USABLE_MS / 2);
-		table.recordCheck({startMs, isGranted: true, version: 5n});
-		await clock.advance(USABLE_MS / 2);
-	};
-	await checkSlowly();
-	t.deepEqual(table.getLease(), {source: 'uncached', endMs: 0});
-	await clock.advance(10 * USABLE_MS);
-	t.is(table.getLease(), undefined);
-	table.setMirrorVersion(5n);
-	await checkSlowly();
-	t.is(table.getLease(), undefined);
+test("waits for another thread's check instead of making its own", async t => {
+	const {buffer, table} = setUp();
+	const isChecking = new Int32Array(new SharedArrayBuffer(4));
+	const url = import.meta.resolve('../../../../src/store/lease/table.js');
+	// The worker's clock is a minute ahead, so that the wait for its check cannot time out on a slow machine.
+	const script = `const {buffer, isChecking, url} = require('node:worker_threads').workerData;
+		import(url).then(({LeaseTable}) => new LeaseTable(buffer, () => 61_000).check(${SCOPE}, ${LAYOUT}, () => {
+			Atomics.store(isChecking, 0, 1);
+			Atomics.notify(isChecking, 0);
+			Atomics.wait(isChecking, 0, 1, 60_000);
+			return ${VERSION}n;
+		}));`;
+	const exited = once(new Worker(script, {eval: true, workerData: {buffer, isChecking, url}}), 'exit');
+	await Atomics.waitAsync(isChecking, 0, 0).value;
+	// The check completes once this thread has found it under way.
+	const waiting = new LeaseTable(buffer, () => {
+		Atomics.store(isChecking, 0, 2);
+		Atomics.notify(isChecking, 0);
+		return 1000;
+	});
+	t.is(waiting.check(SCOPE, LAYOUT, () => t.fail('a second check')).source, 'mirror');
+	await exited;
+	t.is(table.getLease(SCOPE, LAYOUT)?.source, 'mirror');
 });
 
-test('a slow check serves its own request but does not replace a later check', t => {
-	const {clock, table} = setUp();
-	table.recordCheck({startMs: clock.now(), isGranted: false, version: 0n});
-	t.is(table.recordCheck({startMs: clock.now() - 1, isGranted: true, version: 5n}).source, 'lease');
-	t.deepEqual(table.getLease(), {source: 'uncached', endMs: 0});
+test('a slow check serves its own request, and is followed by a pause only if it has granted nothing', t => {
+	const {table, check} = setUp();
+	t.is(check(2 * USABLE_MS).source, 'mirror');
+	t.is(table.getLease(SCOPE, LAYOUT), undefined);
+	t.is(check(2 * USABLE_MS, VERSION + 1n).source, 'uncached');
+	t.is(table.getLease(SCOPE, LAYOUT)?.source, 'uncached');
+	table.setCoverage({...COVERAGE, version: VERSION + 1n});
+	t.is(table.getLease(SCOPE, LAYOUT), undefined);
 });
 
-test('selects the mirror only for the version that was proved', t => {
-	const {clock, table} = setUp();
-	const check = (version: bigint) =>
-		table.recordCheck({startMs: clock.now(), isGranted: true, version}).source;
-	t.is(check(0n), 'lease');
-	table.setMirrorVersion(5n);
-	t.deepEqual([5n, 6n, 0n].map(check), ['mirror', 'lease', 'lease']);
+test("needs no check in another node's scope, and distrusts a scope from another layout", t => {
+	const {table, check} = setUp();
+	t.is(table.getLease(OTHER, LAYOUT)?.source, 'uncached');
+	check(0);
+	t.is(table.getLease(SCOPE, LAYOUT - 1)?.source, 'uncached');
+	t.is(table.getLease(WHOLE_TREE, LAYOUT)?.source, 'uncached');
 });
 
-test('the version of the tree is nonzero, and depends on the mtime, the scan stamp and the heal epoch', t => {
-	const state = {count: 0, version: 0n, scanStamp: 0n};
+test('excludes the whole tree if there are too many scopes', t => {
+	const {table, check} = setUp();
+	table.setCoverage({...COVERAGE, outdated: Array.from({length: 1000}, (_, i) => OTHER + i)});
+	t.is(check(0).source, 'lease');
+});
+
+test('the version of the tree depends on both times and the sync epoch, and is void while 0.3.0 is announced', t => {
+	const state = {count: 1, version: 1n, scanStamp: 1n};
 	const versions = [state, {...state, version: 2n}, {...state, scanStamp: 2n}].map(each =>
-		computeTreeVersion(each, 0),
+		computeTreeVersion(each, 1),
 	);
 	t.is(new Set([0n, ...versions, computeTreeVersion(state, 2)]).size, 5);
-});
-
-test('an expired period cannot be extended, and the next one has another number', async t => {
-	const {clock, table} = setUp();
-	table.beginAnnouncement(clock.now() + 100);
-	const first = table.announcement;
-	t.true(table.extendAnnouncement(clock.now() + 200));
-	await clock.advance(199);
-	t.is(table.announcement, first);
-	await clock.advance(1);
-	t.false(table.extendAnnouncement(clock.now() + 200));
-	t.is(table.announcement, 0);
-	table.beginAnnouncement(clock.now() + 100);
-	t.false([0, first].includes(table.announcement));
-});
-
-test('ends a period only when no request holds it and the last change is old enough', async t => {
-	const {clock, table, other} = setUp();
-	table.beginAnnouncement(clock.now() + 1000);
-	await clock.advance(100);
-	t.false(other.hold(() => table.endAnnouncementIfIdle(100)));
-	t.throws(() => other.hold(() => JSON.parse('') as unknown));
-	other.recordChange();
-	await clock.advance(99);
-	t.false(table.endAnnouncementIfIdle(100));
-	await clock.advance(1);
-	t.true(table.endAnnouncementIfIdle(100));
-	t.is(other.announcement, 0);
+	t.deepEqual([computeTreeVersion({...state, count: 2}, 1), computeTreeVersion(state, 0)], [0n, 0n]);
 });

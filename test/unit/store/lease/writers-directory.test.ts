@@ -1,12 +1,13 @@
 /** The writers' directory on a local filesystem. */
-import {mkdirSync, mkdtempSync, rmSync} from 'node:fs';
+import {mkdirSync, mkdtempSync, rmdirSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
+import {parseAnnouncement, WHOLE_TREE, computeTreeVersion} from '../../../../src/store/lease/protocol.ts';
 import {openBacking} from '../../../../src/system/backing/backing.ts';
 import {bindWritersDirectory, type WritersDirectory} from '../../../../src/store/lease/writers-directory.ts';
 
-/** Returns the views of three nodes. */
+/** Returns the views of three nodes, and the path. */
 const setUp = (t: ExecutionContext) => {
 	const root = mkdtempSync(join(tmpdir(), 'hekafs-writers-'));
 	mkdirSync(join(root, '.hekafs'));
@@ -16,22 +17,8 @@ const setUp = (t: ExecutionContext) => {
 		t.teardown(async () => backing[Symbol.asyncDispose]());
 		return bindWritersDirectory(backing);
 	};
-	return [bind(), bind(), bind()] as const;
+	return [bind(), bind(), bind(), join(root, '.hekafs/writers')] as const;
 };
-
-test('creates the directory with the first announcement, and counts the announcements', async t => {
-	const [a, b] = setUp(t);
-	await a.setNewVersion(true);
-	t.is(await a.readState(), undefined);
-	t.deepEqual(await a.list(), []);
-	await a.add('a-1');
-	await b.create();
-	await b.add('b-1');
-	t.like(await a.readState(), {count: 2});
-	for (const node of [a, b]) await node.remove('a-1');
-	t.deepEqual(await a.list(), ['b-1']);
-	t.like(await a.readState(), {count: 1});
-});
 
 test('changes the version each time, and the scan stamp only on request', async t => {
 	const [a] = setUp(t);
@@ -48,12 +35,44 @@ test('changes the version each time, and the scan stamp only on request', async 
 	);
 });
 
-test('is locked until the last writer unlocks', async t => {
+test('creates the directory with the first announcement, and renews and removes announcements', async t => {
+	const [a, b] = setUp(t);
+	await a.setNewVersion(true);
+	t.is(await a.readState(), undefined);
+	t.deepEqual(await a.list(undefined), []);
+	await a.add('a-1');
+	await b.add('b-1');
+	const [state, renewal] = [await a.readState(), {atMs: 9000, writtenMs: 8000}];
+	t.is(await b.readRenewal('a-1'), null);
+	t.true(await a.renew('a-1', renewal));
+	t.deepEqual([await b.readRenewal('a-1'), await b.readState()], [renewal, state]);
+	for (const node of [a, b]) await node.remove('a-1');
+	t.false(await a.renew('a-1', renewal));
+	t.deepEqual(await a.list(state), ['b-1']);
+});
+
+test('shares the directory with version 0.3.0', async t => {
+	const [a, , , writers] = setUp(t);
+	mkdirSync(join(writers, 'old-1000-0123456789ab'), {recursive: true});
+	t.is(await a.readState(), undefined, 'the only subdirectory is not taken for that of the scopes');
+	await a.create();
+	const state = await a.readState();
+	t.is(computeTreeVersion(state!, 1), 0n);
+	const [name] = await a.list(state);
+	t.like(parseAnnouncement(name!), {node: 'old', createdMs: 1000, scope: WHOLE_TREE});
+	await a.remove(name!);
+	t.like(await a.readState(), {count: 1});
+	t.throws(() => rmdirSync(join(writers, 'scopes')), {code: 'ENOTEMPTY'});
+});
+
+test('each writer has its own lock', async t => {
 	const [a, b, reader] = setUp(t);
-	t.false(await reader.isLocked());
-	for (const writer of [a, b]) await writer.lock();
+	t.false(await reader.isLocked(1));
+	await a.lock(1);
+	await b.lock(2);
 	await a.unlock();
-	t.deepEqual([await reader.isLocked(), await b.isLocked()], [true, true]);
-	await b.unlock();
-	t.false(await reader.isLocked());
+	t.deepEqual(
+		[await reader.isLocked(0), await reader.isLocked(1), await reader.isLocked(2)],
+		[false, false, true],
+	);
 });
