@@ -2,6 +2,7 @@
  * Resolves FUSE node IDs to descriptors in the backing filesystem, and verifies that each still refers to the same
  * file.
  */
+import {mayBeStale, STAT_ATTEMPTS} from '../gluster/stale-attributes.ts';
 import {isListed} from '../system/backing/open-or-create.ts';
 import {METADATA_DIRECTORY} from '../store/lease/protocol.ts';
 import {type GateReader} from '../membership/gate.ts';
@@ -41,24 +42,27 @@ const PATH_ONLY = O.PATH | O.NOFOLLOW | O.CLOEXEC;
 
 /**
  * Calls statx(2) on a name without following symbolic links. A private mount looks the name up on all servers.
- * @param fresh Fetch the attributes with a second request. The kernel ignores those of a lookup that overlaps with an
- *   earlier lookup of the same file, so otherwise they can be as old as that one.
+ * The kernel ignores the attributes of a lookup that overlaps with an earlier lookup of the same file, so they can be
+ * as old as that one.
  */
-export const statAt = (directory: number, name: CString, into: Buffer, fresh = false): 0 | Errno =>
-	statx(
-		directory,
-		name,
-		AT.SYMLINK_NOFOLLOW | AT.NO_AUTOMOUNT | (fresh ? AT.STATX_FORCE_SYNC : 0),
-		into,
-		MASK,
-	);
+export const statAt = (directory: number, name: CString, into: Buffer): 0 | Errno =>
+	statx(directory, name, AT.SYMLINK_NOFOLLOW | AT.NO_AUTOMOUNT, into, MASK);
+
+const cachedStatx = Buffer.alloc(STATX_SIZE);
 
 /**
  * Calls statx(2) on a descriptor, which may be an O_PATH descriptor.
  * @param fresh Bypass the kernel's attribute cache.
  */
-export const statDescriptor = (fd: number, into: Buffer, fresh = false): 0 | Errno =>
-	statx(fd, EMPTY_PATH, AT.EMPTY_PATH | (fresh ? AT.STATX_FORCE_SYNC : 0), into, MASK);
+export const statDescriptor = (fd: number, into: Buffer, fresh = false): 0 | Errno => {
+	if (!fresh) return statx(fd, EMPTY_PATH, AT.EMPTY_PATH, into, MASK);
+	let result = statCached(fd, cachedStatx);
+	for (let attempt = 0; result === 0 && attempt < STAT_ATTEMPTS; attempt++) {
+		result = statx(fd, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_FORCE_SYNC, into, MASK);
+		if (!mayBeStale(cachedStatx, into)) break;
+	}
+	return result;
+};
 
 /** Like `statDescriptor`, but uses only the kernel's cache and never queries the backing filesystem. */
 export const statCached = (fd: number, into: Buffer): 0 | Errno =>

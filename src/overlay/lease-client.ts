@@ -12,16 +12,17 @@ import {
 	computeScope,
 	ROOT_SCOPE,
 	LEASE_MS,
+	STAMP_LOOKUPS,
 } from '../store/lease/protocol.ts';
 import {type Lease, type LeaseTable, type ReadSource, NO_LEASE} from '../store/lease/table.ts';
 import {type GateReader} from '../membership/gate.ts';
 import {procFdPath, readNames} from '../system/posix/blocking.ts';
 import {readTickMs} from '../system/posix/clock.ts';
 import {Errno, isErrno} from '../system/posix/errno.ts';
-import {cstring} from '../system/posix/libc.ts';
-import {STATX_SIZE} from '../system/posix/statx.ts';
+import {cstring, AT} from '../system/posix/libc.ts';
+import {statx, STATX_SIZE} from '../system/posix/statx.ts';
 import {monotonicMs} from '../system/util/steady-clock.ts';
-import {type InodeResolver, statAt} from './inode-resolver.ts';
+import {type InodeResolver} from './inode-resolver.ts';
 import {ScopeResolver, type ScopeResolverParts} from './scope-resolver.ts';
 import {mirrorSerial} from './tables/current-root.ts';
 
@@ -158,14 +159,12 @@ export class LeaseClient {
 		channel.post({kind: 'prove', scope});
 	}
 
-	/**
-	 * The LOOKUP goes to all bricks and finds the ones that are up to date. The attributes are then fetched from one of
-	 * those, because the kernel discards the attributes of a LOOKUP that overlaps with an earlier one.
-	 */
 	#readWriters(generation: number): WritersState | Errno {
 		return this.#parts.resolver.inMetadataDirectory(generation, metadata => {
-			const result = statAt(metadata, WRITERS, this.#statx, true);
-			if (isErrno(result)) return result;
+			for (let i = 0; i < STAMP_LOOKUPS; i++) {
+				const result = statx(metadata, WRITERS, AT.STATX_DONT_SYNC, this.#statx);
+				if (isErrno(result)) return result;
+			}
 			const state = decodeWritersState(this.#statx);
 			if (state.count !== undefined) return state;
 			const names = readNames(procFdPath(metadata, WRITERS));

@@ -112,6 +112,13 @@ export interface WritersState {
 	readonly scanStamp: bigint;
 }
 
+/**
+ * Stamps are read with this many lookups in a row, and with `AT.STATX_DONT_SYNC`. A STAT may go to a brick that has
+ * missed the stamp (GLUSTER.md G37). The kernel ignores the attributes of a lookup if another request has updated them
+ * meanwhile, so only those after the second lookup are certain to be from after the start of the first.
+ */
+export const STAMP_LOOKUPS = 2;
+
 const readTimeNs = (statx: Buffer, sec: number, nsec: number): bigint =>
 	statx.readBigInt64LE(sec) * 1_000_000_000n + BigInt(statx.readUInt32LE(nsec));
 

@@ -16,6 +16,7 @@ import {
 	WRITERS_NAME,
 	type WritersState,
 	readTimesNs,
+	STAMP_LOOKUPS,
 } from './protocol.ts';
 
 const WRITERS = `${METADATA_DIRECTORY}/${WRITERS_NAME}`;
@@ -80,8 +81,12 @@ export const bindWritersDirectory = (backing: Backing): WritersDirectory => {
 	const stat = async (path: string): Promise<Buffer | null> =>
 		atPath(path, async fullPath => {
 			const statx = Buffer.alloc(STATX_SIZE);
-			const result = await pooled.statx(AT_FDCWD, cstring(fullPath), AT.STATX_FORCE_SYNC, statx);
-			return result !== Errno.ENOENT && orThrow(result, 'statx') === 0 ? statx : null;
+			for (let i = 0; i < STAMP_LOOKUPS; i++) {
+				const result = await pooled.statx(AT_FDCWD, cstring(fullPath), AT.STATX_DONT_SYNC, statx);
+				if (result === Errno.ENOENT) return null;
+				orThrow(result, 'statx');
+			}
+			return statx;
 		});
 	const stamp = async (path: string, withMtime: boolean): Promise<void> => {
 		const isSet = await atPath(path, async fullPath => {

@@ -2,13 +2,22 @@
  * Reads the mount on behalf of the follower. Every call runs in libuv's pool and can hang with the mount.
  */
 import {crc32} from 'node:zlib';
+import {STAT_ATTEMPTS, mayBeStale} from '../../gluster/stale-attributes.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {close as closeAtOnce, O} from '../../system/posix/files.ts';
-import {AT, AT_FDCWD, cstring, type CString, toCString} from '../../system/posix/libc.ts';
+import {AT, AT_FDCWD, cstring, type CString, toCString, EMPTY_PATH} from '../../system/posix/libc.ts';
 import {checkConnection, type MountedRoot} from '../../system/posix/mount.ts';
 import {parseDirents} from '../../system/posix/names.ts';
 import * as pooled from '../../system/posix/pooled.ts';
-import {STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG, getFileType} from '../../system/posix/statx.ts';
+import {
+	STATX,
+	STATX_SIZE,
+	S_IFDIR,
+	S_IFLNK,
+	S_IFREG,
+	getFileType,
+	statx as statxAtOnce,
+} from '../../system/posix/statx.ts';
 import {isUserVisibleXattr, type Xattr} from '../../system/posix/xattr.ts';
 import {procFdPath} from '../../system/posix/blocking.ts';
 import {
@@ -45,9 +54,21 @@ export const isGone = (errno: number): boolean => errno === Errno.ENOENT || errn
  * @returns A `struct statx` as from `normalizeStatx`.
  */
 export const statAt = async (fd: number, name: BytePath, isFresh = false): Promise<Buffer | Errno> => {
-	const into = Buffer.allocUnsafe(STATX_SIZE);
-	const flags = AT.EMPTY_PATH | AT.SYMLINK_NOFOLLOW | AT.NO_AUTOMOUNT | (isFresh ? AT.STATX_FORCE_SYNC : 0);
-	const result = await pooled.statx(fd, toCString(name), flags, into);
+	const [cached, into] = [Buffer.allocUnsafe(STATX_SIZE), Buffer.allocUnsafe(STATX_SIZE)];
+	const stat = async (flags: number): Promise<0 | Errno> =>
+		pooled.statx(fd, toCString(name), AT.EMPTY_PATH | AT.SYMLINK_NOFOLLOW | AT.NO_AUTOMOUNT | flags, into);
+	// The kernel answers this from memory.
+	const isCached =
+		name === '' && statxAtOnce(fd, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_DONT_SYNC, cached) === 0;
+	let result = await stat(isFresh && name === '' ? AT.STATX_FORCE_SYNC : 0);
+	// The kernel ignores the attributes of a lookup that overlaps with an earlier one, but not those of the next.
+	if (result === 0 && isFresh && name !== '') result = await stat(0);
+	for (
+		let attempt = 1;
+		result === 0 && isCached && attempt < STAT_ATTEMPTS && mayBeStale(cached, into);
+		attempt++
+	)
+		result = await stat(AT.STATX_FORCE_SYNC);
 	return isErrno(result) ? result : normalizeStatx(into);
 };
 
