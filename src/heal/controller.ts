@@ -382,6 +382,7 @@ export class Controller {
 			epoch: node.current?.set?.epoch ?? 0,
 			degraded: this.#decision.degraded,
 			unhealed: this.#decision.unhealed,
+			othersInSync: this.#decision.othersInSync,
 			noSpace: this.#decision.noSpace,
 		});
 		if (changed || isHeld) {

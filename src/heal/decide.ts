@@ -48,6 +48,8 @@ export interface ControllerDecision {
 	readonly degraded: boolean;
 	/** See `GateView.unhealed`. */
 	readonly unhealed: boolean;
+	/** See `GateView.othersInSync`. */
+	readonly othersInSync?: boolean;
 	/** See `GateView.noSpace`. */
 	readonly noSpace?: boolean;
 	readonly verdict: Verdict['kind'];
@@ -141,11 +143,17 @@ const decideFromView = (
 	const unhealed = down.length > 0 || healReasons(observed.heals).length > 0;
 	const full = mounted.servers.filter(({uuid}) => up.has(uuid) && observed.fullServers?.has(uuid) === true);
 	const withSpace = new Set([...up].filter(uuid => observed.fullServers?.has(uuid) !== true));
+	// Heals are counted among the reachable bricks, and again after each change of the connected ones.
+	const othersInSync =
+		observed.heals?.unreachable === down.length && observed.heals.pending + observed.heals.splitBrain === 0;
 	if (full.length === 0 || hasQuorum(mounted, withSpace))
-		return openGate(observed, [...reasons, ...full.map(reasonFor.diskFull)], fullVerdict, unhealed);
+		return {
+			...openGate(observed, [...reasons, ...full.map(reasonFor.diskFull)], fullVerdict, unhealed),
+			othersInSync,
+		};
 	// The gate stays open for removals.
 	const decision = openGate(observed, [reasonFor.noSpace(full), ...reasons], fullVerdict, unhealed);
-	return {...decision, noSpace: true, health: 'refusing'};
+	return {...decision, othersInSync, noSpace: true, health: 'refusing'};
 };
 
 /**

@@ -156,6 +156,9 @@ export class HealCounter {
 
 	#record(heals: HealSummary, nowMs: number, tookMs: number): boolean {
 		const clean = isClean(heals);
+		// While a server is down, a write in progress would otherwise end all leases for a whole backoff.
+		if (heals.unreachable > 0 && heals.pending > 0 && this.#last?.pending === 0)
+			this.#nonZeros = this.#backoffMs = 0;
 		this.#zeros = clean ? this.#zeros + 1 : 0;
 		this.#nonZeros = clean ? 0 : this.#nonZeros + 1;
 		this.#last = heals;

@@ -24,6 +24,8 @@ export interface GateView {
 	 * files.
 	 */
 	readonly unhealed: boolean;
+	/** Whether the only cause of `unhealed` is a server that is down, so that the others are in sync. Default: false. */
+	readonly othersInSync?: boolean | undefined;
 	/** Whether an open gate admits no new data, because no quorum of the servers has space. Default: false. */
 	readonly noSpace?: boolean | undefined;
 }
@@ -44,7 +46,9 @@ const UNHEALED = 8;
 const HEAL_EPOCH = 9;
 const NO_SPACE = 10;
 const OVERSIZED_XATTRS = 11;
-const SLOT_COUNT = 12;
+/** Negated while the connected bricks are not in sync. */
+const SYNC_EPOCH = 12;
+const SLOT_COUNT = 13;
 
 /** An open gate reads as `switching` after this long without renewal. The controller renews it every 0.5 to 3 s. */
 export const GATE_LEASE_MS = 5000;
@@ -118,7 +122,7 @@ export class GateReader {
 
 	/** Identifies the period in which the connected bricks have had the same content; 0 outside of one. */
 	get syncEpoch(): number {
-		return this.isHealed ? this.healEpoch : 0;
+		return this.state === 'open' ? Math.max(0, Atomics.load(this.slots, SYNC_EPOCH)) : 0;
 	}
 
 	/**
@@ -174,6 +178,10 @@ export class Gate extends GateReader {
 	set(view: GateView): boolean {
 		const before = this.view();
 		if (view.state === 'open' && !view.unhealed && !this.isHealed) Atomics.add(this.slots, HEAL_EPOCH, 1);
+		const syncEpoch = Math.abs(Atomics.load(this.slots, SYNC_EPOCH));
+		const isInSync = view.state === 'open' && (!view.unhealed || view.othersInSync === true);
+		const isSamePeriod = this.syncEpoch !== 0 && before.unhealed === view.unhealed;
+		Atomics.store(this.slots, SYNC_EPOCH, isInSync ? syncEpoch + Number(!isSamePeriod) : -syncEpoch);
 		// Leave `open` first and enter it last, so that no reader sees `open` with the wrong generation.
 		if (view.state === 'switching' && Atomics.load(this.slots, STATE) !== STATES.indexOf('switching'))
 			Atomics.store(this.slots, SWITCHING_SINCE, this.#clock());

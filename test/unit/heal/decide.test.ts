@@ -230,3 +230,18 @@ test('names the server to start if a quorum without it stays unusable', t => {
 	t.deepEqual(codes({probe: failed(1, 2), failedForMs: 0}), ['markers-unreadable']);
 	t.deepEqual(codes({probe: failed(1, 2, 3)}), ['markers-unreadable']);
 });
+
+test('finds the remaining servers in sync only by a count among exactly those', t => {
+	const down = {...CLEAN, unreachable: 1};
+	const counts = [
+		down,
+		{...down, pending: 1},
+		{...down, splitBrain: 1},
+		{...down, unreachable: 2},
+		undefined,
+	];
+	t.deepEqual(
+		counts.map(heals => decideGate(observed({probe: probeWith([1, 3]), heals})).othersInSync),
+		[true, false, false, false, false],
+	);
+});

@@ -205,3 +205,11 @@ test('discards a count that began before an invalidation, without delaying the n
 	t.is(counter.heals, undefined);
 	t.true(await countAt(counter, 1, busy));
 });
+
+test('while a server is down, confirms pending heals with a prompt second count', async t => {
+	const counter = new HealCounter();
+	counter.invalidate();
+	for (let i = 0; i < 8; i++) await countAt(counter, i * 30_000, {...clean, unreachable: 1});
+	t.false(await countAt(counter, 300_000, {...busy, unreachable: 1}));
+	t.true(await countAt(counter, 301_000, {...busy, unreachable: 1}));
+});

@@ -159,3 +159,21 @@ test('a change of the gate leaves the flag for oversized attributes alone', t =>
 		t.is(reader.hasOversizedXattrs, exist);
 	}
 });
+
+test('starts a new sync epoch after heals, after a stall, and when a server leaves or returns', t => {
+	const clock = {now: 0};
+	const {gate, reader} = gateAt(clock);
+	const [healed, down] = [
+		{...open, unhealed: false},
+		{...open, othersInSync: true},
+	];
+	const epochs = [healed, healed, down, down, open, down, healed].map(view => {
+		gate.set(view);
+		return reader.syncEpoch;
+	});
+	t.deepEqual(epochs, [1, 1, 2, 2, 0, 3, 4]);
+	clock.now += GATE_LEASE_MS;
+	t.is(reader.syncEpoch, 0);
+	gate.set(healed);
+	t.is(reader.syncEpoch, 5);
+});

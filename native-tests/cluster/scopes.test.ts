@@ -1,0 +1,128 @@
+/** The mirror serves other top-level directories while nodes write or a server is down, and is never stale (ADR-0017). */
+import {type ExecutionContext} from 'ava';
+import {Agent} from '../support/clients/agent.ts';
+import {ROOT, waitForSentinel, fetchStatus} from '../support/cluster/cluster.ts';
+import {listAnnouncements, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+const NEEDS = [...LAB, 'gluster'] as const;
+const threeServers = sharedCluster(3);
+
+interface AgentOnHost {
+	readonly host: Host;
+	readonly agent: Agent;
+}
+
+/** Creates top-level directories, each with a file `f` that contains `old`, and starts an agent on each node. */
+const setUp = async (t: ExecutionContext, ...directories: readonly string[]) => {
+	const cluster = await threeServers(t);
+	await cluster
+		.host(1)
+		.shell(`set -e; cd ${ROOT}; for d; do mkdir "$d"; printf old >"$d/f"; done`, directories);
+	const start = (host: Host): AgentOnHost => {
+		const agent = new Agent(host.namespaces.enter, ROOT);
+		t.teardown(async () => agent[Symbol.asyncDispose]());
+		return {host, agent};
+	};
+	return {cluster, r: start(cluster.host(1)), b: start(cluster.host(2)), a: start(cluster.host(3))};
+};
+
+/** Reads a file until the mirror serves it, and asserts its content each time. `between` precedes each read. */
+const checkUntilMirrored = async (
+	t: ExecutionContext,
+	{host, agent}: AgentOnHost,
+	[path, text]: readonly [string, string],
+	between?: () => Promise<unknown>,
+): Promise<void> => {
+	await readUntilMirrorServes(host, async () => {
+		await between?.();
+		t.is(await agent.run('read', path), text, `${path} on ${host.name}`);
+	});
+};
+
+nativeTest(
+	NEEDS,
+	'the mirror serves a writer and a reader while another top-level directory is written',
+	async t => {
+		const {r, a} = await setUp(t, 'quiet', 'busy');
+		await a.agent.run('open', 'f', 'busy/f', 'rw');
+		let version = 100;
+		const write = async (): Promise<void> => {
+			await a.agent.run('pwrite', 'f', 0, String(++version));
+			t.is(await r.agent.run('read', 'busy/f'), String(version));
+		};
+		for (const node of [r, a]) await checkUntilMirrored(t, node, ['quiet/f', 'old'], write);
+	},
+);
+
+for (const operation of ['rename', 'link'])
+	nativeTest(
+		NEEDS,
+		`a write through an open file is seen after a ${operation} into another top-level directory`,
+		async t => {
+			const [from, to] = [`${operation}-from`, `${operation}-to`];
+			const {r, b, a} = await setUp(t, from, to);
+			await a.agent.run('create', `${from}/log`, '');
+			for (const name of ['f', 'log']) await a.agent.run('open', name, `${from}/${name}`, 'rw');
+			const stayAnnounced = async (): Promise<unknown> => a.agent.run('pwrite', 'log', 0, 'x');
+			await checkUntilMirrored(t, r, [`${to}/f`, 'old'], stayAnnounced);
+			await b.agent.run(operation, `${from}/f`, `${to}/g`);
+			await checkUntilMirrored(t, r, [`${to}/g`, 'old'], stayAnnounced);
+			await a.agent.run('pwrite', 'f', 0, 'new');
+			t.is(await r.agent.run('read', `${to}/g`), 'new');
+		},
+	);
+
+nativeTest(NEEDS, 'a reader on bricks 1 and 2 sees the changes of a writer on bricks 2 and 3', async t => {
+	const {cluster, r, b, a} = await setUp(t, 'first', 'second', 'third');
+	// The writer's journal must exist before the partition, so that the reader has read it from brick 1.
+	await a.agent.run('overwrite', 'first/f', 'old');
+	await checkUntilMirrored(t, r, ['first/f', 'old']);
+	const waitForWithdrawal = async (): Promise<unknown> =>
+		waitFor(async () => (await listAnnouncements(b.host)).length === 0, {what: 'no writer is announced'});
+	await waitForWithdrawal();
+	// The server in the middle would heal brick 1 within a second.
+	const healer = b.host.processes().find(({argv}) => argv.includes('glustershd'))!;
+	b.host.stop(healer.pid);
+	await r.host.cut(a.host);
+	for (const {host} of [r, a])
+		await waitFor(async () => (await fetchStatus(host)).reasons.some(({code}) => code === 'server-down'), {
+			what: `${host.name} has lost a brick`,
+		});
+	await checkUntilMirrored(t, r, ['first/f', 'old']);
+	await a.agent.run('overwrite', 'first/f', 'new');
+	t.is(await r.agent.run('read', 'first/f'), 'new');
+	await a.agent.run('chmod', 'first/f', '600');
+	t.like(await r.agent.run('stat', 'first/f'), {mode: '-rw-------'});
+
+	// A read would itself make the mirror copy a file, so only the journal reports these changes.
+	await a.agent.run('overwrite', 'second/f', 'new');
+	await a.agent.run('chmod', 'third/f', '600');
+	await waitForWithdrawal();
+	const mirrored = '/var/lib/hekafs/copy/tree/second/f';
+	await waitFor(async () => (await r.host.readFile(mirrored)) === 'new', {what: 'the mirror has the write'});
+	b.host.cont(healer.pid);
+	await checkUntilMirrored(t, r, ['second/f', 'new']);
+	t.like(await r.agent.run('stat', 'third/f'), {mode: '-rw-------'});
+	await cluster.lab.healNet();
+});
+
+nativeTest(
+	NEEDS,
+	'the mirror serves while a server is down, and that server has the changes on its return',
+	async t => {
+		const {cluster, r, b, a} = await setUp(t, 'down');
+		await checkUntilMirrored(t, a, ['down/f', 'old']);
+		await a.host.partition();
+		for (const {host} of [r, b]) await waitForSentinel(host, 'healthy', false);
+		await checkUntilMirrored(t, r, ['down/f', 'old']);
+		await b.agent.run('overwrite', 'down/f', 'new');
+		await checkUntilMirrored(t, r, ['down/f', 'new']);
+		await cluster.lab.healNet();
+		await waitForSentinel(a.host, 'healthy', true);
+		for (const node of [r, a]) await checkUntilMirrored(t, node, ['down/f', 'new']);
+	},
+);
