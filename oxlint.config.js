@@ -23,6 +23,7 @@ const OVERLAY_LAYERS = [
 	'locks',
 	'set-ids.ts',
 	'lease-client.ts',
+	'scope-resolver.ts',
 	'inode-resolver.ts',
 	'guard.ts',
 	'tables',

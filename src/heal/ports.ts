@@ -37,7 +37,15 @@ export interface GenerationMount {
 	readonly store: MetadataStore;
 	/** Returns a separate `Backing` per consumer, so that none waits behind another. Valid until `end`. */
 	backingFor(
-		user: 'history' | 'history-reader' | 'journal' | 'lease' | 'plugins' | 'quarantine' | 'repair',
+		user:
+			| 'history'
+			| 'history-reader'
+			| 'journal'
+			| 'lease'
+			| 'member-lock'
+			| 'plugins'
+			| 'quarantine'
+			| 'repair',
 	): Backing;
 	/** Lists the servers whose bricks the client is connected to. Rejects if the mount does not respond. */
 	up(): Promise<ReadonlySet<NodeUuid>>;

@@ -187,10 +187,7 @@ export class LeaseClient {
 		if (to !== undefined && (scope === WHOLE_TREE || this.#scopes.resolve(to, generation).scope !== scope))
 			return this.#announceMove(change);
 		const isTop = scope === ROOT_SCOPE && subdirectory !== undefined;
-		const result = this.#hold(change, isTop ? [scope, computeScope(subdirectory)] : [scope]);
-		const row = change.held.get(scope);
-		if (row !== undefined) this.#parts.scopes.setAnnouncement(nodeid, row);
-		return result;
+		return this.#hold(change, isTop ? [scope, computeScope(subdirectory)] : [scope]);
 	}
 
 	/**
@@ -245,7 +242,7 @@ export class LeaseClient {
 	 * @returns The result of `run`, or -EIO if other nodes might not see the change.
 	 */
 	change<T>(subject: ChangeSubject, run: () => T, undo: (result: T) => void): T | Errno {
-		const {channel, leases, announcements} = this.#parts;
+		const {channel, leases, announcements, scopes} = this.#parts;
 		if (channel === undefined) return run();
 		const change: RunningChange = {subject, held: new Map(), generation: 0, isUnannounced: false};
 		this.#change = change;
@@ -256,8 +253,11 @@ export class LeaseClient {
 			result = run();
 		} finally {
 			this.#change = undefined;
-			for (const [scope, row] of change.held)
+			for (const [scope, row] of change.held) {
+				// The withdrawal of this announcement then finds all writes that have been counted so far.
+				scopes.setAnnouncement(subject.nodeid, row);
 				if (!announcements.release(row, scope)) change.isUnannounced = true;
+			}
 		}
 		if (!change.isUnannounced) return result;
 		// An error promises nothing, so its client need not wait.

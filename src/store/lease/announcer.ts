@@ -13,6 +13,8 @@ import {
 	LEASE_MS,
 	WHOLE_TREE,
 	type Scope,
+	parseAnnouncement,
+	MEMBER_LOCK_BYTE,
 } from './protocol.ts';
 import {type WritersDirectory} from './writers-directory.ts';
 
@@ -87,7 +89,7 @@ export class Announcer {
 	/** When each recently announced scope was last changed. */
 	readonly #changedMs = new LRUCache<Scope, number>({max: ANNOUNCEMENTS_MAX});
 	/** Differs for each process, so that a restarted node does not protect the announcements from before its crash. */
-	readonly #lockByte = randomInt(1, 2 ** 47);
+	readonly #lockByte = randomInt(MEMBER_LOCK_BYTE + 1, 2 ** 47);
 	readonly #tickLock = pLimit(1);
 	#lockEpoch: number | undefined;
 	/** Counts the changes that the journal will not show, and those for which the scan stamp has been set. */
@@ -105,6 +107,17 @@ export class Announcer {
 	/** Whether an announcement is this process's own, and has not been withdrawn. */
 	owns(name: string): boolean {
 		return [...this.#own].some(each => each.name === name);
+	}
+
+	/**
+	 * Removes those of these announcements that this process has withdrawn before. A heal can resurrect them (GLUSTER.md
+	 * G19), and the lock keeps other nodes from removing them.
+	 * @throws As `WritersDirectory`.
+	 */
+	async removeResurrected(directory: WritersDirectory, names: readonly string[]): Promise<void> {
+		for (const name of names)
+			if (parseAnnouncement(name)?.lockByte === this.#lockByte && !this.owns(name))
+				await directory.remove(name);
 	}
 
 	/**
@@ -243,8 +256,8 @@ export class Announcer {
 			if (each.row === undefined) continue;
 			const {validUntilMs, changedAtMs, isHeld} = announcements.read(each.row);
 			const validMs = validUntilMs - clock.now();
-			// The whole tree is also held by changes that need less, and these must not keep it announced.
-			const isInUse = unrecorded.includes(each.row) || (isHeld && each.scope !== WHOLE_TREE);
+			// The whole tree is also used by changes that need less, and these must not keep it announced.
+			const isInUse = each.scope !== WHOLE_TREE && (isHeld || unrecorded.includes(each.row));
 			const isIdle = !isInUse && clock.now() - changedAtMs >= each.idleMs;
 			const isOutdated = each.scope !== WHOLE_TREE && each.layout !== getLayout();
 			if (isIdle || isOutdated || validMs <= 0) this.#close(each);

@@ -12,7 +12,7 @@ import {monotonicMs} from '../../system/util/steady-clock.ts';
 import {type Clock, realClock, retry, unrefClock, withTimeout, sleep} from '../../system/util/wait.ts';
 import {Announcer, type AnnouncerOptions} from './announcer.ts';
 import {MirrorProof, type MirrorProofOptions} from './mirror-proof.ts';
-import {computeTreeVersion, type Scope} from './protocol.ts';
+import {computeTreeVersion, type Scope, MEMBER_LOCK_BYTE} from './protocol.ts';
 import {type TreeVersion} from './snapshots.ts';
 import {StaleAnnouncements, readAnnouncedPeriods} from './stale-announcements.ts';
 import {type LeaseTable} from './table.ts';
@@ -42,7 +42,8 @@ export interface LeasesOptions
 	readonly table: LeaseTable;
 	readonly gate: Gate;
 	/** Returns the private mount in use, if any. */
-	readonly mount: () => {readonly generation: number; backingFor(user: 'lease'): Backing} | undefined;
+	readonly mount: () =>
+		{readonly generation: number; backingFor(user: 'lease' | 'member-lock'): Backing} | undefined;
 	/** Called before the announcements of writers that are gone are removed. Never rejects. */
 	readonly onAbandoned: (periods: readonly AnnouncedPeriod[]) => Promise<void>;
 	readonly log: (text: string) => void;
@@ -195,10 +196,12 @@ export class Leases {
 
 	/** Never rejects. */
 	async #removeStale(foreign: readonly string[]): Promise<void> {
-		const {onAbandoned, log} = this.#options;
+		const {onAbandoned, log, mount} = this.#options;
 		const remove = async (directory: WritersDirectory): Promise<void> => {
+			await this.#announcer.removeResurrected(directory, foreign);
 			for (const name of await this.#stale.remove(directory, foreign, onAbandoned))
 				log(`removed the announcement ${name} of a writer that is gone`);
+			await bindWritersDirectory(mount()!.backingFor('member-lock')).lock(MEMBER_LOCK_BYTE);
 		};
 		await this.#staleLock(async () => this.#writing(remove)).catch((error: unknown) =>
 			debug('cannot remove announcements: %o', error),

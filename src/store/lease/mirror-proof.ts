@@ -114,6 +114,8 @@ export class MirrorProof {
 		if (listing.version === 0n || scopes.includes(WHOLE_TREE) || !hasUnannounced(wanted)) return true;
 		if (hasUnannounced(unread)) {
 			await this.#readJournals(listing.state, listing.syncEpoch);
+			// An announcement whose changes are in no journal is removed after a new scan stamp, possibly before the listing.
+			if ((await directory.readState())?.scanStamp !== listing.state.scanStamp) return true;
 			listing.unread = scopes;
 			if (this.#moves?.layout !== layout) this.#moves = {layout, areApplied: mirror.catchUp()};
 			this.#publish(listing);

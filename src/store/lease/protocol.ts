@@ -56,6 +56,12 @@ export const overlapsScope = (
 ): boolean =>
 	scope === WHOLE_TREE ? scopes.length > 0 : scopes.includes(scope) || scopes.includes(WHOLE_TREE);
 
+/**
+ * Every node locks this byte of the lock file permanently. Otherwise version 0.3.0 would try to remove the directory of
+ * the scopes every second, and set the scan stamp each time.
+ */
+export const MEMBER_LOCK_BYTE = 1;
+
 /** What the name of an announcement states. */
 export interface Announcement {
 	/** The writer's UUID. */

@@ -70,12 +70,13 @@ for (const periodMs of [1000, 5000, 10_000])
 	});
 
 test('the whole tree does not linger, even while changes of one scope rely on it', async t => {
-	const {volume, clock, announcements, hold, change} = createMemoryWriter();
+	const {volume, clock, announcements, state, hold, change} = createMemoryWriter();
 	await change(WHOLE_TREE);
 	await clock.advance(LONG_MS);
 	await change(WHOLE_TREE);
 	for (let i = 0; i < 4; i++) {
 		const row = await hold();
+		state.unrecorded = [row];
 		await clock.advance(IDLE_MS / 2);
 		announcements.release(row, scopeOf('d'));
 	}
@@ -213,3 +214,16 @@ for (const [outcome, isWritten, waitMs] of [
 		await clock.advance(waitMs);
 		t.is(volume.names.size, 0);
 	});
+
+test('removes its own announcement again if a heal has resurrected it', async t => {
+	const {volume, clock, directory, announcer, hold, change} = createMemoryWriter();
+	await change();
+	const [withdrawn] = await directory.list();
+	await clock.advance(LONG_MS);
+	await hold();
+	await createMemoryWriter(volume).hold();
+	const live = await directory.list();
+	volume.names.set(withdrawn!, null);
+	await announcer.removeResurrected(directory, await directory.list());
+	t.deepEqual(await directory.list(), live);
+});

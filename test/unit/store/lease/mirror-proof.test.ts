@@ -47,7 +47,7 @@ const setUp = async () => {
 		return check();
 	};
 	await prove();
-	return {volume, clock, a, b, reader, mirror, check, prove};
+	return {volume, clock, a, b, reader, mirror, table, check, prove};
 };
 
 test('the mirror serves all other scopes, also while writers overlap and renew', async t => {
@@ -142,4 +142,15 @@ test('a node that reads only in an announced scope reads no journal, and lists e
 	}
 	t.false(reader.directory.log.includes('journals'));
 	t.true(reader.directory.log.length < 40);
+});
+
+test("does not trust the mirror if a dead writer's announcement is removed just before the listing", async t => {
+	const {volume, a, b, reader, table, prove} = await setUp();
+	await a.hold();
+	const version = computeTreeVersion(reader.directory.state, 1);
+	reader.directory.once.set('list', async () =>
+		b.directory.setNewVersion(true).then(() => volume.names.clear()),
+	);
+	await prove();
+	t.is(table.check(scopeOf('d'), table.layout, () => version).source, 'lease');
 });
