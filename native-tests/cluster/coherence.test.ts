@@ -13,6 +13,7 @@ import {
 import {type Host} from '../support/lab/lab-host.ts';
 import {checkConcurrentMkdir, checkRemovedDirectories, type RaceNode} from '../support/clients/races.ts';
 import {fetchReadCounts, listAnnouncements, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
+import {startRequestCounter} from '../support/gluster/request-counter.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
@@ -280,16 +281,48 @@ const mountManually = async (t: ExecutionContext, host: Host): Promise<void> => 
 	});
 };
 
-nativeTest(NEEDS, 'a change through a manual mount appears eventually', async t => {
-	const {hosts, agents} = await setUp(t, 'manual', 'printf old >f');
-	const [h1, h2] = hosts;
-	const [a1] = agents;
-	await mountManually(t, h2);
-	await checkUntilMirrorServes(t, h1, a1, {f: 'old'});
-	await h2.shell(`printf new 1<>${MANUAL_MOUNT}/manual/f`);
-	await waitFor(async () => (await a1.run('read', 'f')) === 'new', {what: 'h1 reads the change'});
-	await checkUntilMirrorServes(t, h1, a1, {f: 'new'});
-});
+const MANUAL_HOOK = `#!/bin/sh
+# hekafs-paths: manual/f
+cat "$HEKAFS_ROOT/manual/f" >/run/hook-saw
+`;
+
+nativeTest(
+	NEEDS,
+	'rescan shows a change through a manual mount at once, and opens no unchanged directory',
+	async t => {
+		const {hosts, agents} = await setUp(t, 'manual', 'printf old >f; mkdir $(seq 200)');
+		const [h1, h2, h3] = hosts;
+		const [a1, , a3] = agents;
+		const waitForHook = async (text: string): Promise<unknown> =>
+			waitFor(async () => (await h2.exec(['cat', '/run/hook-saw'])).stdout === text, {
+				what: `the hook sees ${text}`,
+			});
+		await h2.shell(
+			'umask 022; mkdir -p "$1"; cat >"$1/manual"; chmod 755 "$1/manual"',
+			['/etc/hekafs.d/hooks.d'],
+			{input: MANUAL_HOOK},
+		);
+		t.teardown(async () => {
+			await h2.run(['rm', '/etc/hekafs.d/hooks.d/manual']);
+		});
+		await mountManually(t, h2);
+		await waitForHook('old');
+		await checkUntilMirrorServes(t, h1, a1, {f: 'old'});
+		await checkUntilMirrorServes(t, h3, a3, {f: 'old'});
+		const countRequests = await startRequestCounter([h3]);
+		await h2.shell(`printf new 1<>${MANUAL_MOUNT}/manual/f`);
+		await runHfsConfig(h1, 'rescan');
+		await checkUntilMirrorServes(t, h1, a1, {f: 'new'});
+		// No client reads on h2 and h3.
+		await waitFor(async () => (await h3.readFile(`${MIRROR_TREE}/manual/f`)) === 'new', {
+			what: 'h3 mirrors the change',
+		});
+		await checkUntilMirrorServes(t, h3, a3, {f: 'new'});
+		const {OPENDIR = 0} = (await countRequests()).byKind;
+		t.true(OPENDIR < 200, `${OPENDIR} requests`);
+		await waitForHook('new');
+	},
+);
 
 nativeTest(NEEDS, 'the control plane of every node notices an in-place change of the set record', async t => {
 	const cluster = await threeNodes(t);

@@ -14,8 +14,8 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
-/** Every file is scanned at least once within this time. */
-const SCAN_INTERVAL_MS = 11_000;
+/** The mirror is checked at least once within this time. */
+const CHECK_INTERVAL_MS = 11_000;
 
 const PROBE = `import os,sys,time
 root=sys.argv[1]
@@ -97,8 +97,8 @@ const terminatePrivateMount = async (
 ): Promise<void> => {
 	const {files} = (await fetchMirrorStatus())!;
 	for (const {pid} of host.processes('--process-name fuse')) host.signal(pid, 'SIGTERM');
-	const scanDeadlineMs = performance.now() + SCAN_INTERVAL_MS;
-	while (performance.now() < scanDeadlineMs) {
+	const checkDeadlineMs = performance.now() + CHECK_INTERVAL_MS;
+	while (performance.now() < checkDeadlineMs) {
 		t.is((await fetchMirrorStatus())!.files, files);
 		await delay(200);
 	}
@@ -120,7 +120,7 @@ nativeTest(
 		const fetchMirrorStatus = async () => (await fetchStatus(h1)).mirror;
 		const wroteAt = Date.now();
 		const isChecked = async (): Promise<boolean> => {
-			// An idle node would scan less often than SCAN_INTERVAL_MS.
+			// An idle node would check less often than CHECK_INTERVAL_MS.
 			await h1.shell(`cat ${ROOT}/secret`);
 			return Date.parse((await fetchMirrorStatus())?.checkedAt ?? '') > wroteAt;
 		};

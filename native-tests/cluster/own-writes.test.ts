@@ -55,7 +55,7 @@ nativeTest([...LAB, 'gluster'], 'a node reads its own earlier writes and reads w
 		]);
 	}
 	await h1.shell(`sleep ${LAG_MAX_MS / 1000}`);
-	// A second read must not return older content, although full scans are 2 s apart.
+	// A second read must not return older content.
 	await h2.shell(`echo read >${ROOT}/n`);
 	await h1.shell(`cd ${ROOT}; until grep -q read n; do sleep 0.05; done; sleep 0.5`);
 	// Keeps the follower from mirroring these files, as if quorum were lost right after their creation.

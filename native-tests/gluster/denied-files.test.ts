@@ -191,7 +191,7 @@ nativeTest(
 				each.scanPaths([assumeBytePath('stat/f')]),
 			);
 			t.is(copy.read('stat/f'), 'kept\n');
-			t.is(scan.unreadable, 1);
+			t.is(scan.unreadable.size, 1);
 		};
 		await withOverlay(t, use, {backing: mount.directory, writeWaitMs: LONG_MS});
 	},

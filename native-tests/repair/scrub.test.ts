@@ -12,6 +12,7 @@ import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {inBrick, listQuarantined, MIRROR, runScrub, waitForMirrored} from '../support/cluster/scrub.ts';
+import {readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -39,6 +40,9 @@ nativeTest(NEEDS, 'repairs contents, attributes, names and mirrors from the majo
 	// AFR chooses the brick that a mirror reads from, so all are damaged until the mirror of h2 has copied the file.
 	for (const host of [h1, h2, h3]) await inBrick(host, 'corrupt a/mirrored');
 	await h2.run(['rm', `${MIRROR}/a/mirrored`]);
+	// Only h2 scans, and has finished before the lookups could repair the damage below.
+	await runHfsConfig(h2, 'reload');
+	await readUntilMirrorServes(h2, async () => h2.readFile(`${ROOT}/a/mode`));
 	await waitForMirrored(h2, 'a/mirrored', 'Xight');
 	for (const host of [h1, h3]) await inBrick(host, 'echo right 1<>a/mirrored');
 	await inBrick(h1, 'corrupt a/flipped && chmod 666 a/mode && rm -r a/deleted a/tree');

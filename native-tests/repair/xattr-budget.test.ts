@@ -158,6 +158,7 @@ nativeTest(
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		await h1.shell(`cd ${await findPrivateMount(h1)} && echo old >f`);
 		await setOversized(h1, 'f');
+		await runHfsConfig(h1, 'rescan');
 		t.regex((await h2.hfs(['serve'])).stderr, /cannot fill a new brick while files have oversized/);
 		// A single server cannot miss a change.
 		await inTree(h1, 'echo new >f');

@@ -66,6 +66,7 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 		scrub: 'Compare the replicas and repair damaged ones',
 		quarantine: 'Manage file versions set aside by split-brain repair',
 		verify: 'Check the mounted server set now',
+		rescan: 'Show changes that bypassed hekafsd',
 		remount: 'Replace the private GlusterFS mount',
 		reload: 'Reload the binary and settings without unmounting',
 		volfile: 'Print the GlusterFS client volfile',

@@ -12,7 +12,13 @@ import {registerCompletion, registerNodeNames} from './completion.ts';
 import {type RegisterCommand, type CommandContext} from './context.ts';
 import {registerDiff} from './files/diff.ts';
 import {addDoctor} from './inspect/doctor.ts';
-import {registerHeal, registerReload, registerRemount, registerVerify} from './maintain/operations.ts';
+import {
+	registerHeal,
+	registerReload,
+	registerRemount,
+	registerRescan,
+	registerVerify,
+} from './maintain/operations.ts';
 import {configureHelp, groupCommands} from './help.ts';
 import {registerHistory, registerShow} from './files/history.ts';
 import {registerInit} from './servers/init.ts';
@@ -73,6 +79,7 @@ const COMMANDS: readonly RegisterCommand[] = [
 	registerHeal,
 	registerScrub,
 	registerVerify,
+	registerRescan,
 	registerRemount,
 	registerReload,
 	registerVolfile,

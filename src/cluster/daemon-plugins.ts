@@ -4,7 +4,7 @@
  */
 import {join} from 'node:path';
 import {describeError} from '../system/errors.ts';
-import {type BytePath, getParentPath, toBytePath} from '../system/util/byte-path.ts';
+import {type BytePath, getParentPath, pathToBytes, toBytePath} from '../system/util/byte-path.ts';
 import {compileGlobs} from '../system/util/globs.ts';
 import {generationsDirectory} from '../heal/gluster-ports.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
@@ -32,7 +32,7 @@ import {
 
 /** Interval of the hook loop. Scans that the journal triggers take at most a twentieth of the time. */
 const HOOK_LOOP_SCHEDULE: RepeatSchedule = {intervalMs: 100, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
-/** Interval of the periodic scan, which finds changes that are in no journal. */
+/** Interval of the periodic scan. It runs only while no mirror reports the changes that are in no journal. */
 const TREE_SCAN_SCHEDULE: RepeatSchedule = {intervalMs: 2000, maxDutyCycle: 1 / 50, maxIntervalMs: 30_000};
 
 interface DaemonHooksOptions {
@@ -65,6 +65,8 @@ class DaemonHooks {
 	/** Whether a journal record has arrived that may affect a hook. */
 	#needsScan = false;
 	#nextScanMs = 0;
+	/** `GateReader.healEpoch` at the last scan. Before a heal, a scan may have missed files. */
+	#healEpoch: number | undefined;
 	#problem: string | undefined;
 	#isStopped = false;
 
@@ -121,6 +123,11 @@ class DaemonHooks {
 		);
 	}
 
+	/** Schedules a scan if a change that the mirror has found may affect a hook. */
+	onMirrorDifference(path: BytePath, isSubtree: boolean): void {
+		if (this.all.length > 0) this.#needsScan ||= isSubtree || this.#matchesAnyHook(pathToBytes(path));
+	}
+
 	/** Stops all hooks permanently. */
 	stop(): void {
 		this.#isStopped = true;
@@ -155,16 +162,24 @@ class DaemonHooks {
 		this.#options.changed();
 	}
 
+	#isScanDue(nowMs: number): boolean {
+		const {gate, overlay} = this.#options.node.ports;
+		if (this.#needsScan || gate.healEpoch !== this.#healEpoch || this.#hooks.isDue(nowMs)) return true;
+		const {mirror, problem} = overlay.mirrorState();
+		return nowMs >= this.#nextScanMs && (mirror === undefined || problem !== undefined);
+	}
+
 	async #tick(): Promise<void> {
 		const {node, log, mountpoint} = this.#options;
 		const mount = node.current;
 		const backing = mount?.backingFor('plugins');
 		const nowMs = performance.now();
-		const isDue = this.#needsScan || nowMs >= this.#nextScanMs || this.#hooks.isDue(nowMs);
+		const isDue = this.#isScanDue(nowMs);
 		if (!isDue || backing === undefined || !this.#isMountVerified(mount)) return;
 		// Cleared before the scan: a change that is reported during the scan may be in a directory that was already
 		// listed.
 		this.#needsScan = false;
+		this.#healEpoch = node.ports.gate.healEpoch;
 		try {
 			const {stamps, files, linked, overflow} = await scanTree(
 				this.#hooks.patterns,
@@ -172,10 +187,12 @@ class DaemonHooks {
 			);
 			// Discard the scan if the mount was abandoned in the meantime.
 			if (this.#isMountVerified(mount) && this.#stopTimer !== undefined) {
+				// A change of a new link's target was ignored during the scan.
+				if ([...linked].some(path => !this.#linked.has(path))) this.#needsScan = true;
 				this.#linked = linked;
 				const replaced = this.#replacements.update(files, this.isValidated, performance.now());
 				this.#hooks.recordScan(stamps, performance.now(), replaced);
-			}
+			} else this.#needsScan = true;
 			this.#setProblem(
 				overflow &&
 					`symbolic links lead to too many files, and are not followed from ${displayPath(overflow)} on`,
@@ -288,6 +305,11 @@ export class Plugins implements Validation {
 	/** Passes journal records of any node to the hooks. */
 	onRecords(records: readonly JournalRecord[]): void {
 		this.#hooks.onRecords(records);
+	}
+
+	/** Passes a change that the mirror has found to the hooks. See `ScanOptions.onDifference`. */
+	onMirrorDifference(path: BytePath, isSubtree: boolean): void {
+		this.#hooks.onMirrorDifference(path, isSubtree);
 	}
 
 	get hasHooks(): boolean {

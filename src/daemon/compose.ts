@@ -160,7 +160,10 @@ export class Components {
 			},
 			onProblem: log,
 		});
-		store.attach(this.#overlay);
+		store.attach(this.#overlay, {
+			listings: repair.scrubber,
+			onDifference: (...event) => cluster.plugins.onMirrorDifference(...event),
+		});
 		return this.#overlay;
 	}
 

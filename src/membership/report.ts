@@ -40,7 +40,7 @@ export interface Member {
 interface MirrorReport {
 	/** Whether reads are currently served from the mirror. */
 	readonly serving: boolean;
-	/** When the last full scan began, ISO 8601; null if there is no mirror. */
+	/** When the mirror was last known to be current, ISO 8601; null if there is no mirror. */
 	readonly checkedAt: string | null;
 	/** When local changes were last mirrored. */
 	readonly updatedAt: string | null;
@@ -49,11 +49,11 @@ interface MirrorReport {
 	readonly files: number;
 	/** Total size of the file contents. */
 	readonly bytes: number;
-	/** Whether the last scan found no change, in which case the mirror is a consistent snapshot. */
+	/** Whether the last check found no change, in which case the mirror is a consistent snapshot. */
 	readonly quiet: boolean;
 	/** Whether the mirror has all changes made on this node. */
 	readonly complete: boolean;
-	/** Files that the last scan could not read. The mirror retains their previous content. */
+	/** Files that repeatedly could not be read. The mirror retains their previous content. */
 	readonly unreadable: number;
 	/** Duration of the last scan. */
 	readonly lookMs: number;

@@ -8,7 +8,7 @@ import {Leases, type LeasesOptions} from './lease/leases.ts';
 import {Snapshots} from './lease/snapshots.ts';
 import {LeaseTable} from './lease/table.ts';
 import {DirtyQueue} from './mirror/dirty-queue.ts';
-import {Mirror, type ClusterNode, type MirrorOverlay} from './mirror/mirror.ts';
+import {Mirror, type ClusterNode, type MirrorOptions, type MirrorOverlay} from './mirror/mirror.ts';
 import {ClusterClock, type ClusterClockOptions} from './history/clock.ts';
 import {History, type HistoryOptions} from './history/history.ts';
 import {readFreeBytes} from './history/space.ts';
@@ -89,19 +89,22 @@ export class Store {
 	}
 
 	/** Creates the parts that share memory with the overlay. Call once it is mounted. */
-	attach(overlay: StoreOverlay): void {
+	attach(overlay: StoreOverlay, ports: Pick<MirrorOptions, 'listings' | 'onDifference'>): void {
 		const {settings, node, downloadSeed} = this.#options;
 		const {journal, history} = this;
 		const {gate, log} = node.ports;
 		this.#overlay = overlay;
 		if (settings.backend.kind !== 'gluster') return;
-		const options = {
+		const options: MirrorOptions = {
+			...ports,
 			directory: getMirrorDirectory(settings.state),
 			archiveDirectory: getRetiredDirectory(settings.state),
 			limitBytes: settings.mirrorLimitBytes,
 			isHealed: () => gate.isHealed,
 			onProblem: log,
 			downloadSeed,
+			readBasis: async () => this.leases!.readBasis(),
+			readJournals: async isExact => (isExact ? journal.readToEnd() : journal.readIfTouched()),
 		};
 		const mirror = (this.mirror = new Mirror(options, overlay, () => node));
 		this.leases = new Leases({

@@ -82,6 +82,7 @@ export const recordingControl = (
 		scrub: async (request, context) => await record('scrub', request, context),
 		verify: async context => ({...(await record('verify', undefined, context)), health: 'refusing'}),
 		quarantine: async (request, context) => await record('quarantine', request, context),
+		rescan: async context => await record('rescan', undefined, context),
 		remount: async context => await record('remount', undefined, context),
 		reload: async context => await record('reload', undefined, context),
 		history: async (request, context) => await record('history', request, context),

@@ -28,6 +28,12 @@ export const listMirroredTree = async (hosts: readonly Host[]): Promise<string> 
 	let listing = '';
 	for (const host of hosts) {
 		listing = await listTree(host);
+		// A listing does not tell the mirror of a removed name.
+		const listNames = async (root: string): Promise<string> =>
+			host.shell('cd "$1"; find . -path ./.hekafs -prune -o -print | sort', [root]);
+		await waitFor(async () => (await listNames('/var/lib/hekafs/copy/tree')) === (await listNames(ROOT)), {
+			what: `the mirror of ${host.name} has the current names`,
+		});
 		await waitForCompleteMirror(host);
 	}
 	return listing;

@@ -40,7 +40,7 @@ export const listQuarantined = async (host: Host, prefix: string): Promise<reado
 	return items.filter(({path}) => path.startsWith(prefix));
 };
 
-/** Reads a file through the mount, which keeps the node's scans frequent, until its mirror's content begins with `start`. */
+/** Reads a file through the mount, which keeps the node from becoming idle, until its mirror's content begins with `start`. */
 export const waitForMirrored = async (host: Host, file: string, start: string): Promise<void> => {
 	const script = `test -e ${ROOT}/${file}; head -c ${start.length} ${MIRROR}/${file}`;
 	await waitFor(async () => (await host.shell(script)) === start, {

@@ -1,4 +1,4 @@
-/** `hfs_config verify`, `remount`, `reload` and `heal`: operations that run in the daemon. */
+/** `hfs_config verify`, `rescan`, `remount`, `reload` and `heal`: operations that run in the daemon. */
 import {setTimeout as sleep} from 'node:timers/promises';
 import {type Command} from 'commander';
 import {EXIT, type ExitCode} from '../../system/errors.ts';
@@ -12,7 +12,7 @@ import {fetchStatus, fetchStableStatus} from '../inspect/status.ts';
 const registerHealthCommand = (
 	program: Command,
 	context: CommandContext,
-	name: 'verify' | 'remount',
+	name: 'verify' | 'rescan' | 'remount',
 	description: string,
 	example: string,
 ): void => {
@@ -36,6 +36,17 @@ export const registerVerify: RegisterCommand = (program, context) => {
 		'verify',
 		'Check now that the mounted server set matches the markers; exit codes as for `status`',
 		'check after a change of the server set',
+	);
+};
+
+/** Registers `hfs_config rescan`. */
+export const registerRescan: RegisterCommand = (program, context) => {
+	registerHealthCommand(
+		program,
+		context,
+		'rescan',
+		'Make changes that bypassed hekafsd visible on all nodes at once',
+		'after writing through a manual GlusterFS mount',
 	);
 };
 

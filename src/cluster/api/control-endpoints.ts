@@ -78,6 +78,7 @@ export const CONTROL_ENDPOINTS = {
 	'/v1/scrub': {handler: 'control.scrub', request: z.object({keep})},
 	/** Reports the health after probing the mount and counting pending heals again. */
 	'/v1/verify': {handler: 'control.verify'},
+	'/v1/rescan': {handler: 'control.rescan'},
 	/** Streams the audit trail, one JSON object per line (docs/INTERFACE.md). */
 	'/v1/log': {
 		handler: 'control.log',

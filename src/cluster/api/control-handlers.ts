@@ -305,6 +305,13 @@ export class DaemonControl implements Service<'control'> {
 		return this.#healthResult(await this.#options.loop.waitForHealCount());
 	}
 
+	async rescan({progress}: ControlContext): Promise<ControlResult> {
+		await this.#waitUntilStable(progress);
+		this.#options.history.requestScan();
+		await this.#options.invalidateLeases();
+		return {text: 'all nodes now read the current files'};
+	}
+
 	async remount({progress}: ControlContext): Promise<ControlResult> {
 		this.#requireGluster('remount');
 		this.#requireNotSuspended();

@@ -308,7 +308,7 @@ const MIRROR_AND_JOURNAL_METRICS: readonly MetricDefinition[] = [
 	),
 	gauge('hekafs_mirror_files', 'Files in the mirror', m => sample(m.report.mirror?.files ?? 0)),
 	gauge('hekafs_mirror_bytes', 'Bytes of content in the mirror', m => sample(m.report.mirror?.bytes ?? 0)),
-	gauge('hekafs_mirror_unreadable', 'Files that the last mirror scan could not read', m =>
+	gauge('hekafs_mirror_unreadable', 'Files that the mirror repeatedly could not read', m =>
 		sample(m.report.mirror?.unreadable ?? 0),
 	),
 	counter(

@@ -155,7 +155,8 @@ class ChangeNotifier {
 		const [source, target] = [this.#identify(nodeid), this.#resolve(to)];
 		const result = link();
 		this.#record(caller, 'link', result, {...source, to: target.path, toDirectory: target.directory});
-		// The mirror finds the other links, whose link count has changed, through the new one.
+		// The link count has changed under the file's other names too.
+		if (result !== Errno.EROFS) this.#listeners.dirtyQueue.noteFile(source.file, null);
 		this.#noteName(result, target, {seen: 'present'});
 		if (!isErrno(result) && this.#listeners.flushesLinks) this.#listeners.recorder.flush();
 		return result;

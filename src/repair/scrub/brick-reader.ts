@@ -59,7 +59,8 @@ const DOT = assumeBytePath('.');
 
 const chunk = Buffer.allocUnsafeSlow(1 << 20);
 
-const readGfid = (entry: BrickEntry): string | null => {
+/** Returns 32 hexadecimal digits; null if the entry has no gfid. */
+export const readGfid = (entry: BrickEntry): string | null => {
 	const value = readXattr(entry, GFID_XATTR, GFID_BYTES);
 	return value?.length === GFID_BYTES ? value.toString('hex') : null;
 };
@@ -135,7 +136,35 @@ const listComparedNames = ({fd}: BrickEntry, path: BytePath): readonly BytePath[
 };
 
 /**
- * Reads a part of the tree: directories before their entries, and names in byte order.
+ * Visits the entries that follow `after`: directories before their entries, and names in byte order.
+ * @param onEntry Returns whether to continue.
+ * @returns The path at which `onEntry` has stopped the walk; null at the end of the tree.
+ */
+export const walkTree = (
+	root: string,
+	{after, excluded}: {readonly after: BytePath | null; readonly excluded?: BytePath},
+	onEntry: (path: BytePath, entry: BrickEntry) => boolean,
+): BytePath | null => {
+	let last: BytePath | null = null;
+	/** @param resume The rest of `after` below this entry, if an earlier request has read the entry itself. */
+	const visit = (directory: number, name: BytePath, path: BytePath, resume?: readonly BytePath[]): void =>
+		withReadableEntry(directory, name, entry => {
+			if (path === excluded) return;
+			if (resume === undefined && !onEntry(path, entry)) last = path;
+			if (getFileType(entry.attributes) !== S_IFDIR) return;
+			const [first, ...rest] = resume ?? [];
+			for (const child of listComparedNames(entry, path)) {
+				if (last !== null) return;
+				if (first === undefined || child >= first)
+					visit(entry.fd, child, joinPath(path, child), child === first ? rest : undefined);
+			}
+		});
+	withParent(root, '', fd => visit(fd, DOT, '', after === null ? undefined : splitNames(after)));
+	return last;
+};
+
+/**
+ * Reads a part of the tree, in the order of `walkTree`.
  * @param limitMs No further entry is started after this time.
  */
 export const scanBrick = (brick: string, {after, buckets}: TaskOf<'scan'>, limitMs: number): ScanReply => {
@@ -144,34 +173,22 @@ export const scanBrick = (brick: string, {after, buckets}: TaskOf<'scan'>, limit
 	const reply: ScanReply = {entries: 0, digests, listed: [], next: null};
 	const endMs = performance.now() + limitMs;
 	let listedBytes = 0;
-	/** @param resume The rest of `after` below this entry, if an earlier request has read the entry itself. */
-	const visit = (directory: number, name: BytePath, path: BytePath, resume?: readonly BytePath[]): void =>
-		withReadableEntry(directory, name, entry => {
-			if (resume === undefined) {
-				const xattrs = listUserXattrs(entry);
-				if (xattrs !== '' && measureXattrs(entry.fd) > XATTR_BUDGET_BYTES) {
-					(reply.oversized ??= []).push(path);
-					listedBytes += path.length;
-				}
-				const bucket = getBucket(path);
-				if (wanted === null)
-					digests[bucket] = (digests[bucket]! + digestEntry(path, entry, xattrs)) % DIGEST_RANGE;
-				else if (wanted.has(bucket)) {
-					reply.listed.push([path, digestEntry(path, entry, xattrs)]);
-					listedBytes += path.length;
-				}
-				reply.entries++;
-				if (performance.now() >= endMs || listedBytes > LISTED_MAX_BYTES) reply.next = path;
-			}
-			if (getFileType(entry.attributes) !== S_IFDIR) return;
-			const [first, ...rest] = resume ?? [];
-			for (const child of listComparedNames(entry, path)) {
-				if (reply.next !== null) return;
-				if (first === undefined || child >= first)
-					visit(entry.fd, child, joinPath(path, child), child === first ? rest : undefined);
-			}
-		});
-	withParent(brick, '', root => visit(root, DOT, '', after === null ? undefined : splitNames(after)));
+	reply.next = walkTree(brick, {after}, (path, entry) => {
+		const xattrs = listUserXattrs(entry);
+		if (xattrs !== '' && measureXattrs(entry.fd) > XATTR_BUDGET_BYTES) {
+			(reply.oversized ??= []).push(path);
+			listedBytes += path.length;
+		}
+		const bucket = getBucket(path);
+		if (wanted === null)
+			digests[bucket] = (digests[bucket]! + digestEntry(path, entry, xattrs)) % DIGEST_RANGE;
+		else if (wanted.has(bucket)) {
+			reply.listed.push([path, digestEntry(path, entry, xattrs)]);
+			listedBytes += path.length;
+		}
+		reply.entries++;
+		return performance.now() < endMs && listedBytes <= LISTED_MAX_BYTES;
+	});
 	return reply;
 };
 

@@ -5,7 +5,7 @@
 import * as z from 'zod';
 import {counterSchema, setIdSchema} from '../../membership/schema.ts';
 import {scrubResultSchema} from '../../membership/scrub-result.ts';
-import {assumeBytePath} from '../../system/util/byte-path.ts';
+import {assumeBytePath, type BytePath} from '../../system/util/byte-path.ts';
 
 /** The most differences that one round of a scrub examines. Further rounds find the rest. */
 export const DIFFERENCES_MAX = 1000;
@@ -22,6 +22,8 @@ const brickTaskSchema = z.discriminatedUnion('kind', [
 		after: pathSchema.nullable(),
 		buckets: z.array(numberSchema).nullable(),
 	}),
+	/** Like `scan`, for a mirror: lists the attributes that clients see, and reads no content. */
+	z.object({kind: z.literal('list'), after: pathSchema.nullable()}),
 	z.object({kind: z.literal('inspect'), paths: z.array(pathSchema)}),
 	/** Makes this brick the heal source for the servers in `losers`, unless the file's `stamp` has changed. */
 	z.object({
@@ -37,6 +39,16 @@ const brickTaskSchema = z.discriminatedUnion('kind', [
 ]);
 /** Work on one brick. Paths are relative to its root. */
 export type BrickTask = z.infer<typeof brickTaskSchema>;
+
+/** What scrub-process.ts runs. Only the node itself lists its mirror. */
+export type ProcessTask =
+	BrickTask | {readonly kind: 'list-mirror'; readonly after: BytePath | null; readonly verifies: boolean};
+
+/** A part of a listing. `next` is as in `ScanReply`. */
+export interface ListPage<T> {
+	readonly listed: readonly T[];
+	readonly next: BytePath | null;
+}
 
 export const scrubRecordSchema = z.object({
 	result: scrubResultSchema,
@@ -74,6 +86,8 @@ export const scanReplySchema = z.object({
 	next: pathSchema.nullable(),
 });
 export type ScanReply = z.infer<typeof scanReplySchema>;
+
+export const listReplySchema = scanReplySchema.pick({listed: true, next: true});
 
 const entrySchema = z.object({
 	/** 32 hexadecimal digits; null if the entry has none, or is not the file that its gfid handle refers to. */

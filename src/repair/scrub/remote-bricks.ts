@@ -4,12 +4,15 @@ import {HekafsError} from '../../system/errors.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {computeSetId, type ServerSet} from '../../membership/server-set.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
+import {type ListedEntry} from '../../store/mirror/listings.ts';
 import {type BrickAccess} from './find-differences.ts';
 import {
 	beginReplySchema,
 	type BrickTask,
 	type Inspection,
 	inspectReplySchema,
+	type ListPage,
+	listReplySchema,
 	type ScanReply,
 	scanReplySchema,
 	type ScrubRecord,
@@ -23,6 +26,8 @@ export type SendScrubRequest = (node: NodeUuid, request: ScrubRequest, timeoutMs
 export const TASK_TIMEOUT_MS = 45_000;
 /** The deadline of a request that a node answers from memory. */
 export const REQUEST_TIMEOUT_MS = 8000;
+/** The deadline of one page of a listing. After it, the mirror scans the mount instead. */
+const LIST_TIMEOUT_MS = 15_000;
 /** Half of the peer API's limit for a request. */
 const BATCH_MAX_BYTES = 32 * 1024;
 
@@ -79,6 +84,11 @@ export class RemoteBricks implements BrickAccess {
 		return this.#runTask(server, {kind: 'scan', after, buckets}, scanReplySchema);
 	}
 
+	/** Returns one page of `listBrick`. */
+	async list(server: NodeUuid, after: BytePath | null): Promise<ListPage<ListedEntry>> {
+		return this.#runTask(server, {kind: 'list', after}, listReplySchema, LIST_TIMEOUT_MS);
+	}
+
 	async inspect(server: NodeUuid, paths: readonly BytePath[]): Promise<readonly Inspection[]> {
 		const all: Inspection[] = [];
 		for (const batch of splitIntoBatches(paths))
@@ -95,9 +105,14 @@ export class RemoteBricks implements BrickAccess {
 			await this.#runTask(server, {kind: 'blame', files: batch}, z.object({}));
 	}
 
-	async #runTask<T>(server: NodeUuid, task: BrickTask, schema: z.ZodType<T>): Promise<T> {
+	async #runTask<T>(
+		server: NodeUuid,
+		task: BrickTask,
+		schema: z.ZodType<T>,
+		timeoutMs = TASK_TIMEOUT_MS + REQUEST_TIMEOUT_MS,
+	): Promise<T> {
 		const request = {kind: 'brick', setId: computeSetId(this.#set), task} as const;
-		return this.#request(server, request, schema, TASK_TIMEOUT_MS + REQUEST_TIMEOUT_MS);
+		return this.#request(server, request, schema, timeoutMs);
 	}
 
 	async #request<T>(

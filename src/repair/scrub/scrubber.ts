@@ -1,4 +1,5 @@
 /** Runs scrubs on request and on schedule, and serves the scrub requests of other nodes (ADR-0088). */
+import {randomInt} from 'node:crypto';
 import {extname, join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import pLimit from 'p-limit';
@@ -8,10 +9,11 @@ import {type Controller} from '../../heal/controller.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
 import {isFullyConnected} from '../../heal/probe.ts';
 import {escapePath} from '../../store/journal/log.ts';
+import {type MirroredEntry, type TreeListings} from '../../store/mirror/listings.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type Member} from '../../membership/report.ts';
 import {describeScrubResult, type ScrubResult} from '../../membership/scrub-result.ts';
-import {computeSetId, isSameSet, type ServerSet} from '../../membership/server-set.ts';
+import {computeSetId, hasQuorum, isSameSet, type ServerSet} from '../../membership/server-set.ts';
 import {type RepairSchedule} from '../split-brain/repair-schedule.ts';
 import {run} from '../../system/subprocess/command.ts';
 import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
@@ -20,7 +22,7 @@ import {scalePolicyDelay} from '../../system/util/timing-profile.ts';
 import {OVERSIZED_REMEDY} from '../../gluster/xattr-budget.ts';
 import {type PeerSender} from '../../membership/keys/tls-client.ts';
 import type {BrickLocation} from './brick-reader.ts';
-import {type ScrubRecord, type ScrubRequest} from './protocol.ts';
+import {type ListPage, type ProcessTask, type ScrubRecord, type ScrubRequest} from './protocol.ts';
 import {RemoteBricks, REQUEST_TIMEOUT_MS, type SendScrubRequest, TASK_TIMEOUT_MS} from './remote-bricks.ts';
 import {type Repair, repairReplicas} from './repair-replicas.ts';
 import {type ScrubPorts, runScrub} from './scrub-run.ts';
@@ -66,11 +68,25 @@ const setChangingError = (): HekafsError =>
 		remedy: 'Try again in a few seconds.',
 	});
 
+async function* readPages<T>(
+	read: (after: BytePath | null) => Promise<ListPage<T>>,
+): AsyncGenerator<readonly T[]> {
+	let after: BytePath | null = null;
+	do {
+		const page: ListPage<T> = await read(after);
+		yield page.listed;
+		after = page.next;
+	} while (after !== null);
+}
+
 /** Any member can run a scrub. The first config server runs the automatic ones, since all servers must be up anyway. */
-export class Scrubber {
+export class Scrubber implements TreeListings {
 	readonly #options: ScrubberOptions;
 	readonly state: ScrubState;
 	readonly #runLock = pLimit(1);
+	readonly #listLock = pLimit(2);
+	/** The listings that have not started yet, by their request. After a heal, all nodes send the same one. */
+	readonly #queuedLists = new Map<string, Promise<object>>();
 	readonly #stopping = new AbortController();
 	#stopLoop: () => void = () => undefined;
 	/** `GateReader.healEpoch` at the previous tick, and at the start of the last scrub that this node completed. */
@@ -148,8 +164,42 @@ export class Scrubber {
 			mirror: mirrorDirectory,
 			clients: state.set.servers.map(({uuid}) => clientName(uuid)),
 		};
+		if (request.task.kind !== 'list') return this.#runProcess(location, request.task);
+		const key = JSON.stringify(request);
+		const reply =
+			this.#queuedLists.get(key) ??
+			this.#listLock(async () => {
+				this.#queuedLists.delete(key);
+				return this.#runProcess(location, request.task);
+			});
+		this.#queuedLists.set(key, reply);
+		return reply;
+	}
+
+	listMirror(verifies: boolean): ReturnType<TreeListings['listMirror']> {
+		const location = {brick: '', mirror: this.#options.mirrorDirectory, clients: []};
+		return readPages(
+			async after =>
+				// The process prints the result of `listMirror`.
+				(await this.#runProcess(location, {kind: 'list-mirror', after, verifies})) as ListPage<MirroredEntry>,
+		);
+	}
+
+	listBricks(extent: 'one' | 'connected'): ReturnType<TreeListings['listBricks']> {
+		const {self, current, probe} = this.#options.node;
+		if (current?.set === undefined || probe?.kind !== 'seen' || !hasQuorum(current.set, probe.view.up))
+			throw new HekafsError('HEKAFS_MOUNT_LOST', 'cannot list the bricks without a quorum');
+		const bricks = new RemoteBricks(current.set, this.#send, () => this.#stopping.signal.throwIfAborted());
+		const connected = bricks.servers.filter(server => probe.view.up.has(server));
+		const one = connected.includes(self) ? self : connected[randomInt(connected.length)]!;
+		return (extent === 'one' ? [one] : connected).map(server =>
+			readPages(async after => bricks.list(server, after)),
+		);
+	}
+
+	async #runProcess(location: BrickLocation, task: ProcessTask): Promise<object> {
 		const {exitCode, stdout, stderr} = await run(process.execPath, [PROGRAM], {
-			input: JSON.stringify({location, task: request.task}),
+			input: JSON.stringify({location, task}),
 			timeoutMs: TASK_TIMEOUT_MS,
 			signal: this.#stopping.signal,
 		});

@@ -239,6 +239,11 @@ export class Journal {
 		return this.#follower.isCaughtUp;
 	}
 
+	/** Like `pollFast`, but rejects if a journal cannot be read. */
+	async readIfTouched(): Promise<void> {
+		await this.#followLock(async () => this.#follower.tick(true));
+	}
+
 	/** File access through the current mount; undefined while nothing is mounted. */
 	get files(): JournalFiles | undefined {
 		return this.#files();

@@ -1,4 +1,5 @@
 /** The main thread's part of the lease protocol: serves the requests of the overlay's worker threads (ADR-0017). */
+import {isDeepStrictEqual} from 'node:util';
 import createDebug from 'debug';
 import pLimit from 'p-limit';
 import {type Backing} from '../../system/backing/backing.ts';
@@ -12,7 +13,7 @@ import {monotonicMs} from '../../system/util/steady-clock.ts';
 import {type Clock, realClock, retry, unrefClock, withTimeout, sleep} from '../../system/util/wait.ts';
 import {Announcer, type AnnouncerOptions} from './announcer.ts';
 import {MirrorProof, type MirrorProofOptions} from './mirror-proof.ts';
-import {computeTreeVersion, type Scope, MEMBER_LOCK_BYTE} from './protocol.ts';
+import {computeTreeVersion, type Scope, MEMBER_LOCK_BYTE, type WritersState} from './protocol.ts';
 import {type TreeVersion} from './snapshots.ts';
 import {StaleAnnouncements, readAnnouncedPeriods} from './stale-announcements.ts';
 import {type LeaseTable} from './table.ts';
@@ -67,6 +68,8 @@ export class Leases {
 	/** The scopes for which a proof has been requested since the last one began; undefined if there is no request. */
 	#wanted: Set<Scope> | undefined;
 	#isProving = false;
+	/** The state in which `readBasis` last found no announcement. */
+	#idleState: WritersState | undefined;
 	readonly #staleLock = pLimit(1);
 	#isStopping = false;
 
@@ -146,6 +149,26 @@ export class Leases {
 			id: computeTreeVersion(state, syncEpoch || -1),
 			prove: syncEpoch === 0 ? undefined : async () => this.#proof.prove(state, syncEpoch),
 		};
+	}
+
+	/**
+	 * Reads the arguments for `Mirror.setBasis`, and whether no writer is announced. Also removes the announcements of
+	 * crashed writers, which sets the scan stamp for their unjournaled changes.
+	 * @throws HekafsError as `Backing.call`.
+	 */
+	async readBasis(): Promise<{scanStamp: bigint; syncEpoch: number; isIdle: boolean}> {
+		const {gate, mount} = this.#options;
+		const {syncEpoch} = gate;
+		const directory = this.#getDirectory(mount()?.generation);
+		const state = await directory.readState();
+		// Without the directory, `invalidate` sets no scan stamp.
+		if (state === undefined) await this.#writing(async each => each.create());
+		// A writer sets a new version before its first change.
+		const names =
+			state !== undefined && isDeepStrictEqual(state, this.#idleState) ? [] : await directory.list(state);
+		this.#idleState = names.length === 0 ? state : undefined;
+		if (names.length > 0) await this.#removeStale(names.filter(name => !this.#announcer.owns(name)));
+		return {scanStamp: state?.scanStamp ?? 0n, syncEpoch, isIdle: names.length === 0};
 	}
 
 	/**

@@ -26,7 +26,7 @@ const RELIST = {fraction: 1 / 4, minMs: 50, maxMs: 4000, wholeTreeMaxMs: 250};
 interface ProvableMirror {
 	setBasis(scanStamp: bigint, syncEpoch: number): void;
 	/** Schedules the work that is due, and returns a function that tells whether all changes queued so far are applied. */
-	catchUp(): () => boolean;
+	catchUp(extent?: 'all' | 'readable'): () => boolean;
 	listOutdatedPaths(): readonly BytePath[] | undefined;
 }
 
@@ -117,10 +117,12 @@ export class MirrorProof {
 			// An announcement whose changes are in no journal is removed after a new scan stamp, possibly before the listing.
 			if ((await directory.readState())?.scanStamp !== listing.state.scanStamp) return true;
 			listing.unread = scopes;
-			if (this.#moves?.layout !== layout) this.#moves = {layout, areApplied: mirror.catchUp()};
+			if (this.#moves?.layout !== layout) this.#moves = {layout, areApplied: mirror.catchUp('readable')};
 			this.#publish(listing);
 		}
-		mirror.catchUp();
+		// The mirror may combine the changes that no client waits for.
+		const unapplied = mirror.listOutdatedPaths()?.flatMap(listScopesOfPath) ?? [WHOLE_TREE];
+		if (hasUnannounced(unapplied)) mirror.catchUp();
 		return true;
 	}
 

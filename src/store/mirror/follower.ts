@@ -1,8 +1,8 @@
 /**
- * Keeps the mirror in sync with the current mount. Reported changes are applied at once, and periodic full scans find
- * the rest. Runs on the main thread; a call that hangs in a lost mount only occupies a thread of libuv's pool.
+ * Keeps the mirror in sync with the current mount. Reported changes are applied at once, and full scans find the
+ * rest. Runs on the main thread; a call that hangs in a lost mount only occupies a thread of libuv's pool.
  */
-import {setTimeout as delay} from 'node:timers/promises';
+import createDebug from 'debug';
 import {LRUCache} from 'lru-cache';
 import pLimit from 'p-limit';
 import {describeError, HekafsError} from '../../system/errors.ts';
@@ -11,8 +11,10 @@ import {close} from '../../system/posix/files.ts';
 import {type MountedRoot} from '../../system/posix/mount.ts';
 import {STATX_SIZE} from '../../system/posix/statx.ts';
 import type {BytePath} from '../../system/util/byte-path.ts';
-import {pollUntil} from '../../system/util/wait.ts';
-import {DirtyQueue, type NameReport} from './dirty-queue.ts';
+import {pollUntil, withTimeout} from '../../system/util/wait.ts';
+import {type ChangedFile, DirtyQueue, type NameReport} from './dirty-queue.ts';
+import {findDifferingPaths, type TreeListings} from './listings.ts';
+import {RetryList} from './retry-list.ts';
 import {PathIndex} from './path-index.ts';
 import {type ClusterScale, ScanSchedule} from './scan-schedule.ts';
 import {MirrorReader} from './reader.ts';
@@ -23,12 +25,17 @@ import {openRoot, type SizedFile} from './source.ts';
 import {MirrorStore} from './store.ts';
 import {applyChanges, listPaths} from './apply-changes.ts';
 
-/** Changes are synced to disk after at most this delay. */
-const DURABLE_AFTER_MS = 2000;
-/** A full scan gives up on a consistent snapshot after this many passes. Each file is still complete. */
-const PASSES_MAX = 3;
+const debug = createDebug('hekafs:mirror');
+
+/** Changes are synced to disk after a pause of this length, or after DURABLE_WITHIN_MS if there is no pause. */
+const DURABLE_AFTER_MS = 3000;
+const DURABLE_WITHIN_MS = 10_000;
+/** Scanning the mount for fewer entries costs less than starting the processes that list the mirror and the bricks. */
+const LISTED_MIN_ENTRIES = 200;
+/** How often reported changes are applied while the bricks are being listed. */
+const LISTING_POLL_MS = 100;
 /**
- * How often the time of the last scan is persisted while nothing changes. After a restart, the mirror can appear this
+ * How often the time of the last check is persisted while nothing changes. After a restart, the mirror can appear this
  * much older.
  */
 const PERSIST_SCAN_TIME_EVERY_MS = 600_000;
@@ -45,7 +52,7 @@ export interface MirrorFollowerOptions {
 	/** Receives the mirror of another filesystem or lineage. Must be on the same disk. Default: none, so it is deleted. */
 	readonly archiveDirectory?: string;
 	readonly limitBytes: number;
-	/** Minimum interval between the full scans that find unreported changes. */
+	/** Minimum interval between the routine scans, which find changes that bypass the overlay. */
 	readonly scanEveryMs: number;
 	/** The buffer of the `DirtyQueue` in which the serving threads report changes. */
 	readonly ring: SharedArrayBuffer;
@@ -54,6 +61,9 @@ export interface MirrorFollowerOptions {
 	readonly onProblem: (problem: string) => void;
 	/** Tried once per mount if there is no mirror yet. Default: the first mirror is read from the mount. */
 	readonly downloadSeed?: SeedDownload;
+	/** Default: full scans read the mount. */
+	readonly listings?: TreeListings;
+	readonly onDifference?: ScanOptions['onDifference'];
 }
 
 /** A change on another node: to the inode `file` if that is given, and otherwise to the name `path`. */
@@ -85,6 +95,7 @@ export class MirrorFollower {
 	readonly #ring: DirtyQueue;
 	readonly #schedule: ScanSchedule;
 	readonly #index = new PathIndex();
+	readonly #retries = new RetryList();
 	/** See `ScanOptions.suspects`. */
 	readonly #suspects = new Set<bigint>();
 	/** By path and by inode number: the queue position up to which the mirror has its changes, while others are missing. */
@@ -99,6 +110,12 @@ export class MirrorFollower {
 	/** The metadata last persisted. */
 	#persisted: MirrorMetadata | undefined;
 	#syncTimer: NodeJS.Timeout | undefined;
+	/** Until when further changes restart that timer, by performance.now(). */
+	#syncDeferrableMs = 0;
+	/** The queue position that the last caller of `catchUp` waits for. */
+	#awaited: number | undefined;
+	/** The last result of `beginCheck`, until the changes before `head` are applied. */
+	#check: {readonly head: number; readonly checkedMs: number} | undefined;
 	/** Whether a scan has verified all contents since startup. */
 	#isVerified = false;
 	/** Queue positions: up to `#consumed` all entries were processed, and up to `#applied` all are in the mirror. */
@@ -125,8 +142,8 @@ export class MirrorFollower {
 	#isListening = false;
 	/** Why the mirror is not being updated, as a message for the admin. */
 	problem: string | undefined;
-	/** The number of files that the last full scan could not read. */
-	unreadable = 0;
+	/** Duration of the last pass over the whole tree, in ms. */
+	scanMs = 0;
 	cluster: ClusterScale = {nodes: 0, slowdown: 1};
 	/** The `struct statx` of the mirror's root, held in memory so that serving the mirror never waits for the disk. */
 	rootAttributes: Buffer | undefined;
@@ -154,9 +171,9 @@ export class MirrorFollower {
 		return this.#metadata?.filesystem === filesystem ? this.#metadata : undefined;
 	}
 
-	/** Duration of the last pass over the whole tree, in ms. */
-	get scanMs(): number {
-		return Math.round(this.#schedule.scanMs);
+	/** The number of paths that repeatedly could not be read. */
+	get unreadable(): number {
+		return this.#retries.persistent;
 	}
 
 	/** The largest files, largest first, while the tree exceeds the limit; otherwise empty. */
@@ -171,11 +188,12 @@ export class MirrorFollower {
 
 	/** Whether the mirror includes all changes made on this node. */
 	get isComplete(): boolean {
+		return this.#applied !== undefined && !this.#hasLocalChangesFrom(this.#applied);
+	}
+
+	#hasLocalChangesFrom(position: number): boolean {
 		const {head} = this.#ring;
-		const applied = this.#applied;
-		return (
-			applied !== undefined && ((applied - (head === this.#remoteUpTo ? this.#localUpTo : head)) | 0) >= 0
-		);
+		return ((position - (head === this.#remoteUpTo ? this.#localUpTo : head)) | 0) < 0;
 	}
 
 	/** Queues changes made on other nodes. */
@@ -204,7 +222,7 @@ export class MirrorFollower {
 	}
 
 	get #needsScan(): boolean {
-		return this.#isBehind || this.unreadable > 0 || this.#rescanned !== this.#distrusted;
+		return this.#isBehind || this.#rescanned !== this.#distrusted;
 	}
 
 	/**
@@ -217,7 +235,7 @@ export class MirrorFollower {
 		const queued = this.#needsScan ? undefined : this.#ring.readFrom(this.#consumed);
 		if (queued === undefined || ((queued.next - head) | 0) < 0) return undefined;
 		if (queued.changes.some(({file, path}) => file === 0n && path === null)) return undefined;
-		return queued.changes.flatMap(change => listPaths(change, this.#index));
+		return [...this.#retries.paths, ...queued.changes.flatMap(change => listPaths(change, this.#index))];
 	}
 
 	/** Starts the full scan that `catchUp` waits for, if any, regardless of the rate limit. */
@@ -227,14 +245,41 @@ export class MirrorFollower {
 		this.#wake();
 	}
 
-	/** Schedules a full scan if one is needed. Returns a function that tells whether all changes queued so far are applied. */
-	catchUp(): () => boolean {
+	/**
+	 * Hastens the queued changes, and schedules a full scan if one is needed.
+	 * @param extent `readable` does not wait for the paths that are being retried. `listOutdatedPaths` names those.
+	 * @returns A function that tells whether all changes queued so far are applied.
+	 */
+	catchUp(extent: 'all' | 'readable' = 'all'): () => boolean {
 		const {head} = this.#ring;
-		if (this.#needsScan) {
-			this.#schedule.scanWhenAffordable();
-			this.#wake();
-		}
-		return () => !this.#needsScan && ((this.#consumed - head) | 0) >= 0;
+		if (this.#needsScan) this.#schedule.scanWhenAffordable();
+		if (head !== this.#consumed) this.#awaited = head;
+		this.#wake();
+		return () =>
+			!this.#needsScan &&
+			(extent === 'readable' || this.#retries.size === 0) &&
+			((this.#consumed - head) | 0) >= 0;
+	}
+
+	/**
+	 * Starts a check, which advances the mirror's `checkedMs` to now or schedules the full scan that is needed first.
+	 * @returns A function to call once the journals' changes are queued. `isIdle`: whether no writer was announced.
+	 */
+	beginCheck(): (isIdle: boolean) => void {
+		const [checkedMs, consumed, mount] = [Date.now(), this.#consumed, this.#mount];
+		return isIdle => {
+			if (mount === undefined || mount !== this.#mount || this.isServed) return;
+			const {head} = this.#ring;
+			if (this.#needsScan) {
+				this.#schedule.scanWhenAffordable();
+				this.#wake();
+			} else if (head !== this.#consumed) this.#check = {head, checkedMs};
+			else
+				this.#update(mount, {
+					checkedMs,
+					...(isIdle && head === consumed && this.#retries.size === 0 && {quiet: true}),
+				});
+		};
 	}
 
 	/**
@@ -281,7 +326,7 @@ export class MirrorFollower {
 			const isDrained = await pollUntil(() => ((this.#consumed - head) | 0) >= 0, DRAIN_BEFORE_EXPORT);
 			signal.throwIfAborted();
 			const isOutdated =
-				!isDrained || this.isServed || this.#isBehind || this.unreadable > 0 || this.problem !== undefined;
+				!isDrained || this.isServed || this.#isBehind || this.#retries.size > 0 || this.problem !== undefined;
 			if (this.getMetadata(filesystem) === undefined || isOutdated)
 				throw new HekafsError('HEKAFS_REFUSED', 'the mirror is not up to date');
 			if (this.#store.bytes > limitBytes)
@@ -304,20 +349,26 @@ export class MirrorFollower {
 		const schedule = this.#schedule;
 		while (this.#mount === mount) {
 			if (performance.now() >= this.#nextMeasurementMs) await this.#measure(mount);
-			if (!schedule.isScanDue && this.#ring.head === this.#consumed) {
-				await this.#waitForChange(Math.min(schedule.nextScanMs, this.#nextMeasurementMs) - performance.now());
+			const {head} = this.#ring;
+			const dueMs = Math.min(schedule.nextScanMs, this.#getApplyTimeMs(head));
+			if (performance.now() < dueMs) {
+				await this.#waitForChange(head, Math.min(dueMs, this.#nextMeasurementMs) - performance.now());
 				continue;
 			}
-			if (!schedule.isScanDue)
-				await delay(schedule.getApplyTimeMs() - performance.now(), undefined, {ref: false});
 			const start = performance.now();
 			try {
-				// Check again after the delay; otherwise continuous changes would starve the full scan.
 				await (schedule.isScanDue ? this.#fullScan(mount) : this.#applyReported(mount));
 			} catch (error) {
 				if (this.#mount === mount) this.#handleFailure(error, start);
 			}
 		}
+	}
+
+	/** Returns when the queued changes or the retries are due, by performance.now(); Infinity if there are none. */
+	#getApplyTimeMs(head: number): number {
+		if (head === this.#consumed) return Math.max(this.#retries.nextMs, this.#schedule.cooldownUntilMs);
+		const origin = this.#hasLocalChangesFrom(this.#consumed) ? 'local' : 'remote';
+		return this.#schedule.getApplyTimeMs(head, this.#awaited === undefined ? origin : 'awaited');
 	}
 
 	/** Makes a full scan due if the tree fits again. A scan that fails costs far more than a measurement. */
@@ -332,10 +383,10 @@ export class MirrorFollower {
 		if (bytes <= this.#options.limitBytes) this.#schedule.scanNow();
 	}
 
-	async #waitForChange(limitMs: number): Promise<void> {
+	async #waitForChange(head: number, limitMs: number): Promise<void> {
 		// An Atomics wait cannot be cancelled, so start only one at a time.
 		if (!this.#isListening)
-			void this.#ring.waitBeyond(this.#consumed).then(() => {
+			void this.#ring.waitBeyond(head).then(() => {
 				this.#isListening = false;
 				this.#wake();
 			});
@@ -376,18 +427,20 @@ export class MirrorFollower {
 
 	/**
 	 * Advances the consumed position.
-	 * @param areApplied Whether all consumed changes are in the mirror.
+	 * @param areApplied Whether all consumed changes are in the mirror or in `#retries`.
 	 */
 	#advance(upTo: number, areApplied: boolean): void {
 		this.#consumed = upTo;
+		if (((upTo - (this.#awaited ?? upTo)) | 0) >= 0) this.#awaited = undefined;
 		if (!areApplied) {
 			this.#isBehind = true;
 			this.#misses++;
+			this.#retries.clear();
 		}
 		if (this.#isBehind) return;
-		this.#applied = upTo;
-		// A scan also completes if some names were unreadable, and one of those may be new.
-		if (this.unreadable > 0) return;
+		// Waiting for a path that stays unreadable would be in vain.
+		if (this.#retries.size === this.unreadable) this.#applied = upTo;
+		if (this.#retries.size > 0) return;
 		this.#ring.markApplied(upTo);
 		if (upTo === this.#ring.head) this.#mirroredAt.clear();
 	}
@@ -413,12 +466,13 @@ export class MirrorFollower {
 		await this.#store.waitForChanges();
 		const root = await openRoot(mount.root);
 		if (root < 0) throw new ScanAbortedError('lost', `${mount.root.path}: ${errnoName(root)}`);
-		const {limitBytes, isHealed} = this.#options;
+		const {limitBytes, isHealed, onDifference} = this.#options;
 		const scan = new Scan({
 			root,
 			store: this.#store,
 			limitBytes,
 			isHealed,
+			onDifference,
 			known: this.#index,
 			suspects: this.#suspects,
 			onCompare: path => {
@@ -459,7 +513,13 @@ export class MirrorFollower {
 			persisted?.updatedMs === metadata.updatedMs &&
 			persisted.quiet === metadata.quiet &&
 			metadata.checkedMs - persisted.checkedMs <= PERSIST_SCAN_TIME_EVERY_MS;
-		if (!isPersisted) this.#syncTimer ??= setTimeout(() => void this.#sync(), DURABLE_AFTER_MS).unref();
+		if (isPersisted) return;
+		if (this.#syncTimer === undefined) {
+			this.#syncTimer = setTimeout(() => void this.#sync(), DURABLE_AFTER_MS).unref();
+			this.#syncDeferrableMs = performance.now() + DURABLE_WITHIN_MS - DURABLE_AFTER_MS;
+		}
+		// The disk must not keep describing a changed mirror as a snapshot.
+		if (persisted?.quiet === false && performance.now() < this.#syncDeferrableMs) this.#syncTimer.refresh();
 	}
 
 	async #sync(): Promise<void> {
@@ -474,7 +534,7 @@ export class MirrorFollower {
 		}
 	}
 
-	/** Runs a full scan. Repeats the pass while files change, so that the mirror is a consistent snapshot. */
+	/** Runs a full scan. One pass suffices, because the changes made during it are queued. */
 	async #fullScan(mount: FollowedMount): Promise<void> {
 		const startMs = performance.now();
 		await this.#store.prepare();
@@ -486,19 +546,18 @@ export class MirrorFollower {
 		// The mirror may have been deleted externally.
 		if ((await fetchMirrorMetadata(directory)) === undefined) this.#metadata = undefined;
 		if (this.getMetadata(mount.filesystem) === undefined && !mount.hasTriedSeed) await this.#seed(mount);
-		for (let passes = 1, isConsistent = false; !isConsistent && passes <= PASSES_MAX; passes++) {
-			const [from, misses, distrusted] = [this.#ring.head, this.#misses, this.#distrusted];
-			this.#hasUnlocated = false;
-			this.#suspectQueued();
-			isConsistent = await this.#pass(mount);
-			this.#rescanned = distrusted;
-			// Clear this only now: a single file can fit although the whole tree is too large.
-			this.problem = undefined;
-			this.#isTooLarge = false;
-			this.#isBehind &&= misses !== this.#misses;
-			// The pass covered everything reported before it started.
-			this.#advance(((from - this.#consumed) | 0) > 0 ? from : this.#consumed, true);
-		}
+		const [from, misses, distrusted] = [this.#ring.head, this.#misses, this.#distrusted];
+		const isRoutine = !this.#needsScan;
+		this.#hasUnlocated = false;
+		this.#suspectQueued();
+		await this.#pass(mount, isRoutine);
+		this.#rescanned = distrusted;
+		// Clear this only now: a single file can fit although the whole tree is too large.
+		this.problem = undefined;
+		this.#isTooLarge = false;
+		this.#isBehind &&= misses !== this.#misses;
+		// The pass covered everything reported before it started, unless it relied on one brick.
+		this.#advance(!isRoutine && ((from - this.#consumed) | 0) > 0 ? from : this.#consumed, true);
 		this.#schedule.recordScan(this.cluster, startMs);
 		this.#scheduleSearch();
 	}
@@ -534,62 +593,119 @@ export class MirrorFollower {
 		if (this.#hasUnlocated && this.problem === undefined) this.#schedule.scanSoon();
 	}
 
-	/** Runs one pass over the whole tree. Returns true if it found no change. */
-	async #pass(mount: FollowedMount): Promise<boolean> {
+	/** Runs one pass over the whole tree. */
+	async #pass(mount: FollowedMount, isRoutine: boolean): Promise<void> {
 		const {filesystem} = mount;
 		const [checkedMs, startMs] = [Date.now(), performance.now()];
 		const before = this.getMetadata(filesystem);
 		const first = {filesystem, checkedMs, updatedMs: checkedMs, quiet: false};
 		// A pass can take long, so reported changes are applied in between.
 		const between = async (): Promise<void> => {
-			if (this.#ring.head !== this.#consumed && !this.#schedule.isCoolingDown)
-				await this.#applyReported(mount);
+			if (performance.now() >= this.#getApplyTimeMs(this.#ring.head)) await this.#applyReported(mount);
 		};
+		const {revision} = this.#ring;
 		const suspects = [...this.#suspects];
 		this.#index.beginPass();
-		const scan = await this.#scan(
+		const {scan, isWalked} = await this.#scan(
 			mount,
 			async each => {
-				await (before === undefined ? each.buildTree(first) : each.scanAll());
-				return each;
+				const paths = before && (await this.#compareListings(isRoutine, between));
+				if (paths === undefined) await (before === undefined ? each.buildTree(first) : each.scanAll());
+				else await each.scanPaths([...new Set([...paths, ...suspects.flatMap(ino => this.#index.get(ino))])]);
+				return {scan: each, isWalked: paths === undefined};
 			},
 			{between, verifies: !this.#isVerified},
 		);
 		const {files, bytes, changes, unreadable} = scan;
-		if (unreadable === 0) {
-			this.#index.endPass();
-			for (const ino of suspects) this.#suspects.delete(ino);
-		}
+		this.#retries.update([], unreadable);
+		if (!isWalked || unreadable.size === 0) this.#index.endPass();
+		for (const ino of suspects)
+			if (!this.#index.get(ino).some(path => this.#retries.covers(path))) this.#suspects.delete(ino);
+		const isUnchanged = changes === 0 && this.#ring.revision === revision;
 		// A killed process may have persisted counts that do not match the files.
-		if (before === undefined || (this.#metadata === before && unreadable === 0))
+		if (before === undefined || (isWalked && isUnchanged && unreadable.size === 0))
 			Object.assign(this.#store, {files, bytes});
 		if (before === undefined) this.#metadata = this.#persisted = {...first, files, bytes};
-		this.#schedule.recordPass(performance.now() - startMs, this.#store.files);
+		this.scanMs = Math.round(performance.now() - startMs);
+		// A pass that has verified the contents, or during which much was copied, does not predict the next.
+		if (this.#isVerified && 10 * (this.#ring.revision - revision) < this.#store.files)
+			this.#schedule.recordPass(this.scanMs, this.#store.files);
 		this.#isVerified = true;
-		this.unreadable = unreadable;
-		this.#update(mount, {checkedMs, quiet: changes === 0 && this.#metadata === before});
-		return changes === 0;
+		this.#update(mount, {checkedMs, quiet: isUnchanged});
 	}
 
+	/**
+	 * Returns the paths at which the bricks differ from the mirror, and indexes and counts the mirror's entries.
+	 * @returns undefined if the mount must be scanned instead, as with a server of version 0.3.0.
+	 */
+	async #compareListings(
+		isRoutine: boolean,
+		between: () => Promise<void>,
+	): Promise<readonly BytePath[] | undefined> {
+		const {listings} = this.#options;
+		if (listings === undefined || this.#store.files < LISTED_MIN_ENTRIES) return undefined;
+		const mirrored = this.#indexMirror(listings);
+		const compare = async () =>
+			findDifferingPaths(mirrored, listings.listBricks(isRoutine ? 'one' : 'connected'));
+		const differing = compare().catch((error: unknown) => {
+			debug('cannot compare the listings: %o', error);
+			return undefined;
+		});
+		// A change that names only an inode would be lost before the index is complete.
+		await mirrored.catch(() => undefined);
+		while ((await withTimeout(differing, LISTING_POLL_MS, () => null)) === null) await between();
+		debug('differing paths: %o', await differing);
+		return differing;
+	}
+
+	/** Returns the mirror's digests by path. */
+	async #indexMirror(listings: TreeListings): Promise<ReadonlyMap<BytePath, number>> {
+		const digests = new Map<BytePath, number>();
+		let bytes = 0;
+		for await (const page of listings.listMirror(!this.#isVerified))
+			for (const [path, digest, ino, links, size] of page) {
+				digests.set(path, digest);
+				if (path !== '') this.#index.addInode(BigInt(ino), links, path);
+				bytes += size;
+			}
+		if (digests.size === 0) throw new HekafsError('HEKAFS_STATE_INVALID', 'the mirror was deleted');
+		Object.assign(this.#store, {files: digests.size, bytes});
+		return digests;
+	}
+
+	/** Applies the queued changes, and retries the unreadable paths that are due. */
 	async #applyReported(mount: FollowedMount): Promise<void> {
 		const startMs = performance.now();
 		const reported = this.getMetadata(mount.filesystem) && this.#ring.readFrom(this.#consumed);
 		const next = reported?.next ?? this.#ring.head;
+		const isFound = reported !== undefined && (await this.#applyWithRetries(mount, reported.changes));
+		this.#advance(next, isFound);
+		if (this.#check !== undefined && ((next - this.#check.head) | 0) >= 0) {
+			if (!this.#needsScan) this.#update(mount, {checkedMs: this.#check.checkedMs});
+			this.#check = undefined;
+		}
+		this.#hasUnlocated ||= !isFound;
+		this.#schedule.startCooldown(
+			startMs,
+			reported?.changes.map(({path}) => path),
+		);
+		this.#scheduleSearch();
+	}
+
+	/** @returns As `applyChanges`. */
+	async #applyWithRetries(mount: FollowedMount, changes: readonly ChangedFile[]): Promise<boolean> {
+		const startMs = performance.now();
+		const retried = this.#retries.listDue(new Set(changes.flatMap(change => listPaths(change, this.#index))));
+		// Like a renamed directory, an unreadable one may lack any change below it.
+		const retries = retried.map(path => ({path, file: 0n, directory: 0n, isRenamed: true, seen: undefined}));
 		// During a full scan the tree may fit again.
 		const isTooLarge = this.#isTooLarge && !this.#schedule.isScanDue;
-		let [isFound, isRead] = [false, false];
-		if (reported !== undefined)
-			await this.#scan(
-				mount,
-				async scan => {
-					isFound = await applyChanges(scan, this.#index, this.#suspects, reported.changes);
-					isRead = isFound && scan.unreadable === 0;
-				},
-				{isTooLarge},
-			);
-		this.#advance(next, isRead);
-		this.#hasUnlocated ||= !isFound;
-		this.#schedule.startCooldown(startMs);
-		this.#scheduleSearch();
+		const apply = async (scan: Scan) => {
+			const isFound = await applyChanges(scan, this.#index, this.#suspects, [...changes, ...retries]);
+			return {isFound, failed: scan.unreadable};
+		};
+		const {isFound, failed} = await this.#scan(mount, apply, {isTooLarge});
+		this.#retries.update(retried, failed, performance.now() - startMs);
+		return isFound;
 	}
 }

@@ -11,11 +11,10 @@ import {type MirrorMetadata} from './record.ts';
 
 /** Allows for node clocks that are 30 s apart. */
 const RECENT_MS = 60_000;
-/**
- * How often the whole tree is scanned; journals report the changes in between. A scan lists every directory on every
- * server, which made up half the load of an idle cluster.
- */
-const SCAN_EVERY_MS = 10_000;
+/** The minimum interval of the routine scans. */
+const SCAN_EVERY_MS = 300_000;
+/** How often the scan stamp is read, so that the mirror converges although no client reads. */
+const CHECK_EVERY_MS = 10_000;
 
 /** The state of this node's mirror, as seen by the control loop. */
 export interface MirrorState {
@@ -44,8 +43,24 @@ export interface ClusterNode {
 
 export type MirrorOptions = Pick<
 	MirrorFollowerOptions,
-	'directory' | 'archiveDirectory' | 'limitBytes' | 'isHealed' | 'onProblem' | 'downloadSeed'
->;
+	| 'directory'
+	| 'archiveDirectory'
+	| 'limitBytes'
+	| 'isHealed'
+	| 'onProblem'
+	| 'downloadSeed'
+	| 'listings'
+	| 'onDifference'
+> & {
+	/** Reads the arguments for `setBasis`, and whether no writer is announced. Rejects without quorum. */
+	readonly readBasis: () => Promise<{
+		readonly scanStamp: bigint;
+		readonly syncEpoch: number;
+		readonly isIdle: boolean;
+	}>;
+	/** Queues the journals' new records, or rejects. Relies on their timestamps unless `isExact`. */
+	readonly readJournals: (isExact: boolean) => Promise<void>;
+};
 
 const parseIno = (ino: string | null | undefined): bigint => BigInt(`0x${ino ?? 0}`);
 
@@ -72,8 +87,12 @@ export class Mirror {
 	readonly #overlay: MirrorOverlay;
 	readonly #node: () => ClusterNode;
 	#followed = 0;
+	#isStopped = false;
+	readonly #options: MirrorOptions;
+	/** When the last check ended, by performance.now(); Infinity while one runs. */
+	#checkEndedMs = -Infinity;
 	/** The last arguments of `setBasis`. */
-	#basis: string | undefined;
+	#basis: {readonly scanStamp: bigint; readonly syncEpoch: number} | undefined;
 	/** Whether the mirror's disk has a fault. Reads then go to the servers as long as those have quorum. */
 	isDiskFailing = false;
 	/** How often the mirror has replaced the mount. */
@@ -83,6 +102,7 @@ export class Mirror {
 		this.#follower = new MirrorFollower({...options, scanEveryMs: SCAN_EVERY_MS, ring: overlay.changed});
 		this.#overlay = overlay;
 		this.#node = node;
+		this.#options = options;
 	}
 
 	/** Returns the state on which the control loop bases its choice between mount and mirror. */
@@ -125,12 +145,12 @@ export class Mirror {
 	 * Makes `catchUp` wait for a full scan if the tree may have changed in ways that the journals do not show. Call after
 	 * reading the journals to their end, so that the scan covers the records that are skipped at startup.
 	 * @param scanStamp As in `WritersState`.
-	 * @param healEpoch From `GateReader`, read before the scan stamp.
+	 * @param syncEpoch From `GateReader`, read before the scan stamp.
 	 */
-	setBasis(scanStamp: bigint, healEpoch: number): void {
-		const basis = `${scanStamp} ${healEpoch}`;
-		if (basis !== this.#basis) this.#follower.distrust();
-		this.#basis = basis;
+	setBasis(scanStamp: bigint, syncEpoch: number): void {
+		if (scanStamp !== this.#basis?.scanStamp || syncEpoch !== this.#basis.syncEpoch)
+			this.#follower.distrust();
+		this.#basis = {scanStamp, syncEpoch};
 	}
 
 	/** See `MirrorFollower.listOutdatedPaths`. */
@@ -139,8 +159,8 @@ export class Mirror {
 	}
 
 	/** See `MirrorFollower.catchUp`. */
-	catchUp(): () => boolean {
-		const isCurrent = this.#follower.catchUp();
+	catchUp(extent?: 'all' | 'readable'): () => boolean {
+		const isCurrent = this.#follower.catchUp(extent);
 		return () => !this.isDiskFailing && isCurrent();
 	}
 
@@ -165,16 +185,45 @@ export class Mirror {
 	}
 
 	/**
-	 * Starts following the current generation once it is verified. Called after each tick of the control loop.
+	 * Starts following the current generation once it is verified, and starts a check if one is due. Called after each
+	 * tick of the control loop.
 	 * @param nodes Number of nodes in the cluster.
 	 */
 	tick(agreed: boolean, nodes: number): void {
 		this.#follower.cluster = {nodes, slowdown: this.#node().scaleInterval(1)};
 		const {current, state} = this.#node();
 		if (!agreed || current?.set === undefined || state === undefined) return;
-		if (current.generation === this.#followed) return;
-		this.#followed = current.generation;
-		this.#follower.follow(current, formatLineageId(current.set));
+		const {generation, set} = current;
+		const isDue = performance.now() >= this.#checkEndedMs + this.#node().scaleInterval(CHECK_EVERY_MS);
+		const checked = isDue ? this.#check() : undefined;
+		if (generation === this.#followed) return;
+		// The first basis requires a scan that starts after it, so an earlier scan would have to be repeated.
+		const ready = this.#followed === 0 ? checked : undefined;
+		this.#followed = generation;
+		const follow = (): void => {
+			if (this.#followed === generation && !this.#isStopped)
+				this.#follower.follow(current, formatLineageId(set));
+		};
+		if (ready === undefined) follow();
+		else void ready.then(follow);
+	}
+
+	/** Finds out whether the mirror is current, at a cost that does not depend on the tree. Never rejects. */
+	async #check(): Promise<void> {
+		const {readBasis, readJournals} = this.#options;
+		const finish = this.#follower.beginCheck();
+		this.#checkEndedMs = Infinity;
+		try {
+			const {scanStamp, syncEpoch, isIdle} = await readBasis();
+			const mayBecomeQuiet = isIdle && this.#getMetadata()?.quiet === false;
+			await readJournals(mayBecomeQuiet || this.#basis === undefined);
+			// A scan during a heal would have to be repeated after it.
+			this.setBasis(scanStamp, syncEpoch || (this.#basis?.syncEpoch ?? 0));
+			finish(mayBecomeQuiet);
+		} catch {
+			// The control loop reports a lost mount, and the mirror's age shows any other failure.
+		}
+		this.#checkEndedMs = performance.now();
 	}
 
 	/** Returns the mirror's section of the status report. */
@@ -200,6 +249,7 @@ export class Mirror {
 
 	/** Stops following and syncs the mirror to disk. */
 	async stop(): Promise<void> {
+		this.#isStopped = true;
 		await this.#follower.stop();
 	}
 

@@ -19,8 +19,13 @@ export class PathIndex {
 
 	/** Records that the file with this `struct statx` is at the path. */
 	add(statx: Buffer, path: BytePath): void {
-		const ino = getIno(statx);
-		const others = countLinks(statx) > 1 ? this.get(ino).filter(each => each !== path) : [];
+		this.addInode(getIno(statx), countLinks(statx), path);
+	}
+
+	/** Like `add`. `links` is the result of `countLinks`. */
+	addInode(ino: bigint, links: number, path: BytePath): void {
+		if (ino === 0n) return;
+		const others = links > 1 ? this.get(ino).filter(each => each !== path) : [];
 		this.replace(ino, [...others, path]);
 	}
 

@@ -143,7 +143,7 @@ export class MirrorReader {
 		const ino = getIno(file.statx);
 		if (offset === 0n || this.#verified.get(ino) !== file.crc) {
 			this.#verified.delete(ino);
-			if (!this.#isIntact(file)) return EIO;
+			if (!this.isIntact(file)) return EIO;
 			if (this.#verified.size === VERIFIED_MAX) this.#verified.clear();
 			this.#verified.set(ino, file.crc);
 		}
@@ -156,7 +156,8 @@ export class MirrorReader {
 		return pread(fd, content, 0) === content.length && crc32(content) === crc ? content : EIO;
 	}
 
-	#isIntact({fd, statx, crc}: MirrorFile): boolean {
+	/** Whether the content matches the size and checksum in the record. */
+	isIntact({fd, statx, crc}: MirrorFile): boolean {
 		for (let length = 0, checksum = 0; ;) {
 			const got = pread(fd, this.#scratch, length);
 			if (got <= 0) return got === 0 && length === getSize(statx) && checksum === crc;

@@ -116,10 +116,10 @@ export const decodeFileRecord = (stored: Buffer): FileRecord | undefined => {
 export interface MirrorMetadata {
 	/** The result of `formatLineageId`. Inode numbers are only meaningful within one lineage of a filesystem. */
 	readonly filesystem: string;
-	/** When the last full scan started, and when the mirror last changed; in ms since the epoch. */
+	/** When the mirror was last known to be current, and when it last changed; in ms since the epoch. */
 	readonly checkedMs: number;
 	readonly updatedMs: number;
-	/** Whether the mirror is a consistent snapshot: that scan found no change, and none was applied since. */
+	/** Whether the mirror is a consistent snapshot: a check found no change, and none was applied since. */
 	readonly quiet: boolean;
 	/** The number of names, including the root, and the total size of their contents. */
 	readonly files: number;

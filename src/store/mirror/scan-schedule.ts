@@ -1,7 +1,9 @@
 /** Decides when the follower scans the mount. */
+import {type BytePath} from '../../system/util/byte-path.ts';
 
-/** Debounce delay, since a client usually makes several changes in a row. */
-const DEBOUNCE_MS = 20;
+/** A client usually makes several changes in a row, so the follower waits for a pause of this length, up to a limit. */
+const DEBOUNCE_MS = 100;
+const DEBOUNCE_MAX_MS = 500;
 /**
  * Under continuous changes, the follower is active for at most 1/UPDATE_SHARE of the time, because it competes with
  * users for the servers. The pause is capped at COOLDOWN_MAX_MS: if quorum is lost, changes made during it are missing
@@ -9,7 +11,13 @@ const DEBOUNCE_MS = 20;
  */
 const UPDATE_SHARE = 10;
 const COOLDOWN_MAX_MS = 500;
-/** Full scans take at most 1/SCAN_SHARE of the time, or 1/TOO_LARGE_SHARE if the tree exceeds the limit. */
+/** The cap while all queued changes are remote. Clients on this node have not seen those. */
+const REMOTE_COOLDOWN_MAX_MS = 3000;
+/** Remote changes wait this long after two batches in a row had the same path, so that one read covers several versions. */
+const REPEAT_COOLDOWN_MS = 2000;
+/** A longer pass stretches the interval of routine scans in proportion, so that their load does not grow with the tree. */
+const ROUTINE_PASS_MS = 1000;
+/** Routine scans take at most 1/SCAN_SHARE of the time, or 1/TOO_LARGE_SHARE if the tree exceeds the limit. */
 const SCAN_SHARE = 10;
 const TOO_LARGE_SHARE = 50;
 /** All nodes scan the same bricks. Together their scans take at most CLUSTER_PARTS / nodes of the time. */
@@ -32,9 +40,9 @@ export interface ClusterScale {
 }
 
 /** Returns when the cooldown ends for work that started at `startMs` and has just finished. */
-const getCooldownEndMs = (startMs: number): number => {
+const getCooldownEndMs = (startMs: number, maxMs = COOLDOWN_MAX_MS): number => {
 	const now = performance.now();
-	return now + Math.min(COOLDOWN_MAX_MS, (now - startMs) * (UPDATE_SHARE - 1));
+	return now + Math.min(maxMs, (now - startMs) * (UPDATE_SHARE - 1));
 };
 
 /**
@@ -46,6 +54,11 @@ export class ScanSchedule {
 	/** The most recent full passes, oldest first. */
 	#passes: ReadonlyArray<{readonly ms: number; readonly files: number}> = [];
 	#cooldownUntilMs = 0;
+	#remoteCooldownUntilMs = 0;
+	/** The paths of the previous batch, and when it ended. */
+	#previous: {readonly paths: ReadonlySet<BytePath | null>; readonly endMs: number} | undefined;
+	/** The last queue position passed to `getApplyTimeMs`, and when the first and the last unapplied change were noticed. */
+	#burst: {readonly head: number; readonly firstMs: number; readonly lastMs: number} | undefined;
 	/** The cooldown after a full scan delays only the next full scan, never a user's change. */
 	#scanCooldownUntilMs = 0;
 	#nextScanMs = 0;
@@ -59,11 +72,6 @@ export class ScanSchedule {
 		this.#scanEveryMs = scanEveryMs;
 	}
 
-	/** Duration of the last full pass. */
-	get scanMs(): number {
-		return this.#passes.at(-1)?.ms ?? 0;
-	}
-
 	/** When the next full scan is due. */
 	get nextScanMs(): number {
 		return this.#nextScanMs;
@@ -74,14 +82,22 @@ export class ScanSchedule {
 		return performance.now() >= this.#nextScanMs;
 	}
 
-	/** Whether reported changes are currently being held back. */
-	get isCoolingDown(): boolean {
-		return performance.now() < this.#cooldownUntilMs;
+	/** Until when reported changes are held back. */
+	get cooldownUntilMs(): number {
+		return this.#cooldownUntilMs;
 	}
 
-	/** Returns when a change reported just now should be applied. */
-	getApplyTimeMs(): number {
-		return Math.max(this.#cooldownUntilMs, performance.now() + DEBOUNCE_MS);
+	/**
+	 * Returns when the queued changes should be applied.
+	 * @param head The queue's position, which shows whether changes are still arriving.
+	 * @param urgency `awaited` if a reader waits for a change; otherwise `local` if one was made or seen on this node.
+	 */
+	getApplyTimeMs(head: number, urgency: 'awaited' | 'local' | 'remote'): number {
+		const now = performance.now();
+		if (this.#burst?.head !== head) this.#burst = {head, firstMs: this.#burst?.firstMs ?? now, lastMs: now};
+		const {firstMs, lastMs} = this.#burst;
+		const pauseMs = urgency === 'awaited' ? 0 : Math.min(lastMs + DEBOUNCE_MS, firstMs + DEBOUNCE_MAX_MS);
+		return Math.max(this.#cooldownUntilMs, pauseMs, urgency === 'remote' ? this.#remoteCooldownUntilMs : 0);
 	}
 
 	/**
@@ -93,9 +109,23 @@ export class ScanSchedule {
 		this.#passes = [...comparable, {ms, files}].slice(-PASS_HISTORY);
 	}
 
-	/** Starts the cooldown after applying reported changes, in proportion to the time since `startMs`. */
-	startCooldown(startMs: number): void {
+	/**
+	 * Starts the cooldown after applying reported changes, in proportion to the time since `startMs`.
+	 * @param paths The paths of those changes.
+	 */
+	startCooldown(startMs: number, paths: ReadonlyArray<BytePath | null> = []): void {
+		const [previous, endMs] = [this.#previous, performance.now()];
+		const isRepeated =
+			previous !== undefined &&
+			startMs - previous.endMs < REMOTE_COOLDOWN_MAX_MS &&
+			paths.some(path => previous.paths.has(path));
+		this.#previous = {paths: new Set(paths), endMs};
 		this.#cooldownUntilMs = getCooldownEndMs(startMs);
+		this.#remoteCooldownUntilMs = Math.max(
+			getCooldownEndMs(startMs, REMOTE_COOLDOWN_MAX_MS),
+			isRepeated ? endMs + REPEAT_COOLDOWN_MS : 0,
+		);
+		this.#burst = undefined;
 	}
 
 	/** Postpones the next full scan to at least the minimum interval from now. */
@@ -112,10 +142,11 @@ export class ScanSchedule {
 	recordScan({nodes, slowdown}: ClusterScale, startMs: number): void {
 		this.#scanCooldownUntilMs = getCooldownEndMs(startMs);
 		// Use the fastest pass: one that read a lot or waited for a server does not predict the next.
-		const passMs = Math.min(...this.#passes.map(({ms}) => ms));
+		const passMs = this.#passes.length === 0 ? 0 : Math.min(...this.#passes.map(({ms}) => ms));
 		const share = Math.max(SCAN_SHARE, nodes ** 2 / CLUSTER_PARTS);
-		const intervalMs = Math.min(SCAN_INTERVAL_MAX_MS, Math.max(this.#scanEveryMs, passMs * share) * slowdown);
-		this.#nextScanMs = performance.now() + intervalMs;
+		const routineMs =
+			Math.max(this.#scanEveryMs * Math.max(1, passMs / ROUTINE_PASS_MS), passMs * share) * slowdown;
+		this.#nextScanMs = performance.now() + Math.min(SCAN_INTERVAL_MAX_MS, routineMs);
 		this.#affordableMs = performance.now() + passMs * Math.max(1, nodes - 1);
 	}
 

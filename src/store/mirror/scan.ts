@@ -27,10 +27,13 @@ import {
 	MIRROR_TREE_NAME,
 } from './record.ts';
 import {
+	type ContentSink,
 	statAt,
 	measureTree,
 	readDirectory,
 	isGone,
+	lookUp,
+	type SourceEntry,
 	openAt,
 	buildFdPath,
 	readEntry,
@@ -82,6 +85,8 @@ export interface ScanOptions {
 	readonly between?: () => Promise<void>;
 	/** Called before `scanPaths` compares a name. The result is called with its inode number once the mirror has it. */
 	readonly onCompare?: (path: BytePath) => (ino: bigint) => void;
+	/** Called for each difference. `isSubtree` is set if a directory has appeared, moved or vanished. */
+	readonly onDifference?: ((path: BytePath, isSubtree: boolean) => void) | undefined;
 	/** Called with the root directory's attributes whenever the scan writes them to the mirror. */
 	readonly onRootMirrored?: (statx: Buffer) => void;
 	/** Whether to verify the checksums of unchanged files in the mirror. */
@@ -137,8 +142,8 @@ export class Scan {
 	readonly #options: ScanOptions;
 	/** The number of differences found. */
 	changes = 0;
-	/** The number of unreadable names. The mirror retains their previous state. */
-	unreadable = 0;
+	/** The paths that could not be read. The mirror retains their previous state. */
+	readonly unreadable = new Set<BytePath>();
 	/** The number of names visited, and the total size of their contents. */
 	files = 0;
 	bytes = 0;
@@ -217,6 +222,7 @@ export class Scan {
 				const own = await this.#syncAttributes(directory);
 				if (isErrno(own)) await this.#handleError(parent, own);
 				for (const path of indexes.map(i => paths[i]!)) {
+					await this.#options.between?.();
 					const onMirrored = this.#options.onCompare?.(path);
 					const statx =
 						path === '' ? own : await this.#compareEntry(directory, getBaseName(path), deep.has(path));
@@ -241,6 +247,11 @@ export class Scan {
 		this.#pendingRemovals = undefined;
 		await this.#scanPaths(gone, new Set());
 		this.#pendingRemovals = [];
+	}
+
+	#noteDifference(path: BytePath, isSubtree: boolean): void {
+		this.changes++;
+		this.#options.onDifference?.(path, isSubtree);
 	}
 
 	#checkCanContinue(): void {
@@ -279,18 +290,26 @@ export class Scan {
 		for (const name of splitNames(path)) {
 			const parentDirectory: DirectoryPair = directory;
 			try {
-				directory = await this.#enter(parentDirectory, name);
-				// A vanished directory stays until its own change is reported: it may have a new name that the mirror lacks.
-				if (directory === undefined && (await statAt(parentDirectory.source, name)) !== Errno.ENOENT) {
-					if ((await this.#compareEntry(parentDirectory, name, false)) !== undefined)
-						directory = await this.#enter(parentDirectory, name);
-				}
+				directory =
+					(await this.#enter(parentDirectory, name)) ?? (await this.#mirrorAndEnter(parentDirectory, name));
 			} finally {
 				close(parentDirectory.source);
 				close(parentDirectory.mirror);
 			}
 			if (directory === undefined) break;
 		}
+		return directory;
+	}
+
+	/** Like `#enter`, after that has failed. A directory that still cannot be entered counts as unreadable. */
+	async #mirrorAndEnter(parentDirectory: DirectoryPair, name: BytePath): Promise<DirectoryPair | undefined> {
+		// A vanished directory stays until its own change is reported: it may have a new name that the mirror lacks.
+		const isMissing = (await statAt(parentDirectory.source, name)) === Errno.ENOENT;
+		if (isMissing && !(await this.#isSpuriousEnoent(parentDirectory, name))) return undefined;
+		const statx = await this.#compareEntry(parentDirectory, name, false);
+		if (statx === undefined || !isDirectory(statx)) return undefined;
+		const directory = await this.#enter(parentDirectory, name);
+		if (directory === undefined) this.unreadable.add(joinPath(parentDirectory.path, name));
 		return directory;
 	}
 
@@ -311,13 +330,13 @@ export class Scan {
 	}
 
 	/**
-	 * Aborts the scan if the whole mount has failed, since its errors prove nothing. Otherwise counts one unreadable
-	 * name.
+	 * Aborts the scan if the whole mount has failed, since its errors prove nothing. Otherwise records the path as
+	 * unreadable.
 	 */
-	async #handleError(label: string, errno: Errno): Promise<void> {
+	async #handleError(path: BytePath, errno: Errno): Promise<void> {
 		if (isErrno(await statAt(this.#options.root, '', true)))
-			throw new ScanAbortedError('lost', `${label}: ${errnoName(errno)}`);
-		if (!isGone(errno)) this.unreadable++;
+			throw new ScanAbortedError('lost', `${path}: ${errnoName(errno)}`);
+		if (!isGone(errno)) this.unreadable.add(path);
 	}
 
 	/** Mirrors the directory's own attributes. Returns them. */
@@ -331,7 +350,7 @@ export class Scan {
 		this.#checkCanContinue();
 		await this.#options.store.updateRecord(mirror, path, {statx, crc: 0, xattrs});
 		if (path === '') this.#options.onRootMirrored?.(statx);
-		this.changes++;
+		this.#noteDifference(path, false);
 		return statx;
 	}
 
@@ -373,25 +392,28 @@ export class Scan {
 		this.#checkCanContinue();
 		if (directory.path === '' && name === HIDDEN) return undefined;
 		for (let attempt = 1; attempt <= READ_ATTEMPTS; attempt++) {
-			const statx =
-				attempt === 1 && listed !== undefined ? listed : await statAt(directory.source, name, attempt > 1);
+			using found =
+				attempt === 1 && listed !== undefined ? undefined : await lookUp(directory.source, name, attempt > 1);
+			const statx = found?.statx ?? listed!;
 			// A persistent ESTALE means that the directory is gone.
 			if (statx === Errno.ENOENT || (statx === Errno.ESTALE && attempt === READ_ATTEMPTS)) {
 				if (await this.#isSpuriousEnoent(directory, name)) break;
 				await this.#removeEntry(directory, name);
 				return undefined;
 			}
-			const result = isErrno(statx) ? statx : await this.#syncEntry(directory, name, statx, isDeep);
+			const result = isErrno(statx)
+				? statx
+				: await this.#syncEntry(directory, name, {statx, fd: found?.fd}, isDeep);
 			if (!isErrno(result)) {
 				this.#options.known.add(result, joinPath(directory.path, name));
 				return result;
 			}
 			// The file is gone, but rename(2) may have atomically replaced it with another.
 			if (isGone(result)) continue;
-			await this.#handleError(name, result);
+			await this.#handleError(joinPath(directory.path, name), result);
 			return undefined;
 		}
-		this.unreadable++;
+		this.unreadable.add(joinPath(directory.path, name));
 		return undefined;
 	}
 
@@ -406,8 +428,9 @@ export class Scan {
 	}
 
 	async #removeEntry({mirror, path, isStaged}: DirectoryPair, name: BytePath): Promise<void> {
-		if (isErrno(await statAt(mirror, name))) return;
-		this.changes++;
+		const statx = await statAt(mirror, name);
+		if (isErrno(statx)) return;
+		this.#noteDifference(joinPath(path, name), isDirectory(statx));
 		if (this.#pendingRemovals !== undefined && !isStaged) {
 			this.#pendingRemovals.push(joinPath(path, name));
 			return;
@@ -428,11 +451,12 @@ export class Scan {
 	async #syncEntry(
 		directory: DirectoryPair,
 		name: BytePath,
-		statx: Buffer,
+		entry: SourceEntry,
 		isDeep: boolean,
 	): Promise<Buffer | Errno> {
+		const {statx} = entry;
 		const record = await readRecordAt(directory.mirror, name);
-		if (!isDirectory(statx)) return this.#syncFile(directory, name, statx, record);
+		if (!isDirectory(statx)) return this.#syncFile(directory, name, entry, record);
 		if (!isDeep && this.#isCurrent(record, statx)) return statx;
 		return this.#withListing(directory.source, name, async source => {
 			// Stat the open directory, since the name may refer to another one by now.
@@ -449,7 +473,7 @@ export class Scan {
 			} finally {
 				if (mirror >= 0) close(mirror);
 			}
-			this.changes++;
+			this.#noteDifference(path, true);
 			const moved = directory.isStaged
 				? undefined
 				: await this.#moveDirectory(source, getIno(opened), path, put);
@@ -538,9 +562,10 @@ export class Scan {
 	async #syncFile(
 		directory: DirectoryPair,
 		name: BytePath,
-		statx: Buffer,
+		entry: SourceEntry,
 		record: FileRecord | undefined,
 	): Promise<Buffer | Errno> {
+		const {statx} = entry;
 		if (
 			this.#isCurrent(record, statx) &&
 			(this.#options.verifies !== true || (await isContentIntact(directory.mirror, name, record!)))
@@ -549,16 +574,17 @@ export class Scan {
 			this.bytes += getSize(statx);
 			return statx;
 		}
-		this.changes++;
+		this.#noteDifference(joinPath(directory.path, name), record !== undefined && isDirectory(record.statx));
 		const replacedBytes = record === undefined || isDirectory(record.statx) ? 0 : getSize(record.statx);
 		return this.#options.store.withStagedEntry('file', async staged => {
-			const read = await readEntry(directory.source, name, statx, {
+			const sink: ContentSink = {
 				expect: async bytes => {
 					await this.#checkLimit(bytes - replacedBytes);
 					await checkFreeSpace(staged.fd, bytes);
 				},
 				write: async (bytes, offset) => staged.write(bytes, offset),
-			});
+			};
+			const read = await readEntry(directory.source, name, statx, sink, entry.fd);
 			if (isErrno(read)) return read;
 			await setRecord(staged.fd, read);
 			await this.#sync(staged);

@@ -76,6 +76,23 @@ export const statAt = async (fd: number, name: BytePath, isFresh = false): Promi
 export const openAt = async (directory: number, name: BytePath, flags: number): Promise<number> =>
 	pooled.openat(directory, toCString(name), flags | O.NOFOLLOW | O.CLOEXEC, 0);
 
+/** The recent attributes of an entry, and the O_PATH descriptor from which they were read, if any. */
+export interface SourceEntry {
+	readonly statx: Buffer;
+	readonly fd?: number | undefined;
+}
+
+/** Like `statAt`, but also opens the entry with O_PATH, so that reading it needs no second lookup on all servers. */
+export const lookUp = async (
+	directory: number,
+	name: BytePath,
+	isFresh: boolean,
+): Promise<Disposable & {readonly statx: Buffer | Errno; readonly fd?: number}> => {
+	const fd = await openAt(directory, name, O.PATH);
+	if (isErrno(fd)) return {statx: fd, [Symbol.dispose]: () => undefined};
+	return {fd, statx: await statAt(fd, '', isFresh), [Symbol.dispose]: () => void closeAtOnce(fd)};
+};
+
 /** Opens a mount's root with O_PATH and checks its FUSE connection. Returns a descriptor or a negative errno. */
 export const openRoot = async ({path, connection}: MountedRoot): Promise<number> => {
 	const fd = await pooled.openat(AT_FDCWD, cstring(path), O.PATH | O.DIRECTORY | O.CLOEXEC, 0);
@@ -157,7 +174,8 @@ const readContent = async (
 
 /** Reads an open regular file repeatedly until its attributes are the same before and after. */
 const readUntilStable = async (fd: number, sink: ContentSink): Promise<FileRecord | Errno> => {
-	let before = await statAt(fd, '', true);
+	// Cached attributes suffice: outdated ones only cause another attempt.
+	let before = await statAt(fd, '');
 	for (let attempt = 1; !isErrno(before); attempt++) {
 		// The file was replaced since the lookup.
 		if (getFileType(before) !== S_IFREG) return Errno.ESTALE;
@@ -201,6 +219,7 @@ const readPage = async (
 /**
  * Reads any entry except a directory. The target of a symbolic link counts as its content.
  * @param statx The entry's recent attributes.
+ * @param pathFd As in `SourceEntry`.
  * @returns Its record, or a negative errno: -ESTALE if it was replaced meanwhile, -EBUSY if it keeps changing.
  */
 export const readEntry = async (
@@ -208,9 +227,13 @@ export const readEntry = async (
 	name: BytePath,
 	statx: Buffer,
 	sink: ContentSink,
+	pathFd?: number,
 ): Promise<FileRecord | Errno> => {
 	if (getFileType(statx) === S_IFREG) {
-		const fd = await openAt(directory, name, O.RDONLY | O.NONBLOCK);
+		const flags = O.RDONLY | O.NONBLOCK | O.CLOEXEC;
+		const fd = await (pathFd === undefined
+			? openAt(directory, name, flags)
+			: pooled.openat(AT_FDCWD, procFdPath(pathFd), flags, 0));
 		if (isErrno(fd)) return fd === Errno.ELOOP ? Errno.ESTALE : fd;
 		try {
 			return await readUntilStable(fd, sink);

@@ -50,7 +50,11 @@ test('reports changes to the journal and the mirror, and failures as possible ch
 			['rename 0', 'mirror other present', 'mirror new absent', 'journal flushed'],
 			'rename -5',
 		],
-		[ops => ops.link(CALLER, 2, 1, NAME), ['link 0', 'mirror new present'], 'link -5'],
+		[
+			ops => ops.link(CALLER, 2, 1, NAME),
+			['link 0', 'mirror file undefined', 'mirror new present'],
+			'link -5',
+		],
 		[ops => ops.write(CALLER, 2, 7, 0n, 0, NAME, false), ['wrote', 'mirror file present'], 'write -5'],
 		[
 			ops => ops.open(CALLER, 2, O.WRONLY | O.TRUNC, false),

@@ -3,6 +3,7 @@ import * as fs from 'node:fs';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
+import {listMirror} from '../../../../src/repair/scrub/list-tree.ts';
 import {type MirrorFollowerOptions, canSkipRescan} from '../../../../src/store/mirror/follower.ts';
 import {METADATA_XATTR} from '../../../../src/store/mirror/record.ts';
 import {cstring} from '../../../../src/system/posix/libc.ts';
@@ -20,7 +21,8 @@ const startFollower = async (t: ExecutionContext, options: Partial<MirrorFollowe
 	const follower = mirror.follower(options);
 	const metadata = () => follower.getMetadata(FILESYSTEM)!;
 	follower.follow({path: mirror.tree}, FILESYSTEM);
-	await until('a consistent mirror', () => follower.isComplete && metadata().quiet);
+	await until('the first scan', () => follower.isComplete);
+	follower.beginCheck()(true);
 	const report = (path: string, isRenamed = false): void =>
 		mirror.ring.noteName(Buffer.from(path), {isRenamed});
 	const waitUntilComplete = async (): Promise<void> =>
@@ -396,4 +398,102 @@ test('applies a change to a long path without a full scan', async t => {
 	await waitUntilComplete();
 	t.is(mirror.read(path), 'long');
 	t.is(metadata().checkedMs, checkedMs);
+});
+
+test('a check advances the age only once the mirror is current, and starts a scan that no reader waits for', async t => {
+	const {mirror, follower, metadata, report, waitUntilComplete} = await startFollower(t);
+	const {checkedMs} = metadata();
+	await until('a later time', () => Date.now() > checkedMs);
+	mirror.write('d/f', 'reported');
+	report('d/f');
+	follower.beginCheck()(true);
+	t.is(metadata().checkedMs, checkedMs);
+	await waitUntilComplete();
+	t.true(metadata().checkedMs > checkedMs);
+	t.false(metadata().quiet);
+
+	mirror.write('d/f', 'not reported');
+	follower.distrust();
+	follower.beginCheck()(true);
+	t.false(metadata().quiet);
+	await until('a full scan', () => mirror.read('d/f') === 'not reported');
+});
+
+test.serial(
+	'retries a file that keeps changing, which stays the only outdated path even after a full scan',
+	async t => {
+		const {mirror, follower, metadata, report} = await startFollower(t, {limitBytes: 1 << 30});
+		mirror.write('busy', 'x'.repeat(5000));
+		let isBusy = true;
+		t.teardown(() => void (isBusy = false));
+		// Runs between any two system calls of the follower.
+		const append = (): void => {
+			if (!isBusy) return;
+			fs.appendFileSync(mirror.at('busy'), 'x');
+			setImmediate(append);
+		};
+		append();
+		report('busy');
+		await until('a failed retry', () => follower.unreadable === 1);
+		t.deepEqual(follower.listOutdatedPaths(), ['busy']);
+		follower.distrust();
+		const isCurrent = follower.catchUp();
+		await until('a full scan', () => follower.listOutdatedPaths() !== undefined);
+		t.deepEqual(follower.listOutdatedPaths(), ['busy']);
+		t.false(isCurrent());
+		t.true(follower.catchUp('readable')());
+		const {checkedMs} = metadata();
+		isBusy = false;
+		await until('a successful retry', isCurrent);
+		t.deepEqual(mirror.describeMirror(), mirror.describeSource());
+		t.is(metadata().checkedMs, checkedMs);
+	},
+);
+
+/** Restarts the follower of a large mirror. The mirrors in `bricks` stand in for the servers' bricks. */
+const restartWithListings = async (
+	t: ExecutionContext,
+	whileDown: (mirror: ScratchMirror, bricks: [ScratchMirror, ScratchMirror]) => Promise<void>,
+) => {
+	const [mirror, ...bricks] = [new ScratchMirror(t), new ScratchMirror(t), new ScratchMirror(t)];
+	for (let i = 0; i < 200; i++) mirror.write(`d${i % 4}/${i}`, 'old');
+	await mirror.scan();
+	await whileDown(mirror, bricks);
+	async function* list({directory}: ScratchMirror, verifies = false) {
+		await fs.promises.access(directory);
+		yield listMirror(directory, null, Infinity, verifies).listed;
+	}
+	async function* listBrick(brick: ScratchMirror) {
+		for await (const page of list(brick)) yield page.map(([path, digest]) => [path, digest] as const);
+	}
+	const listBricks = (extent: string) => bricks.slice(0, extent === 'one' ? 1 : 2).map(listBrick);
+	const follower = mirror.follower({listings: {listMirror: verifies => list(mirror, verifies), listBricks}});
+	follower.follow({path: mirror.tree}, FILESYSTEM);
+	await until('the first scan', follower.catchUp());
+	return {mirror, follower};
+};
+
+test('after a restart, reads only the paths at which any brick differs, and finds the others by inode', async t => {
+	const {mirror, follower} = await restartWithListings(t, async (source, [stale, current]) => {
+		const root = fs.openSync(source.tree, 'r');
+		t.teardown(() => fs.closeSync(root));
+		await stale.scan({root});
+		for (const path of ['d0/0', 'new/sub/f']) source.write(path, 'changed');
+		fs.rmSync(source.at('d0/4'));
+		fs.rmSync(source.at('d1'), {recursive: true});
+		fs.renameSync(source.at('d2'), source.at('moved'));
+		fs.writeFileSync(source.onDisk('d0/8'), 'bad');
+		await current.scan({root});
+		source.write('d3/3', 'after the listing');
+	});
+	t.is(mirror.read('d3/3'), 'old');
+	mirror.ring.noteFile(mirror.inoAt('d3/3'), null);
+	await until('the change', follower.catchUp());
+	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
+	t.is(follower.getMetadata(FILESYSTEM)!.files, mirror.describeSource().length);
+});
+
+test('scans the mount if a brick cannot be listed', async t => {
+	const {mirror} = await restartWithListings(t, async source => fs.promises.rm(source.at('d0/0')));
+	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
 });

@@ -10,7 +10,14 @@ import {type JournalRecord} from '../../../../src/store/journal/format.ts';
 test('queues new records of any age with their inode numbers, and requests a full scan after a gap', t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-kept-'));
 	const changed = createDirtyQueueBuffer();
-	const options = {directory, limitBytes: 1 << 20, isHealed: () => true, onProblem: t.fail};
+	const options = {
+		directory,
+		limitBytes: 1 << 20,
+		isHealed: () => true,
+		onProblem: t.fail,
+		readBasis: () => t.fail(),
+		readJournals: () => t.fail(),
+	};
 	const overlay = {changed, serveMirror: () => undefined, serveMount: () => undefined};
 	const mirror = new Mirror(options, overlay, () => ({
 		state: undefined,

@@ -1,5 +1,6 @@
 /** How often the whole tree is scanned. */
 import test from 'ava';
+import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {ScanSchedule} from '../../../../src/store/mirror/scan-schedule.ts';
 
 /** Returns the interval after a full scan in seconds, rounded down to a multiple of ten. */
@@ -40,7 +41,21 @@ test('delays the next full scan after a long one, but not reported changes', t =
 	const nowMs = performance.now();
 	schedule.recordPass(1000, 200);
 	schedule.recordScan({nodes: 3, slowdown: 1}, nowMs - 1000);
-	t.false(schedule.isCoolingDown);
+	t.is(schedule.cooldownUntilMs, 0);
 	schedule.scanSoon();
 	t.true(schedule.nextScanMs >= nowMs + 500);
+});
+
+test('yields longer to a remote writer than to a local one or a waiting reader', t => {
+	const schedule = new ScanSchedule(10_000);
+	schedule.startCooldown(performance.now() - 1000);
+	t.is(schedule.getApplyTimeMs(1, 'awaited'), schedule.cooldownUntilMs);
+	t.true(schedule.getApplyTimeMs(1, 'remote') > schedule.getApplyTimeMs(1, 'local'));
+});
+
+test('combines the versions of a file that another node keeps rewriting', t => {
+	const schedule = new ScanSchedule(10_000);
+	const startMs = performance.now();
+	for (let i = 0; i < 2; i++) schedule.startCooldown(performance.now(), [assumeBytePath('status')]);
+	t.true(schedule.getApplyTimeMs(1, 'remote') >= startMs + 2000);
 });

@@ -32,12 +32,12 @@ test('snapshots a small file that changes during every read, and updates it in t
 			return write(bytes, offset);
 		};
 	});
-	t.like(await mirror.scan(), {unreadable: 1});
+	t.is((await mirror.scan()).unreadable.size, 1);
 	t.regex(mirror.read('hot'), /^n+$/);
 	// A read of more than one page is not atomic.
 	t.is(mirror.read('large'), 'ENOENT');
 	isHot = false;
-	t.like(await mirror.scan(), {unreadable: 0});
+	t.is((await mirror.scan()).unreadable.size, 0);
 	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
 });
 
@@ -80,7 +80,7 @@ for (const [what, times, expected] of [
 		});
 		const scan = await mirror.scan({}, async each => each.scanPaths([assumeBytePath('link')]));
 		t.is(mirror.read('link'), expected);
-		t.is(scan.unreadable, times === 1 ? 0 : 1);
+		t.is(scan.unreadable.size, times === 1 ? 0 : 1);
 	});
 
 /** Creates a zombie and returns its /proc directory, in which `net` can be opened but not listed. */
@@ -106,7 +106,7 @@ test('counts an unlistable directory as one unreadable name and continues', asyn
 	const names = fs.readdirSync(mirror.onDisk(''));
 	t.false(names.includes('net'));
 	t.true(names.includes('task'));
-	t.true(scan.unreadable > 0);
+	t.true(scan.unreadable.size > 0);
 });
 
 test('writes only changed files, and finds nothing in the following scan', async t => {
@@ -243,6 +243,6 @@ test('never pairs the new content of an unstable file with its old mode', async 
 			return write(bytes, offset);
 		};
 	});
-	t.like(await mirror.scan(), {unreadable: 1});
+	t.is((await mirror.scan()).unreadable.size, 1);
 	t.is(mirror.read('key'), 'ENOENT');
 });

@@ -15,7 +15,8 @@ const startSender = async (t: ExecutionContext) => {
 	fs.symlinkSync('/etc/passwd', sender.at('link'));
 	const follower = sender.follower();
 	follower.follow({path: sender.tree}, FILESYSTEM);
-	await until('a complete mirror', () => follower.isComplete && follower.getMetadata(FILESYSTEM)!.quiet);
+	await until('a complete mirror', () => follower.isComplete);
+	follower.beginCheck()(true);
 	const download: SeedDownload = async (request, file, signal) => {
 		await follower.exportSeed(request, async archive => copyFile(archive, file), signal);
 		return true;
@@ -73,7 +74,7 @@ for (const [name, damage] of Object.entries(FAULTS))
 			onProblem: problem => problems.push(problem),
 		});
 		seeded.follow({path: sender.tree}, FILESYSTEM);
-		await until('a complete mirror', () => seeded.isComplete && seeded.getMetadata(FILESYSTEM)!.quiet);
+		await until('a complete mirror', () => seeded.isComplete);
 		t.is(problems.length, 1);
 		t.regex(problems[0]!, /^reading the first mirror file by file: tar failed/);
 		t.deepEqual(receiver.describeMirror(), sender.describeSource());
