@@ -2,7 +2,7 @@
  * Without quorum, a node still reads what it wrote or read before, even files that the mirror's follower had not
  * scanned yet.
  */
-import {ROOT, Cluster, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {ROOT, runHfsConfig, Cluster, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -54,7 +54,12 @@ nativeTest([...LAB, 'gluster'], 'a node reads its own earlier writes and reads w
 			file,
 		]);
 	}
-	await h1.shell(`sleep ${LAG_MAX_MS / 1000}`);
+	// A change in `d` that is still queued would block the follower below. `log` flushes the journal.
+	await runHfsConfig(h2, 'log');
+	const flushedAt = Date.now();
+	await waitFor(async () => Date.parse((await fetchStatus(h1)).mirror?.checkedAt ?? '') > flushedAt, {
+		what: 'the mirror of h1 has the changes of h2',
+	});
 	// A second read must not return older content.
 	await h2.shell(`echo read >${ROOT}/n`);
 	await h1.shell(`cd ${ROOT}; until grep -q read n; do sleep 0.05; done; sleep 0.5`);

@@ -46,11 +46,11 @@ test('delays the next full scan after a long one, but not reported changes', t =
 	t.true(schedule.nextScanMs >= nowMs + 500);
 });
 
-test('yields longer to a remote writer than to a local one or a waiting reader', t => {
+test('yields to a remote burst for seconds, unless a reader waits', t => {
 	const schedule = new ScanSchedule(10_000);
 	schedule.startCooldown(performance.now() - 1000);
 	t.is(schedule.getApplyTimeMs(1, 'awaited'), schedule.cooldownUntilMs);
-	t.true(schedule.getApplyTimeMs(1, 'remote') > schedule.getApplyTimeMs(1, 'local'));
+	t.true(schedule.getApplyTimeMs(1, 'remote') > schedule.cooldownUntilMs + 2000);
 });
 
 test('combines the versions of a file that another node keeps rewriting', t => {
