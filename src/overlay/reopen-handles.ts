@@ -144,9 +144,12 @@ export class HandleReopener {
 		return results.every(result => result === 0 || FINAL_ERRORS.has(result));
 	}
 
-	/** Flushes the backing file as close(2) would, but keeps the handle open. */
+	/**
+	 * Flushes the backing file as close(2) would, but keeps the handle open. A private mount has no write-back cache, so
+	 * there only the errors of `withHandle` remain.
+	 */
 	flush(fh: number, generation: number): 0 | Errno {
-		return this.withHandle(fh, generation, ({fd}) => flush(fd));
+		return this.withHandle(fh, generation, ({fd}) => (this.#root.isFuse ? 0 : flush(fd)));
 	}
 
 	/** Runs `use`, then unpins the handle. */

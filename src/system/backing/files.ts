@@ -4,7 +4,7 @@ import {link, lstat, mkdir, readdir, rename, rmdir, unlink} from 'node:fs/promis
 import {basename, dirname} from 'node:path';
 import {promisify} from 'node:util';
 import {Errno, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
-import {close as closeAtOnce, dup, O} from '../posix/files.ts';
+import {close as closeAtOnce, O} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
 import {type BytePath, getParentPath} from '../util/byte-path.ts';
 import {CREATE_ATTEMPTS} from './open-or-create.ts';
@@ -273,7 +273,7 @@ export class AppendFileCache {
 
 	/**
 	 * Appends to a file, and creates it with `mode` if needed. Does not sync, but the servers have the data afterwards,
-	 * as after write(2) and close(2).
+	 * because a private mount has no write-back cache.
 	 * @returns The new size of the file in bytes.
 	 * @throws The system error; ESTALE if the file is removed during the write.
 	 */
@@ -285,8 +285,6 @@ export class AppendFileCache {
 		if (this.#open.size > OPEN_MAX) await this.#close(this.#open.keys().next().value!);
 		try {
 			await writeAll(fd, data);
-			// Closing a duplicate makes FUSE send FLUSH.
-			await close(orThrow(dup(fd), `dup '${path}'`));
 			const {size, nlink} = await fstat(fd);
 			if (nlink > 0) return size;
 		} catch (error) {
