@@ -22,7 +22,7 @@ const COMMANDS_MAX = 256;
 export interface ChangeTarget {
 	readonly path: Buffer | null;
 	readonly to?: Buffer | null;
-	/** Attributes of the file when it was renamed, or when its last link was removed. */
+	/** Attributes of the file just before it was closed or renamed, or lost its last link. */
 	readonly before?: FileState | null;
 	/** As in `ChangedInodes`; 0n stands for none. */
 	readonly file?: bigint;
@@ -65,17 +65,15 @@ export class JournalRecorder {
 		if (this.#writes.add(fh, bytes, caller)) this.recordWrites(nodeid, fh);
 	}
 
-	/** Records the pending writes of a handle. Call on each close(2). */
-	recordWrites(nodeid: number, fh: number): void {
+	/**
+	 * Records the pending writes of a handle. Call on each close(2).
+	 * @param state The file's attributes after these writes, if they are known.
+	 */
+	recordWrites(nodeid: number, fh: number, state: FileState | null = null): void {
 		const writes = this.#writes.take(fh);
-		if (writes !== undefined)
-			this.record(
-				writes,
-				'write',
-				0,
-				{path: this.pathOf({nodeid}), file: this.#inodes.getIno(nodeid)},
-				writes,
-			);
+		if (writes === undefined) return;
+		const path = this.pathOf({nodeid});
+		this.record(writes, 'write', 0, {path, file: this.#inodes.getIno(nodeid), before: path && state}, writes);
 	}
 
 	/**

@@ -1,5 +1,6 @@
 /** In-memory journal files with fault injection, and builders for records. */
-import {type BackingDirent} from '../../src/system/backing/directory.ts';
+import {type BackingDirent, type TimeStamps} from '../../src/system/backing/directory.ts';
+import {type TailPosition} from '../../src/system/backing/tails.ts';
 import {type JournalFiles} from '../../src/store/journal/ports.ts';
 import {type FileState, type JournalRecord} from '../../src/store/journal/format.ts';
 
@@ -12,7 +13,7 @@ export class MemoryJournal implements JournalFiles {
 	readonly changedMs = new Map<string, number>();
 	/** Number of `readAt` calls. */
 	readCount = 0;
-	#touched = 0;
+	#times = {atime: '0', mtime: '0'};
 	/** If set, the next append writes this many bytes and then fails. */
 	failAfter: number | undefined;
 
@@ -24,7 +25,7 @@ export class MemoryJournal implements JournalFiles {
 		const names = [...this.files.keys(), ...this.directories]
 			.filter(each => each.startsWith(`${path}/`))
 			.map(each => each.slice(path.length + 1).split('/', 1)[0]!);
-		return Promise.resolve(this.directories.has(path) ? [...new Set(names)].toSorted() : null);
+		return Promise.resolve(path === '' || this.directories.has(path) ? [...new Set(names)].toSorted() : null);
 	}
 
 	async mkdir(path: string): Promise<boolean> {
@@ -47,9 +48,28 @@ export class MemoryJournal implements JournalFiles {
 		return Promise.resolve(this.files.get(path)?.subarray(offset, offset + maxBytes) ?? null);
 	}
 
-	async touch(path: string): Promise<void> {
-		this.states_.set(path, makeFileState({mtimeNsec: ++this.#touched}));
+	async listEach(parent: string, names: readonly string[]): Promise<ReadonlyArray<readonly string[] | null>> {
+		return Promise.all(names.map(async name => this.list(`${parent}/${name}`)));
+	}
+
+	async readTails(
+		parent: string,
+		tails: readonly TailPosition[],
+		maxBytes: number,
+	): Promise<ReadonlyArray<Buffer | null>> {
+		return Promise.all(
+			tails.map(async ({path, offset}) => this.readAt(`${parent}/${path}`, offset, maxBytes)),
+		);
+	}
+
+	async touch(_path: string, times: 'mtime' | 'both'): Promise<void> {
+		const mtime = String(Number(this.#times.mtime) + 1);
+		this.#times = {atime: times === 'both' ? mtime : this.#times.atime, mtime};
 		return Promise.resolve();
+	}
+
+	async readTimes(): Promise<TimeStamps> {
+		return Promise.resolve(this.#times);
 	}
 
 	async remove(path: string): Promise<boolean> {
@@ -85,10 +105,6 @@ export class MemoryJournal implements JournalFiles {
 				changedMs: this.changedMs.get(`${start}${name}`) ?? 0,
 			})),
 		);
-	}
-
-	async statCached(path: string): Promise<FileState | null> {
-		return Promise.resolve(this.states_.get(path) ?? null);
 	}
 
 	async states(paths: readonly string[]): Promise<ReadonlyArray<FileState | null>> {

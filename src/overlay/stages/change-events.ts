@@ -14,9 +14,10 @@ export interface ChangeListeners {
 	readonly dirtyQueue: Pick<DirtyQueue, 'noteName' | 'noteFile'>;
 	/** Inode number on the servers. */
 	readonly inoOf: (nodeid: number) => bigint;
-	/** What the last removal or rename did to the file that lost its name; see `ThreadContext`. */
+	/** What the last removal, rename or close did to its file; see `ThreadContext`. */
 	readonly effects: {
 		removed: FileState | null;
+		closed: FileState | null;
 		moved: FileState | null;
 		unlinkedIno: bigint;
 		replacedIno: bigint;
@@ -170,7 +171,7 @@ class ChangeNotifier {
 	}
 
 	reportClose(nodeid: number, fh: number): void {
-		this.#listeners.recorder.recordWrites(nodeid, fh);
+		this.#listeners.recorder.recordWrites(nodeid, fh, this.#listeners.effects.closed);
 	}
 
 	reportFile<T>(caller: Caller, operation: Operation, nodeid: number, result: T): T {

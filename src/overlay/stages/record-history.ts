@@ -16,7 +16,7 @@ import {reopen} from '../../system/posix/blocking.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {close, O, pread} from '../../system/posix/files.ts';
 import {RENAME} from '../../system/posix/names.ts';
-import {STATX_SIZE} from '../../system/posix/statx.ts';
+import {decodeStatx, STATX, STATX_SIZE} from '../../system/posix/statx.ts';
 import {toBytePath} from '../../system/util/byte-path.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
 import {type ThreadContext} from '../context.ts';
@@ -215,6 +215,7 @@ class HistoryReporter {
 	reportClose<T>(caller: Caller, {nodeid, fh}: OpenFile, run: () => T): T {
 		const {ctx, dirty} = this.#parts;
 		const offset = dirty.take(fh);
+		ctx.closed = null;
 		if (offset === undefined) return run();
 		// The time precedes the read, so the latest event of a file has its latest content.
 		const atMs = monotonicMs();
@@ -222,6 +223,8 @@ class HistoryReporter {
 		const snapshot = this.#snapshot(generation =>
 			ctx.reopener.withHandleUnchecked(fh, generation, ({fd}) => this.#read(fd, offset)),
 		);
+		const isLinked = snapshot.attributes !== undefined && this.#statx.readUInt32LE(STATX.nlink) > 0;
+		ctx.closed = isLinked ? decodeStatx(this.#statx) : null;
 		const result = run();
 		this.#send(caller, atMs, [{kind: 'inode', inode, ...snapshot, closes: fh}]);
 		return result;

@@ -1,4 +1,6 @@
 /** Tails the journals of all nodes and delivers each entry once. */
+import {confirmMissing} from '../../system/backing/backing.ts';
+import {type TimeStamps} from '../../system/backing/directory.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type NodeUuid, parseNodeUuid} from '../../membership/ids.ts';
 import {
@@ -14,18 +16,15 @@ import {type JournalFiles} from './ports.ts';
 
 /** Larger than any frame, so that each read makes progress. */
 const CHUNK_BYTES = 4 * FRAME_MAX_BYTES;
-/** New segments and nodes are listed every this many ticks; appended entries are read on every tick. */
-const LIST_EVERY_TICKS = 2;
-/**
- * While the cluster seems idle, all journals are still read every this many ticks: a node may have died before
- * signalling a write.
- */
-const IDLE_READ_TICKS = 10;
+/** Journals that are read concurrently. Each occupies a thread of libuv's pool while the mount hangs. */
+const CONCURRENT_READS = 4;
+/** All journals are listed and read every this many ticks: a node may have died before signalling a write. */
+const SWEEP_TICKS = 10;
 /**
  * With many journals the interval is this many ticks per journal, so that an idle node's load does not grow with the
  * cluster.
  */
-const IDLE_READ_TICKS_PER_JOURNAL = 3;
+const SWEEP_TICKS_PER_JOURNAL = 3;
 
 interface Position {
 	/** Segments not yet read to their end, oldest first. */
@@ -40,6 +39,8 @@ interface Position {
 interface FollowerOptions {
 	/** Returns undefined while the filesystem cannot be read. */
 	readonly files: () => JournalFiles | undefined;
+	/** Whether all servers are up and healed, so that polls may rely on any one brick. Default: false. */
+	readonly isHealed?: () => boolean;
 	/** Whether a node's journal is read only once instead of being tailed. True for this node's own journal. */
 	readonly onlyOnce: (node: NodeUuid) => boolean;
 	readonly onEntries: (node: NodeUuid, entries: readonly SegmentItem[]) => void;
@@ -56,16 +57,19 @@ const measureDamage = (chunk: Buffer): number => {
 	return chunk.length === CHUNK_BYTES ? CHUNK_BYTES / 2 : 0;
 };
 
+/** As `confirmMissing`, without a cached listing. */
+const confirmRemoved = async (files: JournalFiles, path: string): Promise<void> =>
+	confirmMissing({listCached: async directory => files.list(directory)}, path);
+
 /** Tracks a read position in each node's journal and polls for new entries. */
 export class JournalFollower {
 	readonly #options: FollowerOptions;
 	readonly #positions = new Map<NodeUuid, Position>();
 	readonly #done = new Set<NodeUuid>();
-	#ticks = 0;
-	/** The mtime of the journal directory, which every node touches after an append. */
-	#lastMtime: string | undefined;
-	/** Ticks since `#lastMtime` changed. */
-	#idleTicks = 0;
+	#ticksSinceSweep = 0;
+	/** The times of the journal directory before the last successful tick; see `JournalWriter`. */
+	#times: TimeStamps | null = null;
+	#wasHealed = false;
 	#isCaughtUp = false;
 
 	constructor(options: FollowerOptions) {
@@ -84,94 +88,104 @@ export class JournalFollower {
 	async tick(isFastPoll = false): Promise<void> {
 		const files = this.#options.files();
 		if (files === undefined) return;
-		const directory = await files.statCached(JOURNAL_DIRECTORY);
-		const mtime = directory === null ? undefined : `${directory.mtimeSec}.${directory.mtimeNsec}`;
-		if (isFastPoll && mtime === this.#lastMtime) return;
-		this.#idleTicks = this.#isCaughtUp && mtime === this.#lastMtime ? this.#idleTicks + 1 : 0;
-		const idleReadTicks = Math.max(IDLE_READ_TICKS, IDLE_READ_TICKS_PER_JOURNAL * this.#positions.size);
-		// Read once more after the last change: a record appended during the previous read may have left the same mtime.
-		if (this.#idleTicks > 1 && this.#idleTicks % idleReadTicks !== 0) return;
-		await this.#poll(files, isFastPoll);
-		this.#lastMtime = mtime;
+		const isHealed = this.#options.isHealed?.() === true;
+		const times = await files.readTimes(JOURNAL_DIRECTORY, !isHealed);
+		const sweepTicks = Math.max(SWEEP_TICKS, SWEEP_TICKS_PER_JOURNAL * this.#positions.size);
+		const isSweep = !isFastPoll && ++this.#ticksSinceSweep >= sweepTicks;
+		// The ticks before a fault was noticed may have read a stale replica.
+		const mustList = !this.#isCaughtUp || times?.atime !== this.#times?.atime || isHealed !== this.#wasHealed;
+		if (mustList || isSweep) await this.#list(files, {isCached: !mustList});
+		else if (times?.mtime === this.#times?.mtime) return;
+		await this.#readAll(files, {revalidate: !isHealed, isProof: false});
+		if (mustList || isSweep) this.#ticksSinceSweep = 0;
+		[this.#times, this.#wasHealed] = [times, isHealed];
 		this.#isCaughtUp = true;
 	}
 
 	/**
-	 * Reads all journals to their end, without relying on any timestamp.
-	 * @throws HekafsError HEKAFS_MOUNT_LOST if nothing is mounted; the errors of `Backing.call`.
+	 * Reads all journals to their end, without relying on any timestamp or earlier lookup.
+	 * @throws HekafsError HEKAFS_MOUNT_LOST if nothing is mounted, or too few servers have a segment; the errors of `Backing.call`.
 	 */
 	async readToEnd(): Promise<void> {
 		const files = this.#options.files();
 		if (files === undefined)
 			throw new HekafsError('HEKAFS_MOUNT_LOST', 'cannot read the journals: nothing is mounted');
-		await this.#list(async path => files.list(path));
-		await this.#readAll(files, true);
+		await this.#list(files, {isCached: false});
+		await this.#readAll(files, {revalidate: true, isProof: true});
 		this.#isCaughtUp = true;
 	}
 
-	async #poll(files: JournalFiles, isFastPoll: boolean): Promise<void> {
-		const shouldList = this.#idleTicks > 0 || this.#ticks++ % LIST_EVERY_TICKS === 0;
-		const list = async (path: string) => files.listCached(path);
-		if (shouldList) await this.#list(list);
-		const hasAdvanced = await this.#readAll(files);
-		// A node has written, but not to a known segment. A fast poll lists again instead of waiting for the next tick.
-		if (hasAdvanced || shouldList || !isFastPoll) return;
-		await this.#list(list);
-		await this.#readAll(files);
-	}
-
-	/** Returns whether any journal has advanced. */
-	async #readAll(files: JournalFiles, isProof = false): Promise<boolean> {
-		let hasAdvanced = false;
-		for (const [node, position] of this.#positions) {
-			const {names, offset} = position;
-			await this.#read(files, node, position, isProof);
-			hasAdvanced ||= position.names !== names || position.offset !== offset;
-			if (this.#options.onlyOnce(node)) this.#done.add(node);
-		}
-		for (const node of this.#done) this.#positions.delete(node);
-		return hasAdvanced;
-	}
-
-	async #list(list: JournalFiles['list']): Promise<void> {
-		for (const name of (await list(JOURNAL_DIRECTORY)) ?? []) {
-			const node = parseNodeUuid(name);
-			if (node === undefined || this.#done.has(node)) continue;
-			const position = this.#positions.get(node) ?? {names: [], offset: 0, last: ''};
-			this.#positions.set(node, position);
-			const names = filterSegments((await list(getJournalDirectory(node))) ?? []);
-			position.names = [...position.names, ...names.filter(each => each > position.last)];
-			position.last = names.at(-1) ?? position.last;
-		}
-	}
-
-	async #read(files: JournalFiles, node: NodeUuid, position: Position, isProof: boolean): Promise<void> {
-		for (;;) {
-			const [name, next] = position.names;
-			if (name === undefined) return;
-			const path = `${getJournalDirectory(node)}/${name}`;
-			const chunk = (await files.readAt(path, position.offset, CHUNK_BYTES)) ?? Buffer.alloc(0);
-			const {payloads, used, rest} = readFrames(chunk);
-			if (used > 0) {
-				this.#options.onEntries(node, payloads.map(decodeEntry));
-				position.offset += used;
-				continue;
+	async #list(files: JournalFiles, {isCached}: {readonly isCached: boolean}): Promise<void> {
+		const listed = await (isCached ? files.listCached(JOURNAL_DIRECTORY) : files.list(JOURNAL_DIRECTORY));
+		if (listed === null && !isCached) await confirmRemoved(files, JOURNAL_DIRECTORY);
+		const unlisted = (listed ?? [])
+			.flatMap(name => parseNodeUuid(name) ?? [])
+			.filter(node => !this.#done.has(node));
+		while (unlisted.length > 0) {
+			const nodes = unlisted.splice(0, CONCURRENT_READS);
+			const listings = await (isCached
+				? Promise.all(nodes.map(async node => files.listCached(getJournalDirectory(node))))
+				: files.listEach(JOURNAL_DIRECTORY, nodes));
+			for (const [i, node] of nodes.entries()) {
+				if (listings[i] === null) await confirmRemoved(files, getJournalDirectory(node));
+				const names = filterSegments(listings[i] ?? []);
+				const position = this.#positions.get(node) ?? {names: [], offset: 0, last: ''};
+				this.#positions.set(node, position);
+				position.names = [...position.names, ...names.filter(each => each > position.last)];
+				position.last = names.at(-1) ?? position.last;
 			}
+		}
+	}
+
+	async #readAll(
+		files: JournalFiles,
+		{revalidate, isProof}: {readonly revalidate: boolean; readonly isProof: boolean},
+	): Promise<void> {
+		const unread = [...this.#positions].filter(([, {names}]) => names.length > 0);
+		while (unread.length > 0) {
+			const journals = unread.splice(0, CONCURRENT_READS);
+			const tails = journals.map(([node, {names, offset}]) => ({
+				path: `${node}/${names[0]}`,
+				offset,
+				// No later proof returns to a segment that has a successor, so its end must be the true one.
+				revalidate: revalidate || names.length > 1,
+			}));
+			const chunks = await files.readTails(JOURNAL_DIRECTORY, tails, CHUNK_BYTES);
+			for (const [i, [node, position]] of journals.entries()) {
+				if (chunks[i] === null) await confirmRemoved(files, `${JOURNAL_DIRECTORY}/${tails[i]!.path}`);
+				if (this.#consume(node, position, chunks[i] ?? Buffer.alloc(0), isProof))
+					unread.push([node, position]);
+			}
+		}
+		for (const node of this.#positions.keys()) if (this.#options.onlyOnce(node)) this.#done.add(node);
+		for (const node of this.#done) this.#positions.delete(node);
+	}
+
+	/** Delivers the entries of a chunk that was read at `position`, and advances it. Returns whether there is more to read. */
+	#consume(node: NodeUuid, position: Position, chunk: Buffer, isProof: boolean): boolean {
+		const [name, next] = position.names;
+		const {payloads, used, rest} = readFrames(chunk);
+		if (used > 0) {
+			this.#options.onEntries(node, payloads.map(decodeEntry));
+			position.offset += used;
+			if (used < chunk.length || chunk.length === CHUNK_BYTES) return true;
+		} else if (rest !== 'end') {
 			const skipped = measureDamage(chunk);
 			// A short frame is either an append in progress or has a damaged length, so a proof must assume damage.
 			const mayGrow = rest === 'short' && skipped === 0 && next === undefined && !isProof;
 			const damage = `${name} ${position.offset} ${skipped || chunk.length}`;
-			if (rest !== 'end' && !mayGrow && damage !== position.damage) {
+			if (!mayGrow && damage !== position.damage) {
 				position.damage = damage;
 				this.#options.onDamage?.(node);
 			}
 			position.offset += skipped;
-			if (skipped > 0) continue;
-			// Only the last segment grows.
-			if (next === undefined) return;
-			position.names = position.names.slice(1);
-			position.offset = 0;
+			if (skipped > 0) return true;
 		}
+		// Only the last segment grows.
+		if (next === undefined) return false;
+		position.names = position.names.slice(1);
+		position.offset = 0;
+		return true;
 	}
 }
 

@@ -63,6 +63,8 @@ export class Journal {
 	#lineageId: string | undefined;
 	/** The highest counter seen from each node. */
 	readonly #vector = new Map<NodeUuid, number>();
+	/** As in `JournalWriterOptions`. */
+	#seenAtMs = 0;
 	readonly #writer: JournalWriter;
 	readonly #follower: JournalFollower;
 	readonly #gaps = new GapDetector();
@@ -86,12 +88,14 @@ export class Journal {
 			release: () => overlay()?.records.release(),
 			files: () => (this.#mayWrite() ? this.#files() : undefined),
 			seen: () => this.#remoteVector(),
+			seenAtMs: () => this.#seenAtMs,
 			onRecords: records => this.#apply(node.self, records),
 			onProblem: problem => node.ports.log(`cannot write the journal: ${describeError(problem)}`),
 		});
 		this.#follower = new JournalFollower({
 			// A node that defers a switch has a fenced mount.
 			files: () => (node.switching.isDeferred ? undefined : this.#files()),
+			isHealed: () => node.ports.gate.isHealed,
 			onlyOnce: each => each === node.self,
 			onEntries: (from, entries) => this.#read(from, entries),
 			onDamage: from => {
@@ -324,6 +328,7 @@ export class Journal {
 			.filter(record => !own || record.counter <= before);
 		const missingSinceMs = own ? undefined : this.#gaps.findGap(node, entries);
 		if (missingSinceMs !== undefined && this.#follower.isCaughtUp) this.#options.onMissing?.(missingSinceMs);
+		this.#seenAtMs = Date.now();
 		this.#apply(node, records);
 	}
 

@@ -1,6 +1,7 @@
 /** Writes this node's journal: drains the records queued by requests and appends them in batches. */
 import pLimit from 'p-limit';
 import {type NodeUuid} from '../../membership/ids.ts';
+import {succeeds} from '../../system/backing/files.ts';
 import {type BytePath, toBytePath} from '../../system/util/byte-path.ts';
 import {
 	decodeEntry,
@@ -8,6 +9,7 @@ import {
 	encodeHeader,
 	encodeRecord,
 	encodeSeen,
+	type FileState,
 	JOURNAL_DIRECTORY,
 	getJournalDirectory,
 	type JournalRecord,
@@ -44,6 +46,8 @@ export interface JournalWriterOptions {
 	readonly files: () => JournalFiles | undefined;
 	/** Returns the changes of other nodes that this node has seen. */
 	readonly seen: () => VersionVector;
+	/** Returns when `seen` last changed, in ms since the epoch. */
+	readonly seenAtMs: () => number;
 	/** Called with the written records, in counter order. */
 	readonly onRecords: (records: readonly JournalRecord[]) => void;
 	/** Called on the first of a series of write failures. */
@@ -53,6 +57,8 @@ export interface JournalWriterOptions {
 interface Segment {
 	readonly path: string;
 	size: number;
+	/** Whether other nodes have been told to look for the segment. */
+	isSignalled: boolean;
 }
 
 /** Appends this node's records to its journal, and rotates and prunes the segments. */
@@ -139,6 +145,8 @@ export class JournalWriter {
 	}
 
 	async #write(files: JournalFiles, batch: readonly JournalRecord[]): Promise<void> {
+		// Taken first, so that the states include every change that `seen` claims.
+		const seen = this.#options.seen();
 		const records = await this.#addFileStates(files, batch);
 		const first = batch[0]!.counter;
 		// Records inherited from a killed run continue that run. The unclean shutdown is marked after them.
@@ -148,7 +156,6 @@ export class JournalWriter {
 			this.#cleanly = false;
 		}
 		const segment = await this.#openSegment(files, first);
-		const seen = this.#options.seen();
 		const payloads: Buffer[] = [];
 		if (segment.size === 0) payloads.push(encodeHeader(this.#header(first)));
 		if (
@@ -159,8 +166,9 @@ export class JournalWriter {
 			payloads.push(encodeSeen(seen));
 		for (const record of records) payloads.push(encodeRecord(record));
 		segment.size = await files.append(segment.path, encodeFrames(payloads), FILE_MODE);
-		// Other nodes poll this mtime. A node that misses the change finds the records a few seconds later.
-		await files.touch(JOURNAL_DIRECTORY).catch(() => undefined);
+		// Other nodes read when the mtime changes, and list when the atime does. If this fails, their next sweep does both.
+		if (await succeeds(files.touch(JOURNAL_DIRECTORY, segment.isSignalled ? 'mtime' : 'both')))
+			segment.isSignalled = true;
 		this.#lastSeenVector = seen;
 		this.#cleanly = true;
 		this.#last = batch.at(-1)!.counter;
@@ -173,16 +181,17 @@ export class JournalWriter {
 	}
 
 	/**
-	 * Fills in `after`, with one stat per changed file. It can therefore reflect later changes too (docs/FORMATS.md).
+	 * Fills in `after`, with each file's state after its last change in the batch. It can reflect later changes too (docs/FORMATS.md).
 	 */
 	async #addFileStates(
 		files: JournalFiles,
 		batch: readonly JournalRecord[],
 	): Promise<readonly JournalRecord[]> {
 		const changed = batch.map(getChangedPath);
-		const names = findSurvivingPaths(batch, changed);
+		const found = findSurvivingPaths(batch, changed, this.#options.seenAtMs());
+		const names = [...found.keys()].filter(name => found.get(name) === null);
 		const states = await files.states(names);
-		const found = new Map(names.map((name, i) => [name, states[i] ?? null]));
+		for (const [i, name] of names.entries()) found.set(name, states[i] ?? null);
 		return batch.map((record, i) => {
 			const name = changed[i] ?? null;
 			return name === null ? record : {...record, after: found.get(name) ?? null};
@@ -196,16 +205,19 @@ export class JournalWriter {
 			await files.mkdir(path, DIRECTORY_MODE);
 		const names = filterSegments((await files.listCached(directory)) ?? []);
 		for (const name of selectExpiredSegments(names)) await files.remove(`${directory}/${name}`);
-		this.#segment = {path: `${directory}/${segmentName(first, names)}`, size: 0};
+		this.#segment = {path: `${directory}/${segmentName(first, names)}`, size: 0, isSignalled: false};
 		this.#lastSeenVector = undefined;
 		return this.#segment;
 	}
 }
 
-/** Returns the path at which a change leaves a file; null if it leaves none, or if the record has the file's state. */
+/** Returns the path at which a change leaves a file; null if it leaves none, or if the record has the state before the change. */
 const getChangedPath = ({operation, errno, path, to, after}: JournalRecord): BytePath | null => {
 	const changed =
-		errno !== 0 || after !== null || operation === 'purge' || REMOVAL_OPERATIONS.has(operation)
+		errno !== 0 ||
+		(after !== null && operation !== 'write') ||
+		operation === 'purge' ||
+		REMOVAL_OPERATIONS.has(operation)
 			? null
 			: (to ?? path);
 	return changed && toBytePath(changed);
@@ -215,17 +227,20 @@ const getChangedPath = ({operation, errno, path, to, after}: JournalRecord): Byt
  * Returns the paths that still hold a changed file at the end of the batch. This skips the temporary names that
  * scripts write to and then rename or remove.
  * @param changed The result of `getChangedPath` for each record.
+ * @param seenAtMs An older state is not used: it would pass for a version that includes the other nodes' changes.
+ * @returns By path: the state that was read when the file was closed, or null if a stat is needed.
  */
 const findSurvivingPaths = (
 	batch: readonly JournalRecord[],
 	changed: ReadonlyArray<BytePath | null>,
-): readonly BytePath[] => {
-	const names = new Set<BytePath>();
-	for (const [i, {errno, operation, path}] of batch.entries()) {
+	seenAtMs: number,
+): Map<BytePath, FileState | null> => {
+	const names = new Map<BytePath, FileState | null>();
+	for (const [i, {errno, operation, path, after, timeMs}] of batch.entries()) {
 		if (errno === 0 && path !== null && (REMOVAL_OPERATIONS.has(operation) || operation === 'rename'))
 			names.delete(toBytePath(path));
 		const name = changed[i];
-		if (name != null) names.add(name);
+		if (name != null) names.set(name, timeMs > seenAtMs ? after : null);
 	}
-	return [...names];
+	return names;
 };

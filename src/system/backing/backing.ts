@@ -27,7 +27,7 @@ export interface Backing extends AsyncDisposable {
 	readonly unresponsive: boolean;
 	/**
 	 * Calls one method of `BackingDirectory`. Calls run one at a time, so a `Backing` occupies at most one thread of
-	 * libuv's pool, except during `createFiles`.
+	 * libuv's pool, except during `createFiles`, `listEach` and `readTails`.
 	 * A call that times out in the queue never runs; one that has started may still take effect later. Locks are the
 	 * exception, since an untracked lock would never be released: an `unlock` that times out still runs, and a lock
 	 * granted after its deadline is released again.
@@ -172,11 +172,13 @@ const VERBS: Readonly<Partial<Record<CallName, string>>> = {
 	readFilesCached: 'read',
 	list: 'list',
 	listCached: 'list',
+	listEach: 'list',
 	mkdir: 'create',
 	renameNoReplace: 'rename',
 	read: 'read',
 	readCached: 'read',
 	readAt: 'read',
+	readTails: 'read',
 	remove: 'remove',
 	symlink: 'create a symbolic link to',
 	tryLock: 'lock',

@@ -9,12 +9,13 @@ import {type BigIntStats} from 'node:fs';
 import * as fs from 'node:fs/promises';
 import {posix as paths} from 'node:path';
 import {LRUCache} from 'lru-cache';
+import {makeUniqueTime} from '../posix/attributes.ts';
 import {Errno, systemError} from '../posix/errno.ts';
 import {close as closeAtOnce, O} from '../posix/files.ts';
-import {AT, cstring} from '../posix/libc.ts';
+import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
 import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
-import {decodeStatx, type StatxSummary, STATX_SIZE, S_IFDIR, S_IFMT} from '../posix/statx.ts';
+import {decodeStatx, type StatxSummary, STATX, STATX_SIZE, S_IFDIR, S_IFMT} from '../posix/statx.ts';
 import {procFdPath} from '../posix/blocking.ts';
 import {type BytePath, pathToBytes} from '../util/byte-path.ts';
 import {splitPath, getParentPath} from './beneath.ts';
@@ -45,6 +46,7 @@ import {
 } from './files.ts';
 import {readCtimeMs, ReadCache, makeChangeStamp} from './read-cache.ts';
 import {completeSetAside, removeViaRename} from './set-aside.ts';
+import {type TailPosition, TailReader} from './tails.ts';
 
 interface FileStat {
 	readonly kind: 'file' | 'directory' | 'symlink' | 'other';
@@ -102,6 +104,12 @@ interface FileContent {
 	readonly content: Uint8Array;
 }
 
+/** The times of a directory, in a form that is only good for comparing. */
+export interface TimeStamps {
+	readonly atime: string;
+	readonly mtime: string;
+}
+
 /** O_NONBLOCK prevents a hang if the file turns out to be a FIFO. */
 const READING = O.RDONLY | O.NOFOLLOW | O.NONBLOCK;
 const DIRECTORY = O.PATH | O.DIRECTORY | O.NOFOLLOW;
@@ -123,6 +131,7 @@ export class BackingDirectory {
 	#rootFd: number | undefined;
 	readonly #locks = new Map<string, number>();
 	readonly #appendFiles = new AppendFileCache();
+	readonly #tails = new TailReader();
 	readonly #readCache = new ReadCache();
 	readonly #attributes = Buffer.alloc(STATX_SIZE);
 	/** Descriptors of directories that are polled every second, by path. They save the lookups of parent directories. */
@@ -168,8 +177,13 @@ export class BackingDirectory {
 	/** Like `#resolve`, but saves the lookups of the parent directories, each of which is a request to all servers. */
 	async #resolveCached(path: string): Promise<string> {
 		const {dir, base} = paths.parse(path);
-		const directory = await this.#openCachedDirectory(dir);
-		return directory === undefined ? this.#resolve(path) : `/proc/self/fd/${directory}/${base}`;
+		return `${await this.#resolveDirectory(dir)}/${base}`;
+	}
+
+	/** Like `#resolveCached` for a directory, and also saves the lookup of the directory itself. */
+	async #resolveDirectory(path: string): Promise<string> {
+		const directory = await this.#openCachedDirectory(path);
+		return directory === undefined ? this.#resolve(path) : `/proc/self/fd/${directory}`;
 	}
 
 	/** Runs `withBeneath` on the root of this `Backing`. */
@@ -227,6 +241,43 @@ export class BackingDirectory {
 				return into.subarray(0, size);
 			}),
 		);
+	}
+
+	/** Like `list` for several subdirectories of `parent`, each in one thread of libuv's pool. */
+	async listEach(parent: string, names: readonly string[]): Promise<ReadonlyArray<readonly string[] | null>> {
+		return this.#mapBelow(
+			parent,
+			names,
+			async (directory, name) => (await orNull(fs.readdir(`${directory}/${name}`)))?.sort() ?? null,
+		);
+	}
+
+	/**
+	 * Calls `TailReader.read` for several files, each in one thread of libuv's pool.
+	 * @param tails Paths are relative to `parent`, and in different directories.
+	 */
+	async readTails(
+		parent: string,
+		tails: readonly TailPosition[],
+		maxBytes: number,
+	): Promise<ReadonlyArray<Buffer | null>> {
+		return this.#mapBelow(parent, tails, async (directory, tail) =>
+			this.#tails.read(`${directory}/${tail.path}`, {...tail, path: `${parent}/${tail.path}`}, maxBytes),
+		);
+	}
+
+	/** Runs `read` concurrently with the path of a cached descriptor of `parent`. Throws only after all calls have ended. */
+	async #mapBelow<Item, T>(
+		parent: string,
+		items: readonly Item[],
+		read: (directory: string, item: Item) => Promise<T | null>,
+	): Promise<ReadonlyArray<T | null>> {
+		const directory = await this.#resolveDirectory(parent);
+		const reads = items.map(async item => read(directory, item));
+		const results = await Promise.allSettled(reads);
+		if (results.some(each => each.status === 'rejected' || each.value === null))
+			this.#directoryCache.delete(parent);
+		return Promise.all(reads);
 	}
 
 	/** Runs lstat(2). Returns null if the name does not exist. */
@@ -304,6 +355,11 @@ export class BackingDirectory {
 	/** Returns the current `struct statx` of a name; undefined if it is missing or the lookup fails. */
 	async #statFresh(path: string): Promise<Buffer | undefined> {
 		const {dir, base} = paths.parse(path);
+		return this.#statIn(dir, base);
+	}
+
+	/** Like `#statFresh`. An empty `base` stands for the directory itself. */
+	async #statIn(dir: string, base: string): Promise<Buffer | undefined> {
 		const directory = await this.#openCachedDirectory(dir);
 		const exists = directory !== undefined && (await this.#lookUp(directory, base));
 		if (exists) return this.#attributes;
@@ -311,14 +367,17 @@ export class BackingDirectory {
 		return undefined;
 	}
 
-	/** Like `states` for one internal metadata file that is polled. Does not look up the parent directories again. */
-	async statCached(path: string): Promise<StatxSummary | null> {
-		const {dir, base} = paths.parse(path);
-		const directory = await this.#openCachedDirectory(dir);
-		const state =
-			directory === undefined ? null : await ignoreFileError(this.#statEntry(directory, Buffer.from(base)));
-		if (state === null) this.#directoryCache.delete(dir);
-		return state;
+	/**
+	 * Reads the times that `touch` sets. Returns null if the directory is missing or unreadable.
+	 * @param revalidate As in `TailPosition`. Without it, this is one request to one brick.
+	 */
+	async readTimes(path: string, revalidate: boolean): Promise<TimeStamps | null> {
+		const attributes = await (revalidate ? this.#statFresh(path) : this.#statIn(path, ''));
+		if (attributes === undefined) return null;
+		return {
+			atime: attributes.toString('hex', STATX.atimeSec, STATX.atimeNsec + 4),
+			mtime: attributes.toString('hex', STATX.mtimeSec, STATX.mtimeNsec + 4),
+		};
 	}
 
 	/** Looks up a name. Returns whether `#attributes` now holds its attributes. */
@@ -490,10 +549,12 @@ export class BackingDirectory {
 		await this.#appendFiles.close();
 	}
 
-	/** Sets the access and modification times to now. */
-	async touch(path: string): Promise<void> {
-		const nowS = Date.now() / 1000;
-		await fs.utimes(await this.#resolve(path), nowS, nowS);
+	/** Sets a directory's mtime, or both of its times, to a value that they have not had before. */
+	async touch(path: string, times: 'mtime' | 'both'): Promise<void> {
+		const [directory, time] = [cstring(await this.#resolveDirectory(path)), makeUniqueTime()];
+		const result = await pooled.utimensat(AT_FDCWD, directory, times === 'both' ? time : 'omit', time);
+		if (result < 0) this.#directoryCache.delete(path);
+		orThrow(result, `touch ${path}`);
 	}
 
 	/** Flushes a file to disk with fsync(2). */
@@ -650,6 +711,7 @@ export class BackingDirectory {
 	/** Releases the locks and closes all descriptors. Never rejects. */
 	async close(): Promise<void> {
 		await this.#appendFiles.close();
+		await this.#tails.close();
 		for (const fd of this.#locks.values()) await pooled.close(fd);
 		this.#locks.clear();
 		this.#directoryCache.clear();

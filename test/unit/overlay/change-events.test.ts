@@ -28,7 +28,7 @@ const setUp = (reply = 0) => {
 				void events.push(`mirror file ${isSeen ? 'present' : undefined}`),
 		},
 		inoOf: BigInt,
-		effects: {removed: null, moved: null, unlinkedIno: 0n, replacedIno: 0n},
+		effects: {closed: null, removed: null, moved: null, unlinkedIno: 0n, replacedIno: 0n},
 		isUnhealed: () => true,
 	} as unknown as ChangeListeners;
 	// Every operation returns the same result.

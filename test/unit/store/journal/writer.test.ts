@@ -15,6 +15,7 @@ import {
 	encodeRecord,
 	type SegmentItem,
 	getJournalDirectory,
+	JOURNAL_DIRECTORY,
 	type JournalRecord,
 	type Operation,
 	SEGMENT_MAX_BYTES,
@@ -34,7 +35,7 @@ const createWriter = (
 	const ring: Buffer[] = [];
 	const written: JournalRecord[] = [];
 	const problems: unknown[] = [];
-	const state = {files, released: 0};
+	const state = {files, released: 0, seenAtMs: 0};
 	const writer = new JournalWriter({
 		node: over.node ?? NODE,
 		run: 1_700_000_000_000,
@@ -44,6 +45,7 @@ const createWriter = (
 		release: () => (state.released = written.length),
 		files: () => state.files,
 		seen: () => new Map([[uuidOf(2), 5]]),
+		seenAtMs: () => state.seenAtMs,
 		onRecords: records => written.push(...records),
 		onProblem: problem => problems.push(problem),
 	});
@@ -114,6 +116,22 @@ test('stats only the paths that still exist at the end of a batch', async t => {
 		written.map(({after}) => after !== null),
 		[false, true, false, false, true, false, true, true, false],
 	);
+});
+
+test('uses the state from a close, unless the file or the seen vector has changed since', async t => {
+	const files = new MemoryJournal();
+	files.states_.set('a/b', makeFileState({size: 99}));
+	const {writer, push, written, state} = createWriter(files);
+	const close = (counter: number) => makeJournalRecord(counter, {after: makeFileState({size: counter})});
+	const writeSizes = async (...records: JournalRecord[]) => {
+		push(...records);
+		await writer.flush();
+		return written.splice(0).map(({after}) => after?.size);
+	};
+	t.deepEqual(await writeSizes(makeJournalRecord(1, {operation: 'truncate'}), close(2)), [2, 2]);
+	t.deepEqual(await writeSizes(close(3), makeJournalRecord(4, {operation: 'chmod'})), [99, 99]);
+	state.seenAtMs = close(5).timeMs;
+	t.deepEqual(await writeSizes(close(5)), [99]);
 });
 
 test('retries failed writes, in a new segment after a torn append', async t => {
@@ -322,14 +340,14 @@ test('follower: does no more idle reads in a large cluster than in a small one',
 test('follower: stays idle while no journal exists', async t => {
 	const files = new MemoryJournal();
 	let listings = 0;
-	files.listCached = async () => Promise.resolve(listings++).then(() => null);
+	files.listCached = async () => Promise.resolve(listings++).then(() => []);
 	const follower = new JournalFollower({
 		files: () => files,
 		onlyOnce: () => false,
 		onEntries: () => undefined,
 	});
 	for (let i = 0; i < 10; i++) await follower.tick();
-	t.is(listings, 2);
+	t.is(listings, 1);
 });
 
 test('follower: finds the first record of a node in the next fast poll', async t => {
@@ -347,6 +365,75 @@ test('follower: finds the first record of a node in the next fast poll', async t
 		await follower.tick(true);
 		t.is(read.at(-1), i);
 	}
+});
+
+/** A follower of a healed cluster that has read the first record of one writer. */
+const startFollowing = async () => {
+	const files = new MemoryJournal();
+	const {writer, push} = createWriter(files);
+	const [read, cluster] = [new Array<number>(), {isHealed: true}];
+	const follower = new JournalFollower({
+		files: () => files,
+		isHealed: () => cluster.isHealed,
+		onlyOnce: () => false,
+		onEntries: (_, entries) => read.push(...countersIn(entries)),
+	});
+	const write = async (counter: number): Promise<void> => {
+		push(makeJournalRecord(counter));
+		await writer.flush();
+	};
+	await write(1);
+	await follower.tick();
+	return {files, writer, write, follower, read, cluster};
+};
+
+test('follower: an append costs one read and no listing', async t => {
+	const {files, write, follower, read} = await startFollowing();
+	files.listCached = async () => Promise.reject(new Error('unexpected listing'));
+	files.readCount = 0;
+	await write(2);
+	for (let i = 0; i < 3; i++) await follower.tick();
+	t.deepEqual([read, files.readCount], [[1, 2], 1]);
+});
+
+test('follower: revalidates a segment for a proof, before leaving it, and while a server is unhealed', async t => {
+	const {files, writer, write, follower, read, cluster} = await startFollowing();
+	const readTails = files.readTails.bind(files);
+	// The open descriptor reads a replica that misses all appends.
+	files.readTails = async (parent, tails, maxBytes) =>
+		tails[0]!.revalidate || tails[0]!.offset === 0 ? readTails(parent, tails, maxBytes) : [Buffer.alloc(0)];
+	await write(2);
+	await follower.readToEnd();
+	t.deepEqual(read, [1, 2]);
+	await write(3);
+	writer.closeSegment();
+	await write(4);
+	await follower.tick();
+	await write(5);
+	await follower.tick();
+	t.deepEqual(read, [1, 2, 3, 4]);
+	cluster.isHealed = false;
+	await follower.tick();
+	t.deepEqual(read, [1, 2, 3, 4, 5]);
+});
+
+test('follower: a spurious ENOENT fails a proof and skips no record, but a pruned segment is skipped', async t => {
+	const {files, writer, write, follower, read} = await startFollowing();
+	const [list, readAt] = [files.list.bind(files), files.readAt.bind(files)];
+	for (const counter of [2, 3, 4]) {
+		await write(counter);
+		writer.closeSegment();
+	}
+	const [first, second] = files.files.keys();
+	for (const denied of [JOURNAL_DIRECTORY, getJournalDirectory(NODE), first]) {
+		files.list = async path => (path === denied ? null : list(path));
+		files.readAt = async (path, ...rest) => (path === denied ? null : readAt(path, ...rest));
+		await t.throwsAsync(follower.readToEnd(), {code: 'HEKAFS_MOUNT_LOST'}, denied);
+	}
+	files.readAt = readAt;
+	files.files.delete(second!);
+	await follower.readToEnd();
+	t.deepEqual(read, [1, 2, 4]);
 });
 
 const makeEntries = (...counters: number[]): SegmentItem[] =>

@@ -129,7 +129,8 @@ test('does not confuse a cached directory with its replacement', async t => {
 	const moved = async (): Promise<string> =>
 		String((await backing.call('readFilesCached', ['moved', 99, 9, Infinity], T))?.[0]?.content);
 	const removed = async (): Promise<number | undefined> =>
-		(await backing.call('statCached', ['removed/a'], T))?.size;
+		(await backing.call('readTails', ['removed', [{path: 'a', offset: 0, revalidate: true}], 99], T))[0]
+			?.length;
 	t.deepEqual([await moved(), await removed()], ['old', 3]);
 	await rename(join(root, 'moved'), join(root, 'aside'));
 	await make('moved', 'newer');
@@ -138,6 +139,21 @@ test('does not confuse a cached directory with its replacement', async t => {
 	t.is(await removed(), undefined);
 	await make('removed', 'newer');
 	t.is(await removed(), 5);
+});
+
+test('readTails: reads through an open descriptor, and finds a replaced file if it revalidates', async t => {
+	const root = await mkdtemp(join(tmpdir(), 'hekafs-tails-'));
+	t.teardown(async () => rm(root, {recursive: true, force: true}));
+	await using backing = openBacking({root});
+	const read = async (offset: number, revalidate: boolean) =>
+		(await backing.call('readTails', ['', [{path: 'a', offset, revalidate}], 9000], T))[0]?.toString();
+	const text = '0123456'.repeat(2000);
+	await writeFile(join(root, 'a'), text);
+	t.is(await read(1, false), text.slice(1, 9001));
+	await rm(join(root, 'a'));
+	await writeFile(join(root, 'a'), 'new');
+	t.is(await read(9001, false), text.slice(9001));
+	t.is(await read(0, true), 'new');
 });
 
 test('readFilesCached: does not cache a spurious ENOENT', async t => {
