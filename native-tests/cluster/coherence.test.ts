@@ -10,6 +10,7 @@ import {
 	SENTINELS,
 	waitForSentinel,
 } from '../support/cluster/cluster.ts';
+import {startRequestCounter} from '../support/gluster/request-counter.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {checkConcurrentMkdir, checkRemovedDirectories, type RaceNode} from '../support/clients/races.ts';
 import {fetchReadCounts, listAnnouncements, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
@@ -58,6 +59,31 @@ const checkUntilMirrorServes = async (
 			t.is(await agent.run('read', path), text, `${path} on ${host.name}`);
 	});
 };
+
+nativeTest(
+	NEEDS,
+	'closing a duplicate and asking for capabilities need neither a server nor a lease',
+	async t => {
+		const {
+			hosts: [h1],
+		} = await setUp(t, 'cheap', ': >f');
+		const rounds = 1000;
+		const script = `import contextlib, os
+fd = os.open('${ROOT}/cheap/f', os.O_WRONLY)
+for _ in range(${rounds}):
+    os.close(os.dup(fd))
+    with contextlib.suppress(OSError): os.getxattr(fd, 'security.capability')`;
+		const countReads = async (): Promise<number> =>
+			Object.values(await fetchReadCounts(h1)).reduce((sum, count) => sum + count);
+		const [takeRequests, readsBefore] = [await startRequestCounter([h1]), await countReads()];
+		await h1.run(['python3', '-c', script]);
+		const [flushes, reads] = [
+			(await takeRequests()).byKind['FLUSH'] ?? 0,
+			(await countReads()) - readsBefore,
+		];
+		t.true(flushes < rounds && reads < rounds, `${flushes} flushes, ${reads} reads`);
+	},
+);
 
 nativeTest(NEEDS, 'a write or removal after a remote directory swap affects the new directory', async t => {
 	const {hosts, agents} = await setUp(t, 'swap', 'mkdir d e; printf old >d/f; printf old >e/f');

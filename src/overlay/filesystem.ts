@@ -23,7 +23,7 @@ import {ROOT_NODEID} from './tables/inode-layout.ts';
 import {alwaysMutates} from './mutating.ts';
 import {LockGracePeriod} from './locks/grace-period.ts';
 import {InodeResolver} from './inode-resolver.ts';
-import {attributeOperations, xattrOperations} from './passthrough/attributes.ts';
+import {attributeOperations, checkXattrName, xattrOperations} from './passthrough/attributes.ts';
 import {dataOperations} from './passthrough/data.ts';
 import {directoryOperations} from './passthrough/directories.ts';
 import {fileOperations} from './passthrough/files.ts';
@@ -97,6 +97,8 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		next => withVirtual(next, new VirtualFiles({statusBuffer, handles, guard, onControl})),
 		// GlusterFS does not support renameat2(2) flags.
 		next => withRenameFlags(next, root),
+		// The kernel asks for `security.capability` before writes, which must not cost a lease check.
+		next => withXattrNames(next),
 		// Refuse new data while the servers' disks are full.
 		next => withSpaceReserve(next, {gate, isCluster: () => root.isFuse, isResent: guard.isResent, pause}),
 		// Hold back new content until the validators accept it.
@@ -164,6 +166,12 @@ export const withRenameFlags = (ops: FilesystemOps, root: Pick<CurrentRoot, 'isF
 	...ops,
 	rename: (caller, parent, name, newParent, newName, flags) =>
 		flags !== 0 && root.isFuse ? Errno.EINVAL : ops.rename(caller, parent, name, newParent, newName, flags),
+});
+
+/** Stage that answers GETXATTR from memory if no file can have the attribute. */
+const withXattrNames = (ops: FilesystemOps): FilesystemOps => ({
+	...ops,
+	getxattr: (caller, nodeid, name, into) => checkXattrName(name) || ops.getxattr(caller, nodeid, name, into),
 });
 
 const withOptionalValidation = (

@@ -284,13 +284,10 @@ export const xattrOperations = (ctx: ThreadContext): XattrOperations => {
 		},
 
 		getxattr(_caller, nodeid, name, into) {
-			return (
-				checkXattrName(name) ||
-				guard.forXattr(() =>
-					guard.read(generation =>
-						resolver.withFile(nodeid, generation, fd => getxattr(procFdPath(fd), name, into)),
-					),
-				)
+			return guard.forXattr(() =>
+				guard.read(generation =>
+					resolver.withFile(nodeid, generation, fd => getxattr(procFdPath(fd), name, into)),
+				),
 			);
 		},
 

@@ -19,7 +19,6 @@ import {getFileType} from '../../system/posix/statx.ts';
 import {type BytePath, joinPath, toBytePath} from '../../system/util/byte-path.ts';
 import {type ThreadContext} from '../context.ts';
 import {applyLock, decodeLocks, encodeLocks, type LockRange} from '../locks/lock-ranges.ts';
-import {checkXattrName} from '../passthrough/attributes.ts';
 import {ListedNames, hashName} from '../passthrough/listed-names.ts';
 import {LEASED_MIRROR, mirrorSerial} from '../tables/current-root.ts';
 import {type Handle} from '../tables/handle-layout.ts';
@@ -337,7 +336,6 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 		getListingSource: fh => withHandle(fh, () => names.getGeneration(fh)),
 
 		getxattr: (_caller, nodeid, name, into) =>
-			checkXattrName(name) ||
 			withInode(nodeid, ({record: {xattrs}}) => {
 				if (xattrs === undefined) return EIO;
 				const found = xattrs.find(xattr => xattr.name.equals(name));
