@@ -69,6 +69,8 @@ export interface HistoryOptions
 	readonly stateDirectory: string;
 	/** Whether the previous run of hekafsd shut down cleanly. */
 	readonly cleanly: boolean;
+	/** Whether this node has an announcement, at whose renewal or withdrawal `flush` will be called. */
+	readonly isAnnounced: () => boolean;
 	/** Whether this node does the hourly check. */
 	readonly isServer: () => boolean;
 	/** As in `HistoryWriterOptions`. */
@@ -89,6 +91,8 @@ export interface HistoryView extends LoadedHistory {
 	readonly loader: ContentLoader;
 }
 
+/** An announced node leaves this much to the next renewal, so that a status file needs no append for each update. */
+const DEFERRED_MAX_BYTES = 32 << 10;
 const CALL_TIMEOUT_MS = 10_000;
 /** How long a withdrawal, a reload or a shutdown waits for the events. */
 const FLUSH_TIMEOUT_MS = 2000;
@@ -446,7 +450,10 @@ export class History {
 		if (this.#options.listAnnounced === undefined) this.#setMark();
 		if (this.#cancelFlush !== undefined || this.#isStopping) return;
 		this.#cancelFlush = unrefClock.after(FLUSH_DELAY_MS, () => {
-			void this.#tryFlush().then(() => {
+			const mayWait = this.#options.isAnnounced() && this.#writer.pendingBytes < DEFERRED_MAX_BYTES;
+			// After a failure the events stay queued, and the next flush reports the error.
+			const done = mayWait ? this.#writer.assignTimes().catch(() => undefined) : this.#tryFlush();
+			void done.then(() => {
 				this.#cancelFlush = undefined;
 				if (this.#writer.pendingBytes > 0) this.#scheduleFlush(monotonicMs());
 			});

@@ -194,6 +194,19 @@ export class HistoryWriter {
 		if (this.#timedMs >= fromMs) this.addGap('clock', monotonicMs(), fromMs + this.#offsetMs);
 	}
 
+	/** Gives the queued events their time without writing them. Throws as `flush`. */
+	async assignTimes(): Promise<void> {
+		return this.#flushLock(async () =>
+			this.#recorded.length > 0 ? this.#synchronizeAndAssign() : undefined,
+		);
+	}
+
+	async #synchronizeAndAssign(): Promise<void> {
+		const offsetMs = await this.#options.synchronize();
+		this.followLineage();
+		this.#assignTimes(offsetMs);
+	}
+
 	/**
 	 * Writes everything that is queued. Concurrent calls are serialized.
 	 * @param confirmsTime Whether to write a `ClockPeriod` that is due even if nothing is queued.
@@ -202,9 +215,7 @@ export class HistoryWriter {
 	async flush(confirmsTime = false): Promise<void> {
 		return this.#flushLock(async () => {
 			if (this.pendingBytes === 0 && !(confirmsTime && this.#isPeriodDue)) return;
-			const offsetMs = await this.#options.synchronize();
-			this.followLineage();
-			this.#assignTimes(offsetMs);
+			await this.#synchronizeAndAssign();
 			while (this.#timed.length > 0) {
 				let bytes = 0;
 				const end = this.#timed.findIndex(({change}) => (bytes += measureChange(change)) >= BATCH_BYTES);

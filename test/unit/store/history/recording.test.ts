@@ -56,6 +56,7 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume
 	const state = {
 		volume,
 		shiftMs: 0,
+		isAnnounced: (): boolean => false,
 		capacityBytes: Infinity,
 		problems: [] as string[],
 		wrap: (backing: Backing) => backing,
@@ -80,6 +81,7 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume
 		}),
 		stateDirectory: createVolume(t).root,
 		cleanly: true,
+		isAnnounced: () => state.isAnnounced(),
 		isServer: () => true,
 		onPurges: async () => Promise.resolve(),
 		isUp: node => node === A,
@@ -116,6 +118,18 @@ const createWriter = ({files}: ReturnType<typeof createVolume>, node: string): H
 
 test('measures the free space through a backing', async t => {
 	t.true((await readFreeBytes(createVolume(t).backing, 30_000)) > 0);
+});
+
+test('an announced node leaves a few events to the renewal, and writes many by itself', async t => {
+	const {state, load, record} = setUp(t);
+	let ticks = 0;
+	state.isAnnounced = () => ++ticks > 0;
+	const countWritten = async (): Promise<number> => (await load()).inodes.size;
+	record(file('F', 'status'));
+	await pollUntil(async () => ticks >= 2 || (await countWritten()) > 0, WAIT);
+	t.is(await countWritten(), 0);
+	record(file('G', 'x'.repeat(MIB)));
+	t.true(await pollUntil(async () => (await countWritten()) === 2, WAIT));
 });
 
 test('starts a new segment after a recovery, and replaces the queued events by a gap', async t => {
