@@ -149,7 +149,7 @@ export class Store {
 			}),
 			stateDirectory: settings.state,
 			cleanly: this.counter.cleanly,
-			isAnnounced: () => (this.#overlay?.leases.announcement ?? 0) !== 0,
+			isAnnounced: () => this.leases?.isAnnounced === true,
 			isServer: () => node.state === undefined || hasServer(node.state.set, node.self),
 			getLineageId: () => (node.current?.set === undefined ? undefined : formatLineageId(node.current.set)),
 			readFreeBytes,

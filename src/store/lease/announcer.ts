@@ -102,6 +102,11 @@ export class Announcer {
 		this.#options = options;
 	}
 
+	/** Whether an announcement is in use, so that a renewal or a withdrawal will flush the history. */
+	get isAnnounced(): boolean {
+		return [...this.#own].some(({row, isClosed}) => row !== undefined && !isClosed);
+	}
+
 	/** Whether an announcement is this process's own, and has not been withdrawn. */
 	owns(name: string): boolean {
 		return [...this.#own].some(each => each.name === name);

@@ -156,6 +156,11 @@ export class Leases {
 		return readAnnouncedPeriods(directory, await directory.list(undefined));
 	}
 
+	/** See `Announcer.isAnnounced`. */
+	get isAnnounced(): boolean {
+		return this.#announcer.isAnnounced;
+	}
+
 	/** See `Announcer.withdraw`. */
 	async withdraw(): Promise<void> {
 		await this.#announcer.withdraw();
