@@ -12,16 +12,17 @@ import {
 	computeScope,
 	ROOT_SCOPE,
 	LEASE_MS,
+	STAMP_LOOKUPS,
 } from '../store/lease/protocol.ts';
 import {type Lease, type LeaseTable, type ReadSource, NO_LEASE} from '../store/lease/table.ts';
 import {type GateReader} from '../membership/gate.ts';
 import {procFdPath, readNames} from '../system/posix/blocking.ts';
 import {readTickMs} from '../system/posix/clock.ts';
 import {Errno, isErrno} from '../system/posix/errno.ts';
-import {cstring} from '../system/posix/libc.ts';
-import {STATX_SIZE} from '../system/posix/statx.ts';
+import {cstring, AT} from '../system/posix/libc.ts';
+import {statx, STATX_SIZE} from '../system/posix/statx.ts';
 import {monotonicMs} from '../system/util/steady-clock.ts';
-import {type InodeResolver, statAt} from './inode-resolver.ts';
+import {type InodeResolver} from './inode-resolver.ts';
 import {ScopeResolver, type ScopeResolverParts} from './scope-resolver.ts';
 import {mirrorSerial} from './tables/current-root.ts';
 
@@ -158,14 +159,12 @@ export class LeaseClient {
 		channel.post({kind: 'prove', scope});
 	}
 
-	/**
-	 * The LOOKUP goes to all bricks and finds the ones that are up to date. The attributes are then fetched from one of
-	 * those, because the kernel discards the attributes of a LOOKUP that overlaps with an earlier one.
-	 */
 	#readWriters(generation: number): WritersState | Errno {
 		return this.#parts.resolver.inMetadataDirectory(generation, metadata => {
-			const result = statAt(metadata, WRITERS, this.#statx, true);
-			if (isErrno(result)) return result;
+			for (let i = 0; i < STAMP_LOOKUPS; i++) {
+				const result = statx(metadata, WRITERS, AT.STATX_DONT_SYNC, this.#statx);
+				if (isErrno(result)) return result;
+			}
 			const state = decodeWritersState(this.#statx);
 			if (state.count !== undefined) return state;
 			const names = readNames(procFdPath(metadata, WRITERS));
@@ -188,10 +187,7 @@ export class LeaseClient {
 		if (to !== undefined && (scope === WHOLE_TREE || this.#scopes.resolve(to, generation).scope !== scope))
 			return this.#announceMove(change);
 		const isTop = scope === ROOT_SCOPE && subdirectory !== undefined;
-		const result = this.#hold(change, isTop ? [scope, computeScope(subdirectory)] : [scope]);
-		const row = change.held.get(scope);
-		if (row !== undefined) this.#parts.scopes.setAnnouncement(nodeid, row);
-		return result;
+		return this.#hold(change, isTop ? [scope, computeScope(subdirectory)] : [scope]);
 	}
 
 	/**
@@ -246,7 +242,7 @@ export class LeaseClient {
 	 * @returns The result of `run`, or -EIO if other nodes might not see the change.
 	 */
 	change<T>(subject: ChangeSubject, run: () => T, undo: (result: T) => void): T | Errno {
-		const {channel, leases, announcements} = this.#parts;
+		const {channel, leases, announcements, scopes} = this.#parts;
 		if (channel === undefined) return run();
 		const change: RunningChange = {subject, held: new Map(), generation: 0, isUnannounced: false};
 		this.#change = change;
@@ -257,8 +253,11 @@ export class LeaseClient {
 			result = run();
 		} finally {
 			this.#change = undefined;
-			for (const [scope, row] of change.held)
+			for (const [scope, row] of change.held) {
+				// The withdrawal of this announcement then finds all writes that have been counted so far.
+				scopes.setAnnouncement(subject.nodeid, row);
 				if (!announcements.release(row, scope)) change.isUnannounced = true;
+			}
 		}
 		if (!change.isUnannounced) return result;
 		// An error promises nothing, so its client need not wait.

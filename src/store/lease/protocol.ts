@@ -56,6 +56,12 @@ export const overlapsScope = (
 ): boolean =>
 	scope === WHOLE_TREE ? scopes.length > 0 : scopes.includes(scope) || scopes.includes(WHOLE_TREE);
 
+/**
+ * Every node locks this byte of the lock file permanently. Otherwise version 0.3.0 would try to remove the directory of
+ * the scopes every second, and set the scan stamp each time.
+ */
+export const MEMBER_LOCK_BYTE = 1;
+
 /** What the name of an announcement states. */
 export interface Announcement {
 	/** The writer's UUID. */
@@ -111,6 +117,13 @@ export interface WritersState {
 	 */
 	readonly scanStamp: bigint;
 }
+
+/**
+ * Stamps are read with this many lookups in a row, and with `AT.STATX_DONT_SYNC`. A STAT may go to a brick that has
+ * missed the stamp (GLUSTER.md G37). The kernel ignores the attributes of a lookup if another request has updated them
+ * meanwhile, so only those after the second lookup are certain to be from after the start of the first.
+ */
+export const STAMP_LOOKUPS = 2;
 
 const readTimeNs = (statx: Buffer, sec: number, nsec: number): bigint =>
 	statx.readBigInt64LE(sec) * 1_000_000_000n + BigInt(statx.readUInt32LE(nsec));
