@@ -152,6 +152,7 @@ export class Store {
 			}),
 			stateDirectory: settings.state,
 			cleanly: this.counter.cleanly,
+			isAnnounced: () => this.leases?.isAnnounced === true,
 			isServer: () => node.state === undefined || hasServer(node.state.set, node.self),
 			getLineageId: () => (node.current?.set === undefined ? undefined : formatLineageId(node.current.set)),
 			readFreeBytes,
