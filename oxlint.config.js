@@ -57,7 +57,7 @@ const HOMES = {
 	'fast-xml-parser': ['discovery/peer-status.ts'],
 	koffi: ['system/posix/libc.ts'],
 	leven: ['daemon/settings/config-sources.ts'],
-	'lru-cache': ['cluster/api', 'discovery', 'overlay/plugins', 'store/mirror', 'system/backing'],
+	'lru-cache': ['cluster/api', 'discovery', 'overlay/plugins', 'store/lease', 'store/mirror', 'system/backing'],
 	msgpackr: ['store/history', 'store/journal'],
 	'p-limit': ['cluster', 'repair', 'heal', 'overlay/plugins', 'store', 'membership/keys'],
 	'prom-client': ['cluster/api/metrics.ts'],
