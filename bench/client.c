@@ -3,8 +3,7 @@
  * written in C so that its own cost is a fraction of a microsecond per operation; that overhead shows in the row for the
  * plain backing directory.
  *
- *   client DIR prepare [COUNT]                      creates the files that the operations use; with COUNT (at least 100),
- *                                                   that many in files/ and none for the listings
+ *   client DIR prepare                              creates the files that the operations use
  *   client DIR OPERATION CLIENTS MS MIB [PID ...]   runs OPERATION in CLIENTS processes for MS milliseconds or, if it is
  *                                                   sequential, for MIB mebibytes; PID: the processes that serve DIR;
  *                                                   with MS 0 the operation runs once
@@ -239,8 +238,7 @@ static double bucket_middle(int bucket) {
 	return ((double)(16 + bucket % 16) + 0.5) * (double)(1ull << (octave - 4));
 }
 
-/** @param rest Pause between two operations in microseconds. It affects only the rate, not the latencies. */
-static void work(const struct operation *op, int milliseconds, long blocks, unsigned rest) {
+static void work(const struct operation *op, int milliseconds, long blocks) {
 	struct result *result = &shared->results[me];
 	if (op->begin) op->begin();
 	__sync_fetch_and_add(&shared->ready, 1);
@@ -250,8 +248,7 @@ static void work(const struct operation *op, int milliseconds, long blocks, unsi
 		op->run();
 		uint64_t after = now();
 		result->buckets[bucket_of(after - before)]++;
-		if (rest > 0) usleep(rest);
-		before = rest > 0 ? now() : after;
+		before = after;
 	}
 	result->operations = (uint64_t)serial;
 	result->nanoseconds = before - start;
@@ -296,15 +293,13 @@ int main(int count, char **arguments) {
 	if (count < 3 || chdir(arguments[1]) != 0) fail("directory", count > 1 ? arguments[1] : "");
 	for (int i = 0; i < BLOCK; i++) pattern[i] = (unsigned char)(i % 251);
 	if (strcmp(arguments[2], "prepare") == 0) {
-		if (count > 3) prepare(atoi(arguments[3]), 0);
-		else prepare(FILES, LISTED);
+		prepare(FILES, LISTED);
 		return 0;
 	}
 	const struct operation *op = NULL;
 	for (size_t i = 0; i < sizeof OPERATIONS / sizeof *OPERATIONS; i++)
 		if (strcmp(OPERATIONS[i].name, arguments[2]) == 0) op = &OPERATIONS[i];
 	if (op == NULL || count < 6) wrong("arguments", arguments[2]);
-	const char *rest = getenv("BENCH_REST_US");
 	int clients = atoi(arguments[3]), milliseconds = atoi(arguments[4]);
 	if (clients < 1 || clients > 8) wrong("number of clients", arguments[3]);
 	long blocks = atol(arguments[5]) * (1048576 / BLOCK) / clients;
@@ -312,7 +307,7 @@ int main(int count, char **arguments) {
 	if (shared == MAP_FAILED) fail("mmap", "");
 	for (me = 0; me < clients; me++)
 		if (fork() == 0) {
-			work(op, milliseconds, blocks, rest != NULL ? (unsigned)atoi(rest) : 0);
+			work(op, milliseconds, blocks);
 			exit(0);
 		}
 	if (!wait_for_all(&shared->ready, clients)) return 1;

@@ -3,7 +3,6 @@ import {execFileSync} from 'node:child_process';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {run} from '../native-tests/support/child.ts';
-import {type Host} from '../native-tests/support/lab/lab-host.ts';
 import {type Operation} from './operations.ts';
 import {type Row} from './row.ts';
 
@@ -67,36 +66,6 @@ export class Client {
 		return JSON.parse(
 			await this.#run([row.directory, name, ...numbers], milliseconds + RUN_GRACE_MS),
 		) as RunResult;
-	}
-
-	/**
-	 * Creates `files/` with this many files of 4 KiB, and the working directories, on a lab host.
-	 * @param count At least 100, the number of files that the read operations use.
-	 */
-	async prepareOnHost(host: Host, directory: string, count: number): Promise<void> {
-		await host.run([this.#program, directory, 'prepare', String(count)], {
-			timeoutMs: PREPARE_TIMEOUT_MS + count * 100,
-		});
-	}
-
-	/**
-	 * Repeats an operation in one process on a lab host.
-	 * @param milliseconds With 0, the operation runs once.
-	 * @param restMs Pause after each operation.
-	 * @returns The mean time per operation in milliseconds, including the pause.
-	 * @throws Error if an operation fails or returns a wrong result.
-	 */
-	async timeOnHost(
-		host: Host,
-		directory: string,
-		operation: string,
-		milliseconds: number,
-		restMs = 0,
-	): Promise<number> {
-		const argv = [this.#program, directory, operation, '1', String(milliseconds), '0'];
-		const output = await host.run(argv, {env: {BENCH_REST_US: String(restMs * 1000)}});
-		// The format is fixed by the printf at the end of client.c.
-		return 1000 / (JSON.parse(output) as RunResult).perSecond;
 	}
 
 	async #run(args: readonly string[], timeoutMs: number): Promise<string> {

@@ -1,7 +1,7 @@
 /** The benchmark rows over a local directory: the directory itself, bindfs, fuse-native and hekafsd. */
 import {type ChildProcess, spawn} from 'node:child_process';
 import {mkdirSync, readFileSync} from 'node:fs';
-import {join, resolve} from 'node:path';
+import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {run} from '../native-tests/support/child.ts';
 import {LocalDaemon} from '../native-tests/support/daemon/local-daemon.ts';
@@ -64,14 +64,11 @@ const startFuseNativeRow = (
 ): Promise<Row> =>
 	startMountRow(name, mountpoint, [process.execPath, FUSE_NATIVE, backing, mountpoint, String(seconds)]);
 
-/** Returns the path of hekafsd.js in a built clone. */
-const resolveDaemonPath = (clone: string): string => join(resolve(clone), 'dist/bin/hekafsd.js');
-
-/** Starts a complete hekafsd over an existing directory. `program` selects the hekafsd.js of another build. */
-const startHekafsdRow = async (name: string, backing: string, program?: string): Promise<Row> => {
+/** Starts a complete hekafsd over an existing directory. */
+const startHekafsdRow = async (name: string, backing: string): Promise<Row> => {
 	const daemon = new LocalDaemon();
 	const flags = {'--backend': `local:${backing}`};
-	const running = await daemon.start(flags, program === undefined ? {} : {program});
+	const running = await daemon.start(flags);
 	const writable = join(daemon.mountpoint, '.hekafs', 'writable');
 	await waitFor(async () => (await run('stat', [writable])).code === 0, {
 		deadlineMs: MOUNT_DEADLINE_MS,
@@ -86,10 +83,10 @@ const startHekafsdRow = async (name: string, backing: string, program?: string):
 };
 
 /** Returns a row for a directory that needs no setup or cleanup. */
-export const createDirectoryRow = (name: string, directory: string, pids: readonly number[] = []): Row => ({
+const createDirectoryRow = (name: string, directory: string): Row => ({
 	name,
 	directory,
-	pids,
+	pids: [],
 	[Symbol.asyncDispose]: () => Promise.resolve(),
 });
 
@@ -102,10 +99,9 @@ const assertFuseNative = async (): Promise<void> => {
 /**
  * Starts the local rows.
  * @param directory Parent of the backing directories and mount points.
- * @param before Path of a clone with an earlier build, which gets extra rows.
  * @throws Error if a prerequisite is missing.
  */
-export const startLocalRows = async (directory: string, before?: string): Promise<Rows> => {
+export const startLocalRows = async (directory: string): Promise<Rows> => {
 	if (!hasProgram('bindfs')) throw new Error('bindfs is missing: apt-get install bindfs');
 	await assertFuseNative();
 	const rows = new Rows();
@@ -127,14 +123,6 @@ export const startLocalRows = async (directory: string, before?: string): Promis
 			}
 		}
 		rows.add(await startHekafsdRow('overlay', createDirectories('overlay').backing));
-		if (before !== undefined)
-			rows.add(
-				await startHekafsdRow(
-					'overlay before',
-					createDirectories('before').backing,
-					resolveDaemonPath(before),
-				),
-			);
 		return rows;
 	} catch (error) {
 		await rows[Symbol.asyncDispose]();

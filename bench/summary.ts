@@ -82,8 +82,8 @@ export const overallRatio = (samples: readonly Sample[], rows: readonly [string,
 	);
 
 /** Formats a number with about three significant digits. */
-export const formatNumber = (value: number): string =>
-	value >= 100 ? Math.round(value).toLocaleString('en-US') : value.toPrecision(value < 1 ? 2 : 3);
+const formatNumber = (value: number): string =>
+	value >= 99.95 ? Math.round(value).toLocaleString('en-US') : value.toPrecision(value < 1 ? 2 : 3);
 /** Formats a spread as `median [min–max]`. */
 export const formatSpread = ({median: middle, min, max}: Spread): string =>
 	`${formatNumber(middle)} [${formatNumber(min)}–${formatNumber(max)}]`;
@@ -94,24 +94,6 @@ export const line = (cells: readonly string[]): string => `| ${cells.join(' | ')
 export const table = (head: readonly string[], body: ReadonlyArray<readonly string[]>): string =>
 	[line(head), line(head.map(() => '---')), ...body.map(line)].join('\n');
 
-const MIB_PER_BLOCK = 1 / 8;
-
-const cell = (matching: readonly Sample[], {sequential}: Operation): string => {
-	const rate = computeSpread(matching.map(s => s.perSecond * (sequential === true ? MIB_PER_BLOCK : 1)));
-	const unit = sequential === true ? ' MiB/s' : '';
-	const cpu = median(matching.map(s => s.cpuUs));
-	return `${formatSpread(rate)}${unit}; ${formatNumber(median(matching.map(s => s.p50Us)))}; ${formatNumber(cpu)}`;
-};
-
-/** Formats the absolute values, with a line per operation and a column per row. */
-export const formatValuesTable = (samples: readonly Sample[], clients: number): string => {
-	const rows = [...new Set(samples.map(s => s.row))];
-	return table(
-		[`${clients} ${clients === 1 ? 'client' : 'clients'}`, ...rows],
-		OPERATIONS.map(o => [o.title, ...rows.map(row => cell(pick(samples, row, o.name, clients), o))]),
-	);
-};
-
 /** Formats the single-client latencies, with a line per operation and a column per row. */
 export const latencyTable = (samples: readonly Sample[]): string => {
 	const rows = [...new Set(samples.map(s => s.row))];
@@ -119,7 +101,7 @@ export const latencyTable = (samples: readonly Sample[]): string => {
 		formatNumber(median(pick(samples, row, operation, 1).map(s => s.p50Us)));
 	return table(
 		['median latency in µs, one client', ...rows],
-		OPERATIONS.map(o => [o.title, ...rows.map(row => latency(row, o.name))]),
+		filterMeasured(samples, OPERATIONS).map(o => [o.title, ...rows.map(row => latency(row, o.name))]),
 	);
 };
 
@@ -141,26 +123,3 @@ export const ratiosTable = (
 		[...body, ['**geometric mean**', '', ...means.map(mean => `**${mean}**`)]],
 	);
 };
-
-/** A performance target and the measured value. */
-export interface Target {
-	readonly description: string;
-	readonly goal: number;
-	readonly measured: number;
-	/** Whether lower is better. */
-	readonly atMost?: true;
-}
-
-export const isMet = ({goal, measured, atMost}: Omit<Target, 'description'>): boolean =>
-	atMost === true ? measured <= goal : measured >= goal;
-
-export const formatTargetsTable = (targets: readonly Target[]): string =>
-	table(
-		['target', 'goal', 'measured', ''],
-		targets.map(target => [
-			target.description,
-			`${target.atMost === true ? '≤' : '≥'} ${target.goal}`,
-			formatNumber(target.measured),
-			isMet(target) ? 'met' : '**not met**',
-		]),
-	);

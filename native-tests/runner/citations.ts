@@ -35,8 +35,6 @@ export const checkCitedTests = (
 export const NOT_RUN_VERBATIM: Readonly<Record<string, string>> = {
 	'README.md, Two commands': 'native-tests/commands/hekafs-up.test.ts, and this run',
 	'docs/BENCHMARKS.md, Benchmarks': 'native-tests/commands/bench.test.ts',
-	'docs/BENCHMARKS.md, Many files': 'manual: takes minutes, and its results are not a guarantee',
-	'docs/BENCHMARKS.md, Whole-tree operations': 'manual: takes minutes, and its results are not a guarantee',
 	'docs/BENCHMARKS.md, What a node costs, by the number of nodes':
 		'manual: takes minutes, and its results are not a guarantee',
 	'docs/CONFORMANCE.md, pjdfstest': 'manual: the suite must be downloaded, as the table describes',

@@ -24,6 +24,7 @@ export const locksPath = `${repositoryPath}/native-tests/support/clients/locks.p
 export const userPath = `${repositoryPath}/native-tests/support/clients/user.py`;
 /** See native-tests/support/clients/agent.py. */
 export const agentPath = `${repositoryPath}/native-tests/support/clients/agent.py`;
+export const workloadPath = `${repositoryPath}/native-tests/support/clients/workload.py`;
 /** See native-tests/support/faults/wrong-clock.c. */
 export const wrongClockSourcePath = `${repositoryPath}/native-tests/support/faults/wrong-clock.c`;
 
