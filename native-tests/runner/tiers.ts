@@ -24,6 +24,8 @@ const LOADS: ReadonlyArray<readonly [RegExp, number]> = [
 	[/\/(lab\/lab|overlay\/leaks|gluster\/faults)\./, CAPACITY],
 	// These saturate two CPUs, and require that no operation misses its deadline.
 	[/\/(checker\/consistency|membership\/growth|cluster\/(lost-server|restart))\./, CAPACITY - 1],
+	// On a saturated machine, leases expire before they are used, which costs requests.
+	[/\/cluster\/request-budgets\./, CAPACITY - 1],
 	// These run no cluster, and mostly wait.
 	[
 		/\/(gluster|fuse)\/|\/daemon\/(hooks|takeover-failure|service)\.|\/overlay\/(deadlines|hanging|appending)\./,

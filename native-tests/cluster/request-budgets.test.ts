@@ -1,0 +1,106 @@
+/** Limits the requests that three servers send to the bricks for the workloads of `npm run bench`. */
+import {type ExecutionContext} from 'ava';
+import {
+	BURSTS,
+	createTree,
+	formatRequestKinds,
+	type Measurement,
+	overwritePeriodically,
+	QUIET_FILE,
+	readLightly,
+	readTree,
+	type Store,
+	updateStatusFiles,
+	withStatusWriters,
+	writeInBurst,
+} from '../support/clients/workloads.ts';
+import {Cluster, ROOT} from '../support/cluster/cluster.ts';
+import {readUntilMirrorServes} from '../support/cluster/read-sources.ts';
+import {startRequestCounter} from '../support/gluster/request-counter.ts';
+import {type Host} from '../support/lab/lab-host.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {DEFAULT_TIMING} from '../support/size.ts';
+
+/**
+ * A run may use `perOperation` requests for each file that it reads or writes, plus `perSecond` for the work that a
+ * slow machine does more often meanwhile: polling, lease checks and status updates.
+ */
+const BUDGETS = {
+	'light reading': {perOperation: 20, perSecond: 40},
+	'quiet reading': {perOperation: 1, perSecond: 300},
+	'reading under writers': {perOperation: 3, perSecond: 700},
+	'reading under writers with a server down': {perOperation: 3, perSecond: 400},
+	'periodic overwrite': {perOperation: 150, perSecond: 40},
+	'burst of create': {perOperation: 100, perSecond: 100},
+	'burst of overwrite': {perOperation: 70, perSecond: 100},
+	'burst of replace': {perOperation: 120, perSecond: 100},
+} as const;
+
+const FILES = 100;
+const BURST_WRITES = 10;
+/** The cheapest run counts. A stall or a scan adds requests to one run, whereas a costlier build adds them to all. */
+const RUNS = 3;
+
+const isWithinBudget = async (
+	t: ExecutionContext,
+	name: keyof typeof BUDGETS,
+	run: () => Promise<Measurement>,
+): Promise<boolean> => {
+	const {perOperation, perSecond} = BUDGETS[name];
+	const runs: Measurement[] = [];
+	while (runs.length < RUNS) runs.push(await run());
+	const shares = runs.map(({requests, operations, seconds}) => {
+		const {total} = requests!;
+		const budget = Math.round(perOperation * operations + perSecond * seconds);
+		t.log(`${name}: ${total} of ${budget} requests, ${operations} operations in ${seconds.toFixed(1)} s`);
+		return total / budget;
+	});
+	t.log(`${name}, per operation: ${formatRequestKinds(runs)}`);
+	t.true(Math.min(...shares) > 0, 'requests are counted');
+	return Math.min(...shares) <= 1;
+};
+
+const waitForMirrors = async ({hosts}: Store): Promise<unknown> =>
+	Promise.all(
+		hosts.map(async host => readUntilMirrorServes(host, async () => host.readFile(`${ROOT}/${QUIET_FILE}`))),
+	);
+
+const openStore = async (hosts: readonly Host[]): Promise<Store> => ({
+	hosts,
+	target: ROOT,
+	takeRequests: await startRequestCounter(hosts),
+});
+
+nativeTest(
+	[...LAB, 'gluster'],
+	'reads, writes and background work stay within their request budgets',
+	async t => {
+		await using cluster = await Cluster.startServing(3, 3, {env: DEFAULT_TIMING});
+		const exceeded: string[] = [];
+		const check = async (name: keyof typeof BUDGETS, run: () => Promise<Measurement>): Promise<void> => {
+			if (!(await isWithinBudget(t, name, run))) exceeded.push(name);
+		};
+		const store = await openStore(cluster.lab.hosts);
+		await createTree(store, FILES);
+		await waitForMirrors(store);
+		await check('quiet reading', async () => readTree(store, FILES));
+		await check('light reading', async () => readLightly(store, 2));
+		await check('periodic overwrite', async () => overwritePeriodically(store, 2));
+		for (const operation of BURSTS)
+			await check(`burst of ${operation}`, async () => writeInBurst(store, operation, BURST_WRITES));
+		await waitForMirrors(store);
+		await withStatusWriters(store, async () =>
+			check('reading under writers', async () => readTree(store, FILES)),
+		);
+
+		// The announcement of a node that was powered off must not cost anything in other directories either.
+		await cluster.host(3).powerOff();
+		const degraded = await openStore(cluster.lab.hosts.slice(0, 2));
+		await updateStatusFiles(degraded, 0);
+		await waitForMirrors(degraded);
+		await withStatusWriters(degraded, async () =>
+			check('reading under writers with a server down', async () => readTree(degraded, FILES)),
+		);
+		t.deepEqual(exceeded, []);
+	},
+);
