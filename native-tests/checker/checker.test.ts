@@ -160,6 +160,15 @@ const READ_CASES: ReadonlyArray<readonly [string, readonly string[], RegExp?]> =
 		['h2 = read h1 2 31 32', 'h3 = read h1 1 33 34'],
 		/^not linearizable: h3 read 1 .* h2 read 2/,
 	],
+	[
+		'an old value of one register after a write to another',
+		['h1 = set own-h1 9 21 22', 'h2 = read h1 1 23 24'],
+	],
+	[
+		'an old value of a register in the root',
+		['h1 = set root-h1 1 1 2', 'h1 = set root-h1 2 3 4', 'h2 = read root-h1 1 5 6'],
+		/^not linearizable: h2 read 1 .* root-h1/,
+	],
 	['a value whose write began during the read', ['h2 = read h1 2 21 31']],
 	['a value from the future', ['h2 = read h1 2 21 29'], /h2 read 2 .* only later/],
 	['an unacknowledged value from the future', ['h2 = offline-read h1 3 41 42'], /h2 read 3 .* only later/],
@@ -241,9 +250,10 @@ for (const [title, lines, expected] of READ_CASES) {
 test('a run is incomplete without enough writes, reads from each source, effective faults and changes', t => {
 	const enough = {
 		acknowledgedWrites: 150,
-		readCounts: {mirror: 600, lease: 600, uncached: 600},
+		readCounts: {mirror: 700, lease: 600, uncached: 600},
 		faults: new Map([['power cut', 1]]),
 		changes: 1,
+		schedules: 1,
 	};
 	t.deepEqual(listShortfalls(enough, 60_000), []);
 	t.is(listShortfalls(enough, 120_000).length, 4);
@@ -252,10 +262,13 @@ test('a run is incomplete without enough writes, reads from each source, effecti
 		readCounts: {...enough.readCounts, mirror: 9},
 		faults: new Map([['power cut', 0]]),
 		changes: 0,
+		schedules: 0,
 	};
 	t.deepEqual(listShortfalls(idle, 0), [
 		'acknowledged writes: 0 of 150',
 		'reads from the source "mirror": 9 of 600',
+		'percentage of reads from the mirror: 0 of 34',
+		'schedules with moved and linked files: 0 of 1',
 		'power cut: 0 of 1',
 		'changes of the server set: 0 of 1',
 	]);

@@ -3,18 +3,29 @@
  * (ledger.ts).
  * - `node client.js write ROOT NODE NODES` makes changes until it is stopped (workload.ts). NODES is comma-separated.
  * - `node client.js read ROOT NODE NODES` reads the registers until it is stopped.
- * - `node client.js dump ROOT` prints the tree as JSON.
+ * - `node client.js dump ROOT NODE NODES` prints the tree as JSON.
  */
 import fs from 'node:fs';
 import path from 'node:path';
-import {type Action, DIRECTORIES, buildTempName, parseLedger, type Tree} from './ledger.ts';
+import {type Action, type DIRECTORIES, buildTempName, parseLedger, type Tree} from './ledger.ts';
+import {
+	buildKey,
+	findDirectory,
+	findStagingDirectory,
+	listKeys,
+	listRegisterDirectories,
+	RARE_KINDS,
+} from './registers.ts';
 import {CYCLE_MS, FILES, findCycle, readClockUs} from './workload.ts';
 
 const LIMIT_MS = 3_600_000;
 /** A burst of reads starts this long before a cycle, so that the reader holds a lease when the first writer starts. */
-const BURST_LEAD_MS = 50;
-/** A burst ends this long after the start of a cycle. Only then do the writers other than the first one start. */
-const BURST_END_MS = 150;
+const BURST_LEAD_MS = 200;
+/** A burst ends at the new value, so it includes any stale read, or else this long after the start of the cycle. */
+const BURST_LIMIT_MS = 1000;
+/** The writers other than the first one start this long after the start of a cycle. */
+const HEAD_START_MS = 150;
+const STATUS_INTERVAL_MS = 1000;
 /** Pause between the reads of a burst. It must be much shorter than a lease. */
 const BURST_PAUSE_MS = 3;
 /** Pause between other reads. Four nodes share two CPUs, and a read without a lease takes several round trips. */
@@ -30,6 +41,8 @@ interface Client {
 	readonly node: string;
 	readonly nodes: readonly string[];
 	readonly ledger: number;
+	/** The last value that was staged for each register, or whose staging was tried. */
+	readonly values: Map<string, number>;
 }
 
 /** Returns an error's code as one word. Node reports some errnos without a name, as `Unknown system error -116`. */
@@ -41,6 +54,8 @@ const sleep = (ms: number): void => void Atomics.wait(sleepSlot, 0, 0, ms);
 const readClockMs = (): number => readClockUs() / 1000;
 const isStopped = (): boolean => fs.existsSync(FILES.stop) || performance.now() > LIMIT_MS;
 const findFirstWriter = ({nodes}: Client, cycle: number): string => nodes[cycle % nodes.length]!;
+const findFirstRegister = (client: Client, cycle: number): string =>
+	buildKey(RARE_KINDS[cycle % RARE_KINDS.length]!, findFirstWriter(client, cycle));
 
 /** Runs and logs a change, and returns whether it succeeded. */
 const attempt = ({ledger}: Client, action: Action, key: string, number: number, run: () => void): boolean => {
@@ -62,7 +77,7 @@ interface Read {
 	readonly line: string;
 }
 
-const readRegister = ({root}: Client, owner: string): Read => {
+const readRegister = ({root}: Client, key: string): Read => {
 	// `writable` is also absent while a quorum of the disks is nearly full. Such reads are then not checked.
 	const hasQuorum = (): boolean => fs.existsSync(path.join(root, '.hekafs', 'writable'));
 	const hadQuorum = hasQuorum();
@@ -70,13 +85,13 @@ const readRegister = ({root}: Client, owner: string): Read => {
 	let errno = '';
 	const invokedUs = readClockUs();
 	try {
-		value = Number(fs.readFileSync(path.join(root, 'registers', owner), 'utf8'));
+		value = Number(fs.readFileSync(path.join(root, findDirectory(key), key), 'utf8'));
 	} catch (error) {
 		errno = ` ${formatErrorCode(error)}`;
 	}
 	const returnedUs = readClockUs();
 	const action: Action = hadQuorum && hasQuorum() ? 'read' : 'offline-read';
-	const call = `${errno === '' ? '=' : '!'} ${action} ${owner} ${value}`;
+	const call = `${errno === '' ? '=' : '!'} ${action} ${key} ${value}`;
 	return {outcome: call + errno, line: `${call} ${invokedUs} ${returnedUs}${errno}\n`};
 };
 
@@ -84,52 +99,70 @@ const readRegister = ({root}: Client, owner: string): Read => {
  * Reads registers in quick succession while `shouldContinue` returns true. Of a register's consecutive reads with one
  * outcome, only the first and the last are logged: the first returns earliest and the last begins latest, so the others
  * add nothing to the check.
+ * @param shouldContinue Is told whether the last read had a different outcome than the one before it.
  */
-const readInBurst = (client: Client, owners: readonly string[], shouldContinue: () => boolean): void => {
+const readInBurst = (
+	client: Client,
+	keys: readonly string[],
+	shouldContinue: (hasChanged: boolean) => boolean,
+): void => {
 	const last = new Map<string, Read & {readonly isLogged: boolean}>();
-	for (let i = 0; shouldContinue(); i++) {
-		const owner = owners[i % owners.length]!;
-		const previous = last.get(owner);
-		const read = readRegister(client, owner);
+	for (let i = 0, hasChanged = false; shouldContinue(hasChanged); i++) {
+		const key = keys[i % keys.length]!;
+		const previous = last.get(key);
+		const read = readRegister(client, key);
 		const isNew = read.outcome !== previous?.outcome;
+		hasChanged = isNew && previous !== undefined;
 		if (isNew) fs.writeSync(client.ledger, (previous?.isLogged === false ? previous.line : '') + read.line);
-		last.set(owner, {...read, isLogged: isNew});
+		last.set(key, {...read, isLogged: isNew});
 		sleep(BURST_PAUSE_MS);
 	}
 	for (const {line, isLogged} of last.values()) if (!isLogged) fs.writeSync(client.ledger, line);
 };
 
 const runReader = (client: Client): void => {
-	const {node, nodes, ledger} = client;
+	const keys = listKeys(client.nodes);
 	for (let i = 0; !isStopped(); i++) {
-		readInBurst(client, nodes, () => fs.existsSync(FILES.readContinuously) && !isStopped());
-		const cycle = findCycle(readClockUs() - BURST_END_MS * 1000) + 1;
+		readInBurst(client, keys, () => fs.existsSync(FILES.readContinuously) && !isStopped());
+		const cycle = findCycle(readClockUs()) + 1;
 		const untilBurstMs = cycle * CYCLE_MS - BURST_LEAD_MS - readClockMs();
-		const firstWriter = findFirstWriter(client, cycle);
-		if (untilBurstMs > READ_PAUSE_MS * 2 || firstWriter === node) {
+		if (untilBurstMs > READ_PAUSE_MS * 2) {
 			sleep(READ_PAUSE_MS);
-			fs.writeSync(ledger, readRegister(client, nodes[i % nodes.length]!).line);
+			fs.writeSync(client.ledger, readRegister(client, keys[i % keys.length]!).line);
 		} else {
 			sleep(untilBurstMs);
-			readInBurst(client, [firstWriter], () => readClockMs() < cycle * CYCLE_MS + BURST_END_MS);
+			readInBurst(
+				client,
+				[findFirstRegister(client, cycle)],
+				hasChanged => !hasChanged && readClockMs() < cycle * CYCLE_MS + BURST_LIMIT_MS,
+			);
 		}
 	}
 };
 
-const stage = (client: Client, n: number): boolean =>
-	attempt(client, 'stage', client.node, n, () =>
-		fs.writeFileSync(path.join(client.root, 'registers', buildTempName(client.node, n)), String(n)),
+const findStagedPath = ({root, values}: Client, key: string): string =>
+	path.join(root, findStagingDirectory(key), buildTempName(key, values.get(key)!));
+
+/** Writes a register's next value to a temporary file, and returns whether that succeeded. */
+const stage = (client: Client, key: string): boolean => {
+	const value = (client.values.get(key) ?? 0) + 1;
+	client.values.set(key, value);
+	return attempt(client, 'stage', key, value, () =>
+		fs.writeFileSync(findStagedPath(client, key), String(value)),
+	);
+};
+
+/** Replaces a register with its staged value. */
+const set = (client: Client, key: string): boolean =>
+	attempt(client, 'set', key, client.values.get(key)!, () =>
+		fs.renameSync(findStagedPath(client, key), path.join(client.root, findDirectory(key), key)),
 	);
 
 /** Runs one round of changes. `n` continues from the last round of the previous client. */
-const runRound = (client: Client, n: number, isStaged: boolean): void => {
+const runRound = (client: Client, n: number): void => {
 	const {root, node} = client;
 	const at = (directory: (typeof DIRECTORIES)[number], name: string): string =>
 		path.join(root, directory, name);
-	if (isStaged)
-		attempt(client, 'set', node, n, () =>
-			fs.renameSync(at('registers', buildTempName(node, n)), at('registers', node)),
-		);
 	attempt(client, 'append', node, n, () => fs.appendFileSync(at('logs', node), `${n}\n`));
 	attempt(client, 'make', node, n, () =>
 		fs.writeFileSync(at('files', `${node}-${n}`), String(n), {flag: 'wx'}),
@@ -148,55 +181,77 @@ const claim = (client: Client, number: number): void => {
 	});
 };
 
-/** Sleeps until this node's round in the next cycle is due, or until a control file ends the pause. */
+/** Waits until this node's round in the next cycle is due, or until a control file ends the pause. */
 const waitForRound = (client: Client): void => {
 	const cycle = findCycle(readClockUs()) + 1;
-	const dueMs = cycle * CYCLE_MS + (findFirstWriter(client, cycle) === client.node ? 0 : BURST_END_MS);
-	while (readClockMs() < dueMs && !fs.existsSync(FILES.writeContinuously) && !isStopped())
+	const dueMs = cycle * CYCLE_MS + (findFirstWriter(client, cycle) === client.node ? 0 : HEAD_START_MS);
+	const status = buildKey('status', client.node);
+	let statusDueMs = findFirstWriter(client, cycle - 1) === client.node ? 0 : Infinity;
+	while (readClockMs() < dueMs && !fs.existsSync(FILES.writeContinuously) && !isStopped()) {
+		if (readClockMs() >= statusDueMs && !fs.existsSync(FILES.pauseWriting)) {
+			if (stage(client, status)) set(client, status);
+			statusDueMs = readClockMs() + STATUS_INTERVAL_MS;
+		}
 		sleep(Math.min(POLL_MS, dueMs - readClockMs()));
+	}
 	while (fs.existsSync(FILES.pauseWriting) && !fs.existsSync(FILES.writeContinuously) && !isStopped())
 		sleep(POLL_MS);
 };
 
-const runWriter = (client: Client, first: number): void => {
-	let claimed = 0;
-	for (let n = first; !isStopped(); n++) {
-		// The value is staged before the pause, so that the rename is the first change after it. Creating the file would
+const runWriter = (client: Client): void => {
+	const {node} = client;
+	const rareKeys = new Set(RARE_KINDS.map(kind => buildKey(kind, node)));
+	const staged = new Set<string>();
+	let lastCycle = 0;
+	while (!isStopped()) {
+		// Values are staged before the pause, so that a rename is the first change after it. Creating the file would
 		// take about as long as a lease, and would hide a writer that does not wait for the leases to end.
-		const isStaged = stage(client, n);
+		for (const key of [...rareKeys, node]) if (!staged.has(key) && stage(client, key)) staged.add(key);
 		// Refused changes return at once, so continuous writing would otherwise spin and flood the ledger.
-		if (!isStaged) sleep(RETRY_PAUSE_MS);
+		if (!staged.has(node)) sleep(RETRY_PAUSE_MS);
 		waitForRound(client);
-		runRound(client, n, isStaged);
 		const cycle = findCycle(readClockUs());
-		if (cycle !== claimed) claim(client, cycle);
-		claimed = cycle;
+		for (const key of cycle === lastCycle ? [node] : [findFirstRegister(client, cycle), node])
+			if (staged.delete(key)) set(client, key);
+		runRound(client, client.values.get(node)!);
+		if (cycle !== lastCycle) claim(client, cycle);
+		lastCycle = cycle;
 	}
 };
 
-const readTree = (root: string): Tree => {
+const readTree = (root: string, nodes: readonly string[]): Tree => {
 	const contents = (directory: string): Record<string, string> =>
 		Object.fromEntries(
 			fs
 				.readdirSync(path.join(root, directory), {withFileTypes: true})
-				.filter(entry => !entry.name.startsWith('.'))
+				.filter(entry => (directory === '.' ? entry.name.startsWith('root-') : !entry.name.startsWith('.')))
 				.map(entry => {
 					const file = path.join(root, directory, entry.name);
 					return [entry.name, entry.isSymbolicLink() ? fs.readlinkSync(file) : fs.readFileSync(file, 'utf8')];
 				}),
 		);
-	return Object.fromEntries(DIRECTORIES.map(directory => [directory, contents(directory)])) as Tree;
+	const registers = Object.fromEntries(
+		listRegisterDirectories(nodes).flatMap(directory => Object.entries(contents(directory))),
+	);
+	return {registers, claims: contents('claims'), logs: contents('logs'), files: contents('files')};
 };
 
 const [mode, root = '', node = '', nodes = ''] = process.argv.slice(2);
-if (mode === 'dump') process.stdout.write(JSON.stringify(readTree(root)));
+if (mode === 'dump') process.stdout.write(JSON.stringify(readTree(root, nodes.split(','))));
 else {
 	const ledgerPath = mode === 'write' ? FILES.writerLedger : FILES.readerLedger;
-	const client = {root, node, nodes: nodes.split(','), ledger: fs.openSync(ledgerPath, 'a')};
+	const client = {
+		root,
+		node,
+		nodes: nodes.split(','),
+		ledger: fs.openSync(ledgerPath, 'a'),
+		values: new Map<string, number>(),
+	};
 	const text = fs.readFileSync(ledgerPath, 'utf8');
 	// A power-off may have truncated the last line.
 	fs.ftruncateSync(client.ledger, text.lastIndexOf('\n') + 1);
-	if (mode === 'write')
-		runWriter(client, (parseLedger(text).findLast(({action}) => action === 'stage')?.number ?? 0) + 1);
+	for (const {action, key, number} of parseLedger(text))
+		if (action === 'stage') client.values.set(key, number);
+	if (mode === 'write') runWriter(client);
 	else runReader(client);
 }

@@ -19,6 +19,7 @@ const SIZE = bySize({
 			'SIGSTOP of a lease holder',
 			'damaged replica',
 			'network partition',
+			'asymmetric partition',
 			'power cut',
 			'stalled disk',
 		],

@@ -10,17 +10,24 @@ export interface RunCoverage {
 	readonly faults: ReadonlyMap<string, number>;
 	/** Completed changes of the server set. */
 	readonly changes: number;
+	/** Completed runs of the schedule in read-after-write.ts. */
+	readonly schedules: number;
 }
 
 const WRITES_PER_MINUTE = 150;
 const READS_PER_SOURCE_AND_MINUTE = 600;
+const MIRROR_PERCENT = 34;
+
+/** Returns the percentage of the read requests that the mirrors have served, rounded down. */
+export const computeMirrorPercent = ({mirror, lease, uncached}: ReadCounts): number =>
+	Math.floor((100 * mirror) / Math.max(1, mirror + lease + uncached));
 
 /**
  * Describes each minimum that a run has not reached.
  * @param durationMs The requested duration. The minimums grow with it, and are at least those of one minute.
  */
 export const listShortfalls = (
-	{acknowledgedWrites, readCounts, faults, changes}: RunCoverage,
+	{acknowledgedWrites, readCounts, faults, changes, schedules}: RunCoverage,
 	durationMs: number,
 ): string[] => {
 	const minutes = Math.max(1, Math.floor(durationMs / 60_000));
@@ -31,6 +38,8 @@ export const listShortfalls = (
 		...Object.entries(readCounts).flatMap(([source, count]) =>
 			check(`reads from the source "${source}"`, count, READS_PER_SOURCE_AND_MINUTE * minutes),
 		),
+		...check('percentage of reads from the mirror', computeMirrorPercent(readCounts), MIRROR_PERCENT),
+		...check('schedules with moved and linked files', schedules, 1),
 		...[...faults].flatMap(([name, count]) => check(name, count, 1)),
 		...check('changes of the server set', changes, 1),
 	];

@@ -3,10 +3,10 @@ import {readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {STABLE_AFTER_MS} from '../../src/daemon/takeover.ts';
-import {type Cluster, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Cluster, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {freezeDisk, makeDiskFail, makeDiskReadOnly, slowDownDisk} from '../support/faults/disk-faults.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {flapLink, loseSomePackets} from '../support/faults/link-faults.ts';
+import {flapLink, losePacketsFrom, loseSomePackets} from '../support/faults/link-faults.ts';
 import {cutPower, fillDisk, freeDiskSpace} from '../support/faults/loop-disk.ts';
 import {becomesTrue, createControlFile, servesFrom} from './client-control.ts';
 import {damageReplica} from './damaged-replica.ts';
@@ -28,6 +28,8 @@ const DISK_EXTRA_MS = 3000;
 const LINK_EXTRA_MS = 20_000;
 /** How long a reader keeps reading continuously after SIGCONT. */
 const READ_AFTER_RESUME_MS = 1000;
+/** The longest time for which an announcement outlasts its last change (ADR-0017). */
+const LINGER_MS = 12_000;
 
 /** A substring of each process's command line. */
 const PROCESSES = {
@@ -129,7 +131,7 @@ const whileAnnounced =
 /** Pauses the writers, makes the host read continuously, and stops its hekafsd once its mirror serves under a lease. */
 const stopLeaseHolder: InjectFault = async context => {
 	const {cluster, host, holdMs, withFaultsPaused} = context;
-	// No lease is granted while a server is down or heals are pending.
+	// Other faults and pending heals can prevent a lease.
 	const reading = await withFaultsPaused(async () => {
 		using _paused = createControlFile(cluster.lab.hosts, FILES.pauseWriting);
 		await waitForSentinel(host, 'healthy', true, HEALTHY_WAIT_MS).catch(() => undefined);
@@ -143,6 +145,30 @@ const stopLeaseHolder: InjectFault = async context => {
 	await delay(READ_AFTER_RESUME_MS);
 	return wasStopped;
 };
+
+/**
+ * Separates the host from another server while both reach the third. Once the host's mirror serves again, the other
+ * server makes changes that the host's brick misses. Then all nodes write.
+ */
+const partitionAsymmetrically: InjectFault = async ({cluster, host, holdMs, withFaultsPaused}) =>
+	withFaultsPaused(async () => {
+		const writer = cluster.host(host.index === 3 ? 1 : 3);
+		const paused = createControlFile(cluster.lab.hosts, FILES.pauseWriting);
+		// A withdrawal during the partition would already make the host's bricks differ.
+		await Promise.all([
+			delay(LINGER_MS),
+			waitForSentinel(host, 'healthy', true, HEALTHY_WAIT_MS).catch(() => undefined),
+		]);
+		await using _fault = await losePacketsFrom(host, writer);
+		using _reading = createControlFile([host, writer], FILES.readContinuously);
+		const isCut = await becomesTrue(async () => (await fetchStatus(host)).health === 'degraded');
+		const hasLease = await servesFrom(host, 'mirror');
+		using _writing = createControlFile([writer], FILES.writeContinuously);
+		await delay(holdMs);
+		paused[Symbol.dispose]();
+		await delay(holdMs);
+		return isCut && hasLease;
+	});
 
 const cyclePower = async ({
 	cluster,
@@ -211,6 +237,7 @@ export const FAULTS: Readonly<Record<string, InjectFault>> = {
 	'damaged replica': damageReplica,
 	'full disk': whileInjected(fill, async host => failsToWrite(host, /No space left/), 0),
 	'network partition': whileInjected(partition, receivesNothing, 0),
+	'asymmetric partition': partitionAsymmetrically,
 	'power cut': cyclePower,
 	'stalled disk': whileInjected(freezeDisk, blocksWrites, DISK_EXTRA_MS),
 	'slow disk': whileInjected(slowDownDisk, blocksWrites, DISK_EXTRA_MS),

@@ -3,9 +3,9 @@
 export const DIRECTORIES = ['registers', 'claims', 'logs', 'files'] as const;
 
 /**
- * - `stage`: writes the next value of the node's register to a temporary file
- * - `set`: renames that file to the node's register; the values increase
- * - `read`: reads the register of the node named by the key, with `.hekafs/writable` present before and after
+ * - `stage`: writes the next value of one of the node's registers (registers.ts) to a temporary file
+ * - `set`: renames that file to the register; the values increase
+ * - `read`: reads a register, with `.hekafs/writable` present before and after
  * - `offline-read`: any other read of a register
  * - `claim`: exclusively creates a name that all nodes compete for
  * - `append`: appends a line to the node's log
@@ -17,7 +17,7 @@ export type Action = 'stage' | 'set' | 'read' | 'offline-read' | 'claim' | 'appe
  * Returns the temporary name of a register's value. Each value has its own, because a rename with an unknown outcome
  * could otherwise publish a later value.
  */
-export const buildTempName = (node: string, value: number): string => `${node}.${value}.new`;
+export const buildTempName = (key: string, value: number): string => `${key}.${value}.new`;
 
 export interface Operation {
 	readonly action: Action;
@@ -75,5 +75,5 @@ export const parseLedger = (ledger: string): readonly Operation[] => {
 	return pending === undefined ? operations : [...operations, pending];
 };
 
-/** The content of every file, or the target of a symbolic link, by directory and name. */
+/** The content of every file, or the target of a symbolic link, by directory and name. `registers` has all registers. */
 export type Tree = Readonly<Record<(typeof DIRECTORIES)[number], Readonly<Record<string, string>>>>;

@@ -10,6 +10,7 @@
  * stale, and proves only that the acknowledged writes before that value have happened.
  */
 import {type Ledgers, isRead, type Operation} from './ledger.ts';
+import {findOwner, listKeys} from './registers.ts';
 
 /** The time from just before a hekafsd was killed until its replacement ran. */
 export interface Restart {
@@ -79,8 +80,9 @@ const explainImpossibleRead = (read: Operation, write: Operation | undefined): s
 	return read.returnedUs < write.invokedUs ? 'was written only later' : undefined;
 };
 
-const checkRegister = (owner: string, ledgers: Ledgers, restarts: readonly Restart[]): string[] => {
-	const writes = ledgers.get(owner)!.filter(({action}) => action === 'set');
+const checkRegister = (key: string, ledgers: Ledgers, restarts: readonly Restart[]): string[] => {
+	const owner = findOwner(key);
+	const writes = ledgers.get(owner)!.filter(each => each.action === 'set' && each.key === key);
 	const writesByValue = new Map(writes.map(write => [write.number, write]));
 	const acknowledged = writes.filter(({result}) => result === 'done');
 	const observations: Observation[] = acknowledged.map(operation => ({
@@ -91,7 +93,7 @@ const checkRegister = (owner: string, ledgers: Ledgers, restarts: readonly Resta
 	}));
 	const messages: string[] = [];
 	for (const [node, operations] of ledgers)
-		for (const operation of operations.filter(each => isRead(each) && each.key === owner)) {
+		for (const operation of operations.filter(each => isRead(each) && each.key === key)) {
 			if (operation.errno === 'ENOENT') observations.push({node, operation, floor: 0, canBeStale: true});
 			if (operation.result !== 'done') continue;
 			const write = writesByValue.get(operation.number);
@@ -124,4 +126,4 @@ const checkRegister = (owner: string, ledgers: Ledgers, restarts: readonly Resta
  * @returns A description of each violation.
  */
 export const checkRegisterReads = (ledgers: Ledgers, restarts: readonly Restart[]): string[] =>
-	[...ledgers.keys()].flatMap(owner => checkRegister(owner, ledgers, restarts));
+	listKeys([...ledgers.keys()]).flatMap(key => checkRegister(key, ledgers, restarts));

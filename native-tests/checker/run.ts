@@ -6,6 +6,7 @@ import {setTimeout as delay} from 'node:timers/promises';
 import {isDeepStrictEqual} from 'node:util';
 import pLimit from 'p-limit';
 import {createRandom} from '../crash/cases.ts';
+import {checkReadsAfterWrites} from '../support/clients/read-after-write.ts';
 import {Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type HostProcess} from '../support/lab/host-process.ts';
 import {type Host} from '../support/lab/lab-host.ts';
@@ -15,18 +16,19 @@ import {type ReadCounts, fetchReadCounts} from '../support/cluster/read-sources.
 import {countSeededBricks, createFillerFiles, SEEDED_FILES} from '../support/cluster/seeding.ts';
 import {DEFAULT_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {readUnderLeases} from './client-control.ts';
+import {createControlFile, readUnderLeases} from './client-control.ts';
 import {listShortfalls, type RunCoverage} from './coverage.ts';
 import {saveEvidence} from './evidence.ts';
 import {FAULTS} from './faults.ts';
 import {DIRECTORIES, type Ledgers, parseLedger, type Tree} from './ledger.ts';
 import {type Restart} from './register-reads.ts';
+import {listRegisterDirectories} from './registers.ts';
 import {findViolations} from './violations.ts';
 import {CYCLE_MS, FILES, readClockUs} from './workload.ts';
 
 const NODES = 4;
 const SERVERS = 3;
-/** Interval between periods without faults. Leases are granted only while all servers are up and healed. */
+/** Interval between periods without faults. Most faults prevent leases. */
 const QUIET_INTERVAL_MS = 60_000;
 /** How long a run may continue beyond its duration to reach its minimums (coverage.ts). */
 const OVERTIME_MS = 600_000;
@@ -93,6 +95,7 @@ class CheckerRun {
 	readonly #readCounts = new Map<HostProcess, ReadCounts>();
 	readonly #firstEpoch: number;
 	#quietPeriods = 0;
+	#schedules = 0;
 	ineffectiveFaults = 0;
 	readonly restarts: Restart[] = [];
 	readonly violations: string[] = [];
@@ -133,16 +136,31 @@ class CheckerRun {
 			acknowledgedWrites: ledgers.flatMap(parseLedger).filter(({result}) => result === 'done').length,
 			readCounts: {mirror: sum('mirror'), lease: sum('lease'), uncached: sum('uncached')},
 			faults: this.#faults,
+			schedules: this.#schedules,
 			changes: (await fetchEpoch(this.#hosts[0]!)) - this.#firstEpoch,
 		};
+	}
+
+	async #runQuietPeriod(): Promise<void> {
+		const turn = this.#quietPeriods++;
+		const [writer, mover, reader] = [0, 1, 2].map(i => this.#hosts[(turn + i) % NODES]!);
+		using _paused = createControlFile(this.#hosts, FILES.pauseWriting);
+		try {
+			this.violations.push(
+				...(await checkReadsAfterWrites({writer: writer!, mover: mover!, readers: [reader!, writer!]})),
+			);
+			this.#schedules++;
+		} catch (error) {
+			// A fault that began before this period may still be in effect.
+			this.#options.onEvent(`the schedule with moved files was interrupted: ${String(error)}`);
+		}
+		await readUnderLeases(this.#hosts, turn);
 	}
 
 	/** Pauses the faults at intervals, beginning at once, for reads from the mirrors and under leases. */
 	async insertQuietPeriods(): Promise<void> {
 		for (;;) {
-			await this.#runWhenHealthy(this.#hosts.at(-1)!, COMMAND_LIMIT_MS, async () =>
-				readUnderLeases(this.#hosts, this.#quietPeriods++),
-			);
+			await this.#runWhenHealthy(this.#hosts.at(-1)!, COMMAND_LIMIT_MS, async () => this.#runQuietPeriod());
 			if (performance.now() + QUIET_INTERVAL_MS >= this.#endMs) return;
 			await delay(QUIET_INTERVAL_MS);
 		}
@@ -151,7 +169,7 @@ class CheckerRun {
 	/** Reads from the mirrors as the faults have left them, and continues until the run has reached its minimums. */
 	async reachMinimums(): Promise<void> {
 		for (;;) {
-			await readUnderLeases(this.#hosts, this.#quietPeriods++);
+			await this.#runQuietPeriod();
 			if (
 				this.#isOverdue ||
 				listShortfalls(await this.measureCoverage(), this.#options.durationMs).length === 0
@@ -280,9 +298,11 @@ class CheckerRun {
 	}
 }
 
-const readTreeFrom = async (host: Host): Promise<Tree> =>
+const readTreeFrom = async (host: Host, nodes: readonly string[]): Promise<Tree> =>
 	JSON.parse(
-		await host.run(['node', checkerClientPath, 'dump', ROOT], {timeoutMs: COMMAND_LIMIT_MS}),
+		await host.run(['node', checkerClientPath, 'dump', ROOT, host.name, nodes.join()], {
+			timeoutMs: COMMAND_LIMIT_MS,
+		}),
 	) as Tree;
 
 /** Returns the last hekafsd log lines, without debug output, and the last warnings of the self-heal daemon. */
@@ -303,10 +323,12 @@ const waitUntilHealthy = async (cluster: Cluster, host: Host): Promise<void> => 
 
 const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<CheckResult> => {
 	const {hosts} = cluster.lab;
-	await hosts[0]!.run(['mkdir', ...DIRECTORIES.map(name => `${ROOT}/${name}`)]);
+	const nodes = hosts.map(({name}) => name);
+	const directories = [...DIRECTORIES, ...listRegisterDirectories(nodes)];
+	await hosts[0]!.run(['mkdir', '-p', ...directories.map(name => `${ROOT}/${name}`)]);
 	await createFillerFiles(hosts[0]!, options.files ?? SEEDED_FILES);
 	// A node that lost quorum before mirroring the directories would legitimately return ENOENT for them.
-	const mirrorPaths = DIRECTORIES.map(name => `/var/lib/hekafs/copy/tree/${name}`);
+	const mirrorPaths = directories.map(name => `/var/lib/hekafs/copy/tree/${name}`);
 	for (const host of hosts)
 		await waitFor(async () => (await host.exec(['stat', ...mirrorPaths])).exitCode === 0, {
 			what: `the mirror of ${host.name} has the directories`,
@@ -330,7 +352,7 @@ const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<Ch
 	await run.reachMinimums();
 	const ledgers = await run.ledgers();
 	const coverage = await run.measureCoverage();
-	const trees = await Promise.all(hosts.map(readTreeFrom));
+	const trees = await Promise.all(hosts.map(async host => readTreeFrom(host, nodes)));
 	const violations = [...run.violations, ...findViolations(ledgers, trees[0]!, run.restarts)];
 	for (const [i, tree] of trees.entries())
 		if (!isDeepStrictEqual(tree, trees[0]))

@@ -1,4 +1,5 @@
 /** Formats the result of a consistency checker run. Pure. */
+import {computeMirrorPercent} from './coverage.ts';
 import {isRead} from './ledger.ts';
 import {type CheckResult} from './run.ts';
 
@@ -19,6 +20,7 @@ export const formatSummary = ({
 	ineffectiveFaults,
 	acknowledgedWrites,
 	changes,
+	schedules,
 	seededBricks,
 	recoveryMs,
 	violations,
@@ -37,7 +39,7 @@ export const formatSummary = ({
 	const ofUnknown = reads.filter(({key, number}) => unknownValues.has(`${key} ${number}`)).length;
 	return [
 		`${operations.length} operations on ${ledgers.size} nodes, ${done} done, ${acknowledgedWrites} of them writes; errors: ${formatCounts(errnos) || 'none'}`,
-		`${withQuorum} reads with quorum and ${reads.length - withQuorum} without, ${ofUnknown} of them of an unacknowledged value; read requests by source: ${formatCounts(new Map(Object.entries(readCounts)))}`,
+		`${withQuorum} reads with quorum and ${reads.length - withQuorum} without, ${ofUnknown} of them of an unacknowledged value; read requests by source: ${formatCounts(new Map(Object.entries(readCounts)))} (${computeMirrorPercent(readCounts)} % from the mirror); schedules with moved and linked files: ${schedules}`,
 		`${formatCounts(faults)}; attempts without effect: ${ineffectiveFaults}; the server set changed ${changes} times, ${seededBricks} of them with a copied brick; healthy ${(recoveryMs / 1000).toFixed(1)} s after the last fault; ${violations.length} violations`,
 	].join('\n');
 };

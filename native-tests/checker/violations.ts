@@ -1,41 +1,47 @@
 /** Checks that the clients' ledgers and the final tree are consistent with a single filesystem. Pure. */
 import {type Action, buildTempName, type Ledgers, isRead, type Operation, type Tree} from './ledger.ts';
 import {checkRegisterReads, type Restart} from './register-reads.ts';
+import {findOwner, listKeys} from './registers.ts';
 import {findCycle} from './workload.ts';
 
 const filterByAction = (operations: readonly Operation[], action: Action): readonly Operation[] =>
 	operations.filter(operation => operation.action === action);
 
-/** Returns the results of one node's operations of one kind, by number. */
+/** Returns the results of the operations of one kind on one key, by number. */
 const mapResults = (
 	ledgers: Ledgers,
-	node: string,
+	key: string,
 	action: Action,
 ): ReadonlyMap<number, Operation['result']> =>
-	new Map(filterByAction(ledgers.get(node) ?? [], action).map(({number, result}) => [number, result]));
+	new Map(
+		filterByAction(ledgers.get(findOwner(key)) ?? [], action)
+			.filter(each => each.key === key)
+			.map(({number, result}) => [number, result]),
+	);
 
 const checkRegisters = (ledgers: Ledgers, tree: Tree): string[] =>
-	[...ledgers.keys()].flatMap(node => {
-		const results = mapResults(ledgers, node, 'set');
+	listKeys([...ledgers.keys()]).flatMap(key => {
+		const results = mapResults(ledgers, key, 'set');
 		const last = Math.max(
 			0,
 			...[...results].filter(([, result]) => result === 'done').map(([number]) => number),
 		);
-		const actual = Number(tree.registers[node] ?? 0);
+		const actual = Number(tree.registers[key] ?? 0);
 		const result = results.get(actual);
 		if (actual === last || result === 'unknown') return [];
 		return [
-			`the register of ${node} holds ${actual} (${result ?? 'never written'}), the last acknowledged is ${last}`,
+			`the register of ${key} holds ${actual} (${result ?? 'never written'}), the last acknowledged is ${last}`,
 		];
 	});
 
 /** After a successful rename, the old name must be gone. */
 const checkStaleNames = (ledgers: Ledgers, tree: Tree): string[] =>
-	[...ledgers].flatMap(([node, operations]) =>
+	[...ledgers.values()].flatMap(operations =>
 		filterByAction(operations, 'set')
-			.filter(({number, result}) => result === 'done' && buildTempName(node, number) in tree.registers)
+			.filter(({key, number, result}) => result === 'done' && buildTempName(key, number) in tree.registers)
 			.map(
-				({number}) => `value ${number} of the register of ${node} was renamed but still has its former name`,
+				({key, number}) =>
+					`value ${number} of the register of ${key} was renamed but still has its former name`,
 			),
 	);
 

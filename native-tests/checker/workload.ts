@@ -2,8 +2,8 @@
  * The clock, schedule and files that the consistency checker shares with its clients.
  *
  * All nodes follow one cycle. Each cycle begins with a single rename on one node, the first writer, while the other
- * nodes read that register in a burst. Then every node runs one round of changes. No node writes for the rest of the
- * cycle, so that announcements are withdrawn, leases are granted and the mirrors serve.
+ * nodes read that register in a burst. Then every node runs one round of changes. For the rest of the cycle, only the
+ * first writer replaces its status register periodically, so the mirrors serve the other top-level directories.
  */
 
 /** A round on each of four nodes takes up to four seconds on two slow CPUs, including the journals and mirrors. */
@@ -15,7 +15,7 @@ export const FILES = {
 	readerLedger: '/srv/reader-ledger',
 	/** The clients exit once this exists. */
 	stop: '/srv/stop-checking',
-	/** While this exists, the writer starts no round, unless it writes continuously. */
+	/** While this exists, the writer makes no change, unless it writes continuously. */
 	pauseWriting: '/srv/pause-writing',
 	/** While this exists, the writer does not pause, so its node stays announced. */
 	writeContinuously: '/srv/write-continuously',

@@ -2,8 +2,10 @@
 import {mkdtemp, rm} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
+import {setTimeout as delay} from 'node:timers/promises';
 import {type ExecutionContext} from 'ava';
 import {Agent} from '../support/clients/agent.ts';
+import {checkReadsAfterWrites} from '../support/clients/read-after-write.ts';
 import {listBrickContent, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {Lab} from '../support/lab/lab.ts';
@@ -66,6 +68,23 @@ const assertUndo = async (t: ExecutionContext, writer: Host, restorer: Host, at:
 	t.is(await sh(restorer, 'hfs_config show app/conf@-1'), `from ${writer.name}\n`);
 };
 
+/** During the action, two nodes take turns at writing a file, which the other reads just before and just after. */
+const withReadChecks = async (
+	t: ExecutionContext,
+	hosts: readonly [Host, Host],
+	action: () => Promise<void>,
+): Promise<void> => {
+	await using one = new Agent(hosts[0].namespaces.enter, ROOT);
+	await using other = new Agent(hosts[1].namespaces.enter, ROOT);
+	const running = action().then(() => false);
+	for (let turn = 0; await Promise.race([running, delay(500, true)]); turn++) {
+		const [writer, reader] = turn % 2 === 0 ? [one, other] : [other, one];
+		await reader.run('read', 'turns/file');
+		await writer.run('write', 'turns/file', String(turn));
+		t.is(await reader.run('read', 'turns/file'), String(turn), `written by ${hosts[turn % 2]!.name}`);
+	}
+};
+
 nativeTest([...LAB, 'gluster'], 'three servers upgrade from 0.3.0 one by one under writers', async t => {
 	const build = await mkdtemp(join(tmpdir(), 'hekafs-old-'));
 	t.teardown(async () => rm(build, {recursive: true}));
@@ -78,7 +97,10 @@ nativeTest([...LAB, 'gluster'], 'three servers upgrade from 0.3.0 one by one und
 	await sh(h1, 'hfs_config serve; hfs_config init');
 	const token = (await sh(h1, 'hfs_config token')).trim();
 	for (const host of [h2, h3]) await sh(host, `hfs_config join ${token}; hfs_config serve`);
-	await sh(h2, `cd ${ROOT}; mkdir app; echo original >app/conf; : >held; yes TOPSECRET | head -500 >leak`);
+	await sh(
+		h2,
+		`cd ${ROOT}; mkdir app turns; : >turns/file; echo original >app/conf; : >held; yes TOPSECRET | head -500 >leak`,
+	);
 	await sh(h3, `rm ${ROOT}/leak`);
 
 	await using holder = new Agent(h1.namespaces.enter, ROOT);
@@ -87,21 +109,33 @@ nativeTest([...LAB, 'gluster'], 'three servers upgrade from 0.3.0 one by one und
 	await holder.run('pwrite', 'held', 0, 'before ');
 
 	// The first and the last node to be upgraded, so that both versions write throughout.
-	const reports = await runWriters([h1, h3], async throttle => {
-		await throttle();
-		const at = new Date().toISOString();
-		await upgrade(t, h1, hosts);
+	const underWriters = async (action: () => Promise<void>): Promise<void> => {
+		const reports = await runWriters([h1, h3], async throttle => {
+			await throttle();
+			await action();
+		});
+		for (const {failures, lost, duplicates} of reports)
+			t.deepEqual([failures, lost, duplicates], [[], [], 0]);
+	};
+	const at = new Date().toISOString();
+	await underWriters(async () => {
+		await withReadChecks(t, [h1, h3], async () => upgrade(t, h1, hosts));
 
 		// The purge writes a checkpoint, and seals the segments of the old nodes.
 		const purged = await sh(h1, 'hfs_config purge leak --yes || echo "exit $?"');
 		t.regex(purged, /^Erased 1 version.*^Not reached: h2.*this version.*^exit 3$/ms);
 		await assertUndo(t, h1, h2, at);
 		await assertUndo(t, h3, h1, at);
+	});
 
-		for (const host of [h2, h3]) await upgrade(t, host, hosts);
+	// A continuous writer of 0.3.0 keeps all mirrors from serving, so these have only their own periodic writer.
+	t.deepEqual(await checkReadsAfterWrites({writer: h1, mover: h2, readers: [h3, h1]}), []);
+	t.deepEqual(await checkReadsAfterWrites({writer: h3, mover: h1, readers: [h1, h2]}), []);
+
+	await underWriters(async () => {
+		for (const host of [h2, h3]) await withReadChecks(t, [h2, h3], async () => upgrade(t, host, hosts));
 		await assertUndo(t, h2, h3, at);
 	});
-	for (const {failures, lost, duplicates} of reports) t.deepEqual([failures, lost, duplicates], [[], [], 0]);
 
 	t.like(await h2.exec(['flock', '-n', `${ROOT}/held`, 'true']), {exitCode: 1});
 	await holder.run('pwrite', 'held', 'before '.length, 'after');

@@ -10,15 +10,23 @@ import {setTimeout as delay} from 'node:timers/promises';
 import {isDeepStrictEqual} from 'node:util';
 import {type ExecutionContext} from 'ava';
 import {Agent, type Call} from './agent.ts';
-import {Cluster, fetchStatus, ROOT} from '../cluster/cluster.ts';
+import {Cluster, fetchStatus, ROOT, waitForSentinel} from '../cluster/cluster.ts';
 import {type Host} from '../lab/lab-host.ts';
 import {wrongClockSourcePath} from '../programs.ts';
-import {RandomCalls} from './random-calls.ts';
-import {fetchReadCounts, READ_SOURCES, readUntilMirrorServes} from '../cluster/read-sources.ts';
+import {crossesTopLevel, RandomCalls} from './random-calls.ts';
+import {checkReadsAfterWrites} from './read-after-write.ts';
+import {
+	fetchReadCounts,
+	READ_SOURCES,
+	type ReadCounts,
+	readUntilMirrorServes,
+} from '../cluster/read-sources.ts';
 import {runOrThrow} from '../lab/run-command.ts';
 import {waitFor} from '../wait-for.ts';
 
-const DIRECTORY = `${ROOT}/random`;
+/** Creates the initial tree. Random calls use neither `status`, which is written periodically, nor `quiet`. */
+const SETUP = 'cd "$1" && rm -rf -- * && umask 022 && mkdir a b c status quiet && touch a/a b/b c/c d';
+const STATUS_INTERVAL_MS = 1000;
 /** Each segment starts when all mirrors serve. */
 const SEGMENT_OPERATIONS = 500;
 const SEGMENT_TIMEOUT_MS = 600_000;
@@ -32,6 +40,9 @@ interface TestNode {
 	readonly reference: Agent;
 }
 
+const waitForMirror = async ({host, agent}: TestNode): Promise<ReadCounts> =>
+	readUntilMirrorServes(host, async () => agent.run('list', 'quiet'));
+
 /** Performs random calls, one strictly after the other, and throws at the first difference. */
 class Comparison {
 	/** Calls compared so far. */
@@ -40,42 +51,65 @@ class Comparison {
 	readonly #random: RandomCalls;
 	readonly #recent: string[] = [];
 	readonly #startMs = performance.now();
+	#statusDueMs = 0;
+	/** During a partial partition, an open descriptor may read stale data (docs/LIMITS.md). */
+	#usesDescriptors = true;
 
 	constructor(nodes: readonly TestNode[], seed: number) {
 		this.#nodes = nodes;
 		this.#random = new RandomCalls(seed);
 	}
 
-	async #compare({host, agent, reference}: TestNode, call: Call): Promise<void> {
+	async #compare(node: TestNode, call: Call): Promise<void> {
+		this.count++;
+		await this.#compareUncounted(node, call);
+	}
+
+	async #compareUncounted({host, agent, reference}: TestNode, call: Call): Promise<void> {
 		const atMs = (performance.now() - this.#startMs).toFixed(1);
 		const [actual, expected] = await Promise.all([agent.call(...call), reference.call(...call)]);
 		this.#recent.push(
-			`#${++this.count} ${atMs} ms ${host.name}: ${call.join(' ')} -> ${JSON.stringify(actual)}`,
+			`#${this.count} ${atMs} ms ${host.name}: ${call.join(' ')} -> ${JSON.stringify(actual)}`,
 		);
 		if (this.#recent.length > REPORTED_CALLS) this.#recent.shift();
 		if (!isDeepStrictEqual(actual, expected))
 			throw new Error(`${this.#recent.join('\n')}\nThe local directory gives ${JSON.stringify(expected)}`);
 	}
 
+	/** Acts as a periodic writer on h2. This depends on the time, so it must not affect the sequence of random calls. */
+	async #updateStatus(): Promise<void> {
+		if (performance.now() < this.#statusDueMs) return;
+		await this.#compareUncounted(this.#nodes[1]!, ['write', 'status/h2', String(this.count)]);
+		for (const node of this.#nodes) await this.#compareUncounted(node, ['read', 'status/h2']);
+		this.#statusDueMs = performance.now() + STATUS_INTERVAL_MS;
+	}
+
+	async #updateTree(): Promise<void> {
+		// Cast: the operation `tree` returns a list of paths.
+		const paths = (await this.#nodes[0]!.reference.run('tree')) as string[];
+		this.#random.tree = paths.filter(path => !/^(status|quiet)\//.test(path));
+	}
+
 	async #read(): Promise<void> {
+		await this.#updateStatus();
 		const random = this.#random;
 		await this.#compare(
 			random.pick(this.#nodes),
-			random.below(3) === 0 ? random.useDescriptor() : random.read(),
+			this.#usesDescriptors && random.below(3) === 0 ? random.useDescriptor() : random.read(),
 		);
 	}
 
 	/** Makes a change between two identical reads of an affected path. The first read fills the reader's caches. */
-	async #change(writer: TestNode): Promise<void> {
+	async #change(writer: TestNode, mayCrossTopLevel = true): Promise<void> {
 		const random = this.#random;
-		const {call, paths} = random.change();
+		let {call, paths} = random.change();
+		if (!mayCrossTopLevel) while (crossesTopLevel(call)) ({call, paths} = random.change());
 		const reader = random.pick(this.#nodes);
 		const read = random.read(random.pick(paths));
 		await this.#compare(reader, read);
 		await this.#compare(writer, call);
 		await this.#compare(reader, read);
-		// Cast: the operation `tree` returns a list of paths.
-		random.tree = (await writer.reference.run('tree')) as string[];
+		await this.#updateTree();
 		for (let i = random.below(3); i > 0; i--) await this.#read();
 	}
 
@@ -91,21 +125,42 @@ class Comparison {
 	/** Runs the three phases. Their timing only selects which path serves; every result must be right regardless. */
 	async runPhases(): Promise<void> {
 		const random = this.#random;
-		// Mirror: a single change ends each quiet period.
-		for (let i = 0; i < 2; i++) {
+		// Mirror: a single change ends each quiet period. A move between top-level names suspends all mirrors.
+		await Promise.all(this.#nodes.map(waitForMirror));
+		for (let i = 0; i < 8; i++) {
 			await this.#readSlowly();
-			await this.#change(random.pick(this.#nodes));
+			await this.#change(random.pick(this.#nodes), false);
 		}
 		// Lease: a sole writer keeps its lease.
 		await this.#readSlowly();
 		const writer = random.pick(this.#nodes);
-		for (let i = 0; i < 12; i++) await this.#change(writer);
+		for (let i = 0; i < 12; i++) await this.#change(writer, i > 6);
 		// Uncached: all nodes are announced.
 		for (let i = 0; i < 32; i++) await this.#change(random.pick(this.#nodes));
 	}
 
+	/** Lets h3 write while it cannot reach h1, whose mirror serves at first. Both reach h2. */
+	async runPartitioned(): Promise<void> {
+		const [reader, writer] = [this.#nodes[0]!, this.#nodes[2]!];
+		this.#usesDescriptors = false;
+		await reader.host.cut(writer.host);
+		for (const {host} of [reader, writer]) await waitForSentinel(host, 'healthy', false);
+		await waitForMirror(reader);
+		await this.#compare(writer, ['create', 'quiet/file', 'new']);
+		await this.#compare(reader, ['read', 'quiet/file']);
+		for (let i = 0; i < 12; i++) {
+			if (i < 4) await this.#readSlowly();
+			await this.#change(writer, i > 6);
+		}
+		await this.compareTrees();
+		for (const {host} of [reader, writer]) await host.healNet();
+		for (const {host} of this.#nodes) await waitForSentinel(host, 'healthy', true);
+		this.#usesDescriptors = true;
+	}
+
 	/** Compares the whole tree on every node. */
 	async compareTrees(): Promise<void> {
+		await this.#updateTree();
 		for (const node of this.#nodes) {
 			await this.#compare(node, ['tree']);
 			for (const entry of this.#random.tree)
@@ -138,12 +193,14 @@ const compareCalls = async (
 	t.log(`HEKAFS_SEED=${seed}`);
 	const comparison = new Comparison(nodes, seed);
 	const served = nodes.map(() => ({mirror: 0, lease: 0, uncached: 0}));
-	while (comparison.count < operations) {
-		const before = await Promise.all(
-			nodes.map(async ({host, agent}) => readUntilMirrorServes(host, async () => agent.run('list', ''))),
-		);
+	await comparison.compareTrees();
+	await Promise.all(nodes.map(waitForMirror));
+	await comparison.runPartitioned();
+	const total = comparison.count + operations;
+	while (comparison.count < total) {
+		const before = await Promise.all(nodes.map(waitForMirror));
 		await comparison.compareTrees();
-		const end = Math.min(operations, comparison.count + SEGMENT_OPERATIONS);
+		const end = Math.min(total, comparison.count + SEGMENT_OPERATIONS);
 		do await comparison.runPhases();
 		while (comparison.count < end);
 		for (const [i, {host}] of nodes.entries()) {
@@ -181,14 +238,23 @@ export const runDifferentialTest = async (
 	// The GlusterFS processes inherit the environment of hekafsd.
 	await using cluster = await Cluster.startServing(3, 3, {hostEnv: {h3: {LD_PRELOAD: library}}});
 	await checkClockOffset(t, cluster.host(3), clockOffsetS);
-	await cluster.host(1).run(['mkdir', DIRECTORY]);
+	await cluster.host(1).shell(SETUP, [ROOT]);
+	await runOrThrow([], ['sh', '-c', SETUP, 'sh', local]);
 	const nodes = cluster.lab.hosts.map(host => ({
 		host,
-		agent: new Agent(host.namespaces.enter, DIRECTORY),
+		agent: new Agent(host.namespaces.enter, ROOT),
 		reference: new Agent([], local),
 	}));
 	try {
 		await compareCalls(t, nodes, Number(process.env['HEKAFS_OPERATIONS'] ?? operations));
+		t.deepEqual(
+			await checkReadsAfterWrites({
+				writer: cluster.host(3),
+				mover: cluster.host(2),
+				readers: cluster.lab.hosts,
+			}),
+			[],
+		);
 	} finally {
 		const agents = nodes.flatMap(({agent, reference}) => [agent, reference]);
 		await Promise.all(agents.map(async agent => agent[Symbol.asyncDispose]()));

@@ -21,6 +21,10 @@ export interface Change {
 	readonly paths: readonly string[];
 }
 
+/** Whether a call renames or links between two top-level names. */
+export const crossesTopLevel = ([operation, from, to]: Call): boolean =>
+	['rename', 'link'].includes(operation) && String(from).split('/')[0] !== String(to).split('/')[0];
+
 /** A seeded source of calls. */
 export class RandomCalls {
 	/** The current paths, as the agent's operation `tree` lists them. */

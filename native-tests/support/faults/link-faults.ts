@@ -23,6 +23,10 @@ const dropIncoming = async (host: Host, match: string): Promise<AsyncDisposable>
 export const loseSomePackets = async (host: Host): Promise<AsyncDisposable> =>
 	dropIncoming(host, 'numgen random mod 100 < 30');
 
+/** Drops the packets from one other host, so that the two cannot communicate while both reach all others. */
+export const losePacketsFrom = async (host: Host, other: Host): Promise<AsyncDisposable> =>
+	dropIncoming(host, `ip saddr ${other.address}`);
+
 /** Silently drops full-sized packets to the host, as a switch port with a smaller MTU does. */
 export const loseLargePackets = async (host: Host): Promise<AsyncDisposable> =>
 	dropIncoming(host, 'meta length > 1450');
