@@ -7,6 +7,7 @@ import {type ExecutionContext} from 'ava';
 import {Agent} from '../support/clients/agent.ts';
 import {checkReadsAfterWrites} from '../support/clients/read-after-write.ts';
 import {listBrickContent, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {Lab} from '../support/lab/lab.ts';
 import {buildOldCommit, provideOldCommit} from '../support/daemon/old-build.ts';
@@ -128,9 +129,15 @@ nativeTest([...LAB, 'gluster'], 'three servers upgrade from 0.3.0 one by one und
 		await assertUndo(t, h3, h1, at);
 	});
 
-	// A continuous writer of 0.3.0 keeps all mirrors from serving, so these have only their own periodic writer.
+	// A continuous writer of 0.3.0 keeps all mirrors from serving, so the writers pause for these checks.
 	t.deepEqual(await checkReadsAfterWrites({writer: h1, mover: h2, readers: [h3, h1]}), []);
-	t.deepEqual(await checkReadsAfterWrites({writer: h3, mover: h1, readers: [h1, h2]}), []);
+	await using oldWriter = new Agent(h3.namespaces.enter, ROOT);
+	for (const text of ['one', 'two']) {
+		await readUntilMirrorServes(h1, async () => holder.run('read', 'turns/file'));
+		await oldWriter.run('write', 'turns/file', text);
+		t.is(await holder.run('read', 'turns/file'), text);
+	}
+	await readUntilMirrorServes(h1, async () => t.is(await holder.run('read', 'turns/file'), 'two'));
 
 	await underWriters(async () => {
 		for (const host of [h2, h3]) await withReadChecks(t, [h2, h3], async () => upgrade(t, host, hosts));

@@ -12,7 +12,7 @@ import {Agent, type Call} from './agent.ts';
 
 /** No mirror serves for up to 5 s after a move between top-level directories (ADR-0017). */
 const PERIODS_AFTER_MOVE = 7;
-/** The interval of the busy file's writes. It leaves time for a node of 0.3.0 to withdraw its announcement. */
+/** The interval of the busy file's writes. */
 const PERIOD_MS = 800;
 /** Longer than a lease, so that the last read before a change starts a new lease. */
 const READ_PAUSE_MS = 40;
