@@ -62,7 +62,7 @@ export const listHostProcesses = (host: Host): readonly Process[] => {
 };
 
 /** Sums a metric over the processes of one program. */
-export const sumForProgram = (
+const sumForProgram = (
 	processes: readonly Process[],
 	program: string,
 	metric: (pid: number) => number,

@@ -44,12 +44,18 @@ export const servesFrom = async (host: Host, source: keyof ReadCounts): Promise<
  * Pauses the writers until the mirrors of two nodes serve, and then lets one of them write alone, which retains its
  * lease. Both read throughout. The normal workload rarely leaves a busy machine quiet for long enough.
  * @param turn Selects the two nodes.
+ * @param isEnough Ends the reading, during which the mirrors serve the directories that the writer does not change.
  */
-export const readUnderLeases = async (hosts: readonly Host[], turn: number): Promise<void> => {
+export const readUnderLeases = async (
+	hosts: readonly Host[],
+	turn: number,
+	isEnough: () => Promise<boolean>,
+): Promise<void> => {
 	const [writer, other] = [hosts[turn % hosts.length]!, hosts[(turn + 1) % hosts.length]!];
 	using _paused = createControlFile(hosts, FILES.pauseWriting);
 	using _reading = createControlFile([writer, other], FILES.readContinuously);
 	await Promise.all([writer, other].map(async host => servesFrom(host, 'mirror')));
 	using _writing = createControlFile([writer], FILES.writeContinuously);
 	await servesFrom(writer, 'lease');
+	await becomesTrue(isEnough);
 };

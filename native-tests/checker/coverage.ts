@@ -16,7 +16,7 @@ export interface RunCoverage {
 
 const WRITES_PER_MINUTE = 150;
 const READS_PER_SOURCE_AND_MINUTE = 600;
-const MIRROR_PERCENT = 34;
+export const MIRROR_PERCENT = 34;
 
 /** Returns the percentage of the read requests that the mirrors have served, rounded down. */
 export const computeMirrorPercent = ({mirror, lease, uncached}: ReadCounts): number =>

@@ -17,7 +17,7 @@ import {countSeededBricks, createFillerFiles, SEEDED_FILES} from '../support/clu
 import {DEFAULT_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {createControlFile, readUnderLeases} from './client-control.ts';
-import {listShortfalls, type RunCoverage} from './coverage.ts';
+import {computeMirrorPercent, listShortfalls, MIRROR_PERCENT, type RunCoverage} from './coverage.ts';
 import {saveEvidence} from './evidence.ts';
 import {FAULTS} from './faults.ts';
 import {DIRECTORIES, type Ledgers, parseLedger, type Tree} from './ledger.ts';
@@ -126,25 +126,27 @@ class CheckerRun {
 		this.#readCounts.set(daemon, await fetchReadCounts(host));
 	}
 
-	/** Call while no fault is injected. */
-	async measureCoverage(): Promise<RunCoverage> {
+	async #countReads(): Promise<ReadCounts> {
 		for (const host of this.#hosts) await this.#sampleReads(host);
 		const sum = (source: keyof ReadCounts): number =>
 			[...this.#readCounts.values()].reduce((total, counts) => total + counts[source], 0);
+		return {mirror: sum('mirror'), lease: sum('lease'), uncached: sum('uncached')};
+	}
+
+	/** Call while no fault is injected. */
+	async #measureCoverage(): Promise<RunCoverage> {
 		const ledgers = await Promise.all(this.#hosts.map(async host => host.readFile(FILES.writerLedger)));
 		return {
 			acknowledgedWrites: ledgers.flatMap(parseLedger).filter(({result}) => result === 'done').length,
-			readCounts: {mirror: sum('mirror'), lease: sum('lease'), uncached: sum('uncached')},
+			readCounts: await this.#countReads(),
 			faults: this.#faults,
 			schedules: this.#schedules,
 			changes: (await fetchEpoch(this.#hosts[0]!)) - this.#firstEpoch,
 		};
 	}
 
-	async #runQuietPeriod(): Promise<void> {
-		const turn = this.#quietPeriods++;
+	async #runSchedule(turn: number): Promise<void> {
 		const [writer, mover, reader] = [0, 1, 2].map(i => this.#hosts[(turn + i) % NODES]!);
-		using _paused = createControlFile(this.#hosts, FILES.pauseWriting);
 		try {
 			this.violations.push(
 				...(await checkReadsAfterWrites({writer: writer!, mover: mover!, readers: [reader!, writer!]})),
@@ -154,7 +156,17 @@ class CheckerRun {
 			// A fault that began before this period may still be in effect.
 			this.#options.onEvent(`the schedule with moved files was interrupted: ${String(error)}`);
 		}
-		await readUnderLeases(this.#hosts, turn);
+	}
+
+	async #runQuietPeriod(hasSchedule = true): Promise<void> {
+		const turn = this.#quietPeriods++;
+		using _paused = createControlFile(this.#hosts, FILES.pauseWriting);
+		if (hasSchedule) await this.#runSchedule(turn);
+		await readUnderLeases(
+			this.#hosts,
+			turn,
+			async () => computeMirrorPercent(await this.#countReads()) > MIRROR_PERCENT,
+		);
 	}
 
 	/** Pauses the faults at intervals, beginning at once, for reads from the mirrors and under leases. */
@@ -167,16 +179,13 @@ class CheckerRun {
 	}
 
 	/** Reads from the mirrors as the faults have left them, and continues until the run has reached its minimums. */
-	async reachMinimums(): Promise<void> {
+	async reachMinimums(): Promise<RunCoverage> {
 		for (;;) {
-			await this.#runQuietPeriod();
-			if (
-				this.#isOverdue ||
-				listShortfalls(await this.measureCoverage(), this.#options.durationMs).length === 0
-			)
-				return;
+			await this.#runQuietPeriod(this.#schedules === 0);
+			const coverage = await this.#measureCoverage();
+			if (this.#isOverdue || listShortfalls(coverage, this.#options.durationMs).length === 0) return coverage;
 			// The normal workload supplies writes and uncached reads.
-			await delay(CYCLE_MS);
+			if (computeMirrorPercent(coverage.readCounts) >= MIRROR_PERCENT) await delay(CYCLE_MS);
 		}
 	}
 
@@ -349,9 +358,8 @@ const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<Ch
 	const faultsEndedMs = performance.now();
 	for (const host of hosts) await waitUntilHealthy(cluster, host);
 	const recoveryMs = Math.round(performance.now() - faultsEndedMs);
-	await run.reachMinimums();
+	const coverage = await run.reachMinimums();
 	const ledgers = await run.ledgers();
-	const coverage = await run.measureCoverage();
 	const trees = await Promise.all(hosts.map(async host => readTreeFrom(host, nodes)));
 	const violations = [...run.violations, ...findViolations(ledgers, trees[0]!, run.restarts)];
 	for (const [i, tree] of trees.entries())
