@@ -201,6 +201,7 @@ const waitForRound = (client: Client): void => {
 const runWriter = (client: Client): void => {
 	const {node} = client;
 	const rareKeys = new Set(RARE_KINDS.map(kind => buildKey(kind, node)));
+	for (const key of rareKeys) if (!client.values.has(key) && stage(client, key)) set(client, key);
 	const staged = new Set<string>();
 	let lastCycle = 0;
 	while (!isStopped()) {
