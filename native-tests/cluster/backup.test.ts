@@ -1,4 +1,5 @@
 /** A backup shows the tree at one moment, while other nodes keep changing it (ADR-0033). */
+import {type ExecutionContext} from 'ava';
 import {ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
@@ -36,12 +37,51 @@ const startWriter = async (host: Host, pauseS: number): Promise<AsyncDisposable>
 	};
 };
 
+/** Rewrites a status file in place, so that it is incomplete most of the time, and appends to a log that stays open. */
+const STATUS_WRITER = `mkdir -p ${ROOT}/nodes; exec 3>>${ROOT}/nodes/$1.log
+for n in $(seq 30000); do
+	{ echo $n; sleep 0.1; echo $n; } >${ROOT}/nodes/$1 && echo $n >&3 || exit 1
+	echo round $n; [ ! -e ${STOP_FILE} ] || exit 0
+done`;
+
+/** Takes a backup on the first host while all of them write without a pause. Returns its source. */
+const backUpUnderWriters = async (
+	t: ExecutionContext,
+	hosts: readonly Host[],
+	file: string,
+): Promise<unknown> => {
+	const writers = await Promise.all(
+		hosts.map(async (host, i) => {
+			await host.run(['rm', '-f', STOP_FILE]);
+			const writer = await host.spawn(['sh', '-c', STATUS_WRITER, 'sh', String(i)]);
+			await writer.waitForOutput(/round 1/);
+			return writer;
+		}),
+	);
+	const backup = await hosts[0]!.hfs(['backup', file, '--no-verify', '--json'], {timeoutMs: 180_000});
+	for (const host of hosts) await host.writeFile(STOP_FILE, '');
+	for (const writer of writers) t.is(await writer.exited, 0, writer.output());
+	t.is(backup.exitCode, 0, backup.stdout + backup.stderr);
+	t.like(JSON.parse(backup.stdout), {consistent: true});
+	for (const i of hosts.keys()) {
+		const read = async (name: string) =>
+			(await hosts[0]!.run(['tar', '-xOf', file, `./nodes/${name}`])).trim().split('\n').map(Number);
+		const [status, logged] = [await read(`${i}`), (await read(`${i}.log`)).at(-1)!];
+		t.deepEqual(status, [status[0], status[0]], 'the status file is complete');
+		t.true(
+			[logged, logged + 1].includes(status[0]!),
+			`the status is ${status[0]}, the log ends with ${logged}`,
+		);
+	}
+	return /"source": ?"(\w+)"/.exec(backup.stdout)?.[1];
+};
+
 const readArchived = async (host: Host, file: string, name: string): Promise<number> =>
 	Number(await host.run(['tar', '-xOf', file, `./${name}`]));
 
 nativeTest(
 	NEEDS,
-	'a tree that changes every second is archived as of one moment, without delaying the writer',
+	'a tree that changes every second is archived as of one moment, while the writer continues',
 	async t => {
 		const cluster = await threeServers(t);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
@@ -77,26 +117,19 @@ nativeTest(NEEDS, 'a damaged file in the mirror is read from the servers', async
 	await h2.run(['rm', `${ROOT}/file`]);
 });
 
-nativeTest(NEEDS, 'a writer that never pauses requires --any-moment', async t => {
-	const cluster = await threeServers(t);
-	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	await h1.run(['rm', '-f', STOP_FILE]);
-	const append = `exec 3>>${ROOT}/log; head -c 9000 /dev/zero >&3; echo started
-		for n in $(seq 100000); do [ ! -e ${STOP_FILE} ] || exit 0; echo $n >&3; done`;
-	const writer = await h1.spawn(['sh', '-c', append]);
-	await writer.waitForOutput(/started/);
-	const args = ['backup', '/srv/busy.tar', '--wait', '0', '--no-verify', '--json'];
-	const refused = await h2.hfs(args);
-	t.is(refused.exitCode, 6);
-	t.regex(refused.stdout + refused.stderr, /files kept changing/);
-	t.like(JSON.parse((await h2.hfs([...args, '--any-moment'])).stdout), {
-		source: 'filesystem',
-		consistent: false,
-	});
-	t.true((await h2.run(['tar', '-xOf', '/srv/busy.tar', './log'])).length > 9000);
-	await h1.writeFile(STOP_FILE, '');
-	await writer.exited;
-});
+nativeTest(
+	NEEDS,
+	'writers that never pause are archived as of one moment, with or without the mirror',
+	async t => {
+		const cluster = await threeServers(t);
+		const hosts = [cluster.host(2), cluster.host(1)] as const;
+		await hosts[0].writeFile(`${ROOT}/quiet`, 'right\n');
+		t.is(await backUpUnderWriters(t, hosts, '/srv/busy.tar'), 'mirror');
+		await hosts[0].shell(`echo wrong 1<>${MIRROR}/quiet`);
+		t.is(await backUpUnderWriters(t, hosts, '/srv/busy-mount.tar'), 'filesystem');
+		await hosts[0].run(['rm', `${ROOT}/quiet`]);
+	},
+);
 
 nativeTest(
 	NEEDS,
@@ -109,16 +142,7 @@ nativeTest(
 		await writer.waitForOutput(/round 3/);
 		await h3.powerOff();
 		await waitForSentinel(h1, 'degraded', true);
-		t.like(
-			JSON.parse(
-				(await h1.hfs(['backup', '/srv/degraded.tar', '--wait', '120', '--json'], {timeoutMs: 180_000}))
-					.stdout,
-			),
-			{
-				source: 'filesystem',
-				consistent: true,
-			},
-		);
+		await backUpUnderWriters(t, [h1, h2], '/srv/degraded.tar');
 		const last = Number(await h1.readFile(`${ROOT}/z`));
 		t.is(await readArchived(h1, '/srv/degraded.tar', 'z'), last);
 		await h2.powerOff();
@@ -128,7 +152,7 @@ nativeTest(
 				what: 'h1 serves its mirror',
 			},
 		);
-		await runHfsConfig(h1, 'backup', '/srv/offline.tar', '--any-moment');
+		await runHfsConfig(h1, 'backup', '/srv/offline.tar', '--inexact');
 		await stopHekafsd(cluster.daemon(h1));
 		await h1.shell('cd /var/lib/hekafs && rm -r bricks copy state.json');
 		await cluster.start(h1);

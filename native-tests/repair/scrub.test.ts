@@ -114,7 +114,9 @@ nativeTest(
 		for (const host of [h1, h2]) await inBrick(host, 'corrupt b/file');
 		// This read must not replace the checksum in the mirror.
 		t.is(await h1.readFile(`${ROOT}/b/file`), 'Xight\n');
-		const refused = await h1.hfs(['backup', '/srv/backup.tar', '--any-moment']);
+		// With an intact mirror, the backup would not read the servers.
+		await h1.shell(`echo wrong 1<>${MIRROR}/b/file`);
+		const refused = await h1.hfs(['backup', '/srv/backup.tar']);
 		t.regex(refused.stderr, /replicas were not compared[^]*"b\/file" contradicts the checksum/);
 		t.is(refused.exitCode, 6);
 		await inBrick(h2, 'echo right 1<>b/file');

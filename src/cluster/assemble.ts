@@ -101,6 +101,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		trust,
 		machine,
 		snapshots,
+		quiescer: store.quiescer,
 		report,
 		contacts: () => discovery.listContacts(),
 		metrics: async () => reporter.metrics(),

@@ -111,6 +111,8 @@ export class Components {
 			node,
 			discovery,
 			downloadSeed: createSeedDownload(node, () => discovery.reports(), client, log),
+			sendQuiesce: async (peer, request, timeoutMs) =>
+				client.sendOnce(peer, '/v1/peer/quiesce', request, timeoutMs),
 			onRecords: (...event) => this.#onRecords(...event),
 			onMissing: sinceMs => this.inotifyReplay.reportGap(sinceMs),
 			onPurges: async timelines => this.repair.purger.purgeLateItems(timelines),

@@ -39,6 +39,7 @@ import {type ChangeListeners, withChangeEvents} from './stages/change-events.ts'
 import {type HistoryStageParts, withHistory} from './stages/record-history.ts';
 import {withReplay} from './stages/inotify-replay.ts';
 import {withValidation} from './validation/with-validation.ts';
+import {withHold} from './stages/hold-changes.ts';
 
 /** Options of `createFilesystem`. */
 export interface FilesystemOptions {
@@ -101,6 +102,8 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		next => withSpaceReserve(next, {gate, isCluster: () => root.isFuse, isResent: guard.isResent, pause}),
 		// Hold back new content until the validators accept it.
 		next => withOptionalValidation(next, options, ctx),
+		// Delay changes while a backup takes its snapshot.
+		next => withHold(next, tables.hold),
 		// Serve reads from this node's mirror if it is current, and without quorum.
 		next => withReadSource(next, mirrorOperations(ctx, mirror), ctx, tables.leases),
 		// Do not let the mirror fall behind what clients have read from the servers.

@@ -36,6 +36,7 @@ import {VirtualPin} from './virtual/virtual-pin.ts';
 import {type ReplayOverlay, type BackingFileInfo} from './inotify/replay.ts';
 import {registerReplayProcess} from './stages/inotify-replay.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
+import {type HoldingOverlay} from '../store/lease/quiesce.ts';
 
 /** Options of `mountOverlay`. */
 export interface OverlayOptions {
@@ -151,7 +152,7 @@ class AttributeInvalidator {
 }
 
 /** A mounted overlay, as seen from the main thread. */
-export interface Overlay extends ReplayOverlay, AsyncDisposable {
+export interface Overlay extends ReplayOverlay, HoldingOverlay, AsyncDisposable {
 	readonly closed: Session['closed'];
 	/**
 	 * Serves new requests from the given generation. Locks move immediately, and the promise resolves when they have
@@ -262,6 +263,8 @@ interface OverlayParts {
 	readonly state: OverlayBuffers;
 	readonly tables: OverlayTables;
 	readonly deadlineMs: number;
+	/** The longest hold of changes that leaves a request time to complete. */
+	readonly holdMaxMs: number;
 	/** Returns the number of messages for the history that have arrived. */
 	readonly countDelivered: () => number;
 	readonly onProblem: OverlayOptions['onProblem'] | undefined;
@@ -282,6 +285,7 @@ class MountedOverlay implements Overlay {
 	readonly #root: CurrentRoot;
 	readonly #pin: Promise<VirtualPin>;
 	readonly #deadlineMs: number;
+	readonly #holdMaxMs: number;
 	readonly #countDelivered: () => number;
 	readonly #onProblem: (problem: string) => void;
 	readonly #roots = new Set<GenerationRoot>();
@@ -315,6 +319,7 @@ class MountedOverlay implements Overlay {
 		this.#recorder = new JournalRecorder(parts.tables.ring, parts.tables.inodes, parts.tables.writes);
 		this.changed = parts.state.dirtyQueue;
 		this.#deadlineMs = parts.deadlineMs;
+		this.#holdMaxMs = parts.holdMaxMs;
 		this.#countDelivered = parts.countDelivered;
 		this.#invalidator = new AttributeInvalidator(
 			() => this.#tables.inodes.nodeids(),
@@ -436,6 +441,17 @@ class MountedOverlay implements Overlay {
 		await pollUntil(() => (this.#countDelivered() | 0) === this.#tables.dirtyHandles.messages, DELIVERY_WAIT);
 	}
 
+	async holdChanges(durationMs: number): Promise<boolean> {
+		const {hold, handles} = this.#tables;
+		const isQuiet = await hold.begin(Math.min(durationMs, this.#holdMaxMs), () => handles.listWriters());
+		for (const {nodeid, fh} of handles.listWriters()) this.#recorder.recordWrites(nodeid, fh);
+		return isQuiet;
+	}
+
+	releaseChanges(): void {
+		this.#tables.hold.end();
+	}
+
 	stats(): OverlayStats {
 		return {
 			...this.#session.stats(),
@@ -461,6 +477,7 @@ class MountedOverlay implements Overlay {
 	}
 
 	async suspend(limitMs: number): Promise<OverlayHandover | undefined> {
+		this.releaseChanges();
 		const session = await this.#session.suspend(limitMs);
 		if (session === undefined) return undefined;
 		return {session, ...saveTables(this.#state, this.#tables)};
@@ -569,6 +586,8 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		state,
 		tables,
 		deadlineMs,
+		holdMaxMs:
+			Math.min(...[deadlines.readsMs, deadlines.writesMs].map(ms => (ms ?? deadlineMs) || Infinity)) / 2,
 		countDelivered: () => delivered,
 		onProblem,
 	});

@@ -19,6 +19,7 @@ import {SENTINELS} from './virtual/sentinels.ts';
 import {createSlabBuffer} from './tables/slab.ts';
 import {createStagingBuffer, StagingTable} from './tables/staging-table.ts';
 import {createWriteCountBuffer, WriteCounts} from './tables/write-counts.ts';
+import {ChangeHold, createHoldBuffer} from './tables/change-hold.ts';
 
 /** Maximum number of inodes that the kernel may reference; more yield ENFILE. Untouched memory costs nothing. */
 const INODES_MAX = 1 << 20;
@@ -51,6 +52,7 @@ export interface OverlayBuffers {
 	readonly connections: SharedArrayBuffer;
 	/** For `withReplay`. */
 	readonly echo: SharedArrayBuffer;
+	readonly hold: SharedArrayBuffer;
 }
 
 /**
@@ -75,6 +77,7 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 	staging: createStagingBuffer(),
 	connections: createConnectionBuffer(),
 	echo: createReplayBuffer(),
+	hold: createHoldBuffer(),
 });
 
 /** One thread's views of the shared buffers. */
@@ -94,6 +97,7 @@ export interface OverlayTables {
 	readonly leases: LeaseTable;
 	readonly patterns: ValidatorPatterns;
 	readonly staging: StagingTable;
+	readonly hold: ChangeHold;
 }
 
 /** Creates the calling thread's views of the shared memory. */
@@ -116,5 +120,6 @@ export const openTables = (state: OverlayBuffers): OverlayTables => {
 		leases: new LeaseTable(state.lease),
 		patterns: new ValidatorPatterns(state.rules),
 		staging: new StagingTable(state.staging),
+		hold: new ChangeHold(state.hold),
 	};
 };

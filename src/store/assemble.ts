@@ -1,10 +1,11 @@
 /** Assembles the journal, the history, the mirror, the leases and the snapshots. */
-import {type StatusReport} from '../membership/report.ts';
+import {type Member, type StatusReport} from '../membership/report.ts';
 import {getMirrorDirectory, getRetiredDirectory} from './directories.ts';
 import {type HistoryLimits} from './history/events.ts';
 import {type WritingHandles} from './history/open-files.ts';
 import {type JournalOverlay} from './journal/ports.ts';
 import {Leases, type LeasesOptions} from './lease/leases.ts';
+import {type HoldingOverlay, Quiescer, type QuiescerOptions} from './lease/quiesce.ts';
 import {Snapshots} from './lease/snapshots.ts';
 import {LeaseTable} from './lease/table.ts';
 import {DirtyQueue} from './mirror/dirty-queue.ts';
@@ -18,7 +19,7 @@ import {hasServer, formatLineageId} from '../membership/server-set.ts';
 import {type SeedDownload} from './mirror/seed.ts';
 
 /** The subset of the overlay that the store uses; see src/overlay/overlay.ts. */
-interface StoreOverlay extends JournalOverlay, MirrorOverlay {
+interface StoreOverlay extends JournalOverlay, MirrorOverlay, HoldingOverlay {
 	readonly leases: LeaseTable;
 	readonly writingHandles: WritingHandles;
 	recordOverdueWrites(): boolean;
@@ -41,9 +42,11 @@ export interface StoreOptions
 	readonly discovery: {
 		listServerClocks: ClusterClockOptions['listSamples'];
 		reports(): readonly StatusReport[];
+		members(): readonly Member[];
 		pollAll(): Promise<unknown>;
 	};
 	readonly downloadSeed: SeedDownload;
+	readonly sendQuiesce: QuiescerOptions['send'];
 }
 
 /** The records and copies of the tree on one node. */
@@ -51,6 +54,7 @@ export class Store {
 	readonly counter: JournalCounter;
 	readonly journal: Journal;
 	readonly history: History;
+	readonly quiescer: Quiescer;
 	readonly snapshots: Snapshots;
 	/** Set by `attach`, and only with the GlusterFS backend. */
 	mirror: Mirror | undefined;
@@ -69,20 +73,37 @@ export class Store {
 			overlay: () => this.#overlay,
 			onRecords: (from, records, areNew) => {
 				if (from !== node.self) this.mirror?.applyRemoteRecords(records, areNew);
+				this.snapshots.noteRecords(records);
 				onRecords(from, records, areNew);
 			},
 			onMissing: sinceMs => {
 				this.mirror?.requestFullScan();
+				this.snapshots.noteRecords(undefined);
 				onMissing(sinceMs);
 			},
 		});
+		this.quiescer = new Quiescer({
+			self: node.self,
+			overlay: () => this.#overlay,
+			leases: () => this.leases,
+			journal: this.journal,
+			history: this.history,
+			listPeers: () =>
+				options.discovery.members().flatMap(({uuid, answers}) => (answers === false ? [] : [uuid])),
+			send: options.sendQuiesce,
+		});
 		this.snapshots = new Snapshots({
+			holdAll: async () => this.quiescer.holdAll(),
+			mount: () => node.current,
 			mirror: () => this.mirror,
 			mirrorDirectory: getMirrorDirectory(settings.state),
 			readVersion: async () => {
 				if (this.leases !== undefined || this.#overlay === undefined) return this.leases?.readVersion();
 				// A local directory has no other writers and no announcements, so this node's count of changes is its version.
-				return {id: BigInt(new DirtyQueue(this.#overlay.changed).head)};
+				return {
+					id: BigInt(new DirtyQueue(this.#overlay.changed).head),
+					basis: String(this.journal.figures.dropped),
+				};
 			},
 		});
 	}
@@ -153,6 +174,7 @@ export class Store {
 			isUp: uuid => uuid === node.self || discovery.reports().some(report => report.node.uuid === uuid),
 			getHandles: () => this.#overlay?.writingHandles,
 			untilDelivered: async () => this.#overlay?.untilHistoryDelivered(),
+			flushWriter: async writer => (await this.quiescer.ask(writer, {kind: 'flush'}))?.startedMs,
 			listAnnounced:
 				settings.backend.kind === 'gluster' ? async () => this.leases?.listAnnounced() ?? [] : undefined,
 		});

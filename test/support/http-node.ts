@@ -240,8 +240,12 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		snapshots: new Snapshots({
 			mirror: () => undefined,
 			mirrorDirectory: join(directory, 'copy'),
-			readVersion: async () => Promise.resolve({id: 1n}),
+			readVersion: async () => Promise.resolve({id: 1n, basis: ''}),
+			mount: () => undefined,
+			holdAll: async () =>
+				Promise.resolve({[Symbol.dispose]: () => undefined, readJournals: async () => Promise.resolve(true)}),
 		}),
+		quiescer: {handle: refuse},
 		purger: {releaseCopies: async () => Promise.resolve({mirrorProblem: null, archives: []})},
 		locks: {
 			handlePeerRequest: refuse,

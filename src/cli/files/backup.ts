@@ -2,10 +2,11 @@
 import {type Recipients} from '../../store/backup/archive.ts';
 import {type BackupTarget, checkTarget, createBackup, type WrittenBackup} from '../../store/backup/create.ts';
 import {readMirror, readMount} from '../../store/backup/read-tree.ts';
+import {TreeCopy} from '../../store/backup/tree-copy.ts';
 import {EXIT, type ExitCode, getErrorCode, HekafsError} from '../../system/errors.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
 import {escapePath} from '../../store/journal/log.ts';
-import {type TreeSnapshot} from '../../store/lease/snapshots.ts';
+import {type SnapshotCheck, type TreeSnapshot} from '../../store/lease/snapshots.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {parsePath, parseSeconds} from '../../daemon/settings/config-values.ts';
 import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
@@ -19,7 +20,10 @@ import {type OpenSnapshot, openSnapshot} from './snapshot.ts';
 import {fetchStableStatus} from '../inspect/status.ts';
 import {createProgressDisplay, limitProgress} from '../terminal.ts';
 
-const DEFAULT_WAIT_S = 30;
+/** Outlasts the announcement of a writer that has lost power. */
+const DEFAULT_WAIT_S = 120;
+/** A copy of the mount is updated at least this often, however short `--wait` is. */
+const UPDATES_MIN = 3;
 
 /** Formats a path for display. */
 export const formatBytePath = (path: BytePath): string => escapePath(pathToBytes(path));
@@ -28,10 +32,10 @@ const formatPathList = (paths: readonly BytePath[]): string =>
 	`${paths.slice(0, 5).map(formatBytePath).join(', ')}${paths.length > 5 ? ` and ${paths.length - 5} more` : ''}`;
 
 interface BackupOptions extends BackupTarget {
-	/** How long to wait for a moment without writers. */
+	/** How long to wait for writers that cannot be held. */
 	readonly waitMs: number;
-	/** Whether to accept an inconsistent backup after that. */
-	readonly anyMoment: boolean;
+	/** Whether to accept an inconsistent backup after that, and without quorum. */
+	readonly allowsInexact: boolean;
 	/** Whether to refuse content that may be damaged. */
 	readonly verify: boolean;
 	/** Receives each warning, without a newline. */
@@ -67,27 +71,11 @@ const requireIdenticalReplicas = async (
 		);
 };
 
-const inconsistentError = ({isOffline, source, fallbackReason}: TreeSnapshot): HekafsError => {
-	if (isOffline)
-		return new HekafsError(
-			'HEKAFS_BUSY',
-			"only this node's mirror is readable, and it is not a consistent snapshot",
-			{
-				remedy: 'Wait until hfs_config status shows a quorum, or use --any-moment.',
-			},
-		);
-	if (source === 'mirror')
-		return new HekafsError('HEKAFS_BUSY', 'hekafsd released the snapshot before the archive was written', {
-			remedy:
-				'A snapshot ends after five minutes, or with a reload. Try again, with a local disk as the target.',
-		});
-	const context =
-		fallbackReason === undefined ? '' : `, and this node's mirror cannot be used: ${fallbackReason}`;
-	return new HekafsError('HEKAFS_BUSY', `no consistent backup: files kept changing${context}`, {
+const inconsistentError = (problem: string): HekafsError =>
+	new HekafsError('HEKAFS_BUSY', `no consistent backup: ${problem}`, {
 		remedy:
-			'Find the writer with `hfs_config log --follow` and pause it, or wait longer with --wait. --any-moment accepts an inconsistent backup, in which changed files may be torn.',
+			'Check the nodes and the busiest writers with `hfs_config status`, and try again. --inexact accepts a backup in which files may be torn or missing.',
 	});
-};
 
 /** Thrown when the mirror cannot supply an entry that the servers still have. */
 class MirrorUnusableError extends Error {}
@@ -95,9 +83,34 @@ class MirrorUnusableError extends Error {}
 const formatFallback = (reason: string): string =>
 	`reading through the mount point, because this node's mirror cannot be used: ${reason}`;
 
+/** The moment that an archive shows, or why it shows none. */
+type Verdict = Extract<SnapshotCheck, {kind: 'consistent' | 'failed'}>;
+
+/**
+ * Copies the mount point, and then what has changed meanwhile, until such an update fits into one hold of the writers.
+ * @throws As `TreeCopy.update`.
+ */
+const copyMount = async (
+	copy: TreeCopy,
+	snapshot: OpenSnapshot,
+	root: string,
+	waitMs: number,
+): Promise<Verdict> => {
+	await copy.update(root);
+	const untilMs = performance.now() + waitMs;
+	for (let updates = 0; updates <= UPDATES_MIN || performance.now() < untilMs; updates++) {
+		const check = await snapshot.check();
+		if (check.kind === 'failed' || (check.kind === 'consistent' && copy.unstable.size === 0)) return check;
+		if (check.kind === 'changed')
+			// Unlike the mount point, the private mount fails when it loses a server or is replaced.
+			await copy.update(check.directory, new Set(check.changes)).catch(async () => copy.update(root));
+		else await copy.update(root, check.kind === 'unknown' ? undefined : new Set());
+	}
+	return {kind: 'failed', problem: 'the mirror is unusable, and files change faster than they can be read'};
+};
+
 /**
  * Archives one snapshot.
- * @param options `anyMoment` applies at once.
  * @throws HekafsError HEKAFS_BUSY if the snapshot is not consistent; the errors of `createBackup` and of the readers.
  */
 const archiveSnapshot = async (
@@ -106,36 +119,46 @@ const archiveSnapshot = async (
 	root: string,
 	options: BackupOptions,
 ): Promise<BackupResult> => {
-	const {source, mirrorDirectory, asOf, entries, fallbackReason} = snapshot;
-	const {anyMoment, warn} = options;
-	let consistent = snapshot.isConsistent;
-	if (!consistent && !anyMoment) throw inconsistentError(snapshot);
-	if (fallbackReason !== undefined) warn(formatFallback(fallbackReason));
+	const {source, mirrorDirectory, entries, fallbackReason} = snapshot;
+	const {allowsInexact, warn} = options;
+	let [consistent, asOf] = [true, snapshot.asOf];
+	const onInconsistent = (problem: string): void => {
+		if (!allowsInexact) throw inconsistentError(problem);
+		if (consistent) warn(`the backup is not a consistent snapshot: ${problem}`);
+		consistent = false;
+	};
+	const apply = (check: SnapshotCheck): void => {
+		if (check.kind === 'failed') onInconsistent(check.problem);
+		else if (check.kind === 'consistent') ({asOf} = check);
+	};
 	const onMirrorProblem = (problem: string): void => {
 		if (!snapshot.isOffline) throw new MirrorUnusableError(problem);
-		if (!anyMoment) throw inconsistentError(snapshot);
-		consistent = false;
+		onInconsistent(problem);
 		warn(`omitted from the backup: ${problem}`);
 	};
-	const changed = new Set<BytePath>();
+	if (snapshot.problem !== undefined) onInconsistent(snapshot.problem);
+	if (fallbackReason !== undefined) warn(formatFallback(fallbackReason));
 	const display = createProgressDisplay(terminal);
 	const progress = limitProgress(display);
+	const onCopied = (count: number): void => {
+		signal.throwIfAborted();
+		progress('reading files', count, undefined);
+	};
+	using copy =
+		source === 'mirror' ? undefined : new TreeCopy(options.verify ? mirrorDirectory : undefined, onCopied);
 	try {
+		if (copy !== undefined) apply(await copyMount(copy, snapshot, root, options.waitMs));
 		const written = await createBackup({
 			...options,
-			tree:
-				source === 'mirror'
-					? readMirror(mirrorDirectory, onMirrorProblem)
-					: readMount(root, options.verify ? mirrorDirectory : undefined, path => changed.add(path)),
+			tree: copy?.read() ?? readMirror(mirrorDirectory, onMirrorProblem),
 			confirm: async () => {
-				consistent &&= changed.size === 0 && (await snapshot.isUnchanged());
-				if (!consistent && !anyMoment) throw inconsistentError(snapshot);
+				if (copy === undefined) apply(await snapshot.check());
 			},
 			signal,
 			progress: done => progress('archiving files', done, entries),
 		});
-		if (changed.size > 0)
-			warn(`changed while being read, and possibly torn or missing: ${formatPathList([...changed])}`);
+		if (copy !== undefined && copy.unstable.size > 0)
+			warn(`changed while being read, and possibly torn or missing: ${formatPathList([...copy.unstable])}`);
 		return {...written, asOf, consistent, source};
 	} finally {
 		display.clear();
@@ -144,32 +167,27 @@ const archiveSnapshot = async (
 
 /**
  * Creates a backup from this node's mirror, or through the mount point if the mirror is unusable.
- * @throws HekafsError HEKAFS_BUSY if no consistent snapshot is available and `anyMoment` is false; HEKAFS_REFUSED for
+ * @throws HekafsError HEKAFS_BUSY if no consistent snapshot is available and `allowsInexact` is false; HEKAFS_REFUSED for
  *   damaged content; the errors of `createBackup`.
  */
 export const runBackup = async (context: CommandContext, options: BackupOptions): Promise<BackupResult> => {
-	const {warn} = options;
+	const {warn, waitMs} = options;
 	const {report} = await fetchStableStatus(context);
 	checkTarget(options, report.mountpoint);
 	if (options.verify) await requireIdenticalReplicas(context, report, warn);
-	const untilMs = performance.now() + options.waitMs;
+	const untilMs = performance.now() + waitMs;
 	for (let useMirror = true; ;) {
-		using snapshot = await openSnapshot(context, {
-			waitMs: Math.max(0, Math.ceil(untilMs - performance.now())),
-			useMirror,
-		});
-		const isLast = snapshot.isOffline || performance.now() >= untilMs;
+		using snapshot = await openSnapshot(context, {waitMs: Math.ceil(waitMs), useMirror});
 		try {
-			const anyMoment = options.anyMoment && isLast;
-			const result = await archiveSnapshot(context, snapshot, report.mountpoint, {...options, anyMoment});
+			const result = await archiveSnapshot(context, snapshot, report.mountpoint, options);
 			if (snapshot.isOffline)
 				warn(
 					`the filesystem is unavailable, so the backup was taken from this node's mirror of ${result.asOf}`,
 				);
-			if (!result.consistent) warn('the backup is not a consistent snapshot');
 			if (result.leftOut.length > 0) warn(`skipped special files: ${formatPathList(result.leftOut)}`);
 			return result;
 		} catch (error) {
+			const isLast = snapshot.isOffline || performance.now() >= untilMs;
 			if (error instanceof MirrorUnusableError) {
 				warn(formatFallback(error.message));
 				useMirror = false;
@@ -238,7 +256,6 @@ interface BackupFlags {
 	readonly inexact?: boolean;
 	readonly encrypt?: readonly string[];
 	readonly wait?: number;
-	readonly anyMoment?: boolean;
 	readonly verify: boolean;
 }
 
@@ -252,7 +269,10 @@ export const registerBackup: RegisterCommand = (program, context) => {
 			'a new .tar.zst, .tar.gz or .tar file outside the mount point; add .age with --encrypt',
 		)
 		.option('--at <time>', `archive a past state from the history: ${AT_HELP}`)
-		.option('--inexact', 'with --at: go on although the history lacks something')
+		.option(
+			'--inexact',
+			'accept an archive that is not exact, as without quorum or if the history lacks something',
+		)
 		.option(
 			'--encrypt <recipient>',
 			'encrypt to an age or SSH public key, or to a file of them; may be repeated',
@@ -260,17 +280,16 @@ export const registerBackup: RegisterCommand = (program, context) => {
 		)
 		.option(
 			'--wait <s>',
-			`seconds to wait for a pause between writes (default: ${DEFAULT_WAIT_S})`,
+			`seconds to wait for a writer that does not respond (default: ${DEFAULT_WAIT_S})`,
 			parseSeconds(0, 3600),
 		)
-		.option('--any-moment', 'accept an inconsistent backup if writers do not pause, with a warning')
 		.option('--no-verify', 'do not compare the replicas and checksums; the backup may contain damaged files')
 		.addHelpText(
 			'after',
 			`
-The backup is read from this node's mirror, and delays no writer. It needs one
-moment in which no node is writing. While a server is down, or if the mirror is
-unusable, it is read through the mount point, and no node may write meanwhile.
+All nodes delay their changes for a moment, at most 5 s at a time. The backup is
+then read from this node's mirror. If the mirror is unusable, the tree is first
+copied from the mount point to TMPDIR.
 
 The archive contains all secrets of the filesystem and has mode 0600. Encrypt it
 before it leaves the machine.
@@ -280,27 +299,25 @@ Examples: back up before a change; back up every night, encrypted
   hfs_config backup /srv/backup/hekafs-$(date +%F).tar.zst.age --encrypt /root/backup.pub`,
 		)
 		.action(
-			context.wrapAction(
-				async (file: string, {at, inexact = false, encrypt, wait, anyMoment, verify}: BackupFlags) => {
-					const target = {file: parsePath(file), recipients: encrypt && toRecipients(encrypt)};
-					if (at !== undefined) return backUpPast(context, target, {at, allowsInexact: inexact});
-					const {terminal} = context;
-					const warn = (text: string): void => terminal.err(`hfs_config: ${text}\n`);
-					const result = await runBackup(context, {
-						...target,
-						waitMs: (wait ?? DEFAULT_WAIT_S) * 1000,
-						anyMoment: anyMoment ?? false,
-						verify,
-						warn,
-					});
-					if (context.json())
-						terminal.out(toJsonText({...result, leftOut: result.leftOut.map(formatBytePath)}));
-					else {
-						terminal.out(formatResult(result, result.asOf));
-						if (encrypt === undefined) warn(SECRETS_WARNING);
-					}
-					return EXIT.ok;
-				},
-			),
+			context.wrapAction(async (file: string, {at, inexact = false, encrypt, wait, verify}: BackupFlags) => {
+				const target = {file: parsePath(file), recipients: encrypt && toRecipients(encrypt)};
+				if (at !== undefined) return backUpPast(context, target, {at, allowsInexact: inexact});
+				const {terminal} = context;
+				const warn = (text: string): void => terminal.err(`hfs_config: ${text}\n`);
+				const result = await runBackup(context, {
+					...target,
+					waitMs: (wait ?? DEFAULT_WAIT_S) * 1000,
+					allowsInexact: inexact,
+					verify,
+					warn,
+				});
+				if (context.json())
+					terminal.out(toJsonText({...result, leftOut: result.leftOut.map(formatBytePath)}));
+				else {
+					terminal.out(formatResult(result, result.asOf));
+					if (encrypt === undefined) warn(SECRETS_WARNING);
+				}
+				return EXIT.ok;
+			}),
 		);
 };

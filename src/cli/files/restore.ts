@@ -118,7 +118,7 @@ const applyArchive = async (
 			recipients: options.identity === undefined ? undefined : {identity: [options.identity]},
 			waitMs: SAFETY_BACKUP_WAIT_MS,
 			// The restore skips files that change concurrently.
-			anyMoment: true,
+			allowsInexact: true,
 			// Damaged files must not prevent the restore that replaces them.
 			verify: false,
 			warn: text => context.terminal.err(`hfs_config: ${saved}: ${text}\n`),

@@ -1,14 +1,14 @@
 /** Obtains a snapshot of the tree from hekafsd, which holds it for as long as the request stays open. */
 import {HekafsError} from '../../system/errors.ts';
 import {runControl} from '../../cluster/api/control-client.ts';
-import {type TreeSnapshot, type SnapshotRequest} from '../../store/lease/snapshots.ts';
+import {type TreeSnapshot, type SnapshotCheck, type SnapshotRequest} from '../../store/lease/snapshots.ts';
 import {type CommandContext} from '../context.ts';
 import {createProgressDisplay} from '../terminal.ts';
 
 /** Disposal releases the snapshot. */
 export interface OpenSnapshot extends TreeSnapshot, Disposable {
-	/** See `Snapshots.isUnchanged`. */
-	readonly isUnchanged: () => Promise<boolean>;
+	/** See `Snapshots.check`. */
+	readonly check: () => Promise<SnapshotCheck>;
 }
 
 /**
@@ -32,11 +32,15 @@ export const openSnapshot = async (
 	});
 	return {
 		...snapshot,
-		isUnchanged: async () => {
-			const options = {socketPath, signal: context.signal};
-			return (
-				(await runControl('/v1/snapshot-check', {id: snapshot.id}, () => undefined, options)).text === 'true'
-			);
+		check: async () => {
+			const changes: string[] = [];
+			const {text} = await runControl('/v1/snapshot-check', {id: snapshot.id}, () => undefined, {
+				socketPath,
+				signal: context.signal,
+				onLine: line => void changes.push(String(JSON.parse(line))),
+			});
+			// Cast: as above.
+			return {...JSON.parse(text), changes} as SnapshotCheck;
 		},
 		[Symbol.dispose]: () => release.abort(),
 	};

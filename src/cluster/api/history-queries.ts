@@ -30,7 +30,7 @@ import {monotonicMs} from '../../system/util/steady-clock.ts';
 import {type ControlContext, type PastTime} from './control.ts';
 import {type ControlRequest} from './control-endpoints.ts';
 
-/** A listing waits only for the events that a node writes every second. */
+/** A listing waits only for the events that a writer flushes on request, or every second. */
 const LISTING_WAIT_MS = 1500;
 /** Bounds the length of a line. */
 const GAPS_MAX = 100;

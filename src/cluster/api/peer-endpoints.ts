@@ -144,6 +144,15 @@ export const PEER_ENDPOINTS = {
 		request: locksRequestSchema,
 		reply: nodeLocksSchema,
 	},
+	/** Flushes this node's records for a query of the history, or holds its changes for a backup. */
+	'/v1/peer/quiesce': {
+		handler: 'quiescer.handle',
+		request: z.discriminatedUnion('kind', [
+			z.object({kind: z.enum(['flush', 'ping'])}),
+			z.object({kind: z.enum(['hold', 'release']), id: z.uuid()}),
+		]),
+		reply: z.object({startedMs: z.number(), counter: z.number()}),
+	},
 	'/v1/peer/purge': {handler: 'purger.releaseCopies', reply: nodeCopiesSchema},
 	'/v1/peer/scrub': {handler: 'scrubber.handleRequest', request: scrubRequestSchema},
 	'/v1/peer/inspect': {

@@ -111,7 +111,7 @@ export interface RouteHandlers extends Omit<Services, 'local'> {
 	/** Called when a client other than a peer requests the status or the metrics. */
 	readonly onStatusRequest?: () => void;
 	readonly contacts?: () => readonly PeerContact[];
-	readonly snapshots: Pick<Snapshots, 'serve' | 'isUnchanged'>;
+	readonly snapshots: Pick<Snapshots, 'serve' | 'check'>;
 }
 
 const JSON_TYPE = 'application/json; charset=utf-8';
@@ -182,7 +182,12 @@ const createLocalService = ({report, contacts, snapshots}: RouteHandlers): Servi
 		await snapshots.serve(request, {...context, send: snapshot => context.line(JSON.stringify(snapshot))});
 		return {text: ''};
 	},
-	checkSnapshot: async ({id}) => ({text: String(await snapshots.isUnchanged(id))}),
+	async checkSnapshot({id}, {line}) {
+		const check = await snapshots.check(id);
+		// One line for all changes could exceed the client's limit.
+		if (check.kind === 'changed') for (const key of check.changes) line(JSON.stringify(key));
+		return {text: JSON.stringify({...check, changes: undefined})};
+	},
 });
 
 /** A handler of any endpoint. `Services` has checked its real signature against the table. */

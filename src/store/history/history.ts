@@ -79,6 +79,8 @@ export interface HistoryOptions
 	readonly untilDelivered: () => Promise<void>;
 	/** Applies the recorded purges outside the history. Called after each check that finds any. */
 	readonly onPurges: (timelines: Timelines) => Promise<void>;
+	/** Calls `flushForQuery` on any node. Resolves with its `startedMs`, or with undefined after a failure. */
+	readonly flushWriter: (node: string) => Promise<number | undefined>;
 	/** Lists the announcements in the volume. Undefined with a local backend, which has none. */
 	readonly listAnnounced: (() => Promise<readonly AnnouncedPeriod[]>) | undefined;
 }
@@ -94,8 +96,12 @@ const CALL_TIMEOUT_MS = 10_000;
 const FLUSH_TIMEOUT_MS = 2000;
 /** How long `recordBypass` waits for its scan, which then continues in the background. */
 const BYPASS_WAIT_MS = 3000;
-/** A node that keeps writing renews its announcement every 5 s, and writes its events before that. */
+/** How long a query waits for files that are being written to be closed, or to be recorded as idle. */
+const OPEN_FILE_WAIT = {intervalMs: 10, timeoutMs: 1000};
+/** A writer that does not respond still renews its announcement every 5 s, and writes its events before that. */
 export const EXACT_WAIT_MS = 8000;
+/** Most writers have flushed within this time, so that their announcements need not be polled. */
+const FIRST_REPLY_WAIT_MS = 250;
 const STARTUP_WAIT_MS = 10_000;
 const TICK_SCHEDULE: RepeatSchedule = {intervalMs: 1000};
 /** Checks take at most a tenth of the time. */
@@ -274,6 +280,18 @@ export class History {
 		const isWritten = await withTimeout(this.#tryFlush(), FLUSH_TIMEOUT_MS, () => false, unrefClock);
 		if (!isWritten) this.#setMark();
 		return isWritten;
+	}
+
+	/** Like `flush`, but first waits briefly for the content of open files. */
+	async flushForQuery(): Promise<boolean> {
+		await this.#options.untilDelivered();
+		await pollUntil(() => !this.#openFiles.hasUnrecorded, OPEN_FILE_WAIT);
+		return this.#tryFlush();
+	}
+
+	/** When this run of hekafsd began to record, in cluster time. */
+	get startedMs(): number {
+		return this.clock.now() - (performance.now() - this.#startedAtMs);
 	}
 
 	/** Schedules a check of the limits, gaps and purges. */
@@ -509,12 +527,19 @@ export class History {
 		this.#alignedMs = this.clock.steadySinceMs;
 	}
 
-	async #load(files: HistoryFiles, waitMs: number): Promise<HistoryView> {
-		const {listAnnounced = async () => Promise.resolve([]), clock, node} = this.#options;
-		// A step queues events, which the view must include.
-		clock.update();
+	/** Asks the announced nodes to flush. Returns the periods whose events may still be unwritten after `waitMs`. */
+	async #awaitWriters(waitMs: number): Promise<readonly AnnouncedPeriod[]> {
+		const {listAnnounced = async () => Promise.resolve([]), flushWriter, clock} = this.#options;
 		let pending = await listAnnounced();
+		if (waitMs === 0) return pending;
+		const flushes = [...new Set(pending.map(({node}) => node))].map(async writer => {
+			const startedMs = (await flushWriter(writer)) ?? Infinity;
+			// The events of an earlier run were lost with its process.
+			pending = pending.filter(({node, fromMs}) => node !== writer || fromMs < startedMs);
+		});
 		const isOver = ({untilMs}: AnnouncedPeriod): boolean => untilMs < clock.now();
+		const firstWaitMs = Math.min(waitMs, FIRST_REPLY_WAIT_MS);
+		await withTimeout(Promise.all(flushes), firstWaitMs, () => undefined);
 		await pollUntil(
 			async () => {
 				if (pending.every(isOver)) return true;
@@ -522,9 +547,16 @@ export class History {
 				pending = pending.filter(a => current.some(b => a.node === b.node && a.fromMs === b.fromMs));
 				return pending.every(isOver);
 			},
-			{intervalMs: 50, timeoutMs: waitMs},
+			{intervalMs: 50, timeoutMs: waitMs - firstWaitMs},
 		);
-		const gaps = pending.map(toGap);
+		return pending;
+	}
+
+	async #load(files: HistoryFiles, waitMs: number): Promise<HistoryView> {
+		const {clock, node} = this.#options;
+		// A step queues events, which the view must include.
+		clock.update();
+		const gaps = (await this.#awaitWriters(waitMs)).map(toGap);
 		await this.#tryFlush();
 		if (this.#unwrittenSinceMs !== undefined && !this.isWritable)
 			gaps.push(

@@ -125,6 +125,7 @@ export class Leases {
 		}
 		return {
 			id: computeTreeVersion(state, healEpoch),
+			basis: `${state.scanStamp} ${healEpoch}`,
 			prove: isHealed ? async () => this.#proof.prove(state, healEpoch) : undefined,
 		};
 	}

@@ -1,13 +1,19 @@
 /** Provides `hfs_config backup` with the tree as it was at one moment (ADR-0033). */
 import {randomUUID} from 'node:crypto';
-import createDebug from 'debug';
+import {once} from 'node:events';
 import {type Mirror} from '../mirror/mirror.ts';
-import {type Clock, pollUntil, unrefClock, withTimeout} from '../../system/util/wait.ts';
+import {type Clock, pollUntil, retry, sleep, unrefClock, withTimeout} from '../../system/util/wait.ts';
+import {describeError, getErrorCode, HekafsError} from '../../system/errors.ts';
+import {listChangeKeys} from '../backup/tree-copy.ts';
+import {type JournalRecord} from '../journal/format.ts';
+import {type ClusterHold} from './quiesce.ts';
 
-const debug = createDebug('hekafs:lease');
-
-/** Short enough to find the pause between two writes that are a second apart. */
-const POLL_MS = 50;
+/** Writers run for at least this long between two holds. */
+const HOLD_PAUSE_MS = 1000;
+/** The mount is read after this many holds in which the mirror was not current. */
+const MIRROR_ATTEMPTS = 4;
+/** After more changes than this, the client reads the whole tree again. */
+const CHANGES_MAX = 500_000;
 /** A frozen mirror gets older, so a client that is stopped or stuck must not hold it for longer than this. */
 export const FREEZE_MAX_MS = 300_000;
 
@@ -18,12 +24,14 @@ const CATCH_UP_MAX_MS = 300_000;
 export interface TreeVersion {
 	/** If two reads return the same value, the tree did not change between them. */
 	readonly id: bigint;
+	/** Differs between two versions if the journals may lack a change between them. */
+	readonly basis: string;
 	/** See `MirrorProof.prove`. Absent if no proof is possible now. */
 	readonly prove?: (() => Promise<boolean>) | undefined;
 }
 
 export interface SnapshotRequest {
-	/** How long to wait for a pause of the writers. */
+	/** How long to wait for writers that cannot be held. */
 	readonly waitMs: number;
 	/** False if the client has found the mirror unusable. */
 	readonly useMirror: boolean;
@@ -31,7 +39,7 @@ export interface SnapshotRequest {
 
 /** Where the client reads the tree. */
 export interface TreeSnapshot {
-	/** For `Snapshots.isUnchanged`. */
+	/** For `Snapshots.check`. */
 	readonly id: string;
 	/** `mirror`: the frozen mirror. `filesystem`: the mount point, which writers can still change. */
 	readonly source: 'mirror' | 'filesystem';
@@ -39,8 +47,8 @@ export interface TreeSnapshot {
 	readonly fallbackReason?: string | undefined;
 	/** Absolute. */
 	readonly mirrorDirectory: string;
-	/** Whether the source shows the tree at one moment, provided that it stays unchanged. */
-	readonly isConsistent: boolean;
+	/** Why the source does not show the tree at one moment, if that is so. */
+	readonly problem?: string | undefined;
 	/** Whether there is no quorum, so that the servers may have newer changes. */
 	readonly isOffline: boolean;
 	/** That moment, in ISO 8601. */
@@ -49,9 +57,22 @@ export interface TreeSnapshot {
 	readonly entries: number | undefined;
 }
 
+/** What the client must do after it has read a snapshot, or the changes of the previous check. */
+export type SnapshotCheck =
+	/** Nothing: it has the tree as of this time, in ISO 8601. */
+	| {readonly kind: 'consistent'; readonly asOf: string}
+	/**
+	 * Read these changes (see `listChangeKeys`) at once, while the writers are held. `directory` is the private mount,
+	 * because a held request keeps its directory in the mount point locked.
+	 */
+	| {readonly kind: 'changed'; readonly changes: readonly string[]; readonly directory: string}
+	/** Read the whole mount point again. */
+	| {readonly kind: 'unknown'}
+	| {readonly kind: 'failed'; readonly problem: string};
+
 type SnapshotMirror = Pick<
 	Mirror,
-	'report' | 'isDiskFailing' | 'timesServed' | 'scanNowIfNeeded' | 'whileFrozen'
+	'report' | 'isDiskFailing' | 'timesServed' | 'scanNowIfNeeded' | 'catchUp' | 'whileFrozen'
 >;
 
 /** Describes why the mirror cannot be proved current, however long the client waits. */
@@ -59,7 +80,7 @@ const findObstacle = (mirror: SnapshotMirror, {prove}: TreeVersion): string | un
 	const {problem, unreadable} = mirror.report()!;
 	if (mirror.isDiskFailing) return 'its disk is failing';
 	if (problem !== null || unreadable > 0) return problem ?? 'it lacks files that could not be read';
-	return prove === undefined ? 'a config server is down or being healed' : undefined;
+	return prove === undefined ? 'a config server is being healed' : undefined;
 };
 
 /** Dependencies of `Snapshots`. */
@@ -68,6 +89,10 @@ export interface SnapshotsOptions {
 	readonly mirrorDirectory: string;
 	/** Resolves with undefined while a writer is announced. Rejects if the servers cannot be reached. */
 	readonly readVersion: () => Promise<TreeVersion | undefined>;
+	/** See `Quiescer.holdAll`. */
+	readonly holdAll: () => Promise<ClusterHold>;
+	/** Returns the private mount in use, if any. */
+	readonly mount: () => {readonly path: string; readonly generation: number} | undefined;
 	readonly clock?: Clock;
 }
 
@@ -79,134 +104,221 @@ interface SnapshotClient {
 	readonly signal: AbortSignal;
 }
 
-/** Sends a snapshot to the client, and resolves when the client no longer needs it. */
-type Offer = (
-	snapshot: Omit<TreeSnapshot, 'id' | 'mirrorDirectory'>,
-	isUnchanged: () => Promise<boolean>,
-) => Promise<void>;
+/** A version of the tree, and the hold that keeps it current. */
+interface HeldVersion extends TreeVersion, ClusterHold {
+	readonly asOf: string;
+}
 
-/** Freezes the mirror at a version that is proved current. Writers never wait for a snapshot. */
+const RELEASED: SnapshotCheck = {
+	kind: 'failed',
+	problem: 'hekafsd released the snapshot, which ends after five minutes or with a reload',
+};
+
+/** One client's snapshot. */
+class SnapshotSession {
+	readonly id = randomUUID();
+	/** See `Snapshots.check`. */
+	check = async (): Promise<SnapshotCheck> => Promise.resolve(RELEASED);
+	readonly #options: SnapshotsOptions;
+	readonly #request: SnapshotRequest;
+	readonly #client: SnapshotClient;
+	readonly #clock: Clock;
+	#held: HeldVersion | undefined;
+	/** The changes since `#held`; undefined if they are unknown. */
+	#changes: Set<string> | undefined;
+
+	constructor(options: SnapshotsOptions, request: SnapshotRequest, client: SnapshotClient) {
+		this.#options = options;
+		this.#request = request;
+		this.#client = client;
+		this.#clock = options.clock ?? unrefClock;
+	}
+
+	noteChanges(keys: readonly string[] | undefined): void {
+		if (keys === undefined || (this.#changes?.size ?? 0) > CHANGES_MAX) this.#changes = undefined;
+		else for (const key of keys) this.#changes?.add(key);
+	}
+
+	async serve(): Promise<void> {
+		const mirror = this.#request.useMirror ? this.#options.mirror() : undefined;
+		try {
+			await this.#retry(async () =>
+				mirror?.report()?.serving === true ? this.#offerOfflineMirror(mirror) : this.#offerCurrent(mirror),
+			);
+		} catch (error) {
+			if (getErrorCode(error) !== 'HEKAFS_BUSY') throw error;
+			await this.#offer({source: 'filesystem', problem: describeError(error)});
+		} finally {
+			this.#release();
+		}
+	}
+
+	async #retry<T>(attempt: () => Promise<T>): Promise<T> {
+		const mayRetry = (): boolean => {
+			this.#release();
+			return !this.#client.signal.aborted;
+		};
+		return retry(attempt, mayRetry, {
+			intervalMs: HOLD_PAUSE_MS,
+			timeoutMs: this.#request.waitMs,
+			clock: this.#clock,
+		});
+	}
+
+	#release(): void {
+		this.#held?.[Symbol.dispose]();
+	}
+
+	async #readVersion(): Promise<TreeVersion | undefined> {
+		const {readVersion, mirror, mount} = this.#options;
+		const version = await readVersion();
+		// While quorum was lost, the mount point showed the mirror.
+		if (version === undefined || mirror()?.report()?.serving === true) return undefined;
+		return {...version, basis: `${version.basis} ${mirror()?.timesServed} ${mount()?.generation}`};
+	}
+
+	async #isCurrent({id, basis}: TreeVersion): Promise<boolean> {
+		const version = await this.#readVersion();
+		return version?.id === id && version.basis === basis;
+	}
+
+	/** @throws HekafsError HEKAFS_BUSY if a writer is still announced; the errors of `holdAll` and `readVersion`. */
+	async #hold(): Promise<HeldVersion> {
+		// Removes the announcements of writers that are gone.
+		await this.#options.readVersion();
+		const hold = await this.#options.holdAll();
+		try {
+			const version = await this.#readVersion();
+			this.#client.signal.throwIfAborted();
+			if (version === undefined) throw new HekafsError('HEKAFS_BUSY', 'a writer has not paused');
+			if (!(await hold.readJournals())) this.#changes = undefined;
+			return (this.#held = {...version, ...hold, asOf: new Date().toISOString()});
+		} catch (error) {
+			hold[Symbol.dispose]();
+			throw error;
+		}
+	}
+
+	/** Releases the writers, sends a snapshot to the client, and resolves when the client no longer needs it. */
+	async #offer(snapshot: Pick<TreeSnapshot, 'source'> & Partial<TreeSnapshot>): Promise<void> {
+		const {send, signal} = this.#client;
+		const {mirrorDirectory} = this.#options;
+		const {source, asOf = new Date().toISOString()} = snapshot;
+		this.#release();
+		if (signal.aborted) return;
+		const released = once(signal, 'abort');
+		if (source === 'mirror') this.check = async () => Promise.resolve({kind: 'consistent', asOf});
+		send({isOffline: false, entries: undefined, ...snapshot, asOf, id: this.id, mirrorDirectory});
+		await (source === 'mirror'
+			? withTimeout(released, FREEZE_MAX_MS, () => undefined, this.#clock)
+			: released);
+	}
+
+	async #offerCurrent(mirror: SnapshotMirror | undefined): Promise<void> {
+		for (let attempt = 1; ; attempt++) {
+			this.#changes = new Set();
+			const held = await this.#hold();
+			const obstacle = mirror && findObstacle(mirror, held);
+			if (mirror === undefined || obstacle !== undefined) return this.#offerMount(held, obstacle);
+			if ((await held.prove!()) && (await this.#offerMirror(mirror, held))) return;
+			this.#release();
+			if (attempt === MIRROR_ATTEMPTS || !(await this.#catchUp(mirror, held)))
+				return this.#offerMount(held, findObstacle(mirror, held) ?? 'it has not caught up with the writers');
+		}
+	}
+
+	/** @returns False if the version has changed, so that the mirror may have a part of a later change. */
+	async #offerMirror(mirror: SnapshotMirror, held: HeldVersion): Promise<boolean> {
+		return mirror.whileFrozen(async () => {
+			if (!(await this.#isCurrent(held))) return false;
+			await this.#offer({source: 'mirror', asOf: held.asOf, entries: mirror.report()?.files});
+			return true;
+		});
+	}
+
+	/** Waits for the mirror's backlog or full scan while the writers continue. Returns whether that has completed. */
+	async #catchUp(mirror: SnapshotMirror, version: TreeVersion): Promise<boolean> {
+		const {progress, signal} = this.#client;
+		const isCurrent = mirror.catchUp();
+		const isOver = async (): Promise<boolean> => {
+			progress("updating this node's mirror");
+			mirror.scanNowIfNeeded();
+			await sleep(this.#clock, HOLD_PAUSE_MS);
+			return isCurrent() || signal.aborted || findObstacle(mirror, version) !== undefined;
+		};
+		await pollUntil(isOver, {intervalMs: 0, timeoutMs: CATCH_UP_MAX_MS, clock: this.#clock});
+		return isCurrent();
+	}
+
+	async #offerOfflineMirror(mirror: SnapshotMirror): Promise<void> {
+		await mirror.whileFrozen(async () => {
+			const {quiet, unreadable, problem, checkedAt, updatedAt, files} = mirror.report()!;
+			const isConsistent = quiet && unreadable === 0 && problem === null;
+			await this.#offer({
+				source: 'mirror',
+				problem: isConsistent
+					? undefined
+					: "only this node's mirror is readable, and it is not a consistent snapshot",
+				isOffline: true,
+				asOf: checkedAt! > updatedAt! ? checkedAt! : updatedAt!,
+				entries: files,
+			});
+		});
+	}
+
+	async #offerMount({asOf}: HeldVersion, fallbackReason: string | undefined): Promise<void> {
+		this.check = async () => this.#checkMount();
+		await this.#offer({source: 'filesystem', fallbackReason, asOf});
+	}
+
+	async #checkMount(): Promise<SnapshotCheck> {
+		const before = this.#held!;
+		const isCurrent = await this.#isCurrent(before).catch(() => false);
+		this.#release();
+		if (isCurrent) return {kind: 'consistent', asOf: before.asOf};
+		await sleep(this.#clock, HOLD_PAUSE_MS);
+		const {basis} = await this.#retry(async () => this.#hold());
+		const [changes, directory] = [this.#changes, this.#options.mount()?.path];
+		this.#changes = new Set();
+		if (changes !== undefined && directory !== undefined && basis === before.basis)
+			return {kind: 'changed', changes: [...changes], directory};
+		this.#release();
+		return {kind: 'unknown'};
+	}
+}
+
+/** Holds the writers for a moment, and freezes the mirror at that version. */
 export class Snapshots {
 	readonly #options: SnapshotsOptions;
-	readonly #checks = new Map<string, () => Promise<boolean>>();
+	readonly #sessions = new Map<string, SnapshotSession>();
 
 	constructor(options: SnapshotsOptions) {
 		this.#options = options;
 	}
 
 	/**
-	 * Takes a snapshot and holds it until the client disconnects. If the mirror is unusable or not current within `waitMs`, the
-	 * client reads the mount point instead.
+	 * Takes a snapshot and retains it until the client disconnects. If the mirror is unusable, the client reads the mount
+	 * point instead.
 	 * @throws The error of `readVersion`, if the servers are unreachable after `waitMs`.
 	 */
-	async serve({waitMs, useMirror}: SnapshotRequest, client: SnapshotClient): Promise<void> {
-		const {mirrorDirectory, readVersion, clock = unrefClock} = this.#options;
-		const {send, signal} = client;
-		const released = new Promise(resolve => signal.addEventListener('abort', resolve, {once: true}));
-		const offer: Offer = async (snapshot, isUnchanged) => {
-			if (signal.aborted) return;
-			const id = randomUUID();
-			this.#checks.set(id, isUnchanged);
-			send({...snapshot, id, mirrorDirectory});
-			await (snapshot.source === 'mirror'
-				? withTimeout(released, FREEZE_MAX_MS, () => undefined, clock)
-				: released);
-			this.#checks.delete(id);
-		};
-		const attempt = async (): Promise<boolean> =>
-			signal.aborted ||
-			this.#attempt(useMirror, offer, client).catch((error: unknown) => {
-				debug('no snapshot yet: %o', error);
-				return false;
-			});
-		if (!(await pollUntil(attempt, {intervalMs: POLL_MS, timeoutMs: waitMs, clock})))
-			await this.#offerMount(await readVersion(), offer, 'it has not caught up with the writers');
+	async serve(request: SnapshotRequest, client: SnapshotClient): Promise<void> {
+		const session = new SnapshotSession(this.#options, request, client);
+		this.#sessions.set(session.id, session);
+		await session.serve().finally(() => this.#sessions.delete(session.id));
 	}
 
-	/** Whether the source of a snapshot has not changed since it was sent. False if that is unknown. */
-	async isUnchanged(id: string): Promise<boolean> {
-		return (
-			(await this.#checks
-				.get(id)?.()
-				.catch(() => false)) ?? false
-		);
-	}
-
-	/** @returns Whether a snapshot was offered. */
-	async #attempt(useMirror: boolean, offer: Offer, client: SnapshotClient): Promise<boolean> {
-		const mirror = useMirror ? this.#options.mirror() : undefined;
-		if (mirror?.report()?.serving === true) {
-			await mirror.whileFrozen(async () => this.#offerOfflineMirror(offer));
-			return true;
+	/** Determines whether what the client has read so far is the tree at one moment. Never rejects. */
+	async check(id: string): Promise<SnapshotCheck> {
+		try {
+			return (await this.#sessions.get(id)?.check()) ?? RELEASED;
+		} catch (error) {
+			return {kind: 'failed', problem: describeError(error)};
 		}
-		const version = await this.#options.readVersion();
-		if (version === undefined) return false;
-		const obstacle = mirror && findObstacle(mirror, version);
-		if (mirror === undefined || obstacle !== undefined) {
-			await this.#offerMount(version, offer, obstacle);
-			return true;
-		}
-		if (!(await this.#catchUp(mirror, version, client))) return false;
-		return mirror.whileFrozen(async () => {
-			const asOf = new Date().toISOString();
-			// The mirror may also have a part of a later change, unless the version is still the same.
-			if (!(await this.#hasVersion(version))) return false;
-			const entries = mirror.report()?.files;
-			await offer({source: 'mirror', isConsistent: true, isOffline: false, asOf, entries}, async () =>
-				Promise.resolve(true),
-			);
-			return true;
-		});
 	}
 
-	/** Waits for the mirror to reach a version, for as long as the tree has that version. */
-	async #catchUp(
-		mirror: SnapshotMirror,
-		version: TreeVersion,
-		{progress, signal}: SnapshotClient,
-	): Promise<boolean> {
-		const {now} = this.#options.clock ?? unrefClock;
-		for (const untilMs = now() + CATCH_UP_MAX_MS; !(await version.prove!());) {
-			if (signal.aborted || now() >= untilMs || findObstacle(mirror, version) !== undefined) return false;
-			progress("updating this node's mirror");
-			mirror.scanNowIfNeeded();
-			if (!(await this.#hasVersion(version))) return false;
-		}
-		return true;
-	}
-
-	async #offerOfflineMirror(offer: Offer): Promise<void> {
-		const {quiet, unreadable, problem, checkedAt, updatedAt, files} = this.#options.mirror()!.report()!;
-		const isConsistent = quiet && unreadable === 0 && problem === null;
-		const asOf = checkedAt! > updatedAt! ? checkedAt! : updatedAt!;
-		await offer({source: 'mirror', isConsistent, isOffline: true, asOf, entries: files}, async () =>
-			Promise.resolve(true),
-		);
-	}
-
-	async #offerMount(
-		version: TreeVersion | undefined,
-		offer: Offer,
-		reason: string | undefined,
-	): Promise<void> {
-		const mirror = this.#options.mirror();
-		const [asOf, timesServed] = [new Date().toISOString(), mirror?.timesServed];
-		const isConsistent = version !== undefined && mirror?.report()?.serving !== true;
-		await offer(
-			{
-				source: 'filesystem',
-				fallbackReason: mirror && reason,
-				isConsistent,
-				isOffline: false,
-				asOf,
-				entries: undefined,
-			},
-			// While quorum was lost, the mount point showed the mirror.
-			async () => isConsistent && (await this.#hasVersion(version)) && mirror?.timesServed === timesServed,
-		);
-	}
-
-	async #hasVersion({id}: TreeVersion): Promise<boolean> {
-		return (await this.#options.readVersion())?.id === id;
+	/** Call with the records of all nodes, and with undefined after a gap in a journal. */
+	noteRecords(records: readonly JournalRecord[] | undefined): void {
+		for (const session of this.#sessions.values())
+			for (const keys of records?.map(listChangeKeys) ?? [undefined]) session.noteChanges(keys);
 	}
 }

@@ -18,7 +18,7 @@ import {writeCheckpoint} from '../../../../src/store/history/checkpoint.ts';
 import {ClusterClock} from '../../../../src/store/history/clock.ts';
 import {HISTORY_DIRECTORY, type HistoryChange} from '../../../../src/store/history/events.ts';
 import {listPathVersions} from '../../../../src/store/history/file-versions.ts';
-import {History} from '../../../../src/store/history/history.ts';
+import {type AnnouncedPeriod, History} from '../../../../src/store/history/history.ts';
 import {findCurrentInode} from '../../../../src/store/history/past-tree.ts';
 import {applyPurges} from '../../../../src/store/history/purge.ts';
 import {prune} from '../../../../src/store/history/retention.ts';
@@ -56,6 +56,9 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume
 	const state = {
 		volume,
 		shiftMs: 0,
+		announced: [] as AnnouncedPeriod[],
+		/** The reply of other writers to a flush. */
+		writerStartedMs: undefined as number | undefined,
 		capacityBytes: Infinity,
 		problems: [] as string[],
 		wrap: (backing: Backing) => backing,
@@ -88,7 +91,8 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume
 		readFreeBytes: async () =>
 			Promise.resolve(HISTORY_MIN_FREE_BYTES + state.capacityBytes - state.volume.measure()),
 		untilDelivered: async () => Promise.resolve(),
-		listAnnounced: async () => Promise.resolve([]),
+		listAnnounced: async () => Promise.resolve(state.announced),
+		flushWriter: async () => Promise.resolve(state.writerStartedMs),
 	});
 	t.teardown(async () => history.stop());
 	const load = async () => (await loadHistory(state.volume.files)).timelines;
@@ -116,6 +120,20 @@ const createWriter = ({files}: ReturnType<typeof createVolume>, node: string): H
 
 test('measures the free space through a backing', async t => {
 	t.true((await readFreeBytes(createVolume(t).backing, 30_000)) > 0);
+});
+
+test('an announcement is no gap once the process that made it has flushed', async t => {
+	const {state, history} = setUp(t);
+	const fromMs = await history.now();
+	state.announced = [{node: B, fromMs, untilMs: fromMs + 600_000}];
+	for (const [startedMs, gaps] of [
+		[fromMs - 1, 0],
+		[fromMs + 1, 1],
+		[undefined, 1],
+	] as const) {
+		state.writerStartedMs = startedMs;
+		t.is(await history.read(20, async ({timelines}) => Promise.resolve(timelines.gaps.length)), gaps);
+	}
 });
 
 test('starts a new segment after a recovery, and replaces the queued events by a gap', async t => {

@@ -1,0 +1,167 @@
+/** Makes writers flush their records, or hold their changes, because a periodic writer never withdraws (ADR-0033). */
+import {randomUUID} from 'node:crypto';
+import createDebug from 'debug';
+import {type NodeUuid, parseNodeUuid} from '../../membership/ids.ts';
+import {HekafsError} from '../../system/errors.ts';
+import {pollUntil, unrefClock, withTimeout} from '../../system/util/wait.ts';
+import {type History} from '../history/history.ts';
+import {type Journal} from '../journal/journal.ts';
+import {type Leases} from './leases.ts';
+
+const debug = createDebug('hekafs:lease');
+
+/** A hold ends after this time, even if the node that requested it has died. */
+export const HOLD_MAX_MS = 5000;
+const WITHDRAW_POLL_MS = 20;
+
+export type QuiesceRequest =
+	/** `flush`: write the journal and the history of all completed changes. `ping`: only reply. */
+	| {readonly kind: 'flush' | 'ping'}
+	/** `hold`: make changes wait until the `release` with the same ID, flush, and withdraw all announcements. */
+	| {readonly kind: 'hold' | 'release'; readonly id: string};
+
+export interface QuiesceReply {
+	/** When this hekafsd started, in cluster time. It has no records for earlier announcements of its node. */
+	readonly startedMs: number;
+	/** The counter of the last record in the node's journal. */
+	readonly counter: number;
+}
+
+/** A period in which the nodes that respond change nothing. Disposal ends it. */
+export interface ClusterHold extends Disposable {
+	/** Reads the journals to their end. Resolves with false if a writer's last record is hidden (GLUSTER.md G27). */
+	readJournals(): Promise<boolean>;
+}
+
+/** The subset of the overlay that holds changes; see src/overlay/overlay.ts. */
+export interface HoldingOverlay {
+	/** As `ChangeHold.begin`, and then queues the journal records of open files. */
+	holdChanges(durationMs: number): Promise<boolean>;
+	releaseChanges(): void;
+}
+
+/** Dependencies of `Quiescer`. */
+export interface QuiescerOptions {
+	readonly self: NodeUuid;
+	readonly overlay: () => HoldingOverlay | undefined;
+	readonly leases: () => Pick<Leases, 'listAnnounced' | 'withdraw'> | undefined;
+	readonly journal: Pick<Journal, 'flush' | 'figures' | 'readToEnd'>;
+	readonly history: Pick<History, 'flushForQuery' | 'startedMs'>;
+	/** Lists the other nodes that may be up. */
+	readonly listPeers: () => readonly NodeUuid[];
+	/** Calls `handle` on another node. */
+	readonly send: (node: NodeUuid, request: QuiesceRequest, timeoutMs: number) => Promise<QuiesceReply>;
+}
+
+/** Concurrent backups share one hold and do not extend it. */
+interface LocalHold {
+	readonly ids: Set<string>;
+	readonly isQuiet: Promise<boolean>;
+	readonly cancelExpiry: () => void;
+}
+
+/** Sends and serves the requests of `/v1/peer/quiesce`. */
+export class Quiescer {
+	readonly #options: QuiescerOptions;
+	#hold: LocalHold | undefined;
+
+	constructor(options: QuiescerOptions) {
+		this.#options = options;
+	}
+
+	/**
+	 * Serves a request of any node.
+	 * @throws HekafsError HEKAFS_BUSY if the changes or their records do not complete in time; as `Leases.withdraw`.
+	 */
+	async handle(request: QuiesceRequest): Promise<QuiesceReply> {
+		const {self, journal, history} = this.#options;
+		let isDone = true;
+		if (request.kind === 'flush') [isDone] = await Promise.all([history.flushForQuery(), journal.flush()]);
+		else if (request.kind === 'hold') {
+			this.#hold ??= {
+				ids: new Set(),
+				cancelExpiry: unrefClock.after(HOLD_MAX_MS, () => this.#endHold()),
+				isQuiet: this.#beginHold(),
+			};
+			this.#hold.ids.add(request.id);
+			isDone = await this.#hold.isQuiet;
+		} else if (request.kind === 'release' && this.#hold?.ids.delete(request.id) && this.#hold.ids.size === 0)
+			this.#endHold();
+		if (!isDone) throw new HekafsError('HEKAFS_BUSY', 'the running changes have not completed');
+		return {startedMs: history.startedMs, counter: journal.figures.counters.get(self) ?? 0};
+	}
+
+	async #beginHold(): Promise<boolean> {
+		const {self, overlay, leases, journal} = this.#options;
+		if ((await overlay()?.holdChanges(HOLD_MAX_MS)) === false) return false;
+		const hold = this.#hold;
+		await journal.flush();
+		const withdraw = async (): Promise<boolean> => {
+			if (this.#hold !== hold) return true;
+			await leases()?.withdraw();
+			// The requester finds any announcement that remains.
+			const announced = await leases()
+				?.listAnnounced()
+				.catch(() => []);
+			return announced?.some(({node}) => node === self) !== true;
+		};
+		return (
+			(await pollUntil(withdraw, {intervalMs: WITHDRAW_POLL_MS, timeoutMs: HOLD_MAX_MS})) &&
+			this.#hold === hold
+		);
+	}
+
+	#endHold(): void {
+		this.#hold?.cancelExpiry();
+		this.#hold = undefined;
+		this.#options.overlay()?.releaseChanges();
+	}
+
+	/** Sends a request to any node, including this one. Resolves with undefined if it fails, as on version 0.3.0. */
+	async ask(node: string, request: QuiesceRequest): Promise<QuiesceReply | undefined> {
+		const {self, send} = this.#options;
+		const uuid = parseNodeUuid(node);
+		if (uuid === undefined) return undefined;
+		const reply = uuid === self ? this.handle(request) : send(uuid, request, HOLD_MAX_MS);
+		return withTimeout(reply, HOLD_MAX_MS, () => undefined, unrefClock).catch(
+			(error: unknown) => void debug('%s on %s: %o', request.kind, node, error),
+		);
+	}
+
+	/**
+	 * Holds the changes of all nodes that respond, for at most HOLD_MAX_MS. Only an unchanged version of the tree proves
+	 * that nothing was written.
+	 * @throws HekafsError HEKAFS_BUSY, naming a writer that cannot be held; as `Leases.listAnnounced`.
+	 */
+	async holdAll(): Promise<ClusterHold> {
+		const {self, leases, journal, listPeers} = this.#options;
+		const listAnnounced = async () => (await leases()?.listAnnounced()) ?? [];
+		const askAll = async (nodes: Iterable<string>, request: QuiesceRequest) =>
+			new Map(
+				await Promise.all([...nodes].map(async node => [node, await this.ask(node, request)] as const)),
+			);
+		const writers = (await listAnnounced()).map(({node}) => node);
+		// Writers must not wait for the timeout of a node that is down, or for a hold that cannot succeed.
+		const pings = await askAll(new Set([self, ...listPeers(), ...writers]), {kind: 'ping'});
+		const absent = (await listAnnounced()).find(({node}) => pings.get(node) === undefined);
+		if (absent !== undefined)
+			throw new HekafsError('HEKAFS_BUSY', `node ${absent.node} is writing and does not respond`);
+		const id = randomUUID();
+		const nodes = [...pings.keys()].filter(node => pings.get(node) !== undefined);
+		const replies = await askAll(nodes, {kind: 'hold', id});
+		const release = (): void => void askAll(nodes.splice(0), {kind: 'release', id});
+		const failed = nodes.find(node => writers.includes(node) && replies.get(node) === undefined);
+		if (failed !== undefined) {
+			release();
+			throw new HekafsError('HEKAFS_BUSY', `node ${failed} has not completed its changes`);
+		}
+		return {
+			[Symbol.dispose]: release,
+			readJournals: async () => {
+				await journal.readToEnd();
+				const {counters} = journal.figures;
+				return writers.every(node => (counters.get(node) ?? 0) >= (replies.get(node)?.counter ?? 0));
+			},
+		};
+	}
+}
