@@ -66,6 +66,7 @@ export class ChangeHold {
 
 	/**
 	 * Holds new changes, lets the files that are being written be finished, and then holds all changes.
+	 * @param durationMs Less than a minute, as `msSince` requires.
 	 * @param listWriters Returns the handles that are open for writing.
 	 * @returns Whether no change is running, and the hold has not ended yet.
 	 */

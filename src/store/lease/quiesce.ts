@@ -3,7 +3,7 @@ import {randomUUID} from 'node:crypto';
 import createDebug from 'debug';
 import {type NodeUuid, parseNodeUuid} from '../../membership/ids.ts';
 import {HekafsError} from '../../system/errors.ts';
-import {pollUntil, unrefClock, withTimeout} from '../../system/util/wait.ts';
+import {pollUntil, sleep, unrefClock, withTimeout} from '../../system/util/wait.ts';
 import {type History} from '../history/history.ts';
 import {type Journal} from '../journal/journal.ts';
 import {type Leases} from './leases.ts';
@@ -64,6 +64,8 @@ interface LocalHold {
 export class Quiescer {
 	readonly #options: QuiescerOptions;
 	#hold: LocalHold | undefined;
+	/** Repeated holds take at most half of the time. */
+	#nextHoldMs = 0;
 
 	constructor(options: QuiescerOptions) {
 		this.#options = options;
@@ -140,16 +142,26 @@ export class Quiescer {
 			new Map(
 				await Promise.all([...nodes].map(async node => [node, await this.ask(node, request)] as const)),
 			);
+		await sleep(unrefClock, Math.max(0, this.#nextHoldMs - unrefClock.now()));
 		const writers = (await listAnnounced()).map(({node}) => node);
 		// Writers must not wait for the timeout of a node that is down, or for a hold that cannot succeed.
 		const pings = await askAll(new Set([self, ...listPeers(), ...writers]), {kind: 'ping'});
-		const absent = (await listAnnounced()).find(({node}) => pings.get(node) === undefined);
+		const absent = (await listAnnounced()).find(
+			({node, fromMs}) => fromMs < (pings.get(node)?.startedMs ?? Infinity),
+		);
 		if (absent !== undefined)
-			throw new HekafsError('HEKAFS_BUSY', `node ${absent.node} is writing and does not respond`);
-		const id = randomUUID();
+			throw new HekafsError(
+				'HEKAFS_BUSY',
+				`node ${absent.node} is announced as a writer, but does not respond or has crashed`,
+			);
+		const [id, startMs] = [randomUUID(), unrefClock.now()];
 		const nodes = [...pings.keys()].filter(node => pings.get(node) !== undefined);
 		const replies = await askAll(nodes, {kind: 'hold', id});
-		const release = (): void => void askAll(nodes.splice(0), {kind: 'release', id});
+		const release = (): void => {
+			if (nodes.length === 0) return;
+			this.#nextHoldMs = unrefClock.now() + Math.min(HOLD_MAX_MS, unrefClock.now() - startMs);
+			void askAll(nodes.splice(0), {kind: 'release', id});
+		};
 		const failed = nodes.find(node => writers.includes(node) && replies.get(node) === undefined);
 		if (failed !== undefined) {
 			release();

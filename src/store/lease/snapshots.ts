@@ -8,8 +8,7 @@ import {listChangeKeys} from '../backup/tree-copy.ts';
 import {type JournalRecord} from '../journal/format.ts';
 import {type ClusterHold} from './quiesce.ts';
 
-/** Writers run for at least this long between two holds. */
-const HOLD_PAUSE_MS = 1000;
+const RETRY_MS = 1000;
 /** The mount is read after this many holds in which the mirror was not current. */
 const MIRROR_ATTEMPTS = 4;
 /** After more changes than this, the client reads the whole tree again. */
@@ -159,7 +158,7 @@ class SnapshotSession {
 			return !this.#client.signal.aborted;
 		};
 		return retry(attempt, mayRetry, {
-			intervalMs: HOLD_PAUSE_MS,
+			intervalMs: RETRY_MS,
 			timeoutMs: this.#request.waitMs,
 			clock: this.#clock,
 		});
@@ -243,7 +242,7 @@ class SnapshotSession {
 		const isOver = async (): Promise<boolean> => {
 			progress("updating this node's mirror");
 			mirror.scanNowIfNeeded();
-			await sleep(this.#clock, HOLD_PAUSE_MS);
+			await sleep(this.#clock, RETRY_MS);
 			return isCurrent() || signal.aborted || findObstacle(mirror, version) !== undefined;
 		};
 		await pollUntil(isOver, {intervalMs: 0, timeoutMs: CATCH_UP_MAX_MS, clock: this.#clock});
@@ -276,7 +275,6 @@ class SnapshotSession {
 		const isCurrent = await this.#isCurrent(before).catch(() => false);
 		this.#release();
 		if (isCurrent) return {kind: 'consistent', asOf: before.asOf};
-		await sleep(this.#clock, HOLD_PAUSE_MS);
 		const {basis} = await this.#retry(async () => this.#hold());
 		const [changes, directory] = [this.#changes, this.#options.mount()?.path];
 		this.#changes = new Set();

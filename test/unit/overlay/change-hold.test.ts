@@ -3,13 +3,13 @@ import test from 'ava';
 import {CHANGE_STEP, ChangeHold, createHoldBuffer} from '../../../src/overlay/tables/change-hold.ts';
 import {realClock, sleep} from '../../../src/system/util/wait.ts';
 
-const HOUR_MS = 3_600_000;
+const LONG_MS = 59_000;
 
 test('lets a file that was just opened be finished, and does not wait for an older handle', async t => {
 	const hold = new ChangeHold(createHoldBuffer());
 	const writers = [{fh: 1}, {fh: 2}];
 	hold.markBegun(2);
-	const held = hold.begin(HOUR_MS, () => writers);
+	const held = hold.begin(LONG_MS, () => writers);
 	t.is(await Promise.race([held, sleep(realClock, 20)]), undefined);
 	hold.run(CHANGE_STEP.continue, () => writers.pop());
 	t.true(await held);
