@@ -340,6 +340,10 @@ nativeTest(
 			await killed.exited;
 			await cluster.start(h3);
 
+			await waitForSentinel(h3, 'writable', true);
+			await h1.writeFile(`${ROOT}/back/theirs`, 'read');
+			await h3.shell(`cd ${ROOT}/back && cat theirs && printf written >mine.new && mv mine.new mine`);
+
 			await h3.partition();
 			await waitForSentinel(h3, 'writable', false);
 			await waitFor(async () => (await fetchStatus(h3)).mirror?.serving === true, {
@@ -350,6 +354,7 @@ nativeTest(
 				if (!('errno' in answer && answer.errno === 'EROFS')) t.deepEqual(answer, latest[i], name);
 			}
 			t.is(await a3.run('read', 'same'), 'first');
+			t.deepEqual([await a3.run('read', 'theirs'), await a3.run('read', 'mine')], ['read', 'written']);
 		} finally {
 			await h3.run(['chattr', '-i', ...blocked]);
 			await h3.healNet();

@@ -40,6 +40,7 @@ import {type HistoryStageParts, withHistory} from './stages/record-history.ts';
 import {withReplay} from './stages/inotify-replay.ts';
 import {withValidation} from './validation/with-validation.ts';
 import {withHold} from './stages/hold-changes.ts';
+import {withRecentFiles} from './stages/remember-files.ts';
 
 /** Options of `createFilesystem`. */
 export interface FilesystemOptions {
@@ -105,7 +106,9 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		// Delay changes while a backup takes its snapshot.
 		next => withHold(next, tables.hold),
 		// Serve reads from this node's mirror if it is current, and without quorum.
-		next => withReadSource(next, mirrorOperations(ctx, mirror), ctx, tables.leases),
+		next => withReadSource(next, mirrorOperations(ctx, mirror, tables.recent), ctx, tables.leases),
+		// Keep files that have just changed readable if quorum is lost before the mirror has them.
+		next => (options.leaseChannel ? withRecentFiles(next, ctx, tables.recent) : next),
 		// Do not let the mirror fall behind what clients have read from the servers.
 		next => withSeenChanges(next, mirror, ctx),
 		// End other nodes' leases before each change.

@@ -20,6 +20,7 @@ import {createSlabBuffer} from './tables/slab.ts';
 import {createStagingBuffer, StagingTable} from './tables/staging-table.ts';
 import {createWriteCountBuffer, WriteCounts} from './tables/write-counts.ts';
 import {ChangeHold, createHoldBuffer} from './tables/change-hold.ts';
+import {createRecentBuffer, RecentFiles} from './tables/recent-files.ts';
 
 /** Maximum number of inodes that the kernel may reference; more yield ENFILE. Untouched memory costs nothing. */
 const INODES_MAX = 1 << 20;
@@ -53,6 +54,7 @@ export interface OverlayBuffers {
 	/** For `withReplay`. */
 	readonly echo: SharedArrayBuffer;
 	readonly hold: SharedArrayBuffer;
+	readonly recent: SharedArrayBuffer;
 }
 
 /**
@@ -78,6 +80,7 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 	connections: createConnectionBuffer(),
 	echo: createReplayBuffer(),
 	hold: createHoldBuffer(),
+	recent: createRecentBuffer(),
 });
 
 /** One thread's views of the shared buffers. */
@@ -98,6 +101,7 @@ export interface OverlayTables {
 	readonly patterns: ValidatorPatterns;
 	readonly staging: StagingTable;
 	readonly hold: ChangeHold;
+	readonly recent: RecentFiles;
 }
 
 /** Creates the calling thread's views of the shared memory. */
@@ -121,5 +125,6 @@ export const openTables = (state: OverlayBuffers): OverlayTables => {
 		patterns: new ValidatorPatterns(state.rules),
 		staging: new StagingTable(state.staging),
 		hold: new ChangeHold(state.hold),
+		recent: new RecentFiles(state.recent),
 	};
 };

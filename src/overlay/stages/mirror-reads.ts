@@ -26,6 +26,7 @@ import {type Handle} from '../tables/handle-layout.ts';
 import {S_IFDIR, S_IFLNK, S_IFREG} from '../tables/identity.ts';
 import {NAME_MAX, ROOT_NODEID} from '../tables/inode-layout.ts';
 import {loadSnapshot, readSnapshot, saveSnapshot, type Snapshot, SNAPSHOT_MAX_BYTES} from './snapshots.ts';
+import {hasSameAccess, type RecentFiles} from '../tables/recent-files.ts';
 
 const {EAGAIN, EBADF, EBADFD, EINVAL, EIO, ENFILE, ENODATA, ENOENT, ENOLCK, ENXIO, ERANGE, EROFS, ESTALE} =
 	Errno;
@@ -69,14 +70,18 @@ export type MirrorOperations = Pick<
 interface Located {
 	readonly path: BytePath;
 	readonly record: FileRecord;
+	/** Set if the entry is from `RecentFiles` instead. */
+	readonly content?: Buffer;
 }
 
 /** Finds inodes and names in the mirror. Errors are those of `MirrorReader`, unless noted. */
 class MirrorLocator {
 	readonly #ctx: ThreadContext;
 	readonly #view: MirrorReader;
+	readonly #recent: RecentFiles | undefined;
 
-	constructor(ctx: ThreadContext, view: MirrorReader) {
+	constructor(ctx: ThreadContext, view: MirrorReader, recent: RecentFiles | undefined) {
+		this.#recent = recent;
 		this.#ctx = ctx;
 		this.#view = view;
 	}
@@ -102,25 +107,62 @@ class MirrorLocator {
 		if (isErrno(found) ? found === ENOENT : getIno(found.record.statx) !== ino) {
 			if (!this.isOffline) return ESTALE;
 			// The mirror has yet to apply the rename, so a match is the earlier, possibly half-written temporary file.
-			if (this.#ctx.dirtyQueue.getSeenName(path) === 'present') return EROFS;
+			if (this.#ctx.dirtyQueue.getSeenName(path) === 'present')
+				return this.#reconcile(EROFS, dentry, path, ino);
 			const renamed = this.#view.find(directory.path, ino);
 			found = renamed === undefined ? ESTALE : this.#at(renamed);
 		}
-		return this.#refuseIfOutdated(found);
+		return this.#reconcile(this.#refuseIfOutdated(found), dentry, path, ino);
 	}
 
 	/**
 	 * Looks up a name in a directory.
 	 * @returns -EROFS without quorum if a client on this node has made or seen a change to the file that the mirror
-	 *   lacks. A script that renames the file that it has just written gets the same error from the rename.
+	 *   lacks, and `RecentFiles` has no version.
+	 *   A script that renames the file that it has just written gets the same error from the rename.
 	 */
 	findName(parent: number, name: Buffer): Located | Errno {
 		const directory = this.findInode(parent);
 		if (isErrno(directory)) return directory;
 		const path = joinPath(directory.path, toBytePath(name));
 		const seen = this.isOffline ? this.#ctx.dirtyQueue.getSeenName(path) : undefined;
-		if (seen !== undefined) return seen === 'absent' ? ENOENT : EROFS;
-		return this.#refuseIfOutdated(this.#at(path));
+		if (seen === 'absent') return ENOENT;
+		return this.#reconcile(
+			seen === undefined ? this.#refuseIfOutdated(this.#at(path)) : EROFS,
+			{parent, name},
+			path,
+		);
+	}
+
+	/**
+	 * Replaces a refusal by the version that clients have last written or read. Any other result supersedes that version.
+	 * @param ino The inode number that the version must have, if any.
+	 */
+	#reconcile(
+		found: Located | Errno,
+		{parent, name}: {readonly parent: number; readonly name: Buffer},
+		path: BytePath,
+		ino?: bigint,
+	): Located | Errno {
+		const record = isErrno(found) ? undefined : found.record;
+		if (found === ESTALE || (record !== undefined && getFileType(record.statx) === S_IFDIR)) return found;
+		const key = {directory: this.#ctx.inoOf(parent), name};
+		if (found !== EROFS) {
+			this.#recent?.update(key, file =>
+				record !== undefined &&
+				file?.version?.crc === record.crc &&
+				hasSameAccess(file.version.statx, record.statx)
+					? file
+					: undefined,
+			);
+			return found;
+		}
+		const version = this.#recent?.get(key)?.version;
+		if (version === undefined || (ino !== undefined && ino !== getIno(version.statx))) return EROFS;
+		const mirrored = this.#view.lookUp(path);
+		const xattrs =
+			!isErrno(mirrored) && getIno(mirrored.statx) === getIno(version.statx) ? mirrored.xattrs : undefined;
+		return {path, record: {...version, xattrs}, content: version.content};
 	}
 
 	#refuseIfOutdated(found: Located | Errno): Located | Errno {
@@ -136,10 +178,14 @@ class MirrorLocator {
 }
 
 /** Creates the read-only handlers that are backed by the mirror. */
-export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): MirrorOperations => {
+export const mirrorOperations = (
+	ctx: ThreadContext,
+	view: MirrorReader,
+	recent?: RecentFiles,
+): MirrorOperations => {
 	const {handles, held, reopener, root, dirtyQueue} = ctx;
 	const names = new ListedNames(handles);
-	const locator = new MirrorLocator(ctx, view);
+	const locator = new MirrorLocator(ctx, view, recent);
 	const getGeneration = (): number => (locator.isOffline ? root.generation : LEASED_MIRROR);
 
 	/** Runs `use` with the result of a search. After -EROFS, waits for the mount as a write would. */
@@ -166,11 +212,13 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 	};
 
 	const readContent = (nodeid: number, type: number, offset: bigint, into: Buffer): number =>
-		withInode(nodeid, found =>
-			getFileType(found.record.statx) === type
-				? withFile(found, file => view.read(file, offset, into))
-				: EINVAL,
-		);
+		withInode(nodeid, found => {
+			const {record, content} = found;
+			if (getFileType(record.statx) !== type) return EINVAL;
+			return content
+				? readSnapshot({content}, offset, into)
+				: withFile(found, file => view.read(file, offset, into));
+		});
 
 	const withHandle = <T>(fh: number, use: (handle: Handle) => T): T | undefined => {
 		const handle = handles.pin(fh);
@@ -278,7 +326,10 @@ export const mirrorOperations = (ctx: ThreadContext, view: MirrorReader): Mirror
 		open(_caller, nodeid, flags) {
 			const {revision} = dirtyQueue;
 			return withInode(nodeid, found => {
-				const snapshot = takeSnapshot(found, revision);
+				// Content that is not the mirror's must not count as current under a later lease.
+				const snapshot = found.content
+					? {revision: (revision - 1) | 0, statx: found.record.statx, content: found.content}
+					: takeSnapshot(found, revision);
 				if (isErrno(snapshot) && !locator.isOffline) return snapshot;
 				const reply = openHandle(nodeid, 'file', flags);
 				if (

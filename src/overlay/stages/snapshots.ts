@@ -45,5 +45,5 @@ export const loadSnapshot = (handles: HandleTable, fh: number): Snapshot | undef
 };
 
 /** Copies content from an offset, as pread(2) does. Returns the number of bytes. */
-export const readSnapshot = ({content}: Snapshot, offset: bigint, into: Buffer): number =>
+export const readSnapshot = ({content}: Pick<Snapshot, 'content'>, offset: bigint, into: Buffer): number =>
 	offset >= content.length ? 0 : content.copy(into, 0, Number(offset));

@@ -97,7 +97,7 @@ const open = (ops: FilesystemOps, name: string): (() => string) => {
 const readAll = (ops: FilesystemOps, names: readonly string[]): string[] =>
 	names.map(name => open(ops, name)());
 
-test('without quorum, refuses the files whose newer state a client has read, until they are mirrored', async t => {
+test('without quorum, serves the newer files that a client has read completely, and refuses those read in part', async t => {
 	const files = {changed: 'old', replaced: 'old', removed: 'old', same: 'old', unseen: 'old'};
 	const {mirror, ops, loseQuorum, update} = await setUp(t, files);
 	for (const name of ['changed', 'created', 'temporary', 'unseen']) mirror.write(name, 'newer');
@@ -106,11 +106,64 @@ test('without quorum, refuses the files whose newer state a client has read, unt
 	const names = ['changed', 'created', 'replaced', 'removed', 'same'];
 	const current = ['newer', 'newer', 'newer', 'ENOENT', 'old'];
 	t.deepEqual(readAll(ops, names), current);
+	for (const text of ['short', 'longer than one read']) {
+		mirror.write('grown', text);
+		open(ops, 'grown')();
+	}
 	loseQuorum();
-	t.deepEqual(readAll(ops, [...names, 'unseen']), ['EROFS', 'EROFS', 'EROFS', 'ENOENT', 'old', 'old']);
+	t.deepEqual(readAll(ops, [...names, 'unseen', 'grown']), [...current, 'old', 'EROFS']);
 	await update();
 	t.deepEqual(readAll(ops, names), current);
 	t.is(countDescriptors(mirror.directory), 0, 'no descriptor stays open, because worker threads come and go');
+});
+
+/** Opens or creates a file in the root. Returns a function that writes the parts from its start, and closes it. */
+const openToWrite = (ops: FilesystemOps, name: string, flags: number = O.TRUNC) => {
+	const created = ops.create(CALLER, ROOT_NODEID, cstring(name), O.WRONLY | flags, 0o644, 0);
+	if (isErrno(created)) throw new Error(errnoName(created));
+	const [{nodeid}, {fh}] = [created.entry, created.open];
+	return (...parts: readonly string[]): void => {
+		for (const [i, part] of parts.entries())
+			ops.write(CALLER, nodeid, fh, BigInt(parts.slice(0, i).join('').length), 0, Buffer.from(part), false);
+		ops.release(CALLER, nodeid, fh, undefined);
+	};
+};
+
+test('without quorum, serves the version that a client has last written completely', async t => {
+	const names = ['rewritten', 'replaced', 'interrupted', 'patched', 'emptied'];
+	const {ops, loseQuorum} = await setUp(t, Object.fromEntries(names.map(name => [name, 'old'])));
+	for (const name of names) openToWrite(ops, name)('one ', 'two');
+	openToWrite(ops, 'temporary')('three');
+	ops.rename(CALLER, ROOT_NODEID, cstring('temporary'), ROOT_NODEID, cstring('replaced'), 0);
+	openToWrite(ops, 'patched', 0)('ONE');
+	openToWrite(ops, 'emptied')();
+	const finish = openToWrite(ops, 'interrupted');
+	loseQuorum();
+	finish('refused');
+	t.deepEqual(readAll(ops, names), ['one two', 'three', 'one two', 'EROFS', 'EROFS']);
+});
+
+test('without quorum, does not serve a version that the mirror, a replacement or a chmod has superseded', async t => {
+	const names = ['mirrored', 'replaced', 'restricted'];
+	const {mirror, ops, loseQuorum, update, prove, announceOtherNode} = await setUp(
+		t,
+		Object.fromEntries(names.map(name => [name, 'one'])),
+	);
+	readAll(ops, names);
+	const readReplaced = open(ops, 'replaced');
+	mirror.write('mirrored', 'second');
+	await update();
+	prove();
+	t.is(open(ops, 'mirrored')(), 'second');
+	announceOtherNode();
+	for (const name of ['mirrored', 'temporary']) mirror.write(name, 'third');
+	fs.linkSync(mirror.at('replaced'), mirror.at('former'));
+	fs.renameSync(mirror.at('temporary'), mirror.at('replaced'));
+	fs.chmodSync(mirror.at('restricted'), 0o400);
+	t.deepEqual([open(ops, 'replaced')(), readReplaced()], ['third', 'one']);
+	for (const name of names) ops.lookup(CALLER, ROOT_NODEID, cstring(name));
+	loseQuorum();
+	t.deepEqual(readAll(ops, names), ['EROFS', 'EROFS', 'EROFS']);
 });
 
 test('without quorum, does not serve a file that the mirror has only under its temporary name', async t => {
