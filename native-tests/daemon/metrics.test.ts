@@ -45,6 +45,22 @@ nativeTest(['root', 'fuse'], 'operations are counted by kind and result, and tim
 	});
 });
 
+nativeTest(
+	['root', 'fuse'],
+	'the busiest writers are reported, and only root learns their files',
+	async t => {
+		await using daemon = new LocalDaemon();
+		await daemon.start();
+		await daemon.shell('for i in $(seq 30); do echo $i >"$1"/confidential; done');
+		// Flushes the journal.
+		await daemon.hfs('log');
+		t.regex((await daemon.hfs('status')).stdout, /^BUSIEST WRITERS .*\n\w*sh .* 0 +\d+ +confidential$/m);
+		const metrics = await fetchMetrics(daemon);
+		t.regex(metrics, /^hekafs_writer_changes_per_minute\{node="[^"]+",uid="0"\} \d+$/m);
+		t.notRegex(metrics + (await daemon.shell('cat "$1/.hekafs/status"')).stdout, /confidential/);
+	},
+);
+
 nativeTest(['root', 'fuse'], 'refusals are counted under the first reason in the reason file', async t => {
 	await using daemon = new LocalDaemon();
 	// This node is not a cluster member, so it finds no filesystem.

@@ -47,6 +47,7 @@ const createReporter = (
 			clocks: () => repair.rollbackDetector.getStamps(),
 			scrub: () => repair.scrubber.state.record?.result,
 			history: () => ({...store.history.report(), reverted: repair.revertedFiles.report()}),
+			writers: () => store.journal.busyWriters.list(),
 			plugins: () => plugins.report(),
 		},
 		getOverlay,

@@ -129,6 +129,17 @@ export interface HistoryReport {
 	readonly reverted?: readonly RevertedFile[] | undefined;
 }
 
+/** A program that has recently made many changes. */
+export interface BusyWriter {
+	readonly node: NodeUuid;
+	readonly uid: number;
+	readonly command: string;
+	/** The path of most of its changes, or else of a recent one. */
+	readonly path: string;
+	/** Journal records, as a moving average. */
+	readonly changesPerMinute: number;
+}
+
 export interface StatusReport {
 	readonly format: 2;
 	/** Version of the reporting hekafsd. */
@@ -168,6 +179,8 @@ export interface StatusReport {
 	/** The last scrub that this node knows of. */
 	readonly scrub?: ScrubResult | undefined;
 	readonly history?: HistoryReport | undefined;
+	/** The busiest writers of the cluster; absent from the public report. */
+	readonly writers?: readonly BusyWriter[] | undefined;
 	readonly mountpoint: string;
 }
 
@@ -175,6 +188,7 @@ export interface StatusReport {
 export const withoutFileNames = (report: StatusReport): StatusReport => ({
 	...report,
 	...(report.mirror?.largest && {mirror: {...report.mirror, largest: undefined}}),
+	...(report.writers && {writers: undefined}),
 	...(report.history?.reverted && {history: {...report.history, reverted: undefined}}),
 });
 
@@ -267,6 +281,8 @@ const memberSchema: z.ZodType<Member> = z.object({
 	joined: z.boolean().optional(),
 });
 
+const shortenedText = z.string().transform(value => sanitizeText(value, MAX_REASON_LENGTH));
+
 const mirrorSchema = z.object({
 	serving: z.boolean(),
 	checkedAt: timeSchema.nullable(),
@@ -282,7 +298,7 @@ const mirrorSchema = z.object({
 	largest: z
 		.array(
 			z.object({
-				path: z.string().transform(path => sanitizeText(path, MAX_REASON_LENGTH)),
+				path: shortenedText,
 				bytes: z.number(),
 				isListable: z.boolean(),
 			}),
@@ -343,6 +359,17 @@ const reportSchema: z.ZodType<StatusReport> = z
 		verdict: z.enum(['agreed', 'disagreed', 'unknown']),
 		health: z.enum(['healthy', 'degraded', 'refusing']),
 		reasons: reasonsSchema,
+		writers: z
+			.array(
+				z.object({
+					node: nodeUuidSchema,
+					uid: z.number(),
+					command: shortenedText,
+					path: shortenedText,
+					changesPerMinute: count,
+				}),
+			)
+			.optional(),
 		servers: z
 			.array(z.object({uuid: nodeUuidSchema, address: addressSchema, up: z.boolean()}))
 			.max(MAX_SERVERS),

@@ -8,6 +8,7 @@ import {formatAge} from '../../system/util/format-age.ts';
 import {type Cell, renderRows, wrap} from '../../system/util/text-table.ts';
 import {formatCount, formatSize} from '../format.ts';
 import {type Colour, type Paint} from '../terminal.ts';
+import {createNodeNamer} from '../find-node.ts';
 
 type SummaryLine = readonly [label: string, text: string, colour?: Colour | undefined];
 
@@ -83,6 +84,17 @@ const formatNodes = (report: StatusReport, contacts: readonly PeerContact[], pai
 	return renderRows([header.map(text => ({text, paint: cell => paint('bold', cell)})), ...rows]);
 };
 
+const formatWriters = (report: StatusReport, paint: Paint): string[] => {
+	const nameNode = createNodeNamer(report);
+	const rows = (report.writers ?? []).map(({node, uid, command, path, changesPerMinute}) =>
+		[command || '-', nameNode(node), String(uid), String(changesPerMinute), path].map(text => ({text})),
+	);
+	const header = ['BUSIEST WRITERS', 'NODE', 'UID', 'CHANGES/MIN', 'PATH'];
+	return rows.length === 0
+		? []
+		: renderRows([header.map(text => ({text, paint: cell => paint('bold', cell)})), ...rows]);
+};
+
 /**
  * Formats each open problem as `code: description`, followed by its indented remedy.
  * @param width Column at which to wrap.
@@ -108,6 +120,7 @@ export const formatStatus = (
 	const blocks = [
 		formatSummary(report, paint),
 		report.backend === 'local' ? [] : formatNodes(report, contacts, paint),
+		formatWriters(report, paint),
 		formatReasons(report, paint, width),
 		report.reasons.length === 0 ? [] : [paint('dim', 'For a full diagnosis, run: hfs_config doctor')],
 	].filter(block => block.length > 0);

@@ -11,6 +11,7 @@ import {type LeaseTable, READ_SOURCES} from '../../store/lease/table.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {getScrubAgeMs} from '../../membership/scrub-result.ts';
 import {REASON_CODES, type ReasonCode} from '../../membership/catalogue.ts';
+import {groupBy} from '../../system/util/group-by.ts';
 
 /** Values of the `kind` label. Each groups several FUSE opcodes. */
 const KINDS = [
@@ -318,6 +319,13 @@ const MIRROR_AND_JOURNAL_METRICS: readonly MetricDefinition[] = [
 	),
 	gauge('hekafs_journal_counter', 'Highest known journal counter of each node', m =>
 		[...m.journal.counters].map(([node, value]) => ({value, labels: {node}})),
+	),
+	// Metrics need no authentication, so they name neither paths nor programs.
+	gauge('hekafs_writer_changes_per_minute', 'Recent changes of the busiest writers, by node and user', m =>
+		[...groupBy(m.report.writers ?? [], ({node, uid}) => `${node} ${uid}`).values()].map(writers => ({
+			value: writers.reduce((sum, {changesPerMinute}) => sum + changesPerMinute, 0),
+			labels: {node: writers[0]!.node, uid: writers[0]!.uid},
+		})),
 	),
 	gauge('hekafs_journal_waiting', 'Local journal records not yet written', m => sample(m.journal.waiting)),
 	counter('hekafs_journal_dropped_total', 'Journal records dropped because the buffer was full', m =>

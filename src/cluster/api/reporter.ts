@@ -33,6 +33,7 @@ interface ReportSource {
 	readonly clocks: () => StatusReport['clocks'];
 	readonly scrub?: () => StatusReport['scrub'];
 	readonly history?: () => StatusReport['history'];
+	readonly writers?: () => StatusReport['writers'];
 	/** When the write gate last changed its state. */
 	readonly gateSince: Date;
 }
@@ -50,6 +51,7 @@ export const buildStatusReport = ({
 	clocks,
 	scrub,
 	history,
+	writers,
 	gateSince,
 }: ReportSource): StatusReport => {
 	const {decision, heals} = loop;
@@ -95,6 +97,7 @@ export const buildStatusReport = ({
 		clocks: clocks(),
 		scrub: scrub?.(),
 		history: history?.(),
+		writers: writers?.(),
 		mountpoint,
 	};
 };

@@ -3,7 +3,7 @@ import pLimit from 'p-limit';
 import {type Backing, bindBackingCalls} from '../../system/backing/backing.ts';
 import {describeError} from '../../system/errors.ts';
 import {JournalFollower, readJournals} from './follower.ts';
-import {type SegmentItem, type JournalRecord, encodeRecord} from './format.ts';
+import {type SegmentItem, type JournalRecord, encodeRecord, getJournalDirectory} from './format.ts';
 import {GapDetector} from './gaps.ts';
 import {type JournalCounter} from './journal-counter.ts';
 import {JournalWriter} from './writer.ts';
@@ -13,6 +13,8 @@ import {formatVector} from './vector.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
 import {unrefClock, withTimeout} from '../../system/util/wait.ts';
+import {BusyWriters} from './busy-writers.ts';
+import {readExpired} from './expired.ts';
 
 /** Deadline for each call. Users never wait this long for the journal, but a hung call must be detected. */
 const TIMEOUT_MS = 10_000;
@@ -58,6 +60,7 @@ export interface JournalStats {
 
 /** Runs the journal's writer and follower, and answers queries about them. */
 export class Journal {
+	readonly busyWriters = new BusyWriters();
 	readonly #options: JournalOptions;
 	/** The last argument of `followLineage`. */
 	#lineageId: string | undefined;
@@ -86,7 +89,10 @@ export class Journal {
 			release: () => overlay()?.records.release(),
 			files: () => (this.#mayWrite() ? this.#files() : undefined),
 			seen: () => this.#remoteVector(),
-			onRecords: records => this.#apply(node.self, records),
+			onRecords: records => {
+				this.busyWriters.add(node.self, records);
+				this.#apply(node.self, records);
+			},
 			onProblem: problem => node.ports.log(`cannot write the journal: ${describeError(problem)}`),
 		});
 		this.#follower = new JournalFollower({
@@ -195,12 +201,15 @@ export class Journal {
 	 */
 	async log(query: LogQuery): Promise<readonly LogLine[]> {
 		await this.#writer.flush();
-		const entries = await this.#whenReadable(async files => {
+		const lines = await this.#whenReadable(async files => {
 			const found = new Map<NodeUuid, SegmentItem[]>();
 			await readJournals(files, (node, read) => found.set(node, [...(found.get(node) ?? []), ...read]));
-			return found;
+			return Promise.all(
+				[...found].map(async ([node, read]) =>
+					filterLines(toLogLines(node, read, await readExpired(files, getJournalDirectory(node))), query),
+				),
+			);
 		});
-		const lines = [...entries].map(([node, read]) => filterLines(toLogLines(node, read), query));
 		return mergeLines(lines);
 	}
 
@@ -324,6 +333,7 @@ export class Journal {
 			.filter(record => !own || record.counter <= before);
 		const missingSinceMs = own ? undefined : this.#gaps.findGap(node, entries);
 		if (missingSinceMs !== undefined && this.#follower.isCaughtUp) this.#options.onMissing?.(missingSinceMs);
+		if (!own && this.#follower.isCaughtUp) this.busyWriters.add(node, records);
 		this.#apply(node, records);
 	}
 

@@ -82,8 +82,13 @@ export const matchesQuery = (line: LogLine, query: LogQuery): boolean => {
 /**
  * Converts one node's journal to log lines, removing duplicate records and marking gaps.
  * @param entries The entries of all its segments, oldest first.
+ * @param expired From `readExpired`. Gaps between these records are not marked.
  */
-export const toLogLines = (node: NodeUuid, entries: readonly SegmentItem[]): readonly LogLine[] => {
+export const toLogLines = (
+	node: NodeUuid,
+	entries: readonly SegmentItem[],
+	expired: readonly JournalRecord[] = [],
+): readonly LogLine[] => {
 	const records = new Map<number, JournalRecord>();
 	/** Headers of segments, by the counter of the first record. */
 	const starts = new Map<number, {readonly run: number; readonly cleanly: boolean}>();
@@ -99,7 +104,9 @@ export const toLogLines = (node: NodeUuid, entries: readonly SegmentItem[]): rea
 			({run} = entry.header);
 		}
 	}
-	const lines: LogLine[] = [];
+	const lines = expired
+		.filter(({counter}) => !records.has(counter))
+		.map((record): LogLine => ({kind: 'record', node, timeMs: record.timeMs, record}));
 	let previous: number | undefined;
 	for (const record of [...records.values()].toSorted((a, b) => a.counter - b.counter)) {
 		const {counter, timeMs} = record;

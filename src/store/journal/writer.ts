@@ -20,6 +20,7 @@ import {
 import {REORDER_WINDOW} from './gaps.ts';
 import {compareVectors, type VersionVector} from './vector.ts';
 import {type JournalFiles} from './ports.ts';
+import {retainExpired} from './expired.ts';
 
 /** Maximum number of records buffered while writes fail. Further records are dropped and show up as a gap. */
 const PENDING_MAX = 20_000;
@@ -195,7 +196,11 @@ export class JournalWriter {
 		for (const path of [JOURNAL_DIRECTORY.split('/')[0]!, JOURNAL_DIRECTORY, directory])
 			await files.mkdir(path, DIRECTORY_MODE);
 		const names = filterSegments((await files.listCached(directory)) ?? []);
-		for (const name of selectExpiredSegments(names)) await files.remove(`${directory}/${name}`);
+		for (const name of selectExpiredSegments(names)) {
+			// New records matter more than old ones, as on a full disk. A lost mount also fails the removal.
+			await retainExpired(files, directory, name).catch(this.#options.onProblem);
+			await files.remove(`${directory}/${name}`);
+		}
 		this.#segment = {path: `${directory}/${segmentName(first, names)}`, size: 0};
 		this.#lastSeenVector = undefined;
 		return this.#segment;

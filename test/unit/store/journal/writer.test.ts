@@ -24,6 +24,7 @@ import {
 import {type NodeUuid} from '../../../../src/membership/ids.ts';
 import {MemoryJournal, makeJournalRecord, makeFileState} from '../../../support/memory-journal.ts';
 import {uuidOf} from '../../../support/sets.ts';
+import {readExpired} from '../../../../src/store/journal/expired.ts';
 
 const NODE = uuidOf(1);
 
@@ -211,12 +212,38 @@ test('rotates segments at their size limit and removes the oldest', async t => {
 		if (i % 20 === 0) await writer.flush();
 	}
 	await writer.flush();
-	const sizes = [...files.files.values()].map(bytes => bytes.length);
+	const sizes = [...files.files]
+		.filter(([name]) => name.endsWith('.journal'))
+		.map(([, bytes]) => bytes.length);
 	t.is(sizes.length, SEGMENTS_MAX);
 	t.true(Math.max(...sizes) < SEGMENT_MAX_BYTES + 100_000);
 	const counters = countersIn((await readAll(files)).get(NODE));
 	t.is(counters.at(-1), (SEGMENTS_MAX + 20) * perFile);
 	t.is(counters.length, counters.at(-1)! - counters[0]! + 1);
+});
+
+test('a busy path and its temporary files evict only their own records from the log', async t => {
+	const files = new MemoryJournal();
+	const {writer, push, problems} = createWriter(files);
+	const toPath = (name: string): Buffer => Buffer.from(`${'d'.repeat(3000)}/${name}`);
+	let counter = 0;
+	while (counter < 20) push(makeJournalRecord(++counter, {path: toPath('quiet')}));
+	while (counter < 10_000) {
+		const path = toPath(`status.${counter}`);
+		push(
+			makeJournalRecord(++counter, {path}),
+			makeJournalRecord(++counter, {operation: 'rename', path, to: toPath('status')}),
+		);
+		if (counter % 10 === 0) await writer.flush();
+	}
+	const lines = toLogLines(
+		NODE,
+		(await readAll(files)).get(NODE)!,
+		await readExpired(files, getJournalDirectory(NODE)),
+	);
+	t.is(filterLines(lines, {path: toPath('quiet')}).length, 20);
+	t.true([...files.files.values()].reduce((sum, {length}) => sum + length, 0) < 26 << 20);
+	t.deepEqual(problems, []);
 });
 
 test('follower: reads each appended entry once, including entries from a new node', async t => {
