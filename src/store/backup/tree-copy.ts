@@ -84,7 +84,10 @@ export class TreeCopy implements Disposable {
 	 * @throws As `readMount` and the constructor. The next update must then read everything.
 	 */
 	async update(root: string, changes?: ReadonlySet<string>): Promise<void> {
-		if (changes === undefined) [this.#entries, this.#size] = [new Map(), 0];
+		if (changes === undefined) {
+			this.#entries.clear();
+			this.#size = 0;
+		}
 		const [before, after] = [this.#entries, new Map<BytePath, CopiedEntry>()];
 		const outdated = this.#findOutdated(changes ?? new Set());
 		this.unstable.clear();

@@ -125,9 +125,10 @@ export class Quiescer {
 		const uuid = parseNodeUuid(node);
 		if (uuid === undefined) return undefined;
 		const reply = uuid === self ? this.handle(request) : send(uuid, request, HOLD_MAX_MS);
-		return withTimeout(reply, HOLD_MAX_MS, () => undefined, unrefClock).catch(
-			(error: unknown) => void debug('%s on %s: %o', request.kind, node, error),
-		);
+		return withTimeout(reply, HOLD_MAX_MS, () => undefined, unrefClock).catch((error: unknown) => {
+			debug('%s on %s: %o', request.kind, node, error);
+			return undefined;
+		});
 	}
 
 	/**
