@@ -3,7 +3,7 @@ import {randomUUID} from 'node:crypto';
 import createDebug from 'debug';
 import {type NodeUuid, parseNodeUuid} from '../../membership/ids.ts';
 import {HekafsError} from '../../system/errors.ts';
-import {pollUntil, sleep, unrefClock, withTimeout} from '../../system/util/wait.ts';
+import {sleep, unrefClock, withTimeout} from '../../system/util/wait.ts';
 import {type History} from '../history/history.ts';
 import {type Journal} from '../journal/journal.ts';
 import {type Leases} from './leases.ts';
@@ -12,7 +12,6 @@ const debug = createDebug('hekafs:lease');
 
 /** A hold ends after this time, even if the node that requested it has died. */
 export const HOLD_MAX_MS = 5000;
-const WITHDRAW_POLL_MS = 20;
 
 export type QuiesceRequest =
 	/** `flush`: write the journal and the history of all completed changes. `ping`: only reply. */
@@ -94,23 +93,10 @@ export class Quiescer {
 	}
 
 	async #beginHold(): Promise<boolean> {
-		const {self, overlay, leases, journal} = this.#options;
+		const {overlay, leases, journal} = this.#options;
 		if ((await overlay()?.holdChanges(HOLD_MAX_MS)) === false) return false;
-		const hold = this.#hold;
-		await journal.flush();
-		const withdraw = async (): Promise<boolean> => {
-			if (this.#hold !== hold) return true;
-			await leases()?.withdraw();
-			// The requester finds any announcement that remains.
-			const announced = await leases()
-				?.listAnnounced()
-				.catch(() => []);
-			return announced?.some(({node}) => node === self) !== true;
-		};
-		return (
-			(await pollUntil(withdraw, {intervalMs: WITHDRAW_POLL_MS, timeoutMs: HOLD_MAX_MS})) &&
-			this.#hold === hold
-		);
+		await Promise.all([journal.flush(), leases()?.withdraw()]);
+		return true;
 	}
 
 	#endHold(): void {
