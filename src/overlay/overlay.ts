@@ -37,6 +37,7 @@ import {VirtualPin} from './virtual/virtual-pin.ts';
 import {type ReplayOverlay, type BackingFileInfo} from './inotify/replay.ts';
 import {registerReplayProcess} from './stages/inotify-replay.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
+import {type HoldingOverlay} from '../store/lease/quiesce.ts';
 
 /** Options of `mountOverlay`. */
 export interface OverlayOptions {
@@ -152,7 +153,7 @@ class AttributeInvalidator {
 }
 
 /** A mounted overlay, as seen from the main thread. */
-export interface Overlay extends ReplayOverlay, AsyncDisposable {
+export interface Overlay extends ReplayOverlay, HoldingOverlay, AsyncDisposable {
 	readonly closed: Session['closed'];
 	/**
 	 * Serves new requests from the given generation. Locks move immediately, and the promise resolves when they have
@@ -263,6 +264,8 @@ interface OverlayParts {
 	readonly state: OverlayBuffers;
 	readonly tables: OverlayTables;
 	readonly deadlineMs: number;
+	/** The longest hold of changes that leaves a request time to complete. */
+	readonly holdMaxMs: number;
 	/** Returns the number of messages for the history that have arrived. */
 	readonly countDelivered: () => number;
 	readonly onProblem: OverlayOptions['onProblem'] | undefined;
@@ -283,6 +286,7 @@ class MountedOverlay implements Overlay {
 	readonly #root: CurrentRoot;
 	readonly #pin: Promise<VirtualPin>;
 	readonly #deadlineMs: number;
+	readonly #holdMaxMs: number;
 	readonly #countDelivered: () => number;
 	readonly #onProblem: (problem: string) => void;
 	readonly #roots = new Set<GenerationRoot>();
@@ -316,6 +320,7 @@ class MountedOverlay implements Overlay {
 		this.#recorder = new JournalRecorder(parts.tables.ring, parts.tables.inodes, parts.tables.writes);
 		this.changed = parts.state.dirtyQueue;
 		this.#deadlineMs = parts.deadlineMs;
+		this.#holdMaxMs = parts.holdMaxMs;
 		this.#countDelivered = parts.countDelivered;
 		this.#invalidator = new AttributeInvalidator(
 			() => this.#tables.inodes.nodeids(),
@@ -446,6 +451,17 @@ class MountedOverlay implements Overlay {
 		await pollUntil(() => (this.#countDelivered() | 0) === this.#tables.dirtyHandles.messages, DELIVERY_WAIT);
 	}
 
+	async holdChanges(durationMs: number): Promise<boolean> {
+		const {hold, handles} = this.#tables;
+		const isQuiet = await hold.begin(Math.min(durationMs, this.#holdMaxMs), () => handles.listWriters());
+		for (const {nodeid, fh} of handles.listWriters()) this.#recorder.recordWrites(nodeid, fh);
+		return isQuiet;
+	}
+
+	releaseChanges(): void {
+		this.#tables.hold.end();
+	}
+
 	stats(): OverlayStats {
 		return {
 			...this.#session.stats(),
@@ -471,6 +487,7 @@ class MountedOverlay implements Overlay {
 	}
 
 	async suspend(limitMs: number): Promise<OverlayHandover | undefined> {
+		this.releaseChanges();
 		const session = await this.#session.suspend(limitMs);
 		if (session === undefined) return undefined;
 		return {session, ...saveTables(this.#state, this.#tables)};
@@ -579,6 +596,8 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		state,
 		tables,
 		deadlineMs,
+		holdMaxMs:
+			Math.min(...[deadlines.readsMs, deadlines.writesMs].map(ms => (ms ?? deadlineMs) || Infinity)) / 2,
 		countDelivered: () => delivered,
 		onProblem,
 	});

@@ -21,6 +21,8 @@ import {SENTINELS} from './virtual/sentinels.ts';
 import {createSlabBuffer} from './tables/slab.ts';
 import {createStagingBuffer, StagingTable} from './tables/staging-table.ts';
 import {createWriteCountBuffer, WriteCounts} from './tables/write-counts.ts';
+import {ChangeHold, createHoldBuffer} from './tables/change-hold.ts';
+import {createRecentBuffer, RecentFiles} from './tables/recent-files.ts';
 
 /** Maximum number of inodes that the kernel may reference; more yield ENFILE. Untouched memory costs nothing. */
 const INODES_MAX = 1 << 20;
@@ -55,6 +57,8 @@ export interface OverlayBuffers {
 	readonly connections: SharedArrayBuffer;
 	/** For `withReplay`. */
 	readonly echo: SharedArrayBuffer;
+	readonly hold: SharedArrayBuffer;
+	readonly recent: SharedArrayBuffer;
 }
 
 /**
@@ -81,6 +85,8 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 	staging: createStagingBuffer(),
 	connections: createConnectionBuffer(),
 	echo: createReplayBuffer(),
+	hold: createHoldBuffer(),
+	recent: createRecentBuffer(),
 });
 
 /** One thread's views of the shared buffers. */
@@ -102,6 +108,8 @@ export interface OverlayTables {
 	readonly scopes: InodeScopes;
 	readonly patterns: ValidatorPatterns;
 	readonly staging: StagingTable;
+	readonly hold: ChangeHold;
+	readonly recent: RecentFiles;
 }
 
 /** Creates the calling thread's views of the shared memory. */
@@ -126,5 +134,7 @@ export const openTables = (state: OverlayBuffers): OverlayTables => {
 		scopes: new InodeScopes(state.scopes, inodes),
 		patterns: new ValidatorPatterns(state.rules),
 		staging: new StagingTable(state.staging),
+		hold: new ChangeHold(state.hold),
+		recent: new RecentFiles(state.recent),
 	};
 };

@@ -147,6 +147,7 @@ export class Leases {
 		return {
 			// While the bricks are not in sync, the version still shows the changes that were made through an overlay.
 			id: computeTreeVersion(state, syncEpoch || -1),
+			basis: `${state.scanStamp} ${syncEpoch}`,
 			prove: syncEpoch === 0 ? undefined : async () => this.#proof.prove(state, syncEpoch),
 		};
 	}
