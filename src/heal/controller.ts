@@ -280,13 +280,23 @@ export class Controller {
 			const {node} = this.#options;
 			// A deferring node does not probe, and must notice its first user quickly.
 			const intervalMs =
-				this.isSteady && !node.switching.isDeferred
+				(this.isSteady && !node.switching.isDeferred) || this.#isWaitingToJoin
 					? node.scaleInterval(STEADY_TICK_MS, 'the cluster')
 					: TICK_MS;
-			this.#cancelTick = node.ports.afterCoalesced(again ? 0 : intervalMs, () =>
-				again ? this.requestTick() : this.#startTick(),
-			);
+			this.#cancelTick = node.ports.afterCoalesced(again ? 0 : intervalMs, () => this.#startTick());
 		});
+	}
+
+	/** Whether there is nothing to probe or mount until a command or a round of discovery requests a tick. */
+	get #isWaitingToJoin(): boolean {
+		const {node, clusterView} = this.#options;
+		return (
+			node.state === undefined &&
+			node.current === undefined &&
+			!node.busy &&
+			this.#decision.gate === 'refusing' &&
+			clusterView().joined === 0
+		);
 	}
 
 	async #tick(): Promise<void> {
@@ -317,8 +327,9 @@ export class Controller {
 		// Keeps the writers' timeout from starting more than one tick before a failure is seen.
 		else if (this.#isProbeRecent) node.respondedAtMs = node.ports.now();
 		else if (mount !== undefined) {
+			const isRoutine = this.#probedAtMs > -Infinity && this.#decision.health === 'healthy';
 			this.#probedAtMs = node.ports.now();
-			const probe = await probeMount(mount, node.scaleProbeInterval(MARKER_CACHE_MS));
+			const probe = await probeMount(mount, node.scaleProbeInterval(MARKER_CACHE_MS), isRoutine);
 			debug('generation %d: %s', mount.generation, probe.kind);
 			// Discard the result if another generation came into use meanwhile (invariant I6).
 			if (node.current === mount) {
@@ -355,7 +366,8 @@ export class Controller {
 			node.scaleProbeInterval(STEADY_TICK_MS),
 			node.scaleInterval(STEADY_TICK_MS, 'the cluster'),
 		];
-		return probeMs > tickMs && node.ports.now() - this.#probedAtMs < probeMs - tickMs / 2;
+		// Otherwise only a tick that directly follows another, as after a round of discovery, needs no probe.
+		return node.ports.now() - this.#probedAtMs < (probeMs > tickMs ? probeMs - tickMs / 2 : TICK_MS / 2);
 	}
 
 	/**
@@ -424,7 +436,7 @@ export class Controller {
 			this.#retryAtMs = node.ports.now() + RETRY_MS;
 		else this.#heals.invalidate();
 		this.#updateGate();
-		this.#tickAgain = true;
+		this.requestTick();
 	}
 
 	/** Updates the count of pending heals if that is due, relying on the servers' reports where possible. */

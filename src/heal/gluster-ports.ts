@@ -182,9 +182,11 @@ export class GlusterPorts implements MountPort, BrickPort {
 		const {connection} = mount;
 		const backings = new BackingPool({root: mount.directory, connection});
 		const probeBacking = backings.forUser('looks');
-		const up = async (): Promise<ReadonlySet<NodeUuid>> => {
+		const up = async (skipsRoot = false): Promise<ReadonlySet<NodeUuid>> => {
 			const text = (
-				await probeBacking.call('read', [REPLICATE_META, META_MAX_BYTES], {timeoutMs: PROBE_TIMEOUT_MS})
+				await probeBacking.call(skipsRoot ? 'readPolled' : 'read', [REPLICATE_META, META_MAX_BYTES], {
+					timeoutMs: PROBE_TIMEOUT_MS,
+				})
 			)?.toString('latin1');
 			const state = text === undefined ? undefined : parseReplicateState(text);
 			if (state === undefined)

@@ -39,8 +39,11 @@ export interface GenerationMount {
 	backingFor(
 		user: 'history' | 'history-reader' | 'journal' | 'lease' | 'plugins' | 'quarantine' | 'repair',
 	): Backing;
-	/** Lists the servers whose bricks the client is connected to. Rejects if the mount does not respond. */
-	up(): Promise<ReadonlySet<NodeUuid>>;
+	/**
+	 * Lists the servers whose bricks the client is connected to. Rejects if the mount does not respond.
+	 * @param skipsRoot Saves the lookup of the root on every brick. The call then succeeds even without quorum.
+	 */
+	up(skipsRoot?: boolean): Promise<ReadonlySet<NodeUuid>>;
 	/** Lists the servers whose bricks accept a connection. Never rejects. */
 	reachable(): Promise<ReadonlySet<NodeUuid>>;
 	/** Whether the client process is running and still mounted. */

@@ -65,15 +65,24 @@ export const explainFailure = ({set, reachable, problem}: Extract<ProbeResult, {
 /**
  * Reads the connected servers, the set record and the markers through a mount. Never rejects.
  * @param maxAgeMs How long cached markers may be reused. Default: `MARKER_CACHE_MS`.
+ * @param isRoutine Whether the node is healthy and no event has prompted the probe. The mount's root is then looked up
+ *   only if a server is missing, since the lookup of the set record also reaches every brick.
  */
-export const probeMount = async (mount: GenerationMount, maxAgeMs?: number): Promise<ProbeResult> => {
+export const probeMount = async (
+	mount: GenerationMount,
+	maxAgeMs?: number,
+	isRoutine = false,
+): Promise<ProbeResult> => {
 	try {
 		if (mount.set === undefined) {
 			await mount.probeStore.listCached('');
 			return {kind: 'local'};
 		}
-		const up = await mount.up();
+		const upBefore = isRoutine ? undefined : await mount.up();
 		const stored = await readStoredSet(mount.probeStore, maxAgeMs);
+		// After a lookup, which may have waited for a server to drop out.
+		const up = upBefore ?? (await mount.up(true));
+		if (isRoutine && up.size < mount.set.servers.length) return await probeMount(mount, maxAgeMs);
 		// Spurious ENOENT occurs only while a server is down. The remedy for a missing marker would then create a
 		// duplicate file.
 		if (up.size < mount.set.servers.length) await confirmMissingMetadata(mount.probeStore, mount.set, stored);

@@ -189,6 +189,7 @@ const VERBS: Readonly<Partial<Record<CallName, string>>> = {
 	renameNoReplace: 'rename',
 	read: 'read',
 	readCached: 'read',
+	readPolled: 'read',
 	readAt: 'read',
 	remove: 'remove',
 	symlink: 'create a symbolic link to',

@@ -266,6 +266,12 @@ export class BackingDirectory {
 		return this.#readCache.get(path, await this.#statFresh(path), async () => this.read(path, maxBytes));
 	}
 
+	/** Like `read`, but does not look up the parent directories again. For polled files whose attributes never change. */
+	async readPolled(path: string, maxBytes: number): Promise<Buffer | null> {
+		const full = await this.#resolveCached(path);
+		return orNull(withDescriptor(open(full, READING), async fd => readToEnd(fd, maxBytes, path)));
+	}
+
 	/** Cached `list`; see `readCached`. */
 	async listCached(path: string): Promise<readonly string[] | null> {
 		return this.#readCache.get(path, await this.#statFresh(path), async () => this.list(path));

@@ -1,5 +1,6 @@
 /** Tests single probes, and the detection of a returning quorum and of a stuck brick. */
 import test from 'ava';
+import {type GenerationMount} from '../../../src/heal/ports.ts';
 import {
 	BrickWatch,
 	type ProbeResult,
@@ -30,6 +31,19 @@ const probeWith = (...up: readonly number[]): ProbeResult => ({
 	},
 });
 
+const makeMount = (store: GenerationMount['store'], up: GenerationMount['up']): GenerationMount => ({
+	generation: generationOf(1),
+	set: SET,
+	path: '/gen/1',
+	backingFor: noBacking,
+	probeStore: store,
+	store,
+	up,
+	reachable: up,
+	alive: async () => Promise.resolve(true),
+	end: async () => Promise.resolve(),
+});
+
 /**
  * Probes a mount with one of three servers down, where lookups of `path` and below fail. Returns the problem or the
  * result's kind.
@@ -41,18 +55,7 @@ const probeWithout = async (path: string, {isListed}: {readonly isListed: boolea
 	const listCached = async (directory: string): Promise<readonly string[] | null> =>
 		(await store.listCached(directory)) && ((isListed ? complete : partial).list(directory) ?? null);
 	const up = async (): Promise<ReadonlySet<NodeUuid>> => Promise.resolve(new Set([1, 3].map(uuidOf)));
-	const probe = await probeMount({
-		generation: generationOf(1),
-		set: SET,
-		path: '/gen/1',
-		backingFor: noBacking,
-		probeStore: {...store, listCached},
-		store,
-		up,
-		reachable: up,
-		alive: async () => Promise.resolve(true),
-		end: async () => Promise.resolve(),
-	});
+	const probe = await probeMount(makeMount({...store, listCached}, up));
 	return probe.kind === 'failed' ? probe.problem : probe.kind;
 };
 
@@ -103,4 +106,20 @@ test('reports a brick as stuck after it stays disconnected, then restarts the ti
 	t.false(tick(probeWith(2, 3)));
 	nowMs += STUCK_AFTER_MS;
 	t.false(tick(probeWith(2, 3), true), 'it is stopped on purpose');
+});
+
+test('a routine probe looks up the root only if a server is missing', async t => {
+	const store = memoryStore(buildSetTree(SET), {}, runImmediately);
+	const countRootLookups = async (servers: readonly number[], isRoutine: boolean): Promise<number> => {
+		let lookups = 0;
+		const up: GenerationMount['up'] = async skipsRoot => {
+			if (skipsRoot !== true) lookups++;
+			return Promise.resolve(new Set(servers.map(uuidOf)));
+		};
+		await probeMount(makeMount(store, up), 0, isRoutine);
+		return lookups;
+	};
+	t.is(await countRootLookups([1, 2, 3], true), 0);
+	t.is(await countRootLookups([1, 3], true), 1);
+	t.is(await countRootLookups([1, 2, 3], false), 1);
 });
