@@ -168,6 +168,9 @@ export class Keyring {
 	readonly id: string;
 	/** Equal on two nodes exactly when they hold the same records, in any order. */
 	readonly digest: string;
+	/** The keys that are not revoked, oldest first. */
+	readonly validKeys: readonly MemberKey[];
+	readonly #validByNode = new Map<NodeUuid, readonly MemberKey[]>();
 	readonly #keys = new Map<Fingerprint, MemberKey>();
 	readonly #addresses = new Map<NodeUuid, AddressAssignment>();
 
@@ -191,6 +194,8 @@ export class Keyring {
 			const key = this.#keys.get(record.key);
 			if (key !== undefined) this.#keys.set(record.key, {...key, revocation: key.revocation ?? record});
 		}
+		this.validKeys = this.keys.filter(key => key.revocation === undefined);
+		for (const key of this.validKeys) this.#validByNode.set(key.node, [...this.findValidKeys(key.node), key]);
 		for (const record of records) {
 			if (record.kind !== 'address') continue;
 			const {serial, address} = this.#addresses.get(record.node) ?? {serial: -1, address: ''};
@@ -207,10 +212,6 @@ export class Keyring {
 	/** Every key that was ever added, revoked ones included, oldest first. */
 	get keys(): readonly MemberKey[] {
 		return [...this.#keys.values()];
-	}
-
-	get validKeys(): readonly MemberKey[] {
-		return this.keys.filter(key => key.revocation === undefined);
 	}
 
 	/** The number of keys that were revoked by a removal or a detach. */
@@ -231,7 +232,7 @@ export class Keyring {
 
 	/** Returns a node's valid keys: normally one, two during a rotation, none if the node is not a member. */
 	findValidKeys(node: NodeUuid): readonly MemberKey[] {
-		return this.validKeys.filter(key => key.node === node);
+		return this.#validByNode.get(node) ?? [];
 	}
 
 	/** Returns the address that `hfs_config set-address` has assigned to a member; undefined if glusterd's addresses apply. */

@@ -60,6 +60,8 @@ export class Locator {
 	#hasHadAddress = false;
 	#verdict: LocationVerdict = {kind: 'unknown'};
 	#nonces: readonly string[] = [];
+	/** The reports that preceded a successful check. In a large cluster, a report is replaced only after minutes. */
+	readonly #checkedReports = new WeakSet<object>();
 	#clone: ExpiringReason | undefined;
 	readonly #movedServers = new Map<NodeUuid, ExpiringReason>();
 
@@ -93,10 +95,11 @@ export class Locator {
 
 	/** The config servers that have contacted this node, but do not answer at their addresses. */
 	listMovedServers(): ReadonlyMap<NodeUuid, Reason> {
-		const answering = new Set(this.#options.discovery.reports().map(({node}) => node.uuid));
+		const isAnswering = (server: NodeUuid): boolean =>
+			this.#options.discovery.reports().some(({node}) => node.uuid === server);
 		return new Map(
 			[...this.#movedServers].flatMap(([server, moved]) =>
-				this.#isCurrent(moved) && !answering.has(server) ? [[server, moved.reason] as const] : [],
+				this.#isCurrent(moved) && !isAnswering(server) ? [[server, moved.reason] as const] : [],
 			),
 		);
 	}
@@ -113,7 +116,11 @@ export class Locator {
 		// A copy may take this node's place while it is partitioned.
 		const isMissed =
 			reports.length === 0 ||
-			reports.some(({members}) => members.some(({uuid, answers}) => uuid === node.self && answers === false));
+			reports.some(
+				report =>
+					!this.#checkedReports.has(report) &&
+					report.members.some(({uuid, answers}) => uuid === node.self && answers === false),
+			);
 		if (
 			this.#verdict.kind === 'confirmed' &&
 			move === undefined &&
@@ -140,6 +147,8 @@ export class Locator {
 			isBrickReached: reports.some(({servers}) => servers.some(({uuid, up}) => uuid === node.self && up)),
 			previous: this.#verdict,
 		});
+		if (sightings.some(({found}) => found === 'claimant'))
+			for (const report of reports) this.#checkedReports.add(report);
 		if (this.#verdict.kind === 'confirmed') this.recordAddress(this.#verdict.ip);
 	}
 
