@@ -41,6 +41,9 @@ export interface DiscoverOptions {
 	readonly fallbackTargets?: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>> | undefined;
 	/** Selects the nodes to poll. Default: all. */
 	readonly selectTargets?: ((others: readonly NodeUuid[]) => ReadonlySet<NodeUuid>) | undefined;
+	/** Whether this is a round of the background loop, and not of a command. */
+	readonly isPeriodic?: boolean | undefined;
+	readonly pool?: PeerPollOptions['pool'];
 	/** Why glusterd's peers must be ignored; undefined if they apply. */
 	readonly glusterdProblem?: string | undefined;
 	/** Replaces `pollPeer` in tests. */
@@ -109,7 +112,7 @@ export const discover = async (
 	options: DiscoverOptions,
 	{signal}: {readonly signal: AbortSignal},
 ): Promise<DiscoveryResult> => {
-	const {poll = pollPeer, selectTargets, credentials} = options;
+	const {poll = pollPeer, selectTargets, credentials, pool, isPeriodic = false} = options;
 	const membership = await findMembers(options, signal);
 	const listed = membership.members?.length === 0 ? options.fallbackTargets : membership.members;
 	const known = collectTargets(listed ?? [], options);
@@ -117,13 +120,10 @@ export const discover = async (
 	const chosen = selectTargets?.(others);
 	const polled = known.filter(({uuid}) => chosen?.has(uuid) !== false);
 	// Periodic rounds use the short timeout: otherwise a node that is off would delay every start and every change.
-	const timeoutMs = Math.max(
-		POLL_TIMEOUT_MS,
-		selectTargets === undefined ? polled.length * TIMEOUT_PER_NODE_MS : 0,
-	);
+	const timeoutMs = Math.max(POLL_TIMEOUT_MS, isPeriodic ? 0 : polled.length * TIMEOUT_PER_NODE_MS);
 	const answers = await Promise.all(
 		polled.map(async peer => {
-			const answer = await poll(peer, {timeoutMs, credentials, signal});
+			const answer = await poll(peer, {timeoutMs, credentials, pool, signal});
 			debug('%s: %s', peer.uuid, answer.kind === 'report' ? answer.report.health : answer.problem);
 			return [peer.uuid, answer] as const;
 		}),

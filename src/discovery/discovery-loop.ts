@@ -6,7 +6,13 @@ import {statSync} from 'node:fs';
 import {stat} from 'node:fs/promises';
 import path from 'node:path';
 import {monotonicMs} from '../system/util/steady-clock.ts';
-import {discover, type DiscoveryResult, findMembers, withAssignedAddress} from './discover.ts';
+import {
+	discover,
+	type DiscoverOptions,
+	type DiscoveryResult,
+	findMembers,
+	withAssignedAddress,
+} from './discover.ts';
 import {PEER_STATUS_ARGUMENTS} from './peer-status.ts';
 import {selectPollTargets} from './poll-targets.ts';
 import {run} from '../system/subprocess/command.ts';
@@ -23,6 +29,7 @@ import {type Reason} from '../membership/reason.ts';
 import {type Member, type StatusReport} from '../membership/report.ts';
 import {type Server} from '../membership/server-set.ts';
 import {HekafsError} from '../system/errors.ts';
+import {ConnectionPool} from '../membership/keys/connection-pool.ts';
 import {type Credentials} from '../membership/keys/key-store.ts';
 import {setCoalescedTimeout} from '../system/util/repeat.ts';
 
@@ -82,8 +89,11 @@ type Output = Awaited<ReturnType<typeof run>>;
 /** Polls the other nodes in the background and maintains the cluster view. */
 export class DiscoveryLoop {
 	readonly #options: DiscoveryLoopOptions;
+	readonly #pool: ConnectionPool;
 	/** The latest poll result for each other node. */
 	#answers: ReadonlyMap<NodeUuid, PeerAnswer> = new Map();
+	/** The results of polls that began while this node's keyring did not list the polled node. */
+	readonly #answersBeforeJoin = new WeakSet<PeerAnswer>();
 	readonly #lastContacts = new Map<NodeUuid, {readonly version: string; readonly atMs: number}>();
 	#round = randomInt(FIRST_ROUND_RANGE);
 	#roundsSinceFullPoll = 0;
@@ -109,6 +119,7 @@ export class DiscoveryLoop {
 
 	constructor(options: DiscoveryLoopOptions) {
 		this.#options = options;
+		this.#pool = new ConnectionPool(options.credentials);
 	}
 
 	/**
@@ -121,23 +132,27 @@ export class DiscoveryLoop {
 		this.#onRound = onRound;
 		const round = async (): Promise<void> => {
 			this.#startRound = undefined;
-			const {members} = await this.#poll(others => this.#selectTargets(others));
+			const {members} = await this.#poll({
+				selectTargets: others => this.#selectTargets(others),
+				isPeriodic: true,
+				pool: this.#pool,
+			});
 			if (this.#abort.signal.aborted) return;
 			await onRound(members);
 			if (this.#isStopped) return;
-			const steady = this.#isSteady;
+			const maySlow = this.#maySlow;
 			this.#cancelTimer = setCoalescedTimeout(
-				steady ? this.#options.scaleInterval(STEADY_POLL_MS) : POLL_MS,
+				maySlow ? this.#options.scaleInterval(this.#isSteady ? STEADY_POLL_MS : POLL_MS) : POLL_MS,
 				() => void round(),
 			);
-			if (steady) this.#startRound = () => void round();
+			if (maySlow) this.#startRound = () => void round();
 		};
 		void round();
 	}
 
 	/** Starts the next round early if the steady state has ended or glusterd's peers have changed. */
 	pollIfNeeded(): void {
-		if (this.#startRound === undefined || (this.#isSteady && !this.#havePeersChanged)) return;
+		if (this.#startRound === undefined || (this.#maySlow && !this.#havePeersChanged)) return;
 		this.#cancelTimer();
 		this.#startRound();
 	}
@@ -180,15 +195,24 @@ export class DiscoveryLoop {
 		this.#abort.abort();
 	}
 
-	/** Queries glusterd and polls all nodes now, bypassing the caches. Never rejects. */
+	/** Queries glusterd and polls all nodes now, bypassing the caches and on new connections. Never rejects. */
 	async pollAll(): Promise<DiscoveryResult> {
 		this.#peerStatus = undefined;
 		return this.#poll();
 	}
 
-	/** Runs `pollAll` and notifies the controller. */
-	async refresh(): Promise<void> {
-		await this.#onRound((await this.pollAll()).members);
+	/** Polls some nodes now, and reuses their connections. Queries glusterd only if one of them is new. Never rejects. */
+	async pollNodes(nodes: readonly NodeUuid[]): Promise<DiscoveryResult> {
+		const isKnown = (node: NodeUuid): boolean =>
+			node === this.#options.self || this.#members.some(({uuid}) => uuid === node);
+		if (!nodes.every(isKnown)) this.#peerStatus = undefined;
+		return this.#poll({selectTargets: () => new Set(nodes), pool: this.#pool});
+	}
+
+	/** Runs `pollNodes`, or by default `pollAll`, and notifies the controller. */
+	async refresh(nodes?: readonly NodeUuid[]): Promise<void> {
+		const {members} = await (nodes === undefined ? this.pollAll() : this.pollNodes(nodes));
+		await this.#onRound(members);
 	}
 
 	/**
@@ -306,12 +330,29 @@ export class DiscoveryLoop {
 		return this.#options.credentials.keyring.findValidKeys(node).length > 0;
 	}
 
+	/** Whether the latest poll of a member failed only because it, or this node, had yet to join. */
+	#isOutdated(node: NodeUuid): boolean {
+		const answer = this.#answers.get(node);
+		const hadNotJoined =
+			answer?.kind === 'untrusted' && (answer.has === 'nothing' || this.#answersBeforeJoin.has(answer));
+		return hadNotJoined && this.#hasJoined(node);
+	}
+
 	get #isStopped(): boolean {
 		return this.#abort.signal.aborted;
 	}
 
 	get #isSteady(): boolean {
 		return !this.#hasConflict && this.#options.steady();
+	}
+
+	/** Whether this node has neither a keyring nor a filesystem. No peer then sends it a report, so its polls only yield advice. */
+	get #isWaitingToJoin(): boolean {
+		return this.#options.credentials.keyring.isEmpty && this.#options.filesystemId() === undefined;
+	}
+
+	get #maySlow(): boolean {
+		return this.#isSteady || this.#isWaitingToJoin;
 	}
 
 	get #havePeersChanged(): boolean {
@@ -330,6 +371,8 @@ export class DiscoveryLoop {
 			servers: serving.filter(uuid => known.has(uuid)),
 			serving: serving.includes(self),
 			answers: this.#answers,
+			isOutdated: node => this.#isOutdated(node),
+			isWaitingToJoin: this.#isWaitingToJoin,
 			steady: this.#isSteady,
 			hasConflict: this.#hasConflict,
 			changing: changing(),
@@ -355,19 +398,19 @@ export class DiscoveryLoop {
 		return own !== undefined && filesystemId !== null && filesystemId !== own;
 	}
 
-	/** @param selectTargets Selects the nodes to poll. Default: all other nodes. */
 	async #poll(
-		selectTargets?: (others: readonly NodeUuid[]) => ReadonlySet<NodeUuid>,
+		round: Pick<DiscoverOptions, 'selectTargets' | 'isPeriodic' | 'pool'> = {},
 	): Promise<DiscoveryResult> {
 		const {self, peerPort, servers, credentials} = this.#options;
 		const notJoined = this.#options.notJoined();
+		const keyringBefore = credentials.keyring;
 		const glusterdProblem = this.#options.glusterdProblem()?.text;
 		const result = await discover(
 			{
 				self,
 				credentials,
 				port: peerPort,
-				selectTargets,
+				...round,
 				glusterdProblem,
 				fallbackTargets: this.#listFallbackTargets(),
 				extraTargets: [
@@ -395,9 +438,11 @@ export class DiscoveryLoop {
 		this.#latest = discovery;
 		this.#notJoined = notJoined;
 		const {others, answers} = discovery;
-		for (const [uuid, answer] of answers)
+		for (const [uuid, answer] of answers) {
+			if (keyringBefore.findValidKeys(uuid).length === 0) this.#answersBeforeJoin.add(answer);
 			if (answer.kind === 'report')
 				this.#lastContacts.set(uuid, {version: answer.report.version, atMs: performance.now()});
+		}
 		if (answers.size === others.length) this.#roundsSinceFullPoll = 0;
 		this.#answers = new Map(
 			others.flatMap(uuid => {
@@ -408,7 +453,9 @@ export class DiscoveryLoop {
 		this.#hasConflict = this.reports().some(report => this.#contradicts(report));
 		this.#members = (discovery.members ?? this.#members).map(member => {
 			const answer = this.#answers.get(member.uuid);
-			return answer === undefined ? member : {...member, answers: answer.kind === 'report'};
+			const isUnknown =
+				answer === undefined || (this.#answersBeforeJoin.has(answer) && this.#isOutdated(member.uuid));
+			return isUnknown ? member : {...member, answers: answer.kind === 'report'};
 		});
 		if (this.#members.length > 0) this.#lastPeers = this.#members;
 		this.#clusterView = undefined;
@@ -424,7 +471,8 @@ export class DiscoveryLoop {
 		const isStale =
 			cached === undefined ||
 			(isKnown && changedMs !== cached.changedMs) ||
-			now - cached.atMs > (isKnown && this.#isSteady ? STEADY_MEMBERS_MS : MEMBERS_MS);
+			now - cached.atMs >
+				(isKnown && this.#isSteady ? STEADY_MEMBERS_MS : this.#options.scaleInterval(MEMBERS_MS));
 		if (isStale)
 			this.#peerStatus = {atMs: now, changedMs, output: run('gluster', PEER_STATUS_ARGUMENTS, options)};
 		try {

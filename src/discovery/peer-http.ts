@@ -1,7 +1,8 @@
 /** Requests other nodes' status reports over mutual TLS, and synchronizes the keyring with them when the two replicas differ. */
 import {abortWith} from '../system/util/abort-with.ts';
 import {type Credentials} from '../membership/keys/key-store.ts';
-import {syncKeyring} from '../membership/keys/keyring-sync.ts';
+import {type ConnectionPool} from '../membership/keys/connection-pool.ts';
+import {syncKeyring, type SyncReply} from '../membership/keys/keyring-sync.ts';
 import {connectTls, isNotTls, type TlsConnection} from '../membership/keys/tls-client.ts';
 import {formatHostPort} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
@@ -25,6 +26,8 @@ export const POLL_TIMEOUT_MS = 2000;
 
 export interface PeerPollOptions {
 	readonly credentials: Credentials;
+	/** Default: a new connection for each request. */
+	readonly pool?: ConnectionPool | undefined;
 	readonly timeoutMs?: number | undefined;
 	readonly maxBytes?: number | undefined;
 	readonly signal: AbortSignal;
@@ -57,7 +60,7 @@ const requestReport = async (
 /** Requests a report at one address. A report is returned only if it came from a valid key of that node. Never rejects. */
 export const pollAddress = async (
 	peer: {readonly uuid: NodeUuid; readonly address: string; readonly port: number},
-	{credentials, timeoutMs = POLL_TIMEOUT_MS, maxBytes = MAX_REPORT_BYTES, signal}: PeerPollOptions,
+	{credentials, pool, timeoutMs = POLL_TIMEOUT_MS, maxBytes = MAX_REPORT_BYTES, signal}: PeerPollOptions,
 ): Promise<PeerAnswer> => {
 	const {uuid, address, port} = peer;
 	const endpoint = formatHostPort(address, port);
@@ -75,22 +78,23 @@ export const pollAddress = async (
 		timedOut = true;
 		abortController.abort();
 	}, timeoutMs);
-	let responded = false as boolean;
-	const connect = async (): Promise<TlsConnection> =>
-		connectTls(peer, credentials.key, abortController.signal);
-	const sync = async (send: 'all' | 'chain'): ReturnType<typeof syncKeyring> => {
-		using connection = await connect();
-		return await syncKeyring(connection, credentials, send);
+	/** The error of the last status request, as opposed to that of a connection. */
+	let requestError: unknown;
+	const send = async <T>(request: (connection: TlsConnection) => Promise<T>): Promise<T> => {
+		if (pool !== undefined) return pool.use(peer, abortController.signal, request);
+		using connection = await connectTls(peer, credentials.key, abortController.signal);
+		return await request(connection);
 	};
-	/** @returns Undefined if either side does not accept the other's key. */
-	const attempt = async (): Promise<PeerAnswer | undefined> => {
-		using connection = await connect();
+	const sync = async (records: 'all' | 'chain'): Promise<SyncReply> =>
+		send(async connection => syncKeyring(connection, credentials, records));
+	/** @returns The reply to a keyring sync if the peer's key is unknown; undefined if the peer rejects this node's key. */
+	const attempt = async (connection: TlsConnection): Promise<PeerAnswer | SyncReply | undefined> => {
 		const owner = credentials.keyring.findOwner(connection.fingerprint);
-		if (owner === undefined) return undefined;
+		if (owner === undefined) return syncKeyring(connection, credentials, 'chain');
 		if (owner !== uuid) return invalid(`expected node ${uuid}, but the key belongs to node ${owner}`, owner);
 		const sentMs = monotonicMs();
 		const report = await requestReport(connection, maxBytes).catch((error: unknown) => {
-			responded = !timedOut;
+			requestError = error;
 			throw error;
 		});
 		if (report === undefined) return undefined;
@@ -105,12 +109,12 @@ export const pollAddress = async (
 		return {kind: 'report', report, address, elapsedMs: Math.round(performance.now() - started), clock};
 	};
 	try {
-		let answer = await attempt();
-		if (answer === undefined) {
+		let answer = await send(attempt);
+		if (answer === undefined || 'records' in answer) {
 			// One of the two keyrings may be stale.
-			const {records, has} = await sync('chain');
-			answer = records.length > 0 ? await attempt() : undefined;
-			if (answer === undefined)
+			const {records, has} = answer ?? (await sync('chain'));
+			answer = records.length > 0 ? await send(attempt) : undefined;
+			if (answer === undefined || 'records' in answer)
 				return {
 					kind: 'untrusted',
 					problem: `${endpoint}: the node is not in the same cluster as this node`,
@@ -127,7 +131,9 @@ export const pollAddress = async (
 				problem: `${endpoint}: the peer does not use TLS, so another program has its port`,
 			};
 		const problem = timedOut ? `no complete response within ${timeoutMs} ms` : innermostMessage(error);
-		return responded ? invalid(problem) : {kind: 'silent', problem: `${endpoint}: ${problem}`};
+		return error === requestError && !timedOut
+			? invalid(problem)
+			: {kind: 'silent', problem: `${endpoint}: ${problem}`};
 	} finally {
 		clearTimeout(timer);
 		unlink();

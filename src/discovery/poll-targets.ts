@@ -10,6 +10,8 @@ import {type PeerAnswer} from '../membership/peer-answer.ts';
  * peer in a cluster of eight nodes.
  */
 const OTHERS_PER_ROUND = 4;
+/** Number of responding nodes that a node polls per round before it joins. Each costs a TLS handshake. */
+const WAITING_PER_ROUND = 2;
 /**
  * In the steady state a server polls the same client node at most once in this many rounds, or a sole client would be
  * kept busy.
@@ -29,6 +31,10 @@ export interface PollRound {
 	readonly serving: boolean;
 	/** The latest poll result for each node. */
 	readonly answers: ReadonlyMap<NodeUuid, PeerAnswer>;
+	/** Whether a node's latest poll preceded its join, or that of this node. */
+	readonly isOutdated: (node: NodeUuid) => boolean;
+	/** Whether this node has neither a keyring nor a filesystem. */
+	readonly isWaitingToJoin: boolean;
 	/** Whether there is no known problem and no change of the server set. */
 	readonly steady: boolean;
 	/** Whether a report contradicts this node's state, which only a poll of all nodes can resolve. */
@@ -39,31 +45,53 @@ export interface PollRound {
 	readonly changing: NodeUuid | 'unknown' | undefined;
 }
 
+/** Returns up to `count` nodes, round robin. */
+const rotate = (
+	nodes: readonly NodeUuid[],
+	number: number,
+	count: number,
+	cycleLength = nodes.length,
+): readonly NodeUuid[] =>
+	nodes.slice(0, count).flatMap((_, i) => nodes[(number * count + i) % cycleLength] ?? []);
+
+/** Whether a node must be polled out of turn: it has no result yet, or coordinates a change. */
+const isUrgent = (node: NodeUuid, {answers, changing}: PollRound): boolean => {
+	const answer = answers.get(node);
+	if (answer === undefined || node === changing) return true;
+	return answer.kind === 'report' && answer.report.acting !== undefined;
+};
+
 /** Returns the subset of `others` to poll in this round. */
 export const selectPollTargets = (round: PollRound): ReadonlySet<NodeUuid> => {
 	const {number, roundsSinceFullPoll, others, servers, serving, answers, steady, hasConflict, changing} =
 		round;
+	const urgent = others.filter(node => isUrgent(node, round));
+	if (round.isWaitingToJoin) {
+		// An unreachable node is this node's reason, so its return must be seen soon.
+		const silent = others.filter(node => answers.get(node)?.kind === 'silent');
+		return new Set([
+			...urgent,
+			...rotate(others, number, WAITING_PER_ROUND),
+			...rotate(silent, number, OTHERS_PER_ROUND),
+		]);
+	}
 	// A config server must know which nodes are up, to check that they have reclaimed their locks
 	// (src/heal/readiness.ts).
 	const wantsAll = hasConflict || (serving && !steady);
 	const isDue = wantsAll && changing === undefined && roundsSinceFullPoll * OTHERS_PER_ROUND >= others.length;
 	// The coordinator must be found: after a few rounds without its report, the server set change counts as interrupted.
 	if (isDue || changing === 'unknown') return new Set(others);
-	const chosen = new Set(
-		steady && !serving && servers.length > 0 ? [servers[number % servers.length]!] : servers,
-	);
+	const chosenServers = steady && !serving ? rotate(servers, number, 1) : servers;
 	// Poll client nodes round robin, to find what no server reports, such as a second filesystem or the first one.
 	const nonServers = others.filter(node => !servers.includes(node));
 	const count = servers.length > 0 && (steady || changing !== undefined) ? 1 : OTHERS_PER_ROUND;
 	const cycleLength = steady && serving ? Math.max(nonServers.length, ROUNDS_BETWEEN) : nonServers.length;
-	for (let i = 0; i < Math.min(count, nonServers.length); i++) {
-		const node = nonServers[(number * count + i) % cycleLength];
-		if (node !== undefined) chosen.add(node);
-	}
-	for (const node of others) {
-		const answer = answers.get(node);
-		const isCoordinator = answer?.kind === 'report' && answer.report.acting !== undefined;
-		if (answer === undefined || isCoordinator || node === changing) chosen.add(node);
-	}
-	return chosen;
+	// After many joins, a client catches up gradually.
+	const outdated = rotate(others.filter(round.isOutdated), number, serving ? others.length : 1);
+	return new Set([
+		...chosenServers,
+		...outdated,
+		...rotate(nonServers, number, count, cycleLength),
+		...urgent,
+	]);
 };

@@ -31,13 +31,21 @@ export const buildKeyring = (...members: ReadonlyArray<readonly [NodeUuid, NodeK
 export const memoryCredentials = (
 	key: NodeKey,
 	keyring = EMPTY_KEYRING,
-): Credentials & {keyring: Keyring} => ({
-	key,
-	keyring,
-	merge(records) {
-		this.keyring = this.keyring.merge(records);
-	},
-});
+): Credentials & {keyring: Keyring} => {
+	const listeners = new Set<() => void>();
+	return {
+		key,
+		keyring,
+		merge(records) {
+			this.keyring = this.keyring.merge(records);
+			for (const listener of listeners) listener();
+		},
+		subscribe(listener) {
+			listeners.add(listener);
+			return () => listeners.delete(listener);
+		},
+	};
+};
 
 /**
  * Writes one key for all bricks and clients on this machine, for tests and benchmarks that run GlusterFS without

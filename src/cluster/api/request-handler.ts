@@ -15,7 +15,7 @@ import {type EventStreams} from './page/events.ts';
 import {type Credentials} from '../../membership/keys/key-store.ts';
 import {getPeerCertificate} from '../../membership/keys/tls-client.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
-import {computeFingerprint} from '../../membership/keyring.ts';
+import {computeFingerprint, type Fingerprint} from '../../membership/keyring.ts';
 import {withTimeout} from '../../system/util/wait.ts';
 import {toErrorBody, HttpError, sendResponse, sendError} from './responses.ts';
 import {type ControlMessage} from './control.ts';
@@ -85,7 +85,7 @@ export interface RequestHandlerOptions {
 	readonly routes: readonly Route[];
 	readonly credentials: Credentials;
 	/** Called for each request whose client has authenticated as a member. */
-	readonly onMember: (request: IncomingMessage) => void;
+	readonly onMember: (request: IncomingMessage, response: ServerResponse, key: Fingerprint) => void;
 	readonly eventStreams: EventStreams;
 	/** Aborted when the server closes. */
 	readonly closing: AbortSignal;
@@ -147,8 +147,9 @@ const handlePeerRequest = async (
 ): Promise<void> => {
 	const certificate = request.socket instanceof TLSSocket ? getPeerCertificate(request.socket) : undefined;
 	if (certificate === undefined) throw unauthenticatedError('the client presented no certificate');
-	const from = credentials.keyring.findOwner(computeFingerprint(certificate));
-	if (from !== undefined) onMember(request);
+	const key = computeFingerprint(certificate);
+	const from = credentials.keyring.findOwner(key);
+	if (from !== undefined) onMember(request, response, key);
 	const requireMember = (): NodeUuid => {
 		if (from !== undefined) return from;
 		throw unauthenticatedError("the client's key is not in the keyring, or was revoked");

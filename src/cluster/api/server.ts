@@ -16,6 +16,8 @@ import createDebug from 'debug';
 import {LRUCache} from 'lru-cache';
 import {HekafsError} from '../../system/errors.ts';
 import {EventStreams} from './page/events.ts';
+import {type Fingerprint} from '../../membership/keyring.ts';
+import {closeOnRevocation} from '../../membership/keys/connection-pool.ts';
 import {type Credentials} from '../../membership/keys/key-store.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
 import {describeListener} from '../../system/posix/tcp-sockets.ts';
@@ -215,10 +217,20 @@ const limitConnections = (
 export const startHttpServer = async (options: HttpServerOptions): Promise<HttpServer> => {
 	const closing = new AbortController();
 	const memberAddresses = new LRUCache<string, true>({max: MAX_MEMBER_ADDRESSES});
+	const stopWatching = new WeakMap<Socket, () => void>();
+	/** A member's connection stays open for its next poll, unless its key is revoked. */
+	const onMember = ({socket}: IncomingMessage, response: ServerResponse, key: Fingerprint): void => {
+		memberAddresses.set(socket.remoteAddress ?? '', true);
+		stopWatching.get(socket)?.();
+		response.once('finish', () => {
+			socket.setTimeout(IDLE_TIMEOUT_MS);
+			stopWatching.set(socket, closeOnRevocation(socket, [key], options.credentials));
+		});
+	};
 	const shared = {
 		routes: buildRouteTable(options),
 		credentials: options.credentials,
-		onMember: ({socket}: IncomingMessage) => void memberAddresses.set(socket.remoteAddress ?? '', true),
+		onMember,
 		eventStreams: new EventStreams(),
 		closing: closing.signal,
 	};

@@ -45,7 +45,9 @@ export const identifyEndpoint = async (
 	const cancelTimer = startTimer(IDENTIFY_TIMEOUT_MS);
 	const cancelConnectTimer = startTimer(expected?.connectTimeoutMs ?? IDENTIFY_TIMEOUT_MS);
 	try {
-		using connection = await connectTls(endpoint, credentials.key, timeout.signal, cancelConnectTimer);
+		using connection = await connectTls(endpoint, credentials.key, timeout.signal, {
+			onConnect: cancelConnectTimer,
+		});
 		const node = credentials.keyring.findOwner(connection.fingerprint);
 		if (node === undefined) throw new Error('the hekafsd there is not a member of this cluster');
 		if (expected !== undefined && node !== expected.node) throw new Error(`node ${node} answers there`);

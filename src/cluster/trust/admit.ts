@@ -1,5 +1,7 @@
 /** The member's side of joining: issues tokens, and adds the key of a node that presents one. */
 import {X509Certificate} from 'node:crypto';
+import {type NodeUuid} from '../../membership/ids.ts';
+import {batchCalls} from '../../system/util/batch.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type PeerBody, type PeerReply} from '../api/peer-endpoints.ts';
 import {issueToken, verifyToken} from '../../membership/join-token.ts';
@@ -8,6 +10,7 @@ import {type NodeState} from '../../membership/node-state.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
 import {
 	distributeKeyring,
+	otherMembers,
 	displayName,
 	requireKeyring,
 	type TrustContext,
@@ -56,16 +59,40 @@ export const createToken = async (
 	return {token, expiresAt: new Date(expiresAt * 1000)};
 };
 
+/** The steps of an admission that involve all members. Concurrent admissions share them, or their cost would be quadratic. */
+export interface AdmissionBatches {
+	/** Updates the addresses and the keyring, and returns the peers of the local glusterd and of each server's. */
+	readonly survey: (
+		joining: NodeUuid,
+	) => Promise<{
+		readonly own: readonly NodeUuid[];
+		readonly pools: ReadonlyMap<NodeUuid, ReadonlySet<NodeUuid>>;
+	}>;
+	/** Sends the keyring to the other members. */
+	readonly distribute: (joining: NodeUuid) => Promise<unknown>;
+}
+
+/** Creates the batches that all calls of `admit` on this node share. */
+export const createAdmissionBatches = (context: TrustContext): AdmissionBatches => ({
+	survey: batchCalls(async (joining: readonly NodeUuid[]) => {
+		const [own, pools] = await Promise.all([
+			context.discovery.listPeers(),
+			fetchServerPools(context, requireMemberState(context).set),
+		]);
+		await context.discovery.pollNodes([...joining, ...otherMembers(context)]);
+		return {own, pools};
+	}),
+	distribute: batchCalls(async (joining: readonly NodeUuid[]) => distributeKeyring(context, joining)),
+});
+
 /** A member that the servers do not list counts as detached, so its key would be revoked right away. */
 const requireInPool = async (
 	context: TrustContext,
+	{survey}: AdmissionBatches,
 	{node: uuid, name}: PeerBody<'/v1/peer/join'>,
 ): Promise<void> => {
-	const {node, discovery} = context;
-	const [own, pools] = await Promise.all([
-		discovery.listPeers(),
-		fetchServerPools(context, requireMemberState(context).set),
-	]);
+	const {node} = context;
+	const {own, pools} = await survey(uuid);
 	const lacking = own.includes(uuid) ? [...pools].find(([, pool]) => !pool.has(uuid))?.[0] : node.self;
 	if (lacking === undefined) return;
 	const where = displayName(context, lacking);
@@ -81,10 +108,9 @@ const requireInPool = async (
  */
 const requireKeyAtAddress = async (
 	context: TrustContext,
-	uuid: PeerBody<'/v1/peer/join'>['node'],
+	uuid: NodeUuid,
 	fingerprint: string,
 ): Promise<void> => {
-	await context.discovery.pollAll();
 	if ((await context.peers.fingerprintAt(uuid, CALLBACK_TIMEOUT_MS)) === fingerprint) return;
 	const name = displayName(context, uuid);
 	throw new HekafsError(
@@ -104,6 +130,7 @@ const requireKeyAtAddress = async (
  */
 export const admit = async (
 	context: TrustContext,
+	batches: AdmissionBatches,
 	request: PeerBody<'/v1/peer/join'>,
 	certificate: string,
 ): Promise<PeerReply<'/v1/peer/join'>> => {
@@ -125,7 +152,7 @@ export const admit = async (
 				remedy: 'If it is a clone of the member, run `hfs_config reset-identity --force` there.',
 			},
 		);
-	await requireInPool(context, request);
+	await requireInPool(context, batches, request);
 	await requireKeyAtAddress(context, request.node, fingerprint);
 	await keys.commit(keyring => {
 		// The keyring may have received a removal during the requests above.
@@ -135,6 +162,6 @@ export const admit = async (
 		return revokeNodeKeys(keys, request.node, 'replaced').add(added, keys.key, new Date());
 	});
 	await node.ports.atStep?.('admit:committed');
-	await distributeKeyring(context, request.node);
+	await batches.distribute(request.node);
 	return {records: keys.keyring.records};
 };

@@ -15,7 +15,10 @@ import {hasServer} from '../../membership/server-set.ts';
 export interface TrustContext {
 	readonly node: ControllerState;
 	readonly keys: KeyStore;
-	readonly discovery: Pick<DiscoveryLoop, 'listAddresses' | 'pollAll' | 'listPeers' | 'refresh'>;
+	readonly discovery: Pick<
+		DiscoveryLoop,
+		'listAddresses' | 'pollAll' | 'pollNodes' | 'listPeers' | 'refresh'
+	>;
 	readonly peers: Pick<PeerClient, 'fingerprintAt' | 'send' | 'sendPinned' | 'syncKeyring'>;
 }
 
@@ -95,12 +98,12 @@ const PUSH_TIMEOUT_MS = 5000;
 
 /**
  * Sends the keyring to the other members. Never rejects.
- * @param except A member to leave out.
+ * @param except Members to leave out.
  * @returns The members that now hold every record that this node held at the start.
  */
 export const distributeKeyring = async (
 	context: TrustContext,
-	except?: NodeUuid,
+	except: readonly NodeUuid[] = [],
 ): Promise<ReadonlySet<NodeUuid>> => {
 	const sent = context.keys.keyring.records;
 	const confirmed = new Set<NodeUuid>();
@@ -111,7 +114,7 @@ export const distributeKeyring = async (
 	};
 	await Promise.allSettled(
 		otherMembers(context)
-			.filter(peer => peer !== except)
+			.filter(peer => !except.includes(peer))
 			.map(push),
 	);
 	return confirmed;

@@ -69,7 +69,7 @@ const requestAdmission = async (
 				remedy: `Run \`gluster peer probe ${name}\` on that node. If that says 'already in peer list', run \`hfs_config doctor\` there. If it belongs to another cluster, use a token of this one.`,
 			},
 		);
-	await discovery.pollAll();
+	await discovery.pollNodes([claims.issuer]);
 	const wrongKey = new HekafsError(
 		'HEKAFS_UNAUTHENTICATED',
 		`${displayName(context, claims.issuer)} does not hold the key that issued the token; it may have rotated its key since`,
@@ -148,7 +148,11 @@ export const join = async (
 	await (hasOtherFilesystem() ? node.runExclusive(LOCK_WAIT_MS, install) : install());
 	await node.ports.atStep?.('join:installed');
 	caller.progress('Mounting the filesystem');
-	await discovery.refresh();
+	const issuer = (await discovery.pollNodes([claims.issuer])).answers.get(claims.issuer);
+	// The config servers suffice for mounting. Without the issuer's report, any member may name them.
+	await discovery.refresh(
+		issuer?.kind === 'report' ? issuer.report.set?.servers.map(({uuid}) => uuid) : undefined,
+	);
 	await waitUntilMounted(context, loop, claims, caller.signal);
 	return `Joined the cluster of ${displayName(context, claims.issuer)}; the filesystem is mounted.`;
 };

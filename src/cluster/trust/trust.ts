@@ -12,7 +12,7 @@ import {EMPTY_KEYRING, computeFingerprint} from '../../membership/keyring.ts';
 import {type Reason} from '../../membership/reason.ts';
 import {type Member} from '../../membership/report.ts';
 import {hasServer} from '../../membership/server-set.ts';
-import {admit, createToken} from './admit.ts';
+import {type AdmissionBatches, admit, createAdmissionBatches, createToken} from './admit.ts';
 import {auditLines} from './audit.ts';
 import {
 	distributeKeyring,
@@ -41,11 +41,13 @@ export class TrustService implements Service<'trust'> {
 	readonly #options: TrustOptions;
 	/** The background jobs that are running, and whether each has to run once more. */
 	readonly #jobs = new Map<string, boolean>();
+	readonly #admissions: AdmissionBatches;
 	#isChangingKey = false;
 	#isStopped = false;
 
 	constructor(options: TrustOptions) {
 		this.#options = options;
+		this.#admissions = createAdmissionBatches(options);
 	}
 
 	/** Recovers from an interrupted rotation or revocation. To be called before the control loop starts. */
@@ -150,7 +152,7 @@ export class TrustService implements Service<'trust'> {
 
 	/** Handles a node's request to join. `certificate` is its TLS client certificate as base64 DER. */
 	async admit(request: PeerBody<'/v1/peer/join'>, certificate: string): Promise<PeerReply<'/v1/peer/join'>> {
-		return admit(this.#options, request, certificate);
+		return admit(this.#options, this.#admissions, request, certificate);
 	}
 
 	/** Lists the peers in the local glusterd's pool. */

@@ -19,7 +19,9 @@ export const isBrickReachable = async (
 	const timeout = AbortSignal.timeout(Math.max(1, Math.ceil(timeoutMs)));
 	let isConnected = false as boolean;
 	try {
-		using connection = await connectTls(endpoint, credentials.key, timeout, () => (isConnected = true));
+		using connection = await connectTls(endpoint, credentials.key, timeout, {
+			onConnect: () => (isConnected = true),
+		});
 		const {fingerprint} = connection;
 		return (
 			server ===

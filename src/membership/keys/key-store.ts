@@ -5,6 +5,7 @@ import path from 'node:path';
 import pLimit from 'p-limit';
 import * as z from 'zod';
 import {HekafsError, describeErrorInline} from '../../system/errors.ts';
+import {readFileOrEmpty} from '../../system/posix/process-status.ts';
 import {decodeJson, encodeJson} from '../decode.ts';
 import {type NodeUuid} from '../ids.ts';
 import {
@@ -26,6 +27,8 @@ export interface Credentials {
 	readonly keyring: Keyring;
 	/** Applies `Keyring.merge`. Never throws. */
 	merge(records: readonly KeyRecord[]): void;
+	/** See `KeyStore.subscribe`. Absent if the keyring never changes. */
+	subscribe?(listener: () => void): () => void;
 }
 
 /** Absolute paths of the PEM files that GlusterFS reads at every new connection. */
@@ -105,6 +108,8 @@ export class KeyStore implements Credentials {
 	readonly #log: (text: string) => void;
 	readonly #listeners = new Set<KeyringListener>();
 	readonly #writeLock = pLimit(1);
+	/** The PEM form of each certificate. Parsing takes about 0.5 ms, and every join rewrites the lists on every member. */
+	readonly #pems = new Map<string, string>();
 	#key: NodeKey;
 	#keyring: Keyring;
 	#persisted: Keyring;
@@ -243,12 +248,14 @@ export class KeyStore implements Credentials {
 		const own = {node: this.#self, certificate: this.#key.certificate};
 		const lists = new Map<string, string>();
 		for (const key of [own, ...keyring.validKeys.filter(each => each.certificate !== own.certificate)]) {
-			const pem = toPem(key);
+			const pem = this.#pems.get(key.certificate) ?? toPem(key);
+			this.#pems.set(key.certificate, pem);
 			for (const file of [members, memberFile(key.node)]) lists.set(file, (lists.get(file) ?? '') + pem);
 		}
 		const directory = path.dirname(members);
 		mkdirSync(directory, {recursive: true, mode: 0o700});
 		for (const [file, text] of lists) {
+			if (readFileOrEmpty(file) === text && text !== '') continue;
 			writeFileSync(`${file}.new`, text, {mode: 0o600});
 			renameSync(`${file}.new`, file);
 		}

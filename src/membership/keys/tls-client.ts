@@ -15,14 +15,14 @@ export interface Endpoint {
 	readonly port: number;
 }
 
-/** A completed handshake. Disposal closes the connection. */
+/** A completed handshake. Disposal closes the connection, or returns it to its pool. */
 export interface TlsConnection extends Disposable {
 	/** The key that the server proved to hold. It has not been compared with the keyring. */
 	readonly fingerprint: Fingerprint;
 	/** The server's IP address. */
 	readonly ip: string;
 	/**
-	 * Sends one POST request with a JSON body; the connection cannot be used again.
+	 * Sends one POST request with a JSON body. Can be called only once.
 	 * @param maxBytes Limit for the response body.
 	 * @param download See `HttpRequestOptions`.
 	 * @throws As `sendHttpRequest`.
@@ -45,39 +45,73 @@ export const isNotTls = (error: unknown): boolean =>
 	'code' in error &&
 	/^ERR_SSL_(WRONG_VERSION_NUMBER|PACKET_LENGTH)/.test(String(error.code));
 
+interface ConnectOptions {
+	/** Called when the TCP connection is established, before the handshake. */
+	readonly onConnect?: () => void;
+	/** Receives the socket and the server's key on disposal, if a response has ended and the server accepts another request. */
+	readonly keep?: (socket: TLSSocket, fingerprint: Fingerprint) => void;
+}
+
 /**
- * Connects and presents this node's certificate.
- * @param signal Aborts the handshake and any later request on the connection.
- * @param onConnect Called when the TCP connection is established, before the handshake.
- * @throws The socket's or OpenSSL's error; the signal's reason.
+ * Prepares a socket whose handshake has completed for one request.
+ * @param fingerprint The server's key.
+ * @param signal Aborts the request.
  */
-export const connectTls = async (
+export const wrapTlsSocket = (
+	socket: TLSSocket,
+	fingerprint: Fingerprint,
 	{address, port}: Endpoint,
-	{secureContext}: NodeKey,
 	signal: AbortSignal,
-	onConnect: () => void = () => undefined,
-): Promise<TlsConnection> => {
-	signal.throwIfAborted();
-	const socket = connect({host: address, port, secureContext, rejectUnauthorized: false});
-	socket.setNoDelay().once('connect', onConnect);
-	const abort = (): void => void socket.destroy(signal.reason as Error);
-	signal.addEventListener('abort', abort, {once: true});
-	socket.once('close', () => signal.removeEventListener('abort', abort));
-	await new Promise((resolve, reject) => socket.once('secureConnect', resolve).on('error', reject));
+	keep: ConnectOptions['keep'],
+): TlsConnection => {
+	let isFree = false;
+	// node:http emits this when it has detached a persistent connection from its request.
+	socket.once('free', () => (isFree = true));
+	const headers = {connection: keep === undefined ? 'close' : 'keep-alive'};
 	return {
-		fingerprint: computeFingerprint(getPeerCertificate(socket) ?? ''),
+		fingerprint,
 		ip: socket.remoteAddress ?? address,
 		post: async (path, body, maxBytes, download) =>
 			sendHttpRequest({
-				target: {host: address, port, path, method: 'POST', createConnection: () => socket},
+				target: {host: address, port, path, method: 'POST', headers, createConnection: () => socket},
 				body: Buffer.from(JSON.stringify(body)),
 				maxBytes,
 				...download,
 				signal,
 			}),
-		// With a close_notify alert first: GlusterFS logs an error for every connection that ends without one.
-		[Symbol.dispose]: () => socket.destroySoon(),
+		[Symbol.dispose]() {
+			if (keep !== undefined && isFree && socket.writable) keep(socket, fingerprint);
+			// With a close_notify alert first: GlusterFS logs an error for every connection that ends without one.
+			else socket.destroySoon();
+		},
 	};
+};
+
+/**
+ * Connects and presents this node's certificate.
+ * @param signal Aborts the handshake and the request on the connection.
+ * @throws The socket's or OpenSSL's error; the signal's reason.
+ */
+export const connectTls = async (
+	endpoint: Endpoint,
+	{secureContext}: NodeKey,
+	signal: AbortSignal,
+	{onConnect = () => undefined, keep}: ConnectOptions = {},
+): Promise<TlsConnection> => {
+	signal.throwIfAborted();
+	const socket = connect({
+		host: endpoint.address,
+		port: endpoint.port,
+		secureContext,
+		rejectUnauthorized: false,
+	});
+	socket.setNoDelay().once('connect', onConnect);
+	const abort = (): void => void socket.destroy(signal.reason as Error);
+	const unlink = (): void => signal.removeEventListener('abort', abort);
+	signal.addEventListener('abort', abort, {once: true});
+	socket.once('close', unlink).once('free', unlink);
+	await new Promise((resolve, reject) => socket.once('secureConnect', resolve).on('error', reject));
+	return wrapTlsSocket(socket, computeFingerprint(getPeerCertificate(socket) ?? ''), endpoint, signal, keep);
 };
 
 /**

@@ -53,21 +53,18 @@ test('polls every member except itself and returns the results', async t => {
 });
 
 test('scales the timeout with the node count for commands, but not for periodic rounds', async t => {
-	const timeoutFor = async (
-		others: number,
-		selectTargets?: DiscoverOptions['selectTargets'],
-	): Promise<number | undefined> => {
+	const timeoutFor = async (others: number, isPeriodic = false): Promise<number | undefined> => {
 		let limit: number | undefined;
 		const poll: DiscoverOptions['poll'] = async (_peer, {timeoutMs}) => {
 			limit = timeoutMs;
 			return Promise.resolve(UNRESPONSIVE);
 		};
 		const members = xml(...Array.from({length: others}, (_, i) => i + 2));
-		await discover({...makeOptions(members, () => UNRESPONSIVE), poll, selectTargets}, {signal});
+		await discover({...makeOptions(members, () => UNRESPONSIVE), poll, isPeriodic}, {signal});
 		return limit;
 	};
 	t.deepEqual([await timeoutFor(3), await timeoutFor(50)], [2000, 10_000]);
-	t.is(await timeoutFor(50, all => new Set(all)), 2000);
+	t.is(await timeoutFor(50, true), 2000);
 });
 
 test('polls in parallel, so a slow node delays no other', async t => {

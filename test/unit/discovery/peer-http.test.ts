@@ -1,8 +1,10 @@
 import {getEventListeners, once} from 'node:events';
 import {createServer} from 'node:http';
-import {type AddressInfo, createServer as createTcpServer} from 'node:net';
-import test from 'ava';
+import {type AddressInfo, createServer as createTcpServer, type Socket} from 'node:net';
+import test, {type ExecutionContext} from 'ava';
 import {pollAddress, type PeerPollOptions, pollPeer} from '../../../src/discovery/peer-http.ts';
+import {ConnectionPool} from '../../../src/membership/keys/connection-pool.ts';
+import {connectTls} from '../../../src/membership/keys/tls-client.ts';
 import {type PeerAnswer} from '../../../src/membership/peer-answer.ts';
 import {
 	listenAsNodeA,
@@ -247,4 +249,74 @@ test('a server with an unlisted key may send only a short keyring', async t => {
 		problem(await poll(port, {credentials: memoryCredentials(await newKey())})),
 		/more than 262144 bytes/,
 	);
+});
+
+/** Starts a peer that records the connection of each request, and a pool to poll it with. */
+const startPooled = async (
+	t: ExecutionContext,
+	onRequest = (_socket: Socket, _count: number): boolean => true,
+) => {
+	const {a, b} = await memberCredentials();
+	const sockets: Socket[] = [];
+	const port = await listenAsNodeA(t, ({socket}, response) => {
+		// Only the client closes an idle connection.
+		response.once('finish', () => socket.setTimeout(0));
+		if (onRequest(socket, sockets.push(socket))) response.end(json);
+	});
+	const options = {credentials: b, pool: new ConnectionPool(b)};
+	return {
+		a,
+		b,
+		sockets,
+		next: async (more: Partial<PeerPollOptions> = {}) => problem(await poll(port, {...options, ...more})),
+	};
+};
+
+test('polls over one connection, and repeats a request that the peer has cut off', async t => {
+	const {sockets, next} = await startPooled(
+		t,
+		(socket, count) => count !== 20 || !socket.destroy().destroyed,
+	);
+	for (let i = 0; i < 30; i++) t.is(await next(), 'report');
+	t.is(new Set(sockets).size, 2);
+});
+
+test('does not reuse a connection after an aborted request, or with a replaced key', async t => {
+	const abort = new AbortController();
+	const {b, sockets, next} = await startPooled(t, (_socket, count) => {
+		if (count === 2) abort.abort();
+		return count !== 2;
+	});
+	await next();
+	t.not(await next({signal: abort.signal}), 'report');
+	await next();
+	Object.assign(b, {key: await newKey()});
+	await next();
+	t.deepEqual(
+		sockets.map(socket => sockets.indexOf(socket)),
+		[0, 0, 2, 3],
+	);
+});
+
+test("closes an idle connection when the server's key is revoked", async t => {
+	const {a, b, sockets, next} = await startPooled(t);
+	await next();
+	t.timeout(20_000, 'only the idle timeout closes the connection');
+	b.merge(b.keyring.revoke(a.key.fingerprint, 'removed', b.key, NOW).records);
+	await t.notThrowsAsync(once(sockets[0]!, 'close'));
+});
+
+test("a server closes an idle connection when the client's key is revoked", async t => {
+	const {a, b} = await memberCredentials();
+	await using node = await startNode({credentials: a});
+	const kept: Socket[] = [];
+	{
+		using connection = await connectTls({address: '127.0.0.1', port: node.port}, b.key, signal, {
+			keep: socket => kept.push(socket.resume()),
+		});
+		await connection.post('/v1/peer/status', {}, 1 << 20);
+	}
+	t.timeout(20_000, 'only the idle timeout closes the connection');
+	a.merge(a.keyring.revoke(b.key.fingerprint, 'removed', a.key, NOW).records);
+	await t.notThrowsAsync(once(kept[0]!, 'close'));
 });

@@ -18,6 +18,8 @@ const round: PollRound = {
 	servers,
 	serving: false,
 	answers,
+	isOutdated: () => false,
+	isWaitingToJoin: false,
 	steady: true,
 	hasConflict: false,
 	changing: undefined,
@@ -53,10 +55,11 @@ const simulateRounds = (first: PollRound, count: number): ReadonlyArray<Readonly
 for (const [what, over] of [
 	['during a problem', {steady: false}],
 	['while there is no filesystem', {steady: false, servers: []}],
+	['before it has joined', {steady: false, servers: [], isWaitingToJoin: true}],
 	['as the only config server', {serving: true, servers: []}],
 ] as const)
 	test(`polls a few nodes per round and eventually all, ${what}`, t => {
-		const rounds = simulateRounds({...round, ...over}, 13);
+		const rounds = simulateRounds({...round, ...over}, 25);
 		for (const {size} of rounds) t.true(size <= 7, `${size}`);
 		t.is(new Set(rounds.flatMap(targets => [...targets])).size, others.length);
 	});
@@ -105,4 +108,23 @@ test('polls a sole client every third round in the steady state, and every round
 	const timesPolled = (steady: boolean): number =>
 		[0, 1, 2, 3, 4, 5].filter(number => selectPollTargets({...small, number, steady}).has(others[3]!)).length;
 	t.deepEqual([timesPolled(true), timesPolled(false)], [2, 6]);
+});
+
+test('polls two nodes per round before it has joined, and those that did not respond', t => {
+	const waiting = {...round, steady: false, servers: [], isWaitingToJoin: true};
+	t.is(selectPollTargets(waiting).size, 2);
+	t.true(
+		selectPollTargets({...waiting, answers: new Map([...answers, [uuidOf(40), UNRESPONSIVE]])}).has(
+			uuidOf(40),
+		),
+	);
+});
+
+test('polls the nodes that have just joined at once from a server, and one per round from a client', t => {
+	const joined = others.slice(30);
+	const countPolled = (serving: boolean): number => {
+		const targets = selectPollTargets({...round, serving, isOutdated: node => joined.includes(node)});
+		return joined.filter(node => targets.has(node)).length;
+	};
+	t.deepEqual([countPolled(true), countPolled(false)], [joined.length, 1]);
 });
