@@ -1,18 +1,19 @@
 /**
- * `npm run bench:nodes`: measures, for several cluster sizes, the cost of an idle node and how fast all nodes see a
- * new file and follow a change of the server set. The first three nodes are config servers.
+ * `npm run bench:nodes`: measures, for several cluster sizes, the cost of a node before and after it joins, and how fast
+ * the nodes join, see a new file and follow a change of the server set. The first three nodes are config servers.
  */
 import {readFileSync, writeFileSync} from 'node:fs';
 import {availableParallelism} from 'node:os';
 import {setTimeout as delay} from 'node:timers/promises';
 import {fileURLToPath} from 'node:url';
 import {parseArgs} from 'node:util';
+import pLimit from 'p-limit';
 import {
 	Cluster,
 	runHfsConfig,
-	joinAll,
 	ROOT,
 	fetchStatus,
+	waitForCompleteMirror,
 	waitForSentinel,
 } from '../native-tests/support/cluster/cluster.ts';
 import {replaceGeneratedSection} from '../native-tests/support/documents/generated-part.ts';
@@ -31,7 +32,7 @@ import {line, median, table} from './summary.ts';
 const USAGE = `Usage: npm run bench:nodes -- [--nodes N,N…] [--seconds N] [--rounds N] [--write]
 
   --nodes N,N…  cluster sizes, measured in sequence (default: 4,12)
-  --seconds N   duration of the idle measurement (default: 120)
+  --seconds N   duration of each idle measurement (default: 120)
   --rounds N    how often a config server retires and rejoins (default: 3)
   --write       write the table to docs/BENCHMARKS.md
 `;
@@ -39,20 +40,16 @@ const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.u
 const BEGIN = '<!-- npm run bench:nodes writes from here -->';
 const END = '<!-- to here -->';
 const SERVERS = 3;
-/** Time for the work after a change to finish: updating the mirror and counting heals. */
-const SETTLE_MS = 45_000;
-/** Time per node for the startup load to subside. */
-const STARTUP_MS_PER_NODE = 500;
-/** Time per node for mirroring the initial files, which all nodes do at once. */
-const MIRROR_MS_PER_NODE = 1000;
+/** All nodes share the CPUs of one machine, and a join must mount within a minute. */
+const CONCURRENT_JOINS = 26;
 const CHANGE_LIMIT_MS = 300_000;
 const COMMANDS = ['retire', 'serve'] as const;
 type Command = (typeof COMMANDS)[number];
-/** From this size on glusterd is faked, because it would cost more than everything that is measured. */
-const LARGE_CLUSTER = 16;
+/** Above this size glusterd is faked, because it would cost more than everything that is measured. */
+const MAX_REAL_GLUSTERDS = 30;
 /**
- * Size of a control cluster that runs next to a large one; the two change their sets alternately. Many idle nodes use
- * a third of the machine and slow down any change on it, so only the comparison shows the effect of cluster size.
+ * Size of a control cluster that runs next to one with fake glusterds; the two change their sets alternately. Many idle
+ * nodes slow down any change on their machine, so only the comparison shows the effect of cluster size.
  */
 const CONTROL_CLUSTER_SIZE = 4;
 
@@ -153,6 +150,7 @@ const IDLE_HEADER = [
 	'machine busy',
 	'all see a new file',
 ];
+const JOIN_HEADER = ['nodes', 'before joining: `hekafsd`', 'first join', 'concurrent joins', 'last join'];
 const CHANGE_HEADER = [
 	'nodes',
 	'command',
@@ -211,24 +209,37 @@ const formatChangeRow = (count: number, command: Command, both: PairedChanges): 
 
 /** Starts a cluster without the debug logging that tests use. */
 const startCluster = async (count: number): Promise<Cluster> =>
-	Cluster.up(count, {env: DEFAULT_TIMING, glusterd: count < LARGE_CLUSTER || 'stand-in'});
+	Cluster.up(count, {env: DEFAULT_TIMING, glusterd: count <= MAX_REAL_GLUSTERDS || 'stand-in'});
 
-/** Makes the first nodes config servers and runs `init`. */
-const bootstrapCluster = async ({lab: {hosts}}: Cluster): Promise<void> => {
-	// While all nodes are still starting on one machine, some respond too late for a bootstrap.
-	await delay(hosts.length * STARTUP_MS_PER_NODE);
-	for (const server of hosts.slice(0, SERVERS)) {
-		await runHfsConfig(server, 'serve');
-		if (server === hosts[0]) await joinAll(server, hosts.slice(1));
-		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
-		await delay(IDLE_MS);
-	}
+/**
+ * Makes the first nodes config servers, runs `init`, and joins the others, all but the last concurrently.
+ * @returns The durations of the first join, of the concurrent joins and of the last join, in ms.
+ */
+const bootstrapCluster = async ({lab: {hosts}}: Cluster): Promise<readonly number[]> => {
+	await runHfsConfig(hosts[0]!, 'serve', '--bootstrap');
+	const token = (await runHfsConfig(hosts[0]!, 'token')).trim();
+	const limit = pLimit(CONCURRENT_JOINS);
+	const join = async (joining: readonly Host[]): Promise<number> => {
+		const startMs = performance.now();
+		await Promise.all(joining.map(async host => limit(runHfsConfig, host, 'join', token)));
+		return performance.now() - startMs;
+	};
+	const firstMs = await join(hosts.slice(1, 2));
+	await join(hosts.slice(2, SERVERS));
+	for (const server of hosts.slice(1, SERVERS)) await runHfsConfig(server, 'serve');
 	await runHfsConfig(hosts[0]!, 'init');
+	const clients = hosts.slice(SERVERS);
+	const durations = [firstMs, await join(clients.slice(0, -1)), await join(clients.slice(-1))];
+	for (const host of hosts) {
+		await waitForSentinel(host, 'healthy', true);
+		await waitForCompleteMirror(host);
+	}
+	return durations;
 };
 
 const measureChanges = async (cluster: Cluster, rounds: number): Promise<PairedChanges> => {
 	await using control =
-		cluster.lab.hosts.length < LARGE_CLUSTER ? undefined : await startCluster(CONTROL_CLUSTER_SIZE);
+		cluster.lab.hosts.length <= MAX_REAL_GLUSTERDS ? undefined : await startCluster(CONTROL_CLUSTER_SIZE);
 	if (control !== undefined) await bootstrapCluster(control);
 	const changes: PairedChanges = [[], []];
 	for (const command of Array.from({length: rounds}, () => COMMANDS).flat())
@@ -252,20 +263,29 @@ const {values} = parseArgs({
 });
 if (values.help) process.stdout.write(USAGE);
 else {
+	const joinRows: string[][] = [];
 	const idleRows: string[][] = [];
 	const changeRows: string[][] = [];
 	for (const count of values.nodes.split(',').map(Number)) {
 		await using cluster = await startCluster(count);
 		const {hosts} = cluster.lab;
-		await bootstrapCluster(cluster);
-		await delay(SETTLE_MS + count * MIRROR_MS_PER_NODE);
+		await delay(IDLE_MS);
+		const waiting = await measureCosts(hosts, Number(values.seconds));
+		const joins = await bootstrapCluster(cluster);
+		joinRows.push([
+			String(count),
+			median(waiting.costs.map(({daemon}) => daemon)).toFixed(1),
+			...joins.map(ms => `${inSeconds(ms)} s`),
+		]);
+		process.stderr.write(`${line(joinRows.at(-1)!)}\n`);
+		await delay(IDLE_MS);
 		const idleCosts = await measureCosts(hosts, Number(values.seconds));
 		idleRows.push(formatIdleRow(count, idleCosts, await measureVisibility(hosts)));
 		process.stderr.write(`${line(idleRows.at(-1)!)}\n`);
 		const changes = await measureChanges(cluster, Number(values.rounds));
 		changeRows.push(...COMMANDS.map(command => formatChangeRow(count, command, changes)));
 	}
-	const text = `${table(IDLE_HEADER, idleRows)}\n\n${table(CHANGE_HEADER, changeRows)}`;
+	const text = `${table(JOIN_HEADER, joinRows)}\n\n${table(IDLE_HEADER, idleRows)}\n\n${table(CHANGE_HEADER, changeRows)}`;
 	process.stdout.write(`\n${text}\n`);
 	if (values.write)
 		writeFileSync(DOCUMENT, replaceGeneratedSection(readFileSync(DOCUMENT, 'utf8'), BEGIN, END, text));
