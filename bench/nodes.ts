@@ -29,10 +29,11 @@ import {
 } from './process-stats.ts';
 import {line, median, table} from './summary.ts';
 
-const USAGE = `Usage: npm run bench:nodes -- [--nodes N,N…] [--seconds N] [--rounds N] [--write]
+const USAGE = `Usage: npm run bench:nodes -- [--nodes N,N…] [--seconds N] [--joins N] [--rounds N] [--write]
 
   --nodes N,N…  cluster sizes, measured in sequence (default: 4,12)
   --seconds N   duration of each idle measurement (default: 120)
+  --joins N     how many nodes join at the same time (default: 5)
   --rounds N    how often a config server retires and rejoins (default: 3)
   --write       write the table to docs/BENCHMARKS.md
 `;
@@ -40,8 +41,6 @@ const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.u
 const BEGIN = '<!-- npm run bench:nodes writes from here -->';
 const END = '<!-- to here -->';
 const SERVERS = 3;
-/** All nodes share the CPUs of one machine, and a join must mount within a minute. */
-const CONCURRENT_JOINS = 26;
 const CHANGE_LIMIT_MS = 300_000;
 const COMMANDS = ['retire', 'serve'] as const;
 type Command = (typeof COMMANDS)[number];
@@ -215,10 +214,10 @@ const startCluster = async (count: number): Promise<Cluster> =>
  * Makes the first nodes config servers, runs `init`, and joins the others, all but the last concurrently.
  * @returns The durations of the first join, of the concurrent joins and of the last join, in ms.
  */
-const bootstrapCluster = async ({lab: {hosts}}: Cluster): Promise<readonly number[]> => {
+const bootstrapCluster = async ({lab: {hosts}}: Cluster, concurrency = 1): Promise<readonly number[]> => {
 	await runHfsConfig(hosts[0]!, 'serve', '--bootstrap');
 	const token = (await runHfsConfig(hosts[0]!, 'token')).trim();
-	const limit = pLimit(CONCURRENT_JOINS);
+	const limit = pLimit(concurrency);
 	const join = async (joining: readonly Host[]): Promise<number> => {
 		const startMs = performance.now();
 		await Promise.all(joining.map(async host => limit(runHfsConfig, host, 'join', token)));
@@ -256,6 +255,7 @@ const {values} = parseArgs({
 	options: {
 		nodes: {type: 'string', default: '4,12'},
 		seconds: {type: 'string', default: '120'},
+		joins: {type: 'string', default: '5'},
 		rounds: {type: 'string', default: '3'},
 		write: {type: 'boolean', default: false},
 		help: {type: 'boolean', default: false},
@@ -271,7 +271,7 @@ else {
 		const {hosts} = cluster.lab;
 		await delay(IDLE_MS);
 		const waiting = await measureCosts(hosts, Number(values.seconds));
-		const joins = await bootstrapCluster(cluster);
+		const joins = await bootstrapCluster(cluster, Number(values.joins));
 		joinRows.push([
 			String(count),
 			median(waiting.costs.map(({daemon}) => daemon)).toFixed(1),

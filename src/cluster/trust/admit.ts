@@ -5,7 +5,7 @@ import {batchCalls} from '../../system/util/batch.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type PeerBody, type PeerReply} from '../api/peer-endpoints.ts';
 import {issueToken, verifyToken} from '../../membership/join-token.ts';
-import {computeFingerprint} from '../../membership/keyring.ts';
+import {computeFingerprint, type Keyring} from '../../membership/keyring.ts';
 import {type NodeState} from '../../membership/node-state.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
 import {
@@ -59,15 +59,20 @@ export const createToken = async (
 	return {token, expiresAt: new Date(expiresAt * 1000)};
 };
 
+type KeyringUpdate = (keyring: Keyring) => Keyring;
+
 /** The steps of an admission that involve all members. Concurrent admissions share them, or their cost would be quadratic. */
 export interface AdmissionBatches {
 	/** Updates the addresses and the keyring, and returns the peers of the local glusterd and of each server's. */
-	readonly survey: (
-		joining: NodeUuid,
-	) => Promise<{
+	readonly survey: (joining: NodeUuid) => Promise<{
 		readonly own: readonly NodeUuid[];
 		readonly pools: ReadonlyMap<NodeUuid, ReadonlySet<NodeUuid>>;
 	}>;
+	/**
+	 * Like `KeyStore.commit`. Each new keyring costs a write, and a sync with every member that polls this node.
+	 * @returns The error of each update in the batch that threw. The other updates have been applied.
+	 */
+	readonly commit: (update: KeyringUpdate) => Promise<ReadonlyMap<KeyringUpdate, unknown>>;
 	/** Sends the keyring to the other members. */
 	readonly distribute: (joining: NodeUuid) => Promise<unknown>;
 }
@@ -81,6 +86,19 @@ export const createAdmissionBatches = (context: TrustContext): AdmissionBatches 
 		]);
 		await context.discovery.pollNodes([...joining, ...otherMembers(context)]);
 		return {own, pools};
+	}),
+	commit: batchCalls(async (updates: readonly KeyringUpdate[]) => {
+		const errors = new Map<KeyringUpdate, unknown>();
+		const apply = (keyring: Keyring, update: KeyringUpdate): Keyring => {
+			try {
+				return update(keyring);
+			} catch (error) {
+				errors.set(update, error);
+				return keyring;
+			}
+		};
+		await context.keys.commit(keyring => updates.reduce(apply, keyring));
+		return errors;
 	}),
 	distribute: batchCalls(async (joining: readonly NodeUuid[]) => distributeKeyring(context, joining)),
 });
@@ -136,13 +154,13 @@ export const admit = async (
 ): Promise<PeerReply<'/v1/peer/join'>> => {
 	const {node, keys} = context;
 	const fingerprint = computeFingerprint(certificate);
-	const verify = (): void => {
+	const verify = (keyring: Keyring): void => {
 		const {filesystemId} = requireMemberState(context);
-		verifyToken(request.token, keys.key, {filesystemId, removals: keys.keyring.removals}, readTokenTime());
-		if (keys.keyring.find(fingerprint) !== undefined && keys.keyring.findOwner(fingerprint) !== request.node)
+		verifyToken(request.token, keys.key, {filesystemId, removals: keyring.removals}, readTokenTime());
+		if (keyring.find(fingerprint) !== undefined && keyring.findOwner(fingerprint) !== request.node)
 			throw new HekafsError('HEKAFS_KEY_REVOKED', 'this key was revoked, or belongs to another node');
 	};
-	verify();
+	verify(keys.keyring);
 	// GlusterFS would accept every certificate that a listed authority signs.
 	if (request.node === node.self || new X509Certificate(Buffer.from(certificate, 'base64')).ca)
 		throw new HekafsError(
@@ -154,13 +172,19 @@ export const admit = async (
 		);
 	await requireInPool(context, batches, request);
 	await requireKeyAtAddress(context, request.node, fingerprint);
-	await keys.commit(keyring => {
+	const addKey: KeyringUpdate = keyring => {
 		// The keyring may have received a removal during the requests above.
-		verify();
+		verify(keyring);
 		if (keyring.find(fingerprint) !== undefined) return keyring;
 		const added = {node: request.node, name: request.name, certificate};
-		return revokeNodeKeys(keys, request.node, 'replaced').add(added, keys.key, new Date());
-	});
+		return revokeNodeKeys({keyring, key: keys.key}, request.node, 'replaced').add(
+			added,
+			keys.key,
+			new Date(),
+		);
+	};
+	const errors = await batches.commit(addKey);
+	if (errors.has(addKey)) throw errors.get(addKey);
 	await node.ports.atStep?.('admit:committed');
 	await batches.distribute(request.node);
 	return {records: keys.keyring.records};
