@@ -190,6 +190,7 @@ const VERBS: Readonly<Partial<Record<CallName, string>>> = {
 	renameNoReplace: 'rename',
 	read: 'read',
 	readCached: 'read',
+	readPolled: 'read',
 	readAt: 'read',
 	readTails: 'read',
 	remove: 'remove',
