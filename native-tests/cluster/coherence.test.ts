@@ -14,7 +14,6 @@ import {startRequestCounter} from '../support/gluster/request-counter.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {checkConcurrentMkdir, checkRemovedDirectories, type RaceNode} from '../support/clients/races.ts';
 import {fetchReadCounts, listAnnouncements, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
-import {startRequestCounter} from '../support/gluster/request-counter.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';

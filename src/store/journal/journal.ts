@@ -163,9 +163,9 @@ export class Journal {
 	 * @returns Whether every record since the last call is in the journal.
 	 */
 	async writePending(): Promise<boolean> {
-		await this.#writer.flush();
-		const {waiting, dropped} = this.figures;
-		const isComplete = waiting === 0 && dropped === this.#droppedBefore;
+		const isWritten = await this.#writer.flush();
+		const {dropped} = this.figures;
+		const isComplete = isWritten && dropped === this.#droppedBefore;
 		this.#droppedBefore = dropped;
 		return isComplete;
 	}

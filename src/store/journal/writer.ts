@@ -97,9 +97,15 @@ export class JournalWriter {
 		this.#segment = undefined;
 	}
 
-	/** Writes all pending records. Concurrent calls are serialized. Never rejects. */
-	async flush(): Promise<void> {
-		return this.#flushLock(async () => this.#flush());
+	/**
+	 * Writes all pending records. Concurrent calls are serialized. Never rejects.
+	 * @returns Whether that has succeeded. `waiting` does not tell, because the next call may have drained newer records.
+	 */
+	async flush(): Promise<boolean> {
+		return this.#flushLock(async () => {
+			await this.#flush();
+			return this.#pending.length === 0;
+		});
 	}
 
 	async #flush(): Promise<void> {

@@ -574,3 +574,12 @@ test('reading to the end finds a new journal, and fails if nothing is mounted', 
 	state.files = undefined;
 	await t.throwsAsync(follower.readToEnd(), {code: 'HEKAFS_MOUNT_LOST'});
 });
+
+test('a flush reports whether its records are written', async t => {
+	const {writer, push, state} = createWriter(new MemoryJournal());
+	push(makeJournalRecord(1));
+	t.true(await writer.flush());
+	state.files = undefined;
+	push(makeJournalRecord(2));
+	t.false(await writer.flush());
+});
