@@ -55,10 +55,15 @@ const cachedStatx = Buffer.alloc(STATX_SIZE);
  * @param fresh Bypass the kernel's attribute cache.
  */
 export const statDescriptor = (fd: number, into: Buffer, fresh = false): 0 | Errno => {
-	if (!fresh) return statx(fd, EMPTY_PATH, AT.EMPTY_PATH, into, MASK);
 	let result = statCached(fd, cachedStatx);
 	for (let attempt = 0; result === 0 && attempt < STAT_ATTEMPTS; attempt++) {
-		result = statx(fd, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_FORCE_SYNC, into, MASK);
+		result = statx(
+			fd,
+			EMPTY_PATH,
+			AT.EMPTY_PATH | (fresh || attempt > 0 ? AT.STATX_FORCE_SYNC : 0),
+			into,
+			MASK,
+		);
 		if (!mayBeStale(cachedStatx, into)) break;
 	}
 	return result;

@@ -14,7 +14,7 @@ import {
 	LEASE_MS,
 	STAMP_LOOKUPS,
 } from '../store/lease/protocol.ts';
-import {type Lease, type LeaseTable, type ReadSource, NO_LEASE} from '../store/lease/table.ts';
+import {type LeaseTable, type ReadSource} from '../store/lease/table.ts';
 import {type GateReader} from '../membership/gate.ts';
 import {procFdPath, readNames} from '../system/posix/blocking.ts';
 import {readTickMs} from '../system/posix/clock.ts';
@@ -49,7 +49,7 @@ export interface LeaseClientParts extends ScopeResolverParts {
 	readonly channel: LeaseChannel | undefined;
 	readonly leases: LeaseTable;
 	readonly announcements: AnnouncementTable;
-	readonly gate: Pick<GateReader, 'syncEpoch'>;
+	readonly gate: Pick<GateReader, 'syncEpoch' | 'isHealed'>;
 	readonly resolver: Pick<InodeResolver, 'inDirectory' | 'inMetadataDirectory'>;
 }
 
@@ -81,6 +81,7 @@ export class LeaseClient {
 	/** The scope of the current request's lease, and its end. */
 	#scope = WHOLE_TREE;
 	#endMs = 0;
+	#period = 0;
 	#change: RunningChange | undefined;
 	/** The scopes for which this thread has requested a proof since `#requestedMs`. */
 	readonly #requested = new Set<Scope>();
@@ -93,13 +94,23 @@ export class LeaseClient {
 
 	/** Forgets the previous request's lease. Call at the start of each request. */
 	begin(): void {
-		this.#endMs = 0;
+		this.#endMs = this.#period = 0;
 		this.#scopes.layout = this.#parts.leases.layout;
 	}
 
 	/** How long the kernel may cache what the current request has read, in whole milliseconds. */
 	get cacheMs(): number {
 		return Math.max(0, Math.floor(this.#endMs - ROUNDING_MS - monotonicMs()));
+	}
+
+	/** Returns `Lease.period` if the current request's lease covers this inode, and otherwise 0. */
+	getPeriod(nodeid: number): number {
+		return this.#scope === WHOLE_TREE || this.#scope === this.#scopes.peek(nodeid).scope ? this.#period : 0;
+	}
+
+	/** See `LeaseTable.whileChangingDirectory`. */
+	whileChangingDirectory<T>(run: () => T): T {
+		return this.#parts.leases.whileChangingDirectory(run);
 	}
 
 	/** See `ScopeResolver.place`. Call before `cacheMs`, because the entry may be outside the request's lease. */
@@ -114,28 +125,13 @@ export class LeaseClient {
 	 * @param topDirectory For a LOOKUP in the root: the name, if it is probably a directory.
 	 */
 	acquire(nodeid: number, topDirectory?: Buffer): ReadSource {
-		const {source, endMs, scope} = this.#getLease(nodeid, topDirectory);
-		this.#scope = scope;
-		this.#endMs = endMs;
-		return source;
-	}
-
-	/**
-	 * Identifies the period in which no other node can change an inode. Equal values at two moments, in any threads, prove
-	 * that no other node has changed the inode in between. May ask the servers, as `acquire` does.
-	 * @returns 0 if there is no such guarantee.
-	 */
-	getExclusivePeriod(nodeid: number): number {
-		return this.#getLease(nodeid).period;
-	}
-
-	#getLease(nodeid: number, topDirectory?: Buffer): Lease & {readonly scope: Scope} {
 		const {channel, leases, gate, root} = this.#parts;
 		const {generation} = root;
 		const {syncEpoch} = gate;
 		let scope = WHOLE_TREE;
+		this.#period = 0;
 		if (channel === undefined || syncEpoch === 0 || generation === 0 || mirrorSerial(generation) !== 0)
-			return {...NO_LEASE, scope};
+			return 'uncached';
 		if (leases.isPartial)
 			scope = topDirectory ? computeScope(topDirectory) : this.#scopes.resolve(nodeid, generation).scope;
 		const {layout} = this.#scopes;
@@ -146,7 +142,10 @@ export class LeaseClient {
 				return isErrno(state) ? 0n : computeTreeVersion(state, syncEpoch);
 			});
 		if (source !== 'mirror' || leases.isPartial) this.#requestProof(channel, scope, source);
-		return {source, endMs, period, scope};
+		this.#scope = scope;
+		this.#endMs = endMs;
+		this.#period = period;
+		return source;
 	}
 
 	#requestProof(channel: LeaseChannel, scope: Scope, source: ReadSource): void {
@@ -161,7 +160,10 @@ export class LeaseClient {
 
 	#readWriters(generation: number): WritersState | Errno {
 		return this.#parts.resolver.inMetadataDirectory(generation, metadata => {
-			for (let i = 0; i < STAMP_LOOKUPS; i++) {
+			using request = this.#parts.leases.trackStampRequest();
+			// On an unhealed volume, the checks for spurious ENOENT also list the parent directory.
+			const lookups = request.isAlone && this.#parts.gate.isHealed ? 1 : STAMP_LOOKUPS;
+			for (let i = 0; i < lookups; i++) {
 				const result = statx(metadata, WRITERS, AT.STATX_DONT_SYNC, this.#statx);
 				if (isErrno(result)) return result;
 			}
@@ -246,6 +248,7 @@ export class LeaseClient {
 		if (channel === undefined) return run();
 		const change: RunningChange = {subject, held: new Map(), generation: 0, isUnannounced: false};
 		this.#change = change;
+		this.#period = 0;
 		this.#scope = this.#scopes.peek(subject.nodeid).scope;
 		this.#endMs = leases.getLease(this.#scope, this.#scopes.layout)?.endMs ?? 0;
 		let result: T;

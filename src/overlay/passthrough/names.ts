@@ -14,16 +14,20 @@ import {S_IFDIR, S_IFMT} from '../tables/identity.ts';
 import {type Dentry, ROOT_NODEID} from '../tables/inode-layout.ts';
 import {statDescriptor} from '../inode-resolver.ts';
 import {withClusterLock} from './cluster-lock.ts';
+import {KnownDirectories} from './known-directories.ts';
 
 const DIRECTORY_ONLY = O.PATH | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC;
 
 const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 	const {guard, resolver, inodes} = ctx;
 
+	const known = new KnownDirectories(ctx);
 	const inDirectory = (caller: Caller, generation: number, parent: number, name: Buffer): Entry | Errno =>
 		resolver.inDirectory(parent, generation, (directory): Entry | Errno => {
 			if (ctx.root.stale) ctx.directoryChanged(parent, directory, generation);
+			if (known.stat(parent, name, generation)) return ctx.entry(parent, name, caller);
 			const entry = ctx.lookUpEntry(directory, parent, name, caller);
+			if (!isErrno(entry)) known.add(parent, name, entry);
 			return entry === Errno.ENOENT ? ctx.negativeEntry() : entry;
 		});
 
@@ -313,7 +317,9 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 					if (isErrno(checked)) return checked;
 					const files = statBoth(fd, newFd);
 					return !isErrno(files) && files.source.isDirectory
-						? withClusterLock(ctx, 'renames', generation, () => rename(statBoth(fd, newFd)))
+						? withClusterLock(ctx, 'renames', generation, () =>
+								ctx.lease.whileChangingDirectory(() => rename(statBoth(fd, newFd))),
+							)
 						: rename(files);
 				}),
 			generation => {
@@ -348,7 +354,8 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 			createName(caller, parent, name, directory => mkdirat(directory, name, mode)),
 
 		unlink: (_caller, parent, name) => remove(parent, name, 0),
-		rmdir: (_caller, parent, name) => remove(parent, name, AT.REMOVEDIR),
+		rmdir: (_caller, parent, name) =>
+			ctx.lease.whileChangingDirectory(() => remove(parent, name, AT.REMOVEDIR)),
 
 		rename(_caller, parent, name, newParent, newName, flags) {
 			const checked = Math.min(checkName(parent, name), checkName(newParent, newName));

@@ -257,7 +257,9 @@ export class Leases {
 		if (mount === undefined || mount.generation !== generation)
 			throw new HekafsError('HEKAFS_MOUNT_LOST', 'cannot reach the config servers');
 		const backing = mount.backingFor('lease');
-		const directory = this.#directories.get(backing) ?? bindWritersDirectory(backing);
+		const directory =
+			this.#directories.get(backing) ??
+			bindWritersDirectory(backing, () => this.#options.table.trackStampRequest());
 		this.#directories.set(backing, directory);
 		return directory;
 	}

@@ -121,7 +121,8 @@ export interface WritersState {
 /**
  * Stamps are read with this many lookups in a row, and with `AT.STATX_DONT_SYNC`. A STAT may go to a brick that has
  * missed the stamp (GLUSTER.md G37). The kernel ignores the attributes of a lookup if another request has updated them
- * meanwhile, so only those after the second lookup are certain to be from after the start of the first.
+ * meanwhile, so only those after the second lookup are certain to be from after the start of the first. One
+ * lookup suffices if no earlier request is under way.
  */
 export const STAMP_LOOKUPS = 2;
 

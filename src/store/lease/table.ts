@@ -31,7 +31,7 @@ export interface LeaseCoverage {
 export interface Lease {
 	readonly source: ReadSource;
 	readonly endMs: number;
-	/** Counts the versions that have been covered; 0 without a lease. */
+	/** If two leases have the same value other than 0, no directory of the scope has lost its name between them. */
 	readonly period: number;
 }
 
@@ -43,7 +43,9 @@ const CHECKING_SINCE = 4;
 const COVERED_VERSION = 5;
 const LAYOUT = 6;
 const PERIOD = 7;
-const READ_COUNTS = 8;
+const STAMP_REQUESTS = 8;
+const DIRECTORY_CHANGES = 9;
+const READ_COUNTS = 10;
 /** Each list of scopes starts with its length. A longer list is replaced by the whole tree. */
 const SCOPES_MAX = 255;
 const FOREIGN = READ_COUNTS + READ_SOURCES.length;
@@ -156,7 +158,11 @@ export class LeaseTable {
 	#toLease({startMs, version}: LeaseCheck, scope: Scope, layout: number): Lease {
 		if (!this.#isCovered(version)) return NO_LEASE;
 		const source = this.#includes(OUTDATED, scope, layout) ? 'lease' : 'mirror';
-		return {source, endMs: startMs + USABLE_MS, period: this.#numbers[PERIOD]!};
+		return {
+			source,
+			endMs: startMs + USABLE_MS,
+			period: this.#numbers[DIRECTORY_CHANGES] === 0 ? this.#numbers[PERIOD]! : 0,
+		};
 	}
 
 	/** Whether a request must know its scope, because the coverage has exceptions. Only a hint. */
@@ -176,6 +182,30 @@ export class LeaseTable {
 			this.#store(FOREIGN, foreign);
 			this.#store(OUTDATED, outdated);
 		});
+	}
+
+	/** Runs this node's removal or rename of a directory, which ends the current `Lease.period`. */
+	whileChangingDirectory<T>(run: () => T): T {
+		this.#lock.run(() => {
+			this.#numbers[DIRECTORY_CHANGES]!++;
+			this.#numbers[PERIOD]!++;
+		});
+		try {
+			return run();
+		} finally {
+			this.#lock.run(() => this.#numbers[DIRECTORY_CHANGES]!--);
+		}
+	}
+
+	/**
+	 * Counts a request that may update the kernel's attributes of the writers' directory, until disposal.
+	 * @returns `isAlone`: whether no earlier one is under way; see `STAMP_LOOKUPS`.
+	 */
+	trackStampRequest(): Disposable & {readonly isAlone: boolean} {
+		return {
+			isAlone: Atomics.add(this.#words, 2 * STAMP_REQUESTS, 1) === 0,
+			[Symbol.dispose]: () => void Atomics.sub(this.#words, 2 * STAMP_REQUESTS, 1),
+		};
 	}
 
 	/** Stops reads from the mirror until the next proof. */

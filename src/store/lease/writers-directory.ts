@@ -72,11 +72,16 @@ export interface WritersDirectory {
 	isLocked(byte: number): Promise<boolean>;
 }
 
-/** Binds the operations to a private mount. */
-export const bindWritersDirectory = (backing: Backing): WritersDirectory => {
+/**
+ * Binds the operations to a private mount.
+ * @param track As `LeaseTable.trackStampRequest`.
+ */
+export const bindWritersDirectory = (backing: Backing, track?: () => Disposable): WritersDirectory => {
 	const files = bindBackingCalls(backing, () => LIMIT.timeoutMs);
-	const atPath = async <T>(path: string, use: (fullPath: string) => Promise<T>): Promise<T> =>
-		runAtPath(backing, normalize(path), use, LIMIT);
+	const atPath = async <T>(path: string, use: (fullPath: string) => Promise<T>): Promise<T> => {
+		using _request = track?.();
+		return await runAtPath(backing, normalize(path), use, LIMIT);
+	};
 	/** Returns null if the file is missing. */
 	const stat = async (path: string): Promise<Buffer | null> =>
 		atPath(path, async fullPath => {

@@ -61,6 +61,7 @@ const runWithLostReply = (
 		},
 		inodes: {recordMove: () => undefined, recordUnlink: () => undefined},
 		statx: Buffer.alloc(STATX_SIZE),
+		lease: {announceLinked: () => 0},
 		checkXattrBudget: () => 0,
 		findNodeid: () => 0,
 		existsBelowQuorum: () => isFirst,

@@ -232,3 +232,23 @@ test('changes without an announcement on a full disk, and fails with EIO if it c
 	t.is(unlink('top'), 'EROFS');
 	t.true(fs.existsSync(mirror.at('top')));
 });
+
+test('looks a directory up once under a lease, and again after any node may have replaced it', async t => {
+	const {mirror, leases, cover, request, lookUp, rename} = await setUp(t);
+	leases.excludeMirror();
+	const {nodeid} = lookUp('d/sub');
+	lookUp('d/sub');
+	fs.renameSync(mirror.at('d/sub'), mirror.at('d/hidden'));
+	t.is(lookUp('d/sub').nodeid, nodeid, 'the unannounced rename shows that there was no lookup');
+	cover(1, [scopeOf('d')]);
+	t.is(lookUp('d/sub').nodeid, 0);
+
+	cover(1);
+	leases.excludeMirror();
+	for (let i = 0; i < 2; i++) lookUp('d/hidden');
+	rename('d/hidden', 'd/last');
+	t.is(lookUp('d/hidden').nodeid, 0);
+	for (let i = 0; i < 2; i++) lookUp('d/last');
+	t.is(request().rmdir(CALLER, lookUp('d').nodeid, cstring('last')), 0);
+	t.is(lookUp('d/last').nodeid, 0);
+});

@@ -93,3 +93,13 @@ test('the version of the tree depends on both times and the sync epoch, and is v
 	t.is(new Set([0n, ...versions, computeTreeVersion(state, 2)]).size, 5);
 	t.deepEqual([computeTreeVersion({...state, count: 2}, 1), computeTreeVersion(state, 0)], [0n, 0n]);
 });
+
+test('a request for the stamps is alone only if all earlier ones have ended', t => {
+	const {table} = setUp();
+	const requests = [table.trackStampRequest(), table.trackStampRequest()];
+	for (const request of requests) request[Symbol.dispose]();
+	t.deepEqual(
+		[...requests, table.trackStampRequest()].map(({isAlone}) => isAlone),
+		[true, false, true],
+	);
+});
