@@ -84,7 +84,7 @@ const formatFallback = (reason: string): string =>
 	`reading through the mount point, because this node's mirror cannot be used: ${reason}`;
 
 /** The moment that an archive shows, or why it shows none. */
-type Verdict = Extract<SnapshotCheck, {kind: 'consistent' | 'failed'}>;
+type CopyOutcome = Extract<SnapshotCheck, {kind: 'consistent' | 'failed'}>;
 
 /**
  * Copies the mount point, and then what has changed meanwhile, until such an update fits into one hold of the writers.
@@ -95,7 +95,7 @@ const copyMount = async (
 	snapshot: OpenSnapshot,
 	root: string,
 	waitMs: number,
-): Promise<Verdict> => {
+): Promise<CopyOutcome> => {
 	await copy.update(root);
 	const untilMs = performance.now() + waitMs;
 	for (let updates = 0; updates <= UPDATES_MIN || performance.now() < untilMs; updates++) {

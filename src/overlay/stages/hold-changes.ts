@@ -3,12 +3,12 @@
 import {type FilesystemOps} from '../../fuse/filesystem.ts';
 import {isErrno} from '../../system/posix/errno.ts';
 import {opensForWriting} from '../mutating.ts';
-import {CHANGE_STEP, type ChangeHold, type ChangeStep} from '../tables/change-hold.ts';
+import {CHANGE_STEP, type ChangeHold, type HeldStep} from '../tables/change-hold.ts';
 
 /** Stage that runs each mutation in `ChangeHold.run`. */
 export const withHold = (ops: FilesystemOps, hold: ChangeHold): FilesystemOps => {
 	const held =
-		<A extends readonly unknown[], T>(operation: (...args: A) => T, step: ChangeStep = CHANGE_STEP.begin) =>
+		<A extends readonly unknown[], T>(operation: (...args: A) => T, step: HeldStep = CHANGE_STEP.begin) =>
 		(...args: A): T =>
 			hold.run(step, () => operation(...args));
 	const openForWriting: FilesystemOps['open'] = held((...args) => {

@@ -5,7 +5,7 @@ import {HANDLES_MAX, SLOT_MASK} from './handle-layout.ts';
 
 /** A hold first stops the changes that `begin` something, and then those that `continue` to write an open file. */
 export const CHANGE_STEP = {begin: 1, continue: 2} as const;
-export type ChangeStep = (typeof CHANGE_STEP)[keyof typeof CHANGE_STEP];
+export type HeldStep = (typeof CHANGE_STEP)[keyof typeof CHANGE_STEP];
 
 /** The last step that is held, or 0. The next two words count the running changes of each step. */
 const HELD = 0;
@@ -36,7 +36,7 @@ export class ChangeHold {
 	}
 
 	/** Runs a change on a worker thread, after the current hold if there is one. */
-	run<T>(step: ChangeStep, change: () => T): T {
+	run<T>(step: HeldStep, change: () => T): T {
 		const words = this.#words;
 		// Counted before the check, so that either this thread sees the hold, or `begin` sees the change.
 		Atomics.add(words, step, 1);
@@ -74,7 +74,7 @@ export class ChangeHold {
 		const words = this.#words;
 		const untilMs = Atomics.store(words, UNTIL, (steadyMs() + durationMs) | 0);
 		const isOver = (): boolean => Atomics.load(words, UNTIL) !== untilMs || msSince(untilMs) >= 0;
-		const isIdle = (step: ChangeStep): boolean => Atomics.load(words, step) === 0;
+		const isIdle = (step: HeldStep): boolean => Atomics.load(words, step) === 0;
 		const isUnfinished = ({fh}: {readonly fh: number}): boolean =>
 			msSince(Atomics.load(words, BEGUN_AT + (fh & SLOT_MASK))) < REWRITE_MAX_MS;
 		const waitFor = async (isDone: () => boolean, timeoutMs: number): Promise<boolean> =>

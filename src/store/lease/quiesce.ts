@@ -11,7 +11,7 @@ import {type Leases} from './leases.ts';
 const debug = createDebug('hekafs:lease');
 
 /** A hold ends after this time, even if the node that requested it has died. */
-export const HOLD_MAX_MS = 5000;
+const HOLD_MAX_MS = 5000;
 
 export type QuiesceRequest =
 	/** `flush`: write the journal and the history of all completed changes. `ping`: only reply. */
