@@ -1,5 +1,5 @@
 /**
- * `npm run bench:nodes`: measures, for several cluster sizes, the cost of a node before and after it joins, and how fast
+ * `npm run bench -- nodes`: measures, for several cluster sizes, the cost of a node before and after it joins, and how fast
  * the nodes join, see a new file and follow a change of the server set. The first three nodes are config servers.
  */
 import {readFileSync, writeFileSync} from 'node:fs';
@@ -29,7 +29,7 @@ import {
 } from './process-stats.ts';
 import {line, median, table} from './summary.ts';
 
-const USAGE = `Usage: npm run bench:nodes -- [--nodes N,N…] [--seconds N] [--joins N] [--rounds N] [--write]
+const USAGE = `Usage: npm run bench -- nodes [--nodes N,N…] [--seconds N] [--joins N] [--rounds N] [--write]
 
   --nodes N,N…  cluster sizes, measured in sequence (default: 4,12)
   --seconds N   duration of each idle measurement (default: 120)
@@ -38,7 +38,7 @@ const USAGE = `Usage: npm run bench:nodes -- [--nodes N,N…] [--seconds N] [--j
   --write       write the table to docs/BENCHMARKS.md
 `;
 const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.url));
-const BEGIN = '<!-- npm run bench:nodes writes from here -->';
+const BEGIN = '<!-- npm run bench writes the nodes from here -->';
 const END = '<!-- to here -->';
 const SERVERS = 3;
 const CHANGE_LIMIT_MS = 300_000;
