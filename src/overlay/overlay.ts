@@ -210,6 +210,8 @@ export interface Overlay extends ReplayOverlay, HoldingOverlay, AsyncDisposable 
 	recordOpenFiles(rows: readonly AnnouncementRow[]): readonly AnnouncementRow[];
 	/** Resolves when `OverlayOptions.history` has received the changes of all completed requests. */
 	untilHistoryDelivered(): Promise<void>;
+	/** See `RecentFiles.clear`. */
+	forgetRecentFiles(): void;
 	/** The handles that are open for writing. */
 	readonly writingHandles: WritingHandles;
 	stats(): OverlayStats;
@@ -456,6 +458,10 @@ class MountedOverlay implements Overlay {
 		const isQuiet = await hold.begin(Math.min(durationMs, this.#holdMaxMs), () => handles.listWriters());
 		for (const {nodeid, fh} of handles.listWriters()) this.#recorder.recordWrites(nodeid, fh);
 		return isQuiet;
+	}
+
+	forgetRecentFiles(): void {
+		this.#tables.recent.clear();
 	}
 
 	releaseChanges(): void {

@@ -25,6 +25,7 @@ interface StoreOverlay extends JournalOverlay, MirrorOverlay, HoldingOverlay {
 	readonly announcements: LeasesOptions['announcements'];
 	readonly recordOpenFiles: LeasesOptions['recordOpenFiles'];
 	untilHistoryDelivered(): Promise<void>;
+	forgetRecentFiles(): void;
 }
 
 /** Dependencies of `Store`. */
@@ -75,6 +76,8 @@ export class Store {
 			onRecords: (from, records, areNew) => {
 				if (from !== node.self) this.mirror?.applyRemoteRecords(records, areNew);
 				this.snapshots.noteRecords(records);
+				// The journal also tells a node that was unreachable during the purge.
+				if (records.some(({operation}) => operation === 'purge')) this.#overlay?.forgetRecentFiles();
 				onRecords(from, records, areNew);
 			},
 			onMissing: sinceMs => {

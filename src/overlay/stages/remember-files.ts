@@ -110,7 +110,10 @@ class RecentTracker {
 		this.#change(nodeid, file => {
 			const {version} = file;
 			const isSameFile = version !== undefined && getIno(version.statx) === file.ino;
-			return {...file, version: isSameFile ? toVersion(statx, version.content) : undefined};
+			// New permissions may be meant for other content, unless this version is still being written.
+			const isKept =
+				isSameFile && (hasSameAccess(version.statx, statx) || (file.writer !== 0 && file.written > 0));
+			return {...file, version: isKept ? toVersion(statx, version.content) : undefined};
 		});
 	}
 

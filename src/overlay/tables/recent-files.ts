@@ -116,6 +116,15 @@ export class RecentFiles {
 		});
 	}
 
+	/** Removes all entries and erases their contents. */
+	clear(): void {
+		this.#lock.run(() => {
+			for (const [index, changedAt] of this.#changedAt.entries())
+				if (changedAt !== 0) this.#slots.fill(0, index * SLOT_BYTES, (index + 1) * SLOT_BYTES);
+			this.#hashes.fill(0);
+		});
+	}
+
 	#chooseSlot(): number {
 		const free = this.#hashes.indexOf(0);
 		if (free >= 0) return free;

@@ -2,6 +2,7 @@
 import * as fs from 'node:fs';
 import test, {type ExecutionContext} from 'ava';
 import {type Caller, type Entry, type FilesystemOps, type OpenReply} from '../../../src/fuse/filesystem.ts';
+import {EMPTY_SETATTR} from '../../../src/overlay/validation/replacements.ts';
 import {computeTreeVersion, decodeWritersState} from '../../../src/store/lease/protocol.ts';
 import {Gate} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
@@ -62,6 +63,7 @@ const setUp = async (t: ExecutionContext, files: Readonly<Record<string, string>
 		mirror,
 		ops,
 		leases,
+		recent: tables.recent,
 		loseQuorum: (): void => {
 			root.attach(mirrorGeneration(1), statx, false);
 			gate.set({...VIEW, state: 'refusing'});
@@ -208,4 +210,17 @@ test('opens a file on the servers if it is too large for a snapshot', async t =>
 		t.true((ops.open(CALLER, nodeid, O.RDONLY, false) as OpenReply).fh > 0);
 		t.is(countDescriptors(mirror.at(name)), Number(name === 'large'), name);
 	}
+});
+
+test('without quorum, serves no earlier content under new permissions, or after a purge', async t => {
+	const {ops, recent, loseQuorum} = await setUp(t, {opened: 'old', purged: 'old'});
+	for (const name of ['opened', 'purged']) openToWrite(ops, name)('secret');
+	openToWrite(ops, 'opened');
+	// Cast: the file exists.
+	const {nodeid} = ops.lookup(CALLER, ROOT_NODEID, cstring('opened')) as Entry;
+	ops.setattr(CALLER, nodeid, {...EMPTY_SETATTR, mode: 0o777});
+	loseQuorum();
+	t.deepEqual(readAll(ops, ['opened', 'purged']), ['EROFS', 'secret']);
+	recent.clear();
+	t.is(open(ops, 'purged')(), 'EROFS');
 });
