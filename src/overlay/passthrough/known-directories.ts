@@ -11,10 +11,13 @@ import {statDescriptor} from '../inode-resolver.ts';
 import {S_IFDIR} from '../tables/identity.ts';
 
 const ENTRIES_MAX = 1024;
+/** A change that bypasses the overlay does not end the period. */
+const MAX_AGE_MS = 60_000;
 
 /** The directories that one thread has found on the servers, each valid for one `Lease.period`. */
 export class KnownDirectories {
 	readonly #ctx: ThreadContext;
+	#clearedMs = performance.now();
 	/** By the parent's inode number and the name. */
 	readonly #known = new Map<
 		string,
@@ -33,13 +36,16 @@ export class KnownDirectories {
 	add(parent: number, name: Buffer, {nodeid, statx}: Entry): void {
 		const period = getFileType(statx) === S_IFDIR ? this.#ctx.lease.getPeriod(nodeid) : 0;
 		if (period === 0) return;
-		if (this.#known.size === ENTRIES_MAX) this.#known.clear();
 		this.#known.set(this.#toKey(parent, name), {nodeid, ino: getIno(statx), period});
 	}
 
 	/** Reads the attributes of a known directory into `ctx.statx`. Returns false if the name must be looked up. */
 	stat(parent: number, name: Buffer, generation: number): boolean {
 		const {lease, resolver, inoOf, statx} = this.#ctx;
+		if (this.#known.size >= ENTRIES_MAX || performance.now() - this.#clearedMs > MAX_AGE_MS) {
+			this.#known.clear();
+			this.#clearedMs = performance.now();
+		}
 		const known = this.#known.size === 0 ? undefined : this.#known.get(this.#toKey(parent, name));
 		return (
 			known !== undefined &&

@@ -68,6 +68,7 @@ export class Leases {
 	/** The scopes for which a proof has been requested since the last one began; undefined if there is no request. */
 	#wanted: Set<Scope> | undefined;
 	#isProving = false;
+	#memberLockEpoch = 0;
 	/** The state in which `readBasis` last found no announcement. */
 	#idleState: WritersState | undefined;
 	readonly #staleLock = pLimit(1);
@@ -168,7 +169,7 @@ export class Leases {
 		const names =
 			state !== undefined && isDeepStrictEqual(state, this.#idleState) ? [] : await directory.list(state);
 		this.#idleState = names.length === 0 ? state : undefined;
-		if (names.length > 0) await this.#removeStale(names.filter(name => !this.#announcer.owns(name)));
+		await this.#removeStale(names.filter(name => !this.#announcer.owns(name)));
 		return {scanStamp: state?.scanStamp ?? 0n, syncEpoch, isIdle: names.length === 0};
 	}
 
@@ -223,14 +224,18 @@ export class Leases {
 		this.#isProving = false;
 	}
 
-	/** Never rejects. */
+	/** Also takes the lock of `MEMBER_LOCK_BYTE`. Never rejects. */
 	async #removeStale(foreign: readonly string[]): Promise<void> {
-		const {onAbandoned, log, mount} = this.#options;
+		const {onAbandoned, log, mount, gate} = this.#options;
 		const remove = async (directory: WritersDirectory): Promise<void> => {
 			await this.#announcer.removeResurrected(directory, foreign);
 			for (const name of await this.#stale.remove(directory, foreign, onAbandoned))
 				log(`removed the announcement ${name} of a writer that is gone`);
-			await bindWritersDirectory(mount()!.backingFor('member-lock')).lock(MEMBER_LOCK_BYTE);
+			const member = bindWritersDirectory(mount()!.backingFor('member-lock'));
+			// A brick that has restarted has lost the lock.
+			if (gate.syncEpoch !== this.#memberLockEpoch) await member.unlock();
+			this.#memberLockEpoch = gate.syncEpoch;
+			await member.lock(MEMBER_LOCK_BYTE);
 		};
 		await this.#staleLock(async () => this.#writing(remove)).catch((error: unknown) =>
 			debug('cannot remove announcements: %o', error),

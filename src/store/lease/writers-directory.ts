@@ -79,8 +79,14 @@ export interface WritersDirectory {
 export const bindWritersDirectory = (backing: Backing, track?: () => Disposable): WritersDirectory => {
 	const files = bindBackingCalls(backing, () => LIMIT.timeoutMs);
 	const atPath = async <T>(path: string, use: (fullPath: string) => Promise<T>): Promise<T> => {
-		using _request = track?.();
-		return await runAtPath(backing, normalize(path), use, LIMIT);
+		const tracked = async (run: () => Promise<T>): Promise<T> => {
+			using _request = track?.();
+			return await run();
+		};
+		// The outer count includes the walk to the parent directory, and the inner one outlasts a timeout.
+		return tracked(async () =>
+			runAtPath(backing, normalize(path), async fullPath => tracked(async () => use(fullPath)), LIMIT),
+		);
 	};
 	/** Returns null if the file is missing. */
 	const stat = async (path: string): Promise<Buffer | null> =>

@@ -660,10 +660,11 @@ export class MirrorFollower {
 
 	/** Returns the mirror's digests by path. */
 	async #indexMirror(listings: TreeListings): Promise<ReadonlyMap<BytePath, number>> {
-		const digests = new Map<BytePath, number>();
+		const [digests, mount] = [new Map<BytePath, number>(), this.#mount!];
 		let bytes = 0;
 		for await (const page of listings.listMirror(!this.#isVerified))
 			for (const [path, digest, ino, links, size] of page) {
+				this.#requireFollowing(mount);
 				digests.set(path, digest);
 				if (path !== '') this.#index.addInode(BigInt(ino), links, path);
 				bytes += size;

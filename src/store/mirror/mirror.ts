@@ -211,14 +211,14 @@ export class Mirror {
 	/** Finds out whether the mirror is current, at a cost that does not depend on the tree. Never rejects. */
 	async #check(): Promise<void> {
 		const {readBasis, readJournals} = this.#options;
-		const finish = this.#follower.beginCheck();
+		const [finish, basis] = [this.#follower.beginCheck(), this.#basis];
 		this.#checkEndedMs = Infinity;
 		try {
 			const {scanStamp, syncEpoch, isIdle} = await readBasis();
 			const mayBecomeQuiet = isIdle && this.#getMetadata()?.quiet === false;
 			await readJournals(mayBecomeQuiet || this.#basis === undefined);
-			// A scan during a heal would have to be repeated after it.
-			this.setBasis(scanStamp, syncEpoch || (this.#basis?.syncEpoch ?? 0));
+			// A proof may have set a newer basis meanwhile. A scan during a heal would have to be repeated after it.
+			if (this.#basis === basis) this.setBasis(scanStamp, syncEpoch || (basis?.syncEpoch ?? 0));
 			finish(mayBecomeQuiet);
 		} catch {
 			// The control loop reports a lost mount, and the mirror's age shows any other failure.
