@@ -44,7 +44,7 @@ export const servesFrom = async (host: Host, source: keyof ReadCounts): Promise<
  * Pauses the writers until the mirrors of two nodes serve, and then lets one of them write alone, which retains its
  * lease. Both read throughout. The normal workload rarely leaves a busy machine quiet for long enough.
  * @param turn Selects the two nodes.
- * @param isEnough Ends the reading, during which the mirrors serve the directories that the writer does not change.
+ * @param isEnough Ends the reading that follows the writes.
  */
 export const readUnderLeases = async (
 	hosts: readonly Host[],
@@ -55,7 +55,9 @@ export const readUnderLeases = async (
 	using _paused = createControlFile(hosts, FILES.pauseWriting);
 	using _reading = createControlFile([writer, other], FILES.readContinuously);
 	await Promise.all([writer, other].map(async host => servesFrom(host, 'mirror')));
-	using _writing = createControlFile([writer], FILES.writeContinuously);
-	await servesFrom(writer, 'lease');
+	{
+		using _writing = createControlFile([writer], FILES.writeContinuously);
+		await Promise.all([servesFrom(writer, 'lease'), servesFrom(other, 'mirror')]);
+	}
 	await becomesTrue(isEnough);
 };

@@ -26,14 +26,14 @@ import {DEFAULT_TIMING} from '../support/size.ts';
  * slow machine does more often meanwhile: polling, lease checks and status updates.
  */
 const BUDGETS = {
-	'light reading': {perOperation: 20, perSecond: 40},
+	'light reading': {perOperation: 20, perSecond: 35},
 	'quiet reading': {perOperation: 1, perSecond: 300},
 	'reading under writers': {perOperation: 3, perSecond: 700},
 	'reading under writers with a server down': {perOperation: 3, perSecond: 400},
-	'periodic overwrite': {perOperation: 150, perSecond: 40},
-	'burst of create': {perOperation: 100, perSecond: 100},
+	'periodic overwrite': {perOperation: 140, perSecond: 40},
+	'burst of create': {perOperation: 80, perSecond: 100},
 	'burst of overwrite': {perOperation: 70, perSecond: 100},
-	'burst of replace': {perOperation: 120, perSecond: 100},
+	'burst of replace': {perOperation: 105, perSecond: 100},
 } as const;
 
 const FILES = 100;
