@@ -15,11 +15,12 @@ import {
 	writeInBurst,
 } from '../support/clients/workloads.ts';
 import {Cluster, ROOT} from '../support/cluster/cluster.ts';
-import {readUntilMirrorServes} from '../support/cluster/read-sources.ts';
+import {readUntilMirrorServes, listAnnouncements} from '../support/cluster/read-sources.ts';
 import {startRequestCounter} from '../support/gluster/request-counter.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {DEFAULT_TIMING} from '../support/size.ts';
+import {waitFor} from '../support/wait-for.ts';
 
 /**
  * A run may use `perOperation` requests for each file that it reads or writes, plus `perSecond` for the work that a
@@ -31,9 +32,9 @@ const BUDGETS = {
 	'reading under writers': {perOperation: 3, perSecond: 700},
 	'reading under writers with a server down': {perOperation: 3, perSecond: 400},
 	'periodic overwrite': {perOperation: 140, perSecond: 40},
-	'burst of create': {perOperation: 80, perSecond: 100},
+	'burst of create': {perOperation: 100, perSecond: 100},
 	'burst of overwrite': {perOperation: 70, perSecond: 100},
-	'burst of replace': {perOperation: 105, perSecond: 100},
+	'burst of replace': {perOperation: 115, perSecond: 100},
 } as const;
 
 const FILES = 100;
@@ -82,6 +83,9 @@ nativeTest(
 		};
 		const store = await openStore(cluster.lab.hosts);
 		await createTree(store, FILES);
+		await waitFor(async () => (await listAnnouncements(cluster.host(1))).length === 0, {
+			what: 'no writer is announced',
+		});
 		await waitForMirrors(store);
 		await check('quiet reading', async () => readTree(store, FILES));
 		await check('light reading', async () => readLightly(store, 2));

@@ -30,8 +30,6 @@ const WRITERS = cstring(WRITERS_NAME);
 /** The kernel rounds a timeout up to its tick, and still uses the result during the tick in which it expires. */
 const ROUNDING_MS = Math.max(0, 2 * readTickMs() - LEASE_MARGIN_MS);
 
-/** How often reads that the mirror serves request a proof, which finds the stale announcements of other scopes. */
-const ROUTINE_PROOF_MS = 2000;
 /** An announcement can be withdrawn before the request that waits for it runs again. */
 const ANNOUNCE_TRIES = 3;
 
@@ -141,19 +139,19 @@ export class LeaseClient {
 				const state = this.#readWriters(generation);
 				return isErrno(state) ? 0n : computeTreeVersion(state, syncEpoch);
 			});
-		if (source !== 'mirror' || leases.isPartial) this.#requestProof(channel, scope, source);
+		if (source !== 'mirror') this.#requestProof(channel, scope);
 		this.#scope = scope;
 		this.#endMs = endMs;
 		this.#period = period;
 		return source;
 	}
 
-	#requestProof(channel: LeaseChannel, scope: Scope, source: ReadSource): void {
+	#requestProof(channel: LeaseChannel, scope: Scope): void {
 		const nowMs = monotonicMs();
-		if (nowMs - this.#requestedMs >= (source === 'mirror' ? ROUTINE_PROOF_MS : LEASE_MS)) {
+		if (nowMs - this.#requestedMs >= LEASE_MS) {
 			this.#requested.clear();
 			this.#requestedMs = nowMs;
-		} else if (source === 'mirror' || this.#requested.has(scope)) return;
+		} else if (this.#requested.has(scope)) return;
 		this.#requested.add(scope);
 		channel.post({kind: 'prove', scope});
 	}

@@ -32,7 +32,7 @@ export type LeaseRequest =
 	  }
 	/** A change was not announced from its start to its end. */
 	| {readonly kind: 'invalidate'}
-	/** A client reads in this scope, and the lease does not cover the whole mirror. */
+	/** A client reads in this scope, and the mirror may not serve it. */
 	| {readonly kind: 'prove'; readonly scope: Scope};
 
 /** Dependencies of `Leases`. */
