@@ -14,8 +14,8 @@ import {
 	withStatusWriters,
 	writeInBurst,
 } from '../support/clients/workloads.ts';
-import {Cluster, ROOT} from '../support/cluster/cluster.ts';
-import {readUntilMirrorServes, listAnnouncements} from '../support/cluster/read-sources.ts';
+import {Cluster, ROOT, fetchStatus} from '../support/cluster/cluster.ts';
+import {readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {startRequestCounter} from '../support/gluster/request-counter.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -40,7 +40,7 @@ const BUDGETS = {
 const FILES = 100;
 const BURST_WRITES = 10;
 /** The cheapest run counts. A stall or a scan adds requests to one run, whereas a costlier build adds them to all. */
-const RUNS = 3;
+const RUNS = 5;
 
 const isWithinBudget = async (
 	t: ExecutionContext,
@@ -83,9 +83,11 @@ nativeTest(
 		};
 		const store = await openStore(cluster.lab.hosts);
 		await createTree(store, FILES);
-		await waitFor(async () => (await listAnnouncements(cluster.host(1))).length === 0, {
-			what: 'no writer is announced',
-		});
+		// A mirror is quiet once no writer is announced, and its node has read all journals once more.
+		for (const host of store.hosts)
+			await waitFor(async () => (await fetchStatus(host)).mirror!.quiet, {
+				what: `the mirror of ${host.name} is quiet`,
+			});
 		await waitForMirrors(store);
 		await check('quiet reading', async () => readTree(store, FILES));
 		await check('light reading', async () => readLightly(store, 2));

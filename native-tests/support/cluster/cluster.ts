@@ -32,6 +32,7 @@ export interface Status {
 		readonly checkedAt: string | null;
 		readonly updatedAt: string | null;
 		readonly files: number;
+		readonly quiet: boolean;
 	} | null;
 	readonly heals: {readonly pending: number; readonly splitBrain: number} | null;
 	readonly gate: {readonly state: string; readonly generation: number};

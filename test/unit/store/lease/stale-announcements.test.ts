@@ -39,7 +39,8 @@ test("removes a dead writer's announcement after its validity, although another 
 
 test('does not remove an announcement that is renewed, even if its lock is lost', async t => {
 	const {writer, volume, watch} = await setUp();
-	volume.locks.set(writer.directory, 0);
+	volume.locks.clear();
+	writer.directory.lock = async () => Promise.resolve();
 	t.deepEqual(await watch(4 * ANNOUNCEMENT_STALE_MS), []);
 });
 
