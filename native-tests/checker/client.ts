@@ -99,7 +99,7 @@ const readRegister = ({root}: Client, key: string): Read => {
  * Reads registers in quick succession while `shouldContinue` returns true. Of a register's consecutive reads with one
  * outcome, only the first and the last are logged: the first returns earliest and the last begins latest, so the others
  * add nothing to the check.
- * @param shouldContinue Is told whether the last read had a different outcome than the one before it.
+ * @param shouldContinue Receives whether the last read had a different outcome than the one before it.
  */
 const readInBurst = (
 	client: Client,

@@ -76,7 +76,7 @@ export class Store {
 			onRecords: (from, records, areNew) => {
 				if (from !== node.self) this.mirror?.applyRemoteRecords(records, areNew);
 				this.snapshots.noteRecords(records);
-				// The journal also tells a node that was unreachable during the purge.
+				// The record also reaches a node that was unreachable during the purge.
 				if (records.some(({operation}) => operation === 'purge')) this.#overlay?.forgetRecentFiles();
 				onRecords(from, records, areNew);
 			},

@@ -58,7 +58,7 @@ export interface JournalWriterOptions {
 interface Segment {
 	readonly path: string;
 	size: number;
-	/** Whether other nodes have been told to look for the segment. */
+	/** Whether the atime of the journal directory has been set since the segment was created. */
 	isSignalled: boolean;
 }
 
