@@ -2,6 +2,7 @@
  * The state that a session's threads share: counters, and the table of in-flight requests with one slot per worker.
  */
 import {steadyMs} from '../system/util/steady-clock.ts';
+import {UNLIMITED_OPCODE} from './request-limits.ts';
 import {OPCODE, OPCODE_LIMIT} from './wire/abi.ts';
 
 /** Why a session ended. The header stores the index, which is 0 while the session runs. */
@@ -302,6 +303,16 @@ export class ControlBlock {
 		shared[at + HANDLE] = fh;
 		shared[at + NODEID] = nodeid;
 		Atomics.store(shared, at + STATE, ((shared[at + STATE]! & ~CODE_MASK) + 4) | RUNNING);
+	}
+
+	/**
+	 * Restarts the deadline of this worker's request, unless the kernel has a timeout.
+	 * @returns false if another thread has already replied to it.
+	 */
+	extendDeadline(slot: number): boolean {
+		if (this.deadlineMs(UNLIMITED_OPCODE) === 0)
+			Atomics.store(this.#shared, this.#slotOffset(slot) + STARTED, this.now());
+		return !this.hasReply(slot);
 	}
 
 	/**

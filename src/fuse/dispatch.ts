@@ -13,6 +13,7 @@ import {
 	type LockRequest,
 	type OpenReply,
 	type SetAttr,
+	RETRY_LATER,
 } from './filesystem.ts';
 import {
 	ENTRY_OUT_SIZE,
@@ -267,6 +268,7 @@ export class Dispatcher {
 		const handler = HANDLERS[this.request.opcode];
 		if (handler === undefined) return Errno.ENOSYS;
 		const result = handler(this, this.request);
+		if (result === RETRY_LATER) return WOULD_BLOCK;
 		if (result < -ERRNO_MAX) throw new Error(`${result} is not a valid errno`);
 		// The kernel caches ENOSYS for the life of the mount, so only NOT_IMPLEMENTED may return it.
 		return result === Errno.ENOSYS && handler !== NOT_IMPLEMENTED ? Errno.EOPNOTSUPP : result;

@@ -108,6 +108,10 @@ export interface StatfsReply {
 	readonly frsize: number;
 }
 
+/** A result of LOOKUP or READDIR: the request is parked and retried, like a wait for a lock. */
+// Cast: it is propagated like an errno, up to the dispatcher.
+export const RETRY_LATER = -4001 as Errno;
+
 /** One method per FUSE operation. See include/uapi/linux/fuse.h for their semantics. */
 export interface FilesystemOps {
 	/**

@@ -74,13 +74,14 @@ export const handleInterrupt = (
 		sendError(uniqueLow, uniqueHigh, Errno.EINTR);
 		return true;
 	};
-	if (parked.count > 0 && parked.remove(uniqueLow, uniqueHigh)) return sendEintr();
 	// The kernel reports only the first signal, so the interrupt stays pending for later signals until the request ends.
 	const shouldInterrupt = (waitedMs: number, {opcode, client}: {opcode: number; client: number}): boolean =>
 		opcode === OPCODE.SETLKW || (waitedMs >= INTERRUPT_AFTER_MS && mayBeTerminating(client));
-	const queued = queue.find(uniqueLow, uniqueHigh);
-	if (queued !== undefined)
-		return shouldInterrupt(ageMs, queued) && queue.remove(uniqueLow, uniqueHigh) && sendEintr();
+	for (const table of [parked, queue]) {
+		const waiting = table.find(uniqueLow, uniqueHigh);
+		if (waiting !== undefined)
+			return shouldInterrupt(ageMs, waiting) && table.remove(uniqueLow, uniqueHigh) && sendEintr();
+	}
 	for (let slot = 0; slot < control.maxWorkers; slot++) {
 		const request = control.inFlight(slot);
 		if (request?.uniqueLow !== uniqueLow || request.uniqueHigh !== uniqueHigh) continue;

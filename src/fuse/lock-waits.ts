@@ -1,6 +1,6 @@
 /**
  * Implements blocking locks (SETLKW). A client may wait for hours, so it does not occupy a thread: its request is
- * parked, and a single worker, the poller, retries all parked requests.
+ * parked, and a single worker, the poller, retries all parked requests. `RETRY_LATER` parks a request too.
  *
  * The retries and the table's slots are both shared fairly by uid, so that one user's many waits neither delay nor
  * displace other users' requests.
@@ -22,8 +22,8 @@ import {Errno} from '../system/posix/errno.ts';
 
 /** At most this many clients can wait at the same time. Beyond that, the user with the most waits gets ENOLCK. */
 const PARKED_MAX = 4096;
-/** A SETLKW: the header and fuse_lk_in, with room for extensions. */
-const SLOT_BYTES = 256;
+/** The header, and fuse_lk_in or the name of a LOOKUP. */
+const SLOT_BYTES = 320;
 
 /** Bounds of the poller's exponential backoff. Releasing a lock on this node wakes the poller immediately. */
 const FIRST_PAUSE_MS = 1;
@@ -120,11 +120,12 @@ export class LockWaits {
 		uid: number,
 		sinceMs: number,
 		sendError: ErrorReplySender,
+		pid = 0,
 	): boolean {
 		const {memory, length, opcode, uniqueLow, uniqueHigh} = request;
 		if (length > SLOT_BYTES) return false;
 		// A loop, because another worker may take the freed slot first.
-		while (!this.parked.push(memory, length, opcode, uniqueLow, uniqueHigh, sinceMs)) {
+		while (!this.parked.push(memory, length, opcode, uniqueLow, uniqueHigh, sinceMs, pid)) {
 			const evicted = this.parked.evictFor(uid);
 			if (evicted === undefined) return false;
 			sendError(evicted.uniqueLow, evicted.uniqueHigh, Errno.ENOLCK);

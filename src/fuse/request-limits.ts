@@ -72,6 +72,8 @@ interface DeadlineOptions {
 
 /** Opcodes that get no reply. */
 const NO_REPLY_OPCODES: readonly number[] = [OPCODE.FORGET, OPCODE.BATCH_FORGET];
+/** An opcode whose only deadline is that for the kernel's timeout. */
+export const UNLIMITED_OPCODE = OPCODE.RELEASE;
 /** Opcodes without a default deadline: lock waits, and requests for which no client waits. */
 const NO_DEADLINE: readonly number[] = [
 	OPCODE.SETLKW,

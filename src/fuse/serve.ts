@@ -236,16 +236,21 @@ class ServingThread {
 		this.#lockWaits.poll(
 			this.#request.memory,
 			({length, readAtMs}: DequeuedRequest) =>
-				this.#request.parse(length) !== undefined || this.#executeRecorded(readAtMs),
+				this.#request.parse(length) !== undefined ||
+				this.#executeRecorded(
+					readAtMs,
+					this.#request.opcode === OPCODE.SETLKW ? readAtMs : this.#control.now(),
+				),
 		);
 	}
 
 	/**
 	 * Runs a request and replies. The request is recorded while it runs, so that the watchdog can time it out.
 	 * @param sinceMs When the request was read from /dev/fuse, by `ControlBlock.now`.
-	 * @returns false if the request has to wait for a lock.
+	 * @param deadlineFromMs When the deadline of this attempt starts.
+	 * @returns false if the request was parked.
 	 */
-	#executeRecorded(sinceMs: number): boolean {
+	#executeRecorded(sinceMs: number, deadlineFromMs = sinceMs): boolean {
 		const {uniqueLow, uniqueHigh, opcode} = this.#request;
 		const {pid} = this.#dispatcher.caller;
 		this.#control.beginRequest(
@@ -253,7 +258,7 @@ class ServingThread {
 			uniqueLow,
 			uniqueHigh,
 			opcode,
-			sinceMs,
+			deadlineFromMs,
 			pid,
 			this.#request,
 		);
@@ -288,8 +293,8 @@ class ServingThread {
 
 	/** Parks the current request, which waits for a lock. */
 	#park(sinceMs: number): void {
-		const {uid} = this.#dispatcher.caller;
-		if (!this.#lockWaits.park(this.#request, uid, sinceMs, this.#interruptContext.sendError))
+		const {uid, pid} = this.#dispatcher.caller;
+		if (!this.#lockWaits.park(this.#request, uid, sinceMs, this.#interruptContext.sendError, pid))
 			this.#sendReply(Errno.ENOLCK);
 	}
 

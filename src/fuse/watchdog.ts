@@ -7,7 +7,8 @@ import {Errno} from '../system/posix/errno.ts';
 import {type ControlBlock} from './control.ts';
 import {type ErrorReplySender, handleInterrupt} from './interrupts.ts';
 import {type RequestQueue} from './queue.ts';
-import {OPCODE_LIMIT} from './wire/abi.ts';
+import {UNLIMITED_OPCODE} from './request-limits.ts';
+import {OPCODE_LIMIT, OPCODE} from './wire/abi.ts';
 
 /** The pool may grow once ticks with a queued request outnumber those without by this much. */
 const BACKLOG_TICKS = 10;
@@ -126,7 +127,11 @@ export class Watchdog {
 		}
 		for (const waiting of [queue, parked])
 			waiting.expire(
-				(opcode, readAtMs) => this.#isOverdue(opcode, (nowMs - readAtMs) | 0),
+				(opcode, readAtMs) =>
+					this.#isOverdue(
+						waiting === parked && opcode !== OPCODE.SETLKW ? UNLIMITED_OPCODE : opcode,
+						(nowMs - readAtMs) | 0,
+					),
 				(uniqueLow, uniqueHigh, opcode) => this.#timeOut(opcode, uniqueLow, uniqueHigh),
 			);
 		control.forEachInterrupt((uniqueLow, uniqueHigh, ageMs) =>
